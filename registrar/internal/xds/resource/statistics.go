@@ -7,11 +7,11 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 )
 
-// unusedStatistics matches the whole names of clusters' statistics that stay zero,
+// unusedOfClusters matches the whole names of clusters' statistics that stay zero,
 // because the mesh does not use the feature that they count. Envoy keeps each of
 // them for each cluster that was used, at some 250 bytes: a tenth of its memory on
 // a large node. The cluster's part of the name has no dot (statName).
-func unusedStatistics() string {
+func unusedOfClusters() string {
 	return `cluster\.[^.]*\.(` + strings.Join([]string{
 		`lb_(subsets|zone)_.*|lb_local_cluster_not_ok|lb_recalculate_zone_structures|original_dst_host_invalid`,
 		`circuit_breakers\.high\..*`,
@@ -19,6 +19,29 @@ func unusedStatistics() string {
 		`ssl\.ocsp_.*|client_ssl_socket_factory\..*|upstream_cx_connect_with_0_rtt|upstream_rq_0rtt|upstream_(cx_)?http3_.*`,
 		`upstream_internal_redirect_.*|upstream_rq_retry_backoff_ratelimited|assignment_.*`,
 	}, "|") + `)`
+}
+
+// unusedOfListeners is the same for listeners and their filters. All pods share these statistics, but
+// Envoy builds each name again for each pod, whose start waits for that.
+func unusedOfListeners() string {
+	return strings.Join([]string{
+		`http\.[^.]*\.(tracing\..*|passthrough_internal_redirect_.*|rq_redirect|downstream_(cx|rq)_http3_.*)`,
+		`http\.[^.]*\.downstream_rq_(redirected_with_normalized_path|rejected_via_ip_detection)`,
+		// The mesh limits the time of no request, and of no raw TCP connection.
+		`http\.[^.]*\.downstream_rq_(timeout|header_timeout|idle_timeout|max_duration_reached)`,
+		`tcp\.[^.]*\.(idle_timeout|max_downstream_connection_duration|early_data_received_count_total|route_delayed_total)`,
+		`listener\.[^.]*\.(ssl\.ocsp_.*|(network_)?extension_config_missing)`,
+	}, "|")
+}
+
+// constantOfApplications matches the statistics about the hosts and limits of an application's cluster, which
+// always has one host and no limit.
+const constantOfApplications = `cluster\.app\|[^.]*\.((update|membership|lb)_.*|version|warming_state|max_host_weight|default\..*|circuit_breakers\..*)`
+
+// repeatedStatistics begin the names of statistics that others repeat. Envoy counts responses by chain, and again
+// by listener and chain. The chain for unserved ports has one response, so the second, shorter list is enough for it.
+func repeatedStatistics() []string {
+	return []string{"listener.in.http.in_http.", "listener.out_http.http.", "http.in_unknown."}
 }
 
 // statisticTags are those of Envoy's own tags that statistics of the mesh have. Envoy looks for
@@ -36,14 +59,16 @@ func statisticTags() []*metricsv3.TagSpecifier {
 }
 
 func statsConfig() *metricsv3.StatsConfig {
-	unused := &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_SafeRegex{
-		SafeRegex: &matcherv3.RegexMatcher{Regex: unusedStatistics()},
-	}}
+	excluded := []*matcherv3.StringMatcher{regex(unusedOfClusters() + "|" + unusedOfListeners() + "|" + constantOfApplications)}
+	for _, prefix := range repeatedStatistics() {
+		// Envoy tests a prefix that ends with a dot without building the name.
+		excluded = append(excluded, &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: prefix}})
+	}
 	return &metricsv3.StatsConfig{
 		UseAllDefaultTags: boolean(false),
 		StatsTags:         statisticTags(),
 		StatsMatcher: &metricsv3.StatsMatcher{StatsMatcher: &metricsv3.StatsMatcher_ExclusionList{
-			ExclusionList: &matcherv3.ListStringMatcher{Patterns: []*matcherv3.StringMatcher{unused}},
+			ExclusionList: &matcherv3.ListStringMatcher{Patterns: excluded},
 		}},
 	}
 }

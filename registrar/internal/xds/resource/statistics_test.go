@@ -1,8 +1,10 @@
 package resource_test
 
 import (
+	"cmp"
 	"encoding/json"
 	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/xds/resource"
@@ -20,6 +22,7 @@ func TestStatistics(t *testing.T) {
 				ExclusionList struct {
 					Patterns []struct {
 						SafeRegex struct{ Regex string } `json:"safe_regex"`
+						Prefix    string
 					}
 				} `json:"exclusion_list"`
 			} `json:"stats_matcher"`
@@ -28,12 +31,12 @@ func TestStatistics(t *testing.T) {
 	if err := json.Unmarshal(text, &bootstrap); err != nil {
 		t.Fatal(err)
 	}
-	patterns := bootstrap.StatsConfig.StatsMatcher.ExclusionList.Patterns
-	if len(patterns) != 1 {
-		t.Fatalf("%d patterns, want 1", len(patterns))
+	var patterns []string
+	for _, p := range bootstrap.StatsConfig.StatsMatcher.ExclusionList.Patterns {
+		patterns = append(patterns, cmp.Or(p.SafeRegex.Regex, regexp.QuoteMeta(p.Prefix)+".*"))
 	}
 	// Envoy matches whole names.
-	excluded := regexp.MustCompile("^(?:" + patterns[0].SafeRegex.Regex + ")$")
+	excluded := regexp.MustCompile("^(?:" + strings.Join(patterns, "|") + ")$")
 	for name, want := range map[string]bool{
 		"cluster.payments_aether_internal.lb_zone_routing_sampled":                                               true,
 		"cluster.payments_aether_internal.circuit_breakers.high.rq_open":                                         true,
@@ -45,7 +48,12 @@ func TestStatistics(t *testing.T) {
 		"cluster.payments_aether_internal.outlier_detection.ejections_active":                                    false,
 		"cluster.payments_aether_internal.outlier_detection.ejections_enforced_consecutive_local_origin_failure": false,
 		"cluster.payments_aether_internal.ssl.handshake":                                                         false,
+		// Clusters of applications.
+		"cluster.app|c1-eth0|8080.membership_healthy":           true,
+		"cluster.app|c1-eth0|8080.upstream_cx_connect_fail":     false,
+		"cluster.app|c1-eth0|8080.upstream_rq_pending_overflow": false,
 		// Services whose names resemble statistics.
+		"cluster.app_aether_internal.membership_healthy":             false,
 		"cluster.lb_zone_aether_internal.upstream_rq_total":          false,
 		"cluster.lb_subsets_aether_internal_9090.membership_healthy": false,
 		"listener_manager.listener_added":                            false,

@@ -27,9 +27,55 @@ func TestWireTags(t *testing.T) {
 	}
 }
 
+// Envoy leaves statistics of listeners out, but none that says something of its own.
+func TestWireStatisticsLeftOut(t *testing.T) {
+	const ofListeners = `^(http|listener|tcp)\.(in|out)`
+	ours, all := newMesh(t), newMesh(t, "--config-yaml", "stats_config: {stats_matcher: {reject_all: false}}")
+	callEachKind(ours)
+	callEachKind(all)
+	kept, leftOut := ours.envoy.Stats(ofListeners), 0
+	byListener := regexp.MustCompile(`^listener\.[^.]*\.`)
+	for name, value := range all.envoy.Stats(ofListeners) {
+		if _, ok := kept[name]; ok {
+			continue
+		}
+		leftOut++
+		if _, repeated := kept[byListener.ReplaceAllString(name, "")]; value != 0 && !repeated {
+			t.Errorf("%s is left out, and would be %d", name, value)
+		}
+	}
+	if leftOut < 130 {
+		t.Errorf("%d statistics are left out, want at least 130: each delays the start of pods", leftOut)
+	}
+	if _, ok := kept["listener.in.http.in_unknown.downstream_rq_5xx"]; !ok {
+		t.Error("nothing counts the requests for ports that a pod does not serve")
+	}
+}
+
 // metricsAfterCalls returns the names of Envoy's metrics with those of their labels, sorted, after calls of
 // each kind.
 func metricsAfterCalls(m *mesh) []string {
+	m.Helper()
+	callEachKind(m)
+	labels, value := regexp.MustCompile(`{.*}`), regexp.MustCompile(`="(?:[^"\\]|\\.)*"| [^ ]*$`)
+	sorted := func(text string) string {
+		names := strings.Split(strings.Trim(text, "{}"), ",")
+		slices.Sort(names)
+		return "{" + strings.Join(names, ",") + "}"
+	}
+	var out []string
+	for line := range strings.Lines(m.envoy.Get("/stats/prometheus")) {
+		if !strings.HasPrefix(line, "#") {
+			line = value.ReplaceAllString(strings.TrimSpace(line), "")
+			out = append(out, labels.ReplaceAllStringFunc(line, sorted))
+		}
+	}
+	slices.Sort(out)
+	return slices.Compact(out)
+}
+
+// callEachKind adds pods with each kind of listener and chain, and calls them.
+func callEachKind(m *mesh) {
 	m.Helper()
 	client := m.addPod("client", "client", "")
 	const served = "8080 9090=h2 5432=tcp"
@@ -58,20 +104,5 @@ func metricsAfterCalls(m *mesh) []string {
 		}
 	}
 	c := client.ping(m, "198.18.0.10:5432")
-	defer func() { _ = c.Close() }()
-	labels, value := regexp.MustCompile(`{.*}`), regexp.MustCompile(`="(?:[^"\\]|\\.)*"| [^ ]*$`)
-	sorted := func(text string) string {
-		names := strings.Split(strings.Trim(text, "{}"), ",")
-		slices.Sort(names)
-		return "{" + strings.Join(names, ",") + "}"
-	}
-	var out []string
-	for line := range strings.Lines(m.envoy.Get("/stats/prometheus")) {
-		if !strings.HasPrefix(line, "#") {
-			line = value.ReplaceAllString(strings.TrimSpace(line), "")
-			out = append(out, labels.ReplaceAllStringFunc(line, sorted))
-		}
-	}
-	slices.Sort(out)
-	return slices.Compact(out)
+	m.Cleanup(func() { _ = c.Close() })
 }
