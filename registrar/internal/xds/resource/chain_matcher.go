@@ -65,15 +65,22 @@ func exactServerName(byName map[string]*xdsmatcherv3.Matcher_OnMatch) *xdsmatche
 // other wrong SNIs.
 func singleMatcher(p Pod) *xdsmatcherv3.Matcher {
 	only := p.Ports[0]
+	return onlyChain(chainName(only.Number), anyOf(
+		not(present(serverNameInput())),
+		matches(serverNameInput(), p.serverNameRegex(only)),
+		present(alpnInput()),
+	))
+}
+
+// httpMatcher selects the chain for connections in which the HTTP inspector has found a version of HTTP. A
+// filter_chain_match would do the same, but Envoy builds tables of addresses for each version, and opens sockets
+// for that while a new pod waits.
+func httpMatcher() *xdsmatcherv3.Matcher { return onlyChain(chainHTTP, present(alpnInput())) }
+
+// onlyChain selects the chain if the predicate is true. Envoy closes all other connections.
+func onlyChain(name string, predicate *xdsmatcherv3.Matcher_MatcherList_Predicate) *xdsmatcherv3.Matcher {
 	return &xdsmatcherv3.Matcher{MatcherType: &xdsmatcherv3.Matcher_MatcherList_{MatcherList: &xdsmatcherv3.Matcher_MatcherList{
-		Matchers: []*xdsmatcherv3.Matcher_MatcherList_FieldMatcher{{
-			Predicate: anyOf(
-				not(present(serverNameInput())),
-				matches(serverNameInput(), p.serverNameRegex(only)),
-				present(alpnInput()),
-			),
-			OnMatch: useChain(chainName(only.Number)),
-		}},
+		Matchers: []*xdsmatcherv3.Matcher_MatcherList_FieldMatcher{{Predicate: predicate, OnMatch: useChain(name)}},
 	}}}
 }
 

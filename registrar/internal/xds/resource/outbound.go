@@ -31,6 +31,9 @@ const (
 	// outdated, three attempts failed for one connection in fifty.
 	tcpAttempts = hostPicks
 
+	// chainHTTP is the only chain of OutboundHTTP.
+	chainHTTP = "http"
+
 	httpInspector  = "envoy.filters.listener.http_inspector"
 	originalDst    = "envoy.filters.listener.original_dst"
 	setFilterState = "envoy.filters.network.set_filter_state"
@@ -66,10 +69,10 @@ func OutboundHTTP(p Pod) (*listenerv3.Listener, error) {
 	}}
 	l.ListenerFiltersTimeout = duration(sniffTimeout)
 	l.FilterChains = []*listenerv3.FilterChain{{
-		Name:             "http",
-		FilterChainMatch: &listenerv3.FilterChainMatch{ApplicationProtocols: []string{"http/1.0", "http/1.1", "h2c"}},
-		Filters:          []*listenerv3.Filter{identityFilter(p.Identity), networkFilter(hcmName, pack(hcm))},
+		Name:    chainHTTP,
+		Filters: []*listenerv3.Filter{identityFilter(p.Identity), networkFilter(hcmName, pack(hcm))},
 	}}
+	l.FilterChainMatcher = httpMatcher()
 	return l, nil
 }
 
