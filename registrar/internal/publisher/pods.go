@@ -3,6 +3,7 @@ package publisher
 import (
 	"context"
 	"fmt"
+	"runtime"
 	"slices"
 	"strings"
 	"time"
@@ -36,8 +37,10 @@ func (p *Publisher) AddPod(pod model.Pod) {
 	clusters, b := newBatch(), newBatch()
 	err := p.buildClusters(clusters, &lp, rp)
 	if err == nil {
-		// Envoy needs the clusters first, and applies them while the listeners are built.
+		// Envoy needs the clusters first, and applies them while the listeners are built. The goroutine that
+		// sends them is queued behind this one, and another thread often takes a millisecond to wake up for it.
 		p.applyBatch(clusters)
+		runtime.Gosched()
 		err = p.buildListeners(b, &lp, rp)
 	}
 	// After a second call with other ports no resource of the first one remains.
