@@ -362,7 +362,7 @@ func (d *daemon) servePods(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	srv := grpc.NewServer(grpc.MaxRecvMsgSize(cniv1.MaxMessage), grpc.MaxSendMsgSize(cniv1.MaxMessage))
+	srv := unixsocket.GRPCServer(grpc.MaxRecvMsgSize(cniv1.MaxMessage), grpc.MaxSendMsgSize(cniv1.MaxMessage))
 	settings := func(p model.Pod) capture.Config { return d.capture.settings(p, d.publisher.TCPPorts()) }
 	cniv1.RegisterRegistrarServiceServer(srv, podserver.New(d.pods, settings, d.component("cni")))
 	g, ctx := errgroup.WithContext(ctx)

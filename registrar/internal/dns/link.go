@@ -14,6 +14,7 @@ import (
 
 	dnsv1 "github.com/portolan-mesh/portolan/api/dns/v1"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/unixsocket"
 )
 
 const (
@@ -80,6 +81,7 @@ func (c *Client) disconnected(err error) bool {
 func (c *Client) connect(ctx context.Context) error {
 	conn, err := grpc.NewClient("passthrough:///mesh-dns",
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithStaticStreamWindowSize(unixsocket.Window), grpc.WithStaticConnWindowSize(unixsocket.Window),
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: connectTimeout}),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(dnsv1.MaxMessage)),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {

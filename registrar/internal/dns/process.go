@@ -18,6 +18,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/dns/pods"
 	"github.com/portolan-mesh/portolan/registrar/internal/dns/responder"
 	"github.com/portolan-mesh/portolan/registrar/internal/dns/table"
+	"github.com/portolan-mesh/portolan/registrar/internal/unixsocket"
 )
 
 // Alive keeps the capture of port 53 alive in one pod; see pods.Alive.
@@ -90,7 +91,7 @@ func Run(ctx context.Context, cfg Config) error {
 	if err := turns.serve(); err != nil {
 		return err
 	}
-	rpc := grpc.NewServer(grpc.MaxRecvMsgSize(dnsv1.MaxMessage), grpc.WaitForHandlers(true))
+	rpc := unixsocket.GRPCServer(grpc.MaxRecvMsgSize(dnsv1.MaxMessage), grpc.WaitForHandlers(true))
 	dnsv1.RegisterMeshDNSServiceServer(rpc, p.server)
 	var running sync.WaitGroup
 	served := make(chan error, 1)

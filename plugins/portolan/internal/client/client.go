@@ -38,6 +38,8 @@ func New(socket string) (*Client, error) {
 		grpc.WithNoProxy(),
 		grpc.WithDisableServiceConfig(),
 		grpc.WithIdleTimeout(0),
+		// With windows that are not fixed, gRPC measures the bandwidth with a ping after each answer.
+		grpc.WithStaticStreamWindowSize(cniv1.MaxMessage), grpc.WithStaticConnWindowSize(cniv1.MaxMessage),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			// A registrar that is being replaced is back within a second.
 			Backoff:           backoff.Config{BaseDelay: 50 * time.Millisecond, Multiplier: 1.5, Jitter: 0.2, MaxDelay: 250 * time.Millisecond},

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/keepalive"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/unixsocket"
 	"github.com/portolan-mesh/portolan/registrar/internal/xds/cache"
 )
 
@@ -96,7 +97,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	if !s.serving.CompareAndSwap(false, true) {
 		return errors.Join(errors.New("xds server: Serve was called twice"), l.Close())
 	}
-	g := grpc.NewServer(
+	g := unixsocket.GRPCServer(
 		grpc.Creds(peerCredentials{connections: &s.connections}),
 		grpc.MaxRecvMsgSize(maxRequest),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: minPing, PermitWithoutStream: true}),
