@@ -11,9 +11,9 @@ import (
 )
 
 // addRounds is the number of measurements of each chain, parallelRounds that of measurements
-// with many pods at once.
+// with many pods at once. With fewer rounds chance decides whether ADD reaches its aim.
 const (
-	addRounds      = 60
+	addRounds      = 200
 	parallelRounds = 8
 	parallelPods   = 20
 )
