@@ -11,7 +11,7 @@ import (
 )
 
 // addRounds is the number of measurements of each chain, parallelRounds that of measurements
-// with many pods at once. With fewer rounds chance decides whether ADD reaches its aim.
+// with many pods at once.
 const (
 	addRounds      = 200
 	parallelRounds = 8
