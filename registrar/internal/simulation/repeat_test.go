@@ -69,6 +69,8 @@ func selectDraw(n uint32) uint32 {
 `},
 		// No goroutine is preempted, and a system call ends before other goroutines run.
 		{"runtime/proc.go", "func retake(now int64) uint32 {\n", "func retake(now int64) uint32 {\n\tif now > 0 {\n\t\treturn 0\n\t}\n"},
+		// A goroutine that yields continues when the others block, not at each 61st switch of the process.
+		{"runtime/proc.go", "pp.schedtick%61 == 0", "false"},
 		// No mutex switches to starvation mode, which depends on elapsed time.
 		{"internal/sync/mutex.go", "waitStartTime = runtime_nanotime()", "waitStartTime = 1"},
 		{"internal/sync/mutex.go", "runtime_nanotime()-waitStartTime > starvationThresholdNs", "false"},
