@@ -29,6 +29,7 @@ func dnsPod(t *testing.T) *nettest.Namespace {
 // ends, new sockets and sockets that are held open reach their own resolver, in
 // both families, and come back when the server does.
 func TestAlive(t *testing.T) {
+	t.Parallel()
 	pod := dnsPod(t)
 	alive, pause := keepAlive(t, pod)
 	held4 := resolver(t, pod, nettest.Dialer{}, "udp4", "10.0.0.53:53")
@@ -70,28 +71,42 @@ func TestAlive(t *testing.T) {
 // and new sockets fall through within 5 s; a refresh in between starts the time
 // again.
 func TestAliveExpires(t *testing.T) {
+	t.Parallel()
 	pod := dnsPod(t)
 	alive, pause := keepAlive(t, pod)
-	pause()
 	held := resolver(t, pod, nettest.Dialer{}, "udp4", "10.0.0.53:53")
-	time.Sleep(capture.AliveTimeout / 2) // the kernel's clock is the thing under test
-	begin := time.Now()
-	if err := errors.Join(alive.Refresh(), alive.Close()); err != nil {
-		t.Fatal(err)
-	}
-	refreshed := time.Now()
 	if got := nettest.Ask(t, held, nettest.Timeout); got != "mesh dns" {
 		t.Fatalf("answered by %q before", got)
 	}
-	for asked := time.Now(); nettest.Ask(t, held, nettest.Timeout) == "mesh dns"; asked = time.Now() {
-		if asked.Sub(refreshed) > capture.AliveTimeout+time.Second {
-			t.Fatal("a held socket still asks the dead server")
+	pause()
+	// A stall between the two readings hides the extension, so one success is enough.
+	for attempt := 1; ; attempt++ {
+		time.Sleep(capture.AliveTimeout / 10) // the kernel's clock is the thing under test
+		before := readExpiry(t, pod)
+		if err := alive.Refresh(); err != nil {
+			t.Fatal(err)
 		}
-		time.Sleep(50 * time.Millisecond)
+		after := readExpiry(t, pod)
+		if after > capture.AliveTimeout {
+			t.Fatalf("the redirection expires in %v, want at most %v", after, capture.AliveTimeout)
+		}
+		if before > 0 && after > before {
+			break
+		}
+		if attempt == 6 {
+			t.Fatalf("the redirection expires in %v before a refresh and in %v after it", before, after)
+		}
 	}
-	if took := time.Since(begin); took < capture.AliveTimeout-time.Second {
-		t.Errorf("the redirection ended after %v: the refresh did not start its time again", took)
+	if err := alive.Close(); err != nil {
+		t.Fatal(err)
 	}
+	for deadline := time.Now().Add(nettest.Timeout); readExpiry(t, pod) > 0; time.Sleep(capture.AliveTimeout / 20) {
+		if time.Now().After(deadline) {
+			t.Fatal("the redirection does not expire")
+		}
+		nettest.Ask(t, held, nettest.Timeout) // traffic must not extend it
+	}
+	time.Sleep(20 * time.Millisecond) // the expiry is rounded to clock ticks
 	if got := nettest.Ask(t, held, nettest.Timeout); got != "first" {
 		t.Errorf("held socket: answered by %q", got)
 	}
@@ -100,9 +115,25 @@ func TestAliveExpires(t *testing.T) {
 	}
 }
 
+// readExpiry returns the time after which the kernel stops redirecting DNS, or 0 if it has stopped.
+func readExpiry(t *testing.T, pod *nettest.Namespace) time.Duration {
+	t.Helper()
+	set := pod.Exec(t, "nft", "list", "set", "inet", "portolan", "alive")
+	_, rest, found := strings.Cut(set, " expires ")
+	if !found {
+		return 0
+	}
+	left, err := time.ParseDuration(strings.Fields(rest)[0])
+	if err != nil {
+		t.Fatalf("%v in\n%s", err, set)
+	}
+	return left
+}
+
 // The mesh's own sockets are not redirected, and two clients with one
 // source port that ask two resolvers are both answered.
 func TestAliveMarkAndPorts(t *testing.T) {
+	t.Parallel()
 	pod := dnsPod(t)
 	keepAlive(t, pod)
 	marked := nettest.Dialer{Mark: capture.Mark}
@@ -123,6 +154,7 @@ func TestAliveMarkAndPorts(t *testing.T) {
 
 // DNS servers on the pod's own addresses are never captured, alive or not.
 func TestAliveOwnServers(t *testing.T) {
+	t.Parallel()
 	pod := dnsPod(t)
 	own := map[string]string{"udp4": "127.0.0.1:53", "udp6": "[::1]:53", "tcp4": "10.0.0.2:53"}
 	for network, addr := range own {
@@ -149,6 +181,7 @@ func TestAliveOwnServers(t *testing.T) {
 // Without our table, or without captured DNS, Refresh says so and Withdraw has
 // nothing to do; after a repair the same Alive works again.
 func TestAliveNoTable(t *testing.T) {
+	t.Parallel()
 	n := nettest.New(t)
 	alive, err := capture.OpenAlive(n.Path)
 	if err != nil {

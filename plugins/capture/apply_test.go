@@ -2,6 +2,7 @@ package capture_test
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -11,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -22,6 +24,7 @@ import (
 // The rules, as `nft list` shows them, for each family and each switch of the
 // configuration.
 func TestApplyGolden(t *testing.T) {
+	t.Parallel()
 	only := func(p netip.Prefix) capture.Config {
 		cfg := dual()
 		cfg.VIPRanges = []netip.Prefix{p}
@@ -63,6 +66,7 @@ func TestApplyGolden(t *testing.T) {
 // Applying twice leaves a byte-equal table, whatever the order of the
 // input, and whatever another configuration left.
 func TestApplyTwice(t *testing.T) {
+	t.Parallel()
 	n := nettest.New(t)
 	cfg := dual()
 	cfg.ExcludePorts = []uint16{1, 2}
@@ -91,6 +95,7 @@ func TestApplyTwice(t *testing.T) {
 // Start redirects DNS at once, over an older table as well; Apply does not, nor does Start
 // for a pod whose DNS is not captured.
 func TestStart(t *testing.T) {
+	t.Parallel()
 	redirected := func(n *nettest.Namespace) bool {
 		return strings.Contains(n.Exec(t, "nft", "list", "table", "inet", "portolan"), "elements = { 53 ")
 	}
@@ -120,6 +125,7 @@ func TestStart(t *testing.T) {
 // A running pod whose table an older version made gets today's, and its DNS stays
 // redirected meanwhile.
 func TestApplyOverOlderTable(t *testing.T) {
+	t.Parallel()
 	n := nettest.New(t)
 	apply(t, n, dual())
 	alive, pause := keepAlive(t, n)
@@ -139,6 +145,7 @@ func TestApplyOverOlderTable(t *testing.T) {
 
 // Apply leaves nothing in the caller's configuration changed: it is a value.
 func TestApplyKeepsConfig(t *testing.T) {
+	t.Parallel()
 	cfg := dual()
 	cfg.ExcludePorts = []uint16{3, 1}
 	cfg.TCPPorts = []capture.TCPPort{cfg.TCPPorts[1], cfg.TCPPorts[0]}
@@ -152,6 +159,7 @@ func TestApplyKeepsConfig(t *testing.T) {
 // A configuration that cannot be programmed is refused with its value, and
 // nothing is programmed; a path that is no namespace is named.
 func TestApplyRefuses(t *testing.T) {
+	t.Parallel()
 	n := nettest.New(t)
 	bad := func(edit func(*capture.Config)) capture.Config {
 		cfg := dual()
@@ -190,6 +198,7 @@ func TestApplyRefuses(t *testing.T) {
 // Tables of earlier versions are removed in the transaction that adds ours; foreign tables
 // are never touched, also by Remove.
 func TestForeignAndOldTables(t *testing.T) {
+	t.Parallel()
 	n := nettest.New(t)
 	for _, old := range []string{"inet aether_capture", "ip aether_capture", "ip6 aether_capture"} {
 		n.Exec(t, "nft", "add table "+old+"; add chain "+old+" c { type nat hook output priority -100; }")
@@ -234,6 +243,7 @@ func TestForeignAndOldTables(t *testing.T) {
 // A table of our name that an unknown version made, with other chains and sets,
 // is replaced as a whole.
 func TestApplyOverUnknownVersion(t *testing.T) {
+	t.Parallel()
 	fresh, n := nettest.New(t), nettest.New(t)
 	apply(t, fresh, dual())
 	n.Exec(t, "nft", `add table inet portolan
@@ -279,6 +289,7 @@ func TestApplyParallel(t *testing.T) {
 
 // The namespace belongs to a user namespace of a child.
 func TestApplyUserNamespace(t *testing.T) {
+	t.Parallel()
 	cmd := exec.CommandContext(t.Context(), "sleep", "600")
 	ids := []syscall.SysProcIDMap{{ContainerID: 0, HostID: 100000, Size: 1}}
 	cmd.SysProcAttr = &syscall.SysProcAttr{
@@ -305,18 +316,23 @@ func TestApplyUserNamespace(t *testing.T) {
 	}
 }
 
-// A namespace without interface, route or resolver takes no longer:
-// nothing is resolved and nothing is run. The bound is far below the timeout of
-// any resolver.
+// A namespace without interface, route or resolver causes no delay: nothing is
+// resolved and nothing is run.
 func TestApplyEmptyNamespace(t *testing.T) {
 	n := nettest.New(t)
 	t.Setenv("PATH", "")
-	start := time.Now()
+	var queries atomic.Int32
+	original := net.DefaultResolver
+	t.Cleanup(func() { net.DefaultResolver = original })
+	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
+		queries.Add(1)
+		return nil, errors.New("no resolver")
+	}}
 	if err := errors.Join(capture.Apply(n.Path, dual()), capture.Verify(n.Path, dual()), capture.Remove(n.Path)); err != nil {
 		t.Fatal(err)
 	}
-	if took := time.Since(start); took > 2*time.Second {
-		t.Errorf("took %v", took)
+	if got := queries.Load(); got != 0 {
+		t.Errorf("%d DNS queries, want none", got)
 	}
 }
 
@@ -393,6 +409,7 @@ func TestApplyLargest(t *testing.T) {
 // The source port of a connection that has ended can be used again at once: all callers of an
 // application share those of the pod.
 func TestPortsAreReused(t *testing.T) {
+	t.Parallel()
 	n := nettest.New(t)
 	apply(t, n, dual())
 	if got := strings.TrimSpace(n.Exec(t, "cat", "/proc/sys/net/ipv4/tcp_tw_reuse")); got != "1" {
@@ -403,6 +420,7 @@ func TestPortsAreReused(t *testing.T) {
 // A program in the namespace can be dialled on loopback from a source that no interface has;
 // Remove takes that away. Where IPv6 is switched off nothing is done for it.
 func TestAddSources(t *testing.T) {
+	t.Parallel()
 	n := nettest.New(t)
 	source := netip.MustParseAddr("192.0.0.8")
 	add := func() {

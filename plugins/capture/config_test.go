@@ -35,6 +35,7 @@ func texts(ports []TCPPort) string {
 
 // The registrar's answer survives the way into a Config and back.
 func TestFromProtoToProto(t *testing.T) {
+	t.Parallel()
 	want := Config{
 		VIPRanges: []netip.Prefix{netip.MustParsePrefix("198.18.0.0/15"), netip.MustParsePrefix("fd70:6f72:746f::/64")},
 		TCPPorts: []TCPPort{
@@ -58,6 +59,7 @@ func TestFromProtoToProto(t *testing.T) {
 
 // What breaks a limit or a form is refused with the field's name.
 func TestFromProtoRefuses(t *testing.T) {
+	t.Parallel()
 	for name, tc := range map[string]struct {
 		capture *cniv1.Capture
 		want    string
@@ -77,6 +79,7 @@ func TestFromProtoRefuses(t *testing.T) {
 
 // The element of a set says which pair it is, and only that.
 func TestPortKey(t *testing.T) {
+	t.Parallel()
 	for _, text := range []string{"198.18.0.10:5432", "[fd70:6f72:746f::10]:65535", "[::1]:1"} {
 		for _, closed := range []bool{false, true} {
 			want := TCPPort{AddrPort: netip.MustParseAddrPort(text), Closed: closed}

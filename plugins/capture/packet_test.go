@@ -25,6 +25,7 @@ func serveMesh(t *testing.T, pod *nettest.Namespace) {
 // What goes to the mesh goes to the right port in
 // both families, with and without a default route, and nothing else is touched.
 func TestPackets(t *testing.T) {
+	t.Parallel()
 	const refused = "connection refused"
 	for _, routed := range []bool{true, false} {
 		name := map[bool]string{true: "default route", false: "no default route"}[routed]
@@ -78,6 +79,7 @@ func TestPackets(t *testing.T) {
 // A raw TCP port on which no pod is ready refuses connections, in both families, until
 // one is; the other ports of its address keep working.
 func TestPacketsClosedPort(t *testing.T) {
+	t.Parallel()
 	pod, _ := pod(t, true)
 	serveMesh(t, pod)
 	cfg := dual()
@@ -110,6 +112,7 @@ func TestPacketsClosedPort(t *testing.T) {
 // UDP to a service address is refused as by a host on which nothing listens, DNS included,
 // whatever serves UDP in the pod or beyond its default route.
 func TestPacketsUDPToVIP(t *testing.T) {
+	t.Parallel()
 	pod, world := pod(t, true)
 	serveMesh(t, pod)
 	pod.Serve(t, "udp4", "0.0.0.0:15001", "http")
@@ -139,6 +142,7 @@ func TestPacketsUDPToVIP(t *testing.T) {
 // Excluded ports and ranges are never captured, not even inside the
 // VIP range, and 53 among the ports leaves DNS alone.
 func TestPacketsExcluded(t *testing.T) {
+	t.Parallel()
 	pod, world := pod(t, true)
 	serveMesh(t, pod)
 	world.SetUp(t, "lo", "198.18.5.5/32", "198.18.0.10/32", "fd70:6f72:746f::5/128")
@@ -185,6 +189,7 @@ func TestPacketsExcluded(t *testing.T) {
 // A namespace with IPv6 disabled is captured like any other; one whose
 // IPv6 works against what the registrar believed is refused, not let past.
 func TestPacketsIPv6Disabled(t *testing.T) {
+	t.Parallel()
 	pod, _ := pod(t, false)
 	for _, dev := range []string{"all", "eth0", "lo"} {
 		pod.Exec(t, "sysctl", "-qw", "net.ipv6.conf."+dev+".disable_ipv6=1")
@@ -204,6 +209,7 @@ func TestPacketsIPv6Disabled(t *testing.T) {
 }
 
 func TestPacketsIPv6Unexpected(t *testing.T) {
+	t.Parallel()
 	pod, world := pod(t, true)
 	pod.Serve(t, "tcp4", "127.0.0.1:15001", "http") // no listener on ::1
 	world.SetUp(t, "lo", "fd70:6f72:746f::10/128")
@@ -222,6 +228,7 @@ func TestPacketsIPv6Unexpected(t *testing.T) {
 // The route of the VIP range is ours only where no route led out before, and
 // Remove takes it away with the table.
 func TestRoutes(t *testing.T) {
+	t.Parallel()
 	pod, _ := pod(t, false)
 	const show = "proto 112"
 	before := pod.Exec(t, "ip", "route", "show") + pod.Exec(t, "ip", "-6", "route", "show")

@@ -55,6 +55,7 @@ func (k *fakeKernel) exchange(req []netlink.Message) ([]netlink.Message, error) 
 // The probe names what the kernel lacks, with the kernel's answer and a
 // remedy, and leaves no table.
 func TestProbeNamesFeature(t *testing.T) {
+	t.Parallel()
 	for lacks, want := range map[string]string{
 		"redir\x00":         "nft redirect",
 		"notrack\x00":       "nft notrack",
@@ -91,6 +92,7 @@ func TestProbeNamesFeature(t *testing.T) {
 // This kernel has everything, and the probe leaves no descriptor and no change
 // in the caller's namespace.
 func TestProbe(t *testing.T) {
+	t.Parallel()
 	for range 3 {
 		if err := Probe(); err != nil {
 			t.Fatal(err)
@@ -109,6 +111,7 @@ func TestProbe(t *testing.T) {
 // The difference of two sorted lists is what is new and what is gone, so that an
 // element that stays is never deleted.
 func TestDifference(t *testing.T) {
+	t.Parallel()
 	list := func(text string) []string { return strings.Fields(text) }
 	for _, tc := range []struct{ name, have, want, added, removed string }{
 		{"equal", "1 2 3", "1 2 3", "", ""},

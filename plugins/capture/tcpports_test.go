@@ -49,6 +49,7 @@ func elements(t *testing.T, n *nettest.Namespace) []string {
 // The sets hold exactly the ports that were set last, in
 // both families, and everything else of the table stays as it is.
 func TestSetTCPPorts(t *testing.T) {
+	t.Parallel()
 	n := nettest.New(t)
 	apply(t, n, dual())
 	keepAlive(t, n)
@@ -95,6 +96,7 @@ func TestSetTCPPorts(t *testing.T) {
 // A port of a family that the pod does not capture is left out; no table is
 // ErrNoTable; a bad port and a path that is gone are named.
 func TestSetTCPPortsErrors(t *testing.T) {
+	t.Parallel()
 	n := nettest.New(t)
 	if err := capture.SetTCPPorts(n.Path, nil, nil); !errors.Is(err, capture.ErrNoTable) || !strings.Contains(err.Error(), n.Path) {
 		t.Errorf("without a table: %v, want ErrNoTable with the path", err)

@@ -11,6 +11,7 @@ import (
 // Verify names whatever another program removed or changed, and Apply restores it; what
 // that program adds beside our table is tolerated.
 func TestVerify(t *testing.T) {
+	t.Parallel()
 	const table = "inet portolan"
 	for _, tc := range []struct{ name, nft, kind, what string }{
 		{"nothing", "", "", ""},
@@ -86,6 +87,7 @@ func handle(t *testing.T, listing, text string) string {
 
 // Verify compares with the configuration that it gets, not with any of ours.
 func TestVerifyOtherConfig(t *testing.T) {
+	t.Parallel()
 	n, _ := pod(t, true)
 	apply(t, n, dual())
 	noDNS, excluded, more := dual(), dual(), dual()

@@ -67,6 +67,7 @@ func callFrom(t *testing.T, outside, pod *nettest.Namespace, address string) *ca
 // Without a registrar, DEL resets the pod's callers before the pod loses its network, and
 // refuses new ones. A namespace that is attached again accepts them.
 func TestDelResetsCallers(t *testing.T) {
+	t.Parallel()
 	for name, prepare := range map[string]func(*node){
 		"no registrar": func(n *node) { n.registrar.Stop(); n.hurry() },
 		"a registrar that does not know the pod": func(n *node) {
@@ -111,6 +112,7 @@ func TestDelResetsCallers(t *testing.T) {
 // last interface is deleted, and a failed ADD of another one leaves it. Each DEL resets the callers at the
 // addresses of its own interface.
 func TestDelOfOneInterface(t *testing.T) {
+	t.Parallel()
 	n := newNode(t, meshed())
 	pod, first := n.mustAdd("c1", joins)
 	c := call(t, pod)
@@ -210,6 +212,7 @@ func TestDelWaitsForRegistrar(t *testing.T) {
 // A pod that joined while it ran has no pin. DEL finds its callers through the runtime's
 // path, but only while the pod's addresses are there.
 func TestDelResetsCallersOfAdopted(t *testing.T) {
+	t.Parallel()
 	for name, result := range map[string]string{
 		"its own":       `{"cniVersion":"1.1.0","ips":[{"address":"10.0.0.2/24"}]}`,
 		"another pod's": `{"cniVersion":"1.1.0","ips":[{"address":"10.0.0.9/24"}]}`,

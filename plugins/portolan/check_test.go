@@ -29,6 +29,7 @@ func (n *node) check(rt *libcni.RuntimeConf) error {
 // CHECK finds a missing table, a missing rule and a missing pin (code 100), and a registrar
 // that does not know the pod (code 101).
 func TestCheck(t *testing.T) {
+	t.Parallel()
 	notFound := func() cnitest.Behaviour {
 		b := meshed()
 		b.Check = func(context.Context, *cniv1.CheckRequest) (*cniv1.CheckResponse, error) {
@@ -86,6 +87,7 @@ func TestCheck(t *testing.T) {
 // CHECK passes a pod that ADD started unmeshed, also without a registrar, and fails for a
 // pod that opts in and is not attached.
 func TestCheckUnmeshed(t *testing.T) {
+	t.Parallel()
 	for name, tc := range map[string]struct {
 		annotations map[string]string
 		up          bool
@@ -138,6 +140,7 @@ func (l *lateCapture) Verify(netns string, cfg capture.Config) error {
 // Right after a change the TCP ports may not be set yet, so CHECK tries again. It still
 // reports ports that stay missing.
 func TestCheckConverges(t *testing.T) {
+	t.Parallel()
 	want := decision().GetCapture()
 	want.TcpPorts = append(want.TcpPorts, &cniv1.AddressPort{Address: "198.18.0.11", Port: 6379})
 	cfg, err := capture.FromProto(want)
@@ -164,6 +167,7 @@ func TestCheckConverges(t *testing.T) {
 
 // CHECK needs prevResult and the pod's namespace, and prints nothing on success.
 func TestCheckRefuses(t *testing.T) {
+	t.Parallel()
 	n := newNode(t, meshed())
 	pod, _ := n.mustAdd("c1", joins)
 	for _, tc := range []struct {
@@ -182,8 +186,10 @@ func TestCheckRefuses(t *testing.T) {
 		}
 		wantDocument(t, stdout, tc.code, tc.text)
 	}
-	start := time.Now()
-	if stdout, code := n.run(env("CHECK", "c1", pod.Path), n.addStdin(joins)); code != 0 || stdout != "" || time.Since(start) > budget {
+	if stdout, code := n.run(env("CHECK", "c1", pod.Path), n.addStdin(joins)); code != 0 || stdout != "" {
 		t.Errorf("exit code %d, standard output %q", code, stdout)
+	}
+	if got := cnitest.RequestsOf[*cniv1.CheckRequest](n.registrar); len(got) != 1 {
+		t.Errorf("the registrar received %d CHECKs, want 1", len(got))
 	}
 }

@@ -3,13 +3,13 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/containernetworking/cni/libcni"
 	"github.com/containernetworking/cni/pkg/types"
@@ -38,6 +38,7 @@ func keys(ids ...string) []map[string]string {
 // nothing. With one, under either key, it removes only c2. It sends exactly this list to
 // the registrar.
 func TestGC(t *testing.T) {
+	t.Parallel()
 	const key, oldKey = "cni.dev/valid-attachments", "cni.dev/attachments"
 	for _, tc := range []struct {
 		name   string
@@ -80,6 +81,7 @@ func TestGC(t *testing.T) {
 // attachment stays, though no list contains it, if the runtime's path still leads to its
 // namespace.
 func TestGCScope(t *testing.T) {
+	t.Parallel()
 	n := newNode(t, meshed())
 	gone, _ := n.mustAdd("c1", joins)
 	gone.Unmount(t)
@@ -102,6 +104,7 @@ func TestGCScope(t *testing.T) {
 
 // GC also removes the notes of pods that started unmeshed, once their namespaces are gone.
 func TestGCUnmeshedNotes(t *testing.T) {
+	t.Parallel()
 	n := newNodeWithout(t)
 	n.mustAdd("c1", plain)
 	gone, _ := n.mustAdd("c2", plain)
@@ -116,6 +119,7 @@ func TestGCUnmeshedNotes(t *testing.T) {
 // GC continues after an error and returns it at the end. If the registrar is unavailable it
 // leaves notes. A malformed list removes nothing.
 func TestGCErrors(t *testing.T) {
+	t.Parallel()
 	b := meshed()
 	b.GC = func(context.Context, *cniv1.GCRequest) (*cniv1.GCResponse, error) {
 		return nil, status.Error(codes.Unavailable, "not synced yet")
@@ -143,6 +147,7 @@ func TestGCErrors(t *testing.T) {
 // Through libcni: it deletes the attachments in its cache that are not in the list, and
 // then sends the list under both keys.
 func TestGCThroughLibcni(t *testing.T) {
+	t.Parallel()
 	n := newNode(t, meshed())
 	n.mustAdd("c1", joins)
 	_, _ = n.mustAdd("c2", joins)
@@ -191,11 +196,12 @@ func TestStatus(t *testing.T) {
 				t.Errorf("without reportStatus: exit code %d, standard output %q", code, stdout)
 			}
 			n.conf["reportStatus"] = true
-			start := time.Now()
-			stdout, code := n.run(anywhere("STATUS"), n.stdin(nil))
-			if took := time.Since(start); took > 2*time.Second {
-				t.Errorf("took %v", took)
-			}
+			var stdout string
+			var code int
+			repeatIfLate(tc.text, func() string {
+				stdout, code = n.run(anywhere("STATUS"), n.stdin(nil))
+				return stdout
+			})
 			n.wantNothing()
 			if tc.code == 0 {
 				if code != 0 || stdout != "" {
@@ -204,7 +210,11 @@ func TestStatus(t *testing.T) {
 				return
 			}
 			wantDocument(t, stdout, tc.code, tc.text)
-			err := n.runtime().GetStatusNetworkList(t.Context(), n.list())
+			var err error
+			repeatIfLate(tc.text, func() string {
+				err = n.runtime().GetStatusNetworkList(commandContext(t), n.list())
+				return fmt.Sprint(err)
+			})
 			if e, ok := errors.AsType[*types.Error](err); !ok || e.Code != tc.code {
 				t.Errorf("libcni: %v", err)
 			}
@@ -215,6 +225,7 @@ func TestStatus(t *testing.T) {
 // The error about a socket without access names the path, the kernel's error and the
 // remedy.
 func TestStatusPermission(t *testing.T) {
+	t.Parallel()
 	n := newNode(t, meshed())
 	cmd := exec.CommandContext(t.Context(), filepath.Join(n.path, "portolan"))
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}
@@ -229,6 +240,7 @@ func TestStatusPermission(t *testing.T) {
 
 // GC and STATUS exist since version 1.1.0, CHECK since 0.4.0.
 func TestCommandsByVersion(t *testing.T) {
+	t.Parallel()
 	n := newNode(t, meshed())
 	pod := newPod(t)
 	for _, tc := range []struct{ command, version string }{{"GC", "1.0.0"}, {"STATUS", "1.0.0"}, {"CHECK", "0.3.1"}} {

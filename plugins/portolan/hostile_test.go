@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"os"
 	"os/exec"
@@ -13,6 +14,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/containernetworking/cni/pkg/skel"
@@ -28,6 +30,7 @@ import (
 // If code prints or panics at any step of ADD, standard output is still exactly one
 // document, and the changes before a panic are undone.
 func TestStdoutPurity(t *testing.T) {
+	t.Parallel()
 	for _, point := range []string{"pinned", "decided", "proven", "print"} {
 		t.Run(point, func(t *testing.T) {
 			n := newNode(t, meshed())
@@ -67,6 +70,7 @@ func TestStdoutPurity(t *testing.T) {
 // Without a command the plugin prints its release and the supported versions of the
 // specification on standard error. An error document has the configuration's version.
 func TestDocuments(t *testing.T) {
+	t.Parallel()
 	n := newNode(t, meshed())
 	stdout, code := n.run(map[string]string{}, "")
 	if code != 0 || stdout != "" || !strings.Contains(n.stderr.String(), "CNI plugin portolan "+testRelease+":") ||
@@ -118,7 +122,7 @@ func TestScratchRoot(t *testing.T) {
 	mount(filepath.Dir(n.socket), filepath.Join(root, filepath.Dir(n.socket)), "", unix.MS_BIND)
 	mount(pod.Path, netns, "", unix.MS_BIND)
 	for _, command := range []string{"ADD", "CHECK", "DEL"} {
-		cmd := exec.CommandContext(t.Context(), "/portolan")
+		cmd := exec.CommandContext(commandContext(t), "/portolan")
 		cmd.SysProcAttr = &syscall.SysProcAttr{Chroot: root}
 		cmd.Dir = "/"
 		cmd.Env = []string{"PATH="}
@@ -126,10 +130,8 @@ func TestScratchRoot(t *testing.T) {
 			cmd.Env = append(cmd.Env, k+"="+v)
 		}
 		cmd.Stdin = strings.NewReader(n.addStdin(joins))
-		start := time.Now()
-		stdout, err := cmd.Output()
-		if err != nil || time.Since(start) > budget {
-			t.Fatalf("%s: %v after %v: %s", command, err, time.Since(start), stdout)
+		if stdout, err := cmd.Output(); err != nil {
+			t.Fatalf("%s: %v: %s", command, err, stdout)
 		}
 		if got := pod.HasTable(t, "inet portolan"); got != (command != "DEL") {
 			t.Errorf("after %s: captured %t", command, got)
@@ -139,6 +141,7 @@ func TestScratchRoot(t *testing.T) {
 
 // The runtime's path may be a process's entry in /proc; the pin outlives the process.
 func TestProcNetns(t *testing.T) {
+	t.Parallel()
 	n := newNode(t, meshed())
 	pause := exec.CommandContext(t.Context(), "sleep", "600")
 	pause.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET, Pdeathsig: syscall.SIGKILL}
@@ -191,6 +194,7 @@ func TestUserNamespace(t *testing.T) {
 
 // If nothing reads standard error, neither the commands nor the logger wait.
 func TestLogsNeverBlock(t *testing.T) {
+	t.Parallel()
 	read, write, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
@@ -207,33 +211,37 @@ func TestLogsNeverBlock(t *testing.T) {
 		t.Fatal(err)
 	}
 	n := newNodeWithout(t)
-	cmd := exec.CommandContext(t.Context(), filepath.Join(bin.dir, "portolan"))
+	cmd := exec.CommandContext(commandContext(t), filepath.Join(bin.dir, "portolan"))
 	for k, v := range env("ADD", "c1", newPod(t).Path) {
 		cmd.Env = append(cmd.Env, k+"="+v)
 	}
 	cmd.Stdin, cmd.Stderr = strings.NewReader(n.addStdin(plain)), write
-	start := time.Now()
-	stdout, err := cmd.Output()
-	if err != nil || !json.Valid(stdout) || time.Since(start) > budget {
-		t.Errorf("ADD: %v after %v: %s", err, time.Since(start), stdout)
+	// The pipe stays full, so a plugin that waits for it never exits.
+	if stdout, err := cmd.Output(); err != nil || !json.Valid(stdout) {
+		t.Errorf("ADD: %v: %s", err, stdout)
 	}
 
-	start = time.Now()
-	s := newSink(write)
-	for range 1 << 10 {
-		if _, err := s.Write(make([]byte, 1<<10)); err != nil {
-			t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		unread, blocked := io.Pipe()
+		defer unread.Close()
+		start := time.Now()
+		s := newSink(blocked)
+		for range 1 << 10 {
+			if _, err := s.Write(make([]byte, 1<<10)); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	s.close(logBudget)
-	_, _ = s.Write([]byte("after the end"))
-	if took := time.Since(start); took > 10*logBudget || s.dropped.Load() == 0 {
-		t.Errorf("1 MiB of logs took %v, %d lines dropped", took, s.dropped.Load())
-	}
+		s.close(logBudget)
+		_, _ = s.Write([]byte("after the end"))
+		if took := time.Since(start); took != logBudget || s.dropped.Load() == 0 {
+			t.Errorf("1 MiB of logs took %v on the fake clock, %d lines dropped", took, s.dropped.Load())
+		}
+	})
 }
 
 // The reader gets complete lines in order.
 func TestSink(t *testing.T) {
+	t.Parallel()
 	var got bytes.Buffer
 	s := newSink(&got)
 	log := slog.New(slog.NewTextHandler(s, nil))
@@ -248,6 +256,7 @@ func TestSink(t *testing.T) {
 // The plugin links no Kubernetes client, no Envoy type and nothing of the registrar, and
 // the released binary is static.
 func TestDependencies(t *testing.T) {
+	t.Parallel()
 	cmd := exec.CommandContext(t.Context(), "go", "list", "-deps", "-f", "{{.ImportPath}}", ".")
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	text, err := cmd.Output()
@@ -289,6 +298,7 @@ func (b brokenCapture) Start(string, capture.Config) error { return b.start() }
 // If the capture cannot be programmed, ADD fails with its code and unregisters the pod,
 // also after a panic.
 func TestCaptureFails(t *testing.T) {
+	t.Parallel()
 	for _, tc := range []struct {
 		name  string
 		start func() error

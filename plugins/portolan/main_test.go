@@ -55,10 +55,10 @@ func build() (string, error) {
 	released, failpoints := dir+"/released/", dir+"/failpoints/"
 	for _, args := range [][]string{
 		{"build", "-trimpath", "-tags=grpcnotrace", "-ldflags=-s -w -X main.release=" + testRelease, "-o", released, "."},
-		{"build", "-tags=failpoints,grpcnotrace", "-ldflags=-s -w", "-o", failpoints, "."},
-		{"build", "-o", released, "./testdata/primary"},
-		{"build", "-o", failpoints, "./testdata/primary"},
-		{"-C", "../../scripts/tools/cni", "build", "-o", released, reference + "main/bridge", reference + "ipam/host-local"},
+		{"build", "-trimpath", "-tags=failpoints,grpcnotrace", "-ldflags=-s -w", "-o", failpoints, "."},
+		{"build", "-trimpath", "-ldflags=-s -w", "-o", released, "./testdata/primary"},
+		{"build", "-trimpath", "-ldflags=-s -w", "-o", failpoints, "./testdata/primary"},
+		{"-C", "../../scripts/tools/cni", "build", "-trimpath", "-ldflags=-s -w", "-o", released, reference + "main/bridge", reference + "ipam/host-local"},
 	} {
 		cmd := exec.Command("go", args...)
 		cmd.Env = append(os.Environ(), "CGO_ENABLED=0")

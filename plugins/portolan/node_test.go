@@ -28,8 +28,9 @@ import (
 	"github.com/portolan-mesh/portolan/plugins/portolan/internal/pin"
 )
 
-// budget is the time limit of every command, with a reserve for a busy machine.
-const budget = 5*time.Second + time.Second
+// hangTimeout kills a command that blocks. Only a failing test reaches it; TestDeadlines
+// checks the time limits of the commands.
+const hangTimeout = 2 * time.Minute
 
 // The annotations of the pods in the tests.
 var (
@@ -79,6 +80,7 @@ func newNodeWithout(t *testing.T) *node {
 		"type": "portolan", "socket": n.socket, "spoolDir": n.spoolDir, "netnsDir": n.netnsDir,
 		"capabilities": map[string]bool{"io.kubernetes.cri.pod-annotations": true},
 	}
+	n.takeTime()
 	t.Cleanup(func() {
 		for _, f := range n.files(n.netnsDir) {
 			_ = unix.Unmount(filepath.Join(n.netnsDir, f), unix.MNT_DETACH)
@@ -137,11 +139,11 @@ func sandboxOf(id, netns string, annotations map[string]string) *libcni.RuntimeC
 }
 
 func (n *node) add(rt *libcni.RuntimeConf) (types.Result, error) {
-	return n.runtime().AddNetworkList(context.Background(), n.list(), rt)
+	return n.runtime().AddNetworkList(commandContext(n.t), n.list(), rt)
 }
 
 func (n *node) del(rt *libcni.RuntimeConf) error {
-	return n.runtime().DelNetworkList(context.Background(), n.list(), rt)
+	return n.runtime().DelNetworkList(commandContext(n.t), n.list(), rt)
 }
 
 // mustAdd adds a pod in a namespace of its own and returns both.
@@ -159,7 +161,7 @@ func (n *node) mustAdd(id string, annotations map[string]string) (*nettest.Names
 // the output and the exit code.
 func (n *node) run(env map[string]string, stdin string) (stdout string, code int) {
 	n.t.Helper()
-	cmd := exec.CommandContext(n.t.Context(), filepath.Join(n.path, "portolan"))
+	cmd := exec.CommandContext(commandContext(n.t), filepath.Join(n.path, "portolan"))
 	for k, v := range env {
 		cmd.Env = append(cmd.Env, k+"="+v)
 	}
@@ -274,8 +276,16 @@ func (n *node) note(dir, name string) *cniv1.Note {
 // longer on a busy machine.
 func (n *node) hurry() { n.conf["timeoutSeconds"] = 1 }
 
-// takeTime gives commands the default time again.
-func (n *node) takeTime() { delete(n.conf, "timeoutSeconds") }
+// takeTime gives commands the longest timeout, so that a slow machine does not fail them.
+func (n *node) takeTime() { n.conf["timeoutSeconds"] = 60 }
+
+// commandContext returns the context for one command, which expires after hangTimeout.
+func commandContext(tb testing.TB) context.Context {
+	tb.Helper()
+	ctx, cancel := context.WithTimeout(context.Background(), hangTimeout)
+	tb.Cleanup(cancel)
+	return ctx
+}
 
 // hang opens the registrar's socket and never answers.
 func (n *node) hang() {

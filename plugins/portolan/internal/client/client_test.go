@@ -51,6 +51,7 @@ func cniError(t *testing.T, err error) *types.Error {
 // its rest the details. Refused distinguishes a registrar that refused the request from an
 // unavailable one.
 func TestCodes(t *testing.T) {
+	t.Parallel()
 	for _, tc := range []struct {
 		name    string
 		err     error
@@ -90,6 +91,7 @@ func TestCodes(t *testing.T) {
 // An error about the socket names its path, the kernel's error and a remedy, each once,
 // also after a wait.
 func TestSocketErrors(t *testing.T) {
+	t.Parallel()
 	dead := filepath.Join(t.TempDir(), "dead.sock")
 	l, err := (&net.ListenConfig{}).Listen(t.Context(), "unix", dead)
 	if err != nil {
@@ -109,9 +111,17 @@ func TestSocketErrors(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			c := open(t, tc.socket)
-			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
-			err := second(c.Add(ctx, request(), tc.wait))
+			err := second(c.Add(ctx, request(), false))
+			if ctx.Err() != nil {
+				t.Error("an Add that must not wait returned at its deadline")
+			}
+			if tc.wait { // the first dial has failed by now, however slow the machine is
+				short, stop := context.WithTimeout(ctx, 200*time.Millisecond)
+				defer stop()
+				err = second(c.Add(short, request(), true))
+			}
 			got := cniError(t, err)
 			want := "registrar is away: nothing listens at " + tc.socket + ": check that `registrar run` (DaemonSet portolan-registrar) runs on this node and its socket folder exists"
 			if got.Code != types.ErrTryAgainLater || got.Msg != want || got.Details != tc.details {
@@ -134,10 +144,15 @@ func TestSocketErrors(t *testing.T) {
 // An Add that waits reaches a registrar that returns in time (a rolling update), and gets
 // code 11 if none does. One that does not wait fails at once.
 func TestAddWaits(t *testing.T) {
+	t.Parallel()
 	socket := filepath.Join(t.TempDir(), "cni.sock")
-	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-	defer cancel()
 	c := open(t, socket)
+	// After this call the first dial has failed, so the short timeout below cannot precede it.
+	if got := cniError(t, second(c.Add(t.Context(), request(), false))); got.Code != 11 {
+		t.Errorf("without waiting: %d %q", got.Code, got.Msg)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+	defer cancel()
 	if got := cniError(t, second(c.Add(ctx, request(), true))); got.Code != 11 || !strings.Contains(got.Msg, "nothing listens at "+socket) {
 		t.Errorf("no registrar in time: %d %q", got.Code, got.Msg)
 	}
@@ -157,6 +172,7 @@ func second[T any](_ T, err error) error { return err }
 // A registrar that accepts the call and never answers, or accepts the connection and never
 // sends anything, is code 11 after the timeout.
 func TestHung(t *testing.T) {
+	t.Parallel()
 	r := cnitest.Start(t, cnitest.Behaviour{Add: func(ctx context.Context, _ *cniv1.AddRequest, _ func(*cniv1.AddResponse) error) error {
 		<-ctx.Done()
 		return ctx.Err()
@@ -182,6 +198,7 @@ func TestHung(t *testing.T) {
 // Add returns the decision before the proof. Proven ends with the stream and returns its
 // error. An answer beyond a limit is refused.
 func TestAddThenProven(t *testing.T) {
+	t.Parallel()
 	meshed := &cniv1.AddResponse{Meshed: true, Reason: "asked", Capture: &cniv1.Capture{VipRanges: []string{"198.18.0.0/15"}}}
 	answer := func(ends error, responses ...*cniv1.AddResponse) *client.Client {
 		return open(t, cnitest.Start(t, cnitest.Behaviour{
@@ -222,6 +239,7 @@ func TestAddThenProven(t *testing.T) {
 
 // The other calls send their requests and wrap their errors.
 func TestCalls(t *testing.T) {
+	t.Parallel()
 	r := cnitest.Start(t, cnitest.Behaviour{})
 	c := open(t, r.Socket)
 	key := request().GetAttachment()

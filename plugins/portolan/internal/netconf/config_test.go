@@ -32,6 +32,7 @@ func stdin(more string) []byte {
 // Without the plugin's fields the defaults hold. The plugin's fields are parsed; those of
 // the runtime and of others are ignored.
 func TestParse(t *testing.T) {
+	t.Parallel()
 	for _, tc := range []struct {
 		name, more string
 		edit       func(*Config)
@@ -64,6 +65,7 @@ func TestParse(t *testing.T) {
 // A bad field of the plugin is CNI code 7 with key, value and remedy. The Config has its
 // default.
 func TestParseRefuses(t *testing.T) {
+	t.Parallel()
 	for _, tc := range []struct{ name, more, want string }{
 		{"socket number", `,"socket":5`, `conflist key socket=5 is not valid: write an absolute path of at most 107 bytes, default /run/portolan/cni/cni.sock`},
 		{"socket relative", `,"socket":"run/x"`, `conflist key socket="run/x" is not valid`},
@@ -105,6 +107,7 @@ func second[T any](_ T, err error) error { return err }
 
 // Annotations that the runtime does not pass are not the same as a pod without annotations.
 func TestParseAnnotations(t *testing.T) {
+	t.Parallel()
 	const key = `"io.kubernetes.cri.pod-annotations"`
 	for _, tc := range []struct {
 		name, more string
@@ -131,6 +134,7 @@ func TestParseAnnotations(t *testing.T) {
 // fields have no JSON names, and in that of the CNI conventions. A nameserver that other
 // hosts cannot reach is left out.
 func TestParseDNS(t *testing.T) {
+	t.Parallel()
 	for _, tc := range []struct {
 		name, more string
 		want       *cniv1.DNSConfig
@@ -160,6 +164,7 @@ func TestParseDNS(t *testing.T) {
 // The list is parsed under both keys. An absent or null list is not the same as an empty
 // one. With two lists both count.
 func TestParseAttachments(t *testing.T) {
+	t.Parallel()
 	const c1, c2 = `{"containerID":"c1","ifname":"eth0"}`, `{"containerID":"c2","ifname":"eth0"}`
 	key := func(id string) types.GCAttachment { return types.GCAttachment{ContainerID: id, IfName: "eth0"} }
 	for _, tc := range []struct {
@@ -187,6 +192,7 @@ func TestParseAttachments(t *testing.T) {
 // The plugin decides by the bypass list and the pod's annotations alone, and leaves all
 // other pods to the registrar.
 func TestDecide(t *testing.T) {
+	t.Parallel()
 	shop := Args{"K8S_POD_NAMESPACE": "shop"}
 	for _, tc := range []struct {
 		name        string
@@ -217,6 +223,7 @@ func TestDecide(t *testing.T) {
 
 // Pairs may have any order, and other pairs between them; only the K8S_* ones are kept.
 func TestParseArgs(t *testing.T) {
+	t.Parallel()
 	for _, tc := range []struct {
 		name, text string
 		want       Args

@@ -37,6 +37,7 @@ func asJSON(t *testing.T, text []byte) any {
 // index, socketPath, pciID and unknown fields. At another version than its own it is
 // converted.
 func TestPreviousGolden(t *testing.T) {
+	t.Parallel()
 	files, err := fs.Glob(testdata.CNI, "cni/result-*.json")
 	if err != nil || len(files) != 5 {
 		t.Fatalf("golden results: %v, %v, want one for each version", files, err)
@@ -78,6 +79,7 @@ func TestPreviousGolden(t *testing.T) {
 
 // A result without a version gets that of the configuration, as in the CNI library.
 func TestPreviousWithoutVersion(t *testing.T) {
+	t.Parallel()
 	prev, err := withPrevious(t, "1.0.0", `{"ips":[{"address":"10.0.0.2/24"}],"x":[1]}`)
 	if err != nil {
 		t.Fatal(err)
@@ -91,6 +93,7 @@ func TestPreviousWithoutVersion(t *testing.T) {
 // Without a result, without an address of the pod in it, or with one that cannot be parsed,
 // ADD is code 7 with a remedy.
 func TestPreviousRefuses(t *testing.T) {
+	t.Parallel()
 	for _, tc := range []struct{ name, result, want string }{
 		{"null", `null`, "no prevResult"},
 		{"empty", `{}`, "prevResult has no address"},
