@@ -6,12 +6,18 @@
 // the real xDS socket. What both expect is computed by separate code in
 // expected_test.go, which shares nothing with the projection.
 //
-// The simulation runs in a process of its own, in which a seed always gives the same
-// order of events and the same trace. For that the test is built again with edits to
-// Go's runtime (see repeat_test.go; they are a build overlay, nothing is installed) and
-// runs one goroutine at a time. TestSameSeed checks it.
+// By default the simulation runs in the test's process, with the race detector if it is
+// enabled: the regressions, and 100 fixed seeds (12 with -short). The scheduler chooses the
+// order of goroutines, so two runs of a seed can differ. A failed run prints the command
+// that replays its seed.
 //
-//	go test ./registrar/internal/simulation -run 'TestSimulation$/^seed' \
+// The build tag simulate adds TestReplay, in which a seed always gives the same order of
+// events and the same trace. It builds the test again with edits to Go's runtime (see
+// repeat_test.go; they are a build overlay, nothing is installed) and runs one goroutine
+// at a time. TestSameSeed checks that. The edits depend on the version of Go, so nothing
+// applies them without the tag.
+//
+//	go test -tags simulate ./registrar/internal/simulation -run 'TestReplay/^seed' \
 //	  -simulation.first 3093 -simulation.seeds 1 -simulation.steps 400
 //
 // prints the same every time. After a failure, read its log. With
@@ -19,8 +25,6 @@
 // diff shows where two versions of the product begin to differ. A seed is valid for one
 // version only: a change in the order of events changes everything that follows.
 //
-// With -simulation.free the simulation runs without those edits, many runs at once, and
-// with the race detector if it is enabled: every run of a seed then takes another order.
-// TestSimulationInAnyOrder does a few such runs. To reproduce what fails this way, run
-// more seeds without the flag.
+// If a seed fails by default and passes in TestReplay, the failure depends on the order of
+// goroutines. Run TestReplay with more seeds to find one that reproduces it.
 package simulation

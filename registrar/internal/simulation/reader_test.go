@@ -28,7 +28,6 @@ import (
 )
 
 const (
-	readerChanges = 10_000
 	// patience bounds the wait for an expected event; a passing test never reaches it.
 	patience = 60 * time.Second
 	// flagship is the index of the reader that identifies itself as an Envoy, so
@@ -621,12 +620,17 @@ func (w *writer) random(uid string) model.Endpoint {
 }
 
 // A client that shares no code with the server gets exactly the expected sets through
-// 10,000 random changes of the registry, over real gRPC on a real socket. At every
+// 10,000 random changes of the registry (1,000 with -short), over real gRPC on a real socket. At every
 // rest the sets of all its names are right, weights included, and no response ever
 // contains an endpoint that did not serve the port at that time, whatever the client
 // subscribes to, unsubscribes, rejects, withholds or resumes.
 func TestIndependentReader(t *testing.T) {
+	t.Parallel()
 	const seed = 1
+	changes := 10_000
+	if testing.Short() {
+		changes /= 10
+	}
 	l := newHistory()
 	p := startPipeline(t, setting{path: filepath.Join(t.TempDir(), "state.db"), unknownCap: 1000, names: &dnsNames{}, log: discardLog()})
 	defer p.close(t)
@@ -664,7 +668,7 @@ func TestIndependentReader(t *testing.T) {
 
 	w := &writer{t: t, r: rand.New(rand.NewPCG(seed, 50)), p: p, history: l, next: map[string]uint64{}}
 	rests := 0
-	for at := 0; at < readerChanges; {
+	for at := 0; at < changes; {
 		for range 1 + w.r.IntN(100) {
 			w.change()
 			at++
@@ -679,7 +683,7 @@ func TestIndependentReader(t *testing.T) {
 	for _, rd := range readers {
 		full += len(look(rd.od, resource.ClusterType).resources)
 	}
-	if rests < 100 || full < 50 || w.refused < 500 {
+	if rests < changes/100 || full < 50 || w.refused < changes/20 {
 		t.Errorf("%d rests, %d clusters held at the end, %d late changes refused: the test covers too little", rests, full, w.refused)
 	}
 }

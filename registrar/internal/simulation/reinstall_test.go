@@ -20,6 +20,7 @@ import (
 // services with present pods exist, and their clusters accept no identity of the
 // former trust domain.
 func TestReinstall(t *testing.T) {
+	t.Parallel()
 	const former = "mesh.corp"
 	http := port.Port{Number: 8080, Protocol: port.HTTP}
 	record := func(name, trustDomain string) model.Endpoint {

@@ -1,22 +1,16 @@
+//go:build simulate
+
 package simulation
 
 import (
-	"bufio"
 	"encoding/json"
 	"flag"
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
-)
-
-var (
-	simulationFree   = flag.Bool("simulation.free", false, "run in this process, in which a seed has many traces")
-	simulationTraces = flag.String("simulation.traces", "", "folder for the whole trace of each run")
-	simulationInside = flag.Bool("simulation.inside", false, "this is the process in which a seed has one trace")
 )
 
 // edit replaces text that is in a file of Go's own library exactly once.
@@ -106,7 +100,8 @@ func repeatable(t *testing.T) string {
 	must(t, err)
 	overlay, program := filepath.Join(dir, "overlay.json"), filepath.Join(dir, "simulation.test")
 	must(t, os.WriteFile(overlay, text, 0o600))
-	build := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-overlay", overlay, "-o", program, ".")
+	build := exec.CommandContext(t.Context(), "go", "test", "-c", "-trimpath", "-vet=off", "-overlay", overlay, "-o", program, ".")
+	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build: %v\n%s", err, out)
 	}
@@ -131,6 +126,26 @@ func settings() []string {
 		}
 	})
 	return out
+}
+
+// TestReplay runs TestSimulation with the edited runtime, where a seed always has the same
+// trace. It passes on -short, the simulation flags and the subtest pattern of -run.
+func TestReplay(t *testing.T) {
+	t.Parallel()
+	_, runs, some := strings.Cut(flag.Lookup("test.run").Value.String(), "/")
+	if some {
+		runs = "/" + runs
+	}
+	args := append(settings(), "-test.v", fmt.Sprint("-test.short=", testing.Short()))
+	out, err := runInside(t, repeatable(t), "^TestSimulation$"+runs, args...)
+	if err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	n := strings.Count(string(out), "--- PASS: TestSimulation/")
+	t.Logf("%d runs passed", n)
+	if n == 0 {
+		t.Error("no run has this name")
+	}
 }
 
 // Equal seeds give equal traces, whatever ran before in the same process; different
@@ -166,22 +181,6 @@ func TestSameSeed(t *testing.T) {
 			t.Errorf("seeds %d and %d have the same trace", seed, first)
 		}
 	}
-}
-
-// wholeTrace returns the writer for a run's whole trace.
-func wholeTrace(t *testing.T, seed uint64) io.Writer {
-	t.Helper()
-	if *simulationTraces == "" {
-		return io.Discard
-	}
-	f, err := os.Create(filepath.Join(*simulationTraces, fmt.Sprint("seed", seed)))
-	must(t, err)
-	out := bufio.NewWriter(f)
-	t.Cleanup(func() {
-		must(t, out.Flush())
-		must(t, f.Close())
-	})
-	return out
 }
 
 // firstDifference returns the number and the texts of the first line in which x and y

@@ -1,10 +1,13 @@
 package simulation
 
 import (
+	"bufio"
 	"flag"
 	"fmt"
+	"io"
+	"os"
+	"path/filepath"
 	"runtime"
-	"strings"
 	"testing"
 	"testing/synctest"
 )
@@ -13,11 +16,22 @@ var (
 	simulationSeeds = flag.Int("simulation.seeds", 100, "runs of the simulation")
 	simulationSteps = flag.Int("simulation.steps", 1000, "steps of each run")
 	simulationFirst = flag.Uint64("simulation.first", 1, "seed of the first run")
+
+	simulationTraces = flag.String("simulation.traces", "", "folder for the whole trace of each run")
+	simulationInside = flag.Bool("simulation.inside", false, "this is the process in which a seed has one trace")
 )
+
+// shortSeeds limits -simulation.seeds under -short.
+const shortSeeds = 12
 
 // run is one run of the simulation: steps with rests in between.
 func run(t *testing.T, seed uint64, steps int) {
 	t.Helper()
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Log(describeReplay(seed, steps))
+		}
+	})
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, seed)
 		for i := range steps {
@@ -32,6 +46,32 @@ func run(t *testing.T, seed uint64, steps int) {
 		w.rest()
 		w.crash()
 	})
+}
+
+// describeReplay returns the instructions for repeating a failed run.
+func describeReplay(seed uint64, steps int) string {
+	text := fmt.Sprintf("replay this seed with:\n\tgo test -tags simulate ./registrar/internal/simulation -run 'TestReplay/^seed'"+
+		" -simulation.first %d -simulation.seeds 1 -simulation.steps %d", seed, steps)
+	if !*simulationInside {
+		text += "\nThe replay fixes the order of goroutines, which this run left to the scheduler. If it passes, raise -simulation.seeds."
+	}
+	return text
+}
+
+// wholeTrace returns the writer for a run's whole trace.
+func wholeTrace(t *testing.T, seed uint64) io.Writer {
+	t.Helper()
+	if *simulationTraces == "" {
+		return io.Discard
+	}
+	f, err := os.Create(filepath.Join(*simulationTraces, fmt.Sprint("seed", seed)))
+	must(t, err)
+	out := bufio.NewWriter(f)
+	t.Cleanup(func() {
+		must(t, out.Flush())
+		must(t, f.Close())
+	})
+	return out
 }
 
 // regression is a run that failed once.
@@ -67,8 +107,9 @@ func regressions() []regression {
 // killed at any moment and restarts with its state file or without it. The disk hangs
 // and the signer fails.
 //
-// The seed decides everything, on a simulated clock, and a step begins when all
-// goroutines of the previous one are idle (doc.go describes how to repeat a run).
+// The seed decides the events, on a simulated clock, and a step begins when all
+// goroutines of the previous one are idle. Within a step the scheduler chooses their
+// order (doc.go describes how to repeat a run exactly).
 //
 // Checked after every step, for the resources of each Envoy: no endpoint that does not
 // serve the port, no request to another port or service, no listener without its
@@ -83,22 +124,10 @@ func regressions() []regression {
 // pod's guard, or because the server's identity does not match
 // (resource.TestWireStaleEndpoint tests that with real Envoys).
 func TestSimulation(t *testing.T) {
-	if !*simulationInside && !*simulationFree {
-		t.Parallel()
-		_, runs, some := strings.Cut(flag.Lookup("test.run").Value.String(), "/")
-		if some {
-			runs = "/" + runs
-		}
-		out, err := runInside(t, repeatable(t), "^TestSimulation$"+runs, append(settings(), "-test.v")...)
-		if err != nil {
-			t.Fatalf("%v\n%s", err, out)
-		}
-		n := strings.Count(string(out), "--- PASS: TestSimulation/")
-		t.Logf("%d runs passed", n)
-		if n == 0 {
-			t.Error("no run has this name")
-		}
-		return
+	t.Parallel()
+	seeds := *simulationSeeds
+	if testing.Short() {
+		seeds = min(seeds, shortSeeds)
 	}
 	for _, c := range regressions() {
 		t.Run(c.name, func(t *testing.T) {
@@ -106,7 +135,7 @@ func TestSimulation(t *testing.T) {
 			run(t, c.seed, c.steps)
 		})
 	}
-	for i := range *simulationSeeds {
+	for i := range seeds {
 		seed := *simulationFirst + uint64(i)
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
 			t.Parallel()
@@ -115,11 +144,16 @@ func TestSimulation(t *testing.T) {
 	}
 }
 
-// The same simulation with goroutines in the order that the scheduler chooses, and with
-// the race detector if it is enabled.
+// Shorter runs of the same simulation. TestReplay leaves them out, so they always run with
+// goroutines in the order that the scheduler chooses, and with the race detector if it is enabled.
 func TestSimulationInAnyOrder(t *testing.T) {
-	const seeds, steps = 12, 400
-	for seed := range uint64(seeds) {
+	t.Parallel()
+	const steps = 400
+	seeds := uint64(12)
+	if testing.Short() {
+		seeds = 2
+	}
+	for seed := range seeds {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
 			t.Parallel()
 			run(t, seed, steps)
