@@ -26,6 +26,7 @@ var compare = cmp.Options{cmpopts.EquateEmpty(), cmp.Comparer(func(a, b netip.Pr
 // Each set of annotations in the shared file gives these ports and this default port, or an
 // error with its own message, which names key, value, problem and remedy.
 func TestParseValues(t *testing.T) {
+	t.Parallel()
 	var cases []struct {
 		Name        string
 		Annotations map[string]string
@@ -60,6 +61,7 @@ func TestParseValues(t *testing.T) {
 // Exactly 64 ports are accepted and one more is refused, whether it is listed or added by
 // the default.
 func TestParsePortCount(t *testing.T) {
+	t.Parallel()
 	list := func(n int) string {
 		numbers := make([]string, n)
 		for i := range numbers {
@@ -83,6 +85,7 @@ func TestParsePortCount(t *testing.T) {
 
 // OptIn, Managed and Meshed for every combination of the annotations that opt in or out.
 func TestOptIn(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		name    string
 		in      map[string]string
@@ -119,6 +122,7 @@ func TestOptIn(t *testing.T) {
 // A pod that opts out starts whatever its other annotations contain; unknown keys are still
 // reported.
 func TestParseOut(t *testing.T) {
+	t.Parallel()
 	got, err := Parse(map[string]string{
 		KeyManaged: "false", KeyPorts: "garbage", KeyWeight: "-1", KeyAllow: "x", KeyStrict: "true", "endpoint.aether.io/prots": "1",
 	})
@@ -133,6 +137,7 @@ func TestParseOut(t *testing.T) {
 
 // All keys other than the ports at once.
 func TestParseAll(t *testing.T) {
+	t.Parallel()
 	got, err := Parse(map[string]string{
 		KeyManaged:                         "true",
 		KeyPort:                            "8080",
@@ -190,6 +195,7 @@ func TestParseAll(t *testing.T) {
 
 // The defaults of a pod without annotations.
 func TestParseDefaults(t *testing.T) {
+	t.Parallel()
 	got, err := Parse(nil)
 	if err != nil {
 		t.Fatal(err)
@@ -202,6 +208,7 @@ func TestParseDefaults(t *testing.T) {
 
 // A result shares no memory with the input or with another result.
 func TestParseOwnsResult(t *testing.T) {
+	t.Parallel()
 	in := map[string]string{KeyPorts: "8080,9090", KeyMetadataPrefix + "a": "1", KeyUpstreams: "x,y"}
 	one, err := Parse(in)
 	if err != nil {
@@ -217,6 +224,7 @@ func TestParseOwnsResult(t *testing.T) {
 // A label's value is parsed as strictly as the annotation's: a pod may opt in by a label of
 // the same name.
 func TestParseManaged(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		value string
 		want  Managed
@@ -232,6 +240,7 @@ func TestParseManaged(t *testing.T) {
 
 // A namespace's list of meshes is parsed as strictly as a pod's. "none" is a list without any.
 func TestParseExportTo(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		value string
 		want  []string

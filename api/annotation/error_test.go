@@ -32,6 +32,7 @@ func checkRefused(t *testing.T, in map[string]string, got Config, err error, wan
 
 // Bytes that are no text, which no YAML file can contain, are refused.
 func TestParseRefusesBytes(t *testing.T) {
+	t.Parallel()
 	in := map[string]string{KeyMetadataPrefix + "a": "\xff"}
 	got, err := Parse(in)
 	checkRefused(t, in, got, err, `metadata.endpoint.aether.io/a="\xff": value is not UTF-8; write it as text`)
@@ -39,6 +40,7 @@ func TestParseRefusesBytes(t *testing.T) {
 
 // Too many entries are refused: the records that carry them have limits.
 func TestParseCounts(t *testing.T) {
+	t.Parallel()
 	list := func(n int, format string) string {
 		elements := make([]string, n)
 		for i := range elements {
@@ -68,6 +70,7 @@ func TestParseCounts(t *testing.T) {
 // All bad values are reported, up to a bound, in a fixed order that does not depend on the
 // order of the map.
 func TestParseReportsAll(t *testing.T) {
+	t.Parallel()
 	in := map[string]string{
 		KeyAllow: "x", KeyWeight: "w", KeyPorts: "a,b,a,9090=h9", KeyPort: "p", KeyManaged: "m",
 		KeyMetadataPrefix + "B": "", KeyMetadataPrefix + "A": "", KeyService: "S", KeyExcludeRanges: "r", KeyUpstreams: "U",
@@ -110,6 +113,7 @@ func TestParseReportsAll(t *testing.T) {
 // Text from outside is cut at whole characters and cannot put a line break, a
 // control character or a reversal of direction into a message.
 func TestErrorText(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct{ value, want string }{
 		{"plain", `"plain"`},
 		{`a"b\c`, `"a\"b\\c"`},

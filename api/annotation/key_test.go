@@ -8,6 +8,7 @@ import (
 
 // A slip of one or two letters leads to the key that was meant, and any other key to none.
 func TestMeant(t *testing.T) {
+	t.Parallel()
 	for key, want := range map[string]string{
 		"endpoint.aether.io/prots":   annotation.KeyPorts,
 		"endpoint.aether.io/prot":    annotation.KeyPort,

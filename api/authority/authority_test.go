@@ -114,6 +114,7 @@ var badNames = []struct {
 
 // Parse accepts the names of the grammar and returns their parts.
 func TestParseGood(t *testing.T) {
+	t.Parallel()
 	for _, tt := range goodNames {
 		t.Run(tt.name, func(t *testing.T) {
 			got, err := Parse(tt.name, domain)
@@ -136,6 +137,7 @@ func TestParseGood(t *testing.T) {
 // Capitals and one trailing dot, before the port as HTTP clients send it, do
 // not change the name.
 func TestParseFolds(t *testing.T) {
+	t.Parallel()
 	want := Authority{Service: "payments", Namespace: "shop", Port: 9090}
 	for _, name := range []string{
 		"PAYMENTS.shop.aether.internal:9090",
@@ -155,6 +157,7 @@ func TestParseFolds(t *testing.T) {
 // The error of every refused name reports whether it is foreign, so that DNS
 // forwards it, or a malformed mesh name, so that DNS answers NXDOMAIN.
 func TestParseBad(t *testing.T) {
+	t.Parallel()
 	for _, tt := range badNames {
 		t.Run(tt.name, func(t *testing.T) {
 			got, err := Parse(tt.name, domain)
@@ -175,6 +178,7 @@ func TestParseBad(t *testing.T) {
 // Letters that are equal only after Unicode case folding do not match, and more
 // than one trailing dot is malformed.
 func TestParseBadFolds(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		name string
 		kind error
@@ -197,6 +201,7 @@ func TestParseBadFolds(t *testing.T) {
 
 // The error of a refused name has the name, cut to a bounded length, and the reason.
 func TestErrorMessage(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct{ name, want string }{
 		{"evil.com", `authority "evil.com": not under the mesh domain`},
 		{"a.b.c.aether.internal", `authority "a.b.c.aether.internal": not of the form service[.namespace].domain[:port]: more than two labels before the domain`},
@@ -215,6 +220,7 @@ func TestErrorMessage(t *testing.T) {
 
 // ValidateDomain accepts valid mesh domains and refuses others.
 func TestValidateDomain(t *testing.T) {
+	t.Parallel()
 	long := strings.Repeat("a", 62) + "." + strings.Repeat("b", MaxDomain-63)
 	for _, good := range []string{"aether.internal", "mesh", "a.b.c.example", "cluster-1.mesh", "1.mesh", "x1", long} {
 		if err := ValidateDomain(good); err != nil {
@@ -249,6 +255,7 @@ func TestValidateDomain(t *testing.T) {
 
 // ValidLabel accepts exactly the DNS labels in lower case.
 func TestValidLabel(t *testing.T) {
+	t.Parallel()
 	for _, good := range []string{"a", "0", "a-b", "a1", "1a", "xn--a", label63} {
 		if !ValidLabel(good) {
 			t.Errorf("ValidLabel(%q) = false", good)

@@ -8,6 +8,7 @@ import (
 // A pod's name has exactly three labels before the domain. Parse refuses it, so that a program
 // that knows only services does not take the pod for one.
 func TestParsePod(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		name, hostname string
 		of             Authority

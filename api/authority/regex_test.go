@@ -22,6 +22,7 @@ func fullMatch(tb testing.TB, expression, s string) bool {
 
 // The expression accepts and refuses the same names as the parser.
 func TestMeshRegex(t *testing.T) {
+	t.Parallel()
 	for _, tt := range goodNames {
 		if !fullMatch(t, MeshRegex(domain), tt.name) {
 			t.Errorf("%q must match", tt.name)
@@ -42,6 +43,7 @@ func TestMeshRegex(t *testing.T) {
 // PortRegex matches valid ports, for which the virtual host F:* answers 503,
 // and no others, for which it answers 404.
 func TestPortRegex(t *testing.T) {
+	t.Parallel()
 	for _, name := range []string{"payments.aether.internal:1", "payments.aether.internal:7777", "PAYMENTS.aether.internal:65535", "x:80", ":80"} {
 		if !fullMatch(t, PortRegex(), name) {
 			t.Errorf("%q must match", name)
@@ -60,6 +62,7 @@ func TestPortRegex(t *testing.T) {
 
 // Every port is matched by the expression exactly when the parser reads it.
 func TestPortRegexWholeRange(t *testing.T) {
+	t.Parallel()
 	re := regexp.MustCompile(`\A(?:` + PortRegex() + `)\z`)
 	for n := range 70_000 {
 		name := "a." + domain + ":" + itoa(n)
@@ -76,6 +79,7 @@ func itoa(n int) string { b, _ := json.Marshal(n); return string(b) }
 // for the default domain, a long one and the longest one. With its default limit
 // of 100 it does not, which shows that it checks the limit.
 func TestEnvoyLoadsRegexes(t *testing.T) {
+	t.Parallel()
 	domains := map[string]string{
 		"default": domain,
 		"60":      strings.Repeat("mesh-domain.", 4) + "example-net1",

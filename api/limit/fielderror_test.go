@@ -10,6 +10,7 @@ import (
 // Every check accepts a value exactly at its limit, and refuses one beyond it or
 // a malformed one with a *FieldError that has the field, the value and the limit.
 func TestChecks(t *testing.T) {
+	t.Parallel()
 	list := func(ports ...uint32) error { return List("ports", ports, 3, Port) }
 	for _, tt := range []struct {
 		name string
@@ -67,6 +68,7 @@ func TestChecks(t *testing.T) {
 // First runs its checks in order and none after the first error, so the first
 // bad field in the order of the .proto is reported.
 func TestFirst(t *testing.T) {
+	t.Parallel()
 	var ran []string
 	check := func(name string, err error) func() error {
 		return func() error {
@@ -91,6 +93,7 @@ func TestFirst(t *testing.T) {
 
 // Cut keeps as many whole characters as fit, and its result always passes Bytes.
 func TestCut(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		text string
 		most int

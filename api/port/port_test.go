@@ -10,6 +10,7 @@ import (
 
 // The mesh's own ports, which no pod can serve.
 func TestMesh(t *testing.T) {
+	t.Parallel()
 	var all []int
 	for n := range 1 << 16 {
 		if Mesh(uint16(n)) {
@@ -23,6 +24,7 @@ func TestMesh(t *testing.T) {
 
 // A port number has one spelling; every other one is refused with its own reason.
 func TestParseNumber(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		text string
 		want uint16
@@ -63,6 +65,7 @@ func TestParseNumber(t *testing.T) {
 // Every alias is parsed as one protocol with one canonical spelling and one wire class. Any
 // other text is Unknown and has no class.
 func TestParseProtocol(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		text  string
 		want  Protocol

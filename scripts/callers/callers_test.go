@@ -16,10 +16,12 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/portolan-mesh/portolan/scripts/answer"
+	"github.com/portolan-mesh/portolan/scripts/programtest"
 )
 
 // An argument is parsed to one target, or refused with the reason.
 func TestParseTarget(t *testing.T) {
+	t.Parallel()
 	tests := []struct {
 		arg     string
 		want    Target
@@ -60,6 +62,7 @@ func TestParseTarget(t *testing.T) {
 
 // A request is sent once, also when the server closes a kept connection instead of answering.
 func TestNothingIsRepeated(t *testing.T) {
+	t.Parallel()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -110,15 +113,12 @@ func TestNothingIsRepeated(t *testing.T) {
 
 // A target with a number of calls gets no more than these.
 func TestNumberOfCalls(t *testing.T) {
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_ = listener.Close() // every call is refused
+	t.Parallel()
+	address := programtest.FreeAddress(t, 15432).String() + ":15432" // every call is refused
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	calls, want := 0, 3
-	Run(ctx, []Target{{Protocol: "tcp", Address: listener.Addr().String(), Port: 1, Rate: 1000, Calls: want}}, func(answer.Call) {
+	Run(ctx, []Target{{Protocol: "tcp", Address: address, Port: 1, Rate: 1000, Calls: want}}, func(answer.Call) {
 		if calls++; calls > want {
 			cancel()
 		}
@@ -130,6 +130,7 @@ func TestNumberOfCalls(t *testing.T) {
 
 // Calls that are due at once wait for one of as many connections as may be open, and none is left out.
 func TestOpenCalls(t *testing.T) {
+	t.Parallel()
 	const open, calls = 3, 200
 	var connections atomic.Int32
 	full := make(chan struct{})
@@ -161,7 +162,9 @@ func TestOpenCalls(t *testing.T) {
 // Calls begin at their rate, also while earlier ones are open, and a refused connection is a
 // clean refusal.
 func TestRate(t *testing.T) {
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	t.Parallel()
+	// The address is dialed after it is closed, so no other socket may get it.
+	listener, err := net.Listen("tcp", programtest.FreeAddress(t, 15432).String()+":15432")
 	if err != nil {
 		t.Fatal(err)
 	}

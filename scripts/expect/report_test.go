@@ -10,6 +10,7 @@ import (
 
 // A report is an error if any call was unexpected, and void if too many began late.
 func TestReport(t *testing.T) {
+	t.Parallel()
 	good := answer.Call{
 		Kind: "http", Asked: 8080, Due: at(5), Begin: at(5), End: at(5.02),
 		Origin: answer.Origin{Pod: "old", Version: "1", Port: 8080}, Outcome: answer.Answered,

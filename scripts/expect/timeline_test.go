@@ -25,6 +25,7 @@ func rollout() Timeline {
 
 // A pod whose start is known may answer from then on, and not before.
 func TestCheckReachable(t *testing.T) {
+	t.Parallel()
 	timeline := rollout()
 	timeline.Spans[1].Reachable = at(7)
 	for end, want := range map[float64]Verdict{6.9: WrongLanding, 7.1: Good} {
@@ -37,6 +38,7 @@ func TestCheckReachable(t *testing.T) {
 
 // For every moment of a rollout, a call's verdict follows from the pods that served the port.
 func TestCheck(t *testing.T) {
+	t.Parallel()
 	from := func(pod, version string, port uint16) answer.Origin {
 		return answer.Origin{Pod: pod, Version: version, Port: port}
 	}

@@ -27,6 +27,7 @@ const text = `# Page
 
 // A script consists of the sh blocks of a page, or of one section with its subsections.
 func TestScript(t *testing.T) {
+	t.Parallel()
 	path := filepath.Join(t.TempDir(), "page.md")
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)

@@ -15,10 +15,12 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/scripts/answer"
+	"github.com/portolan-mesh/portolan/scripts/programtest"
 )
 
 // An argument of serve is parsed to one server, or refused with the reason.
 func TestParseListenSpec(t *testing.T) {
+	t.Parallel()
 	tests := []struct {
 		name    string
 		arg     string
@@ -60,7 +62,8 @@ func TestParseListenSpec(t *testing.T) {
 // Each client command reports which server of which pod answered it, over each
 // of the protocols that a port may have.
 func TestServersAndClients(t *testing.T) {
-	ports := freePorts(t, 3)
+	t.Parallel()
+	loopback, ports := freeAddress(t)
 	http, h2, tcp := loopback+":"+ports[0], loopback+":"+ports[1], loopback+":"+ports[2]
 	startServers(t, "http:"+ports[0]+",bind="+loopback, "h2:"+ports[1]+",bind="+loopback, "tcp:"+ports[2]+",bind="+loopback)
 
@@ -101,9 +104,10 @@ func TestServersAndClients(t *testing.T) {
 
 // Call reports for each kind of call which version of which server answered.
 func TestCall(t *testing.T) {
-	ports := freePorts(t, 2)
+	t.Parallel()
+	loopback, ports := freeAddress(t)
 	startServers(t, "-version=v2", "http:"+ports[0]+",bind="+loopback, "tcp:"+ports[1]+",bind="+loopback)
-	http, tcp := loopback+":"+ports[0]+"?rate=100", loopback+":"+ports[1]+"?rate=100"
+	http, tcp := loopback+":"+ports[0]+"?rate=100&calls=20", loopback+":"+ports[1]+"?rate=100&calls=20"
 	args := []string{"call", "-duration=3s", "http://" + http, "post://" + http, "grpc://" + http, "grpc://" + http + "&hold=150ms", "tcp://" + tcp, "tcp://" + tcp + "&hold=1h"}
 	var stdout, stderr bytes.Buffer
 	if code := run(t.Context(), args, &stdout, &stderr); code != 0 {
@@ -129,7 +133,8 @@ func TestCall(t *testing.T) {
 
 // A server with a delay refuses connections until the delay has passed.
 func TestServeDelay(t *testing.T) {
-	ports := freePorts(t, 2)
+	t.Parallel()
+	loopback, ports := freeAddress(t)
 	startServers(t, "http:"+ports[0]+",bind="+loopback, "http:"+ports[1]+",bind="+loopback+",delay=1h")
 	if conn, err := net.Dial("tcp", loopback+":"+ports[1]); err == nil {
 		_ = conn.Close()
@@ -139,6 +144,7 @@ func TestServeDelay(t *testing.T) {
 
 // With invalid arguments the program exits with 2 and prints what it expects.
 func TestUsage(t *testing.T) {
+	t.Parallel()
 	for _, args := range [][]string{{}, {"dance"}, {"serve"}, {"serve", "8080"}, {"get"}, {"grpc"}, {"call"}, {"call", "udp://x:1?rate=1"}, {"tcp"}, {"lookup"}, {"lookup", "-type", "Q", "x"}} {
 		var stdout, stderr bytes.Buffer
 		if code := run(t.Context(), args, &stdout, &stderr); code != 2 || stdout.Len() != 0 {
@@ -150,6 +156,7 @@ func TestUsage(t *testing.T) {
 // --help prints to standard output and exits with 0: for the program a list of all commands
 // with their arguments, for a command its flags.
 func TestHelp(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		args []string
 		want []string
@@ -175,25 +182,11 @@ func TestHelp(t *testing.T) {
 	}
 }
 
-// loopback is an address that no other package's tests listen on or call from: a port that was
-// free stays free.
-const loopback = "127.0.47.1"
-
-// freePorts returns n free ports of loopback.
-func freePorts(t *testing.T, n int) []string {
+// freeAddress returns a random loopback address and three ports that are free on it. The ports
+// are not ephemeral, so they stay free until the test listens on them.
+func freeAddress(t *testing.T) (loopback string, ports []string) {
 	t.Helper()
-	ports := make([]string, n)
-	for i := range ports {
-		listener, err := net.Listen("tcp", loopback+":0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer listener.Close()
-		if _, ports[i], err = net.SplitHostPort(listener.Addr().String()); err != nil {
-			t.Fatal(err)
-		}
-	}
-	return ports
+	return programtest.FreeAddress(t, 18080, 18081, 18082).String(), []string{"18080", "18081", "18082"}
 }
 
 // startServers runs serve with these arguments, and returns when every server without a delay

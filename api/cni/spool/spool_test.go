@@ -51,6 +51,7 @@ func mustWrite(t *testing.T, dir string, note *cniv1.Note) string {
 
 // Scan reads each note that the plugin of an earlier release wrote.
 func TestScanNotesOfReleases(t *testing.T) {
+	t.Parallel()
 	kinds := map[spool.Kind]int{}
 	folders, err := fs.Glob(testdata.Releases, "releases/*/run/*")
 	if err != nil {
@@ -85,6 +86,7 @@ func TestScanNotesOfReleases(t *testing.T) {
 // Scan returns every kind of note as it was written, oldest first. The folder has mode 0700
 // and the files 0600: they contain pod annotations.
 func TestWriteScan(t *testing.T) {
+	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "spool")
 	notes := []*cniv1.Note{
 		deleted("c2", 30),
@@ -129,6 +131,7 @@ func TestWriteScan(t *testing.T) {
 // Writing twice replaces the note, removing twice is no error, and neither leaves other
 // files behind: a repeated DEL must not grow the spool.
 func TestIdempotent(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	mustWrite(t, dir, deleted("c1", 1))
 	name := mustWrite(t, dir, deleted("c1", 2))
@@ -156,6 +159,7 @@ func TestIdempotent(t *testing.T) {
 // A key with a path in it, or one that would give the name of another file of the folder,
 // never becomes a file name.
 func TestNames(t *testing.T) {
+	t.Parallel()
 	for _, tc := range []struct {
 		name string
 		key  *cniv1.Attachment
@@ -202,6 +206,7 @@ func TestNames(t *testing.T) {
 // Foreign files are ignored and stay. An unreadable note is renamed once and named in the
 // error, and the readable notes are returned all the same.
 func TestScanSetsAside(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	mustWrite(t, dir, deleted("good", 1))
 	moved := mustWrite(t, dir, deleted("moved", 1))
@@ -266,6 +271,7 @@ func TestScanSetsAside(t *testing.T) {
 // A note with fields of a newer version is read: plugin and registrar are
 // updated one after the other.
 func TestScanNewerNote(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	text := `{"unixNanos":"5","deleted":{"attachment":{"containerId":"c1","ifname":"eth0","color":"red"},"network":"net"},"reason":"x"}`
 	if err := os.WriteFile(filepath.Join(dir, "c1-eth0.deleted.json"), []byte(text), 0o600); err != nil {
@@ -283,6 +289,7 @@ func TestScanNewerNote(t *testing.T) {
 // The temporary file of a killed writer is removed once it is old; one that is being
 // written is not touched.
 func TestScanSweepsTemporaryFiles(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	old, fresh := filepath.Join(dir, ".portolan-note-1"), filepath.Join(dir, ".portolan-note-2")
 	for _, path := range []string{old, fresh} {
@@ -308,6 +315,7 @@ func TestScanSweepsTemporaryFiles(t *testing.T) {
 // A reader that scans while notes are written and removed gets only complete notes: each is
 // renamed into place.
 func TestScanMeetsWholeNotes(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	stop := make(chan struct{})
 	var writers sync.WaitGroup
@@ -343,6 +351,7 @@ func TestScanMeetsWholeNotes(t *testing.T) {
 
 // A failed write returns an error with the note and the reason, and leaves nothing.
 func TestWriteFails(t *testing.T) {
+	t.Parallel()
 	file := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)

@@ -58,6 +58,7 @@ func pairs(n int) map[string]string {
 
 // Every message exactly at its limits is accepted, and the largest message fits MaxMessage.
 func TestValidateAcceptsLimits(t *testing.T) {
+	t.Parallel()
 	longest := &Attachment{ContainerId: strings.Repeat("c", 253), Ifname: strings.Repeat("e", 15)}
 	at := addRequest(func(r *AddRequest) {
 		r.Attachment = longest
@@ -108,6 +109,7 @@ func TestValidateAcceptsLimits(t *testing.T) {
 // A value beyond each limit, and each malformed one, is refused with an error that names
 // field, length and limit.
 func TestValidateRefuses(t *testing.T) {
+	t.Parallel()
 	edit := func(f func(*AddRequest)) message { return addRequest(f) }
 	capt := func(f func(*Capture)) message { return capture(f) }
 	for _, tc := range []struct {
@@ -204,6 +206,7 @@ func TestValidateRefuses(t *testing.T) {
 // A nil message is refused or harmless, and never a panic: a message from the wire may lack
 // any message field.
 func TestValidateNil(t *testing.T) {
+	t.Parallel()
 	for _, m := range []message{
 		(*Attachment)(nil), (*AddRequest)(nil), (*Capture)(nil), (*AddressPort)(nil), (*DelRequest)(nil),
 		(*CheckRequest)(nil), (*GCRequest)(nil), (*Note)(nil),

@@ -34,6 +34,7 @@ func full() *dnsv1.SyncRequest {
 // Every limit that dns.proto documents is checked, and the error has the field,
 // the value or length, and the limit.
 func TestSyncRequestValidate(t *testing.T) {
+	t.Parallel()
 	names := func(n int) (out []*dnsv1.Name) {
 		for i := range n {
 			out = append(out, &dnsv1.Name{Name: fmt.Sprintf("s%d.aether.internal", i), Vip4: "198.18.0.1"})
@@ -114,6 +115,7 @@ func TestSyncRequestValidate(t *testing.T) {
 
 // A whole table obeys the limits of its entries, its totals, and has each key once.
 func TestTableValidate(t *testing.T) {
+	t.Parallel()
 	for _, tc := range []struct {
 		name   string
 		change func(*dnsv1.Table)
@@ -139,6 +141,7 @@ func TestTableValidate(t *testing.T) {
 
 // What the server reports is bounded too: the client holds it in memory.
 func TestSyncResponseValidate(t *testing.T) {
+	t.Parallel()
 	for _, tc := range []struct {
 		name   string
 		change func(*dnsv1.SyncResponse)

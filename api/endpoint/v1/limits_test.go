@@ -50,6 +50,7 @@ func full() *ServiceEndpoint {
 // A record exactly at the limits of endpoint.proto is valid, and so is one of an
 // older writer without the newer fields.
 func TestValidateAccepts(t *testing.T) {
+	t.Parallel()
 	for name, x := range map[string]*ServiceEndpoint{
 		"at every limit": full(),
 		"older writer":   {Ip: "10.0.0.1", ClusterName: "payments.aether.internal", Port: 8080},
@@ -64,6 +65,7 @@ func TestValidateAccepts(t *testing.T) {
 // A value beyond each limit, and each malformed one, is refused with the field,
 // the value and the limit.
 func TestValidateRefuses(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		change func(*ServiceEndpoint)
 		want   string

@@ -56,6 +56,7 @@ var mesh = Mesh{Domain: "mesh-a.example", TrustDomain: "mesh-a.example", Ports: 
 
 // A configuration is read with the files that it names, and is valid.
 func TestConfig(t *testing.T) {
+	t.Parallel()
 	root := certificate(t, true)
 	c, err := Parse([]byte(owner))
 	if err != nil {
@@ -89,6 +90,7 @@ func TestConfig(t *testing.T) {
 
 // What is no configuration is refused with the path of the field.
 func TestParseRefuses(t *testing.T) {
+	t.Parallel()
 	for text, want := range map[string]string{
 		"peers: [{name: a, trustdomain: b}]":  `unknown field "peers[0].trustdomain"`,
 		"peers: [{session: {addresss: b}}]":   `unknown field "peers[0].session.addresss"`,
@@ -106,6 +108,7 @@ func TestParseRefuses(t *testing.T) {
 
 // A file that cannot be read is named with the field that names it.
 func TestResolveNamesTheField(t *testing.T) {
+	t.Parallel()
 	_, err := Config{Peers: []Peer{{Roots: "missing.pem"}}}.Resolve(os.ReadFile)
 	if want := "peers[0].roots: open missing.pem: no such file or directory; name a file beside the configuration, or write the text itself"; err == nil || err.Error() != want {
 		t.Errorf("got  %v\nwant %s", err, want)
@@ -114,6 +117,7 @@ func TestResolveNamesTheField(t *testing.T) {
 
 // Each field that cannot be used is refused with its path, its value and the remedy.
 func TestValidateRefuses(t *testing.T) {
+	t.Parallel()
 	root := certificate(t, true)
 	leaf := certificate(t, false)
 	for _, tt := range []struct {
@@ -218,6 +222,7 @@ func cleartext(exports ...Export) func(*Config, *Peer) {
 // HTTP ports share one port of the ingress, and each tcp port has its own, which several peers may
 // use for it.
 func TestCleartext(t *testing.T) {
+	t.Parallel()
 	c, err := Parse([]byte(`
 ingress: [gw.mesh-a.example:443]
 cleartextPort: 8080

@@ -55,6 +55,7 @@ func texts(problems []Problem) []string {
 // The pod in the Kubernetes API matters unless it stays out anyway. If it is not known, a pod that
 // asks for the mesh waits, as its account is not known, and any other starts.
 func TestWithoutWorkload(t *testing.T) {
+	t.Parallel()
 	unknown := errors.New("no such pod")
 	for _, tt := range []struct {
 		name    string
@@ -95,6 +96,7 @@ func TestWithoutWorkload(t *testing.T) {
 
 // Account, opt-in and ports come from the API object.
 func TestDecideInACluster(t *testing.T) {
+	t.Parallel()
 	joined := func(edit func(*model.Workload)) *model.Workload {
 		w := workload(nil)
 		edit(&w)
@@ -146,6 +148,7 @@ func TestDecideInACluster(t *testing.T) {
 
 // The runtime's resolv.conf is exact; if it does not report one, it follows from the pod's spec.
 func TestResolvConf(t *testing.T) {
+	t.Parallel()
 	w := workload(multiPort())
 	w.ResolvConf = model.ResolvConf{Servers: []netip.Addr{netip.MustParseAddr("10.7.0.53")}, Searches: []string{"corp.test"}}
 	for _, tc := range []struct {
@@ -176,6 +179,7 @@ func TestResolvConf(t *testing.T) {
 // An address that the chain's result lists again counts once: a record with it twice would be refused, and
 // the pod would get no requests.
 func TestAddressListedTwice(t *testing.T) {
+	t.Parallel()
 	req := request(multiPort())
 	req.Addresses = []string{"10.1.0.2/16", "fd00::2", "10.1.0.2", "::ffff:10.1.0.2"}
 	d, err := rules.Decide(req, nil, now)
@@ -187,6 +191,7 @@ func TestAddressListedTwice(t *testing.T) {
 // A ServiceAccount with a dot cannot name a service, and the error names the remedy; a pod that
 // follows it has its account as its identity.
 func TestAccountThatNamesNoService(t *testing.T) {
+	t.Parallel()
 	w := workload(map[string]string{annotation.KeyPorts: "8080"})
 	w.Account = "till.v2"
 	req := request(nil)
@@ -204,6 +209,7 @@ func TestAccountThatNamesNoService(t *testing.T) {
 
 // The problem of a running pod outside the mesh names the remedy.
 func TestRemedyOfUnmeshedPod(t *testing.T) {
+	t.Parallel()
 	const (
 		node    = "the pod uses the node's network and has no ports of its own to capture; take hostNetwork out of the pod, or the mesh's annotations"
 		service = "the pod is not in the mesh, for which it has the annotation endpoint.aether.io/service: "

@@ -13,6 +13,7 @@ import (
 // A running pod gets the ports of its present annotations, unless these are invalid or would
 // keep it out; what else was edited is a problem until the pod is recreated.
 func TestEdits(t *testing.T) {
+	t.Parallel()
 	w := workload(multiPort())
 	d, err := rules.Decide(request(multiPort()), &w, now)
 	if err != nil {
@@ -60,6 +61,7 @@ func TestEdits(t *testing.T) {
 
 // An edit of many subset keys leads to a bounded number of problems.
 func TestEditsAreBounded(t *testing.T) {
+	t.Parallel()
 	w := workload(multiPort())
 	d, err := rules.Decide(request(multiPort()), &w, now)
 	if err != nil {

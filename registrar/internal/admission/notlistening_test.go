@@ -10,6 +10,7 @@ import (
 
 // The text names the ports, the annotation that advertises them, and the remedy.
 func TestNotListening(t *testing.T) {
+	t.Parallel()
 	http, grpc := port.Port{Number: 8080, Protocol: port.HTTP}, port.Port{Number: 9090, Protocol: port.H2}
 	both := NotListening{Annotations: map[string]string{annotation.KeyPorts: "8080,9090=h2"}, Has: []port.Port{http, grpc}, Default: 8080, Ports: []uint16{9090}}
 	with := func(edit func(*NotListening)) NotListening {

@@ -10,6 +10,7 @@ import (
 // The cases are what Envoy 1.40 counted for applications that speak one protocol and are
 // called in both.
 func TestMismatch(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		name     string
 		declared port.Protocol
@@ -61,6 +62,7 @@ func FuzzParse(f *testing.F) {
 }
 
 func TestParse(t *testing.T) {
+	t.Parallel()
 	got, err := parse(strings.NewReader("cluster.app|a-eth0|80.upstream_cx_http1_total: 2\ncluster.app|a-eth0|80.upstream_cx_protocol_error: 1\n" +
 		"cluster.app|a-eth0|80.upstream_rq_503: 7\ncluster.app|b-eth0|80.upstream_rq_2xx: 3\nnonsense\n"))
 	if err != nil || len(got) != 2 || got["cluster.app|a-eth0|80"] != (counts{http1: 2, errors: 1}) || got["cluster.app|b-eth0|80"] != (counts{answered: 3}) {

@@ -18,6 +18,7 @@ func (a answer) RoundTrip(req *http.Request) (*http.Response, error) { return a(
 // twice the time of Retry-After. All other answers are returned at once, and a cancelled
 // request does not wait.
 func TestJitter(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		name, retryAfter string
 		status           int
@@ -81,6 +82,7 @@ func request(t *testing.T, ctx context.Context) *http.Request { //nolint:revive 
 
 // Paced does not change its argument.
 func TestPaced(t *testing.T) {
+	t.Parallel()
 	config := &rest.Config{Host: "https://apiserver"}
 	if got := Paced(config); got.QPS >= 0 || got.WrapTransport == nil || got.Host != config.Host {
 		t.Errorf("paced: %+v", got)

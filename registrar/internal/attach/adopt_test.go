@@ -53,6 +53,7 @@ func del(t *testing.T, m *Manager, id string) {
 // A sweep reads the notes once and may come to a pod later; one that was deleted since then,
 // by whatever sign, is not adopted.
 func TestDeletedBeforeAdoption(t *testing.T) {
+	t.Parallel()
 	tests := []struct {
 		name string
 		goes func(*testing.T, *world, *Manager)
@@ -88,6 +89,7 @@ func TestDeletedBeforeAdoption(t *testing.T) {
 // The same between the sweep's own checks: a deletion counts while an adoption waits for
 // another request of the same attachment.
 func TestDeletedWhileAdoptionWaits(t *testing.T) {
+	t.Parallel()
 	tests := []struct {
 		name string
 		goes func(*testing.T, *Manager)
@@ -125,6 +127,7 @@ func TestDeletedWhileAdoptionWaits(t *testing.T) {
 // its note nor by the runtime's list. The next ADD attaches it at once, and detached pods are
 // not remembered for ever.
 func TestAdoptionAfterDEL(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w, m := setup(t)
 		req := addRequest("c1", "payments-1", "10.1.0.2", multiPort())
@@ -158,6 +161,7 @@ func TestAdoptionAfterDEL(t *testing.T) {
 
 // A terminating pod is not adopted, also if a note of the plugin asks for it.
 func TestEndingPodIsNotAdopted(t *testing.T) {
+	t.Parallel()
 	for _, ending := range []model.Ending{model.Living, model.Terminating, model.Finished} {
 		for _, kind := range []spool.Kind{spool.Attached, spool.Unmeshed} {
 			t.Run(fmt.Sprintf("%s, %s", ending, kind), func(t *testing.T) {
@@ -185,6 +189,7 @@ func TestEndingPodIsNotAdopted(t *testing.T) {
 // An adopted pod is as old as its note: a DEL that was spooled before the adoption is
 // carried out after it, and a later pod keeps its address.
 func TestAdoptedIsAsOldAsItsNote(t *testing.T) {
+	t.Parallel()
 	w, m := setup(t)
 	mustAdd(t, m, addRequest("new", "web", "10.1.0.2", multiPort()))
 	leaveNote(t, m.cfg.NetnsDir, attachedNote("old", "10.1.0.2", time.Minute))
@@ -203,6 +208,7 @@ func TestAdoptedIsAsOldAsItsNote(t *testing.T) {
 
 // A pod that lost its address to a new one is not adopted.
 func TestEvictedIsNotAdopted(t *testing.T) {
+	t.Parallel()
 	_, m := setup(t)
 	mustAdd(t, m, addRequest("old", "web", "10.1.0.2", multiPort()))
 	leaveNote(t, m.cfg.NetnsDir, attachedNote("old", "10.1.0.2", time.Minute))
@@ -218,6 +224,7 @@ func TestEvictedIsNotAdopted(t *testing.T) {
 // plugin sends a DEL, as it does not know how far the registrar got, and then leaves a note: the
 // pod is adopted once Envoy is connected, and not after a later DEL.
 func TestUnmeshedAfterUndo(t *testing.T) {
+	t.Parallel()
 	del := func(t *testing.T, m *Manager) {
 		t.Helper()
 		if _, err := m.Del(t.Context(), key("c1")); err != nil {
@@ -271,6 +278,7 @@ func TestUnmeshedAfterUndo(t *testing.T) {
 // Neither a runtime nor a signer nor an Envoy that hangs delays a sweep for long, however many pods
 // wait for it, and the next sweep does what is left.
 func TestSweepIsBounded(t *testing.T) {
+	t.Parallel()
 	bounded := func(t *testing.T, m *Manager) {
 		t.Helper()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute) // fake time

@@ -14,6 +14,7 @@ import (
 // Once the plugin is out of the chain no DEL comes, so the mesh itself removes captures and
 // pins: of attached pods, and of those whose ADD was lost.
 func TestDismantle(t *testing.T) {
+	t.Parallel()
 	w, m := setup(t)
 	mustAdd(t, m, addRequest("c1", "a", "10.1.0.2", multiPort()))
 	leaveNote(t, m.cfg.NetnsDir, &cniv1.Note{UnixNanos: time.Now().UnixNano(), What: &cniv1.Note_Attached{Attached: addRequest("c2", "b", "10.1.0.3", multiPort())}})

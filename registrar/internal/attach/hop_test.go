@@ -41,6 +41,7 @@ func expectRecord(t *testing.T, w *world, when, want string) {
 // A port that is to be dialled on loopback is published as HEALTHY once Envoy does so, and not
 // before. One that is dialled at the pod's address again stays HEALTHY.
 func TestHopIsProven(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w, _, m := serving(t, 8080)
 		run(t, m)
@@ -75,6 +76,7 @@ func TestHopIsProven(t *testing.T) {
 // While the mesh gets a port that is to be dialled on loopback, the change of another pod does not
 // have it proven: what Envoy has acknowledged is still the former address.
 func TestHopIsProvenAfterTheMeshHasIt(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w, _, m := serving(t, 8080)
 		run(t, m)
@@ -90,6 +92,7 @@ func TestHopIsProvenAfterTheMeshHasIt(t *testing.T) {
 // Where applications are dialled is stored, also that something has listened at the pod's
 // address: the next registrar must not bypass a guard that is restarting.
 func TestHopsAreStored(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w, o, m := serving(t)
 		ctx, stop := context.WithCancel(t.Context())
@@ -117,6 +120,7 @@ func TestHopsAreStored(t *testing.T) {
 // A pod that an older version stored is served as before: what its first poll shows on
 // loopback is dialled there before Envoy is answered, and called without a proof.
 func TestHopsOfOlderVersion(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w, m := setup(t)
 		mustAdd(t, m, addRequest("c1", "payments-1", "10.1.0.2", multiPort()))
@@ -152,6 +156,7 @@ func TestHopsOfOlderVersion(t *testing.T) {
 // A watch of the listen table gets how long the pod has been Ready, since it last became so; a
 // terminating pod is not. Standalone every pod always is.
 func TestReadyFor(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w, o, m := serving(t, 8080)
 		wl := workload(multiPort())

@@ -27,6 +27,7 @@ import (
 // An ADD ensures the certificate first, then adds listeners and DNS, awaits the three proofs, and
 // publishes the endpoint: as UNHEALTHY, until its ports listen.
 func TestAddProvesBeforeItPublishesHealthy(t *testing.T) {
+	t.Parallel()
 	w, m := setup(t)
 	decided := -1
 	err := m.Add(t.Context(), addRequest("c1", "payments-1", "10.1.0.2", multiPort()), func(d admission.Decision) error {
@@ -58,6 +59,7 @@ func TestAddProvesBeforeItPublishesHealthy(t *testing.T) {
 
 // A port that listens is not published as HEALTHY while 15008 does not listen.
 func TestNoHealthyPortWithoutInbound(t *testing.T) {
+	t.Parallel()
 	w, m := setup(t)
 	mustAdd(t, m, addRequest("c1", "payments-1", "10.1.0.2", multiPort()))
 	w.watchers[key("c1")](PortState{OutboundHTTP: true, OutboundTCP: true, Listening: []uint16{8080, 9090}})
@@ -69,6 +71,7 @@ func TestNoHealthyPortWithoutInbound(t *testing.T) {
 // Each missing proof fails the ADD with a kind that means "try again", names what
 // is missing, and leaves nothing behind.
 func TestAddFailsAndUndoes(t *testing.T) {
+	t.Parallel()
 	tests := []struct {
 		name string
 		set  func(*world)
@@ -106,6 +109,7 @@ func TestAddFailsAndUndoes(t *testing.T) {
 
 // An Envoy that ends during an ADD fails it only if none comes in time.
 func TestAddWaitsForNextEnvoy(t *testing.T) {
+	t.Parallel()
 	w, m := setup(t)
 	w.envoyEnds = true
 	w.onReady = func() {
@@ -124,6 +128,7 @@ func TestAddWaitsForNextEnvoy(t *testing.T) {
 
 // The log says if the start of a pod waited for the disk.
 func TestSlowDisk(t *testing.T) {
+	t.Parallel()
 	_, m := setup(t)
 	var log bytes.Buffer
 	m.log = slog.New(slog.NewTextHandler(&log, nil))
@@ -142,6 +147,7 @@ func TestSlowDisk(t *testing.T) {
 
 // Without a feature of the kernel no pod joins, until its module is loaded.
 func TestKernelModuleIsLoadedLater(t *testing.T) {
+	t.Parallel()
 	_, m := setup(t)
 	lacks := errors.New("kernel lacks nft redirect: load or build its module")
 	m.cfg.Probe = func() error { return lacks }
@@ -161,6 +167,7 @@ func TestKernelModuleIsLoadedLater(t *testing.T) {
 // Bad annotations refuse the pod with a text that names the key, and a pod that stays out is
 // not registered anywhere.
 func TestAddDecisions(t *testing.T) {
+	t.Parallel()
 	tests := []struct {
 		name   string
 		mutate func(*cniv1.AddRequest)
@@ -206,6 +213,7 @@ func TestAddDecisions(t *testing.T) {
 
 // A late DEL of an old sandbox of the same pod touches only the old one.
 func TestStaleDelLeavesTheNewSandbox(t *testing.T) {
+	t.Parallel()
 	w, m := setup(t)
 	mustAdd(t, m, addRequest("c1", "web-0", "10.1.0.2", multiPort()))
 	mustAdd(t, m, addRequest("c2", "web-0", "10.1.0.3", multiPort()))
@@ -223,6 +231,7 @@ func TestStaleDelLeavesTheNewSandbox(t *testing.T) {
 // DEL of an unknown attachment succeeds, five times, and unregisters nothing. DEL withdraws the
 // endpoint before it removes the listeners.
 func TestDel(t *testing.T) {
+	t.Parallel()
 	w, m := setup(t)
 	for range 5 {
 		if uncaptured, err := m.Del(t.Context(), key("never")); err != nil || uncaptured {
@@ -249,6 +258,7 @@ func TestDel(t *testing.T) {
 // The interfaces of a pod have one network namespace: its capture stays until the last interface is
 // deleted. Each DEL refuses and resets the callers of its own interface.
 func TestDelOfOneInterface(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w, m := setup(t)
 		mustAdd(t, m, addRequest("c1", "web-0", "10.1.0.2", multiPort()))
@@ -280,6 +290,7 @@ func TestDelOfOneInterface(t *testing.T) {
 // Right after a start no Envoy is connected yet. A DEL of a pod that has callers waits for
 // it, as only Envoy can close their connections cleanly.
 func TestDelWaitsForEnvoy(t *testing.T) {
+	t.Parallel()
 	w, m := setup(t)
 	mustAdd(t, m, addRequest("c1", "web-0", "10.1.0.2", multiPort()))
 	w.missing, w.connected = "no Envoy is connected", 1
@@ -302,6 +313,7 @@ func TestDelWaitsForEnvoy(t *testing.T) {
 // A registrar that ends while a pod still has callers leaves the attachment unchanged for the
 // next one.
 func TestDelIsLeftToNextRegistrar(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w, m := setup(t)
 		mustAdd(t, m, addRequest("c1", "web-0", "10.1.0.2", multiPort()))
@@ -332,6 +344,7 @@ func TestDelIsLeftToNextRegistrar(t *testing.T) {
 // Requests in flight finish before the pod's listeners and connections are removed, unless they
 // take longer than DEL may wait.
 func TestDelWaitsForRequestsInFlight(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w, m := setup(t)
 		m.cfg.DB.MaxBatchDelay = 0 // nothing else waits by the clock
@@ -364,6 +377,7 @@ func TestDelWaitsForRequestsInFlight(t *testing.T) {
 
 // A capture that cannot be removed is left to the plugin, and the pod is detached all the same.
 func TestDelLeavesCapture(t *testing.T) {
+	t.Parallel()
 	w, m := setup(t)
 	mustAdd(t, m, addRequest("c1", "web-0", "10.1.0.2", multiPort()))
 	w.removeErr = errors.New("no nftables")
@@ -377,6 +391,7 @@ func TestDelLeavesCapture(t *testing.T) {
 
 // A pod of a bypassed namespace stays out whatever it asks for, and is not looked up anywhere.
 func TestBypass(t *testing.T) {
+	t.Parallel()
 	w, m := setup(t)
 	m.cfg.Bypass = []string{"shop", "default"}
 	var got admission.Decision
@@ -394,6 +409,7 @@ func TestBypass(t *testing.T) {
 // A pod's capture is made with the TCP ports of the decision; those that changed until
 // its proof are set again, and only those.
 func TestTCPPortsChangeDuringAdd(t *testing.T) {
+	t.Parallel()
 	for _, changes := range []bool{false, true} {
 		w, m := setup(t)
 		want := []model.TCPPort{{AddrPort: netip.MustParseAddrPort("198.18.0.9:5432")}, {AddrPort: netip.MustParseAddrPort("198.18.0.9:6379"), Closed: true}}
@@ -417,6 +433,7 @@ func TestTCPPortsChangeDuringAdd(t *testing.T) {
 // A port that opens right after a repair closed it, before the closing itself was set, is
 // opened in the pod.
 func TestTCPPortsAfterRepair(t *testing.T) {
+	t.Parallel()
 	w, m := setup(t)
 	mustAdd(t, m, addRequest("c1", "web-0", "10.1.0.2", multiPort()))
 	set := func(closed bool) []model.TCPPort {
@@ -439,6 +456,7 @@ func TestTCPPortsAfterRepair(t *testing.T) {
 
 // An address that is used again has one owner: the newer attachment.
 func TestAddressReuse(t *testing.T) {
+	t.Parallel()
 	w, m := setup(t)
 	mustAdd(t, m, addRequest("old", "job-1", "10.1.0.2", multiPort()))
 	mustAdd(t, m, addRequest("new", "web-0", "10.1.0.2", multiPort()))
@@ -449,6 +467,7 @@ func TestAddressReuse(t *testing.T) {
 
 // Pods may have the same addresses of link scope.
 func TestAddressOfLinkScope(t *testing.T) {
+	t.Parallel()
 	w, m := setup(t)
 	for id, ip := range map[string]string{"c1": "10.1.0.2", "c2": "10.1.0.3"} {
 		req := addRequest(id, "web-"+id, ip, multiPort())
@@ -462,6 +481,7 @@ func TestAddressOfLinkScope(t *testing.T) {
 
 // The newer attachment is also the owner if the clock was set back, over a restart, since the older one.
 func TestAddressReuseAfterClockWentBack(t *testing.T) {
+	t.Parallel()
 	w, m := setup(t)
 	m.cfg.Now = func() time.Time { return time.Now().Add(time.Hour) }
 	mustAdd(t, m, addRequest("old", "job-1", "10.1.0.2", multiPort()))
@@ -478,6 +498,7 @@ func TestAddressReuseAfterClockWentBack(t *testing.T) {
 // An ADD that loses its address to a later one while it runs leaves no watch, which would keep the
 // network namespace.
 func TestEvictedBeforeTheWatch(t *testing.T) {
+	t.Parallel()
 	w, m := setup(t)
 	w.dnsErr = errors.New("removed meanwhile")
 	w.onWatch = func() {
@@ -493,6 +514,7 @@ func TestEvictedBeforeTheWatch(t *testing.T) {
 
 // A late listen-table state of a detached pod publishes nothing.
 func TestLateStateAfterDel(t *testing.T) {
+	t.Parallel()
 	w, m := setup(t)
 	mustAdd(t, m, addRequest("c1", "web-0", "10.1.0.2", multiPort()))
 	late := w.watchers[key("c1")]
@@ -507,6 +529,7 @@ func TestLateStateAfterDel(t *testing.T) {
 
 // GC removes attachments by the runtime's list and by their network namespace.
 func TestGC(t *testing.T) {
+	t.Parallel()
 	tests := []struct {
 		name  string
 		valid []model.AttachmentKey
@@ -542,6 +565,7 @@ func TestGC(t *testing.T) {
 
 // An orphan is removed after three passes; too many orphans at once are not removed.
 func TestOrphans(t *testing.T) {
+	t.Parallel()
 	w, m := setup(t)
 	for i := range 10 {
 		mustAdd(t, m, addRequest(fmt.Sprintf("c%d", i), "web", fmt.Sprintf("10.1.0.%d", i+2), multiPort()))
@@ -573,6 +597,7 @@ func TestOrphans(t *testing.T) {
 // Pods that are gone are removed together: with open connections each takes a moment, and a node can
 // have many of them.
 func TestGoneAreRemovedTogether(t *testing.T) {
+	t.Parallel()
 	const pods, gone = 40, 12
 	for name, remove := range map[string]func(*testing.T, *world, *Manager){
 		"orphans": func(t *testing.T, _ *world, m *Manager) {
@@ -619,6 +644,7 @@ func TestGoneAreRemovedTogether(t *testing.T) {
 // A network namespace that is missing for some passes, and back in between, is no orphan: only
 // passes in a row count.
 func TestOrphanReturns(t *testing.T) {
+	t.Parallel()
 	w, m := setup(t)
 	mustAdd(t, m, addRequest("c1", "web", "10.1.0.2", multiPort()))
 	for pass := range 3 * orphanPasses {
@@ -632,6 +658,7 @@ func TestOrphanReturns(t *testing.T) {
 
 // Every sweep verifies the captures of running pods, and of no others.
 func TestSweepVerifiesCaptures(t *testing.T) {
+	t.Parallel()
 	db := emptyDB(t)
 	w, m := restoredWithoutC2(t, db)
 	for range 2 {
@@ -645,6 +672,7 @@ func TestSweepVerifiesCaptures(t *testing.T) {
 // On a drained node many orphans are removed at once if their pods have ended in the Kubernetes
 // API as well, and only those.
 func TestOrphansOfEndedPods(t *testing.T) {
+	t.Parallel()
 	w, o, m := orchestrated(t)
 	for i := range 10 {
 		req := addRequest(fmt.Sprintf("c%d", i), fmt.Sprintf("web-%d", i), fmt.Sprintf("10.1.0.%d", i+2), multiPort())
@@ -671,6 +699,7 @@ func TestOrphansOfEndedPods(t *testing.T) {
 // A restart loads what was attached, registers it again, and keeps what the registry has
 // until the listen table is read.
 func TestRestart(t *testing.T) {
+	t.Parallel()
 	path := filepath.Join(t.TempDir(), "state.db")
 	db, err := bolt.Open(path, 0o600, nil)
 	if err != nil {
@@ -692,6 +721,7 @@ func TestRestart(t *testing.T) {
 
 // A stored record that cannot be read is set aside under its key; the others load.
 func TestUnreadableRecord(t *testing.T) {
+	t.Parallel()
 	w, m := setup(t)
 	mustAdd(t, m, addRequest("c1", "web-0", "10.1.0.2", multiPort()))
 	db := m.cfg.DB
@@ -716,6 +746,7 @@ func TestUnreadableRecord(t *testing.T) {
 
 // ADD twice without DEL changes nothing that is there.
 func TestAddTwice(t *testing.T) {
+	t.Parallel()
 	w, m := setup(t)
 	mustAdd(t, m, addRequest("c1", "web-0", "10.1.0.2", multiPort()))
 	since := m.Pods()[0].Since
@@ -728,6 +759,7 @@ func TestAddTwice(t *testing.T) {
 // A second ADD of the same attachment that fails, or that serves nothing any more,
 // leaves no record of the first one.
 func TestSecondAddTakesOverTheRecord(t *testing.T) {
+	t.Parallel()
 	w, m := setup(t)
 	mustAdd(t, m, addRequest("c1", "a", "10.1.0.2", multiPort()))
 	w.signErr = errors.New("the signer is unavailable")
@@ -750,6 +782,7 @@ func TestSecondAddTakesOverTheRecord(t *testing.T) {
 // Of two ADDs with one address that wait at the same time the later one owns it,
 // whichever continues first.
 func TestLaterAddOwnsTheAddress(t *testing.T) {
+	t.Parallel()
 	_, m := setup(t)
 	came := time.Now() // c1, which then waited
 	mustAdd(t, m, addRequest("c2", "b", "10.1.0.2", multiPort()))

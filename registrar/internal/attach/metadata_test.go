@@ -12,6 +12,7 @@ import (
 // The record of a pod has its hostname and the meshes that may call it beside its subset keys, unless
 // these are as many as a record can have.
 func TestMetadataOf(t *testing.T) {
+	t.Parallel()
 	full := map[string]string{}
 	for i := range endpointv1.MaxMetadata {
 		full[fmt.Sprint("key-", i)] = "v"

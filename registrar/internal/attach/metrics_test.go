@@ -13,6 +13,7 @@ import (
 // Every ADD is counted by its outcome, an unknown annotation key is counted, and no metric has a
 // label per pod.
 func TestMetrics(t *testing.T) {
+	t.Parallel()
 	w, m := setup(t)
 	m, counted := metered(t, m)
 	typo := multiPort()

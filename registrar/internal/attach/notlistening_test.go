@@ -49,6 +49,7 @@ func (o *fakeOrchestrator) newReports(d time.Duration) []string {
 // The owner of a Ready pod gets one event for a port that is not listening for a minute. The
 // status shows it until the port listens; a port that is closed again is reported again.
 func TestNotListening(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w, o, m := serving(t, 8080)
 		run(t, m)
@@ -78,6 +79,7 @@ func TestNotListening(t *testing.T) {
 // owner gets an event as soon as the last pod that did is gone, not after a minute. If other
 // pods still serve it, or none ever did, the event comes after the minute.
 func TestNotListeningOfRollout(t *testing.T) {
+	t.Parallel()
 	const lost = notListening9090 + "; no other pod serves it any more, so requests fail: with a readiness probe for each port a rollout waits"
 	for _, tt := range []struct {
 		name   string
@@ -125,6 +127,7 @@ func TestNotListeningOfRollout(t *testing.T) {
 // The minute begins when the pod is Ready, whenever it was attached, and again each time
 // that it becomes Ready. A terminating pod is not reported.
 func TestNotListeningOfPodNotReady(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		_, o, m := serving(t, 8080)
 		run(t, m)
@@ -157,6 +160,7 @@ func TestNotListeningOfPodNotReady(t *testing.T) {
 // The minute of a new port of a running pod begins when it is advertised. One event names all
 // ports that are not listening then; a port that is no longer advertised is not reported.
 func TestNotListeningThatCame(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w, o, m := serving(t, 8080)
 		run(t, m)
@@ -189,6 +193,7 @@ func TestNotListeningThatCame(t *testing.T) {
 // One event names all ports that are not listening, also those that one fault closes one after
 // the other. If some recover there is no event, and the status names the others.
 func TestNotListenings(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w, o, m := serving(t)
 		run(t, m)
@@ -218,6 +223,7 @@ func TestNotListenings(t *testing.T) {
 
 // The text says where the application listens instead, and which annotation advertises the port.
 func TestNotListeningText(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		name        string
 		annotations map[string]string
@@ -269,6 +275,7 @@ func TestNotListeningText(t *testing.T) {
 // the ports that it has, and the annotation again once the edit is reverted. An edit of another
 // annotation does not change the text.
 func TestNotListeningOfFormerAnnotation(t *testing.T) {
+	t.Parallel()
 	const kept = `default/payments-1 NotListening: the pod has the ports "8080,9090=h2", not those of its present annotations: ` +
 		`nothing listens on port 9090 where the mesh delivers, so no request is sent there; ` +
 		`listen on the pod's address, 0.0.0.0 or ::, or name in endpoint.aether.io/ports only ports that the pod serves, or "none"`
@@ -303,6 +310,7 @@ func TestNotListeningOfFormerAnnotation(t *testing.T) {
 // If a pod's sandbox was recreated and the former one is not detached yet, the pod serves what
 // the new one serves. A listen table that was not read leads to no report.
 func TestNotListeningOfFormerSandbox(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w, o, m := serving(t)
 		mustAdd(t, m, addRequest("c2", "payments-1", "10.1.0.3", multiPort()))
@@ -330,6 +338,7 @@ func TestNotListeningOfFormerSandbox(t *testing.T) {
 
 // Standalone a pod has no owner to report to, and it is not known when it should listen.
 func TestNotListeningStandalone(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w, m := setup(t)
 		mustAdd(t, m, addRequest("c1", "payments-1", "10.1.0.2", multiPort()))

@@ -39,6 +39,7 @@ func but(annotations map[string]string, edits map[string]string) map[string]stri
 // recreated, with the new value and the one that the pod keeps. The status shows it until the
 // edit is reverted.
 func TestPendingAnnotation(t *testing.T) {
+	t.Parallel()
 	const metadata = annotation.KeyMetadataPrefix
 	ports := map[string]string{annotation.KeyPorts: "8080"}
 	for _, tt := range []struct {
@@ -108,6 +109,7 @@ func TestPendingAnnotation(t *testing.T) {
 
 // If a pod lost the annotation without which it cannot be recreated the event says so.
 func TestPendingAnnotationThatWouldFail(t *testing.T) {
+	t.Parallel()
 	_, o, m := orchestrated(t)
 	wl := workload(everything())
 	wl.Account = "till.v2"
@@ -122,6 +124,7 @@ func TestPendingAnnotationThatWouldFail(t *testing.T) {
 // Nothing is pending because the registrar starts again, even with other ranges of service
 // addresses, or adopted the pod while it ran. What is pending is known after a restart too.
 func TestNothingPending(t *testing.T) {
+	t.Parallel()
 	for name, annotations := range map[string]map[string]string{"all": everything(), "by label": nil} {
 		member := func() model.Workload {
 			w := workload(annotations)
@@ -171,6 +174,7 @@ func TestNothingPending(t *testing.T) {
 // If a pod's sandbox was recreated and the former one is not detached yet, the annotations are
 // compared with the new one.
 func TestNothingPendingOfFormerSandbox(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		_, o, m := serving(t, 8080, 9090)
 		next := but(multiPort(), map[string]string{annotation.KeyWeight: "5"})

@@ -46,6 +46,7 @@ func expect(t *testing.T, what string, got []string, want ...string) {
 // The status shows a problem of a pod outside the mesh with the text of its event, until it is
 // solved. The same problem is reported again when it comes back.
 func TestProblemsOfUnmeshedPod(t *testing.T) {
+	t.Parallel()
 	_, o, m := orchestrated(t)
 	o.sandboxes = []*cniv1.AddRequest{}
 	service := o.set(workload(map[string]string{annotation.KeyService: "payments"}))
@@ -87,6 +88,7 @@ func TestProblemsOfUnmeshedPod(t *testing.T) {
 // The status names pods that run outside the mesh and should not, also while the cause is not
 // in the pod, for which there is no event. An adopted pod has no problem.
 func TestProblemsOfMissedPod(t *testing.T) {
+	t.Parallel()
 	w, o, m := orchestrated(t)
 	o.set(workload(multiPort()))
 	notYet := workload(multiPort())
@@ -128,6 +130,7 @@ func TestProblemsOfMissedPod(t *testing.T) {
 // The owner of a pod that asks for the mesh in a bypassed namespace gets one event that says why
 // it is not meshed, whatever else is wrong. The other pods have no problem.
 func TestProblemsOfBypassedPod(t *testing.T) {
+	t.Parallel()
 	_, o, m := orchestrated(t)
 	pod := func(name string, annotations map[string]string) model.Workload {
 		w := workload(annotations)
@@ -164,6 +167,7 @@ func TestProblemsOfBypassedPod(t *testing.T) {
 // report its network namespace, as Docker and Docker's containerd: there is one event, and the
 // status reports it as long as the pod runs.
 func TestProblemsOfPodThatCannotBeFound(t *testing.T) {
+	t.Parallel()
 	req := addRequest("c1", "payments-1", "10.1.0.2", nil)
 	req.CniArgs[cniv1.ArgUID], req.Netns, req.RuntimeNetns = "u1", "", ""
 	for name, runtime := range map[string]struct {
@@ -194,6 +198,7 @@ func TestProblemsOfPodThatCannotBeFound(t *testing.T) {
 // A pod that is attached when the rest of its adoption fails has no problem once a sweep has
 // completed it.
 func TestProblemsOfHalfAdopted(t *testing.T) {
+	t.Parallel()
 	w, o, m := orchestrated(t)
 	o.set(workload(multiPort()))
 	req := addRequest("c1", "payments-1", "10.1.0.2", nil)
@@ -213,6 +218,7 @@ func TestProblemsOfHalfAdopted(t *testing.T) {
 // The status shows all problems of an attached pod, each until it is solved. A new problem does
 // not lead to new events for the others.
 func TestProblemsOfAttached(t *testing.T) {
+	t.Parallel()
 	_, o, m := serving(t, 8080, 9090)
 	annotate := func(annotations map[string]string) {
 		for range 2 {
@@ -253,6 +259,7 @@ func TestProblemsOfAttached(t *testing.T) {
 // A text that is longer than an event holds is cut between two characters, and the status
 // shows what the event does.
 func TestProblemIsBounded(t *testing.T) {
+	t.Parallel()
 	_, o, m := orchestrated(t)
 	m.report(workload(nil), categoryRequested, admission.Problem{Reason: admission.ReasonInvalid, Message: "x" + strings.Repeat("ä", maxMessage)})
 	want := "default/payments-1 InvalidAnnotation: x" + strings.Repeat("ä", (maxMessage-1)/2)

@@ -39,6 +39,7 @@ func (f *fakeAnswers) Mismatches(_ context.Context, pods []model.Pod) (map[model
 // protocol of its port, with the remedy; the status shows it until it does. While Envoy's
 // counters cannot be read the last result stays.
 func TestWrongProtocol(t *testing.T) {
+	t.Parallel()
 	const (
 		pod    = "default/payments-1 WrongProtocol: "
 		only2  = pod + "port 8080 answers only HTTP/2, and requests in HTTP/1.1 fail: write 8080=h2 in endpoint.aether.io/ports"

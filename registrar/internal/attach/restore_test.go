@@ -54,6 +54,7 @@ func files(t *testing.T, dir string) []string {
 // DELs that were spooled while no registrar ran are carried out before anything is served,
 // 256 of them within a second, known or not, and also if the clock was set back since the ADD.
 func TestRestoreReplaysTheSpool(t *testing.T) {
+	t.Parallel()
 	w := newWorld()
 	db := emptyDB(t)
 	m := newManager(t, w, db)
@@ -90,6 +91,7 @@ func TestRestoreReplaysTheSpool(t *testing.T) {
 
 // A DEL is void if the same sandbox was added again after its note was read.
 func TestAddedAgainDuringReplay(t *testing.T) {
+	t.Parallel()
 	_, m := setup(t)
 	leaveNote(t, m.cfg.SpoolDir, deletedNote("c1", time.Now()))
 	notes := m.scan(m.cfg.SpoolDir)
@@ -123,6 +125,7 @@ func restoredWithoutC2(t *testing.T, db *bolt.DB) (*world, *Manager) {
 
 // A restart registers every pod whose network namespace is there, and no other.
 func TestRestoreRegisters(t *testing.T) {
+	t.Parallel()
 	db := emptyDB(t)
 	w, m2 := restoredWithoutC2(t, db)
 	want := []string{"ensure payments", "mesh add c1-eth0", "dns add c1-eth0", "publish c1-eth0 8080=unhealthy,9090=unhealthy"}
@@ -140,6 +143,7 @@ func TestRestoreRegisters(t *testing.T) {
 // After a restart, pods for which the signer refuses a certificate, or does not answer, keep no
 // other pod from being served. They get no requests until they have one.
 func TestRestoreWithoutCertificate(t *testing.T) {
+	t.Parallel()
 	for name, broken := range map[string]func(*world){
 		"refused":   func(w *world) { w.signErr = errors.New("no pod of the account runs on the node") },
 		"no answer": func(w *world) { w.signHangs = true },
@@ -183,6 +187,7 @@ func TestRestoreWithoutCertificate(t *testing.T) {
 // Pods that run while the trust domain changes get certificates and records of the
 // new one, and are stored with it.
 func TestRestoreUnderAnotherTrustDomain(t *testing.T) {
+	t.Parallel()
 	db := emptyDB(t)
 	m := newManager(t, newWorld(), db)
 	for _, id := range []string{"c1", "c2"} {
@@ -214,6 +219,7 @@ func TestRestoreUnderAnotherTrustDomain(t *testing.T) {
 // are removed at once with their records, without the breaker, and the next start does not load
 // them. An attachment that has a netns stays.
 func TestRestoreAfterReboot(t *testing.T) {
+	t.Parallel()
 	db := emptyDB(t)
 	m := newManager(t, newWorld(), db)
 	for i := range 6 {
@@ -256,6 +262,7 @@ func TestRestoreAfterReboot(t *testing.T) {
 // A registrar that ends while it starts after a reboot leaves the attachments without a netns to the next
 // one, which still knows of the reboot.
 func TestRestoreEndsAfterReboot(t *testing.T) {
+	t.Parallel()
 	db := emptyDB(t)
 	m, w := newManager(t, newWorld(), db), newWorld()
 	for i := range 3 {
@@ -278,6 +285,7 @@ func TestRestoreEndsAfterReboot(t *testing.T) {
 // the data and the time of its ADD. One whose netns is gone is not, and one that has a record
 // is loaded from that.
 func TestRestoreRecovers(t *testing.T) {
+	t.Parallel()
 	_, former := setup(t)
 	mustAdd(t, former, addRequest("c0", "payments-0", "10.1.0.2", map[string]string{"endpoint.aether.io/ports": "8080"}))
 	w := newWorld()
@@ -319,6 +327,7 @@ func TestRestoreRecovers(t *testing.T) {
 // has a record they may all have been lost. A note from the future is an old one: the clock was
 // set back since.
 func TestRestoreLeavesAddsUnderWay(t *testing.T) {
+	t.Parallel()
 	for _, kept := range []bool{true, false} {
 		_, former := setup(t)
 		var want []string
@@ -344,6 +353,7 @@ func TestRestoreLeavesAddsUnderWay(t *testing.T) {
 // Restored pods without a network namespace are not among the registered ones: their records are
 // not published, and must not be waited for.
 func TestRegistered(t *testing.T) {
+	t.Parallel()
 	_, former := setup(t)
 	mustAdd(t, former, addRequest("c0", "payments-0", "10.1.0.2", multiPort()))
 	mustAdd(t, former, addRequest("c1", "payments-1", "10.1.0.3", multiPort()))
@@ -364,6 +374,7 @@ func TestRegistered(t *testing.T) {
 // The record of a pod that has ended never comes, and a start must not wait for it. Such a pod may still
 // have its network: it was deleted by force, and its containers are ending.
 func TestRecorded(t *testing.T) {
+	t.Parallel()
 	w, _, m := serving(t, 8080)
 	o, again := restarted(t, w, m)
 	o.unsynced = true
@@ -391,6 +402,7 @@ func TestRecorded(t *testing.T) {
 // A pod whose record was lost is published when it is recovered, though the Kubernetes API sent
 // it before.
 func TestRecoveredIsPublished(t *testing.T) {
+	t.Parallel()
 	w, o, m := orchestrated(t)
 	m.Observe(t.Context(), o.set(workload(multiPort())))
 	leaveNote(t, m.cfg.NetnsDir, attachedNote("c1", "10.1.0.2", time.Hour))
@@ -408,6 +420,7 @@ func TestRecoveredIsPublished(t *testing.T) {
 // What a killed ADD left is removed once its network namespace is gone: not while the ADD may be
 // running, nor what belongs to an attachment, nor a pod that runs.
 func TestRemoveUnfinished(t *testing.T) {
+	t.Parallel()
 	w, m := setup(t)
 	mustAdd(t, m, addRequest("attached", "payments-1", "10.1.0.2", multiPort()))
 	w.missing = "no Envoy" // nothing is adopted
@@ -426,6 +439,7 @@ func TestRemoveUnfinished(t *testing.T) {
 // A pod that started unmeshed although its annotations ask for the
 // mesh is adopted in place and captured; one that did not ask stays out.
 func TestUnmeshedNotes(t *testing.T) {
+	t.Parallel()
 	w, m := setup(t)
 	leaveNote(t, m.cfg.SpoolDir, &cniv1.Note{UnixNanos: time.Now().UnixNano(), What: &cniv1.Note_Unmeshed{
 		Unmeshed: addRequest("c1", "payments-1", "10.1.0.2", multiPort()),
@@ -458,6 +472,7 @@ func TestUnmeshedNotes(t *testing.T) {
 // DEL of a stored pod that is not registered withdraws and uncaptures it and releases no
 // identity: c1 has the same one, and keeps its certificate.
 func TestDelOfUnregistered(t *testing.T) {
+	t.Parallel()
 	db := emptyDB(t)
 	w, m2 := restoredWithoutC2(t, db)
 	before := len(w.events())

@@ -46,6 +46,7 @@ const served = "8080=healthy,9090=healthy of "
 // mirror: whether the watch or the complete list has the new one first, and also when no
 // registrar ran meanwhile.
 func TestMirrorRecreated(t *testing.T) {
+	t.Parallel()
 	receive := map[string]func(*testing.T, *Manager, model.Workload){
 		"by the stream": func(t *testing.T, m *Manager, w model.Workload) { t.Helper(); m.Observe(t.Context(), w) },
 		"by the list":   func(t *testing.T, m *Manager, _ model.Workload) { t.Helper(); m.Sweep(t.Context()) },
@@ -81,6 +82,7 @@ func TestMirrorRecreated(t *testing.T) {
 
 // The same during the ADD, before and after the attachment exists.
 func TestMirrorRecreatedDuringADD(t *testing.T) {
+	t.Parallel()
 	for name, hook := range map[string]func(*world, func()){
 		"before the attachment": func(w *world, f func()) { w.onReady = f },
 		"after it":              func(w *world, f func()) { w.onPublish = f },
@@ -103,6 +105,7 @@ func TestMirrorRecreatedDuringADD(t *testing.T) {
 // A static pod without a mirror for long is not known to run, so it has no record; the
 // next mirror gives it one.
 func TestMirrorComesLate(t *testing.T) {
+	t.Parallel()
 	w, o, m := servingStatic(t)
 	delete(o.pods, "mirror-1")
 	m.Sweep(t.Context())
@@ -118,6 +121,7 @@ func TestMirrorComesLate(t *testing.T) {
 // A registrar that starts while the mirror is missing waits for it as long as one that saw the
 // deletion; for no other pod.
 func TestRestartWithoutMirror(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w, _, m := servingStatic(t)
 		_, again := restarted(t, w, m)
@@ -149,6 +153,7 @@ func TestRestartWithoutMirror(t *testing.T) {
 
 // A mirror that names another pod's UID changes nothing of that pod.
 func TestMirrorOfAnotherPod(t *testing.T) {
+	t.Parallel()
 	w, o, m := servingStatic(t)
 	for _, edit := range []func(*model.Workload){
 		func(w *model.Workload) { w.Namespace = "elsewhere" },
@@ -167,6 +172,7 @@ func TestMirrorOfAnotherPod(t *testing.T) {
 
 // A record has the UID of the pod's own API object, or one that does not look like an object's.
 func TestLastingUID(t *testing.T) {
+	t.Parallel()
 	const object = "4c0b6ad5-0000-4000-8000-000000000001"
 	for runtime, want := range map[string]string{
 		"": object, object: object, "ce9dfd1633d73a68286f7e6287f4b407": "ce9dfd1633d73a68286f7e6287f4b407",
@@ -181,6 +187,7 @@ func TestLastingUID(t *testing.T) {
 // A pod that an older version stored has no UID of the runtime: the Kubernetes API provides it,
 // and it is stored for the next registrar.
 func TestMirrorOfOlderVersion(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w, _, m := servingStatic(t)
 		old := m.Pods()[0]

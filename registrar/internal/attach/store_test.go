@@ -104,6 +104,7 @@ func FuzzLoad(f *testing.F) {
 
 // A record that could not be removed is removed later, unless the attachment was made again.
 func TestRecordIsRemovedLater(t *testing.T) {
+	t.Parallel()
 	_, m := setup(t)
 	for i, id := range []string{"c1", "c2", "c3"} {
 		mustAdd(t, m, addRequest(id, "web-"+id, fmt.Sprintf("10.1.0.%d", i+2), multiPort()))

@@ -13,6 +13,7 @@ import (
 // A pin that a DEL has left is removed by the second sweep after it. Pins with a pod or with a note stay,
 // whether that can be read or not.
 func TestLeftPins(t *testing.T) {
+	t.Parallel()
 	w, m := setup(t)
 	mustAdd(t, m, addRequest("attached", "a", "10.1.0.2", multiPort()))
 	for _, name := range []string{

@@ -14,6 +14,7 @@ import (
 // The status says of each advertised port that gets no requests why, in the order in which the
 // owner can mend it.
 func TestWithheld(t *testing.T) {
+	t.Parallel()
 	w, _, m := serving(t, 8080)
 	want := func(what string, ports map[uint16]string) {
 		t.Helper()
@@ -41,6 +42,7 @@ func TestWithheld(t *testing.T) {
 
 // Without Kubernetes the registrar has no annotations to name.
 func TestWithheldStandalone(t *testing.T) {
+	t.Parallel()
 	w, m := setup(t)
 	mustAdd(t, m, addRequest("c1", "payments-1", "10.1.0.2", multiPort()))
 	w.listen(key("c1"), listening(8080))
@@ -51,6 +53,7 @@ func TestWithheldStandalone(t *testing.T) {
 
 // Each pod that is not attached has the reason, with the command that lets it join.
 func TestOutside(t *testing.T) {
+	t.Parallel()
 	_, o, m := serving(t, 8080)
 	for _, tt := range []struct {
 		name, namespace string
@@ -85,6 +88,7 @@ func TestOutside(t *testing.T) {
 
 // A pod that cannot start has the reason of its last ADD, until one succeeds.
 func TestNotStarted(t *testing.T) {
+	t.Parallel()
 	w, o, m := orchestrated(t)
 	starting := workload(multiPort())
 	starting.Running, starting.Ready = false, false

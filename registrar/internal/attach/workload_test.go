@@ -26,6 +26,7 @@ import (
 // A pod with an address of the mesh's services could not be called: its ADD fails and names
 // address, range and settings, and the owner of a pod that runs already gets the same text.
 func TestAddressOfAService(t *testing.T) {
+	t.Parallel()
 	const want = "the pod's address 198.18.4.2 is in 198.18.0.0/15, whose addresses are the mesh's services: give pods addresses of another range, or the mesh (settings vipRange and "
 	w, o, m := orchestrated(t)
 	m.cfg.ServiceRanges = model.Ranges{netip.MustParsePrefix("198.18.0.0/15"), netip.MustParsePrefix("fd70:6f72:746f::/64")}
@@ -53,6 +54,7 @@ func TestAddressOfAService(t *testing.T) {
 // A pod that the Kubernetes API has not sent yet fails when it asks for the mesh, and starts
 // unmeshed otherwise.
 func TestUnknownPod(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w, o, m := orchestrated(t)
 		o.unsynced = true
@@ -74,6 +76,7 @@ func TestUnknownPod(t *testing.T) {
 // whatever the probes report, and withdrawn when the pod has ended. Once the pod turns Ready its
 // listen table is read at once.
 func TestReadinessAndEnd(t *testing.T) {
+	t.Parallel()
 	w, o, m := orchestrated(t)
 	wl := workload(multiPort())
 	wl.Ready = false
@@ -114,6 +117,7 @@ func TestReadinessAndEnd(t *testing.T) {
 
 // After a restart a record stays as it is until the Kubernetes API has sent the pod.
 func TestRestartBeforePodIsReceived(t *testing.T) {
+	t.Parallel()
 	w, _, m := serving(t, 8080, 9090)
 
 	o, again := restarted(t, w, m)
@@ -142,6 +146,7 @@ func TestRestartBeforePodIsReceived(t *testing.T) {
 // Kubernetes API has sent the pod: a rolling update of registrars removes no pod from the load
 // assignments. The record of a pod that has ended is withdrawn at once.
 func TestRestartBeforeListenTableIsRead(t *testing.T) {
+	t.Parallel()
 	w, _, m := serving(t, 8080, 9090)
 	wl := workload(multiPort())
 
@@ -160,6 +165,7 @@ func TestRestartBeforeListenTableIsRead(t *testing.T) {
 
 // The meshes that may call a running pod follow its annotation at once. A mistake changes nothing.
 func TestExportToChanges(t *testing.T) {
+	t.Parallel()
 	w, _, m := serving(t, 8080, 9090)
 	for _, tt := range []struct{ value, want string }{
 		{"mesh-c,mesh-b", "mesh-b,mesh-c"}, {"mesh b", "mesh-b,mesh-c"}, {"mesh-b", "mesh-b"}, {"none", ""},
@@ -177,6 +183,7 @@ func TestExportToChanges(t *testing.T) {
 // those that must stay as they are get them with their next change, and a pod without a record
 // gets none.
 func TestLocalityIsLearnedLate(t *testing.T) {
+	t.Parallel()
 	w, o, m := serving(t, 8080, 9090)
 	client := workload(map[string]string{"endpoint.aether.io/ports": "none"})
 	client.UID, client.ObjectUID, client.Name = "uid-client", "uid-client", "client-1"
@@ -214,6 +221,7 @@ func TestLocalityIsLearnedLate(t *testing.T) {
 // Two changes at once write two records, of which the older may come last: the registry refuses
 // it, which is no error. A record that is refused for another reason is one.
 func TestOvertakenRecord(t *testing.T) {
+	t.Parallel()
 	w, o, m := orchestrated(t)
 	var log bytes.Buffer
 	m.log = slog.New(slog.NewTextHandler(&log, nil))
@@ -251,6 +259,7 @@ func (r table) Withdraw(_ context.Context, uid string, generation uint64) error 
 
 // A record that was withdrawn is published again, also after the clock was set back.
 func TestClockGoesBack(t *testing.T) {
+	t.Parallel()
 	w, _, m := serving(t, 8080, 9090)
 	records := table{registry.NewTable()}
 	m.cfg.Registry = records
@@ -268,6 +277,7 @@ func TestClockGoesBack(t *testing.T) {
 // The records that an earlier process made before the clock was set back are changed and
 // withdrawn too. One that no clock can have made has no effect on the others.
 func TestClockGoesBackOverRestart(t *testing.T) {
+	t.Parallel()
 	w, m := setup(t)
 	records := table{registry.NewTable()}
 	m.cfg.Registry = records
@@ -297,6 +307,7 @@ func TestClockGoesBackOverRestart(t *testing.T) {
 // A changed annotation changes the ports of a running pod: new ones are published after their
 // proof, old ones are withdrawn before their chain is removed.
 func TestChangedPorts(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w, _, m := serving(t, 8080, 9090)
 		wl := workload(multiPort())
@@ -343,6 +354,7 @@ func TestChangedPorts(t *testing.T) {
 
 // A pod that begins to serve port 53 has its queries back at once, and one that ends it the mesh DNS.
 func TestPort53Changes(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w, _, m := serving(t, 8080, 9090)
 		for i, ports := range []string{"8080,9090=h2,53=tcp", "8080,53=tcp", "8080"} {
@@ -360,6 +372,7 @@ func TestPort53Changes(t *testing.T) {
 // The last edit counts, also when it comes while an earlier one is half done, and equals the
 // ports that are left at that time.
 func TestPortsChangeTwice(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w, _, m := serving(t, 7000, 8080, 9090)
 		wl := workload(multiPort())
@@ -380,6 +393,7 @@ func TestPortsChangeTwice(t *testing.T) {
 // If a running pod shall serve no port any more, or none of its old ones, these are UNHEALTHY
 // before their chains are removed.
 func TestPortsAllChange(t *testing.T) {
+	t.Parallel()
 	const uncalled = "publish c1-eth0 8080=unhealthy,9090=unhealthy"
 	for ports, want := range map[string]struct{ first, record string }{"none": {"withdraw c1-eth0", "none"}, "7000": {uncalled, "7000=healthy"}} {
 		t.Run(ports, func(t *testing.T) {
@@ -409,6 +423,7 @@ func TestPortsAllChange(t *testing.T) {
 // A pod that serves nothing any more has no record, also when its application closes the ports
 // while they drain.
 func TestPortsGoWhileTheyDrain(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w, _, m := serving(t, 8080, 9090)
 		wl := workload(map[string]string{annotation.KeyPorts: "none"})
@@ -424,6 +439,7 @@ func TestPortsGoWhileTheyDrain(t *testing.T) {
 
 // A sweep does not wait for ports that are being changed.
 func TestSweepWhilePortsChange(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w, _, m := serving(t, 7000, 8080, 9090)
 		leaveNote(t, m.cfg.NetnsDir, attachedNote("c1", "10.1.0.2", time.Minute)) // that of its ADD
@@ -441,6 +457,7 @@ func TestSweepWhilePortsChange(t *testing.T) {
 
 // A pod that loses its address to another one while its ports change leaves nothing behind.
 func TestEvictedWhilePortsChange(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w, _, m := serving(t, 8080, 9090)
 		next := addRequest("c2", "client-1", "10.1.0.2", map[string]string{annotation.KeyPorts: "none"})
@@ -469,6 +486,7 @@ func TestEvictedWhilePortsChange(t *testing.T) {
 // A pod whose ports changed while no registrar ran is restored while they change. Each of the two needs the
 // certificate, and none is in use after the DEL: it would be renewed for good.
 func TestPortsChangeDuringRestore(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w, _, m := serving(t, 8080, 9090)
 		_, again := restarted(t, w, m)
@@ -502,6 +520,7 @@ func mustDecide(t *testing.T, req *cniv1.AddRequest) model.Pod {
 // A name without a port never leads to a port that no pod declared its default, also while the
 // default port of a running pod is removed, or changes its protocol.
 func TestDefaultPortIsRemoved(t *testing.T) {
+	t.Parallel()
 	for _, test := range []struct{ name, ports, during, after string }{
 		{"another number", "7000,9090", "8080=unhealthy,9090=healthy default 8080", "7000=healthy,9090=healthy default 7000"},
 		{"another class", "8080=tcp,9090", "8080=unhealthy,9090=healthy default 8080", "8080=healthy,9090=healthy default 8080"},
@@ -533,6 +552,7 @@ func TestDefaultPortIsRemoved(t *testing.T) {
 // and serves none that it never listed, and its owner gets one event. One that joined by a label
 // serves its default port then.
 func TestAnnotationsRemoved(t *testing.T) {
+	t.Parallel()
 	for _, test := range []struct {
 		name    string
 		optIn   annotation.Managed
@@ -574,6 +594,7 @@ func TestAnnotationsRemoved(t *testing.T) {
 // The owner of a pod with an annotation that nothing reads gets one event, whether the pod is in
 // the mesh or not.
 func TestUnknownAnnotation(t *testing.T) {
+	t.Parallel()
 	typo := map[string]string{"endpoint.aether.io/prots": "8080"}
 	t.Run("meshed", func(t *testing.T) {
 		_, o, m := orchestrated(t)
@@ -602,6 +623,7 @@ func TestUnknownAnnotation(t *testing.T) {
 // The owner of a pod whose annotations configure it for the mesh, but do not make it join, gets
 // one event; not if the pod explicitly stays out.
 func TestAnnotationsWithoutOptIn(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		name        string
 		annotations map[string]string
@@ -631,6 +653,7 @@ func TestAnnotationsWithoutOptIn(t *testing.T) {
 
 // An invalid change keeps the old set and is reported once.
 func TestInvalidChange(t *testing.T) {
+	t.Parallel()
 	w, o, m := serving(t, 8080, 9090)
 	wl := workload(multiPort())
 	wl.Annotations = map[string]string{annotation.KeyPorts: "8080,99999"}
@@ -649,6 +672,7 @@ func TestInvalidChange(t *testing.T) {
 // sandbox yet, use the node's network, or are the cluster's own. The owner of a running pod that
 // cannot join gets an event; a failed ADD is reported by the kubelet.
 func TestMissedPods(t *testing.T) {
+	t.Parallel()
 	w, o, m := orchestrated(t)
 	missed := o.set(workload(multiPort()))
 	pod := func(uid, namespace string, edit func(*model.Workload)) {
@@ -699,6 +723,7 @@ func TestMissedPods(t *testing.T) {
 // A running pod whose network namespace the registrar does not see, as with a wrong folder, is not
 // taken for one that is gone: it counts as missed, and its owner gets an event.
 func TestMissedPodOutOfSight(t *testing.T) {
+	t.Parallel()
 	w, o, m := orchestrated(t)
 	o.set(workload(multiPort()))
 	req := addRequest("c1", "payments-1", "10.1.0.2", nil)
@@ -722,6 +747,7 @@ func TestMissedPodOutOfSight(t *testing.T) {
 // all pods of a labelled namespace with one list of the runtime's sandboxes. A pod that cannot be
 // adopted leads to no further lists, however it changes.
 func TestLateOptIn(t *testing.T) {
+	t.Parallel()
 	const pods = 30
 	for name, ask := range map[string]func(*model.Workload){
 		"label":      func(w *model.Workload) { w.OptIn = annotation.Joined },
@@ -792,6 +818,7 @@ func TestLateOptIn(t *testing.T) {
 // After a start the pods that it missed are adopted without waiting an interval, once
 // everything that an ADD needs and the first complete list are there.
 func TestMissedPodsAtTheStart(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w, o, m := orchestrated(t)
 		m.cfg.SweepInterval = time.Hour

@@ -23,6 +23,7 @@ func (w *world) hang() {
 // A DEL does not wait for background work on the pod, however long an Envoy that hangs, or a
 // listen table, delays that. The pod is detached then and stays detached.
 func TestWorkYieldsToDEL(t *testing.T) {
+	t.Parallel()
 	changed := func(t *testing.T, w *world, o *fakeOrchestrator, m *Manager) {
 		t.Helper()
 		wl := o.set(workload(multiPort()))
@@ -101,6 +102,7 @@ func TestWorkYieldsToDEL(t *testing.T) {
 // Background work that waits behind a DEL, or comes while one waits, does not begin; an ADD is
 // waited for.
 func TestNothingYieldingBeginsDuringDEL(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var locks keyLocks
 		work, unlock, err := locks.lockYielding(t.Context(), key("c1"))
@@ -152,6 +154,7 @@ func TestNothingYieldingBeginsDuringDEL(t *testing.T) {
 // Pods that are gone, and an unavailable mesh, delay no sweep, however many they are: the next
 // sweep adopts the others, and the notes of pods that are gone are removed.
 func TestSweepWaitsForNoPod(t *testing.T) {
+	t.Parallel()
 	const pods = 20
 	left := func(t *testing.T, m *Manager) {
 		t.Helper()
@@ -203,6 +206,7 @@ func TestSweepWaitsForNoPod(t *testing.T) {
 // A start waits for the list of pods once, not for each pod that is gone; it recovers the pods
 // that are there, in whatever order.
 func TestRestoreWaitsOnce(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w, o, m := orchestrated(t)
 		for i := range 20 {

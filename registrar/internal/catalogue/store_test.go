@@ -53,6 +53,7 @@ func all(projection.Entry) error { return nil }
 // Every field of an entry survives a restart, since resource bytes and
 // unfinished steps depend on each; a deleted entry stays deleted.
 func TestSaveAndLoad(t *testing.T) {
+	t.Parallel()
 	path := filepath.Join(t.TempDir(), "state.db")
 	s, db := open(t, path, slog.New(slog.DiscardHandler))
 	if err := s.Save([]projection.Entry{entry("b"), entry("a"), entry("c")}, nil); err != nil {
@@ -77,6 +78,7 @@ func TestSaveAndLoad(t *testing.T) {
 // An entry that is unreadable, belongs to another key, or is refused by the
 // projection is logged and set aside; the others are loaded, also at the next start.
 func TestUnusableEntries(t *testing.T) {
+	t.Parallel()
 	var text strings.Builder
 	s, db := open(t, filepath.Join(t.TempDir(), "state.db"), slog.New(slog.NewTextHandler(&text, nil)))
 	if err := s.Save([]projection.Entry{entry("good"), entry("refused")}, nil); err != nil {
@@ -122,6 +124,7 @@ func TestUnusableEntries(t *testing.T) {
 // log line: no cluster of a service could be built with such an identity. A service
 // that has only its address saved keeps it.
 func TestFormerTrustDomain(t *testing.T) {
+	t.Parallel()
 	var text strings.Builder
 	s, _ := open(t, filepath.Join(t.TempDir(), "state.db"), slog.New(slog.NewTextHandler(&text, nil)))
 	former, mixed := entry("former"), entry("mixed")

@@ -76,6 +76,7 @@ func get(t *testing.T, s *Server, path string, edits ...func(*http.Request)) (st
 
 // The pages have the ports of a thousand services, and invented names do not push them out of sight.
 func TestThousandServices(t *testing.T) {
+	t.Parallel()
 	s := serve(largeReading(1, 1000), largeReading(2, 1000))
 	for path, ports := range map[string]int{"/": shownPorts, "/?all=1": 3000} {
 		status, body := get(t, s, path)
@@ -99,6 +100,7 @@ func TestThousandServices(t *testing.T) {
 
 // Names are text wherever they come from.
 func TestNamesAreText(t *testing.T) {
+	t.Parallel()
 	const name = `"><script>alert(1)</script>`
 	r := Reading{Node: name, Time: time.Unix(1, 0), Problems: []string{name}}
 	r.Services = []Service{{Key: name, Names: []string{name}, Ports: []Port{{Number: 1, Protocol: name}}, Pods: []Pod{{Name: name, Node: name}}}}
@@ -116,6 +118,7 @@ func TestNamesAreText(t *testing.T) {
 
 // The console answers only pages of its own, and changes nothing.
 func TestRequests(t *testing.T) {
+	t.Parallel()
 	s := serve(largeReading(1, 1))
 	host := func(name string) func(*http.Request) { return func(r *http.Request) { r.Host = name } }
 	for _, tt := range []struct {
@@ -145,6 +148,7 @@ func TestRequests(t *testing.T) {
 // The calls of several nodes are added, and one of them has the services. A node that does not answer keeps
 // its last state; one that has left the cluster is gone.
 func TestNodes(t *testing.T) {
+	t.Parallel()
 	reading := func(node string, n int) Reading {
 		r := largeReading(n, 1)
 		r.Node = node
@@ -179,6 +183,7 @@ func TestNodes(t *testing.T) {
 
 // The server reads the nodes again and again while it serves pages.
 func TestRun(t *testing.T) {
+	t.Parallel()
 	var readings chan Reading // of the bubble
 	s := NewServer(func(ctx context.Context) ([]Reading, error) {
 		select {
@@ -205,6 +210,7 @@ func TestRun(t *testing.T) {
 
 // The time of a node's state is that of the reader's clock.
 func TestTimeZone(t *testing.T) {
+	t.Parallel()
 	at := time.Unix(1000, 0)
 	_, offset := at.Zone()
 	s := serve(Reading{Node: "node1", Time: at.In(time.FixedZone("", offset+3600))})
@@ -215,6 +221,7 @@ func TestTimeZone(t *testing.T) {
 
 // A node that does not answer keeps its last state, with the reason.
 func TestNodeAway(t *testing.T) {
+	t.Parallel()
 	s := serve(largeReading(1, 1), largeReading(2, 1), Reading{Node: "node1", Problems: []string{"no registrar answers"}})
 	if _, body := get(t, s, "/"); !strings.Contains(body, "no registrar answers") || !strings.Contains(body, "shop/service-0000") {
 		t.Errorf("got\n%s", body)

@@ -12,6 +12,7 @@ import (
 // A call is counted once, though both ends report it. Callers in other meshes are known only at the
 // destination. Calls to unknown names are refusals, and belong to no service.
 func TestReadTraffic(t *testing.T) {
+	t.Parallel()
 	const (
 		from = `reporter="source",source_namespace="shop",source_service="checkout",`
 		at   = `reporter="destination",source_namespace="shop",source_service="checkout",`
@@ -60,6 +61,7 @@ portolan_refused_requests_total{` + from + none + `,dialled="ghost:1",reason="no
 
 // Rates are those of the last minute, also after Envoy was replaced and counts from 0 again.
 func TestRates(t *testing.T) {
+	t.Parallel()
 	flow := Flow{Caller: "a", Service: "b", Port: "1"}
 	reading := func(second int, ok, bad uint64) Reading {
 		return Reading{Time: time.Unix(int64(second), 0), Traffic: Traffic{Calls: []Call{{
@@ -98,6 +100,7 @@ func TestRates(t *testing.T) {
 
 // While Envoy does not answer, the last calls stay. Its next counters are no calls of the last minute.
 func TestEnvoyAway(t *testing.T) {
+	t.Parallel()
 	flow := Flow{Caller: "a", Service: "b", Port: "1"}
 	at := func(second int64, calls ...Call) Reading {
 		return Reading{Time: time.Unix(second, 0), Traffic: Traffic{Calls: calls}}
@@ -122,6 +125,7 @@ func TestEnvoyAway(t *testing.T) {
 }
 
 func TestFailed(t *testing.T) {
+	t.Parallel()
 	for result, want := range map[string]bool{
 		"200": false, "404": false, "500": true, "503": true, "gRPC 5": false, "gRPC 14": true, "-": false, "DC": false, "UF,URX": true, "0": false,
 	} {

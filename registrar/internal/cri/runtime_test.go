@@ -73,6 +73,7 @@ func sandbox(id string, mode runtimev1.NamespaceMode, info string) *runtimev1.Po
 // List returns the sandboxes that have their own network, without the annotations of their start.
 // One that is gone, crashed or hangs, or whose data is not valid, does not affect the others.
 func TestList(t *testing.T) {
+	t.Parallel()
 	const good = `{"pid":7,"runtimeSpec":{"linux":{"namespaces":[{"type":"pid"},{"type":"network","path":"/run/netns/cni-1"}]}},"config":{"dns_config":{"servers":["10.96.0.10"],"searches":["a.test"],"options":["ndots:5"]}}}`
 	s := &served{order: []string{"gone", "crashed", "hangs", "node", "odd", "good", "blank", "docker"}, sandboxes: map[string]*runtimev1.PodSandboxStatusResponse{
 		"node":  sandbox("node", runtimev1.NamespaceMode_NODE, good),

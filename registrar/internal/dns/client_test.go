@@ -74,6 +74,7 @@ func await(t *testing.T, c *Client) {
 // The client sends nothing before it has all names and all pods: the process may have more
 // than a registrar that has just started.
 func TestClientWaitsForTheWhole(t *testing.T) {
+	t.Parallel()
 	e := newEnd(t)
 	good := fullState(1, 1)
 	stream, end := e.dial(t)
@@ -101,6 +102,7 @@ func TestClientWaitsForTheWhole(t *testing.T) {
 // ADD waits for AwaitPod, which returns when the sockets are open. Otherwise the error is
 // what is missing, in words for a pod's event.
 func TestAwaitPod(t *testing.T) {
+	t.Parallel()
 	e := newEnd(t)
 	e.pods.fail(testKey(2), "serve DNS in /run/netns/c2: address already in use")
 	var acks []Ack
@@ -169,6 +171,7 @@ func TestAwaitPod(t *testing.T) {
 // Everything that is set while a revision is in flight becomes one further revision;
 // setting never waits.
 func TestClientCoalesces(t *testing.T) {
+	t.Parallel()
 	e := newEnd(t)
 	gate := make(chan struct{})
 	e.pods.setGate(gate)
@@ -207,6 +210,7 @@ func TestClientCoalesces(t *testing.T) {
 
 // A ping asks the process itself: it succeeds without a change, and not while the process hangs.
 func TestPing(t *testing.T) {
+	t.Parallel()
 	e := newEnd(t)
 	c := newClient(t, e.socket, nil)
 	must(t, c.SetNames(nil))
@@ -224,6 +228,7 @@ func TestPing(t *testing.T) {
 
 // The client closes the connection to a process that hangs, and opens another.
 func TestClientAckTimeout(t *testing.T) {
+	t.Parallel()
 	e := newEnd(t)
 	gate := make(chan struct{})
 	e.pods.setGate(gate)
@@ -249,6 +254,7 @@ func TestClientAckTimeout(t *testing.T) {
 
 // An invalid value is refused when it is set, with the reason, and does not end the stream.
 func TestClientRefuses(t *testing.T) {
+	t.Parallel()
 	for _, tc := range []struct {
 		name   string
 		config ClientConfig
@@ -288,6 +294,7 @@ func TestClientRefuses(t *testing.T) {
 // A table that needs several messages arrives complete. New resolvers are sent as a change,
 // and a new domain as a full state.
 func TestClientLargeTable(t *testing.T) {
+	t.Parallel()
 	e := newEnd(t)
 	c := newClient(t, e.socket, nil)
 	names := map[string]VIP{}
@@ -313,6 +320,7 @@ func TestClientLargeTable(t *testing.T) {
 
 // A report about the pod's old configuration does not count for its new one.
 func TestAwaitPodIgnoresOldReports(t *testing.T) {
+	t.Parallel()
 	e := newEnd(t)
 	c := newClient(t, e.socket, nil)
 	must(t, c.SetNames(nil))
@@ -336,6 +344,7 @@ func TestAwaitPodIgnoresOldReports(t *testing.T) {
 // table, the process finally has exactly the values that were set, and every pod is
 // acknowledged.
 func TestClientAgainstModel(t *testing.T) {
+	t.Parallel()
 	e := newEnd(t)
 	c := newClient(t, e.socket, nil)
 	must(t, c.SetNames(nil))

@@ -26,6 +26,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/dns/dnstest"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/scripts/netnstest"
+	"github.com/portolan-mesh/portolan/scripts/programtest"
 )
 
 const (
@@ -218,6 +219,7 @@ func ask(tb testing.TB, conn *mdns.Conn, q *mdns.Msg, wait time.Duration) string
 // VIP and all other names are answered by the upstream resolver, whichever resolver a
 // client asks.
 func TestResolveThroughCapture(t *testing.T) {
+	t.Parallel()
 	s := newFixture(t)
 	s.start(t, nil)
 	s.serve(t)
@@ -287,6 +289,7 @@ func TestResolversOfPrograms(t *testing.T) {
 // resolver. No query of ours comes back to us: the resolver to which we forward gets each
 // query once.
 func TestSourcePortsAndLoops(t *testing.T) {
+	t.Parallel()
 	s := newFixture(t)
 	s.start(t, nil)
 	s.serve(t)
@@ -323,6 +326,7 @@ func TestSourcePortsAndLoops(t *testing.T) {
 // resolve again after the capture's timeout of 5 s, on the same socket. The process starts
 // again without a registrar and serves its last table at once.
 func TestKilledAndRestarted(t *testing.T) {
+	t.Parallel()
 	s := newFixture(t)
 	process := s.startProcess(t)
 	c, stop := s.client(t)
@@ -385,6 +389,7 @@ func TestKilledAndRestarted(t *testing.T) {
 // A graceful stop withdraws the capture first: names outside the mesh resolve at once, also
 // on open sockets.
 func TestGracefulStop(t *testing.T) {
+	t.Parallel()
 	s := newFixture(t)
 	process := s.startProcess(t)
 	s.serve(t)
@@ -415,6 +420,7 @@ func TestGracefulStop(t *testing.T) {
 // While the registrar is unavailable the last table is served. When it is back the changes
 // are applied, and a removed pod uses its own resolver again.
 func TestRegistrarAway(t *testing.T) {
+	t.Parallel()
 	s := newFixture(t)
 	s.start(t, nil)
 	c, stop := s.client(t)
@@ -444,6 +450,7 @@ func TestRegistrarAway(t *testing.T) {
 // Of two registrars the one that started later owns the table. The other reports why it is
 // not connected, and becomes the owner when it is alone.
 func TestTwoRegistrars(t *testing.T) {
+	t.Parallel()
 	s := newFixture(t)
 	s.start(t, nil)
 	older, _ := s.client(t)
@@ -466,6 +473,7 @@ func TestTwoRegistrars(t *testing.T) {
 // An unusable table file is renamed and named in the log; the process starts, and the
 // registrar's table is served.
 func TestCorruptStateFile(t *testing.T) {
+	t.Parallel()
 	s := newFixture(t)
 	path := s.dir + "/lib/dns.json"
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
@@ -491,6 +499,7 @@ func TestCorruptStateFile(t *testing.T) {
 // Two processes overlap during an update: the second one waits, and takes over when the first
 // one is stopped. No look-up fails, from new and held sockets.
 func TestHandover(t *testing.T) {
+	t.Parallel()
 	s := newFixture(t)
 	stop := s.start(t, nil)
 	s.serve(t)
@@ -541,14 +550,9 @@ func TestHandover(t *testing.T) {
 
 // Metrics and health are served on the loopback, and contain no names.
 func TestHTTP(t *testing.T) {
+	t.Parallel()
 	s := newFixture(t)
-	var lc net.ListenConfig
-	l, err := lc.Listen(t.Context(), "tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	address := l.Addr().String()
-	_ = l.Close()
+	address := programtest.FreeAddress(t, 8080).String() + ":8080"
 	s.start(t, func(c *dns.Config) { c.HTTP = address })
 	s.serve(t)
 	s.resolve(t, "udp4", real4, "missing.aether.internal", mdns.TypeA)
@@ -595,6 +599,7 @@ func TestHTTP(t *testing.T) {
 
 // A configuration that cannot work is refused with the reason.
 func TestRunRefuses(t *testing.T) {
+	t.Parallel()
 	for _, tc := range []struct {
 		name   string
 		change func(*dns.Config)

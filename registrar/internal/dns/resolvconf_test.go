@@ -123,6 +123,7 @@ func (s *fixture) model() model.Pod {
 // queries to the outside are captured: they go to the node's resolver and not back into the
 // pod. The node's own loopback is never asked.
 func TestServerInPod(t *testing.T) {
+	t.Parallel()
 	s := newFixture(t)
 	s.start(t, nil)
 	c := s.serve(t)
@@ -159,6 +160,7 @@ func TestServerInPod(t *testing.T) {
 // A server in the pod may reach one outside resolver directly, by an exclusion, while its
 // queries to others stay captured.
 func TestExcludedServer(t *testing.T) {
+	t.Parallel()
 	s := newFixture(t)
 	cfg := captured()
 	cfg.ExcludeRanges = []netip.Prefix{netip.MustParsePrefix("10.0.0.54/32")}
@@ -203,6 +205,7 @@ func TestLinkLocalServer(t *testing.T) {
 
 // Only those nameservers of a pod are used from the node that are the same there.
 func TestUpstreams(t *testing.T) {
+	t.Parallel()
 	pod := model.Pod{Addresses: []netip.Addr{netip.MustParseAddr("10.1.0.2"), netip.MustParseAddr("fd00::2")}}
 	services := model.Ranges{netip.MustParsePrefix("198.18.0.0/15"), netip.MustParsePrefix("fd70:6f72:746f::/64")}
 	var servers, want []string
@@ -249,6 +252,7 @@ func TestUpstreams(t *testing.T) {
 
 // Search domains come in any spelling; none may make mesh DNS refuse the pod.
 func TestSearches(t *testing.T) {
+	t.Parallel()
 	got := dns.Searches([]string{"svc.Cluster.local.", "svc.cluster.local", "lan", ".", "", "a..b", "x y", "_tcp.a.test", strings.Repeat("a.", 127) + "test"})
 	if want := []string{"svc.cluster.local", "lan", "_tcp.a.test"}; !slices.Equal(got, want) {
 		t.Errorf("search domains %q, want %q", got, want)

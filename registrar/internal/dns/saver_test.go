@@ -40,6 +40,7 @@ func startSaver(t *testing.T, dir string) (s *saver, reg *prometheus.Registry, s
 // A change is saved soon, a burst of changes causes one write a second, and unsaved changes
 // are written when the process stops. The clock is a fake one.
 func TestSaver(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		s, reg, stop := startSaver(t, dir)
@@ -79,6 +80,7 @@ func TestSaver(t *testing.T) {
 
 // A failed write is repeated, with a pause.
 func TestSaverRetries(t *testing.T) {
+	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "missing")
 	synctest.Test(t, func(t *testing.T) {
 		s, reg, stop := startSaver(t, dir)

@@ -252,6 +252,7 @@ func fullState(session uint64, list ...int) *dnsv1.SyncRequest {
 // A message that violates the protocol ends the stream with InvalidArgument and a reason,
 // and does not change the table.
 func TestServerRefuses(t *testing.T) {
+	t.Parallel()
 	for _, tc := range []struct {
 		name string
 		list func() []*dnsv1.SyncRequest
@@ -307,6 +308,7 @@ func TestServerRefuses(t *testing.T) {
 // without a request. If there are more pods than fit one response, only the last response
 // has the revision.
 func TestServerAcknowledges(t *testing.T) {
+	t.Parallel()
 	e := newEnd(t)
 	e.pods.fail(testKey(3), strings.Repeat("long ü", 200))
 	stream, _ := e.dial(t)
@@ -356,6 +358,7 @@ func TestServerAcknowledges(t *testing.T) {
 // A newer session becomes the owner with its complete state, never with a part of it; the
 // older one ends, and its late end does not affect the newer one.
 func TestServerSessions(t *testing.T) {
+	t.Parallel()
 	e := newEnd(t)
 	s1, end1 := e.dial(t)
 	send(t, s1, fullState(1, 1))
@@ -388,6 +391,7 @@ func TestServerSessions(t *testing.T) {
 // is connected, and may connect again afterwards. The same registrar may connect again
 // before its old stream has ended.
 func TestServerSessionOrder(t *testing.T) {
+	t.Parallel()
 	e := newEnd(t)
 	newer, endNewer := e.dial(t)
 	send(t, newer, fullState(200, 1))
@@ -425,6 +429,7 @@ func TestServerSessionOrder(t *testing.T) {
 // A session that ends while its state waits for another revision does not become the owner;
 // the current one stays.
 func TestServerEndedSession(t *testing.T) {
+	t.Parallel()
 	e := newEnd(t)
 	s1, _ := e.dial(t)
 	send(t, s1, fullState(1, 1))

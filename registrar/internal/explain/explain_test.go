@@ -40,6 +40,7 @@ func working(t *testing.T, asked string) explain.Facts {
 
 // A call that works has all steps, and says of each pod whether it gets requests and why not.
 func TestWorks(t *testing.T) {
+	t.Parallel()
 	got := explain.Explain(working(t, "payments:9090"))
 	if !got.Works || got.Verdict != "default/checkout-7d9f reaches port 9090 of default/payments" {
 		t.Errorf("verdict %t %q", got.Works, got.Verdict)
@@ -64,6 +65,7 @@ func TestWorks(t *testing.T) {
 
 // The verdict names the cause and the remedy of each fault.
 func TestFaults(t *testing.T) {
+	t.Parallel()
 	each := func(edit func(*explain.Pod)) func(*explain.Facts) {
 		return func(f *explain.Facts) {
 			for i := range f.Pods {
@@ -190,6 +192,7 @@ func TestFaults(t *testing.T) {
 // The mesh domain may be missing behind one or two labels. Other names outside of it, and addresses, are foreign,
 // and malformed ones are errors that name the input.
 func TestParseCall(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		asked string
 		want  explain.Call

@@ -11,6 +11,7 @@ import (
 
 // Of the log of a node's Envoys only failures of this pod with this port count, the last ones.
 func TestFailures(t *testing.T) {
+	t.Parallel()
 	line := func(second int, pod, fields string) string {
 		return fmt.Sprintf(`{"time": "2026-01-02T03:04:%02d.123Z", "source_pod": %q, %s}`, second, pod, fields)
 	}
@@ -47,6 +48,7 @@ func TestFailures(t *testing.T) {
 
 // Of a single pod only calls by its own name or address count. The log has them as calls of its service.
 func TestFailuresOfSinglePod(t *testing.T) {
+	t.Parallel()
 	f := working(t, "payments-1.payments.default.aether.internal:9090")
 	f.Service.Name = "default/payments-1.payments"
 	var log strings.Builder

@@ -23,6 +23,7 @@ func annotatedBy(uid, service, peers string) model.Endpoint {
 // A service is exported to the peers that any of its pods names, and stays exported while it has no pod. A
 // pod that names none ends what former pods exported.
 func TestAnnotated(t *testing.T) {
+	t.Parallel()
 	a, now := NewAnnotated(), time.Unix(0, 0)
 	for _, tt := range []struct {
 		name string
@@ -67,6 +68,7 @@ func TestAnnotated(t *testing.T) {
 // The annotation counts only for a peer that lets the namespace, and not beside what the configuration
 // exports of the service.
 func TestWithAnnotated(t *testing.T) {
+	t.Parallel()
 	services := map[string][]string{"payments.shop": {"b", "c"}, "orders.shop": {"b"}, "mail.office": {"b"}}
 	for _, tt := range []struct {
 		name string
@@ -96,6 +98,7 @@ func TestWithAnnotated(t *testing.T) {
 // A peer gets what pods export by annotation, also after a restart. It loses nothing while the pods are not
 // known yet.
 func TestAnnotatedReachesThePeer(t *testing.T) {
+	t.Parallel()
 	a, b, _ := pair(t)
 	config := federationv1alpha1.Config{Ingress: []string{"203.0.113.10:15443"}, Peers: []federationv1alpha1.Peer{b.as(func(p *federationv1alpha1.Peer) {
 		p.ExportNamespaces = []string{"shop"}

@@ -54,6 +54,7 @@ func pair(t *testing.T) (a, b *mesh, export func(ingress string, services ...str
 // An exported service is there in the other mesh, with all its names at once, changes there and
 // goes there. The others of its names stay.
 func TestExportReachesThePeer(t *testing.T) {
+	t.Parallel()
 	a, b, export := pair(t)
 	a.ExportsChanged(nil)
 	a.ExportsChanged([]projection.Served{a.served("payments", 8080, 9090)})
@@ -71,6 +72,7 @@ func TestExportReachesThePeer(t *testing.T) {
 
 // Services of one name in two namespaces are two: when one goes, the other stays.
 func TestTwoNamespaces(t *testing.T) {
+	t.Parallel()
 	a, b, export := pair(t)
 	export("203.0.113.10:15443", "payments.shop", "payments.web")
 	shop, other := a.served("payments", 1), a.served("payments", 2)
@@ -85,6 +87,7 @@ func TestTwoNamespaces(t *testing.T) {
 // After a restart the imports are there before the peer is. When it sends its catalogue again, what
 // it withdrew meanwhile goes, with one write and one change of Envoy; the rest costs nothing.
 func TestRestart(t *testing.T) {
+	t.Parallel()
 	a, b, export := pair(t)
 	export("203.0.113.10:15443", "payments.shop", "orders.shop")
 	a.ExportsChanged([]projection.Served{a.served("payments", 8080, 9090), a.served("orders", 1)})
@@ -114,6 +117,7 @@ func TestRestart(t *testing.T) {
 // A process that does not know whether a service has just lost its last pod withdraws it only when it is
 // certain, or when the service is not exported any more.
 func TestUncertainService(t *testing.T) {
+	t.Parallel()
 	for name, end := range map[string]func(a *mesh, export func(ingress string, services ...string)){
 		"certain":      func(a *mesh, _ func(string, ...string)) { a.ExportsChanged([]projection.Served{a.served("payments")}) },
 		"not exported": func(_ *mesh, export func(string, ...string)) { export("203.0.113.10:15443", "orders.shop") },
@@ -153,6 +157,7 @@ func transactions(t *testing.T, db *bbolt.DB) (n int) {
 // A refused service comes when the configuration allows it, or its ingress resolves to an address
 // that it may have: its owner sends it once in a stream.
 func TestServiceThatIsAllowedLater(t *testing.T) {
+	t.Parallel()
 	a, b, export := pair(t)
 	allow := func(addresses ...string) {
 		t.Helper()
@@ -203,6 +208,7 @@ func TestServiceThatIsAllowedLater(t *testing.T) {
 // A removed peer's services go before the peer does, and nothing of it is stored. When it is added again, also
 // at once, it sends them again.
 func TestRemovedPeer(t *testing.T) {
+	t.Parallel()
 	a, b, _ := pair(t)
 	a.ExportsChanged([]projection.Served{a.served("payments", 8080, 9090)})
 	b.await(t, web+" "+admin+" "+parent)
@@ -225,6 +231,7 @@ func TestRemovedPeer(t *testing.T) {
 // A mesh without sessions gets the services from a list, which is what the owner prints. What the
 // configuration does not allow is refused, and the status says why.
 func TestListedServices(t *testing.T) {
+	t.Parallel()
 	a, b := newMesh(t, "mesh-a.example"), newMesh(t, "mesh-b.example")
 	a.configure(federationv1alpha1.Config{Ingress: []string{"203.0.113.10:15443"}, Peers: []federationv1alpha1.Peer{b.as(func(p *federationv1alpha1.Peer) {
 		p.Session, p.Exports = nil, []federationv1alpha1.Export{{Service: "payments.shop"}}
@@ -273,6 +280,7 @@ func (m *mesh) offer(name string, ports ...uint16) session.Change {
 // An object that comes with another host name replaces the former one in one change. One that cannot be
 // read leaves it.
 func TestRenamedService(t *testing.T) {
+	t.Parallel()
 	a, b, _ := pair(t)
 	apply := func(object []byte) error {
 		return b.imports.Apply(t.Context(), "mesh-a", []session.Change{{ID: "1", Object: object}})[0]
@@ -296,6 +304,7 @@ func TestRenamedService(t *testing.T) {
 // A refused service leaves the status when its owner does not offer it any more: at once, or after the
 // peer's next catalogue.
 func TestRefusedServiceGoes(t *testing.T) {
+	t.Parallel()
 	a, b := newMesh(t, "mesh-a.example"), newMesh(t, "mesh-b.example")
 	configure := func(services string) {
 		t.Helper()
@@ -315,6 +324,7 @@ func TestRefusedServiceGoes(t *testing.T) {
 
 // Services with many ports cannot take the virtual addresses that the services of this mesh need.
 func TestManyNames(t *testing.T) {
+	t.Parallel()
 	a, b, _ := pair(t)
 	ports := make([]uint16, 1000)
 	for i := range ports {
@@ -335,6 +345,7 @@ func TestManyNames(t *testing.T) {
 
 // The name of an ingress leads where it resolves to, after a restart at once.
 func TestIngressByName(t *testing.T) {
+	t.Parallel()
 	b := newMesh(t, "mesh-b.example")
 	a := newMesh(t, "mesh-a.example")
 	b.resolve = func(string) ([]netip.Addr, error) { return []netip.Addr{netip.MustParseAddr("203.0.113.10")}, nil }
@@ -354,6 +365,7 @@ func TestIngressByName(t *testing.T) {
 
 // A failed look-up, or an answer that can be no other mesh, leaves the last good answer in force.
 func TestLookUp(t *testing.T) {
+	t.Parallel()
 	good, other := []netip.Addr{netip.MustParseAddr("203.0.113.10")}, []netip.Addr{netip.MustParseAddr("203.0.113.11"), netip.MustParseAddr("203.0.113.12")}
 	for _, tt := range []struct {
 		name   string
@@ -384,6 +396,7 @@ func TestLookUp(t *testing.T) {
 
 // A file that cannot be used changes nothing, also after a restart, and the status says what to mend.
 func TestFile(t *testing.T) {
+	t.Parallel()
 	b, a := newMesh(t, "mesh-b.example"), newMesh(t, "mesh-a.example")
 	dir := t.TempDir()
 	write := func(name, text string) {

@@ -67,6 +67,7 @@ func TestCertifyIngress(t *testing.T) {
 // Another mesh is offered what its callers can reach without TLS, and at which port. The rest of the
 // service is in the status with the remedy.
 func TestCleartextExport(t *testing.T) {
+	t.Parallel()
 	a, b := newMesh(t, "mesh-a.example"), newMesh(t, "mesh-b.example")
 	s := a.served("payments", 8080)
 	s.Ports = append(s.Ports, port.Port{Number: 9090, Protocol: port.TCP})

@@ -23,6 +23,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/projection"
 	"github.com/portolan-mesh/portolan/registrar/internal/state"
+	"github.com/portolan-mesh/portolan/scripts/programtest"
 )
 
 // member is a mesh as others know it, with the certificate that opens and accepts sessions.
@@ -110,7 +111,8 @@ func (m *mesh) start() {
 	}
 	m.recorder = &recorder{inForce: map[string]model.Import{}, called: make(chan struct{}, 1)}
 	m.Restore(m.recorder)
-	l, err := (&net.ListenConfig{}).Listen(m.t.Context(), "tcp", "127.0.0.1:0")
+	// The port is closed and opened again, and peers dial it after a stop, so each start has its own IP address.
+	l, err := (&net.ListenConfig{}).Listen(m.t.Context(), "tcp", programtest.FreeAddress(m.t, 15443).String()+":15443")
 	if err != nil {
 		m.t.Fatal(err)
 	}

@@ -98,6 +98,7 @@ func unsteadyMesh(t *testing.T, s *unsteady) (*Federation, *recorder, func(now s
 
 // Of several services that come at once, only the one that cannot be stored is missing.
 func TestOneServiceIsNotStored(t *testing.T) {
+	t.Parallel()
 	a := &mesh{t: t, member: newMember(t, "mesh-a.example")}
 	f, r, _ := unsteadyMesh(t, &unsteady{objects: map[string][]byte{}, fails: "orders.shop"})
 	if err := f.SetConfig(federationv1alpha1.Config{Peers: []federationv1alpha1.Peer{a.as(func(p *federationv1alpha1.Peer) {
@@ -113,6 +114,7 @@ func TestOneServiceIsNotStored(t *testing.T) {
 
 // An API server does not keep the fields that only a newer mesh knows. When they come again, nothing is written.
 func TestUnknownFieldIsNoChange(t *testing.T) {
+	t.Parallel()
 	a := &mesh{t: t, member: newMember(t, "mesh-a.example")}
 	one := a.offer("payments", 8080)
 	stored := one.Object
@@ -132,6 +134,7 @@ func TestUnknownFieldIsNoChange(t *testing.T) {
 // A listed service comes as soon as it can be stored, and as soon as its ingress resolves to an address that it
 // may have: no owner sends it again.
 func TestListedServiceComesLater(t *testing.T) {
+	t.Parallel()
 	a := &mesh{t: t, member: newMember(t, "mesh-a.example")}
 	service := &hamlettypes.FederatedService{}
 	if err := proto.Unmarshal(a.offer("payments", 8080, 9090).Object, service); err != nil {
@@ -181,6 +184,7 @@ func TestListedServiceComesLater(t *testing.T) {
 // A configuration that comes while the disk is full is stored once there is room: after a restart, nothing is
 // exported that was taken away.
 func TestConfigurationIsStoredLater(t *testing.T) {
+	t.Parallel()
 	a := newMember(t, "mesh-a.example")
 	dir := disktest.Mount(t, "size=64k")
 	db, _, err := state.Open(filepath.Join(dir, "state.db"), slog.New(slog.DiscardHandler))

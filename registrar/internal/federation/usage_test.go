@@ -7,6 +7,7 @@ import (
 
 // At a limit a peer can still change and shrink what it has.
 func TestUsage(t *testing.T) {
+	t.Parallel()
 	full := usage{services: maxServices, names: 100, bytes: maxBytes}
 	for name, tt := range map[string]struct {
 		old, now usage
@@ -29,6 +30,7 @@ func TestUsage(t *testing.T) {
 }
 
 func TestMaxNames(t *testing.T) {
+	t.Parallel()
 	got := maxNames([]netip.Prefix{netip.MustParsePrefix("198.18.0.0/15"), netip.MustParsePrefix("fd70:6f72:746f::/64")})
 	if got != 1<<15 {
 		t.Errorf("%d", got)

@@ -19,6 +19,7 @@ import (
 // The link leads to the newest Envoy that has its configuration, and never replaces the admin
 // interface of an Envoy that runs.
 func TestTarget(t *testing.T) {
+	t.Parallel()
 	const path = "/run/admin.sock"
 	old, fresh := cache.Envoy{Admin: "/run/a.sock"}, cache.Envoy{Admin: "/run/b.sock"}
 	starting, draining := fresh, fresh
@@ -43,6 +44,7 @@ func TestTarget(t *testing.T) {
 // A link replaces the link or the dead socket that is there, and leads to the same socket from
 // every mount namespace.
 func TestLink(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	path := filepath.Join(dir, "admin.sock")
 	if err := os.WriteFile(path, nil, 0o600); err != nil {
@@ -61,6 +63,7 @@ func TestLink(t *testing.T) {
 // An Envoy may have the path of the link itself. When it has ended, the link leads to the other one
 // again, also if it did so before.
 func TestLinkReturns(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	path, other := filepath.Join(dir, "admin.sock"), cache.Envoy{Admin: filepath.Join(dir, "new.sock")}
 	synctest.Test(t, func(t *testing.T) {
@@ -89,6 +92,7 @@ func TestLinkReturns(t *testing.T) {
 // A link that could not be made is tried again while the same Envoy runs. One that was made is left
 // alone: another Envoy that starts may put its socket there before it connects.
 func TestLinkIsTriedAgain(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	run := filepath.Join(dir, "run")
 	path := filepath.Join(run, "admin.sock")

@@ -22,6 +22,7 @@ func (c connected) SetDraining(string)    {}
 
 // An Envoy that accepts everything replaces one that does not, and never the other way round.
 func TestReadyWithOneBehind(t *testing.T) {
+	t.Parallel()
 	path := filepath.Join(t.TempDir(), "good.sock")
 	l, err := net.Listen("unix", path)
 	if err != nil {

@@ -18,6 +18,7 @@ import (
 // Roots are read from the file as they were saved. A root above the trust domain,
 // which names none, is accepted; one that names another domain is not.
 func TestBundleFile(t *testing.T) {
+	t.Parallel()
 	root := func(names ...string) *x509.Certificate {
 		template := &x509.Certificate{SerialNumber: big.NewInt(1), NotAfter: time.Now().Add(time.Hour), IsCA: true, BasicConstraintsValid: true}
 		for _, n := range names {

@@ -21,6 +21,7 @@ import (
 // An SVID follows the SPIFFE X.509 profile: one URI SAN with namespace and
 // account, a P-256 key, 24 h, for clients and servers.
 func TestSVIDProfile(t *testing.T) {
+	t.Parallel()
 	clock := newManualClock()
 	ca := openCA(t, t.TempDir(), clock.Now)
 	c := sign(t, ca, account("checkout"))
@@ -61,6 +62,7 @@ func TestSVIDProfile(t *testing.T) {
 
 // A restarted CA has the same root, and only the owner can read its files.
 func TestOpenCAKeepsRoot(t *testing.T) {
+	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "a", "ca")
 	first := bundleOf(t, openCA(t, dir, time.Now))
 	before := readFile(t, filepath.Join(dir, "ca.pem"))
@@ -80,6 +82,7 @@ func TestOpenCAKeepsRoot(t *testing.T) {
 
 // Other users' permissions on file and folder are removed, and logged.
 func TestOpenCACorrectsModes(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	openCA(t, dir, time.Now)
 	file := filepath.Join(dir, "ca.pem")
@@ -100,6 +103,7 @@ func TestOpenCACorrectsModes(t *testing.T) {
 // A damaged file of roots is logged and kept unchanged under another name, and a
 // new root is created.
 func TestOpenCACorrupt(t *testing.T) {
+	t.Parallel()
 	source := t.TempDir()
 	openCA(t, source, time.Now)
 	good := readFile(t, filepath.Join(source, "ca.pem"))
@@ -158,6 +162,7 @@ func TestOpenCACorrupt(t *testing.T) {
 // Otherwise its next start would create others, and every certificate would be reissued.
 // Other valid roots in their place are left for that start, and logged once.
 func TestRootsRestored(t *testing.T) {
+	t.Parallel()
 	otherDir := t.TempDir()
 	openCA(t, otherDir, time.Now)
 	other := readFile(t, filepath.Join(otherDir, "ca.pem"))
@@ -203,6 +208,7 @@ func TestRootsRestored(t *testing.T) {
 // If a new root could not be undone, NewCA returns an error with the remedy, and
 // the file stays unchanged.
 func TestOpenCARefuses(t *testing.T) {
+	t.Parallel()
 	clock := newManualClock()
 	tests := []struct {
 		name   string
@@ -239,6 +245,7 @@ func TestOpenCARefuses(t *testing.T) {
 // An unreadable file does not count as damaged: a broken disk does not
 // cause a new root.
 func TestOpenCAUnreadable(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	if err := os.Mkdir(filepath.Join(dir, "ca.pem"), 0o700); err != nil {
 		t.Fatal(err)
@@ -250,6 +257,7 @@ func TestOpenCAUnreadable(t *testing.T) {
 
 // Leftovers of a crash during a write are removed and change nothing.
 func TestOpenCAAfterCrash(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	before := bundleOf(t, openCA(t, dir, time.Now))
 	left := filepath.Join(dir, "ca.pem.tmp-123")

@@ -20,6 +20,7 @@ import (
 // A slow receiver gets the newest state of each identity, in order, and never an
 // old one after a newer one.
 func TestSlowReceiver(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		gate := make(chan struct{})
@@ -55,6 +56,7 @@ func TestSlowReceiver(t *testing.T) {
 
 // Ensure ends with the manager.
 func TestEnsureAfterStop(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		r := start(t, dir, newSigner(t, dir), nil)
@@ -68,6 +70,7 @@ func TestEnsureAfterStop(t *testing.T) {
 // A thousand pods with a hundred identities cost a hundred signatures, and never
 // more concurrent ones than the limit.
 func TestEnsureConcurrently(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		r := start(t, dir, newSigner(t, dir), nil)
@@ -98,6 +101,7 @@ func TestEnsureConcurrently(t *testing.T) {
 // An identity that is released during its renewal stays released: it is not
 // delivered again and leaves no file.
 func TestReleaseDuringRenewal(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		r := start(t, dir, newSigner(t, dir), nil)
@@ -126,10 +130,15 @@ func TestReleaseDuringRenewal(t *testing.T) {
 // With random users of random identities, and renewals in between, memory,
 // receiver and disk finally have exactly the identities in use.
 func TestEnsureReleaseRandomly(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		r := start(t, dir, newSigner(t, dir), nil)
-		const workers, rounds, names = 8, 60, 5
+		const workers, names = 8, 5
+		rounds := 60
+		if testing.Short() {
+			rounds /= 10
+		}
 		held := make([]map[model.Identity]int, workers)
 		var wg sync.WaitGroup
 		for w := range workers {

@@ -20,6 +20,7 @@ import (
 // Ensure returns only after the bundle and then the SVID were delivered, so that
 // an ADD never creates a listener without its secret.
 func TestEnsureDeliversFirst(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		r := start(t, dir, newSigner(t, dir), nil)
@@ -44,6 +45,7 @@ func TestEnsureDeliversFirst(t *testing.T) {
 
 // Accounts with the same name in two namespaces have different certificates.
 func TestEnsureKeepsNamespacesApart(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		r := start(t, dir, newSigner(t, dir), nil)
@@ -63,6 +65,7 @@ func TestEnsureKeepsNamespacesApart(t *testing.T) {
 // with a reason and without leaving anything behind; it succeeds when the
 // signer is back.
 func TestEnsureWhileSignerIsUnavailable(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		signer := newSigner(t, dir)
@@ -94,6 +97,7 @@ func TestEnsureWhileSignerIsUnavailable(t *testing.T) {
 
 // A certificate that expired while the signer was unavailable is not used for a new pod.
 func TestEnsureExpired(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		r := start(t, dir, newSigner(t, dir), nil)
@@ -113,6 +117,7 @@ func TestEnsureExpired(t *testing.T) {
 
 // The error for a refused identity is ErrRefused, so that the caller does not retry.
 func TestEnsureRefused(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		r := start(t, dir, newSigner(t, dir), nil)
@@ -133,6 +138,7 @@ func TestEnsureRefused(t *testing.T) {
 
 // The last Release deletes SVID, key and file; earlier ones change nothing.
 func TestRelease(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		r := start(t, dir, newSigner(t, dir), nil)
@@ -172,6 +178,7 @@ func TestRelease(t *testing.T) {
 // An SVID lingers in memory, not in the store. A new user within that time gets the same
 // one without a new delivery, and it is stored again. After that time it is deleted.
 func TestLinger(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		r := start(t, dir, newSigner(t, dir), func(c *identity.ManagerConfig) { c.Linger = time.Minute })
@@ -212,6 +219,7 @@ func TestLinger(t *testing.T) {
 // renewed at once, and used until then, also while the signer is unavailable. An expired
 // one is never used.
 func TestLingerPastHalfLife(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		r := start(t, dir, newSigner(t, dir), func(c *identity.ManagerConfig) { c.Linger = 48 * time.Hour })
@@ -250,6 +258,7 @@ func TestLingerPastHalfLife(t *testing.T) {
 
 // Every certificate from a signer is verified, and an invalid one is never passed on.
 func TestSignerAnswersChecked(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ca, other := openCA(t, t.TempDir(), time.Now), openCA(t, t.TempDir(), time.Now)
 		from := func(s identity.Signer, id model.Identity, csr []byte) [][]byte {
@@ -296,6 +305,7 @@ func TestSignerAnswersChecked(t *testing.T) {
 
 // The metrics count identities, roots, signatures and the soonest expiry.
 func TestMetrics(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		reg := prometheus.NewRegistry()
@@ -332,6 +342,7 @@ func TestMetrics(t *testing.T) {
 
 // A private key never reaches a log line or a message.
 func TestSVIDHidesKey(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		r := start(t, dir, newSigner(t, dir), nil)
@@ -350,6 +361,7 @@ func TestSVIDHidesKey(t *testing.T) {
 
 // NewManager returns an error if a required part is missing.
 func TestNewManagerRefuses(t *testing.T) {
+	t.Parallel()
 	if _, err := identity.NewManager(identity.ManagerConfig{Log: quiet()}); err == nil {
 		t.Error("no error without a signer")
 	}

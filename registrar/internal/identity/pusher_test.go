@@ -121,6 +121,7 @@ func startPusher(t *testing.T, dir string) (*rig, *fakePusher) {
 // A lingering identity stays followed, so that its new certificate is used when
 // it is used again.
 func TestPusherLinger(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		p := &fakePusher{ca: openCA(t, dir, time.Now), has: map[model.Identity]identity.Credential{}}
@@ -151,6 +152,7 @@ func TestPusherLinger(t *testing.T) {
 // A Pusher is not asked at half of the lifetime. Its certificate is passed on when the
 // Pusher reports it, and only if it is new. Two users of an identity cause one Follow.
 func TestPusherRenewsByItself(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r, p := startPusher(t, t.TempDir())
 		id := account("web")
@@ -188,6 +190,7 @@ func TestPusherRenewsByItself(t *testing.T) {
 // If a Pusher does not have an identity any more, its certificate stays in use and
 // the log has the reason; a later certificate is used at once.
 func TestPusherRefusesLater(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r, p := startPusher(t, t.TempDir())
 		id := account("web")
@@ -217,6 +220,7 @@ func TestPusherRefusesLater(t *testing.T) {
 // A certificate that is reported during a request is used, although the answer to that
 // request is still a refusal.
 func TestPusherNewsWhileAsked(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r, p := startPusher(t, t.TempDir())
 		id := account("web")
@@ -240,6 +244,7 @@ func TestPusherNewsWhileAsked(t *testing.T) {
 // After a restart the stored certificate is used at once, also after half of its
 // lifetime, while the source has none yet.
 func TestPusherUnavailableAtStart(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir, id := t.TempDir(), account("web")
 		r, p := startPusher(t, dir)
@@ -265,6 +270,7 @@ func TestPusherUnavailableAtStart(t *testing.T) {
 // When a Pusher answers again after a long time, its certificates are used at once
 // for every identity, although the manager had increased its pauses.
 func TestPusherIsBack(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r, p := startPusher(t, t.TempDir())
 		ids := make([]model.Identity, 30)
@@ -290,6 +296,7 @@ func TestPusherIsBack(t *testing.T) {
 
 // If the source fails, the manager ends.
 func TestPusherFails(t *testing.T) {
+	t.Parallel()
 	want := errors.New("broken")
 	m, err := identity.NewManager(identity.ManagerConfig{Source: &fakePusher{ca: openCA(t, t.TempDir(), time.Now), stuck: want}, Log: quiet()})
 	if err != nil {

@@ -16,6 +16,7 @@ import (
 // An SVID is renewed once, in the last twentieth of its lifetime before half of
 // it, with a new key, and the old one is used until then.
 func TestRenewAtHalfLife(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		r := start(t, dir, newSigner(t, dir), nil)
@@ -61,6 +62,7 @@ func TestRenewAtHalfLife(t *testing.T) {
 
 // A certificate is late when three quarters of its lifetime are over without a renewal.
 func TestLate(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		r := start(t, dir, newSigner(t, dir), nil)
@@ -83,6 +85,7 @@ func TestLate(t *testing.T) {
 // SVIDs with a lifetime of seconds are renewed in time too: the one in use
 // is never expired.
 func TestRenewShortLived(t *testing.T) {
+	t.Parallel()
 	for _, life := range []time.Duration{identity.MinLifetime, 30 * time.Second, 2 * time.Minute} {
 		t.Run(life.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -115,6 +118,7 @@ func TestRenewShortLived(t *testing.T) {
 // While the signer is unavailable the old SVID stays in use, the pauses between
 // requests grow, and soon after the signer answers again there is a new SVID.
 func TestRenewWhileSignerIsUnavailable(t *testing.T) {
+	t.Parallel()
 	for _, how := range []string{"error", "hang"} {
 		t.Run(how, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -156,6 +160,7 @@ func TestRenewWhileSignerIsUnavailable(t *testing.T) {
 // If many identities are due while the signer is unavailable, it gets a few
 // requests, not one for each of them, and all are renewed when it is back.
 func TestRenewManyWhileSignerIsUnavailable(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		r := start(t, dir, newSigner(t, dir), nil)
@@ -186,6 +191,7 @@ func TestRenewManyWhileSignerIsUnavailable(t *testing.T) {
 
 // Refused identities do not prevent the renewal of others.
 func TestRenewWithRefusedIdentities(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		r := start(t, dir, newSigner(t, dir), nil)
@@ -208,6 +214,7 @@ func TestRenewWithRefusedIdentities(t *testing.T) {
 // A signer whose clock is far behind, so that its certificates are past half of
 // their lifetime when they arrive, is not asked without a pause.
 func TestSignerClockBehind(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		clock := func() time.Time { return time.Now().Add(-13 * time.Hour) }
@@ -224,6 +231,7 @@ func TestSignerClockBehind(t *testing.T) {
 // When a root is removed from the signer's bundle, its SVIDs are replaced within a
 // minute, and the new bundle is delivered first.
 func TestBundleReplaced(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		r := start(t, dir, newSigner(t, dir), nil)
@@ -250,6 +258,7 @@ func TestBundleReplaced(t *testing.T) {
 
 // A bundle without roots never replaces a good one.
 func TestBundleEmpty(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		r := start(t, dir, newSigner(t, dir), nil)
@@ -270,6 +279,7 @@ func TestBundleEmpty(t *testing.T) {
 // Certificates that are not valid yet, because the clock was ahead for a while,
 // are replaced when the clock is right again.
 func TestClockSetBack(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var ahead atomic.Int64
 		clock := func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }

@@ -20,6 +20,7 @@ import (
 // A restarted registrar has exactly the same bundle and SVIDs and sends no
 // request to the signer, so Envoy is sent no secret again.
 func TestRestartKeepsSVIDs(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		r := start(t, dir, newSigner(t, dir), nil)
@@ -57,6 +58,7 @@ func TestRestartKeepsSVIDs(t *testing.T) {
 // signer is unavailable the stored one is used until it expires, and renewed
 // when the signer is back. An expired one is never used.
 func TestRestartPastHalfLife(t *testing.T) {
+	t.Parallel()
 	tests := []struct {
 		name  string
 		after time.Duration
@@ -114,6 +116,7 @@ func TestRestartPastHalfLife(t *testing.T) {
 // their lifetime, the wait occurs once, not for each of them; all are renewed when the
 // signer answers.
 func TestRestartWhileSignerHangs(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		r := start(t, dir, newSigner(t, dir), nil)
@@ -159,6 +162,7 @@ func (s slowRoots) Bundle(ctx context.Context) (identity.Bundle, error) {
 // After a restart all identities together wait for the roots once. A registrar that starts does not
 // serve a pod whose certificate takes longer than some seconds.
 func TestRestartWithSlowRoots(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		r := start(t, dir, newSigner(t, dir), nil)
@@ -188,6 +192,7 @@ func TestRestartWithSlowRoots(t *testing.T) {
 // A signer that answers is available, whatever the answer: the next identity past
 // half of its lifetime gets a new certificate at once.
 func TestRestartWhileSignerAnswers(t *testing.T) {
+	t.Parallel()
 	first, second := account("first"), account("second")
 	for _, tt := range []struct {
 		name string
@@ -241,6 +246,7 @@ func waitBundle(r *rig) error {
 // A stored SVID that is damaged, belongs to another identity, or was signed by
 // a removed root is replaced, and the log names the file.
 func TestRestartWithDamagedFiles(t *testing.T) {
+	t.Parallel()
 	damage := map[string]func(t *testing.T, r *rig, file string){
 		"empty":   func(t *testing.T, _ *rig, file string) { t.Helper(); writeFile(t, file, nil) },
 		"garbage": func(t *testing.T, _ *rig, file string) { t.Helper(); writeFile(t, file, []byte("\x00\x01junk")) },
@@ -321,6 +327,7 @@ func TestRestartWithDamagedFiles(t *testing.T) {
 // Only the owner can read the keys in the store, and useless files are removed
 // when the store is opened.
 func TestFileStore(t *testing.T) {
+	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "svids")
 	open := func() *identity.FileStore {
 		t.Helper()
@@ -368,6 +375,7 @@ func TestFileStore(t *testing.T) {
 
 // A stored certificate stays until it expires, however old it is: those of SPIRE can be valid for weeks.
 func TestFileStoreKeepsValid(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	r := start(t, dir, newSigner(t, dir), nil)
 	expires := r.ensure(t, account("web")).NotAfter

@@ -15,6 +15,7 @@ import (
 // The root has the trust domain's SPIFFE ID and may sign only certificates and
 // revocation lists.
 func TestRootProfile(t *testing.T) {
+	t.Parallel()
 	clock := newManualClock()
 	r := bundleOf(t, openCA(t, t.TempDir(), clock.Now)).Roots[0]
 	if len(r.URIs) != 1 || r.URIs[0].String() != "spiffe://aether.internal" {
@@ -32,6 +33,7 @@ func TestRootProfile(t *testing.T) {
 // until the last certificate that it signed has expired. So no peer ever meets a
 // certificate with an unknown root. A restart at any moment changes nothing.
 func TestRootSuccession(t *testing.T) {
+	t.Parallel()
 	const day = 24 * time.Hour
 	half := (10*365*day + backdate) / 2
 	clock := newManualClock()
@@ -82,6 +84,7 @@ func TestRootSuccession(t *testing.T) {
 
 // A root that cannot be stored is never used; the old one stays in use.
 func TestRootSuccessionWithoutDisk(t *testing.T) {
+	t.Parallel()
 	clock := newManualClock()
 	dir := filepath.Join(t.TempDir(), "ca")
 	log, lines := newLog()
@@ -110,6 +113,7 @@ func TestRootSuccessionWithoutDisk(t *testing.T) {
 // If a machine was suspended for its root's whole lifetime, a new root is
 // created and an error is logged.
 func TestRootExpired(t *testing.T) {
+	t.Parallel()
 	clock := newManualClock()
 	dir := t.TempDir()
 	before := bundleOf(t, openCA(t, dir, clock.Now))
@@ -130,6 +134,7 @@ func TestRootExpired(t *testing.T) {
 
 // A bundle has the same bytes whatever the order of its roots.
 func TestBundleOrder(t *testing.T) {
+	t.Parallel()
 	var roots []*x509.Certificate
 	for range 3 {
 		roots = append(roots, bundleOf(t, openCA(t, t.TempDir(), newManualClock().Now)).Roots...)

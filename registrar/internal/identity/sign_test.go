@@ -77,6 +77,7 @@ func handshake(t *testing.T, client, server *tls.Config) (clientErr, serverErr e
 // other's SPIFFE ID. Another account, another trust domain, and a foreign root
 // with the same name are refused.
 func TestMutualTLS(t *testing.T) {
+	t.Parallel()
 	ca := openCA(t, t.TempDir(), time.Now)
 	foreign, err := identity.OpenCA(t.TempDir(), "other.internal", time.Now, quiet())
 	if err != nil {
@@ -114,6 +115,7 @@ func TestMutualTLS(t *testing.T) {
 // Only a request for the identity's own P-256 key and name is signed; all
 // others are refused for good, with the reason.
 func TestSignRefuses(t *testing.T) {
+	t.Parallel()
 	ca := openCA(t, t.TempDir(), time.Now)
 	id := account("checkout")
 	good, _ := request(t, x509.CertificateRequest{})

@@ -31,6 +31,7 @@ func primaryList(plugin string) string {
 // The written entry has the type, the capabilities, and only those values that differ from
 // the plugin's defaults.
 func TestEntry(t *testing.T) {
+	t.Parallel()
 	tests := []struct {
 		name  string
 		entry Entry
@@ -59,6 +60,7 @@ func TestEntry(t *testing.T) {
 // insert adds the entry after another plugin exactly once, keeps every foreign byte, and
 // returns a correct list unchanged.
 func TestInsert(t *testing.T) {
+	t.Parallel()
 	const old = `{"type":"portolan","socket":"/old"}`
 	tests := []struct{ name, in, want string }{
 		{"as its author formats", flannel, strings.Replace(flannel, "true}\n    }\n  ]", "true}\n    },\n    "+entryText+"\n  ]", 1)},
@@ -95,6 +97,7 @@ func TestInsert(t *testing.T) {
 // Each primary's list gets the entry at its end, libcni accepts it, and removing the entry gives
 // the primary's text back.
 func TestInsertIntoPrimaries(t *testing.T) {
+	t.Parallel()
 	for _, primary := range []string{"bridge", "calico", "cilium", "flannel"} {
 		text := []byte(primaryList(primary))
 		before, err := libcni.NetworkConfFromBytes(text)
@@ -117,6 +120,7 @@ func TestInsertIntoPrimaries(t *testing.T) {
 
 // A text that cannot be a chain with our plugin is refused with an error, and never edited.
 func TestInsertRefuses(t *testing.T) {
+	t.Parallel()
 	for _, in := range []string{
 		``, ` `, `{`, `null`, `[]`, `"x"`, `{}`, `{"plugins":{}}`, `{"plugins":[]}`, `{"plugins":null}`, `{"plugins":[{"type":"a"}]} x`,
 		"\xef\xbb\xbf" + flannel, `{"plugins":[` + entryText + `]}`,
@@ -133,6 +137,7 @@ func TestInsertRefuses(t *testing.T) {
 // A single configuration becomes the list that libcni itself would make of it, followed by
 // our entry. A list keeps its network.
 func TestOwnedList(t *testing.T) {
+	t.Parallel()
 	tests := []struct{ name, file, text string }{
 		{"single", "10-x.conf", ` {"cniVersion":"0.4.0","name":"k8s-pod-network","type":"calico","ipam":{"type":"calico-ipam"},"mtu":0} ` + "\n"},
 		{"list", "10-x.conflist", flannel},

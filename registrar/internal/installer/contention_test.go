@@ -10,9 +10,19 @@ import (
 	"time"
 )
 
+// countRewrites returns for how many seconds a primary rewrites its file: ten minutes, or
+// one with -short.
+func countRewrites() int {
+	if testing.Short() {
+		return 60
+	}
+	return 600
+}
+
 // A primary rewrites its file every second for ten minutes, in each way that primaries use.
 // Our entry is only missing until the first repairs, and we write only a few times.
 func TestPrimaryRewritesEverySecond(t *testing.T) {
+	t.Parallel()
 	tests := []struct {
 		name string
 		// write is the primary's write in second k.
@@ -32,7 +42,7 @@ func TestPrimaryRewritesEverySecond(t *testing.T) {
 			i := n.installer(nil)
 			i.Install(t.Context())
 			missing := 0
-			for k := range 600 {
+			for k := range countRewrites() {
 				tt.write(n, k)
 				if n.types() != "flannel,portmap,portolan" {
 					missing++
@@ -50,18 +60,19 @@ func TestPrimaryRewritesEverySecond(t *testing.T) {
 			if writes > tt.most {
 				t.Errorf("%d writes, want at most %d", writes, tt.most)
 			}
-			t.Logf("600 writes of the primary: %d of ours, %d re-insertions", writes, n.metric(i, "reinsertions_total"))
+			t.Logf("%d writes of the primary: %d of ours, %d re-insertions", countRewrites(), writes, n.metric(i, "reinsertions_total"))
 		})
 	}
 }
 
 // The installer also waits longer for a primary that removes its file and creates it again.
 func TestPrimaryRemovesItsFile(t *testing.T) {
+	t.Parallel()
 	n := newTestNode(t)
 	n.put("10-flannel.conflist", flannel)
 	i := n.installer(nil)
 	i.Install(t.Context())
-	for k := range 600 {
+	for k := range countRewrites() {
 		n.remove("10-flannel.conflist")
 		i.Install(t.Context())
 		if k > immediateRepairs && n.types() != "flannel,portmap,portolan" {
@@ -82,6 +93,7 @@ func TestPrimaryRemovesItsFile(t *testing.T) {
 // A primary allows no other file than its own, and rewrites that every second. The entry
 // goes back into its file, with growing pauses, and the state names the setting to change.
 func TestExclusivePrimary(t *testing.T) {
+	t.Parallel()
 	n := newTestNode(t)
 	n.put("05-cilium.conflist", cilium)
 	var reports []string
@@ -124,6 +136,7 @@ func TestExclusivePrimary(t *testing.T) {
 // Cilium undoes our repairs the problem names the setting. Uninstalling removes the entry from
 // the renamed file as well, since Cilium restores that file when it is uninstalled.
 func TestSetAside(t *testing.T) {
+	t.Parallel()
 	n := newTestNode(t)
 	n.put("10-flannel.conflist", flannel)
 	n.put("99-other.conflist.cilium_bak", flannel)
@@ -155,6 +168,7 @@ func TestSetAside(t *testing.T) {
 // After a minute without a rewrite, repairs are immediate again. An owned list that was
 // made before stays, because it works.
 func TestCalm(t *testing.T) {
+	t.Parallel()
 	n := newTestNode(t)
 	n.put("10-flannel.conflist", flannel)
 	i := n.installer(nil)
@@ -175,6 +189,7 @@ func TestCalm(t *testing.T) {
 // An owned list is removed once its source is gone for good, so that the runtime does not
 // call a primary that was uninstalled. It stays while the source is only broken.
 func TestSourceIsGone(t *testing.T) {
+	t.Parallel()
 	n := newTestNode(t)
 	n.put("10-x.conf", calico)
 	i := n.installer(nil)
@@ -200,6 +215,7 @@ func TestSourceIsGone(t *testing.T) {
 // A primary that had its file open when we replaced it writes into the old, unlinked file.
 // The installer applies such a late write to the new file.
 func TestLateWriter(t *testing.T) {
+	t.Parallel()
 	n := newTestNode(t)
 	n.put("10-flannel.conflist", flannel)
 	f, err := os.OpenFile(filepath.Join(n.conf, "10-flannel.conflist"), os.O_WRONLY, 0)
@@ -234,6 +250,7 @@ func TestLateWriter(t *testing.T) {
 
 // A file that changes between reading and replacing keeps the change.
 func TestChangedMeanwhile(t *testing.T) {
+	t.Parallel()
 	n := newTestNode(t)
 	path := filepath.Join(n.conf, "10-flannel.conflist")
 	n.put("10-flannel.conflist", flannel)

@@ -8,6 +8,7 @@ import (
 // If the runtime does not read the folder, the error names it and the folders of known
 // distributions.
 func TestWrongConfDir(t *testing.T) {
+	t.Parallel()
 	n := newTestNode(t)
 	s := n.installer(nil).Install(t.Context())
 	for _, want := range []string{n.conf + " has no network configuration", "--cni-conf-dir", "K3s has it at /var/lib/rancher/k3s/agent/etc/cni/net.d"} {
@@ -21,6 +22,7 @@ func TestWrongConfDir(t *testing.T) {
 // node from starting, so the installer does not add it until the folder is corrected. An
 // existing entry stays, since a runtime may use several folders.
 func TestWrongBinDir(t *testing.T) {
+	t.Parallel()
 	const ptp = `{"cniVersion":"0.3.1","name":"net","plugins":[{"type":"ptp"},{"type":"portmap"}]}`
 	n := newTestNode(t)
 	n.put("10-net.conflist", ptp)

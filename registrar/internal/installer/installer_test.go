@@ -21,6 +21,7 @@ const calico = `{"name":"k8s-pod-network","cniVersion":"0.4.0","type":"calico","
 // After a primary has rewritten its file without our entry, in place or by a rename, the
 // entry is added again once, and nothing else in the file differs.
 func TestOverwrittenByPrimary(t *testing.T) {
+	t.Parallel()
 	n := newTestNode(t)
 	n.put("10-flannel.conflist", flannel)
 	i, _ := n.run(nil)
@@ -49,6 +50,7 @@ func TestOverwrittenByPrimary(t *testing.T) {
 
 // Changes are noticed at once, however the folder is written.
 func TestFolderWithSlash(t *testing.T) {
+	t.Parallel()
 	n := newTestNode(t)
 	n.put("10-flannel.conflist", flannel)
 	n.run(func(c *Config) { c.ConfDir += "/" })
@@ -62,6 +64,7 @@ func TestFolderWithSlash(t *testing.T) {
 // After a primary has renamed other files and added its own, the entry goes into the file
 // that the runtime loads. The renamed file stays unchanged.
 func TestFollowsRename(t *testing.T) {
+	t.Parallel()
 	n := newTestNode(t)
 	n.put("05-x.conflist", strings.Replace(flannel, "cbr0", "x", 1))
 	n.run(nil)
@@ -81,6 +84,7 @@ func TestFollowsRename(t *testing.T) {
 // A single configuration is not changed. The installer adds an owned list that sorts before
 // it and updates that when its source changes. Uninstalling removes only the list.
 func TestSingleConfiguration(t *testing.T) {
+	t.Parallel()
 	n := newTestNode(t)
 	n.put("10-x.conf", calico)
 	i, stop := n.run(nil)
@@ -103,6 +107,7 @@ func TestSingleConfiguration(t *testing.T) {
 // An owned list sorts before its source, whatever the source's name, and replaces an older
 // owned list. If no name can sort first, the state reports it.
 func TestOwnedListIsFirst(t *testing.T) {
+	t.Parallel()
 	n := newTestNode(t)
 	n.put("10-x.conf", calico)
 	i := n.installer(nil)
@@ -121,6 +126,7 @@ func TestOwnedListIsFirst(t *testing.T) {
 // Multus calls the first configuration whose name does not begin with 00-multus. This is always the
 // primary plugin's own, without our entry, also when Multus is installed later or restarts.
 func TestMultus(t *testing.T) {
+	t.Parallel()
 	const multus = `{"cniVersion":"0.3.1","name":"multus-cni-network","type":"multus-shim","clusterNetwork":"/host/etc/cni/net.d/10-flannel.conflist"}`
 	n := newTestNode(t)
 	put(t, n.cfg.BinDir, "multus-shim", "a plugin")
@@ -145,6 +151,7 @@ func TestMultus(t *testing.T) {
 
 // A list that is a symbolic link is not replaced; the installer adds an owned list.
 func TestSymbolicLink(t *testing.T) {
+	t.Parallel()
 	n := newTestNode(t)
 	target := filepath.Join(t.TempDir(), "real.conflist")
 	put(t, filepath.Dir(target), filepath.Base(target), flannel)
@@ -165,6 +172,7 @@ func TestSymbolicLink(t *testing.T) {
 // Uninstalling replaces a link to a list that calls the plugin by a file with the mode of the
 // list, not with that of the link, which everybody may write.
 func TestUninstallFromSymbolicLink(t *testing.T) {
+	t.Parallel()
 	n := newTestNode(t)
 	text, err := insert([]byte(flannel), []byte(entryText))
 	if err != nil {
@@ -186,6 +194,7 @@ func TestUninstallFromSymbolicLink(t *testing.T) {
 // its checks nor at its end, even if the removal is certain. The owner cleans up at its
 // end.
 func TestTwoInstances(t *testing.T) {
+	t.Parallel()
 	n := newTestNode(t)
 	n.put("10-flannel.conflist", flannel)
 	gone := func(c *Config) { c.Removal = removal{removed: true} }
@@ -218,6 +227,7 @@ func TestTwoInstances(t *testing.T) {
 // A replaced instance takes over if the entry is missing for longer than a running owner
 // needs to repair it, and not before.
 func TestTakeover(t *testing.T) {
+	t.Parallel()
 	n := newTestNode(t)
 	n.put("10-flannel.conflist", flannel)
 	a := n.installer(nil)
@@ -237,7 +247,7 @@ func TestTakeover(t *testing.T) {
 }
 
 // A runtime that reads all the time only sees complete files, and always one, while they
-// are replaced 10,000 times.
+// are replaced 10,000 times (1,000 with -short).
 func TestReaderSeesWholeFiles(t *testing.T) {
 	if info, err := os.Stat("/dev/shm"); err == nil && info.IsDir() {
 		t.Setenv("TMPDIR", "/dev/shm") // 20,000 waits for a disk take minutes
@@ -271,7 +281,11 @@ func TestReaderSeesWholeFiles(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for range 5000 {
+	rounds := 5000
+	if testing.Short() {
+		rounds /= 10
+	}
+	for range rounds {
 		for _, edit := range []func([]byte) ([]byte, error){
 			func(text []byte) ([]byte, error) { return insert(text, []byte(entryText)) }, remove,
 		} {
@@ -296,6 +310,7 @@ func TestReaderSeesWholeFiles(t *testing.T) {
 // If the plugin's binary is unlinked, or another program changes its mode or content, it is
 // restored. Other binaries are not touched.
 func TestBinaryIsRestored(t *testing.T) {
+	t.Parallel()
 	n := newTestNode(t)
 	n.put("10-flannel.conflist", flannel)
 	i, _ := n.run(nil)
@@ -336,6 +351,7 @@ func read(t *testing.T, path string) string {
 // Without a watch the folders are polled. This is counted and reported, and the registrar
 // is still ready. The watch is opened again later.
 func TestWatchFails(t *testing.T) {
+	t.Parallel()
 	n := newTestNode(t)
 	n.put("10-flannel.conflist", flannel)
 	broken := make(chan bool, 1)
@@ -367,6 +383,7 @@ func TestWatchFails(t *testing.T) {
 
 // A removed folder is created and watched again.
 func TestFolderIsMadeAgain(t *testing.T) {
+	t.Parallel()
 	n := newTestNode(t)
 	n.put("10-flannel.conflist", flannel)
 	i, _ := n.run(nil)
@@ -385,6 +402,7 @@ func TestFolderIsMadeAgain(t *testing.T) {
 // An empty file that the runtime would load first is neither edited nor hidden. The state
 // names it, and the plugin counts as not chained, although the next file has the entry.
 func TestBrokenForeignFile(t *testing.T) {
+	t.Parallel()
 	n := newTestNode(t)
 	n.put("00-bad.conf", "")
 	n.put("10-ok.conflist", flannel)
@@ -407,6 +425,7 @@ func TestBrokenForeignFile(t *testing.T) {
 
 // A file to which our entry cannot be chained is not changed, and the state has the reason.
 func TestUnusableFiles(t *testing.T) {
+	t.Parallel()
 	tests := []struct{ name, file, text, want string }{
 		{"half written", "10-x.conflist", flannel[:100], "unexpected end of JSON input"},
 		{"no name", "10-x.conf", `{"cniVersion":"1.0.0","type":"bridge"}`, "no name"},
@@ -442,6 +461,7 @@ func TestUnusableFiles(t *testing.T) {
 // If the plugin's binary is missing, no entry is written, but an existing entry stays: pods
 // must wait rather than start unmeshed.
 func TestNoBinaryNoEntry(t *testing.T) {
+	t.Parallel()
 	n := newTestNode(t)
 	n.put("10-flannel.conflist", flannel)
 	n.put("../portolan.source", "")
@@ -461,6 +481,7 @@ func TestNoBinaryNoEntry(t *testing.T) {
 // The next installation, also a one-time one, removes the unfinished files of a killed
 // installer from both folders.
 func TestUnfinishedFiles(t *testing.T) {
+	t.Parallel()
 	for name, edit := range map[string]func(*Config){"kept installed": nil, "by hand": func(c *Config) { c.Instance = "" }} {
 		t.Run(name, func(t *testing.T) {
 			n := newTestNode(t)
@@ -483,6 +504,7 @@ func TestUnfinishedFiles(t *testing.T) {
 
 // The binary is installed before the first entry.
 func TestOrder(t *testing.T) {
+	t.Parallel()
 	n := newTestNode(t)
 	n.put("10-flannel.conflist", flannel)
 	w, err := fsnotify.NewWatcher()
@@ -522,6 +544,7 @@ func next(t *testing.T, w *fsnotify.Watcher) fsnotify.Event {
 // the folder: its first event triggers the reload when the rename is already complete, so
 // containerd loads our entry.
 func TestContainerdReloads(t *testing.T) {
+	t.Parallel()
 	n := newTestNode(t)
 	n.put("10-flannel.conflist", flannel)
 	w, err := fsnotify.NewWatcher()
@@ -572,6 +595,7 @@ func (r removal) Removed(context.Context) (bool, error) { return r.removed, r.er
 
 // At the end everything stays unless the removal is certain.
 func TestEnd(t *testing.T) {
+	t.Parallel()
 	tests := []struct {
 		name    string
 		removal Removal
@@ -610,6 +634,7 @@ func TestEnd(t *testing.T) {
 // A dangling link is what the runtime fails on, and not a file that was just removed. Its
 // target may be created at any time, without an event in the folder.
 func TestLinkToNothing(t *testing.T) {
+	t.Parallel()
 	n := newTestNode(t)
 	target := filepath.Join(t.TempDir(), "real.conflist")
 	if err := os.Symlink(target, filepath.Join(n.conf, "05-gone.conflist")); err != nil {
@@ -630,6 +655,7 @@ func TestLinkToNothing(t *testing.T) {
 // If the installer cannot write, the state has the error, and still reports what the
 // runtime loads: a node whose chain is correct stays Ready.
 func TestNothingCanBeWritten(t *testing.T) {
+	t.Parallel()
 	n := newTestNode(t)
 	n.put("10-flannel.conflist", flannel)
 	n.installer(nil).Install(t.Context())

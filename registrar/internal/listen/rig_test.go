@@ -102,7 +102,7 @@ const (
 // reaches reports whether a connection from the pod's own address to another address of
 // the namespace is accepted. Envoy connects to applications in the same way, so the
 // tests compare with it.
-func reaches(tb testing.TB, n *netnstest.Namespace, to netip.AddrPort) bool {
+func reaches(tb testing.TB, n *netnstest.Namespace, to netip.AddrPort, expected bool) bool {
 	tb.Helper()
 	from := netip.MustParseAddr(podAddress)
 	if to.Addr().Is6() {
@@ -111,8 +111,12 @@ func reaches(tb testing.TB, n *netnstest.Namespace, to netip.AddrPort) bool {
 	ok := false
 	n.Do(tb, func() error {
 		// A timeout means that the address is not reached: a listener in the
-		// namespace responds at once.
+		// namespace responds at once. If a connection is expected, the timeout only
+		// limits a failure.
 		dialer := net.Dialer{Timeout: 500 * time.Millisecond, LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(from, 0))}
+		if expected {
+			dialer.Timeout = time.Minute
+		}
 		c, err := dialer.DialContext(context.Background(), "tcp", to.String())
 		if timeout, ok := errors.AsType[net.Error](err); errors.Is(err, syscall.ECONNREFUSED) || ok && timeout.Timeout() {
 			return nil

@@ -52,7 +52,7 @@ func TestReaches(t *testing.T) {
 			for _, addr := range []string{pod4, pod6, lo4, lo6} {
 				to := netip.AddrPortFrom(netip.MustParseAddr(addr), 9090)
 				want := slices.Contains(tt.want, addr)
-				if got := reaches(t, pod, to); got != want {
+				if got := reaches(t, pod, to, want); got != want {
 					t.Errorf("a connection to %s succeeds: %v; the test's expectation is wrong", to, got)
 				}
 				if got := s.Reaches(to); got != want {

@@ -10,6 +10,7 @@ import (
 // Envoy dials applications at the pod's first address of each family, the primary first, and
 // never at a link-local IPv6 address, which needs an interface.
 func TestOwn(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct{ addresses, want string }{
 		{"10.1.0.2", "10.1.0.2"},
 		{"fd00::2", "fd00::2"},

@@ -12,6 +12,7 @@ import (
 // The metrics of calls get their labels, names and units; all others stay as they are. Names that
 // applications invent are text.
 func TestRewrite(t *testing.T) {
+	t.Parallel()
 	const from = `# TYPE envoy_server_live gauge
 envoy_server_live{} 1
 # TYPE envoy_portolan_requests counter

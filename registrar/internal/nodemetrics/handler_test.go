@@ -51,6 +51,7 @@ func scrape(t *testing.T, h http.Handler, method, path string) (status int, page
 
 // During an upgrade the mesh DNS may have another version, which describes the same metrics otherwise.
 func TestOtherVersion(t *testing.T) {
+	t.Parallel()
 	dns := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "text/plain; version=0.0.4")
 		_, _ = io.WriteString(w, "# HELP go_goroutines Other words.\n# TYPE go_goroutines gauge\ngo_goroutines 7\n"+
@@ -68,6 +69,7 @@ func TestOtherVersion(t *testing.T) {
 // One page has the metrics of all programs, each series once. A program that does not answer is
 // named, and the others are served.
 func TestHandler(t *testing.T) {
+	t.Parallel()
 	dns := httptest.NewServer(promhttp.HandlerFor(registry("portolan_dns_names"), promhttp.HandlerOpts{}))
 	t.Cleanup(dns.Close)
 	path := filepath.Join(t.TempDir(), "admin.sock")
@@ -123,6 +125,7 @@ func TestHandler(t *testing.T) {
 
 // All clients of a second get the same page, so they cost Envoy no more than one.
 func TestPageIsShared(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		made := 0
 		own := prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) { made++; return nil, nil })
@@ -139,6 +142,7 @@ func TestPageIsShared(t *testing.T) {
 
 // Clients that do not read keep nobody away.
 func TestSlowClients(t *testing.T) {
+	t.Parallel()
 	large := prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "large", Help: "More than the kernel's buffers hold."}, []string{"label"})
 	for i := range 160 {
 		large.WithLabelValues(strings.Repeat("x", 100_000) + strconv.Itoa(i)).Set(1)

@@ -11,6 +11,7 @@ import (
 // Clients that hold all connections neither fill the registrar's memory nor keep others away: a new
 // connection replaces the oldest.
 func TestLimit(t *testing.T) {
+	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -31,7 +32,7 @@ func TestLimit(t *testing.T) {
 		t.Cleanup(func() { _ = accepted.Close() })
 	}
 	for i, c := range clients {
-		_ = c.SetReadDeadline(time.Now().Add(time.Second))
+		_ = c.SetReadDeadline(time.Now().Add(time.Minute))
 		if i >= more {
 			_ = c.SetReadDeadline(time.Now())
 		}

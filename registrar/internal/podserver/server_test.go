@@ -97,6 +97,7 @@ func add(ctx context.Context, c cniv1.RegistrarServiceClient, req *cniv1.AddRequ
 // Each kind of error has the code that api/cni/v1 documents, and its text
 // reaches the caller unchanged.
 func TestCodes(t *testing.T) {
+	t.Parallel()
 	tests := []struct {
 		name string
 		err  error
@@ -133,6 +134,7 @@ func TestCodes(t *testing.T) {
 // An invalid request is refused by an error that names the field, and
 // Attachments is not called.
 func TestLimits(t *testing.T) {
+	t.Parallel()
 	c := serve(t, scripted{err: errors.New("must not be called")})
 	req := request()
 	req.Addresses = nil
@@ -154,6 +156,7 @@ func TestLimits(t *testing.T) {
 // The plugin gets the decision with the capture settings, what the registrar
 // waits for, and the attachments that GC removed.
 func TestAnswers(t *testing.T) {
+	t.Parallel()
 	meshed := serve(t, scripted{decision: admission.Decision{Meshed: true, Reason: "joined"}})
 	resp, err := add(t.Context(), meshed, request())
 	if err != nil || !resp.GetMeshed() || !resp.GetCapture().GetDns() {
@@ -185,14 +188,15 @@ func TestAnswers(t *testing.T) {
 // The answer must reach the caller before its deadline, so that it can name
 // what is missing.
 func TestAnswerBeforeTheDeadline(t *testing.T) {
+	t.Parallel()
 	left := make(chan time.Duration, 1)
 	c := serve(t, scripted{deadline: left})
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	if _, err := add(ctx, c, request()); err != nil {
 		t.Fatal(err)
 	}
-	if d := <-left; d > 5*time.Second-answerMargin {
-		t.Errorf("works until %v before the caller's deadline, want %v", 5*time.Second-d, answerMargin)
+	if d := <-left; d <= 0 || d > time.Minute-answerMargin {
+		t.Errorf("works until %v before the caller's deadline, want %v", time.Minute-d, answerMargin)
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 // Validate names the wrong setting and the remedy.
 func TestConfigValidate(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		name, want string
 		spoil      func(*Config)

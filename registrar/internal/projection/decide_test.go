@@ -13,6 +13,7 @@ import (
 // HEALTHY, all count. The protocol is decided in the same way. Each case is tried
 // with every order of the pods.
 func TestDecide(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		name      string
 		pods      []string
@@ -142,6 +143,7 @@ func permute(n int, f func([]int)) {
 // The counts that status shows: all advertised ports, the endpoints in each
 // cluster, and those left out.
 func TestPortCounts(t *testing.T) {
+	t.Parallel()
 	e := newEngine(t, testConfig(),
 		pod("a", "default/s", "10.0.0.1", "8080*+ 9090+"),
 		pod("b", "default/s", "10.0.0.2", "8080*~ 9090=tcp+"),
@@ -160,6 +162,7 @@ func TestPortCounts(t *testing.T) {
 // When a port's wire class changes, it is in one kind of cluster at a time, and a pod is
 // never in a cluster of a class that it does not serve: HTTP never becomes TCP.
 func TestClassChange(t *testing.T) {
+	t.Parallel()
 	const svc = "default/s"
 	e := newEngine(t, testConfig(), pod("a", svc, "10.0.0.1", "7000+ 8080*+"), pod("b", svc, "10.0.0.2", "7000=tcp+ 8080*+"))
 	v := view(t, e, svc)
@@ -183,6 +186,7 @@ func TestClassChange(t *testing.T) {
 // A port's wire class can change when pods become HEALTHY through another port; the
 // Change contains the port in that case too.
 func TestClassChangesByHealth(t *testing.T) {
+	t.Parallel()
 	const svc, not, yes = "default/s", "8080*- 9090=tcp~", "8080*+ 9090=tcp~"
 	e := newEngine(t, testConfig(), pod("a", svc, "10.0.0.1", "8080*+ 9090+"), pod("b", svc, "10.0.0.2", not), pod("c", svc, "10.0.0.3", not))
 	check(t, "http decided", clusters(view(t, e, svc)), []string{"s 8080 http: a", "s:9090 9090 http: a"})

@@ -186,6 +186,7 @@ func rest(e *Engine) {
 // A pod without ports is no service: it has no name, address or routes. If the last
 // server of a service becomes such a pod, the service has no endpoints left.
 func TestPureClient(t *testing.T) {
+	t.Parallel()
 	e := newEngine(t, testConfig(), pod("cron", "default/cron", "10.0.0.1", ""))
 	if _, ok := e.View(key("default/cron")); ok {
 		t.Error("a client is a service")
@@ -209,6 +210,7 @@ func TestPureClient(t *testing.T) {
 // A pod that moves to another service or another address is no longer in its
 // former cluster.
 func TestPodMoves(t *testing.T) {
+	t.Parallel()
 	e := newEngine(t, testConfig(), pod("a", "default/payments", "10.0.0.1", "8080*+"), pod("b", "shop/ledger", "10.0.0.2", "8080*+"))
 	upsert(t, e, pod("a", "shop/ledger", "10.0.0.1", "8080*+"))
 	check(t, "left", clusters(view(t, e, "default/payments")), []string{"payments 8080 http:"})
@@ -225,6 +227,7 @@ func TestPodMoves(t *testing.T) {
 
 // A changed record reaches the clusters of all the pod's ports at once.
 func TestPromotionIsAtomic(t *testing.T) {
+	t.Parallel()
 	e := newEngine(t, testConfig(), pod("a", "default/payments", "10.0.0.1", "5432=tcp- 8080*- 9090-"))
 	upsert(t, e, pod("a", "default/payments", "10.0.0.1", "5432=tcp+ 8080*+ 9090+"))
 	changes := e.TakeDirty()

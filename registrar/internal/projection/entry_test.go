@@ -52,6 +52,7 @@ func allViews(e *Engine) []View {
 // After a restart in any step of any kind of change the Views are the same, and the change
 // continues from that step to the same end. Only what Changes asked to save is available.
 func TestRestartContinuesChange(t *testing.T) {
+	t.Parallel()
 	pods := func(e *Engine) {
 		upsert(t, e, pod("b", "shop/x", "10.0.0.2", "9090*+"), pod("s", "default/s", "10.0.0.3", "5432=tcp+ 8080*+ 9090=h2+"),
 			pod("i", "default/idle", "10.0.0.4", "5432=tcp+ 8080*+"))
@@ -115,6 +116,7 @@ func TestRestartContinuesChange(t *testing.T) {
 // A tcp port that no pod advertises any more stays closed, also after a restart, until a pod advertises
 // it again, in whatever protocol.
 func TestClosedTCPPorts(t *testing.T) {
+	t.Parallel()
 	const svc = "default/x"
 	e, disk := newEngine(t, testConfig(), pod("a", svc, "10.0.0.1", "5432=tcp+ 6379=tcp+ 8080*+ 9092=tcp+")), store{}
 	disk.save(e, e.TakeDirty())
@@ -135,6 +137,7 @@ func TestClosedTCPPorts(t *testing.T) {
 // The status asks for services while their records still arrive after a restart. Until all are there
 // it gets what was saved, also if a pod has another port by now.
 func TestShapeBeforeSynced(t *testing.T) {
+	t.Parallel()
 	e, disk := newEngine(t, testConfig()), store{}
 	upsert(t, e, pod("a", "default/x", "10.0.0.1", "8080*+"))
 	disk.save(e, e.TakeDirty())
@@ -152,6 +155,7 @@ func TestShapeBeforeSynced(t *testing.T) {
 // A service without endpoints stays known over a restart for the rest of its retention;
 // a service whose pods did not come back starts its retention. Its identities stay.
 func TestRestartRetention(t *testing.T) {
+	t.Parallel()
 	e, disk := newEngine(t, testConfig()), store{}
 	other := pod("a", "default/s", "10.0.0.1", "5432=tcp+ 8080*+")
 	other.Identity.Account = "old"
@@ -188,6 +192,7 @@ func TestRestartRetention(t *testing.T) {
 // A service whose last pod ended before the clock was set back is forgotten after its retention, not
 // when the clock reaches that time again.
 func TestRestartAfterClockWasSetBack(t *testing.T) {
+	t.Parallel()
 	e, disk := newEngine(t, testConfig(), pod("a", "default/s", "10.0.0.1", "8080*+")), store{}
 	disk.save(e, e.TakeDirty())
 	remove(e, "a")
@@ -205,6 +210,7 @@ func TestRestartAfterClockWasSetBack(t *testing.T) {
 
 // New refuses entries that it cannot have written, and names the service.
 func TestNewRefusesEntries(t *testing.T) {
+	t.Parallel()
 	good := func() Entry {
 		return Entry{
 			Service: key("default/s"), VIP4: netip.MustParseAddr("198.18.0.9"), VIP6: netip.MustParseAddr("fd70:6f72:746f::9"),
@@ -262,6 +268,7 @@ func TestNewRefusesEntries(t *testing.T) {
 // After a change of the address ranges every service gets an address of the new range,
 // entries of forgotten services are deleted, and everything else stays.
 func TestRangeChanges(t *testing.T) {
+	t.Parallel()
 	e, disk := newEngine(t, testConfig()), store{}
 	upsert(t, e, pod("a", "default/s", "10.0.0.1", "8080*+"), pod("b", "default/old", "10.0.0.2", "8080*+"))
 	disk.save(e, e.TakeDirty())

@@ -17,6 +17,7 @@ func twoFlat() Config {
 // whatever order the services appear. The other one has only its long name, and
 // reports the conflict.
 func TestFlatNameConflict(t *testing.T) {
+	t.Parallel()
 	a, b := pod("a", "default/x", "10.0.0.1", "8080*+"), pod("b", "shop/x", "10.0.0.2", "9090*+")
 	e1 := newEngine(t, twoFlat(), a, b)
 	e2 := newEngine(t, twoFlat(), b, a)
@@ -68,6 +69,7 @@ func checkFlat(t *testing.T, e *Engine, loser, winner string, stages []flatSteps
 // refused while clusters with that name change their meaning, so no explicit port and no
 // long name ever leads to the other service. DNS returns the new owner's address at once.
 func TestFlatNameTakenOver(t *testing.T) {
+	t.Parallel()
 	e := newEngine(t, twoFlat(), pod("b", "shop/x", "10.0.0.2", "9090*+"))
 	check(t, "alone", hosts(view(t, e, "shop/x")), []string{"x x:9090 x.shop x.shop:9090 -> x", "x:* x.shop:* -> refuse"})
 	upsert(t, e, pod("a", "default/x", "10.0.0.1", "8080*+ 9090+"))
@@ -99,6 +101,7 @@ func TestFlatNameTakenOver(t *testing.T) {
 // waits until all clusters with that name are tombstones, also for ports that it does not
 // have, because it may get them later.
 func TestFlatNameClaiming(t *testing.T) {
+	t.Parallel()
 	e := newEngine(t, twoFlat(), pod("b", "shop/x", "10.0.0.2", "7000+ 9090*+"))
 	upsert(t, e, pod("a", "default/x", "10.0.0.1", "8080*+ 9090+"))
 	v := view(t, e, "shop/x")
@@ -122,6 +125,7 @@ func TestFlatNameClaiming(t *testing.T) {
 // When the owner is forgotten, the other service takes the name over by the same
 // steps. It keeps its own address, and that of the forgotten service stays reserved.
 func TestFlatNameInherited(t *testing.T) {
+	t.Parallel()
 	e := newEngine(t, twoFlat(), pod("a", "default/x", "10.0.0.1", "8080*+"), pod("b", "shop/x", "10.0.0.2", "9090*+"))
 	vipA, vipB := view(t, e, "default/x").VIP4, view(t, e, "shop/x").VIP4
 	remove(e, "a")
@@ -149,6 +153,7 @@ func TestFlatNameInherited(t *testing.T) {
 // A claim ends in any step when a service with precedence appears, and the name finally
 // belongs to the first listed one.
 func TestFlatClaimOvertaken(t *testing.T) {
+	t.Parallel()
 	cfg := testConfig()
 	cfg.FlatNamespaces = []string{"a", "b", "c"}
 	for steps := range 6 {
@@ -182,6 +187,7 @@ func TestFlatClaimOvertaken(t *testing.T) {
 // A new service that should get the name does not get it at once if Envoy may have
 // clusters of a former owner, even if the name has no owner at that moment.
 func TestStaleFlatNameIsClaimed(t *testing.T) {
+	t.Parallel()
 	cfg := testConfig()
 	cfg.FlatNamespaces = []string{"a", "b", "c"}
 	e := newEngine(t, cfg, pod("c", "c/x", "10.0.0.3", "7000*+ 8080+"))
@@ -209,6 +215,7 @@ func TestStaleFlatNameIsClaimed(t *testing.T) {
 // A namespace that is no longer flat loses its flat names, and a new flat one
 // gets them.
 func TestFlatNamespacesChange(t *testing.T) {
+	t.Parallel()
 	e := newEngine(t, testConfig(), pod("a", "default/x", "10.0.0.1", "8080*+"), pod("b", "shop/y", "10.0.0.2", "8080*+"))
 	var saved []Entry
 	for k := range e.Services() {
@@ -234,6 +241,7 @@ func TestFlatNamespacesChange(t *testing.T) {
 // A port that was removed while the service had the flat name, and is added after it
 // lost the name, is served: the retired cluster with the long name exists again.
 func TestPortBackAfterFlatName(t *testing.T) {
+	t.Parallel()
 	alone, both := pod("b", "shop/x", "10.0.0.2", "8080*+"), pod("b", "shop/x", "10.0.0.2", "8080*+ 9090+")
 	e := newEngine(t, twoFlat(), pod("a", "default/x", "10.0.0.1", "8080*+"), both)
 	rest(e)

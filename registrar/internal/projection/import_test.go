@@ -84,6 +84,7 @@ const (
 // as one of this mesh. Its clusters have what the other mesh chose. Two services behind one
 // ingress both have it.
 func TestImport(t *testing.T) {
+	t.Parallel()
 	e := newEngine(t, testConfig(), pod("a", "shop/payments", "10.0.0.1", "8080*+"))
 	setImport(t, e, payments, imported(payments, "5432=tcp 8080* 9090=h2", ingress, "[2001:db8::1]:443"))
 	setImport(t, e, "orders.mesh-a.example@mesh-a", imported("orders.mesh-a.example@mesh-a", "8080*", ingress))
@@ -131,6 +132,7 @@ func TestImport(t *testing.T) {
 // A Change says only what differs: nothing for an equal import, the load assignments for
 // another ingress, and the clusters for another SNI or identity.
 func TestImportChanges(t *testing.T) {
+	t.Parallel()
 	e := newEngine(t, testConfig())
 	setImport(t, e, payments, imported(payments, "8080* 9090", ingress))
 	e.TakeDirty()
@@ -165,6 +167,7 @@ func TestImportChanges(t *testing.T) {
 // however many there are. If it is back by then, everything is as before. Afterwards its names
 // are unknown to the mesh.
 func TestImportWithdrawn(t *testing.T) {
+	t.Parallel()
 	cfg := testConfig()
 	cfg.UnknownCap = 1
 	e := newEngine(t, cfg)
@@ -209,6 +212,7 @@ func TestImportWithdrawn(t *testing.T) {
 // A port that is withdrawn while it is the default one never has a cluster without TLS: its
 // name fails until it stands for the new default port.
 func TestImportDefaultPortWithdrawn(t *testing.T) {
+	t.Parallel()
 	e := newEngine(t, testConfig())
 	setImport(t, e, payments, imported(payments, "8080* 9090", ingress))
 	e.TakeDirty()
@@ -229,6 +233,7 @@ func TestImportDefaultPortWithdrawn(t *testing.T) {
 // A restarted registrar has the same address and names before the other mesh is heard, and
 // refuses requests until then.
 func TestImportSurvivesRestart(t *testing.T) {
+	t.Parallel()
 	e := newEngine(t, testConfig())
 	setImport(t, e, payments, imported(payments, "8080* 9090", ingress))
 	want := importView(t, e, payments)
@@ -259,6 +264,7 @@ func TestImportSurvivesRestart(t *testing.T) {
 // when the old one has left the route table, and at once if nobody offers the old one. While
 // both peers offer it, the first one keeps it.
 func TestImportMovesToAnotherPeer(t *testing.T) {
+	t.Parallel()
 	const other = "payments.shop.mesh-a.example@renamed"
 	owner := func(e *Engine) string {
 		rest(e)
@@ -304,6 +310,7 @@ func TestImportMovesToAnotherPeer(t *testing.T) {
 // An import that would take names of other services is refused with the reason, and the known
 // one stays.
 func TestImportRefused(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		service, ports, want string
 	}{

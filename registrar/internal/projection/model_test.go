@@ -17,7 +17,7 @@ import (
 )
 
 var (
-	modelSteps = flag.Int("model.steps", 100_000, "steps of the model test")
+	modelSteps = flag.Int("model.steps", 100_000, "steps of the model test; -short runs a tenth of them")
 	modelSeed  = flag.Uint64("model.seed", 1, "seed of the model test")
 )
 
@@ -395,6 +395,7 @@ func (w *world) checkHeld() {
 // another port or service. At rest there is no superfluous cluster, every name leads
 // to the Engine's cluster, and no more names are remembered than the limit.
 func TestModel(t *testing.T) {
+	t.Parallel()
 	cfg := twoFlat()
 	cfg.UnknownCap = 12
 	w := &world{
@@ -403,7 +404,11 @@ func TestModel(t *testing.T) {
 	}
 	w.e = newEngine(t, cfg)
 	w.pub = newSimPublisher(w.e, w.envoy, w.disk, w.log)
-	for range *modelSteps {
+	steps := *modelSteps
+	if testing.Short() {
+		steps /= 10
+	}
+	for range steps {
 		w.act()
 	}
 	w.rest()

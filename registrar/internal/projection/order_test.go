@@ -87,10 +87,19 @@ func entries(e *Engine) []Entry {
 	return out
 }
 
+// scaleCount returns n, or a tenth of it with -short.
+func scaleCount(n uint64) uint64 {
+	if testing.Short() {
+		return n / 10
+	}
+	return n
+}
+
 // The same changes in any order give equal Views, entries and Changes, also with late
 // records, moves, shared addresses and deletions.
 func TestOrderDoesNotMatter(t *testing.T) {
-	for seed := range uint64(400) {
+	t.Parallel()
+	for seed := range scaleCount(400) {
 		r := rand.New(rand.NewPCG(seed, 5))
 		histories := randomHistories(r, true)
 		var want *Engine
@@ -120,7 +129,8 @@ func TestOrderDoesNotMatter(t *testing.T) {
 // names, routes and clusters, except for the identities and tcp ports of former pods. And each Change
 // has the necessary flags and no others.
 func TestHistoryDoesNotMatterAtRest(t *testing.T) {
-	for seed := range uint64(300) {
+	t.Parallel()
+	for seed := range scaleCount(300) {
 		r := rand.New(rand.NewPCG(seed, 6))
 		histories := randomHistories(r, false)
 		var want []View
@@ -158,7 +168,8 @@ func TestHistoryDoesNotMatterAtRest(t *testing.T) {
 // Changes are exact: a publisher that follows them has, after every event, the same
 // data as the Engine, and without a flag the bytes concerned are equal.
 func TestChangesAreComplete(t *testing.T) {
-	for seed := range uint64(300) {
+	t.Parallel()
+	for seed := range scaleCount(300) {
 		r := rand.New(rand.NewPCG(seed, 7))
 		e, disk := newEngine(t, twoFlat()), store{}
 		kept := map[model.ServiceKey]View{}

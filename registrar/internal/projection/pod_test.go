@@ -17,6 +17,7 @@ func named(uid, hostname, addr, ports string) model.Endpoint {
 // A pod with a hostname is served under its own name too: with an address, the ports and the
 // protocols of this pod, and the SNI of its service. The service itself is as without the name.
 func TestPodNames(t *testing.T) {
+	t.Parallel()
 	plain := newEngine(t, testConfig(), pod("a", "shop/s", "10.0.0.1", "5432=tcp+ 8080*+"), pod("b", "shop/s", "10.0.0.2", "5432=tcp+ 8080+ 9090*+"))
 	e := newEngine(t, testConfig(), named("a", "s-0", "10.0.0.1", "5432=tcp+ 8080*+"), named("b", "s-1", "10.0.0.2", "5432=tcp+ 8080+ 9090*+"))
 	check(t, "virtual hosts of the service", hosts(view(t, e, "shop/s")), hosts(view(t, plain, "shop/s")))
@@ -38,6 +39,7 @@ func TestPodNames(t *testing.T) {
 // The name of a pod leads nowhere while the pod is gone, and to its successor at the same
 // address. When none comes, the name is forgotten.
 func TestPodNameFollowsPod(t *testing.T) {
+	t.Parallel()
 	e := newEngine(t, testConfig(), named("old", "s-0", "10.0.0.1", "8080*+"), named("other", "s-1", "10.0.0.2", "8080*+"))
 	const name = "s-0.s.shop." + domain
 	endpoints := func() string {
@@ -77,6 +79,7 @@ func TestPodNameFollowsPod(t *testing.T) {
 
 // A pod whose own name would be too long for DNS has none, and serves its service.
 func TestPodNameTooLong(t *testing.T) {
+	t.Parallel()
 	label := strings.Repeat("s", 63)
 	for domainLength, has := range map[int]bool{120: true, 121: false} {
 		cfg := testConfig()

@@ -14,6 +14,7 @@ import (
 // owns it, in whatever order the events arrive. If the newer record is removed first,
 // the older one gets the address back.
 func TestSharedAddress(t *testing.T) {
+	t.Parallel()
 	dead := pod("z-dead", "default/payments", "10.0.0.1", "8080*+")
 	dead.Since = t0
 	live := pod("a-live", "shop/ledger", "10.0.0.1", "8080*+")
@@ -64,6 +65,7 @@ func TestSharedAddress(t *testing.T) {
 // address is reused on the same node or another one. This holds for any order of events.
 // When the owner is removed, the other pod gets the address.
 func TestClaimedAddress(t *testing.T) {
+	t.Parallel()
 	at := func(uid, node string, since time.Duration) model.Endpoint {
 		p := pod(uid, "default/s", "10.0.0.1", "8080*+")
 		p.Node, p.Since = node, t0.Add(since)
@@ -143,6 +145,7 @@ func TestClaimedAddress(t *testing.T) {
 // clock does not keep the address of a pod that has ended: a healthy pod of another node
 // gets it, in any order of events, also if it becomes healthy only after both are known.
 func TestHealthyPodHasAddress(t *testing.T) {
+	t.Parallel()
 	at := func(uid, node, ports string, since time.Duration) model.Endpoint {
 		p := pod(uid, "default/s", "10.0.0.1", ports)
 		p.Node, p.Since = node, t0.Add(since)
@@ -193,6 +196,7 @@ func TestHealthyPodHasAddress(t *testing.T) {
 // An older record or deletion is ignored, whichever of the two comes first, and a deleted
 // record can be created again.
 func TestGenerations(t *testing.T) {
+	t.Parallel()
 	const svc = "default/payments"
 	at := func(generation uint64, ports string) model.Endpoint {
 		p := pod("a", svc, "10.0.0.1", ports)
@@ -229,6 +233,7 @@ func TestGenerations(t *testing.T) {
 // An invalid record is refused with the reason, and the known record of the pod
 // stays. No workload can add its identity to another namespace's service.
 func TestUpsertRefuses(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		name, want string
 		spoil      func(*model.Endpoint)
@@ -269,6 +274,7 @@ func TestUpsertRefuses(t *testing.T) {
 // another one; removing one of three pods with an address does not affect the
 // others; and a pod that changes its service leaves the former service intact.
 func TestOnlyRemovedDisappears(t *testing.T) {
+	t.Parallel()
 	e := newEngine(t, testConfig(), pod("a", "default/s", "10.0.0.1", "8080*+"), pod("b", "default/s", "10.0.0.2", "8080*+"),
 		pod("c", "default/s", "10.0.0.3", "8080*+"), pod("x", "default/t", "10.0.0.9", "8080*+"))
 	upsert(t, e, pod("a", "default/s", "10.0.0.7", "8080*+"))
@@ -288,6 +294,7 @@ func TestOnlyRemovedDisappears(t *testing.T) {
 // Thousands of pods that never become ready, each deleted after a hundred more were
 // added, are in no load assignment, and nothing of them remains.
 func TestNeverReady(t *testing.T) {
+	t.Parallel()
 	e := newEngine(t, testConfig(), pod("good", "default/s", "10.9.9.9", "8080*+"))
 	const pods, alive = 20_000, 100
 	for i := range pods {

@@ -24,6 +24,7 @@ func replica(name, addr, ports, metadata string) model.Endpoint {
 // A selector leads to those pods of its port that match all of it, in every spelling of the
 // port. No match is a cluster without endpoints, never another pod.
 func TestSubsets(t *testing.T) {
+	t.Parallel()
 	e := newEngine(t, testConfig(),
 		replica("s-0", "10.0.0.1", "8080*+", "version=v1"),
 		replica("s-1", "10.0.0.2", "8080*+ 9090+", "version=v2 tier=gold"),
@@ -79,6 +80,7 @@ func TestSubsets(t *testing.T) {
 // A pod with a key that no pod had before changes the endpoints of subsets, and the bytes of
 // no cluster.
 func TestSubsetsFollowPods(t *testing.T) {
+	t.Parallel()
 	e := newEngine(t, testConfig(), replica("s-0", "10.0.0.1", "8080*+ 9090+", ""))
 	const name = "s.aether.internal:9090?version=v2"
 	e.Resolve(name)
@@ -97,6 +99,7 @@ func TestSubsetsFollowPods(t *testing.T) {
 // Subsets are remembered up to a limit of their own: they leave room for unknown names, and
 // unknown names for them.
 func TestSubsetCap(t *testing.T) {
+	t.Parallel()
 	cfg := testConfig()
 	cfg.UnknownCap = 10
 	e := newEngine(t, cfg, pod("a", "default/s", "10.0.0.1", "8080*+"))

@@ -11,6 +11,7 @@ import (
 // clusters, also during a change of the default port. Its endpoints are those of the port's
 // cluster.
 func TestServed(t *testing.T) {
+	t.Parallel()
 	e := newEngine(t, testConfig(),
 		pod("a", "default/payments", "10.0.0.1", "5432=tcp+ 8080*+"),
 		pod("b", "default/payments", "10.0.0.2", "8080*~ 9090-"))

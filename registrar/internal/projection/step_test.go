@@ -17,6 +17,7 @@ func changeDefault(t *testing.T) *Engine {
 // The default port changes in three steps, each after the previous one is acknowledged.
 // The test checks the routes and clusters of each step, and what it awaits.
 func TestDefaultChange(t *testing.T) {
+	t.Parallel()
 	const svc, f = "default/s", "s.aether.internal"
 	e := changeDefault(t)
 	split := []string{
@@ -100,6 +101,7 @@ func TestDefaultChange(t *testing.T) {
 // The steps also work without an Envoy: the publisher advances at once, and the result
 // is the same as for a new service with that default port, except for the retired name.
 func TestDefaultChangeEndsLikeNewService(t *testing.T) {
+	t.Parallel()
 	e := changeDefault(t)
 	rest(e)
 	born := newEngine(t, testConfig(), pod("a", "default/s", "10.0.0.1", "8080*+ 9090+"),
@@ -112,6 +114,7 @@ func TestDefaultChangeEndsLikeNewService(t *testing.T) {
 // The token of a step that was replaced has no effect: the acknowledgement of an
 // older state cannot advance a newer one.
 func TestStaleToken(t *testing.T) {
+	t.Parallel()
 	const svc = "default/s"
 	e := changeDefault(t)
 	first := view(t, e, svc)
@@ -137,6 +140,7 @@ func TestStaleToken(t *testing.T) {
 // of port, the service ends with the right one, and no step in between routes an
 // explicit port to cluster F before that cluster has its committed port.
 func TestDefaultChangesAgain(t *testing.T) {
+	t.Parallel()
 	const svc = "default/s"
 	ports := map[string]string{
 		"8080": "5432=tcp+ 7000+ 8080*+ 9090+", "9090": "5432=tcp+ 7000+ 8080+ 9090*+",
@@ -181,6 +185,7 @@ func TestDefaultChangesAgain(t *testing.T) {
 // If the new default port is not an HTTP port, portless requests are refused before
 // the cluster is removed. In the reverse change the cluster is sent first.
 func TestDefaultBecomesTCPAndBack(t *testing.T) {
+	t.Parallel()
 	const svc = "default/s"
 	e := newEngine(t, testConfig(), pod("a", svc, "10.0.0.1", "5432=tcp+ 8080*+"))
 	upsert(t, e, pod("a", svc, "10.0.0.1", "5432=tcp*+ 8080+"))
@@ -206,6 +211,7 @@ func TestDefaultBecomesTCPAndBack(t *testing.T) {
 // When the last pod with the old default port is deleted, that port is refused, and
 // cluster F keeps its port, without endpoints, until the routes are split.
 func TestDefaultPortVanishes(t *testing.T) {
+	t.Parallel()
 	const svc = "default/s"
 	e := newEngine(t, testConfig(), pod("a", svc, "10.0.0.1", "8080=h2*+"))
 	upsert(t, e, pod("a", svc, "10.0.0.1", "9090*+"))
@@ -225,6 +231,7 @@ func TestDefaultPortVanishes(t *testing.T) {
 // another HTTP port changes the cluster and awaits it again; a change to a tcp port
 // waits until the cluster is acknowledged.
 func TestDefaultChangesWhileMoving(t *testing.T) {
+	t.Parallel()
 	const svc = "default/s"
 	at := func(ports string) []View {
 		e := newEngine(t, testConfig(), pod("a", svc, "10.0.0.1", "5432=tcp+ 7000+ 8080*+ 9090+"))
@@ -248,6 +255,7 @@ func TestDefaultChangesWhileMoving(t *testing.T) {
 
 // The names that status shows.
 func TestStrings(t *testing.T) {
+	t.Parallel()
 	var got []string
 	for s := Settled; s <= lastStep+1; s++ {
 		got = append(got, s.String())

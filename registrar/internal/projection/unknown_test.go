@@ -10,6 +10,7 @@ import (
 // Every kind of answer is the same for the first and for every later request, a refused
 // name is not remembered, and Envoy's internal cluster names are not mesh names.
 func TestResolve(t *testing.T) {
+	t.Parallel()
 	const svc = "default/payments"
 	e := newEngine(t, testConfig(), pod("a", svc, "10.0.0.1", "5432=tcp+ 8080*+ 9090=h2+"), pod("b", "shop/ledger", "10.0.0.2", "8080*+"))
 	v := view(t, e, svc)
@@ -101,6 +102,7 @@ func TestResolve(t *testing.T) {
 // port's SNI. From then on it is part of the Views and follows changes of the service.
 // It has to be requested again only if no Envoy has it.
 func TestAliases(t *testing.T) {
+	t.Parallel()
 	const svc, alias8080, long = "default/s", "s.aether.internal:8080", "s.default.aether.internal"
 	e := changeDefault(t)
 	e2 := newEngine(t, testConfig(), pod("a", svc, "10.0.0.1", "8080*+"))
@@ -126,6 +128,7 @@ func TestAliases(t *testing.T) {
 // with port and service. Port 80 stands for the present default port, which a name
 // without a port has.
 func TestHTTPDestinations(t *testing.T) {
+	t.Parallel()
 	const svc = "default/s"
 	e := changeDefault(t)
 	address := "http://" + view(t, e, svc).VIP4.String()
@@ -148,6 +151,7 @@ func TestHTTPDestinations(t *testing.T) {
 // A reverse proxy can call every port of every service by its address, however many there are and
 // whatever names applications invent. Only addresses without an HTTP port are limited.
 func TestDestinationCap(t *testing.T) {
+	t.Parallel()
 	cfg := testConfig()
 	cfg.UnknownCap = 10
 	e := newEngine(t, cfg)
@@ -194,6 +198,7 @@ func TestDestinationCap(t *testing.T) {
 // count as wrong ones, also after a restart. Envoy has clusters for no more of them than the limit, and
 // gets one again when its service comes back.
 func TestFormerDestinations(t *testing.T) {
+	t.Parallel()
 	cfg := testConfig()
 	cfg.UnknownCap = 3
 	e := newEngine(t, cfg)
@@ -243,6 +248,7 @@ func TestFormerDestinations(t *testing.T) {
 // belongs, whatever its spelling; after the service is forgotten it is a
 // tombstone again.
 func TestResolvable(t *testing.T) {
+	t.Parallel()
 	e := newEngine(t, testConfig())
 	names := []string{"s.aether.internal", "s.aether.internal:8080", "S.aether.internal:9090", "s.aether.internal:9090", "s.default.aether.internal:8080"}
 	for _, n := range names {
@@ -288,6 +294,7 @@ func TestResolvable(t *testing.T) {
 // Unknown names are remembered up to the limit, and further ones use no memory.
 // Served names are still answered, and a new Envoy starts with an empty list.
 func TestUnknownCap(t *testing.T) {
+	t.Parallel()
 	cfg := testConfig()
 	cfg.UnknownCap = 10
 	e := newEngine(t, cfg, pod("a", "default/s", "10.0.0.1", "8080*+ 9090+"))
@@ -335,6 +342,7 @@ func TestUnknownCap(t *testing.T) {
 // DNS resolves both names of a known service in any case, with or without a trailing
 // dot, also while it has no endpoints, and nothing else. AAAA has the same host part.
 func TestLookUp(t *testing.T) {
+	t.Parallel()
 	e := newEngine(t, testConfig(), pod("a", "default/payments", "10.0.0.1", "8080*+"), pod("b", "shop/ledger", "10.0.0.2", "5432=tcp*+"))
 	for _, tt := range []struct{ name, service string }{
 		{"payments.aether.internal", "default/payments"},
@@ -375,6 +383,7 @@ func TestLookUp(t *testing.T) {
 // If the short name has no flat owner, it means the service in the pod's own namespace.
 // Tcp ports have none.
 func TestUpstreamClusters(t *testing.T) {
+	t.Parallel()
 	e := newEngine(t, testConfig(),
 		pod("a", "default/payments", "10.0.0.1", "5432=tcp+ 8080*+ 9090+"),
 		pod("b", "shop/payments", "10.0.0.2", "8080*+"),

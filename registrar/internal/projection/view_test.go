@@ -18,6 +18,7 @@ import (
 // Every kind of service: with one port, several ports, tcp, mixed ports, h2, an
 // unknown protocol, in a flat namespace and in another.
 func TestViewShapes(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		name, service, ports string
 		hosts, clusters      []string
@@ -139,6 +140,7 @@ func checkReferences(tb testing.TB, e *Engine) {
 // The content of a cluster: an explicit SNI equal to the port, the identities of the
 // service, and each pod's primary address with weight, locality and metadata.
 func TestClusterContent(t *testing.T) {
+	t.Parallel()
 	a := pod("a", "default/payments", "10.0.0.2", "8080*+ 9090~")
 	a.Weight, a.Locality, a.Metadata = 7, model.Locality{Region: "r", Zone: "z"}, map[string]string{"version": "v1"}
 	a.Addresses = append(a.Addresses, netip.MustParseAddr("fd00::2"))
@@ -169,6 +171,7 @@ func TestClusterContent(t *testing.T) {
 // The endpoints of a port are exactly the pods that list it and on which it is healthy
 // or draining. After the last one is removed the load assignment is empty.
 func TestPortSets(t *testing.T) {
+	t.Parallel()
 	e := newEngine(t, testConfig(),
 		pod("a", "default/payments", "10.0.0.1", "8080*+"),
 		pod("b", "default/payments", "10.0.0.2", "8080*+ 9090+"),
@@ -185,6 +188,7 @@ func TestPortSets(t *testing.T) {
 // exactly the pods that do. The same is true in reverse when a port is removed, and
 // other ports never change.
 func TestPortRollout(t *testing.T) {
+	t.Parallel()
 	const svc, v1, v2 = "default/payments", "8080*+", "8080*+ 9090+"
 	e := newEngine(t, testConfig(), pod("a", svc, "10.0.0.1", v1), pod("b", svc, "10.0.0.2", v1))
 	if a := e.Resolve("payments.aether.internal:9090"); a.Kind != Tombstone {
@@ -236,6 +240,7 @@ func route(e *Engine, authority string) string {
 // Routes of a service with 8080 (default), 9090 and 5432=tcp. Ports that it does not
 // serve are refused by the route table itself, so Envoy asks no registrar for them.
 func TestAddressing(t *testing.T) {
+	t.Parallel()
 	e := newEngine(t, testConfig(), pod("a", "default/payments", "10.0.0.1", "5432=tcp+ 8080*+ 9090=h2+"), pod("b", "shop/ledger", "10.0.0.2", "8080*+"))
 	for _, tt := range []struct{ authority, want string }{
 		{"payments", "payments"},
@@ -270,6 +275,7 @@ func TestAddressing(t *testing.T) {
 // A single-port service is the same whether or not others have several ports, and its
 // pods' clusters contain nothing of other services.
 func TestSinglePortIsUntouched(t *testing.T) {
+	t.Parallel()
 	single := pod("a", "default/single", "10.0.0.1", "8080*+")
 	alone := newEngine(t, testConfig(), single)
 	among := newEngine(t, testConfig(), single, pod("b", "default/multi", "10.0.0.2", "5432=tcp+ 8080*+ 9090=h2+"), pod("c", "shop/single", "10.0.0.3", "9090*+ 9100+"))
@@ -281,6 +287,7 @@ func TestSinglePortIsUntouched(t *testing.T) {
 // bytes of any cluster. The only exception is the first pod with a new account, whose
 // identity then stays.
 func TestPodsChangeNoCluster(t *testing.T) {
+	t.Parallel()
 	const svc = "default/s"
 	e := newEngine(t, testConfig(), pod("a", svc, "10.0.0.1", "5432=tcp+ 8080*+ 9090+"))
 	want, _ := e.Shape(key(svc))
@@ -317,6 +324,7 @@ func TestPodsChangeNoCluster(t *testing.T) {
 
 // 256 reads of the same state are equal, whatever the iteration order of maps.
 func TestViewsAreStable(t *testing.T) {
+	t.Parallel()
 	e := newEngine(t, testConfig())
 	for i := range 20 {
 		p := pod(strconv.Itoa(i), "default/s", fmt.Sprintf("10.0.0.%d", 20-i), []string{"8080*+ 9090+", "5432=tcp+ 8080*~", "7000*+ 9090=h2+"}[i%3])
@@ -335,6 +343,7 @@ func TestViewsAreStable(t *testing.T) {
 // Others counts the other pods of a port: not the pod itself, nor pods that serve another
 // class of protocol there, nor pods without the port.
 func TestOthers(t *testing.T) {
+	t.Parallel()
 	e := newEngine(t, testConfig(),
 		pod("a", "default/s", "10.0.0.1", "8080*+ 9090+"), pod("b", "default/s", "10.0.0.2", "8080*+ 9090+"),
 		pod("c", "default/s", "10.0.0.3", "8080*+ 9090~"), pod("d", "default/s", "10.0.0.4", "8080*+ 9090-"),

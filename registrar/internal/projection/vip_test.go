@@ -21,6 +21,7 @@ func tinyRanges() Config {
 // last of the range, and never that of another service. It is a hash of the key, so it
 // is the same without saved state and in any order.
 func TestVIPs(t *testing.T) {
+	t.Parallel()
 	const n = 2000
 	a, b := newEngine(t, testConfig()), newEngine(t, testConfig())
 	name := func(i int) string { return fmt.Sprintf("ns/s%d", i) }
@@ -56,6 +57,7 @@ func TestVIPs(t *testing.T) {
 // and gets one as soon as possible. Addresses of forgotten services stay reserved, and are
 // given to others only if no unused one is left and no running pod can have resolved them.
 func TestVIPReuse(t *testing.T) {
+	t.Parallel()
 	e := newEngine(t, tinyRanges())
 	have := map[netip.Addr]string{}
 	for i := range 6 {
@@ -125,6 +127,7 @@ func TestVIPReuse(t *testing.T) {
 // service. Raw TCP does not, so a service with tcp ports alone has no address, and nothing leads
 // from the shared one to a service.
 func TestSharedVIP(t *testing.T) {
+	t.Parallel()
 	e := newEngine(t, tinyRanges())
 	for i := range 6 {
 		s := fmt.Sprintf("ns/s%d", i)
@@ -155,6 +158,7 @@ func TestSharedVIP(t *testing.T) {
 
 // After a service is forgotten, its names and addresses do not resolve any more.
 func TestForgotten(t *testing.T) {
+	t.Parallel()
 	e := newEngine(t, testConfig(), pod("a", "default/s", "10.0.0.1", "5432=tcp+ 8080*+"))
 	v := view(t, e, "default/s")
 	remove(e, "a")
@@ -203,6 +207,7 @@ func TestForgotten(t *testing.T) {
 // A service that gets endpoints again while Leaving continues with its former
 // clusters, so a new default port goes through all steps and does not meet old routes.
 func TestBackWhileLeaving(t *testing.T) {
+	t.Parallel()
 	e := newEngine(t, testConfig(), pod("a", "default/s", "10.0.0.1", "8080*+"))
 	remove(e, "a")
 	e.Expire(t0.Add(DefaultRetention))

@@ -42,6 +42,7 @@ func expectHop(t *testing.T, r *recorder, after time.Duration, hop model.Hop, li
 // A port that listens on loopback alone is dialled there once that has lasted for 3 s, and
 // not before; if the application restarts meanwhile the time begins again.
 func TestLoopbackAlone(t *testing.T) {
+	t.Parallel()
 	for _, addr := range []string{application, "[::1]:9090"} {
 		t.Run(addr, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -70,6 +71,7 @@ func TestLoopbackAlone(t *testing.T) {
 // The 3 s begin when the pod is Ready: a guard may come as late, and one that a readiness
 // probe looks at as late as it likes. Once it was seen nothing leads past it.
 func TestGuard(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		name         string
 		ready, comes time.Duration
@@ -105,6 +107,7 @@ func TestGuard(t *testing.T) {
 
 // A guard that comes later than 3 s has the port from then on.
 func TestLateGuard(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		tables := newFakeTables()
 		tables.set("a", application)
@@ -125,6 +128,7 @@ func TestLateGuard(t *testing.T) {
 // What was decided before a restart stays. A pod of an older version, which dialled every
 // port on loopback, has what the first look shows; what does not listen then is like new.
 func TestHopsOverRestart(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		name          string
 		before        map[uint16]model.Hop
@@ -173,6 +177,7 @@ func TestHopsOverRestart(t *testing.T) {
 
 // A port that listens on loopback of a family in which the pod has no address is dialled there.
 func TestLoopbackOfOtherFamily(t *testing.T) {
+	t.Parallel()
 	for own, other := range map[string]string{"10.77.0.2": "::1", "fd00:77::2": "127.0.0.1"} {
 		t.Run(own, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 // its first seconds, 100 ms in its first half minute, 500 ms later; and so is its loss.
 // After a change the polls are frequent again.
 func TestLatency(t *testing.T) {
+	t.Parallel()
 	tests := []struct {
 		name  string
 		after time.Duration
@@ -62,6 +63,7 @@ func TestLatency(t *testing.T) {
 
 // A quiet pod is polled twice a second.
 func TestQuietPod(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		tables := newFakeTables()
 		tables.set("a", withMesh("0.0.0.0:9090")...)
@@ -79,6 +81,7 @@ func TestQuietPod(t *testing.T) {
 // Readiness that flaps five times a second for half a minute costs a few notices;
 // the last report is right, and each loss is reported at the next poll.
 func TestFlapping(t *testing.T) {
+	t.Parallel()
 	for _, up := range []bool{true, false} {
 		t.Run(fmt.Sprintf("ends up=%v", up), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -123,6 +126,7 @@ func TestFlapping(t *testing.T) {
 // A port that comes and goes every few seconds for an hour is reported a bounded
 // number of times, and is never reported as there while it is not.
 func TestFlappingSlowly(t *testing.T) {
+	t.Parallel()
 	for _, period := range []time.Duration{time.Second, 3 * time.Second, 7 * time.Second, 12 * time.Second} {
 		t.Run(period.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -149,6 +153,7 @@ const lastHold = 8 * time.Second
 // An app that is restarted once is reported as soon as it listens; after half a minute
 // without a loss so is one that had flapped.
 func TestRestartIsNotDelayed(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		tables := newFakeTables()
 		tables.set("a", "0.0.0.0:9090")
@@ -186,6 +191,7 @@ func TestRestartIsNotDelayed(t *testing.T) {
 // What changes nothing for traffic is reported at most once a second, and the last
 // report is right.
 func TestMisboundIsBounded(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		tables := newFakeTables()
 		w, _ := start(t, tables, nil)
@@ -213,6 +219,7 @@ func TestMisboundIsBounded(t *testing.T) {
 
 // Kick polls at once and keeps the polls frequent for a while.
 func TestKick(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		tables := newFakeTables()
 		w, _ := start(t, tables, nil)

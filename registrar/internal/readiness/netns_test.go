@@ -60,6 +60,7 @@ func await(t *testing.T, reported <-chan readiness.State, wanted func(readiness.
 // server that starts to listen on 9090 later is reported then and not before, one on
 // the wrong address is reported, and one that closes is reported as closed.
 func TestRealNamespace(t *testing.T) {
+	t.Parallel()
 	pod := netnstest.New(t)
 	netnstest.Connect(t, "eth0", netnstest.End{In: pod, Addrs: []string{"10.77.0.2/24", "fd00:77::2/64"}}, netnstest.End{In: netnstest.New(t), Addrs: []string{"10.77.0.1/24", "fd00:77::1/64"}})
 	w, _ := start(t, newFakeTables(), realTables)

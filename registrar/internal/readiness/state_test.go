@@ -16,6 +16,7 @@ import (
 // listeners counts only at its own address, each port only where the app hop reaches it,
 // and a port that does not listen is not among them.
 func TestState(t *testing.T) {
+	t.Parallel()
 	tests := []struct {
 		name  string
 		addrs []string
@@ -74,6 +75,7 @@ func own(ports ...uint16) map[uint16]model.Hop {
 // Ports and mesh listeners that come or go together are reported together: a pod is
 // never half promoted.
 func TestStateIsWhole(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		tables := newFakeTables()
 		w, _ := start(t, tables, nil)
@@ -95,6 +97,7 @@ func TestStateIsWhole(t *testing.T) {
 
 // A misbound port is named with its addresses, for people.
 func TestMisboundString(t *testing.T) {
+	t.Parallel()
 	m := readiness.Misbound{Port: 9090, Addrs: []netip.Addr{netip.MustParseAddr("10.77.0.2"), netip.MustParseAddr("::1")}}
 	if got, want := m.String(), "9090 (only on 10.77.0.2, ::1)"; got != want {
 		t.Errorf("%q, want %q", got, want)
@@ -104,6 +107,7 @@ func TestMisboundString(t *testing.T) {
 // A table that cannot be read leaves the state as it was, with the error; it is
 // opened again, and what is right then is reported.
 func TestReadError(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		tables := newFakeTables()
 		tables.set("a", withMesh("0.0.0.0:9090")...)
@@ -139,6 +143,7 @@ func TestReadError(t *testing.T) {
 // The whole table, whose cost grows with the machine's listeners, is dumped only
 // while something is missing that should be there, and then once a second.
 func TestDumpsOnlyWhatIsMissing(t *testing.T) {
+	t.Parallel()
 	tests := []struct {
 		name    string
 		addrs   []string
@@ -173,6 +178,7 @@ func TestDumpsOnlyWhatIsMissing(t *testing.T) {
 
 // A dump that missed a socket, because the table changed, is no loss.
 func TestTornDump(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		tables := newFakeTables()
 		tables.set("a", withMesh("0.0.0.0:8080")...)
@@ -192,6 +198,7 @@ func TestTornDump(t *testing.T) {
 // Something of the app's on 127.0.0.1:15008 neither counts as the mesh's inbound
 // listener nor hides it.
 func TestHiddenInbound(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		tables := newFakeTables()
 		tables.set("a", withMesh("127.0.0.1:15008", "0.0.0.0:9090")...)
@@ -214,6 +221,7 @@ func TestHiddenInbound(t *testing.T) {
 // With 200 pods the poller works a quarter of the time at most while all of them
 // are new, and every one of them is reported soon all the same.
 func TestCostOfManyPods(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		tables := newFakeTables()
 		tables.cost = 50 * time.Microsecond
@@ -241,6 +249,7 @@ func TestCostOfManyPods(t *testing.T) {
 // A pod whose table is expensive to read is polled less, and no pod waits for it
 // more than the length of one read.
 func TestCostOfOnePod(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		tables := newFakeTables()
 		tables.cost = 50 * time.Millisecond

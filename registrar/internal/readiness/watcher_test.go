@@ -19,6 +19,7 @@ import (
 
 // Watch returns an error for a namespace that cannot be opened.
 func TestWatchError(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		tables := newFakeTables()
 		tables.broken["a"] = true
@@ -37,6 +38,7 @@ const slowInterval = 500 * time.Millisecond
 // A callback that hangs delays its own pod alone; when it returns it gets the
 // newest state once, and none that it got already.
 func TestSlowCallback(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		tables := newFakeTables()
 		w, _ := start(t, tables, nil)
@@ -84,6 +86,7 @@ func TestSlowCallback(t *testing.T) {
 // When Forget returns the callback has returned, is never called again, and the
 // namespace is free.
 func TestForget(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		tables := newFakeTables()
 		w, _ := start(t, tables, nil)
@@ -123,6 +126,7 @@ func TestForget(t *testing.T) {
 
 // A second Watch of an attachment replaces everything of the first.
 func TestSecondWatch(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		tables := newFakeTables()
 		tables.set("a", "0.0.0.0:8080", "0.0.0.0:9090")
@@ -149,6 +153,7 @@ func TestSecondWatch(t *testing.T) {
 
 // The callback of a second watch never runs beside the first one's.
 func TestSecondWatchWaits(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		tables := newFakeTables()
 		w, _ := start(t, tables, nil)
@@ -175,6 +180,7 @@ func TestSecondWatchWaits(t *testing.T) {
 
 // Of several watches of one attachment at one time one stays, with one table.
 func TestWatchTwiceAtOnce(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		tables := newFakeTables()
 		gate := make(chan struct{})
@@ -207,6 +213,7 @@ func TestWatchTwiceAtOnce(t *testing.T) {
 
 // When Run ends nothing is open and nothing runs, and Watch returns an error.
 func TestStop(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		tables := newFakeTables()
 		w, stop := start(t, tables, nil)
@@ -231,6 +238,7 @@ func TestStop(t *testing.T) {
 // However Watch, Kick and Forget are mixed, in the end exactly the watched pods are open
 // and reported.
 func TestRandomly(t *testing.T) {
+	t.Parallel()
 	tables := newFakeTables()
 	w, stop := start(t, tables, nil)
 	const names, workers = 6, 8
@@ -286,6 +294,7 @@ func TestRandomly(t *testing.T) {
 
 // The metrics count pods, polls, errors and notices.
 func TestMetrics(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		tables := newFakeTables()
 		reg := prometheus.NewRegistry()
@@ -323,6 +332,7 @@ func TestMetrics(t *testing.T) {
 
 // A watcher without its necessary parts is refused.
 func TestNewRefuses(t *testing.T) {
+	t.Parallel()
 	if _, err := readiness.New(readiness.Config{Log: quiet()}); err == nil {
 		t.Error("no error without Open")
 	}

@@ -53,6 +53,7 @@ func read() model.Endpoint {
 
 // FromProto reads each field, and reports what it leaves out.
 func TestFromProto(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		name    string
 		wire    func(*endpointv1.ServiceEndpoint)
@@ -182,6 +183,7 @@ func TestFromProto(t *testing.T) {
 // A record that cannot be used is refused with its UID and the reason. Among them
 // are pods whose identity callers could not verify.
 func TestFromProtoRefuses(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		wire func(*endpointv1.ServiceEndpoint)
 		want string
@@ -223,6 +225,7 @@ func TestFromProtoRefuses(t *testing.T) {
 
 // ToProto writes every field of the record, and FromProto reads it back.
 func TestToProto(t *testing.T) {
+	t.Parallel()
 	got, err := ToProto(read(), "payments.shop.aether.internal")
 	if err != nil {
 		t.Fatal(err)
@@ -250,6 +253,7 @@ func TestToProto(t *testing.T) {
 
 // ToProto refuses an invalid record.
 func TestToProtoRefuses(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		change func(*model.Endpoint)
 		want   string
@@ -284,6 +288,7 @@ func TestToProtoRefuses(t *testing.T) {
 // A link-local address of a pod with other addresses is left out of the record: no
 // other node could dial it.
 func TestToProtoLinkScope(t *testing.T) {
+	t.Parallel()
 	ep := read()
 	ep.Addresses = slices.Insert(ep.Addresses, 0, netip.MustParseAddr("fe80::1"))
 	got, err := ToProto(ep, "")
@@ -297,6 +302,7 @@ func TestToProtoLinkScope(t *testing.T) {
 
 // Neither conversion shares memory with its input.
 func TestConversionCopies(t *testing.T) {
+	t.Parallel()
 	se := wire()
 	ep, _, err := FromProto("c1-eth0", se)
 	if err != nil {

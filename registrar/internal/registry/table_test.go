@@ -47,6 +47,7 @@ func diff(want, got any) string {
 // withdrawn record does not bring it back, and a late withdrawal does not remove
 // a newer record.
 func TestTableGenerations(t *testing.T) {
+	t.Parallel()
 	type step struct {
 		generation uint64
 		delete     bool
@@ -101,6 +102,7 @@ func TestTableGenerations(t *testing.T) {
 // The generations of a bounded number of withdrawn records are remembered,
 // those of the latest.
 func TestWithdrawnIsBounded(t *testing.T) {
+	t.Parallel()
 	table := NewTable()
 	const n = 3*maxWithdrawn + 7
 	for i := range n {
@@ -160,6 +162,7 @@ func must(t *testing.T, err error) {
 // A watch delivers all records ordered by UID, then Complete once, then every
 // change in order.
 func TestWatch(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		table := NewTable()
 		for _, uid := range []string{"c", "a", "b"} {
@@ -191,6 +194,7 @@ func TestWatch(t *testing.T) {
 
 // The watch of an empty table delivers Complete at once.
 func TestWatchEmpty(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		table := NewTable()
 		var got log
@@ -207,6 +211,7 @@ func TestWatchEmpty(t *testing.T) {
 // A watch ends with its context, even if there is more to deliver, and leaves
 // nothing behind in the table.
 func TestWatchEnds(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		table := NewTable()
 		for i := range 100 {
@@ -240,6 +245,7 @@ func TestWatchEnds(t *testing.T) {
 // continues it gets the latest state of everything: no deletion is lost, and
 // nothing outdated is delivered.
 func TestWatchSlowSink(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		table := NewTable()
 		must(t, table.Upsert(endpoint("a", 1)))
@@ -284,6 +290,7 @@ func TestWatchSlowSink(t *testing.T) {
 // The queue of a blocked sink is bounded by the number of records, however many
 // are published and withdrawn meanwhile.
 func TestWatchQueueIsBounded(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		table := NewTable()
 		for i := range 100 {
@@ -326,6 +333,7 @@ func TestWatchQueueIsBounded(t *testing.T) {
 
 // Neither the publisher nor a watcher can change the record that others see.
 func TestTableCopies(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		table := NewTable()
 		spoil := func(ep model.Endpoint) {
@@ -384,6 +392,7 @@ func (v *view) sink(ev Event) {
 // and are fast or slow, every view finally equals the table, and the table has
 // for every UID what its highest generation set.
 func TestInterleavings(t *testing.T) {
+	t.Parallel()
 	for seed := range uint64(40) {
 		synctest.Test(t, func(t *testing.T) { interleave(t, seed) })
 		if t.Failed() {

@@ -123,6 +123,7 @@ func run(t *testing.T, n *Node) (reported func() []model.Locality, stop func()) 
 // once, even if the API server hangs again. Changed labels are reported; an error, or
 // a deleted node, changes nothing.
 func TestAPIServerHangs(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		db := database(t)
 		server := &api{}
@@ -177,6 +178,7 @@ func TestAPIServerHangs(t *testing.T) {
 // If the API server answers at the start, there is no second request then, and a
 // known locality is not reported. A stored locality of another node is not used.
 func TestAnswersAtTheStart(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		db := database(t)
 		server := &api{}

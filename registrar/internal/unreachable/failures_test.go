@@ -22,6 +22,7 @@ func node(name string, status corev1.ConditionStatus, since time.Time) *corev1.N
 // most kubelets do not report, and then for as long again: after an outage they do not all report at once. They
 // also stay if the node's own kubelet reports.
 func TestFailures(t *testing.T) {
+	t.Parallel()
 	start := time.Date(2026, time.March, 1, 12, 0, 0, 0, time.UTC)
 	const up, silent, broken = corev1.ConditionTrue, corev1.ConditionUnknown, corev1.ConditionFalse
 	f := failures{patience: 10 * time.Second, known: map[string]*failure{}}
@@ -73,6 +74,7 @@ func TestFailures(t *testing.T) {
 
 // Without any Lease nothing is known of the kubelets, so no node counts as failed.
 func TestNoReports(t *testing.T) {
+	t.Parallel()
 	now := time.Date(2026, time.March, 1, 12, 0, 0, 0, time.UTC)
 	if failed, most := confirm([]*failure{{node: "a", last: now}}, nil, now); len(failed) != 0 || !most {
 		t.Errorf("failed %v, most %v", failed, most)

@@ -14,6 +14,7 @@ import (
 // Each frame has the bytes that other implementations of the protocol send and expect. A frame of
 // them is read back as the same message.
 func TestFrameBytes(t *testing.T) {
+	t.Parallel()
 	request := func(r *StreamRequest) *BidirectionalStream { return &BidirectionalStream{Request: r} }
 	response := func(r *StreamResponse) *BidirectionalStream { return &BidirectionalStream{Response: r} }
 	for _, tt := range []struct {
@@ -52,6 +53,7 @@ func TestFrameBytes(t *testing.T) {
 
 // The names are part of the protocol: another implementation dials the method and compares the type.
 func TestNames(t *testing.T) {
+	t.Parallel()
 	if want := "/federation.resourcediscovery.v1alpha2.DiscoveryService/EstablishStream"; DiscoveryService_EstablishStream_FullMethodName != want {
 		t.Errorf("method %s, want %s", DiscoveryService_EstablishStream_FullMethodName, want)
 	}

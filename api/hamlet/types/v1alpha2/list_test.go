@@ -9,6 +9,7 @@ import (
 
 // What is printed for people is read back as the same services.
 func TestFormatServices(t *testing.T) {
+	t.Parallel()
 	services := []*FederatedService{
 		{Name: "payments.shop", Fqdn: "payments.shop.mesh-a.example", Instances: []*Instance{{Id: "p8080", Metadata: map[string]string{"SNI": "<x>", "PORT": "8080"}}}},
 		{Name: "orders.shop", Endpoints: []*Endpoint{{Address: "203.0.113.10", Port: 15443}}},
@@ -30,6 +31,7 @@ func TestFormatServices(t *testing.T) {
 
 // A list that cannot be used is refused, with the place.
 func TestParseServices(t *testing.T) {
+	t.Parallel()
 	if got, err := ParseServices([]byte("- name: payments.shop\n  endpoints: [{address: 203.0.113.10, port: 15443}]\n")); err != nil || len(got) != 1 || got[0].GetEndpoints()[0].GetPort() != 15443 {
 		t.Errorf("YAML: %v, %v", got, err)
 	}

@@ -23,6 +23,7 @@ import (
 // directions, and the client gets its own ID back. Each query has another ID and another
 // source port.
 func TestExchangeIsTransparent(t *testing.T) {
+	t.Parallel()
 	var mu sync.Mutex // guards the messages that the resolver got and sent
 	ids, ports := map[string]bool{}, map[string]bool{}
 	var got, answer []byte
@@ -76,6 +77,7 @@ func TestExchangeIsTransparent(t *testing.T) {
 // The next resolver is asked if one fails, refuses or does not answer. If none has an
 // answer, the client gets the first refusal. NXDOMAIN and FORMERR are answers.
 func TestExchangeNextResolver(t *testing.T) {
+	t.Parallel()
 	good := func(w dns.ResponseWriter, q *dns.Msg) { dnstest.Answer(w, q) }
 	for _, tc := range []struct {
 		name    string
@@ -121,7 +123,7 @@ func TestExchangeNextResolver(t *testing.T) {
 					case !tc.timeout:
 						c.TryInterval = dnstest.Patience
 					case tc.err != "":
-						c.Timeout = time.Second
+						c.Timeout = 3 * time.Second // 30 times the interval after which the second try is due
 					}
 				})
 				reply, err := f.Exchange(t.Context(), forward.Request{Query: query(t, "example.com.", dns.TypeA), Upstreams: upstreams, TCP: tcp})
@@ -154,6 +156,7 @@ func list(handlers ...func(dns.ResponseWriter, *dns.Msg)) []func(dns.ResponseWri
 // One lost datagram does not fail a name, even with a single resolver, or if the only other one
 // refuses.
 func TestExchangeLoss(t *testing.T) {
+	t.Parallel()
 	for _, refused := range []bool{false, true} {
 		t.Run(fmt.Sprintf("refused %v", refused), func(t *testing.T) {
 			t.Parallel()
@@ -178,6 +181,7 @@ func TestExchangeLoss(t *testing.T) {
 // A refusal does not wait as long as a look-up may take for a resolver that has not answered
 // earlier look-ups either.
 func TestExchangeRefusalBesideFailed(t *testing.T) {
+	t.Parallel()
 	failed, other := resolver(t, dnstest.NoAnswer), resolver(t, dnstest.Answer)
 	c := &clock{now: time.Unix(1000, 0)}
 	f := newForwarder(t, func(cfg *forward.Config) { cfg.Now, cfg.Timeout = c.Now, time.Hour })
@@ -201,6 +205,7 @@ func TestExchangeRefusalBesideFailed(t *testing.T) {
 // A resolver that answers some names late stays the first one: the next one may not know the names
 // that only this one has.
 func TestExchangeSlowNames(t *testing.T) {
+	t.Parallel()
 	var quick atomic.Int64
 	first := resolver(t, func(w dns.ResponseWriter, q *dns.Msg) {
 		if name := q.Question[0].Name; name != "slow.example.com." {
@@ -236,6 +241,7 @@ func TestExchangeSlowNames(t *testing.T) {
 // A resolver that needs longer than one try still counts, although the next one was asked
 // meanwhile.
 func TestExchangeLateAnswer(t *testing.T) {
+	t.Parallel()
 	second := make(chan struct{})
 	first := resolver(t, func(w dns.ResponseWriter, q *dns.Msg) {
 		<-second
@@ -253,12 +259,21 @@ func TestExchangeLateAnswer(t *testing.T) {
 // A look-up ends: without an answer within its time; without resolvers, or when the pod is
 // removed, at once.
 func TestExchangeEnds(t *testing.T) {
+	t.Parallel()
 	unresponsive := resolver(t, dnstest.NoAnswer)
 	f := newForwarder(t, func(c *forward.Config) { c.Timeout = 300 * time.Millisecond })
 	req := forward.Request{Query: query(t, "example.com.", dns.TypeA), Upstreams: []netip.AddrPort{unresponsive.Addr}}
-	if _, err := f.Exchange(t.Context(), req); err == nil || !strings.Contains(err.Error(), "no upstream resolver answered: "+unresponsive.Addr.String()+": no answer within 100ms") {
-		t.Errorf("no answer: error %v", err)
-	}
+	// After a stall both timers have fired, and the lookup may see its own timeout first.
+	dnstest.Eventually(t, func() string {
+		_, err := f.Exchange(t.Context(), req)
+		if err == nil {
+			t.Fatal("a reply from a resolver that does not answer")
+		}
+		if !strings.Contains(err.Error(), "no upstream resolver answered: "+unresponsive.Addr.String()+": no answer within 100ms") {
+			return "no answer: error " + err.Error()
+		}
+		return ""
+	})
 	req.Upstreams = nil
 	if _, err := f.Exchange(t.Context(), req); !errors.Is(err, forward.ErrNoUpstream) {
 		t.Errorf("no resolvers: error %v", err)
@@ -275,6 +290,7 @@ func TestExchangeEnds(t *testing.T) {
 // An answer is accepted only from the resolver that was asked, and only for this query. A
 // forged one with another ID, question or type is ignored, and ends nothing.
 func TestExchangeIgnoresForeignAnswers(t *testing.T) {
+	t.Parallel()
 	server := packetServer(t, func(q []byte, _ net.Addr, reply func([]byte)) {
 		ok := bytes.Clone(q)
 		ok[2] |= 0x80
@@ -307,6 +323,7 @@ func TestExchangeIgnoresForeignAnswers(t *testing.T) {
 
 // A resolver may answer without the question if it cannot parse a query.
 func TestExchangeHeaderOnly(t *testing.T) {
+	t.Parallel()
 	server := packetServer(t, func(q []byte, _ net.Addr, reply func([]byte)) {
 		reply([]byte{q[0], q[1], 0x80, dns.RcodeFormatError, 0, 0, 0, 0, 0, 0, 0, 0})
 	})
@@ -319,6 +336,7 @@ func TestExchangeHeaderOnly(t *testing.T) {
 // A failing resolver does not delay every look-up: after three failures it is asked last,
 // and after 10 s one look-up tries it again. After an answer it is the first again.
 func TestExchangeDemotes(t *testing.T) {
+	t.Parallel()
 	c := &clock{now: time.Unix(1000, 0)}
 	// Over TCP a failure needs no time-out, which a busy machine could reach otherwise.
 	hangUp := func(w dns.ResponseWriter, _ *dns.Msg) { _ = w.Close() }

@@ -10,6 +10,7 @@ import (
 // Flooding pods together use no more than the shared part, and any other pod always has its
 // own.
 func TestLimiterFloodStarvesNobody(t *testing.T) {
+	t.Parallel()
 	l := forward.NewLimiter(forward.Limits{Own: 4, Most: 20, Shared: 32})
 	total := 0
 	for range 10 {
@@ -41,6 +42,7 @@ func TestLimiterFloodStarvesNobody(t *testing.T) {
 
 // With any order of acquiring and releasing, the bounds hold and the counts are exact.
 func TestLimiterAgainstModel(t *testing.T) {
+	t.Parallel()
 	limits := forward.Limits{Own: 3, Most: 7, Shared: 6}
 	rnd := rand.New(rand.NewPCG(3, 4))
 	l := forward.NewLimiter(limits)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/dns/dnstest"
 	"github.com/portolan-mesh/portolan/registrar/internal/dns/forward"
+	"github.com/portolan-mesh/portolan/scripts/programtest"
 )
 
 // No look-up leaves a goroutine or a connection behind.
@@ -108,15 +109,10 @@ func packetServer(tb testing.TB, serve func(query []byte, from net.Addr, reply f
 	return conn.LocalAddr().(*net.UDPAddr).AddrPort()
 }
 
-// closedPort returns an address without a listener. No test listens on its IP address, so the
-// port stays closed when it is free again.
+// closedPort returns an address without a listener. The port is below the ephemeral range, so
+// the kernel never assigns it to another socket.
 func closedPort(tb testing.TB) netip.AddrPort {
 	tb.Helper()
-	var lc net.ListenConfig
-	conn, err := lc.ListenPacket(context.Background(), "udp", "127.0.99.1:0")
-	if err != nil {
-		tb.Fatal(err)
-	}
-	defer conn.Close()
-	return conn.LocalAddr().(*net.UDPAddr).AddrPort()
+	const port = 15353
+	return netip.AddrPortFrom(programtest.FreeAddress(tb, port), port)
 }

@@ -38,6 +38,7 @@ func large(n int, truncate bool) func(dns.ResponseWriter, *dns.Msg) {
 // is after an answer that is larger than the query allows. If TCP fails, the client gets
 // the truncated answer.
 func TestExchangeTruncated(t *testing.T) {
+	t.Parallel()
 	drop := func(w dns.ResponseWriter, q *dns.Msg) {
 		if _, tcp := w.RemoteAddr().(*net.TCPAddr); tcp {
 			_ = w.Close()
@@ -126,6 +127,7 @@ func streamServer(tb testing.TB, perConn int) (netip.AddrPort, *atomic.Int64) {
 // TCP do not use up the node's ports. A connection that the resolver has closed is replaced
 // without an error.
 func TestExchangeReusesConnections(t *testing.T) {
+	t.Parallel()
 	for _, tc := range []struct {
 		name    string
 		perConn int
@@ -154,6 +156,7 @@ func TestExchangeReusesConnections(t *testing.T) {
 // Queries that run at the same time never share a connection, so no query can get another's
 // answer.
 func TestExchangeConcurrentTCP(t *testing.T) {
+	t.Parallel()
 	r := resolver(t, dnstest.Answer)
 	f := newForwarder(t, func(c *forward.Config) { c.TryInterval = dnstest.Patience })
 	var all sync.WaitGroup

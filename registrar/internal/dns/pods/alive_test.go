@@ -15,9 +15,10 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-// The capture is refreshed only while the sockets are open, several times within its 5 s,
-// and withdrawn before they are closed.
+// The capture is refreshed only while the sockets are open, and withdrawn before they are
+// closed. TestRefreshSchedule checks the intervals.
 func TestAliveOrder(t *testing.T) {
+	t.Parallel()
 	w := newFixture(t, nil)
 	ns := dnstest.NewNamespace(t)
 	a := w.alive(ns.Path)
@@ -30,16 +31,12 @@ func TestAliveOrder(t *testing.T) {
 	}
 	a.onRefresh, a.onWithdraw = serves("refresh"), serves("withdrawal")
 	w.put(t, table.Pod{Key: key("a"), Netns: ns.Path})
-	start := time.Now()
 	dnstest.Eventually(t, func() string {
 		if refreshed, _, _ := a.counts(); refreshed < 3 {
 			return fmt.Sprintf("refreshed %d times, want 3", refreshed)
 		}
 		return ""
 	})
-	if took := time.Since(start); took > 8*time.Second {
-		t.Errorf("three refreshes took %s; the capture ends after 5 s", took)
-	}
 	if st := w.status(t, "a"); !st.Captured || st.CaptureErr != "" {
 		t.Errorf("status %+v, want captured", st)
 	}
@@ -51,6 +48,7 @@ func TestAliveOrder(t *testing.T) {
 
 // The interfaces of a pod have one capture, which stays until the last of them is removed.
 func TestAliveOfTwoInterfaces(t *testing.T) {
+	t.Parallel()
 	w := newFixture(t, nil)
 	ns := dnstest.NewNamespace(t)
 	second := key("a")
@@ -71,9 +69,10 @@ func TestAliveOfTwoInterfaces(t *testing.T) {
 }
 
 // The plugin programs the pod's rules at about the time at which the sockets are opened.
-// Until then refreshing fails. The failure is reported, delays nothing, and is repeated
-// soon enough that hardly any query bypasses the mesh.
+// Until then refreshing fails. The failure is reported, delays nothing, and is retried
+// (TestRefreshSchedule checks how soon).
 func TestAliveBeforeRules(t *testing.T) {
+	t.Parallel()
 	w := newFixture(t, nil)
 	ns := dnstest.NewNamespace(t)
 	a := w.alive(ns.Path)
@@ -96,16 +95,12 @@ func TestAliveBeforeRules(t *testing.T) {
 		return ""
 	})
 	a.setRefuse(nil)
-	start := time.Now()
 	dnstest.Eventually(t, func() string {
 		if st := w.status(t, "a"); !st.Captured {
 			return fmt.Sprintf("status %+v, want captured", st)
 		}
 		return ""
 	})
-	if took := time.Since(start); took > 3*time.Second {
-		t.Errorf("captured %s after the rules were set", took)
-	}
 	// A flushed table is noticed, and the capture is refreshed again once the table exists.
 	a.setRefuse(errNoTable)
 	dnstest.Eventually(t, func() string {

@@ -142,7 +142,7 @@ func newFixture(tb testing.TB, change func(*pods.Config)) *fixture {
 	}); err != nil {
 		tb.Fatal(err)
 	}
-	f := forward.New(forward.Config{Metrics: forward.NewMetrics(w.metrics)})
+	f := forward.New(forward.Config{Metrics: forward.NewMetrics(w.metrics), Timeout: dnstest.Patience})
 	tb.Cleanup(f.Close)
 	cfg := pods.Config{
 		Responder: responder.New(w.table), Forwarder: f, Limiter: w.limiter, Upstreams: w.table.Upstreams,

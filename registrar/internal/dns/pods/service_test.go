@@ -52,27 +52,21 @@ func TestFlood(t *testing.T) {
 		}
 		return ""
 	})
-	var slowestMesh, slowest time.Duration
 	for range 50 {
 		if n := limiter.InFlight(); n > limits.Most+limits.Own {
 			t.Errorf("%d look-ups wait, at most %d may", n, limits.Most+limits.Own)
 		}
-		start := time.Now()
 		// By TCP, because the flood also fills the kernel's buffer of the pod's UDP socket.
 		if got := address(t, flooder, "tcp4", addr4, dns.TypeA); got != "198.18.0.1" {
 			t.Errorf("mesh name in the flooding pod: %s", got)
 		}
-		slowestMesh = max(slowestMesh, time.Since(start))
-		start = time.Now()
 		m, err := other.Ask(t, "udp4", addr4, dnstest.Question("example.com", dns.TypeA))
 		if err != nil || len(m.Answer) != 1 {
 			t.Errorf("other name in another pod: %v, %v", m, err)
 		}
-		slowest = max(slowest, time.Since(start))
 	}
 	stop()
 	floods.Wait()
-	t.Logf("during the flood a mesh name in the same pod took at most %s, another name in another pod %s", slowestMesh, slowest)
 }
 
 // flood sends as fast as it can, and reads the answers so that no side blocks.
@@ -95,6 +89,7 @@ func flood(ctx context.Context, conn *dns.Conn) {
 // RFC 7766: queries on one connection are answered as soon as their answers are known; a
 // mesh name does not wait for a slow resolver, and nothing is lost.
 func TestPipelining(t *testing.T) {
+	t.Parallel()
 	w := newFixture(t, nil)
 	goOn := make(chan struct{})
 	slow := dnstest.NewResolver(t, nil, "127.0.0.1:0")
@@ -142,6 +137,7 @@ func TestPipelining(t *testing.T) {
 // A client that sends no DNS over TCP, or opens too many connections, affects only the
 // pod's own connections.
 func TestStreamAbuse(t *testing.T) {
+	t.Parallel()
 	w := newFixture(t, nil)
 	ns := dnstest.NewNamespace(t)
 	w.put(t, table.Pod{Key: key("a"), Netns: ns.Path})
@@ -210,6 +206,7 @@ func isTimeout(err error) bool {
 // An answer over UDP has at most the size that the query allows, and over TCP it is
 // complete.
 func TestAnswerSize(t *testing.T) {
+	t.Parallel()
 	w := newFixture(t, nil)
 	upstream := dnstest.NewResolver(t, nil, "127.0.0.1:0")
 	upstream.Handle(func(rw dns.ResponseWriter, q *dns.Msg) {
@@ -261,6 +258,7 @@ func TestAnswerSize(t *testing.T) {
 
 // If no resolver answers, the client gets SERVFAIL with the reason.
 func TestUpstreamFails(t *testing.T) {
+	t.Parallel()
 	w := newFixture(t, nil)
 	ns := dnstest.NewNamespace(t)
 	w.put(t, table.Pod{Key: key("a"), Netns: ns.Path, Upstreams: []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:1")}})
@@ -300,6 +298,7 @@ func (p panicker) Exchange(ctx context.Context, req forward.Request) ([]byte, er
 
 // If a query or an answer makes the parser panic, it is dropped, and DNS continues.
 func TestPanic(t *testing.T) {
+	t.Parallel()
 	w := newFixture(t, func(c *pods.Config) {
 		c.Responder, c.Forwarder = panicker{next: c.Responder}, panicker{forwarder: c.Forwarder}
 	})
@@ -330,6 +329,7 @@ func TestPanic(t *testing.T) {
 
 // Datagrams that are no queries are dropped without further cost.
 func TestDatagramAbuse(t *testing.T) {
+	t.Parallel()
 	w := newFixture(t, nil)
 	ns := dnstest.NewNamespace(t)
 	w.put(t, table.Pod{Key: key("a"), Netns: ns.Path})

@@ -34,6 +34,7 @@ func address(tb testing.TB, ns *dnstest.Namespace, network, addr string, qtype u
 // have an IPv6 nameserver, whose queries the capture redirects to [::1]. There AAAA has no data.
 // Apply returns when the sockets are open.
 func TestServe(t *testing.T) {
+	t.Parallel()
 	w := newFixture(t, nil)
 	dual, v4 := dnstest.NewNamespace(t), dnstest.NewNamespace(t)
 	w.put(t, table.Pod{Key: key("dual"), Netns: dual.Path, IPv6: true}, table.Pod{Key: key("v4"), Netns: v4.Path})
@@ -68,6 +69,7 @@ func TestServe(t *testing.T) {
 // New resolvers or families of a running pod keep its sockets and their connections. Another path
 // opens the sockets again. A disabled pod has none.
 func TestReconfigure(t *testing.T) {
+	t.Parallel()
 	w := newFixture(t, nil)
 	ns := dnstest.NewNamespace(t)
 	conf := table.Pod{Key: key("a"), Netns: ns.Path}
@@ -120,6 +122,7 @@ func TestReconfigure(t *testing.T) {
 // A failure to open sockets is reported with the path and the reason, is repeated, and does
 // not affect the other pods.
 func TestOpenErrors(t *testing.T) {
+	t.Parallel()
 	w := newFixture(t, nil)
 	empty := filepath.Join(t.TempDir(), "pin")
 	if err := os.WriteFile(empty, nil, 0o600); err != nil {
@@ -169,6 +172,7 @@ func TestOpenErrors(t *testing.T) {
 // removes the namespace, and with it the interface pair, also while a TCP connection is
 // open.
 func TestRemoveFreesNamespace(t *testing.T) {
+	t.Parallel()
 	w := newFixture(t, nil)
 	peer := dnstest.NewNamespace(t)
 	ns := dnstest.NewNamespace(t)
@@ -204,6 +208,7 @@ func TestRemoveFreesNamespace(t *testing.T) {
 // If a pod ends while the registrar is unavailable, its sockets are closed once its path is
 // missing. Another namespace at the path is then served.
 func TestNamespaceVanishes(t *testing.T) {
+	t.Parallel()
 	w := newFixture(t, nil)
 	peer := dnstest.NewNamespace(t)
 	ns := dnstest.NewNamespace(t)
@@ -236,6 +241,7 @@ func TestNamespaceVanishes(t *testing.T) {
 
 // A hundred pods are served, and removed, at the same time.
 func TestManyPods(t *testing.T) {
+	t.Parallel()
 	w := newFixture(t, nil)
 	const n = 100
 	var list []table.Pod

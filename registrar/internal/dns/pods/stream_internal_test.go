@@ -47,6 +47,7 @@ func newTestService(f Forwarder) *service {
 // A connection is closed after 10 s without a query, and if a query is not complete after 5
 // s. The longest possible look-up is not cut off. The clock is a fake one.
 func TestStreamTimeouts(t *testing.T) {
+	t.Parallel()
 	frame := append([]byte{0, 20}, make([]byte, 20)...)
 	for _, tc := range []struct {
 		name   string
@@ -101,6 +102,7 @@ func TestStreamTimeouts(t *testing.T) {
 // A socket that fails without being closed by us ends the service of its pod with the
 // reason, so that it is opened again; a closed one does not.
 func TestSocketFails(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		set := New(Config{
 			Metrics:   NewMetrics(prometheus.NewRegistry()),

@@ -85,6 +85,7 @@ const soaText = "aether.internal.\t1\tIN\tSOA\taether.internal. aether.internal.
 // returned as they were sent (0x20). A name below a service is no service. Everything else
 // is forwarded.
 func TestRespond(t *testing.T) {
+	t.Parallel()
 	noIPv6 := func(_ *dns.Msg, q *responder.Query) { q.IPv6 = false }
 	noIPv4 := func(_ *dns.Msg, q *responder.Query) { q.IPv6Only = true }
 	searches := func(_ *dns.Msg, q *responder.Query) { q.Searches = []string{"a.test"} }
@@ -188,6 +189,7 @@ func records(list []dns.RR) string {
 // client's size limit is respected, and is never below 512. An unknown version is BADVERS.
 // The DO bit is returned.
 func TestRespondEDNS(t *testing.T) {
+	t.Parallel()
 	edns := func(size uint16, do bool) func(*dns.Msg, *responder.Query) {
 		return func(m *dns.Msg, _ *responder.Query) { m.SetEdns0(size, do) }
 	}
@@ -296,6 +298,7 @@ func malformed() []struct {
 // A message that is no query is dropped or refused by its header alone: no crash, no answer
 // to an answer (loops), no answer larger than a header.
 func TestRespondMalformed(t *testing.T) {
+	t.Parallel()
 	for _, tc := range malformed() {
 		t.Run(tc.name, func(t *testing.T) {
 			d := newResponder(t).Respond(responder.Query{Raw: tc.raw})
@@ -322,6 +325,7 @@ func TestRespondMalformed(t *testing.T) {
 // The answer to a failed look-up has the reason if the query has EDNS (RFC 8914), and
 // respects the client's limit also with a long reason.
 func TestServerFailure(t *testing.T) {
+	t.Parallel()
 	edns := func(m *dns.Msg, _ *responder.Query) { m.SetEdns0(512, false) }
 	for _, tc := range []struct {
 		name   string
@@ -363,6 +367,7 @@ func TestServerFailure(t *testing.T) {
 // An answer of a resolver is never larger than the client allows: records that do not fit
 // are left out, and the answer is marked as truncated.
 func TestFit(t *testing.T) {
+	t.Parallel()
 	m := new(dns.Msg)
 	m.SetQuestion("example.com.", dns.TypeTXT)
 	m.Response = true

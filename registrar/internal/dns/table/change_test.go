@@ -13,6 +13,7 @@ import (
 
 // No number of chunks makes a revision larger than the totals of dns.proto.
 func TestMergeTotals(t *testing.T) {
+	t.Parallel()
 	for _, tc := range []struct {
 		name  string
 		chunk func(i int) *dnsv1.SyncRequest

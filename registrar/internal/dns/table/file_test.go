@@ -36,6 +36,7 @@ func someTable(tb testing.TB) *dnsv1.Table {
 // The last table survives the process: Load returns what Save has written, and applied as a
 // change it gives the same table. Only this user can read the file.
 func TestFileRoundTrip(t *testing.T) {
+	t.Parallel()
 	f := table.File{Path: filepath.Join(t.TempDir(), "dns.json")}
 	if got, err := f.Load(); got != nil || err != nil {
 		t.Fatalf("load without a file: %v, %v", got, err)
@@ -76,6 +77,7 @@ func TestFileRoundTrip(t *testing.T) {
 // A file of the first release opens: its pods have IPv4 and no search domains, and keep
 // their resolvers.
 func TestFileOfFirstRelease(t *testing.T) {
+	t.Parallel()
 	f := table.File{Path: filepath.Join(t.TempDir(), "dns.json")}
 	const content = `{"version":1,"table":{"settings":{"meshDomain":"aether.internal","upstreams":["127.0.0.53:53"]},` +
 		`"names":[{"name":"a.aether.internal","vip4":"198.18.0.1"}],` +
@@ -103,6 +105,7 @@ func TestFileOfFirstRelease(t *testing.T) {
 // An unusable file is neither read again nor lost: it is renamed, the error has both names
 // and the reason, and the next start finds no file.
 func TestFileCorrupt(t *testing.T) {
+	t.Parallel()
 	valid := `{"version":1,"table":{"settings":{"meshDomain":"aether.internal"}}}`
 	for _, tc := range []struct{ name, content, want string }{
 		{name: "empty", content: "", want: "parse: unexpected end of JSON input"},
@@ -144,6 +147,7 @@ func TestFileCorrupt(t *testing.T) {
 
 // A file larger than any table of ours is not read.
 func TestFileTooLarge(t *testing.T) {
+	t.Parallel()
 	f := table.File{Path: filepath.Join(t.TempDir(), "dns.json")}
 	if err := os.WriteFile(f.Path, nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -159,6 +163,7 @@ func TestFileTooLarge(t *testing.T) {
 // Fields of a newer version are ignored: the two processes are updated at different times,
 // and may be rolled back.
 func TestFileUnknownFields(t *testing.T) {
+	t.Parallel()
 	f := table.File{Path: filepath.Join(t.TempDir(), "dns.json")}
 	content := `{"version":1,"more":1,"table":{"settings":{"meshDomain":"aether.internal","new":[1]},"newer":{}}}`
 	if err := os.WriteFile(f.Path, []byte(content), 0o600); err != nil {
@@ -172,6 +177,7 @@ func TestFileUnknownFields(t *testing.T) {
 // A disk error is not treated as a corrupt file, and a failed write does not change the old
 // table.
 func TestFileDiskErrors(t *testing.T) {
+	t.Parallel()
 	dir := disktest.Mount(t, "size=64k")
 	f := table.File{Path: filepath.Join(dir, "dns.json")}
 	want := someTable(t)
@@ -194,6 +200,7 @@ func TestFileDiskErrors(t *testing.T) {
 
 // Load removes what a crash during Save left, of earlier releases too.
 func TestFileUnfinished(t *testing.T) {
+	t.Parallel()
 	f := table.File{Path: filepath.Join(t.TempDir(), "dns.json")}
 	want := someTable(t)
 	if err := f.Save(want); err != nil {

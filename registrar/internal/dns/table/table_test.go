@@ -66,6 +66,7 @@ func lookup(t *testing.T, tb *table.Table, name string, searches ...string) (tab
 // the mesh domain do not exist, and neither does a mesh name with a search domain appended.
 // Everything else is foreign. The name of a pod below a service is not the service.
 func TestLookup(t *testing.T) {
+	t.Parallel()
 	tb := table.New()
 	apply(t, tb, table.Change{
 		Full: true, Settings: settings(),
@@ -124,6 +125,7 @@ func TestLookup(t *testing.T) {
 // A mesh domain of one label, and the name of a service outside the mesh domain, may be
 // part of a real name: they count only directly before a search domain of the client.
 func TestLookupBeforeSearchDomain(t *testing.T) {
+	t.Parallel()
 	searches := []string{"shop.svc.cluster.local", "svc.cluster.local", "cluster.local", "a.test"}
 	for _, tc := range []struct {
 		domain, name string
@@ -160,6 +162,7 @@ func TestLookupBeforeSearchDomain(t *testing.T) {
 
 // An empty table has no domain, so every name is forwarded.
 func TestLookupBeforeFirstTable(t *testing.T) {
+	t.Parallel()
 	for _, name := range []string{".", "internal", "payments.aether.internal"} {
 		if _, kind := lookup(t, table.New(), name); kind != table.Foreign {
 			t.Errorf("%s: kind %d, want foreign", name, kind)
@@ -169,6 +172,7 @@ func TestLookupBeforeFirstTable(t *testing.T) {
 
 // A truncated, too long or compressed name is refused.
 func TestQueryNameParse(t *testing.T) {
+	t.Parallel()
 	label := "\x3f" + strings.Repeat("a", 63)
 	for _, tc := range []struct {
 		name, in string
@@ -197,6 +201,7 @@ func TestQueryNameParse(t *testing.T) {
 // With any order and size of changes, the table equals a plain map: names, branches and
 // pods, and the message for the file.
 func TestApplyAgainstModel(t *testing.T) {
+	t.Parallel()
 	rnd := rand.New(rand.NewPCG(1, 2))
 	for range 20 {
 		tb := table.New()
@@ -310,6 +315,7 @@ func checkModel(t *testing.T, tb *table.Table, names map[string]table.VIP, pods 
 // No change makes the table larger than its totals, and a change that would is refused as a
 // whole. Removals of the same change count.
 func TestApplyTotals(t *testing.T) {
+	t.Parallel()
 	many := func(n int) map[model.AttachmentKey]table.Pod {
 		out := map[model.AttachmentKey]table.Pod{}
 		for i := range n {
@@ -347,6 +353,7 @@ func TestApplyTotals(t *testing.T) {
 // A change cannot replace the mesh domain of existing names; only a full state can, because
 // it has new names.
 func TestApplySettings(t *testing.T) {
+	t.Parallel()
 	tb := table.New()
 	if _, err := tb.Apply(table.Change{Full: true}); err == nil {
 		t.Error("a full state without settings was applied")
@@ -372,6 +379,7 @@ func TestApplySettings(t *testing.T) {
 
 // Readers never see a part of a change: two names always change together.
 func TestApplyIsAtomic(t *testing.T) {
+	t.Parallel()
 	tb := table.New()
 	both := func(n int) table.Change {
 		return table.Change{SetNames: map[string]table.VIP{"a.aether.internal": vip(n), "b.aether.internal": vip(n)}}

@@ -43,6 +43,7 @@ func minimal() *hamlettypes.FederatedService {
 // What a Portolan mesh offers becomes the same ports here: the service's name with all of them,
 // and one name for each.
 func TestImportOffer(t *testing.T) {
+	t.Parallel()
 	offer, err := owner.Offer(owner.Mesh{Domain: "mesh-a.example", Ingress: []string{gateway.String(), "gw.mesh-a.example:15443"}},
 		federationv1alpha1.Peer{Name: "mesh-b", Exports: []federationv1alpha1.Export{{Service: "payments.shop"}}},
 		projection.Served{
@@ -78,6 +79,7 @@ func TestImportOffer(t *testing.T) {
 // What a Portolan mesh offers without TLS has the same names, if the configuration allows it. HTTP
 // ports share an address there.
 func TestImportCleartextOffer(t *testing.T) {
+	t.Parallel()
 	offer, err := owner.Offer(owner.Mesh{Domain: "mesh-a.example", Ingress: []string{gateway.String()}, HTTPPort: 15480},
 		federationv1alpha1.Peer{Name: "mesh-b", Exports: []federationv1alpha1.Export{
 			{Service: "payments.shop", Ports: []uint16{8080, 9090}, Cleartext: true}, {Service: "payments.shop", Ports: []uint16{5432}, Cleartext: true, CleartextPort: 15432},
@@ -112,6 +114,7 @@ func TestImportCleartextOffer(t *testing.T) {
 // If the owner does not export the default port, the service's name without a port leads nowhere, and
 // to no port that the owner did not choose for that.
 func TestImportWithoutDefaultPort(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		ports []port.Port
 		want  string
@@ -152,6 +155,7 @@ func TestImportWithoutDefaultPort(t *testing.T) {
 
 // Each rule by which an object is refused: its code, the path of the field, and what is wrong.
 func TestImportRefuses(t *testing.T) {
+	t.Parallel()
 	type service = hamlettypes.FederatedService
 	long := strings.Repeat("x", 64)
 	for _, tt := range []struct {
@@ -226,6 +230,7 @@ func TestImportRefuses(t *testing.T) {
 // Each rule by which the fields of an accepted object count. The texts are "name default: port
 // protocol SNI endpoints ...".
 func TestImportAccepts(t *testing.T) {
+	t.Parallel()
 	type service = hamlettypes.FederatedService
 	instance := func(id, protocol string, selector []string, metadata ...string) *hamlettypes.Instance {
 		out := &hamlettypes.Instance{Id: id, Protocol: protocol, EndpointSelector: selector, Metadata: map[string]string{}}
@@ -414,6 +419,7 @@ func describe(i model.Import) string {
 
 // Each protocol has its port, its meaning for the application, and TLS or not.
 func TestImportProtocols(t *testing.T) {
+	t.Parallel()
 	open := peer
 	open.Cleartext = true
 	for protocol, want := range map[string]string{

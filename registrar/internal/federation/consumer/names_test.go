@@ -21,6 +21,7 @@ func claims(number uint16, names ...string) []model.Import {
 // Whatever the order in which services come, change and go, each name has the same owner: a
 // service before an instance of another, then the lower ID.
 func TestNamesDoNotDependOnOrder(t *testing.T) {
+	t.Parallel()
 	services := map[string][]model.Import{
 		"a": claims(1, "shop.example", "p1.shop.example"),
 		"b": claims(2, "p1.shop.example", "p2.p1.shop.example"),
@@ -58,6 +59,7 @@ func TestNamesDoNotDependOnOrder(t *testing.T) {
 
 // An unchanged service changes no name, so it costs no push.
 func TestNamesUnchanged(t *testing.T) {
+	t.Parallel()
 	n := NewNames()
 	if set, gone := n.Set("a", claims(1, "shop.example")); len(set) != 1 || len(gone) != 0 {
 		t.Errorf("new: %v, %v", set, gone)

@@ -34,6 +34,7 @@ func peer(exports ...federationv1alpha1.Export) federationv1alpha1.Peer {
 
 // A peer gets a service with three ports as one object with three instances.
 func TestOffer(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		name string
 		peer federationv1alpha1.Peer
@@ -80,6 +81,7 @@ func TestOffer(t *testing.T) {
 
 // Nothing is offered but the ports that are exported and served.
 func TestOfferNothing(t *testing.T) {
+	t.Parallel()
 	all := peer(federationv1alpha1.Export{Service: "payments.shop"})
 	unknown, gone := payments, payments
 	unknown.Ports = []port.Port{{Number: 8080, Protocol: port.Unknown}}
@@ -105,6 +107,7 @@ func TestOfferNothing(t *testing.T) {
 
 // A server name that TLS cannot carry is refused, not cut: two services could share what is left.
 func TestOfferRefusesLongServerNames(t *testing.T) {
+	t.Parallel()
 	long := payments
 	long.Key = model.ServiceKey{Namespace: strings.Repeat("n", 63), Name: strings.Repeat("s", 63)}
 	_, err := Offer(Mesh{Domain: strings.Repeat("d", 60) + "." + strings.Repeat("e", 60), Ingress: mesh.Ingress},
@@ -117,6 +120,7 @@ func TestOfferRefusesLongServerNames(t *testing.T) {
 // The entries of one service are one export, with its ports in order. Those without TLS stay as they
 // are configured.
 func TestExports(t *testing.T) {
+	t.Parallel()
 	to := peer(
 		federationv1alpha1.Export{Service: "payments.shop", Ports: []uint16{9090, 8080}},
 		federationv1alpha1.Export{Service: "orders.shop"},

@@ -23,6 +23,7 @@ import (
 
 // An object that is too large for a frame stays here, and the others arrive.
 func TestObjectThatIsTooLarge(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		_, a, b := pair(t)
 		a.catalogue.Set("large", make([]byte, 4<<20))
@@ -55,6 +56,7 @@ func TestObjectThatIsTooLarge(t *testing.T) {
 // The peer keeps the last version that it got of an object that grew too large, also when the whole
 // catalogue is sent again, until the object is deleted.
 func TestObjectThatGrewTooLarge(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n, a, b := pair(t)
 		a.catalogue.Set("large", []byte("v"))
@@ -85,6 +87,7 @@ func TestObjectThatGrewTooLarge(t *testing.T) {
 
 // An object that changes faster than the peer answers is sent in its last state only.
 func TestOnlyTheLastStateIsSent(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a, connect := raw(t)
 		a.catalogue.Set("first", []byte("v"))
@@ -136,6 +139,7 @@ func (f *freezable) Close() error {
 
 // When a link dies without a trace, both ends notice within two minutes, although nothing is sent.
 func TestFrozenLink(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n, a, b := pair(t)
 		a.catalogue.Complete()
@@ -164,6 +168,7 @@ func TestFrozenLink(t *testing.T) {
 
 // What a peer cannot store for long takes no more memory than what it can.
 func TestRetriesAreForgotten(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		l := newLink(Peer{Name: "peer", Catalogue: NewCatalogue()}, newStore(), slog.New(slog.DiscardHandler))
 		x := newExchange(l, nil, "", nil)
@@ -181,6 +186,7 @@ func TestRetriesAreForgotten(t *testing.T) {
 
 // A connection without a stream is closed, so that a peer cannot collect them.
 func TestIdleConnection(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		_, connect := raw(t)
 		r := connect()
@@ -204,6 +210,7 @@ func TestIdleConnection(t *testing.T) {
 // A peer that opens connection after connection keeps the last four, each of which can hold a large
 // frame. The newest is served.
 func TestManyConnections(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		_, connect := raw(t)
 		var all []rawPeer
@@ -232,6 +239,7 @@ func TestManyConnections(t *testing.T) {
 // Certificates that anybody can make fill neither the log nor the memory, change the status once a minute, and
 // leave the state alone.
 func TestCallersThatProveNothing(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
 		l := newLink(Peer{Name: "b", TrustDomain: "b.example", Identity: identityOf("b.example"), Roots: []*x509.Certificate{newAuthority(t, "b.example").cert}}, nil, slog.New(slog.NewTextHandler(&log, nil)))

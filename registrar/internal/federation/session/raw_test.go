@@ -149,6 +149,7 @@ func raw(t *testing.T) (a *mesh, connect func(headers ...string) rawPeer) {
 
 // A frame that breaks the protocol ends the stream with a code and a text that names the rule.
 func TestBrokenFrames(t *testing.T) {
+	t.Parallel()
 	url := func(text string) *hamletdiscovery.BidirectionalStream {
 		return &hamletdiscovery.BidirectionalStream{Request: &hamletdiscovery.StreamRequest{ResourceUrl: text}}
 	}
@@ -186,6 +187,7 @@ func TestBrokenFrames(t *testing.T) {
 
 // Each response gets one answer with a status, and a bad one changes nothing.
 func TestAnswers(t *testing.T) {
+	t.Parallel()
 	change := func(f func(r *hamletdiscovery.StreamResponse)) *hamletdiscovery.BidirectionalStream {
 		out := upsert("n", "i", "v")
 		f(out.GetResponse())
@@ -230,6 +232,7 @@ func TestAnswers(t *testing.T) {
 
 // Another implementation gets one object at a time, and nothing that it refused is sent again.
 func TestOneObjectAtATime(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a, connect := raw(t)
 		for i := range 3 {
@@ -258,6 +261,7 @@ func TestOneObjectAtATime(t *testing.T) {
 
 // Other implementations ping every 20 seconds. An idle stream outlasts that.
 func TestPings(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		_, connect := raw(t)
 		r := connect()
@@ -272,6 +276,7 @@ func TestPings(t *testing.T) {
 
 // A peer that does not answer loses its stream.
 func TestPeerThatDoesNotAnswer(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a, connect := raw(t)
 		a.catalogue.Set("1", []byte("v"))
@@ -285,6 +290,7 @@ func TestPeerThatDoesNotAnswer(t *testing.T) {
 
 // A peer that sends without reading is cut off.
 func TestPeerThatDoesNotRead(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a, connect := raw(t)
 		r := connect()
@@ -311,6 +317,7 @@ func TestPeerThatDoesNotRead(t *testing.T) {
 // The end of the catalogue of another implementation is guessed from silence. An object that is
 // missing goes, but more than half only if the next catalogue lacks them too.
 func TestSilenceEndsTheCatalogue(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a, connect := raw(t)
 		catalogue := func(ids ...string) {
@@ -351,6 +358,7 @@ func TestSilenceEndsTheCatalogue(t *testing.T) {
 
 // A disk that fails during the deletion is not a second catalogue: what was missing only once stays.
 func TestSilenceWithoutDisk(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a, connect := raw(t)
 		catalogue := func(ids ...string) {
@@ -377,6 +385,7 @@ func TestSilenceWithoutDisk(t *testing.T) {
 // A Portolan mesh gets up to 64 objects before it answers, then the marker of the end. What it
 // could not store comes again.
 func TestWindow(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a, connect := raw(t)
 		for i := range 100 {
@@ -413,6 +422,7 @@ func TestWindow(t *testing.T) {
 // A peer that is removed, or whose certificate is no longer good, gets nothing on a stream on which
 // it had not said its first word.
 func TestConfigurationBeforeTheFirstFrame(t *testing.T) {
+	t.Parallel()
 	for name, change := range map[string]func(p Peer) []Peer{
 		"removed": func(Peer) []Peer { return nil },
 		"other roots": func(p Peer) []Peer {
@@ -444,6 +454,7 @@ func TestConfigurationBeforeTheFirstFrame(t *testing.T) {
 // A peer whose CA was replaced has a session again, also if it opens its streams on the connection that it
 // had before.
 func TestNewRootsOnAnOldConnection(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n, a, b := pair(t)
 		a.catalogue.Complete()
@@ -508,6 +519,7 @@ func (s *slow) Send(f *hamletdiscovery.BidirectionalStream) error {
 // A Portolan mesh that takes long to answer gets the marker of the end all the same: without it, it
 // would keep what was withdrawn while it was away.
 func TestLateFirstFrame(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		catalogue := NewCatalogue()
 		catalogue.Complete()

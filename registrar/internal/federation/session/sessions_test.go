@@ -15,6 +15,7 @@ import (
 
 // Both meshes get what the other offers, and every change of it, whichever of them dials.
 func TestExchange(t *testing.T) {
+	t.Parallel()
 	for name, dials := range map[string][2]bool{"lower trust domain dials": {true, false}, "higher trust domain dials": {false, true}, "both dial": {true, true}} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -56,6 +57,7 @@ func TestExchange(t *testing.T) {
 // What was withdrawn during a cut goes when the stream is back, also if nothing is left. Until then
 // everything stays, and the state says so.
 func TestDeletionDuringACut(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n, a, b := pair(t)
 		a.catalogue.Complete()
@@ -82,6 +84,7 @@ func TestDeletionDuringACut(t *testing.T) {
 
 // A mesh that lost its memory can let the peer keep an object, and send or delete it later.
 func TestKeptObject(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n, a, b := pair(t)
 		b.catalogue.Complete()
@@ -117,6 +120,7 @@ func TestKeptObject(t *testing.T) {
 // Only the configured identity, signed by the peer's own CA, opens a session; the status says what
 // is wrong. Who does not prove to be the peer cannot change its state.
 func TestIdentity(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		name string
 		// id is that of b's certificate; other means that another mesh signed it.
@@ -189,6 +193,7 @@ func TestIdentity(t *testing.T) {
 // A stream goes on when the configuration changes in what it does not depend on, and ends at once
 // when its peer is removed or has other roots. A peer that is added again is there again.
 func TestSetPeers(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		_, a, b := pair(t)
 		a.catalogue.Complete()
@@ -228,6 +233,7 @@ func TestSetPeers(t *testing.T) {
 
 // A stream outlives the certificates that it began with, and the next one uses the renewed ones.
 func TestRenewedCertificates(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		_, a, b := pair(t)
 		for _, m := range []*mesh{a, b} {
@@ -260,6 +266,7 @@ func TestRenewedCertificates(t *testing.T) {
 
 // The same over TCP, with a catalogue of a thousand objects.
 func TestLoopback(t *testing.T) {
+	t.Parallel()
 	listen := func() net.Listener {
 		l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
 		if err != nil {
@@ -297,6 +304,7 @@ func await(t *testing.T, s *store, holds func() bool) {
 
 // Without a certificate of its own a mesh does not fall back to a connection without TLS.
 func TestNoCertificate(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		_, a, b := pair(t)
 		b.cfg.Certificate = func() (*tls.Certificate, error) { return nil, errors.New("there is none yet") }

@@ -57,6 +57,7 @@ func save(t *testing.T, s *Store, peer string, objects map[string][]byte) {
 
 // Objects survive a restart byte for byte, also those with any key and with nothing in them.
 func TestStore(t *testing.T) {
+	t.Parallel()
 	r := &rig{t: t, path: filepath.Join(t.TempDir(), "state.db")}
 	s := r.open()
 	save(t, s, "mesh-a", map[string][]byte{"payments.shop": {0, 255}, "a/b ÿ\n": {}, "gone": {1}})
@@ -82,6 +83,7 @@ func TestStore(t *testing.T) {
 
 // A catalogue that comes again unchanged costs no write.
 func TestUnchangedObjectsAreNotWritten(t *testing.T) {
+	t.Parallel()
 	r := &rig{t: t, path: filepath.Join(t.TempDir(), "state.db")}
 	s := r.open()
 	save(t, s, "mesh-a", map[string][]byte{"1": {1}, "2": {}})

@@ -53,7 +53,7 @@ func build() (string, error) {
 		return "", err
 	}
 	for _, pkg := range []string{"plugins/portolan", "plugins/portolan/testdata/primary"} {
-		cmd := exec.Command("go", "build", "-tags=grpcnotrace", "-o", dir+"/", "./"+pkg)
+		cmd := exec.Command("go", "build", "-trimpath", "-ldflags=-s -w", "-tags=grpcnotrace", "-o", dir+"/", "./"+pkg)
 		cmd.Dir, cmd.Env = filepath.Join("..", "..", "..", ".."), append(os.Environ(), "CGO_ENABLED=0")
 		if out, err := cmd.CombinedOutput(); err != nil {
 			return "", fmt.Errorf("%v: %w: %s", cmd.Args, err, out)

@@ -67,6 +67,7 @@ func backend(tb testing.TB, db *bbolt.DB) (*Backend, *bytes.Buffer) {
 
 // The embedded backend passes the tests for all backends.
 func TestConformance(t *testing.T) {
+	t.Parallel()
 	registrytest.Conform(t, func(t *testing.T) registry.Backend {
 		t.Helper()
 		b, _ := backend(t, database(t, filepath.Join(t.TempDir(), "state.db")))
@@ -77,6 +78,7 @@ func TestConformance(t *testing.T) {
 // After a restart of the registrar every published record is there, equal in
 // every field, withdrawn ones are not, and generations continue.
 func TestSurvivesRestart(t *testing.T) {
+	t.Parallel()
 	db := database(t, filepath.Join(t.TempDir(), "state.db"))
 	first, _ := backend(t, db)
 	client := registrytest.Endpoint("client", 3)
@@ -104,6 +106,7 @@ func TestSurvivesRestart(t *testing.T) {
 // Retain withdraws the records of pods that are not attached any more, and leaves
 // the others unchanged.
 func TestRetain(t *testing.T) {
+	t.Parallel()
 	db := database(t, filepath.Join(t.TempDir(), "state.db"))
 	first, _ := backend(t, db)
 	for _, uid := range []string{"orphan", "a", "b"} {
@@ -126,6 +129,7 @@ func TestRetain(t *testing.T) {
 // write was in progress. Backends with different buckets do not see each
 // other's records.
 func TestFlush(t *testing.T) {
+	t.Parallel()
 	db := database(t, filepath.Join(t.TempDir(), "state.db"))
 	open := func(bucket string) *Backend {
 		b, err := Open(Options{
@@ -156,6 +160,7 @@ func TestFlush(t *testing.T) {
 // The stored form is the ServiceEndpoint protobuf under the record's UID, byte for
 // byte the same for the same record.
 func TestStoredForm(t *testing.T) {
+	t.Parallel()
 	db := database(t, filepath.Join(t.TempDir(), "state.db"))
 	var before []byte
 	for i := range uint64(3) {
@@ -186,6 +191,7 @@ func TestStoredForm(t *testing.T) {
 // A change is seen by watchers at once, while the disk is stuck, and publishers do
 // not wait for it either.
 func TestPublishDoesNotWaitForDisk(t *testing.T) {
+	t.Parallel()
 	db := database(t, filepath.Join(t.TempDir(), "state.db"))
 	b, _ := backend(t, db)
 	stuck, err := db.Begin(true) // no other transaction can write until it ends
@@ -223,6 +229,7 @@ func TestPublishDoesNotWaitForDisk(t *testing.T) {
 
 // Many changes in a short time share few writes to disk.
 func TestBatches(t *testing.T) {
+	t.Parallel()
 	db := database(t, filepath.Join(t.TempDir(), "state.db"))
 	synctest.Test(t, func(t *testing.T) {
 		b, _ := backend(t, db)
@@ -245,6 +252,7 @@ func TestBatches(t *testing.T) {
 
 // An invalid record is refused and not delivered to watchers.
 func TestPublishRefuses(t *testing.T) {
+	t.Parallel()
 	b, _ := backend(t, database(t, filepath.Join(t.TempDir(), "state.db")))
 	bad := registrytest.Endpoint("a", 1)
 	bad.Identity.TrustDomain = ""
@@ -269,6 +277,7 @@ func TestPublishRefuses(t *testing.T) {
 // Unreadable stored records are reported and kept in a bucket of their own; the
 // others are served.
 func TestCorruptRecords(t *testing.T) {
+	t.Parallel()
 	db := database(t, filepath.Join(t.TempDir(), "state.db"))
 	first, _ := backend(t, db)
 	must(t, first.Publish(t.Context(), registrytest.Endpoint("good", 1)))
@@ -315,6 +324,7 @@ func TestCorruptRecords(t *testing.T) {
 // Records that a mesh of another trust domain stored are dropped with one log
 // line, and this mesh's records of the same pods are stored in their place.
 func TestFormerTrustDomain(t *testing.T) {
+	t.Parallel()
 	db := database(t, filepath.Join(t.TempDir(), "state.db"))
 	first, err := Open(Options{
 		DB: db, TrustDomain: "mesh.corp", Log: slog.New(slog.DiscardHandler), MeshName: func(model.ServiceKey) string { return "" },
@@ -345,6 +355,7 @@ func TestFormerTrustDomain(t *testing.T) {
 // A full disk loses nothing and delays nothing: records are served, Health names
 // path and remedy, and the records are stored once there is space again.
 func TestDiskFull(t *testing.T) {
+	t.Parallel()
 	dir := disktest.Mount(t, "size=256k")
 	db := database(t, filepath.Join(dir, "state.db"))
 	const n = 2000
@@ -384,6 +395,7 @@ func TestDiskFull(t *testing.T) {
 
 // A failed write does not replace changes that were made while it was in progress.
 func TestFailedWriteKeepsNewer(t *testing.T) {
+	t.Parallel()
 	db := database(t, filepath.Join(disktest.Mount(t, "size=64k"), "state.db"))
 	b := newBackend(Options{DB: db, Log: slog.New(slog.DiscardHandler), MeshName: func(model.ServiceKey) string { return "" }})
 	for i := range 500 { // more than fits on the disk
@@ -412,6 +424,7 @@ func TestFailedWriteKeepsNewer(t *testing.T) {
 // For a read-only file Health and Close report how much cannot be saved,
 // with the remedy.
 func TestReadOnly(t *testing.T) {
+	t.Parallel()
 	path := filepath.Join(t.TempDir(), "state.db")
 	writable := database(t, path)
 	first, _ := backend(t, writable)
@@ -436,6 +449,7 @@ func TestReadOnly(t *testing.T) {
 // However publishers race for the same records, the file finally contains what the
 // memory and every watcher have.
 func TestInterleavings(t *testing.T) {
+	t.Parallel()
 	db := database(t, filepath.Join(t.TempDir(), "state.db"))
 	for seed := range uint64(8) {
 		synctest.Test(t, func(t *testing.T) { interleave(t, db, seed) })

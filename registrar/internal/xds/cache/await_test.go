@@ -17,6 +17,7 @@ import (
 // An await is done when every stream concerned has acknowledged the state that the
 // key had when the await began, or a later one. Changes after that do not delay it.
 func TestAwait(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		m.setService("a", "1", "1")
 		ads, od, _ := m.envoy("n1", "pid 1")
@@ -42,6 +43,7 @@ func TestAwait(t *testing.T) {
 
 // Awaits that end with the same event are called back in the order in which they began.
 func TestAwaitOrder(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		c, closeNow := m.open(options{node: "n1"})
 		m.must(c.Subscribe(resource.ClusterType))
@@ -65,6 +67,7 @@ func TestAwaitOrder(t *testing.T) {
 // An acknowledgement of the load assignment counts only for the copy that
 // followed the cluster: it is the proof that the cluster is active.
 func TestAwaitAssignmentAfterCluster(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		m.setService("a", "1", "1")
 		ads, od, _ := m.envoy("n1", "pid 1")
@@ -83,6 +86,7 @@ func TestAwaitAssignmentAfterCluster(t *testing.T) {
 // An await ends at once, and reports so, for a name that no Envoy subscribes to and
 // for a name that does not exist. Without a connected Envoy it reports that instead.
 func TestAwaitAtOnce(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		m.set(cache.Secret, "s", "1")
 		m.set(cache.Listener, "l", "1")
@@ -107,6 +111,7 @@ func TestAwaitAtOnce(t *testing.T) {
 // A rejection ends the await with its reason once the bad resource is found;
 // the others in the response are acknowledged.
 func TestAwaitRejection(t *testing.T) {
+	t.Parallel()
 	for name, reason := range map[string]func(string) string{"named": byName, "whole response": byDecoding} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(m *mesh) {
@@ -129,6 +134,7 @@ func TestAwaitRejection(t *testing.T) {
 
 // A removal is awaited like any other change, a touch too.
 func TestAwaitRemovalAndResend(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		m.set(cache.Listener, "l", "1")
 		c := m.ads()
@@ -150,6 +156,7 @@ func TestAwaitRemovalAndResend(t *testing.T) {
 // An await of a removal also covers a resource that a client holds from an
 // earlier connection and that this cache never had.
 func TestAwaitInheritedRemoval(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		c, _ := m.open(options{respond: withholdAll})
 		m.must(c.Resume(resource.ListenerType, m.holding([]string{"*"}, "gone", "1")))
@@ -163,6 +170,7 @@ func TestAwaitInheritedRemoval(t *testing.T) {
 // An await covers every connected stream, also one that opens later. A stream that
 // closes does not delay it, and if the last one closes, the result is Disconnected.
 func TestAwaitStreams(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		m.set(cache.Listener, "l", "1")
 		x, closeX := m.open(options{respond: withholdAll})
@@ -191,6 +199,7 @@ func TestAwaitStreams(t *testing.T) {
 // The two streams of an Envoy end one after the other. What it has not acknowledged on the first
 // one does not count as acknowledged while the second one is still open.
 func TestAwaitEndingEnvoy(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		m.set(cache.Route, "r", "1")
 		ads, closeADS := m.open(options{node: "n1"})
@@ -210,6 +219,7 @@ func TestAwaitEndingEnvoy(t *testing.T) {
 // An Envoy that reconnects may have an older version of everything, until it has subscribed to what
 // it has. That takes as long as the cache is held, because before there is nothing to acknowledge.
 func TestAwaitReconnectingEnvoy(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m := &mesh{T: t, Cache: cache.New(cache.Config{})}
 		m.set(cache.Listener, "l", "1")
@@ -240,6 +250,7 @@ func TestAwaitReconnectingEnvoy(t *testing.T) {
 // The two streams of an Envoy reconnect independently. An older on-demand cluster does not count as
 // replaced because the on-demand stream is late; but an Envoy may have none.
 func TestAwaitLateOnDemandStream(t *testing.T) {
+	t.Parallel()
 	for _, opens := range []bool{true, false} {
 		bubble(t, func(m *mesh) {
 			m.set(cache.WildcardCluster, "w", "1")
@@ -262,6 +273,7 @@ func TestAwaitLateOnDemandStream(t *testing.T) {
 // waits for its other stream as long as necessary. A client that acknowledges on
 // neither is ignored, even if an Envoy with the same node ID does acknowledge.
 func TestAwaitUnresponsiveClient(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		m.setService("a", "1", "1")
 		m.setService("b", "1", "1")
@@ -279,6 +291,7 @@ func TestAwaitUnresponsiveClient(t *testing.T) {
 
 // An await that began earlier ends when the time is over in which a client must answer.
 func TestAwaitEndsWithoutAnswer(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		working := m.ads()
 		stuck, _ := m.open(options{node: "n2", respond: withholdAll})
@@ -295,6 +308,7 @@ func TestAwaitEndsWithoutAnswer(t *testing.T) {
 // AwaitSubscribed waits until Envoy subscribes by itself: it asks for a
 // listener's secrets after it acknowledged the listener.
 func TestAwaitSubscribed(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		m.set(cache.Secret, "s", "1")
 		c := m.ads()
@@ -310,6 +324,7 @@ func TestAwaitSubscribed(t *testing.T) {
 
 // AwaitSubscribed does not wait until Envoy asks for what was removed meanwhile.
 func TestAwaitSubscribedUntilRemoval(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		m.set(cache.Secret, "s", "1", "roots", "1")
 		m.must(m.ads().Subscribe(resource.SecretType, "s"))
@@ -325,6 +340,7 @@ func TestAwaitSubscribedUntilRemoval(t *testing.T) {
 // for it, whatever it subscribes to. If there are only such clients, no Envoy
 // counts as connected.
 func TestAwaitTool(t *testing.T) {
+	t.Parallel()
 	bubbleOf(t, cache.Config{NodeID: "n1"}, func(m *mesh) {
 		m.set(cache.Listener, "l", "1")
 		m.set(cache.Endpoints, "e", "1")
@@ -352,6 +368,7 @@ func TestAwaitTool(t *testing.T) {
 // A cancelled await never calls back. A callback may use the cache, and one
 // that blocks delays neither the store nor the streams.
 func TestAwaitCallback(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		m.set(cache.Listener, "l", "1")
 		c := m.ads()
@@ -380,6 +397,7 @@ func TestAwaitCallback(t *testing.T) {
 // An await ends although the endpoints keep changing; otherwise a change of a
 // service's default port could never go from one step to the next.
 func TestAwaitUnderChurn(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		m.set(cache.Endpoints, "a", "0")
 		c := m.ads()
@@ -399,6 +417,7 @@ func TestAwaitUnderChurn(t *testing.T) {
 
 // Outstanding names what an await still waits for, and on which stream.
 func TestOutstanding(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		m.Apply(cache.Batch{Set: map[cache.Kind][]cache.Resource{
 			cache.WildcardCluster: m.resources("c", "1"), cache.Listener: m.resources("l", "1"), cache.Secret: m.resources("s", "1", "t", "1"),
@@ -431,6 +450,7 @@ func TestOutstanding(t *testing.T) {
 // await: the newest version of its cluster may still be warming. It is sent again if an
 // await needs it.
 func TestAwaitInheritedAssignment(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		m.set(cache.WildcardCluster, "a", "1")
 		m.set(cache.Endpoints, "a", "1")
@@ -460,6 +480,7 @@ func TestAwaitInheritedAssignment(t *testing.T) {
 // Unsettled returns the names with the prefix that are unanswered, to be sent,
 // unacknowledged (also as a removal) or rejected on some stream.
 func TestUnsettled(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		m.setService("a:1", "1", "1")
 		m.setService("a:2", "1", "1")

@@ -22,6 +22,7 @@ import (
 // The same message has the same bytes and version in whatever order its maps
 // were filled, and a name that no client can ask for is refused.
 func TestNewResource(t *testing.T) {
+	t.Parallel()
 	var first cache.Resource
 	for i := range 256 {
 		fields := make(map[string]*structpb.Value)
@@ -55,6 +56,7 @@ func TestNewResource(t *testing.T) {
 // The same content gives the same bytes on the wire, in whatever order and in
 // however many batches it was set.
 func TestOrderOfInput(t *testing.T) {
+	t.Parallel()
 	var first []byte
 	for seed := range uint64(20) {
 		bubble(t, func(m *mesh) {
@@ -87,6 +89,7 @@ func TestOrderOfInput(t *testing.T) {
 // Setting equal content changes nothing: it is not sent, whatever else is in
 // the batch.
 func TestEqualContentIsNoChange(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		c := m.ads()
 		m.must(c.Subscribe(resource.ClusterType))
@@ -102,6 +105,7 @@ func TestEqualContentIsNoChange(t *testing.T) {
 // A batch is applied as a whole: a key in both its removals and its sets is
 // set, and one response carries all changes of a type.
 func TestBatchIsAtomic(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		c := m.ads()
 		m.must(c.Subscribe(resource.SecretType, "a", "b", "c"))
@@ -118,6 +122,7 @@ func TestBatchIsAtomic(t *testing.T) {
 // With many concurrent writers, every client ends with the state that was
 // written last, and no published resource is ever changed (run with -race).
 func TestConcurrentWriters(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		clients := []*xdstest.Client{m.ads(), m.ads(), m.ads()}
 		for _, c := range clients {
@@ -175,6 +180,7 @@ func message(t *testing.T, r cache.Resource) proto.Message {
 // flapping service costs at most one response per acknowledgement, and its
 // cluster is not sent again.
 func TestFlapping(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		m.setService("a", "1", "0")
 		m.setService("b", "1", "0")
@@ -210,6 +216,7 @@ func TestFlapping(t *testing.T) {
 // Thousands of clusters without endpoints, and endpoints that change all the time, do
 // not delay a new name: it is answered at once, and nothing else is sent again with it.
 func TestColdNameAmongTombstones(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		const tombstones, cold = 5000, 100
 		var names, nameText []string
@@ -248,6 +255,7 @@ func TestColdNameAmongTombstones(t *testing.T) {
 // The report shows which streams are connected, what is outstanding and
 // what was rejected.
 func TestStatus(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		m.set(cache.WildcardCluster, "a", "1", "b", "1")
 		m.set(cache.Secret, "s", "1")

@@ -23,6 +23,7 @@ func (m *mesh) ready() bool {
 // A name that is subscribed to and not held is reported once, however many clients
 // ask how often. It is reported as dropped when the last stream unsubscribes.
 func TestDemand(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		x, closeX := m.open(options{service: cache.OnDemand})
 		y, closeY := m.open(options{service: cache.OnDemand})
@@ -55,6 +56,7 @@ func TestDemand(t *testing.T) {
 // reported as wanted; a name that was dropped and subscribed to again is
 // not reported as dropped.
 func TestDemandTakenBack(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		c := m.ads()
 		m.must(c.Subscribe(resource.SecretType, "a", "b"))
@@ -70,6 +72,7 @@ func TestDemandTakenBack(t *testing.T) {
 // A name that was set after TakeDemand stays although the publisher then reports it
 // absent; a name that was not set is answered as absent.
 func TestAbsent(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		c := m.ads()
 		m.must(c.Subscribe(resource.SecretType, "a", "b"))
@@ -86,6 +89,7 @@ func TestAbsent(t *testing.T) {
 // An evicted name is demanded again at the next subscription and answered
 // without a delay.
 func TestDemandAgainAfterEviction(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		c := m.onDemand()
 		for _, text := range []string{"1", "2"} {
@@ -105,6 +109,7 @@ func TestDemandAgainAfterEviction(t *testing.T) {
 // Evict keeps names that a stream has subscribed to again in the meantime, and
 // all kinds that are sent without a subscription by name.
 func TestEvictKeepsSubscribed(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		m.set(cache.OnDemandCluster, "a", "1")
 		m.set(cache.WildcardCluster, "w", "1")
@@ -123,6 +128,7 @@ func TestEvictKeepsSubscribed(t *testing.T) {
 // A load assignment that was removed is answered with an empty one, never as
 // removed, and the real one replaces it.
 func TestAbsentAssignmentIsEmpty(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		c := m.ads()
 		m.must(c.Subscribe(resource.EndpointType, "a", "b"))

@@ -29,6 +29,7 @@ func byID(node *corev3.Node) string { return node.GetId() }
 
 // Two Envoys of one node are told apart by their admin interfaces, and each has a state of its own.
 func TestEnvoys(t *testing.T) {
+	t.Parallel()
 	bubbleOf(t, cache.Config{Admin: byID}, func(m *mesh) {
 		m.set(cache.WildcardCluster, "app", "1")
 		m.set(cache.Listener, "in", "1")
@@ -53,6 +54,7 @@ func TestEnvoys(t *testing.T) {
 // Nothing waits until a draining Envoy has a new listener or its secrets, which it will never
 // ask for. It still has to acknowledge clusters and load assignments.
 func TestSetDraining(t *testing.T) {
+	t.Parallel()
 	bubbleOf(t, cache.Config{Admin: byID}, func(m *mesh) {
 		old, _ := m.open(options{node: "old"})
 		fresh, _ := m.open(options{node: "new"})
@@ -96,6 +98,7 @@ func (m *mesh) behind() (fresh *xdstest.Client, closeOld func()) {
 // If an Envoy rejects what another one accepts, nothing waits for it: pods start, with the other
 // one. It gets no listeners, so that no pod calls through it, until it is the only one.
 func TestBehind(t *testing.T) {
+	t.Parallel()
 	bubbleOf(t, cache.Config{Admin: byID}, func(m *mesh) {
 		fresh, closeOld := m.behind()
 		m.missing("old: ", "new: it rejected cluster/app: "+byName("app"))
@@ -111,6 +114,7 @@ func TestBehind(t *testing.T) {
 
 // What such an Envoy rejected can be removed, although it has no listeners yet: it gets them then.
 func TestBehindUntilRemoval(t *testing.T) {
+	t.Parallel()
 	bubbleOf(t, cache.Config{Admin: byID}, func(m *mesh) {
 		fresh, _ := m.behind()
 		m.holds(fresh, cache.Listener)
@@ -121,6 +125,7 @@ func TestBehindUntilRemoval(t *testing.T) {
 
 // The same holds if Envoy does not need it any more.
 func TestBehindUntilUnsubscribed(t *testing.T) {
+	t.Parallel()
 	bubbleOf(t, cache.Config{Admin: byID}, func(m *mesh) {
 		m.set(cache.Secret, "s", "1", "t", "1")
 		m.set(cache.Listener, "in", "1")
@@ -144,6 +149,7 @@ func TestBehindUntilUnsubscribed(t *testing.T) {
 // An Envoy that has listeners serves calls, so what keeps them on their port waits for it, whatever
 // it rejects.
 func TestRejectingWithListeners(t *testing.T) {
+	t.Parallel()
 	bubbleOf(t, cache.Config{Admin: byID}, func(m *mesh) {
 		m.set(cache.WildcardCluster, "app", "1")
 		m.set(cache.Listener, "in", "1")

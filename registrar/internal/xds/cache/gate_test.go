@@ -58,6 +58,7 @@ func (m *mesh) gateTimeouts() uint64 {
 // Of one batch, clusters are sent first, listeners right after them, and routes when both
 // are acknowledged. Secrets and load assignments wait for nothing.
 func TestAdditionsInOrder(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		c := m.settled()
 		n := len(c.Order())
@@ -83,6 +84,7 @@ func TestAdditionsInOrder(t *testing.T) {
 // Of one batch, removals of clusters are sent last, when routes and listeners
 // are acknowledged; additions of clusters do not wait for that.
 func TestRemovalsInReverse(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		c := m.settled()
 		n := len(c.Order())
@@ -106,6 +108,7 @@ func TestRemovalsInReverse(t *testing.T) {
 
 // The removal of a secret waits for the removal of listeners before it, and not for later changes.
 func TestSecretRemovalWaitsForListeners(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		c := m.settled()
 		n := len(c.Order())
@@ -120,6 +123,7 @@ func TestSecretRemovalWaitsForListeners(t *testing.T) {
 // The removal of a cluster also waits for changes of earlier batches: one of
 // them took the cluster out of a listener.
 func TestRemovalWaitsForEarlierChange(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		c := m.settled()
 		n := len(c.Order())
@@ -135,6 +139,7 @@ func TestRemovalWaitsForEarlierChange(t *testing.T) {
 // A removal is sent as soon as nothing is outstanding, also when a listener was
 // changed and changed back in the meantime.
 func TestRemovalAfterNothingChanged(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		c := m.settled()
 		n := len(c.Order())
@@ -150,6 +155,7 @@ func TestRemovalAfterNothingChanged(t *testing.T) {
 
 // A route waits for clusters even if no listener changes.
 func TestRouteWaitsForCluster(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		c := m.settled()
 		n := len(c.Order())
@@ -166,6 +172,7 @@ func TestRouteWaitsForCluster(t *testing.T) {
 // A listener that was rejected together with clusters of its batch is sent again once these are
 // settled, even while newer clusters are sent. Until then it does not count as rejected.
 func TestListenerWaitsForRetryGroups(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		c := m.settled()
 		n := len(c.Order())
@@ -197,6 +204,7 @@ func TestListenerWaitsForRetryGroups(t *testing.T) {
 // A listener does not wait for clusters that change after it, or that were sent, so a busy type
 // cannot starve another.
 func TestLaterChangesDoNotHold(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		c := m.settled()
 		n := len(c.Order())
@@ -211,6 +219,7 @@ func TestLaterChangesDoNotHold(t *testing.T) {
 
 // A rejected cluster does not delay routes: a rejection settles it too.
 func TestRejectionOpensGate(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		c := m.settled()
 		n := len(c.Order())
@@ -228,6 +237,7 @@ func TestRejectionOpensGate(t *testing.T) {
 // A gate holds no longer than its timeout, which is counted. A resource that
 // was rejected because of the timeout is sent again when the gate has opened.
 func TestGateTimeout(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		c := m.settled()
 		n := len(c.Order())
@@ -265,6 +275,7 @@ func TestGateTimeout(t *testing.T) {
 // Envoy takes it for the full state and would start serving without what a
 // gate held back.
 func TestFirstAnswerIsComplete(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		m.set(cache.Listener, "early", "1")
 		m.set(cache.WildcardCluster, "a", "1")
@@ -282,6 +293,7 @@ func TestFirstAnswerIsComplete(t *testing.T) {
 // not. For a wildcard cluster it does not wait for the acknowledgement, which
 // Envoy sends only after the assignment arrived.
 func TestAssignmentFollowsWildcardCluster(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		c := m.settled()
 		m.must(c.Subscribe(resource.EndpointType, "a"))
@@ -313,6 +325,7 @@ func TestAssignmentFollowsWildcardCluster(t *testing.T) {
 // If the cluster changes again before Envoy has its load assignment, that waits for nothing either:
 // without it Envoy would not acknowledge the first version, and so not get the second one.
 func TestAssignmentOfClusterThatChangedTwice(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		c, _ := m.open(options{node: "n1", respond: withholdAll})
 		m.must(c.Subscribe(resource.ClusterType))
@@ -353,6 +366,7 @@ func (m *mesh) setService(name, cluster, endpoints string) {
 // acknowledged on its own stream, when the cluster is new and when it changes, even
 // if the assignment is unchanged. A change of endpoints alone waits for nothing.
 func TestAssignmentWaitsForOnDemandCluster(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		ads, od, _ := m.envoy("n1", "pid 1")
 		m.setService("a", "1", "1")
@@ -382,6 +396,7 @@ func TestAssignmentWaitsForOnDemandCluster(t *testing.T) {
 // While an on-demand cluster is not acknowledged, load assignments of other
 // clusters are sent, and after the timeout its own is too.
 func TestOnDemandGateTimeout(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		ads, od, _ := m.envoy("n1", "pid 1")
 		m.setService("a", "1", "1")
@@ -401,6 +416,7 @@ func TestOnDemandGateTimeout(t *testing.T) {
 // A rejected on-demand cluster does not hold its load assignment, and neither
 // does one whose stream was closed or unsubscribed the name.
 func TestOnDemandGateOpens(t *testing.T) {
+	t.Parallel()
 	for _, test := range []struct {
 		name string
 		open func(m *mesh, od *xdstest.Client, closeOD func())
@@ -431,6 +447,7 @@ func TestOnDemandGateOpens(t *testing.T) {
 // During a hot restart two Envoys have the same node ID; one that does not
 // acknowledge delays only itself.
 func TestHotRestart(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		m.setService("a", "1", "1")
 		oldADS, oldOD, _ := m.envoy("n1", "pid 1")
@@ -450,6 +467,7 @@ func TestHotRestart(t *testing.T) {
 // The removal of a secret that does not exist is sent at once, whatever is unacknowledged:
 // no listener can use it.
 func TestAbsentSecretWaitsForNothing(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		c, _ := m.open(options{node: "n1", respond: withholdAll})
 		m.set(cache.Listener, "l", "1")
@@ -464,6 +482,7 @@ func TestAbsentSecretWaitsForNothing(t *testing.T) {
 // The removal of a load assignment does not wait for the removal of its cluster, which
 // itself waits for others: until then Envoy must not send requests to those endpoints.
 func TestAssignmentRemovedBeforeCluster(t *testing.T) {
+	t.Parallel()
 	for _, resumed := range []bool{false, true} {
 		bubble(t, func(m *mesh) {
 			m.set(cache.WildcardCluster, "a", "1")
@@ -496,6 +515,7 @@ func TestAssignmentRemovedBeforeCluster(t *testing.T) {
 // An on-demand cluster is sent once Envoy has acknowledged the removal of the wildcard
 // cluster of the same name: that removal would remove an on-demand cluster sent before it.
 func TestOnDemandWaitsForRemoval(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		ads, od := m.ads(), m.onDemand()
 		m.must(ads.Subscribe(resource.ClusterType))
@@ -515,6 +535,7 @@ func TestOnDemandWaitsForRemoval(t *testing.T) {
 // If an Envoy has a cluster from both streams, the on-demand stream removes it first. An Envoy that
 // reconnects before that still has the cluster that it lists, and uses it if it exists again.
 func TestOnDemandIsRemovedFirst(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		m.setService("a", "1", "1")
 		m.set(cache.WildcardCluster, "a", "1")
@@ -539,6 +560,7 @@ func TestOnDemandIsRemovedFirst(t *testing.T) {
 // During a hot restart both Envoys have the same node ID. What one was sent means
 // nothing for the other, also while the new one has opened only one of its streams.
 func TestHotRestartStreams(t *testing.T) {
+	t.Parallel()
 	oldEnvoy := func(m *mesh, service cache.Service) *xdstest.Client {
 		m.Helper()
 		c, _ := m.open(options{node: "n1", peer: "old", service: service})
@@ -613,6 +635,7 @@ func TestHotRestartStreams(t *testing.T) {
 // If the gates of an on-demand cluster and of its load assignment time out at the same
 // moment, the cluster is sent, and the assignment waits for its acknowledgement.
 func TestGatesEndTogether(t *testing.T) {
+	t.Parallel()
 	for range 20 { // the order of the timers is random
 		bubble(t, func(m *mesh) {
 			m.set(cache.WildcardCluster, "b", "1")

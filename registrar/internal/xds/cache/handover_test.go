@@ -36,6 +36,7 @@ func (m *mesh) proxy(name string, asked ...string) (ads *xdstest.Client, closeBo
 // tombstones, before its listeners. It keeps them when the other one has ended, and the next Envoy
 // gets them from it.
 func TestHandOver(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		m.set(cache.WildcardCluster, "app", "1")
 		m.set(cache.Listener, "in", "1")
@@ -74,6 +75,7 @@ func TestHandOver(t *testing.T) {
 // they connect. An Envoy does not get by wildcard what it has asked for itself, and a draining one
 // gets nothing any more.
 func TestHandOverLater(t *testing.T) {
+	t.Parallel()
 	bubbleOf(t, cache.Config{Admin: byID}, func(m *mesh) {
 		open := func(name string) (ads, od *xdstest.Client) {
 			ads, _ = m.open(options{node: name})
@@ -98,6 +100,7 @@ func TestHandOverLater(t *testing.T) {
 // An Envoy whose on-demand stream was away for a moment has its clusters from both streams. Their load
 // assignments do not wait for the second copy: without them Envoy acknowledges no cluster that comes before it.
 func TestHandOverWhileStreamIsAway(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		m.proxy("other", "a")
 		m.setInUse("a", "1")
@@ -118,6 +121,7 @@ func TestHandOverWhileStreamIsAway(t *testing.T) {
 // A restarted registrar keeps the clusters that an earlier one has handed over, and asks the publisher
 // for them. It removes those that do not exist any more.
 func TestHandOverOutlivesRegistrar(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		m.Hold()
 		c, closeNow := m.proxy("new")
@@ -146,6 +150,7 @@ func TestHandOverOutlivesRegistrar(t *testing.T) {
 // The secret of a cluster that does not exist any more is removed after the cluster, which waits for
 // the publisher.
 func TestHandOverKeepsSecret(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		c := m.ads()
 		m.must(c.Resume(resource.ClusterType, m.holding([]string{"*"}, "gone", "1")))
@@ -160,6 +165,7 @@ func TestHandOverKeepsSecret(t *testing.T) {
 
 // A cluster that the older Envoy has rejected does not keep the newer one from becoming ready.
 func TestHandOverWithoutRejected(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		od, _ := m.open(options{node: "n1", peer: "old", service: cache.OnDemand, respond: m.rejecting("a", "1", byName)})
 		m.must(od.Subscribe(resource.ClusterType, "a"))
@@ -175,6 +181,7 @@ func TestHandOverWithoutRejected(t *testing.T) {
 // An Envoy that reconnects with a cluster that was removed meanwhile changes nothing for the other one,
 // which still has to lose it, and its secret after it.
 func TestRemovalWhileOtherReconnects(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		m.set(cache.WildcardCluster, "c", "1")
 		m.set(cache.Secret, "s", "1")

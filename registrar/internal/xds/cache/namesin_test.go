@@ -61,6 +61,7 @@ const byDecodingText = "Proto constraint validation failed (ListenerValidationEr
 // namesIn finds the resources that a rejection names, and none whose name is
 // only part of such a name.
 func TestNamesIn(t *testing.T) {
+	t.Parallel()
 	for _, test := range namesInTests {
 		t.Run(test.name, func(t *testing.T) {
 			if diff := cmp.Diff(test.want, namesIn(test.text, test.names)); diff != "" {

@@ -42,6 +42,7 @@ func byDecoding(string) string {
 // The other resources of the response are acknowledged, whether the error text
 // names the bad one or not. A change or Batch.Resend sends it again.
 func TestRejection(t *testing.T) {
+	t.Parallel()
 	for _, test := range []struct {
 		name   string
 		reason func(string) string
@@ -95,6 +96,7 @@ func TestRejection(t *testing.T) {
 // A rejected version does not count as held: if the content returns to the
 // version before it, that is sent, and so is a removal.
 func TestRejectedVersionIsNotHeld(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		c, _ := m.open(options{respond: m.rejecting("a", "bad", byName)})
 		m.must(c.Subscribe(resource.ListenerType))
@@ -110,6 +112,7 @@ func TestRejectedVersionIsNotHeld(t *testing.T) {
 // A rejected version that was changed and changed back is not sent again, and
 // an await still reports its rejection.
 func TestBackToRejectedVersion(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		c, _ := m.open(options{respond: m.rejecting("a", "bad", byName)})
 		m.must(c.Subscribe(resource.ListenerType))
@@ -129,6 +132,7 @@ func TestBackToRejectedVersion(t *testing.T) {
 // Every bad resource among many is found with few responses, all others arrive,
 // and afterwards nothing more is sent.
 func TestManyRejections(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		const n = 200
 		bad := map[string]bool{"l017": true, "l018": true, "l150": true}
@@ -166,6 +170,7 @@ func TestManyRejections(t *testing.T) {
 // While retry groups are sent, new changes are sent in between, and a resource
 // of a retry group that changed is sent only in its new version.
 func TestChangesBetweenRetryGroups(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		c, _ := m.open(options{respond: withholdAll})
 		m.set(cache.Secret, "a", "1", "b", "1", "c", "1", "d", "1", "x", "1")
@@ -185,6 +190,7 @@ func TestChangesBetweenRetryGroups(t *testing.T) {
 // A resource of a retry group that changed and changed back is sent again: the
 // client may not have kept it.
 func TestRetryGroupChangedBack(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		c, _ := m.open(options{respond: withholdAll})
 		m.set(cache.Secret, "a", "1", "b", "1")
@@ -203,6 +209,7 @@ func TestRetryGroupChangedBack(t *testing.T) {
 
 // A load assignment in a retry group still waits for the acknowledgement of its cluster.
 func TestRetryGroupWaitsForGate(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		ads, od, _ := m.envoy("n1", "pid 1")
 		ads.SetResponder(withholdAll)
@@ -222,6 +229,7 @@ func TestRetryGroupWaitsForGate(t *testing.T) {
 // A rejection is logged once, with its resource, reason and stream, and a log
 // handler that blocks delays neither streams nor awaits.
 func TestRejectionIsLogged(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := &blockingWriter{block: make(chan struct{})}
 		m := &mesh{T: t, Cache: cache.New(cache.Config{Logger: slog.New(slog.NewTextHandler(w, nil))})}
@@ -261,6 +269,7 @@ func (w *blockingWriter) Write(p []byte) (int, error) {
 
 // Acknowledged and rejected responses are counted by type.
 func TestResponseCounters(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		c, _ := m.open(options{respond: m.rejecting("a", "bad", byName)})
 		m.must(c.Subscribe(resource.ListenerType))

@@ -32,6 +32,7 @@ func (m *mesh) holding(subscribed []string, nameText ...string) *xdstest.State {
 // wildcard, by name, and both mixed, as Envoy does for on-demand clusters on
 // the same stream.
 func TestResume(t *testing.T) {
+	t.Parallel()
 	named := []string{"same", "changed", "gone", "new"}
 	received, removed := map[string]int{"changed": 1, "new": 1}, map[string]int{"gone": 1}
 	for _, test := range []struct {
@@ -92,6 +93,7 @@ func serviceOf(kind cache.Kind) cache.Service {
 // While the content is incomplete, no stream is answered and nothing is
 // removed; afterwards a client that reconnected is sent the difference.
 func TestHold(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m := &mesh{T: t, Cache: cache.New(cache.Config{})}
 		ads, od := m.ads(), m.onDemand()
@@ -127,6 +129,7 @@ func TestHold(t *testing.T) {
 // reconnects, and is set again before the removal is sent: Envoy asks only once for the
 // secrets of resources that it holds.
 func TestResumeKeepsSecretInUse(t *testing.T) {
+	t.Parallel()
 	kinds := []cache.Kind{cache.WildcardCluster, cache.Listener}
 	for i, user := range kinds {
 		other := kinds[1-i]
@@ -153,6 +156,7 @@ func TestResumeKeepsSecretInUse(t *testing.T) {
 // A client that reconnects keeps resources for which the publisher has not
 // answered yet: their names are demanded, and nothing is sent until the answer.
 func TestResumeWaitsForPublisher(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		ads, od := m.ads(), m.onDemand()
 		m.must(ads.Resume(resource.ClusterType, m.holding([]string{"*"})))
@@ -171,6 +175,7 @@ func TestResumeWaitsForPublisher(t *testing.T) {
 // the client says that it has it: Envoy asks for it before or after the cluster
 // arrives, and never again.
 func TestAssignmentFollowsAfterReconnect(t *testing.T) {
+	t.Parallel()
 	const cds, eds = "cluster", "endpoints"
 	for _, order := range [][]string{{cds, eds}, {eds, cds}} {
 		for _, wildcard := range []bool{true, false} {
@@ -211,6 +216,7 @@ func TestAssignmentFollowsAfterReconnect(t *testing.T) {
 // After a reconnect, removals of clusters are sent only when the listeners that
 // may name them are settled, in whatever order the client subscribes.
 func TestResumeRemovesClustersLast(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		m.set(cache.WildcardCluster, "a", "1")
 		m.set(cache.Listener, "l", "2")
@@ -230,6 +236,7 @@ func TestResumeRemovesClustersLast(t *testing.T) {
 // An Envoy that reconnects while a cluster is warming subscribes to clusters last. New listeners
 // wait for that: it would reject them without the clusters that they name.
 func TestResumeSendsClustersFirst(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		m.set(cache.WildcardCluster, "new", "1")
 		m.set(cache.Listener, "l", "1", "new", "1")
@@ -244,6 +251,7 @@ func TestResumeSendsClustersFirst(t *testing.T) {
 // The removal of a cluster that was set again after a reconnect waits for
 // earlier changes, not for later ones.
 func TestResumedClusterRemovedAgain(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		m.set(cache.Listener, "l", "1")
 		c := m.ads()
@@ -264,6 +272,7 @@ func TestResumedClusterRemovedAgain(t *testing.T) {
 // The version of the same content is the same in every process, so a restart
 // sends nothing again.
 func TestVersionIsStable(t *testing.T) {
+	t.Parallel()
 	if got, want := text(t, "a", "x").Version, "fbc601aefa01f869"; got != want {
 		t.Errorf("version %s, want %s as always", got, want)
 	}
@@ -277,6 +286,7 @@ func TestVersionIsStable(t *testing.T) {
 // per name, whatever its source, and would not ask for it again. This holds whichever
 // stream opens first.
 func TestResumeKeepsOnDemandCluster(t *testing.T) {
+	t.Parallel()
 	for _, late := range []bool{false, true} {
 		t.Run(fmt.Sprintf("on-demand stream late %v", late), func(t *testing.T) {
 			bubble(t, func(m *mesh) {
@@ -305,6 +315,7 @@ func TestResumeKeepsOnDemandCluster(t *testing.T) {
 // The cluster that Envoy keeps in this way is brought to the present version, even if Envoy
 // reported that version on one of its streams.
 func TestResumeKeepsOneVersion(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		m.setService("a", "2", "1")
 		ads, od := m.ads(), m.onDemand()
@@ -320,6 +331,7 @@ func TestResumeKeepsOneVersion(t *testing.T) {
 // is unacknowledged, nor when Envoy reconnected with the old cluster and has not
 // subscribed to it yet.
 func TestAssignmentWaitsForUnsentCluster(t *testing.T) {
+	t.Parallel()
 	t.Run("wildcard cluster", func(t *testing.T) {
 		bubble(t, func(m *mesh) {
 			ads := m.ads()
@@ -359,6 +371,7 @@ func TestAssignmentWaitsForUnsentCluster(t *testing.T) {
 // The load assignment also waits while the publisher has not answered for the cluster
 // with which Envoy reconnected.
 func TestAssignmentWaitsForUnansweredCluster(t *testing.T) {
+	t.Parallel()
 	for answer, sent := range map[string][]string{"1": nil, "2": {"cluster +a"}} {
 		t.Run("cluster "+answer, func(t *testing.T) {
 			bubble(t, func(m *mesh) {
@@ -382,6 +395,7 @@ func TestAssignmentWaitsForUnansweredCluster(t *testing.T) {
 // is sent at once, whichever stream sent the cluster. One that it holds waits, as its
 // name may now stand for something else.
 func TestResumeWhileClusterWarms(t *testing.T) {
+	t.Parallel()
 	for _, test := range []struct {
 		name   string
 		resume func(m *mesh, od *xdstest.Client) error
@@ -415,6 +429,7 @@ func TestResumeWhileClusterWarms(t *testing.T) {
 // The same holds for a cluster that changed while Envoy was away, if Envoy opens its on-demand
 // stream first: the new version is warming until Envoy has its load assignment again.
 func TestResumeWhileChangedClusterWarms(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		m.setService("a", "2", "2")
 		od, ads := m.onDemand(), m.ads()

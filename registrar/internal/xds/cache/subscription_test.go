@@ -14,6 +14,7 @@ import (
 // An empty first request is a wildcard subscription, and stays one when names
 // follow. An empty later request means nothing, and "*" may be unsubscribed.
 func TestWildcard(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		m.set(cache.WildcardCluster, "a", "1", "b", "1")
 		c := m.ads()
@@ -35,6 +36,7 @@ func TestWildcard(t *testing.T) {
 // A first request with names is no wildcard subscription; "*" may be added later
 // and repeated without everything being sent again.
 func TestWildcardAfterNames(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		m.set(cache.WildcardCluster, "a", "1", "b", "1")
 		c := m.ads()
@@ -50,6 +52,7 @@ func TestWildcardAfterNames(t *testing.T) {
 // A wildcard subscription is answered even if there is nothing to send, on every
 // kind of stream, and it does not deliver on-demand clusters.
 func TestEmptyWildcardIsAnswered(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		ads, od := m.ads(), m.onDemand()
 		m.must(ads.Subscribe(resource.ClusterType))
@@ -68,6 +71,7 @@ func TestEmptyWildcardIsAnswered(t *testing.T) {
 // on a fresh stream and on one with a wildcard subscription; for other kinds it
 // is answered as soon as the publisher reports it absent.
 func TestMissingNameIsAnswered(t *testing.T) {
+	t.Parallel()
 	for _, wildcard := range []bool{false, true} {
 		t.Run(fmt.Sprintf("wildcard %v", wildcard), func(t *testing.T) {
 			bubble(t, func(m *mesh) {
@@ -104,6 +108,7 @@ func TestMissingNameIsAnswered(t *testing.T) {
 // Every subscription to a name is answered, even if the client is known to have the
 // resource.
 func TestSubscribeIsAlwaysAnswered(t *testing.T) {
+	t.Parallel()
 	for _, kind := range cache.Kinds() {
 		t.Run(kind.String(), func(t *testing.T) {
 			bubble(t, func(m *mesh) {
@@ -130,6 +135,7 @@ func TestSubscribeIsAlwaysAnswered(t *testing.T) {
 // when it is deleted and sent when it appears again, on every stream that
 // subscribed to it.
 func TestNameAppearsLater(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		x, y := m.onDemand(), m.onDemand()
 		m.must(x.Subscribe(resource.ClusterType, "a", "other"))
@@ -155,6 +161,7 @@ func TestNameAppearsLater(t *testing.T) {
 // An unsubscribe needs no answer, except on a stream with a wildcard
 // subscription: there the answer shows whether the resource stays.
 func TestUnsubscribe(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		m.set(cache.WildcardCluster, "a", "1")
 		named, all := m.ads(), m.ads()
@@ -178,6 +185,7 @@ func TestUnsubscribe(t *testing.T) {
 // Unsubscribing a name without a subscription changes nothing, and resources of
 // a wildcard subscription stay.
 func TestPhantomUnsubscribe(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		m.set(cache.WildcardCluster, "a", "1")
 		c := m.ads()
@@ -196,6 +204,7 @@ func TestPhantomUnsubscribe(t *testing.T) {
 // A subscription change counts whatever nonce the request has; an unknown nonce
 // acknowledges nothing.
 func TestStaleNonce(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		m.set(cache.Secret, "a", "1", "b", "1")
 		c, _ := m.open(options{respond: withholdAll})
@@ -212,6 +221,7 @@ func TestStaleNonce(t *testing.T) {
 // A name is at most once in a response, however often it was subscribed to and
 // changed in the meantime.
 func TestNameOnceInResponse(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		c, _ := m.open(options{respond: withholdAll})
 		m.set(cache.WildcardCluster, "a", "1")
@@ -229,6 +239,7 @@ func TestNameOnceInResponse(t *testing.T) {
 // At most one response per type and stream is unacknowledged; what changes in
 // the meantime is coalesced into the next one. Other types are not delayed.
 func TestOneUnacknowledgedResponse(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		c, _ := m.open(options{respond: withholdAll})
 		m.set(cache.Secret, "a", "0")
@@ -250,6 +261,7 @@ func TestOneUnacknowledgedResponse(t *testing.T) {
 
 // Changes in a row are all sent as long as they are acknowledged.
 func TestPushesInARow(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		c := m.ads()
 		m.must(c.Subscribe(resource.ClusterType))
@@ -263,6 +275,7 @@ func TestPushesInARow(t *testing.T) {
 // After a name is unsubscribed, its next state is not sent, although an earlier
 // response with it was still unacknowledged.
 func TestUnsubscribedWhileUnacknowledged(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		c, _ := m.open(options{respond: withholdAll})
 		m.set(cache.Secret, "a", "1", "b", "1")
@@ -277,6 +290,7 @@ func TestUnsubscribedWhileUnacknowledged(t *testing.T) {
 // A client that does not read delays neither the store nor other clients, and
 // gets the final state when it reads again.
 func TestSlowStream(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		block := make(chan struct{})
 		slow, _ := m.open(options{respond: func(*discoveryv3.DeltaDiscoveryResponse) reply {
@@ -308,6 +322,7 @@ func TestSlowStream(t *testing.T) {
 // A request for a type that is not served does not end the stream: its names
 // are reported as not existing.
 func TestUnknownType(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		c := m.ads()
 		m.set(cache.WildcardCluster, "a", "1")
@@ -323,6 +338,7 @@ func TestUnknownType(t *testing.T) {
 // A resource that was set and removed before it could be sent is not mentioned to
 // a wildcard subscription, and an acknowledged removal leaves no entry behind.
 func TestRemovedBeforeSent(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		c, _ := m.open(options{respond: withholdAll})
 		m.set(cache.WildcardCluster, "a", "1")
@@ -345,6 +361,7 @@ func TestRemovedBeforeSent(t *testing.T) {
 // Names without a subscription take no memory: entries and views are deleted
 // with the last stream that knew them.
 func TestUnusedNamesAreDeleted(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(m *mesh) {
 		for range 3 {
 			c, closeNow := m.open(options{service: cache.OnDemand})

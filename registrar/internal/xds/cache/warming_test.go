@@ -234,6 +234,7 @@ func (m *warmingModel) verify() {
 // Whatever changes while clusters are warming, streams end and registrars are replaced: Envoy gets the present
 // state without waiting for a timeout, and no cluster gets the endpoints of another port.
 func TestWarmingClusters(t *testing.T) {
+	t.Parallel()
 	seeds := []uint64{463, 688, 3282, 6834} // rare orders of events
 	for seed := range uint64(200) {
 		seeds = append(seeds, seed)
