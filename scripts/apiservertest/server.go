@@ -10,7 +10,8 @@
 //	server.Stop(t)    // the API is unavailable
 //	server.Restart(t) // and available again, with all its objects
 //
-// Both programs end with the test, even if the test is killed.
+// Both programs end with the test, even if the test is killed. Tests that leave the server
+// running can share one: see Shared.
 package apiservertest
 
 import (
@@ -20,9 +21,12 @@ import (
 	"maps"
 	"net/http"
 	"net/netip"
+	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -36,8 +40,8 @@ import (
 // registers its APIs after a minute. If it ends, the test fails at once.
 const patience = 5 * time.Minute
 
-// Server is an API server and its etcd. Its methods are for the goroutine of the
-// test; the configurations may be used from any.
+// Server is an API server and its etcd. Only one goroutine may call Stop, Restart, Pause and
+// Resume; the other methods are safe for concurrent use.
 type Server struct {
 	dir    string // credentials and logs
 	addr   netip.Addr
@@ -45,6 +49,8 @@ type Server struct {
 	token  string // of the administrator
 	flags  []string
 	binary string
+	shared bool         // whether it belongs to a Shared
+	names  atomic.Int64 // the last suffix of UniqueName
 
 	etcd *programtest.Program
 	api  *programtest.Program
@@ -55,19 +61,50 @@ type Server struct {
 // flags of kube-apiserver, such as --feature-gates.
 func Start(tb testing.TB, flags ...string) *Server {
 	tb.Helper()
-	s := &Server{dir: tb.TempDir(), token: rand.Text(), flags: flags, binary: programtest.Binary(tb, "HYPERKUBE", "hyperkube")}
-	tb.Cleanup(func() { // after those of the programs
-		for _, log := range []string{"etcd.log", "apiserver.log"} {
-			if tb.Failed() {
-				tb.Logf("the end of %s:\n%s", log, programtest.Tail(s.path(log), 30))
-			}
-		}
+	s := &Server{dir: tb.TempDir(), flags: flags}
+	tb.Cleanup(func() {
+		s.close()
+		s.printLogsIfFailed(tb)
 	})
+	s.start(tb)
+	return s
+}
+
+// start starts both programs. The caller must call close, even if start fails the test.
+func (s *Server) start(tb testing.TB) {
+	tb.Helper()
+	s.token, s.binary = rand.Text(), programtest.Binary(tb, "HYPERKUBE", "hyperkube")
 	s.addr = programtest.FreeAddress(tb, slices.Collect(maps.Values(ports()))...)
 	s.writeCredentials(tb)
 	s.startEtcd(tb)
 	s.Restart(tb)
-	return s
+}
+
+func (s *Server) close() {
+	for _, p := range []*programtest.Program{s.api, s.etcd} {
+		if p != nil {
+			p.Close()
+		}
+	}
+}
+
+func (s *Server) printLogsIfFailed(tb testing.TB) {
+	tb.Helper()
+	if !tb.Failed() {
+		return
+	}
+	for _, log := range []string{"etcd.log", "apiserver.log"} {
+		tb.Logf("the end of %s:\n%s", log, programtest.Tail(s.path(log), 30))
+	}
+}
+
+// launchProgram runs one program of hyperkube.
+func (s *Server) launchProgram(tb testing.TB, log string, args ...string) *programtest.Program {
+	tb.Helper()
+	cmd := exec.Command(s.binary, args...) //nolint:noctx // killed by close
+	// With the default, garbage collection takes a large share of the CPU time of a start.
+	cmd.Env = append(os.Environ(), "GOGC=400")
+	return programtest.Launch(tb, s.path(log), cmd)
 }
 
 // ports returns the fixed ports of all servers; each server has its own address.
@@ -83,7 +120,7 @@ func (s *Server) path(name string) string { return filepath.Join(s.dir, name) }
 func (s *Server) startEtcd(tb testing.TB) {
 	tb.Helper()
 	client, peer := "http://"+s.at("etcd"), "http://"+s.at("peer")
-	s.etcd = programtest.Start(tb, s.path("etcd.log"), s.binary, "etcd",
+	s.etcd = s.launchProgram(tb, "etcd.log", "etcd",
 		"--data-dir="+s.path("etcd"), "--unsafe-no-fsync",
 		"--heartbeat-interval=20", "--election-timeout=100", // of the one member; the default waits a second
 		"--listen-client-urls="+client, "--advertise-client-urls="+client,
@@ -95,7 +132,7 @@ func (s *Server) startEtcd(tb testing.TB) {
 func (s *Server) Restart(tb testing.TB) {
 	tb.Helper()
 	s.Stop(tb)
-	s.api = programtest.Start(tb, s.path("apiserver.log"), s.binary, slices.Concat([]string{
+	s.api = s.launchProgram(tb, "apiserver.log", slices.Concat([]string{
 		"kube-apiserver",
 		"--etcd-servers=http://" + s.at("etcd"),
 		"--bind-address=" + s.addr.String(), "--advertise-address=" + s.addr.String(), "--secure-port=" + fmt.Sprint(ports()["api"]),
@@ -113,6 +150,7 @@ func (s *Server) Restart(tb testing.TB) {
 // Stop kills the API server, if it runs: its connections are reset, and new ones refused.
 func (s *Server) Stop(tb testing.TB) {
 	tb.Helper()
+	s.requireExclusive(tb)
 	if s.api != nil {
 		s.api.Kill(tb)
 		s.api = nil
@@ -121,7 +159,11 @@ func (s *Server) Stop(tb testing.TB) {
 
 // Pause makes the API server hang: connections stay open and the kernel accepts new ones,
 // but no request is answered. Resume, Stop and Restart end it.
-func (s *Server) Pause(tb testing.TB) { tb.Helper(); s.api.Signal(tb, syscall.SIGSTOP) }
+func (s *Server) Pause(tb testing.TB) {
+	tb.Helper()
+	s.requireExclusive(tb)
+	s.api.Signal(tb, syscall.SIGSTOP)
+}
 
 // Resume ends a Pause.
 func (s *Server) Resume(tb testing.TB) { tb.Helper(); s.api.Signal(tb, syscall.SIGCONT) }
@@ -137,7 +179,7 @@ func (s *Server) awaitReady(tb testing.TB) {
 	ctx, cancel := context.WithTimeout(tb.Context(), patience)
 	defer cancel()
 	var last error
-	for tick := time.NewTicker(20 * time.Millisecond); ; {
+	for tick := time.NewTicker(100 * time.Millisecond); ; {
 		if last = s.ready(ctx, client); last == nil {
 			tick.Stop()
 			return

@@ -28,12 +28,20 @@ type Program struct {
 // output is appended to the log file.
 func Start(tb testing.TB, logFile, name string, args ...string) *Program {
 	tb.Helper()
+	p := Launch(tb, logFile, exec.Command(name, args...)) //nolint:noctx // killed by the cleanup
+	tb.Cleanup(p.Close)
+	return p
+}
+
+// Launch starts a command that may outlive the test: it runs until Close is called or the test
+// process exits or is killed. Its output is appended to the log file.
+func Launch(tb testing.TB, logFile string, cmd *exec.Cmd) *Program {
+	tb.Helper()
 	log, err := os.OpenFile(logFile, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 	if err != nil {
 		tb.Fatal(err)
 	}
-	defer log.Close()                  // the program has its own descriptor
-	cmd := exec.Command(name, args...) //nolint:noctx // ends with the test
+	defer log.Close() // the program has its own descriptor
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	p := &Program{cmd: cmd, ended: make(chan struct{})}
@@ -51,10 +59,15 @@ func Start(tb testing.TB, logFile, name string, args ...string) *Program {
 		}
 	}()
 	if err := <-started; err != nil {
-		tb.Fatalf("start %s: %v", name, err)
+		tb.Fatalf("start %s: %v", cmd.Path, err)
 	}
-	tb.Cleanup(func() { p.Kill(tb) })
 	return p
+}
+
+// Close kills the process and waits for it to exit. Unlike Kill, it needs no running test.
+func (p *Program) Close() {
+	_ = p.cmd.Process.Kill() // fails only if the process has already exited
+	<-p.ended
 }
 
 // Kill ends the process and waits for its end.
@@ -138,6 +151,10 @@ func FreeAddress(tb testing.TB, ports ...uint16) netip.Addr {
 }
 
 func isFree(addr netip.Addr, ports []uint16) bool {
+	// A child that a parallel test forks now would inherit the listener and keep the port
+	// busy until it calls exec.
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
 	for _, port := range ports {
 		l, err := net.ListenTCP("tcp4", net.TCPAddrFromAddrPort(netip.AddrPortFrom(addr, port)))
 		if err != nil {

@@ -167,7 +167,7 @@ func (s *SPIRE) await(tb testing.TB, p *programtest.Program, name string, args .
 	tb.Helper()
 	ctx, cancel := context.WithTimeout(tb.Context(), patience)
 	defer cancel()
-	tick := time.NewTicker(50 * time.Millisecond)
+	tick := time.NewTicker(250 * time.Millisecond) // each attempt starts a large binary
 	defer tick.Stop()
 	for {
 		out, err := exec.CommandContext(ctx, name, args...).CombinedOutput()
