@@ -24,6 +24,7 @@ import (
 // report. If only its kubelet has failed, its registrar writes them again, and they stay. Other nodes are not
 // touched.
 func TestUnreachableNodes(t *testing.T) {
+	t.Parallel()
 	server := apiservertest.Start(t)
 	apply(t, server, programtest.Binary(t, "HYPERKUBE", "hyperkube"), ".")
 	admin := clientgo.NewForConfigOrDie(server.Admin())
@@ -108,6 +109,7 @@ func (l logged) Write(line []byte) (int, error) {
 
 // If a node fails that has both pods of the signer, of the controller or of the federation, others start soon.
 func TestBothOnFailedNode(t *testing.T) {
+	t.Parallel()
 	pods := workloads(t, programtest.Binary(t, "HYPERKUBE", "hyperkube"), overlay(t, "federation"))
 	for _, name := range []string{"portolan-signer", "portolan-controller", "portolan-federation"} {
 		for _, taint := range []string{corev1.TaintNodeNotReady, corev1.TaintNodeUnreachable} {

@@ -35,6 +35,7 @@ const namespace = "portolan-system"
 // A real API server accepts the manifests as they are and with each component, applied by
 // the command in docs/install.md, and each component has its effect.
 func TestApply(t *testing.T) {
+	t.Parallel()
 	hyperkube := programtest.Binary(t, "HYPERKUBE", "hyperkube")
 	for _, tt := range []struct {
 		component string // none: the folder itself
@@ -47,6 +48,7 @@ func TestApply(t *testing.T) {
 		{"spire", []string{"--identity=spire", "--spire-admin-socket=/run/spire/admin/admin.sock"}, []string{"/run/spire/admin"}, false},
 	} {
 		t.Run("component "+tt.component, func(t *testing.T) {
+			t.Parallel()
 			server := apiservertest.Start(t)
 			folder := "."
 			if tt.component != "" {
@@ -85,6 +87,7 @@ func TestApply(t *testing.T) {
 // The components for Prometheus and Grafana have the kinds and labels by which those find them. Without
 // their operators an API server does not know all of these kinds, so this reads the manifests.
 func TestMonitoring(t *testing.T) {
+	t.Parallel()
 	hyperkube := programtest.Binary(t, "HYPERKUBE", "hyperkube")
 	var all strings.Builder
 	for _, component := range []string{"pod-monitor", "monitoring"} {
@@ -106,6 +109,7 @@ func TestMonitoring(t *testing.T) {
 // A cluster may have Windows nodes, and nodes that take no privileged pod. A pod that can never start
 // there would stop every rollout.
 func TestNodes(t *testing.T) {
+	t.Parallel()
 	hyperkube := programtest.Binary(t, "HYPERKUBE", "hyperkube")
 	text := render(t, hyperkube, overlay(t, "federation"))
 	workloads := 0
@@ -138,6 +142,7 @@ func TestNodes(t *testing.T) {
 // In an overlay with another namespace, the accounts there have the rights: kustomize finds the account of a
 // binding only if both name the same namespace.
 func TestOtherNamespace(t *testing.T) {
+	t.Parallel()
 	hyperkube := programtest.Binary(t, "HYPERKUBE", "hyperkube")
 	folder := overlay(t, "federation", "birth-taint", "openshift")
 	addText(t, folder, "namespace: mesh\n")
@@ -151,6 +156,7 @@ func TestOtherNamespace(t *testing.T) {
 
 // Without metrics the registrar neither serves the port nor reserves it on the node.
 func TestNoMetrics(t *testing.T) {
+	t.Parallel()
 	hyperkube := programtest.Binary(t, "HYPERKUBE", "hyperkube")
 	text := render(t, hyperkube, overlay(t, "no-metrics"))
 	if !strings.Contains(text, "\n  metricsAddress: \"off\"\n") || strings.Contains(text, "15073") || strings.Contains(text, "prometheus.io") {
@@ -161,6 +167,7 @@ func TestNoMetrics(t *testing.T) {
 // A registrar may create certificate requests for the mesh's signer only, and may delete
 // only those of its own node. Other users are not restricted.
 func TestCertificateRequests(t *testing.T) {
+	t.Parallel()
 	hyperkube := programtest.Binary(t, "HYPERKUBE", "hyperkube")
 	server := apiservertest.Start(t)
 	apply(t, server, hyperkube, ".")
@@ -346,12 +353,14 @@ func apply(t *testing.T, server *apiservertest.Server, hyperkube, folder string)
 func kubectl(t *testing.T, server *apiservertest.Server, hyperkube, command string) string {
 	t.Helper()
 	admin := server.Admin()
-	ca := filepath.Join(t.TempDir(), "ca.pem")
+	dir := t.TempDir()
+	ca := filepath.Join(dir, "ca.pem")
 	if err := os.WriteFile(ca, admin.CAData, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	cmd := exec.CommandContext(t.Context(), "bash", "-c", `kubectl() { "$0" kubectl "$@" "${flags[@]}"; }; flags=("$@"); `+command,
-		hyperkube, "--kubeconfig=", "--server="+admin.Host, "--token="+admin.BearerToken, "--certificate-authority="+ca)
+		hyperkube, "--kubeconfig="+os.DevNull, "--cache-dir="+filepath.Join(dir, "cache"),
+		"--server="+admin.Host, "--token="+admin.BearerToken, "--certificate-authority="+ca)
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		t.Fatalf("%s: %v\n%s", command, err, out)

@@ -258,6 +258,7 @@ func (c *federatedCluster) registrar(t *testing.T, dir string) *recorder {
 // rights of the manifests. The mesh connects to the one that does not have them, and when the other one is
 // killed, nothing is written again.
 func TestFederation(t *testing.T) {
+	t.Parallel()
 	c := newFederatedCluster(t)
 	c.start(t, "signer", "portolan-signer", "signer", "--http-address="+programtest.FreeAddress(t, 15072).String()+":15072")
 	roots := c.roots(t)

@@ -19,6 +19,7 @@ import (
 // node selectors: a strategic merge patch moves the containers that it names to the front, and a JSON
 // patch can replace a whole map.
 func TestPatchesOfPages(t *testing.T) {
+	t.Parallel()
 	hyperkube := programtest.Binary(t, "HYPERKUBE", "hyperkube")
 	stock := workloads(t, hyperkube, ".")
 	for _, name := range []string{"install.md", "security.md"} {

@@ -26,6 +26,7 @@ type folders struct{ conf, bin, socket, netns string }
 // mounts and volumes, and so does the component folders with a user's settings. A real
 // API server accepts each.
 func TestFolders(t *testing.T) {
+	t.Parallel()
 	hyperkube := programtest.Binary(t, "HYPERKUBE", "hyperkube")
 	server := apiservertest.Start(t)
 	admin, err := kubernetes.NewForConfig(server.Admin())
@@ -85,6 +86,7 @@ func TestFolders(t *testing.T) {
 
 // On OpenShift, each account of the mesh may use the constraints that its pods need.
 func TestConstraints(t *testing.T) {
+	t.Parallel()
 	hyperkube := programtest.Binary(t, "HYPERKUBE", "hyperkube")
 	server := apiservertest.Start(t)
 	apply(t, server, hyperkube, overlay(t, "openshift"))
@@ -189,6 +191,7 @@ func addText(t *testing.T, folder, text string) {
 // With the component gke, the mesh's pods are admitted in clusters where critical pods need
 // a quota.
 func TestCriticalPods(t *testing.T) {
+	t.Parallel()
 	hyperkube := programtest.Binary(t, "HYPERKUBE", "hyperkube")
 	config := filepath.Join(t.TempDir(), "admission.yaml")
 	err := os.WriteFile(config, []byte(`

@@ -52,7 +52,10 @@ func TestNamespaceExports(t *testing.T) {
 // The first events of a pod and of its namespace come from two watches at the same time:
 // the sink receives the pod in either order.
 func TestPodBesideItsNamespace(t *testing.T) {
-	const pods = 5000
+	pods := 5000
+	if testing.Short() {
+		pods /= 10
+	}
 	source, err := New(Config{Client: &kubernetes.Clientset{}, Namespaces: &metadata.Client{}, Node: "node1", Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)

@@ -12,18 +12,20 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/podsource"
-	"github.com/portolan-mesh/portolan/scripts/apiservertest"
 )
 
 // A warning becomes an event of the pod with its UID, by which kubectl finds it. A message
 // that is too long is cut between two characters.
 func TestReport(t *testing.T) {
-	client := kubernetes.NewForConfigOrDie(apiservertest.Start(t).Admin())
+	t.Parallel()
+	server := shared.Server(t)
+	shop, node := server.UniqueName("shop"), server.UniqueName("node")
+	client := kubernetes.NewForConfigOrDie(server.Admin())
 	ctx, cancel := context.WithTimeout(t.Context(), patient)
 	defer cancel()
-	must(t)(client.CoreV1().Namespaces().Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop"}}, metav1.CreateOptions{}))
+	must(t)(client.CoreV1().Namespaces().Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: shop}}, metav1.CreateOptions{}))
 	selector := fields.SelectorFromSet(fields.Set{"involvedObject.kind": "Pod", "involvedObject.uid": "u1"}).String()
-	watch, err := client.CoreV1().Events("shop").Watch(ctx, metav1.ListOptions{FieldSelector: selector})
+	watch, err := client.CoreV1().Events(shop).Watch(ctx, metav1.ListOptions{FieldSelector: selector})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -31,7 +33,7 @@ func TestReport(t *testing.T) {
 
 	r := podsource.NewReporter(client, node)
 	defer r.Close()
-	w := model.Workload{Namespace: "shop", Name: "payments-1", ObjectUID: "u1"}
+	w := model.Workload{Namespace: shop, Name: "payments-1", ObjectUID: "u1"}
 	r.Report(w, "InvalidAnnotation", "the port is no port")
 	r.Report(w, "InvalidAnnotation", strings.Repeat("ä", 2000))
 	for _, want := range []string{"the port is no port", strings.Repeat("ä", 512)} {
@@ -46,7 +48,7 @@ func TestReport(t *testing.T) {
 		}
 	}
 
-	nodes, err := client.CoreV1().Events(metav1.NamespaceDefault).Watch(ctx, metav1.ListOptions{FieldSelector: "involvedObject.kind=Node"})
+	nodes, err := client.CoreV1().Events(metav1.NamespaceDefault).Watch(ctx, metav1.ListOptions{FieldSelector: "involvedObject.kind=Node,involvedObject.name=" + node})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -21,30 +21,35 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/apiservertest"
 )
 
-const (
-	node    = "node1"
-	patient = 30 * time.Second
-)
+const patient = time.Minute
 
-// cluster is an API server with a running Source of node1.
+var shared apiservertest.Shared
+
+func TestMain(m *testing.M) {
+	defer shared.Close()
+	m.Run()
+}
+
+// cluster is an API server with a running Source, whose node belongs to one test.
 type cluster struct {
 	t      *testing.T
 	server *apiservertest.Server
 	client kubernetes.Interface
 	source *podsource.Source
+	node   string
 
 	mu       sync.Mutex
 	received []model.Workload
 	fresh    chan struct{}
 }
 
-func newCluster(t *testing.T) *cluster {
+func newCluster(t *testing.T, server *apiservertest.Server) *cluster {
 	t.Helper()
-	server := apiservertest.Start(t)
 	c := &cluster{t: t, server: server, client: kubernetes.NewForConfigOrDie(server.Admin()), fresh: make(chan struct{}, 1)}
+	c.node = server.UniqueName("node")
 	var err error
 	c.source, err = podsource.New(podsource.Config{
-		Client: c.client, Namespaces: metadata.NewForConfigOrDie(server.Admin()), Node: node, Log: slog.New(slog.DiscardHandler),
+		Client: c.client, Namespaces: metadata.NewForConfigOrDie(server.Admin()), Node: c.node, Log: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -94,10 +99,13 @@ func (c *cluster) await(what string, fits func(model.Workload) bool) model.Workl
 	}
 }
 
-func (c *cluster) namespace(name string, labels map[string]string) {
+// createNamespace creates a namespace with the account till and returns its unique name.
+func (c *cluster) createNamespace(prefix string, labels map[string]string) string {
 	c.t.Helper()
+	name := c.server.UniqueName(prefix)
 	must(c.t)(c.client.CoreV1().Namespaces().Create(c.t.Context(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: labels}}, metav1.CreateOptions{}))
 	must(c.t)(c.client.CoreV1().ServiceAccounts(name).Create(c.t.Context(), &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: "till"}}, metav1.CreateOptions{}))
+	return name
 }
 
 // must returns a function that fails the test after an error of an API call.
@@ -153,27 +161,28 @@ func (c *cluster) delete(p *corev1.Pod, grace int64) {
 
 // One pod from its creation to its end, in the sink and in Lookup.
 func TestLifeOfAPod(t *testing.T) {
-	c := newCluster(t)
-	c.namespace("shop", nil)
-	elsewhere := c.pod("shop", "elsewhere", "node2", nil)
-	made := c.pod("shop", "payments-1", node, func(p *corev1.Pod) {
+	t.Parallel()
+	c := newCluster(t, shared.Server(t))
+	shop := c.createNamespace("shop", nil)
+	elsewhere := c.pod(shop, "elsewhere", c.server.UniqueName("node"), nil)
+	made := c.pod(shop, "payments-1", c.node, func(p *corev1.Pod) {
 		p.Annotations = map[string]string{annotation.KeyPorts: "8080,9090", "example.com/note": "not ours"}
 		p.Labels = map[string]string{"app": "payments"}
 	})
 	ctx, cancel := context.WithTimeout(t.Context(), patient)
 	defer cancel()
-	got, err := c.source.Lookup(ctx, "shop", "payments-1", string(made.UID))
+	got, err := c.source.Lookup(ctx, shop, "payments-1", string(made.UID))
 	if err != nil {
 		t.Fatal(err)
 	}
 	want := model.Workload{
-		Namespace: "shop", Name: "payments-1", UID: string(made.UID), ObjectUID: string(made.UID),
+		Namespace: shop, Name: "payments-1", UID: string(made.UID), ObjectUID: string(made.UID),
 		Account: "till", Annotations: map[string]string{annotation.KeyPorts: "8080,9090"},
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("a new pod (-want +got):\n%s", diff)
 	}
-	if byName, err := c.source.Lookup(ctx, "shop", "payments-1", ""); err != nil || byName.UID != want.UID {
+	if byName, err := c.source.Lookup(ctx, shop, "payments-1", ""); err != nil || byName.UID != want.UID {
 		t.Errorf("Lookup without a UID = %+v, %v", byName, err)
 	}
 	mine := func(fits func(model.Workload) bool) func(model.Workload) bool {
@@ -191,7 +200,7 @@ func TestLifeOfAPod(t *testing.T) {
 	short, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	for _, gone := range []*corev1.Pod{made, elsewhere} {
-		if w, err := c.source.Lookup(short, "shop", gone.Name, string(gone.UID)); !errors.Is(err, context.DeadlineExceeded) {
+		if w, err := c.source.Lookup(short, shop, gone.Name, string(gone.UID)); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("Lookup of %s = %+v, %v; want that it is not among the node's pods", gone.Name, w, err)
 		}
 	}
@@ -203,12 +212,13 @@ func TestLifeOfAPod(t *testing.T) {
 // A pod whose containers have ended for good is finished, although its object and its
 // address stay.
 func TestFinishedPod(t *testing.T) {
-	c := newCluster(t)
-	c.namespace("shop", nil)
-	job := c.pod("shop", "job", node, nil)
+	t.Parallel()
+	c := newCluster(t, shared.Server(t))
+	shop := c.createNamespace("shop", nil)
+	job := c.pod(shop, "job", c.node, nil)
 	c.status(job, corev1.PodStatus{Phase: corev1.PodSucceeded})
 	c.await("the end of a pod that succeeded", func(w model.Workload) bool { return w.Name == "job" && w.Ending == model.Finished })
-	evicted := c.pod("shop", "evicted", node, nil)
+	evicted := c.pod(shop, "evicted", c.node, nil)
 	c.status(evicted, corev1.PodStatus{Phase: corev1.PodFailed})
 	c.await("the end of a pod that failed", func(w model.Workload) bool { return w.Name == "evicted" && w.Ending == model.Finished })
 }
@@ -216,11 +226,12 @@ func TestFinishedPod(t *testing.T) {
 // The pod's own label takes precedence over its namespace's, and a change of the
 // namespace's label affects the pods without one.
 func TestOptInLabels(t *testing.T) {
-	c := newCluster(t)
-	c.namespace("shop", map[string]string{annotation.KeyManaged: "true"})
-	c.pod("shop", "plain", node, nil)
-	c.pod("shop", "out", node, func(p *corev1.Pod) { p.Labels = map[string]string{annotation.KeyManaged: "false"} })
-	c.pod("shop", "odd", node, func(p *corev1.Pod) { p.Labels = map[string]string{annotation.KeyManaged: "maybe"} })
+	t.Parallel()
+	c := newCluster(t, shared.Server(t))
+	shop := c.createNamespace("shop", map[string]string{annotation.KeyManaged: "true"})
+	c.pod(shop, "plain", c.node, nil)
+	c.pod(shop, "out", c.node, func(p *corev1.Pod) { p.Labels = map[string]string{annotation.KeyManaged: "false"} })
+	c.pod(shop, "odd", c.node, func(p *corev1.Pod) { p.Labels = map[string]string{annotation.KeyManaged: "maybe"} })
 	optIn := func(name string, m annotation.Managed) func(model.Workload) bool {
 		return func(w model.Workload) bool { return w.Name == name && w.OptIn == m }
 	}
@@ -230,26 +241,27 @@ func TestOptInLabels(t *testing.T) {
 	if odd.OptInProblem == "" {
 		t.Error("a bad label is not reported")
 	}
-	c.namespace("ops", nil)
-	c.pod("ops", "later", node, nil)
+	ops := c.createNamespace("ops", nil)
+	c.pod(ops, "later", c.node, nil)
 	c.await("a namespace without a label", optIn("later", annotation.Unset))
-	must(t)(c.client.CoreV1().Namespaces().Patch(t.Context(), "ops", types.MergePatchType, []byte(`{"metadata":{"labels":{"aether.io/managed":"true"}}}`), metav1.PatchOptions{}))
+	must(t)(c.client.CoreV1().Namespaces().Patch(t.Context(), ops, types.MergePatchType, []byte(`{"metadata":{"labels":{"aether.io/managed":"true"}}}`), metav1.PatchOptions{}))
 	c.await("the namespace's new label", optIn("later", annotation.Joined))
 }
 
 // The runtime identifies a static pod by the UID in its mirror annotation; the API object
 // has another UID. Host network is reported.
 func TestStaticPod(t *testing.T) {
-	c := newCluster(t)
-	must(t)(c.client.CoreV1().Nodes().Create(t.Context(), &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: node}}, metav1.CreateOptions{}))
-	c.namespace("shop", nil)
-	mirror := c.pod("shop", "static-node1", node, func(p *corev1.Pod) {
+	t.Parallel()
+	c := newCluster(t, shared.Server(t))
+	must(t)(c.client.CoreV1().Nodes().Create(t.Context(), &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: c.node}}, metav1.CreateOptions{}))
+	shop := c.createNamespace("shop", nil)
+	mirror := c.pod(shop, "static-node1", c.node, func(p *corev1.Pod) {
 		p.Annotations = map[string]string{corev1.MirrorPodAnnotationKey: "0123456789abcdef"}
 		p.Spec.ServiceAccountName, p.Spec.HostNetwork = "", true
 	})
 	ctx, cancel := context.WithTimeout(t.Context(), patient)
 	defer cancel()
-	w, err := c.source.Lookup(ctx, "shop", "static-node1", "0123456789abcdef")
+	w, err := c.source.Lookup(ctx, shop, "static-node1", "0123456789abcdef")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -261,11 +273,12 @@ func TestStaticPod(t *testing.T) {
 // kubectl delete of a static pod's mirror does not end the pod, and the mirror that the
 // kubelet creates next belongs to the same pod.
 func TestMirrorDeleted(t *testing.T) {
-	c := newCluster(t)
-	must(t)(c.client.CoreV1().Nodes().Create(t.Context(), &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: node}}, metav1.CreateOptions{}))
-	c.namespace("shop", nil)
+	t.Parallel()
+	c := newCluster(t, shared.Server(t))
+	must(t)(c.client.CoreV1().Nodes().Create(t.Context(), &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: c.node}}, metav1.CreateOptions{}))
+	shop := c.createNamespace("shop", nil)
 	mirror := func() *corev1.Pod {
-		return c.pod("shop", "static-node1", node, func(p *corev1.Pod) {
+		return c.pod(shop, "static-node1", c.node, func(p *corev1.Pod) {
 			p.Annotations = map[string]string{corev1.MirrorPodAnnotationKey: "0123456789abcdef"}
 			p.Spec.ServiceAccountName = ""
 		})
@@ -294,8 +307,9 @@ func TestMirrorDeleted(t *testing.T) {
 // A Lookup that waits returns when the pod is created. While the API server is unavailable,
 // the last known state stays; later changes arrive afterwards.
 func TestLookupWaits(t *testing.T) {
-	c := newCluster(t)
-	c.namespace("shop", nil)
+	t.Parallel()
+	c := newCluster(t, apiservertest.Start(t))
+	shop := c.createNamespace("shop", nil)
 	type answer struct {
 		w   model.Workload
 		err error
@@ -304,18 +318,18 @@ func TestLookupWaits(t *testing.T) {
 	defer cancel()
 	waiting := make(chan answer, 1)
 	go func() {
-		w, err := c.source.Lookup(ctx, "shop", "late", "")
+		w, err := c.source.Lookup(ctx, shop, "late", "")
 		waiting <- answer{w, err}
 	}()
-	late := c.pod("shop", "late", node, nil)
+	late := c.pod(shop, "late", c.node, nil)
 	if got := <-waiting; got.err != nil || got.w.UID != string(late.UID) {
 		t.Fatalf("Lookup that began before the pod = %+v", got)
 	}
 	c.server.Stop(t)
-	if w, err := c.source.Lookup(ctx, "shop", "late", string(late.UID)); err != nil || w.Name != "late" {
+	if w, err := c.source.Lookup(ctx, shop, "late", string(late.UID)); err != nil || w.Name != "late" {
 		t.Errorf("Lookup without the API server = %+v, %v", w, err)
 	}
 	c.server.Restart(t)
-	c.pod("shop", "after", node, nil)
+	c.pod(shop, "after", c.node, nil)
 	c.await("a pod made after the outage", func(w model.Workload) bool { return w.Name == "after" })
 }

@@ -80,8 +80,11 @@ func (c *counter) begin(req *http.Request) (end func()) {
 // of its accounts at once. Nodes and signer send no needless request for it, and the signer
 // bounds its concurrent writes.
 func TestManyCertificates(t *testing.T) {
-	const nodes, accounts = 50, 20
-	r := newRig(t)
+	nodes, accounts := 50, 20
+	if testing.Short() {
+		nodes, accounts = 20, 5 // still more nodes than the signer may have concurrent writes
+	}
+	r := reuseRig(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 10*patient)
 	defer cancel()
 	r.runEverywhere(nodes, accounts)
@@ -130,7 +133,7 @@ func TestManyCertificates(t *testing.T) {
 		t.Error(err)
 	}
 
-	const pairs = nodes * accounts
+	pairs := nodes * accounts
 	asking.check(t, "the nodes", map[string]int{"POST certificatesigningrequests": pairs, "WATCH certificatesigningrequests": pairs, "DELETE": pairs})
 	// The API server ends a watch that does not keep up; another one continues it.
 	watches := signing.requests["WATCH certificatesigningrequests"]
@@ -166,7 +169,7 @@ func (r *rig) runEverywhere(nodes, accounts int) {
 	each.SetLimit(16)
 	for a := range accounts {
 		name := fmt.Sprint("account", a)
-		r.must(r.admin.CoreV1().ServiceAccounts("shop").Create(r.t.Context(), &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: name}}, metav1.CreateOptions{}))
+		r.mustExist(r.admin.CoreV1().ServiceAccounts("shop").Create(r.t.Context(), &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: name}}, metav1.CreateOptions{}))
 		for n := range nodes {
 			each.Go(func() error {
 				_, err := r.admin.CoreV1().Pods("shop").Create(r.t.Context(), &corev1.Pod{

@@ -18,6 +18,7 @@ import (
 	coordinationv1 "k8s.io/api/coordination/v1"
 	corev1 "k8s.io/api/core/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/watch"
@@ -37,6 +38,15 @@ const (
 	patient   = 60 * time.Second
 )
 
+// A signer answers the requests of the whole cluster, so the tests that share this server run
+// serially.
+var shared apiservertest.Shared
+
+func TestMain(m *testing.M) {
+	defer shared.Close()
+	m.Run()
+}
+
 // rig is an API server with registrars that may request certificates.
 type rig struct {
 	t      *testing.T
@@ -44,17 +54,33 @@ type rig struct {
 	admin  clientgo.Interface
 }
 
-func newRig(t *testing.T) *rig {
+// reuseRig returns the shared server without the objects of earlier tests. The test must not be
+// parallel.
+func reuseRig(t *testing.T) *rig {
 	t.Helper()
-	server := apiservertest.Start(t)
+	r := newRig(t, shared.Server(t))
+	ctx, now, all := t.Context(), metav1.DeleteOptions{GracePeriodSeconds: new(int64)}, metav1.ListOptions{}
+	r.must(nil, errors.Join(
+		r.admin.CoreV1().Pods("shop").DeleteCollection(ctx, now, all),
+		r.admin.CoreV1().Pods("kube-system").DeleteCollection(ctx, now, all),
+		r.admin.CoreV1().Secrets(namespace).DeleteCollection(ctx, now, all),
+		r.admin.CoreV1().ConfigMaps(namespace).DeleteCollection(ctx, now, all),
+		r.admin.CoordinationV1().Leases(namespace).DeleteCollection(ctx, now, all),
+		r.admin.CertificatesV1().CertificateSigningRequests().DeleteCollection(ctx, now, all),
+	))
+	return r
+}
+
+func newRig(t *testing.T, server *apiservertest.Server) *rig {
+	t.Helper()
 	r := &rig{t: t, server: server, admin: clientgo.NewForConfigOrDie(server.Admin())}
 	server.PodAccount(t, namespace, account, "node1") // also creates the namespace
 	role := &rbacv1.ClusterRole{ObjectMeta: metav1.ObjectMeta{Name: account}, Rules: []rbacv1.PolicyRule{
 		{APIGroups: []string{"certificates.k8s.io"}, Resources: []string{"certificatesigningrequests"}, Verbs: []string{"create", "list", "watch", "delete"}},
 		{APIGroups: []string{""}, Resources: []string{"configmaps"}, ResourceNames: []string{"portolan-roots"}, Verbs: []string{"get"}},
 	}}
-	r.must(r.admin.RbacV1().ClusterRoles().Create(t.Context(), role, metav1.CreateOptions{}))
-	r.must(r.admin.RbacV1().ClusterRoleBindings().Create(t.Context(), &rbacv1.ClusterRoleBinding{
+	r.mustExist(r.admin.RbacV1().ClusterRoles().Create(t.Context(), role, metav1.CreateOptions{}))
+	r.mustExist(r.admin.RbacV1().ClusterRoleBindings().Create(t.Context(), &rbacv1.ClusterRoleBinding{
 		ObjectMeta: metav1.ObjectMeta{Name: account},
 		RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: account},
 		Subjects: []rbacv1.Subject{
@@ -63,7 +89,7 @@ func newRig(t *testing.T) *rig {
 			{Kind: "ServiceAccount", Namespace: namespace, Name: "portolan-federation"},
 		},
 	}, metav1.CreateOptions{}))
-	r.must(r.admin.CoreV1().Namespaces().Create(t.Context(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop"}}, metav1.CreateOptions{}))
+	r.mustExist(r.admin.CoreV1().Namespaces().Create(t.Context(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop"}}, metav1.CreateOptions{}))
 	return r
 }
 
@@ -71,6 +97,14 @@ func (r *rig) must(_ any, err error) {
 	r.t.Helper()
 	if err != nil {
 		r.t.Fatal(err)
+	}
+}
+
+// mustExist takes the result of a create request, and accepts an object that an earlier test created.
+func (r *rig) mustExist(_ any, err error) {
+	r.t.Helper()
+	if !apierrors.IsAlreadyExists(err) {
+		r.must(nil, err)
 	}
 }
 
@@ -83,7 +117,7 @@ func (r *rig) pod(account, node string) {
 // podOf creates a pod of an account on a node; edit may change it before.
 func (r *rig) podOf(namespace, account, node string, edit func(*corev1.PodSpec)) {
 	r.t.Helper()
-	r.must(r.admin.CoreV1().ServiceAccounts(namespace).Create(r.t.Context(), &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: account}}, metav1.CreateOptions{}))
+	r.mustExist(r.admin.CoreV1().ServiceAccounts(namespace).Create(r.t.Context(), &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: account}}, metav1.CreateOptions{}))
 	p := &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: account + "-" + node},
 		Spec:       corev1.PodSpec{NodeName: node, ServiceAccountName: account, Containers: []corev1.Container{{Name: "app", Image: "app"}}},
@@ -204,7 +238,7 @@ func verify(t *testing.T, chain [][]byte, b identity.Bundle, id model.Identity) 
 // A node gets certificates only for the accounts that run on it, and only registrars get
 // any. Answered requests are removed.
 func TestSign(t *testing.T) {
-	r := newRig(t)
+	r := reuseRig(t)
 	ctx, cancel := context.WithTimeout(t.Context(), patient)
 	defer cancel()
 	r.pod("till", "node1")
@@ -259,7 +293,7 @@ func TestSign(t *testing.T) {
 // A static pod gets a certificate too: its mirror names no account, so it has the default
 // account of its namespace.
 func TestSignStaticPod(t *testing.T) {
-	r := newRig(t)
+	r := reuseRig(t)
 	ctx, cancel := context.WithTimeout(t.Context(), patient)
 	defer cancel()
 	r.must(r.admin.CoreV1().Pods("shop").Create(ctx, &corev1.Pod{
@@ -282,7 +316,7 @@ func TestSignStaticPod(t *testing.T) {
 // Signers that start at the same time create one root. When the active signer ends, another
 // one continues with the same root.
 func TestManySigners(t *testing.T) {
-	r := newRig(t)
+	r := reuseRig(t)
 	ctx, cancel := context.WithTimeout(t.Context(), patient)
 	defer cancel()
 	r.pod("till", "node1")
@@ -324,7 +358,8 @@ func (r *rig) holder(ctx context.Context) string {
 
 // Without the API server a node has the roots that it saved last, and gets no certificate.
 func TestWithoutAPIServer(t *testing.T) {
-	r := newRig(t)
+	t.Parallel()
+	r := newRig(t, apiservertest.Start(t))
 	ctx, cancel := context.WithTimeout(t.Context(), patient)
 	defer cancel()
 	stop := r.signer("a")
@@ -347,7 +382,7 @@ func TestWithoutAPIServer(t *testing.T) {
 // After a wrong edit of the ConfigMap, every node that has had the roots keeps them, also
 // after a restart. The next signer corrects the ConfigMap.
 func TestRootsEdited(t *testing.T) {
-	r := newRig(t)
+	r := reuseRig(t)
 	ctx, cancel := context.WithTimeout(t.Context(), patient)
 	defer cancel()
 	stop := r.signer("a")
@@ -381,7 +416,7 @@ func TestRootsEdited(t *testing.T) {
 // If the Secret with the roots is deleted or damaged, the signer that has the roots
 // restores them before the next one could create others.
 func TestSecretRestored(t *testing.T) {
-	r := newRig(t)
+	r := reuseRig(t)
 	ctx, cancel := context.WithTimeout(t.Context(), patient)
 	defer cancel()
 	stop := r.signer("a")
@@ -423,7 +458,7 @@ func TestSecretRestored(t *testing.T) {
 // After a change of the trust domain, the errors of the signer and of every node name the
 // Secret with the former root and the remedy. After that was done there are roots again.
 func TestTrustDomainChanges(t *testing.T) {
-	r := newRig(t)
+	r := reuseRig(t)
 	ctx, cancel := context.WithTimeout(t.Context(), patient)
 	defer cancel()
 	stop := r.signer("a")

@@ -62,8 +62,14 @@ func (b *logBuffer) String() string {
 	return b.Buffer.String()
 }
 
-// start runs a node with its state in dir.
+// start runs a node with its state in dir, and the default timeout for a missing entry.
 func start(t *testing.T, s *spiretest.SPIRE, dir, selectors string) *node {
+	t.Helper()
+	return startWithTimeout(t, s, dir, selectors, 0)
+}
+
+// startWithTimeout runs a node that refuses an identity whose entry is missing for entryTimeout.
+func startWithTimeout(t *testing.T, s *spiretest.SPIRE, dir, selectors string, entryTimeout time.Duration) *node {
 	t.Helper()
 	n := &node{log: &logBuffer{}, bundles: make(chan identity.Bundle, 1000), svids: make(chan identity.SVID, 1000)}
 	log := slog.New(slog.NewTextHandler(n.log, nil))
@@ -76,7 +82,8 @@ func start(t *testing.T, s *spiretest.SPIRE, dir, selectors string) *node {
 		t.Fatal(err)
 	}
 	source, err := spire.New(spire.Config{
-		Socket: s.AdminSocket, TrustDomain: trustDomain, Selectors: parsed, Saved: identity.NewBundleFile(dir), Log: log,
+		Socket: s.AdminSocket, TrustDomain: trustDomain, Selectors: parsed, Patience: entryTimeout,
+		Saved: identity.NewBundleFile(dir), Log: log,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -123,6 +130,20 @@ func (n *node) mustEnsure(t *testing.T, id model.Identity) identity.SVID {
 	return s
 }
 
+// awaitCertificate repeats the request for a new entry's certificate: on a busy machine the agent
+// may receive the entry after the node's default timeout.
+func (n *node) awaitCertificate(t *testing.T, id model.Identity) (svid identity.SVID) {
+	t.Helper()
+	await(t, "a certificate for "+id.SPIFFE(), func() bool {
+		var err error
+		if svid, err = n.ensure(t, id); err != nil && !errors.Is(err, identity.ErrRefused) {
+			t.Fatal(err)
+		}
+		return err == nil
+	})
+	return svid
+}
+
 // next returns the next value from a channel.
 func next[T any](t *testing.T, c <-chan T, what string) T {
 	t.Helper()
@@ -163,8 +184,9 @@ func check(t *testing.T, s identity.SVID, roots identity.Bundle) *x509.Certifica
 // created only after the request gets its certificate too; and of several matching
 // entries, the account's own is used.
 func TestCertificates(t *testing.T) {
+	t.Parallel()
 	s := spiretest.Start(t, trustDomain)
-	n := start(t, s, t.TempDir(), spire.DefaultSelectors)
+	n := startWithTimeout(t, s, t.TempDir(), spire.DefaultSelectors, patience)
 	web, db, late := account("web"), account("db"), account("late")
 	s.Register(t, entry(web))
 	s.Register(t, entry(db))
@@ -189,16 +211,20 @@ func TestCertificates(t *testing.T) {
 // An account without an entry with exactly its SPIFFE ID is refused, and the error
 // has the command that creates the entry. It works once the entry exists.
 func TestUnknownAccount(t *testing.T) {
+	t.Parallel()
 	s := spiretest.Start(t, trustDomain)
 	n := start(t, s, t.TempDir(), "portolan:ns:{namespace},portolan:sa:{account}")
 	const other = "spiffe://" + trustDomain + "/ns/other/sa/web"
 	s.Register(t, spiretest.Entry{ID: other, Selectors: []string{"portolan:ns:shop", "portolan:sa:web"}})
 	id := account("web")
 
-	_, err := n.ensure(t, id)
-	if !errors.Is(err, identity.ErrRefused) {
-		t.Fatalf("got %v, want it refused", err)
-	}
+	var err error
+	await(t, "the refusal names the other entry", func() bool { // once the agent has received it
+		if _, err = n.ensure(t, id); !errors.Is(err, identity.ErrRefused) {
+			t.Fatalf("got %v, want it refused", err)
+		}
+		return strings.Contains(err.Error(), other)
+	})
 	for _, want := range []string{other, "spire-server entry create", "-spiffeID " + id.SPIFFE() + " -selector portolan:ns:shop -selector portolan:sa:web"} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("%v\ndoes not contain %s", err, want)
@@ -209,20 +235,21 @@ func TestUnknownAccount(t *testing.T) {
 	}
 
 	s.Register(t, spiretest.Entry{ID: id.SPIFFE(), Selectors: []string{"portolan:ns:shop", "portolan:sa:web"}})
-	check(t, n.mustEnsure(t, id), n.Bundle())
+	check(t, n.awaitCertificate(t, id), n.Bundle())
 }
 
 // The agent renews short-lived certificates, and each new one is delivered
 // before the previous one expires. After its entry was deleted, an account keeps
 // its last certificate.
 func TestRotation(t *testing.T) {
+	t.Parallel()
 	s := spiretest.Start(t, trustDomain)
 	n := start(t, s, t.TempDir(), spire.DefaultSelectors)
 	id := account("web")
 	e := entry(id)
 	e.Lifetime = 20 * time.Second
 	made := s.Register(t, e)
-	n.mustEnsure(t, id)
+	n.awaitCertificate(t, id)
 	last := check(t, next(t, n.svids, "first certificate"), n.Bundle())
 	for range 3 {
 		svid := next(t, n.svids, "renewed certificate")
@@ -258,13 +285,14 @@ func await(t *testing.T, what string, holds func() bool) {
 // restart of the registrar, and a new account gets an error with the reason. When
 // the agent is back, everything continues by itself.
 func TestAgentAway(t *testing.T) {
+	t.Parallel()
 	s := spiretest.Start(t, trustDomain)
 	dir := t.TempDir()
 	n := start(t, s, dir, spire.DefaultSelectors)
 	web, db := account("web"), account("db")
 	s.Register(t, entry(web))
 	s.Register(t, entry(db))
-	first := n.mustEnsure(t, web)
+	first := n.awaitCertificate(t, web)
 
 	s.StopAgent(t)
 	await(t, "the log reports the unavailable agent", func() bool { return strings.Contains(n.log.String(), "no certificates from the SPIRE agent") })
@@ -302,8 +330,9 @@ func TestAgentAway(t *testing.T) {
 
 // A new root of the trust domain is delivered before certificates that it signed.
 func TestRootChange(t *testing.T) {
+	t.Parallel()
 	s := spiretest.Start(t, trustDomain)
-	n := start(t, s, t.TempDir(), spire.DefaultSelectors)
+	n := startWithTimeout(t, s, t.TempDir(), spire.DefaultSelectors, patience)
 	s.Register(t, entry(account("web")))
 	svid := n.mustEnsure(t, account("web"))
 	if got := next(t, n.bundles, "roots"); len(got.Roots) != 1 {
@@ -319,10 +348,11 @@ func TestRootChange(t *testing.T) {
 
 // If the registrar is not an authorized delegate, the error has the remedy.
 func TestNoDelegate(t *testing.T) {
+	t.Parallel()
 	s := spiretest.Start(t, trustDomain)
 	n := start(t, s, t.TempDir(), spire.DefaultSelectors)
 	s.Register(t, entry(account("web")))
-	n.mustEnsure(t, account("web"))
+	n.awaitCertificate(t, account("web"))
 	s.Unregister(t, s.DelegateEntry)
 	await(t, "the error for a new account names authorized_delegates", func() bool {
 		_, err := n.ensure(t, account("db"))
@@ -345,8 +375,9 @@ func streams(t *testing.T, s *spiretest.SPIRE, id model.Identity) int {
 
 // An identity has one stream, however many pods use it.
 func TestOneStreamForEachIdentity(t *testing.T) {
+	t.Parallel()
 	s := spiretest.Start(t, trustDomain)
-	n := start(t, s, t.TempDir(), spire.DefaultSelectors)
+	n := startWithTimeout(t, s, t.TempDir(), spire.DefaultSelectors, patience)
 	for _, name := range []string{"web", "db"} {
 		s.Register(t, entry(account(name)))
 		for range 20 {
@@ -359,6 +390,7 @@ func TestOneStreamForEachIdentity(t *testing.T) {
 }
 
 func TestParseSelectors(t *testing.T) {
+	t.Parallel()
 	for _, bad := range []string{"", "k8s", "k8s:", ":ns:{namespace}", "k8s:ns:{namespace}", "k8s:sa:{account}", "k8s:ns:{namespace},k8s:sa:{account},", "{namespace}:{account}"} {
 		if _, err := spire.ParseSelectors(bad); err == nil {
 			t.Errorf("%q is accepted", bad)

@@ -19,14 +19,20 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/apiservertest"
 )
 
-const (
-	namespace = "portolan-system"
-	name      = "portolan-registrar"
-)
+const name = "portolan-registrar"
+
+var shared apiservertest.Shared
+
+func TestMain(m *testing.M) {
+	defer shared.Close()
+	m.Run()
+}
 
 // On a real API server: Removed returns true for a DaemonSet that is deleted or in
 // deletion, false for an existing one, and an error without a valid answer.
 func TestRemoved(t *testing.T) {
+	t.Parallel()
+	const namespace = "portolan-system"
 	server := apiservertest.Start(t)
 	admin := kubernetes.NewForConfigOrDie(server.Admin())
 	noRights := server.PodAccount(t, namespace, "powerless", "node1") // also creates the namespace
@@ -46,7 +52,7 @@ func TestRemoved(t *testing.T) {
 			ctx, cancel = context.WithTimeout(t.Context(), 200*time.Millisecond)
 		}
 		defer cancel()
-		got, err := removalFor(cfg).Removed(ctx)
+		got, err := removalFor(cfg, namespace).Removed(ctx)
 		switch {
 		case got != want, wantErr == "" && err != nil:
 			t.Errorf("%s: removed %v, %v, want %v", what, got, err, want)
@@ -77,28 +83,31 @@ func TestRemoved(t *testing.T) {
 // `kubectl delete -k` deletes the account and its rights before the DaemonSet, so the API
 // refuses the request at the end. The deletion that the watches have seen counts.
 func TestRemovedWithItsRights(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		what   string
-		remove func(context.Context, kubernetes.Interface) error
+		remove func(ctx context.Context, admin kubernetes.Interface, namespace string) error
 	}{
-		{"the DaemonSet", func(ctx context.Context, admin kubernetes.Interface) error {
+		{"the DaemonSet", func(ctx context.Context, admin kubernetes.Interface, namespace string) error {
 			return admin.AppsV1().DaemonSets(namespace).Delete(ctx, name, metav1.DeleteOptions{})
 		}},
-		{"its namespace", func(ctx context.Context, admin kubernetes.Interface) error {
+		{"its namespace", func(ctx context.Context, admin kubernetes.Interface, namespace string) error {
 			return admin.CoreV1().Namespaces().Delete(ctx, namespace, metav1.DeleteOptions{})
 		}},
 	} {
 		t.Run(tt.what, func(t *testing.T) {
-			server := apiservertest.Start(t)
+			t.Parallel()
+			server := shared.Server(t)
+			namespace := server.UniqueName("portolan-system")
 			admin := kubernetes.NewForConfigOrDie(server.Admin())
 			account := server.PodAccount(t, namespace, name, "node1")
-			binding := grant(t, admin)
+			binding := grant(t, admin, namespace)
 			if _, err := admin.AppsV1().DaemonSets(namespace).Create(t.Context(), daemonSet(), metav1.CreateOptions{}); err != nil {
 				t.Fatal(err)
 			}
 			watches := make(chan string, 100)
 			account.Wrap(func(next http.RoundTripper) http.RoundTripper { return watchCounter{next, watches} })
-			r := removalFor(account)
+			r := removalFor(account, namespace)
 			ctx, stop := context.WithCancel(t.Context())
 			ended := make(chan struct{})
 			go func() { defer close(ended); r.Run(ctx) }()
@@ -120,7 +129,7 @@ func TestRemovedWithItsRights(t *testing.T) {
 				t.Fatal(err)
 			}
 			deadline := time.Now().Add(time.Minute)
-			for {
+			for ; ; time.Sleep(10 * time.Millisecond) {
 				removed, err := r.Removed(t.Context())
 				if removed || time.Now().After(deadline) {
 					t.Fatalf("without rights: %v, %v, want an error", removed, err)
@@ -129,10 +138,10 @@ func TestRemovedWithItsRights(t *testing.T) {
 					break
 				}
 			}
-			if err := tt.remove(t.Context(), admin); err != nil {
+			if err := tt.remove(t.Context(), admin, namespace); err != nil {
 				t.Fatal(err)
 			}
-			for {
+			for ; ; time.Sleep(10 * time.Millisecond) {
 				removed, err := r.Removed(t.Context())
 				if removed {
 					return
@@ -159,21 +168,22 @@ func (w watchCounter) RoundTrip(r *http.Request) (*http.Response, error) {
 	return resp, err
 }
 
-func removalFor(cfg *rest.Config) *Removal {
+func removalFor(cfg *rest.Config, namespace string) *Removal {
 	return New(Config{Client: kubernetes.NewForConfigOrDie(cfg), Namespace: namespace, Name: name, Log: slog.New(slog.DiscardHandler)})
 }
 
-// grant gives the account the rights from the manifests and returns the binding's name.
-func grant(t *testing.T, admin kubernetes.Interface) string {
+// grant gives the account the rights from the manifests and returns the binding's name. Role
+// and binding are cluster-wide, so they are named after the test's namespace.
+func grant(t *testing.T, admin kubernetes.Interface, namespace string) string {
 	t.Helper()
 	verbs := []string{"get", "list", "watch"}
-	role := &rbacv1.ClusterRole{ObjectMeta: metav1.ObjectMeta{Name: name}, Rules: []rbacv1.PolicyRule{
+	role := &rbacv1.ClusterRole{ObjectMeta: metav1.ObjectMeta{Name: namespace}, Rules: []rbacv1.PolicyRule{
 		{APIGroups: []string{"apps"}, Resources: []string{"daemonsets"}, ResourceNames: []string{name}, Verbs: verbs},
 		{APIGroups: []string{""}, Resources: []string{"namespaces"}, Verbs: verbs},
 	}}
 	binding := &rbacv1.ClusterRoleBinding{
-		ObjectMeta: metav1.ObjectMeta{Name: name},
-		RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: name},
+		ObjectMeta: metav1.ObjectMeta{Name: namespace},
+		RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: namespace},
 		Subjects:   []rbacv1.Subject{{Kind: "ServiceAccount", Namespace: namespace, Name: name}},
 	}
 	if _, err := admin.RbacV1().ClusterRoles().Create(t.Context(), role, metav1.CreateOptions{}); err != nil {

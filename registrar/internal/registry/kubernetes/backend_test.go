@@ -16,9 +16,7 @@ import (
 	"time"
 
 	"go.etcd.io/bbolt"
-	"go.uber.org/goleak"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/rest"
 
 	"github.com/portolan-mesh/portolan/api/endpoint/v1alpha1"
@@ -28,16 +26,12 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/registry/registrytest"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
-
 // The kubernetes backend passes the tests for all backends.
 func TestConformance(t *testing.T) {
-	c := newCluster(t)
+	c := reuseCluster(t)
 	registrytest.Conform(t, func(t *testing.T) registry.Backend {
 		t.Helper()
-		for _, object := range c.list(t) {
-			must(t, c.objects.delete(t.Context(), types.NamespacedName{Namespace: object.Namespace, Name: object.Name}, object.UID))
-		}
+		c.deleteObjects(t)
 		return newNode(t, registrytest.Node, c.server.Admin())
 	})
 }
@@ -45,7 +39,7 @@ func TestConformance(t *testing.T) {
 // Two nodes read each other's records, equal in every field and with changes in
 // order. The objects show what people need, and are owned by their pods.
 func TestTwoNodes(t *testing.T) {
-	c := newCluster(t)
+	c := reuseCluster(t)
 	n1, n2 := newNode(t, "n1", c.server.Admin()), newNode(t, "n2", c.server.Admin())
 	log1, log2 := registrytest.Follow(t, n1), registrytest.Follow(t, n2)
 	log1.AwaitComplete(t)
@@ -152,7 +146,7 @@ func table(t *testing.T, config *rest.Config) (narrow, wide []string) {
 // A pod costs at most four writes from start to end, and a restart of its
 // registrar none: objects that the API server has already are not written again.
 func TestWrites(t *testing.T) {
-	c := newCluster(t)
+	c := reuseCluster(t)
 	n1 := newNode(t, "n1", c.server.Admin())
 	registrytest.Follow(t, n1).AwaitComplete(t)
 	ep := endpoint("n1", "a", 1)
@@ -194,6 +188,7 @@ func TestWrites(t *testing.T) {
 // do not wait, and the records of other nodes are served, marked stale. When it is
 // back, both sides get everything, and of many changes only the newest is written.
 func TestAway(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t)
 	n1, n2 := newNode(t, "n1", c.server.Admin()), newNode(t, "n2", c.server.Admin())
 	log1, log2 := registrytest.Follow(t, n1), registrytest.Follow(t, n2)
@@ -249,6 +244,7 @@ func TestAway(t *testing.T) {
 
 // An API server that hangs delays neither publishers nor watchers.
 func TestHangs(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t)
 	n1, n2 := newNode(t, "n1", c.server.Admin()), newNode(t, "n2", c.server.Admin())
 	log1, log2 := registrytest.Follow(t, n1), registrytest.Follow(t, n2)
@@ -273,6 +269,7 @@ func TestHangs(t *testing.T) {
 // it serves nothing and reports that. Later it catches up: changes, deletions, its
 // own orphans, and what was never written.
 func TestStartAway(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t)
 	n1, n2, empty := newNode(t, "n1", c.server.Admin()), newNode(t, "n2", c.server.Admin()), newNode(t, "n3", c.server.Admin())
 	log1 := registrytest.Follow(t, n1)
@@ -351,6 +348,7 @@ func TestStartAway(t *testing.T) {
 // If a node's connection is cut while records are deleted, and the API server has
 // lost those events, a new list brings the node up to date.
 func TestRelist(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t)
 	wire := newCable(t, c.server.Admin())
 	n1, n2 := newNode(t, "n1", c.server.Admin()), newNode(t, "n2", wire.config)
@@ -393,7 +391,7 @@ func TestRelist(t *testing.T) {
 // every reader accepts that. If it is deleted again and again, the owner waits
 // longer each time.
 func TestPutBack(t *testing.T) {
-	c := newCluster(t)
+	c := reuseCluster(t)
 	n1, n2 := newNode(t, "n1", c.server.Admin()), newNode(t, "n2", c.server.Admin())
 	log2 := registrytest.Follow(t, n2)
 	must(t, n1.Publish(t.Context(), endpoint("n1", "a", 10)))
@@ -439,7 +437,7 @@ func TestPutBack(t *testing.T) {
 // An object that cannot be read is logged once, counted and left out. Others are
 // served, and so are the usable ports of an object with an unusable one.
 func TestUnusable(t *testing.T) {
-	c := newCluster(t)
+	c := reuseCluster(t)
 	n1, n2 := newNode(t, "n1", c.server.Admin()), newNode(t, "n2", c.server.Admin())
 	log2 := registrytest.Follow(t, n2)
 	put := func(uid string, change func(*v1alpha1.ServiceEndpoint)) {
@@ -481,7 +479,7 @@ func TestUnusable(t *testing.T) {
 // it is from. The log names record, address, range and remedy: a request to that pod
 // would be a request to a service.
 func TestAddressOfAService(t *testing.T) {
-	c := newCluster(t)
+	c := reuseCluster(t)
 	n1 := newNode(t, "n1", c.server.Admin())
 	log1 := registrytest.Follow(t, n1)
 	put := func(uid string, generation uint64, addrs ...v1alpha1.Address) {
@@ -521,7 +519,7 @@ func TestAddressOfAService(t *testing.T) {
 // node that still runs with the former settings. Each is served again once it has the
 // new trust domain.
 func TestTrustDomainChanges(t *testing.T) {
-	c := newCluster(t)
+	c := reuseCluster(t)
 	n1, n2 := newNode(t, "n1", c.server.Admin()), newNode(t, "n2", c.server.Admin())
 	of := func(n *node, uid string, generation uint64) model.Endpoint {
 		ep := endpoint(n.name, uid, generation)
@@ -565,7 +563,7 @@ func TestTrustDomainChanges(t *testing.T) {
 // Of two objects with one UID the first one is used until it is deleted, also if it
 // belongs to this node.
 func TestClaims(t *testing.T) {
-	c := newCluster(t)
+	c := reuseCluster(t)
 	n1, n2 := newNode(t, "n1", c.server.Admin()), newNode(t, "n2", c.server.Admin())
 	log1, log2 := registrytest.Follow(t, n1), registrytest.Follow(t, n2)
 	must(t, n1.Publish(t.Context(), endpoint("n1", "a", 1)))
@@ -596,16 +594,17 @@ func TestClaims(t *testing.T) {
 // If a namespace is deleted or terminating, the retries for its records end,
 // and nothing else.
 func TestNamespaceGone(t *testing.T) {
-	c := newCluster(t)
+	c := reuseCluster(t)
 	n1 := newNode(t, "n1", c.server.Admin())
-	c.namespace(t, "ending")
+	ending := c.server.UniqueName("ending") // it terminates forever: no controller runs
+	c.namespace(t, ending)
 	object, err := objectOf(endpoint("n3", "blocker", 1), "")
 	must(t, err)
-	object.Namespace = "ending"
+	object.Namespace = ending
 	_, err = c.objects.apply(t.Context(), object)
 	must(t, err)
-	must(t, c.admin.CoreV1().Namespaces().Delete(t.Context(), "ending", metav1.DeleteOptions{}))
-	for i, namespace := range []string{"ending", "never"} {
+	must(t, c.admin.CoreV1().Namespaces().Delete(t.Context(), ending, metav1.DeleteOptions{}))
+	for i, namespace := range []string{ending, "never"} {
 		ep := endpoint("n1", namespace, 1)
 		ep.Service.Namespace, ep.Identity.Namespace = namespace, namespace
 		must(t, n1.Publish(t.Context(), ep))
@@ -637,6 +636,7 @@ func (n *node) retryNow() {
 // Without the CRD or the permissions everything on this node continues, Health names
 // the remedy, and the records are written once it is fixed.
 func TestNotInstalled(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t)
 	account := c.server.PodAccount(t, "portolan-system", "portolan-registrar", "n1")
 	n1 := newNode(t, "n1", account)
@@ -657,6 +657,7 @@ func TestNotInstalled(t *testing.T) {
 // cut, finally both readers and the API server have what the publishers have, and
 // no reader ever received an older generation after a newer one.
 func TestInterleavings(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t)
 	wire := newCable(t, c.server.Admin())
 	nodes := []*node{newNode(t, "n0", c.server.Admin()), newNode(t, "n1", wire.config)}

@@ -16,7 +16,7 @@ import (
 // version can be selected by fields at once. They get their labels later, by a write that
 // readers ignore.
 func TestSelectors(t *testing.T) {
-	c := newCluster(t)
+	c := reuseCluster(t)
 	a, b := endpoint("n1", "a", 1), endpoint("n1", "b", 1)
 	b.Service.Name = "stock"
 	for _, ep := range []model.Endpoint{a, b} {
@@ -90,6 +90,7 @@ func (b *Backend) labelNow(key types.NamespacedName) {
 // Every write contains the labels. Labels that an admission webhook removes each time are not
 // written again for a day. A node name that is no valid label value is left out.
 func TestLabels(t *testing.T) {
+	t.Parallel()
 	bare := answer{change: func(o *v1alpha1.ServiceEndpoint) { o.Labels = nil }}
 	script, n := scriptedNode(t, bare)
 	must(t, n.Publish(t.Context(), endpoint("n1", "a", 1)))

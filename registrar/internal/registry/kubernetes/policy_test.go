@@ -57,7 +57,7 @@ func owned(t *testing.T, node, uid string) *v1alpha1.ServiceEndpoint {
 // A registrar may write only endpoints of its own node. Others may at most delete,
 // to clean up or to administer. No account may move an endpoint to another node.
 func TestPolicy(t *testing.T) {
-	c := newCluster(t, "policy.yaml", "rbac/endpoints.yaml")
+	c := reusePolicyCluster(t)
 	registrar1 := c.as(t, "registrar of n1", c.server.PodAccount(t, "portolan-system", "portolan-registrar", "n1"))
 	registrar2 := c.as(t, "registrar of n2", c.server.PodAccount(t, "portolan-system", "portolan-registrar", "n2"))
 	pod := c.as(t, "a pod's own account", c.server.PodAccount(t, "shop", "checkout", "n1"))
@@ -73,12 +73,13 @@ func TestPolicy(t *testing.T) {
 	c.bind(t, "portolan-registrar-endpoints", "operator")
 	c.bind(t, "portolan-registrar-endpoints", collectorName) // there is no controller manager here, which would create its role
 	c.bind(t, "portolan-registrar-endpoints", emptierName)
+	administers := c.server.UniqueName("administers")
 	_, err := c.admin.RbacV1().ClusterRoles().Create(t.Context(), &rbacv1.ClusterRole{
-		ObjectMeta: metav1.ObjectMeta{Name: "administers"},
+		ObjectMeta: metav1.ObjectMeta{Name: administers},
 		Rules:      []rbacv1.PolicyRule{{APIGroups: []string{v1alpha1.Group}, Resources: []string{v1alpha1.Resource}, Verbs: []string{"administer"}}},
 	}, metav1.CreateOptions{})
 	must(t, err)
-	c.bind(t, "administers", "operator")
+	c.bind(t, administers, "operator")
 
 	object := func(uid string) *v1alpha1.ServiceEndpoint { return owned(t, "n1", uid) }
 	// The API server needs a moment until a policy and permissions take effect.
@@ -168,7 +169,7 @@ func TestPolicy(t *testing.T) {
 // Each object must be owned by its pod and by nothing else, without finalizers. So
 // the garbage collector deletes an object that was written without a pod.
 func TestPolicyOwner(t *testing.T) {
-	c := newCluster(t, "policy.yaml", "rbac/endpoints.yaml")
+	c := reusePolicyCluster(t)
 	registrar := c.as(t, "registrar of n1", c.server.PodAccount(t, "portolan-system", "portolan-registrar", "n1"))
 	const refusal = "it must have the pod of its spec as its one owner"
 	refused := func(err error) bool { return apierrors.IsForbidden(err) && strings.Contains(err.Error(), refusal) }
@@ -260,7 +261,7 @@ func awaitPolicy(t *testing.T, registrar account) {
 // changed in place. If it was deleted together with the former owner, it is written again
 // without the usual pause.
 func TestPolicyNewOwner(t *testing.T) {
-	c := newCluster(t, "policy.yaml", "rbac/endpoints.yaml")
+	c := reusePolicyCluster(t)
 	config := c.server.PodAccount(t, "portolan-system", "portolan-registrar", "n1")
 	awaitPolicy(t, c.as(t, "registrar of n1", config))
 	n := newNode(t, "n1", config)
@@ -297,7 +298,7 @@ func TestPolicyNewOwner(t *testing.T) {
 // The object of a static pod is owned by its node: its mirror pod can be deleted
 // while the pod runs.
 func TestPolicyStaticPod(t *testing.T) {
-	c := newCluster(t, "policy.yaml", "rbac/endpoints.yaml")
+	c := reusePolicyCluster(t)
 	config := c.server.PodAccount(t, "portolan-system", "portolan-registrar", "n1")
 	awaitPolicy(t, c.as(t, "registrar of n1", config))
 	n := newNode(t, "n1", config)
@@ -329,7 +330,7 @@ func (t tokens) RoundTrip(r *http.Request) (*http.Response, error) {
 // If a node is registered again, because it was deleted and its kubelet restarted, it
 // is another owner, which the next token names. The registrar keeps running.
 func TestPolicyStaticPodOfNewNode(t *testing.T) {
-	c := newCluster(t, "policy.yaml", "rbac/endpoints.yaml")
+	c := reusePolicyCluster(t)
 	var token atomic.Pointer[string]
 	account := func() *rest.Config {
 		config := c.server.PodAccount(t, "portolan-system", "portolan-registrar", "n1")
@@ -370,7 +371,7 @@ func namespaceOwner() metav1.OwnerReference {
 
 // The schema refuses invalid objects from every client.
 func TestSchema(t *testing.T) {
-	c := newCluster(t)
+	c := reuseCluster(t)
 	for want, change := range map[string]func(*v1alpha1.ServiceEndpointSpec){
 		"spec.ip":                 func(s *v1alpha1.ServiceEndpointSpec) { s.IP = "fe80::1%eth0" },
 		"spec.addresses[1]":       func(s *v1alpha1.ServiceEndpointSpec) { s.Addresses[1] = "payments" },

@@ -13,6 +13,7 @@ import (
 // and no other: missing permissions, an admission policy and an invalid token are
 // different causes.
 func TestRemedy(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, "policy.yaml")
 	const rights, policy, token = "bind the registrar's ServiceAccount to its ClusterRole",
 		"run the registrar as a pod of the node that --node-name names, and install it and the policy from one version",

@@ -19,6 +19,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.etcd.io/bbolt"
+	"go.uber.org/goleak"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -38,6 +39,23 @@ import (
 
 const patience = registrytest.Patience
 
+// A backend watches the ServiceEndpoints of all namespaces, so tests cannot use one server
+// concurrently: those that share a server run serially. The admission policy refuses even the
+// administrator's writes, so it needs a second server.
+var plainServer, policyServer apiservertest.Shared
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(withSharedServers{m}) }
+
+// withSharedServers closes the shared servers before goleak looks for goroutines.
+type withSharedServers struct{ *testing.M }
+
+// Run implements goleak.TestingM.
+func (m withSharedServers) Run() int {
+	defer plainServer.Close()
+	defer policyServer.Close()
+	return m.M.Run()
+}
+
 func must(tb testing.TB, err error) {
 	tb.Helper()
 	if err != nil {
@@ -54,11 +72,45 @@ type cluster struct {
 	objects *client
 }
 
-// newCluster starts one with the namespace "shop" and the named files of
+// newCluster starts a server for one test, with the namespace "shop" and the named files of
 // registrar/deploy.
 func newCluster(tb testing.TB, manifests ...string) *cluster {
 	tb.Helper()
-	c := &cluster{server: apiservertest.Start(tb)}
+	return setUpCluster(tb, apiservertest.Start(tb), manifests...)
+}
+
+// reuseCluster returns the shared server without ServiceEndpoints. The test must not be parallel.
+func reuseCluster(t *testing.T) *cluster {
+	t.Helper()
+	c := setUpCluster(t, plainServer.Server(t))
+	c.deleteObjects(t)
+	return c
+}
+
+// reusePolicyCluster is like reuseCluster, with the admission policy and the registrar's role.
+func reusePolicyCluster(t *testing.T) *cluster {
+	t.Helper()
+	c := setUpCluster(t, policyServer.Server(t), "policy.yaml", "rbac/endpoints.yaml")
+	c.deleteObjects(t)
+	return c
+}
+
+// deleteObjects deletes all ServiceEndpoints.
+func (c *cluster) deleteObjects(tb testing.TB) {
+	tb.Helper()
+	for _, object := range c.list(tb) {
+		// No garbage collector runs. Background deletion removes the finalizer that an earlier
+		// foreground deletion left.
+		must(tb, c.raw.Resource(v1alpha1.GroupVersion().WithResource(v1alpha1.Resource)).Namespace(object.Namespace).
+			Delete(tb.Context(), object.Name, metav1.DeleteOptions{PropagationPolicy: new(metav1.DeletePropagationBackground)}))
+	}
+	c.awaitObjects(tb, 0)
+}
+
+// setUpCluster creates the CRD, the manifests and the namespace "shop" unless they exist.
+func setUpCluster(tb testing.TB, server *apiservertest.Server, manifests ...string) *cluster {
+	tb.Helper()
+	c := &cluster{server: server}
 	var err error
 	c.admin, err = clientset.NewForConfig(c.server.Admin())
 	must(tb, err)
@@ -91,7 +143,9 @@ func (c *cluster) install(tb testing.TB, name string) {
 		resource = strings.Replace(resource, "policys", "policies", 1)
 		_, err := c.raw.Resource(schema.GroupVersionResource{Group: gvk.Group, Version: gvk.Version, Resource: resource}).
 			Create(tb.Context(), object, metav1.CreateOptions{})
-		must(tb, err)
+		if !apierrors.IsAlreadyExists(err) {
+			must(tb, err)
+		}
 	}
 }
 
@@ -284,10 +338,10 @@ func newCable(tb testing.TB, config *rest.Config) *cable {
 	u, err := url.Parse(config.Host)
 	must(tb, err)
 	// The certificate is valid for the server's address, so the relay listens there
-	// on another port.
-	c := &cable{tb: tb, config: rest.CopyConfig(config), target: u.Host, at: net.JoinHostPort(u.Hostname(), "0"), conns: map[net.Conn]struct{}{}}
+	// on another port. The port is below the ephemeral range, so the kernel cannot assign it
+	// to another socket while the cable is cut.
+	c := &cable{tb: tb, config: rest.CopyConfig(config), target: u.Host, at: net.JoinHostPort(u.Hostname(), "6444"), conns: map[net.Conn]struct{}{}}
 	c.restore()
-	c.at = c.listener.Addr().String()
 	c.config.Host = "https://" + c.at
 	tb.Cleanup(c.cut)
 	return c

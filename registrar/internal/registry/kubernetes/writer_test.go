@@ -99,6 +99,7 @@ func scriptedNode(t *testing.T, answers ...answer) (*scripted, *node) {
 // A failed write is repeated. A refused one is not, until there is something new to
 // write. An object that the server modifies is not written for ever.
 func TestWriteErrors(t *testing.T) {
+	t.Parallel()
 	resource := schema.GroupResource{Group: v1alpha1.Group, Resource: v1alpha1.Resource}
 	unavailable := answer{err: apierrors.NewServiceUnavailable("etcd has no leader")}
 	conflict := answer{err: apierrors.NewConflict(resource, "a", nil)}
@@ -121,6 +122,7 @@ func TestWriteErrors(t *testing.T) {
 		{name: "deletion of what is gone", answers: []answer{ok, {err: apierrors.NewNotFound(resource, "a")}}, withdrawn: true, want: "PATCH DELETE"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
+			t.Parallel()
 			script, n := scriptedNode(t, tt.answers...)
 			must(t, n.Publish(t.Context(), endpoint("n1", "a", 1)))
 			if tt.withdrawn {
@@ -161,10 +163,12 @@ func TestWriteErrors(t *testing.T) {
 // A refused write is repeated at long intervals, also after an earlier retry was
 // postponed, and logged once: the registrar is not notified when the policy is fixed.
 func TestRefusedIsTriedAgain(t *testing.T) {
+	t.Parallel()
 	kyverno := answer{err: apierrors.NewBadRequest("a policy of the cluster")}
 	altered := answer{change: func(o *v1alpha1.ServiceEndpoint) { o.Spec.Service = "webhook" }}
 	for name, bad := range map[string]answer{"refused": kyverno, "altered": altered} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			script, n := scriptedNode(t, bad)
 			n.mu.Lock()
 			n.refusedPause = 20 * time.Millisecond
@@ -194,6 +198,7 @@ func TestRefusedIsTriedAgain(t *testing.T) {
 // A pod is published again while its object is still being deleted, as one with a
 // finalizer is: a write into that object has no effect, and is repeated once it is gone.
 func TestWriteIntoWhatIsBeingDeleted(t *testing.T) {
+	t.Parallel()
 	script, n := scriptedNode(t, answer{})
 	must(t, n.Publish(t.Context(), endpoint("n1", "a", 1)))
 	n.settled(t)
@@ -217,6 +222,7 @@ func TestWriteIntoWhatIsBeingDeleted(t *testing.T) {
 // them disappear: that is logged once, nothing is written again, and no error is
 // reported. If the mesh stays after all, the next change is written.
 func TestLeaving(t *testing.T) {
+	t.Parallel()
 	resource := schema.GroupResource{Group: v1alpha1.Group, Resource: v1alpha1.Resource}
 	forbidden := answer{err: apierrors.NewForbidden(resource, "a", nil)}
 	terminating := answer{err: apierrors.NewMethodNotSupported(resource, "create")}
@@ -258,6 +264,7 @@ func TestLeaving(t *testing.T) {
 // nothing else differs, with a generation that readers accept; until then readers leave the
 // record out. At the highest valid generation the owner reports the problem.
 func TestGenerationIsMadeUp(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		name       string
 		generation int64
@@ -272,6 +279,7 @@ func TestGenerationIsMadeUp(t *testing.T) {
 		{"the last that counts, alone", maxGeneration, 0, 0},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
+			t.Parallel()
 			written := make(chan int64, 9)
 			script := &scripted{answers: []answer{{}, {change: func(o *v1alpha1.ServiceEndpoint) {
 				o.ResourceVersion = "12"
@@ -331,6 +339,7 @@ func TestGenerationIsMadeUp(t *testing.T) {
 // written again at once: the result of our own write does not count as a change by
 // something else.
 func TestChangesBackDuringWrite(t *testing.T) {
+	t.Parallel()
 	begun, release := make(chan struct{}), make(chan struct{})
 	_, n := scriptedNode(t, answer{}, answer{change: func(*v1alpha1.ServiceEndpoint) { close(begun); <-release }}, answer{})
 	must(t, n.Publish(t.Context(), endpoint("n1", "a", 1)))

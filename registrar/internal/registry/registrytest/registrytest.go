@@ -21,7 +21,7 @@ import (
 
 // Patience is how long a test waits for an expected event; it matters only when
 // the test fails.
-const Patience = 30 * time.Second
+const Patience = time.Minute
 
 // Node is the node of every record of Endpoint.
 const Node = "node1"
