@@ -33,15 +33,27 @@ type schema struct {
 }
 
 // Objects that were written for an earlier release are still valid, and keep all their
-// fields: no version or field of its CustomResourceDefinition is gone or has another type, and
+// fields: no version or field of its CustomResourceDefinitions is gone or has another type, and
 // none became required.
 func TestSurface(t *testing.T) {
-	text, err := os.ReadFile("crd/endpoint.aether.io_serviceendpoints.yaml")
+	for recorded, current := range map[string]string{
+		"crd.yaml":                  "crd/endpoint.aether.io_serviceendpoints.yaml",
+		"crd-federationpeers.yaml":  "components/federation/crd/federation.aether.io_federationpeers.yaml",
+		"crd-importedservices.yaml": "components/federation/crd/federation.aether.io_importedservices.yaml",
+	} {
+		t.Run(recorded, func(t *testing.T) { checkDefinition(t, recorded, current) })
+	}
+}
+
+// checkDefinition compares the current definition with its recorded copy in each release that has one.
+func checkDefinition(t *testing.T, recorded, current string) {
+	t.Helper()
+	text, err := os.ReadFile(current)
 	if err != nil {
 		t.Fatal(err)
 	}
 	today := schemas(t, text)
-	releases, err := fs.Glob(testdata.Releases, "releases/*/crd.yaml")
+	releases, err := fs.Glob(testdata.Releases, "releases/*/"+recorded)
 	if err != nil || len(releases) == 0 {
 		t.Fatalf("%d definitions of releases: %v", len(releases), err)
 	}

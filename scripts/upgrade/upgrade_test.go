@@ -4,9 +4,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -15,6 +17,7 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/node"
 	"github.com/portolan-mesh/portolan/scripts/nodetest"
 	"github.com/portolan-mesh/portolan/scripts/sandbox"
+	"github.com/portolan-mesh/portolan/testdata"
 )
 
 func TestMain(m *testing.M) { os.Exit(sandbox.Run(m.Run)) }
@@ -35,8 +38,8 @@ type cluster struct {
 	client *node.Pod
 }
 
-// newCluster starts a node with the programs of a release.
-func newCluster(t *testing.T, release string) *cluster {
+// linkPrograms returns a cluster whose node is not started yet, with the programs of a release.
+func linkPrograms(t *testing.T, release string) *cluster {
 	t.Helper()
 	c := &cluster{bin: filepath.Join(nodetest.Scratch(t), "bin")}
 	if err := errors.Join(os.RemoveAll(nodetest.Scratch(t)), os.MkdirAll(c.bin, 0o755)); err != nil {
@@ -44,7 +47,14 @@ func newCluster(t *testing.T, release string) *cluster {
 	}
 	nodetest.LinkBin(t, c.bin, nil)
 	c.install(t, release)
-	c.Node = nodetest.Start(t, node.Options{Bin: c.bin})
+	return c
+}
+
+// newCluster starts a node with the programs of a release. The flags are added to `registrar run`.
+func newCluster(t *testing.T, release string, flags ...string) *cluster {
+	t.Helper()
+	c := linkPrograms(t, release)
+	c.Node = nodetest.Start(t, node.Options{Bin: c.bin, RegistrarFlags: flags})
 	for i := range 3 {
 		c.pods = append(c.pods, nodetest.AddPod(t, c.Node, node.PodSpec{
 			Name:        fmt.Sprintf("payments-%d", i+1),
@@ -202,41 +212,66 @@ func (c *cluster) awaitDrained(t *testing.T) {
 	})
 }
 
-// An upgrade and the way back, in the order that users are told, under load: where only the
-// registrar is replaced no request fails, and after each step every port is served.
-func TestUpgrade(t *testing.T) {
-	releases, err := filepath.Glob("../../testdata/releases/*/commit")
-	if err != nil || len(releases) == 0 {
+// listReleases returns the numbers of the recorded releases, oldest first.
+func listReleases(t *testing.T) []string {
+	t.Helper()
+	paths, err := fs.Glob(testdata.Releases, "releases/*/commit")
+	if err != nil || len(paths) == 0 {
 		t.Fatalf("no releases: %v", err)
 	}
-	for _, path := range releases {
-		release := filepath.Base(filepath.Dir(path))
-		t.Run(release, func(t *testing.T) {
-			if *update {
-				record(t, release, filepath.Dir(path))
-				return
-			}
-			c := newCluster(t, release)
-			for _, step := range []struct {
-				name, to string
-				// mayRefuse: the registrar looks for listeners that only itself has Envoy open.
-				mayRefuse bool
-			}{{"upgrade", today, false}, {"way back", release, true}} {
-				loads := c.startLoads(t, step.name+" of the registrar")
-				c.awaitRequests(t, 200)
-				c.replaceRegistrar(t, step.to)
-				c.awaitDrained(t)
-				c.awaitRequests(t, 2000)
-				finish(t, loads, step.mayRefuse)
-				c.checkTCP(t)
+	releases := make([]string, len(paths))
+	for i := range releases {
+		releases[i] = strconv.Itoa(i + 1)
+	}
+	return releases
+}
 
-				c.replaceDataPlane(t)
-				loads = c.startLoads(t, "after the "+step.name)
-				c.awaitRequests(t, 1000)
-				finish(t, loads, false)
-				c.checkTCP(t)
-			}
-		})
+// An upgrade from each release but the latest, and the rollback to it, pass checkUpgrade.
+func TestUpgrade(t *testing.T) {
+	releases := listReleases(t)
+	for _, release := range releases[:len(releases)-1] {
+		t.Run(release, func(t *testing.T) { checkUpgrade(t, release) })
+	}
+}
+
+// The same holds for the latest release. This is a separate top-level test so that it can run in
+// its own sandbox, concurrently with TestUpgrade.
+func TestUpgradeFromLatest(t *testing.T) {
+	releases := listReleases(t)
+	release := releases[len(releases)-1]
+	t.Run(release, func(t *testing.T) {
+		if *update {
+			recordRelease(t, release)
+			return
+		}
+		checkUpgrade(t, release)
+	})
+}
+
+// checkUpgrade upgrades a node and rolls it back under load, in the order of docs/upgrade.md. No
+// request may fail while only the registrar is replaced, and every port is served after each step.
+func checkUpgrade(t *testing.T, release string) {
+	t.Helper()
+	c := newCluster(t, release)
+	for _, step := range []struct {
+		name, to string
+		// mayRefuse is true only for the rollback to release 1. Its registrar routes to listeners
+		// that later releases do not configure, so requests get 503 until Envoy has opened them.
+		mayRefuse bool
+	}{{"upgrade", today, false}, {"way back", release, release == "1"}} {
+		loads := c.startLoads(t, step.name+" of the registrar")
+		c.awaitRequests(t, 200)
+		c.replaceRegistrar(t, step.to)
+		c.awaitDrained(t)
+		c.awaitRequests(t, 2000)
+		finish(t, loads, step.mayRefuse)
+		c.checkTCP(t)
+
+		c.replaceDataPlane(t)
+		loads = c.startLoads(t, "after the "+step.name)
+		c.awaitRequests(t, 1000)
+		finish(t, loads, false)
+		c.checkTCP(t)
 	}
 }
 

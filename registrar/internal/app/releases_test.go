@@ -1,6 +1,7 @@
 package app
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"io/fs"
@@ -84,17 +85,26 @@ func removeAll(t *testing.T, pattern string) {
 	}
 }
 
-// statusOf returns the status of a release's registrar, without the pod that was deleted after it.
-func statusOf(t *testing.T, files fs.FS) statusDoc {
+// readStatus reads status.json. An unknown field is an error, because scripts rely on the field names.
+func readStatus(t *testing.T, files fs.FS) statusDoc {
 	t.Helper()
-	var status statusDoc
 	text, err := fs.ReadFile(files, "status.json")
-	if err == nil {
-		err = json.Unmarshal(text, &status)
-	}
 	if err != nil {
 		t.Fatal(err)
 	}
+	var status statusDoc
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.DisallowUnknownFields()
+	if err := decoder.Decode(&status); err != nil {
+		t.Fatal(err)
+	}
+	return status
+}
+
+// statusOf returns the status of a release's registrar, without the pod that was deleted after it.
+func statusOf(t *testing.T, files fs.FS) statusDoc {
+	t.Helper()
+	status := readStatus(t, files)
 	all := len(status.Attachments)
 	status.Attachments = slices.DeleteFunc(status.Attachments, func(a attachmentStatus) bool {
 		_, err := fs.Stat(files, "run/spool/"+a.Attachment+".deleted.json")

@@ -5,14 +5,18 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"net/netip"
 	"path/filepath"
 	"slices"
+	"sync"
 	"testing"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/birthtaint"
+	"github.com/portolan-mesh/portolan/registrar/internal/federation/session"
 	"github.com/portolan-mesh/portolan/registrar/internal/identity/kubernetes"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/testdata"
@@ -20,9 +24,12 @@ import (
 
 // Manifests and scripts that were written for an earlier release find every command and flag.
 func TestSurfaceFlags(t *testing.T) {
-	root := newCommand(streams{out: io.Discard, err: io.Discard})
-	root.InitDefaultCompletionCmd()
-	flags := flagsOf(root)
+	s := streams{out: io.Discard, err: io.Discard}
+	var flags []string
+	for _, root := range []*cobra.Command{newCommand(s), newKubectlCommand(s, "kubectl")} {
+		root.InitDefaultCompletionCmd()
+		flags = append(flags, flagsOf(root)...)
+	}
 	if err := testdata.CheckSurface("flag", func(name string) bool { return slices.Contains(flags, name) }); err != nil {
 		t.Error(err)
 	}
@@ -48,14 +55,10 @@ func flagsOf(cmd *cobra.Command) []string {
 // Probes, dashboards and alerts that were written for an earlier release find every HTTP
 // path, metric and label of a registrar with all its parts.
 func TestSurfaceRun(t *testing.T) {
-	api := httptest.NewServer(http.NotFoundHandler())
-	t.Cleanup(api.Close)
 	dir := t.TempDir()
-	kubeconfig := filepath.Join(dir, "kubeconfig")
-	write(t, kubeconfig, `{"clusters": [{"name": "c", "cluster": {"server": "`+api.URL+`"}}], "contexts": [{"name": "c", "context": {"cluster": "c"}}], "current-context": "c"}`)
 	r := newRunner(t, func(runConfig) []model.Pod { return nil },
-		"--registry=kubernetes", "--kubeconfig="+kubeconfig, "--cri-socket=", "--envoy-admin-path=",
-		"--birth-taint", "--cni-conf-dir="+dir, "--cni-bin-dir="+dir)
+		"--registry=kubernetes", "--kubeconfig="+startFailingAPI(t), "--cri-socket=", "--envoy-admin-path=",
+		"--birth-taint", "--cni-conf-dir="+dir, "--cni-bin-dir="+dir, "--federation="+filepath.Join(dir, "federation.yaml"))
 	t.Cleanup(r.close)
 	if err := testdata.CheckMetrics("run", r.metrics); err != nil {
 		t.Error(err)
@@ -76,6 +79,68 @@ func TestSurfaceSigner(t *testing.T) {
 		t.Error(err)
 	}
 	wantRoutes(t, "signer", processRoutes(metrics))
+}
+
+// The same for `registrar federation run`, which has the session metrics while it holds the Lease.
+func TestSurfaceFederation(t *testing.T) {
+	c := federationRunConfig{
+		Kubeconfig: startFailingAPI(t), Namespace: defaultNamespace, Name: "first", StateDir: t.TempDir(), Address: "127.0.0.1:0",
+		Mesh:             meshConfig{Domain: defaultDomain, TrustDomain: defaultDomain},
+		virtualAddresses: []netip.Prefix{netip.MustParsePrefix(defaultVIP4), netip.MustParsePrefix(defaultVIP6)},
+	}
+	p, err := c.open(slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(p.close)
+	var leading sync.WaitGroup
+	t.Cleanup(leading.Wait) // t.Context is canceled first
+	leading.Go(func() {
+		if err := p.lead(t.Context()); err != nil {
+			t.Error(err)
+		}
+	})
+	// No event signals that lead has registered its metrics.
+	var missing error
+	defer func() {
+		if missing != nil {
+			t.Error(missing)
+		}
+	}()
+	eventually(t, "all metrics are registered", func() bool {
+		missing = testdata.CheckMetrics("federation run", p.metrics)
+		return missing == nil
+	})
+	wantRoutes(t, "federation run", processRoutes(p.metrics))
+}
+
+// Alerts, `kubectl wait` commands and node templates that were written for an earlier release find
+// every session state, FederationPeer condition and taint.
+func TestSurfaceValues(t *testing.T) {
+	var conditions []string
+	for _, c := range objectStatus(peerStatus{Session: &sessionStatus{State: string(session.Synced)}}, "", nil).Conditions {
+		conditions = append(conditions, c.Type)
+	}
+	for kind, names := range map[string][]string{
+		"condition": conditions,
+		"session":   {string(session.Connecting), string(session.Syncing), string(session.Synced), string(session.Stale), string(session.Denied)},
+		"taint":     {birthtaint.Key},
+	} {
+		if err := testdata.CheckSurface(kind, func(name string) bool { return slices.Contains(names, name) }); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+// startFailingAPI starts an API server that responds with 404 to everything, and returns the path
+// of a kubeconfig for it.
+func startFailingAPI(t *testing.T) string {
+	t.Helper()
+	api := httptest.NewServer(http.NotFoundHandler())
+	t.Cleanup(api.Close)
+	kubeconfig := filepath.Join(t.TempDir(), "kubeconfig")
+	write(t, kubeconfig, `{"clusters": [{"name": "c", "cluster": {"server": "`+api.URL+`"}}], "contexts": [{"name": "c", "context": {"cluster": "c"}}], "current-context": "c"}`)
+	return kubeconfig
 }
 
 // wantRoutes wants each HTTP path of a command in one of its routers.

@@ -43,7 +43,12 @@ func TestObjectsOfReleases(t *testing.T) {
 				}
 				got[record.UID] = record
 			}
-			want := storedRecords(t, path.Join(path.Dir(name), "state/state.db"))
+			// Release 1 has no recorded cluster: its objects were written from the records of the machine.
+			file, from := "cluster/state/state.db", bucket
+			if path.Dir(name) == "releases/1" {
+				file, from = "state/state.db", embedded.DefaultBucket
+			}
+			want := storedRecords(t, path.Join(path.Dir(name), file), from)
 			if d := cmp.Diff(want, got, cmpopts.EquateComparable(netip.Addr{})); d != "" || len(want) == 0 {
 				t.Errorf("%d records (-state.db +objects):\n%s", len(want), d)
 			}
@@ -51,8 +56,8 @@ func TestObjectsOfReleases(t *testing.T) {
 	}
 }
 
-// storedRecords returns the records in a copy of a release's state.db, by UID.
-func storedRecords(t *testing.T, name string) map[string]model.Endpoint {
+// storedRecords returns the records in one bucket of a copy of a release's state.db, by UID.
+func storedRecords(t *testing.T, name, bucket string) map[string]model.Endpoint {
 	t.Helper()
 	content, err := fs.ReadFile(testdata.Releases, name)
 	must(t, err)
@@ -62,7 +67,7 @@ func storedRecords(t *testing.T, name string) map[string]model.Endpoint {
 	db, _, err := state.Open(file, log)
 	must(t, err)
 	defer func() { must(t, db.Close()) }()
-	backend, err := embedded.Open(embedded.Options{DB: db, TrustDomain: "aether.internal", Log: log})
+	backend, err := embedded.Open(embedded.Options{DB: db, Bucket: bucket, TrustDomain: "aether.internal", Log: log})
 	must(t, err)
 	defer func() { must(t, backend.Close()) }()
 	records := map[string]model.Endpoint{}

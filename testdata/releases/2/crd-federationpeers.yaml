@@ -1,0 +1,354 @@
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  annotations:
+    controller-gen.kubebuilder.io/version: v0.23.0
+  name: federationpeers.federation.aether.io
+spec:
+  group: federation.aether.io
+  names:
+    categories:
+    - portolan
+    kind: FederationPeer
+    listKind: FederationPeerList
+    plural: federationpeers
+    singular: federationpeer
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .spec.trustDomain
+      name: Trust domain
+      type: string
+    - jsonPath: .status.conditions[?(@.type=='Accepted')].status
+      name: Accepted
+      type: string
+    - jsonPath: .status.session
+      name: Session
+      type: string
+    - jsonPath: .status.offered
+      name: Offered
+      type: integer
+    - jsonPath: .status.imported
+      name: Imported
+      type: integer
+    - jsonPath: .status.refused
+      name: Refused
+      type: integer
+    - jsonPath: .status.lastContact
+      name: Last contact
+      priority: 1
+      type: date
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    name: v1alpha1
+    schema:
+      openAPIV3Schema:
+        description: |-
+          FederationPeer is another mesh with which this one federates. Its name is this mesh's own name
+          for it.
+        properties:
+          apiVersion:
+            description: |-
+              APIVersion defines the versioned schema of this representation of an object.
+              Servers should convert recognized schemas to the latest internal value, and
+              may reject unrecognized values.
+              More info: https://git.k8s.io/community/contributors/devel/sig-architecture/api-conventions.md#resources
+            type: string
+          kind:
+            description: |-
+              Kind is a string value representing the REST resource this object represents.
+              Servers may infer this from the endpoint the client submits requests to.
+              Cannot be updated.
+              In CamelCase.
+              More info: https://git.k8s.io/community/contributors/devel/sig-architecture/api-conventions.md#types-kinds
+            type: string
+          metadata:
+            type: object
+          spec:
+            description: What is exported to the peer, and what it may bring.
+            properties:
+              addresses:
+                description: |-
+                  Addresses are where the peer's ingress may be: prefixes, IP addresses and host names. Without
+                  any, nothing is imported.
+                items:
+                  description: Text is an address, a domain or a prefix.
+                  maxLength: 259
+                  minLength: 1
+                  type: string
+                maxItems: 256
+                type: array
+                x-kubernetes-list-type: atomic
+              callers:
+                description: 'Callers are from where the peer calls exports without
+                  TLS: prefixes and IP addresses.'
+                items:
+                  description: Text is an address, a domain or a prefix.
+                  maxLength: 259
+                  minLength: 1
+                  type: string
+                maxItems: 256
+                type: array
+                x-kubernetes-list-type: atomic
+              cleartext:
+                description: Cleartext allows connections without TLS to services
+                  that ask for it.
+                type: boolean
+              domains:
+                description: Domains are those of the names that the peer may bring.
+                  The default is its trust domain.
+                items:
+                  description: Text is an address, a domain or a prefix.
+                  maxLength: 259
+                  minLength: 1
+                  type: string
+                maxItems: 64
+                type: array
+                x-kubernetes-list-type: atomic
+              exportNamespaces:
+                description: |-
+                  ExportNamespaces are those whose pods may export their service to the peer, by the annotation
+                  endpoint.aether.io/export-to; "*" is all of them.
+                items:
+                  description: NamespaceName is a namespace, or "*" for all.
+                  maxLength: 63
+                  pattern: ^(\*|[a-z0-9]([-a-z0-9]*[a-z0-9])?)$
+                  type: string
+                maxItems: 1024
+                type: array
+                x-kubernetes-list-type: set
+              exports:
+                description: Exports are the services of this mesh that the peer may
+                  call.
+                items:
+                  description: Export is a service that a peer may call.
+                  properties:
+                    cleartext:
+                      description: Cleartext lets the peer call the service without
+                        TLS, from callers, and not with TLS.
+                      type: boolean
+                    cleartextPort:
+                      description: CleartextPort is the port of the ingress that leads
+                        to the only one in ports if that is tcp.
+                      format: int32
+                      maximum: 65535
+                      minimum: 1
+                      type: integer
+                    ingress:
+                      description: Ingress are those addresses of the mesh that lead
+                        to the service; all if there are none here.
+                      items:
+                        description: Text is an address, a domain or a prefix.
+                        maxLength: 259
+                        minLength: 1
+                        type: string
+                      maxItems: 64
+                      type: array
+                      x-kubernetes-list-type: atomic
+                    ports:
+                      description: Ports are all of the service if there are none
+                        here.
+                      items:
+                        description: PortNumber is a port.
+                        format: int32
+                        maximum: 65535
+                        minimum: 1
+                        type: integer
+                      maxItems: 64
+                      type: array
+                      x-kubernetes-list-type: set
+                    service:
+                      description: Service is service.namespace.
+                      maxLength: 127
+                      pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?\.[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                      type: string
+                  required:
+                  - service
+                  type: object
+                  x-kubernetes-validations:
+                  - message: 'cleartextPort needs cleartext: true and exactly one
+                      port in ports'
+                    rule: '!has(self.cleartextPort) || has(self.cleartext) && self.cleartext
+                      && has(self.ports) && self.ports.size() == 1'
+                maxItems: 4096
+                type: array
+                x-kubernetes-list-type: atomic
+              roots:
+                description: |-
+                  Roots are the certificates that sign the peer's identities, as PEM: what `registrar federation
+                  roots` prints there. Or they are the key that has them in the ConfigMap or the Secret
+                  portolan-peer-roots of this namespace.
+                maxLength: 131072
+                type: string
+                x-kubernetes-validations:
+                - message: must be certificates as PEM, or a key of the ConfigMap
+                    or Secret portolan-peer-roots
+                  rule: self.contains('-----BEGIN CERTIFICATE-----') || self.matches('^[-._a-zA-Z0-9]{1,253}$')
+              services:
+                description: 'Services are those of a peer without a session: what
+                  `registrar federation offer` prints there.'
+                maxLength: 1048576
+                type: string
+              session:
+                description: Session exchanges services with the peer. Without one,
+                  services are all that is imported.
+                properties:
+                  address:
+                    description: Address is the peer's, host:port. Without one the
+                      peer connects.
+                    maxLength: 259
+                    minLength: 1
+                    type: string
+                  context:
+                    description: |-
+                      Context is the token of a peer of another product that wants one. Everybody who can read this
+                      object can read it.
+                    maxLength: 4096
+                    type: string
+                  identity:
+                    description: |-
+                      Identity that the peer proves: a SPIFFE ID of its trust domain, or a DNS name. The default is
+                      that of a Portolan mesh.
+                    maxLength: 2048
+                    type: string
+                type: object
+              trustDomain:
+                description: TrustDomain of the peer's identities.
+                maxLength: 255
+                minLength: 1
+                pattern: ^[-a-z0-9._]+$
+                type: string
+            required:
+            - roots
+            - trustDomain
+            type: object
+            x-kubernetes-validations:
+            - message: a session brings the peer's services; remove services or session
+              rule: '!has(self.session) || !has(self.services)'
+          status:
+            description: The state of the federation with the peer.
+            properties:
+              conditions:
+                description: Conditions are Accepted, Connected and Synced.
+                items:
+                  description: Condition contains details for one aspect of the current
+                    state of this API Resource.
+                  properties:
+                    lastTransitionTime:
+                      description: |-
+                        lastTransitionTime is the last time the condition transitioned from one status to another.
+                        This should be when the underlying condition changed.  If that is not known, then using the time when the API field changed is acceptable.
+                      format: date-time
+                      type: string
+                    message:
+                      description: |-
+                        message is a human readable message indicating details about the transition.
+                        This may be an empty string.
+                      maxLength: 32768
+                      type: string
+                    observedGeneration:
+                      description: |-
+                        observedGeneration represents the .metadata.generation that the condition was set based upon.
+                        For instance, if .metadata.generation is currently 12, but the .status.conditions[x].observedGeneration is 9, the condition is out of date
+                        with respect to the current state of the instance.
+                      format: int64
+                      minimum: 0
+                      type: integer
+                    reason:
+                      description: |-
+                        reason contains a programmatic identifier indicating the reason for the condition's last transition.
+                        Producers of specific condition types may define expected values and meanings for this field,
+                        and whether the values are considered a guaranteed API.
+                        The value should be a CamelCase string.
+                        This field may not be empty.
+                      maxLength: 1024
+                      minLength: 1
+                      pattern: ^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$
+                      type: string
+                    status:
+                      description: status of the condition, one of True, False, Unknown.
+                      enum:
+                      - "True"
+                      - "False"
+                      - Unknown
+                      type: string
+                    type:
+                      description: type of condition in CamelCase or in foo.example.com/CamelCase.
+                      maxLength: 316
+                      pattern: ^([a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*/)?(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])$
+                      type: string
+                  required:
+                  - lastTransitionTime
+                  - message
+                  - reason
+                  - status
+                  - type
+                  type: object
+                type: array
+                x-kubernetes-list-map-keys:
+                - type
+                x-kubernetes-list-type: map
+              imported:
+                format: int32
+                type: integer
+              inForce:
+                description: |-
+                  InForce is the last good version, as JSON, while the newest one is refused and the peer has a
+                  session. The process with the sessions reads it when it starts.
+                type: string
+              lastContact:
+                description: LastContact is when the peer sent something last.
+                format: date-time
+                type: string
+              offered:
+                description: Offered and Imported count services, Refused those of
+                  them that either side refuses.
+                format: int32
+                type: integer
+              refused:
+                format: int32
+                type: integer
+              services:
+                description: Services are the exported and the imported ones, those
+                  with problems first, and at most 256.
+                items:
+                  description: ServiceState is what became of a service that this
+                    mesh exports or imports.
+                  properties:
+                    problems:
+                      description: Problems are why a side refused it, and what works
+                        otherwise than the owner may expect.
+                      items:
+                        type: string
+                      type: array
+                      x-kubernetes-list-type: atomic
+                    service:
+                      description: Service is the owner's name for it.
+                      type: string
+                    state:
+                      description: State begins with "exported" or "imported".
+                      type: string
+                  required:
+                  - service
+                  - state
+                  type: object
+                type: array
+                x-kubernetes-list-type: atomic
+              session:
+                description: Session is connecting, syncing, synced, stale or denied;
+                  none without a session.
+                type: string
+            type: object
+        required:
+        - spec
+        type: object
+        x-kubernetes-validations:
+        - message: 'metadata.name must be a DNS label: a-z, 0-9 and - inside, at most
+            63 bytes'
+          rule: self.metadata.name.matches('^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$')
+    served: true
+    storage: true
+    subresources:
+      status: {}
