@@ -19,6 +19,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/xds/xdstest"
+	"github.com/portolan-mesh/portolan/scripts/programtest"
 )
 
 // federated is the registrar of a mesh, and what its peers have to know of it.
@@ -44,15 +45,11 @@ func newFederated(t *testing.T, domain string) *federated {
 	return m
 }
 
-// freeAddress returns a loopback address at which nothing listens.
+// freeAddress returns a loopback address at which nothing listens. Its IP address is random
+// and its port is not ephemeral, so no other socket takes it while it is closed.
 func freeAddress(t *testing.T) string {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
+	return programtest.FreeAddress(t, 8080).String() + ":8080"
 }
 
 // make makes the registrar with a configuration of its federation, in JSON.

@@ -13,7 +13,7 @@ import (
 
 // The node's metrics are served as soon as their address is free, and until the registrar ends.
 func TestServeNodeMetrics(t *testing.T) {
-	taken, err := net.Listen("tcp", "127.0.0.1:0")
+	taken, err := net.Listen("tcp", freeAddress(t))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -16,6 +16,7 @@ import (
 // The address of a removed service is reused as soon as the pods that may have resolved it
 // are gone, and not only after the next start.
 func TestAddressesAreReused(t *testing.T) {
+	t.Parallel()
 	start := time.Date(2026, time.March, 1, 12, 0, 0, 0, time.UTC)
 	now := start
 	// The range has two addresses, both of removed services.

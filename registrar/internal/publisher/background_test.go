@@ -33,6 +33,7 @@ func simulated(t *testing.T) *fixture {
 // While the disk hangs, no change waits for it longer than saveTimeout: neither one that comes soon
 // after the save began, nor a later one.
 func TestHangingDisk(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := simulated(t)
 		waiting := func(when string, want int) {
@@ -64,6 +65,7 @@ func TestHangingDisk(t *testing.T) {
 
 // A pod that was programmed while a port was open for a moment does not keep it open.
 func TestPortOpensForAMoment(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := simulated(t)
 		f.upsert("a", "10.1.0.2", 5432, "5432=tcp")

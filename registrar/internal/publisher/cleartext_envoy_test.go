@@ -57,6 +57,7 @@ func (a *cleartextMesh) export() { a.SetExports(owner.Exports(owner.Mesh{HTTPPor
 // its own. The application sees the ingress's identity, whatever the client claims. Nobody else can
 // connect, and a port that is withdrawn is refused on open connections too.
 func TestCleartextClient(t *testing.T) {
+	t.Parallel()
 	lab := wiretest.NewLab(t)
 	foreign, stranger := lab.AddPod(), lab.AddPod()
 	a := newCleartextMesh(t, lab, foreign.Addr)
@@ -112,6 +113,7 @@ func TestCleartextClient(t *testing.T) {
 
 // A pod of another Portolan mesh that allows cleartext calls the ports by the same names as with TLS.
 func TestCleartextBetweenMeshes(t *testing.T) {
+	t.Parallel()
 	lab := wiretest.NewLab(t)
 	a := newCleartextMesh(t, lab, netip.MustParseAddr("10.77.0.1")) // where mesh-b's Envoy runs
 	b := newWireMesh(t, lab, "mesh-b.example")

@@ -62,6 +62,7 @@ func callers(t *testing.T, st *xdstest.State, name string) string {
 // name, and a tcp port at a port of the ingress. Pods get no filter chain for that. A port whose
 // protocol does not fit is not served, and what is withdrawn goes from the routes at once.
 func TestCleartextFollowsExports(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	ads, odcds := f.envoy(t, nil)
 	must(t, ads.Subscribe(resourcev3.RouteType, resource.CleartextRoutesName("mesh-b"), resource.CleartextRoutesName("mesh-c")))

@@ -75,6 +75,7 @@ func (n *exportingNode) dial(t *testing.T, number string) *tls.Conn {
 // With a real Envoy: a peer that was told of a port reaches it at once, and its open
 // connections survive that the registrar restarts.
 func TestEnvoyExports(t *testing.T) {
+	t.Parallel()
 	n := &exportingNode{lab: wiretest.NewLab(t), ca: wiretest.NewCA(t), peer: wiretest.NewCA(t)}
 	server := n.lab.AddPod()
 	n.caller = n.lab.AddPod()

@@ -109,6 +109,7 @@ func refused(t *testing.T, name string) func(*xdstest.State) bool {
 // reconnects. Envoy gets a port's cluster when it requests it, and again after the port was
 // withdrawn and exported again. Without exports there is no ingress.
 func TestIngressFollowsExports(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	ads, odcds := f.envoy(t, nil)
 	f.SetPeers([]model.Peer{meshB})
@@ -170,6 +171,7 @@ func TestIngressFollowsExports(t *testing.T) {
 // If another mesh gets a peer's name, the former one does not get the exports that are meant for it: they
 // wait for its roots.
 func TestExportToAnotherMeshOfTheName(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	f.SetPeers([]model.Peer{meshB})
 	f.upsert("a", "10.1.0.2", 8080, "8080")
@@ -188,6 +190,7 @@ func TestExportToAnotherMeshOfTheName(t *testing.T) {
 // A local pod has the chains of its exported tcp ports as long as it lists them, and those of
 // HTTP ports while they are healthy. Nothing else of the pod changes.
 func TestExportChains(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	ads, _ := f.envoy(t, nil)
 	must(t, f.AwaitReady(t.Context()))
@@ -235,6 +238,7 @@ func TestExportChains(t *testing.T) {
 // The proof of a pod's listeners includes the roots of the peers that may call it: without
 // them Envoy would not listen.
 func TestAwaitSecretsOfPeers(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	ads, _ := f.envoy(t, nil)
 	f.SetPeers([]model.Peer{meshB, {Name: "mesh-c", TrustDomain: "mesh-c.example", Roots: []byte("c")}})
@@ -260,6 +264,7 @@ func TestAwaitSecretsOfPeers(t *testing.T) {
 // known, after Envoy has the ingress, and again with each change that concerns them, but not
 // with those of endpoints.
 func TestExportsChanged(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	f.envoy(t, nil)
 	f.upsert("a", "10.1.0.2", 8080, "8080 5432=tcp")
@@ -322,6 +327,7 @@ func (f *fixture) toldAfter(t *testing.T, ads *xdstest.Client) {
 
 // A peer is told of an export only after Envoy has acknowledged the ingress.
 func TestExportsComeAfterTheIngress(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	ads := f.withholding(t)
 	must(t, f.AwaitReady(t.Context()))
@@ -334,6 +340,7 @@ func TestExportsComeAfterTheIngress(t *testing.T) {
 
 // The same holds at the start, however long it takes, and if Envoy connects after it.
 func TestExportsComeAfterTheStart(t *testing.T) {
+	t.Parallel()
 	path := t.TempDir() + "/xds.sock"
 	f, _ := open(t, path)
 	f.dial(t, path)

@@ -22,6 +22,7 @@ import (
 // An Envoy that replaces another one gets the clusters of services that this one has asked for, and
 // keeps them when it has ended. Names that applications have invented end with the older Envoy.
 func TestClustersInUseAreHandedOver(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	f.upsert("a", "10.1.0.2", 8080, "8080 9090=h2")
 	const bare, port9090 = "payments.aether.internal", "payments.aether.internal:9090"
@@ -59,6 +60,7 @@ func TestClustersInUseAreHandedOver(t *testing.T) {
 // Of the subsets that an Envoy has asked for, the next one gets those that have a pod by then. The others
 // end with the older Envoy, or callers that select pods by name would reach the limit for good.
 func TestSubsetsInUseAreHandedOver(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	f.upsert("first", "10.1.0.2", 8080, "8080")
 	const former, present = "payments.aether.internal?pod=first", "payments.aether.internal?pod=second"
@@ -79,6 +81,7 @@ func TestSubsetsInUseAreHandedOver(t *testing.T) {
 // The ports that were called through the other one answer nevertheless, and the next registrar removes
 // none of them.
 func TestEnvoyAndRegistrarAreReplacedTogether(t *testing.T) {
+	t.Parallel()
 	lab, ca := wiretest.NewLab(t), wiretest.NewCA(t)
 	server, caller := lab.AddPod(), lab.AddPod()
 	server.ServeHTTP(t, "0.0.0.0:8080", wiretest.Echo("8080"))

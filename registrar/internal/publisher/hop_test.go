@@ -12,6 +12,7 @@ import (
 // If Envoy has to dial a port at another address, it gets one changed cluster: no listener
 // of the pod, and nothing of its other ports or of other pods.
 func TestHopChangesOneCluster(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	ads, _ := f.envoy(t, nil)
 	pod := clientPod("c1")

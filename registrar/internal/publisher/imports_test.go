@@ -73,6 +73,7 @@ func (n *recordedNames) resolve(t *testing.T, name string) (string, responder.Ou
 // pods send raw TCP to Envoy. When it is withdrawn, calls fail at once, and the names go after
 // the retention.
 func TestImports(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	ads, odcds := f.envoy(t, nil)
 	f.SetPeers([]model.Peer{meshA})
@@ -154,6 +155,7 @@ func clusterOf(t *testing.T, st *xdstest.State, name string) (*clusterv3.Cluster
 // The names of one object come and go together, in the route table and in mesh DNS, and an
 // equal object causes no write and nothing for Envoy.
 func TestImportsAreOneChange(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	f.SetPeers([]model.Peer{meshA})
 	ads, _ := f.envoy(t, nil)
@@ -183,6 +185,7 @@ func TestImportsAreOneChange(t *testing.T) {
 
 // An import that could be verified by nobody's roots, or by this mesh's, is left out and logged.
 func TestImportOfUnknownPeer(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	f.SetPeers([]model.Peer{meshA})
 	web := port.Port{Number: 8080, Protocol: port.HTTP}
@@ -201,6 +204,7 @@ func TestImportOfUnknownPeer(t *testing.T) {
 // A service that is withdrawn while its default port changes is forgotten all the same: its
 // steps do not wait for load assignments that tombstones do not have.
 func TestImportWithdrawnDuringStep(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	f.SetPeers([]model.Peer{meshA})
 	ads, odcds := f.envoy(t, nil)

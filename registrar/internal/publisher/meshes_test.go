@@ -145,6 +145,7 @@ func (m *wireMesh) take(from *wireMesh, ingress netip.AddrPort, peer federationv
 // of it. Each port is reached exactly, the server sees the caller's identity in the other mesh,
 // and what is not offered, or withdrawn, fails at once.
 func TestTwoMeshes(t *testing.T) {
+	t.Parallel()
 	lab := wiretest.NewLab(t)
 	ingress := netip.MustParseAddrPort("10.77.0.1:15443")
 	a, b := newWireMesh(t, lab, "mesh-a.example", ingress), newWireMesh(t, lab, "mesh-b.example")

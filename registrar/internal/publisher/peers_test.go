@@ -27,6 +27,7 @@ func roots(st *xdstest.State, trustDomain string) string {
 // Each peer's roots are a secret of their own, which changes and goes with the peer. A peer
 // can never replace the roots of this mesh.
 func TestPeerRoots(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	f.SetBundle(domain, []byte("ours"))
 	a := model.Peer{Name: "mesh-a", TrustDomain: "mesh-a.example", Roots: []byte("a")}

@@ -16,6 +16,7 @@ import (
 // With a real Envoy: the name of one pod of a StatefulSet leads to this pod alone, by HTTP and
 // raw TCP, at an address of its own. It fails while the pod is gone, and leads to its successor.
 func TestPodNames(t *testing.T) {
+	t.Parallel()
 	lab := wiretest.NewLab(t)
 	m := newWireMesh(t, lab, "mesh-a.example")
 	add := func(uid, hostname string) model.Endpoint {

@@ -14,6 +14,7 @@ import (
 // However many tcp ports the mesh has, a pod gets no more than the plugin accepts, or it could not
 // start. The services keep theirs, and the names of single pods lose them.
 func TestTCPPortsFitIntoCapture(t *testing.T) {
+	t.Parallel()
 	const count = 300
 	table := newNameTable()
 	var ports []uint16

@@ -376,6 +376,7 @@ func has(name string) func(*xdstest.State) bool {
 // A cold request: the route table names the cluster, Envoy requests it and gets
 // it, and its load assignment has exactly the pods that serve the port.
 func TestColdRequest(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	ads, odcds := f.envoy(t, nil)
 	f.upsert("a", "10.1.0.2", 8080, "8080 9090=h2")
@@ -420,6 +421,7 @@ func TestColdRequest(t *testing.T) {
 // A load assignment that is requested before its service exists, and without its
 // cluster, is answered empty at once, and then has the service's pods.
 func TestEndpointsAlone(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	ads, _ := f.envoy(t, nil)
 	name := "payments.aether.internal:9090"
@@ -451,6 +453,7 @@ func priorities(st *xdstest.State, name string) []string {
 // prefers near endpoints from then on: that of a cluster, one without a cluster, and that
 // of a service whose change still waits for the disk. Nothing else changes.
 func TestSelfIsLearnedLate(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	ads, odcds := f.envoy(t, nil)
 	zone := func(service, uid, ip, zone string) {
@@ -506,6 +509,7 @@ func TestSelfIsLearnedLate(t *testing.T) {
 // their records change. When the claim has ended and another begins, it is logged again.
 // The number of such addresses is always available.
 func TestContestIsLoggedOnce(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	claim := func(uid, node, ip string) {
 		f.nextGen++
@@ -545,6 +549,7 @@ func TestContestIsLoggedOnce(t *testing.T) {
 // When the last endpoint is removed, the load assignment becomes empty, and the
 // service keeps its routes until it expires.
 func TestLastEndpointGoes(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	ads, odcds := f.envoy(t, nil)
 	f.upsert("a", "10.1.0.2", 8080, "8080")
@@ -570,6 +575,7 @@ func TestLastEndpointGoes(t *testing.T) {
 // removal; then the route table itself refuses further names. A tombstone
 // becomes the service's cluster when the service appears.
 func TestUnknownNames(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	ads, odcds := f.envoy(t, nil)
 	must(t, odcds.Subscribe(resourcev3.ClusterType, "payments.aether.internal:9090"))
@@ -614,6 +620,7 @@ func TestUnknownNames(t *testing.T) {
 // acknowledged, and at the end no cluster remains whose name contains the default
 // port. Each step is saved before Envoy gets it.
 func TestDefaultPortChange(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	ads, odcds := f.envoy(t, nil)
 	const bare = "payments.aether.internal"
@@ -671,6 +678,7 @@ func TestDefaultPortChange(t *testing.T) {
 // cache has no cluster of those names, or only endpoints: until then Envoy has clusters
 // with the former ports.
 func TestStepAwaitsRemoval(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	name := "payments.aether.internal"
 	ads, odcds := f.envoy(t, nil)
@@ -732,6 +740,7 @@ func (f *fixture) awaitsRemoval(t *testing.T, a projection.Await, cluster string
 // appears again with that port as its default port, the cluster is removed: no client has
 // requested that spelling.
 func TestExpiredUpstreamCluster(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	const spelling = "payments.aether.internal:8080"
 	ads, _ := f.envoy(t, nil)
@@ -763,6 +772,7 @@ func TestExpiredUpstreamCluster(t *testing.T) {
 // client that subscribes to the load assignment then does not get the endpoints of the
 // cluster's next port, but gets them together with the changed cluster.
 func TestEndpointsComeWithTheirCluster(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	const name = "payments.aether.internal"
 	payments := model.ServiceKey{Namespace: "default", Name: "payments"}
@@ -804,6 +814,7 @@ func TestEndpointsComeWithTheirCluster(t *testing.T) {
 
 // Every Envoy gets the clusters of declared upstreams before the first request.
 func TestUpstreamsBeforeFirstRequest(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	ads, _ := f.envoy(t, nil)
 	f.AddPod(clientPod("c1", "payments"))
@@ -830,6 +841,7 @@ func clientPod(id string, upstreams ...string) model.Pod {
 
 // A pod's listeners are sent after its app clusters, and removed before them.
 func TestPodOrder(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	ads, _ := f.envoy(t, nil)
 	pod := clientPod("c1")
@@ -857,6 +869,7 @@ func TestPodOrder(t *testing.T) {
 // AwaitSecrets waits for every secret that the pod's connections need, also for the
 // certificate of a pod that only calls others.
 func TestAwaitSecrets(t *testing.T) {
+	t.Parallel()
 	serving := clientPod("c1")
 	serving.Ports, serving.Default = []port.Port{{Number: 8080, Protocol: port.HTTP}}, 8080
 	for _, pod := range []model.Pod{clientPod("c2"), serving} {
@@ -885,6 +898,7 @@ func TestAwaitSecrets(t *testing.T) {
 // A certificate that was set after the publisher had read the request for it is
 // not reported as missing.
 func TestDemandIsAnsweredLate(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	ads, _ := f.envoy(t, nil)
 	pod := clientPod("c1")
@@ -908,6 +922,7 @@ func TestDemandIsAnsweredLate(t *testing.T) {
 
 // If Envoy rejects a listener, the error contains Envoy's reason.
 func TestRejectedListener(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	f.envoy(t, func(resp *discoveryv3.DeltaDiscoveryResponse) xdstest.Reply {
 		if resp.GetTypeUrl() == resourcev3.ListenerType && len(resp.GetResources()) > 0 {
@@ -926,6 +941,7 @@ func TestRejectedListener(t *testing.T) {
 // The mesh DNS gets a name after the pods' TCP port sets were programmed, and
 // both wait until the catalogue is saved.
 func TestNamesComeLast(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	disk := make(chan struct{})
 	f.saved.hang(disk)
@@ -956,6 +972,7 @@ func TestNamesComeLast(t *testing.T) {
 // change of the catalogue. Until the publisher has all services, the pods keep the ports
 // that they have.
 func TestClosedTCPPorts(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	synced := make(chan []model.TCPPort, 100)
 	f.SyncPods(func() { synced <- f.TCPPorts() })
@@ -998,6 +1015,7 @@ func TestClosedTCPPorts(t *testing.T) {
 
 // Many changes during a round over the pods lead to one more round.
 func TestPodPortsAreBatched(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	f.upsert("a", "10.1.0.2", 5432, "5432=tcp")
 	f.names.waitFor(t, "payments.aether.internal")
@@ -1027,6 +1045,7 @@ func TestPodPortsAreBatched(t *testing.T) {
 
 // A full disk does not stop routing: the change reaches Envoy all the same.
 func TestUnsavedCatalogue(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	f.saved.fail = errors.New("no space left on device")
 	ads, _ := f.envoy(t, nil)
@@ -1039,6 +1058,7 @@ func TestUnsavedCatalogue(t *testing.T) {
 // AwaitWithdrawn returns when Envoy has acknowledged the load assignments
 // without the endpoint, and not before.
 func TestAwaitWithdrawn(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	withhold := make(chan struct{})
 	ads, odcds := f.envoy(t, nil)
@@ -1076,6 +1096,7 @@ func TestAwaitWithdrawn(t *testing.T) {
 
 // The same input in any order gives the same bytes.
 func TestAnyOrderSameBytes(t *testing.T) {
+	t.Parallel()
 	table := func(order []int) []byte {
 		f := start(t)
 		ads, _ := f.envoy(t, nil)
@@ -1110,6 +1131,7 @@ func TestAnyOrderSameBytes(t *testing.T) {
 // A name is published to the mesh DNS after Envoy has its routes, so that they
 // exist for the first request.
 func TestNamesComeAfterRoutes(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	ads, _ := f.envoy(t, nil)
 	waitFor(t, ads, resourcev3.RouteType, "the first table", has(resource.RoutesName))

@@ -21,6 +21,7 @@ import (
 
 // An Envoy that restarts gets all resources when it reconnects.
 func TestFreshEnvoy(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	ads, odcds := f.envoy(t, nil)
 	f.upsert("a", "10.1.0.2", 8080, "8080")
@@ -41,6 +42,7 @@ func TestFreshEnvoy(t *testing.T) {
 
 // If an acknowledgement does not arrive in time, the error names the resource.
 func TestMissingAcknowledgementIsNamed(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	f.envoy(t, func(resp *discoveryv3.DeltaDiscoveryResponse) xdstest.Reply {
 		if resp.GetTypeUrl() == resourcev3.ListenerType && len(resp.GetResources()) > 0 {
@@ -50,16 +52,23 @@ func TestMissingAcknowledgementIsNamed(t *testing.T) {
 	})
 	must(t, f.AwaitReady(t.Context()))
 	f.AddPod(clientPod("c1"))
-	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
-	defer cancel()
-	err := f.AwaitListeners(ctx, model.AttachmentKey{ContainerID: "c1", IfName: "eth0"})
-	if err == nil || !strings.Contains(err.Error(), "listener/out-http|c1-eth0") {
-		t.Errorf("error %v, want one that names the listener", err)
+	// On a slow machine the first wait can expire before the listener is published.
+	for deadline := time.Now().Add(patience); ; {
+		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+		err := f.AwaitListeners(ctx, model.AttachmentKey{ContainerID: "c1", IfName: "eth0"})
+		cancel()
+		if err != nil && strings.Contains(err.Error(), "listener/out-http|c1-eth0") {
+			return
+		}
+		if err == nil || time.Now().After(deadline) {
+			t.Fatalf("error %v, want one that names the listener", err)
+		}
 	}
 }
 
 // The removal of an endpoint waits for nothing, not even for a disk that hangs.
 func TestRemovalWaitsForNoDisk(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	ads, odcds := f.envoy(t, nil)
 	name := "payments.aether.internal"
@@ -78,6 +87,7 @@ func TestRemovalWaitsForNoDisk(t *testing.T) {
 
 // A record with a higher generation and the same content changes nothing in Envoy.
 func TestSameContentIsNoChange(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	ads, odcds := f.envoy(t, nil)
 	name := "payments.aether.internal"
@@ -103,6 +113,7 @@ func TestSameContentIsNoChange(t *testing.T) {
 // Unknown names that one Envoy requested no longer count when it disconnects, even if
 // another Envoy stays.
 func TestUnknownNamesGoWithTheirEnvoy(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	f.envoy(t, nil)
 	_, going := f.envoy(t, nil)
@@ -124,6 +135,7 @@ func TestUnknownNamesGoWithTheirEnvoy(t *testing.T) {
 // An Envoy whose on-demand stream ends before the other one keeps the endpoints of all its clusters, also of
 // other spellings. It calls through them until it has connected again.
 func TestEndpointsOutliveOnDemandStream(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	ads, odcds := f.envoy(t, nil)
 	f.upsert("a", "10.1.0.2", 8080, "8080 9090")
@@ -148,6 +160,7 @@ func TestEndpointsOutliveOnDemandStream(t *testing.T) {
 
 // A client that receives everything and acknowledges nothing does not delay pods.
 func TestUnresponsiveClientDelaysNoPod(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	f.envoy(t, nil)
 	unresponsive, err := f.conn.ADS(t.Context(), xdstest.Options{Node: &corev3.Node{Id: "unresponsive", UserAgentName: "envoy"}, Responder: func(*discoveryv3.DeltaDiscoveryResponse) xdstest.Reply { return xdstest.Withhold() }})
@@ -166,6 +179,7 @@ func TestUnresponsiveClientDelaysNoPod(t *testing.T) {
 // A client that is no Envoy gets resources, but does not make the node ready,
 // and its acknowledgements do not count for a pod's listeners.
 func TestToolIsNoEnvoy(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	tool, err := f.conn.ADS(t.Context(), xdstest.Options{Node: &corev3.Node{Id: "node1", UserAgentName: "tool"}})
 	must(t, err)
@@ -190,6 +204,7 @@ func TestToolIsNoEnvoy(t *testing.T) {
 // Envoy loses the clusters of addresses that a reverse proxy dialled if their service is gone and there are
 // too many of them. It does not ask again for a removed cluster, and gets them when the service comes back.
 func TestProxiedServiceComesBack(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	_, odcds := f.envoy(t, nil)
 	const name, ports = "payments.aether.internal", "8080 8081 8082 8083 8084 8085" // one more than the cap

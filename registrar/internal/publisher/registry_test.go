@@ -19,6 +19,7 @@ import (
 // A late update of a deleted pod does not bring it back into Envoy's load assignment,
 // whether the deletion came after the pod's record or before it. A newer one does.
 func TestDeletedStaysDeleted(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	ads, _ := f.envoy(t, nil)
 	table := registry.NewTable()

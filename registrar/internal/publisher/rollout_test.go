@@ -67,6 +67,7 @@ func (m *wireMesh) removeReplica(r *replica, calls *atomic.Int64) {
 // service are replaced, one after the other: no request fails or reaches the other port. Two
 // pods both get a share of the requests, although the ingress passes connections.
 func TestReplacedPodsOfAnotherMesh(t *testing.T) {
+	t.Parallel()
 	lab := wiretest.NewLab(t)
 	ingress := netip.MustParseAddrPort("10.77.0.1:15443")
 	a, b := newWireMesh(t, lab, "mesh-a.example", ingress), newWireMesh(t, lab, "mesh-b.example")

@@ -49,6 +49,7 @@ func TestStartWithManyUpstreams(t *testing.T) {
 // At the start the names do not wait for Envoy, which gets no answer before they are published. Pods can
 // start and end only after that.
 func TestStartWithEnvoy(t *testing.T) {
+	t.Parallel()
 	path := t.TempDir() + "/xds.sock"
 	f, _ := open(t, path)
 	f.dial(t, path)

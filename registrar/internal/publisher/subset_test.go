@@ -27,6 +27,7 @@ func (s selecting) RoundTrip(r *http.Request) (*http.Response, error) {
 // then only such pods, also while those are replaced, and 503 again after the last one. No
 // request fails meanwhile, and none reaches a pod of another version.
 func TestSubsetDuringRollout(t *testing.T) {
+	t.Parallel()
 	m := newWireMesh(t, wiretest.NewLab(t), "mesh-a.example")
 	old := m.addReplica("payments-old", map[string]string{"version": "v1"})
 	client := m.addPod("client", 0)
