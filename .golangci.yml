@@ -4,6 +4,7 @@ run:
   timeout: 20m # a cold build cache is filled first
   relative-path-mode: gomod
   allow-parallel-runners: true
+  build-tags: [simulate]
 
 linters:
   default: none

@@ -5,15 +5,20 @@ SHELL       := /bin/bash
 .DELETE_ON_ERROR:
 .DEFAULT_GOAL := help
 
+# Programs, tests and linters share one build variant. Only the race detector needs a second one.
+export GOFLAGS     := $(filter-out -trimpath,$(shell go env GOFLAGS)) -trimpath
+export CGO_ENABLED := 0
+
 BIN     := $(CURDIR)/bin
 # Set ENVOY to use another Envoy, 1.40 or later.
 override ENVOY := $(or $(ENVOY),$(BIN)/envoy)
+export ENVOY
 # If not empty, the demo runs until Ctrl-C.
 KEEP    ?=
 # The number of nodes of lab-up.
 NODES   ?= 2
 VERSION := $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
-STATIC  := CGO_ENABLED=0 go build -trimpath -ldflags '-s -w -X github.com/portolan-mesh/portolan/registrar/internal/app.Version=$(VERSION) -X main.release=$(VERSION)'
+STATIC  := go build -ldflags '-s -w -X github.com/portolan-mesh/portolan/registrar/internal/app.Version=$(VERSION) -X main.release=$(VERSION)'
 # The time for each fuzz target, and its number of workers (default: one for each processor).
 FUZZTIME    ?= 5s
 FUZZWORKERS ?=
@@ -21,10 +26,8 @@ FUZZWORKERS ?=
 controller-gen = $(BIN)/controller-gen paths=./api/$(1) object output:object:dir=$(2) crd output:crd:dir=$(3)
 # The CRDs of the federation.
 FEDERATION_CRD := registrar/deploy/components/federation/crd
-# Packages with tests are in one of three groups: those that need a whole node, cluster or browser, those
-# that start an API server or SPIRE (they import apiservertest or spiretest), and all others.
-whole      := /(scripts/(applications|clusters|e2e|kubetest|meshes|quickstart|upgrade)|console/browser)$$
-api-server := go list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' ./... | awk '/\/scripts\/(apiserver|spire)test[] ]/ { print $$1 }'
+# If not empty, the tests use their full counts and outages instead of -short.
+export LONG ?=
 # How long make soak begins new rounds.
 MINUTES ?= 4
 # The name of the image that make image builds.
@@ -34,9 +37,38 @@ IMAGE   ?= docker.io/portolan/registrar:latest
 ROWS    ?=
 README  ?=
 
+# The tiers of tests, by directory; docs/development.md describes them. A directory that is not listed
+# belongs to the first tier, make test.
+ENVOY_TESTS       := $(addprefix ./registrar/internal/,publisher xds/resource xds/server) ./scripts/node
+NODE_TESTS        := ./scripts/e2e
+APPLICATION_TESTS := ./scripts/applications ./registrar/internal/console/browser
+UPGRADE_TESTS     := ./scripts/upgrade
+FEDERATION_TESTS  := ./scripts/meshes
+KUBERNETES_TESTS  := ./registrar/deploy ./scripts/apiservertest \
+	$(addprefix ./registrar/internal/,birthtaint identity/kubernetes identity/spire installer/daemonset podsource registry/kubernetes)
+LAB_TESTS         := ./scripts/kubetest
+CLUSTER_TESTS     := ./scripts/clusters
+QUICKSTART_TESTS  := ./scripts/quickstart
+PACKAGE_TESTS      = $(filter-out $(ENVOY_TESTS) $(NODE_TESTS) $(APPLICATION_TESTS) $(UPGRADE_TESTS) $(FEDERATION_TESTS) \
+	$(KUBERNETES_TESTS) $(LAB_TESTS) $(CLUSTER_TESTS) $(QUICKSTART_TESTS), \
+	$(patsubst $(shell go list -m)/%,./%,$(shell go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./...)))
+# The node tests that also belong to the first tier: the path of a multi-port service from ADD to the response.
+SMOKE_TESTS := ^Test(Authorities|PodWithoutThePort|RawTCP|InboundSNI|Identity|DNS|PortIsAddedAndRemoved|CheckStatusGC)$$
+# Directories whose product code starts no goroutine and shares no state, so that the race detector has nothing to find.
+WITHOUT_RACE := ./api/% $(addprefix ./plugins/,connection internal/netns portolan/internal/netconf portolan/internal/pin) \
+	$(addprefix ./registrar/internal/,admission answers atomicfile catalogue cri dns/responder explain federation/consumer \
+		federation/owner installer/plugintest model projection xds/resource) \
+	$(addprefix ./scripts/,demo expect netnstest page)
+# The seeded runs of TestSimulation are too slow with the race detector. The other tests of its package use it.
+SIMULATION   := ./registrar/internal/simulation
+GOTEST       := scripts/tools/gotest.sh
+# In a recipe that continues after a failure: keeps the exit code if only one command fails, because 3 means void.
+keep-status  := status=$$((status ? 1 : $$?))
+RELEASES     := $(patsubst testdata/%/commit,$(BIN)/%,$(wildcard testdata/releases/*/commit))
+
 .PHONY: help
 help: ## list the targets
-	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1\t\2/p' $(MAKEFILE_LIST) | expand -t 18
+	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/\1\t\2/p' $(MAKEFILE_LIST) | expand -t 18
 
 .PHONY: build
 build: ## build the CNI plugin and the registrar into bin/
@@ -62,52 +94,70 @@ demo-federation: root build run-tools ## show two meshes on this machine that ca
 	@$(STATIC) -o $(BIN)/ ./scripts/podserver ./scripts/demo
 	@$(BIN)/demo -federation -bin $(BIN) -envoy $(ENVOY) $(if $(KEEP),-keep)
 
-.PHONY: test
-test: root build run-tools $(BIN)/promtool ## run the tests: unit, network namespaces, real Envoy, end to end on one node
+# What the tests on a node run, besides Envoy and the reference CNI plugins.
+.PHONY: test-programs
+test-programs: root build run-tools $(BIN)/gotestsum
 	@scripts/tools/packages.sh openssl nft gcc musl-gcc
 	$(STATIC) -o $(BIN)/ ./scripts/podserver
-	CGO_ENABLED=1 ENVOY=$(ENVOY) go test -race -p 2 -timeout 20m $$(go list ./... | grep -Ev '$(whole)' | grep -vxFf <($(api-server)))
-	CGO_ENABLED=1 ENVOY=$(ENVOY) go test -race -timeout 20m -count 1 ./scripts/e2e
+
+.PHONY: test
+test: test-programs ## run the first tier of tests: packages, network namespaces, and one node with a real Envoy
+	@status=0; \
+	$(GOTEST) packages $(filter $(WITHOUT_RACE) $(SIMULATION),$(PACKAGE_TESTS)) || $(keep-status); \
+	$(GOTEST) packages-race -race $(filter-out $(WITHOUT_RACE),$(PACKAGE_TESTS)) -skip '^TestSimulation$$' || $(keep-status); \
+	$(GOTEST) smoke $(NODE_TESTS) -run '$(SMOKE_TESTS)' || $(keep-status); \
+	exit $$status
+
+.PHONY: test-node
+test-node: test-programs test-variants $(BIN)/promtool ## run the tests of Envoy's configuration, and the other tests of one node
+	@status=0; \
+	$(GOTEST) envoy $(filter $(WITHOUT_RACE),$(ENVOY_TESTS)) || $(keep-status); \
+	$(GOTEST) envoy-race -race $(filter-out $(WITHOUT_RACE),$(ENVOY_TESTS)) || $(keep-status); \
+	$(GOTEST) node $(NODE_TESTS) -skip '$(SMOKE_TESTS)' || $(keep-status); \
+	exit $$status
+
+# The variants of the programs that single node tests run.
+.PHONY: test-variants
+test-variants: test-programs
+	CGO_ENABLED=1 $(STATIC) -race -o $(BIN)/race/ ./registrar
+	$(STATIC) -tags failpoints,grpcnotrace -o $(BIN)/failpoints/ ./plugins/portolan
 
 .PHONY: test-applications
-test-applications: root build run-tools $(BIN)/applications ## run the tests with programs of Debian: databases and proxies in the pods, the console in Chromium
-	@scripts/tools/packages.sh musl-gcc $(if $(CHROMIUM),,chromium)
-	$(STATIC) -o $(BIN)/ ./scripts/podserver
-	ENVOY=$(ENVOY) go test -p 1 -timeout 10m -count 1 ./scripts/applications ./registrar/internal/console/browser
+test-applications: test-programs $(BIN)/applications ## run the tests with programs of Debian: databases and proxies in the pods, the console in Chromium
+	@$(if $(CHROMIUM),,scripts/tools/packages.sh chromium)
+	$(GOTEST) applications $(APPLICATION_TESTS)
 
 .PHONY: test-federation
-test-federation: root build run-tools ## run the tests with two meshes (LONG=1 takes the full numbers of requests and seconds)
-	$(STATIC) -o $(BIN)/ ./scripts/podserver
-	ENVOY=$(ENVOY) go test -timeout 15m -count 1 $(if $(LONG),,-short) ./scripts/meshes
+test-federation: test-programs ## run the tests with two meshes
+	$(GOTEST) federation $(FEDERATION_TESTS)
 
 .PHONY: test-upgrade
-test-upgrade: root build run-tools $(BIN)/releases/1 ## replace the programs of each earlier release on a node with traffic, and go back
-	$(STATIC) -o $(BIN)/ ./scripts/podserver
-	ENVOY=$(ENVOY) go test -timeout 10m -count 1 ./scripts/upgrade
+test-upgrade: test-programs $(RELEASES) ## upgrade a node from each earlier release under traffic, and roll back
+	$(GOTEST) upgrade $(UPGRADE_TESTS)
 
 $(BIN)/releases/%: testdata/releases/%/commit scripts/tools/release.sh
 	@scripts/tools/release.sh $(<D) $@
 	@touch $@
 
 .PHONY: test-kubernetes
-test-kubernetes: ## run the tests that start an API server or SPIRE
+test-kubernetes: $(BIN)/gotestsum ## run the tests that start an API server or SPIRE
 	@scripts/tools/packages.sh openssl gcc
 	@scripts/lab/build.sh hyperkube spire
-	CGO_ENABLED=1 go test -race -p 2 -timeout 20m $$($(api-server))
+	$(GOTEST) kubernetes -race $(KUBERNETES_TESTS)
 
 .PHONY: e2e
-e2e: root lab-build $(BIN)/prometheus ## run the tests on a real Kubernetes of two nodes (KEEP=1 leaves it up)
-	go test -timeout 30m -count 1 -v ./scripts/kubetest
+e2e: root lab-build $(BIN)/gotestsum $(BIN)/prometheus ## run the tests on a real Kubernetes of two nodes (KEEP=1 leaves it up)
+	GOTESTSUM_FORMAT=testname $(GOTEST) e2e $(LAB_TESTS) $(if $(LONG),-kubetest.absence=1m)
 
 .PHONY: test-clusters
-test-clusters: root lab-build $(BIN)/applications $(BIN)/releases/1 ## run the tests of two real clusters that federate (LONG=1 takes longer outages)
-	go test -timeout 15m -count 1 -v $(if $(LONG),,-short) ./scripts/clusters
+test-clusters: root lab-build $(BIN)/gotestsum $(BIN)/applications $(RELEASES) ## run the tests of two real clusters that federate
+	GOTESTSUM_FORMAT=testname $(GOTEST) clusters $(CLUSTER_TESTS)
 
 .PHONY: rollout
-rollout: root lab-build ## change the ports of pods on a real Kubernetes while others call them, and check every answer (FULL=1, BREAK=fault)
-	@$(STATIC) -o $(BIN)/ ./scripts/rollout
+rollout: root lab-build $(BIN)/gotestsum ## run only the e2e test that changes ports under traffic, and print its table (FULL=1, BREAK=fault)
 	@$(if $(BREAK),$(STATIC) -tags failpoints -o $(BIN)/failpoints/ ./registrar)
-	@$(BIN)/rollout $(if $(FULL),-prestop '0 1 3' -rollouts 7) $(if $(BREAK),-break $(BREAK)) $(if $(KEEP),-keep)
+	GOTESTSUM_FORMAT=standard-verbose $(GOTEST) rollout $(LAB_TESTS) -run '^TestPortRollout$$' \
+		$(if $(FULL),-kubetest.prestop='0 1 3' -kubetest.rollouts=7) $(if $(BREAK),-kubetest.break=$(BREAK))
 
 .PHONY: soak
 soak: root build run-tools ## change a node at random under traffic for MINUTES (4), and check every answer (SEED and ROUND repeat a round, BREAK=advertise)
@@ -116,8 +166,21 @@ soak: root build run-tools ## change a node at random under traffic for MINUTES 
 	@$(BIN)/soak -bin $(BIN) -envoy $(ENVOY) -duration $(MINUTES)m $(if $(SEED),-seed $(SEED)) $(if $(ROUND),-round $(ROUND)) $(if $(BREAK),-break $(BREAK))
 
 .PHONY: test-quickstart
-test-quickstart: root lab-build ## run the commands of docs/quickstart.md in a separate lab
-	go test -timeout 15m -count 1 ./scripts/quickstart
+test-quickstart: root lab-build $(BIN)/gotestsum ## run the commands of docs/quickstart.md in a separate lab
+	$(GOTEST) quickstart $(QUICKSTART_TESTS)
+
+.PHONY: test-faults
+test-faults: root ## fail unless rollout and soak detect each of their BREAK faults
+	@scripts/tools/faults.sh
+
+.PHONY: test-long
+test-long: root ## run every tier with full counts, plus fuzzing, a random soak, the simulation and the checks of the lab
+	@LONG=1 scripts/tools/steps.sh lab-check simulate test-quickstart test-upgrade test-applications fuzz soak test-kubernetes \
+		test-federation test-faults test-clusters 'rollout FULL=1' test test-node e2e
+
+.PHONY: simulate
+simulate: $(BIN)/gotestsum ## run the simulation with a patched Go runtime, in which a seed always gives the same trace
+	$(GOTEST) simulate -tags simulate $(SIMULATION) -run '^Test(Replay|SameSeed)$$'
 
 .PHONY: fuzz
 fuzz: ## run every fuzz target for FUZZTIME (default 5s; 3m makes an hour)
@@ -198,10 +261,10 @@ generate-check: $(BIN)/buf $(BIN)/protoc-gen-go $(BIN)/controller-gen ## fail if
 	|| { echo 'generated code is not up to date: run `make generate` and commit the result' >&2; exit 1; }
 
 .PHONY: check
-check: lint generate-check test test-kubernetes ## lint, generate-check and the tests without e2e
+check: lint generate-check test test-node test-kubernetes ## lint, generate-check, and the tests of packages and of one node
 
 .PHONY: tools
-tools: run-tools $(BIN)/promtool $(BIN)/golangci-lint $(BIN)/buf $(BIN)/apidiff $(BIN)/protoc-gen-go $(BIN)/controller-gen ## install every tool into bin/
+tools: run-tools $(BIN)/gotestsum $(BIN)/promtool $(BIN)/golangci-lint $(BIN)/buf $(BIN)/apidiff $(BIN)/protoc-gen-go $(BIN)/controller-gen ## install every tool into bin/
 
 # The programs that the demo and the tests run, besides this module's.
 .PHONY: run-tools
@@ -223,31 +286,35 @@ $(BIN)/applications: scripts/applications/image.sh
 # Each tool has its own module, so that this module does not get its dependencies.
 # go install does not rewrite an unchanged tool, so touch marks it as up to date.
 $(BIN)/cni/bridge: scripts/tools/cni/go.mod scripts/tools/cni/go.sum
-	cd scripts/tools/cni && CGO_ENABLED=0 GOBIN=$(BIN)/cni go install -trimpath -ldflags '-s -w' tool
+	cd scripts/tools/cni && GOBIN=$(BIN)/cni go install -ldflags '-s -w' tool
 	@touch $@
 
 $(BIN)/golangci-lint: scripts/tools/lint/go.mod scripts/tools/lint/go.sum
-	cd scripts/tools/lint && CGO_ENABLED=0 GOBIN=$(BIN) go install -trimpath -ldflags '-s -w' tool
+	cd scripts/tools/lint && GOBIN=$(BIN) go install -ldflags '-s -w' tool
+	@touch $@
+
+$(BIN)/gotestsum: scripts/tools/gotestsum/go.mod scripts/tools/gotestsum/go.sum
+	cd scripts/tools/gotestsum && GOBIN=$(BIN) go install -ldflags '-s -w' tool
 	@touch $@
 
 $(BIN)/fortio: scripts/tools/fortio/go.mod scripts/tools/fortio/go.sum
-	cd scripts/tools/fortio && CGO_ENABLED=0 GOBIN=$(BIN) go install -trimpath -ldflags '-s -w' tool
+	cd scripts/tools/fortio && GOBIN=$(BIN) go install -ldflags '-s -w' tool
 	@touch $@
 
 $(BIN)/buf: scripts/tools/buf/go.mod scripts/tools/buf/go.sum
-	cd scripts/tools/buf && CGO_ENABLED=0 GOBIN=$(BIN) go install -trimpath -ldflags '-s -w' tool
+	cd scripts/tools/buf && GOBIN=$(BIN) go install -ldflags '-s -w' tool
 	@touch $@
 
 $(BIN)/apidiff: scripts/tools/apidiff/go.mod scripts/tools/apidiff/go.sum
-	cd scripts/tools/apidiff && CGO_ENABLED=0 GOBIN=$(BIN) go install -trimpath -ldflags '-s -w' tool
+	cd scripts/tools/apidiff && GOBIN=$(BIN) go install -ldflags '-s -w' tool
 	@touch $@
 
 $(BIN)/controller-gen: scripts/tools/controller-gen/go.mod scripts/tools/controller-gen/go.sum
-	cd scripts/tools/controller-gen && CGO_ENABLED=0 GOBIN=$(BIN) go install -trimpath -ldflags '-s -w' tool
+	cd scripts/tools/controller-gen && GOBIN=$(BIN) go install -ldflags '-s -w' tool
 	@touch $@
 
 $(BIN)/protoc-gen-go: go.mod
-	CGO_ENABLED=0 GOBIN=$(BIN) go install tool
+	GOBIN=$(BIN) go install tool
 	@touch $@
 
 .PHONY: clean

@@ -11,10 +11,10 @@ import (
 
 	"github.com/portolan-mesh/portolan/scripts/node"
 	"github.com/portolan-mesh/portolan/scripts/nodetest"
-	"github.com/portolan-mesh/portolan/scripts/sandbox"
+	"github.com/portolan-mesh/portolan/scripts/shard"
 )
 
-func TestMain(m *testing.M) { os.Exit(sandbox.Run(m.Run)) }
+func TestMain(m *testing.M) { os.Exit(shard.Run(m.Run, shard.Order{})) }
 
 // appUser is the image's user for programs that refuse to run as root.
 const appUser = 1000

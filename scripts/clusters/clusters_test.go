@@ -171,6 +171,7 @@ func TestTwoClusters(t *testing.T) {
 			t.Errorf("it had the imports %s, and now has %s", before, after)
 		}
 	})
+	t.Run("a rollback to release 2 and an upgrade", func(t *testing.T) { b.checkSecondRelease(t, a) })
 	t.Run("the programs of one are replaced", func(t *testing.T) {
 		before := b.imports(t)
 		finish := [2]func(){a.load(t, b), b.load(t, a)}

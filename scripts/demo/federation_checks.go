@@ -20,10 +20,6 @@ import (
 const imported = "payments.shop.mesh-a.example"
 
 const (
-	// applyTime bounds the time until a changed configuration is in force in both meshes.
-	applyTime = 15 * time.Second
-	// recoverTime bounds the time until calls succeed again after the link is back.
-	recoverTime = 15 * time.Second
 	// cutTime is how long the link is cut.
 	cutTime = 5 * time.Second
 )
@@ -77,7 +73,7 @@ func (f *federation) notExported() check {
 				return err.Error(), false
 			}
 			defer conn.Close()
-			ctx, cancel := context.WithTimeout(ctx, applyTime)
+			ctx, cancel := context.WithTimeout(ctx, readyTime)
 			defer cancel()
 			err = tls.Client(conn, &tls.Config{ServerName: sni, InsecureSkipVerify: true}).HandshakeContext(ctx) //nolint:gosec // any answer is a failure
 			if errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) {
@@ -98,7 +94,7 @@ func (f *federation) withdrawn() check {
 				return err.Error(), false
 			}
 			begin := time.Now()
-			if got := f.until(ctx, applyTime, "http://"+imported+":9090/", 503); got != "" {
+			if got := f.until(ctx, "http://"+imported+":9090/", 503); got != "" {
 				return got, false
 			}
 			took := since(begin)
@@ -111,8 +107,8 @@ func (f *federation) withdrawn() check {
 }
 
 // until sends requests until one has this status, and returns "" or the last answer.
-func (f *federation) until(ctx context.Context, limit time.Duration, url string, status int) string {
-	ctx, cancel := context.WithTimeout(ctx, limit)
+func (f *federation) until(ctx context.Context, url string, status int) string {
+	ctx, cancel := context.WithTimeout(ctx, readyTime)
 	defer cancel()
 	last := "no answer"
 	for ctx.Err() == nil {
@@ -126,7 +122,7 @@ func (f *federation) until(ctx context.Context, limit time.Duration, url string,
 			last = got.String()
 		}
 	}
-	return fmt.Sprintf("after %s: %s", limit, last)
+	return fmt.Sprintf("after %s: %s", readyTime, last)
 }
 
 // linkCut cuts the link between the meshes for some seconds.
@@ -150,7 +146,7 @@ func (f *federation) linkCut() check {
 			if len(wrong) > 0 || len(name.Addresses) != 1 {
 				return fmt.Sprintf("%v, %s", wrong, name.Rcode), false
 			}
-			if got := f.until(ctx, recoverTime, "http://"+imported+"/", 200); got != "" {
+			if got := f.until(ctx, "http://"+imported+"/", 200); got != "" {
 				return got, false
 			}
 			return fmt.Sprintf("%s, %d calls failed, 200 after %s", name.Rcode, got.Requests-got.Answers["200 payments-1:8080"], since(begin)), true

@@ -6,14 +6,9 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/portolan-mesh/portolan/scripts/node"
 )
-
-// atOnce bounds a refusal "at once": it is well below the 2 s for which Envoy waits for a
-// response of the control plane.
-const atOnce = time.Second
 
 // prober makes the checks that send one request from a pod.
 type prober struct{ node.Client }
@@ -43,8 +38,10 @@ func (p prober) curl(want want, args ...string) check {
 			if err != nil {
 				return err.Error(), false
 			}
-			received := fmt.Sprintf("%s, %d ms", got, got.Took.Milliseconds())
-			return received, got.Status == want.status && got.Echo.Port == want.port && (want.port != 0 || got.Took < atOnce) &&
+			received := fmt.Sprintf("%s, %d ms", strings.TrimSpace(got.String()+" "+got.Reason), got.Took.Milliseconds())
+			// A refusal that follows a timeout has another reason, such as "no registrar".
+			immediate := strings.HasPrefix(got.Reason, "no such ")
+			return received, got.Status == want.status && got.Echo.Port == want.port && (want.port != 0 || immediate) &&
 				(want.pod == "" || got.Echo.Pod == want.pod)
 		},
 	}

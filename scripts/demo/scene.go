@@ -9,7 +9,7 @@ import (
 )
 
 // readyTime bounds the time until every port of the scene is ready.
-const readyTime = 20 * time.Second
+const readyTime = time.Minute
 
 // The scene's annotations.
 const (

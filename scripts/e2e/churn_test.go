@@ -70,7 +70,7 @@ func cycles(t *testing.T, n *node.Node, from, to int) {
 // patient is the plugin's configuration for many ADDs at once, which are slow on a busy machine.
 var patient = map[string]any{"timeoutSeconds": 60}
 
-// A thousand ADDs and DELs through libcni leave no network namespace, mount, descriptor,
+// Many ADDs and DELs through libcni leave no network namespace, mount, descriptor,
 // goroutine, table, pin, note, record, name, listener, cluster or secret.
 func TestChurn(t *testing.T) {
 	n := startNode(t, node.Options{
@@ -80,9 +80,13 @@ func TestChurn(t *testing.T) {
 	// Create what is created once and kept, before the first count.
 	cycles(t, n, 0, 40)
 	before := settle(t, n, idle)
+	count := 1000
+	if testing.Short() {
+		count = 100
+	}
 	begin := time.Now()
-	cycles(t, n, 0, 1000)
-	t.Logf("1,000 ADDs and DELs in %v", time.Since(begin).Round(time.Millisecond))
+	cycles(t, n, 0, count)
+	t.Logf("%d ADDs and DELs in %v", count, time.Since(begin).Round(time.Millisecond))
 	awaitFootprint(t, n, before)
 	for what, count := range before {
 		if count > 0 {
@@ -104,7 +108,7 @@ func TestChurn(t *testing.T) {
 // every ADD succeeds, the DELs leave nothing, and there is no race.
 func TestParallelAdds(t *testing.T) {
 	n := startNode(t, node.Options{
-		Bin: binWith(t, "registrar", "github.com/portolan-mesh/portolan/registrar", "-race"), RegistrarFlags: churnFlags(),
+		Bin: binWith(t, "race", "registrar"), RegistrarFlags: churnFlags(),
 		Plugin: patient,
 	})
 	// Create the bridge first. If parallel ADDs create it, CHECK fails on its hardware
@@ -168,7 +172,7 @@ func TestParallelAdds(t *testing.T) {
 // failpoints; the released one has none.
 func TestKilledInAdd(t *testing.T) {
 	n := startNode(t, node.Options{
-		Bin:            binWith(t, "portolan", "github.com/portolan-mesh/portolan/plugins/portolan", "-tags=failpoints,grpcnotrace"),
+		Bin:            binWith(t, "failpoints", "portolan"),
 		RegistrarFlags: churnFlags(),
 	})
 	spec := churnPod(1)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"net/url"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -13,10 +12,15 @@ import (
 
 	"github.com/portolan-mesh/portolan/scripts/node"
 	"github.com/portolan-mesh/portolan/scripts/nodetest"
-	"github.com/portolan-mesh/portolan/scripts/sandbox"
+	"github.com/portolan-mesh/portolan/scripts/shard"
 )
 
-func TestMain(m *testing.M) { os.Exit(sandbox.Run(m.Run)) }
+func TestMain(m *testing.M) {
+	os.Exit(shard.Run(m.Run, shard.Order{
+		First: []string{"TestRegistrarRestart", "TestRotation", "TestColdOverRestart"},
+		Alone: []string{"TestDeletesOverRestarts", "TestDeleteWithoutRegistrar", "TestDataPlaneIsReplacedWithoutOutage", "TestPortIsAddedAndRemoved"},
+	}))
+}
 
 // readyTime bounds the time until what a test waits for, such as a listening port that
 // becomes healthy. It only bounds a failure.
@@ -34,20 +38,17 @@ func scratch(t *testing.T) string {
 	return nodetest.Scratch(t)
 }
 
-// binWith returns a folder with the released programs, except for one that it builds with
-// the flags, for example with the race detector. The result stays in the folder of the
-// released programs, because linking takes longest: go build skips it if nothing changed.
-func binWith(t *testing.T, name, pkg string, flags ...string) string {
+// binWith returns a directory with the released programs, except that the program name is the
+// variant that the Makefile builds into bin/VARIANT, for example with the race detector.
+func binWith(t *testing.T, variant, name string) string {
 	t.Helper()
+	built := filepath.Join(nodetest.Bin(t), variant, name)
+	if _, err := os.Stat(built); err != nil {
+		t.Fatalf("%v: run make test-programs", err)
+	}
 	dir := filepath.Join(scratch(t), "bin")
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		t.Fatal(err)
-	}
-	built := filepath.Join(nodetest.Bin(t), "e2e", name+strings.Join(flags, ""))
-	args := append(append([]string{"build", "-o", built}, flags...), pkg)
-	cmd := exec.CommandContext(t.Context(), "go", args...)
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("go %s: %v\n%s", strings.Join(args, " "), err, out)
 	}
 	nodetest.LinkBin(t, dir, map[string]string{name: built})
 	return dir

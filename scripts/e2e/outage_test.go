@@ -416,7 +416,7 @@ func TestVanishedWithoutRegistrar(t *testing.T) {
 	if err := errors.Join(n.Registrar.Kill(), gone.Vanish(), n.StartRegistrar(t.Context()), n.WaitReady(t.Context()), gone.Del(t.Context())); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, 10*time.Second, func() string {
+	eventually(t, readyTime, func() string {
 		metrics, err := n.DNSMetrics(t.Context())
 		if err != nil || !strings.Contains(metrics, "\nportolan_dns_pods 1\n") {
 			return fmt.Sprintf("mesh DNS has not only the client (%v):\n%s", err, metrics)

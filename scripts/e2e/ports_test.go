@@ -71,7 +71,13 @@ func TestPortIsAddedAndRemoved(t *testing.T) {
 				report.Add(call)
 			}
 			t.Logf("\n%s", report)
-			if err := report.Err(); errors.Is(err, expect.ErrVoid) || (err == nil) != tt.right || (report.Total().WrongLandings == 0) != tt.right {
+			total := report.Total()
+			switch err := report.Err(); {
+			case total.Calls == 0, (total.WrongLandings == 0) != tt.right:
+				t.Errorf("%d of %d calls reached a pod without the port (%v)", total.WrongLandings, total.Calls, err)
+			case errors.Is(err, expect.ErrVoid):
+				t.Attr("void", err.Error()) // see scripts/tools/gotest.sh
+			case (err == nil) != tt.right:
 				t.Errorf("%v", err)
 			}
 		})

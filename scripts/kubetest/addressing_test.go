@@ -56,6 +56,7 @@ const clients = lab.Clients
 // Every spelling of a service's name and port reaches exactly that port, between pods on the
 // same node and on different nodes. Ports that no pod serves and unknown names are refused.
 func TestAddressing(t *testing.T) {
+	t.Parallel()
 	const flat = corev1.NamespaceDefault
 	c := newCluster(t)
 	t.Cleanup(func() {

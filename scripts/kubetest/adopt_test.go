@@ -138,11 +138,8 @@ true`
 	return fmt.Sprintf("node%d still has:\n%s", node, out)
 }
 
-// rewriting is how long the network plugin rewrites its file, every rewriteEvery.
-const (
-	rewriting    = 30 * time.Second
-	rewriteEvery = time.Second
-)
+// rewriteEvery is the interval at which the network plugin rewrites its file.
+const rewriteEvery = time.Second
 
 // If a network plugin keeps rewriting its configuration, the registrar adds the mesh's entry
 // again, with few writes of its own.
@@ -158,28 +155,23 @@ func TestRewritingPrimary(t *testing.T) {
 	}
 	original := withoutEntry(t, strings.ReplaceAll(string(own), fmt.Sprintf("10.201.%d.", nodes), fmt.Sprintf("10.201.%d.", node)))
 	before := c.confWrites(t, node)
-	missing, looks := 0, 0
-	rewrites, begin := 0, time.Now()
-	// Each look is just before the next rewrite, to leave the registrar the most time.
-	eventually(t, rewriting+patience, func() string {
-		since := time.Since(begin)
-		if since >= time.Duration(rewrites)*rewriteEvery && since < rewriting {
-			if rewrites > 0 {
-				looks++
-				if !chained(t, dir) {
-					missing++
-				}
-			}
-			replaceFile(t, filepath.Join(dir, primaryFile), original)
-			if rewrites++; rewrites == 10 {
-				c.apply(t, namespace, onNode(serverPod("during", "8080"), node))
-			}
+	// Even the short form rewrites more often than the registrar may write.
+	rewrites := 30
+	if testing.Short() {
+		rewrites = 15
+	}
+	missing := 0
+	for i := range rewrites {
+		replaceFile(t, filepath.Join(dir, primaryFile), original)
+		if i == 9 {
+			c.apply(t, namespace, onNode(serverPod("during", "8080"), node))
 		}
-		if since < rewriting {
-			return "the network plugin still writes"
+		// Check just before the next rewrite, to leave the registrar the most time.
+		time.Sleep(rewriteEvery)
+		if !chained(t, dir) {
+			missing++
 		}
-		return ""
-	})
+	}
 	c.awaitPods(t, namespace, "app=during", 1)
 	c.awaitServing(t, namespace, "during", 1)
 	for i := range callers {
@@ -197,10 +189,10 @@ func TestRewritingPrimary(t *testing.T) {
 	if writes > most {
 		t.Errorf("%d rewrites caused %v writes, want at most %d", rewrites, writes, most)
 	}
-	if missing*3 > looks {
-		t.Errorf("the entry was missing at %d of %d looks", missing, looks)
+	if missing*3 > rewrites {
+		t.Errorf("the entry was missing at %d of %d looks", missing, rewrites)
 	}
-	checked(t, "%d rewrites of %s caused %v writes; the entry was missing at %d of %d looks, and a pod that was added meanwhile is in the mesh", rewrites, primaryFile, writes, missing, looks)
+	checked(t, "%d rewrites of %s caused %v writes; the entry was missing at %d of %d looks, and a pod that was added meanwhile is in the mesh", rewrites, primaryFile, writes, missing, rewrites)
 }
 
 // onNode binds a manifest's pod to a node.

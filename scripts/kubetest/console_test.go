@@ -11,6 +11,7 @@ import (
 
 // `kubectl portolan console` adds the calls of the pods of all nodes, and shows why a pod gets none.
 func TestClusterConsole(t *testing.T) {
+	t.Parallel()
 	const namespace, service, ports = "console", "endpoint.aether.io/service", "endpoint.aether.io/ports"
 	c := scenario(t, namespace)
 	c.apply(t, namespace, strings.Join([]string{

@@ -39,6 +39,7 @@ spec:
 // After pods are scaled, deleted by force or killed, the ServiceEndpoints, registrars and
 // Envoys of all nodes converge to the existing pods, and nothing of the deleted pods is left.
 func TestConvergence(t *testing.T) {
+	t.Parallel()
 	const namespace, outside, many = "churn", "churn-clients", 20
 	c := scenario(t, namespace, outside)
 	c.apply(t, namespace, churnApp)

@@ -8,6 +8,9 @@
 // test logs the folder with the registrars' logs and status, Envoy's configuration and the
 // events.
 //
+// A test that changes only its own namespaces calls t.Parallel. A test that restarts, stops or
+// disconnects a part of the cluster, or inspects all of it, does not.
+//
 // KEEP=1 leaves the lab running, and uses a lab that already runs, for manual tests:
 //
 //	KEEP=1 go test -count 1 -v ./scripts/kubetest -run TestAddressing

@@ -31,6 +31,7 @@ spec:
 // When a namespace gets the mesh's label, the mesh adopts all its running pods at once,
 // without a restart.
 func TestLateLabel(t *testing.T) {
+	t.Parallel()
 	const namespace, pods = "labelled", 6
 	c := scenario(t, namespace)
 	c.apply(t, namespace, plainApp+clients)

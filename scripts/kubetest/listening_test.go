@@ -8,6 +8,7 @@ import (
 // If a pod advertises a port on which no server listens, an event of the pod names the
 // port and the remedy. The pod's other port serves.
 func TestPortNotListening(t *testing.T) {
+	t.Parallel()
 	const namespace = "not-listening"
 	c := scenario(t, namespace)
 	c.apply(t, namespace, clients)

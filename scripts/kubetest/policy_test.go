@@ -17,6 +17,7 @@ import (
 // A pod's own account may not write ServiceEndpoints. The registrar of node1 may write
 // those of pods on node1 but not those of pods on node2.
 func TestPolicy(t *testing.T) {
+	t.Parallel()
 	const namespace = "policy"
 	c := scenario(t, namespace)
 	c.apply(t, namespace, paymentsApp)

@@ -31,7 +31,7 @@ spec:
 ---
 ` + clients
 
-// latePods are a pod that opens 9090 5 s after 8080, and one whose readiness probe fails.
+// latePods are a pod that does not listen on 9090 yet, and a pod whose readiness probe fails.
 const latePods = `
 apiVersion: v1
 kind: Pod
@@ -42,7 +42,7 @@ spec:
   serviceAccountName: payments
   terminationGracePeriodSeconds: 2
   containers:
-  - {name: app, image: "portolan/podserver:lab", command: [/usr/local/bin/podserver, serve, --name=late, "http:8080", "h2:9090,delay=5s"]}
+  - {name: app, image: "portolan/podserver:lab", command: [/usr/local/bin/podserver, serve, --name=late, "http:8080"]}
 ---
 apiVersion: v1
 kind: Pod
@@ -62,6 +62,7 @@ spec:
 // Each port of a pod gets requests as soon as the pod is Ready and the port listens, and no
 // request fails meanwhile.
 func TestReadiness(t *testing.T) {
+	t.Parallel()
 	const namespace = "readiness"
 	c := scenario(t, namespace)
 	c.apply(t, namespace, readinessApp)
@@ -86,14 +87,24 @@ func TestReadiness(t *testing.T) {
 	c.apply(t, namespace, latePods)
 	late := c.awaitAddress(t, namespace, "late")
 	unready := c.awaitAddress(t, namespace, "unready")
-	eventually(t, patience, func() string {
-		for i := range views {
-			if !slices.Contains(views[i].last(), "9090 "+late) {
-				return fmt.Sprintf("node%d: 9090 of late is no endpoint: %v", i+1, views[i].last())
+	awaitEndpoint := func(port string) {
+		t.Helper()
+		eventually(t, patience, func() string {
+			for i := range views {
+				if !slices.Contains(views[i].last(), port+" "+late) {
+					return fmt.Sprintf("node%d: %s of late is no endpoint: %v", i+1, port, views[i].last())
+				}
 			}
-		}
-		return ""
-	})
+			return ""
+		})
+	}
+	awaitEndpoint("8080")
+	second := c.kubectlCommand(t.Context(), "-n", namespace, "exec", "late", "--", "/usr/local/bin/podserver", "serve", "--name=late", "h2:9090")
+	if err := second.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = second.Wait() }) // the canceled context has killed it
+	awaitEndpoint("9090")
 	eventually(t, patience, func() string {
 		pod, err := c.client.CoreV1().Pods(namespace).Get(t.Context(), "unready", metav1.GetOptions{})
 		if err != nil {

@@ -10,6 +10,7 @@ import (
 // A pod with an invalid annotation of the mesh does not start, and an event of the pod
 // has the reason. Other pods are not affected.
 func TestInvalidAnnotation(t *testing.T) {
+	t.Parallel()
 	const namespace, bypassed = "invalid", "kube-system"
 	c := scenario(t, namespace)
 	invalid := map[string]string{"endpoint.aether.io/ports": "8080=pigeon"}

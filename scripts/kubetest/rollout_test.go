@@ -24,8 +24,8 @@ const (
 	startRegistrars = `{"spec":{"template":{"spec":{"nodeSelector":null}}}}`
 )
 
-// absence is how long no registrar runs; use five minutes for a thorough manual test.
-var absence = flag.Duration("kubetest.absence", time.Minute, "how long no registrar runs in TestWithoutRegistrars")
+// absence is how long no registrar runs. The default exceeds every 15-second timeout of the mesh.
+var absence = flag.Duration("kubetest.absence", 20*time.Second, "how long no registrar runs in TestWithoutRegistrars")
 
 // serverPod returns a pod whose account and service have the pod's name.
 func serverPod(name, ports string) string {
@@ -268,6 +268,7 @@ func (c *cluster) awaitEvent(t *testing.T, namespace, pod, reason, part string) 
 // A running pod's ports follow its annotation. An invalid value changes nothing and is
 // reported by an event.
 func TestChangedPorts(t *testing.T) {
+	t.Parallel()
 	const namespace = "changed"
 	c := scenario(t, namespace)
 	c.apply(t, namespace, clients+"---\n"+serverPod("payments", "8080,9090=h2"))

@@ -42,6 +42,7 @@ spec:
 // A StatefulSet recreates a pod with the same name while its old sandbox still exists.
 // The late DEL of the old sandbox does not affect the new pod.
 func TestRecreated(t *testing.T) {
+	t.Parallel()
 	const namespace = "recreated"
 	c := scenario(t, namespace)
 	c.apply(t, namespace, statefulApp)

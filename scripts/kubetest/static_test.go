@@ -31,6 +31,7 @@ spec:
 // need more than a minute to create another mirror. The endpoint is removed when the
 // pod's file is.
 func TestStaticPod(t *testing.T) {
+	t.Parallel()
 	const namespace, name = "static", "fixed-node1"
 	c := scenario(t, namespace)
 	remove := c.staticPod(t, "node1", "fixed", staticPod)

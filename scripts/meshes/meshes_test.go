@@ -10,10 +10,12 @@ import (
 	"github.com/containernetworking/plugins/pkg/ns"
 
 	"github.com/portolan-mesh/portolan/scripts/node"
-	"github.com/portolan-mesh/portolan/scripts/sandbox"
+	"github.com/portolan-mesh/portolan/scripts/shard"
 )
 
-func TestMain(m *testing.M) { os.Exit(sandbox.Run(Inside(m.Run))) }
+func TestMain(m *testing.M) {
+	os.Exit(shard.Run(Inside(m.Run), shard.Order{First: []string{"TestLinkCut"}}))
+}
 
 // startMeshes starts one mesh for each domain. They end with the test.
 func startMeshes(t *testing.T, domains ...string) []*Mesh {

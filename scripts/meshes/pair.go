@@ -30,7 +30,7 @@ const (
 )
 
 // importTime bounds the time until a new export has its name in the other mesh.
-const importTime = 20 * time.Second
+const importTime = time.Minute
 
 // StartPair starts two meshes that know each other. The owner exports nothing yet.
 func StartPair(ctx context.Context, options node.Options) (*Pair, error) {

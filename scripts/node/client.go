@@ -16,6 +16,8 @@ type Reply struct {
 	Status int
 	// Took is the time from curl's start to the end of the answer.
 	Took time.Duration
+	// Reason is the header x-portolan-reason, which the mesh sets when it refuses a request.
+	Reason string
 	// Echo is the answer of the pod; zero if no pod answered.
 	Echo answer.Echo
 }
@@ -44,7 +46,7 @@ func (c Client) Podserver(ctx context.Context, args ...string) (string, error) {
 
 // Curl runs curl inside the pod with these arguments.
 func (c Client) Curl(ctx context.Context, args ...string) (Reply, error) {
-	argv := append([]string{"curl", "-sS", "--max-time", "20", "-w", "\n%{http_code} %{time_total}"}, args...)
+	argv := append([]string{"curl", "-sS", "--max-time", "20", "-w", "\n%{http_code} %{time_total}\t%header{x-portolan-reason}"}, args...)
 	out, err := c.exec(ctx, argv...)
 	if err != nil {
 		return Reply{}, err
@@ -55,6 +57,7 @@ func (c Client) Curl(ctx context.Context, args ...string) (Reply, error) {
 	if _, err := fmt.Sscanf(out[at+1:], "%d %g", &reply.Status, &seconds); err != nil {
 		return Reply{}, fmt.Errorf("read what curl printed, %q: %w", out, err)
 	}
+	_, reply.Reason, _ = strings.Cut(out[at+1:], "\t")
 	reply.Took = time.Duration(seconds * float64(time.Second))
 	// Envoy's own answers have no JSON body.
 	if json.Unmarshal([]byte(out[:at]), &reply.Echo) != nil {

@@ -16,11 +16,11 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/answer"
 	"github.com/portolan-mesh/portolan/scripts/node"
 	"github.com/portolan-mesh/portolan/scripts/nodetest"
-	"github.com/portolan-mesh/portolan/scripts/sandbox"
+	"github.com/portolan-mesh/portolan/scripts/shard"
 	"github.com/portolan-mesh/portolan/testdata"
 )
 
-func TestMain(m *testing.M) { os.Exit(sandbox.Run(m.Run)) }
+func TestMain(m *testing.M) { os.Exit(shard.Run(m.Run, shard.Order{})) }
 
 const (
 	today   = "" // the programs of this tree

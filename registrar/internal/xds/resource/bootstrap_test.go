@@ -19,6 +19,7 @@ func bootstrapParams() resource.BootstrapParams {
 
 // The bootstrap equals its golden file, which is JSON, and a real Envoy accepts it.
 func TestBootstrap(t *testing.T) {
+	t.Parallel()
 	got, err := resource.Bootstrap(bootstrapParams())
 	if err != nil {
 		t.Fatal(err)
@@ -36,6 +37,7 @@ func TestBootstrap(t *testing.T) {
 
 // The setting for the log of calls becomes two values of the runtime.
 func TestBootstrapAccessLog(t *testing.T) {
+	t.Parallel()
 	for setting, want := range map[resource.AccessLog][]string{
 		"":                   {`"portolan.log_all": 0`, `"portolan.log_failures": 100`},
 		resource.LogFailures: {`"portolan.log_all": 0`, `"portolan.log_failures": 100`},
@@ -59,6 +61,7 @@ func TestBootstrapAccessLog(t *testing.T) {
 // Parameters with which Envoy could not start, or which it would misread, are
 // refused by an error that names them.
 func TestBootstrapRefuses(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		name string
 		edit func(*resource.BootstrapParams)

@@ -20,6 +20,7 @@ import (
 // Every builder refuses a pod that would give a wrong or an unsafe listener;
 // the error names the cause.
 func TestPodRefused(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		name string
 		edit func(*resource.Pod)
@@ -78,6 +79,7 @@ func TestPodRefused(t *testing.T) {
 // A cluster that would accept every server, or has the name of a local
 // resource, is refused.
 func TestClusterRefused(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		name string
 		edit func(*resource.ServiceCluster)
@@ -106,6 +108,7 @@ func TestClusterRefused(t *testing.T) {
 // this table with strings that it must match and strings that it must not match.
 // An expression that is missing in the table fails the test.
 func TestRegexes(t *testing.T) {
+	t.Parallel()
 	tables := map[string]struct{ match, refuse []string }{
 		`(8080|p-8080|http\.8080\.payments\.default)?`: {
 			[]string{"", "8080", "p-8080", "http.8080.payments.default"},
@@ -172,6 +175,7 @@ func TestRegexes(t *testing.T) {
 // The table has the virtual hosts unchanged and sorted, then one with all refused
 // names, the catch-all, and the one for requests that select pods. Domains are unique, as Envoy requires.
 func TestRoutes(t *testing.T) {
+	t.Parallel()
 	routes := resource.Routes(table(false))
 	var names []string
 	domains := make(map[string]bool)

@@ -8,6 +8,7 @@ import (
 
 // The tag of Envoy's statistics gives caller and port, for services of this and of other meshes.
 func TestParseCall(t *testing.T) {
+	t.Parallel()
 	for tag, want := range map[string]resource.Call{
 		"source|shop/checkout|h2://default/payments:9090": {
 			Reporter: "source", SourceNamespace: "shop", SourceService: "checkout",

@@ -51,6 +51,7 @@ func cleartextIngress(tb testing.TB) []proto.Message {
 
 // An ingress without TLS that would admit everybody, or could not be bound, is refused.
 func TestCleartextRefused(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		name string
 		edit func(*resource.CleartextIngress)

@@ -57,6 +57,7 @@ func loadAssignments() []loadAssignment {
 // In a load assignment nearer localities come first, priorities have no gap, and each
 // address occurs once. Weights and draining are as given, and the list may be empty.
 func TestEndpoints(t *testing.T) {
+	t.Parallel()
 	for _, tt := range loadAssignments() {
 		t.Run(tt.name, func(t *testing.T) {
 			got := resource.Endpoints(tt.LoadAssignment)

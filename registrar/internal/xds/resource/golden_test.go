@@ -141,6 +141,7 @@ func table(atCap bool) resource.RouteTable {
 
 // Every shape equals its golden file. Golden files are reviewed like code.
 func TestGolden(t *testing.T) {
+	t.Parallel()
 	for _, s := range shapes(t) {
 		t.Run(s.name, func(t *testing.T) {
 			var got bytes.Buffer
@@ -221,6 +222,7 @@ func marshal(tb testing.TB, messages ...proto.Message) string {
 // Every resource, and every message packed into it, satisfies Envoy's validation
 // rules. One that does not would make Envoy reject the whole response.
 func TestValidate(t *testing.T) {
+	t.Parallel()
 	for _, s := range shapes(t) {
 		t.Run(s.name, func(t *testing.T) {
 			for _, r := range s.resources {
@@ -270,6 +272,7 @@ func eachMessage(tb testing.TB, m proto.Message, visit func(proto.Message)) {
 // A real Envoy accepts every shape in the real bootstrap, without a warning. Each shape is tested
 // alone, because two of them have the same address.
 func TestEnvoyAccepts(t *testing.T) {
+	t.Parallel()
 	ca := wiretest.NewCA(t)
 	chain, key := ca.Issue("spiffe://" + trustDomain + "/ns/default/sa/payments")
 	for _, s := range shapes(t) {
@@ -351,6 +354,7 @@ func routeListener(tb testing.TB, routes *routev3.RouteConfiguration) *listenerv
 // A long mesh domain makes the catch-all's expression longer; with the bootstrap's
 // limit Envoy still accepts it.
 func TestEnvoyAcceptsLongDomain(t *testing.T) {
+	t.Parallel()
 	long := strings.Repeat("a", 62) + "." + strings.Repeat("b", 62) // 125 bytes, the longest
 	routes := table(false)
 	routes.Domain = long

@@ -50,6 +50,7 @@ func importedResources(tb testing.TB) []proto.Message {
 // A cluster of another mesh that would accept every server, or an identity that the other
 // mesh's roots do not vouch for, is refused.
 func TestImportedClusterRefused(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		name string
 		edit func(*resource.ServiceCluster)

@@ -36,6 +36,7 @@ func ingress(tb testing.TB, serverNames ...string) []proto.Message {
 // An ingress that could not be bound, or would lead nowhere, is refused; the error has the
 // remedy.
 func TestIngressRefused(t *testing.T) {
+	t.Parallel()
 	addresses := []netip.AddrPort{netip.MustParseAddrPort("0.0.0.0:15443")}
 	names := []string{exported("8080", "mesh-b")}
 	long := strings.Repeat("a", 63)

@@ -24,6 +24,7 @@ import (
 
 // The same input in any order gives the same bytes, in 256 attempts.
 func TestOrderDoesNotMatter(t *testing.T) {
+	t.Parallel()
 	pod := podSpec(t, "c1-eth0", "payments", "payments", "8080 9090=h2 5432=tcp 6379=tcp 7070")
 	pod.Exports = []resource.Export{
 		{Port: 5432, Peer: "mesh-b", TrustDomain: peerDomain},
@@ -82,6 +83,7 @@ func TestOrderDoesNotMatter(t *testing.T) {
 // A builder does not change its input, and its result shares no memory with
 // other resources.
 func TestBuildersShareNothing(t *testing.T) {
+	t.Parallel()
 	build := func() []proto.Message {
 		var out []proto.Message
 		for _, s := range shapes(t) {
@@ -110,6 +112,7 @@ func TestBuildersShareNothing(t *testing.T) {
 // place and drains nothing else. Between one port and several, the chain gains or
 // loses the check of the SNI; nothing else changes.
 func TestPortAddTouchesOnlyChains(t *testing.T) {
+	t.Parallel()
 	build := func(ports string) *listenerv3.Listener {
 		l, err := resource.Inbound(podSpec(t, "c1-eth0", "payments", "payments", ports))
 		if err != nil {
@@ -150,6 +153,7 @@ func TestPortAddTouchesOnlyChains(t *testing.T) {
 // A single-port pod has one filter chain and no names of other pods or services, so
 // it does not depend on them. A cluster contains no name of a pod.
 func TestNoTraceOfOthers(t *testing.T) {
+	t.Parallel()
 	single := podResources(t, podSpec(t, "c1-eth0", "payments", "payments", "8080"))
 	inbound := single[1].(*listenerv3.Listener)
 	if n := len(inbound.GetFilterChains()); n != 1 {
@@ -174,6 +178,7 @@ func TestNoTraceOfOthers(t *testing.T) {
 // Every name to which a pod's resources refer is built with them, or is a name
 // that the server answers on demand: a cluster, a secret, the route table.
 func TestReferences(t *testing.T) {
+	t.Parallel()
 	for _, ports := range []string{"", "8080", "9090=h2", "5432=tcp", "8080 9090=h2 5432=tcp"} {
 		spec := podSpec(t, "c1-eth0", "payments", "payments", ports)
 		pair := resource.SVID(spec.Identity, nil, nil)
@@ -229,6 +234,7 @@ func TestReferences(t *testing.T) {
 // TLS 1.3. Only a port of another mesh may be without TLS, because without an SNI the
 // ports of this one could not be distinguished.
 func TestTLSContexts(t *testing.T) {
+	t.Parallel()
 	clients, servers := 0, 0
 	for _, s := range shapes(t) {
 		for _, r := range s.resources {
@@ -282,6 +288,7 @@ func TestTLSContexts(t *testing.T) {
 // equal, because a different one would open another stream. Envoy waits for a cluster on
 // demand, for its load assignment, and for a listener's routes, as long as a registrar may be unavailable.
 func TestSourcesAreIdentical(t *testing.T) {
+	t.Parallel()
 	const away = 15
 	var ads, onDemand, patient string
 	isPatient := map[*corev3.ConfigSource]bool{}
@@ -351,6 +358,7 @@ func TestSourcesAreIdentical(t *testing.T) {
 // The secrets that a pod's connections use are those that its identity's cluster makes
 // Envoy fetch; that cluster has no endpoints.
 func TestCertificateIsHeld(t *testing.T) {
+	t.Parallel()
 	spec := podSpec(t, "c1-eth0", "payments", "payments", "8080 9090=h2 5432=tcp")
 	used, held := map[string]bool{}, map[string]bool{}
 	note := func(in map[string]bool) func(proto.Message) {
@@ -388,6 +396,7 @@ func TestCertificateIsHeld(t *testing.T) {
 // No name of a local resource is an authority of a mesh, in any spelling, and no
 // service's cluster can have such a name.
 func TestNamesAreNoAuthorities(t *testing.T) {
+	t.Parallel()
 	id := podSpec(t, "c1-eth0", "payments", "payments", "8080").Identity
 	for _, name := range []string{
 		resource.InboundListener("c1-eth0"), resource.OutboundHTTPListener("c1-eth0"), resource.OutboundTCPListener("c1-eth0"),

@@ -12,6 +12,7 @@ import (
 
 // Statistics of features that the mesh uses are kept, whatever the names of services.
 func TestStatistics(t *testing.T) {
+	t.Parallel()
 	text, err := resource.Bootstrap(bootstrapParams())
 	if err != nil {
 		t.Fatal(err)

@@ -19,6 +19,7 @@ import (
 // speaks HTTP/2 instead, if it received such requests. An application without requests, or
 // one that is down, is not reported.
 func TestWireAnswers(t *testing.T) {
+	t.Parallel()
 	const all = "8080 8081=h2 8082 8083 8084 8085 8086"
 	m := newMesh(t)
 	client := m.addPod("client", "client", "")

@@ -57,6 +57,7 @@ func (m *mesh) raw(p *meshPod, request string) answer {
 // second request, over HTTP/1.1 and h2c. The table has the mesh's names in all
 // spellings, unknown names, and invalid ones.
 func TestWireAuthority(t *testing.T) {
+	t.Parallel()
 	m, client := payments(t)
 	tests := []struct {
 		name   string
@@ -141,6 +142,7 @@ func TestWireAuthority(t *testing.T) {
 // The same for captured connections: the application dials the VIP and a port, in
 // either family. The authority decides, not the address that was dialled.
 func TestWireCaptured(t *testing.T) {
+	t.Parallel()
 	m, client := payments(t)
 	m.lab.RedirectTCP(client.Pod, vipRanges)
 	for _, tt := range []struct {
@@ -168,6 +170,7 @@ func TestWireCaptured(t *testing.T) {
 // Unusual requests: no host, two hosts, absolute form, OPTIONS *, CONNECT, and
 // bytes that are no HTTP, which get no HTTP response.
 func TestWireOddRequests(t *testing.T) {
+	t.Parallel()
 	m, client := payments(t)
 	const host = "Host: payments.aether.internal\r\n"
 	for _, tt := range []struct {
@@ -205,6 +208,7 @@ func TestWireOddRequests(t *testing.T) {
 // 100 concurrent requests in all spellings of the default port reach it, although
 // Envoy has no cluster yet, and create one cluster.
 func TestWireConcurrentCold(t *testing.T) {
+	t.Parallel()
 	m, client := payments(t)
 	spellings := []string{
 		"payments.aether.internal", "payments.aether.internal:8080", "PAYMENTS.aether.internal:8080",
@@ -235,6 +239,7 @@ func TestWireConcurrentCold(t *testing.T) {
 // At the cap the route table itself refuses unknown names with 503, and Envoy
 // requests no cluster.
 func TestWireAtCap(t *testing.T) {
+	t.Parallel()
 	m, client := payments(t)
 	m.atCap = true
 	m.setRoutes()
@@ -256,6 +261,7 @@ func TestWireAtCap(t *testing.T) {
 // not have is refused, and the response contains the authority and the remedy. Clusters
 // that Envoy has still work, and an unknown name gets its usual response.
 func TestWireUnanswered(t *testing.T) {
+	t.Parallel()
 	const name = "orders.aether.internal:9090"
 	for what, disable := range map[string]func(*wiretest.XDS){
 		"stopped":      func(x *wiretest.XDS) { x.Stop() },

@@ -59,6 +59,7 @@ func (p *meshPod) endpoint() resource.Endpoint {
 // A draining endpoint gets no new requests, however few others there are. If all are
 // draining, requests get a 503. Open requests continue.
 func TestWireDraining(t *testing.T) {
+	t.Parallel()
 	m, client, pods := replicas(t, 5)
 	endpoints := make([]resource.Endpoint, 0, 5)
 	for _, p := range pods {
@@ -95,6 +96,7 @@ func TestWireDraining(t *testing.T) {
 // Pods are replaced under load: drained, their application stopped, their listener
 // removed, started again. No request fails, on pooled connections of either protocol.
 func TestWireRoll(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	client := m.addPod("client", "client", "")
 	pods := []*meshPod{m.addPod("p0", "payments", "8080 9090=h2"), m.addPod("p1", "payments", "8080 9090=h2")}
@@ -171,6 +173,7 @@ func TestWireRoll(t *testing.T) {
 // Near endpoints are used first, far ones only if no near one is left. Requests
 // are distributed by weight.
 func TestWireLocality(t *testing.T) {
+	t.Parallel()
 	m, client, pods := replicas(t, 4)
 	zone, region, away := pods[0].endpoint(), pods[1].endpoint(), pods[2].endpoint()
 	zone.Locality = model.Locality{Region: "r1", Zone: "a"}
@@ -204,6 +207,7 @@ func TestWireLocality(t *testing.T) {
 // after the connect timeout, and none fails. Soon the address is excluded, so that no
 // request waits for the timeout any more, long before the registry removes it.
 func TestWireBlackHole(t *testing.T) {
+	t.Parallel()
 	m, client, pods := replicas(t, 2)
 	hole := m.lab.AddPod()
 	if out, err := hole.Run(t.Context(), "nft", "add table ip hole; add chain ip hole in { type filter hook input priority 0; policy drop; }"); err != nil {
@@ -233,6 +237,7 @@ func TestWireBlackHole(t *testing.T) {
 // A busy node accepts connections at once, and takes a second and a half until it goes on with
 // TLS. Requests wait for it.
 func TestWireBusyNode(t *testing.T) {
+	t.Parallel()
 	m, client, pods := replicas(t, 1)
 	busy := m.lab.AddPod()
 	busy.ServeTCP(t, fmt.Sprint("0.0.0.0:", resource.InboundPort), func(c *net.TCPConn) {
@@ -256,7 +261,7 @@ func TestWireBusyNode(t *testing.T) {
 // 15 s, on HTTP/1.1, HTTP/2 and TCP. The kernel would take a quarter of an hour, longer
 // than this test.
 func TestWireNodeDies(t *testing.T) {
-	t.Parallel() // it waits for the kernel's timeout
+	t.Parallel()
 	m := newMesh(t)
 	client := m.addPod("client", "client", "")
 	p := m.addPod("p", "payments", "8080 9090=h2 5432=tcp")
@@ -308,6 +313,7 @@ func TestWireNodeDies(t *testing.T) {
 
 // The only host of a service is never excluded: it may recover at any moment.
 func TestWireOnlyHost(t *testing.T) {
+	t.Parallel()
 	m, client, _ := replicas(t, 0)
 	gone := m.lab.AddPod()
 	only := resource.Endpoint{Addr: netip.AddrPortFrom(gone.Addr, resource.InboundPort), Weight: 1}
@@ -321,6 +327,7 @@ func TestWireOnlyHost(t *testing.T) {
 
 // 5xx responses of an application do not exclude its host.
 func TestWireErrorsAreNotOutliers(t *testing.T) {
+	t.Parallel()
 	m, client, pods := replicas(t, 2)
 	bad := m.addPod("bad", "payments", "8080")
 	bad.ServeHTTP(t, "0.0.0.0:8080", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

@@ -25,6 +25,7 @@ import (
 // Each refusal has its reason in a header. Envoy counts every call at both ends, and logs the failed
 // ones where they enter the mesh.
 func TestWireCalls(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t, "--file-flush-interval-msec", "50")
 	client := m.addPod("client", "client", "")
 	const served = "8080 9090=h2 5432=tcp 6379=tcp"
@@ -150,6 +151,7 @@ func (p *meshPod) ping(tb testing.TB, address string) net.Conn {
 
 // With accessLog=all, Envoy also logs the calls that succeed. Of an invented name it logs as much as a name can have.
 func TestWireLogAll(t *testing.T) {
+	t.Parallel()
 	m := newLoggingMesh(t, resource.LogAll, "--file-flush-interval-msec", "50")
 	client, pod := m.addPod("client", "client", ""), m.addPod("payments-1", "payments", "8080")
 	pod.ServeHTTP(t, "0.0.0.0:8080", wiretest.Echo("web"))
@@ -166,6 +168,7 @@ func TestWireLogAll(t *testing.T) {
 
 // Names that applications invent do not fill Envoy's memory, and a counter shows that some are missing.
 func TestWireRefusedBounded(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	c := m.addPod("client", "client", "").http1(t)
 	const bound = 1000

@@ -14,6 +14,7 @@ import (
 // one is refused. With ByDestination every request goes to the port that was dialled.
 // HTTP/1.0 without a Host goes there in any case; HTTP/1.1 without one is refused.
 func TestWireDestination(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	client, proxy := m.addPod("client", "client", ""), m.addPod("proxy", "front", "")
 	proxy.spec.ByDestination = true

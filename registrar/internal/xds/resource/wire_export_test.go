@@ -76,6 +76,7 @@ func (p *meshPod) exportTo(tb testing.TB, numbers string) {
 // names under which it knows them, and the application sees its SPIFFE ID. Nobody else
 // reaches them by the peer's SNI, and the peer reaches nothing else.
 func TestWireExport(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	b, c := m.addPeer(peerDomain), m.addPeer("td.mesh-c")
 	multi := m.addPod("multi", "payments", "8080 9090 5432=tcp")
@@ -171,6 +172,7 @@ func TestWireExport(t *testing.T) {
 
 // Another mesh chooses the names of its callers. Long ones do not fill the memory with statistics.
 func TestWireExportCallerBounded(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	b := m.addPeer(peerDomain)
 	pod := m.addPod("payments-1", "payments", "8080 5432=tcp")
@@ -200,6 +202,7 @@ func TestWireExportCallerBounded(t *testing.T) {
 // A port that is not healthy in the pod has no chain there: the connection ends before the
 // client has finished the handshake, so it has sent nothing, and its Envoy tries another pod.
 func TestWireExportNotHealthy(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	b := m.addPeer(peerDomain)
 	peer := m.caller(b, "spiffe://td.mesh-b/ns/shop/sa/checkout")
@@ -229,6 +232,7 @@ func (e encrypted) RoundTrip(r *http.Request) (*http.Response, error) {
 // connections to the withdrawn port are closed. The first export of a pod with one port ends
 // nothing either.
 func TestWireExportWithdrawn(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t, "--drain-time-s", "1")
 	b := m.addPeer(peerDomain)
 	pod := m.addPod("payments-1", "payments", "8080")
@@ -299,6 +303,7 @@ func TestWireExportWithdrawn(t *testing.T) {
 // Open connections of raw TCP to an exported port survive that the port is not healthy for a
 // while, and that another port is exported.
 func TestWireExportTCP(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t, "--drain-time-s", "1")
 	b := m.addPeer(peerDomain)
 	pod := m.addPod("db-1", "payments", "5432=tcp 6379=tcp")
@@ -334,6 +339,7 @@ func TestWireExportTCP(t *testing.T) {
 // healthy in one of two pods after the other: each time its connection moves to the other
 // pod, and no request fails.
 func TestWireExportMoves(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	b := m.addPeer(peerDomain)
 	var pods []*meshPod

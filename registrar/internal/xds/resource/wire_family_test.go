@@ -13,6 +13,7 @@ import (
 // pod is added after them. It once crashed when the memory of the removed listeners was
 // used again, so other pods are added in between.
 func TestWireMixedFamilies(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t, "--drain-time-s", "1")
 	f := m.tlsClient("outsider")
 	for round := range 4 {

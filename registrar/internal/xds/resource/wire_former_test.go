@@ -13,6 +13,7 @@ import (
 // An Envoy that has the listeners of release 1 does not crash when the
 // registrar is upgraded.
 func TestWireFormerListeners(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t, "--drain-time-s", "1")
 	f := m.tlsClient("outsider")
 	for round := range 4 {

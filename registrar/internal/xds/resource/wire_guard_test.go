@@ -29,6 +29,7 @@ func overHTTP2(t *testing.T, c net.Conn) *http.Client {
 // to the port that the SNI selected is refused, in every spelling of the
 // authority, and never reaches the application.
 func TestWireGuard(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	multi := m.addPod("multi", "payments", "8080 9090")
 	single := m.addPod("single", "payments", "8080")
@@ -91,6 +92,7 @@ func TestWireGuard(t *testing.T) {
 // 4,000 requests for two ports, mixed on the same HTTP/2 connections, reach their
 // port or are refused.
 func TestWireGuardMixed(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	multi := m.addPod("multi", "payments", "8080 9090")
 	multi.ServeHTTP(t, "0.0.0.0:8080", wiretest.Echo("8080"))
@@ -123,6 +125,7 @@ func TestWireGuardMixed(t *testing.T) {
 // identity, the mark for undelivered requests from an application, and the
 // headers that control Envoy.
 func TestWireHeaderSmuggling(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	client := m.addPod("client", "client", "")
 	single := m.addPod("single", "payments", "8080")
@@ -211,6 +214,7 @@ func sum(m map[string]int64) (n int64) {
 // was added, the next request of the same client reaches it. HTTP/2 clients get a
 // GOAWAY after each response.
 func TestWireUnknownNotSticky(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	client := m.addPod("client", "client", "")
 	pod := m.addPod("multi", "payments", "8080 9090=h2")

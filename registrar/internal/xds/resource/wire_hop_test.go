@@ -34,6 +34,7 @@ func (p *meshPod) answer(t *testing.T, network, address, name string) {
 // behind it. A port that listens on loopback only is reached if Loopback contains it. No
 // application ever gets a client with a loopback address.
 func TestWireApplicationHop(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	client := m.addPod("client", "client", "").http1(t)
 	const local4, local6 = "127.0.0.1:8080", "[::1]:8080"
@@ -88,6 +89,7 @@ func TestWireApplicationHop(t *testing.T) {
 // When Envoy has to dial a port at another address, one cluster of the pod changes and nothing
 // else: no listener, and no open connection. The next connection uses the new address.
 func TestWireHopChanges(t *testing.T) {
+	t.Parallel()
 	greet := func(name string) func(*net.TCPConn) {
 		return func(c *net.TCPConn) {
 			_, _ = io.WriteString(c, name)

@@ -53,6 +53,7 @@ func (p *meshPod) exchange(t *testing.T, address, text string) (net.Conn, *http.
 // A response with both a length and chunks is read by its chunks, as clients do without
 // the mesh. A request with both is refused, because two readers may disagree on its end.
 func TestWireLengthBesideChunks(t *testing.T) {
+	t.Parallel()
 	client := raw(t, func(c *net.TCPConn, _ *bufio.Reader, request *http.Request) {
 		_, _ = fmt.Fprintf(c, "HTTP/1.1 200 OK\r\nContent-Length: %s\r\nTransfer-Encoding: chunked\r\nConnection: close\r\n\r\nb\r\nhello world\r\n0\r\n\r\n", request.URL.Path[1:])
 	})
@@ -70,6 +71,7 @@ func TestWireLengthBesideChunks(t *testing.T) {
 // An application may answer before it has read a long request, as servers do that refuse it. A
 // client that reads while it sends gets the answer.
 func TestWireAnswerBeforeBody(t *testing.T) {
+	t.Parallel()
 	client := raw(t, func(c *net.TCPConn, _ *bufio.Reader, _ *http.Request) {
 		_, _ = io.WriteString(c, "HTTP/1.1 413 Content Too Large\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
 	})
@@ -86,6 +88,7 @@ func TestWireAnswerBeforeBody(t *testing.T) {
 // ways. An Upgrade that clients send with every request is removed, so the application
 // answers in HTTP. All others are refused with a reason.
 func TestWireUpgrades(t *testing.T) {
+	t.Parallel()
 	client := raw(t, func(c *net.TCPConn, in *bufio.Reader, request *http.Request) {
 		protocol := request.Header.Get("Upgrade")
 		if protocol == "" {

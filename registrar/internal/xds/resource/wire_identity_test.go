@@ -20,6 +20,7 @@ import (
 // identity: identities share no connection. Both use the same cluster, which
 // was requested once.
 func TestWireIdentity(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	server := m.addPod("server", "payments", "8080 9090=h2")
 	server.ServeHTTP(t, "0.0.0.0:8080", wiretest.Echo("8080"))
@@ -75,6 +76,7 @@ func TestWireIdentity(t *testing.T) {
 // The same for a tcp port, which has no header for the caller's identity: a TLS
 // server of the test takes the pod's place and returns the client's certificate.
 func TestWireIdentityTCP(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	vip := netip.MustParseAddrPort("198.18.0.10:5432")
 	server := &meshPod{Pod: m.lab.AddPod()}
@@ -113,6 +115,7 @@ func TestWireIdentityTCP(t *testing.T) {
 // http/1.1 for an HTTP/1.1 client of an http port, h2 for an h2c client and for every
 // client of an h2 port.
 func TestWireUpstreamTLS(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	client := m.addPod("alice", "alice", "")
 	server := &meshPod{Pod: m.lab.AddPod()}
@@ -148,6 +151,7 @@ func TestWireUpstreamTLS(t *testing.T) {
 // A server with another identity gets no requests, even if its certificate is valid.
 // The whole identity is compared, not a prefix. A service may have several.
 func TestWireServerIdentity(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	client := m.addPod("client", "client", "")
 	for _, account := range []string{"payments", "payments-v2", "payments-v3"} {
@@ -173,6 +177,7 @@ func TestWireServerIdentity(t *testing.T) {
 // as soon as it exists, without a restart or a timer. No other identity is used
 // instead, and the pod has its listeners already.
 func TestWireNoCertificateYet(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	server := m.addPod("server", "payments", "8080")
 	server.ServeHTTP(t, "0.0.0.0:8080", wiretest.Echo("8080"))
@@ -205,6 +210,7 @@ func TestWireNoCertificateYet(t *testing.T) {
 // Certificates of callers and servers are rotated under load, over both
 // protocols: no request fails, and an open stream continues.
 func TestWireRotation(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	client := m.addPod("client", "client", "")
 	server := m.addPod("server", "payments", "8080 9090=h2")

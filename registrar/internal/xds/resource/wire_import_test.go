@@ -40,6 +40,7 @@ func (m *mesh) setImport(ingress netip.AddrPort, c resource.ServiceCluster) {
 // request: not one of this mesh that claims the same identity, and not one of the other mesh
 // with another identity. Raw TCP reaches it by the service's address.
 func TestWireImport(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	theirs := wiretest.NewCA(t)
 	m.xds.Set(resource.Bundle(ownerDomain, theirs.PEM))
@@ -115,6 +116,7 @@ func TestWireImport(t *testing.T) {
 // A port without an SNI is called without TLS. A connection carries at most 1,000 requests, so
 // that an ingress which balances connections spreads those of a busy HTTP/2 client.
 func TestWireImportCleartext(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	client := m.addPod("alice", "alice", "")
 	ingress := &meshPod{Pod: m.lab.AddPod()}

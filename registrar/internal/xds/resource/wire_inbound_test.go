@@ -92,6 +92,7 @@ const (
 // Only the SNI selects the port: served names, no name, and every wrong name, with
 // and without ALPN, on the three kinds of pod.
 func TestWireServerName(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	multi := m.addPod("multi", "payments", "8080 9090 5432=tcp")
 	single := m.addPod("single", "payments", "8080")
@@ -159,6 +160,7 @@ func TestWireServerName(t *testing.T) {
 // The same with openssl, which can send a numeric SNI: each name selects its own
 // chain.
 func TestWireOpenSSL(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	pod := m.addPod("multi", "payments", "8080 9090 5432=tcp")
 	pod.ServeHTTP(t, "0.0.0.0:8080", wiretest.Echo("eight"))
@@ -193,6 +195,7 @@ func TestWireOpenSSL(t *testing.T) {
 // certificate, with one of another authority or trust domain, or with an older
 // TLS are refused, and so is plaintext.
 func TestWireClientCertificate(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	pod := m.addPod("single", "payments", "8080")
 	pod.ServeHTTP(t, "0.0.0.0:8080", wiretest.Echo("8080"))
@@ -236,6 +239,7 @@ func TestWireClientCertificate(t *testing.T) {
 
 // A pod with both address families is served on both, and a pod without IPv6 on IPv4.
 func TestWireAddressFamilies(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	f := m.tlsClient("outsider")
 	dual := m.addPod("dual", "payments", "8080")

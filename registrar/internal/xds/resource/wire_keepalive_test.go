@@ -23,6 +23,7 @@ import (
 // test uses seconds instead of minutes: the server closes, the client closes much later,
 // and no connection is left on either side.
 func TestWireTCPClosedLate(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		name           string
 		probes, kernel uint32 // seconds

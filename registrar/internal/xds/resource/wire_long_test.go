@@ -27,6 +27,7 @@ import (
 // client pauses while it reads. All times in Envoy's configuration are one second here, and
 // both pauses are longer.
 func TestWireLongAnswer(t *testing.T) {
+	t.Parallel()
 	const size = 32 << 20
 	// An HTTP/2 client receives 4 MiB before it reads, so the end of a short answer stays in Envoy.
 	const short = 4<<20 + 512<<10
@@ -89,6 +90,7 @@ func TestWireLongAnswer(t *testing.T) {
 // A client that asks for the connection to be closed after the answer may pause as well while it
 // reads this answer. The answers are so short that their end waits in the Envoy that closes.
 func TestWireLongAnswerThenClose(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	m.edit = func(r proto.Message) { closeLate(t, r) }
 	client := m.addPod("client", "client", "")

@@ -44,6 +44,7 @@ func twoPorts(tb testing.TB, handler http.Handler) (m *mesh, client *meshPod) {
 // An http port receives the client's protocol, an h2 port always HTTP/2, with
 // trailers in both directions.
 func TestWireProtocols(t *testing.T) {
+	t.Parallel()
 	m, client := twoPorts(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Trailer", "X-After")
 		w.Header().Set("Content-Type", "application/json")
@@ -82,6 +83,7 @@ func TestWireProtocols(t *testing.T) {
 // An application that does not speak its port's protocol causes a 502 with a text
 // that says so, whichever side sends first, as described in docs/troubleshooting.md.
 func TestWireOtherProtocol(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	client := m.addPod("client", "client", "")
 	pod := m.addPod("payments-1", "payments", "8080 9090=h2 7070")
@@ -129,6 +131,7 @@ func (p *meshPod) grpc(t *testing.T, authority string) *grpc.ClientConn {
 // an unserved name the client gets UNAVAILABLE at once, and for a name outside
 // the mesh UNIMPLEMENTED.
 func TestWireGRPC(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	client := m.addPod("client", "client", "")
 	pod := m.addPod("payments-1", "payments", "8080 9090=h2 7070=h2")
@@ -190,6 +193,7 @@ func TestWireGRPC(t *testing.T) {
 
 // A WebSocket to an http port works and stays open while it is idle.
 func TestWireWebSocket(t *testing.T) {
+	t.Parallel()
 	m, client := twoPorts(t, websocket.Server{Handler: func(c *websocket.Conn) { _, _ = io.Copy(c, c) }})
 	for _, authority := range []string{"payments.aether.internal", "payments.aether.internal:8080"} {
 		config, err := websocket.NewConfig("ws://"+authority+"/chat", "http://"+authority)
@@ -223,6 +227,7 @@ func TestWireWebSocket(t *testing.T) {
 // HTTP/1.1 messages arrive unchanged: the case of header names and the reason
 // phrase, an unusual path, an interim response 100, and many and large headers.
 func TestWireTransparent(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	client := m.addPod("client", "client", "")
 	pod := m.addPod("payments-1", "payments", "8080")
@@ -298,6 +303,7 @@ func TestWireTransparent(t *testing.T) {
 
 // The application answers Expect: 100-continue: it may refuse before it gets the body.
 func TestWireExpectContinue(t *testing.T) {
+	t.Parallel()
 	m, client := twoPorts(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/refuse" {
 			w.WriteHeader(http.StatusForbidden)
@@ -325,6 +331,7 @@ func TestWireExpectContinue(t *testing.T) {
 // the application is closing. The golden files have the timeout: common servers close
 // after 2 s or more.
 func TestWireApplicationConnectionIdle(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	client := m.addPod("client", "client", "")
 	pod := m.addPod("payments-1", "payments", "8080")
@@ -355,6 +362,7 @@ func TestWireApplicationConnectionIdle(t *testing.T) {
 // 64 MiB pass in both directions unchanged, in all four combinations of protocols;
 // so does the body of a request that waits while its cluster is fetched.
 func TestWireLargeBodies(t *testing.T) {
+	t.Parallel()
 	const size = 64 << 20
 	m, client := twoPorts(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_ = http.NewResponseController(w).EnableFullDuplex()

@@ -79,6 +79,7 @@ func reset(code http2.ErrCode) abort {
 // without processing is sent to the other pod. One that it may have processed fails, and
 // is not sent again.
 func TestWireRefusedStreams(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		name    string
 		end     abort
@@ -133,6 +134,7 @@ func TestWireRefusedStreams(t *testing.T) {
 // One of two gRPC servers shuts down gracefully again and again while the service is
 // called: no call fails.
 func TestWireGRPCServerEnds(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	client := m.addPod("client", "client", "")
 	stays, ends := m.addPod("stays", "payments", "9090=h2"), m.addPod("ends", "payments", "9090=h2")

@@ -46,6 +46,7 @@ func paymentsAndClient(t *testing.T) (m *mesh, server, client *meshPod) {
 // A cluster whose secret does not exist delays the others for the timeout of its
 // source and no longer. Without a timeout Envoy would apply no further cluster.
 func TestWireMissingSecret(t *testing.T) {
+	t.Parallel()
 	m, server, client := paymentsAndClient(t)
 	m.xds.Withhold(resource.BundleSecret("unknown.internal"))
 	m.xds.Set(upstream(t, "unknown", "unknown.internal"))
@@ -62,6 +63,7 @@ func TestWireMissingSecret(t *testing.T) {
 
 // A cluster that is removed and added again has its secrets each time.
 func TestWireClusterAgain(t *testing.T) {
+	t.Parallel()
 	m, _, client := paymentsAndClient(t)
 	for i := range 10 {
 		m.xds.Set(upstream(t, "payments", trustDomain))
@@ -81,6 +83,7 @@ func TestWireClusterAgain(t *testing.T) {
 // request to the registrar, over HTTP and TCP, and works also while the registrar is
 // unavailable. The server gets the pod's own identity.
 func TestWireCertificateHeld(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	server := m.addPod("server", "payments", "8080 5432=tcp")
 	server.ServeHTTP(t, "0.0.0.0:8080", wiretest.Echo("8080"))
@@ -117,6 +120,7 @@ func TestWireCertificateHeld(t *testing.T) {
 // also while Envoy fetches one and while connections are opened. Envoy does not crash,
 // and in the end every pod uses its own certificate.
 func TestWireCertificatesComeAndGo(t *testing.T) {
+	t.Parallel()
 	m, _, client := paymentsAndClient(t)
 	r := rand.New(rand.NewPCG(1, 1))
 	pods := []*meshPod{client}

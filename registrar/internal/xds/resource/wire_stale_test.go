@@ -23,6 +23,7 @@ import (
 // request succeeds, also a POST with a body, because an undelivered request is
 // sent to another endpoint. Otherwise it fails cleanly.
 func TestWireStaleEndpoint(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	client := m.addPod("client", "client", "")
 	right := m.addPod("right", "payments", "8080 9090=h2")
@@ -111,6 +112,7 @@ func TestWireStaleEndpoint(t *testing.T) {
 // A retry goes to a host that was not tried yet, also if the failed one has
 // most of the weight.
 func TestWireRetryElsewhere(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	client := m.addPod("client", "client", "")
 	right := m.addPod("right", "payments", "8080")
@@ -134,6 +136,7 @@ func (zeros) Read(p []byte) (int, error) { clear(p); return len(p), nil }
 // Endpoints that refuse the connection are skipped; if one refuses after the
 // handshake, the connection is closed.
 func TestWireStaleTCP(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	client := m.addPod("client", "client", "")
 	vip := netip.MustParseAddr("198.18.0.10")
@@ -193,6 +196,7 @@ func (m *mesh) greeting(p *meshPod, address string) string {
 // method: if the connection ends before the response, or the application responds
 // with 503 or 421, the caller gets that result.
 func TestWireNoSecondDelivery(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	client := m.addPod("client", "client", "")
 	var hits atomic.Int64
@@ -241,6 +245,7 @@ func TestWireNoSecondDelivery(t *testing.T) {
 // The application is down while its pod's listener works: nothing was delivered, so the
 // other pod answers all requests. Without the other pod the requests fail cleanly.
 func TestWireApplicationDown(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	client := m.addPod("client", "client", "")
 	up, down := m.addPod("up", "payments", "8080"), m.addPod("down", "payments", "8080")

@@ -13,6 +13,7 @@ import (
 // table. The listeners open only with the table of the next registrar: until then another Envoy may have
 // the pod's calls, and this one would answer all of them with 404.
 func TestWireStartWithoutRoutes(t *testing.T) {
+	t.Parallel()
 	m := &mesh{TB: t, lab: wiretest.NewLab(t), ca: wiretest.NewCA(t), xds: wiretest.NewXDS(t)}
 	m.xds.Set(resource.Bundle(trustDomain, m.ca.PEM))
 	m.xds.Unknown(resource.Tombstone)
@@ -55,6 +56,7 @@ func TestWireStartWithoutRoutes(t *testing.T) {
 // The registrar ends when an Envoy has received a pod's listeners. Other pods reach the pod through this
 // Envoy: it had the certificate before it opened them.
 func TestWireStartWithCertificate(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	client := m.addPod("client", "client", "")
 	server := &meshPod{Pod: m.lab.AddPod(), spec: podSpec(t, "payments-1", "payments", "payments", "8080")}

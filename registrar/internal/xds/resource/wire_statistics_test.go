@@ -17,6 +17,7 @@ import (
 
 // Envoy's own metrics have the names and labels that they would have with all of its default tags.
 func TestWireTags(t *testing.T) {
+	t.Parallel()
 	ours := metricsAfterCalls(newMesh(t))
 	defaults := metricsAfterCalls(newMesh(t, "--config-yaml", "stats_config: {use_all_default_tags: true}"))
 	if len(defaults) < 300 {
@@ -29,6 +30,7 @@ func TestWireTags(t *testing.T) {
 
 // Envoy leaves statistics of listeners out, but none that says something of its own.
 func TestWireStatisticsLeftOut(t *testing.T) {
+	t.Parallel()
 	const ofListeners = `^(http|listener|tcp)\.(in|out)`
 	ours, all := newMesh(t), newMesh(t, "--config-yaml", "stats_config: {stats_matcher: {reject_all: false}}")
 	callEachKind(ours)

@@ -38,6 +38,7 @@ func openStream(ctx context.Context, c *grpc.ClientConn) (grpc.ClientStream, err
 // Any number of small messages passes in both directions, as fast as the sender can. Each is an
 // HTTP/2 frame of its own, and Envoy reads tens of thousands of them at once.
 func TestWireSmallMessages(t *testing.T) {
+	t.Parallel()
 	const count = 100_000
 	client := serveStreams(t, func(s grpc.ServerStream) error {
 		n, err := receiveAll(s)
@@ -81,6 +82,7 @@ func receiveAll(s interface{ RecvMsg(m any) error }) (n int, err error) {
 // A client has more streams on one connection than Envoy allows by default, and cancels them all at
 // once. Streams beside them stay open, on the same connection and on that between the two pods.
 func TestWireManyStreams(t *testing.T) {
+	t.Parallel()
 	const count = 1100
 	arrived := make(chan struct{}, count+2)
 	client := serveStreams(t, func(s grpc.ServerStream) error {
@@ -124,6 +126,7 @@ func TestWireManyStreams(t *testing.T) {
 // Clients that do not read their answers do not stop the other ones on the connection between two
 // pods, however long these are.
 func TestWireUnreadAnswers(t *testing.T) {
+	t.Parallel()
 	const size = 64 << 20
 	_, client := twoPorts(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Length", strconv.Itoa(size))
@@ -149,6 +152,7 @@ func TestWireUnreadAnswers(t *testing.T) {
 
 // Applications may send empty DATA frames, as HTTP/2 allows. Envoy does not end the connection for it.
 func TestWireEmptyFrames(t *testing.T) {
+	t.Parallel()
 	const count = 100
 	m := newMesh(t)
 	client, pod := m.addPod("client", "client", ""), m.addPod("web-1", "web", "9090=h2")

@@ -26,6 +26,7 @@ func header(fields ...string) func(*http.Request) {
 // authority and the headers that its client sent. A selection that Envoy cannot use, or
 // without pods, is refused and never ignored.
 func TestWireSubset(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	client, proxy := m.addPod("client", "client", ""), m.addPod("proxy", "front", "")
 	proxy.spec.ByDestination = true

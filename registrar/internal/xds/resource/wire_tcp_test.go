@@ -48,6 +48,7 @@ func (m *mesh) addDatabase(f func(*net.TCPConn)) (client, pod *meshPod) {
 // Raw TCP through VIP:port over both families: Envoy delays no protocol in which
 // the server sends first, or the client sends four bytes and waits.
 func TestWireTCP(t *testing.T) {
+	t.Parallel()
 	m, client, _ := database(t, func(c *net.TCPConn) {
 		_, _ = io.WriteString(c, "hello\n")
 		buf := make([]byte, 4)
@@ -99,6 +100,7 @@ func (m *mesh) timedOutBeforeData() map[string]int64 {
 // Megabytes pass in both directions at once, and each side closes its own
 // direction: all data that was sent before arrives.
 func TestWireTCPHalfClose(t *testing.T) {
+	t.Parallel()
 	const size = 8 << 20
 	_, client, _ := database(t, func(c *net.TCPConn) {
 		// The server reads all data before it responds. So the response arrives only
@@ -132,6 +134,7 @@ func TestWireTCPHalfClose(t *testing.T) {
 // A raw TCP client that dials a port that is no tcp port is closed at its first
 // bytes, whatever they are, and never receives an HTTP response.
 func TestWireTCPToHTTPListener(t *testing.T) {
+	t.Parallel()
 	_, client, _ := database(t, func(*net.TCPConn) {})
 	for _, first := range []string{"\x00", "SSH-2.0-OpenSSH\r\n", "*1\r\n$4\r\nPING\r\n", "\x16\x03\x01\x02\x00\x01", "EHLO x\r\n", "ping\n"} {
 		c, err := client.DialContext(t.Context(), "tcp", "198.18.0.10:7777")
@@ -153,7 +156,7 @@ func TestWireTCPToHTTPListener(t *testing.T) {
 // sends first. The golden files have the timeouts; they are long, because HTTP clients
 // connect well before their first request.
 func TestWireClientSendsNothing(t *testing.T) {
-	t.Parallel() // it waits for Envoy's timeouts
+	t.Parallel()
 	m, client, pod := database(t, func(c *net.TCPConn) { _, _ = io.WriteString(c, "secret") })
 	outside := m.lab.AddPod()
 	var wg sync.WaitGroup
@@ -187,6 +190,7 @@ func TestWireClientSendsNothing(t *testing.T) {
 // Connections without a service are closed without a byte: to a VIP that no
 // service has, and to port 15002 itself, for which Envoy requests no cluster.
 func TestWireTCPUnknownAddress(t *testing.T) {
+	t.Parallel()
 	m, client, _ := database(t, func(*net.TCPConn) {})
 	unknown := netip.MustParseAddrPort("198.18.0.99:5432")
 	m.lab.RedirectTCP(client.Pod, nil, unknown)

@@ -79,6 +79,7 @@ func (k *tick) beat() error {
 // and every stream continues until it is closed, also on a port that was removed and
 // while the endpoints of another service change a thousand times. A new port works at once.
 func TestWirePortChange(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t, "--drain-time-s", "600") // after it Envoy ends the streams on a removed port
 	client := m.addPod("client", "client", "")
 	pod := m.addPod("payments-1", "payments", "8080")
@@ -156,6 +157,7 @@ func TestWirePortChange(t *testing.T) {
 // A cluster changes without its endpoints: the change is active without a timeout, no
 // request fails meanwhile, and no cluster stays in warming.
 func TestWireClusterChange(t *testing.T) {
+	t.Parallel()
 	m, client := twoPorts(t, wiretest.Echo("app"))
 	c := client.h2c(t)
 	m.call(c, "payments.aether.internal")
@@ -192,6 +194,7 @@ func (m *mesh) changeCluster(name string, edit func(*clusterv3.Cluster)) {
 // An unknown name becomes a service, and a service becomes an unknown name: each
 // with the next request, without a timeout.
 func TestWireTombstone(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	client := m.addPod("client", "client", "")
 	pod := m.addPod("late-1", "late", "8080")
@@ -220,6 +223,7 @@ func TestWireTombstone(t *testing.T) {
 // Mesh connections are replaced by age. With an age of 100 ms and constant load
 // no request fails, and a long stream continues.
 func TestWireConnectionAge(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	client := m.addPod("client", "client", "")
 	pod := m.addPod("payments-1", "payments", "8080")
@@ -262,6 +266,7 @@ func TestWireConnectionAge(t *testing.T) {
 // and TCP alike, however many listeners there are and however often pods are
 // added and removed.
 func TestWireOneOnDemandStream(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t)
 	vip := netip.MustParseAddrPort("198.18.0.10:5432")
 	db := m.addPod("db", "db", "5432=tcp")
@@ -298,6 +303,7 @@ func TestWireOneOnDemandStream(t *testing.T) {
 // it is connected soon after the registrar is back. Then it requests every on-demand
 // cluster again. Meanwhile its clusters work.
 func TestWireReconnect(t *testing.T) {
+	t.Parallel()
 	m, client := twoPorts(t, wiretest.Echo("app"))
 	c := client.http1(t)
 	m.call(c, "payments.aether.internal")

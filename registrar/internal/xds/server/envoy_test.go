@@ -233,6 +233,7 @@ func (n *node) answers(services map[string]bool) {
 // a listener, its routes, and on-demand clusters. A changed cluster of either kind
 // becomes active without a timeout, because its assignment is sent again.
 func TestEnvoy(t *testing.T) {
+	t.Parallel()
 	n := newNode(t, released())
 	n.answers(map[string]bool{"cold.test": true, "empty.test": false})
 	b := n.base()
@@ -297,6 +298,7 @@ func TestEnvoy(t *testing.T) {
 // Envoy. Once the content is complete it sends only what changed, and removes
 // what was removed in between.
 func TestEnvoyOverRestart(t *testing.T) {
+	t.Parallel()
 	n := newNode(t, released())
 	n.answers(map[string]bool{"cold.test": true})
 	b := n.base()
@@ -345,6 +347,7 @@ func TestEnvoyOverRestart(t *testing.T) {
 // If the registrar ends when Envoy has a changed cluster and not yet its load assignment, the next
 // registrar sends the assignment, although Envoy has that already. Until then Envoy applies no cluster.
 func TestEnvoyOverRestartWhileClusterWarms(t *testing.T) {
+	t.Parallel()
 	n := newNode(t, released())
 	connected := func() bool { return len(n.Status().Streams) == 1 }
 	b := n.base()

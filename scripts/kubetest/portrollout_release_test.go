@@ -1,4 +1,4 @@
-package main
+package kubetest
 
 import (
 	"fmt"
@@ -6,11 +6,8 @@ import (
 	"strings"
 )
 
-const (
-	namespace = "rollout"
-	// pods is the number of the service's pods.
-	pods = 8
-)
+// rolloutPods is the number of pods that TestPortRollout replaces.
+const rolloutPods = 8
 
 // release is a version of the service.
 type release struct {
@@ -24,9 +21,9 @@ type release struct {
 	grpc string
 }
 
-// releases returns the releases in the order in which they are rolled out. Each differs from the
+// listReleases returns the releases in the order in which they are rolled out. Each differs from the
 // one before. The last ones have every kind of change.
-func releases() []release {
+func listReleases() []release {
 	without := release{
 		version: "without-9090", annotations: `endpoint.aether.io/ports: "8080,5432=tcp"`,
 		advertised: []uint16{5432, 8080}, def: 8080, grpc: "h2",
@@ -43,9 +40,9 @@ func releases() []release {
 	return []release{without, with, without, with, without, with, moved, changed}
 }
 
-// releaseOf returns the release with a version.
-func releaseOf(version string) (release, error) {
-	all := releases()
+// findRelease returns the release with a version.
+func findRelease(version string) (release, error) {
+	all := listReleases()
 	i := slices.IndexFunc(all, func(r release) bool { return r.version == version })
 	if i < 0 {
 		return release{}, fmt.Errorf("a pod has the unknown version %q", version)
@@ -53,8 +50,8 @@ func releaseOf(version string) (release, error) {
 	return all[i], nil
 }
 
-// options are what the pods of a run have in common.
-type options struct {
+// rolloutOptions are what the pods of a run have in common.
+type rolloutOptions struct {
 	// preStop is the pause in seconds before an application stops.
 	preStop int
 	// slowStart is the number of seconds before the first readiness probe.
@@ -66,16 +63,16 @@ type options struct {
 }
 
 // manifest returns the Deployment of a release.
-func (r release) manifest(o options) string {
+func (r release) manifest(o rolloutOptions) string {
 	lifecycle := ""
 	if o.preStop > 0 {
 		lifecycle = fmt.Sprintf("lifecycle: {preStop: {sleep: {seconds: %d}}}", o.preStop)
 	}
-	return strings.NewReplacer("PODS", fmt.Sprint(pods), "VERSION", r.version, "ANNOTATIONS", r.annotations, "GRPC", r.grpc,
-		"LIFECYCLE", lifecycle, "SLOWSTART", fmt.Sprint(o.slowStart)).Replace(deployment)
+	return strings.NewReplacer("PODS", fmt.Sprint(rolloutPods), "VERSION", r.version, "ANNOTATIONS", r.annotations, "GRPC", r.grpc,
+		"LIFECYCLE", lifecycle, "SLOWSTART", fmt.Sprint(o.slowStart)).Replace(rolloutApp)
 }
 
-const deployment = `
+const rolloutApp = `
 apiVersion: v1
 kind: ServiceAccount
 metadata: {name: payments}

@@ -1,4 +1,4 @@
-package main
+package kubetest
 
 import (
 	"context"
@@ -24,8 +24,8 @@ type observer struct {
 	err   error         // guarded by mu
 }
 
-// observe starts an observer, which ends with the context.
-func observe(ctx context.Context, client kubernetes.Interface) (*observer, error) {
+// observePods starts an observer that runs until ctx is canceled.
+func observePods(ctx context.Context, client kubernetes.Interface, namespace string) (*observer, error) {
 	o := &observer{}
 	factory := informers.NewSharedInformerFactoryWithOptions(client, 0, informers.WithNamespace(namespace),
 		informers.WithTweakListOptions(func(options *metav1.ListOptions) { options.LabelSelector = "app=payments" }))
@@ -55,15 +55,13 @@ func observe(ctx context.Context, client kubernetes.Interface) (*observer, error
 
 // see opens or closes the pod's span.
 func (o *observer) see(now time.Time, pod *corev1.Pod, exists bool) {
-	ready := exists && pod.DeletionTimestamp == nil && slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
-		return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
-	})
+	ready := exists && isReady(pod)
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	open := slices.IndexFunc(o.spans, func(s expect.Span) bool { return s.Pod == pod.Name && s.To.IsZero() })
 	switch {
 	case ready && open < 0:
-		r, err := releaseOf(pod.Labels["version"])
+		r, err := findRelease(pod.Labels["version"])
 		if err != nil {
 			o.err = errors.Join(o.err, err)
 			return
