@@ -104,7 +104,7 @@ test-programs: root build run-tools $(BIN)/gotestsum
 test: test-programs ## run the first tier of tests: packages, network namespaces, and one node with a real Envoy
 	@status=0; \
 	$(GOTEST) packages $(filter $(WITHOUT_RACE) $(SIMULATION),$(PACKAGE_TESTS)) || $(keep-status); \
-	$(GOTEST) packages-race -race $(filter-out $(WITHOUT_RACE),$(PACKAGE_TESTS)) -skip '^TestSimulation$$' || $(keep-status); \
+	$(GOTEST) packages-race -race -p=3 $(filter-out $(WITHOUT_RACE),$(PACKAGE_TESTS)) -skip '^TestSimulation$$' || $(keep-status); \
 	$(GOTEST) smoke $(NODE_TESTS) -run '$(SMOKE_TESTS)' || $(keep-status); \
 	exit $$status
 
@@ -147,7 +147,7 @@ test-kubernetes: $(BIN)/gotestsum ## run the tests that start an API server or S
 
 .PHONY: e2e
 e2e: root lab-build $(BIN)/gotestsum $(BIN)/prometheus ## run the tests on a real Kubernetes of two nodes (KEEP=1 leaves it up)
-	GOTESTSUM_FORMAT=testname $(GOTEST) e2e $(LAB_TESTS) $(if $(LONG),-kubetest.absence=1m)
+	GOTESTSUM_FORMAT=testname $(GOTEST) e2e $(LAB_TESTS) -parallel=6 $(if $(LONG),-kubetest.absence=1m)
 
 .PHONY: test-clusters
 test-clusters: root lab-build $(BIN)/gotestsum $(BIN)/applications $(RELEASES) ## run the tests of two real clusters that federate

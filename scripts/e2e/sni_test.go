@@ -58,6 +58,7 @@ func TestInboundSNI(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
+			t.Parallel() // after its own response, Envoy waits 15 s before it closes the connection
 			args := []string{"s_client", "-quiet", "-connect", tt.pod.IP().String() + ":15008", "-cert", cert, "-key", cert}
 			if tt.sni == "" {
 				args = append(args, "-noservername")

@@ -3,6 +3,7 @@ package kubetest
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -86,10 +87,10 @@ func (c *cluster) dumpOnFailure(t *testing.T) {
 	})
 }
 
-// createNamespace creates a namespace for the test. When the test ends it deletes the
-// namespace and waits for its end, which shows that the pods can be deleted.
+// createNamespace creates a namespace for the test, and deletes it with its pods afterwards.
 func (c *cluster) createNamespace(t *testing.T, name string) {
 	t.Helper()
+	c.awaitNamespaceGone(t, name) // an earlier run in this lab may have used the name
 	_, err := c.client.CoreV1().Namespaces().Create(t.Context(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}}, metav1.CreateOptions{})
 	if err != nil {
 		t.Fatal(err)
@@ -97,7 +98,9 @@ func (c *cluster) createNamespace(t *testing.T, name string) {
 	t.Cleanup(func() { c.deleteNamespace(context.WithoutCancel(t.Context()), t, name) })
 }
 
-// deleteNamespace deletes a namespace and waits until it is gone.
+// deleteNamespace deletes a namespace and waits until its pods and ServiceEndpoints are gone, which
+// shows that the pods can be deleted. It deletes the pods itself, because the namespace controller
+// starts only after 5 seconds.
 func (c *cluster) deleteNamespace(ctx context.Context, t *testing.T, name string) {
 	t.Helper()
 	err := c.client.CoreV1().Namespaces().Delete(ctx, name, metav1.DeleteOptions{})
@@ -105,8 +108,25 @@ func (c *cluster) deleteNamespace(ctx context.Context, t *testing.T, name string
 		t.Errorf("delete namespace %s: %v", name, err)
 		return
 	}
+	if err := c.client.CoreV1().Pods(name).DeleteCollection(ctx, metav1.DeleteOptions{}, metav1.ListOptions{}); err != nil {
+		t.Errorf("delete the pods of %s: %v", name, err)
+		return
+	}
 	eventually(t, patience, func() string {
-		_, err := c.client.CoreV1().Namespaces().Get(ctx, name, metav1.GetOptions{})
+		pods, errPods := c.pods(ctx, name, "")
+		endpoints, errEndpoints := c.endpoints(ctx, name)
+		if err := errors.Join(errPods, errEndpoints); err != nil || len(pods)+len(endpoints) > 0 {
+			return fmt.Sprintf("namespace %s still has %d pods and %d ServiceEndpoints (%v)", name, len(pods), len(endpoints), err)
+		}
+		return ""
+	})
+}
+
+// awaitNamespaceGone waits until the namespace does not exist.
+func (c *cluster) awaitNamespaceGone(t *testing.T, name string) {
+	t.Helper()
+	eventually(t, patience, func() string {
+		_, err := c.client.CoreV1().Namespaces().Get(t.Context(), name, metav1.GetOptions{})
 		if apierrors.IsNotFound(err) {
 			return ""
 		}

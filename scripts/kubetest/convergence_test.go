@@ -107,7 +107,7 @@ func TestConvergence(t *testing.T) {
 		}
 	}
 
-	c.deleteNamespace(t.Context(), t, namespace)
+	c.kubectl(t, "delete", "namespace", namespace, "--timeout="+patience.String())
 	settle("namespace deleted", 0)
 	for i := range callers {
 		if tally := c.get(t, &callers[i], append([]string{"-n", "2"}, urls...)...); tally.Answers["503"] != 4 {

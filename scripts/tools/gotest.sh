@@ -16,6 +16,9 @@ if [ -n "${LONG:-}" ]; then flags+=(-timeout=1h); else flags+=(-short -timeout=2
 # The race detector needs cgo. Everything else is built without it, like the released programs.
 case " $* " in *' -race '*) export CGO_ENABLED=1 ;; esac
 
+# Otherwise every process with the race detector sleeps for a second when it exits.
+export GORACE=${GORACE:-atexit_sleep_ms=0}
+
 mkdir -p "$bin/results"
 "$bin/gotestsum" --format "${GOTESTSUM_FORMAT:-pkgname}" --jsonfile "$events" -- "${flags[@]}" "$@" || exit 1
 grep -q '"Action":"pass".*"Test":' "$events" || { echo "gotest.sh: no test ran: $*" >&2 && exit 1; }
