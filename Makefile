@@ -59,6 +59,10 @@ WITHOUT_RACE := ./api/% $(addprefix ./plugins/,connection internal/netns portola
 	$(addprefix ./registrar/internal/,admission answers atomicfile catalogue cri dns/responder explain federation/consumer \
 		federation/owner installer/plugintest model projection xds/resource) \
 	$(addprefix ./scripts/,demo expect netnstest page)
+# The long form checks that this is still true, except where the detector would take too long.
+ifneq ($(LONG),)
+WITHOUT_RACE := $(addprefix ./registrar/internal/,projection xds/resource)
+endif
 # The seeded runs of TestSimulation are too slow with the race detector. The other tests of its package use it.
 SIMULATION   := ./registrar/internal/simulation
 GOTEST       := scripts/tools/gotest.sh

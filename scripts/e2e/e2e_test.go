@@ -44,7 +44,7 @@ func binWith(t *testing.T, variant, name string) string {
 	t.Helper()
 	built := filepath.Join(nodetest.Bin(t), variant, name)
 	if _, err := os.Stat(built); err != nil {
-		t.Fatalf("%v: run make test-programs", err)
+		t.Fatalf("%v: run make test-variants", err)
 	}
 	dir := filepath.Join(scratch(t), "bin")
 	if err := os.MkdirAll(dir, 0o755); err != nil {

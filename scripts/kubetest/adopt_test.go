@@ -190,9 +190,9 @@ func TestRewritingPrimary(t *testing.T) {
 		t.Errorf("%d rewrites caused %v writes, want at most %d", rewrites, writes, most)
 	}
 	if missing*3 > rewrites {
-		t.Errorf("the entry was missing at %d of %d looks", missing, rewrites)
+		t.Errorf("the entry was missing at %d of %d checks", missing, rewrites)
 	}
-	checked(t, "%d rewrites of %s caused %v writes; the entry was missing at %d of %d looks, and a pod that was added meanwhile is in the mesh", rewrites, primaryFile, writes, missing, rewrites)
+	checked(t, "%d rewrites of %s caused %v writes; the entry was missing at %d of %d checks, and a pod that was added meanwhile is in the mesh", rewrites, primaryFile, writes, missing, rewrites)
 }
 
 // onNode binds a manifest's pod to a node.

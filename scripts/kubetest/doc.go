@@ -8,8 +8,8 @@
 // test logs the folder with the registrars' logs and status, Envoy's configuration and the
 // events.
 //
-// A test that changes only its own namespaces calls t.Parallel. A test that restarts, stops or
-// disconnects a part of the cluster, or inspects all of it, does not.
+// A test calls t.Parallel if it changes nothing that another test uses. A test that disrupts a node
+// or the mesh, inspects the whole cluster, or needs a fixed call rate does not.
 //
 // KEEP=1 leaves the lab running, and uses a lab that already runs, for manual tests:
 //

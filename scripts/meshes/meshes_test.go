@@ -14,7 +14,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	os.Exit(shard.Run(Inside(m.Run), shard.Order{First: []string{"TestLinkCut"}}))
+	os.Exit(shard.Run(Inside(m.Run), shard.Order{First: []string{"TestLinkCut", "TestInstances"}, Alone: []string{"TestRollout"}}))
 }
 
 // startMeshes starts one mesh for each domain. They end with the test.

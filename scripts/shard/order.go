@@ -11,7 +11,7 @@ type Order struct {
 	// First start before all other tests. List the slowest tests here, so that none of them is
 	// still running when the other processes have finished.
 	First []string
-	// Alone run last, one at a time. List the tests that count failures under load here.
+	// Alone run last, one at a time. List the tests that can fail if they compete for the CPUs here.
 	Alone []string
 }
 

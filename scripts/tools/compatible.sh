@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Fails if the messages, the Go packages in api/ or the importable packages in plugins/ lack or
 # changed something that an earlier release has, because other programs are built on them.
-# usage: compatible.sh FOLDER-OF-TOOLS
+# usage: compatible.sh TOOLS-DIRECTORY
 set -euo pipefail
 tools=$(cd "$1" && pwd)
 cd "$(dirname "$0")/../.."

@@ -14,12 +14,21 @@ rows=() failures=()
 # processes are daemons.
 read_cpu_ticks() { awk '/^cpu / { print $2 + $3 + $4 + $7 + $8 }' /proc/stat; }
 
-# Between two steps, all CPU time belongs to other programs.
+# Between two steps, CPU time belongs to other programs. It must stay high for five seconds, so that
+# the kernel's cleanup after a step does not count.
 is_machine_busy() {
   local start
-  start=$(read_cpu_ticks)
-  sleep 0.5
-  [ $(($(read_cpu_ticks) - start)) -ge $((ticks_per_second / 4)) ] # half a CPU
+  for _ in $(seq 10); do
+    start=$(read_cpu_ticks)
+    sleep 0.5
+    [ $(($(read_cpu_ticks) - start)) -ge $((ticks_per_second / 4)) ] || return 1 # half a CPU
+  done
+}
+
+# A step is void if its callers missed their rate, so that it has checked nothing. Its recipe then
+# exits with 3, but so do other tools when they fail.
+is_step_void() {
+  tail -n 1 "$results/step.log" | grep -q '\] Error 3$' && grep -q 'void: ' "$results/step.log"
 }
 
 add_row() { # NAME RESULT START-SECONDS START-TICKS
@@ -27,19 +36,16 @@ add_row() { # NAME RESULT START-SECONDS START-TICKS
   rows+=("$(printf '%-30s %3d:%02d %3d:%02d  %s' "$1" $((wall / 60)) $((wall % 60)) $((cpu / 60)) $((cpu % 60)) "$2")")
 }
 
-# A recipe that exits with 3 is void: its callers missed their rate, so it has checked nothing. That
-# is a failure, unless other programs were using the machine when the step started.
 run_step() { # STEP
-  local start=$SECONDS ticks arguments busy='' result
+  local start=$SECONDS ticks arguments result
   ticks=$(read_cpu_ticks)
   read -ra arguments <<< "$1"
   printf '\n== %s\n' "$1"
-  if is_machine_busy; then busy=1; fi
   if make --no-print-directory "${arguments[@]}" 2>&1 | tee "$results/step.log"; then
     result=ok
-  elif ! tail -n 1 "$results/step.log" | grep -q '\] Error 3$'; then
+  elif ! is_step_void; then
     result=FAILED
-  elif [ -n "$busy" ]; then
+  elif is_machine_busy; then
     result='void: other programs kept the machine busy'
   else
     result='FAILED: void on an idle machine'

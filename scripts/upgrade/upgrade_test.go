@@ -258,7 +258,7 @@ func checkUpgrade(t *testing.T, release string) {
 		// mayRefuse is true only for the rollback to release 1. Its registrar routes to listeners
 		// that later releases do not configure, so requests get 503 until Envoy has opened them.
 		mayRefuse bool
-	}{{"upgrade", today, false}, {"way back", release, release == "1"}} {
+	}{{"upgrade", today, false}, {"rollback", release, release == "1"}} {
 		loads := c.startLoads(t, step.name+" of the registrar")
 		c.awaitRequests(t, 200)
 		c.replaceRegistrar(t, step.to)
