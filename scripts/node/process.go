@@ -12,6 +12,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // Process is one program of the node or of a pod. It may be started again after
@@ -95,7 +97,17 @@ func (p *Process) Pid() int {
 }
 
 // Signal sends a signal to the program. A program that has ended is no error.
-func (p *Process) Signal(signal syscall.Signal) error { return p.kill(p.Pid(), signal) }
+func (p *Process) Signal(signal syscall.Signal) error {
+	pid := p.Pid()
+	if err := p.kill(pid, signal); err != nil || pid == 0 || signal != syscall.SIGSTOP {
+		return err
+	}
+	// The other threads keep running until one has received SIGSTOP, so wait until all have stopped.
+	for errors.Is(unix.Waitid(unix.P_PID, pid, nil, unix.WSTOPPED|unix.WEXITED|unix.WNOWAIT, nil), unix.EINTR) {
+		continue // any other error means that the process has exited
+	}
+	return nil
+}
 
 func (p *Process) kill(pid int, signal syscall.Signal) error {
 	if pid == 0 {

@@ -14,6 +14,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"golang.org/x/sys/unix"
 )
 
 // Program is one running program. Only the goroutine of the test may call its methods, except
@@ -77,11 +79,17 @@ func (p *Program) Kill(tb testing.TB) {
 	<-p.ended
 }
 
-// Signal sends a signal; a process that has ended is no error.
+// Signal sends a signal; a process that has exited is no error. After SIGSTOP it waits until every
+// thread has stopped: the other threads keep running until one has received the signal.
 func (p *Program) Signal(tb testing.TB, signal syscall.Signal) {
 	tb.Helper()
 	if err := p.cmd.Process.Signal(signal); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		tb.Fatalf("signal %s: %v", p.cmd.Path, err)
+	}
+	if signal == syscall.SIGSTOP {
+		for errors.Is(unix.Waitid(unix.P_PID, p.cmd.Process.Pid, nil, unix.WSTOPPED|unix.WEXITED|unix.WNOWAIT, nil), unix.EINTR) {
+			continue // any other error means that the process has exited
+		}
 	}
 }
 

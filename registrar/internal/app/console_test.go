@@ -28,7 +28,12 @@ func TestConsoleReading(t *testing.T) {
 			t.Fatal(err)
 		}
 		got = console.Reading{}
-		return json.Unmarshal(raw, &got) == nil && len(got.Services) == 1 && len(got.Services[0].Pods) == 2
+		if json.Unmarshal(raw, &got) != nil || len(got.Services) != 1 {
+			return false
+		}
+		// The pods come from the registry, and the ports from the projection, which follows it.
+		s := got.Services[0]
+		return len(s.Pods) == 2 && len(s.Ports) > 0 && s.Ports[0].Pods == 2
 	})
 	s := got.Services[0]
 	if diff := cmp.Diff([]console.Port{{Number: 8080, Protocol: "http", Pods: 2, Ready: 1}}, s.Ports); diff != "" || s.Key != "default/payments" || s.Names[0] != "payments.aether.internal" || s.Default != 8080 {
