@@ -151,7 +151,7 @@ test-kubernetes: $(BIN)/gotestsum ## run the tests that start an API server or S
 
 .PHONY: e2e
 e2e: root lab-build $(BIN)/gotestsum $(BIN)/prometheus ## run the tests on a real Kubernetes of two nodes (KEEP=1 leaves it up)
-	GOTESTSUM_FORMAT=testname $(GOTEST) e2e $(LAB_TESTS) -parallel=6 $(if $(LONG),-kubetest.absence=1m)
+	GOTESTSUM_FORMAT=testname $(GOTEST) e2e $(LAB_TESTS) $(if $(LONG),-kubetest.absence=1m)
 
 .PHONY: test-clusters
 test-clusters: root lab-build $(BIN)/gotestsum $(BIN)/applications $(RELEASES) ## run the tests of two real clusters that federate
