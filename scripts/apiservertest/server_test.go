@@ -30,8 +30,8 @@ import (
 // nodeKey is the user's extra field with the node of a bound token.
 const nodeKey = "authentication.kubernetes.io/node-name"
 
-// patience bounds every wait; a passing test never reaches it.
-const patience = time.Minute
+// waitTimeout bounds every wait; a passing test never reaches it.
+const waitTimeout = time.Minute
 
 var shared apiservertest.Shared
 
@@ -86,7 +86,7 @@ func grant(t *testing.T, admin kubernetes.Interface, namespace, account string) 
 		User:               "system:serviceaccount:" + namespace + ":" + account,
 		ResourceAttributes: &authorizationv1.ResourceAttributes{Namespace: namespace, Verb: "create", Resource: "configmaps"},
 	}}
-	for deadline := time.Now().Add(patience); ; time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(waitTimeout); ; time.Sleep(10 * time.Millisecond) {
 		got, err := admin.AuthorizationV1().SubjectAccessReviews().Create(t.Context(), review, metav1.CreateOptions{})
 		if err != nil || time.Now().After(deadline) {
 			t.Fatalf("the role is not in force: %v", err)
@@ -146,7 +146,7 @@ func TestAdmissionPolicy(t *testing.T) {
 		_, err := clientFor(t, config).CoreV1().ConfigMaps(namespace).Create(t.Context(), configMap(name), metav1.CreateOptions{})
 		return err
 	}
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(waitTimeout)
 	for i := 0; ; i++ {
 		err := create(node2, fmt.Sprintf("node1-%d", i))
 		if apierrors.IsInvalid(err) || apierrors.IsForbidden(err) {
@@ -313,7 +313,7 @@ func checkKilledChild(t *testing.T) {
 		t.Fatalf("the child started no server: %v", err)
 	}
 	for _, port := range []uint16{addr.Port(), 2379} {
-		deadline := time.Now().Add(patience)
+		deadline := time.Now().Add(waitTimeout)
 		for at := netip.AddrPortFrom(addr.Addr(), port).String(); dials(at); time.Sleep(time.Millisecond) {
 			if time.Now().After(deadline) {
 				t.Fatalf("%s still serves after its test was killed", at)

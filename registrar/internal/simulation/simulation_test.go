@@ -17,7 +17,7 @@ var (
 	simulationSteps = flag.Int("simulation.steps", 1000, "steps of each run")
 	simulationFirst = flag.Uint64("simulation.first", 1, "seed of the first run")
 
-	simulationTraces = flag.String("simulation.traces", "", "folder for the whole trace of each run")
+	simulationTraces = flag.String("simulation.traces", "", "directory for the whole trace of each run")
 	simulationInside = flag.Bool("simulation.inside", false, "this is the process in which a seed has one trace")
 )
 
