@@ -4,11 +4,16 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
+	"os"
 	"strings"
+	"syscall"
 	"testing"
+	"time"
 
 	federationv1alpha1 "github.com/portolan-mesh/portolan/api/federation/v1alpha1"
 	"github.com/portolan-mesh/portolan/scripts/answer"
@@ -47,9 +52,7 @@ func TestCallersWithoutTLS(t *testing.T) {
 	if got := callPlain(t, p.Consumer, "p9090."+payments); got != "200 payments-1:9090"+caller {
 		t.Errorf("port 9090: %s", got)
 	}
-	if got := callPlain(t, p.Owner, payments); !strings.Contains(got, "EOF") && !strings.Contains(got, "reset") {
-		t.Errorf("another address: %s", got)
-	}
+	checkClosedWithoutResponse(t, p.Owner, payments)
 	if got, err := banner(t.Context(), p.Consumer); err != nil || !strings.Contains(got, "payments-1") {
 		t.Errorf("raw TCP: %q, %v", got, err)
 	}
@@ -98,6 +101,25 @@ func callPlain(t *testing.T, from *Mesh, host string) string {
 		return err.Error()
 	}
 	return fmt.Sprintf("%d %s:%d for %s", response.StatusCode, got.Pod, got.Port, uri(got.XFCC))
+}
+
+// checkClosedWithoutResponse checks that the owner's ingress closes a connection from the mesh's node without
+// sending a byte. It uses no HTTP client, whose error depends on whether the close arrives before the request is sent.
+func checkClosedWithoutResponse(t *testing.T, from *Mesh, host string) {
+	t.Helper()
+	conn, err := from.Dial(t.Context(), FirstAddress+":15480")
+	if errors.Is(err, syscall.ECONNRESET) {
+		return
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	_ = conn.SetDeadline(time.Now().Add(answerTime))
+	_, _ = fmt.Fprintf(conn, "GET / HTTP/1.1\r\nHost: %s\r\n\r\n", host)
+	if got, err := io.ReadAll(conn); len(got) > 0 || errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("a caller with another address got %q, %v; want a closed connection", got, err)
+	}
 }
 
 // uri returns the caller's identity in x-forwarded-client-cert.
