@@ -61,7 +61,10 @@ func (c cluster) load(t *testing.T, to cluster) (finish func()) {
 	t.Helper()
 	payments := "http://payments.shop." + to.name + ".example:"
 	calls := []string{"/usr/local/bin/podserver", "get", "-until-eof", "-c", "10", "-rate", "50", payments + "8080", payments + "9090"}
-	cmd := c.Command(t.Context(), append([]string{c.Script(), "kubectl", "-n", "shop", "exec", "-i", "daemonset/client", "--"}, calls...)...)
+	// Use containerd directly, because kubectl exec exits if the API server hangs for a minute.
+	container := c.kubectl(t, "", "-n", "shop", "get", "pods", "-l", "app=client", "-o", "jsonpath={.items[0].status.containerStatuses[0].containerID}")
+	ctr := []string{c.Script(), "node", "1", "ctr", "-n", "k8s.io", "task", "exec", "--exec-id=load", strings.TrimPrefix(container, "containerd://")}
+	cmd := c.Command(t.Context(), append(ctr, calls...)...)
 	var stdout, stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
 	stdin, err := cmd.StdinPipe()
@@ -71,7 +74,7 @@ func (c cluster) load(t *testing.T, to cluster) (finish func()) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, func() string { // what comes next may keep kubectl from starting it
+	eventually(t, func() string { // the load must start before the disruption
 		_, err := process(calls...)
 		return text(err)
 	})
