@@ -20,6 +20,10 @@ const (
 	leaseRetry    = 2 * time.Second
 )
 
+// termTimeout is how long a process leads after it has sent its last successful renewal. The rest of
+// leaseDuration is its time to stop.
+const termTimeout = leaseRetry + renewDeadline
+
 // Config of an election. All fields but Elected are required.
 type Config struct {
 	Client typedv1.LeasesGetter
@@ -48,13 +52,16 @@ func Run(ctx context.Context, cfg Config, lead func(ctx context.Context) error) 
 func campaign(ctx context.Context, cfg Config, lead func(ctx context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	expiry := time.AfterFunc(termTimeout, cancel)
+	expiry.Stop() // the first write of the Lease starts it
+	defer expiry.Stop()
 	elected := make(chan context.Context, 1)
 	elector, err := leaderelection.NewLeaderElector(leaderelection.LeaderElectionConfig{
-		Lock: &resourcelock.LeaseLock{
+		Lock: expiringLock{expiry: expiry, Interface: &resourcelock.LeaseLock{
 			LeaseMeta:  metav1.ObjectMeta{Name: cfg.Lease, Namespace: cfg.Namespace},
 			Client:     cfg.Client,
 			LockConfig: resourcelock.ResourceLockConfig{Identity: cfg.Name},
-		},
+		}},
 		LeaseDuration: leaseDuration, RenewDeadline: renewDeadline, RetryPeriod: leaseRetry, ReleaseOnCancel: true, Name: cfg.Lease,
 		Callbacks: leaderelection.LeaderCallbacks{
 			OnStartedLeading: func(ctx context.Context) { elected <- ctx },
@@ -87,4 +94,31 @@ func campaign(ctx context.Context, cfg Config, lead func(ctx context.Context) er
 	case <-lost:
 		return nil
 	}
+}
+
+// expiringLock restarts a timer with each successful write of the Lease. client-go alone would lead
+// beyond the Lease's expiry: it counts from a renewal's response instead of its request, and it cancels
+// the leader's context only after it has tried to release the Lease, which takes another renewDeadline.
+type expiringLock struct {
+	resourcelock.Interface
+	expiry *time.Timer
+}
+
+// Create implements resourcelock.Interface.
+func (l expiringLock) Create(ctx context.Context, record resourcelock.LeaderElectionRecord) error {
+	return l.extendTerm(func() error { return l.Interface.Create(ctx, record) })
+}
+
+// Update implements resourcelock.Interface.
+func (l expiringLock) Update(ctx context.Context, record resourcelock.LeaderElectionRecord) error {
+	return l.extendTerm(func() error { return l.Interface.Update(ctx, record) })
+}
+
+func (l expiringLock) extendTerm(write func() error) error {
+	deadline := time.Now().Add(termTimeout)
+	if err := write(); err != nil {
+		return err
+	}
+	l.expiry.Reset(time.Until(deadline))
+	return nil
 }
