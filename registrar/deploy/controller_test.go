@@ -22,7 +22,7 @@ import (
 
 // With the rights of the manifests, the ServiceEndpoints of an unreachable node are removed once most kubelets
 // report. If only its kubelet has failed, its registrar writes them again, and they stay. Other nodes are not
-// touched.
+// touched. Leases of deleted Nodes do not count.
 func TestUnreachableNodes(t *testing.T) {
 	t.Parallel()
 	server := apiservertest.Start(t)
@@ -57,7 +57,7 @@ func TestUnreachableNodes(t *testing.T) {
 	if err := registrars["failed"].Close(); err != nil {
 		t.Fatal(err)
 	}
-	for _, node := range nodes {
+	for _, node := range append([]string{"deleted-1", "deleted-2", "deleted-3"}, nodes...) {
 		report(t, admin, node)
 	}
 	for _, node := range nodes {

@@ -90,7 +90,7 @@ func (r *Remover) look(ctx context.Context, objects []any) {
 	if len(due) == 0 {
 		return
 	}
-	reports, err := r.reports(ctx)
+	reports, err := r.reports(ctx, nodes)
 	if err != nil {
 		r.cfg.Log.Error("endpoints of unreachable nodes are not removed yet", "nodes", len(due), "error", err)
 		return
@@ -116,16 +116,22 @@ func (r *Remover) look(ctx context.Context, objects []any) {
 }
 
 // reports returns when each kubelet has last renewed its Lease, by the API server's clock. Kubelets do it
-// every ten seconds.
-func (r *Remover) reports(ctx context.Context) (map[string]time.Time, error) {
+// every ten seconds. Leases can outlive their Nodes; those are left out, or they would count as silent kubelets.
+func (r *Remover) reports(ctx context.Context, nodes []*corev1.Node) (map[string]time.Time, error) {
 	leases := r.cfg.Objects.Resource(coordinationv1.SchemeGroupVersion.WithResource("leases")).Namespace(corev1.NamespaceNodeLease)
 	list, err := leases.List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return nil, fmt.Errorf("list the Leases of kubelets: %w", err)
 	}
-	reports := make(map[string]time.Time, len(list.Items))
+	exists := make(map[string]bool, len(nodes))
+	for _, n := range nodes {
+		exists[n.Name] = true
+	}
+	reports := make(map[string]time.Time, len(nodes))
 	for i := range list.Items {
-		reports[list.Items[i].Name] = written(&list.Items[i])
+		if lease := &list.Items[i]; exists[lease.Name] {
+			reports[lease.Name] = written(lease)
+		}
 	}
 	return reports, nil
 }
