@@ -193,9 +193,7 @@ func (m *Manager) proveListeners(ctx context.Context, pod model.Pod) error {
 	if err != nil {
 		return &Error{Kind: NotReady, Err: fmt.Errorf("read the listen table of %s: %w", pod.Netns, err)}
 	}
-	select {
-	case <-listening:
-	case <-ctx.Done():
+	if !m.pollUntil(ctx, pod.Key, listening) {
 		m.cfg.Readiness.Forget(pod.Key) // after it fn is not running, so last may be read
 		return &Error{Kind: NotReady, Err: fmt.Errorf("the pod's listeners are acknowledged but not listening yet (%s): %w", last.missing(pod), ctx.Err())}
 	}
@@ -203,6 +201,26 @@ func (m *Manager) proveListeners(ctx context.Context, pod model.Pod) error {
 		return &Error{Kind: NotReady, Err: fmt.Errorf("the node's Envoy has not accepted the pod's certificates: %w", err)}
 	}
 	return nil
+}
+
+// listenPollInterval is how often an ADD reads its pod's listen table.
+const listenPollInterval = 20 * time.Millisecond
+
+// pollUntil reads the pod's listen table until done is closed, and returns false if ctx is canceled first.
+// ADD does not rely on the watcher's poller, which can be later than ADD's timeout on a full, busy node.
+func (m *Manager) pollUntil(ctx context.Context, key model.AttachmentKey, done <-chan struct{}) bool {
+	ticker := time.NewTicker(listenPollInterval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-done:
+			return true
+		case <-ctx.Done():
+			return false
+		case <-ticker.C:
+			m.cfg.Readiness.Kick(key)
+		}
+	}
 }
 
 // awaitEnvoy waits for a proof. If Envoy ends meanwhile, the next one has to give it. That may be

@@ -107,6 +107,20 @@ func TestAddFailsAndUndoes(t *testing.T) {
 	}
 }
 
+// ADD reads its pod's listen table itself, because the poller is late on a full, busy node.
+func TestAddDoesNotWaitForPoller(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w, m := setup(t)
+		w.pollerLate = true
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		if err := m.Add(ctx, addRequest("c1", "payments-1", "10.1.0.2", multiPort()), func(admission.Decision) error { return nil }); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 // An Envoy that ends during an ADD fails it only if none comes in time.
 func TestAddWaitsForNextEnvoy(t *testing.T) {
 	t.Parallel()

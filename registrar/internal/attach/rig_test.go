@@ -45,6 +45,7 @@ type world struct {
 	neverListens bool      // the listen table never shows the mesh ports
 	first        PortState // the first state of a listen table, besides them
 	unread       bool      // the listen table is never read
+	pollerLate   bool      // only Kick reads the listen table
 	removeErr    error
 	ensureErr    error                 // captures are not programmed
 	flushed      bool                  // another program flushes the captures
@@ -229,7 +230,7 @@ func (f fakeReadiness) Watch(p model.Pod, readyFor func() time.Duration, fn func
 	f.w.mu.Lock()
 	f.w.watchers[p.Key] = fn
 	f.w.readyFor = readyFor
-	neverListens, unread := f.w.neverListens, f.w.unread
+	neverListens, unread := f.w.neverListens, f.w.unread || f.w.pollerLate
 	f.w.mu.Unlock()
 	if unread {
 		return nil
@@ -247,7 +248,15 @@ func (f fakeReadiness) Watch(p model.Pod, readyFor func() time.Duration, fn func
 	return nil
 }
 
-func (f fakeReadiness) Kick(k model.AttachmentKey) { f.w.note("kick %s", k) }
+func (f fakeReadiness) Kick(k model.AttachmentKey) {
+	f.w.note("kick %s", k)
+	f.w.mu.Lock()
+	fn, pollerLate := f.w.watchers[k], f.w.pollerLate
+	f.w.mu.Unlock()
+	if pollerLate && fn != nil {
+		fn(PortState{Inbound: true, OutboundHTTP: true, OutboundTCP: true})
+	}
+}
 
 func (f fakeReadiness) Forget(k model.AttachmentKey) {
 	f.w.mu.Lock()

@@ -243,3 +243,24 @@ func TestKick(t *testing.T) {
 		}
 	})
 }
+
+// Kick does not wait for the poller, which rests for seconds after a slow round on a full node.
+func TestKickWhilePollerRests(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		tables := newFakeTables()
+		tables.cost = time.Second
+		w, _ := start(t, tables, nil)
+		tables.set("a", meshListeners...)
+		r := watch(t, w, "a")
+		time.Sleep(tables.cost + time.Millisecond) // the first poll is done
+		synctest.Wait()
+		r.take()
+		tables.set("a")
+		w.Kick(key("a"))
+		synctest.Wait()
+		if got := r.take(); len(got) != 1 {
+			t.Errorf("reported %+v, want the closed listeners", got)
+		}
+	})
+}

@@ -29,10 +29,9 @@ type pod struct {
 	first []netip.AddrPort
 
 	// Guarded by Watcher.mu.
-	due    time.Time
-	index  int  // in the queue, or notQueued
-	kicked bool // poll again as soon as the present poll is over
-	gone   bool
+	due   time.Time
+	index int // in the queue, or notQueued
+	gone  bool
 
 	// mu guards the rest; it is held while the table is read.
 	mu    sync.Mutex
@@ -77,17 +76,17 @@ func newPod(key model.AttachmentKey, spec Spec, table Table, fn func(State)) *po
 	return p
 }
 
-// poll reads the table once and returns the state to report, nil if nothing changed, and
-// when to poll next.
-func (p *pod) poll(w *Watcher, now time.Time) (news *State, next time.Time) {
+// poll reads the table once, reports the state if it has changed, and returns when to poll next.
+// It holds mu while it reports, so that concurrent polls report in order.
+func (p *pod) poll(w *Watcher) (next time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	now := time.Now()
 	if p.closed {
-		return nil, now
+		return now
 	}
-	begin := time.Now()
 	state, err := p.look(w, now)
-	cost := time.Since(begin)
+	cost := time.Since(now)
 	w.metrics.polled(cost, err)
 	if err != nil {
 		p.closeTable(w.log)
@@ -104,9 +103,10 @@ func (p *pod) poll(w *Watcher, now time.Time) (news *State, next time.Time) {
 			w.log.Warn("cannot read a pod's listen table; its last state stays", "attachment", p.key.String(), "error", err)
 		}
 		p.last, p.reported = state, now
-		news = &state
+		w.metrics.notices.Inc()
+		p.box.put(state, &w.deliveries)
 	}
-	return news, p.schedule.next(now, cost)
+	return p.schedule.next(now, cost)
 }
 
 // look looks up the pod's listeners, decides where its ports are dialled, and passes what

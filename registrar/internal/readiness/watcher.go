@@ -42,7 +42,7 @@ type Config struct {
 }
 
 // Watcher watches the listen tables of the pods of this node. Its methods are
-// safe for concurrent use. Nothing is polled unless Run runs.
+// safe for concurrent use. Only Kick polls unless Run runs.
 type Watcher struct {
 	cfg     Config
 	log     *slog.Logger
@@ -113,17 +113,23 @@ func (w *Watcher) Forget(key model.AttachmentKey) {
 }
 
 // Kick polls the pod now, and more often for a while: something has changed, or is
-// about to. A key that is not watched is no error.
+// about to. It reads the table in the caller's goroutine, because on a full, busy node
+// Run can be seconds behind. A key that is not watched is no error.
 func (w *Watcher) Kick(key model.AttachmentKey) {
 	w.mu.Lock()
-	defer w.mu.Unlock()
 	p, ok := w.pods[key]
+	w.mu.Unlock()
 	if !ok {
 		return
 	}
-	p.kicked = true
-	if p.index != notQueued {
-		p.due = time.Now()
+	p.mu.Lock()
+	p.schedule.changed(time.Now())
+	p.mu.Unlock()
+	next := p.poll(w)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if p.index != notQueued && next.Before(p.due) {
+		p.due = next
 		heap.Fix(&w.queue, p.index)
 		w.poke()
 	}
@@ -196,33 +202,13 @@ func (w *Watcher) takeDue(now time.Time) []*pod {
 
 // poll polls a pod that was taken out of the queue and puts it back.
 func (w *Watcher) poll(p *pod) {
-	w.mu.Lock()
-	kicked, gone := p.kicked, p.gone
-	p.kicked = false
-	w.mu.Unlock()
-	if gone {
-		return
-	}
-	now := time.Now()
-	if kicked {
-		p.mu.Lock()
-		p.schedule.changed(now)
-		p.mu.Unlock()
-	}
-	news, next := p.poll(w, now)
-	if news != nil {
-		w.metrics.notices.Inc()
-		p.box.put(*news, &w.deliveries)
-	}
+	next := p.poll(w)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if p.gone {
 		return
 	}
 	p.due = next
-	if p.kicked {
-		p.due = now
-	}
 	heap.Push(&w.queue, p)
 }
 
