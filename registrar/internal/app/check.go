@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/handover"
 	"github.com/portolan-mesh/portolan/registrar/internal/kubectl"
 )
 
@@ -137,6 +139,7 @@ func (d *daemon) handleCheck(w http.ResponseWriter, r *http.Request) {
 		now: time.Now(), status: d.status(r.Context()), records: d.backend.Snapshot(), contested: d.publisher.Contested(),
 		dataPlane: d.pods.Missing(), names: d.names.silence(r.Context()), sockets: d.lost.missing(), chain: d.unchained(),
 		roots: missingRoots(d.identities.Bundle(), d.cfg.Mesh.TrustDomain), late: d.identities.Late(),
+		migration: handover.CheckMigration(os.DirFS("/")),
 	}
 	writeJSON(w, facts.checks())
 }

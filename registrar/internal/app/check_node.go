@@ -23,6 +23,8 @@ type nodeFacts struct {
 	dataPlane, names, sockets, chain, roots string
 	// late are the identities without a certificate that lasts.
 	late []string
+	// migration is the result of handover.CheckMigration.
+	migration error
 }
 
 const (
@@ -34,7 +36,7 @@ const (
 
 func (f nodeFacts) checks() []check {
 	s := f.status
-	return []check{
+	out := []check{
 		{Name: versionCheck, Found: release()},
 		checked("registry", s.Registry.Problem),
 		checked("data plane", f.dataPlane, f.names, f.sockets),
@@ -45,6 +47,11 @@ func (f nodeFacts) checks() []check {
 		checked(servicesCheck, f.services()...),
 		checked("pods", f.pods()...),
 	}
+	if f.migration != nil {
+		// The kernel is supported, so the check does not fail.
+		out = append(out, check{Name: "kernel", Found: "with a warning: " + f.migration.Error()})
+	}
+	return out
 }
 
 // The oldest Envoy that can listen in the network namespaces of pods.

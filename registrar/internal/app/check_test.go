@@ -7,11 +7,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/fstest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/explain"
+	"github.com/portolan-mesh/portolan/registrar/internal/handover"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -78,6 +80,18 @@ func TestNodeChecks(t *testing.T) {
 				t.Errorf("-want +got:\n%s", d)
 			}
 		})
+	}
+}
+
+// A kernel that cannot move connections between two Envoys gets a warning, which does not fail the check.
+func TestCheckWarnsOfOldKernel(t *testing.T) {
+	t.Parallel()
+	for version, root := range map[string]fstest.MapFS{"5.13": {}, "5.14": {"proc/sys/net/ipv4/tcp_migrate_req": {}}} {
+		var out strings.Builder
+		err := printChecks(&out, "text", nodeFacts{migration: handover.CheckMigration(root)}.checks())
+		if warned := strings.Contains(out.String(), "use Linux 5.14 or later"); err != nil || warned != (version == "5.13") {
+			t.Errorf("Linux %s: %v\n%s", version, err, &out)
+		}
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"os"
 	"slices"
 	"sync"
 	"time"
@@ -171,6 +172,9 @@ func Left(ctx context.Context, path string) ([]Use, error) { return admin(path).
 // stopListening lets the Envoy close its listening sockets. The kernel moves connections that
 // wait there to the sockets of the other Envoy.
 func (m *Manager) stopListening(ctx context.Context, path string) error {
+	if err := CheckMigration(os.DirFS("/")); err != nil {
+		m.cfg.Log.Warn("new connections may be reset while Envoy is replaced", "error", err)
+	}
 	pods := m.cfg.Pods()
 	for _, p := range pods {
 		// A pod that ends meanwhile has no callers.

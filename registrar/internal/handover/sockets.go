@@ -51,6 +51,18 @@ func listeners(p model.Pod) []netip.AddrPort {
 	return out
 }
 
+// migrationSysctl exists since Linux 5.14.
+const migrationSysctl = "proc/sys/net/ipv4/tcp_migrate_req"
+
+// CheckMigration returns an error if the kernel cannot move waiting connections from one Envoy to
+// the next. root is the root directory.
+func CheckMigration(root fs.FS) error {
+	if _, err := fs.Stat(root, migrationSysctl); errors.Is(err, fs.ErrNotExist) {
+		return errors.New("the kernel has no net.ipv4.tcp_migrate_req, so a few new connections are reset whenever Envoy is replaced: use Linux 5.14 or later, or drain the node first")
+	}
+	return nil
+}
+
 // setMigration sets whether the kernel moves the waiting connections of a listening socket that
 // is closed to another socket at the same address. It holds for all sockets of the pod, and not
 // every application is prepared for it, so it is on only while an Envoy closes its sockets.
@@ -68,7 +80,6 @@ func setMigration(netns string, on bool) error {
 		value = "1"
 	}
 	return namespace.Do(func(ns.NetNS) error {
-		// Kernels before 5.14 do not have it.
-		return os.WriteFile("/proc/sys/net/ipv4/tcp_migrate_req", []byte(value), 0)
+		return os.WriteFile("/"+migrationSysctl, []byte(value), 0)
 	})
 }
