@@ -3,6 +3,7 @@ package app
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"net"
 	"net/http"
 	"os"
@@ -156,5 +157,20 @@ func TestModuleVersion(t *testing.T) {
 	}
 	if got := moduleVersion(nil); got != "" {
 		t.Errorf("without build information: %q", got)
+	}
+}
+
+// bootstrap derives Envoy's connection limit from the limit of open files, by default its own hard limit.
+func TestBootstrapLimitsConnections(t *testing.T) {
+	t.Parallel()
+	var own syscall.Rlimit
+	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &own); err != nil {
+		t.Fatal(err)
+	}
+	for files, want := range map[string]uint64{"0": min(own.Max/3, 262144), "524288": 174762, "1073741816": 262144} {
+		code, out, text := run("bootstrap", "--admin-path", filepath.Join(t.TempDir(), "admin.sock"), "--max-files", files)
+		if code != 0 || !strings.Contains(out, fmt.Sprintf(`"max_active_downstream_connections": "%d"`, want)) {
+			t.Errorf("--max-files %s: status %d, %s; want a limit of %d connections in\n%s", files, code, text, want, out)
+		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"syscall"
 
 	"github.com/spf13/cobra"
 
@@ -16,6 +17,7 @@ func newBootstrapCommand(s streams) *cobra.Command {
 		mesh                   meshConfig
 		xdsSocket, adminSocket string
 		output, accessLog      string
+		maxFiles               uint64
 	)
 	cmd := &cobra.Command{
 		Use:   "bootstrap",
@@ -31,9 +33,17 @@ func newBootstrapCommand(s streams) *cobra.Command {
 			if _, _, err := mesh.complete(); err != nil {
 				return err
 			}
+			if maxFiles == 0 {
+				var limit syscall.Rlimit
+				if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
+					return fmt.Errorf("read the limit of open files: %w; set --max-files", err)
+				}
+				maxFiles = limit.Max // Envoy raises its soft limit to the hard limit
+			}
 			out, err := resource.Bootstrap(resource.BootstrapParams{
 				NodeID: mesh.Node, Cluster: mesh.Domain, Locality: model.Locality{Region: mesh.Region, Zone: mesh.Zone},
 				XDSSocket: xdsSocket, AdminSocket: adminSocket, AccessLog: resource.AccessLog(accessLog),
+				MaxConnections: resource.LimitConnections(maxFiles),
 			})
 			if err != nil {
 				return err
@@ -54,6 +64,7 @@ func newBootstrapCommand(s streams) *cobra.Command {
 	f.StringVar(&xdsSocket, "xds-socket", defaultXDSSocket, "the registrar's xDS socket as Envoy sees it")
 	f.StringVar(&adminSocket, "admin-path", defaultEnvoyAdmin, "where Envoy's admin interface listens")
 	f.StringVar(&accessLog, "access-log", string(resource.LogFailures), "calls that Envoy logs to its standard output: off, failures or all")
+	f.Uint64Var(&maxFiles, "max-files", 0, "Envoy's hard limit of open files, from which its connection limit is derived; 0 uses the limit of this process")
 	f.StringVar(&output, "output", "", "file to write to, for use without a shell that redirects the output")
 	return cmd
 }

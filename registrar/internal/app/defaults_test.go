@@ -35,7 +35,7 @@ type envoyDefaults struct {
 	t                *testing.T
 	service, app     *clusterv3.Cluster
 	toService, toApp *upstreamhttpv3.HttpProtocolOptions
-	outHTTP          *listenerv3.Listener
+	outHTTP, outTCP  *listenerv3.Listener
 	// managers are those of both HTTP hops, proxies those of both TCP hops.
 	managers  []*hcmv3.HttpConnectionManager
 	proxies   []*tcpproxyv3.TcpProxy
@@ -58,7 +58,8 @@ func newEnvoyDefaults(t *testing.T) *envoyDefaults {
 	d.app = built(t)(resource.AppCluster(pod, web)).(*clusterv3.Cluster)
 	d.toService, d.toApp = httpOptions(t, d.service), httpOptions(t, d.app)
 	d.outHTTP = built(t)(resource.OutboundHTTP(pod)).(*listenerv3.Listener)
-	for _, l := range []proto.Message{d.outHTTP, built(t)(resource.OutboundTCP(pod)), built(t)(resource.Inbound(pod))} {
+	d.outTCP = built(t)(resource.OutboundTCP(pod)).(*listenerv3.Listener)
+	for _, l := range []proto.Message{d.outHTTP, d.outTCP, built(t)(resource.Inbound(pod))} {
 		for _, chain := range l.(*listenerv3.Listener).GetFilterChains() {
 			for _, f := range chain.GetFilters() {
 				switch m := unpack(t, f.GetTypedConfig()).(type) {
@@ -243,6 +244,7 @@ func (d *envoyDefaults) rows() [][2]string {
 		})},
 		{"retries at the same time, for each port and node", breakers(func(b *clusterv3.CircuitBreakers_Thresholds) uint32 { return b.GetMaxRetries().GetValue() })},
 		{"connections to a node's Envoy", fmt.Sprint(limits.GetMaxActiveDownstreamConnections())},
+		{"buffer for each side of a raw TCP connection", fmt.Sprintf("%d KiB", d.outTCP.GetPerConnectionBufferLimitBytes().GetValue()>>10)},
 
 		{"from an application to the mesh", protoTime(d.managers[0].GetCommonHttpProtocolOptions().GetIdleTimeout())},
 		{"between pods", protoTime(d.toService.GetCommonHttpProtocolOptions().GetIdleTimeout())},

@@ -39,6 +39,10 @@ func AppCluster(p Pod, pt port.Port) (*clusterv3.Cluster, error) {
 		UpstreamConnectionOptions:     &clusterv3.UpstreamConnectionOptions{TcpKeepalive: keepalive()},
 		CircuitBreakers:               circuitBreakers(),
 		TypedExtensionProtocolOptions: options.pack(),
+		PerConnectionBufferLimitBytes: chooseBufferLimit(pt.Protocol),
+		// Some applications bind a login to the connection (NTLM, Negotiate). An inbound connection
+		// has one identity, so a pool for each keeps the callers apart. Raw TCP has no pool.
+		ConnectionPoolPerDownstreamConnection: pt.Protocol.Class() == port.ClassHTTP,
 	}, nil
 }
 

@@ -37,6 +37,11 @@ const (
 	// 500, calls with a short deadline to a slow server would end all others on the
 	// connection between two pods.
 	prematureResetsKey = "overload.premature_reset_total_stream_count"
+	// downstreamResetKey and upstreamResetKey make Envoy forward a TCP reset immediately, and discard
+	// the data that it has not sent yet. Both are off, because the kernel also resets a connection that
+	// an application closes with unread data. TestWireTCPCloseWithUnreadData fails if Envoy removes them.
+	downstreamResetKey = "envoy.reloadable_features.propagate_downstream_rst_to_upstream"
+	upstreamResetKey   = "envoy.reloadable_features.propagate_upstream_rst_through_tunneled_tcp_proxy"
 )
 
 // BootstrapParams has the parameters of a node's bootstrap.
@@ -56,6 +61,13 @@ type BootstrapParams struct {
 	// MaxConnections bounds the downstream connections; 0 means
 	// DefaultMaxConnections.
 	MaxConnections int64
+}
+
+// LimitConnections returns how many downstream connections an Envoy may accept if it can open this
+// many files. Envoy crashes when it runs out of them. A connection needs two, one for each side; the
+// remaining third is for listeners and connection pools.
+func LimitConnections(files uint64) int64 {
+	return int64(max(1, min(files/3, DefaultMaxConnections)))
 }
 
 func (p BootstrapParams) validate() error {
@@ -128,6 +140,8 @@ func bootstrap(p BootstrapParams) *bootstrapv3.Bootstrap {
 				"re2.max_program_size.error_level": structpb.NewNumberValue(re2Limit),
 				"re2.max_program_size.warn_level":  structpb.NewNumberValue(re2Limit),
 				prematureResetsKey:                 structpb.NewNumberValue(unlimited),
+				downstreamResetKey:                 structpb.NewBoolValue(false),
+				upstreamResetKey:                   structpb.NewBoolValue(false),
 				logFailuresKey:                     structpb.NewNumberValue(p.AccessLog.failures()),
 				logAllKey:                          structpb.NewNumberValue(p.AccessLog.all()),
 			}}},

@@ -55,9 +55,8 @@ func connectionStatistics(call string) *accesslogv3.AccessLog {
 	})
 }
 
-// openConnections has the raw TCP connections that are open, of which many stay so for days. It
-// works only at the source: at the destination Envoy connects to the application before it knows
-// the caller.
+// openConnections has the raw TCP connections that are open, of which many stay so for days. Only
+// the source counts them.
 func openConnections(call string) *accesslogv3.AccessLog {
 	l := statsLogger(openScope(), &statsv3.Config{Gauges: []*statsv3.Config_Gauge{{
 		Stat: &statsv3.Config_Stat{Name: "open_connections", Tags: tags(call)}, ValueFixed: wrapperspb.UInt64(1),

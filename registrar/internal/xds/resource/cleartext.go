@@ -114,6 +114,7 @@ func CleartextTCP(c CleartextIngress, cluster string) (*listenerv3.Listener, err
 	}
 	l := nodeListener(c.name(), c.Addresses)
 	l.StatPrefix = "ingress_tcp"
+	l.PerConnectionBufferLimitBytes = u32(tcpBufferLimit)
 	proxy := onDemandProxy("ingress_tcp", cluster)
 	logConnectionsFrom(c.service(), caller{identity: c.Identity}, proxy)
 	l.FilterChains = []*listenerv3.FilterChain{{

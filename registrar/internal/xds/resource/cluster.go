@@ -23,6 +23,10 @@ const (
 	// for example after Envoy was restarted, keep two processors busy for more than a second. If
 	// their attempts ended by then, the work would be lost, and be done again for each retry.
 	connectTimeout = 3 * time.Second
+	// outlierInterval is how often Envoy returns ejected hosts, and shortens the next ejection of
+	// the others. It must exceed connectTimeout: otherwise a dead host counts as recovered before
+	// its next connections have timed out, and its ejections never grow.
+	outlierInterval = 5 * time.Second
 	// unlimited disables a circuit breaker: each service decides how much load it
 	// accepts, and a limit for all callers of a node together would refuse requests
 	// that the service could answer. Retries are limited, so that they cannot
@@ -111,6 +115,7 @@ func meshCluster(name string, c ServiceCluster) *clusterv3.Cluster {
 	}
 	out := discovered(name)
 	out.TransportSocket = clientTLS(c)
+	out.PerConnectionBufferLimitBytes = chooseBufferLimit(c.Protocol)
 	out.TypedExtensionProtocolOptions = options.pack()
 	out.Metadata = clusterMetadata(map[string]string{
 		calledKey: portURL(c.Service, port.Port{Number: c.Port, Protocol: c.Protocol}), unavailableKey: string(noReadyPod),
@@ -211,7 +216,7 @@ func outlierDetection() *clusterv3.OutlierDetection {
 		SplitExternalLocalOriginErrors:         true,
 		ConsecutiveLocalOriginFailure:          u32(5),
 		EnforcingConsecutiveLocalOriginFailure: u32(100),
-		Interval:                               duration(time.Second),
+		Interval:                               duration(outlierInterval),
 		BaseEjectionTime:                       duration(5 * time.Second),
 		MaxEjectionTime:                        duration(30 * time.Second),
 		MaxEjectionPercent:                     u32(50),

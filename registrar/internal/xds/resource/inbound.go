@@ -69,6 +69,8 @@ func Inbound(p Pod) (*listenerv3.Listener, error) {
 		TcpKeepalive:           keepalive(),
 		AccessLog:              []*accesslogv3.AccessLog{refusedClients(p.Service)},
 	}
+	// It applies to the HTTP chains too, which never retry a request.
+	l.PerConnectionBufferLimitBytes = u32(tcpBufferLimit)
 	for _, a := range p.Addresses[1:] {
 		l.AdditionalAddresses = append(l.AdditionalAddresses, &listenerv3.AdditionalAddress{Address: address(inNetns(p.Netns, a.String(), InboundPort))})
 	}
@@ -106,6 +108,9 @@ func portChain(p Pod, pt port.Port) *listenerv3.FilterChain {
 func toApplication(p Pod, pt port.Port, routes func(Pod, port.Port) *routev3.RouteConfiguration, caller string) chain {
 	if pt.Protocol.Class() == port.ClassTCP {
 		proxy := tcpProxy("in_tcp", AppClusterName(p.ID, pt.Number))
+		// The application must not see a client before its certificate is verified. Envoy requires a
+		// limit for early data in this mode; with 0 it stops reading until the application has accepted.
+		proxy.UpstreamConnectMode, proxy.MaxEarlyDataBytes = tcpproxyv3.UpstreamConnectMode_ON_DOWNSTREAM_TLS_HANDSHAKE, u32(0)
 		proxy.AccessLog = []*accesslogv3.AccessLog{connectionStatistics(toPort(caller, p.Service, pt))}
 		return chain{filters: []*listenerv3.Filter{networkFilter(tcpProxyName, pack(proxy))}}
 	}
@@ -158,7 +163,8 @@ func mtlsChain(p Pod, c chain) *listenerv3.FilterChain {
 // a circuit breaker. The application has then received nothing of the request. If
 // the application ended the stream (UR), the mark is Envoy's reason: the caller
 // must distinguish a refused stream from one that may have been processed, and no
-// filter here can.
+// filter here can. After a closed connection (UC) or an invalid response (UPE) the
+// application may have processed the request, so the response only gets a reason.
 func notDeliveredReplies() *hcmv3.LocalReplyConfig {
 	return &hcmv3.LocalReplyConfig{Mappers: []*hcmv3.ResponseMapper{{
 		Filter:       repliesFor("NC", "UF", "UH", "UO"),
@@ -166,7 +172,7 @@ func notDeliveredReplies() *hcmv3.LocalReplyConfig {
 	}, {
 		Filter:       repliesFor("UR"),
 		HeadersToAdd: []*corev3.HeaderValueOption{notDelivered("%RESPONSE_CODE_DETAILS%"), noAnswer.header()},
-	}}}
+	}, explained(repliesFor("UC"), noAnswer), explained(repliesFor("UPE"), invalidResponse)}}
 }
 
 // repliesFor selects the responses that Envoy creates with one of these

@@ -71,6 +71,7 @@ func Ingress(p IngressParams) (*listenerv3.Listener, error) {
 	}
 	l := nodeListener(IngressName, p.Addresses)
 	l.StatPrefix = "ingress"
+	l.PerConnectionBufferLimitBytes = u32(tcpBufferLimit)
 	l.ListenerFilters = []*listenerv3.ListenerFilter{serverNameInspector()}
 	l.ListenerFiltersTimeout = duration(handshakeTimeout)
 	l.FilterChains = []*listenerv3.FilterChain{{
@@ -108,5 +109,7 @@ func ExportCluster(serverName string) (*clusterv3.Cluster, error) {
 	if err := ValidateServerName(serverName); err != nil {
 		return nil, fmt.Errorf("export: %w", err)
 	}
-	return discovered(ExportName(serverName)), nil
+	c := discovered(ExportName(serverName))
+	c.PerConnectionBufferLimitBytes = u32(tcpBufferLimit)
+	return c, nil
 }

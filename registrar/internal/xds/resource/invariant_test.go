@@ -430,3 +430,16 @@ func TestNamesAreNoAuthorities(t *testing.T) {
 		}
 	}
 }
+
+// Envoy shortens a host's next ejection for each interval in which the host is not ejected. A dead
+// host must therefore fail again within one interval, or its ejections never grow.
+func TestOutlierIntervalExceedsConnectTimeout(t *testing.T) {
+	t.Parallel()
+	c, err := resource.ExportCluster("p8080.payments.shop.mesh-b." + domain)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if interval, timeout := c.GetOutlierDetection().GetInterval().AsDuration(), c.GetConnectTimeout().AsDuration(); interval <= timeout {
+		t.Errorf("the interval is %s, and the connect timeout %s", interval, timeout)
+	}
+}

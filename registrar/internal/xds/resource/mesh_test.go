@@ -61,10 +61,15 @@ func newMesh(tb testing.TB, args ...string) *mesh {
 
 func newLoggingMesh(tb testing.TB, accessLog resource.AccessLog, args ...string) *mesh {
 	tb.Helper()
+	return newMeshWith(tb, resource.BootstrapParams{AccessLog: accessLog}, args...)
+}
+
+// newMeshWith sets the node's name and sockets in params, and starts Envoy with them.
+func newMeshWith(tb testing.TB, params resource.BootstrapParams, args ...string) *mesh {
+	tb.Helper()
 	m := &mesh{TB: tb, lab: wiretest.NewLab(tb), ca: wiretest.NewCA(tb), xds: wiretest.NewXDS(tb), vhosts: make(map[string][]*routev3.VirtualHost)}
-	params := resource.BootstrapParams{
-		NodeID: "node-1", Cluster: domain, XDSSocket: m.xds.Socket, AdminSocket: tb.TempDir() + "/admin.sock", AccessLog: accessLog,
-	}
+	params.NodeID, params.Cluster = "node-1", domain
+	params.XDSSocket, params.AdminSocket = m.xds.Socket, tb.TempDir()+"/admin.sock"
 	config, err := resource.Bootstrap(params)
 	if err != nil {
 		tb.Fatal(err)

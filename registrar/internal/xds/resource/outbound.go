@@ -108,6 +108,7 @@ func explainedReplies() *hcmv3.LocalReplyConfig {
 		explained(ifAll(repliesFor("UF"), expression("upstream.transport_failure_reason.contains('CERTIFICATE')")), otherIdentity),
 		explained(repliesFor("UF", "UO"), unreachedPod),
 		explained(repliesFor("UC", "UR"), noAnswer),
+		explained(repliesFor("UPE"), invalidResponse),
 	}}
 }
 
@@ -124,6 +125,7 @@ func OutboundTCP(p Pod) (*listenerv3.Listener, error) {
 	proxy := onDemandProxy("out_tcp", noCluster)
 	logConnectionsFrom(p.Service, p.caller(), proxy)
 	l.TcpKeepalive = keepalive()
+	l.PerConnectionBufferLimitBytes = u32(tcpBufferLimit)
 	l.ListenerFilters = []*listenerv3.ListenerFilter{originalDestination()}
 	l.FilterChains = []*listenerv3.FilterChain{{
 		Name:             "tcp",

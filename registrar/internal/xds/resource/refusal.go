@@ -34,6 +34,7 @@ const (
 	unreachedPod    reason = "pod not reached"
 	unreachedApp    reason = "application not reached"
 	noAnswer        reason = "connection ended without an answer"
+	invalidResponse reason = "protocol: invalid response"
 )
 
 // text is the body of the response, a format of Envoy if Envoy creates the response. Without one

@@ -125,9 +125,9 @@ func onDemandRoutes(name string, hosts []*routev3.VirtualHost) *routev3.RouteCon
 func catchAll(t RouteTable) *routev3.VirtualHost {
 	routes := refuse(authority.MeshRegex(t.Domain), tooManyNames)
 	if !t.AtCap {
-		routes[0].Action = forward(&routev3.RouteAction{
+		routes[0] = &routev3.Route{Match: routes[0].GetMatch(), Action: forward(&routev3.RouteAction{
 			ClusterSpecifier: &routev3.RouteAction_ClusterHeader{ClusterHeader: ":authority"},
-		})
+		})}
 	}
 	return &routev3.VirtualHost{Name: catchAllHost, Domains: []string{"*"}, Routes: routes}
 }

@@ -4,6 +4,9 @@ import (
 	"time"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/portolan-mesh/portolan/api/port"
 )
 
 // unackedTimeout is how long a server on the mesh hop may leave data unacknowledged.
@@ -12,6 +15,11 @@ import (
 // closes a connection whose peer reads nothing for so long. So the server's side has no such
 // option: a client may pause while it reads an answer.
 const unackedTimeout = 15 * time.Second
+
+// tcpBufferLimit is how many bytes Envoy buffers for each side of a raw TCP connection. With Envoy's
+// default of 1 MiB, a client that stops reading holds 3 MB. Outbound HTTP listeners keep the default,
+// because their limit is also the largest request body that can be retried.
+const tcpBufferLimit = 128 << 10
 
 // Linux's IPPROTO_TCP and TCP_USER_TIMEOUT.
 const (
@@ -38,4 +46,12 @@ func userTimeout() []*corev3.SocketOption {
 		Value:       &corev3.SocketOption_IntValue{IntValue: unackedTimeout.Milliseconds()},
 		State:       corev3.SocketOption_STATE_PREBIND,
 	}}
+}
+
+// chooseBufferLimit returns the buffer limit of a cluster; nil keeps Envoy's default.
+func chooseBufferLimit(protocol port.Protocol) *wrapperspb.UInt32Value {
+	if protocol.Class() != port.ClassTCP {
+		return nil
+	}
+	return u32(tcpBufferLimit)
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/xds/wiretest"
 )
 
@@ -254,6 +255,20 @@ func TestWireAtCap(t *testing.T) {
 	}
 	if asked := m.xds.Asked(); len(asked) != 1 {
 		t.Errorf("requested were %v", asked)
+	}
+}
+
+// The catch-all route adds no reason to an application's response, and keeps the reason of a refusal.
+func TestWireCatchAllReason(t *testing.T) {
+	t.Parallel()
+	m, client := payments(t)
+	delete(m.vhosts, "payments")
+	m.setRoutes()
+	m.xds.Sync()
+	for name, want := range map[string]string{"payments.aether.internal": "", "unknown.aether.internal": "no such name or port"} {
+		if got := m.call(client.http1(t), name); got.header.Get(resource.ReasonHeader) != want {
+			t.Errorf("%s: got %d with the reason %q, want %q", name, got.status, got.header.Get(resource.ReasonHeader), want)
+		}
 	}
 }
 
