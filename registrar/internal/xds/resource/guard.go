@@ -25,13 +25,15 @@ import (
 //     its address, and the authority may come from the caller's own client;
 //   - all other authorities (an IP address, the application's public name) pass.
 //
-// The one chain of a single-port pod accepts every SNI, so the routes also check
-// the SNI: it must be absent or this port's, or the request gets a 421. Other pods have the
-// same check, because a chain that changed with a second port would close its streams.
+// The one chain of a single-port pod accepts every SNI, so its routes also check
+// the SNI: it must be absent or this port's, or the request gets a 421.
 func appRoutes(p Pod, pt port.Port) *routev3.RouteConfiguration {
 	pass := appRoute(AppClusterName(p.ID, pt.Number))
-	pass.Match.Headers = []*routev3.HeaderMatcher{serverNameMatch(p, pt)}
-	guarded := []*routev3.Route{upgradeWithBody(), pass, misdirected()}
+	guarded := []*routev3.Route{upgradeWithBody(), pass}
+	if p.single() {
+		pass.Match.Headers = []*routev3.HeaderMatcher{serverNameMatch(p)}
+		guarded = append(guarded, misdirected())
+	}
 	byAuthority := &routev3.HeaderMatcher{
 		Name: serverNameHeader,
 		HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: &matcherv3.StringMatcher{
@@ -138,11 +140,12 @@ func authorityMatch(m *matcherv3.StringMatcher) *routev3.HeaderMatcher {
 	}
 }
 
-// serverNameMatch matches the SNI values of a port, and a connection without SNI.
-func serverNameMatch(p Pod, pt port.Port) *routev3.HeaderMatcher {
+// serverNameMatch matches the SNI values of the pod's only port, and a
+// connection without SNI.
+func serverNameMatch(p Pod) *routev3.HeaderMatcher {
 	return &routev3.HeaderMatcher{
 		Name:                      serverNameHeader,
-		HeaderMatchSpecifier:      &routev3.HeaderMatcher_StringMatch{StringMatch: regex(p.serverNameRegex(pt))},
+		HeaderMatchSpecifier:      &routev3.HeaderMatcher_StringMatch{StringMatch: regex(p.serverNameRegex(p.Ports[0]))},
 		TreatMissingHeaderAsEmpty: true,
 	}
 }

@@ -44,7 +44,8 @@ func httpALPN() []string { return []string{"h2", "http/1.1"} }
 // a raw TCP client must not receive an HTTP response. Each exported port has one more
 // chain for each peer. If ports or exports are added or removed, only filter_chains and
 // filter_chain_matcher change, so Envoy updates the listener in place and streams on
-// other chains continue.
+// other chains continue. The exception is the chain of a pod with one HTTP port, which must
+// change with a second port: pooled connections with that port's SNI would stay on it and get 421.
 func Inbound(p Pod) (*listenerv3.Listener, error) {
 	if err := p.validate(); err != nil {
 		return nil, err

@@ -63,6 +63,8 @@ func TestWireTCPCloseBeforeConnect(t *testing.T) {
 		n, _ := io.Copy(io.Discard, c)
 		received <- n
 	})
+	timeout := time.NewTimer(patience)
+	defer timeout.Stop()
 	for round := range 100 {
 		size := []int64{0, 1, 20 << 10, 1 << 20}[round%4]
 		c, err := client.DialContext(t.Context(), "tcp", "198.18.0.10:5432")
@@ -76,7 +78,7 @@ func TestWireTCPCloseBeforeConnect(t *testing.T) {
 			if n != size {
 				t.Fatalf("connection %d delivered %d of %d bytes", round, n, size)
 			}
-		case <-time.After(patience):
+		case <-timeout.C:
 			t.Fatalf("the application did not see connection %d close after %d bytes", round, size)
 		}
 	}

@@ -74,31 +74,6 @@ func (k *tick) beat() error {
 	return err
 }
 
-// A stream on a pod's only port stays open beyond the drain time when the pod gets a second port,
-// and when it loses that port again.
-func TestWireSecondPortKeepsStreams(t *testing.T) {
-	t.Parallel()
-	m := newMesh(t, "--drain-time-s", "1")
-	client, pod := m.addPod("client", "client", ""), m.addPod("payments-1", "payments", "8080")
-	pod.ServeHTTP(t, "0.0.0.0:8080", ticker("8080"))
-	m.setService(service{name: "payments", ports: "8080"})
-	m.setEndpoints("payments.aether.internal", pod)
-	m.xds.Sync()
-	stream := m.openTick(client.http1(t), "payments.aether.internal")
-	for _, set := range []string{"8080 9090=h2", "8080"} {
-		pod.spec.Ports = ports(t, set)
-		m.setListeners(pod)
-		m.xds.Sync()
-		m.envoy.Eventually("no filter chain is draining", func() bool { return m.envoy.Stat("listener_manager.total_filter_chains_draining") == 0 })
-		if err := stream.beat(); err != nil {
-			t.Fatalf("with the ports %s: %v", set, err)
-		}
-	}
-	if err := stream.end(); err != nil {
-		t.Error(err)
-	}
-}
-
 // A pod's ports change while streams are open on all of them: added, removed,
 // from one port to several and back. The listener is updated in place every time,
 // and every stream continues until it is closed, also on a port that was removed and
