@@ -343,7 +343,10 @@ type Pod struct {
 	// searches are the search domains of the pod's resolv.conf, in lower case without a trailing dot. At most 32, each at most 253 bytes.
 	Searches []string `protobuf:"bytes,6,rep,name=searches,proto3" json:"searches,omitempty"`
 	// ipv6_only is true when the pod has no IPv4 address: then A of a mesh name has no data.
-	Ipv6Only      bool `protobuf:"varint,7,opt,name=ipv6_only,json=ipv6Only,proto3" json:"ipv6_only,omitempty"`
+	Ipv6Only bool `protobuf:"varint,7,opt,name=ipv6_only,json=ipv6Only,proto3" json:"ipv6_only,omitempty"`
+	// own_name is the pod's own mesh name with the pod's addresses, if it has such a name. For queries
+	// of this pod it takes precedence over the entry in names, so that the pod can bind to its name.
+	OwnName       *Name `protobuf:"bytes,8,opt,name=own_name,json=ownName,proto3" json:"own_name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -425,6 +428,13 @@ func (x *Pod) GetIpv6Only() bool {
 		return x.Ipv6Only
 	}
 	return false
+}
+
+func (x *Pod) GetOwnName() *Name {
+	if x != nil {
+		return x.OwnName
+	}
+	return nil
 }
 
 // SyncResponse reports what holds now. The pods of one acknowledgement may be
@@ -653,7 +663,7 @@ const file_dns_v1_dns_proto_rawDesc = "" +
 	"\x04Name\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04vip4\x18\x02 \x01(\tR\x04vip4\x12\x12\n" +
-	"\x04vip6\x18\x03 \x01(\tR\x04vip6\"\xdf\x01\n" +
+	"\x04vip6\x18\x03 \x01(\tR\x04vip6\"\x91\x02\n" +
 	"\x03Pod\x12;\n" +
 	"\n" +
 	"attachment\x18\x01 \x01(\v2\x1b.portolan.cni.v1.AttachmentR\n" +
@@ -663,7 +673,8 @@ const file_dns_v1_dns_proto_rawDesc = "" +
 	"\tupstreams\x18\x04 \x03(\tR\tupstreams\x12\x1a\n" +
 	"\bdisabled\x18\x05 \x01(\bR\bdisabled\x12\x1a\n" +
 	"\bsearches\x18\x06 \x03(\tR\bsearches\x12\x1b\n" +
-	"\tipv6_only\x18\a \x01(\bR\bipv6Only\"Z\n" +
+	"\tipv6_only\x18\a \x01(\bR\bipv6Only\x120\n" +
+	"\bown_name\x18\b \x01(\v2\x15.portolan.dns.v1.NameR\aownName\"Z\n" +
 	"\fSyncResponse\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12.\n" +
 	"\x04pods\x18\x02 \x03(\v2\x1a.portolan.dns.v1.PodStatusR\x04pods\"\xd0\x01\n" +
@@ -718,19 +729,20 @@ var file_dns_v1_dns_proto_depIdxs = []int32{
 	4,  // 2: portolan.dns.v1.SyncRequest.set_pods:type_name -> portolan.dns.v1.Pod
 	8,  // 3: portolan.dns.v1.SyncRequest.remove_pods:type_name -> portolan.cni.v1.Attachment
 	8,  // 4: portolan.dns.v1.Pod.attachment:type_name -> portolan.cni.v1.Attachment
-	6,  // 5: portolan.dns.v1.SyncResponse.pods:type_name -> portolan.dns.v1.PodStatus
-	8,  // 6: portolan.dns.v1.PodStatus.attachment:type_name -> portolan.cni.v1.Attachment
-	0,  // 7: portolan.dns.v1.PodStatus.state:type_name -> portolan.dns.v1.PodState
-	2,  // 8: portolan.dns.v1.Table.settings:type_name -> portolan.dns.v1.Settings
-	3,  // 9: portolan.dns.v1.Table.names:type_name -> portolan.dns.v1.Name
-	4,  // 10: portolan.dns.v1.Table.pods:type_name -> portolan.dns.v1.Pod
-	1,  // 11: portolan.dns.v1.MeshDNSService.Sync:input_type -> portolan.dns.v1.SyncRequest
-	5,  // 12: portolan.dns.v1.MeshDNSService.Sync:output_type -> portolan.dns.v1.SyncResponse
-	12, // [12:13] is the sub-list for method output_type
-	11, // [11:12] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	3,  // 5: portolan.dns.v1.Pod.own_name:type_name -> portolan.dns.v1.Name
+	6,  // 6: portolan.dns.v1.SyncResponse.pods:type_name -> portolan.dns.v1.PodStatus
+	8,  // 7: portolan.dns.v1.PodStatus.attachment:type_name -> portolan.cni.v1.Attachment
+	0,  // 8: portolan.dns.v1.PodStatus.state:type_name -> portolan.dns.v1.PodState
+	2,  // 9: portolan.dns.v1.Table.settings:type_name -> portolan.dns.v1.Settings
+	3,  // 10: portolan.dns.v1.Table.names:type_name -> portolan.dns.v1.Name
+	4,  // 11: portolan.dns.v1.Table.pods:type_name -> portolan.dns.v1.Pod
+	1,  // 12: portolan.dns.v1.MeshDNSService.Sync:input_type -> portolan.dns.v1.SyncRequest
+	5,  // 13: portolan.dns.v1.MeshDNSService.Sync:output_type -> portolan.dns.v1.SyncResponse
+	13, // [13:14] is the sub-list for method output_type
+	12, // [12:13] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_dns_v1_dns_proto_init() }

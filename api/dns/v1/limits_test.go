@@ -96,6 +96,7 @@ func TestSyncRequestValidate(t *testing.T) {
 		{name: "relative path", change: func(m *dnsv1.SyncRequest) { m.SetPods[0].Netns = "netns" }, want: `set_pods[0].netns: "netns" is no absolute path`},
 		{name: "path with a zero byte", change: func(m *dnsv1.SyncRequest) { m.SetPods[0].Netns = "/a\x00b" }, want: "is no absolute path"},
 		{name: "path too long", change: func(m *dnsv1.SyncRequest) { m.SetPods[0].Netns = "/" + strings.Repeat("a", 4096) }, want: "set_pods[0].netns: 4097 bytes, at most 4096 are allowed"},
+		{name: "own name without an address", change: func(m *dnsv1.SyncRequest) { m.SetPods[0].OwnName = &dnsv1.Name{Name: "a.test"} }, want: `set_pods[0].own_name.vip4: neither vip4 nor vip6 of "a.test" is given`},
 		{name: "most search domains", change: func(m *dnsv1.SyncRequest) { m.SetPods[0].Searches = slices.Repeat([]string{"lan"}, 32) }},
 		{name: "too many search domains", change: func(m *dnsv1.SyncRequest) { m.SetPods[0].Searches = make([]string, 33) }, want: "set_pods[0].searches: 33 entries, at most 32 are allowed"},
 		{name: "search domain", change: func(m *dnsv1.SyncRequest) { m.SetPods[0].Searches = []string{"lan", "a.test."} }, want: `set_pods[0].searches[1]: "a.test.": "" is no label of a host name`},

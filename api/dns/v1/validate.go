@@ -75,7 +75,7 @@ func (x *Name) validate(field string) error {
 	return checkVIP(field+".vip6", x.GetVip6(), false)
 }
 
-// Validate checks key, path, upstreams and search domains. The error is a *limit.FieldError.
+// Validate checks key, path, upstreams, own name and search domains. The error is a *limit.FieldError.
 func (x *Pod) Validate() error { return x.validate("pod") }
 
 func (x *Pod) validate(field string) error {
@@ -90,6 +90,11 @@ func (x *Pod) validate(field string) error {
 	}
 	if err := checkUpstreams(field+".upstreams", x.GetUpstreams()); err != nil {
 		return err
+	}
+	if own := x.GetOwnName(); own != nil {
+		if err := own.validate(field + ".own_name"); err != nil {
+			return err
+		}
 	}
 	return limit.List(field+".searches", x.GetSearches(), MaxSearches, checkDomain)
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/portolan-mesh/portolan/api/authority"
 	"github.com/portolan-mesh/portolan/registrar/internal/dns"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/publisher"
@@ -19,6 +20,8 @@ type meshNames struct {
 	socket string
 	log    *slog.Logger
 
+	// domain is the mesh domain.
+	domain string
 	// replaced are the nameservers of this host that a flag replaces.
 	replaced []netip.Addr
 	// searches are this host's search domains.
@@ -113,8 +116,27 @@ func (n meshNames) pod(pod model.Pod) dns.Pod {
 	}
 	return dns.Pod{
 		Key: pod.Key, Netns: pod.Netns, IPv6: pod.IPv6(), IPv6Only: !pod.IPv4(), Disabled: !pod.MeshDNS(),
-		Upstreams: dns.Upstreams(pod, servers, n.services), Searches: dns.Searches(searches),
+		Upstreams: dns.Upstreams(pod, servers, n.services), Searches: dns.Searches(searches), OwnName: n.ownName(pod),
 	}
+}
+
+// ownName returns the pod's own mesh name with the pod's addresses. It returns the zero value if
+// the pod has no hostname, or if the name is too long for DNS.
+func (n meshNames) ownName(pod model.Pod) dns.OwnName {
+	service := authority.Authority{Service: pod.Service.Name, Namespace: pod.Service.Namespace}
+	own := dns.OwnName{Name: pod.Hostname + "." + service.Host(n.domain)}
+	for _, addr := range pod.Own() {
+		if addr.Is4() {
+			own.Addresses.V4 = addr
+		} else {
+			own.Addresses.V6 = addr
+		}
+	}
+	// Mesh DNS would refuse the whole pod for an invalid name.
+	if own.Validate() != nil {
+		return dns.OwnName{}
+	}
+	return own
 }
 
 // searchesOf returns the search domains of a pod that uses the node's resolv.conf. In a

@@ -2,9 +2,11 @@ package app
 
 import (
 	"net/netip"
+	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/dns"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -78,7 +80,7 @@ func TestPodNames(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			tc.pod.Namespace, tc.pod.Addresses = "shop", addrs("10.1.0.2")
-			if diff := cmp.Diff(tc.want, tc.names.pod(tc.pod), cmp.Comparer(func(a, b netip.AddrPort) bool { return a == b })); diff != "" {
+			if diff := cmp.Diff(tc.want, tc.names.pod(tc.pod), cmp.Comparer(func(a, b netip.AddrPort) bool { return a == b }), cmpopts.EquateComparable(netip.Addr{})); diff != "" {
 				t.Errorf("mesh DNS gets (-want +got):\n%s", diff)
 			}
 		})
@@ -94,6 +96,27 @@ func TestPodNames(t *testing.T) {
 	} {
 		if got := (meshNames{}).pod(model.Pod{Addresses: tc.addresses}); got.IPv6 != tc.ipv6 || got.IPv6Only != tc.ipv6Only {
 			t.Errorf("%v: IPv6 %t, IPv6 only %t; want %t and %t", tc.addresses, got.IPv6, got.IPv6Only, tc.ipv6, tc.ipv6Only)
+		}
+	}
+}
+
+// A pod with a hostname resolves its own name to its first address of each family. Mesh DNS still
+// serves a pod whose name would be too long.
+func TestOwnName(t *testing.T) {
+	t.Parallel()
+	label := strings.Repeat("a", 63)
+	addresses := addrs("fe80::1", "10.1.0.2", "fd00::2", "10.1.0.3")
+	for _, tc := range []struct {
+		hostname, service, domain string
+		want                      dns.OwnName
+	}{
+		{"db-0", "db", "aether.internal", dns.OwnName{Name: "db-0.db.shop.aether.internal", Addresses: dns.VIP{V4: addresses[1], V6: addresses[2]}}},
+		{"", "db", "aether.internal", dns.OwnName{}},
+		{label, label, label[:60] + "." + label[:60], dns.OwnName{}},
+	} {
+		pod := model.Pod{Hostname: tc.hostname, Service: model.ServiceKey{Namespace: "shop", Name: tc.service}, Addresses: addresses}
+		if got := (meshNames{domain: tc.domain}).pod(pod).OwnName; got != tc.want {
+			t.Errorf("hostname %q: got %v, want %v", tc.hostname, got, tc.want)
 		}
 	}
 }

@@ -188,7 +188,7 @@ func (d *daemon) makeXDS() error {
 		return err
 	}
 	d.names = meshNames{
-		client: client, socket: d.cfg.DNSSocket, log: d.component("dns"),
+		client: client, socket: d.cfg.DNSSocket, log: d.component("dns"), domain: d.cfg.Mesh.Domain,
 		searches: host.Searches, services: d.capture.vipRanges, orchestrated: d.cfg.Registry == backendKubernetes,
 	}
 	if len(d.cfg.DNSUpstream) > 0 {

@@ -24,6 +24,8 @@ type (
 	Settings = table.Settings
 	// Pod is one pod in whose network namespace DNS is served.
 	Pod = table.Pod
+	// OwnName is the mesh name of one pod, as that pod itself resolves it.
+	OwnName = table.OwnName
 )
 
 // ClientConfig configures a Client.

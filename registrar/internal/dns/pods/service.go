@@ -149,7 +149,7 @@ func (s *service) handle(ctx context.Context, q query, reply func([]byte)) {
 		count = &s.metrics.tcp
 	}
 	pod := s.pod()
-	d := s.decide(responder.Query{Raw: q.raw, TCP: q.tcp, IPv6: pod.IPv6, IPv6Only: pod.IPv6Only, Searches: pod.Searches})
+	d := s.decide(responder.Query{Raw: q.raw, TCP: q.tcp, IPv6: pod.IPv6, IPv6Only: pod.IPv6Only, Searches: pod.Searches, OwnName: pod.OwnName})
 	count.count(d.Outcome)
 	switch {
 	case d.Outcome != responder.Forwarded:

@@ -73,6 +73,8 @@ type Query struct {
 	IPv6, IPv6Only bool
 	// Searches are the pod's search domains.
 	Searches []string
+	// OwnName takes precedence over the zone.
+	OwnName table.OwnName
 }
 
 // Decision is the result for one query.
@@ -119,6 +121,9 @@ func (r *Responder) Respond(q Query) Decision {
 		return p.reply(p.rcode(dns.RcodeRefused), Refused)
 	}
 	vip, kind := r.zone.Lookup(p.name.Bytes(), q.Searches)
+	if q.OwnName.Matches(&p.name) {
+		vip, kind = q.OwnName.Addresses, table.Known
+	}
 	if kind == table.Foreign {
 		return Decision{Outcome: Forwarded, Limit: p.limit, query: p}
 	}

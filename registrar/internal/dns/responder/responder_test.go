@@ -89,6 +89,12 @@ func TestRespond(t *testing.T) {
 	noIPv6 := func(_ *dns.Msg, q *responder.Query) { q.IPv6 = false }
 	noIPv4 := func(_ *dns.Msg, q *responder.Query) { q.IPv6Only = true }
 	searches := func(_ *dns.Msg, q *responder.Query) { q.Searches = []string{"a.test"} }
+	own := func(name string) func(*dns.Msg, *responder.Query) {
+		return func(_ *dns.Msg, q *responder.Query) {
+			q.OwnName = table.OwnName{Name: name, Addresses: table.VIP{V4: netip.MustParseAddr("10.1.0.2"), V6: netip.MustParseAddr("fd00::2")}}
+		}
+	}
+	const member = "db-0.db.shop.aether.internal"
 	above := func(name string) string {
 		return strings.NewReplacer("aether.internal.", name, "\t1\t", "\t30\t", "86400 1", "86400 30").Replace(soaText)
 	}
@@ -108,6 +114,10 @@ func TestRespond(t *testing.T) {
 		{name: "0x20", qname: "pAyMeNtS.AETHER.internal.", qtype: dns.TypeA, want: responder.Answered, answer: "pAyMeNtS.AETHER.internal.\t5\tIN\tA\t198.18.0.1"},
 		{name: "longest name", qname: longName + ".", qtype: dns.TypeAAAA, want: responder.Answered, answer: longName + ".\t5\tIN\tAAAA\tfd70:6f72:746f::1"},
 		{name: "imported name", qname: "ratings.partner.example.", qtype: dns.TypeA, want: responder.Answered, answer: "ratings.partner.example.\t5\tIN\tA\t198.18.0.1"},
+
+		{name: "own name before it is published", qname: "DB-0.db.shop.aether.internal.", qtype: dns.TypeA, change: own(member), want: responder.Answered, answer: "DB-0.db.shop.aether.internal.\t5\tIN\tA\t10.1.0.2"},
+		{name: "own name instead of its VIP", qname: longName + ".", qtype: dns.TypeAAAA, change: own(longName), want: responder.Answered, answer: longName + ".\t5\tIN\tAAAA\tfd00::2"},
+		{name: "another pod's name", qname: "db-1.db.shop.aether.internal.", qtype: dns.TypeA, change: own(member), want: responder.NameError, rcode: dns.RcodeNameError, soa: soaText},
 
 		{name: "AAAA without IPv6", qname: "payments.aether.internal.", qtype: dns.TypeAAAA, change: noIPv6, want: responder.NoData, soa: soaText},
 		{name: "A without IPv6", qname: "payments.aether.internal.", qtype: dns.TypeA, change: noIPv6, want: responder.Answered, answer: "payments.aether.internal.\t5\tIN\tA\t198.18.0.1"},

@@ -22,6 +22,7 @@ func someTable(tb testing.TB) *dnsv1.Table {
 	last := table.New()
 	p := pod(1)
 	p.IPv6, p.IPv6Only, p.Upstreams, p.Searches = true, true, settings().Upstreams, []string{"a.test", "lan"}
+	p.OwnName = table.OwnName{Name: "db-0.db.shop.aether.internal", Addresses: vip(3)}
 	_, err := last.Apply(table.Change{
 		Full: true, Settings: settings(),
 		SetNames: map[string]table.VIP{"a.aether.internal": vip(1), "b.aether.internal": {V6: vip(2).V6}},

@@ -53,19 +53,45 @@ type Pod struct {
 	Searches []string
 	// Disabled pods serve DNS themselves: no socket is opened, and nothing is captured.
 	Disabled bool
+	// OwnName is the zero value if the pod has no name of its own.
+	OwnName OwnName
+}
+
+// OwnName is the mesh name of one pod, as that pod itself resolves it.
+type OwnName struct {
+	// Name is in lower case, without a trailing dot.
+	Name string
+	// Addresses are the pod's real addresses.
+	Addresses VIP
+}
+
+// Matches reports whether a query asks for this name.
+func (o OwnName) Matches(query *QueryName) bool {
+	// The wire form is one byte longer. Comparing lengths first saves most queries the conversion.
+	return query.n == len(o.Name)+1 && string(query.Bytes()) == wireName(o.Name)
+}
+
+// Validate checks the name and its addresses.
+func (o OwnName) Validate() error { return NameMessage(o.Name, o.Addresses).Validate() }
+
+func (o OwnName) message() *dnsv1.Name {
+	if o.Name == "" {
+		return nil
+	}
+	return NameMessage(o.Name, o.Addresses)
 }
 
 // Equal compares every field.
 func (p Pod) Equal(o Pod) bool {
 	return p.Key == o.Key && p.Netns == o.Netns && p.IPv6 == o.IPv6 && p.IPv6Only == o.IPv6Only && p.Disabled == o.Disabled &&
-		slices.Equal(p.Upstreams, o.Upstreams) && slices.Equal(p.Searches, o.Searches)
+		p.OwnName == o.OwnName && slices.Equal(p.Upstreams, o.Upstreams) && slices.Equal(p.Searches, o.Searches)
 }
 
 // Message returns the wire form.
 func (p Pod) Message() *dnsv1.Pod {
 	return &dnsv1.Pod{
 		Attachment: KeyMessage(p.Key), Netns: p.Netns, Ipv6: p.IPv6, Ipv6Only: p.IPv6Only,
-		Upstreams: upstreamTexts(p.Upstreams), Searches: p.Searches, Disabled: p.Disabled,
+		Upstreams: upstreamTexts(p.Upstreams), Searches: p.Searches, Disabled: p.Disabled, OwnName: p.OwnName.message(),
 	}
 }
 
@@ -106,9 +132,14 @@ func settingsFrom(m *dnsv1.Settings) (Settings, error) {
 
 func podFrom(m *dnsv1.Pod) (Pod, error) {
 	upstreams, err := upstreamsFrom(m.GetUpstreams())
+	if err != nil {
+		return Pod{}, err
+	}
+	addresses, err := vipFrom(m.GetOwnName())
 	return Pod{
 		Key: model.KeyOf(m.GetAttachment()), Netns: m.GetNetns(), IPv6: m.GetIpv6(), IPv6Only: m.GetIpv6Only(),
 		Upstreams: upstreams, Searches: m.GetSearches(), Disabled: m.GetDisabled(),
+		OwnName: OwnName{Name: m.GetOwnName().GetName(), Addresses: addresses},
 	}, err
 }
 
