@@ -338,6 +338,8 @@ type Status struct {
 	// Withheld says of each port that the pod advertises why it gets no requests there; a port
 	// that gets them is missing.
 	Withheld map[uint16]string
+	// Unreachable is the same for the pod's own name, for which the pod need not be Ready.
+	Unreachable map[uint16]string
 }
 
 // Listens reports whether the app listens where the mesh reaches it.
@@ -351,11 +353,15 @@ func (m *Manager) Status() []Status {
 	for _, a := range m.pods {
 		st := Status{
 			Pod: a.pod, Phase: a.phase.String(),
-			Listening: slices.Clone(a.state.Listening), Misbound: slices.Clone(a.state.Misbound), Withheld: map[uint16]string{},
+			Listening: slices.Clone(a.state.Listening), Misbound: slices.Clone(a.state.Misbound),
+			Withheld: map[uint16]string{}, Unreachable: map[uint16]string{},
 		}
 		for _, p := range a.pod.Ports {
 			if why := a.withheld(p.Number); why != "" {
 				st.Withheld[p.Number] = why
+			}
+			if why := a.explainUnreachable(p.Number); why != "" {
+				st.Unreachable[p.Number] = why
 			}
 		}
 		if c, ok := m.problems[a.pod.UID]; ok {

@@ -3,6 +3,7 @@ package attach
 import (
 	"fmt"
 	"maps"
+	"strings"
 	"testing"
 
 	endpointv1 "github.com/portolan-mesh/portolan/api/endpoint/v1"
@@ -29,11 +30,59 @@ func TestMetadataOf(t *testing.T) {
 		{model.Pod{Hostname: "db-0", ExportTo: []string{"mesh-b"}}, map[string]string{"aether.io/export-to": "mesh-b", "pod": "db-0"}},
 		{model.Pod{Metadata: full, Hostname: "db-0", ExportTo: []string{"mesh-b"}}, full},
 	} {
-		if got := metadataOf(tt.pod); !maps.Equal(got, tt.want) {
+		if got := metadataOf(tt.pod, ""); !maps.Equal(got, tt.want) {
 			t.Errorf("%+v: got %v", tt.pod, got)
 		}
 	}
 	if len(version) != 1 {
 		t.Errorf("the pod's own keys have changed: %v", version)
 	}
+}
+
+// The listening flags are the first key to be left out of a full record, so the pod keeps its name.
+func TestListeningFlagsInFullRecord(t *testing.T) {
+	t.Parallel()
+	pod := model.Pod{Hostname: "db-0", Metadata: map[string]string{}}
+	for i := range endpointv1.MaxMetadata - 1 {
+		pod.Metadata[fmt.Sprint("key-", i)] = "v"
+	}
+	if got := metadataOf(pod, "1"); len(got) != endpointv1.MaxMetadata || got[model.HostnameKey] != "db-0" {
+		t.Errorf("got %v", got)
+	}
+}
+
+// A pod with a hostname publishes its listening ports while it is not Ready, and they stay
+// unhealthy. A restart keeps them until the listen table is read.
+func TestListeningFlags(t *testing.T) {
+	t.Parallel()
+	w, o, m := orchestrated(t)
+	wl := workload(multiPort())
+	wl.Ready, wl.Hostname = false, "payments-1"
+	o.set(wl)
+	mustAdd(t, m, addRequest("c1", "payments-1", "10.1.0.2", multiPort()))
+	expect := func(step, ports, flags string) {
+		t.Helper()
+		if gotPorts, gotFlags := w.record("c1-eth0"), w.endpoints()["c1-eth0"].Metadata[model.ListeningKey]; gotPorts != ports || gotFlags != flags {
+			t.Errorf("%s: got %s with flags %q, want %s with %q", step, gotPorts, gotFlags, ports, flags)
+		}
+	}
+	const unhealthy = "8080=unhealthy,9090=unhealthy"
+	expect("nothing listens", unhealthy, "")
+	w.listen(key("c1"), listening(9090))
+	expect("one port listens", unhealthy, "01")
+	if st := m.Status()[0]; st.Unreachable[9090] != "" || !strings.Contains(st.Unreachable[8080], "nothing listens") || !strings.Contains(st.Withheld[9090], "not Ready") {
+		t.Errorf("unreachable %v, withheld %v", st.Unreachable, st.Withheld)
+	}
+
+	_, m = restarted(t, w, m)
+	m.Observe(t.Context(), wl)
+	expect("after a restart", unhealthy, "01")
+	if err := m.Restore(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	w.listen(key("c1"), listening(8080, 9090))
+	expect("both ports listen", unhealthy, "11")
+	wl.Ready = true
+	m.Observe(t.Context(), wl)
+	expect("Ready", "8080=healthy,9090=healthy", "")
 }

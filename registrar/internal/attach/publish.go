@@ -185,11 +185,13 @@ func lastingUID(p model.Pod) string {
 	return p.UID
 }
 
-// metadataOf returns the metadata of the pod's record: the subset keys, the meshes that may call it, and
-// its hostname, if it has them. A pod with as many subset keys as a record can have gets only these.
-func metadataOf(p model.Pod) map[string]string {
+// metadataOf returns the metadata of the pod's record: the subset keys, the meshes that may call it, its
+// hostname and its listening flags, if it has them. Keys that exceed the record's limit are left out.
+func metadataOf(p model.Pod, listeningFlags string) map[string]string {
 	out := p.Metadata
-	for _, own := range [][2]string{{model.ExportKey, strings.Join(p.ExportTo, ",")}, {model.HostnameKey, p.Hostname}} {
+	for _, own := range [][2]string{
+		{model.ExportKey, strings.Join(p.ExportTo, ",")}, {model.HostnameKey, p.Hostname}, {model.ListeningKey, listeningFlags},
+	} {
 		if own[1] == "" || len(out) >= endpointv1.MaxMetadata {
 			continue
 		}
@@ -198,6 +200,24 @@ func metadataOf(p model.Pod) map[string]string {
 		out = with
 	}
 	return out
+}
+
+// reachable reports whether a connection through the mesh would reach the application on a port.
+func (a *attachment) reachable(number uint16) bool {
+	return a.phase == attached && slices.Contains(a.state.Listening, number) && a.open(number)
+}
+
+// listeningFlags returns the value for model.ListeningKey. It is empty if the ports' health says
+// the same, or if the pod has no name that could use it.
+func (a *attachment) listeningFlags() string {
+	if a.pod.Hostname == "" || a.health() != model.Unhealthy {
+		return ""
+	}
+	listening := make([]bool, len(a.pod.Ports))
+	for i, p := range a.pod.Ports {
+		listening[i] = a.reachable(p.Number)
+	}
+	return model.ListeningFlags(listening)
 }
 
 // endpoint builds the record of an attachment. A port is HEALTHY only when the
@@ -215,7 +235,7 @@ func (m *Manager) endpoint(a *attachment) model.Endpoint {
 		Default:     p.Default,
 		Weight:      p.Weight,
 		Locality:    m.locality,
-		Metadata:    metadataOf(p),
+		Metadata:    metadataOf(p, a.listeningFlags()),
 		PodName:     p.Name,
 		PodUID:      lastingUID(p),
 		Node:        m.cfg.Node,
@@ -223,7 +243,7 @@ func (m *Manager) endpoint(a *attachment) model.Endpoint {
 	}
 	for _, pt := range p.Ports {
 		st := model.PortStatus{Port: pt}
-		if a.phase == attached && slices.Contains(a.state.Listening, pt.Number) && a.open(pt.Number) {
+		if a.reachable(pt.Number) {
 			st.Health = a.health()
 		}
 		ep.Ports = append(ep.Ports, st)

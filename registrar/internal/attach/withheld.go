@@ -18,11 +18,21 @@ func (a *attachment) withheld(number uint16) string {
 	w := a.workload
 	switch {
 	case a.phase != attached:
-		return "the pod is " + a.phase.String()
 	case a.ending() != model.Living:
 		return "the pod is " + a.ending().String()
 	case w != nil && !w.Ready:
 		return admission.NotReady(*w)
+	}
+	return a.explainUnreachable(number)
+}
+
+// explainUnreachable is like withheld, but ignores the pod's readiness and termination, as the
+// pod's own name does.
+func (a *attachment) explainUnreachable(number uint16) string {
+	w := a.workload
+	switch {
+	case a.phase != attached:
+		return "the pod is " + a.phase.String()
 	case !a.registered():
 		return "the pod has no certificate, or its network namespace is missing; the registrar's log says which"
 	case a.unread:

@@ -154,6 +154,10 @@ const (
 	HostnameKey = "pod"
 	// ExportKey has Pod.ExportTo, separated by commas.
 	ExportKey = "aether.io/export-to"
+	// ListeningKey marks the listening ports of a pod that has a hostname and is not Ready; see
+	// ListeningFlags. The ports themselves stay Unhealthy, so that a registrar that does not know
+	// this key sends them no traffic.
+	ListeningKey = "aether.io/listening"
 )
 
 // PortStatus is one served port and its health.
@@ -206,7 +210,7 @@ type Endpoint struct {
 	Weight uint32
 	// Locality of the pod's node.
 	Locality Locality
-	// Metadata are the subset keys and values, HostnameKey and ExportKey.
+	// Metadata are the subset keys and values, HostnameKey, ExportKey and ListeningKey.
 	Metadata map[string]string
 	// PodName, PodUID, Node and ContainerID are for logs and for the status command.
 	PodName     string

@@ -119,7 +119,7 @@ func (e *Engine) newRecord(ep model.Endpoint) *record {
 	hostname := ep.Metadata[model.HostnameKey]
 	// With a long mesh domain its name can be longer than DNS allows.
 	if own := ep.Service.OfPod(hostname); r.profile != nil && authority.ValidLabel(hostname) && len(e.longName(own)) <= maxHost {
-		r.alone = e.recordIn(e.service(own), ep)
+		r.alone = e.recordIn(e.service(own), ep.ByPodName())
 	}
 	return r
 }

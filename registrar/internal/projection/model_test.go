@@ -74,6 +74,9 @@ func (w *world) randomServer(uid string) model.Endpoint {
 	p.Identity.Account = fmt.Sprint("account", w.r.IntN(2))
 	if w.r.IntN(2) == 0 {
 		p.Metadata = map[string]string{model.HostnameKey: p.PodName}
+		if len(p.Ports) > 0 && p.Ports[0].Health == model.Unhealthy {
+			p.Metadata[model.ListeningKey] = strings.Repeat("1", len(p.Ports))
+		}
 	}
 	return p
 }
@@ -380,6 +383,9 @@ func (w *world) checkHeld() {
 		}
 		for _, ep := range held.endpoints {
 			p, live := w.pods[ep.UID]
+			if want.ID.Service != want.ID.Service.Whole() {
+				p = p.ByPodName()
+			}
 			if !live || p.Service != want.ID.Service.Whole() || !slices.ContainsFunc(p.Ports, func(s model.PortStatus) bool {
 				return s.Number == want.ID.Port && s.Protocol.Class() == want.Protocol.Class() && s.Health == ep.Health
 			}) {

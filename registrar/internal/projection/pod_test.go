@@ -1,6 +1,7 @@
 package projection
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -62,8 +63,8 @@ func TestPodNameFollowsPod(t *testing.T) {
 	drained := named("new", "s-0", "10.0.0.3", "8080*~")
 	drained.Generation = 2
 	upsert(t, e, drained)
-	if c, _ := e.Cluster(name); len(c.Endpoints) != 1 || c.Endpoints[0].Health != model.Draining {
-		t.Errorf("a draining pod is %+v", c.Endpoints)
+	if c, _ := e.Cluster(name); len(c.Endpoints) != 1 || c.Endpoints[0].Health != model.Healthy {
+		t.Errorf("by its own name a terminating pod is %+v", c.Endpoints)
 	}
 	e.Delete("new", 9, e.now)
 	e.Expire(e.now)
@@ -92,6 +93,33 @@ func TestPodNameTooLong(t *testing.T) {
 		}
 		if got := view(t, e, "shop/"+label).Ports; len(got) != 1 || got[0].Healthy != 1 {
 			t.Errorf("the service's ports are %+v", got)
+		}
+	}
+}
+
+// A pod's name leads to the listening ports of a pod that is not Ready. The service and its
+// exports to other meshes do not. Flags that do not fit the ports are ignored.
+func TestPodNameOfUnreadyPod(t *testing.T) {
+	t.Parallel()
+	e := newEngine(t, testConfig())
+	for i, tc := range []struct {
+		flags string
+		want  []uint16
+	}{{"", nil}, {"10", []uint16{5432}}, {"11", []uint16{5432, 8080}}, {"01", []uint16{8080}}, {"1", nil}, {"111", nil}, {"xx", nil}} {
+		p := named("a", "s-0", "10.0.0.1", "5432=tcp- 8080*-")
+		p.Generation, p.Metadata[model.ListeningKey] = uint64(i+1), tc.flags
+		upsert(t, e, p)
+		var got []uint16
+		for _, number := range []uint16{5432, 8080} {
+			if len(e.Endpoints(key("shop/s-0.s"), number)) > 0 {
+				got = append(got, number)
+			}
+			if len(e.Endpoints(key("shop/s"), number)) > 0 || e.Healthy("a", number) {
+				t.Errorf("flags %q: the service has the pod on port %d", tc.flags, number)
+			}
+		}
+		if !slices.Equal(got, tc.want) {
+			t.Errorf("flags %q: the pod's name leads to ports %v, want %v", tc.flags, got, tc.want)
 		}
 	}
 }
