@@ -65,7 +65,7 @@ func (d *daemon) facts(ctx context.Context, pod, asked string) (explain.Facts, e
 	}
 	records := d.backend.Snapshot()
 	f.Pods = d.serviceFacts(&f, caller.Pod, records)
-	addLocal(f.Pods, local, f.Port(), d.mismatches(ctx, f.Pods, local))
+	addLocal(&f, local, d.mismatches(ctx, f.Pods, local))
 	for _, o := range outside {
 		if o.Ending == model.Living && d.hasName(serviceOfWorkload(o), o.Hostname, f.Call.Host) {
 			why, _ := d.pods.WhyOutside(o, portsFor(f.Call))
@@ -102,6 +102,12 @@ func (d *daemon) serviceFacts(f *explain.Facts, caller model.Pod, records []mode
 		f.Service.Route = &explain.Route{Port: to.ID.Port, Protocol: to.Protocol.String(), Cluster: to.Name}
 	}
 	f.Rejected = d.rejected(caller, to.Name)
+	if f.CallsOnePod() {
+		records = slices.Clone(records)
+		for i, ep := range records {
+			records[i] = ep.ByPodName()
+		}
+	}
 	return podFacts(records, func(ep model.Endpoint) bool {
 		return ep.Service == key || ep.Service.OfPod(ep.Metadata[model.HostnameKey]) == key
 	}, to, f.Port())
@@ -161,6 +167,7 @@ func (d *daemon) callerFacts(c callerStatus) explain.Caller {
 	}
 	out.SPIFFE, out.CertificateEnds = p.Identity.SPIFFE(), d.identities.Expiry(p.Identity)
 	out.NoNames, out.ByDestination = !p.MeshDNS(), p.ByDestination
+	out.OwnName = d.names.ownName(p).Name
 	out.ExcludePorts, out.ExcludeRanges = p.ExcludePorts, p.ExcludeRanges
 	out.Fault = unserved(d.names.client.Status())[p.Key]
 	if loopbackDown(p.Netns) {
@@ -264,14 +271,18 @@ func (d *daemon) mismatches(ctx context.Context, pods []explain.Pod, local []att
 }
 
 // addLocal adds to this node's pods what only their own node knows.
-func addLocal(pods []explain.Pod, local []attach.Status, number uint16, wrong map[model.AttachmentKey][]model.Mismatch) {
-	for i := range pods {
-		p := &pods[i]
+func addLocal(f *explain.Facts, local []attach.Status, wrong map[model.AttachmentKey][]model.Mismatch) {
+	number := f.Port()
+	for i := range f.Pods {
+		p := &f.Pods[i]
 		n := slices.IndexFunc(local, func(a attach.Status) bool { return a.Pod.Key.String() == p.UID })
 		if n < 0 {
 			continue
 		}
 		p.Fault = local[n].Withheld[number]
+		if f.CallsOnePod() {
+			p.Fault = local[n].Unreachable[number]
+		}
 		for _, mismatch := range wrong[local[n].Pod.Key] {
 			if p.Fault == "" && mismatch.Port.Number == number {
 				p.Fault = admission.WrongProtocol(mismatch).Message

@@ -37,7 +37,7 @@ func (d *daemon) addRemote(ctx context.Context, f *explain.Facts, records []mode
 			if i >= 0 {
 				p := &f.Pods[i]
 				n := slices.IndexFunc(records, func(ep model.Endpoint) bool { return ep.UID == p.UID })
-				p.Unmanaged, p.Fault = unmanaged, remoteFault(remote.Workload, records[n], f.Port(), unmanaged)
+				p.Unmanaged, p.Fault = unmanaged, remoteFault(remote.Workload, records[n], f, unmanaged)
 			} else if p, ok := d.remoteOutside(remote, portsFor(f.Call), unmanaged); ok && d.hasName(serviceOfWorkload(remote.Workload), remote.Hostname, f.Call.Host) {
 				f.Pods = append(f.Pods, p)
 			}
@@ -60,9 +60,13 @@ func (d *daemon) namespacesOf(host string) []string {
 	return slices.Compact(slices.Sorted(slices.Values(d.cfg.Mesh.FlatNamespaces)))
 }
 
-// remoteFault returns why a pod of another node gets no requests for a port; "" if the API does
-// not say it.
-func remoteFault(w model.Workload, ep model.Endpoint, number uint16, unmanaged bool) string {
+// remoteFault returns why a pod of another node gets no requests for the called port; "" if the
+// API does not say it.
+func remoteFault(w model.Workload, ep model.Endpoint, f *explain.Facts, unmanaged bool) string {
+	number := f.Port()
+	if f.CallsOnePod() {
+		ep = ep.ByPodName()
+	}
 	i := slices.IndexFunc(ep.Ports, func(p model.PortStatus) bool { return p.Number == number })
 	switch {
 	case i < 0:
@@ -73,7 +77,7 @@ func remoteFault(w model.Workload, ep model.Endpoint, number uint16, unmanaged b
 		return ""
 	case ep.Ports[i].Health != model.Unhealthy:
 		return ""
-	case !w.Ready:
+	case !w.Ready && !f.CallsOnePod():
 		return admission.NotReady(w)
 	case unmanaged:
 		return ""

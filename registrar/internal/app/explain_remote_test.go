@@ -67,7 +67,7 @@ func TestExplainRemotePods(t *testing.T) {
 		"typo:9090": "default/typo-1: nothing reads the annotation endpoint.aether.io/prots: write endpoint.aether.io/ports",
 		"fresh":     "default/fresh-1: it is not in the mesh: " + noRegistrar,
 		"plain":     "default/plain-1: it is not in the mesh: no port annotation and no aether.io/managed; let it join",
-		"unready-1.unready.default.aether.internal": "default/unready-1: the pod is not Ready; its events say why",
+		"unready-1.unready.default.aether.internal": `default/unready-1: endpoint.aether.io/ports="8080": nothing listens on port 8080`,
 		"plain-1.plain.default.aether.internal":     "default/plain-1: it is not in the mesh: no port annotation and no aether.io/managed; let it join",
 		"client":                                    "client.aether.internal is not the name of a service: the column MESH NAME",
 	} {

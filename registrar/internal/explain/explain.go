@@ -31,6 +31,9 @@ type Step struct {
 
 // Explain follows a call to its first fault, or to the pods that answer it.
 func Explain(f Facts) Answer {
+	if f.callsOwnName() && f.caller().Fault == "" && f.dataPlane().Fault == "" {
+		return f.explainOwnName()
+	}
 	var a Answer
 	for _, step := range []func(Facts) Step{
 		Facts.caller, Facts.dataPlane, Facts.name, Facts.capture, Facts.route, Facts.pods, Facts.certificate, Facts.configuration,

@@ -62,6 +62,8 @@ type Caller struct {
 	SPIFFE string `json:"spiffe,omitempty"`
 	// Fault is why the pod can call nothing in the mesh, with the remedy.
 	Fault string `json:"fault,omitempty"`
+	// OwnName is the pod's own mesh name, if it has one.
+	OwnName string `json:"ownName,omitempty"`
 	// NoNames: its DNS queries do not reach the mesh.
 	NoNames bool `json:"noNames,omitempty"`
 	// ExcludePorts and ExcludeRanges bypass the mesh.

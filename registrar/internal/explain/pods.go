@@ -111,6 +111,8 @@ func (f Facts) unhealthy(p Pod) string {
 		return p.Fault
 	case p.Unmanaged:
 		return f.unmanaged(p)
+	case f.CallsOnePod():
+		return fmt.Sprintf("nothing listens on the port where the mesh delivers: see `registrar status` on %s", p.Node)
 	}
 	return fmt.Sprintf("it is not Ready, or nothing listens on the port: `registrar status` on %s says which", p.Node)
 }
