@@ -129,6 +129,7 @@ test-variants: test-programs
 .PHONY: test-applications
 test-applications: test-programs $(BIN)/applications ## run the tests with programs of Debian: databases and proxies in the pods, the console in Chromium
 	@$(if $(CHROMIUM),,scripts/tools/packages.sh chromium)
+	@scripts/lab/build.sh hyperkube
 	$(GOTEST) applications $(APPLICATION_TESTS)
 
 .PHONY: test-federation
@@ -137,6 +138,7 @@ test-federation: test-programs ## run the tests with two meshes
 
 .PHONY: test-upgrade
 test-upgrade: test-programs $(RELEASES) ## upgrade a node from each earlier release under traffic, and roll back
+	@scripts/lab/build.sh hyperkube
 	$(GOTEST) upgrade $(UPGRADE_TESTS)
 
 $(BIN)/releases/%: testdata/releases/%/commit scripts/tools/release.sh

@@ -30,6 +30,8 @@ type PodSpec struct {
 	Name string
 	// Namespace is "default" when empty.
 	Namespace string
+	// UID is the UID of the Pod object, if there is one; random when empty.
+	UID string
 	// IP is the IPv4 address to request from the chain, for example that of a
 	// former pod; the zero address takes the next free one.
 	IP netip.Addr
@@ -148,7 +150,7 @@ func (p *Pod) newRuntimeConf() *libcni.RuntimeConf {
 			{"K8S_POD_NAMESPACE", p.Spec.Namespace},
 			{"K8S_POD_NAME", p.Spec.Name},
 			{"K8S_POD_INFRA_CONTAINER_ID", p.ContainerID},
-			{"K8S_POD_UID", randomHex(16)},
+			{"K8S_POD_UID", cmp.Or(p.Spec.UID, randomHex(16))},
 		},
 	}
 	if p.Spec.IP.IsValid() {

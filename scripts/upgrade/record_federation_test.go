@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -14,7 +13,6 @@ import (
 
 	"github.com/portolan-mesh/portolan/scripts/node"
 	"github.com/portolan-mesh/portolan/scripts/nodetest"
-	"github.com/portolan-mesh/portolan/scripts/sandbox"
 )
 
 // The recorded federation connects a cluster (aether.internal) with a machine (mesh-b.example). No
@@ -63,13 +61,7 @@ func (r recording) recordFederation(t *testing.T) {
 	if !t.Run("cluster node", func(t *testing.T) { r.publishPods(t, k) }) {
 		return
 	}
-	const flags = "--registry=kubernetes --node-name=node2 --cri-socket= --envoy-admin-path= --dns-upstream=127.0.0.1 --http-address=127.0.0.1:16070" +
-		" --federation-peers --federation-ingress=" + clusterIngress
-	args := append([]string{"run", "--kubeconfig=" + k.writeKubeconfig(t, "portolan-registrar", "node2")}, strings.Fields(flags)...)
-	for _, name := range []string{"state-dir", "netns-dir", "spool-dir", "cni-socket", "xds-socket", "dns-socket", "admin-socket"} {
-		args = append(args, "--"+name+"="+filepath.Join(secondNodeDir, name))
-	}
-	second := k.startRegistrar(t, args...)
+	second := k.StartSecondNode(t, k.registrar, secondNodeDir, "--envoy-admin-path=", "--federation-peers", "--federation-ingress="+clusterIngress)
 
 	machine := r.startMachine(t, k.awaitRoots(t))
 	roots := runCommand(t, "/", k.registrar, "federation", "roots", "--admin-socket=/run/portolan/admin.sock")
@@ -105,29 +97,13 @@ func (r recording) recordFederation(t *testing.T) {
 // before the pods are deleted, so the objects remain.
 func (r recording) publishPods(t *testing.T, k *controlPlane) {
 	t.Helper()
-	c := linkPrograms(t, r.release)
-	uids := t.TempDir()
-	// Package node passes a random pod UID to the plugin, but a kubelet passes the UID of the Pod object.
-	plugin := filepath.Join(c.bin, "portolan")
-	writeFile(t, plugin, fmt.Sprintf(`#!/bin/bash
-[[ $CNI_ARGS =~ K8S_POD_NAME=([^\;]+) ]] && CNI_ARGS=${CNI_ARGS%%K8S_POD_UID=*}K8S_POD_UID=$(<%q/"${BASH_REMATCH[1]}")
-exec %q
-`, uids, filepath.Join(filepath.Dir(k.registrar), "portolan")))
-	if err := os.Chmod(plugin, 0o755); err != nil {
-		t.Fatal(err)
-	}
-	n := nodetest.Start(t, node.Options{Bin: c.bin, RegistrarFlags: []string{
-		"--registry=kubernetes", "--cri-socket=", "--kubeconfig=" + k.writeKubeconfig(t, "portolan-registrar", sandbox.Hostname),
-	}})
+	n := nodetest.Start(t, node.Options{Bin: linkPrograms(t, r.release).bin, RegistrarFlags: k.NodeFlags(t)})
 	for _, spec := range []node.PodSpec{
 		newServingPod("default", "payments-1", nil),
 		newServingPod("default", "payments-2", map[string]string{"endpoint.aether.io/weight": "3", "metadata.endpoint.aether.io/version": "v2"}),
 		newServingPod("default", "orders-1", map[string]string{"endpoint.aether.io/export-to": "mesh-b"}),
 	} {
-		writeFile(t, filepath.Join(uids, spec.Name), k.createPod(t, spec))
-		nodetest.AddPod(t, n, spec)
-		k.runKubectl(t, "-n", spec.Namespace, "patch", "pod", spec.Name, "--subresource=status",
-			"--patch", `{"status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}}`)
+		k.SetReady(t, k.AddPod(t, n, spec, ""))
 	}
 	k.awaitOutput(t, strings.Repeat("Healthy 5432=tcp,8080,9090=h2;", 3),
 		"get", "serviceendpoints", "--all-namespaces", "-o", "jsonpath={range .items[*]}{.spec.health} {.spec.ports};{end}")
