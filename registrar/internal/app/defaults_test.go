@@ -111,7 +111,7 @@ func httpOptions(t *testing.T, c *clusterv3.Cluster) *upstreamhttpv3.HttpProtoco
 func (d *envoyDefaults) forwards() []*routev3.RouteAction {
 	host := resource.NewVirtualHost(resource.VirtualHost{Name: "h", Domains: []string{"h"}, Cluster: "h"})
 	tables := []*routev3.RouteConfiguration{
-		resource.Routes(resource.RouteTable{VirtualHosts: []*routev3.VirtualHost{host}, Domain: "aether.internal"}), resource.DestinationRoutes(false, false),
+		resource.Routes(resource.RouteTable{VirtualHosts: []*routev3.VirtualHost{host}, Domain: "aether.internal"}), resource.DestinationRoutes(false, resource.SubsetLimits{}),
 	}
 	for _, m := range d.managers {
 		tables = append(tables, m.GetRouteConfig())

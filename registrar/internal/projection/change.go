@@ -30,8 +30,8 @@ type Change struct {
 	// is sent to Envoy, because a restart continues from the saved step.
 	Entry bool
 	// Resolvable are names to Resolve again although the last answer was a tombstone or
-	// belonged to another service: they now belong to this one. They are spelled as Envoy
-	// asked for them, and sorted.
+	// belonged to another service: they now belong to this one. Refused subsets that a pod
+	// matches now are included. The names are spelled as Envoy asked for them, and sorted.
 	Resolvable []string
 }
 
@@ -48,6 +48,7 @@ func (e *Engine) TakeDirty() []Change {
 		if s := e.services[key]; s != nil && s.known && len(s.touched) > 0 {
 			c.Endpoints, c.Ports = true, s.touched
 			s.touched = nil
+			e.recheckRefusedSubsets(s, c)
 		}
 		out = append(out, *c)
 	}

@@ -64,7 +64,7 @@ func (e *Engine) Cluster(name string) (Cluster, bool) {
 	switch f.reach {
 	case canonical:
 	case alias:
-		if _, asked := e.asked.byName[name]; !asked {
+		if n, asked := e.asked.byName[name]; !asked || n.subset == refusedSubset {
 			return Cluster{}, false
 		}
 	case foreign, notServed, retiredName:

@@ -32,7 +32,7 @@ type Config struct {
 	// records of other nodes.
 	Node string
 	// UnknownCap is the maximum number of remembered names that have no
-	// cluster of their own, and that of remembered subsets.
+	// cluster of their own, that of subsets with a pod, and that of subsets without one.
 	UnknownCap int
 	// Retention is how long a service stays known after its last endpoint.
 	Retention time.Duration

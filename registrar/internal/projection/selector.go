@@ -1,7 +1,9 @@
 package projection
 
 import (
+	"fmt"
 	"net/url"
+	"slices"
 	"strings"
 
 	"github.com/portolan-mesh/portolan/api/port"
@@ -43,6 +45,34 @@ func (s selector) match(r *record) bool {
 		}
 	}
 	return true
+}
+
+// selectorTerms returns each "key=value" that selects the pod, sorted and spelled as Envoy spells it.
+func selectorTerms(r *record) []string {
+	terms := make([]string, 0, len(r.metadata)+1)
+	for key, value := range r.metadata {
+		if key != podKey {
+			terms = append(terms, escapeTerm(key)+"="+escapeTerm(value))
+		}
+	}
+	if r.pod != "" {
+		terms = append(terms, podKey+"="+escapeTerm(r.pod))
+	}
+	slices.Sort(terms)
+	return terms
+}
+
+// escapeTerm must agree with the function escape in Envoy's script, xds/resource/subset.lua.
+func escapeTerm(text string) string {
+	out := make([]byte, 0, len(text))
+	for _, c := range []byte(text) {
+		if 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || c == '.' || c == '-' {
+			out = append(out, c)
+		} else {
+			out = fmt.Appendf(out, "%%%02X", c)
+		}
+	}
+	return string(out)
 }
 
 // findSubset is find for some pods of the port to which another name leads. The result is

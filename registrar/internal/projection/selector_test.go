@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -107,8 +109,8 @@ func TestSubsetCap(t *testing.T) {
 	for i := range 100 {
 		kinds[e.Resolve(fmt.Sprintf("s.aether.internal?version=%d", i)).Kind]++
 	}
-	if want := map[AnswerKind]int{Real: 10, Refused: 90}; !maps.Equal(kinds, want) || !e.SubsetsAtCap() || e.AtCap() {
-		t.Errorf("answers %v, want %v; caps %v %v", kinds, want, e.SubsetsAtCap(), e.AtCap())
+	if want := map[AnswerKind]int{Real: 13, Refused: 87}; !maps.Equal(kinds, want) || !e.EmptySubsetsAtCap() || e.SubsetsAtCap() || e.AtCap() {
+		t.Errorf("answers %v, want %v; caps %v %v %v", kinds, want, e.EmptySubsetsAtCap(), e.SubsetsAtCap(), e.AtCap())
 	}
 	for i := range 10 {
 		if a := e.Resolve(fmt.Sprintf("unknown%d.aether.internal", i)); a.Kind != Tombstone {
@@ -118,7 +120,74 @@ func TestSubsetCap(t *testing.T) {
 	for i := range 100 {
 		e.Forget(fmt.Sprintf("s.aether.internal?version=%d", i))
 	}
-	if e.SubsetsAtCap() || !e.AtCap() || e.Subsets() != 0 || e.Asked() != 10 {
+	if e.EmptySubsetsAtCap() || !e.AtCap() || e.Subsets() != 0 || e.Asked() != 10 {
 		t.Errorf("after Forget %d subsets and %d names remain", e.Subsets(), e.Asked())
+	}
+}
+
+// Subsets that match a pod have their own limit, and leave it when their last pod is gone. A refused
+// subset is reported once a pod matches it.
+func TestMatchedSubsetCap(t *testing.T) {
+	t.Parallel()
+	cfg := testConfig()
+	cfg.UnknownCap = 4
+	e := newEngine(t, cfg, replica("s-0", "10.0.0.1", "8080*+", "k0=v k1=v k2=v k3=v k4=v k5=v"))
+	for i := range 20 {
+		e.Resolve(fmt.Sprintf("s.aether.internal?version=%d", i))
+	}
+	matched := func(i int) string { return fmt.Sprintf("s.aether.internal?k%d=v", i) }
+	for i, want := range []AnswerKind{Real, Real, Real, Real, Real, Refused} {
+		if got := e.Resolve(matched(i)).Kind; got != want || e.SubsetsAtCap() != (i >= 3) {
+			t.Errorf("subset %d: got %s, want %s; at the cap: %v", i, got, want, e.SubsetsAtCap())
+		}
+	}
+	e.TakeDirty()
+	next := replica("s-0", "10.0.0.1", "8080*+", "version=19")
+	next.Generation++
+	upsert(t, e, next)
+	const refused = "s.aether.internal?version=19"
+	if changes := e.TakeDirty(); len(changes) != 1 || !slices.Equal(changes[0].Resolvable, []string{refused}) {
+		t.Errorf("changes %+v", changes)
+	}
+	for i := range 5 {
+		if got := e.Resolve(matched(i)).Kind; got != Refused {
+			t.Errorf("subset %d without its pod: %s", i, got)
+		}
+	}
+	if a := e.Resolve(refused); len(a.Cluster.Endpoints) != 1 || e.SubsetsAtCap() || e.Subsets() != 6 {
+		t.Errorf("got %+v with %d subsets", a, e.Subsets())
+	}
+}
+
+// Each HTTP port is selectable by all its names, and lists the pods that serve it on request.
+func TestSelectablePorts(t *testing.T) {
+	t.Parallel()
+	e := newEngine(t, testConfig(),
+		replica("s-0", "10.0.0.1", "5432=tcp+ 8080*+ 9090-", "note=a_&b"),
+		replica("s-1", "10.0.0.2", "8080*~ 9090+", "version=v2"),
+		pod("t-0", "shop/t", "10.0.0.3", "80*+"),
+	)
+	dial := func(service string, number uint16) []string {
+		v := view(t, e, service)
+		return []string{fmt.Sprintf("http://%s:%d", v.VIP4, number), fmt.Sprintf("http://[%s]:%d", v.VIP6, number)}
+	}
+	want := []SelectablePort{
+		{
+			Names: slices.Concat([]string{"s.default.aether.internal", "s.default.aether.internal:8080", "s.aether.internal", "s.aether.internal:8080"},
+				dial("default/s", 80), dial("default/s", 8080)),
+			Listed: true, Pods: []string{"note=a%5F%26b&pod=s-0", "pod=s-1&version=v2"},
+		},
+		{
+			Names:  append(dial("default/s", 9090), "s.default.aether.internal:9090", "s.aether.internal:9090"),
+			Listed: true, Pods: []string{"pod=s-1&version=v2"},
+		},
+		{Names: append(dial("shop/t", 80), "t.shop.aether.internal", "t.shop.aether.internal:80")},
+	}
+	got := e.SelectablePorts(map[model.ServiceKey]bool{serviceKey("default", "s"): true})
+	for _, p := range slices.Concat(want, got) {
+		slices.Sort(p.Names)
+	}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("-want +got:\n%s", diff)
 	}
 }

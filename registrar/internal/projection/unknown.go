@@ -66,8 +66,12 @@ type askedKind uint8
 const (
 	// spelled names come from authorities, or from raw TCP.
 	spelled askedKind = iota
-	// subset names select some pods of a port.
-	subset
+	// matchedSubset names select some pods of a port, and emptySubset names match no pod.
+	matchedSubset
+	emptySubset
+	// refusedSubset names select pods and have no cluster, because their kind was at its limit. They
+	// have no limit here: the route table keeps Envoy from requesting invented ones.
+	refusedSubset
 	// wrongDestination is an address without an HTTP port, dialled for requests that are routed
 	// by their destination.
 	wrongDestination
@@ -90,13 +94,15 @@ type askedName struct {
 	owner model.ServiceKey
 	// unserved: the last answer was a tombstone. former: it is the address of a service that is gone.
 	unserved, former bool
+	// subset is the kind of a name that selects pods. Only rememberSubset changes it.
+	subset askedKind
 }
 
 // kind returns the kind of the name.
 func (n *askedName) kind(name string) askedKind {
 	switch {
 	case selects(name):
-		return subset
+		return n.subset
 	case !strings.HasPrefix(name, model.HTTPDestination):
 		return spelled
 	case n.unserved && n.former:
@@ -135,6 +141,7 @@ func (a *askedNames) remember(name string, now askedName, limit int) bool {
 // update stores another answer for a remembered name.
 func (a *askedNames) update(name string, n *askedName, now askedName) {
 	now.former = now.former && (n.former || !n.unserved) // a wrong one stays wrong
+	now.subset = n.subset
 	a.counts[n.kind(name)]--
 	*n = now
 	a.counts[n.kind(name)]++
@@ -164,7 +171,8 @@ func (a *askedNames) forget(name string) {
 //	another spelling of a served port    Real: a cluster of exactly that name with an
 //	                                     EDS name of its own, also in later Views
 //	a subset of a served port's pods     the same, also while no pod matches: then only
-//	                                     endpoints change when one does
+//	                                     endpoints change when one does. Subsets with
+//	                                     and without a pod have separate limits
 //	an unserved port, an unknown service Tombstone, or Refused beyond the limit
 //	a retired name, no name of the mesh  Refused
 //	a port of a withdrawn import         Tombstone
@@ -174,6 +182,9 @@ func (e *Engine) Resolve(name string) Answer {
 	a := Answer{}
 	if f.service != nil {
 		a.Service = f.service.key
+	}
+	if selects(name) && f.reach != foreign {
+		return e.resolveSubset(name, f, a)
 	}
 	switch f.reach {
 	case canonical:
@@ -204,9 +215,6 @@ func (e *Engine) Forget(name string) { e.asked.forget(name) }
 // table should refuse unknown names itself.
 func (e *Engine) AtCap() bool { return e.atCap(spelled) }
 
-// SubsetsAtCap is AtCap for requests that select pods.
-func (e *Engine) SubsetsAtCap() bool { return e.atCap(subset) }
-
 // DestinationsAtCap is AtCap for requests that are routed by the address that was dialled.
 func (e *Engine) DestinationsAtCap() bool { return e.atCap(wrongDestination) }
 
@@ -217,9 +225,6 @@ func (e *Engine) atCap(kind askedKind) bool { return e.asked.counts[kind] >= e.c
 func (e *Engine) Asked() int {
 	return e.asked.counts[spelled] + e.asked.counts[wrongDestination] + e.asked.counts[formerDestination]
 }
-
-// Subsets returns the number of remembered subsets, for metrics.
-func (e *Engine) Subsets() int { return e.asked.counts[subset] }
 
 // recheckAsked checks the remembered names of every changed service: some lead to a
 // cluster now, some do not any more.

@@ -433,7 +433,7 @@ func FuzzResolve(f *testing.F) {
 		if b := e.Resolve(name); b.Kind != a.Kind || b.Service != a.Service {
 			t.Errorf("%q: %v, then %v", name, a, b)
 		}
-		if max(e.asked.counts[spelled], e.asked.counts[wrongDestination], e.Subsets()) > cfg.UnknownCap {
+		if max(e.asked.counts[spelled], e.asked.counts[wrongDestination]) > cfg.UnknownCap || e.Subsets() > 2*maxSubsetClusters(cfg.UnknownCap) {
 			t.Errorf("%d names are remembered", e.Asked())
 		}
 		if a.Kind != Real {

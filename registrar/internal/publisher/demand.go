@@ -63,7 +63,9 @@ func (p *Publisher) evict(dropped []cache.Key) {
 		if endpoints := (cache.Key{Kind: cache.Endpoints, Name: key.Name}); key != endpoints && p.cache.Subscribed(endpoints) {
 			p.setEndpointsByName(left, key.Name)
 		}
-		if _, cached := p.clusters[key.Name]; !cached {
+		// Envoy drops the endpoints of a removed cluster but stays subscribed to the cluster itself, which
+		// must be sent again when its pods return.
+		if _, cached := p.clusters[key.Name]; !cached && !p.cache.Subscribed(cache.Key{Kind: cache.OnDemandCluster, Name: key.Name}) {
 			p.engine.Forget(key.Name)
 		}
 	}

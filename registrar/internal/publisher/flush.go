@@ -100,6 +100,7 @@ func (p *Publisher) apply() {
 		delete(p.pending, key)
 		waiters = append(waiters, pc.waiters...)
 		p.renewClusters(b, key, pc)
+		p.table.renewPods(key)
 		p.applyToExports(b, key, pc)
 		if pc.shape || pc.gone {
 			shape, _ := p.engine.Shape(key)
@@ -167,8 +168,11 @@ func (p *Publisher) renewClusters(b *batch, key model.ServiceKey, pc *pendingCha
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(pc.resolvable)) {
-		if g, ok := p.clusters[name]; ok && g.service != key {
+		switch g, cached := p.clusters[name]; {
+		case cached && g.service != key:
 			p.setCluster(b, name, g.kind)
+		case (!cached || g.kind == cache.Endpoints) && p.cache.Subscribed(cache.Key{Kind: cache.OnDemandCluster, Name: name}):
+			p.setCluster(b, name, cache.OnDemandCluster) // a refused subset
 		}
 	}
 }
@@ -219,7 +223,7 @@ func (p *Publisher) setCluster(b *batch, name string, kind cache.Kind) {
 		p.setEndpointsByName(b, name)
 		return
 	}
-	a := p.engine.Resolve(name)
+	a := p.resolveName(name)
 	// After its start a registrar sends upstreams to all Envoys before it knows which
 	// of them an Envoy has on demand. Such a cluster is then in both sources with the
 	// same content, because removing it from one of them would remove it from Envoy.

@@ -77,7 +77,7 @@ func shapes(tb testing.TB) []shape {
 		{"endpoints", nil},
 		{"routes", []proto.Message{resource.Routes(table(false))}},
 		{"routes-at-cap", []proto.Message{resource.Routes(table(true))}},
-		{"routes-by-destination", []proto.Message{resource.DestinationRoutes(false, false)}},
+		{"routes-by-destination", []proto.Message{resource.DestinationRoutes(false, resource.SubsetLimits{})}},
 	}
 	for i := range out {
 		switch out[i].name {
@@ -136,7 +136,7 @@ func table(atCap bool) resource.RouteTable {
 	} {
 		hosts = append(hosts, resource.NewVirtualHost(v))
 	}
-	return resource.RouteTable{VirtualHosts: hosts, Domain: domain, AtCap: atCap, SubsetsAtCap: atCap, DestinationsAtCap: atCap}
+	return resource.RouteTable{VirtualHosts: hosts, Domain: domain, AtCap: atCap, Subsets: resource.SubsetLimits{AtCap: atCap}, DestinationsAtCap: atCap}
 }
 
 // Every shape equals its golden file. Golden files are reviewed like code.

@@ -38,12 +38,13 @@ var vipRanges = []netip.Prefix{netip.MustParsePrefix("198.18.0.0/15"), netip.Mus
 // mesh is one node with a real Envoy that gets the resources of this package.
 type mesh struct {
 	testing.TB
-	lab    *wiretest.Lab
-	ca     *wiretest.CA
-	xds    *wiretest.XDS
-	envoy  *wiretest.Envoy
-	vhosts map[string][]*routev3.VirtualHost // by service
-	atCap  bool
+	lab     *wiretest.Lab
+	ca      *wiretest.CA
+	xds     *wiretest.XDS
+	envoy   *wiretest.Envoy
+	vhosts  map[string][]*routev3.VirtualHost // by service
+	atCap   bool
+	subsets resource.SubsetLimits
 	// edit, if set, changes the resources of pods and services before Envoy gets them.
 	edit func(proto.Message)
 }
@@ -249,12 +250,14 @@ func (m *mesh) setCluster(s service, pt port.Port, name, sni string) {
 }
 
 func (m *mesh) setRoutes() {
-	t := resource.RouteTable{Domain: domain, AtCap: m.atCap, SubsetsAtCap: m.atCap, DestinationsAtCap: m.atCap}
+	subsets := m.subsets
+	subsets.AtCap = m.atCap
+	t := resource.RouteTable{Domain: domain, AtCap: m.atCap, Subsets: subsets, DestinationsAtCap: m.atCap}
 	for _, v := range m.vhosts {
 		t.VirtualHosts = append(t.VirtualHosts, v...)
 	}
 	m.xds.Set(resource.Routes(t))
-	m.xds.Set(resource.DestinationRoutes(m.atCap, m.atCap))
+	m.xds.Set(resource.DestinationRoutes(m.atCap, subsets))
 }
 
 // setEndpoints publishes the endpoints of a cluster.

@@ -53,8 +53,8 @@ type RouteTable struct {
 	// AtCap: Envoy may request no further unknown names; the table refuses them
 	// with 503.
 	AtCap bool
-	// SubsetsAtCap: Envoy may request no further subsets of a port's pods.
-	SubsetsAtCap bool
+	// Subsets restricts the subsets of a port's pods that Envoy may request.
+	Subsets SubsetLimits
 	// DestinationsAtCap: Envoy may request no further clusters by the address that was dialled.
 	DestinationsAtCap bool
 }
@@ -89,15 +89,15 @@ func Routes(t RouteTable) *routev3.RouteConfiguration {
 		slices.Sort(refused.GetDomains())
 		hosts = append(hosts, refused)
 	}
-	return outboundRoutes(RoutesName, subsets{nameHeader: ":authority", names: authority.AnyRegex(t.Domain), atCap: t.SubsetsAtCap},
+	return outboundRoutes(RoutesName, subsets{nameHeader: ":authority", names: authority.AnyRegex(t.Domain), limits: t.Subsets},
 		append(hosts, absent(t.DestinationsAtCap), catchAll(t)))
 }
 
 // DestinationRoutes builds the route table of pods with ByDestination: all requests
 // go to the address that was dialled, because a reverse proxy forwards the authority
 // of its own client, which may be the proxy's own name. The caps are as in RouteTable.
-func DestinationRoutes(atCap, subsetsAtCap bool) *routev3.RouteConfiguration {
-	return outboundRoutes(DestinationRoutesName, subsets{nameHeader: destinationHeader, names: model.HTTPDestination + ".*", atCap: subsetsAtCap},
+func DestinationRoutes(atCap bool, limits SubsetLimits) *routev3.RouteConfiguration {
+	return outboundRoutes(DestinationRoutesName, subsets{nameHeader: destinationHeader, names: model.HTTPDestination + ".*", limits: limits},
 		[]*routev3.VirtualHost{
 			absent(atCap),
 			{Name: catchAllHost, Domains: []string{"*"}, Routes: []*routev3.Route{destination(atCap, &routev3.RouteAction{})}},

@@ -35,8 +35,7 @@ type subsets struct {
 	// nameHeader is the request header with the name of the port's cluster, and names is an
 	// expression for the values that lead to a service of this mesh.
 	nameHeader, names string
-	// atCap: Envoy may request no further subsets; those that it has still work.
-	atCap bool
+	limits            SubsetLimits
 }
 
 // script is the configuration of the Lua filter for a whole route table. The listeners have
@@ -44,6 +43,9 @@ type subsets struct {
 // runs the script in one interpreter per thread, also after the table has changed.
 func (s subsets) script() map[string]*anypb.Any {
 	code := strings.NewReplacer("NAME-HEADER", s.nameHeader, "SUBSET-HEADER", subsetHeader, "SUBSET-HOST", subsetHost).Replace(subsetScript)
+	if s.limits.OnlySelectable {
+		code += buildSelectableScript(s.limits.Ports, s.nameHeader == destinationHeader)
+	}
 	return map[string]*anypb.Any{luaName: pack(&luav3.LuaPerRoute{
 		Override: &luav3.LuaPerRoute_SourceCode{SourceCode: &corev3.DataSource{
 			Specifier: &corev3.DataSource_InlineString{InlineString: code},
@@ -66,26 +68,33 @@ func (s subsets) host() *routev3.VirtualHost {
 		Name:                 subsetHeader,
 		HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: regex("(" + s.names + `)\` + SubsetMark + ".*")},
 	}}
-	if s.atCap {
+	if s.limits.AtCap {
 		withoutDemand(r)
 	}
-	return &routev3.VirtualHost{Name: subsetVHost, Domains: []string{subsetHost}, Routes: []*routev3.Route{
-		r, direct(404, unknownSubset),
-	}}
+	routes := []*routev3.Route{r}
+	if s.limits.OnlySelectable {
+		routes = restrictToSelectable(r)
+	}
+	return &routev3.VirtualHost{Name: subsetVHost, Domains: []string{subsetHost}, Routes: append(routes, direct(404, unknownSubset))}
 }
 
 // storedByScript is the format of a value that the script has stored.
 func storedByScript(key string) string { return "%DYNAMIC_METADATA(" + ownMetadata + ":" + key + ")%" }
 
+// matchStoredByScript matches requests for which the script has stored a value.
+func matchStoredByScript(key string) *matcherv3.MetadataMatcher {
+	return &matcherv3.MetadataMatcher{
+		Filter: ownMetadata,
+		Path:   []*matcherv3.MetadataMatcher_PathSegment{{Segment: &matcherv3.MetadataMatcher_PathSegment_Key{Key: key}}},
+		Value:  &matcherv3.ValueMatcher{MatchPattern: &matcherv3.ValueMatcher_PresentMatch{PresentMatch: true}},
+	}
+}
+
 // subsetReply explains Envoy's own response with this flag to a request that selects pods.
 func subsetReply(flag string, r reason) *hcmv3.ResponseMapper {
 	selects := &accesslogv3.AccessLogFilter{FilterSpecifier: &accesslogv3.AccessLogFilter_MetadataFilter{
 		MetadataFilter: &accesslogv3.MetadataFilter{
-			Matcher: &matcherv3.MetadataMatcher{
-				Filter: ownMetadata,
-				Path:   []*matcherv3.MetadataMatcher_PathSegment{{Segment: &matcherv3.MetadataMatcher_PathSegment_Key{Key: "subset"}}},
-				Value:  &matcherv3.ValueMatcher{MatchPattern: &matcherv3.ValueMatcher_PresentMatch{PresentMatch: true}},
-			},
+			Matcher:            matchStoredByScript("subset"),
 			MatchIfKeyNotFound: boolean(false),
 		},
 	}}

@@ -23,7 +23,10 @@ function envoy_on_request(request)
       if name == "x-aether-pod" then key = "pod" end
       if key then
         selected = selected or {}
-        selected[#selected + 1] = escape(key) .. "=" .. escape(value)
+        local term = escape(key) .. "=" .. escape(value)
+        if not selected[term] then -- a repeated header must not create another cluster
+          selected[term], selected[#selected + 1] = true, term
+        end
       end
     end
   end
@@ -39,4 +42,5 @@ function envoy_on_request(request)
   metadata:set("portolan", "subset", cluster)
   headers:replace("SUBSET-HEADER", cluster)
   headers:replace(":authority", "SUBSET-HOST")
+  return cluster -- for selectable.lua
 end

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/xds/wiretest"
 )
 
@@ -74,7 +75,7 @@ func TestWireSubset(t *testing.T) {
 		{"payments.aether.internal:9090", []string{"X-Aether-Subset-Note: a &|\u00e4.b"}, 200, "two:9090"},
 		{"payments.aether.internal:9090", []string{"X-Aether-Other: v2", "X-Aether-Subset: v2"}, 200, "one:9090"},
 		{"payments.aether.internal:9090", []string{"X-Aether-Subset-Version: v3"}, 503, ""},
-		{"payments.aether.internal:9090", []string{"X-Aether-Subset-Version: v2", "X-Aether-Subset-Version: v2"}, 503, ""},
+		{"payments.aether.internal:9090", []string{"X-Aether-Subset-Version: v2", "X-Aether-Subset-Version: v2"}, 200, "two:9090"},
 		{"payments.aether.internal:9090", []string{long}, 503, ""},
 		{"payments.aether.internal:9090", []string{"X-Aether-Subset-: v2"}, 503, ""},
 		{"pod-0.payments.default.aether.internal", []string{"X-Aether-Subset-Version: v2"}, 503, ""}, // no such pod
@@ -120,8 +121,33 @@ func TestWireSubset(t *testing.T) {
 	}
 	m.checkNoTimeouts()
 
-	// At the cap the subsets that Envoy has still work, and it requests no other.
+	// With a list of the pods, both route tables refuse selections that match none of them.
 	asked := len(m.xds.Asked())
+	m.subsets = resource.SubsetLimits{OnlySelectable: true, Ports: []resource.SelectablePort{
+		{Names: []string{"payments.aether.internal"}},
+		{Names: []string{"payments.aether.internal:9090", "http://198.18.0.5:9090"}, Listed: true, Pods: []string{"pod=payments-2&version=v2"}},
+	}}
+	m.setRoutes()
+	m.xds.Sync()
+	for _, tt := range []struct {
+		client                         *http.Client
+		authority, version, wantServer string
+		wantBody                       string
+	}{
+		{client.http1(t), "payments.aether.internal", "v2", "two:8080", ""},
+		{client.http1(t), "payments.aether.internal:9090", "v2", "two:9090", ""},
+		{client.http1(t), "payments.aether.internal:9090", "v5", "", "payments.aether.internal:9090?version=v5: no ready pod matches\n"},
+		{dialled, "example.com", "v2", "two:9090", ""},
+		{dialled, "example.com", "v5", "", "http://198.18.0.5:9090?version=v5: no ready pod matches\n"},
+	} {
+		got := m.call(tt.client, tt.authority, header("X-Aether-Subset-Version: "+tt.version))
+		if got.seen.Server != tt.wantServer || tt.wantBody != "" && (got.body != tt.wantBody || got.status != http.StatusServiceUnavailable) {
+			t.Errorf("with a list, %s %s: got %d %q from %q", tt.authority, tt.version, got.status, got.body, got.seen.Server)
+		}
+	}
+
+	// At the cap the subsets that Envoy has still work, and it requests no other.
+	m.subsets = resource.SubsetLimits{}
 	m.atCap = true
 	m.setRoutes()
 	m.xds.Sync()

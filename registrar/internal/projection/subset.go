@@ -1,0 +1,173 @@
+package projection
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+)
+
+// maxSubsetClusters limits the clusters of matched subsets, and separately those of empty ones. It
+// exceeds the limit at which the route table changes, because requests are already in flight then.
+func maxSubsetClusters(limit int) int { return limit + (limit+3)/4 }
+
+// rememberSubset stores a name that selects pods, and reports whether Envoy may have a cluster for
+// it. A name without a cluster is stored too: Envoy stays subscribed to it and never requests it
+// again, so the registrar must send the cluster when a pod matches.
+func (a *askedNames) rememberSubset(name string, now askedName, matched bool, limit int) bool {
+	if n, ok := a.byName[name]; ok {
+		a.counts[n.subset]--
+	} else {
+		a.byBase[now.base] = append(a.byBase[now.base], name)
+	}
+	now.subset = emptySubset
+	if matched {
+		now.subset = matchedSubset
+	}
+	if a.counts[now.subset] >= maxSubsetClusters(limit) {
+		now.subset = refusedSubset
+	}
+	a.counts[now.subset]++
+	a.byName[name] = &now
+	return now.subset != refusedSubset
+}
+
+// resolveSubset is Resolve for a name that selects pods.
+func (e *Engine) resolveSubset(name string, f found, a Answer) Answer {
+	var c Cluster
+	if f.reach == alias {
+		c = e.build(f.service, f.def)
+	}
+	now := askedName{base: f.base, owner: a.Service, unserved: f.reach != alias}
+	switch {
+	case !e.asked.rememberSubset(name, now, len(c.Endpoints) > 0, e.cfg.UnknownCap):
+	case f.reach != alias || f.service.withdrawn(f.def.port):
+		a.Kind = Tombstone
+	default:
+		a.Kind, a.Alias, a.Cluster = Real, true, c
+	}
+	return a
+}
+
+// recheckRefusedSubsets adds the refused subsets that a pod matches now to the change of its service.
+func (e *Engine) recheckRefusedSubsets(s *service, c *Change) {
+	if e.asked.counts[refusedSubset] == 0 {
+		return
+	}
+	// Most refused subsets name a pod or a value that is gone. Looking up their terms first avoids
+	// comparing each of them with each pod.
+	present := map[string]bool{}
+	for _, r := range s.records {
+		for _, term := range selectorTerms(r) {
+			present[term] = true
+		}
+	}
+	for _, base := range e.basesOf(s.key) {
+		for _, name := range e.asked.byBase[base] {
+			_, text, _ := strings.Cut(name, selectorMark)
+			if e.asked.byName[name].subset != refusedSubset || !containsTerms(present, text) {
+				continue
+			}
+			if f := e.find(name); f.reach == alias && f.service == s && len(e.build(s, f.def).Endpoints) > 0 {
+				insert(&c.Resolvable, name)
+			}
+		}
+	}
+}
+
+func containsTerms(terms map[string]bool, selectorText string) bool {
+	for term := range strings.SplitSeq(selectorText, "&") {
+		if !terms[term] {
+			return false
+		}
+	}
+	return true
+}
+
+// SubsetsAtCap reports whether the limit of subsets that match a pod is reached. The route table
+// should then stop Envoy from requesting further subsets.
+func (e *Engine) SubsetsAtCap() bool { return e.atCap(matchedSubset) }
+
+// EmptySubsetsAtCap reports whether the limit of subsets that match no pod is reached. The route
+// table should then refuse such selections itself; see SelectablePorts.
+func (e *Engine) EmptySubsetsAtCap() bool {
+	return e.atCap(emptySubset) || e.asked.counts[refusedSubset] > 0
+}
+
+// Subsets returns the number of subsets that have a cluster, for metrics.
+func (e *Engine) Subsets() int { return e.asked.counts[matchedSubset] + e.asked.counts[emptySubset] }
+
+// SelectablePort is an HTTP port among whose pods a request can select.
+type SelectablePort struct {
+	// Names are all cluster names, in lower case, that lead to the port.
+	Names []string
+	// Listed reports whether Pods is filled in.
+	Listed bool
+	// Pods holds, for each endpoint of the port, the selector with all its keys and values.
+	Pods []string
+}
+
+// SelectablePorts returns all HTTP ports of this mesh in a fixed order, and lists the pods of the
+// given services.
+func (e *Engine) SelectablePorts(listed map[model.ServiceKey]bool) []SelectablePort {
+	var out []SelectablePort
+	for key := range e.Services() {
+		if key.Peer != "" {
+			continue
+		}
+		s, first := e.services[key], len(out)
+		var numbers []uint16 // of out[first:]
+		for _, name := range e.candidateNames(s) {
+			f := e.findSubset(name, name, podKey)
+			if f.reach != alias || f.service != s {
+				continue
+			}
+			if !slices.Contains(numbers, f.def.port) {
+				numbers = append(numbers, f.def.port)
+				out = append(out, s.describeSelectable(f.def, listed[key]))
+			}
+			p := &out[first+slices.Index(numbers, f.def.port)]
+			p.Names = append(p.Names, name)
+		}
+	}
+	return out
+}
+
+// candidateNames returns the cluster names that may lead to an HTTP port of the service.
+func (e *Engine) candidateNames(s *service) []string {
+	suffixes := []string{"", ":" + portText(browserPort)}
+	for _, p := range s.ports {
+		if p.Number != browserPort {
+			suffixes = append(suffixes, ":"+portText(p.Number))
+		}
+	}
+	hosts := []string{e.longName(s.key)}
+	if flat := e.flatNameOf(s.key); flat != "" {
+		hosts = append(hosts, flat)
+	}
+	if v4, v6 := e.vips.addrs(s.key); v4.IsValid() {
+		hosts = append(hosts, model.HTTPDestination+v4.String(), model.HTTPDestination+"["+v6.String()+"]")
+	}
+	var names []string
+	for _, host := range hosts {
+		for _, suffix := range suffixes {
+			names = append(names, host+suffix)
+		}
+	}
+	return names
+}
+
+// describeSelectable returns the port of a definition without its names.
+func (s *service) describeSelectable(d definition, listed bool) SelectablePort {
+	p := SelectablePort{Listed: listed}
+	if !listed {
+		return p
+	}
+	for _, r := range s.records {
+		if _, ok := r.profile.callable(d.port, d.protocol.Class()); ok {
+			p.Pods = append(p.Pods, strings.Join(selectorTerms(r), "&"))
+		}
+	}
+	slices.Sort(p.Pods)
+	return p
+}
