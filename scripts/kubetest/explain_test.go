@@ -275,7 +275,7 @@ func TestKubectlPlugin(t *testing.T) {
 	}
 	eventually(t, patience, func() string {
 		out, err := c.portolan(t, "check")
-		if lines := strings.Count(out, " ok"); err != nil || lines != 8*nodes+2 {
+		if lines := strings.Count(out, " ok"); err != nil || lines != 8*nodes+4 {
 			return fmt.Sprintf("%d checks are ok: %v\n%s", lines, err, out)
 		}
 		return ""

@@ -14,6 +14,6 @@ spec:
   containers:
   - name: client
     image: portolan/podserver:lab
-    imagePullPolicy: IfNotPresent
+    imagePullPolicy: Never
     # It serves an unused port to keep the pod running.
     command: [/usr/local/bin/podserver, serve, "http:7000"]

@@ -18,7 +18,7 @@ spec:
       containers:
       - name: orders
         image: portolan/podserver:lab
-        imagePullPolicy: IfNotPresent
+        imagePullPolicy: Never
         command: [/usr/local/bin/podserver, serve, --name=$(POD), "http:8080", "http:8081"]
         env:
         - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}

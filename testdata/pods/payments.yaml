@@ -24,7 +24,7 @@ spec:
       containers:
       - name: payments
         image: portolan/podserver:lab
-        imagePullPolicy: IfNotPresent
+        imagePullPolicy: Never
         command: [/usr/local/bin/podserver, serve, --name=$(POD), "http:8080", "h2:9090", "tcp:5432"]
         env:
         - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}

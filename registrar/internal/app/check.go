@@ -43,6 +43,11 @@ func checked(name string, problems ...string) check {
 	return c
 }
 
+// newWarning returns a check that passes, but has something to report.
+func newWarning(name, text string) check {
+	return check{Name: name, Found: "with a warning: " + oneLine(text)}
+}
+
 func newCheckCommand(s streams) *cobra.Command {
 	var (
 		socket, output string

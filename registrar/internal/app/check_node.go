@@ -49,7 +49,7 @@ func (f nodeFacts) checks() []check {
 	}
 	if f.migration != nil {
 		// The kernel is supported, so the check does not fail.
-		out = append(out, check{Name: "kernel", Found: "with a warning: " + f.migration.Error()})
+		out = append(out, newWarning("kernel", f.migration.Error()))
 	}
 	return out
 }

@@ -157,7 +157,7 @@ func checkNodes(s streams, c *kubectl.Cluster) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return printChecks(s.out, output, checks)
+			return printChecks(s.out, output, append(checks, checkCapacity(cmd.Context(), c), checkImage(cmd.Context(), c)))
 		},
 	}
 	cmd.Flags().StringVarP(&output, "output", "o", "text", "text or json")

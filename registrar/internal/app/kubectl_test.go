@@ -95,7 +95,7 @@ func TestKubectlCheck(t *testing.T) {
 			t.Errorf("%q is not once in\n%s", want, out)
 		}
 	}
-	if code != exitFault || errText != "kubectl portolan: 5 of 7 checks failed\n" {
+	if code != exitFault || errText != "kubectl portolan: 5 of 9 checks failed\n" {
 		t.Errorf("exit status %d, %q", code, errText)
 	}
 }
@@ -105,6 +105,7 @@ func TestKubectlCheck(t *testing.T) {
 func TestKubectlCheckManyNodes(t *testing.T) {
 	const script = `
 case "$*" in
+*"get --raw"*) echo '{}' ;;
 *"get nodes"*) printf 'node%s\n' 1 2 3 4 5 6 7 8 9 ;;
 *"get pods"*) printf 'node%s registrar-%s\n' 1 a 2 b 3 c 4 d 5 e 6 f 7 g ;;
 *registrar-b*|*registrar-c*) echo "no answer from ${4}" >&2; exit 1 ;;
@@ -120,15 +121,44 @@ node7 pods         shop/a-1: no port
 3 nodes pods       ok
 services           ok
 versions           ok
+capacity           ok
+image              ok
 `
 	code, out, errText := withKubectl(t, script, "check")
-	if d := cmp.Diff(want, out); code != exitFault || errText != "kubectl portolan: 6 of 16 checks failed\n" || d != "" {
+	if d := cmp.Diff(want, out); code != exitFault || errText != "kubectl portolan: 6 of 18 checks failed\n" || d != "" {
 		t.Errorf("exit status %d, %q, -want +got:\n%s", code, errText, d)
 	}
 	code, out, _ = withKubectl(t, script, "check", "-o", "json")
 	var checks []map[string]any
-	if err := json.Unmarshal([]byte(out), &checks); err != nil || code != exitFault || len(checks) != 16 || len(checks[0]) != 2 || checks[0]["name"] != "node1 version" {
+	if err := json.Unmarshal([]byte(out), &checks); err != nil || code != exitFault || len(checks) != 18 || len(checks[0]) != 2 || checks[0]["name"] != "node1 version" {
 		t.Errorf("exit status %d, %v:\n%s", code, err, out)
+	}
+}
+
+// Full nodes, a default image that can be pulled, and missing permissions to find either are warnings.
+func TestKubectlCheckWarnings(t *testing.T) {
+	const healthy = `
+*"get nodes"*) printf 'node1' ;;
+*"get pods"*) printf 'node1 registrar-a\n' ;;
+*) echo '[{"name": "version", "found": "v1"}]' ;;
+esac`
+	for lists, wants := range map[string][]string{
+		`*/pods\?*) echo '{"items": [{"metadata": {"namespace": "portolan-system", "labels": {"app.kubernetes.io/name": "portolan-dataplane"}}, "spec": {"nodeName": "node1"}}]}' ;;
+		*/nodes\?*) echo '{"items": [{"metadata": {"name": "node1"}, "status": {"allocatable": {"pods": "1"}}}]}' ;;
+		*/apis/apps/*) echo '{"items": [{"metadata": {"name": "a"}, "spec": {"template": {"spec": {"containers": [{"image": "portolan/registrar"}]}}}}]}' ;;`: {
+			"capacity       ok with a warning: no room for a second data plane pod on node1 (pods): ",
+			"image          ok with a warning: a node that lacks the image portolan/registrar pulls it", "for daemonset/a and deployment/a: ",
+		},
+		`*--raw*) echo 'Error from server (Forbidden)' >&2; exit 1 ;;`: {
+			"capacity       ok with a warning: not checked", "image          ok with a warning: not checked", "(Forbidden)\n",
+		},
+	} {
+		code, out, errText := withKubectl(t, `case "$*" in `+lists+healthy, "check")
+		for _, want := range wants {
+			if code != 0 || !strings.Contains(out, want) {
+				t.Errorf("exit status %d, %q; want 0 and %q in\n%s", code, errText, want, out)
+			}
+		}
 	}
 }
 

@@ -2,6 +2,6 @@
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [../deploy]
-components: [../../../registrar/deploy/components/federation]
+components: [../../../registrar/deploy/components/federation, ../../../registrar/deploy/components/imported-image]
 images:
 - {name: portolan/registrar, newTag: lab}
