@@ -55,7 +55,7 @@ func newExplainCommand(s streams) *cobra.Command {
 	return cmd
 }
 
-// print writes the answer, and returns an error with the exit status if the call fails.
+// print writes the answer, and returns an error with the exit status unless the call works.
 func (d explainDoc) print(w io.Writer, output string) error {
 	var err error
 	if output == "json" {
@@ -63,10 +63,13 @@ func (d explainDoc) print(w io.Writer, output string) error {
 	} else {
 		err = printAnswer(w, d.Answer)
 	}
-	if err == nil && !d.Works {
-		err = exitError{status: exitFault, err: errors.New("the call fails")}
+	switch {
+	case err != nil || d.Works:
+		return err
+	case d.Unknown:
+		return fmt.Errorf("the result is not known for a caller with the runtime class %s", d.Facts.Caller.RuntimeClass)
 	}
-	return err
+	return exitError{status: exitFault, err: errors.New("the call fails")}
 }
 
 // validOutput returns an error for a value of -o that is not text or json.

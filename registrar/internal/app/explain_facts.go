@@ -72,8 +72,23 @@ func (d *daemon) facts(ctx context.Context, pod, asked string) (explain.Facts, e
 			f.Pods = append(f.Pods, explain.Pod{Name: o.Ref(), Node: f.Node, Outside: true, Fault: why})
 		}
 	}
+	d.addRuntimeClasses(&f)
 	d.addRemote(ctx, &f, records)
 	return f, nil
+}
+
+// addRuntimeClasses adds the runtime classes of the caller and of the service's pods on this node.
+func (d *daemon) addRuntimeClasses(f *explain.Facts) {
+	if d.cluster == nil {
+		return
+	}
+	classes := d.cluster.source.RuntimeClasses()
+	f.Caller.RuntimeClass = classes[f.Caller.Pod]
+	for i, p := range f.Pods {
+		if p.Node == f.Node {
+			f.Pods[i].RuntimeClass = classes[p.Name]
+		}
+	}
 }
 
 // serviceFacts adds the service that is called, and returns its pods. Pods can have the name of a

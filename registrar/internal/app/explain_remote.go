@@ -38,6 +38,7 @@ func (d *daemon) addRemote(ctx context.Context, f *explain.Facts, records []mode
 				p := &f.Pods[i]
 				n := slices.IndexFunc(records, func(ep model.Endpoint) bool { return ep.UID == p.UID })
 				p.Unmanaged, p.Fault = unmanaged, remoteFault(remote.Workload, records[n], f, unmanaged)
+				p.RuntimeClass = remote.RuntimeClass
 			} else if p, ok := d.remoteOutside(remote, portsFor(f.Call), unmanaged); ok && d.hasName(serviceOfWorkload(remote.Workload), remote.Hostname, f.Call.Host) {
 				f.Pods = append(f.Pods, p)
 			}
@@ -97,7 +98,7 @@ func (d *daemon) remoteOutside(remote podsource.RemotePod, ports string, unmanag
 	if remote.Ending != model.Living || meshed && len(cfg.Ports) == 0 {
 		return explain.Pod{}, false
 	}
-	p = explain.Pod{Name: remote.Ref(), Node: remote.Node, Outside: true, Unmanaged: unmanaged, Fault: why}
+	p = explain.Pod{Name: remote.Ref(), Node: remote.Node, Outside: true, Unmanaged: unmanaged, Fault: why, RuntimeClass: remote.RuntimeClass}
 	if meshed && unmanaged {
 		p.Fault = ""
 	}

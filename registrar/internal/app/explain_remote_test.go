@@ -31,6 +31,7 @@ func TestExplainRemotePods(t *testing.T) {
 				item("typo-1", "node2", true, ports+`, "endpoint.aether.io/prots": "9090"`), item("fresh-1", "node3", true, ports),
 				item("plain-1", "node2", true, ""), item("client-1", "node2", true, `"endpoint.aether.io/ports": "none"`),
 			}
+			items[0] = strings.Replace(items[0], `"spec": {`, `"spec": {"runtimeClassName": "gvisor", `, 1)
 		default:
 			http.NotFound(w, q)
 			return
@@ -68,8 +69,9 @@ func TestExplainRemotePods(t *testing.T) {
 		"fresh":     "default/fresh-1: it is not in the mesh: " + noRegistrar,
 		"plain":     "default/plain-1: it is not in the mesh: no port annotation and no aether.io/managed; let it join",
 		"unready-1.unready.default.aether.internal": `default/unready-1: endpoint.aether.io/ports="8080": nothing listens on port 8080`,
-		"plain-1.plain.default.aether.internal":     "default/plain-1: it is not in the mesh: no port annotation and no aether.io/managed; let it join",
-		"client":                                    "client.aether.internal is not the name of a service: the column MESH NAME",
+		"silent:8080":                           "; it has the runtime class gvisor, ",
+		"plain-1.plain.default.aether.internal": "default/plain-1: it is not in the mesh: no port annotation and no aether.io/managed; let it join",
+		"client":                                "client.aether.internal is not the name of a service: the column MESH NAME",
 	} {
 		facts, err := r.facts(t.Context(), "checkout-1", call)
 		if err != nil {

@@ -83,7 +83,7 @@ func explainOnNode(s streams, c *kubectl.Cluster) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if doc.Works {
+			if doc.Works || doc.Unknown {
 				askServing(cmd.Context(), s, c, &doc)
 			}
 			log, err := c.EnvoyLog(cmd.Context(), node)
@@ -124,8 +124,8 @@ func askServing(ctx context.Context, s streams, c *kubectl.Cluster, doc *explain
 // explainAt asks the registrar of a pod's node about a call of the pod.
 func explainAt(ctx context.Context, c *kubectl.Cluster, node, pod, call string) (doc explainDoc, err error) {
 	out, err := c.Ask(ctx, node, "explain", "-o", "json", pod, call)
-	if exit, ok := errors.AsType[*kubectl.ExitError](err); ok && exit.Status == exitFault {
-		err = nil
+	if exit, ok := errors.AsType[*kubectl.ExitError](err); ok && (exit.Status == exitFault || json.Valid([]byte(out))) {
+		err = nil // the document says that the call fails, or that this is not known
 	}
 	if err == nil {
 		err = json.Unmarshal([]byte(out), &doc)

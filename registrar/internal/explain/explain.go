@@ -13,6 +13,8 @@ import (
 // Answer says whether a call works.
 type Answer struct {
 	Works bool `json:"works"`
+	// Unknown is set instead of Works if no fault was found, but the caller may bypass the mesh.
+	Unknown bool `json:"unknown,omitempty"`
 	// Verdict is one sentence: where the call leads, or the first fault with its remedy.
 	Verdict string `json:"verdict"`
 	// Steps are the call's way, up to the fault, and the last failures.
@@ -32,7 +34,7 @@ type Step struct {
 // Explain follows a call to its first fault, or to the pods that answer it.
 func Explain(f Facts) Answer {
 	if f.callsOwnName() && f.caller().Fault == "" && f.dataPlane().Fault == "" {
-		return f.explainOwnName()
+		return f.qualifyVerdict(f.explainOwnName())
 	}
 	var a Answer
 	for _, step := range []func(Facts) Step{
@@ -48,6 +50,7 @@ func Explain(f Facts) Answer {
 	if a.Verdict == "" {
 		a.Works = true
 		a.Verdict = fmt.Sprintf("%s reaches port %d of %s", f.Caller.Pod, f.Service.Route.Port, f.Service.Name)
+		a = f.qualifyVerdict(a)
 	}
 	if last := len(f.Failures) - 1; last >= 0 {
 		a.Steps = append(a.Steps, f.lastFailures())
@@ -59,7 +62,10 @@ func Explain(f Facts) Answer {
 }
 
 func (f Facts) caller() Step {
-	s := Step{Name: "caller", Text: fmt.Sprintf("%s on %s", f.Caller.Pod, f.Node)}
+	s := Step{Name: "caller", Text: fmt.Sprintf("%s on %s", f.Caller.Pod, f.Node) + formatRuntimeClass(f.Caller.RuntimeClass)}
+	if mayBeSandboxed(f.Caller.RuntimeClass) {
+		s.Notes = []string{describeSandbox(f.Caller.RuntimeClass)}
+	}
 	if f.Caller.Fault != "" {
 		s.Fault = f.Caller.Pod + " cannot call the mesh: " + f.Caller.Fault
 	}
@@ -158,6 +164,9 @@ func (f Facts) capture() Step {
 	}
 	if s.Fault == "" {
 		s.Text = "Envoy gets the connection in the pod"
+		if mayBeSandboxed(f.Caller.RuntimeClass) {
+			s.Text += ", unless the runtime bypasses the capture"
+		}
 	}
 	return s
 }

@@ -42,7 +42,7 @@ func (f *Facts) Learn(there Facts) {
 	for i := range f.Pods {
 		n := slices.IndexFunc(there.Pods, func(p Pod) bool { return p.UID == f.Pods[i].UID })
 		if f.Pods[i].Node == there.Node && n >= 0 {
-			f.Pods[i].Fault = there.Pods[n].Fault
+			f.Pods[i].Fault, f.Pods[i].RuntimeClass = there.Pods[n].Fault, there.Pods[n].RuntimeClass
 		}
 	}
 }
@@ -60,6 +60,8 @@ type Caller struct {
 	// Pod is namespace/name.
 	Pod    string `json:"pod"`
 	SPIFFE string `json:"spiffe,omitempty"`
+	// RuntimeClass is empty for the default runtime of its node.
+	RuntimeClass string `json:"runtimeClass,omitempty"`
 	// Fault is why the pod can call nothing in the mesh, with the remedy.
 	Fault string `json:"fault,omitempty"`
 	// OwnName is the pod's own mesh name, if it has one.
@@ -121,6 +123,8 @@ type Pod struct {
 	Address netip.Addr `json:"address"`
 	// UID is that of its record, empty outside the mesh.
 	UID string `json:"uid,omitempty"`
+	// RuntimeClass is empty for the default runtime of its node, or if it is not known.
+	RuntimeClass string `json:"runtimeClass,omitempty"`
 	// Outside: it is not in the mesh.
 	Outside bool `json:"outside,omitempty"`
 	// Ports are those that it advertises, as the annotation spells them.

@@ -54,7 +54,7 @@ func (p Pod) where() string {
 	if p.Node != "" {
 		text += " on " + p.Node
 	}
-	return text
+	return text + formatRuntimeClass(p.RuntimeClass)
 }
 
 // excluded returns why a pod counts for none of its ports; "" if it does.
@@ -87,6 +87,8 @@ func (f Facts) withheld(p Pod) (why string, near int) {
 		return fmt.Sprintf("it advertises port %d as %s, and the service has it as %s: give all pods the same protocol", r.Port, p.Protocol, r.Protocol), 3
 	case p.Health == model.Draining.String():
 		return "it is ending and gets no new requests: wait for its successor", 3
+	case p.Health != model.Healthy.String() && mayBeSandboxed(p.RuntimeClass):
+		return f.unhealthy(p) + "; " + describeSandbox(p.RuntimeClass), 4
 	case p.Health != model.Healthy.String():
 		return f.unhealthy(p), 4
 	case f.excluded(p) != "":

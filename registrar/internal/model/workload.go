@@ -66,6 +66,8 @@ type Workload struct {
 	Hostname string
 	// HostNetwork pods have no network namespace of their own: they cannot join.
 	HostNetwork bool
+	// RuntimeClass is the pod's runtimeClassName; empty for the node's default runtime.
+	RuntimeClass string
 	// ResolvConf is the part of the pod's resolv.conf that its spec determines.
 	ResolvConf ResolvConf
 	// Running: one of its containers was started, so the runtime has set up its network.

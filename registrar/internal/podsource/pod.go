@@ -76,7 +76,7 @@ func trimPod(p *corev1.Pod) *corev1.Pod {
 			CreationTimestamp: p.CreationTimestamp, DeletionTimestamp: p.DeletionTimestamp, Labels: managedOnly(p.Labels),
 		},
 		Spec: corev1.PodSpec{
-			ServiceAccountName: p.Spec.ServiceAccountName, HostNetwork: p.Spec.HostNetwork,
+			ServiceAccountName: p.Spec.ServiceAccountName, HostNetwork: p.Spec.HostNetwork, RuntimeClassName: p.Spec.RuntimeClassName,
 			DNSPolicy: p.Spec.DNSPolicy, DNSConfig: p.Spec.DNSConfig, Hostname: p.Spec.Hostname, Subdomain: p.Spec.Subdomain,
 		},
 		Status: corev1.PodStatus{Phase: p.Status.Phase},
@@ -108,6 +108,9 @@ func podOf(p *corev1.Pod) pod {
 		Namespace: p.Namespace, Name: p.Name, UID: string(p.UID), ObjectUID: string(p.UID),
 		Account: cmp.Or(p.Spec.ServiceAccountName, model.DefaultAccount), HostNetwork: p.Spec.HostNetwork,
 		ResolvConf: resolvConf(p.Spec), Running: p.Status.Phase == corev1.PodRunning, Ready: condition, Ending: ending(p),
+	}
+	if p.Spec.RuntimeClassName != nil {
+		w.RuntimeClass = *p.Spec.RuntimeClassName
 	}
 	if p.Spec.Subdomain != "" {
 		w.Hostname = p.Spec.Hostname

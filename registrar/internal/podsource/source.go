@@ -447,3 +447,16 @@ func (s *Source) change(apply func() []podKey) {
 		s.queue.Add(key)
 	}
 }
+
+// RuntimeClasses returns the runtime class of each pod of this node that has one, by namespace/name.
+func (s *Source) RuntimeClasses() map[string]string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	classes := map[string]string{}
+	for _, p := range s.known {
+		if !p.gone && p.workload.RuntimeClass != "" {
+			classes[p.workload.Ref()] = p.workload.RuntimeClass
+		}
+	}
+	return classes
+}

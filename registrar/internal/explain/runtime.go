@@ -1,0 +1,37 @@
+package explain
+
+import (
+	"fmt"
+	"slices"
+)
+
+// mayBeSandboxed reports whether pods of a runtime class may have their own network stack, as they
+// do under gVisor and Kata Containers. The mesh works in the pod's network namespace, so it then sees
+// neither their connections nor their listening ports. Administrators choose the names of classes, so
+// only the conventional names of runtimes that use the node's kernel are ruled out.
+func mayBeSandboxed(runtimeClass string) bool {
+	return !slices.Contains([]string{"", "runc", "crun", "nvidia"}, runtimeClass)
+}
+
+// qualifyVerdict turns a call that works into an unknown result if the caller may bypass the mesh.
+func (f Facts) qualifyVerdict(a Answer) Answer {
+	if a.Works && mayBeSandboxed(f.Caller.RuntimeClass) {
+		a.Works, a.Unknown = false, true
+		a.Verdict = "it is not known whether " + a.Verdict + ": " + describeSandbox(f.Caller.RuntimeClass)
+	}
+	return a
+}
+
+// describeSandbox explains why a pod of this runtime class may be unable to use the mesh.
+func describeSandbox(runtimeClass string) string {
+	return fmt.Sprintf("it has the runtime class %s, and if that runtime has its own network stack, as gVisor and Kata Containers do, "+
+		"the pod bypasses the mesh: remove its runtimeClassName, or use a Kubernetes Service", runtimeClass)
+}
+
+// formatRuntimeClass returns the text that follows a pod's name and node.
+func formatRuntimeClass(runtimeClass string) string {
+	if runtimeClass == "" {
+		return ""
+	}
+	return " (runtime class " + runtimeClass + ")"
+}
