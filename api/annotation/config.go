@@ -1,7 +1,9 @@
 package annotation
 
 import (
+	"fmt"
 	"net/netip"
+	"strconv"
 	"strings"
 
 	"github.com/portolan-mesh/portolan/api/authority"
@@ -54,6 +56,8 @@ type Config struct {
 	Upstreams []string
 	// ByDestination is true for host-routing "destination".
 	ByDestination bool
+	// MaxConnections is 1-1000000; 0 when the annotation is absent.
+	MaxConnections uint32
 	// ExcludePorts are never captured; ascending, without duplicates.
 	ExcludePorts []uint16
 	// ExcludeRanges are never captured; masked, sorted, none within another.
@@ -95,6 +99,7 @@ func Parse(annotations map[string]string) (Config, error) {
 	cfg.Metadata = p.metadata()
 	cfg.Upstreams = p.upstreams()
 	cfg.ByDestination = p.hostRouting()
+	cfg.MaxConnections = p.parseMaxConnections()
 	cfg.ExcludePorts = p.excludePorts()
 	cfg.ExcludeRanges = p.excludeRanges()
 	p.unsupported()
@@ -171,6 +176,23 @@ func (p *parser) hostRouting() (destination bool) {
 		p.fail(KeyHostRouting, `neither "authority" nor "destination"`, `write "destination" for a reverse proxy that keeps the Host`)
 	}
 	return false
+}
+
+// highestMaxConnections is the highest value of max-connections. It exceeds the limit of a whole node.
+const highestMaxConnections = 1_000_000
+
+func (p *parser) parseMaxConnections() uint32 {
+	text, ok := p.value(KeyMaxConnections)
+	if !ok {
+		return 0
+	}
+	n, err := strconv.ParseUint(text, 10, 32)
+	// Like ports and weights, the value has no leading zeros, which YAML reads as octal.
+	if err != nil || text[0] == '0' || n > highestMaxConnections {
+		p.fail(KeyMaxConnections, fmt.Sprintf("not a whole number in 1-%d", highestMaxConnections), "write one, such as 50000")
+		return 0
+	}
+	return uint32(n)
 }
 
 // unsupported refuses the keys that this version does not enforce: a security key is never

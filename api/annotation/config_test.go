@@ -149,6 +149,7 @@ func TestParseAll(t *testing.T) {
 		KeyExportTo:                        "mesh-c, mesh-b,mesh-c",
 		KeyUpstreams:                       "stock, payments.shop,stock , a-1",
 		KeyHostRouting:                     "destination",
+		KeyMaxConnections:                  "50000",
 		KeyExcludePorts:                    "3306, 25,25, 15001",
 		KeyExcludeRanges:                   "10.1.2.3/8, fd00::1/8,10.0.0.0/8,10.9.0.0/16, 192.168.1.1/32,::/128",
 		KeyRedirectAll:                     "false",
@@ -170,15 +171,16 @@ func TestParseAll(t *testing.T) {
 	}
 	want := Config{
 		Managed: Joined, Meshed: true,
-		Default:       8080,
-		Ports:         []port.Port{tcp(5432), http(8080), h2(9090)},
-		Service:       "payments",
-		Weight:        65535,
-		ExportTo:      []string{"mesh-b", "mesh-c"},
-		Metadata:      map[string]string{"version": "v2", "track": ""},
-		Upstreams:     []string{"a-1", "payments.shop", "stock"},
-		ByDestination: true,
-		ExcludePorts:  []uint16{25, 3306, 15001},
+		Default:        8080,
+		Ports:          []port.Port{tcp(5432), http(8080), h2(9090)},
+		Service:        "payments",
+		Weight:         65535,
+		ExportTo:       []string{"mesh-b", "mesh-c"},
+		Metadata:       map[string]string{"version": "v2", "track": ""},
+		Upstreams:      []string{"a-1", "payments.shop", "stock"},
+		ByDestination:  true,
+		MaxConnections: 50000,
+		ExcludePorts:   []uint16{25, 3306, 15001},
 		ExcludeRanges: []netip.Prefix{
 			netip.MustParsePrefix("10.0.0.0/8"), netip.MustParsePrefix("192.168.1.1/32"),
 			netip.MustParsePrefix("::/128"), netip.MustParsePrefix("fd00::/8"),
@@ -238,6 +240,22 @@ func TestParseManaged(t *testing.T) {
 	}
 }
 
+// A connection limit is a plain positive number. The error for any other value names the value and the fix.
+func TestParseMaxConnections(t *testing.T) {
+	t.Parallel()
+	for value, want := range map[string]uint32{"1": 1, "70000\n": 70000, "1000000": 1000000} {
+		if got, err := Parse(map[string]string{KeyMaxConnections: value}); err != nil || got.MaxConnections != want {
+			t.Errorf("%q: got %d, %v; want %d", value, got.MaxConnections, err, want)
+		}
+	}
+	for _, value := range []string{"", "0", "010", "-1", "+1", "1.5", "10k", "10_000", "none", "1000001", "4294967297"} {
+		want := fmt.Sprintf("config.aether.io/max-connections=%q: not a whole number in 1-1000000; write one, such as 50000", value)
+		if _, err := Parse(map[string]string{KeyMaxConnections: value}); err == nil || err.Error() != want {
+			t.Errorf("got %v, want %s", err, want)
+		}
+	}
+}
+
 // A namespace's list of meshes is parsed as strictly as a pod's. "none" is a list without any.
 func TestParseExportTo(t *testing.T) {
 	t.Parallel()
@@ -279,6 +297,7 @@ func FuzzParse(f *testing.F) {
 			KeyManaged: managed, KeyPort: one, KeyPorts: many, KeyService: service, KeyWeight: weight,
 			KeyMetadataPrefix + "m": metadata, KeyMetadataPrefix + metadata: "v", KeyUpstreams: upstreams,
 			KeyExcludePorts: ports, KeyExcludeRanges: ranges, KeyHostRouting: routing, KeyStrict: managed, KeyExportTo: service,
+			KeyMaxConnections: weight,
 		}
 		_, err := Parse(in)
 		checkErrors(t, in, err)
@@ -373,6 +392,9 @@ func written(c Config) map[string]string {
 		ranges = append(ranges, r.String())
 	}
 	out := map[string]string{KeyPorts: noPorts, KeyService: c.Service, KeyWeight: fmt.Sprint(c.Weight), KeyHostRouting: HostRouting(c.ByDestination)}
+	if c.MaxConnections > 0 {
+		out[KeyMaxConnections] = fmt.Sprint(c.MaxConnections)
+	}
 	if len(ports) > 0 {
 		out[KeyPorts], out[KeyPort] = strings.Join(ports, ","), fmt.Sprint(c.Default)
 	}

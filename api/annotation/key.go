@@ -28,6 +28,9 @@ const (
 	// KeyHostRouting selects where requests go: "authority", the default, is the service in
 	// their Host, "destination" is the service and port that the pod connected to.
 	KeyHostRouting = "config.aether.io/host-routing"
+	// KeyMaxConnections limits the pod's open connections to HTTP ports of the mesh and,
+	// separately, its open connections to tcp ports.
+	KeyMaxConnections = "config.aether.io/max-connections"
 	// KeyExcludePorts lists destination ports that are never captured.
 	KeyExcludePorts = "capture.aether.io/exclude-outbound-ports"
 	// KeyExcludeRanges lists destination CIDRs that are never captured.
@@ -47,7 +50,7 @@ const ownDomain = "aether.io"
 func ownKeys() []string {
 	return []string{
 		KeyManaged, KeyPort, KeyPorts, KeyService, KeyWeight, KeyExportTo, KeyUpstreams, KeyHostRouting,
-		KeyExcludePorts, KeyExcludeRanges, KeyRedirectAll, KeyStrict, KeyAllow,
+		KeyMaxConnections, KeyExcludePorts, KeyExcludeRanges, KeyRedirectAll, KeyStrict, KeyAllow,
 	}
 }
 

@@ -76,6 +76,7 @@ func (r Rules) pending(given model.Pod, cfg annotation.Config, w model.Workload)
 	differs(given.Weight != now.Weight, annotation.KeyWeight, keeps(fmt.Sprint(given.Weight)))
 	differs(!slices.Equal(given.Upstreams, now.Upstreams), annotation.KeyUpstreams, keepsList(given.Upstreams))
 	differs(given.ByDestination != now.ByDestination, annotation.KeyHostRouting, keeps(annotation.HostRouting(given.ByDestination)))
+	differs(given.MaxConnections != now.MaxConnections, annotation.KeyMaxConnections, describeKeptLimit(given.MaxConnections))
 	differs(!slices.Equal(given.ExcludePorts, now.ExcludePorts), annotation.KeyExcludePorts, keepsList(given.ExcludePorts))
 	differs(!slices.Equal(given.ExcludeRanges, now.ExcludeRanges), annotation.KeyExcludeRanges, keepsList(given.ExcludeRanges))
 	keys := map[string]string{}
@@ -118,6 +119,14 @@ const keepsNone = "the running pod continues without it"
 
 // keeps returns the text for the value that counts until the pod is recreated.
 func keeps(value string) string { return "the running pod keeps " + annotation.Quote(value) }
+
+// describeKeptLimit is keeps for a limit that is 0 if the pod did not have the annotation.
+func describeKeptLimit(limit uint32) string {
+	if limit == 0 {
+		return keepsNone
+	}
+	return keeps(fmt.Sprint(limit))
+}
 
 func keepsList[T any](values []T) string {
 	if len(values) == 0 {

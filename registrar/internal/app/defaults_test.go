@@ -16,6 +16,7 @@ import (
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	connectionlimitv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/connection_limit/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	tcpproxyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
 	downstreamconnectionsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/resource_monitors/downstream_connections/v3"
@@ -222,6 +223,7 @@ func (d *envoyDefaults) rows() [][2]string {
 	breakers := func(value func(*clusterv3.CircuitBreakers_Thresholds) uint32) string {
 		return same(t, clusters, func(c *clusterv3.Cluster) string { return limitText(value(c.GetCircuitBreakers().GetThresholds()[0])) })
 	}
+	outbound := []*listenerv3.Listener{d.outHTTP, d.outTCP}
 	half := map[uint32]string{50: "half at most"}
 	return [][2]string{
 		{"time for a request", same(t, d.forwards(), func(a *routev3.RouteAction) string { return protoTime(a.GetTimeout()) })},
@@ -244,6 +246,12 @@ func (d *envoyDefaults) rows() [][2]string {
 		})},
 		{"retries at the same time, for each port and node", breakers(func(b *clusterv3.CircuitBreakers_Thresholds) uint32 { return b.GetMaxRetries().GetValue() })},
 		{"connections to a node's Envoy", fmt.Sprint(limits.GetMaxActiveDownstreamConnections())},
+		{"connections from one pod, to HTTP ports and to `tcp` ports each (`config.aether.io/max-connections`)", same(t, outbound, func(l *listenerv3.Listener) string {
+			return fmt.Sprint(unpack(t, l.GetFilterChains()[0].GetFilters()[0].GetTypedConfig()).(*connectionlimitv3.ConnectionLimit).GetMaxConnections().GetValue())
+		})},
+		{"connections that a worker accepts from one pod in a row", same(t, outbound, func(l *listenerv3.Listener) string {
+			return fmt.Sprint(l.GetMaxConnectionsToAcceptPerSocketEvent().GetValue())
+		})},
 		{"buffer for each side of a raw TCP connection", fmt.Sprintf("%d KiB", d.outTCP.GetPerConnectionBufferLimitBytes().GetValue()>>10)},
 
 		{"from an application to the mesh", protoTime(d.managers[0].GetCommonHttpProtocolOptions().GetIdleTimeout())},

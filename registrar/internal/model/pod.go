@@ -56,6 +56,8 @@ type Pod struct {
 	// ByDestination: HTTP requests are routed by the address that the pod dialled,
 	// not by their Host header.
 	ByDestination bool
+	// MaxConnections limits the pod's outbound connections; 0 means the default.
+	MaxConnections uint32 `json:",omitempty"`
 	// ExcludePorts and ExcludeRanges are destinations that are never captured.
 	ExcludePorts  []uint16
 	ExcludeRanges []netip.Prefix

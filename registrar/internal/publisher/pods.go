@@ -122,7 +122,7 @@ func (p *Publisher) resourcePod(pod model.Pod) resource.Pod {
 	rp := resource.Pod{
 		ID: pod.Key.String(), Name: pod.Namespace + "/" + pod.Name, Netns: pod.Netns, Identity: pod.Identity, Service: pod.Service, OwnNames: names,
 		Domain: p.cfg.Domain, Default: pod.Default, IPv6: pod.IPv6(), VIPRanges: p.cfg.VIPRanges, ByDestination: pod.ByDestination,
-		Addresses: pod.Own(), Exports: p.podExports(pod),
+		Addresses: pod.Own(), Exports: p.podExports(pod), MaxConnections: pod.MaxConnections,
 	}
 	for _, pt := range pod.Ports {
 		if pt.Protocol.Class() != port.ClassNone {

@@ -337,7 +337,8 @@ func routeListener(tb testing.TB, routes *routev3.RouteConfiguration) *listenerv
 	if err != nil {
 		tb.Fatal(err)
 	}
-	filter := l.GetFilterChains()[0].GetFilters()[1]
+	filters := l.GetFilterChains()[0].GetFilters()
+	filter := filters[len(filters)-1]
 	hcm := new(hcmv3.HttpConnectionManager)
 	if err := filter.GetTypedConfig().UnmarshalTo(hcm); err != nil {
 		tb.Fatal(err)

@@ -13,9 +13,11 @@ import (
 	ondemandv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/on_demand/v3"
 	httpinspectorv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/listener/http_inspector/v3"
 	originaldstv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/listener/original_dst/v3"
+	connectionlimitv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/connection_limit/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	setfilterstatev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/set_filter_state/v3"
 	tcpproxyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
+	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -30,14 +32,22 @@ const (
 	// balancer may select an outdated one repeatedly: if one of two endpoints was
 	// outdated, three attempts failed for one connection in fifty.
 	tcpAttempts = hostPicks
+	// acceptsPerEvent is how many connections a worker accepts from one pod before it serves other
+	// sockets. By default Envoy accepts a whole burst, and its TLS handshakes then block every pod of
+	// the node until they time out.
+	acceptsPerEvent = 4
+	// defaultPodConnections is how many connections each outbound listener of a pod keeps open. It
+	// leaves most of the node's limit, DefaultMaxConnections, to the other pods.
+	defaultPodConnections = 16_384
 
 	// chainHTTP is the only chain of OutboundHTTP.
 	chainHTTP = "http"
 
-	httpInspector  = "envoy.filters.listener.http_inspector"
-	originalDst    = "envoy.filters.listener.original_dst"
-	setFilterState = "envoy.filters.network.set_filter_state"
-	onDemandName   = "envoy.filters.http.on_demand"
+	connectionLimit = "envoy.filters.network.connection_limit"
+	httpInspector   = "envoy.filters.listener.http_inspector"
+	originalDst     = "envoy.filters.listener.original_dst"
+	setFilterState  = "envoy.filters.network.set_filter_state"
+	onDemandName    = "envoy.filters.http.on_demand"
 	// dialled is the address that the application dialled; originalDestination sets it.
 	dialled = "%DOWNSTREAM_LOCAL_ADDRESS%"
 )
@@ -70,7 +80,7 @@ func OutboundHTTP(p Pod) (*listenerv3.Listener, error) {
 	l.ListenerFiltersTimeout = duration(sniffTimeout)
 	l.FilterChains = []*listenerv3.FilterChain{{
 		Name:    chainHTTP,
-		Filters: []*listenerv3.Filter{identityFilter(p.Identity), networkFilter(hcmName, pack(hcm))},
+		Filters: []*listenerv3.Filter{buildLimitFilter(p, l.GetStatPrefix()), identityFilter(p.Identity), networkFilter(hcmName, pack(hcm))},
 	}}
 	l.FilterChainMatcher = httpMatcher()
 	return l, nil
@@ -130,7 +140,9 @@ func OutboundTCP(p Pod) (*listenerv3.Listener, error) {
 	l.FilterChains = []*listenerv3.FilterChain{{
 		Name:             "tcp",
 		FilterChainMatch: &listenerv3.FilterChainMatch{PrefixRanges: cidrs(p.VIPRanges)},
-		Filters:          []*listenerv3.Filter{identityFilter(p.Identity), clusterFilter(dialled), networkFilter(tcpProxyName, pack(proxy))},
+		Filters: []*listenerv3.Filter{
+			buildLimitFilter(p, l.GetStatPrefix()), identityFilter(p.Identity), clusterFilter(dialled), networkFilter(tcpProxyName, pack(proxy)),
+		},
 	}}
 	return l, nil
 }
@@ -162,11 +174,22 @@ func outbound(p Pod, name string, number uint32) *listenerv3.Listener {
 		Address:          address(inNetns(p.Netns, "127.0.0.1", number)),
 		TrafficDirection: corev3.TrafficDirection_OUTBOUND,
 		Freebind:         boolean(true),
+
+		MaxConnectionsToAcceptPerSocketEvent: u32(acceptsPerEvent),
 	}
 	if p.IPv6 {
 		l.AdditionalAddresses = []*listenerv3.AdditionalAddress{{Address: address(inNetns(p.Netns, "::1", number))}}
 	}
 	return l
+}
+
+// buildLimitFilter returns the filter that closes new connections while the pod is at its limit. Envoy
+// counts per filter chain, across all workers; each outbound listener has one chain.
+func buildLimitFilter(p Pod, statPrefix string) *listenerv3.Filter {
+	return networkFilter(connectionLimit, pack(&connectionlimitv3.ConnectionLimit{
+		StatPrefix:     statPrefix,
+		MaxConnections: wrapperspb.UInt64(uint64(cmp.Or(p.MaxConnections, defaultPodConnections))),
+	}))
 }
 
 // identityFilter sets the certificate for the connections to pods. The value must

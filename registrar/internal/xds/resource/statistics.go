@@ -52,6 +52,7 @@ func statisticTags() []*metricsv3.TagSpecifier {
 		"envoy.response_code", "envoy.response_code_class", "envoy.cluster_name", "envoy.http_conn_manager_prefix", "envoy.tcp_prefix",
 		"envoy.listener_address", "envoy.worker_id", "envoy.rds_route_config", "envoy.rbac_prefix", "envoy.xds_resource_name",
 		"envoy.tls_certificate", "envoy.ssl_version", "envoy.ssl_curve", "envoy.ssl_sigalg", "envoy.ssl_cipher", "cipher_suite",
+		"envoy.connection_limit_prefix",
 	} {
 		out = append(out, &metricsv3.TagSpecifier{TagName: name})
 	}

@@ -16,6 +16,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // startTimeout bounds how long a test waits for a state of Envoy.
@@ -114,6 +116,22 @@ func (l *Lab) StartEnvoy(c EnvoyConfig) *Envoy {
 func (e *Envoy) AwaitWorkers() {
 	e.tb.Helper()
 	e.Eventually("Envoy's workers have started", func() bool { return e.Stat("listener_manager.workers_started") == 1 })
+}
+
+// Pause stops every thread of Envoy until the returned function is called.
+func (e *Envoy) Pause() (resume func()) {
+	e.tb.Helper()
+	signal := func(s unix.Signal) {
+		if err := unix.Kill(e.PID, s); err != nil {
+			e.tb.Fatal(err)
+		}
+	}
+	signal(unix.SIGSTOP)
+	e.Eventually("Envoy has stopped", func() bool {
+		var info unix.Siginfo
+		return unix.Waitid(unix.P_PID, e.PID, &info, unix.WSTOPPED|unix.WNOHANG|unix.WNOWAIT, nil) == nil && info.Signo != 0
+	})
+	return func() { signal(unix.SIGCONT) }
 }
 
 // Eventually polls until the condition holds and fails the test if it does not in
