@@ -53,6 +53,7 @@ spec:
         - --node-name=$(NODE_NAME)
         - --mesh-domain=$(MESH_DOMAIN)
         - --access-log=$(ACCESS_LOG)
+        - --memory-limit=$(ENVOY_MEMORY_LIMIT)
         - --admin-path=/run/portolan/envoy/$(POD_NAME).sock
         - --output=/etc/envoy-portolan/envoy.yaml
         env:
@@ -60,6 +61,7 @@ spec:
         - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
         - {name: MESH_DOMAIN, valueFrom: {configMapKeyRef: {name: portolan, key: meshDomain}}}
         - {name: ACCESS_LOG, valueFrom: {configMapKeyRef: {name: portolan, key: accessLog}}}
+        - {name: ENVOY_MEMORY_LIMIT, valueFrom: {resourceFieldRef: {containerName: envoy, resource: limits.memory}}}
         volumeMounts:
         - {name: bootstrap, mountPath: /etc/envoy-portolan}
         - {name: run, mountPath: /run/portolan}

@@ -53,6 +53,9 @@ func TestRefusedFlags(t *testing.T) {
 		{"federation's address", []string{"run", "--federation-address", "gw.example:15444"}, []string{"--federation-address", "gw.example:15444", "such as :15444"}},
 		{"sweep interval", []string{"run", "--sweep-interval", "0s"}, []string{"--sweep-interval", "above 0"}},
 		{"certificate life", []string{"run", "--svid-lifetime", "25h"}, []string{"--svid-lifetime", "25h", "24h"}},
+		{"heap with a unit", []string{"bootstrap", "--max-heap", "2GB"}, []string{"--max-heap", "2GB", "2Gi"}},
+		{"heap without a unit", []string{"bootstrap", "--max-heap", "512"}, []string{"512 bytes", "32Mi"}},
+		{"memory limit", []string{"bootstrap", "--memory-limit", "-1Gi"}, []string{"--memory-limit", "-1Gi"}},
 		{"drain limit", []string{"envoy", "drain", "--limit", "-1s"}, []string{"--limit", "-1s"}},
 		{"drain wait", []string{"run", "--drain-wait", "-1s"}, []string{"--drain-wait", "-1s"}},
 		{"unknown names", []string{"run", "--unknown-names", "0"}, []string{"--unknown-names", "at least 1"}},
@@ -171,6 +174,29 @@ func TestBootstrapLimitsConnections(t *testing.T) {
 		code, out, text := run("bootstrap", "--admin-path", filepath.Join(t.TempDir(), "admin.sock"), "--max-files", files)
 		if code != 0 || !strings.Contains(out, fmt.Sprintf(`"max_active_downstream_connections": "%d"`, want)) {
 			t.Errorf("--max-files %s: status %d, %s; want a limit of %d connections in\n%s", files, code, text, want, out)
+		}
+	}
+}
+
+// bootstrap limits Envoy's heap by the machine's memory and the container's limit, unless --max-heap is set.
+func TestBootstrapLimitsHeap(t *testing.T) {
+	t.Parallel()
+	var info syscall.Sysinfo_t
+	if err := syscall.Sysinfo(&info); err != nil {
+		t.Fatal(err)
+	}
+	quarter := info.Totalram * uint64(info.Unit) / 4
+	for flags, want := range map[string]uint64{
+		"":                                    quarter,
+		"--memory-limit=0":                    quarter,
+		"--memory-limit=1Pi":                  quarter,
+		"--memory-limit=268435456":            192 << 20,
+		"--memory-limit=1Mi":                  32 << 20,
+		"--memory-limit=256Mi --max-heap=1Ti": 1 << 40,
+	} {
+		code, out, text := run(append([]string{"bootstrap", "--admin-path", filepath.Join(t.TempDir(), "admin.sock")}, strings.Fields(flags)...)...)
+		if code != 0 || !strings.Contains(out, fmt.Sprintf(`"max_heap_size_bytes": "%d"`, want)) {
+			t.Errorf("%q: status %d, %s; want a heap of %d bytes in\n%s", flags, code, text, want, out)
 		}
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"syscall"
 
 	"github.com/spf13/cobra"
 
@@ -15,9 +14,9 @@ import (
 func newBootstrapCommand(s streams) *cobra.Command {
 	var (
 		mesh                   meshConfig
+		limits                 limitsConfig
 		xdsSocket, adminSocket string
 		output, accessLog      string
-		maxFiles               uint64
 	)
 	cmd := &cobra.Command{
 		Use:   "bootstrap",
@@ -33,18 +32,14 @@ func newBootstrapCommand(s streams) *cobra.Command {
 			if _, _, err := mesh.complete(); err != nil {
 				return err
 			}
-			if maxFiles == 0 {
-				var limit syscall.Rlimit
-				if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
-					return fmt.Errorf("read the limit of open files: %w; set --max-files", err)
-				}
-				maxFiles = limit.Max // Envoy raises its soft limit to the hard limit
-			}
-			out, err := resource.Bootstrap(resource.BootstrapParams{
+			params := resource.BootstrapParams{
 				NodeID: mesh.Node, Cluster: mesh.Domain, Locality: model.Locality{Region: mesh.Region, Zone: mesh.Zone},
 				XDSSocket: xdsSocket, AdminSocket: adminSocket, AccessLog: resource.AccessLog(accessLog),
-				MaxConnections: resource.LimitConnections(maxFiles),
-			})
+			}
+			if err := limits.applyTo(&params); err != nil {
+				return err
+			}
+			out, err := resource.Bootstrap(params)
 			if err != nil {
 				return err
 			}
@@ -61,10 +56,10 @@ func newBootstrapCommand(s streams) *cobra.Command {
 	}
 	f := cmd.Flags()
 	mesh.flags(f)
+	limits.addFlags(f)
 	f.StringVar(&xdsSocket, "xds-socket", defaultXDSSocket, "the registrar's xDS socket as Envoy sees it")
 	f.StringVar(&adminSocket, "admin-path", defaultEnvoyAdmin, "where Envoy's admin interface listens")
 	f.StringVar(&accessLog, "access-log", string(resource.LogFailures), "calls that Envoy logs to its standard output: off, failures or all")
-	f.Uint64Var(&maxFiles, "max-files", 0, "Envoy's hard limit of open files, from which its connection limit is derived; 0 uses the limit of this process")
 	f.StringVar(&output, "output", "", "file to write to, for use without a shell that redirects the output")
 	return cmd
 }

@@ -252,6 +252,8 @@ func (d *envoyDefaults) rows() [][2]string {
 		{"connections that a worker accepts from one pod in a row", same(t, outbound, func(l *listenerv3.Listener) string {
 			return fmt.Sprint(l.GetMaxConnectionsToAcceptPerSocketEvent().GetValue())
 		})},
+		{"heap at which Envoy refuses new connections (`registrar bootstrap --max-heap`)", fmt.Sprintf(
+			"%d%% of the node's memory, and at most %d%% of Envoy's memory limit", resource.LimitHeap(100<<30, 0)>>30, resource.LimitHeap(1<<50, 100<<30)>>30)},
 		{"buffer for each side of a raw TCP connection", fmt.Sprintf("%d KiB", d.outTCP.GetPerConnectionBufferLimitBytes().GetValue()>>10)},
 
 		{"from an application to the mesh", protoTime(d.managers[0].GetCommonHttpProtocolOptions().GetIdleTimeout())},

@@ -99,7 +99,16 @@ tests:
   - {series: 'envoy_server_stats_overflow_counter{instance="bad"}', values: '0+5x20'}
   - {series: 'envoy_server_stats_overflow_counter{instance="good"}', values: '7x20'}
   - {series: 'envoy_server_stats_overflow_histogram{instance="good"}', values: '0x20'}
+  - {series: 'envoy_overload_envoy_resource_monitors_fixed_heap_pressure{instance="bad"}', values: '95x20'}
+  - {series: 'envoy_overload_envoy_resource_monitors_fixed_heap_pressure{instance="good"}', values: '89x20'}
   alert_rule_test:
+  - eval_time: 10m
+    alertname: PortolanEnvoyMemoryHigh
+    exp_alerts:
+    - exp_labels: {severity: warning, instance: bad}
+      exp_annotations:
+        summary: Envoy on bad uses 95% of its heap limit.
+        description: At 100% it refuses new connections. `portolan_open_connections` shows which services hold many.
   - eval_time: 10m
     alertname: PortolanConfigurationRejected
     exp_alerts:

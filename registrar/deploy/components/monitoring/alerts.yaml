@@ -90,6 +90,13 @@ spec:
       annotations:
         summary: Envoy on {{ $labels.instance }} rejects a part of its configuration.
         description: "`registrar status` on the node has the {{ $labels.type }} and Envoy's reason."
+    - alert: PortolanEnvoyMemoryHigh
+      expr: envoy_overload_envoy_resource_monitors_fixed_heap_pressure >= 90
+      for: 1m
+      labels: {severity: warning}
+      annotations:
+        summary: Envoy on {{ $labels.instance }} uses {{ $value }}% of its heap limit.
+        description: At 100% it refuses new connections. `portolan_open_connections` shows which services hold many.
     - alert: PortolanOtherMeshOutdated
       expr: portolan_federation_session_state{state=~"stale|denied"} == 1
       for: 10m

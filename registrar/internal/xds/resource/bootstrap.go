@@ -12,8 +12,6 @@ import (
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
-	overloadv3 "github.com/envoyproxy/go-control-plane/envoy/config/overload/v3"
-	downstreamconnectionsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/resource_monitors/downstream_connections/v3"
 	upstreamhttpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/upstreams/http/v3"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/types/known/anypb"
@@ -25,9 +23,6 @@ import (
 const (
 	// maxSocketPath is the longest path in the kernel's sockaddr_un.
 	maxSocketPath = 107
-	// DefaultMaxConnections is how many downstream connections an Envoy accepts
-	// for all pods together.
-	DefaultMaxConnections = 262_144
 	// re2Limit is the largest RE2 program that Envoy loads. The catch-all's
 	// expression has some 620 instructions and grows with the mesh domain; Envoy's own
 	// limit is 100.
@@ -61,13 +56,9 @@ type BootstrapParams struct {
 	// MaxConnections bounds the downstream connections; 0 means
 	// DefaultMaxConnections.
 	MaxConnections int64
-}
-
-// LimitConnections returns how many downstream connections an Envoy may accept if it can open this
-// many files. Envoy crashes when it runs out of them. A connection needs two, one for each side; the
-// remaining third is for listeners and connection pools.
-func LimitConnections(files uint64) int64 {
-	return int64(max(1, min(files/3, DefaultMaxConnections)))
+	// MaxHeap is the heap size in bytes at which Envoy refuses new connections, at least
+	// MinHeap; 0 means no limit.
+	MaxHeap uint64
 }
 
 func (p BootstrapParams) validate() error {
@@ -82,6 +73,9 @@ func (p BootstrapParams) validate() error {
 	}
 	if p.MaxConnections < 0 {
 		return fmt.Errorf("bootstrap: a maximum of %d connections is negative", p.MaxConnections)
+	}
+	if p.MaxHeap != 0 && p.MaxHeap < MinHeap {
+		return fmt.Errorf("bootstrap: with a heap of %d bytes Envoy would refuse every connection; use at least %dMi", p.MaxHeap, MinHeap>>20)
 	}
 	for _, path := range []string{p.XDSSocket, p.AdminSocket} {
 		if !filepath.IsAbs(path) || len(path) > maxSocketPath {
@@ -142,16 +136,12 @@ func bootstrap(p BootstrapParams) *bootstrapv3.Bootstrap {
 				prematureResetsKey:                 structpb.NewNumberValue(unlimited),
 				downstreamResetKey:                 structpb.NewBoolValue(false),
 				upstreamResetKey:                   structpb.NewBoolValue(false),
+				allocatedHeapKey:                   structpb.NewBoolValue(true),
 				logFailuresKey:                     structpb.NewNumberValue(p.AccessLog.failures()),
 				logAllKey:                          structpb.NewNumberValue(p.AccessLog.all()),
 			}}},
 		}}},
-		OverloadManager: &overloadv3.OverloadManager{ResourceMonitors: []*overloadv3.ResourceMonitor{{
-			Name: "envoy.resource_monitors.global_downstream_max_connections",
-			ConfigType: &overloadv3.ResourceMonitor_TypedConfig{TypedConfig: pack(&downstreamconnectionsv3.DownstreamConnectionsConfig{
-				MaxActiveDownstreamConnections: p.MaxConnections,
-			})},
-		}}},
+		OverloadManager: buildOverloadManager(p.MaxConnections, p.MaxHeap),
 		// Envoy creates a cluster's statistics when the cluster is first used. Most
 		// names of a large catalogue, and every tombstone, are never used.
 		StatsConfig:         statsConfig(),

@@ -13,7 +13,7 @@ import (
 func bootstrapParams() resource.BootstrapParams {
 	return resource.BootstrapParams{
 		NodeID: "node-1", Cluster: domain, Locality: model.Locality{Region: "r1", Zone: "a"},
-		XDSSocket: "/run/portolan/xds/xds.sock", AdminSocket: "/run/portolan/envoy/admin.sock",
+		XDSSocket: "/run/portolan/xds/xds.sock", AdminSocket: "/run/portolan/envoy/admin.sock", MaxHeap: 1 << 30,
 	}
 }
 
@@ -72,6 +72,7 @@ func TestBootstrapRefuses(t *testing.T) {
 		{"relative socket", func(p *resource.BootstrapParams) { p.XDSSocket = "xds.sock" }, `bootstrap: socket path "xds.sock" must be absolute and at most 107 bytes`},
 		{"long socket", func(p *resource.BootstrapParams) { p.AdminSocket = "/" + strings.Repeat("a", 107) }, `bootstrap: socket path "/` + strings.Repeat("a", 107) + `" must be absolute and at most 107 bytes`},
 		{"negative limit", func(p *resource.BootstrapParams) { p.MaxConnections = -1 }, `bootstrap: a maximum of -1 connections is negative`},
+		{"small heap", func(p *resource.BootstrapParams) { p.MaxHeap = 512 }, `bootstrap: with a heap of 512 bytes Envoy would refuse every connection; use at least 32Mi`},
 		{"access log", func(p *resource.BootstrapParams) { p.AccessLog = "errors" }, `bootstrap: access log "errors": use off, failures or all`},
 		{"not UTF-8", func(p *resource.BootstrapParams) { p.NodeID = "\xff" }, `bootstrap: node "\xff", cluster "aether.internal" or locality {"r1" "a"} is not UTF-8`},
 	} {

@@ -2,7 +2,6 @@ package resource_test
 
 import (
 	"errors"
-	"io"
 	"net"
 	"os"
 	"testing"
@@ -52,7 +51,7 @@ func writeUntilBlocked(t *testing.T, c net.Conn) {
 }
 
 // Envoy refuses new connections before it runs out of file descriptors, which would crash it. Open
-// connections continue.
+// connections continue, and the admin interface accepts new ones.
 func TestWireFileLimit(t *testing.T) {
 	t.Parallel()
 	const files = 600
@@ -60,13 +59,7 @@ func TestWireFileLimit(t *testing.T) {
 	if err := unix.Prlimit(m.envoy.PID, unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: files, Max: files}, nil); err != nil {
 		t.Fatal(err)
 	}
-	client, _ := m.addDatabase(func(c *net.TCPConn) { _, _ = io.Copy(c, c) })
-	echo := func(c net.Conn) error {
-		_ = c.SetDeadline(time.Now().Add(patience))
-		_, _ = c.Write([]byte{0})
-		_, err := io.ReadFull(c, make([]byte, 1))
-		return err
-	}
+	client, _ := m.addDatabase(serveEcho)
 	var open []net.Conn
 	for range files {
 		c, err := client.DialContext(t.Context(), "tcp", "198.18.0.10:5432")
@@ -74,7 +67,7 @@ func TestWireFileLimit(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer func() { _ = c.Close() }()
-		if echo(c) == nil {
+		if echoByte(c) == nil {
 			open = append(open, c)
 		}
 	}
@@ -82,8 +75,11 @@ func TestWireFileLimit(t *testing.T) {
 	if want := int(resource.LimitConnections(files) / 2); len(open) != want {
 		t.Errorf("%d connections are open, want %d", len(open), want)
 	}
+	if got := m.envoy.Get("/ready"); got != "LIVE\n" {
+		t.Errorf("/ready responds with %q", got)
+	}
 	for i, c := range open {
-		if err := echo(c); err != nil {
+		if err := echoByte(c); err != nil {
 			t.Fatalf("connection %d: %v", i, err)
 		}
 	}

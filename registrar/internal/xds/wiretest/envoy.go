@@ -266,6 +266,8 @@ func ValidateConfig(tb testing.TB, config []byte) (string, error) {
 
 func unixClient(socket string) *http.Client {
 	return &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{
+		// Like the registrar's commands, each request needs a new connection.
+		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			var d net.Dialer
 			return d.DialContext(ctx, "unix", socket)

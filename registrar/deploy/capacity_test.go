@@ -1,0 +1,35 @@
+package deploy_test
+
+import (
+	"slices"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/portolan-mesh/portolan/scripts/programtest"
+)
+
+// renderDataplane returns the containers bootstrap and envoy of the unchanged manifests.
+func renderDataplane(t *testing.T) (bootstrap, envoy corev1.Container) {
+	t.Helper()
+	containers := workloads(t, programtest.Binary(t, "HYPERKUBE", "hyperkube"), ".")["portolan-dataplane"].InitContainers
+	if got := names(containers); !slices.Equal(got, []string{"bootstrap", "envoy"}) {
+		t.Fatalf("the init containers are %q; overlays patch them by index", got)
+	}
+	return containers[0], containers[1]
+}
+
+// The bootstrap gets the memory limit that an overlay sets for Envoy.
+func TestHeapFollowsMemoryLimit(t *testing.T) {
+	t.Parallel()
+	bootstrap, envoy := renderDataplane(t)
+	if !slices.ContainsFunc(bootstrap.Env, func(env corev1.EnvVar) bool {
+		if !slices.Contains(bootstrap.Args, "--memory-limit=$("+env.Name+")") || env.ValueFrom == nil {
+			return false
+		}
+		ref := env.ValueFrom.ResourceFieldRef
+		return ref != nil && ref.ContainerName == envoy.Name && ref.Resource == "limits.memory"
+	}) {
+		t.Errorf("--memory-limit is not Envoy's limit: arguments %q, variables %v", bootstrap.Args, bootstrap.Env)
+	}
+}
