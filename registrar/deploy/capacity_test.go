@@ -33,3 +33,12 @@ func TestHeapFollowsMemoryLimit(t *testing.T) {
 		t.Errorf("--memory-limit is not Envoy's limit: arguments %q, variables %v", bootstrap.Args, bootstrap.Env)
 	}
 }
+
+// Envoy's CPU limit gives it at most 4 workers, and no argument overrides that.
+func TestWorkersAreLimited(t *testing.T) {
+	t.Parallel()
+	_, envoy := renderDataplane(t)
+	if limit := envoy.Resources.Limits.Cpu(); limit.String() != "4" || slices.Contains(envoy.Args, "--concurrency") {
+		t.Errorf("Envoy has the CPU limit %s and the arguments %q", limit, envoy.Args)
+	}
+}

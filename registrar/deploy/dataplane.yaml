@@ -79,6 +79,9 @@ spec:
           # endpoints each. Processor time depends on the traffic, 0.2-0.3 ms per request;
           # on busy nodes, request as much as it uses: the kernel shares by requests.
           requests: {cpu: 100m, memory: 128Mi}
+          # Sets the number of workers: Envoy starts one for each core of this limit, and at
+          # most one for each core of the node. Each worker has sockets in every pod.
+          limits: {cpu: "4"}
         securityContext:
           runAsUser: 0
           # SYS_ADMIN opens sockets in the network namespaces of pods.

@@ -11,9 +11,9 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/node"
 )
 
-// Envoy and mesh DNS are replaced three times under load, once together with the registrar. No
-// request and no look-up fails, whether its connection is new or kept, and a raw TCP connection
-// lives until it is closed.
+// Envoy and mesh DNS are replaced three times under load, once together with the registrar, and each
+// time with another number of workers. No request and no look-up fails, whether its connection is new
+// or kept, and a raw TCP connection lives until it is closed.
 func TestDataPlaneIsReplacedWithoutOutage(t *testing.T) {
 	n := startNode(t, node.Options{})
 	var servers []*node.Process
@@ -36,7 +36,7 @@ func TestDataPlaneIsReplacedWithoutOutage(t *testing.T) {
 		}
 		loads = append(loads, load)
 	}
-	for i := range 3 {
+	for i, workers := range []int{8, 1, 4} {
 		held, err := client.Start(fmt.Sprintf("held-%d", i), n.Binary("podserver"), "tcp", "-duration", "1h", "payments.aether.internal:5432")
 		if err != nil {
 			t.Fatal(err)
@@ -51,6 +51,7 @@ func TestDataPlaneIsReplacedWithoutOutage(t *testing.T) {
 			}
 			return ""
 		})
+		n.SetWorkers(workers)
 		retire, err := n.SurgeEnvoy(t.Context())
 		if err != nil {
 			t.Fatal(err)

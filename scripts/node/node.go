@@ -271,6 +271,10 @@ func (n *Node) nextName(name string) string {
 	return fmt.Sprintf("%s-%d", name, len(n.processes))
 }
 
+// SetWorkers sets the number of workers of the Envoys that SurgeEnvoy starts from now on. Do not call the
+// two concurrently.
+func (n *Node) SetWorkers(workers int) { n.options.Workers = workers }
+
 // SurgeEnvoy starts another Envoy beside the present one, and returns when it serves every pod.
 // From then on n.Envoy is the new one. The returned function drains and stops the old one.
 func (n *Node) SurgeEnvoy(ctx context.Context) (retire func(context.Context) error, err error) {

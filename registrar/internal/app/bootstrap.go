@@ -24,7 +24,8 @@ func newBootstrapCommand(s streams) *cobra.Command {
 		Long: "bootstrap prints Envoy's start configuration. Start Envoy 1.40 or later with it, with\n" +
 			"--disable-hot-restart (another Envoy may run on the node), --drain-time-s near the pods' grace\n" +
 			"period and --drain-strategy immediate. With --ignore-unknown-dynamic-fields it opens the listeners\n" +
-			"of new pods a little sooner.\n\n" +
+			"of new pods a little sooner. Without a CPU limit or --concurrency it starts a worker for each core;\n" +
+			"4 are enough for most nodes.\n\n" +
 			"It also makes the folder of Envoy's admin socket, without which Envoy exits. A reboot empties /run: run\n" +
 			"bootstrap before each start of Envoy.",
 		Args: cobra.NoArgs,

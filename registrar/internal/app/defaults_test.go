@@ -190,8 +190,8 @@ func flagTime(t *testing.T, text string) string {
 	return timeText(d)
 }
 
-// manifestTime returns the seconds that follow this text in the data plane's manifest.
-func manifestTime(t *testing.T, text string) string {
+// readManifestNumber returns the number that follows this text in the data plane's manifest.
+func readManifestNumber(t *testing.T, text string) string {
 	t.Helper()
 	manifest, err := os.ReadFile(filepath.Join("..", "..", "deploy", "dataplane.yaml"))
 	if err != nil {
@@ -201,7 +201,13 @@ func manifestTime(t *testing.T, text string) string {
 	if found == nil {
 		t.Fatalf("the manifest has no %q", text)
 	}
-	d, err := time.ParseDuration(string(found[1]) + "s")
+	return string(found[1])
+}
+
+// manifestTime returns the seconds that follow this text in the data plane's manifest.
+func manifestTime(t *testing.T, text string) string {
+	t.Helper()
+	d, err := time.ParseDuration(readManifestNumber(t, text) + "s")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -254,6 +260,7 @@ func (d *envoyDefaults) rows() [][2]string {
 		})},
 		{"heap at which Envoy refuses new connections (`registrar bootstrap --max-heap`)", fmt.Sprintf(
 			"%d%% of the node's memory, and at most %d%% of Envoy's memory limit", resource.LimitHeap(100<<30, 0)>>30, resource.LimitHeap(1<<50, 100<<30)>>30)},
+		{"Envoy's workers (`resources.limits.cpu`)", "one for each core, at most " + readManifestNumber(t, `limits: {cpu: "`)},
 		{"buffer for each side of a raw TCP connection", fmt.Sprintf("%d KiB", d.outTCP.GetPerConnectionBufferLimitBytes().GetValue()>>10)},
 
 		{"from an application to the mesh", protoTime(d.managers[0].GetCommonHttpProtocolOptions().GetIdleTimeout())},

@@ -42,6 +42,9 @@ type EnvoyConfig struct {
 	AdminSocket string
 	// Args are further arguments.
 	Args []string
+	// CPULimit, if set, runs Envoy in a cgroup with a limit of this many cores, and lets it choose
+	// its number of workers.
+	CPULimit int
 }
 
 // Binary returns the path of the Envoy under test: $ENVOY, else bin/envoy of the
@@ -80,15 +83,22 @@ func (l *Lab) StartEnvoy(c EnvoyConfig) *Envoy {
 		tb.Fatal(err)
 	}
 	args := append([]string{
-		"-c", path, "--log-level", "warning", "--disable-hot-restart", "--drain-strategy", "immediate",
+		Binary(tb), "-c", path, "--log-level", "warning", "--disable-hot-restart", "--drain-strategy", "immediate",
 	}, c.Args...)
-	for _, byDefault := range [][2]string{{"--concurrency", "2"}, {"--drain-time-s", "10"}} {
+	defaults := [][2]string{{"--drain-time-s", "10"}}
+	if c.CPULimit > 0 {
+		// Envoy reads its limit at startup, so the process must join the cgroup first.
+		args = append([]string{"sh", "-c", `echo $$ > "$0" && exec "$@"`, newCPUCgroup(tb, c.CPULimit)}, args...)
+	} else {
+		defaults = append(defaults, [2]string{"--concurrency", "2"})
+	}
+	for _, byDefault := range defaults {
 		if !slices.Contains(c.Args, byDefault[0]) {
 			args = append(args, byDefault[:]...)
 		}
 	}
 	e := &Envoy{log: new(limitedBuffer), tb: tb, AdminSocket: c.AdminSocket, admin: unixClient(c.AdminSocket)}
-	cmd := exec.CommandContext(context.Background(), Binary(tb), args...) //nolint:gosec // the binary under test
+	cmd := exec.CommandContext(context.Background(), args[0], args[1:]...) //nolint:gosec // the binary under test
 	cmd.Stdout, cmd.Stderr = e.log, e.log
 	exited, err := l.Node.Spawn(cmd)
 	if err != nil {
