@@ -11,7 +11,6 @@ import (
 	"crypto/x509"
 	"encoding/json"
 	"encoding/pem"
-	"errors"
 	"fmt"
 	"io"
 	"math/big"
@@ -143,7 +142,7 @@ func TestCallersOfOtherMeshes(t *testing.T) {
 	}
 	// Nothing but an answer shows that the chain for the third mesh is there.
 	eventually(t, patience, func() string {
-		_, err := call(t.Context(), tests[0].from, Ingress, forC, c.issue(t, fmt.Sprintf(clientOf, "mesh-c")))
+		_, err := call(t.Context(), tests[0].from, Ingress, forC, c.issue(t, fmt.Sprintf(clientOf, "mesh-c")), true)
 		if err != nil {
 			return err.Error()
 		}
@@ -152,12 +151,9 @@ func TestCallersOfOtherMeshes(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			id := fmt.Sprintf(clientOf, tt.of)
-			got, err := call(t.Context(), tt.from, tt.address, tt.sni, tt.ca.issue(t, id))
-			// The pod resets the connection after its alert. If the ingress is forwarding the request at that
-			// moment, it closes without the alert. The accepted callers show that the SNI itself is served.
-			lostAlert := tt.address == Ingress && errors.Is(err, io.ErrUnexpectedEOF)
+			got, err := call(t.Context(), tt.from, tt.address, tt.sni, tt.ca.issue(t, id), !tt.refused)
 			switch {
-			case tt.refused && !lostAlert && (err == nil || !strings.Contains(err.Error(), "remote error: tls: ")):
+			case tt.refused && (err == nil || !strings.Contains(err.Error(), "remote error: tls: ")):
 				t.Errorf("got %+v, %v; want a refused certificate", got, err)
 			case !tt.refused && (err != nil || got.Pod != "payments-1" || got.Port != 8080 || !strings.Contains(got.XFCC, "URI="+id)):
 				t.Errorf("got %+v, %v", got, err)
@@ -166,8 +162,9 @@ func TestCallersOfOtherMeshes(t *testing.T) {
 	}
 }
 
-// call sends a request over TLS with this server name and certificate.
-func call(ctx context.Context, from *Mesh, address, sni string, certificate tls.Certificate) (got answer.Echo, err error) {
+// call connects over TLS with this server name and certificate, and reads a response. A caller that
+// expects a refusal sends no request: the pod's reset would then make the ingress lose the alert.
+func call(ctx context.Context, from *Mesh, address, sni string, certificate tls.Certificate, send bool) (got answer.Echo, err error) {
 	ctx, cancel := context.WithTimeout(ctx, answerTime)
 	defer cancel()
 	raw, err := from.Dial(ctx, address)
@@ -180,11 +177,14 @@ func call(ctx context.Context, from *Mesh, address, sni string, certificate tls.
 	if err := conn.HandshakeContext(ctx); err != nil {
 		return got, err
 	}
-	// If the server refuses the certificate, this may fail before the reason is read.
-	_, unsent := io.WriteString(conn, "GET / HTTP/1.1\r\nHost: "+payments+"\r\n\r\n")
+	if send {
+		if _, err := io.WriteString(conn, "GET / HTTP/1.1\r\nHost: "+payments+"\r\n\r\n"); err != nil {
+			return got, err
+		}
+	}
 	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	if err != nil {
-		return got, errors.Join(err, unsent)
+		return got, err
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
