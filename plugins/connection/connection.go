@@ -93,7 +93,7 @@ func Reset(path string, port uint16, patience time.Duration, to ...netip.Addr) (
 	for begin := time.Now(); ; time.Sleep(poll) {
 		var busy []socket
 		for _, s := range open {
-			s, isOpen, err := d.look(s) // right before its reset: the next request may come at any time
+			s, isOpen, err := d.look(s, connected) // right before its reset: the next request may come at any time
 			if err != nil {
 				return ended, err
 			}
@@ -108,8 +108,6 @@ func Reset(path string, port uint16, patience time.Duration, to ...netip.Addr) (
 			case err == nil:
 				ended++
 			case errors.Is(err, unix.ENOENT): // it ended by itself
-			case errors.Is(err, unix.EOPNOTSUPP):
-				return ended, fmt.Errorf("end connections in %s: %w: the kernel has no INET_DIAG_DESTROY", path, errors.ErrUnsupported)
 			default:
 				return ended, fmt.Errorf("end a connection in %s: %w", path, err)
 			}

@@ -84,15 +84,34 @@ type socket struct {
 	// unconfirmed: the caller's kernel has not confirmed the answer. It does so with the next request, or
 	// after 40 ms.
 	unconfirmed bool
+	// unread: received data waits in the socket.
+	unread bool
+	// unanswered counts the consecutive retransmissions or probes that the peer has not acknowledged.
+	unanswered uint8
+	// segmentsIn counts all received segments, including probes.
+	segmentsIn uint32
 }
 
 // local returns the socket's local address.
-func (s socket) local() netip.Addr {
-	const source = 4 // the offset in struct inet_diag_sockid
+func (s socket) local() netip.Addr { return s.parseAddress(idSource) }
+
+// remote returns the address of the socket's peer.
+func (s socket) remote() netip.AddrPort {
+	return netip.AddrPortFrom(s.parseAddress(idDestination), binary.BigEndian.Uint16(s.id[idDestinationPort:]))
+}
+
+// Offsets in struct inet_diag_sockid.
+const (
+	idDestinationPort = 2
+	idSource          = 4
+	idDestination     = 20
+)
+
+func (s socket) parseAddress(offset int) netip.Addr {
 	if s.family == unix.AF_INET {
-		return netip.AddrFrom4([4]byte(s.id[source:]))
+		return netip.AddrFrom4([4]byte(s.id[offset:]))
 	}
-	return netip.AddrFrom16([16]byte(s.id[source:])).Unmap() // a dual-stack listener has IPv4 callers as well
+	return netip.AddrFrom16([16]byte(s.id[offset:])).Unmap() // a dual-stack listener has IPv4 callers as well
 }
 
 // Sets of the kernel's socket states, as bits.
@@ -100,6 +119,9 @@ const (
 	// connected is the states in which the peer still reads, whether it has closed its own
 	// side or not (TCP_ESTABLISHED, TCP_CLOSE_WAIT).
 	connected = 1<<1 | 1<<8
+	// sending adds the states in which a closed side still has data or its FIN to deliver
+	// (TCP_FIN_WAIT1, TCP_LAST_ACK, TCP_CLOSING).
+	sending   = connected | 1<<4 | 1<<9 | 1<<11
 	listening = 1 << 10
 )
 
@@ -111,20 +133,19 @@ const (
 // sockets.
 func (d diag) find(port uint16, to []netip.Addr) ([]socket, error) {
 	if d.inUse >= 0 {
-		listeners, err := d.dump(0, listening)
+		listeners, err := d.dump(oldRequest{states: listening})
 		if err == nil && len(listeners) >= d.inUse {
 			return nil, nil
 		}
 	}
-	found, err := d.dump(port, connected)
+	wanted := oldRequest{states: connected}
+	binary.BigEndian.PutUint16(wanted.id[:], port)
+	found, err := d.dump(wanted)
 	return slices.DeleteFunc(found, func(s socket) bool { return len(to) > 0 && !slices.Contains(to, s.local()) }), err
 }
 
-// dump returns the sockets of both families in these states, of one port or, with port 0,
-// of all.
-func (d diag) dump(port uint16, states uint32) ([]socket, error) {
-	wanted := oldRequest{states: states}
-	binary.BigEndian.PutUint16(wanted.id[:], port)
+// dump returns the matching sockets of both families. Port 0 matches all ports.
+func (d diag) dump(wanted oldRequest) ([]socket, error) {
 	answers, err := d.ask(oldGetSock, unix.NLM_F_DUMP, wanted)
 	if err != nil && !errors.Is(err, nl.ErrDumpInterrupted) {
 		return nil, fmt.Errorf("list connections in %s: %w", d.path, err)
@@ -142,7 +163,7 @@ func (d diag) dump(port uint16, states uint32) ([]socket, error) {
 func (d diag) refresh(known []socket) ([]socket, error) {
 	var out []socket
 	for _, s := range known {
-		now, isOpen, err := d.look(s)
+		now, isOpen, err := d.look(s, connected)
 		if err != nil {
 			return nil, err
 		}
@@ -153,8 +174,8 @@ func (d diag) refresh(known []socket) ([]socket, error) {
 	return out, nil
 }
 
-// look returns the current state of a known connection, and whether it is still open.
-func (d diag) look(known socket) (now socket, isOpen bool, err error) {
+// look returns the current state of a known connection, and whether it is in one of the states.
+func (d diag) look(known socket, states uint32) (now socket, isOpen bool, err error) {
 	answers, err := d.ask(nl.SOCK_DIAG_BY_FAMILY, 0, request{known})
 	if errors.Is(err, unix.ENOENT) {
 		return socket{}, false, nil
@@ -163,7 +184,7 @@ func (d diag) look(known socket) (now socket, isOpen bool, err error) {
 		return socket{}, false, fmt.Errorf("look at a connection in %s: %w", d.path, err)
 	}
 	for _, answer := range answers {
-		if s, ok := parseSocket(answer); ok && connected&(1<<answer[1]) != 0 {
+		if s, ok := parseSocket(answer); ok && states&(1<<answer[1]) != 0 {
 			return s, true, nil
 		}
 	}
@@ -172,6 +193,9 @@ func (d diag) look(known socket) (now socket, isOpen bool, err error) {
 
 func (d diag) destroy(s socket) error {
 	_, err := d.ask(nl.SOCK_DESTROY, unix.NLM_F_ACK, request{s})
+	if errors.Is(err, unix.EOPNOTSUPP) {
+		return fmt.Errorf("%w: the kernel has no INET_DIAG_DESTROY", errors.ErrUnsupported)
+	}
 	return err
 }
 
@@ -184,11 +208,13 @@ func (d diag) ask(kind, flags int, r nl.NetlinkRequestData) ([][]byte, error) {
 
 // Offsets in struct inet_diag_msg, which attributes follow, and in struct tcp_info.
 const (
+	messageRetrans  = 3
 	messageID       = 4
 	messageQueues   = 56 // unread and unacknowledged bytes, four each
 	messageLen      = 72
 	infoLastSent    = 44
 	infoLastReceive = 52
+	infoSegmentsIn  = 140
 )
 
 // unknown is the quiet of a connection of which the kernel tells nothing.
@@ -211,22 +237,23 @@ func parseSocket(answer []byte) (s socket, ok bool) {
 	if len(answer) < messageLen {
 		return socket{}, false
 	}
-	s = socket{family: answer[0], id: [48]byte(answer[messageID:]), quiet: unknown}
+	s = socket{family: answer[0], id: [48]byte(answer[messageID:]), quiet: unknown, unanswered: answer[messageRetrans]}
+	s.unread = binary.NativeEndian.Uint32(answer[messageQueues:]) > 0
+	s.unconfirmed = binary.NativeEndian.Uint32(answer[messageQueues+4:]) > 0
 	attributes, err := netlink.NewAttributeDecoder(answer[messageLen:])
 	if err != nil {
 		return s, true
 	}
 	for attributes.Next() {
 		info := attributes.Bytes()
-		if attributes.Type() != infoAttribute || len(info) < infoLastReceive+4 {
+		if attributes.Type() != infoAttribute || len(info) < infoSegmentsIn+4 {
 			continue
 		}
 		sent := binary.NativeEndian.Uint32(info[infoLastSent:])
 		received := binary.NativeEndian.Uint32(info[infoLastReceive:])
-		unread := binary.NativeEndian.Uint32(answer[messageQueues:])
-		s.unconfirmed = binary.NativeEndian.Uint32(answer[messageQueues+4:]) > 0
+		s.segmentsIn = binary.NativeEndian.Uint32(info[infoSegmentsIn:])
 		s.quiet = sent
-		if unread > 0 || sent > received {
+		if s.unread || sent > received {
 			s.quiet = 0
 		}
 	}
@@ -261,6 +288,8 @@ const oldGetSock = 18
 type oldRequest struct {
 	id     [48]byte
 	states uint32
+	// brief omits infoAttribute, which is most of a response.
+	brief bool
 }
 
 // Len implements nl.NetlinkRequestData.
@@ -268,7 +297,11 @@ func (r oldRequest) Len() int { return 12 + len(r.id) }
 
 // Serialize implements nl.NetlinkRequestData.
 func (r oldRequest) Serialize() []byte {
-	b := append(make([]byte, 0, r.Len()), unix.AF_INET, 0, 0, askInfo)
+	extensions := byte(askInfo)
+	if r.brief {
+		extensions = 0
+	}
+	b := append(make([]byte, 0, r.Len()), unix.AF_INET, 0, 0, extensions)
 	b = append(b, r.id[:]...)
 	b = binary.NativeEndian.AppendUint32(b, r.states)
 	return binary.NativeEndian.AppendUint32(b, 0)

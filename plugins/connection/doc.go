@@ -4,4 +4,6 @@
 //
 // Functions that take local addresses consider only the connections to these, so that a pod's other
 // interfaces keep theirs. Without an address they consider all.
+//
+// Monitor resets the connections to peers that disappeared without such a notification.
 package connection

@@ -17,7 +17,7 @@ import (
 
 func TestMain(m *testing.M) {
 	os.Exit(shard.Run(m.Run, shard.Order{
-		First: []string{"TestRegistrarRestart", "TestKilledInAdd", "TestInstallOnOneMachine", "TestInboundSNI", "TestRotation", "TestRawTCP"},
+		First: []string{"TestRawTCPServerDisappears", "TestRegistrarRestart", "TestKilledInAdd", "TestInstallOnOneMachine", "TestInboundSNI", "TestRotation", "TestRawTCP"},
 		Alone: []string{"TestDeletesOverRestarts", "TestDeleteWithoutRegistrar", "TestDataPlaneIsReplacedWithoutOutage", "TestPortIsAddedAndRemoved"},
 	}))
 }

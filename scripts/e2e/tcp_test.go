@@ -1,10 +1,12 @@
 package e2e
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
@@ -61,6 +63,21 @@ func TestRawTCP(t *testing.T) {
 			t.Errorf("Envoy's timeouts (-want +got):\n%s", diff)
 		}
 	})
+}
+
+// The server's network disappears, and the client then sends. The registrar resets Envoy's connection,
+// for which the kernel would take a quarter of an hour.
+func TestRawTCPServerDisappears(t *testing.T) {
+	n := startNode(t, node.Options{})
+	server, client := addPod(t, n, multiPort("payments-1")), addClient(t, n, "client")
+	waitHealthy(t, n, 5432, 1)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	defer cancel()
+	const script = `exec 3<>/dev/tcp/payments.aether.internal/5432 && read -r <&3 && nsenter --net="$0" ip link set eth0 down &&
+		echo hello >&3 && { cat <&3; echo closed; }`
+	if out, err := client.Exec(ctx, "bash", "-c", script, server.Netns); err != nil || strings.TrimSpace(out) != "closed" {
+		t.Errorf("got %q, %v, want a closed connection", out, err)
+	}
 }
 
 // connect() to a tcp port is refused while no pod is ready there, also from a pod that

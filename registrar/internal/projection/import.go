@@ -3,6 +3,7 @@ package projection
 import (
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -213,4 +214,17 @@ func (e *Engine) findImported(name string) found {
 		number = n
 	}
 	return findPort(name, host, number, s)
+}
+
+// ImportedEndpoints returns the addresses of other meshes' ingresses, in any order and with duplicates.
+func (e *Engine) ImportedEndpoints() []netip.AddrPort {
+	var out []netip.AddrPort
+	for _, s := range e.services {
+		if s.imported != nil {
+			for _, p := range s.imported.Ports {
+				out = append(out, p.Endpoints...)
+			}
+		}
+	}
+	return out
 }

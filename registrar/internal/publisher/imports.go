@@ -1,6 +1,7 @@
 package publisher
 
 import (
+	"net/netip"
 	"slices"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -30,4 +31,11 @@ func (p *Publisher) SetImports(gone []model.ServiceKey, now []model.Import) {
 		}
 	}
 	p.flush()
+}
+
+// ImportedEndpoints returns the addresses of other meshes' ingresses, in any order and with duplicates.
+func (p *Publisher) ImportedEndpoints() []netip.AddrPort {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.engine.ImportedEndpoints()
 }

@@ -1,0 +1,109 @@
+package connection
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// Monitor resets outgoing connections that have data to send while their peer is unreachable.
+//
+// The kernel takes 15 minutes for that, and sends no keepalive probes while data is pending.
+// TCP_USER_TIMEOUT would shorten the time, but it also closes connections whose peer is alive and
+// does not read. Such a peer still sends segments, so the Monitor watches those.
+//
+// A Monitor is not safe for concurrent use.
+type Monitor struct {
+	// Path is the network namespace.
+	Path string
+	// Port selects the connections to this remote port. Their peers must send keepalive probes more often
+	// than Timeout.
+	Port uint16
+	// Timeout is how long a peer may send nothing.
+	Timeout time.Duration
+
+	// others are the additional peers to which connections exist.
+	others map[netip.AddrPort]bool
+	// pending are the connections that had data to send at the last call, by socket ID.
+	pending map[[48]byte]activity
+}
+
+// activity is a count of received segments, and when it was first seen.
+type activity struct {
+	segments uint32
+	since    time.Time
+}
+
+// ResetUnreachable resets the connections whose peer has sent nothing for Timeout, and returns those
+// peers. Call it periodically. Connections to others are selected too, until the last one has closed.
+//
+// It needs CAP_NET_ADMIN and a kernel with INET_DIAG_DESTROY. Without the latter the error wraps
+// errors.ErrUnsupported.
+func (m *Monitor) ResetUnreachable(now time.Time, others ...netip.AddrPort) ([]netip.AddrPort, error) {
+	d, err := open(m.Path)
+	if err != nil {
+		return nil, err
+	}
+	defer d.close()
+	sockets, err := d.dump(oldRequest{states: sending, brief: true})
+	if err != nil {
+		return nil, err
+	}
+	previous := m.pending
+	m.pending = make(map[[48]byte]activity)
+	var reset []netip.AddrPort
+	for _, s := range m.selectPending(sockets, others) {
+		s, isOpen, err := d.look(s, sending)
+		if err != nil {
+			return reset, err
+		}
+		if !isOpen {
+			continue
+		}
+		last, known := previous[s.id]
+		if !known || last.segments != s.segmentsIn {
+			last = activity{segments: s.segmentsIn, since: now}
+		}
+		m.pending[s.id] = last
+		if now.Sub(last.since) < m.Timeout || !m.expectsSegment(s) {
+			continue
+		}
+		switch err := d.destroy(s); {
+		case err == nil:
+			reset = append(reset, s.remote())
+		case !errors.Is(err, unix.ENOENT):
+			return reset, fmt.Errorf("reset the connection to %s: %w", s.remote(), err)
+		}
+	}
+	return reset, nil
+}
+
+// selectPending returns the selected sockets that have data to send, and updates m.others.
+func (m *Monitor) selectPending(sockets []socket, others []netip.AddrPort) []socket {
+	selected := m.others
+	if selected == nil {
+		selected = make(map[netip.AddrPort]bool)
+	}
+	for _, peer := range others {
+		selected[peer] = true
+	}
+	m.others = make(map[netip.AddrPort]bool)
+	return slices.DeleteFunc(sockets, func(s socket) bool {
+		peer := s.remote()
+		if selected[peer] {
+			m.others[peer] = true
+		}
+		return !s.unconfirmed || peer.Port() != m.Port && !selected[peer]
+	})
+}
+
+// expectsSegment reports whether a live peer would have sent something by now. The kernel probes a full
+// receive window only every two minutes in the end, and one probe can be lost. A peer's keepalive
+// probes come sooner, unless it is blocked too.
+func (m *Monitor) expectsSegment(s socket) bool {
+	return s.unanswered >= 2 || s.remote().Port() == m.Port && !s.unread
+}
