@@ -235,6 +235,7 @@ func (d *envoyDefaults) rows() [][2]string {
 		{"time for a request", same(t, d.forwards(), func(a *routev3.RouteAction) string { return protoTime(a.GetTimeout()) })},
 		{"pause within a request or stream", same(t, d.managers, func(m *hcmv3.HttpConnectionManager) string { return protoTime(m.GetStreamIdleTimeout()) })},
 		{"retries of a request", fmt.Sprintf("%d, each at another pod", retry.GetNumRetries().GetValue())},
+		{"retries of GET, HEAD and OPTIONS at the same pod", fmt.Sprint(d.managers[1].GetRouteConfig().GetVirtualHosts()[0].GetRoutes()[1].GetRoute().GetRetryPolicy().GetNumRetries().GetValue())},
 		{"pause before a retry", fmt.Sprintf("%d to %s", backoff.GetBaseInterval().AsDuration().Milliseconds(), protoTime(backoff.GetMaxInterval()))},
 		{"pods that a raw TCP connection tries", fmt.Sprint(d.proxies[0].GetMaxConnectAttempts().GetValue())},
 
@@ -243,7 +244,8 @@ func (d *envoyDefaults) rows() [][2]string {
 		{"how long it is left out", fmt.Sprintf("%s, longer each time, up to %s", protoTime(outlier.GetBaseEjectionTime()), protoTime(outlier.GetMaxEjectionTime()))},
 		{"pods of a node that Kubernetes finds unreachable (`registrar controller --after`)", flagTime(t, "controller --after")},
 		{"pods of a port that are left out at once", half[outlier.GetMaxEjectionPercent().GetValue()]},
-		{"data that a server does not acknowledge", timeText(time.Duration(unacked.GetIntValue()) * time.Millisecond)},
+		{"data that an HTTP server does not acknowledge", timeText(time.Duration(unacked.GetIntValue()) * time.Millisecond)},
+		{"a raw TCP server that sends no packet while data waits for it", timeText(unreachableTimeout)},
 		{"probes of connections without data", fmt.Sprintf("after %d seconds, then %d every %d seconds",
 			probes.GetKeepaliveTime().GetValue(), probes.GetKeepaliveProbes().GetValue(), probes.GetKeepaliveInterval().GetValue())},
 
@@ -269,9 +271,10 @@ func (d *envoyDefaults) rows() [][2]string {
 		{"from the mesh to an application", protoTime(d.toApp.GetCommonHttpProtocolOptions().GetIdleTimeout())},
 		{"raw TCP", same(t, d.proxies, func(p *tcpproxyv3.TcpProxy) string { return protoTime(p.GetIdleTimeout()) })},
 		{"a client that connects to an HTTP port and sends nothing", protoTime(d.outHTTP.GetListenerFiltersTimeout())},
+		{"a client that reads nothing while the connection closes, as after `Connection: close`", protoTime(d.managers[0].GetDelayedCloseTimeout())},
 		{
-			"a client that reads nothing while the connection closes, as after `Connection: close`",
-			same(t, d.managers, func(m *hcmv3.HttpConnectionManager) string { return protoTime(m.GetDelayedCloseTimeout()) }),
+			"delay before a pod's Envoy closes an HTTP connection from another pod",
+			same(t, d.managers[1:], func(m *hcmv3.HttpConnectionManager) string { return protoTime(m.GetDelayedCloseTimeout()) }),
 		},
 
 		{"requests to a pod that is deleted (`registrar run --drain-wait`)", flagTime(t, "run --drain-wait")},

@@ -116,6 +116,10 @@ func TestRegexes(t *testing.T) {
 		},
 		`(8080|p-8080|http\.8080\.payments\.shop)?`:    {[]string{"", "8080", "http.8080.payments.shop"}, []string{"http.8080.payments.default"}},
 		`(9090|p-9090|http\.9090\.payments\.default)?`: {[]string{"", "9090", "p-9090"}, []string{"8080", "90900"}},
+		`HTTP/1\.1\|(GET|HEAD|OPTIONS)\|0?`: {
+			[]string{"HTTP/1.1|GET|", "HTTP/1.1|HEAD|", "HTTP/1.1|OPTIONS|0"},
+			[]string{"HTTP/2|GET|", "HTTP/1.1|POST|0", "HTTP/1.1|GET|10", "HTTP/1.1|GET|01", "HTTP/1.1|GET|chunked", "HTTP/1.1|GET|0websocket"},
+		},
 		".+": {[]string{"a", "8080", "payments.aether.internal"}, []string{""}},
 		"[^:]*|" + authority.PortRegex(): {
 			[]string{"payments.aether.internal", "payments.aether.internal:7777", "PAYMENTS.aether.internal:1", "p:65535"},

@@ -9,9 +9,6 @@ import (
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
-	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
-	previoushostsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/retry/host/previous_hosts/v3"
-	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 
 	"github.com/portolan-mesh/portolan/api/port"
@@ -117,6 +114,9 @@ func meshCluster(name string, c ServiceCluster) *clusterv3.Cluster {
 	out.TransportSocket = clientTLS(c)
 	out.PerConnectionBufferLimitBytes = chooseBufferLimit(c.Protocol)
 	out.TypedExtensionProtocolOptions = options.pack()
+	if c.Protocol.Class() == port.ClassHTTP {
+		out.UpstreamBindConfig = &corev3.BindConfig{SocketOptions: userTimeout()}
+	}
 	out.Metadata = clusterMetadata(map[string]string{
 		calledKey: portURL(c.Service, port.Port{Number: c.Port, Protocol: c.Protocol}), unavailableKey: string(noReadyPod),
 	})
@@ -142,7 +142,6 @@ func discovered(name string) *clusterv3.Cluster {
 		CommonLbConfig:            &clusterv3.Cluster_CommonLbConfig{HealthyPanicThreshold: &typev3.Percent{Value: 0}},
 		CircuitBreakers:           circuitBreakers(),
 		OutlierDetection:          outlierDetection(),
-		UpstreamBindConfig:        &corev3.BindConfig{SocketOptions: userTimeout()},
 		UpstreamConnectionOptions: &clusterv3.UpstreamConnectionOptions{TcpKeepalive: keepalive()},
 	}
 }
@@ -160,40 +159,6 @@ func Tombstone(name string) *clusterv3.Cluster {
 		LoadAssignment:       &endpointv3.ClusterLoadAssignment{ClusterName: name},
 		AltStatName:          "tombstone",
 		Metadata:             clusterMetadata(map[string]string{unavailableKey: string(absentCluster)}),
-	}
-}
-
-// retryPolicy sends a request again only if it was certainly not delivered: no
-// connection, a refused HTTP/2 stream, headers that were not sent, or a response with
-// NotDeliveredHeader. So no request, idempotent or not, is ever processed twice. Each
-// attempt uses another host. The policy is in the cluster and not in the route, so
-// that every route to the cluster has it and the route table stays small.
-func retryPolicy() *routev3.RetryPolicy {
-	return &routev3.RetryPolicy{
-		RetryOn: "connect-failure,refused-stream,reset-before-request,retriable-headers",
-		RetriableHeaders: []*routev3.HeaderMatcher{
-			notDeliveredMatch(&matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: "1"}}),
-			notDeliveredMatch(&matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Contains{Contains: refusedStream}}),
-		},
-		NumRetries: u32(attempts),
-		RetryHostPredicate: []*routev3.RetryPolicy_RetryHostPredicate{{
-			Name: "envoy.retry_host_predicates.previous_hosts",
-			ConfigType: &routev3.RetryPolicy_RetryHostPredicate_TypedConfig{
-				TypedConfig: pack(&previoushostsv3.PreviousHostsPredicate{}),
-			},
-		}},
-		HostSelectionRetryMaxAttempts: hostPicks,
-		RetryBackOff: &routev3.RetryPolicy_RetryBackOff{
-			BaseInterval: duration(5 * time.Millisecond),
-			MaxInterval:  duration(50 * time.Millisecond),
-		},
-	}
-}
-
-func notDeliveredMatch(m *matcherv3.StringMatcher) *routev3.HeaderMatcher {
-	return &routev3.HeaderMatcher{
-		Name:                 NotDeliveredHeader,
-		HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: m},
 	}
 }
 

@@ -28,10 +28,17 @@ import (
 // The one chain of a single-port pod accepts every SNI, so its routes also check
 // the SNI: it must be absent or this port's, or the request gets a 421.
 func appRoutes(p Pod, pt port.Port) *routev3.RouteConfiguration {
-	pass := appRoute(AppClusterName(p.ID, pt.Number))
-	guarded := []*routev3.Route{upgradeWithBody(), pass}
+	var required []*routev3.HeaderMatcher
 	if p.single() {
-		pass.Match.Headers = []*routev3.HeaderMatcher{serverNameMatch(p)}
+		required = append(required, serverNameMatch(p))
+	}
+	cluster := AppClusterName(p.ID, pt.Number)
+	guarded := []*routev3.Route{upgradeWithBody()}
+	if pt.Protocol == port.HTTP {
+		guarded = append(guarded, retrySafeRequests(appRoute(cluster, required...)))
+	}
+	guarded = append(guarded, appRoute(cluster, required...))
+	if p.single() {
 		guarded = append(guarded, misdirected())
 	}
 	byAuthority := &routev3.HeaderMatcher{
@@ -81,14 +88,16 @@ func otherNames(domain string, also ...*routev3.HeaderMatcher) []*routev3.Route 
 // those that a client or the application forged. The response header is removed
 // here and not for the whole table, because the table's removals are applied
 // after a route's own additions.
-func appRoute(cluster string) *routev3.Route {
+func appRoute(cluster string, headers ...*routev3.HeaderMatcher) *routev3.Route {
+	match := anyPath()
+	match.Headers = slices.Clone(headers)
 	return &routev3.Route{
-		Match: anyPath(),
+		Match: match,
 		Action: &routev3.Route_Route{Route: &routev3.RouteAction{
 			ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: cluster},
 			Timeout:          duration(0),
 		}},
-		RequestHeadersToRemove:  []string{NotDeliveredHeader, serverNameHeader},
+		RequestHeadersToRemove:  []string{NotDeliveredHeader, serverNameHeader, requestHeader},
 		ResponseHeadersToRemove: []string{NotDeliveredHeader, ReasonHeader},
 	}
 }
@@ -163,12 +172,13 @@ func regex(expression string) *matcherv3.StringMatcher {
 
 // expose copies a property of the connection into a request header before the route is
 // selected. It first removes the client's own header of that name, which would stay if
-// the property has no value.
-func expose(header, format string) []*corev3.TypedExtensionConfig {
-	return []*corev3.TypedExtensionConfig{extension("envoy.http.early_header_mutation.header_mutation", &headermutationv3.HeaderMutation{
-		Mutations: []*mutationrulesv3.HeaderMutation{
-			{Action: &mutationrulesv3.HeaderMutation_Remove{Remove: header}},
-			{Action: &mutationrulesv3.HeaderMutation_Append{Append: setHeader(header, format)}},
-		},
-	})}
+// the property has no value. The headers in more must always have a value.
+func expose(header, format string, more ...*corev3.HeaderValueOption) []*corev3.TypedExtensionConfig {
+	mutations := []*mutationrulesv3.HeaderMutation{{Action: &mutationrulesv3.HeaderMutation_Remove{Remove: header}}}
+	for _, h := range append([]*corev3.HeaderValueOption{setHeader(header, format)}, more...) {
+		mutations = append(mutations, &mutationrulesv3.HeaderMutation{Action: &mutationrulesv3.HeaderMutation_Append{Append: h}})
+	}
+	return []*corev3.TypedExtensionConfig{
+		extension("envoy.http.early_header_mutation.header_mutation", &headermutationv3.HeaderMutation{Mutations: mutations}),
+	}
 }

@@ -42,11 +42,12 @@ const (
 	// connectionAge is how long a mesh connection is used. So none outlives the certificate
 	// with which it was opened (24 h, rotated at half-life). Open requests finish.
 	connectionAge = time.Hour
-	// closeGrace is how long a client may read nothing after Envoy has the whole answer, if the
-	// connection ends with it: many clients ask for that, such as nginx and Python's urllib.
-	// With Envoy's default of a second they lose the end of a long answer. But a client that
-	// first sends its whole request waits as long if this is refused, as Envoy does not read the rest.
-	closeGrace = 15 * time.Second
+	// closeDelay is how long Envoy waits before it closes a connection from another Envoy. Closing
+	// with unread data resets the connection, and the other Envoy would then report an early response,
+	// such as a 413, as a 503. The delay must be short, because only the close tells the other Envoy
+	// that an upgraded connection has closed or that a response is incomplete. Envoy uses the same
+	// value as a timeout for flushing; docs/protocols.md lists the consequence.
+	closeDelay = time.Second
 	// routerName is the last filter of every HTTP chain.
 	routerName = "envoy.filters.http.router"
 	// upstreamOptions is the key of a cluster's HTTP options.
@@ -70,7 +71,7 @@ func connectionManager(statPrefix string) *hcmv3.HttpConnectionManager {
 		// an answer. TCP keepalive detects a lost peer.
 		StreamIdleTimeout:   duration(0),
 		StreamFlushTimeout:  duration(0),
-		DelayedCloseTimeout: duration(closeGrace),
+		DelayedCloseTimeout: duration(closeDelay),
 		// Without internal addresses Envoy drops x-envoy-retry-on,
 		// x-envoy-upstream-rq-timeout-ms and similar headers, with which an
 		// application could control the router.

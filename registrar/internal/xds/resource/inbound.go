@@ -70,7 +70,7 @@ func Inbound(p Pod) (*listenerv3.Listener, error) {
 		TcpKeepalive:           keepalive(),
 		AccessLog:              []*accesslogv3.AccessLog{refusedClients(p.Service)},
 	}
-	// It applies to the HTTP chains too, which never retry a request.
+	// It applies to the HTTP chains too, which never retry a request with a body.
 	l.PerConnectionBufferLimitBytes = u32(tcpBufferLimit)
 	for _, a := range p.Addresses[1:] {
 		l.AdditionalAddresses = append(l.AdditionalAddresses, &listenerv3.AdditionalAddress{Address: address(inNetns(p.Netns, a.String(), InboundPort))})
@@ -117,7 +117,7 @@ func toApplication(p Pod, pt port.Port, routes func(Pod, port.Port) *routev3.Rou
 	}
 	hcm := connectionManager("in_http")
 	hcm.RouteSpecifier = &hcmv3.HttpConnectionManager_RouteConfig{RouteConfig: routes(p, pt)}
-	hcm.EarlyHeaderMutationExtensions = expose(serverNameHeader, "%REQUESTED_SERVER_NAME%")
+	hcm.EarlyHeaderMutationExtensions = expose(serverNameHeader, "%REQUESTED_SERVER_NAME%", setHeader(requestHeader, requestFormat))
 	// x-forwarded-client-cert contains the caller's identity, taken only from this
 	// connection's certificate.
 	hcm.ForwardClientCertDetails = hcmv3.HttpConnectionManager_SANITIZE_SET
@@ -161,14 +161,15 @@ func mtlsChain(p Pod, c chain) *listenerv3.FilterChain {
 
 // notDeliveredReplies marks the responses that Envoy creates because it could not
 // pass the request to the application: connection failed, no cluster, no host, or
-// a circuit breaker. The application has then received nothing of the request. If
-// the application ended the stream (UR), the mark is Envoy's reason: the caller
+// a circuit breaker. Unless that was a retry, the application has received nothing.
+// If the application ended the stream (UR), the mark is Envoy's reason: the caller
 // must distinguish a refused stream from one that may have been processed, and no
 // filter here can. After a closed connection (UC) or an invalid response (UPE) the
 // application may have processed the request, so the response only gets a reason.
 func notDeliveredReplies() *hcmv3.LocalReplyConfig {
-	return &hcmv3.LocalReplyConfig{Mappers: []*hcmv3.ResponseMapper{{
-		Filter:       repliesFor("NC", "UF", "UH", "UO"),
+	unreached := repliesFor("NC", "UF", "UH", "UO")
+	return &hcmv3.LocalReplyConfig{Mappers: []*hcmv3.ResponseMapper{explained(ifAll(unreached, deliveredBeforeRetry()), noAnswer), {
+		Filter:       unreached,
 		HeadersToAdd: []*corev3.HeaderValueOption{notDelivered("1"), unreachedApp.header()},
 	}, {
 		Filter:       repliesFor("UR"),

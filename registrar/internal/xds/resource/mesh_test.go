@@ -57,12 +57,7 @@ type meshPod struct {
 
 func newMesh(tb testing.TB, args ...string) *mesh {
 	tb.Helper()
-	return newLoggingMesh(tb, "", args...)
-}
-
-func newLoggingMesh(tb testing.TB, accessLog resource.AccessLog, args ...string) *mesh {
-	tb.Helper()
-	return newMeshWith(tb, resource.BootstrapParams{AccessLog: accessLog}, args...)
+	return newMeshWith(tb, resource.BootstrapParams{}, args...)
 }
 
 // newMeshWith sets the node's name and sockets in params, and starts Envoy with them.

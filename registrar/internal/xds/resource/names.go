@@ -28,13 +28,16 @@ const (
 	// NotDeliveredHeader marks a response that Envoy created. Its value is "1" if the
 	// request was not delivered to the application, or Envoy's reason if the application
 	// ended the stream. After "1", or a reason that contains refusedStream, the caller's
-	// Envoy may send the request to another endpoint, whatever its method.
+	// Envoy may send the request to another endpoint, whatever its method. Other values,
+	// such as the one of retrySafeRequests, allow nothing.
 	NotDeliveredHeader = "x-portolan-not-delivered"
 	// refusedStream is part of Envoy's reason if the application, by the rules of HTTP/2,
 	// has not processed the request: REFUSED_STREAM, or a GOAWAY that excludes the stream.
 	refusedStream = "{remote_refused_stream_reset"
 	// serverNameHeader passes the connection's SNI to the inbound route table.
 	serverNameHeader = "x-portolan-sni"
+	// requestHeader tells the inbound route table whether a request may be retried.
+	requestHeader = "x-portolan-request"
 	// destinationHeader passes the cluster name for the address that the
 	// application dialled to the outbound route table.
 	destinationHeader = "x-portolan-destination"

@@ -13,7 +13,8 @@ import (
 // Without it, after a node failed, open requests and new ones on its pooled
 // connections would wait for the kernel's timeout of a quarter of an hour. The kernel also
 // closes a connection whose peer reads nothing for so long. So the server's side has no such
-// option: a client may pause while it reads an answer.
+// option: a client may pause while it reads an answer. Raw TCP has none either, because brokers stop
+// reading to slow their publishers down. The registrar detects failed nodes there (connection.Monitor).
 const unackedTimeout = 15 * time.Second
 
 // tcpBufferLimit is how many bytes Envoy buffers for each side of a raw TCP connection. With Envoy's
@@ -30,14 +31,13 @@ const (
 // keepalive detects a lost peer on an idle connection. Inside a pod it also keeps the
 // connection in the kernel's connection tracking, which translates the address that the
 // application dialled: a half-closed connection is dropped from it after 60 s without
-// data, and the application's close would never arrive. On the mesh hop the kernel
-// closes the connection at the first unanswered probe that is older than unackedTimeout.
+// data, and the application's close would never arrive. With unackedTimeout, the kernel
+// closes the connection at the first unanswered probe that is older than that timeout.
 func keepalive() *corev3.TcpKeepalive {
 	return &corev3.TcpKeepalive{KeepaliveTime: u32(30), KeepaliveInterval: u32(5), KeepaliveProbes: u32(3)}
 }
 
-// userTimeout detects a lost server while data is unacknowledged, whatever protocol
-// the connection carries.
+// userTimeout detects a lost server while data is unacknowledged.
 func userTimeout() []*corev3.SocketOption {
 	return []*corev3.SocketOption{{
 		Description: "TCP_USER_TIMEOUT",

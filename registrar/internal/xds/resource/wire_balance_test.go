@@ -257,9 +257,9 @@ func TestWireBusyNode(t *testing.T) {
 	}
 }
 
-// A node fails while its connections are in use: Envoy ends an open request after some
-// 15 s, on HTTP/1.1, HTTP/2 and TCP. The kernel would take a quarter of an hour, longer
-// than this test.
+// A node fails while its connections are in use: an open request fails after some
+// 15 s, on HTTP/1.1 and HTTP/2, and the registrar's monitor resets raw TCP. The kernel would
+// take a quarter of an hour, longer than this test.
 func TestWireNodeDies(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t)
@@ -299,6 +299,7 @@ func TestWireNodeDies(t *testing.T) {
 	if out, err := p.Run(t.Context(), "ip", "link", "set", "eth0", "down"); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
+	m.monitorConnections()
 	var wg sync.WaitGroup
 	for i, beat := range beats {
 		wg.Go(func() {

@@ -152,7 +152,7 @@ func (p *meshPod) ping(tb testing.TB, address string) net.Conn {
 // With accessLog=all, Envoy also logs the calls that succeed. Of an invented name it logs as much as a name can have.
 func TestWireLogAll(t *testing.T) {
 	t.Parallel()
-	m := newLoggingMesh(t, resource.LogAll, "--file-flush-interval-msec", "50")
+	m := newMeshWith(t, resource.BootstrapParams{AccessLog: resource.LogAll}, "--file-flush-interval-msec", "50")
 	client, pod := m.addPod("client", "client", ""), m.addPod("payments-1", "payments", "8080")
 	pod.ServeHTTP(t, "0.0.0.0:8080", wiretest.Echo("web"))
 	m.setService(service{name: "payments", ports: "8080"})

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -162,6 +163,7 @@ func TestWireHeaderSmuggling(t *testing.T) {
 			for _, name := range []string{
 				"X-Portolan-Sni", "X-Portolan-Not-Delivered", "X-Envoy-Retry-On", "X-Envoy-Max-Retries", "X-Envoy-Upstream-Rq-Timeout-Ms",
 				"X-Envoy-Upstream-Alt-Stat-Name", "X-Envoy-Retriable-Header-Names", "X-Envoy-Internal", "X-Envoy-Expected-Rq-Timeout-Ms", "X-Envoy-Attempt-Count",
+				"X-Portolan-Request",
 			} {
 				if values := got.seen.Header.Values(name); len(values) > 0 {
 					t.Errorf("%s: the application sees %s: %q", authority, name, values)
@@ -191,7 +193,7 @@ func TestWireHeaderSmuggling(t *testing.T) {
 		}
 	}
 	// An application's forged mark is removed at its own pod.
-	if got, header := f.get(t.Context(), single, "x", "8080", "http/1.1"); got != "8080" || header.Get(resource.NotDeliveredHeader) != "" {
+	if got, header := f.get(t.Context(), single, "x", "8080", "http/1.1"); got != "8080" || slices.Contains(header.Values(resource.NotDeliveredHeader), "1") {
 		t.Errorf("got %q with %v", got, header)
 	}
 	if retries := m.envoy.Stats(`upstream_rq_retry$`); sum(retries) != 0 {

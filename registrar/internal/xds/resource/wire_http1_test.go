@@ -69,18 +69,24 @@ func TestWireLengthBesideChunks(t *testing.T) {
 }
 
 // An application may answer before it has read a long request, as servers do that refuse it. A
-// client that reads while it sends gets the answer.
+// client that reads while it sends gets the answer, although its next write fails.
 func TestWireAnswerBeforeBody(t *testing.T) {
 	t.Parallel()
 	client := raw(t, func(c *net.TCPConn, _ *bufio.Reader, _ *http.Request) {
 		_, _ = io.WriteString(c, "HTTP/1.1 413 Content Too Large\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
 	})
-	got, err := try(client.http1(t), "payments."+domain, func(r *http.Request) {
-		r.Method, r.ContentLength = http.MethodPost, 64<<20
-		r.Body = io.NopCloser(io.LimitReader(zeros{}, r.ContentLength))
-	})
-	if err != nil || got.status != http.StatusRequestEntityTooLarge {
-		t.Errorf("got %d, %v", got.status, err)
+	for range 20 {
+		c, err := client.DialContext(t.Context(), "tcp", outboundHTTP)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_ = c.SetDeadline(time.Now().Add(patience))
+		head := "POST / HTTP/1.1\r\nHost: payments." + domain + "\r\nContent-Length: 1000000000000\r\n\r\n"
+		go func() { _, _ = io.Copy(c, io.MultiReader(strings.NewReader(head), zeros{})) }()
+		if line, err := bufio.NewReader(c).ReadString('\n'); !strings.HasPrefix(line, "HTTP/1.1 413 ") {
+			t.Errorf("got %q, %v", line, err)
+		}
+		_ = c.Close()
 	}
 }
 

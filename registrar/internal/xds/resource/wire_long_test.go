@@ -14,8 +14,6 @@ import (
 	"time"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
-	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
-	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/anypb"
@@ -92,7 +90,7 @@ func TestWireLongAnswer(t *testing.T) {
 func TestWireLongAnswerThenClose(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t)
-	m.edit = func(r proto.Message) { closeLate(t, r) }
+	m.edit = func(r proto.Message) { hurry(t, r.ProtoReflect()) }
 	client := m.addPod("client", "client", "")
 	web := m.addPod("web-1", "web", "8080")
 	web.ServeHTTP(t, "0.0.0.0:8080", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -129,28 +127,6 @@ func TestWireLongAnswerThenClose(t *testing.T) {
 	}
 	for size := first; size <= last; size += step {
 		<-done
-	}
-}
-
-// closeLate makes Envoy wait for an hour before it closes a connection whose client does not read,
-// if it waits for longer than its default of a second. So the test needs no exact times.
-func closeLate(tb testing.TB, r proto.Message) {
-	tb.Helper()
-	l, _ := r.(*listenerv3.Listener)
-	for _, chain := range l.GetFilterChains() {
-		for _, filter := range chain.GetFilters() {
-			hcm := new(hcmv3.HttpConnectionManager)
-			if !filter.GetTypedConfig().MessageIs(hcm) {
-				continue
-			}
-			err := filter.GetTypedConfig().UnmarshalTo(hcm)
-			if hcm.GetDelayedCloseTimeout().AsDuration() > time.Second {
-				hcm.DelayedCloseTimeout = durationpb.New(time.Hour)
-			}
-			if err = errors.Join(err, filter.GetTypedConfig().MarshalFrom(hcm)); err != nil {
-				tb.Fatal(err)
-			}
-		}
 	}
 }
 

@@ -192,9 +192,9 @@ func (m *mesh) greeting(p *meshPod, address string) string {
 	return string(data)
 }
 
-// A request that the application has received is never sent again, whatever its
-// method: if the connection ends before the response, or the application responds
-// with 503 or 421, the caller gets that result.
+// A request that the application has received is never sent to another pod, whatever its
+// method: if the connection closes before the response, or the application responds
+// with 503 or 421, the caller gets that result. Only a GET is retried, at the same pod.
 func TestWireNoSecondDelivery(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t)
@@ -234,7 +234,11 @@ func TestWireNoSecondDelivery(t *testing.T) {
 				if got.status != want && (path != "/die" || got.status != 502) {
 					t.Errorf("%s %s on %s: got %d, want %d", method, path, port, got.status, want)
 				}
-				if n := hits.Load(); n != 1 {
+				deliveries := int64(1)
+				if method == http.MethodGet && path == "/die" && port == "8080" {
+					deliveries = 2
+				}
+				if n := hits.Load(); n != deliveries {
 					t.Errorf("%s %s on %s: delivered %d times", method, path, port, n)
 				}
 			}

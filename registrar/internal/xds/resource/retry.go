@@ -1,0 +1,78 @@
+package resource
+
+import (
+	"time"
+
+	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	previoushostsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/retry/host/previous_hosts/v3"
+	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
+)
+
+const (
+	// requestFormat is the value of requestHeader. Envoy removes Transfer-Encoding before it selects
+	// a route, and a route cannot match the HTTP version.
+	requestFormat = "%PROTOCOL%|%REQ(:METHOD)%|%REQ(CONTENT-LENGTH)%%REQ(TRANSFER-ENCODING)%%REQ(UPGRADE)%"
+	// safeRequest matches the values of requests with a safe method and no body. It excludes HTTP/2,
+	// where GOAWAY tells which requests were not read, and these go to another pod.
+	safeRequest = `HTTP/1\.1\|(GET|HEAD|OPTIONS)\|0?`
+)
+
+// retryPolicy sends a request to another pod only if it was certainly not delivered: no
+// connection, a refused HTTP/2 stream, headers that were not sent, or a response with
+// NotDeliveredHeader. So no request, idempotent or not, is ever processed by two pods.
+// The policy is in the cluster and not in the route, so that every route to the cluster
+// has it and the route table stays small.
+func retryPolicy() *routev3.RetryPolicy {
+	return &routev3.RetryPolicy{
+		RetryOn: "connect-failure,refused-stream,reset-before-request,retriable-headers",
+		RetriableHeaders: []*routev3.HeaderMatcher{
+			notDeliveredMatch(&matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: "1"}}),
+			notDeliveredMatch(&matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Contains{Contains: refusedStream}}),
+		},
+		NumRetries: u32(attempts),
+		RetryHostPredicate: []*routev3.RetryPolicy_RetryHostPredicate{{
+			Name: "envoy.retry_host_predicates.previous_hosts",
+			ConfigType: &routev3.RetryPolicy_RetryHostPredicate_TypedConfig{
+				TypedConfig: pack(&previoushostsv3.PreviousHostsPredicate{}),
+			},
+		}},
+		HostSelectionRetryMaxAttempts: hostPicks,
+		RetryBackOff: &routev3.RetryPolicy_RetryBackOff{
+			BaseInterval: duration(5 * time.Millisecond),
+			MaxInterval:  duration(50 * time.Millisecond),
+		},
+	}
+}
+
+func notDeliveredMatch(m *matcherv3.StringMatcher) *routev3.HeaderMatcher {
+	return &routev3.HeaderMatcher{
+		Name:                 NotDeliveredHeader,
+		HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: m},
+	}
+}
+
+// retrySafeRequests restricts a route to the application to safe requests, and retries them once if the
+// connection closes before the response headers (RFC 9110, section 9.2.2). A server may close an idle
+// connection just as a request arrives. Clients retry then, but they cannot see this connection.
+func retrySafeRequests(r *routev3.Route) *routev3.Route {
+	r.Match.Headers = append(r.GetMatch().GetHeaders(), &routev3.HeaderMatcher{
+		Name:                 requestHeader,
+		HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: regex(safeRequest)},
+	})
+	r.GetRoute().RetryPolicy = &routev3.RetryPolicy{
+		RetryOn:    "reset",
+		NumRetries: u32(1),
+		// The condition includes a refused connection, which should quickly move on to another pod.
+		RetryBackOff: &routev3.RetryPolicy_RetryBackOff{BaseInterval: duration(time.Millisecond)},
+	}
+	// A failed retry has the same response flags whether or not the first attempt was delivered. Only the
+	// byte count tells, and only a header makes it visible to deliveredBeforeRetry. The caller's Envoy removes it.
+	r.ResponseHeadersToAdd = append(r.GetResponseHeadersToAdd(), notDelivered("sent=%UPSTREAM_WIRE_BYTES_SENT%"))
+	return r
+}
+
+// deliveredBeforeRetry selects Envoy's own responses to safe requests that the application may have read.
+func deliveredBeforeRetry() *accesslogv3.AccessLogFilter {
+	return expression("response.headers['" + NotDeliveredHeader + "'] != 'sent=0'")
+}
