@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/mdlayher/netlink"
 	"github.com/vishvananda/netlink/nl"
@@ -90,10 +91,14 @@ type socket struct {
 	unanswered uint8
 	// segmentsIn counts all received segments, including probes.
 	segmentsIn uint32
+	// sinceAck is the time since the last acknowledgment.
+	sinceAck time.Duration
 }
 
 // local returns the socket's local address.
 func (s socket) local() netip.Addr { return s.parseAddress(idSource) }
+
+func (s socket) localPort() uint16 { return binary.BigEndian.Uint16(s.id[:]) }
 
 // remote returns the address of the socket's peer.
 func (s socket) remote() netip.AddrPort {
@@ -214,6 +219,7 @@ const (
 	messageLen      = 72
 	infoLastSent    = 44
 	infoLastReceive = 52
+	infoLastAck     = 56
 	infoSegmentsIn  = 140
 )
 
@@ -252,6 +258,7 @@ func parseSocket(answer []byte) (s socket, ok bool) {
 		sent := binary.NativeEndian.Uint32(info[infoLastSent:])
 		received := binary.NativeEndian.Uint32(info[infoLastReceive:])
 		s.segmentsIn = binary.NativeEndian.Uint32(info[infoSegmentsIn:])
+		s.sinceAck = time.Duration(binary.NativeEndian.Uint32(info[infoLastAck:])) * time.Millisecond
 		s.quiet = sent
 		if s.unread || sent > received {
 			s.quiet = 0

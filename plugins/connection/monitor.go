@@ -1,13 +1,17 @@
 package connection
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/portolan-mesh/portolan/plugins/internal/netns"
 )
 
 // Monitor resets outgoing connections that have data to send while their peer is unreachable.
@@ -49,7 +53,7 @@ func (m *Monitor) ResetUnreachable(now time.Time, others ...netip.AddrPort) ([]n
 		return nil, err
 	}
 	defer d.close()
-	sockets, err := d.dump(oldRequest{states: sending, brief: true})
+	sockets, err := d.dump(oldRequest{states: sending | listening, brief: true})
 	if err != nil {
 		return nil, err
 	}
@@ -69,7 +73,7 @@ func (m *Monitor) ResetUnreachable(now time.Time, others ...netip.AddrPort) ([]n
 			last = activity{segments: s.segmentsIn, since: now}
 		}
 		m.pending[s.id] = last
-		if now.Sub(last.since) < m.Timeout || !m.expectsSegment(s) {
+		if !m.isUnreachable(s, now.Sub(last.since)) {
 			continue
 		}
 		switch err := d.destroy(s); {
@@ -82,7 +86,7 @@ func (m *Monitor) ResetUnreachable(now time.Time, others ...netip.AddrPort) ([]n
 	return reset, nil
 }
 
-// selectPending returns the selected sockets that have data to send, and updates m.others.
+// selectPending returns the selected outgoing sockets that have data to send, and updates m.others.
 func (m *Monitor) selectPending(sockets []socket, others []netip.AddrPort) []socket {
 	selected := m.others
 	if selected == nil {
@@ -91,19 +95,60 @@ func (m *Monitor) selectPending(sockets []socket, others []netip.AddrPort) []soc
 	for _, peer := range others {
 		selected[peer] = true
 	}
+	// The client of an accepted connection can have any port, too.
+	served := make(map[uint16]bool)
+	for _, s := range sockets {
+		if s.remote().Port() == 0 {
+			served[s.localPort()] = true
+		}
+	}
 	m.others = make(map[netip.AddrPort]bool)
 	return slices.DeleteFunc(sockets, func(s socket) bool {
 		peer := s.remote()
 		if selected[peer] {
 			m.others[peer] = true
 		}
-		return !s.unconfirmed || peer.Port() != m.Port && !selected[peer]
+		return !s.unconfirmed || served[s.localPort()] || peer.Port() != m.Port && !selected[peer]
 	})
 }
 
-// expectsSegment reports whether a live peer would have sent something by now. The kernel probes a full
+// isUnreachable reports whether a live peer would have sent something by now. The kernel probes a full
 // receive window only every two minutes in the end, and one probe can be lost. A peer's keepalive
 // probes come sooner, unless it is blocked too.
-func (m *Monitor) expectsSegment(s socket) bool {
-	return s.unanswered >= 2 || s.remote().Port() == m.Port && !s.unread
+func (m *Monitor) isUnreachable(s socket, silence time.Duration) bool {
+	if s.unanswered >= 2 {
+		return max(silence, s.sinceAck) >= m.Timeout
+	}
+	return silence >= m.Timeout && s.remote().Port() == m.Port && !s.unread
+}
+
+// Probe resets a temporary loopback socket in the Monitor's namespace. The error wraps
+// errors.ErrUnsupported if the kernel has no INET_DIAG_DESTROY.
+func (m *Monitor) Probe(ctx context.Context) error {
+	var config net.ListenConfig
+	config.SetMultipathTCP(false) // sock_diag treats such sockets differently
+	l, err := netns.Open(m.Path, func() (net.Listener, error) { return config.Listen(ctx, "tcp4", "127.0.0.1:0") })
+	if err != nil {
+		return fmt.Errorf("listen on loopback: %w", err)
+	}
+	defer func() { _ = l.Close() }()
+	address, err := netip.ParseAddrPort(l.Addr().String())
+	if err != nil {
+		return err
+	}
+	d, err := open(m.Path)
+	if err != nil {
+		return err
+	}
+	defer d.close()
+	listeners, err := d.dump(oldRequest{states: listening, brief: true})
+	if err != nil {
+		return err
+	}
+	for _, s := range listeners {
+		if s.local() == address.Addr() && s.localPort() == address.Port() {
+			return d.destroy(s)
+		}
+	}
+	return fmt.Errorf("sock_diag does not list the socket %s", address)
 }

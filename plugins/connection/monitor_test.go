@@ -14,6 +14,8 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/netnstest"
 )
 
+const dropAll = "add table inet t; add chain inet t in { type filter hook input priority 0; policy drop; }"
+
 // Of the connections whose packets are dropped, the Monitor resets only the selected ones that have data to
 // send, and only after the timeout. A peer stays selected while it has connections.
 func TestMonitor(t *testing.T) {
@@ -36,7 +38,7 @@ func TestMonitor(t *testing.T) {
 		return reset
 	}
 	check(netip.MustParseAddrPort("127.0.0.1:443"))
-	node.Exec(t, "nft", "add table inet t; add chain inet t in { type filter hook input priority 0; policy drop; }")
+	node.Exec(t, "nft", dropAll)
 	for _, c := range []net.Conn{pod4, pod6, ingress, unrelated} {
 		if _, err := c.Write([]byte("?")); err != nil {
 			t.Fatal(err)
@@ -61,5 +63,42 @@ func TestMonitor(t *testing.T) {
 		if err := read(t, c, moment); !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("%s: got %v, want an open connection", c.RemoteAddr(), err)
 		}
+	}
+}
+
+// The timeout counts from the last acknowledgment, not from the Monitor's first look. An accepted
+// connection is never reset, even if its client has the selected port.
+func TestMonitorCountsFromLastAck(t *testing.T) {
+	t.Parallel()
+	node := netnstest.New(t)
+	monitor := connection.Monitor{Path: node.Path, Port: 15008, Timeout: time.Millisecond}
+	l := node.Listen(t, net.ListenConfig{}, "tcp", "127.0.0.1:22")
+	var client net.Conn
+	node.Do(t, func() (err error) {
+		client, err = net.DialTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2), Port: 15008}, l.Addr().(*net.TCPAddr))
+		return err
+	})
+	defer func() { _ = client.Close() }()
+	accepted, err := l.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = accepted.Close() }()
+	outgoing, _ := connect(t, node, "tcp", "127.0.0.1:15008", "127.0.0.1:15008")
+	if err := monitor.Probe(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	node.Exec(t, "nft", dropAll)
+	_, _ = accepted.Write([]byte("?"))
+	_, _ = outgoing.Write([]byte("?"))
+	var reset []netip.AddrPort
+	for start := time.Now(); len(reset) == 0 && err == nil && time.Since(start) < time.Minute; time.Sleep(moment) {
+		reset, err = monitor.ResetUnreachable(start)
+	}
+	if want := []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:15008")}; err != nil || !slices.Equal(reset, want) {
+		t.Errorf("reset %v, %v, want %v", reset, err, want)
+	}
+	if err := read(t, accepted, moment); !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("the accepted connection got %v", err)
 	}
 }

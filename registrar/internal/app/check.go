@@ -1,6 +1,7 @@
 package app
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -144,7 +145,7 @@ func (d *daemon) handleCheck(w http.ResponseWriter, r *http.Request) {
 		now: time.Now(), status: d.status(r.Context()), records: d.backend.Snapshot(), contested: d.publisher.Contested(),
 		dataPlane: d.pods.Missing(), names: d.names.silence(r.Context()), sockets: d.lost.missing(), chain: d.unchained(),
 		roots: missingRoots(d.identities.Bundle(), d.cfg.Mesh.TrustDomain), late: d.identities.Late(),
-		migration: handover.CheckMigration(os.DirFS("/")),
+		kernel: errors.Join(handover.CheckMigration(os.DirFS("/")), explainProbe(newMonitor().Probe(r.Context()))),
 	}
 	writeJSON(w, facts.checks())
 }

@@ -23,8 +23,8 @@ type nodeFacts struct {
 	dataPlane, names, sockets, chain, roots string
 	// late are the identities without a certificate that lasts.
 	late []string
-	// migration is the result of handover.CheckMigration.
-	migration error
+	// kernel describes the optional features that the kernel lacks; nil if it has all.
+	kernel error
 }
 
 const (
@@ -47,9 +47,9 @@ func (f nodeFacts) checks() []check {
 		checked(servicesCheck, f.services()...),
 		checked("pods", f.pods()...),
 	}
-	if f.migration != nil {
+	if f.kernel != nil {
 		// The kernel is supported, so the check does not fail.
-		out = append(out, newWarning("kernel", f.migration.Error()))
+		out = append(out, newWarning("kernel", strings.ReplaceAll(f.kernel.Error(), "\n", "; ")))
 	}
 	return out
 }

@@ -2,8 +2,10 @@ package app
 
 import (
 	"encoding/json"
+	"errors"
 	"net"
 	"net/netip"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -83,12 +85,24 @@ func TestNodeChecks(t *testing.T) {
 	}
 }
 
+// A kernel that cannot reset sockets gets a warning. A probe that fails for another reason gets none.
+func TestCheckWarnsWithoutSocketDestroy(t *testing.T) {
+	t.Parallel()
+	for probe, want := range map[error]bool{errors.ErrUnsupported: true, os.ErrPermission: false, nil: false} {
+		var out strings.Builder
+		err := printChecks(&out, "text", nodeFacts{kernel: explainProbe(probe)}.checks())
+		if err != nil || strings.Contains(out.String(), "CONFIG_INET_DIAG_DESTROY") != want {
+			t.Errorf("%v: %v\n%s", probe, err, &out)
+		}
+	}
+}
+
 // A kernel that cannot move connections between two Envoys gets a warning, which does not fail the check.
 func TestCheckWarnsOfOldKernel(t *testing.T) {
 	t.Parallel()
 	for version, root := range map[string]fstest.MapFS{"5.13": {}, "5.14": {"proc/sys/net/ipv4/tcp_migrate_req": {}}} {
 		var out strings.Builder
-		err := printChecks(&out, "text", nodeFacts{migration: handover.CheckMigration(root)}.checks())
+		err := printChecks(&out, "text", nodeFacts{kernel: handover.CheckMigration(root)}.checks())
 		if warned := strings.Contains(out.String(), "use Linux 5.14 or later"); err != nil || warned != (version == "5.13") {
 			t.Errorf("Linux %s: %v\n%s", version, err, &out)
 		}
