@@ -24,13 +24,13 @@ func TestHeapFollowsMemoryLimit(t *testing.T) {
 	t.Parallel()
 	bootstrap, envoy := renderDataplane(t)
 	if !slices.ContainsFunc(bootstrap.Env, func(env corev1.EnvVar) bool {
-		if !slices.Contains(bootstrap.Args, "--memory-limit=$("+env.Name+")") || env.ValueFrom == nil {
+		if env.Name != "ENVOY_MEMORY_LIMIT" || env.ValueFrom == nil {
 			return false
 		}
 		ref := env.ValueFrom.ResourceFieldRef
 		return ref != nil && ref.ContainerName == envoy.Name && ref.Resource == "limits.memory"
 	}) {
-		t.Errorf("--memory-limit is not Envoy's limit: arguments %q, variables %v", bootstrap.Args, bootstrap.Env)
+		t.Errorf("ENVOY_MEMORY_LIMIT is not Envoy's limit: %v", bootstrap.Env)
 	}
 }
 

@@ -53,7 +53,6 @@ spec:
         - --node-name=$(NODE_NAME)
         - --mesh-domain=$(MESH_DOMAIN)
         - --access-log=$(ACCESS_LOG)
-        - --memory-limit=$(ENVOY_MEMORY_LIMIT)
         - --admin-path=/run/portolan/envoy/$(POD_NAME).sock
         - --output=/etc/envoy-portolan/envoy.yaml
         env:
@@ -61,6 +60,7 @@ spec:
         - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
         - {name: MESH_DOMAIN, valueFrom: {configMapKeyRef: {name: portolan, key: meshDomain}}}
         - {name: ACCESS_LOG, valueFrom: {configMapKeyRef: {name: portolan, key: accessLog}}}
+        # Not a flag, so that the images of earlier releases still start with this manifest.
         - {name: ENVOY_MEMORY_LIMIT, valueFrom: {resourceFieldRef: {containerName: envoy, resource: limits.memory}}}
         volumeMounts:
         - {name: bootstrap, mountPath: /etc/envoy-portolan}

@@ -1,5 +1,5 @@
-# kubectl apply -k registrar/deploy
-# To change settings, write an overlay that has this folder as its resource.
+# The base of an overlay that names your image; see docs/install.md. For an image that is imported on
+# the nodes, apply registrar/deploy-imported.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: portolan-system

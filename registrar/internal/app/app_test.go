@@ -178,6 +178,15 @@ func TestBootstrapLimitsConnections(t *testing.T) {
 	}
 }
 
+// The manifest passes the container's memory limit in the environment.
+func TestBootstrapReadsMemoryLimit(t *testing.T) {
+	t.Setenv("ENVOY_MEMORY_LIMIT", "268435456")
+	code, out, text := run("bootstrap", "--admin-path", filepath.Join(t.TempDir(), "admin.sock"))
+	if code != 0 || !strings.Contains(out, fmt.Sprintf(`"max_heap_size_bytes": "%d"`, 192<<20)) {
+		t.Errorf("status %d, %s; want a heap of 192 MiB in\n%s", code, text, out)
+	}
+}
+
 // bootstrap limits Envoy's heap by the machine's memory and the container's limit, unless --max-heap is set.
 func TestBootstrapLimitsHeap(t *testing.T) {
 	t.Parallel()

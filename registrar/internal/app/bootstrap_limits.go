@@ -1,7 +1,9 @@
 package app
 
 import (
+	"cmp"
 	"fmt"
+	"os"
 	"syscall"
 
 	"github.com/spf13/pflag"
@@ -19,7 +21,8 @@ type limitsConfig struct {
 
 func (c *limitsConfig) addFlags(f *pflag.FlagSet) {
 	f.Uint64Var(&c.maxFiles, "max-files", 0, "Envoy's hard limit of open files, from which its connection limit is derived; 0 uses the limit of this process")
-	f.StringVar(&c.memoryLimit, "memory-limit", "0", "memory limit of Envoy's container or service, such as 1Gi; 0 if it has none")
+	f.StringVar(&c.memoryLimit, "memory-limit", cmp.Or(os.Getenv("ENVOY_MEMORY_LIMIT"), "0"),
+		"memory limit of Envoy's container or service, such as 1Gi; 0 if it has none. The default is $ENVOY_MEMORY_LIMIT")
 	f.StringVar(&c.maxHeap, "max-heap", "0", "heap size at which Envoy refuses new connections, such as 2Gi; "+
 		"0 uses a quarter of this machine's memory, and at most three quarters of --memory-limit")
 }
