@@ -3,14 +3,15 @@ package explain
 import (
 	"fmt"
 	"slices"
+	"strings"
 )
 
 // mayBeSandboxed reports whether pods of a runtime class may have their own network stack, as they
 // do under gVisor and Kata Containers. The mesh works in the pod's network namespace, so it then sees
 // neither their connections nor their listening ports. Administrators choose the names of classes, so
-// only the conventional names of runtimes that use the node's kernel are ruled out.
+// only the conventional ones are recognized.
 func mayBeSandboxed(runtimeClass string) bool {
-	return !slices.Contains([]string{"", "runc", "crun", "nvidia"}, runtimeClass)
+	return slices.ContainsFunc([]string{"gvisor", "runsc", "kata", "sandbox"}, func(word string) bool { return strings.Contains(runtimeClass, word) })
 }
 
 // qualifyVerdict turns a call that works into an unknown result if the caller may bypass the mesh.

@@ -17,7 +17,7 @@ func TestCallerRuntimeClass(t *testing.T) {
 		verdict        string
 	}{
 		{"gvisor", "", false, true, "it is not known whether default/checkout-7d9f reaches port 9090 of default/payments: it has the runtime class gvisor, "},
-		{"nvidia", "", true, false, "default/checkout-7d9f reaches port 9090 of default/payments"},
+		{"nvidia-cdi", "", true, false, "default/checkout-7d9f reaches port 9090 of default/payments"},
 		{"kata", "a route is missing", false, false, "the capture of default/checkout-7d9f is not complete"},
 	} {
 		f := working(t, "payments:9090")
