@@ -142,7 +142,7 @@ func TestCallersOfOtherMeshes(t *testing.T) {
 	}
 	// Nothing but an answer shows that the chain for the third mesh is there.
 	eventually(t, patience, func() string {
-		_, err := call(t.Context(), tests[0].from, Ingress, forC, c.issue(t, fmt.Sprintf(clientOf, "mesh-c")), true)
+		_, err := call(t.Context(), tests[0].from, Ingress, newClientTLS(forC, c.issue(t, fmt.Sprintf(clientOf, "mesh-c"))), true)
 		if err != nil {
 			return err.Error()
 		}
@@ -151,7 +151,7 @@ func TestCallersOfOtherMeshes(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			id := fmt.Sprintf(clientOf, tt.of)
-			got, err := call(t.Context(), tt.from, tt.address, tt.sni, tt.ca.issue(t, id), !tt.refused)
+			got, err := call(t.Context(), tt.from, tt.address, newClientTLS(tt.sni, tt.ca.issue(t, id)), !tt.refused)
 			switch {
 			case tt.refused && (err == nil || !strings.Contains(err.Error(), "remote error: tls: ")):
 				t.Errorf("got %+v, %v; want a refused certificate", got, err)
@@ -162,9 +162,13 @@ func TestCallersOfOtherMeshes(t *testing.T) {
 	}
 }
 
-// call connects over TLS with this server name and certificate, and reads a response. A caller that
+func newClientTLS(sni string, certificate tls.Certificate) *tls.Config {
+	return &tls.Config{ServerName: sni, InsecureSkipVerify: true, Certificates: []tls.Certificate{certificate}}
+}
+
+// call connects over TLS, and reads a response. A caller that
 // expects a refusal sends no request: the pod's reset would then make the ingress lose the alert.
-func call(ctx context.Context, from *Mesh, address, sni string, certificate tls.Certificate, send bool) (got answer.Echo, err error) {
+func call(ctx context.Context, from *Mesh, address string, config *tls.Config, send bool) (got answer.Echo, err error) {
 	ctx, cancel := context.WithTimeout(ctx, answerTime)
 	defer cancel()
 	raw, err := from.Dial(ctx, address)
@@ -173,7 +177,7 @@ func call(ctx context.Context, from *Mesh, address, sni string, certificate tls.
 	}
 	defer raw.Close()
 	defer context.AfterFunc(ctx, func() { _ = raw.Close() })()
-	conn := tls.Client(raw, &tls.Config{ServerName: sni, InsecureSkipVerify: true, Certificates: []tls.Certificate{certificate}})
+	conn := tls.Client(raw, config)
 	if err := conn.HandshakeContext(ctx); err != nil {
 		return got, err
 	}

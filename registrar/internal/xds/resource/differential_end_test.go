@@ -15,6 +15,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/xds/resource"
 )
 
 // end is one side of a script.
@@ -34,13 +36,12 @@ type writerFunc func([]byte) (int, error)
 
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
-// statusError is a response that is not the application's.
-type statusError int
-
-func (e statusError) Error() string { return fmt.Sprint("status ", int(e)) }
-
-// errLastResponse replaces io.EOF after a response with Connection: close.
-var errLastResponse = errors.New("last response of the connection")
+var (
+	errRefusal     = errors.New("502 or 503 with a reason")
+	errOtherStatus = errors.New("unexpected status")
+	// errLastResponse replaces io.EOF after a response with Connection: close.
+	errLastResponse = errors.New("last response of the connection")
+)
 
 // readResponse returns a reader of the body of the response that get waits for.
 func readResponse(get func() (*http.Response, error)) io.Reader {
@@ -50,8 +51,11 @@ func readResponse(get func() (*http.Response, error)) io.Reader {
 		if err != nil {
 			return 0, fmt.Errorf("no response: %w", err)
 		}
-		if response.StatusCode != http.StatusOK {
-			return 0, statusError(response.StatusCode)
+		switch status := response.StatusCode; {
+		case (status == http.StatusBadGateway || status == http.StatusServiceUnavailable) && response.Header.Get(resource.ReasonHeader) != "":
+			return 0, errRefusal
+		case status != http.StatusOK:
+			return 0, errOtherStatus
 		}
 		n, err := response.Body.Read(p)
 		if err == io.EOF && response.Close { //nolint:errorlint // readers return it unwrapped

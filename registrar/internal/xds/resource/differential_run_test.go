@@ -33,7 +33,7 @@ const (
 	gotEOF     outcome = "EOF"
 	gotLast    outcome = "EOF with Connection: close"
 	gotError   outcome = "error" // a reset, or an incomplete HTTP message
-	gotStatus  outcome = "status of the mesh"
+	gotRefusal outcome = "502 or 503 with a reason"
 	gotCorrupt outcome = "corrupt"
 	gotTimeout outcome = "timeout"
 )
@@ -44,6 +44,7 @@ func (o outcome) isFatal() bool { return o == gotCorrupt || o == gotTimeout }
 // observation is the result of a reading step.
 type observation struct {
 	step    step
+	index   int // of the step
 	bytes   int
 	outcome outcome
 }
@@ -88,15 +89,16 @@ func (a *actor) readUpTo(limit int) (int, outcome) {
 			return total, gotCorrupt
 		}
 		a.read, total = a.read+n, total+n
-		_, isStatus := errors.AsType[statusError](err)
 		switch {
 		case err == nil || limit > 0 && total == limit:
 		case err == io.EOF: //nolint:errorlint // a wrapped EOF is an incomplete message
 			return total, gotEOF
 		case errors.Is(err, errLastResponse):
 			return total, gotLast
-		case isStatus:
-			return total, gotStatus
+		case errors.Is(err, errRefusal):
+			return total, gotRefusal
+		case errors.Is(err, errOtherStatus):
+			return total, gotCorrupt
 		default:
 			return total, gotError
 		}
@@ -203,8 +205,9 @@ func runSteps(ctx context.Context, steps []step, actors [2]*actor, stop func()) 
 			}
 		})
 	}
-	for _, st := range steps {
+	for i, st := range steps {
 		if o, observed := actors[st.side].do(ctx, st); observed {
+			o.index = i
 			out = append(out, o)
 		}
 	}

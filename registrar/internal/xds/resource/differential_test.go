@@ -17,7 +17,8 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 )
 
-// difference is the first step of a script that observes something else through the mesh.
+// difference is the first step of a script that observes something else through the mesh. Its script
+// has only the steps before that one, so that a later action excuses nothing.
 type difference struct {
 	script
 	direct, meshed observation
@@ -30,7 +31,13 @@ func (d difference) isShorter() bool {
 	return d.meshed.bytes < d.direct.bytes || d.meshed.bytes == d.direct.bytes && d.meshed.outcome == gotError
 }
 
-// isEarly reports whether the server has the action before it has read the whole request.
+// lacksEnd reports whether the client got at least 1 MiB, and then missed at most limit bytes.
+func (d difference) lacksEnd(limit int) bool {
+	return d.reader() == clientSide && d.isShorter() && d.meshed.bytes >= 1<<20 && d.direct.bytes-d.meshed.bytes <= limit
+}
+
+// isEarly reports whether the server has the action before it has read the whole request. Until then the
+// request may be incomplete at any hop, even if the client has finished.
 func (d difference) isEarly(a action) bool {
 	drained := slices.Index(d.steps, step{serverSide, doDrain, 0})
 	at := slices.IndexFunc(d.steps, func(st step) bool { return st.side == serverSide && st.action == a })
@@ -52,25 +59,24 @@ var documentedDifferences = map[string]func(difference) bool{
 		return d.kind == upgraded && d.reader() == serverSide && d.has(clientSide, doClose, doDie, doReset) && d.isShorter()
 	},
 	"an application closes an upgraded connection while its client is several MiB behind": func(d difference) bool {
-		return d.kind == upgraded && d.reader() == clientSide && d.has(serverSide, doClose) &&
-			d.meshed.bytes > 1<<20 && d.isShorter() && d.direct.bytes-d.meshed.bytes <= 512<<10
+		return d.kind == upgraded && d.has(serverSide, doClose) && d.lacksEnd(512<<10)
 	},
 	"an HTTP/1 client half-closes before the response has arrived, as `nc -N` does": func(d difference) bool {
 		return d.has(clientSide, doHangUp) && d.reader() == clientSide && d.meshed.outcome == gotError
 	},
 	"an application closes the connection or stream before its response is complete": func(d difference) bool {
-		return d.kind.isHTTP() && d.direct.outcome == gotError && d.reader() == clientSide && (d.meshed.outcome == gotStatus || d.isShorter())
+		return d.kind.isHTTP() && d.has(serverSide, doClose, doDie, doReset) && d.reader() == clientSide && (d.meshed.outcome == gotRefusal || d.isShorter())
 	},
 	"an HTTP/1.1 response begins before the request is complete": func(d difference) bool {
 		return d.kind == http1Body && d.reader() == clientSide && (d.isEarly(doWrite) || d.isEarly(doFinish)) &&
-			(d.meshed.outcome == gotLast && d.meshed.bytes == d.direct.bytes || d.meshed.outcome == gotError && d.direct.bytes > 1<<20)
+			(d.meshed.outcome == gotLast && d.meshed.bytes == d.direct.bytes || d.meshed.outcome == gotError && d.lacksEnd(512<<10))
 	},
 	"an HTTP/1.1 response is complete while the client is still sending, as with an early 413": func(d difference) bool {
-		return d.kind == http1Body && d.reader() == clientSide && d.isEarly(doFinish) && d.meshed.outcome == gotError && d.direct.bytes > 32<<10
+		return d.kind == http1Body && d.reader() == clientSide && d.isEarly(doFinish) && d.has(clientSide, doWrite, doFlood) &&
+			d.meshed.outcome == gotError && d.direct.bytes > 32<<10
 	},
 	"an HTTP/2 response is complete before the request, and the client is more than 1 MiB behind": func(d difference) bool {
-		return (d.kind == h2Body || d.kind == h2cBody) && d.reader() == clientSide && d.isEarly(doFinish) &&
-			d.meshed.outcome == gotError && d.direct.bytes > 1<<20
+		return (d.kind == h2Body || d.kind == h2cBody) && d.isEarly(doFinish) && d.meshed.outcome == gotError && d.lacksEnd(8<<20)
 	},
 }
 
@@ -115,8 +121,8 @@ func (b *testbed) compare(t *testing.T, scripts []script) {
 		t.Fatalf("through the mesh: %v: %v", err, scripts)
 	}
 	for i, sc := range scripts {
-		for j := range direct[i] {
-			d := difference{script: sc, direct: direct[i][j], meshed: meshed[i][j]}
+		for j, o := range direct[i] {
+			d := difference{script: script{sc.kind, sc.framing, sc.steps[:o.index]}, direct: o, meshed: meshed[i][j]}
 			if d.direct.outcome.isFatal() || d.meshed.outcome.isFatal() || d.direct != d.meshed && !d.isDocumented(t) {
 				t.Errorf("%s: %d bytes and %s directly, %d bytes and %s through the mesh, in script %d: %s %v",
 					d.direct.step, d.direct.bytes, d.direct.outcome, d.meshed.bytes, d.meshed.outcome, i, sc.framing, sc.steps)
@@ -180,19 +186,19 @@ func TestWireApplicationCloses(t *testing.T) {
 		script
 		want observation
 	}{
-		{script{upgraded, "", []step{{serverSide, doWrite, 5}, {serverSide, doClose, 0}}}, observation{drain, 5, gotEOF}},
+		{script{upgraded, "", []step{{serverSide, doWrite, 5}, {serverSide, doClose, 0}}}, observation{drain, 0, 5, gotEOF}},
 		{script{http1Body, byChunks, []step{
 			{clientSide, doFinish, 0}, {serverSide, doDrain, 0}, {serverSide, doWrite, 5}, {clientSide, doRead, 5}, {serverSide, doDie, 0},
-		}}, observation{drain, 0, gotError}},
-		{script{upgraded, "", append([]step{{serverSide, doWrite, size}, {serverSide, doClose, 0}}, pause...)}, observation{drain, size, gotEOF}},
+		}}, observation{drain, 0, 0, gotError}},
+		{script{upgraded, "", append([]step{{serverSide, doWrite, size}, {serverSide, doClose, 0}}, pause...)}, observation{drain, 0, size, gotEOF}},
 		{script{http1Body, byClose, append([]step{
 			{clientSide, doFinish, 0}, {serverSide, doDrain, 0}, {serverSide, doWrite, size}, {serverSide, doFinish, 0},
-		}, pause...)}, observation{drain, size, gotLast}},
+		}, pause...)}, observation{drain, 0, size, gotLast}},
 	} {
 		b := m.addTestbed(client, byte(i+1))
 		m.xds.Sync()
 		wg.Go(func() {
-			tt.steps = append(tt.steps, drain)
+			tt.want.index, tt.steps = len(tt.steps), append(tt.steps, drain)
 			if got, err := b.run(t.Context(), []script{tt.script}, true); err != nil || got[0][len(got[0])-1] != tt.want {
 				t.Errorf("%v: got %v, %v, want finally %v", tt.script, got, err, tt.want)
 			}

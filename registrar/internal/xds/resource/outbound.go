@@ -69,8 +69,6 @@ func OutboundHTTP(p Pod) (*listenerv3.Listener, error) {
 	hcm.HttpFilters = append([]*hcmv3.HttpFilter{subsetFilter()}, hcm.GetHttpFilters()...)
 	hcm.EarlyHeaderMutationExtensions = expose(destinationHeader, model.HTTPDestination+dialled)
 	hcm.HttpProtocolOptions.DefaultHostForHttp_10 = absentHost
-	// Without a delay, Envoy closes immediately after the last byte, however long the client takes to read it.
-	hcm.DelayedCloseTimeout = duration(0)
 	hcm.AccessLog = requestsFrom(p.Service, p.caller())
 
 	l := outbound(p, OutboundHTTPListener(p.ID), OutboundHTTPPort)
@@ -98,6 +96,9 @@ func onDemandManager(statPrefix, routes string) *hcmv3.HttpConnectionManager {
 	}))
 	hcm.HttpFilters = append([]*hcmv3.HttpFilter{onDemand}, hcm.GetHttpFilters()...)
 	hcm.LocalReplyConfig = explainedReplies()
+	// Its clients are applications. Without a delay, Envoy closes immediately after the last byte,
+	// however long they take to read it.
+	hcm.DelayedCloseTimeout = duration(0)
 	return hcm
 }
 

@@ -53,7 +53,7 @@ func notDeliveredMatch(m *matcherv3.StringMatcher) *routev3.HeaderMatcher {
 }
 
 // retrySafeRequests restricts a route to the application to safe requests, and retries them once if the
-// connection closes before the response headers (RFC 9110, section 9.2.2). A server may close an idle
+// connection fails before complete response headers (RFC 9110, section 9.2.2). A server may close an idle
 // connection just as a request arrives. Clients retry then, but they cannot see this connection.
 func retrySafeRequests(r *routev3.Route) *routev3.Route {
 	r.Match.Headers = append(r.GetMatch().GetHeaders(), &routev3.HeaderMatcher{

@@ -24,7 +24,11 @@ func TestWireRetrySafeRequests(t *testing.T) {
 		return n.(*atomic.Int32)
 	}
 	client := raw(t, func(c *net.TCPConn, _ *bufio.Reader, request *http.Request) {
-		if count(request.URL.Path).Add(1) > 1 && request.URL.RawQuery != "always" {
+		first := count(request.URL.Path).Add(1) == 1
+		if first && request.URL.RawQuery == "partial" {
+			_, _ = io.WriteString(c, "HTTP/1.1 200 OK\r\n")
+		}
+		if !first && request.URL.RawQuery != "always" {
 			_, _ = io.WriteString(c, "HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
 		}
 	})
@@ -36,6 +40,7 @@ func TestWireRetrySafeRequests(t *testing.T) {
 		{"GET", "", "\r\n", 200, 2},
 		{"HEAD", "", "\r\n", 200, 2},
 		{"OPTIONS", "", "Content-Length: 0\r\n\r\n", 200, 2},
+		{"GET", "partial", "\r\n", 200, 2},
 		{"GET", "always", "\r\n", 503, 2},
 		{"GET", "", "Content-Length: 1\r\n\r\nx", 503, 1},
 		{"GET", "", "Transfer-Encoding: chunked\r\n\r\n1\r\nx\r\n0\r\n\r\n", 503, 1},
