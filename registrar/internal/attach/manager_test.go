@@ -468,6 +468,23 @@ func TestTCPPortsAfterRepair(t *testing.T) {
 	}
 }
 
+// A pod gets a new TCP port before the publisher's next round if CHECK asks. Without a change nothing is set.
+func TestApplyPendingPorts(t *testing.T) {
+	t.Parallel()
+	w, m := setup(t)
+	mustAdd(t, m, addRequest("c1", "web-0", "10.1.0.2", multiPort()))
+	for _, want := range [][]model.TCPPort{nil, {{AddrPort: netip.MustParseAddrPort("198.18.0.9:5432")}}} {
+		w.mu.Lock()
+		w.tcpPorts = want
+		w.mu.Unlock()
+		m.ApplyPendingPorts(key("unknown"))
+		m.ApplyPendingPorts(key("c1"))
+		if got, set := w.tcp[key("c1")]; set != (want != nil) || !slices.Equal(got, want) {
+			t.Errorf("the pod has %v, want %v", got, want)
+		}
+	}
+}
+
 // An address that is used again has one owner: the newer attachment.
 func TestAddressReuse(t *testing.T) {
 	t.Parallel()

@@ -260,6 +260,21 @@ func (m *Manager) SyncTCPPorts() {
 	}
 }
 
+// ApplyPendingPorts sets the TCP ports of one pod now if they are behind the mesh's. The publisher
+// spaces its rounds over all pods, and CHECK must not take that delay for a broken capture.
+func (m *Manager) ApplyPendingPorts(key model.AttachmentKey) {
+	ports := m.cfg.Mesh.TCPPorts()
+	m.mu.Lock()
+	a, ok := m.pods[key]
+	if !ok || a.phase != attached || !a.registered() || slices.Equal(a.captured, ports) {
+		m.mu.Unlock()
+		return
+	}
+	pod := a.pod
+	m.mu.Unlock()
+	m.syncTCPPorts(pod)
+}
+
 // The plugin programs a pod's capture while the proof is awaited, and may finish
 // later: then the ports are set again, up to syncTries times.
 const (

@@ -24,6 +24,8 @@ type Attachments interface {
 	Add(ctx context.Context, req *cniv1.AddRequest, decided func(admission.Decision) error) error
 	Del(ctx context.Context, key model.AttachmentKey) (uncaptured bool, err error)
 	Check(key model.AttachmentKey) (model.Pod, error)
+	// ApplyPendingPorts brings the TCP ports of a pod's capture up to date.
+	ApplyPendingPorts(key model.AttachmentKey)
 	GC(ctx context.Context, network string, valid []model.AttachmentKey) ([]model.AttachmentKey, error)
 	Missing() string
 }
@@ -102,6 +104,7 @@ func (s *Server) Check(_ context.Context, req *cniv1.CheckRequest) (*cniv1.Check
 	if err != nil {
 		return nil, toStatus(err)
 	}
+	s.attachments.ApplyPendingPorts(pod.Key)
 	return &cniv1.CheckResponse{Meshed: true, Capture: s.settings(pod).ToProto()}, nil
 }
 

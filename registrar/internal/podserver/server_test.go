@@ -46,6 +46,8 @@ func (s scripted) Del(context.Context, model.AttachmentKey) (bool, error) {
 	return s.decision.Meshed, s.err
 }
 func (s scripted) Check(model.AttachmentKey) (model.Pod, error) { return s.decision.Pod, s.err }
+
+func (scripted) ApplyPendingPorts(model.AttachmentKey) {}
 func (s scripted) GC(_ context.Context, _ string, valid []model.AttachmentKey) ([]model.AttachmentKey, error) {
 	return valid, s.err
 }
