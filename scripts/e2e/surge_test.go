@@ -12,7 +12,7 @@ import (
 )
 
 // Envoy and mesh DNS are replaced three times under load, once together with the registrar, and each
-// time with another number of workers. No request and no look-up fails, whether its connection is new
+// time with another number of workers. No request and no lookup fails, whether its connection is new
 // or kept, and a raw TCP connection lives until it is closed.
 func TestDataPlaneIsReplacedWithoutOutage(t *testing.T) {
 	n := startNode(t, node.Options{})

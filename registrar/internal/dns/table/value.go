@@ -53,7 +53,7 @@ type Pod struct {
 	Searches []string
 	// Disabled pods serve DNS themselves: no socket is opened, and nothing is captured.
 	Disabled bool
-	// OwnName is the zero value if the pod has no name of its own.
+	// OwnName is the zero value if the pod has no mesh name.
 	OwnName OwnName
 }
 
