@@ -31,10 +31,10 @@ func lookupHelp(name string) string {
 // rewriteMetrics copies Envoy's metrics. Call metrics get names and units that follow the Prometheus conventions,
 // and a label for each part of the call, and the metrics of failures are added. If inbound is not nil, it also receives
 // the counters of inbound calls, and the metric AccessRefused is not copied.
-func rewriteMetrics(to io.Writer, from io.Reader, cfg Config, inbound InboundCounts) error {
+func (h *Handler) rewriteMetrics(to io.Writer, from io.Reader, inbound InboundCounts) error {
 	out := bufio.NewWriter(to)
 	lines := bufio.NewScanner(from)
-	f := family{trustDomain: cfg.TrustDomain, inbound: inbound, failures: newFailures(cfg.ResolveAddress)}
+	f := family{trustDomain: h.cfg.TrustDomain, inbound: inbound, failures: newFailures(h.cfg.ResolveAddress, &h.attributions)}
 	for lines.Scan() {
 		line := lines.Text()
 		if header, ok := strings.CutPrefix(line, "# TYPE "); ok {

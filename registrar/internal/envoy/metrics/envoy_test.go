@@ -63,7 +63,7 @@ portolan_request_duration_seconds_count{reporter="source",` + caller + `,` + non
 envoy_server_initialization_time_ms_sum{} 25
 `
 	var got strings.Builder
-	if err := rewriteMetrics(&got, strings.NewReader(from), Config{TrustDomain: "td"}, nil); err != nil {
+	if err := New(Config{TrustDomain: "td"}).rewriteMetrics(&got, strings.NewReader(from), nil); err != nil {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(want, got.String()); diff != "" {

@@ -63,15 +63,16 @@ func (s sample) findLabel(name string) string {
 // Prometheus would take for a restart followed by a burst of failures.
 type failures struct {
 	resolve AddressResolver
+	earlier *attributions
 	// series has the values of the held counters, by name and labels.
 	series map[string]map[string]uint64
-	// requested has the calls with at least one request, and silent has the connections without a request.
+	// requested has the calls with at least one request, and unrouted has the connections without a request.
 	requested map[resource.Call]bool
-	silent    []sample
+	unrouted  []unrouted
 }
 
-func newFailures(resolve AddressResolver) *failures {
-	return &failures{resolve: resolve, series: map[string]map[string]uint64{}, requested: map[resource.Call]bool{}}
+func newFailures(resolve AddressResolver, earlier *attributions) *failures {
+	return &failures{resolve: resolve, earlier: earlier, series: map[string]map[string]uint64{}, requested: map[resource.Call]bool{}}
 }
 
 // isHeld reports whether failures writes the counter.
@@ -107,33 +108,52 @@ func (f *failures) add(name string, call resource.Call, rest string) {
 	}
 }
 
-// addRefused takes refused connections. Envoy does not know the destination of connections that are not HTTP.
+// addRefused takes refused connections. Envoy does not know the destination of connections that carry no request.
 func (f *failures) addRefused(s sample) {
-	reason := s.findLabel("reason")
-	if reason != outcome.ReasonNotHTTP && reason != outcome.ReasonNoRequest || f.resolve == nil {
-		f.store(refusedConnections, s)
+	if reason := s.findLabel("reason"); f.resolve != nil && (reason == outcome.ReasonNotHTTP || reason == outcome.ReasonNoRequest) {
+		f.unrouted = append(f.unrouted, unrouted{sample: s})
 		return
 	}
+	f.store(refusedConnections, s)
+}
+
+// findTarget returns the call to which unrouted connections belong, or the zero value to omit them.
+func (f *failures) findTarget(s sample) resource.Call {
 	dialed, _ := netip.ParseAddrPort(s.findLabel("dialled")) // the zero value resolves to nothing
 	service, pt, ok := f.resolve(dialed)
 	if !ok {
-		f.store(refusedConnections, s)
-		return
+		return s.call
 	}
-	s.call = s.call.WithDestination(service, pt)
-	if reason == outcome.ReasonNoRequest {
-		f.silent = append(f.silent, s)
-		return
+	target := s.call.WithDestination(service, pt)
+	// A caller that also sends requests speaks HTTP, and has only left a spare connection unused.
+	if s.findLabel("reason") == outcome.ReasonNoRequest && f.requested[target] {
+		return resource.Call{}
 	}
-	f.storeNotHTTP(s)
+	return target
 }
 
-// storeNotHTTP stores refused connections to an HTTP port, and also counts them as failed calls of that port.
-func (f *failures) storeNotHTTP(s sample) {
-	f.store(refusedConnections, s)
-	s.labels = `,code="NR"`
-	f.store(connections, s)
-	f.storeFailed(failedConnections, s, outcome.NotHTTP)
+// storeUnrouted stores the refused connections that carried no request. Connections to an HTTP port also count as failed
+// calls of that port.
+func (f *failures) storeUnrouted() {
+	for i, u := range f.unrouted {
+		f.unrouted[i].target = f.findTarget(u.sample)
+	}
+	f.earlier.subtractEarlier(f.unrouted)
+	for _, u := range f.unrouted {
+		if u.value == 0 || u.target == (resource.Call{}) {
+			continue
+		}
+		f.store(refusedConnections, sample{u.target, u.labels, u.value})
+		if u.target == u.call {
+			continue
+		}
+		failure, s := outcome.NotHTTP, sample{u.target, `,code="NR"`, u.value}
+		if u.findLabel("reason") == outcome.ReasonNoRequest {
+			failure = outcome.NoRequest
+		}
+		f.store(connections, s)
+		f.storeFailed(failedConnections, s, failure)
+	}
 }
 
 func (f *failures) storeFailed(name string, s sample, failure outcome.Failure) {
@@ -152,12 +172,7 @@ func (f *failures) store(name string, s sample) {
 
 // write writes the held and the derived counters, after the last call of add.
 func (f *failures) write(out *bufio.Writer) {
-	for _, s := range f.silent {
-		// A caller that also sends requests speaks HTTP, and has only left a spare connection unused.
-		if !f.requested[s.call] {
-			f.storeNotHTTP(s)
-		}
-	}
+	f.storeUnrouted()
 	for _, name := range slices.Sorted(maps.Keys(f.series)) {
 		metric := resource.CallStatistics + "_" + name + "_total"
 		// A write that fails makes Flush fail.

@@ -35,7 +35,7 @@ func resolveAnyAddress(at netip.AddrPort) (model.ServiceKey, port.Port, bool) {
 func TestFailures(t *testing.T) {
 	t.Parallel()
 	var page strings.Builder
-	if err := rewriteMetrics(&page, strings.NewReader(envoyFailures), Config{ResolveAddress: resolveAnyAddress}, nil); err != nil {
+	if err := New(Config{ResolveAddress: resolveAnyAddress}).rewriteMetrics(&page, strings.NewReader(envoyFailures), nil); err != nil {
 		t.Fatal(err)
 	}
 	var got []string
@@ -62,10 +62,39 @@ func TestFailures(t *testing.T) {
 	}
 }
 
+// Connections stay with the service that had the address when Envoy counted them.
+func TestUnroutedConnectionsAreNotCountedAgain(t *testing.T) {
+	t.Parallel()
+	var service string
+	h := New(Config{ResolveAddress: func(at netip.AddrPort) (model.ServiceKey, port.Port, bool) {
+		return model.ServiceKey{Namespace: "c", Name: service}, port.Port{Number: at.Port(), Protocol: port.HTTP}, service != ""
+	}})
+	for _, step := range []struct{ name, service, counter, want string }{
+		{"first page", "d", "5", "5"},
+		{"service deleted", "", "5", ""},
+		{"service returns", "d", "5", ""},
+		{"new connections", "d", "7", "2"},
+		{"address reused", "e", "8", "1"},
+		{"Envoy replaced", "e", "3", "3"},
+	} {
+		service = step.service
+		var page strings.Builder
+		from := "# TYPE envoy_portolan_refused_connections counter\n" +
+			`envoy_portolan_refused_connections{call="source|a/b|",dialled="198.18.0.1:80",reason="no request"} ` + step.counter + "\n"
+		if err := h.rewriteMetrics(&page, strings.NewReader(from), nil); err != nil {
+			t.Fatal(err)
+		}
+		_, rest, _ := strings.Cut(page.String(), `failure="no request",code="NR"} `)
+		if got, _, _ := strings.Cut(rest, "\n"); got != step.want || step.want == "" && strings.Contains(page.String(), "{") {
+			t.Errorf("%s: want %q failures:\n%s", step.name, step.want, &page)
+		}
+	}
+}
+
 // No page makes the rewrite panic or hang.
 func FuzzFailures(f *testing.F) {
 	f.Add(envoyFailures)
 	f.Fuzz(func(_ *testing.T, page string) {
-		_ = rewriteMetrics(new(strings.Builder), strings.NewReader(page), Config{ResolveAddress: resolveAnyAddress}, InboundCounts{})
+		_ = New(Config{ResolveAddress: resolveAnyAddress}).rewriteMetrics(new(strings.Builder), strings.NewReader(page), InboundCounts{})
 	})
 }

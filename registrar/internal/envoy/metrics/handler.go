@@ -49,6 +49,8 @@ type Handler struct {
 	cfg Config
 	dns *http.Client
 
+	attributions attributions
+
 	// mu is held while a page is built, so other clients wait for it.
 	mu sync.Mutex
 	// page is the newest page, compressed, because slow clients may hold many. Guarded by mu.

@@ -77,7 +77,7 @@ func FuzzInboundCounts(f *testing.F) {
 	f.Add("# TYPE envoy_portolan_requests counter\nenvoy_portolan_requests{call=\"destination||")
 	f.Fuzz(func(t *testing.T, page string) {
 		counts := InboundCounts{}
-		_ = rewriteMetrics(io.Discard, strings.NewReader(page), Config{TrustDomain: "td"}, counts) // a line can be too long
+		_ = New(Config{TrustDomain: "td"}).rewriteMetrics(io.Discard, strings.NewReader(page), counts) // a line can be too long
 		for call := range counts {
 			if call.Reporter != "destination" {
 				t.Errorf("%+v is counted", call)

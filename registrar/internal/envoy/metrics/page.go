@@ -105,7 +105,7 @@ func (h *Handler) copyEnvoy(ctx context.Context, to io.Writer, filter string, in
 		return err
 	}
 	defer func() { _ = body.Close() }()
-	return rewriteMetrics(to, body, h.cfg, inbound)
+	return h.rewriteMetrics(to, body, inbound)
 }
 
 func openURL(ctx context.Context, client *http.Client, address string) (io.ReadCloser, error) {

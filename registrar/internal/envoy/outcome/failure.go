@@ -29,6 +29,9 @@ const (
 	ProtocolError Failure = "protocol error"
 	// NotHTTP is TLS or raw TCP on an HTTP port.
 	NotHTTP Failure = "not http"
+	// NoRequest means that a client which sends no requests to an HTTP port waited on a connection to it. The client may
+	// expect the server to send first, or only keep idle connections, so this alone proves no fault.
+	NoRequest Failure = "no request"
 	// ApplicationNotReached means that the pod was reached, but its application did not accept the connection.
 	ApplicationNotReached Failure = "application not reached"
 	// PodNotReached means that no connection to the pod, including its TLS handshake, succeeded.
@@ -54,6 +57,8 @@ func (f Failure) Describe() string {
 		return "the port's declared protocol does not match the traffic"
 	case NotHTTP:
 		return "the client uses TLS or raw TCP on an HTTP port"
+	case NoRequest:
+		return "the client connected to an HTTP port and sent no request"
 	case ApplicationNotReached:
 		return "the application did not accept the connection"
 	case PodNotReached:

@@ -55,7 +55,7 @@ func lookupReason(reason string) (meaning, bool) {
 	case ReasonUnlistedUpgrade:
 		return meaning{text: "an HTTP port does not support this upgrade"}, true
 	case ReasonNoRequest:
-		return meaning{text: "the client connected to an HTTP port and sent no request"}, true
+		return meaning{text: NoRequest.Describe()}, true
 	case ReasonUnservedPort, ReasonTooManyNames, ReasonAbsentCluster, ReasonWithdrawnPort, ReasonNoSubset:
 		return meaning{failure: NoRoute}, true
 	case ReasonNoRegistrar:

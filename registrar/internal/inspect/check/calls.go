@@ -194,6 +194,8 @@ func (j callJudge) describeExcuse(r traffic.Recent, failure outcome.Failure) str
 		return "the service has no pods in the mesh now"
 	case len(ports) == 0 && isUnserved: // the port may have been removed deliberately
 		return "correct the client, or add the port to " + annotation.KeyPorts
+	case failure == outcome.NoRequest:
+		return "this is harmless if the client keeps idle HTTP connections; if it waits for the server to send first, declare the port as tcp"
 	case len(ports) == 0:
 		return ""
 	case isUnserved && !slices.ContainsFunc(ports, func(p portState) bool { return !p.isReady }):

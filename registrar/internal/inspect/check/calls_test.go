@@ -53,6 +53,7 @@ func TestCalls(t *testing.T) {
 	}{
 		"network":           {outcome.PodNotReached, unchanged, Failing, "FAILED: " + all + outcome.PodNotReached.Describe() + "; run `explain`"},
 		"configuration":     {outcome.NotHTTP, unchanged, Failing, all},
+		"idle connections":  {outcome.NoRequest, unchanged, Warning, "harmless if the client keeps idle HTTP connections"},
 		"application":       {outcome.NoResponse, unchanged, Warning, "warning: " + all},
 		"two callers":       {outcome.PodNotReached, addCaller(20, 0), Failing, "from shop/a and shop/b failed"},
 		"another succeeds":  {outcome.PodNotReached, addCaller(0, 0), Warning, all},

@@ -53,6 +53,8 @@ func (f Facts) applyEvidence(a Answer) Answer {
 		fault := fmt.Sprintf("%s from %s to %s failed, because %s: %s", e.formatCalls(), f.Caller.Pod, f.formatTarget(), failure.Describe(), f.suggestFix(failure))
 		a.Steps[len(a.Steps)-1].Fault = fault
 		return Answer{CallsFailed: true, Verdict: fault, Steps: a.Steps}
+	case e.Failed >= e.Calls && e.Change == "" && e.Failures[outcome.NoRequest] > 0:
+		return a.addDoubt(e.formatFailed() + ": that is harmless if the client keeps idle HTTP connections; if it waits for the server to send first, " + f.suggestServerFirst())
 	case e.Failed >= e.Calls:
 		return a.addDoubt(fmt.Sprintf("%s, but %s: %s", e.formatFailed(), f.describeChange(), repeatCall))
 	case lasting > e.Calls/2: // the few successes may have come before the failures, or after them
@@ -158,6 +160,17 @@ func (f Facts) suggestFix(failure outcome.Failure) string {
 		return fmt.Sprintf("%s; in %s write %d alone if it speaks HTTP/1.1, or %[3]d=tcp if it uses TLS or no HTTP", readLog, annotation.KeyPorts, number)
 	}
 	return fmt.Sprintf("%s; in %s write %d=h2 if it answers only HTTP/2, or %[3]d=tcp if it uses TLS or no HTTP", readLog, annotation.KeyPorts, number)
+}
+
+// suggestServerFirst returns the fix for a protocol in which the server sends first.
+func (f Facts) suggestServerFirst() string {
+	switch {
+	case f.Kube != nil:
+		return "set appProtocol: tcp on the Service's port"
+	case f.Service.Peer != "":
+		return fmt.Sprintf("ask the operators of the mesh %s to export the port as tcp", f.Service.Peer)
+	}
+	return fmt.Sprintf("write %d=tcp in the server's %s", f.Port(), annotation.KeyPorts)
 }
 
 // suggestTCP returns the fix for a client that sends TLS or raw TCP to a pod's HTTP port.

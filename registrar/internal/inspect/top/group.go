@@ -65,7 +65,7 @@ func (g *group) addFlow(s traffic.Stats) {
 	g.counted, g.measured = true, g.measured || s.Measured
 	g.plaintext = g.plaintext || s.Plaintext && (s.Rate() > 0 || s.Open > 0)
 	if s.Protocol != "tcp" {
-		g.requestRate += s.Rate() - s.FailureRate(outcome.NotHTTP)
+		g.requestRate += s.Rate() - s.FailureRate(outcome.NotHTTP) - s.FailureRate(outcome.NoRequest)
 	}
 }
 

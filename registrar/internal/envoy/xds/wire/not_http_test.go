@@ -57,7 +57,7 @@ func TestWireNotHTTP(t *testing.T) {
 	notHTTP, noFailure := []outcome.Failure{outcome.NotHTTP}, []outcome.Failure{""}
 	m.awaitReports("source", map[string]report{
 		"8443": failedOnce(outcome.NotHTTP), "6379": failedOnce(outcome.NotHTTP), "443": {Logged: notHTTP},
-		"3306": {Calls: 1, Counted: notHTTP, Logged: noFailure}, "8080": {Calls: 1, Logged: noFailure},
+		"3306": {Calls: 1, Counted: []outcome.Failure{outcome.NoRequest}, Logged: noFailure}, "8080": {Calls: 1, Logged: noFailure},
 	})
 	const from = `refused_connections_total{reporter="source",source_namespace="default",source_service="client",`
 	m.awaitCallMetrics(
@@ -112,5 +112,5 @@ func TestWireServiceNoRequest(t *testing.T) {
 	_ = c.SetReadDeadline(time.Now().Add(1200 * time.Millisecond))
 	_, _ = io.ReadAll(c)
 	_ = c.Close()
-	m.awaitReports("source", map[string]report{"80": {1, []outcome.Failure{outcome.NotHTTP}, []outcome.Failure{""}}})
+	m.awaitReports("source", map[string]report{"80": {1, []outcome.Failure{outcome.NoRequest}, []outcome.Failure{""}}})
 }
