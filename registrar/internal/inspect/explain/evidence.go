@@ -54,7 +54,7 @@ func (f Facts) applyEvidence(a Answer) Answer {
 		a.Steps[len(a.Steps)-1].Fault = fault
 		return Answer{CallsFailed: true, Verdict: fault, Steps: a.Steps}
 	case e.Failed >= e.Calls && e.Change == "" && e.Failures[outcome.NoRequest] > 0:
-		return a.addDoubt(e.formatFailed() + ": that is harmless if the client keeps idle HTTP connections; if it waits for the server to send first, " + f.suggestServerFirst())
+		return a.addDoubt(e.formatFailed() + ": that is harmless if the client keeps idle HTTP connections; if it waits for the server to send first, " + f.suggestTCPPort())
 	case e.Failed >= e.Calls:
 		return a.addDoubt(fmt.Sprintf("%s, but %s: %s", e.formatFailed(), f.describeChange(), repeatCall))
 	case lasting > e.Calls/2: // the few successes may have come before the failures, or after them
@@ -145,11 +145,11 @@ func (f Facts) suggestFix(failure outcome.Failure) string {
 	case f.isGuess():
 		return f.suggestFullName()
 	case f.Kube != nil && mayBeProtocol:
-		return readLog + "; if it does not accept the client's version of HTTP, change the client, or if it needs raw TCP, set appProtocol: tcp on the Service's port"
+		return readLog + "; if it does not accept the client's version of HTTP, change the client, or if it needs raw TCP, " + f.suggestTCPPort()
 	case f.Kube != nil:
 		return readLog
 	case f.Service.Peer != "" && failure == outcome.NotHTTP:
-		return fmt.Sprintf("use plain HTTP, or ask the operators of the mesh %s to export the port as tcp", f.Service.Peer)
+		return "use plain HTTP, or " + f.suggestTCPPort()
 	case f.Service.Peer != "":
 		return "ask the operators of the mesh " + f.Service.Peer
 	case failure == outcome.NotHTTP:
@@ -162,20 +162,24 @@ func (f Facts) suggestFix(failure outcome.Failure) string {
 	return fmt.Sprintf("%s; in %s write %d=h2 if it answers only HTTP/2, or %[3]d=tcp if it uses TLS or no HTTP", readLog, annotation.KeyPorts, number)
 }
 
-// suggestServerFirst returns the fix for a protocol in which the server sends first.
-func (f Facts) suggestServerFirst() string {
+// suggestTCPPort returns how to declare the called port as raw TCP.
+func (f Facts) suggestTCPPort() string {
 	switch {
 	case f.Kube != nil:
 		return "set appProtocol: tcp on the Service's port"
 	case f.Service.Peer != "":
 		return fmt.Sprintf("ask the operators of the mesh %s to export the port as tcp", f.Service.Peer)
 	}
-	return fmt.Sprintf("write %d=tcp in the server's %s", f.Port(), annotation.KeyPorts)
+	return suggestTCPAnnotation(f.Port())
+}
+
+func suggestTCPAnnotation(number uint16) string {
+	return fmt.Sprintf("write %d=tcp in the server's %s", number, annotation.KeyPorts)
 }
 
 // suggestTCP returns the fix for a client that sends TLS or raw TCP to a pod's HTTP port.
 func suggestTCP(number uint16) string {
-	return fmt.Sprintf("use plain HTTP, which the mesh encrypts, or write %d=tcp in the server's %s", number, annotation.KeyPorts)
+	return "use plain HTTP, which the mesh encrypts, or " + suggestTCPAnnotation(number)
 }
 
 func (e Evidence) formatCalls() string {
