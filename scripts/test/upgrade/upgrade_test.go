@@ -175,7 +175,7 @@ func finishLoads(t *testing.T, loads []load, rollbackTo string) {
 			t.Fatalf("%s printed %q: %v", l.name, l.process.Log(), err)
 		}
 		for got, count := range tally.Answers {
-			if !strings.HasPrefix(got, "200 payments-") && !isRollbackFailure(rollbackTo, got) {
+			if !strings.HasPrefix(got, "200 payments-") && !isRollbackFailure(rollbackTo, got, count*10 <= tally.Requests) {
 				t.Errorf("%s: %d of %d requests got %s", l.name, count, tally.Requests, got)
 			}
 		}
@@ -183,9 +183,9 @@ func finishLoads(t *testing.T, loads []load, rollbackTo string) {
 	}
 }
 
-// isRollbackFailure reports whether docs/upgrade.md lists this status for a rollback to the release. How many requests
-// get it depends on the machine's speed, so checkUpgrade checks instead that these failures stop.
-func isRollbackFailure(release, status string) bool {
+// isRollbackFailure reports whether docs/upgrade.md lists this status for a rollback to the release. isRare is true if
+// at most one request in ten got it.
+func isRollbackFailure(release, status string, isRare bool) bool {
 	switch status {
 	case "500":
 		// These registrars remove the access filters when Envoy connects, and replace the listeners only once they have
@@ -193,7 +193,7 @@ func isRollbackFailure(release, status string) bool {
 		return release == "1" || release == "2"
 	case "503":
 		// This registrar routes to listeners that later releases do not configure, and that Envoy has to open first.
-		return release == "1"
+		return release == "1" && isRare
 	}
 	return false
 }
