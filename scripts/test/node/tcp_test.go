@@ -67,7 +67,8 @@ func TestRawTCP(t *testing.T) {
 	wait.For(t, func() string {
 		page := scrapeMetrics(t, "http://"+metricsAddress+"/metrics")
 		for _, series := range []string{
-			`destination_service="payments",port="8080",protocol="http",failure="not http",code="NR"} 2`,
+			`destination_service="payments",port="8080",protocol="http",failure="not http",code="NR"} 1`,
+			`destination_service="payments",port="8080",protocol="http",failure="no request",code="NR"} 1`,
 			`destination_service="payments",port="9090",protocol="h2",failure="not http",code="NR"} 1`,
 			`:7777",reason="not http"} 1`,
 		} {
