@@ -230,6 +230,7 @@ lab-check: root lab-build ## check the lab itself, in a separate one
 
 .PHONY: bench
 bench: root build run-tools $(BIN)/fortio ## measure what the mesh costs (ROWS=add,use for some rows)
+	@scripts/tools/packages.sh haproxy
 	@scripts/lab/build.sh hyperkube
 	@$(STATIC) -o $(BIN)/ ./scripts/cmd/podserver ./scripts/bench
 	@$(BIN)/bench -bin $(BIN) -envoy $(ENVOY) $(if $(ROWS),-rows $(ROWS))

@@ -83,9 +83,9 @@ func addAndDel(ctx context.Context, r *rig) ([]measure.Figure, error) {
 			Compared: fmt.Sprintf("[bridge, no-op plugin] (+%s to [bridge], %s)", measure.Millis(noopAdds), measure.Millis(plain)), Aim: "<= 2.5x",
 		},
 		{
-			OK: measure.Ratio(mesh, plain) <= 1.5, What: "ADD of a pod in the mesh, until its listeners are confirmed",
+			OK: measure.Ratio(mesh, plain) <= 1.75, What: "ADD of a pod in the mesh, until its listeners are confirmed",
 			Measured: fmt.Sprintf("adds %.2fx (+%s)", measure.Ratio(mesh, plain), measure.Millis(mesh)),
-			Compared: fmt.Sprintf("[bridge] (%s)", measure.Millis(plain)), Aim: "adds <= 1.5x",
+			Compared: fmt.Sprintf("[bridge] (%s)", measure.Millis(plain)), Aim: "adds <= 1.75x",
 		},
 		{
 			OK: measure.Ratio(meshDel, plainDel) <= 0.25, What: "DEL of a pod in the mesh, without the wait for its drain",

@@ -93,6 +93,15 @@ func (c *caller) get(ctx context.Context, url string) (int, time.Duration, error
 	return resp.StatusCode, took, nil
 }
 
+// getOK is like get, but returns an error unless the status is 200.
+func (c *caller) getOK(ctx context.Context, url string) (time.Duration, error) {
+	status, took, err := c.get(ctx, url)
+	if err == nil && status != http.StatusOK {
+		err = fmt.Errorf("%s: status %d", url, status)
+	}
+	return took, err
+}
+
 // awaitStatus repeats a request until the response has this status, and returns the time of that response.
 func (c *caller) awaitStatus(ctx context.Context, url string, status int) (time.Time, error) {
 	ctx, cancel := context.WithTimeout(ctx, closeTimeout)

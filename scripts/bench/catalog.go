@@ -50,11 +50,10 @@ func firstCatalog(ctx context.Context, r *rig) (_ []measure.Figure, err error) {
 	if err := pollUntil(ctx, time.Millisecond, func(context.Context) error { return f.checkSessions(1) }); err != nil {
 		return nil, err
 	}
-	begin := time.Now()
-	if err := f.resolveAll(ctx); err != nil {
+	took, again, err := f.timeResolution(ctx)
+	if err != nil {
 		return nil, err
 	}
-	took := time.Since(begin)
 	sessions, err := f.Owner.Accepted(sessionPort())
 	if err != nil || len(sessions) != 1 {
 		return nil, errors.Join(fmt.Errorf("there are %d sessions, want 1", len(sessions)), err)
@@ -70,10 +69,10 @@ func firstCatalog(ctx context.Context, r *rig) (_ []measure.Figure, err error) {
 	what := fmt.Sprintf("first catalog of another mesh, %d services with 4 ports", catalogServices)
 	return []measure.Figure{
 		{
-			OK: took < 2*time.Second, What: what + ": session opened -> every name resolves",
-			Measured: fmt.Sprintf("%s (%s of the registrar's CPU time), %d kB received and %d kB sent",
+			OK: measure.Ratio(took, again) <= 5, What: what + ": session opened -> every name resolves",
+			Measured: fmt.Sprintf("%.2fx (%s; %s of the registrar's CPU time), %d kB received and %d kB sent", measure.Ratio(took, again),
 				measure.Millis(took), measure.Millis(after.cpu-before.cpu), sessions[0].Sent/1000, sessions[0].Received/1000),
-			Aim: "< 2 s",
+			Compared: fmt.Sprintf("resolving every name again (%s)", measure.Millis(again)), Aim: "<= 5x",
 		},
 		memoryFigure(what+": resident memory in the mesh that calls them", before, after),
 		memoryFigure(what+": resident memory in the mesh that exports them", ownerBefore, ownerAfter),
@@ -163,6 +162,17 @@ func (f *federation) offerMany(ctx context.Context) error {
 		}
 		return err
 	})
+}
+
+// timeResolution returns the time until every name has resolved, and the time that the same lookups take afterward.
+func (f *federation) timeResolution(ctx context.Context) (first, again time.Duration, err error) {
+	begin := time.Now()
+	if err := f.resolveAll(ctx); err != nil {
+		return 0, 0, err
+	}
+	first = time.Since(begin)
+	err = f.resolveAll(ctx)
+	return first, time.Since(begin) - first, err
 }
 
 // resolveAll returns when the client has resolved the names of all services.

@@ -82,7 +82,7 @@ func pollUntil(ctx context.Context, pause time.Duration, check func(context.Cont
 
 // callToOtherMesh compares requests to another mesh with requests inside one mesh. Inside one mesh, a request passes
 // Envoy twice. A request to another mesh passes the caller's Envoy once and the other mesh's Envoy twice, at the
-// ingress and at the pod. measureRequests explains why Envoy has one worker.
+// ingress and at the pod. startRequestBench explains why Envoy has one worker.
 func callToOtherMesh(ctx context.Context, r *rig) (_ []measure.Figure, err error) {
 	f, err := startFederation(ctx, r, 1)
 	if err != nil {

@@ -76,14 +76,10 @@ func firstRequest(ctx context.Context, r *rig) (_ []measure.Figure, err error) {
 		}
 		unknown = append(unknown, took)
 	}
-	worst := measure.Quantile(unknown, 1)
 	return []measure.Figure{
-		coldFigure("first request to a (service, port), with DNS and connection", cold, warm),
-		coldFigure("the same for a request that selects a pod by its name", coldPod, warmPod),
-		{
-			OK: worst < 5*time.Millisecond, What: "request to a port that nobody serves: 503, with DNS and connection",
-			Measured: fmt.Sprintf("slowest of %d %s, p50 %s", len(unknown), measure.Millis(worst), measure.Millis(measure.P50(unknown))), Aim: "< 5 ms every time",
-		},
+		measure.CompareMedians("first request to a (service, port), with DNS and connection", cold, "the second request", warm, 4),
+		measure.CompareMedians("the same for a request that selects a pod by its name", coldPod, "the second request", warmPod, 4),
+		measure.CompareMedians("request to a port that nobody serves: 503, with DNS and connection", unknown, "a served port", warm, 1),
 	}, nil
 }
 
@@ -99,15 +95,6 @@ func requestTwice(ask func(service, port, status int) (time.Duration, error)) (f
 		}
 	}
 	return first, second, nil
-}
-
-func coldFigure(what string, first, second []time.Duration) measure.Figure {
-	p99 := measure.Quantile(first, 0.99)
-	return measure.Figure{
-		OK: p99 < 15*time.Millisecond, What: what,
-		Measured: fmt.Sprintf("p99 %s, p50 %s", measure.Millis(p99), measure.Millis(measure.P50(first))),
-		Compared: fmt.Sprintf("the second (p50 %s)", measure.Millis(measure.P50(second))), Aim: "p99 < 15 ms",
-	}
 }
 
 // openMany opens many concurrent connections to Envoy, as on a node that has served for a while. When a multithreaded

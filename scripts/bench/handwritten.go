@@ -7,60 +7,83 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"syscall"
+	"time"
 
 	"github.com/portolan-mesh/portolan/scripts/bench/internal/handwritten"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 )
 
-// handwrittenEnvoy is an Envoy with a hand-written configuration.
-type handwrittenEnvoy struct{ cmd *exec.Cmd }
+// handwrittenProxy is an Envoy or HAProxy with a hand-written configuration.
+type handwrittenProxy struct{ cmd *exec.Cmd }
 
-// startHandwrittenEnvoy starts the Envoy and waits until it responds.
-func startHandwrittenEnvoy(ctx context.Context, r *rig, workers int, client, server *node.Pod) (*handwrittenEnvoy, error) {
-	dir := filepath.Join(logDir, "handwritten")
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return nil, fmt.Errorf("create a directory: %w", err)
-	}
-	path := filepath.Join(dir, "envoy.yaml")
-	config := handwritten.Config{Dir: dir, ClientNetns: client.Netns, ServerNetns: server.Netns, ServerIP: server.IP()}
-	if err := errors.Join(handwritten.WriteCertificates(dir), config.Write(path)); err != nil {
+// startHandwrittenEnvoy starts an Envoy between two pods, and waits until the server responds through it.
+func startHandwrittenEnvoy(ctx context.Context, r *rig, workers int, client, server *node.Pod) (*handwrittenProxy, error) {
+	config, err := prepareHandwritten(client, server)
+	if err != nil {
 		return nil, err
 	}
-	log, err := os.Create(filepath.Join(dir, "envoy.log"))
+	path := filepath.Join(config.Dir, "envoy.yaml")
+	if err := config.Write(path); err != nil {
+		return nil, err
+	}
+	return startHandwritten(ctx, config, r.envoyPath(), handwritten.Arguments(path, workers)...)
+}
+
+// startHAProxy is like startHandwrittenEnvoy, for an HAProxy with one thread.
+func startHAProxy(ctx context.Context, client, server *node.Pod) (*handwrittenProxy, error) {
+	config, err := prepareHandwritten(client, server)
+	if err != nil {
+		return nil, err
+	}
+	path := filepath.Join(config.Dir, "haproxy.cfg")
+	if err := config.WriteHAProxy(path); err != nil {
+		return nil, err
+	}
+	binary, err := exec.LookPath("haproxy")
+	if err != nil {
+		binary = "/usr/sbin/haproxy" // Debian's location is often not in PATH
+	}
+	return startHandwritten(ctx, config, binary, "-db", "-f", path)
+}
+
+// prepareHandwritten creates a directory with certificates.
+func prepareHandwritten(client, server *node.Pod) (handwritten.Config, error) {
+	dir, err := os.MkdirTemp(logDir, "handwritten-")
+	if err != nil {
+		return handwritten.Config{}, fmt.Errorf("create a directory: %w", err)
+	}
+	return handwritten.Config{Dir: dir, ClientNetns: client.Netns, ServerNetns: server.Netns, ServerIP: server.IP()}, handwritten.WriteCertificates(dir)
+}
+
+func startHandwritten(ctx context.Context, config handwritten.Config, binary string, args ...string) (*handwrittenProxy, error) {
+	log, err := os.Create(filepath.Join(config.Dir, "proxy.log"))
 	if err != nil {
 		return nil, fmt.Errorf("create a log: %w", err)
 	}
-	defer log.Close()                                                           // Envoy has its own descriptor
-	cmd := exec.Command(r.envoyPath(), handwritten.Arguments(path, workers)...) //nolint:noctx // lives until stop
+	defer log.Close()                    // the proxy has its own descriptor
+	cmd := exec.Command(binary, args...) //nolint:noctx // lives until stop
 	cmd.Stdout, cmd.Stderr = log, log
 	if err := cmd.Start(); err != nil {
-		return nil, fmt.Errorf("start the hand-written Envoy: %w", err)
+		return nil, fmt.Errorf("start a hand-written proxy: %w", err)
 	}
-	h := &handwrittenEnvoy{cmd: cmd}
-	if err := h.awaitReady(ctx, client); err != nil {
+	h := &handwrittenProxy{cmd: cmd}
+	client := newCaller(config.ClientNetns, false)
+	err = pollUntil(ctx, 20*time.Millisecond, func(ctx context.Context) error {
+		_, err := client.getOK(ctx, formatLoopbackURL(handwritten.HTTP1Port))
+		return err
+	})
+	if err != nil {
 		text, _ := os.ReadFile(log.Name())
-		return nil, errors.Join(fmt.Errorf("the hand-written Envoy does not answer: %w; its log is:\n%s", err, text), h.stop())
+		return nil, errors.Join(fmt.Errorf("%s does not respond: %w; its log is:\n%s", binary, err, text), h.stop())
 	}
 	return h, nil
 }
 
-// awaitReady polls until both ports respond.
-func (h *handwrittenEnvoy) awaitReady(ctx context.Context, client *node.Pod) error {
-	ctx, cancel := context.WithTimeout(ctx, closeTimeout)
-	defer cancel()
-	for _, port := range []int{handwritten.HTTP1Port, handwritten.HTTP2Port} {
-		args := []string{"--retry", "100", "--retry-delay", "1", "--retry-all-errors", "--fail", fmt.Sprintf("http://127.0.0.1:%d/", port)}
-		if _, err := client.Curl(ctx, args...); err != nil {
-			return err
-		}
-	}
-	return nil
-}
+func formatLoopbackURL(port int) string { return fmt.Sprintf("http://127.0.0.1:%d/", port) }
 
-func (h *handwrittenEnvoy) stop() error {
-	if err := h.cmd.Process.Signal(syscall.SIGKILL); err != nil {
-		return fmt.Errorf("end the hand-written Envoy: %w", err)
+func (h *handwrittenProxy) stop() error {
+	if err := h.cmd.Process.Kill(); err != nil {
+		return fmt.Errorf("kill %s: %w", h.cmd.Path, err)
 	}
 	_ = h.cmd.Wait() // the error only reports the signal
 	return nil

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"time"
 
 	federationv1alpha1 "github.com/portolan-mesh/portolan/api/federation/v1alpha1"
@@ -31,41 +30,45 @@ func portOfOtherMesh(ctx context.Context, r *rig) (_ []measure.Figure, err error
 		return nil, err
 	}
 	call := newCaller(f.client.Netns(), false)
-	var times []time.Duration
+	var firsts, seconds []time.Duration
 	for i := range exports {
-		took, err := f.measureReach(ctx, call, fmt.Sprintf("reach-%d", i))
+		first, second, err := f.measureReach(ctx, call, fmt.Sprintf("reach-%d", i))
 		if err != nil {
 			return nil, err
 		}
-		times = append(times, took)
+		if i > 0 { // in the first round the owner also loaded its new configuration
+			firsts, seconds = append(firsts, first), append(seconds, second)
+		}
 	}
-	times = times[1:] // in the first round the owner also loaded its new configuration
-	return []measure.Figure{{
-		OK: measure.P50(times) < 50*time.Millisecond, What: "first pod of an exported service ready (its port listens) -> first request from another mesh reaches it (tried every ms)",
-		Measured: fmt.Sprintf("p50 %s, p99 %s", measure.Millis(measure.P50(times)), measure.Millis(measure.Quantile(times, 0.99))), Aim: "p50 < 50 ms",
-	}}, nil
+	return []measure.Figure{measure.CompareMedians(
+		"first pod of an exported service ready (its port listens) -> first request from another mesh reaches it (tried every ms)",
+		firsts, "the next request, with DNS and connection", seconds, 10,
+	)}, nil
 }
 
-// measureReach adds a pod, starts listening on its port, and then deletes the pod.
-func (f *federation) measureReach(ctx context.Context, call *caller, service string) (_ time.Duration, err error) {
+// measureReach adds a pod, starts listening on its port, and then deletes the pod. It returns the time until the first
+// request succeeds, and the duration of the second.
+func (f *federation) measureReach(ctx context.Context, call *caller, service string) (first, second time.Duration, err error) {
 	pod, err := f.Owner.AddPod(ctx, node.PodSpec{Name: service, Annotations: map[string]string{"endpoint.aether.io/ports": "8080"}})
 	if err != nil {
-		return 0, err
+		return 0, 0, err
 	}
 	defer func() { err = errors.Join(err, pod.Delete(context.WithoutCancel(ctx))) }()
 	begin := time.Now()
 	server, err := serveInNamespace(ctx, pod.Netns(), 8080)
 	if err != nil {
-		return 0, err
+		return 0, 0, err
 	}
 	defer func() { err = errors.Join(err, server.Close()) }()
 	url := "http://" + f.importedName(service) + "/"
 	err = pollUntil(ctx, time.Millisecond, func(ctx context.Context) error {
-		status, _, err := call.get(ctx, url)
-		if err == nil && status != http.StatusOK {
-			err = fmt.Errorf("%s: status %d", url, status)
-		}
+		_, err := call.getOK(ctx, url)
 		return err
 	})
-	return time.Since(begin), err
+	if err != nil {
+		return 0, 0, err
+	}
+	first = time.Since(begin)
+	second, err = call.getOK(ctx, url)
+	return first, second, err
 }

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/scripts/bench/internal/measure"
-	"github.com/portolan-mesh/portolan/scripts/bench/internal/traffic"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 )
 
@@ -23,30 +22,6 @@ const (
 	plainConnections = 500
 	plainBytes       = 64 << 20
 )
-
-// requestThroughService compares requests between the same two pods through a ClusterIP and by mesh name.
-func requestThroughService(tb testing.TB, r *rig) []measure.Figure {
-	tb.Helper()
-	c := startCluster(tb, r, 1) // see measureRequests for the number of workers
-	server := c.addPod(tb, labeled, "server", onePort())
-	client := c.addPod(tb, labeled, "client", map[string]string{"endpoint.aether.io/ports": "none"})
-	fortio := c.node.Binary("fortio")
-	_, err := server.Start("fortio", append([]string{fortio}, traffic.FortioServer()...)...)
-	must(tb, err)
-	envoys := []int{c.node.Envoy.Pid()}
-	service := traffic.Way{URL: "http://" + c.createService(tb, "web", server).Address(80) + "/", Envoys: envoys}
-	name := traffic.Way{URL: "http://bench." + labeled + ".aether.internal/", Envoys: envoys}
-	awaitResponse(tb, client, service.URL)
-	awaitResponse(tb, client, name.URL)
-	figure, err := traffic.Comparison{
-		Hops: "two passes of one Envoy", Mesh: name,
-		Fortio: func(ctx context.Context, args ...string) (string, error) {
-			return client.Exec(ctx, append([]string{fortio}, args...)...)
-		},
-	}.ServiceCPU(tb.Context(), service)
-	must(tb, err)
-	return []measure.Figure{figure}
-}
 
 // addOfLabeledPod compares the ADDs of pods that use the mesh for Services, have a mesh name, or both.
 func addOfLabeledPod(tb testing.TB, r *rig) []measure.Figure {

@@ -11,20 +11,10 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 )
 
-// measureRequests compares requests from pod to pod on one node. Each passes the same Envoy process twice, outbound
-// and inbound; bench-kubernetes has two processes. The latency is measured with one worker. With two workers it would
-// depend on chance, because if the same worker handles both passes of a connection, two wakeups are saved.
-func measureRequests(ctx context.Context, r *rig) ([]measure.Figure, error) {
-	latency, err := compareOnNewNode(ctx, r, 1, traffic.Comparison.Latency)
-	if err != nil {
-		return nil, err
-	}
-	throughput, err := compareOnNewNode(ctx, r, 2, traffic.Comparison.Throughput)
-	return append(latency, throughput...), err
-}
-
-// compareOnNewNode measures on a separate node whose Envoy has this number of workers.
-func compareOnNewNode(ctx context.Context, r *rig, workers int, measured func(traffic.Comparison, context.Context) ([]measure.Figure, error)) (_ []measure.Figure, err error) {
+// measureThroughput saturates the path from pod to pod on one node. Each request passes the same Envoy process twice,
+// outbound and inbound; bench-kubernetes has two processes.
+func measureThroughput(ctx context.Context, r *rig) (_ []measure.Figure, err error) {
+	const workers = 2
 	if err := r.stopNode(ctx); err != nil {
 		return nil, err
 	}
@@ -50,16 +40,16 @@ func compareOnNewNode(ctx context.Context, r *rig, workers int, measured func(tr
 	defer func() { err = errors.Join(err, written.stop()) }()
 
 	ours, theirs := []int{n.Envoy.Pid()}, []int{written.cmd.Process.Pid}
-	return measured(traffic.Comparison{
+	return traffic.Comparison{
 		Hops:   fmt.Sprintf("two passes of one Envoy, workers: %d", workers),
 		Direct: traffic.Way{URL: fmt.Sprintf("http://%s:8080/", server.IP())},
 		Mesh:   traffic.Way{URL: "http://traffic.aether.internal/", Envoys: ours},
-		HTTP1:  traffic.Way{URL: fmt.Sprintf("http://127.0.0.1:%d/", handwritten.HTTP1Port), Envoys: theirs},
-		HTTP2:  traffic.Way{URL: fmt.Sprintf("http://127.0.0.1:%d/", handwritten.HTTP2Port), Envoys: theirs},
+		HTTP1:  traffic.Way{URL: formatLoopbackURL(handwritten.HTTP1Port), Envoys: theirs},
+		HTTP2:  traffic.Way{URL: formatLoopbackURL(handwritten.HTTP2Port), Envoys: theirs},
 		Fortio: func(ctx context.Context, args ...string) (string, error) {
 			return client.Exec(ctx, append([]string{n.Binary("fortio")}, args...)...)
 		},
-	}, ctx)
+	}.Throughput(ctx)
 }
 
 // addFortioServer adds the only pod of a service, and waits until fortio serves its port 8080.

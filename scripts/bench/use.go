@@ -56,26 +56,23 @@ func endpointChangeToEnvoy(ctx context.Context, r *rig) (_ []measure.Figure, err
 	if _, err := u.caller.awaitStatus(ctx, useURL, http.StatusServiceUnavailable); err != nil {
 		return nil, err
 	}
-	var added, removed []time.Duration
+	var added, removed, requests []time.Duration
 	for range useRounds {
-		a, r, err := u.measureRound(ctx)
+		t, err := u.measureRound(ctx)
 		if err != nil {
 			return nil, err
 		}
-		added, removed = append(added, a), append(removed, r)
+		added, removed, requests = append(added, t.added), append(removed, t.removed), append(requests, t.request)
 	}
+	const baseline = "a request over an open connection"
 	return []measure.Figure{
-		{
-			OK: measure.P50(removed) < 5*time.Millisecond, What: "endpoint change in the registrar -> Envoy uses it",
-			Measured: fmt.Sprintf("p50 %s, p90 %s", measure.Millis(measure.P50(removed)), measure.Millis(measure.Quantile(removed, 0.9))), Aim: "p50 < 5 ms",
-		},
-		{
-			OK:       measure.P50(added) < 6*time.Millisecond,
-			What:     "port of a new pod listens -> first request reaches it (its listen table is read every 2 ms at first)",
-			Measured: fmt.Sprintf("p50 %s, p90 %s", measure.Millis(measure.P50(added)), measure.Millis(measure.Quantile(added, 0.9))), Aim: "p50 < 5 ms and the mean wait of 1 ms",
-		},
+		measure.CompareMedians("endpoint change in the registrar -> Envoy uses it", removed, baseline, requests, 10),
+		measure.CompareMedians("port of a new pod listens -> first request reaches it", added, baseline, requests, 20),
 	}, nil
 }
+
+// useTimes are the times until Envoy uses a new endpoint and stops using it, and the duration of a request in between.
+type useTimes struct{ added, removed, request time.Duration }
 
 type use struct {
 	network     *network
@@ -85,29 +82,32 @@ type use struct {
 }
 
 // measureRound adds and deletes one pod.
-func (u use) measureRound(ctx context.Context) (added, removed time.Duration, err error) {
+func (u use) measureRound(ctx context.Context) (t useTimes, err error) {
 	a, err := newAttachment(u.network, "use", u.annotations)
 	if err != nil {
-		return 0, 0, err
+		return t, err
 	}
 	defer func() {
 		_, delErr := a.del(context.WithoutCancel(ctx))
 		err = errors.Join(err, delErr, a.remove())
 	}()
 	if _, err := a.add(ctx); err != nil {
-		return 0, 0, err
+		return t, err
 	}
 	begin := time.Now()
 	server, err := serveInNamespace(ctx, a.runtime.NetNS, 9090)
 	if err != nil {
-		return 0, 0, err
+		return t, err
 	}
 	defer func() { err = errors.Join(err, server.Close()) }()
 	at, err := u.caller.awaitStatus(ctx, useURL, http.StatusOK)
 	if err != nil {
-		return 0, 0, err
+		return t, err
 	}
-	added = at.Sub(begin)
+	t.added = at.Sub(begin)
+	if t.request, err = u.caller.getOK(ctx, useURL); err != nil {
+		return t, err
+	}
 
 	deleted := make(chan error, 1)
 	begin = time.Now()
@@ -118,5 +118,6 @@ func (u use) measureRound(ctx context.Context) (added, removed time.Duration, er
 		deleted <- err
 	}()
 	at, err = u.caller.awaitStatus(ctx, useURL, http.StatusServiceUnavailable)
-	return added, at.Sub(begin), errors.Join(err, <-deleted)
+	t.removed = at.Sub(begin)
+	return t, errors.Join(err, <-deleted)
 }

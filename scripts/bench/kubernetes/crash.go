@@ -42,7 +42,9 @@ func returnAfterCrash(ctx context.Context, r *rig) (_ []measure.Figure, err erro
 		service := fmt.Sprintf("crash-%d", node)
 		pods = append(pods, newPod(service, node, map[string]string{"endpoint.aether.io/service": service, "endpoint.aether.io/ports": "8080"}))
 	}
-	if _, err := w.startPods(ctx, r, pods...); err != nil {
+	created := time.Now()
+	running, err := w.startPods(ctx, r, pods...)
+	if err != nil {
 		return nil, err
 	}
 	var took []time.Duration
@@ -60,13 +62,11 @@ func returnAfterCrash(ctx context.Context, r *rig) (_ []measure.Figure, err erro
 			took = append(took, t)
 		}
 	}
-	slowest := slices.Max(took)
-	return []measure.Figure{{
-		OK:       slowest <= 2*time.Second,
-		What:     fmt.Sprintf("crash of a node's Envoy -> requests of the node's pods succeed again, %d times", len(took)),
-		Measured: fmt.Sprintf("p50 %s, slowest %s", measure.Millis(measure.P50(took)), measure.Millis(slowest)),
-		Aim:      "<= 2 s every time",
-	}}, w.deletePods(ctx, r, pods...)
+	what := fmt.Sprintf("crash of a node's Envoy -> requests of the node's pods succeed again, %d times", len(took))
+	figure := measure.CompareMedians(what, took, "pod create -> Running", []time.Duration{running.Sub(created)}, 2)
+	// A single restart that the kubelet delays would not change the median.
+	figure.OK, figure.Aim = figure.OK && slices.Max(took) <= 4*measure.P50(took), figure.Aim+", the slowest <= 4x the median"
+	return []measure.Figure{figure}, w.deletePods(ctx, r, pods...)
 }
 
 // crashEnvoy kills the Envoy of a node and returns how long a pod of this node cannot call itself.

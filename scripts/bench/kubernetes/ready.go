@@ -38,53 +38,52 @@ func readyToEnvoy(ctx context.Context, r *rig) (_ []measure.Figure, err error) {
 	if _, err := w.startPods(ctx, r, gated, caller); err != nil {
 		return nil, err
 	}
-	var took []time.Duration
+	var reported, took []time.Duration
 	for round := range readyRounds + 1 {
-		t, err := r.readyRound(ctx, w)
+		toWatch, toEnvoy, err := r.readyRound(ctx, w)
 		if err != nil {
 			return nil, err
 		}
 		if round > 0 { // the first one warms up
-			took = append(took, t)
+			reported, took = append(reported, toWatch), append(took, toEnvoy)
 		}
 	}
 	if err := w.deletePods(ctx, r, gated, caller); err != nil {
 		return nil, err
 	}
-	p50, p99 := measure.P50(took), measure.Quantile(took, 0.99)
-	return []measure.Figure{{
-		OK:       p50 <= 8*time.Millisecond && p99 <= 15*time.Millisecond,
-		What:     fmt.Sprintf("pod Ready, as a watch sees it -> the other node's Envoy has it, %d times (polled every ms)", readyRounds),
-		Measured: fmt.Sprintf("p50 %s, p99 %s", measure.Millis(p50), measure.Millis(p99)),
-		Aim:      "p50 <= 8 ms, p99 <= 15 ms: the limits for an EDS response plus 5 ms to Envoy",
-	}}, nil
+	return []measure.Figure{measure.CompareMedians(
+		fmt.Sprintf("pod Ready, as a watch sees it -> the other node's Envoy has it, %d times (polled every ms)", readyRounds),
+		took, "the write of the pod's status, until a watch sees the pod Ready", reported, 2,
+	)}, nil
 }
 
-// readyRound makes the pod Ready and then not Ready again.
-func (r *rig) readyRound(ctx context.Context, w podWatch) (took time.Duration, err error) {
+// readyRound makes the pod Ready and then not Ready again. It returns the time from the write until the watch reports
+// the pod Ready, and the time from then until Envoy has the endpoint.
+func (r *rig) readyRound(ctx context.Context, w podWatch) (reported, took time.Duration, err error) {
 	for _, ready := range []corev1.ConditionStatus{corev1.ConditionTrue, corev1.ConditionFalse} {
+		written := time.Now()
 		patch := fmt.Appendf(nil, `{"status":{"conditions":[{"type":%q,"status":%q}]}}`, gate, ready)
 		if _, err := r.client.CoreV1().Pods(namespace).Patch(ctx, "gated", types.StrategicMergePatchType, patch, metav1.PatchOptions{}, "status"); err != nil {
-			return 0, err
+			return 0, 0, err
 		}
 		begin, err := w.awaitEvent(ctx, "the gated pod", func(_ watch.EventType, pod *corev1.Pod) bool {
 			return pod.Name == "gated" && conditionStatus(pod, corev1.PodReady) == ready
 		})
 		if err != nil {
-			return 0, err
+			return 0, 0, err
 		}
 		want := 0
 		if ready == corev1.ConditionTrue {
 			want = 1
 		}
 		if err := r.awaitMembers(ctx, readerNode, "gated."+namespace+".aether.internal", want); err != nil {
-			return 0, err
+			return 0, 0, err
 		}
 		if ready == corev1.ConditionTrue {
-			took = time.Since(begin)
+			reported, took = begin.Sub(written), time.Since(begin)
 		}
 	}
-	return took, nil
+	return reported, took, nil
 }
 
 // conditionStatus returns the status of a pod's condition.

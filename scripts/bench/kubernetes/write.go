@@ -31,14 +31,10 @@ const (
 type delays struct{ eds, watch []time.Duration }
 
 func (d delays) toFigure(what string) measure.Figure {
-	p50, p99 := measure.P50(d.eds), measure.Quantile(d.eds, 0.99)
-	return measure.Figure{
-		OK: p50 <= 3*time.Millisecond && p99 <= 10*time.Millisecond, What: "ServiceEndpoint written -> the other node's registrar has it in an EDS response" + what,
-		Measured: fmt.Sprintf("p50 %s, p99 %s", measure.Millis(p50), measure.Millis(p99)),
-		Compared: fmt.Sprintf("a plain watch of the API server (p50 %s, p99 %s); the registrar adds p50 %s", measure.Millis(measure.P50(d.watch)),
-			measure.Millis(measure.Quantile(d.watch, 0.99)), measure.Millis(measure.P50(measure.Minus(d.eds, d.watch)))),
-		Aim: "p50 <= 3 ms, p99 <= 10 ms",
-	}
+	figure := measure.CompareMedians("ServiceEndpoint written -> the other node's registrar has it in an EDS response"+what,
+		d.eds, "a plain watch of the API server", d.watch, 1.25)
+	figure.Compared += "; the registrar adds p50 " + measure.Millis(measure.P50(measure.Minus(d.eds, d.watch)))
+	return figure
 }
 
 // source is a set of objects in the API server from which a mesh gets its endpoints.

@@ -7,7 +7,6 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
-	"errors"
 	"fmt"
 	"math/big"
 	"net/url"
@@ -17,7 +16,7 @@ import (
 )
 
 // WriteCertificates writes a root, a client and a server certificate to a directory. They are of the same kinds as the
-// registrar's certificates.
+// registrar's certificates. The client's and the server's file also contain the key.
 func WriteCertificates(dir string) error {
 	rootKey, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -31,7 +30,7 @@ func WriteCertificates(dir string) error {
 	if err != nil {
 		return fmt.Errorf("create a root: %w", err)
 	}
-	if err := writePEM(filepath.Join(dir, "root.pem"), "CERTIFICATE", rootDER); err != nil {
+	if err := writePEM(filepath.Join(dir, "root.pem"), &pem.Block{Type: "CERTIFICATE", Bytes: rootDER}); err != nil {
 		return err
 	}
 	for i, name := range []string{"client", "server"} {
@@ -52,16 +51,19 @@ func WriteCertificates(dir string) error {
 		if err != nil {
 			return fmt.Errorf("encode a key: %w", err)
 		}
-		if err := errors.Join(writePEM(filepath.Join(dir, name+".pem"), "CERTIFICATE", der),
-			writePEM(filepath.Join(dir, name+".key"), "PRIVATE KEY", keyDER)); err != nil {
+		if err := writePEM(filepath.Join(dir, name+".pem"), &pem.Block{Type: "CERTIFICATE", Bytes: der}, &pem.Block{Type: "PRIVATE KEY", Bytes: keyDER}); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func writePEM(path, kind string, der []byte) error {
-	if err := os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}), 0o600); err != nil {
+func writePEM(path string, blocks ...*pem.Block) error {
+	var text []byte
+	for _, block := range blocks {
+		text = append(text, pem.EncodeToMemory(block)...)
+	}
+	if err := os.WriteFile(path, text, 0o600); err != nil {
 		return fmt.Errorf("write: %w", err)
 	}
 	return nil

@@ -1,5 +1,5 @@
-// Package handwritten configures the baseline Envoy with which the mesh is compared. An administrator could write its
-// configuration by hand for one client pod and one server pod.
+// Package handwritten configures the Envoy and the HAProxy with which the mesh is compared. An administrator could write
+// these configurations by hand for one client pod and one server pod.
 package handwritten
 
 import (
@@ -7,13 +7,14 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"text/template"
 )
 
-// The ports in the client pod on which the Envoy accepts requests. It forwards them to
-// the server pod with HTTP/1.1, with HTTP/2, or as raw TCP.
+// The ports in the client pod on which the proxy accepts requests. It forwards them to
+// the server pod with HTTP/1.1, with HTTP/2, or as raw TCP. HAProxy has no HTTP2Port.
 const (
 	HTTP1Port = 16001
 	HTTP2Port = 16002
@@ -21,7 +22,10 @@ const (
 )
 
 //go:embed handwritten.yaml
-var configuration string
+var envoyTemplate string
+
+//go:embed haproxy.cfg
+var haproxyTemplate string
 
 // Config holds the locations of the two pods. If a pod is on another node, its network namespace is empty.
 type Config struct {
@@ -40,8 +44,13 @@ func Arguments(path string, workers int) []string {
 }
 
 // Write writes Envoy's configuration.
-func (c Config) Write(path string) error {
-	tmpl, err := template.New("").Parse(configuration)
+func (c Config) Write(path string) error { return c.writeTemplate(path, envoyTemplate) }
+
+// WriteHAProxy writes HAProxy's configuration. Both network namespaces must be in /run/netns.
+func (c Config) WriteHAProxy(path string) error { return c.writeTemplate(path, haproxyTemplate) }
+
+func (c Config) writeTemplate(path, source string) error {
+	tmpl, err := template.New("").Funcs(template.FuncMap{"base": filepath.Base}).Parse(source)
 	if err != nil {
 		return fmt.Errorf("read the configuration: %w", err)
 	}

@@ -58,7 +58,7 @@ static_resources:
           common_tls_context:
             alpn_protocols: [h2, http/1.1]
             tls_params: {tls_minimum_protocol_version: TLSv1_3, tls_maximum_protocol_version: TLSv1_3}
-            tls_certificates: [{certificate_chain: {filename: "{{ .Dir }}/server.pem"}, private_key: {filename: "{{ .Dir }}/server.key"}}]
+            tls_certificates: [{certificate_chain: {filename: "{{ .Dir }}/server.pem"}, private_key: {filename: "{{ .Dir }}/server.pem"}}]
             validation_context:
               trusted_ca: {filename: "{{ .Dir }}/root.pem"}
               match_typed_subject_alt_names: [{san_type: URI, matcher: {prefix: "spiffe://bench.test/"}}]
@@ -105,7 +105,7 @@ static_resources:
         common_tls_context:
           alpn_protocols: [{{ if eq $version "http2_protocol_options" }}h2{{ else }}http/1.1{{ end }}]
           tls_params: {tls_minimum_protocol_version: TLSv1_3, tls_maximum_protocol_version: TLSv1_3}
-          tls_certificates: [{certificate_chain: {filename: "{{ $.Dir }}/client.pem"}, private_key: {filename: "{{ $.Dir }}/client.key"}}]
+          tls_certificates: [{certificate_chain: {filename: "{{ $.Dir }}/client.pem"}, private_key: {filename: "{{ $.Dir }}/client.pem"}}]
           validation_context:
             trusted_ca: {filename: "{{ $.Dir }}/root.pem"}
             match_typed_subject_alt_names: [{san_type: URI, matcher: {exact: "spiffe://bench.test/ns/default/sa/server"}}]
@@ -124,7 +124,7 @@ static_resources:
         max_session_keys: 0
         common_tls_context:
           tls_params: {tls_minimum_protocol_version: TLSv1_3, tls_maximum_protocol_version: TLSv1_3}
-          tls_certificates: [{certificate_chain: {filename: "{{ .Dir }}/client.pem"}, private_key: {filename: "{{ .Dir }}/client.key"}}]
+          tls_certificates: [{certificate_chain: {filename: "{{ .Dir }}/client.pem"}, private_key: {filename: "{{ .Dir }}/client.pem"}}]
           validation_context:
             trusted_ca: {filename: "{{ .Dir }}/root.pem"}
             match_typed_subject_alt_names: [{san_type: URI, matcher: {exact: "spiffe://bench.test/ns/default/sa/server"}}]

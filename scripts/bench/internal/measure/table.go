@@ -3,6 +3,7 @@ package measure
 import (
 	"fmt"
 	"io"
+	"time"
 )
 
 // Figure is one row of the table.
@@ -17,6 +18,16 @@ type Figure struct {
 	Compared string
 	// Aim is the condition for OK.
 	Aim string
+}
+
+// CompareMedians returns the row for durations whose median should be at most aim times the baseline's median.
+func CompareMedians(what string, got []time.Duration, baseline string, compared []time.Duration, aim float64) Figure {
+	ratio := Ratio(P50(got), P50(compared))
+	return Figure{
+		OK: ratio <= aim, What: what, Aim: fmt.Sprintf("<= %gx", aim),
+		Measured: fmt.Sprintf("%.2fx (p50 %s, p99 %s)", ratio, Millis(P50(got)), Millis(Quantile(got, 0.99))),
+		Compared: fmt.Sprintf("%s (p50 %s, p99 %s)", baseline, Millis(P50(compared)), Millis(Quantile(compared, 0.99))),
+	}
 }
 
 func (f Figure) formatResult() string {

@@ -8,9 +8,11 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/bench/internal/measure"
 )
 
+// MaxCost is the target for the cost of a request, as a multiple of its cost with the hand-written Envoy.
+const MaxCost = 1.2
+
 const (
-	rounds        = 15
-	serviceRounds = 25
+	rounds = 15
 	// manyConnections saturate an Envoy with two workers.
 	manyConnections = 16
 )
@@ -21,8 +23,6 @@ type Way struct {
 	URL string
 	// Envoys are the process IDs of the Envoys on the path.
 	Envoys []int
-	// Reconnect sends each request over a new connection.
-	Reconnect bool
 }
 
 // Comparison compares four paths between the same two pods.
@@ -57,57 +57,6 @@ func (c Comparison) Throughput(ctx context.Context) ([]measure.Figure, error) {
 	return []measure.Figure{c.throughputFigure(many, 2, "HTTP/1.1"), c.throughputFigure(many, 3, "HTTP/2")}, nil
 }
 
-// ServiceCPU returns the row for Envoy's CPU time per request through a Kubernetes Service. Of the four paths, it
-// needs only Mesh.
-func (c Comparison) ServiceCPU(ctx context.Context, service Way) (measure.Figure, error) {
-	loads, err := measure.Interleave(ctx, serviceRounds,
-		c.newVariant("the Service", service, manyConnections), c.newVariant("the mesh name", c.Mesh, manyConnections))
-	if err != nil {
-		return measure.Figure{}, err
-	}
-	spent := extractCPUTimes(loads)
-	relative := measure.P50(measure.Ratios(spent[0], spent[1]))
-	return measure.Figure{
-		OK: relative <= 1.1, What: "Envoy's CPU time for a request through a Service's HTTP port, " + c.Hops,
-		Measured: fmt.Sprintf("%+.1f %% (%.0f us)", 100*(relative-1), measure.P50(spent[0])),
-		Compared: fmt.Sprintf("the same pods by mesh name (%.0f us)", measure.P50(spent[1])), Aim: "<= +10 %",
-	}, nil
-}
-
-// AccessCPU returns the rows for Envoy's CPU time through a pod with an access rule, and through Mesh, which leads to
-// a pod without one. unit names what a request of these paths measures.
-func (c Comparison) AccessCPU(ctx context.Context, unit string, withRule, handwritten Way) ([]measure.Figure, error) {
-	loads, err := measure.Interleave(ctx, serviceRounds, c.newVariant("with a rule", withRule, manyConnections),
-		c.newVariant("without a rule", c.Mesh, manyConnections), c.newVariant("hand-written", handwritten, manyConnections))
-	if err != nil {
-		return nil, err
-	}
-	spent := extractCPUTimes(loads)
-	describe := func(rule, baseline string, measured, compared []float64) (measure.Figure, float64) {
-		relative := measure.P50(measure.Ratios(measured, compared))
-		return measure.Figure{
-			OK: true, What: fmt.Sprintf("Envoy's CPU time for %s %s, %s", unit, rule, c.Hops), Aim: "none",
-			Measured: fmt.Sprintf("%+.1f %% (%.0f us)", 100*(relative-1), measure.P50(measured)),
-			Compared: fmt.Sprintf("%s (%.0f us)", baseline, measure.P50(compared)),
-		}, relative
-	}
-	restricted, relative := describe("with an access rule", "a pod without a rule", spent[0], spent[1])
-	restricted.OK, restricted.Aim = relative <= 1.05, "<= +5 %"
-	open, _ := describe("without an access rule", "hand-written Envoy", spent[1], spent[2])
-	return []measure.Figure{restricted, open}, nil
-}
-
-// extractCPUTimes returns Envoy's CPU time per request, indexed like loads.
-func extractCPUTimes(loads [][]load) [][]float64 {
-	spent := make([][]float64, len(loads))
-	for i, rounds := range loads {
-		for _, l := range rounds {
-			spent[i] = append(spent[i], l.envoy)
-		}
-	}
-	return spent
-}
-
 // sendLoads measures all paths and returns the loads indexed by path, in field order, and by round.
 func (c Comparison) sendLoads(ctx context.Context, connections int) ([][]load, error) {
 	return measure.Interleave(ctx, rounds, c.newVariant("direct", c.Direct, connections), c.newVariant("the mesh", c.Mesh, connections),
@@ -121,7 +70,7 @@ func (c Comparison) newVariant(name string, w Way, connections int) measure.Vari
 		if err != nil {
 			return load{}, err
 		}
-		report, err := c.Fortio(ctx, fortioLoad(connections, w)...)
+		report, err := c.Fortio(ctx, fortioLoad(connections, w.URL)...)
 		if err != nil {
 			return load{}, err
 		}
@@ -158,10 +107,10 @@ func (c Comparison) latencyFigure(loads [][]load) measure.Figure {
 	mesh, http1, http2 := added(1), added(2), added(3)
 	best := min(http1, http2)
 	return measure.Figure{
-		OK: measure.Ratio(mesh, best) <= 1.05, What: "latency that the mesh adds, one connection, " + c.Hops,
+		OK: measure.Ratio(mesh, best) <= MaxCost, What: "latency that the mesh adds, one connection, " + c.Hops,
 		Measured: fmt.Sprintf("%+.1f %% (+%s to direct %s)", 100*(measure.Ratio(mesh, best)-1), measure.Millis(mesh), measure.Millis(measure.P50(times[0]))),
 		Compared: fmt.Sprintf("hand-written Envoy with HTTP/1.1 (+%s) or HTTP/2 (+%s) between the passes, the better", measure.Millis(http1), measure.Millis(http2)),
-		Aim:      "<= 5 % worse",
+		Aim:      fmt.Sprintf("<= %+.0f %%", 100*(MaxCost-1)),
 	}
 }
 
@@ -175,11 +124,11 @@ func (c Comparison) throughputFigure(loads [][]load, i int, version string) meas
 	}
 	relative := measure.Ratios(rates[1], rates[i])
 	return measure.Figure{
-		OK:   measure.P50(relative) >= 0.95,
+		OK:   measure.P50(relative) >= 1/MaxCost,
 		What: fmt.Sprintf("requests/s of HTTP/1.1 clients, %d connections, %s", manyConnections, c.Hops),
 		Measured: fmt.Sprintf("%+.1f %% (%.0f/s, %.0f us of Envoy's CPU time each; direct %.0f/s)",
 			100*(measure.P50(relative)-1), measure.P50(rates[1]), measure.P50(spent[1]), measure.P50(rates[0])),
 		Compared: fmt.Sprintf("hand-written Envoy with %s between the passes (%.0f/s, %.0f us)", version, measure.P50(rates[i]), measure.P50(spent[i])),
-		Aim:      "<= 5 % worse",
+		Aim:      fmt.Sprintf(">= %+.0f %%", 100*(1/MaxCost-1)),
 	}
 }

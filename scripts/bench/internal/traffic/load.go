@@ -22,17 +22,17 @@ type load struct {
 }
 
 // fortioLoad returns the arguments with which fortio sends the next request as soon as it receives a response.
-func fortioLoad(connections int, w Way) []string {
+func fortioLoad(connections int, url string) []string {
 	return []string{
-		"load", "-quiet", "-loglevel", "error", "-c", strconv.Itoa(connections), "-qps", "0", "-keepalive=" + strconv.FormatBool(!w.Reconnect),
-		"-t", loadDuration.String(), "-r", "0.000005", "-p", "50", "-json", "-", w.URL,
+		"load", "-quiet", "-loglevel", "error", "-c", strconv.Itoa(connections), "-qps", "0",
+		"-t", loadDuration.String(), "-r", "0.000005", "-p", "50", "-json", "-", url,
 	}
 }
 
 // Latency returns the median time of requests over one connection. Fortio runs fortio in the
 // client pod and returns its output.
 func Latency(ctx context.Context, fortio func(ctx context.Context, args ...string) (string, error), url string) (time.Duration, error) {
-	report, err := fortio(ctx, fortioLoad(1, Way{URL: url})...)
+	report, err := fortio(ctx, fortioLoad(1, url)...)
 	if err != nil {
 		return 0, err
 	}
