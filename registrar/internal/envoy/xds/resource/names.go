@@ -40,8 +40,8 @@ const (
 	// destinationHeader passes the cluster name for the address that the application dialed to the outbound
 	// route table.
 	destinationHeader = "x-portolan-destination"
-	// subsetHeader passes the cluster name of a request that selects pods to the outbound
-	// route table.
+	// subsetHeader passes the cluster name of a request that selects pods, or that the index has routed, from the
+	// script to the outbound route table.
 	subsetHeader = "x-portolan-subset"
 )
 

@@ -61,6 +61,8 @@ func NewVirtualHost(v VirtualHost) *routev3.VirtualHost {
 type RouteTable struct {
 	// VirtualHosts are the catalog's virtual hosts, built by NewVirtualHost, in any order.
 	VirtualHosts []*routev3.VirtualHost
+	// Index has the services that are not in VirtualHosts, in any order. A domain in VirtualHosts overrides it.
+	Index []IndexEntry
 	// Domain is the mesh domain.
 	Domain string
 	// AtCap stops Envoy from requesting further unknown names. The table refuses them with 503.
@@ -79,8 +81,8 @@ const (
 )
 
 // Routes builds the route table: the catalog's routable names, its refused names, requests without an
-// authority, and a catch-all. In the catch-all, an authority that has the form of a mesh name is the name of a
-// cluster, which Envoy requests on demand. Every other authority gets a 404.
+// authority, and a catch-all. The catch-all first consults the index. Otherwise, an authority that has the form of
+// a mesh name is the name of a cluster, which Envoy requests on demand. Every other authority gets a 404.
 //
 // One virtual host contains the refused names of all services. A virtual host per service would double the
 // table's memory and the time of an update: with 3,000 services of two ports each, 190 ms of Envoy's main
@@ -100,8 +102,12 @@ func Routes(t RouteTable) *routev3.RouteConfiguration {
 		slices.Sort(refused.GetDomains())
 		hosts = append(hosts, refused)
 	}
-	return outboundRoutes(RoutesName, subsets{nameHeader: ":authority", names: authority.AnyRegex(t.Domain), limits: t.Subsets},
-		append(hosts, buildNoAuthorityHost(t.DestinationsAtCap), catchAll(t)))
+	s := subsets{nameHeader: ":authority", names: authority.AnyRegex(t.Domain), limits: t.Subsets}
+	others := catchAll(t)
+	if len(t.Index) > 0 {
+		addIndex(others, t.Index, s.buildScript())
+	}
+	return outboundRoutes(RoutesName, s, append(hosts, buildNoAuthorityHost(t.DestinationsAtCap), others))
 }
 
 // DestinationRoutes builds the route table of pods with ByDestination. All requests go to the dialed address,
@@ -117,7 +123,7 @@ func DestinationRoutes(atCap bool, limits SubsetLimits) *routev3.RouteConfigurat
 
 func outboundRoutes(name string, s subsets, hosts []*routev3.VirtualHost) *routev3.RouteConfiguration {
 	out := onDemandRoutes(name, append(hosts, s.buildVirtualHost()))
-	out.TypedPerFilterConfig = s.buildLuaConfig()
+	out.TypedPerFilterConfig = buildLuaConfig(s.buildScript())
 	return out
 }
 

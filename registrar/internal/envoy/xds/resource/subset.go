@@ -38,14 +38,19 @@ type subsets struct {
 	limits            SubsetLimits
 }
 
-// buildLuaConfig returns the configuration of the Lua filter for a whole route table. The listeners have only
-// the empty filter (subsetFilter), because a changed listener closes long-lived streams. Envoy runs the script
-// in one interpreter per thread, even after the table has changed.
-func (s subsets) buildLuaConfig() map[string]*anypb.Any {
+// buildScript returns the script for a whole route table.
+func (s subsets) buildScript() string {
 	code := strings.NewReplacer("NAME-HEADER", s.nameHeader, "SUBSET-HEADER", subsetHeader, "SUBSET-HOST", subsetHost).Replace(subsetScript)
 	if s.limits.OnlySelectable {
 		code += buildSelectableScript(s.limits.Ports, s.nameHeader == destinationHeader)
 	}
+	return code
+}
+
+// buildLuaConfig returns the configuration of the Lua filter for a route table or a virtual host. The listeners
+// have only the empty filter (subsetFilter), because a changed listener closes long-lived streams. Envoy runs
+// equal code in one interpreter per thread, even after the table has changed.
+func buildLuaConfig(code string) map[string]*anypb.Any {
 	return map[string]*anypb.Any{luaName: packAny(&luav3.LuaPerRoute{
 		Override: &luav3.LuaPerRoute_SourceCode{SourceCode: &corev3.DataSource{
 			Specifier: &corev3.DataSource_InlineString{InlineString: code},

@@ -18,7 +18,13 @@ import (
 // and a tcp port and one pod, and a client.
 func newPaymentsMesh(t *testing.T) (m *mesh, client *meshPod) {
 	t.Helper()
+	return newPaymentsMeshWith(t, false)
+}
+
+func newPaymentsMeshWith(t *testing.T, indexed bool) (m *mesh, client *meshPod) {
+	t.Helper()
 	m = newMesh(t)
+	m.indexed = indexed
 	client = m.addPod("client", "client", "")
 	pod := m.addPod("payments-1", "payments", "8080 9090=h2 5432=tcp")
 	pod.ServeHTTP(t, "0.0.0.0:8080", wiretest.Echo("8080"))
@@ -59,7 +65,12 @@ func (m *mesh) sendRaw(p *meshPod, request string) result {
 // HTTP/1.1 and h2c. The table has the mesh's names in all spellings, unknown names, and invalid names.
 func TestWireAuthority(t *testing.T) {
 	t.Parallel()
-	m, client := newPaymentsMesh(t)
+	runWithBothTables(t, checkAuthority)
+}
+
+func checkAuthority(t *testing.T, indexed bool) {
+	t.Helper()
+	m, client := newPaymentsMeshWith(t, indexed)
 	tests := []struct {
 		name   string
 		want   int
@@ -210,7 +221,12 @@ func TestWireOddRequests(t *testing.T) {
 // Envoy has no cluster yet, and create one cluster.
 func TestWireConcurrentCold(t *testing.T) {
 	t.Parallel()
-	m, client := newPaymentsMesh(t)
+	runWithBothTables(t, checkConcurrentCold)
+}
+
+func checkConcurrentCold(t *testing.T, indexed bool) {
+	t.Helper()
+	m, client := newPaymentsMeshWith(t, indexed)
 	spellings := []string{
 		"payments.aether.internal", "payments.aether.internal:8080", "PAYMENTS.aether.internal:8080",
 		"payments.default.aether.internal", "payments.default.aether.internal:8080", "payments.aether.internal.",

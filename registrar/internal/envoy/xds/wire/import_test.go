@@ -13,8 +13,6 @@ import (
 	"sync/atomic"
 	"testing"
 
-	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
-
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resourcetest"
@@ -32,8 +30,8 @@ func (m *mesh) setImport(ingress netip.AddrPort, c resource.ServiceCluster) {
 	m.xds.SetOnDemand(cluster)
 	m.xds.Set(resource.Endpoints(resource.LoadAssignment{Name: c.Name, Endpoints: []resource.Endpoint{{Addr: ingress}}}))
 	if c.Protocol != port.TCP && !strings.HasPrefix(c.Name, model.HTTPDestination) {
-		m.vhosts[c.Name] = []*routev3.VirtualHost{
-			resource.NewVirtualHost(resource.VirtualHost{Name: c.Name, Domains: []string{c.Name}, Cluster: c.Name, Imported: true}),
+		m.vhosts[c.Name] = []resource.VirtualHost{
+			{Name: c.Name, Domains: []string{c.Name}, Cluster: c.Name, Imported: true},
 		}
 		m.setRoutes()
 	}
@@ -148,7 +146,13 @@ func TestWireImportCleartext(t *testing.T) {
 // destination address, and without an authority. A cluster without a Host keeps the client's.
 func TestWireImportHost(t *testing.T) {
 	t.Parallel()
+	runWithBothTables(t, checkImportHost)
+}
+
+func checkImportHost(t *testing.T, indexed bool) {
+	t.Helper()
 	m := newMesh(t)
+	m.indexed = indexed
 	client, proxy := m.addPod("alice", "alice", ""), m.addPod("proxy", "front", "")
 	proxy.spec.ByDestination = true
 	m.setPod(proxy)

@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/portolan-mesh/portolan/api/port"
@@ -33,11 +32,13 @@ const waitTimeout = 2 * time.Minute
 // mesh is one node with a real Envoy that is configured with the output of package resource.
 type mesh struct {
 	testing.TB
-	lab     *wiretest.Lab
-	ca      *wiretest.CA
-	xds     *wiretest.XDS
-	envoy   *wiretest.Envoy
-	vhosts  map[string][]*routev3.VirtualHost // by service
+	lab    *wiretest.Lab
+	ca     *wiretest.CA
+	xds    *wiretest.XDS
+	envoy  *wiretest.Envoy
+	vhosts map[string][]resource.VirtualHost // by service
+	// indexed puts all services into the index instead of virtual hosts.
+	indexed bool
 	atCap   bool
 	subsets resource.SubsetLimits
 	// edit, if set, changes the resources of pods and services before Envoy gets them.
@@ -60,7 +61,7 @@ func newMesh(tb testing.TB, args ...string) *mesh {
 // newMeshWith sets the node's name and sockets in params, and starts Envoy with them.
 func newMeshWith(tb testing.TB, params resource.BootstrapParams, args ...string) *mesh {
 	tb.Helper()
-	m := &mesh{TB: tb, lab: wiretest.NewLab(tb), ca: wiretest.NewCA(tb), xds: wiretest.NewXDS(tb), vhosts: make(map[string][]*routev3.VirtualHost)}
+	m := &mesh{TB: tb, lab: wiretest.NewLab(tb), ca: wiretest.NewCA(tb), xds: wiretest.NewXDS(tb), vhosts: make(map[string][]resource.VirtualHost)}
 	params.NodeID, params.Cluster = "node-1", domain
 	params.XDSSocket, params.AdminSocket = m.xds.Socket, tb.TempDir()+"/admin.sock"
 	config, err := resource.Bootstrap(params)
@@ -137,7 +138,7 @@ func (m *mesh) setService(s service) {
 	if s.identities == nil {
 		s.identities = []string{"spiffe://" + trustDomain + "/ns/default/sa/" + s.name}
 	}
-	var hosts []*routev3.VirtualHost
+	var hosts []resource.VirtualHost
 	refused := []string{flat + ":*", spaced + ":*"}
 	for i, pt := range resourcetest.ParsePorts(m, s.ports) {
 		suffix := ":" + resourcetest.FormatPort(pt.Number)
@@ -150,7 +151,7 @@ func (m *mesh) setService(s service) {
 			if s.vip.IsValid() {
 				m.setCluster(s, pt, model.HTTPDestination+netip.AddrPortFrom(s.vip, pt.Number).String(), key.ServerName(pt))
 			}
-			hosts = append(hosts, resource.NewVirtualHost(resource.VirtualHost{Name: cluster, Domains: domains, Cluster: cluster}))
+			hosts = append(hosts, resource.VirtualHost{Name: cluster, Domains: domains, Cluster: cluster})
 			m.setCluster(s, pt, cluster, resourcetest.FormatPort(pt.Number))
 			continue
 		}
@@ -159,7 +160,7 @@ func (m *mesh) setService(s service) {
 			refused = append(refused, flat, spaced)
 		}
 	}
-	m.vhosts[s.name] = append(hosts, resource.NewVirtualHost(resource.VirtualHost{Name: flat + ":*", Domains: refused}))
+	m.vhosts[s.name] = append(hosts, resource.VirtualHost{Name: flat + ":*", Domains: refused})
 	m.setRoutes()
 }
 
@@ -182,8 +183,14 @@ func (m *mesh) setRoutes() {
 	subsets := m.subsets
 	subsets.AtCap = m.atCap
 	t := resource.RouteTable{Domain: domain, AtCap: m.atCap, Subsets: subsets, DestinationsAtCap: m.atCap}
-	for _, v := range m.vhosts {
-		t.VirtualHosts = append(t.VirtualHosts, v...)
+	for _, hosts := range m.vhosts {
+		if m.indexed {
+			t.Index = append(t.Index, resource.NewIndexEntry(hosts))
+			continue
+		}
+		for _, v := range hosts {
+			t.VirtualHosts = append(t.VirtualHosts, resource.NewVirtualHost(v))
+		}
 	}
 	m.xds.Set(resource.Routes(t))
 	m.xds.Set(resource.DestinationRoutes(m.atCap, subsets))
