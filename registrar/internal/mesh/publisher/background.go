@@ -8,8 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/projection"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -215,9 +213,6 @@ func (p *Publisher) isSaveOverdue() bool {
 	return !p.dns.saving.IsZero() && p.cfg.Now().Sub(p.dns.saving) >= saveTimeout
 }
 
-// routesTimeout limits how long a name waits for Envoy's route table.
-const routesTimeout = time.Second
-
 // publishNames programs the pods' port sets if they changed, waits for the route table, and then publishes the
 // names to the mesh DNS. A name may be resolved only when the pods' captures have its TCP ports, and when Envoy has
 // its routes. Without a route, the first request would make Envoy request a cluster for that spelling.
@@ -230,7 +225,7 @@ func (p *Publisher) publishNames(ctx context.Context) {
 		p.mu.Unlock()
 		return
 	}
-	p.updateTable(true)
+	p.updateTable(p.cache.Held()) // at startup, Envoy gets the table as soon as the names are published
 	names := t.allNames()
 	t.dirty, t.publishing = false, true
 	p.mu.Unlock()
@@ -245,13 +240,5 @@ func (p *Publisher) publishNames(ctx context.Context) {
 	t.publishing = false
 	if p.watched > 0 {
 		p.notifyWaiters()
-	}
-}
-
-func (p *Publisher) awaitRoutes(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, routesTimeout)
-	defer cancel()
-	if _, err := p.awaitOnce(ctx, []cache.Key{{Kind: cache.Route, Name: resource.RoutesName}}, currentSubscribers); err != nil {
-		p.log.Debug("names are published before Envoy has their routes", "error", err)
 	}
 }

@@ -72,6 +72,7 @@ func (p *Publisher) AddPod(pod model.Pod) {
 	p.podsByNetns[pod.Netns] = pod.Key
 	p.setUpstreams(b, pod)
 	p.applyBatch(b)
+	p.updateTable(false) // upstreams count as called
 }
 
 // buildClusters adds the clusters of the pod's ports to the batch.

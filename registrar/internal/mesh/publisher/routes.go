@@ -2,9 +2,6 @@ package publisher
 
 import (
 	"strings"
-	"time"
-
-	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
@@ -12,51 +9,53 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-// tableDelayFactor limits the CPU time spent rebuilding the table. After a rebuild that took t, the next rebuild
-// waits tableDelayFactor*t, so at most 5% of one core is used. The first change after an idle period is never
-// delayed.
-const tableDelayFactor = 20
-
 const subsetHint = "remove the headers x-aether-subset-* and x-aether-pod at your edge proxy"
 
-// routeTable holds the virtual hosts of each service in the catalog.
+// routeTable holds the input of the outbound route tables.
 type routeTable struct {
-	hosts map[model.ServiceKey][]*routev3.VirtualHost
-	// dirty is set if hosts or the caps differ from the table in the cache.
+	services routedServices
+	// called are the services for which Envoy has needed a cluster by hostname.
+	called map[model.ServiceKey]bool
+	// dirty is set if the input differs from the tables in the cache.
 	dirty bool
 	// These are the caps in resource.RouteTable.
 	atCap, subsetsAtCap, emptySubsetsAtCap, destinationsAtCap bool
 	// listed are the services for which a selector has matched no pod. While emptySubsetsAtCap is set, the table
 	// lists their pods. Listing all services would rebuild it for every pod of the mesh.
 	listed map[model.ServiceKey]bool
-	// notBefore is when the table may be rebuilt again.
-	notBefore time.Time
-	// timer is set while a rebuild is delayed.
-	timer *time.Timer
+	pace   tablePace
 }
 
 func newRouteTable() routeTable {
-	return routeTable{hosts: map[model.ServiceKey][]*routev3.VirtualHost{}, listed: map[model.ServiceKey]bool{}}
+	return routeTable{services: routedServices{}, called: map[model.ServiceKey]bool{}, listed: map[model.ServiceKey]bool{}}
 }
 
 func (t *routeTable) set(key model.ServiceKey, hosts []projection.VirtualHost) {
-	t.dirty = true
+	// At the cap, the table also has the addresses of all HTTP ports.
+	if t.services.set(key, hosts) || t.emptySubsetsAtCap {
+		t.dirty = true
+	}
 	if len(hosts) == 0 {
-		delete(t.hosts, key)
+		delete(t.called, key)
 		delete(t.listed, key)
-		return
 	}
-	built := make([]*routev3.VirtualHost, 0, len(hosts))
-	for _, h := range hosts {
-		built = append(built, resource.NewVirtualHost(resource.VirtualHost{Name: h.Name, Domains: h.Domains, Cluster: h.Cluster, Imported: key.Peer != ""}))
-	}
-	t.hosts[key] = built
 }
 
-// resolveName returns the engine's answer for a cluster name. If the name selects none of a service's
-// pods, the table lists them from now on.
+// markCalled moves a service out of the index, so that its further requests need no lookup there.
+func (t *routeTable) markCalled(key model.ServiceKey) {
+	if !t.called[key] {
+		t.called[key] = true
+		t.dirty = t.dirty || t.services.isIndexed()
+	}
+}
+
+// resolveName returns the engine's answer for the name of a cluster that Envoy needs. If the name selects none of a
+// service's pods, the table lists them from now on.
 func (p *Publisher) resolveName(name string) projection.Answer {
 	a, t := p.engine.Resolve(name), &p.table
+	if a.Kind == projection.Real && !a.Cluster.ByAddress {
+		t.markCalled(a.Service)
+	}
 	if strings.Contains(name, resource.SubsetMark) && !inUse(a) && a.Service != (model.ServiceKey{}) && !t.listed[a.Service] {
 		t.listed[a.Service] = true
 		t.renewPods(a.Service)
@@ -78,8 +77,7 @@ func (t *routeTable) setCap(reached *bool, now bool) bool {
 	return now
 }
 
-// updateTable rebuilds the table now, or later if the last rebuild was a moment
-// ago. urgent means that a step waits for it. The caller holds mu.
+// updateTable rebuilds an outdated table when its pace allows, or immediately if urgent is set. The caller holds mu.
 func (p *Publisher) updateTable(urgent bool) {
 	t := &p.table
 	if t.setCap(&t.atCap, p.engine.AtCap()) {
@@ -96,22 +94,16 @@ func (p *Publisher) updateTable(urgent bool) {
 		p.log.Warn("destination-routed requests dialed too many addresses without an HTTP port", "names", p.engine.Asked(),
 			"hint", "requests to addresses that are new to Envoy get 503 until it restarts")
 	}
-	if !t.dirty || t.timer != nil && !urgent {
-		return
+	switch {
+	case t.dirty && urgent:
+		p.rebuildTable()
+	case t.dirty:
+		p.scheduleRebuild()
 	}
-	if wait := t.notBefore.Sub(p.cfg.Now()); wait > 0 && !urgent {
-		t.timer = time.AfterFunc(wait, func() {
-			p.mu.Lock()
-			defer p.mu.Unlock()
-			p.table.timer = nil
-			p.rebuildTable()
-		})
-		return
-	}
-	p.rebuildTable()
 }
 
 func (p *Publisher) rebuildTable() {
+	defer p.table.pace.endDelay()
 	if err := p.applyTable(); err != nil {
 		p.log.Error("route table cannot be built; Envoy keeps the last good one", "error", err)
 	}
@@ -120,14 +112,10 @@ func (p *Publisher) rebuildTable() {
 func (p *Publisher) applyTable() error {
 	t := &p.table
 	start := p.cfg.Now()
-	hosts := make([]*routev3.VirtualHost, 0, len(t.hosts)*3)
-	for _, h := range t.hosts {
-		hosts = append(hosts, h...)
-	}
 	subsets := p.buildSubsetLimits()
-	r, err := cache.NewResource(resource.RoutesName, resource.Routes(resource.RouteTable{
-		VirtualHosts: hosts, Domain: p.cfg.Domain, AtCap: t.atCap, Subsets: subsets, DestinationsAtCap: t.destinationsAtCap,
-	}))
+	table := resource.RouteTable{Domain: p.cfg.Domain, AtCap: t.atCap, Subsets: subsets, DestinationsAtCap: t.destinationsAtCap}
+	t.services.addTo(&table, t.called)
+	r, err := cache.NewResource(resource.RoutesName, resource.Routes(table))
 	if err != nil {
 		return err
 	}
@@ -136,9 +124,9 @@ func (p *Publisher) applyTable() error {
 		return err
 	}
 	p.cache.Apply(cache.Batch{Set: map[cache.Kind][]cache.Resource{cache.Route: {r, byDestination}}})
-	now := p.cfg.Now()
 	t.dirty = false
-	t.notBefore = now.Add(tableDelayFactor * now.Sub(start))
+	t.pace.charge(start, p.cfg.Now())
+	p.chargeEnvoyTime()
 	return nil
 }
 

@@ -63,7 +63,7 @@ func (p *Publisher) awaitKeys(awaits []projection.Await) []cache.Key {
 	for _, a := range awaits {
 		switch a.Kind {
 		case projection.AwaitRoutes:
-			keys = append(keys, cache.Key{Kind: cache.Route, Name: resource.RoutesName})
+			keys = append(keys, routeTableKeys()...)
 		case projection.AwaitCluster:
 			keys = append(keys, clusterKeys(a.Name)...)
 		case projection.AwaitClusters:
