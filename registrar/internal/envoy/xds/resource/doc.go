@@ -2,7 +2,7 @@
 //
 //	a pod of this node      Inbound, OutboundHTTP, OutboundTCP, AppCluster
 //	its access rule         AccessFilters
-//	a service               Cluster, Tombstone, Endpoints, NewVirtualHost
+//	a service               Cluster, Tombstone, Endpoints, NewVirtualHost, NewIndexEntry
 //	the node's route table  Routes
 //	a Kubernetes Service    KubeCluster, KubeEndpoints
 //	its callers and pods    ServiceListeners, SharedServiceClusters, ServiceRoutes
