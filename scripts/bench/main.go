@@ -33,6 +33,7 @@ func allRows() []measure.Row[*rig] {
 		{Name: "envoy-memory", Measure: envoyMemory},
 		{Name: "service-add", Measure: scripted(addOfLabeledPod)},
 		{Name: "service-scale", Measure: scripted(manyKubernetesServices)},
+		{Name: "size", Measure: scripted(costsAtSize)},
 		{Name: "not-captured", Measure: scripted(trafficNotCaptured)},
 		{Name: "federation", Measure: callToOtherMesh},
 		{Name: "catalogue", Measure: firstCatalog},
