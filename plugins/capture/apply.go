@@ -30,7 +30,7 @@ func Start(path string, cfg Config) error { return applyCapture(path, cfg, true)
 func applyCapture(path string, cfg Config, alive bool) error {
 	cfg, err := cfg.toCanonical()
 	if err == nil {
-		err = checkPrograms(cfg.ServicePrograms)
+		err = errors.Join(checkPrograms(cfg.ServicePrograms), checkPortPrograms(cfg.PortPrograms))
 	}
 	if err != nil {
 		return fmt.Errorf("apply capture in %s: %w", path, err)

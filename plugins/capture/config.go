@@ -73,6 +73,9 @@ type Config struct {
 	// Services and pod addresses (see ProgramRefused). If it is empty, those connections are not captured. It requires
 	// ServiceReplies.
 	ServicePrograms string
+	// PortPrograms is the path prefix of the pinned BPF programs ProgramRefused and ProgramTCP that look up raw TCP
+	// ports in the node's port map. It replaces TCPPorts, which must then be empty.
+	PortPrograms string
 }
 
 // FromProto converts the registrar's response. An error names the invalid field.
@@ -80,7 +83,10 @@ func FromProto(c *cniv1.Capture) (Config, error) {
 	if err := c.Validate(); err != nil {
 		return Config{}, fmt.Errorf("read capture: %w", err)
 	}
-	cfg := Config{DNS: c.GetDns(), IPv6: c.GetIpv6(), ServiceReplies: c.GetServiceReplies(), ServicePrograms: c.GetServicePrograms()}
+	cfg := Config{
+		DNS: c.GetDns(), IPv6: c.GetIpv6(), PortPrograms: c.GetPortPrograms(),
+		ServiceReplies: c.GetServiceReplies(), ServicePrograms: c.GetServicePrograms(),
+	}
 	var err error
 	if cfg.VIPRanges, err = parsePrefixes(c.GetVipRanges()); err != nil {
 		return Config{}, fmt.Errorf("read capture: vip_ranges: %w", err)
@@ -115,7 +121,7 @@ func parsePrefixes(texts []string) ([]netip.Prefix, error) {
 
 // ToProto is the reverse of FromProto.
 func (c Config) ToProto() *cniv1.Capture {
-	out := &cniv1.Capture{Dns: c.DNS, Ipv6: c.IPv6, ServiceReplies: c.ServiceReplies, ServicePrograms: c.ServicePrograms}
+	out := &cniv1.Capture{Dns: c.DNS, Ipv6: c.IPv6, ServiceReplies: c.ServiceReplies, ServicePrograms: c.ServicePrograms, PortPrograms: c.PortPrograms}
 	for _, p := range c.VIPRanges {
 		out.VipRanges = append(out.VipRanges, p.String())
 	}
@@ -134,11 +140,11 @@ func (c Config) ToProto() *cniv1.Capture {
 // toCanonical validates and sorts the config, so that equivalent configs produce identical rules.
 func (c Config) toCanonical() (Config, error) {
 	out := Config{
-		DNS: c.DNS && !slices.Contains(c.ExcludePorts, portDNS), IPv6: c.IPv6,
+		DNS: c.DNS && !slices.Contains(c.ExcludePorts, portDNS), IPv6: c.IPv6, PortPrograms: c.PortPrograms,
 		ServiceReplies: c.ServiceReplies, ServicePrograms: c.ServicePrograms,
 	}
-	if p := c.ServicePrograms; p != "" && (!c.ServiceReplies || !filepath.IsAbs(p) || len(p) > cniv1.MaxServicePrograms) {
-		return Config{}, fmt.Errorf("ServicePrograms %q must be an absolute path of at most %d bytes, and requires ServiceReplies", p, cniv1.MaxServicePrograms)
+	if err := c.validatePrograms(); err != nil {
+		return Config{}, err
 	}
 	var four, six int
 	for _, p := range c.VIPRanges {
@@ -167,6 +173,16 @@ func (c Config) toCanonical() (Config, error) {
 	var err error
 	out.TCPPorts, err = normalizePorts(c.TCPPorts)
 	return out, err
+}
+
+func (c Config) validatePrograms() error {
+	if p := c.ServicePrograms; p != "" && (!c.ServiceReplies || !filepath.IsAbs(p) || len(p) > cniv1.MaxServicePrograms) {
+		return fmt.Errorf("ServicePrograms %q must be an absolute path of at most %d bytes, and requires ServiceReplies", p, cniv1.MaxServicePrograms)
+	}
+	if p := c.PortPrograms; p != "" && (len(c.TCPPorts) > 0 || !filepath.IsAbs(p) || len(p) > cniv1.MaxServicePrograms) {
+		return fmt.Errorf("PortPrograms %q must be an absolute path of at most %d bytes, and excludes TCPPorts", p, cniv1.MaxServicePrograms)
+	}
+	return nil
 }
 
 // normalizePorts sorts, unmaps and validates pairs. A pair that is listed as both open and closed is open.

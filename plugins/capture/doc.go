@@ -1,13 +1,14 @@
 // Package capture redirects a pod's traffic to the mesh, using one nftables table (inet portolan) and a route for
 // the service addresses in the pod's network namespace. The CNI plugin applies the capture at ADD. The registrar
-// applies it again when it repairs a flushed table or adopts a running pod, and keeps its TCP ports up to date. The
-// mesh DNS process keeps the redirection of DNS alive.
+// applies it again when it repairs a flushed table or adopts a running pod, and keeps its TCP ports up to date if
+// it does not use the port map. The mesh DNS process keeps the redirection of DNS alive.
 //
 // What is captured, in this order:
 //
 //	loopback, sockets with Mark                      never
 //	excluded ranges and ports                        never
 //	TCP to a (VIP, port) in tcp_ports4, tcp_ports6   to :15002, or refused while no pod is ready there
+//	TCP to a (VIP, port) in the node's port map      the same, with PortPrograms
 //	other TCP to the VIP ranges                      to :15001
 //	UDP to the VIP ranges                            refused
 //	link-local IPv6 addresses                        never

@@ -80,18 +80,20 @@ func probeKernel(dial dialer) error {
 func findMissingFeature(dial dialer, features []feature, cause error) error {
 	missing := &FeatureError{Feature: "the nft rules of the capture", Err: cause}
 	for _, f := range features {
-		err := withConn(dial, func(c *nftables.Conn) error {
-			if err := f.rules.queueAll(c, c.AddTable(ourTable()), false); err != nil {
-				return err
-			}
-			return c.Flush()
-		})
-		if err != nil {
+		if err := withConn(dial, f.rules.program); err != nil {
 			missing = &FeatureError{Feature: f.name, Err: err}
 			break
 		}
 	}
 	return errors.Join(missing, withConn(dial, removeTables))
+}
+
+// program adds the ruleset to a new table in one transaction.
+func (r ruleset) program(c *nftables.Conn) error {
+	if err := r.queueAll(c, c.AddTable(ourTable()), false); err != nil {
+		return err
+	}
+	return c.Flush()
 }
 
 // dialer opens a connection to the nftables of a namespace.
@@ -105,6 +107,9 @@ func withConn(dial dialer, fn func(*nftables.Conn) error) error {
 	}
 	return errors.Join(fn(conn), conn.CloseLasting())
 }
+
+// featureBPFMatch is the feature that lets a rule run a BPF program.
+const featureBPFMatch = "the bpf match for nft (CONFIG_NFT_COMPAT, CONFIG_NETFILTER_XT_MATCH_BPF)"
 
 // feature is one thing that the kernel must have.
 type feature struct {
@@ -137,7 +142,7 @@ func listFeatures() []feature {
 func listServiceFeatures(programs string) []feature {
 	only := func(ch chainSpec) ruleset { return ruleset{chains: []chainSpec{ch}} }
 	return []feature{
-		{"the bpf match for nft (CONFIG_NFT_COMPAT, CONFIG_NETFILTER_XT_MATCH_BPF)", only(outputChain(buildServiceRules(programs)...))},
+		{featureBPFMatch, only(outputChain(buildServiceRules(programs)...))},
 		{"conntrack marks for nft (CONFIG_NFT_CT, CONFIG_NF_CONNTRACK_MARK)", only(markChain())},
 		{"nft snat (CONFIG_NFT_NAT)", only(sourcePortChain())},
 	}

@@ -86,6 +86,11 @@ func buildRuleset(cfg Config) ruleset {
 			tcpPortsRule("service addresses: raw TCP without a ready pod is refused", v4, true, refusePacket()),
 			tcpPortsRule("service addresses: raw TCP", v4, false, redirectToPort(port.MeshTCP)))
 	}
+	if cfg.PortPrograms != "" {
+		// The sets stay, empty, and their rules come first. After a rollback, the older registrar fills them
+		// immediately, and they override the map until its Verify finds these rules and removes them.
+		output.rules = append(output.rules, buildPortMapRules(cfg.PortPrograms)...)
+	}
 	for _, vip := range cfg.VIPRanges {
 		output.rules = append(output.rules,
 			ruleSpec{"service addresses: HTTP", slices.Concat(nft.MatchL4Proto(unix.IPPROTO_TCP), nft.MatchDestination(vip), redirectToPort(port.MeshHTTP))},

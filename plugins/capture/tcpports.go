@@ -1,6 +1,7 @@
 package capture
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -23,26 +24,52 @@ const changeAttempts = 3
 // known are the ports that the caller set last. If it is nil, they are read from the kernel. Otherwise the cost
 // depends only on the size of the difference.
 func SetTCPPorts(path string, known, ports []TCPPort) error {
-	ports, err := normalizePorts(ports)
-	isKnown := known != nil
+	return PlanTCPPorts(known, ports).Apply(path)
+}
+
+// PortChange is a change of the raw TCP ports. It can be applied to any number of namespaces.
+type PortChange struct {
+	// ports is the result of the change.
+	ports []TCPPort
+	// added and removed are the difference from the previous ports, if isKnown is true.
+	added, removed []TCPPort
+	isKnown        bool
+	// err is set if a port is invalid.
+	err error
+}
+
+// PlanTCPPorts compares two lists of ports once, for all namespaces. Its arguments are the same as SetTCPPorts's.
+func PlanTCPPorts(known, ports []TCPPort) PortChange {
+	before, knownErr := normalizePorts(known)
+	after, err := normalizePorts(ports)
+	added, removed := diffPorts(before, after)
+	return PortChange{ports: after, added: added, removed: removed, isKnown: known != nil, err: cmp.Or(err, knownErr)}
+}
+
+// Apply makes the change in the namespace at path, as SetTCPPorts does.
+func (p PortChange) Apply(path string) error {
+	err := p.err
 	if err == nil {
-		known, err = normalizePorts(known)
-	}
-	if isKnown && err == nil && slices.Equal(known, ports) {
-		return nil
-	}
-	if err == nil {
-		// If another process changed the sets, the whole transaction fails, and they are read from the kernel
-		// below.
-		if isKnown && withLateClose(path, func(c *nftables.Conn) error { return changeKnownPorts(c, known, ports) }) == nil {
+		// If another process changed the sets, the whole transaction fails, and they are read from the kernel.
+		if p.isKnown && (len(p.added)+len(p.removed) == 0 || withLateClose(path, p.applyDifference) == nil) {
 			return nil
 		}
-		err = withLateClose(path, func(c *nftables.Conn) error { return setTCPPorts(c, ports) })
+		err = withLateClose(path, func(c *nftables.Conn) error { return setTCPPorts(c, p.ports) })
 	}
 	if err != nil {
 		return fmt.Errorf("set TCP ports in %s: %w", path, err)
 	}
 	return nil
+}
+
+func (p PortChange) applyDifference(c *nftables.Conn) error {
+	for _, v4 := range []bool{true, false} {
+		added := portSet(v4, p.added)
+		if err := queueDifference(c, added.toSet(ourTable()), added.ports, portSet(v4, p.removed).ports); err != nil {
+			return err
+		}
+	}
+	return c.Flush()
 }
 
 // withLateClose runs fn with a connection to the namespace at path, which is closed later.
@@ -68,17 +95,6 @@ func setTCPPorts(c *nftables.Conn, ports []TCPPort) error {
 	}
 }
 
-// changeKnownPorts applies the difference between two lists of ports.
-func changeKnownPorts(c *nftables.Conn, known, ports []TCPPort) error {
-	for _, v4 := range []bool{true, false} {
-		want := portSet(v4, ports)
-		if err := queueDifference(c, want.toSet(ourTable()), portSet(v4, known).ports, want.ports); err != nil {
-			return err
-		}
-	}
-	return c.Flush()
-}
-
 // queuePortChanges queues the difference between the kernel's sets and ports.
 func queuePortChanges(c *nftables.Conn, ports []TCPPort) error {
 	sets, err := listOurSets(c)
@@ -94,15 +110,15 @@ func queuePortChanges(c *nftables.Conn, ports []TCPPort) error {
 		if err != nil {
 			return err
 		}
-		if err := queueDifference(c, set, have, want.ports); err != nil {
+		added, removed := diffPorts(have, want.ports)
+		if err := queueDifference(c, set, added, removed); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func queueDifference(c *nftables.Conn, set *nftables.Set, have, want []TCPPort) error {
-	added, removed := diffPorts(have, want)
+func queueDifference(c *nftables.Conn, set *nftables.Set, added, removed []TCPPort) error {
 	return errors.Join(changePorts(c.SetDeleteElements, set, removed), changePorts(c.SetAddElements, set, added))
 }
 

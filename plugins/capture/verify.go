@@ -15,15 +15,24 @@ import (
 
 // Verify compares the namespace at path with what Apply would program for cfg. It returns a *MissingError for the
 // first object that is missing or changed. Additional open TCP ports are allowed, because the registrar may know
-// newer ones. Additional closed ports are not.
-func Verify(path string, cfg Config) error {
+// newer ones. Additional closed ports are not, and with PortPrograms the sets must be empty.
+func Verify(path string, cfg Config) error { return verifyNetns(path, cfg, true) }
+
+// VerifyRules is like Verify, but ignores the TCP ports in cfg and in the sets, so its cost does not depend on their
+// number.
+func VerifyRules(path string, cfg Config) error {
+	cfg.TCPPorts = nil
+	return verifyNetns(path, cfg, false)
+}
+
+func verifyNetns(path string, cfg Config, withPorts bool) error {
 	cfg, err := cfg.toCanonical()
 	if err != nil {
 		return fmt.Errorf("verify capture in %s: %w", path, err)
 	}
 	s, err := netns.Open(path, openSockets)
 	if err == nil {
-		err = errors.Join(s.verifyCapture(cfg), s.close())
+		err = errors.Join(s.verifyCapture(cfg, withPorts), s.close())
 	}
 	if missing, ok := errors.AsType[*MissingError](err); ok {
 		missing.NetNS = path
@@ -35,9 +44,18 @@ func Verify(path string, cfg Config) error {
 	return nil
 }
 
-func (s sockets) verifyCapture(cfg Config) error {
-	if err := verifyTable(s.nft, buildRuleset(cfg)); err != nil {
+func (s sockets) verifyCapture(cfg Config, withPorts bool) error {
+	want := buildRuleset(cfg)
+	if err := verifyTable(s.nft, want); err != nil {
 		return err
+	}
+	// The elements come after the rules, so that large sets are not read in a table that must be replaced anyway.
+	for _, spec := range want.sets {
+		if withPorts && spec.ports != nil {
+			if err := verifyPorts(s.nft, spec, cfg.PortPrograms != ""); err != nil {
+				return err
+			}
+		}
 	}
 	if cfg.ServiceReplies {
 		if err := verifyZoneRule(s.netfilter); err != nil {
@@ -63,9 +81,6 @@ func verifyTable(c *nftables.Conn, want ruleset) error {
 		if !ok || !spec.matches(got) {
 			return &MissingError{Kind: "set", Name: spec.name}
 		}
-		if err := verifyPorts(c, got, spec); err != nil {
-			return err
-		}
 	}
 	chains, err := listOurChains(c)
 	if err != nil {
@@ -86,17 +101,15 @@ func verifyTable(c *nftables.Conn, want ruleset) error {
 	return nil
 }
 
-func verifyPorts(c *nftables.Conn, set *nftables.Set, spec setSpec) error {
-	if spec.ports == nil {
-		return nil
-	}
-	have, err := readPorts(c, set)
+// verifyPorts compares the elements of a set with spec. Unless exact is true, additional open ports are allowed.
+func verifyPorts(c *nftables.Conn, spec setSpec, exact bool) error {
+	have, err := readPorts(c, spec.toSet(ourTable()))
 	if err != nil {
 		return err
 	}
 	differ, beyond := diffPorts(have, spec.ports)
 	for _, p := range beyond {
-		if p.Closed {
+		if p.Closed || exact {
 			differ = append(differ, p)
 		}
 	}

@@ -126,6 +126,11 @@ func isInterrupted(err error) bool {
 func (a *attaching) registerAndCapture(ctx context.Context, wait bool) (*cniv1.AddResponse, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	if wait {
+		// After a reboot, the port map exists only once the registrar listens. Add reports a timeout.
+		_ = a.registrar.Await(ctx)
+	}
+	a.request.PortMapUsable = capture.IsPortMapVisible(a.conf.NetnsDir)
 	adding, err := a.registrar.Add(ctx, a.request, wait)
 	if err != nil {
 		a.registered = true

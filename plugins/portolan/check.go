@@ -120,7 +120,7 @@ func (c *checking) queryRegistrar(ctx context.Context) (*cniv1.CheckResponse, er
 		return nil, err
 	}
 	defer func() { _ = registrar.Close() }()
-	return registrar.Check(ctx, &cniv1.CheckRequest{Attachment: c.key})
+	return registrar.Check(ctx, &cniv1.CheckRequest{Attachment: c.key, PortMapUsable: capture.IsPortMapVisible(c.conf.NetnsDir)})
 }
 
 // verifyCapture compares the rules. It tries again if a TCP port is missing.

@@ -107,7 +107,10 @@ type AddRequest struct {
 	RuntimeNetns string `protobuf:"bytes,9,opt,name=runtime_netns,json=runtimeNetns,proto3" json:"runtime_netns,omitempty"`
 	// dns_config is what the runtime writes into the pod's resolv.conf; absent when the
 	// runtime does not pass it.
-	DnsConfig     *DNSConfig `protobuf:"bytes,10,opt,name=dns_config,json=dnsConfig,proto3" json:"dns_config,omitempty"`
+	DnsConfig *DNSConfig `protobuf:"bytes,10,opt,name=dns_config,json=dnsConfig,proto3" json:"dns_config,omitempty"`
+	// port_map_usable is true if the plugin knows Capture.port_programs and sees the pin of the
+	// node's port map. Otherwise the response lists the ports in Capture.tcp_ports.
+	PortMapUsable bool `protobuf:"varint,11,opt,name=port_map_usable,json=portMapUsable,proto3" json:"port_map_usable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -210,6 +213,13 @@ func (x *AddRequest) GetDnsConfig() *DNSConfig {
 		return x.DnsConfig
 	}
 	return nil
+}
+
+func (x *AddRequest) GetPortMapUsable() bool {
+	if x != nil {
+		return x.PortMapUsable
+	}
+	return false
 }
 
 // DNSConfig is the content of a pod's resolv.conf.
@@ -354,8 +364,11 @@ type Capture struct {
 	// to Kubernetes Services and pod addresses. If it is empty, those connections are not captured.
 	// It requires service_replies. At most 500 bytes.
 	ServicePrograms string `protobuf:"bytes,8,opt,name=service_programs,json=servicePrograms,proto3" json:"service_programs,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// port_programs is the absolute path prefix of the pinned BPF programs that look up raw TCP ports
+	// in the node's port map. It replaces tcp_ports, which must then be empty. At most 500 bytes.
+	PortPrograms  string `protobuf:"bytes,9,opt,name=port_programs,json=portPrograms,proto3" json:"port_programs,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Capture) Reset() {
@@ -440,6 +453,13 @@ func (x *Capture) GetServiceReplies() bool {
 func (x *Capture) GetServicePrograms() string {
 	if x != nil {
 		return x.ServicePrograms
+	}
+	return ""
+}
+
+func (x *Capture) GetPortPrograms() string {
+	if x != nil {
+		return x.PortPrograms
 	}
 	return ""
 }
@@ -625,7 +645,9 @@ func (x *DelResponse) GetPinKept() bool {
 type CheckRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// attachment is the key.
-	Attachment    *Attachment `protobuf:"bytes,1,opt,name=attachment,proto3" json:"attachment,omitempty"`
+	Attachment *Attachment `protobuf:"bytes,1,opt,name=attachment,proto3" json:"attachment,omitempty"`
+	// port_map_usable as in AddRequest.
+	PortMapUsable bool `protobuf:"varint,2,opt,name=port_map_usable,json=portMapUsable,proto3" json:"port_map_usable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -665,6 +687,13 @@ func (x *CheckRequest) GetAttachment() *Attachment {
 		return x.Attachment
 	}
 	return nil
+}
+
+func (x *CheckRequest) GetPortMapUsable() bool {
+	if x != nil {
+		return x.PortMapUsable
+	}
+	return false
 }
 
 // CheckResponse repeats the response to ADD, with the currently expected capture.
@@ -1046,7 +1075,7 @@ const file_cni_v1_cni_proto_rawDesc = "" +
 	"\n" +
 	"Attachment\x12!\n" +
 	"\fcontainer_id\x18\x01 \x01(\tR\vcontainerId\x12\x16\n" +
-	"\x06ifname\x18\x02 \x01(\tR\x06ifname\"\xd6\x04\n" +
+	"\x06ifname\x18\x02 \x01(\tR\x06ifname\"\xfe\x04\n" +
 	"\n" +
 	"AddRequest\x12;\n" +
 	"\n" +
@@ -1063,7 +1092,8 @@ const file_cni_v1_cni_proto_rawDesc = "" +
 	"\rruntime_netns\x18\t \x01(\tR\fruntimeNetns\x129\n" +
 	"\n" +
 	"dns_config\x18\n" +
-	" \x01(\v2\x1a.portolan.cni.v1.DNSConfigR\tdnsConfig\x1a:\n" +
+	" \x01(\v2\x1a.portolan.cni.v1.DNSConfigR\tdnsConfig\x12&\n" +
+	"\x0fport_map_usable\x18\v \x01(\bR\rportMapUsable\x1a:\n" +
 	"\fCniArgsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a>\n" +
@@ -1076,7 +1106,7 @@ const file_cni_v1_cni_proto_rawDesc = "" +
 	"\vAddResponse\x12\x16\n" +
 	"\x06meshed\x18\x01 \x01(\bR\x06meshed\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x122\n" +
-	"\acapture\x18\x03 \x01(\v2\x18.portolan.cni.v1.CaptureR\acapture\"\xa9\x02\n" +
+	"\acapture\x18\x03 \x01(\v2\x18.portolan.cni.v1.CaptureR\acapture\"\xce\x02\n" +
 	"\aCapture\x12\x1d\n" +
 	"\n" +
 	"vip_ranges\x18\x01 \x03(\tR\tvipRanges\x129\n" +
@@ -1086,7 +1116,8 @@ const file_cni_v1_cni_proto_rawDesc = "" +
 	"\x03dns\x18\x05 \x01(\bR\x03dns\x12\x12\n" +
 	"\x04ipv6\x18\x06 \x01(\bR\x04ipv6\x12'\n" +
 	"\x0fservice_replies\x18\a \x01(\bR\x0eserviceReplies\x12)\n" +
-	"\x10service_programs\x18\b \x01(\tR\x0fservicePrograms\"S\n" +
+	"\x10service_programs\x18\b \x01(\tR\x0fservicePrograms\x12#\n" +
+	"\rport_programs\x18\t \x01(\tR\fportPrograms\"S\n" +
 	"\vAddressPort\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x12\n" +
 	"\x04port\x18\x02 \x01(\rR\x04port\x12\x16\n" +
@@ -1099,11 +1130,12 @@ const file_cni_v1_cni_proto_rawDesc = "" +
 	"\anetwork\x18\x02 \x01(\tR\anetwork\"Q\n" +
 	"\vDelResponse\x12'\n" +
 	"\x0fcapture_removed\x18\x01 \x01(\bR\x0ecaptureRemoved\x12\x19\n" +
-	"\bpin_kept\x18\x02 \x01(\bR\apinKept\"K\n" +
+	"\bpin_kept\x18\x02 \x01(\bR\apinKept\"s\n" +
 	"\fCheckRequest\x12;\n" +
 	"\n" +
 	"attachment\x18\x01 \x01(\v2\x1b.portolan.cni.v1.AttachmentR\n" +
-	"attachment\"[\n" +
+	"attachment\x12&\n" +
+	"\x0fport_map_usable\x18\x02 \x01(\bR\rportMapUsable\"[\n" +
 	"\rCheckResponse\x12\x16\n" +
 	"\x06meshed\x18\x01 \x01(\bR\x06meshed\x122\n" +
 	"\acapture\x18\x02 \x01(\v2\x18.portolan.cni.v1.CaptureR\acapture\"X\n" +

@@ -48,7 +48,7 @@ const (
 	MaxTCPPorts = 65536
 	// MaxExcludes limits Capture.exclude_ports and Capture.exclude_ranges, each.
 	MaxExcludes = 64
-	// MaxServicePrograms limits Capture.service_programs. The kernel allows 511 bytes for a program's whole path.
+	// MaxServicePrograms limits Capture.service_programs and Capture.port_programs. The kernel allows 511 bytes for a program's whole path.
 	MaxServicePrograms = 500
 	// MaxAttachments limits the lists of GC.
 	MaxAttachments = 65536

@@ -151,7 +151,22 @@ func (x *Capture) validateAt(in string) error {
 		func() error { return x.validateTCPPorts(in + "tcp_ports") },
 		func() error { return x.validateExcludes(in) },
 		func() error { return x.validateServicePrograms(in + "service_programs") },
+		func() error { return x.validatePortPrograms(in + "port_programs") },
 	)
+}
+
+func (x *Capture) validatePortPrograms(field string) error {
+	prefix := x.GetPortPrograms()
+	if prefix == "" {
+		return nil
+	}
+	if err := limit.Bytes(field, prefix, MaxServicePrograms); err != nil {
+		return err
+	}
+	if len(x.GetTcpPorts()) > 0 {
+		return limit.Errorf(field, "is %q although tcp_ports is not empty", prefix)
+	}
+	return checkPath(field, prefix)
 }
 
 func (x *Capture) validateServicePrograms(field string) error {

@@ -178,6 +178,16 @@ type TCPPort struct {
 	Closed bool
 }
 
+// TCPCapture says how a pod's capture recognizes the raw TCP ports.
+type TCPCapture struct {
+	// Mapped is true if the pod's rules use the node's port map.
+	Mapped bool
+	// Ports are the elements of the pod's own sets if Mapped is false. The list is immutable.
+	Ports []TCPPort
+	// SkipSets makes a verification of the capture ignore the sets' elements, which are expensive to read.
+	SkipSets bool
+}
+
 // Locality is the topology of a node.
 type Locality struct {
 	// Region, may be empty.

@@ -52,8 +52,10 @@ const (
 	ToServiceTCP
 	// ToPod is a pod's address. Its key has port 0, which stands for all ports that have no entry.
 	ToPod
-	// Refused is a Service port without a usable endpoint, or a closed port of a pod.
+	// Refused is a port without a usable endpoint, or a closed port of a pod.
 	Refused
+	// ToMeshTCP is a raw TCP port of a mesh hostname. Only the port map has such entries.
+	ToMeshTCP
 )
 
 const (

@@ -132,8 +132,10 @@ func (o *outside) RemoveNote(key model.AttachmentKey) error {
 // RemovePin implements attach.Pins.
 func (*outside) RemovePin(string) error { return nil }
 
-// SetTCPPorts implements attach.Rules.
-func (*outside) SetTCPPorts(_ model.Pod, _, _ []model.TCPPort) error { return nil }
+// PlanTCPPorts implements attach.Rules.
+func (*outside) PlanTCPPorts(_, _ []model.TCPPort) func(model.Pod) error {
+	return func(model.Pod) error { return nil }
+}
 
 // AddSources implements attach.Rules.
 func (*outside) AddSources(model.Pod, []netip.Addr) error { return nil }
@@ -142,7 +144,7 @@ func (*outside) AddSources(model.Pod, []netip.Addr) error { return nil }
 type capture struct{ *outside }
 
 // Ensure implements attach.Rules.
-func (capture) Ensure(model.Pod, []model.TCPPort) (bool, error) { return false, nil }
+func (capture) Ensure(model.Pod, model.TCPCapture) (bool, error) { return false, nil }
 
 // filters implements attach.Filters. The simulated pods have no packets to filter.
 type filters struct{}

@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"k8s.io/client-go/kubernetes"
@@ -82,6 +83,8 @@ func (c *ControlPlane) StartSecondNode(tb testing.TB, registrar, dir string, fla
 	for _, name := range []string{"state-dir", "netns-dir", "spool-dir", "cni-socket", "xds-socket", "dns-socket", "admin-socket"} {
 		args = append(args, "--"+name+"="+filepath.Join(dir, name))
 	}
+	// The registrar leaves its BPF file system mounted, which would keep dir from being removed.
+	tb.Cleanup(func() { _ = syscall.Unmount(filepath.Join(dir, "bpf"), syscall.MNT_DETACH) })
 	return StartCommand(tb, registrar, append(args, flags...)...)
 }
 

@@ -43,16 +43,16 @@ func TestServicesLabelOnManagedNamespace(t *testing.T) {
 	if diff := cmp.Diff(ownWatches, c.countWatches(t)); diff != "" {
 		t.Errorf("watches without the label (-API server alone +with the node):\n%s", diff)
 	}
-	if hasBPFMount(t, c.node) {
-		t.Error("the registrar has mounted a BPF file system without the label")
+	if hasDestinationMap(c.node) {
+		t.Error("the registrar has created the destination map without the label")
 	}
 	before := dumpResources(t, c.node)
 
 	c.LabelNamespace(t, shop, annotation.KeyServices, "true")
 	nodetest.AwaitCaptured(t, client, server)
 	awaitIdentity(t, client, web.Address(80), true)
-	if got := c.countWatches(t); got["services"] <= ownWatches["services"] || !hasBPFMount(t, c.node) {
-		t.Errorf("the test does not detect the watches or the mount: %v", got)
+	if got := c.countWatches(t); got["services"] <= ownWatches["services"] || !hasDestinationMap(c.node) {
+		t.Errorf("the test does not detect the watches or the map: %v", got)
 	}
 	streams = append(streams, holdTCP(t, client, web.Address(81)), holdTCP(t, client, podAddress(server, 5432)), holdHTTP(t, client, web.Address(80)))
 	wantAlive(t, streams...)
@@ -127,12 +127,10 @@ func (c *cluster) countWatches(t *testing.T) map[string]int {
 	return counts
 }
 
-// hasBPFMount reports whether a BPF file system is mounted in the registrar's directory.
-func hasBPFMount(t *testing.T, n *node.Node) bool {
-	t.Helper()
-	mounts, err := os.ReadFile(fmt.Sprintf("/proc/%d/mounts", n.Registrar.Pid()))
-	must(t, err)
-	return regexp.MustCompile(`(?m)^\S+ /run/portolan\S* bpf `).Match(mounts)
+// hasDestinationMap reports whether the BPF map of Kubernetes Services is pinned in the registrar's directory.
+func hasDestinationMap(n *node.Node) bool {
+	_, err := os.Stat(fmt.Sprintf("/proc/%d/root/run/portolan/bpf/destinations-v1", n.Registrar.Pid()))
+	return err == nil
 }
 
 // dumpResources returns each dynamic resource in Envoy by kind and name. The text includes the version and the time of

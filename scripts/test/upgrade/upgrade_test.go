@@ -287,6 +287,7 @@ func checkUpgrade(t *testing.T, release string) {
 			finishLoads(t, loads, today)
 		}
 		c.checkTCP(t)
+		c.awaitPortMap(t, step.to == today)
 
 		c.replaceDataPlane(t)
 		loads = c.startLoads(t, "after the "+step.name)

@@ -47,7 +47,7 @@ func TestUninstallNode(t *testing.T) {
 		Key: model.AttachmentKey{ContainerID: "c2", IfName: "eth0"}, Netns: adopted.Path, RuntimeNetns: adopted.Path,
 		Addresses: []netip.Addr{netip.MustParseAddr("10.1.0.3")},
 	})
-	settings := podnet.Capture{VIPRanges: []netip.Prefix{netip.MustParsePrefix(flags.DefaultVIP4)}}.BuildConfig(model.Pod{}, nil)
+	settings := podnet.Capture{VIPRanges: []netip.Prefix{netip.MustParsePrefix(flags.DefaultVIP4)}}.BuildConfig(model.Pod{}, model.TCPCapture{})
 	filter, tokens := inbound.Filter{Token: 7}, inbound.Tokens{netip.MustParseAddr("10.1.0.3"): 7}
 	for _, pod := range []*netnstest.Namespace{n.pod, adopted} {
 		if err := errors.Join(capture.Apply(pod.Path, settings), filter.Apply(pod.Path), tokens.Apply()); err != nil {

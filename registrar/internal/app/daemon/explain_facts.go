@@ -3,7 +3,6 @@ package daemon
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"net/netip"
@@ -245,9 +244,9 @@ func (d *daemon) callerFacts(c callerStatus) explain.Caller {
 	if podnet.IsLoopbackDown(p.Netns) {
 		out.Fault = loopbackDownMessage
 	}
-	err := capture.Verify(p.Netns, d.capture.BuildConfig(p, d.publisher.TCPPorts()))
-	// Ignore missing set elements, because the raw TCP ports lag briefly behind endpoint changes.
-	if missing, ok := errors.AsType[*capture.MissingError](err); err != nil && (!ok || missing.Kind != "element") {
+	// Ignore the set elements, because the raw TCP ports lag briefly behind endpoint changes.
+	err := capture.VerifyRules(p.Netns, d.capture.BuildConfig(p, d.pods.TCPCapture(p.Key)))
+	if err != nil {
 		out.Capture = err.Error()
 	}
 	return out

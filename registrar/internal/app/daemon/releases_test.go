@@ -161,7 +161,7 @@ func restorePods(t *testing.T, notes string, pods []status.Attachment) {
 		runtime := note.GetAttached().GetRuntimeNetns()
 		apptest.WriteFile(t, runtime, "")
 		apptest.Mount(t, netns.Path, runtime, unix.MS_BIND)
-		if err := capture.Apply(netns.Path, ranges.BuildConfig(model.Pod{Addresses: p.Addresses}, nil)); err != nil {
+		if err := capture.Apply(netns.Path, ranges.BuildConfig(model.Pod{Addresses: p.Addresses}, model.TCPCapture{})); err != nil {
 			t.Fatal(err)
 		}
 		for _, served := range p.Ports {

@@ -97,7 +97,10 @@ func newDaemon(ctx context.Context, cfg runConfig, vips []netip.Prefix, log *slo
 	d := &daemon{
 		cfg: cfg, log: log, metrics: process.NewMetrics(), started: time.Now(), canReset: canResetSockets(ctx),
 		// PID 1 means that the registrar runs in a container.
-		capture: podnet.Capture{NetnsDir: cfg.NetnsDir, VIPRanges: vips, InContainer: os.Getpid() == 1, Destinations: destinations.New(destinations.Dir(cfg.NetnsDir))},
+		capture: podnet.Capture{
+			NetnsDir: cfg.NetnsDir, VIPRanges: vips, InContainer: os.Getpid() == 1,
+			Destinations: destinations.New(destinations.Dir(cfg.NetnsDir)), Ports: destinations.NewPorts(destinations.Dir(cfg.NetnsDir)),
+		},
 	}
 	d.recentCalls, d.inboundCalls = traffic.NewRecorder(d.readCallCounts), traffic.NewRecorder(d.readInboundCounts)
 	if err := d.openSockets(ctx); err != nil {
@@ -193,7 +196,7 @@ func (d *daemon) initPublisher() error {
 		Engine: engine, Cache: d.cache, Catalogue: store, Names: d.names, Log: d.componentLogger("publisher"),
 		Domain: d.cfg.Mesh.Domain, TrustDomain: d.cfg.Mesh.TrustDomain, VIPRanges: d.capture.VIPRanges,
 		FlatNamespaces: d.cfg.Mesh.FlatNamespaces, Self: d.locality, XDSSocket: d.cfg.XDSSocket, Now: time.Now,
-		Ingress: d.cfg.Ingress.listAddresses(), IngressIdentity: d.ingressIdentity(), Kube: d.buildKubeConfig(),
+		Ingress: d.cfg.Ingress.listAddresses(), IngressIdentity: d.ingressIdentity(), Kube: d.buildKubeConfig(), PortMap: d.capture.Ports,
 		CheckWorkers: func(ctx context.Context) error { return handover.CheckWorkers(ctx, d.cache) }, DrainOnRuleChange: !d.canReset,
 	}
 	if d.federation != nil { // a nil pointer in an interface would not be nil
@@ -270,6 +273,7 @@ func (d *daemon) close() {
 	}()
 	d.cluster.close(d.log)
 	d.capture.Destinations.Close()
+	d.capture.Ports.Close()
 	if d.backend != nil {
 		if err := d.backend.Close(); err != nil {
 			d.log.Error("registry was not closed cleanly", "error", err)
@@ -336,6 +340,7 @@ func (d *daemon) servePods(ctx context.Context) error {
 	if d.publisher.AwaitSynced(ctx) != nil {
 		return process.IgnoreCanceled(ctx.Err())
 	}
+	d.awaitPortMap(ctx)
 	if err := d.pods.Restore(ctx); err != nil {
 		return err
 	}
@@ -357,7 +362,7 @@ func (d *daemon) servePods(ctx context.Context) error {
 		return err
 	}
 	srv := unixsocket.GRPCServer(grpc.MaxRecvMsgSize(cniv1.MaxMessage), grpc.MaxSendMsgSize(cniv1.MaxMessage))
-	settings := func(p model.Pod) capture.Config { return d.capture.BuildConfig(p, d.publisher.TCPPorts()) }
+	settings := func(p model.Pod) capture.Config { return d.capture.BuildConfig(p, d.pods.TCPCapture(p.Key)) }
 	cniv1.RegisterRegistrarServiceServer(srv, cniserver.New(d.pods, settings, d.componentLogger("cni")))
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error {
@@ -381,6 +386,7 @@ func (d *daemon) servePods(ctx context.Context) error {
 	})
 	err = g.Wait()
 	if d.installer != nil && d.installer.State().Removed {
+		d.capture.Ports.Close() // a late write would pin the map again
 		err = errors.Join(err, podnet.Dismantle(d.pods, d.cfg.NetnsDir, d.cfg.StateDir))
 	}
 	return err
@@ -408,6 +414,16 @@ func (d *daemon) awaitPublished(ctx context.Context, uids []string) {
 	defer cancel()
 	if err := d.publisher.AwaitProjected(ctx, uids); err != nil {
 		d.log.Warn("serving Envoy before all restored pods are projected", "error", err)
+	}
+}
+
+// awaitPortMap waits until it is known whether pods can use the port map. A pod that is restored earlier could be moved
+// to sets and back.
+func (d *daemon) awaitPortMap(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, publishTimeout)
+	defer cancel()
+	if err := d.publisher.AwaitPortMap(ctx); err != nil {
+		d.log.Warn("restoring pods before the port map is written", "error", err)
 	}
 }
 

@@ -29,6 +29,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/app/apptest"
 	"github.com/portolan-mesh/portolan/registrar/internal/app/flags"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/xdstest"
+	"github.com/portolan-mesh/portolan/registrar/internal/host/destinations"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/registry"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -75,6 +76,11 @@ func newRunnerOn(t *testing.T, prepare func(cfg runConfig), args ...string) *run
 	if err := errors.Join(err, incomplete, os.MkdirAll(filepath.Join(dir, "run"), 0o700), os.MkdirAll(filepath.Join(dir, "state"), 0o700)); err != nil {
 		t.Fatal(err)
 	}
+	t.Cleanup(func() {
+		if err := destinations.Remove(destinations.Dir(r.cfg.NetnsDir)); err != nil {
+			t.Error(err)
+		}
+	})
 	prepare(r.cfg)
 	r.daemon, err = newDaemon(t.Context(), r.cfg, []netip.Prefix{vip4, vip6}, slog.New(slog.NewTextHandler(t.Output(), nil)))
 	if err != nil {

@@ -1,8 +1,8 @@
-// Package destinations maintains the node's table of the Kubernetes Service ports and pod addresses that the mesh
-// carries. The table is a BPF hash map. The nftables rules of every pod (plugins/capture) consult it through four BPF
-// programs, so a change to the table touches no pod.
+// Package destinations maintains the node's two BPF hash maps. The destination map holds the Kubernetes Service ports
+// and pod addresses that the mesh carries, and the port map holds the raw TCP ports of mesh hostnames. The nftables
+// rules of every pod (plugins/capture) consult them through BPF programs, so a change to a map touches no pod.
 //
-// The map and the programs are pinned in a BPF file system, so they outlive the registrar, and the CNI plugin can
+// The maps and the programs are pinned in a BPF file system, so they outlive the registrar, and the CNI plugin can
 // refer to the programs by path. The programs' paths contain the map's ID. If the pins are lost and a new map is
 // created, the pods' rules therefore differ from the expected ones, and are repaired.
 package destinations

@@ -15,14 +15,6 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-const (
-	// pinPrefix starts the name of every pin.
-	pinPrefix = "destinations-"
-	// mapPin is the map's pin, and starts the names of the programs' pins. Existing pins are reused as they are, so
-	// a change to the map's layout or to the programs needs a new version here.
-	mapPin = pinPrefix + "v1"
-)
-
 // Probe returns the error that Open would return for missing kernel support. It uses a BPF file system that is
 // attached nowhere, so it leaves nothing behind.
 func Probe() error {
@@ -39,7 +31,8 @@ func Probe() error {
 		return explainError("mount a BPF file system", err)
 	}
 	defer func() { _ = unix.Close(mount) }()
-	t := &Table{dir: fmt.Sprintf("/proc/self/fd/%d", mount), capacity: 1}
+	t := New(fmt.Sprintf("/proc/self/fd/%d", mount))
+	t.capacity = 1
 	defer t.Close()
 	return t.Open()
 }
@@ -89,6 +82,20 @@ func mountBPF(dir string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return fmt.Errorf("create the directory for BPF pins: %w", err)
 	}
+	// The lock keeps two tables from mounting concurrently, which would hide the first table's pins.
+	lock, err := os.Open(dir)
+	if err != nil {
+		return fmt.Errorf("open the directory for BPF pins: %w", err)
+	}
+	defer func() { _ = lock.Close() }()
+	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX); err != nil {
+		return &fs.PathError{Op: "lock", Path: dir, Err: err}
+	}
+	// A forked child can hold a copy of the descriptor, so closing it would not release the lock immediately.
+	defer func() { _ = unix.Flock(int(lock.Fd()), unix.LOCK_UN) }()
+	if isBPF(dir) {
+		return nil
+	}
 	if err := unix.Mount("bpf", dir, "bpf", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, "mode=0700"); err != nil {
 		return explainError("mount a BPF file system on "+dir, err)
 	}
@@ -96,14 +103,14 @@ func mountBPF(dir string) error {
 }
 
 // openMap opens the pinned map, or creates a map if there is no pin.
-func openMap(dir string, capacity uint32) (*ebpf.Map, error) {
+func (l layout) openMap(dir string) (*ebpf.Map, error) {
 	// Before Linux 5.11, maps and programs count against this limit. If it is too low, the error below says so.
 	_ = unix.Setrlimit(unix.RLIMIT_MEMLOCK, &unix.Rlimit{Cur: unix.RLIM_INFINITY, Max: unix.RLIM_INFINITY})
 	spec := &ebpf.MapSpec{
 		Name: "portolan", Type: ebpf.Hash, KeySize: keySize, ValueSize: 4,
-		MaxEntries: capacity, Flags: unix.BPF_F_NO_PREALLOC,
+		MaxEntries: l.capacity, Flags: unix.BPF_F_NO_PREALLOC,
 	}
-	path := filepath.Join(dir, mapPin)
+	path := filepath.Join(dir, l.pin)
 	if !exists(path) {
 		m, err := ebpf.NewMap(spec)
 		if err != nil {
@@ -122,12 +129,12 @@ func openMap(dir string, capacity uint32) (*ebpf.Map, error) {
 }
 
 // pinAll creates the missing pins of the map and its programs, and returns the programs' path prefix.
-func pinAll(dir string, m *ebpf.Map) (string, error) {
+func (l layout) pinAll(dir string, m *ebpf.Map) (string, error) {
 	info, err := m.Info()
 	if err != nil {
 		return "", explainError("read the BPF map's ID", err)
 	}
-	path := filepath.Join(dir, mapPin)
+	path := filepath.Join(dir, l.pin)
 	if !exists(path) {
 		// Pin does nothing while the library believes that the map is pinned.
 		if err := errors.Join(m.Unpin(), m.Pin(path)); err != nil {
@@ -136,7 +143,7 @@ func pinAll(dir string, m *ebpf.Map) (string, error) {
 	}
 	id, _ := info.ID() // every kernel that can run the capture has IDs
 	programs := fmt.Sprintf("%s-%d-", path, id)
-	for name, want := range listPrograms() {
+	for name, want := range l.selects {
 		if exists(programs + name) {
 			continue
 		}
@@ -156,13 +163,13 @@ func pinProgram(path string, m *ebpf.Map, want model.Destination) error {
 }
 
 // hasPins reports whether all pins that pinAll created still exist.
-func hasPins(dir, programs string) bool {
-	for name := range listPrograms() {
+func (l layout) hasPins(dir, programs string) bool {
+	for name := range l.selects {
 		if !exists(programs + name) {
 			return false
 		}
 	}
-	return exists(filepath.Join(dir, mapPin))
+	return exists(filepath.Join(dir, l.pin))
 }
 
 func exists(path string) bool {

@@ -10,7 +10,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/portolan-mesh/portolan/api/port"
-	"github.com/portolan-mesh/portolan/plugins/capture"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -32,16 +31,6 @@ func encodeKey(at netip.AddrPort) key {
 
 func (k key) decode() netip.AddrPort {
 	return netip.AddrPortFrom(netip.AddrFrom16([keyPort]byte(k[:])).Unmap(), binary.BigEndian.Uint16(k[keyPort:]))
-}
-
-// listPrograms returns the destination that each program selects, by the program's name.
-func listPrograms() map[string]model.Destination {
-	return map[string]model.Destination{
-		capture.ProgramRefused: model.Refused,
-		capture.ProgramHTTP:    model.ToServiceHTTP,
-		capture.ProgramTCP:     model.ToServiceTCP,
-		capture.ProgramPod:     model.ToPod,
-	}
 }
 
 // The programs' variables, as offsets from the frame pointer, and their registers that survive calls.

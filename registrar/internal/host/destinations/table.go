@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"path/filepath"
 	"sync"
 	"time"
 
@@ -16,17 +15,14 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-const (
-	// capacity is the maximum number of entries. Only the hash buckets, 8 MB, are allocated in advance.
-	capacity = 1 << 19
-	// retryInterval is how long Open returns the same failure, because every pod of the node may ask.
-	retryInterval = 10 * time.Second
-)
+// retryInterval is how long Open returns the same failure, because every pod of the node may ask.
+const retryInterval = 10 * time.Second
 
-// Table is the node's table of destinations. It is safe for concurrent use.
+// Table is the node's destination map or its port map. It is safe for concurrent use.
 type Table struct {
-	dir      string
-	capacity uint32
+	layout
+
+	dir string
 	// writing serializes Update and Replace. It is separate from mu, so that a large write delays no pod's ADD.
 	writing sync.Mutex
 
@@ -39,10 +35,13 @@ type Table struct {
 }
 
 // Dir returns the directory for the pins, which is next to the directory of the pinned network namespaces.
-func Dir(netnsDir string) string { return filepath.Join(filepath.Dir(filepath.Clean(netnsDir)), "bpf") }
+func Dir(netnsDir string) string { return capture.BPFDir(netnsDir) }
 
-// New returns a table whose pins are in dir. Nothing is mounted or loaded until the table is used.
-func New(dir string) *Table { return &Table{dir: dir, capacity: capacity} }
+// New returns the destination map, with its pins in dir. Nothing is mounted or loaded until the table is used.
+func New(dir string) *Table { return &Table{layout: newServicesLayout(), dir: dir} }
+
+// NewPorts is like New for the port map.
+func NewPorts(dir string) *Table { return &Table{layout: newPortsLayout(), dir: dir} }
 
 // Open mounts the BPF file system, opens or creates the map and its programs, and checks that the kernel accepts the
 // rules that use them. After a success, it only restores pins that have disappeared. If the kernel lacks a feature,
@@ -53,7 +52,7 @@ func (t *Table) Open() error {
 	switch {
 	case t.closed:
 		return fmt.Errorf("the BPF map in %s is closed", t.dir)
-	case t.programs != "" && hasPins(t.dir, t.programs):
+	case t.programs != "" && t.hasPins(t.dir, t.programs):
 		return nil
 	case t.failure != nil && time.Since(t.failedAt) < retryInterval:
 		return t.failure
@@ -69,13 +68,13 @@ func (t *Table) openLocked() error {
 		return err
 	}
 	if t.entries == nil {
-		if t.entries, err = openMap(t.dir, t.capacity); err != nil {
+		if t.entries, err = t.openMap(t.dir); err != nil {
 			return err
 		}
 	}
-	programs, err := pinAll(t.dir, t.entries)
+	programs, err := t.pinAll(t.dir, t.entries)
 	if err == nil {
-		err = capture.ProbeServices(programs)
+		err = t.probe(programs)
 	}
 	if err == nil {
 		t.programs = programs
@@ -83,7 +82,7 @@ func (t *Table) openLocked() error {
 	return err
 }
 
-// Programs returns the value for capture.Config.ServicePrograms, or "" if Open has not succeeded yet.
+// Programs returns the value for ServicePrograms or PortPrograms in capture.Config, or "" if Open has not succeeded yet.
 func (t *Table) Programs() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -103,7 +102,7 @@ func (t *Table) Close() {
 // Update sets the entries in changes, and deletes those that are model.NotCaptured. It opens the table if necessary.
 // After an error, some of the changes may have been made.
 func (t *Table) Update(changes map[netip.AddrPort]model.Destination) error {
-	return t.withMap(func(m *ebpf.Map) error { return writeEntries(m, changes) })
+	return t.withMap(func(m *ebpf.Map) error { return t.writeEntries(m, changes) })
 }
 
 // Replace is like Update, but also deletes all other entries. It writes only the difference.
@@ -124,7 +123,7 @@ func (t *Table) Replace(want map[netip.AddrPort]model.Destination) error {
 		for at := range stale {
 			changes[at] = model.NotCaptured
 		}
-		return writeEntries(m, changes)
+		return t.writeEntries(m, changes)
 	})
 }
 
@@ -164,11 +163,11 @@ func readEntries(m *ebpf.Map) (map[netip.AddrPort]model.Destination, error) {
 // writeEntries adds before it deletes, so that a connection that is captured before and after the change is also
 // captured during it. It continues after an error, so that deletions make room for the next attempt, and returns the
 // first error.
-func writeEntries(m *ebpf.Map, changes map[netip.AddrPort]model.Destination) error {
+func (l layout) writeEntries(m *ebpf.Map, changes map[netip.AddrPort]model.Destination) error {
 	var first error
 	for at, d := range changes {
 		if d != model.NotCaptured {
-			first = cmp.Or(first, putEntry(m, at, d))
+			first = cmp.Or(first, l.putEntry(m, at, d))
 		}
 	}
 	for at, d := range changes {
@@ -179,14 +178,13 @@ func writeEntries(m *ebpf.Map, changes map[netip.AddrPort]model.Destination) err
 	return first
 }
 
-func putEntry(m *ebpf.Map, at netip.AddrPort, d model.Destination) error {
+func (l layout) putEntry(m *ebpf.Map, at netip.AddrPort, d model.Destination) error {
 	if !at.IsValid() {
 		return fmt.Errorf("add port %d to the BPF map: the address is missing", at.Port())
 	}
 	err := m.Put(new(encodeKey(at)), new(uint32(d)))
 	if errors.Is(err, unix.E2BIG) {
-		return fmt.Errorf("add %s to the BPF map: it is full with %d Service ports, pod addresses and closed ports: "+
-			"use the mesh for the Services of fewer namespaces", at, m.MaxEntries())
+		return fmt.Errorf("add %s to the BPF map: it is full with %d %s", at, m.MaxEntries(), l.fullHint)
 	}
 	if err != nil {
 		return fmt.Errorf("add %s to the BPF map: %w", at, err)

@@ -126,7 +126,7 @@ func TestPins(t *testing.T) {
 	for name, damage := range map[string]func() error{
 		"nothing":       func() error { return nil },
 		"the mount":     func() error { return unix.Unmount(table.dir, 0) },
-		"the map's pin": func() error { return os.Remove(filepath.Join(table.dir, mapPin)) },
+		"the map's pin": func() error { return os.Remove(filepath.Join(table.dir, table.pin)) },
 		"a program":     func() error { return os.Remove(programs + capture.ProgramPod) },
 	} {
 		must(t, damage())
@@ -184,7 +184,7 @@ func TestOpenFailure(t *testing.T) {
 	foreign, err := ebpf.NewMap(&ebpf.MapSpec{Type: ebpf.Hash, KeySize: 4, ValueSize: 4, MaxEntries: 1})
 	must(t, err)
 	defer foreign.Close()
-	path := filepath.Join(table.dir, mapPin)
+	path := filepath.Join(table.dir, table.pin)
 	must(t, foreign.Pin(path))
 	expectError(t, table.Open(), path, "delete that file")
 	must(t, os.Remove(path))
@@ -210,6 +210,32 @@ func TestConcurrentUse(t *testing.T) {
 	}
 	users.Wait()
 	expectEntries(t, table, want)
+}
+
+// The two maps share a directory but no entries, even if they are opened concurrently. Remove deletes both.
+func TestPortMapIsSeparate(t *testing.T) {
+	t.Parallel()
+	services := newTable(t)
+	ports, netnsDir := NewPorts(services.dir), filepath.Join(filepath.Dir(services.dir), "netns")
+	defer ports.Close()
+	var opening sync.WaitGroup
+	for _, table := range []*Table{services, ports} {
+		opening.Go(func() {
+			if err := table.Update(entries{db: model.Refused}); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	opening.Wait()
+	if !capture.IsPortMapVisible(netnsDir) || !services.hasPins(services.dir, services.Programs()) {
+		t.Error("a table's pins are hidden")
+	}
+	must(t, services.Replace(nil))
+	expectEntries(t, ports, entries{db: model.Refused})
+	must(t, Remove(services.dir))
+	if capture.IsPortMapVisible(netnsDir) {
+		t.Error("the port map's pin is left")
+	}
 }
 
 // This kernel has everything. The test is not parallel, because it compares the process's mounts.

@@ -51,6 +51,8 @@ type nameTable struct {
 	tcp        []model.TCPPort
 	leftOut    int
 	tcpChanges int
+	// unmapped holds the services whose TCP ports changed since the port map was last written, with their previous entry.
+	unmapped map[model.ServiceKey]serviceNames
 }
 
 // serviceNames is one service's entry in a nameTable.
@@ -66,7 +68,7 @@ type serviceNames struct {
 func newNameTable() nameTable {
 	return nameTable{
 		unsaved: map[model.ServiceKey]struct{}{}, services: map[model.ServiceKey]serviceNames{},
-		dirty: true,
+		unmapped: map[model.ServiceKey]serviceNames{}, dirty: true,
 	}
 }
 
@@ -90,7 +92,7 @@ func (t *nameTable) set(key model.ServiceKey, v projection.View) bool {
 	}
 	t.dirty = true
 	if !slices.Equal(old.tcp, n.tcp) || old.address != n.address {
-		t.changeTCP()
+		t.changeTCP(key, old)
 	}
 	return true
 }
@@ -128,6 +130,7 @@ func (p *Publisher) runBackground(ctx context.Context) {
 	var wg sync.WaitGroup
 	wg.Go(func() { runOnKick(ctx, p.kickNames, func() { p.publishNames(ctx) }) })
 	wg.Go(func() { p.runPortSync(ctx) })
+	wg.Go(func() { p.runPortMap(ctx) })
 	wg.Go(func() { p.runExports(ctx) })
 	runOnKick(ctx, p.kickSave, p.saveCatalog)
 	wg.Wait()

@@ -12,9 +12,9 @@ import (
 
 // startSimulated returns a publisher that runs without an Envoy in a synctest bubble, with a complete and
 // empty registry.
-func startSimulated(t *testing.T) *fixture {
+func startSimulated(t *testing.T, configure ...func(*Config)) *fixture {
 	t.Helper()
-	f := newFixture(t)
+	f := newFixture(t, configure...)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() {

@@ -353,12 +353,3 @@ func (p *Publisher) AwaitWithdrawn(ctx context.Context, service model.ServiceKey
 	}
 	return p.awaitAcknowledged(ctx, keys, currentSubscribers)
 }
-
-// TCPPorts returns the sorted addresses and ports of raw TCP: the connections
-// that every pod's capture sends to the TCP listener. The caller must not
-// change the slice.
-func (p *Publisher) TCPPorts() []model.TCPPort {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.dns.tcpPorts()
-}

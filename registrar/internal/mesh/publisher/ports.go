@@ -2,31 +2,31 @@ package publisher
 
 import (
 	"context"
-	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-// podPorts keeps the running pods' TCP port sets in sync with the catalog: which ports exist, and which have a
-// healthy pod.
+// podPorts keeps the running pods' captures in sync with the catalog: which TCP ports exist, and which have a healthy
+// pod. Only the pods that do not use the port map have to be changed.
 type podPorts struct {
 	// changed wakes runPortSync.
 	changed chan struct{}
 	// complete is set once the table contains all saved services. Programming an incomplete table would remove
 	// ports that pods use. Guarded by Publisher.mu.
 	complete bool
+	// stale is set if the pods need a round although the table has not changed.
+	stale atomic.Bool
 
 	// busy is held while the pods are programmed. It guards the fields below.
 	busy sync.Mutex
 	// program sets the ports of all running pods; nil until SyncPods is called.
 	program func()
-	// last holds the ports programmed into every pod. It is nil if some pods may differ.
-	last []model.TCPPort
-	// leftOut is how many ports exceeded the limit in the last round.
-	leftOut int
+	// programmed is nameTable.tcpChanges at the start of the last round.
+	programmed int
 }
 
 // portsDelayFactor limits the CPU time spent on endpoint changes. After a round over all pods that took t, the next
@@ -42,18 +42,41 @@ func (p *Publisher) SyncPods(program func()) {
 	p.ports.program = program
 }
 
-// RenewPods reprograms the ports of all running pods, which may be outdated after a restart.
+// RenewPods reprograms the ports of all running pods and the port map, which may be outdated after a restart. Call it
+// once the pods are restored.
 func (p *Publisher) RenewPods() {
-	p.ports.busy.Lock()
-	p.ports.last = nil
-	p.ports.busy.Unlock()
+	p.portMap.busy.Lock()
+	p.portMap.restored, p.portMap.auditDue = true, true
+	p.portMap.busy.Unlock()
+	p.writePortMap() // a new map has no closed ports yet, and the next ADD needs them
+	p.renewPodPorts()
+}
+
+func (p *Publisher) renewPodPorts() {
+	p.ports.stale.Store(true)
 	trySignal(p.ports.changed)
 }
 
-// wakePorts wakes runPortSync after a change. The caller holds mu.
+// TCPPorts returns the sorted addresses and ports of raw TCP, for the pods that do not use the port map. The caller
+// must not change the slice.
+func (p *Publisher) TCPPorts() []model.TCPPort {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	fitted := p.dns.leftOut == 0
+	ports := p.dns.tcpPorts()
+	if fitted && p.dns.leftOut > 0 {
+		p.log.Error("too many tcp ports in the mesh; connections to the excess ports fail",
+			"most", cniv1.MaxTCPPorts, "left_out", p.dns.leftOut,
+			"hint", "declare fewer ports as tcp; the ports of per-pod names are dropped first")
+	}
+	return ports
+}
+
+// wakePorts wakes runPortMap and runPortSync after a change. The caller holds mu.
 func (p *Publisher) wakePorts() {
 	p.ports.complete = p.ports.complete || p.synced && len(p.pending) == 0
-	if p.ports.complete && p.dns.tcp == nil {
+	if p.ports.complete && (len(p.dns.unmapped) > 0 || !p.portMap.started) {
+		trySignal(p.portMap.changed)
 		trySignal(p.ports.changed)
 	}
 }
@@ -66,38 +89,29 @@ func (p *Publisher) runPortSync(ctx context.Context) {
 			return
 		case <-p.ports.changed:
 		}
-		begin := p.cfg.Now()
-		p.setPodPorts()
+		took := p.setPodPorts()
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(portsDelayFactor * p.cfg.Now().Sub(begin)):
+		case <-time.After(portsDelayFactor * took):
 		}
 	}
 }
 
-// setPodPorts programs the pods if their ports differ from the catalog. When it returns, the pods have the ports
-// that the catalog had at the time of the call.
-func (p *Publisher) setPodPorts() {
+// setPodPorts writes the port map and programs the pods if the ports have changed. When it returns, the pods capture
+// the ports that the catalog had at the time of the call. It returns the time that it spent on the pods.
+func (p *Publisher) setPodPorts() time.Duration {
 	p.ports.busy.Lock()
 	defer p.ports.busy.Unlock()
 	p.mu.Lock()
-	ports, complete, leftOut, changes := p.dns.tcpPorts(), p.ports.complete, p.dns.leftOut, p.dns.tcpChanges
+	complete, changes := p.ports.complete, p.dns.tcpChanges
 	p.mu.Unlock()
-	if leftOut > 0 && p.ports.leftOut == 0 {
-		p.log.Error("too many tcp ports in the mesh; connections to the excess ports fail",
-			"most", cniv1.MaxTCPPorts, "left_out", leftOut,
-			"hint", "declare fewer ports as tcp; the ports of per-pod names are dropped first")
+	p.writePortMap()
+	if !complete || p.ports.program == nil || !p.ports.stale.Swap(false) && p.ports.programmed == changes {
+		return 0
 	}
-	p.ports.leftOut = leftOut
-	if !complete || p.ports.program == nil || p.ports.last != nil && slices.Equal(p.ports.last, ports) {
-		return
-	}
+	begin := p.cfg.Now()
 	p.ports.program()
-	p.ports.last = ports
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.dns.tcpChanges != changes {
-		p.ports.last = nil // some pods may have ports that have changed back since
-	}
+	p.ports.programmed = changes
+	return p.cfg.Now().Sub(begin)
 }

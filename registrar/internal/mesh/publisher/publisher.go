@@ -41,6 +41,8 @@ type Config struct {
 	// DrainOnRuleChange makes Envoy drain a pod's inbound chains whenever its access rule admits other identities. Set
 	// it if the kernel cannot reset the connections of revoked callers.
 	DrainOnRuleChange bool
+	// PortMap is the node's port map. If it is nil, every pod needs its own sets of TCP ports.
+	PortMap Destinations
 	// Kube configures calls to Kubernetes Services and pod addresses.
 	Kube KubeConfig
 	// XDSSocket is named in messages when no Envoy is connected.
@@ -81,9 +83,10 @@ type Publisher struct {
 	// withdrawn holds the callers that wait for the withdrawal of an endpoint, by UID.
 	withdrawn map[string][]withdrawal
 
-	table routeTable
-	dns   nameTable
-	ports podPorts
+	table   routeTable
+	dns     nameTable
+	ports   podPorts
+	portMap portMap
 	// pods are this node's pods with resources in the cache.
 	pods map[model.AttachmentKey]localPod
 	// podsByNetns holds their keys by model.Pod.Netns.
@@ -141,6 +144,7 @@ func New(cfg Config) (*Publisher, error) {
 		table:     newRouteTable(),
 		dns:       newNameTable(),
 		ports:     podPorts{changed: make(chan struct{}, 1)},
+		portMap:   portMap{changed: make(chan struct{}, 1)},
 		pods:      map[model.AttachmentKey]localPod{},
 		exports:   newExportTable(),
 

@@ -8,23 +8,66 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-func (t *nameTable) changeTCP() {
+// changeTCP records that a service's TCP ports or addresses differ from its old entry.
+func (t *nameTable) changeTCP(key model.ServiceKey, old serviceNames) {
+	if len(old.tcp)+len(t.services[key].tcp) == 0 {
+		return
+	}
 	t.tcp = nil
 	t.tcpChanges++
+	if _, ok := t.unmapped[key]; !ok {
+		t.unmapped[key] = old
+	}
 }
 
 // setReady stores the TCP ports of a service on which a pod is healthy.
 func (t *nameTable) setReady(key model.ServiceKey, ready []uint16) {
-	n, known := t.services[key]
-	if known && !slices.Equal(n.ready, ready) {
+	old, known := t.services[key]
+	if known && !slices.Equal(old.ready, ready) {
+		n := old
 		n.ready = ready
 		t.services[key] = n
-		t.changeTCP()
+		t.changeTCP(key, old)
+	}
+}
+
+// takeMapChanges returns the entries of the port map that changed since the last call.
+func (t *nameTable) takeMapChanges() map[netip.AddrPort]model.Destination {
+	changes := map[netip.AddrPort]model.Destination{}
+	// Deletions come first, because another service may have taken over an address.
+	for _, old := range t.unmapped {
+		for _, p := range old.appendTCP(nil) {
+			changes[p.AddrPort] = model.NotCaptured
+		}
+	}
+	for key := range t.unmapped {
+		t.services[key].addMapEntries(changes)
+	}
+	// A new map, because iterating a cleared map costs as much as iterating it at its largest.
+	t.unmapped = map[model.ServiceKey]serviceNames{}
+	return changes
+}
+
+// listMapEntries returns all entries of the port map.
+func (t *nameTable) listMapEntries() map[netip.AddrPort]model.Destination {
+	all := map[netip.AddrPort]model.Destination{}
+	for _, n := range t.services {
+		n.addMapEntries(all)
+	}
+	return all
+}
+
+func (n serviceNames) addMapEntries(to map[netip.AddrPort]model.Destination) {
+	for _, p := range n.appendTCP(nil) {
+		to[p.AddrPort] = model.ToMeshTCP
+		if p.Closed {
+			to[p.AddrPort] = model.Refused
+		}
 	}
 }
 
 // tcpPorts returns the sorted union of all services' TCP ports under both addresses, up to the limit of a pod's
-// capture.
+// sets.
 func (t *nameTable) tcpPorts() []model.TCPPort {
 	if t.tcp != nil {
 		return t.tcp
@@ -42,7 +85,7 @@ func (t *nameTable) tcpPorts() []model.TCPPort {
 	return t.tcp
 }
 
-// firstTCPPorts returns as many TCP ports as a pod's capture accepts. Exceeding that limit would stop every pod
+// firstTCPPorts returns as many TCP ports as a pod's sets accept. Exceeding that limit would stop every pod
 // from joining. The ports of per-pod names are dropped first, because few applications use them.
 func (t *nameTable) firstTCPPorts() []model.TCPPort {
 	var services, pods []model.ServiceKey

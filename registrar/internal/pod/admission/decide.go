@@ -40,6 +40,8 @@ type Decision struct {
 	Workload *model.Workload
 	// Services says whether the pod uses the mesh for Kubernetes Services.
 	Services Verdict
+	// NeedsSets is true if the plugin that programs the capture cannot use the node's port map. Package attach sets it.
+	NeedsSets bool
 }
 
 // NeedsWorkload reports whether a decision depends on the pod in the Kubernetes API. It does

@@ -34,6 +34,7 @@ func (m *Manager) Add(ctx context.Context, req *cniv1.AddRequest, decided func(a
 			// The plugin would remove the pin of an unmeshed pod, which the pod's listeners still need.
 			d.Meshed, d.Pod = true, old
 		}
+		d.NeedsSets = !req.GetPortMapUsable()
 		err = m.applyDecision(ctx, req, d, decided)
 	}
 	if err == nil {
@@ -88,7 +89,7 @@ func (m *Manager) attachPod(ctx context.Context, d admission.Decision, decided f
 	if err := m.beginAttachment(ctx, &d); err != nil {
 		return err
 	}
-	captured := m.cfg.Mesh.TCPPorts()
+	m.setCaptured(d.Pod.Key, m.chooseTCPCapture(d.Pod.Key))
 	if err := decided(d); err != nil {
 		m.undoAdd(ctx, d.Pod)
 		return err
@@ -99,7 +100,7 @@ func (m *Manager) attachPod(ctx context.Context, d admission.Decision, decided f
 		return err
 	}
 	m.metrics.proof.Observe(m.cfg.Now().Sub(begin).Seconds())
-	if err := m.finishAttachment(ctx, d.Pod, captured); err != nil {
+	if err := m.finishAttachment(ctx, d.Pod); err != nil {
 		m.undoAdd(ctx, d.Pod)
 		return err
 	}
@@ -116,7 +117,7 @@ func (m *Manager) beginAttachment(ctx context.Context, d *admission.Decision) er
 		m.mu.Unlock()
 		return newEvictedError(pod)
 	}
-	now := &attachment{access: accessState{invalid: d.AccessProblems}}
+	now := &attachment{access: accessState{invalid: d.AccessProblems}, needsSets: d.NeedsSets}
 	pod.Access.Token = chooseToken(m.pods, pod.Key.ContainerID)
 	if again {
 		pod.Since, pod.Hops = old.pod.Since, old.pod.Hops
@@ -292,14 +293,14 @@ func (s PortState) describeMissing(pod model.Pod) string {
 	return strings.Join(out, ", ")
 }
 
-// finishAttachment marks the pod as attached and publishes its endpoint. captured are the raw TCP ports with which its
-// capture was programmed. It fails if the attachment was removed in the meantime.
-func (m *Manager) finishAttachment(ctx context.Context, pod model.Pod, captured []model.TCPPort) error {
+// finishAttachment marks the pod as attached and publishes its endpoint. It fails if the attachment was removed in the
+// meantime.
+func (m *Manager) finishAttachment(ctx context.Context, pod model.Pod) error {
 	m.mu.Lock()
 	a, ok := m.pods[pod.Key]
 	ok = ok && a.phase != leaving
 	if ok {
-		a.phase, a.captured, a.announced = attached, captured, pod.Services.State == model.ServicesOn
+		a.phase, a.announced = attached, pod.Services.State == model.ServicesOn
 	}
 	m.mu.Unlock()
 	if !ok {
@@ -309,9 +310,7 @@ func (m *Manager) finishAttachment(ctx context.Context, pod model.Pod, captured 
 	m.publishEndpoint(ctx, pod.Key)
 	m.checkAnnotations(pod.Key) // clears the problems that it had outside the mesh
 	// From now on every change of the TCP ports reaches the pod, but it may have missed one since the decision.
-	if !slices.Equal(captured, m.cfg.Mesh.TCPPorts()) {
-		m.syncTCPPorts(pod)
-	}
+	m.trySyncTCPPorts(pod.Key, syncTries)
 	m.log.Info("attached", "attachment", pod.Key.String(), "pod", pod.Name, "service", pod.Service.String())
 	return nil
 }

@@ -47,8 +47,11 @@ type attachment struct {
 	// readySince is when the pod last became Ready.
 	workload   *model.Workload
 	readySince time.Time
-	// captured are the TCP ports last set in the pod's capture, or nil if they are unknown.
-	captured []model.TCPPort
+	// captured says how the pod's capture recognizes TCP ports. It is nil if an earlier process programmed the capture.
+	// Its Ports are nil if the elements of the sets are unknown.
+	captured *model.TCPCapture
+	// needsSets is true if the plugin that last asked about the pod cannot use the port map.
+	needsSets bool
 	// unconfirmed are ports that are published as UNHEALTHY even if they listen. These are ports that are about to be
 	// removed and, until Envoy acknowledges the change, new ports of a running pod and ports that switch to loopback.
 	unconfirmed []uint16

@@ -50,24 +50,27 @@ type world struct {
 	unread       bool      // the listen table is never read
 	pollerLate   bool      // only Kick reads the listen table
 	removeErr    error
-	ensureErr    error                 // captures are not programmed
-	flushed      bool                  // another process flushes the captures
-	onPublish    func()                // called once, before a record is stored
-	onReady      func()                // called when an ADD has been decided
-	onRegister   func()                // called once, when the mesh gets a pod
-	onWatch      func()                // called once, before a listen table is read
-	refused      []model.AttachmentKey // pods that refuse callers
-	connected    int                   // the number of polls that find connections to the pod
-	resetting    time.Duration         // how long the reset of connections takes
-	tcpPorts     []model.TCPPort       // the mesh's raw TCP ports
-	healthy      int                   // other pods that serve each port
-	draining     int                   // other pods that are draining
+	ensureErr    error                                      // captures are not programmed
+	flushed      bool                                       // another process flushes the captures
+	onPublish    func()                                     // called once, before a record is stored
+	onReady      func()                                     // called when an ADD has been decided
+	onRegister   func()                                     // called once, when the mesh gets a pod
+	onWatch      func()                                     // called once, before a listen table is read
+	refused      []model.AttachmentKey                      // pods that refuse callers
+	connected    int                                        // the number of polls that find connections to the pod
+	resetting    time.Duration                              // how long the reset of connections takes
+	tcpPorts     []model.TCPPort                            // the mesh's raw TCP ports
+	portMapReady bool                                       // the port map holds them
+	ensured      map[model.AttachmentKey][]model.TCPCapture // the arguments of Ensure
+	healthy      int                                        // other pods that serve each port
+	draining     int                                        // other pods that are draining
 }
 
 func newWorld() *world {
 	return &world{
 		published: map[string]model.Endpoint{}, watchers: map[model.AttachmentKey]func(PortState){},
 		gone: map[model.AttachmentKey]bool{}, tcp: map[model.AttachmentKey][]model.TCPPort{}, meshed: map[model.AttachmentKey]model.Pod{},
+		ensured: map[model.AttachmentKey][]model.TCPCapture{},
 	}
 }
 
@@ -122,6 +125,12 @@ func (w *world) AddPod(p model.Pod) {
 }
 
 func (w *world) RemovePod(k model.AttachmentKey) { w.recordEvent("mesh remove %s", k) }
+func (w *world) IsPortMapReady() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.portMapReady
+}
+
 func (w *world) TCPPorts() []model.TCPPort {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -284,22 +293,26 @@ func (f fakeReadiness) Forget(k model.AttachmentKey) {
 
 type fakeCapture struct{ w *world }
 
-func (f fakeCapture) SetTCPPorts(p model.Pod, known, ports []model.TCPPort) error {
-	f.w.mu.Lock()
-	defer f.w.mu.Unlock()
-	if known == nil || !slices.Equal(known, ports) {
-		f.w.tcp[p.Key] = ports
+func (f fakeCapture) PlanTCPPorts(known, ports []model.TCPPort) func(model.Pod) error {
+	f.w.recordEvent("plan ports")
+	return func(p model.Pod) error {
+		f.w.mu.Lock()
+		defer f.w.mu.Unlock()
+		if known == nil || !slices.Equal(known, ports) {
+			f.w.tcp[p.Key] = ports
+		}
+		return nil
 	}
-	return nil
 }
 
-func (f fakeCapture) Ensure(p model.Pod, ports []model.TCPPort) (bool, error) {
+func (f fakeCapture) Ensure(p model.Pod, tcp model.TCPCapture) (bool, error) {
 	f.w.recordEvent("ensure capture %s", p.Key)
 	f.w.mu.Lock()
 	defer f.w.mu.Unlock()
 	if f.w.flushed {
-		f.w.tcp[p.Key] = ports
+		f.w.tcp[p.Key] = tcp.Ports
 	}
+	f.w.ensured[p.Key] = append(f.w.ensured[p.Key], tcp)
 	return f.w.flushed, f.w.ensureErr
 }
 

@@ -44,6 +44,8 @@ type Mesh interface {
 	AccessProblem(key model.AttachmentKey) string
 	// TCPPorts returns the current (VIP, port) pairs for raw TCP. The list is immutable.
 	TCPPorts() []model.TCPPort
+	// IsPortMapReady reports whether the node's port map holds these pairs.
+	IsPortMapReady() bool
 }
 
 // Registry is where endpoints are published.
@@ -101,10 +103,11 @@ type Readiness interface {
 
 // Rules programs the capture rules in a pod's network namespace.
 type Rules interface {
-	// SetTCPPorts sets the pod's raw TCP ports to exactly ports. known is the previous value, or nil if that is unknown.
-	SetTCPPorts(pod model.Pod, known, ports []model.TCPPort) error
+	// PlanTCPPorts returns a function that sets the elements of a pod's sets to exactly ports. known is their previous
+	// value, or nil if that is unknown. The function can be called for any number of pods.
+	PlanTCPPorts(known, ports []model.TCPPort) func(model.Pod) error
 	// Ensure reprograms the whole capture if any part of it is missing, and reports whether it had to.
-	Ensure(pod model.Pod, ports []model.TCPPort) (bool, error)
+	Ensure(pod model.Pod, tcp model.TCPCapture) (bool, error)
 	// AddSources makes addresses that belong to no interface usable as source addresses in the pod.
 	AddSources(pod model.Pod, addrs []netip.Addr) error
 	// Remove removes the pod's capture. It succeeds if the pod has no capture or no network namespace.
@@ -229,8 +232,13 @@ type Manager struct {
 	// adoptionWanted wakes Run when a running pod opts in. hopsChanged wakes watchHops.
 	adoptionWanted, hopsChanged chan struct{}
 	// programming is held while a pod's TCP ports are read from the mesh and set, so that an older list never
-	// overwrites a newer one.
+	// overwrites a newer one. It guards portPlan.
 	programming sync.Mutex
+	portPlan    portPlan
+	// repairPasses counts the calls of repairCaptures. missedTurn marks the pods that were busy when the last call
+	// should have read their sets. Only Sweep uses both.
+	repairPasses uint32
+	missedTurn   map[model.AttachmentKey]bool
 	// adding is held while a pod is read from pods and added to the mesh, for the same reason.
 	adding sync.Mutex
 	// unannotated ensures that the warning about a runtime without annotations is logged only once.

@@ -476,8 +476,8 @@ func TestApplyPendingPorts(t *testing.T) {
 		w.mu.Lock()
 		w.tcpPorts = want
 		w.mu.Unlock()
-		m.ApplyPendingPorts(keyOf("unknown"))
-		m.ApplyPendingPorts(keyOf("c1"))
+		m.ApplyPendingPorts(t.Context(), keyOf("unknown"), true)
+		m.ApplyPendingPorts(t.Context(), keyOf("c1"), true)
 		if got, set := w.tcp[keyOf("c1")]; set != (want != nil) || !slices.Equal(got, want) {
 			t.Errorf("the pod has %v, want %v", got, want)
 		}

@@ -55,7 +55,10 @@ func (x *metrics) register(reg prometheus.Registerer, m *Manager) error {
 	access := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "portolan_access_rule_problems", Help: "Pods whose access rule is invalid or not enforced."}, func() float64 {
 		return float64(m.problems.CountAccessProblems())
 	})
-	for _, c := range []prometheus.Collector{x.adds, x.proof, x.detached, x.unknown, x.recovered, attached, missed, access} {
+	withSets := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "portolan_attach_without_port_map", Help: "Pods that hold all tcp ports in their own sets."}, func() float64 {
+		return float64(m.countPodsWithSets())
+	})
+	for _, c := range []prometheus.Collector{x.adds, x.proof, x.detached, x.unknown, x.recovered, attached, missed, access, withSets} {
 		if err := reg.Register(c); err != nil {
 			return fmt.Errorf("register attach metrics: %w", err)
 		}

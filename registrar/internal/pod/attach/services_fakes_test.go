@@ -214,7 +214,7 @@ type tracedCapture struct {
 }
 
 // Ensure traces only changes, as the real capture is reprogrammed only after those.
-func (c tracedCapture) Ensure(p model.Pod, _ []model.TCPPort) (changed bool, err error) {
+func (c tracedCapture) Ensure(p model.Pod, _ model.TCPCapture) (changed bool, err error) {
 	state := describeState(p)
 	c.n.change(func() {
 		if changed = state != c.n.captured; state == c.n.failingCapture {

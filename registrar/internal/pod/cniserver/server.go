@@ -23,8 +23,8 @@ type Attachments interface {
 	Add(ctx context.Context, req *cniv1.AddRequest, decided func(admission.Decision) error) error
 	Del(ctx context.Context, key model.AttachmentKey) (uncaptured bool, err error)
 	Check(key model.AttachmentKey) (model.Pod, error)
-	// ApplyPendingPorts brings the TCP ports of a pod's capture up to date.
-	ApplyPendingPorts(key model.AttachmentKey)
+	// ApplyPendingPorts brings the TCP ports of a pod's capture up to date, in a form that the plugin can verify.
+	ApplyPendingPorts(ctx context.Context, key model.AttachmentKey, portMapUsable bool)
 	GC(ctx context.Context, network string, valid []model.AttachmentKey) ([]model.AttachmentKey, error)
 	Missing() string
 }
@@ -94,7 +94,7 @@ func (s *Server) Del(ctx context.Context, req *cniv1.DelRequest) (*cniv1.DelResp
 }
 
 // Check returns the capture settings of an attachment, as Add does.
-func (s *Server) Check(_ context.Context, req *cniv1.CheckRequest) (*cniv1.CheckResponse, error) {
+func (s *Server) Check(ctx context.Context, req *cniv1.CheckRequest) (*cniv1.CheckResponse, error) {
 	if err := req.Validate(); err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
@@ -102,7 +102,7 @@ func (s *Server) Check(_ context.Context, req *cniv1.CheckRequest) (*cniv1.Check
 	if err != nil {
 		return nil, toStatus(err)
 	}
-	s.attachments.ApplyPendingPorts(pod.Key)
+	s.attachments.ApplyPendingPorts(ctx, pod.Key, req.GetPortMapUsable())
 	return &cniv1.CheckResponse{Meshed: true, Capture: s.settings(pod).ToProto()}, nil
 }
 

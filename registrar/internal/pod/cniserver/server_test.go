@@ -48,7 +48,8 @@ func (s fakeAttachments) Del(context.Context, model.AttachmentKey) (bool, error)
 
 func (s fakeAttachments) Check(model.AttachmentKey) (model.Pod, error) { return s.decision.Pod, s.err }
 
-func (fakeAttachments) ApplyPendingPorts(model.AttachmentKey) {}
+func (fakeAttachments) ApplyPendingPorts(context.Context, model.AttachmentKey, bool) {}
+
 func (s fakeAttachments) GC(_ context.Context, _ string, valid []model.AttachmentKey) ([]model.AttachmentKey, error) {
 	return valid, s.err
 }

@@ -33,17 +33,19 @@ type Capture struct {
 	InContainer bool
 	// Destinations selects the connections that are captured in pods that use the mesh for Kubernetes Services.
 	Destinations *destinations.Table
+	// Ports is the port map, which holds the raw TCP ports of mesh hostnames.
+	Ports *destinations.Table
 }
 
-// BuildConfig returns the capture configuration that a pod needs. If the pod needs Destinations and that table cannot
-// be opened, the configuration lacks its programs; Ensure reports the reason.
-func (c Capture) BuildConfig(pod model.Pod, tcpPorts []model.TCPPort) capture.Config {
-	cfg, _ := c.buildConfig(pod, tcpPorts)
+// BuildConfig returns the capture configuration that a pod needs. If the pod needs a table that has never been opened,
+// the configuration lacks its programs; Ensure reports the reason.
+func (c Capture) BuildConfig(pod model.Pod, tcp model.TCPCapture) capture.Config {
+	cfg, _ := c.buildConfig(pod, tcp)
 	return cfg
 }
 
-func (c Capture) buildConfig(pod model.Pod, tcpPorts []model.TCPPort) (capture.Config, error) {
-	cfg := capture.Config{
+func (c Capture) buildConfig(pod model.Pod, tcp model.TCPCapture) (cfg capture.Config, err error) {
+	cfg = capture.Config{
 		ExcludePorts:   pod.ExcludePorts,
 		ExcludeRanges:  pod.ExcludeRanges,
 		DNS:            pod.MeshDNS(),
@@ -51,22 +53,28 @@ func (c Capture) buildConfig(pod model.Pod, tcpPorts []model.TCPPort) (capture.C
 		ServiceReplies: pod.Services.HasListeners(),
 	}
 	if !pod.Unnamed {
-		cfg.VIPRanges, cfg.TCPPorts = c.VIPRanges, convertPorts(tcpPorts)
+		cfg.VIPRanges, cfg.TCPPorts = c.VIPRanges, convertPorts(tcp.Ports)
+		if tcp.Mapped {
+			err = c.Ports.Open()
+			cfg.PortPrograms = c.Ports.Programs()
+		}
 	}
-	if pod.Services.State != model.ServicesOn {
-		return cfg, nil
+	if pod.Services.State == model.ServicesOn {
+		err = errors.Join(err, c.Destinations.Open())
+		cfg.ServicePrograms = c.Destinations.Programs()
 	}
-	err := c.Destinations.Open()
-	cfg.ServicePrograms = c.Destinations.Programs()
 	return cfg, err
 }
 
-// SetTCPPorts implements attach.Rules. An Unnamed pod captures no mesh names, so it has no such ports.
-func (c Capture) SetTCPPorts(pod model.Pod, known, ports []model.TCPPort) error {
-	if pod.Unnamed {
-		return nil
+// PlanTCPPorts implements attach.Rules. An Unnamed pod captures no mesh names, so it has no such ports.
+func (Capture) PlanTCPPorts(known, ports []model.TCPPort) func(model.Pod) error {
+	change := capture.PlanTCPPorts(convertPorts(known), convertPorts(ports))
+	return func(pod model.Pod) error {
+		if pod.Unnamed {
+			return nil
+		}
+		return change.Apply(pod.Netns)
 	}
-	return capture.SetTCPPorts(pod.Netns, convertPorts(known), convertPorts(ports))
 }
 
 // convertPorts converts ports to the type of package capture. nil stays nil.
@@ -82,18 +90,18 @@ func convertPorts(ports []model.TCPPort) []capture.TCPPort {
 }
 
 // Ensure implements attach.Rules. If any rule is missing, it replaces all of the pod's rules.
-func (c Capture) Ensure(pod model.Pod, ports []model.TCPPort) (bool, error) {
-	cfg, err := c.buildConfig(pod, ports)
+func (c Capture) Ensure(pod model.Pod, tcp model.TCPCapture) (bool, error) {
+	verify, verified := capture.Verify, tcp
+	if tcp.SkipSets {
+		verify, verified.Ports = capture.VerifyRules, nil
+	}
+	cfg, err := c.buildConfig(pod, verified)
 	if err != nil {
 		return false, err
 	}
-	err = capture.Verify(pod.Netns, cfg)
-	var missing *capture.MissingError
-	switch {
-	case err == nil:
-		return false, nil
-	case errors.As(err, &missing):
-		return true, capture.Apply(pod.Netns, cfg)
+	err = verify(pod.Netns, cfg)
+	if _, missing := errors.AsType[*capture.MissingError](err); missing {
+		return true, capture.Apply(pod.Netns, c.BuildConfig(pod, tcp))
 	}
 	return false, err
 }

@@ -96,7 +96,7 @@ func (r *rig) setState(state model.ServicesState) {
 	r.t.Helper()
 	r.pod.Services.State = state
 	for _, want := range []bool{true, false} {
-		if repaired, err := r.capture.Ensure(r.pod, nil); err != nil || repaired != want {
+		if repaired, err := r.capture.Ensure(r.pod, model.TCPCapture{}); err != nil || repaired != want {
 			r.t.Fatalf("Ensure in state %q = %v, %v, want %v", state, repaired, err, want)
 		}
 	}

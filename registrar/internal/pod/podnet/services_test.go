@@ -60,7 +60,7 @@ func TestServicesCaptured(t *testing.T) {
 			checkUDP(t, r, addrPort(f.peer, 82))
 		}
 		r.expect(client{ipOptions: true}, addrPort("10.0.0.80", 81), "tcp")
-		if err := r.capture.SetTCPPorts(r.pod, []model.TCPPort{}, []model.TCPPort{{AddrPort: addrPort("198.18.0.10", 1)}}); err != nil {
+		if err := r.capture.PlanTCPPorts([]model.TCPPort{}, []model.TCPPort{{AddrPort: addrPort("198.18.0.10", 1)}})(r.pod); err != nil {
 			t.Error(err)
 		}
 	})
@@ -235,7 +235,7 @@ func TestServicesAfterRestart(t *testing.T) {
 		}
 		r.setState(model.ServicesOn)
 		restart()
-		if repaired, err := r.capture.Ensure(r.pod, nil); repaired || err != nil {
+		if repaired, err := r.capture.Ensure(r.pod, model.TCPCapture{}); repaired || err != nil {
 			t.Errorf("Ensure after a restart = %v, %v", repaired, err)
 		}
 		if err := unix.Unmount(r.dir, 0); err != nil {
@@ -270,7 +270,7 @@ func TestEnsureWithoutTable(t *testing.T) {
 	file := t.TempDir() + "/file"
 	apptest.WriteFile(t, file, "")
 	broken := Capture{VIPRanges: r.capture.VIPRanges, Destinations: destinations.New(file)}
-	if repaired, err := broken.Ensure(r.pod, nil); repaired || err == nil || !strings.Contains(err.Error(), file) {
+	if repaired, err := broken.Ensure(r.pod, model.TCPCapture{}); repaired || err == nil || !strings.Contains(err.Error(), file) {
 		t.Errorf("Ensure = %v, %v, want an error about %s", repaired, err, file)
 	}
 	r.expect(client{}, addrPort("10.0.0.80", 80), "http")

@@ -1,0 +1,62 @@
+package node
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/portolan-mesh/portolan/scripts/harness/node"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
+)
+
+// awaitPortCapture waits until the client uses the port map or its own sets, passes CHECK, and reaches a tcp port.
+func awaitPortCapture(t *testing.T, n *node.Node, client *node.Pod, port string, mapped bool) {
+	t.Helper()
+	wait.Within(t, readyTimeout, func() string {
+		rules, err := client.Exec(t.Context(), "nft", "list", "table", "inet", "portolan")
+		if err != nil || strings.Contains(rules, "port map") != mapped || strings.Contains(rules, " . "+port) == mapped {
+			return fmt.Sprintf("want the port map: %v, but the rules are:\n%s%v", mapped, rules, err)
+		}
+		if got, err := client.TCP(t.Context(), "payments.aether.internal:"+port, "hello"); err != nil || got.Echo != "hello" {
+			return fmt.Sprintf("port %s: %+v, %v", port, got, err)
+		}
+		return ""
+	})
+	must(t, n.Check(t.Context(), client))
+}
+
+// Pods use the port map. If the registrar cannot create it, running and new pods get sets, which follow a new port. A
+// registrar that has the map again moves them back.
+func TestPortMapFallsBackToSets(t *testing.T) {
+	const bpfDir = "/run/portolan/bpf"
+	n := startNode(t, node.Options{RegistrarFlags: []string{"--sweep-interval=1h"}})
+	restart := func(prepare func()) {
+		must(t, n.Registrar.Stop(t.Context()))
+		prepare()
+		must(t, n.StartRegistrar(t.Context()))
+		must(t, n.WaitReady(t.Context()))
+	}
+	client := addClient(t, n, "client")
+	addPod(t, n, multiPort("payments-1"))
+	awaitPortCapture(t, n, client, "5432", true)
+
+	restart(func() {
+		must(t, syscall.Unmount(bpfDir, syscall.MNT_DETACH))
+		must(t, os.Remove(bpfDir))
+		must(t, os.WriteFile(bpfDir, nil, 0o600))
+	})
+	awaitPortCapture(t, n, client, "5432", false)
+	if log := n.Registrar.Log(); !strings.Contains(log, "port map is unavailable") {
+		t.Errorf("the log does not mention the port map:\n%s", log)
+	}
+	late := addClient(t, n, "late")
+	addPod(t, n, paymentsPod("payments-2", "8080,6379=tcp", "http:8080", "tcp:6379"))
+	awaitPortCapture(t, n, client, "6379", false)
+	awaitPortCapture(t, n, late, "6379", false)
+
+	restart(func() { must(t, os.Remove(bpfDir)) })
+	awaitPortCapture(t, n, client, "6379", true)
+	awaitPortCapture(t, n, late, "5432", true)
+}
