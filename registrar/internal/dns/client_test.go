@@ -82,7 +82,7 @@ func TestClientWaitsForTheWhole(t *testing.T) {
 	awaitAck(t, stream, 1)
 	end()
 	c := newClient(t, e.socket, nil)
-	must(t, updateNames(c, map[string]VIP{"b.aether.internal": testVIP(2)}, nil))
+	must(t, c.AddNames(map[string]VIP{"b.aether.internal": testVIP(2)}))
 	must(t, c.SetPod(testPod(2)))
 	must(t, c.SetNames(map[string]VIP{"b.aether.internal": testVIP(2)}))
 	err := c.AwaitPod(contextWithTimeout(t, 50*time.Millisecond), testKey(2))

@@ -30,6 +30,13 @@ func (c *Client) SetNames(names map[string]VIP) error {
 	return err
 }
 
+// AddNames is like SetNames, but keeps the other names. Its cost does not depend on their number.
+func (c *Client) AddNames(names map[string]VIP) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.updateLocked(names, nil)
+}
+
 // updateLocked sets some names and removes others.
 func (c *Client) updateLocked(set map[string]VIP, remove []string) error {
 	changed := false

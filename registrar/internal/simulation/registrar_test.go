@@ -3,6 +3,7 @@ package simulation
 import (
 	"context"
 	"log/slog"
+	"maps"
 	"net/netip"
 	"sync"
 	"testing"
@@ -121,6 +122,14 @@ func (n *dnsNames) SetNames(names map[string]publisher.Address) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.names = names
+}
+
+// AddNames implements publisher.Names.
+func (n *dnsNames) AddNames(names map[string]publisher.Address) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.names = maps.Clone(n.names)
+	maps.Copy(n.names, names)
 }
 
 func must(t *testing.T, err error) {

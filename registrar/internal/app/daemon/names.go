@@ -67,11 +67,20 @@ func findUnserved(st dns.ClientStatus) map[model.AttachmentKey]string {
 
 // SetNames implements publisher.Names.
 func (n meshNames) SetNames(names map[string]publisher.Address) {
+	n.sendNames(names, n.client.SetNames)
+}
+
+// AddNames implements publisher.Names.
+func (n meshNames) AddNames(names map[string]publisher.Address) {
+	n.sendNames(names, n.client.AddNames)
+}
+
+func (n meshNames) sendNames(names map[string]publisher.Address, send func(map[string]dns.VIP) error) {
 	vips := make(map[string]dns.VIP, len(names))
 	for name, a := range names {
 		vips[name] = dns.VIP{V4: a.V4, V6: a.V6}
 	}
-	if err := n.client.SetNames(vips); err != nil {
+	if err := send(vips); err != nil {
 		n.log.Error("mesh DNS refuses a name", "error", err)
 	}
 }

@@ -27,7 +27,7 @@ func openTable(netns, ifname string) (readiness.Table, error) { return listen.Op
 func (l listenTables) Watch(pod model.Pod, readyFor func() time.Duration, fn func(attach.PortState)) error {
 	spec := readiness.Spec{
 		Netns: pod.Netns, Interface: pod.Key.IfName, Addresses: pod.Own(), Hops: pod.Hops, ReadyFor: readyFor, Inbound: len(pod.Ports) > 0,
-		Unnamed: pod.Unnamed,
+		Unnamed: pod.Unnamed, Since: pod.Since,
 	}
 	if pod.Services.HasListeners() {
 		spec.ServicePorts = func() []uint16 { return slices.Concat(pod.Services.ContainerPorts, l.targetPorts(pod.Addresses)) }

@@ -16,6 +16,9 @@ const (
 	// aliveInterval is how often the capture is refreshed. It allows three attempts before the capture
 	// expires after 5 s.
 	aliveInterval = 1500 * time.Millisecond
+	// aliveSlot divides aliveInterval. The pods of one slot are refreshed together, because waking the process costs
+	// as much as a refresh.
+	aliveSlot = 250 * time.Millisecond
 	// aliveRetryDelay is the delay after a failed refresh within aliveFastRetryPeriod of opening the sockets.
 	// It is short because the plugin programs the pod's rules at about the same time, and a query in between
 	// would bypass the mesh.
@@ -276,8 +279,9 @@ func (p *pod) keepAlive(ctx context.Context, w watch) error {
 		next = aliveInterval
 		if first {
 			// Spread out the refreshes of pods that were opened together.
-			next = rand.N(aliveInterval) //nolint:gosec // G404: jitter needs no secure randomness
+			next -= rand.N(aliveInterval).Truncate(aliveSlot) //nolint:gosec // G404: jitter needs no secure randomness
 		}
+		next -= time.Duration(time.Now().UnixNano()) % aliveSlot
 	}
 }
 

@@ -30,7 +30,7 @@ func (*timedAlive) Withdraw() error { return nil }
 func (*timedAlive) Close() error    { return nil }
 
 // The capture starts soon after the pod's rules exist, and is then refreshed three times
-// within the 5 s after which it expires. The clock is fake.
+// within the 5 s after which it expires, at times that it shares with other pods. The clock is fake.
 func TestRefreshSchedule(t *testing.T) {
 	t.Parallel()
 	const netns, maxInterval = "/proc/thread-self/ns/net", 5 * time.Second / 3
@@ -58,6 +58,11 @@ func TestRefreshSchedule(t *testing.T) {
 				defer cancel()
 				if err := p.keepAlive(ctx, watch{service: newTestService(echo{}), netns: netns, id: id}); err != nil {
 					t.Fatal(err)
+				}
+				for _, at := range alive.refreshes[1:] {
+					if !at.Equal(at.Truncate(aliveSlot)) {
+						t.Errorf("refresh at %v, want a multiple of %v", at, aliveSlot)
+					}
 				}
 				previous, limit := alive.rulesAt, tc.maxDelay
 				for i, at := range append(alive.refreshes, time.Now()) {

@@ -18,9 +18,12 @@ type Catalogue interface {
 	Save(entries []projection.Entry, gone []model.ServiceKey) error
 }
 
-// Names receives the complete set of names that the mesh DNS resolves, after every change.
+// Names receives the names that the mesh DNS resolves.
 type Names interface {
+	// SetNames replaces all names. It is called first, and whenever a name is removed or changes its address.
 	SetNames(names map[string]Address)
+	// AddNames adds names and keeps the others.
+	AddNames(names map[string]Address)
 }
 
 // Address holds the addresses that a name resolves to.
@@ -46,6 +49,8 @@ type nameTable struct {
 	// dirty is set if services changed since the names were last published, and publishing while publishNames is
 	// publishing them.
 	dirty, publishing bool
+	// added are the names that are new since the names were last published. It is nil if all names must be published.
+	added map[string]Address
 	// tcp is the sorted union of all TCP ports; nil if it must be computed again. leftOut is how
 	// many do not fit. tcpChanges counts its changes.
 	tcp        []model.TCPPort
@@ -91,10 +96,25 @@ func (t *nameTable) set(key model.ServiceKey, v projection.View) bool {
 		delete(t.services, key)
 	}
 	t.dirty = true
+	t.recordNames(old, t.services[key])
 	if !slices.Equal(old.tcp, n.tcp) || old.address != n.address {
 		t.changeTCP(key, old)
 	}
 	return true
+}
+
+// recordNames updates added after a service has changed. A removal publishes all names again, because the name may have
+// moved to another service, or may make room for a name that exceeded the limit of the mesh DNS.
+func (t *nameTable) recordNames(old, now serviceNames) {
+	if slices.ContainsFunc(old.spellings, func(s string) bool { return old.address != now.address || !slices.Contains(now.spellings, s) }) {
+		t.added = nil
+	}
+	if t.added == nil {
+		return
+	}
+	for _, s := range now.spellings {
+		t.added[s] = now.address
+	}
 }
 
 // allNames returns a new map of all names.
@@ -229,7 +249,11 @@ func (p *Publisher) publishNames(ctx context.Context) {
 		return
 	}
 	p.updateTable(p.cache.Held()) // at startup, Envoy gets the table as soon as the names are published
-	names := t.allNames()
+	names, publish := t.added, p.cfg.Names.AddNames
+	if names == nil {
+		names, publish = t.allNames(), p.cfg.Names.SetNames
+	}
+	t.added = map[string]Address{}
 	t.dirty, t.publishing = false, true
 	p.mu.Unlock()
 	p.setPodPorts()
@@ -237,7 +261,7 @@ func (p *Publisher) publishNames(ctx context.Context) {
 	if !p.cfg.Cache.Held() {
 		p.awaitRoutes(ctx)
 	}
-	p.cfg.Names.SetNames(names)
+	publish(names)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	t.publishing = false

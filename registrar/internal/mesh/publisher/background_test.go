@@ -2,10 +2,13 @@ package publisher
 
 import (
 	"context"
+	"fmt"
+	"net/netip"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/registry"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -85,6 +88,29 @@ func TestPortOpensForAMoment(t *testing.T) {
 		synctest.Wait()
 		if len(pod) == 0 || !pod[0].Closed {
 			t.Errorf("the pod has ports %v, want them closed", pod)
+		}
+	})
+}
+
+// A new service publishes only its own names, however many services exist.
+func TestNewServicePublishesOnlyItsNames(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := startSimulated(t)
+		const services, spellings = 20, 2
+		for i := range byte(services) {
+			name := fmt.Sprint("service-", i)
+			f.OnRegistry(registry.Event{Kind: registry.Upsert, UID: name, Generation: 1, Endpoint: model.Endpoint{
+				UID: name, Generation: 1, Service: model.ServiceKey{Namespace: "default", Name: name},
+				Identity:  model.Identity{TrustDomain: domain, Namespace: "default", Account: name},
+				Addresses: []netip.Addr{netip.AddrFrom4([4]byte{10, 1, i, 2})}, Default: 8080, Weight: 1,
+				Ports: []model.PortStatus{{Port: port.Port{Number: 8080}, Health: model.Healthy}},
+			}})
+			f.names.waitFor(t, name+"."+domain)
+		}
+		synctest.Wait()
+		if got, want := f.names.received, services*spellings; got != want || len(f.names.last) != want {
+			t.Errorf("published %d names in all, of which %d remain, want %d and %[3]d", got, len(f.names.last), want)
 		}
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net/netip"
 	"path/filepath"
 	"slices"
@@ -131,12 +132,27 @@ type recordedNames struct {
 	mu      sync.Mutex
 	last    map[string]Address
 	changed chan struct{}
+	// received counts the names of all calls.
+	received int
+}
+
+func (n *recordedNames) AddNames(names map[string]Address) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.last = maps.Clone(n.last)
+	maps.Copy(n.last, names)
+	n.recordCall(names)
 }
 
 func (n *recordedNames) SetNames(names map[string]Address) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.last = names
+	n.recordCall(names)
+}
+
+func (n *recordedNames) recordCall(names map[string]Address) {
+	n.received += len(names)
 	close(n.changed)
 	n.changed = make(chan struct{})
 }

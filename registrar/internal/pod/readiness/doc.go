@@ -1,6 +1,6 @@
 // Package readiness watches which ports of the local pods are listening, including the mesh's own listeners. It polls
 // each pod's kernel listen table, frequently after an ADD or a change and less often later. One goroutine polls all
-// pods. It uses at most a quarter of a core, and less than 1% of a core for 200 idle pods.
+// pods. It uses at most a quarter of a core, and about 1% of a core for 100 idle pods.
 //
 // A port that closes is reported immediately. So is a port that opens, unless it is flapping. A flapping port must
 // first stay open for a time that grows with each loss.

@@ -263,3 +263,80 @@ func TestKickWhilePollerRests(t *testing.T) {
 		}
 	})
 }
+
+// Pods that were added at different times share the poller's wake-ups.
+func TestPollsShareWakeUps(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		tables := newFakeTables()
+		w, _ := startWatcher(t, tables, nil)
+		for i := range 50 {
+			name := fmt.Sprint("pod-", i)
+			tables.set(name, withMesh("0.0.0.0:9090")...)
+			watchPod(t, w, name, 9090)
+			time.Sleep(7 * time.Millisecond)
+		}
+		for _, delay := range []time.Duration{5 * time.Second, time.Minute} {
+			time.Sleep(delay)
+			tables.withLock(func() { clear(tables.reads) })
+			time.Sleep(time.Second)
+			wakeUps := map[int64]bool{}
+			tables.withLock(func() {
+				for _, reads := range tables.reads {
+					for _, at := range reads {
+						wakeUps[at.UnixNano()] = true
+					}
+				}
+			})
+			if len(wakeUps) == 0 || len(wakeUps) > 11 {
+				t.Errorf("after %v: %d wake-ups in a second, want 1 to 11", delay, len(wakeUps))
+			}
+		}
+	})
+}
+
+// After a restart of the registrar, a pod is polled frequently only if it is still starting or a listener is missing.
+func TestRestoredPod(t *testing.T) {
+	t.Parallel()
+	healthy := withMesh("[::]:9090")
+	services := slices.Concat(healthy, []string{"127.0.0.1:15003", "127.0.0.1:15004", "127.0.0.1:15005", "[::]:15009"})
+	for _, tt := range []struct {
+		name         string
+		age          time.Duration
+		listeners    []string
+		targetPorts  []uint16
+		wantFrequent bool
+	}{
+		{"established", time.Hour, healthy, nil, false},
+		{"established, with Services", time.Hour, services, []uint16{9090}, false},
+		{"starting", time.Second, healthy, nil, true},
+		{"no application", time.Hour, meshListeners, nil, true},
+		{"no inbound listener", time.Hour, healthy[1:], nil, true},
+		{"no outbound listeners", time.Hour, []string{"[::]:15008", "[::]:9090"}, nil, true},
+		{"no listeners for Services", time.Hour, healthy, []uint16{9090}, true},
+		{"a closed target port", time.Hour, services, []uint16{9091}, true},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				tables := newFakeTables()
+				tables.set("a", tt.listeners...)
+				w, _ := startWatcher(t, tables, nil)
+				spec := newSpec("a", 9090)
+				spec.Since = time.Now().Add(-tt.age)
+				if tt.targetPorts != nil {
+					spec.ServicePorts = func() []uint16 { return tt.targetPorts }
+				}
+				if err := w.Watch(keyOf("a"), spec, newRecorder().record); err != nil {
+					t.Fatal(err)
+				}
+				synctest.Wait()
+				w.Kick(keyOf("a")) // the Kubernetes API delivers the pod as Ready
+				time.Sleep(5 * time.Second)
+				// Twelve polls read the table at most twice each.
+				if reads := tables.readCount("a"); (reads > 24) != tt.wantFrequent {
+					t.Errorf("%d reads in 5 s, want frequent polls: %t", reads, tt.wantFrequent)
+				}
+			})
+		})
+	}
+}

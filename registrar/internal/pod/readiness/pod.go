@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -109,7 +110,21 @@ func (p *pod) poll(w *Watcher) (next time.Time) {
 		w.metrics.changes.Inc()
 		p.box.put(state, &w.deliveries)
 	}
+	if first && p.isEstablished(now) {
+		p.schedule = schedule{}
+	}
 	return p.schedule.nextPoll(now, cost)
+}
+
+// isEstablished reports whether the pod is past its start and all its ports were listening at the last poll. Such a
+// pod needs no frequent polls, which would otherwise dominate the cost of restarting the registrar on a full node. The
+// caller holds mu.
+func (p *pod) isEstablished(now time.Time) bool {
+	s := p.last
+	return !p.spec.Since.IsZero() && now.Sub(p.spec.Since) >= warmDuration && s.Err == nil &&
+		(s.Inbound || !p.spec.Inbound) && (s.OutboundHTTP && s.OutboundTCP || p.spec.Unnamed) &&
+		len(s.Listening) == len(p.spec.Ports) && len(s.Closed) == 0 &&
+		(p.spec.ServicePorts == nil || len(s.ServiceListeners) == len(port.Services()))
 }
 
 // readState looks up the pod's listeners, decides where its ports are dialed, and passes the result through the

@@ -16,7 +16,7 @@ const (
 	warmInterval = 100 * time.Millisecond
 	warmDuration = 30 * time.Second
 	// A pod without changes is polled every slowInterval, so callers may be sent to a crashed application for that
-	// long. 200 such pods cost less than 1% of a core.
+	// long.
 	slowInterval = 500 * time.Millisecond
 
 	// restFactor is the ratio of the poller's rest time to its work time. It caps the poller at a quarter of a core,
@@ -41,14 +41,17 @@ func (s *schedule) markChanged(now time.Time) { s.warmUntil = now.Add(warmDurati
 
 // nextPoll returns the time of the next poll, given a poll that started at now and took cost.
 func (s *schedule) nextPoll(now time.Time, cost time.Duration) time.Time {
-	interval := slowInterval
+	// The slower polls happen at multiples of warmInterval, so that many pods share one wake-up of the poller. A
+	// wake-up costs as much as a poll.
+	elapsed := time.Duration(now.UnixNano()) % warmInterval
+	interval := slowInterval - elapsed
 	switch {
 	case now.Before(s.eagerUntil):
 		interval = eagerInterval
 	case now.Before(s.fastUntil):
 		interval = fastInterval
 	case now.Before(s.warmUntil):
-		interval = warmInterval
+		interval = warmInterval - elapsed
 	}
 	return now.Add(max(interval, costFactor*cost))
 }

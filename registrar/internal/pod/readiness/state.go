@@ -28,6 +28,8 @@ type Spec struct {
 	// Addresses are the pod's own addresses. Envoy uses them as source and destination when it dials the pod's
 	// applications.
 	Addresses []netip.Addr
+	// Since is when the pod was added, or zero if that is unknown.
+	Since time.Time
 	// Hops is the last reported State.Hops, or nil if an older version watched the pod.
 	Hops map[uint16]model.Hop
 	// ReadyFor returns how long the pod has been Ready. It is nil for a pod that is always Ready. It is called while

@@ -110,9 +110,9 @@ func (w *Watcher) Forget(key model.AttachmentKey) {
 	w.closePod(p)
 }
 
-// Kick polls the pod immediately, and more often for a while. Call it when the pod's listening sockets may have changed
-// or are about to change. It reads the sockets in the caller's goroutine, because Run can be seconds behind on a full,
-// busy node. It ignores a key that is not watched.
+// Kick polls the pod immediately, and more often for a while if it is new or a port is missing. Call it when the pod's
+// listening sockets may have changed or are about to change. It reads the sockets in the caller's goroutine, because Run
+// can be seconds behind on a full, busy node. It ignores a key that is not watched.
 func (w *Watcher) Kick(key model.AttachmentKey) {
 	w.mu.Lock()
 	p, ok := w.pods[key]
@@ -121,7 +121,9 @@ func (w *Watcher) Kick(key model.AttachmentKey) {
 		return
 	}
 	p.mu.Lock()
-	p.schedule.markChanged(time.Now())
+	if now := time.Now(); !p.isEstablished(now) {
+		p.schedule.markChanged(now)
+	}
 	p.mu.Unlock()
 	next := p.poll(w)
 	w.mu.Lock()
