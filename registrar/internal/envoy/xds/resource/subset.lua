@@ -9,6 +9,11 @@
 --
 -- Envoy forwards a request unchanged if the script fails for it. So nothing here may fail.
 
+-- The script mostly calls into Envoy, which LuaJIT cannot compile. With the compiler on, a request
+-- costs 4 % more CPU time. Collecting garbage less often saves another 1 %.
+jit.off()
+collectgarbage("setpause", 400)
+
 local maxSelector = 2048
 
 local function escape(text)

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"slices"
 	"strconv"
 	"testing"
 
@@ -12,38 +13,38 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 )
 
-// Measures Envoy's CPU time for a pod-to-pod request, with and without call metrics and logs. It uses one
-// worker, because with two it is random how often a request switches threads.
+// Measures the median ratio of Envoy's CPU time for a pod-to-pod request with and without call metrics and logs. The two
+// alternate as in BenchmarkWireWithoutRule. It uses one worker, because with two it is random how often a request
+// switches threads.
 func BenchmarkWireMetrics(b *testing.B) {
+	const requestsPerTurn = 16
 	m := newMesh(b, "--concurrency", "1")
-	run := func(name string) func(*testing.B) {
+	addVariant := func(name string) (takeTurn func() float64) {
 		pod := m.addPod(name+"-1", name, "8080")
 		pod.ServeHTTP(b, "0.0.0.0:8080", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("ok")) }))
 		m.setService(service{name: name, ports: "8080"})
 		m.setEndpoints(name+"."+domain, pod)
 		client := m.addPod(name+"-client", name+"-client", "").newHTTP1Client(b)
-		client.Transport.(*http.Transport).MaxIdleConnsPerHost = 64
-		return func(b *testing.B) {
-			b.Helper()
+		return func() float64 {
 			before := m.envoy.CPU()
-			b.SetParallelism(4) // on two cores
-			b.RunParallel(func(pb *testing.PB) {
-				for pb.Next() {
-					if got, err := tryRequest(client, name+"."+domain); err != nil || got.status != http.StatusOK {
-						b.Errorf("got %d, %v", got.status, err)
-						return
-					}
+			for range requestsPerTurn {
+				if got, err := tryRequest(client, name+"."+domain); err != nil || got.status != http.StatusOK {
+					b.Fatalf("got %d, %v", got.status, err)
 				}
-			})
-			b.ReportMetric(float64((m.envoy.CPU()-before).Microseconds())/float64(b.N), "envoy-us/op")
+			}
+			return float64(m.envoy.CPU() - before)
 		}
 	}
-	with := run("with")
+	with := addVariant("with")
 	m.edit = func(r proto.Message) { withoutLogs(b, r.ProtoReflect()) }
-	without := run("without")
+	without := addVariant("without")
 	m.xds.Sync()
-	b.Run("with", with)
-	b.Run("without", without)
+	var ratios []float64
+	for b.Loop() {
+		ratios = append(ratios, with()/without())
+	}
+	slices.Sort(ratios)
+	b.ReportMetric(ratios[len(ratios)/2], "ratio")
 }
 
 // Envoy's memory for the statistics of one caller's requests to one port.
