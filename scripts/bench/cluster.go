@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"testing"
 	"time"
@@ -40,11 +41,24 @@ type cluster struct {
 // startCluster starts a cluster whose node's Envoy has this number of workers.
 func startCluster(tb testing.TB, r *rig, workers int) *cluster {
 	tb.Helper()
-	must(tb, r.stopNode(tb.Context()))
-	c := &cluster{ControlPlane: controlplane.Start(tb, filepath.Join(r.bin, "registrar"), repo.Path("registrar/deploy"))}
+	c := startControlPlane(tb, r)
 	c.CreateNamespace(tb, labeled, annotation.KeyServices)
+	c.startNode(tb, r, workers)
+	return c
+}
+
+// startControlPlane starts a cluster without its node.
+func startControlPlane(tb testing.TB, r *rig) *cluster {
+	tb.Helper()
+	must(tb, r.stopNode(tb.Context()))
+	return &cluster{ControlPlane: controlplane.Start(tb, filepath.Join(r.bin, "registrar"), repo.Path("registrar/deploy"))}
+}
+
+// startNode starts the cluster's node. The flags override the registrar's other flags.
+func (c *cluster) startNode(tb testing.TB, r *rig, workers int, flags ...string) {
+	tb.Helper()
 	options := r.nodeOptions()
-	options.Workers, options.RegistrarFlags = workers, append(options.RegistrarFlags, c.NodeFlags(tb)...)
+	options.Workers, options.RegistrarFlags = workers, slices.Concat(options.RegistrarFlags, c.NodeFlags(tb), flags)
 	var err error
 	c.node, err = node.Start(tb.Context(), options)
 	must(tb, err)
@@ -54,7 +68,6 @@ func startCluster(tb testing.TB, r *rig, workers int) *cluster {
 		}
 		must(tb, c.node.Close(context.WithoutCancel(tb.Context())))
 	})
-	return c
 }
 
 // onePort returns the annotations of a pod with a mesh name and the port 8080.

@@ -34,6 +34,7 @@ func allRows() []measure.Row[*rig] {
 		{Name: "service-add", Measure: scripted(addOfLabeledPod)},
 		{Name: "service-scale", Measure: scripted(manyKubernetesServices)},
 		{Name: "size", Measure: scripted(costsAtSize)},
+		{Name: "control-plane", Measure: scripted(measureControlPlane)},
 		{Name: "not-captured", Measure: scripted(trafficNotCaptured)},
 		{Name: "federation", Measure: callToOtherMesh},
 		{Name: "catalogue", Measure: firstCatalog},

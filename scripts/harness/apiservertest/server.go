@@ -118,6 +118,9 @@ func (s *Server) listenAddress(listener string) string {
 // EtcdURL returns the URL of etcd's client port, for loading more objects than the API server can create quickly.
 func (s *Server) EtcdURL() string { return "http://" + s.listenAddress("etcd") }
 
+// Pid returns the process ID of the API server, which must be running.
+func (s *Server) Pid() int { return s.api.Pid() }
+
 func (s *Server) filePath(name string) string { return filepath.Join(s.dir, name) }
 
 func (s *Server) startEtcd(tb testing.TB) {

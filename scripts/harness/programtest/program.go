@@ -65,6 +65,9 @@ func Launch(tb testing.TB, logFile string, cmd *exec.Cmd) *Program {
 	return p
 }
 
+// Pid returns the process ID.
+func (p *Program) Pid() int { return p.cmd.Process.Pid }
+
 // Close kills the process and waits for it to exit. Unlike Kill, it needs no running test.
 func (p *Program) Close() {
 	_ = p.cmd.Process.Kill() // fails only if the process has already exited

@@ -137,7 +137,7 @@ func (r *Remover) listHeartbeats(ctx context.Context, nodes []*corev1.Node) (map
 	return reports, nil
 }
 
-// removeEndpoints deletes the ServiceEndpoints of a node, except those that its registrar has written since
+// removeEndpoints deletes the ServiceEndpoints of a node, except those that its registrar has created since
 // the node became unreachable: then only the kubelet has failed, and the pods still serve.
 func (r *Remover) removeEndpoints(ctx context.Context, f *failure) (removed int, err error) {
 	endpoints := r.cfg.Objects.Resource(v1alpha1.GroupVersion().WithResource(v1alpha1.Resource))
@@ -162,7 +162,8 @@ func (r *Remover) removeEndpoints(ctx context.Context, f *failure) (removed int,
 	return removed, err
 }
 
-// lastWriteTime returns when the object was last written.
+// lastWriteTime returns when the object was last written. For an object without managedFields, such as a
+// ServiceEndpoint that has been updated, it returns when the object was created.
 func lastWriteTime(e *metav1.PartialObjectMetadata) time.Time {
 	last := e.CreationTimestamp.Time
 	for _, f := range e.ManagedFields {

@@ -3,6 +3,7 @@ package kubernetes
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"sync"
@@ -99,6 +100,41 @@ func (c *client) apply(ctx context.Context, object *v1alpha1.ServiceEndpoint) (*
 	err = c.rest.Patch(types.ApplyPatchType).Namespace(object.Namespace).Resource(v1alpha1.Resource).Name(object.Name).
 		VersionedParams(&metav1.PatchOptions{FieldManager: fieldManager, Force: &force}, c.codec).Body(body).Do(ctx).Into(result)
 	return result, err
+}
+
+// update replaces the spec and the owner of an existing object, and returns the object as stored. It replaces the
+// labels only if object has any.
+//
+// It also clears managedFields, a fifth of every event that the API server sends to every node. The API server
+// tracks fields from an object's creation or from any apply, but not after a patch has set them to one empty entry.
+func (c *client) update(ctx context.Context, object *v1alpha1.ServiceEndpoint) (*v1alpha1.ServiceEndpoint, error) {
+	spec, specErr := json.Marshal(object.Spec)
+	owners, ownersErr := json.Marshal(object.OwnerReferences)
+	labels, labelsErr := json.Marshal(object.Labels)
+	patch := []patchOperation{{"add", "/spec", spec}, {"add", "/metadata/managedFields", []byte("[{}]")}}
+	if len(object.OwnerReferences) > 0 {
+		patch = append(patch, patchOperation{"add", "/metadata/ownerReferences", owners})
+	}
+	if len(object.Labels) > 0 {
+		patch = append(patch, patchOperation{"add", "/metadata/labels", labels})
+	}
+	body, err := json.Marshal(patch)
+	if err := errors.Join(specErr, ownersErr, labelsErr, err); err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	result := &v1alpha1.ServiceEndpoint{}
+	err = c.rest.Patch(types.JSONPatchType).Namespace(object.Namespace).Resource(v1alpha1.Resource).Name(object.Name).
+		Body(body).Do(ctx).Into(result)
+	return result, err
+}
+
+// patchOperation is one operation of a JSON patch. The operation "add" also replaces an existing value.
+type patchOperation struct {
+	Op    string          `json:"op"`
+	Path  string          `json:"path"`
+	Value json.RawMessage `json:"value"`
 }
 
 // nodeUID returns the UID of the node that the registrar's token is bound to, which the admission policy checks. It

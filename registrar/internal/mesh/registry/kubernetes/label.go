@@ -1,6 +1,7 @@
 package kubernetes
 
 import (
+	"maps"
 	"math/rand/v2"
 	"time"
 
@@ -36,6 +37,17 @@ func hasLabels(object *v1alpha1.ServiceEndpoint, labels map[string]string) bool 
 		}
 	}
 	return true
+}
+
+// mergeLabels returns an object's labels with these labels added, or nil if it already has them.
+func mergeLabels(object *v1alpha1.ServiceEndpoint, labels map[string]string) map[string]string {
+	if hasLabels(object, labels) {
+		return nil
+	}
+	merged := make(map[string]string)
+	maps.Copy(merged, object.Labels)
+	maps.Copy(merged, labels)
+	return merged
 }
 
 // relabelTarget returns the object to write if o has the right content and no labels, as after an upgrade from a version

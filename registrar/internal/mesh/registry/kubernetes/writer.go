@@ -47,7 +47,7 @@ func (b *Backend) writeObject(ctx context.Context, key types.NamespacedName) {
 		b.mu.Unlock()
 	case o.want != nil:
 		object, differs := b.targetObject(o)
-		generation := o.want.Generation
+		generation, have := o.want.Generation, o.have
 		switch {
 		case !differs:
 			object, differs = b.relabelTarget(key, o)
@@ -60,7 +60,7 @@ func (b *Backend) writeObject(ctx context.Context, key types.NamespacedName) {
 		}
 		b.mu.Unlock()
 		if differs {
-			result, err := b.applyObject(ctx, object)
+			result, err := b.applyObject(ctx, object, have)
 			b.handleApplyResult(ctx, key, generation, result, err)
 			return
 		}
@@ -82,7 +82,7 @@ func (b *Backend) writeObject(ctx context.Context, key types.NamespacedName) {
 
 // applyObject writes an object. A static pod's object is owned by this node. If the API server does not know the
 // registrar's node, the object has no owner, and the policy refuses it with the reason.
-func (b *Backend) applyObject(ctx context.Context, object *v1alpha1.ServiceEndpoint) (*v1alpha1.ServiceEndpoint, error) {
+func (b *Backend) applyObject(ctx context.Context, object, have *v1alpha1.ServiceEndpoint) (*v1alpha1.ServiceEndpoint, error) {
 	if len(object.OwnerReferences) == 0 && object.Spec.PodUID != "" {
 		uid, err := b.client.nodeUID(ctx)
 		if err != nil {
@@ -92,11 +92,23 @@ func (b *Backend) applyObject(ctx context.Context, object *v1alpha1.ServiceEndpo
 			object.OwnerReferences = []metav1.OwnerReference{{APIVersion: "v1", Kind: "Node", Name: b.node, UID: uid}}
 		}
 	}
-	result, err := b.client.apply(ctx, object)
+	result, err := b.updateOrCreate(ctx, object, have)
 	if apierrors.IsForbidden(err) {
 		b.client.forgetNode() // the node may have been registered again under the same name
 	}
 	return result, err
+}
+
+// updateOrCreate writes an object, whose last known state is have, or nil if it is not known to exist.
+func (b *Backend) updateOrCreate(ctx context.Context, object, have *v1alpha1.ServiceEndpoint) (*v1alpha1.ServiceEndpoint, error) {
+	if have != nil {
+		change := *object
+		change.Labels = mergeLabels(have, object.Labels)
+		if result, err := b.client.update(ctx, &change); !apierrors.IsNotFound(err) {
+			return result, err
+		}
+	}
+	return b.client.apply(ctx, object)
 }
 
 // handleApplyResult handles the result of writing the record with this generation.

@@ -13,6 +13,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/rest"
 
 	"github.com/portolan-mesh/portolan/api/endpoint/v1alpha1"
@@ -27,6 +28,8 @@ type scriptedServer struct {
 	responses []response
 	// got are the verb and weight of each write.
 	got []string
+	// stored holds the result of the last write to each path.
+	stored map[string]v1alpha1.ServiceEndpoint
 }
 
 // response is an error, or a modification of the object that the writer sent.
@@ -55,8 +58,7 @@ func (s *scriptedServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (s *scriptedServer) handleWrite(w http.ResponseWriter, r *http.Request) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var object v1alpha1.ServiceEndpoint
-	_ = json.NewDecoder(r.Body).Decode(&object)
+	object := s.decodeWrite(r)
 	s.got = append(s.got, r.Method)
 	a := s.responses[0]
 	if len(s.responses) > 1 {
@@ -70,7 +72,32 @@ func (s *scriptedServer) handleWrite(w http.ResponseWriter, r *http.Request) {
 	if a.change != nil {
 		a.change(&object)
 	}
+	if s.stored == nil {
+		s.stored = map[string]v1alpha1.ServiceEndpoint{}
+	}
+	s.stored[r.URL.Path] = object
 	_ = json.NewEncoder(w).Encode(object)
+}
+
+// decodeWrite returns the object that an apply or a JSON patch results in.
+func (s *scriptedServer) decodeWrite(r *http.Request) (object v1alpha1.ServiceEndpoint) {
+	if r.Header.Get("Content-Type") != string(types.JSONPatchType) {
+		_ = json.NewDecoder(r.Body).Decode(&object)
+		return object
+	}
+	stored := s.stored[r.URL.Path]
+	object.TypeMeta, object.ObjectMeta = stored.TypeMeta, *stored.ObjectMeta.DeepCopy()
+	var patch []patchOperation
+	_ = json.NewDecoder(r.Body).Decode(&patch)
+	for _, op := range patch {
+		switch op.Path {
+		case "/spec":
+			_ = json.Unmarshal(op.Value, &object.Spec)
+		case "/metadata/labels":
+			_ = json.Unmarshal(op.Value, &object.Labels)
+		}
+	}
+	return object
 }
 
 func (*scriptedServer) writeError(w http.ResponseWriter, err *apierrors.StatusError) {
