@@ -50,7 +50,7 @@ func (c *runConfig) addFlags(f *pflag.FlagSet) {
 	c.Ingress.addFlags(f)
 	c.Install.AddFlags(f)
 	f.DurationVar(&c.DrainWait, "drain-wait", time.Second, "how long DEL waits at most until this node's Envoy has released the pod")
-	f.DurationVar(&c.SweepInterval, "sweep-interval", 10*time.Second, "how often the captures, the spool and attachments without a pod are checked")
+	f.DurationVar(&c.SweepInterval, "sweep-interval", 10*time.Second, "how often the capture rules, the spool and attachments without a pod are checked")
 	f.IntVar(&c.XDSGroup, "xds-socket-gid", -1, "group that may connect to the xDS socket; -1 leaves it as created")
 	f.StringVar(&c.LogLevel, "log-level", "info", "debug, info, warn or error")
 }
