@@ -310,7 +310,7 @@ func (m *Manager) finishAttachment(ctx context.Context, pod model.Pod) error {
 	m.publishEndpoint(ctx, pod.Key)
 	m.checkAnnotations(pod.Key) // clears the problems that it had outside the mesh
 	// From now on every change of the TCP ports reaches the pod, but it may have missed one since the decision.
-	m.trySyncTCPPorts(pod.Key, syncTries)
+	m.trySyncTCPPorts(pod.Key, syncTries) //nolint:contextcheck // the retries outlive ADD
 	m.log.Info("attached", "attachment", pod.Key.String(), "pod", pod.Name, "service", pod.Service.String())
 	return nil
 }

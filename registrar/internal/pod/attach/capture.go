@@ -151,7 +151,7 @@ func (m *Manager) ApplyPendingPorts(ctx context.Context, key model.AttachmentKey
 	}
 	m.mu.Unlock()
 	if ok && m.syncTCPPorts(key, func() (func(), error) { return m.keys.lock(ctx, key) }) != nil {
-		m.trySyncTCPPorts(key, syncTries)
+		m.trySyncTCPPorts(key, syncTries) //nolint:contextcheck // the retries outlive CHECK
 	}
 }
 
@@ -199,7 +199,7 @@ func (m *Manager) trySyncTCPPorts(key model.AttachmentKey, tries int) {
 func (m *Manager) syncTCPPorts(key model.AttachmentKey, lock func() (unlock func(), err error)) error {
 	p, gone := m.Check(key)
 	if gone != nil || p.Unnamed {
-		return nil //nolint:nilerr // a deleted pod needs no ports
+		return nil // a deleted pod needs no ports
 	}
 	if have := m.lookupCaptured(key); have == nil || have.Mapped != m.chooseTCPCapture(key).Mapped {
 		unlock, err := lock()

@@ -37,7 +37,7 @@ func TestMetrics(t *testing.T) {
 		"portolan_attach_adds_total outcome=failed": 0,
 		"portolan_attach_unknown_annotations_total": 1, "portolan_attach_proof_seconds": 1,
 		"portolan_attach_detached_total": 1, "portolan_attach_without_port_map": 0,
-		"portolan_attach_missed":         0, "portolan_attach_recovered_total": 0, "portolan_attach_attachments": 0,
+		"portolan_attach_missed": 0, "portolan_attach_recovered_total": 0, "portolan_attach_attachments": 0,
 	}
 	if d := cmp.Diff(want, got); d != "" {
 		t.Errorf("metrics (-want +got):\n%s", d)

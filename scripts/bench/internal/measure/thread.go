@@ -17,5 +17,5 @@ func MainThreadCPUTime(pid int) (time.Duration, error) {
 	if err != nil {
 		return 0, fmt.Errorf("read the scheduler statistics of process %d: %w", pid, err)
 	}
-	return time.Duration(stat.RunningNanoseconds), nil //nolint:gosec // overflows after 292 years
+	return time.Duration(stat.RunningNanoseconds), nil
 }

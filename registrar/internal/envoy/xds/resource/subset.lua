@@ -10,7 +10,7 @@
 -- Envoy forwards a request unchanged if the script fails for it. So nothing here may fail.
 
 -- The script mostly calls into Envoy, which LuaJIT cannot compile. With the compiler on, a request
--- costs 4 % more CPU time. Collecting garbage less often saves another 1 %.
+-- costs about 3 % more CPU time. Collecting garbage less often saves up to 1 % more.
 jit.off()
 collectgarbage("setpause", 400)
 
