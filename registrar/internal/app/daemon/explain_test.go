@@ -109,9 +109,14 @@ func TestExplainFacts(t *testing.T) {
 		return explain.Explain(facts)
 	}
 	asIs := func(*explain.Facts) {}
-	if got := explained("payments", asIs).Verdict; !strings.Contains(got, "the capture of default/checkout-1 is not complete: table inet portolan is missing") {
-		t.Errorf("without a capture: %s", got)
-	}
+	wait.Until(t, "the starting registrar has programmed the capture", func() bool { return explained("payments", asIs).Works })
+	wait.For(t, func() string { // it may verify the capture once more
+		netns.Exec(t, "nft", "flush ruleset")
+		if got := explained("payments", asIs).Verdict; !strings.Contains(got, "the capture of default/checkout-1 is not complete: table inet portolan is missing") {
+			return "without a capture: " + got
+		}
+		return ""
+	})
 	captured := func(f *explain.Facts) { f.Caller.Capture = "" }
 	for _, tt := range []struct {
 		call  string
