@@ -3,13 +3,20 @@ package node
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
+	"github.com/cilium/ebpf"
+
+	"github.com/portolan-mesh/portolan/plugins/capture"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
+
+const bpfDir = "/run/portolan/bpf"
 
 // awaitPortCapture waits until the client uses the port map or its own sets, passes CHECK, and reaches a tcp port.
 func awaitPortCapture(t *testing.T, n *node.Node, client *node.Pod, port string, mapped bool) {
@@ -30,7 +37,6 @@ func awaitPortCapture(t *testing.T, n *node.Node, client *node.Pod, port string,
 // Pods use the port map. If the registrar cannot create it, running and new pods get sets, which follow a new port. A
 // registrar that has the map again moves them back.
 func TestPortMapFallsBackToSets(t *testing.T) {
-	const bpfDir = "/run/portolan/bpf"
 	n := startNode(t, node.Options{RegistrarFlags: []string{"--sweep-interval=1h"}})
 	restart := func(prepare func()) {
 		must(t, n.Registrar.Stop(t.Context()))
@@ -59,4 +65,43 @@ func TestPortMapFallsBackToSets(t *testing.T) {
 	restart(func() { must(t, os.Remove(bpfDir)) })
 	awaitPortCapture(t, n, client, "6379", true)
 	awaitPortCapture(t, n, late, "5432", true)
+}
+
+// The registrar repairs a pod's flushed rules and the port map's lost pins. The long form also waits for the audit that
+// restores deleted entries.
+func TestPortCaptureIsRepaired(t *testing.T) {
+	n := startNode(t, node.Options{RegistrarFlags: []string{"--sweep-interval=200ms"}})
+	client := addClient(t, n, "client")
+	addPod(t, n, multiPort("payments-1"))
+	awaitPortCapture(t, n, client, "5432", true)
+
+	inPod(t, client, "nft", "flush", "ruleset")
+	awaitPortCapture(t, n, client, "5432", true)
+
+	must(t, syscall.Unmount(bpfDir, syscall.MNT_DETACH))
+	wait.Until(t, "the port map is pinned again", func() bool { return capture.IsPortMapVisible("/run/portolan/netns") })
+	awaitPortCapture(t, n, addClient(t, n, "late"), "5432", true)
+	awaitPortCapture(t, n, client, "5432", true)
+
+	if !testing.Short() {
+		awaitDeletedEntry(t)
+		awaitPortCapture(t, n, client, "5432", true)
+	}
+}
+
+// awaitDeletedEntry deletes an entry of the port map, and waits until it exists again.
+func awaitDeletedEntry(t *testing.T) {
+	t.Helper()
+	ports, err := ebpf.LoadPinnedMap(filepath.Join(bpfDir, capture.PortMapPin), nil)
+	must(t, err)
+	defer func() { must(t, ports.Close()) }()
+	key, err := ports.NextKeyBytes(nil)
+	must(t, err)
+	must(t, ports.Delete(key))
+	wait.Within(t, time.Minute+readyTimeout, func() string {
+		if value, err := ports.LookupBytes(key); value == nil {
+			return fmt.Sprintf("the entry %x is missing: %v", key, err)
+		}
+		return ""
+	})
 }
