@@ -21,8 +21,8 @@ func (c *cluster) awaitPortMap(t *testing.T, mapped bool) {
 	})
 }
 
-// The plugins of earlier releases do not know the port map. Their pods get sets, and their CHECK passes for a pod that
-// used the map.
+// The plugins of earlier releases do not know the port map. Their pods get sets, and their CHECK moves a pod that used
+// the map to sets.
 func TestOlderPluginGetsSets(t *testing.T) {
 	c := newCluster(t, today)
 	for _, release := range listReleases(t) {
@@ -32,9 +32,11 @@ func TestOlderPluginGetsSets(t *testing.T) {
 		}
 		c.awaitPortMap(t, true)
 		c.installRelease(t, release)
-		if err := c.Check(t.Context(), c.client); err != nil {
+		// Release 1 rejects the DNS rules of every later release.
+		if err := c.Check(t.Context(), c.client); err != nil && (release != "1" || !strings.Contains(err.Error(), "DNS queries")) {
 			t.Errorf("CHECK of release %s: %v", release, err)
 		}
+		c.awaitPortMap(t, false)
 		c.checkTCP(t)
 		c.client = nodetest.AddPod(t, c.Node, node.PodSpec{Name: "client-" + release, Annotations: map[string]string{"endpoint.aether.io/ports": "none"}})
 		c.awaitPortMap(t, false)
