@@ -44,9 +44,10 @@ func (d difference) isLostDirectly() bool {
 		d.direct.outcome == gotError && d.meshed.outcome == gotError && d.direct.bytes < d.meshed.bytes
 }
 
-// lacksEnd reports whether the client got at least 1 MiB, and then missed at most limit bytes.
+// lacksEnd reports whether the client got a full buffer of 1 MiB, and then missed at most limit bytes.
 func (d difference) lacksEnd(limit int) bool {
-	return d.reader() == clientSide && d.isShorter() && d.meshed.bytes >= 1<<20 && d.direct.bytes-d.meshed.bytes <= limit
+	const framing = 1 << 10 // the buffer also holds 9 bytes for each HTTP/2 frame of 16 KiB
+	return d.reader() == clientSide && d.isShorter() && d.meshed.bytes >= 1<<20-framing && d.direct.bytes-d.meshed.bytes <= limit
 }
 
 // isEarly reports whether the server has the action before it has read the whole request. Until then the
