@@ -70,6 +70,8 @@ dataplane:
   maxSurge: 1
   # How long a replaced data plane pod keeps its long-lived connections open.
   terminationGracePeriodSeconds: 600
+  # The minimum time for which a replaced data plane pod keeps idle connections open, such as `2m`. If empty, `30s`.
+  idleTime: ""
 
 envoy:
   image:
@@ -84,6 +86,11 @@ envoy:
   # The heap size at which Envoy rejects new connections, such as `2Gi`. If empty, 25% of the node's memory, capped at 75% of
   # the container's memory limit.
   maxHeap: ""
+  # The number of open files that Envoy may use. It accepts one connection for every three. Do not exceed the container
+  # runtime's hard limit. If 0, that limit.
+  maxFiles: 0
+  # How long the connections of a changed listener stay open.
+  drainTimeSeconds: 30
   # The level of Envoy's own log: `trace`, `debug`, `info`, `warning` or `error`.
   logLevel: warning
   # Additional flags for Envoy. Envoy rejects a flag that the chart already passes.

@@ -39,6 +39,9 @@ kind: DaemonSet
         {{- with $v.envoy.maxHeap }}
         - --max-heap={{ . }}
         {{- end }}
+        {{- with int $v.envoy.maxFiles }}
+        - --max-files={{ . }}
+        {{- end }}
         env:
         - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
         - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
@@ -51,8 +54,8 @@ kind: DaemonSet
         restartPolicy: Always
         image: {{ include "portolan.imageReference" $v.envoy.image }}
         command: [/usr/local/bin/envoy]
-        args: {{ concat (list "-c" "/etc/envoy-portolan/envoy.yaml" "--disable-hot-restart" "--drain-time-s" "30" "--drain-strategy" "immediate"
-          "--ignore-unknown-dynamic-fields" "--log-level" $v.envoy.logLevel) ($v.envoy.extraArgs | default list) | toJson }}
+        args: {{ concat (list "-c" "/etc/envoy-portolan/envoy.yaml" "--disable-hot-restart" "--drain-time-s" (int $v.envoy.drainTimeSeconds | toString)
+          "--drain-strategy" "immediate" "--ignore-unknown-dynamic-fields" "--log-level" $v.envoy.logLevel) ($v.envoy.extraArgs | default list) | toJson }}
         resources: {{ toJson $v.envoy.resources }}
         securityContext:
           runAsUser: 0
@@ -78,7 +81,7 @@ kind: DaemonSet
           failureThreshold: 1000000
         lifecycle:
           preStop:
-            exec: {command: [/usr/local/bin/registrar, envoy, drain]}
+            exec: {command: [/usr/local/bin/registrar, envoy, drain{{ with $v.dataplane.idleTime }}, --idle-time={{ . }}{{ end }}]}
         livenessProbe:
           httpGet: {host: 127.0.0.1, port: 15071, path: /healthz}
         resources: {{ toJson $v.dns.resources }}
