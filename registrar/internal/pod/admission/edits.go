@@ -45,9 +45,28 @@ func (r Rules) Edits(given model.Pod, w model.Workload) []Problem {
 	case !meshed:
 		wrong = append(wrong, staysInMesh(why))
 	case err == nil:
-		wrong = append(wrong, r.findPendingEdits(given, cfg, w)...)
+		wrong = slices.Concat(wrong, r.findPendingEdits(given, cfg, w), checkSubsetKeys(given, len(cfg.ExportTo) > 0, verdict == Join))
 	}
 	return append(wrong, UnknownKeys(cfg.Unknown)...)
+}
+
+// checkSubsetKeys returns a problem if a pod's subset keys leave no room in its record for the keys that the mesh adds.
+// Such a pod is not refused, because earlier releases start it.
+func checkSubsetKeys(given model.Pod, exported, usesServices bool) []Problem {
+	room, features := annotation.MaxMetadata, []string(nil)
+	reserve := func(used bool, keys int, feature string) {
+		if used {
+			room, features = room-keys, append(features, feature)
+		}
+	}
+	reserve(exported, 1, annotation.KeyExportTo)
+	reserve(given.Hostname != "", 2, "its per-pod hostname") // model.HostnameKey and model.ListeningKey
+	reserve(usesServices, 1, annotation.KeyServices)
+	if len(given.Metadata) <= room {
+		return nil
+	}
+	return []Problem{{ReasonInvalid, fmt.Sprintf("the pod has %d subset keys, but only %d fit in its ServiceEndpoint together with %s, so not all of these take effect: "+
+		"remove %d of the annotations %s*, and recreate the pod", len(given.Metadata), room, strings.Join(features, " and "), len(given.Metadata)-room, annotation.KeyMetadataPrefix)}}
 }
 
 // findUnnamedEdits does the work of Edits for a pod without a mesh name. cfg and err are the result of parsing its

@@ -8,6 +8,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
 // A running pod gets the ports in its current annotations, unless they are invalid or would keep it out. Any other edit
@@ -86,5 +87,42 @@ func TestEditsAreBounded(t *testing.T) {
 	}
 	if got := rules.Edits(d.Pod, w); len(got) != maxPending {
 		t.Errorf("%d problems, want %d", len(got), maxPending)
+	}
+}
+
+// A pod is told if its subset keys leave no room in its record for the keys that the mesh adds.
+func TestTooManySubsetKeys(t *testing.T) {
+	t.Parallel()
+	export := func(w *model.Workload) { w.Annotations[annotation.KeyExportTo] = "mesh-b" }
+	name := func(w *model.Workload) { w.Hostname = "payments-1" }
+	for features, tt := range map[string]struct {
+		edit func(*model.Workload)
+		room int
+	}{
+		"":                     {func(*model.Workload) {}, 32},
+		annotation.KeyExportTo: {export, 31},
+		annotation.KeyServices: {askForServices, 31},
+		"its per-pod hostname": {name, 30},
+		"endpoint.aether.io/export-to and its per-pod hostname and aether.io/services": {func(w *model.Workload) { export(w); name(w); askForServices(w) }, 28},
+	} {
+		for keys := tt.room; keys <= annotation.MaxMetadata; keys++ {
+			w := newWorkload(multiPort())
+			tt.edit(&w)
+			for i := range keys {
+				w.Annotations[fmt.Sprint(annotation.KeyMetadataPrefix, "k", i)] = "v"
+			}
+			d, err := rules.Decide(newRequest(w.Annotations), &w, now)
+			if err != nil {
+				t.Fatal(err)
+			}
+			var want []string
+			if keys > tt.room {
+				want = []string{fmt.Sprintf("InvalidAnnotation: the pod has %d subset keys, but only %d fit in its ServiceEndpoint together with %s, so not all of these "+
+					"take effect: remove %d of the annotations metadata.endpoint.aether.io/*, and recreate the pod", keys, tt.room, features, keys-tt.room)}
+			}
+			if diff := cmp.Diff(want, formatProblems(rules.Edits(d.Pod, w))); diff != "" {
+				t.Errorf("%d keys with %q (-want +got):\n%s", keys, features, diff)
+			}
+		}
 	}
 }
