@@ -11,8 +11,8 @@ import (
 )
 
 // NoCleartext explains why a configuration cannot allow cleartext callers if the cluster's signer issues the
-// certificates.
-const NoCleartext = "the cluster's signer certifies only accounts of pods, and the ingress is none; remove it, so that the peer calls with TLS, or use --identity=spire"
+// certificates. It does not suggest SPIRE, with which FederationPeers do not work.
+const NoCleartext = "the cluster's signer issues certificates only for pods, and the ingress is not a pod; remove the field, so that the peer calls with TLS"
 
 // ResolveHost resolves the hostname of a peer's ingress or of the cluster's nodes.
 func ResolveHost(ctx context.Context, host string) ([]netip.Addr, error) {
