@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -63,11 +64,20 @@ func LinkBin(tb testing.TB, dir string, others map[string]string) {
 	}
 }
 
+// scratchOwners holds the tests that have called Scratch.
+var scratchOwners sync.Map //nolint:gochecknoglobals // The runs of -count share only the process.
+
 // Scratch creates and returns a directory for the test. It is on the sandbox's tmpfs, so it is removed even if the
 // test is killed.
 func Scratch(tb testing.TB) string {
 	tb.Helper()
 	dir := filepath.Join("/run/test", strings.ReplaceAll(tb.Name(), "/", "-"))
+	if _, known := scratchOwners.LoadOrStore(tb, true); !known {
+		// With -count, an earlier run of the test has used the same name.
+		if err := os.RemoveAll(dir); err != nil {
+			tb.Fatal(err)
+		}
+	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		tb.Fatal(err)
 	}
