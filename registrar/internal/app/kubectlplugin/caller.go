@@ -30,17 +30,18 @@ func findCaller(ctx context.Context, c *kubectl.Cluster, namespace, caller strin
 		return getPod(ctx, c, namespace, caller)
 	}
 	workload, isWorkload := explain.ParseWorkload(caller)
+	isService := prefix == string(explain.KindService) || prefix == "service"
 	// A namespace can have the name of a kind, and NAMESPACE/POD takes precedence.
 	if namespace == "" || namespace == prefix {
-		if pod, err := getPod(ctx, c, prefix, name); err == nil || !isWorkload {
+		if pod, err := getPod(ctx, c, prefix, name); err == nil || !isWorkload && !isService {
 			return pod, err
 		}
 	}
 	switch {
-	case prefix == string(explain.KindService) || prefix == "service":
+	case isService:
 		return callerPod{}, fmt.Errorf("%s cannot be the caller: name one of its pods, or a workload such as deploy/%s", caller, name)
 	case !isWorkload:
-		return callerPod{}, fmt.Errorf("%s is not in the namespace %s: leave out -n, or write only %s", caller, namespace, name)
+		return callerPod{}, fmt.Errorf("%s names the namespace %s, but -n is %s: write only a pod's name, or a workload such as deploy/%s", caller, prefix, namespace, name)
 	case workload.Kind == explain.KindPod:
 		return getPod(ctx, c, namespace, name)
 	}
@@ -50,10 +51,7 @@ func findCaller(ctx context.Context, c *kubectl.Cluster, namespace, caller strin
 func getPod(ctx context.Context, c *kubectl.Cluster, namespace, name string) (callerPod, error) {
 	found, err := c.Output(ctx, inNamespace(namespace, "get", "pod", name, "-o", "jsonpath={.metadata.namespace}/{.metadata.name} {.spec.nodeName}")...)
 	if err != nil {
-		if namespace == "" && strings.Contains(err.Error(), "(NotFound)") {
-			err = fmt.Errorf("%w in the context's namespace: pass its namespace with -n", err)
-		}
-		return callerPod{}, err
+		return callerPod{}, suggestNamespace(err, namespace)
 	}
 	pod, node, _ := strings.Cut(found, " ")
 	if node == "" {
@@ -65,7 +63,7 @@ func getPod(ctx context.Context, c *kubectl.Cluster, namespace, name string) (ca
 func findWorkloadPod(ctx context.Context, c *kubectl.Cluster, namespace string, w explain.Workload) (callerPod, error) {
 	out, err := c.Output(ctx, inNamespace(namespace, "get", w.String(), "-o", "json")...)
 	if err != nil {
-		return callerPod{}, err
+		return callerPod{}, suggestNamespace(err, namespace)
 	}
 	var object struct {
 		Metadata metav1.ObjectMeta `json:"metadata"`
@@ -90,6 +88,14 @@ func findWorkloadPod(ctx context.Context, c *kubectl.Cluster, namespace string, 
 		return callerPod{}, fmt.Errorf("%w: kubectl -n %s describe %s", err, namespace, w)
 	}
 	return callerPod{name: pod.Namespace + "/" + pod.Name, node: pod.Spec.NodeName}, nil
+}
+
+// suggestNamespace adds the fix to kubectl's error if an object was not found and the user gave no namespace.
+func suggestNamespace(err error, namespace string) error {
+	if namespace == "" && strings.Contains(err.Error(), "(NotFound)") {
+		return fmt.Errorf("%w in the context's namespace: pass its namespace with -n", err)
+	}
+	return err
 }
 
 // inNamespace appends the namespace flag to kubectl's arguments, unless namespace is empty.

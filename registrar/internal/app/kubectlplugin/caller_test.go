@@ -13,6 +13,7 @@ case "$*" in
 "get pod nightly "*"-n job") printf 'job/nightly node1' ;;
 "get pod orders-1 "*"-n shop") printf 'shop/orders-1 node1' ;;
 "get pod "*) echo 'not found' >&2; exit 1 ;;
+"get deploy/"*) echo 'Error from server (NotFound): deployments.apps "orders" not found' >&2; exit 1 ;;
 "get sts/"*" -o json"*) echo '{"metadata": {"namespace": "shop"}, "spec": {"selector": {"matchLabels": {"app": "orders"}}}}' ;;
 "get pods -n shop --selector=app=orders -o json") echo '{"items": [{"spec": {"nodeName": "node1"},
 	"metadata": {"namespace": "shop", "name": "orders-0", "ownerReferences": [{"kind": "StatefulSet", "name": "orders", "controller": true}]}}]}' ;;
@@ -26,6 +27,9 @@ esac`
 		"job/nightly web":                               "asked for job/nightly web\n",
 		"sts/idle web":                                  "sts/idle has no running pod: kubectl -n shop describe sts/idle\n",
 		"-n shop svc/web db":                            "svc/web cannot be the caller",
+		"svc/web db":                                    "svc/web cannot be the caller",
+		"deploy/orders db":                              "pass its namespace with -n",
+		"-n shop cronjob/a db":                          "cronjob/a names the namespace cronjob, but -n is shop",
 		"-n Shop orders-1 web":                          `-n "Shop": write the name of a namespace`,
 		"shop/--all web":                                `"shop/--all" is not a caller`,
 		"http://app:secret@web orders-1":                "the first argument is the caller",

@@ -59,7 +59,7 @@ func TestTopArguments(t *testing.T) {
 		"--interval 0s":          `--interval 0s: use a positive duration`,
 		"payments:http":          `"payments:http": the port must be a number`,
 		"http://payments/":       `"http://payments/" is not a service: write payments,`,
-		"-n other shop/payments": `"shop/payments" is not in the namespace other`,
+		"-n other shop/payments": `"shop/payments" names the namespace shop, but -n is other`,
 		"paymnts":                `no service "paymnts" in the namespace shop: choose among shop/payments`,
 	} {
 		code, out, errText := withKubectl(t, busyCluster, append([]string{"top", "--interval=1h"}, strings.Fields(args)...)...)

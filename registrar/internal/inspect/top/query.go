@@ -40,7 +40,7 @@ func (q *Query) SetTarget(target string) error {
 	case hasPort && (err != nil || number == 0):
 		return fmt.Errorf("%q: the port must be a number from 1 to 65535", target)
 	case q.Namespace != "" && namespace != q.Namespace:
-		return fmt.Errorf("%q is not in the namespace %s: leave out -n, or write only %s", target, q.Namespace, name)
+		return fmt.Errorf("%q names the namespace %s, but -n is %s: write only %s, and pass its namespace with -n", target, namespace, q.Namespace, name)
 	}
 	q.Namespace, q.Service = namespace, strings.ToLower(name)
 	if hasPort {
