@@ -75,13 +75,18 @@ func TestHelmUpgrade(t *testing.T) {
 		kubectl wait --for=condition=Established crd --all
 		kubectl -n portolan-system create -f - <<< '{"apiVersion": "federation.aether.io/v1alpha1", "kind": "FederationPeer",
 			"metadata": {"name": "b"}, "spec": {"trustDomain": "b.example", "roots": "b.pem", "session": {}}}'`)
+	if hooks := u.run(t, "helm -n portolan-system get hooks portolan"); !strings.Contains(hooks, "pre-delete") || strings.Contains(hooks, "--from-template") {
+		t.Errorf("the release has no hook that deletes the DaemonSets:\n%s", hooks)
+	}
 	const shortName = `kubectl get crd serviceendpoints.endpoint.aether.io -o 'jsonpath={.spec.names.shortNames[0]}'`
 	u.wantError(t, upgrade, `meshDomain from "a.example" to "aether.internal"`, `cniBinDir from "/var/lib/rancher`,
 		`flatNamespaces from "a"`, "federation.enabled from true to false", `the image from "a.example/b:latest"`, "allowDisruptiveChange")
 	if got := u.run(t, shortName); got != "old" {
 		t.Errorf("the short name is %q after a refused upgrade", got)
 	}
-	u.run(t, upgrade+"--set allowDisruptiveChange=true")
+	if out := u.run(t, upgrade+"--set allowDisruptiveChange=true"); !strings.Contains(out, "WARNING: allowDisruptiveChange is true") {
+		t.Errorf("no warning that the value stays set:\n%s", out)
+	}
 	if got := u.run(t, shortName); got != "sep" {
 		t.Errorf("the short name is %q after the upgrade", got)
 	}
@@ -92,6 +97,21 @@ func TestHelmUpgrade(t *testing.T) {
 	u.run(t, `helm -n portolan-system uninstall portolan --no-hooks --wait
 		helm -n portolan-system install portolan "$CHART" --set federation.enabled=true
 		kubectl -n portolan-system get federationpeer b`)
+}
+
+// An upgrade must not return any path to its default, with or without a platform. It accepts values that mean the same as
+// the current ones.
+func TestHelmUpgradeComparesSettings(t *testing.T) {
+	t.Parallel()
+	u := newHelmUser(t)
+	const upgrade = `helm -n portolan-system upgrade --install portolan "$CHART" --reset-values --set 'platform=crio,registrar.extraArgs={--birth-taint}' `
+	const paths = "--set cniBinDir=/usr/libexec/cni,runtimeNetnsDir=/a/netns"
+	u.run(t, upgrade+paths+" --create-namespace")
+	u.wantError(t, upgrade, `cniBinDir from "/usr/libexec/cni"`, `runtimeNetnsDir from "/a/netns"`)
+	u.run(t, `kubectl -n portolan-system patch configmap portolan --field-manager=helm -p '{"data": {"bypassNamespaces": "kube-system"}}'
+		`+upgrade+paths+" --force-conflicts")
+	u.run(t, upgrade+paths+",platform=,criSocket=/run/containerd/containerd.sock,criSocketDir=/run")
+	u.wantError(t, upgrade+paths+",platform=", `criSocketDir from "/run"`)
 }
 
 // The commands of docs/kustomize.md move an installation of each release to the chart. Forgotten values are refused.
@@ -119,7 +139,7 @@ func TestMoveFromKustomize(t *testing.T) {
 			const identify = `kubectl get -k . -o 'jsonpath={.items[*].metadata.uid}'`
 			before := u.run(t, identify)
 			u.wantError(t, move, `meshDomain from "a.example"`, `federation.ingress from "a.example:15443"`, "federation.enabled from true to false")
-			u.run(t, `echo '{meshDomain: a.example, federation: {enabled: true, ingress: ["a.example:15443"]}}' > values.yaml
+			u.run(t, `echo '{meshDomain: a.example, bypassNamespaces: [a, kube-system], federation: {enabled: true, ingress: ["a.example:15443"]}}' > values.yaml
 				`+move)
 			if after := u.run(t, identify); after != before {
 				t.Errorf("objects were recreated: %s, then %s", before, after)
@@ -139,7 +159,7 @@ func TestMoveFromKustomize(t *testing.T) {
 const overlayToMove = `
 resources: [portolan/registrar/deploy]
 components: [portolan/registrar/deploy/components/federation]
-configMapGenerator: [{name: portolan, behavior: merge, literals: [meshDomain=a.example, "ingress=a.example:15443"]}]
+configMapGenerator: [{name: portolan, behavior: merge, literals: [meshDomain=a.example, "bypassNamespaces=kube-system,a", "ingress=a.example:15443"]}]
 patches:
 - target: {kind: Deployment, name: portolan-signer}
   patch: '[{"op": "add", "path": "/spec/template/spec/nodeSelector/a", "value": "b"}]'
@@ -158,8 +178,8 @@ func parseSpecs(t *testing.T, text string) []unstructured.Unstructured {
 	return list.Items
 }
 
-// With the hook's permissions, pre-delete deletes both DaemonSets, but only if Helm has installed them. It names the
-// nodes whose pods do not terminate, and succeeds when it runs again after they have.
+// With the hook's permissions, pre-delete deletes both DaemonSets, but only if Helm has installed both and has created the
+// Job. It names the nodes whose pods do not terminate, and succeeds when it runs again after they have.
 func TestPreDelete(t *testing.T) {
 	t.Parallel()
 	u := newHelmUser(t)
@@ -176,10 +196,15 @@ func TestPreDelete(t *testing.T) {
 	kubeconfig := "--kubeconfig=" + apiservertest.WriteKubeconfig(t, u.server.PodAccount(t, namespace, "portolan-pre-delete", "node1"), "")
 	var out strings.Builder
 	const finalizers = "kubectl -n portolan-system get daemonsets -o 'jsonpath={.items[*].metadata.finalizers[*]}'"
+	u.run(t, "kubectl -n portolan-system annotate daemonset portolan-registrar meta.helm.sh/release-name=portolan")
 	if status := app.Main([]string{"pre-delete", kubeconfig}, &out, &out); status != 0 || u.run(t, finalizers) != "" {
 		t.Fatalf("exit status %d, or DaemonSets were deleted that Helm had not installed:\n%s", status, &out)
 	}
-	u.run(t, "kubectl -n portolan-system annotate daemonsets --all meta.helm.sh/release-name=portolan")
+	u.run(t, "kubectl -n portolan-system annotate daemonset portolan-dataplane meta.helm.sh/release-name=portolan")
+	templateArgs := strings.Fields(u.run(t, "kubectl -n portolan-system get job portolan-pre-delete -o 'jsonpath={..containers[0].args[*]}'"))
+	if status := app.Main(append([]string{"pre-delete", kubeconfig, "--timeout=5s"}, templateArgs...), &out, &out); status != 0 || u.run(t, finalizers) != "" {
+		t.Fatalf("exit status %d, or the Job from helm template deleted DaemonSets:\n%s", status, &out)
+	}
 	status := app.Main([]string{"pre-delete", kubeconfig, "--timeout=5s"}, &out, &out)
 	if status != 1 || !strings.Contains(out.String(), "have not terminated on down\n") || !strings.Contains(out.String(), "--no-hooks") {
 		t.Errorf("exit status %d:\n%s", status, &out)

@@ -32,12 +32,21 @@ a list of namespaces.
 {{- end }}
 {{- $daemonSet := lookup "apps/v1" "DaemonSet" .Release.Namespace "portolan-registrar" }}
 {{- /* If a registrar is not ready, the current paths may be the mistake. */}}
-{{- if not (or $v.platform ($daemonSet.status).numberUnavailable) }}
-{{- range list "cniConfDir" "cniBinDir" "criSocket" }}
-{{- if not (get $v .) }}{{ $fixed = append $fixed . }}{{ end }}
+{{- if not ($daemonSet.status).numberUnavailable }}
+{{- $given := dict "cniConfDir" $v.cniConfDir "cniBinDir" $v.cniBinDir "criSocket" $v.criSocket "criSocketDir" (or $v.criSocketDir $v.criSocket) }}
+{{- range $key, $default := dict "cniConfDir" "/etc/cni/net.d" "cniBinDir" "/opt/cni/bin" "criSocket" "/run/containerd/containerd.sock"
+  "criSocketDir" "/run/containerd" "runtimeNetnsDir" "/run/netns" }}
+{{- if and (eq (get $wanted $key) $default) (not (get $given $key)) }}{{ $fixed = append $fixed $key }}{{ end }}
 {{- end }}
 {{- end }}
-{{- range $key, $current := (lookup "v1" "ConfigMap" .Release.Namespace "portolan").data }}
+{{- $running := (lookup "v1" "ConfigMap" .Release.Namespace "portolan").data | default dict }}
+{{- /* These namespaces are a set, to which the registrar adds its own. */}}
+{{- range $settings := list $running $wanted }}
+{{- if hasKey $settings "bypassNamespaces" }}
+{{- $_ := set $settings "bypassNamespaces" (append (splitList "," $settings.bypassNamespaces) $.Release.Namespace | compact | uniq | sortAlpha | join ",") }}
+{{- end }}
+{{- end }}
+{{- range $key, $current := $running }}
 {{- if and (hasKey $wanted $key) (ne (get $wanted $key) $current) (or $.Release.IsInstall (has $key $fixed)) }}
 {{- $value := ternary (print "federation." $key) $key (has $key (list "ingress" "sessionNames")) }}
 {{- $changes = append $changes (printf "%s from %q to %q" $value $current (get $wanted $key)) }}
@@ -46,7 +55,7 @@ a list of namespaces.
 {{- with $daemonSet }}
 {{- $registrar := first .spec.template.spec.containers }}
 {{- range $component, $flag := dict "birthTaint" "--birth-taint" "federation" "--federation-peers" "spire" "--identity=spire" }}
-{{- if and (has $flag $registrar.args) (not (get $v $component).enabled) }}
+{{- if and (has $flag $registrar.args) (not (get $v $component).enabled) (not (has $flag $v.registrar.extraArgs)) }}
 {{- $changes = append $changes (printf "%s.enabled from true to false" $component) }}
 {{- end }}
 {{- end }}

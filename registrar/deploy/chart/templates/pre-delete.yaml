@@ -65,5 +65,9 @@ spec:
       - name: pre-delete
         {{- include "portolan.image" . | nindent 8 }}
         command: [/usr/local/bin/registrar, pre-delete, {{ print "--namespace=" .Release.Namespace | quote }}]
+        {{- /* helm template finds no object. A tool that applies its output runs this Job immediately. */}}
+        {{- if not (lookup "v1" "Namespace" "" "kube-system") }}
+        args: [--from-template]
+        {{- end }}
         resources: {requests: {cpu: 10m, memory: 64Mi}}
         {{- include "portolan.unprivileged" (eq .Values.platform "openshift") | nindent 8 }}

@@ -20,12 +20,17 @@ const preDeleteTimeout = 4 * time.Minute
 func NewPreDeleteCommand() *cobra.Command {
 	var kubeconfig, namespace string
 	var timeout time.Duration
+	var fromTemplate bool
 	cmd := &cobra.Command{
 		Use:    "pre-delete",
 		Short:  "delete the mesh's DaemonSets, and wait until the registrars have cleaned up their nodes",
 		Hidden: true,
 		Args:   cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if fromTemplate {
+				cmd.Println("nothing was deleted: this Job was created from the output of helm template")
+				return nil
+			}
 			client, err := kubeclient.New(kubeconfig)
 			if err != nil {
 				return err
@@ -45,5 +50,6 @@ func NewPreDeleteCommand() *cobra.Command {
 	f.StringVar(&kubeconfig, "kubeconfig", "", "how to reach the Kubernetes API (default: as the pod that the command runs in)")
 	f.StringVar(&namespace, "namespace", flags.DefaultNamespace, "namespace of the mesh's own pods")
 	f.DurationVar(&timeout, "timeout", preDeleteTimeout, "how long to wait for the pods to terminate")
+	f.BoolVar(&fromTemplate, "from-template", false, "do nothing, because the Job was not created by helm uninstall")
 	return cmd
 }

@@ -17,11 +17,11 @@ import (
 // deletePollInterval is how often Delete checks whether the pods have terminated.
 const deletePollInterval = time.Second
 
-// helmAnnotation is on every object that Helm has installed. The output of helm template does not have it.
+// helmAnnotation is on every object that Helm has installed.
 const helmAnnotation = "meta.helm.sh/release-name"
 
-// ErrNotInstalledByHelm means that Delete has left a DaemonSet alone. A tool that applies the output of helm template
-// creates the chart's hook like any other Job, and that Job must not remove the mesh.
+// ErrNotInstalledByHelm means that Delete has left the DaemonSets alone, because Helm does not own all of them. That
+// happens if Helm has failed to take over a running mesh, and then rolls the installation back.
 var ErrNotInstalledByHelm = errors.New("the DaemonSets were not installed by Helm")
 
 // Delete deletes the named DaemonSets, and waits until their pods have terminated. It retries until ctx is done, and
@@ -45,12 +45,15 @@ func deleteOnce(ctx context.Context, client kubernetes.Interface, namespace stri
 	sets := client.AppsV1().DaemonSets(namespace)
 	for _, name := range names {
 		ds, err := sets.Get(ctx, name, metav1.GetOptions{})
-		if err == nil {
-			if ds.Annotations[helmAnnotation] == "" {
-				return ErrNotInstalledByHelm
-			}
-			err = sets.Delete(ctx, name, metav1.DeleteOptions{PropagationPolicy: new(metav1.DeletePropagationForeground)})
+		if err != nil && !apierrors.IsNotFound(err) {
+			return fmt.Errorf("read DaemonSet %s/%s: %w", namespace, name, err)
 		}
+		if err == nil && ds.Annotations[helmAnnotation] == "" {
+			return ErrNotInstalledByHelm
+		}
+	}
+	for _, name := range names {
+		err := sets.Delete(ctx, name, metav1.DeleteOptions{PropagationPolicy: new(metav1.DeletePropagationForeground)})
 		if err != nil && !apierrors.IsNotFound(err) {
 			return fmt.Errorf("delete DaemonSet %s/%s: %w", namespace, name, err)
 		}
