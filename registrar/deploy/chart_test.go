@@ -90,7 +90,7 @@ federation: {enabled: true, loadBalancer: {enabled: true}}
 monitoring: {podMonitor: {enabled: true}, alerts: {enabled: true}, dashboards: {enabled: true}}`
 
 // Each value that no component corresponds to reaches the objects that it is for, and no others. A setting replaces the
-// pods that read it.
+// pods that depend on it.
 func TestChartValues(t *testing.T) {
 	t.Parallel()
 	const (
@@ -126,6 +126,7 @@ func TestChartValues(t *testing.T) {
 		{"allowDisruptiveChange: true", registrar + signer + federation, `,"--allow-disruptive-change"]`},
 		{"logLevel: debug", settings + pods, ""},
 		{"accessLog: all", settings + registrar + dataplane + signer + federation + hook, ""},
+		{"meshDomain: b.example", settings + registrar + signer + federation + hook, ""},
 		{"flatNamespaces: []", settings + registrar + signer + federation + hook, ""},
 	}
 	for key, workload := range map[string]string{

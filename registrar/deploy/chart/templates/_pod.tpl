@@ -37,7 +37,7 @@ spec:
 
 {{/*
 The metadata of a pod. Takes a dict with the root context, the name, and optionally the port with the pod's metrics and the
-names of the settings that the pod reads (default: all). Their checksum makes an upgrade replace the pod if one has changed.
+names of the settings that the pod depends on (default: all). Their checksum makes an upgrade replace the pod if one has changed.
 */}}
 {{- define "portolan.podMetadata" -}}
 {{- $all := include "portolan.settings" .root | fromYaml }}

@@ -15,7 +15,8 @@ kind: DaemonSet
     rollingUpdate: {maxSurge: {{ toJson $v.dataplane.maxSurge }}, maxUnavailable: 0}
   template:
     metadata:
-      {{- include "portolan.podMetadata" (dict "root" . "name" "portolan-dataplane" "settings" (list "meshDomain" "accessLog" "logLevel")) | nindent 6 }}
+      {{- /* Envoy and the DNS server get the domain from the registrar. A change that it refuses must not close their connections. */}}
+      {{- include "portolan.podMetadata" (dict "root" . "name" "portolan-dataplane" "settings" (list "accessLog" "logLevel")) | nindent 6 }}
     spec:
       serviceAccountName: portolan-dataplane
       {{- include "portolan.pullSecrets" . }}
