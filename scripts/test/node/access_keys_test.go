@@ -2,6 +2,7 @@ package node
 
 import (
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -30,6 +31,7 @@ func TestProtectionIsNotLost(t *testing.T) {
 	t.Run("own packet rules", s.checkOwnPacketRules)
 	t.Run("claimed ClusterIP", s.checkClaimedClusterIP)
 	t.Run("keys as labels", s.checkKeysAsLabels)
+	t.Run("port scan", s.checkPortScan)
 }
 
 // addPlain adds a Ready pod that serves the ports 8080 and 5432, after edit has changed its object.
@@ -83,13 +85,23 @@ func (s accessScene) checkRenamedPods(t *testing.T) {
 	}
 	s.LabelNamespace(t, namespace, annotation.KeyManaged, "true")
 	add("managed", "payments", nil)
+
+	// A key for the new name does replace the rule, so the pod gets an event.
+	const accountKey = annotation.KeyAllowPrefix + "payments-sa"
+	s.AnnotateNamespace(t, namespace, map[string]string{accountKey: "*=mesh"})
+	s.awaitEvent(t, named, accountKey+" applies to it instead of "+key)
+	s.Kubectl(t, "annotate", "namespace", namespace, accountKey+"-")
 }
 
 // checkUnusedKey checks that a key without a pod has an event and a metric, until a pod matches it.
 func (s accessScene) checkUnusedKey(t *testing.T) {
 	t.Helper()
 	const namespace, key, metric = "unused", annotation.KeyAllowPrefix + "ledger", "portolan_access_unused_key"
-	s.AnnotateNamespace(t, namespace, map[string]string{key: "*=none"})
+	const asInLabel = annotation.KeyAllowPrefix + "Ledger"
+	s.AnnotateNamespace(t, namespace, map[string]string{asInLabel: "*=none"})
+	s.awaitEventOf(t, namespace, namespace, asInLabel, "write "+key)
+	nodetest.AwaitMetric(t, 1, metric, `key="`+asInLabel+`"`)
+	s.Kubectl(t, "annotate", "namespace", namespace, asInLabel+"-", key+"=*=none")
 	s.awaitEventOf(t, namespace, namespace, key+" matches no pod")
 	nodetest.AwaitMetric(t, 1, metric, `destination_namespace="unused"`, `key="`+key+`"`)
 	s.addPlain(t, namespace, "ledger", func(p *corev1.Pod) { p.Spec.ServiceAccountName, p.Labels = "ledger", map[string]string{"app": "books"} })
@@ -197,4 +209,27 @@ func (s accessScene) checkKeysAsLabels(t *testing.T) {
 	wait.Until(t, "the policy is gone", func() bool { _, err := s.TryKubectl(t, annotate...); return err == nil })
 	s.awaitEventOf(t, namespace, namespace, annotation.KeyManaged, "make it a label")
 	s.awaitProblem(t, `labeled: aether.io/managed="true": it has no effect as an annotation of a namespace`)
+}
+
+// checkPortScan checks that `access` says which lists of refused callers a port scan has filled.
+func (s accessScene) checkPortScan(t *testing.T) {
+	t.Helper()
+	// The limits in docs/access.md.
+	const maxMeshRefusals, maxPlaintextRefusals = 2000, 192
+	target := s.addPlain(t, shop, "payments", func(p *corev1.Pod) {
+		p.Spec.ServiceAccountName, p.Annotations = "payments", map[string]string{annotation.KeyAllow: "*=none"}
+	})
+	nodetest.AwaitCaptured(t, s.b, target)
+	scan := func(from *node.Pod, ports uint16) {
+		for number := range ports {
+			if conn, err := node.Dial(t.Context(), from.Netns, "tcp", podAddress(target, 1+number)); err == nil {
+				_, _ = io.Copy(io.Discard, conn) // until the mesh refuses the connection
+				_ = conn.Close()
+			}
+		}
+	}
+	scan(s.outsider, maxPlaintextRefusals+1)
+	awaitAccessText(t, s.node, `list of refused plaintext clients is incomplete for shop/payments`)
+	scan(s.b, maxMeshRefusals+1)
+	awaitAccessText(t, s.node, `list of refused callers in the mesh is incomplete`)
 }

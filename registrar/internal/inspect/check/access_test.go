@@ -126,6 +126,7 @@ func TestNamespaceProblems(t *testing.T) {
 		Keys: map[string]map[string]string{
 			"bad": {annotation.KeyDryRun: "80=shop/a"}, "old": {"inbound.aether.io/mode": "on"},
 			"shop": {annotation.KeyAllowPrefix + "db": "*=mesh"}, "strict": {annotation.KeyStrict: "true"},
+			"label": {annotation.KeyAllowPrefix + "db.v2": "*=mesh"},
 		},
 		Pods: []NamespacePod{
 			{Namespace: "bad", Name: "a", Outside: "no label"},
@@ -139,7 +140,8 @@ func TestNamespaceProblems(t *testing.T) {
 	r := runCheck(t, NodeFacts{Namespaces: f}, NamespaceRulesName)
 	for _, r := range []Result{r, MergeNamespaceRules([]Result{r, r}, 2)} {
 		wantLines(t, r, []string{
-			`bad: inbound.aether.io/dry-run="80=shop/a"`, "shop/db-1 is not in the mesh, so the access rules of its namespace do not protect it: no label", "strict/a is not",
+			`bad: inbound.aether.io/dry-run="80=shop/a"`, "label: allow.inbound.aether.io/db.v2 is an unknown key and has no effect: write allow.inbound.aether.io/db-v2",
+			"shop/db-1 is not in the mesh, so the access rules of its namespace do not protect it: no label", "strict/a is not",
 		}, []string{"shop/job is not", "strict/b is not"})
 		if !slices.EqualFunc(r.Warnings, []string{"old: inbound.aether.io/mode is an unknown key"}, strings.HasPrefix) {
 			t.Errorf("got the warnings %q", r.Warnings)

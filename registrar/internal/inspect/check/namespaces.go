@@ -10,6 +10,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
 )
 
 // NamespaceRulesName is the name of the check of the Namespaces' access keys. A node reports it only if a Namespace has
@@ -61,8 +62,12 @@ func (f NamespaceFacts) check() Result {
 			out.Problems = append(out.Problems, namespace+": "+err.Error())
 		}
 		for _, key := range parsed.Unknown {
-			if len(parsed.Errors) == 0 {
-				out.Warnings = append(out.Warnings, namespace+": "+key+" is an unknown key and has no effect: remove it, or correct its spelling")
+			switch text := namespace + ": " + admission.UnknownNamespaceKey(key).Message; {
+			case len(parsed.Errors) > 0:
+			case strings.HasPrefix(key, annotation.KeyAllowPrefix): // a rule that matches no pod
+				out.Problems = append(out.Problems, text)
+			default:
+				out.Warnings = append(out.Warnings, text)
 			}
 		}
 		for _, key := range slices.Sorted(maps.Keys(parsed.Rules)) {

@@ -114,6 +114,33 @@ func TestDecideAccess(t *testing.T) {
 	}
 }
 
+// A pod gets a warning if it has lost the rule for its app label only because it is named after its ServiceAccount.
+func TestOverriddenKey(t *testing.T) {
+	t.Parallel()
+	type edits = []workloadEdit
+	forService := func(name, rule string) workloadEdit { return annotateNamespace(annotation.KeyAllowPrefix+name, rule) }
+	const want = "so allow.inbound.aether.io/till applies to it instead of allow.inbound.aether.io/web: set endpoint.aether.io/service to web or till"
+	for name, tt := range map[string]struct {
+		edits edits
+		warns bool
+	}{
+		"ports":           {edits{annotatePod(annotation.KeyPorts, "80"), forService("till", "*=mesh")}, true},
+		"managed":         {edits{askByLabel, forService("till", "*=mesh")}, true},
+		"no mesh name":    {edits{forService("till", "*=mesh")}, false},
+		"no other key":    {edits{askByLabel}, false},
+		"same rule":       {edits{askByLabel, forService("till", "*=none")}, false},
+		"name was chosen": {edits{askByLabel, forService("till", "*=mesh"), annotatePod(annotation.KeyService, "till")}, false},
+	} {
+		w := editWorkload(append(tt.edits, askForServices, forService("web", "*=none"))...)
+		d, err := rules.Decide(newRequest(nil), &w, now)
+		got := rules.Edits(d.Pod, w)
+		warns := len(got) == 1 && got[0].Reason == ReasonOverriddenKey && got[0].IsWarning() && strings.Contains(got[0].Message, want)
+		if err != nil || warns != tt.warns || !warns && len(got) > 0 {
+			t.Errorf("%s: got %q (%v)", name, formatProblems(got), err)
+		}
+	}
+}
+
 // A key for any of a pod's names protects it, whichever way it joins. The ServiceAccount default is not such a name.
 func TestRuleSurvivesRenaming(t *testing.T) {
 	t.Parallel()

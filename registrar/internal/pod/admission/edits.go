@@ -39,6 +39,7 @@ func (r Rules) Edits(given model.Pod, w model.Workload) []Problem {
 	if given.Unnamed {
 		return slices.Concat(wrong, r.findUnnamedEdits(given, w, cfg, err), UnknownKeys(cfg.Unknown))
 	}
+	wrong = append(wrong, checkOverriddenKey(given, w)...)
 	if err != nil {
 		wrong = append(wrong, Problem{ReasonInvalid, "the pod keeps the ports it has: " + err.Error()})
 	}

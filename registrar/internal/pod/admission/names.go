@@ -2,6 +2,7 @@ package admission
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -51,6 +52,45 @@ func ListAliases(w model.Workload, current string) []string {
 		}
 	}
 	return aliases
+}
+
+// checkOverriddenKey returns a problem if a pod's mesh name comes from its ServiceAccount, and the key for that name
+// replaces another rule that the pod would have without a mesh name. Nobody has chosen that name, and the replaced key
+// is not reported as unused while other pods still match it.
+func checkOverriddenKey(pod model.Pod, w model.Workload) []Problem {
+	applied := annotation.KeyAllowPrefix + pod.Service.Name
+	rule, hasKey := w.NamespaceAccess[applied]
+	if _, isChosen := w.Annotations[annotation.KeyService]; isChosen || !hasKey {
+		return nil
+	}
+	source := DescribeAccess(pod, w)
+	for _, alias := range source.Aliases {
+		key := annotation.KeyAllowPrefix + alias
+		if other, ok := w.NamespaceAccess[key]; !ok {
+			continue
+		} else if other == rule || source.Selects(key) {
+			return nil
+		}
+		return []Problem{{ReasonOverriddenKey, fmt.Sprintf("the pod is named after its ServiceAccount, so %s applies to it instead of %s: set %s to %s or %s in its template",
+			applied, key, annotation.KeyService, alias, pod.Service.Name)}}
+	}
+	return nil
+}
+
+// UnknownNamespaceKey is the problem of one of annotation.NamespaceAccess.Unknown.
+func UnknownNamespaceKey(key string) Problem {
+	meant := annotation.Meant(key)
+	for _, prefix := range []string{annotation.KeyAllowPrefix, annotation.KeyDryRunPrefix} {
+		// An app label or a ServiceAccount can contain characters that a pod's names cannot.
+		if name, ok := strings.CutPrefix(key, prefix); ok && toLabel(name) != "" {
+			meant = prefix + toLabel(name)
+		}
+	}
+	fix := "remove it, or correct its spelling"
+	if meant != "" {
+		fix = "write " + meant
+	}
+	return Problem{ReasonUnusedKey, key + " is an unknown key and has no effect: " + fix}
 }
 
 // chooseDisplayName returns the name that an Unnamed pod has in the metrics and in its namespace's access keys.

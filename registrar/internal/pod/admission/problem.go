@@ -31,6 +31,8 @@ const (
 	ReasonMisplaced = "MisplacedKey"
 	// ReasonUnusedKey is for a namespace's access key that applies to no pod in the mesh.
 	ReasonUnusedKey = "UnusedAccessRule"
+	// ReasonOverriddenKey is for a pod that gets the access key for its ServiceAccount instead of the key for its app label.
+	ReasonOverriddenKey = "AccessRuleOverridden"
 	// ReasonMerged is for a pod that shares its service with an unrelated workload.
 	ReasonMerged = "MergedWorkloads"
 )

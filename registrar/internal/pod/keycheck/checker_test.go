@@ -42,6 +42,8 @@ func TestCheck(t *testing.T) {
 		"dry run":          {[]string{annotation.KeyDryRunPrefix + "web"}, nil, nil, ""},
 		"alias":            {[]string{serviceKey}, renamed, []model.Workload{outside}, ""},
 		"displaced alias":  {[]string{serviceKey, annotation.KeyAllowPrefix + "till"}, renamed, []model.Workload{outside}, serviceKey + " matches no pod in the mesh: use a name"},
+		"app label as is":  {[]string{annotation.KeyAllowPrefix + "Payments_API"}, renamed, nil, "has no effect: write " + serviceKey + "-api"},
+		"misspelled":       {[]string{"inbound.aether.io/alow"}, renamed, nil, "has no effect: write " + annotation.KeyAllow},
 		"starting":         {[]string{serviceKey}, nil, []model.Workload{joining}, ""},
 		"finished":         {[]string{serviceKey}, nil, []model.Workload{finished}, serviceKey + " matches no pod"},
 		"label removed":    {[]string{annotation.KeyAllow}, nil, []model.Workload{outside}, "none of the namespace's pods is in the mesh"},

@@ -30,9 +30,13 @@ func (n namespace) check(listPods func() ([]model.Workload, error)) (found []fin
 	for _, e := range n.keys.Misplaced {
 		found = append(found, finding{admission.Misplaced(e), e.Key})
 	}
+	unknown := annotation.ParseNamespaceAccess(n.keys.Access).Unknown
+	for _, key := range unknown {
+		found = append(found, finding{admission.UnknownNamespaceKey(key), key})
+	}
 	doubtful := slices.DeleteFunc(slices.Sorted(maps.Keys(n.keys.Access)), func(key string) bool {
 		service, isForService := annotation.CutServiceKey(key)
-		return !annotation.HasRule(map[string]string{key: n.keys.Access[key]}, true) ||
+		return slices.Contains(unknown, key) || !annotation.HasRule(map[string]string{key: n.keys.Access[key]}, true) ||
 			slices.ContainsFunc(n.records, func(r model.Endpoint) bool { return !isForService || r.Service.Name == service })
 	})
 	if len(doubtful) == 0 {
