@@ -155,6 +155,7 @@ func (p accessPolicy) testMessages(t *testing.T) {
 		{annotation.KeyDryRun, formatEntries(access.MaxEntries+1, "mesh"), "longer than 32768 bytes or 65 entries; admit"},
 		{annotation.KeyStrict, "yes", `"yes": neither "true" nor "false"; write`},
 		{"inbound.aether.io/alow", "80=mesh", "unknown key; remove it"},
+		{annotation.KeyAllowPrefix + "db_v2", "80=mesh", "unknown key; write the name in lowercase, with a hyphen"},
 	} {
 		err := p.create(t, annotations{tt.key: tt.value, annotation.KeyAllowPrefix + "web": "*=mesh"})
 		if !apierrors.IsInvalid(err) || !strings.Contains(err.Error(), tt.key+": "+tt.want) {

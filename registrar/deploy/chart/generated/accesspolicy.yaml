@@ -92,7 +92,9 @@ spec:
       variables.strict + ': ' + strings.quote(variables.new[variables.strict].find(r'(?s)^.{0,80}')) +
       ': neither "true" nor "false"; write "true" to refuse plaintext'
   - expression: variables.unknownKeys.size() == 0
-    messageExpression: "variables.unknownKeys[0] + ': unknown key; remove it, or correct its spelling'"
+    messageExpression: >-
+      variables.unknownKeys[0] + ': unknown key; ' + (variables.unknownKeys[0].matches(r'^(allow|dry-run)\.inbound\.aether\.io/') ?
+      'write the name in lowercase, with a hyphen for each "." or "_"' : 'remove it, or correct its spelling')
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
