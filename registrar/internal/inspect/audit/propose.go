@@ -97,7 +97,7 @@ func namesOneCaller(word string, caller access.Caller, trustDomain string) bool 
 }
 
 func (s Service) listWarnings(now time.Time, trustDomain string) []string {
-	var revoked, pods, addresses []string
+	var revoked, unchecked, pods, addresses []string
 	for _, p := range s.Ports {
 		for _, seen := range p.Callers {
 			switch {
@@ -108,8 +108,13 @@ func (s Service) listWarnings(now time.Time, trustDomain string) []string {
 			case seen.IsPlaintext():
 				addresses = append(addresses, seen.Caller.Address.String())
 			}
-			if seen.Verdict == Refused {
-				revoked = append(revoked, fmt.Sprintf("%.100s on port %d", seen.Caller.Format(trustDomain), p.Number))
+			call := fmt.Sprintf("%.100s on port %d", seen.Caller.Format(trustDomain), p.Number)
+			switch seen.Verdict {
+			case Refused:
+				revoked = append(revoked, call)
+			case Unknown:
+				unchecked = append(unchecked, call)
+			case Allowed, WouldBeRefused:
 			}
 		}
 	}
@@ -127,6 +132,7 @@ func (s Service) listWarnings(now time.Time, trustDomain string) []string {
 		}
 	}
 	warn("this admits callers that got through earlier and that the current rule refuses: %s", revoked)
+	warn("no pod with a known rule has this name now, but the key also applies to renamed pods, whose current rule may refuse these callers: %s", unchecked)
 	warn("these pods call in plaintext, and get new addresses when they are replaced: %s; bring their calls into the mesh, or admit the pod range", pods)
 	warn("these addresses call in plaintext: %s; if they can change, admit their range", addresses)
 	return warnings

@@ -75,6 +75,17 @@ kubectl annotate namespace shop --overwrite '` + key + `'
 	}
 }
 
+// The calls to a name outlast its pods. Its key may still protect them under another name, so the proposal has a warning.
+func TestProposeForFormerName(t *testing.T) {
+	t.Parallel()
+	f := newFacts("node1")
+	f.Calls[callFrom("revoked", "8080")] = metrics.InboundCount{Passed: 1, Refused: 1}
+	const want = "renamed pods, whose current rule may refuse these callers: ns/shop/sa/revoked on port 8080\n"
+	if got := formatScript(t, f.BuildReport("").Propose(noon())); !strings.Contains(got, want) {
+		t.Errorf("the script lacks %q:\n%s", want, got)
+	}
+}
+
 // A script changes nothing if its rule could refuse a caller that got through.
 func TestProposeIncomplete(t *testing.T) {
 	t.Parallel()
