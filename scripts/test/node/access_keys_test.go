@@ -5,6 +5,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -141,6 +142,10 @@ func (s accessScene) checkOwnPacketRules(t *testing.T) {
 
 	s.AnnotateNamespace(t, namespace, map[string]string{annotation.KeyAllowPrefix + "guarded": fmt.Sprintf("8080=%s %s", onlyA, s.outsider.IP())})
 	s.awaitEventOf(t, namespace, namespace, "matches no pod") // the registrar knows the rule
+	notes := fmt.Sprint(nodetest.QueryRegistrar[[]struct{ Notes []struct{ Text string } }](t, s.node, "check"))
+	if !regexp.MustCompile(`firewalled/open is not in the mesh[^}]*NET_ADMIN`).MatchString(notes) {
+		t.Errorf("check does not say why the namespace's rules miss the pod: %s", notes)
+	}
 	guarded := add("guarded")
 	s.awaitEvent(t, guarded, "all its callers use plaintext")
 	wantSidecar(s.outsider, guarded)

@@ -17,6 +17,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/attach"
 )
 
 // testProbe sends a test probe to each address of one pod. It prefers a pod whose probes need the token.
@@ -116,11 +117,15 @@ func (d *daemon) collectNamespaceFacts() check.NamespaceFacts {
 			Ports: append(source.Ports, d.publisher.TargetPorts(p.Addresses)...),
 		})
 	}
+	obstacles := listJoinObstacles(d.pods.UnmeshedPods())
 	for _, w := range d.pods.Outside() {
 		if !w.Running || w.Ending != model.Living || w.NamespaceAccess == nil {
 			continue
 		}
 		why, _ := d.pods.WhyOutside(w, "<ports>")
+		if w.Services.Asks { // such a pod needs no port annotation
+			why = cmp.Or(obstacles[w.Ref()], why)
+		}
 		cfg, _ := annotation.Parse(map[string]string{annotation.KeyManaged: w.Annotations[annotation.KeyManaged]})
 		source := admission.DescribeAccess(admission.PredictPod(w), w)
 		f.Pods = append(f.Pods, check.NamespacePod{
@@ -129,4 +134,17 @@ func (d *daemon) collectNamespaceFacts() check.NamespaceFacts {
 		})
 	}
 	return f
+}
+
+// listJoinObstacles returns what keeps pods out of the mesh although they ask to join, by namespace/name.
+func listJoinObstacles(pods []attach.UnmeshedPod) map[string]string {
+	obstacles := map[string]string{}
+	for _, p := range pods {
+		for _, problem := range p.Problems {
+			if problem.Reason == admission.ReasonUnmeshed {
+				obstacles[p.Namespace+"/"+p.Name] = problem.Message
+			}
+		}
+	}
+	return obstacles
 }
