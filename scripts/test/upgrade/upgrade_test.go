@@ -195,7 +195,7 @@ func finishLoads(t *testing.T, loads []load, rollbackTo string) {
 	}
 }
 
-// isRollbackFailure reports whether docs/upgrade.md lists this status for a rollback to the release. isRare is true if
+// isRollbackFailure reports whether docs/release-notes.md lists this status for a rollback to the release. isRare is true if
 // at most one request in ten got it.
 func isRollbackFailure(release, status string, isRare bool) bool {
 	switch status {
