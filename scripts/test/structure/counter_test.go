@@ -1,0 +1,167 @@
+package structure
+
+import (
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"maps"
+	"slices"
+	"testing"
+)
+
+// declaration describes a package-level type with its methods, or a function.
+type declaration struct {
+	isType  bool
+	methods map[string]bool
+	// fields are the types of a struct's fields, without pointers and type arguments.
+	fields []string
+	// uses are the unqualified identifiers in the declaration and in its methods.
+	uses map[string]bool
+}
+
+// addUses records the identifiers in node, except for the names of fields, parameters and other packages' members.
+func (d *declaration) addUses(node ast.Node) {
+	ast.Inspect(node, func(n ast.Node) bool {
+		switch n := n.(type) {
+		case *ast.Ident:
+			d.uses[n.Name] = true
+		case *ast.SelectorExpr:
+			d.addUses(n.X)
+		case *ast.Field:
+			d.addUses(n.Type)
+		case *ast.KeyValueExpr:
+			d.addUses(n.Value)
+		default:
+			return true
+		}
+		return false
+	})
+}
+
+// declarations holds the declarations of one package by name.
+type declarations map[string]*declaration
+
+func (ds declarations) ensure(name string) *declaration {
+	if ds[name] == nil {
+		ds[name] = &declaration{methods: map[string]bool{}, uses: map[string]bool{}}
+	}
+	return ds[name]
+}
+
+func (ds declarations) addFile(file *ast.File) {
+	ast.Inspect(file, func(n ast.Node) bool {
+		switch n := n.(type) {
+		case *ast.FuncDecl:
+			ds.addFunc(n)
+		case *ast.TypeSpec:
+			ds.addType(n)
+		default:
+			return true
+		}
+		return false
+	})
+}
+
+func (ds declarations) addFunc(fn *ast.FuncDecl) {
+	var d *declaration
+	if fn.Recv == nil {
+		d = ds.ensure(fn.Name.Name)
+	} else {
+		d = ds.ensure(findTypeName(fn.Recv.List[0].Type))
+		d.methods[fn.Name.Name] = true
+	}
+	d.addUses(fn.Type)
+	if fn.Body != nil {
+		d.addUses(fn.Body)
+	}
+}
+
+func (ds declarations) addType(spec *ast.TypeSpec) {
+	d := ds.ensure(spec.Name.Name)
+	d.isType = true
+	d.addUses(spec.Type)
+	if s, ok := spec.Type.(*ast.StructType); ok {
+		for _, field := range s.Fields.List {
+			d.fields = append(d.fields, findTypeName(field.Type))
+		}
+	}
+}
+
+// findTypeName returns T for the expressions T, *T and *T[P], and "" for any other expression.
+func findTypeName(expr ast.Expr) string {
+	switch e := expr.(type) {
+	case *ast.Ident:
+		return e.Name
+	case *ast.StarExpr:
+		return findTypeName(e.X)
+	case *ast.IndexExpr:
+		return findTypeName(e.X)
+	case *ast.IndexListExpr:
+		return findTypeName(e.X)
+	}
+	return ""
+}
+
+// collectUses adds to found the types that a declaration uses, directly or through the package's functions.
+func (ds declarations) collectUses(name string, found map[string]bool) {
+	for used := range ds[name].uses {
+		if d := ds[used]; d != nil && !found[used] {
+			found[used] = true
+			if !d.isType {
+				ds.collectUses(used, found)
+			}
+		}
+	}
+}
+
+// countMethods counts the methods of a type and of the types that point back to it, and returns all these types. A type
+// points back if a counted type uses it and it has a field of a counted type. Such a cycle is attributed to its largest
+// type.
+func (ds declarations) countMethods(name string) (count int, types []string) {
+	types = []string{name}
+	isCounted := func(other string) bool { return slices.Contains(types, other) }
+	used := map[string]bool{}
+	for pending := []string{name}; len(pending) > 0; pending = pending[1:] {
+		count += len(ds[pending[0]].methods)
+		ds.collectUses(pending[0], used)
+		for _, other := range slices.Sorted(maps.Keys(used)) {
+			if d := ds[other]; !isCounted(other) && len(d.methods) <= len(ds[name].methods) && slices.ContainsFunc(d.fields, isCounted) {
+				types, pending = append(types, other), append(pending, other)
+			}
+		}
+	}
+	return count, types
+}
+
+// The methods of another type count only if the two types depend on each other.
+func TestCountMethods(t *testing.T) {
+	t.Parallel()
+	const common = "package p; func (*T) A() {}; func (T) b() {}; func (part) c() {}; "
+	for _, tt := range []struct {
+		name, source string
+		want         int
+	}{
+		{"independent part", "type T struct{ p *part }; type part struct{}", 2},
+		{"user", "type T struct{}; type part struct{ t *T }", 2},
+		{"field points back", "type T struct{ p []part }; type part struct{ t *T }", 3},
+		{"embedded", "type T struct{ p part }; type part struct{ *T }", 3},
+		{"created in a method", "type T struct{}; type part struct{ t *T }; func (t *T) d() { part{t}.c() }", 4},
+		{"created in a function", "type T struct{}; type part struct{ t *T }; func (t *T) d() { f(t) }; func f(t *T) { part{t}.c() }", 4},
+		{"indirect", "type T struct{ m middle }; type middle struct{ t *T; p part }; type part struct{ m *middle }", 3},
+		{"generic", "type T struct{ g G[int] }; type G[P any] struct{ t *T }; func (*G[P]) d() {}", 3},
+		{"other package", "type T struct{ p part }; type part struct{ t *testing.T }", 2},
+		{"field with the name of a type", "type T struct{ part int }; type part struct{ t *T }; func (t T) d() { _ = T{part: t.part} }", 3},
+		{"larger owner", "type T struct{ p *part }; type part struct{ t *T }; func (part) d() {}; func (part) e() {}", 2},
+		{"one method for each build tag", "type T struct{}; func (T) b() {}", 2},
+	} {
+		file, err := parser.ParseFile(token.NewFileSet(), tt.name, common+tt.source, parser.SkipObjectResolution)
+		if err != nil {
+			t.Fatal(err)
+		}
+		ds := declarations{}
+		ds.addFile(file)
+		if got, types := ds.countMethods("T"); got != tt.want {
+			t.Errorf("%s: counted %d methods in %v, want %d", tt.name, got, types, tt.want)
+		}
+	}
+}

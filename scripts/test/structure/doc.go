@@ -1,0 +1,2 @@
+// Package structure tests limits on the source code that the linters cannot express.
+package structure
