@@ -3,12 +3,15 @@
 # pinned versions. All checkouts share a cache of the results; their names depend on the module's files, the
 # compiler and its flags. The lab does not need SPIRE, which tests use, nor Istio's pilot, which a benchmark uses.
 # usage: build.sh [hyperkube|containerd|coredns|spire|pilot]...
+# environment: KUBERNETES (source, or packages for conda-forge's older release; the default is packages if micromamba is
+# installed on an amd64 machine, unless LONG is set)
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 root=$(cd "$here/../.." && pwd)
 bin=$root/bin/lab
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/portolan-lab
-export CGO_ENABLED=0
+export CGO_ENABLED=0 GOGC=400 # as in the Makefile
+packages=(kubernetes-{server,node,client}=1.34.3)
 
 home() { # PROGRAM: prints its module directory
   case $1 in spire | pilot) echo "$root/scripts/tools/$1" ;; *) echo "$here/$1" ;; esac
@@ -43,21 +46,37 @@ key() { # PROGRAM FLAG...: a hash of everything that the result depends on
     { go env GOVERSION GOARCH && echo "$@" && sha256sum go.mod go.sum ./*.go; } | sha256sum | cut -c1-16
   )
 }
-compile() { # PROGRAM DIR FLAG...: creates DIR only when the build is complete
-  local program=$1 dir=$2
-  shift 2
-  echo "building $program (takes minutes if Go's build cache is cold)"
-  rm -rf "$dir.part"
-  (cd "$(home "$program")" && GOBIN=$dir.part go install "$@" "$(target "$program")")
-  mv "$dir.part" "$dir"
+compile() { # PROGRAM DIR FLAG...
+  echo "building $1 (takes minutes if Go's build cache is cold)"
+  (cd "$(home "$1")" && GOBIN=$2 go install "${@:3}" "$(target "$1")")
+}
+install_packages() { # hyperkube DIR FLAG...: creates a hyperkube that runs conda-forge's binaries
+  echo "installing ${packages[*]} from conda-forge (KUBERNETES=source builds Kubernetes instead)"
+  micromamba create --quiet --yes --override-channels --channel conda-forge --prefix "$2/.packages" "${packages[@]}"
+  # conda-forge's etcd 3.4.16 is too old for the API server's streaming lists, which the registrar uses.
+  (cd "$(home "$1")" && go build "${@:3}" -o "$2/.packages/bin/etcd" go.etcd.io/etcd/server/v3)
+  printf '#!/bin/sh\nname=$1\nshift\nexec "$(dirname "$(readlink -f "$0")")/.packages/bin/$name" "$@"\n' > "$2/hyperkube"
+  chmod +x "$2/hyperkube"
+}
+use_packages() {
+  case ${KUBERNETES:-} in
+    packages) true ;;
+    source) false ;;
+    '') [ -z "${LONG:-}" ] && [ "$(uname -m)" = x86_64 ] && command -v micromamba > /dev/null ;;
+    *) echo "build.sh: KUBERNETES=$KUBERNETES: use source or packages" >&2 && exit 2 ;;
+  esac
 }
 program() { # PROGRAM: builds it into the cache if it is not there, and links it into bin/lab
   case $1 in spire) local -x CGO_ENABLED=1 ;; esac # the server uses SQLite, which needs cgo
-  local flags=(-trimpath -tags no_btrfs -ldflags "-s -w $(ldflags "$1")") dir file
-  dir=$cache/$1-$(key "$1" "${flags[@]}")
+  local flags=(-trimpath -tags no_btrfs -ldflags "-s -w $(ldflags "$1")") create=compile inputs=() dir file
+  if [ "$1" = hyperkube ] && use_packages; then create=install_packages inputs=("${packages[@]}"); fi
+  dir=$cache/$1-$(key "$1" "${flags[@]}" "${inputs[@]}")
   [ -d "$dir" ] || (
     flock 9 # another checkout may be building the same program
-    [ -d "$dir" ] || compile "$1" "$dir" "${flags[@]}"
+    [ ! -d "$dir" ] || exit 0
+    rm -rf "$dir.part"
+    "$create" "$1" "$dir.part" "${flags[@]}"
+    mv "$dir.part" "$dir"
   ) 9> "$cache/$1.lock"
   for file in "$dir"/*; do ln -sfn "$file" "$bin/${file##*/}"; done
 }
