@@ -33,9 +33,6 @@ type Facts struct {
 	Similar []string `json:"similar,omitempty"`
 	// Kube is set instead of Service and Pods for a call to a Kubernetes Service or a pod's address.
 	Kube *Kube `json:"kubernetes,omitempty"`
-	// Namesake is set only by older registrars. It is the name of the Kubernetes Service that they would have chosen for
-	// a short name if the caller used the mesh for Services.
-	Namesake string `json:"namesake,omitempty"`
 	// Pods are the service's pods, including pods that would belong to it if they joined the mesh.
 	Pods []Pod `json:"pods,omitempty"`
 	// Rejected are the resources for this call that Envoy rejects, with its reasons.

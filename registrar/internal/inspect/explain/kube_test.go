@@ -162,11 +162,7 @@ func TestShortNameReading(t *testing.T) {
 	t.Parallel()
 	runKubeCases(t, func(f *explain.Facts) { *f = newWorkingFacts(t, "payments:9090") }, map[string]kubeCase{
 		"no Service": {func(f *explain.Facts) { f.Caller.Services = true }, "works []", "payments is read as the mesh name payments.aether.internal, because no Kubernetes Service has that name"},
-		"caller does not use Services": {
-			func(f *explain.Facts) { f.Caller.ServicesOff, f.Namesake = "no label", "payments.default.svc" },
-			"works []", "for Services: no label\nfor the Kubernetes Service with this name, explain payments.default.svc:9090\n",
-		},
-		"unnamed": {func(f *explain.Facts) { f.Caller.Services, f.Caller.Unnamed = true, true }, "fails [] no Kubernetes Service has the name payments; ", "cannot call mesh names"},
+		"unnamed":    {func(f *explain.Facts) { f.Caller.Services, f.Caller.Unnamed = true, true }, "fails [] no Kubernetes Service has the name payments; ", "cannot call mesh names"},
 		"unnamed, full name": {func(f *explain.Facts) {
 			f.Caller.Services, f.Caller.Unnamed, f.Call.Asked = true, true, f.Call.Name()
 		}, "fails [] default/checkout-7d9f uses the mesh only for Kubernetes Services", "endpoint.aether.io/ports=none"},

@@ -54,10 +54,7 @@ func (f Facts) formatReading(verdict string) string {
 // false if the question does not arise.
 func (f Facts) describeReading() (s Step, ok bool) {
 	s = Step{Name: "target", Text: f.Call.Label() + " is read as the mesh name " + f.Call.Host}
-	servicesOff := "the caller does not use the mesh for Services: " + f.Caller.ServicesOff
 	switch short := f.Call.IsShort(); {
-	case short && f.Namesake != "":
-		s.Notes = []string{servicesOff, "for the Kubernetes Service with this name, explain " + f.Call.withPort(f.Namesake)}
 	case short && f.Call.Unverified != "":
 		s.Notes = []string{"a Kubernetes Service or a pod may have that name: " + f.Call.Unverified}
 	case f.Call.Reading == ReadAsPod:
@@ -67,7 +64,7 @@ func (f Facts) describeReading() (s Step, ok bool) {
 			s.Notes = []string{"the application must call the mesh name in full"}
 		}
 	case f.Call.Foreign && f.Caller.ServicesOff != "":
-		s.Text, s.Notes = f.Call.Host+" is outside the mesh", []string{servicesOff}
+		s.Text, s.Notes = f.Call.Host+" is outside the mesh", []string{"the caller does not use the mesh for Services: " + f.Caller.ServicesOff}
 	default:
 		return Step{}, false
 	}
