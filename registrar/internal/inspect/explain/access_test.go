@@ -56,6 +56,7 @@ func bypassMesh(f *explain.Facts, address string) {
 // The verdict names the entry that denies a call, where it is written, and the edit that admits the caller.
 func TestDeniedCall(t *testing.T) {
 	t.Parallel()
+	g := newGolden(t)
 	const (
 		denies = "fails [] the access rule of default/payments-1 denies ns/default/sa/checkout on port 9090 by "
 		works  = "works [] default/checkout-7d9f reaches port 9090 of default/payments"
@@ -95,7 +96,7 @@ func TestDeniedCall(t *testing.T) {
 	} {
 		f := newWorkingFacts(t, "payments:9090")
 		setRules(&f, resolveRule(t, tt.pod, tt.namespace))
-		if got := summarize(explain.Explain(f)); !strings.HasPrefix(got, tt.verdict) || !strings.Contains(got, tt.step) {
+		if got := summarize(g.explain(fmt.Sprintf("pod %.40q, namespace %.40q", tt.pod, tt.namespace), f)); !strings.HasPrefix(got, tt.verdict) || !strings.Contains(got, tt.step) {
 			t.Errorf("want %q and %q, got\n%s", tt.verdict, tt.step, got)
 		}
 	}
@@ -107,11 +108,12 @@ func TestDeniedCall(t *testing.T) {
 // A call is not said to work while a rule is unknown, and one pod that denies it makes it fail.
 func TestUnknownRule(t *testing.T) {
 	t.Parallel()
+	g := newGolden(t)
 	const unknown = "unknown [] it is not known whether default/checkout-7d9f reaches port 9090 of default/payments: "
 	f := newWorkingFacts(t, "payments:9090")
 	want := func(verdict string) {
 		t.Helper()
-		if got := summarize(explain.Explain(f)); !strings.HasPrefix(got, verdict) {
+		if got := summarize(g.explain(fmt.Sprint("unknown rules: ", f.ListUnknownRules()), f)); !strings.HasPrefix(got, verdict) {
 			t.Errorf("want %q, got\n%s", verdict, got)
 		}
 	}
@@ -146,11 +148,12 @@ func TestUnknownRule(t *testing.T) {
 // The user may believe that an invalid rule is in force.
 func TestInvalidRuleIsMentioned(t *testing.T) {
 	t.Parallel()
+	g := newGolden(t)
 	f := newWorkingFacts(t, "payments:9090")
 	f.LearnRules("node2", []status.Attachment{{
 		Namespace: "default", Pod: "payments-2", Problems: []status.Problem{{Reason: admission.ReasonInvalidAccess, Message: "a typo"}},
 	}})
-	answer := explain.Explain(f)
+	answer := g.explain("typo", f)
 	const want = "default/payments-2: admitted by the default; a typo"
 	if last := answer.Steps[len(answer.Steps)-1]; !answer.Works || !slices.Contains(last.Notes, want) {
 		t.Errorf("got %+v, want a working call with the note %q", answer, want)

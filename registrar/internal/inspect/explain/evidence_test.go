@@ -1,6 +1,8 @@
 package explain_test
 
 import (
+	"maps"
+	"slices"
 	"strings"
 	"testing"
 
@@ -79,19 +81,21 @@ func TestServiceEvidence(t *testing.T) {
 // If a short name leads to another namespace, the first line says so and no part of the answer advises a change there.
 func TestFlatNameOfAnotherNamespace(t *testing.T) {
 	t.Parallel()
-	for name, edit := range map[string]func(*explain.Facts){
+	g := newGolden(t)
+	edits := map[string]func(*explain.Facts){
 		"port not advertised": func(f *explain.Facts) { f.Service.Route = nil },
 		"pod has a problem":   func(f *explain.Facts) { f.Pods[0].Fault = "write 9090=h2" },
 		"calls failed":        withCalls(1, 1, outcome.NotHTTP),
 		"denied": func(f *explain.Facts) {
 			f.Pods[0].Access = &explain.PortAccess{Entry: access.Entry{Port: 9090, Origin: access.Origin{Key: "allow"}}}
 		},
-	} {
+	}
+	for _, name := range slices.Sorted(maps.Keys(edits)) {
 		f := newWorkingFacts(t, "payments:9090")
 		f.Caller.Pod, f.Call.Reading = "shop/orders", explain.ReadAsFlatName
 		f.Pods = append(f.Pods, explain.Pod{Name: "default/payments-4", Outside: true, Fault: "annotate it"})
-		edit(&f)
-		a := explain.Explain(f)
+		edits[name](&f)
+		a := g.explain(name, f)
 		got := summarize(a)
 		if !strings.HasPrefix(got, "fails [] payments is the flat name of the mesh service default/payments: ") ||
 			!strings.HasSuffix(a.Verdict, "if you mean this service, explain payments.default.aether.internal:9090") ||

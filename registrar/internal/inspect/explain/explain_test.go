@@ -45,7 +45,8 @@ func newWorkingFacts(t *testing.T, asked string) explain.Facts {
 // A working call has all steps, and reports for each pod whether it gets requests and, if not, why.
 func TestWorks(t *testing.T) {
 	t.Parallel()
-	got := explain.Explain(newWorkingFacts(t, "payments:9090"))
+	g := newGolden(t)
+	got := g.explain("two of three pods", newWorkingFacts(t, "payments:9090"))
 	if !got.Works || got.Verdict != "default/checkout-7d9f reaches port 9090 of default/payments"+withoutCalls {
 		t.Errorf("verdict %t %q", got.Works, got.Verdict)
 	}
@@ -70,6 +71,7 @@ func TestWorks(t *testing.T) {
 // For each kind of problem, the verdict names the cause and the fix.
 func TestVerdicts(t *testing.T) {
 	t.Parallel()
+	g := newGolden(t)
 	each := func(edit func(*explain.Pod)) func(*explain.Facts) {
 		return func(f *explain.Facts) {
 			for i := range f.Pods {
@@ -169,13 +171,13 @@ func TestVerdicts(t *testing.T) {
 		{"certificate expired", "", func(f *explain.Facts) { f.Caller.CertificateEnds = f.Time.Add(-time.Second) }, []string{"expired at 2026-01-02 03:04:04 UTC and was not renewed"}},
 		{"rejected resource", "", func(f *explain.Facts) { f.Rejected = []string{"listener out-http|c1: no such field"} }, []string{"the Envoy of node1 rejects", "or roll back to the previous version of the mesh", "listener out-http|c1: no such field"}},
 	} {
+		if tt.call == "" {
+			tt.call = "payments:9090"
+		}
+		facts := newWorkingFacts(t, tt.call)
+		tt.fault(&facts)
+		got := g.explain(tt.name, facts)
 		t.Run(tt.name, func(t *testing.T) {
-			if tt.call == "" {
-				tt.call = "payments:9090"
-			}
-			facts := newWorkingFacts(t, tt.call)
-			tt.fault(&facts)
-			got := explain.Explain(facts)
 			last := got.Steps[len(got.Steps)-1]
 			works := explain.Explain(newWorkingFacts(t, "payments:9090")).Steps[len(got.Steps)-1]
 			if last.Name != "caller" && last.Text == works.Text || strings.Contains(last.Text, "0001-01-01") {

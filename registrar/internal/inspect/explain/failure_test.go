@@ -5,13 +5,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
-
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
 )
 
 // Only the most recent failures of this pod's calls to this port are taken from the Envoy logs.
 func TestFailures(t *testing.T) {
 	t.Parallel()
+	g := newGolden(t)
 	line := func(second int, pod, fields string) string {
 		return fmt.Sprintf(`{"time": "2026-01-02T03:04:%02d.123Z", "source_pod": %q, %s}`, second, pod, fields)
 	}
@@ -31,7 +30,7 @@ func TestFailures(t *testing.T) {
 		line(10, caller, `"dialled": "198.18.0.4:9090", "reason": "not http"`),
 		line(11, caller, `"dialled": "198.18.0.3:9090", "reason": "no request"`),
 	}, "\n"))
-	got := explain.Explain(f)
+	got := g.explain("five failures", f)
 	last := got.Steps[len(got.Steps)-1]
 	want := []string{
 		"2026-01-02 03:04:01 UTC: gRPC Unavailable", "2026-01-02 03:04:06 UTC: 503, no such port",

@@ -2,6 +2,7 @@ package explain_test
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -55,11 +56,12 @@ type kubeCase struct {
 
 func runKubeCases(t *testing.T, base func(*explain.Facts), cases map[string]kubeCase) {
 	t.Helper()
-	for name, tt := range cases {
-		f := newServiceFacts(t, "web:80")
+	g := newGolden(t)
+	for _, name := range slices.Sorted(maps.Keys(cases)) {
+		tt, f := cases[name], newServiceFacts(t, "web:80")
 		base(&f)
 		tt.edit(&f)
-		if got := summarize(explain.Explain(f)); !strings.HasPrefix(got, tt.verdict) || !strings.Contains(got, tt.step) {
+		if got := summarize(g.explain(name, f)); !strings.HasPrefix(got, tt.verdict) || !strings.Contains(got, tt.step) {
 			t.Errorf("%s: want %q and %q, got\n%s", name, tt.verdict, tt.step, got)
 		}
 	}
