@@ -27,17 +27,12 @@ type ruling struct {
 
 // applyRules corrects the answer for a call that has passed all other steps. It adds a step unless the pods are known
 // to have no access rule for the port.
-func (f Facts) applyRules(a Answer) Answer {
-	if f.Service != nil && f.Service.Peer != "" {
-		doubt := fmt.Sprintf("only the mesh %s knows whether its access rules admit %s", f.Service.Peer, f.Caller.SPIFFE)
-		// The result stays as it is, because scripts rely on the exit status and no command could ever learn more.
-		if f.Evidence.Calls == 0 {
-			a.Verdict += "; " + doubt
-		}
+func (t callTarget) applyRules(a Answer) Answer {
+	if t.peer != "" { // only that mesh knows its rules
 		return a
 	}
-	destinations := f.listDestinations()
-	if !slices.ContainsFunc(destinations, destination.mayHaveRule) {
+	destinations := t.listDestinations()
+	if !slices.ContainsFunc(destinations, endpoint.mayHaveRule) {
 		return a
 	}
 	var first ruling
@@ -45,7 +40,7 @@ func (f Facts) applyRules(a Answer) Answer {
 	pods := map[string][]string{} // by note
 	var notes []string
 	for _, d := range destinations {
-		r := f.judgeCall(d)
+		r := t.judgeCall(d)
 		if rule := *d.rule; rule != nil && rule.Invalid != "" {
 			r.note += "; " + rule.Invalid
 		}
@@ -94,12 +89,12 @@ func (a Answer) addDoubt(doubt string) Answer {
 	return a
 }
 
-func (d destination) mayHaveRule() bool {
+func (d endpoint) mayHaveRule() bool {
 	rule := *d.rule
 	return rule == nil || rule.Problem != "" || rule.Invalid != "" || rule.DryRun != nil || rule.Entry.Origin != access.Origin{}
 }
 
-func (f Facts) judgeCall(d destination) ruling {
+func (t callTarget) judgeCall(d endpoint) ruling {
 	rule := *d.rule
 	switch {
 	case rule == nil:
@@ -111,64 +106,65 @@ func (f Facts) judgeCall(d destination) ruling {
 		return ruling{note: rule.Problem, doubt: d.Pod + ": " + rule.Problem}
 	}
 	entry := describeEntry(rule.Entry)
-	switch admits, known := d.isAdmitted(rule.Entry, f.Caller.trustDomain()); {
+	switch admits, known := t.caller.isAdmitted(d, rule.Entry); {
 	case !known:
 		return ruling{
 			note:  "depends on the source address, by " + entry,
 			doubt: fmt.Sprintf("the access rule of %s admits plaintext only from some addresses, and the call's source address is not known: %s", d.Pod, entry),
 		}
 	case !admits:
-		return ruling{note: "denied by " + entry + d.describeMasquerading(rule.Entry), denial: "the access rule of " + d.Pod + " denies " + f.describeDenial(d, rule.Entry)}
+		return ruling{note: "denied by " + entry + t.caller.describeMasquerading(d, rule.Entry), denial: "the access rule of " + d.Pod + " denies " + t.describeDenial(d, rule.Entry)}
 	}
-	r := ruling{note: "admitted by " + entry + d.describeMasquerading(rule.Entry)}
+	r := ruling{note: "admitted by " + entry + t.caller.describeMasquerading(d, rule.Entry)}
 	if rule.DryRun == nil {
 		return r
 	}
-	switch admits, known := d.isAdmitted(*rule.DryRun, f.Caller.trustDomain()); {
+	switch admits, known := t.caller.isAdmitted(d, *rule.DryRun); {
 	case !known:
 		r.note += "; the dry run depends on the source address, by "
 	case admits:
 		r.note += "; the dry run would admit it by "
 	default:
 		r.note += "; the dry run would deny it by "
-		r.warning = "the dry run of " + d.Pod + " would deny " + f.describeDenial(d, *rule.DryRun)
+		r.warning = "the dry run of " + d.Pod + " would deny " + t.describeDenial(d, *rule.DryRun)
 	}
 	r.note += describeEntry(*rule.DryRun)
 	return r
 }
 
 // isAdmitted reports whether an entry admits the call. known is false if that depends on an unknown source address.
-func (d destination) isAdmitted(e access.Entry, trustDomain string) (admits, known bool) {
-	return e.Callers.Allows(d.caller, trustDomain), d.caller != access.Caller{} || len(e.Callers.Ranges) == 0
+func (c Caller) isAdmitted(d endpoint, e access.Entry) (admits, known bool) {
+	caller := c.identifyAt(d)
+	return e.Callers.Allows(caller, c.trustDomain()), caller != access.Caller{} || len(e.Callers.Ranges) == 0
 }
 
 // describeMasquerading qualifies a result that depends on the source address.
-func (d destination) describeMasquerading(e access.Entry) string {
-	if !d.plaintext || len(e.Callers.Ranges) == 0 {
+func (c Caller) describeMasquerading(d endpoint, e access.Entry) string {
+	if d.transport != Plaintext || len(e.Callers.Ranges) == 0 {
 		return ""
 	}
-	return fmt.Sprintf(", unless the network masquerades the source address %s", d.caller.Address)
+	return fmt.Sprintf(", unless the network masquerades the source address %s", c.identifyAt(d).Address)
 }
 
 // describeDenial names the caller, the port, the entry that denies the call, and the fix.
-func (f Facts) describeDenial(d destination, e access.Entry) string {
-	who, word, alternative := "plaintext from "+f.Caller.Pod, "<source CIDR>", ", or call through the mesh"
-	if d.caller != (access.Caller{}) {
-		word = d.caller.Format(f.Caller.trustDomain())
+func (t callTarget) describeDenial(d endpoint, e access.Entry) string {
+	who, word, alternative := "plaintext from "+t.caller.Pod, "<source CIDR>", ", or call through the mesh"
+	if caller := t.caller.identifyAt(d); caller != (access.Caller{}) {
+		word = caller.Format(t.caller.trustDomain())
 	}
-	if !d.plaintext {
+	if d.transport != Plaintext {
 		who, alternative = word, ""
 	}
-	if f.isGuess() {
-		return fmt.Sprintf("%s on port %d by %s: %s", who, d.port, describeEntry(e), f.suggestFullName())
+	if t.fixes.guess != "" {
+		return fmt.Sprintf("%s on port %d by %s: %s", who, d.address.Port(), describeEntry(e), t.fixes.guess)
 	}
-	return fmt.Sprintf("%s on port %d by %s: to admit it, %s%s", who, d.port, describeEntry(e), d.suggestCaller(e, word), alternative)
+	return fmt.Sprintf("%s on port %d by %s: to admit it, %s%s", who, d.address.Port(), describeEntry(e), d.suggestCaller(e, word), alternative)
 }
 
 // suggestCaller returns the edit that admits one more caller to one port, and leaves other ports and other services as
 // they are.
-func (d destination) suggestCaller(e access.Entry, word string) string {
-	number := d.port
+func (d endpoint) suggestCaller(e access.Entry, word string) string {
+	number := d.address.Port()
 	callers := e.Callers.String() + " " + word
 	if e.Callers.Equal(access.Callers{}) {
 		callers = word

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
-	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/outcome"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 )
@@ -33,30 +32,26 @@ type Evidence struct {
 const repeatCall = "repeat the call and explain it again"
 
 // applyEvidence corrects an answer in which no step has failed by what happened to real calls.
-func (f Facts) applyEvidence(a Answer) Answer {
+func (t callTarget) applyEvidence(a Answer, e Evidence) Answer {
 	if !a.Works && !a.Unknown {
 		return a
 	}
-	e := f.Evidence
-	if e.Calls == 0 {
-		return f.concludeWithoutCalls(a)
-	}
 	a.Steps = append(a.Steps, e.describe())
-	failure, lasting := f.findLastingFailure()
+	failure, lasting := t.findLastingFailure(e)
 	switch {
 	case e.Failed == 0 && a.Works && e.Silent:
-		return f.concludeSilent(a)
+		return t.concludeSilent(a, e)
 	case e.Failed == 0 && a.Works:
 		a.Verdict += "; " + e.formatCalls() + " succeeded"
 	case e.Failed == 0:
 	case e.Failed >= e.Calls && lasting > 0:
-		fault := fmt.Sprintf("%s from %s to %s failed, because %s: %s", e.formatCalls(), f.Caller.Pod, f.formatTarget(), failure.Describe(), f.suggestFix(failure))
+		fault := fmt.Sprintf("%s from %s to %s failed, because %s: %s", e.formatCalls(), t.caller.Pod, t.description, failure.Describe(), t.fixes.choose(failure))
 		a.Steps[len(a.Steps)-1].Fault = fault
 		return Answer{CallsFailed: true, Verdict: fault, Steps: a.Steps}
 	case e.Failed >= e.Calls && e.Change == "" && e.Failures[outcome.NoRequest] > 0:
-		return a.addDoubt(e.formatFailed() + ": that is harmless if the client keeps idle HTTP connections; if it waits for the server to send first, " + f.suggestTCPPort())
+		return a.addDoubt(e.formatFailed() + ": that is harmless if the client keeps idle HTTP connections; if it waits for the server to send first, " + t.fixes.declareTCP)
 	case e.Failed >= e.Calls:
-		return a.addDoubt(fmt.Sprintf("%s, but %s: %s", e.formatFailed(), f.describeChange(), repeatCall))
+		return a.addDoubt(fmt.Sprintf("%s, but %s: %s", e.formatFailed(), t.describeChange(e), repeatCall))
 	case lasting > e.Calls/2: // the few successes may have come before the failures, or after them
 		return a.addDoubt(e.formatFailed() + ": " + repeatCall)
 	default:
@@ -86,10 +81,10 @@ func (f Facts) concludeWithoutCalls(a Answer) Answer {
 
 // concludeSilent handles connections on which the server sent nothing. That is normal for one-way protocols and port
 // checks, but it is also the only sign of another mesh's access rule.
-func (f Facts) concludeSilent(a Answer) Answer {
-	text := f.Evidence.formatCalls() + " closed without data from the server"
-	if f.Kube == nil && f.Service.Peer != "" {
-		return a.addDoubt(fmt.Sprintf("%s: ask the operators of the mesh %s whether an access rule denies the caller", text, f.Service.Peer))
+func (t callTarget) concludeSilent(a Answer, e Evidence) Answer {
+	text := e.formatCalls() + " closed without data from the server"
+	if t.peer != "" {
+		return a.addDoubt(fmt.Sprintf("%s: ask the operators of the mesh %s whether an access rule denies the caller", text, t.peer))
 	}
 	a.Verdict += "; " + text + ", so this rests on the configuration"
 	return a
@@ -97,80 +92,41 @@ func (f Facts) concludeSilent(a Answer) Answer {
 
 // findLastingFailure returns the most frequent failure whose cause the other steps cannot see, and the number of all
 // such failures. The other steps have already found that the remaining causes are gone.
-func (f Facts) findLastingFailure() (most outcome.Failure, count uint64) {
-	if f.Evidence.Change != "" || f.sharesCounters() {
+func (t callTarget) findLastingFailure(e Evidence) (most outcome.Failure, count uint64) {
+	if e.Change != "" || t.sharesCounters {
 		return "", 0
 	}
-	for _, failure := range traffic.SortByCount(f.Evidence.Failures) {
+	for _, failure := range traffic.SortByCount(e.Failures) {
 		// A Kubernetes Service passes raw TCP, so NotHTTP belongs to the mesh service with the same name.
-		if failure.IsFromApplication() || failure == outcome.ProtocolError || failure == outcome.NotHTTP && f.Kube == nil {
-			most, count = cmp.Or(most, failure), count+f.Evidence.Failures[failure]
+		if failure.IsFromApplication() || failure == outcome.ProtocolError || failure == outcome.NotHTTP && t.fixes.notHTTP != "" {
+			most, count = cmp.Or(most, failure), count+e.Failures[failure]
 		}
 	}
 	return most, count
 }
 
-// sharesCounters reports whether the call is to one pod, whose calls Envoy counts together with calls to other pods.
-func (f Facts) sharesCounters() bool {
-	if f.Kube != nil {
-		return f.Kube.Direct
-	}
-	return f.CallsOnePod()
-}
-
 // describeChange says why failed calls do not prove that the next call fails.
-func (f Facts) describeChange() string {
+func (t callTarget) describeChange(e Evidence) string {
 	switch {
-	case f.Evidence.Change != "":
-		return f.Evidence.Change
-	case f.sharesCounters():
+	case e.Change != "":
+		return e.Change
+	case t.sharesCounters:
 		return "that includes calls to other pods"
 	}
 	return "no cause is visible now"
 }
 
-func (f Facts) formatTarget() string {
-	if f.Kube != nil {
-		return f.formatKubeTarget()
-	}
-	return fmt.Sprintf("port %d of %s", f.Port(), f.Service.Name)
-}
-
-// suggestFix returns the fix for a lasting failure.
-func (f Facts) suggestFix(failure outcome.Failure) string {
-	const readLog = "check the application and its log"
-	mayBeProtocol := failure == outcome.ProtocolError || failure == outcome.ConnectionClosed
-	number := f.Port()
+// choose returns the fix for a lasting failure.
+func (f fixes) choose(failure outcome.Failure) string {
 	switch {
-	case f.isGuess():
-		return f.suggestFullName()
-	case f.Kube != nil && mayBeProtocol:
-		return readLog + "; if it does not accept the client's version of HTTP, change the client, or if it needs raw TCP, " + f.suggestTCPPort()
-	case f.Kube != nil:
-		return readLog
-	case f.Service.Peer != "" && failure == outcome.NotHTTP:
-		return "use plain HTTP, or " + f.suggestTCPPort()
-	case f.Service.Peer != "":
-		return "ask the operators of the mesh " + f.Service.Peer
+	case f.guess != "":
+		return f.guess
 	case failure == outcome.NotHTTP:
-		return suggestTCP(number)
-	case !mayBeProtocol || f.Service.Route.Protocol == tcp:
-		return readLog
-	case f.Service.Route.Protocol == port.H2.String():
-		return fmt.Sprintf("%s; in %s write %d alone if it speaks HTTP/1.1, or %[3]d=tcp if it uses TLS or no HTTP", readLog, annotation.KeyPorts, number)
+		return f.notHTTP
+	case failure == outcome.ProtocolError || failure == outcome.ConnectionClosed:
+		return f.protocol
 	}
-	return fmt.Sprintf("%s; in %s write %d=h2 if it answers only HTTP/2, or %[3]d=tcp if it uses TLS or no HTTP", readLog, annotation.KeyPorts, number)
-}
-
-// suggestTCPPort returns how to declare the called port as raw TCP.
-func (f Facts) suggestTCPPort() string {
-	switch {
-	case f.Kube != nil:
-		return "set appProtocol: tcp on the Service's port"
-	case f.Service.Peer != "":
-		return fmt.Sprintf("ask the operators of the mesh %s to export the port as tcp", f.Service.Peer)
-	}
-	return suggestTCPAnnotation(f.Port())
+	return f.application
 }
 
 func suggestTCPAnnotation(number uint16) string {

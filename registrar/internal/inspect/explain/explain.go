@@ -43,50 +43,65 @@ type Step struct {
 
 // Explain traces a call to its first problem, or to the pods that serve it.
 func Explain(f Facts) Answer {
-	var a Answer
+	f = f.withholdAdvice()
+	t, trace, formatReading := newCallTarget(f), f.explainMeshName, f.formatMeshReading
 	if f.Kube != nil {
-		a = f.explainKube()
-	} else {
-		a = f.withholdAdvice().explainMeshName()
-		if s, ok := f.describeReading(); ok {
-			a.Steps = slices.Insert(a.Steps, 0, s)
-		}
+		trace, formatReading = f.explainKube, f.formatKubeReading
 	}
-	a = f.applyMisplaced(a)
-	a.Verdict = f.formatReading(a.Verdict) + a.Verdict
+	a := t.applyMisplaced(trace(t), f.Misplaced)
+	if meaning := formatReading(a.Verdict); f.Call.Reading != "" && meaning != "" {
+		a.Verdict = f.Call.Label() + " is " + meaning + ": " + a.Verdict
+	}
 	return a
 }
 
-func (f Facts) explainMeshName() Answer {
-	if f.callsOwnName() && f.checkCaller().Fault == "" && f.checkDataPlane().Fault == "" {
-		return f.qualifyVerdict(f.explainOwnName())
-	}
+func (f Facts) explainMeshName(t callTarget) Answer {
 	var a Answer
-	for _, step := range []func(Facts) Step{
-		Facts.checkCaller, Facts.checkDataPlane, Facts.checkName, Facts.checkCapture, Facts.checkRoute, Facts.checkPods, Facts.checkCertificate, Facts.checkConfiguration,
-		Facts.checkPath,
-	} {
-		s := step(f)
+	if s, ok := f.describeReading(); ok {
+		a.Steps = []Step{s}
+	}
+	canCall := runSteps(&a, f.checkCaller, f.checkDataPlane)
+	if canCall && f.callsOwnName() {
+		return f.qualifyVerdict(f.explainOwnName(a))
+	}
+	checkRoute := func() Step { return f.checkRoute(t.fixes) }
+	if canCall && runSteps(&a, f.checkName, f.checkCapture, checkRoute, f.checkPods) && f.checkConnection(&a, t) {
+		a.Works, a.Verdict = true, f.Caller.Pod+" reaches "+t.description
+		a = f.reviewVerdict(a, t)
+	}
+	return a.appendFailures(f.Failures)
+}
+
+// runSteps adds steps to an answer until one fails, and reports whether all have passed. A step can therefore rely on
+// the earlier steps.
+func runSteps(a *Answer, steps ...func() Step) bool {
+	for _, step := range steps {
+		s := step()
 		a.Steps = append(a.Steps, s)
 		if s.Fault != "" {
 			a.Verdict = s.Fault
-			break
+			return false
 		}
 	}
-	if a.Verdict == "" {
-		a.Works = true
-		a.Verdict = fmt.Sprintf("%s reaches port %d of %s", f.Caller.Pod, f.Service.Route.Port, f.Service.Name)
-		a = f.applyEvidence(f.applyRules(f.qualifyVerdict(a)))
-	}
-	return f.appendFailures(a)
+	return true
 }
 
-// appendFailures adds the call's recent failures to an answer.
-func (f Facts) appendFailures(a Answer) Answer {
-	if len(f.Failures) > 0 {
-		a.Steps = append(a.Steps, f.lastFailures())
+// checkConnection runs the steps between the caller's Envoy and the endpoints, and reports whether all have passed.
+func (f Facts) checkConnection(a *Answer, t callTarget) bool {
+	return runSteps(a, f.checkCertificate, f.checkConfiguration, func() Step { return t.checkPath(f.Path, f.Node) })
+}
+
+// reviewVerdict corrects the answer for a call that the mesh carries and that has passed all steps.
+func (f Facts) reviewVerdict(a Answer, t callTarget) Answer {
+	a = t.applyRules(t.qualifyPath(f.qualifyVerdict(a), f.Path, f.Node))
+	if f.Evidence.Calls > 0 {
+		return t.applyEvidence(a, f.Evidence)
 	}
-	return a
+	if t.peer != "" {
+		// The result stays as it is, because scripts rely on the exit status and no command could ever learn more.
+		a.Verdict += fmt.Sprintf("; only the mesh %s knows whether its access rules admit %s", t.peer, f.Caller.SPIFFE)
+	}
+	return f.concludeWithoutCalls(a)
 }
 
 func (f Facts) describeCaller() Step {
@@ -208,7 +223,7 @@ func (f Facts) checkCapture() Step {
 const httpPort = 80
 
 // checkRoute checks that the call maps to one of the service's ports.
-func (f Facts) checkRoute() Step {
+func (f Facts) checkRoute(advice fixes) Step {
 	s := Step{Name: "route"}
 	service := f.Service
 	if r := service.Route; r != nil {
@@ -218,7 +233,7 @@ func (f Facts) checkRoute() Step {
 				service.Name, r.Port, f.Call.Host, r.Port)
 		}
 		if r.Protocol != tcp && lookupScheme(f.Call.Scheme).needsTCP {
-			s.Fault = f.explainScheme(service.Name, r.Port) + ": " + f.suggestFix(outcome.NotHTTP)
+			s.Fault = f.Call.explainScheme(service.Name, r.Port) + ": " + advice.choose(outcome.NotHTTP)
 		} else if f.Call.Address.IsValid() && r.Protocol != tcp && !f.Caller.ByDestination {
 			s.Text, s.Fault = "", fmt.Sprintf("port %d of %s serves HTTP, and requests whose Host is an address get 404: call %s", r.Port, service.Name, f.Call.Name())
 		}
@@ -260,8 +275,8 @@ func (f Facts) checkRoute() Step {
 }
 
 // explainScheme says that the URL's scheme does not fit an HTTP port.
-func (f Facts) explainScheme(owner string, number uint16) string {
-	return fmt.Sprintf("port %d of %s is declared as HTTP, and %s:// sends TLS or raw TCP", number, owner, f.Call.Scheme)
+func (c Call) explainScheme(owner string, number uint16) string {
+	return fmt.Sprintf("port %d of %s is declared as HTTP, and %s:// sends TLS or raw TCP", number, owner, c.Scheme)
 }
 
 // suggestPort returns instructions for adding a port to a pod's annotation. If the longer list would change the

@@ -68,17 +68,10 @@ type Query struct{ Node, Pod, Call string }
 // calls itself, because a registrar explains only calls from its node's pods.
 func (f Facts) ListQueries() []Query {
 	var out []Query
-	for _, p := range f.Pods {
-		if p.Node != "" && (p.Assigned || p.isUnhealthy()) {
-			out = append(out, Query{p.Node, p.Name, f.Call.Name()})
-		}
-	}
-	if f.Kube == nil {
-		return out
-	}
-	for _, e := range f.Kube.Endpoints {
-		if e.Node != "" && e.Pod != "" && (e.lacksListeners() || e.Withheld == "" && (e.Listening == nil || e.ServesHTTP)) {
-			out = append(out, Query{e.Node, e.Pod, f.Kube.formatCall(f.Call)})
+	t := newCallTarget(f)
+	for _, e := range t.endpoints {
+		if e.needsQuery && e.Node != "" && e.Pod != "" {
+			out = append(out, Query{e.Node, e.Pod, t.fullName})
 		}
 	}
 	return out
@@ -123,6 +116,11 @@ type Caller struct {
 	ByDestination bool `json:"byDestination,omitempty"`
 	// CertificateEnds is the certificate's expiry time. It is zero without a certificate.
 	CertificateEnds time.Time `json:"certificateEnds"`
+}
+
+func (c Caller) namespace() string {
+	namespace, _, _ := strings.Cut(c.Pod, "/")
+	return namespace
 }
 
 // Service is the service that is called.

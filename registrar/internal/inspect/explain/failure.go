@@ -23,9 +23,10 @@ const maxFailures = 5
 
 // AddFailures adds the call's most recent failures from the Envoy logs of the caller's node.
 func (f *Facts) AddFailures(log string) {
+	filter := newCallTarget(*f).log
 	for line := range strings.Lines(log) {
 		var l outcome.LogEntry
-		if json.Unmarshal([]byte(line), &l) != nil || l.Pod != f.Caller.Pod || !f.isCall(l) {
+		if json.Unmarshal([]byte(line), &l) != nil || l.Pod != f.Caller.Pod || !filter.matches(l) {
 			continue // Envoy's own messages, and other calls
 		}
 		// Healthy HTTP clients also leave spare connections unused.
@@ -37,47 +38,44 @@ func (f *Facts) AddFailures(log string) {
 	f.Failures = f.Failures[max(0, len(f.Failures)-maxFailures):]
 }
 
-// isCall reports whether a logged call is the one to explain.
-func (f *Facts) isCall(l outcome.LogEntry) bool {
-	_, called, led := strings.Cut(l.Called, "://")
-	if f.Kube != nil {
-		return f.isKubeCall(called, l.Dialed)
-	}
-	if f.Service != nil && led {
-		// The log names the service even if a single pod was called by its own name.
-		service, single := f.Service.ParentName()
-		return called == fmt.Sprintf("%s:%d", service, f.Port()) && (!single || f.matchesDialed(l.Dialed))
-	}
-	// A connection that is not HTTP has no authority, and Envoy does not route it.
-	if to, err := netip.ParseAddrPort(l.Dialed); err == nil && f.Service != nil {
-		return to.Port() == f.Port() && slices.Contains(f.Service.Addresses, to.Addr())
-	}
-	return strings.EqualFold(l.Dialed, f.Call.withPort(f.Call.Host))
+// logFilter selects the calls to one target in Envoy's log.
+type logFilter struct {
+	// service is the namespace/name that Envoy logs for a routed call. It is empty if no service is called.
+	service string
+	// onePod is true if only the calls to one of the service's pods count.
+	onePod bool
+	// addresses are the addresses to which the client may connect.
+	addresses []netip.Addr
+	port      uint16
+	// host and authority are the called name without and with its port. They are empty unless Envoy routes by name.
+	host, authority string
 }
 
-// isKubeCall reports whether a logged call went to the Service port or the pod address to explain.
-func (f *Facts) isKubeCall(called, dialed string) bool {
-	number := f.Call.KubePort()
-	if !f.Kube.Direct && called == fmt.Sprintf("%s:%d", f.Kube.Service.Name, number) {
-		return true
+func (f logFilter) matches(l outcome.LogEntry) bool {
+	to, err := netip.ParseAddrPort(l.Dialed)
+	hasAddress := err == nil && slices.Contains(f.addresses, to.Addr())
+	if _, called, routed := strings.Cut(l.Called, "://"); routed && f.service != "" {
+		if called == fmt.Sprintf("%s:%d", f.service, f.port) {
+			host, _, _ := strings.Cut(l.Dialed, ":")
+			return !f.onePod || hasAddress || strings.EqualFold(host, f.host)
+		}
+		if f.host != "" { // the name has led elsewhere, so the address is irrelevant
+			return false
+		}
 	}
-	to, err := netip.ParseAddrPort(dialed)
-	return err == nil && to.Port() == number && slices.Contains(f.listDialedAddresses(), to.Addr())
+	// A connection that is not HTTP has no authority.
+	return hasAddress && to.Port() == f.port || f.authority != "" && strings.EqualFold(l.Dialed, f.authority)
 }
 
-// matchesDialed reports whether an authority or an address belongs to the service, ignoring the port.
-func (f *Facts) matchesDialed(dialed string) bool {
-	if a, err := netip.ParseAddrPort(dialed); err == nil {
-		return slices.Contains(f.Service.Addresses, a.Addr())
+// appendFailures adds the call's recent failures to an answer.
+func (a Answer) appendFailures(failures []Failure) Answer {
+	if len(failures) == 0 {
+		return a
 	}
-	host, _, _ := strings.Cut(dialed, ":")
-	return strings.EqualFold(host, f.Call.Host)
-}
-
-func (f Facts) lastFailures() Step {
 	s := Step{Name: "last failures", Text: "calls of this port by this pod that failed within an hour, at most " + fmt.Sprint(maxFailures)}
-	for _, failure := range f.Failures {
+	for _, failure := range failures {
 		s.Notes = append(s.Notes, failure.Time.Format(timeFormat)+": "+failure.Result)
 	}
-	return s
+	a.Steps = append(a.Steps, s)
+	return a
 }

@@ -28,19 +28,9 @@ const defaultClusterDomain = "cluster.local"
 
 // explainKube traces a call to a Kubernetes Service or a pod's address. The mesh cannot see whether a call works that
 // it does not carry, so the result of such a call is unknown.
-func (f Facts) explainKube() Answer {
+func (f Facts) explainKube(t callTarget) Answer {
 	var a Answer
-	passes := func(steps ...func(Facts) Step) bool {
-		for _, step := range steps {
-			s := step(f)
-			a.Steps = append(a.Steps, s)
-			if a.Verdict = s.Fault; s.Fault != "" {
-				return false
-			}
-		}
-		return true
-	}
-	if !passes(Facts.describeKubeCaller, Facts.checkKubeTarget, Facts.checkKubePort) {
+	if !runSteps(&a, f.describeKubeCaller, f.checkKubeTarget, f.checkKubePort) {
 		if f.Kube.Incomplete != "" {
 			a.Unknown, a.Verdict = true, a.Verdict+", as far as "+f.Node+" knows: "+f.Kube.Incomplete
 		}
@@ -50,13 +40,13 @@ func (f Facts) explainKube() Answer {
 		a.Unknown, a.Verdict = true, fmt.Sprintf("the Kubernetes Service %s has no ClusterIP (%s): explain the name or address that it resolves to", s.Name, s.NotCarried)
 		return a
 	}
-	if why := f.explainBypass(); why != "" {
-		return f.applyRules(f.concludeBypass(a, why))
+	if why := f.Kube.explainBypass(f.Caller, f.Call); why != "" {
+		return t.applyRules(f.Kube.concludeBypass(a, t, why))
 	}
-	if passes(Facts.checkKubeCapture, Facts.checkKubeEndpoints, Facts.checkCertificate, Facts.checkConfiguration, Facts.checkPath) {
-		a = f.applyEvidence(f.applyRules(f.qualifyVerdict(f.concludeCarried(a))))
+	if runSteps(&a, f.checkKubeCapture, f.checkKubeEndpoints) && f.checkConnection(&a, t) {
+		a = f.reviewVerdict(f.concludeCarried(a, t), t)
 	}
-	return f.appendFailures(a)
+	return a.appendFailures(f.Failures)
 }
 
 func (f Facts) describeKubeCaller() Step {
@@ -129,13 +119,13 @@ func (f Facts) checkKubePort() Step {
 }
 
 // explainBypass returns why the call never reaches Envoy, or "" if it does.
-func (f Facts) explainBypass() string {
-	k, number := f.Kube, f.Call.KubePort()
+func (k *Kube) explainBypass(caller Caller, call Call) string {
+	number := call.KubePort()
 	allPlaintext := len(k.Endpoints) > 0 && !slices.ContainsFunc(k.Endpoints, func(e KubeEndpoint) bool { return !e.Plaintext })
 	switch {
-	case !f.Caller.Services:
-		return "the caller does not use the mesh for Services: " + f.Caller.ServicesOff
-	case slices.Contains(f.Caller.ExcludePorts, number):
+	case !caller.Services:
+		return "the caller does not use the mesh for Services: " + caller.ServicesOff
+	case slices.Contains(caller.ExcludePorts, number):
 		return fmt.Sprintf("the caller has port %d in %s", number, annotation.KeyExcludePorts)
 	case !k.Direct && k.Service.NotCarried != "":
 		why := "the mesh does not carry the Service: " + k.Service.NotCarried
@@ -143,13 +133,13 @@ func (f Facts) explainBypass() string {
 			why += "; " + k.Endpoints[0].Pod + ": " + k.Endpoints[0].Cause
 		}
 		return why
-	case k.Direct && len(k.Endpoints) == 1 && k.Endpoints[0].Pod == f.Caller.Pod:
+	case k.Direct && len(k.Endpoints) == 1 && k.Endpoints[0].Pod == caller.Pod:
 		return "a pod's connections to its own address never leave it"
 	case k.Direct && (number == port.MeshInbound || number == port.ServicesInbound):
 		return fmt.Sprintf("port %d is the mesh's own", number)
 	}
-	for _, r := range f.Caller.ExcludeRanges {
-		if slices.ContainsFunc(f.listDialedAddresses(), r.Contains) {
+	for _, r := range caller.ExcludeRanges {
+		if slices.ContainsFunc(k.listDialedAddresses(call), r.Contains) {
 			return fmt.Sprintf("the caller has %s in %s", r, annotation.KeyExcludeRanges)
 		}
 	}
@@ -160,40 +150,29 @@ func (f Facts) explainBypass() string {
 }
 
 // listDialedAddresses returns the addresses to which the client may connect.
-func (f Facts) listDialedAddresses() []netip.Addr {
+func (k *Kube) listDialedAddresses(call Call) []netip.Addr {
 	switch {
-	case f.Call.Address.IsValid():
-		return []netip.Addr{f.Call.Address}
-	case !f.Kube.Direct:
-		return f.Kube.Service.ClusterIPs
+	case call.Address.IsValid():
+		return []netip.Addr{call.Address}
+	case !k.Direct:
+		return k.Service.ClusterIPs
 	}
 	var out []netip.Addr
-	for _, e := range f.Kube.Endpoints {
+	for _, e := range k.Endpoints {
 		out = append(out, e.Target.Addr())
 	}
 	return out
 }
 
-func (f Facts) concludeBypass(a Answer, why string) Answer {
+func (k *Kube) concludeBypass(a Answer, t callTarget, why string) Answer {
 	way := "goes to kube-proxy"
-	if f.Kube.Direct {
+	if k.Direct {
 		way = "bypasses the mesh"
 	}
 	a.Steps = append(a.Steps, Step{Name: "capture", Text: "the connection " + way})
 	a.Unknown, a.Transport = true, Plaintext
-	a.Verdict = fmt.Sprintf("the call from %s to %s %s and gets no mutual TLS, because %s", f.Caller.Pod, f.formatKubeTarget(), way, why)
+	a.Verdict = fmt.Sprintf("the call from %s to %s %s and gets no mutual TLS, because %s", t.caller.Pod, t.description, way, why)
 	return a
-}
-
-func (f Facts) formatKubeTarget() string {
-	switch s := f.Kube.Service; {
-	case s == nil || s.Hostname != "" && s.Found:
-		return fmt.Sprintf("port %d of %s", f.Call.KubePort(), f.Kube.Endpoints[0].formatName())
-	case f.Kube.Direct:
-		return fmt.Sprintf("port %d of the pods of the Kubernetes Service %s", f.Call.KubePort(), s.Name)
-	default:
-		return fmt.Sprintf("port %d of the Kubernetes Service %s", f.Call.KubePort(), s.Name)
-	}
 }
 
 func (f Facts) checkKubeCapture() Step {
@@ -212,10 +191,10 @@ func (f Facts) checkKubeCapture() Step {
 }
 
 // concludeCarried gives the verdict on a call that has passed all steps.
-func (f Facts) concludeCarried(a Answer) Answer {
+func (f Facts) concludeCarried(a Answer, t callTarget) Answer {
 	called := slices.DeleteFunc(slices.Clone(f.Kube.Endpoints), func(e KubeEndpoint) bool { return e.Withheld != "" })
 	plain := slices.DeleteFunc(slices.Clone(called), func(e KubeEndpoint) bool { return !e.Plaintext })
-	a.Verdict = f.Caller.Pod + " reaches " + f.formatKubeTarget()
+	a.Verdict = f.Caller.Pod + " reaches " + t.description
 	switch {
 	case len(plain) == 0:
 		a.Transport = MutualTLS
@@ -227,12 +206,12 @@ func (f Facts) concludeCarried(a Answer) Answer {
 		a.Transport = Plaintext
 		a.Verdict += " in plaintext"
 	}
-	if doubt := f.findDoubt(called); doubt != "" {
+	if doubt := f.Kube.findDoubt(called, f.Caller.ClusterDomain); doubt != "" {
 		a.Unknown, a.Verdict = true, "it is not known whether "+a.Verdict+": "+doubt
 		return a
 	}
 	a.Works = true
-	if e, r := f.findRejection(); r.NotHTTP > 0 {
+	if e, r := f.Kube.findRejection(f.Caller); r.NotHTTP > 0 {
 		return a.addDoubt(e.describeRejection(r))
 	}
 	if len(plain) > 0 {
@@ -242,13 +221,12 @@ func (f Facts) concludeCarried(a Answer) Answer {
 }
 
 // findDoubt returns why the facts do not prove that a call to these endpoints works, or "" if they do.
-func (f Facts) findDoubt(called []KubeEndpoint) string {
-	k := f.Kube
+func (k *Kube) findDoubt(called []KubeEndpoint, clusterDomain string) string {
 	unseen := slices.IndexFunc(called, func(e KubeEndpoint) bool { return !e.Plaintext && e.Listening == nil })
 	switch {
 	case k.Incomplete != "":
 		return k.Incomplete
-	case k.Domain != "" && k.Domain != cmp.Or(f.Caller.ClusterDomain, defaultClusterDomain):
+	case k.Domain != "" && k.Domain != cmp.Or(clusterDomain, defaultClusterDomain):
 		return fmt.Sprintf("the name exists only if the cluster's domain is %q", k.Domain)
 	case unseen >= 0:
 		return fmt.Sprintf("only the registrar on %s knows whether %s listens on the port", called[unseen].Node, called[unseen].Pod)

@@ -35,9 +35,9 @@ func (f Facts) checkKubeEndpoints() Step {
 	s.Text = fmt.Sprintf("%d of %d get calls", called-closed, len(endpoints))
 	switch number := f.Call.KubePort(); {
 	case len(endpoints) == 0:
-		s.Fault = fmt.Sprintf("connections to %s are refused, because it has no endpoint: %s", f.formatKubeTarget(), k.Service.suggestListing())
+		s.Fault = fmt.Sprintf("connections to %s are refused, because it has no endpoint: %s", k.describePort(number), k.Service.suggestListing())
 	case called == 0:
-		s.Fault = fmt.Sprintf("connections to %s are refused, because no endpoint is usable: %s: %s", f.formatKubeTarget(), endpoints[0].formatName(),
+		s.Fault = fmt.Sprintf("connections to %s are refused, because no endpoint is usable: %s: %s", k.describePort(number), endpoints[0].formatName(),
 			endpoints[0].Withheld+endpoints[0].formatListeners())
 	case k.Direct && slices.Contains(port.Reserved(), number):
 		s.Fault = fmt.Sprintf("port %d is the mesh's own, and other pods cannot call it: move the application to another port", number)
@@ -47,28 +47,28 @@ func (f Facts) checkKubeEndpoints() Step {
 			s.Fault = "calls fail at " + s.Fault
 		}
 	default:
-		s.Fault = f.explainNotHTTP()
+		s.Fault = k.explainNotHTTP(f.Caller, f.Call)
 	}
 	return s
 }
 
 // explainNotHTTP returns why an endpoint rejects the client's TLS or raw TCP, or "" if no endpoint is known to.
-func (f Facts) explainNotHTTP() string {
-	for _, e := range f.Kube.Endpoints {
-		if e.ServesHTTP && e.Withheld == "" && lookupScheme(f.Call.Scheme).needsTCP {
-			return f.explainScheme(e.Pod, e.Target.Port()) + ": " + suggestTCP(e.Target.Port())
+func (k *Kube) explainNotHTTP(caller Caller, call Call) string {
+	for _, e := range k.Endpoints {
+		if e.ServesHTTP && e.Withheld == "" && lookupScheme(call.Scheme).needsTCP {
+			return call.explainScheme(e.Pod, e.Target.Port()) + ": " + suggestTCP(e.Target.Port())
 		}
 	}
-	if e, r := f.findRejection(); r.NotHTTP > 0 && r.NotHTTP >= r.Calls {
+	if e, r := k.findRejection(caller); r.NotHTTP > 0 && r.NotHTTP >= r.Calls {
 		return e.describeRejection(r)
 	}
 	return ""
 }
 
 // findRejection returns the first endpoint that has rejected TLS or raw TCP from the caller's account.
-func (f Facts) findRejection() (KubeEndpoint, Rejection) {
-	for _, e := range f.Kube.Endpoints {
-		if i := slices.IndexFunc(e.Rejections, func(r Rejection) bool { return r.Account == FormatAccount(f.Caller.SPIFFE) }); i >= 0 && e.Withheld == "" {
+func (k *Kube) findRejection(caller Caller) (KubeEndpoint, Rejection) {
+	for _, e := range k.Endpoints {
+		if i := slices.IndexFunc(e.Rejections, func(r Rejection) bool { return r.Account == FormatAccount(caller.SPIFFE) }); i >= 0 && e.Withheld == "" {
 			return e, e.Rejections[i]
 		}
 	}

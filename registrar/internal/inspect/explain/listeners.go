@@ -9,10 +9,7 @@ import (
 // LacksListeners reports whether a pod on another node may have a closed port. Only that node knows on which ports the
 // application does listen.
 func (f Facts) LacksListeners() bool {
-	if f.Kube != nil {
-		return slices.ContainsFunc(f.Kube.Endpoints, func(e KubeEndpoint) bool { return e.Node != f.Node && e.lacksListeners() })
-	}
-	return slices.ContainsFunc(f.Pods, func(p Pod) bool { return p.Node != f.Node && p.isUnhealthy() })
+	return slices.ContainsFunc(newCallTarget(f).endpoints, func(e endpoint) bool { return e.Node != f.Node && e.mayBeClosed })
 }
 
 // isUnhealthy reports whether the pod's registrar withholds the called port.

@@ -21,8 +21,8 @@ func (f Facts) callsOwnName() bool {
 	return f.Call.Host == f.Caller.OwnName && !f.Call.Address.IsValid() && !f.Caller.NoNames
 }
 
-// explainOwnName explains a call of a pod to its own name.
-func (f Facts) explainOwnName() Answer {
+// explainOwnName completes the answer for a pod that calls its own name.
+func (f Facts) explainOwnName(a Answer) Answer {
 	port := cmp.Or(f.Call.Port, httpPort)
 	s := Step{Name: "name", Text: f.Call.Host + " is the caller's own address, so the connection bypasses the mesh"}
 	if f.Call.Port == 0 && f.Service != nil && f.Service.Default != httpPort {
@@ -34,5 +34,5 @@ func (f Facts) explainOwnName() Answer {
 		}
 	}
 	verdict := fmt.Sprintf("%s reaches whatever listens on its own port %d, without the mesh", f.Caller.Pod, port)
-	return Answer{Works: s.Fault == "", Verdict: cmp.Or(s.Fault, verdict), Steps: []Step{f.checkCaller(), f.checkDataPlane(), s}}
+	return Answer{Works: s.Fault == "", Verdict: cmp.Or(s.Fault, verdict), Steps: append(a.Steps, s)}
 }

@@ -2,10 +2,8 @@ package explain
 
 import (
 	"fmt"
-	"net/netip"
 	"slices"
 
-	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/netpath"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -14,36 +12,21 @@ import (
 // without TLS, because a test of those would reach the application.
 func (f Facts) ListPathTargets() []netpath.Attempt {
 	var out []netpath.Attempt
-	switch {
-	case f.Kube != nil && (f.Kube.Direct || f.Kube.Service != nil) && f.explainBypass() == "":
-		for _, e := range f.Kube.Endpoints {
-			if e.Withheld == "" && !e.Plaintext {
-				out = append(out, netpath.Attempt{From: f.Caller.Pod, Pod: e.Pod, Node: e.Node, Address: netip.AddrPortFrom(e.Target.Addr(), port.ServicesInbound)})
-			}
-		}
-	case f.Kube == nil && f.Service != nil && f.Service.Route != nil && !f.Service.Route.Plaintext && !f.callsOwnName():
-		for _, p := range f.Pods {
-			a := netpath.Attempt{Pod: p.Name, Node: p.Node, Address: netip.AddrPortFrom(p.Address, port.MeshInbound)}
-			if f.Service.Peer != "" {
-				a = netpath.Attempt{Peer: f.Service.Peer, Address: netip.AddrPortFrom(p.Address, p.IngressPort)}
-			}
-			if p.Assigned && p.Health == model.Healthy.String() {
-				out = append(out, a)
-			}
-		}
+	for _, e := range newCallTarget(f).listSelected(MutualTLS) {
+		out = append(out, e.tunnel)
 	}
 	return out
 }
 
-// checkPath checks that the network lets Envoy connect to the call's endpoints.
-func (f Facts) checkPath() Step {
+// checkPath checks that the network lets Envoy on the caller's node connect to the call's endpoints.
+func (t callTarget) checkPath(report *netpath.Report, node string) Step {
 	s := Step{Name: "path", Text: "no connection was tried"}
-	if f.Path == nil || len(f.Path.Attempts) == 0 {
-		s.Notes = f.describeUntried()
+	if report == nil || len(report.Attempts) == 0 {
+		s.Notes = t.describeUntried()
 		return s
 	}
-	attempts := f.Path.Attempts
-	from, endpoints := f.Node, "pods"
+	attempts := report.Attempts
+	from, endpoints := node, "pods"
 	if attempts[0].From != "" {
 		from = attempts[0].From
 	}
@@ -54,8 +37,8 @@ func (f Facts) checkPath() Step {
 	}
 	others := slices.DeleteFunc(slices.Clone(attempts), func(a netpath.Attempt) bool { return a.Result == model.DialConnected })
 	s.Text = fmt.Sprintf("%s connects to %d of %d %s", from, len(attempts)-len(others), len(attempts), endpoints)
-	if len(attempts) < f.Path.Total {
-		s.Text += fmt.Sprintf(" (a sample of %d)", f.Path.Total)
+	if len(attempts) < report.Total {
+		s.Text += fmt.Sprintf(" (a sample of %d)", report.Total)
 	}
 	for _, a := range others[:min(len(others), maxListedEndpoints)] {
 		s.Notes = append(s.Notes, a.DescribeResult())
@@ -63,7 +46,7 @@ func (f Facts) checkPath() Step {
 	if rest := len(others) - maxListedEndpoints; rest > 0 {
 		s.Notes = append(s.Notes, fmt.Sprintf("and %d more", rest))
 	}
-	s.Notes = append(s.Notes, f.describeUntried()...)
+	s.Notes = append(s.Notes, t.describeUntried()...)
 	// Calls may already avoid a pod that is gone, so qualifyPath handles that failure.
 	failed := slices.DeleteFunc(netpath.ListFailures(attempts), func(a netpath.Attempt) bool { return a.Diagnosis != nil && a.Diagnosis.Gone })
 	if len(failed) > 0 {
@@ -73,27 +56,25 @@ func (f Facts) checkPath() Step {
 }
 
 // describeUntried returns a note if the call has endpoints without TLS.
-func (f Facts) describeUntried() []string {
-	plaintext := f.Service != nil && f.Service.Route != nil && f.Service.Route.Plaintext ||
-		f.Kube != nil && slices.ContainsFunc(f.Kube.Endpoints, func(e KubeEndpoint) bool { return e.Plaintext && e.Withheld == "" })
-	if !plaintext {
+func (t callTarget) describeUntried() []string {
+	if len(t.listSelected(Plaintext)) == 0 {
 		return nil
 	}
 	return []string{"plaintext endpoints are not tried, because the connection would reach the application"}
 }
 
 // qualifyPath turns a call that works into an unknown result if no test connection supports that.
-func (f Facts) qualifyPath(a Answer) Answer {
-	if !a.Works || len(f.ListPathTargets()) == 0 {
+func (t callTarget) qualifyPath(a Answer, report *netpath.Report, node string) Answer {
+	if !a.Works || len(t.listSelected(MutualTLS)) == 0 {
 		return a
 	}
-	if f.Path == nil {
-		return a.addDoubt("the registrar on " + f.Node + " did not test the network path: upgrade it")
+	if report == nil {
+		return a.addDoubt("the registrar on " + node + " did not test the network path: upgrade it")
 	}
-	if len(f.Path.Attempts) == 0 && f.Path.Total > 0 {
+	if len(report.Attempts) == 0 && report.Total > 0 {
 		return a.addDoubt("its pods were replaced while the network path was tested: try again")
 	}
-	for _, attempt := range f.Path.Attempts {
+	for _, attempt := range report.Attempts {
 		if attempt.Result.IsFailure() {
 			return a.addDoubt(attempt.DescribeFailure())
 		}

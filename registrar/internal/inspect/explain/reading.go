@@ -19,35 +19,33 @@ const (
 	ReadAsNothing Reading = "nothing"
 )
 
-// formatReading returns the start of the verdict, which says what a short target means. It returns "" if the target is
-// not short, or if the verdict already says so.
-func (f Facts) formatReading(verdict string) string {
-	var meaning string
-	switch reading := f.Call.Reading; {
-	case reading == "":
+// formatKubeReading returns the Service or pod that a short target means, or "" if the verdict already says so.
+func (f Facts) formatKubeReading(verdict string) string {
+	switch s := f.Kube.Service; {
+	case s == nil:
+		return "the pod " + f.Kube.Endpoints[0].formatName() + " at " + f.Call.Host
+	case strings.Contains(verdict, "Kubernetes Service "+s.Name):
 		return ""
-	case f.Kube != nil && f.Kube.Service != nil:
-		meaning = "the Kubernetes Service " + f.Kube.Service.Name
-		if strings.Contains(verdict, strings.TrimPrefix(meaning, "the ")) {
-			return ""
-		}
-		if f.Kube.Service.Hostname != "" {
-			meaning = "a pod of " + meaning
-		}
-	case f.Kube != nil:
-		meaning = "the pod " + f.Kube.Endpoints[0].formatName() + " at " + f.Call.Host
-	case reading == ReadAsPod:
-		meaning = "the pod " + f.Call.Host
+	case s.Hostname != "":
+		return "a pod of the Kubernetes Service " + s.Name
+	default:
+		return "the Kubernetes Service " + s.Name
+	}
+}
+
+// formatMeshReading returns the mesh service or pod that a short target means, or "" if the verdict already says so.
+func (f Facts) formatMeshReading(verdict string) string {
+	switch {
+	case f.Call.Reading == ReadAsPod:
+		return "the pod " + f.Call.Host
 	case f.Service == nil && strings.HasPrefix(verdict, "no Kubernetes Service"):
 		return ""
 	case f.Service == nil:
-		meaning = "read as a mesh name"
-	case reading == ReadAsFlatName:
-		meaning = "the flat name of the mesh service " + f.Service.Name
-	default:
-		meaning = "the mesh service " + f.Service.Name
+		return "read as a mesh name"
+	case f.Call.Reading == ReadAsFlatName:
+		return "the flat name of the mesh service " + f.Service.Name
 	}
-	return f.Call.Label() + " is " + meaning + ": "
+	return "the mesh service " + f.Service.Name
 }
 
 // describeReading returns the step that says why the call is not explained as a call to a Kubernetes Service. ok is
@@ -86,8 +84,7 @@ func (f Facts) qualifyName(a Answer) Answer {
 // isGuess reports whether a short name led to a service outside the caller's namespace. The user may not mean that
 // service, so the answer must not advise changing it.
 func (f Facts) isGuess() bool {
-	namespace, _, _ := strings.Cut(f.Caller.Pod, "/")
-	return f.Call.Reading == ReadAsFlatName && f.Service != nil && !strings.HasPrefix(f.Service.Name, namespace+"/")
+	return f.Call.Reading == ReadAsFlatName && f.Service != nil && !strings.HasPrefix(f.Service.Name, f.Caller.namespace()+"/")
 }
 
 // suggestFullName replaces the advice about a guessed service.

@@ -18,12 +18,12 @@ func mayBeSandboxed(runtimeClass string) bool {
 func (c Caller) MayBeSandboxed() bool { return mayBeSandboxed(c.RuntimeClass) }
 
 // qualifyVerdict turns a call that works into an unknown result if the caller may bypass the mesh, or if the
-// network path is not known to work.
+// name may not lead where the user expects.
 func (f Facts) qualifyVerdict(a Answer) Answer {
 	if a.Works && f.Caller.MayBeSandboxed() {
 		return a.addDoubt(describeSandbox(f.Caller.RuntimeClass))
 	}
-	return f.qualifyPath(f.qualifyName(a))
+	return f.qualifyName(a)
 }
 
 // describeSandbox explains why a pod of this runtime class may be unable to use the mesh.

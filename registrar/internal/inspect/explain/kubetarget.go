@@ -1,0 +1,75 @@
+package explain
+
+import (
+	"fmt"
+	"net/netip"
+
+	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/netpath"
+)
+
+// newKubeTarget converts the facts of a call to a Kubernetes Service or a pod IP.
+func newKubeTarget(f Facts) callTarget {
+	const declareTCP = "set appProtocol: tcp on the Service's port"
+	k, number := f.Kube, f.Call.KubePort()
+	t := callTarget{
+		caller:      f.Caller,
+		description: k.describePort(number),
+		fullName:    k.formatCall(f.Call),
+		log:         logFilter{addresses: k.listDialedAddresses(f.Call), port: number},
+		fixes: fixes{
+			application: checkApplication,
+			protocol:    checkApplication + "; if it does not accept the client's version of HTTP, change the client, or if it needs raw TCP, " + declareTCP,
+			declareTCP:  declareTCP,
+		},
+		sharesCounters: k.Direct,
+		meshOptional:   true,
+		callerOutside:  !f.Caller.Services,
+	}
+	if !k.Direct {
+		t.log.service = k.Service.Name
+	}
+	if s := k.Service; s != nil && (!s.Found || s.NotCarried != "") {
+		t.missingServices = []string{s.Name}
+	}
+	bypassed := k.explainBypass(f.Caller, f.Call) != ""
+	for i := range k.Endpoints {
+		t.endpoints = append(t.endpoints, k.convertEndpoint(&k.Endpoints[i], f.Caller.Pod, bypassed))
+	}
+	return t
+}
+
+func (k *Kube) convertEndpoint(e *KubeEndpoint, caller string, bypassed bool) endpoint {
+	selected := e.Withheld == ""
+	out := endpoint{
+		Target:      Target{e.Pod, e.Node},
+		address:     e.Target,
+		transport:   Plaintext,
+		selected:    selected,
+		healthy:     selected && !e.IsClosed(),
+		mayBeClosed: e.lacksListeners(),
+		mayLackKey:  e.Plaintext && e.Pod != "",
+		needsQuery:  e.lacksListeners() || selected && (e.Listening == nil || e.ServesHTTP),
+	}
+	if !bypassed && !e.Plaintext {
+		out.transport = MutualTLS
+		out.tunnel = netpath.Attempt{From: caller, Pod: e.Pod, Node: e.Node, Address: netip.AddrPortFrom(e.Target.Addr(), port.ServicesInbound)}
+	}
+	// The packet filter passes loopback traffic, and leaves the mesh's ports to Envoy.
+	isExempt := k.Direct && (e.Pod == caller || e.Target.Port() == port.MeshInbound || e.Target.Port() == port.ServicesInbound)
+	if e.Pod != "" && !isExempt {
+		out.rule = &e.Access
+	}
+	return out
+}
+
+func (k *Kube) describePort(number uint16) string {
+	switch s := k.Service; {
+	case s == nil || s.Hostname != "" && s.Found && len(k.Endpoints) > 0:
+		return fmt.Sprintf("port %d of %s", number, k.Endpoints[0].formatName())
+	case k.Direct:
+		return fmt.Sprintf("port %d of the pods of the Kubernetes Service %s", number, s.Name)
+	default:
+		return fmt.Sprintf("port %d of the Kubernetes Service %s", number, s.Name)
+	}
+}

@@ -1,0 +1,87 @@
+package explain
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/netpath"
+)
+
+// callTarget is where a call leads, in the same form for mesh hostnames, Kubernetes Services and pod IPs. Test
+// connections, access rules, recent calls and misplaced keys are judged against it.
+type callTarget struct {
+	caller Caller
+	// description is as in "port 80 of shop/web". It is empty for an unknown mesh hostname.
+	description string
+	// fullName is the target in a form that means the same on every node and in every namespace.
+	fullName string
+	// peer is the mesh that exports the service. It is empty for a target in this mesh.
+	peer      string
+	endpoints []endpoint
+	log       logFilter
+	fixes     fixes
+	// sharesCounters is true for a call to one pod, which Envoy counts together with calls to other pods.
+	sharesCounters bool
+	// meshOptional is true if a caller or an endpoint outside the mesh makes the call use plaintext rather than fail.
+	meshOptional bool
+	// callerOutside is true if the caller has not joined the mesh for this kind of call.
+	callerOutside bool
+	// missingServices are the services that the call may mean and that are not in the mesh.
+	missingServices []string
+}
+
+// endpoint is a pod, an address or another mesh's ingress that gets the call, or could.
+type endpoint struct {
+	Target
+	// address has the pod's own port, which may differ from the called port.
+	address   netip.AddrPort
+	transport Transport
+	// tunnel is the connection that Envoy opens if transport is MutualTLS.
+	tunnel netpath.Attempt
+	// selected is true if the endpoint gets calls, and healthy if it could serve them.
+	selected, healthy bool
+	// mayBeClosed is true if the port may be closed, and the ports on which the pod does listen are not known.
+	mayBeClosed bool
+	// mayLackKey is true if a missing annotation or label may keep the pod from getting the call through the mesh.
+	mayLackKey bool
+	// needsQuery is true if the registrar on the pod's node may know more about the call.
+	needsQuery bool
+	// rule points to the endpoint's Access in the Facts. It is nil if no access rule of this mesh applies.
+	rule **PortAccess
+}
+
+// fixes holds the advice for failed calls, which depends on where the port is declared and who owns it.
+type fixes struct {
+	// application is for the application's own failures, and protocol for failures that a wrong protocol can cause.
+	application, protocol string
+	// notHTTP is for TLS or raw TCP on an HTTP port. It is empty if the caller's Envoy passes such connections on.
+	notHTTP string
+	// declareTCP says how to declare the port as raw TCP.
+	declareTCP string
+	// guess replaces advice to change the target if the user may have meant another service.
+	guess string
+}
+
+const checkApplication = "check the application and its log"
+
+// newCallTarget accepts incomplete facts, because the collectors use the target to find out what is missing.
+func newCallTarget(f Facts) callTarget {
+	if f.Kube != nil {
+		return newKubeTarget(f)
+	}
+	return newHostnameTarget(f)
+}
+
+func (t callTarget) filterEndpoints(keep func(endpoint) bool) []endpoint {
+	return slices.DeleteFunc(slices.Clone(t.endpoints), func(e endpoint) bool { return !keep(e) })
+}
+
+// listSelected returns the endpoints that get the call over a transport.
+func (t callTarget) listSelected(transport Transport) []endpoint {
+	return t.filterEndpoints(func(e endpoint) bool { return e.selected && e.transport == transport })
+}
+
+// listDestinations returns the pods whose access rules decide the call.
+func (t callTarget) listDestinations() []endpoint {
+	return t.filterEndpoints(func(e endpoint) bool { return e.selected && e.rule != nil })
+}
