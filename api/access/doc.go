@@ -1,8 +1,8 @@
 // Package access defines the rules that decide who may call which port of a pod.
 //
 // A rule is a list of entries, such as "5432=ns/shop/sa/checkout; 8080=mesh 10.9.0.0/16; *=none". Parse reads one,
-// Merge combines the rules from several annotations, and Rule.Allows decides a call. Envoy's configuration and the
-// pod's packet filter are both built from a Rule, and must agree with Allows.
+// Merge combines the rules from several annotations, and Rule.Decide decides a call. Envoy's configuration and the
+// pod's packet filter are both built from a Rule, and must agree with Decide.
 //
 // The package does no I/O. Package annotation knows which annotations hold rules, and their precedence.
 package access

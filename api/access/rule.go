@@ -64,7 +64,7 @@ func (r Rule) Find(port uint16) Entry {
 // Allows reports whether a caller may call a port of the pod. trustDomain is this mesh's trust domain. A caller from
 // another mesh also needs the port to be exported, which is not part of the rule.
 func (r Rule) Allows(port uint16, caller Caller, trustDomain string) bool {
-	return r.Find(port).Callers.Allows(caller, trustDomain)
+	return r.Decide(Call{Port: port, Caller: caller, TrustDomain: trustDomain}).Result == Allowed
 }
 
 // Restricts reports whether the rule can refuse a caller.

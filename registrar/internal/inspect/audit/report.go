@@ -119,12 +119,13 @@ const (
 
 // DecideVerdict returns what the strictest of the rules says about a caller of a port.
 func DecideVerdict(rules []Rules, port uint16, caller access.Caller, trustDomain string) Verdict {
+	call := access.Call{Port: port, Caller: caller, TrustDomain: trustDomain}
 	switch {
 	case len(rules) == 0:
 		return Unknown
-	case slices.ContainsFunc(rules, func(r Rules) bool { return !r.Rule.Allows(port, caller, trustDomain) }):
+	case slices.ContainsFunc(rules, func(r Rules) bool { return r.Rule.Decide(call).Result == access.Refused }):
 		return Refused
-	case slices.ContainsFunc(rules, func(r Rules) bool { return !r.DryRun.Allows(port, caller, trustDomain) }):
+	case slices.ContainsFunc(rules, func(r Rules) bool { return r.DryRun.Decide(call).Result == access.Refused }):
 		return WouldBeRefused
 	}
 	return Allowed

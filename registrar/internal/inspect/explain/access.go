@@ -134,8 +134,9 @@ func (t callTarget) judgeCall(d endpoint) ruling {
 
 // isAdmitted reports whether an entry admits the call. known is false if that depends on an unknown source address.
 func (c Caller) isAdmitted(d endpoint, e access.Entry) (admits, known bool) {
-	caller := c.identifyAt(d)
-	return e.Callers.Allows(caller, c.trustDomain()), caller != access.Caller{} || len(e.Callers.Ranges) == 0
+	call := c.describeCall(d)
+	call.Port = e.Port // the pod's node has already chosen the entry
+	return access.Rule{e}.Decide(call).Result == access.Allowed, call.Caller != access.Caller{} || len(e.Callers.Ranges) == 0
 }
 
 // describeMasquerading qualifies a result that depends on the source address.

@@ -28,6 +28,11 @@ type Target struct {
 	Pod, Node string
 }
 
+// describeCall returns the call that an endpoint's access rule decides.
+func (c Caller) describeCall(e endpoint) access.Call {
+	return access.Call{Port: e.address.Port(), Caller: c.identifyAt(e), TrustDomain: c.trustDomain()}
+}
+
 // identifyAt returns the caller as an endpoint sees it, or the zero value for plaintext from an unknown address.
 func (c Caller) identifyAt(e endpoint) access.Caller {
 	if e.transport != Plaintext {
@@ -64,7 +69,7 @@ func (f Facts) ListUnknownRules() []Target {
 func (f *Facts) SetRule(pod Target, a status.Access) {
 	for _, d := range newCallTarget(*f).listDestinations() {
 		if d.Target == pod {
-			d.setRule(status.Attachment{Access: a})
+			d.setRule(f.Caller.describeCall(d), status.Attachment{Access: a})
 		}
 	}
 }
@@ -81,19 +86,19 @@ func (f *Facts) LearnRules(node string, attachments []status.Attachment) {
 	}
 	for _, d := range newCallTarget(*f).listDestinations() {
 		if d.Node == node {
-			d.setRule(rules[d.Pod])
+			d.setRule(f.Caller.describeCall(d), rules[d.Pod])
 		}
 	}
 }
 
-func (d endpoint) setRule(pod status.Attachment) {
+func (d endpoint) setRule(call access.Call, pod status.Attachment) {
 	a := pod.Access
-	rule := &PortAccess{Entry: a.Rule.Find(d.address.Port()), Problem: a.Problem, Service: a.Service}
+	rule := &PortAccess{Entry: a.Rule.Decide(call).Entry, Problem: a.Problem, Service: a.Service}
 	if i := slices.IndexFunc(pod.Problems, func(p status.Problem) bool { return p.Reason == status.ReasonInvalidAccess }); i >= 0 {
 		rule.Invalid = pod.Problems[i].Message
 	}
 	if len(a.DryRun) > 0 {
-		rule.DryRun = new(a.DryRun.Find(d.address.Port()))
+		rule.DryRun = new(a.DryRun.Decide(call).Entry)
 	}
 	*d.rule = rule
 }

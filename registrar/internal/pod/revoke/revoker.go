@@ -83,8 +83,9 @@ func (r *Revoker) Review(calls []model.OpenCall) {
 }
 
 func (r *Revoker) isRefused(pod model.Pod, call model.OpenCall) bool {
-	callers := pod.Access.Rule.Find(call.Port).Callers
-	return !pod.Access.Unknown && !callers.AllowsEveryIdentity() && !callers.Allows(access.Caller{ID: call.CallerID}, r.cfg.TrustDomain)
+	d := pod.Access.Rule.Decide(access.Call{Port: call.Port, Caller: access.Caller{ID: call.CallerID}, TrustDomain: r.cfg.TrustDomain})
+	// The call came through the mesh even if its report has no identity, which Decide takes for plaintext.
+	return !pod.Access.Unknown && d.Result == access.Refused && !d.Entry.Callers.AllowsEveryIdentity()
 }
 
 // isCurrent reports whether the call's connection is likely to be still open. A late report counts if an earlier round
