@@ -23,7 +23,6 @@ var exceptions = map[string]int{
 	"registrar/internal/app/daemon.daemon":        127,
 	"registrar/internal/envoy/xds/cache.Cache":    131,
 	"registrar/internal/envoy/xds/cache.Stream":   86,
-	"registrar/internal/inspect/explain.Facts":    79,
 	"registrar/internal/mesh/projection.Engine":   103,
 	"registrar/internal/mesh/publisher.Publisher": 129,
 	"registrar/internal/pod/attach.Manager":       168,
