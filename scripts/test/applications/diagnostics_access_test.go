@@ -18,7 +18,7 @@ func (s *diagnosedShop) checkAccessDiagnostics(t *testing.T) {
 	s.PatchPod(t, outside, fmt.Sprintf(`{"status": {"podIP": %q, "podIPs": [{"ip": %[1]q}]}}`, outside.IP()), "status")
 	s.Kubectl(t, "annotate", "namespace", "shop", allow+"=8080=ns/ops/sa/*", dryRun+"=6379=none")
 
-	const entry = ` on port 8080 by "8080=ns/ops/sa/\*" in ` + allow + " on the namespace: to admit it, add "
+	const entry = ` on port 8080 because of "8080=ns/ops/sa/\*" in ` + allow + " on the namespace: to admit it, add "
 	address := s.pods[0].IP().String() + ":8080"
 	for _, target := range []string{"secure", address} {
 		s.awaitCommand(t, "explain client "+target, 2, "(^|: )the access rule of shop/web-. denies ns/shop/sa/shop"+entry+"ns/shop/sa/shop to")
@@ -26,7 +26,7 @@ func (s *diagnosedShop) checkAccessDiagnostics(t *testing.T) {
 	}
 	s.awaitCommand(t, "explain client web", 2, "^web is the Kubernetes Service shop/web: calls fail at 2 of 3 pods")
 	s.awaitCommand(t, "explain named "+address, 2, "denies plaintext from default/named")
-	s.awaitCommand(t, "explain client secure:6379", 0, `would deny ns/shop/sa/shop on port 6379 by "6379=none" in `+dryRun)
+	s.awaitCommand(t, "explain client secure:6379", 0, `would deny ns/shop/sa/shop on port 6379 because of "6379=none" in `+dryRun)
 	s.awaitCommand(t, "status", 0, `access rule: 8080=ns/ops/sa/\* dry run: 6379=none`)
 	s.awaitCommand(t, "console --node -o json", 0, `"access":{"shop/web-1":{"rule":\[{"port":8080`, `"port":80,"health":"healthy","targetPort":8080`)
 	s.awaitCommand(t, "check", 0, "namespace rules note: shop/web-3 is not in the mesh, so the access rules of its namespace do not protect it: .*managed=false")

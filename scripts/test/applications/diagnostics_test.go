@@ -118,7 +118,7 @@ func (s *diagnosedShop) checkExplainServices(t *testing.T) {
 	s.awaitCommand(t, "explain client web:81", 2, "^the Kubernetes Service shop/web has no TCP port 81, only 80, 6379")
 	s.awaitCommand(t, "explain client ghost.shop.svc", 2, "^there is no Kubernetes Service shop/ghost")
 	s.awaitCommand(t, "explain client ghost", 2, "^no Kubernetes Service has the name ghost")
-	s.awaitCommand(t, "explain client web.shop.aether.internal", 2, "cannot call mesh names")
+	s.awaitCommand(t, "explain client web.shop.aether.internal", 2, "cannot call mesh hostnames")
 	// A pod that cannot call mesh names means the Kubernetes Service by a short name, and that call does not fail.
 	for _, target := range []string{"secure.shop.svc", "secure"} {
 		s.awaitCommand(t, "explain web-3 "+target, 1, "^the call .* the caller does not use the mesh for Services: it has aether.io/managed=false")
@@ -126,7 +126,7 @@ func (s *diagnosedShop) checkExplainServices(t *testing.T) {
 
 	// A pod with a mesh name finds no mesh service in the records of pods that have none.
 	s.AddPod(t, s.node, node.PodSpec{Name: "named", Annotations: map[string]string{annotation.KeyPorts: "none"}}, "")
-	s.awaitCommand(t, "explain named shop.shop", 2, "^shop.shop is read as a mesh name: shop.shop.aether.internal is not the name of a service: shop/.* annotate")
+	s.awaitCommand(t, "explain named shop.shop", 2, "^shop.shop is interpreted as a mesh hostname: shop.shop.aether.internal does not match any mesh service: shop/.* annotate")
 	s.awaitCommand(t, "explain named web.shop", 1, "^the call .* Kubernetes Service shop/web goes to kube-proxy .* kubectl label namespace default")
 }
 
@@ -139,7 +139,7 @@ func (s *diagnosedShop) checkExplainAddresses(t *testing.T) {
 	}
 	dashed := strings.ReplaceAll(s.pods[1].IP().String(), ".", "-")
 	s.awaitCommand(t, "explain client "+dashed+".peers:8080", 0, ".peers is a pod of the Kubernetes Service shop/peers: shop/client reaches port 8080 of shop/web-2 with mutual TLS")
-	s.awaitCommand(t, "explain client peers:8080", 0, "with mutual TLS; .* 2 of 2 get calls")
+	s.awaitCommand(t, "explain client peers:8080", 0, "with mutual TLS; .* 2 of 2 receive calls")
 	s.awaitCommand(t, "explain client ghost.peers.shop.svc:8080", 2, "has no ready pod with that name")
 	s.awaitCommand(t, "explain client "+s.pods[2].IP().String()+":8080", 1, "bypasses the mesh")
 }

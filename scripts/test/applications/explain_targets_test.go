@@ -39,18 +39,18 @@ func TestExplainTargets(t *testing.T) {
 	const explain = "explain deploy/orders "
 
 	addPayments("default", meshed)
-	s.awaitCommand(t, explain+"payments:8080", 0, "^payments is the flat name of the mesh service default/payments: shop/orders-7d9f-x reaches")
+	s.awaitCommand(t, explain+"payments:8080", 0, "^payments is the short hostname of the mesh service default/payments: shop/orders-7d9f-x reaches")
 	s.awaitCommand(t, explain+"payments:9090", 2, "only 8080: if you mean this service, explain payments.default.aether.internal:9090 target ")
 
 	payments := addPayments("shop", nil)
-	s.awaitCommand(t, explain+"payments:8080", 2, "^payments is read as a mesh name: .* kubectl -n shop annotate pod payments-1 ")
+	s.awaitCommand(t, explain+"payments:8080", 2, "^payments is interpreted as a mesh hostname: .* kubectl -n shop annotate pod payments-1 ")
 	s.DeletePod(t, payments)
 	payments = addPayments("shop", meshed)
 	for _, target := range []string{"payments:8080", "shop/payments"} {
 		s.awaitCommand(t, explain+target, 0, `^payments\S* is the mesh service shop/payments: shop/orders-7d9f-x reaches port 8080`)
 	}
 	s.awaitCommand(t, explain+"http://user:secret@payments.shop.aether.internal/charge?id=1", 0, "^shop/orders-7d9f-x reaches port 8080")
-	s.awaitCommand(t, explain+"http://payments/", 1, "^payments is the mesh service shop/payments: it is not known .* write payments.shop.aether.internal")
+	s.awaitCommand(t, explain+"http://payments/", 1, "^payments is the mesh service shop/payments: cannot confirm that .* write payments.shop.aether.internal")
 	for _, target := range []string{"payments-1:8080", "pod/payments-1:api"} {
 		s.awaitCommand(t, explain+target, 1, fmt.Sprintf("^payments-1 is the pod shop/payments-1 at %s: .* port 8080 .* bypasses the mesh", payments.IP()),
 			"for the mesh service, explain payments.shop.aether.internal:8080")

@@ -56,7 +56,7 @@ func TestAccessWorkflow(t *testing.T) {
 	a.awaitPlugin(t, 0, list, `ns/access/sa/stranger refused`)
 
 	const target, entry = "payments.access.aether.internal:9090", `"9090=ns/access/sa/checkout" in allow.inbound.aether.io/payments on the namespace`
-	a.awaitPlugin(t, 2, []string{"explain", "access/stranger", target}, `^the access rule of access/payments-2 denies ns/access/sa/stranger on port 9090 by `+entry)
+	a.awaitPlugin(t, 2, []string{"explain", "access/stranger", target}, `^the access rule of access/payments-2 denies ns/access/sa/stranger on port 9090 because of `+entry)
 	a.awaitPlugin(t, 0, []string{"explain", "access/checkout", target}, `admitted by `+entry)
 
 	a.awaitPlugin(t, 0, []string{"check"}, `node1 probes ok a test probe passed`, `node2 probes ok a test probe passed`,

@@ -224,7 +224,7 @@ func TestExplain(t *testing.T) {
 				t.Cleanup(func() { _ = syscall.Kill(stopped, syscall.SIGCONT) }) // in case the test fails first
 				c.kubectl(t, "-n", namespace, "annotate", "pod", "away", ports+"=8080")
 			},
-			cause: "explained/away: it is not in the mesh: no registrar is Ready on node2", fix: `which would publish its ports: (kubectl .*)$`,
+			cause: "explained/away: it is not in the mesh: no registrar is Ready on node2", fix: `so the pod's ports are not published: (kubectl .*)$`,
 			follow: func(t *testing.T, typed string) string {
 				t.Helper()
 				if out := typeIt(t, typed); !regexp.MustCompile(`portolan-registrar-\S+ +0/1`).MatchString(out) {

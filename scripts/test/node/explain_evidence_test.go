@@ -24,7 +24,7 @@ func TestExplainAfterFailedCalls(t *testing.T) {
 		t.Logf("%s responds with %s", call, callService(t, client, call))
 		awaitVerdict(t, n, "client "+call, 0, "reaches port .*; the last .* succeeded$")
 	}
-	const unseen = "reaches port .*; no recent call was seen, so this rests on the configuration and a test connection$"
+	const unseen = "reaches port .*; no recent call was seen, so this result is based on the configuration and a test connection$"
 
 	t.Run("application hangs", func(t *testing.T) {
 		const call = "slow.aether.internal:8080"
@@ -62,7 +62,7 @@ func TestExplainAfterFailedCalls(t *testing.T) {
 		// A connection that is open during a periodic sample counts as a success.
 		wait.Within(t, readyTimeout, func() string {
 			_, _ = client.Curl(t.Context(), "http://"+call+"/")
-			return describeWrongVerdict(t, n, "client "+call, 0, "closed without data from the server, so this rests on the configuration$")
+			return describeWrongVerdict(t, n, "client "+call, 0, "closed without data from the server, so this result is based on the configuration$")
 		})
 	})
 	t.Run("HTTP/2 only", func(t *testing.T) {

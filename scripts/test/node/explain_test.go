@@ -104,11 +104,11 @@ func TestExplain(t *testing.T) {
 			return pod + ".aether.internal:8080", "200 " + pod + ":8080"
 		}
 	}
-	const giveAnnotation = `give default/(\S+) the annotation (\S+): "(\S+)" and recreate it`
+	const giveAnnotation = `annotate default/(\S+) with (\S+): "(\S+)" and recreate it`
 	for _, f := range []failureCase{
 		{
 			name: "unknown name", call: "paymints.aether.internal:9090",
-			cause: "paymints.aether.internal is not the name of a service", fix: "`registrar (status)` lists the names",
+			cause: "paymints.aether.internal does not match any mesh service", fix: "`registrar (status)` lists the hostnames",
 			follow: func(t *testing.T, typed []string) (string, string) {
 				t.Helper()
 				out, err := exec.CommandContext(t.Context(), n.Binary("registrar"), typed...).Output()
@@ -120,14 +120,14 @@ func TestExplain(t *testing.T) {
 		},
 		{
 			name: "name of another namespace", call: "till.aether.internal:8080",
-			cause: "till.aether.internal is not the name of a service", fix: `call (\S+)$`, follow: callOther("200 till:8080"),
+			cause: "till.aether.internal does not match any mesh service", fix: `call (\S+)$`, follow: callOther("200 till:8080"),
 		},
 		{
 			name: "name of a Kubernetes Service", call: "till.shop.svc.cluster.local:8080",
-			cause: "till.shop.svc.cluster.local is not a name of the mesh", fix: `call (\S+)$`, follow: callOther("200 till:8080"),
+			cause: "till.shop.svc.cluster.local is not a mesh hostname", fix: `call (\S+)$`, follow: callOther("200 till:8080"),
 		},
 		{
-			name: "foreign Host", caller: "proxy", call: "www.example.org", cause: "www.example.org is not a name of the mesh", fix: giveAnnotation,
+			name: "foreign Host", caller: "proxy", call: "www.example.org", cause: "www.example.org is not a mesh hostname", fix: giveAnnotation,
 			follow: func(t *testing.T, typed []string) (string, string) {
 				t.Helper()
 				recreate(t, typed[0], typed[1], typed[2])
@@ -147,8 +147,8 @@ func TestExplain(t *testing.T) {
 			follow: annotate("late.aether.internal:7777", "200 late:7777"),
 		},
 		{
-			name: "raw TCP without a port", call: "db.aether.internal", cause: "the default port 5432 of default/db is a tcp port",
-			fix: `call (\S+) by the protocol of its application`, follow: callOther("hello from db port 5432"),
+			name: "raw TCP without a port", call: "db.aether.internal", cause: "the default port 5432 of default/db serves raw TCP",
+			fix: `connect to (\S+) with the application's protocol`, follow: callOther("hello from db port 5432"),
 		},
 		{
 			name: "nobody listens", call: "idle.aether.internal:8080", cause: "default/idle: the pod advertises \"8080\": nothing listens on port 8080",
@@ -175,20 +175,20 @@ func TestExplain(t *testing.T) {
 		},
 		{
 			name: "port excluded from the capture", caller: "port", call: payments,
-			cause: excludePorts + `="3306,9090": calls of default/port to port 9090 bypass the mesh`, fix: "remove 9090 there and recreate the pod",
+			cause: excludePorts + `="3306,9090": calls from default/port to port 9090 bypass the mesh`, fix: "remove 9090 from the annotation and recreate the pod",
 			follow: exclude("port", excludePorts, "3306"),
 		},
 		{
 			name: "services excluded from the capture", caller: "range", call: payments,
-			cause: excludeRanges + `="198.18.0.0/15": calls of default/range to default/payments bypass the mesh`, fix: "remove this range there and recreate the pod",
+			cause: excludeRanges + `="198.18.0.0/15": calls from default/range to default/payments bypass the mesh`, fix: "remove this range from the annotation and recreate the pod",
 			follow: exclude("range", excludeRanges, ""),
 		},
 		{
-			name: "no mesh names", caller: "resolver", call: payments, cause: "default/resolver gets no mesh names",
-			fix: "remove port 53 there and recreate the pod", follow: exclude("resolver", excludePorts, ""),
+			name: "no mesh names", caller: "resolver", call: payments, cause: "default/resolver cannot resolve mesh hostnames",
+			fix: "remove port 53 from its annotations and recreate the pod", follow: exclude("resolver", excludePorts, ""),
 		},
 		{
-			name: "capture flushed", caller: "flushed", call: payments, cause: "the capture of default/flushed is not complete: table inet portolan is missing",
+			name: "capture flushed", caller: "flushed", call: payments, cause: "traffic capture for default/flushed is incomplete: table inet portolan is missing",
 			make: func(t *testing.T) {
 				t.Helper()
 				inPod(t, pods["flushed"], "nft", "delete", "table", "inet", "portolan")

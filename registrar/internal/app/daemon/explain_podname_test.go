@@ -36,9 +36,9 @@ func TestExplainPodNames(t *testing.T) {
 		{"checkout-1", "db-0.db" + suffix, true, "reaches port 8080 of default/db-0.db"},
 		{"checkout-1", "db-1.db" + suffix, true, "reaches port 8080 of default/db-1.db"},
 		{"checkout-1", "db-2.db" + suffix, false, "default/db-2: nothing listens on the port"},
-		{"checkout-1", "checkout-1.checkout" + suffix + ":7777", true, "reaches whatever listens on its own port 7777, without the mesh"},
+		{"checkout-1", "checkout-1.checkout" + suffix + ":7777", true, "connects directly to its own port 7777, bypassing the mesh"},
 		{"idle-1", "idle-1.idle" + suffix, false, "the default port does not apply: call idle-1.idle" + suffix + ":8080"},
-		{"idle-1", "idle-1.idle" + suffix + ":8080", false, "default/idle-1 does not answer on port 8080"},
+		{"idle-1", "idle-1.idle" + suffix + ":8080", false, "default/idle-1 does not serve port 8080"},
 	} {
 		facts, err := r.collectFacts(t.Context(), tt.caller, tt.call)
 		if err != nil {

@@ -61,7 +61,7 @@ func TestExplainRemotePods(t *testing.T) {
 		publishRecords(t, r, ep)
 	}
 	wait.Until(t, "the services and a pod's own name are known", func() bool { return r.publisher.Count() == 5 })
-	const noRegistrar = "no registrar is Ready on node3, which would publish its ports: kubectl -n portolan-system get pods"
+	const noRegistrar = "no registrar is Ready on node3, so the pod's ports are not published: kubectl -n portolan-system get pods"
 	for call, want := range map[string]string{
 		"silent":    `default/silent-1: endpoint.aether.io/ports="8080": nothing listens on port 8080`,
 		"unready":   "default/unready-1: the pod is not Ready; its events say why: kubectl -n default describe pod unready-1",
@@ -70,9 +70,9 @@ func TestExplainRemotePods(t *testing.T) {
 		"fresh":     "default/fresh-1: it is not in the mesh: " + noRegistrar,
 		"plain":     "default/plain-1: it is not in the mesh: no port annotation and no aether.io/managed; let it join",
 		"unready-1.unready.default.aether.internal": `default/unready-1: endpoint.aether.io/ports="8080": nothing listens on port 8080`,
-		"silent:8080":                           "; it has the runtime class gvisor, ",
+		"silent:8080":                           "; the pod uses the runtime class gvisor, ",
 		"plain-1.plain.default.aether.internal": "default/plain-1: it is not in the mesh: no port annotation and no aether.io/managed; let it join",
-		"client":                                "client.default.aether.internal is not the name of a service: the column MESH NAME",
+		"client":                                "client.default.aether.internal does not match any mesh service: see the MESH NAME column",
 	} {
 		facts, err := r.collectFacts(t.Context(), "checkout-1", call)
 		if err != nil {

@@ -37,7 +37,7 @@ func TestExplainCommand(t *testing.T) {
 	}
 	code, out, errText := explainCall("default/checkout-1", "payments:8080")
 	first, _, _ := strings.Cut(out, "\n")
-	if code != report.ExitFailure || first != "payments is read as a mesh name: on node1 "+r.publisher.Missing()+"; "+r.names.Missing() || errText != "registrar: the call fails\n" {
+	if code != report.ExitFailure || first != "payments is interpreted as a mesh hostname: on node1, "+r.publisher.Missing()+"; "+r.names.Missing() || errText != "registrar: the call fails\n" {
 		t.Errorf("exit status %d, %q, %q", code, first, errText)
 	}
 	code, out, _ = explainCall("-o", "json", "checkout-1", "payments:8080")
@@ -112,7 +112,7 @@ func TestExplainFacts(t *testing.T) {
 	wait.Until(t, "the starting registrar has programmed the capture", func() bool { return explained("payments", asIs).Works })
 	wait.For(t, func() string { // it may verify the capture once more
 		netns.Exec(t, "nft", "flush ruleset")
-		if got := explained("payments", asIs).Verdict; !strings.Contains(got, "the capture of default/checkout-1 is not complete: table inet portolan is missing") {
+		if got := explained("payments", asIs).Verdict; !strings.Contains(got, "traffic capture for default/checkout-1 is incomplete: table inet portolan is missing") {
 			return "without a capture: " + got
 		}
 		return ""
@@ -129,14 +129,14 @@ func TestExplainFacts(t *testing.T) {
 		{"payments:5432", true, "reaches port 5432 of"},
 		{"payments:7777", false, `no pod of default/payments advertises port 7777, only 5432=tcp,8080,9090=h2: call one of these`},
 		{"payments:80", false, "port 80 is not the default port of default/payments"},
-		{"stock", false, "no pod of default/stock answers on port 8080: default/stock-1: it is not Ready, or nothing listens"},
+		{"stock", false, "no pod of default/stock serves port 8080: default/stock-1: it is not Ready, or nothing listens"},
 		{"ending", false, "default/ending-1: it is terminating"},
-		{"contested", false, "contested.default.aether.internal is not the name of a service: default/contested-1: its address 10.2.0.4 belongs to default/rival-1 on node3"},
-		{"till", false, "till.default.aether.internal is not the name of a service: call till.shop.aether.internal"},
+		{"contested", false, "contested.default.aether.internal does not match any mesh service: default/contested-1: its address 10.2.0.4 belongs to default/rival-1 on node3"},
+		{"till", false, "till.default.aether.internal does not match any mesh service: call till.shop.aether.internal"},
 		{"till.shop.svc:8080", false, "call till.shop.aether.internal:8080"},
 		{"till.example.org", false, "config.aether.io/host-routing"},
 		{"till.shop", true, "reaches port 8080 of shop/till"},
-		{"ghost", false, "ghost is read as a mesh name: ghost.default.aether.internal is not the name of a service"},
+		{"ghost", false, "ghost is interpreted as a mesh hostname: ghost.default.aether.internal does not match any mesh service"},
 	} {
 		if got := explained(tt.call, captured); got.Works != tt.works || !strings.Contains(got.Verdict, tt.want) {
 			t.Errorf("%s: works %t, %s\nwant %s\n%+v", tt.call, got.Works, got.Verdict, tt.want, got.Steps)
@@ -179,8 +179,8 @@ func TestExplainAddress(t *testing.T) {
 	}{
 		{to(service.VIP4, 5432), true, "default/checkout-1 reaches port 5432 of default/payments"},
 		{to(service.VIP6, 5432), true, "default/checkout-1 reaches port 5432 of default/payments"},
-		{to(service.VIP4, 8080), false, "requests whose Host is an address get 404: call payments.aether.internal:8080"},
-		{to(service.VIP4.Prev(), 5432), false, service.VIP4.Prev().String() + " is not the name of a service: "},
+		{to(service.VIP4, 8080), false, "requests with an IP address in the Host header get 404: call payments.aether.internal:8080"},
+		{to(service.VIP4.Prev(), 5432), false, service.VIP4.Prev().String() + " does not match any mesh service: "},
 		{"10.2.0.1:5432", false, "to port 5432 of default/payments-1 bypasses the mesh"},
 	} {
 		facts, err := r.collectFacts(t.Context(), "checkout-1", tt.call)

@@ -31,7 +31,7 @@ esac`
 		"deploy/orders db":                              "pass its namespace with -n",
 		"-n shop cronjob/a db":                          "cronjob/a names the namespace cronjob, but -n is shop",
 		"-n Shop orders-1 web":                          `-n "Shop": write the name of a namespace`,
-		"shop/--all web":                                `"shop/--all" is not a caller`,
+		"shop/--all web":                                `"shop/--all" is not a valid caller`,
 		"http://app:secret@web orders-1":                "the first argument is the caller",
 	} {
 		code, out, errText := withKubectl(t, script, append([]string{"explain"}, strings.Fields(args)...)...)

@@ -24,8 +24,8 @@ func TestExplainMisplaced(t *testing.T) {
 		{explain.Caller{Pod: "shop/web-api-5d4f8c7b9-x2kzq", Fault: "no annotation"}, "a.shop.aether.internal", "cannot call the mesh: no annotation"},
 		{meshed, "web.shop.aether.internal", "no pod serves web.shop.aether.internal: " + cause},
 		{meshed, "web.aether.internal", "no pod serves web.aether.internal: " + cause},
-		{meshed, "web.other.aether.internal", "is not the name of a service"},
-		{meshed, "common.shop.aether.internal", "is not the name of a service"},
+		{meshed, "web.other.aether.internal", "does not match any mesh service"},
+		{meshed, "common.shop.aether.internal", "does not match any mesh service"},
 	} {
 		f := explain.Facts{Caller: tt.caller, Call: explain.Call{Host: tt.host}}
 		var errText bytes.Buffer

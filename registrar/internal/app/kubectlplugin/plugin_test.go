@@ -141,7 +141,7 @@ func TestExplain(t *testing.T) {
 	setenv("CALLER", "")
 	facts.Node = "node2"
 	setenv("SERVER", "port 9090 answers only HTTP/2")
-	const verdict = "no pod of shop/payments answers on port 9090: shop/payments-1: port 9090 answers only HTTP/2"
+	const verdict = "no pod of shop/payments serves port 9090: shop/payments-1: port 9090 answers only HTTP/2"
 	for _, tt := range []struct {
 		pod       []string
 		code      int
@@ -272,7 +272,7 @@ func TestExplainSandboxedCaller(t *testing.T) {
 	t.Setenv("CALLER", string(doc))
 	script := strings.Replace(twoNodes, `echo "$CALLER" ;;`, `echo "$CALLER"; exit 1 ;;`, 1)
 	code, out, errText := withKubectl(t, script, "--mesh-namespace=mesh", "explain", "shop/checkout-1", "payments:9090")
-	if code != 1 || !strings.HasPrefix(out, "it is not known whether shop/checkout-1 reaches") || !strings.Contains(errText, "runtime class gvisor") {
+	if code != 1 || !strings.HasPrefix(out, "cannot confirm that shop/checkout-1 reaches") || !strings.Contains(errText, "runtime class gvisor") {
 		t.Errorf("exit status %d, %q, %q", code, out, errText)
 	}
 }

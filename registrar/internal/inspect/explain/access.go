@@ -53,7 +53,7 @@ func (t callTarget) applyRules(a Answer) Answer {
 	}
 	s := Step{Name: accessStep, Text: fmt.Sprintf("%d of %d pods admit the caller", len(destinations)-denied-unknown, len(destinations)), Fault: first.denial}
 	if unknown > 0 {
-		s.Text += fmt.Sprintf(", not known for %d", unknown)
+		s.Text += fmt.Sprintf(", %d unknown", unknown)
 	}
 	for _, note := range notes {
 		s.Notes = append(s.Notes, status.JoinNames(pods[note])+": "+note)
@@ -81,7 +81,7 @@ func (a Answer) applyRuling(r ruling, fault string) Answer {
 // addDoubt makes the result unknown, and adds the reason to the verdict.
 func (a Answer) addDoubt(doubt string) Answer {
 	if a.Works {
-		a.Verdict = "it is not known whether " + a.Verdict + ": " + doubt
+		a.Verdict = "cannot confirm that " + a.Verdict + ": " + doubt
 	} else {
 		a.Verdict += "; " + doubt
 	}
@@ -99,8 +99,8 @@ func (t callTarget) judgeCall(d endpoint) ruling {
 	switch {
 	case rule == nil:
 		return ruling{
-			note:  "the access rule is not known",
-			doubt: fmt.Sprintf("only the registrar on %s knows the access rule of %s, and `kubectl portolan explain` asks it", cmp.Or(d.Node, "its node"), d.Pod),
+			note:  "the access rule is unknown",
+			doubt: fmt.Sprintf("only the registrar on %s knows the access rule of %s: use `kubectl portolan explain`, which queries that node", cmp.Or(d.Node, "its node"), d.Pod),
 		}
 	case rule.Problem != "":
 		return ruling{note: rule.Problem, doubt: d.Pod + ": " + rule.Problem}
@@ -109,8 +109,8 @@ func (t callTarget) judgeCall(d endpoint) ruling {
 	switch admits, known := t.caller.isAdmitted(d, rule.Entry); {
 	case !known:
 		return ruling{
-			note:  "depends on the source address, by " + entry,
-			doubt: fmt.Sprintf("the access rule of %s admits plaintext only from some addresses, and the call's source address is not known: %s", d.Pod, entry),
+			note:  "depends on the source address under " + entry,
+			doubt: fmt.Sprintf("the access rule of %s admits plaintext only from some addresses, and the call's source address is unknown: %s", d.Pod, entry),
 		}
 	case !admits:
 		return ruling{note: "denied by " + entry + t.caller.describeMasquerading(d, rule.Entry), denial: "the access rule of " + d.Pod + " denies " + t.describeDenial(d, rule.Entry)}
@@ -121,11 +121,11 @@ func (t callTarget) judgeCall(d endpoint) ruling {
 	}
 	switch admits, known := t.caller.isAdmitted(d, *rule.DryRun); {
 	case !known:
-		r.note += "; the dry run depends on the source address, by "
+		r.note += "; the dry run depends on the source address under "
 	case admits:
-		r.note += "; the dry run would admit it by "
+		r.note += "; in the dry run, admitted by "
 	default:
-		r.note += "; the dry run would deny it by "
+		r.note += "; in the dry run, denied by "
 		r.warning = "the dry run of " + d.Pod + " would deny " + t.describeDenial(d, *rule.DryRun)
 	}
 	r.note += describeEntry(*rule.DryRun)
@@ -157,9 +157,9 @@ func (t callTarget) describeDenial(d endpoint, e access.Entry) string {
 		who, alternative = word, ""
 	}
 	if t.fixes.guess != "" {
-		return fmt.Sprintf("%s on port %d by %s: %s", who, d.address.Port(), describeEntry(e), t.fixes.guess)
+		return fmt.Sprintf("%s on port %d because of %s: %s", who, d.address.Port(), describeEntry(e), t.fixes.guess)
 	}
-	return fmt.Sprintf("%s on port %d by %s: to admit it, %s%s", who, d.address.Port(), describeEntry(e), d.suggestCaller(e, word), alternative)
+	return fmt.Sprintf("%s on port %d because of %s: to admit it, %s%s", who, d.address.Port(), describeEntry(e), d.suggestCaller(e, word), alternative)
 }
 
 // suggestCaller returns the edit that admits one more caller to one port, and leaves other ports and other services as

@@ -58,7 +58,7 @@ func TestDeniedCall(t *testing.T) {
 	t.Parallel()
 	g := newGolden(t)
 	const (
-		denies = "fails [] the access rule of default/payments-1 denies ns/default/sa/checkout on port 9090 by "
+		denies = "fails [] the access rule of default/payments-1 denies ns/default/sa/checkout on port 9090 because of "
 		works  = "works [] default/checkout-7d9f reaches port 9090 of default/payments"
 	)
 	many := "ns/a/sa/b"
@@ -90,8 +90,8 @@ func TestDeniedCall(t *testing.T) {
 		{
 			annotations{annotation.KeyDryRun: "9090=ns/shop/sa/a"},
 			nil,
-			works + `; the dry run of default/payments-1 would deny ns/default/sa/checkout on port 9090 by "9090=ns/shop/sa/a" in inbound.aether.io/dry-run on the pod`,
-			"admitted by the default; the dry run would deny it by",
+			works + `; the dry run of default/payments-1 would deny ns/default/sa/checkout on port 9090 because of "9090=ns/shop/sa/a" in inbound.aether.io/dry-run on the pod`,
+			"admitted by the default; in the dry run, denied by",
 		},
 	} {
 		f := newWorkingFacts(t, "payments:9090")
@@ -109,7 +109,7 @@ func TestDeniedCall(t *testing.T) {
 func TestUnknownRule(t *testing.T) {
 	t.Parallel()
 	g := newGolden(t)
-	const unknown = "unknown [] it is not known whether default/checkout-7d9f reaches port 9090 of default/payments: "
+	const unknown = "unknown [] cannot confirm that default/checkout-7d9f reaches port 9090 of default/payments: "
 	f := newWorkingFacts(t, "payments:9090")
 	want := func(verdict string) {
 		t.Helper()
@@ -174,13 +174,13 @@ func TestPlaintextAccess(t *testing.T) {
 	runKubeCases(t, func(f *explain.Facts) { bypassMesh(f, "10.1.0.9") }, map[string]kubeCase{
 		"strict": {
 			allow("80=anyone", keepFacts),
-			`fails [] the access rule of shop/web-1 denies plaintext from shop/client on port 8080 by inbound.aether.io/strict on the pod: ` +
+			`fails [] the access rule of shop/web-1 denies plaintext from shop/client on port 8080 because of inbound.aether.io/strict on the pod: ` +
 				`to admit it, add the entry "8080=mesh 10.1.0.9/32" to inbound.aether.io/allow on the pod, or call through the mesh`, "",
 		},
 		"listed":               {allow("8080=10.1.0.0/24", keepFacts), bypasses, "unless the network masquerades the source address 10.1.0.9"},
-		"no address":           {allow("8080=10.1.0.0/24", noAddress), bypasses, "the call's source address is not known"},
+		"no address":           {allow("8080=10.1.0.0/24", noAddress), bypasses, "the call's source address is unknown"},
 		"no address, no range": {allow("8080=mesh", noAddress), "fails", "add <source CIDR> to that entry"},
-		"hairpin":              {allow("8080=10.1.0.0/24", func(f *explain.Facts) { f.Kube.Endpoints[0].Pod = f.Caller.Pod }), bypasses, "source address is not known"},
+		"hairpin":              {allow("8080=10.1.0.0/24", func(f *explain.Facts) { f.Kube.Endpoints[0].Pod = f.Caller.Pod }), bypasses, "source address is unknown"},
 		"own address": {
 			allow("*=none", func(f *explain.Facts) { callAddress(f); f.Kube.Endpoints[0].Pod = f.Caller.Pod }), bypasses, "",
 		},

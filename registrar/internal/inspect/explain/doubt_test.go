@@ -33,7 +33,7 @@ func TestUnservedPortOfIdleService(t *testing.T) {
 	g := newGolden(t)
 	f := newWorkingFacts(t, "payments:3000")
 	f.Service.Route, f.Service.Unready = nil, true
-	const want = "only 8080,9090=h2, and none of those gets calls: explain payments.aether.internal:8080 for the reason, or, if the " +
+	const want = "only 8080,9090=h2, and no advertised port has a ready pod: explain payments.aether.internal:8080 for the reason, or, if the " +
 		"application serves port 3000 instead, annotate its pods: kubectl -n default annotate pod payments-1 --overwrite endpoint.aether.io/ports=3000"
 	if a := g.explain("port 3000", f); !strings.HasSuffix(a.Verdict, want) {
 		t.Errorf("got %q", a.Verdict)

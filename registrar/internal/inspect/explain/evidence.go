@@ -29,7 +29,7 @@ type Evidence struct {
 	Problem string `json:"problem,omitempty"`
 }
 
-const repeatCall = "repeat the call and explain it again"
+const repeatCall = "repeat the call and run explain again"
 
 // applyEvidence corrects an answer in which no step has failed by what happened to real calls.
 func (t callTarget) applyEvidence(a Answer, e Evidence) Answer {
@@ -66,15 +66,15 @@ func (f Facts) concludeWithoutCalls(a Answer) Answer {
 	switch last := len(f.Failures) - 1; {
 	case !a.Works:
 	case f.Evidence.Problem != "":
-		return a.addDoubt("its recent calls are not known: " + f.Evidence.Problem)
+		return a.addDoubt("recent calls could not be read: " + f.Evidence.Problem)
 	case f.Evidence.Refusal != "":
-		return a.addDoubt(fmt.Sprintf("earlier calls were refused (%s), and no success was seen: %s", outcome.DescribeReason(f.Evidence.Refusal), repeatCall))
+		return a.addDoubt(fmt.Sprintf("earlier calls were refused (%s), and no successful call was observed: %s", outcome.DescribeReason(f.Evidence.Refusal), repeatCall))
 	case last >= 0:
-		return a.addDoubt(fmt.Sprintf("it last failed at %s (%s), and no success was seen: %s", f.Failures[last].Time.Format(timeFormat), f.Failures[last].Result, repeatCall))
+		return a.addDoubt(fmt.Sprintf("the call last failed at %s (%s), and no successful call was observed: %s", f.Failures[last].Time.Format(timeFormat), f.Failures[last].Result, repeatCall))
 	case f.Path.IsOpen():
-		a.Verdict += "; no recent call was seen, so this rests on the configuration and a test connection"
+		a.Verdict += "; no recent call was seen, so this result is based on the configuration and a test connection"
 	default:
-		a.Verdict += "; no recent call was seen, so this rests on the configuration"
+		a.Verdict += "; no recent call was seen, so this result is based on the configuration"
 	}
 	return a
 }
@@ -86,7 +86,7 @@ func (t callTarget) concludeSilent(a Answer, e Evidence) Answer {
 	if t.peer != "" {
 		return a.addDoubt(fmt.Sprintf("%s: ask the operators of the mesh %s whether an access rule denies the caller", text, t.peer))
 	}
-	a.Verdict += "; " + text + ", so this rests on the configuration"
+	a.Verdict += "; " + text + ", so this result is based on the configuration"
 	return a
 }
 
@@ -111,9 +111,9 @@ func (t callTarget) describeChange(e Evidence) string {
 	case e.Change != "":
 		return e.Change
 	case t.sharesCounters:
-		return "that includes calls to other pods"
+		return "the count includes calls to other pods"
 	}
-	return "no cause is visible now"
+	return "no current cause was found"
 }
 
 // choose returns the fix for a lasting failure.
@@ -162,7 +162,7 @@ func (e Evidence) describe() Step {
 	if e.Silent {
 		result = "connected but received no data"
 	}
-	s := Step{Name: "recent calls", Text: fmt.Sprintf("%d of %d %s, as counted at %s for the caller's service on its node",
+	s := Step{Name: "recent calls", Text: fmt.Sprintf("%d of %d %s (sampled at %s for the caller's service on its node)",
 		e.Calls-min(e.Failed, e.Calls), e.Calls, result, e.Time.Format(timeFormat))}
 	for _, failure := range traffic.SortByCount(e.Failures) {
 		s.Notes = append(s.Notes, fmt.Sprintf("%d failed: %s", e.Failures[failure], failure.Describe()))

@@ -30,7 +30,7 @@ func TestEvidence(t *testing.T) {
 	const (
 		reaches = "default/checkout-7d9f reaches port 9090 of default/payments"
 		failed  = "fails [] the last 4 calls from default/checkout-7d9f to port 9090 of default/payments failed, because "
-		unknown = "unknown [] it is not known whether " + reaches + ": "
+		unknown = "unknown [] cannot confirm that " + reaches + ": "
 	)
 	silence := func(f *explain.Facts) { f.Evidence.Silent = true }
 	runKubeCases(t, func(f *explain.Facts) { *f = newWorkingFacts(t, "payments:9090") }, map[string]kubeCase{
@@ -43,13 +43,13 @@ func TestEvidence(t *testing.T) {
 		"no request":       {withCalls(4, 4, outcome.NoRequest), unknown, "write 9090=tcp"},
 		"lacks h2":         {withCalls(4, 4, outcome.ConnectionClosed, func(f *explain.Facts) { f.Service.Route.Protocol = "http" }), failed, "write 9090=h2"},
 		"rule not known":   {withCalls(4, 4, outcome.ServerError, func(f *explain.Facts) { f.Pods[1].Access = nil }), failed, ""},
-		"cause is known":   {withCalls(4, 4, outcome.PodNotReached, func(f *explain.Facts) { f.Missing = []string{"no Envoy"} }), "fails [] on node1 no Envoy\n", ""},
-		"cause is gone":    {withCalls(1, 1, outcome.NoReadyPod), unknown + "the last call failed (no ready pod), but no cause is visible now: repeat", ""},
+		"cause is known":   {withCalls(4, 4, outcome.PodNotReached, func(f *explain.Facts) { f.Missing = []string{"no Envoy"} }), "fails [] on node1, no Envoy\n", ""},
+		"cause is gone":    {withCalls(1, 1, outcome.NoReadyPod), unknown + "the last call failed (no ready pod), but no current cause was found: repeat", ""},
 		"pods are new":     {withCalls(4, 4, outcome.ServerError, func(f *explain.Facts) { f.Evidence.Change = "new pods" }), unknown, "but new pods: repeat"},
 		"one pod's name":   {withCalls(4, 4, outcome.ServerError, func(f *explain.Facts) { f.Service.Name = "default/p-0.payments" }), "unknown []", "calls to other pods"},
 		"only refused":     {func(f *explain.Facts) { f.Evidence.Refusal = outcome.ReasonNotAllowed }, unknown + "earlier calls were refused (not allowed by", ""},
-		"counters missing": {func(f *explain.Facts) { f.Evidence.Problem = "timeout" }, unknown + "its recent calls are not known: timeout\n", ""},
-		"silent":           {withCalls(4, 0, "", silence), "works [] " + reaches + "; the last 4 calls closed without data from the server, so this rests on", "received no data"},
+		"counters missing": {func(f *explain.Facts) { f.Evidence.Problem = "timeout" }, unknown + "recent calls could not be read: timeout\n", ""},
+		"silent":           {withCalls(4, 0, "", silence), "works [] " + reaches + "; the last 4 calls closed without data from the server, so this result is based on", "received no data"},
 		"silent import":    {withCalls(4, 0, "", silence, func(f *explain.Facts) { f.Service.Peer = "b" }), "unknown []", "whether an access rule denies"},
 		"TLS scheme":       {func(f *explain.Facts) { f.Call.Scheme = "https" }, "fails [] port 9090 of default/payments is declared as HTTP", "write 9090=tcp"},
 	})
@@ -97,7 +97,7 @@ func TestFlatNameOfAnotherNamespace(t *testing.T) {
 		edits[name](&f)
 		a := g.explain(name, f)
 		got := summarize(a)
-		if !strings.HasPrefix(got, "fails [] payments is the flat name of the mesh service default/payments: ") ||
+		if !strings.HasPrefix(got, "fails [] payments is the short hostname of the mesh service default/payments: ") ||
 			!strings.HasSuffix(a.Verdict, "if you mean this service, explain payments.default.aether.internal:9090") ||
 			strings.Contains(got, "annotate") || strings.Contains(got, "write ") || strings.Contains(got, "to admit") {
 			t.Errorf("%s: %s", name, got)

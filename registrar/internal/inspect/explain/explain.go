@@ -124,10 +124,10 @@ func (f Facts) checkCaller() Step {
 }
 
 func (f Facts) checkDataPlane() Step {
-	s := Step{Name: "data plane", Text: "Envoy and the mesh DNS run"}
+	s := Step{Name: "data plane", Text: "Envoy and mesh DNS are running"}
 	if len(f.Missing) > 0 {
 		s.Text = strings.Join(f.Missing, "; ")
-		s.Fault = "on " + f.Node + " " + s.Text
+		s.Fault = "on " + f.Node + ", " + s.Text
 	}
 	return s
 }
@@ -137,12 +137,12 @@ func (f Facts) checkName() Step {
 	s := Step{Name: "name"}
 	switch {
 	case f.Caller.NoNames && !f.Call.Address.IsValid():
-		s.Fault = f.Caller.Pod + " gets no mesh names, because it serves port 53 or has it in " + annotation.KeyExcludePorts +
-			": remove port 53 there and recreate the pod"
+		s.Fault = f.Caller.Pod + " cannot resolve mesh hostnames, because it serves port 53 or lists it in " + annotation.KeyExcludePorts +
+			": remove port 53 from its annotations and recreate the pod"
 	case f.Service != nil && len(f.Service.Addresses) == 0:
-		s.Fault = fmt.Sprintf("%s has no address, so its name does not exist on %s: `registrar status` there shows the cause and the fix", f.Service.Name, f.Node)
+		s.Fault = fmt.Sprintf("%s has no VIP, so its hostname does not resolve on %s: run `registrar status` on that node for the cause and the fix", f.Service.Name, f.Node)
 	case f.Service != nil:
-		s.Text = fmt.Sprintf("%s is %s, service %s", f.Call.Host, joinValues(f.Service.Addresses), f.Service.Name)
+		s.Text = fmt.Sprintf("%s resolves to %s (service %s)", f.Call.Host, joinValues(f.Service.Addresses), f.Service.Name)
 	default:
 		s.Fault = f.explainUnknownName()
 	}
@@ -150,9 +150,9 @@ func (f Facts) checkName() Step {
 }
 
 func (f Facts) explainUnknownName() string {
-	none := f.Call.Host + " is not the name of a service"
+	none := f.Call.Host + " does not match any mesh service"
 	if f.Call.Foreign {
-		none = f.Call.Host + " is not a name of the mesh (a call to it bypasses the mesh, and a request to a service with this Host gets 404)"
+		none = f.Call.Host + " is not a mesh hostname (connections to it bypass the mesh, and mesh services return 404 for this Host header)"
 	}
 	for _, p := range f.Pods {
 		if why := f.explainExcluded(p); why != "" {
@@ -168,14 +168,14 @@ func (f Facts) explainUnknownName() string {
 	}
 	switch {
 	case f.Call.Foreign && f.Caller.ByDestination:
-		return none + " for other pods; this one's requests go where it connects to: explain a call of that name"
+		return f.Call.Host + " is not a mesh hostname, and the caller's requests are routed by destination address: explain the hostname that it connects to"
 	case f.Call.Foreign:
-		return none + ": call the service by its mesh name; if the pod is a reverse proxy that passes on the Host of its clients, " +
+		return none + ": call the service by its mesh hostname; if the pod is a reverse proxy that forwards its clients' Host header, " +
 			f.suggestAnnotation(f.Caller.Pod, true, setting{annotation.KeyHostRouting, "destination"})
 	case f.Namespace != "":
-		return none + ": the column MESH NAME of `kubectl get sep -A -o wide` has the names"
+		return none + ": see the MESH NAME column of `kubectl get sep -A -o wide`"
 	}
-	return none + ": `registrar status` lists the names"
+	return none + ": `registrar status` lists the hostnames"
 }
 
 // checkCapture checks the path from the application to Envoy's listener in the same pod.
@@ -185,7 +185,7 @@ func (f Facts) checkCapture() Step {
 	if dialed == 0 {
 		dialed = httpPort
 	}
-	const bypassed = " bypass the mesh, and nobody else has the service's address"
+	const bypassed = " bypass the mesh, but the service's VIP is reachable only through the mesh"
 	switch {
 	case slices.Contains(f.Caller.ExcludePorts, dialed):
 		var ports []string
@@ -194,25 +194,25 @@ func (f Facts) checkCapture() Step {
 		}
 		s.Fault = (&annotation.Error{
 			Key: annotation.KeyExcludePorts, Value: strings.Join(ports, ","),
-			Problem: fmt.Sprintf("calls of %s to port %d%s", f.Caller.Pod, dialed, bypassed),
-			Remedy:  fmt.Sprintf("remove %d there and recreate the pod", dialed),
+			Problem: fmt.Sprintf("calls from %s to port %d%s", f.Caller.Pod, dialed, bypassed),
+			Remedy:  fmt.Sprintf("remove %d from the annotation and recreate the pod", dialed),
 		}).Error()
 	case f.Caller.Capture != "":
-		s.Fault = "the capture of " + f.Caller.Pod + " is not complete: " + f.Caller.Capture
+		s.Fault = "traffic capture for " + f.Caller.Pod + " is incomplete: " + f.Caller.Capture
 	}
 	for _, r := range f.Caller.ExcludeRanges {
 		if slices.ContainsFunc(f.Service.Addresses, r.Contains) {
 			s.Fault = (&annotation.Error{
 				Key: annotation.KeyExcludeRanges, Value: r.String(),
-				Problem: "calls of " + f.Caller.Pod + " to " + f.Service.Name + bypassed,
-				Remedy:  "remove this range there and recreate the pod",
+				Problem: "calls from " + f.Caller.Pod + " to " + f.Service.Name + bypassed,
+				Remedy:  "remove this range from the annotation and recreate the pod",
 			}).Error()
 		}
 	}
 	if s.Fault == "" {
-		s.Text = "Envoy gets the connection in the pod"
+		s.Text = "the connection is redirected to Envoy"
 		if mayBeSandboxed(f.Caller.RuntimeClass) {
-			s.Text += ", unless the runtime bypasses the capture"
+			s.Text += ", unless the container runtime bypasses traffic capture"
 		}
 	}
 	return s
@@ -229,47 +229,47 @@ func (f Facts) checkRoute(advice fixes) Step {
 	if r := service.Route; r != nil {
 		s.Text = fmt.Sprintf("port %d (%s), cluster %s", r.Port, r.Protocol, r.Cluster)
 		if f.Call.Port == 0 && r.Port != httpPort && service.servesTCP(httpPort) {
-			s.Fault = fmt.Sprintf("HTTP clients connect to port 80 if they name none, where %s serves raw TCP: they reach port 80 and not the default port %d: call %s:%d",
+			s.Fault = fmt.Sprintf("%s serves raw TCP on port 80, so HTTP clients that omit the port reach port 80 instead of the default port %d: call %s:%d",
 				service.Name, r.Port, f.Call.Host, r.Port)
 		}
 		if r.Protocol != tcp && lookupScheme(f.Call.Scheme).needsTCP {
 			s.Fault = f.Call.explainScheme(service.Name, r.Port) + ": " + advice.choose(outcome.NotHTTP)
 		} else if f.Call.Address.IsValid() && r.Protocol != tcp && !f.Caller.ByDestination {
-			s.Text, s.Fault = "", fmt.Sprintf("port %d of %s serves HTTP, and requests whose Host is an address get 404: call %s", r.Port, service.Name, f.Call.Name())
+			s.Text, s.Fault = "", fmt.Sprintf("port %d of %s serves HTTP, and requests with an IP address in the Host header get 404: call %s", r.Port, service.Name, f.Call.Name())
 		}
 		return s
 	}
 	number := f.Call.Port
 	none := fmt.Sprintf("no pod of %s advertises port %d, only %s", service.Name, number, service.Ports)
 	if service.Ports == "" {
-		none = fmt.Sprintf("%s has no pod any more", service.Name)
+		none = fmt.Sprintf("%s no longer has any pods", service.Name)
 	}
 	i := slices.IndexFunc(f.Pods, func(p Pod) bool { return p.Fault != "" })
 	member := slices.IndexFunc(f.Pods, func(p Pod) bool { return !p.Outside && p.Ports != "" })
 	switch {
 	case service.servesTCP(number):
-		s.Fault = fmt.Sprintf("port %d of %s is a tcp port, and the service shares its address with others, as %s has none left: `registrar status` there says what to do",
+		s.Fault = fmt.Sprintf("port %d of %s serves raw TCP, which needs a dedicated VIP, but %s has run out of VIPs: run `registrar status` on that node for the fix",
 			number, service.Name, f.Node)
 	case service.Peer != "":
-		s.Fault = fmt.Sprintf("the mesh %s offers no port %d of %s, only %s: ask its operators to export it", service.Peer, number, service.Name, service.Ports)
+		s.Fault = fmt.Sprintf("the mesh %s does not export port %d of %s, only %s: ask its operators to export it", service.Peer, number, service.Name, service.Ports)
 	case number == 0:
-		s.Fault = fmt.Sprintf("the default port %d of %s is a tcp port, to which no request by HTTP goes: call %s:%d by the protocol of its application",
+		s.Fault = fmt.Sprintf("the default port %d of %s serves raw TCP, so HTTP requests are not routed to it: connect to %s:%d with the application's protocol",
 			service.Default, service.Name, f.Call.Host, service.Default)
 	case f.isGuess():
 		s.Fault = none + ": " + f.suggestFullName()
 	case i >= 0:
 		s.Fault = fmt.Sprintf("%s: %s: %s", none, f.Pods[i].Name, f.Pods[i].Fault)
 	case service.Unready && member >= 0:
-		s.Fault = fmt.Sprintf("%s, and none of those gets calls: explain %s:%d for the reason, or, if the application serves port %d instead, %s",
+		s.Fault = fmt.Sprintf("%s, and no advertised port has a ready pod: explain %s:%d for the reason, or, if the application serves port %d instead, %s",
 			none, f.Call.Host, service.Default, number, f.suggestAnnotation(f.Pods[member].Name, false, setting{annotation.KeyPorts, fmt.Sprint(number)}))
 	case number == httpPort && member >= 0:
-		s.Fault = fmt.Sprintf("port 80 is not the default port of %s: clients that send :80, as those of Go and gRPC, get 503, and the others leave it out and reach port %d: call %s:%d, or, if the application serves port 80, %s",
+		s.Fault = fmt.Sprintf("port 80 is not the default port of %s: clients that include :80 in the Host header, such as Go and gRPC clients, get 503, and clients that omit it reach port %d: call %s:%d, or, if the application serves port 80, %s",
 			service.Name, service.Default, f.Call.Host, service.Default, f.suggestAnnotation(f.Pods[member].Name, false, setting{annotation.KeyPort, "80"}))
 	case member >= 0:
-		s.Fault = fmt.Sprintf("%s: call one of these, or, if the application serves port %d, %s",
+		s.Fault = fmt.Sprintf("%s: call one of these ports, or, if the application serves port %d, %s",
 			none, number, f.suggestPort(f.Pods[member], number))
 	default:
-		s.Fault = none + ": annotate pods of the service with " + annotation.KeyPorts
+		s.Fault = none + ": annotate the service's pods with " + annotation.KeyPorts
 	}
 	return s
 }
@@ -304,20 +304,20 @@ func (f Facts) suggestAnnotation(pod string, recreate bool, settings ...setting)
 		texts[i] = fmt.Sprintf("%s: %q", s.key, s.value)
 	}
 	if f.Namespace == "" || recreate {
-		return fmt.Sprintf("give %s the annotation %s and recreate it", pod, strings.Join(texts, " and "))
+		return fmt.Sprintf("annotate %s with %s and recreate it", pod, strings.Join(texts, " and "))
 	}
 	return "annotate its pods: " + command
 }
 
 func (f Facts) checkCertificate() Step {
-	s := Step{Name: "certificate", Text: fmt.Sprintf("%s, until %s", f.Caller.SPIFFE, f.Caller.CertificateEnds.Format(timeFormat))}
-	logs := "the registrar's log says why"
+	s := Step{Name: "certificate", Text: fmt.Sprintf("%s, valid until %s", f.Caller.SPIFFE, f.Caller.CertificateEnds.Format(timeFormat))}
+	logs := "check the registrar's log"
 	if f.Signer {
-		logs = fmt.Sprintf("see kubectl -n %s logs -l app.kubernetes.io/name=portolan-signer, and the registrar's log", f.Namespace)
+		logs = fmt.Sprintf("check the registrar's log and the signer's log: kubectl -n %s logs -l app.kubernetes.io/name=portolan-signer", f.Namespace)
 	}
 	switch {
 	case f.Caller.CertificateEnds.IsZero():
-		s.Text, s.Fault = "", f.Caller.Pod+" has no certificate, so no pod accepts its calls: "+logs
+		s.Text, s.Fault = "", f.Caller.Pod+" has no certificate, so it cannot use mutual TLS: "+logs
 	case f.Caller.CertificateEnds.Before(f.Time):
 		s.Fault = fmt.Sprintf("the certificate of %s expired at %s and was not renewed: %s", f.Caller.Pod, f.Caller.CertificateEnds.Format(timeFormat), logs)
 	}
@@ -333,7 +333,7 @@ const RejectedHint = "run Envoy 1.40 or later, or roll back to the previous vers
 func (f Facts) checkConfiguration() Step {
 	s := Step{Name: "Envoy", Text: "accepts the configuration for this call"}
 	if len(f.Rejected) > 0 {
-		s.Text, s.Fault = "", "the Envoy of "+f.Node+" rejects the configuration for this call: "+RejectedHint+": "+
+		s.Text, s.Fault = "", "Envoy on "+f.Node+" rejects the configuration for this call: "+RejectedHint+": "+
 			strings.Join(f.Rejected, "; ")
 	}
 	return s

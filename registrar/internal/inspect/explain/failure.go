@@ -72,7 +72,7 @@ func (a Answer) appendFailures(failures []Failure) Answer {
 	if len(failures) == 0 {
 		return a
 	}
-	s := Step{Name: "last failures", Text: "calls of this port by this pod that failed within an hour, at most " + fmt.Sprint(maxFailures)}
+	s := Step{Name: "last failures", Text: fmt.Sprintf("up to %d failed calls from this pod to this port in the last hour", maxFailures)}
 	for _, failure := range failures {
 		s.Notes = append(s.Notes, failure.Time.Format(timeFormat)+": "+failure.Result)
 	}

@@ -93,9 +93,9 @@ func (s Service) suggestFixes() fixes {
 	switch s.Route.Protocol {
 	case tcp:
 	case port.H2.String():
-		out.protocol += fmt.Sprintf("; in %s write %d alone if it speaks HTTP/1.1, or %[2]d=tcp if it uses TLS or no HTTP", annotation.KeyPorts, number)
+		out.protocol += fmt.Sprintf("; in %s, write %d without =h2 if the application uses HTTP/1.1, or %[2]d=tcp for TLS or another protocol", annotation.KeyPorts, number)
 	default:
-		out.protocol += fmt.Sprintf("; in %s write %d=h2 if it answers only HTTP/2, or %[2]d=tcp if it uses TLS or no HTTP", annotation.KeyPorts, number)
+		out.protocol += fmt.Sprintf("; in %s, write %d=h2 if the application accepts only HTTP/2, or %[2]d=tcp for TLS or another protocol", annotation.KeyPorts, number)
 	}
 	return out
 }

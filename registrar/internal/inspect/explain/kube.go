@@ -32,7 +32,7 @@ func (f Facts) explainKube(t callTarget) Answer {
 	var a Answer
 	if !runSteps(&a, f.describeKubeCaller, f.checkKubeTarget, f.checkKubePort) {
 		if f.Kube.Incomplete != "" {
-			a.Unknown, a.Verdict = true, a.Verdict+", as far as "+f.Node+" knows: "+f.Kube.Incomplete
+			a.Unknown, a.Verdict = true, a.Verdict+"; the information on "+f.Node+" may be incomplete: "+f.Kube.Incomplete
 		}
 		return a
 	}
@@ -68,20 +68,20 @@ func (f Facts) checkKubeTarget() Step {
 	}
 	switch service := k.Service; {
 	case k.Domain != "" && f.Caller.ClusterDomain != "" && k.Domain != f.Caller.ClusterDomain:
-		s.Fault = fmt.Sprintf("%s does not exist: end the name with the cluster's domain, %s", asked, f.Caller.ClusterDomain)
+		s.Fault = fmt.Sprintf("%s does not resolve: use the cluster's domain, %s", asked, f.Caller.ClusterDomain)
 	case service == nil && k.Endpoints[0].Pod == "":
-		s.Text = asked + " is neither a known ClusterIP nor the address of a pod in the mesh"
+		s.Text = asked + " is neither a known ClusterIP nor the IP of a pod in the mesh"
 	case service == nil:
 		s.Text = asked + " is the pod " + k.Endpoints[0].formatLocation()
 	case !service.Found && !service.Absent && !f.Caller.Services:
-		s.Text = asked + " is a name of the Kubernetes Service " + service.Name + ", if that exists"
+		s.Text = asked + " refers to the Kubernetes Service " + service.Name + ", which may not exist"
 	case !service.Found:
 		namespace, _, _ := strings.Cut(service.Name, "/")
 		s.Fault = fmt.Sprintf("there is no Kubernetes Service %s: kubectl -n %s get services", service.Name, namespace)
 	case k.Direct && len(k.Endpoints) == 0:
-		s.Fault = fmt.Sprintf("%s does not exist, because the Kubernetes Service %s has no ready pod with that name: %s", asked, service.Name, service.suggestListing())
+		s.Fault = fmt.Sprintf("%s does not resolve, because the Kubernetes Service %s has no ready pod with that name: %s", asked, service.Name, service.suggestListing())
 	case k.Direct:
-		s.Text = fmt.Sprintf("%s resolves to pod addresses of the Kubernetes Service %s", asked, service.Name)
+		s.Text = fmt.Sprintf("%s resolves to the pod IPs of the Kubernetes Service %s", asked, service.Name)
 	default:
 		s.Text = asked + " is the Kubernetes Service " + service.Name
 		if len(service.ClusterIPs) > 0 {
@@ -109,11 +109,11 @@ func (f Facts) checkKubePort() Step {
 	case len(service.Ports) == 0:
 		s.Fault = fmt.Sprintf("the Kubernetes Service %s has no TCP port: add port %d to it", service.Name, number)
 	default:
-		s.Fault = fmt.Sprintf("the Kubernetes Service %s has no TCP port %d, only %s: call one of these, or add the port to the Service",
+		s.Fault = fmt.Sprintf("the Kubernetes Service %s has no TCP port %d, only %s: call one of these ports, or add the port to the Service",
 			service.Name, number, joinValues(service.Ports))
 	}
 	if f.Call.Port == 0 {
-		s.Notes = []string{"HTTP clients connect to port 80 if the name has no port"}
+		s.Notes = []string{"HTTP clients use port 80 by default"}
 	}
 	return s
 }
@@ -126,7 +126,7 @@ func (k *Kube) explainBypass(caller Caller, call Call) string {
 	case !caller.Services:
 		return "the caller does not use the mesh for Services: " + caller.ServicesOff
 	case slices.Contains(caller.ExcludePorts, number):
-		return fmt.Sprintf("the caller has port %d in %s", number, annotation.KeyExcludePorts)
+		return fmt.Sprintf("the caller lists port %d in %s", number, annotation.KeyExcludePorts)
 	case !k.Direct && k.Service.NotCarried != "":
 		why := "the mesh does not carry the Service: " + k.Service.NotCarried
 		if allPlaintext && k.Endpoints[0].Cause != "" {
@@ -134,13 +134,13 @@ func (k *Kube) explainBypass(caller Caller, call Call) string {
 		}
 		return why
 	case k.Direct && len(k.Endpoints) == 1 && k.Endpoints[0].Pod == caller.Pod:
-		return "a pod's connections to its own address never leave it"
+		return "a pod's connections to its own address stay inside the pod"
 	case k.Direct && (number == port.MeshInbound || number == port.ServicesInbound):
-		return fmt.Sprintf("port %d is the mesh's own", number)
+		return fmt.Sprintf("port %d is reserved for the mesh", number)
 	}
 	for _, r := range caller.ExcludeRanges {
 		if slices.ContainsFunc(k.listDialedAddresses(call), r.Contains) {
-			return fmt.Sprintf("the caller has %s in %s", r, annotation.KeyExcludeRanges)
+			return fmt.Sprintf("the caller lists %s in %s", r, annotation.KeyExcludeRanges)
 		}
 	}
 	if k.Direct && allPlaintext {
@@ -171,7 +171,7 @@ func (k *Kube) concludeBypass(a Answer, t callTarget, why string) Answer {
 	}
 	a.Steps = append(a.Steps, Step{Name: "capture", Text: "the connection " + way})
 	a.Unknown, a.Transport = true, Plaintext
-	a.Verdict = fmt.Sprintf("the call from %s to %s %s and gets no mutual TLS, because %s", t.caller.Pod, t.description, way, why)
+	a.Verdict = fmt.Sprintf("the call from %s to %s %s and does not use mutual TLS, because %s", t.caller.Pod, t.description, way, why)
 	return a
 }
 
@@ -179,13 +179,13 @@ func (f Facts) checkKubeCapture() Step {
 	s := Step{Name: "capture"}
 	switch {
 	case len(f.Missing) > 0:
-		s.Fault = "on " + f.Node + " " + strings.Join(f.Missing, "; ")
+		s.Fault = "on " + f.Node + ", " + strings.Join(f.Missing, "; ")
 	case f.Caller.Fault != "":
 		s.Fault = f.Caller.Pod + " cannot call the mesh: " + f.Caller.Fault
 	case f.Caller.Capture != "":
-		s.Fault = "the capture of " + f.Caller.Pod + " is not complete: " + f.Caller.Capture
+		s.Fault = "traffic capture for " + f.Caller.Pod + " is incomplete: " + f.Caller.Capture
 	default:
-		s.Text = "Envoy gets the connection in the pod"
+		s.Text = "the connection is redirected to Envoy"
 	}
 	return s
 }
@@ -207,7 +207,7 @@ func (f Facts) concludeCarried(a Answer, t callTarget) Answer {
 		a.Verdict += " in plaintext"
 	}
 	if doubt := f.Kube.findDoubt(called, f.Caller.ClusterDomain); doubt != "" {
-		a.Unknown, a.Verdict = true, "it is not known whether "+a.Verdict+": "+doubt
+		a.Unknown, a.Verdict = true, "cannot confirm that "+a.Verdict+": "+doubt
 		return a
 	}
 	a.Works = true
@@ -227,7 +227,7 @@ func (k *Kube) findDoubt(called []KubeEndpoint, clusterDomain string) string {
 	case k.Incomplete != "":
 		return k.Incomplete
 	case k.Domain != "" && k.Domain != cmp.Or(clusterDomain, defaultClusterDomain):
-		return fmt.Sprintf("the name exists only if the cluster's domain is %q", k.Domain)
+		return fmt.Sprintf("the hostname resolves only if the cluster's domain is %q", k.Domain)
 	case unseen >= 0:
 		return fmt.Sprintf("only the registrar on %s knows whether %s listens on the port", called[unseen].Node, called[unseen].Pod)
 	case !slices.ContainsFunc(called, func(e KubeEndpoint) bool { return e.Listening != nil }):
@@ -238,7 +238,7 @@ func (k *Kube) findDoubt(called []KubeEndpoint, clusterDomain string) string {
 
 // explainUnnamed returns why a pod that uses the mesh only for Services cannot make a call that is not to one.
 func (f Facts) explainUnnamed() string {
-	text := f.Caller.Pod + " uses the mesh only for Kubernetes Services and pod addresses, and cannot call mesh names"
+	text := f.Caller.Pod + " uses the mesh only for Kubernetes Services and pod IPs, and cannot call mesh hostnames"
 	if f.Caller.Services && !f.Call.Address.IsValid() && (f.Call.Foreign || f.Call.IsShort()) {
 		text = "no Kubernetes Service has the name " + f.Call.Label() + "; " + text
 	}

@@ -75,29 +75,29 @@ func TestServiceVerdicts(t *testing.T) {
 	t.Parallel()
 	const (
 		reaches = "shop/client reaches port 80 of the Kubernetes Service shop/web"
-		proxied = "unknown [plaintext] the call from shop/client to port 80 of the Kubernetes Service shop/web goes to kube-proxy and gets no mutual TLS, because "
+		proxied = "unknown [plaintext] the call from shop/client to port 80 of the Kubernetes Service shop/web goes to kube-proxy and does not use mutual TLS, because "
 	)
 	runKubeCases(t, keepFacts, map[string]kubeCase{
 		"carried": {keepFacts, "works [mtls] " + reaches + " with mutual TLS" + withoutCalls, "target: web is the Kubernetes Service shop/web, ClusterIP 10.96.0.5\n"},
 		"one pod outside": {
 			func(f *explain.Facts) { leaveMesh(&f.Kube.Endpoints[2]) },
 			"works [mixed] " + reaches + ", 1 of 3 endpoints in plaintext and the others with mutual TLS: shop/web-3 does not use the mesh for Services: it opted out" + withoutCalls,
-			"3 of 3 get calls\nshop/web-3 10.1.0.3 on node3: plaintext to port 8080: it opted out\n",
+			"3 of 3 receive calls\nshop/web-3 10.1.0.3 on node3: plaintext to port 8080: it opted out\n",
 		},
 		"only the pod outside is ready": {func(f *explain.Facts) {
 			leaveMesh(&f.Kube.Endpoints[2])
 			f.Kube.Endpoints[0].Withheld, f.Kube.Endpoints[1].Withheld = "not ready", "not ready"
-		}, "unknown [plaintext] it is not known whether " + reaches + " in plaintext", "1 of 3 get calls"},
+		}, "unknown [plaintext] cannot confirm that " + reaches + " in plaintext", "1 of 3 receive calls"},
 		"not carried": {func(f *explain.Facts) { f.Kube.Service.NotCarried = "session affinity" }, proxied + "the mesh does not carry the Service: session affinity\n", ""},
 		"all pods outside": {func(f *explain.Facts) {
 			f.Kube.Service.NotCarried, f.Kube.Endpoints = "no pod", f.Kube.Endpoints[:1]
 			leaveMesh(&f.Kube.Endpoints[0])
 		}, proxied + "the mesh does not carry the Service: no pod; shop/web-1: it opted out\n", ""},
 		"caller outside":  {func(f *explain.Facts) { f.Caller.Services, f.Caller.ServicesOff = false, "a policy" }, proxied + "the caller does not use the mesh for Services: a policy\n", ""},
-		"excluded port":   {func(f *explain.Facts) { f.Caller.ExcludePorts = []uint16{80} }, proxied + "the caller has port 80 in ", ""},
-		"excluded range":  {func(f *explain.Facts) { f.Caller.ExcludeRanges = []netip.Prefix{netip.MustParsePrefix("10.96.0.0/12")} }, proxied + "the caller has 10.96.0.0/12 in ", ""},
+		"excluded port":   {func(f *explain.Facts) { f.Caller.ExcludePorts = []uint16{80} }, proxied + "the caller lists port 80 in ", ""},
+		"excluded range":  {func(f *explain.Facts) { f.Caller.ExcludeRanges = []netip.Prefix{netip.MustParsePrefix("10.96.0.0/12")} }, proxied + "the caller lists 10.96.0.0/12 in ", ""},
 		"no ClusterIP":    {func(f *explain.Facts) { f.Kube.Service.ClusterIPs, f.Kube.Service.NotCarried = nil, "alias" }, "unknown [] the Kubernetes Service shop/web has no ClusterIP (alias)", ""},
-		"outdated":        {func(f *explain.Facts) { f.Kube.Incomplete = "the watch fails" }, "unknown [mtls] it is not known whether " + reaches + " with mutual TLS: the watch fails\n", ""},
+		"outdated":        {func(f *explain.Facts) { f.Kube.Incomplete = "the watch fails" }, "unknown [mtls] cannot confirm that " + reaches + " with mutual TLS: the watch fails\n", ""},
 		"unusual domain":  {func(f *explain.Facts) { f.Kube.Domain = "corp" }, "unknown [mtls]", `the cluster's domain is "corp"`},
 		"cluster domain":  {func(f *explain.Facts) { f.Kube.Domain, f.Caller.ClusterDomain = "corp", "corp" }, "works [mtls]", ""},
 		"sandbox runtime": {func(f *explain.Facts) { f.Caller.RuntimeClass = "kata" }, "unknown [mtls]", "runtime class kata"},
@@ -111,21 +111,21 @@ func TestServiceFailures(t *testing.T) {
 	runKubeCases(t, keepFacts, map[string]kubeCase{
 		"no such port":    {func(f *explain.Facts) { f.Call.Port, f.Kube.Service.Protocol = 81, "" }, "fails [] the Kubernetes Service shop/web has no TCP port 81, only 80, 9090: ", ""},
 		"no such Service": {func(f *explain.Facts) { f.Kube.Service.Found = false }, "fails [] there is no Kubernetes Service shop/web: kubectl -n shop get services\n", ""},
-		"not listed yet":  {func(f *explain.Facts) { f.Kube.Service.Found, f.Kube.Incomplete = false, "no list" }, "unknown [] there is no", "as far as node1 knows: no list"},
+		"not listed yet":  {func(f *explain.Facts) { f.Kube.Service.Found, f.Kube.Incomplete = false, "no list" }, "unknown [] there is no", "the information on node1 may be incomplete: no list"},
 		"wrong domain":    {func(f *explain.Facts) { f.Kube.Domain, f.Caller.ClusterDomain = "cluster.local", "corp" }, "fails [] ", "the cluster's domain, corp"},
-		"no endpoint":     {func(f *explain.Facts) { f.Kube.Endpoints = nil }, refused + "it has no endpoint: kubectl -n shop get endpointslices -l kubernetes.io/service-name=web\n", ""},
+		"no endpoint":     {func(f *explain.Facts) { f.Kube.Endpoints = nil }, refused + "it has no endpoints: kubectl -n shop get endpointslices -l kubernetes.io/service-name=web\n", ""},
 		"none usable": {func(f *explain.Facts) {
 			f.Kube.Endpoints = f.Kube.Endpoints[:1]
 			f.Kube.Endpoints[0].Withheld = "not ready"
 		}, refused + "no endpoint is usable: shop/web-1: not ready\n", ""},
 		"one is closed":  {func(f *explain.Facts) { f.Kube.Endpoints[1].Listening = new(false) }, "fails [] calls fail at shop/web-2: nothing listens on port 8080", ""},
-		"no Envoy":       {func(f *explain.Facts) { f.Missing = []string{"no Envoy"} }, "fails [] on node1 no Envoy\n", ""},
-		"rules missing":  {func(f *explain.Facts) { f.Caller.Capture = "no table" }, "fails [] the capture of shop/client is not complete", ""},
+		"no Envoy":       {func(f *explain.Facts) { f.Missing = []string{"no Envoy"} }, "fails [] on node1, no Envoy\n", ""},
+		"rules missing":  {func(f *explain.Facts) { f.Caller.Capture = "no table" }, "fails [] traffic capture for shop/client is incomplete", ""},
 		"no certificate": {func(f *explain.Facts) { f.Time = f.Caller.CertificateEnds.Add(1) }, "fails [] the certificate", ""},
-		"rejected":       {func(f *explain.Facts) { f.Rejected = []string{"cluster x"} }, "fails [] the Envoy of node1 rejects", ""},
+		"rejected":       {func(f *explain.Facts) { f.Rejected = []string{"cluster x"} }, "fails [] Envoy on node1 rejects", ""},
 		"logged failure": {func(f *explain.Facts) {
 			f.AddFailures(`{"source_pod": "shop/client", "dialled": "10.96.0.5:80", "code": 503}` + "\n" + `{"source_pod": "shop/client", "dialled": "10.96.0.5:9090", "code": 502}`)
-		}, "unknown [mtls]", "UTC (503), and no success was seen"},
+		}, "unknown [mtls]", "UTC (503), and no successful call was observed"},
 		"many endpoints": {func(f *explain.Facts) { f.Kube.Endpoints = slices.Repeat(f.Kube.Endpoints, 100) }, "works [mtls]", "\nand 280 more\n"},
 	})
 }
@@ -135,16 +135,16 @@ func TestAddressVerdicts(t *testing.T) {
 	t.Parallel()
 	runKubeCases(t, callAddress, map[string]kubeCase{
 		"listens": {keepFacts, "works [mtls] shop/client reaches port 8080 of shop/web-2 with mutual TLS" + withoutCalls, "on node2: mutual TLS as spiffe://td/ns/shop/sa/web, listens on port 8080\n"},
-		"closed":  {func(f *explain.Facts) { f.Kube.Endpoints[0].Listening = new(false) }, "fails [] shop/web-2: nothing listens on port 8080", "0 of 1 get calls\nshop/web-2 10.1.0.2 on node2: mutual TLS as spiffe://td/ns/shop/sa/web, does not listen"},
+		"closed":  {func(f *explain.Facts) { f.Kube.Endpoints[0].Listening = new(false) }, "fails [] shop/web-2: nothing listens on port 8080", "0 of 1 receive calls\nshop/web-2 10.1.0.2 on node2: mutual TLS as spiffe://td/ns/shop/sa/web, does not listen"},
 		"loopback": {func(f *explain.Facts) {
 			f.Kube.Endpoints[0].Listening, f.Kube.Endpoints[0].BoundTo = new(false), []netip.Addr{netip.IPv6Loopback()}
 		}, "fails [] shop/web-2: port 8080 listens only on ::1: bind", ""},
 		"on another node": {func(f *explain.Facts) { f.Kube.Endpoints[0].Listening = nil }, "unknown [mtls]", "only the registrar on node2 knows whether shop/web-2 listens"},
 		"own address":     {func(f *explain.Facts) { f.Caller.Pod = "shop/web-2" }, "unknown [plaintext]", "its own address"},
-		"reserved port":   {func(f *explain.Facts) { f.Call.Port = 15001 }, "fails [] port 15001 is the mesh's own", ""},
+		"reserved port":   {func(f *explain.Facts) { f.Call.Port = 15001 }, "fails [] port 15001 is reserved for the mesh", ""},
 		"unknown address": {func(f *explain.Facts) {
 			f.Kube.Endpoints[0] = explain.KubeEndpoint{Target: f.Kube.Endpoints[0].Target, Plaintext: true}
-		}, "unknown [plaintext] the call from shop/client to port 8080 of 10.1.0.2 bypasses the mesh", "no pod that uses the mesh for Services has the address"},
+		}, "unknown [plaintext] the call from shop/client to port 8080 of 10.1.0.2 bypasses the mesh", "10.1.0.2 does not belong to a pod that uses the mesh for Services"},
 	})
 }
 
@@ -163,8 +163,8 @@ func TestLearnListening(t *testing.T) {
 func TestShortNameReading(t *testing.T) {
 	t.Parallel()
 	runKubeCases(t, func(f *explain.Facts) { *f = newWorkingFacts(t, "payments:9090") }, map[string]kubeCase{
-		"no Service": {func(f *explain.Facts) { f.Caller.Services = true }, "works []", "payments is read as the mesh name payments.aether.internal, because no Kubernetes Service has that name"},
-		"unnamed":    {func(f *explain.Facts) { f.Caller.Services, f.Caller.Unnamed = true, true }, "fails [] no Kubernetes Service has the name payments; ", "cannot call mesh names"},
+		"no Service": {func(f *explain.Facts) { f.Caller.Services = true }, "works []", "payments is interpreted as the mesh hostname payments.aether.internal, because no Kubernetes Service has that name"},
+		"unnamed":    {func(f *explain.Facts) { f.Caller.Services, f.Caller.Unnamed = true, true }, "fails [] no Kubernetes Service has the name payments; ", "cannot call mesh hostnames"},
 		"unnamed, full name": {func(f *explain.Facts) {
 			f.Caller.Services, f.Caller.Unnamed, f.Call.Asked = true, true, f.Call.Name()
 		}, "fails [] default/checkout-7d9f uses the mesh only for Kubernetes Services", "endpoint.aether.io/ports=none"},

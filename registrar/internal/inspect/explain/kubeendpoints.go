@@ -32,15 +32,15 @@ func (f Facts) checkKubeEndpoints() Step {
 	if rest := len(endpoints) - maxListedEndpoints; rest > 0 {
 		s.Notes = append(s.Notes, fmt.Sprintf("and %d more", rest))
 	}
-	s.Text = fmt.Sprintf("%d of %d get calls", called-closed, len(endpoints))
+	s.Text = fmt.Sprintf("%d of %d receive calls", called-closed, len(endpoints))
 	switch number := f.Call.KubePort(); {
 	case len(endpoints) == 0:
-		s.Fault = fmt.Sprintf("connections to %s are refused, because it has no endpoint: %s", k.describePort(number), k.Service.suggestListing())
+		s.Fault = fmt.Sprintf("connections to %s are refused, because it has no endpoints: %s", k.describePort(number), k.Service.suggestListing())
 	case called == 0:
 		s.Fault = fmt.Sprintf("connections to %s are refused, because no endpoint is usable: %s: %s", k.describePort(number), endpoints[0].formatName(),
 			endpoints[0].Withheld+endpoints[0].formatListeners())
 	case k.Direct && slices.Contains(port.Reserved(), number):
-		s.Fault = fmt.Sprintf("port %d is the mesh's own, and other pods cannot call it: move the application to another port", number)
+		s.Fault = fmt.Sprintf("port %d is reserved for the mesh, and other pods cannot call it: move the application to another port", number)
 	case endpoints[0].refuses():
 		s.Fault = endpoints[0].formatName() + ": " + endpoints[0].describeClosed()
 		if called > 1 {
@@ -105,7 +105,7 @@ func (e KubeEndpoint) formatLocation() string {
 func (e KubeEndpoint) describe() string {
 	switch {
 	case e.Withheld != "":
-		return "gets no calls: " + e.Withheld + e.formatListeners()
+		return "receives no calls: " + e.Withheld + e.formatListeners()
 	case e.Plaintext:
 		return fmt.Sprintf("plaintext to port %d: %s", e.Target.Port(), cmp.Or(e.Cause, "it does not use the mesh for Services"))
 	}
@@ -128,7 +128,7 @@ func (e KubeEndpoint) describeClosed() string {
 
 func (e KubeEndpoint) describePlaintext() string {
 	if e.Pod == "" {
-		return "no pod that uses the mesh for Services has the address " + e.Target.Addr().String()
+		return e.Target.Addr().String() + " does not belong to a pod that uses the mesh for Services"
 	}
 	text := e.Pod + " does not use the mesh for Services"
 	if e.Cause != "" {

@@ -19,7 +19,7 @@ func newKubeTarget(f Facts) callTarget {
 		log:         logFilter{addresses: k.listDialedAddresses(f.Call), port: number},
 		fixes: fixes{
 			application: checkApplication,
-			protocol:    checkApplication + "; if it does not accept the client's version of HTTP, change the client, or if it needs raw TCP, " + declareTCP,
+			protocol:    checkApplication + "; if it does not accept the client's HTTP version, change the client; if it needs raw TCP, " + declareTCP,
 			declareTCP:  declareTCP,
 		},
 		sharesCounters: k.Direct,

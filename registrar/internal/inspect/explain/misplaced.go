@@ -42,7 +42,7 @@ func (t callTarget) applyMisplaced(a Answer, keys []Misplaced) Answer {
 	if i := slices.IndexFunc(a.Steps, func(s Step) bool { return s.Fault != "" }); i >= 0 {
 		failed = a.Steps[i].Name
 	}
-	s := Step{Name: "pod template", Text: "lacks keys that its workload has"}
+	s := Step{Name: "pod template", Text: "is missing annotations or labels that are set on the workload"}
 	for _, m := range keys {
 		s.Notes = append(s.Notes, m.Problem)
 	}

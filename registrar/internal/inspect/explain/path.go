@@ -20,7 +20,7 @@ func (f Facts) ListPathTargets() []netpath.Attempt {
 
 // checkPath checks that the network lets Envoy on the caller's node connect to the call's endpoints.
 func (t callTarget) checkPath(report *netpath.Report, node string) Step {
-	s := Step{Name: "path", Text: "no connection was tried"}
+	s := Step{Name: "path", Text: "no test connection was attempted"}
 	if report == nil || len(report.Attempts) == 0 {
 		s.Notes = t.describeUntried()
 		return s
@@ -38,7 +38,7 @@ func (t callTarget) checkPath(report *netpath.Report, node string) Step {
 	others := slices.DeleteFunc(slices.Clone(attempts), func(a netpath.Attempt) bool { return a.Result == model.DialConnected })
 	s.Text = fmt.Sprintf("%s connects to %d of %d %s", from, len(attempts)-len(others), len(attempts), endpoints)
 	if len(attempts) < report.Total {
-		s.Text += fmt.Sprintf(" (a sample of %d)", report.Total)
+		s.Text += fmt.Sprintf(" (sampled from %d)", report.Total)
 	}
 	for _, a := range others[:min(len(others), maxListedEndpoints)] {
 		s.Notes = append(s.Notes, a.DescribeResult())
@@ -60,7 +60,7 @@ func (t callTarget) describeUntried() []string {
 	if len(t.listSelected(Plaintext)) == 0 {
 		return nil
 	}
-	return []string{"plaintext endpoints are not tried, because the connection would reach the application"}
+	return []string{"plaintext endpoints are not tested, because the connection would reach the application"}
 }
 
 // qualifyPath turns a call that works into an unknown result if no test connection supports that.
@@ -72,7 +72,7 @@ func (t callTarget) qualifyPath(a Answer, report *netpath.Report, node string) A
 		return a.addDoubt("the registrar on " + node + " did not test the network path: upgrade it")
 	}
 	if len(report.Attempts) == 0 && report.Total > 0 {
-		return a.addDoubt("its pods were replaced while the network path was tested: try again")
+		return a.addDoubt("the target's pods were replaced during the network test: try again")
 	}
 	for _, attempt := range report.Attempts {
 		if attempt.Result.IsFailure() {

@@ -39,7 +39,7 @@ func TestPathToMeshName(t *testing.T) {
 	policies := model.PolicyEffect{Lacking: []string{"default/a", "default/b"}, Limiting: []string{"default/c"}}
 	runKubeCases(t, func(f *explain.Facts) { *f = newWorkingFacts(t, "payments:9090") }, map[string]kubeCase{
 		"open":     {func(f *explain.Facts) { setPath(f) }, "works", "path: node1 connects to 2 of 2 pods on port 15008\n"},
-		"sample":   {func(f *explain.Facts) { setPath(f); f.Path.Total = 500 }, "works", "2 of 2 pods on port 15008 (a sample of 500)"},
+		"sample":   {func(f *explain.Facts) { setPath(f); f.Path.Total = 500 }, "works", "2 of 2 pods on port 15008 (sampled from 500)"},
 		"dropped":  {failPath(model.DialTimedOut, nil), fails + "timed out: allow TCP port 15008 from all nodes in firewalls, security groups", "10.1.0.2:15008: timed out\n"},
 		"refused":  {failPath(model.DialRefused, nil), fails + "was refused: check that Envoy runs", ""},
 		"no route": {failPath(model.DialNoRoute, nil), fails + "found no route: check that the pod's node is up", ""},
@@ -63,7 +63,7 @@ func TestPathToMeshName(t *testing.T) {
 func TestPathToService(t *testing.T) {
 	t.Parallel()
 	runKubeCases(t, keepFacts, map[string]kubeCase{
-		"mixed": {func(f *explain.Facts) { leaveMesh(&f.Kube.Endpoints[0]); setPath(f) }, "works [mixed]", "shop/client connects to 2 of 2 pods on port 15009\nplaintext endpoints are not tried"},
+		"mixed": {func(f *explain.Facts) { leaveMesh(&f.Kube.Endpoints[0]); setPath(f) }, "works [mixed]", "shop/client connects to 2 of 2 pods on port 15009\nplaintext endpoints are not tested"},
 		"egress": {
 			failPath(model.DialTimedOut, &netpath.Diagnosis{Egress: model.PolicyEffect{Lacking: []string{"shop/out"}}}),
 			"fails [] shop/client cannot connect to 1 of 3 pods on port 15009", "the egress rules of NetworkPolicy shop/out lack port 15009: allow TCP port 15009 from shop/client\n",

@@ -16,7 +16,7 @@ func (f Facts) checkPods() Step {
 		reason, near := f.explainWithheld(p)
 		if reason == "" {
 			serving++
-			s.Notes = append(s.Notes, p.formatLocation()+": gets requests")
+			s.Notes = append(s.Notes, p.formatLocation()+": receives requests")
 			continue
 		}
 		s.Notes = append(s.Notes, p.formatLocation()+": "+reason)
@@ -28,17 +28,17 @@ func (f Facts) checkPods() Step {
 		}
 	}
 	r := f.Service.Route
-	s.Text = fmt.Sprintf("%d of %d get requests for port %d", serving, len(f.Pods), r.Port)
+	s.Text = fmt.Sprintf("%d of %d receive requests for port %d", serving, len(f.Pods), r.Port)
 	switch {
 	case serving > 0 && failing > 0:
-		s.Fault = fmt.Sprintf("some calls fail, as %d of %d pods of %s cannot answer on port %d: %s: %s", failing, serving+failing, f.Service.Name, r.Port, closest, why)
+		s.Fault = fmt.Sprintf("some calls fail, because %d of %d pods of %s cannot serve port %d: %s: %s", failing, serving+failing, f.Service.Name, r.Port, closest, why)
 	case serving > 0:
 	case f.Service.Peer != "":
-		s.Fault = fmt.Sprintf("the mesh %s has no ingress for port %d of %s now: `registrar status` shows the connection to it", f.Service.Peer, r.Port, f.Service.Name)
+		s.Fault = fmt.Sprintf("the mesh %s currently has no ingress for port %d of %s: check the connection to that mesh with `registrar status`", f.Service.Peer, r.Port, f.Service.Name)
 	case closest == "":
-		s.Fault = fmt.Sprintf("%s has no pod for port %d any more", f.Service.Name, r.Port)
+		s.Fault = fmt.Sprintf("%s no longer has any pods for port %d", f.Service.Name, r.Port)
 	default:
-		s.Fault = fmt.Sprintf("no pod of %s answers on port %d: %s: %s", f.Service.Name, r.Port, closest, why)
+		s.Fault = fmt.Sprintf("no pod of %s serves port %d: %s: %s", f.Service.Name, r.Port, closest, why)
 		if others := len(f.Pods) - 1; others > 0 {
 			s.Fault += fmt.Sprintf(" (%d more below)", others)
 		}
@@ -65,7 +65,7 @@ func (f Facts) explainExcluded(p Pod) string {
 	case p.Outside:
 		return "it is not in the mesh: " + p.Fault
 	case p.Rival != "" && !p.Assigned:
-		return fmt.Sprintf("its address %s belongs to %s: delete the one of the two pods that does not run any more", p.Address, p.Rival)
+		return fmt.Sprintf("its address %s belongs to %s: delete whichever pod is no longer running", p.Address, p.Rival)
 	}
 	return ""
 }
@@ -84,9 +84,9 @@ func (f Facts) explainWithheld(p Pod) (why string, near int) {
 		}
 		return why, 1
 	case (p.Protocol == tcp) != (r.Protocol == tcp):
-		return fmt.Sprintf("it advertises port %d as %s, and the service has it as %s: give all pods the same protocol", r.Port, p.Protocol, r.Protocol), 3
+		return fmt.Sprintf("it advertises port %d as %s, but the service uses %s: declare the same protocol on all pods", r.Port, p.Protocol, r.Protocol), 3
 	case p.Health == model.Draining.String():
-		return "it is terminating and gets no new requests: wait for its successor", 3
+		return "it is terminating and receives no new requests: wait for its replacement", 3
 	case p.Health != model.Healthy.String() && mayBeSandboxed(p.RuntimeClass):
 		return f.explainUnhealthy(p) + "; " + describeSandbox(p.RuntimeClass), 4
 	case p.Health != model.Healthy.String():
@@ -94,7 +94,7 @@ func (f Facts) explainWithheld(p Pod) (why string, near int) {
 	case f.explainExcluded(p) != "":
 		return f.explainExcluded(p), 5
 	case !p.Assigned:
-		return "the registrar is just adding it: try again", 5
+		return "the registrar has not added it to the endpoints yet: try again", 5
 	case p.Fault != "":
 		return p.Fault, rankFailing
 	}
@@ -114,13 +114,13 @@ func (f Facts) explainUnhealthy(p Pod) string {
 	case p.Unmanaged:
 		return f.explainUnmanaged(p)
 	case f.CallsOnePod():
-		return fmt.Sprintf("nothing listens on the port where the mesh delivers: see `registrar status` on %s", p.Node)
+		return fmt.Sprintf("nothing listens on the port at the pod IP: run `registrar status` on %s", p.Node)
 	}
-	return fmt.Sprintf("it is not Ready, or nothing listens on the port: `registrar status` on %s says which", p.Node)
+	return fmt.Sprintf("it is not Ready, or nothing listens on the port: run `registrar status` on %s for details", p.Node)
 }
 
 // explainUnmanaged returns the problem of a pod on a node without a registrar.
 func (f Facts) explainUnmanaged(p Pod) string {
-	return fmt.Sprintf("no registrar is Ready on %s, which would publish its ports: kubectl -n %s get pods -o wide --field-selector spec.nodeName=%s",
+	return fmt.Sprintf("no registrar is Ready on %s, so the pod's ports are not published: kubectl -n %s get pods -o wide --field-selector spec.nodeName=%s",
 		p.Node, f.Namespace, p.Node)
 }

@@ -41,9 +41,9 @@ func (f Facts) formatMeshReading(verdict string) string {
 	case f.Service == nil && strings.HasPrefix(verdict, "no Kubernetes Service"):
 		return ""
 	case f.Service == nil:
-		return "read as a mesh name"
+		return "interpreted as a mesh hostname"
 	case f.Call.Reading == ReadAsFlatName:
-		return "the flat name of the mesh service " + f.Service.Name
+		return "the short hostname of the mesh service " + f.Service.Name
 	}
 	return "the mesh service " + f.Service.Name
 }
@@ -51,7 +51,7 @@ func (f Facts) formatMeshReading(verdict string) string {
 // describeReading returns the step that says why the call is not explained as a call to a Kubernetes Service. ok is
 // false if the question does not arise.
 func (f Facts) describeReading() (s Step, ok bool) {
-	s = Step{Name: "target", Text: f.Call.Label() + " is read as the mesh name " + f.Call.Host}
+	s = Step{Name: "target", Text: f.Call.Label() + " is interpreted as the mesh hostname " + f.Call.Host}
 	switch short := f.Call.IsShort(); {
 	case short && f.Call.Unverified != "":
 		s.Notes = []string{"a Kubernetes Service or a pod may have that name: " + f.Call.Unverified}
@@ -59,7 +59,7 @@ func (f Facts) describeReading() (s Step, ok bool) {
 	case short && (f.Call.Reading != "" || f.Caller.Services):
 		s.Text += ", because no Kubernetes Service has that name"
 		if f.Call.Reading != "" {
-			s.Notes = []string{"the application must call the mesh name in full"}
+			s.Notes = []string{"the application must use the full mesh hostname"}
 		}
 	case f.Call.Foreign && f.Caller.ServicesOff != "":
 		s.Text, s.Notes = f.Call.Host+" is outside the mesh", []string{"the caller does not use the mesh for Services: " + f.Caller.ServicesOff}

@@ -81,7 +81,7 @@ func ParseReference(text string) (Reference, error) {
 		case r.Kind == KindService || r.Kind == KindPod:
 			rest = after
 		case r.Kind != "":
-			return Reference{}, fmt.Errorf("a %s cannot be the target: name its service, or one of its pods", first)
+			return Reference{}, fmt.Errorf("a workload (%s) cannot be the target: specify its service or one of its pods", first)
 		case consistsOf(first, "-"):
 			namespace, rest = "."+first, after
 		}

@@ -56,7 +56,7 @@ func TestParseReferenceErrors(t *testing.T) {
 		"mongodb://app:secret@a:1,b:2/":     "several hosts",
 		"http://app:secret@payments:99999":  `"payments:99999"`,
 		"http://app:secret@pay!ments":       `"pay!ments" is not a hostname`,
-		"deploy/payments":                   "name its service",
+		"deploy/payments":                   "specify its service",
 		"--help":                            "not a hostname",
 		strings.Repeat("a", 1<<20):          "at most 253",
 	} {

@@ -28,7 +28,7 @@ func (f Facts) qualifyVerdict(a Answer) Answer {
 
 // describeSandbox explains why a pod of this runtime class may be unable to use the mesh.
 func describeSandbox(runtimeClass string) string {
-	return fmt.Sprintf("it has the runtime class %s, and if that runtime has its own network stack, as gVisor and Kata Containers do, "+
+	return fmt.Sprintf("the pod uses the runtime class %s, and if that runtime has its own network stack, as gVisor and Kata Containers do, "+
 		"the pod bypasses the mesh: remove its runtimeClassName, or use a Kubernetes Service", runtimeClass)
 }
 

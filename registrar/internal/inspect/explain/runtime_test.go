@@ -15,9 +15,9 @@ func TestCallerRuntimeClass(t *testing.T) {
 		works, unknown bool
 		verdict        string
 	}{
-		{"gvisor", "", false, true, "it is not known whether default/checkout-7d9f reaches port 9090 of default/payments: it has the runtime class gvisor, "},
+		{"gvisor", "", false, true, "cannot confirm that default/checkout-7d9f reaches port 9090 of default/payments: the pod uses the runtime class gvisor, "},
 		{"nvidia-cdi", "", true, false, "default/checkout-7d9f reaches port 9090 of default/payments"},
-		{"kata", "a route is missing", false, false, "the capture of default/checkout-7d9f is not complete"},
+		{"kata", "a route is missing", false, false, "traffic capture for default/checkout-7d9f is incomplete"},
 	} {
 		f := newWorkingFacts(t, "payments:9090")
 		f.Caller.RuntimeClass, f.Caller.Capture = tt.class, tt.capture
@@ -42,12 +42,12 @@ func TestDestinationRuntimeClass(t *testing.T) {
 	there.Pods[0].RuntimeClass = "gvisor"
 	f.Learn(there)
 	got := g.explain("healthy", f)
-	const note = "default/payments-1 10.1.0.1 on node1 (runtime class gvisor): gets requests"
+	const note = "default/payments-1 10.1.0.1 on node1 (runtime class gvisor): receives requests"
 	if pods := got.Steps[5]; !got.Works || pods.Notes[0] != note {
 		t.Errorf("healthy: works %t, pods %+v", got.Works, pods)
 	}
 	f.Pods[0].Health, f.Pods[0].Fault = "unhealthy", "nothing listens on port 9090"
-	if got := g.explain("unhealthy", f); got.Works || got.Unknown || !strings.Contains(got.Verdict, "nothing listens on port 9090; it has the runtime class gvisor, ") {
+	if got := g.explain("unhealthy", f); got.Works || got.Unknown || !strings.Contains(got.Verdict, "nothing listens on port 9090; the pod uses the runtime class gvisor, ") {
 		t.Errorf("unhealthy: %+v", got)
 	}
 }

@@ -32,7 +32,7 @@ func ValidateCaller(text string) error {
 	}
 	parts := strings.Split(text, "/")
 	if len(parts) > 2 || slices.ContainsFunc(parts, func(p string) bool { return !consistsOf(p, "-._") || p[0] == '-' || len(p) > maxHostLength }) {
-		return fmt.Errorf("%.80q is not a caller: %s", text, forms)
+		return fmt.Errorf("%.80q is not a valid caller: %s", text, forms)
 	}
 	return nil
 }
@@ -49,7 +49,7 @@ func (w Workload) ChoosePod(pods []corev1.Pod) (*corev1.Pod, error) {
 		switch {
 		case !w.owns(p) || p.Spec.NodeName == "" || p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed:
 		case best != nil && best.Namespace != p.Namespace:
-			return nil, fmt.Errorf("%s is in the namespaces %s and %s: write NAMESPACE/POD", w, best.Namespace, p.Namespace)
+			return nil, fmt.Errorf("%s exists in both namespaces %s and %s: write NAMESPACE/POD", w, best.Namespace, p.Namespace)
 		case best == nil || cmp.Or(rankPod(p)-rankPod(best), p.CreationTimestamp.Compare(best.CreationTimestamp.Time), cmp.Compare(best.Name, p.Name)) > 0:
 			best = p
 		}
