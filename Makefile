@@ -18,7 +18,9 @@ KEEP    ?=
 # The number of nodes of lab-up.
 NODES   ?= 2
 VERSION := $(shell scripts/release/version.sh)
-STATIC  := go build -ldflags '-s -w -X github.com/portolan-mesh/portolan/registrar/internal/app/version.Version=$(VERSION) -X main.release=$(VERSION)'
+# With fewer garbage collections, the compiler needs a fifth less CPU time.
+GO      := GOGC=400 go
+STATIC  := $(GO) build -ldflags '-s -w -X github.com/portolan-mesh/portolan/registrar/internal/app/version.Version=$(VERSION) -X main.release=$(VERSION)'
 # The duration of each fuzz target, and its number of workers (default: one per CPU).
 FUZZTIME    ?= 5s
 FUZZWORKERS ?=
@@ -38,8 +40,15 @@ REFERENCE      := go test -count=1 -vet=off -run '^TestReference$$' ./registrar/
 export LONG ?=
 # How many minutes make soak keeps starting new rounds.
 MINUTES ?= 4
-# The name of the image that make image builds.
-IMAGE   ?= docker.io/portolan/registrar:latest
+# The name of the image that make image builds. make push has no default.
+UNPUBLISHED := docker.io/portolan/registrar:latest
+export IMAGE ?= $(UNPUBLISHED)
+# The CPU architectures of the nodes that will run the image: amd64, arm64, or amd64,arm64.
+ARCH    ?= $(shell go env GOHOSTARCH)
+comma   := ,
+ARCHITECTURES  = $(sort $(subst $(comma), ,$(ARCH)))
+IMAGE_PROGRAMS = $(foreach arch,$(ARCHITECTURES),$(BIN)/linux-$(arch)/registrar $(BIN)/linux-$(arch)/portolan)
+PACK    := $(GO) run ./scripts/lab/pack
 # For make bench and bench-kubernetes: measure only these rows, separated by commas.
 ROWS    ?=
 
@@ -94,8 +103,29 @@ build: ## build the CNI plugin, the registrar and the kubectl plugin into bin/
 	$(STATIC) -o $(BIN)/ ./registrar ./registrar/kubectl-portolan
 
 .PHONY: image
-image: build ## build an image of the registrar with the plugin, the OCI archive bin/image.tar (IMAGE=name:tag)
-	go run ./scripts/lab/pack -o $(BIN)/image.tar -name $(IMAGE) $(BIN)/registrar $(BIN)/portolan
+image: image-programs ## build the mesh's image as the OCI archive bin/image.tar, and the kubectl plugin (IMAGE=name:tag, ARCH=arm64)
+	@$(PACK) -o $(BIN)/image.tar -name "$$IMAGE" $(IMAGE_PROGRAMS)
+	@echo "wrote $$IMAGE for $(ARCHITECTURES) to bin/image.tar"
+
+.PHONY: push
+push: can-push image-programs ## build the mesh's image and the kubectl plugin, and push the image (IMAGE=registry/name:tag, ARCH=arm64)
+	@$(PACK) -compress -push "$$IMAGE" $(IMAGE_PROGRAMS)
+	@echo "pushed $$IMAGE for $(ARCHITECTURES)"
+
+.PHONY: can-push
+can-push: # fail before the build if the name or the credentials are wrong
+	@[ "$$IMAGE" != $(UNPUBLISHED) ] || { echo "name an image in your registry: make push IMAGE=registry.example.org/portolan:v1" >&2; exit 1; }
+	@$(PACK) -check -push "$$IMAGE"
+
+.PHONY: image-programs
+image-programs:
+	$(if $(filter-out amd64 arm64,$(or $(ARCHITECTURES),none)),$(error ARCH=$(ARCH): use amd64, arm64, or amd64,arm64))
+	@echo "building $(VERSION) for $(ARCHITECTURES) (takes minutes if Go's build cache is cold)"
+	@for arch in $(ARCHITECTURES); do \
+		GOOS=linux GOARCH=$$arch $(STATIC) -o $(BIN)/linux-$$arch/ ./registrar; \
+		GOOS=linux GOARCH=$$arch $(STATIC) -tags grpcnotrace -o $(BIN)/linux-$$arch/ ./plugins/portolan; \
+	done
+	@$(STATIC) -o $(BIN)/ ./registrar/kubectl-portolan
 
 .PHONY: release
 release: $(BIN)/goreleaser $(BIN)/helm $(BIN)/syft ## build the image, the chart and the other artifacts of this commit into bin/release
@@ -217,15 +247,15 @@ test-quickstart: root lab-build $(BIN)/gotestsum ## run the commands of docs/qui
 # What the tests of the chart in the lab run.
 .PHONY: chart-test-programs
 chart-test-programs: root lab-build $(BIN)/gotestsum $(BIN)/helm
-	@scripts/tools/packages.sh busybox skopeo pgrep
+	@scripts/tools/packages.sh busybox pgrep
 
 .PHONY: test-chart
-test-chart: chart-test-programs image ## install, upgrade and uninstall the Helm chart in a separate lab, with README's commands
+test-chart: chart-test-programs image-programs ## install, upgrade and uninstall the Helm chart in a separate lab, with README's commands
 	$(GOTEST) chart $(CHART_TESTS) -run '^TestLifecycle$$'
 
 .PHONY: test-release
 test-release: chart-test-programs run-tools release $(RELEASES) ## test the artifacts of make release: reproducibility, arm64, go install, systemd, and in the lab
-	@scripts/tools/packages.sh qemu-aarch64 qemu-x86_64 systemctl
+	@scripts/tools/packages.sh qemu-aarch64 qemu-x86_64 skopeo systemctl
 	@status=0; \
 	$(GOTEST) release $(RELEASE_TESTS) || $(keep-status); \
 	RELEASE=$(BIN)/release $(GOTEST) release-chart $(CHART_TESTS) || $(keep-status); \
@@ -363,12 +393,12 @@ $(BIN)/applications: scripts/test/applications/image.sh
 # Each tool has its own module, to keep its dependencies out of this module. go install does not rewrite an
 # unchanged binary, so touch marks it as up to date.
 $(BIN)/cni/bridge: scripts/tools/cni/go.mod scripts/tools/cni/go.sum
-	cd scripts/tools/cni && GOBIN=$(BIN)/cni go install -ldflags '-s -w' tool
+	cd scripts/tools/cni && GOBIN=$(BIN)/cni $(GO) install -ldflags '-s -w' tool
 	@touch $@
 
 GO_TOOLS := $(addprefix $(BIN)/,actionlint apidiff buf controller-gen fortio golangci-lint goreleaser gotestsum govulncheck helm syft)
 $(GO_TOOLS): $(BIN)/%: scripts/tools/%/go.mod scripts/tools/%/go.sum
-	cd $(<D) && GOBIN=$(BIN) go install -ldflags '-s -w $(TOOL_LDFLAGS)' tool
+	cd $(<D) && GOBIN=$(BIN) $(GO) install -ldflags '-s -w $(TOOL_LDFLAGS)' tool
 	@touch $@
 
 # Syft writes its version into the SBOM, and knows it only from this flag.

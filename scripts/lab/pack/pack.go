@@ -1,7 +1,9 @@
-// Command pack writes programs to an OCI image archive, which containerd can import. It needs neither an image builder
-// nor a registry:
+// Command pack writes programs to an OCI image archive, which containerd can import, or pushes the image to a registry
+// with the credentials of Docker or Podman. It needs no image builder:
 //
 //	pack -o OUT -name NAME[,NAME...] [-compress] [-label KEY=VALUE]... FILE...
+//	pack -push NAME [-compress] [-label KEY=VALUE]... FILE...
+//	pack -push NAME -check
 //
 // The archive has an image for each CPU architecture among the programs. They are in the image's /usr/local/bin, as in
 // Envoy's upstream images; the first is the entry point. For a dynamically linked program, the image also contains the
@@ -14,18 +16,26 @@ import (
 	"fmt"
 	"os"
 	"strings"
+
+	"github.com/google/go-containerregistry/pkg/authn"
+	v1 "github.com/google/go-containerregistry/pkg/v1"
 )
 
 type options struct {
 	out, names string
+	push       string
+	check      bool
 	compress   bool
 	labels     map[string]string
+	keychain   authn.Keychain
 }
 
 func main() {
-	o := options{labels: map[string]string{}}
+	o := options{labels: map[string]string{}, keychain: authn.DefaultKeychain}
 	flag.StringVar(&o.out, "o", "", "the archive to write")
 	flag.StringVar(&o.names, "name", "", "the image's full names, with commas between them")
+	flag.StringVar(&o.push, "push", "", "push the image under this name, instead of writing an archive")
+	flag.BoolVar(&o.check, "check", false, "only check that the registry would accept the push")
 	flag.BoolVar(&o.compress, "compress", false, "compress the layers, for a registry")
 	flag.Func("label", "a label of the image, as KEY=VALUE", func(label string) error {
 		key, value, _ := strings.Cut(label, "=")
@@ -40,20 +50,30 @@ func main() {
 }
 
 func (o *options) pack(programs []string) error {
-	if o.out == "" || o.names == "" || len(programs) == 0 {
-		return errors.New("want: pack -o OUT -name NAME[,NAME...] FILE")
+	if o.check {
+		return checkPush(o.push, o.keychain)
+	}
+	if len(programs) == 0 || o.push == "" && (o.out == "" || o.names == "") {
+		return errors.New("want: pack -o OUT -name NAME[,NAME...] FILE, or pack -push NAME FILE")
 	}
 	index, err := o.buildIndex(programs)
 	if err != nil {
 		return err
 	}
-	// A reader sees the old archive or the new one.
-	part, err := os.Create(o.out + ".part")
+	if o.push != "" {
+		return pushIndex(o.push, index, o.keychain)
+	}
+	return o.replaceArchive(index)
+}
+
+// replaceArchive renames a complete file, because concurrent labs read and write the same archives.
+func (o *options) replaceArchive(index v1.ImageIndex) error {
+	part, err := os.Create(fmt.Sprintf("%s.%d.part", o.out, os.Getpid()))
 	if err != nil {
 		return err
 	}
 	if err := errors.Join(writeArchive(part, index, strings.Split(o.names, ",")), part.Close()); err != nil {
-		return err
+		return errors.Join(err, os.Remove(part.Name()))
 	}
 	return os.Rename(part.Name(), o.out)
 }

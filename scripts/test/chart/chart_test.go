@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -38,19 +39,23 @@ func TestInstallFile(t *testing.T) {
 	u.wantCleanNodes(t)
 }
 
-// README's commands install the mesh and make a first call, and the quick start's calls work. An upgrade that changes a
+// README's commands install the mesh, and the first call and the quick start's commands work. An upgrade that changes a
 // setting replaces every pod of the mesh without a failed request. Uninstalling leaves only what docs/upgrade.md lists.
 func TestLifecycle(t *testing.T) {
 	u := newUser(t)
 	before := u.listClusterObjects(t)
-	u.run(t, readScript(t, "README.md", "## Install it"), "STATUS: deployed", `\nweb\n`)
+	chart := u.installChart(t)
+	u.wantOneVersion(t)
+	u.run(t, readScript(t, "docs/install.md", "### Make a first call"), `\nweb\n`)
 	u.run(t, readScript(t, "docs/quickstart.md", "## Add an existing application"), "/ns/shop/sa/checkout", `shop/stock +\S+ +yes`)
 	u.callPorts(t)
-	u.run(t, "kubectl portolan check --strict; kubectl portolan explain client payments:9090", `\d+ passed`, "reaches .*payments")
+	u.run(t, "kubectl portolan check --strict", `\d+ passed`)
+	u.run(t, readScript(t, "docs/quickstart.md", "## Send a request to each port", "## Look at the mesh"),
+		`\npayments +8080 +http +2/2 +[0-9.]+ `, `\d+ passed`, "reaches .*payments", "7777", `\nexit status 2\n`)
 
 	old := strings.Fields(u.run(t, listMeshPods))
 	stopLoad := u.startLoad(t)
-	u.run(t, "helm -n portolan-system upgrade portolan bin/release/portolan-*.tgz --reset-then-reuse-values --set logLevel=warn\n"+awaitRollout)
+	u.run(t, "helm -n portolan-system upgrade portolan "+chart+" --reset-then-reuse-values --set logLevel=warn\n"+awaitRollout)
 	wait.Within(t, 2*time.Minute, func() string {
 		if now := u.run(t, listMeshPods); slices.ContainsFunc(old, func(pod string) bool { return strings.Contains(now, pod) }) {
 			return fmt.Sprintf("the pods were %s, and are\n%s", old, now)
@@ -107,6 +112,18 @@ func TestMoveFromKustomize(t *testing.T) {
 	if d := cmp.Diff(before, u.listClusterObjects(t)); d != "" {
 		t.Errorf("cluster-wide objects (-before +after):\n%s", d)
 	}
+}
+
+// installChart installs the mesh with the documented commands, and returns the chart's path.
+func (u user) installChart(t *testing.T) string {
+	t.Helper()
+	if os.Getenv("RELEASE") != "" {
+		u.run(t, readScript(t, "docs/install.md", "### From release artifacts")+awaitRollout, "STATUS: deployed")
+		return "bin/release/portolan-*.tgz"
+	}
+	u.run(t, readScript(t, "README.md", "## Install it"), "pushed ", "STATUS: deployed", `\d+ passed`)
+	u.run(t, "ln -s ../bin/kubectl-portolan tools/") // README's PATH lasts only for its script
+	return "registrar/deploy/chart"
 }
 
 // callPorts starts the quick start's annotated services, and calls each port.

@@ -45,7 +45,7 @@ func openLab() (lab.Lab, error) {
 	return lab.Open(repo.Path("."), "/tmp/portolan-chart", nodes, os.Stdout)
 }
 
-// runInLab runs the tests in a lab without the mesh. Its nodes have the public images that the chart and README name.
+// runInLab runs the tests in a lab without the mesh. Its nodes have the public images that the chart and the docs name.
 func runInLab() error {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT)
 	defer stop()
@@ -65,15 +65,16 @@ func runInLab() error {
 	})
 }
 
-// user runs shell commands in a directory with the artifacts in bin/release, the plugin, and the example applications.
+// user runs shell commands in a directory with the example applications. If RELEASE is set, the directory has those
+// artifacts in bin/release. Otherwise it has the parts of a clone that README uses.
 type user struct {
 	lab lab.Lab
 	dir string
 }
 
-// prelude precedes every script. The artifacts are already built, and the test's registry has no certificate.
+// prelude precedes every script. make needs the real home directory for Go's caches. The test's registry has no certificate.
 const prelude = `
-make() { [ "$*" = release ]; }
+make() { DOCKER_CONFIG=$HOME HOME=$BUILD_HOME command make --no-print-directory -C "$ROOT" "$@"; }
 skopeo() { command skopeo --insecure-policy "$@" --quiet --dest-tls-verify=false; }
 `
 
@@ -84,9 +85,8 @@ func newUser(t *testing.T) user {
 		t.Fatal(err)
 	}
 	u := user{l, t.TempDir()}
-	artifacts := `cp "$ROOT/bin/image.tar" bin/release/
-		cp "$ROOT/bin/kubectl-portolan" tools/
-		helm package "$ROOT/registrar/deploy/chart" --destination bin/release`
+	artifacts := `ln -s "$ROOT/bin/kubectl-portolan" bin/
+		ln -s "$ROOT/registrar" .`
 	if os.Getenv("RELEASE") != "" {
 		artifacts = `cp "$RELEASE"/* bin/release/
 		tar -x -C tools -f bin/release/kubectl-portolan_*_linux_` + runtime.GOARCH + `.tar.gz`
@@ -138,7 +138,10 @@ func (u user) newCommand(ctx context.Context, script string) *exec.Cmd {
 	cmd.Dir, cmd.WaitDelay = u.dir, time.Second
 	cmd.Env = []string{
 		"PATH=" + u.dir + "/tools:" + os.Getenv("PATH"), "HOME=" + u.dir, "KUBECONFIG=" + u.lab.Dir + "/kubeconfig",
-		"ROOT=" + u.lab.Root, "LAB=" + u.lab.Dir, "RELEASE=" + os.Getenv("RELEASE"),
+		"ROOT=" + u.lab.Root, "LAB=" + u.lab.Dir, "RELEASE=" + os.Getenv("RELEASE"), "BUILD_HOME=" + os.Getenv("HOME"),
+	}
+	for _, name := range []string{"GOCACHE", "GOFLAGS", "GOMODCACHE", "GOPATH", "XDG_CACHE_HOME"} {
+		cmd.Env = append(cmd.Env, name+"="+os.Getenv(name))
 	}
 	return cmd
 }
