@@ -215,9 +215,9 @@ $(BIN)/kernels/%: $(KERNEL_TESTS)/download.sh
 	@touch $@
 
 .PHONY: test-kubernetes
-test-kubernetes: $(BIN)/gotestsum $(BIN)/helm ## run the tests that start an API server or SPIRE
+test-kubernetes: $(BIN)/gotestsum $(BIN)/helm ## run the tests that start an API server, and the SPIRE tests (with LONG=1 against the real SPIRE)
 	@scripts/tools/packages.sh openssl gcc
-	@scripts/lab/build.sh hyperkube spire
+	@scripts/lab/build.sh hyperkube $(if $(LONG),spire)
 	$(GOTEST) kubernetes -race $(KUBERNETES_TESTS)
 
 .PHONY: e2e

@@ -63,13 +63,13 @@ func (b *logBuffer) String() string {
 }
 
 // startNode runs a node with its state in dir, and the default timeout for a missing entry.
-func startNode(t *testing.T, s *spiretest.SPIRE, dir, selectors string) *node {
+func startNode(t *testing.T, s spiretest.SPIRE, dir, selectors string) *node {
 	t.Helper()
 	return startWithTimeout(t, s, dir, selectors, 0)
 }
 
 // startWithTimeout runs a node that refuses an identity whose entry is missing for entryTimeout.
-func startWithTimeout(t *testing.T, s *spiretest.SPIRE, dir, selectors string, entryTimeout time.Duration) *node {
+func startWithTimeout(t *testing.T, s spiretest.SPIRE, dir, selectors string, entryTimeout time.Duration) *node {
 	t.Helper()
 	n := &node{log: &logBuffer{}, bundles: make(chan identity.Bundle, 1000), svids: make(chan identity.SVID, 1000)}
 	log := slog.New(slog.NewTextHandler(n.log, nil))
@@ -82,7 +82,7 @@ func startWithTimeout(t *testing.T, s *spiretest.SPIRE, dir, selectors string, e
 		t.Fatal(err)
 	}
 	source, err := spire.New(spire.Config{
-		Socket: s.AdminSocket, TrustDomain: trustDomain, Selectors: parsed, EntryTimeout: entryTimeout,
+		Socket: s.AdminSocket(), TrustDomain: trustDomain, Selectors: parsed, EntryTimeout: entryTimeout,
 		Saved: identity.NewBundleFile(dir), Log: log,
 	})
 	if err != nil {
@@ -200,7 +200,7 @@ func TestCertificates(t *testing.T) {
 			got <- s
 		}
 	}()
-	wait.Until(t, "the agent is asked for it", func() bool { return countStreams(t, s, late) == 1 })
+	wait.Until(t, "the agent is asked for it", func() bool { return s.CountStreams(t, "sa:late") == 1 })
 	s.Register(t, registrationEntry(late))
 	checkSVID(t, receiveNext(t, got, "certificate of a late entry"), n.Bundle())
 }
@@ -296,8 +296,8 @@ func TestAgentAway(t *testing.T) {
 		t.Error("delivered twice")
 	}
 	_, err := n.ensure(t, db)
-	if err == nil || errors.Is(err, identity.ErrRefused) || !strings.Contains(err.Error(), s.AdminSocket) {
-		t.Errorf("got %v, want an error that names the agent at %s", err, s.AdminSocket)
+	if err == nil || errors.Is(err, identity.ErrRefused) || !strings.Contains(err.Error(), s.AdminSocket()) {
+		t.Errorf("got %v, want an error that names the agent at %s", err, s.AdminSocket())
 	}
 
 	s.StartAgent(t) // it has lost the keys of workloads
@@ -338,24 +338,12 @@ func TestNoDelegate(t *testing.T) {
 	n := startNode(t, s, t.TempDir(), spire.DefaultSelectors)
 	s.Register(t, registrationEntry(testIdentity("web")))
 	n.awaitCertificate(t, testIdentity("web"))
-	s.Unregister(t, s.DelegateEntry)
+	s.UnregisterDelegate(t)
 	wait.Until(t, "the error for a new account names authorized_delegates", func() bool {
 		_, err := n.ensure(t, testIdentity("db"))
 		return err != nil && !errors.Is(err, identity.ErrRefused) && strings.Contains(err.Error(), "authorized_delegates")
 	})
 	n.mustEnsure(t, testIdentity("web"))
-}
-
-// countStreams returns how many streams of an identity the agent has had.
-func countStreams(t *testing.T, s *spiretest.SPIRE, id model.Identity) int {
-	t.Helper()
-	n := 0
-	for line := range strings.Lines(s.AgentLog(t)) {
-		if strings.Contains(line, "Subscribing to cache changes") && strings.Contains(line, "sa:"+id.Account+`\"`) {
-			n++
-		}
-	}
-	return n
 }
 
 // An identity has one stream, however many pods use it.
@@ -368,7 +356,7 @@ func TestOneStreamForEachIdentity(t *testing.T) {
 		for range 20 {
 			n.mustEnsure(t, testIdentity(name))
 		}
-		if got := countStreams(t, s, testIdentity(name)); got != 1 {
+		if got := s.CountStreams(t, "sa:"+name); got != 1 {
 			t.Errorf("%d streams of %s, want 1", got, name)
 		}
 	}
