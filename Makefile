@@ -72,6 +72,14 @@ PACKAGE_TESTS      = $(filter-out $(ENVOY_TESTS) $(NODE_TESTS) $(APPLICATION_TES
 	$(patsubst $(shell go list -m)/%,./%,$(shell go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./...)))
 # The node tests that also belong to the first tier: the path of a multi-port service from ADD to the response.
 SMOKE_TESTS := ^Test(Authorities|PodWithoutThePort|RawTCP|InboundSNI|Identity|DNS|PortIsAddedAndRemoved|CheckStatusGC|PodAddress)$$
+# The parts of make e2e, each of which can have its own lab. The tests of "load" need a fixed request rate, and
+# therefore an idle machine. The tests of "outages" mostly wait. "features" has all other tests.
+E2E_LOAD     := RolledDataplane|PortRollout|ServiceRollout
+E2E_OUTAGES  := InstallAndUninstall|RewritingPrimary|FailedNode|Reboot.*|AddressReuse|RolledRegistrar|WithoutRegistrars|Prometheus
+e2e-load:     E2E_FILTER := -run '^Test($(E2E_LOAD))$$'
+e2e-outages:  E2E_FILTER := -run '^Test($(E2E_OUTAGES))$$'
+e2e-features: E2E_FILTER := -skip '^Test($(E2E_LOAD)|$(E2E_OUTAGES))$$'
+e2e-load e2e-outages e2e-features: export LAB = /tmp/portolan-$@
 # The Debian suites on whose kernels make test-kernels runs the packages that depend on the kernel. The long form uses the
 # oldest and the newest kernel, by aliases that follow Debian's releases.
 KERNELS         ?= $(if $(LONG),oldoldstable stable-backports)
@@ -220,9 +228,10 @@ test-kubernetes: $(BIN)/gotestsum $(BIN)/helm ## run the tests that start an API
 	@scripts/lab/build.sh hyperkube $(if $(LONG),spire)
 	$(GOTEST) kubernetes -race $(KUBERNETES_TESTS)
 
-.PHONY: e2e
-e2e: root lab-build $(BIN)/gotestsum $(BIN)/prometheus $(BIN)/applications ## run the tests on a real Kubernetes of two nodes (KEEP=1 leaves it up)
-	GOTESTSUM_FORMAT=testname $(GOTEST) e2e $(LAB_TESTS) $(if $(LONG),-kubetest.absence=1m)
+.PHONY: e2e e2e-load e2e-outages e2e-features
+e2e: ## run the tests on a real Kubernetes of two nodes (KEEP=1 leaves it up); e2e-features, e2e-outages and e2e-load run its parts
+e2e e2e-load e2e-outages e2e-features: root lab-build $(BIN)/gotestsum $(BIN)/prometheus $(BIN)/applications
+	GOTESTSUM_FORMAT=testname $(GOTEST) $@ $(LAB_TESTS) $(E2E_FILTER) $(if $(LONG),-kubetest.absence=1m)
 
 .PHONY: test-clusters
 test-clusters: root lab-build $(BIN)/gotestsum $(BIN)/applications $(RELEASES) ## run the tests of two real clusters that federate
@@ -266,9 +275,9 @@ test-faults: root ## fail unless rollout and soak detect each of their BREAK fau
 	@scripts/tools/faults.sh
 
 .PHONY: test-long
-test-long: root ## run every tier with full counts, plus fuzzing, a random soak, the simulation and the checks of the lab
-	@LONG=1 scripts/tools/steps.sh lab-check simulate test-quickstart test-release test-upgrade test-applications fuzz soak test-kubernetes \
-		test-federation test-kernels test-faults test-clusters 'rollout FULL=1' test test-node e2e
+test-long: root ## run every tier with full counts, plus fuzzing, a seeded and a random soak, the simulation and the checks of the lab
+	@LONG=1 scripts/tools/steps.sh lab-check simulate test-quickstart test-release test-upgrade test-applications fuzz \
+		'soak SEED=1 MINUTES=0' soak test-kubernetes test-federation test-kernels test-faults test-clusters 'rollout FULL=1' test test-node e2e
 
 .PHONY: simulate
 simulate: $(BIN)/gotestsum ## run the simulation with a patched Go runtime, in which a seed always gives the same trace
@@ -308,6 +317,9 @@ lab-check: root lab-build ## check the lab itself, in a separate one
 	@scripts/lab/lab.sh up 2
 	@trap 'scripts/lab/lab.sh down' EXIT; scripts/lab/check.sh down
 
+# The published figures are for the Kubernetes release that is built from source.
+bench bench-kubernetes: export KUBERNETES ?= source
+
 .PHONY: bench
 bench: root build run-tools $(BIN)/fortio ## measure what the mesh costs (ROWS=add,use for some rows)
 	@scripts/tools/packages.sh haproxy
@@ -326,7 +338,7 @@ lint: $(BIN)/golangci-lint $(BIN)/buf $(BIN)/actionlint $(BIN)/helm compatible #
 	scripts/tools/codes.sh
 	scripts/tools/words.sh
 	$(BIN)/golangci-lint config verify
-	$(BIN)/golangci-lint run ./...
+	GOGC=200 $(BIN)/golangci-lint run ./...
 	cd api && $(BIN)/buf lint
 	$(BIN)/actionlint -shellcheck= -pyflakes=
 	$(BIN)/helm lint --strict --quiet $(CHART)
@@ -372,6 +384,11 @@ check: lint generate-check test test-node test-kubernetes ## lint, generate-chec
 tools: ## install the tools of .ci/run into bin/
 tools: run-tools $(BIN)/gotestsum $(BIN)/prometheus $(BIN)/promtool $(BIN)/golangci-lint $(BIN)/buf $(BIN)/apidiff $(BIN)/protoc-gen-go $(BIN)/controller-gen \
 	$(BIN)/actionlint $(BIN)/helm
+
+# Everything that more than one of the concurrent steps of .ci/run would build. apt cannot run concurrently either.
+.PHONY: ci-programs
+ci-programs: test-programs chart-test-programs $(addprefix $(BIN)/,applications prometheus promtool kernels/bookworm) $(RELEASES)
+	@scripts/tools/packages.sh $(if $(CHROMIUM),,chromium) qemu-system-x86_64 modprobe
 
 # The programs that the demo and the tests run, besides this module's.
 .PHONY: run-tools

@@ -20,23 +20,24 @@ jobs:
       fail-fast: false
       matrix:
         step:
-        - tools
-        - generate-check
+        - ci-programs
         - demo
         - demo-federation
-        - lint
-        - test-quickstart
+        - e2e-outages
         - test-chart
-        - soak SEED=1 MINUTES=0
         - test-upgrade
         - test-applications
-        - test-federation
-        - test-kernels
-        - test-kubernetes
-        - test
+        - e2e-features
         - test-clusters
+        - test-kubernetes
+        - generate-check
+        - lint
+        - test-variants
+        - test-kernels
+        - test
+        - test-federation
         - test-node
-        - e2e
+        - e2e-load
     uses: ./.github/workflows/make.yml
     with:
       step: ${{ matrix.step }}

@@ -1,14 +1,18 @@
 #!/usr/bin/env bash
-# Runs make once for each STEP, also after a failure. Then prints the slowest tests, the wall and
-# CPU time of each step, and every failure. Exits with 1 if a step failed, or changed the mode or owner of /tmp.
-# usage: steps.sh STEP...   (a STEP is a target with its variables, such as 'soak SEED=1')
+# Runs make once for each step, even after a failure. Then prints the slowest tests, the wall and
+# CPU time of each stage, and every failure. Exits with 1 if a step failed, or changed the mode or owner of /tmp.
+# usage: steps.sh STAGE...
+#
+# A step is a target with its variables, such as 'soak SEED=1'. With the prefix 'nice', it has the lowest CPU priority.
+# A STAGE is one step, or lists of steps that run concurrently: 'a; b & c' runs a and then b, while c runs.
+# Concurrent steps must not build the same files, so an earlier stage must build what they share.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 results=bin/results
 rm -rf "$results"
 mkdir -p "$results"
 ticks_per_second=$(getconf CLK_TCK)
-rows=() failures=()
+touch "$results"/{rows,failures}.txt # files, because concurrent steps run in subshells
 
 # The CPU time of the whole machine. The time of this shell's children would miss the lab, whose
 # processes are daemons.
@@ -27,28 +31,46 @@ is_machine_busy() {
 
 # A step is void if its callers missed their rate, so that it has checked nothing. Its recipe then
 # exits with 3, but so do other tools when they fail.
-is_step_void() {
-  tail -n 1 "$results/step.log" | grep -q '\] Error 3$' && grep -q 'void: ' "$results/step.log"
+is_step_void() { # LOG
+  tail -n 1 "$1" | grep -q '\] Error 3$' && grep -q 'void: ' "$1"
 }
 
-add_row() { # NAME RESULT START-SECONDS START-TICKS
-  local wall=$((SECONDS - $3)) cpu=$((($(read_cpu_ticks) - $4) / ticks_per_second))
-  rows+=("$(printf '%-30s %3d:%02d %3d:%02d  %s' "$1" $((wall / 60)) $((wall % 60)) $((cpu / 60)) $((cpu % 60)) "$2")")
+format_duration() { printf '%d:%02d' $(($1 / 60)) $(($1 % 60)); } # SECONDS
+
+add_row() { # NAME RESULT START-SECONDS [START-TICKS]
+  local cpu=
+  [ $# = 3 ] || cpu=$(format_duration $((($(read_cpu_ticks) - $4) / ticks_per_second)))
+  printf '%-30s %6s %6s  %s\n' "$1" "$(format_duration $((SECONDS - $3)))" "$cpu" "$2" >> "$results/rows.txt"
 }
 
 # Every user of the machine depends on these, and the tests run as root.
 read_tmp_permissions() { stat -L -c 'mode %a, owner %u:%g' /tmp; }
 
-run_step() { # STEP
-  local start=$SECONDS ticks arguments result tmp_before tmp_after
+run_make() { # [nice] ARGUMENT...
+  if [ "$1" = nice ]; then nice -n 19 make --no-print-directory "${@:2}"; else make --no-print-directory "$@"; fi
+}
+
+run_step() { # alone|concurrent STEP
+  local start=$SECONDS ticks arguments name log status=0 result tmp_before tmp_after
   ticks=$(read_cpu_ticks)
   tmp_before=$(read_tmp_permissions)
-  read -ra arguments <<< "$1"
-  printf '\n== %s\n' "$1"
-  if make --no-print-directory "${arguments[@]}" 2>&1 | tee "$results/step.log"; then
+  read -ra arguments <<< "$2"
+  name=${arguments[*]}
+  name=${name#nice }
+  log=$results/${name//[^A-Za-z0-9]/-}.log
+  if [ "$1" = alone ]; then
+    printf '\n== %s\n' "$name"
+    run_make "${arguments[@]}" 2>&1 | tee "$log" || status=$?
+  else
+    run_make "${arguments[@]}" < /dev/null > "$log" 2>&1 || status=$?
+    { flock 9 && printf '\n== %s\n' "$name" && cat "$log"; } 9< "$results"
+  fi
+  if [ "$status" = 0 ]; then
     result=ok
-  elif ! is_step_void; then
+  elif ! is_step_void "$log"; then
     result=FAILED
+  elif [ "$1" = concurrent ]; then
+    result='FAILED: void, so it needs its own stage'
   elif is_machine_busy; then
     result='void: other programs kept the machine busy'
   else
@@ -56,8 +78,29 @@ run_step() { # STEP
   fi
   tmp_after=$(read_tmp_permissions)
   [ "$tmp_after" = "$tmp_before" ] || result="FAILED: changed /tmp from $tmp_before to $tmp_after"
-  case $result in FAILED*) failures+=("make $1") ;; esac
-  add_row "$1" "$result" "$start" "$ticks"
+  case $result in FAILED*) echo "make $name" >> "$results/failures.txt" ;; esac
+  if [ "$1" = alone ]; then add_row "$name" "$result" "$start" "$ticks"; else add_row "  $name" "$result" "$start"; fi
+}
+
+# The lists form a pipeline, because Ctrl-C does not reach the background jobs of a script.
+run_concurrently() { # LIST...
+  local steps step
+  [ $# -gt 0 ] || return 0
+  IFS=';' read -ra steps <<< "$1"
+  { for step in "${steps[@]}"; do run_step concurrent "$step"; done >&3 3>&- | run_concurrently "${@:2}"; } 3>&1
+}
+
+run_stage() { # STAGE
+  local start=$SECONDS ticks lists
+  IFS='&' read -ra lists <<< "${1//$'\n'/ }"
+  if [ ${#lists[@]} = 1 ]; then
+    run_step alone "$1"
+    return
+  fi
+  ticks=$(read_cpu_ticks)
+  printf '\n== concurrently, with logs in %s: %s\n' "$results" "$1"
+  run_concurrently "${lists[@]}"
+  add_row 'the steps above, concurrently' '' "$start" "$ticks"
 }
 
 # Prints "SECONDS PACKAGE TEST" for each test with this result.
@@ -67,17 +110,17 @@ list_tests() { # ACTION-PATTERN TEST-PATTERN
 }
 
 first_ticks=$(read_cpu_ticks)
-for step in "$@"; do run_step "$step"; done
+for stage in "$@"; do run_stage "$stage"; done
 add_row total '' 0 "$first_ticks"
 
 printf '\n== the 30 slowest tests\n'
 list_tests 'pass|fail' '[^"/]*' | sort -rn | awk 'NR <= 30 { printf "%6.1f s  %s %s\n", $1, $2, $3 }'
 printf '\n== steps\n%-30s %6s %6s\n' '' wall CPU
-printf '%s\n' "${rows[@]}"
-if [ ${#failures[@]} -gt 0 ]; then
+cat "$results/rows.txt"
+if [ -s "$results/failures.txt" ]; then
   printf '\n== failures\n'
-  printf '%s\n' "${failures[@]}"
+  cat "$results/failures.txt"
   list_tests fail '.*' | cut -d ' ' -f 2-
 fi
 printf '\ntests: %d passed, %d failed\n' "$(list_tests pass '.*' | wc -l)" "$(list_tests fail '.*' | wc -l)"
-[ ${#failures[@]} = 0 ]
+[ ! -s "$results/failures.txt" ]

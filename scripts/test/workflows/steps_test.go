@@ -2,15 +2,16 @@ package workflows
 
 import (
 	"os/exec"
+	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/portolan-mesh/portolan/scripts/harness/repo"
 )
 
-// steps.sh fails the steps that change the mode or the owner of /tmp, and only those.
-func TestStepsWatchTmp(t *testing.T) {
-	t.Parallel()
+// wantFailedSteps runs steps.sh with a Makefile, and checks that it fails and that its output matches the patterns.
+func wantFailedSteps(t *testing.T, makefile string, stages []string, patterns ...string) {
+	t.Helper()
 	// The script has its own /tmp, which can hide the repository, so it reads steps.sh from standard input.
 	const script = `
 		mount -t tmpfs -o mode=1777 tmpfs /tmp
@@ -18,21 +19,43 @@ func TestStepsWatchTmp(t *testing.T) {
 		cd /tmp/repository
 		cat > scripts/tools/steps.sh
 		echo 'module example.org/steps' > go.mod
-		printf 'chmod:; chmod 755 /tmp\nchown:; chown 1:2 /tmp\nwrite:; touch /tmp/file\n' > Makefile
-		exec env -u TMPDIR bash scripts/tools/steps.sh chmod write chown`
-	cmd := exec.CommandContext(t.Context(), "unshare", "--mount", "--propagation=private", "sh", "-ec", script)
+		printf %s "$0" > Makefile
+		exec env -u TMPDIR bash scripts/tools/steps.sh "$@"`
+	cmd := exec.CommandContext(t.Context(), "unshare", append([]string{"--mount", "--propagation=private", "sh", "-ec", script, makefile}, stages...)...)
 	cmd.Stdin = strings.NewReader(readText(t, repo.Path("scripts/tools/steps.sh")))
 	out, err := cmd.CombinedOutput()
 	if err == nil {
 		t.Error("steps.sh succeeded")
 	}
-	for _, want := range []string{
-		"FAILED: changed /tmp from mode 1777, owner 0:0 to mode 755, owner 0:0\n",
-		"FAILED: changed /tmp from mode 755, owner 0:0 to mode 755, owner 1:2\n",
-		"== failures\nmake chmod\nmake chown\n",
-	} {
-		if !strings.Contains(string(out), want) {
-			t.Errorf("the output lacks %q:\n%s", want, out)
+	for _, pattern := range patterns {
+		if !regexp.MustCompile(pattern).Match(out) {
+			t.Errorf("the output does not match %q:\n%s", pattern, out)
 		}
 	}
+}
+
+// steps.sh fails the steps that change the mode or the owner of /tmp, and only those.
+func TestStepsWatchTmp(t *testing.T) {
+	t.Parallel()
+	wantFailedSteps(t, "chmod:; chmod 755 /tmp\nchown:; chown 1:2 /tmp\nwrite:; touch /tmp/file\n", []string{"chmod", "write", "chown"},
+		"FAILED: changed /tmp from mode 1777, owner 0:0 to mode 755, owner 0:0\n",
+		"FAILED: changed /tmp from mode 755, owner 0:0 to mode 755, owner 1:2\n",
+		"== failures\nmake chmod\nmake chown\n")
+}
+
+// The lists of a stage run concurrently, and continue after a failure. The next stage waits for all of them. A failed or
+// void step in a list fails the run.
+func TestConcurrentSteps(t *testing.T) {
+	t.Parallel()
+	const makefile = `
+fifo:; @mkfifo pipe
+send:; @timeout 60 sh -c 'echo $(TEXT) > pipe'
+receive:; @timeout 60 cat pipe > received
+show:; @cat received
+priority:; @nice
+fail:; @false
+void:; @echo 'void: too slow'; exit 3
+`
+	wantFailedSteps(t, makefile, []string{"fifo", "fail; void; receive &\n send TEXT=hello & nice priority", "show"},
+		"== show\nhello\n", "== priority\n19\n", "FAILED: void, so it needs its own stage\n", "== failures\nmake fail\nmake void\n\n")
 }

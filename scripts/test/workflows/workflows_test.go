@@ -95,8 +95,10 @@ func TestMatrixMatchesScript(t *testing.T) {
 		t.Fatal(".ci/run does not execute scripts/tools/steps.sh")
 	}
 	var want []string
-	for _, word := range findAll(`('[^']*'|[^\s\\]+)`, arguments) {
-		want = append(want, strings.Trim(word, "'"))
+	for _, stage := range findAll(`('[^']*'|[^\s\\]+)`, arguments) {
+		for _, step := range findAll(`([^';&]+)`, stage) {
+			want = append(want, strings.TrimPrefix(strings.TrimSpace(step), "nice "))
+		}
 	}
 	got := readYAML[workflow](t, repo.Path(".github/workflows/ci.yml")).Jobs["tiers"].Strategy.Matrix.Step
 	if diff := cmp.Diff(want, got); diff != "" {
