@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -33,62 +34,108 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/repo"
 )
 
-// envoyDefaults holds the resources whose values docs/defaults.md describes.
+// envoyDefaults holds the resources of one kind of call, whose values docs/defaults.md describes.
 type envoyDefaults struct {
-	t                *testing.T
-	service, app     *clusterv3.Cluster
-	toService, toApp *upstreamhttpv3.HttpProtocolOptions
-	toImport         *upstreamhttpv3.HttpProtocolOptions
-	outHTTP, outTCP  *listenerv3.Listener
+	t               *testing.T
+	service, app    *clusterv3.Cluster
+	outHTTP, outTCP *listenerv3.Listener
+	// tables holds the route tables of the client's Envoy.
+	tables []*routev3.RouteConfiguration
 	// managers holds the filters of both HTTP hops, and proxies holds the filters of both TCP hops.
-	managers  []*hcmv3.HttpConnectionManager
-	proxies   []*tcpproxyv3.TcpProxy
-	bootstrap *bootstrapv3.Bootstrap
+	managers []*hcmv3.HttpConnectionManager
+	proxies  []*tcpproxyv3.TcpProxy
 }
 
-func newEnvoyDefaults(t *testing.T) *envoyDefaults {
-	t.Helper()
-	id := model.Identity{TrustDomain: "td", Namespace: "shop", Account: "payments"}
-	web, raw := port.Port{Number: 8080, Protocol: port.HTTP}, port.Port{Number: 5432, Protocol: port.TCP}
-	pod := resource.Pod{
-		ID: "c1-eth0", Netns: "/run/c1", Identity: id, Service: model.ServiceKey{Namespace: "shop", Name: "payments"},
-		OwnNames: []string{"payments.shop.aether.internal"}, Domain: "aether.internal", Default: 8080, Ports: []port.Port{web, raw},
+// newDefaultsPod returns a pod that uses both mesh hostnames and Services. Its first port is HTTP.
+func newDefaultsPod() resource.Pod {
+	return resource.Pod{
+		ID: "c1-eth0", Netns: "/run/c1", Identity: model.Identity{TrustDomain: "td", Namespace: "shop", Account: "payments"},
+		Service: model.ServiceKey{Namespace: "shop", Name: "payments"}, ServicesName: "payments",
+		OwnNames: []string{"payments.shop.aether.internal"}, Domain: "aether.internal",
+		Default: 8080, Ports: []port.Port{{Number: 8080, Protocol: port.HTTP}, {Number: 5432, Protocol: port.TCP}},
 		Addresses: []netip.Addr{netip.MustParseAddr("10.1.0.2")}, VIPRanges: []netip.Prefix{netip.MustParsePrefix("198.18.0.0/15")},
 	}
-	d := &envoyDefaults{t: t, bootstrap: new(bootstrapv3.Bootstrap)}
+}
+
+// newHostnameDefaults returns the resources that carry a call to a mesh hostname.
+func newHostnameDefaults(t *testing.T) *envoyDefaults {
+	t.Helper()
+	pod, d := newDefaultsPod(), &envoyDefaults{t: t}
 	d.service = requireBuilt(t)(resource.Cluster(resource.ServiceCluster{
-		Name: "payments.shop.aether.internal", SNI: "8080", Protocol: port.HTTP, Identities: []string{id.SPIFFE()}, TrustDomain: "td",
+		Name: "payments.shop.aether.internal", SNI: "8080", Protocol: port.HTTP, Identities: []string{pod.Identity.SPIFFE()}, TrustDomain: "td",
 	})).(*clusterv3.Cluster)
-	d.app = requireBuilt(t)(resource.AppCluster(pod, web)).(*clusterv3.Cluster)
-	d.toService, d.toApp = readHTTPOptions(t, d.service), readHTTPOptions(t, d.app)
-	d.toImport = readHTTPOptions(t, requireBuilt(t)(resource.Cluster(resource.ServiceCluster{
-		Name: "payments.shop.mesh-b.example", Protocol: port.HTTP, TrustDomain: "mesh-b.example", Imported: true,
-	})).(*clusterv3.Cluster))
+	d.app = requireBuilt(t)(resource.AppCluster(pod, pod.Ports[0])).(*clusterv3.Cluster)
 	d.outHTTP = requireBuilt(t)(resource.OutboundHTTP(pod)).(*listenerv3.Listener)
 	d.outTCP = requireBuilt(t)(resource.OutboundTCP(pod)).(*listenerv3.Listener)
-	for _, l := range []proto.Message{d.outHTTP, d.outTCP, requireBuilt(t)(resource.Inbound(pod))} {
-		for _, chain := range l.(*listenerv3.Listener).GetFilterChains() {
+	host := resource.NewVirtualHost(resource.VirtualHost{Name: "h", Domains: []string{"h"}, Cluster: "h"})
+	d.tables = []*routev3.RouteConfiguration{
+		resource.Routes(resource.RouteTable{VirtualHosts: []*routev3.VirtualHost{host}, Domain: "aether.internal"}), resource.DestinationRoutes(false, resource.SubsetLimits{}),
+	}
+	d.managers, d.proxies = listProxyFilters(t, d.outHTTP, d.outTCP, requireBuilt(t)(resource.Inbound(pod)).(*listenerv3.Listener))
+	return d
+}
+
+// newServiceDefaults returns the resources that carry a call to a Kubernetes Service.
+func newServiceDefaults(t *testing.T) *envoyDefaults {
+	t.Helper()
+	listeners := buildServiceListeners(t)
+	d := &envoyDefaults{
+		t: t, service: buildServiceCluster(t), app: resource.SharedServiceClusters("td")[1],
+		outHTTP: listeners[0], outTCP: listeners[1], tables: []*routev3.RouteConfiguration{resource.ServiceRoutes()},
+	}
+	d.managers, d.proxies = listProxyFilters(t, listeners...)
+	return d
+}
+
+// buildServiceListeners returns the listeners for HTTP, raw TCP, pod IPs and inbound calls, in this order.
+func buildServiceListeners(t *testing.T) []*listenerv3.Listener {
+	t.Helper()
+	listeners, err := resource.ServiceListeners(newDefaultsPod())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return listeners
+}
+
+func buildServiceCluster(t *testing.T, endpoints ...resource.KubeEndpoint) *clusterv3.Cluster {
+	t.Helper()
+	return requireBuilt(t)(resource.KubeCluster(resource.KubePort{
+		Class: port.ClassHTTP, At: netip.MustParseAddrPort("10.96.0.7:80"), TrustDomain: "td", Endpoints: endpoints,
+	})).(*clusterv3.Cluster)
+}
+
+func listProxyFilters(t *testing.T, listeners ...*listenerv3.Listener) (managers []*hcmv3.HttpConnectionManager, proxies []*tcpproxyv3.TcpProxy) {
+	t.Helper()
+	for _, l := range listeners {
+		for _, chain := range l.GetFilterChains() {
 			for _, f := range chain.GetFilters() {
 				if f.GetConfigDiscovery() != nil {
 					continue // an access filter
 				}
 				switch m := unpackAny(t, f.GetTypedConfig()).(type) {
 				case *hcmv3.HttpConnectionManager:
-					d.managers = append(d.managers, m)
+					managers = append(managers, m)
 				case *tcpproxyv3.TcpProxy:
-					d.proxies = append(d.proxies, m)
+					proxies = append(proxies, m)
 				}
 			}
 		}
 	}
+	return managers, proxies
+}
+
+func readNodeConnectionLimit(t *testing.T) int64 {
+	t.Helper()
+	bootstrap := new(bootstrapv3.Bootstrap)
 	config, err := resource.Bootstrap(resource.BootstrapParams{NodeID: "n", Cluster: "c", XDSSocket: "/x", AdminSocket: "/a"})
 	if err == nil {
-		err = protojson.Unmarshal(config, d.bootstrap)
+		err = protojson.Unmarshal(config, bootstrap)
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	return d
+	monitor := unpackAny(t, bootstrap.GetOverloadManager().GetResourceMonitors()[0].GetTypedConfig())
+	return monitor.(*downstreamconnectionsv3.DownstreamConnectionsConfig).GetMaxActiveDownstreamConnections()
 }
 
 // requireBuilt returns a function that takes a builder's results and fails the test on an error.
@@ -118,10 +165,7 @@ func readHTTPOptions(t *testing.T, c *clusterv3.Cluster) *upstreamhttpv3.HttpPro
 
 // listRouteActions returns all routes to a cluster. Each must set a timeout, because Envoy's default is 15 seconds.
 func (d *envoyDefaults) listRouteActions() []*routev3.RouteAction {
-	host := resource.NewVirtualHost(resource.VirtualHost{Name: "h", Domains: []string{"h"}, Cluster: "h"})
-	tables := []*routev3.RouteConfiguration{
-		resource.Routes(resource.RouteTable{VirtualHosts: []*routev3.VirtualHost{host}, Domain: "aether.internal"}), resource.DestinationRoutes(false, resource.SubsetLimits{}),
-	}
+	tables := slices.Clone(d.tables)
 	for _, m := range d.managers {
 		tables = append(tables, m.GetRouteConfig())
 	}
@@ -222,17 +266,53 @@ func readManifestDuration(t *testing.T, text string) string {
 	return formatDuration(d)
 }
 
-// listRows returns the first two columns of the page, from what the code sets.
+// countSamePodRetries returns the most retries that any route has. Retries on other pods are set in the cluster.
+func (d *envoyDefaults) countSamePodRetries() uint32 {
+	var retries uint32
+	for _, action := range d.listRouteActions() {
+		retries = max(retries, action.GetRetryPolicy().GetNumRetries().GetValue())
+	}
+	return retries
+}
+
+func (d *envoyDefaults) readUnackedTimeout() time.Duration {
+	for _, option := range d.service.GetUpstreamBindConfig().GetSocketOptions() {
+		if option.GetDescription() == "TCP_USER_TIMEOUT" {
+			return time.Duration(option.GetIntValue()) * time.Millisecond
+		}
+	}
+	return 0
+}
+
+// formatEjection returns value if the cluster ejects pods at all.
+func (d *envoyDefaults) formatEjection(value string) string {
+	if d.service.GetOutlierDetection() == nil {
+		return "no ejection"
+	}
+	return value
+}
+
+func (d *envoyDefaults) formatFirstBytesTimeout() string {
+	timeout := formatProtoDuration(d.outHTTP.GetListenerFiltersTimeout())
+	if d.outHTTP.GetContinueOnListenerFiltersTimeout() && d.outHTTP.GetDefaultFilterChain() != nil {
+		return timeout + ", then forwarded as raw TCP"
+	}
+	return timeout + ", then closed"
+}
+
+// listRows returns the first two columns of the page for this kind of call, from what the code sets. Rows that name
+// their own destination, such as another mesh, are the same for both kinds.
 func (d *envoyDefaults) listRows() [][2]string {
 	t := d.t
-	retry, backoff := d.toService.GetRetryPolicy(), d.toService.GetRetryPolicy().GetRetryBackOff()
+	toService, toApp := readHTTPOptions(t, d.service), readHTTPOptions(t, d.app)
+	toPlaintext := readHTTPOptions(t, buildServiceCluster(t, resource.KubeEndpoint{Plaintext: true}))
+	toImport := readHTTPOptions(t, requireBuilt(t)(resource.Cluster(resource.ServiceCluster{
+		Name: "payments.shop.mesh-b.example", Protocol: port.HTTP, TrustDomain: "mesh-b.example", Imported: true,
+	})).(*clusterv3.Cluster))
+	_, toPodIP := listProxyFilters(t, buildServiceListeners(t)[2])
+	retry, backoff := toService.GetRetryPolicy(), toService.GetRetryPolicy().GetRetryBackOff()
 	outlier := d.service.GetOutlierDetection()
 	probes := d.service.GetUpstreamConnectionOptions().GetTcpKeepalive()
-	unacked := d.service.GetUpstreamBindConfig().GetSocketOptions()[0]
-	limits := new(downstreamconnectionsv3.DownstreamConnectionsConfig)
-	if err := d.bootstrap.GetOverloadManager().GetResourceMonitors()[0].GetTypedConfig().UnmarshalTo(limits); err != nil {
-		t.Fatal(err)
-	}
 	clusters := []*clusterv3.Cluster{d.service, d.app}
 	breakers := func(value func(*clusterv3.CircuitBreakers_Thresholds) uint32) string {
 		return requireSame(t, clusters, func(c *clusterv3.Cluster) string {
@@ -245,16 +325,17 @@ func (d *envoyDefaults) listRows() [][2]string {
 		{"Request timeout", requireSame(t, d.listRouteActions(), func(a *routev3.RouteAction) string { return formatProtoDuration(a.GetTimeout()) })},
 		{"Stream idle timeout", requireSame(t, d.managers, func(m *hcmv3.HttpConnectionManager) string { return formatProtoDuration(m.GetStreamIdleTimeout()) })},
 		{"Retries per request", fmt.Sprintf("%d, each on a different pod", retry.GetNumRetries().GetValue())},
-		{"Retries of GET, HEAD and OPTIONS on the same pod", fmt.Sprint(d.managers[1].GetRouteConfig().GetVirtualHosts()[0].GetRoutes()[1].GetRoute().GetRetryPolicy().GetNumRetries().GetValue())},
+		{"Retries of GET, HEAD and OPTIONS on the same pod", fmt.Sprint(d.countSamePodRetries())},
 		{"Retry backoff", fmt.Sprintf("%d to %s", backoff.GetBaseInterval().AsDuration().Milliseconds(), formatProtoDuration(backoff.GetMaxInterval()))},
 		{"Connection attempts for raw TCP", fmt.Sprint(d.proxies[0].GetMaxConnectAttempts().GetValue())},
+		{"Connection attempts for a call to a pod IP", fmt.Sprint(max(1, toPodIP[0].GetMaxConnectAttempts().GetValue()))}, // 1 is Envoy's default
 
 		{"Connect timeout to a pod or application, per attempt", requireSame(t, clusters, func(c *clusterv3.Cluster) string { return formatProtoDuration(c.GetConnectTimeout()) })},
-		{"Consecutive connection failures before a node ejects a pod from load balancing", fmt.Sprint(outlier.GetConsecutiveLocalOriginFailure().GetValue())},
-		{"Ejection time", fmt.Sprintf("%s, longer each time, up to %s", formatProtoDuration(outlier.GetBaseEjectionTime()), formatProtoDuration(outlier.GetMaxEjectionTime()))},
+		{"Consecutive connection failures before a node ejects a pod from load balancing", d.formatEjection(fmt.Sprint(outlier.GetConsecutiveLocalOriginFailure().GetValue()))},
+		{"Ejection time", d.formatEjection(fmt.Sprintf("%s, longer each time, up to %s", formatProtoDuration(outlier.GetBaseEjectionTime()), formatProtoDuration(outlier.GetMaxEjectionTime())))},
 		{"Delay before an unreachable node's endpoints are removed (`registrar controller --after`)", readFlagDuration(t, "controller --after")},
-		{"Share of a port's pods that can be ejected", half[outlier.GetMaxEjectionPercent().GetValue()]},
-		{"Timeout for unacknowledged data to an HTTP server", formatDuration(time.Duration(unacked.GetIntValue()) * time.Millisecond)},
+		{"Share of a port's pods that can be ejected", d.formatEjection(half[outlier.GetMaxEjectionPercent().GetValue()])},
+		{"Timeout for unacknowledged data to an HTTP server", formatDuration(d.readUnackedTimeout())},
 		{"Timeout for a raw TCP server that sends no packets while data is pending", formatDuration(podnet.UnreachableTimeout)},
 		{"TCP keepalive probes", fmt.Sprintf("after %d seconds, then %d every %d seconds",
 			probes.GetKeepaliveTime().GetValue(), probes.GetKeepaliveProbes().GetValue(), probes.GetKeepaliveInterval().GetValue())},
@@ -263,7 +344,7 @@ func (d *envoyDefaults) listRows() [][2]string {
 			return min(b.GetMaxConnections().GetValue(), b.GetMaxRequests().GetValue(), b.GetMaxPendingRequests().GetValue())
 		})},
 		{"Concurrent retries per port and node", breakers(func(b *clusterv3.CircuitBreakers_Thresholds) uint32 { return b.GetMaxRetries().GetValue() })},
-		{"Connections to a node's Envoy", fmt.Sprint(limits.GetMaxActiveDownstreamConnections())},
+		{"Connections to a node's Envoy", fmt.Sprint(readNodeConnectionLimit(t))},
 		{"Outbound connections per pod, counted separately for HTTP and `tcp` ports (`config.aether.io/max-connections`)", requireSame(t, outbound, func(l *listenerv3.Listener) string {
 			return fmt.Sprint(unpackAny(t, l.GetFilterChains()[0].GetFilters()[0].GetTypedConfig()).(*connectionlimitv3.ConnectionLimit).GetMaxConnections().GetValue())
 		})},
@@ -276,12 +357,13 @@ func (d *envoyDefaults) listRows() [][2]string {
 		{"Buffer for each side of a raw TCP connection", fmt.Sprintf("%d KiB", d.outTCP.GetPerConnectionBufferLimitBytes().GetValue()>>10)},
 
 		{"Idle timeout from an application to the mesh", formatProtoDuration(d.managers[0].GetCommonHttpProtocolOptions().GetIdleTimeout())},
-		{"Idle timeout between pods", formatProtoDuration(d.toService.GetCommonHttpProtocolOptions().GetIdleTimeout())},
-		{"Maximum age of a connection between pods", "replaced after " + formatProtoDuration(d.toService.GetCommonHttpProtocolOptions().GetMaxConnectionDuration())},
-		{"Maximum age of an HTTP connection to another mesh", "replaced after " + formatProtoDuration(d.toImport.GetCommonHttpProtocolOptions().GetMaxConnectionDuration())},
-		{"Idle timeout from the mesh to an application", formatProtoDuration(d.toApp.GetCommonHttpProtocolOptions().GetIdleTimeout())},
+		{"Idle timeout between pods", formatProtoDuration(toService.GetCommonHttpProtocolOptions().GetIdleTimeout())},
+		{"Maximum age of a connection between pods", "replaced after " + formatProtoDuration(toService.GetCommonHttpProtocolOptions().GetMaxConnectionDuration())},
+		{"Maximum age of an HTTP connection to another mesh", "replaced after " + formatProtoDuration(toImport.GetCommonHttpProtocolOptions().GetMaxConnectionDuration())},
+		{"Idle timeout from the mesh to an application", formatProtoDuration(toApp.GetCommonHttpProtocolOptions().GetIdleTimeout())},
+		{"Idle timeout between pods if a Service has a plaintext endpoint", formatProtoDuration(toPlaintext.GetCommonHttpProtocolOptions().GetIdleTimeout())},
 		{"Idle timeout for raw TCP", requireSame(t, d.proxies, func(p *tcpproxyv3.TcpProxy) string { return formatProtoDuration(p.GetIdleTimeout()) })},
-		{"Timeout for a client's first bytes on an HTTP port", formatProtoDuration(d.outHTTP.GetListenerFiltersTimeout())},
+		{"Timeout for a client's first bytes on an HTTP port", d.formatFirstBytesTimeout()},
 		{"Timeout for a client to read the remaining data on a closing connection, as after `Connection: close`", formatProtoDuration(d.managers[0].GetDelayedCloseTimeout())},
 		{
 			"Delay before the server's Envoy closes an HTTP connection from another pod",
@@ -295,7 +377,8 @@ func (d *envoyDefaults) listRows() [][2]string {
 	}
 }
 
-// docs/defaults.md has exactly the values that the code sets, in this order.
+// docs/defaults.md has exactly the values that the code sets, in this order. A row gives two values if mesh hostnames
+// and Kubernetes Services differ.
 func TestDefaultsPage(t *testing.T) {
 	page, err := os.ReadFile(repo.Path("docs/defaults.md"))
 	if err != nil {
@@ -311,7 +394,12 @@ func TestDefaultsPage(t *testing.T) {
 			got = append(got, [2]string{what, cells[1]})
 		}
 	}
-	want := newEnvoyDefaults(t).listRows()
+	want := newHostnameDefaults(t).listRows()
+	for i, row := range newServiceDefaults(t).listRows() {
+		if row != want[i] {
+			want[i][1] = fmt.Sprintf("Mesh hostnames: %s. Services: %s.", want[i][1], row[1])
+		}
+	}
 	for i := range max(len(got), len(want)) {
 		switch {
 		case i >= len(got):
