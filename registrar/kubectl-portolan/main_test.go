@@ -13,7 +13,7 @@ import (
 func TestDependencies(t *testing.T) {
 	t.Parallel()
 	forbidden := regexp.MustCompile(`envoyproxy|cncf/xds|client-go|netlink|netns|nftables|ebpf|bbolt|containernetworking|spiffe|client_golang|` +
-		`portolan/plugins/|/internal/(host|federation|installer|kube|mesh)(/|$)`)
+		`portolan/plugins/|/internal/(host|federation|inspect/collect|installer|kube|mesh)(/|$)`)
 	for _, goos := range []string{"linux", "darwin", "windows"} {
 		// go list fails if build constraints exclude all files of a package.
 		cmd := exec.CommandContext(t.Context(), "go", "list", "-deps", "-f", `{{.ImportPath}} {{join .Imports " "}}`, ".")

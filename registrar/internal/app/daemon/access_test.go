@@ -18,7 +18,7 @@ func TestAccessReportAfterRestart(t *testing.T) {
 		r := newRunner(t, func(runConfig) []model.Pod { return []model.Pod{pod} })
 		r.started = time.Now().Add(-uptime)
 		hasJustStarted := func() bool {
-			return slices.ContainsFunc(r.buildAccessReport(t.Context(), "").Problems, func(p string) bool { return strings.Contains(p, "has just started") })
+			return slices.ContainsFunc(r.newCollectors().Access.Collect(t.Context(), "").Problems, func(p string) bool { return strings.Contains(p, "has just started") })
 		}
 		if !hasJustStarted() {
 			t.Error("the report has no such problem before the pods are restored")

@@ -6,10 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/portolan-mesh/portolan/plugins/inbound"
 	"github.com/portolan-mesh/portolan/registrar/internal/app/report"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/check"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -33,21 +31,5 @@ func TestCheckCommand(t *testing.T) {
 	}
 	if code, _, errText := registrar.Run("check", "--admin-socket", filepath.Join(t.TempDir(), "none")); code != 1 || !strings.Contains(errText, "start `registrar run`") {
 		t.Errorf("without a registrar: exit status %d, %q", code, errText)
-	}
-}
-
-// Connections to more ports than a pod's filter can count are still reported.
-func TestPlaintextBeyondPortLimit(t *testing.T) {
-	t.Parallel()
-	traffic := inbound.Traffic{Refused: 1000}
-	for number := range uint16(inbound.MaxPorts) {
-		if got := convertTraffic("shop/web", traffic); len(got) != len(traffic.Ports) {
-			t.Fatalf("%d counts for %d ports", len(got), len(traffic.Ports))
-		}
-		traffic.Ports = append(traffic.Ports, inbound.Client{Port: number + 1, Refused: 2})
-	}
-	got := convertTraffic("shop/web", traffic)
-	if want := (status.PlaintextCount{Service: "shop/web", Refused: 1000 - 2*inbound.MaxPorts}); got[len(got)-1] != want {
-		t.Errorf("the last count is %+v, want %+v", got[len(got)-1], want)
 	}
 }

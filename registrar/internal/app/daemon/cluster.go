@@ -109,18 +109,6 @@ func (c *cluster) configureAttach(cfg *attach.Config) {
 	}
 }
 
-// checkPodsSynced returns a problem if the registrar has not listed its node's pods yet, for example because it lacks
-// permission. Otherwise it returns "". c may be nil.
-func (c *cluster) checkPodsSynced() string {
-	if c == nil {
-		return ""
-	}
-	if _, known := c.source.Pods(); known {
-		return ""
-	}
-	return "the Kubernetes API has not listed this node's pods and the namespaces, so new pods get no requests: if this persists, the registrar's log says why"
-}
-
 // resolveLocality takes the node's region and zone from the flags or, in a cluster, from the Node's labels.
 func (d *daemon) resolveLocality(ctx context.Context) error {
 	d.locality = model.Locality{Region: d.cfg.Mesh.Region, Zone: d.cfg.Mesh.Zone}

@@ -14,17 +14,6 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
-// A workload has every name under which the metrics can report its pod.
-func TestConsoleWorkload(t *testing.T) {
-	t.Parallel()
-	p := newPod("web-1", "10.2.0.1", "")
-	p.Namespace, p.Name, p.Service.Name, p.Services.Name, p.Identity.Account = "shop", "web-1", "web", "web", "default"
-	want := console.Workload{Pod: "shop/web-1", Address: "10.2.0.1", Names: []string{"shop/web", "shop/default"}}
-	if diff := cmp.Diff(want, describeWorkload(p)); diff != "" {
-		t.Error(diff)
-	}
-}
-
 // The console gets services, pods and node problems from the running registrar. Without an Envoy, the calls are
 // unknown.
 func TestConsoleReading(t *testing.T) {

@@ -62,7 +62,7 @@ func TestExplainTooEarly(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	w := httptest.NewRecorder()
-	r.handleExplain(w, httptest.NewRequestWithContext(ctx, http.MethodGet, status.ExplainPath, nil))
+	r.adminRoutes().ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodGet, status.ExplainPath, nil))
 	if got := w.Body.String(); w.Code != http.StatusServiceUnavailable || got != "the registrar has just started and does not know the services yet: try again\n" {
 		t.Errorf("status %d, %q", w.Code, got)
 	}

@@ -4,12 +4,12 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/collect"
 	"github.com/portolan-mesh/portolan/registrar/internal/installer"
 	"github.com/portolan-mesh/portolan/registrar/internal/installer/daemonset"
 	kubeclient "github.com/portolan-mesh/portolan/registrar/internal/kube/client"
@@ -28,7 +28,7 @@ func (d *daemon) initInstaller() error {
 			return fmt.Errorf("--birth-taint: %w", err)
 		}
 		d.taint, err = startuptaint.New(startuptaint.Config{
-			Client: client.CoreV1(), Node: d.cfg.Mesh.Node, Ready: func() bool { return d.describeNotReady() == "" }, Interval: taintInterval, Now: time.Now,
+			Client: client.CoreV1(), Node: d.cfg.Mesh.Node, Ready: func() bool { return d.checkReadiness().Describe() == "" }, Interval: taintInterval, Now: time.Now,
 			Log: d.componentLogger("birthtaint"), Metrics: d.metrics,
 		})
 		if err != nil {
@@ -89,10 +89,11 @@ func (d *daemon) runInstaller(ctx context.Context) error {
 	return g.Wait()
 }
 
-// describeNotReady returns why pods cannot join the mesh now, or "" if they can.
-func (d *daemon) describeNotReady() string {
-	missing := []string{d.pods.Missing(), d.lost.describe(), checkRoots(d.identities.Bundle(), d.cfg.Mesh.TrustDomain), d.checkChain()}
-	return strings.Join(slices.DeleteFunc(missing, func(s string) bool { return s == "" }), "; ")
+// checkReadiness returns why pods cannot join the mesh now.
+func (d *daemon) checkReadiness() collect.Readiness {
+	return collect.Readiness{
+		DataPlane: d.pods.Missing(), Sockets: d.lost.describe(), Roots: checkRoots(d.identities.Bundle(), d.cfg.Mesh.TrustDomain), Chain: d.checkChain(),
+	}
 }
 
 // checkChain returns why the plugin is not in the CNI chain. It returns "" if the plugin is chained, or if another

@@ -17,7 +17,7 @@ func (d *daemon) registerGauges() error {
 		newGauge("portolan_subsets", "Subsets of a port's pods that requests have selected.", func() float64 { return float64(d.publisher.Subsets()) }),
 		newGauge("portolan_contested_addresses", "Addresses that pods of several nodes claim; one of them has it.", func() float64 { return float64(d.publisher.Contested()) }),
 		newGauge("portolan_free_addresses", "Virtual addresses that new services can get.", func() float64 { return float64(d.publisher.FreeAddresses()) }),
-		newGauge("portolan_ready", "1 while a pod could be added.", func() float64 { return boolToFloat(d.describeNotReady() == "") }),
+		newGauge("portolan_ready", "1 while a pod could be added.", func() float64 { return boolToFloat(d.checkReadiness().Describe() == "") }),
 		d.buildMeshInfo(),
 	) {
 		if err := d.metrics.Register(c); err != nil {

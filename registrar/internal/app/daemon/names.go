@@ -14,7 +14,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-// meshNames implements attach.Names and publisher.Names with the mesh-DNS client.
+// meshNames implements attach.Names, publisher.Names and collect.DNS with the mesh-DNS client.
 type meshNames struct {
 	client *dns.Client
 	socket string
@@ -40,29 +40,20 @@ func (n meshNames) Missing() string {
 	return "mesh DNS is not connected at " + n.socket + ": start `registrar dns`, or check its log"
 }
 
+// Status implements collect.DNS.
+func (n meshNames) Status() dns.ClientStatus { return n.client.Status() }
+
 // pingTimeout is how long a check waits for mesh DNS.
 const pingTimeout = 2 * time.Second
 
-// checkResponding returns a problem if mesh DNS is connected but does not respond, and otherwise "".
-func (n meshNames) checkResponding(ctx context.Context) string {
+// CheckResponding returns a problem if mesh DNS is connected but does not respond, and otherwise "".
+func (n meshNames) CheckResponding(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, pingTimeout)
 	defer cancel()
 	if !n.client.Connected() || n.client.Ping(ctx) == nil {
 		return ""
 	}
 	return "mesh DNS does not answer at " + n.socket + ": restart `registrar dns`"
-}
-
-// findUnserved returns the problems of pods that mesh DNS cannot serve, by attachment. It returns none while mesh DNS
-// is disconnected, because that is reported for the whole node.
-func findUnserved(st dns.ClientStatus) map[model.AttachmentKey]string {
-	out := map[model.AttachmentKey]string{}
-	for _, pod := range st.States {
-		if st.Connected && !pod.Serving {
-			out[pod.Key] = "mesh DNS cannot serve the pod, which finds no names of the mesh: recreate the pod if this persists: " + pod.Err
-		}
-	}
-	return out
 }
 
 // SetNames implements publisher.Names.
@@ -124,13 +115,13 @@ func (n meshNames) convertPod(pod model.Pod) dns.Pod {
 	}
 	return dns.Pod{
 		Key: pod.Key, Netns: pod.Netns, IPv6: pod.IPv6(), IPv6Only: !pod.IPv4(), Disabled: !pod.MeshDNS(),
-		Upstreams: dns.Upstreams(pod, servers, n.services), Searches: dns.Searches(searches), OwnName: n.ownName(pod),
+		Upstreams: dns.Upstreams(pod, servers, n.services), Searches: dns.Searches(searches), OwnName: n.OwnName(pod),
 	}
 }
 
-// ownName returns the pod's own mesh name with the pod's addresses. It returns the zero value if
+// OwnName returns the pod's own mesh name with the pod's addresses. It returns the zero value if
 // the pod has no hostname, or if the name is too long for DNS.
-func (n meshNames) ownName(pod model.Pod) dns.OwnName {
+func (n meshNames) OwnName(pod model.Pod) dns.OwnName {
 	service := authority.Authority{Service: pod.Service.Name, Namespace: pod.Service.Namespace}
 	own := dns.OwnName{Name: pod.Hostname + "." + service.Host(n.domain)}
 	for _, addr := range pod.Own() {

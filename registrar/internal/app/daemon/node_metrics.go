@@ -44,13 +44,6 @@ func (c *metricsConfig) listen(ctx context.Context) (net.Listener, error) {
 	return nodemetrics.Limit(l), nil
 }
 
-// newCallMetrics returns a reader of the call metrics of this node's Envoy.
-func (d *daemon) newCallMetrics() *nodemetrics.Handler {
-	return nodemetrics.New(nodemetrics.Config{
-		Envoy: d.cfg.Cluster.EnvoyAdmin, TrustDomain: d.cfg.Mesh.TrustDomain, Log: d.log, ResolveAddress: d.publisher.FindHTTPPort,
-	})
-}
-
 // serveNodeMetrics serves the node's metrics until ctx is canceled.
 func (d *daemon) serveNodeMetrics(ctx context.Context) {
 	if d.cfg.Metrics.Address == metricsOff {
@@ -59,7 +52,7 @@ func (d *daemon) serveNodeMetrics(ctx context.Context) {
 	log := d.componentLogger("metrics")
 	handler := nodemetrics.New(nodemetrics.Config{
 		Own: d.metrics, DNS: d.cfg.Metrics.DNS, Envoy: d.cfg.Cluster.EnvoyAdmin, TrustDomain: d.cfg.Mesh.TrustDomain, Log: log,
-		Access: d.newAccessMetrics(), ResolveAddress: d.publisher.FindHTTPPort,
+		Access: d.newCollectors().Access.NewMetrics(), ResolveAddress: d.publisher.FindHTTPPort,
 	})
 	mux := http.NewServeMux()
 	mux.Handle("/", handler)

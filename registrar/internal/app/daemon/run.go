@@ -27,6 +27,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/app/version"
 	"github.com/portolan-mesh/portolan/registrar/internal/dns"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/handover"
+	nodemetrics "github.com/portolan-mesh/portolan/registrar/internal/envoy/metrics"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/protocolcheck"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
@@ -35,8 +36,8 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/host/state"
 	"github.com/portolan-mesh/portolan/registrar/internal/host/unixsocket"
 	"github.com/portolan-mesh/portolan/registrar/internal/identity"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/audit/collect"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
+	auditcollect "github.com/portolan-mesh/portolan/registrar/internal/inspect/audit/collect"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/collect"
 	"github.com/portolan-mesh/portolan/registrar/internal/installer"
 	"github.com/portolan-mesh/portolan/registrar/internal/installer/daemonset"
 	"github.com/portolan-mesh/portolan/registrar/internal/kube/startuptaint"
@@ -85,11 +86,9 @@ type daemon struct {
 	installer  *installer.Installer  // nil if nothing is installed
 	removal    *daemonset.Removal    // nil if the plugin is never uninstalled
 	taint      *startuptaint.Remover // nil if the node's taints are not changed
-	callers    collect.Recorder
+	callers    auditcollect.Recorder
+	counters   *collect.Counters
 	started    time.Time
-
-	// recentCalls is sampled periodically, and inboundCalls only when explain asks for it.
-	recentCalls, inboundCalls *traffic.Recorder
 }
 
 // newDaemon opens the sockets and the stored state, and creates the components in dependency order. The sockets come
@@ -103,7 +102,6 @@ func newDaemon(ctx context.Context, cfg runConfig, vips []netip.Prefix, log *slo
 			Destinations: destinations.New(destinations.Dir(cfg.NetnsDir)), Ports: destinations.NewPorts(destinations.Dir(cfg.NetnsDir)),
 		},
 	}
-	d.recentCalls, d.inboundCalls = traffic.NewRecorder(d.readCallCounts), traffic.NewRecorder(d.readInboundCounts)
 	if err := d.openSockets(ctx); err != nil {
 		d.close()
 		return nil, err
@@ -116,6 +114,9 @@ func newDaemon(ctx context.Context, cfg runConfig, vips []netip.Prefix, log *slo
 			return nil, err
 		}
 	}
+	d.counters = collect.NewCounters(nodemetrics.Config{
+		Envoy: d.cfg.Cluster.EnvoyAdmin, TrustDomain: d.cfg.Mesh.TrustDomain, Log: d.log, ResolveAddress: d.publisher.FindHTTPPort,
+	})
 	return d, nil
 }
 
@@ -245,7 +246,7 @@ func (d *daemon) initPods() error {
 		NetnsDir: d.cfg.NetnsDir, SpoolDir: d.cfg.SpoolDir, DrainWait: d.cfg.DrainWait, SweepInterval: d.cfg.SweepInterval, Now: time.Now,
 		Mesh: d.publisher, Registry: d.backend, Identities: ensurer{d.identities}, Names: d.names,
 		Readiness: listenTables{Watcher: d.readiness, log: d.componentLogger("readiness"), targetPorts: d.publisher.TargetPorts},
-		Rules:     d.capture, Filters: podnet.Filters{}, Connections: d.capture, Pins: d.capture, Targets: serviceTargets{d},
+		Rules:     d.capture, Filters: podnet.Filters{}, Connections: d.capture, Pins: d.capture, Targets: serviceTargets{d.publisher, d.log},
 		ServiceRanges: d.capture.VIPRanges, Bypass: d.cfg.Install.ListBypassed(), Metrics: d.metrics,
 		Probe: capture.Probe, ProbeServices: d.capture.Destinations.Open, IsProtected: d.protected.covers,
 	}
@@ -305,7 +306,7 @@ func (d *daemon) run(ctx context.Context) error {
 	g.Go(func() error { return d.watchRegistry(ctx) })
 	g.Go(func() error { d.handover.Run(ctx); return nil })
 	g.Go(func() error { d.monitorConnections(ctx); return nil })
-	g.Go(func() error { d.recentCalls.Run(ctx); return nil })
+	g.Go(func() error { d.counters.Run(ctx); return nil })
 	if d.cluster != nil {
 		g.Go(func() error { return d.cluster.source.Run(ctx, d.pods.Observe) })
 		g.Go(func() error {

@@ -30,6 +30,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/app/flags"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/xdstest"
 	"github.com/portolan-mesh/portolan/registrar/internal/host/destinations"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/registry"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -110,6 +111,14 @@ func (r *runner) start(t *testing.T) (stop func()) {
 		return err == nil
 	})
 	return stop
+}
+
+func (r *runner) buildStatus(ctx context.Context) status.Document {
+	return r.newCollectors().Status.Collect(ctx)
+}
+
+func (r *runner) collectFacts(ctx context.Context, pod, call string) (explain.Facts, error) {
+	return r.newCollectors().Explain.Collect(ctx, pod, call)
 }
 
 func (r *runner) applyEvent(ev registry.Event) {

@@ -1,14 +1,13 @@
 package daemon
 
 import (
-	"net/netip"
+	"log/slog"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/check"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/collect"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher"
-	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
 	servicesource "github.com/portolan-mesh/portolan/registrar/internal/mesh/services/source"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -44,21 +43,25 @@ func (d *daemon) buildServiceMetrics() []prometheus.Collector {
 			if stats().Services == 0 {
 				return 0 // without copying the records
 			}
-			return float64(len(findClaims(d.backend.Snapshot(), d.publisher.LookupAddress)))
+			return float64(len(collect.FindClaims(d.backend.Snapshot(), d.publisher.LookupAddress)))
 		}),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "portolan_destination_write_failures_total", Help: "Failed writes of the kernel's destination map."},
 			func() float64 { return float64(stats().FailedWrites) }),
 	}
 }
 
-// findClaims returns the addresses in the records that are ClusterIPs.
-func findClaims(records []model.Endpoint, lookup func(netip.Addr) (services.AddressView, bool)) (claims []check.Claim) {
-	for _, r := range records {
-		for _, address := range r.Addresses {
-			if view, _ := lookup(address); view.Service != nil {
-				claims = append(claims, check.Claim{Record: r, Address: address, Service: view.Service.Key})
-			}
-		}
-	}
-	return claims
+// serviceTargets implements problems.Targets.
+type serviceTargets struct {
+	services collect.KubeServices
+	log      *slog.Logger
+}
+
+// ListTargetPorts implements problems.Targets.
+func (t serviceTargets) ListTargetPorts(pod model.Pod) []uint16 {
+	return t.services.TargetPorts(pod.Addresses)
+}
+
+// DescribeListeners implements problems.Targets.
+func (t serviceTargets) DescribeListeners(pod model.Pod) string {
+	return collect.DescribeListeners(t.log, pod, pod.Own()...)
 }

@@ -1,10 +1,10 @@
-package daemon
+package collect
 
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
-	"net/http"
 	"net/netip"
 	"slices"
 	"strings"
@@ -14,7 +14,6 @@ import (
 	"github.com/portolan-mesh/portolan/api/authority"
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/plugins/capture"
-	"github.com/portolan-mesh/portolan/registrar/internal/app/process"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
@@ -26,92 +25,88 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/podnet"
 )
 
-// explainTimeout limits how long an explain request waits for the registry, the Kubernetes API and test connections.
-const explainTimeout = 5 * time.Second
-
-func (d *daemon) handleExplain(w http.ResponseWriter, r *http.Request) {
-	ctx, cancel := context.WithTimeout(r.Context(), explainTimeout)
-	defer cancel()
-	if d.publisher.AwaitSynced(ctx) != nil {
-		process.WriteText(w, http.StatusServiceUnavailable, "the registrar has just started and does not know the services yet: "+cmp.Or(status.ErrorText(d.backend.Health()), "try again"))
-		return
-	}
-	facts, err := d.collectFacts(ctx, r.FormValue("pod"), r.FormValue("call"))
-	if err != nil {
-		process.WriteText(w, http.StatusBadRequest, err.Error())
-		return
-	}
-	process.WriteJSON(w, facts)
+// Explain collects the facts about a call that `registrar explain` evaluates.
+type Explain struct {
+	src   Sources
+	paths pathDiagnoser
 }
 
-// collectFacts returns what this registrar knows about a call. It fails only for invalid arguments.
-func (d *daemon) collectFacts(ctx context.Context, pod, asked string) (explain.Facts, error) {
-	f := explain.Facts{Node: d.cfg.Mesh.Node, Time: time.Now()}
-	if d.cluster != nil {
-		f.Namespace, f.Signer = d.cfg.Cluster.Namespace, d.cfg.Identity.Kind == identityCluster
+// AwaitSynced waits until the registrar knows the services. Before that, Collect would report them as missing.
+func (c *Explain) AwaitSynced(ctx context.Context) error {
+	if c.src.Mesh.AwaitSynced(ctx) == nil {
+		return nil
+	}
+	return errors.New("the registrar has just started and does not know the services yet: " + cmp.Or(status.ErrorText(c.src.Registry.Health()), "try again"))
+}
+
+// Collect returns what this registrar knows about a call. It fails only for invalid arguments.
+func (c *Explain) Collect(ctx context.Context, pod, asked string) (explain.Facts, error) {
+	f := explain.Facts{Node: c.src.Node, Time: time.Now()}
+	if c.src.Cluster != nil {
+		f.Namespace, f.Signer = c.src.Cluster.Namespace, c.src.Cluster.HasSigner
 	}
 	var err error
-	if f.Call, err = explain.ParseCall(asked, d.cfg.Mesh.Domain); err != nil {
+	if f.Call, err = explain.ParseCall(asked, c.src.Domain); err != nil {
 		return f, err
 	}
-	local, outside := d.pods.Status(), d.pods.Outside()
-	caller, err := d.resolveCaller(ctx, pod, local, outside)
+	local, outside := c.src.Pods.Status(), c.src.Pods.Outside()
+	caller, err := c.resolveCaller(ctx, pod, local, outside)
 	if err != nil {
 		return f, fmt.Errorf("node %s: %w", f.Node, err)
 	}
-	f.Caller = d.callerFacts(caller)
-	if missing := d.publisher.Missing(); missing != "" {
+	f.Caller = c.callerFacts(caller)
+	if missing := c.src.Mesh.Missing(); missing != "" {
 		f.Missing = append(f.Missing, missing)
 	}
-	records := d.backend.Snapshot()
-	if err := d.addKubeFacts(ctx, &f, caller, local, records); err != nil {
+	records := c.src.Registry.Snapshot()
+	if err := c.addKubeFacts(ctx, &f, caller, local, records); err != nil {
 		return f, err
 	}
 	if f.Kube != nil {
-		f.Rejected = d.listRejected(caller.Pod, listKubeResources(caller.Pod, f))
-		d.addRuntimeClasses(&f)
-		d.addEvidence(ctx, &f, caller.Pod, records)
-		d.addPath(ctx, &f, caller.Pod)
-		d.addRules(ctx, &f, local)
+		f.Rejected = c.listRejected(caller.Pod, listKubeResources(caller.Pod, f))
+		c.addRuntimeClasses(&f)
+		c.addEvidence(ctx, &f, caller.Pod, records)
+		c.addPath(ctx, &f, caller.Pod)
+		c.addRules(ctx, &f, local)
 		return f, nil
 	}
-	if missing := d.names.Missing(); missing != "" {
+	if missing := c.src.DNS.Missing(); missing != "" {
 		f.Missing = append(f.Missing, missing)
 	}
-	f.Caller.Fault = cmp.Or(f.Caller.Fault, findUnserved(d.names.client.Status())[caller.Pod.Key])
-	f.Pods = d.serviceFacts(&f, caller.Pod, records)
-	addLocal(&f, local, d.findMismatches(ctx, f.Pods, local))
-	for _, o := range slices.Concat(outside, d.listUnnamed(local)) {
-		if o.Ending == model.Living && d.hasName(serviceOfWorkload(o), o.Hostname, f.Call.Host) {
-			why, _ := d.pods.WhyOutside(o, portsFor(f.Call))
+	f.Caller.Fault = cmp.Or(f.Caller.Fault, findUnserved(c.src.DNS.Status())[caller.Pod.Key])
+	f.Pods = c.serviceFacts(&f, caller.Pod, records)
+	addLocal(&f, local, c.findMismatches(ctx, f.Pods, local))
+	for _, o := range slices.Concat(outside, c.listUnnamed(local)) {
+		if o.Ending == model.Living && c.src.hasName(serviceOfWorkload(o), o.Hostname, f.Call.Host) {
+			why, _ := c.src.Pods.WhyOutside(o, portsFor(f.Call))
 			f.Pods = append(f.Pods, explain.Pod{Name: o.Ref(), Node: f.Node, Outside: true, Fault: why})
 		}
 	}
-	d.addRuntimeClasses(&f)
-	d.addEvidence(ctx, &f, caller.Pod, records)
-	d.addPath(ctx, &f, caller.Pod)
-	d.addRemote(ctx, &f, records)
-	d.addRules(ctx, &f, local)
+	c.addRuntimeClasses(&f)
+	c.addEvidence(ctx, &f, caller.Pod, records)
+	c.addPath(ctx, &f, caller.Pod)
+	c.addRemote(ctx, &f, records)
+	c.addRules(ctx, &f, local)
 	return f, nil
 }
 
 // listUnnamed returns this node's pods that are attached but have no mesh name. It returns nil in standalone mode.
-func (d *daemon) listUnnamed(local []attach.Status) []model.Workload {
-	if d.cluster == nil {
+func (c *Explain) listUnnamed(local []attach.Status) []model.Workload {
+	if c.src.Cluster == nil {
 		return nil
 	}
-	workloads, _ := d.cluster.source.Pods()
+	workloads, _ := c.src.Cluster.Source.Pods()
 	return slices.DeleteFunc(slices.Clone(workloads), func(w model.Workload) bool {
 		return !slices.ContainsFunc(local, func(a attach.Status) bool { return a.Pod.Unnamed && a.Pod.UID == w.ObjectUID })
 	})
 }
 
 // addRuntimeClasses adds the runtime classes of the caller and of the service's pods on this node.
-func (d *daemon) addRuntimeClasses(f *explain.Facts) {
-	if d.cluster == nil {
+func (c *Explain) addRuntimeClasses(f *explain.Facts) {
+	if c.src.Cluster == nil {
 		return
 	}
-	classes := d.cluster.source.RuntimeClasses()
+	classes := c.src.Cluster.Source.RuntimeClasses()
 	f.Caller.RuntimeClass = classes[f.Caller.Pod]
 	for i, p := range f.Pods {
 		if p.Node == f.Node {
@@ -122,18 +117,18 @@ func (d *daemon) addRuntimeClasses(f *explain.Facts) {
 
 // serviceFacts adds the called service to f and returns its pods. It may return pods even if the service is unknown,
 // which happens when other pods own their addresses.
-func (d *daemon) serviceFacts(f *explain.Facts, caller model.Pod, records []model.Endpoint) []explain.Pod {
-	services, address := d.publisher.Services(), f.Call.Address
+func (c *Explain) serviceFacts(f *explain.Facts, caller model.Pod, records []model.Endpoint) []explain.Pod {
+	services, address := c.src.Mesh.Services(), f.Call.Address
 	i := slices.IndexFunc(services, func(v publisher.Service) bool {
 		return slices.Contains(v.Spellings, f.Call.Host) || address.IsValid() && (v.VIP4 == address || v.VIP6 == address)
 	})
-	if d.isInVIPRange(address) {
+	if c.src.isInVIPRange(address) {
 		f.Call.Foreign = false // even if no service has this VIP
 	}
 	if i < 0 {
-		f.Similar = findSimilar(services, f.Call, d.cfg.Mesh.Domain)
+		f.Similar = findSimilar(services, f.Call, c.src.Domain)
 		return podFacts(records, func(ep model.Endpoint) bool {
-			return d.hasName(ep.Service, ep.Metadata[model.HostnameKey], f.Call.Host)
+			return c.src.hasName(ep.Service, ep.Metadata[model.HostnameKey], f.Call.Host)
 		}, projection.Cluster{}, f.Call.Port)
 	}
 	key := services[i].Service
@@ -141,14 +136,14 @@ func (d *daemon) serviceFacts(f *explain.Facts, caller model.Pod, records []mode
 		f.Call.Host = services[i].Name
 	}
 	f.Service = serviceOfView(services[i])
-	if owners := d.publisher.ListOwners(key); len(owners) > 1 {
+	if owners := c.src.Mesh.ListOwners(key); len(owners) > 1 {
 		f.Service.Merged = admission.MergedWorkloads(owners).Message
 	}
-	to, ok := d.publisher.Route(key, f.Call.Port)
+	to, ok := c.src.Mesh.Route(key, f.Call.Port)
 	if ok {
 		f.Service.Route = &explain.Route{Port: to.ID.Port, Protocol: to.Protocol.String(), Cluster: to.Name, Plaintext: to.Imported && to.SNI == ""}
 	}
-	f.Rejected = d.listRejected(caller, []string{
+	f.Rejected = c.listRejected(caller, []string{
 		to.Name, resource.OutboundHTTPListener(caller.Key.String()), resource.OutboundTCPListener(caller.Key.String()),
 		resource.RoutesName, resource.DestinationRoutesName,
 	})
@@ -163,19 +158,6 @@ func (d *daemon) serviceFacts(f *explain.Facts, caller model.Pod, records []mode
 	}, to, f.Port())
 }
 
-func (d *daemon) isInVIPRange(address netip.Addr) bool {
-	return slices.ContainsFunc(d.capture.VIPRanges, func(r netip.Prefix) bool { return r.Contains(address) })
-}
-
-// hasName reports whether host is a mesh name of the service, or of the service's pod with this hostname.
-func (d *daemon) hasName(key model.ServiceKey, hostname, host string) bool {
-	long := authority.Authority{Service: key.Name, Namespace: key.Namespace}.Host(d.cfg.Mesh.Domain)
-	if host == long || hostname != "" && host == hostname+"."+long {
-		return true
-	}
-	return slices.Contains(d.cfg.Mesh.FlatNamespaces, key.Namespace) && host == authority.Authority{Service: key.Name}.Host(d.cfg.Mesh.Domain)
-}
-
 // callerStatus describes the calling pod. If the pod is not in the mesh, outside holds the reason.
 type callerStatus struct {
 	attach.Status
@@ -184,24 +166,24 @@ type callerStatus struct {
 
 // resolveCaller finds a pod on this node by name, namespace/name or workload. A namespace can have the name of a kind,
 // and namespace/name takes precedence.
-func (d *daemon) resolveCaller(ctx context.Context, wanted string, local []attach.Status, outside []model.Workload) (callerStatus, error) {
+func (c *Explain) resolveCaller(ctx context.Context, wanted string, local []attach.Status, outside []model.Workload) (callerStatus, error) {
 	if err := explain.ValidateCaller(wanted); err != nil {
 		return callerStatus{}, err
 	}
-	caller, err := d.findCaller(wanted, local, outside)
+	caller, err := c.findCaller(wanted, local, outside)
 	w, ok := explain.ParseWorkload(wanted)
 	if err == nil || !ok {
 		return caller, err
 	}
-	if wanted, err = d.findWorkloadPod(ctx, w); err != nil {
+	if wanted, err = c.findWorkloadPod(ctx, w); err != nil {
 		return callerStatus{}, err
 	}
-	return d.findCaller(wanted, local, outside)
+	return c.findCaller(wanted, local, outside)
 }
 
 // findCaller finds a pod on this node by name or namespace/name. If the pod has several sandboxes, it returns the
 // newest.
-func (d *daemon) findCaller(wanted string, local []attach.Status, outside []model.Workload) (callerStatus, error) {
+func (c *Explain) findCaller(wanted string, local []attach.Status, outside []model.Workload) (callerStatus, error) {
 	var found []callerStatus
 	for _, a := range local {
 		if matchesPod(wanted, a.Pod.Namespace, a.Pod.Name) {
@@ -210,7 +192,7 @@ func (d *daemon) findCaller(wanted string, local []attach.Status, outside []mode
 	}
 	for _, o := range outside {
 		if matchesPod(wanted, o.Namespace, o.Name) {
-			why, _ := d.pods.WhyOutside(o, "none")
+			why, _ := c.src.Pods.WhyOutside(o, "none")
 			found = append(found, callerStatus{Status: attach.Status{Pod: model.Pod{Namespace: o.Namespace, Name: o.Name}}, outside: why})
 		}
 	}
@@ -230,22 +212,22 @@ func matchesPod(wanted, namespace, name string) bool {
 	return wanted == name || wanted == namespace+"/"+name
 }
 
-func (d *daemon) callerFacts(c callerStatus) explain.Caller {
-	p := c.Pod
-	out := explain.Caller{Pod: p.Namespace + "/" + p.Name, Fault: c.outside}
-	if c.outside != "" {
+func (c *Explain) callerFacts(caller callerStatus) explain.Caller {
+	p := caller.Pod
+	out := explain.Caller{Pod: p.Namespace + "/" + p.Name, Fault: caller.outside}
+	if caller.outside != "" {
 		return out
 	}
-	out.SPIFFE, out.CertificateEnds = p.Identity.SPIFFE(), d.identities.Expiry(p.Identity)
+	out.SPIFFE, out.CertificateEnds = p.Identity.SPIFFE(), c.src.Identities.Expiry(p.Identity)
 	out.Addresses = p.Own()
 	out.NoNames, out.ByDestination = !p.MeshDNS(), p.ByDestination
-	out.OwnName = d.names.ownName(p).Name
+	out.OwnName = c.src.DNS.OwnName(p).Name
 	out.ExcludePorts, out.ExcludeRanges = p.ExcludePorts, p.ExcludeRanges
 	if podnet.IsLoopbackDown(p.Netns) {
 		out.Fault = loopbackDownMessage
 	}
 	// Ignore the set elements, because the raw TCP ports lag briefly behind endpoint changes.
-	err := capture.VerifyRules(p.Netns, d.capture.BuildConfig(p, d.pods.TCPCapture(p.Key)))
+	err := capture.VerifyRules(p.Netns, c.src.Capture.BuildConfig(p, c.src.Pods.TCPCapture(p.Key)))
 	if err != nil {
 		out.Capture = err.Error()
 	}
@@ -324,19 +306,19 @@ func podName(ep model.Endpoint) string { return ep.Service.Namespace + "/" + ep.
 
 // findMismatches returns the ports of the service's local pods on which the application does not speak the declared
 // protocol.
-func (d *daemon) findMismatches(ctx context.Context, pods []explain.Pod, local []attach.Status) map[model.AttachmentKey][]model.Mismatch {
+func (c *Explain) findMismatches(ctx context.Context, pods []explain.Pod, local []attach.Status) map[model.AttachmentKey][]model.Mismatch {
 	var here []model.Pod
 	for _, a := range local {
 		if slices.ContainsFunc(pods, func(p explain.Pod) bool { return p.UID == a.Pod.Key.String() }) {
 			here = append(here, a.Pod)
 		}
 	}
-	if len(here) == 0 || d.protocols == nil || d.publisher.Missing() != "" {
+	if len(here) == 0 || c.src.Protocols == nil || c.src.Mesh.Missing() != "" {
 		return nil
 	}
-	wrong, err := d.protocols.Mismatches(ctx, here)
+	wrong, err := c.src.Protocols.Mismatches(ctx, here)
 	if err != nil {
-		d.log.Warn("cannot check application protocols for explain", "error", err)
+		c.src.Log.Warn("cannot check application protocols for explain", "error", err)
 	}
 	return wrong
 }
@@ -379,10 +361,10 @@ func serviceOfWorkload(w model.Workload) model.ServiceKey {
 }
 
 // listRejected returns which of the named resources and of the calling pod's secrets Envoy rejects.
-func (d *daemon) listRejected(pod model.Pod, names []string) []string {
+func (c *Explain) listRejected(pod model.Pod, names []string) []string {
 	names = append(names, resource.OutboundSecret(pod.Identity), resource.BundleSecret(pod.Identity.TrustDomain))
 	var out []string
-	for _, r := range d.cache.Status().Rejections {
+	for _, r := range c.src.XDS.Status().Rejections {
 		if slices.Contains(names, r.Key.Name) {
 			out = append(out, fmt.Sprintf("%s %s: %s", r.Key.Kind, r.Key.Name, r.Reason))
 		}

@@ -1,11 +1,10 @@
-package daemon
+package collect
 
 import (
 	"context"
 	"slices"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
-	"github.com/portolan-mesh/portolan/api/authority"
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -15,20 +14,20 @@ import (
 
 // addRemote adds what the Kubernetes API knows about the service's pods on other nodes. It queries the API only if no
 // pod can serve the call.
-func (d *daemon) addRemote(ctx context.Context, f *explain.Facts, records []model.Endpoint) {
+func (c *Explain) addRemote(ctx context.Context, f *explain.Facts, records []model.Endpoint) {
 	serves := func(p explain.Pod) bool { return p.Assigned && p.Health == model.Healthy.String() }
-	if d.cluster == nil || slices.ContainsFunc(f.Pods, serves) {
+	if c.src.Cluster == nil || slices.ContainsFunc(f.Pods, serves) {
 		return
 	}
-	managed, err := podsource.ManagedNodes(ctx, d.cluster.client, d.cfg.Cluster.Namespace)
+	managed, err := podsource.ManagedNodes(ctx, c.src.Cluster.Client, c.src.Cluster.Namespace)
 	if err != nil {
-		d.log.Warn("cannot list the pods of other nodes for explain", "error", err)
+		c.src.Log.Warn("cannot list the pods of other nodes for explain", "error", err)
 		return
 	}
-	for _, namespace := range d.namespacesOf(f.Call.Host) {
-		pods, err := d.cluster.source.Elsewhere(ctx, namespace)
+	for _, namespace := range c.src.namespacesOf(f.Call.Host) {
+		pods, err := c.src.Cluster.Source.Elsewhere(ctx, namespace)
 		if err != nil {
-			d.log.Warn("cannot list the pods of other nodes for explain", "error", err)
+			c.src.Log.Warn("cannot list the pods of other nodes for explain", "error", err)
 			continue
 		}
 		for _, remote := range pods {
@@ -39,26 +38,11 @@ func (d *daemon) addRemote(ctx context.Context, f *explain.Facts, records []mode
 				n := slices.IndexFunc(records, func(ep model.Endpoint) bool { return ep.UID == p.UID })
 				p.Unmanaged, p.Fault = unmanaged, explainRemotePod(remote.Workload, records[n], f, unmanaged)
 				p.RuntimeClass = remote.RuntimeClass
-			} else if p, ok := d.remoteOutside(remote, portsFor(f.Call), unmanaged); ok && d.hasName(serviceOfWorkload(remote.Workload), remote.Hostname, f.Call.Host) {
+			} else if p, ok := c.remoteOutside(remote, portsFor(f.Call), unmanaged); ok && c.src.hasName(serviceOfWorkload(remote.Workload), remote.Hostname, f.Call.Host) {
 				f.Pods = append(f.Pods, p)
 			}
 		}
 	}
-}
-
-// namespacesOf returns the distinct namespaces that may contain a service or a pod with this name.
-func (d *daemon) namespacesOf(host string) []string {
-	a, err := authority.Parse(host, d.cfg.Mesh.Domain)
-	if err != nil {
-		_, a, err = authority.ParsePod(host, d.cfg.Mesh.Domain)
-	}
-	switch {
-	case err != nil:
-		return nil
-	case a.Namespace != "":
-		return []string{a.Namespace}
-	}
-	return slices.Compact(slices.Sorted(slices.Values(d.cfg.Mesh.FlatNamespaces)))
 }
 
 // explainRemotePod returns why a pod on another node gets no requests for the called port, or "" if the API does not
@@ -92,8 +76,8 @@ func explainRemotePod(w model.Workload, ep model.Endpoint, f *explain.Facts, unm
 
 // remoteOutside describes a pod on another node that has no record. ok is false if the pod is in the mesh without
 // ports, or has terminated.
-func (d *daemon) remoteOutside(remote podsource.RemotePod, ports string, unmanaged bool) (p explain.Pod, ok bool) {
-	why, meshed := d.pods.WhyOutside(remote.Workload, ports)
+func (c *Explain) remoteOutside(remote podsource.RemotePod, ports string, unmanaged bool) (p explain.Pod, ok bool) {
+	why, meshed := c.src.Pods.WhyOutside(remote.Workload, ports)
 	cfg, _ := annotation.Parse(remote.Annotations)
 	if remote.Ending != model.Living || meshed && len(cfg.Ports) == 0 {
 		return explain.Pod{}, false

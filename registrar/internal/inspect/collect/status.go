@@ -1,12 +1,12 @@
-package daemon
+package collect
 
 import (
 	"cmp"
 	"context"
-	"net/http"
 	"net/netip"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/app/version"
+	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/registrar/internal/dns"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/handover"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
@@ -17,6 +17,9 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/attach"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/podnet"
 )
+
+// Status collects the document that `registrar status` prints.
+type Status struct{ src Sources }
 
 func addEnvoy(doc *status.Document, st cache.Status, drains map[string]handover.Progress) {
 	for _, s := range st.Streams {
@@ -34,35 +37,29 @@ func addEnvoy(doc *status.Document, st cache.Status, drains map[string]handover.
 	}
 }
 
-func (d *daemon) handleStatus(w http.ResponseWriter, r *http.Request) {
-	w.Header().Set("Content-Type", "application/json")
-	if err := status.PrintJSON(w, d.buildStatus(r.Context())); err != nil {
-		d.log.Debug("status reader is gone", "error", err)
-	}
-}
-
-func (d *daemon) buildStatus(ctx context.Context) status.Document {
+// Collect returns this node's status.
+func (c *Status) Collect(ctx context.Context) status.Document {
 	doc := status.Document{
-		Version: version.Get(), Node: d.cfg.Mesh.Node, Started: d.started, Missing: d.describeNotReady(),
-		Registry: status.Registry{Backend: d.cfg.Registry, SetAside: d.recovery.SetAside},
+		Version: c.src.Version, Node: c.src.Node, Started: c.src.Started, Missing: c.src.Readiness().Describe(),
+		Registry: status.Registry{Backend: c.src.Backend, SetAside: c.src.SetAside},
 		Envoy:    []status.Envoy{}, NACKs: []status.NACK{}, Attachments: []status.Attachment{}, Outside: []status.OutsidePod{}, Services: []status.Service{},
-		Unknown: d.publisher.Asked(),
+		Unknown: c.src.Mesh.Asked(),
 	}
 	doc.Ready = doc.Missing == ""
-	doc.Registry.Problem = cmp.Or(status.ErrorText(d.backend.Health()), d.cluster.checkPodsSynced())
-	addEnvoy(&doc, d.cache.Status(), d.handover.Status(ctx))
-	st := d.names.client.Status()
+	doc.Registry.Problem = cmp.Or(status.ErrorText(c.src.Registry.Health()), c.src.Cluster.checkPodsSynced())
+	addEnvoy(&doc, c.src.XDS.Status(), c.src.Handover.Status(ctx))
+	st := c.src.DNS.Status()
 	doc.DNS = status.DNS{Connected: st.Connected, Problem: st.Err, Names: st.Names, Pods: st.Pods}
-	addPods(&doc, d.pods, findUnserved(st), d.describeAccess)
-	d.addKubeServices(&doc)
-	shared := sharedIdentities(d.backend.Snapshot())
-	for _, v := range d.publisher.Services() {
+	addPods(&doc, c.src.Pods, findUnserved(st), c.src.describeAccess)
+	c.addKubeServices(&doc)
+	shared := sharedIdentities(c.src.Registry.Snapshot())
+	for _, v := range c.src.Mesh.Services() {
 		s := convertService(v)
 		s.SharedIdentity = shared[v.Service]
 		doc.Services = append(doc.Services, s)
 	}
-	if d.federation != nil {
-		doc.Federation = peers.Convert(d.federation.Status())
+	if c.src.Federation != nil {
+		doc.Federation = peers.Convert(c.src.Federation.Status())
 	}
 	return doc
 }
@@ -130,6 +127,48 @@ func convertService(v publisher.Service) status.Service {
 			Port: p.Number, Protocol: p.Protocol.String(), Advertised: p.Advertised,
 			Healthy: p.Healthy, Draining: p.Draining, LeftOut: p.LeftOut,
 		})
+	}
+	return out
+}
+
+// findUnserved returns the problems of pods that mesh DNS cannot serve, by attachment. It returns none while mesh DNS
+// is disconnected, because that is reported for the whole node.
+func findUnserved(st dns.ClientStatus) map[model.AttachmentKey]string {
+	out := map[model.AttachmentKey]string{}
+	for _, pod := range st.States {
+		if st.Connected && !pod.Serving {
+			out[pod.Key] = "mesh DNS cannot serve the pod, which finds no names of the mesh: recreate the pod if this persists: " + pod.Err
+		}
+	}
+	return out
+}
+
+// checkPodsSynced returns a problem if the registrar has not listed its node's pods yet, for example because it lacks
+// permission. Otherwise it returns "". c may be nil.
+func (c *Cluster) checkPodsSynced() string {
+	if c == nil {
+		return ""
+	}
+	if _, known := c.Source.Pods(); known {
+		return ""
+	}
+	return "the Kubernetes API has not listed this node's pods and the namespaces, so new pods get no requests: if this persists, the registrar's log says why"
+}
+
+// describeAccess returns a local pod's rule, without its token.
+func (s *Sources) describeAccess(p model.Pod) status.Access {
+	if p.Access.Unknown {
+		return status.Access{Problem: "its access rule was lost with the registrar's state, and cannot be restored from its annotations: correct them, or recreate the pod"}
+	}
+	out := status.Access{Rule: p.Access.Rule, DryRun: p.Access.DryRun, Problem: s.Mesh.AccessProblem(p.Key)}
+	if len(out.Rule)+len(out.DryRun) > 0 {
+		out.Service = p.ReportedName()
+	}
+	// If an alias selects the pod's key, a suggested key for the reported name would replace that rule.
+	for _, e := range out.Rule {
+		if name, ok := annotation.CutServiceKey(e.Origin.Key); ok && name != p.Service.Name {
+			out.Service = name
+		}
 	}
 	return out
 }

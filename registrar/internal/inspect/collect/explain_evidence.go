@@ -1,4 +1,4 @@
-package daemon
+package collect
 
 import (
 	"cmp"
@@ -11,18 +11,19 @@ import (
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/outcome"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/netpath"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/attach"
 )
 
 // addEvidence adds the latest calls that Envoy has counted for the call.
-func (d *daemon) addEvidence(ctx context.Context, f *explain.Facts, caller model.Pod, records []model.Endpoint) {
+func (c *Explain) addEvidence(ctx context.Context, f *explain.Facts, caller model.Pod, records []model.Endpoint) {
 	want, ok := identifyFlow(f, caller)
-	if !ok || !d.canReadCalls(f) || f.Caller.Fault != "" {
+	if !ok || !c.canReadCalls(f) || f.Caller.Fault != "" {
 		return
 	}
-	recent, err := d.listRecentCalls(ctx)
+	recent, err := c.src.Counters.recent.List(ctx)
 	if err != nil {
 		f.Evidence.Problem = err.Error()
 		return
@@ -35,7 +36,7 @@ func (d *daemon) addEvidence(ctx context.Context, f *explain.Facts, caller model
 	f.Evidence = sumLatest(recent, want.Protocol)
 	switch e := &f.Evidence; {
 	case e.Calls == 0:
-		e.Refusal = d.findRefusal(ctx, want)
+		e.Refusal = c.findRefusal(ctx, want)
 	case e.Failed == 0 || e.Change != "":
 	case areCalledPodsNewer(f, records, e.Time):
 		e.Change = "the called pods have been replaced since"
@@ -44,16 +45,16 @@ func (d *daemon) addEvidence(ctx context.Context, f *explain.Facts, caller model
 	}
 }
 
-func (d *daemon) canReadCalls(f *explain.Facts) bool {
-	return d.cfg.Cluster.EnvoyAdmin != "" && len(f.Missing) == 0
+func (c *Explain) canReadCalls(f *explain.Facts) bool {
+	return c.src.Counters.isEnabled() && len(f.Missing) == 0
 }
 
 // findRefusal returns the reason for which the mesh has refused calls of a flow, or "". The recent calls omit refusals,
 // and they are the only sign of another mesh's access rule.
-func (d *daemon) findRefusal(ctx context.Context, flow traffic.Flow) string {
-	counters, err := d.readCallCounts(ctx)
+func (c *Explain) findRefusal(ctx context.Context, flow traffic.Flow) string {
+	counters, err := c.src.Counters.readCallCounts(ctx)
 	if err != nil {
-		d.log.Warn("cannot read refused calls for explain", "error", err)
+		c.src.Log.Warn("cannot read refused calls for explain", "error", err)
 	}
 	for _, r := range counters.Refusals {
 		if r.Caller == flow.Caller && r.Service == flow.Service && r.Port == flow.Port && !r.Failed && r.Reason != outcome.ReasonNoRequest {
@@ -64,12 +65,12 @@ func (d *daemon) findRefusal(ctx context.Context, flow traffic.Flow) string {
 }
 
 // addRejections adds the callers that have sent TLS or raw TCP to an HTTP port of this node's endpoints.
-func (d *daemon) addRejections(ctx context.Context, f *explain.Facts, local []attach.Status) {
+func (c *Explain) addRejections(ctx context.Context, f *explain.Facts, local []attach.Status) {
 	isAffected := func(e explain.KubeEndpoint) bool { return e.ServesHTTP && e.Node == f.Node }
-	if !d.canReadCalls(f) || !slices.ContainsFunc(f.Kube.Endpoints, isAffected) {
+	if !c.canReadCalls(f) || !slices.ContainsFunc(f.Kube.Endpoints, isAffected) {
 		return
 	}
-	recent, err := d.inboundCalls.List(ctx)
+	recent, err := c.src.Counters.inbound.List(ctx)
 	if err != nil {
 		f.Kube.Incomplete = cmp.Or(f.Kube.Incomplete, "the calls that its pods received are not known: "+err.Error())
 	}
@@ -152,4 +153,20 @@ func areCalledPodsNewer(f *explain.Facts, records []model.Endpoint, since time.T
 	}
 	called := f.ListCalledPods()
 	return len(called) > 0 && !slices.ContainsFunc(called, func(pod explain.Target) bool { return !newer[pod.Pod] })
+}
+
+// addPath opens a TCP connection to the call's endpoints from where Envoy would. A broken path uses most of
+// the request's timeout, so the queries that matter only for a working path must come later.
+func (c *Explain) addPath(ctx context.Context, f *explain.Facts, caller model.Pod) {
+	f.Path = &netpath.Report{}
+	if len(f.Missing) > 0 || f.Caller.Fault != "" { // the call fails before it leaves the pod
+		return
+	}
+	targets := f.ListPathTargets()
+	attempts := netpath.Sample(targets, maxPathAttempts)
+	connectAll(ctx, attempts, map[string]string{f.Caller.Pod: caller.Netns})
+	// A terminating pod still gets the calls to its own name or address.
+	byPod := f.CallsOnePod() || f.Kube != nil && f.Kube.Direct
+	f.Path.Total, f.Path.Attempts = len(targets), c.paths.dropDeparted(attempts, func(ep model.Endpoint) bool { return byPod || !isDraining(ep) })
+	c.paths.diagnoseFailures(ctx, f.Path.Attempts)
 }

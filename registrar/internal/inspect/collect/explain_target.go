@@ -1,4 +1,4 @@
-package daemon
+package collect
 
 import (
 	"cmp"
@@ -42,7 +42,7 @@ func (c kubeCall) resolveTarget(ctx context.Context) (*explain.Kube, error) {
 			return nil, fmt.Errorf("pod %s/%s not found: %s", ref.Namespace, ref.Name, cmp.Or(call.Unverified, "kubectl -n "+ref.Namespace+" get pods"))
 		}
 		return c.resolvePod(pod)
-	case call.Kind == explain.KindService && c.d.cluster == nil:
+	case call.Kind == explain.KindService && c.src.Cluster == nil:
 		return nil, fmt.Errorf("%s: this node runs without Kubernetes: leave out svc/ to explain a mesh service", call.Asked)
 	}
 	if k, err := c.resolveKubeName(ctx); k != nil || err != nil || !call.IsShort() {
@@ -61,12 +61,12 @@ func (c kubeCall) resolveTarget(ctx context.Context) (*explain.Kube, error) {
 
 func (c kubeCall) resolveAddress(ctx context.Context) (*explain.Kube, error) {
 	address := c.f.Call.Address
-	if c.d.isInVIPRange(address) {
+	if c.src.isInVIPRange(address) {
 		return nil, nil
 	}
-	v, _ := c.d.publisher.LookupAddress(address)
+	v, _ := c.src.Kube.LookupAddress(address)
 	if v.Service == nil && c.describeAddress(address).Pod == "" && c.needsLookup() {
-		b, _ := servicesource.LookupClusterIP(ctx, c.d.cluster.client, address) // either way, the call bypasses the mesh
+		b, _ := servicesource.LookupClusterIP(ctx, c.src.Cluster.Client, address) // either way, the call bypasses the mesh
 		if view, ok := c.buildView(b); ok {
 			v.Service = &view
 		}
@@ -90,13 +90,13 @@ func (c kubeCall) describeDirect(e explain.KubeEndpoint) *explain.Kube {
 
 // resolveKubeName returns nil unless the cluster's DNS would resolve the name, or the name can only be meant for it.
 func (c kubeCall) resolveKubeName(ctx context.Context) (*explain.Kube, error) {
-	if c.d.cluster == nil {
+	if c.src.Cluster == nil {
 		return nil, nil
 	}
 	call := &c.f.Call
 	// A caller that can use mesh names gets more from the advice to call a mesh name than from "no such Service".
 	wantsKube := c.f.Caller.Services || c.caller.Pod.Unnamed || c.caller.outside != "" || call.Kind == explain.KindService
-	for _, name := range call.ListKubeNames(c.caller.Pod.Namespace, c.d.cfg.Mesh.Domain) {
+	for _, name := range call.ListKubeNames(c.caller.Pod.Namespace, c.src.Domain) {
 		v, known := c.lookupService(ctx, name.Service)
 		resolves := name.Address.IsValid() || known && (name.Qualified || name.Hostname == "" || v.Reason == services.Headless)
 		if !resolves && (!name.Qualified || !wantsKube) {
@@ -121,14 +121,14 @@ func (c kubeCall) resolveKubeName(ctx context.Context) (*explain.Kube, error) {
 // needsLookup reports whether the node may not know the Kubernetes Services. It watches them only while something
 // uses the mesh for Services.
 func (c kubeCall) needsLookup() bool {
-	return c.d.cluster != nil && !c.f.Caller.Services
+	return c.src.Cluster != nil && !c.f.Caller.Services
 }
 
 func (c kubeCall) lookupService(ctx context.Context, key model.ServiceKey) (services.View, bool) {
-	if v, known := c.d.publisher.KubeService(key); known || key.Name == "" || !c.needsLookup() {
+	if v, known := c.src.Kube.KubeService(key); known || key.Name == "" || !c.needsLookup() {
 		return v, known
 	}
-	b, err := servicesource.LookupName(ctx, c.d.cluster.client, key)
+	b, err := servicesource.LookupName(ctx, c.src.Cluster.Client, key)
 	c.f.Call.Unverified = cmp.Or(c.f.Call.Unverified, status.ErrorText(err))
 	return c.buildView(b)
 }
@@ -186,7 +186,7 @@ func resolvePortName(call *explain.Call, owner string, ports []namedPort) error 
 
 // resolveMeshName reads a short name as a mesh service of the caller's namespace, or else as a flat name.
 func (c kubeCall) resolveMeshName(ctx context.Context) {
-	call, known := &c.f.Call, c.d.publisher.Services()
+	call, known := &c.f.Call, c.src.Mesh.Services()
 	exists := func(host string) bool {
 		return slices.ContainsFunc(known, func(s publisher.Service) bool { return slices.Contains(s.Spellings, host) })
 	}
@@ -207,12 +207,12 @@ func (c kubeCall) resolveMeshName(ctx context.Context) {
 // hasOutsidePods reports whether pods exist that would form the service if they joined the mesh. The user then means
 // that service, and not a flat name or a single pod.
 func (c kubeCall) hasOutsidePods(ctx context.Context, key model.ServiceKey) bool {
-	if c.d.cluster == nil {
+	if c.src.Cluster == nil {
 		return false
 	}
-	local, _ := c.d.cluster.source.Pods()
+	local, _ := c.src.Cluster.Source.Pods()
 	pods := slices.Clone(local)
-	remote, err := c.d.cluster.source.Elsewhere(ctx, key.Namespace)
+	remote, err := c.src.Cluster.Source.Elsewhere(ctx, key.Namespace)
 	c.f.Call.Unverified = cmp.Or(c.f.Call.Unverified, status.ErrorText(err))
 	for _, p := range remote {
 		pods = append(pods, p.Workload)
@@ -223,7 +223,7 @@ func (c kubeCall) hasOutsidePods(ctx context.Context, key model.ServiceKey) bool
 }
 
 func (c kubeCall) formatMeshName(key model.ServiceKey) string {
-	return authority.Authority{Service: key.Name, Namespace: key.Namespace}.Host(c.d.cfg.Mesh.Domain)
+	return authority.Authority{Service: key.Name, Namespace: key.Namespace}.Host(c.src.Domain)
 }
 
 // targetPod is a pod that is called by its name.
@@ -237,8 +237,8 @@ type targetPod struct {
 func (c kubeCall) findPod(ctx context.Context) (targetPod, bool) {
 	ref := c.f.Call.PodRef(c.caller.Pod.Namespace)
 	pod, found := targetPod{name: formatPodRef(ref)}, false
-	if c.d.cluster != nil {
-		fetched, ok, err := c.d.cluster.source.FetchPod(ctx, ref)
+	if c.src.Cluster != nil {
+		fetched, ok, err := c.src.Cluster.Source.FetchPod(ctx, ref)
 		c.f.Call.Unverified = cmp.Or(c.f.Call.Unverified, status.ErrorText(err))
 		if ok {
 			pod, found = convertTargetPod(fetched), true
@@ -302,15 +302,15 @@ func (c kubeCall) resolvePod(pod targetPod) (*explain.Kube, error) {
 }
 
 // findWorkloadPod returns namespace/name of the pod on this node that represents a workload.
-func (d *daemon) findWorkloadPod(ctx context.Context, w explain.Workload) (string, error) {
+func (c *Explain) findWorkloadPod(ctx context.Context, w explain.Workload) (string, error) {
 	if w.Kind == explain.KindPod {
 		return w.Name, nil
 	}
-	if d.cluster == nil {
+	if c.src.Cluster == nil {
 		return "", fmt.Errorf("%s: this node runs without Kubernetes: write a pod's name", w)
 	}
-	list, err := d.cluster.client.CoreV1().Pods(metav1.NamespaceAll).List(ctx,
-		metav1.ListOptions{FieldSelector: fields.OneTermEqualSelector("spec.nodeName", d.cfg.Mesh.Node).String()})
+	list, err := c.src.Cluster.Client.CoreV1().Pods(metav1.NamespaceAll).List(ctx,
+		metav1.ListOptions{FieldSelector: fields.OneTermEqualSelector("spec.nodeName", c.src.Node).String()})
 	if err != nil {
 		return "", fmt.Errorf("list the pods of %s: %w", w, err)
 	}

@@ -1,4 +1,4 @@
-package daemon
+package collect
 
 import (
 	"maps"
@@ -14,14 +14,14 @@ import (
 )
 
 // addKubeServices adds the Kubernetes Services of labeled namespaces to doc, which must already have the pods.
-func (d *daemon) addKubeServices(doc *status.Document) {
-	doc.KubeServicesProblem = d.publisher.ServicesProblem()
-	views := slices.DeleteFunc(d.publisher.KubeServices(), func(v services.View) bool { return !v.Labeled })
+func (c *Status) addKubeServices(doc *status.Document) {
+	doc.KubeServicesProblem = c.src.Kube.ServicesProblem()
+	views := slices.DeleteFunc(c.src.Kube.KubeServices(), func(v services.View) bool { return !v.Labeled })
 	if len(views) == 0 {
 		return
 	}
-	causes := d.explainPodsWithoutServices()
-	listeners := d.newListenerReader(d.pods.Status())
+	causes := c.src.explainPodsWithoutServices()
+	listeners := newListenerReader(c.src.Log, c.src.Pods.Status())
 	for _, v := range views {
 		s := convertKubeService(v, causes)
 		s.Closed = listClosedEndpoints(v, listeners)
@@ -107,19 +107,19 @@ func explainNotCarried(v services.View) string {
 
 // explainPodsWithoutServices returns, by namespace/name, why each of this node's pods would not use the mesh for
 // Services. An entry is meaningful only for a pod that does not use it. The result is nil in standalone mode.
-func (d *daemon) explainPodsWithoutServices() map[string]string {
-	if d.cluster == nil {
+func (s *Sources) explainPodsWithoutServices() map[string]string {
+	if s.Cluster == nil {
 		return nil
 	}
 	reported := map[string][]admission.Problem{}
-	for _, a := range d.pods.Status() {
+	for _, a := range s.Pods.Status() {
 		reported[a.Pod.Namespace+"/"+a.Pod.Name] = a.Problems
 	}
-	for _, o := range d.pods.UnmeshedPods() {
+	for _, o := range s.Pods.UnmeshedPods() {
 		reported[o.Namespace+"/"+o.Name] = o.Problems
 	}
-	out, rules := map[string]string{}, admission.Rules{Bypass: d.cfg.Install.ListBypassed()}
-	workloads, _ := d.cluster.source.Pods()
+	out, rules := map[string]string{}, admission.Rules{Bypass: s.Bypass}
+	workloads, _ := s.Cluster.Source.Pods()
 	for _, w := range workloads {
 		out[w.Ref()] = rules.WhyNoServices(w, reported[w.Ref()])
 	}

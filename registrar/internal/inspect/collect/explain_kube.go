@@ -1,4 +1,4 @@
-package daemon
+package collect
 
 import (
 	"cmp"
@@ -25,7 +25,7 @@ const servicesTimeout = time.Second
 
 // kubeCall collects the facts of a call that may be to a Kubernetes Service or a pod's address.
 type kubeCall struct {
-	d       *daemon
+	src     *Sources
 	f       *explain.Facts
 	caller  callerStatus
 	local   []attach.Status
@@ -36,20 +36,20 @@ type kubeCall struct {
 
 // addKubeFacts adds the caller's use of Kubernetes Services to f. It sets f.Kube if the call is to a Service or a
 // pod's address. It fails for a target that names no pod or no port.
-func (d *daemon) addKubeFacts(ctx context.Context, f *explain.Facts, caller callerStatus, local []attach.Status, records []model.Endpoint) error {
-	c := kubeCall{d: d, f: f, caller: caller, local: local, records: records, causes: d.explainPodsWithoutServices()}
+func (c *Explain) addKubeFacts(ctx context.Context, f *explain.Facts, caller callerStatus, local []attach.Status, records []model.Endpoint) error {
+	call := kubeCall{src: &c.src, f: f, caller: caller, local: local, records: records, causes: c.src.explainPodsWithoutServices()}
 	pod := caller.Pod
 	f.Caller.Services, f.Caller.Unnamed = pod.Services.State == model.ServicesOn, pod.Unnamed
-	incomplete := d.publisher.ServicesProblem()
+	incomplete := c.src.Kube.ServicesProblem()
 	if f.Caller.Services {
 		bounded, cancel := context.WithTimeout(ctx, servicesTimeout)
 		defer cancel()
-		incomplete = cmp.Or(incomplete, status.ErrorText(d.publisher.AwaitServices(bounded)))
+		incomplete = cmp.Or(incomplete, status.ErrorText(c.src.Kube.AwaitServices(bounded)))
 	} else {
-		f.Caller.ServicesOff = c.causes[f.Caller.Pod]
+		f.Caller.ServicesOff = call.causes[f.Caller.Pod]
 	}
 	var err error
-	if f.Kube, err = c.resolveTarget(ctx); err == nil && f.Call.PortName != "" {
+	if f.Kube, err = call.resolveTarget(ctx); err == nil && f.Call.PortName != "" {
 		err = fmt.Errorf("%q: only the ports of Kubernetes Services and pods have names: write the port's number", f.Call.Asked)
 	}
 	if f.Kube == nil || err != nil {
@@ -65,10 +65,10 @@ func (d *daemon) addKubeFacts(ctx context.Context, f *explain.Facts, caller call
 		}
 	}
 	for i := range f.Kube.Endpoints {
-		c.addLocalFacts(&f.Kube.Endpoints[i])
+		call.addLocalFacts(&f.Kube.Endpoints[i])
 	}
 	markHTTPEndpoints(f.Kube.Endpoints, records)
-	d.addRejections(ctx, f, local)
+	c.addRejections(ctx, f, local)
 	return nil
 }
 
@@ -101,7 +101,7 @@ func (c kubeCall) describeName(ctx context.Context, name explain.KubeName, v ser
 		k = c.describeService(v)
 	}
 	k.Domain = name.Domain
-	if slices.ContainsFunc(c.d.publisher.Services(), func(s publisher.Service) bool { return s.Service == name.Service }) {
+	if slices.ContainsFunc(c.src.Mesh.Services(), func(s publisher.Service) bool { return s.Service == name.Service }) {
 		c.f.Similar = []string{c.formatMeshName(name.Service)}
 	}
 	return k

@@ -1,4 +1,4 @@
-package daemon
+package collect
 
 import (
 	"fmt"
@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/app/apptest"
+	"github.com/portolan-mesh/portolan/registrar/internal/app/cli"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -57,7 +58,7 @@ func TestSharedIdentities(t *testing.T) {
 	doc := status.Document{Node: "n1", Ready: true, Services: []status.Service{{
 		Service: "shop/web", VIPs: make([]netip.Addr, 2), SharedIdentity: got[model.ServiceKey{Namespace: "shop", Name: "web"}],
 	}}}
-	_, out, _ := registrar.Run("status", "--admin-socket", apptest.ServeStatus(t, doc))
+	_, out, _ := apptest.NewProgram(cli.NewStatusCommand).Run("status", "--admin-socket", apptest.ServeStatus(t, doc))
 	if !strings.Contains(strings.Join(strings.Fields(out), " "), "ServiceAccount default is also used by till") {
 		t.Errorf("status does not print it:\n%s", out)
 	}

@@ -1,4 +1,4 @@
-package daemon
+package collect
 
 import (
 	"cmp"
@@ -6,9 +6,7 @@ import (
 	"errors"
 	"io/fs"
 	"maps"
-	"net/http"
 	"net/netip"
-	"os"
 	"slices"
 	"time"
 
@@ -16,27 +14,25 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/plugins/inbound"
-	"github.com/portolan-mesh/portolan/registrar/internal/app/process"
 	nodemetrics "github.com/portolan-mesh/portolan/registrar/internal/envoy/metrics"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/audit"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/audit/collect"
+	auditcollect "github.com/portolan-mesh/portolan/registrar/internal/inspect/audit/collect"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
 )
 
-func (d *daemon) handleAccess(w http.ResponseWriter, r *http.Request) {
-	process.WriteJSON(w, d.buildAccessReport(r.Context(), r.FormValue("namespace")))
-}
+// Access collects the callers of this node's pods.
+type Access struct{ src Sources }
 
-// buildAccessReport returns the callers of this node's pods in a namespace, or in all namespaces if that is empty.
-func (d *daemon) buildAccessReport(ctx context.Context, namespace string) audit.Report {
-	facts, hasAllOpen := d.collectAccessFacts(namespace)
+// Collect returns the callers of this node's pods in a namespace, or in all namespaces if that is empty.
+func (c *Access) Collect(ctx context.Context, namespace string) audit.Report {
+	facts, hasAllOpen := c.collectAccessFacts(namespace)
 	for i, p := range facts.Pods {
 		connected, err := listConnected(p.Pod)
 		facts.Pods[i].Connected, facts.Pods[i].Err = connected, cmp.Or(p.Err, err)
 	}
-	envoy, err := d.readEnvoyCallers(ctx)
+	envoy, err := c.src.Counters.readEnvoyCallers(ctx)
 	facts.Calls, facts.Limits, facts.Since = envoy.calls, envoy.limits, cmp.Or(envoy.started, facts.Now)
 	if oldest := facts.Now.Add(-audit.Window); facts.Since.Before(oldest) {
 		facts.Since = oldest
@@ -45,24 +41,24 @@ func (d *daemon) buildAccessReport(ctx context.Context, namespace string) audit.
 	if err != nil {
 		report.Problems = append(report.Problems, "the callers in the mesh are not known: "+err.Error())
 	}
-	report.Warnings = append(report.Warnings, d.listRuleProblems(namespace)...)
+	report.Warnings = append(report.Warnings, c.listRuleProblems(namespace)...)
 	if !hasAllOpen {
 		report.Problems = append(report.Problems, "there are too many callers with open connections to record them all")
 	}
 	// After a restart, Envoy has to report the open connections again.
-	hasOlderPod := slices.ContainsFunc(facts.Pods, func(p collect.Pod) bool { return p.Since.Before(d.started) })
-	if d.cache.Status().Held || hasOlderPod && facts.Now.Sub(d.started) < collect.OpenTimeout {
+	hasOlderPod := slices.ContainsFunc(facts.Pods, func(p auditcollect.Pod) bool { return p.Since.Before(c.src.Started) })
+	if c.src.XDS.Status().Held || hasOlderPod && facts.Now.Sub(c.src.Started) < auditcollect.OpenTimeout {
 		report.Problems = append(report.Problems, "the registrar has just started, and does not know all open connections yet; try again in half a minute")
 	}
 	if report.HasPlaintext() {
-		report.NamePods(d.listPodAddresses())
+		report.NamePods(c.listPodAddresses())
 	}
 	return report
 }
 
 // listRuleProblems describes the access rules that are invalid or not in force, in a namespace or in all namespaces. The
 // report's entries would otherwise pass for the rule that the user has written.
-func (d *daemon) listRuleProblems(namespace string) []string {
+func (c *Access) listRuleProblems(namespace string) []string {
 	pods := map[string][]string{} // by message, because a Namespace's key affects many pods
 	add := func(podNamespace, name string, problems []admission.Problem) {
 		for _, p := range problems {
@@ -71,10 +67,10 @@ func (d *daemon) listRuleProblems(namespace string) []string {
 			}
 		}
 	}
-	for _, a := range d.pods.Status() {
+	for _, a := range c.src.Pods.Status() {
 		add(a.Pod.Namespace, a.Pod.Name, a.Problems)
 	}
-	for _, o := range d.pods.UnmeshedPods() {
+	for _, o := range c.src.Pods.UnmeshedPods() {
 		add(o.Namespace, o.Name, o.Problems)
 	}
 	var texts []string
@@ -86,17 +82,17 @@ func (d *daemon) listRuleProblems(namespace string) []string {
 
 // collectAccessFacts returns the facts about a namespace's pods, or about all pods, without Envoy's counters and the open
 // plaintext connections. hasAllOpen is false if callers with open connections through the mesh are missing.
-func (d *daemon) collectAccessFacts(namespace string) (facts collect.Facts, hasAllOpen bool) {
-	facts = collect.Facts{Node: d.cfg.Mesh.Node, TrustDomain: d.cfg.Mesh.TrustDomain, Now: time.Now()}
-	facts.Open, hasAllOpen = d.callers.ListOpen(facts.Now)
+func (c *Access) collectAccessFacts(namespace string) (facts auditcollect.Facts, hasAllOpen bool) {
+	facts = auditcollect.Facts{Node: c.src.Node, TrustDomain: c.src.TrustDomain, Now: time.Now()}
+	facts.Open, hasAllOpen = c.src.Callers.ListOpen(facts.Now)
 	// The attachments of one sandbox share a packet filter.
-	pods := slices.CompactFunc(d.pods.Pods(), func(a, b model.Pod) bool { return a.Key.ContainerID == b.Key.ContainerID })
+	pods := slices.CompactFunc(c.src.Pods.Pods(), func(a, b model.Pod) bool { return a.Key.ContainerID == b.Key.ContainerID })
 	for _, p := range pods {
 		if namespace != "" && p.Namespace != namespace {
 			continue
 		}
 		if traffic, err := inbound.ReadTraffic(p.Netns); !errors.Is(err, fs.ErrNotExist) { // otherwise the pod has terminated
-			facts.Pods = append(facts.Pods, collect.Pod{Pod: p, Traffic: traffic, Err: err})
+			facts.Pods = append(facts.Pods, auditcollect.Pod{Pod: p, Traffic: traffic, Err: err})
 		}
 	}
 	return facts, hasAllOpen
@@ -107,40 +103,15 @@ func listConnected(p model.Pod) ([]inbound.Client, error) {
 	return inbound.Filter{MeshPorts: []uint16{port.MeshInbound, port.ServicesInbound}}.ListOpen(p.Netns)
 }
 
-// envoyCallers is what the newest Envoy has counted.
-type envoyCallers struct {
-	calls   nodemetrics.InboundCounts
-	started time.Time
-	limits  nodemetrics.Limits
-}
-
-func (d *daemon) readEnvoyCallers(ctx context.Context) (envoyCallers, error) {
-	if d.cfg.Cluster.EnvoyAdmin == "" {
-		return envoyCallers{}, errors.New("the registrar runs without --envoy-admin-path")
-	}
-	calls, err := d.newCallMetrics().ReadInbound(ctx)
-	if err != nil {
-		return envoyCallers{}, err
-	}
-	// Envoy creates its admin socket when it starts. Its uptime statistic lags by seconds, so it would give a different
-	// start each time. If another Envoy has taken over since the first request, its start only understates what is known.
-	socket, err := os.Stat(d.cfg.Cluster.EnvoyAdmin)
-	if err != nil {
-		return envoyCallers{calls: calls}, err
-	}
-	limits, err := d.newCallMetrics().ReadLimits(ctx)
-	return envoyCallers{calls: calls, started: socket.ModTime(), limits: limits}, err
-}
-
 // listPodAddresses returns the namespace/name of the pods that this node knows, by address.
-func (d *daemon) listPodAddresses() map[netip.Addr]string {
+func (c *Access) listPodAddresses() map[netip.Addr]string {
 	pods := map[netip.Addr]string{}
-	for _, ep := range d.backend.Snapshot() {
+	for _, ep := range c.src.Registry.Snapshot() {
 		for _, address := range ep.Addresses {
 			pods[address] = podName(ep)
 		}
 	}
-	for _, p := range d.pods.Pods() {
+	for _, p := range c.src.Pods.Pods() {
 		for _, address := range p.Addresses {
 			pods[address] = p.Namespace + "/" + p.Name
 		}
@@ -148,12 +119,12 @@ func (d *daemon) listPodAddresses() map[netip.Addr]string {
 	return pods
 }
 
-// newAccessMetrics returns the source of the access metrics on the node's page. The pods' counters are read only when a
+// NewMetrics returns the source of the access metrics on the node's page. The pods' counters are read only when a
 // page is built, so the page's cache limits how often that happens.
-func (d *daemon) newAccessMetrics() func(nodemetrics.InboundCounts) prometheus.Gatherer {
-	meter := collect.NewMeter()
+func (c *Access) NewMetrics() func(nodemetrics.InboundCounts) prometheus.Gatherer {
+	meter := auditcollect.NewMeter()
 	return func(calls nodemetrics.InboundCounts) prometheus.Gatherer {
-		facts, _ := d.collectAccessFacts("")
+		facts, _ := c.collectAccessFacts("")
 		facts.Calls = calls
 		for i, p := range facts.Pods {
 			if len(p.Access.DryRun) > 0 {
@@ -163,4 +134,31 @@ func (d *daemon) newAccessMetrics() func(nodemetrics.InboundCounts) prometheus.G
 		meter.Update(facts)
 		return meter
 	}
+}
+
+// countPlaintext returns the plaintext connections to this node's pods, and the pods whose counters cannot be read.
+func (c *Access) countPlaintext() (counts []status.PlaintextCount, uncounted []string) {
+	facts, _ := c.collectAccessFacts("")
+	for _, p := range facts.Pods {
+		if p.Err != nil {
+			uncounted = append(uncounted, p.Namespace+"/"+p.Name)
+		}
+		counts = append(counts, convertTraffic(p.Namespace+"/"+p.ReportedName(), p.Traffic)...)
+	}
+	return status.SumPlaintext(counts), uncounted
+}
+
+// convertTraffic returns one pod's counts by port, followed by the connections that exceeded the limit on ports.
+func convertTraffic(service string, traffic inbound.Traffic) []status.PlaintextCount {
+	var counts []status.PlaintextCount
+	rest := status.PlaintextCount{Service: service, Admitted: traffic.Admitted, Refused: traffic.Refused}
+	for _, c := range traffic.Ports {
+		counts = append(counts, status.PlaintextCount{Service: service, Port: c.Port, Admitted: c.Admitted, Refused: c.Refused})
+		rest.Admitted, rest.Refused = rest.Admitted-min(rest.Admitted, c.Admitted), rest.Refused-min(rest.Refused, c.Refused)
+	}
+	// Below the limit, the totals differ only by the connections that arrived while the counters were read.
+	if len(traffic.Ports) >= inbound.MaxPorts && rest.Admitted+rest.Refused > 0 {
+		counts = append(counts, rest)
+	}
+	return counts
 }

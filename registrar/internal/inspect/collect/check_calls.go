@@ -1,4 +1,4 @@
-package daemon
+package collect
 
 import (
 	"context"
@@ -10,12 +10,12 @@ import (
 // callFactsTimeout keeps an Envoy that hangs from delaying the other checks past the kubectl plugin's timeout.
 const callFactsTimeout = 5 * time.Second
 
-func (d *daemon) collectCallFacts(ctx context.Context) check.CallFacts {
+func (c *Check) collectCallFacts(ctx context.Context) check.CallFacts {
 	ctx, cancel := context.WithTimeout(ctx, callFactsTimeout)
 	defer cancel()
 	f := check.CallFacts{Callers: map[string]bool{}}
-	f.Recent, f.Err = d.listRecentCalls(ctx)
-	for _, p := range d.pods.Pods() {
+	f.Recent, f.Err = c.src.Counters.recent.List(ctx)
+	for _, p := range c.src.Pods.Pods() {
 		f.Callers[p.Namespace+"/"+p.Service.Name], f.Callers[p.Namespace+"/"+p.Services.Name] = true, true
 	}
 	return f

@@ -1,4 +1,4 @@
-package daemon
+package collect
 
 import (
 	"context"
@@ -8,7 +8,6 @@ import (
 	"sync"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/host/tcpcheck"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/netpath"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -21,20 +20,10 @@ const (
 	maxDiagnoses = 8
 )
 
-// addPath opens a TCP connection to the call's endpoints from where Envoy would. A broken path uses most of
-// explainTimeout, so the queries that matter only for a working path must come later.
-func (d *daemon) addPath(ctx context.Context, f *explain.Facts, caller model.Pod) {
-	f.Path = &netpath.Report{}
-	if len(f.Missing) > 0 || f.Caller.Fault != "" { // the call fails before it leaves the pod
-		return
-	}
-	targets := f.ListPathTargets()
-	attempts := netpath.Sample(targets, maxPathAttempts)
-	connectAll(ctx, attempts, map[string]string{f.Caller.Pod: caller.Netns})
-	// A terminating pod still gets the calls to its own name or address.
-	byPod := f.CallsOnePod() || f.Kube != nil && f.Kube.Direct
-	f.Path.Total, f.Path.Attempts = len(targets), d.dropDeparted(attempts, func(ep model.Endpoint) bool { return byPod || !isDraining(ep) })
-	d.diagnoseFailures(ctx, f.Path.Attempts)
+// pathDiagnoser interprets the failed test connections of explain and check.
+type pathDiagnoser struct {
+	registry Registry
+	cluster  *Cluster
 }
 
 func isDraining(ep model.Endpoint) bool {
@@ -55,7 +44,7 @@ func connectAll(ctx context.Context, attempts []netpath.Attempt, namespaces map[
 
 // dropDeparted removes the failed attempts whose pod has lost its record during the test, or no longer qualifies as a
 // target. Those failures say nothing about the network.
-func (d *daemon) dropDeparted(attempts []netpath.Attempt, isTarget func(model.Endpoint) bool) []netpath.Attempt {
+func (p pathDiagnoser) dropDeparted(attempts []netpath.Attempt, isTarget func(model.Endpoint) bool) []netpath.Attempt {
 	if len(netpath.ListFailures(attempts)) == 0 {
 		return attempts
 	}
@@ -64,7 +53,7 @@ func (d *daemon) dropDeparted(attempts []netpath.Attempt, isTarget func(model.En
 		address netip.Addr
 	}
 	current := map[podAddress]bool{}
-	for _, ep := range d.backend.Snapshot() {
+	for _, ep := range p.registry.Snapshot() {
 		for _, address := range ep.Addresses {
 			if isTarget(ep) {
 				current[podAddress{podName(ep), address}] = true
@@ -77,22 +66,22 @@ func (d *daemon) dropDeparted(attempts []netpath.Attempt, isTarget func(model.En
 }
 
 // diagnoseFailures asks the Kubernetes API about the first failed attempts.
-func (d *daemon) diagnoseFailures(ctx context.Context, attempts []netpath.Attempt) {
+func (p pathDiagnoser) diagnoseFailures(ctx context.Context, attempts []netpath.Attempt) {
 	var running sync.WaitGroup
 	started := 0
 	for i, a := range attempts {
-		if d.cluster != nil && a.Result.IsFailure() && a.Pod != "" && started < maxDiagnoses {
+		if p.cluster != nil && a.Result.IsFailure() && a.Pod != "" && started < maxDiagnoses {
 			started++
-			running.Go(func() { attempts[i].Diagnosis = d.diagnoseFailure(ctx, a) })
+			running.Go(func() { attempts[i].Diagnosis = p.diagnoseFailure(ctx, a) })
 		}
 	}
 	running.Wait()
 }
 
-func (d *daemon) diagnoseFailure(ctx context.Context, a netpath.Attempt) *netpath.Diagnosis {
+func (p pathDiagnoser) diagnoseFailure(ctx context.Context, a netpath.Attempt) *netpath.Diagnosis {
 	lookup := func(pod string) (model.PodNetwork, error) {
 		namespace, name, _ := strings.Cut(pod, "/")
-		return d.cluster.source.LookupNetwork(ctx, model.PodRef{Namespace: namespace, Name: name}, a.Address.Port())
+		return p.cluster.Source.LookupNetwork(ctx, model.PodRef{Namespace: namespace, Name: name}, a.Address.Port())
 	}
 	var source model.PodNetwork
 	target, err := lookup(a.Pod)

@@ -1,4 +1,4 @@
-package daemon
+package collect
 
 import (
 	"cmp"
@@ -18,7 +18,7 @@ import (
 
 // describeAddress describes the called port at an address that is not a ClusterIP.
 func (c kubeCall) describeAddress(address netip.Addr) explain.KubeEndpoint {
-	v, known := c.d.publisher.LookupAddress(address)
+	v, known := c.src.Kube.LookupAddress(address)
 	e := explain.KubeEndpoint{Pod: formatPodRef(v.Pod), Target: netip.AddrPortFrom(address, c.f.Call.KubePort()), SPIFFE: v.Identity, Plaintext: !known}
 	if slices.Contains(v.ClosedPorts, e.Target.Port()) {
 		e.Listening = new(false)
@@ -39,7 +39,7 @@ func (c kubeCall) describeAddress(address netip.Addr) explain.KubeEndpoint {
 // listNamedPods returns the pods whose addresses the cluster's DNS returns for a name. It asks the API server, because
 // the registrar watches neither hostnames nor the EndpointSlices of headless Services.
 func (c kubeCall) listNamedPods(ctx context.Context, name explain.KubeName) ([]explain.KubeEndpoint, error) {
-	list, err := c.d.cluster.client.DiscoveryV1().EndpointSlices(name.Service.Namespace).List(ctx,
+	list, err := c.src.Cluster.Client.DiscoveryV1().EndpointSlices(name.Service.Namespace).List(ctx,
 		metav1.ListOptions{LabelSelector: discoveryv1.LabelServiceName + "=" + name.Service.Name})
 	if err != nil {
 		return nil, fmt.Errorf("list the EndpointSlices of %s: %w", name.Service, err)
@@ -91,7 +91,7 @@ func (c kubeCall) addLocalFacts(e *explain.KubeEndpoint) {
 	sockets, err := readListenTable(c.local[i].Pod.Netns, c.local[i].Pod.Key.IfName)
 	switch {
 	case err != nil:
-		c.d.log.Warn("cannot read a pod's listen table for explain", "pod", e.Pod, "error", err)
+		c.src.Log.Warn("cannot read a pod's listen table for explain", "pod", e.Pod, "error", err)
 	case !sockets.Reaches(e.Target):
 		e.Listening, e.BoundTo = new(false), sockets.Addrs(e.Target.Port())
 		e.Listeners = sockets.Describe(e.Target.Addr())

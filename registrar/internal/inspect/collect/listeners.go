@@ -1,7 +1,8 @@
-package daemon
+package collect
 
 import (
 	"cmp"
+	"log/slog"
 	"net/netip"
 	"slices"
 	"sync"
@@ -12,25 +13,12 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/attach"
 )
 
-// serviceTargets implements problems.Targets.
-type serviceTargets struct{ d *daemon }
-
-// ListTargetPorts implements problems.Targets.
-func (t serviceTargets) ListTargetPorts(pod model.Pod) []uint16 {
-	return t.d.publisher.TargetPorts(pod.Addresses)
-}
-
-// DescribeListeners implements problems.Targets.
-func (t serviceTargets) DescribeListeners(pod model.Pod) string {
-	return t.d.describeListeners(pod, pod.Own()...)
-}
-
-// describeListeners describes the ports on which a local pod listens, as seen from these addresses. It returns "" if
+// DescribeListeners describes the ports on which a local pod listens, as seen from these addresses. It returns "" if
 // the pod's listen table cannot be read.
-func (d *daemon) describeListeners(pod model.Pod, own ...netip.Addr) string {
+func DescribeListeners(log *slog.Logger, pod model.Pod, own ...netip.Addr) string {
 	sockets, err := readListenTable(pod.Netns, pod.Key.IfName)
 	if err != nil {
-		d.log.Warn("cannot read a pod's listen table", "attachment", pod.Key.String(), "error", err)
+		log.Warn("cannot read a pod's listen table", "attachment", pod.Key.String(), "error", err)
 		return ""
 	}
 	return sockets.Describe(own...)
@@ -42,7 +30,7 @@ type listenerReader func(pod string, address netip.Addr) string
 
 // newListenerReader returns a reader for one request. It reads each listen table on first use, because the readiness
 // watcher does not read the whole table for the ports of Kubernetes Services.
-func (d *daemon) newListenerReader(local []attach.Status) listenerReader {
+func newListenerReader(log *slog.Logger, local []attach.Status) listenerReader {
 	type key struct {
 		pod     string
 		address netip.Addr
@@ -51,7 +39,7 @@ func (d *daemon) newListenerReader(local []attach.Status) listenerReader {
 	for _, a := range local {
 		pod := a.Pod.Namespace + "/" + a.Pod.Name
 		for _, address := range a.Pod.Addresses {
-			readers[key{pod, address}] = sync.OnceValue(func() string { return d.describeListeners(a.Pod, address) })
+			readers[key{pod, address}] = sync.OnceValue(func() string { return DescribeListeners(log, a.Pod, address) })
 		}
 	}
 	return func(pod string, address netip.Addr) string {

@@ -1,58 +1,58 @@
-package daemon
+package collect
 
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"net/netip"
 	"slices"
 	"time"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/app/process"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/console"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-func (d *daemon) handleConsole(w http.ResponseWriter, r *http.Request) {
-	process.WriteJSON(w, d.buildReading(r.Context(), r.FormValue("services") != "false"))
+// Console collects the readings that the console and top show.
+type Console struct {
+	src    Sources
+	access *Access
 }
 
-// buildReading returns this node's data for the console.
-func (d *daemon) buildReading(ctx context.Context, services bool) console.Reading {
-	r := console.Reading{Node: d.cfg.Mesh.Node, PodProblems: map[string][]string{}, Access: map[string]status.Access{}}
+// Collect returns this node's data for the console.
+func (c *Console) Collect(ctx context.Context, services bool) console.Reading {
+	r := console.Reading{Node: c.src.Node, PodProblems: map[string][]string{}, Access: map[string]status.Access{}}
 	if services {
-		r.Services = appendKubeServices(buildConsoleServices(d.publisher.Services(), d.backend.Snapshot()), d.publisher.KubeServices())
+		r.Services = appendKubeServices(buildConsoleServices(c.src.Mesh.Services(), c.src.Registry.Snapshot()), c.src.Kube.KubeServices())
 	}
-	for _, a := range d.pods.Status() {
+	for _, a := range c.src.Pods.Status() {
 		r.Workloads = append(r.Workloads, describeWorkload(a.Pod))
 		if problems := status.FormatProblems(convertProblems(a.Problems)); len(problems) > 0 {
 			r.PodProblems[a.Pod.Namespace+"/"+a.Pod.Name] = problems
 		}
-		if rule := d.describeAccess(a.Pod); len(rule.Rule)+len(rule.DryRun) > 0 || rule.Problem != "" {
+		if rule := c.src.describeAccess(a.Pod); len(rule.Rule)+len(rule.DryRun) > 0 || rule.Problem != "" {
 			r.Access[a.Pod.Namespace+"/"+a.Pod.Name] = rule
 		}
 	}
 	var uncounted []string
-	r.Plaintext, uncounted = d.countPlaintext()
+	r.Plaintext, uncounted = c.access.countPlaintext()
 	for _, pod := range uncounted {
 		r.PodProblems[pod] = append(r.PodProblems[pod], "its plaintext connections are not counted: if this persists, the registrar's log says why")
 	}
-	if missing := d.describeNotReady(); missing != "" {
+	if missing := c.src.Readiness().Describe(); missing != "" {
 		r.Problems = append(r.Problems, missing)
 	}
-	if err := d.backend.Health(); err != nil {
+	if err := c.src.Registry.Health(); err != nil {
 		r.Problems = append(r.Problems, err.Error())
 	}
-	if problem := d.publisher.ServicesProblem(); problem != "" {
+	if problem := c.src.Kube.ServicesProblem(); problem != "" {
 		r.Problems = append(r.Problems, problem)
 	}
-	if n := len(d.cache.Status().Rejections); n > 0 {
+	if n := len(c.src.XDS.Status().Rejections); n > 0 {
 		r.Problems = append(r.Problems, fmt.Sprintf("Envoy rejects %d resources: registrar check has its reasons, and says what to do", n))
 	}
 	var err error
-	if r.Counters, err = d.readTraffic(ctx); err != nil {
+	if r.Counters, err = c.src.Counters.readTraffic(ctx); err != nil {
 		r.Problems = append(r.Problems, "the calls are not known: "+err.Error())
 	}
 	r.Time = time.Now()

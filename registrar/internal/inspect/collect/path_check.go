@@ -1,4 +1,4 @@
-package daemon
+package collect
 
 import (
 	"context"
@@ -24,17 +24,17 @@ const (
 )
 
 // testPaths connects to a sample of the pods on other nodes. It returns nil without a cluster.
-func (d *daemon) testPaths(ctx context.Context) *check.PathTest {
-	if d.cluster == nil {
+func (c *Check) testPaths(ctx context.Context) *check.PathTest {
+	if c.src.Cluster == nil {
 		return nil
 	}
-	if d.publisher.Missing() != "" {
+	if c.src.Mesh.Missing() != "" {
 		return &check.PathTest{Skipped: "this node's data plane is not ready"}
 	}
 	ctx, cancel := context.WithTimeout(ctx, pathCheckTimeout)
 	defer cancel()
-	sources, records := d.listPathSources(), d.backend.Snapshot()
-	test := samplePaths(d.cfg.Mesh.Node, records, sources)
+	sources, records := c.listPathSources(), c.src.Registry.Snapshot()
+	test := samplePaths(c.src.Node, records, sources)
 	namespaces := map[string]string{}
 	for _, p := range sources {
 		namespaces[p.Namespace+"/"+p.Name] = p.Netns
@@ -42,23 +42,23 @@ func (d *daemon) testPaths(ctx context.Context) *check.PathTest {
 	var running sync.WaitGroup
 	running.Go(func() {
 		connectAll(ctx, test.FromNode, nil)
-		test.FromNode = d.dropDeparted(test.FromNode, servesMeshName)
-		d.diagnoseFailures(ctx, test.FromNode)
+		test.FromNode = c.paths.dropDeparted(test.FromNode, servesMeshName)
+		c.paths.diagnoseFailures(ctx, test.FromNode)
 	})
 	connectAll(ctx, test.FromPods, namespaces)
-	remaining := d.listPathSources()
-	test.FromPods = slices.DeleteFunc(d.dropDeparted(test.FromPods, servesServices), func(a netpath.Attempt) bool {
+	remaining := c.listPathSources()
+	test.FromPods = slices.DeleteFunc(c.paths.dropDeparted(test.FromPods, servesServices), func(a netpath.Attempt) bool {
 		return !slices.ContainsFunc(remaining, func(p model.Pod) bool { return p.Netns == namespaces[a.From] })
 	})
-	d.diagnoseFailures(ctx, test.FromPods)
+	c.paths.diagnoseFailures(ctx, test.FromPods)
 	running.Wait()
 	return &test
 }
 
 // listPathSources returns the local pods from whose network namespaces Envoy calls Kubernetes Services.
-func (d *daemon) listPathSources() []model.Pod {
-	classes := d.cluster.source.RuntimeClasses()
-	return slices.DeleteFunc(d.pods.Registered(), func(p model.Pod) bool {
+func (c *Check) listPathSources() []model.Pod {
+	classes := c.src.Cluster.Source.RuntimeClasses()
+	return slices.DeleteFunc(c.src.Pods.Registered(), func(p model.Pod) bool {
 		return p.Services.State != model.ServicesOn || explain.Caller{RuntimeClass: classes[p.Namespace+"/"+p.Name]}.MayBeSandboxed()
 	})
 }

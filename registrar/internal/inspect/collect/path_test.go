@@ -1,4 +1,4 @@
-package daemon
+package collect
 
 import (
 	"fmt"
@@ -14,7 +14,7 @@ func TestSamplePaths(t *testing.T) {
 	t.Parallel()
 	var records []model.Endpoint
 	for i := range 20_000 {
-		ep := newRecord(newPod(fmt.Sprint("c", i), "10.2.0.1", ""), "")
+		ep := newRecord(newPod(fmt.Sprint("c", i), "10.2.0.1"))
 		ep.Node, ep.PodName, ep.Service.Name = fmt.Sprintf("node%03d", i%1000), fmt.Sprint("pod-", i), fmt.Sprint("service-", i/2000)
 		ep.Metadata, ep.Ports[0].Health = map[string]string{model.ServicesKey: "true"}, model.Healthy
 		if ep.Node == "node999" {
@@ -22,7 +22,7 @@ func TestSamplePaths(t *testing.T) {
 		}
 		records = append(records, ep)
 	}
-	stranger, onlyIPv6, peer := newPod("s", "10.1.0.1", ""), newPod("v6", "fd00::1", ""), newPod("p", "10.1.0.2", "")
+	stranger, onlyIPv6, peer := newPod("s", "10.1.0.1"), newPod("v6", "fd00::1"), newPod("p", "10.1.0.2")
 	stranger.Namespace, peer.Name = "other", "peer"
 	got := samplePaths("node996", records, []model.Pod{stranger, onlyIPv6, peer})
 	if got.Nodes != 998 {
@@ -44,23 +44,30 @@ func TestSamplePaths(t *testing.T) {
 	}
 }
 
+// fixedRegistry is a healthy registry with these records.
+type fixedRegistry []model.Endpoint
+
+func (r fixedRegistry) Snapshot() []model.Endpoint { return r }
+
+func (fixedRegistry) Health() error { return nil }
+
 // A failed connection does not count if its pod has lost its record or started to drain in the meantime.
 func TestDropDeparted(t *testing.T) {
-	r := newRunner(t, func(runConfig) []model.Pod { return nil })
-	r.start(t)
+	t.Parallel()
+	var records fixedRegistry
 	var attempts []netpath.Attempt
 	for i, name := range []string{"running", "draining", "deleted"} {
-		ep := newRecord(newPod(name, fmt.Sprint("10.2.0.", i+1), ""), "")
+		ep := newRecord(newPod(name, fmt.Sprint("10.2.0.", i+1)))
 		ep.PodName, ep.Node, ep.Ports[0].Health = name, "node2", model.Healthy
 		if name == "draining" {
 			ep.Ports[0].Health = model.Draining
 		}
 		if name != "deleted" {
-			publishRecords(t, r, ep)
+			records = append(records, ep)
 		}
 		attempts = append(attempts, netpath.Attempt{Pod: podName(ep), Address: netip.AddrPortFrom(ep.Addresses[0], 15008), Result: model.DialRefused})
 	}
-	if got := r.dropDeparted(attempts, servesMeshName); len(got) != 1 || got[0].Pod != "default/running" {
+	if got := (pathDiagnoser{registry: records}).dropDeparted(attempts, servesMeshName); len(got) != 1 || got[0].Pod != "default/running" {
 		t.Errorf("got %+v, want only the running pod", got)
 	}
 }

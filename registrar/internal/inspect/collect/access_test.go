@@ -1,0 +1,24 @@
+package collect
+
+import (
+	"testing"
+
+	"github.com/portolan-mesh/portolan/plugins/inbound"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+)
+
+// Connections to more ports than a pod's filter can count are still reported.
+func TestPlaintextBeyondPortLimit(t *testing.T) {
+	t.Parallel()
+	traffic := inbound.Traffic{Refused: 1000}
+	for number := range uint16(inbound.MaxPorts) {
+		if got := convertTraffic("shop/web", traffic); len(got) != len(traffic.Ports) {
+			t.Fatalf("%d counts for %d ports", len(got), len(traffic.Ports))
+		}
+		traffic.Ports = append(traffic.Ports, inbound.Client{Port: number + 1, Refused: 2})
+	}
+	got := convertTraffic("shop/web", traffic)
+	if want := (status.PlaintextCount{Service: "shop/web", Refused: 1000 - 2*inbound.MaxPorts}); got[len(got)-1] != want {
+		t.Errorf("the last count is %+v, want %+v", got[len(got)-1], want)
+	}
+}

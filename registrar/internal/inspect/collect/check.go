@@ -1,0 +1,52 @@
+package collect
+
+import (
+	"context"
+	"errors"
+	"net/netip"
+	"os"
+	"time"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/handover"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/check"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/podnet"
+)
+
+// Check collects the facts that `registrar check` evaluates.
+type Check struct {
+	src    Sources
+	status *Status
+	access *Access
+	paths  pathDiagnoser
+}
+
+// Collect returns the facts about this node. It opens test connections.
+func (c *Check) Collect(ctx context.Context) check.NodeFacts {
+	problems := c.src.Readiness()
+	facts := check.NodeFacts{
+		Now: time.Now(), Status: c.status.Collect(ctx), Records: c.src.Registry.Snapshot(), Contested: c.src.Mesh.Contested(),
+		DataPlane: problems.DataPlane, MeshDNS: c.src.DNS.CheckResponding(ctx), Sockets: problems.Sockets, Chain: problems.Chain,
+		Roots: problems.Roots, Expiring: c.src.Identities.Late(),
+		Kernel: errors.Join(handover.CheckMigration(os.DirFS("/")), podnet.ExplainProbe(podnet.NewMonitor().Probe(ctx))),
+		Probe:  c.testProbe(ctx), Namespaces: c.collectNamespaceFacts(), Calls: c.collectCallFacts(ctx),
+		Paths: c.testPaths(ctx), Settings: c.src.Refusal,
+	}
+	facts.Claims = FindClaims(facts.Records, c.src.Kube.LookupAddress)
+	facts.SocketLB = testSocketLB(ctx, facts.Status.KubeServices)
+	facts.Plaintext, facts.Uncounted = c.access.countPlaintext()
+	return facts
+}
+
+// FindClaims returns the addresses in the records that are ClusterIPs.
+func FindClaims(records []model.Endpoint, lookup func(netip.Addr) (services.AddressView, bool)) (claims []check.Claim) {
+	for _, r := range records {
+		for _, address := range r.Addresses {
+			if view, _ := lookup(address); view.Service != nil {
+				claims = append(claims, check.Claim{Record: r, Address: address, Service: view.Service.Key})
+			}
+		}
+	}
+	return claims
+}

@@ -1,0 +1,138 @@
+package collect
+
+import (
+	"context"
+	"log/slog"
+	"net/netip"
+	"time"
+
+	clientgo "k8s.io/client-go/kubernetes"
+
+	"github.com/portolan-mesh/portolan/plugins/capture"
+	"github.com/portolan-mesh/portolan/registrar/internal/dns"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/handover"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/protocolcheck"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
+	"github.com/portolan-mesh/portolan/registrar/internal/federation"
+	auditcollect "github.com/portolan-mesh/portolan/registrar/internal/inspect/audit/collect"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/projection"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/attach"
+	podsource "github.com/portolan-mesh/portolan/registrar/internal/pod/source"
+)
+
+// Sources is what the collectors read. Its interfaces omit the methods that change a component.
+type Sources struct {
+	Settings
+	Log *slog.Logger
+
+	Pods       Pods
+	Capture    Capture
+	Registry   Registry
+	Mesh       Mesh
+	Kube       KubeServices
+	DNS        DNS
+	Identities Identities
+	XDS        XDS
+	Handover   Handover
+	Callers    Callers
+	Counters   *Counters
+	// Readiness returns the problems for which /readyz fails now.
+	Readiness func() Readiness
+
+	Cluster    *Cluster              // nil without a cluster
+	Federation Federation            // nil without a federation
+	Protocols  *protocolcheck.Reader // nil without Envoy's admin interface
+}
+
+// Cluster is the access to the Kubernetes API.
+type Cluster struct {
+	Client clientgo.Interface
+	Source *podsource.Source
+	// Namespace contains the mesh's own objects.
+	Namespace string
+	// HasSigner is set if certificates come from `registrar signer`.
+	HasSigner bool
+}
+
+// Pods describes this node's pods. See [attach.Manager].
+type Pods interface {
+	Pods() []model.Pod
+	Registered() []model.Pod
+	Status() []attach.Status
+	TCPCapture(key model.AttachmentKey) model.TCPCapture
+	Outside() []model.Workload
+	UnmeshedPods() []attach.UnmeshedPod
+	WhyOutside(w model.Workload, ports string) (why string, meshed bool)
+}
+
+// Capture describes the capture rules that a pod should have.
+type Capture interface {
+	BuildConfig(pod model.Pod, tcp model.TCPCapture) capture.Config
+}
+
+// Registry holds the endpoint records of all nodes.
+type Registry interface {
+	Snapshot() []model.Endpoint
+	Health() error
+}
+
+// Mesh describes the services with mesh hostnames, and Envoy's state. See [publisher.Publisher].
+type Mesh interface {
+	AwaitSynced(ctx context.Context) error
+	Missing() string
+	Services() []publisher.Service
+	Route(key model.ServiceKey, number uint16) (projection.Cluster, bool)
+	ListOwners(key model.ServiceKey) []string
+	AccessProblem(key model.AttachmentKey) string
+	Asked() int
+	Contested() int
+}
+
+// KubeServices describes the Kubernetes Services and pod IPs that this node knows.
+type KubeServices interface {
+	AwaitServices(ctx context.Context) error
+	ServicesProblem() string
+	KubeServices() []services.View
+	KubeService(key model.ServiceKey) (services.View, bool)
+	LookupAddress(address netip.Addr) (services.AddressView, bool)
+	TargetPorts(addresses []netip.Addr) []uint16
+}
+
+// DNS describes mesh DNS.
+type DNS interface {
+	Status() dns.ClientStatus
+	// Missing returns a problem if mesh DNS is not connected, and otherwise "".
+	Missing() string
+	// CheckResponding returns a problem if mesh DNS is connected but does not respond, and otherwise "".
+	CheckResponding(ctx context.Context) string
+	OwnName(pod model.Pod) dns.OwnName
+}
+
+// Identities describes the certificates of this node's pods.
+type Identities interface {
+	Expiry(id model.Identity) time.Time
+	Late() []string
+}
+
+// XDS describes Envoy's streams and the resources that it has rejected.
+type XDS interface {
+	Status() cache.Status
+}
+
+// Handover describes the draining Envoys, by admin socket.
+type Handover interface {
+	Status(ctx context.Context) map[string]handover.Progress
+}
+
+// Callers lists the callers that have open connections through the mesh.
+type Callers interface {
+	ListOpen(now time.Time) (reported map[auditcollect.OpenCaller]time.Time, isComplete bool)
+}
+
+// Federation describes the sessions with other meshes.
+type Federation interface {
+	Status() federation.Status
+}
