@@ -14,6 +14,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/check"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/console"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status/adminclient"
 )
@@ -60,10 +61,10 @@ func NewConsoleCommand(s process.Streams) *cobra.Command {
 func newNodeSource(socket, path string) console.Source {
 	return console.Source{
 		Command: "registrar",
-		Read: func(ctx context.Context) ([]console.Reading, error) {
-			var r console.Reading
+		Read: func(ctx context.Context) ([]reading.Reading, error) {
+			var r reading.Reading
 			_, err := adminclient.FetchJSON(ctx, socket, path, &r)
-			return []console.Reading{r}, err
+			return []reading.Reading{r}, err
 		},
 		Check: func(ctx context.Context) ([]check.Result, error) { return checkLocally(ctx, socket) },
 		Explain: func(ctx context.Context, pod, target string) (explain.Answer, error) {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/console"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status/adminclient"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -23,13 +23,13 @@ func TestConsoleReading(t *testing.T) {
 	ready.PodName, ready.Node, waiting.PodName, waiting.Node = "payments-1", "node2", "payments-2", "node3"
 	waiting.Ports[0].Health = model.Unhealthy
 	publishRecords(t, r, ready, waiting)
-	var got console.Reading
+	var got reading.Reading
 	wait.Until(t, "both pods are known", func() bool {
 		raw, err := adminclient.Fetch(t.Context(), r.cfg.AdminSocket, status.ConsolePath)
 		if err != nil {
 			t.Fatal(err)
 		}
-		got = console.Reading{}
+		got = reading.Reading{}
 		if json.Unmarshal(raw, &got) != nil || len(got.Services) != 1 {
 			return false
 		}
@@ -38,7 +38,7 @@ func TestConsoleReading(t *testing.T) {
 		return len(s.Pods) == 2 && len(s.Ports) > 0 && s.Ports[0].Pods == 2
 	})
 	s := got.Services[0]
-	if diff := cmp.Diff([]console.Port{{Number: 8080, Protocol: "http", Pods: 2, Ready: 1}}, s.Ports); diff != "" || s.Key != "default/payments" || s.Names[0] != "payments.aether.internal" || s.Default != 8080 {
+	if diff := cmp.Diff([]reading.Port{{Number: 8080, Protocol: "http", Pods: 2, Ready: 1}}, s.Ports); diff != "" || s.Key != "default/payments" || s.Names[0] != "payments.aether.internal" || s.Default != 8080 {
 		t.Errorf("%s\n%+v", diff, s)
 	}
 	if got.Node != "node1" || !strings.Contains(strings.Join(got.Problems, "\n"), "the calls are not known") {

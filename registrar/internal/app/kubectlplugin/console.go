@@ -13,6 +13,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/console"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/kubectl"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 )
 
 func newConsoleCommand(s process.Streams, c *kubectl.Cluster) *cobra.Command {
@@ -37,7 +38,7 @@ func newClusterSource(s process.Streams, c *kubectl.Cluster) console.Source {
 	round := 0
 	return console.Source{
 		Command: "kubectl portolan",
-		Read: func(ctx context.Context) ([]console.Reading, error) {
+		Read: func(ctx context.Context) ([]reading.Reading, error) {
 			round++
 			return readCluster(ctx, c, round)
 		},
@@ -51,7 +52,7 @@ func newClusterSource(s process.Streams, c *kubectl.Cluster) console.Source {
 
 // readCluster queries the registrars of all nodes. They all know the same services, so only one registrar is asked for
 // them. The choice rotates each round, in case that registrar does not respond.
-func readCluster(ctx context.Context, c *kubectl.Cluster, round int) ([]console.Reading, error) {
+func readCluster(ctx context.Context, c *kubectl.Cluster, round int) ([]reading.Reading, error) {
 	nodes, err := c.Nodes(ctx)
 	if err != nil {
 		return nil, err
@@ -66,9 +67,9 @@ func readCluster(ctx context.Context, c *kubectl.Cluster, round int) ([]console.
 	if len(running) > 0 {
 		withServices = running[round%len(running)]
 	}
-	return queryNodesWithProgress(ctx, nodes, func(node kubectl.Node) console.Reading {
+	return queryNodesWithProgress(ctx, nodes, func(node kubectl.Node) reading.Reading {
 		if node.Problem != "" {
-			return console.Reading{Node: node.Name, Problems: []string{node.Problem}}
+			return reading.Reading{Node: node.Name, Problems: []string{node.Problem}}
 		}
 		r := readNode(ctx, c, node, node.Name == withServices)
 		r.Node = node.Name
@@ -76,14 +77,14 @@ func readCluster(ctx context.Context, c *kubectl.Cluster, round int) ([]console.
 	}), nil
 }
 
-func readNode(ctx context.Context, c *kubectl.Cluster, node kubectl.Node, services bool) console.Reading {
-	var r console.Reading
+func readNode(ctx context.Context, c *kubectl.Cluster, node kubectl.Node, services bool) reading.Reading {
+	var r reading.Reading
 	text, err := c.AskPod(ctx, node.Registrar, "console", "--node", "-o", "json", "--services="+strconv.FormatBool(services))
 	if err == nil {
 		err = json.Unmarshal([]byte(text), &r)
 	}
 	if err != nil {
-		return console.Reading{Problems: []string{describeSilence(node, err)}}
+		return reading.Reading{Problems: []string{describeSilence(node, err)}}
 	}
 	return r
 }

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/console"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -20,8 +20,8 @@ type Console struct {
 }
 
 // Collect returns this node's data for the console.
-func (c *Console) Collect(ctx context.Context, services bool) console.Reading {
-	r := console.Reading{Node: c.src.Node, PodProblems: map[string][]string{}, Access: map[string]status.Access{}}
+func (c *Console) Collect(ctx context.Context, services bool) reading.Reading {
+	r := reading.Reading{Node: c.src.Node, PodProblems: map[string][]string{}, Access: map[string]status.Access{}}
 	if services {
 		r.Services = appendKubeServices(buildConsoleServices(c.src.Mesh.Services(), c.src.Registry.Snapshot()), c.src.Kube.KubeServices())
 	}
@@ -59,8 +59,8 @@ func (c *Console) Collect(ctx context.Context, services bool) console.Reading {
 	return r
 }
 
-func describeWorkload(p model.Pod) console.Workload {
-	w := console.Workload{Pod: p.Namespace + "/" + p.Name, Address: p.Addresses[0].String(), Unnamed: p.Unnamed}
+func describeWorkload(p model.Pod) reading.Workload {
+	w := reading.Workload{Pod: p.Namespace + "/" + p.Name, Address: p.Addresses[0].String(), Unnamed: p.Unnamed}
 	for _, name := range slices.Compact([]string{p.Service.Name, p.ReportedName(), p.Identity.Account}) {
 		w.Names = append(w.Names, p.Namespace+"/"+name)
 	}
@@ -69,26 +69,26 @@ func describeWorkload(p model.Pod) console.Workload {
 
 // buildConsoleServices returns the services with their pods. A pod that has its own hostname is listed only under its
 // service.
-func buildConsoleServices(services []publisher.Service, records []model.Endpoint) []console.Service {
-	pods := map[model.ServiceKey][]console.Pod{}
+func buildConsoleServices(services []publisher.Service, records []model.Endpoint) []reading.Service {
+	pods := map[model.ServiceKey][]reading.Pod{}
 	for _, ep := range records {
 		if len(ep.Ports) == 0 {
 			continue
 		}
-		pod := console.Pod{Name: podName(ep), Node: ep.Node, Address: ep.Addresses[0].String()}
+		pod := reading.Pod{Name: podName(ep), Node: ep.Node, Address: ep.Addresses[0].String()}
 		for _, p := range ep.Ports {
-			pod.Ports = append(pod.Ports, console.PodPort{Number: p.Number, Health: p.Health.String()})
+			pod.Ports = append(pod.Ports, reading.PodPort{Number: p.Number, Health: p.Health.String()})
 		}
 		pods[ep.Service] = append(pods[ep.Service], pod)
 	}
-	out := []console.Service{}
+	out := []reading.Service{}
 	for _, v := range services {
 		if v.Service != v.Service.Whole() {
 			continue
 		}
-		s := console.Service{Key: v.Service.String(), Names: v.Spellings, Addresses: status.FormatAddresses([]netip.Addr{v.VIP4, v.VIP6}), Default: v.Default, Pods: pods[v.Service]}
+		s := reading.Service{Key: v.Service.String(), Names: v.Spellings, Addresses: status.FormatAddresses([]netip.Addr{v.VIP4, v.VIP6}), Default: v.Default, Pods: pods[v.Service]}
 		for _, p := range v.Ports {
-			s.Ports = append(s.Ports, console.Port{Number: p.Number, Protocol: p.Protocol.String(), Pods: p.Advertised, Ready: p.Healthy})
+			s.Ports = append(s.Ports, reading.Port{Number: p.Number, Protocol: p.Protocol.String(), Pods: p.Advertised, Ready: p.Healthy})
 		}
 		out = append(out, s)
 	}

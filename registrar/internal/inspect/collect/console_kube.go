@@ -3,8 +3,8 @@ package collect
 import (
 	"slices"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/console"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -12,7 +12,7 @@ import (
 
 // appendKubeServices adds the carried Kubernetes Services to the console's mesh services. A mesh service with the same
 // name gets the Service's other ports and pods.
-func appendKubeServices(out []console.Service, views []services.View) []console.Service {
+func appendKubeServices(out []reading.Service, views []services.View) []reading.Service {
 	index := map[string]int{}
 	for i, s := range out {
 		index[s.Key] = i
@@ -23,14 +23,14 @@ func appendKubeServices(out []console.Service, views []services.View) []console.
 		}
 		i, ok := index[v.Key.String()]
 		if !ok {
-			i, out = len(out), append(out, console.Service{Key: v.Key.String()})
+			i, out = len(out), append(out, reading.Service{Key: v.Key.String()})
 		}
 		mergeKubeService(&out[i], v)
 	}
 	return out
 }
 
-func mergeKubeService(s *console.Service, v services.View) {
+func mergeKubeService(s *reading.Service, v services.View) {
 	s.Names = append(slices.Clip(s.Names), explain.FormatKubeName(s.Key, ""))
 	s.Addresses = append(s.Addresses, status.FormatAddresses(v.ClusterIPs)...)
 	pods := map[string]int{}
@@ -38,10 +38,10 @@ func mergeKubeService(s *console.Service, v services.View) {
 		pods[pod.Name] = i
 	}
 	for _, p := range v.Ports {
-		if slices.ContainsFunc(s.Ports, func(o console.Port) bool { return o.Number == p.Number }) {
+		if slices.ContainsFunc(s.Ports, func(o reading.Port) bool { return o.Number == p.Number }) {
 			continue
 		}
-		counts := console.Port{Number: p.Number, Protocol: p.Protocol.String()}
+		counts := reading.Port{Number: p.Number, Protocol: p.Protocol.String()}
 		for _, e := range listPrimaryEndpoints(v, p) {
 			counts.Pods++
 			health := model.Unhealthy
@@ -53,11 +53,11 @@ func mergeKubeService(s *console.Service, v services.View) {
 			name := formatEndpointName(e)
 			if _, ok := pods[name]; !ok {
 				pods[name] = len(s.Pods)
-				s.Pods = append(s.Pods, console.Pod{Name: name, Node: e.Node, Address: e.Target.Addr().String()})
+				s.Pods = append(s.Pods, reading.Pod{Name: name, Node: e.Node, Address: e.Target.Addr().String()})
 			}
 			pod := &s.Pods[pods[name]]
 			pod.Plaintext = e.State == services.Plaintext
-			pod.Ports = append(pod.Ports, console.PodPort{Number: p.Number, Health: health.String(), Target: e.Target.Port()})
+			pod.Ports = append(pod.Ports, reading.PodPort{Number: p.Number, Health: health.String(), Target: e.Target.Port()})
 		}
 		s.Ports = append(s.Ports, counts)
 	}

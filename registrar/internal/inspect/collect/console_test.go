@@ -5,7 +5,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/console"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 )
 
 // A workload has every name under which the metrics can report its pod.
@@ -13,7 +13,7 @@ func TestConsoleWorkload(t *testing.T) {
 	t.Parallel()
 	p := newPod("web-1", "10.2.0.1")
 	p.Namespace, p.Name, p.Service.Name, p.Services.Name, p.Identity.Account = "shop", "web-1", "web", "web", "default"
-	want := console.Workload{Pod: "shop/web-1", Address: "10.2.0.1", Names: []string{"shop/web", "shop/default"}}
+	want := reading.Workload{Pod: "shop/web-1", Address: "10.2.0.1", Names: []string{"shop/web", "shop/default"}}
 	if diff := cmp.Diff(want, describeWorkload(p)); diff != "" {
 		t.Error(diff)
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/portolan-mesh/portolan/api/port"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/console"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -77,16 +77,16 @@ func TestConsoleKubeServices(t *testing.T) {
 	t.Parallel()
 	sticky := newServiceView()
 	sticky.Key.Name, sticky.Reason = "sticky", services.SessionAffinity
-	mesh := console.Service{Key: "shop/web", Names: []string{"web.shop.aether.internal"}, Ports: []console.Port{{Number: 8080}}, Pods: []console.Pod{{Name: "shop/port-closed"}}}
-	want := []console.Service{{
+	mesh := reading.Service{Key: "shop/web", Names: []string{"web.shop.aether.internal"}, Ports: []reading.Port{{Number: 8080}}, Pods: []reading.Pod{{Name: "shop/port-closed"}}}
+	want := []reading.Service{{
 		Key: "shop/web", Names: []string{"web.shop.aether.internal", "web.shop.svc"}, Addresses: []string{"10.96.0.5", "fd96::5"},
-		Ports: []console.Port{{Number: 8080}, {Number: 80, Protocol: "http", Pods: 2, Ready: 1}},
-		Pods: []console.Pod{
-			{Name: "shop/port-closed", Ports: []console.PodPort{{Number: 80, Health: "unhealthy", Target: 8080}}},
-			{Name: "shop/plaintext", Node: "node1", Address: "10.1.0.1", Ports: []console.PodPort{{Number: 80, Health: "healthy", Target: 8080}}, Plaintext: true},
+		Ports: []reading.Port{{Number: 8080}, {Number: 80, Protocol: "http", Pods: 2, Ready: 1}},
+		Pods: []reading.Pod{
+			{Name: "shop/port-closed", Ports: []reading.PodPort{{Number: 80, Health: "unhealthy", Target: 8080}}},
+			{Name: "shop/plaintext", Node: "node1", Address: "10.1.0.1", Ports: []reading.PodPort{{Number: 80, Health: "healthy", Target: 8080}}, Plaintext: true},
 		},
 	}}
-	got := appendKubeServices([]console.Service{mesh}, []services.View{sticky, newServiceView(services.Plaintext, services.PortClosed)})
+	got := appendKubeServices([]reading.Service{mesh}, []services.View{sticky, newServiceView(services.Plaintext, services.PortClosed)})
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("-want +got:\n%s", diff)
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 )
 
@@ -30,8 +31,8 @@ func (c callersView) Short() string {
 }
 
 // addAccess adds the nodes' access rules and plaintext counts to the services.
-func (v *view) addAccess(readings []Reading) {
-	byNode := map[string]Reading{}
+func (v *view) addAccess(readings []reading.Reading) {
+	byNode := map[string]reading.Reading{}
 	var counts []status.PlaintextCount
 	for _, r := range readings {
 		byNode[r.Node], counts = r, append(counts, r.Plaintext...)
@@ -59,7 +60,7 @@ func (s *serviceView) addCallers(number uint16, c callersView) {
 }
 
 // describeCallers returns who may call a port of a pod, according to the reading of the pod's node.
-func describeCallers(r Reading, pod Pod, port uint16) callersView {
+func describeCallers(r reading.Reading, pod reading.Pod, port uint16) callersView {
 	a := r.Access[pod.Name]
 	switch {
 	case r.Time.IsZero() && pod.Node != "": // an endpoint without a node is not a pod, and has no rule

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/api/access"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 )
 
@@ -20,18 +21,18 @@ func parseRule(t *testing.T, value string) access.Rule {
 // The pages show who may call each port according to every pod's node, and add up the nodes' plaintext counts.
 func TestAccess(t *testing.T) {
 	t.Parallel()
-	ports := []PodPort{{Number: 80, Target: 8080}, {Number: 9090}}
-	web := Service{Key: "shop/web", Ports: []Port{{Number: 80}, {Number: 9090}}}
+	ports := []reading.PodPort{{Number: 80, Target: 8080}, {Number: 9090}}
+	web := reading.Service{Key: "shop/web", Ports: []reading.Port{{Number: 80}, {Number: 9090}}}
 	for _, node := range []string{"1", "2", "3"} {
-		web.Pods = append(web.Pods, Pod{Name: "shop/web-" + node, Node: "node" + node, Ports: ports})
+		web.Pods = append(web.Pods, reading.Pod{Name: "shop/web-" + node, Node: "node" + node, Ports: ports})
 	}
 	rule := status.Access{Rule: parseRule(t, "80=none; 8080=ns/shop/sa/a")}
 	proposed := status.Access{Rule: rule.Rule, DryRun: parseRule(t, "8080=ns/shop/sa/a; 9090=mesh")}
 	counts := []status.PlaintextCount{{Service: "shop/web", Port: 9090, Admitted: 3, Refused: 1}}
 	s := NewServer(Source{})
 	var m mesh
-	m.add([]Reading{
-		{Node: "node1", Time: time.Unix(1, 0), Services: []Service{web}, Access: map[string]status.Access{"shop/web-1": rule}, Plaintext: counts},
+	m.add([]reading.Reading{
+		{Node: "node1", Time: time.Unix(1, 0), Services: []reading.Service{web}, Access: map[string]status.Access{"shop/web-1": rule}, Plaintext: counts},
 		{Node: "node2", Time: time.Unix(1, 0), Access: map[string]status.Access{"shop/web-2": proposed}, Plaintext: append(counts, status.PlaintextCount{Service: "shop/job", Refused: 9})},
 		{Node: "node3", Problems: []string{"it is down"}},
 	}, nil)

@@ -8,11 +8,12 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/outcome"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 )
 
 // shopReading returns the nth reading of a node whose pods have every kind of trouble. Readings are 10 seconds apart.
-func shopReading(n uint64) Reading {
+func shopReading(n uint64) reading.Reading {
 	call := func(caller, service, port, result string, failure outcome.Failure) traffic.Call {
 		c := traffic.Call{Flow: traffic.Flow{Caller: caller, Service: service, Port: port, Protocol: "http"}, Results: map[string]uint64{result: 20 * n}}
 		if c.Failures = map[outcome.Failure]uint64{}; failure != "" {
@@ -20,14 +21,14 @@ func shopReading(n uint64) Reading {
 		}
 		return c
 	}
-	r := Reading{Node: "node1", Time: time.Unix(int64(10*n), 0)}
-	r.Services = []Service{
-		{Key: "shop/api", Names: []string{"api.shop.aether.internal"}, Addresses: []string{"198.18.0.1"}, Ports: []Port{{8080, "http", 1, 1}, {9090, "h2", 1, 1}}},
-		{Key: "shop/db", Names: []string{"db.shop.aether.internal"}, Addresses: []string{"198.18.0.2"}, Ports: []Port{{5432, "tcp", 1, 1}, {5433, "tcp", 2, 0}}},
-		{Key: "shop/cart", Names: []string{"cart.shop.svc"}, Ports: []Port{{80, "http", 1, 1}}, Pods: []Pod{{Name: "shop/cart-1", Node: "node1", Ports: []PodPort{{Number: 80, Target: 8080}}}}},
-		{Key: "tax@east", Names: []string{"tax.east.aether.internal"}, Ports: []Port{{443, "http", 1, 1}}},
+	r := reading.Reading{Node: "node1", Time: time.Unix(int64(10*n), 0)}
+	r.Services = []reading.Service{
+		{Key: "shop/api", Names: []string{"api.shop.aether.internal"}, Addresses: []string{"198.18.0.1"}, Ports: []reading.Port{{8080, "http", 1, 1}, {9090, "h2", 1, 1}}},
+		{Key: "shop/db", Names: []string{"db.shop.aether.internal"}, Addresses: []string{"198.18.0.2"}, Ports: []reading.Port{{5432, "tcp", 1, 1}, {5433, "tcp", 2, 0}}},
+		{Key: "shop/cart", Names: []string{"cart.shop.svc"}, Ports: []reading.Port{{80, "http", 1, 1}}, Pods: []reading.Pod{{Name: "shop/cart-1", Node: "node1", Ports: []reading.PodPort{{Number: 80, Target: 8080}}}}},
+		{Key: "tax@east", Names: []string{"tax.east.aether.internal"}, Ports: []reading.Port{{443, "http", 1, 1}}},
 	}
-	r.Workloads = []Workload{
+	r.Workloads = []reading.Workload{
 		{Pod: "shop/job-1", Names: []string{"shop/job", "shop/web"}},
 		{Pod: "shop/web-1", Names: []string{"shop/web", "shop/default"}},
 		{Pod: "shop/cache-0", Address: "fd00::7", Names: []string{"shop/cache"}},

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 )
 
 // explainTimeout limits an explanation, which queries several nodes in turn, and the wait for earlier explanations.
@@ -93,14 +94,14 @@ func (v *view) chooseCall(e *edge) (pod, target string, err error) {
 }
 
 // chooseHost returns the hostname or address by which a caller reaches the edge's port.
-func (v *view) chooseHost(e *edge, caller Workload) string {
+func (v *view) chooseHost(e *edge, caller reading.Workload) string {
 	if e.Stray {
 		return e.Service
 	}
 	s := v.services[e.Service]
 	kubeName := explain.FormatKubeName(s.Key, "")
-	isKubePort := slices.ContainsFunc(s.Pods, func(pod Pod) bool {
-		return slices.ContainsFunc(pod.Ports, func(p PodPort) bool { return p.Target != 0 && formatPort(p.Number) == e.Port })
+	isKubePort := slices.ContainsFunc(s.Pods, func(pod reading.Pod) bool {
+		return slices.ContainsFunc(pod.Ports, func(p reading.PodPort) bool { return p.Target != 0 && formatPort(p.Number) == e.Port })
 	})
 	p := s.byPort[e.Port]
 	// A call to a pod's address is reported as raw TCP under the pod's ServiceAccount.
@@ -126,7 +127,7 @@ func (v *view) chooseHost(e *edge, caller Workload) string {
 
 // findWorkload returns a pod that the metrics report under a name. It prefers a pod of the service with that name to a
 // pod that only has such a ServiceAccount, and then a pod on one of the given nodes.
-func (v *view) findWorkload(name string, nodes []string) (found Workload, ok bool) {
+func (v *view) findWorkload(name string, nodes []string) (found reading.Workload, ok bool) {
 	best := 0
 	for _, node := range v.nodes {
 		bonus := 0
@@ -148,7 +149,7 @@ func (v *view) findWorkload(name string, nodes []string) (found Workload, ok boo
 	}
 	// An older registrar reports only pods that serve a port.
 	if s := v.services[name]; best == 0 && s != nil && len(s.Pods) > 0 {
-		return Workload{Pod: s.Pods[0].Name, Address: s.Pods[0].Address}, true
+		return reading.Workload{Pod: s.Pods[0].Name, Address: s.Pods[0].Address}, true
 	}
 	return found, best > 0
 }

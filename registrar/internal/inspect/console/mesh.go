@@ -6,32 +6,33 @@ import (
 	"slices"
 	"time"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 )
 
 // mesh holds the state of all nodes. Views share the services and the readings, which therefore must not be modified.
 type mesh struct {
-	services []Service
+	services []reading.Service
 	// nodes holds each node's last response with its current problems, and without its services and counters.
-	nodes   map[string]Reading
+	nodes   map[string]reading.Reading
 	history traffic.History
 	err     error
 }
 
 // add records new readings and drops nodes that have none. If err is not nil, the previous state is kept, but the
 // rates become unknown.
-func (m *mesh) add(readings []Reading, err error) {
+func (m *mesh) add(readings []reading.Reading, err error) {
 	if m.err = err; err != nil {
 		for name := range m.nodes {
 			m.history.Add(name, time.Time{}, traffic.Counters{})
 		}
 		return
 	}
-	nodes := map[string]Reading{}
+	nodes := map[string]reading.Reading{}
 	for _, r := range readings {
 		if r.Services != nil {
 			for _, s := range r.Services {
-				slices.SortFunc(s.Pods, func(a, b Pod) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Node, b.Node)) })
+				slices.SortFunc(s.Pods, func(a, b reading.Pod) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Node, b.Node)) })
 			}
 			m.services = r.Services
 		}

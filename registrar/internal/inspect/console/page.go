@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 )
 
@@ -45,7 +46,7 @@ type page struct {
 	Failing int
 	// Problem is why no node could be read, and Troubled are the nodes with problems.
 	Problem  string
-	Troubled list[Reading]
+	Troubled list[reading.Reading]
 	// Measured is false while an empty list means "unknown" and not "none".
 	Measured bool
 	// StaleSince is the time of the last readings if they are old, and is zero otherwise.
@@ -61,9 +62,9 @@ type page struct {
 	Refused        list[refusalView]
 	Plaintext      list[status.PlaintextCount]
 	Service        *serviceView
-	Pods           list[Pod]
+	Pods           list[reading.Pod]
 	PodProblems    map[string][]string
-	Nodes          list[Reading]
+	Nodes          list[reading.Reading]
 	Explanation    *explanation
 
 	// rowLimit and problemLimit depend on whether the user asked for all rows.
@@ -91,7 +92,7 @@ func (s *Server) buildPage(r *http.Request) (p *page, code int) {
 	if time.Since(v.time) >= staleAfter {
 		p.StaleSince = v.time
 	}
-	p.Troubled = truncateList(shownNodeProblems, slices.DeleteFunc(slices.Clone(v.nodes), func(n Reading) bool { return len(n.Problems) == 0 }))
+	p.Troubled = truncateList(shownNodeProblems, slices.DeleteFunc(slices.Clone(v.nodes), func(n reading.Reading) bool { return len(n.Problems) == 0 }))
 	code = http.StatusOK
 	switch r.URL.Path {
 	case "/":

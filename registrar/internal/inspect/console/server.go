@@ -16,6 +16,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/check"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 )
 
 const (
@@ -37,7 +38,7 @@ var files embed.FS
 // Source is the console's access to a cluster or to one node. Its functions may run concurrently with each other.
 type Source struct {
 	// Read returns a new reading for each node. At least one reading contains the services.
-	Read func(context.Context) ([]Reading, error)
+	Read func(context.Context) ([]reading.Reading, error)
 	// Check returns what the check command prints.
 	Check func(context.Context) ([]check.Result, error)
 	// Explain returns what the explain command prints. pod is namespace/name.

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/check"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	pagetext "github.com/portolan-mesh/portolan/scripts/harness/page"
 )
@@ -31,14 +32,14 @@ func nameService(i int) string {
 
 // largeReading returns the nth reading of a node that knows many services with three ports each, and has refused 1,000
 // names.
-func largeReading(n, services int) Reading {
-	r := Reading{Node: "node1", Time: time.Unix(int64(n*10), 0)}
+func largeReading(n, services int) reading.Reading {
+	r := reading.Reading{Node: "node1", Time: time.Unix(int64(n*10), 0)}
 	for i := range services {
 		key := nameService(i)
-		s := Service{Key: key, Names: []string{fmt.Sprintf("service-%04d.shop.aether.internal", i)}, Addresses: []string{fmt.Sprintf("198.18.%d.%d", i/256, i%256)}, Default: 8080}
+		s := reading.Service{Key: key, Names: []string{fmt.Sprintf("service-%04d.shop.aether.internal", i)}, Addresses: []string{fmt.Sprintf("198.18.%d.%d", i/256, i%256)}, Default: 8080}
 		for j, port := range []uint16{5432, 8080, 9090} {
 			protocol := []string{"tcp", "http", "h2"}[j]
-			s.Ports = append(s.Ports, Port{Number: port, Protocol: protocol, Pods: 3, Ready: 3 - i%50/48})
+			s.Ports = append(s.Ports, reading.Port{Number: port, Protocol: protocol, Pods: 3, Ready: 3 - i%50/48})
 			for caller := range 3 {
 				call := traffic.Call{
 					Flow:    traffic.Flow{Caller: nameService((i + caller + 1) % max(services, 3)), Service: key, Port: fmt.Sprint(port), Protocol: protocol},
@@ -51,7 +52,7 @@ func largeReading(n, services int) Reading {
 			}
 		}
 		for pod := range 3 {
-			s.Pods = append(s.Pods, Pod{Name: fmt.Sprintf("service-%04d-%d", i, pod), Node: "node1", Address: "10.1.0.1", Ports: []PodPort{{Number: 5432, Health: "healthy"}, {Number: 8080, Health: "healthy"}, {Number: 9090, Health: "unhealthy"}}})
+			s.Pods = append(s.Pods, reading.Pod{Name: fmt.Sprintf("service-%04d-%d", i, pod), Node: "node1", Address: "10.1.0.1", Ports: []reading.PodPort{{Number: 5432, Health: "healthy"}, {Number: 8080, Health: "healthy"}, {Number: 9090, Health: "unhealthy"}}})
 		}
 		r.Services = append(r.Services, s)
 	}
@@ -62,11 +63,11 @@ func largeReading(n, services int) Reading {
 }
 
 // newTestServer returns a server that has read a node several times.
-func newTestServer(readings ...Reading) *Server {
+func newTestServer(readings ...reading.Reading) *Server {
 	s := NewServer(Source{Command: "registrar"})
 	var m mesh
 	for _, r := range readings {
-		m.add([]Reading{r}, nil)
+		m.add([]reading.Reading{r}, nil)
 	}
 	s.view.Store(m.buildView())
 	return s
@@ -137,8 +138,8 @@ func TestThousandServices(t *testing.T) {
 func TestNamesAreText(t *testing.T) {
 	t.Parallel()
 	const name = `"><script>alert(1)</script>`
-	r := Reading{Node: name, Time: time.Unix(1, 0), Problems: []string{name}}
-	r.Services = []Service{{Key: name, Names: []string{name}, Ports: []Port{{Number: 1, Protocol: name}}, Pods: []Pod{{Name: name, Node: name}}}}
+	r := reading.Reading{Node: name, Time: time.Unix(1, 0), Problems: []string{name}}
+	r.Services = []reading.Service{{Key: name, Names: []string{name}, Ports: []reading.Port{{Number: 1, Protocol: name}}, Pods: []reading.Pod{{Name: name, Node: name}}}}
 	r.PodProblems = map[string][]string{name: {name}}
 	r.Calls = []traffic.Call{{Flow: traffic.Flow{Caller: name, Service: name, Port: name, Protocol: name}, Results: map[string]uint64{name: 1}}}
 	r.Refusals = []traffic.Refusal{{Caller: name, Dialed: name, Reason: name}}
@@ -186,7 +187,7 @@ func TestRequests(t *testing.T) {
 // last state, but adds no rate. A node that has left the cluster is dropped.
 func TestNodes(t *testing.T) {
 	t.Parallel()
-	reading := func(node string, n int) Reading {
+	read := func(node string, n int) reading.Reading {
 		r := largeReading(n, 1)
 		r.Node = node
 		if node != "node1" {
@@ -195,20 +196,20 @@ func TestNodes(t *testing.T) {
 		return r
 	}
 	var m mesh
-	m.add([]Reading{reading("node1", 1), reading("node2", 1), reading("node3", 1)}, nil)
-	m.add([]Reading{reading("node1", 2), reading("node2", 2), reading("node3", 2)}, nil)
+	m.add([]reading.Reading{read("node1", 1), read("node2", 1), read("node3", 1)}, nil)
+	m.add([]reading.Reading{read("node1", 2), read("node2", 2), read("node3", 2)}, nil)
 	rate := func() float64 { return m.buildView().services["shop/service-0000"].Ports[0].Rate() }
 	if got := rate(); math.Abs(got-0.9) > 1e-9 { // 3 callers on each of 3 nodes, 0.1 calls per second
 		t.Errorf("three nodes: %v calls per second", got)
 	}
-	m.add([]Reading{{Node: "node1", Problems: []string{"away"}}, reading("node2", 3)}, nil)
+	m.add([]reading.Reading{{Node: "node1", Problems: []string{"away"}}, read("node2", 3)}, nil)
 	v := m.buildView()
 	if got := rate(); math.Abs(got-0.3) > 1e-9 || len(v.nodes) != 2 || v.nodes[0].Problems[0] != "away" || v.services["shop/service-0000"].Ports[0].Pods != 3 {
 		t.Errorf("one away, one gone: %v calls per second, nodes %v", got, v.nodes)
 	}
-	m.add([]Reading{{Node: "node9", Problems: []string{"starting"}}}, nil)
-	m.add([]Reading{reading("node9", 4)}, nil)
-	m.add([]Reading{reading("node9", 5)}, nil)
+	m.add([]reading.Reading{{Node: "node9", Problems: []string{"starting"}}}, nil)
+	m.add([]reading.Reading{read("node9", 4)}, nil)
+	m.add([]reading.Reading{read("node9", 5)}, nil)
 	if got := rate(); math.Abs(got-0.3) > 1e-9 {
 		t.Errorf("a node that answers at last: %v calls per second", got)
 	}
@@ -225,9 +226,9 @@ func TestRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		readings, checks := 0, make(chan []check.Result)
 		s := NewServer(Source{
-			Read: func(context.Context) ([]Reading, error) {
+			Read: func(context.Context) ([]reading.Reading, error) {
 				readings++
-				return []Reading{largeReading(readings, 1)}, nil
+				return []reading.Reading{largeReading(readings, 1)}, nil
 			},
 			Check: func(context.Context) ([]check.Result, error) {
 				if results := <-checks; results != nil {
@@ -280,7 +281,7 @@ func TestUnreadNode(t *testing.T) {
 	s := NewServer(Source{})
 	var m mesh
 	for n := range 2 {
-		m.add([]Reading{largeReading(n+1, 1), {Node: "node2", Problems: []string{"node2 is down"}}}, nil)
+		m.add([]reading.Reading{largeReading(n+1, 1), {Node: "node2", Problems: []string{"node2 is down"}}}, nil)
 	}
 	s.view.Store(m.buildView())
 	checkText(t, s, "/", "Calls ≥ 0.9/s", "8080 http 3/3 3 ≥ 0.3/s")
@@ -291,7 +292,7 @@ func TestTimeZone(t *testing.T) {
 	t.Parallel()
 	at := time.Unix(1000, 0)
 	_, offset := at.Zone()
-	s := newTestServer(Reading{Node: "node1", Time: at.In(time.FixedZone("", offset+3600))})
+	s := newTestServer(reading.Reading{Node: "node1", Time: at.In(time.FixedZone("", offset+3600))})
 	if _, body := getPage(t, s, "/checks"); !strings.Contains(body, "<time>"+at.Format(time.TimeOnly)) {
 		t.Errorf("want %s:\n%s", at, body)
 	}
@@ -300,7 +301,7 @@ func TestTimeZone(t *testing.T) {
 // A node that does not respond keeps its services, but its rates are unknown, and every page shows the reason.
 func TestNodeUnavailable(t *testing.T) {
 	t.Parallel()
-	s := newTestServer(largeReading(1, 1), largeReading(2, 1), Reading{Node: "node1", Problems: []string{"no registrar answers"}})
+	s := newTestServer(largeReading(1, 1), largeReading(2, 1), reading.Reading{Node: "node1", Problems: []string{"no registrar answers"}})
 	checkText(t, s, "/", "node1 no registrar answers", "Calls unknown Failed unknown", "shop/service-0000 8080 http 3/3 3 unknown unknown")
 }
 
@@ -308,8 +309,8 @@ func TestNodeUnavailable(t *testing.T) {
 func TestEmptyOrUnknown(t *testing.T) {
 	t.Parallel()
 	none := traffic.Counters{Calls: []traffic.Call{}}
-	idleNode := newTestServer(Reading{Node: "node1", Time: time.Unix(1, 0), Counters: none}, Reading{Node: "node1", Time: time.Unix(2, 0), Counters: none})
-	silentNode := newTestServer(Reading{Node: "node1", Problems: []string{"no response"}})
+	idleNode := newTestServer(reading.Reading{Node: "node1", Time: time.Unix(1, 0), Counters: none}, reading.Reading{Node: "node1", Time: time.Unix(2, 0), Counters: none})
+	silentNode := newTestServer(reading.Reading{Node: "node1", Problems: []string{"no response"}})
 	for path, want := range map[string]string{"/": "No calls in the last hours", "/refused": "has refused no call", "/plaintext": "No pod has made"} {
 		checkText(t, idleNode, path, want)
 		if text := checkText(t, silentNode, path, "unknown until"); strings.Contains(text, want) {
@@ -332,8 +333,8 @@ portolan_connections_total{` + from + `destination_service="redis",port="6379",p
 	if err != nil {
 		t.Fatal(err)
 	}
-	web := Service{Key: "shop/web", Ports: []Port{{Number: 80, Protocol: "http", Pods: 3, Ready: 3}}, Pods: []Pod{{Name: "shop/web-3", Plaintext: true}}}
-	s := newTestServer(Reading{Node: "node1", Time: time.Unix(1, 0), Services: []Service{web}, Counters: counters})
+	web := reading.Service{Key: "shop/web", Ports: []reading.Port{{Number: 80, Protocol: "http", Pods: 3, Ready: 3}}, Pods: []reading.Pod{{Name: "shop/web-3", Plaintext: true}}}
+	s := newTestServer(reading.Reading{Node: "node1", Time: time.Unix(1, 0), Services: []reading.Service{web}, Counters: counters})
 	checkText(t, s, "/", "shop/web 80 http plaintext 3/3 1", "shop/redis 6379 tcp undeclared 1")
 	checkText(t, s, "/service?name=shop/web", "shop/client shop/web:80 plaintext unknown unknown unknown unknown 33", "shop/web-3 plaintext")
 	checkText(t, s, "/plaintext", "shop/client shop/web:80 plaintext unknown unknown unknown unknown 11")

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 )
@@ -14,7 +15,7 @@ import (
 // view is an immutable snapshot of what the pages show.
 type view struct {
 	// nodes is sorted by name.
-	nodes []Reading
+	nodes []reading.Reading
 	// problem is the reason why the view is stale, if any.
 	problem string
 	// measured is false until a node has been read twice, which rates need.
@@ -40,7 +41,7 @@ type view struct {
 
 // serviceView is a service with its calls.
 type serviceView struct {
-	Service
+	reading.Service
 	Ports  []*portView
 	byPort map[string]*portView
 	// Callers are the incoming calls, and Calls are the outgoing calls of the service's pods.
@@ -76,7 +77,7 @@ func (p *portView) Readiness() string {
 	return "warning"
 }
 
-func (v *view) addServices(services []Service) {
+func (v *view) addServices(services []reading.Service) {
 	for _, s := range services {
 		out := v.ensureService(s.Key)
 		out.Service = s
@@ -103,7 +104,7 @@ func (v *view) ensureService(key string) *serviceView {
 	if s := v.services[key]; s != nil {
 		return s
 	}
-	s := &serviceView{Service: Service{Key: key}, byPort: map[string]*portView{}}
+	s := &serviceView{Service: reading.Service{Key: key}, byPort: map[string]*portView{}}
 	v.services[key], v.byName[key] = s, s
 	if name, _, imported := strings.Cut(key, "@"); imported {
 		v.byName[name] = s

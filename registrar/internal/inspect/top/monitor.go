@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/console"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 )
@@ -20,12 +20,12 @@ type Monitor struct {
 	nodes   []string
 	missing []MissingNode
 	// services is nil until a node has reported them. byHost indexes them by key, hostname and address.
-	services []console.Service
-	byHost   map[string]*console.Service
+	services []reading.Service
+	byHost   map[string]*reading.Service
 }
 
 // Add records one reading of each node.
-func (m *Monitor) Add(readings []console.Reading) {
+func (m *Monitor) Add(readings []reading.Reading) {
 	m.nodes, m.missing = nil, []MissingNode{}
 	for _, r := range readings {
 		m.nodes = append(m.nodes, r.Node)
@@ -45,15 +45,15 @@ func (m *Monitor) Add(readings []console.Reading) {
 
 // AddError records that no node could be queried.
 func (m *Monitor) AddError(err error) {
-	readings := make([]console.Reading, len(m.nodes))
+	readings := make([]reading.Reading, len(m.nodes))
 	for i, node := range m.nodes {
-		readings[i] = console.Reading{Node: node, Problems: []string{err.Error()}}
+		readings[i] = reading.Reading{Node: node, Problems: []string{err.Error()}}
 	}
 	m.Add(readings)
 }
 
-func (m *Monitor) setServices(services []console.Service) {
-	m.services, m.byHost = services, map[string]*console.Service{}
+func (m *Monitor) setServices(services []reading.Service) {
+	m.services, m.byHost = services, map[string]*reading.Service{}
 	for i, s := range services {
 		for _, host := range slices.Concat([]string{s.Key}, s.Names, s.Addresses) {
 			m.byHost[host] = &services[i]

@@ -11,14 +11,14 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/outcome"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/console"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 )
 
 type failures = map[outcome.Failure]uint64
 
 // readShop returns the nth readings of two nodes, which are ten seconds apart.
-func readShop(n uint64) []console.Reading {
+func readShop(n uint64) []reading.Reading {
 	flow := func(caller, service, port, protocol string) traffic.Flow {
 		return traffic.Flow{Caller: caller, Service: service, Port: port, Protocol: protocol}
 	}
@@ -28,13 +28,13 @@ func readShop(n uint64) []console.Reading {
 	stock := flow("shop/orders", "depot/stock", "80", "http")
 	stock.Plaintext = true
 	at := time.Unix(int64(10*n), 0)
-	return []console.Reading{{
+	return []reading.Reading{{
 		Node: "node1", Time: at,
-		Services: []console.Service{
-			{Key: "shop/payments", Names: []string{"payments.aether.internal"}, Default: 8080, Ports: []console.Port{
+		Services: []reading.Service{
+			{Key: "shop/payments", Names: []string{"payments.aether.internal"}, Default: 8080, Ports: []reading.Port{
 				{Number: 5432, Protocol: "tcp", Pods: 2, Ready: 2}, {Number: 8080, Protocol: "http", Pods: 2, Ready: 2}, {Number: 9090, Protocol: "h2", Pods: 2},
 			}},
-			{Key: "shop/orders", Ports: []console.Port{{Number: 8080, Protocol: "http", Pods: 1, Ready: 1}}},
+			{Key: "shop/orders", Ports: []reading.Port{{Number: 8080, Protocol: "http", Pods: 1, Ready: 1}}},
 		},
 		Counters: traffic.Counters{
 			Calls: []traffic.Call{
@@ -61,7 +61,7 @@ func readShop(n uint64) []console.Reading {
 	}}
 }
 
-func newMonitor(rounds ...[]console.Reading) *Monitor {
+func newMonitor(rounds ...[]reading.Reading) *Monitor {
 	var m Monitor
 	for _, readings := range rounds {
 		m.Add(readings)
@@ -148,8 +148,8 @@ func TestPortDown(t *testing.T) {
 // The calls that only a silent node counts are unknown, not zero, and the node is named with its problem.
 func TestMissingNodes(t *testing.T) {
 	t.Parallel()
-	third := append(readShop(3), console.Reading{Node: "node3", Time: time.Unix(30, 0), Counters: traffic.Counters{Calls: []traffic.Call{}}})
-	third[1] = console.Reading{Node: "node2", Problems: []string{"node2 is down"}}
+	third := append(readShop(3), reading.Reading{Node: "node3", Time: time.Unix(30, 0), Counters: traffic.Counters{Calls: []traffic.Call{}}})
+	third[1] = reading.Reading{Node: "node2", Problems: []string{"node2 is down"}}
 	m := newMonitor(readShop(1), readShop(2), third)
 	q := Query{Namespace: "shop", Service: "payments", Sort: "name"}
 	r := buildReport(t, m, q)
@@ -202,12 +202,12 @@ func TestResolve(t *testing.T) {
 // A screen holds as many rows as fit, even if they wrap, and says how many are left out. A dialed name cannot add lines.
 func TestScreen(t *testing.T) {
 	t.Parallel()
-	read := func(n uint64) []console.Reading {
-		r := console.Reading{Node: "node1", Time: time.Unix(int64(n), 0), Counters: traffic.Counters{Calls: []traffic.Call{}}}
+	read := func(n uint64) []reading.Reading {
+		r := reading.Reading{Node: "node1", Time: time.Unix(int64(n), 0), Counters: traffic.Counters{Calls: []traffic.Call{}}}
 		for i := range 1000 {
 			r.Refusals = append(r.Refusals, traffic.Refusal{Caller: "shop/web", Dialed: fmt.Sprint(i, "\n\x1b[2J", strings.Repeat("x", 200)), Reason: "no such name", Count: n})
 		}
-		return []console.Reading{r}
+		return []reading.Reading{r}
 	}
 	r := buildReport(t, newMonitor(read(1), read(2)), Query{Namespace: "shop"})
 	for width, rows := range map[int]int{200: 19, 100: 9} {

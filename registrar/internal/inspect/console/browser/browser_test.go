@@ -29,6 +29,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/check"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/console"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
@@ -47,14 +48,14 @@ type browser struct {
 
 // startBrowser starts a console for one node, and a Chromium that can reach only this machine. read returns the nth
 // reading. startBrowser returns when the pages have rates. Set CHROMIUM to the binary's path if it is not on the PATH.
-func startBrowser(t *testing.T, read func(n int) console.Reading) browser {
+func startBrowser(t *testing.T, read func(n int) reading.Reading) browser {
 	t.Helper()
 	n := 0
 	pages := console.NewServer(console.Source{
 		Command: "registrar",
-		Read: func(context.Context) ([]console.Reading, error) {
+		Read: func(context.Context) ([]reading.Reading, error) {
 			n++
-			return []console.Reading{read(n)}, nil
+			return []reading.Reading{read(n)}, nil
 		},
 		Check: func(context.Context) ([]check.Result, error) { return []check.Result{{Name: "Envoy"}}, nil },
 		Explain: func(_ context.Context, pod, target string) (explain.Answer, error) {
@@ -192,19 +193,19 @@ func newCall(n int, caller, target string, rate, failed int) traffic.Call {
 
 // newReading returns the nth reading of a node that knows many services, in namespaces of 50 that each form a tree.
 // Readings are five minutes apart. An extra service has n in its name, which identifies the reading on the page.
-func newReading(n, services int) console.Reading {
-	r := console.Reading{Node: "node1", Time: time.Unix(int64(300*n), 0)}
-	r.Services = []console.Service{
-		{Key: fmt.Sprintf("a/reading-%d", n), Ports: []console.Port{{Number: 8080, Protocol: "http", Pods: 1, Ready: 1}}},
-		{Key: "a/server", Names: []string{"server.a.aether.internal"}, Ports: []console.Port{{Number: 80, Protocol: "http", Pods: 1, Ready: 1}}},
+func newReading(n, services int) reading.Reading {
+	r := reading.Reading{Node: "node1", Time: time.Unix(int64(300*n), 0)}
+	r.Services = []reading.Service{
+		{Key: fmt.Sprintf("a/reading-%d", n), Ports: []reading.Port{{Number: 8080, Protocol: "http", Pods: 1, Ready: 1}}},
+		{Key: "a/server", Names: []string{"server.a.aether.internal"}, Ports: []reading.Port{{Number: 80, Protocol: "http", Pods: 1, Ready: 1}}},
 	}
 	r.Calls = []traffic.Call{newCall(n, "a/caller", "a/server:80", 3, 0)}
-	r.Workloads = []console.Workload{{Pod: "a/caller-1", Names: []string{"a/caller"}}}
+	r.Workloads = []reading.Workload{{Pod: "a/caller-1", Names: []string{"a/caller"}}}
 	name := func(i int) string { return fmt.Sprintf("team-%02d/service-%04d", i/50, i) }
 	for i := range services {
-		s := console.Service{Key: name(i), Default: 8080}
+		s := reading.Service{Key: name(i), Default: 8080}
 		for j, number := range []uint16{5432, 8080, 9090} {
-			s.Ports = append(s.Ports, console.Port{Number: number, Protocol: "http", Pods: 3, Ready: 3 - i%50/49})
+			s.Ports = append(s.Ports, reading.Port{Number: number, Protocol: "http", Pods: 3, Ready: 3 - i%50/49})
 			if j == i%3 {
 				r.Calls = append(r.Calls, newCall(n, name(i-i%50+i%50/4), fmt.Sprint(s.Key, ":", number), 1+i%70, i%140/139))
 			}
@@ -218,7 +219,7 @@ func newReading(n, services int) console.Reading {
 // A page with a thousand services renders in less than a second of CPU time, and then keeps itself up to date.
 // It runs alone, because it measures the CPU time of this process.
 func TestServices(t *testing.T) {
-	b := startBrowser(t, func(n int) console.Reading { return newReading(n, 1000) })
+	b := startBrowser(t, func(n int) reading.Reading { return newReading(n, 1000) })
 	b.openPage("/")
 	if _, err := chromedp.Call(b.ctx, performance.Enable, performance.EnableParams{}); err != nil {
 		t.Fatal(err)
@@ -269,10 +270,10 @@ func (b browser) checkMap() {
 func TestMap(t *testing.T) {
 	t.Parallel()
 	const long = "shop/a-recommendation-memory-warmer-canary"
-	b := startBrowser(t, func(n int) console.Reading {
+	b := startBrowser(t, func(n int) reading.Reading {
 		r := newReading(n, 0)
-		r.Services = append(r.Services, console.Service{Key: "shop/orders", Ports: []console.Port{{Number: 80, Protocol: "http", Pods: 120, Ready: 118}, {Number: 50051, Protocol: "http", Pods: 120, Ready: 120}}},
-			console.Service{Key: "shop/stock", Ports: []console.Port{{Number: 50051, Protocol: "http", Pods: 1, Ready: 1}}, Pods: []console.Pod{{Name: "shop/stock-1", Node: "node1", Ports: []console.PodPort{{Number: 50051}}}}})
+		r.Services = append(r.Services, reading.Service{Key: "shop/orders", Ports: []reading.Port{{Number: 80, Protocol: "http", Pods: 120, Ready: 118}, {Number: 50051, Protocol: "http", Pods: 120, Ready: 120}}},
+			reading.Service{Key: "shop/stock", Ports: []reading.Port{{Number: 50051, Protocol: "http", Pods: 1, Ready: 1}}, Pods: []reading.Pod{{Name: "shop/stock-1", Node: "node1", Ports: []reading.PodPort{{Number: 50051}}}}})
 		r.Services[2].Pods = r.Services[3].Pods
 		r.Access = map[string]status.Access{"shop/stock-1": {Rule: access.Rule{{Port: 50051}}}}
 		r.Calls = append(r.Calls, newCall(n, "a/caller", "shop/orders:80", 12000, 1), newCall(n, "shop/orders", "shop/stock:50051", 40, 0),
@@ -305,7 +306,7 @@ func TestMap(t *testing.T) {
 func TestKeyboard(t *testing.T) {
 	t.Parallel()
 	var grown atomic.Bool
-	b := startBrowser(t, func(n int) console.Reading {
+	b := startBrowser(t, func(n int) reading.Reading {
 		r := newReading(n, 0)
 		r.Calls[0] = newCall(n, "a/caller", "a/server:80", 3, 1)
 		if grown.Load() {
@@ -341,12 +342,12 @@ func TestKeyboard(t *testing.T) {
 func TestNarrow(t *testing.T) {
 	t.Parallel()
 	long := "a-namespace-of-a-team/" + strings.Repeat("payments", 7)
-	b := startBrowser(t, func(n int) console.Reading {
+	b := startBrowser(t, func(n int) reading.Reading {
 		r := newReading(n, 3)
 		r.Node, r.Problems = "node1", []string{"the registry is stale: " + strings.Repeat("/a/directory", 12)}
-		r.Services = append(r.Services, console.Service{
+		r.Services = append(r.Services, reading.Service{
 			Key: long, Names: []string{strings.Repeat("payments", 7) + ".a-namespace-of-a-team.aether.internal"}, Addresses: []string{"198.18.0.3", "fd70:6f72:746f::3"}, Default: 8080,
-			Ports: []console.Port{{Number: 8080, Protocol: "http", Pods: 1}}, Pods: []console.Pod{{Name: long + "-7d9f", Node: "node1", Address: "10.1.0.3", Ports: []console.PodPort{{Number: 8080, Health: "unhealthy"}}}},
+			Ports: []reading.Port{{Number: 8080, Protocol: "http", Pods: 1}}, Pods: []reading.Pod{{Name: long + "-7d9f", Node: "node1", Address: "10.1.0.3", Ports: []reading.PodPort{{Number: 8080, Health: "unhealthy"}}}},
 		})
 		r.PodProblems = map[string][]string{long + "-7d9f": {"NotListening: nothing listens on port 8080 where the mesh delivers, so no request is sent there; listen on the pod's address"}}
 		r.Refusals = append(r.Refusals, traffic.Refusal{Caller: long, Dialed: strings.Repeat("payments", 12), Reason: "no such name", Count: 7})
@@ -383,10 +384,10 @@ func TestNarrow(t *testing.T) {
 func TestNamesAreText(t *testing.T) {
 	t.Parallel()
 	const name = `"><script>alert(1)</script>`
-	b := startBrowser(t, func(n int) console.Reading {
+	b := startBrowser(t, func(n int) reading.Reading {
 		r := newReading(n, 0)
 		r.Node, r.Problems, r.PodProblems = name, []string{name}, map[string][]string{name: {name}}
-		r.Services = append(r.Services, console.Service{Key: name, Names: []string{name}, Ports: []console.Port{{Number: 1, Protocol: name}}, Pods: []console.Pod{{Name: name, Node: name}}})
+		r.Services = append(r.Services, reading.Service{Key: name, Names: []string{name}, Ports: []reading.Port{{Number: 1, Protocol: name}}, Pods: []reading.Pod{{Name: name, Node: name}}})
 		r.Calls = append(r.Calls, newCall(n, name, name+":"+name, 2, 1))
 		r.Refusals = []traffic.Refusal{{Caller: name, Dialed: name + name, Reason: name, Count: uint64(n)}}
 		return r
