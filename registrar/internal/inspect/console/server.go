@@ -73,10 +73,10 @@ func (s *Server) Run(ctx context.Context) {
 	var group sync.WaitGroup
 	defer group.Wait()
 	group.Go(func() { repeatTask(ctx, checkInterval, checkInterval, func() { s.runChecks(ctx) }) })
-	var m mesh
+	var m reading.Mesh
 	repeatTask(ctx, firstPollDelay, pollInterval, func() {
-		m.add(s.source.Read(ctx))
-		s.view.Store(m.buildView())
+		m.Add(s.source.Read(ctx))
+		s.view.Store(buildView(&m))
 	})
 }
 

@@ -65,11 +65,11 @@ func largeReading(n, services int) reading.Reading {
 // newTestServer returns a server that has read a node several times.
 func newTestServer(readings ...reading.Reading) *Server {
 	s := NewServer(Source{Command: "registrar"})
-	var m mesh
+	var m reading.Mesh
 	for _, r := range readings {
-		m.add([]reading.Reading{r}, nil)
+		m.Add([]reading.Reading{r}, nil)
 	}
-	s.view.Store(m.buildView())
+	s.view.Store(buildView(&m))
 	return s
 }
 
@@ -195,26 +195,26 @@ func TestNodes(t *testing.T) {
 		}
 		return r
 	}
-	var m mesh
-	m.add([]reading.Reading{read("node1", 1), read("node2", 1), read("node3", 1)}, nil)
-	m.add([]reading.Reading{read("node1", 2), read("node2", 2), read("node3", 2)}, nil)
-	rate := func() float64 { return m.buildView().services["shop/service-0000"].Ports[0].Rate() }
+	var m reading.Mesh
+	m.Add([]reading.Reading{read("node1", 1), read("node2", 1), read("node3", 1)}, nil)
+	m.Add([]reading.Reading{read("node1", 2), read("node2", 2), read("node3", 2)}, nil)
+	rate := func() float64 { return buildView(&m).services["shop/service-0000"].Ports[0].Rate() }
 	if got := rate(); math.Abs(got-0.9) > 1e-9 { // 3 callers on each of 3 nodes, 0.1 calls per second
 		t.Errorf("three nodes: %v calls per second", got)
 	}
-	m.add([]reading.Reading{{Node: "node1", Problems: []string{"away"}}, read("node2", 3)}, nil)
-	v := m.buildView()
+	m.Add([]reading.Reading{{Node: "node1", Problems: []string{"away"}}, read("node2", 3)}, nil)
+	v := buildView(&m)
 	if got := rate(); math.Abs(got-0.3) > 1e-9 || len(v.nodes) != 2 || v.nodes[0].Problems[0] != "away" || v.services["shop/service-0000"].Ports[0].Pods != 3 {
 		t.Errorf("one away, one gone: %v calls per second, nodes %v", got, v.nodes)
 	}
-	m.add([]reading.Reading{{Node: "node9", Problems: []string{"starting"}}}, nil)
-	m.add([]reading.Reading{read("node9", 4)}, nil)
-	m.add([]reading.Reading{read("node9", 5)}, nil)
+	m.Add([]reading.Reading{{Node: "node9", Problems: []string{"starting"}}}, nil)
+	m.Add([]reading.Reading{read("node9", 4)}, nil)
+	m.Add([]reading.Reading{read("node9", 5)}, nil)
 	if got := rate(); math.Abs(got-0.3) > 1e-9 {
 		t.Errorf("a node that answers at last: %v calls per second", got)
 	}
-	m.add(nil, errors.New("no API server"))
-	if v := m.buildView(); v.problem != "no API server" || v.services["shop/service-0000"].Ports[0].Measured {
+	m.Add(nil, errors.New("no API server"))
+	if v := buildView(&m); v.problem != "no API server" || v.services["shop/service-0000"].Ports[0].Measured {
 		t.Errorf("without the Kubernetes API: %+v", v)
 	}
 }
@@ -279,11 +279,11 @@ func TestStaleView(t *testing.T) {
 func TestUnreadNode(t *testing.T) {
 	t.Parallel()
 	s := NewServer(Source{})
-	var m mesh
+	var m reading.Mesh
 	for n := range 2 {
-		m.add([]reading.Reading{largeReading(n+1, 1), {Node: "node2", Problems: []string{"node2 is down"}}}, nil)
+		m.Add([]reading.Reading{largeReading(n+1, 1), {Node: "node2", Problems: []string{"node2 is down"}}}, nil)
 	}
-	s.view.Store(m.buildView())
+	s.view.Store(buildView(&m))
 	checkText(t, s, "/", "Calls ≥ 0.9/s", "8080 http 3/3 3 ≥ 0.3/s")
 }
 

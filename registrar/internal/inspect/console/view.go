@@ -77,6 +77,33 @@ func (p *portView) Readiness() string {
 	return "warning"
 }
 
+// buildView returns a snapshot for the pages.
+func buildView(m *reading.Mesh) *view {
+	v := &view{
+		services: map[string]*serviceView{}, byName: map[string]*serviceView{}, edges: map[edgeKey]*edge{},
+		podProblems: map[string][]string{}, measured: m.History.Measured(), time: time.Now(),
+	}
+	if m.Err != nil {
+		v.problem = m.Err.Error()
+	}
+	v.nodes = slices.SortedFunc(slices.Values(m.Nodes), func(a, b reading.Reading) int { return cmp.Compare(a.Node, b.Node) })
+	for _, r := range v.nodes {
+		v.incomplete = v.incomplete || !m.History.IsNodeMeasured(r.Node)
+		maps.Copy(v.podProblems, r.PodProblems)
+	}
+	v.addServices(m.Services)
+	v.addAccess(v.nodes)
+	for _, flow := range m.History.Flows() {
+		v.addFlow(flow)
+	}
+	for _, r := range m.History.Refusals() {
+		v.addRefusal(r)
+	}
+	v.addOutsideCalls()
+	v.sortAll()
+	return v
+}
+
 func (v *view) addServices(services []reading.Service) {
 	for _, s := range services {
 		out := v.ensureService(s.Key)

@@ -14,51 +14,40 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 )
 
-// Monitor accumulates the readings of all nodes. The zero value is ready to use.
+// Monitor builds reports from the readings of all nodes. The zero value is ready to use.
 type Monitor struct {
-	history traffic.History
-	nodes   []string
-	missing []MissingNode
-	// services is nil until a node has reported them. byHost indexes them by key, hostname and address.
-	services []reading.Service
-	byHost   map[string]*reading.Service
+	mesh reading.Mesh
+	// byHost indexes the services by key, hostname and address.
+	byHost map[string]*reading.Service
 }
 
 // Add records one reading of each node.
 func (m *Monitor) Add(readings []reading.Reading) {
-	m.nodes, m.missing = nil, []MissingNode{}
-	for _, r := range readings {
-		m.nodes = append(m.nodes, r.Node)
-		m.history.Add(r.Node, r.Time, r.Counters)
-		switch {
-		case r.Time.IsZero() || r.Calls == nil:
-			m.missing = append(m.missing, MissingNode{r.Node, cmp.Or(strings.Join(r.Problems, "; "), "it reports no calls")})
-		case !m.history.IsNodeMeasured(r.Node):
-			m.missing = append(m.missing, MissingNode{r.Node, "rates need a second reading"})
-		}
-		if r.Services != nil {
-			m.setServices(r.Services)
+	m.mesh.Add(readings, nil)
+	m.byHost = map[string]*reading.Service{}
+	for i, s := range m.mesh.Services {
+		for _, host := range slices.Concat([]string{s.Key}, s.Names, s.Addresses) {
+			m.byHost[host] = &m.mesh.Services[i]
 		}
 	}
-	m.history.Retain(m.nodes)
 }
 
 // AddError records that no node could be queried.
-func (m *Monitor) AddError(err error) {
-	readings := make([]reading.Reading, len(m.nodes))
-	for i, node := range m.nodes {
-		readings[i] = reading.Reading{Node: node, Problems: []string{err.Error()}}
-	}
-	m.Add(readings)
-}
+func (m *Monitor) AddError(err error) { m.mesh.Add(nil, err) }
 
-func (m *Monitor) setServices(services []reading.Service) {
-	m.services, m.byHost = services, map[string]*reading.Service{}
-	for i, s := range services {
-		for _, host := range slices.Concat([]string{s.Key}, s.Names, s.Addresses) {
-			m.byHost[host] = &services[i]
+// listMissing returns the nodes whose calls the rates omit.
+func (m *Monitor) listMissing() []MissingNode {
+	missing := []MissingNode{}
+	for _, r := range m.mesh.Nodes {
+		switch {
+		case m.mesh.History.IsNodeSilent(r.Node):
+			problem := cmp.Or(status.ErrorText(m.mesh.Err), strings.Join(r.Problems, "; "), "it reports no calls")
+			missing = append(missing, MissingNode{r.Node, problem})
+		case !m.mesh.History.IsNodeMeasured(r.Node):
+			missing = append(missing, MissingNode{r.Node, "rates need a second reading"})
 		}
 	}
+	return missing
 }
 
 // Resolve replaces a hostname or an address in the query by its service. It returns an error if the query names a
@@ -67,7 +56,7 @@ func (m *Monitor) Resolve(q Query) (Query, error) {
 	if s := m.byHost[q.Service]; s != nil {
 		q.Namespace, q.Service = splitKey(s.Key)
 	}
-	if q.Service == "" || m.services == nil || len(m.groupCalls(q)) > 0 {
+	if q.Service == "" || m.mesh.Services == nil || len(m.groupCalls(q)) > 0 {
 		return q, nil
 	}
 	if ports := m.listChoices(Query{Namespace: q.Namespace, Service: q.Service, By: ByPort}, func(f traffic.Flow) string { return f.Port }); len(ports) > 0 {
@@ -98,8 +87,8 @@ func (m *Monitor) listChoices(q Query, field func(traffic.Flow) string) []string
 
 // BuildReport returns the current rows for a query that Complete has accepted.
 func (m *Monitor) BuildReport(q Query, now time.Time) Report {
-	r := Report{Time: now, Rows: []Row{}, Missing: m.missing, query: q}
-	groups, measured := m.groupCalls(q), m.history.Measured()
+	r := Report{Time: now, Rows: []Row{}, Missing: m.listMissing(), query: q}
+	groups, measured := m.groupCalls(q), m.mesh.History.Measured()
 	for _, key := range slices.SortedFunc(maps.Keys(groups), traffic.Flow.Compare) {
 		r.Rows = append(r.Rows, groups[key].buildRow(key, measured))
 	}
@@ -110,12 +99,12 @@ func (m *Monitor) BuildReport(q Query, now time.Time) Report {
 // groupCalls returns what the query selects, by the fields of a flow that identify a row.
 func (m *Monitor) groupCalls(q Query) groups {
 	all := groups{}
-	for _, s := range m.history.Flows() {
+	for _, s := range m.mesh.History.Flows() {
 		if g := all.ensure(q, s.Flow); g != nil {
 			g.addFlow(s)
 		}
 	}
-	for _, r := range m.history.Refusals() {
+	for _, r := range m.mesh.History.Refusals() {
 		// A failure is already in its flow's statistics. Old refusals would fill the table with every misspelled name.
 		if r.Failed || r.Measured && r.PerSecond == 0 {
 			continue
@@ -135,7 +124,7 @@ func (m *Monitor) addPorts(q Query, all groups) {
 		port := traffic.Flow{Service: key.Service, Port: key.Port}
 		callers[port] = append(callers[port], g)
 	}
-	for _, s := range m.services {
+	for _, s := range m.mesh.Services {
 		for _, p := range s.Ports {
 			flow := traffic.Flow{Service: s.Key, Port: strconv.Itoa(int(p.Number))}
 			if q.By == ByCaller && callers[flow] != nil {

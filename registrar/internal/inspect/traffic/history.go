@@ -87,6 +87,11 @@ func (h *History) IsNodeMeasured(node string) bool {
 	return h.nodes[node] != nil && h.nodes[node].isMeasured()
 }
 
+// IsNodeSilent reports whether the last attempt to read a node's counters failed.
+func (h *History) IsNodeSilent(node string) bool {
+	return h.nodes[node] != nil && h.nodes[node].silent
+}
+
 func (n *nodeHistory) isMeasured() bool { return !n.silent && len(n.intervals) > 0 }
 
 func (n *nodeHistory) addInterval(end time.Time, calls map[Flow]Call, refusals map[Refusal]uint64) {

@@ -1,0 +1,55 @@
+package reading
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
+)
+
+// Mesh accumulates the readings of all nodes. The zero value is ready to use. It is not safe for concurrent use.
+//
+// Only Add may change the fields. It replaces the slices instead of modifying them, so snapshots can share them.
+type Mesh struct {
+	// Services is nil until a node has reported them.
+	Services []Service
+	// Nodes holds each node's last response with its current problems, and without its services and counters.
+	Nodes   []Reading
+	History traffic.History
+	// Err is why no node could be queried in the last round, or nil.
+	Err error
+}
+
+// Add records one reading of each node, and drops nodes that have none. If err is not nil, the previous state is kept,
+// but the rates become unknown.
+func (m *Mesh) Add(readings []Reading, err error) {
+	if m.Err = err; err != nil {
+		for _, r := range m.Nodes {
+			m.History.Add(r.Node, time.Time{}, traffic.Counters{})
+		}
+		return
+	}
+	previous := make(map[string]Reading, len(m.Nodes))
+	for _, r := range m.Nodes {
+		previous[r.Node] = r
+	}
+	m.Nodes = make([]Reading, len(readings))
+	names := make([]string, len(readings))
+	for i, r := range readings {
+		if r.Services != nil {
+			for _, s := range r.Services {
+				slices.SortFunc(s.Pods, func(a, b Pod) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Node, b.Node)) })
+			}
+			m.Services = r.Services
+		}
+		m.History.Add(r.Node, r.Time, r.Counters)
+		r.Services, r.Counters = nil, traffic.Counters{}
+		if last, ok := previous[r.Node]; ok && r.Time.IsZero() {
+			last.Problems = r.Problems
+			r = last
+		}
+		m.Nodes[i], names[i] = r, r.Node
+	}
+	m.History.Retain(names)
+}
