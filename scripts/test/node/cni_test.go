@@ -142,7 +142,7 @@ func TestCheckHungDNS(t *testing.T) {
 		out, _ := exec.CommandContext(t.Context(), n.Binary("registrar"), "check").CombinedOutput()
 		return string(out)
 	}
-	const hangs = "mesh DNS does not answer"
+	const hangs = "mesh DNS is not responding"
 	if out := check(); strings.Contains(out, hangs) {
 		t.Errorf("a healthy node:\n%s", out)
 	}

@@ -196,7 +196,7 @@ func TestExplain(t *testing.T) {
 			fix: "delete the pod", follow: exclude("flushed", excludePorts, ""),
 		},
 		{
-			name: "loopback down", caller: "down", call: payments, cause: "default/down cannot call the mesh: the pod's interface lo is down",
+			name: "loopback down", caller: "down", call: payments, cause: "default/down cannot call the mesh: the pod's loopback interface is down",
 			make: func(t *testing.T) {
 				t.Helper()
 				inPod(t, pods["down"], "ip", "link", "set", "lo", "down")

@@ -38,8 +38,8 @@ type clusterConfig struct {
 func (c *clusterConfig) addFlags(f *pflag.FlagSet) {
 	f.StringVar(&c.Kubeconfig, "kubeconfig", "", "path of the kubeconfig file (default: the pod's service account)")
 	f.StringVar(&c.Namespace, "namespace", flags.DefaultNamespace, "namespace of the mesh's own objects in Kubernetes")
-	f.StringVar(&c.EnvoyAdmin, "envoy-admin-path", flags.DefaultEnvoyAdmin, "where Envoy's admin interface listens; its counters show applications that do not speak the protocol of their port (empty: such applications are not reported)")
-	f.StringVar(&c.CRISocket, "cri-socket", defaultCRISocket, "socket of the container runtime, which finds pods that started without the plugin (empty: they stay outside the mesh)")
+	f.StringVar(&c.EnvoyAdmin, "envoy-admin-path", flags.DefaultEnvoyAdmin, "Envoy's admin socket, from which call counters and protocol mismatches are read (empty: neither is reported)")
+	f.StringVar(&c.CRISocket, "cri-socket", defaultCRISocket, "container runtime socket, used to find pods that started without the plugin (empty: they stay outside the mesh)")
 }
 
 func (c *clusterConfig) validate() error {
@@ -93,7 +93,7 @@ func (c *cluster) close(log *slog.Logger) {
 	c.reporter.Close()
 	if c.sandboxes != nil {
 		if err := c.sandboxes.Close(); err != nil {
-			log.Warn("connection to the container runtime was not closed cleanly", "error", err)
+			log.Warn("cannot close the connection to the container runtime", "error", err)
 		}
 	}
 }

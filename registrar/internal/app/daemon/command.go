@@ -17,7 +17,7 @@ func NewCommand(s process.Streams) *cobra.Command {
 		Use:   "run",
 		Short: "run the node's control plane",
 		Long: "Registers the pods that the CNI plugin reports, publishes their ports, and configures the node's\n" +
-			"Envoy and mesh DNS. Restarting it closes no connection of any pod.",
+			"Envoy and mesh DNS. Restarting it does not close the pods' connections.",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			log, err := process.NewLogger(s.Err, c.LogLevel)

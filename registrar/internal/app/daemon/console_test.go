@@ -41,7 +41,7 @@ func TestConsoleReading(t *testing.T) {
 	if diff := cmp.Diff([]reading.Port{{Number: 8080, Protocol: "http", Pods: 2, Ready: 1}}, s.Ports); diff != "" || s.Key != "default/payments" || s.Names[0] != "payments.aether.internal" || s.Default != 8080 {
 		t.Errorf("%s\n%+v", diff, s)
 	}
-	if got.Node != "node1" || !strings.Contains(strings.Join(got.Problems, "\n"), "the calls are not known") {
+	if got.Node != "node1" || !strings.Contains(strings.Join(got.Problems, "\n"), "cannot read Envoy's call counters") {
 		t.Errorf("node %q, problems %q", got.Node, got.Problems)
 	}
 }

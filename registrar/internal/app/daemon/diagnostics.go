@@ -48,7 +48,7 @@ type diagnostics struct {
 func (h diagnostics) handleStatus(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
 	if err := status.PrintJSON(w, h.Status.Collect(r.Context())); err != nil {
-		h.log.Debug("status reader is gone", "error", err)
+		h.log.Debug("cannot write the status response", "error", err)
 	}
 }
 

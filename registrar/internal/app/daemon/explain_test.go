@@ -63,7 +63,7 @@ func TestExplainTooEarly(t *testing.T) {
 	cancel()
 	w := httptest.NewRecorder()
 	r.adminRoutes().ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodGet, status.ExplainPath, nil))
-	if got := w.Body.String(); w.Code != http.StatusServiceUnavailable || got != "the registrar has just started and does not know the services yet: try again\n" {
+	if got := w.Body.String(); w.Code != http.StatusServiceUnavailable || got != "the registrar has just started and has not loaded the services yet: try again\n" {
 		t.Errorf("status %d, %q", w.Code, got)
 	}
 }

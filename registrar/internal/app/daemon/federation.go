@@ -29,7 +29,7 @@ type federationConfig struct {
 
 func (c *federationConfig) addFlags(f *pflag.FlagSet) {
 	f.StringVar(&c.File, "federation", "", "federation configuration file, reloaded when it changes (empty: no federation)")
-	f.StringVar(&c.Address, "federation-address", flags.DefaultSessionAddress, "address at which other meshes open their sessions, while the configuration has one that does")
+	f.StringVar(&c.Address, "federation-address", flags.DefaultSessionAddress, "listen address for sessions from other meshes; open only while a peer is configured to connect")
 	f.BoolVar(&c.Peers, "federation-peers", false, "read the federation configuration from the cluster's FederationPeers; 'registrar federation run' runs the sessions")
 	c.AddFlags(f)
 }
@@ -40,7 +40,7 @@ func (c *federationConfig) validate(registry string) error {
 		errs = append(errs, flags.ValidateAbsolute("federation", c.File))
 	}
 	if c.Peers && (c.File != "" || registry != backendKubernetes) {
-		errs = append(errs, errors.New("--federation-peers needs --registry=kubernetes, and no --federation"))
+		errs = append(errs, errors.New("--federation-peers needs --registry=kubernetes and cannot be combined with --federation"))
 	}
 	errs = append(errs, flags.ValidatePort("federation-address", c.Address, flags.DefaultSessionAddress), c.Validate())
 	return errors.Join(errs...)
@@ -61,8 +61,8 @@ func (d *daemon) ingressIdentity() model.Identity {
 }
 
 // noSession explains why a registrar in a cluster rejects a session in its configuration file.
-const noSession = "each node of a cluster would open its own session; remove it, and write as the peer's services what `registrar federation offer` prints in its mesh, " +
-	"or use FederationPeers, which have sessions: set federation.enabled in the chart, or install the component federation"
+const noSession = "each node of a cluster would open its own session; remove it, and set the peer's services to the output of `registrar federation offer` in the peer's mesh, " +
+	"or use FederationPeers, which support sessions: set federation.enabled in the chart, or install the federation component"
 
 // initFederation creates the federation if a flag enables it.
 func (d *daemon) initFederation() error {

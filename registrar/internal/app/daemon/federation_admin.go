@@ -22,7 +22,7 @@ func (d *daemon) handleRoots(w http.ResponseWriter, _ *http.Request) {
 
 func (d *daemon) handleOffers(w http.ResponseWriter, r *http.Request) {
 	if d.federation == nil {
-		process.WriteText(w, http.StatusConflict, "the registrar has no federation: start it with --federation=FILE")
+		process.WriteText(w, http.StatusConflict, "federation is not enabled: start the registrar with --federation=FILE")
 		return
 	}
 	name := r.PathValue("peer")
@@ -52,7 +52,7 @@ func findPeer(s federation.Status, name string) (federation.PeerStatus, error) {
 	var known []string
 	for _, p := range s.Peers {
 		if p.Name == name && len(p.Offers)+len(p.Problems) == 0 {
-			return p, fmt.Errorf("nothing is exported to %s: list services in its field exports", name)
+			return p, fmt.Errorf("nothing is exported to %s: list services in the peer's exports field", name)
 		}
 		if p.Name == name {
 			return p, nil
@@ -61,7 +61,7 @@ func findPeer(s federation.Status, name string) (federation.PeerStatus, error) {
 	}
 	err := fmt.Errorf("there is no peer %q in the federation's configuration, which has %q", name, known)
 	if s.Problem != "" {
-		err = fmt.Errorf("%w; a newer one was not applied: %s", err, s.Problem)
+		err = fmt.Errorf("%w; a newer configuration was not applied: %s", err, s.Problem)
 	}
 	return federation.PeerStatus{}, err
 }

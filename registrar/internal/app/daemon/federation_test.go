@@ -191,7 +191,7 @@ func TestFederationByFiles(t *testing.T) {
 	}
 	for peer, want := range map[string]string{
 		"mesh-c": `there is no peer "mesh-c" in the federation's configuration, which has ["mesh-a"]`,
-		"mesh-a": "nothing is exported to mesh-a: list services in its field exports",
+		"mesh-a": "nothing is exported to mesh-a: list services in the peer's exports field",
 	} {
 		if code, _, problem := registrar.Run("federation", "offer", peer, "--admin-socket", b.cfg.AdminSocket); code != 1 || !strings.Contains(problem, want) {
 			t.Errorf("%s: exit status %d, %q", peer, code, problem)

@@ -42,9 +42,9 @@ type identityConfig struct {
 }
 
 func (c *identityConfig) addFlags(f *pflag.FlagSet) {
-	f.StringVar(&c.Kind, "identity", "", "source of the pods' certificates: builtin (a CA of this machine), cluster ('registrar signer') or spire (this node's SPIRE agent) (default: builtin, or cluster with --registry=kubernetes)")
-	f.DurationVar(&c.Linger, "svid-linger", 10*time.Minute, "how long a certificate is kept after the last pod of its account left this node")
-	f.DurationVar(&c.Lifetime, "svid-lifetime", identity.MaxLifetime, "lifetime of a pod's certificate from the built-in CA; it is renewed at half of that")
+	f.StringVar(&c.Kind, "identity", "", "source of the pods' certificates: builtin (a local CA), cluster ('registrar signer') or spire (this node's SPIRE agent) (default: builtin, or cluster with --registry=kubernetes)")
+	f.DurationVar(&c.Linger, "svid-linger", 10*time.Minute, "how long a certificate is kept after the last pod of its ServiceAccount has left this node")
+	f.DurationVar(&c.Lifetime, "svid-lifetime", identity.MaxLifetime, "lifetime of a pod's certificate from the built-in CA; it is renewed halfway through its lifetime")
 	f.StringVar(&c.SPIRESocket, "spire-admin-socket", defaultSPIRESocket, "the SPIRE agent's admin socket (its admin_socket_path)")
 	f.StringVar(&c.SPIRESelectors, "spire-selectors", spire.DefaultSelectors, "selectors of an account's registration entry, separated by commas")
 }
@@ -158,5 +158,5 @@ func checkRoots(b identity.Bundle, trustDomain string) string {
 	if len(b.Roots) > 0 {
 		return ""
 	}
-	return fmt.Sprintf("no roots of trust domain %s yet: the source of its certificates does not answer", trustDomain)
+	return fmt.Sprintf("no root certificates for trust domain %s yet: waiting for the certificate source", trustDomain)
 }

@@ -46,7 +46,7 @@ func TestIdentityFlags(t *testing.T) {
 
 // A registrar that never had the roots of its trust domain cannot add a pod.
 func TestMissingRoots(t *testing.T) {
-	if got := checkRoots(identity.Bundle{}, "td.test"); !strings.Contains(got, "no roots of trust domain td.test") {
+	if got := checkRoots(identity.Bundle{}, "td.test"); !strings.Contains(got, "no root certificates for trust domain td.test") {
 		t.Errorf("without roots: %q", got)
 	}
 	if got := checkRoots(identity.NewBundle("td.test", []*x509.Certificate{{Raw: []byte("root")}}), "td.test"); got != "" {

@@ -19,7 +19,7 @@ type ingressConfig struct {
 }
 
 func (c *ingressConfig) addFlags(f *pflag.FlagSet) {
-	f.StringSliceVar(&c.Addresses, "ingress-address", nil, "addresses at which this node's Envoy listens for other meshes while something is exported to them (default: port 15443 of all addresses)")
+	f.StringSliceVar(&c.Addresses, "ingress-address", nil, "addresses at which this node's Envoy listens for other meshes while a service is exported (default: port 15443 of all addresses)")
 }
 
 func (c *ingressConfig) validate() error {

@@ -9,15 +9,15 @@ import (
 // registerGauges registers the gauges that no component registers itself.
 func (d *daemon) registerGauges() error {
 	for _, c := range append(d.buildServiceMetrics(),
-		newGauge("portolan_registry_endpoints", "Records of the registry.", func() float64 { return float64(d.backend.Stats().Records) }),
-		newGauge("portolan_registry_unsaved", "Changes of the registry that are not on disk yet.", func() float64 { return float64(d.backend.Stats().Unsaved) }),
-		newGauge("portolan_registry_failed_writes", "Writes of the registry that failed since the start.", func() float64 { return float64(d.backend.Stats().FailedWrites) }),
+		newGauge("portolan_registry_endpoints", "Endpoint records in the registry.", func() float64 { return float64(d.backend.Stats().Records) }),
+		newGauge("portolan_registry_unsaved", "Registry changes that have not been written to disk yet.", func() float64 { return float64(d.backend.Stats().Unsaved) }),
+		newGauge("portolan_registry_failed_writes", "Failed registry writes since startup.", func() float64 { return float64(d.backend.Stats().FailedWrites) }),
 		newGauge("portolan_services", "Services that are known.", func() float64 { return float64(d.publisher.Count()) }),
-		newGauge("portolan_unknown_names", "Names that lead nowhere and are remembered.", func() float64 { return float64(d.publisher.Asked()) }),
+		newGauge("portolan_unknown_names", "Cached hostnames that match no service.", func() float64 { return float64(d.publisher.Asked()) }),
 		newGauge("portolan_subsets", "Subsets of a port's pods that requests have selected.", func() float64 { return float64(d.publisher.Subsets()) }),
-		newGauge("portolan_contested_addresses", "Addresses that pods of several nodes claim; one of them has it.", func() float64 { return float64(d.publisher.Contested()) }),
-		newGauge("portolan_free_addresses", "Virtual addresses that new services can get.", func() float64 { return float64(d.publisher.FreeAddresses()) }),
-		newGauge("portolan_ready", "1 while a pod could be added.", func() float64 { return boolToFloat(d.checkReadiness().Describe() == "") }),
+		newGauge("portolan_contested_addresses", "IP addresses that are claimed by pods on more than one node.", func() float64 { return float64(d.publisher.Contested()) }),
+		newGauge("portolan_free_addresses", "VIPs that are available for new services.", func() float64 { return float64(d.publisher.FreeAddresses()) }),
+		newGauge("portolan_ready", "1 while the registrar is ready to add pods.", func() float64 { return boolToFloat(d.checkReadiness().Describe() == "") }),
 		d.buildMeshInfo(),
 	) {
 		if err := d.metrics.Register(c); err != nil {

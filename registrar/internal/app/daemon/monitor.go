@@ -18,7 +18,7 @@ func (d *daemon) monitorConnections(ctx context.Context) {
 	log := d.componentLogger("connections")
 	monitor := podnet.NewMonitor()
 	if err := podnet.ExplainProbe(monitor.Probe(ctx)); err != nil {
-		log.Warn("failed nodes are detected late", "error", err)
+		log.Warn("node failure detection will be delayed", "error", err)
 		return
 	}
 	var inPods podnet.PodMonitor

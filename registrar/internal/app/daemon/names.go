@@ -53,7 +53,7 @@ func (n meshNames) CheckResponding(ctx context.Context) string {
 	if !n.client.Connected() || n.client.Ping(ctx) == nil {
 		return ""
 	}
-	return "mesh DNS does not answer at " + n.socket + ": restart `registrar dns`"
+	return "mesh DNS is not responding at " + n.socket + ": restart `registrar dns`"
 }
 
 // SetNames implements publisher.Names.
@@ -72,14 +72,14 @@ func (n meshNames) sendNames(names map[string]publisher.Address, send func(map[s
 		vips[name] = dns.VIP{V4: a.V4, V6: a.V6}
 	}
 	if err := send(vips); err != nil {
-		n.log.Error("mesh DNS refuses a name", "error", err)
+		n.log.Error("mesh DNS rejected a hostname", "error", err)
 	}
 }
 
 // SetPod implements attach.Names.
 func (n meshNames) SetPod(pod model.Pod) {
 	if err := n.client.SetPod(n.convertPod(pod)); err != nil {
-		n.log.Error("mesh DNS refuses a pod", "attachment", pod.Key.String(), "error", err)
+		n.log.Error("mesh DNS rejected a pod", "attachment", pod.Key.String(), "error", err)
 	}
 }
 

@@ -23,8 +23,8 @@ type metricsConfig struct {
 }
 
 func (c *metricsConfig) addFlags(f *pflag.FlagSet) {
-	f.StringVar(&c.Address, "metrics-address", metricsOff, "where other hosts read the metrics of Envoy, registrar and mesh DNS, such as :15073, or off")
-	f.StringVar(&c.DNS, "dns-http-address", flags.DefaultDNSHTTP, "the --http-address of 'registrar dns', whose metrics --metrics-address serves too (empty: it does not)")
+	f.StringVar(&c.Address, "metrics-address", metricsOff, "listen address for the combined metrics of Envoy, the registrar and mesh DNS, such as :15073, or off")
+	f.StringVar(&c.DNS, "dns-http-address", flags.DefaultDNSHTTP, "the --http-address of 'registrar dns', whose metrics are included at --metrics-address (empty: omit them)")
 }
 
 func (c *metricsConfig) validate() error {
@@ -62,6 +62,6 @@ func (d *daemon) serveNodeMetrics(ctx context.Context) {
 		})
 	}
 	process.ServeWhenFree(ctx, d.cfg.Metrics.listen, mux, func(err error) {
-		log.Error("metrics are not served at --metrics-address until it is free", "address", d.cfg.Metrics.Address, "error", err)
+		log.Error("cannot listen on --metrics-address, retrying", "address", d.cfg.Metrics.Address, "error", err)
 	})
 }

@@ -37,7 +37,7 @@ func (l listenTables) Watch(pod model.Pod, readyFor func() time.Duration, fn fun
 	}
 	return l.Watcher.Watch(pod.Key, spec, func(s readiness.State) {
 		if s.Err != nil {
-			l.log.Warn("listen table of a pod cannot be read", "attachment", pod.Key.String(), "error", s.Err)
+			l.log.Warn("cannot read a pod's listen table", "attachment", pod.Key.String(), "error", s.Err)
 			return
 		}
 		out := attach.PortState{

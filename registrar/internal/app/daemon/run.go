@@ -229,7 +229,7 @@ func (d *daemon) loadEngine(store *catalogue.Store) (*projection.Engine, error) 
 		if !ok {
 			return engine, err
 		}
-		d.log.Error("saved service contradicts others and is dropped", "service", unfit.Service.String(), "error", err)
+		d.log.Error("dropped a saved service that conflicts with another", "service", unfit.Service.String(), "error", err)
 		saved = slices.DeleteFunc(saved, func(e projection.Entry) bool { return e.Service == unfit.Service })
 	}
 }
@@ -281,12 +281,12 @@ func (d *daemon) close() {
 	d.capture.Ports.Close()
 	if d.backend != nil {
 		if err := d.backend.Close(); err != nil {
-			d.log.Error("registry was not closed cleanly", "error", err)
+			d.log.Error("cannot close the registry", "error", err)
 		}
 	}
 	if d.db != nil {
 		if err := d.db.Close(); err != nil {
-			d.log.Error("state.db was not closed cleanly", "error", err)
+			d.log.Error("cannot close state.db", "error", err)
 		}
 	}
 }

@@ -55,12 +55,12 @@ func TestTopArguments(t *testing.T) {
 		"--by pod":               `--by "pod": use service, port or caller`,
 		"--sort size":            `--sort "size": use failed, refused,`,
 		"-o wide":                `invalid argument "wide" for "-o, --output" flag: use text, json or yaml`,
-		"-n a/b":                 `-n "a/b": write the name of a namespace`,
+		"-n a/b":                 `-n "a/b": specify a namespace name`,
 		"--interval 0s":          `--interval 0s: use a positive duration`,
 		"payments:http":          `"payments:http": the port must be a number`,
-		"http://payments/":       `"http://payments/" is not a service: write payments,`,
+		"http://payments/":       `"http://payments/" is not a service: use a form such as payments,`,
 		"-n other shop/payments": `"shop/payments" names the namespace shop, but -n is other`,
-		"paymnts":                `no service "paymnts" in the namespace shop: choose among shop/payments`,
+		"paymnts":                `no service "paymnts" in the namespace shop: choose one of shop/payments`,
 	} {
 		code, out, errText := withKubectl(t, busyCluster, append([]string{"top", "--interval=1h"}, strings.Fields(args)...)...)
 		if code != 1 || out != "" || !strings.Contains(errText, want) {

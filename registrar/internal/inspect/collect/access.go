@@ -39,7 +39,7 @@ func (c *Access) Collect(ctx context.Context, namespace string) audit.Report {
 	}
 	report := facts.BuildReport(namespace)
 	if err != nil {
-		report.Problems = append(report.Problems, "the callers in the mesh are not known: "+err.Error())
+		report.Problems = append(report.Problems, "cannot read the mesh callers from Envoy: "+err.Error())
 	}
 	report.Warnings = append(report.Warnings, c.listRuleProblems(namespace)...)
 	if !hasAllOpen {
@@ -48,7 +48,7 @@ func (c *Access) Collect(ctx context.Context, namespace string) audit.Report {
 	// After a restart, Envoy has to report the open connections again.
 	hasOlderPod := slices.ContainsFunc(facts.Pods, func(p auditcollect.Pod) bool { return p.Since.Before(c.src.Started) })
 	if c.src.XDS.Status().Held || hasOlderPod && facts.Now.Sub(c.src.Started) < auditcollect.OpenTimeout {
-		report.Problems = append(report.Problems, "the registrar has just started, and does not know all open connections yet; try again in half a minute")
+		report.Problems = append(report.Problems, "the registrar has just started, so some open connections may be missing; try again in 30 seconds")
 	}
 	if report.HasPlaintext() {
 		report.NamePods(c.listPodAddresses())

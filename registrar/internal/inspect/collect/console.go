@@ -37,7 +37,7 @@ func (c *Console) Collect(ctx context.Context, services bool) reading.Reading {
 	var uncounted []string
 	r.Plaintext, uncounted = c.access.countPlaintext()
 	for _, pod := range uncounted {
-		r.PodProblems[pod] = append(r.PodProblems[pod], "its plaintext connections are not counted: if this persists, the registrar's log says why")
+		r.PodProblems[pod] = append(r.PodProblems[pod], "its plaintext connections are not counted: if this persists, check the registrar's log")
 	}
 	if missing := c.src.Readiness().Describe(); missing != "" {
 		r.Problems = append(r.Problems, missing)
@@ -49,11 +49,11 @@ func (c *Console) Collect(ctx context.Context, services bool) reading.Reading {
 		r.Problems = append(r.Problems, problem)
 	}
 	if n := len(c.src.XDS.Status().Rejections); n > 0 {
-		r.Problems = append(r.Problems, fmt.Sprintf("Envoy rejects %d resources: registrar check has its reasons, and says what to do", n))
+		r.Problems = append(r.Problems, fmt.Sprintf("Envoy rejected %d resources: run registrar check for details", n))
 	}
 	var err error
 	if r.Counters, err = c.src.Counters.readTraffic(ctx); err != nil {
-		r.Problems = append(r.Problems, "the calls are not known: "+err.Error())
+		r.Problems = append(r.Problems, "cannot read Envoy's call counters: "+err.Error())
 	}
 	r.Time = time.Now()
 	return r

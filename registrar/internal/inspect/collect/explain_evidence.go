@@ -39,7 +39,7 @@ func (c *Explain) addEvidence(ctx context.Context, f *explain.Facts, caller mode
 		e.Refusal = c.findRefusal(ctx, want)
 	case e.Failed == 0 || e.Change != "":
 	case areCalledPodsNewer(f, records, e.Time):
-		e.Change = "the called pods have been replaced since"
+		e.Change = "the destination pods have since been replaced"
 	case caller.Since.After(e.Time) && e.Failures[outcome.NotHTTP] > 0:
 		e.Change = "the caller started later"
 	}
@@ -72,7 +72,7 @@ func (c *Explain) addRejections(ctx context.Context, f *explain.Facts, local []a
 	}
 	recent, err := c.src.Counters.inbound.List(ctx)
 	if err != nil {
-		f.Kube.Incomplete = cmp.Or(f.Kube.Incomplete, "the calls that its pods received are not known: "+err.Error())
+		f.Kube.Incomplete = cmp.Or(f.Kube.Incomplete, "cannot read the inbound call counters of its pods: "+err.Error())
 	}
 	recent = slices.DeleteFunc(recent, func(r traffic.Recent) bool { return r.Failures[outcome.NotHTTP] == 0 })
 	names := map[string]string{}

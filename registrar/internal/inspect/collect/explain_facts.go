@@ -36,7 +36,7 @@ func (c *Explain) AwaitSynced(ctx context.Context) error {
 	if c.src.Mesh.AwaitSynced(ctx) == nil {
 		return nil
 	}
-	return errors.New("the registrar has just started and does not know the services yet: " + cmp.Or(status.ErrorText(c.src.Registry.Health()), "try again"))
+	return errors.New("the registrar has just started and has not loaded the services yet: " + cmp.Or(status.ErrorText(c.src.Registry.Health()), "try again"))
 }
 
 // Collect returns what this registrar knows about a call. It fails only for invalid arguments.
@@ -197,12 +197,12 @@ func (c *Explain) findCaller(wanted string, local []attach.Status, outside []mod
 		}
 	}
 	if len(found) == 0 {
-		return callerStatus{}, fmt.Errorf("no pod %q runs here: give its name or namespace/name, and ask the registrar on the pod's node", wanted)
+		return callerStatus{}, fmt.Errorf("no pod %q runs here: specify its name or namespace/name, and run the command on the pod's node", wanted)
 	}
 	slices.SortStableFunc(found, func(a, b callerStatus) int { return b.Pod.Since.Compare(a.Pod.Since) })
 	for _, other := range found[1:] {
 		if other.Pod.Namespace != found[0].Pod.Namespace {
-			return callerStatus{}, fmt.Errorf("pod %q is in the namespaces %s and %s: write namespace/name", wanted, found[0].Pod.Namespace, other.Pod.Namespace)
+			return callerStatus{}, fmt.Errorf("pod %q exists in namespaces %s and %s: specify namespace/name", wanted, found[0].Pod.Namespace, other.Pod.Namespace)
 		}
 	}
 	return found[0], nil

@@ -50,7 +50,7 @@ func (c *Explain) addKubeFacts(ctx context.Context, f *explain.Facts, caller cal
 	}
 	var err error
 	if f.Kube, err = call.resolveTarget(ctx); err == nil && f.Call.PortName != "" {
-		err = fmt.Errorf("%q: only the ports of Kubernetes Services and pods have names: write the port's number", f.Call.Asked)
+		err = fmt.Errorf("%q: only the ports of Kubernetes Services and pods have names: specify the port number", f.Call.Asked)
 	}
 	if f.Kube == nil || err != nil {
 		return err
@@ -149,7 +149,7 @@ func convertKubeEndpoint(e services.EndpointView) explain.KubeEndpoint {
 	case e.State == services.RecordLost:
 		out.Withheld = "its ServiceEndpoint is missing: if the pod still runs, check the registrar on its node"
 	case e.State == services.AddressTaken:
-		out.Withheld = "another pod has its address: delete the pod that no longer runs"
+		out.Withheld = "another pod has the same IP address: delete the pod that is no longer running"
 	case e.State == services.MutualTLS:
 		out.Listening = new(true) // the pod's node watches its target ports
 	}

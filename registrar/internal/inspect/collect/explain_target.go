@@ -43,7 +43,7 @@ func (c kubeCall) resolveTarget(ctx context.Context) (*explain.Kube, error) {
 		}
 		return c.resolvePod(pod)
 	case call.Kind == explain.KindService && c.src.Cluster == nil:
-		return nil, fmt.Errorf("%s: this node runs without Kubernetes: leave out svc/ to explain a mesh service", call.Asked)
+		return nil, fmt.Errorf("%s: this node runs without Kubernetes: omit svc/ to explain a mesh service", call.Asked)
 	}
 	if k, err := c.resolveKubeName(ctx); k != nil || err != nil || !call.IsShort() {
 		return k, err
@@ -181,7 +181,7 @@ func resolvePortName(call *explain.Call, owner string, ports []namedPort) error 
 			choices = append(choices, p.name)
 		}
 	}
-	return fmt.Errorf("%s has no TCP port named %q: write %s", owner, call.PortName, strings.Join(choices, ", or "))
+	return fmt.Errorf("%s has no TCP port named %q: use %s", owner, call.PortName, strings.Join(choices, ", or "))
 }
 
 // resolveMeshName reads a short name as a mesh service of the caller's namespace, or else as a flat name.
@@ -281,7 +281,7 @@ func convertTargetPod(p *corev1.Pod) targetPod {
 func (c kubeCall) resolvePod(pod targetPod) (*explain.Kube, error) {
 	call := &c.f.Call
 	if len(pod.addresses) == 0 {
-		return nil, fmt.Errorf("pod %s has no address, because it is not running: kubectl describe pod says why", pod.name)
+		return nil, fmt.Errorf("pod %s has no address, because it is not running: run kubectl describe pod for details", pod.name)
 	}
 	if err := resolvePortName(call, "pod "+pod.name, pod.ports); err != nil {
 		return nil, err
@@ -307,7 +307,7 @@ func (c *Explain) findWorkloadPod(ctx context.Context, w explain.Workload) (stri
 		return w.Name, nil
 	}
 	if c.src.Cluster == nil {
-		return "", fmt.Errorf("%s: this node runs without Kubernetes: write a pod's name", w)
+		return "", fmt.Errorf("%s: this node runs without Kubernetes: specify a pod name", w)
 	}
 	list, err := c.src.Cluster.Client.CoreV1().Pods(metav1.NamespaceAll).List(ctx,
 		metav1.ListOptions{FieldSelector: fields.OneTermEqualSelector("spec.nodeName", c.src.Node).String()})

@@ -65,8 +65,8 @@ func (c *Status) Collect(ctx context.Context) status.Document {
 }
 
 // loopbackDownMessage is the problem of a pod whose loopback interface is down.
-const loopbackDownMessage = "the pod's interface lo is down, and nothing that it sends to the mesh arrives: " +
-	"set it up (ip link set lo up), and run the CNI plugin loopback for such pods"
+const loopbackDownMessage = "the pod's loopback interface is down, so the pod cannot reach the mesh: " +
+	"bring it up (ip link set lo up), and configure the loopback CNI plugin for such pods"
 
 // localPods are the pods of this node.
 type localPods interface {
@@ -137,7 +137,7 @@ func findUnserved(st dns.ClientStatus) map[model.AttachmentKey]string {
 	out := map[model.AttachmentKey]string{}
 	for _, pod := range st.States {
 		if st.Connected && !pod.Serving {
-			out[pod.Key] = "mesh DNS cannot serve the pod, which finds no names of the mesh: recreate the pod if this persists: " + pod.Err
+			out[pod.Key] = "mesh DNS cannot serve the pod, so it cannot resolve mesh hostnames: recreate the pod if this persists: " + pod.Err
 		}
 	}
 	return out
@@ -152,7 +152,7 @@ func (c *Cluster) checkPodsSynced() string {
 	if _, known := c.Source.Pods(); known {
 		return ""
 	}
-	return "the Kubernetes API has not listed this node's pods and the namespaces, so new pods get no requests: if this persists, the registrar's log says why"
+	return "the Kubernetes API has not listed this node's pods and the namespaces, so new pods receive no requests: if this persists, check the registrar's log"
 }
 
 // describeAccess returns a local pod's rule, without its token.

@@ -87,7 +87,7 @@ func explainNotCarried(v services.View) string {
 	case services.ExternalName:
 		return "it is an alias for " + v.ExternalName
 	case services.Headless:
-		return "it is headless, so its clients call pod addresses, which get mutual TLS if both pods use the mesh for Services"
+		return "it is headless, so its clients connect to pod IPs, with mutual TLS if both pods use the mesh for Services"
 	case services.NotLabeled:
 		return "its namespace lacks the label: kubectl label namespace " + v.Key.Namespace + " --overwrite " + annotation.KeyServices + "=true"
 	case services.NoTCPPorts:

@@ -32,7 +32,7 @@ func TestStatusOfProblems(t *testing.T) {
 	pod := dns.PodStatus{Key: nodePods{}.Status()[0].Pod.Key, Err: "port 15053 is in use"}
 	served := dns.PodStatus{Key: model.AttachmentKey{ContainerID: "c2", IfName: "eth0"}, Serving: true}
 	addPods(&doc, nodePods{}, findUnserved(dns.ClientStatus{Connected: true, States: []dns.PodStatus{pod, served}}), describeNoRule)
-	const unnamed = "mesh DNS cannot serve the pod, which finds no names of the mesh: recreate the pod if this persists: port 15053 is in use"
+	const unnamed = "mesh DNS cannot serve the pod, so it cannot resolve mesh hostnames: recreate the pod if this persists: port 15053 is in use"
 	if len(doc.Attachments) != 1 || !slices.Equal(doc.Attachments[0].Problems, []status.Problem{{Reason: "NotListening", Message: "not listening"}, {Reason: "NoMeshDNS", Message: unnamed}}) {
 		t.Errorf("attached: %+v", doc.Attachments)
 	}

@@ -96,7 +96,7 @@ func repeatTask(ctx context.Context, firstDelay, interval time.Duration, task fu
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	// Prevent DNS rebinding, by which another site could read these pages under a name that resolves to loopback.
 	if !isLoopbackHost(r.Host) {
-		http.Error(w, "open the console by the address that it printed", http.StatusForbidden)
+		http.Error(w, "invalid Host header: open the console at the URL that it printed", http.StatusForbidden)
 		return
 	}
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {

@@ -311,7 +311,7 @@ func TestEmptyOrUnknown(t *testing.T) {
 	none := traffic.Counters{Calls: []traffic.Call{}}
 	idleNode := newTestServer(reading.Reading{Node: "node1", Time: time.Unix(1, 0), Counters: none}, reading.Reading{Node: "node1", Time: time.Unix(2, 0), Counters: none})
 	silentNode := newTestServer(reading.Reading{Node: "node1", Problems: []string{"no response"}})
-	for path, want := range map[string]string{"/": "No calls in the last hours", "/refused": "has refused no call", "/plaintext": "No pod has made"} {
+	for path, want := range map[string]string{"/": "No calls in the last few hours", "/refused": "No calls were refused", "/plaintext": "No pod has made"} {
 		checkText(t, idleNode, path, want)
 		if text := checkText(t, silentNode, path, "unknown until"); strings.Contains(text, want) {
 			t.Errorf("%s says %q without a response", path, want)

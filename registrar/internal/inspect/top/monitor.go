@@ -41,7 +41,7 @@ func (m *Monitor) listMissing() []MissingNode {
 	for _, r := range m.mesh.Nodes {
 		switch {
 		case m.mesh.History.IsNodeSilent(r.Node):
-			problem := cmp.Or(status.ErrorText(m.mesh.Err), strings.Join(r.Problems, "; "), "it reports no calls")
+			problem := cmp.Or(status.ErrorText(m.mesh.Err), strings.Join(r.Problems, "; "), "the node returned no call counters")
 			missing = append(missing, MissingNode{r.Node, problem})
 		case !m.mesh.History.IsNodeMeasured(r.Node):
 			missing = append(missing, MissingNode{r.Node, "rates need a second reading"})
@@ -60,7 +60,7 @@ func (m *Monitor) Resolve(q Query) (Query, error) {
 		return q, nil
 	}
 	if ports := m.listChoices(Query{Namespace: q.Namespace, Service: q.Service, By: ByPort}, func(f traffic.Flow) string { return f.Port }); len(ports) > 0 {
-		return q, fmt.Errorf("%s has no port %s: choose among %s", q.Service, q.Port, status.JoinNames(ports))
+		return q, fmt.Errorf("%s has no port %s: choose one of %s", q.Service, q.Port, status.JoinNames(ports))
 	}
 	text := fmt.Sprintf("no service %q", q.Service)
 	if q.Namespace != "" {
@@ -68,7 +68,7 @@ func (m *Monitor) Resolve(q Query) (Query, error) {
 	}
 	for _, similar := range []Query{{Service: q.Service}, {Namespace: q.Namespace}} {
 		if names := m.listChoices(similar, func(f traffic.Flow) string { return f.Service }); len(names) > 0 {
-			return q, fmt.Errorf("%s: choose among %s", text, status.JoinNames(names))
+			return q, fmt.Errorf("%s: choose one of %s", text, status.JoinNames(names))
 		}
 	}
 	return q, fmt.Errorf("%s: -A lists the services of all namespaces", text)

@@ -91,7 +91,7 @@ func (r Report) FormatWarnings() []string {
 	var lines []string
 	if len(r.Rows) == 0 && len(r.Missing) == 0 {
 		if r.query.Namespace == "" {
-			return []string{"the mesh has no services and no calls"}
+			return []string{"no services or calls found in the mesh"}
 		}
 		return []string{"no services or calls in the namespace " + r.query.Namespace + ": -A lists all namespaces"}
 	}
@@ -109,7 +109,7 @@ func (r Report) FormatWarnings() []string {
 		lines = append(lines, makePrintable(fmt.Sprintf("calls from %s are unknown: %s", status.JoinNames(nodes[problem]), problem)))
 	}
 	if len(others) > 0 {
-		lines = append(lines, fmt.Sprintf("calls from %s are unknown too: -o json gives the reasons", status.JoinNames(others)))
+		lines = append(lines, fmt.Sprintf("calls from %s are also unknown: use -o json for details", status.JoinNames(others)))
 	}
 	return lines
 }

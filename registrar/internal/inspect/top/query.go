@@ -36,11 +36,11 @@ func (q *Query) SetTarget(target string) error {
 	number, err := strconv.ParseUint(port, 10, 16)
 	switch {
 	case name == "" || strings.Contains(name, "/") || hasNamespace && !authority.ValidLabel(namespace) || strings.HasPrefix(port, "/"):
-		return fmt.Errorf("%q is not a service: write payments, payments:9090 or shop/payments", target)
+		return fmt.Errorf("%q is not a service: use a form such as payments, payments:9090 or shop/payments", target)
 	case hasPort && (err != nil || number == 0):
 		return fmt.Errorf("%q: the port must be a number from 1 to 65535", target)
 	case q.Namespace != "" && namespace != q.Namespace:
-		return fmt.Errorf("%q names the namespace %s, but -n is %s: write only %s, and pass its namespace with -n", target, namespace, q.Namespace, name)
+		return fmt.Errorf("%q names the namespace %s, but -n is %s: specify only %s, and pass its namespace with -n", target, namespace, q.Namespace, name)
 	}
 	q.Namespace, q.Service = namespace, strings.ToLower(name)
 	if hasPort {
@@ -59,7 +59,7 @@ func (q *Query) Complete() error {
 	}
 	switch {
 	case q.Namespace != "" && !authority.ValidLabel(q.Namespace):
-		return fmt.Errorf("-n %q: write the name of a namespace, such as shop", q.Namespace)
+		return fmt.Errorf("-n %q: specify a namespace name, such as shop", q.Namespace)
 	case !slices.Contains([]string{ByService, ByPort, ByCaller}, q.By):
 		return fmt.Errorf("--by %q: use service, port or caller", q.By)
 	case lookupOrder(q.Sort) == nil:

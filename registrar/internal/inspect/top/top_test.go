@@ -188,9 +188,9 @@ func TestResolve(t *testing.T) {
 	t.Parallel()
 	m := newMonitor(readShop(1), readShop(2))
 	for q, want := range map[Query]string{
-		{Namespace: "shop", Service: "payments", Port: "81"}: "payments has no port 81: choose among 5432, 8080 and 9090",
-		{Namespace: "default", Service: "payments"}:          `no service "payments" in the namespace default: choose among shop/payments`,
-		{Namespace: "depot", Service: "stok"}:                `no service "stok" in the namespace depot: choose among depot/stock`,
+		{Namespace: "shop", Service: "payments", Port: "81"}: "payments has no port 81: choose one of 5432, 8080 and 9090",
+		{Namespace: "default", Service: "payments"}:          `no service "payments" in the namespace default: choose one of shop/payments`,
+		{Namespace: "depot", Service: "stok"}:                `no service "stok" in the namespace depot: choose one of depot/stock`,
 		{Namespace: "default", Service: "stok"}:              `no service "stok" in the namespace default: -A lists the services of all namespaces`,
 	} {
 		if _, err := m.Resolve(q); err == nil || err.Error() != want {
