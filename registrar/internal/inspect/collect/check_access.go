@@ -89,34 +89,34 @@ func (c *Check) collectNamespaceFacts() check.NamespaceFacts {
 			Ports: append(source.Ports, c.src.Kube.TargetPorts(p.Addresses)...),
 		})
 	}
-	obstacles := listJoinObstacles(c.src.Pods.UnmeshedPods())
+	unmeshed := c.src.Pods.UnmeshedPods()
 	for _, w := range c.src.Pods.Outside() {
 		if !w.Running || w.Ending != model.Living || w.NamespaceAccess == nil {
 			continue
-		}
-		why, _ := c.src.Pods.WhyOutside(w, "<ports>")
-		if w.Services.Asks { // such a pod needs no port annotation
-			why = cmp.Or(obstacles[w.Ref()], why)
 		}
 		cfg, _ := annotation.Parse(map[string]string{annotation.KeyManaged: w.Annotations[annotation.KeyManaged]})
 		source := admission.DescribeAccess(admission.PredictPod(w), w)
 		f.Pods = append(f.Pods, check.NamespacePod{
 			Namespace: w.Namespace, Name: w.Name, Names: source.Names, Aliases: source.Aliases,
-			Outside: why, OptedOut: w.HostNetwork || cfg.Managed == annotation.Out || w.OptIn == annotation.Out,
+			Outside: c.explainOutside(w, unmeshed), OptedOut: w.HostNetwork || cfg.Managed == annotation.Out || w.OptIn == annotation.Out,
 		})
 	}
 	return f
 }
 
-// listJoinObstacles returns what keeps pods out of the mesh although they ask to join, by namespace/name.
-func listJoinObstacles(pods []attach.UnmeshedPod) map[string]string {
-	obstacles := map[string]string{}
-	for _, p := range pods {
+// explainOutside returns why a pod is not in the mesh. A pod that opts in for Services needs no port annotation, which
+// WhyOutside would suggest, so its last reported problem takes precedence.
+func (c *Check) explainOutside(w model.Workload, unmeshed []attach.UnmeshedPod) string {
+	why, _ := c.src.Pods.WhyOutside(w, "<ports>")
+	if !w.Services.Asks {
+		return why
+	}
+	for _, p := range unmeshed {
 		for _, problem := range p.Problems {
-			if problem.Reason == admission.ReasonUnmeshed {
-				obstacles[p.Namespace+"/"+p.Name] = problem.Message
+			if p.Namespace == w.Namespace && p.Name == w.Name && problem.Reason == admission.ReasonUnmeshed {
+				why = problem.Message
 			}
 		}
 	}
-	return obstacles
+	return why
 }
