@@ -6,12 +6,9 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
-	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/problems"
@@ -212,88 +209,6 @@ func (m *Manager) storeNew(pod model.Pod) error {
 			"hint", "find out what else uses the disk, or move --state-dir to a faster disk")
 	}
 	return err
-}
-
-func (m *Manager) confirmListeners(ctx context.Context, pod model.Pod) error {
-	if err := m.awaitEnvoy(ctx, pod.Key, m.cfg.Mesh.AwaitListeners); err != nil {
-		return &Error{Kind: NotReady, Err: fmt.Errorf("the node's Envoy has not accepted the pod's listeners: %w", err)}
-	}
-	listening := make(chan struct{})
-	var closed bool // only the callback uses it, and Watch never runs the callback concurrently
-	var last PortState
-	err := m.watchPorts(pod, func(s PortState) {
-		m.observePorts(ctx, pod.Key, s)
-		last = s
-		if !closed && s.hasMeshListeners(pod) {
-			closed = true
-			close(listening)
-		}
-	})
-	if err != nil {
-		return &Error{Kind: NotReady, Err: fmt.Errorf("read the listen table of %s: %w", pod.Netns, err)}
-	}
-	if !m.pollUntil(ctx, pod.Key, listening) {
-		m.cfg.Readiness.Forget(pod.Key) // afterward the callback is not running, so last may be read
-		return &Error{Kind: NotReady, Err: fmt.Errorf("the pod's listeners are acknowledged but not listening yet (%s): %w", last.describeMissing(pod), ctx.Err())}
-	}
-	if err := m.awaitEnvoy(ctx, pod.Key, m.cfg.Mesh.AwaitSecrets); err != nil {
-		return &Error{Kind: NotReady, Err: fmt.Errorf("the node's Envoy has not accepted the pod's certificates: %w", err)}
-	}
-	return nil
-}
-
-// listenPollInterval is how often an ADD reads its pod's listen table.
-const listenPollInterval = 20 * time.Millisecond
-
-// pollUntil reads the pod's listen table until done is closed, and returns false if ctx is canceled first.
-// ADD does not rely on the watcher's poller, which can be later than ADD's timeout on a full, busy node.
-func (m *Manager) pollUntil(ctx context.Context, key model.AttachmentKey, done <-chan struct{}) bool {
-	ticker := time.NewTicker(listenPollInterval)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-done:
-			return true
-		case <-ctx.Done():
-			return false
-		case <-ticker.C:
-			m.cfg.Readiness.Kick(key)
-		}
-	}
-}
-
-// awaitEnvoy waits for an acknowledgment from Envoy. If Envoy exits in the meantime, it waits for the next Envoy. That
-// Envoy may connect before Missing is called, so the first failure is always retried.
-func (m *Manager) awaitEnvoy(ctx context.Context, key model.AttachmentKey, proof func(context.Context, model.AttachmentKey) error) error {
-	for again := false; ; again = true {
-		err := proof(ctx, key)
-		if err == nil || ctx.Err() != nil || again && m.cfg.Mesh.Missing() == "" || m.cfg.Mesh.AwaitReady(ctx) != nil {
-			return err
-		}
-	}
-}
-
-// hasMeshListeners reports whether all mesh listeners that the pod needs are listening.
-func (s PortState) hasMeshListeners(pod model.Pod) bool { return s.describeMissing(pod) == "" }
-
-// describeMissing lists the mesh ports that are not listening yet.
-func (s PortState) describeMissing(pod model.Pod) string {
-	var out []string
-	if len(pod.Ports) > 0 && !s.Inbound {
-		out = append(out, strconv.Itoa(port.MeshInbound))
-	}
-	if !pod.Unnamed && !s.OutboundHTTP {
-		out = append(out, strconv.Itoa(port.MeshHTTP))
-	}
-	if !pod.Unnamed && !s.OutboundTCP {
-		out = append(out, strconv.Itoa(port.MeshTCP))
-	}
-	for _, n := range port.Services() {
-		if pod.Services.HasListeners() && !slices.Contains(s.ServiceListeners, n) {
-			out = append(out, strconv.Itoa(int(n)))
-		}
-	}
-	return strings.Join(out, ", ")
 }
 
 // finishAttachment marks the pod as attached and publishes its endpoint. It fails if the attachment was removed in the

@@ -47,13 +47,6 @@ func (c candidate) toPod() model.Pod {
 	return model.Pod{Key: c.key(), Netns: c.req.GetNetns(), RuntimeNetns: c.req.GetRuntimeNetns()}
 }
 
-// isAddInProgress reports whether a note may belong to an ADD that is still running. A timestamp in the future means
-// the clock was stepped back, so such a note counts as old.
-func (m *Manager) isAddInProgress(e spool.Entry) bool {
-	age := m.cfg.Now().Sub(time.Unix(0, e.Note.GetUnixNanos()))
-	return age >= 0 && age <= adoptDelay
-}
-
 // isNoteRemoved reports whether the plugin has removed the note, which it does on DEL.
 func (c candidate) isNoteRemoved() bool {
 	return c.note != "" && !fileExists(c.note)
@@ -156,42 +149,6 @@ func (m *Manager) isSettled(c candidate) bool {
 	return known || left && !m.startedSince(c.req.GetAttachment(), at) || c.isNoteRemoved() || m.isDelSpooled(c.req.GetAttachment())
 }
 
-// startedSince reports whether the plugin's note says that the pod started unmeshed after at. After a failed ADD, the
-// plugin sends an ordinary DEL and then writes that note.
-func (m *Manager) startedSince(key *cniv1.Attachment, at time.Time) bool {
-	name, err := spool.Name(key, spool.Unmeshed)
-	if err != nil {
-		return false
-	}
-	note, err := spool.Read(m.cfg.SpoolDir, name)
-	return err == nil && time.Unix(0, note.GetUnixNanos()).After(at)
-}
-
-// isDelSpooled reports whether the spool holds a DEL for the attachment. The next sweep applies it.
-func (m *Manager) isDelSpooled(key *cniv1.Attachment) bool {
-	name, err := spool.Name(key, spool.Deleted)
-	return err == nil && fileExists(filepath.Join(m.cfg.SpoolDir, name))
-}
-
-// markDetached records that an attachment was detached, so that only an ADD can attach it again.
-func (m *Manager) markDetached(key model.AttachmentKey) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.detached[key] = m.cfg.Now()
-}
-
-// forgetDetached drops the entries of detached that are older than readoptDelay.
-func (m *Manager) forgetDetached() {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	now := m.cfg.Now()
-	for key, at := range m.detached {
-		if now.Sub(at) >= readoptDelay {
-			delete(m.detached, key)
-		}
-	}
-}
-
 // removeUnfinished removes the note and pin of an unattached pod whose network namespace the runtime has removed. This
 // happens if the plugin was killed before it called the registrar and no DEL followed. The pin would keep the namespace
 // alive forever.
@@ -213,4 +170,26 @@ func (m *Manager) removeUnfinished(ctx context.Context, c candidate) {
 		return
 	}
 	m.log.Info("removed what an unfinished ADD left", "attachment", key.String())
+}
+
+// adopt attaches a running pod. The caller holds the key's lock. If only joining for Kubernetes Services fails, the pod
+// stays attached and a sweep tries again. A pod whose record may have been lost skips ServicesStandby, in which its
+// callers would fall back to plaintext.
+func (t transition) adopt(ctx context.Context, d admission.Decision) error {
+	if d.Pod.Services.HasListeners() && !mayHaveStrayCapture(t.m, t.key) {
+		d.Pod.Services.State = model.ServicesStandby
+	}
+	err := t.m.attachPod(ctx, d, func(admission.Decision) error { return nil })
+	t.m.metrics.adds.WithLabelValues(classifyOutcome(true, err)).Inc()
+	if err != nil && d.Pod.Access.Rule.Restricts() && !mayHaveStrayCapture(t.m, t.key) {
+		// The pod had no filter before. Without an attachment, its token would be removed and its probes would fail.
+		_ = t.m.filters.remove(d.Pod) // it logs the error
+	}
+	if err == nil {
+		err = t.ensureCapture()
+	}
+	if err == nil {
+		t.run(ctx)
+	}
+	return err
 }

@@ -98,34 +98,6 @@ func (m *Manager) resetOutbound(pod model.Pod) {
 	}
 }
 
-// sharesNetns reports whether another interface of the pod is attached. The caller holds mu.
-func (m *Manager) sharesNetns(key model.AttachmentKey) bool {
-	for other, a := range m.pods {
-		if other != key && other.ContainerID == key.ContainerID && a.phase != leaving {
-			return true
-		}
-	}
-	return false
-}
-
-// withdrawEndpoint removes the pod's record from the registry, even if ctx is canceled.
-func (m *Manager) withdrawEndpoint(ctx context.Context, pod model.Pod) {
-	m.mu.Lock()
-	var gen uint64
-	if a, ok := m.pods[pod.Key]; ok {
-		gen, a.generation = a.generation, 0
-	}
-	m.mu.Unlock()
-	if gen == 0 && len(pod.Ports) == 0 {
-		return
-	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), publishTimeout)
-	defer cancel()
-	if err := m.cfg.Registry.Withdraw(ctx, pod.Key.String(), m.nextGeneration(gen)); err != nil {
-		m.log.Error("cannot withdraw endpoint", "uid", pod.Key.String(), "error", err)
-	}
-}
-
 // envoyConnectTimeout limits how long a DEL waits for this node's Envoy to connect. Envoy reconnects to a restarted
 // registrar within a second or two.
 const envoyConnectTimeout = 2 * time.Second

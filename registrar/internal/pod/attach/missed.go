@@ -15,54 +15,6 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/problems"
 )
 
-// sweepWorkloads compares the attachments with the pods in the Kubernetes API. An attachment whose pod no longer exists
-// is treated as finished. A pod that should be meshed but is not, for example because it started while the plugin was
-// not installed, is adopted.
-func (m *Manager) sweepWorkloads(ctx context.Context) {
-	if m.cfg.Workloads == nil {
-		return
-	}
-	// Read the attachments first, so that the pod list is at least as recent.
-	pods := m.Pods()
-	workloads, ok := m.cfg.Workloads.Pods()
-	if !ok {
-		return
-	}
-	known := make(map[string]bool, len(workloads))
-	for _, w := range workloads {
-		known[w.ObjectUID] = true
-	}
-	m.problems.Retain(known)
-	attached := map[string]bool{}
-	for _, p := range pods {
-		i := slices.IndexFunc(workloads, func(w model.Workload) bool { return isSamePod(w, p) })
-		switch {
-		case i >= 0:
-			attached[workloads[i].ObjectUID] = true
-			m.checkAnnotations(p.Key)
-		case p.UID != "" && !m.awaitsMirror(p):
-			m.Observe(ctx, finishedWorkload(p))
-		}
-	}
-	m.adoptMissed(ctx, slices.DeleteFunc(workloads, func(w model.Workload) bool { return attached[w.ObjectUID] || !m.shouldBeMeshed(w) }))
-}
-
-// awaitsMirror reports whether a pod that is missing from the list may be a static pod whose mirror the kubelet is
-// recreating. The pod watch handles that case itself if it saw the deletion, so this matters only for a registrar that
-// started later.
-func (m *Manager) awaitsMirror(p model.Pod) bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	a, ok := m.pods[p.Key]
-	if !ok || a.workload != nil || !p.Static() {
-		return false
-	}
-	if a.mirrorMissingSince.IsZero() {
-		a.mirrorMissingSince = m.cfg.Now()
-	}
-	return m.cfg.Now().Sub(a.mirrorMissingSince) < model.MirrorGrace
-}
-
 // wakeAdoption asks Run for an adoption pass if an unattached pod should be attached, for example after a new label or
 // annotation opted it in. One pass handles all such pods. A pod whose adoption has failed before is left to the
 // periodic sweeps.

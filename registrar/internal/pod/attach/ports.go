@@ -12,9 +12,6 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/problems"
 )
 
-// confirmPortsTimeout limits how long to wait for Envoy to acknowledge a running pod's new ports.
-const confirmPortsTimeout = 5 * time.Second
-
 // reconcilePorts applies the ports in a running pod's annotations. Other edits take effect only when the pod is
 // recreated. If the annotations are invalid, the pod keeps its ports and the problem is reported once.
 func (m *Manager) reconcilePorts(ctx context.Context, key model.AttachmentKey) {
@@ -133,86 +130,6 @@ func (m *Manager) changePortsOnce(ctx context.Context, key model.AttachmentKey) 
 	m.log.Info("ports of a running pod changed", "attachment", key.String(), "pod", now.Name, "ports", fmt.Sprint(now.Ports))
 	m.confirmPorts(ctx, now)
 	return true
-}
-
-// storeAgain stores a changed attachment. The caller holds the key's lock, but an eviction does not wait for that lock,
-// so storeAgain removes the record again if the attachment was evicted. The caller must itself unregister whatever it
-// registers afterward.
-func (m *Manager) storeAgain(pod model.Pod) error {
-	if err := m.store.put(pod); err != nil {
-		return err
-	}
-	if _, evicted := m.Check(pod.Key); evicted == nil {
-		return nil // an eviction after this check removes the record
-	}
-	if err := m.store.remove(pod.Key); err != nil {
-		m.log.Error("cannot remove the record of an evicted attachment; the next sweep tries again", "attachment", pod.Key.String(), "error", err)
-	}
-	return nil
-}
-
-// setPorts changes the ports in memory and marks some as unconfirmed. It returns false if the pod is leaving.
-func (m *Manager) setPorts(key model.AttachmentKey, ports []port.Port, def uint16, unproven []uint16) (model.Pod, bool) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	a, ok := m.pods[key]
-	if !ok || a.phase == leaving {
-		return model.Pod{}, false
-	}
-	a.pod.Ports, a.pod.Default, a.unconfirmed = ports, def, slices.Concat(a.unconfirmed, unproven)
-	return a.pod, true
-}
-
-// confirmPorts publishes the pod's new ports once Envoy has their chains.
-func (m *Manager) confirmPorts(work context.Context, pod model.Pod) {
-	ctx, cancel := context.WithTimeout(work, confirmPortsTimeout)
-	defer cancel()
-	m.mu.Lock()
-	var awaited []uint16
-	if a, ok := m.pods[pod.Key]; ok {
-		awaited = a.unconfirmed
-	}
-	m.mu.Unlock()
-	err := m.cfg.Mesh.AwaitListeners(ctx, pod.Key)
-	if err == nil {
-		err = m.cfg.Mesh.AwaitSecrets(ctx, pod.Key)
-	}
-	if isRemovalPending(work) {
-		return
-	}
-	if err != nil {
-		m.log.Warn("Envoy has not confirmed a pod's new ports yet; the next sweep tries again", "attachment", pod.Key.String(), "pod", pod.Name, "error", err)
-		return
-	}
-	m.mu.Lock()
-	if a, ok := m.pods[pod.Key]; ok {
-		a.unconfirmed = a.unconfirmed[len(awaited):] // newer ones are at the end
-	}
-	m.mu.Unlock()
-	m.publishEndpoint(ctx, pod.Key)
-}
-
-// retryUnconfirmedPorts retries ports whose first confirmation failed. It skips pods whose ports are being changed.
-func (m *Manager) retryUnconfirmedPorts(ctx context.Context) {
-	forEach(m.listRunningPods(), func(pod model.Pod) {
-		if !m.hasUnconfirmedPorts(pod.Key) || m.keys.isBusy(pod.Key) {
-			return
-		}
-		work, unlock, err := m.keys.lockYielding(ctx, pod.Key)
-		if err != nil {
-			return
-		}
-		defer unlock()
-		m.confirmPorts(work, pod)
-	})
-}
-
-// hasUnconfirmedPorts reports whether a pod has ports that wait for confirmation.
-func (m *Manager) hasUnconfirmedPorts(key model.AttachmentKey) bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	a, ok := m.pods[key]
-	return ok && len(a.unconfirmed) > 0
 }
 
 // missingPorts returns the numbers of the ports that are not in have. A port whose protocol changes within the same

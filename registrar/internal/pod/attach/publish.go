@@ -2,9 +2,7 @@ package attach
 
 import (
 	"context"
-	"fmt"
 	"maps"
-	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -17,41 +15,6 @@ import (
 // publishTimeout limits one write to the registry. An unavailable backend keeps the last record and gets the next
 // change.
 const publishTimeout = 5 * time.Second
-
-// observePorts stores a new state of a pod's listen table and publishes the change. Readiness never calls it
-// concurrently for the same pod.
-func (m *Manager) observePorts(ctx context.Context, key model.AttachmentKey, s PortState) {
-	m.mu.Lock()
-	a, ok := m.pods[key]
-	if !ok || a.phase == leaving {
-		m.mu.Unlock()
-		return
-	}
-	reported := slices.Equal(a.state.Misbound, s.Misbound)
-	if a.endingState() == model.Terminating && !a.unread {
-		// Keep the ports DRAINING until the DEL, even if the application closes them first. Publishing that would cost
-		// one more write, and one more update on every node.
-		all := slices.Concat(a.state.Listening, s.Listening)
-		slices.Sort(all)
-		s.Listening = slices.Compact(all)
-		s.Closed = slices.DeleteFunc(slices.Clone(s.Closed), func(c netip.AddrPort) bool { return !slices.Contains(a.state.Closed, c) })
-	}
-	a.state, a.unread = s, false
-	moved, redial := a.setHops(s.Hops)
-	pod := a.pod
-	m.mu.Unlock()
-	if redial {
-		m.applyHops(pod)
-	}
-	if moved {
-		m.scheduleHopSave(key)
-	}
-	if !reported && len(s.Misbound) > 0 {
-		m.log.Warn("port listens only on an address that the mesh does not dial", "pod", pod.Name, "attachment", key.String(), "ports", fmt.Sprint(s.Misbound),
-			"hint", "bind the pod's address, 0.0.0.0 or ::")
-	}
-	m.publishEndpoint(ctx, key)
-}
 
 // publishEndpoint writes the pod's current record to the registry, even if ctx is canceled.
 func (m *Manager) publishEndpoint(ctx context.Context, key model.AttachmentKey) {
@@ -269,4 +232,22 @@ func (m *Manager) buildEndpoint(a *attachment) model.Endpoint {
 		ep.Ports = append(ep.Ports, st)
 	}
 	return ep
+}
+
+// withdrawEndpoint removes the pod's record from the registry, even if ctx is canceled.
+func (m *Manager) withdrawEndpoint(ctx context.Context, pod model.Pod) {
+	m.mu.Lock()
+	var gen uint64
+	if a, ok := m.pods[pod.Key]; ok {
+		gen, a.generation = a.generation, 0
+	}
+	m.mu.Unlock()
+	if gen == 0 && len(pod.Ports) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), publishTimeout)
+	defer cancel()
+	if err := m.cfg.Registry.Withdraw(ctx, pod.Key.String(), m.nextGeneration(gen)); err != nil {
+		m.log.Error("cannot withdraw endpoint", "uid", pod.Key.String(), "error", err)
+	}
 }

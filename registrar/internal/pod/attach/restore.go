@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -132,22 +131,6 @@ func (m *Manager) recoverFromNotes(ctx context.Context) {
 	for _, req := range unrecovered {
 		removeStrayCapture(m, req)
 	}
-}
-
-// markRun writes runMarker.
-func (m *Manager) markRun() error {
-	path := markerPath(m.cfg.NetnsDir)
-	if err := os.MkdirAll(filepath.Dir(path), 0o750); err != nil {
-		return fmt.Errorf("create the run directory: %w", err)
-	}
-	var mark []byte
-	if m.stateLost && m.cfg.Sandboxes != nil { // only sweepStrayCaptures clears it
-		mark = []byte(lostMark)
-	}
-	if err := os.WriteFile(path, mark, 0o600); err != nil {
-		return fmt.Errorf("write the run marker: %w", err)
-	}
-	return nil
 }
 
 const (
@@ -324,14 +307,6 @@ func (m *Manager) Replay(ctx context.Context) {
 	})
 }
 
-// needsRestore reports whether an attachment is stored and not registered.
-func (m *Manager) needsRestore(key model.AttachmentKey) bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	a, ok := m.pods[key]
-	return ok && a.phase == attached && !a.isRegistered()
-}
-
 // restoreLate calls restorePod for a pod that could not be registered at startup, because its netns or certificate was
 // missing. An ADD or DEL for the pod may be running.
 func (m *Manager) restoreLate(ctx context.Context, key model.AttachmentKey) {
@@ -348,19 +323,5 @@ func (m *Manager) restoreLate(ctx context.Context, key model.AttachmentKey) {
 	}
 	if err := m.restorePod(ctx, p); err != nil && !isRemovalPending(ctx) {
 		m.log.Warn("stored attachment is still not served", "attachment", key.String(), "error", err)
-	}
-}
-
-func (m *Manager) scanNotes(dir string) []spool.Entry {
-	entries, err := spool.Scan(dir)
-	if err != nil {
-		m.log.Error("notes of the plugin cannot be read", "dir", dir, "error", err)
-	}
-	return entries
-}
-
-func (m *Manager) removeNote(dir, name string) {
-	if err := spool.Remove(dir, name); err != nil {
-		m.log.Error("cannot remove a processed note", "dir", dir, "note", name, "error", err)
 	}
 }

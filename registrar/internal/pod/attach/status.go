@@ -80,17 +80,6 @@ func (a *attachment) takeSnapshot() problems.Pod {
 	}
 }
 
-// snapshotPods implements problems.Snapshot.
-func (m *Manager) snapshotPods() []problems.Pod {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	out := make([]problems.Pod, 0, len(m.pods))
-	for _, a := range m.pods {
-		out = append(out, a.takeSnapshot())
-	}
-	return out
-}
-
 // UnmeshedPod is an element of the result of UnmeshedPods.
 type UnmeshedPod = problems.UnmeshedPod
 

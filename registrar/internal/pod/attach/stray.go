@@ -2,11 +2,13 @@ package attach
 
 import (
 	"context"
+	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
-	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
 )
 
 // mayHaveStrayCapture reports whether an unattached pod may have been in the mesh before the state was lost.
@@ -20,29 +22,6 @@ func setStateLost(m *Manager, lost bool) {
 	if err := m.markRun(); err != nil {
 		m.log.Warn("cannot record whether running pods may lack a record", "error", err)
 	}
-}
-
-// ignorePendingPolicies returns a lookupFunc for pods whose record was lost. A pod that asks for Kubernetes Services is
-// assumed to use the mesh for them, so that it does not fall back to plaintext. It leaves if the NetworkPolicies turn
-// out to block it.
-func ignorePendingPolicies(find lookupFunc) lookupFunc {
-	return func(namespace, name, uid string) (model.Workload, error) {
-		w, err := find(namespace, name, uid)
-		w.Services.PoliciesPending, w.Services.PoliciesError = false, ""
-		return w, err
-	}
-}
-
-// staysOutside reports whether it is certain that an unattached pod will not be adopted as it is now, and whether the
-// pod is terminating or finished.
-func staysOutside(m *Manager, req *cniv1.AddRequest) (stays, ending bool) {
-	listed := m.podsSynced() || !m.admissionRules().NeedsWorkload(req) // before the lookup, which is then at least as recent
-	d, err := m.decideAdmission(req, m.lookupCached)
-	if d.Workload == nil {
-		return listed && err == nil && !d.Meshed, false
-	}
-	ending = d.Workload.Ending != model.Living
-	return ending || err == nil && !d.Meshed && d.Services == admission.StayOut, ending
 }
 
 // removeStrayCapture removes the capture that a running pod may still have although it is not attached, because its
@@ -95,4 +74,20 @@ func sweepStrayCaptures(ctx context.Context, m *Manager) {
 	if done {
 		setStateLost(m, false)
 	}
+}
+
+// markRun writes runMarker.
+func (m *Manager) markRun() error {
+	path := markerPath(m.cfg.NetnsDir)
+	if err := os.MkdirAll(filepath.Dir(path), 0o750); err != nil {
+		return fmt.Errorf("create the run directory: %w", err)
+	}
+	var mark []byte
+	if m.stateLost && m.cfg.Sandboxes != nil { // only sweepStrayCaptures clears it
+		mark = []byte(lostMark)
+	}
+	if err := os.WriteFile(path, mark, 0o600); err != nil {
+		return fmt.Errorf("write the run marker: %w", err)
+	}
+	return nil
 }

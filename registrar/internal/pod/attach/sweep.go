@@ -230,16 +230,34 @@ func (m *Manager) GC(ctx context.Context, network string, valid []model.Attachme
 	return removed, nil
 }
 
-// listRunningPods returns the pods that are attached and registered, in key order.
-func (m *Manager) listRunningPods() []model.Pod {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	var out []model.Pod
-	for _, a := range m.pods {
-		if a.phase == attached && a.isRegistered() {
-			out = append(out, a.pod)
+// sweepWorkloads compares the attachments with the pods in the Kubernetes API. An attachment whose pod no longer exists
+// is treated as finished. A pod that should be meshed but is not, for example because it started while the plugin was
+// not installed, is adopted.
+func (m *Manager) sweepWorkloads(ctx context.Context) {
+	if m.cfg.Workloads == nil {
+		return
+	}
+	// Read the attachments first, so that the pod list is at least as recent.
+	pods := m.Pods()
+	workloads, ok := m.cfg.Workloads.Pods()
+	if !ok {
+		return
+	}
+	known := make(map[string]bool, len(workloads))
+	for _, w := range workloads {
+		known[w.ObjectUID] = true
+	}
+	m.problems.Retain(known)
+	attached := map[string]bool{}
+	for _, p := range pods {
+		i := slices.IndexFunc(workloads, func(w model.Workload) bool { return isSamePod(w, p) })
+		switch {
+		case i >= 0:
+			attached[workloads[i].ObjectUID] = true
+			m.checkAnnotations(p.Key)
+		case p.UID != "" && !m.awaitsMirror(p):
+			m.Observe(ctx, finishedWorkload(p))
 		}
 	}
-	slices.SortFunc(out, func(a, b model.Pod) int { return a.Key.Compare(b.Key) })
-	return out
+	m.adoptMissed(ctx, slices.DeleteFunc(workloads, func(w model.Workload) bool { return attached[w.ObjectUID] || !m.shouldBeMeshed(w) }))
 }

@@ -128,28 +128,6 @@ func (t transition) planSteps() (steps []step) {
 	return steps
 }
 
-// adopt attaches a running pod. The caller holds the key's lock. If only joining for Kubernetes Services fails, the pod
-// stays attached and a sweep tries again. A pod whose record may have been lost skips ServicesStandby, in which its
-// callers would fall back to plaintext.
-func (t transition) adopt(ctx context.Context, d admission.Decision) error {
-	if d.Pod.Services.HasListeners() && !mayHaveStrayCapture(t.m, t.key) {
-		d.Pod.Services.State = model.ServicesStandby
-	}
-	err := t.m.attachPod(ctx, d, func(admission.Decision) error { return nil })
-	t.m.metrics.adds.WithLabelValues(classifyOutcome(true, err)).Inc()
-	if err != nil && d.Pod.Access.Rule.Restricts() && !mayHaveStrayCapture(t.m, t.key) {
-		// The pod had no filter before. Without an attachment, its token would be removed and its probes would fail.
-		_ = t.m.filters.remove(d.Pod) // it logs the error
-	}
-	if err == nil {
-		err = t.ensureCapture()
-	}
-	if err == nil {
-		t.run(ctx)
-	}
-	return err
-}
-
 // join brings a pod to ServicesOn. After a failure, the pod is called as before.
 func (t transition) join(ctx context.Context) error {
 	if err := t.openListeners(ctx); err != nil {

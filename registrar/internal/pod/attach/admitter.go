@@ -1,0 +1,99 @@
+package attach
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
+)
+
+// lookupTimeout is how long an ADD waits for its pod to appear in the Kubernetes watch. After that, a pod whose
+// annotations ask for the mesh, or that may have an access rule, fails and the kubelet retries. Any other pod starts,
+// and is adopted later if its labels ask for the mesh.
+const lookupTimeout = 2 * time.Second
+
+// lookupFunc finds a pod in the Kubernetes API.
+type lookupFunc func(namespace, name, uid string) (model.Workload, error)
+
+// lookupWithWait returns a lookupFunc that waits up to lookupTimeout for a pod that is not known yet.
+func (m *Manager) lookupWithWait(ctx context.Context) lookupFunc {
+	return func(namespace, name, uid string) (model.Workload, error) {
+		ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+		defer cancel()
+		return m.cfg.Workloads.Lookup(ctx, namespace, name, uid)
+	}
+}
+
+// lookupCached is a lookupFunc that does not wait. Sweeps use it once the pod list is complete, when a missing pod is
+// either gone or found by the next sweep.
+func (m *Manager) lookupCached(namespace, name, uid string) (model.Workload, error) {
+	if w, ok := m.cfg.Workloads.Known(namespace, name, uid); ok {
+		return w, nil
+	}
+	return model.Workload{}, fmt.Errorf("pod %s/%s (UID %q) is not among the pods of this node", namespace, name, uid)
+}
+
+// ignorePendingPolicies returns a lookupFunc for pods whose record was lost. A pod that asks for Kubernetes Services is
+// assumed to use the mesh for them, so that it does not fall back to plaintext. It leaves if the NetworkPolicies turn
+// out to block it.
+func ignorePendingPolicies(find lookupFunc) lookupFunc {
+	return func(namespace, name, uid string) (model.Workload, error) {
+		w, err := find(namespace, name, uid)
+		w.Services.PoliciesPending, w.Services.PoliciesError = false, ""
+		return w, err
+	}
+}
+
+// podsSynced reports whether the list of the node's pods is complete. It is always true in standalone mode.
+func (m *Manager) podsSynced() bool {
+	if m.cfg.Workloads == nil {
+		return true
+	}
+	_, ok := m.cfg.Workloads.Pods()
+	return ok
+}
+
+// admissionRules returns the mesh-wide settings for admission decisions.
+func (m *Manager) admissionRules() admission.Rules {
+	return admission.Rules{TrustDomain: m.cfg.TrustDomain, ServiceRanges: m.cfg.ServiceRanges, Bypass: m.cfg.Bypass, ProbeServices: m.cfg.ProbeServices}
+}
+
+// decideAdmission looks up the pod in the Kubernetes API if necessary, and decides whether it joins.
+func (m *Manager) decideAdmission(req *cniv1.AddRequest, find lookupFunc) (admission.Decision, error) {
+	var of *model.Workload
+	if m.cfg.Workloads != nil && m.admissionRules().NeedsWorkload(req) {
+		args := req.GetCniArgs()
+		w, err := find(args[cniv1.ArgNamespace], args[cniv1.ArgName], args[cniv1.ArgUID])
+		if err != nil {
+			d, err := admission.WithoutWorkload(req, m.cfg.IsProtected(req), err)
+			return d, classifyDecision(NotReady, err)
+		}
+		of = &w
+	}
+	d, err := m.admissionRules().Decide(req, of, m.cfg.Now())
+	return d, classifyDecision(BadInput, err)
+}
+
+// classifyDecision is like errorOf for an error of package admission.
+func classifyDecision(kind Kind, err error) error {
+	if errors.Is(err, admission.ErrNotYet) {
+		kind = Protected
+	}
+	return errorOf(kind, err)
+}
+
+// staysOutside reports whether it is certain that an unattached pod will not be adopted as it is now, and whether the
+// pod is terminating or finished.
+func staysOutside(m *Manager, req *cniv1.AddRequest) (stays, ending bool) {
+	listed := m.podsSynced() || !m.admissionRules().NeedsWorkload(req) // before the lookup, which is then at least as recent
+	d, err := m.decideAdmission(req, m.lookupCached)
+	if d.Workload == nil {
+		return listed && err == nil && !d.Meshed, false
+	}
+	ending = d.Workload.Ending != model.Living
+	return ending || err == nil && !d.Meshed && d.Services == admission.StayOut, ending
+}

@@ -1,0 +1,93 @@
+package attach
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/portolan-mesh/portolan/api/cni/spool"
+	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
+)
+
+func (m *Manager) scanNotes(dir string) []spool.Entry {
+	entries, err := spool.Scan(dir)
+	if err != nil {
+		m.log.Error("notes of the plugin cannot be read", "dir", dir, "error", err)
+	}
+	return entries
+}
+
+func (m *Manager) removeNote(dir, name string) {
+	if err := spool.Remove(dir, name); err != nil {
+		m.log.Error("cannot remove a processed note", "dir", dir, "note", name, "error", err)
+	}
+}
+
+// isAddInProgress reports whether a note may belong to an ADD that is still running. A timestamp in the future means
+// the clock was stepped back, so such a note counts as old.
+func (m *Manager) isAddInProgress(e spool.Entry) bool {
+	age := m.cfg.Now().Sub(time.Unix(0, e.Note.GetUnixNanos()))
+	return age >= 0 && age <= adoptDelay
+}
+
+// startedSince reports whether the plugin's note says that the pod started unmeshed after at. After a failed ADD, the
+// plugin sends an ordinary DEL and then writes that note.
+func (m *Manager) startedSince(key *cniv1.Attachment, at time.Time) bool {
+	name, err := spool.Name(key, spool.Unmeshed)
+	if err != nil {
+		return false
+	}
+	note, err := spool.Read(m.cfg.SpoolDir, name)
+	return err == nil && time.Unix(0, note.GetUnixNanos()).After(at)
+}
+
+// isDelSpooled reports whether the spool holds a DEL for the attachment. The next sweep applies it.
+func (m *Manager) isDelSpooled(key *cniv1.Attachment) bool {
+	name, err := spool.Name(key, spool.Deleted)
+	return err == nil && fileExists(filepath.Join(m.cfg.SpoolDir, name))
+}
+
+// sweepPins removes the pins that already had no note and no pod at the previous sweep.
+//
+// The delay is needed because Envoy 1.40 crashes if it connects to the application of a pod with several addresses
+// after the path of the pod's network namespace is gone. After a DEL, a worker thread of a busy Envoy may still have
+// the pod's clusters for a moment.
+func (m *Manager) sweepPins() {
+	files, err := os.ReadDir(m.cfg.NetnsDir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) { // the plugin creates the directory for the first mesh pod
+		m.log.Warn("pins cannot be listed", "dir", m.cfg.NetnsDir, "error", err)
+		return
+	}
+	kept := make(map[string]bool)
+	for _, p := range m.Pods() {
+		kept[p.Key.String()] = true // even if its note was lost
+	}
+	var pins []string
+	for _, f := range files {
+		// An unreadable note has been renamed with an additional suffix.
+		name, _, isNote := strings.Cut(f.Name(), "."+string(spool.Attached)+".json")
+		switch {
+		case isNote:
+			kept[name] = true
+		case name[0] != '.':
+			pins = append(pins, name)
+		}
+	}
+	left := make(map[string]bool)
+	for _, pin := range pins {
+		switch {
+		case kept[pin]:
+		case !m.orphanPins[pin]:
+			left[pin] = true
+		default:
+			if err := m.cfg.Pins.RemovePin(pin); err != nil {
+				m.log.Warn("cannot remove the pin of a deleted pod", "pin", pin, "error", err)
+				left[pin] = true
+			}
+		}
+	}
+	m.orphanPins = left
+}
