@@ -24,7 +24,6 @@ var exceptions = map[string]int{
 	"registrar/internal/envoy/xds/cache.Stream":   86,
 	"registrar/internal/mesh/projection.Engine":   103,
 	"registrar/internal/mesh/publisher.Publisher": 129,
-	"registrar/internal/pod/attach.Manager":       168,
 }
 
 // No type exceeds maxMethods, and each exception has exactly its listed count. With -v, the test lists the large types.

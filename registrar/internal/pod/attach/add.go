@@ -24,7 +24,7 @@ func (m *Manager) Add(ctx context.Context, req *cniv1.AddRequest, decided func(a
 				"hint", "with such a runtime, for example Docker, a pod that starts while no registrar runs stays outside the mesh until it is recreated")
 		})
 	}
-	d, err := m.decideAdmission(req, m.lookupWithWait(ctx))
+	d, err := m.admitter.decide(req, m.admitter.lookupWithWait(ctx))
 	key := model.KeyOf(req.GetAttachment())
 	if err == nil {
 		if old, gone := m.Check(key); gone == nil && old.Unnamed && !d.Meshed {
@@ -35,8 +35,8 @@ func (m *Manager) Add(ctx context.Context, req *cniv1.AddRequest, decided func(a
 		err = m.applyDecision(ctx, req, d, decided)
 	}
 	if err == nil {
-		transition{m, key}.start(context.WithoutCancel(ctx)) // the pod may have changed since the decision
-		enforcement{m, key}.start(context.WithoutCancel(ctx))
+		m.transitions.start(context.WithoutCancel(ctx), key) // the pod may have changed since the decision
+		m.enforcer.start(context.WithoutCancel(ctx), key)
 	} else if KindOf(err) != BadInput && d.Pod.Access.Rule.Restricts() {
 		err = &Error{Kind: Protected, Err: err}
 	}
@@ -73,7 +73,7 @@ func (m *Manager) warnUnknown(d admission.Decision, req *cniv1.AddRequest) {
 
 // attachPod creates the attachment for a decision. The caller holds the key's lock.
 func (m *Manager) attachPod(ctx context.Context, d admission.Decision, decided func(admission.Decision) error) error {
-	if err := m.lastProbeError(); err != nil {
+	if err := m.prerequisites.lastProbeError(); err != nil {
 		return err
 	}
 	// AwaitPod waits for the mesh DNS later.
@@ -86,7 +86,7 @@ func (m *Manager) attachPod(ctx context.Context, d admission.Decision, decided f
 	if err := m.beginAttachment(ctx, &d); err != nil {
 		return err
 	}
-	m.setCaptured(d.Pod.Key, m.chooseTCPCapture(d.Pod.Key))
+	m.captures.setCaptured(d.Pod.Key, m.captures.chooseTCPCapture(d.Pod.Key))
 	if err := decided(d); err != nil {
 		m.undoAdd(ctx, d.Pod)
 		return err
@@ -108,14 +108,14 @@ func (m *Manager) attachPod(ctx context.Context, d admission.Decision, decided f
 // nothing that already exists.
 func (m *Manager) beginAttachment(ctx context.Context, d *admission.Decision) error {
 	pod, recovered := d.Pod, m.filters.recoverToken(d.Pod)
-	m.mu.Lock()
-	old, again := m.pods[pod.Key]
+	m.table.mu.Lock()
+	old, again := m.table.pods[pod.Key]
 	if again && old.phase == leaving {
-		m.mu.Unlock()
+		m.table.mu.Unlock()
 		return newEvictedError(pod)
 	}
 	now := &attachment{access: accessState{invalid: d.AccessProblems}, needsSets: d.NeedsSets}
-	pod.Access.Token = chooseToken(m.pods, pod.Key.ContainerID, recovered)
+	pod.Access.Token = chooseToken(m.table.pods, pod.Key.ContainerID, recovered)
 	if again {
 		pod.Since, pod.Hops = old.pod.Since, old.pod.Hops
 		if old.pod.Aliases != nil {
@@ -128,9 +128,9 @@ func (m *Manager) beginAttachment(ctx context.Context, d *admission.Decision) er
 		now.announced = old.announced && pod.Services.State == model.ServicesOn
 	}
 	now.pod, d.Pod = pod, pod
-	m.pods[pod.Key] = now
-	delete(m.detached, pod.Key)
-	m.mu.Unlock()
+	m.table.pods[pod.Key] = now
+	delete(m.table.detached, pod.Key)
+	m.table.mu.Unlock()
 	m.refreshWorkload(pod)
 
 	if again {
@@ -138,10 +138,10 @@ func (m *Manager) beginAttachment(ctx context.Context, d *admission.Decision) er
 	}
 	var err error
 	if pod.Access.Rule.Restricts() {
-		err = enforcement{m, pod.Key}.prepare()
+		err = m.enforcer.prepare(pod.Key)
 	}
 	if err == nil {
-		_, err = m.registerPod(ctx, now, nil)
+		_, err = m.listeners.registerPod(ctx, now, nil)
 	}
 	if err != nil {
 		switch _, gone := m.Check(pod.Key); {
@@ -154,9 +154,9 @@ func (m *Manager) beginAttachment(ctx context.Context, d *admission.Decision) er
 		return err
 	}
 	if again && !pod.HasRecord() {
-		m.withdrawEndpoint(ctx, old.pod) // it had ports and is now only a client
+		m.endpoints.withdraw(ctx, old.pod) // it had ports and is now only a client
 	}
-	m.publishEndpoint(ctx, pod.Key) // an existing endpoint is UNHEALTHY until the listeners are confirmed again
+	m.endpoints.publish(ctx, pod.Key) // an existing endpoint is UNHEALTHY until the listeners are confirmed again
 	return nil
 }
 
@@ -170,8 +170,8 @@ func newEvictedError(pod model.Pod) error {
 func (m *Manager) confirmAndStore(ctx context.Context, pod model.Pod) error {
 	stored, filtered := make(chan error, 1), make(chan error, 1)
 	go func() { stored <- m.storeNew(pod) }()
-	go func() { filtered <- enforcement{m, pod.Key}.prepare() }()
-	err := m.confirmListeners(ctx, pod)
+	go func() { filtered <- m.enforcer.prepare(pod.Key) }()
+	err := m.listeners.confirm(ctx, pod)
 	if err == nil && !pod.Unnamed {
 		err = awaitDNS(ctx, m.cfg.Names, pod.Key)
 	}
@@ -214,21 +214,21 @@ func (m *Manager) storeNew(pod model.Pod) error {
 // finishAttachment marks the pod as attached and publishes its endpoint. It fails if the attachment was removed in the
 // meantime.
 func (m *Manager) finishAttachment(ctx context.Context, pod model.Pod) error {
-	m.mu.Lock()
-	a, ok := m.pods[pod.Key]
+	m.table.mu.Lock()
+	a, ok := m.table.pods[pod.Key]
 	ok = ok && a.phase != leaving
 	if ok {
 		a.phase, a.announced = attached, pod.Services.State == model.ServicesOn
 	}
-	m.mu.Unlock()
+	m.table.mu.Unlock()
 	if !ok {
 		m.cfg.Readiness.Forget(pod.Key) // the watch may have started after the removal
 		return newEvictedError(pod)
 	}
-	m.publishEndpoint(ctx, pod.Key)
-	m.checkAnnotations(pod.Key) // clears the problems that it had outside the mesh
+	m.endpoints.publish(ctx, pod.Key)
+	m.ports.checkAnnotations(pod.Key) // clears the problems that it had outside the mesh
 	// From now on every change of the TCP ports reaches the pod, but it may have missed one since the decision.
-	m.trySyncTCPPorts(pod.Key, syncTries) //nolint:contextcheck // the retries outlive ADD
+	m.captures.trySyncTCPPorts(pod.Key, syncTries) //nolint:contextcheck // the retries outlive ADD
 	m.log.Info("attached", "attachment", pod.Key.String(), "pod", pod.Name, "service", pod.Service.String())
 	return nil
 }
@@ -245,9 +245,9 @@ func (m *Manager) undoAdd(ctx context.Context, pod model.Pod) {
 }
 
 func (m *Manager) dropAttachment(key model.AttachmentKey) {
-	m.mu.Lock()
-	delete(m.pods, key)
-	m.mu.Unlock()
+	m.table.mu.Lock()
+	delete(m.table.pods, key)
+	m.table.mu.Unlock()
 	m.problems.WakeListenerCheck()
 }
 
@@ -255,9 +255,9 @@ func (m *Manager) dropAttachment(key model.AttachmentKey) {
 // whether or not the old owner's DEL ever arrives. If a newer pod got the address while this ADD was waiting, this ADD
 // fails instead. Link-local addresses are ignored, because each pod has its own link.
 func (m *Manager) evictAddresses(ctx context.Context, pod model.Pod) error {
-	m.mu.Lock()
+	m.table.mu.Lock()
 	var old []model.Pod
-	for k, a := range m.pods {
+	for k, a := range m.table.pods {
 		if k == pod.Key || a.phase == leaving {
 			continue
 		}
@@ -265,7 +265,7 @@ func (m *Manager) evictAddresses(ctx context.Context, pod model.Pod) error {
 			old = append(old, a.pod)
 		}
 	}
-	m.mu.Unlock()
+	m.table.mu.Unlock()
 	now := m.cfg.Now()
 	for _, p := range old {
 		// A timestamp in the future means the clock was stepped back, so treat that attachment as the older one.
@@ -275,7 +275,7 @@ func (m *Manager) evictAddresses(ctx context.Context, pod model.Pod) error {
 	}
 	for _, p := range old {
 		m.log.Warn("address has a new owner, the older attachment is withdrawn", "attachment", p.Key.String(), "pod", p.Name, "new", pod.Key.String())
-		m.markDetached(p.Key)
+		m.table.markDetached(p.Key)
 		if _, err := m.detachPod(ctx, p.Key, "address re-used", immediately); err != nil {
 			m.log.Error("cannot remove the record of an older attachment", "attachment", p.Key.String(), "error", err)
 		}

@@ -11,6 +11,15 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
 )
 
+// admitter applies the admission rules to the pod that a request names.
+type admitter struct {
+	rules admission.Rules
+	// workloads is nil in standalone mode.
+	workloads   Workloads
+	isProtected func(*cniv1.AddRequest) bool
+	now         func() time.Time
+}
+
 // lookupTimeout is how long an ADD waits for its pod to appear in the Kubernetes watch. After that, a pod whose
 // annotations ask for the mesh, or that may have an access rule, fails and the kubelet retries. Any other pod starts,
 // and is adopted later if its labels ask for the mesh.
@@ -20,18 +29,18 @@ const lookupTimeout = 2 * time.Second
 type lookupFunc func(namespace, name, uid string) (model.Workload, error)
 
 // lookupWithWait returns a lookupFunc that waits up to lookupTimeout for a pod that is not known yet.
-func (m *Manager) lookupWithWait(ctx context.Context) lookupFunc {
+func (a *admitter) lookupWithWait(ctx context.Context) lookupFunc {
 	return func(namespace, name, uid string) (model.Workload, error) {
 		ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 		defer cancel()
-		return m.cfg.Workloads.Lookup(ctx, namespace, name, uid)
+		return a.workloads.Lookup(ctx, namespace, name, uid)
 	}
 }
 
 // lookupCached is a lookupFunc that does not wait. Sweeps use it once the pod list is complete, when a missing pod is
 // either gone or found by the next sweep.
-func (m *Manager) lookupCached(namespace, name, uid string) (model.Workload, error) {
-	if w, ok := m.cfg.Workloads.Known(namespace, name, uid); ok {
+func (a *admitter) lookupCached(namespace, name, uid string) (model.Workload, error) {
+	if w, ok := a.workloads.Known(namespace, name, uid); ok {
 		return w, nil
 	}
 	return model.Workload{}, fmt.Errorf("pod %s/%s (UID %q) is not among the pods of this node", namespace, name, uid)
@@ -49,32 +58,27 @@ func ignorePendingPolicies(find lookupFunc) lookupFunc {
 }
 
 // podsSynced reports whether the list of the node's pods is complete. It is always true in standalone mode.
-func (m *Manager) podsSynced() bool {
-	if m.cfg.Workloads == nil {
+func (a *admitter) podsSynced() bool {
+	if a.workloads == nil {
 		return true
 	}
-	_, ok := m.cfg.Workloads.Pods()
+	_, ok := a.workloads.Pods()
 	return ok
 }
 
-// admissionRules returns the mesh-wide settings for admission decisions.
-func (m *Manager) admissionRules() admission.Rules {
-	return admission.Rules{TrustDomain: m.cfg.TrustDomain, ServiceRanges: m.cfg.ServiceRanges, Bypass: m.cfg.Bypass, ProbeServices: m.cfg.ProbeServices}
-}
-
-// decideAdmission looks up the pod in the Kubernetes API if necessary, and decides whether it joins.
-func (m *Manager) decideAdmission(req *cniv1.AddRequest, find lookupFunc) (admission.Decision, error) {
+// decide looks up the pod in the Kubernetes API if necessary, and decides whether it joins.
+func (a *admitter) decide(req *cniv1.AddRequest, find lookupFunc) (admission.Decision, error) {
 	var of *model.Workload
-	if m.cfg.Workloads != nil && m.admissionRules().NeedsWorkload(req) {
+	if a.workloads != nil && a.rules.NeedsWorkload(req) {
 		args := req.GetCniArgs()
 		w, err := find(args[cniv1.ArgNamespace], args[cniv1.ArgName], args[cniv1.ArgUID])
 		if err != nil {
-			d, err := admission.WithoutWorkload(req, m.cfg.IsProtected(req), err)
+			d, err := admission.WithoutWorkload(req, a.isProtected(req), err)
 			return d, classifyDecision(NotReady, err)
 		}
 		of = &w
 	}
-	d, err := m.admissionRules().Decide(req, of, m.cfg.Now())
+	d, err := a.rules.Decide(req, of, a.now())
 	return d, classifyDecision(BadInput, err)
 }
 
@@ -88,9 +92,9 @@ func classifyDecision(kind Kind, err error) error {
 
 // staysOutside reports whether it is certain that an unattached pod will not be adopted as it is now, and whether the
 // pod is terminating or finished.
-func staysOutside(m *Manager, req *cniv1.AddRequest) (stays, ending bool) {
-	listed := m.podsSynced() || !m.admissionRules().NeedsWorkload(req) // before the lookup, which is then at least as recent
-	d, err := m.decideAdmission(req, m.lookupCached)
+func (a *admitter) staysOutside(req *cniv1.AddRequest) (stays, ending bool) {
+	listed := a.podsSynced() || !a.rules.NeedsWorkload(req) // before the lookup, which is then at least as recent
+	d, err := a.decide(req, a.lookupCached)
 	if d.Workload == nil {
 		return listed && err == nil && !d.Meshed, false
 	}

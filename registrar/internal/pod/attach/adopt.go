@@ -36,7 +36,7 @@ type candidate struct {
 }
 
 // candidateFromNote returns the candidate that a note names.
-func (m *Manager) candidateFromNote(dir string, e spool.Entry, req *cniv1.AddRequest) candidate {
+func candidateFromNote(dir string, e spool.Entry, req *cniv1.AddRequest) candidate {
 	return candidate{req: req, note: filepath.Join(dir, e.Name), since: time.Unix(0, e.Note.GetUnixNanos())}
 }
 
@@ -70,11 +70,11 @@ func (m *Manager) adoptCandidate(ctx context.Context, c candidate) bool {
 	if m.isSettled(c) {
 		return true
 	}
-	find := m.lookupCached
-	if mayHaveStrayCapture(m, key) {
+	find := m.admitter.lookupCached
+	if m.strays.mayExist(key) {
 		find = ignorePendingPolicies(find)
 	}
-	d, err := m.decideAdmission(c.req, find)
+	d, err := m.admitter.decide(c.req, find)
 	switch {
 	case err == nil:
 	case KindOf(err) == BadInput && d.Workload != nil:
@@ -114,7 +114,7 @@ func (m *Manager) adoptCandidate(ctx context.Context, c candidate) bool {
 		return m.checkInvisibleNetns(c, d.Pod)
 	}
 	m.warnUnknown(d, c.req)
-	err = transition{m, key}.adopt(ctx, d)
+	err = m.attachRunning(ctx, d)
 	if isRemovalPending(ctx) {
 		return true
 	}
@@ -142,11 +142,11 @@ func (m *Manager) checkInvisibleNetns(c candidate, pod model.Pod) bool {
 // listed.
 func (m *Manager) isSettled(c candidate) bool {
 	key := c.key()
-	m.mu.Lock()
-	_, known := m.pods[key]
-	at, left := m.detached[key]
-	m.mu.Unlock()
-	return known || left && !m.startedSince(c.req.GetAttachment(), at) || c.isNoteRemoved() || m.isDelSpooled(c.req.GetAttachment())
+	m.table.mu.Lock()
+	_, known := m.table.pods[key]
+	at, left := m.table.detached[key]
+	m.table.mu.Unlock()
+	return known || left && !m.files.startedSince(c.req.GetAttachment(), at) || c.isNoteRemoved() || m.files.isDelSpooled(c.req.GetAttachment())
 }
 
 // removeUnfinished removes the note and pin of an unattached pod whose network namespace the runtime has removed. This
@@ -172,24 +172,21 @@ func (m *Manager) removeUnfinished(ctx context.Context, c candidate) {
 	m.log.Info("removed what an unfinished ADD left", "attachment", key.String())
 }
 
-// adopt attaches a running pod. The caller holds the key's lock. If only joining for Kubernetes Services fails, the pod
-// stays attached and a sweep tries again. A pod whose record may have been lost skips ServicesStandby, in which its
-// callers would fall back to plaintext.
-func (t transition) adopt(ctx context.Context, d admission.Decision) error {
-	if d.Pod.Services.HasListeners() && !mayHaveStrayCapture(t.m, t.key) {
+// attachRunning attaches a running pod. The caller holds the key's lock. If only joining for Kubernetes Services fails,
+// the pod stays attached and a sweep tries again. A pod whose record may have been lost skips ServicesStandby, in which
+// its callers would fall back to plaintext.
+func (m *Manager) attachRunning(ctx context.Context, d admission.Decision) error {
+	if d.Pod.Services.HasListeners() && !m.strays.mayExist(d.Pod.Key) {
 		d.Pod.Services.State = model.ServicesStandby
 	}
-	err := t.m.attachPod(ctx, d, func(admission.Decision) error { return nil })
-	t.m.metrics.adds.WithLabelValues(classifyOutcome(true, err)).Inc()
-	if err != nil && d.Pod.Access.Rule.Restricts() && !mayHaveStrayCapture(t.m, t.key) {
+	err := m.attachPod(ctx, d, func(admission.Decision) error { return nil })
+	m.metrics.adds.WithLabelValues(classifyOutcome(true, err)).Inc()
+	if err != nil && d.Pod.Access.Rule.Restricts() && !m.strays.mayExist(d.Pod.Key) {
 		// The pod had no filter before. Without an attachment, its token would be removed and its probes would fail.
-		_ = t.m.filters.remove(d.Pod) // it logs the error
+		_ = m.filters.remove(d.Pod) // it logs the error
 	}
 	if err == nil {
-		err = t.ensureCapture()
-	}
-	if err == nil {
-		t.run(ctx)
+		err = m.transitions.finishAdoption(ctx, d.Pod.Key)
 	}
 	return err
 }

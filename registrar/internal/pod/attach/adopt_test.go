@@ -74,9 +74,9 @@ func TestDeletedBeforeAdoption(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			w, m := setupStandalone(t)
 			leaveNote(t, m.cfg.NetnsDir, attachedNote("c1", "10.1.0.2", time.Minute))
-			listed := m.scanNotes(m.cfg.NetnsDir)[0]
+			listed := m.files.scanNotes(m.cfg.NetnsDir)[0]
 			tt.goes(t, w, m)
-			if !m.adoptCandidate(t.Context(), m.candidateFromNote(m.cfg.NetnsDir, listed, listed.Note.GetAttached())) {
+			if !m.adoptCandidate(t.Context(), candidateFromNote(m.cfg.NetnsDir, listed, listed.Note.GetAttached())) {
 				t.Error("the next sweep would try again")
 			}
 			if slices.Contains(w.listEvents(), "mesh add c1-eth0") {
@@ -93,7 +93,7 @@ func TestDeletedWhileAdoptionWaits(t *testing.T) {
 		name string
 		goes func(*testing.T, *Manager)
 	}{
-		{"DEL", func(_ *testing.T, m *Manager) { m.markDetached(keyOf("c1")) }},
+		{"DEL", func(_ *testing.T, m *Manager) { m.table.markDetached(keyOf("c1")) }},
 		{"note taken back", func(t *testing.T, m *Manager) { t.Helper(); dropNote(t, m.cfg.NetnsDir, "c1", spool.Attached) }},
 		{"DEL spooled", func(t *testing.T, m *Manager) {
 			t.Helper()
@@ -145,14 +145,14 @@ func TestAdoptionAfterDEL(t *testing.T) {
 			t.Errorf("attached after the DEL: %v", attachedIDs(m))
 		}
 		mustAdd(t, m, req)
-		if len(m.detached) != 0 {
+		if len(m.table.detached) != 0 {
 			t.Error("a pod that was added again counts as departed")
 		}
 		mustDel(t, m, "c1")
 		time.Sleep(readoptDelay)
 		m.Replay(t.Context())
-		if len(m.detached) != 0 || len(m.Pods()) != 1 {
-			t.Errorf("after %v: %d departed, attached %v", readoptDelay, len(m.detached), attachedIDs(m))
+		if len(m.table.detached) != 0 || len(m.Pods()) != 1 {
+			t.Errorf("after %v: %d departed, attached %v", readoptDelay, len(m.table.detached), attachedIDs(m))
 		}
 	})
 }
@@ -332,8 +332,8 @@ func TestSweepIsBounded(t *testing.T) {
 				o.sandboxes = append(o.sandboxes, note.GetUnmeshed())
 			}
 			bounded(t, m)
-			if d := cmp.Diff([]string{"p19"}, attachedIDs(m)); d != "" || len(m.missed) != pods-1 {
-				t.Errorf("%d missed, attached (-want +got):\n%s", len(m.missed), d)
+			if d := cmp.Diff([]string{"p19"}, attachedIDs(m)); d != "" || m.missed.count() != pods-1 {
+				t.Errorf("%d missed, attached (-want +got):\n%s", m.missed.count(), d)
 			}
 		})
 	})
@@ -343,7 +343,7 @@ func TestSweepIsBounded(t *testing.T) {
 			for i := range pods {
 				id := fmt.Sprint("c", i)
 				mustAdd(t, m, addRequest(id, id, fmt.Sprint("10.1.0.", i), multiPort()))
-				m.pods[keyOf(id)].unconfirmed = []uint16{8080}
+				m.table.pods[keyOf(id)].unconfirmed = []uint16{8080}
 			}
 			w.stopAckingListeners()
 			bounded(t, m)

@@ -24,7 +24,7 @@ func (p phase) String() string {
 	return [...]string{attaching: "attaching", attached: "attached", leaving: "leaving"}[p]
 }
 
-// attachment is one pod and its state. Guarded by Manager.mu.
+// attachment is one pod and its state. Guarded by table.mu.
 type attachment struct {
 	pod   model.Pod
 	phase phase

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"hash/crc32"
+	"log/slog"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -17,96 +19,121 @@ const (
 	setReadPasses    = 30
 )
 
-// repairCaptures reprograms captures that another process flushed. It skips pods that are being changed, because their
+// tcpPortSource is the part of Mesh that a captureWriter needs.
+type tcpPortSource interface {
+	TCPPorts() []model.TCPPort
+	IsPortMapReady() bool
+}
+
+// captureWriter repairs the captures of attached pods, and keeps their TCP ports up to date.
+type captureWriter struct {
+	table    *table
+	keys     *keyLocks
+	mesh     tcpPortSource
+	rules    Rules
+	log      *slog.Logger
+	stopping <-chan struct{}
+
+	// programming is held while a pod's TCP ports are read from the mesh and set, so that an older list never
+	// overwrites a newer one. It guards portPlan.
+	programming sync.Mutex
+	portPlan    portPlan
+	// repairPasses counts the calls of sweep. missedTurn marks the pods that were busy when the last call should have
+	// read their sets. Only sweep uses both.
+	repairPasses uint32
+	missedTurn   map[model.AttachmentKey]bool
+}
+
+// sweep reprograms captures that another process flushed. It skips pods that are being changed, because their
 // new listeners may not be open yet.
-func (m *Manager) repairCaptures(ctx context.Context) {
-	m.repairPasses++
-	pods, missedTurn := m.listRunningPods(), m.missedTurn
-	m.missedTurn = map[model.AttachmentKey]bool{}
+func (w *captureWriter) sweep(ctx context.Context) {
+	w.repairPasses++
+	pods, missedTurn := w.table.listRunningPods(), w.missedTurn
+	w.missedTurn = map[model.AttachmentKey]bool{}
 	for _, p := range pods {
 		// The turn depends on the key, so that other pods' arrivals and departures cannot postpone it.
-		hasTurn := missedTurn[p.Key] || crc32.ChecksumIEEE([]byte(p.Key.String()))%setReadPasses == m.repairPasses%setReadPasses
-		if m.keys.isBusy(p.Key) {
-			m.missedTurn[p.Key] = hasTurn
+		hasTurn := missedTurn[p.Key] || crc32.ChecksumIEEE([]byte(p.Key.String()))%setReadPasses == w.repairPasses%setReadPasses
+		if w.keys.isBusy(p.Key) {
+			w.missedTurn[p.Key] = hasTurn
 			continue
 		}
-		unlock, err := m.keys.lock(ctx, p.Key)
+		unlock, err := w.keys.lock(ctx, p.Key)
 		if err != nil {
 			return
 		}
-		repaired, err := m.verifyCapture(p.Key, func(elements int) bool { return !hasTurn && elements*len(pods) > maxSweptElements })
+		repaired, err := w.verify(p.Key, func(elements int) bool { return !hasTurn && elements*len(pods) > maxSweptElements })
 		if err == nil {
-			err = m.updateSets(p) // the pod may have missed a change
+			err = w.updateSets(p) // the pod may have missed a change
 		}
 		unlock()
 		switch {
 		case err != nil:
-			m.log.Warn("cannot verify the capture of a pod", "attachment", p.Key.String(), "pod", p.Name, "error", err)
+			w.log.Warn("cannot verify the capture of a pod", "attachment", p.Key.String(), "pod", p.Name, "error", err)
 		case repaired:
-			m.log.Warn("repaired incomplete capture", "attachment", p.Key.String(), "pod", p.Name)
+			w.log.Warn("repaired incomplete capture", "attachment", p.Key.String(), "pod", p.Name)
 		}
 	}
 }
 
-// ensureCapture verifies a pod's whole capture and repairs it. The caller holds the key's lock.
-func (m *Manager) ensureCapture(key model.AttachmentKey) (repaired bool, err error) {
-	return m.verifyCapture(key, func(int) bool { return false })
+// ensure verifies a pod's whole capture and repairs it. The caller holds the key's lock.
+func (w *captureWriter) ensure(key model.AttachmentKey) (repaired bool, err error) {
+	return w.verify(key, func(int) bool { return false })
 }
 
-// verifyCapture is like ensureCapture. skipSets receives the number of elements that the pod's sets should have, and
+// verify is like ensure. skipSets receives the number of elements that the pod's sets should have, and
 // returns whether to leave them unread.
-func (m *Manager) verifyCapture(key model.AttachmentKey, skipSets func(elements int) bool) (repaired bool, err error) {
-	m.programming.Lock()
-	defer m.programming.Unlock()
-	p, gone := m.Check(key)
+func (w *captureWriter) verify(key model.AttachmentKey, skipSets func(elements int) bool) (repaired bool, err error) {
+	w.programming.Lock()
+	defer w.programming.Unlock()
+	p, gone := w.table.lookup(key)
 	if gone != nil {
 		return false, nil // the pod was deleted in the meantime
 	}
-	want, have := m.chooseTCPCapture(key), m.lookupCaptured(key)
+	want, have := w.chooseTCPCapture(key), w.lookupCaptured(key)
 	want.SkipSets = skipSets(len(want.Ports))
-	repaired, err = m.cfg.Rules.Ensure(p, want)
+	repaired, err = w.rules.Ensure(p, want)
 	switch {
 	case err != nil && have != nil:
-		m.setCaptured(key, model.TCPCapture{Mapped: have.Mapped})
+		w.setCaptured(key, model.TCPCapture{Mapped: have.Mapped})
 	case err == nil && (repaired || have == nil || have.Mapped != want.Mapped):
 		// A verification tolerates additional open ports, so the next change reads the elements from the kernel.
-		m.setCaptured(key, model.TCPCapture{Mapped: want.Mapped})
+		w.setCaptured(key, model.TCPCapture{Mapped: want.Mapped})
 	}
 	return repaired, err
 }
 
 // chooseTCPCapture returns how a pod's capture should recognize TCP ports now.
-func (m *Manager) chooseTCPCapture(key model.AttachmentKey) model.TCPCapture {
-	m.mu.Lock()
-	a, ok := m.pods[key]
+func (w *captureWriter) chooseTCPCapture(key model.AttachmentKey) model.TCPCapture {
+	w.table.mu.Lock()
+	a, ok := w.table.pods[key]
 	hasPorts, needsSets := ok && !a.pod.Unnamed, ok && a.needsSets
-	m.mu.Unlock()
+	w.table.mu.Unlock()
 	switch {
 	case !hasPorts:
 		return model.TCPCapture{}
-	case !needsSets && m.cfg.Mesh.IsPortMapReady():
+	case !needsSets && w.mesh.IsPortMapReady():
 		return model.TCPCapture{Mapped: true}
 	}
-	return model.TCPCapture{Ports: m.cfg.Mesh.TCPPorts()}
+	return model.TCPCapture{Ports: w.mesh.TCPPorts()}
 }
 
-// TCPCapture returns how a pod's capture recognizes TCP ports. During an ADD, this is what the plugin must program.
-func (m *Manager) TCPCapture(key model.AttachmentKey) model.TCPCapture {
-	switch have := m.lookupCaptured(key); {
+// lookupTCPCapture implements Manager.TCPCapture.
+func (w *captureWriter) lookupTCPCapture(key model.AttachmentKey) model.TCPCapture {
+	switch have := w.lookupCaptured(key); {
 	case have == nil:
-		return m.chooseTCPCapture(key)
+		return w.chooseTCPCapture(key)
 	case !have.Mapped && have.Ports == nil:
-		return model.TCPCapture{Ports: m.chooseTCPCapture(key).Ports}
+		return model.TCPCapture{Ports: w.chooseTCPCapture(key).Ports}
 	default:
 		return *have
 	}
 }
 
 // countPodsWithSets returns the number of pods that hold the TCP ports in their own sets.
-func (m *Manager) countPodsWithSets() (count int) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for _, a := range m.pods {
+func (w *captureWriter) countPodsWithSets() (count int) {
+	w.table.mu.Lock()
+	defer w.table.mu.Unlock()
+	for _, a := range w.table.pods {
 		if !a.pod.Unnamed && a.captured != nil && !a.captured.Mapped {
 			count++
 		}
@@ -115,43 +142,40 @@ func (m *Manager) countPodsWithSets() (count int) {
 }
 
 // lookupCaptured returns attachment.captured, which is immutable.
-func (m *Manager) lookupCaptured(key model.AttachmentKey) *model.TCPCapture {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if a, ok := m.pods[key]; ok {
+func (w *captureWriter) lookupCaptured(key model.AttachmentKey) *model.TCPCapture {
+	w.table.mu.Lock()
+	defer w.table.mu.Unlock()
+	if a, ok := w.table.pods[key]; ok {
 		return a.captured
 	}
 	return nil
 }
 
-func (m *Manager) setCaptured(key model.AttachmentKey, tcp model.TCPCapture) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if a, ok := m.pods[key]; ok {
+func (w *captureWriter) setCaptured(key model.AttachmentKey, tcp model.TCPCapture) {
+	w.table.mu.Lock()
+	defer w.table.mu.Unlock()
+	if a, ok := w.table.pods[key]; ok {
 		a.captured = &tcp
 	}
 }
 
-// SyncTCPPorts makes every running pod capture the mesh's current TCP ports. It does not touch the pods that already
-// use the port map. The publisher calls it before the mesh DNS resolves a new name.
-func (m *Manager) SyncTCPPorts() {
-	for _, p := range m.listRunningPods() {
-		m.trySyncTCPPorts(p.Key, syncTries)
+// syncAll implements Manager.SyncTCPPorts.
+func (w *captureWriter) syncAll() {
+	for _, p := range w.table.listRunningPods() {
+		w.trySyncTCPPorts(p.Key, syncTries)
 	}
 }
 
-// ApplyPendingPorts updates one pod's TCP ports immediately if they are out of date. The publisher rate-limits its
-// updates of all pods, and CHECK must not mistake that delay for a broken capture. If the plugin cannot use the port
-// map, the pod gets sets, because that plugin would reject any other rules.
-func (m *Manager) ApplyPendingPorts(ctx context.Context, key model.AttachmentKey, portMapUsable bool) {
-	m.mu.Lock()
-	a, ok := m.pods[key]
+// applyPendingPorts implements Manager.ApplyPendingPorts.
+func (w *captureWriter) applyPendingPorts(ctx context.Context, key model.AttachmentKey, portMapUsable bool) {
+	w.table.mu.Lock()
+	a, ok := w.table.pods[key]
 	if ok = ok && a.phase == attached && a.isRegistered(); ok {
 		a.needsSets = !portMapUsable
 	}
-	m.mu.Unlock()
-	if ok && m.syncTCPPorts(key, func() (func(), error) { return m.keys.lock(ctx, key) }) != nil {
-		m.trySyncTCPPorts(key, syncTries) //nolint:contextcheck // the retries outlive CHECK
+	w.table.mu.Unlock()
+	if ok && w.syncTCPPorts(key, func() (func(), error) { return w.keys.lock(ctx, key) }) != nil {
+		w.trySyncTCPPorts(key, syncTries) //nolint:contextcheck // the retries outlive CHECK
 	}
 }
 
@@ -167,52 +191,52 @@ var (
 	errPortMapLost = errors.New("the port map failed while the pod was moved to it")
 )
 
-func (m *Manager) trySyncTCPPorts(key model.AttachmentKey, tries int) {
+func (w *captureWriter) trySyncTCPPorts(key model.AttachmentKey, tries int) {
 	select {
-	case <-m.stopping: // the next registrar sets them
+	case <-w.stopping: // the next registrar sets them
 		return
 	default:
 	}
-	err := m.syncTCPPorts(key, func() (func(), error) {
-		if m.keys.isBusy(key) {
+	err := w.syncTCPPorts(key, func() (func(), error) {
+		if w.keys.isBusy(key) {
 			return nil, errBusy
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), syncRetryDelay)
 		defer cancel()
-		return m.keys.lock(ctx, key)
+		return w.keys.lock(ctx, key)
 	})
 	if err == nil {
 		return
 	}
-	p, gone := m.Check(key)
+	p, gone := w.table.lookup(key)
 	switch {
 	case gone != nil:
 	case tries > 0:
-		time.AfterFunc(syncRetryDelay, func() { m.trySyncTCPPorts(key, tries-1) })
+		time.AfterFunc(syncRetryDelay, func() { w.trySyncTCPPorts(key, tries-1) })
 	default:
-		m.log.Warn("cannot set the TCP ports of a pod's capture; the next sweep tries again", "attachment", key.String(), "pod", p.Name, "error", err)
+		w.log.Warn("cannot set the TCP ports of a pod's capture; the next sweep tries again", "attachment", key.String(), "pod", p.Name, "error", err)
 	}
 }
 
 // syncTCPPorts updates one pod. If the pod may have to switch between its sets and the port map, it replaces the pod's
 // rules, for which it calls lock to acquire the key's lock.
-func (m *Manager) syncTCPPorts(key model.AttachmentKey, lock func() (unlock func(), err error)) error {
-	p, gone := m.Check(key)
+func (w *captureWriter) syncTCPPorts(key model.AttachmentKey, lock func() (unlock func(), err error)) error {
+	p, gone := w.table.lookup(key)
 	if gone != nil || p.Unnamed {
 		return nil // a deleted pod needs no ports
 	}
-	if have := m.lookupCaptured(key); have == nil || have.Mapped != m.chooseTCPCapture(key).Mapped {
+	if have := w.lookupCaptured(key); have == nil || have.Mapped != w.chooseTCPCapture(key).Mapped {
 		unlock, err := lock()
 		if err != nil {
 			return err
 		}
 		defer unlock()
 		// updateSets reads the sets, unless they should be empty.
-		if _, err := m.verifyCapture(key, func(elements int) bool { return elements > 0 }); err != nil {
+		if _, err := w.verify(key, func(elements int) bool { return elements > 0 }); err != nil {
 			return err
 		}
 	}
-	return m.updateSets(p)
+	return w.updateSets(p)
 }
 
 // portPlan is the latest change of a pod's sets. Most pods need the same change, so it is computed only once.
@@ -222,32 +246,32 @@ type portPlan struct {
 }
 
 // updateSets sets the elements of a pod's sets, unless the pod uses the port map.
-func (m *Manager) updateSets(p model.Pod) error {
-	if have := m.lookupCaptured(p.Key); p.Unnamed || have == nil || have.Mapped && m.cfg.Mesh.IsPortMapReady() {
+func (w *captureWriter) updateSets(p model.Pod) error {
+	if have := w.lookupCaptured(p.Key); p.Unnamed || have == nil || have.Mapped && w.mesh.IsPortMapReady() {
 		return nil // without waiting for a sweep, which holds programming
 	}
-	m.programming.Lock()
-	defer m.programming.Unlock()
-	have := m.lookupCaptured(p.Key)
+	w.programming.Lock()
+	defer w.programming.Unlock()
+	have := w.lookupCaptured(p.Key)
 	switch {
-	case have != nil && have.Mapped && !m.cfg.Mesh.IsPortMapReady():
+	case have != nil && have.Mapped && !w.mesh.IsPortMapReady():
 		return errPortMapLost
 	case have == nil || have.Mapped:
 		return nil
 	}
-	ports := m.cfg.Mesh.TCPPorts()
+	ports := w.mesh.TCPPorts()
 	if isSameList(have.Ports, ports) {
 		return nil
 	}
-	plan := &m.portPlan
+	plan := &w.portPlan
 	if plan.apply == nil || !isSameList(plan.known, have.Ports) || !isSameList(plan.ports, ports) {
-		*plan = portPlan{known: have.Ports, ports: ports, apply: m.cfg.Rules.PlanTCPPorts(have.Ports, ports)}
+		*plan = portPlan{known: have.Ports, ports: ports, apply: w.rules.PlanTCPPorts(have.Ports, ports)}
 	}
 	err := plan.apply(p)
 	if err != nil {
 		ports = nil
 	}
-	m.setCaptured(p.Key, model.TCPCapture{Ports: ports})
+	w.setCaptured(p.Key, model.TCPCapture{Ports: ports})
 	return err
 }
 

@@ -64,7 +64,7 @@ func TestPluginWithoutPortMap(t *testing.T) {
 	if got := m.TCPCapture(key); got.Mapped || !slices.Equal(got.Ports, want) {
 		t.Errorf("the plugin gets %+v, want %v", got, want)
 	}
-	if got := m.countPodsWithSets(); got != 1 {
+	if got := m.captures.countPodsWithSets(); got != 1 {
 		t.Errorf("%d pods have sets, want 1", got)
 	}
 	want = w.setTCPPorts(2, true)
@@ -77,7 +77,7 @@ func TestPluginWithoutPortMap(t *testing.T) {
 		if got, rules := m.TCPCapture(key), w.ensured[key]; got.Mapped != usable || len(rules) != i+1 || rules[i].Mapped != usable {
 			t.Errorf("CHECK with portMapUsable=%v gets %+v, and the pod got the rules %+v", usable, got, rules)
 		}
-		if got := m.countPodsWithSets(); got != i {
+		if got := m.captures.countPodsWithSets(); got != i {
 			t.Errorf("after CHECK with portMapUsable=%v, %d pods have sets, want %d", usable, got, i)
 		}
 	}
@@ -129,7 +129,7 @@ func TestSweepReadsLargeSetsInTurns(t *testing.T) {
 	for ports, want := range map[int]int{maxSweptElements / pods: setReadPasses, maxSweptElements/pods + 1: 1} {
 		w.setTCPPorts(ports, false)
 		for range setReadPasses {
-			m.repairCaptures(t.Context())
+			m.captures.sweep(t.Context())
 		}
 		for _, p := range m.Pods() {
 			passes := len(w.ensured[p.Key])
@@ -147,7 +147,7 @@ func TestSweepAppliesMissedPorts(t *testing.T) {
 	w, m := setupStandalone(t)
 	addPods(t, m, 3, true)
 	want := w.setTCPPorts(maxSweptElements, false)
-	m.repairCaptures(t.Context())
+	m.captures.sweep(t.Context())
 	for _, p := range m.Pods() {
 		if !slices.Equal(w.tcp[p.Key], want) {
 			t.Errorf("%s has %d ports, want %d", p.Key, len(w.tcp[p.Key]), len(want))
@@ -164,11 +164,11 @@ func TestBusyPodKeepsItsTurn(t *testing.T) {
 	for _, p := range m.Pods() {
 		unlock := m.keys.lockUncancelable(p.Key)
 		for range setReadPasses {
-			m.repairCaptures(t.Context())
+			m.captures.sweep(t.Context())
 		}
 		unlock()
 		clear(w.ensured)
-		m.repairCaptures(t.Context())
+		m.captures.sweep(t.Context())
 		if got := w.ensured[p.Key]; len(got) != 1 || got[0].SkipSets {
 			t.Errorf("the sets of %s were not read", p.Key)
 		}
@@ -182,7 +182,7 @@ func TestPortMapFailsDuringMove(t *testing.T) {
 	w.setTCPPorts(1, true)
 	addPods(t, m, 1, true)
 	w.setTCPPorts(1, false)
-	if err := m.updateSets(m.Pods()[0]); !errors.Is(err, errPortMapLost) {
+	if err := m.captures.updateSets(m.Pods()[0]); !errors.Is(err, errPortMapLost) {
 		t.Errorf("got %v, want %v", err, errPortMapLost)
 	}
 }

@@ -19,7 +19,7 @@ func (m *Manager) Del(ctx context.Context, key model.AttachmentKey) (uncaptured 
 	}
 	defer unlock()
 	// Mark even an unknown attachment, because its note and pin exist until the plugin gets our response.
-	m.markDetached(key)
+	m.table.markDetached(key)
 	return m.detachPod(ctx, key, "DEL", afterDrain)
 }
 
@@ -37,23 +37,23 @@ const (
 // covers the whole network namespace, so it stays while another interface of the pod is attached, as do the connections
 // to that interface's addresses. The caller holds the key's lock, or knows that nothing else works on the key.
 func (m *Manager) detachPod(ctx context.Context, key model.AttachmentKey, why string, how detachMode) (uncaptured bool, err error) {
-	m.mu.Lock()
-	a, ok := m.pods[key]
+	m.table.mu.Lock()
+	a, ok := m.table.pods[key]
 	if !ok || a.phase == leaving {
-		m.mu.Unlock()
+		m.table.mu.Unlock()
 		return false, nil
 	}
 	pod, former := a.pod, a.phase
 	a.phase = leaving
-	shared := m.sharesNetns(key)
-	m.mu.Unlock()
+	shared := m.table.sharesNetns(key)
+	m.table.mu.Unlock()
 
-	m.withdrawEndpoint(ctx, pod)
+	m.endpoints.withdraw(ctx, pod)
 	idle := !pod.HasRecord()
 	if how == afterDrain && !idle {
 		if idle, err = m.drainPod(ctx, pod); err != nil {
-			m.mu.Lock()
-			defer m.mu.Unlock()
+			m.table.mu.Lock()
+			defer m.table.mu.Unlock()
 			a.phase = former
 			return false, err
 		}
@@ -109,7 +109,7 @@ const envoyConnectTimeout = 2 * time.Second
 // drainPod reports whether all connections are closed. It fails if this process stops first. The next process then
 // finds the attachment stored and detaches it.
 func (m *Manager) drainPod(ctx context.Context, pod model.Pod) (idle bool, err error) {
-	ctx, cancel := m.cancelOnStop(ctx)
+	ctx, cancel := cancelOnStop(ctx, m.stopping)
 	defer cancel()
 	refused := make(chan struct{})
 	go func() {
@@ -144,12 +144,12 @@ func (m *Manager) drainPod(ctx context.Context, pod model.Pod) (idle bool, err e
 // errStopping is the cancellation cause for work that the next registrar repeats.
 var errStopping = errors.New("this registrar is stopping")
 
-// cancelOnStop returns a context that is also canceled when this process stops.
-func (m *Manager) cancelOnStop(ctx context.Context) (context.Context, context.CancelFunc) {
+// cancelOnStop returns a context that is also canceled when stopping is closed.
+func cancelOnStop(ctx context.Context, stopping <-chan struct{}) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	go func() {
 		select {
-		case <-m.stopping:
+		case <-stopping:
 			cancel(errStopping)
 		case <-ctx.Done():
 		}
@@ -161,23 +161,23 @@ func (m *Manager) cancelOnStop(ctx context.Context) (context.Context, context.Ca
 // never registered releases no identity, because its reference was never counted and another pod may share the
 // identity.
 func (m *Manager) releasePod(ctx context.Context, pod model.Pod, why string) {
-	m.mu.Lock()
+	m.table.mu.Lock()
 	published, registered := false, false
 	var held model.Identity
-	if a, ok := m.pods[pod.Key]; ok {
+	if a, ok := m.table.pods[pod.Key]; ok {
 		a.phase = leaving
 		published, registered, held = a.generation > 0, a.isRegistered(), a.heldIdentity
 		a.heldIdentity = model.Identity{} // an ADD that is evicted while it runs is torn down twice, but must release only once
 	}
-	m.mu.Unlock()
+	m.table.mu.Unlock()
 	if registered {
 		m.cfg.Readiness.Forget(pod.Key)
 	}
 	if published {
-		m.withdrawEndpoint(ctx, pod)
+		m.endpoints.withdraw(ctx, pod)
 	}
 	if registered {
-		m.unregisterPod(pod.Key)
+		m.listeners.unregisterPod(pod.Key)
 		m.cfg.Identities.Release(held)
 	}
 	m.metrics.detached.Inc()

@@ -21,7 +21,7 @@ func (m *Manager) Dismantle() error {
 	for _, p := range pods {
 		keys = append(keys, p.Key)
 	}
-	for _, e := range m.scanNotes(m.cfg.NetnsDir) {
+	for _, e := range m.files.scanNotes(m.cfg.NetnsDir) {
 		if req := e.Note.GetAttached(); req != nil && !slices.Contains(keys, model.KeyOf(req.GetAttachment())) {
 			pods = append(pods, model.Pod{Key: model.KeyOf(req.GetAttachment()), Netns: req.GetNetns()})
 		}

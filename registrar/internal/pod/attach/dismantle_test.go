@@ -19,7 +19,7 @@ func TestDismantle(t *testing.T) {
 	mustAdd(t, m, addRequest("c1", "a", "10.1.0.2", multiPort()))
 	leaveNote(t, m.cfg.NetnsDir, &cniv1.Note{UnixNanos: time.Now().UnixNano(), What: &cniv1.Note_Attached{Attached: addRequest("c2", "b", "10.1.0.3", multiPort())}})
 	leaveNote(t, m.cfg.SpoolDir, deletedNote("c3", time.Now()))
-	if err := m.markRun(); err != nil {
+	if err := m.strays.markRun(); err != nil {
 		t.Fatal(err)
 	}
 	if err := m.Dismantle(); err != nil {

@@ -12,8 +12,11 @@
 // the publisher, which builds their listeners, and with the mesh DNS, and it publishes their endpoints to the
 // registry. It never builds an Envoy resource and never enters a network namespace itself.
 //
+// Manager itself handles ADD, DEL, adoption, restore and sweeps. It keeps the attachments in a table, and delegates
+// the other work to its parts, none of which holds a reference to it.
+//
 // An attached pod can start and stop using the mesh for Kubernetes Services; see transition. Its access rule
-// follows its annotations and its namespace's; see enforcement.
+// follows its annotations and its namespace's; see enforcer.
 //
 // Package problems stores and reports what is wrong with a pod. Manager passes it invalid annotations, failed ADDs
 // and failed adoptions, and snapshots of the attachments.

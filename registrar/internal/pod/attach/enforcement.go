@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -17,7 +18,7 @@ import (
 // cookie is valid that long, and has no socket that could be reset before.
 const handshakeTimeout = 2 * time.Minute
 
-// accessState says how far an attachment's access rule has been put into force. Guarded by Manager.mu.
+// accessState says how far an attachment's access rule has been put into force. Guarded by table.mu.
 type accessState struct {
 	// unsaved and unpublished are true if the store and the publisher may have an older rule.
 	unsaved, unpublished bool
@@ -26,12 +27,12 @@ type accessState struct {
 	unapplied bool
 	// resetUntil is the time until which sweeps repeat the reset; see handshakeTimeout.
 	resetUntil time.Time
-	// invalid are the problems of the pod's annotations, and failure is the last error of enforcement.run.
+	// invalid are the problems of the pod's annotations, and failure is the last error of enforcer.run.
 	invalid []admission.Problem
 	failure error
 }
 
-// updateAccess resolves the pod's access rule again. The caller holds mu.
+// updateAccess resolves the pod's access rule again. The caller holds table.mu.
 func (a *attachment) updateAccess(w model.Workload) {
 	if w.Ending == model.Finished {
 		return // the workload of a deleted pod lacks its annotations or its namespace's
@@ -47,7 +48,7 @@ func (a *attachment) updateAccess(w model.Workload) {
 	}
 }
 
-// listAccessProblems returns the problems of the pod's access rule. The caller holds mu.
+// listAccessProblems returns the problems of the pod's access rule. The caller holds table.mu.
 func (a *attachment) listAccessProblems() []admission.Problem {
 	found := slices.Clone(a.access.invalid)
 	if a.access.failure != nil && a.pod.Access.Rule.Restricts() {
@@ -57,7 +58,7 @@ func (a *attachment) listAccessProblems() []admission.Problem {
 }
 
 // chooseToken returns the token of a sandbox, whose attachments share one filter. recovered is the result of
-// filterWriter.recoverToken. The caller holds mu.
+// filterWriter.recoverToken. The caller holds table.mu.
 func chooseToken(pods map[model.AttachmentKey]*attachment, containerID string, recovered uint64) uint64 {
 	for key, a := range pods {
 		if key.ContainerID == containerID && a.pod.Access.Token != 0 {
@@ -67,103 +68,118 @@ func chooseToken(pods map[model.AttachmentKey]*attachment, containerID string, r
 	return cmp.Or(recovered, inbound.NewToken())
 }
 
-// enforcement puts the access rule of an attached pod into force. It never waits for Envoy or the mesh DNS, and it
+// accessMesh is the part of Mesh that an enforcer needs.
+type accessMesh interface {
+	AccessProblem(key model.AttachmentKey) string
+	RemovePod(key model.AttachmentKey)
+}
+
+// enforcer puts the access rule of an attached pod into force. It never waits for Envoy or the mesh DNS, and it
 // also applies to pods that are terminating or have no certificate.
 //
 // The rule is stored first, so that a restart cannot bring back the previous rule after callers have seen the new one.
 // A step that fails does not hold back the others, and the next sweep repeats it.
-type enforcement struct {
-	m   *Manager
-	key model.AttachmentKey
+type enforcer struct {
+	table    *table
+	keys     *keyLocks
+	filters  *filterWriter
+	problems *problems.Tracker
+
+	listeners  interface{ addToMesh(model.AttachmentKey) }
+	mesh       accessMesh
+	pins       interface{ Gone(model.Pod) bool }
+	log        *slog.Logger
+	now        func() time.Time
+	standalone bool
 }
 
-// sweepAccess repeats failed steps and repairs the tables that another process flushed. It does not wait for pods
-// that are being changed.
-func sweepAccess(ctx context.Context, m *Manager) {
+// sweep repeats failed steps and repairs the tables that another process flushed. It does not wait for pods
+// that are being changed. stateLost is true if running pods may lack a record.
+func (e *enforcer) sweep(ctx context.Context, stateLost bool) {
 	// The tokens come first, so that a new process or a flushed table needs one transaction rather than one per pod.
-	m.filters.sweepTokens(m.stateLost && m.cfg.Workloads != nil) // without Kubernetes, the notes name every pod
-	var pending []enforcement
-	for _, pod := range m.Pods() {
-		switch e := (enforcement{m, pod.Key}); {
-		case m.keys.isBusy(pod.Key):
-			e.start(ctx)
-		case e.hasSteps():
-			pending = append(pending, e)
+	e.filters.sweepTokens(stateLost && !e.standalone) // without Kubernetes, the notes name every pod
+	var pending []model.AttachmentKey
+	for _, pod := range e.table.listPods() {
+		switch key := pod.Key; {
+		case e.keys.isBusy(key):
+			e.start(ctx, key)
+		case e.hasSteps(key):
+			pending = append(pending, key)
 		default:
-			e.lockAndRun(ctx) // one at a time, so that the ADD of a pod with a rule does not queue behind many pods
+			e.lockAndRun(ctx, key) // one at a time, so that the ADD of a pod with a rule does not queue behind many pods
 		}
 	}
-	forEach(pending, func(e enforcement) { e.lockAndRun(ctx) }) // concurrently, because they may wait for the disk
+	forEach(pending, func(key model.AttachmentKey) { e.lockAndRun(ctx, key) }) // concurrently, because they may wait for the disk
 }
 
 // start reports the rule's problems, and runs the enforcement in the background if a step is left.
-func (e enforcement) start(ctx context.Context) {
-	e.report()
-	if e.hasSteps() {
-		go e.lockAndRun(ctx)
+func (e *enforcer) start(ctx context.Context, key model.AttachmentKey) {
+	e.report(key)
+	if e.hasSteps(key) {
+		go e.lockAndRun(ctx, key)
 	}
 }
 
-func (e enforcement) hasSteps() (has bool) {
-	e.update(func(a *attachment) { has = a.access.unsaved || a.access.unpublished || a.access.unapplied })
+func (e *enforcer) hasSteps(key model.AttachmentKey) (has bool) {
+	e.table.update(key, func(a *attachment) { has = a.access.unsaved || a.access.unpublished || a.access.unapplied })
 	return has
 }
 
-func (e enforcement) lockAndRun(ctx context.Context) {
-	unlock, err := e.m.keys.lock(ctx, e.key)
+func (e *enforcer) lockAndRun(ctx context.Context, key model.AttachmentKey) {
+	unlock, err := e.keys.lock(ctx, key)
 	if err != nil {
 		return
 	}
 	defer unlock()
-	pod, gone := e.m.Check(e.key)
-	if gone != nil || ctx.Err() != nil || e.m.cfg.Pins.Gone(pod) {
+	pod, gone := e.table.lookup(key)
+	if gone != nil || ctx.Err() != nil || e.pins.Gone(pod) {
 		return
 	}
-	if repaired, _ := e.run(); repaired { // run reports the error
-		e.m.log.Warn("repaired the packet filter of a pod", "attachment", e.key.String(), "pod", pod.Name)
+	if repaired, _ := e.run(key); repaired { // run reports the error
+		e.log.Warn("repaired the packet filter of a pod", "attachment", key.String(), "pod", pod.Name)
 	}
 }
 
 // run takes the steps that are left, and verifies the pod's filter. repaired is true if the filter differed although
 // the rule had not changed. It returns an error only if the rule restricts and the filter could not be programmed. The
 // caller holds the key's lock.
-func (e enforcement) run() (repaired bool, err error) {
-	pod, todo, ok := e.takeSteps()
+func (e *enforcer) run(key model.AttachmentKey) (repaired bool, err error) {
+	pod, todo, ok := e.takeSteps(key)
 	if !ok {
-		e.report() // a rule can be unknown because it is invalid
+		e.report(key) // a rule can be unknown because it is invalid
 		return false, nil
 	}
 	var storeErr, resetErr error
 	if todo.unsaved {
-		storeErr = e.m.storeAgain(pod)
+		storeErr = e.table.storeAgain(pod)
 	}
 	if todo.unpublished {
-		e.m.addToMesh(e.key)
-		if _, evicted := e.m.Check(e.key); evicted != nil {
-			e.m.cfg.Mesh.RemovePod(e.key) // an eviction does not wait for the lock
+		e.listeners.addToMesh(key)
+		if _, evicted := e.table.lookup(key); evicted != nil {
+			e.mesh.RemovePod(key) // an eviction does not wait for the lock
 		}
 	}
-	f, changed, filterErr := e.m.filters.ensure(e.key)
-	now := e.m.cfg.Now()
+	f, changed, filterErr := e.filters.ensure(key)
+	now := e.now()
 	if changed || todo.unapplied {
 		todo.resetUntil = now.Add(handshakeTimeout)
 	}
 	if filterErr == nil && now.Before(todo.resetUntil) {
-		resetErr = e.resetRefused(pod, f)
+		resetErr = e.filters.resetRefused(pod, f)
 	}
 	failure := errors.Join(storeErr, filterErr, resetErr)
-	e.update(func(a *attachment) {
+	e.table.update(key, func(a *attachment) {
 		a.access.unsaved = a.access.unsaved || storeErr != nil
 		a.access.unapplied = a.access.unapplied || filterErr != nil || resetErr != nil
 		a.access.failure, a.access.resetUntil = failure, todo.resetUntil
 	})
 	switch {
 	case failure != nil && todo.failure == nil:
-		e.m.log.Warn("cannot apply a pod's access rule; the next sweep tries again", "attachment", e.key.String(), "pod", pod.Name, "error", failure)
+		e.log.Warn("cannot apply a pod's access rule; the next sweep tries again", "attachment", key.String(), "pod", pod.Name, "error", failure)
 	case failure == nil && todo.unpublished:
-		e.m.log.Info("access rule of a running pod changed", "attachment", e.key.String(), "pod", pod.Name)
+		e.log.Info("access rule of a running pod changed", "attachment", key.String(), "pod", pod.Name)
 	}
-	e.report()
+	e.report(key)
 	if f.Rule.Restricts() {
 		err = filterErr
 	}
@@ -172,18 +188,18 @@ func (e enforcement) run() (repaired bool, err error) {
 
 // takeSteps returns the pod and the steps that run can take now, and marks them as done. ok is false if the pod is
 // leaving or its rule is unknown.
-func (e enforcement) takeSteps() (pod model.Pod, todo accessState, ok bool) {
+func (e *enforcer) takeSteps(key model.AttachmentKey) (pod model.Pod, todo accessState, ok bool) {
 	var recovered uint64
-	if current, gone := e.m.Check(e.key); gone == nil {
-		recovered = e.m.filters.recoverToken(current)
+	if current, gone := e.table.lookup(key); gone == nil {
+		recovered = e.filters.recoverToken(current)
 	}
-	e.update(func(a *attachment) {
+	e.table.update(key, func(a *attachment) {
 		// After a rollback, a record without a token may belong to a pod that still has its filter.
-		if a.pod.Access.Unknown || a.pod.Access.Token == 0 && a.workload == nil && e.m.cfg.Workloads != nil {
+		if a.pod.Access.Unknown || a.pod.Access.Token == 0 && a.workload == nil && !e.standalone {
 			return
 		}
 		if a.pod.Access.Token == 0 {
-			a.pod.Access.Token, a.access.unsaved = chooseToken(e.m.pods, e.key.ContainerID, recovered), true
+			a.pod.Access.Token, a.access.unsaved = chooseToken(e.table.pods, key.ContainerID, recovered), true
 		}
 		pod, todo, ok = a.pod, a.access, true
 		todo.unpublished = todo.unpublished && a.isRegistered()
@@ -193,23 +209,12 @@ func (e enforcement) takeSteps() (pod model.Pod, todo accessState, ok bool) {
 	return pod, todo, ok
 }
 
-func (e enforcement) resetRefused(pod model.Pod, f inbound.Filter) error {
-	if !f.Rule.Restricts() {
-		return nil
-	}
-	n, err := e.m.cfg.Filters.ResetRefused(pod, f)
-	if n > 0 {
-		e.m.log.Info("reset plaintext connections that the access rule refuses", "attachment", e.key.String(), "pod", pod.Name, "connections", n)
-	}
-	return err
-}
-
 // prepare programs the filter during an ADD or adoption. It fails only if the pod's rule restricts. It resets no
 // connection, because an adoption can still fail.
-func (e enforcement) prepare() error {
-	f, _, err := e.m.filters.ensure(e.key)
+func (e *enforcer) prepare(key model.AttachmentKey) error {
+	f, _, err := e.filters.ensure(key)
 	// run logs the failure of a filter that only counts, and tries again.
-	e.update(func(a *attachment) { a.access.unapplied = a.access.unapplied || err != nil || f.Rule.Restricts() })
+	e.table.update(key, func(a *attachment) { a.access.unapplied = a.access.unapplied || err != nil || f.Rule.Restricts() })
 	if !f.Rule.Restricts() {
 		return nil
 	}
@@ -217,21 +222,19 @@ func (e enforcement) prepare() error {
 }
 
 // report replaces the problems of the pod's rule. In standalone mode, Status reads them from the attachment.
-func (e enforcement) report() {
+func (e *enforcer) report(key model.AttachmentKey) {
 	var w *model.Workload
 	var found []admission.Problem
-	e.update(func(a *attachment) {
-		if a.endingState() != model.Finished && !e.m.isSuperseded(a) {
+	e.table.update(key, func(a *attachment) {
+		if a.endingState() != model.Finished && !e.table.isSuperseded(a) {
 			w, found = a.workload, a.listAccessProblems()
 		}
 	})
 	if w == nil {
 		return
 	}
-	if why := e.m.cfg.Mesh.AccessProblem(e.key); why != "" {
+	if why := e.mesh.AccessProblem(key); why != "" {
 		found = append(found, admission.Problem{Reason: admission.ReasonNotEnforced, Message: why})
 	}
-	e.m.problems.Report(*w, problems.Access, found...)
+	e.problems.Report(*w, problems.Access, found...)
 }
-
-func (e enforcement) update(change func(*attachment)) { transition(e).update(change) }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"maps"
 	"net/netip"
 	"slices"
@@ -32,10 +33,19 @@ type Filters interface {
 	RemoveTokens() error
 }
 
-// filterWriter writes the pods' filters and the node's tokens for a Manager. It reads what to write while it holds the
-// lock of that table, so that an older state never overwrites a newer one.
+// podLister lists the pods that are not leaving, in key order.
+type podLister interface {
+	listPods() []model.Pod
+	filterPods(is func(*attachment) bool) []model.Pod
+}
+
+// filterWriter writes the pods' filters and the node's tokens. It reads what to write while it holds the lock of that
+// nftables table, so that an older state never overwrites a newer one.
 type filterWriter struct {
-	m *Manager
+	table  podLister
+	kernel Filters
+	log    *slog.Logger
+
 	// sandboxes has a lock for each pod's filter. It is acquired before the other locks.
 	sandboxes keyLocks
 	// restricting serializes the filters that restrict, because a long rule needs much memory while it is programmed.
@@ -54,7 +64,7 @@ func (w *filterWriter) lockSandbox(key model.AttachmentKey) (unlock func()) {
 
 // listSandbox returns the attachments that share a filter with key.
 func (w *filterWriter) listSandbox(key model.AttachmentKey) []model.Pod {
-	return w.m.filterPods(func(a *attachment) bool { return a.pod.Key.ContainerID == key.ContainerID })
+	return w.table.filterPods(func(a *attachment) bool { return a.pod.Key.ContainerID == key.ContainerID })
 }
 
 // recoverToken returns the token in the filter of a pod whose record has none, or 0. The record may have been lost, or
@@ -64,9 +74,9 @@ func (w *filterWriter) recoverToken(pod model.Pod) uint64 {
 	if pod.Access.Token != 0 {
 		return 0
 	}
-	token, err := w.m.cfg.Filters.ReadToken(pod)
+	token, err := w.kernel.ReadToken(pod)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		w.m.log.Warn("cannot read a pod's probe token; it gets a new one", "attachment", pod.Key.String(), "error", err)
+		w.log.Warn("cannot read a pod's probe token; it gets a new one", "attachment", pod.Key.String(), "error", err)
 	}
 	return token
 }
@@ -87,11 +97,23 @@ func (w *filterWriter) ensure(key model.AttachmentKey) (f inbound.Filter, change
 		w.restricting.Lock()
 		defer w.restricting.Unlock()
 	}
-	if changed, err = w.m.cfg.Filters.EnsureFilter(pod, f); err != nil {
+	if changed, err = w.kernel.EnsureFilter(pod, f); err != nil {
 		err = fmt.Errorf("program the pod's packet filter: %w", err)
 	}
 	err = errors.Join(tokenErr, err)
 	return f, changed && err == nil, err
+}
+
+// resetRefused resets the pod's open plaintext connections that f refuses.
+func (w *filterWriter) resetRefused(pod model.Pod, f inbound.Filter) error {
+	if !f.Rule.Restricts() {
+		return nil
+	}
+	n, err := w.kernel.ResetRefused(pod, f)
+	if n > 0 {
+		w.log.Info("reset plaintext connections that the access rule refuses", "attachment", pod.Key.String(), "pod", pod.Name, "connections", n)
+	}
+	return err
 }
 
 // addTokens writes the tokens of the pod's addresses, unless this process has already done so.
@@ -99,12 +121,12 @@ func (w *filterWriter) addTokens(pod model.Pod) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	isOwn := func(address netip.Addr) bool { return slices.Contains(pod.Addresses, address) }
-	missing := collectTokens(w.m.filterPods(func(a *attachment) bool { return slices.ContainsFunc(a.pod.Addresses, isOwn) }))
+	missing := collectTokens(w.table.filterPods(func(a *attachment) bool { return slices.ContainsFunc(a.pod.Addresses, isOwn) }))
 	maps.DeleteFunc(missing, func(address netip.Addr, token uint64) bool { return w.written[address] == token })
 	if len(missing) == 0 || w.dismantled.Load() {
 		return nil
 	}
-	if err := w.m.cfg.Filters.AddTokens(missing); err != nil {
+	if err := w.kernel.AddTokens(missing); err != nil {
 		return fmt.Errorf("add the pod's probe token to the node: %w", err)
 	}
 	maps.Copy(w.written, missing)
@@ -152,7 +174,7 @@ func collectTokens(pods []model.Pod) inbound.Tokens {
 func (w *filterWriter) sweepTokens(stateLost bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	pods := w.m.Pods()
+	pods := w.table.listPods()
 	tokens := collectTokens(pods)
 	var changed bool
 	var err error
@@ -160,16 +182,16 @@ func (w *filterWriter) sweepTokens(stateLost bool) {
 	case w.dismantled.Load():
 		return
 	case !stateLost && !slices.ContainsFunc(pods, func(p model.Pod) bool { return p.Access.Token == 0 }):
-		changed, err = w.m.cfg.Filters.EnsureTokens(tokens)
+		changed, err = w.kernel.EnsureTokens(tokens)
 	case len(tokens) > 0:
-		err = w.m.cfg.Filters.AddTokens(tokens)
+		err = w.kernel.AddTokens(tokens)
 	}
 	if err != nil {
-		w.m.log.Warn("cannot program the node's probe tokens; the next sweep tries again", "error", err)
+		w.log.Warn("cannot program the node's probe tokens; the next sweep tries again", "error", err)
 		return
 	}
 	if changed && len(tokens) > 0 && maps.Equal(tokens, w.written) {
-		w.m.log.Warn("repaired the node's table of probe tokens")
+		w.log.Warn("repaired the node's table of probe tokens")
 	}
 	w.written = tokens
 }
@@ -180,9 +202,9 @@ func (w *filterWriter) remove(pod model.Pod) error {
 	if len(w.listSandbox(pod.Key)) > 0 {
 		return nil
 	}
-	err := w.m.cfg.Filters.RemoveFilter(pod)
+	err := w.kernel.RemoveFilter(pod)
 	if err != nil {
-		w.m.log.Warn("cannot remove the packet filter of a pod", "attachment", pod.Key.String(), "error", err)
+		w.log.Warn("cannot remove the packet filter of a pod", "attachment", pod.Key.String(), "error", err)
 	}
 	return err
 }
@@ -202,7 +224,7 @@ func (w *filterWriter) dismantle(pods []model.Pod) error {
 	var err error
 	for _, p := range pods {
 		unlock := w.lockSandbox(p.Key)
-		err = errors.Join(err, w.m.cfg.Filters.RemoveFilter(p))
+		err = errors.Join(err, w.kernel.RemoveFilter(p))
 		unlock()
 	}
 	if err != nil {
@@ -210,5 +232,5 @@ func (w *filterWriter) dismantle(pods []model.Pod) error {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.m.cfg.Filters.RemoveTokens()
+	return w.kernel.RemoveTokens()
 }

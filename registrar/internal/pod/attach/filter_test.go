@@ -56,6 +56,7 @@ func TestLostStateSurvivesRestart(t *testing.T) {
 			dir := n.m.cfg.NetnsDir
 			n.use(restartManager(n.t, n.world, n.m))
 			n.m.cfg.NetnsDir, n.o.unsynced = dir, true
+			applyConfig(n.m)
 			if err := n.m.Restore(n.t.Context()); err != nil {
 				n.t.Fatal(err)
 			}
@@ -78,7 +79,7 @@ func TestLostStateSurvivesRestart(t *testing.T) {
 		n.change(func() { n.noListeners = false })
 		n.sweep()
 		n.expectRule(onlyA)
-		if restart(); n.m.stateLost {
+		if restart(); n.m.strays.stateLost {
 			n.t.Error("the state still counts as lost after the recovery")
 		}
 	})

@@ -81,7 +81,7 @@ func TestHopIsConfirmedAfterMeshUpdate(t *testing.T) {
 		w, _, m := setupServingPod(t, 8080)
 		startManager(t, m)
 		w.onRegister = func() {
-			m.hopsChanged <- struct{}{} // by the other pod
+			m.listeners.hopsChanged <- struct{}{} // by the other pod
 			expectRecord(t, w, "meanwhile", "8080=healthy,9090=unhealthy")
 		}
 		w.reportPorts(keyOf("c1"), listeningWithHops(map[uint16]model.Hop{8080: model.HopOwn, 9090: model.HopLoopback}, 8080, 9090))

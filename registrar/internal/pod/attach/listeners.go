@@ -3,15 +3,40 @@ package attach
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
+
+// podListeners has Envoy and the mesh DNS open a pod's listeners, confirms that they work, and watches the pod's listen
+// table afterward.
+type podListeners struct {
+	table     *table
+	keys      *keyLocks
+	endpoints *endpointWriter
+
+	mesh       Mesh
+	identities Identities
+	names      Names
+	readiness  Readiness
+	rules      Rules
+	log        *slog.Logger
+	now        func() time.Time
+	standalone bool
+
+	// adding is held while a pod is read from the table and added to the mesh, so that an older state never overwrites
+	// a newer one.
+	adding sync.Mutex
+	// hopsChanged wakes watchHops.
+	hopsChanged chan struct{}
+}
 
 // registerPod brings the identity, the publisher, the mesh DNS and the listen table watch up to date with an
 // attachment's pod. It runs for an ADD or adoption, after a restart, and when ports change. observe receives the states
@@ -20,71 +45,71 @@ import (
 //
 // An eviction does not wait for the attachment's lock. If one happens in the meantime, registerPod unregisters
 // everything and fails.
-func (m *Manager) registerPod(ctx context.Context, a *attachment, observe func(PortState)) (watched bool, err error) {
-	m.mu.Lock()
+func (l *podListeners) registerPod(ctx context.Context, a *attachment, observe func(PortState)) (watched bool, err error) {
+	l.table.mu.Lock()
 	pod, held := a.pod, a.heldIdentity
-	m.mu.Unlock()
+	l.table.mu.Unlock()
 	change := held != pod.Identity
 	if change {
-		if err := m.cfg.Identities.Ensure(ctx, pod.Identity); err != nil {
+		if err := l.identities.Ensure(ctx, pod.Identity); err != nil {
 			return false, &Error{Kind: NotReady, Err: fmt.Errorf("no certificate for %s: %w", pod.Identity.SPIFFE(), err)}
 		}
 	}
-	m.addToMesh(pod.Key)
-	m.cfg.Names.SetPod(pod)
+	l.addToMesh(pod.Key)
+	l.names.SetPod(pod)
 	if observe != nil {
-		if err := m.watchPorts(pod, observe); err != nil {
-			m.log.Warn("cannot read the listen table of a pod", "attachment", pod.Key.String(), "pod", pod.Name, "error", err)
+		if err := l.watchPorts(pod, observe); err != nil {
+			l.log.Warn("cannot read the listen table of a pod", "attachment", pod.Key.String(), "pod", pod.Name, "error", err)
 		} else {
 			watched = true
 		}
 	}
-	former, ok := m.holdIdentity(a, pod.Identity)
+	former, ok := l.table.holdIdentity(a, pod.Identity)
 	if !ok {
-		m.unregisterPod(pod.Key)
+		l.unregisterPod(pod.Key)
 		if change {
-			m.cfg.Identities.Release(pod.Identity)
+			l.identities.Release(pod.Identity)
 		}
 		return false, newEvictedError(pod)
 	}
 	if change && former != (model.Identity{}) {
-		m.cfg.Identities.Release(former)
+		l.identities.Release(former)
 	}
 	return watched, nil
 }
 
 // watchPorts restarts the watch of a pod's listen table with the pod's current ports.
-func (m *Manager) watchPorts(pod model.Pod, observe func(PortState)) error {
-	m.cfg.Readiness.Forget(pod.Key) // first, so that no change of its hops is lost
-	if now, gone := m.Check(pod.Key); gone == nil {
+func (l *podListeners) watchPorts(pod model.Pod, observe func(PortState)) error {
+	l.readiness.Forget(pod.Key) // first, so that no change of its hops is lost
+	if now, gone := l.table.lookup(pod.Key); gone == nil {
 		pod = now
 	}
-	return m.cfg.Readiness.Watch(pod, m.readyFor(pod.Key), observe)
+	return l.readiness.Watch(pod, l.readyFor(pod.Key), observe)
 }
 
 // addToMesh passes the current state of a pod to the publisher.
-func (m *Manager) addToMesh(key model.AttachmentKey) {
-	m.adding.Lock()
-	defer m.adding.Unlock()
-	if pod, gone := m.Check(key); gone == nil {
-		m.cfg.Mesh.AddPod(pod)
+func (l *podListeners) addToMesh(key model.AttachmentKey) {
+	l.adding.Lock()
+	defer l.adding.Unlock()
+	if pod, gone := l.table.lookup(key); gone == nil {
+		l.mesh.AddPod(pod)
 	}
 }
 
 // unregisterPod undoes registerPod, except that it does not release the identity.
-func (m *Manager) unregisterPod(key model.AttachmentKey) {
-	m.cfg.Readiness.Forget(key)
-	m.cfg.Names.RemovePod(key)
-	m.cfg.Mesh.RemovePod(key)
+func (l *podListeners) unregisterPod(key model.AttachmentKey) {
+	l.readiness.Forget(key)
+	l.names.RemovePod(key)
+	l.mesh.RemovePod(key)
 }
 
 // observePorts stores a new state of a pod's listen table and publishes the change. Readiness never calls it
 // concurrently for the same pod.
-func (m *Manager) observePorts(ctx context.Context, key model.AttachmentKey, s PortState) {
-	m.mu.Lock()
-	a, ok := m.pods[key]
+func (l *podListeners) observePorts(ctx context.Context, key model.AttachmentKey, s PortState) {
+	l.table.mu.Lock()
+	a, ok := l.table.pods[key]
 	if !ok || a.phase == leaving {
-		m.mu.Unlock()
+		l.table.mu.Unlock()
 		return
 	}
 	reported := slices.Equal(a.state.Misbound, s.Misbound)
@@ -99,29 +124,30 @@ func (m *Manager) observePorts(ctx context.Context, key model.AttachmentKey, s P
 	a.state, a.unread = s, false
 	moved, redial := a.setHops(s.Hops)
 	pod := a.pod
-	m.mu.Unlock()
+	l.table.mu.Unlock()
 	if redial {
-		m.applyHops(pod)
+		l.applyHops(pod)
 	}
 	if moved {
-		m.scheduleHopSave(key)
+		l.scheduleHopSave(key)
 	}
 	if !reported && len(s.Misbound) > 0 {
-		m.log.Warn("port listens only on an address that the mesh does not dial", "pod", pod.Name, "attachment", key.String(), "ports", fmt.Sprint(s.Misbound),
+		l.log.Warn("port listens only on an address that the mesh does not dial", "pod", pod.Name, "attachment", key.String(), "ports", fmt.Sprint(s.Misbound),
 			"hint", "bind the pod's address, 0.0.0.0 or ::")
 	}
-	m.publishEndpoint(ctx, key)
+	l.endpoints.publish(ctx, key)
 }
 
-func (m *Manager) confirmListeners(ctx context.Context, pod model.Pod) error {
-	if err := m.awaitEnvoy(ctx, pod.Key, m.cfg.Mesh.AwaitListeners); err != nil {
+// confirm waits until the pod's listeners are listening and have their certificates. It starts the listen table watch.
+func (l *podListeners) confirm(ctx context.Context, pod model.Pod) error {
+	if err := l.awaitEnvoy(ctx, pod.Key, l.mesh.AwaitListeners); err != nil {
 		return &Error{Kind: NotReady, Err: fmt.Errorf("the node's Envoy has not accepted the pod's listeners: %w", err)}
 	}
 	listening := make(chan struct{})
 	var closed bool // only the callback uses it, and Watch never runs the callback concurrently
 	var last PortState
-	err := m.watchPorts(pod, func(s PortState) {
-		m.observePorts(ctx, pod.Key, s)
+	err := l.watchPorts(pod, func(s PortState) {
+		l.observePorts(ctx, pod.Key, s)
 		last = s
 		if !closed && s.hasMeshListeners(pod) {
 			closed = true
@@ -131,11 +157,11 @@ func (m *Manager) confirmListeners(ctx context.Context, pod model.Pod) error {
 	if err != nil {
 		return &Error{Kind: NotReady, Err: fmt.Errorf("read the listen table of %s: %w", pod.Netns, err)}
 	}
-	if !m.pollUntil(ctx, pod.Key, listening) {
-		m.cfg.Readiness.Forget(pod.Key) // afterward the callback is not running, so last may be read
+	if !l.pollUntil(ctx, pod.Key, listening) {
+		l.readiness.Forget(pod.Key) // afterward the callback is not running, so last may be read
 		return &Error{Kind: NotReady, Err: fmt.Errorf("the pod's listeners are acknowledged but not listening yet (%s): %w", last.describeMissing(pod), ctx.Err())}
 	}
-	if err := m.awaitEnvoy(ctx, pod.Key, m.cfg.Mesh.AwaitSecrets); err != nil {
+	if err := l.awaitEnvoy(ctx, pod.Key, l.mesh.AwaitSecrets); err != nil {
 		return &Error{Kind: NotReady, Err: fmt.Errorf("the node's Envoy has not accepted the pod's certificates: %w", err)}
 	}
 	return nil
@@ -146,7 +172,7 @@ const listenPollInterval = 20 * time.Millisecond
 
 // pollUntil reads the pod's listen table until done is closed, and returns false if ctx is canceled first.
 // ADD does not rely on the watcher's poller, which can be later than ADD's timeout on a full, busy node.
-func (m *Manager) pollUntil(ctx context.Context, key model.AttachmentKey, done <-chan struct{}) bool {
+func (l *podListeners) pollUntil(ctx context.Context, key model.AttachmentKey, done <-chan struct{}) bool {
 	ticker := time.NewTicker(listenPollInterval)
 	defer ticker.Stop()
 	for {
@@ -156,17 +182,17 @@ func (m *Manager) pollUntil(ctx context.Context, key model.AttachmentKey, done <
 		case <-ctx.Done():
 			return false
 		case <-ticker.C:
-			m.cfg.Readiness.Kick(key)
+			l.readiness.Kick(key)
 		}
 	}
 }
 
 // awaitEnvoy waits for an acknowledgment from Envoy. If Envoy exits in the meantime, it waits for the next Envoy. That
 // Envoy may connect before Missing is called, so the first failure is always retried.
-func (m *Manager) awaitEnvoy(ctx context.Context, key model.AttachmentKey, proof func(context.Context, model.AttachmentKey) error) error {
+func (l *podListeners) awaitEnvoy(ctx context.Context, key model.AttachmentKey, proof func(context.Context, model.AttachmentKey) error) error {
 	for again := false; ; again = true {
 		err := proof(ctx, key)
-		if err == nil || ctx.Err() != nil || again && m.cfg.Mesh.Missing() == "" || m.cfg.Mesh.AwaitReady(ctx) != nil {
+		if err == nil || ctx.Err() != nil || again && l.mesh.Missing() == "" || l.mesh.AwaitReady(ctx) != nil {
 			return err
 		}
 	}
@@ -199,45 +225,45 @@ func (s PortState) describeMissing(pod model.Pod) string {
 const confirmPortsTimeout = 5 * time.Second
 
 // confirmPorts publishes the pod's new ports once Envoy has their chains.
-func (m *Manager) confirmPorts(work context.Context, pod model.Pod) {
+func (l *podListeners) confirmPorts(work context.Context, pod model.Pod) {
 	ctx, cancel := context.WithTimeout(work, confirmPortsTimeout)
 	defer cancel()
-	m.mu.Lock()
+	l.table.mu.Lock()
 	var awaited []uint16
-	if a, ok := m.pods[pod.Key]; ok {
+	if a, ok := l.table.pods[pod.Key]; ok {
 		awaited = a.unconfirmed
 	}
-	m.mu.Unlock()
-	err := m.cfg.Mesh.AwaitListeners(ctx, pod.Key)
+	l.table.mu.Unlock()
+	err := l.mesh.AwaitListeners(ctx, pod.Key)
 	if err == nil {
-		err = m.cfg.Mesh.AwaitSecrets(ctx, pod.Key)
+		err = l.mesh.AwaitSecrets(ctx, pod.Key)
 	}
 	if isRemovalPending(work) {
 		return
 	}
 	if err != nil {
-		m.log.Warn("Envoy has not confirmed a pod's new ports yet; the next sweep tries again", "attachment", pod.Key.String(), "pod", pod.Name, "error", err)
+		l.log.Warn("Envoy has not confirmed a pod's new ports yet; the next sweep tries again", "attachment", pod.Key.String(), "pod", pod.Name, "error", err)
 		return
 	}
-	m.mu.Lock()
-	if a, ok := m.pods[pod.Key]; ok {
+	l.table.mu.Lock()
+	if a, ok := l.table.pods[pod.Key]; ok {
 		a.unconfirmed = a.unconfirmed[len(awaited):] // newer ones are at the end
 	}
-	m.mu.Unlock()
-	m.publishEndpoint(ctx, pod.Key)
+	l.table.mu.Unlock()
+	l.endpoints.publish(ctx, pod.Key)
 }
 
 // retryUnconfirmedPorts retries ports whose first confirmation failed. It skips pods whose ports are being changed.
-func (m *Manager) retryUnconfirmedPorts(ctx context.Context) {
-	forEach(m.listRunningPods(), func(pod model.Pod) {
-		if !m.hasUnconfirmedPorts(pod.Key) || m.keys.isBusy(pod.Key) {
+func (l *podListeners) retryUnconfirmedPorts(ctx context.Context) {
+	forEach(l.table.listRunningPods(), func(pod model.Pod) {
+		if !l.table.hasUnconfirmedPorts(pod.Key) || l.keys.isBusy(pod.Key) {
 			return
 		}
-		work, unlock, err := m.keys.lockYielding(ctx, pod.Key)
+		work, unlock, err := l.keys.lockYielding(ctx, pod.Key)
 		if err != nil {
 			return
 		}
 		defer unlock()
-		m.confirmPorts(work, pod)
+		l.confirmPorts(work, pod)
 	})
 }

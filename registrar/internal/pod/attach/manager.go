@@ -1,13 +1,11 @@
 package attach
 
 import (
-	"fmt"
+	"context"
 	"log/slog"
 	"sync"
-	"sync/atomic"
 	"time"
 
-	"github.com/portolan-mesh/portolan/plugins/inbound"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/problems"
 )
@@ -15,50 +13,19 @@ import (
 // Manager owns the attachments of this node. Its methods are safe for concurrent use. Calls for one attachment are
 // serialized.
 type Manager struct {
+	parts
+
 	cfg      Config
+	table    *table
 	store    *store
 	log      *slog.Logger
-	keys     keyLocks
-	filters  filterWriter
 	metrics  metrics
 	problems *problems.Tracker
 	// stopping is closed by signalStop when Run's context is canceled, which means that the process is exiting.
 	stopping   chan struct{}
 	signalStop func()
-	// adoptionWanted wakes Run when a running pod opts in. hopsChanged wakes watchHops.
-	adoptionWanted, hopsChanged chan struct{}
-	// programming is held while a pod's TCP ports are read from the mesh and set, so that an older list never
-	// overwrites a newer one. It guards portPlan.
-	programming sync.Mutex
-	portPlan    portPlan
-	// repairPasses counts the calls of repairCaptures. missedTurn marks the pods that were busy when the last call
-	// should have read their sets. Only Sweep uses both.
-	repairPasses uint32
-	missedTurn   map[model.AttachmentKey]bool
-	// adding is held while a pod is read from pods and added to the mesh, for the same reason.
-	adding sync.Mutex
 	// unannotated ensures that the warning about a runtime without annotations is logged only once.
 	unannotated sync.Once
-	// maxGeneration is the highest generation that this node has used to publish or withdraw a record.
-	maxGeneration atomic.Uint64
-	// orphanPins are the pins that the last sweep found without a pod. Only Sweep uses it.
-	orphanPins map[string]bool
-	// stateLost is true if an earlier registrar may have left captures without a record. Restore sets it, and then only
-	// sweeps use it. strayFree are the sandboxes that are known to have no such capture.
-	stateLost bool
-	strayFree map[model.AttachmentKey]bool
-
-	// mu guards the fields below and every attachment's fields. It is never held across a call to another component.
-	mu   sync.Mutex
-	pods map[model.AttachmentKey]*attachment
-	// detached holds the time at which attachments were detached, so that they are not adopted again.
-	detached map[model.AttachmentKey]time.Time
-	// locality is the node's current locality.
-	locality model.Locality
-	// unsupported is the last result of Probe.
-	unsupported error
-	// missed holds the object UIDs of pods that run outside the mesh and should be in it.
-	missed map[string]bool
 }
 
 // New returns a Manager with the stored attachments loaded but not registered. Call Restore once the other components
@@ -68,14 +35,14 @@ func New(cfg Config) (*Manager, error) {
 	if err != nil {
 		return nil, err
 	}
-	m := &Manager{
-		cfg: cfg, store: st, log: cfg.Log, locality: cfg.Locality, problems: problems.NewTracker(cfg.Log, cfg.Reporter),
-		pods: map[model.AttachmentKey]*attachment{}, detached: map[model.AttachmentKey]time.Time{}, strayFree: map[model.AttachmentKey]bool{},
-		adoptionWanted: make(chan struct{}, 1), hopsChanged: make(chan struct{}, 1), stopping: make(chan struct{}),
+	m := &Manager{cfg: cfg, store: st, log: cfg.Log, problems: problems.NewTracker(cfg.Log, cfg.Reporter), stopping: make(chan struct{})}
+	m.table = &table{
+		store: st, log: cfg.Log, now: cfg.Now,
+		pods: map[model.AttachmentKey]*attachment{}, detached: map[model.AttachmentKey]time.Time{},
 	}
-	m.filters.m, m.filters.written = m, inbound.Tokens{}
+	m.parts = newParts(cfg, m.table, m.problems, m.stopping)
 	m.signalStop = sync.OnceFunc(func() { close(m.stopping) })
-	m.probeKernel()
+	m.prerequisites.probeKernel()
 	if err := m.metrics.register(cfg.Metrics, m); err != nil {
 		return nil, err
 	}
@@ -84,20 +51,15 @@ func New(cfg Config) (*Manager, error) {
 		return nil, err
 	}
 	for _, p := range pods {
-		m.pods[p.Key] = newStoredAttachment(p)
+		m.table.pods[p.Key] = newStoredAttachment(p)
 	}
 	return m, nil
-}
-
-// Pods returns the attached pods in key order.
-func (m *Manager) Pods() []model.Pod {
-	return m.filterPods(func(*attachment) bool { return true })
 }
 
 // Registered returns the attached pods that the publisher knows, in key order. After Restore these are all pods except
 // those without a certificate or a network namespace.
 func (m *Manager) Registered() []model.Pod {
-	return m.filterPods((*attachment).isRegistered)
+	return m.table.filterPods((*attachment).isRegistered)
 }
 
 // Oldest returns the creation time of the oldest attachment that is not leaving. ok is false if there is none. An
@@ -111,12 +73,47 @@ func (m *Manager) Oldest() (t time.Time, ok bool) {
 	return t, ok
 }
 
+// Pods returns the attached pods in key order.
+func (m *Manager) Pods() []model.Pod {
+	return m.table.listPods()
+}
+
 // Check returns the pod of an attachment, or an error of kind NotFound.
 func (m *Manager) Check(key model.AttachmentKey) (model.Pod, error) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if a, ok := m.pods[key]; ok && a.phase != leaving {
-		return a.pod, nil
-	}
-	return model.Pod{}, &Error{Kind: NotFound, Err: fmt.Errorf("attachment %s is not registered on this node", key)}
+	return m.table.lookup(key)
+}
+
+// Missing returns the reason why an Add would have to wait, or "" if it would not. CNI STATUS reports the reason.
+func (m *Manager) Missing() string {
+	return m.prerequisites.describeMissing()
+}
+
+// TCPCapture returns how a pod's capture recognizes TCP ports. During an ADD, this is what the plugin must program.
+func (m *Manager) TCPCapture(key model.AttachmentKey) model.TCPCapture {
+	return m.captures.lookupTCPCapture(key)
+}
+
+// SyncTCPPorts makes every running pod capture the mesh's current TCP ports. It does not touch the pods that already
+// use the port map. The publisher calls it before the mesh DNS resolves a new name.
+func (m *Manager) SyncTCPPorts() {
+	m.captures.syncAll()
+}
+
+// ApplyPendingPorts updates one pod's TCP ports immediately if they are out of date. The publisher rate-limits its
+// updates of all pods, and CHECK must not mistake that delay for a broken capture. If the plugin cannot use the port
+// map, the pod gets sets, because that plugin would reject any other rules.
+func (m *Manager) ApplyPendingPorts(ctx context.Context, key model.AttachmentKey, portMapUsable bool) {
+	m.captures.applyPendingPorts(ctx, key, portMapUsable)
+}
+
+// SetLocality sets the node's locality when it is learned or changes after startup, and republishes all records.
+func (m *Manager) SetLocality(ctx context.Context, l model.Locality) {
+	m.endpoints.setLocality(ctx, l)
+}
+
+// Follow makes all future generations higher than generation, which an earlier process used for a record of this node.
+// If the clock was stepped back since, the registry would otherwise reject every change to that record until the clock
+// catches up.
+func (m *Manager) Follow(generation uint64) {
+	m.endpoints.observeGeneration(generation)
 }

@@ -145,9 +145,10 @@ func TestSlowDisk(t *testing.T) {
 	t.Parallel()
 	_, m := setupStandalone(t)
 	var log bytes.Buffer
-	m.log = slog.New(slog.NewTextHandler(&log, nil))
+	m.cfg.Log = slog.New(slog.NewTextHandler(&log, nil))
 	var clock, step atomic.Int64 // seconds
 	m.cfg.Now = func() time.Time { return time.Unix(clock.Add(step.Load()), 0) }
+	applyConfig(m)
 	mustAdd(t, m, addRequest("c1", "payments-1", "10.1.0.2", multiPort()))
 	if strings.Contains(log.String(), "disk") {
 		t.Errorf("with a fast disk the log says:\n%s", log.String())
@@ -407,6 +408,7 @@ func TestBypass(t *testing.T) {
 	t.Parallel()
 	w, m := setupStandalone(t)
 	m.cfg.Bypass = []string{"shop", "default"}
+	applyConfig(m)
 	var got admission.Decision
 	if err := m.Add(t.Context(), addRequest("c1", "web-0", "10.1.0.2", map[string]string{"endpoint.aether.io/ports": "bad"}), func(d admission.Decision) error {
 		got = d
@@ -459,7 +461,7 @@ func TestTCPPortsAfterRepair(t *testing.T) {
 	m.SyncTCPPorts()
 	set(true)
 	w.flushed = true
-	m.repairCaptures(t.Context())
+	m.captures.sweep(t.Context())
 	want := set(false)
 	m.SyncTCPPorts()
 	if got := w.tcp[keyOf("c1")]; !slices.Equal(got, want) {
@@ -514,6 +516,7 @@ func TestAddressReuseAfterClockWentBack(t *testing.T) {
 	t.Parallel()
 	w, m := setupStandalone(t)
 	m.cfg.Now = func() time.Time { return time.Now().Add(time.Hour) }
+	applyConfig(m)
 	mustAdd(t, m, addRequest("old", "job-1", "10.1.0.2", multiPort()))
 	next := newManager(t, w, m.cfg.DB)
 	if err := next.Restore(t.Context()); err != nil {
@@ -817,6 +820,7 @@ func TestLaterAddOwnsTheAddress(t *testing.T) {
 		defer func() { came = time.Now() }()
 		return came
 	}
+	m.admitter.now = m.cfg.Now
 	err := m.Add(t.Context(), addRequest("c1", "a", "10.1.0.2", multiPort()), func(admission.Decision) error { return nil })
 	if err == nil || !strings.Contains(err.Error(), "c2-eth0") {
 		t.Errorf("the earlier ADD: %v, want an error that names the later", err)

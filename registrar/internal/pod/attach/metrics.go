@@ -43,20 +43,18 @@ func (x *metrics) register(reg prometheus.Registerer, m *Manager) error {
 		return nil
 	}
 	attached := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "portolan_attach_attachments", Help: "Pods attached to this node."}, func() float64 {
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		return float64(len(m.pods))
+		m.table.mu.Lock()
+		defer m.table.mu.Unlock()
+		return float64(len(m.table.pods))
 	})
 	missed := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "portolan_attach_missed", Help: "Running pods that should be meshed and are not."}, func() float64 {
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		return float64(len(m.missed))
+		return float64(m.missed.count())
 	})
 	access := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "portolan_access_rule_problems", Help: "Pods whose access rule is invalid or not enforced."}, func() float64 {
 		return float64(m.problems.CountAccessProblems())
 	})
 	withSets := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "portolan_attach_without_port_map", Help: "Pods that hold all tcp ports in their own sets."}, func() float64 {
-		return float64(m.countPodsWithSets())
+		return float64(m.captures.countPodsWithSets())
 	})
 	for _, c := range []prometheus.Collector{x.adds, x.proof, x.detached, x.unknown, x.recovered, attached, missed, access, withSets} {
 		if err := reg.Register(c); err != nil {

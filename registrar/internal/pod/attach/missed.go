@@ -2,6 +2,7 @@ package attach
 
 import (
 	"context"
+	"log/slog"
 	"slices"
 	"sync"
 	"time"
@@ -15,95 +16,115 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/problems"
 )
 
+// missedPods tracks the pods that run outside the mesh and should be in it. It finds their sandboxes for adoption, and
+// tells their owners why they are still outside.
+type missedPods struct {
+	admitter      *admitter
+	prerequisites *prerequisites
+	problems      *problems.Tracker
+	sandboxes     Sandboxes
+	log           *slog.Logger
+
+	// adoptionWanted wakes Manager.Run when a running pod opts in.
+	adoptionWanted chan struct{}
+
+	// mu guards uids, which are the pods' object UIDs.
+	mu   sync.Mutex
+	uids map[string]bool
+}
+
+// adoptFunc attaches a running sandbox. It returns false if a retry is needed.
+type adoptFunc func(context.Context, *cniv1.AddRequest) bool
+
 // wakeAdoption asks Run for an adoption pass if an unattached pod should be attached, for example after a new label or
 // annotation opted it in. One pass handles all such pods. A pod whose adoption has failed before is left to the
 // periodic sweeps.
-func (m *Manager) wakeAdoption(w model.Workload) {
-	if m.cfg.Sandboxes == nil || !w.Running || !m.shouldBeMeshed(w) {
+func (p *missedPods) wakeAdoption(w model.Workload) {
+	if p.sandboxes == nil || !w.Running || !p.shouldBeMeshed(w) {
 		return
 	}
-	m.mu.Lock()
-	again := m.missed[w.ObjectUID]
-	m.mu.Unlock()
+	p.mu.Lock()
+	again := p.uids[w.ObjectUID]
+	p.mu.Unlock()
 	if again {
 		return
 	}
 	select {
-	case m.adoptionWanted <- struct{}{}:
+	case p.adoptionWanted <- struct{}{}:
 	default: // a wake-up is already pending
 	}
 }
 
 // shouldBeMeshed reports whether an unattached pod should be attached. If the pod asks for the mesh but cannot join, it
 // tells the owner why. For a pod that is not running yet, the kubelet reports the failed ADD.
-func (m *Manager) shouldBeMeshed(w model.Workload) bool {
+func (p *missedPods) shouldBeMeshed(w model.Workload) bool {
 	if w.Ending != model.Living {
-		m.problems.Clear(w)
+		p.problems.Clear(w)
 		return false
 	}
-	meshed, wrong := m.admissionRules().Outside(w)
+	meshed, wrong := p.admitter.rules.Outside(w)
 	if w.Running || len(wrong) > 0 {
-		m.problems.Report(w, problems.Requested, wrong...)
+		p.problems.Report(w, problems.Requested, wrong...)
 	}
 	if !meshed {
-		m.problems.Report(w, problems.Adoption)
+		p.problems.Report(w, problems.Adoption)
 	}
 	return meshed
 }
 
-// adoptMissed adopts running pods that had no ADD. A pod without a running sandbox is skipped, because its ADD is still
+// adoptAll adopts running pods that had no ADD. A pod without a running sandbox is skipped, because its ADD is still
 // to come.
-func (m *Manager) adoptMissed(ctx context.Context, missed []model.Workload) {
-	if len(missed) == 0 || m.cfg.Sandboxes == nil {
-		m.problems.SetNotAdopted(missed, "the registrar asks no container runtime for it (--cri-socket is empty); recreate the pod")
-		m.setMissed(nil)
+func (p *missedPods) adoptAll(ctx context.Context, missed []model.Workload, adopt adoptFunc) {
+	if len(missed) == 0 || p.sandboxes == nil {
+		p.problems.SetNotAdopted(missed, "the registrar asks no container runtime for it (--cri-socket is empty); recreate the pod")
+		p.set(nil)
 		return
 	}
-	if why := m.Missing(); why != "" {
+	if why := p.prerequisites.describeMissing(); why != "" {
 		// Every adoption would time out waiting for the same thing.
-		m.log.Warn("cannot adopt unmeshed pods yet", "pods", len(missed), "missing", why)
-		m.problems.SetNotAdopted(missed, why)
-		m.setMissed(missed)
+		p.log.Warn("cannot adopt unmeshed pods yet", "pods", len(missed), "missing", why)
+		p.problems.SetNotAdopted(missed, why)
+		p.set(missed)
 		return
 	}
-	sandboxes, err := m.listSandboxes(ctx)
+	sandboxes, err := listSandboxes(ctx, p.sandboxes)
 	if err != nil {
-		m.log.Warn("cannot adopt unmeshed pods: listing the runtime's sandboxes failed", "pods", len(missed), "error", err)
+		p.log.Warn("cannot adopt unmeshed pods: listing the runtime's sandboxes failed", "pods", len(missed), "error", err)
 		if status.Code(err) == codes.Unimplemented { // permanent, as with Docker's containerd
 			for _, w := range missed {
 				if w.Running {
-					m.problems.Report(w, problems.Adoption, admission.Unlocated())
+					p.problems.Report(w, problems.Adoption, admission.Unlocated())
 				}
 			}
 		} else {
-			m.problems.SetNotAdopted(missed, "the container runtime does not say where it runs: "+err.Error())
+			p.problems.SetNotAdopted(missed, "the container runtime does not say where it runs: "+err.Error())
 		}
-		m.setMissed(missed)
+		p.set(missed)
 		return
 	}
 	var mu sync.Mutex // guards left
 	var left []model.Workload
 	forEach(missed, func(w model.Workload) {
-		if !m.adoptWorkload(ctx, w, sandboxes) {
+		if !p.adoptWorkload(ctx, w, sandboxes, adopt) {
 			mu.Lock()
 			defer mu.Unlock()
 			left = append(left, w)
 		}
 	})
-	m.setMissed(left)
+	p.set(left)
 }
 
-// adoptWorkload does the work of adoptMissed for one pod. It returns false if the pod still runs outside the mesh.
-func (m *Manager) adoptWorkload(ctx context.Context, w model.Workload, sandboxes []*cniv1.AddRequest) bool {
+// adoptWorkload does the work of adoptAll for one pod. It returns false if the pod still runs outside the mesh.
+func (p *missedPods) adoptWorkload(ctx context.Context, w model.Workload, sandboxes []*cniv1.AddRequest, adopt adoptFunc) bool {
 	i := slices.IndexFunc(sandboxes, func(req *cniv1.AddRequest) bool { return req.GetCniArgs()[cniv1.ArgUID] == w.UID })
 	switch {
 	case i < 0:
-		m.problems.Set(w, problems.Adoption)
+		p.problems.Set(w, problems.Adoption)
 	case sandboxes[i].GetNetns() == "":
-		m.problems.Report(w, problems.Adoption, admission.Unlocated())
+		p.problems.Report(w, problems.Adoption, admission.Unlocated())
 		return false
-	case !m.adoptSandbox(ctx, sandboxes[i]):
-		m.problems.Report(w, problems.Adoption, admission.AdoptionFailed())
+	case !adopt(ctx, sandboxes[i]):
+		p.problems.Report(w, problems.Adoption, admission.AdoptionFailed())
 		return false
 	}
 	return true
@@ -112,19 +133,25 @@ func (m *Manager) adoptWorkload(ctx context.Context, w model.Workload, sandboxes
 // listTimeout limits a request to the runtime, so that a hung runtime does not block the rest of a sweep.
 const listTimeout = 10 * time.Second
 
-func (m *Manager) listSandboxes(ctx context.Context) ([]*cniv1.AddRequest, error) {
+func listSandboxes(ctx context.Context, runtime Sandboxes) ([]*cniv1.AddRequest, error) {
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
-	return m.cfg.Sandboxes.List(ctx)
+	return runtime.List(ctx)
 }
 
-// setMissed records the pods that should be in the mesh but run outside it.
-func (m *Manager) setMissed(left []model.Workload) {
+// set records the pods that should be in the mesh but run outside it.
+func (p *missedPods) set(left []model.Workload) {
 	missed := make(map[string]bool, len(left))
 	for _, w := range left {
 		missed[w.ObjectUID] = true
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.missed = missed
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.uids = missed
+}
+
+func (p *missedPods) count() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.uids)
 }

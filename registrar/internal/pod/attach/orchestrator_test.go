@@ -119,6 +119,7 @@ func joinCluster(m *Manager) *fakeOrchestrator {
 	m.cfg.IsProtected = protected.List{"vault"}.Covers
 	m.problems = problems.NewTracker(m.log, o)
 	m.cfg.Bypass = []string{"kube-system"}
+	applyConfig(m)
 	return o
 }
 

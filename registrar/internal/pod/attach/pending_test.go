@@ -146,6 +146,7 @@ func TestNothingPending(t *testing.T) {
 			mustAdd(t, m, addRequest("c1", "payments-1", "10.1.0.2", annotations))
 			o, m = restartManager(t, w, m)
 			m.cfg.ServiceRanges = model.Ranges{netip.MustParsePrefix("10.0.0.0/8")}
+			applyConfig(m)
 			o.set(member())
 			if err := m.Restore(t.Context()); err != nil {
 				t.Fatal(err)

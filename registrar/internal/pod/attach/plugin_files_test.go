@@ -27,11 +27,11 @@ func TestOrphanPins(t *testing.T) {
 	removed := func() []string {
 		return slices.DeleteFunc(w.listEvents(), func(event string) bool { return !strings.HasPrefix(event, "remove pin") })
 	}
-	m.sweepPins()
+	m.files.sweepPins()
 	if got := removed(); len(got) != 0 {
 		t.Errorf("the first sweep has removed %v", got)
 	}
-	m.sweepPins()
+	m.files.sweepPins()
 	if diff := cmp.Diff([]string{"remove pin left-eth0"}, removed()); diff != "" {
 		t.Errorf("the second sweep (-want +got):\n%s", diff)
 	}
@@ -42,8 +42,9 @@ func TestSweepWithoutPinDirectory(t *testing.T) {
 	t.Parallel()
 	_, m := setupStandalone(t)
 	var log strings.Builder
-	m.log = slog.New(slog.NewTextHandler(&log, nil))
+	m.cfg.Log = slog.New(slog.NewTextHandler(&log, nil))
 	m.cfg.NetnsDir, m.cfg.SpoolDir = filepath.Join(m.cfg.NetnsDir, "missing"), filepath.Join(m.cfg.SpoolDir, "missing")
+	applyConfig(m)
 	m.Sweep(t.Context())
 	if log.Len() > 0 {
 		t.Errorf("the sweep logged:\n%s", &log)

@@ -3,6 +3,7 @@ package attach
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -12,32 +13,46 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/problems"
 )
 
-// reconcilePorts applies the ports in a running pod's annotations. Other edits take effect only when the pod is
+// portUpdater applies edits of a running pod's port annotations.
+type portUpdater struct {
+	table     *table
+	keys      *keyLocks
+	admitter  *admitter
+	listeners *podListeners
+	captures  *captureWriter
+	enforcer  *enforcer
+	endpoints *endpointWriter
+	problems  *problems.Tracker
+	log       *slog.Logger
+	drainWait time.Duration
+}
+
+// reconcile applies the ports in a running pod's annotations. Other edits take effect only when the pod is
 // recreated. If the annotations are invalid, the pod keeps its ports and the problem is reported once.
-func (m *Manager) reconcilePorts(ctx context.Context, key model.AttachmentKey) {
-	if m.checkAnnotations(key) {
-		go m.changePorts(ctx, key)
+func (u *portUpdater) reconcile(ctx context.Context, key model.AttachmentKey) {
+	if u.checkAnnotations(key) {
+		go u.changePorts(ctx, key)
 	}
 }
 
 // checkAnnotations reports the problems of an attached pod's annotations. It returns whether the annotated ports differ
 // from the pod's ports.
-func (m *Manager) checkAnnotations(key model.AttachmentKey) (change bool) {
-	m.mu.Lock()
-	a, ok := m.pods[key]
+func (u *portUpdater) checkAnnotations(key model.AttachmentKey) (change bool) {
+	u.table.mu.Lock()
+	a, ok := u.table.pods[key]
 	if !ok || a.phase == leaving || a.workload == nil || a.endingState() != model.Living {
-		m.mu.Unlock()
+		u.table.mu.Unlock()
 		return false
 	}
-	w, pod, phase, superseded := *a.workload, a.pod, a.phase, m.isSuperseded(a)
-	m.mu.Unlock()
+	w, pod, phase, superseded := *a.workload, a.pod, a.phase, u.table.isSuperseded(a)
+	u.table.mu.Unlock()
 	_, _, change = newPorts(pod, w)
 	if superseded {
 		return change
 	}
-	m.problems.Report(w, problems.Requested, m.admissionRules().Edits(pod, w)...)
+	u.problems.Report(w, problems.Requested, u.admitter.rules.Edits(pod, w)...)
 	if phase == attached {
-		m.problems.Report(w, problems.Adoption)
+		u.problems.Report(w, problems.Adoption)
 	}
 	return change
 }
@@ -62,13 +77,13 @@ func newPorts(pod model.Pod, w model.Workload) (ports []port.Port, def uint16, c
 
 // changePorts waits for the attachment's lock and applies the ports in the pod's annotations. It repeats if the
 // annotations change in the meantime.
-func (m *Manager) changePorts(ctx context.Context, key model.AttachmentKey) {
-	ctx, unlock, err := m.keys.lockYielding(ctx, key)
+func (u *portUpdater) changePorts(ctx context.Context, key model.AttachmentKey) {
+	ctx, unlock, err := u.keys.lockYielding(ctx, key)
 	if err != nil {
 		return
 	}
 	defer unlock()
-	for m.changePortsOnce(ctx, key) {
+	for u.changePortsOnce(ctx, key) {
 		continue
 	}
 }
@@ -77,58 +92,58 @@ func (m *Manager) changePorts(ctx context.Context, key model.AttachmentKey) {
 // assignments first, and its filter chain is removed after the drain. A new port is published once Envoy has
 // acknowledged its chain. Until the drain is over, the pod keeps its old default port, even if that port is being
 // removed.
-func (m *Manager) changePortsOnce(ctx context.Context, key model.AttachmentKey) bool {
-	m.mu.Lock()
-	a, ok := m.pods[key]
+func (u *portUpdater) changePortsOnce(ctx context.Context, key model.AttachmentKey) bool {
+	u.table.mu.Lock()
+	a, ok := u.table.pods[key]
 	if !ok || a.phase == leaving || a.workload == nil || ctx.Err() != nil {
-		m.mu.Unlock()
+		u.table.mu.Unlock()
 		return false
 	}
 	pod, w := a.pod, *a.workload
-	m.mu.Unlock()
+	u.table.mu.Unlock()
 	ports, def, change := newPorts(pod, w)
 	if !change {
 		return false
 	}
 	if going := missingPorts(ports, pod.Ports); len(going) > 0 {
-		m.setPorts(key, pod.Ports, pod.Default, going)
+		u.table.setPorts(key, pod.Ports, pod.Default, going)
 		if len(ports) > 0 || pod.Services.HasListeners() {
-			m.publishEndpoint(ctx, key)
+			u.endpoints.publish(ctx, key)
 		} else {
-			m.withdrawEndpoint(ctx, pod)
+			u.endpoints.withdraw(ctx, pod)
 		}
 		// Always wait the full time. We cannot tell when other nodes' Envoys stop using the port, and unlike during a
 		// DEL, their connections are not refused.
 		select {
-		case <-time.After(m.cfg.DrainWait):
+		case <-time.After(u.drainWait):
 		case <-ctx.Done():
 			return false
 		}
 	}
-	m.mu.Lock()
+	u.table.mu.Lock()
 	a.pod.Services.PortsListed = pod.Services.HasListeners() && admission.ListsPorts(w.Annotations)
-	m.mu.Unlock()
-	now, ok := m.setPorts(key, ports, def, missingPorts(pod.Ports, ports))
+	u.table.mu.Unlock()
+	now, ok := u.table.setPorts(key, ports, def, missingPorts(pod.Ports, ports))
 	if !ok {
 		return false
 	}
 	if !now.HasRecord() {
-		m.withdrawEndpoint(ctx, now) // again, in case its listen table or readiness changed during the drain
+		u.endpoints.withdraw(ctx, now) // again, in case its listen table or readiness changed during the drain
 	}
-	if err := m.storeAgain(now); err != nil {
-		m.log.Error("cannot store a pod's new ports; the next start reads its annotations", "attachment", key.String(), "error", err)
+	if err := u.table.storeAgain(now); err != nil {
+		u.log.Error("cannot store a pod's new ports; the next start reads its annotations", "attachment", key.String(), "error", err)
 	}
-	if _, err := m.registerPod(ctx, a, func(s PortState) { m.observePorts(ctx, key, s) }); err != nil {
+	if _, err := u.listeners.registerPod(ctx, a, func(s PortState) { u.listeners.observePorts(ctx, key, s) }); err != nil {
 		return false
 	}
-	_, _ = enforcement{m, key}.run() // the pod may have gained or lost its inbound listener; run reports an error
+	_, _ = u.enforcer.run(key) // the pod may have gained or lost its inbound listener; run reports an error
 	if now.MeshDNS() != pod.MeshDNS() {
-		if _, err := m.ensureCapture(key); err != nil {
-			m.log.Warn("cannot update DNS capture after port 53 changed; the next sweep tries again", "attachment", key.String(), "pod", now.Name, "error", err)
+		if _, err := u.captures.ensure(key); err != nil {
+			u.log.Warn("cannot update DNS capture after port 53 changed; the next sweep tries again", "attachment", key.String(), "pod", now.Name, "error", err)
 		}
 	}
-	m.log.Info("ports of a running pod changed", "attachment", key.String(), "pod", now.Name, "ports", fmt.Sprint(now.Ports))
-	m.confirmPorts(ctx, now)
+	u.log.Info("ports of a running pod changed", "attachment", key.String(), "pod", now.Name, "ports", fmt.Sprint(now.Ports))
+	u.listeners.confirmPorts(ctx, now)
 	return true
 }
 

@@ -1,32 +1,45 @@
 package attach
 
-import ()
+import (
+	"sync"
+)
 
-// probeKernel runs Probe and stores the result.
-func (m *Manager) probeKernel() {
-	if m.cfg.Probe == nil {
+// prerequisites tracks whether the kernel, Envoy and the mesh DNS are ready for a new pod.
+type prerequisites struct {
+	// probe is Config.Probe.
+	probe       func() error
+	mesh, names interface{ Missing() string }
+
+	// mu guards unsupported, which is the last result of probe.
+	mu          sync.Mutex
+	unsupported error
+}
+
+// probeKernel runs probe and stores the result.
+func (p *prerequisites) probeKernel() {
+	if p.probe == nil {
 		return
 	}
-	err := m.cfg.Probe()
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.unsupported = err
+	err := p.probe()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.unsupported = err
 }
 
 // lastProbeError returns the kernel feature that the last probe found missing, or nil.
-func (m *Manager) lastProbeError() error {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.unsupported
+func (p *prerequisites) lastProbeError() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.unsupported
 }
 
-// Missing returns the reason why an Add would have to wait, or "" if it would not. CNI STATUS reports the reason.
-func (m *Manager) Missing() string {
-	if err := m.lastProbeError(); err != nil {
+// describeMissing implements Manager.Missing.
+func (p *prerequisites) describeMissing() string {
+	if err := p.lastProbeError(); err != nil {
 		return err.Error()
 	}
-	if s := m.cfg.Mesh.Missing(); s != "" {
+	if s := p.mesh.Missing(); s != "" {
 		return s
 	}
-	return m.cfg.Names.Missing()
+	return p.names.Missing()
 }

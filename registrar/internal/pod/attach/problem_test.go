@@ -102,9 +102,11 @@ func TestProblemsOfMissedPod(t *testing.T) {
 	expectLines(t, "without the runtime", listUnmeshed(m), outside+"is not adopted yet: the container runtime does not say where it runs: the runtime is unavailable")
 	sandboxes := m.cfg.Sandboxes
 	m.cfg.Sandboxes = nil
+	applyConfig(m)
 	m.Sweep(t.Context())
 	expectLines(t, "without any runtime", listUnmeshed(m), outside+"is not adopted yet: the registrar asks no container runtime for it (--cri-socket is empty); recreate the pod")
 	m.cfg.Sandboxes = sandboxes
+	applyConfig(m)
 	expectLines(t, "events", o.reports)
 
 	req := addRequest("c1", "payments-1", "10.1.0.2", nil)

@@ -2,75 +2,94 @@ package attach
 
 import (
 	"context"
+	"log/slog"
 	"maps"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	endpointv1 "github.com/portolan-mesh/portolan/api/endpoint/v1"
 	"github.com/portolan-mesh/portolan/api/limit"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/problems"
 )
 
 // publishTimeout limits one write to the registry. An unavailable backend keeps the last record and gets the next
 // change.
 const publishTimeout = 5 * time.Second
 
-// publishEndpoint writes the pod's current record to the registry, even if ctx is canceled.
-func (m *Manager) publishEndpoint(ctx context.Context, key model.AttachmentKey) {
-	m.problems.WakeListenerCheck() // every change of a pod's state is published here
-	m.mu.Lock()
-	a, ok := m.pods[key]
-	if !ok || a.phase == leaving || a.isNew() || !a.needsRecord() || a.keepsRecord(m.cfg.Workloads != nil) {
-		m.mu.Unlock()
+// endpointWriter builds the pods' endpoint records, assigns their generations, and writes them to the registry.
+type endpointWriter struct {
+	table      *table
+	problems   *problems.Tracker
+	registry   Registry
+	log        *slog.Logger
+	now        func() time.Time
+	node       string
+	standalone bool
+
+	// locality is the node's current locality. table.mu guards it, so that a later generation never has an older locality.
+	locality model.Locality
+	// maxGeneration is the highest generation that this node has used to publish or withdraw a record.
+	maxGeneration atomic.Uint64
+}
+
+// publish writes the pod's current record to the registry, even if ctx is canceled.
+func (w *endpointWriter) publish(ctx context.Context, key model.AttachmentKey) {
+	w.problems.WakeListenerCheck() // every change of a pod's state is published here
+	w.table.mu.Lock()
+	a, ok := w.table.pods[key]
+	if !ok || a.phase == leaving || a.isNew() || !a.needsRecord() || a.keepsRecord(!w.standalone) {
+		w.table.mu.Unlock()
 		return
 	}
 	if a.endingState() == model.Finished {
 		pod, published := a.pod, a.generation > 0
-		m.mu.Unlock()
+		w.table.mu.Unlock()
 		if published {
-			m.withdrawEndpoint(ctx, pod)
+			w.withdraw(ctx, pod)
 		}
 		return
 	}
-	a.generation = m.nextGeneration(a.generation)
-	ep := m.buildEndpoint(a)
-	m.mu.Unlock()
+	a.generation = w.nextGeneration(a.generation)
+	ep := w.buildEndpoint(a)
+	w.table.mu.Unlock()
 
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), publishTimeout)
 	defer cancel()
-	if err := m.cfg.Registry.Publish(ctx, ep); err != nil && !m.hasNewerGeneration(key, ep.Generation) {
-		m.log.Error("cannot publish endpoint", "uid", ep.UID, "generation", ep.Generation, "error", err)
+	if err := w.registry.Publish(ctx, ep); err != nil && !w.hasNewerGeneration(key, ep.Generation) {
+		w.log.Error("cannot publish endpoint", "uid", ep.UID, "generation", ep.Generation, "error", err)
 	}
 }
 
 // hasNewerGeneration reports whether a newer record of the pod has been built. If that record arrives first, the
 // registry correctly rejects this generation.
-func (m *Manager) hasNewerGeneration(key model.AttachmentKey, generation uint64) bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	a, ok := m.pods[key]
+func (w *endpointWriter) hasNewerGeneration(key model.AttachmentKey, generation uint64) bool {
+	w.table.mu.Lock()
+	defer w.table.mu.Unlock()
+	a, ok := w.table.pods[key]
 	return ok && a.generation > generation
 }
 
-// SetLocality sets the node's locality when it is learned or changes after startup, and republishes all records.
-func (m *Manager) SetLocality(ctx context.Context, l model.Locality) {
-	m.mu.Lock()
-	if l == m.locality {
-		m.mu.Unlock()
+// setLocality implements Manager.SetLocality.
+func (w *endpointWriter) setLocality(ctx context.Context, l model.Locality) {
+	w.table.mu.Lock()
+	if l == w.locality {
+		w.table.mu.Unlock()
 		return
 	}
-	m.locality = l
+	w.locality = l
 	var published []model.AttachmentKey
-	for key, a := range m.pods {
+	for key, a := range w.table.pods {
 		if a.generation > 0 {
 			published = append(published, key)
 		}
 	}
-	m.mu.Unlock()
+	w.table.mu.Unlock()
 	slices.SortFunc(published, model.AttachmentKey.Compare)
 	for _, key := range published {
-		m.publishEndpoint(ctx, key)
+		w.publish(ctx, key)
 	}
 }
 
@@ -78,16 +97,14 @@ func (m *Manager) SetLocality(ctx context.Context, l model.Locality) {
 // by hand, and following it could leave no higher generations for the other pods.
 const maxClockSkew = 10 * 365 * 24 * time.Hour
 
-// Follow makes all future generations higher than generation, which an earlier process used for a record of this node.
-// If the clock was stepped back since, the registry would otherwise reject every change to that record until the clock
-// catches up.
-func (m *Manager) Follow(generation uint64) {
-	if generation > uint64(m.cfg.Now().Add(maxClockSkew).UnixNano()) {
+// observeGeneration implements Manager.Follow.
+func (w *endpointWriter) observeGeneration(generation uint64) {
+	if generation > uint64(w.now().Add(maxClockSkew).UnixNano()) {
 		return
 	}
 	for {
-		newest := m.maxGeneration.Load()
-		if newest >= generation || m.maxGeneration.CompareAndSwap(newest, generation) {
+		newest := w.maxGeneration.Load()
+		if newest >= generation || w.maxGeneration.CompareAndSwap(newest, generation) {
 			return
 		}
 	}
@@ -95,11 +112,11 @@ func (m *Manager) Follow(generation uint64) {
 
 // nextGeneration returns a generation that increases across restarts without being stored. It follows the clock, but
 // never decreases even if the clock does.
-func (m *Manager) nextGeneration(last uint64) uint64 {
+func (w *endpointWriter) nextGeneration(last uint64) uint64 {
 	for {
-		newest := m.maxGeneration.Load()
-		next := max(last+1, newest+1, uint64(m.cfg.Now().UnixNano()))
-		if m.maxGeneration.CompareAndSwap(newest, next) {
+		newest := w.maxGeneration.Load()
+		next := max(last+1, newest+1, uint64(w.now().UnixNano()))
+		if w.maxGeneration.CompareAndSwap(newest, next) {
 			return next
 		}
 	}
@@ -162,7 +179,7 @@ func metadataOf(p model.Pod, listeningFlags string) map[string]string {
 	return out
 }
 
-// buildMetadata returns the metadata of the attachment's record. The caller holds mu.
+// buildMetadata returns the metadata of the attachment's record. The caller holds table.mu.
 func (a *attachment) buildMetadata() map[string]string {
 	var forMeshName map[string]string
 	if len(a.pod.Ports) > 0 {
@@ -205,8 +222,8 @@ func (a *attachment) listeningFlags() string {
 }
 
 // buildEndpoint builds the record of an attachment. A port is HEALTHY only if the pod is Ready, its listeners are
-// confirmed, and both 15008 and the application are listening. The caller holds mu.
-func (m *Manager) buildEndpoint(a *attachment) model.Endpoint {
+// confirmed, and both 15008 and the application are listening. The caller holds table.mu.
+func (w *endpointWriter) buildEndpoint(a *attachment) model.Endpoint {
 	p := a.pod
 	ep := model.Endpoint{
 		UID:         p.Key.String(),
@@ -217,11 +234,11 @@ func (m *Manager) buildEndpoint(a *attachment) model.Endpoint {
 		Addresses:   slices.Clone(p.Addresses),
 		Default:     p.Default,
 		Weight:      p.Weight,
-		Locality:    m.locality,
+		Locality:    w.locality,
 		Metadata:    a.buildMetadata(),
 		PodName:     p.Name,
 		PodUID:      p.RecordUID(),
-		Node:        m.cfg.Node,
+		Node:        w.node,
 		ContainerID: p.Key.ContainerID,
 	}
 	for _, pt := range p.Ports {
@@ -234,20 +251,20 @@ func (m *Manager) buildEndpoint(a *attachment) model.Endpoint {
 	return ep
 }
 
-// withdrawEndpoint removes the pod's record from the registry, even if ctx is canceled.
-func (m *Manager) withdrawEndpoint(ctx context.Context, pod model.Pod) {
-	m.mu.Lock()
+// withdraw removes the pod's record from the registry, even if ctx is canceled.
+func (w *endpointWriter) withdraw(ctx context.Context, pod model.Pod) {
+	w.table.mu.Lock()
 	var gen uint64
-	if a, ok := m.pods[pod.Key]; ok {
+	if a, ok := w.table.pods[pod.Key]; ok {
 		gen, a.generation = a.generation, 0
 	}
-	m.mu.Unlock()
+	w.table.mu.Unlock()
 	if gen == 0 && len(pod.Ports) == 0 {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), publishTimeout)
 	defer cancel()
-	if err := m.cfg.Registry.Withdraw(ctx, pod.Key.String(), m.nextGeneration(gen)); err != nil {
-		m.log.Error("cannot withdraw endpoint", "uid", pod.Key.String(), "error", err)
+	if err := w.registry.Withdraw(ctx, pod.Key.String(), w.nextGeneration(gen)); err != nil {
+		w.log.Error("cannot withdraw endpoint", "uid", pod.Key.String(), "error", err)
 	}
 }

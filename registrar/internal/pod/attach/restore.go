@@ -20,8 +20,8 @@ import (
 // a large number of orphans is expected.
 const runMarker = "registrar.started"
 
-// lostMark is the content of runMarker while Manager.stateLost is set. The next process cannot tell from the new state
-// file that running pods may lack a record.
+// lostMark is the content of runMarker while strayCaptures.stateLost is set. The next process cannot tell from the
+// new state file that running pods may lack a record.
 const lostMark = "state lost\n"
 
 // Restore replays the DELs that were spooled while no registrar ran, recovers lost records from the notes beside the
@@ -31,7 +31,7 @@ func (m *Manager) Restore(ctx context.Context) error {
 	mark, err := os.ReadFile(markerPath(m.cfg.NetnsDir))
 	wiped := errors.Is(err, fs.ErrNotExist)
 	if !wiped && (m.store.records.MayBeIncomplete() || string(mark) == lostMark) {
-		setStateLost(m, true)
+		m.strays.setStateLost(true)
 	}
 	m.replayDeleted(ctx)
 	m.changeTrustDomain()
@@ -56,11 +56,11 @@ func (m *Manager) Restore(ctx context.Context) error {
 	m.dropStored(ctx, void, "the node was restarted")
 	if wiped {
 		// Write the marker last, so that the next start still detects the reboot if this one is interrupted.
-		if err := m.markRun(); err != nil {
+		if err := m.strays.markRun(); err != nil {
 			return err
 		}
 	}
-	m.log.Info("attachments restored", "stored", len(pods), "running", len(m.listRunningPods()), "rebooted", wiped)
+	m.log.Info("attachments restored", "stored", len(pods), "running", len(m.table.listRunningPods()), "rebooted", wiped)
 	return nil
 }
 
@@ -68,14 +68,14 @@ func (m *Manager) Restore(ctx context.Context) error {
 // longer signs certificates for the old domain.
 func (m *Manager) changeTrustDomain() {
 	var former []model.Pod
-	m.mu.Lock()
-	for _, a := range m.pods {
+	m.table.mu.Lock()
+	for _, a := range m.table.pods {
 		if a.pod.Identity.TrustDomain != m.cfg.TrustDomain {
 			a.pod.Identity.TrustDomain = m.cfg.TrustDomain
 			former = append(former, a.pod)
 		}
 	}
-	m.mu.Unlock()
+	m.table.mu.Unlock()
 	if len(former) == 0 {
 		return
 	}
@@ -95,16 +95,16 @@ func (m *Manager) recoverFromNotes(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	var unrecovered []*cniv1.AddRequest
-	for _, e := range m.scanNotes(m.cfg.NetnsDir) {
+	for _, e := range m.files.scanNotes(m.cfg.NetnsDir) {
 		if e.Kind != spool.Attached {
 			continue
 		}
 		req := e.Note.GetAttached()
 		key, noted := model.KeyOf(req.GetAttachment()), time.Unix(0, e.Note.GetUnixNanos())
-		if _, err := m.Check(key); err == nil || kept && m.isAddInProgress(e) {
+		if _, err := m.Check(key); err == nil || kept && m.files.isAddInProgress(e) {
 			continue
 		}
-		d, err := m.decideAdmission(req, ignorePendingPolicies(m.lookupWithWait(ctx)))
+		d, err := m.admitter.decide(req, ignorePendingPolicies(m.admitter.lookupWithWait(ctx)))
 		if d.Pod.Access.Unknown {
 			d.Meshed = true // Envoy and the pod's filter still have the last valid rule
 		} else if err != nil {
@@ -120,16 +120,16 @@ func (m *Manager) recoverFromNotes(ctx context.Context) {
 		if err := m.store.put(d.Pod); err != nil {
 			m.log.Error("cannot store a recovered attachment; the next start recovers it again", "attachment", key.String(), "error", err)
 		}
-		m.mu.Lock()
-		m.pods[key] = newStoredAttachment(d.Pod)
-		m.pods[key].staleCapture = true
-		m.mu.Unlock()
+		m.table.mu.Lock()
+		m.table.pods[key] = newStoredAttachment(d.Pod)
+		m.table.pods[key].staleCapture = true
+		m.table.mu.Unlock()
 		m.refreshWorkload(d.Pod) // the Kubernetes API may have sent it already
 		m.metrics.recovered.Inc()
 		m.log.Warn("recovered attachment without a record from the plugin's note", "attachment", key.String(), "pod", d.Pod.Name, "service", d.Pod.Service.String())
 	}
 	for _, req := range unrecovered {
-		removeStrayCapture(m, req)
+		m.strays.remove(req)
 	}
 }
 
@@ -148,7 +148,7 @@ func (m *Manager) restoreStored(ctx context.Context, p model.Pod) {
 	defer cancel()
 	if err := m.restorePod(bounded, p); err != nil && ctx.Err() == nil {
 		m.log.Error("stored attachment is not served; the next sweep tries again", "attachment", p.Key.String(), "pod", p.Name, "error", err)
-		m.withdrawEndpoint(ctx, p)
+		m.endpoints.withdraw(ctx, p)
 	}
 }
 
@@ -156,16 +156,16 @@ func (m *Manager) restoreStored(ctx context.Context, p model.Pod) {
 // waits for that read, because an unpublished pod must be in the registry before the registrar responds to Envoy. The
 // caller holds the key's lock, or knows that nothing else works on the key.
 func (m *Manager) restorePod(ctx context.Context, p model.Pod) error {
-	m.mu.Lock()
-	a, ok := m.pods[p.Key]
-	m.mu.Unlock()
+	m.table.mu.Lock()
+	a, ok := m.table.pods[p.Key]
+	m.table.mu.Unlock()
 	if !ok {
 		return nil
 	}
 	seen := make(chan struct{})
 	var once sync.Once
-	watched, err := m.registerPod(ctx, a, func(s PortState) {
-		m.observePorts(ctx, p.Key, s)
+	watched, err := m.listeners.registerPod(ctx, a, func(s PortState) {
+		m.listeners.observePorts(ctx, p.Key, s)
 		once.Do(func() { close(seen) })
 	})
 	if _, gone := m.Check(p.Key); gone != nil {
@@ -194,11 +194,11 @@ func (m *Manager) Recorded() []model.Pod {
 // hasEnded reports whether a pod is finished according to the Kubernetes API. The watch never delivers a pod that was
 // deleted while no registrar ran, so a pod that is missing from the complete list also counts.
 func (m *Manager) hasEnded(p model.Pod) bool {
-	m.mu.Lock()
-	a, ok := m.pods[p.Key]
+	m.table.mu.Lock()
+	a, ok := m.table.pods[p.Key]
 	received, ended := ok && a.workload != nil, !ok || a.endingState() == model.Finished
-	m.mu.Unlock()
-	if received || ended || m.cfg.Workloads == nil || !m.podsSynced() {
+	m.table.mu.Unlock()
+	if received || ended || m.cfg.Workloads == nil || !m.admitter.podsSynced() {
 		return ended
 	}
 	_, known := m.cfg.Workloads.Known(p.Namespace, p.Name, cmp.Or(p.RuntimeUID, p.UID))
@@ -210,18 +210,18 @@ func (m *Manager) hasEnded(p model.Pod) bool {
 func (m *Manager) dropStored(ctx context.Context, keys []model.AttachmentKey, why string) {
 	var stored []model.AttachmentKey
 	for _, key := range keys {
-		if err := m.cfg.Registry.Withdraw(ctx, key.String(), m.nextGeneration(0)); err != nil {
+		if err := m.cfg.Registry.Withdraw(ctx, key.String(), m.endpoints.nextGeneration(0)); err != nil {
 			m.log.Error("cannot withdraw endpoint", "uid", key.String(), "error", err)
 		}
 		if err := m.cfg.Pins.RemoveNote(key); err != nil {
 			m.log.Warn("cannot remove the note of an attachment", "attachment", key.String(), "error", err)
 		}
-		m.mu.Lock()
-		if _, ok := m.pods[key]; ok {
+		m.table.mu.Lock()
+		if _, ok := m.table.pods[key]; ok {
 			stored = append(stored, key)
-			delete(m.pods, key)
+			delete(m.table.pods, key)
 		}
-		m.mu.Unlock()
+		m.table.mu.Unlock()
 	}
 	if len(stored) == 0 {
 		return
@@ -235,7 +235,7 @@ func (m *Manager) dropStored(ctx context.Context, keys []model.AttachmentKey, wh
 
 // replayDeleted applies the DELs in the spool.
 func (m *Manager) replayDeleted(ctx context.Context) {
-	m.applySpooledDels(ctx, slices.DeleteFunc(m.scanNotes(m.cfg.SpoolDir), func(e spool.Entry) bool { return e.Kind != spool.Deleted }))
+	m.applySpooledDels(ctx, slices.DeleteFunc(m.files.scanNotes(m.cfg.SpoolDir), func(e spool.Entry) bool { return e.Kind != spool.Deleted }))
 }
 
 func (m *Manager) applySpooledDels(ctx context.Context, notes []spool.Entry) {
@@ -244,15 +244,15 @@ func (m *Manager) applySpooledDels(ctx context.Context, notes []spool.Entry) {
 	forEach(notes, func(e spool.Entry) {
 		deleted := e.Note.GetDeleted().GetAttachment()
 		key, at := model.KeyOf(deleted), time.Unix(0, e.Note.GetUnixNanos())
-		m.mu.Lock()
-		a, known := m.pods[key]
+		m.table.mu.Lock()
+		a, known := m.table.pods[key]
 		registered := known && a.isRegistered()
-		m.mu.Unlock()
+		m.table.mu.Unlock()
 		// An ADD removes the DEL's note first, so a missing note means that the sandbox was added again. Timestamps
 		// cannot decide the order, because the clock may have been stepped back in between.
-		void := known && !m.isDelSpooled(deleted)
-		if !void && !m.startedSince(deleted, at) {
-			m.markDetached(key)
+		void := known && !m.files.isDelSpooled(deleted)
+		if !void && !m.files.startedSince(deleted, at) {
+			m.table.markDetached(key)
 		}
 		switch {
 		case void:
@@ -266,36 +266,36 @@ func (m *Manager) applySpooledDels(ctx context.Context, notes []spool.Entry) {
 	})
 	m.dropStored(ctx, dropped, "spooled DEL")
 	for _, e := range notes {
-		m.removeNote(m.cfg.SpoolDir, e.Name)
+		m.files.removeNote(m.cfg.SpoolDir, e.Name)
 	}
 }
 
 // Replay processes what the plugin left on disk since the last pass: spooled DELs, pods that started unmeshed but
 // should be meshed, and pins whose ADD was lost.
 func (m *Manager) Replay(ctx context.Context) {
-	m.forgetDetached()
+	m.table.forgetDetached()
 	m.replayDeleted(ctx)
 	var restoring sync.WaitGroup // concurrent, so that the timeouts do not add up
 	for _, p := range m.Pods() {
-		if m.needsRestore(p.Key) {
+		if m.table.needsRestore(p.Key) {
 			restoring.Go(func() { m.restoreLate(ctx, p.Key) })
 		}
 	}
 	restoring.Wait()
-	known := m.podsSynced() // until then it is unknown which pods should be meshed
-	forEach(m.scanNotes(m.cfg.SpoolDir), func(e spool.Entry) {
+	known := m.admitter.podsSynced() // until then it is unknown which pods should be meshed
+	forEach(m.files.scanNotes(m.cfg.SpoolDir), func(e spool.Entry) {
 		if e.Kind == spool.Unmeshed && known {
 			req := e.Note.GetUnmeshed()
 			// The plugin kept no pin, so only the runtime's path is left.
 			req.Netns = req.GetRuntimeNetns()
-			if m.adoptCandidate(ctx, m.candidateFromNote(m.cfg.SpoolDir, e, req)) {
-				m.removeNote(m.cfg.SpoolDir, e.Name)
+			if m.adoptCandidate(ctx, candidateFromNote(m.cfg.SpoolDir, e, req)) {
+				m.files.removeNote(m.cfg.SpoolDir, e.Name)
 			}
 		}
 	})
-	forEach(m.scanNotes(m.cfg.NetnsDir), func(e spool.Entry) {
-		if e.Kind == spool.Attached && !m.isAddInProgress(e) {
-			c := m.candidateFromNote(m.cfg.NetnsDir, e, e.Note.GetAttached())
+	forEach(m.files.scanNotes(m.cfg.NetnsDir), func(e spool.Entry) {
+		if e.Kind == spool.Attached && !m.files.isAddInProgress(e) {
+			c := candidateFromNote(m.cfg.NetnsDir, e, e.Note.GetAttached())
 			if _, err := m.Check(c.key()); err == nil {
 				return // the common case; removeUnfinished would block during a change of ports
 			}
@@ -318,7 +318,7 @@ func (m *Manager) restoreLate(ctx context.Context, key model.AttachmentKey) {
 	}
 	defer unlock()
 	p, gone := m.Check(key)
-	if gone != nil || !m.needsRestore(key) || m.cfg.Pins.Gone(p) {
+	if gone != nil || !m.table.needsRestore(key) || m.cfg.Pins.Gone(p) {
 		return
 	}
 	if err := m.restorePod(ctx, p); err != nil && !isRemovalPending(ctx) {

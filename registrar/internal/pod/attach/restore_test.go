@@ -94,8 +94,8 @@ func TestAddedAgainDuringReplay(t *testing.T) {
 	t.Parallel()
 	_, m := setupStandalone(t)
 	leaveNote(t, m.cfg.SpoolDir, deletedNote("c1", time.Now()))
-	notes := m.scanNotes(m.cfg.SpoolDir)
-	m.removeNote(m.cfg.SpoolDir, notes[0].Name) // as the plugin does before it calls
+	notes := m.files.scanNotes(m.cfg.SpoolDir)
+	m.files.removeNote(m.cfg.SpoolDir, notes[0].Name) // as the plugin does before it calls
 	mustAdd(t, m, addRequest("c1", "web-c1", "10.1.0.1", multiPort()))
 	m.applySpooledDels(t.Context(), notes)
 	if got := attachedIDs(m); len(got) != 1 {
@@ -114,6 +114,7 @@ func restoredWithoutC2(t *testing.T, db *bolt.DB) (*world, *Manager) {
 	w.gone[keyOf("c2")] = true
 	again := newManager(t, w, db)
 	again.cfg.NetnsDir = m.cfg.NetnsDir
+	applyConfig(again)
 	if err := os.WriteFile(filepath.Join(filepath.Dir(m.cfg.NetnsDir), runMarker), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -196,6 +197,7 @@ func TestRestoreUnderAnotherTrustDomain(t *testing.T) {
 	w := newWorld()
 	m2 := newManager(t, w, db)
 	m2.cfg.TrustDomain = "mesh.corp"
+	applyConfig(m2)
 	if err := m2.Restore(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -250,6 +252,7 @@ func TestRestoreAfterReboot(t *testing.T) {
 	w.gone[keyOf("c5")] = true
 	m3 := newManager(t, w, db)
 	m3.cfg.NetnsDir = m2.cfg.NetnsDir
+	applyConfig(m3)
 	if err := m3.Restore(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -288,7 +291,7 @@ func TestRestoreRecovers(t *testing.T) {
 	mustAdd(t, former, addRequest("c0", "payments-0", "10.1.0.2", map[string]string{"endpoint.aether.io/ports": "8080"}))
 	w := newWorld()
 	m, counted := withMetrics(t, newManager(t, w, former.cfg.DB))
-	if err := m.markRun(); err != nil {
+	if err := m.strays.markRun(); err != nil {
 		t.Fatal(err)
 	}
 	recovered := attachedNote("c1", "10.1.0.3", time.Hour)
@@ -356,7 +359,7 @@ func TestRegistered(t *testing.T) {
 	mustAdd(t, former, addRequest("c1", "payments-1", "10.1.0.3", multiPort()))
 	w := newWorld()
 	m := newManager(t, w, former.cfg.DB)
-	if err := m.markRun(); err != nil {
+	if err := m.strays.markRun(); err != nil {
 		t.Fatal(err)
 	}
 	w.gone[keyOf("c0")] = true

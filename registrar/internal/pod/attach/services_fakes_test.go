@@ -55,6 +55,7 @@ func awaitIdle() {
 func (n *servicesNode) use(o *fakeOrchestrator, m *Manager) {
 	n.o, n.m = o, m
 	m.cfg.Mesh, m.cfg.Registry, m.cfg.Rules = n, n, tracedCapture{fakeCapture{n.world}, n}
+	applyConfig(m)
 	sandbox := addRequest("c1", "payments-1", "10.1.0.2", nil)
 	sandbox.CniArgs[cniv1.ArgUID], sandbox.Netns = "u1", sandbox.GetRuntimeNetns()
 	o.sandboxes = []*cniv1.AddRequest{sandbox}

@@ -148,7 +148,7 @@ func TestRestartWithServices(t *testing.T) {
 				before := n.getMeshed()
 				n.takeTrace()
 				n.restart()
-				n.m.cfg.ProbeServices = func() error { return errors.New("busy") }
+				n.m.admitter.rules.ProbeServices = func() error { return errors.New("busy") }
 				n.sweep()
 				n.o.unsynced = false
 				n.observe(w)
@@ -213,7 +213,7 @@ func TestLostStateWithoutNote(t *testing.T) {
 		stray, system := addRequest("c2", "orders-1", "10.1.0.3", nil), addRequest("c3", "dns", "10.1.0.4", nil)
 		system.CniArgs[cniv1.ArgNamespace] = "kube-system"
 		n.o.sandboxes = append(n.o.sandboxes, stray, system)
-		if err := errors.Join(n.m.markRun(), n.m.Restore(n.t.Context())); err != nil {
+		if err := errors.Join(n.m.strays.markRun(), n.m.Restore(n.t.Context())); err != nil {
 			n.t.Fatal(err)
 		}
 		n.removeErr = errors.New("busy")

@@ -33,12 +33,12 @@ func (s Status) Listens(port uint16) bool { return slices.Contains(s.Listening, 
 
 // Status returns every attachment in key order.
 func (m *Manager) Status() []Status {
-	m.mu.Lock()
-	out := make([]Status, 0, len(m.pods))
-	for _, a := range m.pods {
+	m.table.mu.Lock()
+	out := make([]Status, 0, len(m.table.pods))
+	for _, a := range m.table.pods {
 		out = append(out, a.buildStatus())
 	}
-	m.mu.Unlock()
+	m.table.mu.Unlock()
 	for i := range out {
 		out[i].Problems = append(out[i].Problems, m.problems.List(out[i].Pod.UID)...)
 	}
@@ -46,7 +46,7 @@ func (m *Manager) Status() []Status {
 	return out
 }
 
-// buildStatus returns the attachment's status without the problems that the tracker holds. The caller holds mu.
+// buildStatus returns the attachment's status without the problems that the tracker holds. The caller holds table.mu.
 func (a *attachment) buildStatus() Status {
 	st := Status{
 		Pod: a.pod, Phase: a.phase.String(),
@@ -70,8 +70,8 @@ func (a *attachment) buildStatus() Status {
 	return st
 }
 
-// takeSnapshot returns the attachment's current state. The caller holds mu. The result stays valid without the lock,
-// because an attachment's slices and workload are replaced, never modified.
+// takeSnapshot returns the attachment's current state. The caller holds table.mu. The result stays valid without
+// the lock, because an attachment's slices and workload are replaced, never modified.
 func (a *attachment) takeSnapshot() problems.Pod {
 	return problems.Pod{
 		Pod: a.pod, Workload: a.workload, Attaching: a.phase == attaching, Leaving: a.phase == leaving,
@@ -85,7 +85,9 @@ type UnmeshedPod = problems.UnmeshedPod
 
 // UnmeshedPods returns the pods that have problems and are not attached, sorted by name. Status returns the problems
 // of attached pods.
-func (m *Manager) UnmeshedPods() []UnmeshedPod { return m.problems.ListUnmeshed(m.snapshotPods()) }
+func (m *Manager) UnmeshedPods() []UnmeshedPod {
+	return m.problems.ListUnmeshed(m.table.snapshotPods())
+}
 
 // Outside returns this node's pods in the Kubernetes API that are not attached, whether or not they have a problem.
 // It returns nil in standalone mode.
@@ -104,7 +106,7 @@ func (m *Manager) Outside() []model.Workload {
 // pod keeps it out, in which case only the registrar of the pod's node knows the reason. ports is the value to
 // suggest for the ports annotation.
 func (m *Manager) WhyOutside(w model.Workload, ports string) (why string, meshed bool) {
-	why, meshed = m.admissionRules().WhyOutside(w, ports)
+	why, meshed = m.admitter.rules.WhyOutside(w, ports)
 	if meshed {
 		why = cmp.Or(m.problems.Describe(w.ObjectUID), why)
 	}

@@ -19,7 +19,7 @@ import (
 // bucketAttachments is this package's bucket in state.db. It maps containerID/ifname to model.Pod.
 const bucketAttachments = "attachments"
 
-// store persists the attachments across restarts. Only Manager uses it.
+// store persists the attachments across restarts.
 type store struct {
 	records *state.Records[model.Pod]
 

@@ -3,6 +3,7 @@ package attach
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -11,79 +12,98 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-// mayHaveStrayCapture reports whether an unattached pod may have been in the mesh before the state was lost.
-func mayHaveStrayCapture(m *Manager, key model.AttachmentKey) bool {
-	return m.stateLost && !m.strayFree[key]
+// strayCaptures removes the captures and packet filters of running pods whose records were lost.
+type strayCaptures struct {
+	table    podLister
+	keys     *keyLocks
+	admitter *admitter
+	filters  *filterWriter
+
+	sandboxes Sandboxes
+	rules     Rules
+	pins      Pins
+	log       *slog.Logger
+	netnsDir  string
+
+	// stateLost is true if an earlier registrar may have left captures without a record. Restore sets it, and then only
+	// sweeps use it. strayFree are the sandboxes that are known to have no such capture.
+	stateLost bool
+	strayFree map[model.AttachmentKey]bool
 }
 
-// setStateLost sets Manager.stateLost, and records it for the next process.
-func setStateLost(m *Manager, lost bool) {
-	m.stateLost = lost
-	if err := m.markRun(); err != nil {
-		m.log.Warn("cannot record whether running pods may lack a record", "error", err)
+// mayExist reports whether an unattached pod may have been in the mesh before the state was lost.
+func (s *strayCaptures) mayExist(key model.AttachmentKey) bool {
+	return s.stateLost && !s.strayFree[key]
+}
+
+// setStateLost sets stateLost, and records it for the next process.
+func (s *strayCaptures) setStateLost(lost bool) {
+	s.stateLost = lost
+	if err := s.markRun(); err != nil {
+		s.log.Warn("cannot record whether running pods may lack a record", "error", err)
 	}
 }
 
-// removeStrayCapture removes the capture that a running pod may still have although it is not attached, because its
+// remove removes the capture that a running pod may still have although it is not attached, because its
 // record was lost. The capture would redirect the pod's connections to listeners that no longer exist. It also removes
 // the packet filter, unless the pod is terminating. A pod that may still be adopted keeps both, and ok is false. The
 // caller holds the key's lock, or knows that nothing else works on the key.
-func removeStrayCapture(m *Manager, req *cniv1.AddRequest) (ok bool) {
+func (s *strayCaptures) remove(req *cniv1.AddRequest) (ok bool) {
 	p := candidate{req: req}.toPod()
 	isSameSandbox := func(other model.Pod) bool { return other.Key.ContainerID == p.Key.ContainerID }
-	if m.cfg.Pins.Gone(p) || slices.ContainsFunc(m.Pods(), isSameSandbox) {
+	if s.pins.Gone(p) || slices.ContainsFunc(s.table.listPods(), isSameSandbox) {
 		return true
 	}
-	stays, ending := staysOutside(m, req)
+	stays, ending := s.admitter.staysOutside(req)
 	if !stays {
 		return false
 	}
-	err := m.cfg.Rules.Remove(p)
+	err := s.rules.Remove(p)
 	if err != nil {
-		m.log.Warn("cannot remove the capture of a pod that is not attached", "attachment", p.Key.String(), "error", err,
+		s.log.Warn("cannot remove the capture of a pod that is not attached", "attachment", p.Key.String(), "error", err,
 			"hint", "recreate the pod if its connections fail")
 	}
-	return err == nil && (ending || m.filters.remove(p) == nil)
+	return err == nil && (ending || s.filters.remove(p) == nil)
 }
 
-// sweepStrayCaptures calls removeStrayCapture for the runtime's sandboxes after a start without state, until that has
+// sweep calls remove for the runtime's sandboxes after a start without state, until that has
 // succeeded once for each. Adopted pods have no note, so nothing else finds their captures.
-func sweepStrayCaptures(ctx context.Context, m *Manager) {
-	if !m.stateLost || m.cfg.Sandboxes == nil {
+func (s *strayCaptures) sweep(ctx context.Context) {
+	if !s.stateLost || s.sandboxes == nil {
 		return
 	}
-	sandboxes, err := m.listSandboxes(ctx)
+	sandboxes, err := listSandboxes(ctx, s.sandboxes)
 	if err != nil {
-		m.log.Debug("cannot search the runtime's sandboxes for stray captures", "error", err)
+		s.log.Debug("cannot search the runtime's sandboxes for stray captures", "error", err)
 		return
 	}
 	done := true
 	for _, req := range sandboxes {
 		p := candidate{req: req}.toPod()
-		if p.Netns == "" || m.strayFree[p.Key] || slices.Contains(m.cfg.Bypass, req.GetCniArgs()[cniv1.ArgNamespace]) {
+		if p.Netns == "" || s.strayFree[p.Key] || slices.Contains(s.admitter.rules.Bypass, req.GetCniArgs()[cniv1.ArgNamespace]) {
 			continue
 		}
-		unlock, err := m.keys.lock(ctx, p.Key)
+		unlock, err := s.keys.lock(ctx, p.Key)
 		if err != nil {
 			return
 		}
-		m.strayFree[p.Key] = removeStrayCapture(m, req)
+		s.strayFree[p.Key] = s.remove(req)
 		unlock()
-		done = done && m.strayFree[p.Key]
+		done = done && s.strayFree[p.Key]
 	}
 	if done {
-		setStateLost(m, false)
+		s.setStateLost(false)
 	}
 }
 
 // markRun writes runMarker.
-func (m *Manager) markRun() error {
-	path := markerPath(m.cfg.NetnsDir)
+func (s *strayCaptures) markRun() error {
+	path := markerPath(s.netnsDir)
 	if err := os.MkdirAll(filepath.Dir(path), 0o750); err != nil {
 		return fmt.Errorf("create the run directory: %w", err)
 	}
 	var mark []byte
-	if m.stateLost && m.cfg.Sandboxes != nil { // only sweepStrayCaptures clears it
+	if s.stateLost && s.sandboxes != nil { // only sweep clears it
 		mark = []byte(lostMark)
 	}
 	if err := os.WriteFile(path, mark, 0o600); err != nil {

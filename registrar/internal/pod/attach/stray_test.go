@@ -16,7 +16,7 @@ import (
 // restoreWithoutReboot calls Restore on a node where a registrar has run before.
 func (n *servicesNode) restoreWithoutReboot() {
 	n.t.Helper()
-	if err := errors.Join(n.m.markRun(), n.m.Restore(n.t.Context())); err != nil {
+	if err := errors.Join(n.m.strays.markRun(), n.m.Restore(n.t.Context())); err != nil {
 		n.t.Fatal(err)
 	}
 }

@@ -63,19 +63,19 @@ func (m *Manager) Run(ctx context.Context) error {
 	var late <-chan time.Time // nil while no pod waits
 	// The watchers run concurrently, because a sweep can block on Envoy.
 	var wg sync.WaitGroup
-	wg.Go(func() { m.problems.WatchListeners(ctx, m.snapshotPods, m.cfg.Mesh, m.cfg.Now) })
+	wg.Go(func() { m.problems.WatchListeners(ctx, m.table.snapshotPods, m.cfg.Mesh, m.cfg.Now) })
 	if m.cfg.Workloads != nil {
-		wg.Go(func() { m.problems.WatchOwners(ctx, m.snapshotPods, m.cfg.Mesh) })
+		wg.Go(func() { m.problems.WatchOwners(ctx, m.table.snapshotPods, m.cfg.Mesh) })
 	}
 	if m.cfg.Targets != nil && m.cfg.Workloads != nil {
-		wg.Go(func() { m.problems.WatchTargets(ctx, m.snapshotPods, m.cfg.Targets) })
+		wg.Go(func() { m.problems.WatchTargets(ctx, m.table.snapshotPods, m.cfg.Targets) })
 	}
 	if m.cfg.Answers != nil && m.cfg.Workloads != nil { // in standalone mode there is no owner to report to
-		wg.Go(func() { m.problems.WatchProtocols(ctx, m.snapshotPods, m.cfg.Answers) })
+		wg.Go(func() { m.problems.WatchProtocols(ctx, m.table.snapshotPods, m.cfg.Answers) })
 	}
-	wg.Go(func() { m.watchHops(ctx) })
+	wg.Go(func() { m.listeners.watchHops(ctx) })
 	defer wg.Wait()
-	sweepAccess(ctx, m)
+	m.enforcer.sweep(ctx, m.strays.stateLost)
 	for {
 		select {
 		case <-ctx.Done():
@@ -84,10 +84,10 @@ func (m *Manager) Run(ctx context.Context) error {
 			if m.canAdopt() {
 				first.Stop()
 				m.sweepWorkloads(ctx)
-				sweepStrayCaptures(ctx, m)
-				sweepTransitions(ctx, m)
+				m.strays.sweep(ctx)
+				m.transitions.sweep(ctx)
 			}
-		case <-m.adoptionWanted:
+		case <-m.missed.adoptionWanted:
 			if late == nil {
 				late = time.After(adoptionBatchDelay)
 			}
@@ -105,24 +105,24 @@ func (m *Manager) Run(ctx context.Context) error {
 // canAdopt reports whether it is known which pods should be meshed, and nothing
 // that an ADD needs is missing.
 func (m *Manager) canAdopt() bool {
-	return m.cfg.Workloads == nil || m.podsSynced() && m.Missing() == ""
+	return m.cfg.Workloads == nil || m.admitter.podsSynced() && m.Missing() == ""
 }
 
 // Sweep is one pass of Run.
 func (m *Manager) Sweep(ctx context.Context) {
-	if m.lastProbeError() != nil {
-		m.probeKernel()
+	if m.prerequisites.lastProbeError() != nil {
+		m.prerequisites.probeKernel()
 	}
-	sweepAccess(ctx, m) // first, because the other steps can block on Envoy
+	m.enforcer.sweep(ctx, m.strays.stateLost) // first, because the other steps can block on Envoy
 	m.Replay(ctx)
 	m.sweepOrphans(ctx)
 	m.sweepRecords(ctx)
-	m.sweepPins()
-	m.retryUnconfirmedPorts(ctx)
+	m.files.sweepPins()
+	m.listeners.retryUnconfirmedPorts(ctx)
 	m.sweepWorkloads(ctx)
-	sweepStrayCaptures(ctx, m)
-	sweepTransitions(ctx, m)
-	m.repairCaptures(ctx)
+	m.strays.sweep(ctx)
+	m.transitions.sweep(ctx)
+	m.captures.sweep(ctx)
 }
 
 // sweepOrphans removes attachments whose netns is gone without a DEL. If the pod is also finished in the Kubernetes
@@ -132,8 +132,8 @@ func (m *Manager) sweepOrphans(ctx context.Context) {
 	var ended, doubtful []model.Pod
 	for _, p := range pods {
 		gone := m.cfg.Pins.Gone(p)
-		m.mu.Lock()
-		if a, ok := m.pods[p.Key]; ok {
+		m.table.mu.Lock()
+		if a, ok := m.table.pods[p.Key]; ok {
 			if gone {
 				a.misses++
 			} else {
@@ -147,7 +147,7 @@ func (m *Manager) sweepOrphans(ctx context.Context) {
 				doubtful = append(doubtful, p)
 			}
 		}
-		m.mu.Unlock()
+		m.table.mu.Unlock()
 	}
 	forEach(ended, func(p model.Pod) { m.sweepPod(ctx, p, "it ended and its network namespace is gone") })
 	if tripsBreaker(len(doubtful), len(pods)-len(ended)) {
@@ -168,9 +168,9 @@ func (m *Manager) sweepRecords(ctx context.Context) {
 			return
 		}
 		defer unlock()
-		m.mu.Lock()
-		_, again := m.pods[key]
-		m.mu.Unlock()
+		m.table.mu.Lock()
+		_, again := m.table.pods[key]
+		m.table.mu.Unlock()
 		if again {
 			return // the record belongs to the new attachment
 		}
@@ -254,10 +254,11 @@ func (m *Manager) sweepWorkloads(ctx context.Context) {
 		switch {
 		case i >= 0:
 			attached[workloads[i].ObjectUID] = true
-			m.checkAnnotations(p.Key)
-		case p.UID != "" && !m.awaitsMirror(p):
+			m.ports.checkAnnotations(p.Key)
+		case p.UID != "" && !m.table.awaitsMirror(p):
 			m.Observe(ctx, finishedWorkload(p))
 		}
 	}
-	m.adoptMissed(ctx, slices.DeleteFunc(workloads, func(w model.Workload) bool { return attached[w.ObjectUID] || !m.shouldBeMeshed(w) }))
+	outside := slices.DeleteFunc(workloads, func(w model.Workload) bool { return attached[w.ObjectUID] || !m.missed.shouldBeMeshed(w) })
+	m.missed.adoptAll(ctx, outside, m.adoptSandbox)
 }

@@ -1,18 +1,50 @@
 package attach
 
 import (
+	"fmt"
+	"log/slog"
 	"slices"
+	"sync"
+	"time"
 
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/problems"
 )
 
-func (m *Manager) filterPods(is func(*attachment) bool) []model.Pod {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	out := make([]model.Pod, 0, len(m.pods))
-	for _, a := range m.pods {
+// table holds the attachments of this node. Manager adds and removes them, and its parts update their fields.
+type table struct {
+	store *store
+	log   *slog.Logger
+	now   func() time.Time
+
+	// mu guards the fields below and every attachment's fields. It is never held across a call to another component.
+	mu   sync.Mutex
+	pods map[model.AttachmentKey]*attachment
+	// detached holds the time at which attachments were detached, so that they are not adopted again.
+	detached map[model.AttachmentKey]time.Time
+}
+
+// lookup returns the pod of an attachment that is not leaving, or an error of kind NotFound.
+func (t *table) lookup(key model.AttachmentKey) (model.Pod, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if a, ok := t.pods[key]; ok && a.phase != leaving {
+		return a.pod, nil
+	}
+	return model.Pod{}, &Error{Kind: NotFound, Err: fmt.Errorf("attachment %s is not registered on this node", key)}
+}
+
+// listPods returns the pods that are not leaving, in key order.
+func (t *table) listPods() []model.Pod {
+	return t.filterPods(func(*attachment) bool { return true })
+}
+
+func (t *table) filterPods(is func(*attachment) bool) []model.Pod {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	out := make([]model.Pod, 0, len(t.pods))
+	for _, a := range t.pods {
 		if a.phase != leaving && is(a) {
 			out = append(out, a.pod)
 		}
@@ -22,11 +54,11 @@ func (m *Manager) filterPods(is func(*attachment) bool) []model.Pod {
 }
 
 // listRunningPods returns the pods that are attached and registered, in key order.
-func (m *Manager) listRunningPods() []model.Pod {
-	m.mu.Lock()
-	defer m.mu.Unlock()
+func (t *table) listRunningPods() []model.Pod {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	var out []model.Pod
-	for _, a := range m.pods {
+	for _, a := range t.pods {
 		if a.phase == attached && a.isRegistered() {
 			out = append(out, a.pod)
 		}
@@ -36,22 +68,22 @@ func (m *Manager) listRunningPods() []model.Pod {
 }
 
 // snapshotPods implements problems.Snapshot.
-func (m *Manager) snapshotPods() []problems.Pod {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	out := make([]problems.Pod, 0, len(m.pods))
-	for _, a := range m.pods {
+func (t *table) snapshotPods() []problems.Pod {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	out := make([]problems.Pod, 0, len(t.pods))
+	for _, a := range t.pods {
 		out = append(out, a.takeSnapshot())
 	}
 	return out
 }
 
 // attachmentsOf returns the keys of a pod's attachments, in order.
-func (m *Manager) attachmentsOf(w model.Workload) []model.AttachmentKey {
-	m.mu.Lock()
-	defer m.mu.Unlock()
+func (t *table) attachmentsOf(w model.Workload) []model.AttachmentKey {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	var out []model.AttachmentKey
-	for key, a := range m.pods {
+	for key, a := range t.pods {
 		if isSamePod(w, a.pod) {
 			out = append(out, key)
 		}
@@ -61,8 +93,8 @@ func (m *Manager) attachmentsOf(w model.Workload) []model.AttachmentKey {
 }
 
 // sharesNetns reports whether another interface of the pod is attached. The caller holds mu.
-func (m *Manager) sharesNetns(key model.AttachmentKey) bool {
-	for other, a := range m.pods {
+func (t *table) sharesNetns(key model.AttachmentKey) bool {
+	for other, a := range t.pods {
 		if other != key && other.ContainerID == key.ContainerID && a.phase != leaving {
 			return true
 		}
@@ -72,8 +104,8 @@ func (m *Manager) sharesNetns(key model.AttachmentKey) bool {
 
 // isSuperseded reports whether the pod has a newer attachment, which happens when its sandbox was recreated and the old
 // sandbox is not detached yet. The caller holds mu.
-func (m *Manager) isSuperseded(a *attachment) bool {
-	for _, o := range m.pods {
+func (t *table) isSuperseded(a *attachment) bool {
+	for _, o := range t.pods {
 		isOtherSandbox := a.pod.UID != "" && o.pod.UID == a.pod.UID && o.pod.Key.ContainerID != a.pod.Key.ContainerID
 		if isOtherSandbox && o.phase != leaving && o.pod.Since.After(a.pod.Since) {
 			return true
@@ -83,42 +115,42 @@ func (m *Manager) isSuperseded(a *attachment) bool {
 }
 
 // needsRestore reports whether an attachment is stored and not registered.
-func (m *Manager) needsRestore(key model.AttachmentKey) bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	a, ok := m.pods[key]
+func (t *table) needsRestore(key model.AttachmentKey) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	a, ok := t.pods[key]
 	return ok && a.phase == attached && !a.isRegistered()
 }
 
 // awaitsMirror reports whether a pod that is missing from the list may be a static pod whose mirror the kubelet is
 // recreating. The pod watch handles that case itself if it saw the deletion, so this matters only for a registrar that
 // started later.
-func (m *Manager) awaitsMirror(p model.Pod) bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	a, ok := m.pods[p.Key]
+func (t *table) awaitsMirror(p model.Pod) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	a, ok := t.pods[p.Key]
 	if !ok || a.workload != nil || !p.Static() {
 		return false
 	}
 	if a.mirrorMissingSince.IsZero() {
-		a.mirrorMissingSince = m.cfg.Now()
+		a.mirrorMissingSince = t.now()
 	}
-	return m.cfg.Now().Sub(a.mirrorMissingSince) < model.MirrorGrace
+	return t.now().Sub(a.mirrorMissingSince) < model.MirrorGrace
 }
 
 // hasUnconfirmedPorts reports whether a pod has ports that wait for confirmation.
-func (m *Manager) hasUnconfirmedPorts(key model.AttachmentKey) bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	a, ok := m.pods[key]
+func (t *table) hasUnconfirmedPorts(key model.AttachmentKey) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	a, ok := t.pods[key]
 	return ok && len(a.unconfirmed) > 0
 }
 
 // setPorts changes the ports in memory and marks some as unconfirmed. It returns false if the pod is leaving.
-func (m *Manager) setPorts(key model.AttachmentKey, ports []port.Port, def uint16, unproven []uint16) (model.Pod, bool) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	a, ok := m.pods[key]
+func (t *table) setPorts(key model.AttachmentKey, ports []port.Port, def uint16, unproven []uint16) (model.Pod, bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	a, ok := t.pods[key]
 	if !ok || a.phase == leaving {
 		return model.Pod{}, false
 	}
@@ -129,47 +161,59 @@ func (m *Manager) setPorts(key model.AttachmentKey, ports []port.Port, def uint1
 // holdIdentity records the identity that an attachment holds, and returns the previous one. There can be a previous one
 // at startup, when a pod's ports change while it is being restored. If the attachment was removed in the meantime, it
 // records nothing and returns false.
-func (m *Manager) holdIdentity(a *attachment, id model.Identity) (former model.Identity, ok bool) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if a.phase == leaving || m.pods[a.pod.Key] != a {
+func (t *table) holdIdentity(a *attachment, id model.Identity) (former model.Identity, ok bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if a.phase == leaving || t.pods[a.pod.Key] != a {
 		return model.Identity{}, false
 	}
 	former, a.heldIdentity = a.heldIdentity, id
 	return former, true
 }
 
+// update calls change under mu, and returns the attachment and its pod. ok is false if the pod was evicted.
+func (t *table) update(key model.AttachmentKey, change func(*attachment)) (a *attachment, pod model.Pod, ok bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	a, ok = t.pods[key]
+	if !ok || a.phase == leaving {
+		return nil, model.Pod{Key: key}, false
+	}
+	change(a)
+	return a, a.pod, true
+}
+
 // storeAgain stores a changed attachment. The caller holds the key's lock, but an eviction does not wait for that lock,
 // so storeAgain removes the record again if the attachment was evicted. The caller must itself unregister whatever it
 // registers afterward.
-func (m *Manager) storeAgain(pod model.Pod) error {
-	if err := m.store.put(pod); err != nil {
+func (t *table) storeAgain(pod model.Pod) error {
+	if err := t.store.put(pod); err != nil {
 		return err
 	}
-	if _, evicted := m.Check(pod.Key); evicted == nil {
+	if _, evicted := t.lookup(pod.Key); evicted == nil {
 		return nil // an eviction after this check removes the record
 	}
-	if err := m.store.remove(pod.Key); err != nil {
-		m.log.Error("cannot remove the record of an evicted attachment; the next sweep tries again", "attachment", pod.Key.String(), "error", err)
+	if err := t.store.remove(pod.Key); err != nil {
+		t.log.Error("cannot remove the record of an evicted attachment; the next sweep tries again", "attachment", pod.Key.String(), "error", err)
 	}
 	return nil
 }
 
 // markDetached records that an attachment was detached, so that only an ADD can attach it again.
-func (m *Manager) markDetached(key model.AttachmentKey) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.detached[key] = m.cfg.Now()
+func (t *table) markDetached(key model.AttachmentKey) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.detached[key] = t.now()
 }
 
 // forgetDetached drops the entries of detached that are older than readoptDelay.
-func (m *Manager) forgetDetached() {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	now := m.cfg.Now()
-	for key, at := range m.detached {
+func (t *table) forgetDetached() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	now := t.now()
+	for key, at := range t.detached {
 		if now.Sub(at) >= readoptDelay {
-			delete(m.detached, key)
+			delete(t.detached, key)
 		}
 	}
 }

@@ -3,6 +3,7 @@ package attach
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -13,6 +14,29 @@ import (
 // transitionTimeout limits one step of a transition. The next sweep tries again.
 const transitionTimeout = 5 * time.Second
 
+// transitions runs the transitions of the node's pods.
+type transitions struct {
+	table         *table
+	keys          *keyLocks
+	admitter      *admitter
+	prerequisites *prerequisites
+	listeners     *podListeners
+	captures      *captureWriter
+	enforcer      *enforcer
+	endpoints     *endpointWriter
+	ports         *portUpdater
+	problems      *problems.Tracker
+
+	mesh        Mesh
+	names       Names
+	readiness   Readiness
+	connections Connections
+	log         *slog.Logger
+	now         func() time.Time
+	standalone  bool
+	stopping    <-chan struct{}
+}
+
 // transition changes whether a running pod uses the mesh for Kubernetes Services, and gives an Unnamed pod its mesh
 // name, without failing any of the pod's connections.
 //
@@ -20,7 +44,7 @@ const transitionTimeout = 5 * time.Second
 // makes other pods call it over mutual TLS. A leaving pod loses the key and then the capture of new connections. It
 // keeps the listeners and the rules for replies until it terminates, because open connections need them.
 type transition struct {
-	m   *Manager
+	*transitions
 	key model.AttachmentKey
 }
 
@@ -31,20 +55,31 @@ type step struct {
 	describe func(error) admission.Problem
 }
 
-// sweepTransitions retries the transitions that failed or had to wait. It skips pods that are being changed.
-func sweepTransitions(ctx context.Context, m *Manager) {
-	forEach(m.listRunningPods(), func(pod model.Pod) {
-		if t := (transition{m, pod.Key}); !m.keys.isBusy(pod.Key) && t.isNeeded() {
+// sweep retries the transitions that failed or had to wait. It skips pods that are being changed.
+func (ts *transitions) sweep(ctx context.Context) {
+	forEach(ts.table.listRunningPods(), func(pod model.Pod) {
+		if t := (transition{ts, pod.Key}); !ts.keys.isBusy(pod.Key) && t.isNeeded() {
 			t.lockAndRun(ctx)
 		}
 	})
 }
 
-// start runs the transition in the background, if the pod needs one.
-func (t transition) start(ctx context.Context) {
-	if t.isNeeded() {
+// start runs a transition in the background, if the pod needs one.
+func (ts *transitions) start(ctx context.Context, key model.AttachmentKey) {
+	if t := (transition{ts, key}); t.isNeeded() {
 		go t.lockAndRun(ctx)
 	}
+}
+
+// finishAdoption programs the capture of a pod that was attached without the plugin, and then runs its transition. The
+// caller holds the key's lock.
+func (ts *transitions) finishAdoption(ctx context.Context, key model.AttachmentKey) error {
+	t := transition{ts, key}
+	if err := t.ensureCapture(); err != nil {
+		return err
+	}
+	t.run(ctx)
+	return nil
 }
 
 // isNeeded reports whether the pod has a step to take. If it has none, an earlier failure no longer matters.
@@ -57,9 +92,9 @@ func (t transition) isNeeded() bool {
 }
 
 func (t transition) lockAndRun(ctx context.Context) {
-	ctx, cancel := t.m.cancelOnStop(ctx)
+	ctx, cancel := cancelOnStop(ctx, t.stopping)
 	defer cancel()
-	ctx, unlock, err := t.m.keys.lockYielding(ctx, t.key)
+	ctx, unlock, err := t.keys.lockYielding(ctx, t.key)
 	if err != nil {
 		return
 	}
@@ -77,8 +112,8 @@ func (t transition) run(ctx context.Context) {
 				failed = append(failed, next.describe(err))
 			}
 			cancel()
-			if _, gone := t.m.Check(t.key); gone != nil {
-				t.m.cfg.Readiness.Forget(t.key) // the watch may have started after an eviction
+			if _, gone := t.table.lookup(t.key); gone != nil {
+				t.readiness.Forget(t.key) // the watch may have started after an eviction
 				return
 			}
 			if errors.Is(ctx.Err(), context.Canceled) {
@@ -92,27 +127,26 @@ func (t transition) run(ctx context.Context) {
 // planSteps compares the pod with what it asks for. It omits steps that need Envoy until Envoy is connected. The steps
 // do not depend on each other.
 func (t transition) planSteps() (steps []step) {
-	m := t.m
-	m.mu.Lock()
-	a, ok := m.pods[t.key]
-	if !ok || a.phase != attached || !a.isRegistered() || a.endingState() != model.Living || m.isSuperseded(a) {
-		m.mu.Unlock()
+	t.table.mu.Lock()
+	a, ok := t.table.pods[t.key]
+	if !ok || a.phase != attached || !a.isRegistered() || a.endingState() != model.Living || t.table.isSuperseded(a) {
+		t.table.mu.Unlock()
 		return nil
 	}
 	pod, w, stale := a.pod, a.workload, a.staleCapture
 	cutOff := w != nil && w.Services.BlocksEgress && pod.Services.State == model.ServicesStandby && !a.callsReset
-	m.mu.Unlock()
+	t.table.mu.Unlock()
 	verdict := admission.Undecided
 	switch {
 	case w != nil:
-		verdict, _ = m.admissionRules().DecideRunning(pod, *w)
-	case m.cfg.Workloads == nil && pod.Services.HasListeners():
+		verdict, _ = t.admitter.rules.DecideRunning(pod, *w)
+	case t.standalone && pod.Services.HasListeners():
 		verdict = admission.Join // in standalone mode a pod never leaves
 	}
 	switch on := pod.Services.State == model.ServicesOn; {
 	case on && verdict == admission.StayOut:
 		steps = append(steps, step{t.leave, admission.CaptureFailed})
-	case !on && verdict == admission.Join && m.cfg.Mesh.Missing() == "":
+	case !on && verdict == admission.Join && t.mesh.Missing() == "":
 		steps = append(steps, step{t.join, admission.JoinFailed})
 	case stale:
 		steps = append(steps, step{func(context.Context) error { return t.ensureCapture() }, admission.CaptureFailed})
@@ -122,7 +156,7 @@ func (t transition) planSteps() (steps []step) {
 	if w == nil || !pod.Unnamed {
 		return steps
 	}
-	if named, ok := m.admissionRules().AssignName(pod, *w); ok && m.Missing() == "" {
+	if named, ok := t.admitter.rules.AssignName(pod, *w); ok && t.prerequisites.describeMissing() == "" {
 		steps = append(steps, step{func(ctx context.Context) error { return t.assignName(ctx, named) }, admission.NamingFailed})
 	}
 	return steps
@@ -137,7 +171,7 @@ func (t transition) join(ctx context.Context) error {
 	if err := t.ensureCapture(); err != nil {
 		return err
 	}
-	if err := awaitServices(ctx, t.m.cfg.Mesh); err != nil {
+	if err := awaitServices(ctx, t.mesh); err != nil {
 		return err
 	}
 	err := t.setState(model.ServicesOn)
@@ -149,7 +183,7 @@ func (t transition) join(ctx context.Context) error {
 		return err
 	}
 	t.announce(ctx, true)
-	t.m.log.Info("running pod uses the mesh for Kubernetes Services", "attachment", t.key.String())
+	t.log.Info("running pod uses the mesh for Kubernetes Services", "attachment", t.key.String())
 	return nil
 }
 
@@ -175,12 +209,12 @@ func (t transition) openListeners(ctx context.Context) error {
 func (t transition) leave(ctx context.Context) error {
 	t.announce(ctx, false)
 	if err := t.setState(model.ServicesStandby); err != nil {
-		t.m.log.Error("cannot store a pod's new state; the next start reads its labels", "attachment", t.key.String(), "error", err)
+		t.log.Error("cannot store a pod's new state; the next start reads its labels", "attachment", t.key.String(), "error", err)
 	}
 	if err := t.ensureCapture(); err != nil {
 		return err
 	}
-	t.m.log.Info("running pod no longer uses the mesh for Kubernetes Services", "attachment", t.key.String())
+	t.log.Info("running pod no longer uses the mesh for Kubernetes Services", "attachment", t.key.String())
 	return nil
 }
 
@@ -188,13 +222,13 @@ func (t transition) leave(ctx context.Context) error {
 // their open connections, which an egress rule now blocks. The reset runs in the background, so that a DEL does not wait
 // for busy connections.
 func (t transition) resetCalls(context.Context) error {
-	_, pod, ok := t.update(func(a *attachment) { a.callsReset = true })
+	_, pod, ok := t.table.update(t.key, func(a *attachment) { a.callsReset = true })
 	if !ok {
 		return newEvictedError(pod)
 	}
 	go func() {
-		if err := t.m.cfg.Connections.ResetServiceCalls(pod); err != nil {
-			t.m.log.Warn("cannot reset connections that a NetworkPolicy blocks", "attachment", t.key.String(), "error", err,
+		if err := t.connections.ResetServiceCalls(pod); err != nil {
+			t.log.Warn("cannot reset connections that a NetworkPolicy blocks", "attachment", t.key.String(), "error", err,
 				"hint", "recreate the pod if its requests fail")
 		}
 	}()
@@ -205,17 +239,17 @@ func (t transition) resetCalls(context.Context) error {
 // restarted registrar captures a stored pod's DNS queries without waiting.
 func (t transition) assignName(ctx context.Context, named model.Pod) error {
 	var former model.Pod
-	t.update(func(a *attachment) {
+	t.table.update(t.key, func(a *attachment) {
 		named.Services.State, named.Access = a.pod.Services.State, a.pod.Access
 		former, a.pod = a.pod, named
-		a.setWorkload(*a.workload, t.m.cfg.Now()) // its exports may have changed since named was built, and its name selects its rule
+		a.setWorkload(*a.workload, t.now()) // its exports may have changed since named was built, and its name selects its rule
 		for _, p := range named.Ports {
 			a.unconfirmed = append(a.unconfirmed, p.Number)
 		}
 	})
 	err := t.confirmListeners(ctx)
 	if err == nil {
-		err = awaitDNS(ctx, t.m.cfg.Names, t.key)
+		err = awaitDNS(ctx, t.names, t.key)
 	}
 	if err == nil {
 		err = t.updateAndStore(func(*attachment) {})
@@ -232,94 +266,82 @@ func (t transition) assignName(ctx context.Context, named model.Pod) error {
 		t.logRevert(t.ensureCapture())
 		return err
 	}
-	t.m.confirmPorts(ctx, named)
-	t.m.reconcilePorts(context.WithoutCancel(ctx), t.key)
-	t.m.log.Info("running pod got its mesh name", "attachment", t.key.String(), "pod", named.Name, "service", named.Service.String())
+	t.listeners.confirmPorts(ctx, named)
+	t.ports.reconcile(context.WithoutCancel(ctx), t.key)
+	t.log.Info("running pod got its mesh name", "attachment", t.key.String(), "pod", named.Name, "service", named.Service.String())
 	return nil
 }
 
 // confirmListeners registers the pod's current configuration and waits until its listeners work.
 func (t transition) confirmListeners(ctx context.Context) error {
-	a, pod, ok := t.update(func(*attachment) {})
+	a, pod, ok := t.table.update(t.key, func(*attachment) {})
 	if !ok {
 		return newEvictedError(pod)
 	}
-	if _, err := t.m.registerPod(ctx, a, nil); err != nil {
+	if _, err := t.listeners.registerPod(ctx, a, nil); err != nil {
 		return err
 	}
-	return t.m.confirmListeners(ctx, pod)
+	return t.listeners.confirm(ctx, pod)
 }
 
 // revert undoes a change of the pod's listeners, and restarts the watch of its listen table.
 func (t transition) revert(ctx context.Context, undo func(*attachment)) {
-	a, pod, ok := t.update(undo)
+	a, pod, ok := t.table.update(t.key, undo)
 	if !ok {
 		return
 	}
-	_, err := t.m.registerPod(ctx, a, func(s PortState) { t.m.observePorts(ctx, t.key, s) })
-	t.logRevert(errors.Join(err, t.m.storeAgain(pod)))
-	t.m.publishEndpoint(ctx, t.key)
+	_, err := t.listeners.registerPod(ctx, a, func(s PortState) { t.listeners.observePorts(ctx, t.key, s) })
+	t.logRevert(errors.Join(err, t.table.storeAgain(pod)))
+	t.endpoints.publish(ctx, t.key)
 }
 
 func (t transition) logRevert(err error) {
 	if err != nil {
-		t.m.log.Warn("cannot undo a failed change of a running pod", "attachment", t.key.String(), "error", err)
+		t.log.Warn("cannot undo a failed change of a running pod", "attachment", t.key.String(), "error", err)
 	}
 }
 
 // announce adds model.ServicesKey to the pod's record, or removes it.
 func (t transition) announce(ctx context.Context, announced bool) {
-	t.update(func(a *attachment) { a.announced = announced })
-	t.m.publishEndpoint(ctx, t.key)
+	t.table.update(t.key, func(a *attachment) { a.announced = announced })
+	t.endpoints.publish(ctx, t.key)
 }
 
 // setState switches between ServicesStandby and ServicesOn, which have the same listeners. The change applies even if
 // it cannot be stored.
 func (t transition) setState(state model.ServicesState) error {
-	defer t.m.addToMesh(t.key)
+	defer t.listeners.addToMesh(t.key)
 	return t.updateAndStore(func(a *attachment) { a.pod.Services.State, a.callsReset = state, false })
 }
 
 // ensureCapture programs the capture for the pod's current state, and opens its packet filter for its current
 // listeners. After a failure, the next transition tries again.
 func (t transition) ensureCapture() error {
-	_, err := t.m.ensureCapture(t.key)
-	_, filterErr := enforcement(t).run()
+	_, err := t.captures.ensure(t.key)
+	_, filterErr := t.enforcer.run(t.key)
 	err = errors.Join(err, filterErr)
-	t.update(func(a *attachment) { a.staleCapture = err != nil && a.pod.Services.HasListeners() })
+	t.table.update(t.key, func(a *attachment) { a.staleCapture = err != nil && a.pod.Services.HasListeners() })
 	return err
 }
 
-// update calls change under mu, and returns the attachment and its pod. ok is false if the pod was evicted.
-func (t transition) update(change func(*attachment)) (a *attachment, pod model.Pod, ok bool) {
-	t.m.mu.Lock()
-	defer t.m.mu.Unlock()
-	a, ok = t.m.pods[t.key]
-	if !ok || a.phase == leaving {
-		return nil, model.Pod{Key: t.key}, false
-	}
-	change(a)
-	return a, a.pod, true
-}
-
 func (t transition) updateAndStore(change func(*attachment)) error {
-	_, pod, ok := t.update(change)
+	_, pod, ok := t.table.update(t.key, change)
 	if !ok {
 		return newEvictedError(pod)
 	}
-	return t.m.storeAgain(pod)
+	return t.table.storeAgain(pod)
 }
 
 // report replaces the pod's problems with transitions. In standalone mode it only logs them.
 func (t transition) report(found ...admission.Problem) {
 	var w *model.Workload
-	t.update(func(a *attachment) { w = a.workload })
+	t.table.update(t.key, func(a *attachment) { w = a.workload })
 	if w != nil {
-		t.m.problems.Report(*w, problems.Transition, found...)
+		t.problems.Report(*w, problems.Transition, found...)
 		return
 	}
 	for _, p := range found {
-		t.m.log.Warn("pod has a problem", "attachment", t.key.String(), "reason", p.Reason, "message", p.Message)
+		t.log.Warn("pod has a problem", "attachment", t.key.String(), "reason", p.Reason, "message", p.Message)
 	}
 }
 

@@ -247,6 +247,7 @@ func TestAssignNameDespiteFailedJoin(t *testing.T) {
 func TestAdoptStandaloneForServices(t *testing.T) {
 	runOnNode(t, func(n *servicesNode) {
 		n.m.cfg.Workloads, n.m.cfg.Sandboxes, n.servicesErr = nil, nil, errors.New("not writable")
+		applyConfig(n.m)
 		note := unmeshedNote("c1", "10.1.0.2", time.Minute)
 		note.GetUnmeshed().Annotations = map[string]string{annotation.KeyServices: "true"}
 		leaveNote(n.t, n.m.cfg.SpoolDir, note)
@@ -278,6 +279,7 @@ func TestNotSuperseded(t *testing.T) {
 	t.Run("no UIDs", func(t *testing.T) {
 		runOnNode(t, func(n *servicesNode) {
 			n.m.cfg.Workloads, n.m.cfg.Sandboxes = nil, nil
+			applyConfig(n.m)
 			mustAdd(n.t, n.m, addRequest("c2", "orders-1", "10.1.0.3", multiPort()))
 			note := unmeshedNote("c1", "10.1.0.2", time.Minute)
 			note.GetUnmeshed().Annotations = map[string]string{annotation.KeyServices: "true"}

@@ -21,10 +21,10 @@ func (m *Manager) refreshWorkload(pod model.Pod) {
 	if !ok {
 		w = finishedWorkload(pod)
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
+	m.table.mu.Lock()
+	defer m.table.mu.Unlock()
 	// If Observe has set the workload in the meantime, w may be older.
-	if a, ok := m.pods[pod.Key]; ok && a.workload == nil {
+	if a, ok := m.table.pods[pod.Key]; ok && a.workload == nil {
 		a.setWorkload(w, m.cfg.Now())
 	}
 }
@@ -45,7 +45,7 @@ func isSamePod(w model.Workload, p model.Pod) bool {
 }
 
 // setWorkload stores the pod's state from the Kubernetes API, and reports whether its record
-// changes with it. The caller holds mu.
+// changes with it. The caller holds table.mu.
 func (a *attachment) setWorkload(w model.Workload, now time.Time) bool {
 	old, owner := a.workload, a.takeSnapshot().AccidentalOwner()
 	if w.Ready && (old == nil || !old.Ready) {
@@ -67,18 +67,18 @@ func (a *attachment) setWorkload(w model.Workload, now time.Time) bool {
 // Observe handles a change of a pod in the Kubernetes API: readiness, termination, ports, exports, access rule or
 // opt-in. It must not be called concurrently for the same pod. It does not wait for Envoy.
 func (m *Manager) Observe(ctx context.Context, w model.Workload) {
-	keys := m.attachmentsOf(w)
+	keys := m.table.attachmentsOf(w)
 	if w.Ending == model.Finished {
 		m.problems.Clear(w)
 	}
 	if len(keys) == 0 {
-		m.wakeAdoption(w)
+		m.missed.wakeAdoption(w)
 	}
 	for _, key := range keys {
-		m.mu.Lock()
-		a, ok := m.pods[key]
+		m.table.mu.Lock()
+		a, ok := m.table.pods[key]
 		if !ok || a.phase == leaving {
-			m.mu.Unlock()
+			m.table.mu.Unlock()
 			continue
 		}
 		turned := w.Ready && (a.workload == nil || !a.workload.Ready)
@@ -86,8 +86,8 @@ func (m *Manager) Observe(ctx context.Context, w model.Workload) {
 		lacksUID, exported := a.pod.RuntimeUID == "", a.pod.ExportTo
 		changed := a.setWorkload(w, m.cfg.Now())
 		unstored := lacksUID && a.pod.Static() || !slices.Equal(exported, a.pod.ExportTo)
-		m.mu.Unlock()
-		enforcement{m, key}.start(ctx)
+		m.table.mu.Unlock()
+		m.enforcer.start(ctx, key)
 		if unstored {
 			go m.storeObserved(ctx, key)
 		}
@@ -96,14 +96,14 @@ func (m *Manager) Observe(ctx context.Context, w model.Workload) {
 			m.cfg.Readiness.Kick(key)
 		}
 		if changed {
-			m.publishEndpoint(ctx, key)
+			m.endpoints.publish(ctx, key)
 		}
 		if edited {
 			m.problems.WakeListenerCheck() // the messages quote the annotations
 		}
 		if w.Ending == model.Living {
-			m.reconcilePorts(ctx, key)
-			transition{m, key}.start(ctx)
+			m.ports.reconcile(ctx, key)
+			m.transitions.start(ctx, key)
 		}
 	}
 }
@@ -121,7 +121,7 @@ func (m *Manager) storeObserved(ctx context.Context, key model.AttachmentKey) {
 	if gone != nil || ctx.Err() != nil {
 		return
 	}
-	if err := m.storeAgain(pod); err != nil {
+	if err := m.table.storeAgain(pod); err != nil {
 		m.log.Error("a change of a pod is not stored; the next start tries again", "attachment", key.String(), "error", err)
 	}
 }

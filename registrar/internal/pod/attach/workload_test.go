@@ -30,6 +30,7 @@ func TestAddressOfAService(t *testing.T) {
 	const want = "the pod's address 198.18.4.2 is in 198.18.0.0/15, whose addresses are the mesh's services: give pods addresses of another range, or the mesh (settings vipRange and "
 	w, o, m := setupCluster(t)
 	m.cfg.ServiceRanges = model.Ranges{netip.MustParsePrefix("198.18.0.0/15"), netip.MustParsePrefix("fd70:6f72:746f::/64")}
+	applyConfig(m)
 	o.set(newWorkload(multiPort()))
 	req := addRequest("c1", "payments-1", "10.1.0.2", multiPort())
 	req.Addresses = []string{"10.1.0.2", "198.18.4.2/16"}
@@ -273,7 +274,8 @@ func TestOvertakenRecord(t *testing.T) {
 	t.Parallel()
 	w, o, m := setupCluster(t)
 	var log bytes.Buffer
-	m.log = slog.New(slog.NewTextHandler(&log, nil))
+	m.cfg.Log = slog.New(slog.NewTextHandler(&log, nil))
+	applyConfig(m)
 	o.set(newWorkload(multiPort()))
 	mustAdd(t, m, addRequest("c1", "payments-1", "10.1.0.2", multiPort()))
 	w.mu.Lock()
@@ -297,12 +299,12 @@ func TestOvertakenRecord(t *testing.T) {
 	}
 }
 
-// table is a registry that refuses a record that is not newer than the withdrawal.
-type table struct{ *registry.Table }
+// tableRegistry is a registry that refuses a record that is not newer than the withdrawal.
+type tableRegistry struct{ *registry.Table }
 
-func (r table) Publish(_ context.Context, ep model.Endpoint) error { return r.Upsert(ep) }
+func (r tableRegistry) Publish(_ context.Context, ep model.Endpoint) error { return r.Upsert(ep) }
 
-func (r table) Withdraw(_ context.Context, uid string, generation uint64) error {
+func (r tableRegistry) Withdraw(_ context.Context, uid string, generation uint64) error {
 	return r.Delete(uid, generation)
 }
 
@@ -310,12 +312,12 @@ func (r table) Withdraw(_ context.Context, uid string, generation uint64) error 
 func TestClockGoesBack(t *testing.T) {
 	t.Parallel()
 	w, _, m := setupServingPod(t, 8080, 9090)
-	records := table{registry.NewTable()}
-	m.cfg.Registry = records
+	records := tableRegistry{registry.NewTable()}
+	m.endpoints.registry = records
 	wl := newWorkload(multiPort())
 	wl.Ending = model.Finished
 	m.Observe(t.Context(), wl)
-	m.cfg.Now = func() time.Time { return time.Now().Add(-time.Hour) }
+	m.endpoints.now = func() time.Time { return time.Now().Add(-time.Hour) }
 	wl.Ending = model.Living
 	m.Observe(t.Context(), wl)
 	if n := records.Len(); n != 1 {
@@ -328,14 +330,16 @@ func TestClockGoesBack(t *testing.T) {
 func TestClockGoesBackOverRestart(t *testing.T) {
 	t.Parallel()
 	w, m := setupStandalone(t)
-	records := table{registry.NewTable()}
+	records := tableRegistry{registry.NewTable()}
 	m.cfg.Registry = records
 	m.cfg.Now = func() time.Time { return time.Now().Add(time.Hour) }
+	applyConfig(m)
 	mustAdd(t, m, addRequest("c1", "payments-1", "10.1.0.2", multiPort()))
 	w.reportPorts(keyOf("c1"), listeningOn(8080, 9090))
 
 	next := newManager(t, w, m.cfg.DB)
 	next.cfg.Registry = records
+	applyConfig(next)
 	next.Follow(records.Snapshot()[0].Generation)
 	next.Follow(math.MaxUint64)
 	if err := next.Restore(t.Context()); err != nil {
@@ -743,21 +747,21 @@ func TestMissedPods(t *testing.T) {
 
 	w.missing = "Envoy is not connected"
 	m.Sweep(t.Context())
-	if len(m.missed) != 2 || len(o.reports) != 4 {
-		t.Errorf("without Envoy: %d missed, want 2; reports %q, want those of u3, u4, u6 and u8", len(m.missed), o.reports)
+	if m.missed.count() != 2 || len(o.reports) != 4 {
+		t.Errorf("without Envoy: %d missed, want 2; reports %q, want those of u3, u4, u6 and u8", m.missed.count(), o.reports)
 	}
 	w.missing = ""
 	m.Sweep(t.Context()) // the runtime is unavailable
-	if len(m.missed) != 2 {
-		t.Errorf("%d missed with an unavailable runtime, want 2", len(m.missed))
+	if m.missed.count() != 2 {
+		t.Errorf("%d missed with an unavailable runtime, want 2", m.missed.count())
 	}
 	req := addRequest("c1", "payments-1", "10.1.0.2", multiPort())
 	req.CniArgs[cniv1.ArgUID], req.Netns = "u1", req.GetRuntimeNetns()
 	o.sandboxes = []*cniv1.AddRequest{req}
 	m.Sweep(t.Context())
 	pods := m.Pods()
-	if len(pods) != 1 || pods[0].UID != missed.ObjectUID || pods[0].Netns != "/run/netns/c1" || len(m.missed) != 0 {
-		t.Errorf("adopted %+v, missed %d", pods, len(m.missed))
+	if len(pods) != 1 || pods[0].UID != missed.ObjectUID || pods[0].Netns != "/run/netns/c1" || m.missed.count() != 0 {
+		t.Errorf("adopted %+v, missed %d", pods, m.missed.count())
 	}
 	if !slices.Contains(w.listEvents(), "ensure capture c1-eth0") {
 		t.Error("the adopted pod was not captured")
@@ -781,13 +785,13 @@ func TestMissedPodWithInvisibleNetns(t *testing.T) {
 	for range 2 {
 		m.Sweep(t.Context())
 	}
-	if len(m.missed) != 1 || len(o.reports) != 1 || !strings.Contains(o.reports[0], admission.AdoptionFailed().Message) {
-		t.Errorf("%d missed, reports: %q", len(m.missed), o.reports)
+	if m.missed.count() != 1 || len(o.reports) != 1 || !strings.Contains(o.reports[0], admission.AdoptionFailed().Message) {
+		t.Errorf("%d missed, reports: %q", m.missed.count(), o.reports)
 	}
 	w.gone[keyOf("c1")] = false
 	m.Sweep(t.Context())
-	if len(m.missed) != 0 || len(m.Pods()) != 1 {
-		t.Errorf("%d missed, attached %v", len(m.missed), attachedIDs(m))
+	if m.missed.count() != 0 || len(m.Pods()) != 1 {
+		t.Errorf("%d missed, attached %v", m.missed.count(), attachedIDs(m))
 	}
 }
 
@@ -850,8 +854,8 @@ func TestLateOptIn(t *testing.T) {
 					m.Observe(ctx, o.set(hangs))
 					time.Sleep(2 * adoptTimeout)
 				}
-				if got := len(m.Pods()); got != pods || o.lists != 2 || len(m.missed) != 1 {
-					t.Errorf("with an Envoy that hangs: %d attached, %d looks, %d missed", got, o.lists, len(m.missed))
+				if got := len(m.Pods()); got != pods || o.lists != 2 || m.missed.count() != 1 {
+					t.Errorf("with an Envoy that hangs: %d attached, %d looks, %d missed", got, o.lists, m.missed.count())
 				}
 				cancel()
 				if err := <-ended; err != nil {

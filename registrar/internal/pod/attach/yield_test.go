@@ -65,10 +65,10 @@ func TestWorkYieldsToDEL(t *testing.T) {
 			t.Helper()
 			o.set(newWorkload(multiPort()))
 			mustAdd(t, m, addRequest("c1", "payments-1", "10.1.0.2", multiPort()))
-			m.mu.Lock()
-			pod := m.pods[keyOf("c1")].pod
-			m.pods[keyOf("c1")] = newStoredAttachment(pod)
-			m.mu.Unlock()
+			m.table.mu.Lock()
+			pod := m.table.pods[keyOf("c1")].pod
+			m.table.pods[keyOf("c1")] = newStoredAttachment(pod)
+			m.table.mu.Unlock()
 			w.mu.Lock()
 			w.unread = true
 			w.mu.Unlock()
