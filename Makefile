@@ -288,7 +288,7 @@ fuzz: ## run every fuzz target for FUZZTIME (default 5s; 3m makes an hour)
 	@scripts/tools/fuzz.sh $(FUZZTIME) $(FUZZWORKERS)
 
 .PHONY: lab-build
-lab-build: $(BIN)/cni/bridge ## build the lab: Kubernetes, containerd, CoreDNS (ten minutes the first time)
+lab-build: $(BIN)/cni/bridge ## build the lab: Kubernetes, containerd, CoreDNS (KUBERNETES=source or packages)
 	@scripts/tools/packages.sh runc openssl nft sysctl ip mount nsenter unshare curl
 	@scripts/lab/build.sh
 

@@ -7,7 +7,8 @@
 // configuration and the events.
 //
 // A test calls t.Parallel if it changes nothing that another test uses. A test that disrupts a node or the mesh,
-// inspects the whole cluster, or needs a fixed call rate does not.
+// inspects the whole cluster, or needs a fixed call rate does not. In CI, only the tests in the Makefile's E2E_LOAD
+// have the machine to themselves.
 //
 // KEEP=1 leaves the lab running, and uses a lab that already runs, for manual tests:
 //
