@@ -16,6 +16,7 @@ func newHostnameTarget(f Facts) callTarget {
 	t := callTarget{
 		caller:        f.Caller,
 		fullName:      f.Call.Name(),
+		endpoints:     make([]endpoint, 0, len(f.Pods)),
 		log:           logFilter{host: f.Call.Host, authority: f.Call.Name(), port: f.Port()},
 		callerOutside: f.Caller.Unnamed || f.Caller.Fault != "" && f.Caller.SPIFFE == "",
 	}

@@ -16,6 +16,7 @@ func newKubeTarget(f Facts) callTarget {
 		caller:      f.Caller,
 		description: k.describePort(number),
 		fullName:    k.formatCall(f.Call),
+		endpoints:   make([]endpoint, 0, len(k.Endpoints)),
 		log:         logFilter{addresses: k.listDialedAddresses(f.Call), port: number},
 		fixes: fixes{
 			application: checkApplication,
