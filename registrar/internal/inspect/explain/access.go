@@ -100,7 +100,7 @@ func (t callTarget) judgeCall(d endpoint) ruling {
 	case rule == nil:
 		return ruling{
 			note:  "the access rule is unknown",
-			doubt: fmt.Sprintf("only the registrar on %s knows the access rule of %s: use `kubectl portolan explain`, which queries that node", cmp.Or(d.Node, "its node"), d.Pod),
+			doubt: fmt.Sprintf("only the registrar on %s knows the access rule of %s (`kubectl portolan explain` queries that registrar)", cmp.Or(d.Node, "its node"), d.Pod),
 		}
 	case rule.Problem != "":
 		return ruling{note: rule.Problem, doubt: d.Pod + ": " + rule.Problem}
