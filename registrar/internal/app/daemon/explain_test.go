@@ -142,7 +142,7 @@ func TestExplainFacts(t *testing.T) {
 			t.Errorf("%s: works %t, %s\nwant %s\n%+v", tt.call, got.Works, got.Verdict, tt.want, got.Steps)
 		}
 	}
-	if got := explained("payments", captured); !strings.HasPrefix(got.Steps[3].Text, "payments.default.aether.internal is 198.1") {
+	if got := explained("payments", captured); !strings.HasPrefix(got.Steps[3].Text, "payments.default.aether.internal resolves to 198.1") {
 		t.Errorf("name: %+v", got.Steps[3])
 	}
 	// Apply the fixes: delete the stale pod, and start a replacement for the terminating pod.
