@@ -22,7 +22,6 @@ const maxMethods = 60
 var exceptions = map[string]int{
 	"registrar/internal/envoy/xds/cache.Cache":    131,
 	"registrar/internal/envoy/xds/cache.Stream":   86,
-	"registrar/internal/mesh/projection.Engine":   103,
 	"registrar/internal/mesh/publisher.Publisher": 129,
 }
 

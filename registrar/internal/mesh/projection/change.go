@@ -41,13 +41,13 @@ func (e *Engine) TakeDirty() []Change {
 		return nil
 	}
 	e.settleServices()
-	e.recheckAsked()
+	e.asked.recheck(e.changes)
 	out := make([]Change, 0, len(e.changes))
 	for key, c := range e.changes {
-		if s := e.services[key]; s != nil && s.known && len(s.touched) > 0 {
+		if s := e.index.services[key]; s != nil && s.known && len(s.touched) > 0 {
 			c.Endpoints, c.Ports = true, s.touched
 			s.touched = nil
-			e.recheckRefusedSubsets(s, c)
+			e.asked.recheckRefusedSubsets(s, c)
 		}
 		out = append(out, *c)
 	}
@@ -59,14 +59,15 @@ func (e *Engine) TakeDirty() []Change {
 // isEmpty reports whether c has no flags; Ports and Resolvable are filled in later.
 func (c *Change) isEmpty() bool { return !c.Shape && !c.Clusters && !c.Gone && !c.Entry }
 
-// changeFor returns the pending Change of a service.
-func (e *Engine) changeFor(s *service) *Change { return e.changeForKey(s.key) }
+// changeSet holds the pending Change of each service until TakeDirty returns it.
+type changeSet map[model.ServiceKey]*Change
 
-func (e *Engine) changeForKey(key model.ServiceKey) *Change {
-	c, ok := e.changes[key]
+// ensure returns the pending Change of a service and creates it if necessary.
+func (cs changeSet) ensure(key model.ServiceKey) *Change {
+	c, ok := cs[key]
 	if !ok {
 		c = &Change{Service: key}
-		e.changes[key] = c
+		cs[key] = c
 	}
 	return c
 }

@@ -60,7 +60,7 @@ type ClusterEndpoint struct {
 // earlier. Its cost depends only on the number of endpoints in the service.
 func (e *Engine) Cluster(name string) (Cluster, bool) {
 	e.settleServices()
-	f := e.lookupName(name)
+	f := e.index.lookupName(name)
 	switch f.match {
 	case canonical:
 	case alias:
@@ -73,11 +73,11 @@ func (e *Engine) Cluster(name string) (Cluster, bool) {
 	if f.service.isPortWithdrawn(f.def.port) {
 		return Cluster{}, false
 	}
-	return e.buildCluster(f.service, f.def), true
+	return f.service.buildCluster(f.def), true
 }
 
 // buildCluster returns the cluster of a definition with its endpoints.
-func (e *Engine) buildCluster(s *service, d definition) Cluster {
+func (s *service) buildCluster(d definition) Cluster {
 	c := s.describeCluster(d)
 	c.Endpoints = s.selectEndpoints(d.port, d.protocol.Class(), d.selector)
 	return c

@@ -16,14 +16,12 @@ import (
 // are not safe for concurrent use. Its results share strings and maps with the
 // records, which must not be changed.
 type Engine struct {
-	cfg      Config
-	services map[model.ServiceKey]*service
-	records  map[string]*record
-	addrs    addressTable
-	flats    map[string]*flatName  // by service name
-	hosts    map[string][]*service // imported services by hostname; see hostTaken
-	vips     *vipPool
-	asked    askedNames
+	cfg     Config
+	records map[string]*record
+	addrs   addressTable
+	index   *serviceIndex
+	asked   askedNames
+	steps   stepMachine
 
 	// order holds the known services, sorted. It is nil if it must be recomputed.
 	order []*service
@@ -34,12 +32,10 @@ type Engine struct {
 	// idle services are known and have no endpoints.
 	idle map[*service]struct{}
 	// changes are what TakeDirty will return.
-	changes map[model.ServiceKey]*Change
+	changes changeSet
 
 	// synced is false until the registry's records are complete.
 	synced bool
-	// tokens is the last token given to a step.
-	tokens uint64
 	// now is the latest time that a caller passed.
 	now     time.Time
 	scratch []byte
@@ -52,19 +48,18 @@ func New(cfg Config, saved []Entry, now time.Time) (*Engine, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, fmt.Errorf("projection: %w", err)
 	}
+	index, changes := newServiceIndex(cfg), changeSet{}
 	e := &Engine{
 		cfg:        cfg,
-		services:   map[model.ServiceKey]*service{},
 		records:    map[string]*record{},
 		addrs:      addressTable{owner: map[netip.Addr]*record{}, shadow: map[netip.Addr][]*record{}, contested: map[netip.Addr]struct{}{}, changed: map[netip.Addr]struct{}{}},
-		flats:      map[string]*flatName{},
-		hosts:      map[string][]*service{},
-		vips:       newVIPPool(cfg.VIP4, cfg.VIP6),
-		asked:      newAskedNames(),
+		index:      index,
+		asked:      newAskedNames(index, cfg.UnknownCap),
+		steps:      stepMachine{index: index, changes: changes},
 		unsettled:  map[*service]struct{}{},
 		withoutVIP: map[*service]struct{}{},
 		idle:       map[*service]struct{}{},
-		changes:    map[model.ServiceKey]*Change{},
+		changes:    changes,
 		now:        now,
 	}
 	for _, entry := range saved {
@@ -72,7 +67,7 @@ func New(cfg Config, saved []Entry, now time.Time) (*Engine, error) {
 			return nil, &EntryError{Service: entry.Service, Err: err}
 		}
 	}
-	e.markFlatNamesStale()
+	e.index.markFlatNamesStale()
 	return e, nil
 }
 
@@ -91,8 +86,8 @@ func (e *Engine) Upsert(ep model.Endpoint, now time.Time) error {
 	r := e.newRecord(ep)
 	for p := r; p != nil && p.profile != nil; p = p.byPodName {
 		if p.service.addIdentity(ep.Identity) && p.service.known {
-			e.changeFor(p.service).Clusters = true
-			e.changeFor(p.service).Entry = true
+			e.changes.ensure(p.service.key).Clusters = true
+			e.changes.ensure(p.service.key).Entry = true
 		}
 	}
 	switch {
@@ -113,11 +108,11 @@ func (e *Engine) Upsert(ep model.Endpoint, now time.Time) error {
 
 // newRecord returns a record of ep that is not attached yet.
 func (e *Engine) newRecord(ep model.Endpoint) *record {
-	r := e.recordIn(e.ensureService(ep.Service), ep)
+	r := e.recordIn(e.index.ensureService(ep.Service), ep)
 	hostname := ep.Metadata[model.HostnameKey]
 	// With a long mesh domain, the per-pod name can exceed the DNS length limit.
-	if own := ep.Service.OfPod(hostname); r.profile != nil && authority.ValidLabel(hostname) && len(e.longName(own)) <= maxHost {
-		r.byPodName = e.recordIn(e.ensureService(own), ep.ByPodName())
+	if own := ep.Service.OfPod(hostname); r.profile != nil && authority.ValidLabel(hostname) && len(e.cfg.longName(own)) <= maxHost {
+		r.byPodName = e.recordIn(e.index.ensureService(own), ep.ByPodName())
 	}
 	return r
 }
@@ -260,7 +255,7 @@ func (e *Engine) TakeContests() []Contest { return e.addrs.takeContests() }
 func (e *Engine) Contested() int { return len(e.addrs.contested) }
 
 // FreeAddresses returns how many virtual addresses new services can get, for metrics.
-func (e *Engine) FreeAddresses() int { return e.vips.countFree() }
+func (e *Engine) FreeAddresses() int { return e.index.vips.countFree() }
 
 // Synced tells the Engine that it has received all initial records. Until then nothing is computed, saved services
 // stay as they were saved, and TakeDirty returns nothing.
@@ -269,11 +264,11 @@ func (e *Engine) Synced() {
 		return
 	}
 	e.synced = true
-	for _, s := range e.services {
+	for _, s := range e.index.services {
 		e.markUnsettled(s)
 		if s.known {
 			// Report all saved services, and save them again because New may have set their LastSeen.
-			c := e.changeFor(s)
+			c := e.changes.ensure(s.key)
 			c.Shape, c.Clusters, c.Entry = true, true, true
 			s.touchAll()
 		}
@@ -313,7 +308,7 @@ func (e *Engine) Expire(now time.Time) (next time.Time) {
 func (e *Engine) Services() iter.Seq[model.ServiceKey] {
 	e.settleServices()
 	if e.order == nil {
-		for _, s := range e.services {
+		for _, s := range e.index.services {
 			if s.known {
 				e.order = append(e.order, s)
 			}
@@ -338,24 +333,24 @@ func (e *Engine) advanceClock(now time.Time) {
 }
 
 // ensureService returns the state of a service and creates it if necessary.
-func (e *Engine) ensureService(key model.ServiceKey) *service {
-	s, ok := e.services[key]
+func (x *serviceIndex) ensureService(key model.ServiceKey) *service {
+	s, ok := x.services[key]
 	if !ok {
-		s = &service{key: key, longName: e.longName(key), flatName: e.flatNameOf(key)}
+		s = &service{key: key, longName: x.cfg.longName(key), flatName: x.cfg.flatNameOf(key)}
 		if key.Peer != "" {
-			e.hosts[s.longName] = append(e.hosts[s.longName], s)
+			x.hosts[s.longName] = append(x.hosts[s.longName], s)
 		}
-		e.services[key] = s
+		x.services[key] = s
 	}
 	return s
 }
 
 // longName returns the service's name with its namespace, or the hostname of an imported service.
-func (e *Engine) longName(key model.ServiceKey) string {
+func (c Config) longName(key model.ServiceKey) string {
 	if key.Peer != "" {
 		return key.Name
 	}
-	return key.Name + "." + key.Namespace + "." + e.cfg.Domain
+	return key.Name + "." + key.Namespace + "." + c.Domain
 }
 
 // updateIdle updates the list of idle services, and marks the service's entry as changed.
@@ -370,7 +365,7 @@ func (e *Engine) updateIdle(s *service) {
 	default:
 		return
 	}
-	e.changeFor(s).Entry = true
+	e.changes.ensure(s.key).Entry = true
 }
 
 func (e *Engine) markUnsettled(s *service) { e.unsettled[s] = struct{}{} }

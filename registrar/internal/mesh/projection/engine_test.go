@@ -201,8 +201,8 @@ func TestPureClient(t *testing.T) {
 	e.Expire(t0.Add(time.Hour))
 	advanceAll(e)
 	e.Expire(t0.Add(3 * time.Hour))
-	if len(e.services) != 0 || len(e.records) != 0 || len(e.addrs.owner) != 0 || len(e.idle) != 0 {
-		t.Errorf("not everything was deleted: %d services, %d records", len(e.services), len(e.records))
+	if len(e.index.services) != 0 || len(e.records) != 0 || len(e.addrs.owner) != 0 || len(e.idle) != 0 {
+		t.Errorf("not everything was deleted: %d services, %d records", len(e.index.services), len(e.records))
 	}
 }
 

@@ -47,11 +47,11 @@ type Entry struct {
 // Entry returns the state to persist for a service. If ok is false, the caller must delete the saved entry.
 func (e *Engine) Entry(key model.ServiceKey) (entry Entry, ok bool) {
 	e.settleServices()
-	v4, v6 := e.vips.addrsOf(key)
+	v4, v6 := e.index.vips.addrsOf(key)
 	entry = Entry{Service: key, VIP4: v4, VIP6: v6}
-	s := e.services[key]
+	s := e.index.services[key]
 	if s == nil || !s.known {
-		entry.ReleasedAt, ok = e.vips.releasedAt(key)
+		entry.ReleasedAt, ok = e.index.vips.releasedAt(key)
 		return entry, ok
 	}
 	entry.Ports, entry.Default = slices.Clone(s.ports), s.def.Number
@@ -120,30 +120,30 @@ func validatePorts(ports []port.Port, def uint16) error {
 // loadEntry restores a saved service, or the address of a forgotten one.
 func (e *Engine) loadEntry(n Entry) error {
 	if n.Service.Peer != "" {
-		if err := e.validateHost(n.Service); err != nil {
+		if err := e.cfg.validateHost(n.Service); err != nil {
 			return err
 		}
 	} else if !validKey(n.Service) {
 		return fmt.Errorf("it is not two DNS labels: its names could belong to another service")
 	}
-	hasVIP, err := e.vips.restore(n.Service, n.VIP4, n.ReleasedAt)
+	hasVIP, err := e.index.vips.restore(n.Service, n.VIP4, n.ReleasedAt)
 	if err != nil {
 		return err
 	}
 	if !n.ReleasedAt.IsZero() {
 		if !hasVIP {
-			e.changeForKey(n.Service).Entry = true // its address is outside the current range, so delete the entry
+			e.changes.ensure(n.Service).Entry = true // its address is outside the current range, so delete the entry
 		}
 		return nil
 	}
 	if err := n.validate(); err != nil {
 		return err
 	}
-	s := e.ensureService(n.Service)
+	s := e.index.ensureService(n.Service)
 	if s.known {
 		return fmt.Errorf("it is saved twice")
 	}
-	if other := e.hostOwner(s.longName); other != nil {
+	if other := e.index.hostOwner(s.longName); other != nil {
 		return fmt.Errorf("its name belongs to %s too", other.key)
 	}
 	s.known = true
@@ -159,15 +159,14 @@ func (e *Engine) loadEntry(n Entry) error {
 	e.idle[s] = struct{}{}
 	if !hasVIP {
 		e.withoutVIP[s] = struct{}{}
-		e.changeFor(s).Entry = true
+		e.changes.ensure(s.key).Entry = true
 	}
-	e.tokens++
-	s.token = e.tokens
+	s.token = e.steps.nextToken()
 	s.refuseBare = s.step == Splitting && s.desiredBarePort().Number == 0
-	if err := e.loadFlat(s, n); err != nil {
+	if err := e.index.loadFlat(s, n); err != nil {
 		return err
 	}
-	e.unretireClusters(s)
+	e.index.unretireClusters(s)
 	return nil
 }
 
@@ -179,16 +178,16 @@ func validKey(k model.ServiceKey) bool {
 
 // markFlatNamesStale makes new owners take a flat name step by step if Envoy may still
 // have clusters with that name from a saved service.
-func (e *Engine) markFlatNamesStale() {
-	for _, s := range e.services {
-		if s.flatName != "" && e.flats[s.key.Name] == nil {
-			e.flats[s.key.Name] = &flatName{stale: true}
+func (x *serviceIndex) markFlatNamesStale() {
+	for _, s := range x.services {
+		if s.flatName != "" && x.flats[s.key.Name] == nil {
+			x.flats[s.key.Name] = &flatName{stale: true}
 		}
 	}
 }
 
 // loadFlat restores the service's claim to its flat name.
-func (e *Engine) loadFlat(s *service, n Entry) error {
+func (x *serviceIndex) loadFlat(s *service, n Entry) error {
 	claims := n.Step == Claiming
 	if !n.Flat && !claims {
 		if n.Step == Releasing || n.Step == Renaming {
@@ -197,11 +196,11 @@ func (e *Engine) loadFlat(s *service, n Entry) error {
 		return nil
 	}
 	// A service whose namespace is no longer flat keeps the name until it is released.
-	s.flat, s.flatName = n.Flat, n.Service.Name+"."+e.cfg.Domain
-	f := e.flats[n.Service.Name]
+	s.flat, s.flatName = n.Flat, n.Service.Name+"."+x.cfg.Domain
+	f := x.flats[n.Service.Name]
 	if f == nil {
 		f = &flatName{}
-		e.flats[n.Service.Name] = f
+		x.flats[n.Service.Name] = f
 	}
 	switch {
 	case n.Flat && claims:

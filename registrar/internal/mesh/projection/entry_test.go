@@ -43,7 +43,7 @@ func allViews(e *Engine) []View {
 	for k := range e.Services() {
 		v, _ := e.View(k)
 		v.Token = 0
-		v.Clusters = slices.DeleteFunc(v.Clusters, func(c Cluster) bool { return e.lookupName(c.Name).match == alias })
+		v.Clusters = slices.DeleteFunc(v.Clusters, func(c Cluster) bool { return e.index.lookupName(c.Name).match == alias })
 		out = append(out, v)
 	}
 	return out

@@ -22,10 +22,10 @@ type flatName struct {
 
 // wantedFlatOwner returns the service that should own a flat name, nil if there
 // is none.
-func (e *Engine) wantedFlatOwner(name string) *service {
-	for _, ns := range e.cfg.FlatNamespaces {
+func (x *serviceIndex) wantedFlatOwner(name string) *service {
+	for _, ns := range x.cfg.FlatNamespaces {
 		key := serviceKey(ns, name)
-		if s := e.knownService(key); s != nil && s.flatName != "" && s.step != Leaving {
+		if s := x.knownService(key); s != nil && s.flatName != "" && s.step != Leaving {
 			return s
 		}
 	}
@@ -34,43 +34,43 @@ func (e *Engine) wantedFlatOwner(name string) *service {
 
 // settleFlat moves a flat name toward its wanted owner, as far as the current steps allow.
 func (e *Engine) settleFlat(name string) {
-	f := e.flats[name]
-	wantedOwner := e.wantedFlatOwner(name)
+	f := e.index.flats[name]
+	wantedOwner := e.index.wantedFlatOwner(name)
 	if f == nil {
 		if wantedOwner == nil {
 			return
 		}
 		f = &flatName{}
-		e.flats[name] = f
+		e.index.flats[name] = f
 	}
 	if wantedOwner != f.wantedOwner {
 		for _, s := range []*service{f.wantedOwner, wantedOwner} {
 			if s != nil && s.known {
-				e.changeFor(s).Shape = true // its spellings
+				e.changes.ensure(s.key).Shape = true // its spellings
 			}
 		}
 		f.wantedOwner = wantedOwner
 	}
 	if f.claimant != nil && f.claimant != wantedOwner {
-		e.beginStep(f.claimant, Settled)
+		e.steps.beginStep(f.claimant, Settled)
 		e.markUnsettled(f.claimant)
 		f.claimant = nil
 	}
 	switch {
 	case f.owner != nil && f.owner != wantedOwner:
 		if f.owner.step == Settled {
-			e.beginStep(f.owner, Releasing)
+			e.steps.beginStep(f.owner, Releasing)
 		}
 	case f.owner != nil || f.claimant != nil:
 	case wantedOwner == nil:
 		if !f.stale {
-			delete(e.flats, name)
+			delete(e.index.flats, name)
 		}
 	case wantedOwner.isNew && !f.stale:
 		wantedOwner.flat, f.owner = true, wantedOwner
 	case wantedOwner.step == Settled && !wantedOwner.isNew:
 		f.claimant, f.stale = wantedOwner, true
-		e.beginStep(wantedOwner, Claiming)
+		e.steps.beginStep(wantedOwner, Claiming)
 	case wantedOwner.isNew:
 		// It is settled first under its long name.
 		e.markUnsettled(wantedOwner)
@@ -79,8 +79,8 @@ func (e *Engine) settleFlat(name string) {
 
 // finishReleasing completes Releasing, once no route refers to the flat-named clusters. Any that Envoy still has
 // become tombstones when they are resolved again.
-func (e *Engine) finishReleasing(s *service) {
-	f := e.flats[s.key.Name]
+func (m *stepMachine) finishReleasing(s *service) {
+	f := m.index.flats[s.key.Name]
 	f.owner, f.stale = nil, true
 	s.flat = false
 	// The next owner decides which clusters with the flat name are retired.
@@ -89,24 +89,24 @@ func (e *Engine) finishReleasing(s *service) {
 		return host == s.flatName
 	})
 	s.touchAll()
-	e.finishChange(s)
+	m.finishChange(s)
 }
 
 // finishClaiming completes Claiming, once all flat-named clusters in Envoy are tombstones.
-func (e *Engine) finishClaiming(s *service) {
-	f := e.flats[s.key.Name]
+func (m *stepMachine) finishClaiming(s *service) {
+	f := m.index.flats[s.key.Name]
 	f.owner, f.claimant, f.stale = s, nil, false
 	s.flat = true
 	s.touchAll()
-	e.beginStep(s, Renaming)
+	m.beginStep(s, Renaming)
 }
 
 // finishRenaming completes Renaming, once no route refers to the clusters with the long name.
-func (e *Engine) finishRenaming(s *service) {
-	old := e.clustersOf(s, s.longName)
-	e.finishChange(s)
+func (m *stepMachine) finishRenaming(s *service) {
+	old := s.clustersOf(s.longName)
+	m.finishChange(s)
 	for _, d := range old {
-		e.retireCluster(s, d.name)
+		s.retireCluster(d.name)
 	}
 }
 
@@ -120,8 +120,8 @@ func (s *service) touchAll() {
 
 // flatOwner returns the service whose clusters have the flat name, nil while the
 // name is refused.
-func (e *Engine) flatOwner(name string) *service {
-	if f := e.flats[name]; f != nil {
+func (x *serviceIndex) flatOwner(name string) *service {
+	if f := x.flats[name]; f != nil {
 		return f.owner
 	}
 	return nil

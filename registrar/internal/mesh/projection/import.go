@@ -20,10 +20,10 @@ const maxHost = 253
 // stored import. The caller must not modify the import's slices afterward.
 func (e *Engine) SetImport(imp model.Import, now time.Time) error {
 	e.advanceClock(now)
-	if err := e.validateImport(imp); err != nil {
+	if err := e.cfg.validateImport(imp); err != nil {
 		return fmt.Errorf("import %s: %w", imp.Service, err)
 	}
-	s := e.ensureService(imp.Service)
+	s := e.index.ensureService(imp.Service)
 	s.idleSince, s.overdue = time.Time{}, false
 	e.replaceImport(s, &imp)
 	return nil
@@ -33,10 +33,10 @@ func (e *Engine) SetImport(imp model.Import, now time.Time) error {
 // its clusters are tombstones.
 func (e *Engine) RemoveImport(key model.ServiceKey, now time.Time) {
 	e.advanceClock(now)
-	if s := e.services[key]; s != nil && s.imported != nil {
+	if s := e.index.services[key]; s != nil && s.imported != nil {
 		s.idleSince = e.now
 		e.replaceImport(s, nil)
-		s.overdue = slices.ContainsFunc(e.hosts[s.longName], (*service).isServed)
+		s.overdue = slices.ContainsFunc(e.index.hosts[s.longName], (*service).isServed)
 	}
 }
 
@@ -47,15 +47,15 @@ func (e *Engine) replaceImport(s *service, imp *model.Import) {
 	if s.known {
 		e.updateIdle(s)
 		if !sameServers(old, imp) {
-			e.changeFor(s).Clusters = true
+			e.changes.ensure(s.key).Clusters = true
 		}
 	}
 	e.markUnsettled(s)
 }
 
 // validateImport returns an error for an import that would break the names of other services.
-func (e *Engine) validateImport(imp model.Import) error {
-	if err := e.validateHost(imp.Service); err != nil {
+func (c Config) validateImport(imp model.Import) error {
+	if err := c.validateHost(imp.Service); err != nil {
 		return err
 	}
 	ports := importedPorts(&imp)
@@ -67,9 +67,9 @@ func (e *Engine) validateImport(imp model.Import) error {
 
 // validateHost returns an error unless an imported service's key is a hostname outside the mesh domain with at
 // least two labels. Single-label names are resolved through the pods' search domains.
-func (e *Engine) validateHost(key model.ServiceKey) error {
-	if _, err := authority.Parse(key.Name, e.cfg.Domain); !errors.Is(err, authority.ErrForeign) {
-		return fmt.Errorf("its name is under the mesh domain %s", e.cfg.Domain)
+func (c Config) validateHost(key model.ServiceKey) error {
+	if _, err := authority.Parse(key.Name, c.Domain); !errors.Is(err, authority.ErrForeign) {
+		return fmt.Errorf("its name is under the mesh domain %s", c.Domain)
 	}
 	labels := strings.Split(key.Name, ".")
 	for _, label := range labels {
@@ -159,12 +159,12 @@ func (s *service) importedEndpoints(number uint16) []ClusterEndpoint {
 }
 
 // hostOwner returns the known service that owns a hostname outside the mesh domain.
-func (e *Engine) hostOwner(host string) *service {
-	i := slices.IndexFunc(e.hosts[host], func(s *service) bool { return s.known })
+func (x *serviceIndex) hostOwner(host string) *service {
+	i := slices.IndexFunc(x.hosts[host], func(s *service) bool { return s.known })
 	if i < 0 {
 		return nil
 	}
-	return e.hosts[host][i]
+	return x.hosts[host][i]
 }
 
 // hostTaken reports whether another peer's service owns the hostname of s. A hostname moves when its peer is
@@ -172,7 +172,7 @@ func (e *Engine) hostOwner(host string) *service {
 // and only then does s become known. If both were known together, their virtual hosts would collide and Envoy would
 // reject the whole route table.
 func (e *Engine) hostTaken(s *service) bool {
-	owner := e.hostOwner(s.longName)
+	owner := e.index.hostOwner(s.longName)
 	if owner != nil && !owner.isServed() {
 		owner.overdue = true
 		e.markUnsettled(owner)
@@ -182,26 +182,16 @@ func (e *Engine) hostTaken(s *service) bool {
 
 // deleteService deletes a service that has no state left, and requeues the services waiting for its hostname.
 func (e *Engine) deleteService(s *service) {
-	delete(e.services, s.key)
-	if s.key.Peer == "" {
-		return
-	}
-	rest := slices.DeleteFunc(e.hosts[s.longName], func(o *service) bool { return o == s })
-	if len(rest) == 0 {
-		delete(e.hosts, s.longName)
-		return
-	}
-	e.hosts[s.longName] = rest
-	for _, o := range rest {
+	for _, o := range e.index.removeService(s) {
 		e.markUnsettled(o)
 	}
 }
 
 // findImported implements lookupName for names outside the mesh domain. Envoy requests such a name only as spelled
 // in the route table, so it is compared byte for byte.
-func (e *Engine) findImported(name string) lookupResult {
+func (x *serviceIndex) findImported(name string) lookupResult {
 	host, text, hasPort := strings.Cut(name, ":")
-	s := e.hostOwner(host)
+	s := x.hostOwner(host)
 	if s == nil {
 		return lookupResult{match: foreign}
 	}
@@ -219,7 +209,7 @@ func (e *Engine) findImported(name string) lookupResult {
 // ImportedEndpoints returns the addresses of other meshes' ingresses, in any order and with duplicates.
 func (e *Engine) ImportedEndpoints() []netip.AddrPort {
 	var out []netip.AddrPort
-	for _, s := range e.services {
+	for _, s := range e.index.services {
 		if s.imported != nil {
 			for _, p := range s.imported.Ports {
 				out = append(out, p.Endpoints...)

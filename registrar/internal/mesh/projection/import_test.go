@@ -202,8 +202,8 @@ func TestImportWithdrawn(t *testing.T) {
 	answers(Tombstone)
 	e.Expire(t0.Add(DefaultRetention))
 	advanceAll(e)
-	if len(e.services)+len(e.hosts)+len(e.idle) != 0 || e.Asked() != 0 {
-		t.Errorf("%d services, %d hosts, %d idle, %d names remain", len(e.services), len(e.hosts), len(e.idle), e.Asked())
+	if len(e.index.services)+len(e.index.hosts)+len(e.idle) != 0 || e.Asked() != 0 {
+		t.Errorf("%d services, %d hosts, %d idle, %d names remain", len(e.index.services), len(e.index.hosts), len(e.idle), e.Asked())
 	}
 	before.Clusters = before.Clusters[:2] // the others are addresses, which may belong to a service again
 	answers(Refused)
@@ -296,8 +296,8 @@ func TestImportMovesToAnotherPeer(t *testing.T) {
 	}
 	e.Expire(t0.Add(DefaultRetention))
 	advanceAll(e)
-	if len(e.services)+len(e.hosts) != 0 {
-		t.Errorf("%d services and %d names remain", len(e.services), len(e.hosts))
+	if len(e.index.services)+len(e.index.hosts) != 0 {
+		t.Errorf("%d services and %d names remain", len(e.index.services), len(e.index.hosts))
 	}
 	if _, err := New(testConfig(), []Entry{
 		{Service: importKey(payments), Ports: []port.Port{{Number: 80}}, Default: 80},
@@ -332,7 +332,7 @@ func TestImportRefused(t *testing.T) {
 			if err == nil || err.Error() != "import "+tt.service+": "+tt.want {
 				t.Errorf("got  %v\nwant %s", err, tt.want)
 			}
-			if changes := e.TakeDirty(); len(changes)+len(e.services) != 0 {
+			if changes := e.TakeDirty(); len(changes)+len(e.index.services) != 0 {
 				t.Errorf("changes %+v", changes)
 			}
 		})

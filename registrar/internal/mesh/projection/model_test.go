@@ -205,7 +205,7 @@ func (w *world) sendRequest() {
 	w.logf("Envoy asks for %s", name)
 	w.envoy.asked[name] = true
 	w.e.settleServices()
-	if w.e.lookupName(name).match == alias {
+	if w.e.index.lookupName(name).match == alias {
 		w.pub.early[name] = true
 	}
 	w.pub.handleDemand(name)
@@ -344,7 +344,7 @@ func (w *world) checkService(k model.ServiceKey) {
 			}
 		}
 	}
-	if want := w.e.services[k].desiredBarePort().Number; v.Committed != want {
+	if want := w.e.index.services[k].desiredBarePort().Number; v.Committed != want {
 		w.fatalf("%s rests with default port %d, wanted is %d", k, v.Committed, want)
 	}
 	// There is no cluster with the default port's explicit name, except for names that

@@ -56,7 +56,7 @@ func (s *service) isSplit() bool { return s.step == Splitting || s.step == Movin
 
 // clustersOf returns the service's HTTP clusters whose names begin with
 // the given name.
-func (e *Engine) clustersOf(s *service, name string) []definition {
+func (s *service) clustersOf(name string) []definition {
 	var out []definition
 	if s.bare.Number != 0 {
 		out = append(out, definition{name: name, bare: name, port: s.bare.Number, protocol: s.bare.Protocol})
@@ -98,15 +98,15 @@ func (s *service) routedName() string {
 
 // clusterDefinitions returns the clusters of a service without aliases: first HTTP by name
 // and port, then tcp by address family and port.
-func (e *Engine) clusterDefinitions(s *service) []definition {
+func (x *serviceIndex) clusterDefinitions(s *service) []definition {
 	var out []definition
 	for _, name := range s.clusterNames() {
-		out = append(out, e.clustersOf(s, name)...)
+		out = append(out, s.clustersOf(name)...)
 	}
 	if s.step == Leaving {
 		return out
 	}
-	v4, v6 := e.vips.addrsOf(s.key)
+	v4, v6 := x.vips.addrsOf(s.key)
 	for _, a := range []netip.Addr{v4, v6} {
 		for _, p := range s.ports {
 			if a.IsValid() && p.Protocol.Class() == port.ClassTCP {
@@ -149,26 +149,26 @@ type lookupResult struct {
 
 // lookupName resolves a cluster name. Names are compared in lowercase, but the definition keeps the name as Envoy
 // requested it.
-func (e *Engine) lookupName(name string) lookupResult {
+func (x *serviceIndex) lookupName(name string) lookupResult {
 	if whole, text, ok := strings.Cut(name, selectorMark); ok {
-		return e.findSubset(name, whole, text)
+		return x.findSubset(name, whole, text)
 	}
 	if address, ok := strings.CutPrefix(name, model.HTTPDestination); ok {
-		return e.findHTTPDestination(name, address)
+		return x.findHTTPDestination(name, address)
 	}
 	if dest, err := netip.ParseAddrPort(name); err == nil {
-		return e.findAddress(name, dest)
+		return x.findAddress(name, dest)
 	}
-	a, err := authority.Parse(name, e.cfg.Domain)
+	a, err := authority.Parse(name, x.cfg.Domain)
 	if err == nil {
-		return findPort(name, a.Host(e.cfg.Domain), a.Port, e.ownerOf(a))
+		return findPort(name, a.Host(x.cfg.Domain), a.Port, x.ownerOf(a))
 	}
-	hostname, of, err := authority.ParsePod(name, e.cfg.Domain)
+	hostname, of, err := authority.ParsePod(name, x.cfg.Domain)
 	if err == nil {
 		key := serviceKey(of.Namespace, of.Service).OfPod(hostname)
-		return findPort(name, e.longName(key), of.Port, e.knownService(key))
+		return findPort(name, x.cfg.longName(key), of.Port, x.knownService(key))
 	}
-	return e.findImported(name)
+	return x.findImported(name)
 }
 
 // findPort implements lookupName for a parsed name. host is in lowercase, number is 0 if the name has no port, and
@@ -207,11 +207,11 @@ func findPort(name, host string, number uint16, s *service) lookupResult {
 }
 
 // findAddress implements lookupName for the original destination of a TCP connection.
-func (e *Engine) findAddress(name string, dest netip.AddrPort) lookupResult {
-	if !e.vips.contains(dest.Addr()) || dest.Port() == 0 || dest.String() != name {
+func (x *serviceIndex) findAddress(name string, dest netip.AddrPort) lookupResult {
+	if !x.vips.contains(dest.Addr()) || dest.Port() == 0 || dest.String() != name {
 		return lookupResult{match: foreign}
 	}
-	f := e.atAddress(dest.Addr())
+	f := x.atAddress(dest.Addr())
 	if f.service != nil && f.service.step != Leaving && f.service.servesPort(dest.Port(), port.ClassTCP) {
 		f.match = canonical
 		f.def = definition{name: name, bare: f.base, port: dest.Port(), protocol: port.TCP, byAddress: true}
@@ -223,14 +223,14 @@ func (e *Engine) findAddress(name string, dest netip.AddrPort) lookupResult {
 // The result is an alias of the port's own cluster, which no other request needs. Port 80 stands for the default
 // port, because clients dial it for a name without a port. A client that connects to Envoy itself has not dialed a
 // service, and gets the same answer as for a wrong address.
-func (e *Engine) findHTTPDestination(name, address string) lookupResult {
+func (x *serviceIndex) findHTTPDestination(name, address string) lookupResult {
 	dest, err := netip.ParseAddrPort(address)
 	if err != nil || dest.Port() == 0 || dest.String() != address {
 		return lookupResult{match: foreign}
 	}
-	f := e.atAddress(dest.Addr())
+	f := x.atAddress(dest.Addr())
 	if f.service == nil || f.service.step == Leaving {
-		f.former = e.vips.wasAllocated(dest.Addr())
+		f.former = x.vips.wasAllocated(dest.Addr())
 		return f
 	}
 	p := port.Port{Number: dest.Port()}
@@ -249,7 +249,7 @@ func (e *Engine) findHTTPDestination(name, address string) lookupResult {
 // FindHTTPPort returns the HTTP port that is reached at a VIP and port, or false if there is none.
 func (e *Engine) FindHTTPPort(at netip.AddrPort) (model.ServiceKey, port.Port, bool) {
 	e.settleServices()
-	f := e.lookupName(model.HTTPDestination + at.String())
+	f := e.index.lookupName(model.HTTPDestination + at.String())
 	if f.match != alias {
 		return model.ServiceKey{}, port.Port{}, false
 	}
@@ -260,28 +260,28 @@ func (e *Engine) FindHTTPPort(at netip.AddrPort) (model.ServiceKey, port.Port, b
 const defaultHTTPPort = 80
 
 // atAddress returns the service that has a virtual address, with match set to notServed.
-func (e *Engine) atAddress(a netip.Addr) lookupResult {
+func (x *serviceIndex) atAddress(a netip.Addr) lookupResult {
 	f := lookupResult{match: notServed, base: a.String()}
-	if key, ok := e.vips.ownerOf(a); ok {
-		f.service = e.services[key]
+	if key, ok := x.vips.ownerOf(a); ok {
+		f.service = x.services[key]
 	}
 	return f
 }
 
 // ownerOf returns the known service to which a name belongs, nil if there is none.
-func (e *Engine) ownerOf(a authority.Authority) *service {
+func (x *serviceIndex) ownerOf(a authority.Authority) *service {
 	if a.Namespace != "" {
-		return e.knownService(serviceKey(a.Namespace, a.Service))
+		return x.knownService(serviceKey(a.Namespace, a.Service))
 	}
-	if s := e.flatOwner(a.Service); s != nil && s.known {
+	if s := x.flatOwner(a.Service); s != nil && s.known {
 		return s
 	}
 	return nil
 }
 
 // knownService returns the service if it is known, and nil otherwise.
-func (e *Engine) knownService(key model.ServiceKey) *service {
-	if s := e.services[key]; s != nil && s.known {
+func (x *serviceIndex) knownService(key model.ServiceKey) *service {
+	if s := x.services[key]; s != nil && s.known {
 		return s
 	}
 	return nil
@@ -289,9 +289,9 @@ func (e *Engine) knownService(key model.ServiceKey) *service {
 
 // flatNameOf returns the one-label name that a service is eligible for, or "" if its namespace is not flat or the
 // key names a pod.
-func (e *Engine) flatNameOf(key model.ServiceKey) string {
-	if e.cfg.flatRank(key.Namespace) < 0 || key != key.Whole() {
+func (c Config) flatNameOf(key model.ServiceKey) string {
+	if c.flatRank(key.Namespace) < 0 || key != key.Whole() {
 		return ""
 	}
-	return key.Name + "." + e.cfg.Domain
+	return key.Name + "." + c.Domain
 }

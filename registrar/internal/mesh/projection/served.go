@@ -29,7 +29,7 @@ type Served struct {
 // Served returns what a service of this mesh serves.
 func (e *Engine) Served(key model.ServiceKey) Served {
 	e.settleServices()
-	s := e.services[key]
+	s := e.index.services[key]
 	if s == nil || !s.known || s.step == Leaving || key.Peer != "" {
 		return Served{Key: key}
 	}
@@ -39,7 +39,7 @@ func (e *Engine) Served(key model.ServiceKey) Served {
 // Endpoints returns the pods in the cluster for a service's port.
 func (e *Engine) Endpoints(key model.ServiceKey, number uint16) []ClusterEndpoint {
 	e.settleServices()
-	s := e.services[key]
+	s := e.index.services[key]
 	if s == nil || !s.known {
 		return nil
 	}
@@ -49,7 +49,7 @@ func (e *Engine) Endpoints(key model.ServiceKey, number uint16) []ClusterEndpoin
 
 // ListOwners returns the distinct values of model.OwnerKey among a service's endpoints, sorted.
 func (e *Engine) ListOwners(key model.ServiceKey) (owners []string) {
-	if s := e.services[key]; s != nil {
+	if s := e.index.services[key]; s != nil {
 		for _, r := range s.records {
 			if owner := r.metadata[model.OwnerKey]; owner != "" {
 				owners = append(owners, owner)

@@ -27,11 +27,11 @@ func (e *Engine) settleServices() {
 		}
 		for _, s := range batch {
 			if s.known {
-				e.stepDefault(s)
+				e.steps.stepDefault(s)
 				s.isNew = false
 			}
 			if s.known && s.overdue && s.step == Settled {
-				e.beginStep(s, Leaving)
+				e.steps.beginStep(s, Leaving)
 				e.markUnsettled(s) // for the next owner of the flat name
 			}
 		}
@@ -41,7 +41,7 @@ func (e *Engine) settleServices() {
 // refreshService updates one service's ports, and whether it is known.
 func (e *Engine) refreshService(s *service) {
 	if s.known && s.step == Leaving && s.isServed() {
-		e.beginStep(s, Settled) // it has endpoints again, and Envoy still has its old clusters
+		e.steps.beginStep(s, Settled) // it has endpoints again, and Envoy still has its old clusters
 	}
 	shape, clusters := s.refreshPorts()
 	switch {
@@ -61,9 +61,9 @@ func (e *Engine) refreshService(s *service) {
 	default:
 		return
 	}
-	c := e.changeFor(s)
+	c := e.changes.ensure(s.key)
 	if shape {
-		e.unretireClusters(s) // a port may be served again
+		e.index.unretireClusters(s) // a port may be served again
 		c.Shape, c.Entry = true, true
 	}
 	c.Clusters = c.Clusters || clusters
@@ -80,20 +80,20 @@ func (e *Engine) makeKnown(s *service) {
 	e.order = nil
 	e.allocateVIP(s)
 	e.updateIdle(s)
-	c := e.changeFor(s)
+	c := e.changes.ensure(s.key)
 	c.Gone, c.Entry = false, true
 }
 
 // allocateVIP allocates the service's address and reports whether it has one now.
 func (e *Engine) allocateVIP(s *service) bool {
-	evicted, ok := e.vips.allocate(s.key)
+	evicted, ok := e.index.vips.allocate(s.key)
 	if !ok {
 		e.withoutVIP[s] = struct{}{}
 		return false
 	}
 	delete(e.withoutVIP, s)
 	if evicted != (model.ServiceKey{}) {
-		e.changeForKey(evicted).Entry = true
+		e.changes.ensure(evicted).Entry = true
 	}
 	return true
 }
@@ -102,10 +102,10 @@ func (e *Engine) allocateVIP(s *service) bool {
 // resolved. Pass the start of the oldest local attachment, or the current time if there is none. Such addresses are
 // reallocated only when no unused address is left.
 func (e *Engine) Reusable(before time.Time) {
-	if before.Equal(e.vips.reusable) {
+	if before.Equal(e.index.vips.reusable) {
 		return
 	}
-	e.vips.reusable, e.vips.exhausted = before, false
+	e.index.vips.reusable, e.index.vips.exhausted = before, false
 	for s := range e.withoutVIP {
 		e.markUnsettled(s)
 	}
@@ -114,14 +114,14 @@ func (e *Engine) Reusable(before time.Time) {
 // forgetService deletes a service after it was removed from the route table.
 func (e *Engine) forgetService(s *service) {
 	s.known, s.flat = false, false
-	if f := e.flats[s.key.Name]; f != nil && f.owner == s {
+	if f := e.index.flats[s.key.Name]; f != nil && f.owner == s {
 		f.owner = nil
 		e.settleFlat(s.key.Name)
 	}
 	s.ports, s.closed, s.def, s.bare, s.retired, s.touched = nil, nil, port.Port{}, port.Port{}, nil, nil
 	s.idleSince, s.overdue = time.Time{}, false
 	e.order = nil
-	e.vips.release(s.key, e.now)
+	e.index.vips.release(s.key, e.now)
 	delete(e.idle, s)
 	delete(e.withoutVIP, s)
 	if s.recordCount == 0 {
@@ -129,7 +129,7 @@ func (e *Engine) forgetService(s *service) {
 	} else {
 		e.markUnsettled(s)
 	}
-	*e.changeFor(s) = Change{Service: s.key, Shape: true, Gone: true, Entry: true}
+	*e.changes.ensure(s.key) = Change{Service: s.key, Shape: true, Gone: true, Entry: true}
 	for h := range e.withoutVIP {
 		e.markUnsettled(h)
 	}

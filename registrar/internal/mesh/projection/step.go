@@ -100,27 +100,27 @@ type Await struct {
 // returns the resulting changes.
 func (e *Engine) Advance(key model.ServiceKey, token uint64) bool {
 	e.settleServices()
-	s := e.services[key]
+	s := e.index.services[key]
 	if s == nil || !s.known || s.step == Settled || s.token != token {
 		return false
 	}
 	switch s.step {
 	case Splitting:
-		e.advanceSplit(s)
+		e.steps.advanceSplit(s)
 	case Moving:
 		if want := s.desiredBarePort(); want.Number != s.bare.Number {
-			e.beginSplitting(s, want)
+			e.steps.beginSplitting(s, want)
 		} else {
-			e.beginStep(s, Joining)
+			e.steps.beginStep(s, Joining)
 		}
 	case Joining:
-		e.finishChange(s)
+		e.steps.finishChange(s)
 	case Releasing:
-		e.finishReleasing(s)
+		e.steps.finishReleasing(s)
 	case Claiming:
-		e.finishClaiming(s)
+		e.steps.finishClaiming(s)
 	case Renaming:
-		e.finishRenaming(s)
+		e.steps.finishRenaming(s)
 	case Leaving:
 		e.forgetService(s)
 	case Settled:
@@ -131,24 +131,31 @@ func (e *Engine) Advance(key model.ServiceKey, token uint64) bool {
 	return true
 }
 
+// stepMachine moves services from one Step to the next. It gives each step a token and reports the step as a Change.
+type stepMachine struct {
+	index     *serviceIndex
+	changes   changeSet
+	lastToken uint64
+}
+
 // advanceSplit continues after Splitting, when no explicit port is routed to the bare cluster.
-func (e *Engine) advanceSplit(s *service) {
+func (m *stepMachine) advanceSplit(s *service) {
 	want := s.desiredBarePort()
 	switch want.Number {
 	case s.bare.Number:
-		e.beginStep(s, Joining) // the default port changed back meanwhile
+		m.beginStep(s, Joining) // the default port changed back meanwhile
 	case 0:
 		s.bare = port.Port{} // with refuseBare, portless requests are not routed to it either
-		e.finishChange(s)
+		m.finishChange(s)
 	default:
 		s.bare = want
-		e.beginStep(s, Moving)
+		m.beginStep(s, Moving)
 	}
 }
 
 // stepDefault starts or redirects a change of the default port. It skips a service that is in another kind of
 // change, and is called again when that change completes.
-func (e *Engine) stepDefault(s *service) {
+func (m *stepMachine) stepDefault(s *service) {
 	want := s.desiredBarePort()
 	if s.isNew {
 		s.bare = want
@@ -162,74 +169,79 @@ func (e *Engine) stepDefault(s *service) {
 		case s.bare.Number == 0:
 			// No explicit port is routed to the bare cluster, so Splitting is not necessary.
 			s.bare = want
-			e.beginStep(s, Moving)
+			m.beginStep(s, Moving)
 		default:
-			e.beginSplitting(s, want)
+			m.beginSplitting(s, want)
 		}
 	case Splitting:
 		if s.refuseBare != (want.Number == 0) {
-			e.beginSplitting(s, want) // the virtual hosts differ: await them again
+			m.beginSplitting(s, want) // the virtual hosts differ: await them again
 		}
 	case Moving:
 		// Removing the bare cluster must wait until it is acknowledged, because Splitting needs to know its port in
 		// Envoy.
 		if !same && want.Number != 0 {
 			s.bare = want
-			e.beginStep(s, Moving)
+			m.beginStep(s, Moving)
 		}
 	case Joining:
 		if !same {
-			e.beginSplitting(s, want)
+			m.beginSplitting(s, want)
 		}
 	case Releasing, Claiming, Renaming, Leaving:
 	}
 }
 
 // beginSplitting starts Splitting toward want.
-func (e *Engine) beginSplitting(s *service, want port.Port) {
+func (m *stepMachine) beginSplitting(s *service, want port.Port) {
 	s.refuseBare = want.Number == 0
 	// The default port's explicit spellings get separate clusters again.
 	suffix := ":" + portText(s.bare.Number)
 	s.retired = slices.DeleteFunc(s.retired, func(name string) bool { return strings.HasSuffix(name, suffix) })
-	e.beginStep(s, Splitting)
+	m.beginStep(s, Splitting)
 }
 
 // finishChange marks the service as Settled. It retires the clusters named with the explicit default port, because
 // all routes now use the bare cluster. They may have been separate clusters or aliases of a previous port.
-func (e *Engine) finishChange(s *service) {
-	e.beginStep(s, Settled)
+func (m *stepMachine) finishChange(s *service) {
+	m.beginStep(s, Settled)
 	if s.bare.Number == 0 {
 		return
 	}
-	e.retireCluster(s, s.longName+":"+portText(s.bare.Number))
+	s.retireCluster(s.longName + ":" + portText(s.bare.Number))
 	if s.flat {
-		e.retireCluster(s, s.flatName+":"+portText(s.bare.Number))
+		s.retireCluster(s.flatName + ":" + portText(s.bare.Number))
 	}
 }
 
 // beginStep starts a step.
-func (e *Engine) beginStep(s *service, step Step) {
+func (m *stepMachine) beginStep(s *service, step Step) {
 	s.step = step
-	e.tokens++
-	s.token = e.tokens
-	e.unretireClusters(s)
+	s.token = m.nextToken()
+	m.index.unretireClusters(s)
 	if s.bare.Number != 0 {
 		s.touched.add(s.bare.Number)
 	}
-	c := e.changeFor(s)
+	c := m.changes.ensure(s.key)
 	c.Shape, c.Clusters, c.Entry = true, true, true
+}
+
+// nextToken returns a token that no earlier step had.
+func (m *stepMachine) nextToken() uint64 {
+	m.lastToken++
+	return m.lastToken
 }
 
 // retireCluster marks a cluster that no route needs as one that Envoy must drop. If Envoy requested it as an alias
 // in any spelling, that alias is forgotten at the next check of the service's names.
-func (e *Engine) retireCluster(s *service, name string) { insertSorted(&s.retired, name) }
+func (s *service) retireCluster(name string) { insertSorted(&s.retired, name) }
 
 // unretireClusters removes the clusters that exist in the current step from the retired list.
-func (e *Engine) unretireClusters(s *service) {
+func (x *serviceIndex) unretireClusters(s *service) {
 	if len(s.retired) == 0 {
 		return
 	}
-	for _, d := range e.clusterDefinitions(s) {
+	for _, d := range x.clusterDefinitions(s) {
 		if i, ok := slices.BinarySearch(s.retired, d.name); ok {
 			s.retired = slices.Delete(s.retired, i, i+1)
 		}
@@ -238,7 +250,7 @@ func (e *Engine) unretireClusters(s *service) {
 
 // stepAwaits returns the resources that Envoy must acknowledge before the service's current step is complete, in
 // sending order. The clusters of every step are sent before its route table.
-func (e *Engine) stepAwaits(s *service) []Await {
+func (s *service) stepAwaits() []Await {
 	routes := Await{Kind: AwaitRoutes}
 	switch s.step {
 	case Splitting, Joining, Releasing, Renaming:

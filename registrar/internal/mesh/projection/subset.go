@@ -14,7 +14,7 @@ func maxSubsetClusters(limit int) int { return limit + (limit+3)/4 }
 // rememberSubset stores a name that selects pods, and reports whether Envoy may have a cluster for
 // it. A name without a cluster is stored too: Envoy stays subscribed to it and never requests it
 // again, so the registrar must send the cluster when a pod matches.
-func (a *askedNames) rememberSubset(name string, now askedName, matched bool, limit int) bool {
+func (a *askedNames) rememberSubset(name string, now askedName, matched bool) bool {
 	if n, ok := a.byName[name]; ok {
 		a.counts[n.subset]--
 	} else {
@@ -24,7 +24,7 @@ func (a *askedNames) rememberSubset(name string, now askedName, matched bool, li
 	if matched {
 		now.subset = matchedSubset
 	}
-	if a.counts[now.subset] >= maxSubsetClusters(limit) {
+	if a.counts[now.subset] >= maxSubsetClusters(a.limit) {
 		now.subset = refusedSubset
 	}
 	a.counts[now.subset]++
@@ -33,25 +33,25 @@ func (a *askedNames) rememberSubset(name string, now askedName, matched bool, li
 }
 
 // resolveSubset is Resolve for a name that selects pods.
-func (e *Engine) resolveSubset(name string, f lookupResult, a Answer) Answer {
+func (a *askedNames) resolveSubset(name string, f lookupResult, answer Answer) Answer {
 	var c Cluster
 	if f.match == alias {
-		c = e.buildCluster(f.service, f.def)
+		c = f.service.buildCluster(f.def)
 	}
-	now := askedName{base: f.base, owner: a.Service, unserved: f.match != alias}
+	now := askedName{base: f.base, owner: answer.Service, unserved: f.match != alias}
 	switch {
-	case !e.asked.rememberSubset(name, now, len(c.Endpoints) > 0, e.cfg.UnknownCap):
+	case !a.rememberSubset(name, now, len(c.Endpoints) > 0):
 	case f.match != alias || f.service.isPortWithdrawn(f.def.port):
-		a.Kind = Tombstone
+		answer.Kind = Tombstone
 	default:
-		a.Kind, a.Alias, a.Cluster = Real, true, c
+		answer.Kind, answer.Alias, answer.Cluster = Real, true, c
 	}
-	return a
+	return answer
 }
 
 // recheckRefusedSubsets adds the refused subsets that a pod matches now to the change of its service.
-func (e *Engine) recheckRefusedSubsets(s *service, c *Change) {
-	if e.asked.counts[refusedSubset] == 0 {
+func (a *askedNames) recheckRefusedSubsets(s *service, c *Change) {
+	if a.counts[refusedSubset] == 0 {
 		return
 	}
 	// Most refused subsets name a pod or a value that is gone. Looking up their terms first avoids
@@ -62,13 +62,13 @@ func (e *Engine) recheckRefusedSubsets(s *service, c *Change) {
 			present[term] = true
 		}
 	}
-	for _, base := range e.basesOf(s.key) {
-		for _, name := range e.asked.byBase[base] {
+	for _, base := range a.index.basesOf(s.key) {
+		for _, name := range a.byBase[base] {
 			_, text, _ := strings.Cut(name, selectorMark)
-			if e.asked.byName[name].subset != refusedSubset || !containsTerms(present, text) {
+			if a.byName[name].subset != refusedSubset || !containsTerms(present, text) {
 				continue
 			}
-			if f := e.lookupName(name); f.match == alias && f.service == s && len(e.buildCluster(s, f.def).Endpoints) > 0 {
+			if f := a.index.lookupName(name); f.match == alias && f.service == s && len(s.buildCluster(f.def).Endpoints) > 0 {
 				insertSorted(&c.Resolvable, name)
 			}
 		}
@@ -86,12 +86,12 @@ func containsTerms(terms map[string]bool, selectorText string) bool {
 
 // SubsetsAtCap reports whether the limit of subsets that match a pod is reached. The route table
 // should then stop Envoy from requesting further subsets.
-func (e *Engine) SubsetsAtCap() bool { return e.atCap(matchedSubset) }
+func (e *Engine) SubsetsAtCap() bool { return e.asked.atCap(matchedSubset) }
 
 // EmptySubsetsAtCap reports whether the limit of subsets that match no pod is reached. The route
 // table should then refuse such selections itself; see SelectablePorts.
 func (e *Engine) EmptySubsetsAtCap() bool {
-	return e.atCap(emptySubset) || e.asked.counts[refusedSubset] > 0
+	return e.asked.atCap(emptySubset) || e.asked.counts[refusedSubset] > 0
 }
 
 // Subsets returns the number of subsets that have a cluster, for metrics.
@@ -115,10 +115,10 @@ func (e *Engine) SelectablePorts(listed map[model.ServiceKey]bool) []SelectableP
 		if key.Peer != "" {
 			continue
 		}
-		s, first := e.services[key], len(out)
+		s, first := e.index.services[key], len(out)
 		var numbers []uint16 // of out[first:]
-		for _, name := range e.candidateNames(s) {
-			f := e.findSubset(name, name, podKey)
+		for _, name := range e.index.candidateNames(s) {
+			f := e.index.findSubset(name, name, podKey)
 			if f.match != alias || f.service != s {
 				continue
 			}
@@ -134,18 +134,18 @@ func (e *Engine) SelectablePorts(listed map[model.ServiceKey]bool) []SelectableP
 }
 
 // candidateNames returns the cluster names that may lead to an HTTP port of the service.
-func (e *Engine) candidateNames(s *service) []string {
+func (x *serviceIndex) candidateNames(s *service) []string {
 	suffixes := []string{"", ":" + portText(defaultHTTPPort)}
 	for _, p := range s.ports {
 		if p.Number != defaultHTTPPort {
 			suffixes = append(suffixes, ":"+portText(p.Number))
 		}
 	}
-	hosts := []string{e.longName(s.key)}
-	if flat := e.flatNameOf(s.key); flat != "" {
+	hosts := []string{x.cfg.longName(s.key)}
+	if flat := x.cfg.flatNameOf(s.key); flat != "" {
 		hosts = append(hosts, flat)
 	}
-	if v4, v6 := e.vips.addrsOf(s.key); v4.IsValid() {
+	if v4, v6 := x.vips.addrsOf(s.key); v4.IsValid() {
 		hosts = append(hosts, model.HTTPDestination+v4.String(), model.HTTPDestination+"["+v6.String()+"]")
 	}
 	var names []string

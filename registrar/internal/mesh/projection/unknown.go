@@ -51,6 +51,10 @@ type Answer struct {
 // askedNames remembers the names that Envoy asked for and that are not a cluster's own name: unknown services,
 // unserved ports, aliases, subsets and dialed addresses. Envoy keeps them forever, so their number is limited.
 type askedNames struct {
+	// index resolves the names. askedNames only reads it.
+	index *serviceIndex
+	// limit is Config.UnknownCap.
+	limit  int
 	byName map[string]*askedName
 	byBase map[string][]string
 	// counts are the numbers of names of each kind.
@@ -110,29 +114,29 @@ func (n *askedName) kind(name string) askedKind {
 	return destination
 }
 
-func newAskedNames() askedNames {
-	return askedNames{byName: map[string]*askedName{}, byBase: map[string][]string{}}
+func newAskedNames(index *serviceIndex, limit int) askedNames {
+	return askedNames{index: index, limit: limit, byName: map[string]*askedName{}, byBase: map[string][]string{}}
 }
 
 // maxFormer is how many names per former address are not counted as wrongDestination: 64 ports, plus port 80 for
 // the default port. Applications can generate more.
 const maxFormer = 65
 
-// remember stores the name and its answer. It returns false if that would exceed limit.
-func (a *askedNames) remember(name string, now askedName, limit int) bool {
+// remember stores the name and its answer. It returns false if that would exceed the limit.
+func (a *askedNames) remember(name string, now askedName) bool {
 	if n, ok := a.byName[name]; ok {
 		a.update(name, n, now)
-		return n.kind(name) != formerDestination || a.counts[formerDestination] <= limit
+		return n.kind(name) != formerDestination || a.counts[formerDestination] <= a.limit
 	}
 	now.former = now.former && len(a.byBase[now.base]) < maxFormer
 	kind := now.kind(name)
-	if kind != destination && kind != formerDestination && a.counts[kind] >= limit {
+	if kind != destination && kind != formerDestination && a.counts[kind] >= a.limit {
 		return false
 	}
 	a.counts[kind]++
 	a.byName[name] = &now
 	a.byBase[now.base] = append(a.byBase[now.base], name)
-	return kind != formerDestination || a.counts[kind] <= limit
+	return kind != formerDestination || a.counts[kind] <= a.limit
 }
 
 // update stores another answer for a remembered name.
@@ -174,32 +178,37 @@ func (a *askedNames) forget(name string) {
 //	a port of a withdrawn import         Tombstone
 func (e *Engine) Resolve(name string) Answer {
 	e.settleServices()
-	f := e.lookupName(name)
-	a := Answer{}
+	return e.asked.resolve(name)
+}
+
+// resolve implements Engine.Resolve.
+func (a *askedNames) resolve(name string) Answer {
+	f := a.index.lookupName(name)
+	answer := Answer{}
 	if f.service != nil {
-		a.Service = f.service.key
+		answer.Service = f.service.key
 	}
 	if hasSelector(name) && f.match != foreign {
-		return e.resolveSubset(name, f, a)
+		return a.resolveSubset(name, f, answer)
 	}
 	switch f.match {
 	case canonical:
-		e.asked.forget(name)
-		a.Kind, a.Cluster = Real, e.buildCluster(f.service, f.def)
+		a.forget(name)
+		answer.Kind, answer.Cluster = Real, f.service.buildCluster(f.def)
 	case alias:
-		if e.asked.remember(name, askedName{base: f.base, owner: a.Service}, e.cfg.UnknownCap) {
-			a.Kind, a.Alias, a.Cluster = Real, true, e.buildCluster(f.service, f.def)
+		if a.remember(name, askedName{base: f.base, owner: answer.Service}) {
+			answer.Kind, answer.Alias, answer.Cluster = Real, true, f.service.buildCluster(f.def)
 		}
 	case notServed:
-		if e.asked.remember(name, askedName{base: f.base, owner: a.Service, unserved: true, former: f.former}, e.cfg.UnknownCap) {
-			a.Kind = Tombstone
+		if a.remember(name, askedName{base: f.base, owner: answer.Service, unserved: true, former: f.former}) {
+			answer.Kind = Tombstone
 		}
 	case foreign, retiredName:
 	}
-	if a.Kind == Real && f.service.isPortWithdrawn(f.def.port) {
-		a = Answer{Kind: Tombstone, Service: a.Service}
+	if answer.Kind == Real && f.service.isPortWithdrawn(f.def.port) {
+		answer = Answer{Kind: Tombstone, Service: answer.Service}
 	}
-	return a
+	return answer
 }
 
 // Forget tells the Engine that no Envoy holds this name any longer, so it stops counting toward the limit. Retired
@@ -209,12 +218,12 @@ func (e *Engine) Forget(name string) { e.asked.forget(name) }
 
 // AtCap reports whether the limit of remembered names is reached. The route table should then refuse unknown names
 // itself.
-func (e *Engine) AtCap() bool { return e.atCap(plainName) }
+func (e *Engine) AtCap() bool { return e.asked.atCap(plainName) }
 
 // DestinationsAtCap is AtCap for requests that are routed by the dialed address.
-func (e *Engine) DestinationsAtCap() bool { return e.atCap(wrongDestination) }
+func (e *Engine) DestinationsAtCap() bool { return e.asked.atCap(wrongDestination) }
 
-func (e *Engine) atCap(kind askedKind) bool { return e.asked.counts[kind] >= e.cfg.UnknownCap }
+func (a *askedNames) atCap(kind askedKind) bool { return a.counts[kind] >= a.limit }
 
 // Asked returns the number of remembered names that are neither subsets nor the addresses of HTTP
 // ports, for metrics.
@@ -222,50 +231,50 @@ func (e *Engine) Asked() int {
 	return e.asked.counts[plainName] + e.asked.counts[wrongDestination] + e.asked.counts[formerDestination]
 }
 
-// recheckAsked rechecks the remembered names of every changed service, because they may have gained or lost a
+// recheck rechecks the remembered names of every changed service, because they may have gained or lost a
 // cluster.
-func (e *Engine) recheckAsked() {
-	if len(e.asked.byName) == 0 {
+func (a *askedNames) recheck(changes changeSet) {
+	if len(a.byName) == 0 {
 		return
 	}
-	for _, key := range slices.Collect(maps.Keys(e.changes)) {
-		if !e.changes[key].Shape {
+	for _, key := range slices.Collect(maps.Keys(changes)) {
+		if !changes[key].Shape {
 			continue
 		}
-		for _, base := range e.basesOf(key) {
+		for _, base := range a.index.basesOf(key) {
 			// recheckName may forget a name, so iterate over a copy.
-			for _, name := range slices.Clone(e.asked.byBase[base]) {
-				e.recheckName(name)
+			for _, name := range slices.Clone(a.byBase[base]) {
+				a.recheckName(name, changes)
 			}
 		}
 	}
 }
 
 // recheckName checks one remembered name.
-func (e *Engine) recheckName(name string) {
-	n := e.asked.byName[name]
-	f := e.lookupName(name)
+func (a *askedNames) recheckName(name string, changes changeSet) {
+	n := a.byName[name]
+	f := a.index.lookupName(name)
 	owner := model.ServiceKey{}
 	if f.service != nil {
 		owner = f.service.key
 	}
 	leads := f.match == canonical || f.match == alias
 	if f.service != nil && (owner != n.owner || leads && n.unserved) {
-		insertSorted(&e.changeFor(f.service).Resolvable, name)
+		insertSorted(&changes.ensure(f.service.key).Resolvable, name)
 	}
-	e.asked.update(name, n, askedName{base: n.base, owner: owner, unserved: !leads, former: f.former})
+	a.update(name, n, askedName{base: n.base, owner: owner, unserved: !leads, former: f.former})
 	if f.match == canonical || f.match == retiredName || f.match == foreign {
-		e.asked.forget(name)
+		a.forget(name)
 	}
 }
 
 // basesOf returns the lower-case names, without ports, that a service has or had.
-func (e *Engine) basesOf(key model.ServiceKey) []string {
-	bases := []string{e.longName(key)}
-	if flat := e.flatNameOf(key); flat != "" {
+func (x *serviceIndex) basesOf(key model.ServiceKey) []string {
+	bases := []string{x.cfg.longName(key)}
+	if flat := x.cfg.flatNameOf(key); flat != "" {
 		bases = append(bases, flat)
 	}
-	if v4, v6 := e.vips.addrsOf(key); v4.IsValid() {
+	if v4, v6 := x.vips.addrsOf(key); v4.IsValid() {
 		bases = append(bases, v4.String(), v6.String())
 	}
 	return bases

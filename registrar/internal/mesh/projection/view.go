@@ -83,21 +83,21 @@ type PortView struct {
 // grow with their number.
 func (e *Engine) Shape(key model.ServiceKey) (View, bool) {
 	e.settleServices()
-	s := e.services[key]
+	s := e.index.services[key]
 	if s == nil || !s.known {
 		return View{}, false
 	}
 	v := View{
-		Service: key, Name: s.routedName(), Spellings: e.dnsNames(s),
-		VirtualHosts: e.virtualHosts(s), Retired: slices.Clone(s.retired),
+		Service: key, Name: s.routedName(), Spellings: e.index.dnsNames(s),
+		VirtualHosts: s.virtualHosts(), Retired: slices.Clone(s.retired),
 		Default: s.def.Number, DefaultProtocol: s.def.Protocol, Committed: s.bare.Number,
-		Step: s.step, Token: s.token, Await: e.stepAwaits(s),
+		Step: s.step, Token: s.token, Await: s.stepAwaits(),
 	}
-	e.setAddresses(&v, s)
-	for _, d := range e.clusterDefinitions(s) {
+	e.index.setAddresses(&v, s)
+	for _, d := range e.index.clusterDefinitions(s) {
 		v.Clusters = append(v.Clusters, s.describeCluster(d))
 	}
-	for _, d := range e.aliasDefinitions(s) {
+	for _, d := range e.asked.aliasDefinitions(s) {
 		v.Clusters = append(v.Clusters, s.describeCluster(d))
 	}
 	v.Ports, v.Conflicts = e.reportPorts(s)
@@ -105,13 +105,13 @@ func (e *Engine) Shape(key model.ServiceKey) (View, bool) {
 }
 
 // setAddresses sets the view's addresses and its tcp ports there.
-func (e *Engine) setAddresses(v *View, s *service) {
-	v.VIP4, v.VIP6 = e.vips.addrsOf(s.key)
+func (x *serviceIndex) setAddresses(v *View, s *service) {
+	v.VIP4, v.VIP6 = x.vips.addrsOf(s.key)
 	if !v.VIP4.IsValid() {
 		// Raw TCP is routed by address alone, so it cannot use the shared address. A client would reach the HTTP
 		// listener and might hang waiting for the server to speak first.
 		if s.desiredBarePort().Number != 0 {
-			v.VIP4, v.VIP6 = e.vips.sharedAddrs()
+			v.VIP4, v.VIP6 = x.vips.sharedAddrs()
 		}
 		return
 	}
@@ -127,7 +127,7 @@ func (e *Engine) setAddresses(v *View, s *service) {
 // with the endpoints.
 func (e *Engine) ReadyTCPPorts(key model.ServiceKey) []uint16 {
 	e.settleServices()
-	s := e.services[key]
+	s := e.index.services[key]
 	if s == nil || !s.known {
 		return nil
 	}
@@ -163,18 +163,18 @@ func (v View) Route(number uint16) (c Cluster, ok bool) {
 
 // aliasDefinitions returns the definitions of other spellings that Envoy asked for,
 // ordered by name.
-func (e *Engine) aliasDefinitions(s *service) []definition {
-	if len(e.asked.byName) == 0 {
+func (a *askedNames) aliasDefinitions(s *service) []definition {
+	if len(a.byName) == 0 {
 		return nil
 	}
 	var names []string
-	for _, base := range e.basesOf(s.key) {
-		names = append(names, e.asked.byBase[base]...)
+	for _, base := range a.index.basesOf(s.key) {
+		names = append(names, a.byBase[base]...)
 	}
 	slices.Sort(names)
 	var out []definition
 	for _, name := range names {
-		if f := e.lookupName(name); f.match == alias && f.service == s {
+		if f := a.index.lookupName(name); f.match == alias && f.service == s {
 			out = append(out, f.def)
 		}
 	}
@@ -182,8 +182,8 @@ func (e *Engine) aliasDefinitions(s *service) []definition {
 }
 
 // dnsNames returns the names that DNS resolves to the service.
-func (e *Engine) dnsNames(s *service) []string {
-	flat := e.wantedFlatOwner(s.key.Name) == s
+func (x *serviceIndex) dnsNames(s *service) []string {
+	flat := x.wantedFlatOwner(s.key.Name) == s
 	switch {
 	case s.step == Leaving:
 		return nil
@@ -196,7 +196,7 @@ func (e *Engine) dnsNames(s *service) []string {
 }
 
 // virtualHosts returns the service's part of the route table.
-func (e *Engine) virtualHosts(s *service) []VirtualHost {
+func (s *service) virtualHosts() []VirtualHost {
 	if s.step == Leaving {
 		return nil
 	}
@@ -248,7 +248,7 @@ func withDefault(names []string, text string) []string {
 // disagree about.
 func (e *Engine) reportPorts(s *service) ([]PortView, []string) {
 	var conflicts []string
-	if owner := e.wantedFlatOwner(s.key.Name); s.flatName != "" && owner != nil && owner != s {
+	if owner := e.index.wantedFlatOwner(s.key.Name); s.flatName != "" && owner != nil && owner != s {
 		conflicts = append(conflicts, fmt.Sprintf("name %s belongs to service %s, whose namespace is listed earlier", s.flatName, owner.key))
 	}
 	if _, missing := e.withoutVIP[s]; missing {
@@ -279,7 +279,7 @@ func (e *Engine) reportPorts(s *service) ([]PortView, []string) {
 // Others counts the healthy and draining endpoints of a service's port, excluding the endpoint with this UID.
 func (e *Engine) Others(uid string, key model.ServiceKey, number uint16) (healthy, draining int) {
 	e.settleServices()
-	s := e.services[key]
+	s := e.index.services[key]
 	if s == nil {
 		return 0, 0
 	}
@@ -363,10 +363,10 @@ func (e *Engine) UpstreamClusters(ref, fromNamespace string) []string {
 	if err != nil || a.Port != 0 {
 		return nil
 	}
-	s := e.services[serviceKey(a.Namespace, a.Service)]
+	s := e.index.services[serviceKey(a.Namespace, a.Service)]
 	if a.Namespace == "" {
-		if s = e.wantedFlatOwner(a.Service); s == nil {
-			s = e.services[serviceKey(fromNamespace, a.Service)]
+		if s = e.index.wantedFlatOwner(a.Service); s == nil {
+			s = e.index.services[serviceKey(fromNamespace, a.Service)]
 		}
 	}
 	if s == nil || !s.known || s.step == Leaving {
@@ -374,7 +374,7 @@ func (e *Engine) UpstreamClusters(ref, fromNamespace string) []string {
 	}
 	var out []string
 	name := s.routedName()
-	for _, d := range e.clustersOf(s, name) {
+	for _, d := range s.clustersOf(name) {
 		// The port of the bare cluster has a separate cluster only during a change.
 		if d.name == name || d.port != s.bare.Number {
 			out = append(out, d.name)

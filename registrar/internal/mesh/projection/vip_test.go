@@ -40,8 +40,8 @@ func TestVIPs(t *testing.T) {
 			t.Fatalf("%s: %s %s", name(i), va.VIP4, va.VIP6)
 		}
 		seen[va.VIP4], seen[va.VIP6] = true, true
-		o4, _ := a.vips.offsetOf(va.VIP4)
-		o6, _ := a.vips.offsetOf(va.VIP6)
+		o4, _ := a.index.vips.offsetOf(va.VIP4)
+		o6, _ := a.index.vips.offsetOf(va.VIP6)
 		if o4 != o6 || o4 < 1 || o4 > 1<<17-2 {
 			t.Fatalf("%s: host parts %d and %d", name(i), o4, o6)
 		}
@@ -115,8 +115,8 @@ func TestVIPReuse(t *testing.T) {
 	e.Reusable(t1.Add(24 * time.Hour))
 	upsertPods(t, e, newPod("x", "ns/s3", "10.0.1.2", "8080*+"))
 	checkEqual(t, "own address", mustView(t, e, "ns/s3").VIP4, was)
-	delete(e.vips.slots, e.vips.byKey[parseKey("ns/s5")]) // as if it had never been allocated
-	fresh, _ := e.vips.addrsOf(parseKey("ns/s5"))
+	delete(e.index.vips.slots, e.index.vips.byKey[parseKey("ns/s5")]) // as if it had never been allocated
+	fresh, _ := e.index.vips.addrsOf(parseKey("ns/s5"))
 	upsertPods(t, e, newPod("y", "ns/y", "10.0.1.3", "8080*+"))
 	checkEqual(t, "fresh address", mustView(t, e, "ns/y").VIP4, fresh)
 }
@@ -197,8 +197,8 @@ func TestForgotten(t *testing.T) {
 			t.Errorf("%s: %+v", name, a)
 		}
 	}
-	if len(e.services) != 0 || len(e.flats) != 0 || len(e.idle) != 0 {
-		t.Errorf("%d services, %d flat names, %d idle", len(e.services), len(e.flats), len(e.idle))
+	if len(e.index.services) != 0 || len(e.index.flats) != 0 || len(e.idle) != 0 {
+		t.Errorf("%d services, %d flat names, %d idle", len(e.index.services), len(e.index.flats), len(e.idle))
 	}
 }
 

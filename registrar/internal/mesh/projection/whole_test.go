@@ -13,7 +13,7 @@ func (e *Engine) View(key model.ServiceKey) (View, bool) {
 	v, ok := e.Shape(key)
 	for i := range v.Clusters {
 		c := &v.Clusters[i]
-		c.Endpoints = e.services[key].selectEndpoints(c.ID.Port, c.Protocol.Class(), c.ID.Selector)
+		c.Endpoints = e.index.services[key].selectEndpoints(c.ID.Port, c.Protocol.Class(), c.ID.Selector)
 	}
 	return v, ok
 }
@@ -26,9 +26,9 @@ func (e *Engine) Lookup(name string) (v4, v6 netip.Addr, ok bool) {
 	if err != nil || a.Port != 0 {
 		return v4, v6, false
 	}
-	s := e.services[serviceKey(a.Namespace, a.Service)]
+	s := e.index.services[serviceKey(a.Namespace, a.Service)]
 	if a.Namespace == "" {
-		s = e.wantedFlatOwner(a.Service)
+		s = e.index.wantedFlatOwner(a.Service)
 	}
 	if s == nil || !s.known || s.step == Leaving {
 		return v4, v6, false
