@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/api/authority"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
 // Default settings.
@@ -65,3 +66,20 @@ func (c Config) Validate() error {
 
 // flatRank returns the position of a namespace in FlatNamespaces, -1 if it is not flat.
 func (c Config) flatRank(namespace string) int { return slices.Index(c.FlatNamespaces, namespace) }
+
+// longName returns the service's name with its namespace, or the hostname of an imported service.
+func (c Config) longName(key model.ServiceKey) string {
+	if key.Peer != "" {
+		return key.Name
+	}
+	return key.Name + "." + key.Namespace + "." + c.Domain
+}
+
+// flatNameOf returns the one-label name that a service is eligible for, or "" if its namespace is not flat or the
+// key names a pod.
+func (c Config) flatNameOf(key model.ServiceKey) string {
+	if c.flatRank(key.Namespace) < 0 || key != key.Whole() {
+		return ""
+	}
+	return key.Name + "." + c.Domain
+}

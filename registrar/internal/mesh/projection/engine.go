@@ -332,27 +332,6 @@ func (e *Engine) advanceClock(now time.Time) {
 	}
 }
 
-// ensureService returns the state of a service and creates it if necessary.
-func (x *serviceIndex) ensureService(key model.ServiceKey) *service {
-	s, ok := x.services[key]
-	if !ok {
-		s = &service{key: key, longName: x.cfg.longName(key), flatName: x.cfg.flatNameOf(key)}
-		if key.Peer != "" {
-			x.hosts[s.longName] = append(x.hosts[s.longName], s)
-		}
-		x.services[key] = s
-	}
-	return s
-}
-
-// longName returns the service's name with its namespace, or the hostname of an imported service.
-func (c Config) longName(key model.ServiceKey) string {
-	if key.Peer != "" {
-		return key.Name
-	}
-	return key.Name + "." + key.Namespace + "." + c.Domain
-}
-
 // updateIdle updates the list of idle services, and marks the service's entry as changed.
 func (e *Engine) updateIdle(s *service) {
 	_, was := e.idle[s]

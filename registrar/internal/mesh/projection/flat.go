@@ -20,18 +20,6 @@ type flatName struct {
 	stale bool
 }
 
-// wantedFlatOwner returns the service that should own a flat name, nil if there
-// is none.
-func (x *serviceIndex) wantedFlatOwner(name string) *service {
-	for _, ns := range x.cfg.FlatNamespaces {
-		key := serviceKey(ns, name)
-		if s := x.knownService(key); s != nil && s.flatName != "" && s.step != Leaving {
-			return s
-		}
-	}
-	return nil
-}
-
 // settleFlat moves a flat name toward its wanted owner, as far as the current steps allow.
 func (e *Engine) settleFlat(name string) {
 	f := e.index.flats[name]
@@ -116,15 +104,6 @@ func (s *service) touchAll() {
 	for _, p := range s.ports {
 		s.touched.add(p.Number)
 	}
-}
-
-// flatOwner returns the service whose clusters have the flat name, nil while the
-// name is refused.
-func (x *serviceIndex) flatOwner(name string) *service {
-	if f := x.flats[name]; f != nil {
-		return f.owner
-	}
-	return nil
 }
 
 // refusesFlat reports whether the service's virtual hosts have to refuse the flat name.

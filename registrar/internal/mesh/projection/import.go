@@ -158,15 +158,6 @@ func (s *service) importedEndpoints(number uint16) []ClusterEndpoint {
 	return out
 }
 
-// hostOwner returns the known service that owns a hostname outside the mesh domain.
-func (x *serviceIndex) hostOwner(host string) *service {
-	i := slices.IndexFunc(x.hosts[host], func(s *service) bool { return s.known })
-	if i < 0 {
-		return nil
-	}
-	return x.hosts[host][i]
-}
-
 // hostTaken reports whether another peer's service owns the hostname of s. A hostname moves when its peer is
 // renamed or another peer takes it over. The previous owner is then forgotten as soon as it is no longer offered,
 // and only then does s become known. If both were known together, their virtual hosts would collide and Envoy would

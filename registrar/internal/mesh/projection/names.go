@@ -278,20 +278,3 @@ func (x *serviceIndex) ownerOf(a authority.Authority) *service {
 	}
 	return nil
 }
-
-// knownService returns the service if it is known, and nil otherwise.
-func (x *serviceIndex) knownService(key model.ServiceKey) *service {
-	if s := x.services[key]; s != nil && s.known {
-		return s
-	}
-	return nil
-}
-
-// flatNameOf returns the one-label name that a service is eligible for, or "" if its namespace is not flat or the
-// key names a pod.
-func (c Config) flatNameOf(key model.ServiceKey) string {
-	if c.flatRank(key.Namespace) < 0 || key != key.Whole() {
-		return ""
-	}
-	return key.Name + "." + c.Domain
-}

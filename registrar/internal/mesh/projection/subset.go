@@ -133,30 +133,6 @@ func (e *Engine) SelectablePorts(listed map[model.ServiceKey]bool) []SelectableP
 	return out
 }
 
-// candidateNames returns the cluster names that may lead to an HTTP port of the service.
-func (x *serviceIndex) candidateNames(s *service) []string {
-	suffixes := []string{"", ":" + portText(defaultHTTPPort)}
-	for _, p := range s.ports {
-		if p.Number != defaultHTTPPort {
-			suffixes = append(suffixes, ":"+portText(p.Number))
-		}
-	}
-	hosts := []string{x.cfg.longName(s.key)}
-	if flat := x.cfg.flatNameOf(s.key); flat != "" {
-		hosts = append(hosts, flat)
-	}
-	if v4, v6 := x.vips.addrsOf(s.key); v4.IsValid() {
-		hosts = append(hosts, model.HTTPDestination+v4.String(), model.HTTPDestination+"["+v6.String()+"]")
-	}
-	var names []string
-	for _, host := range hosts {
-		for _, suffix := range suffixes {
-			names = append(names, host+suffix)
-		}
-	}
-	return names
-}
-
 // describeSelectable returns the port of a definition without its names.
 func (s *service) describeSelectable(d definition, listed bool) SelectablePort {
 	p := SelectablePort{Listed: listed}

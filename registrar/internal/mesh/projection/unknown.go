@@ -268,14 +268,22 @@ func (a *askedNames) recheckName(name string, changes changeSet) {
 	}
 }
 
-// basesOf returns the lower-case names, without ports, that a service has or had.
-func (x *serviceIndex) basesOf(key model.ServiceKey) []string {
-	bases := []string{x.cfg.longName(key)}
-	if flat := x.cfg.flatNameOf(key); flat != "" {
-		bases = append(bases, flat)
+// aliasDefinitions returns the definitions of other spellings that Envoy asked for,
+// ordered by name.
+func (a *askedNames) aliasDefinitions(s *service) []definition {
+	if len(a.byName) == 0 {
+		return nil
 	}
-	if v4, v6 := x.vips.addrsOf(key); v4.IsValid() {
-		bases = append(bases, v4.String(), v6.String())
+	var names []string
+	for _, base := range a.index.basesOf(s.key) {
+		names = append(names, a.byBase[base]...)
 	}
-	return bases
+	slices.Sort(names)
+	var out []definition
+	for _, name := range names {
+		if f := a.index.lookupName(name); f.match == alias && f.service == s {
+			out = append(out, f.def)
+		}
+	}
+	return out
 }

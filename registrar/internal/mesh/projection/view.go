@@ -161,40 +161,6 @@ func (v View) Route(number uint16) (c Cluster, ok bool) {
 	return v.Clusters[i], true
 }
 
-// aliasDefinitions returns the definitions of other spellings that Envoy asked for,
-// ordered by name.
-func (a *askedNames) aliasDefinitions(s *service) []definition {
-	if len(a.byName) == 0 {
-		return nil
-	}
-	var names []string
-	for _, base := range a.index.basesOf(s.key) {
-		names = append(names, a.byBase[base]...)
-	}
-	slices.Sort(names)
-	var out []definition
-	for _, name := range names {
-		if f := a.index.lookupName(name); f.match == alias && f.service == s {
-			out = append(out, f.def)
-		}
-	}
-	return out
-}
-
-// dnsNames returns the names that DNS resolves to the service.
-func (x *serviceIndex) dnsNames(s *service) []string {
-	flat := x.wantedFlatOwner(s.key.Name) == s
-	switch {
-	case s.step == Leaving:
-		return nil
-	case flat && s.flat:
-		return []string{s.flatName, s.longName}
-	case flat:
-		return []string{s.longName, s.flatName}
-	}
-	return []string{s.longName}
-}
-
 // virtualHosts returns the service's part of the route table.
 func (s *service) virtualHosts() []VirtualHost {
 	if s.step == Leaving {
