@@ -30,7 +30,7 @@ func Start(path string, cfg Config) error { return applyCapture(path, cfg, true)
 func applyCapture(path string, cfg Config, alive bool) error {
 	cfg, err := cfg.toCanonical()
 	if err == nil {
-		err = errors.Join(checkPrograms(cfg.ServicePrograms), checkPortPrograms(cfg.PortPrograms))
+		err = cfg.checkPrograms()
 	}
 	if err != nil {
 		return fmt.Errorf("apply capture in %s: %w", path, err)

@@ -1,7 +1,6 @@
 package capture
 
 import (
-	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -51,17 +50,4 @@ func buildPortMapRules(programs string) []ruleSpec {
 		{"port map: raw TCP without a ready pod is refused", slices.Concat(tcp, matchProgram(programs+ProgramRefused), refusePacket())},
 		{"port map: raw TCP", slices.Concat(tcp, matchProgram(programs+ProgramTCP), redirectToPort(port.MeshTCP))},
 	}
-}
-
-// checkPortPrograms is like checkPrograms for Config.PortPrograms.
-func checkPortPrograms(programs string) error {
-	if programs == "" {
-		return nil
-	}
-	for _, name := range []string{ProgramRefused, ProgramTCP} {
-		if _, err := os.Stat(programs + name); err != nil {
-			return fmt.Errorf("cannot find a BPF program of the port map (%s): the registrar restores it, so try again", err.Error())
-		}
-	}
-	return nil
 }

@@ -25,7 +25,7 @@ func Probe() error {
 func ProbeServices(programs string) error {
 	cfg, err := Config{ServiceReplies: true, ServicePrograms: programs}.toCanonical()
 	if err == nil {
-		err = checkPrograms(programs)
+		err = cfg.checkPrograms()
 	}
 	if err != nil {
 		return err

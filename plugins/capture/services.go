@@ -2,6 +2,7 @@ package capture
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -57,15 +58,21 @@ func matchProgram(path string) []expr.Any {
 
 // checkPrograms returns an error if a program's pin is missing, for which the kernel would only report EINVAL. The
 // error is not an fs.ErrNotExist, which callers take for a deleted pod.
-func checkPrograms(programs string) error {
-	if programs == "" {
+func (c Config) checkPrograms() error {
+	check := func(prefix, purpose, fix string, names ...string) error {
+		if prefix == "" {
+			return nil
+		}
+		for _, name := range names {
+			if _, err := os.Stat(prefix + name); err != nil {
+				return fmt.Errorf("cannot find a BPF program for %s (%s): %s", purpose, err.Error(), fix)
+			}
+		}
 		return nil
 	}
-	for _, name := range []string{ProgramRefused, ProgramHTTP, ProgramTCP, ProgramPod} {
-		if _, err := os.Stat(programs + name); err != nil {
-			return fmt.Errorf("cannot find a BPF program for Kubernetes Services (%s): "+
-				"the registrar's mounts in that directory must propagate to the node (mountPropagation: Bidirectional)", err.Error())
-		}
-	}
-	return nil
+	const propagate = "the registrar's mounts in that directory must propagate to the node (mountPropagation: Bidirectional)"
+	return errors.Join(
+		check(c.ServicePrograms, "Kubernetes Services", propagate, ProgramRefused, ProgramHTTP, ProgramTCP, ProgramPod),
+		check(c.PortPrograms, "the port map", "the registrar restores it, so try again", ProgramRefused, ProgramTCP),
+	)
 }

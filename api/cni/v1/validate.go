@@ -150,35 +150,26 @@ func (x *Capture) validateAt(in string) error {
 	return limit.First(
 		func() error { return x.validateTCPPorts(in + "tcp_ports") },
 		func() error { return x.validateExcludes(in) },
-		func() error { return x.validateServicePrograms(in + "service_programs") },
-		func() error { return x.validatePortPrograms(in + "port_programs") },
+		func() error {
+			return checkPrograms(in+"service_programs", x.GetServicePrograms(), !x.GetServiceReplies(), "service_replies is false")
+		},
+		func() error {
+			return checkPrograms(in+"port_programs", x.GetPortPrograms(), len(x.GetTcpPorts()) > 0, "tcp_ports is not empty")
+		},
 	)
 }
 
-func (x *Capture) validatePortPrograms(field string) error {
-	prefix := x.GetPortPrograms()
+// checkPrograms checks an optional path prefix of pinned BPF programs. If hasConflict is true, another field requires
+// the prefix to be empty, and conflict describes that field.
+func checkPrograms(field, prefix string, hasConflict bool, conflict string) error {
 	if prefix == "" {
 		return nil
 	}
 	if err := limit.Bytes(field, prefix, MaxServicePrograms); err != nil {
 		return err
 	}
-	if len(x.GetTcpPorts()) > 0 {
-		return limit.Errorf(field, "is %q although tcp_ports is not empty", prefix)
-	}
-	return checkPath(field, prefix)
-}
-
-func (x *Capture) validateServicePrograms(field string) error {
-	prefix := x.GetServicePrograms()
-	if prefix == "" {
-		return nil
-	}
-	if err := limit.Bytes(field, prefix, MaxServicePrograms); err != nil {
-		return err
-	}
-	if !x.GetServiceReplies() {
-		return limit.Errorf(field, "is %q although service_replies is false", prefix)
+	if hasConflict {
+		return limit.Errorf(field, "is %q although %s", prefix, conflict)
 	}
 	return checkPath(field, prefix)
 }
