@@ -174,8 +174,8 @@ func TestApplyRefuses(t *testing.T) {
 		cfg        capture.Config
 		want       string
 	}{
-		{"no range", n.Path, bad(func(c *capture.Config) { c.VIPRanges = nil }), "VIP ranges []: one of each family"},
-		{"two of a family", n.Path, bad(func(c *capture.Config) { c.VIPRanges = []netip.Prefix{vip4, vip4} }), "one of each family"},
+		{"no range", n.Path, bad(func(c *capture.Config) { c.VIPRanges = nil }), "VIP ranges []: specify at least one range"},
+		{"two of a family", n.Path, bad(func(c *capture.Config) { c.VIPRanges = []netip.Prefix{vip4, vip4} }), "at most one per IP family"},
 		{"zero range", n.Path, bad(func(c *capture.Config) { c.VIPRanges = []netip.Prefix{{}} }), "VIP range invalid Prefix is not valid"},
 		{"zero exclude", n.Path, bad(func(c *capture.Config) { c.ExcludeRanges = []netip.Prefix{{}} }), "excluded range invalid Prefix is not valid"},
 		{"port zero", n.Path, bad(func(c *capture.Config) { c.TCPPorts = openPorts("198.18.0.1:0") }), "TCP port 198.18.0.1:0 is not valid"},

@@ -159,7 +159,7 @@ func (c Config) toCanonical() (Config, error) {
 		out.VIPRanges = append(out.VIPRanges, p.Masked())
 	}
 	if four > 1 || six > 1 || four+six == 0 && !c.ServiceReplies {
-		return Config{}, fmt.Errorf("VIP ranges %v: one of each family is possible, at least one is needed", c.VIPRanges)
+		return Config{}, fmt.Errorf("VIP ranges %v: specify at least one range, and at most one per IP family", c.VIPRanges)
 	}
 	for _, p := range c.ExcludeRanges {
 		if !p.IsValid() || p.Addr().Is4In6() {

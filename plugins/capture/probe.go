@@ -128,9 +128,9 @@ func listFeatures() []feature {
 	}
 	alive := aliveSet()
 	return []feature{
-		{"nft tables of the family inet", ruleset{}},
-		{"nft chains of the type nat in the family inet", ruleset{chains: []chainSpec{nat}}},
-		{"nft chains of the priority raw", ruleset{chains: []chainSpec{raw}}},
+		{"nft inet tables", ruleset{}},
+		{"nft NAT chains in inet tables", ruleset{chains: []chainSpec{nat}}},
+		{"nft chains with raw priority", ruleset{chains: []chainSpec{raw}}},
 		{"nft meta expressions", with(nat, slices.Concat(nft.MatchLoopback(expr.MetaKeyOIF), nft.MatchL4Proto(unix.IPPROTO_TCP), nft.Accept())...)},
 		{"nft payload expressions", with(nat, nft.MatchDestination(netip.MustParsePrefix("198.18.0.0/15"))...)},
 		{"nft redirect", with(nat, redirectToPort(port.MeshHTTP)...)},

@@ -58,13 +58,13 @@ func TestProbeNamesFeature(t *testing.T) {
 	for lacks, want := range map[string]string{
 		"redir\x00":         "nft redirect",
 		"notrack\x00":       "nft notrack",
-		"nat\x00":           "nft chains of the type nat in the family inet",
-		"raw_output\x00":    "nft chains of the priority raw",
+		"nat\x00":           "nft NAT chains in inet tables",
+		"raw_output\x00":    "nft chains with raw priority",
 		"meta\x00":          "nft meta expressions",
 		"payload\x00":       "nft payload expressions",
 		"tcp_ports6\x00":    "nft sets of (address . port)",
 		"alive\x00":         "nft sets with a timeout",
-		"portolan\x00":      "nft tables of the family inet",
+		"portolan\x00":      "nft inet tables",
 		"by annotation\x00": "the nft rules of the capture",
 	} {
 		t.Run(want, func(t *testing.T) {

@@ -130,7 +130,7 @@ func verifyRules(c *nftables.Conn, spec chainSpec) error {
 		}
 	}
 	if len(rules) > len(spec.rules) {
-		return &MissingError{Kind: "rule", Name: fmt.Sprintf("%d of chain %s (an end of the chain)", len(spec.rules)+1, spec.name)}
+		return &MissingError{Kind: "rule", Name: fmt.Sprintf("%d of chain %s (unexpected extra rule)", len(spec.rules)+1, spec.name)}
 	}
 	return nil
 }

@@ -25,7 +25,7 @@ func TestVerify(t *testing.T) {
 		{"a chain deleted", "flush chain " + table + " raw_output; delete chain " + table + " raw_output", "chain", "raw_output"},
 		{"a chain that drops", "add chain " + table + " output { type nat hook output priority -100; policy drop; }", "chain", "output"},
 		{"a rule before ours", "insert rule " + table + " output tcp dport 5432 accept", "rule", "1 of chain output (loopback is never captured)"},
-		{"a rule after ours", "add rule " + table + " output drop", "rule", "14 of chain output (an end of the chain)"},
+		{"a rule after ours", "add rule " + table + " output drop", "rule", "14 of chain output (unexpected extra rule)"},
 		{"an element", "delete element " + table + " tcp_ports6 { fd70:6f72:746f::10 . 5432 }", "element", "[fd70:6f72:746f::10]:5432 of set tcp_ports6"},
 		{"a port that is closed", "close", "element", "198.18.0.10:5432 of set tcp_ports4"},
 		{"another redirection", "replace rule", "rule", "7 of chain output (service addresses: HTTP)"},

@@ -563,7 +563,7 @@ func TestAddRefuses(t *testing.T) {
 		{"no container", netns.Path, n.addStdin(joins), map[string]string{"CNI_CONTAINERID": "", "CNI_IFNAME": ""}, 4, "required env variables [CNI_CONTAINERID,CNI_IFNAME] missing"},
 		{"bad container", netns.Path, n.addStdin(joins), map[string]string{"CNI_CONTAINERID": "../x"}, 4, "invalid characters in containerID"},
 		{"bad interface", netns.Path, n.addStdin(joins), map[string]string{"CNI_IFNAME": "a/b"}, 4, "interface name contains"},
-		{"interface like a note", netns.Path, n.addStdin(joins), map[string]string{"CNI_IFNAME": "a.attached.json"}, 4, "ends like a note"},
+		{"interface like a note", netns.Path, n.addStdin(joins), map[string]string{"CNI_IFNAME": "a.attached.json"}, 4, "ends with a suffix that is reserved for notes"},
 		{"unknown command", netns.Path, n.addStdin(joins), map[string]string{"CNI_COMMAND": "FOO"}, 4, "unknown CNI_COMMAND: FOO"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

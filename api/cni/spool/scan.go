@@ -48,7 +48,7 @@ func (e *UnreadableError) Error() string {
 	if e.Aside == "" {
 		return fmt.Sprintf("note %s is unreadable and could not be moved: remove it: %v", e.Path, e.Err)
 	}
-	return fmt.Sprintf("note %s is unreadable, set aside as %s: %v", e.Path, e.Aside, e.Err)
+	return fmt.Sprintf("note %s is unreadable and was moved to %s: %v", e.Path, e.Aside, e.Err)
 }
 
 // Unwrap returns the cause.
@@ -108,7 +108,7 @@ func Scan(dir string) ([]Entry, error) {
 }
 
 // errForeign marks a file that cannot be a note, whatever its name.
-var errForeign = errors.New("no regular file")
+var errForeign = errors.New("not a regular file")
 
 // readNote reads and validates one file. Although only Portolan writes to the directory, it never blocks on a
 // FIFO and never follows a symlink.
@@ -137,7 +137,7 @@ func readNote(path, name string, kind Kind) (*cniv1.Note, error) {
 		return nil, err
 	}
 	if len(text) > maxNote {
-		return nil, fmt.Errorf("%d bytes, at most %d are read", info.Size(), maxNote)
+		return nil, fmt.Errorf("size of %d bytes exceeds the limit of %d", info.Size(), maxNote)
 	}
 	return parseNote(text, name, kind)
 }
@@ -160,7 +160,7 @@ func parseNote(text []byte, name string, kind Kind) (*cniv1.Note, error) {
 		return nil, err
 	}
 	if want != name || KindOf(&note) != kind {
-		return nil, fmt.Errorf("its content belongs under %s", want)
+		return nil, fmt.Errorf("its content requires the file name %s", want)
 	}
 	return &note, nil
 }

@@ -68,7 +68,7 @@ func Base(key *cniv1.Attachment) (string, error) {
 	}
 	base := key.GetContainerId() + "-" + key.GetIfname()
 	if strings.HasSuffix(base, ".json") {
-		return "", fmt.Errorf("file name of an attachment: ifname %q ends like a note: use a name without .json", key.GetIfname())
+		return "", fmt.Errorf("file name of an attachment: ifname %q ends with a suffix that is reserved for notes: use a name without .json", key.GetIfname())
 	}
 	return base, nil
 }
@@ -95,7 +95,7 @@ func Write(dir, name string, note *cniv1.Note) error {
 		return fmt.Errorf("write note %s: %w", name, err)
 	}
 	if name != want {
-		return fmt.Errorf("write note %s: its content belongs under %s", name, want)
+		return fmt.Errorf("write note %s: its content requires the file name %s", name, want)
 	}
 	text, err := protojson.Marshal(note)
 	if err != nil {

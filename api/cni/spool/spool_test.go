@@ -248,7 +248,7 @@ func TestScanSetsAside(t *testing.T) {
 		t.Errorf("readable notes = %v, want good and moved", entries)
 	}
 	for name := range bad {
-		if err == nil || !strings.Contains(err.Error(), "note "+filepath.Join(dir, name)+" is unreadable, set aside as ") {
+		if err == nil || !strings.Contains(err.Error(), "note "+filepath.Join(dir, name)+" is unreadable and was moved to ") {
 			t.Errorf("the error does not name %s: %v", name, err)
 		}
 		if _, e := os.Stat(filepath.Join(dir, name+".unreadable")); e != nil {

@@ -24,7 +24,7 @@ func (x *Attachment) validateAt(field string) error {
 		return err
 	}
 	if !isIfName(x.GetIfname()) {
-		return limit.Errorf(field+".ifname", "%q is not an interface name (no slash, colon or blank, ASCII)", x.GetIfname())
+		return limit.Errorf(field+".ifname", "%q is not an interface name (use ASCII without slashes, colons or whitespace)", x.GetIfname())
 	}
 	return nil
 }
@@ -60,7 +60,7 @@ func (x *AddRequest) validateArgs() error {
 	}
 	for k, v := range x.GetCniArgs() {
 		if k == "" {
-			return limit.Errorf("cni_args", "an empty key")
+			return limit.Errorf("cni_args", "a key is empty")
 		}
 		if err := limit.Bytes(fmt.Sprintf("cni_args key %.64q", k), k, MaxCNIArgKey); err != nil {
 			return err
@@ -82,7 +82,7 @@ func (x *AddRequest) validateAnnotations() error {
 	total := 0
 	for k, v := range x.GetAnnotations() {
 		if k == "" {
-			return limit.Errorf("annotations", "an empty key")
+			return limit.Errorf("annotations", "a key is empty")
 		}
 		if err := limit.Bytes(fmt.Sprintf("annotations key %.64q", k), k, MaxAnnotationKey); err != nil {
 			return err

@@ -162,7 +162,7 @@ func (m *Manager) beginAttachment(ctx context.Context, d *admission.Decision) er
 
 // newEvictedError returns the error of an ADD whose attachment was removed while it ran.
 func newEvictedError(pod model.Pod) error {
-	return &Error{Kind: NotReady, Err: fmt.Errorf("attachment %s was removed meanwhile, as a DEL of it was spooled or a later one got its address: delete this one", pod.Key)}
+	return &Error{Kind: NotReady, Err: fmt.Errorf("attachment %s was removed during the request, because its DEL was spooled or its address was reassigned: delete the sandbox", pod.Key)}
 }
 
 // confirmAndStore waits for everything that a pod needs before it may start: listeners, certificates, DNS and the map
@@ -184,7 +184,7 @@ func (m *Manager) confirmAndStore(ctx context.Context, pod model.Pod) error {
 
 func awaitDNS(ctx context.Context, names Names, key model.AttachmentKey) error {
 	if err := names.AwaitPod(ctx, key); err != nil {
-		return &Error{Kind: NotReady, Err: fmt.Errorf("mesh DNS of the pod: %w", err)}
+		return &Error{Kind: NotReady, Err: fmt.Errorf("the pod's mesh DNS is not ready: %w", err)}
 	}
 	return nil
 }
@@ -270,13 +270,13 @@ func (m *Manager) evictAddresses(ctx context.Context, pod model.Pod) error {
 	for _, p := range old {
 		// A timestamp in the future means the clock was stepped back, so treat that attachment as the older one.
 		if !p.Since.After(now) && (p.Since.After(pod.Since) || pod.Since.After(now)) {
-			return &Error{Kind: NotReady, Err: fmt.Errorf("the later attachment %s got the address meanwhile: delete this one", p.Key)}
+			return &Error{Kind: NotReady, Err: fmt.Errorf("the pod IP was reassigned to the newer attachment %s: delete this sandbox", p.Key)}
 		}
 	}
 	for _, p := range old {
-		m.log.Warn("address has a new owner, the older attachment is withdrawn", "attachment", p.Key.String(), "pod", p.Name, "new", pod.Key.String())
+		m.log.Warn("pod IP was reassigned; removing the older attachment", "attachment", p.Key.String(), "pod", p.Name, "new", pod.Key.String())
 		m.table.markDetached(p.Key)
-		if _, err := m.detachPod(ctx, p.Key, "address re-used", immediately); err != nil {
+		if _, err := m.detachPod(ctx, p.Key, "address reused", immediately); err != nil {
 			m.log.Error("cannot remove the record of an older attachment", "attachment", p.Key.String(), "error", err)
 		}
 	}

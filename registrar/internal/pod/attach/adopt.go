@@ -169,7 +169,7 @@ func (m *Manager) removeUnfinished(ctx context.Context, c candidate) {
 		m.log.Warn("cannot remove the pin of a pod that is gone", "attachment", key.String(), "error", err)
 		return
 	}
-	m.log.Info("removed what an unfinished ADD left", "attachment", key.String())
+	m.log.Info("removed the pin and note of an incomplete ADD", "attachment", key.String())
 }
 
 // attachRunning attaches a running pod. The caller holds the key's lock. If only joining for Kubernetes Services fails,

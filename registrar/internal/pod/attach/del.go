@@ -68,7 +68,7 @@ func (m *Manager) detachPod(ctx context.Context, key model.AttachmentKey, why st
 		// Remove the capture before the mesh DNS releases the namespace. Otherwise each would wait for the other's
 		// kernel grace period.
 		if err := m.cfg.Rules.Remove(pod); err != nil {
-			m.log.Warn("the capture of a pod is left to the plugin", "attachment", key.String(), "error", err)
+			m.log.Warn("cannot remove a pod's capture; leaving it to the plugin", "attachment", key.String(), "error", err)
 		} else {
 			uncaptured = true
 		}
@@ -133,10 +133,10 @@ func (m *Manager) drainPod(ctx context.Context, pod model.Pod) (idle bool, err e
 	<-refused
 	idle, err = m.cfg.Connections.AwaitIdle(bounded, pod)
 	if !idle && errors.Is(context.Cause(ctx), errStopping) {
-		return false, &Error{Kind: NotReady, Err: fmt.Errorf("attachment %s has callers, and the next registrar deletes it: %w", pod.Key, errStopping)}
+		return false, &Error{Kind: NotReady, Err: fmt.Errorf("attachment %s has open connections, so the next registrar will delete it: %w", pod.Key, errStopping)}
 	}
 	if !idle || err != nil {
-		m.log.Debug("a pod is detached with open connections", "attachment", pod.Key.String(), "error", err)
+		m.log.Debug("detaching a pod with open connections", "attachment", pod.Key.String(), "error", err)
 	}
 	return idle, nil
 }

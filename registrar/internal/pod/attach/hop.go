@@ -38,7 +38,7 @@ func (l *podListeners) applyHops(pod model.Pod) {
 	substitutes := model.Substitutes(pod.Own())
 	if len(substitutes) > 0 && slices.Contains(slices.Collect(maps.Values(pod.Hops)), model.HopLoopback) {
 		if err := l.rules.AddSources(pod, substitutes); err != nil {
-			l.log.Warn("applications on loopback may not be reached", "pod", pod.Name, "attachment", pod.Key.String(), "error", err)
+			l.log.Warn("cannot add source addresses; applications on loopback may be unreachable", "pod", pod.Name, "attachment", pod.Key.String(), "error", err)
 		}
 	}
 	l.addToMesh(pod.Key)

@@ -82,7 +82,7 @@ func TestAddFailsAndUndoes(t *testing.T) {
 		{"listeners not accepted", func(w *world) { w.noListeners = true }, "the node's Envoy has not accepted the pod's listeners"},
 		{"not listening", func(w *world) { w.neverListens = true }, "acknowledged but not listening yet (15008, 15002)"},
 		{"secrets not accepted", func(w *world) { w.noSecrets = true }, "the node's Envoy has not accepted the pod's certificates"},
-		{"no dns", func(w *world) { w.dnsErr = errors.New("not connected") }, "mesh DNS of the pod: not connected"},
+		{"no dns", func(w *world) { w.dnsErr = errors.New("not connected") }, "the pod's mesh DNS is not ready: not connected"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

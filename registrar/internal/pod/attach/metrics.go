@@ -33,11 +33,11 @@ func (x *metrics) register(reg prometheus.Registerer, m *Manager) error {
 		x.adds.WithLabelValues(outcome)
 	}
 	x.proof = prometheus.NewHistogram(prometheus.HistogramOpts{
-		Name: "portolan_attach_proof_seconds", Help: "Time from the decision to the last proof of an ADD.",
+		Name: "portolan_attach_proof_seconds", Help: "Time from an ADD's decision until the pod's listeners, certificates and DNS are ready.",
 		Buckets: prometheus.ExponentialBuckets(0.002, 2, 12),
 	})
 	x.detached = prometheus.NewCounter(prometheus.CounterOpts{Name: "portolan_attach_detached_total", Help: "Attachments that were removed, by DEL, GC, the spool or a sweep."})
-	x.unknown = prometheus.NewCounter(prometheus.CounterOpts{Name: "portolan_attach_unknown_annotations_total", Help: "Annotation keys under the mesh's prefixes that nothing reads."})
+	x.unknown = prometheus.NewCounter(prometheus.CounterOpts{Name: "portolan_attach_unknown_annotations_total", Help: "Unknown annotation keys under the mesh's prefixes."})
 	x.recovered = prometheus.NewCounter(prometheus.CounterOpts{Name: "portolan_attach_recovered_total", Help: "Running pods adopted without an ADD: lost records and pods that had started unmeshed."})
 	if reg == nil {
 		return nil

@@ -76,7 +76,7 @@ func (p *missedPods) shouldBeMeshed(w model.Workload) bool {
 // to come.
 func (p *missedPods) adoptAll(ctx context.Context, missed []model.Workload, adopt adoptFunc) {
 	if len(missed) == 0 || p.sandboxes == nil {
-		p.problems.SetNotAdopted(missed, "the registrar asks no container runtime for it (--cri-socket is empty); recreate the pod")
+		p.problems.SetNotAdopted(missed, "no container runtime is configured (--cri-socket is empty); recreate the pod")
 		p.set(nil)
 		return
 	}
@@ -97,7 +97,7 @@ func (p *missedPods) adoptAll(ctx context.Context, missed []model.Workload, adop
 				}
 			}
 		} else {
-			p.problems.SetNotAdopted(missed, "the container runtime does not say where it runs: "+err.Error())
+			p.problems.SetNotAdopted(missed, "cannot list the container runtime's sandboxes: "+err.Error())
 		}
 		p.set(missed)
 		return

@@ -28,7 +28,7 @@ type pluginFiles struct {
 func (p *pluginFiles) scanNotes(dir string) []spool.Entry {
 	entries, err := spool.Scan(dir)
 	if err != nil {
-		p.log.Error("notes of the plugin cannot be read", "dir", dir, "error", err)
+		p.log.Error("cannot read the plugin's notes", "dir", dir, "error", err)
 	}
 	return entries
 }
@@ -71,7 +71,7 @@ func (p *pluginFiles) isDelSpooled(key *cniv1.Attachment) bool {
 func (p *pluginFiles) sweepPins() {
 	files, err := os.ReadDir(p.netnsDir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) { // the plugin creates the directory for the first mesh pod
-		p.log.Warn("pins cannot be listed", "dir", p.netnsDir, "error", err)
+		p.log.Warn("cannot list pinned network namespaces", "dir", p.netnsDir, "error", err)
 		return
 	}
 	kept := make(map[string]bool)

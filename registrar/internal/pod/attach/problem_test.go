@@ -99,12 +99,12 @@ func TestProblemsOfMissedPod(t *testing.T) {
 	expectLines(t, "without Envoy", listUnmeshed(m), outside+"is not adopted yet: Envoy is not connected")
 	w.missing = ""
 	m.Sweep(t.Context())
-	expectLines(t, "without the runtime", listUnmeshed(m), outside+"is not adopted yet: the container runtime does not say where it runs: the runtime is unavailable")
+	expectLines(t, "without the runtime", listUnmeshed(m), outside+"is not adopted yet: cannot list the container runtime's sandboxes: the runtime is unavailable")
 	sandboxes := m.cfg.Sandboxes
 	m.cfg.Sandboxes = nil
 	applyConfig(m)
 	m.Sweep(t.Context())
-	expectLines(t, "without any runtime", listUnmeshed(m), outside+"is not adopted yet: the registrar asks no container runtime for it (--cri-socket is empty); recreate the pod")
+	expectLines(t, "without any runtime", listUnmeshed(m), outside+"is not adopted yet: no container runtime is configured (--cri-socket is empty); recreate the pod")
 	m.cfg.Sandboxes = sandboxes
 	applyConfig(m)
 	expectLines(t, "events", o.reports)

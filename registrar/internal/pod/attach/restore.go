@@ -46,7 +46,7 @@ func (m *Manager) Restore(ctx context.Context) error {
 		case wiped:
 			void = append(void, p.Key)
 		default:
-			m.log.Warn("network namespace of a stored attachment is not there", "attachment", p.Key.String(), "netns", p.Netns)
+			m.log.Warn("network namespace of a stored attachment is missing", "attachment", p.Key.String(), "netns", p.Netns)
 		}
 	}
 	restoring.Wait()
@@ -81,7 +81,7 @@ func (m *Manager) changeTrustDomain() {
 	}
 	m.log.Warn("trust domain changed; stored attachments get new identities", "attachments", len(former), "trust_domain", m.cfg.TrustDomain)
 	if err := m.store.put(former...); err != nil {
-		m.log.Error("new identities of attachments are not stored; the next start changes them again", "attachments", len(former), "error", err)
+		m.log.Error("cannot store the attachments' new identities; the next start tries again", "attachments", len(former), "error", err)
 	}
 }
 
@@ -147,7 +147,7 @@ func (m *Manager) restoreStored(ctx context.Context, p model.Pod) {
 	bounded, cancel := context.WithTimeout(ctx, certificateTimeout)
 	defer cancel()
 	if err := m.restorePod(bounded, p); err != nil && ctx.Err() == nil {
-		m.log.Error("stored attachment is not served; the next sweep tries again", "attachment", p.Key.String(), "pod", p.Name, "error", err)
+		m.log.Error("cannot restore a stored attachment; the next sweep tries again", "attachment", p.Key.String(), "pod", p.Name, "error", err)
 		m.endpoints.withdraw(ctx, p)
 	}
 }
@@ -322,6 +322,6 @@ func (m *Manager) restoreLate(ctx context.Context, key model.AttachmentKey) {
 		return
 	}
 	if err := m.restorePod(ctx, p); err != nil && !isRemovalPending(ctx) {
-		m.log.Warn("stored attachment is still not served", "attachment", key.String(), "error", err)
+		m.log.Warn("still cannot restore a stored attachment", "attachment", key.String(), "error", err)
 	}
 }

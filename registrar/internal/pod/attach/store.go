@@ -89,7 +89,7 @@ func (s *store) listUnremoved() []model.AttachmentKey {
 func (s *store) load() ([]model.Pod, error) {
 	return s.records.Load(func(key string, p model.Pod) error {
 		if recordKey(p.Key) != key {
-			return fmt.Errorf("it is the record of %s", recordKey(p.Key))
+			return fmt.Errorf("the record belongs to %s", recordKey(p.Key))
 		}
 		return validateStored(p)
 	})

@@ -149,7 +149,7 @@ func (m *Manager) sweepOrphans(ctx context.Context) {
 		}
 		m.table.mu.Unlock()
 	}
-	forEach(ended, func(p model.Pod) { m.sweepPod(ctx, p, "it ended and its network namespace is gone") })
+	forEach(ended, func(p model.Pod) { m.sweepPod(ctx, p, "the pod terminated and its network namespace is gone") })
 	if tripsBreaker(len(doubtful), len(pods)-len(ended)) {
 		m.log.Error("too many network namespaces are missing; removing no attachments",
 			"gone", len(doubtful), "attached", len(pods)-len(ended), "dir", m.cfg.NetnsDir,
@@ -219,7 +219,7 @@ func (m *Manager) GC(ctx context.Context, network string, valid []model.Attachme
 		stale = append(stale, p)
 	}
 	if tripsBreaker(single, total) {
-		return nil, &Error{Kind: Internal, Err: fmt.Errorf("GC of network %q would remove %d of %d attachments, too many of them by the runtime's list alone or by a missing network namespace alone, refused: call DEL for those that are gone", network, len(stale), total)}
+		return nil, &Error{Kind: Internal, Err: fmt.Errorf("GC of network %q refused: it would remove %d of %d attachments, and too many are not confirmed by both the runtime's list and a missing network namespace: call DEL for each deleted sandbox", network, len(stale), total)}
 	}
 	forEach(stale, func(p model.Pod) { m.sweepPod(ctx, p, "GC") })
 	removed := make([]model.AttachmentKey, 0, len(stale))

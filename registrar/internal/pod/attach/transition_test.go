@@ -156,7 +156,7 @@ func TestJoinYields(t *testing.T) {
 func TestJoinEvicted(t *testing.T) {
 	runOnNode(t, func(n *servicesNode) {
 		n.add(newServicesWorkload(multiPort(), false))
-		n.onWatch = func() { _, _ = n.m.detachPod(n.t.Context(), keyOf("c1"), "address re-used", immediately) }
+		n.onWatch = func() { _, _ = n.m.detachPod(n.t.Context(), keyOf("c1"), "address reused", immediately) }
 		n.observe(newServicesWorkload(multiPort(), true))
 		if n.describeStored() != "nothing" || len(n.watchers) > 0 || len(n.listEndpoints()) > 0 || n.captured != "off" {
 			n.t.Errorf("stored %s, %d watches, records %v, capture %s", n.describeStored(), len(n.watchers), n.listEndpoints(), n.captured)
@@ -213,7 +213,7 @@ func TestAssignName(t *testing.T) {
 		n.dnsErr = errors.New("no socket")
 		n.observe(named)
 		n.expectState("on unnamed", "true")
-		n.expectReports("NotMeshed: the pod has no mesh name yet, and the registrar keeps trying: mesh DNS of the pod: no socket")
+		n.expectReports("NotMeshed: the pod has no mesh name yet, and the registrar keeps trying: the pod's mesh DNS is not ready: no socket")
 		if d := diffPods(before, n.getMeshed()); d != "" {
 			n.t.Errorf("after the failure, -want +got:\n%s", d)
 		}

@@ -122,6 +122,6 @@ func (m *Manager) storeObserved(ctx context.Context, key model.AttachmentKey) {
 		return
 	}
 	if err := m.table.storeAgain(pod); err != nil {
-		m.log.Error("a change of a pod is not stored; the next start tries again", "attachment", key.String(), "error", err)
+		m.log.Error("cannot store a pod update; the next start tries again", "attachment", key.String(), "error", err)
 	}
 }

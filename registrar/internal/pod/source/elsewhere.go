@@ -42,7 +42,7 @@ func (s *Source) Elsewhere(ctx context.Context, namespace string) ([]RemotePod, 
 func (s *Source) ListPods(ctx context.Context, namespace string) ([]model.Workload, error) {
 	local, synced := s.Pods()
 	if !synced {
-		return nil, errors.New("the pods of this node are not listed yet")
+		return nil, errors.New("the node's pods have not been listed yet")
 	}
 	pods := slices.DeleteFunc(local, func(w model.Workload) bool { return w.Namespace != namespace })
 	remote, err := s.Elsewhere(ctx, namespace)

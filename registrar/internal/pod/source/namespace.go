@@ -63,7 +63,7 @@ func (s *Source) onNamespace(obj any) {
 		next := namespaceSettings{exportTo: value, services: parseServicesValue("label of the namespace", o.Labels)}
 		next.optIn, next.problem = labelOptIn("namespace", o.Labels)
 		if _, err := annotation.ParseExportTo(value); annotated && err != nil {
-			s.cfg.Log.Warn("an annotation of a namespace has no effect", "namespace", o.Name, "error", err)
+			s.cfg.Log.Warn("namespace annotation ignored", "namespace", o.Name, "error", err)
 			// With the invalid value none of its pods could start.
 			next.exportTo, next.exportProblem = s.lookupLastExportTo(o.Name), "annotation of the namespace: "+err.Error()
 		}

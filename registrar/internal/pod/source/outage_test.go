@@ -118,7 +118,7 @@ func TestPodAfterLongOutage(t *testing.T) {
 		api.begin()
 		time.Sleep(10 * time.Minute)
 		waiting, stop := context.WithTimeout(ctx, time.Second)
-		if _, err := source.Lookup(waiting, "shop", "late", "late"); err == nil || !strings.HasSuffix(err.Error(), "the registrar cannot watch the pods of the Kubernetes API: connection refused") {
+		if _, err := source.Lookup(waiting, "shop", "late", "late"); err == nil || !strings.HasSuffix(err.Error(), "the registrar cannot watch pods in the Kubernetes API: connection refused") {
 			t.Errorf("during the outage: %v", err)
 		}
 		stop()

@@ -160,7 +160,7 @@ func (s *Source) watchFailed(ctx context.Context, what string, err error) {
 	if s.cfg.Leaving != nil && s.cfg.Leaving() {
 		level = slog.LevelDebug
 	}
-	s.cfg.Log.Log(ctx, level, "watch of the API server failed and is repeated; the last known state stays", "what", what, "error", err)
+	s.cfg.Log.Log(ctx, level, "API server watch failed; retrying with the last known state", "what", what, "error", err)
 }
 
 // noteWatch records the error of a watch, or clears it if err is nil.
@@ -184,7 +184,7 @@ func (s *Source) explainMissing(ctx context.Context) error {
 	defer s.mu.Unlock()
 	for _, what := range []string{"pods", "namespaces"} {
 		if err := s.failures[what]; err != nil {
-			return fmt.Errorf("the registrar cannot watch the %s of the Kubernetes API: %w", what, err)
+			return fmt.Errorf("the registrar cannot watch %s in the Kubernetes API: %w", what, err)
 		}
 	}
 	return ctx.Err()
