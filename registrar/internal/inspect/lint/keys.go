@@ -123,19 +123,14 @@ func (l *Linter) addErrors(o object, set keySet, err error) {
 	}
 }
 
-// switches are the values of the two keys that can be labels.
-type switches struct{ managed, services annotation.Managed }
-
-// checkSwitches validates and returns the switches in a set.
-func (l *Linter) checkSwitches(o object, set keySet) (s switches) {
-	var err error
+// checkSwitches validates aether.io/managed and aether.io/services in a set.
+func (l *Linter) checkSwitches(o object, set keySet) {
 	if text, ok := set.values[annotation.KeyManaged]; ok {
-		s.managed, err = annotation.ParseManaged(text)
+		_, err := annotation.ParseManaged(text)
 		l.addErrors(o, set, err)
 	}
 	if text, ok := set.values[annotation.KeyServices]; ok {
-		s.services, err = annotation.ParseServices(text)
+		_, err := annotation.ParseServices(text)
 		l.addErrors(o, set, err)
 	}
-	return s
 }

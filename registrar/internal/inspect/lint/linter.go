@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
 )
 
 // Linter collects manifests. It checks them together, because a pod depends on its Namespace and on the other pods. The
@@ -20,7 +21,7 @@ type Linter struct {
 	findings []Finding
 	pods     []*pod
 	// namespaces holds the labels of each Namespace, by its name.
-	namespaces map[string]switches
+	namespaces map[string]admission.Switches
 	// strays are the keys on objects that have no pods. They are harmless if a pod has them too.
 	strays []stray
 }

@@ -10,7 +10,6 @@ import (
 	"github.com/portolan-mesh/portolan/api/annotation"
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
 	"github.com/portolan-mesh/portolan/api/port"
-	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
 )
 
@@ -20,7 +19,8 @@ func (l *Linter) checkMembership(p *pod) (meshed bool) {
 		return false
 	}
 	namespace, isKnown := l.namespaces[p.ref.Namespace]
-	p.applyNamespace(namespace)
+	own := admission.ReadPodSwitches(p.labels.values, p.annotations.values)
+	p.workload = admission.ResolveOptIn(p.workload, own, namespace, p.workload.ContainerPorts)
 	line := p.line
 	if keys := slices.Concat(p.annotations.fields, p.labels.fields); len(keys) > 0 {
 		line = keys[0].line
@@ -47,17 +47,6 @@ func (l *Linter) checkMembership(p *pod) (meshed bool) {
 	p.serves = len(decision.Pod.Ports) > 0
 	l.checkContainerPorts(p, decision.Pod.Ports)
 	return decision.Meshed
-}
-
-// applyNamespace completes the pod's workload. Its annotations take precedence over its labels, and those over the
-// Namespace's labels.
-func (p *pod) applyNamespace(namespace switches) {
-	w := &p.workload
-	w.OptIn, w.OwnOptIn = cmp.Or(p.labeled.managed, namespace.managed), p.labeled.managed != annotation.Unset
-	own := cmp.Or(p.annotated.services, p.labeled.services)
-	if cmp.Or(annotation.OptIn(w.Annotations), p.labeled.managed) != annotation.Out && cmp.Or(own, namespace.services) == annotation.Joined {
-		w.Services = model.WorkloadServices{Asks: true, Own: own == annotation.Joined, ContainerPorts: w.ContainerPorts}
-	}
 }
 
 // checkContainerPorts warns if the pod advertises a port that no container declares while a container declares another.

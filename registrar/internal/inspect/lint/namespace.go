@@ -4,15 +4,19 @@ import (
 	"slices"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
 )
 
 // addNamespace checks a Namespace, and keeps its labels for its pods.
 func (l *Linter) addNamespace(o object, v *value) {
 	labels, annotations := l.readKeys(o, v.get("metadata"), "labels"), l.readKeys(o, v.get("metadata"), "annotations")
 	if l.namespaces == nil {
-		l.namespaces = map[string]switches{}
+		l.namespaces = map[string]admission.Switches{}
 	}
-	l.namespaces[o.ref.Name] = l.checkSwitches(o, labels)
+	l.checkSwitches(o, labels)
+	switches := admission.ReadNamespaceSwitches(labels.values)
+	switches.Managed.Invalid, switches.Services.Invalid = "", "" // reported above, and not again for each pod
+	l.namespaces[o.ref.Name] = switches
 	for _, f := range labels.fields {
 		if annotation.IsNamespaceKey(f.key) && !annotation.IsLabelKey(f.key) && !annotations.has(f) {
 			l.add(o, f.line, Error, f.key+" has no effect as a label: move it to metadata.annotations")

@@ -91,8 +91,6 @@ type pod struct {
 	// line is the line for findings that belong to no key.
 	line                int
 	labels, annotations keySet
-	// labeled and annotated are the pod's own switches.
-	labeled, annotated switches
 	// workload lacks what depends on the Namespace, until checkMembership adds it.
 	workload model.Workload
 	// invalid is true if a value has an error. serves is true if the pod joins the mesh with ports.
@@ -113,7 +111,8 @@ func (l *Linter) addPod(o object, t template) {
 			l.add(o, f.line, Error, formatKey(f.key)+" has no effect as a label: move it to "+joinPath(t.path, "metadata.annotations"))
 		}
 	}
-	p.labeled, p.annotated = l.checkSwitches(o, p.labels), l.checkSwitches(o, p.annotations)
+	l.checkSwitches(o, p.labels)
+	l.checkSwitches(o, p.annotations)
 	p.annotations.mergeStrictLabel(p.labels)
 	p.workload = convertTemplate(o.ref, t, p.annotations.values)
 	cfg, err := annotation.Parse(p.annotations.values)
@@ -152,8 +151,8 @@ func convertTemplate(ref Ref, t template, annotations map[string]string) model.W
 	w := model.Workload{
 		Namespace: ref.Namespace, Name: ref.Name, Annotations: annotations, Running: true, Owner: ref.Kind + " " + ref.Name,
 		Account:     cmp.Or(spec.getText("serviceAccountName"), spec.getText("serviceAccount"), model.DefaultAccount),
-		HostNetwork: spec.get("hostNetwork").isTrue(), RuntimeClass: spec.getText("runtimeClassName"), ContainerPorts: listContainerPorts(spec),
-		NetAdmin: findNetAdmin(spec),
+		HostNetwork: spec.get("hostNetwork").isTrue(), RuntimeClass: spec.getText("runtimeClassName"), NetAdmin: findNetAdmin(spec),
+		ContainerPorts: admission.ListServingPorts(listContainerPorts(spec.get("containers")), listContainerPorts(spec.get("initContainers"))),
 	}
 	// The output of `kubectl get all` has a Deployment together with its ReplicaSets and pods.
 	labels := t.get("metadata", "labels").toMap()
@@ -179,17 +178,14 @@ func findNetAdmin(spec *value) string {
 	return ""
 }
 
-// listContainerPorts returns the TCP ports of the containers and sidecars, in ascending order.
-func listContainerPorts(spec *value) (out []uint16) {
-	sidecars := slices.DeleteFunc(slices.Clone(spec.get("initContainers").listItems()), func(c *value) bool { return c.getText("restartPolicy") != "Always" })
-	for _, c := range slices.Concat(spec.get("containers").listItems(), sidecars) {
+func listContainerPorts(containers *value) (out []admission.ContainerPort) {
+	for _, c := range containers.listItems() {
 		for _, p := range c.get("ports").listItems() {
 			// kubectl accepts 8080.0, which some generators write.
-			if number, err := port.ParseNumber(strings.TrimSuffix(p.getText("containerPort"), ".0")); err == nil && cmp.Or(p.getText("protocol"), "TCP") == "TCP" {
-				out = append(out, number)
+			if number, err := port.ParseNumber(strings.TrimSuffix(p.getText("containerPort"), ".0")); err == nil {
+				out = append(out, admission.ContainerPort{Number: number, Protocol: p.getText("protocol"), RestartPolicy: c.getText("restartPolicy")})
 			}
 		}
 	}
-	slices.Sort(out)
-	return slices.Compact(out)
+	return out
 }

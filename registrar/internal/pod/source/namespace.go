@@ -11,35 +11,28 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
 )
 
 // namespaceSettings are the settings that a namespace applies to all its pods.
 type namespaceSettings struct {
-	// optIn is the value of the namespace's label. problem is set if that value is invalid.
-	optIn   annotation.Managed
-	problem string
+	switches admission.Switches
 	// exportTo is the last valid value of its annotation; empty if it has none. exportProblem is
 	// what is wrong with the current value.
 	exportTo, exportProblem string
-	// services is its label aether.io/services.
-	services servicesValue
 }
 
 // applyNamespace returns the pod's workload with the namespace's settings applied. ok is false while the namespace is
 // unknown. The caller holds mu.
 func (s *Source) applyNamespace(p pod) (w model.Workload, ok bool) {
 	namespace, ok := s.namespaceSettings[p.workload.Namespace]
-	w = p.workload
-	w.Services = s.resolveServices(p, namespace.services)
+	w = admission.ResolveOptIn(p.workload, p.switches, namespace.switches, p.services.containerPorts)
+	if w.Services.Asks {
+		s.applyPolicies(p, &w.Services)
+	}
 	w.NamespaceAccess = s.namespaceKeys[w.Namespace].Access
 	if w.NamespaceAccess != nil || filterKeys(w.Annotations, annotation.IsAccessKey) != nil {
 		w.ContainerPorts = p.services.containerPorts
-	}
-	switch {
-	case p.optIn != annotation.Unset || p.problem != "":
-		w.OptIn, w.OptInProblem = p.optIn, p.problem
-	default:
-		w.OptIn, w.OptInProblem = namespace.optIn, namespace.problem
 	}
 	// A pod outside the mesh must not inherit export-to, or it would be reported for having a mesh annotation.
 	joins := annotation.OptIn(w.Annotations) == annotation.Joined || w.OptIn == annotation.Joined
@@ -60,8 +53,7 @@ func (s *Source) applyNamespace(p pod) (w model.Workload, ok bool) {
 func (s *Source) onNamespace(obj any) {
 	if o, ok := obj.(*metav1.PartialObjectMetadata); ok {
 		value, annotated := o.Annotations[annotation.KeyExportTo]
-		next := namespaceSettings{exportTo: value, services: parseServicesValue("label of the namespace", o.Labels)}
-		next.optIn, next.problem = labelOptIn("namespace", o.Labels)
+		next := namespaceSettings{exportTo: value, switches: admission.ReadNamespaceSwitches(o.Labels)}
 		if _, err := annotation.ParseExportTo(value); annotated && err != nil {
 			s.cfg.Log.Warn("namespace annotation ignored", "namespace", o.Name, "error", err)
 			// With the invalid value none of its pods could start.
@@ -115,7 +107,7 @@ func (s *Source) setNamespace(namespace string, next namespaceSettings, keys mod
 			s.namespaceKeys[namespace] = keys
 		}
 		delete(s.serviceNamespaces, namespace)
-		if next.services.optIn == annotation.Joined {
+		if next.switches.Services.Value == annotation.Joined {
 			s.serviceNamespaces[namespace] = true
 			s.policies.startWatch()
 		}

@@ -2,8 +2,6 @@ package source
 
 import (
 	"cmp"
-	"errors"
-	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -16,6 +14,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
 )
 
 // mirrorAnnotation is on the API object of a static pod; its value is the UID that the
@@ -29,9 +28,7 @@ const flaggerAnnotation = "flagger-id"
 // pod is the stored part of one API object.
 type pod struct {
 	workload model.Workload
-	// optIn is the value of the pod's own label. If it is Unset, the namespace's label applies.
-	optIn   annotation.Managed
-	problem string
+	switches admission.Switches
 	// services is the pod's input to Workload.Services.
 	services podServices
 	created  time.Time
@@ -136,15 +133,15 @@ func hasNetAdmin(c corev1.Container) bool {
 // podOf converts an API object.
 func podOf(p *corev1.Pod) pod {
 	out := pod{created: p.CreationTimestamp.Time, services: readPodServices(p)}
-	out.optIn, out.problem = labelOptIn("pod", p.Labels)
+	out.switches = admission.ReadPodSwitches(p.Labels, p.Annotations)
 	condition, reported := isReadyPerKubelet(p)
 	out.reported = reported
 	w := &out.workload
 	*w = model.Workload{
 		Namespace: p.Namespace, Name: p.Name, UID: string(p.UID), ObjectUID: string(p.UID),
 		Account: cmp.Or(p.Spec.ServiceAccountName, model.DefaultAccount), HostNetwork: p.Spec.HostNetwork, AppNames: listAppNames(p),
-		OwnOptIn: out.optIn != annotation.Unset, NetAdmin: findNetAdmin(p.Spec),
 		ResolvConf: resolvConf(p.Spec), Running: p.Status.Phase == corev1.PodRunning, Ready: condition, Ending: endingOf(p),
+		NetAdmin: findNetAdmin(p.Spec),
 	}
 	if w.Account == model.DefaultAccount {
 		w.Owner = nameOwner(p)
@@ -207,19 +204,6 @@ func resolvConf(spec corev1.PodSpec) model.ResolvConf {
 		}
 	}
 	return out
-}
-
-// labelOptIn parses the label aether.io/managed of an object of that kind.
-func labelOptIn(kind string, labels map[string]string) (optIn annotation.Managed, problem string) {
-	value, ok := labels[annotation.KeyManaged]
-	if !ok {
-		return annotation.Unset, ""
-	}
-	optIn, err := annotation.ParseManaged(value)
-	if bad, ok := errors.AsType[*annotation.Error](err); ok {
-		return annotation.Unset, fmt.Sprintf("label of the %s: %s", kind, bad)
-	}
-	return optIn, ""
 }
 
 // readyConditionOf returns the pod's Ready condition; ok is false while the kubelet has not written

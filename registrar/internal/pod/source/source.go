@@ -337,7 +337,7 @@ func (s *Source) onPod(obj any) {
 		if old, ok := s.known[key]; ok {
 			p.inheritStatus(old)
 		}
-		if p.services.own.optIn == annotation.Joined {
+		if p.switches.Services.Value == annotation.Joined {
 			s.policies.startWatch()
 		}
 		s.known[key] = p
