@@ -256,15 +256,22 @@ func (r *accessReader) rejectUnknownKeys() (unknown []string) {
 	slices.Sort(unknown)
 	for _, key := range unknown {
 		if hasKnown {
-			r.errs = append(r.errs, r.newError(key, "unknown key", suggestAccessKey(key)))
+			r.errs = append(r.errs, r.newError(key, "unknown key", SuggestAccessKey(key)))
 		}
 	}
 	return unknown
 }
 
-func suggestAccessKey(unknown string) string {
+// SuggestAccessKey returns the fix for an access key that is unknown on its object.
+func SuggestAccessKey(unknown string) string {
 	if _, ok := CutServiceKey(unknown); ok {
 		return "move it to the namespace"
+	}
+	for _, prefix := range []string{KeyAllowPrefix, KeyDryRunPrefix} {
+		// An app label or a ServiceAccount can contain characters that a pod's names cannot.
+		if name, ok := strings.CutPrefix(unknown, prefix); ok && authority.ToLabel(name) != "" {
+			return "write " + prefix + authority.ToLabel(name)
+		}
 	}
 	if meant := Meant(unknown); meant != "" {
 		return "write " + meant

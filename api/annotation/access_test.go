@@ -69,7 +69,15 @@ func TestResolveAccessErrors(t *testing.T) {
 		{namespace: keys{KeyAllowPrefix + "payments": "80="}, want: `allow.inbound.aether.io/payments="80=": on the namespace: "80=": no callers; list them, or write "none"`},
 		{
 			namespace: keys{KeyStrict: "true", KeyAllowPrefix + "Payments": "*=none"},
-			want:      `allow.inbound.aether.io/Payments="*=none": on the namespace: unknown key; remove it, or correct its spelling`,
+			want:      `allow.inbound.aether.io/Payments="*=none": on the namespace: unknown key; write allow.inbound.aether.io/payments`,
+		},
+		{
+			namespace: keys{KeyStrict: "true", KeyDryRunPrefix + "db_v2.eu": "*=none"},
+			want:      `dry-run.inbound.aether.io/db_v2.eu="*=none": on the namespace: unknown key; write dry-run.inbound.aether.io/db-v2-eu`,
+		},
+		{
+			namespace: keys{KeyStrict: "true", KeyAllowPrefix + "_": "*=none"},
+			want:      `allow.inbound.aether.io/_="*=none": on the namespace: unknown key; remove it, or correct its spelling`,
 		},
 	} {
 		got, err := ResolveAccess(AccessSource{Pod: tt.pod, Namespace: tt.namespace, Names: []string{"payments"}, Ports: []uint16{9090}})

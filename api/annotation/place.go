@@ -50,7 +50,7 @@ func FindMisplaced(labels, annotations map[string]string, onNamespace bool) (fou
 		case IsNamespaceKey(key):
 			e.Remedy = "annotate the namespace"
 		case IsAccessKey(key) || Meant(key) != "":
-			e.Problem, e.Remedy = "unknown label", suggestAccessKey(key)
+			e.Problem, e.Remedy = "unknown label", SuggestAccessKey(key)
 		default:
 			continue
 		}

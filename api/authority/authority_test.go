@@ -317,3 +317,15 @@ func BenchmarkParse(b *testing.B) {
 		})
 	}
 }
+
+// Any name becomes a DNS label or is empty, and a DNS label stays as it is.
+func FuzzToLabel(f *testing.F) {
+	for _, seed := range []string{"web", "_", "A.b", "é", strings.Repeat("a", 62) + ".b"} {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, name string) {
+		if label := ToLabel(name); label != "" && !ValidLabel(label) || ValidLabel(name) && label != name {
+			t.Errorf("%q became %q", name, label)
+		}
+	})
+}

@@ -63,3 +63,14 @@ func ValidateDomain(domain string) error {
 	}
 	return nil
 }
+
+// ToLabel converts a label value or an object name to a DNS label. The result is empty if name has no letter or digit.
+func ToLabel(name string) string {
+	label := strings.TrimLeft(strings.Map(func(c rune) rune {
+		if 'a' <= c && c <= 'z' || '0' <= c && c <= '9' {
+			return c
+		}
+		return '-'
+	}, strings.ToLower(name)), "-")
+	return strings.TrimRight(label[:min(len(label), maxLabel)], "-")
+}

@@ -28,6 +28,10 @@ func annotateNamespace(key, value string) workloadEdit {
 	return func(w *model.Workload) { w.NamespaceAccess[key] = value }
 }
 
+func allowForService(name, rule string) workloadEdit {
+	return annotateNamespace(annotation.KeyAllowPrefix+name, rule)
+}
+
 func askByAnnotation(w *model.Workload) { maps.Copy(w.Annotations, multiPort()) }
 func askByLabel(w *model.Workload)      { w.OptIn = annotation.Joined }
 func askForServices(w *model.Workload)  { w.Services.Asks, w.AppNames = true, []string{"Web"} }
@@ -60,7 +64,6 @@ func TestDecideAccess(t *testing.T) {
 	t.Parallel()
 	type edits = []workloadEdit
 	strictPod, strictNamespace := annotatePod(annotation.KeyStrict, "true"), annotateNamespace(annotation.KeyStrict, "true")
-	forService := func(name, rule string) workloadEdit { return annotateNamespace(annotation.KeyAllowPrefix+name, rule) }
 	blocked := func(w *model.Workload) { w.Services.BlockingRule = "ingress rule 1 of NetworkPolicy db" }
 	pending := func(w *model.Workload) { w.Services.PoliciesPending = true }
 	sandboxed := func(w *model.Workload) { w.RuntimeClass = "gvisor" }
@@ -72,16 +75,16 @@ func TestDecideAccess(t *testing.T) {
 		"own rule":                 {edits{askByAnnotation, annotatePod(annotation.KeyAllow, "9090=none; 5432=mesh")}, "joins: 5432=mesh; 9090=none", ""},
 		"default port":             {edits{askByLabel, annotatePod(annotation.KeyAllow, "8080=none")}, "joins: 8080=none", ""},
 		"no default port":          {edits{askForServices, annotatePod(annotation.KeyAllow, "8080=none")}, `fails: inbound.aether.io/allow="8080=none": the pod does not declare port 8080`, invalid},
-		"key for the service":      {edits{askByAnnotation, forService("payments", "*=none")}, "joins: *=none", ""},
-		"key for the account":      {edits{askByLabel, forService("till", "*=none")}, "joins: *=none", ""},
-		"key for the app label":    {edits{askForServices, forService("web", "*=none")}, "joins: *=none", ""},
-		"other service's mistake":  {edits{askByAnnotation, strictPod, forService("web", "x")}, "joins: *=mesh", ""},
+		"key for the service":      {edits{askByAnnotation, allowForService("payments", "*=none")}, "joins: *=none", ""},
+		"key for the account":      {edits{askByLabel, allowForService("till", "*=none")}, "joins: *=none", ""},
+		"key for the app label":    {edits{askForServices, allowForService("web", "*=none")}, "joins: *=none", ""},
+		"other service's mistake":  {edits{askByAnnotation, strictPod, allowForService("web", "x")}, "joins: *=mesh", ""},
 		"invalid own rule":         {edits{askByAnnotation, annotatePod(annotation.KeyAllow, "")}, `fails: inbound.aether.io/allow="": empty value`, invalid},
 		"invalid in namespace":     {edits{askForServices, annotateNamespace(annotation.KeyStrict, "yes")}, `fails: inbound.aether.io/strict="yes": on the namespace`, invalid},
 		"typo beside a rule":       {edits{askByAnnotation, strictPod, annotatePod("inbound.aether.io/alow", "*=none")}, "fails: inbound.aether.io/alow=", invalid},
 		"typo alone":               {edits{askByAnnotation, annotatePod("inbound.aether.io/alow", "*=none")}, "joins: ", ReasonUnknown},
 		"service's key on a pod":   {edits{askByAnnotation, annotatePod(annotation.KeyAllowPrefix+"payments", "*=none")}, "joins: ", ignored},
-		"key on pod and namespace": {edits{askByAnnotation, forService("payments", "*=none"), annotatePod(annotation.KeyAllowPrefix+"payments", "*=none")}, "joins: *=none", ReasonUnknown},
+		"key on pod and namespace": {edits{askByAnnotation, allowForService("payments", "*=none"), annotatePod(annotation.KeyAllowPrefix+"payments", "*=none")}, "joins: *=none", ReasonUnknown},
 		"rule as a label":          {edits{askByAnnotation, labelPod(annotation.KeyAllow, "none")}, "joins: ", ignored},
 		"ports as a label":         {edits{labelPod(annotation.KeyPorts, "80")}, "outside", ReasonMisplaced},
 		"invalid dry run":          {edits{askByAnnotation, strictPod, annotatePod(annotation.KeyDryRun, "x")}, "joins: *=mesh", ""},
@@ -97,7 +100,7 @@ func TestDecideAccess(t *testing.T) {
 		"sandboxed, dry run":       {edits{annotateNamespace(annotation.KeyDryRun, "*=none"), askForServices, sandboxed}, "outside", ReasonUnmeshed},
 		"policies pending":         {edits{strictNamespace, askForServices, pending}, "waits: ", ""},
 		"policy blocks":            {edits{strictNamespace, askForServices, blocked}, "joins: *=mesh", ReasonPolicyBlocks},
-		"policy blocks, no rule":   {edits{forService("db", "*=none"), askForServices, blocked}, "outside", ReasonUnmeshed},
+		"policy blocks, no rule":   {edits{allowForService("db", "*=none"), askForServices, blocked}, "outside", ReasonUnmeshed},
 	} {
 		w := editWorkload(tt.edits...)
 		if got := describeDecision(rules.Decide(newRequest(nil), &w, now)); !strings.HasPrefix(got, tt.want) || strings.HasPrefix(got, "joins") && got != tt.want {
@@ -118,20 +121,19 @@ func TestDecideAccess(t *testing.T) {
 func TestOverriddenKey(t *testing.T) {
 	t.Parallel()
 	type edits = []workloadEdit
-	forService := func(name, rule string) workloadEdit { return annotateNamespace(annotation.KeyAllowPrefix+name, rule) }
 	const want = "so allow.inbound.aether.io/till applies to it instead of allow.inbound.aether.io/web: set endpoint.aether.io/service to web or till"
 	for name, tt := range map[string]struct {
 		edits edits
 		warns bool
 	}{
-		"ports":           {edits{annotatePod(annotation.KeyPorts, "80"), forService("till", "*=mesh")}, true},
-		"managed":         {edits{askByLabel, forService("till", "*=mesh")}, true},
-		"no mesh name":    {edits{forService("till", "*=mesh")}, false},
+		"ports":           {edits{annotatePod(annotation.KeyPorts, "80"), allowForService("till", "*=mesh")}, true},
+		"managed":         {edits{askByLabel, allowForService("till", "*=mesh")}, true},
+		"no mesh name":    {edits{allowForService("till", "*=mesh")}, false},
 		"no other key":    {edits{askByLabel}, false},
-		"same rule":       {edits{askByLabel, forService("till", "*=none")}, false},
-		"name was chosen": {edits{askByLabel, forService("till", "*=mesh"), annotatePod(annotation.KeyService, "till")}, false},
+		"same rule":       {edits{askByLabel, allowForService("till", "*=none")}, false},
+		"name was chosen": {edits{askByLabel, allowForService("till", "*=mesh"), annotatePod(annotation.KeyService, "till")}, false},
 	} {
-		w := editWorkload(append(tt.edits, askForServices, forService("web", "*=none"))...)
+		w := editWorkload(append(tt.edits, askForServices, allowForService("web", "*=none"))...)
 		d, err := rules.Decide(newRequest(nil), &w, now)
 		got := rules.Edits(d.Pod, w)
 		warns := len(got) == 1 && got[0].Reason == ReasonOverriddenKey && got[0].IsWarning() && strings.Contains(got[0].Message, want)

@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/api/authority"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -47,7 +47,7 @@ func ListAliases(w model.Workload, current string) []string {
 		names = append(names, w.Account)
 	}
 	for _, name := range names {
-		if name = toLabel(name); name != "" && name != current && !slices.Contains(aliases, name) {
+		if name = authority.ToLabel(name); name != "" && name != current && !slices.Contains(aliases, name) {
 			aliases = append(aliases, name)
 		}
 	}
@@ -79,33 +79,10 @@ func checkOverriddenKey(pod model.Pod, w model.Workload) []Problem {
 
 // UnknownNamespaceKey is the problem of one of annotation.NamespaceAccess.Unknown.
 func UnknownNamespaceKey(key string) Problem {
-	meant := annotation.Meant(key)
-	for _, prefix := range []string{annotation.KeyAllowPrefix, annotation.KeyDryRunPrefix} {
-		// An app label or a ServiceAccount can contain characters that a pod's names cannot.
-		if name, ok := strings.CutPrefix(key, prefix); ok && toLabel(name) != "" {
-			meant = prefix + toLabel(name)
-		}
-	}
-	fix := "remove it, or correct its spelling"
-	if meant != "" {
-		fix = "write " + meant
-	}
-	return Problem{ReasonUnusedKey, key + " is an unknown key and has no effect: " + fix}
+	return Problem{ReasonUnusedKey, key + " is an unknown key and has no effect: " + annotation.SuggestAccessKey(key)}
 }
 
 // chooseDisplayName returns the name that an Unnamed pod has in the metrics and in its namespace's access keys.
 func chooseDisplayName(preferred, fallback string) string {
-	return cmp.Or(toLabel(preferred), toLabel(fallback))
-}
-
-// toLabel converts a label value or an object name to a DNS label. The result is empty if name has no letter or digit.
-func toLabel(name string) string {
-	label := strings.TrimLeft(strings.Map(func(c rune) rune {
-		if 'a' <= c && c <= 'z' || '0' <= c && c <= '9' {
-			return c
-		}
-		return '-'
-	}, strings.ToLower(name)), "-")
-	const maxLabel = 63
-	return strings.TrimRight(label[:min(len(label), maxLabel)], "-")
+	return cmp.Or(authority.ToLabel(preferred), authority.ToLabel(fallback))
 }

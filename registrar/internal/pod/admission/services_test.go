@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
-	"github.com/portolan-mesh/portolan/api/authority"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -178,16 +177,4 @@ func TestEditsOfUnnamedPod(t *testing.T) {
 			t.Errorf("%q: gets a name: %t, events %q, want %q", edit, named, got, want)
 		}
 	}
-}
-
-// Any name becomes a DNS label or is empty, and a DNS label stays as it is.
-func FuzzToLabel(f *testing.F) {
-	for _, seed := range []string{"web", "_", "A.b", "é", strings.Repeat("a", 62) + ".b"} {
-		f.Add(seed)
-	}
-	f.Fuzz(func(t *testing.T, name string) {
-		if label := toLabel(name); label != "" && !authority.ValidLabel(label) || authority.ValidLabel(name) && label != name {
-			t.Errorf("%q became %q", name, label)
-		}
-	})
 }
