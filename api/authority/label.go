@@ -54,7 +54,7 @@ func ValidateDomain(domain string) error {
 	last := ""
 	for label := range strings.SplitSeq(domain, ".") {
 		if !ValidLabel(label) {
-			return fmt.Errorf("mesh domain %q: %q is not a DNS label (a-z, 0-9 and \"-\" inside, 1-63 bytes)", domain, label)
+			return fmt.Errorf("mesh domain %q: %q is not a DNS label (1-63 lowercase letters, digits and inner hyphens)", domain, label)
 		}
 		last = label
 	}

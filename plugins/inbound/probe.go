@@ -81,7 +81,7 @@ func checkProbe(ctx context.Context, path string, to netip.Addr) error {
 	case err != nil:
 		return err
 	case dialErr != nil && !errors.Is(dialErr, unix.ECONNREFUSED):
-		return fmt.Errorf("the pod did not answer: %w", dialErr)
+		return fmt.Errorf("the pod did not respond: %w", dialErr)
 	case after[counter] <= before[counter]:
 		return errors.New("it did not arrive with the pod's token")
 	}

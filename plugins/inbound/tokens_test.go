@@ -160,7 +160,7 @@ func TestCheckProbe(t *testing.T) {
 	}
 	r.node.Exec(t, "ip", "route", "add", "unreachable", "10.0.0.2")
 	r.node.Exec(t, "ip", "route", "add", "unreachable", "fd00::2")
-	expect("without a route", "did not answer")
+	expect("without a route", "did not respond")
 	if got := r.readTraffic(); got.Admitted+got.Refused != 0 {
 		t.Errorf("counted %+v", got)
 	}

@@ -167,7 +167,7 @@ func TestFailPolicy(t *testing.T) {
 		text    string
 	}{
 		"no socket": {func(n *node) { n.shortenTimeout() }, "registrar is unavailable: nothing listens at "},
-		"hung":      {func(n *node) { n.shortenTimeout(); n.startHungRegistrar() }, "did not answer in time"},
+		"hung":      {func(n *node) { n.shortenTimeout(); n.startHungRegistrar() }, "did not respond in time"},
 		"not ready": {func(n *node) {
 			n.registrar = cnitest.StartAt(n.t, n.socket, failEveryAdd(status.Error(codes.Unavailable, "Envoy is not connected: wait for DaemonSet portolan-dataplane")))
 		}, "Envoy is not connected: wait for DaemonSet portolan-dataplane"},
@@ -432,7 +432,7 @@ func TestAddUndoes(t *testing.T) {
 	}{
 		{"not proven", after(status.Error(codes.Unavailable, "listener 15002 is not proven in c1")), joins, 11, "listener 15002 is not proven in c1"},
 		{"not proven, opted in by its namespace", after(status.Error(codes.Unavailable, "secret is not acknowledged")), plain, 11, "secret is not acknowledged"},
-		{"never proven", after(nil), joins, 11, "did not answer in time"},
+		{"never proven", after(nil), joins, 11, "did not respond in time"},
 		{"bad annotation", failEveryAdd(status.Error(codes.InvalidArgument, "endpoint.aether.io/port=\"0\": not 1-65535; write a port\nand more")), joins, 102, `endpoint.aether.io/port="0": not 1-65535; write a port`},
 		{"bad annotation, opted in by its namespace", failEveryAdd(status.Error(codes.InvalidArgument, "x=y: bad")), plain, 102, "x=y: bad"},
 		{"refused", failEveryAdd(status.Error(codes.FailedPrecondition, "owned by another")), nil, 103, "owned by another"},

@@ -109,7 +109,7 @@ func (c *checking) checkPin() error {
 	path := pin.Path(c.conf.NetnsDir, c.base)
 	if id, err := pin.Identify(path); c.attached && (err != nil || id != c.netns.ID) {
 		return types.NewError(client.CodeRulesMissing,
-			fmt.Sprintf("pin %s is missing or is another namespace's: delete the pod, so that it is recreated", path), "")
+			fmt.Sprintf("pin %s is missing or refers to another network namespace: delete the pod, so that it is recreated", path), "")
 	}
 	return nil
 }

@@ -53,7 +53,7 @@ func TestCheck(t *testing.T) {
 			if err := pin.Unpin(n.netnsDir, "c1-eth0"); err != nil {
 				n.t.Error(err)
 			}
-		}, 100, "c1-eth0 is missing or is another namespace's"},
+		}, 100, "c1-eth0 is missing or refers to another network namespace"},
 		{"not registered", joins, func(n *node, _ *nettest.Namespace) { n.registrar.Set(notFound()) }, 101, "c1 on eth0 is not attached"},
 		{"not registered, opted in by its namespace", plain, func(n *node, _ *nettest.Namespace) { n.registrar.Set(notFound()) }, 101, "is not attached"},
 		{"registrar unavailable", joins, func(n *node, _ *nettest.Namespace) { n.registrar.Stop() }, 0, ""},
@@ -62,7 +62,7 @@ func TestCheck(t *testing.T) {
 			if err := pin.Unpin(n.netnsDir, "c1-eth0"); err != nil {
 				n.t.Error(err)
 			}
-		}, 100, "c1-eth0 is missing or is another namespace's"},
+		}, 100, "c1-eth0 is missing or refers to another network namespace"},
 		{"left the mesh since", joins, func(n *node, _ *nettest.Namespace) { n.registrar.Set(cnitest.Behaviour{}) }, 0, ""},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

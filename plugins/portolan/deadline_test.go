@@ -19,7 +19,7 @@ const maxAttempts = 20
 // repeatIfLate repeats a command while its output reports a timeout, unless want expects one.
 // STATUS has less than a second whatever the configuration.
 func repeatIfLate(want string, command func() (output string)) {
-	const late = "did not answer in time"
+	const late = "did not respond in time"
 	for range maxAttempts {
 		if !strings.Contains(command(), late) || want == late {
 			return

@@ -186,8 +186,8 @@ func TestStatus(t *testing.T) {
 		{"running pods affected", answer(&cniv1.StatusResponse{Reason: "Envoy is not connected", Limited: true}, nil), 51, "running pods are affected: Envoy is not connected"},
 		{"error", answer(nil, status.Error(codes.Internal, "x")), 50, " failed: check the log"},
 		{"unavailable", func(*node) {}, 50, "nothing listens at"},
-		{"hung call", hungStatus, 50, "did not answer in time"},
-		{"hung socket", func(n *node) { n.startHungRegistrar() }, 50, "did not answer in time"},
+		{"hung call", hungStatus, 50, "did not respond in time"},
+		{"hung socket", func(n *node) { n.startHungRegistrar() }, 50, "did not respond in time"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			n := newNodeWithout(t)

@@ -28,7 +28,7 @@ func runPlugin() int {
 	defer logs.close(logFlushTimeout)
 	log := slog.New(slog.NewTextHandler(logs, nil))
 	if err != nil {
-		log.Error("standard output cannot be guarded", "error", err)
+		log.Error("cannot reserve standard output for the CNI result", "error", err)
 		return 1
 	}
 	p := &plugin{log: log, capture: netnsCapture{}, now: time.Now}

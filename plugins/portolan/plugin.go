@@ -98,7 +98,7 @@ func (p *plugin) runCommand(command string) (failure *types.Error) {
 		Add: p.recordVersion(p.add), Del: p.recordVersion(p.del), Check: p.recordVersion(p.check), GC: p.recordVersion(p.gc), Status: p.recordVersion(p.status),
 	}, supportedVersions(), "CNI plugin portolan "+lookupRelease()+": puts pods into the mesh; it is run by a container runtime")
 	if failure != nil && p.settled {
-		p.log.Warn("ignored after DEL did its work", "code", failure.Code, "message", failure.Msg)
+		p.log.Warn("error ignored because DEL has completed", "code", failure.Code, "message", failure.Msg)
 		return nil
 	}
 	return failure

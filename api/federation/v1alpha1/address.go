@@ -17,7 +17,7 @@ func Unreachable(addr netip.Addr) string {
 	addr = addr.Unmap()
 	switch {
 	case !addr.IsValid() || addr.IsUnspecified():
-		return "no address of a host"
+		return "not a host address"
 	case addr.IsLoopback():
 		return "a loopback address"
 	case addr.IsLinkLocalUnicast():

@@ -71,7 +71,7 @@ func (e Export) validateCleartext(field string, p Peer) error {
 	case !e.Cleartext && e.CleartextPort != 0:
 		return limit.Errorf(field+".cleartextPort", "%d is for calls without TLS, which this export does not allow; remove it, or set cleartext: true", e.CleartextPort)
 	case e.Cleartext && len(p.Callers) == 0:
-		return limit.Errorf(field+".cleartext", "callers are not authenticated without TLS, so anyone could call %s; list in the peer's field callers from where %s calls, such as 198.51.100.0/24", e.Service, p.Name)
+		return limit.Errorf(field+".cleartext", "callers are not authenticated without TLS, so anyone could call %s; list the source addresses of %s in the peer's field callers, such as 198.51.100.0/24", e.Service, p.Name)
 	case e.CleartextPort != 0 && len(e.Ports) != 1:
 		return limit.Errorf(field+".cleartextPort", "%d can lead to one port of %s only; list this one in ports, and the others in another entry", e.CleartextPort, e.Service)
 	}
@@ -91,7 +91,7 @@ func (c Config) validateCleartextPorts(own Mesh) error {
 	}
 	maps.Copy(uses, own.Ports)
 	if use := uses[c.HTTPPort()]; use != "" {
-		return limit.Errorf("cleartextPort", "port %d is for %s; write a free port, at which the ingress takes HTTP without TLS", c.HTTPPort(), use)
+		return limit.Errorf("cleartextPort", "port %d is for %s; write a free port, at which the ingress accepts HTTP without TLS", c.HTTPPort(), use)
 	}
 	uses[c.HTTPPort()] = "HTTP without TLS, see cleartextPort"
 	for i, p := range c.Peers {

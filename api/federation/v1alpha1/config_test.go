@@ -106,7 +106,7 @@ func TestParseRefuses(t *testing.T) {
 		"peers:\n- ports:\n  - 80":              `line 2: unknown field "peers[0].ports"; check its spelling and indentation; the fields at this level are name, `,
 		"- name: mesh-b":                        `line 1: top level: it is a list, not a mapping; list the other meshes under "peers:"`,
 		"peers: &a [*a]":                        "contains itself",
-		"---\ningress: []\n---\npeers: []":      `line 3: after a line "---" a second document begins`,
+		"---\ningress: []\n---\npeers: []":      `line 3: a second document begins after "---"`,
 		"{":                                     "yaml: ",
 	} {
 		if _, err := Parse([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {
@@ -119,7 +119,7 @@ func TestParseRefuses(t *testing.T) {
 func TestResolveNamesTheField(t *testing.T) {
 	t.Parallel()
 	_, err := Config{Peers: []Peer{{Roots: "missing.pem"}}}.Resolve(os.ReadFile)
-	if want := "peers[0].roots: open missing.pem: no such file or directory; name a file beside the configuration, or write the text itself"; err == nil || err.Error() != want {
+	if want := "peers[0].roots: open missing.pem: no such file or directory; name a file in the configuration's directory, or write the content inline"; err == nil || err.Error() != want {
 		t.Errorf("got  %v\nwant %s", err, want)
 	}
 }
@@ -138,15 +138,15 @@ func TestValidateRefuses(t *testing.T) {
 		{"ingress on port 0", func(c *Config, _ *Peer) { c.Ingress[0] = "gw.example:0" }, `ingress[0]: "gw.example:0": port "0": no leading zero, and 0 is no port; write`},
 		{"ingress without host", func(c *Config, _ *Peer) { c.Ingress[0] = ":15443" }, `ingress[0]: "" is neither an IP address nor a host name; write`},
 		{"ingress on loopback", func(c *Config, _ *Peer) { c.Ingress[0] = "127.0.0.1:15443" }, `ingress[0]: "127.0.0.1:15443" is a loopback address; write the address that other meshes dial`},
-		{"ingress on any address", func(c *Config, _ *Peer) { c.Ingress[0] = "[::]:15443" }, `ingress[0]: "[::]:15443" is no address of a host; write`},
+		{"ingress on any address", func(c *Config, _ *Peer) { c.Ingress[0] = "[::]:15443" }, `ingress[0]: "[::]:15443" is not a host address; write`},
 		{"ingress twice", func(c *Config, _ *Peer) { c.Ingress = append(c.Ingress, c.Ingress[0]) }, `ingress[1]: "gw.mesh-a.example:15443" is in the list twice; remove one`},
-		{"exports without ingress", func(c *Config, _ *Peer) { c.Ingress = nil }, `ingress: it is empty, but services are exported to mesh-b; write where it reaches this mesh, such as`},
+		{"exports without ingress", func(c *Config, _ *Peer) { c.Ingress = nil }, `ingress: it is empty, but services are exported to mesh-b; write the address at which it reaches this mesh, such as`},
 		{"exports by annotation without ingress", func(c *Config, p *Peer) { c.Ingress, p.Exports, p.ExportNamespaces = nil, nil, []string{"shop"} }, `ingress: it is empty, but services are exported to mesh-b;`},
 		{"no namespace", func(_ *Config, p *Peer) { p.ExportNamespaces = []string{"*", "shop/web"} }, `peers[0].exportNamespaces[1]: "shop/web" is not a namespace; write its name, or "*" for all`},
 		{"name with a dot", func(_ *Config, p *Peer) { p.Name = "mesh.b" }, `peers[0].name: "mesh.b" is not a DNS label; use`},
 		{"trust domain with a scheme", func(_ *Config, p *Peer) { p.TrustDomain = "spiffe://mesh-b.example" }, `peers[0].trustDomain: "spiffe://mesh-b.example" is not a trust domain; write`},
 		{"trust domain of this mesh", func(_ *Config, p *Peer) { p.TrustDomain = "mesh-a.example" }, `peers[0].trustDomain: "mesh-a.example" is the trust domain of this mesh too, so their identities cannot be told apart; start one of the two with a different --mesh-domain (or --trust-domain)`},
-		{"trust domain that no name can have", func(_ *Config, p *Peer) { p.TrustDomain = "mesh_b" }, `peers[0].trustDomain: mesh domain "mesh_b": "mesh_b" is not a DNS label (a-z, 0-9 and "-" inside, 1-63 bytes); list the domains of the peer's names in peers[0].domains`},
+		{"trust domain that no name can have", func(_ *Config, p *Peer) { p.TrustDomain = "mesh_b" }, `peers[0].trustDomain: mesh domain "mesh_b": "mesh_b" is not a DNS label (1-63 lowercase letters, digits and inner hyphens); list the domains of the peer's names in peers[0].domains`},
 		{"no roots", func(_ *Config, p *Peer) { p.Roots = "" }, "peers[0].roots: no certificate; write what `registrar federation roots` prints in the peer's mesh"},
 		{"certificate of a pod as root", func(_ *Config, p *Peer) { p.Roots = leaf }, `peers[0].roots: "" is not a CA certificate; write`},
 		{"key among the roots", func(_ *Config, p *Peer) {
@@ -161,7 +161,7 @@ func TestValidateRefuses(t *testing.T) {
 		{"address with host bits", func(_ *Config, p *Peer) { p.Addresses = []string{"203.0.113.7/24"} }, `peers[0].addresses[0]: "203.0.113.7/24" has host bits set; write 203.0.113.0/24`},
 		{"address on loopback", func(_ *Config, p *Peer) { p.Addresses = []string{"::1"} }, `peers[0].addresses[0]: "::1" is a loopback address; write`},
 		{"address with a port", func(_ *Config, p *Peer) { p.Addresses = []string{"gw.example:15443"} }, `peers[0].addresses[0]: "gw.example:15443" is neither a prefix, an IP address nor a host name; write`},
-		{"services beside a session", func(_ *Config, p *Peer) { p.Services = "[]" }, `peers[0].services: the peer has a session, which brings its services; remove one of the two`},
+		{"services beside a session", func(_ *Config, p *Peer) { p.Services = "[]" }, `peers[0].services: the peer has a session, which provides its services; remove one of the two`},
 		{"services that are no list", func(_ *Config, p *Peer) { p.Session, p.Services = nil, "name: a\n" }, `peers[0].services: it is not a list of services`},
 		{"export without namespace", func(_ *Config, p *Peer) { p.Exports[0].Service = "payments" }, `peers[0].exports[0].service: "payments" is not service.namespace; write both, such as payments.shop`},
 		{"export of a service of another mesh", func(_ *Config, p *Peer) { p.Exports[0].Service = "payments.shop.mesh-c.example" }, `peers[0].exports[0].service: "payments.shop.mesh-c.example" is not service.namespace; write both, such as payments.shop`},
@@ -172,12 +172,12 @@ func TestValidateRefuses(t *testing.T) {
 		{"export of a port twice", func(_ *Config, p *Peer) { p.Exports[0].Ports = []uint16{1, 1} }, `peers[0].exports[0].ports[1]: 1 is in the list twice; remove one`},
 		{"export of a service twice", func(_ *Config, p *Peer) {
 			p.Exports = append(p.Exports, Export{Service: "payments.shop", Ports: []uint16{8080}})
-		}, `peers[0].exports[1]: payments.shop is exported by exports[0] too; join the two, or give them different ports`},
+		}, `peers[0].exports[1]: payments.shop is exported by exports[0] too; merge the entries, or give them different ports`},
 		{"export by an unknown ingress", func(_ *Config, p *Peer) { p.Exports[0].Ingress = []string{"x:1"} }, `peers[0].exports[0].ingress[0]: "x:1" is not in the list ingress of this mesh; add it there, or write one of ["gw.mesh-a.example:15443"]`},
 		{"callers by name", func(_ *Config, p *Peer) { p.Callers = []string{"gw.example"} }, `peers[0].callers[0]: "gw.example" is neither a prefix nor an IP address; write one such as 198.51.100.0/24`},
 		{"callers with host bits", func(_ *Config, p *Peer) { p.Callers = []string{"198.51.100.7/24"} }, `peers[0].callers[0]: "198.51.100.7/24" has host bits set; write 198.51.100.0/24`},
 		{"callers on loopback", func(_ *Config, p *Peer) { p.Callers = []string{"127.0.0.1"} }, `peers[0].callers[0]: "127.0.0.1" is a loopback address; write an address that the peer has`},
-		{"cleartext for everybody", func(_ *Config, p *Peer) { p.Exports[0].Cleartext = true }, `peers[0].exports[0].cleartext: callers are not authenticated without TLS, so anyone could call payments.shop; list in the peer's field callers from where mesh-b calls, such as 198.51.100.0/24`},
+		{"cleartext for everybody", func(_ *Config, p *Peer) { p.Exports[0].Cleartext = true }, `peers[0].exports[0].cleartext: callers are not authenticated without TLS, so anyone could call payments.shop; list the source addresses of mesh-b in the peer's field callers, such as 198.51.100.0/24`},
 		{"port for cleartext of an export with TLS", func(_ *Config, p *Peer) { p.Exports[0].Ports, p.Exports[0].CleartextPort = []uint16{5432}, 15432 }, `peers[0].exports[0].cleartextPort: 15432 is for calls without TLS, which this export does not allow; remove it, or set cleartext: true`},
 		{"port for cleartext of all ports", withCleartextExports(Export{Service: "db.shop", CleartextPort: 15432}), `peers[0].exports[0].cleartextPort: 15432 can lead to one port of db.shop only; list this one in ports, and the others in another entry`},
 		{"port for cleartext of two ports", withCleartextExports(Export{Service: "db.shop", Ports: []uint16{5432, 5433}, CleartextPort: 15432}), `peers[0].exports[0].cleartextPort: 15432 can lead to one port of db.shop only`},
@@ -185,7 +185,7 @@ func TestValidateRefuses(t *testing.T) {
 		{"port for cleartext that HTTP has", withCleartextExports(Export{Service: "db.shop", Ports: []uint16{5432}, CleartextPort: 15480}), `peers[0].exports[0].cleartextPort: port 15480 is for HTTP without TLS, see cleartextPort; write a free port`},
 		{"port for cleartext that TLS has", withCleartextExports(Export{Service: "db.shop", Ports: []uint16{5432}, CleartextPort: 15443}), `peers[0].exports[0].cleartextPort: port 15443 is for the calls with TLS, see the list ingress; write a free port`},
 		{"port for cleartext that the registrar has", withCleartextExports(Export{Service: "db.shop", Ports: []uint16{5432}, CleartextPort: 15444}), `peers[0].exports[0].cleartextPort: port 15444 is for sessions; write a free port`},
-		{"port for HTTP without TLS that the registrar has", func(c *Config, _ *Peer) { c.CleartextPort = 15444 }, `cleartextPort: port 15444 is for sessions; write a free port, at which the ingress takes HTTP without TLS`},
+		{"port for HTTP without TLS that the registrar has", func(c *Config, _ *Peer) { c.CleartextPort = 15444 }, `cleartextPort: port 15444 is for sessions; write a free port, at which the ingress accepts HTTP without TLS`},
 		{"two peers with callers in common", func(c *Config, p *Peer) {
 			second := *p
 			second.Name, second.TrustDomain, second.Session = "mesh-c", "c.example", nil

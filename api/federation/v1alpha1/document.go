@@ -25,7 +25,7 @@ func readDocument(data []byte) (*yaml.Node, error) {
 		case isNull(document.Content[0]):
 			continue
 		case root != nil:
-			return nil, fmt.Errorf(`line %d: after a line "---" a second document begins, which would be ignored; join the two`, document.Line)
+			return nil, fmt.Errorf(`line %d: a second document begins after "---" and would be ignored; merge the documents`, document.Line)
 		}
 		root = document.Content[0]
 		// The library detects duplicate keys, alias cycles and excessive aliasing only when it decodes values.

@@ -107,9 +107,9 @@ func TestEmptyValues(t *testing.T) {
 			{onePeer + "  services: [{name: a, endpoints: }]", `services: line 6: "endpoints" has no value`},
 			{onePeer + "  services: two.yaml", "a second document begins"},
 			{onePeer + "  services: late.yaml", "line 3: the list follows an empty document"},
-			{strings.Replace(onePeer, "b.pem", "cut.pem", 1), "peers[0].roots: a certificate is cut off or damaged"},
-			{strings.Replace(onePeer, "b.pem", "cut-header.pem", 1), "a certificate is cut off or damaged"},
-			{strings.Replace(onePeer, "b.pem", "headless.pem", 1), "a certificate is cut off or damaged"},
+			{strings.Replace(onePeer, "b.pem", "cut.pem", 1), "peers[0].roots: a certificate is truncated or corrupt"},
+			{strings.Replace(onePeer, "b.pem", "cut-header.pem", 1), "a certificate is truncated or corrupt"},
+			{strings.Replace(onePeer, "b.pem", "headless.pem", 1), "a certificate is truncated or corrupt"},
 		},
 		"is incomplete": {
 			{onePeer + "-\n", "line 6: peers[1]: it has no value; complete or remove this list item"},

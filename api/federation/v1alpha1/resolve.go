@@ -36,7 +36,7 @@ func (c Config) Resolve(read func(name string) ([]byte, error)) (Config, error) 
 				data, _, err = transform.Bytes(unicode.BOMOverride(transform.Nop), data)
 			}
 			if err != nil {
-				return Config{}, fmt.Errorf("%s.%s: %w; name a file beside the configuration, or write the text itself", path, field.name, err)
+				return Config{}, fmt.Errorf("%s.%s: %w; name a file in the configuration's directory, or write the content inline", path, field.name, err)
 			}
 			if len(data) == 0 {
 				return Config{}, limit.Errorf(path+"."+field.name, "the file %q is empty; %s", *field.text, field.fix)
@@ -67,7 +67,7 @@ func (p Peer) CheckComplete(field string) error {
 	if roots, err := p.RootCertificates(); err == nil {
 		begun, ended := strings.Count(p.Roots, "-----BEGIN"), strings.Count(p.Roots, "-----END")
 		if lines := strings.Fields(p.Roots); begun != len(roots) || ended != len(roots) || strings.HasPrefix("-----BEGIN", lines[len(lines)-1]) {
-			return limit.Errorf(field+".roots", "a certificate is cut off or damaged; %s", fixRoots)
+			return limit.Errorf(field+".roots", "a certificate is truncated or corrupt; %s", fixRoots)
 		}
 	}
 	if p.Services == "" {

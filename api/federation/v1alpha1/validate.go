@@ -68,10 +68,10 @@ func (c Config) Validate(own Mesh) error {
 
 func (p Peer) validateMesh(field string) error {
 	if !authority.ValidLabel(p.Name) {
-		return limit.Errorf(field+".name", "%q is not a DNS label; use a-z, 0-9 and \"-\" inside, at most 63 bytes", p.Name)
+		return limit.Errorf(field+".name", "%q is not a DNS label; use at most 63 lowercase letters, digits and inner hyphens", p.Name)
 	}
 	if td, err := spiffeid.TrustDomainFromString(p.TrustDomain); err != nil || td.Name() != p.TrustDomain {
-		return limit.Errorf(field+".trustDomain", "%q is not a trust domain; write what the peer's registrar has as --trust-domain, such as mesh-b.example", p.TrustDomain)
+		return limit.Errorf(field+".trustDomain", "%q is not a trust domain; write the --trust-domain of the peer's registrar, such as mesh-b.example", p.TrustDomain)
 	}
 	if _, err := p.RootCertificates(); err != nil {
 		return limit.Errorf(field+".roots", "%v; %s", err, fixRoots)
@@ -156,7 +156,7 @@ func (p Peer) validateImports(field string) error {
 		return nil
 	}
 	if p.Session != nil {
-		return limit.Errorf(field+".services", "the peer has a session, which brings its services; remove one of the two")
+		return limit.Errorf(field+".services", "the peer has a session, which provides its services; remove one of the two")
 	}
 	if _, err := hamlettypes.ParseServices([]byte(p.Services)); err != nil {
 		return limit.Errorf(field+".services", "%v; %s", err, fixServices)
@@ -195,7 +195,7 @@ func checkAddress(field, text string) (isAddress bool, err error) {
 
 func (c Config) validateExports(field string, p Peer) error {
 	if len(p.Exports)+len(p.ExportNamespaces) > 0 && len(c.Ingress) == 0 {
-		return limit.Errorf("ingress", "it is empty, but services are exported to %s; write where it reaches this mesh, such as gw.%s:15443", p.Name, p.Name)
+		return limit.Errorf("ingress", "it is empty, but services are exported to %s; write the address at which it reaches this mesh, such as gw.%s:15443", p.Name, p.Name)
 	}
 	for i, namespace := range p.ExportNamespaces {
 		if namespace != everyNamespace && !authority.ValidLabel(namespace) {
@@ -228,7 +228,7 @@ func (c Config) validateExports(field string, p Peer) error {
 			return err
 		}
 		if j := slices.IndexFunc(p.Exports[:i], e.overlaps); j >= 0 {
-			return limit.Errorf(field, "%s is exported by exports[%d] too; join the two, or give them different ports", e.Service, j)
+			return limit.Errorf(field, "%s is exported by exports[%d] too; merge the entries, or give them different ports", e.Service, j)
 		}
 	}
 	return nil

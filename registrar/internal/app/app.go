@@ -33,7 +33,7 @@ func newCommand(s process.Streams) *cobra.Command {
 		Args:          cobra.NoArgs,
 		// Without a subcommand nothing starts, and a supervisor must not mistake that for success.
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return errors.Join(cmd.Usage(), errors.New("a command is needed"))
+			return errors.Join(cmd.Usage(), errors.New("a command is required"))
 		},
 	}
 	federation := cli.NewFederationCommand(s)

@@ -98,9 +98,9 @@ func TestRefusedInstallFlags(t *testing.T) {
 		args []string
 		want string
 	}{
-		{[]string{"--cni-conf-dir", "/etc/cni/net.d"}, `--cni-bin-dir "": need an absolute path`},
+		{[]string{"--cni-conf-dir", "/etc/cni/net.d"}, `--cni-bin-dir "": must be an absolute path`},
 		{[]string{"--cni-bin-dir", "bin"}, `--cni-conf-dir ""`},
-		{[]string{"--daemonset", "portolan-registrar"}, `--daemonset "portolan-registrar": need namespace/name`},
+		{[]string{"--daemonset", "portolan-registrar"}, `--daemonset "portolan-registrar": must be namespace/name`},
 		{[]string{"--bypass-namespaces", "a,B_C"}, `"B_C" is not a DNS label`},
 	} {
 		registrar.CheckRun(t, 1, tt.want, append([]string{"run"}, tt.args...)...)

@@ -273,7 +273,7 @@ func TestClientRefuses(t *testing.T) {
 	c := newClient(t, e.socket, nil)
 	must(t, c.SetPods(nil))
 	err := c.SetNames(map[string]VIP{"a.aether.internal": testVIP(1), "b.aether.internal": {}, "Z.aether.internal": testVIP(2)})
-	if want := `mesh DNS: 2 names left out, the first: name.name: "Z.aether.internal"`; err == nil || !strings.HasPrefix(err.Error(), want) {
+	if want := `mesh DNS: 2 names omitted; first error: name.name: "Z.aether.internal"`; err == nil || !strings.HasPrefix(err.Error(), want) {
 		t.Errorf("names: %v, want %q", err, want)
 	}
 	bad := testPod(1)

@@ -74,7 +74,7 @@ func (c *Client) updateLocked(set map[string]VIP, remove []string) error {
 		c.touchLocked()
 	}
 	if firstErr != nil {
-		return fmt.Errorf("mesh DNS: %d names left out, the first: %w", refused, firstErr)
+		return fmt.Errorf("mesh DNS: %d names omitted; first error: %w", refused, firstErr)
 	}
 	return nil
 }

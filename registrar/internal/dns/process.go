@@ -115,7 +115,7 @@ func Run(ctx context.Context, cfg Config) error {
 	rpc.Stop() // closes the listener
 	p.server.receivers.Wait()
 	if hasSuccessor && locks.awaitSuccessor(context.WithoutCancel(ctx)) {
-		cfg.Log.Info("another mesh-DNS process serves now")
+		cfg.Log.Info("another mesh-DNS process has taken over")
 		p.pods.HandOver()
 	} else {
 		p.pods.Close()

@@ -142,13 +142,13 @@ func (s *server) claimOwnership(sess *session, full bool) error {
 		return status.Error(codes.Aborted, "the stream ended")
 	}
 	if !full {
-		return status.Error(codes.Aborted, "another registrar has taken the table over")
+		return status.Error(codes.Aborted, "another registrar has taken over the table")
 	}
 	if s.owner != nil && s.owner.order > sess.order {
 		return status.Errorf(codes.FailedPrecondition, "a registrar that started later owns the table (%d, this one is %d); stop this one", s.owner.order, sess.order)
 	}
 	if s.owner != nil {
-		s.owner.cancel(status.Error(codes.Aborted, "another registrar has taken the table over"))
+		s.owner.cancel(status.Error(codes.Aborted, "another registrar has taken over the table"))
 	}
 	s.owner = sess
 	s.metrics.sessions.Inc()

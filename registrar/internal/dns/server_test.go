@@ -376,7 +376,7 @@ func TestServerSessions(t *testing.T) {
 	}
 	sendRequests(t, s2, &dnsv1.SyncRequest{Revision: 1, Full: true})
 	awaitAck(t, s2, 1)
-	if st := awaitStreamError(t, s1); st.Code() != codes.Aborted || !strings.Contains(st.Message(), "another registrar has taken the table over") {
+	if st := awaitStreamError(t, s1); st.Code() != codes.Aborted || !strings.Contains(st.Message(), "another registrar has taken over the table") {
 		t.Errorf("the older session ended with %v", st)
 	}
 	end1()

@@ -387,7 +387,7 @@ func TestFile(t *testing.T) {
 	}
 	for text, want := range map[string]string{
 		strings.Replace(good, "roots", "root", 1):                    `federation.yaml: read the federation's configuration: line 1: unknown field "peers[0].root"`,
-		strings.Replace(good, "a.pem", "b.pem", 1):                   "b.pem: no such file or directory; name a file beside the configuration, or write the text itself",
+		strings.Replace(good, "a.pem", "b.pem", 1):                   "b.pem: no such file or directory; name a file in the configuration's directory, or write the content inline",
 		strings.Replace(good, "mesh-a.example", "mesh-b.example", 1): `peers[0].trustDomain: "mesh-b.example" is the trust domain of this mesh too`,
 	} {
 		write("federation.yaml", text)

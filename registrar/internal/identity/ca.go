@@ -97,12 +97,12 @@ func (ca *CA) validateRoots(roots []root) error {
 	now := ca.clock()
 	for _, r := range roots {
 		if got := r.cert.URIs[0].String(); got != ca.td.ID().String() {
-			return fmt.Errorf("%s holds the root of %s, not of %s: set the trust domain back, or move it away to start a new root (every certificate is then reissued)",
+			return fmt.Errorf("%s holds the root of %s, not of %s: restore the previous trust domain, or move it elsewhere to create a new root (every certificate is then reissued)",
 				ca.store.Where(), got, ca.td.ID())
 		}
 	}
 	if first := roots[0].cert; now.Before(first.NotBefore) {
-		return fmt.Errorf("the root in %s is valid from %s on and the clock is at %s: correct the clock, or move it away to start a new root",
+		return fmt.Errorf("the root in %s is valid from %s, but the current time is %s: correct the clock, or move it elsewhere to create a new root",
 			ca.store.Where(), first.NotBefore.UTC().Format(time.RFC3339), now.UTC().Format(time.RFC3339))
 	}
 	return nil
@@ -210,7 +210,7 @@ func (ca *CA) currentRoots(now time.Time) []root {
 // CheckLifetime returns an error for a lifetime that SVIDs of the CA cannot have.
 func CheckLifetime(d time.Duration) error {
 	if d < MinLifetime || d > MaxLifetime {
-		return fmt.Errorf("%s: need a duration from %s to %s", d, MinLifetime, MaxLifetime)
+		return fmt.Errorf("%s: must be a duration from %s to %s", d, MinLifetime, MaxLifetime)
 	}
 	return nil
 }
@@ -236,7 +236,7 @@ func (ca *CA) Sign(ctx context.Context, req SignRequest) ([][]byte, error) {
 		return nil, err
 	}
 	if !id.MemberOf(ca.td) {
-		return nil, fmt.Errorf("%w: %s is not of trust domain %s", ErrRefused, id, ca.td)
+		return nil, fmt.Errorf("%w: %s is not in trust domain %s", ErrRefused, id, ca.td)
 	}
 	pub, err := checkCSR(req.CSR, id)
 	if err != nil {

@@ -227,7 +227,7 @@ func TestOpenCARefuses(t *testing.T) {
 		at     time.Duration
 		want   []string
 	}{
-		{"another trust domain", "other.internal", 0, []string{"ca.pem", "holds the root of spiffe://aether.internal, not of spiffe://other.internal", "set the trust domain back"}},
+		{"another trust domain", "other.internal", 0, []string{"ca.pem", "holds the root of spiffe://aether.internal, not of spiffe://other.internal", "restore the previous trust domain"}},
 		{"clock before the root", testDomain, -48 * time.Hour, []string{"ca.pem", "correct the clock"}},
 		{"empty trust domain", "", 0, []string{`trust domain "" is not a lower-case domain name`}},
 		{"bad trust domain", "Aether", 0, []string{`trust domain "Aether" is not a lower-case domain name`}},

@@ -271,7 +271,7 @@ func (m *Manager) obtainSVID(ctx context.Context, e *entry) (SVID, uint64, error
 		m.storeSVID(e, s)
 		return s, m.installSVID(e, s), nil
 	case ok:
-		m.cfg.Log.Warn("no new certificate; the stored one is used until it expires", "svid", stored, "error", err)
+		m.cfg.Log.Warn("cannot get a new certificate; using the stored certificate until it expires", "svid", stored, "error", err)
 		m.metrics.reused.Inc()
 		return stored, m.installSVID(e, stored), nil
 	}

@@ -11,7 +11,7 @@ func (m *Manager) loadStored(e *entry, bundle Bundle) (SVID, bool) {
 	defer m.storeMu.Unlock()
 	data, err := m.cfg.Store.Get(storeKey(e.id))
 	if err != nil {
-		m.cfg.Log.Warn("cannot read a stored certificate; a new one is signed", "identity", e.id.SPIFFE(), "where", m.cfg.Store.Where(storeKey(e.id)), "error", err)
+		m.cfg.Log.Warn("cannot read a stored certificate; requesting a new one", "identity", e.id.SPIFFE(), "where", m.cfg.Store.Where(storeKey(e.id)), "error", err)
 		return SVID{}, false
 	}
 	if data == nil {
@@ -20,7 +20,7 @@ func (m *Manager) loadStored(e *entry, bundle Bundle) (SVID, bool) {
 	s, err := decodeSVID(e.id, data, bundle, m.cfg.Clock())
 	if err != nil {
 		// Do not keep a copy of the damaged SVID: it contains a private key and can be reissued.
-		m.cfg.Log.Warn("a stored certificate is unusable; a new one is signed", "identity", e.id.SPIFFE(), "where", m.cfg.Store.Where(storeKey(e.id)), "error", err)
+		m.cfg.Log.Warn("a stored certificate is unusable; requesting a new one", "identity", e.id.SPIFFE(), "where", m.cfg.Store.Where(storeKey(e.id)), "error", err)
 		return SVID{}, false
 	}
 	return s, true
@@ -38,7 +38,7 @@ func (m *Manager) storeSVID(e *entry, s SVID) {
 		return
 	}
 	if err := m.cfg.Store.Put(storeKey(e.id), s.encode()); err != nil {
-		m.cfg.Log.Warn("cannot store a certificate; after a restart a new one is signed", "svid", s, "error", err)
+		m.cfg.Log.Warn("cannot store a certificate; a new one will be requested after a restart", "svid", s, "error", err)
 	}
 }
 

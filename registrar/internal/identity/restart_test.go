@@ -314,7 +314,7 @@ func TestRestartWithDamagedFiles(t *testing.T) {
 				if err := verifyCertificate(leafOf(t, s), r.Bundle(), time.Now()); err != nil {
 					t.Error(err)
 				}
-				if !strings.Contains(r.log.String(), file) || !strings.Contains(r.log.String(), "a new one is signed") {
+				if !strings.Contains(r.log.String(), file) || !strings.Contains(r.log.String(), "requesting a new one") {
 					t.Errorf("the log does not name %s:\n%s", file, r.log)
 				}
 			})

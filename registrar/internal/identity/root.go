@@ -172,7 +172,7 @@ func decodeRoots(data []byte) ([]root, error) {
 // nextBlock decodes the PEM block of the wanted type at the start of data.
 func nextBlock(data []byte, want string) (der, rest []byte, err error) {
 	if !bytes.HasPrefix(bytes.TrimLeft(data, "\r\n"), []byte("-----BEGIN "+want+"-----")) {
-		return nil, nil, fmt.Errorf("no %s block where one must be", want)
+		return nil, nil, fmt.Errorf("the %s block is missing", want)
 	}
 	b, rest := pem.Decode(data)
 	if b == nil || b.Type != want {
@@ -199,7 +199,7 @@ func parseRoot(certDER, keyDER []byte) (root, error) {
 		return root{}, fmt.Errorf("root key: %w", err)
 	}
 	if !key.PublicKey.Equal(cert.PublicKey) {
-		return root{}, errors.New("the key is not the certificate's")
+		return root{}, errors.New("the key does not match the certificate")
 	}
 	return root{cert: cert, key: key}, nil
 }

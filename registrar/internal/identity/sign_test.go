@@ -161,7 +161,7 @@ func TestSignRefuses(t *testing.T) {
 		{"not signed by its key", id, forged, "is not signed by its own key"},
 		{"RSA key", id, rsaCSR, "type RSA; use ECDSA P-256"},
 		{"P-384 key", id, p384CSR, "use ECDSA P-256"},
-		{"another trust domain", model.Identity{TrustDomain: "evil.example", Namespace: "a", Account: "b"}, good, "is not of trust domain aether.internal"},
+		{"another trust domain", model.Identity{TrustDomain: "evil.example", Namespace: "a", Account: "b"}, good, "is not in trust domain aether.internal"},
 		{"empty trust domain", model.Identity{Namespace: "a", Account: "b"}, good, `trust domain ""`},
 		{"upper-case trust domain", model.Identity{TrustDomain: "Aether.Internal", Namespace: "a", Account: "b"}, good, "is not a lower-case domain name"},
 		{"trust domain with scheme", model.Identity{TrustDomain: "spiffe://aether.internal", Namespace: "a", Account: "b"}, good, "is not a lower-case domain name"},

@@ -56,17 +56,17 @@ func (c *Config) validate() error {
 	var errs []error
 	for _, p := range []struct{ what, path string }{{"configuration directory", c.ConfDir}, {"binary directory", c.BinDir}, {"plugin", c.Source}} {
 		if !filepath.IsAbs(p.path) {
-			errs = append(errs, fmt.Errorf("%s %q: need an absolute path", p.what, p.path))
+			errs = append(errs, fmt.Errorf("%s %q: must be an absolute path", p.what, p.path))
 		}
 	}
 	if filepath.Ext(c.OwnedName) != ".conflist" || filepath.Base(c.OwnedName) != c.OwnedName {
-		errs = append(errs, fmt.Errorf("name of the owned list %q: need a file name that ends in .conflist", c.OwnedName))
+		errs = append(errs, fmt.Errorf("name of the owned list %q: must be a file name that ends in .conflist", c.OwnedName))
 	}
 	if len(c.Instance) > maxInstance {
 		errs = append(errs, fmt.Errorf("instance %q: at most %d bytes", c.Instance, maxInstance))
 	}
 	if c.Poll <= 0 {
-		errs = append(errs, fmt.Errorf("poll interval %s: need a duration above 0", c.Poll))
+		errs = append(errs, fmt.Errorf("poll interval %s: must be positive", c.Poll))
 	}
 	return errors.Join(errs...)
 }

@@ -13,7 +13,7 @@ import (
 const sourceKey = "portolan.aether.io/source"
 
 // errAlone means that the list has no plugin that could come before ours.
-var errAlone = errors.New("it has no plugin but ours: add the plugin that assigns the address before it")
+var errAlone = errors.New("it has no plugin other than portolan: add the plugin that assigns the address before it")
 
 // span is the position of one plugin's entry in the text of a list.
 type span struct {

@@ -36,7 +36,7 @@ func findPlugins(binDir string, f confFile) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("%s has no plugin of %s (%s), so the runtime would not find ours there: set the runtime's plugin directory (--cni-bin-dir; in a cluster platform or cniBinDir): %s",
+	return fmt.Errorf("%s has no plugin of %s (%s), so the runtime would not find portolan there: set the runtime's plugin directory (--cni-bin-dir; in a cluster platform or cniBinDir): %s",
 		binDir, f.name, strings.Join(f.plugins, ", "), describeOtherDirs(binDir, func(d Distribution) string { return d.BinDir }))
 }
 

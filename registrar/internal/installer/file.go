@@ -16,7 +16,7 @@ import (
 const tempPattern = ".portolan-*.tmp"
 
 // errChanged means that another process changed the file while we were replacing it.
-var errChanged = errors.New("the file changed meanwhile")
+var errChanged = errors.New("the file was modified concurrently")
 
 // replaceConf replaces the configuration at path with text. The file must still have the content old, or be
 // missing if old is nil; otherwise nothing is changed and the error is errChanged.

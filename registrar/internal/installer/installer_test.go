@@ -120,7 +120,7 @@ func TestOwnedListIsFirst(t *testing.T) {
 		t.Errorf("files %v, chain %s", got, n.pluginTypes())
 	}
 	n.writeConf("!.conf", calico)
-	if s := i.Install(t.Context()); s.Chained || !strings.Contains(s.Problem, "!.conf would be loaded before our list 02-own.conflist") {
+	if s := i.Install(t.Context()); s.Chained || !strings.Contains(s.Problem, "!.conf would be loaded before the owned list 02-own.conflist") {
 		t.Errorf("state %+v", s)
 	}
 }
@@ -434,8 +434,8 @@ func TestUnusableFiles(t *testing.T) {
 		{"too old a version", "10-x.conflist", `{"cniVersion":"0.2.0","name":"n","plugins":[{"type":"a"}]}`, `cniVersion "0.2.0"`},
 		{"no version", "10-x.conflist", `{"name":"n","plugins":[{"type":"a"}]}`, `cniVersion ""`},
 		{"a version to come", "10-x.conf", `{"cniVersion":"9.9.9","name":"n","type":"a"}`, `cniVersion "9.9.9"`},
-		{"only us", "10-x.conflist", `{"cniVersion":"1.0.0","name":"n","plugins":[` + entryText + `]}`, "no plugin but ours"},
-		{"only us in a single file", "10-x.conf", `{"cniVersion":"1.0.0","name":"n","type":"portolan"}`, "no plugin but ours"},
+		{"only us", "10-x.conflist", `{"cniVersion":"1.0.0","name":"n","plugins":[` + entryText + `]}`, "no plugin other than portolan"},
+		{"only us in a single file", "10-x.conf", `{"cniVersion":"1.0.0","name":"n","type":"portolan"}`, "no plugin other than portolan"},
 		{"no inline plugins", "10-x.conflist", `{"cniVersion":"1.1.0","name":"n"}`, "no inline plugins"},
 		{"nothing but the loopback", "99-loopback.conf", `{"cniVersion":"1.0.0","name":"lo","type":"loopback"}`, "install the primary CNI plugin"},
 	}

@@ -70,7 +70,7 @@ func (f dirContents) loadedFile() *confFile {
 
 // failsToLoad returns the error for a broken file.
 func (f dirContents) failsToLoad(dir string) error {
-	return fmt.Errorf("%s: %w (the runtime loads it first, no pod can start)", filepath.Join(dir, f.broken.name), f.broken.unusable)
+	return fmt.Errorf("%s: %w (the runtime loads it first, so no pod can start)", filepath.Join(dir, f.broken.name), f.broken.unusable)
 }
 
 // updateChain checks the configurations and, if this instance is the owner, repairs them.
@@ -284,7 +284,7 @@ func ownedName(name string, f dirContents) (string, error) {
 			return candidate, nil
 		}
 	}
-	return "", fmt.Errorf("%s would be loaded before our list %s: rename ours so that it sorts first", f.files[0].name, name)
+	return "", fmt.Errorf("%s would be loaded before the owned list %s: rename the owned list so that it sorts first", f.files[0].name, name)
 }
 
 // writeConf replaces one configuration.

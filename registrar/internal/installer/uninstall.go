@@ -23,7 +23,7 @@ func (i *Installer) uninstallIfRemoved(ctx context.Context) error {
 	stop()
 	switch {
 	case err != nil:
-		i.log.Info("plugin stays in the CNI chain: it is not certain that the mesh is removed", "error", err)
+		i.log.Info("plugin stays in the CNI chain: cannot confirm that the mesh was uninstalled", "error", err)
 		return nil
 	case !removed:
 		i.log.Info("plugin stays in the CNI chain: the mesh is not removed from this node")
@@ -31,7 +31,7 @@ func (i *Installer) uninstallIfRemoved(ctx context.Context) error {
 	}
 	return i.withMarker(ctx, func(m *marker) error {
 		if m.owner != i.cfg.Instance {
-			i.log.Info("plugin stays in the CNI chain: another instance has it", "instance", m.owner)
+			i.log.Info("plugin stays in the CNI chain: another instance owns it", "instance", m.owner)
 			return nil
 		}
 		changes, err := cleanDir(i.cfg.ConfDir)
@@ -110,7 +110,7 @@ func cleanDir(dir string) ([]Change, error) {
 // cleanFile removes our entry or list from one file and returns the change, "" for none.
 func cleanFile(path string, owned bool) (string, error) {
 	if owned {
-		return "removed: it was ours", os.Remove(path)
+		return "removed: the installer created it", os.Remove(path)
 	}
 	for range cleanTries {
 		old, err := os.ReadFile(path)

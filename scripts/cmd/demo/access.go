@@ -33,7 +33,7 @@ func (sc *scene) checkDeniedCaller() check {
 func (sc *scene) checkDeniedPlaintext() check {
 	address := netip.AddrPortFrom(sc.vault.IP(), 8080).String()
 	return check{
-		description: fmt.Sprintf("nc %s (the vault's own address, in plaintext)", address),
+		description: fmt.Sprintf("nc %s (the vault's pod IP, in plaintext)", address),
 		expected:    syscall.ECONNREFUSED.Error(),
 		run: func(ctx context.Context) (string, bool) {
 			ctx, cancel := context.WithTimeout(ctx, readyTimeout)

@@ -102,7 +102,7 @@ func (sc *scene) checkContainers() check {
 func (sc *scene) checkCallerAddress() check {
 	return check{
 		description: "which address the application of payments-1 sees",
-		expected:    "the pod's own, never loopback",
+		expected:    "the pod IP, never loopback",
 		run: func(ctx context.Context) (string, bool) {
 			got, err := sc.client.Curl(ctx, "--http2-prior-knowledge", "http://"+payments+":9090/")
 			if err != nil {
@@ -141,7 +141,7 @@ func (sc *scene) checkExternalServer() check {
 	url := "http://" + node.OutsideName + "/"
 	return check{
 		description: "curl -4 " + url,
-		expected:    "directly, from the pod's address",
+		expected:    "directly, from the pod IP",
 		run: func(ctx context.Context) (string, bool) {
 			// Both the name and the pod also have an IPv6 address.
 			out, err := sc.client.Exec(ctx, "curl", "-4", "-sS", "--max-time", "10", url)

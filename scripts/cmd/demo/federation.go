@@ -63,7 +63,7 @@ func showFederation(ctx context.Context, f *federation, r *report, keep bool) er
 	if err := meshes.WaitImported(ctx, f.Client, imported); err != nil {
 		return err
 	}
-	fmt.Fprintf(r.out, "their pods; mesh-a exports payments.shop, which mesh-b knows: %s\n\n", elapsedSince(begin))
+	fmt.Fprintf(r.out, "their pods; mesh-a exports payments.shop, and mesh-b imports it: %s\n\n", elapsedSince(begin))
 	r.printHeader()
 	for _, c := range f.listChecks() {
 		r.runCheck(ctx, c)

@@ -118,7 +118,7 @@ func TestExplain(t *testing.T) {
 			},
 		},
 		{
-			name: "caller outside the mesh", caller: "plain", call: late, cause: "explained/plain cannot call the mesh: no port annotation", fix: `let it join: (kubectl .*)$`,
+			name: "caller outside the mesh", caller: "plain", call: late, cause: "explained/plain cannot call the mesh: no port annotation", fix: `to add it to the mesh: (kubectl .*)$`,
 			follow: func(t *testing.T, typed string) string {
 				t.Helper()
 				typeIt(t, typed)
@@ -127,7 +127,7 @@ func TestExplain(t *testing.T) {
 		},
 		{
 			name: "annotation typo", caller: "node1", call: "slip." + namespace + ":8080",
-			cause: "explained/slip: nothing reads the annotation endpoint.aether.io/prots", fix: `write (\S+)$`,
+			cause: "explained/slip: the mesh ignores the unknown annotation endpoint.aether.io/prots", fix: `write (\S+)$`,
 			follow: func(t *testing.T, typed string) string {
 				t.Helper()
 				c.kubectl(t, "-n", namespace, "annotate", "pod", "slip", typed+"=9099,8080", "endpoint.aether.io/prots-")
@@ -135,7 +135,7 @@ func TestExplain(t *testing.T) {
 			},
 		},
 		{
-			name: "not ready", caller: "node1", call: "unready." + namespace + ":8080", cause: "explained/unready: the pod is not Ready", fix: `its events say why: (kubectl .*)$`,
+			name: "not ready", caller: "node1", call: "unready." + namespace + ":8080", cause: "explained/unready: the pod is not Ready", fix: `check its events: (kubectl .*)$`,
 			follow: func(t *testing.T, typed string) string {
 				t.Helper()
 				if out := typeIt(t, typed); !strings.Contains(out, "Readiness probe failed") || !strings.Contains(out, ":7001") {
@@ -160,7 +160,7 @@ func TestExplain(t *testing.T) {
 				c.awaitServing(t, namespace, "grpc", 1)
 				c.sendRequests(t, callers["node1"], "-n", "10", "http://grpc."+namespace+".aether.internal:8080/")
 			},
-			cause: "explained/grpc: port 8080 has not answered one request in HTTP/1.1", fix: `write (8080=h2) if it answers only HTTP/2`,
+			cause: "explained/grpc: port 8080 has not responded to any HTTP/1.1 request", fix: `write (8080=h2) if it answers only HTTP/2`,
 			follow: func(t *testing.T, typed string) string {
 				t.Helper()
 				c.kubectl(t, "-n", namespace, "annotate", "--overwrite", "pod", "grpc", ports+"="+typed)

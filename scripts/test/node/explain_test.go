@@ -159,7 +159,7 @@ func TestExplain(t *testing.T) {
 			fix: `listen on .*(0\.0\.0\.0)`, follow: listen("hidden"),
 		},
 		{
-			name: "wrong protocol", call: "grpc.aether.internal:9090", cause: "default/grpc: port 9090 has not answered one request in HTTP/1.1",
+			name: "wrong protocol", call: "grpc.aether.internal:9090", cause: "default/grpc: port 9090 has not responded to any HTTP/1.1 request",
 			make: func(t *testing.T) {
 				t.Helper()
 				if _, err := pods["client"].Get(t.Context(), "-n", "10", "http://grpc.aether.internal:9090/"); err != nil {

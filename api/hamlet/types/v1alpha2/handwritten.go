@@ -47,7 +47,7 @@ func decodeMessage(n *yaml.Node, to protoreflect.Message, path string) error {
 	}
 	var entries map[string]yaml.Node
 	if n.Decode(&entries) != nil || entries == nil {
-		return refuseNode(n, path, "need a mapping with some of the fields "+strings.Join(names, ", "))
+		return refuseNode(n, path, "must be a mapping with some of the fields "+strings.Join(names, ", "))
 	}
 	for _, name := range slices.Sorted(maps.Keys(entries)) {
 		child, field := entries[name], fields.ByJSONName(name)
@@ -74,7 +74,7 @@ func decodeField(n *yaml.Node, to protoreflect.Message, field protoreflect.Field
 	case field.IsMap():
 		var entries map[string]yaml.Node
 		if n.Decode(&entries) != nil {
-			return refuseNode(n, path, "need a mapping, such as {PORT: 8080}")
+			return refuseNode(n, path, "must be a mapping, such as {PORT: 8080}")
 		}
 		for _, key := range slices.Sorted(maps.Keys(entries)) {
 			value, err := decodeScalar(new(entries[key]), field.MapValue(), path+"."+key)
@@ -118,7 +118,7 @@ func decodeList(n *yaml.Node, to protoreflect.List, field protoreflect.FieldDesc
 func decodeScalar(n *yaml.Node, field protoreflect.FieldDescriptor, path string) (protoreflect.Value, error) {
 	var text *string
 	if n.Decode(&text) != nil || text == nil || !utf8.ValidString(*text) { // !!binary can contain any bytes
-		return protoreflect.Value{}, refuseNode(n, path, "need a single value")
+		return protoreflect.Value{}, refuseNode(n, path, "must be a single value")
 	}
 	if field.Kind() == protoreflect.StringKind {
 		return protoreflect.ValueOfString(*text), nil

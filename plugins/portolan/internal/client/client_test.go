@@ -68,8 +68,8 @@ func TestCodes(t *testing.T) {
 		{"not proven in time", status.Error(codes.DeadlineExceeded, "secret x is not acknowledged"), 11, "secret x is not acknowledged", "", false},
 		{"another uid", status.Error(codes.PermissionDenied, "uid 1000"), 5, "refuses this caller: run the plugin as root", "PermissionDenied: uid 1000", false},
 		{"broken", status.Error(codes.Internal, "disk full"), 11, " failed: check the log of `registrar run` (DaemonSet portolan-registrar)", "Internal: disk full", false},
-		{"older registrar", status.Error(codes.Unimplemented, "unknown method Add for service portolan.cni.v1.RegistrarService"), 11, "does not know this plugin's calls: update", "unknown method Add", false},
-		{"bare method", status.Error(codes.Unimplemented, "method Add not implemented"), 11, "does not know this plugin's calls: update", "not implemented", false},
+		{"older registrar", status.Error(codes.Unimplemented, "unknown method Add for service portolan.cni.v1.RegistrarService"), 11, "does not support this plugin's API: update", "unknown method Add", false},
+		{"bare method", status.Error(codes.Unimplemented, "method Add not implemented"), 11, "does not support this plugin's API: update", "not implemented", false},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			r := cnitest.Start(t, cnitest.Behaviour{Add: func(context.Context, *cniv1.AddRequest, func(*cniv1.AddResponse) error) error { return tc.err }})
@@ -188,7 +188,7 @@ func TestHung(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 			got := cniError(t, errorOf(newClient(t, socket).Add(ctx, newAddRequest(), wait)))
 			cancel()
-			if got.Code != 11 || !strings.Contains(got.Msg, "registrar at "+socket+" did not answer in time") {
+			if got.Code != 11 || !strings.Contains(got.Msg, "registrar at "+socket+" did not respond in time") {
 				t.Errorf("%s: %d %q %q", socket, got.Code, got.Msg, got.Details)
 			}
 		}

@@ -129,9 +129,9 @@ func (f *Failure) noResponseError() *types.Error {
 	case f.Dial != nil:
 		text = "registrar is unavailable: nothing listens at " + f.Socket + ": check that `registrar run` (DaemonSet portolan-registrar) runs on this node and its socket directory exists"
 	case f.grpcCode() == codes.DeadlineExceeded:
-		text = "registrar at " + f.Socket + " did not answer in time: check the log of `registrar run` (DaemonSet portolan-registrar) on this node"
+		text = "registrar at " + f.Socket + " did not respond in time: check the log of `registrar run` (DaemonSet portolan-registrar) on this node"
 	case status.Code(f.Err) == codes.Unimplemented:
-		text = "registrar at " + f.Socket + " does not know this plugin's calls: update `registrar run` (DaemonSet portolan-registrar)"
+		text = "registrar at " + f.Socket + " does not support this plugin's API: update `registrar run` (DaemonSet portolan-registrar)"
 	}
 	return types.NewError(code, text, f.formatCause())
 }

@@ -145,7 +145,7 @@ func (p *parser) parseAnnotations(cfg *Config, raw json.RawMessage) {
 	}
 	if err := json.Unmarshal(raw, &cfg.Annotations); err != nil {
 		cfg.Annotations = nil
-		p.rejectField("runtimeConfig/"+cniv1.CapabilityAnnotations, raw, "an object of strings (the runtime does)")
+		p.rejectField("runtimeConfig/"+cniv1.CapabilityAnnotations, raw, "an object of strings (set by the runtime)")
 		return
 	}
 	cfg.AnnotationsKnown = true
@@ -161,7 +161,7 @@ func (p *parser) parseAttachments(cfg *Config) {
 		}
 		var list []types.GCAttachment
 		if err := json.Unmarshal(raw, &list); err != nil {
-			p.rejectField(key, raw, `a list of {"containerID", "ifname"} (the runtime does)`)
+			p.rejectField(key, raw, `a list of {"containerID", "ifname"} (set by the runtime)`)
 			cfg.Live, cfg.LiveKnown = nil, false
 			return
 		}

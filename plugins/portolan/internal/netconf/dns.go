@@ -15,7 +15,7 @@ func (p *parser) parseDNS(cfg *Config, raw json.RawMessage) {
 	}
 	var parsed struct{ Servers, Searches []string }
 	if err := json.Unmarshal(raw, &parsed); err != nil {
-		p.rejectField("runtimeConfig/"+cniv1.CapabilityDNS, raw, `an object with the lists "servers" and "searches" (the runtime does)`)
+		p.rejectField("runtimeConfig/"+cniv1.CapabilityDNS, raw, `an object with the lists "servers" and "searches" (set by the runtime)`)
 		return
 	}
 	cfg.DNS = cniv1.NewDNSConfig(parsed.Servers, parsed.Searches)

@@ -38,28 +38,28 @@ tests:
     - exp_labels: {severity: critical, instance: bad}
       exp_annotations:
         summary: Pods with mesh annotations do not start on bad.
-        description: "`registrar status` on the node says what is missing."
+        description: "Run `registrar status` on the node to see what is missing."
   - eval_time: 10m
     alertname: PortolanNotChained
     exp_alerts:
     - exp_labels: {severity: critical, instance: bad}
       exp_annotations:
         summary: New pods start outside the mesh on bad.
-        description: The container runtime does not call the CNI plugin. The registrar's log says why it cannot add the plugin to the chain.
+        description: The container runtime does not call the CNI plugin. The registrar's log shows why it cannot add the plugin to the chain.
   - eval_time: 10m
     alertname: PortolanMetricsMissing
     exp_alerts:
     - exp_labels: {severity: critical, instance: bad, process: envoy}
       exp_annotations:
         summary: envoy does not respond on bad.
-        description: "Its pod says why: kubectl -n portolan-system get pods -o wide"
+        description: "Check its pod: kubectl -n portolan-system get pods -o wide"
   - eval_time: 10m
     alertname: PortolanDNSDisconnected
     exp_alerts:
     - exp_labels: {severity: critical, instance: bad}
       exp_annotations:
         summary: The mesh DNS does not receive new hostnames on bad.
-        description: It serves the last hostnames that it received. `registrar status` has the reason.
+        description: It serves the last hostnames that it received. Run `registrar status` for the reason.
   - eval_time: 10m
     alertname: PortolanEndpointsOutdated
     exp_alerts:
@@ -73,7 +73,7 @@ tests:
     - exp_labels: {severity: warning, instance: bad}
       exp_annotations:
         summary: Other nodes do not call 2 pods of bad.
-        description: The API server refuses their ServiceEndpoints. The registrar's log has its reason.
+        description: The API server refuses their ServiceEndpoints. Check the registrar's log for the reason.
   - eval_time: 10m
     alertname: PortolanAddressContested
     exp_alerts:
@@ -101,14 +101,14 @@ tests:
     - exp_labels: {severity: warning, instance: bad}
       exp_annotations:
         summary: 3 pods on bad are configured for the mesh but are not in it.
-        description: "Their events say why: kubectl get events -A --field-selector reason=NotMeshed"
+        description: "Check their events: kubectl get events -A --field-selector reason=NotMeshed"
   - eval_time: 15m
     alertname: PortolanOtherMeshOutdated
     exp_alerts:
     - exp_labels: {severity: warning, instance: bad, peer: b.example, state: denied}
       exp_annotations:
-        summary: Changes of b.example's services do not arrive on bad.
-        description: Calls continue with the last known services. `registrar status` has the reason.
+        summary: Changes to b.example's services are not reaching bad.
+        description: Calls continue with the last known services. Run `registrar status` for the reason.
 
 - name: counters of a node
   interval: 1m
@@ -127,14 +127,14 @@ tests:
     - exp_labels: {severity: warning, instance: bad}
       exp_annotations:
         summary: Envoy on bad uses 95% of its heap limit.
-        description: At 100% it refuses new connections. `portolan_open_connections` shows which services hold many.
+        description: At 100% it refuses new connections. `portolan_open_connections` shows which services have the most connections.
   - eval_time: 10m
     alertname: PortolanConfigurationRejected
     exp_alerts:
     - exp_labels: {severity: warning, instance: bad, type: listener}
       exp_annotations:
         summary: Envoy on bad rejects part of its configuration.
-        description: "`registrar status` on the node has the listener and Envoy's reason."
+        description: "`registrar status` on the node shows the listener and Envoy's reason."
   - eval_time: 10m
     alertname: PortolanCallsNotCounted
     exp_alerts:
@@ -158,8 +158,8 @@ tests:
     exp_alerts:
     - exp_labels: {severity: critical, instance: bad}
       exp_annotations:
-        summary: Mesh calls of bad fail in 5m 0s.
-        description: Its certificates are not renewed. The registrar's log has the signer's error.
+        summary: Mesh calls on bad will fail in 5m 0s.
+        description: The node's certificates are not being renewed. Check the registrar's log for the signer's error.
 
 - name: calls
   interval: 1m
@@ -192,20 +192,20 @@ tests:
     - exp_labels: {severity: warning, destination_namespace: shop, destination_service: bad, port: "9090"}
       exp_annotations:
         summary: 10% of the requests to port 9090 of shop/bad fail.
-        description: The label `failure` of portolan_failed_requests_total says how, and `kubectl portolan explain` finds the cause.
+        description: The label `failure` of portolan_failed_requests_total shows the type of failure, and `kubectl portolan explain` finds the cause.
   - eval_time: 15m
     alertname: PortolanConnectionsFail
     exp_alerts:
     - exp_labels: {severity: warning, destination_namespace: shop, destination_service: db, port: "5432"}
       exp_annotations:
         summary: 20% of the connections to port 5432 of shop/db reach no application.
-        description: The label `failure` of portolan_failed_connections_total says how, and `kubectl portolan explain` finds the cause.
+        description: The label `failure` of portolan_failed_connections_total shows the type of failure, and `kubectl portolan explain` finds the cause.
   - eval_time: 15m
     alertname: PortolanCallsRefused
     exp_alerts:
     - exp_labels: {severity: info, source_namespace: shop, source_service: a, reason: no such name or port}
       exp_annotations:
-        summary: "The mesh refuses calls of shop/a: no such name or port."
+        summary: "The mesh refuses calls from shop/a: no such name or port."
         description: The label `dialled` of portolan_refused_requests_total and portolan_refused_connections_total contains the hostnames that it calls.
 
 - name: plaintext calls
@@ -240,7 +240,7 @@ tests:
     - exp_labels: {severity: warning, destination_namespace: shop, destination_service: web, port: "80"}
       exp_annotations:
         summary: 10% of the requests to port 80 of shop/web fail.
-        description: The label `failure` of portolan_failed_requests_total says how, and `kubectl portolan explain` finds the cause.
+        description: The label `failure` of portolan_failed_requests_total shows the type of failure, and `kubectl portolan explain` finds the cause.
 
 - name: access rules
   interval: 1m
@@ -258,7 +258,7 @@ tests:
     exp_alerts:
     - exp_labels: {severity: critical, instance: bad}
       exp_annotations:
-        summary: An access rule on bad is invalid or not in force.
+        summary: An access rule on bad is invalid or not enforced.
         description: Running pods keep their last valid rule. `kubectl portolan check` names the annotation and the fix.
   - eval_time: 15m
     alertname: PortolanAccessRefused
@@ -296,18 +296,18 @@ tests:
     - exp_labels: {severity: warning, destination_namespace: shop, destination_service: hangs, port: "80"}
       exp_annotations:
         summary: 100% of the requests to port 80 of shop/hangs fail.
-        description: The label `failure` of portolan_failed_requests_total says how, and `kubectl portolan explain` finds the cause.
+        description: The label `failure` of portolan_failed_requests_total shows the type of failure, and `kubectl portolan explain` finds the cause.
     - exp_labels: {severity: warning, destination_namespace: shop, destination_service: breaks, port: "80"}
       exp_annotations:
         summary: 25% of the requests to port 80 of shop/breaks fail.
-        description: The label `failure` of portolan_failed_requests_total says how, and `kubectl portolan explain` finds the cause.
+        description: The label `failure` of portolan_failed_requests_total shows the type of failure, and `kubectl portolan explain` finds the cause.
   - eval_time: 15m
     alertname: PortolanConnectionsFail
     exp_alerts:
     - exp_labels: {severity: warning, destination_namespace: shop, destination_service: tls, port: "443"}
       exp_annotations:
         summary: 100% of the connections to port 443 of shop/tls reach no application.
-        description: The label `failure` of portolan_failed_connections_total says how, and `kubectl portolan explain` finds the cause.
+        description: The label `failure` of portolan_failed_connections_total shows the type of failure, and `kubectl portolan explain` finds the cause.
   - eval_time: 15m
     alertname: PortolanPortNotHTTP
     exp_alerts:
@@ -352,14 +352,14 @@ tests:
     - exp_labels: {severity: warning, destination_namespace: shop, destination_service: web, port: "80"}
       exp_annotations:
         summary: 100% of the requests to port 80 of shop/web fail.
-        description: The label `failure` of portolan_failed_requests_total says how, and `kubectl portolan explain` finds the cause.
+        description: The label `failure` of portolan_failed_requests_total shows the type of failure, and `kubectl portolan explain` finds the cause.
   - eval_time: 17m
     alertname: PortolanConnectionsFail
     exp_alerts:
     - exp_labels: {severity: warning, destination_namespace: shop, destination_service: db, port: "5432"}
       exp_annotations:
         summary: 100% of the connections to port 5432 of shop/db reach no application.
-        description: The label `failure` of portolan_failed_connections_total says how, and `kubectl portolan explain` finds the cause.
+        description: The label `failure` of portolan_failed_connections_total shows the type of failure, and `kubectl portolan explain` finds the cause.
   - eval_time: 17m
     alertname: PortolanPortNotHTTP
     exp_alerts:
@@ -372,7 +372,7 @@ tests:
     exp_alerts:
     - exp_labels: {severity: info, source_namespace: shop, source_service: a, reason: not http}
       exp_annotations:
-        summary: "The mesh refuses calls of shop/a: not http."
+        summary: "The mesh refuses calls from shop/a: not http."
         description: The label `dialled` of portolan_refused_requests_total and portolan_refused_connections_total contains the hostnames that it calls.
   - eval_time: 17m
     alertname: PortolanCallsInPlaintext

@@ -23,7 +23,7 @@ func NewBootstrapCommand(s process.Streams) *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "bootstrap",
-		Short: "print the configuration to start the node's Envoy with",
+		Short: "print the bootstrap configuration for the node's Envoy",
 		Long: "Prints Envoy's bootstrap configuration. Start Envoy 1.40 or later with this configuration, and with\n" +
 			"--disable-hot-restart (another Envoy may run on the node), --drain-time-s near the pods' grace\n" +
 			"period and --drain-strategy immediate. With --ignore-unknown-dynamic-fields it opens the listeners\n" +
@@ -62,7 +62,7 @@ func NewBootstrapCommand(s process.Streams) *cobra.Command {
 	mesh.AddFlags(f)
 	limits.addFlags(f)
 	f.StringVar(&xdsSocket, "xds-socket", flags.DefaultXDSSocket, "the registrar's xDS socket as Envoy sees it")
-	f.StringVar(&adminSocket, "admin-path", flags.DefaultEnvoyAdmin, "where Envoy's admin interface listens")
+	f.StringVar(&adminSocket, "admin-path", flags.DefaultEnvoyAdmin, "socket path of Envoy's admin interface")
 	f.StringVar(&accessLog, "access-log", string(resource.LogFailures), "calls that Envoy logs to its standard output: off, failures or all")
 	f.StringVar(&output, "output", "", "file to write to, for use without a shell that redirects the output")
 	return cmd

@@ -31,7 +31,7 @@ func NewCheckCommand(s process.Streams) *cobra.Command {
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if flag := findSetFlag(preFlags); flag != "" && !pre {
-				return fmt.Errorf("--%s is only for --pre: the running registrar has its own", flag)
+				return fmt.Errorf("--%s is only for --pre: a running registrar is checked with its own settings", flag)
 			}
 			if pre {
 				if err := node.complete(); err != nil {

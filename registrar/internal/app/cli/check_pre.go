@@ -96,7 +96,7 @@ func checkListen(ctx context.Context, address string) string {
 	var lc net.ListenConfig
 	l, err := lc.Listen(ctx, "tcp", address)
 	if err != nil {
-		return fmt.Sprintf("%v: stop the process that listens there, or is the mesh installed already?", err)
+		return fmt.Sprintf("%v: stop the process that listens there, unless the mesh is already installed", err)
 	}
 	_ = l.Close() // nothing connected to it
 	return ""
@@ -115,7 +115,7 @@ func (c *preConfig) checkOverlap() string {
 		}
 	}
 	if addr, in, hit := c.ranges.Hit(addrs); hit {
-		return fmt.Sprintf("the node's address %s is in %s, whose addresses are the mesh's services: choose another range (settings vipRange and vipRange6, flags --vip-range and --vip-range6)", addr, in)
+		return fmt.Sprintf("the node's address %s is in %s, which is the mesh's VIP range: choose another range (settings vipRange and vipRange6, flags --vip-range and --vip-range6)", addr, in)
 	}
 	return ""
 }

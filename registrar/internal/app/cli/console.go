@@ -33,7 +33,7 @@ func NewConsoleCommand(s process.Streams) *cobra.Command {
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if !node {
-				return errors.New("--node is needed, for what the registrar of this node knows; for all nodes of a cluster: kubectl portolan console")
+				return errors.New("--node is required, and shows only this node; for all nodes of a cluster, use kubectl portolan console")
 			}
 			path := status.ConsolePath + "?services=" + strconv.FormatBool(services)
 			raw, err := adminclient.Fetch(cmd.Context(), socket, path)
@@ -44,7 +44,7 @@ func NewConsoleCommand(s process.Streams) *cobra.Command {
 				_, err = s.Out.Write(raw)
 				return err
 			case output != "":
-				return fmt.Errorf("-o %q: use json, or leave it out to see the pages", output)
+				return fmt.Errorf("-o %q: use json, or omit it to serve the pages", output)
 			}
 			return report.ServeConsole(cmd.Context(), s, address, newNodeSource(socket, path))
 		},

@@ -11,8 +11,8 @@ func TestConsoleFlags(t *testing.T) {
 		args []string
 		want string
 	}{
-		{nil, "--node is needed"},
-		{[]string{"--node", "--admin-socket=/nonexistent/admin.sock"}, "no registrar answers at /nonexistent/admin.sock"},
+		{nil, "--node is required"},
+		{[]string{"--node", "--admin-socket=/nonexistent/admin.sock"}, "no registrar responds at /nonexistent/admin.sock"},
 	} {
 		if code, _, errText := registrar.Run(append([]string{"console"}, tt.args...)...); code != 1 || !strings.Contains(errText, tt.want) {
 			t.Errorf("%q: exit status %d, %s", tt.args, code, errText)

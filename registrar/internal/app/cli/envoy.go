@@ -57,7 +57,7 @@ func NewEnvoyCommand(s process.Streams) *cobra.Command {
 			"then stop it.",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return errors.Join(cmd.Usage(), errors.New("a command is needed"))
+			return errors.Join(cmd.Usage(), errors.New("a command is required"))
 		},
 	}
 	cmd.PersistentFlags().StringVar(&c.Socket, "admin-socket", flags.DefaultAdminSocket, "the registrar's admin socket")
@@ -82,11 +82,11 @@ func NewEnvoyCommand(s process.Streams) *cobra.Command {
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if c.Limit < 0 {
-				return fmt.Errorf("--limit %s: need 0 or a positive duration", c.Limit)
+				return fmt.Errorf("--limit %s: must be 0 or a positive duration", c.Limit)
 			}
 			inUse, err := c.drain(cmd.Context())
 			if inUse {
-				fmt.Fprintf(s.Out, "the limit of %s has passed, and this Envoy is still in use: `registrar status` lists by what\n", c.Limit)
+				fmt.Fprintf(s.Out, "the limit of %s has passed, and this Envoy is still in use: `registrar status` lists the open requests and connections\n", c.Limit)
 			}
 			return process.IgnoreCanceled(err)
 		},
@@ -125,7 +125,7 @@ func (c envoyConfig) drain(ctx context.Context) (inUse bool, err error) {
 			if err == nil {
 				err = errors.New(p.Waiting)
 			}
-			return false, fmt.Errorf("this Envoy is not drained, as no other one can replace it: %w", err)
+			return false, fmt.Errorf("this Envoy is not drained, because no other Envoy can replace it: %w", err)
 		}
 		select {
 		case <-ctx.Done():

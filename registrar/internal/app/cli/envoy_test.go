@@ -70,7 +70,7 @@ func TestDrainWithoutMesh(t *testing.T) {
 	if err := os.Remove(marker); err != nil {
 		t.Fatal(err)
 	}
-	if err := <-ended; !strings.Contains(err.Error(), "no registrar answers") {
+	if err := <-ended; !strings.Contains(err.Error(), "no registrar responds") {
 		t.Errorf("it ends with %v", err)
 	}
 }

@@ -20,7 +20,7 @@ func NewFederationCommand(s process.Streams) *cobra.Command {
 		Short: "federate with other meshes",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return errors.Join(cmd.Usage(), errors.New("a command is needed"))
+			return errors.Join(cmd.Usage(), errors.New("a command is required"))
 		},
 	}
 	var socket string

@@ -24,7 +24,7 @@ func NewInstallCommand(s process.Streams) *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "install",
-		Short: "put the CNI plugin into this node's chain, once",
+		Short: "add the CNI plugin to this node's chain and exit",
 		Long: "Copies the plugin's binary and adds the plugin to the network configuration that the runtime loads.\n" +
 			"Only `registrar run` with --cni-conf-dir and --cni-bin-dir restores the plugin after later changes.\n\n" +
 			"Exit status: 0 when the plugin is in the chain, 1 with the reason when it is not.",
@@ -58,10 +58,10 @@ func runInstall(ctx context.Context, cfg installer.Config, socket string, s proc
 	}
 	fmt.Fprintf(s.Out, "%s: the binary is in place\n%s: the plugin is in the chain\n", filepath.Join(cfg.BinDir, installer.PluginType), got.File)
 	if got.Problem != "" {
-		fmt.Fprintf(s.Out, "not as it should be: %s\n", got.Problem)
+		fmt.Fprintf(s.Out, "warning: %s\n", got.Problem)
 	}
 	if !isListening(ctx, socket) {
-		fmt.Fprintf(s.Out, "%s: nothing listens there yet; pods that ask for the mesh wait until `registrar run` does\n", socket)
+		fmt.Fprintf(s.Out, "%s: nothing listens there yet; pods that opt in to the mesh wait until `registrar run` starts\n", socket)
 	}
 	return nil
 }

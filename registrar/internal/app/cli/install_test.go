@@ -42,7 +42,7 @@ func TestInstallByHand(t *testing.T) {
 	apptest.WriteFile(t, filepath.Join(bin, "bridge"), "where the runtime has its plugins")
 	registrar.CheckRun(t, 0, list+": the plugin is in the chain", install...)
 	out := registrar.CheckRun(t, 0, socket+": nothing listens there yet", install...)
-	if strings.Contains(out, "not as it should be") {
+	if strings.Contains(out, "warning: ") {
 		t.Errorf("%s", out)
 	}
 	l, err := libcni.NetworkConfFromFile(list)

@@ -38,15 +38,15 @@ func NewUninstallCommand(s process.Streams) *cobra.Command {
 			"The binary stays, because runtimes call it to delete pods that were added with it; it succeeds without a\n" +
 			"registrar. For another installation, the names and addresses of services stay too, and so does the built-in\n" +
 			"CA of a single machine; in a cluster the CA is not on the nodes.\n\n" +
-			"Exit status: 0 when everything is removed; 1 with what is left, or when a registrar runs.",
+			"Exit status: 0 when everything is removed; 1 when something remains or a registrar is running.",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return runUninstall(cmd.Context(), c, s) },
 	}
 	f := cmd.Flags()
 	c.ChainDirs.AddFlags(f, flags.DefaultConfDir, flags.DefaultBinDir)
 	c.NodePaths.AddFlags(f)
-	f.BoolVar(&c.Binary, "remove-binary", false, "also remove the binary: only when no pod that was added with it is left, because such a pod could not be deleted")
-	f.BoolVar(&c.CA, "remove-ca", false, "also remove the built-in CA of a single machine: what trusts it will not trust a later installation")
+	f.BoolVar(&c.Binary, "remove-binary", false, "also remove the binary; pods that were added with it can then no longer be deleted, so delete them first")
+	f.BoolVar(&c.CA, "remove-ca", false, "also remove the built-in CA of a single machine; peers that trust it will not trust a later installation")
 	return cmd
 }
 

@@ -47,7 +47,7 @@ func NewPreDeleteCommand() *cobra.Command {
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&kubeconfig, "kubeconfig", "", "how to reach the Kubernetes API (default: as the pod that the command runs in)")
+	f.StringVar(&kubeconfig, "kubeconfig", "", "path of the kubeconfig file (default: the pod's service account)")
 	f.StringVar(&namespace, "namespace", flags.DefaultNamespace, "namespace of the mesh's own pods")
 	f.DurationVar(&timeout, "timeout", preDeleteTimeout, "how long to wait for the pods to terminate")
 	f.BoolVar(&fromTemplate, "from-template", false, "do nothing unless Argo CD has created the Job, because helm uninstall has not")

@@ -26,7 +26,7 @@ func TestCheckCommand(t *testing.T) {
 	if err := json.Unmarshal([]byte(out), &checks); err != nil || len(checks) != lines {
 		t.Errorf("%v; want %d results: %s", err, lines, out)
 	}
-	if code, _, errText := registrar.Run("check", "--cni-conf-dir=/etc/cni", "--admin-socket", r.cfg.AdminSocket); code != 1 || errText != "registrar: --cni-conf-dir is only for --pre: the running registrar has its own\n" {
+	if code, _, errText := registrar.Run("check", "--cni-conf-dir=/etc/cni", "--admin-socket", r.cfg.AdminSocket); code != 1 || errText != "registrar: --cni-conf-dir is only for --pre: a running registrar is checked with its own settings\n" {
 		t.Errorf("a flag without effect: exit status %d, %q", code, errText)
 	}
 	if code, _, errText := registrar.Run("check", "--admin-socket", filepath.Join(t.TempDir(), "none")); code != 1 || !strings.Contains(errText, "start `registrar run`") {

@@ -64,14 +64,14 @@ func TestExplainRemotePods(t *testing.T) {
 	const noRegistrar = "no registrar is Ready on node3, so the pod's ports are not published: kubectl -n portolan-system get pods"
 	for call, want := range map[string]string{
 		"silent":    `default/silent-1: endpoint.aether.io/ports="8080": nothing listens on port 8080`,
-		"unready":   "default/unready-1: the pod is not Ready; its events say why: kubectl -n default describe pod unready-1",
+		"unready":   "default/unready-1: the pod is not Ready; check its events: kubectl -n default describe pod unready-1",
 		"away":      "default/away-1: " + noRegistrar,
-		"typo:9090": "default/typo-1: nothing reads the annotation endpoint.aether.io/prots: write endpoint.aether.io/ports",
+		"typo:9090": "default/typo-1: the mesh ignores the unknown annotation endpoint.aether.io/prots: write endpoint.aether.io/ports",
 		"fresh":     "default/fresh-1: it is not in the mesh: " + noRegistrar,
-		"plain":     "default/plain-1: it is not in the mesh: no port annotation and no aether.io/managed; let it join",
+		"plain":     "default/plain-1: it is not in the mesh: no port annotation and no aether.io/managed; to add it to the mesh",
 		"unready-1.unready.default.aether.internal": `default/unready-1: endpoint.aether.io/ports="8080": nothing listens on port 8080`,
 		"silent:8080":                           "; the pod uses the runtime class gvisor, ",
-		"plain-1.plain.default.aether.internal": "default/plain-1: it is not in the mesh: no port annotation and no aether.io/managed; let it join",
+		"plain-1.plain.default.aether.internal": "default/plain-1: it is not in the mesh: no port annotation and no aether.io/managed; to add it to the mesh",
 		"client":                                "client.default.aether.internal does not match any mesh service: see the MESH NAME column",
 	} {
 		facts, err := r.collectFacts(t.Context(), "checkout-1", call)

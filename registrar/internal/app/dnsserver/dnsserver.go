@@ -26,14 +26,14 @@ func NewCommand(s process.Streams) *cobra.Command {
 	var c config
 	cmd := &cobra.Command{
 		Use:   "dns",
-		Short: "serve the mesh's names inside the node's pods",
+		Short: "serve DNS for mesh hostnames inside the node's pods",
 		Long: "Holds the DNS sockets in the pods' network namespaces. It is part of the data plane: it continues\n" +
 			"while `registrar run` is unavailable, and starts with its last table.",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return runDNS(cmd.Context(), c, s) },
 	}
 	f := cmd.Flags()
-	f.StringVar(&c.Socket, "dns-socket", flags.DefaultDNSSocket, "where 'registrar run' pushes the table")
+	f.StringVar(&c.Socket, "dns-socket", flags.DefaultDNSSocket, "socket to which 'registrar run' pushes the DNS table")
 	f.StringVar(&c.StateDir, "state-dir", flags.DefaultStateDir, "directory of dns.json, the last saved table")
 	f.StringVar(&c.HTTPAddress, "http-address", flags.DefaultDNSHTTP, "loopback address of /metrics and /healthz; empty: not served")
 	f.StringVar(&c.LogLevel, "log-level", "info", "minimum log level: debug, info, warn or error")

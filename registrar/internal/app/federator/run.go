@@ -83,8 +83,8 @@ func NewCommand(s process.Streams) *cobra.Command {
 	f.StringVar(&c.Kubeconfig, "kubeconfig", "", "path of the kubeconfig file (default: the pod's service account)")
 	f.StringVar(&c.Namespace, "namespace", flags.DefaultNamespace, "namespace of the mesh's own objects in Kubernetes")
 	f.StringVar(&c.Name, "name", "", "name of this process in the Lease (default: the host name)")
-	f.StringVar(&c.PodAddress, "pod-address", "", "IP address of this process, to which the others pass the sessions that reach them (empty: they cannot)")
-	f.StringVar(&c.Mesh.Domain, "mesh-domain", flags.DefaultDomain, "domain of the mesh's names")
+	f.StringVar(&c.PodAddress, "pod-address", "", "IP address of this process, to which other replicas forward incoming sessions (empty: no forwarding)")
+	f.StringVar(&c.Mesh.Domain, "mesh-domain", flags.DefaultDomain, "domain of mesh hostnames")
 	f.StringVar(&c.Mesh.TrustDomain, "trust-domain", "", "SPIFFE trust domain (default: the mesh domain)")
 	c.Mesh.AddRangeFlags(f)
 	flags.AddAllowChangeFlag(f, &c.AllowChange)
@@ -114,7 +114,7 @@ func (c *config) validate() error {
 		host, text, _ := net.SplitHostPort(c.Nodes)
 		number, err := port.ParseNumber(text)
 		if err != nil || host == "" {
-			errs = append(errs, fmt.Errorf("--federation-nodes %q: need a host and a port, such as portolan-nodes:15073", c.Nodes))
+			errs = append(errs, fmt.Errorf("--federation-nodes %q: must be a host and a port, such as portolan-nodes:15073", c.Nodes))
 		}
 		c.nodes = kubernetes.Nodes{Host: host, Port: number, Resolve: ResolveHost}
 	}
@@ -263,7 +263,7 @@ func (c *config) openProcess(log *slog.Logger) (*sessionProcess, error) {
 		return nil, err
 	}
 	if p.client, err = clientgo.NewForConfig(config); err != nil {
-		return nil, fmt.Errorf("client of the Kubernetes API: %w", err)
+		return nil, fmt.Errorf("create a client for the Kubernetes API: %w", err)
 	}
 	objects, err := kubernetes.NewClient(config, c.Namespace)
 	if err != nil {

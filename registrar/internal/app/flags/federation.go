@@ -19,7 +19,7 @@ type FederationSettings struct {
 
 // AddFlags adds the flags for these settings.
 func (c *FederationSettings) AddFlags(f *pflag.FlagSet) {
-	f.StringSliceVar(&c.Ingress, "federation-ingress", nil, "addresses, host:port, at which other meshes reach the ingress of this one; FederationPeers with exports need them")
+	f.StringSliceVar(&c.Ingress, "federation-ingress", nil, "addresses, host:port, at which other meshes reach this mesh's ingress; FederationPeers with exports need them")
 	f.StringVar(&c.Roots, "federation-roots", "", "directory with the root certificates of FederationPeers that only name a key (empty: each contains its own)")
 }
 

@@ -91,7 +91,7 @@ type Install struct {
 func (c *Install) AddFlags(f *pflag.FlagSet) {
 	c.AddChainFlags(f, "", "")
 	f.StringVar(&c.DaemonSet, "daemonset", "", "namespace/name of this process's DaemonSet: its namespace is bypassed, and once it is deleted, this process removes the plugin from the chain on exit (default: the plugin stays)")
-	f.BoolVar(&c.BirthTaint, "birth-taint", false, "remove the taint "+startuptaint.Key+" from this node once pods can be added; kubelet sets it by --register-with-taints")
+	f.BoolVar(&c.BirthTaint, "birth-taint", false, "remove the taint "+startuptaint.Key+" from this node once pods can be added; the kubelet sets it with --register-with-taints")
 }
 
 // AddChainFlags adds the flags that `registrar run` and `registrar install` share.
@@ -110,7 +110,7 @@ func (c *Install) Validate() error {
 	}
 	errs = append(errs, c.Bypass.Validate())
 	if namespace, name, ok := strings.Cut(c.DaemonSet, "/"); c.DaemonSet != "" && (!ok || namespace == "" || name == "") {
-		errs = append(errs, fmt.Errorf("--daemonset %q: need namespace/name", c.DaemonSet))
+		errs = append(errs, fmt.Errorf("--daemonset %q: must be namespace/name", c.DaemonSet))
 	}
 	return errors.Join(errs...)
 }

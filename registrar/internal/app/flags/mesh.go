@@ -35,13 +35,13 @@ type Mesh struct {
 // AddFlags adds the flags for all fields.
 func (c *Mesh) AddFlags(f *pflag.FlagSet) {
 	f.StringVar(&c.Node, "node-name", "", "name of this node (default: the host name)")
-	f.StringVar(&c.Domain, "mesh-domain", DefaultDomain, "domain of the mesh's names")
+	f.StringVar(&c.Domain, "mesh-domain", DefaultDomain, "domain of mesh hostnames")
 	f.StringVar(&c.TrustDomain, "trust-domain", "", "SPIFFE trust domain (default: the mesh domain)")
-	f.StringSliceVar(&c.FlatNamespaces, "flat-namespaces", []string{"default"}, "namespaces whose services also have the short name <service>.<mesh-domain>; the first one wins")
+	f.StringSliceVar(&c.FlatNamespaces, "flat-namespaces", []string{"default"}, "namespaces whose services also have the short hostname <service>.<mesh-domain>; the first one wins")
 	f.StringVar(&c.Region, "region", "", "region of this node, for locality failover")
 	f.StringVar(&c.Zone, "zone", "", "zone of this node")
 	c.AddRangeFlags(f)
-	f.IntVar(&c.UnknownCap, "unknown-names", 1000, "how many unknown names are stored; further ones are refused without being stored")
+	f.IntVar(&c.UnknownCap, "unknown-names", 1000, "maximum number of unknown hostnames to store; additional hostnames are refused without being stored")
 	f.DurationVar(&c.Retention, "service-retention", 10*time.Minute, "how long a service is kept after its last endpoint")
 }
 
@@ -55,7 +55,7 @@ func (c *Mesh) AddRangeFlags(f *pflag.FlagSet) {
 func (c *Mesh) Complete() (vip4, vip6 netip.Prefix, err error) {
 	if c.Node == "" {
 		if c.Node, err = os.Hostname(); err != nil {
-			return vip4, vip6, fmt.Errorf("--node-name is empty and the host has no name: %w", err)
+			return vip4, vip6, fmt.Errorf("--node-name is empty and the hostname cannot be read: %w", err)
 		}
 	}
 	if c.TrustDomain == "" {
@@ -71,10 +71,10 @@ func (c *Mesh) Complete() (vip4, vip6 netip.Prefix, err error) {
 		}
 	}
 	if vip4, err = netip.ParsePrefix(c.VIP4); err != nil || !vip4.Addr().Is4() {
-		errs = append(errs, fmt.Errorf("--vip-range %q: need an IPv4 range such as %s", c.VIP4, DefaultVIP4))
+		errs = append(errs, fmt.Errorf("--vip-range %q: must be an IPv4 range such as %s", c.VIP4, DefaultVIP4))
 	}
 	if vip6, err = netip.ParsePrefix(c.VIP6); err != nil || !vip6.Addr().Is6() {
-		errs = append(errs, fmt.Errorf("--vip-range6 %q: need an IPv6 range such as %s", c.VIP6, DefaultVIP6))
+		errs = append(errs, fmt.Errorf("--vip-range6 %q: must be an IPv6 range such as %s", c.VIP6, DefaultVIP6))
 	}
 	return vip4, vip6, errors.Join(errs...)
 }

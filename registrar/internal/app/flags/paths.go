@@ -17,7 +17,7 @@ type NodePaths struct {
 // AddFlags adds the flags for all paths.
 func (p *NodePaths) AddFlags(f *pflag.FlagSet) {
 	f.StringVar(&p.StateDir, "state-dir", DefaultStateDir, "directory for the state that survives a restart of 'registrar run'")
-	f.StringVar(&p.CNISocket, "cni-socket", cniv1.DefaultSocket, "where the CNI plugin calls 'registrar run'")
+	f.StringVar(&p.CNISocket, "cni-socket", cniv1.DefaultSocket, "socket on which 'registrar run' serves the CNI plugin")
 	f.StringVar(&p.NetnsDir, "netns-dir", cniv1.DefaultNetnsDir, "directory of the plugin's network namespace pins")
 	f.StringVar(&p.SpoolDir, "spool-dir", cniv1.DefaultSpoolDir, "directory of the plugin's notes for a registrar that was unavailable")
 }

@@ -10,7 +10,7 @@ import (
 // ValidateAbsolute returns an error for a relative path, which would depend on the working directory.
 func ValidateAbsolute(flag, path string) error {
 	if !filepath.IsAbs(path) {
-		return fmt.Errorf("--%s %q: need an absolute path", flag, path)
+		return fmt.Errorf("--%s %q: must be an absolute path", flag, path)
 	}
 	return nil
 }
@@ -20,7 +20,7 @@ func ValidateAbsolute(flag, path string) error {
 func ValidateHTTPAddress(address, byDefault string) error {
 	ap, err := netip.ParseAddrPort(address)
 	if err != nil || !ap.Addr().IsLoopback() {
-		return fmt.Errorf("--http-address %q: need a loopback address with a port, such as %s", address, byDefault)
+		return fmt.Errorf("--http-address %q: must be a loopback address with a port, such as %s", address, byDefault)
 	}
 	return nil
 }
@@ -33,7 +33,7 @@ func ValidatePort(flag, address, example string) error {
 		complete = "0.0.0.0" + address
 	}
 	if ap, err := netip.ParseAddrPort(complete); err != nil || ap.Port() == 0 {
-		return fmt.Errorf("--%s %q: need a port, or an IP address with a port, such as %s", flag, address, example)
+		return fmt.Errorf("--%s %q: must be a port, or an IP address with a port, such as %s", flag, address, example)
 	}
 	return nil
 }

@@ -55,7 +55,7 @@ func getPod(ctx context.Context, c *kubectl.Cluster, namespace, name string) (ca
 	}
 	pod, node, _ := strings.Cut(found, " ")
 	if node == "" {
-		return callerPod{}, fmt.Errorf("pod %s has no node yet: kubectl describe pod says why", pod)
+		return callerPod{}, fmt.Errorf("pod %s is not scheduled yet: see kubectl describe pod", pod)
 	}
 	return callerPod{name: pod, node: node}, nil
 }

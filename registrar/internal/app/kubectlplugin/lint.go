@@ -95,7 +95,7 @@ func (o lintOptions) print(w io.Writer, r lint.Report) error {
 		return err
 	})
 	if err == nil && (errs > 0 || o.strict && warnings > 0) {
-		err = process.ExitError{Status: report.ExitFailure, Err: errors.New("the manifests have mistakes")}
+		err = process.ExitError{Status: report.ExitFailure, Err: errors.New("the manifests failed validation")}
 	}
 	return err
 }

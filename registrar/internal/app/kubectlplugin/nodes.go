@@ -34,5 +34,5 @@ func describeSilence(node kubectl.Node, err error) string {
 	if err == nil {
 		return node.Registrar + " sent an invalid response: use the kubectl plugin of the cluster's version"
 	}
-	return fmt.Sprintf("%s does not answer: %v", node.Registrar, err)
+	return fmt.Sprintf("%s does not respond: %v", node.Registrar, err)
 }

@@ -62,7 +62,7 @@ func NewCommand(s process.Streams, program string) *cobra.Command {
 		Annotations:  map[string]string{cobra.CommandDisplayNameAnnotation: "kubectl portolan"},
 		SilenceUsage: true, SilenceErrors: true, Version: version.Get(), // without Args, cobra suggests a command for a typo
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return errors.Join(cmd.Usage(), errors.New("a command is needed"))
+			return errors.Join(cmd.Usage(), errors.New("a command is required"))
 		},
 	}
 	f := root.PersistentFlags()
@@ -96,7 +96,7 @@ func withUsage(validate cobra.PositionalArgs) cobra.PositionalArgs {
 func explainFlagError(cmd *cobra.Command, err error) error {
 	unknown, ok := errors.AsType[*pflag.NotExistError](err)
 	if ok && cmd.HasParent() && (unknown.GetSpecifiedName() == "n" || unknown.GetSpecifiedName() == "namespace") {
-		return fmt.Errorf("%s covers all namespaces: leave out -n, or pass the namespace of the mesh's own pods as --mesh-namespace", cmd.Name())
+		return fmt.Errorf("%s covers all namespaces: omit -n, or pass the namespace of the mesh's own pods as --mesh-namespace", cmd.Name())
 	}
 	return err
 }

@@ -61,7 +61,7 @@ func TestKubectlFlags(t *testing.T) {
 	for args, want := range map[string]string{
 		"--context c -n shop explain a b --kubeconfig k": "ran --kubeconfig=k --context=c get pod a -o jsonpath={.metadata.namespace}/{.metadata.name} {.spec.nodeName} -n shop\n",
 		"top --context c":        "ran --context=c config view --minify",
-		"status -n shop":         "status covers all namespaces: leave out -n, or",
+		"status -n shop":         "status covers all namespaces: omit -n, or",
 		"check --namespace=shop": "check covers all namespaces",
 		"check --no":             "unknown flag: --no",
 	} {

@@ -106,7 +106,7 @@ case "$*" in
 "get pods"*) printf 'node%s registrar-%s\n' 1 a 2 b 3 c ;;
 *registrar-a*"status -o text") echo 'ready' ;;
 *registrar-a*"status -o json") echo '{"ready": false, "newField": 7}'; echo 'registrar: not ready' >&2; exit 2 ;;
-*registrar-b*) echo 'registrar: no registrar answers' >&2; exit 1 ;;
+*registrar-b*) echo 'registrar: no registrar responds' >&2; exit 1 ;;
 *registrar-c*) echo 'ready' ;;
 *) exit 9 ;;
 esac`
@@ -118,7 +118,7 @@ esac`
 		{"node1", 0, "ready\n", ""},
 		{"node1 -o json", report.ExitNotReady, `{"ready": false, "newField": 7}` + "\n", "not ready"},
 		{"node1 -o yaml", report.ExitNotReady, "newField: 7\nready: false\n", "not ready"},
-		{"node2 -o yaml", 1, "", "no registrar answers"},
+		{"node2 -o yaml", 1, "", "no registrar responds"},
 		{"node3 -o yaml", 1, "", "convert the registrar's response to YAML"},
 	} {
 		code, out, errText := withKubectl(t, script, strings.Fields("status "+tt.args)...)

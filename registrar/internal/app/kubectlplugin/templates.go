@@ -48,7 +48,7 @@ func checkTemplates(ctx context.Context, c *kubectl.Cluster) check.Result {
 		out.Warnings = append(out.Warnings, fmt.Sprintf("%d more keys are misplaced: kubectl get ns,svc,sa,deploy,sts,ds,cj,job -A -o yaml | kubectl portolan lint -f -", omitted))
 	}
 	if err != nil {
-		out.Warnings = append(out.Warnings, "not checked, because it needs the workloads, Services and ServiceAccounts of all namespaces: "+err.Error())
+		out.Warnings = append(out.Warnings, "not checked, because the workloads, Services and ServiceAccounts of all namespaces cannot be listed: "+err.Error())
 	}
 	return out
 }

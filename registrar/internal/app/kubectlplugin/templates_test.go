@@ -31,7 +31,7 @@ esac`, "check")
 	for _, want := range []string{
 		"FAILED: Deployment shop/web: endpoint.aether.io/ports has no effect in metadata.annotations, because the mesh reads only pods: move it to spec.template.metadata.annotations\n",
 		`warning: CronJob shop/report: aether.io/services has no effect in metadata.labels, because the mesh reads only pods, and they have the value "false"`,
-		"warning: not checked, because it needs the workloads, Services and ServiceAccounts of all namespaces: Error from server (Forbidden)\n",
+		"warning: not checked, because the workloads, Services and ServiceAccounts of all namespaces cannot be listed: Error from server (Forbidden)\n",
 	} {
 		if code != report.ExitFailure || !strings.Contains(out, want) || strings.Count(out, "\ntemplates ") != 3 {
 			t.Errorf("exit status %d; want %q in\n%s", code, want, out)

@@ -17,11 +17,11 @@ import (
 
 // The help of both access commands.
 const (
-	AccessSummary = "list who may call each port, and who did"
+	AccessSummary = "list the allowed and the recent callers of each port"
 	AccessHelp    = "Lists the entry of the access rule that decides each port, where it is written, and the callers of the last\n" +
 		"hour: allowed, refused, or refused only by the dry run. A connection or stream through the mesh appears when\n" +
 		"it closes, or after it has been open for 10 seconds. With --propose it prints the command for a rule that\n" +
-		"admits exactly the callers that got through. It changes nothing.\n\n" +
+		"admits exactly the callers that were allowed. It changes nothing.\n\n" +
 		"Exit status: 0 on success, 2 when callers are known to be missing from the output, 1 on other errors."
 )
 
@@ -38,7 +38,7 @@ type AccessOptions struct {
 func (o *AccessOptions) AddFlags(cmd *cobra.Command, defaultNamespace string) {
 	cmd.Flags().StringVarP(&o.Namespace, "namespace", "n", "", "namespace of the called pods (default: "+defaultNamespace+")")
 	o.output.AddFlag(cmd)
-	cmd.Flags().BoolVar(&o.propose, "propose", false, "print the command for a rule that admits exactly the callers that got through")
+	cmd.Flags().BoolVar(&o.propose, "propose", false, "print the command for a rule that admits exactly the callers that were allowed")
 }
 
 // Complete takes the service from the arguments, and validates the flags.

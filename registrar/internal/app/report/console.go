@@ -23,7 +23,7 @@ func AddAddressFlag(f *pflag.FlagSet, address *string) {
 func ServeConsole(ctx context.Context, s process.Streams, address string, source console.Source) error {
 	ap, err := netip.ParseAddrPort(address)
 	if err != nil || !ap.Addr().IsLoopback() {
-		return fmt.Errorf("--address %q: need a loopback address with a port, such as %s", address, defaultConsole)
+		return fmt.Errorf("--address %q: must be a loopback address with a port, such as %s", address, defaultConsole)
 	}
 	var lc net.ListenConfig
 	l, err := lc.Listen(ctx, "tcp", address)

@@ -20,11 +20,11 @@ type ExplainDoc struct {
 // The help of both explain commands.
 const (
 	ExplainUsage   = "explain CALLER TARGET"
-	ExplainSummary = "say whether a pod's call works, and if not, why"
+	ExplainSummary = "explain whether a pod's call works, and why it fails"
 	ExplainHelp    = `CALLER is POD, NAMESPACE/POD, or a workload: deploy/NAME, sts/NAME, ds/NAME, rs/NAME or job/NAME.
 TARGET is a URL, a hostname, an address, svc/NAME or pod/NAME, with an optional port number or port name.
 A short name such as payments means the Kubernetes Service in the caller's namespace, else the mesh service
-there, else the flat mesh name, else the pod. The first line says which. Without a port, a mesh name means
+there, else the short hostname, else the pod. The first line shows which. Without a port, a mesh hostname means
 its default port and other targets mean port 80.
 
 Exit status: 0 when the call reaches a pod, 2 when it fails, 1 when that is not known.`

@@ -29,7 +29,7 @@ func TestCheckLines(t *testing.T) {
 func TestConsoleAddress(t *testing.T) {
 	t.Parallel()
 	for _, address := range []string{"0.0.0.0:15074", ":15074", "127.0.0.1"} {
-		if err := ServeConsole(t.Context(), process.Streams{}, address, console.Source{}); err == nil || !strings.Contains(err.Error(), "need a loopback address with a port, such as "+defaultConsole) {
+		if err := ServeConsole(t.Context(), process.Streams{}, address, console.Source{}); err == nil || !strings.Contains(err.Error(), "must be a loopback address with a port, such as "+defaultConsole) {
 			t.Errorf("--address %s: %v", address, err)
 		}
 	}

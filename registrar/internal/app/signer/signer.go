@@ -48,7 +48,7 @@ func NewCommand(s process.Streams) *cobra.Command {
 		Use:   "signer",
 		Short: "sign the certificates of a cluster's pods",
 		Long: "Owns the roots of the trust domain, in a Secret, and answers the CertificateSigningRequests of\n" +
-			"the registrars: it signs an account only for nodes with a pod of the account that may join the mesh. Several\n" +
+			"the registrars: a node gets a ServiceAccount's certificate only if it runs a pod of that account that may join the mesh. Several\n" +
 			"may run; the one that holds the Lease signs.",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return process.IgnoreCanceled(c.run(cmd.Context(), s)) },
@@ -62,7 +62,7 @@ func NewCommand(s process.Streams) *cobra.Command {
 	f.StringVar(&c.VIP6, "vip-range6", "", "the registrars' IPv6 range of service addresses, to record for new nodes (default: not recorded)")
 	flags.AddAllowChangeFlag(f, &c.AllowChange)
 	f.StringVar(&c.Name, "name", "", "name of this process in the Lease (default: the host name)")
-	f.DurationVar(&c.Lifetime, "svid-lifetime", identity.MaxLifetime, "lifetime of a pod's certificate; it is renewed at half of that")
+	f.DurationVar(&c.Lifetime, "svid-lifetime", identity.MaxLifetime, "lifetime of a pod's certificate; it is renewed halfway through")
 	c.Bypass.AddFlag(f)
 	f.StringSliceVar(&c.Ingress, "federation-ingress", nil, "addresses, host:port, of this mesh's ingress; the certificate of 'registrar federation run' contains their hosts")
 	f.StringSliceVar(&c.SessionNames, flags.SessionNames, nil, "additional hostnames and IP addresses for the certificate of 'registrar federation run'")
@@ -135,10 +135,10 @@ func (c *config) validate() error {
 		}
 	}
 	if prefix, err := netip.ParsePrefix(c.VIP4); c.VIP4 != "" && (err != nil || !prefix.Addr().Is4()) {
-		errs = append(errs, fmt.Errorf("--vip-range %q: need an IPv4 range such as %s", c.VIP4, flags.DefaultVIP4))
+		errs = append(errs, fmt.Errorf("--vip-range %q: must be an IPv4 range such as %s", c.VIP4, flags.DefaultVIP4))
 	}
 	if prefix, err := netip.ParsePrefix(c.VIP6); c.VIP6 != "" && (err != nil || !prefix.Addr().Is6()) {
-		errs = append(errs, fmt.Errorf("--vip-range6 %q: need an IPv6 range such as %s", c.VIP6, flags.DefaultVIP6))
+		errs = append(errs, fmt.Errorf("--vip-range6 %q: must be an IPv6 range such as %s", c.VIP6, flags.DefaultVIP6))
 	}
 	errs = append(errs, c.Bypass.Validate(), flags.ValidateHTTPAddress(c.HTTPAddress, defaultHTTP))
 	if err := identity.CheckLifetime(c.Lifetime); err != nil {

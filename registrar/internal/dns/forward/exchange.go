@@ -22,7 +22,7 @@ const (
 )
 
 // errMismatchedResponse marks a message that does not answer the query.
-var errMismatchedResponse = errors.New("answer to another question")
+var errMismatchedResponse = errors.New("response does not match the query")
 
 // queryUpstream sends the query to one resolver.
 func (f *Forwarder) queryUpstream(ctx context.Context, server netip.AddrPort, req Request) ([]byte, error) {

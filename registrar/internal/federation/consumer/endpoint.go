@@ -64,7 +64,7 @@ func (i *importer) parseEndpoint(field, text string) (endpoint, error) {
 	addr, err := parseAddr(text)
 	if err == nil {
 		if addr.Zone() != "" {
-			return endpoint{}, refuseInvalid(field, "%q has a zone, which means nothing on another host", text)
+			return endpoint{}, refuseInvalid(field, "%q has a zone, which is not valid on another host", text)
 		}
 		if !i.isListed(addr) {
 			return endpoint{}, newRefusal(codes.PermissionDenied, field, "%s is not in the addresses of peer %s", addr, i.peer.Name)

@@ -103,7 +103,7 @@ func (i *importer) parseSANs(list []string) ([]string, error) {
 			return nil, refuseInvalid(field, "%q is not a SPIFFE ID: %v", text, err)
 		}
 		if id.TrustDomain().Name() != i.peer.TrustDomain {
-			return nil, newRefusal(codes.PermissionDenied, field, "%s is not of %s, the trust domain of peer %s", id, i.peer.TrustDomain, i.peer.Name)
+			return nil, newRefusal(codes.PermissionDenied, field, "%s is not in %s, the trust domain of peer %s", id, i.peer.TrustDomain, i.peer.Name)
 		}
 		if id.Path() == "" {
 			return nil, refuseInvalid(field, "%s is a trust domain, not a workload", id)

@@ -42,7 +42,7 @@ func hostProblem(host string) string {
 	last := ""
 	for label := range strings.SplitSeq(host, ".") {
 		if !authority.ValidLabel(label) {
-			return `a label is not of a-z, 0-9 and "-" inside, with 1-63 bytes`
+			return `each label must have 1-63 lowercase letters, digits and inner hyphens`
 		}
 		last = label
 	}

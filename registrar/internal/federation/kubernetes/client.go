@@ -46,7 +46,7 @@ func NewClient(config *rest.Config, namespace string) (*Client, error) {
 	config.UserAgent = rest.DefaultKubernetesUserAgent()
 	client, err := rest.RESTClientFor(config)
 	if err != nil {
-		return nil, fmt.Errorf("client of the Kubernetes API at %s: %w", config.Host, err)
+		return nil, fmt.Errorf("create a client for the Kubernetes API at %s: %w", config.Host, err)
 	}
 	return &Client{rest: client, namespace: namespace, codec: runtime.NewParameterCodec(scheme)}, nil
 }

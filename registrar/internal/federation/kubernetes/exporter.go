@@ -84,7 +84,7 @@ func (x *Exporter) OnRegistry(e registry.Event) {
 	switch e.Kind {
 	case registry.Upsert:
 		if err := x.engine.Upsert(e.Endpoint, now); err != nil {
-			x.log.Warn("endpoint is not usable and left out", "uid", e.Endpoint.UID, "error", err)
+			x.log.Warn("ignoring an invalid endpoint", "uid", e.Endpoint.UID, "error", err)
 		}
 	case registry.Delete:
 		x.engine.Delete(e.UID, e.Generation, now)

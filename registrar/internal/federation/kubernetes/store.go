@@ -132,7 +132,7 @@ func (t *Store) Save(peer string, objects map[string][]byte) error {
 	s := t.services
 	owner := s.peers.objectUID(peer)
 	if owner == "" {
-		return fmt.Errorf("FederationPeer %s does not exist any more", peer)
+		return fmt.Errorf("FederationPeer %s no longer exists", peer)
 	}
 	s.saving.Lock()
 	defer s.saving.Unlock()

@@ -96,7 +96,7 @@ func (s *Sessions) dialPeer(ctx context.Context, l *link, p Peer) error {
 	err = s.openStream(ctx, l, hamletdiscovery.NewDiscoveryServiceClient(conn), streamParams{dialed: true, token: p.Context, responded: &answered})
 	if proven.Load() && !answered.Load() && (errors.Is(err, io.EOF) || status.Code(err) == codes.Unavailable) {
 		// In TLS 1.3, the client learns that its certificate was rejected only when it uses the connection.
-		return status.Errorf(codes.Unauthenticated, "the peer closed the connection before its first frame (%s): it does not accept the certificate of this mesh, or wants another session.context", status.Convert(err).Message())
+		return status.Errorf(codes.Unauthenticated, "the peer closed the connection before its first frame (%s): it does not accept the certificate of this mesh, or expects a different session.context", status.Convert(err).Message())
 	}
 	return err
 }

@@ -23,7 +23,7 @@ const (
 
 // Reasons for this mesh to close a stream. The peer receives them with the code Aborted.
 var (
-	errReplaced = errors.New("another stream with this mesh took its place")
+	errReplaced = errors.New("another stream with this mesh replaced it")
 	errChanged  = errors.New("the configuration of this mesh changed")
 	errRemoved  = errors.New("this mesh is no longer a peer")
 )

@@ -113,7 +113,7 @@ func (s server) serveStream(f grpc.BidiStreamingServer[hamletdiscovery.Bidirecti
 	}
 	token := first.GetRequest().GetContext()
 	if want := l.peerConfig().Context; want != "" && subtle.ConstantTimeCompare([]byte(token), []byte(want)) == 0 {
-		return status.Error(codes.Unauthenticated, "the context is not the one that this mesh wants")
+		return status.Error(codes.Unauthenticated, "the context does not match this mesh's session.context")
 	}
 	if err := checkSubscription(first.GetRequest()); err != nil {
 		return err

@@ -119,7 +119,7 @@ func (l *link) recordStreamLoss(err error) {
 	state, reason := Stale, sanitizeText(status.Convert(err).Message())
 	switch {
 	case errors.Is(err, io.EOF):
-		reason = "the peer ended the stream"
+		reason = "the peer closed the stream"
 	case errors.Is(err, context.Canceled) || status.Code(err) == codes.Canceled: // a server gets no further detail
 		reason = "the connection ended"
 	}

@@ -151,7 +151,7 @@ func TestIdentity(t *testing.T) {
 		{
 			name: "wrong context", id: identityOf("b.example"),
 			peer:  func(p *Peer) { p.Context = "secret" },
-			state: Denied, want: "the context is not the one that this mesh wants",
+			state: Denied, want: "the context does not match this mesh's session.context",
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -45,7 +45,7 @@ func (p Peer) verifyChain(chain []*x509.Certificate, at time.Time) error {
 		return err
 	}
 	if id.String() != p.Identity {
-		return fmt.Errorf("it proves %s, not %s", id, p.Identity)
+		return fmt.Errorf("it identifies %s, not %s", id, p.Identity)
 	}
 	return nil
 }

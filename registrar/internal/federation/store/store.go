@@ -43,7 +43,7 @@ func Open(db *bbolt.DB, log *slog.Logger) (*Store, error) {
 	}
 	list, err := records.Load(func(k string, r record) error {
 		if k != recordKey(r.Peer, r.ID) {
-			return fmt.Errorf("it says that it is %s of %s", r.ID, r.Peer)
+			return fmt.Errorf("it claims to be %s of %s", r.ID, r.Peer)
 		}
 		return nil
 	})

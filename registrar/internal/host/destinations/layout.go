@@ -32,7 +32,7 @@ func newServicesLayout() layout {
 			capture.ProgramTCP:     model.ToServiceTCP,
 			capture.ProgramPod:     model.ToPod,
 		},
-		fullHint: "Service ports, pod addresses and closed ports: use the mesh for the Services of fewer namespaces",
+		fullHint: "Service ports, pod IPs and closed ports: use the mesh for the Services of fewer namespaces",
 	}
 }
 

@@ -212,7 +212,7 @@ func (v *verifier) checkTree(id uint64, depth int) error {
 	case p.flags != flagBranch:
 		return fmt.Errorf("page %d: neither branch nor leaf", id)
 	case p.count == 0:
-		return fmt.Errorf("page %d: a branch without branches", id)
+		return fmt.Errorf("page %d: a branch page without children", id)
 	}
 	var before []byte
 	for i := range p.count {

@@ -34,7 +34,7 @@ const (
 const Keep = -1
 
 // ErrInUse is wrapped by Listen's error when another process serves on the path.
-var ErrInUse = errors.New("another process serves on it")
+var ErrInUse = errors.New("another process is listening on it")
 
 // Config has a socket's path and who may use it.
 type Config struct {
@@ -201,7 +201,7 @@ func removeStaleSocket(ctx context.Context, path string) error {
 		return err
 	}
 	if info.Mode().Type() != fs.ModeSocket {
-		return fmt.Errorf("a %s is in the way: remove it or choose another path", describeFileType(info.Mode()))
+		return fmt.Errorf("a %s exists at this path: remove it or choose another path", describeFileType(info.Mode()))
 	}
 	dialer := net.Dialer{Timeout: dialTimeout}
 	conn, err := dialer.DialContext(ctx, "unix", path)
@@ -209,7 +209,7 @@ func removeStaleSocket(ctx context.Context, path string) error {
 		return errors.Join(fmt.Errorf("%w without its lock file: stop it first", ErrInUse), conn.Close())
 	}
 	if !errors.Is(err, unix.ECONNREFUSED) {
-		return fmt.Errorf("check whether another process serves on it: %w", err)
+		return fmt.Errorf("check whether another process is listening on it: %w", err)
 	}
 	return os.Remove(path)
 }

@@ -273,9 +273,9 @@ func TestListenRefusals(t *testing.T) {
 	}{
 		{name: "relative", path: "xds.sock", want: `"xds.sock" is not absolute`},
 		{name: "too long", path: long, want: "bytes, 107 are allowed"},
-		{name: "regular file", path: file, want: "a file is in the way"},
-		{name: "symbolic link", path: link, want: "a symbolic link is in the way"},
-		{name: "directory", path: dir, want: "a directory is in the way"},
+		{name: "regular file", path: file, want: "a file exists at this path"},
+		{name: "symbolic link", path: link, want: "a symbolic link exists at this path"},
+		{name: "directory", path: dir, want: "a directory exists at this path"},
 		{name: "setuid", path: file, mode: fs.ModeSetuid | 0o600, want: "only permission bits"},
 		{name: "directory is a file", path: filepath.Join(file, "xds.sock"), want: file},
 	} {

@@ -114,7 +114,7 @@ func awaitResult(ctx context.Context, requests typedv1.CertificateSigningRequest
 	}
 	csr, ok := event.Object.(*certificatesv1.CertificateSigningRequest)
 	if !ok {
-		return nil, fmt.Errorf("the API server answered with a %T", event.Object)
+		return nil, fmt.Errorf("the API server returned a %T", event.Object)
 	}
 	return csr, nil
 }
@@ -166,7 +166,7 @@ func chainOf(csr *certificatesv1.CertificateSigningRequest) ([][]byte, error) {
 		}
 	}
 	if len(chain) == 0 {
-		return nil, errors.New("the signer's answer has no certificate")
+		return nil, errors.New("the signer's response has no certificate")
 	}
 	return chain, nil
 }
@@ -188,7 +188,7 @@ func (r *Requester) Bundle(ctx context.Context) (identity.Bundle, error) {
 	if loadErr != nil {
 		return identity.Bundle{}, errors.Join(err, loadErr)
 	}
-	r.cfg.Log.Warn("roots cannot be fetched; the saved ones are used", "error", err)
+	r.cfg.Log.Warn("cannot fetch the roots; using the saved roots", "error", err)
 	return saved, nil
 }
 
@@ -196,7 +196,7 @@ func (r *Requester) parseAndSaveRoots(m *corev1.ConfigMap) (identity.Bundle, err
 	b, err := identity.ParseBundle(r.cfg.TrustDomain, []byte(m.Data[bundleKey]))
 	if errors.Is(err, identity.ErrTrustDomain) {
 		// The signer never replaces such a root by itself, because that cannot be undone.
-		return identity.Bundle{}, fmt.Errorf("ConfigMap %s/%s: %w; set the trust domain back, or delete Secret %s/%s: `registrar signer` then creates a root for the new trust domain and every certificate is reissued",
+		return identity.Bundle{}, fmt.Errorf("ConfigMap %s/%s: %w; restore the previous trust domain, or delete Secret %s/%s: `registrar signer` then creates a root for the new trust domain and every certificate is reissued",
 			m.Namespace, m.Name, err, r.cfg.Namespace, rootsSecret)
 	}
 	if err != nil {

@@ -481,7 +481,7 @@ func TestTrustDomainChanges(t *testing.T) {
 		t.Errorf("the signer's error is %v", err)
 	}
 	node1 := r.requesterOf(changed, account, "node1")
-	if _, err := node1.Bundle(ctx); err == nil || !strings.Contains(err.Error(), "set the trust domain back, or delete "+where) {
+	if _, err := node1.Bundle(ctx); err == nil || !strings.Contains(err.Error(), "restore the previous trust domain, or delete "+where) {
 		t.Errorf("a node's error is %v", err)
 	}
 	if err := r.admin.CoreV1().Secrets(namespace).Delete(ctx, "portolan-ca", metav1.DeleteOptions{}); err != nil {

@@ -80,7 +80,7 @@ func (s Service) buildRule(trustDomain string) (value string, problems []string)
 	}
 	rule, err := access.Parse(strings.Join(append(entries, "*=none"), "; "), access.Origin{})
 	if err != nil {
-		return "", append(problems, "the callers do not fit into a rule: "+err.Error())
+		return "", append(problems, "the callers do not fit in one rule: "+err.Error())
 	}
 	return rule.String(), problems
 }
@@ -131,7 +131,7 @@ func (s Service) listWarnings(now time.Time, trustDomain string) []string {
 			warnings = append(warnings, fmt.Sprintf(format, status.JoinNames(slices.Compact(slices.Sorted(slices.Values(names))))))
 		}
 	}
-	warn("this admits callers that got through earlier and that the current rule refuses: %s", revoked)
+	warn("this admits callers that were allowed earlier and that the current rule refuses: %s", revoked)
 	warn("no pod with a known rule has this name now, but the key also applies to renamed pods, whose current rule may refuse these callers: %s", unchecked)
 	warn("these pods call in plaintext, and get new addresses when they are replaced: %s; bring their calls into the mesh, or admit the pod range", pods)
 	warn("these addresses call in plaintext: %s; if they can change, admit their range", addresses)
@@ -154,10 +154,10 @@ func joinForShell(words []string) string {
 func PrintProposals(w io.Writer, proposals []Proposal) error {
 	out := bufio.NewWriter(w)
 	for _, p := range proposals {
-		summary := "admits the callers that got through since "
+		summary := "admits the callers that were allowed since "
 		switch {
 		case p.Command == "" && len(p.Problems) == 0:
-			summary = "no rule, because no caller got through since "
+			summary = "no rule, because no caller was allowed since "
 		case p.Command == "":
 			summary = "no rule for the calls since "
 		}

@@ -28,7 +28,7 @@ func (f NodeFacts) checkRules() Result {
 		}
 		if a.State == status.Attached && a.Access.Rule.Restricts() && slices.Contains(f.Uncounted, pod) {
 			problems = append(problems, pod+": its packet filter is missing or unreadable, so plaintext may be admitted: "+
-				"the registrar's next sweep restores it, or its log says why not")
+				"if the registrar's next sweep does not restore it, check the registrar's log")
 		}
 	}
 	return NewResult("access rules", problems...)

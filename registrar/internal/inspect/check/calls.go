@@ -160,7 +160,7 @@ func (j callJudge) judgeFlow(r traffic.Recent) (finding callFinding, ok bool) {
 	case excuse != "":
 		finding.outlook = excuse
 	case r.Undated:
-		finding.outlook = "they may be older than the registrar: repeat the call"
+		finding.outlook = "they may predate the registrar's start: repeat the call"
 	case !r.Partial && !failure.IsFromApplication() && age <= callFailureTimeout && j.succeeded[[2]string{r.Service, r.Port}].Before(r.Time):
 		finding.health = Failing
 	}
@@ -189,7 +189,7 @@ func (j callJudge) describeExcuse(r traffic.Recent, failure outcome.Failure) str
 	isRemote := strings.HasPrefix(r.Caller, "spiffe://") || failure == outcome.NotHTTP && j.meshCallers[r.Caller]
 	switch {
 	case !j.localCallers[r.Caller] && !isRemote:
-		return "the pod that made them is gone"
+		return "the calling pod no longer exists"
 	case len(all) == 0 && (isKnown || isUnserved): // pod addresses and imported services are not known
 		return "the service has no pods in the mesh now"
 	case len(ports) == 0 && isUnserved: // the port may have been removed deliberately

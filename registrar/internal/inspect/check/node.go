@@ -126,7 +126,7 @@ func (f NodeFacts) suggestFirstFix(rejected string) string {
 func (f NodeFacts) checkCertificates() []string {
 	out := []string{f.Roots}
 	for _, id := range f.Expiring {
-		out = append(out, id+" has no certificate, or one that expires soon and was not renewed: the registrar's log says why")
+		out = append(out, id+" has no certificate, or one that expires soon and was not renewed: check the registrar's log")
 	}
 	return out
 }
@@ -173,7 +173,7 @@ func (f NodeFacts) checkServices() Result {
 	out.Problems = append(out.Problems, describeClaims(f.Claims)...)
 	if f.Contested > 0 {
 		out.Problems = append(out.Problems,
-			fmt.Sprintf("pods of several nodes claim %d addresses, and one of each gets no requests: delete those that do not run any more", f.Contested))
+			fmt.Sprintf("pods of several nodes claim %d addresses, and one pod per address receives no requests: delete the pods that are no longer running", f.Contested))
 	}
 	return out
 }

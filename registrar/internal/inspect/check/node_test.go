@@ -46,7 +46,7 @@ func TestNodeChecks(t *testing.T) {
 		"not chained": {func(f *NodeFacts) { f.Chain = "not in the chain" }, []Result{{Name: "CNI chain", Problems: []string{"not in the chain"}}}},
 		"signer away": {func(f *NodeFacts) { f.Roots = "no roots" }, []Result{{Name: "certificates", Problems: []string{"no roots"}}}},
 		"certificate expires": {func(f *NodeFacts) { f.Expiring = []string{"spiffe://td/a"} }, []Result{{Name: "certificates", Problems: []string{
-			"spiffe://td/a has no certificate, or one that expires soon and was not renewed: the registrar's log says why",
+			"spiffe://td/a has no certificate, or one that expires soon and was not renewed: check the registrar's log",
 		}}}},
 		"clock ahead": {func(f *NodeFacts) {
 			f.Records = append(f.Records, model.Endpoint{Node: "node3", Since: now.Add(67 * time.Second)}, model.Endpoint{Node: "node1", Since: now.Add(time.Hour)})
@@ -54,7 +54,7 @@ func TestNodeChecks(t *testing.T) {
 		"services": {func(f *NodeFacts) {
 			f.Status.Services[0].Conflicts, f.Contested = []string{"port 8080 is http and tcp"}, 1
 		}, []Result{{Name: "services", Problems: []string{
-			"shop/a: port 8080 is http and tcp", "pods of several nodes claim 1 addresses, and one of each gets no requests: delete those that do not run any more",
+			"shop/a: port 8080 is http and tcp", "pods of several nodes claim 1 addresses, and one pod per address receives no requests: delete the pods that are no longer running",
 		}}}},
 		"pods": {func(f *NodeFacts) {
 			f.Status.Attachments = []status.Attachment{{Namespace: "shop", Pod: "a-1", Problems: []status.Problem{{Reason: "NotListening", Message: "nothing listens"}}}}

@@ -17,7 +17,7 @@ func checkPlaintext(counts []status.PlaintextCount, uncounted []string) Result {
 	out := Result{Name: PlaintextName, Plaintext: status.SumPlaintext(counts), Uncounted: slices.Compact(slices.Sorted(slices.Values(uncounted)))}
 	slices.SortStableFunc(out.Plaintext, func(a, b status.PlaintextCount) int { return cmp.Compare(b.Admitted, a.Admitted) })
 	if len(uncounted) > 0 {
-		out.Notes = append(out.Notes, status.Note{Text: "not counted for " + status.JoinNames(out.Uncounted) + ": if this persists, the registrar's log says why"})
+		out.Notes = append(out.Notes, status.Note{Text: "not counted for " + status.JoinNames(out.Uncounted) + ": if this persists, check the registrar's log"})
 	}
 	var admitted, refused uint64
 	for _, c := range out.Plaintext {

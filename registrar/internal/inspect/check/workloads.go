@@ -14,7 +14,7 @@ func Capacity(ctx context.Context, c *kubectl.Cluster) Result {
 	const name = "capacity"
 	full, err := c.FullNodes(ctx)
 	if err != nil {
-		return NewWarning(name, "not checked, because it needs the pods of all namespaces and the nodes: "+err.Error())
+		return NewWarning(name, "not checked, because the nodes or the pods of all namespaces cannot be listed: "+err.Error())
 	}
 	if len(full) == 0 {
 		return NewResult(name)
@@ -33,7 +33,7 @@ func Image(ctx context.Context, c *kubectl.Cluster) Result {
 	const name = "image"
 	pulling, err := c.PullingWorkloads(ctx)
 	if err != nil {
-		return NewWarning(name, "not checked, because it needs the mesh's DaemonSets and Deployments: "+err.Error())
+		return NewWarning(name, "not checked, because the mesh's DaemonSets and Deployments cannot be listed: "+err.Error())
 	}
 	if len(pulling) == 0 {
 		return NewResult(name)

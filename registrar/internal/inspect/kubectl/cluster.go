@@ -143,7 +143,7 @@ const logLines = "20000"
 
 // newNodeDownError returns the error for a node whose kubelet has stopped reporting.
 func newNodeDownError(node string) error {
-	return fmt.Errorf("%s is down, or its kubelet is: kubectl describe node %s", node, node)
+	return fmt.Errorf("%s or its kubelet is down: kubectl describe node %s", node, node)
 }
 
 // newNoRegistrarError returns the error for a node without a running registrar.

@@ -51,7 +51,7 @@ case "$*" in
 *" get pods "*) printf 'node1 registrar-a\nnode2 registrar-b\n' ;;
 *" exec "*) echo ready ;;
 esac`)
-	if out, err := c.Ask(t.Context(), "node1", "status"); out != "" || err == nil || err.Error() != "node1 is down, or its kubelet is: kubectl describe node node1" {
+	if out, err := c.Ask(t.Context(), "node1", "status"); out != "" || err == nil || err.Error() != "node1 or its kubelet is down: kubectl describe node node1" {
 		t.Errorf("a node that is down: %q, %v", out, err)
 	}
 	if out, err := c.Ask(t.Context(), "node2", "status"); out != "ready\n" || err != nil {
@@ -78,7 +78,7 @@ esac`)
 	nodes, err := c.Nodes(t.Context())
 	want := []kubectl.Node{
 		{Name: "node1", Registrar: "registrar-a"},
-		{Name: "node2", Problem: "node2 is down, or its kubelet is: kubectl describe node node2"},
+		{Name: "node2", Problem: "node2 or its kubelet is down: kubectl describe node node2"},
 		{Name: "node3", Registrar: "registrar-c"},
 		{Name: "node4", Problem: "no registrar runs on node4: kubectl -n mesh get pods -o wide --field-selector spec.nodeName=node4"},
 	}

@@ -106,7 +106,7 @@ func correctKind(kind string) string {
 func (l *Linter) checkDuplicates(o object, v *value) {
 	for _, f := range v.fields {
 		if f.replaces > 0 && (isMeshKey(f.key) || slices.Contains([]string{"metadata", "annotations", "labels"}, f.key)) {
-			l.add(o, f.line, Error, fmt.Sprintf("%s is also on line %d, and only the last one counts: merge them", formatKey(f.key), f.replaces))
+			l.add(o, f.line, Error, fmt.Sprintf("%s is also on line %d, and only the last one takes effect: merge them", formatKey(f.key), f.replaces))
 		}
 		l.checkDuplicates(o, f.value)
 	}

@@ -23,11 +23,11 @@ func NewWithMetadata(path string) (clientgo.Interface, metadata.Interface, error
 	}
 	client, err := clientgo.NewForConfig(config)
 	if err != nil {
-		return nil, nil, fmt.Errorf("client of the Kubernetes API: %w", err)
+		return nil, nil, fmt.Errorf("create a client for the Kubernetes API: %w", err)
 	}
 	objects, err := metadata.NewForConfig(config)
 	if err != nil {
-		return nil, nil, fmt.Errorf("client of the Kubernetes API: %w", err)
+		return nil, nil, fmt.Errorf("create a client for the Kubernetes API: %w", err)
 	}
 	return client, objects, nil
 }

@@ -63,7 +63,7 @@ type Remover struct {
 // New returns a Remover; Run changes the node.
 func New(cfg Config) (*Remover, error) {
 	if cfg.Interval <= 0 {
-		return nil, fmt.Errorf("interval %s: need a time above 0", cfg.Interval)
+		return nil, fmt.Errorf("interval %s: must be positive", cfg.Interval)
 	}
 	r := &Remover{
 		cfg: cfg,
@@ -152,7 +152,7 @@ func (r *Remover) removeTaint(ctx context.Context) error {
 	}
 	_, err = r.cfg.Client.Nodes().Patch(ctx, r.cfg.Node, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: "portolan-registrar"})
 	if apierrors.IsConflict(err) {
-		return fmt.Errorf("the node changed meanwhile: %w", err)
+		return fmt.Errorf("the node was modified concurrently: %w", err)
 	}
 	if err != nil {
 		return fmt.Errorf("patch node: %w", err)

@@ -63,7 +63,7 @@ func TestDecide(t *testing.T) {
 		},
 		{
 			name: "http and h2 tie: http", pods: []string{"8080*+", "8080=h2*+"}, want: "8080 http", ports: []string{"8080 http 2"},
-			conflicts: []string{"port 8080: 1 endpoint declares http and 1 declares h2, using http; give all pods of the service one protocol for the port, or serve the other on another port"},
+			conflicts: []string{"port 8080: 1 endpoint declares http and 1 declares h2, using http; give all pods of the service one protocol for the port, or use a separate port for each protocol"},
 		},
 		{
 			name: "another wire class is left out", pods: []string{"8080=tcp*+", "8080*+", "8080*+"}, want: "8080 http", ports: []string{"8080 http 2"},

@@ -93,9 +93,9 @@ func (n Entry) validate() error {
 	case n.Committed.Number == 0 && (n.Step == Splitting || n.Step == Moving || n.Step == Joining):
 		return fmt.Errorf("it is %s without a committed port", n.Step)
 	case n.Service.Peer != "" && (n.Flat || n.Step == Claiming):
-		return fmt.Errorf("it is of another mesh and has a flat name")
+		return fmt.Errorf("it belongs to another mesh and has a short hostname")
 	case n.Service != n.Service.Whole() && (n.Flat || n.Step == Claiming):
-		return fmt.Errorf("it is of a pod and has a flat name")
+		return fmt.Errorf("it belongs to a pod and has a short hostname")
 	case !slices.IsSorted(n.Accounts) || !slices.IsSorted(n.Retired) || !slices.IsSorted(n.Closed):
 		return fmt.Errorf("accounts, retired names or closed ports are not sorted")
 	}
@@ -191,7 +191,7 @@ func (x *serviceIndex) loadFlat(s *service, n Entry) error {
 	claims := n.Step == Claiming
 	if !n.Flat && !claims {
 		if n.Step == Releasing || n.Step == Renaming {
-			return fmt.Errorf("it is %s without the flat name", n.Step)
+			return fmt.Errorf("it is %s without the short hostname", n.Step)
 		}
 		return nil
 	}
@@ -204,9 +204,9 @@ func (x *serviceIndex) loadFlat(s *service, n Entry) error {
 	}
 	switch {
 	case n.Flat && claims:
-		return fmt.Errorf("it is %s with the flat name", n.Step)
+		return fmt.Errorf("it is %s with the short hostname", n.Step)
 	case f.owner != nil || f.claimant != nil:
-		return fmt.Errorf("its flat name belongs to two services")
+		return fmt.Errorf("its short hostname belongs to two services")
 	case claims:
 		f.claimant, f.stale = s, true
 	default:

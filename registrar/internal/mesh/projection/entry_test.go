@@ -236,8 +236,8 @@ func TestNewRefusesEntries(t *testing.T) {
 		{"step", "step 8 is unknown", func() []Entry { n := good(); n.Step = lastStep + 1; return []Entry{n} }},
 		{"moving nothing", "it is moving without a committed port", func() []Entry { n := good(); n.Step, n.Committed = Moving, port.Port{}; return []Entry{n} }},
 		{"sorted", "accounts, retired names or closed ports are not sorted", func() []Entry { n := good(); n.Accounts = []string{"b", "a"}; return []Entry{n} }},
-		{"releasing nothing", "it is releasing without the flat name", func() []Entry { n := good(); n.Step, n.Flat = Releasing, false; return []Entry{n} }},
-		{"claiming its own", "it is claiming with the flat name", func() []Entry { n := good(); n.Step = Claiming; return []Entry{n} }},
+		{"releasing nothing", "it is releasing without the short hostname", func() []Entry { n := good(); n.Step, n.Flat = Releasing, false; return []Entry{n} }},
+		{"claiming its own", "it is claiming with the short hostname", func() []Entry { n := good(); n.Step = Claiming; return []Entry{n} }},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			_, err := New(testConfig(), tt.entries(), t0)
@@ -256,7 +256,7 @@ func TestNewRefusesEntries(t *testing.T) {
 	}
 	other.VIP4, other.Service, other.Flat = netip.MustParseAddr("198.18.0.10"), parseKey("shop/s"), true
 	_, err = New(testConfig(), []Entry{good(), other}, t0)
-	if err == nil || err.Error() != "projection: saved service shop/s: its flat name belongs to two services" {
+	if err == nil || err.Error() != "projection: saved service shop/s: its short hostname belongs to two services" {
 		t.Errorf("one name twice: %v", err)
 	}
 	var bad *EntryError

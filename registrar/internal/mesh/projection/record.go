@@ -48,7 +48,7 @@ func validateEndpoint(ep model.Endpoint) error {
 		return fmt.Errorf("identity %q is incomplete", ep.Identity.SPIFFE())
 	case ep.Identity.Namespace != ep.Service.Namespace:
 		// Accepting it would let a workload impersonate a service in another namespace.
-		return fmt.Errorf("identity %q is not of the service's namespace %q", ep.Identity.SPIFFE(), ep.Service.Namespace)
+		return fmt.Errorf("identity %q is not in the service's namespace %q", ep.Identity.SPIFFE(), ep.Service.Namespace)
 	case len(ep.Addresses) == 0 || !ep.Addresses[0].IsValid() || ep.Addresses[0].Zone() != "":
 		return fmt.Errorf("it has no usable address")
 	case ep.Weight < 1 || ep.Weight > 65535:

@@ -239,7 +239,7 @@ func TestUpsertRefuses(t *testing.T) {
 		{"service", `service "shop/A_b" is not two DNS labels`, func(p *model.Endpoint) { p.Service = parseKey("shop/A_b") }},
 		{"trust domain", `identity "spiffe:///ns/default/sa/payments" is incomplete`, func(p *model.Endpoint) { p.Identity.TrustDomain = "" }},
 		{"account", `identity "spiffe://aether.internal/ns/default/sa/" is incomplete`, func(p *model.Endpoint) { p.Identity.Account = "" }},
-		{"foreign identity", `identity "spiffe://aether.internal/ns/shop/sa/payments" is not of the service's namespace "default"`, func(p *model.Endpoint) { p.Identity.Namespace = "shop" }},
+		{"foreign identity", `identity "spiffe://aether.internal/ns/shop/sa/payments" is not in the service's namespace "default"`, func(p *model.Endpoint) { p.Identity.Namespace = "shop" }},
 		{"no address", "it has no usable address", func(p *model.Endpoint) { p.Addresses = nil }},
 		{"zone", "it has no usable address", func(p *model.Endpoint) { p.Addresses[0] = netip.MustParseAddr("fe80::1%eth0") }},
 		{"weight 0", "weight 0 is not in 1-65535", func(p *model.Endpoint) { p.Weight = 0 }},

@@ -279,7 +279,7 @@ func (s *service) countServing(p port.Port) (healthy, draining int) {
 // storing the pods' names here would cost memory for each pod of the mesh.
 const (
 	defaultPortHint = "; give all pods of the service one default port"
-	protocolHint    = "; give all pods of the service one protocol for the port, or serve the other on another port"
+	protocolHint    = "; give all pods of the service one protocol for the port, or use a separate port for each protocol"
 	versionHint     = "; update the registrar of this node"
 )
 

@@ -95,7 +95,7 @@ func (r *protoReader) readAddresses() []netip.Addr {
 		switch addr := netip.MustParseAddr(text).Unmap(); {
 		case slices.Contains(list, addr):
 		case !isDialable(addr):
-			r.addLeftOut("address %s cannot be a pod's address", text)
+			r.addLeftOut("address %s cannot be a pod IP", text)
 		default:
 			list = append(list, addr)
 		}
@@ -116,7 +116,7 @@ func (r *protoReader) readPorts() []model.PortStatus {
 		status := model.PortStatus{Port: port.Port{Number: uint16(n), Protocol: port.HTTP}, Health: health}
 		if text, ok := r.se.GetPortProtocols()[n]; ok {
 			if status.Protocol, ok = port.ParseProtocol(text); !ok {
-				r.addLeftOut("port %d: protocol %q is not known to this version, the port is not routed", n, text)
+				r.addLeftOut("port %d: protocol %q is not known to this version, so the port is not routed", n, text)
 			}
 		}
 		if own, ok := r.se.GetPortHealth()[n]; ok {
@@ -146,7 +146,7 @@ func (r *protoReader) readHealth(field string, h endpointv1.Health) model.Health
 	case endpointv1.Health_HEALTH_UNHEALTHY, endpointv1.Health_HEALTH_UNSPECIFIED:
 		return model.Unhealthy
 	}
-	r.addLeftOut("%s: %d is not known to this version, it counts as unhealthy", field, int32(h))
+	r.addLeftOut("%s: %d is not known to this version and is treated as unhealthy", field, int32(h))
 	return model.Unhealthy
 }
 
@@ -241,7 +241,7 @@ func validateEndpoint(ep model.Endpoint) error {
 		// Callers could not verify the pod's identity, so it must not receive traffic.
 		return errors.New("trust_domain or service_account is missing")
 	case ep.Identity.Namespace != ep.Service.Namespace:
-		return fmt.Errorf("identity %s is not of the service's namespace %s", ep.Identity.SPIFFE(), ep.Service.Namespace)
+		return fmt.Errorf("identity %s is not in the service's namespace %s", ep.Identity.SPIFFE(), ep.Service.Namespace)
 	case ep.Weight == 0:
 		return errors.New("weight 0 is not in 1-65535")
 	case len(ep.Addresses) == 0:
@@ -249,7 +249,7 @@ func validateEndpoint(ep model.Endpoint) error {
 	}
 	for i, addr := range ep.Addresses {
 		if !isDialable(addr) || addr.Is4In6() {
-			return fmt.Errorf("address %s cannot be a pod's address", addr)
+			return fmt.Errorf("address %s cannot be a pod IP", addr)
 		}
 		if slices.Contains(ep.Addresses[:i], addr) {
 			return fmt.Errorf("address %s is listed twice", addr)

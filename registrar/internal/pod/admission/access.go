@@ -83,7 +83,7 @@ func (r Rules) rejectOpenStart(w model.Workload, why string) error {
 			key = annotation.KeyStrict
 		}
 		return &annotation.Error{
-			Key: key, Value: w.Annotations[key], Problem: "nothing brings the pod into the mesh",
+			Key: key, Value: w.Annotations[key], Problem: "the pod does not opt in to the mesh",
 			Remedy: "add " + annotation.KeyPorts + " or the label " + annotation.KeyServices + "=true, or remove the key",
 		}
 	case !asks:
@@ -134,5 +134,5 @@ func (r Rules) checkAccessOutside(w model.Workload, joins bool) []Problem {
 
 // EnforcementFailed is the problem of an attached pod whose packet filter does not match its access rule.
 func EnforcementFailed(err error) Problem {
-	return Problem{ReasonNotEnforced, "the pod's access rule is not fully in force, and the registrar keeps trying: " + err.Error()}
+	return Problem{ReasonNotEnforced, "the pod's access rule is not fully enforced, and the registrar is retrying: " + err.Error()}
 }

@@ -88,7 +88,7 @@ func TestDecideAccess(t *testing.T) {
 		"rule as a label":          {edits{askByAnnotation, labelPod(annotation.KeyAllow, "none")}, "joins: ", ignored},
 		"ports as a label":         {edits{labelPod(annotation.KeyPorts, "80")}, "outside", ReasonMisplaced},
 		"invalid dry run":          {edits{askByAnnotation, strictPod, annotatePod(annotation.KeyDryRun, "x")}, "joins: *=mesh", ""},
-		"nothing asks":             {edits{strictPod}, `fails: inbound.aether.io/strict="true": nothing brings the pod into the mesh`, ignored},
+		"nothing asks":             {edits{strictPod}, `fails: inbound.aether.io/strict="true": the pod does not opt in to the mesh`, ignored},
 		"only the namespace":       {edits{strictNamespace}, "outside", ""},
 		"opts out by annotation":   {edits{strictPod, annotatePod(annotation.KeyManaged, "false")}, "outside", ignored},
 		"opts out by label":        {edits{strictPod, func(w *model.Workload) { w.OptIn = annotation.Out }}, "outside", ignored},

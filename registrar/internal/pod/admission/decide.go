@@ -58,9 +58,9 @@ func WithoutWorkload(req *cniv1.AddRequest, protected bool, why error) (Decision
 		return Decision{}, fmt.Errorf("%w: %w", ErrNotYet, why)
 	}
 	if runtimeOptIn(req) == annotation.Joined {
-		return Decision{}, fmt.Errorf("the pod's account is not known: %w", why)
+		return Decision{}, fmt.Errorf("the pod's ServiceAccount is not known: %w", why)
 	}
-	return Decision{Reason: fmt.Sprintf("it does not ask for the mesh by annotation, and its labels are not known (%v); it is adopted if they ask for it", why)}, nil
+	return Decision{Reason: fmt.Sprintf("it does not opt in by annotation, and its labels are not known (%v); it will be adopted if a label opts it in", why)}, nil
 }
 
 // runtimeOptIn returns what the runtime's copy of the annotations asks for.
@@ -141,9 +141,9 @@ func (r Rules) decideJoin(req *cniv1.AddRequest, w *model.Workload, asker model.
 func decideMembership(cfg annotation.Config, w *model.Workload) (meshed bool, reason string) {
 	switch {
 	case w != nil && w.HostNetwork:
-		return false, "the pod uses the node's network and has no separate ports to capture; take hostNetwork out of the pod, or the mesh's annotations"
+		return false, "the pod uses the node's network and has no separate ports to capture; remove hostNetwork or the mesh's annotations from the pod"
 	case w != nil && w.Ending == model.Finished:
-		return false, "the pod has ended"
+		return false, "the pod has terminated"
 	case cfg.Meshed:
 		return true, "joined by annotation"
 	case cfg.Managed == annotation.Out:

@@ -64,9 +64,9 @@ func TestWithoutWorkload(t *testing.T) {
 		waits   bool
 		because string
 	}{
-		{"it asks for the mesh", func(*cniv1.AddRequest) {}, true, true, "the pod's account is not known: no such pod"},
-		{"it says nothing", func(r *cniv1.AddRequest) { r.Annotations = nil }, true, false, "adopted if they ask for it"},
-		{"its annotations are not known", func(r *cniv1.AddRequest) { r.AnnotationsKnown = false }, true, false, "adopted if they ask for it"},
+		{"it asks for the mesh", func(*cniv1.AddRequest) {}, true, true, "the pod's ServiceAccount is not known: no such pod"},
+		{"it says nothing", func(r *cniv1.AddRequest) { r.Annotations = nil }, true, false, "adopted if a label opts it in"},
+		{"its annotations are not known", func(r *cniv1.AddRequest) { r.AnnotationsKnown = false }, true, false, "adopted if a label opts it in"},
 		{"it stays out", func(r *cniv1.AddRequest) { r.Annotations = map[string]string{annotation.KeyManaged: "false"} }, false, false, ""},
 		{"its namespace is bypassed", func(r *cniv1.AddRequest) { r.CniArgs[cniv1.ArgNamespace] = "kube-system" }, false, false, ""},
 	} {
@@ -122,7 +122,7 @@ func TestDecideInACluster(t *testing.T) {
 		{"ports and a namespace that stays out", nil, joined(func(w *model.Workload) { w.OptIn, w.Annotations = annotation.Out, multiPort() }), true, "by annotation", 2, "payments"},
 		{"a label with an invalid value", nil, joined(func(w *model.Workload) { w.OptInProblem = "label of the pod: neither" }), false, "neither", 0, ""},
 		{"host network", multiPort(), joined(func(w *model.Workload) { w.HostNetwork, w.Annotations = true, multiPort() }), false, "node's network", 0, ""},
-		{"ended", multiPort(), joined(func(w *model.Workload) { w.Ending, w.Annotations = model.Finished, multiPort() }), false, "has ended", 0, ""},
+		{"ended", multiPort(), joined(func(w *model.Workload) { w.Ending, w.Annotations = model.Finished, multiPort() }), false, "has terminated", 0, ""},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -211,9 +211,9 @@ func TestAccountThatNamesNoService(t *testing.T) {
 func TestHintForUnmeshedPod(t *testing.T) {
 	t.Parallel()
 	const (
-		node    = "the pod uses the node's network and has no separate ports to capture; take hostNetwork out of the pod, or the mesh's annotations"
-		service = "the pod is not in the mesh, for which it has the annotation endpoint.aether.io/service: "
-		slip    = "nothing reads the annotation endpoint.aether.io/prots: write endpoint.aether.io/ports; the pod is not in the mesh: "
+		node    = "the pod uses the node's network and has no separate ports to capture; remove hostNetwork or the mesh's annotations from the pod"
+		service = "the pod is not in the mesh, although it has the annotation endpoint.aether.io/service: "
+		slip    = "the mesh ignores the unknown annotation endpoint.aether.io/prots: write endpoint.aether.io/ports; the pod is not in the mesh: "
 	)
 	for _, tt := range []struct {
 		name        string

@@ -16,7 +16,7 @@ import (
 const maxPending = 16
 
 // whenRecreated is appended to the message of every edit that does not apply to a running pod.
-const whenRecreated = "the edit counts when the pod is recreated"
+const whenRecreated = "the change takes effect when the pod is recreated"
 
 // staysInMesh is the problem of a running pod whose edited annotations would keep it out of the
 // mesh.
@@ -41,7 +41,7 @@ func (r Rules) Edits(given model.Pod, w model.Workload) []Problem {
 	}
 	wrong = append(wrong, checkOverriddenKey(given, w)...)
 	if err != nil {
-		wrong = append(wrong, Problem{ReasonInvalid, "the pod keeps the ports it has: " + err.Error()})
+		wrong = append(wrong, Problem{ReasonInvalid, "the pod keeps its current ports: " + err.Error()})
 	}
 	if w.ExportProblem != "" {
 		wrong = append(wrong, Problem{ReasonInvalid, "the pod keeps its exports: " + w.ExportProblem})
@@ -101,7 +101,7 @@ func (r Rules) findUnnamedEdits(given model.Pod, w model.Workload, cfg annotatio
 }
 
 // noMeshName starts the message of a pod that is attached for Kubernetes Services and cannot get a mesh name.
-const noMeshName = "the pod has no mesh name: "
+const noMeshName = "the pod has no mesh hostname: "
 
 // Ports returns the ports in a running pod's current annotations. ok is false if the pod keeps its old ports, because
 // the annotations are invalid or would keep it out of the mesh.

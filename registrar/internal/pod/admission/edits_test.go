@@ -21,7 +21,7 @@ func TestEdits(t *testing.T) {
 		t.Fatal(err)
 	}
 	ports := []port.Port{{Number: 8080, Protocol: port.HTTP}, {Number: 9090, Protocol: port.H2}}
-	const recreated = "; the edit counts when the pod is recreated"
+	const recreated = "; the change takes effect when the pod is recreated"
 	for _, tt := range []struct {
 		name  string
 		edit  map[string]string // an empty value removes the annotation
@@ -32,8 +32,8 @@ func TestEdits(t *testing.T) {
 		{"another port", map[string]string{annotation.KeyPorts: "8080,9090=h2,5432=tcp"}, []port.Port{{Number: 5432, Protocol: port.TCP}, ports[0], ports[1]}, nil},
 		{"another service", map[string]string{annotation.KeyService: "bills"}, ports, []string{`PendingAnnotation: endpoint.aether.io/service="bills": the running pod keeps "payments"` + recreated}},
 		{"no ports any more", map[string]string{annotation.KeyPorts: ""}, nil, []string{"PendingAnnotation: the running pod stays in the mesh and keeps its ports: no port annotation and no aether.io/managed" + recreated}},
-		{"a mistake", map[string]string{annotation.KeyPorts: "8080,99999"}, nil, []string{`InvalidAnnotation: the pod keeps the ports it has: `}},
-		{"a slip", map[string]string{"endpoint.aether.io/prots": "1"}, ports, []string{"UnknownAnnotation: nothing reads the annotation endpoint.aether.io/prots: write endpoint.aether.io/ports"}},
+		{"a mistake", map[string]string{annotation.KeyPorts: "8080,99999"}, nil, []string{`InvalidAnnotation: the pod keeps its current ports: `}},
+		{"a slip", map[string]string{"endpoint.aether.io/prots": "1"}, ports, []string{"UnknownAnnotation: the mesh ignores the unknown annotation endpoint.aether.io/prots: write endpoint.aether.io/ports"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			w := newWorkload(multiPort())

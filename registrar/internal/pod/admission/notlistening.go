@@ -29,25 +29,25 @@ type NotListening struct {
 
 // Problem returns the problem, naming the annotation that advertises the ports.
 func (p NotListening) Problem() Problem {
-	what := "nothing listens on " + formatPorts(p.Ports) + " where the mesh delivers, so no request is sent there" + formatListeners(p.Listeners)
+	what := "nothing listens on " + formatPorts(p.Ports) + " at the pod IP, so the mesh sends no requests there" + formatListeners(p.Listeners)
 	var message string
 	key := p.advertisingKey()
 	value, set := p.Annotations[key]
 	switch {
 	case p.Standalone:
-		message = fmt.Sprintf("the pod advertises %s: %s; %sname in %s %s", annotation.Quote(PortList(p.Has)), what, listenHint, annotation.KeyPorts, onlyServedHint)
+		message = fmt.Sprintf("the pod advertises %s: %s; %sset %s to %s", annotation.Quote(PortList(p.Has)), what, listenHint, annotation.KeyPorts, onlyServedHint)
 	case !p.asAnnotated():
-		message = fmt.Sprintf("the pod has the ports %s, which differ from its current annotations: %s; %sname in %s %s",
+		message = fmt.Sprintf("the pod has the ports %s, which differ from its current annotations: %s; %sset %s to %s",
 			annotation.Quote(PortList(p.Has)), what, listenHint, annotation.KeyPorts, onlyServedHint)
 	case set:
-		message = (&annotation.Error{Key: key, Value: value, Problem: what, Remedy: listenHint + "name there " + onlyServedHint}).Error()
+		message = (&annotation.Error{Key: key, Value: value, Problem: what, Remedy: listenHint + "list " + onlyServedHint}).Error()
 	default:
 		// The pod joined by label, so its owner may not know the annotation.
-		message = fmt.Sprintf("the pod has no annotation of its ports, so it advertises %s: %s; %sname in %s %s",
+		message = fmt.Sprintf("the pod has no port annotation, so it advertises %s: %s; %sset %s to %s",
 			annotation.Quote(PortList(p.Has)), what, listenHint, annotation.KeyPorts, onlyServedHint)
 	}
 	if p.Lost {
-		message += "; no other pod serves it any more, so requests fail: with a readiness probe for each port a rollout waits"
+		message += "; no other pod serves it anymore, so requests fail: add a readiness probe for each port to make rollouts wait"
 	}
 	return Problem{Reason: ReasonNotListening, Message: message}
 }
@@ -56,7 +56,7 @@ func (p NotListening) Problem() Problem {
 // NotListening.
 func ClosedTargets(ports []uint16, listeners string) Problem {
 	return Problem{ReasonTargetClosed, "nothing listens on " + formatPorts(ports) + ", to which a Kubernetes Service sends calls" +
-		formatListeners(listeners) + "; correct the Service's targetPort, or listen on the pod's address, 0.0.0.0 or ::"}
+		formatListeners(listeners) + "; correct the Service's targetPort, or listen on the pod IP, 0.0.0.0 or ::"}
 }
 
 // formatPorts returns a text such as "port 80" or "ports 80 and 81".
@@ -80,7 +80,7 @@ func formatListeners(listeners string) string {
 
 // The two halves of the fix for a port that is not listening. The annotation key goes between them.
 const (
-	listenHint     = "listen on the pod's address, 0.0.0.0 or ::, or "
+	listenHint     = "listen on the pod IP, 0.0.0.0 or ::, or "
 	onlyServedHint = "only ports that the pod serves, or \"none\""
 )
 

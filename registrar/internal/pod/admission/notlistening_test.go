@@ -18,25 +18,25 @@ func TestNotListening(t *testing.T) {
 		edit(&n)
 		return n
 	}
-	const hint = "listen on the pod's address, 0.0.0.0 or ::, or name "
+	const hint = "listen on the pod IP, 0.0.0.0 or ::, or "
 	for _, tt := range []struct {
 		name string
 		of   NotListening
 		want []string
 	}{
-		{"one of two", both, []string{`endpoint.aether.io/ports="8080,9090=h2": nothing listens on port 9090 where`, hint + `there only ports that the pod serves, or "none"`}},
-		{"both", with(func(n *NotListening) { n.Ports = []uint16{8080, 9090} }), []string{"on ports 8080 and 9090 where"}},
+		{"one of two", both, []string{`endpoint.aether.io/ports="8080,9090=h2": nothing listens on port 9090 at the pod IP`, hint + `list only ports that the pod serves, or "none"`}},
+		{"both", with(func(n *NotListening) { n.Ports = []uint16{8080, 9090} }), []string{"on ports 8080 and 9090 at the pod IP"}},
 		{"the single port", with(func(n *NotListening) {
 			n.Annotations, n.Has, n.Ports = map[string]string{annotation.KeyPort: "8080"}, []port.Port{http}, []uint16{8080}
 		}), []string{`endpoint.aether.io/port="8080": nothing listens on port 8080`}},
 		{"by label", with(func(n *NotListening) { n.Annotations, n.Has, n.Ports = nil, []port.Port{http}, []uint16{8080} }), []string{
-			`the pod has no annotation of its ports, so it advertises "8080": `, hint + "in endpoint.aether.io/ports only ports",
+			`the pod has no port annotation, so it advertises "8080": `, hint + "set endpoint.aether.io/ports to only ports",
 		}},
 		{"other ports than annotated", with(func(n *NotListening) { n.Annotations = map[string]string{annotation.KeyPorts: "bad"} }), []string{
 			`the pod has the ports "8080,9090=h2", which differ from its current annotations: `,
 		}},
-		{"no other pod serves it", with(func(n *NotListening) { n.Lost = true }), []string{"no other pod serves it any more, so requests fail"}},
-		{"elsewhere", with(func(n *NotListening) { n.Listeners = "3000, 8080" }), []string{"is sent there; the application listens on 3000, 8080; listen on"}},
+		{"no other pod serves it", with(func(n *NotListening) { n.Lost = true }), []string{"no other pod serves it anymore, so requests fail"}},
+		{"elsewhere", with(func(n *NotListening) { n.Listeners = "3000, 8080" }), []string{"sends no requests there; the application listens on 3000, 8080; listen on"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			got := tt.of.Problem()

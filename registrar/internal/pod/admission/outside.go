@@ -53,7 +53,7 @@ func checkOutside(w model.Workload) (meshed bool, wrong []Problem) {
 		if !w.HostNetwork { // the reason for a hostNetwork pod already names a fix
 			why += "; add " + annotation.KeyPorts
 		}
-		wrong = append(wrong, Problem{ReasonUnmeshed, fmt.Sprintf("the pod is not in the mesh, for which it has the annotation %s: %s",
+		wrong = append(wrong, Problem{ReasonUnmeshed, fmt.Sprintf("the pod is not in the mesh, although it has the annotation %s: %s",
 			strings.Join(keys, " and "), why)})
 	}
 	return meshed, wrong
@@ -69,13 +69,13 @@ func checkBypassed(w model.Workload) []Problem {
 	if asks, _ := decideMembership(cfg, &w); !asks && !w.Services.Own {
 		return nil
 	}
-	return []Problem{{ReasonUnmeshed, fmt.Sprintf("the pod is not in the mesh, for which it asks: %s", explainBypassed(w.Namespace))}}
+	return []Problem{{ReasonUnmeshed, fmt.Sprintf("the pod is not in the mesh, although it opts in: %s", explainBypassed(w.Namespace))}}
 }
 
 func describeBypassed(namespace string) string { return "namespace " + namespace + " is bypassed" }
 
 func explainBypassed(namespace string) string {
-	return describeBypassed(namespace) + "; run the pod in another namespace, or take this one out of the setting bypassNamespaces"
+	return describeBypassed(namespace) + "; run the pod in another namespace, or remove this namespace from the setting bypassNamespaces"
 }
 
 // WhyOutside returns why an unattached pod is not in the mesh, and how to fix that. meshed is true if the pod asks for
@@ -93,13 +93,13 @@ func (r Rules) WhyOutside(w model.Workload, ports string) (why string, meshed bo
 		if _, err := PredictAccess(w); err != nil {
 			return err.Error(), false
 		}
-		return "it has not joined yet; its events say why: " + pod("describe"), true
+		return "it has not joined yet; check its events: " + pod("describe"), true
 	case w.HostNetwork || w.Ending == model.Finished || isDeniedMeshName(w) || w.OptInProblem != "" && why == w.OptInProblem:
 		return why, false
 	case cfg.Managed == annotation.Out || w.OptIn == annotation.Out:
-		return why + "; let it join: " + pod("annotate --overwrite") + " " + annotation.KeyManaged + "=true", false
+		return why + "; to add it to the mesh: " + pod("annotate --overwrite") + " " + annotation.KeyManaged + "=true", false
 	case len(cfg.Unknown) > 0:
 		return unknownKeys(cfg.Unknown), false
 	}
-	return why + "; let it join: " + pod("annotate") + " " + annotation.KeyPorts + "=" + ports, false
+	return why + "; to add it to the mesh: " + pod("annotate") + " " + annotation.KeyPorts + "=" + ports, false
 }

@@ -26,7 +26,7 @@ func (r Rules) buildPod(req *cniv1.AddRequest, cfg annotation.Config, w *model.W
 		namespace = DefaultNamespace
 	}
 	if !authority.ValidLabel(namespace) {
-		return model.Pod{}, fmt.Errorf("%s %q is not a DNS label: use lower-case letters, digits and hyphens, at most 63", cniv1.ArgNamespace, namespace)
+		return model.Pod{}, fmt.Errorf("%s %q is not a DNS label: use at most 63 lowercase letters, digits and hyphens", cniv1.ArgNamespace, namespace)
 	}
 	uid, account, fallback, what := args[cniv1.ArgUID], "", args[cniv1.ArgName], "name"
 	runtimeUID, hostname, aliases := uid, "", []string(nil)
@@ -36,7 +36,7 @@ func (r Rules) buildPod(req *cniv1.AddRequest, cfg annotation.Config, w *model.W
 	}
 	service := cmp.Or(cfg.Service, fallback)
 	if !authority.ValidLabel(service) {
-		return model.Pod{}, fmt.Errorf("the pod's %s %q cannot name its service, as it is not a DNS label: give the pod the annotation %s, with a-z, 0-9 and \"-\" inside, at most 63",
+		return model.Pod{}, fmt.Errorf("the pod's %s %q cannot name its service, as it is not a DNS label: give the pod the annotation %s, with at most 63 lowercase letters, digits and inner hyphens",
 			what, fallback, annotation.KeyService)
 	}
 	addrs, err := parseAddrs("address", req.GetAddresses())
@@ -47,7 +47,7 @@ func (r Rules) buildPod(req *cniv1.AddRequest, cfg annotation.Config, w *model.W
 		return model.Pod{}, fmt.Errorf("the chain's result has no address: the plugin before portolan must give the pod an IP")
 	}
 	if addr, in, hit := r.ServiceRanges.Hit(addrs); hit {
-		return model.Pod{}, fmt.Errorf("the pod's address %s is in %s, whose addresses are the mesh's services: give pods addresses of another range, or the mesh (settings vipRange and vipRange6, flags --vip-range and --vip-range6)", addr, in)
+		return model.Pod{}, fmt.Errorf("the pod IP %s is in %s, which is the mesh's VIP range: change the pod range or the VIP range (settings vipRange and vipRange6, flags --vip-range and --vip-range6)", addr, in)
 	}
 	return model.Pod{
 		Key:            model.KeyOf(req.GetAttachment()),

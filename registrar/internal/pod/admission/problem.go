@@ -50,9 +50,13 @@ func UnknownKeys(keys []string) []Problem {
 
 func unknownKeys(keys []string) string {
 	if meant := annotation.Meant(keys[0]); len(keys) == 1 && meant != "" {
-		return "nothing reads the annotation " + keys[0] + ": write " + meant
+		return "the mesh ignores the unknown annotation " + keys[0] + ": write " + meant
 	}
-	return "nothing reads the annotation " + strings.Join(keys, " or ") + ": check its spelling"
+	noun := "annotation "
+	if len(keys) > 1 {
+		noun = "annotations "
+	}
+	return "the mesh ignores the unknown " + noun + strings.Join(keys, " and ") + ": check the spelling"
 }
 
 // checkMisplaced returns the problems of a pod's keys that have no effect where they are.
@@ -97,31 +101,31 @@ func NotAdopted(why string) Problem {
 
 // AdoptionFailed is the problem of a running pod whose adoption failed.
 func AdoptionFailed() Problem {
-	return Problem{ReasonUnmeshed, "the pod runs outside the mesh and could not be adopted yet; the registrar's log says why"}
+	return Problem{ReasonUnmeshed, "the pod runs outside the mesh and could not be adopted yet; check the registrar's log"}
 }
 
 // NotReady says how to find out why a pod is not Ready.
 func NotReady(w model.Workload) string {
-	return fmt.Sprintf("the pod is not Ready; its events say why: kubectl -n %s describe pod %s", w.Namespace, w.Name)
+	return fmt.Sprintf("the pod is not Ready; check its events: kubectl -n %s describe pod %s", w.Namespace, w.Name)
 }
 
 // Unlocated is the problem of a pod whose runtime does not report its network namespace.
 func Unlocated() Problem {
-	return Problem{ReasonUnmeshed, "the pod started without the mesh, and the container runtime does not say in which network namespace, as Docker never does: delete the pod, its replacement joins"}
+	return Problem{ReasonUnmeshed, "the pod started without the mesh, and the container runtime does not report its network namespace (Docker never does): delete the pod so that its replacement joins"}
 }
 
 // WrongProtocol is the problem of an application that does not speak the protocol of its port.
 func WrongProtocol(m model.Mismatch) Problem {
 	n := m.Port.Number
-	const notHTTP = "%d=tcp if it speaks no HTTP, or uses its own TLS"
+	const notHTTP = "%d=tcp if it does not speak HTTP or uses its own TLS"
 	var text string
 	switch {
 	case m.Speaks == port.H2:
-		text = fmt.Sprintf("port %d answers only HTTP/2, and requests in HTTP/1.1 fail: write %d=h2 in %s", n, n, annotation.KeyPorts)
+		text = fmt.Sprintf("port %d accepts only HTTP/2, so HTTP/1.1 requests fail: write %d=h2 in %s", n, n, annotation.KeyPorts)
 	case m.Port.Protocol == port.H2:
-		text = fmt.Sprintf("port %d has not answered one request in HTTP/2: in %s write %d alone if it speaks HTTP/1.1, or "+notHTTP, n, annotation.KeyPorts, n, n)
+		text = fmt.Sprintf("port %d has not responded to any HTTP/2 request: in %s write %d alone if it speaks HTTP/1.1, or "+notHTTP, n, annotation.KeyPorts, n, n)
 	default:
-		text = fmt.Sprintf("port %d has not answered one request in HTTP/1.1: in %s write %d=h2 if it answers only HTTP/2, as gRPC does, or "+notHTTP, n, annotation.KeyPorts, n, n)
+		text = fmt.Sprintf("port %d has not responded to any HTTP/1.1 request: in %s write %d=h2 if it answers only HTTP/2, as gRPC does, or "+notHTTP, n, annotation.KeyPorts, n, n)
 	}
 	return Problem{ReasonProtocol, text}
 }

@@ -104,7 +104,7 @@ func findObstacle(w model.Workload, listed []port.Port, named bool) string {
 // describeBlockingRule explains a model.WorkloadServices.BlockingRule. alternative is appended to the fix.
 func describeBlockingRule(rule, alternative string) string {
 	return fmt.Sprintf("%[1]s lists TCP ports but not %[2]d, to which the mesh sends its connections; add port %[2]d to every such rule%[3]s. "+
-		"Note that port %[2]d leads to all ports of a pod", rule, port.ServicesInbound, alternative)
+		"Note that port %[2]d gives access to all ports of a pod", rule, port.ServicesInbound, alternative)
 }
 
 // findReserved returns the first of the served ports that is reserved, or 0.
@@ -157,15 +157,15 @@ func ListsPorts(annotations map[string]string) bool {
 
 // JoinFailed is the problem of a running pod whose listeners or capture for Kubernetes Services could not be set up.
 func JoinFailed(err error) Problem {
-	return Problem{ReasonUnmeshed, "the pod does not use the mesh for Kubernetes Services yet, and the registrar keeps trying: " + err.Error()}
+	return Problem{ReasonUnmeshed, "the pod does not use the mesh for Kubernetes Services yet, and the registrar is retrying: " + err.Error()}
 }
 
 // CaptureFailed is the problem of a running pod whose capture for Kubernetes Services does not match its state.
 func CaptureFailed(err error) Problem {
-	return Problem{ReasonPending, "the pod's capture for Kubernetes Services is out of date, and the registrar keeps trying: " + err.Error()}
+	return Problem{ReasonPending, "the pod's capture for Kubernetes Services is out of date, and the registrar is retrying: " + err.Error()}
 }
 
 // NamingFailed is the problem of a running pod whose listeners or capture for mesh names could not be set up.
 func NamingFailed(err error) Problem {
-	return Problem{ReasonUnmeshed, "the pod has no mesh name yet, and the registrar keeps trying: " + err.Error()}
+	return Problem{ReasonUnmeshed, "the pod has no mesh hostname yet, and the registrar is retrying: " + err.Error()}
 }

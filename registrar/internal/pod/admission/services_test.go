@@ -43,7 +43,7 @@ func TestStayOutOfServices(t *testing.T) {
 		"policy": {
 			func(w *pod) { w.Services.BlockingRule = "egress rule 2 of NetworkPolicy db" }, StayOut,
 			out + "egress rule 2 of NetworkPolicy db lists TCP ports but not 15009, to which the mesh sends its connections; add port 15009 " +
-				"to every such rule, or label the pod aether.io/services=false. Note that port 15009 leads to all ports of a pod",
+				"to every such rule, or label the pod aether.io/services=false. Note that port 15009 gives access to all ports of a pod",
 		},
 		"policies pending": {func(w *pod) { w.Services.PoliciesPending = true }, Undecided, ""},
 		"policies forbidden": {
@@ -68,7 +68,7 @@ func TestStayOutOfServices(t *testing.T) {
 		"bypassed": {func(w *pod) { w.Namespace = "kube-system" }, StayOut, ""},
 		"bypassed and own key": {
 			func(w *pod) { w.Namespace, w.Services.Own = "kube-system", true }, StayOut,
-			"NotMeshed: the pod is not in the mesh, for which it asks: namespace kube-system is bypassed",
+			"NotMeshed: the pod is not in the mesh, although it opts in: namespace kube-system is bypassed",
 		},
 	} {
 		w := newAsker(nil)
@@ -166,8 +166,8 @@ func TestEditsOfUnnamedPod(t *testing.T) {
 	}
 	for edit, want := range map[[2]string]string{
 		{annotation.KeyPorts, "9090"}:      "",
-		{annotation.KeyPorts, "x"}:         "InvalidAnnotation: the pod has no mesh name: " + annotation.KeyPorts,
-		{annotation.KeyPorts, "15003"}:     "InvalidAnnotation: the pod has no mesh name: the mesh listens on port 15003 in the running pod",
+		{annotation.KeyPorts, "x"}:         "InvalidAnnotation: the pod has no mesh hostname: " + annotation.KeyPorts,
+		{annotation.KeyPorts, "15003"}:     "InvalidAnnotation: the pod has no mesh hostname: the mesh listens on port 15003 in the running pod",
 		{annotation.KeyExcludePorts, "25"}: "PendingAnnotation: " + annotation.KeyExcludePorts,
 		{annotation.KeyExcludePorts, "x"}:  "InvalidAnnotation: the running pod keeps its settings: " + annotation.KeyExcludePorts,
 	} {

@@ -30,5 +30,5 @@ func (r Rules) WhyNoServices(w model.Workload, reported []Problem) string {
 			return strings.TrimPrefix(p.Message, notUsingServices)
 		}
 	}
-	return fmt.Sprintf("it has not joined yet; its events say why: kubectl -n %s describe pod %s", w.Namespace, w.Name)
+	return fmt.Sprintf("it has not joined yet; check its events: kubectl -n %s describe pod %s", w.Namespace, w.Name)
 }

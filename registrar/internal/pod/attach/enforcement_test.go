@@ -205,7 +205,7 @@ func TestSweepEnforces(t *testing.T) {
 		n.add(newWorkload(withRule(onlyA)))
 		n.filters.change(func() { n.filters.resetErr = errors.New("no sock_diag") })
 		n.observe(newWorkload(withRule(onlyB)))
-		n.expectReports("AccessRuleNotEnforced: the pod's access rule is not fully in force, and the registrar keeps trying: no sock_diag")
+		n.expectReports("AccessRuleNotEnforced: the pod's access rule is not fully enforced, and the registrar is retrying: no sock_diag")
 		n.expectAccessProblems(1)
 		n.takeTrace()
 		n.filters.change(func() { n.filters.resetErr = nil })

@@ -15,10 +15,10 @@ import (
 
 // The events for a multiPort pod when port 9090 is not listening, and when both ports are not.
 const (
-	notListening9090 = `default/payments-1 NotListening: endpoint.aether.io/ports="8080,9090=h2": nothing listens on port 9090 where the mesh delivers, so no request is sent there; ` + notListeningHint
-	notListeningBoth = `default/payments-1 NotListening: endpoint.aether.io/ports="8080,9090=h2": nothing listens on ports 8080 and 9090 where the mesh delivers, so no request is sent there; ` + notListeningHint
+	notListening9090 = `default/payments-1 NotListening: endpoint.aether.io/ports="8080,9090=h2": nothing listens on port 9090 at the pod IP, so the mesh sends no requests there; ` + notListeningHint
+	notListeningBoth = `default/payments-1 NotListening: endpoint.aether.io/ports="8080,9090=h2": nothing listens on ports 8080 and 9090 at the pod IP, so the mesh sends no requests there; ` + notListeningHint
 
-	notListeningHint = `listen on the pod's address, 0.0.0.0 or ::, or name there only ports that the pod serves, or "none"`
+	notListeningHint = `listen on the pod IP, 0.0.0.0 or ::, or list only ports that the pod serves, or "none"`
 )
 
 // The timing of the listener check in package problems.
@@ -87,7 +87,7 @@ func TestNotListening(t *testing.T) {
 // after a minute.
 func TestNotListeningOfRollout(t *testing.T) {
 	t.Parallel()
-	const lost = notListening9090 + "; no other pod serves it any more, so requests fail: with a readiness probe for each port a rollout waits"
+	const lost = notListening9090 + "; no other pod serves it anymore, so requests fail: add a readiness probe for each port to make rollouts wait"
 	for _, tt := range []struct {
 		name   string
 		others [][2]int // healthy and draining pods, for one second each
@@ -183,7 +183,7 @@ func TestNotListeningNewPort(t *testing.T) {
 		advertise("8080,9090=h2,7000")
 		expectLines(t, "before a minute", o.newReports(time.Minute-2*store))
 		expectLines(t, "after it", o.newReports(2*store),
-			`default/payments-1 NotListening: endpoint.aether.io/ports="8080,9090=h2,7000": nothing listens on ports 7000 and 9090 where the mesh delivers, so no request is sent there; `+notListeningHint)
+			`default/payments-1 NotListening: endpoint.aether.io/ports="8080,9090=h2,7000": nothing listens on ports 7000 and 9090 at the pod IP, so the mesh sends no requests there; `+notListeningHint)
 		advertise("8080")
 		expectLines(t, "on its way out", o.newReports(m.cfg.DrainWait))
 		w.reportPorts(keyOf("c1"), listeningOn(8080))
@@ -241,26 +241,26 @@ func TestNotListeningText(t *testing.T) {
 			"on the pod's address alone",
 			map[string]string{annotation.KeyPorts: "8080"},
 			"8080 (only on 10.1.0.2)",
-			`endpoint.aether.io/ports="8080": nothing listens on port 8080 where the mesh delivers, so no request is sent there; the application listens on 8080 (only on 10.1.0.2); ` + notListeningHint,
+			`endpoint.aether.io/ports="8080": nothing listens on port 8080 at the pod IP, so the mesh sends no requests there; the application listens on 8080 (only on 10.1.0.2); ` + notListeningHint,
 		},
 		{
 			"by the key of one port",
 			map[string]string{annotation.KeyPort: "8080"},
 			"",
-			`endpoint.aether.io/port="8080": nothing listens on port 8080 where the mesh delivers, so no request is sent there; ` + notListeningHint,
+			`endpoint.aether.io/port="8080": nothing listens on port 8080 at the pod IP, so the mesh sends no requests there; ` + notListeningHint,
 		},
 		{
 			"by both keys, the default alone",
 			map[string]string{annotation.KeyPorts: "9090", annotation.KeyPort: "8080"},
 			"",
-			`endpoint.aether.io/port="8080": nothing listens on port 8080 where the mesh delivers, so no request is sent there; ` + notListeningHint,
+			`endpoint.aether.io/port="8080": nothing listens on port 8080 at the pod IP, so the mesh sends no requests there; ` + notListeningHint,
 		},
 		{
 			"by no key",
 			map[string]string{annotation.KeyManaged: "true"},
 			"",
-			`the pod has no annotation of its ports, so it advertises "8080": nothing listens on port 8080 where the mesh delivers, so no request is sent there; ` +
-				`listen on the pod's address, 0.0.0.0 or ::, or name in endpoint.aether.io/ports only ports that the pod serves, or "none"`,
+			`the pod has no port annotation, so it advertises "8080": nothing listens on port 8080 at the pod IP, so the mesh sends no requests there; ` +
+				`listen on the pod IP, 0.0.0.0 or ::, or set endpoint.aether.io/ports to only ports that the pod serves, or "none"`,
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -283,8 +283,8 @@ func TestNotListeningText(t *testing.T) {
 func TestNotListeningOfFormerAnnotation(t *testing.T) {
 	t.Parallel()
 	const kept = `default/payments-1 NotListening: the pod has the ports "8080,9090=h2", which differ from its current annotations: ` +
-		`nothing listens on port 9090 where the mesh delivers, so no request is sent there; ` +
-		`listen on the pod's address, 0.0.0.0 or ::, or name in endpoint.aether.io/ports only ports that the pod serves, or "none"`
+		`nothing listens on port 9090 at the pod IP, so the mesh sends no requests there; ` +
+		`listen on the pod IP, 0.0.0.0 or ::, or set endpoint.aether.io/ports to only ports that the pod serves, or "none"`
 	notListening := func(problems []string) []string {
 		return slices.DeleteFunc(problems, func(p string) bool { return !strings.Contains(p, admission.ReasonNotListening) })
 	}

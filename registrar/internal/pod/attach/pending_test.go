@@ -97,7 +97,7 @@ func TestPendingAnnotation(t *testing.T) {
 			expectLines(t, "events before the edit", o.reports)
 			var want []string
 			for _, text := range tt.want {
-				want = append(want, "default/payments-1 PendingAnnotation: "+text+"; the edit counts when the pod is recreated")
+				want = append(want, "default/payments-1 PendingAnnotation: "+text+"; the change takes effect when the pod is recreated")
 			}
 			say(withEdits(tt.had, tt.edit))
 			expectLines(t, "events", o.reports, want...)
@@ -120,7 +120,7 @@ func TestPendingAnnotationThatWouldFail(t *testing.T) {
 	wl.Annotations = withEdits(allAnnotations(), map[string]string{annotation.KeyService: "-"})
 	m.Observe(t.Context(), o.set(wl))
 	expectLines(t, "events", o.reports, `default/payments-1 PendingAnnotation: the running pod keeps the service "payments", and if it is recreated it will not start: `+
-		`the pod's ServiceAccount "till.v2" cannot name its service, as it is not a DNS label: give the pod the annotation endpoint.aether.io/service, with a-z, 0-9 and "-" inside, at most 63`)
+		`the pod's ServiceAccount "till.v2" cannot name its service, as it is not a DNS label: give the pod the annotation endpoint.aether.io/service, with at most 63 lowercase letters, digits and inner hyphens`)
 }
 
 // Neither a restart of the registrar, even with other VIP ranges, nor an adoption makes an edit appear pending. Real

@@ -59,7 +59,7 @@ func TestProblemsOfUnmeshedPod(t *testing.T) {
 		t.Errorf("reports: %q", o.reports)
 	}
 	want := []string{o.reports[1], o.reports[0]} // by name
-	if !strings.Contains(want[0], `a-1 InvalidAnnotation: the pod is not in the mesh: endpoint.aether.io/ports="no"`) || !strings.Contains(want[1], "payments-1 NotMeshed: the pod is not in the mesh, for which it has the annotation") {
+	if !strings.Contains(want[0], `a-1 InvalidAnnotation: the pod is not in the mesh: endpoint.aether.io/ports="no"`) || !strings.Contains(want[1], "payments-1 NotMeshed: the pod is not in the mesh, although it has the annotation") {
 		t.Errorf("reports: %q", o.reports)
 	}
 	expectLines(t, "status", listUnmeshed(m), want...)
@@ -113,7 +113,7 @@ func TestProblemsOfMissedPod(t *testing.T) {
 	req.CniArgs[cniv1.ArgUID], req.Netns = "u1", req.GetRuntimeNetns()
 	o.sandboxes = []*cniv1.AddRequest{req}
 	w.dnsErr = errors.New("no sockets")
-	const want = outside + "could not be adopted yet; the registrar's log says why"
+	const want = outside + "could not be adopted yet; check the registrar's log"
 	for range 2 {
 		m.Sweep(t.Context())
 	}
@@ -151,8 +151,8 @@ func TestProblemsOfBypassedPod(t *testing.T) {
 	pod("b-bad", map[string]string{annotation.KeyPorts: "8080,http"})
 	var want []string
 	for _, name := range []string{"a-1", "b-bad", "c-labeled"} {
-		want = append(want, "kube-system/"+name+" NotMeshed: the pod is not in the mesh, for which it asks: namespace kube-system is bypassed; "+
-			"run the pod in another namespace, or take this one out of the setting bypassNamespaces")
+		want = append(want, "kube-system/"+name+" NotMeshed: the pod is not in the mesh, although it opts in: namespace kube-system is bypassed; "+
+			"run the pod in another namespace, or remove this namespace from the setting bypassNamespaces")
 	}
 	for range 2 {
 		m.Sweep(t.Context())
@@ -181,7 +181,7 @@ func TestProblemsOfPodThatCannotBeFound(t *testing.T) {
 			w, o, m := setupCluster(t)
 			o.sandboxes, o.noRuntime = runtime.sandboxes, runtime.noRuntime
 			o.set(newWorkload(multiPort()))
-			const want = "default/payments-1 NotMeshed: the pod started without the mesh, and the container runtime does not say in which network namespace, as Docker never does: delete the pod, its replacement joins"
+			const want = "default/payments-1 NotMeshed: the pod started without the mesh, and the container runtime does not report its network namespace (Docker never does): delete the pod so that its replacement joins"
 			for _, missing := range []string{"", "Envoy is not connected", ""} {
 				w.missing = missing
 				m.Sweep(t.Context())
@@ -226,8 +226,8 @@ func TestProblemsOfAttached(t *testing.T) {
 		}
 	}
 	const (
-		invalid = `default/payments-1 InvalidAnnotation: the pod keeps the ports it has: endpoint.aether.io/ports="8080,99999": `
-		unknown = "default/payments-1 UnknownAnnotation: nothing reads the annotation endpoint.aether.io/prots: write endpoint.aether.io/ports"
+		invalid = `default/payments-1 InvalidAnnotation: the pod keeps its current ports: endpoint.aether.io/ports="8080,99999": `
+		unknown = "default/payments-1 UnknownAnnotation: the mesh ignores the unknown annotation endpoint.aether.io/prots: write endpoint.aether.io/ports"
 	)
 	annotate(map[string]string{annotation.KeyPorts: "8080,99999"})
 	if got := listProblems(m); len(got) != 1 || !strings.HasPrefix(got[0], invalid) {

@@ -41,9 +41,9 @@ func TestWrongProtocol(t *testing.T) {
 	t.Parallel()
 	const (
 		pod    = "default/payments-1 WrongProtocol: "
-		only2  = pod + "port 8080 answers only HTTP/2, and requests in HTTP/1.1 fail: write 8080=h2 in endpoint.aether.io/ports"
-		not1   = pod + "port 8080 has not answered one request in HTTP/1.1: in endpoint.aether.io/ports write 8080=h2 if it answers only HTTP/2, as gRPC does, or 8080=tcp if it speaks no HTTP, or uses its own TLS"
-		not2   = pod + "port 9090 has not answered one request in HTTP/2: in endpoint.aether.io/ports write 9090 alone if it speaks HTTP/1.1, or 9090=tcp if it speaks no HTTP, or uses its own TLS"
+		only2  = pod + "port 8080 accepts only HTTP/2, so HTTP/1.1 requests fail: write 8080=h2 in endpoint.aether.io/ports"
+		not1   = pod + "port 8080 has not responded to any HTTP/1.1 request: in endpoint.aether.io/ports write 8080=h2 if it answers only HTTP/2, as gRPC does, or 8080=tcp if it does not speak HTTP or uses its own TLS"
+		not2   = pod + "port 9090 has not responded to any HTTP/2 request: in endpoint.aether.io/ports write 9090 alone if it speaks HTTP/1.1, or 9090=tcp if it does not speak HTTP or uses its own TLS"
 		minute = time.Minute
 	)
 	http, h2 := port.Port{Number: 8080, Protocol: port.HTTP}, port.Port{Number: 9090, Protocol: port.H2}

@@ -12,7 +12,7 @@ import (
 
 const (
 	healthyPorts = "8080=healthy,9090=healthy"
-	joinFailed   = "NotMeshed: the pod does not use the mesh for Kubernetes Services yet, and the registrar keeps trying: "
+	joinFailed   = "NotMeshed: the pod does not use the mesh for Kubernetes Services yet, and the registrar is retrying: "
 )
 
 // A running pod joins in the order listeners, capture, record. It leaves in reverse and keeps its listeners. Its ports
@@ -213,7 +213,7 @@ func TestAssignName(t *testing.T) {
 		n.dnsErr = errors.New("no socket")
 		n.observe(named)
 		n.expectState("on unnamed", "true")
-		n.expectReports("NotMeshed: the pod has no mesh name yet, and the registrar keeps trying: the pod's mesh DNS is not ready: no socket")
+		n.expectReports("NotMeshed: the pod has no mesh hostname yet, and the registrar is retrying: the pod's mesh DNS is not ready: no socket")
 		if d := diffPods(before, n.getMeshed()); d != "" {
 			n.t.Errorf("after the failure, -want +got:\n%s", d)
 		}

@@ -27,7 +27,7 @@ import (
 // settings. If the pod is already running, its owner gets the same message.
 func TestAddressOfAService(t *testing.T) {
 	t.Parallel()
-	const want = "the pod's address 198.18.4.2 is in 198.18.0.0/15, whose addresses are the mesh's services: give pods addresses of another range, or the mesh (settings vipRange and "
+	const want = "the pod IP 198.18.4.2 is in 198.18.0.0/15, which is the mesh's VIP range: change the pod range or the VIP range (settings vipRange and "
 	w, o, m := setupCluster(t)
 	m.cfg.ServiceRanges = model.Ranges{netip.MustParsePrefix("198.18.0.0/15"), netip.MustParsePrefix("fd70:6f72:746f::/64")}
 	applyConfig(m)
@@ -60,11 +60,11 @@ func TestUnknownPod(t *testing.T) {
 		w, o, m := setupCluster(t)
 		o.unsynced = true
 		err := m.Add(t.Context(), addRequest("c1", "payments-1", "10.1.0.2", multiPort()), func(admission.Decision) error { return nil })
-		if KindOf(err) != NotReady || !strings.Contains(err.Error(), "account is not known") {
+		if KindOf(err) != NotReady || !strings.Contains(err.Error(), "ServiceAccount is not known") {
 			t.Errorf("a pod that asks for the mesh: %v", err)
 		}
 		var got admission.Decision
-		if err := m.Add(t.Context(), addRequest("c2", "other", "10.1.0.3", nil), func(d admission.Decision) error { got = d; return nil }); err != nil || got.Meshed || !strings.Contains(got.Reason, "adopted if they ask for it") {
+		if err := m.Add(t.Context(), addRequest("c2", "other", "10.1.0.3", nil), func(d admission.Decision) error { got = d; return nil }); err != nil || got.Meshed || !strings.Contains(got.Reason, "adopted if a label opts it in") {
 			t.Errorf("a pod that does not: %+v, %v", got, err)
 		}
 		if len(w.listEvents()) != 0 {
@@ -695,7 +695,7 @@ func TestAnnotationsWithoutOptIn(t *testing.T) {
 			for range 3 {
 				m.Sweep(t.Context())
 			}
-			want := admission.ReasonUnmeshed + ": the pod is not in the mesh, for which it has the annotation " + annotation.KeyService
+			want := admission.ReasonUnmeshed + ": the pod is not in the mesh, although it has the annotation " + annotation.KeyService
 			if reported := len(o.reports) == 1 && strings.Contains(o.reports[0], want); reported != tt.reported || !tt.reported && len(o.reports) > 0 {
 				t.Errorf("reports: %q", o.reports)
 			}

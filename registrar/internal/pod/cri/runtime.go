@@ -66,7 +66,7 @@ func (r *Runtime) List(ctx context.Context) ([]*cniv1.AddRequest, error) {
 		return nil, fmt.Errorf("list the sandboxes of the container runtime at %s (--cri-socket; in a cluster criSocket): %w", r.socket, err)
 	}
 	if len(list.GetItems()) == 0 {
-		return nil, fmt.Errorf("the container runtime at %s runs no pod at all: set the kubelet's runtime (--cri-socket; in a cluster criSocket)", r.socket)
+		return nil, fmt.Errorf("the container runtime at %s reports no pods: set the socket of the kubelet's runtime (--cri-socket; in a cluster criSocket)", r.socket)
 	}
 	out := make([]*cniv1.AddRequest, 0, len(list.GetItems()))
 	for _, item := range list.GetItems() {

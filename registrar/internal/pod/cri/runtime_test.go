@@ -122,7 +122,7 @@ func TestList(t *testing.T) {
 		t.Errorf("of a runtime that does not return the kubelet's request: %v, %v", got, err)
 	}
 	s.order = nil
-	if _, err := r.List(t.Context()); err == nil || !strings.Contains(err.Error(), socket+" runs no pod at all") {
+	if _, err := r.List(t.Context()); err == nil || !strings.Contains(err.Error(), socket+" reports no pods") {
 		t.Errorf("another runtime than the kubelet's: %v", err)
 	}
 	srv.Stop()

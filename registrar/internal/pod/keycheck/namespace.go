@@ -54,7 +54,7 @@ func (n namespace) check(listPods func() ([]model.Workload, error)) (found []fin
 		case slices.ContainsFunc(members, func(s annotation.AccessSource) bool { return s.Selects(key) }):
 			continue
 		case len(pods) > 0 && len(members) == 0:
-			fix = "none of the namespace's pods is in the mesh, and `kubectl portolan check` says why"
+			fix = "none of the namespace's pods is in the mesh; run `kubectl portolan check` for the reason"
 		case !isForService: // a default for future pods
 			continue
 		}

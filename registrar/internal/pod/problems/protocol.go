@@ -41,7 +41,7 @@ func (t *Tracker) checkProtocols(ctx context.Context, snapshot Snapshot, checker
 	}
 	mismatches, err := checker.Mismatches(ctx, pods)
 	if err != nil {
-		t.log.Debug("counters of applications cannot be read from Envoy", "error", err)
+		t.log.Debug("cannot read application counters from Envoy", "error", err)
 		return
 	}
 	// Take a second snapshot, because pods may have been detached while Envoy was queried.

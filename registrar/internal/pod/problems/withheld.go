@@ -28,9 +28,9 @@ func (p Pod) ExplainUnreachable(port uint16) string {
 	case p.Leaving:
 		return "the pod is leaving"
 	case !p.Registered:
-		return "the pod has no certificate, or its network namespace is missing; the registrar's log says which"
+		return "the pod has no certificate, or its network namespace is missing; check the registrar's log"
 	case p.Unread:
-		return "the registrar has just started and has not read yet which ports are listening"
+		return "the registrar has just started and has not yet read which ports are listening"
 	case !slices.Contains(p.Listening, port):
 		n := admission.NotListening{
 			Standalone: p.Workload == nil, Has: p.Ports, Default: p.Default, Ports: []uint16{port}, Listeners: p.Listeners,

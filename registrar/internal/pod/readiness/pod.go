@@ -104,7 +104,7 @@ func (p *pod) poll(w *Watcher) (next time.Time) {
 	}
 	if urgent || !state.Equal(p.last) && now.Sub(p.reported) >= reportInterval {
 		if err != nil && p.last.Err == nil {
-			w.log.Warn("cannot read a pod's listen table; its last state stays", "attachment", p.key.String(), "error", err)
+			w.log.Warn("cannot read a pod's listen table; keeping its last state", "attachment", p.key.String(), "error", err)
 		}
 		p.last, p.reported = state, now
 		w.metrics.changes.Inc()
@@ -252,7 +252,7 @@ func (p *pod) closeTable(log *slog.Logger) {
 		return
 	}
 	if err := p.table.Close(); err != nil {
-		log.Warn("cannot close a pod's listen table; its network namespace may stay", "attachment", p.key.String(), "error", err)
+		log.Warn("cannot close a pod's listen table; its network namespace may leak", "attachment", p.key.String(), "error", err)
 	}
 	p.table = nil
 }

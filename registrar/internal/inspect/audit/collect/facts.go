@@ -84,7 +84,7 @@ func (f Facts) BuildReport(namespace string) audit.Report {
 // depends on them, and a refused client must not be able to block a proposal.
 func (f Facts) describeLimits(namespace string) (problems, warnings []string) {
 	if f.Limits.CallsFull {
-		problems = append(problems, "Envoy has too many counters of calls to count new callers; it drops a counter after one to two hours without a call")
+		problems = append(problems, "Envoy has too many call counters to count new callers; it drops a counter after one to two hours without a call")
 	} else if f.Limits.Overflowed {
 		warnings = append(warnings, "Envoy has reached a limit on its counters since it started, and may not have counted every caller")
 	}

@@ -209,7 +209,7 @@ func TestReportNamesLimits(t *testing.T) {
 		"warning: Envoy has reached a limit":                                       {metrics.Limits{Overflowed: true}, false, true},
 		"warning: the list of refused callers in the mesh is incomplete":           {metrics.Limits{Overflowed: true, RefusalsFull: true}, false, true},
 		"warning: the list of refused plaintext clients is incomplete for shop/p1": {metrics.Limits{}, true, true},
-		"incomplete: Envoy has too many counters of calls":                         {metrics.Limits{Overflowed: true, CallsFull: true}, false, false},
+		"incomplete: Envoy has too many call counters":                             {metrics.Limits{Overflowed: true, CallsFull: true}, false, false},
 	} {
 		pod := newPod(t, "p1", "8080=anyone", "")
 		pod.addPlaintext("10.0.0.1", 8080, 1, 0)

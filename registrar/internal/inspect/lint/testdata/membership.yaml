@@ -47,13 +47,13 @@ kind: Pod
 metadata:
   name: unprotected
   namespace: plain
-  annotations: {inbound.aether.io/strict: "true"} # error: nothing brings the pod into the mesh
+  annotations: {inbound.aether.io/strict: "true"} # error: the pod does not opt in to the mesh
 ---
 kind: Pod
 metadata:
   name: labeled-strict
   namespace: plain
-  labels: {inbound.aether.io/strict: "true"} # error: nothing brings the pod into the mesh
+  labels: {inbound.aether.io/strict: "true"} # error: the pod does not opt in to the mesh
 ---
 kind: Pod
 metadata:

@@ -45,11 +45,11 @@ func addHint(socket string, err error) error {
 	failed, _ := errors.AsType[net.Error](err)
 	switch {
 	case errors.Is(err, fs.ErrPermission):
-		return fmt.Errorf("only root may ask the registrar at %s: run this command as root: %w", socket, err)
+		return fmt.Errorf("only root may query the registrar at %s: run this command as root: %w", socket, err)
 	case failed != nil && failed.Timeout():
-		return fmt.Errorf("the registrar at %s is starting, or does not answer: check its log, and restart it if this persists: %w", socket, err)
+		return fmt.Errorf("the registrar at %s is starting, or does not respond: check its log, and restart it if this persists: %w", socket, err)
 	}
-	return fmt.Errorf("no registrar answers at %s: start `registrar run`: %w", socket, err)
+	return fmt.Errorf("no registrar responds at %s: start `registrar run`: %w", socket, err)
 }
 
 // FetchJSON is like Fetch, but also decodes the JSON response into doc.
@@ -59,7 +59,7 @@ func FetchJSON(ctx context.Context, socket, path string, doc any) ([]byte, error
 		return nil, err
 	}
 	if err := json.Unmarshal(raw, doc); err != nil {
-		return nil, fmt.Errorf("read the registrar's answer: %w", err)
+		return nil, fmt.Errorf("read the registrar's response: %w", err)
 	}
 	return raw, nil
 }

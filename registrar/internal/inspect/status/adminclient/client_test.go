@@ -21,7 +21,7 @@ func TestFetchErrors(t *testing.T) {
 	defer l.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 	defer cancel()
-	if _, err := Fetch(ctx, silent, "/status"); err == nil || !strings.Contains(err.Error(), silent+" is starting, or does not answer: check its log") {
+	if _, err := Fetch(ctx, silent, "/status"); err == nil || !strings.Contains(err.Error(), silent+" is starting, or does not respond: check its log") {
 		t.Errorf("no answer: %v", err)
 	}
 	if _, err := Fetch(t.Context(), silent+"x", "/status"); err == nil || !strings.Contains(err.Error(), "start `registrar run`") {

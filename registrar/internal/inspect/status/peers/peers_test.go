@@ -21,7 +21,7 @@ func TestFederationText(t *testing.T) {
 			{
 				Name: "mesh-b", Offers: []string{"a.shop", "b.shop", "c.shop"}, Ports: map[string][]uint16{"a.shop": {80, 443}},
 				Session: &session.Status{
-					State: session.Stale, Since: at, LastReceived: at, LastError: "the peer ended the stream", Missing: 3,
+					State: session.Stale, Since: at, LastReceived: at, LastError: "the peer closed the stream", Missing: 3,
 					RefusedCaller: "a caller was refused",
 					Answers:       map[string]session.Answer{"a.shop": {}, "b.shop": {Code: codes.PermissionDenied, Message: "fqdn: not yours"}},
 				},
@@ -41,7 +41,7 @@ other meshes cannot call without TLS, because the ingress has no certificate: no
 
 MESH    SESSION                           LAST CONTACT          OFFERED  IMPORTED  REFUSED
 mesh-b  stale since 2026-12-20T20:00:00Z  2026-12-20T20:00:00Z  3        0         1
-  the peer ended the stream
+  the peer closed the stream
   a caller was refused
   3 services are not in the peer's last catalog; they are kept until the next catalog omits them too
 mesh-c  none                              -                     1        2         2

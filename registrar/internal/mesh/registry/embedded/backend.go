@@ -188,7 +188,7 @@ func (b *Backend) Retain(ctx context.Context, uids []string) error {
 			continue
 		}
 		if err := b.Withdraw(ctx, ep.UID, ep.Generation); err == nil {
-			b.log.Warn("endpoint of a pod that is not attached is withdrawn", "uid", ep.UID, "pod", ep.PodName)
+			b.log.Warn("withdrawing the endpoint of a pod that is not attached", "uid", ep.UID, "pod", ep.PodName)
 		} else if !errors.Is(err, registry.ErrStale) {
 			return err
 		}

@@ -217,7 +217,7 @@ func TestAPIServerUnavailable(t *testing.T) {
 	for _, n := range []*node{n1, n2} {
 		wait.Until(t, "the metric portolan_registry_stale", func() bool { return n.metricValue(t, "portolan_registry_stale") == 1 })
 	}
-	if err := n1.Health(); err == nil || !strings.Contains(err.Error(), "has been unavailable since") || !strings.Contains(err.Error(), "3 of this node wait") {
+	if err := n1.Health(); err == nil || !strings.Contains(err.Error(), "has been unavailable since") || !strings.Contains(err.Error(), "3 of this node are waiting") {
 		t.Errorf("Health: %v", err)
 	}
 	log2.AwaitUIDs(t, uidOf("a"), uidOf("b"), uidOf("gone"))
@@ -459,7 +459,7 @@ func TestUnusable(t *testing.T) {
 		t.Errorf("an unknown protocol is %+v", ports)
 	}
 	wait.Until(t, "it is counted", func() bool { return n2.metricValue(t, "portolan_registry_unusable_objects") == 1 })
-	if text := n2.log.String(); strings.Count(text, "cannot be used and is left out") != 1 || strings.Count(text, "part of a ServiceEndpoint cannot be used") != 1 {
+	if text := n2.log.String(); strings.Count(text, "cannot be used and is ignored") != 1 || strings.Count(text, "part of a ServiceEndpoint cannot be used") != 1 {
 		t.Errorf("want each named once:\n%s", text)
 	}
 	if err := n2.Health(); err == nil || !strings.Contains(err.Error(), "1 ServiceEndpoints cannot be used") {
@@ -497,7 +497,7 @@ func TestAddressOfAService(t *testing.T) {
 	log1.AwaitUIDs(t, uidOf("a"), uidOf("d"))
 	wait.Until(t, "two are left out", func() bool { return n1.metricValue(t, "portolan_registry_unusable_objects") == 2 })
 	for uid, want := range map[string]string{
-		"b": "its address 198.19.255.255 is in 198.18.0.0/15, whose addresses are the mesh's services: node n2 must give pods addresses of another range",
+		"b": "its address 198.19.255.255 is in 198.18.0.0/15, which is the mesh's VIP range: change the pod range of node n2",
 		"c": "its address fd70:6f72:746f::1 is in fd70:6f72:746f::/64, ",
 	} {
 		line := slices.IndexFunc(strings.Split(n1.log.String(), "\n"), func(line string) bool {

@@ -61,11 +61,11 @@ func newClient(config *rest.Config) (*client, error) {
 	config.UserAgent = rest.DefaultKubernetesUserAgent()
 	httpClient, err := rest.HTTPClientFor(config)
 	if err != nil {
-		return nil, fmt.Errorf("client of the Kubernetes API at %s: %w", config.Host, err)
+		return nil, fmt.Errorf("create a client for the Kubernetes API at %s: %w", config.Host, err)
 	}
 	restClient, err := rest.RESTClientForConfigAndClient(config, httpClient)
 	if err != nil {
-		return nil, fmt.Errorf("client of the Kubernetes API at %s: %w", config.Host, err)
+		return nil, fmt.Errorf("create a client for the Kubernetes API at %s: %w", config.Host, err)
 	}
 	return &client{rest: restClient, http: httpClient, codec: runtime.NewParameterCodec(scheme)}, nil
 }

@@ -59,13 +59,13 @@ func (c condition) healthError(host string) error {
 	case !c.listed && !c.saved:
 		return fmt.Errorf("the Kubernetes API at %s has sent no list of endpoints since %s, and none is saved: nothing is served until it does: %w", host, since, c.err)
 	case c.err != nil:
-		return fmt.Errorf("the Kubernetes API at %s has been unavailable since %s: endpoints of other nodes may be outdated, %d of this node wait to be written: %w", host, since, c.unwritten, c.err)
+		return fmt.Errorf("the Kubernetes API at %s has been unavailable since %s: endpoints of other nodes may be outdated, %d of this node are waiting to be written: %w", host, since, c.unwritten, c.err)
 	case c.unwritten > 0 && c.writeErr != nil:
-		return fmt.Errorf("%d endpoints of this node wait to be written to the Kubernetes API: %w", c.unwritten, c.writeErr)
+		return fmt.Errorf("%d endpoints of this node are waiting to be written to the Kubernetes API: %w", c.unwritten, c.writeErr)
 	case c.refused > 0:
-		return fmt.Errorf("the Kubernetes API refuses %d endpoints of this node; the log has the reasons", c.refused)
+		return fmt.Errorf("the Kubernetes API refuses %d endpoints of this node; check the registrar's log", c.refused)
 	case c.unusable > 0:
-		return fmt.Errorf("%d ServiceEndpoints cannot be used and are left out; the log has the reasons", c.unusable)
+		return fmt.Errorf("%d ServiceEndpoints cannot be used and are ignored; check the registrar's log", c.unusable)
 	}
 	return nil
 }

@@ -235,7 +235,7 @@ func (r *specReader) readHealth(field string, h v1alpha1.Health) endpointv1.Heal
 		return endpointv1.Health_HEALTH_DRAINING
 	case v1alpha1.Unhealthy, "":
 	default:
-		r.addLeftOut("%s: %.32q is not known to this version, it counts as unhealthy", field, string(h))
+		r.addLeftOut("%s: %.32q is not known to this version and is treated as unhealthy", field, string(h))
 	}
 	return endpointv1.Health_HEALTH_UNHEALTHY
 }

@@ -112,7 +112,7 @@ func (b *Backend) readRecord(key types.NamespacedName, object *v1alpha1.ServiceE
 	}
 	if addr, in, hit := b.services.Hit(ep.Addresses); err == nil && hit {
 		// A request to this address would enter the mesh again as a request to a service.
-		err = fmt.Errorf("its address %s is in %s, whose addresses are the mesh's services: node %s must give pods addresses of another range, or the mesh gets another (settings vipRange and vipRange6)",
+		err = fmt.Errorf("its address %s is in %s, which is the mesh's VIP range: change the pod range of node %s or the VIP range (settings vipRange and vipRange6)",
 			addr, in, ep.Node)
 	}
 	if err != nil {
@@ -137,7 +137,7 @@ func (b *Backend) leaveOut(key types.NamespacedName, why string) {
 		return
 	}
 	b.foreign.unusable[key] = why
-	b.log.Error("ServiceEndpoint cannot be used and is left out", "object", key.String(), "why", why)
+	b.log.Error("ServiceEndpoint cannot be used and is ignored", "object", key.String(), "why", why)
 }
 
 // serveRecord puts a record that was read into the local table, unless the table has the same or a newer generation.

@@ -120,7 +120,7 @@ func (b *Backend) isOrphan(o *ownObject) bool {
 // deleteOrphan withdraws an orphan's record and deletes the object.
 func (b *Backend) deleteOrphan(key types.NamespacedName, o *ownObject) {
 	b.metrics.orphans.Inc()
-	b.log.Warn("ServiceEndpoint of this node has no pod and is deleted", "object", key.String(), "uid", o.uid)
+	b.log.Warn("deleting a ServiceEndpoint of this node that has no pod", "object", key.String(), "uid", o.uid)
 	if b.keys[o.uid] == key {
 		// Withdraw any generation, because no attached pod could publish it.
 		_ = b.local.Withdraw(context.Background(), o.uid, o.written)
@@ -198,7 +198,7 @@ func (b *Backend) handleOwnUpsert(key types.NamespacedName, object *v1alpha1.Ser
 // again or found to be gone.
 func (b *Backend) serveLeftover(key types.NamespacedName, o *ownObject) {
 	if other, ok := b.keys[o.uid]; ok && other != key {
-		b.log.Warn("second ServiceEndpoint of one record is deleted", "object", key.String(), "uid", o.uid, "first", other.String())
+		b.log.Warn("deleting a duplicate ServiceEndpoint", "object", key.String(), "uid", o.uid, "first", other.String())
 		b.markForDeletion(key)
 		return
 	}

@@ -235,7 +235,7 @@ func (b *Backend) saveList() {
 			return
 		}
 		if !logged {
-			b.log.Error("the list of endpoints cannot be saved; until it is, a start without the Kubernetes API would serve none", "error", err)
+			b.log.Error("cannot save the endpoint list; a restart without the Kubernetes API would serve no endpoints", "error", err)
 		}
 		select {
 		case <-b.closed:

@@ -125,7 +125,7 @@ func (b *Backend) handleApplyResult(ctx context.Context, key types.NamespacedNam
 		case !current:
 		// A write into an object that is being deleted has no effect.
 		case b.needsSync(o) && o.have != nil && o.have.ResourceVersion == result.ResourceVersion:
-			b.markRefused(key, o, "the Kubernetes API modified a ServiceEndpoint on write", "hint", "does an admission webhook match ServiceEndpoints?")
+			b.markRefused(key, o, "the Kubernetes API modified a ServiceEndpoint on write", "hint", "check whether an admission webhook matches ServiceEndpoints")
 		case o.refused:
 			o.clearRefused()
 			if b.needsSync(o) && o.have != nil {

@@ -145,7 +145,7 @@ func TestWriteErrors(t *testing.T) {
 		{name: "unavailable", responses: []response{unavailable, unavailable, ok}, want: "PATCH PATCH PATCH", log: "etcd has no leader"},
 		{name: "conflict", responses: []response{conflict, ok}, want: "PATCH PATCH"},
 		{name: "invalid", responses: []response{invalid}, want: "PATCH", refused: 1, log: "refuses a ServiceEndpoint"},
-		{name: "altered", responses: []response{altered}, want: "PATCH", refused: 1, log: "does an admission webhook match"},
+		{name: "altered", responses: []response{altered}, want: "PATCH", refused: 1, log: "check whether an admission webhook matches"},
 		{name: "deletion", responses: []response{ok, unavailable, conflict, ok}, withdrawn: true, want: "PATCH DELETE DELETE DELETE"},
 		{name: "deletion of what is gone", responses: []response{ok, {err: apierrors.NewNotFound(resource, "a")}}, withdrawn: true, want: "PATCH DELETE"},
 	} {

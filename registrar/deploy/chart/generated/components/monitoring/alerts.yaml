@@ -14,28 +14,28 @@ spec:
       labels: {severity: critical}
       annotations:
         summary: Pods with mesh annotations do not start on {{ $labels.instance }}.
-        description: "`registrar status` on the node says what is missing."
+        description: "Run `registrar status` on the node to see what is missing."
     - alert: PortolanNotChained
       expr: portolan_cni_chained == 0
       for: 2m
       labels: {severity: critical}
       annotations:
         summary: New pods start outside the mesh on {{ $labels.instance }}.
-        description: The container runtime does not call the CNI plugin. The registrar's log says why it cannot add the plugin to the chain.
+        description: The container runtime does not call the CNI plugin. The registrar's log shows why it cannot add the plugin to the chain.
     - alert: PortolanMetricsMissing
       expr: portolan_metrics_missing == 1
       for: 5m
       labels: {severity: critical}
       annotations:
         summary: "{{ $labels.process }} does not respond on {{ $labels.instance }}."
-        description: "Its pod says why: kubectl -n portolan-system get pods -o wide"
+        description: "Check its pod: kubectl -n portolan-system get pods -o wide"
     - alert: PortolanDNSDisconnected
       expr: portolan_mesh_dns_connected == 0
       for: 5m
       labels: {severity: critical}
       annotations:
         summary: The mesh DNS does not receive new hostnames on {{ $labels.instance }}.
-        description: It serves the last hostnames that it received. `registrar status` has the reason.
+        description: It serves the last hostnames that it received. Run `registrar status` for the reason.
     - alert: PortolanEndpointsOutdated
       expr: portolan_registry_stale == 1
       for: 5m
@@ -49,7 +49,7 @@ spec:
       labels: {severity: warning}
       annotations:
         summary: Other nodes do not call {{ $value }} pods of {{ $labels.instance }}.
-        description: The API server refuses their ServiceEndpoints. The registrar's log has its reason.
+        description: The API server refuses their ServiceEndpoints. Check the registrar's log for the reason.
     - alert: PortolanAddressContested
       expr: portolan_contested_addresses > 0
       for: 5m
@@ -79,13 +79,13 @@ spec:
       labels: {severity: warning}
       annotations:
         summary: "{{ $value }} pods on {{ $labels.instance }} are configured for the mesh but are not in it."
-        description: "Their events say why: kubectl get events -A --field-selector reason=NotMeshed"
+        description: "Check their events: kubectl get events -A --field-selector reason=NotMeshed"
     - alert: PortolanAccessRuleNotApplied
       expr: portolan_access_rule_problems > 0
       for: 2m
       labels: {severity: critical}
       annotations:
-        summary: An access rule on {{ $labels.instance }} is invalid or not in force.
+        summary: An access rule on {{ $labels.instance }} is invalid or not enforced.
         description: Running pods keep their last valid rule. `kubectl portolan check` names the annotation and the fix.
     - alert: PortolanAccessRuleUnused
       # The node that reports a key can change.
@@ -104,28 +104,28 @@ spec:
       for: 5m
       labels: {severity: critical}
       annotations:
-        summary: Mesh calls of {{ $labels.instance }} fail in {{ $value | humanizeDuration }}.
-        description: Its certificates are not renewed. The registrar's log has the signer's error.
+        summary: Mesh calls on {{ $labels.instance }} will fail in {{ $value | humanizeDuration }}.
+        description: The node's certificates are not being renewed. Check the registrar's log for the signer's error.
     - alert: PortolanConfigurationRejected
       expr: sum by (instance, type) (increase(portolan_xds_rejected_responses_total[10m])) > 0
       labels: {severity: warning}
       annotations:
         summary: Envoy on {{ $labels.instance }} rejects part of its configuration.
-        description: "`registrar status` on the node has the {{ $labels.type }} and Envoy's reason."
+        description: "`registrar status` on the node shows the {{ $labels.type }} and Envoy's reason."
     - alert: PortolanEnvoyMemoryHigh
       expr: envoy_overload_envoy_resource_monitors_fixed_heap_pressure >= 90
       for: 1m
       labels: {severity: warning}
       annotations:
         summary: Envoy on {{ $labels.instance }} uses {{ $value }}% of its heap limit.
-        description: At 100% it refuses new connections. `portolan_open_connections` shows which services hold many.
+        description: At 100% it refuses new connections. `portolan_open_connections` shows which services have the most connections.
     - alert: PortolanOtherMeshOutdated
       expr: portolan_federation_session_state{state=~"stale|denied"} == 1
       for: 10m
       labels: {severity: warning}
       annotations:
-        summary: Changes of {{ $labels.peer }}'s services do not arrive on {{ $labels.instance }}.
-        description: Calls continue with the last known services. `registrar status` has the reason.
+        summary: Changes to {{ $labels.peer }}'s services are not reaching {{ $labels.instance }}.
+        description: Calls continue with the last known services. Run `registrar status` for the reason.
     - alert: PortolanCallsNotCounted
       expr: increase(envoy_server_stats_overflow_counter[1h]) > 0 or increase(envoy_server_stats_overflow_histogram[1h]) > 0
       labels: {severity: info}
@@ -156,7 +156,7 @@ spec:
       labels: {severity: warning}
       annotations:
         summary: "{{ $value | humanizePercentage }} of the requests to port {{ $labels.port }} of {{ $labels.destination_namespace }}/{{ $labels.destination_service }} fail."
-        description: The label `failure` of portolan_failed_requests_total says how, and `kubectl portolan explain` finds the cause.
+        description: The label `failure` of portolan_failed_requests_total shows the type of failure, and `kubectl portolan explain` finds the cause.
     - alert: PortolanConnectionsFail
       # Idle HTTP connections also count as "no request", so only PortolanCallsRefused reports that failure.
       expr: |
@@ -177,7 +177,7 @@ spec:
       labels: {severity: warning}
       annotations:
         summary: "{{ $value | humanizePercentage }} of the connections to port {{ $labels.port }} of {{ $labels.destination_namespace }}/{{ $labels.destination_service }} reach no application."
-        description: The label `failure` of portolan_failed_connections_total says how, and `kubectl portolan explain` finds the cause.
+        description: The label `failure` of portolan_failed_connections_total shows the type of failure, and `kubectl portolan explain` finds the cause.
     - alert: PortolanPortNotHTTP
       # For a Kubernetes Service, only the destination sees this failure, so the rule reads both reporters.
       expr: |
@@ -215,7 +215,7 @@ spec:
       for: 10m
       labels: {severity: info}
       annotations:
-        summary: "The mesh refuses calls of {{ $labels.source_namespace }}/{{ $labels.source_service }}: {{ $labels.reason }}."
+        summary: "The mesh refuses calls from {{ $labels.source_namespace }}/{{ $labels.source_service }}: {{ $labels.reason }}."
         description: The label `dialled` of portolan_refused_requests_total and portolan_refused_connections_total contains the hostnames that it calls.
     - alert: PortolanCallsInPlaintext
       # A pod that is joining the mesh gets a few plaintext calls, so the rule waits longer than its rate window.
