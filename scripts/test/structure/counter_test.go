@@ -15,6 +15,8 @@ type declaration struct {
 	methods map[string]bool
 	// fields are the types of a struct's fields, without pointers and type arguments.
 	fields []string
+	// elements are the types that a struct holds in arrays, slices and maps.
+	elements []string
 	// uses are the unqualified identifiers in the declaration and in its methods.
 	uses map[string]bool
 }
@@ -83,8 +85,20 @@ func (ds declarations) addType(spec *ast.TypeSpec) {
 	if s, ok := spec.Type.(*ast.StructType); ok {
 		for _, field := range s.Fields.List {
 			d.fields = append(d.fields, findTypeName(field.Type))
+			d.elements = append(d.elements, listElementTypes(field.Type)...)
 		}
 	}
+}
+
+// listElementTypes returns the key and element types of a collection and of its nested collections.
+func listElementTypes(expr ast.Expr) []string {
+	switch e := expr.(type) {
+	case *ast.ArrayType:
+		return append(listElementTypes(e.Elt), findTypeName(e.Elt))
+	case *ast.MapType:
+		return append(listElementTypes(e.Value), findTypeName(e.Key), findTypeName(e.Value))
+	}
+	return nil
 }
 
 // findTypeName returns T for the expressions T, *T and *T[P], and "" for any other expression.
@@ -116,7 +130,7 @@ func (ds declarations) collectUses(name string, found map[string]bool) {
 
 // countMethods counts the methods of a type and of the types that point back to it, and returns all these types. A type
 // points back if a counted type uses it and it has a field of a counted type. Such a cycle is attributed to its largest
-// type.
+// type, and to a type that holds a collection of the largest type.
 func (ds declarations) countMethods(name string) (count int, types []string) {
 	types = []string{name}
 	isCounted := func(other string) bool { return slices.Contains(types, other) }
@@ -125,7 +139,9 @@ func (ds declarations) countMethods(name string) (count int, types []string) {
 		count += len(ds[pending[0]].methods)
 		ds.collectUses(pending[0], used)
 		for _, other := range slices.Sorted(maps.Keys(used)) {
-			if d := ds[other]; !isCounted(other) && len(d.methods) <= len(ds[name].methods) && slices.ContainsFunc(d.fields, isCounted) {
+			d := ds[other]
+			isPart := len(d.methods) <= len(ds[name].methods) || slices.Contains(ds[name].elements, other)
+			if !isCounted(other) && isPart && slices.ContainsFunc(d.fields, isCounted) {
 				types, pending = append(types, other), append(pending, other)
 			}
 		}
@@ -152,6 +168,7 @@ func TestCountMethods(t *testing.T) {
 		{"other package", "type T struct{ p part }; type part struct{ t *testing.T }", 2},
 		{"field with the name of a type", "type T struct{ part int }; type part struct{ t *T }; func (t T) d() { _ = T{part: t.part} }", 3},
 		{"larger owner", "type T struct{ p *part }; type part struct{ t *T }; func (part) d() {}; func (part) e() {}", 2},
+		{"larger part", "type T struct{ p []part }; type part struct{ t *T }; func (part) d() {}; func (part) e() {}", 5},
 		{"one method for each build tag", "type T struct{}; func (T) b() {}", 2},
 	} {
 		file, err := parser.ParseFile(token.NewFileSet(), tt.name, common+tt.source, parser.SkipObjectResolution)
