@@ -11,35 +11,36 @@ import (
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/batch"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
 // setPodListener adds one of a pod's listeners to the batch.
-func (p *Publisher) setPodListener(b *batch, pod model.Pod, l *listenerv3.Listener) {
+func setPodListener(b *batch.Batch, pod model.Pod, l *listenerv3.Listener) {
 	if l.GetTrafficDirection() == corev3.TrafficDirection_INBOUND && pod.Access.Unknown {
 		// Without its filters, the listener would keep a starting Envoy from opening any other listener. After a
 		// timeout it would open and fail calls that the previous Envoy can serve.
 		b.Withhold = append(b.Withhold, l.GetName())
 	}
-	p.setResource(b, cache.Listener, l.GetName(), l)
+	b.Put(cache.Listener, l.GetName(), l)
 }
 
 // setAccessFilters adds the pod's access filters to the batch and updates lp.filters. It includes the filters of
 // draining chains, whose connections must follow the rule too.
-func (p *Publisher) setAccessFilters(b *batch, lp *localPod, rp resource.Pod) {
+func (p *Publisher) setAccessFilters(b *batch.Batch, lp *localPod, rp resource.Pod) {
 	former, rule := lp.filters, lp.pod.Access.Rule
 	lp.filters = nil
 	if lp.pod.Access.Unknown || lp.failed != nil {
-		b.evict = append(b.evict, former...)
+		b.Evict = append(b.Evict, former...)
 		return
 	}
 	for _, f := range resource.AccessFilters(rp, rule) {
-		p.setResource(b, cache.Extension, f.GetName(), f)
+		b.Put(cache.Extension, f.GetName(), f)
 		lp.filters = append(lp.filters, cache.Key{Kind: cache.Extension, Name: f.GetName()})
 	}
 	for _, key := range former {
 		if !slices.Contains(lp.filters, key) {
-			b.evict = append(b.evict, key)
+			b.Evict = append(b.Evict, key)
 		}
 	}
 	for _, name := range p.cache.Demanded(cache.Extension) {
@@ -47,7 +48,7 @@ func (p *Publisher) setAccessFilters(b *batch, lp *localPod, rp resource.Pod) {
 			continue
 		}
 		if f, ok := resource.AccessFilter(rp, rule, name); ok {
-			p.setResource(b, cache.Extension, name, f)
+			b.Put(cache.Extension, name, f)
 		}
 	}
 }
@@ -58,20 +59,20 @@ func (lp localPod) hasFilter(name string) bool {
 
 // renewAccessFilters adds the requested filters of draining chains to the batch, and evicts the filters of chains that
 // have drained. A filter of an unknown pod or rule gets no response, so an Envoy that has it keeps it.
-func (p *Publisher) renewAccessFilters(b *batch, d cache.Demand) {
+func (p *Publisher) renewAccessFilters(b *batch.Batch, d cache.Demand) {
 	for _, key := range d.Wanted {
 		lp, ok := p.findFilterOwner(key)
 		if !ok || lp.pod.Access.Unknown || lp.hasFilter(key.Name) {
 			continue
 		}
 		if f, ok := resource.AccessFilter(p.resourcePod(lp.pod), lp.pod.Access.Rule, key.Name); ok {
-			p.setResource(b, cache.Extension, key.Name, f)
+			b.Put(cache.Extension, key.Name, f)
 		}
-		b.evict = append(b.evict, key) // if the client has unsubscribed meanwhile
+		b.Evict = append(b.Evict, key) // if the client has unsubscribed meanwhile
 	}
 	for _, key := range d.Dropped {
 		if lp, _ := p.findFilterOwner(key); key.Kind == cache.Extension && !lp.hasFilter(key.Name) {
-			b.evict = append(b.evict, key)
+			b.Evict = append(b.Evict, key)
 		}
 	}
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/wiretest"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/batch"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/registry"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
@@ -365,11 +366,11 @@ func TestEnvoyRejectsFilter(t *testing.T) {
 	envoy := n.startEnvoy("envoy", "1")
 	lp, err := n.lookupPod(n.pod.Key)
 	must(t, err)
-	b := newBatch()
+	b := batch.New(n.Publisher.log)
 	for _, key := range lp.filters {
-		n.setResource(b, key.Kind, key.Name, &corev3.TypedExtensionConfig{Name: key.Name})
+		b.Put(key.Kind, key.Name, &corev3.TypedExtensionConfig{Name: key.Name})
 	}
-	n.applyBatch(b)
+	b.ApplyTo(n.cache)
 	if err := n.awaitListeners(); err == nil || !strings.Contains(err.Error(), "rejected extension/") {
 		t.Errorf("AwaitListeners = %v, want a rejection", err)
 	}

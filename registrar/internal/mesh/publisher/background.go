@@ -31,13 +31,9 @@ type Address struct {
 	V4, V6 netip.Addr
 }
 
-const (
-	// saveTimeout is how long a change waits for the disk. After that, changes are applied unsaved until the save
-	// returns, and a restart would resume from an older step.
-	saveTimeout = 2 * time.Second
-	// saveRetryInterval is how often a failed save is retried.
-	saveRetryInterval = 5 * time.Second
-)
+// saveTimeout is how long a change waits for the disk. After that, changes are applied unsaved until the save
+// returns, and a restart would resume from an older step.
+const saveTimeout = 2 * time.Second
 
 // nameTable holds the names and addresses for the mesh DNS and for the pods' captures. Guarded by Publisher.mu.
 type nameTable struct {
@@ -130,17 +126,8 @@ func (t *nameTable) allNames() map[string]Address {
 
 // wakeBackground makes runBackground check for work.
 func (p *Publisher) wakeBackground() {
-	trySignal(p.kickSave)
-	trySignal(p.kickNames)
-}
-
-// trySignal sends to a channel with a buffer of one; a second signal has no effect
-// until the first is received.
-func trySignal(kick chan<- struct{}) {
-	select {
-	case kick <- struct{}{}:
-	default:
-	}
+	p.kickSave.Send()
+	p.kickNames.Send()
 }
 
 // runBackground does the work that may block, until ctx is canceled. Each service is updated in this order: the
@@ -148,27 +135,12 @@ func trySignal(kick chan<- struct{}) {
 // writes, nor the endpoints that wait for those writes.
 func (p *Publisher) runBackground(ctx context.Context) {
 	var wg sync.WaitGroup
-	wg.Go(func() { runOnKick(ctx, p.kickNames, func() { p.publishNames(ctx) }) })
+	wg.Go(func() { p.kickNames.Run(ctx, func() { p.publishNames(ctx) }) })
 	wg.Go(func() { p.runPortSync(ctx) })
 	wg.Go(func() { p.runPortMap(ctx) })
 	wg.Go(func() { p.runExports(ctx) })
-	runOnKick(ctx, p.kickSave, p.saveCatalog)
+	p.kickSave.Run(ctx, p.saveCatalog)
 	wg.Wait()
-}
-
-// runOnKick calls fn after every kick, and periodically to retry what failed.
-func runOnKick(ctx context.Context, kick <-chan struct{}, fn func()) {
-	retry := time.NewTicker(saveRetryInterval)
-	defer retry.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-kick:
-		case <-retry.C:
-		}
-		fn()
-	}
 }
 
 // saveCatalog stores the changed entries and then applies the changes that waited for them. If the disk is slow,

@@ -12,6 +12,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/batch"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -40,7 +41,7 @@ func (p *Publisher) cleartextPorts(key model.ServiceKey, ports []port.Port) []ex
 }
 
 // setCleartext adds to the batch the listeners for peers that call without TLS, and their routes.
-func (p *Publisher) setCleartext(b *batch) {
+func (p *Publisher) setCleartext(b *batch.Batch) {
 	t := &p.exports
 	listeners, hosts := map[uint16]*cleartextListener{}, map[string][]resource.VirtualHost{}
 	for _, name := range slices.Sorted(maps.Keys(t.ports)) {
@@ -70,11 +71,11 @@ func (p *Publisher) setCleartext(b *batch) {
 	}
 	t.routed = slices.Sorted(maps.Keys(hosts))
 	for _, peer := range t.routed {
-		p.setResource(b, cache.Route, resource.CleartextRoutesName(peer), resource.CleartextRoutes(peer, hosts[peer]))
+		b.Put(cache.Route, resource.CleartextRoutesName(peer), resource.CleartextRoutes(peer, hosts[peer]))
 	}
 	for _, number := range t.cleartext {
 		if listeners[number] == nil {
-			b.remove(cache.Key{Kind: cache.Listener, Name: resource.CleartextListener(number)})
+			b.Delete(cache.Key{Kind: cache.Listener, Name: resource.CleartextListener(number)})
 		}
 	}
 	t.cleartext = slices.Sorted(maps.Keys(listeners))
@@ -84,7 +85,7 @@ func (p *Publisher) setCleartext(b *batch) {
 			p.log.Error("cleartext ingress listener cannot be built; Envoy keeps the last good one", "port", number, "error", err)
 			continue
 		}
-		p.setResource(b, cache.Listener, built.GetName(), built)
+		b.Put(cache.Listener, built.GetName(), built)
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/batch"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -16,7 +17,7 @@ func (p *Publisher) onDemand(d cache.Demand) {
 	defer p.mu.Unlock()
 	p.updateConnected()
 	p.evictUnsubscribed(d.Dropped) // makes room for other unknown names
-	b := newBatch()
+	b := batch.New(p.log)
 	for _, key := range d.Wanted {
 		switch key.Kind {
 		case cache.OnDemandCluster:
@@ -31,7 +32,7 @@ func (p *Publisher) onDemand(d cache.Demand) {
 		}
 	}
 	p.renewAccessFilters(b, d)
-	p.applyBatch(b)
+	b.ApplyTo(p.cache)
 	// A request can make an alias part of a service, and can reach the cap
 	// of unknown names.
 	p.flushChanges()
@@ -52,7 +53,7 @@ func (p *Publisher) evictUnsubscribed(dropped []cache.Key) {
 			made = append(made, cache.Key{Kind: cache.Endpoints, Name: key.Name})
 		}
 	}
-	left := newBatch()
+	left := batch.New(p.log)
 	for _, key := range p.cache.Evict(made...) {
 		switch g, ok := p.clusters[key.Name]; {
 		case ok && g.both && key.Kind == cache.OnDemandCluster:
@@ -72,7 +73,7 @@ func (p *Publisher) evictUnsubscribed(dropped []cache.Key) {
 			p.engine.Forget(key.Name)
 		}
 	}
-	p.applyBatch(left)
+	left.ApplyTo(p.cache)
 }
 
 // updateConnected updates whether an Envoy of this node is connected.
@@ -93,7 +94,7 @@ func (p *Publisher) updateConnected() {
 // setAllUpstreams adds the clusters of all declared upstreams, so that every Envoy has them before the first
 // request. They are never removed, because removing a name from the wildcard subscription while it is also
 // requested on demand makes its requests fail for seconds. A name that was requested on demand stays on demand.
-func (p *Publisher) setAllUpstreams(b *batch) {
+func (p *Publisher) setAllUpstreams(b *batch.Batch) {
 	for _, key := range slices.SortedFunc(maps.Keys(p.pods), model.AttachmentKey.Compare) {
 		p.setUpstreams(b, p.pods[key].pod)
 	}

@@ -8,6 +8,8 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/projection"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/batch"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/kick"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -29,7 +31,7 @@ type exportTable struct {
 	// changed are the services that Exports must receive.
 	changed map[model.ServiceKey]pendingOffer
 	// kick wakes runExports.
-	kick chan struct{}
+	kick kick.Signal
 }
 
 // exportedPort is a port of a service that peers may call.
@@ -45,7 +47,7 @@ type exportedPort struct {
 func newExportTable() exportTable {
 	return exportTable{
 		byService: map[model.ServiceKey][]model.Export{}, ports: map[string]exportedPort{}, names: map[model.ServiceKey][]string{},
-		changed: map[model.ServiceKey]pendingOffer{}, kick: make(chan struct{}, 1),
+		changed: map[model.ServiceKey]pendingOffer{}, kick: kick.New(),
 	}
 }
 
@@ -60,14 +62,14 @@ func (p *Publisher) SetExports(exports []model.Export) {
 	for _, e := range exports {
 		t.byService[e.Service] = append(t.byService[e.Service], e)
 	}
-	b := newBatch()
+	b := batch.New(p.log)
 	for _, key := range serviceKeys(former, t.byService) {
 		if !slices.EqualFunc(former[key], t.byService[key], model.Export.Equal) {
 			p.renewExports(b, key)
 		}
 	}
 	p.setIngress(b)
-	p.applyBatch(b)
+	b.ApplyTo(p.cache)
 	p.wakeExports()
 }
 
@@ -79,7 +81,7 @@ func serviceKeys(a, b map[model.ServiceKey][]model.Export) []model.ServiceKey {
 }
 
 // renewAllExports adds the resources of all exports to the batch, after the peers have changed.
-func (p *Publisher) renewAllExports(b *batch) {
+func (p *Publisher) renewAllExports(b *batch.Batch) {
 	for _, key := range serviceKeys(p.exports.byService, nil) {
 		p.renewExports(b, key)
 	}
@@ -116,7 +118,7 @@ func (p *Publisher) tlsExports(key model.ServiceKey, ports []port.Port) []export
 
 // renewExports adds the ingress clusters and the local pods' listeners to the batch, after a service's ports or
 // exports have changed.
-func (p *Publisher) renewExports(b *batch, key model.ServiceKey) {
+func (p *Publisher) renewExports(b *batch.Batch, key model.ServiceKey) {
 	t := &p.exports
 	former := t.names[key]
 	delete(t.names, key)
@@ -149,19 +151,19 @@ func (p *Publisher) renewExports(b *batch, key model.ServiceKey) {
 // withdrawExportCluster removes the cluster of a port that is no longer exported. An Envoy that has the cluster
 // gets a tombstone instead, because connections still routed to a removed cluster would wait until the on-demand
 // timeout.
-func (p *Publisher) withdrawExportCluster(b *batch, name string) {
+func (p *Publisher) withdrawExportCluster(b *batch.Batch, name string) {
 	cluster := cache.Key{Kind: cache.OnDemandCluster, Name: name}
 	if p.cache.Subscribed(cluster) {
-		p.setResource(b, cluster.Kind, name, resource.Tombstone(name))
+		b.Put(cluster.Kind, name, resource.Tombstone(name))
 	} else {
-		b.remove(cluster)
+		b.Delete(cluster)
 	}
-	b.remove(cache.Key{Kind: cache.Endpoints, Name: name})
+	b.Delete(cache.Key{Kind: cache.Endpoints, Name: name})
 }
 
 // setExportCluster adds the cluster of an exported port to the batch. Envoy requests it on the first connection,
 // because most nodes never get such a connection and a cluster costs each Envoy 50 to 130 KB.
-func (p *Publisher) setExportCluster(b *batch, name string) {
+func (p *Publisher) setExportCluster(b *batch.Batch, name string) {
 	e, ok := p.exports.ports[name]
 	if !ok { // it was withdrawn while no registrar was running
 		p.withdrawExportCluster(b, name)
@@ -178,13 +180,13 @@ func (p *Publisher) setExportCluster(b *batch, name string) {
 		p.log.Error("cluster of an exported port cannot be built; calls to it fail", "cluster", name, "error", err)
 		return
 	}
-	p.setResource(b, cache.OnDemandCluster, name, c)
+	b.Put(cache.OnDemandCluster, name, c)
 	b.HandOver = append(b.HandOver, name)
 	p.setExportEndpoints(b, name)
 }
 
 // applyToExports adds the export resources affected by a service's change to the batch.
-func (p *Publisher) applyToExports(b *batch, key model.ServiceKey, pc *pendingChange) {
+func (p *Publisher) applyToExports(b *batch.Batch, key model.ServiceKey, pc *pendingChange) {
 	switch {
 	case len(p.exports.byService[key]) == 0:
 		return
@@ -201,21 +203,21 @@ func (p *Publisher) applyToExports(b *batch, key model.ServiceKey, pc *pendingCh
 }
 
 // renewExportEndpoints adds the load assignment of an exported port to the batch if Envoy has it.
-func (p *Publisher) renewExportEndpoints(b *batch, name string) {
+func (p *Publisher) renewExportEndpoints(b *batch.Batch, name string) {
 	if p.cache.Subscribed(cache.Key{Kind: cache.OnDemandCluster, Name: name}) || p.cache.Subscribed(cache.Key{Kind: cache.Endpoints, Name: name}) {
 		p.setExportEndpoints(b, name)
 	}
 }
 
 // setExportEndpoints adds the load assignment of an exported port to the batch.
-func (p *Publisher) setExportEndpoints(b *batch, name string) {
+func (p *Publisher) setExportEndpoints(b *batch.Batch, name string) {
 	e := p.exports.ports[name]
 	p.setEndpoints(b, projection.Cluster{EDSName: name, Endpoints: p.engine.Endpoints(e.service, e.port.Number)})
 }
 
 // renewExportChains adds the inbound listeners of a service's local pods to the batch if their exports or the
 // health of an exported port changed.
-func (p *Publisher) renewExportChains(b *batch, key model.ServiceKey) {
+func (p *Publisher) renewExportChains(b *batch.Batch, key model.ServiceKey) {
 	for id, lp := range p.pods {
 		if lp.pod.Service != key || lp.failed != nil || slices.Equal(lp.exports, p.podExports(lp.pod)) {
 			continue
@@ -244,7 +246,7 @@ func (p *Publisher) podExports(pod model.Pod) []resource.Export {
 
 // setIngress adds the listeners for other meshes to the batch if the exported ports changed. A listener exists only
 // while it has exported ports.
-func (p *Publisher) setIngress(b *batch) {
+func (p *Publisher) setIngress(b *batch.Batch) {
 	t := &p.exports
 	if !t.stale {
 		return
@@ -258,7 +260,7 @@ func (p *Publisher) setIngress(b *batch) {
 		}
 	}
 	if len(names) == 0 {
-		b.remove(cache.Key{Kind: cache.Listener, Name: resource.IngressName})
+		b.Delete(cache.Key{Kind: cache.Listener, Name: resource.IngressName})
 		return
 	}
 	l, err := resource.Ingress(resource.IngressParams{Addresses: p.cfg.Ingress, ServerNames: names})
@@ -266,5 +268,5 @@ func (p *Publisher) setIngress(b *batch) {
 		p.log.Error("the listener for other meshes cannot be built; Envoy keeps the last good one", "error", err)
 		return
 	}
-	p.setResource(b, cache.Listener, l.GetName(), l)
+	b.Put(cache.Listener, l.GetName(), l)
 }

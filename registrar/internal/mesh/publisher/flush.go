@@ -3,7 +3,6 @@ package publisher
 import (
 	"cmp"
 	"fmt"
-	"log/slog"
 	"maps"
 	"net/netip"
 	"slices"
@@ -14,6 +13,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/projection"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/batch"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -91,7 +91,7 @@ func (p *Publisher) applyPending() {
 		return
 	}
 	slices.SortFunc(ready, model.ServiceKey.Compare)
-	b := newBatch()
+	b := batch.New(p.log)
 	var stepping []model.ServiceKey
 	urgent := false
 	var waiters []chan struct{}
@@ -115,7 +115,7 @@ func (p *Publisher) applyPending() {
 		p.setAllUpstreams(b)
 	}
 	p.setIngress(b)
-	p.applyBatch(b)
+	b.ApplyTo(p.cache)
 	p.updateTable(urgent)
 	for _, key := range stepping {
 		p.awaitStep(key)
@@ -127,7 +127,7 @@ func (p *Publisher) applyPending() {
 
 // applyShape applies a change of a service's names and ports. The zero shape means
 // that the service was removed.
-func (p *Publisher) applyShape(b *batch, key model.ServiceKey, shape projection.View) {
+func (p *Publisher) applyShape(b *batch.Batch, key model.ServiceKey, shape projection.View) {
 	p.table.set(key, shape.VirtualHosts)
 	if p.dns.set(key, shape) {
 		p.wakeBackground()
@@ -155,7 +155,7 @@ func (p *Publisher) applyShape(b *batch, key model.ServiceKey, shape projection.
 
 // renewClusters rebuilds the cached clusters of one service: all of them after a
 // change of shape or clusters, else only the load assignments of the changed ports.
-func (p *Publisher) renewClusters(b *batch, key model.ServiceKey, pc *pendingChange) {
+func (p *Publisher) renewClusters(b *batch.Batch, key model.ServiceKey, pc *pendingChange) {
 	all := pc.shape || pc.clusters || pc.gone
 	for _, name := range slices.Sorted(maps.Keys(p.names[key])) {
 		g := p.clusters[name]
@@ -187,7 +187,7 @@ func (p *Publisher) SetSelf(l model.Locality) {
 		return
 	}
 	p.self = l
-	b := newBatch()
+	b := batch.New(p.log)
 	for _, name := range slices.Sorted(maps.Keys(p.clusters)) {
 		g := p.clusters[name]
 		if g.tombstone || p.pending[g.service] != nil {
@@ -198,11 +198,11 @@ func (p *Publisher) SetSelf(l model.Locality) {
 	for _, name := range slices.Sorted(maps.Keys(p.exports.ports)) {
 		p.renewExportEndpoints(b, name)
 	}
-	p.applyBatch(b)
+	b.ApplyTo(p.cache)
 }
 
 // renewEndpoints adds the load assignment of a cached cluster to the batch.
-func (p *Publisher) renewEndpoints(b *batch, name string, g cachedCluster) {
+func (p *Publisher) renewEndpoints(b *batch.Batch, name string, g cachedCluster) {
 	if c, ok := p.engine.Cluster(name); ok && (c.ID.Selector == "" || g.inUse == (len(c.Endpoints) > 0)) {
 		p.setEndpoints(b, c)
 		return
@@ -215,7 +215,7 @@ func (p *Publisher) renewEndpoints(b *batch, name string, g cachedCluster) {
 // setCluster adds the current state of a cluster name to the batch: the cluster with its load assignment, a
 // tombstone, or its removal. For kind Endpoints it adds the load assignment alone, for clients that do not read
 // clusters.
-func (p *Publisher) setCluster(b *batch, name string, kind cache.Kind) {
+func (p *Publisher) setCluster(b *batch.Batch, name string, kind cache.Kind) {
 	if resource.IsExport(name) {
 		p.setExportCluster(b, name)
 		return
@@ -256,16 +256,16 @@ func (p *Publisher) setCluster(b *batch, name string, kind cache.Kind) {
 		p.setEndpoints(b, a.Cluster)
 	case projection.Tombstone:
 		msg = resource.Tombstone(name)
-		b.remove(endpoints)
+		b.Delete(endpoints)
 	case projection.Refused:
-		b.remove(endpoints)
+		b.Delete(endpoints)
 	}
 	for _, k := range kinds {
 		if msg == nil {
-			b.remove(cache.Key{Kind: k, Name: name})
+			b.Delete(cache.Key{Kind: k, Name: name})
 			continue
 		}
-		p.setResource(b, k, name, msg)
+		b.Put(k, name, msg)
 		if k == cache.OnDemandCluster && inUse(a) {
 			b.HandOver = append(b.HandOver, name)
 		}
@@ -291,7 +291,7 @@ func inUse(a projection.Answer) bool {
 	return !a.Alias || a.Cluster.ByAddress
 }
 
-func (p *Publisher) setEndpointsByName(b *batch, name string) {
+func (p *Publisher) setEndpointsByName(b *batch.Batch, name string) {
 	if _, ok := p.exports.ports[name]; ok {
 		p.setExportEndpoints(b, name)
 		return
@@ -305,7 +305,7 @@ func (p *Publisher) setEndpointsByName(b *batch, name string) {
 	}
 	c, ok := p.engine.Cluster(name)
 	if !ok {
-		b.remove(cache.Key{Kind: cache.Endpoints, Name: name}) // the cache answers with an empty assignment
+		b.Delete(cache.Key{Kind: cache.Endpoints, Name: name}) // the cache answers with an empty assignment
 		return
 	}
 	p.setEndpoints(b, c)
@@ -358,7 +358,7 @@ func (p *Publisher) serviceCluster(c projection.Cluster) resource.ServiceCluster
 	return out
 }
 
-func (p *Publisher) setEndpoints(b *batch, c projection.Cluster) {
+func (p *Publisher) setEndpoints(b *batch.Batch, c projection.Cluster) {
 	la := resource.LoadAssignment{Name: c.EDSName, Self: p.self, Endpoints: make([]resource.Endpoint, 0, len(c.Endpoints))}
 	for _, ep := range c.Endpoints {
 		la.Endpoints = append(la.Endpoints, resource.Endpoint{
@@ -366,44 +366,5 @@ func (p *Publisher) setEndpoints(b *batch, c projection.Cluster) {
 			Weight: ep.Weight, Locality: ep.Locality, Draining: ep.Health == model.Draining,
 		})
 	}
-	p.setResource(b, cache.Endpoints, c.EDSName, resource.Endpoints(la))
-}
-
-func (p *Publisher) setResource(b *batch, kind cache.Kind, name string, msg proto.Message) {
-	b.setResource(p.log, cache.Key{Kind: kind, Name: name}, msg)
-}
-
-// batch collects one cache.Batch.
-type batch struct {
-	cache.Batch
-	// evict are resources to delete after the batch, unless a client subscribes to them.
-	evict []cache.Key
-}
-
-func newBatch() *batch { return &batch{Batch: cache.Batch{Set: map[cache.Kind][]cache.Resource{}}} }
-
-// setResource adds one resource to the batch. An error indicates a bug in a builder. It is logged, and Envoy keeps
-// its current resource.
-func (b *batch) setResource(log *slog.Logger, key cache.Key, msg proto.Message) {
-	r, err := cache.NewResource(key.Name, msg)
-	if err != nil {
-		log.Error("resource cannot be serialized; Envoy keeps the last good one", "kind", key.Kind.String(), "name", key.Name, "error", err)
-		return
-	}
-	b.Set[key.Kind] = append(b.Set[key.Kind], r)
-}
-
-func (b *batch) remove(keys ...cache.Key) { b.Remove = append(b.Remove, keys...) }
-
-func (b *batch) isEmpty() bool {
-	return len(b.Set) == 0 && len(b.Remove) == 0 && len(b.Absent) == 0 && len(b.Resend) == 0
-}
-
-func (p *Publisher) applyBatch(b *batch) {
-	if !b.isEmpty() {
-		p.cache.Apply(b.Batch)
-	}
-	if len(b.evict) > 0 {
-		p.cache.Evict(b.evict...)
-	}
+	b.Put(cache.Endpoints, c.EDSName, resource.Endpoints(la))
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/kick"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/registry"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -45,7 +46,7 @@ type kubeServices struct {
 	log   *slog.Logger
 	cache *cache.Cache
 	// kickWatch, kickMap and kickSave wake the background goroutines.
-	kickWatch, kickMap, kickSave chan struct{}
+	kickWatch, kickMap, kickSave kick.Signal
 
 	// mu guards everything below.
 	mu       sync.Mutex
@@ -69,7 +70,7 @@ type kubeServices struct {
 func newKubeServices(cfg Config) (*kubeServices, error) {
 	k := &kubeServices{
 		cfg: cfg.Kube, log: cfg.Log, cache: cfg.Cache,
-		kickWatch: make(chan struct{}, 1), kickMap: make(chan struct{}, 1), kickSave: make(chan struct{}, 1),
+		kickWatch: kick.New(), kickMap: kick.New(), kickSave: kick.New(),
 		engine:       services.New(cfg.Kube.Node, cfg.Self.Zone),
 		pods:         map[model.AttachmentKey]struct{}{},
 		destinations: destinationState{changed: make(chan struct{})},
@@ -88,7 +89,7 @@ func (k *kubeServices) run(ctx context.Context) {
 		wg.Go(func() { k.fallBackToSnapshot(ctx) })
 		wg.Go(func() { k.runSaves(ctx) })
 	}
-	wg.Go(func() { runOnKick(ctx, k.kickMap, func() { k.writeDestinations(ctx) }) })
+	wg.Go(func() { k.kickMap.Run(ctx, func() { k.writeDestinations(ctx) }) })
 	k.runWatch(ctx)
 	wg.Wait()
 }
@@ -131,13 +132,13 @@ func (k *kubeServices) publishChanges() {
 	}
 	k.clusters.publish(changes.Ports, complete || k.isIdle())
 	if k.destinations.add(changes.Destinations, complete) {
-		trySignal(k.kickMap)
+		k.kickMap.Send()
 	}
 	if k.snapshot.exists || k.watch.isListed() {
-		trySignal(k.kickSave)
+		k.kickSave.Send()
 	}
 	if k.canStop() {
-		trySignal(k.kickWatch)
+		k.kickWatch.Send()
 	}
 }
 
@@ -190,8 +191,8 @@ func (k *kubeServices) setPod(key model.AttachmentKey, hasListeners bool) {
 		}
 		k.pods[key] = struct{}{}
 		k.destinations.used = true
-		trySignal(k.kickWatch)
-		trySignal(k.kickMap)
+		k.kickWatch.Send()
+		k.kickMap.Send()
 	})
 }
 
@@ -209,7 +210,7 @@ func (p *Publisher) SetServiceNamespaces(labeled []string) {
 	k.update(func() {
 		k.labeled, k.labeledKnown = slices.Sorted(slices.Values(labeled)), true
 		k.engine.SetLabeled(labeled)
-		trySignal(k.kickWatch)
+		k.kickWatch.Send()
 	})
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/batch"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
 )
 
@@ -112,24 +113,22 @@ func (c *kubeClusters) renew(names []string) {
 		return
 	}
 	slices.Sort(names)
-	b := newBatch()
+	b := batch.New(c.log)
 	for _, name := range slices.Compact(names) {
 		c.renewName(b, name)
 	}
-	if !b.isEmpty() {
-		c.cache.Apply(b.Batch)
-	}
+	b.ApplyTo(c.cache)
 	// This is a second batch, because a set takes precedence over a removal in the same batch.
 	if excess := len(c.tombstones) - maxKubeTombstones; excess > 0 {
-		b = newBatch()
+		b = batch.New(c.log)
 		for _, name := range slices.Clone(c.tombstones[:excess]) {
 			c.remove(b, cache.Key{Kind: cache.OnDemandCluster, Name: name})
 		}
-		c.cache.Apply(b.Batch)
+		b.ApplyTo(c.cache)
 	}
 }
 
-func (c *kubeClusters) renewName(b *batch, name string) {
+func (c *kubeClusters) renewName(b *batch.Batch, name string) {
 	cluster, endpoints := cache.Key{Kind: cache.OnDemandCluster, Name: name}, cache.Key{Kind: cache.Endpoints, Name: name}
 	withCluster := c.isWanted(cluster)
 	if !withCluster && !c.isWanted(endpoints) {
@@ -181,20 +180,20 @@ func (c *kubeClusters) lookupPort(name string) (resource.KubePort, bool) {
 }
 
 // setTombstone makes calls fail immediately. If the cluster were removed, they would wait for a timeout.
-func (c *kubeClusters) setTombstone(b *batch, key cache.Key) {
+func (c *kubeClusters) setTombstone(b *batch.Batch, key cache.Key) {
 	c.set(b, key, resource.Tombstone(key.Name))
 	if !slices.Contains(c.tombstones, key.Name) {
 		c.tombstones = append(c.tombstones, key.Name)
 	}
 }
 
-func (c *kubeClusters) set(b *batch, key cache.Key, msg proto.Message) {
-	b.setResource(c.log, key, msg)
+func (c *kubeClusters) set(b *batch.Batch, key cache.Key, msg proto.Message) {
+	b.Put(key.Kind, key.Name, msg)
 	c.cached[key] = struct{}{}
 }
 
-func (c *kubeClusters) remove(b *batch, key cache.Key) {
-	b.remove(key)
+func (c *kubeClusters) remove(b *batch.Batch, key cache.Key) {
+	b.Delete(key)
 	c.untrack(key)
 }
 

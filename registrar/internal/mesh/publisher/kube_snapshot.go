@@ -71,7 +71,7 @@ func (k *kubeServices) fallBackToSnapshot(ctx context.Context) {
 // runSaves saves the changes until ctx is canceled, and once more before it returns.
 func (k *kubeServices) runSaves(ctx context.Context) {
 	defer k.saveSnapshot()
-	runOnKick(ctx, k.kickSave, func() {
+	k.kickSave.Run(ctx, func() {
 		if k.saveSnapshot() {
 			select {
 			case <-ctx.Done():

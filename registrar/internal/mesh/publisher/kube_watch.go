@@ -20,8 +20,8 @@ func (w kubeWatch) isListed() bool { return w.servicesListed && w.slicesListed }
 func (k *kubeServices) runWatch(ctx context.Context) {
 	var source sync.WaitGroup
 	defer source.Wait()
-	trySignal(k.kickWatch) // the snapshot may have labeled namespaces
-	runOnKick(ctx, k.kickWatch, func() {
+	k.kickWatch.Send() // the snapshot may have labeled namespaces
+	k.kickWatch.Run(ctx, func() {
 		var start bool
 		k.update(func() {
 			if k.canStop() {
@@ -72,6 +72,6 @@ func (k *kubeServices) stop() {
 	k.snapshot = kubeSnapshot{obsolete: true}
 	k.destinations.used = false
 	k.destinations.invalidate()
-	trySignal(k.kickSave)
-	trySignal(k.kickMap)
+	k.kickSave.Send()
+	k.kickMap.Send()
 }

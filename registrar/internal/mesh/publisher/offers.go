@@ -49,7 +49,7 @@ func (p *Publisher) exportsDue() bool {
 
 func (p *Publisher) wakeExports() {
 	if p.exportsDue() {
-		trySignal(p.exports.kick)
+		p.exports.kick.Send()
 	}
 }
 

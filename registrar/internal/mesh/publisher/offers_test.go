@@ -56,7 +56,7 @@ func (f *offering) awaitReport() projection.Served {
 			return changed[0]
 		case <-tick.C:
 			f.now.advance(unreadyDelay)
-			trySignal(f.exports.kick)
+			f.exports.kick.Send()
 		}
 	}
 	f.t.Fatal("no service was reported")

@@ -5,6 +5,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/batch"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -24,16 +25,16 @@ func (p *Publisher) SetPeers(peers []model.Peer) {
 		}
 		return own
 	})
-	b := newBatch()
+	b := batch.New(p.log)
 	for _, peer := range peers {
-		p.setSecrets(b, resource.Bundle(peer.TrustDomain, peer.Roots))
+		setSecrets(b, resource.Bundle(peer.TrustDomain, peer.Roots))
 	}
 	for _, former := range p.peers {
 		if !slices.ContainsFunc(peers, func(peer model.Peer) bool { return peer.TrustDomain == former.TrustDomain }) {
-			b.remove(cache.Key{Kind: cache.Secret, Name: resource.BundleSecret(former.TrustDomain)})
+			b.Delete(cache.Key{Kind: cache.Secret, Name: resource.BundleSecret(former.TrustDomain)})
 		}
 	}
 	p.peers = peers
 	p.renewAllExports(b)
-	p.applyBatch(b)
+	b.ApplyTo(p.cache)
 }

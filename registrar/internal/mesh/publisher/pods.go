@@ -14,6 +14,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/batch"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -44,12 +45,12 @@ func (p *Publisher) AddPod(pod model.Pod) {
 		p.shareServiceResources()
 	}
 	lp, rp := localPod{pod: pod}, p.resourcePod(pod)
-	clusters, b := newBatch(), newBatch()
+	clusters, b := batch.New(p.log), batch.New(p.log)
 	err := p.buildClusters(clusters, &lp, rp)
 	if err == nil {
 		// Envoy needs the clusters first, and applies them while the listeners are built. The goroutine that
 		// sends them is queued behind this one, and another thread often takes a millisecond to wake up for it.
-		p.applyBatch(clusters)
+		clusters.ApplyTo(p.cache)
 		runtime.Gosched()
 		err = p.buildListeners(b, &lp, rp)
 	}
@@ -58,11 +59,11 @@ func (p *Publisher) AddPod(pod model.Pod) {
 	former := slices.Concat(old.listeners, old.clusters, lp.clusters)
 	if err != nil {
 		p.log.Error("listeners of a pod cannot be built", "attachment", pod.Key.String(), "error", err)
-		b, lp = newBatch(), localPod{pod: pod, failed: err}
+		b, lp = batch.New(p.log), localPod{pod: pod, failed: err}
 	}
 	for _, k := range former {
 		if !slices.Contains(lp.clusters, k) && !slices.Contains(lp.listeners, k) {
-			b.remove(k)
+			b.Delete(k)
 		}
 	}
 	lp.filters = old.filters
@@ -71,18 +72,18 @@ func (p *Publisher) AddPod(pod model.Pod) {
 	delete(p.podsByNetns, old.pod.Netns)
 	p.podsByNetns[pod.Netns] = pod.Key
 	p.setUpstreams(b, pod)
-	p.applyBatch(b)
+	b.ApplyTo(p.cache)
 	p.updateTable(false) // upstreams count as called
 }
 
 // buildClusters adds the clusters of the pod's ports to the batch.
-func (p *Publisher) buildClusters(b *batch, lp *localPod, rp resource.Pod) error {
+func (p *Publisher) buildClusters(b *batch.Batch, lp *localPod, rp resource.Pod) error {
 	for _, pt := range rp.Ports {
 		c, err := resource.AppCluster(rp, pt)
 		if err != nil {
 			return err
 		}
-		p.setResource(b, cache.WildcardCluster, c.GetName(), c)
+		b.Put(cache.WildcardCluster, c.GetName(), c)
 		lp.clusters = append(lp.clusters, cache.Key{Kind: cache.WildcardCluster, Name: c.GetName()})
 	}
 	return nil
@@ -91,17 +92,17 @@ func (p *Publisher) buildClusters(b *batch, lp *localPod, rp resource.Pod) error
 // shareServiceResources adds the clusters and routes that all listeners for Services use. They are never removed,
 // because draining listeners may still use them.
 func (p *Publisher) shareServiceResources() {
-	b := newBatch()
+	b := batch.New(p.log)
 	for _, c := range resource.SharedServiceClusters(p.cfg.TrustDomain) {
-		p.setResource(b, cache.WildcardCluster, c.GetName(), c)
+		b.Put(cache.WildcardCluster, c.GetName(), c)
 		p.serviceClusters = append(p.serviceClusters, cache.Key{Kind: cache.WildcardCluster, Name: c.GetName()})
 	}
-	p.setResource(b, cache.Route, resource.ServiceRoutesName, resource.ServiceRoutes())
-	p.applyBatch(b)
+	b.Put(cache.Route, resource.ServiceRoutesName, resource.ServiceRoutes())
+	b.ApplyTo(p.cache)
 }
 
 // buildListeners adds the pod's listeners to the batch.
-func (p *Publisher) buildListeners(b *batch, lp *localPod, rp resource.Pod) error {
+func (p *Publisher) buildListeners(b *batch.Batch, lp *localPod, rp resource.Pod) error {
 	if len(rp.Ports) > 0 {
 		if err := p.setInbound(b, lp, rp); err != nil {
 			return err
@@ -129,19 +130,19 @@ func (p *Publisher) buildListeners(b *batch, lp *localPod, rp resource.Pod) erro
 		lp.shared = p.serviceClusters
 	}
 	for _, l := range listeners {
-		p.setPodListener(b, lp.pod, l)
+		setPodListener(b, lp.pod, l)
 		lp.listeners = append(lp.listeners, cache.Key{Kind: cache.Listener, Name: l.GetName()})
 	}
 	return nil
 }
 
 // setInbound adds the pod's inbound listener to the batch.
-func (p *Publisher) setInbound(b *batch, lp *localPod, rp resource.Pod) error {
+func (p *Publisher) setInbound(b *batch.Batch, lp *localPod, rp resource.Pod) error {
 	l, err := resource.Inbound(rp)
 	if err != nil {
 		return err
 	}
-	p.setPodListener(b, lp.pod, l)
+	setPodListener(b, lp.pod, l)
 	lp.exports, lp.peers = rp.Exports, rp.PeerDomains()
 	return nil
 }
@@ -193,16 +194,16 @@ func (p *Publisher) RemovePod(key model.AttachmentKey) {
 	delete(p.pods, key)
 	delete(p.podsByNetns, lp.pod.Netns)
 	p.kube.setPod(key, false)
-	b := newBatch()
-	b.remove(lp.listeners...)
-	b.remove(lp.clusters...)
-	b.evict = lp.filters
-	p.applyBatch(b)
+	b := batch.New(p.log)
+	b.Delete(lp.listeners...)
+	b.Delete(lp.clusters...)
+	b.Evict = lp.filters
+	b.ApplyTo(p.cache)
 }
 
 // setUpstreams adds the clusters of the pod's declared upstreams that
 // exist to the batch.
-func (p *Publisher) setUpstreams(b *batch, pod model.Pod) {
+func (p *Publisher) setUpstreams(b *batch.Batch, pod model.Pod) {
 	if pod.Unnamed {
 		return
 	}

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/kick"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -17,7 +18,7 @@ const portMapAuditInterval = time.Minute
 // portMap is the state of the node's port map, in which the pods' rules look up TCP ports.
 type portMap struct {
 	// changed wakes runPortMap.
-	changed chan struct{}
+	changed kick.Signal
 	// ready is set by the first write, and cleared if a write fails.
 	ready atomic.Bool
 	// started is set once the first write has succeeded or failed. Guarded by Publisher.mu.

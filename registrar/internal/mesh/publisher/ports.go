@@ -7,6 +7,7 @@ import (
 	"time"
 
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/kick"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -14,7 +15,7 @@ import (
 // pod. Only the pods that do not use the port map have to be changed.
 type podPorts struct {
 	// changed wakes runPortSync.
-	changed chan struct{}
+	changed kick.Signal
 	// complete is set once the table contains all saved services. Programming an incomplete table would remove
 	// ports that pods use. Guarded by Publisher.mu.
 	complete bool
@@ -54,7 +55,7 @@ func (p *Publisher) RenewPods() {
 
 func (p *Publisher) renewPodPorts() {
 	p.ports.stale.Store(true)
-	trySignal(p.ports.changed)
+	p.ports.changed.Send()
 }
 
 // TCPPorts returns the sorted addresses and ports of raw TCP, for the pods that do not use the port map. The caller
@@ -76,8 +77,8 @@ func (p *Publisher) TCPPorts() []model.TCPPort {
 func (p *Publisher) wakePorts() {
 	p.ports.complete = p.ports.complete || p.synced && len(p.pending) == 0
 	if p.ports.complete && (len(p.dns.unmapped) > 0 || !p.portMap.started) {
-		trySignal(p.portMap.changed)
-		trySignal(p.ports.changed)
+		p.portMap.changed.Send()
+		p.ports.changed.Send()
 	}
 }
 

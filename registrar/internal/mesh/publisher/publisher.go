@@ -10,6 +10,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/projection"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/kick"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/registry"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -99,7 +100,7 @@ type Publisher struct {
 	// oldest returns when the oldest local attachment was created; nil before ReuseAddresses.
 	oldest func() (time.Time, bool)
 	// kickSave and kickNames wake runBackground for work that must not be done under mu.
-	kickSave, kickNames chan struct{}
+	kickSave, kickNames kick.Signal
 }
 
 // cachedCluster is one service cluster in the cache.
@@ -139,12 +140,12 @@ func New(cfg Config) (*Publisher, error) {
 		names:     map[model.ServiceKey]map[string]struct{}{},
 		awaited:   map[model.ServiceKey]*awaitedStep{},
 		withdrawn: map[string][]withdrawal{},
-		kickSave:  make(chan struct{}, 1),
-		kickNames: make(chan struct{}, 1),
+		kickSave:  kick.New(),
+		kickNames: kick.New(),
 		table:     newRouteTable(),
 		dns:       newNameTable(),
-		ports:     podPorts{changed: make(chan struct{}, 1)},
-		portMap:   portMap{changed: make(chan struct{}, 1)},
+		ports:     podPorts{changed: kick.New()},
+		portMap:   portMap{changed: kick.New()},
 		pods:      map[model.AttachmentKey]localPod{},
 		exports:   newExportTable(),
 

@@ -34,6 +34,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/xdstest"
 	"github.com/portolan-mesh/portolan/registrar/internal/host/unixsocket"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/projection"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/batch"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/registry"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/revoke"
@@ -820,7 +821,7 @@ func TestEndpointsComeWithTheirCluster(t *testing.T) {
 	f.engine.Advance(payments, first.Token)
 	f.flushChanges()
 	second, _ := f.engine.Shape(payments)
-	b := newBatch()
+	b := batch.New(f.Publisher.log)
 	f.setEndpointsByName(b, name)
 	f.mu.Unlock()
 	if first.Step != projection.Splitting || second.Step != projection.Moving {

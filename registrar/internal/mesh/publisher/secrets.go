@@ -5,6 +5,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/batch"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -15,25 +16,25 @@ func (p *Publisher) SetSVID(id model.Identity, chainPEM, keyPEM []byte) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.exports.certified = p.exports.certified || id == p.cfg.IngressIdentity
-	b := newBatch()
-	p.setSecrets(b, pair[0], pair[1])
+	b := batch.New(p.log)
+	setSecrets(b, pair[0], pair[1])
 	holder := resource.CertificateCluster(id, chainPEM)
-	p.setResource(b, cache.WildcardCluster, holder.GetName(), holder)
-	p.applyBatch(b)
+	b.Put(cache.WildcardCluster, holder.GetName(), holder)
+	b.ApplyTo(p.cache)
 }
 
 // SetBundle sets the root certificates of the trust domain.
 func (p *Publisher) SetBundle(trustDomain string, rootsPEM []byte) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	b := newBatch()
-	p.setSecrets(b, resource.Bundle(trustDomain, rootsPEM))
-	p.applyBatch(b)
+	b := batch.New(p.log)
+	setSecrets(b, resource.Bundle(trustDomain, rootsPEM))
+	b.ApplyTo(p.cache)
 }
 
-func (p *Publisher) setSecrets(b *batch, secrets ...*tlsv3.Secret) {
+func setSecrets(b *batch.Batch, secrets ...*tlsv3.Secret) {
 	for _, s := range secrets {
-		p.setResource(b, cache.Secret, s.GetName(), s)
+		b.Put(cache.Secret, s.GetName(), s)
 	}
 }
 
@@ -43,10 +44,10 @@ func (p *Publisher) setSecrets(b *batch, secrets ...*tlsv3.Secret) {
 func (p *Publisher) RemoveSVID(id model.Identity) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	b := newBatch()
-	b.remove(
+	b := batch.New(p.log)
+	b.Delete(
 		cache.Key{Kind: cache.WildcardCluster, Name: resource.CertificateClusterName(id)},
 		cache.Key{Kind: cache.Secret, Name: resource.InboundSecret(id)},
 		cache.Key{Kind: cache.Secret, Name: resource.OutboundSecret(id)})
-	p.applyBatch(b)
+	b.ApplyTo(p.cache)
 }
