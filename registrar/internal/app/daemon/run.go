@@ -245,8 +245,8 @@ func (d *daemon) initPods() error {
 		DB: d.db, Log: d.componentLogger("attach"), Node: d.cfg.Mesh.Node, TrustDomain: d.cfg.Mesh.TrustDomain, Locality: d.locality,
 		NetnsDir: d.cfg.NetnsDir, SpoolDir: d.cfg.SpoolDir, DrainWait: d.cfg.DrainWait, SweepInterval: d.cfg.SweepInterval, Now: time.Now,
 		Mesh: d.publisher, Registry: d.backend, Identities: ensurer{d.identities}, Names: d.names,
-		Readiness: listenTables{Watcher: d.readiness, log: d.componentLogger("readiness"), targetPorts: d.publisher.TargetPorts},
-		Rules:     d.capture, Filters: podnet.Filters{}, Connections: d.capture, Pins: d.capture, Targets: serviceTargets{d.publisher, d.log},
+		Readiness: listenTables{Watcher: d.readiness, log: d.componentLogger("readiness"), targetPorts: d.publisher.Kube().TargetPorts},
+		Rules:     d.capture, Filters: podnet.Filters{}, Connections: d.capture, Pins: d.capture, Targets: serviceTargets{d.publisher.Kube(), d.log},
 		ServiceRanges: d.capture.VIPRanges, Bypass: d.cfg.Install.ListBypassed(), Metrics: d.metrics,
 		Probe: capture.Probe, ProbeServices: d.capture.Destinations.Open, IsProtected: d.protected.covers,
 	}
@@ -310,7 +310,7 @@ func (d *daemon) run(ctx context.Context) error {
 	if d.cluster != nil {
 		g.Go(func() error { return d.cluster.source.Run(ctx, d.pods.Observe) })
 		g.Go(func() error {
-			d.cluster.source.WatchServiceNamespaces(ctx, d.publisher.SetServiceNamespaces)
+			d.cluster.source.WatchServiceNamespaces(ctx, d.publisher.Kube().SetNamespaces)
 			return nil
 		})
 		g.Go(func() error { return d.watchLocality(ctx) })

@@ -7,7 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/collect"
-	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/kube"
 	servicesource "github.com/portolan-mesh/portolan/registrar/internal/mesh/services/source"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -17,8 +17,8 @@ import (
 const servicesListTimeout = 5 * time.Second
 
 // buildKubeConfig returns the publisher's components for Kubernetes Services and pod addresses.
-func (d *daemon) buildKubeConfig() publisher.KubeConfig {
-	cfg := publisher.KubeConfig{Node: d.cfg.Mesh.Node, Destinations: d.capture.Destinations, ListTimeout: servicesListTimeout}
+func (d *daemon) buildKubeConfig() kube.Options {
+	cfg := kube.Options{Node: d.cfg.Mesh.Node, Destinations: d.capture.Destinations, ListTimeout: servicesListTimeout}
 	if d.cluster != nil {
 		log := d.componentLogger("services")
 		cfg.Source = servicesource.New(servicesource.Config{Client: d.cluster.client, Leaving: d.isUninstalling, Log: log})
@@ -29,7 +29,7 @@ func (d *daemon) buildKubeConfig() publisher.KubeConfig {
 
 // buildServiceMetrics returns the metrics for Kubernetes Services.
 func (d *daemon) buildServiceMetrics() []prometheus.Collector {
-	stats := d.publisher.KubeStats
+	stats := d.publisher.Kube().Stats
 	return []prometheus.Collector{
 		newGauge("portolan_kubernetes_services", "Kubernetes Services that are known, whether or not the mesh carries them.",
 			func() float64 { return float64(stats().Services) }),
@@ -43,7 +43,7 @@ func (d *daemon) buildServiceMetrics() []prometheus.Collector {
 			if stats().Services == 0 {
 				return 0 // without copying the records
 			}
-			return float64(len(collect.FindClaims(d.backend.Snapshot(), d.publisher.LookupAddress)))
+			return float64(len(collect.FindClaims(d.backend.Snapshot(), d.publisher.Kube().LookupAddress)))
 		}),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "portolan_destination_write_failures_total", Help: "Failed writes of the kernel's destination map."},
 			func() float64 { return float64(stats().FailedWrites) }),

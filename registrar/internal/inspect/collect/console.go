@@ -23,7 +23,7 @@ type Console struct {
 func (c *Console) Collect(ctx context.Context, services bool) reading.Reading {
 	r := reading.Reading{Node: c.src.Node, PodProblems: map[string][]string{}, Access: map[string]status.Access{}}
 	if services {
-		r.Services = appendKubeServices(buildConsoleServices(c.src.Mesh.Services(), c.src.Registry.Snapshot()), c.src.Kube.KubeServices())
+		r.Services = appendKubeServices(buildConsoleServices(c.src.Mesh.Services(), c.src.Registry.Snapshot()), c.src.Kube.Services())
 	}
 	for _, a := range c.src.Pods.Status() {
 		r.Workloads = append(r.Workloads, describeWorkload(a.Pod))
@@ -45,7 +45,7 @@ func (c *Console) Collect(ctx context.Context, services bool) reading.Reading {
 	if err := c.src.Registry.Health(); err != nil {
 		r.Problems = append(r.Problems, err.Error())
 	}
-	if problem := c.src.Kube.ServicesProblem(); problem != "" {
+	if problem := c.src.Kube.Problem(); problem != "" {
 		r.Problems = append(r.Problems, problem)
 	}
 	if n := len(c.src.XDS.Status().Rejections); n > 0 {

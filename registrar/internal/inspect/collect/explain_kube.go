@@ -40,11 +40,11 @@ func (c *Explain) addKubeFacts(ctx context.Context, f *explain.Facts, caller cal
 	call := kubeCall{src: &c.src, f: f, caller: caller, local: local, records: records, causes: c.src.explainPodsWithoutServices()}
 	pod := caller.Pod
 	f.Caller.Services, f.Caller.Unnamed = pod.Services.State == model.ServicesOn, pod.Unnamed
-	incomplete := c.src.Kube.ServicesProblem()
+	incomplete := c.src.Kube.Problem()
 	if f.Caller.Services {
 		bounded, cancel := context.WithTimeout(ctx, servicesTimeout)
 		defer cancel()
-		incomplete = cmp.Or(incomplete, status.ErrorText(c.src.Kube.AwaitServices(bounded)))
+		incomplete = cmp.Or(incomplete, status.ErrorText(c.src.Kube.AwaitDestinations(bounded)))
 	} else {
 		f.Caller.ServicesOff = call.causes[f.Caller.Pod]
 	}

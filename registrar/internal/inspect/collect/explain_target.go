@@ -125,7 +125,7 @@ func (c kubeCall) needsLookup() bool {
 }
 
 func (c kubeCall) lookupService(ctx context.Context, key model.ServiceKey) (services.View, bool) {
-	if v, known := c.src.Kube.KubeService(key); known || key.Name == "" || !c.needsLookup() {
+	if v, known := c.src.Kube.Service(key); known || key.Name == "" || !c.needsLookup() {
 		return v, known
 	}
 	b, err := servicesource.LookupName(ctx, c.src.Cluster.Client, key)

@@ -93,10 +93,10 @@ type Mesh interface {
 
 // KubeServices describes the Kubernetes Services and pod IPs that this node knows.
 type KubeServices interface {
-	AwaitServices(ctx context.Context) error
-	ServicesProblem() string
-	KubeServices() []services.View
-	KubeService(key model.ServiceKey) (services.View, bool)
+	AwaitDestinations(ctx context.Context) error
+	Problem() string
+	Services() []services.View
+	Service(key model.ServiceKey) (services.View, bool)
 	LookupAddress(address netip.Addr) (services.AddressView, bool)
 	TargetPorts(addresses []netip.Addr) []uint16
 }

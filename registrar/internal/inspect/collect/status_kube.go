@@ -15,8 +15,8 @@ import (
 
 // addKubeServices adds the Kubernetes Services of labeled namespaces to doc, which must already have the pods.
 func (c *Status) addKubeServices(doc *status.Document) {
-	doc.KubeServicesProblem = c.src.Kube.ServicesProblem()
-	views := slices.DeleteFunc(c.src.Kube.KubeServices(), func(v services.View) bool { return !v.Labeled })
+	doc.KubeServicesProblem = c.src.Kube.Problem()
+	views := slices.DeleteFunc(c.src.Kube.Services(), func(v services.View) bool { return !v.Labeled })
 	if len(views) == 0 {
 		return
 	}

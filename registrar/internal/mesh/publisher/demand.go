@@ -12,7 +12,7 @@ import (
 // onDemand responds to requests for names that are not in the cache, because one pending name would delay all
 // others. It also updates whether an Envoy is connected.
 func (p *Publisher) onDemand(d cache.Demand) {
-	p.kube.update(func() { d = p.kube.clusters.takeDemand(d) })
+	d = p.kube.OnDemand(d)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.updateConnected()

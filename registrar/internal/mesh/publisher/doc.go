@@ -7,8 +7,7 @@
 // the pods' port sets, then publish the names to the mesh DNS. The order matters, because a name may be resolved
 // only when its address is saved and the pods' port sets contain it.
 //
-// Kubernetes Services and pod addresses have a second engine (package services) with a separate lock; see
-// kubeServices. Its results go to the cache first and then, in the background, to the kernel's destination map.
+// Kubernetes Services and pod addresses are delegated to package kube, which has a separate engine and lock.
 //
 // It is called by the registry's watch, the identity manager and package attach, and serves the cache's on-demand
 // requests. It calls the cache and the consumers of its background work. It opens no socket and reads no file.

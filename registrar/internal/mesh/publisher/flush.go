@@ -180,7 +180,7 @@ func (p *Publisher) renewClusters(b *batch.Batch, key model.ServiceKey, pc *pend
 // SetSelf sets this node's locality, if it was learned or changed after the start. Every
 // load assignment prefers endpoints near it.
 func (p *Publisher) SetSelf(l model.Locality) {
-	p.kube.update(func() { p.kube.engine.SetZone(l.Zone) })
+	p.kube.SetZone(l.Zone)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if l == p.self {

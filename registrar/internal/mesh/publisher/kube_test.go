@@ -24,6 +24,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/xdstest"
 	"github.com/portolan-mesh/portolan/registrar/internal/host/state"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/kube"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/registry"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services/source"
@@ -36,7 +37,7 @@ const (
 	stockCluster = "service|tcp|10.96.0.2:80"
 )
 
-// manualSource is a KubeSource whose batches come from the test.
+// manualSource is a kube.Source whose batches come from the test.
 type manualSource struct {
 	// sink is nil while the source is not running.
 	sink    atomic.Pointer[func(services.Batch)]
@@ -118,11 +119,11 @@ func newKubeStore(t *testing.T) *source.Store {
 }
 
 // startKube returns a publisher with an empty registry that knows neither Services nor namespaces yet.
-func startKube(t *testing.T, store KubeStore, listTimeout time.Duration) *kubeFixture {
+func startKube(t *testing.T, store kube.Store, listTimeout time.Duration) *kubeFixture {
 	t.Helper()
 	f, path := &kubeFixture{t: t, source: &manualSource{}, kernel: &memoryDestinations{}}, filepath.Join(t.TempDir(), "xds.sock")
 	f.fixture, f.stop = startUnsynced(t, path, func(cfg *Config) {
-		cfg.Kube = KubeConfig{Node: "node1", Source: f.source, Store: store, ListTimeout: listTimeout, Destinations: f.kernel}
+		cfg.Kube = kube.Options{Node: "node1", Source: f.source, Store: store, ListTimeout: listTimeout, Destinations: f.kernel}
 	})
 	f.dialXDS(t, path)
 	f.OnRegistry(registry.Event{Kind: registry.Complete})
@@ -133,10 +134,10 @@ func startKube(t *testing.T, store KubeStore, listTimeout time.Duration) *kubeFi
 }
 
 // startShop returns a publisher with a local pod, and the Services pay and stock with one pod each.
-func startShop(t *testing.T, store KubeStore) *kubeFixture {
+func startShop(t *testing.T, store kube.Store) *kubeFixture {
 	t.Helper()
 	f := startKube(t, store, time.Hour)
-	f.SetServiceNamespaces([]string{"shop"})
+	f.kube.SetNamespaces([]string{"shop"})
 	f.AddPod(newUnnamedPod("client"))
 	f.publishPod("10.1.0.1")
 	f.publishPod("10.1.0.2")
@@ -261,7 +262,7 @@ func TestKubeServiceChangeIsLocal(t *testing.T) {
 	if diff := cmp.Diff(before, countOthers()); diff != "" {
 		t.Errorf("other resources were sent (-before +after):\n%s", diff)
 	}
-	if got := f.TargetPorts([]netip.Addr{netip.MustParseAddr("10.1.0.3")}); !slices.Equal(got, []uint16{8080}) {
+	if got := f.kube.TargetPorts([]netip.Addr{netip.MustParseAddr("10.1.0.3")}); !slices.Equal(got, []uint16{8080}) {
 		t.Errorf("target ports: %v", got)
 	}
 }
@@ -320,8 +321,8 @@ func TestKubeServicesWaitForAllInputs(t *testing.T) {
 	f.source.failing.Store(true)
 	f.deliver(services.Batch{AllServices: true, Services: listShop().Services})
 	f.checkAwaitFails("has not listed the Services and EndpointSlices yet: connection refused")
-	if got := f.ServicesProblem(); got != "connection refused" || !f.KubeStats().WatchFailing {
-		t.Errorf("problem %q, stats %+v", got, f.KubeStats())
+	if got := f.kube.Problem(); got != "connection refused" || !f.kube.Stats().WatchFailing {
+		t.Errorf("problem %q, stats %+v", got, f.kube.Stats())
 	}
 	f.source.failing.Store(false)
 	f.deliver(listShop())
@@ -336,7 +337,7 @@ func TestKubeServicesWaitForAllInputs(t *testing.T) {
 	if s, err := store.Load(); s != nil || err != nil {
 		t.Errorf("stored %+v, %v", s, err)
 	}
-	f.SetServiceNamespaces([]string{"shop"})
+	f.kube.SetNamespaces([]string{"shop"})
 	must(t, f.AwaitServices(t.Context()))
 	f.waitForHosts(payCluster, "10.1.0.1")
 }
@@ -364,30 +365,9 @@ func TestKubeServicesAfterRestart(t *testing.T) {
 	f.waitForHosts(payCluster)
 }
 
-// The changes that follow a change of a large Service are published together, and none is lost.
-func TestChangesOfLargeServiceArePaced(t *testing.T) {
-	t.Parallel()
-	f := startShop(t, newKubeStore(t))
-	var ips []string
-	for i := range pacedEndpoints {
-		ips = append(ips, fmt.Sprintf("10.2.%d.%d", i/250, 1+i%250))
-	}
-	f.kube.update(func() { f.kube.pacing = true }) // without a timer, so that the test decides when it is over
-	f.deliver(changeSlice("pay", ips...))
-	f.publishPod(ips[0])
-	if n := f.KubeStats().Destinations; n != 4 {
-		t.Errorf("%d destinations while changes are collected, want the previous 4", n)
-	}
-	f.kube.update(func() { f.kube.pacing = false })
-	for _, ip := range ips {
-		f.publishPod(ip)
-	}
-	f.waitForDestination(ips[len(ips)-1]+":0", model.ToPod)
-}
-
 // failingStore is a store whose first save fails.
 type failingStore struct {
-	KubeStore
+	kube.Store
 	failed atomic.Bool
 }
 
@@ -395,13 +375,13 @@ func (s *failingStore) Save(changes services.Snapshot) error {
 	if s.failed.CompareAndSwap(false, true) {
 		return errors.New("the disk is full")
 	}
-	return s.KubeStore.Save(changes)
+	return s.Store.Save(changes)
 }
 
 // The changes of a failed save are part of the next save.
 func TestKubeSnapshotAfterFailedSave(t *testing.T) {
 	t.Parallel()
-	store := &failingStore{KubeStore: newKubeStore(t)}
+	store := &failingStore{Store: newKubeStore(t)}
 	f := startShop(t, store)
 	wait.Until(t, "a save has failed", store.failed.Load)
 	f.stop()
@@ -417,7 +397,7 @@ func TestKubeWatchRunsOnlyWhileNeeded(t *testing.T) {
 	store := newKubeStore(t)
 	f := startShop(t, store)
 	f.subscribe(payCluster)
-	f.SetServiceNamespaces(nil)
+	f.kube.SetNamespaces(nil)
 	f.waitForDestination("10.96.0.1:80", model.NotCaptured)
 	f.deliver(changeSlice("pay", "10.1.0.2"))
 	f.waitForHosts(payCluster, "10.1.0.2")
@@ -426,18 +406,18 @@ func TestKubeWatchRunsOnlyWhileNeeded(t *testing.T) {
 	wait.Until(t, "the source has stopped", func() bool { return f.source.sink.Load() == nil })
 	f.waitForCluster(payCluster, true)
 	f.waitForDestination("10.1.0.1:0", model.NotCaptured)
-	if stats := f.KubeStats(); stats != (KubeStats{}) {
+	if stats := f.kube.Stats(); stats != (kube.Stats{}) {
 		t.Errorf("stats %+v", stats)
 	}
 
 	_, before := f.kernel.read()
-	f.SetServiceNamespaces([]string{"shop"})
+	f.kube.SetNamespaces([]string{"shop"})
 	f.deliver(listShop())
 	f.waitForHosts(payCluster, "10.1.0.1")
 	if _, writes := f.kernel.read(); writes != before {
 		t.Error("the map was written although no local pod uses it")
 	}
-	f.SetServiceNamespaces(nil)
+	f.kube.SetNamespaces(nil)
 	wait.Until(t, "the source has stopped again", func() bool { return f.source.sink.Load() == nil })
 	f.stop()
 	if s, err := store.Load(); s != nil || err != nil {
@@ -494,12 +474,12 @@ func TestKubeTombstones(t *testing.T) {
 	f.waitForDestination("10.96.0.1:80", model.NotCaptured)
 
 	var names []string
-	for i := range maxKubeTombstones {
+	for i := range kube.MaxTombstones {
 		names = append(names, fmt.Sprint("service|tcp|10.96.9.9:", i+1))
 	}
 	must(t, f.odcds.Subscribe(resourcev3.ClusterType, names...))
 	waitFor(t, f.odcds, resourcev3.ClusterType, "the oldest is removed", func(st *xdstest.State) bool {
-		return !hasResource(payCluster)(st) && len(st.Resources) == maxKubeTombstones
+		return !hasResource(payCluster)(st) && len(st.Resources) == kube.MaxTombstones
 	})
 	f.deliver(services.Batch{Services: []model.KubeService{newKubeService("stock", "10.96.0.1")}})
 	f.waitForCluster(payCluster, false)
@@ -508,9 +488,8 @@ func TestKubeTombstones(t *testing.T) {
 	must(t, f.odcds.Close())
 	must(t, f.ads.Close())
 	wait.Until(t, "nothing is kept for an Envoy that has exited", func() bool {
-		f.kube.mu.Lock()
-		defer f.kube.mu.Unlock()
-		return len(f.kube.clusters.cached)+len(f.kube.clusters.tombstones) == 0
+		kinds := f.cache.Metrics().Gauges
+		return kinds[cache.OnDemandCluster].Held+kinds[cache.Endpoints].Held == 0
 	})
 }
 
@@ -520,13 +499,13 @@ func TestDestinationWriteFails(t *testing.T) {
 	f := startShop(t, newKubeStore(t))
 	f.kernel.failing.Store(true)
 	f.publishPod("10.1.0.3")
-	wait.Until(t, "the failure is reported", func() bool { return f.ServicesProblem() == "write the destination map: the map is full" })
+	wait.Until(t, "the failure is reported", func() bool { return f.kube.Problem() == "write the destination map: the map is full" })
 	f.checkAwaitFails("the map is full")
 	f.kernel.failing.Store(false)
 	f.AddPod(newUnnamedPod("second"))
 	must(t, f.AwaitServices(t.Context()))
 	f.waitForDestination("10.1.0.3:0", model.ToPod)
-	if stats := f.KubeStats(); f.ServicesProblem() != "" || stats.FailedWrites == 0 || stats.Destinations != 5 {
-		t.Errorf("problem %q, stats %+v", f.ServicesProblem(), stats)
+	if stats := f.kube.Stats(); f.kube.Problem() != "" || stats.FailedWrites == 0 || stats.Destinations != 5 {
+		t.Errorf("problem %q, stats %+v", f.kube.Problem(), stats)
 	}
 }

@@ -40,7 +40,7 @@ type localPod struct {
 func (p *Publisher) AddPod(pod model.Pod) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.kube.setPod(pod.Key, pod.Services.HasListeners())
+	p.kube.SetPod(pod.Key, pod.Services.HasListeners())
 	if pod.Services.HasListeners() && p.serviceClusters == nil {
 		p.shareServiceResources()
 	}
@@ -193,7 +193,7 @@ func (p *Publisher) RemovePod(key model.AttachmentKey) {
 	}
 	delete(p.pods, key)
 	delete(p.podsByNetns, lp.pod.Netns)
-	p.kube.setPod(key, false)
+	p.kube.SetPod(key, false)
 	b := batch.New(p.log)
 	b.Delete(lp.listeners...)
 	b.Delete(lp.clusters...)
@@ -240,6 +240,10 @@ func (p *Publisher) AwaitListeners(ctx context.Context, key model.AttachmentKey)
 	keys := slices.Concat(lp.listeners, lp.clusters, lp.shared, lp.filters)
 	return p.awaitAcknowledged(ctx, keys, currentSubscribers)
 }
+
+// AwaitServices waits until the kernel's destination map is complete. Call it after AddPod. The error says what is
+// missing.
+func (p *Publisher) AwaitServices(ctx context.Context) error { return p.kube.AwaitDestinations(ctx) }
 
 // AwaitSecrets waits until Envoy acknowledged the certificate and the trust bundle for the
 // pod's outbound connections, and the certificate of its inbound listener if it has one, with

@@ -11,6 +11,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/projection"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/kick"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/kube"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/registry"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -40,9 +41,9 @@ type Config struct {
 	// IngressIdentity is the identity that the ingress uses to call pods on behalf of cleartext peers.
 	IngressIdentity model.Identity
 	// PortMap is the node's port map. If it is nil, every pod needs its own sets of TCP ports.
-	PortMap Destinations
+	PortMap kube.Destinations
 	// Kube configures calls to Kubernetes Services and pod addresses.
-	Kube KubeConfig
+	Kube kube.Options
 	// XDSSocket is named in messages when no Envoy is connected.
 	XDSSocket string
 	// RetireDelay is how long a port keeps its own cluster after it has become the default port, for the retries of
@@ -59,7 +60,7 @@ type Publisher struct {
 	cfg   Config
 	log   *slog.Logger
 	cache *cache.Cache
-	kube  *kubeServices
+	kube  *kube.Publisher
 
 	// mu guards everything below, and the engine.
 	mu     sync.Mutex
@@ -128,12 +129,12 @@ type withdrawal struct {
 // New returns a Publisher for an engine that has loaded the saved services and
 // a cache that does not respond yet.
 func New(cfg Config) (*Publisher, error) {
-	kube, err := newKubeServices(cfg)
+	forServices, err := kube.New(kube.Config{Options: cfg.Kube, Cache: cfg.Cache, Log: cfg.Log, TrustDomain: cfg.TrustDomain, Zone: cfg.Self.Zone})
 	if err != nil {
 		return nil, err
 	}
 	p := &Publisher{
-		cfg: cfg, log: cfg.Log, cache: cfg.Cache, kube: kube, engine: cfg.Engine, self: cfg.Self,
+		cfg: cfg, log: cfg.Log, cache: cfg.Cache, kube: forServices, engine: cfg.Engine, self: cfg.Self,
 		changed:   make(chan struct{}),
 		pending:   map[model.ServiceKey]*pendingChange{},
 		clusters:  map[string]cachedCluster{},
@@ -160,9 +161,12 @@ func New(cfg Config) (*Publisher, error) {
 	return p, nil
 }
 
+// Kube returns the publisher of Kubernetes Services and pod IPs.
+func (p *Publisher) Kube() *kube.Publisher { return p.kube }
+
 // OnRegistry applies one event of the registry's watch.
 func (p *Publisher) OnRegistry(ev registry.Event) {
-	p.kube.onRegistry(ev)
+	p.kube.OnRegistry(ev)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := p.cfg.Now()
@@ -197,7 +201,7 @@ func (p *Publisher) OnRegistry(ev registry.Event) {
 func (p *Publisher) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	wg.Go(func() { p.runBackground(ctx) })
-	wg.Go(func() { p.kube.run(ctx) })
+	wg.Go(func() { p.kube.Run(ctx) })
 	defer wg.Wait()
 	expiry := time.NewTimer(0)
 	defer expiry.Stop()

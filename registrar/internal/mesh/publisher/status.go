@@ -41,7 +41,7 @@ func (p *Publisher) Route(key model.ServiceKey, number uint16) (c projection.Clu
 
 // FindHTTPPort returns the HTTP port that is reached at a service's VIP or at a ClusterIP, or false if there is none.
 func (p *Publisher) FindHTTPPort(at netip.AddrPort) (model.ServiceKey, port.Port, bool) {
-	if found, ok := p.LookupAddress(at.Addr()); ok && found.Service != nil {
+	if found, ok := p.kube.LookupAddress(at.Addr()); ok && found.Service != nil {
 		for _, pt := range found.Service.Ports {
 			if pt.Number == at.Port() && pt.Protocol.Class() == port.ClassHTTP {
 				return found.Service.Key, port.Port{Number: pt.Number, Protocol: pt.Protocol}, true

@@ -1,4 +1,4 @@
-package publisher
+package kube
 
 import (
 	"context"
@@ -8,8 +8,8 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
 )
 
-// KubeStore persists the Services, slices and labeled namespaces. Its methods may block on the disk.
-type KubeStore interface {
+// Store persists the Services, slices and labeled namespaces. Its methods may block on the disk.
+type Store interface {
 	// Load returns the snapshot, or nil if there is none.
 	Load() (*services.Snapshot, error)
 	// Save applies changes to the snapshot.
@@ -22,8 +22,8 @@ type KubeStore interface {
 // otherwise sync its disk for each of them.
 const snapshotInterval = time.Second
 
-// kubeSnapshot is the state of the KubeStore.
-type kubeSnapshot struct {
+// snapshotState is the state of the Store.
+type snapshotState struct {
 	// exists is set if the engine started from a snapshot, and due once fallBackToSnapshot has decided to use it.
 	exists, due bool
 	// obsolete is set if the store must be cleared before the next save.
@@ -35,44 +35,44 @@ type kubeSnapshot struct {
 	failing bool
 }
 
-func (k *kubeServices) loadSnapshot() error {
-	if k.cfg.Store == nil {
+func (p *Publisher) loadSnapshot() error {
+	if p.cfg.Store == nil {
 		return nil
 	}
-	s, err := k.cfg.Store.Load()
+	s, err := p.cfg.Store.Load()
 	if s == nil || err != nil {
 		return err
 	}
-	k.engine.Apply(s.Batch)
-	k.engine.TakeUnsaved()
-	k.engine.SetLabeled(s.Labeled)
-	k.labeled = s.Labeled
-	k.snapshot = kubeSnapshot{exists: true, saved: true, labeled: s.Labeled}
+	p.engine.Apply(s.Batch)
+	p.engine.TakeUnsaved()
+	p.engine.SetLabeled(s.Labeled)
+	p.labeled = s.Labeled
+	p.snapshot = snapshotState{exists: true, saved: true, labeled: s.Labeled}
 	return nil
 }
 
 // fallBackToSnapshot makes the snapshot count as complete once the API server has failed for ListTimeout. A list that
 // is merely slow is awaited, because the snapshot can be days old, and its ClusterIPs may belong to other Services by
 // now. If only the namespaces are missing, the snapshot provides their labels.
-func (k *kubeServices) fallBackToSnapshot(ctx context.Context) {
+func (p *Publisher) fallBackToSnapshot(ctx context.Context) {
 	for done := false; !done; {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(k.cfg.ListTimeout):
+		case <-time.After(p.cfg.ListTimeout):
 		}
-		k.update(func() {
-			k.snapshot.due = k.cfg.Source.Health() != nil || k.watch.isListed()
-			done = k.snapshot.due || !k.snapshot.exists
+		p.update(func() {
+			p.snapshot.due = p.cfg.Source.Health() != nil || p.watch.isListed()
+			done = p.snapshot.due || !p.snapshot.exists
 		})
 	}
 }
 
 // runSaves saves the changes until ctx is canceled, and once more before it returns.
-func (k *kubeServices) runSaves(ctx context.Context) {
-	defer k.saveSnapshot()
-	k.kickSave.Run(ctx, func() {
-		if k.saveSnapshot() {
+func (p *Publisher) runSaves(ctx context.Context) {
+	defer p.saveSnapshot()
+	p.kickSave.Run(ctx, func() {
+		if p.saveSnapshot() {
 			select {
 			case <-ctx.Done():
 			case <-time.After(snapshotInterval):
@@ -82,42 +82,42 @@ func (k *kubeServices) runSaves(ctx context.Context) {
 }
 
 // saveSnapshot brings the store up to date, and reports whether it had to write.
-func (k *kubeServices) saveSnapshot() bool {
-	k.mu.Lock()
-	before := k.snapshot
-	k.snapshot.obsolete = false
-	changes := services.Snapshot{Labeled: k.labeled}
+func (p *Publisher) saveSnapshot() bool {
+	p.mu.Lock()
+	before := p.snapshot
+	p.snapshot.obsolete = false
+	changes := services.Snapshot{Labeled: p.labeled}
 	// A partial list must not become a snapshot.
-	save := before.exists || k.watch.isListed() && k.labeledKnown
+	save := before.exists || p.watch.isListed() && p.labeledKnown
 	if save {
-		changes.Batch = k.engine.TakeUnsaved()
-		save = !changes.IsEmpty() || !before.saved || !slices.Equal(before.labeled, k.labeled)
+		changes.Batch = p.engine.TakeUnsaved()
+		save = !changes.IsEmpty() || !before.saved || !slices.Equal(before.labeled, p.labeled)
 	}
-	k.mu.Unlock()
+	p.mu.Unlock()
 	if !save && !before.obsolete {
 		return false
 	}
 	var err error
 	if before.obsolete {
-		err = k.cfg.Store.Clear()
+		err = p.cfg.Store.Clear()
 	}
 	if save && err == nil {
-		err = k.cfg.Store.Save(changes)
+		err = p.cfg.Store.Save(changes)
 	}
 	if err != nil && !before.failing {
-		k.log.Error("cannot save the Kubernetes Services", "error", err,
+		p.log.Error("cannot save the Kubernetes Services", "error", err,
 			"hint", "routing continues, but a restart without the API server would use an older state")
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.snapshot.failing = err != nil
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.snapshot.failing = err != nil
 	switch {
-	case k.snapshot.obsolete: // the watch has stopped meanwhile
+	case p.snapshot.obsolete: // the watch has stopped meanwhile
 	case err != nil:
-		k.snapshot.obsolete = before.obsolete
-		k.engine.MarkUnsaved(changes.Batch)
+		p.snapshot.obsolete = before.obsolete
+		p.engine.MarkUnsaved(changes.Batch)
 	default:
-		k.snapshot.saved, k.snapshot.labeled = save, changes.Labeled
+		p.snapshot.saved, p.snapshot.labeled = save, changes.Labeled
 	}
 	return true
 }

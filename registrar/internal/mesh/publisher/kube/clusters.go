@@ -1,4 +1,4 @@
-package publisher
+package kube
 
 import (
 	"log/slog"
@@ -14,12 +14,12 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
 )
 
-// maxKubeTombstones limits the tombstones for deleted Service ports. Envoy stays subscribed to a name until it exits.
-const maxKubeTombstones = 256
+// MaxTombstones limits the tombstones for deleted Service ports. Envoy stays subscribed to a name until it exits.
+const MaxTombstones = 256
 
-// kubeClusters keeps the clusters and load assignments of Service ports in the cache while a client subscribes to
-// them. It is guarded by kubeServices.mu.
-type kubeClusters struct {
+// clusterTable keeps the clusters and load assignments of Service ports in the cache while a client subscribes to
+// them. It is guarded by Publisher.mu.
+type clusterTable struct {
 	engine      *services.Engine
 	cache       *cache.Cache
 	log         *slog.Logger
@@ -34,7 +34,7 @@ type kubeClusters struct {
 
 // publish renews the resources of changed Service ports if serve is set. When serve becomes set, it also answers the
 // requests that had to wait.
-func (c *kubeClusters) publish(changed []netip.AddrPort, serve bool) {
+func (c *clusterTable) publish(changed []netip.AddrPort, serve bool) {
 	resumed := serve && !c.serving
 	c.serving = serve
 	var names []string
@@ -64,7 +64,7 @@ func listClusterKeys(name string) []cache.Key {
 }
 
 // listCached returns the keys of a Service port's resources that are in the cache.
-func (c *kubeClusters) listCached(at netip.AddrPort) []cache.Key {
+func (c *clusterTable) listCached(at netip.AddrPort) []cache.Key {
 	var keys []cache.Key
 	for _, name := range listClusterNames(at) {
 		for _, key := range listClusterKeys(name) {
@@ -77,7 +77,7 @@ func (c *kubeClusters) listCached(at netip.AddrPort) []cache.Key {
 }
 
 // takeDemand handles the keys of Service ports, and returns the rest of the demand.
-func (c *kubeClusters) takeDemand(d cache.Demand) cache.Demand {
+func (c *clusterTable) takeDemand(d cache.Demand) cache.Demand {
 	var rest cache.Demand
 	var wanted []string
 	for _, key := range d.Dropped {
@@ -108,7 +108,7 @@ func isKubeKey(key cache.Key) bool {
 }
 
 // renew applies the current state of the names that a client needs, as one batch.
-func (c *kubeClusters) renew(names []string) {
+func (c *clusterTable) renew(names []string) {
 	if len(names) == 0 {
 		return
 	}
@@ -119,7 +119,7 @@ func (c *kubeClusters) renew(names []string) {
 	}
 	b.ApplyTo(c.cache)
 	// This is a second batch, because a set takes precedence over a removal in the same batch.
-	if excess := len(c.tombstones) - maxKubeTombstones; excess > 0 {
+	if excess := len(c.tombstones) - MaxTombstones; excess > 0 {
 		b = batch.New(c.log)
 		for _, name := range slices.Clone(c.tombstones[:excess]) {
 			c.remove(b, cache.Key{Kind: cache.OnDemandCluster, Name: name})
@@ -128,7 +128,7 @@ func (c *kubeClusters) renew(names []string) {
 	}
 }
 
-func (c *kubeClusters) renewName(b *batch.Batch, name string) {
+func (c *clusterTable) renewName(b *batch.Batch, name string) {
 	cluster, endpoints := cache.Key{Kind: cache.OnDemandCluster, Name: name}, cache.Key{Kind: cache.Endpoints, Name: name}
 	withCluster := c.isWanted(cluster)
 	if !withCluster && !c.isWanted(endpoints) {
@@ -159,12 +159,12 @@ func (c *kubeClusters) renewName(b *batch.Batch, name string) {
 
 // isWanted reports whether a key must be kept up to date. A cached key without a subscriber counts, because a client
 // can subscribe again before it is evicted. So does a removed key with a subscriber, which Envoy never requests again.
-func (c *kubeClusters) isWanted(key cache.Key) bool {
+func (c *clusterTable) isWanted(key cache.Key) bool {
 	_, cached := c.cached[key]
 	return cached || c.cache.Subscribed(key)
 }
 
-func (c *kubeClusters) lookupPort(name string) (resource.KubePort, bool) {
+func (c *clusterTable) lookupPort(name string) (resource.KubePort, bool) {
 	class, at, ok := resource.ParseKubeCluster(name)
 	if !ok {
 		return resource.KubePort{}, false
@@ -180,24 +180,24 @@ func (c *kubeClusters) lookupPort(name string) (resource.KubePort, bool) {
 }
 
 // setTombstone makes calls fail immediately. If the cluster were removed, they would wait for a timeout.
-func (c *kubeClusters) setTombstone(b *batch.Batch, key cache.Key) {
+func (c *clusterTable) setTombstone(b *batch.Batch, key cache.Key) {
 	c.set(b, key, resource.Tombstone(key.Name))
 	if !slices.Contains(c.tombstones, key.Name) {
 		c.tombstones = append(c.tombstones, key.Name)
 	}
 }
 
-func (c *kubeClusters) set(b *batch.Batch, key cache.Key, msg proto.Message) {
+func (c *clusterTable) set(b *batch.Batch, key cache.Key, msg proto.Message) {
 	b.Put(key.Kind, key.Name, msg)
 	c.cached[key] = struct{}{}
 }
 
-func (c *kubeClusters) remove(b *batch.Batch, key cache.Key) {
+func (c *clusterTable) remove(b *batch.Batch, key cache.Key) {
 	b.Delete(key)
 	c.untrack(key)
 }
 
-func (c *kubeClusters) untrack(key cache.Key) {
+func (c *clusterTable) untrack(key cache.Key) {
 	delete(c.cached, key)
 	if key.Kind == cache.OnDemandCluster {
 		c.tombstones = slices.DeleteFunc(c.tombstones, func(name string) bool { return name == key.Name })

@@ -1,4 +1,4 @@
-package publisher
+package kube
 
 import (
 	"context"
@@ -51,18 +51,18 @@ func (d *destinationState) add(changes map[netip.AddrPort]model.Destination, inp
 func (d *destinationState) invalidate() { d.pending, d.complete = nil, false }
 
 // writeDestinations brings the destination map up to date. Only one goroutine calls it.
-func (k *kubeServices) writeDestinations(ctx context.Context) {
-	write := k.planWrite(ctx)
+func (p *Publisher) writeDestinations(ctx context.Context) {
+	write := p.planWrite(ctx)
 	if write == nil {
 		return
 	}
 	err := write()
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	d := &k.destinations
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	d := &p.destinations
 	if err != nil {
 		if d.err == nil {
-			k.log.Error("cannot write the destination map; retrying", "error", err)
+			p.log.Error("cannot write the destination map; retrying", "error", err)
 		}
 		d.err = fmt.Errorf("write the destination map: %w", err)
 		d.failures++
@@ -78,22 +78,22 @@ func (k *kubeServices) writeDestinations(ctx context.Context) {
 }
 
 // planWrite returns the next write of the destination map, to be called without mu, or nil if none is due.
-func (k *kubeServices) planWrite(ctx context.Context) func() error {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	d := &k.destinations
+func (p *Publisher) planWrite(ctx context.Context) func() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	d := &p.destinations
 	switch {
 	case ctx.Err() != nil:
 		return nil // a write would pin the map again after an uninstallation
 	case !d.used && d.written:
 		d.written = false // a failure is harmless, because no pod's rules use the map
-		return func() error { return k.cfg.Destinations.Replace(nil) }
-	case !d.used || !k.isComplete():
+		return func() error { return p.cfg.Destinations.Replace(nil) }
+	case !d.used || !p.isComplete():
 		return nil
 	case d.pending == nil:
-		all := k.engine.Destinations()
+		all := p.engine.Destinations()
 		d.written, d.pending = true, map[netip.AddrPort]model.Destination{}
-		return func() error { return k.cfg.Destinations.Replace(all) }
+		return func() error { return p.cfg.Destinations.Replace(all) }
 	case len(d.pending) == 0:
 		return nil
 	}
@@ -101,29 +101,29 @@ func (k *kubeServices) planWrite(ctx context.Context) func() error {
 	d.pending = map[netip.AddrPort]model.Destination{}
 	var awaited []cache.Key
 	for at, destination := range immediate {
-		if keys := k.clusters.listCached(at); len(keys) > 0 && (destination == model.ToServiceHTTP || destination == model.ToServiceTCP) {
+		if keys := p.clusters.listCached(at); len(keys) > 0 && (destination == model.ToServiceHTTP || destination == model.ToServiceTCP) {
 			awaited, opened[at] = append(awaited, keys...), destination
 			delete(immediate, at)
 		}
 	}
 	return func() error {
-		if err := k.cfg.Destinations.Update(immediate); err != nil || len(opened) == 0 {
+		if err := p.cfg.Destinations.Update(immediate); err != nil || len(opened) == 0 {
 			return err
 		}
-		k.awaitEnvoy(ctx, awaited)
-		return k.cfg.Destinations.Update(opened)
+		p.awaitEnvoy(ctx, awaited)
+		return p.cfg.Destinations.Update(opened)
 	}
 }
 
 // awaitEnvoy waits until Envoy has responded to the current state of keys. Before that, it would accept a connection
 // and close it for lack of endpoints, or send it to the previous Service with the same ClusterIP.
-func (k *kubeServices) awaitEnvoy(ctx context.Context, keys []cache.Key) {
+func (p *Publisher) awaitEnvoy(ctx context.Context, keys []cache.Key) {
 	done := make(chan struct{})
-	defer k.cache.Await(keys, func(cache.Result) { close(done) })()
+	defer p.cache.Await(keys, func(cache.Result) { close(done) })()
 	select {
 	case <-done:
 	case <-ctx.Done():
 	case <-time.After(openTimeout):
-		k.log.Debug("Service ports are captured before Envoy has their endpoints", "resources", len(keys))
+		p.log.Debug("Service ports are captured before Envoy has their endpoints", "resources", len(keys))
 	}
 }

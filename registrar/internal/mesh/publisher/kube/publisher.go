@@ -1,0 +1,267 @@
+package kube
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/kick"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/registry"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+)
+
+// Config holds the parameters of New.
+type Config struct {
+	Options
+	Cache       *cache.Cache
+	Log         *slog.Logger
+	TrustDomain string
+	// Zone is this node's zone at startup.
+	Zone string
+}
+
+// Options are the parameters that are not shared with the publisher of mesh hostnames.
+type Options struct {
+	// Node is this node's name.
+	Node string
+	// Source and Store are nil without Kubernetes. The mesh then carries only calls to pod addresses.
+	Source Source
+	Store  Store
+	// ListTimeout is how long startup waits for a failing API server before it uses the stored snapshot.
+	ListTimeout time.Duration
+	// Destinations is not used until a local pod has the listeners for Services.
+	Destinations Destinations
+}
+
+// Source watches Services and EndpointSlices.
+type Source interface {
+	// Run passes complete lists and then every change to sink, until ctx is canceled.
+	Run(ctx context.Context, sink func(services.Batch))
+	// Health returns why the watch is failing, or nil.
+	Health() error
+}
+
+// Publisher publishes Kubernetes Services and pod addresses to Envoy and to the kernel. Its methods are safe for
+// concurrent use.
+type Publisher struct {
+	cfg   Config
+	log   *slog.Logger
+	cache *cache.Cache
+	// kickWatch, kickMap and kickSave wake the background goroutines.
+	kickWatch, kickMap, kickSave kick.Signal
+
+	// mu guards everything below.
+	mu       sync.Mutex
+	engine   *services.Engine
+	clusters clusterTable
+	// pods are the local pods with the listeners for Services.
+	pods map[model.AttachmentKey]struct{}
+	// labeled are the sorted labeled namespaces, from the snapshot until labeledKnown is set.
+	labeled      []string
+	labeledKnown bool
+	// recordsSynced is set once the registry has delivered all its records.
+	recordsSynced bool
+	// pacing is set while updatePaced only collects changes.
+	pacing       bool
+	watch        watchState
+	snapshot     snapshotState
+	destinations destinationState
+}
+
+// New returns a Publisher that has loaded the snapshot. That must precede the first record; see
+// services.Engine.SetRecord.
+func New(cfg Config) (*Publisher, error) {
+	p := &Publisher{
+		cfg: cfg, log: cfg.Log, cache: cfg.Cache,
+		kickWatch: kick.New(), kickMap: kick.New(), kickSave: kick.New(),
+		engine:       services.New(cfg.Node, cfg.Zone),
+		pods:         map[model.AttachmentKey]struct{}{},
+		destinations: destinationState{changed: make(chan struct{})},
+	}
+	p.clusters = clusterTable{engine: p.engine, cache: cfg.Cache, log: cfg.Log, trustDomain: cfg.TrustDomain, cached: map[cache.Key]struct{}{}}
+	if err := p.loadSnapshot(); err != nil {
+		return nil, fmt.Errorf("load the stored Kubernetes Services: %w", err)
+	}
+	return p, nil
+}
+
+// Run does the work that may block, until ctx is canceled.
+func (p *Publisher) Run(ctx context.Context) {
+	var wg sync.WaitGroup
+	if p.cfg.Store != nil {
+		wg.Go(func() { p.fallBackToSnapshot(ctx) })
+		wg.Go(func() { p.runSaves(ctx) })
+	}
+	wg.Go(func() { p.kickMap.Run(ctx, func() { p.writeDestinations(ctx) }) })
+	p.runWatch(ctx)
+	wg.Wait()
+}
+
+// update calls change with mu held, and publishes the result.
+func (p *Publisher) update(change func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	change()
+	p.publishChanges()
+}
+
+// Publishing a Service takes time in proportion to its endpoints, so publishing a change of each of its pods would take
+// quadratic time. After pacedEndpoints or more endpoints, further changes are collected for pacingInterval.
+const (
+	pacedEndpoints = 500
+	pacingInterval = 100 * time.Millisecond
+)
+
+// updatePaced is like update for the frequent changes of records and slices, which may be published later.
+func (p *Publisher) updatePaced(change func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	mayWait := p.pacing && p.isComplete()
+	change()
+	if !mayWait {
+		p.publishChanges()
+	}
+}
+
+// publishChanges passes the engine's changes to Envoy and to the background goroutines. The caller holds mu.
+func (p *Publisher) publishChanges() {
+	if !p.recordsSynced {
+		return // the engine collects the changes
+	}
+	changes, complete := p.engine.TakeChanges(), p.isComplete()
+	if changes.Endpoints >= pacedEndpoints && !p.pacing {
+		p.pacing = true
+		time.AfterFunc(pacingInterval, func() { p.update(func() { p.pacing = false }) })
+	}
+	p.clusters.publish(changes.Ports, complete || p.isIdle())
+	if p.destinations.add(changes.Destinations, complete) {
+		p.kickMap.Send()
+	}
+	if p.snapshot.exists || p.watch.isListed() {
+		p.kickSave.Send()
+	}
+	if p.canStop() {
+		p.kickWatch.Send()
+	}
+}
+
+// isComplete reports whether the engine has all of its inputs. Until then, Envoy and the kernel keep what an
+// earlier registrar gave them.
+func (p *Publisher) isComplete() bool { return p.findMissingInput() == "" }
+
+func (p *Publisher) findMissingInput() string {
+	switch {
+	case !p.recordsSynced:
+		return "the registry is not synced yet"
+	case p.cfg.Source == nil, p.snapshot.exists && p.snapshot.due:
+		return ""
+	case !p.watch.isListed():
+		return "the Kubernetes API has not listed the Services and EndpointSlices yet"
+	case !p.labeledKnown:
+		return "the Kubernetes API has not listed the namespaces yet"
+	}
+	return ""
+}
+
+// isNeeded reports whether a namespace or a local pod uses the mesh for Services.
+func (p *Publisher) isNeeded() bool { return len(p.labeled)+len(p.pods) > 0 }
+
+// isIdle reports whether it is certain that nothing uses the mesh for Services. The cache is held until the local
+// pods are restored.
+func (p *Publisher) isIdle() bool {
+	return !p.isNeeded() && (p.labeledKnown || p.cfg.Source == nil) && !p.cache.Held()
+}
+
+// OnDemand responds to the requests for Service ports, and returns the rest of the demand.
+func (p *Publisher) OnDemand(d cache.Demand) (rest cache.Demand) {
+	p.update(func() { rest = p.clusters.takeDemand(d) })
+	return rest
+}
+
+// SetZone sets this node's zone.
+func (p *Publisher) SetZone(zone string) {
+	p.update(func() { p.engine.SetZone(zone) })
+}
+
+// OnRegistry applies one event of the registry's watch.
+func (p *Publisher) OnRegistry(ev registry.Event) {
+	p.updatePaced(func() {
+		switch ev.Kind {
+		case registry.Upsert:
+			p.engine.SetRecord(ev.Endpoint)
+		case registry.Delete:
+			p.engine.DeleteRecord(ev.UID)
+		case registry.Complete:
+			p.recordsSynced = true
+		}
+	})
+}
+
+// SetPod records whether a local pod has the listeners for Services.
+func (p *Publisher) SetPod(key model.AttachmentKey, hasListeners bool) {
+	p.update(func() {
+		if !hasListeners {
+			delete(p.pods, key)
+			return
+		}
+		p.pods[key] = struct{}{}
+		p.destinations.used = true
+		p.kickWatch.Send()
+		p.kickMap.Send()
+	})
+}
+
+// checkHealth returns the current failures of the watch and the destination map. The caller holds mu.
+func (p *Publisher) checkHealth() error {
+	if p.cfg.Source == nil {
+		return p.destinations.err
+	}
+	return errors.Join(p.cfg.Source.Health(), p.destinations.err)
+}
+
+// SetNamespaces sets the complete list of namespaces that are labeled aether.io/services=true.
+func (p *Publisher) SetNamespaces(labeled []string) {
+	p.update(func() {
+		p.labeled, p.labeledKnown = slices.Sorted(slices.Values(labeled)), true
+		p.engine.SetLabeled(labeled)
+		p.kickWatch.Send()
+	})
+}
+
+// AwaitDestinations waits until the kernel's destination map is complete. Call it after SetPod. The error says what is
+// missing.
+func (p *Publisher) AwaitDestinations(ctx context.Context) error {
+	for {
+		p.mu.Lock()
+		complete, changed := p.destinations.complete, p.destinations.changed
+		p.mu.Unlock()
+		if complete {
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return fmt.Errorf("%s (%w)", p.describeWait(), ctx.Err())
+		}
+	}
+}
+
+func (p *Publisher) describeWait() string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	text := cmp.Or(p.findMissingInput(), "the destination map is not written yet")
+	if err := p.checkHealth(); err != nil {
+		text += ": " + formatOneLine(err)
+	}
+	return text
+}
+
+func formatOneLine(err error) string { return strings.ReplaceAll(err.Error(), "\n", "; ") }

@@ -1,0 +1,73 @@
+package kube
+
+import (
+	"net/netip"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+)
+
+// TargetPorts returns the sorted TCP target ports of the EndpointSlices that list one of the addresses.
+func (p *Publisher) TargetPorts(addrs []netip.Addr) []uint16 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.engine.TargetPorts(addrs)
+}
+
+// Services describes all Kubernetes Services, in key order. There are none while Services are not watched.
+func (p *Publisher) Services() []services.View {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.engine.Views()
+}
+
+// Service describes one Kubernetes Service.
+func (p *Publisher) Service(key model.ServiceKey) (services.View, bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.engine.View(key)
+}
+
+// LookupAddress describes the Service with this ClusterIP, or the pod at this address if it uses the mesh for
+// Services.
+func (p *Publisher) LookupAddress(a netip.Addr) (services.AddressView, bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.engine.LookupAddress(a)
+}
+
+// Problem says why Services cannot be watched or the destination map cannot be written. It is empty if both
+// work, or if nothing uses the mesh for Services.
+func (p *Publisher) Problem() string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if err := p.checkHealth(); err != nil && p.isNeeded() {
+		return formatOneLine(err)
+	}
+	return ""
+}
+
+// Stats holds the numbers behind the metrics for Kubernetes Services.
+type Stats struct {
+	// Watching is set while the registrar watches Services, and WatchFailing while that watch fails.
+	Watching, WatchFailing bool
+	// Services counts the known Services, carried or not.
+	Services int
+	// Destinations counts the entries of the destination map. It is 0 while the map is unused or incomplete.
+	Destinations int
+	// FailedWrites counts the failed writes of the destination map since the start.
+	FailedWrites int
+}
+
+// Stats returns the current numbers.
+func (p *Publisher) Stats() Stats {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	s := Stats{Watching: p.watch.cancel != nil, FailedWrites: p.destinations.failures}
+	s.WatchFailing = s.Watching && p.cfg.Source.Health() != nil
+	s.Services, s.Destinations = p.engine.Count()
+	if !p.destinations.complete {
+		s.Destinations = 0
+	}
+	return s
+}
