@@ -228,7 +228,7 @@ func (w *world) startRegistrar(state string) {
 		Rules: capture{r.outside}, Filters: filters{}, Connections: r.outside, Pins: r.outside,
 	})
 	must(w.t, err)
-	r.publisher.SyncPods(r.pods.SyncTCPPorts)
+	r.publisher.Ports().SyncPods(r.pods.SyncTCPPorts)
 	w.reg = r
 	r.working.Go(func() { w.serveRegistrar(r) })
 }

@@ -259,7 +259,7 @@ func (d *daemon) initPods() error {
 	if err != nil {
 		return err
 	}
-	d.publisher.SyncPods(d.pods.SyncTCPPorts)
+	d.publisher.Ports().SyncPods(d.pods.SyncTCPPorts)
 	d.handover = handover.New(handover.Config{
 		Envoys: d.cache, Pods: d.pods.Registered, Link: flags.DefaultEnvoyAdmin, Log: d.componentLogger("handover"),
 	})
@@ -357,7 +357,7 @@ func (d *daemon) servePods(ctx context.Context) error {
 	if err := d.names.setPods(d.pods.Registered()); err != nil {
 		return err
 	}
-	d.publisher.RenewPods()
+	d.publisher.Ports().RenewPods()
 	if d.federation != nil {
 		d.federation.AwaitIngress(ctx)
 	}
@@ -428,7 +428,7 @@ func (d *daemon) awaitPublished(ctx context.Context, uids []string) {
 func (d *daemon) awaitPortMap(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, publishTimeout)
 	defer cancel()
-	if err := d.publisher.AwaitPortMap(ctx); err != nil {
+	if err := d.publisher.Ports().AwaitMap(ctx); err != nil {
 		d.log.Warn("restoring pods before the port map is written", "error", err)
 	}
 }

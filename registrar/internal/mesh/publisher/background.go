@@ -35,7 +35,7 @@ type Address struct {
 // returns, and a restart would resume from an older step.
 const saveTimeout = 2 * time.Second
 
-// nameTable holds the names and addresses for the mesh DNS and for the pods' captures. Guarded by Publisher.mu.
+// nameTable holds the names and addresses for the mesh DNS. Guarded by Publisher.mu.
 type nameTable struct {
 	// unsaved are the services whose entry is not on disk yet.
 	unsaved map[model.ServiceKey]struct{}
@@ -47,13 +47,6 @@ type nameTable struct {
 	dirty, publishing bool
 	// added are the names that are new since the names were last published. It is nil if all names must be published.
 	added map[string]Address
-	// tcp is the sorted union of all TCP ports; nil if it must be computed again. leftOut is how
-	// many do not fit. tcpChanges counts its changes.
-	tcp        []model.TCPPort
-	leftOut    int
-	tcpChanges int
-	// unmapped holds the services whose TCP ports changed since the port map was last written, with their previous entry.
-	unmapped map[model.ServiceKey]serviceNames
 }
 
 // serviceNames is one service's entry in a nameTable.
@@ -62,24 +55,26 @@ type serviceNames struct {
 	address   Address
 	// tcp are the TCP ports, including closed ports, ascending.
 	tcp []uint16
-	// ready are the ports of tcp on which a pod is healthy.
-	ready []uint16
 }
 
 func newNameTable() nameTable {
 	return nameTable{
-		unsaved: map[model.ServiceKey]struct{}{}, services: map[model.ServiceKey]serviceNames{},
-		unmapped: map[model.ServiceKey]serviceNames{}, dirty: true,
+		unsaved: map[model.ServiceKey]struct{}{}, services: map[model.ServiceKey]serviceNames{}, dirty: true,
 	}
 }
 
 func (t *nameTable) markUnsaved(key model.ServiceKey) { t.unsaved[key] = struct{}{} }
 
+// isSaveOverdue reports whether the save in progress has exceeded saveTimeout.
+func (t *nameTable) isSaveOverdue(now time.Time) bool {
+	return !t.saving.IsZero() && now.Sub(t.saving) >= saveTimeout
+}
+
 // set stores a service's names and ports; the zero shape removes the service. It
 // reports whether the names must be published.
 func (t *nameTable) set(key model.ServiceKey, v projection.View) bool {
 	old, had := t.services[key]
-	n := serviceNames{spellings: v.Spellings, address: Address{V4: v.VIP4, V6: v.VIP6}, tcp: slices.Sorted(slices.Values(slices.Concat(v.TCPPorts, v.ClosedTCPPorts))), ready: old.ready}
+	n := serviceNames{spellings: v.Spellings, address: Address{V4: v.VIP4, V6: v.VIP6}, tcp: slices.Sorted(slices.Values(slices.Concat(v.TCPPorts, v.ClosedTCPPorts)))}
 	known := len(n.spellings) > 0 && n.address.V4.IsValid()
 	switch {
 	case !known && !had:
@@ -93,9 +88,6 @@ func (t *nameTable) set(key model.ServiceKey, v projection.View) bool {
 	}
 	t.dirty = true
 	t.recordNames(old, t.services[key])
-	if !slices.Equal(old.tcp, n.tcp) || old.address != n.address {
-		t.changeTCP(key, old)
-	}
 	return true
 }
 
@@ -136,8 +128,8 @@ func (p *Publisher) wakeBackground() {
 func (p *Publisher) runBackground(ctx context.Context) {
 	var wg sync.WaitGroup
 	wg.Go(func() { p.kickNames.Run(ctx, func() { p.publishNames(ctx) }) })
-	wg.Go(func() { p.runPortSync(ctx) })
-	wg.Go(func() { p.runPortMap(ctx) })
+	wg.Go(func() { p.ports.runPodSync(ctx) })
+	wg.Go(func() { p.ports.runMapSync(ctx) })
 	wg.Go(func() { p.runExports(ctx) })
 	p.kickSave.Run(ctx, p.saveCatalog)
 	wg.Wait()
@@ -203,11 +195,6 @@ func (p *Publisher) applySaved(keys []model.ServiceKey) {
 	p.applyPending()
 }
 
-// isSaveOverdue reports whether the save in progress has exceeded saveTimeout. The caller holds mu.
-func (p *Publisher) isSaveOverdue() bool {
-	return !p.dns.saving.IsZero() && p.cfg.Now().Sub(p.dns.saving) >= saveTimeout
-}
-
 // publishNames programs the pods' port sets if they changed, waits for the route table, and then publishes the
 // names to the mesh DNS. A name may be resolved only when the pods' captures have its TCP ports, and when Envoy has
 // its routes. Without a route, the first request would make Envoy request a cluster for that spelling.
@@ -228,7 +215,7 @@ func (p *Publisher) publishNames(ctx context.Context) {
 	t.added = map[string]Address{}
 	t.dirty, t.publishing = false, true
 	p.mu.Unlock()
-	p.setPodPorts()
+	p.ports.flush()
 	// At startup, responses to Envoy are held until the names are published, so the names must not wait for Envoy.
 	if !p.cfg.Cache.Held() {
 		p.awaitRoutes(ctx)

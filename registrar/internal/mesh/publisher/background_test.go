@@ -74,7 +74,7 @@ func TestPortOpensForAMoment(t *testing.T) {
 		f.upsertPod("a", "10.1.0.2", 5432, "5432=tcp")
 		synctest.Wait()
 		var pod []model.TCPPort
-		f.SyncPods(func() {
+		f.ports.SyncPods(func() {
 			if pod != nil {
 				pod = f.TCPPorts()
 				return

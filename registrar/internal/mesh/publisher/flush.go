@@ -31,6 +31,29 @@ type pendingChange struct {
 	waiters []chan struct{}
 }
 
+// pendingChanges holds the changes that are not in the cache yet, by service.
+type pendingChanges map[model.ServiceKey]*pendingChange
+
+// listReady returns the sorted services whose changes need not wait for the disk, or all services if the disk is late.
+func (c pendingChanges) listReady(late bool) []model.ServiceKey {
+	// Services with the same name in different namespaces hand the flat name over to each other. Their virtual
+	// hosts must change together, or the table would contain the name twice or not at all.
+	unsaved := map[string]bool{}
+	for key, pc := range c {
+		if pc.unsaved {
+			unsaved[key.Name] = true
+		}
+	}
+	var ready []model.ServiceKey
+	for key, pc := range c {
+		if late || !pc.unsaved && (!pc.shape && !pc.gone || !unsaved[key.Name]) {
+			ready = append(ready, key)
+		}
+	}
+	slices.SortFunc(ready, model.ServiceKey.Compare)
+	return ready
+}
+
 // flushChanges collects the engine's changes and applies those that need not wait. The
 // caller holds mu.
 func (p *Publisher) flushChanges() {
@@ -64,33 +87,29 @@ func (p *Publisher) flushChanges() {
 	p.applyPending()
 }
 
-// applyPending puts the pending changes that need not wait for the disk into the
-// cache, as one batch, and then awaits the steps that they are part of. The
-// caller holds mu.
+// applyPending publishes the pending changes that need not wait for the disk. The caller holds mu.
 func (p *Publisher) applyPending() {
+	ready := p.pending.listReady(p.dns.isSaveOverdue(p.cfg.Now()))
+	if len(ready) > 0 {
+		p.applyServices(ready)
+	}
+	// The pods capture a port only after the cache has its resources.
+	tcp := make(map[model.ServiceKey]tcpService, len(ready))
+	for _, key := range ready {
+		n := p.dns.services[key]
+		tcp[key] = tcpService{address: n.address, tcp: n.tcp, ready: p.engine.ReadyTCPPorts(key)}
+	}
+	p.complete = p.complete || p.synced && len(p.pending) == 0
+	p.ports.update(tcp, p.complete)
+	p.wakeExports()
 	if p.watched > 0 {
-		defer p.notifyWaiters()
+		p.notifyWaiters()
 	}
-	defer p.wakeExports()
-	defer p.wakePorts()
-	// Services with the same name in different namespaces hand the flat name over to each other. Their virtual
-	// hosts must change together, or the table would contain the name twice or not at all.
-	unsaved, late := map[string]bool{}, p.isSaveOverdue()
-	for key, pc := range p.pending {
-		if pc.unsaved {
-			unsaved[key.Name] = true
-		}
-	}
-	var ready []model.ServiceKey
-	for key, pc := range p.pending {
-		if late || !pc.unsaved && (!pc.shape && !pc.gone || !unsaved[key.Name]) {
-			ready = append(ready, key)
-		}
-	}
-	if len(ready) == 0 {
-		return
-	}
-	slices.SortFunc(ready, model.ServiceKey.Compare)
+}
+
+// applyServices puts the pending changes of these services into the cache, as one batch, and then awaits the steps
+// that they are part of.
+func (p *Publisher) applyServices(ready []model.ServiceKey) {
 	b := batch.New(p.log)
 	var stepping []model.ServiceKey
 	urgent := false
@@ -108,7 +127,6 @@ func (p *Publisher) applyPending() {
 			stepping = append(stepping, key)
 			urgent = urgent || len(shape.Await) > 0
 		}
-		p.dns.setReady(key, p.engine.ReadyTCPPorts(key))
 	}
 	if len(stepping) > 0 {
 		// Do this once per batch, because at startup the batch contains every service in the mesh.

@@ -44,7 +44,7 @@ type pendingOffer struct {
 // while, so it cannot have any new port yet.
 func (p *Publisher) exportsDue() bool {
 	t := &p.exports
-	return p.cfg.Exports != nil && t.set && p.ports.complete && len(t.changed) > 0 && !p.cache.Held()
+	return p.cfg.Exports != nil && t.set && p.complete && len(t.changed) > 0 && !p.cache.Held()
 }
 
 func (p *Publisher) wakeExports() {

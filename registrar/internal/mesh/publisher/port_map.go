@@ -2,13 +2,14 @@ package publisher
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"net/netip"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/kick"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/kube"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -17,12 +18,12 @@ const portMapAuditInterval = time.Minute
 
 // portMap is the state of the node's port map, in which the pods' rules look up TCP ports.
 type portMap struct {
-	// changed wakes runPortMap.
-	changed kick.Signal
+	// kernel is nil if the node has no port map.
+	kernel kube.Destinations
 	// ready is set by the first write, and cleared if a write fails.
 	ready atomic.Bool
-	// started is set once the first write has succeeded or failed. Guarded by Publisher.mu.
-	started bool
+	// started is closed once the first write has succeeded or failed.
+	started chan struct{}
 
 	// busy is held while the map is written. It guards the fields below.
 	busy sync.Mutex
@@ -35,29 +36,37 @@ type portMap struct {
 	auditDue bool
 }
 
-// IsPortMapReady reports whether the port map holds the mesh's TCP ports. Otherwise each pod needs TCPPorts.
-func (p *Publisher) IsPortMapReady() bool { return p.portMap.ready.Load() }
-
-// AwaitPortMap waits until IsPortMapReady has its lasting result.
-func (p *Publisher) AwaitPortMap(ctx context.Context) error {
-	return p.awaitChange(ctx, func() string {
-		if p.portMap.started {
-			return ""
-		}
-		return "the port map is not written yet"
-	})
+func (m *portMap) isStarted() bool {
+	select {
+	case <-m.started:
+		return true
+	default:
+		return false
+	}
 }
 
-// runPortMap writes every change to the port map until ctx is canceled. It is not paced, because a write costs only as
+// AwaitMap waits until the first write of the port map has succeeded or failed.
+func (p *Ports) AwaitMap(ctx context.Context) error {
+	select {
+	case <-p.portMap.started:
+	case <-ctx.Done():
+	}
+	if !p.portMap.isStarted() {
+		return fmt.Errorf("the port map is not written yet (%w)", ctx.Err())
+	}
+	return nil
+}
+
+// runMapSync writes every change to the port map until ctx is canceled. It is not paced, because a write costs only as
 // much as the change.
-func (p *Publisher) runPortMap(ctx context.Context) {
+func (p *Ports) runMapSync(ctx context.Context) {
 	audit := time.NewTicker(portMapAuditInterval)
 	defer audit.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-p.portMap.changed:
+		case <-p.kickMap:
 		case <-audit.C:
 			p.portMap.busy.Lock()
 			p.portMap.auditDue = true
@@ -68,24 +77,24 @@ func (p *Publisher) runPortMap(ctx context.Context) {
 }
 
 // writePortMap brings the port map up to date, or gives it up. It does nothing while the table is incomplete.
-func (p *Publisher) writePortMap() {
+func (p *Ports) writePortMap() {
 	m := &p.portMap
 	m.busy.Lock()
 	defer m.busy.Unlock()
 	p.mu.Lock()
-	if !p.ports.complete {
+	if !p.complete {
 		p.mu.Unlock()
 		return
 	}
-	changes, first := p.dns.takeMapChanges(), !m.started
+	changes, first := p.table.takeMapChanges(), !m.isStarted()
 	p.mu.Unlock()
-	if p.cfg.PortMap != nil && !m.failed {
+	if m.kernel != nil && !m.failed {
 		if !m.restored {
 			maps.DeleteFunc(changes, func(_ netip.AddrPort, d model.Destination) bool { return d != model.ToMeshTCP })
 		}
 		var err error
 		if first || len(changes) > 0 {
-			err = p.cfg.PortMap.Update(changes)
+			err = m.kernel.Update(changes)
 		}
 		if m.restored && (m.auditDue || err != nil) {
 			m.auditDue, err = false, p.replacePortMap()
@@ -93,25 +102,22 @@ func (p *Publisher) writePortMap() {
 		p.recordPortMapResult(err)
 	}
 	if first {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		m.started = true
-		p.notifyWaiters()
+		close(m.started)
 	}
 }
 
 // replacePortMap makes the port map equal to the table. The caller holds portMap.busy.
-func (p *Publisher) replacePortMap() error {
+func (p *Ports) replacePortMap() error {
 	p.mu.Lock()
-	p.dns.takeMapChanges() // all includes them
-	all := p.dns.listMapEntries()
+	p.table.takeMapChanges() // all includes them
+	all := p.table.listMapEntries()
 	p.mu.Unlock()
-	return p.cfg.PortMap.Replace(all)
+	return p.portMap.kernel.Replace(all)
 }
 
 // recordPortMapResult moves the pods to the port map after the first write, and back to sets after a failure. The caller
 // holds portMap.busy.
-func (p *Publisher) recordPortMapResult(err error) {
+func (p *Ports) recordPortMapResult(err error) {
 	p.portMap.failed = err != nil
 	wasReady := p.portMap.ready.Swap(err == nil)
 	switch {

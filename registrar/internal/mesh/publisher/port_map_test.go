@@ -66,18 +66,18 @@ func TestPortMapFollowsPorts(t *testing.T) {
 		const open, closed = model.ToMeshTCP, model.Refused
 		m := newMemoryPortMap()
 		f := startSimulated(t, m.configure)
-		must(t, f.AwaitPortMap(t.Context()))
-		f.RenewPods()
+		must(t, f.ports.AwaitMap(t.Context()))
+		f.ports.RenewPods()
 		f.upsertPod("a", "10.1.0.2", 8080, "8080 -5432=tcp")
 		m.expect(t, "not ready", closed, closed)
 		m.edit(func() { m.passed = 0 })
-		f.mu.Lock()
-		f.dns.services[model.ServiceKey{Namespace: "shop", Name: "db"}] = serviceNames{address: Address{V4: netip.MustParseAddr("198.18.9.9")}, tcp: []uint16{1}}
-		f.mu.Unlock()
+		f.ports.mu.Lock()
+		f.ports.table.services[model.ServiceKey{Namespace: "shop", Name: "db"}] = tcpService{address: Address{V4: netip.MustParseAddr("198.18.9.9")}, tcp: []uint16{1}}
+		f.ports.mu.Unlock()
 		f.upsertPod("a", "10.1.0.2", 8080, "8080 5432=tcp")
 		m.expect(t, "ready", open, open)
-		if m.passed != 2 || f.dns.tcp != nil || !f.IsPortMapReady() {
-			t.Errorf("one port wrote %d entries and listed %v; the map is ready: %v", m.passed, f.dns.tcp, f.IsPortMapReady())
+		if m.passed != 2 || f.ports.table.sorted != nil || !f.IsPortMapReady() {
+			t.Errorf("one port wrote %d entries and listed %v; the map is ready: %v", m.passed, f.ports.table.sorted, f.IsPortMapReady())
 		}
 		f.upsertPod("a", "10.1.0.2", 8080, "8080")
 		m.expect(t, "no pod has the port", closed, closed)
@@ -96,7 +96,7 @@ func TestPortMapIsAudited(t *testing.T) {
 		f := startSimulated(t, m.configure)
 		f.upsertPod("a", "10.1.0.2", 5432, "5432=tcp")
 		m.expect(t, "before the pods are restored", model.Refused, model.ToMeshTCP, model.ToMeshTCP)
-		f.RenewPods()
+		f.ports.RenewPods()
 		m.expect(t, "after the pods are restored", model.ToMeshTCP, model.ToMeshTCP)
 		m.edit(func() { m.entries = map[netip.AddrPort]model.Destination{stale: model.Refused} })
 		time.Sleep(portMapAuditInterval)
@@ -114,7 +114,7 @@ func TestPortMapKeepsOpenPortsUntilRestored(t *testing.T) {
 		m.expect(t, "ready", model.ToMeshTCP, model.ToMeshTCP)
 		f.upsertPod("a", "10.1.0.2", 5432, "-5432=tcp")
 		m.expect(t, "before the pods are restored", model.ToMeshTCP, model.ToMeshTCP)
-		f.RenewPods()
+		f.ports.RenewPods()
 		m.expect(t, "after the pods are restored", model.Refused, model.Refused)
 	})
 }
@@ -126,7 +126,7 @@ func TestPortMapFails(t *testing.T) {
 		m := newMemoryPortMap()
 		f := startSimulated(t, m.configure)
 		var listed []model.TCPPort
-		f.SyncPods(func() {
+		f.ports.SyncPods(func() {
 			f.names.mu.Lock()
 			_, resolves := f.names.last["payments.aether.internal"]
 			f.names.mu.Unlock()

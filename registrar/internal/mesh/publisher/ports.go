@@ -2,32 +2,70 @@ package publisher
 
 import (
 	"context"
+	"log/slog"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/kick"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/kube"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-// podPorts keeps the running pods' captures in sync with the catalog: which TCP ports exist, and which have a healthy
-// pod. Only the pods that do not use the port map have to be changed.
-type podPorts struct {
-	// changed wakes runPortSync.
-	changed kick.Signal
-	// complete is set once the table contains all saved services. Programming an incomplete table would remove
-	// ports that pods use. Guarded by Publisher.mu.
-	complete bool
+// Ports keeps the running pods' captures in sync with the catalog: which TCP ports exist, and which have a healthy
+// pod. It writes the node's port map, and programs the sets of the pods that do not use the map.
+//
+// Its locks are taken in the order programming, portMap.busy, mu.
+type Ports struct {
+	log *slog.Logger
+	now func() time.Time
+	// kickPods wakes runPodSync, and kickMap wakes runMapSync.
+	kickPods, kickMap kick.Signal
 	// stale is set if the pods need a round although the table has not changed.
 	stale atomic.Bool
 
-	// busy is held while the pods are programmed. It guards the fields below.
-	busy sync.Mutex
+	// programming is held while the pods are programmed. It guards program and programmed.
+	programming sync.Mutex
 	// program sets the ports of all running pods; nil until SyncPods is called.
 	program func()
-	// programmed is nameTable.tcpChanges at the start of the last round.
+	// programmed is the value of changes at the start of the last round.
 	programmed int
+
+	portMap portMap
+
+	// mu guards the fields below. It is never held while the kernel is programmed, so Publisher.mu may be held when
+	// it is taken.
+	mu    sync.Mutex
+	table tcpTable
+	// changes counts the changes of the table.
+	changes int
+	// complete is set once the table contains all saved services. Programming an incomplete table would remove
+	// ports that pods use.
+	complete bool
+}
+
+func newPorts(kernel kube.Destinations, log *slog.Logger, now func() time.Time) *Ports {
+	return &Ports{
+		log: log, now: now, kickPods: kick.New(), kickMap: kick.New(), table: newTCPTable(),
+		portMap: portMap{kernel: kernel, started: make(chan struct{})},
+	}
+}
+
+// update applies the changed services atomically, because an address can move from one service to another.
+func (p *Ports) update(changed map[model.ServiceKey]tcpService, complete bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for key, s := range changed {
+		if p.table.set(key, s) {
+			p.changes++
+		}
+	}
+	p.complete = complete
+	if complete && (len(p.table.unmapped) > 0 || !p.portMap.isStarted()) {
+		p.kickMap.Send()
+		p.kickPods.Send()
+	}
 }
 
 // portsDelayFactor limits the CPU time spent on endpoint changes. After a round over all pods that took t, the next
@@ -36,16 +74,16 @@ type podPorts struct {
 const portsDelayFactor = 10
 
 // SyncPods sets the function that programs the TCP port sets of the running
-// pods; it may block. Call SyncPods before Run.
-func (p *Publisher) SyncPods(program func()) {
-	p.ports.busy.Lock()
-	defer p.ports.busy.Unlock()
-	p.ports.program = program
+// pods; it may block. Call SyncPods before Publisher.Run.
+func (p *Ports) SyncPods(program func()) {
+	p.programming.Lock()
+	defer p.programming.Unlock()
+	p.program = program
 }
 
 // RenewPods reprograms the ports of all running pods and the port map, which may be outdated after a restart. Call it
 // once the pods are restored.
-func (p *Publisher) RenewPods() {
+func (p *Ports) RenewPods() {
 	p.portMap.busy.Lock()
 	p.portMap.restored, p.portMap.auditDue = true, true
 	p.portMap.busy.Unlock()
@@ -53,44 +91,34 @@ func (p *Publisher) RenewPods() {
 	p.renewPodPorts()
 }
 
-func (p *Publisher) renewPodPorts() {
-	p.ports.stale.Store(true)
-	p.ports.changed.Send()
+func (p *Ports) renewPodPorts() {
+	p.stale.Store(true)
+	p.kickPods.Send()
 }
 
-// TCPPorts returns the sorted addresses and ports of raw TCP, for the pods that do not use the port map. The caller
-// must not change the slice.
-func (p *Publisher) TCPPorts() []model.TCPPort {
+// list returns the contents of a pod's sets.
+func (p *Ports) list() []model.TCPPort {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	fitted := p.dns.leftOut == 0
-	ports := p.dns.tcpPorts()
-	if fitted && p.dns.leftOut > 0 {
+	fitted := p.table.leftOut == 0
+	ports := p.table.tcpPorts()
+	if fitted && p.table.leftOut > 0 {
 		p.log.Error("too many tcp ports in the mesh; connections to the excess ports fail",
-			"most", cniv1.MaxTCPPorts, "left_out", p.dns.leftOut,
+			"most", cniv1.MaxTCPPorts, "left_out", p.table.leftOut,
 			"hint", "declare fewer ports as tcp; the ports of per-pod names are dropped first")
 	}
 	return ports
 }
 
-// wakePorts wakes runPortMap and runPortSync after a change. The caller holds mu.
-func (p *Publisher) wakePorts() {
-	p.ports.complete = p.ports.complete || p.synced && len(p.pending) == 0
-	if p.ports.complete && (len(p.dns.unmapped) > 0 || !p.portMap.started) {
-		p.portMap.changed.Send()
-		p.ports.changed.Send()
-	}
-}
-
-// runPortSync programs the pods whenever a TCP port is added, removed, opened or closed, until ctx is canceled.
-func (p *Publisher) runPortSync(ctx context.Context) {
+// runPodSync programs the pods whenever a TCP port is added, removed, opened or closed, until ctx is canceled.
+func (p *Ports) runPodSync(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-p.ports.changed:
+		case <-p.kickPods:
 		}
-		took := p.setPodPorts()
+		took := p.flush()
 		select {
 		case <-ctx.Done():
 			return
@@ -99,20 +127,20 @@ func (p *Publisher) runPortSync(ctx context.Context) {
 	}
 }
 
-// setPodPorts writes the port map and programs the pods if the ports have changed. When it returns, the pods capture
+// flush writes the port map and programs the pods if the ports have changed. When it returns, the pods capture
 // the ports that the catalog had at the time of the call. It returns the time that it spent on the pods.
-func (p *Publisher) setPodPorts() time.Duration {
-	p.ports.busy.Lock()
-	defer p.ports.busy.Unlock()
+func (p *Ports) flush() time.Duration {
+	p.programming.Lock()
+	defer p.programming.Unlock()
 	p.mu.Lock()
-	complete, changes := p.ports.complete, p.dns.tcpChanges
+	complete, changes := p.complete, p.changes
 	p.mu.Unlock()
 	p.writePortMap()
-	if !complete || p.ports.program == nil || !p.ports.stale.Swap(false) && p.ports.programmed == changes {
+	if !complete || p.program == nil || !p.stale.Swap(false) && p.programmed == changes {
 		return 0
 	}
-	begin := p.cfg.Now()
-	p.ports.program()
-	p.ports.programmed = changes
-	return p.cfg.Now().Sub(begin)
+	begin := p.now()
+	p.program()
+	p.programmed = changes
+	return p.now().Sub(begin)
 }

@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
-	"github.com/portolan-mesh/portolan/registrar/internal/mesh/projection"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -16,7 +15,7 @@ import (
 func TestTCPPortsFitIntoCapture(t *testing.T) {
 	t.Parallel()
 	const count = 300
-	table := newNameTable()
+	table := newTCPTable()
 	var ports []uint16
 	for n := range uint16(64) {
 		ports = append(ports, 5000+n)
@@ -27,9 +26,9 @@ func TestTCPPortsFitIntoCapture(t *testing.T) {
 	for i := range count {
 		key := model.ServiceKey{Namespace: "shop", Name: fmt.Sprint("db", i)}
 		for kind, key := range []model.ServiceKey{key, key.OfPod("db-0")} {
-			v := projection.View{Spellings: []string{key.Name + ".shop.aether.internal"}, TCPPorts: ports}
-			v.VIP4, v.VIP6 = address(byte(kind), i)
-			table.set(key, v)
+			s := tcpService{tcp: ports}
+			s.address.V4, s.address.V6 = address(byte(kind), i)
+			table.set(key, s)
 		}
 	}
 	got := table.tcpPorts()
@@ -48,7 +47,7 @@ func TestTCPPortsFitIntoCapture(t *testing.T) {
 		}
 	}
 	for i := range count {
-		table.set(model.ServiceKey{Namespace: "shop", Name: fmt.Sprint("db", i)}.OfPod("db-0"), projection.View{})
+		table.set(model.ServiceKey{Namespace: "shop", Name: fmt.Sprint("db", i)}.OfPod("db-0"), tcpService{})
 	}
 	if n := len(table.tcpPorts()); n != 2*len(ports)*count || table.leftOut != 0 {
 		t.Errorf("%d ports without the pods' names, %d left out", n, table.leftOut)

@@ -61,6 +61,7 @@ type Publisher struct {
 	log   *slog.Logger
 	cache *cache.Cache
 	kube  *kube.Publisher
+	ports *Ports
 
 	// mu guards everything below, and the engine.
 	mu     sync.Mutex
@@ -69,13 +70,14 @@ type Publisher struct {
 	self model.Locality
 	// synced is set once the registry has delivered all its records, and connected while an Envoy is connected.
 	synced, connected bool
+	// complete is set once the registry is synced and all of its services have reached the cache.
+	complete bool
 	// changed is closed and replaced whenever synced or connected change, and with
 	// every change of the projection while watched is above zero.
 	changed chan struct{}
 	watched int
 
-	// pending are the changes that are not in the cache yet, by service.
-	pending map[model.ServiceKey]*pendingChange
+	pending pendingChanges
 	// clusters are the service clusters in the cache, by name.
 	clusters map[string]cachedCluster
 	// names holds the names of those clusters by service.
@@ -85,10 +87,8 @@ type Publisher struct {
 	// withdrawn holds the callers that wait for the withdrawal of an endpoint, by UID.
 	withdrawn map[string][]withdrawal
 
-	table   routeTable
-	dns     nameTable
-	ports   podPorts
-	portMap portMap
+	table routeTable
+	dns   nameTable
 	// pods are this node's pods with resources in the cache.
 	pods map[model.AttachmentKey]localPod
 	// podsByNetns holds their keys by model.Pod.Netns.
@@ -136,7 +136,7 @@ func New(cfg Config) (*Publisher, error) {
 	p := &Publisher{
 		cfg: cfg, log: cfg.Log, cache: cfg.Cache, kube: forServices, engine: cfg.Engine, self: cfg.Self,
 		changed:   make(chan struct{}),
-		pending:   map[model.ServiceKey]*pendingChange{},
+		pending:   pendingChanges{},
 		clusters:  map[string]cachedCluster{},
 		names:     map[model.ServiceKey]map[string]struct{}{},
 		awaited:   map[model.ServiceKey]*awaitedStep{},
@@ -145,8 +145,7 @@ func New(cfg Config) (*Publisher, error) {
 		kickNames: kick.New(),
 		table:     newRouteTable(),
 		dns:       newNameTable(),
-		ports:     podPorts{changed: kick.New()},
-		portMap:   portMap{changed: kick.New()},
+		ports:     newPorts(cfg.PortMap, cfg.Log, cfg.Now),
 		pods:      map[model.AttachmentKey]localPod{},
 		exports:   newExportTable(),
 
@@ -163,6 +162,16 @@ func New(cfg Config) (*Publisher, error) {
 
 // Kube returns the publisher of Kubernetes Services and pod IPs.
 func (p *Publisher) Kube() *kube.Publisher { return p.kube }
+
+// Ports returns the publisher of the TCP ports that pods capture.
+func (p *Publisher) Ports() *Ports { return p.ports }
+
+// TCPPorts returns the sorted addresses and ports of raw TCP, for the pods that do not use the port map. The caller
+// must not change the slice.
+func (p *Publisher) TCPPorts() []model.TCPPort { return p.ports.list() }
+
+// IsPortMapReady reports whether the port map holds the mesh's TCP ports. Otherwise each pod needs TCPPorts.
+func (p *Publisher) IsPortMapReady() bool { return p.ports.portMap.ready.Load() }
 
 // OnRegistry applies one event of the registry's watch.
 func (p *Publisher) OnRegistry(ev registry.Event) {

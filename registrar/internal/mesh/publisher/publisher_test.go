@@ -970,7 +970,7 @@ func TestNamesComeLast(t *testing.T) {
 	disk := make(chan struct{})
 	f.saved.blockSaves(disk)
 	synced := make(chan []model.TCPPort, 10)
-	f.SyncPods(func() { synced <- f.TCPPorts() })
+	f.ports.SyncPods(func() { synced <- f.TCPPorts() })
 	f.upsertPod("a", "10.1.0.2", 8080, "8080 5432=tcp")
 	f.names.mu.Lock()
 	if _, ok := f.names.last["payments.aether.internal"]; ok {
@@ -998,7 +998,7 @@ func TestClosedTCPPorts(t *testing.T) {
 	t.Parallel()
 	f := startFixture(t)
 	synced := make(chan []model.TCPPort, 100)
-	f.SyncPods(func() { synced <- f.TCPPorts() })
+	f.ports.SyncPods(func() { synced <- f.TCPPorts() })
 	await := func(what string, want ...bool) {
 		t.Helper()
 		ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
@@ -1043,7 +1043,7 @@ func TestPodPortsAreBatched(t *testing.T) {
 	f.upsertPod("a", "10.1.0.2", 5432, "5432=tcp")
 	f.names.waitFor(t, "payments.aether.internal")
 	begun, end, rounds := make(chan struct{}, 100), make(chan struct{}), new(atomic.Int32)
-	f.SyncPods(func() {
+	f.ports.SyncPods(func() {
 		rounds.Add(1)
 		begun <- struct{}{}
 		<-end
