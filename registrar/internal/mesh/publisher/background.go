@@ -207,7 +207,7 @@ func (p *Publisher) publishNames(ctx context.Context) {
 		p.mu.Unlock()
 		return
 	}
-	p.updateTable(p.cache.Held()) // at startup, Envoy gets the table as soon as the names are published
+	p.routes.Update(p.cache.Held()) // at startup, Envoy gets the table as soon as the names are published
 	names, publish := t.added, p.cfg.Names.AddNames
 	if names == nil {
 		names, publish = t.allNames(), p.cfg.Names.SetNames
@@ -226,5 +226,18 @@ func (p *Publisher) publishNames(ctx context.Context) {
 	t.publishing = false
 	if p.watched > 0 {
 		p.notifyWaiters()
+	}
+}
+
+// routesTimeout limits how long a name waits for Envoy to acknowledge its routes.
+const routesTimeout = time.Second
+
+// awaitRoutes waits for a delayed rebuild of the route table, and then until Envoy acknowledges the table.
+func (p *Publisher) awaitRoutes(ctx context.Context) {
+	p.routes.AwaitRebuild(ctx)
+	ctx, cancel := context.WithTimeout(ctx, routesTimeout)
+	defer cancel()
+	if _, err := p.awaitOnce(ctx, p.routes.Keys(), currentSubscribers); err != nil {
+		p.log.Debug("names are published before Envoy has their routes", "error", err)
 	}
 }

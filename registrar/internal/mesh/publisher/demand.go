@@ -36,7 +36,7 @@ func (p *Publisher) onDemand(d cache.Demand) {
 	// A request can make an alias part of a service, and can reach the cap
 	// of unknown names.
 	p.flushChanges()
-	p.updateTable(false)
+	p.routes.Update(false)
 }
 
 // evictUnsubscribed removes cached resources that no longer have a subscriber.

@@ -119,7 +119,7 @@ func (p *Publisher) applyServices(ready []model.ServiceKey) {
 		delete(p.pending, key)
 		waiters = append(waiters, pc.waiters...)
 		p.renewClusters(b, key, pc)
-		p.table.renewPods(key)
+		p.routes.RenewPods(key)
 		p.applyToExports(b, key, pc)
 		if pc.shape || pc.gone {
 			shape, _ := p.engine.Shape(key)
@@ -134,7 +134,7 @@ func (p *Publisher) applyServices(ready []model.ServiceKey) {
 	}
 	p.setIngress(b)
 	b.ApplyTo(p.cache)
-	p.updateTable(urgent)
+	p.routes.Update(urgent)
 	for _, key := range stepping {
 		p.awaitStep(key)
 	}
@@ -146,7 +146,7 @@ func (p *Publisher) applyServices(ready []model.ServiceKey) {
 // applyShape applies a change of a service's names and ports. The zero shape means
 // that the service was removed.
 func (p *Publisher) applyShape(b *batch.Batch, key model.ServiceKey, shape projection.View) {
-	p.table.set(key, shape.VirtualHosts)
+	p.routes.Set(key, shape.VirtualHosts)
 	if p.dns.set(key, shape) {
 		p.wakeBackground()
 	}
@@ -385,4 +385,17 @@ func (p *Publisher) setEndpoints(b *batch.Batch, c projection.Cluster) {
 		})
 	}
 	b.Put(cache.Endpoints, c.EDSName, resource.Endpoints(la))
+}
+
+// resolveName returns the engine's answer for the name of a cluster that Envoy needs, and records the use in the
+// route table.
+func (p *Publisher) resolveName(name string) projection.Answer {
+	a := p.engine.Resolve(name)
+	if a.Kind == projection.Real && !a.Cluster.ByAddress {
+		p.routes.MarkCalled(a.Service)
+	}
+	if strings.Contains(name, resource.SubsetMark) && !inUse(a) && a.Service != (model.ServiceKey{}) {
+		p.routes.IncludePods(a.Service)
+	}
+	return a
 }

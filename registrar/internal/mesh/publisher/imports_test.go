@@ -172,7 +172,7 @@ func TestImportsAreOneChange(t *testing.T) {
 	f.saved.mu.Unlock()
 	f.SetImports(nil, both())
 	f.mu.Lock()
-	if len(f.pending)+len(f.dns.unsaved) != 0 || f.table.dirty || f.dns.dirty {
+	if len(f.pending)+len(f.dns.unsaved) != 0 || f.dns.dirty {
 		t.Errorf("an equal object changes something: %v", f.pending)
 	}
 	f.mu.Unlock()

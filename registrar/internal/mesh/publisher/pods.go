@@ -40,10 +40,10 @@ type localPod struct {
 func (p *Publisher) AddPod(pod model.Pod) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.kube.SetPod(pod.Key, pod.Services.HasListeners())
 	if pod.Services.HasListeners() && p.serviceClusters == nil {
-		p.shareServiceResources()
+		p.shareServiceClusters()
 	}
+	p.kube.SetPod(pod.Key, pod.Services.HasListeners()) // its route table must follow the shared clusters
 	lp, rp := localPod{pod: pod}, p.resourcePod(pod)
 	clusters, b := batch.New(p.log), batch.New(p.log)
 	err := p.buildClusters(clusters, &lp, rp)
@@ -73,7 +73,7 @@ func (p *Publisher) AddPod(pod model.Pod) {
 	p.podsByNetns[pod.Netns] = pod.Key
 	p.setUpstreams(b, pod)
 	b.ApplyTo(p.cache)
-	p.updateTable(false) // upstreams count as called
+	p.routes.Update(false) // upstreams count as called
 }
 
 // buildClusters adds the clusters of the pod's ports to the batch.
@@ -89,15 +89,14 @@ func (p *Publisher) buildClusters(b *batch.Batch, lp *localPod, rp resource.Pod)
 	return nil
 }
 
-// shareServiceResources adds the clusters and routes that all listeners for Services use. They are never removed,
+// shareServiceClusters adds the clusters that all listeners for Services use. They are never removed,
 // because draining listeners may still use them.
-func (p *Publisher) shareServiceResources() {
+func (p *Publisher) shareServiceClusters() {
 	b := batch.New(p.log)
 	for _, c := range resource.SharedServiceClusters(p.cfg.TrustDomain) {
 		b.Put(cache.WildcardCluster, c.GetName(), c)
 		p.serviceClusters = append(p.serviceClusters, cache.Key{Kind: cache.WildcardCluster, Name: c.GetName()})
 	}
-	b.Put(cache.Route, resource.ServiceRoutesName, resource.ServiceRoutes())
 	b.ApplyTo(p.cache)
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/projection"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/kick"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/kube"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/routetable"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/registry"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -87,8 +88,8 @@ type Publisher struct {
 	// withdrawn holds the callers that wait for the withdrawal of an endpoint, by UID.
 	withdrawn map[string][]withdrawal
 
-	table routeTable
-	dns   nameTable
+	routes *routetable.Hostnames
+	dns    nameTable
 	// pods are this node's pods with resources in the cache.
 	pods map[model.AttachmentKey]localPod
 	// podsByNetns holds their keys by model.Pod.Netns.
@@ -143,7 +144,6 @@ func New(cfg Config) (*Publisher, error) {
 		withdrawn: map[string][]withdrawal{},
 		kickSave:  kick.New(),
 		kickNames: kick.New(),
-		table:     newRouteTable(),
 		dns:       newNameTable(),
 		ports:     newPorts(cfg.PortMap, cfg.Log, cfg.Now),
 		pods:      map[model.AttachmentKey]localPod{},
@@ -153,9 +153,9 @@ func New(cfg Config) (*Publisher, error) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	// Envoy needs a route table even if the mesh has no services.
-	if err := p.applyTable(); err != nil {
-		return nil, fmt.Errorf("build the first route table: %w", err)
+	p.routes, err = routetable.NewHostnames(routetable.Config{Lock: &p.mu, Cache: cfg.Cache, Log: cfg.Log, Now: cfg.Now}, cfg.Domain, cfg.Engine)
+	if err != nil {
+		return nil, err
 	}
 	return p, nil
 }

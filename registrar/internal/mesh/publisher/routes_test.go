@@ -18,7 +18,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/xdstest"
-	"github.com/portolan-mesh/portolan/registrar/internal/mesh/projection"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/routetable"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/registry"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -50,7 +50,7 @@ func tableBytes(st *xdstest.State) string {
 // service adds one short line to the table.
 func TestLargeMeshUsesIndex(t *testing.T) {
 	t.Parallel()
-	const services = maxUnindexedServices + 1
+	const services = routetable.MaxUnindexedServices + 1
 	f := startFixture(t)
 	ads, odcds := f.connectEnvoy(t, nil)
 	awaitHosts := func(what string, want int) {
@@ -137,7 +137,7 @@ func TestTablesFollowEnvoysPace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const perTable, interval, added = 25 * time.Millisecond, 50 * time.Millisecond, 100
 		f := startSimulated(t)
-		next := maxUnindexedServices + 1
+		next := routetable.MaxUnindexedServices + 1
 		f.addNumberedServices(0, next)
 		synctest.Wait()
 		f.cache.Release()
@@ -163,7 +163,7 @@ func TestTablesFollowEnvoysPace(t *testing.T) {
 			t.Error("names do not resolve while services keep arriving")
 		}
 		time.Sleep(time.Minute)
-		limit := int((added*interval+tableBurst)/(tableDelayFactor*perTable)) + 2
+		limit := int((added*interval+routetable.Burst)/(routetable.DelayFactor*perTable)) + 2
 		if got := ads.State(resourcev3.RouteType).Received[resource.RoutesName] - before; got > limit || !isPublished(next-1) {
 			t.Errorf("%d new services took %d tables, want at most %d; the last name resolves: %t", added, got, limit, isPublished(next-1))
 		}
@@ -173,26 +173,4 @@ func TestTablesFollowEnvoysPace(t *testing.T) {
 			t.Error("a single new service waits for more than one table")
 		}
 	})
-}
-
-// Measures the registrar's cost of one update of the table.
-func BenchmarkApplyTable(b *testing.B) {
-	for _, services := range []int{500, 5000} {
-		b.Run(fmt.Sprint(services), func(b *testing.B) {
-			p := &Publisher{cfg: Config{Domain: domain, Now: time.Now}, cache: cache.New(cache.Config{}), table: newRouteTable()}
-			for number := range services {
-				host := numberedHost(number)
-				p.table.set(model.ServiceKey{Name: host}, []projection.VirtualHost{
-					{Domains: []string{host, host + ":8080"}, Cluster: host},
-					{Domains: []string{host + ":8081"}, Cluster: host + ":8081"},
-					{Domains: []string{host + ":9090"}, Cluster: host + ":9090"},
-					{Domains: []string{host + ":*"}},
-				})
-			}
-			b.ReportAllocs()
-			for b.Loop() {
-				p.rebuildTable()
-			}
-		})
-	}
 }

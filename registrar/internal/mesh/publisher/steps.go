@@ -71,7 +71,7 @@ func (p *Publisher) awaitKeys(awaits []projection.Await) []cache.Key {
 	for _, a := range awaits {
 		switch a.Kind {
 		case projection.AwaitRoutes:
-			keys = append(keys, routeTableKeys()...)
+			keys = append(keys, p.routes.Keys()...)
 		case projection.AwaitCluster:
 			keys = append(keys, clusterKeys(a.Name)...)
 		case projection.AwaitClusters:

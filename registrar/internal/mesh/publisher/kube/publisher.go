@@ -13,6 +13,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/kick"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/routetable"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/registry"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -62,6 +63,7 @@ type Publisher struct {
 	mu       sync.Mutex
 	engine   *services.Engine
 	clusters clusterTable
+	routes   *routetable.Services
 	// pods are the local pods with the listeners for Services.
 	pods map[model.AttachmentKey]struct{}
 	// labeled are the sorted labeled namespaces, from the snapshot until labeledKnown is set.
@@ -87,6 +89,7 @@ func New(cfg Config) (*Publisher, error) {
 		destinations: destinationState{changed: make(chan struct{})},
 	}
 	p.clusters = clusterTable{engine: p.engine, cache: cfg.Cache, log: cfg.Log, trustDomain: cfg.TrustDomain, cached: map[cache.Key]struct{}{}}
+	p.routes = routetable.NewServices(routetable.Config{Lock: &p.mu, Cache: cfg.Cache, Log: cfg.Log, Now: time.Now})
 	if err := p.loadSnapshot(); err != nil {
 		return nil, fmt.Errorf("load the stored Kubernetes Services: %w", err)
 	}
@@ -213,6 +216,7 @@ func (p *Publisher) SetPod(key model.AttachmentKey, hasListeners bool) {
 			return
 		}
 		p.pods[key] = struct{}{}
+		p.routes.Update() // the table is never removed, because draining listeners may still use it
 		p.destinations.used = true
 		p.kickWatch.Send()
 		p.kickMap.Send()

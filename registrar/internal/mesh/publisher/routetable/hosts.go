@@ -1,4 +1,4 @@
-package publisher
+package routetable
 
 import (
 	"slices"
@@ -10,10 +10,10 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-// maxUnindexedServices is the size of the largest mesh in which every service has virtual hosts. Each service
+// MaxUnindexedServices is the size of the largest mesh in which every service has virtual hosts. Each service
 // adds about 50 us of Envoy's main thread to every update of the table. In a larger mesh, only the services that
 // this node has called have virtual hosts, and the others are in the table's index.
-const maxUnindexedServices = 256
+const MaxUnindexedServices = 256
 
 // routedServices holds each service's part of the route table.
 type routedServices map[model.ServiceKey]*routedService
@@ -48,7 +48,7 @@ func isSameHost(a, b resource.VirtualHost) bool {
 	return a.Name == b.Name && a.Cluster == b.Cluster && slices.Equal(a.Domains, b.Domains)
 }
 
-func (r routedServices) isIndexed() bool { return len(r) > maxUnindexedServices }
+func (r routedServices) isIndexed() bool { return len(r) > MaxUnindexedServices }
 
 // addTo adds every service to the table: as an entry of the index, or as virtual hosts if it was called.
 func (r routedServices) addTo(t *resource.RouteTable, called map[model.ServiceKey]bool) {
