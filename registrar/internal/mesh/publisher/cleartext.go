@@ -24,12 +24,12 @@ type cleartextListener struct {
 }
 
 // cleartextPorts returns the service's ports that known peers call without TLS.
-func (p *Publisher) cleartextPorts(key model.ServiceKey, ports []port.Port) []exportedPort {
+func (t *exportTable) cleartextPorts(key model.ServiceKey, ports []port.Port) []exportedPort {
 	var out []exportedPort
 	for _, pt := range ports {
 		one := exportedPort{service: key, port: pt, serverName: key.ServerName(pt)}
-		for _, e := range p.exports.byService[key] {
-			if slices.ContainsFunc(p.peers, e.IsTo) && e.Cleartext != nil && e.Has(pt.Number) && e.Cleartext.IngressPort(pt.Protocol) != 0 {
+		for _, e := range t.byService[key] {
+			if slices.ContainsFunc(t.peers, e.IsTo) && e.Cleartext != nil && e.Has(pt.Number) && e.Cleartext.IngressPort(pt.Protocol) != 0 {
 				one.cleartext = append(one.cleartext, e)
 			}
 		}
@@ -41,15 +41,14 @@ func (p *Publisher) cleartextPorts(key model.ServiceKey, ports []port.Port) []ex
 }
 
 // setCleartext adds to the batch the listeners for peers that call without TLS, and their routes.
-func (p *Publisher) setCleartext(b *batch.Batch) {
-	t := &p.exports
+func (t *exportTable) setCleartext(b *batch.Batch) {
 	listeners, hosts := map[uint16]*cleartextListener{}, map[string][]resource.VirtualHost{}
 	for _, name := range slices.Sorted(maps.Keys(t.ports)) {
 		exported := t.ports[name]
 		for _, e := range exported.cleartext {
 			number, cluster := e.Cleartext.IngressPort(exported.port.Protocol), name
 			if exported.port.Protocol.Class() == port.ClassHTTP {
-				hosts[e.Peer] = append(hosts[e.Peer], p.cleartextHost(exported, name, number))
+				hosts[e.Peer] = append(hosts[e.Peer], t.cleartextHost(exported, name, number))
 				cluster = ""
 			}
 			l := listeners[number]
@@ -80,18 +79,18 @@ func (p *Publisher) setCleartext(b *batch.Batch) {
 	}
 	t.cleartext = slices.Sorted(maps.Keys(listeners))
 	for _, number := range t.cleartext {
-		built, err := p.buildCleartext(number, listeners[number])
+		built, err := t.buildCleartext(number, listeners[number])
 		if err != nil {
-			p.log.Error("cleartext ingress listener cannot be built; Envoy keeps the last good one", "port", number, "error", err)
+			t.log.Error("cleartext ingress listener cannot be built; Envoy keeps the last good one", "port", number, "error", err)
 			continue
 		}
 		b.Put(cache.Listener, built.GetName(), built)
 	}
 }
 
-func (p *Publisher) buildCleartext(number uint16, l *cleartextListener) (*listenerv3.Listener, error) {
-	c := resource.CleartextIngress{Identity: p.cfg.IngressIdentity, Callers: l.callers}
-	for _, a := range p.cfg.Ingress {
+func (t *exportTable) buildCleartext(number uint16, l *cleartextListener) (*listenerv3.Listener, error) {
+	c := resource.CleartextIngress{Identity: t.identity, Callers: l.callers}
+	for _, a := range t.addresses {
 		if at := netip.AddrPortFrom(a.Addr(), number); !slices.Contains(c.Addresses, at) {
 			c.Addresses = append(c.Addresses, at)
 		}
@@ -105,12 +104,12 @@ func (p *Publisher) buildCleartext(number uint16, l *cleartextListener) (*listen
 // cleartextHost returns the virtual host for an HTTP port at this ingress port. It matches the port's hostname,
 // p9090.payments.shop.<mesh domain>, and the service name with the port. The default port also matches the bare
 // service name. Clients that dial the ingress directly append the ingress port.
-func (p *Publisher) cleartextHost(e exportedPort, cluster string, ingress uint16) resource.VirtualHost {
-	name := authority.Authority{Service: e.service.Name, Namespace: e.service.Namespace}.HostPort(p.cfg.Domain)
+func (t *exportTable) cleartextHost(e exportedPort, cluster string, ingress uint16) resource.VirtualHost {
+	name := authority.Authority{Service: e.service.Name, Namespace: e.service.Namespace}.HostPort(t.domain)
 	number, dialed := strconv.Itoa(int(e.port.Number)), ":"+strconv.Itoa(int(ingress))
 	own := "p" + number + "." + name
 	out := resource.VirtualHost{Name: own, Cluster: cluster, Domains: []string{own, own + ":" + number, own + dialed, name + ":" + number}}
-	served := p.engine.Served(e.service)
+	served := t.engine.Served(e.service)
 	if served.Default != e.port.Number {
 		return out
 	}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"net/netip"
 	"slices"
 	"strings"
 
@@ -132,7 +131,7 @@ func (p *Publisher) applyServices(ready []model.ServiceKey) {
 		// Do this once per batch, because at startup the batch contains every service in the mesh.
 		p.setAllUpstreams(b)
 	}
-	p.setIngress(b)
+	p.exports.setIngress(b)
 	b.ApplyTo(p.cache)
 	p.routes.Update(urgent)
 	for _, key := range stepping {
@@ -201,10 +200,10 @@ func (p *Publisher) SetSelf(l model.Locality) {
 	p.kube.SetZone(l.Zone)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if l == p.self {
+	if l == p.assignments.self {
 		return
 	}
-	p.self = l
+	p.assignments.self = l
 	b := batch.New(p.log)
 	for _, name := range slices.Sorted(maps.Keys(p.clusters)) {
 		g := p.clusters[name]
@@ -214,7 +213,7 @@ func (p *Publisher) SetSelf(l model.Locality) {
 		p.renewEndpoints(b, name, g)
 	}
 	for _, name := range slices.Sorted(maps.Keys(p.exports.ports)) {
-		p.renewExportEndpoints(b, name)
+		p.exports.renewEndpoints(b, name)
 	}
 	b.ApplyTo(p.cache)
 }
@@ -222,7 +221,7 @@ func (p *Publisher) SetSelf(l model.Locality) {
 // renewEndpoints adds the load assignment of a cached cluster to the batch.
 func (p *Publisher) renewEndpoints(b *batch.Batch, name string, g cachedCluster) {
 	if c, ok := p.engine.Cluster(name); ok && (c.ID.Selector == "" || g.inUse == (len(c.Endpoints) > 0)) {
-		p.setEndpoints(b, c)
+		p.assignments.set(b, c)
 		return
 	}
 	// The name is an alias that the projection has dropped but Envoy still has, or a subset that gained its first
@@ -235,7 +234,7 @@ func (p *Publisher) renewEndpoints(b *batch.Batch, name string, g cachedCluster)
 // clusters.
 func (p *Publisher) setCluster(b *batch.Batch, name string, kind cache.Kind) {
 	if resource.IsExport(name) {
-		p.setExportCluster(b, name)
+		p.exports.setCluster(b, name)
 		return
 	}
 	if kind == cache.Endpoints {
@@ -271,7 +270,7 @@ func (p *Publisher) setCluster(b *batch.Batch, name string, kind cache.Kind) {
 			break
 		}
 		msg = cluster
-		p.setEndpoints(b, a.Cluster)
+		p.assignments.set(b, a.Cluster)
 	case projection.Tombstone:
 		msg = resource.Tombstone(name)
 		b.Delete(endpoints)
@@ -311,7 +310,7 @@ func inUse(a projection.Answer) bool {
 
 func (p *Publisher) setEndpointsByName(b *batch.Batch, name string) {
 	if _, ok := p.exports.ports[name]; ok {
-		p.setExportEndpoints(b, name)
+		p.exports.setEndpoints(b, name)
 		return
 	}
 	g, cached := p.clusters[name]
@@ -326,7 +325,7 @@ func (p *Publisher) setEndpointsByName(b *batch.Batch, name string) {
 		b.Delete(cache.Key{Kind: cache.Endpoints, Name: name}) // the cache answers with an empty assignment
 		return
 	}
-	p.setEndpoints(b, c)
+	p.assignments.set(b, c)
 	if _, ok := p.clusters[name]; !ok {
 		p.trackCluster(name, cachedCluster{service: c.ID.Service, port: c.ID.Port, kind: cache.Endpoints})
 	}
@@ -374,17 +373,6 @@ func (p *Publisher) serviceCluster(c projection.Cluster) resource.ServiceCluster
 		out.StatName = port + ":subset"
 	}
 	return out
-}
-
-func (p *Publisher) setEndpoints(b *batch.Batch, c projection.Cluster) {
-	la := resource.LoadAssignment{Name: c.EDSName, Self: p.self, Endpoints: make([]resource.Endpoint, 0, len(c.Endpoints))}
-	for _, ep := range c.Endpoints {
-		la.Endpoints = append(la.Endpoints, resource.Endpoint{
-			Addr:   netip.AddrPortFrom(ep.Addr, cmp.Or(ep.Port, resource.InboundPort)),
-			Weight: ep.Weight, Locality: ep.Locality, Draining: ep.Health == model.Draining,
-		})
-	}
-	b.Put(cache.Endpoints, c.EDSName, resource.Endpoints(la))
 }
 
 // resolveName returns the engine's answer for the name of a cluster that Envoy needs, and records the use in the

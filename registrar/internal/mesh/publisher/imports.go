@@ -18,7 +18,7 @@ func (p *Publisher) SetImports(gone []model.ServiceKey, now []model.Import) {
 		p.engine.RemoveImport(key, at)
 	}
 	for _, imp := range now {
-		if !slices.ContainsFunc(p.peers, func(peer model.Peer) bool {
+		if !slices.ContainsFunc(p.exports.peers, func(peer model.Peer) bool {
 			return peer.Name == imp.Service.Peer && peer.TrustDomain == imp.TrustDomain
 		}) {
 			p.log.Error("ignoring an imported service with an unknown peer or trust domain",

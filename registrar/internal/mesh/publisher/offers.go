@@ -43,7 +43,7 @@ type pendingOffer struct {
 // exportsDue reports whether there are changes to pass to Exports. At startup, responses to Envoy are held for a
 // while, so it cannot have any new port yet.
 func (p *Publisher) exportsDue() bool {
-	t := &p.exports
+	t := p.exports
 	return p.cfg.Exports != nil && t.set && p.complete && len(t.changed) > 0 && !p.cache.Held()
 }
 
@@ -95,7 +95,7 @@ func (p *Publisher) publishExports(ctx context.Context) {
 func (p *Publisher) takeOffers(workers error) []projection.Served {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	t, now := &p.exports, p.cfg.Now()
+	t, now := p.exports, p.cfg.Now()
 	var out []projection.Served
 	for _, key := range slices.SortedFunc(maps.Keys(t.changed), model.ServiceKey.Compare) {
 		if p.pending[key] != nil {
@@ -103,7 +103,7 @@ func (p *Publisher) takeOffers(workers error) []projection.Served {
 		}
 		s, offer := p.engine.Served(key), t.changed[key]
 		for _, e := range t.byService[key] {
-			if slices.ContainsFunc(p.peers, e.IsTo) {
+			if slices.ContainsFunc(p.exports.peers, e.IsTo) {
 				s.Exports = append(s.Exports, e)
 			}
 		}

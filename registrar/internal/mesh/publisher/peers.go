@@ -29,12 +29,16 @@ func (p *Publisher) SetPeers(peers []model.Peer) {
 	for _, peer := range peers {
 		setSecrets(b, resource.Bundle(peer.TrustDomain, peer.Roots))
 	}
-	for _, former := range p.peers {
+	for _, former := range p.exports.peers {
 		if !slices.ContainsFunc(peers, func(peer model.Peer) bool { return peer.TrustDomain == former.TrustDomain }) {
 			b.Delete(cache.Key{Kind: cache.Secret, Name: resource.BundleSecret(former.TrustDomain)})
 		}
 	}
-	p.peers = peers
-	p.renewAllExports(b)
+	p.exports.peers = peers
+	for _, key := range serviceKeys(p.exports.byService, nil) {
+		p.renewExports(b, key)
+	}
+	p.exports.setIngress(b)
+	p.wakeExports()
 	b.ApplyTo(p.cache)
 }

@@ -161,7 +161,7 @@ func (p *Publisher) resourcePod(pod model.Pod) resource.Pod {
 	rp := resource.Pod{
 		ID: pod.Key.String(), Name: pod.Namespace + "/" + pod.Name, Netns: pod.Netns, Identity: pod.Identity, Service: pod.Service, OwnNames: names,
 		Domain: p.cfg.Domain, Default: pod.Default, IPv6: pod.IPv6(), VIPRanges: p.cfg.VIPRanges, ByDestination: pod.ByDestination,
-		Addresses: pod.Own(), Exports: p.podExports(pod), MaxConnections: pod.MaxConnections,
+		Addresses: pod.Own(), Exports: p.exports.podExports(pod), MaxConnections: pod.MaxConnections,
 		UID: pod.RecordUID(), ServicesName: pod.Services.Name,
 	}
 	if pod.Unnamed {
@@ -356,4 +356,21 @@ func (p *Publisher) AwaitWithdrawn(ctx context.Context, service model.ServiceKey
 		return nil
 	}
 	return p.awaitAcknowledged(ctx, keys, currentSubscribers)
+}
+
+// renewExportChains adds the inbound listeners of a service's local pods to the batch if their exports or the
+// health of an exported port changed.
+func (p *Publisher) renewExportChains(b *batch.Batch, key model.ServiceKey) {
+	for id, lp := range p.pods {
+		if lp.pod.Service != key || lp.failed != nil || slices.Equal(lp.exports, p.exports.podExports(lp.pod)) {
+			continue
+		}
+		rp := p.resourcePod(lp.pod)
+		if err := p.setInbound(b, &lp, rp); err != nil {
+			p.log.Error("listener of a pod cannot be built; Envoy keeps the last good one", "attachment", id.String(), "error", err)
+			continue
+		}
+		p.setAccessFilters(b, &lp, rp)
+		p.pods[id] = lp
+	}
 }

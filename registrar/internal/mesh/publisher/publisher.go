@@ -65,10 +65,9 @@ type Publisher struct {
 	ports *Ports
 
 	// mu guards everything below, and the engine.
-	mu     sync.Mutex
-	engine *projection.Engine
-	// self is this node's locality.
-	self model.Locality
+	mu          sync.Mutex
+	engine      *projection.Engine
+	assignments *assignments
 	// synced is set once the registry has delivered all its records, and connected while an Envoy is connected.
 	synced, connected bool
 	// complete is set once the registry is synced and all of its services have reached the cache.
@@ -96,9 +95,7 @@ type Publisher struct {
 	podsByNetns map[string]model.AttachmentKey
 	// serviceClusters are the clusters that all listeners for Services share; nil until a pod needs them.
 	serviceClusters []cache.Key
-	// peers are the other meshes whose roots are in the cache.
-	peers   []model.Peer
-	exports exportTable
+	exports         *exportTable
 	// oldest returns when the oldest local attachment was created; nil before ReuseAddresses.
 	oldest func() (time.Time, bool)
 	// kickSave and kickNames wake runBackground for work that must not be done under mu.
@@ -135,7 +132,7 @@ func New(cfg Config) (*Publisher, error) {
 		return nil, err
 	}
 	p := &Publisher{
-		cfg: cfg, log: cfg.Log, cache: cfg.Cache, kube: forServices, engine: cfg.Engine, self: cfg.Self,
+		cfg: cfg, log: cfg.Log, cache: cfg.Cache, kube: forServices, engine: cfg.Engine, assignments: &assignments{self: cfg.Self},
 		changed:   make(chan struct{}),
 		pending:   pendingChanges{},
 		clusters:  map[string]cachedCluster{},
@@ -147,7 +144,6 @@ func New(cfg Config) (*Publisher, error) {
 		dns:       newNameTable(),
 		ports:     newPorts(cfg.PortMap, cfg.Log, cfg.Now),
 		pods:      map[model.AttachmentKey]localPod{},
-		exports:   newExportTable(),
 
 		podsByNetns: map[string]model.AttachmentKey{},
 	}
@@ -157,6 +153,7 @@ func New(cfg Config) (*Publisher, error) {
 	if err != nil {
 		return nil, err
 	}
+	p.exports = newExportTable(cfg, p.assignments)
 	return p, nil
 }
 
