@@ -1,16 +1,9 @@
 package publisher
 
 import (
-	"cmp"
-	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
-	"google.golang.org/protobuf/proto"
-
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/projection"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/batch"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -117,7 +110,7 @@ func (p *Publisher) applyServices(ready []model.ServiceKey) {
 		pc := p.pending[key]
 		delete(p.pending, key)
 		waiters = append(waiters, pc.waiters...)
-		p.renewClusters(b, key, pc)
+		p.clusters.renewService(b, key, pc)
 		p.routes.RenewPods(key)
 		p.applyToExports(b, key, pc)
 		if pc.shape || pc.gone {
@@ -149,48 +142,9 @@ func (p *Publisher) applyShape(b *batch.Batch, key model.ServiceKey, shape proje
 	if p.dns.set(key, shape) {
 		p.wakeBackground()
 	}
-	for _, c := range shape.Clusters {
-		g, cached := p.clusters[c.Name]
-		// A name that Envoy requested before it existed, or that was removed, is
-		// still subscribed: Envoy will not request it again.
-		switch {
-		case cached && g.tombstone:
-			// Replace the tombstone in the same subscription. On-demand tombstones are removed when Envoy disconnects,
-			// but wildcard tombstones are not.
-			p.setCluster(b, c.Name, g.kind)
-		case cached && g.kind != cache.Endpoints:
-		case p.cache.Subscribed(cache.Key{Kind: cache.OnDemandCluster, Name: c.Name}):
-			p.setCluster(b, c.Name, cache.OnDemandCluster)
-		case !cached && p.cache.Subscribed(cache.Key{Kind: cache.Endpoints, Name: c.Name}):
-			p.setEndpointsByName(b, c.Name)
-		}
-	}
+	p.clusters.setSubscribed(b, shape)
 	for _, c := range shape.Conflicts {
 		p.log.Warn("pods of a service disagree", "service", key.String(), "conflict", c)
-	}
-}
-
-// renewClusters rebuilds the cached clusters of one service: all of them after a
-// change of shape or clusters, else only the load assignments of the changed ports.
-func (p *Publisher) renewClusters(b *batch.Batch, key model.ServiceKey, pc *pendingChange) {
-	all := pc.shape || pc.clusters || pc.gone
-	for _, name := range slices.Sorted(maps.Keys(p.names[key])) {
-		g := p.clusters[name]
-		_, changed := pc.ports[g.port]
-		switch {
-		case all:
-			p.setCluster(b, name, g.kind)
-		case changed && !g.tombstone:
-			p.renewEndpoints(b, name, g)
-		}
-	}
-	for _, name := range slices.Sorted(maps.Keys(pc.resolvable)) {
-		switch g, cached := p.clusters[name]; {
-		case cached && g.service != key:
-			p.setCluster(b, name, g.kind)
-		case (!cached || g.kind == cache.Endpoints) && p.cache.Subscribed(cache.Key{Kind: cache.OnDemandCluster, Name: name}):
-			p.setCluster(b, name, cache.OnDemandCluster) // a refused subset
-		}
 	}
 }
 
@@ -205,185 +159,9 @@ func (p *Publisher) SetSelf(l model.Locality) {
 	}
 	p.assignments.self = l
 	b := batch.New(p.log)
-	for _, name := range slices.Sorted(maps.Keys(p.clusters)) {
-		g := p.clusters[name]
-		if g.tombstone || p.pending[g.service] != nil {
-			continue // the pending change, which waits for the disk, renews all of them
-		}
-		p.renewEndpoints(b, name, g)
-	}
+	p.clusters.renewAllEndpoints(b)
 	for _, name := range slices.Sorted(maps.Keys(p.exports.ports)) {
 		p.exports.renewEndpoints(b, name)
 	}
 	b.ApplyTo(p.cache)
-}
-
-// renewEndpoints adds the load assignment of a cached cluster to the batch.
-func (p *Publisher) renewEndpoints(b *batch.Batch, name string, g cachedCluster) {
-	if c, ok := p.engine.Cluster(name); ok && (c.ID.Selector == "" || g.inUse == (len(c.Endpoints) > 0)) {
-		p.assignments.set(b, c)
-		return
-	}
-	// The name is an alias that the projection has dropped but Envoy still has, or a subset that gained its first
-	// pod or lost its last pod.
-	p.setCluster(b, name, g.kind)
-}
-
-// setCluster adds the current state of a cluster name to the batch: the cluster with its load assignment, a
-// tombstone, or its removal. For kind Endpoints it adds the load assignment alone, for clients that do not read
-// clusters.
-func (p *Publisher) setCluster(b *batch.Batch, name string, kind cache.Kind) {
-	if resource.IsExport(name) {
-		p.exports.setCluster(b, name)
-		return
-	}
-	if kind == cache.Endpoints {
-		p.setEndpointsByName(b, name)
-		return
-	}
-	a := p.resolveName(name)
-	// At startup, the registrar sends upstreams to all Envoys before it knows which of them an Envoy has already
-	// requested on demand. Such a cluster is then served with the same content through both the wildcard and the
-	// on-demand subscription, because removing it from either would remove it from Envoy.
-	old, cached := p.clusters[name]
-	both := old.both || cached && old.kind == cache.WildcardCluster && kind == cache.OnDemandCluster
-	kinds := []cache.Kind{kind}
-	if both {
-		kind, kinds = cache.WildcardCluster, []cache.Kind{cache.WildcardCluster, cache.OnDemandCluster}
-	}
-	if a.Alias && kind == cache.WildcardCluster && !both {
-		// The cluster was an upstream before its service was removed. The name is now
-		// only another spelling of the default port, and no client has requested it.
-		p.engine.Forget(name)
-		a = projection.Answer{Kind: projection.Refused}
-	}
-	p.untrackCluster(name)
-	// Some clients still have the cluster because the change is delayed or rejected, and others read only its
-	// endpoints. They must not keep endpoints for a name that no service owns.
-	endpoints := cache.Key{Kind: cache.Endpoints, Name: name}
-	var msg proto.Message
-	switch a.Kind {
-	case projection.Real:
-		cluster, err := resource.Cluster(p.serviceCluster(a.Cluster))
-		if err != nil {
-			p.log.Error("cluster cannot be built; its name is refused", "cluster", name, "error", err)
-			break
-		}
-		msg = cluster
-		p.assignments.set(b, a.Cluster)
-	case projection.Tombstone:
-		msg = resource.Tombstone(name)
-		b.Delete(endpoints)
-	case projection.Refused:
-		b.Delete(endpoints)
-	}
-	for _, k := range kinds {
-		if msg == nil {
-			b.Delete(cache.Key{Kind: k, Name: name})
-			continue
-		}
-		b.Put(k, name, msg)
-		if k == cache.OnDemandCluster && inUse(a) {
-			b.HandOver = append(b.HandOver, name)
-		}
-	}
-	if msg != nil {
-		p.trackCluster(name, cachedCluster{
-			service: a.Service, port: a.Cluster.ID.Port, kind: kind, both: both, tombstone: a.Kind == projection.Tombstone, inUse: inUse(a),
-		})
-	}
-}
-
-// inUse reports whether a new Envoy needs a cluster that another Envoy requested. Names that applications can
-// generate freely must not outlive the Envoy that requested them. These are tombstones, subsets without a pod, and
-// aliases, which the route table maps to the port's canonical cluster. Aliases for dialed addresses are kept,
-// because they have no such route.
-func inUse(a projection.Answer) bool {
-	if a.Kind != projection.Real {
-		return false
-	}
-	if a.Cluster.ID.Selector != "" {
-		return len(a.Cluster.Endpoints) > 0
-	}
-	return !a.Alias || a.Cluster.ByAddress
-}
-
-func (p *Publisher) setEndpointsByName(b *batch.Batch, name string) {
-	if _, ok := p.exports.ports[name]; ok {
-		p.exports.setEndpoints(b, name)
-		return
-	}
-	g, cached := p.clusters[name]
-	switch {
-	case !cached || g.kind == cache.Endpoints:
-		p.untrackCluster(name)
-	case p.pending[g.service] != nil:
-		return // they are sent with the pending change, which may move the cluster to another port
-	}
-	c, ok := p.engine.Cluster(name)
-	if !ok {
-		b.Delete(cache.Key{Kind: cache.Endpoints, Name: name}) // the cache answers with an empty assignment
-		return
-	}
-	p.assignments.set(b, c)
-	if _, ok := p.clusters[name]; !ok {
-		p.trackCluster(name, cachedCluster{service: c.ID.Service, port: c.ID.Port, kind: cache.Endpoints})
-	}
-}
-
-// trackCluster records that the cache has a cluster with this name.
-func (p *Publisher) trackCluster(name string, g cachedCluster) {
-	p.clusters[name] = g
-	if p.names[g.service] == nil {
-		p.names[g.service] = map[string]struct{}{}
-	}
-	p.names[g.service][name] = struct{}{}
-}
-
-// untrackCluster reverses trackCluster.
-func (p *Publisher) untrackCluster(name string) {
-	g, ok := p.clusters[name]
-	if !ok {
-		return
-	}
-	delete(p.clusters, name)
-	delete(p.names[g.service], name)
-	if len(p.names[g.service]) == 0 {
-		delete(p.names, g.service)
-	}
-}
-
-func (p *Publisher) serviceCluster(c projection.Cluster) resource.ServiceCluster {
-	out := resource.ServiceCluster{
-		Name: c.Name, SNI: c.SNI, Protocol: c.Protocol, Identities: c.Identities,
-		TrustDomain: cmp.Or(c.TrustDomain, p.cfg.TrustDomain), Imported: c.Imported, Host: c.Host,
-		Service: c.ID.Service, Port: c.ID.Port,
-	}
-	if c.ByAddress {
-		// Statistics use the service's name instead of the address.
-		name := c.ID.Service.Name
-		if !c.Imported {
-			name += "." + c.ID.Service.Namespace
-		}
-		out.StatName = fmt.Sprintf("%s:%d", name, c.ID.Port)
-	}
-	if c.ID.Selector != "" {
-		// All subsets of a port share one statistics name, because applications can generate any number of subsets.
-		port, _, _ := strings.Cut(cmp.Or(out.StatName, c.Name), resource.SubsetMark)
-		out.StatName = port + ":subset"
-	}
-	return out
-}
-
-// resolveName returns the engine's answer for the name of a cluster that Envoy needs, and records the use in the
-// route table.
-func (p *Publisher) resolveName(name string) projection.Answer {
-	a := p.engine.Resolve(name)
-	if a.Kind == projection.Real && !a.Cluster.ByAddress {
-		p.routes.MarkCalled(a.Service)
-	}
-	if strings.Contains(name, resource.SubsetMark) && !inUse(a) && a.Service != (model.ServiceKey{}) {
-		p.routes.IncludePods(a.Service)
-	}
-	return a
 }

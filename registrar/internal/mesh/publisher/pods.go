@@ -71,7 +71,7 @@ func (p *Publisher) AddPod(pod model.Pod) {
 	p.pods[pod.Key] = lp
 	delete(p.podsByNetns, old.pod.Netns)
 	p.podsByNetns[pod.Netns] = pod.Key
-	p.setUpstreams(b, pod)
+	p.clusters.setUpstreams(b, pod)
 	b.ApplyTo(p.cache)
 	p.routes.Update(false) // upstreams count as called
 }
@@ -200,22 +200,6 @@ func (p *Publisher) RemovePod(key model.AttachmentKey) {
 	b.ApplyTo(p.cache)
 }
 
-// setUpstreams adds the clusters of the pod's declared upstreams that
-// exist to the batch.
-func (p *Publisher) setUpstreams(b *batch.Batch, pod model.Pod) {
-	if pod.Unnamed {
-		return
-	}
-	for _, ref := range pod.Upstreams {
-		for _, name := range p.engine.UpstreamClusters(ref, pod.Service.Namespace) {
-			g, cached := p.clusters[name]
-			if (!cached || g.kind == cache.Endpoints) && !p.cache.Subscribed(cache.Key{Kind: cache.OnDemandCluster, Name: name}) {
-				p.setCluster(b, name, cache.WildcardCluster)
-			}
-		}
-	}
-}
-
 func (p *Publisher) lookupPod(key model.AttachmentKey) (localPod, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -342,12 +326,7 @@ func (p *Publisher) AwaitWithdrawn(ctx context.Context, service model.ServiceKey
 		return fmt.Errorf("withdrawal of %s has not come back from the registry: %w", uid, ctx.Err())
 	}
 	p.mu.Lock()
-	var keys []cache.Key
-	for name := range p.names[service] {
-		if !p.clusters[name].tombstone {
-			keys = append(keys, cache.Key{Kind: cache.Endpoints, Name: name})
-		}
-	}
+	keys := p.clusters.listEndpointKeys(service)
 	for _, name := range p.exports.names[service] {
 		keys = append(keys, cache.Key{Kind: cache.Endpoints, Name: name})
 	}

@@ -78,17 +78,14 @@ type Publisher struct {
 	watched int
 
 	pending pendingChanges
-	// clusters are the service clusters in the cache, by name.
-	clusters map[string]cachedCluster
-	// names holds the names of those clusters by service.
-	names map[model.ServiceKey]map[string]struct{}
 	// awaited is the step for which each service waits for acknowledgements.
 	awaited map[model.ServiceKey]*awaitedStep
 	// withdrawn holds the callers that wait for the withdrawal of an endpoint, by UID.
 	withdrawn map[string][]withdrawal
 
-	routes *routetable.Hostnames
-	dns    nameTable
+	clusters *clusterTable
+	routes   *routetable.Hostnames
+	dns      nameTable
 	// pods are this node's pods with resources in the cache.
 	pods map[model.AttachmentKey]localPod
 	// podsByNetns holds their keys by model.Pod.Netns.
@@ -100,22 +97,6 @@ type Publisher struct {
 	oldest func() (time.Time, bool)
 	// kickSave and kickNames wake runBackground for work that must not be done under mu.
 	kickSave, kickNames kick.Signal
-}
-
-// cachedCluster is one service cluster in the cache.
-type cachedCluster struct {
-	service model.ServiceKey
-	port    uint16
-	// kind says whether Envoy receives the cluster through the wildcard subscription or on demand. The cluster is never
-	// moved from one subscription to the other, because Envoy drops a cluster as soon as either subscription removes
-	// it. Endpoints means that a client has requested only the load assignment, not the cluster.
-	kind cache.Kind
-	// both is set if the kind is WildcardCluster and the cluster is also cached for on-demand requests.
-	both bool
-	// tombstone is set if no service owns the name.
-	tombstone bool
-	// inUse is set if every Envoy on the node needs the cluster; see the inUse function.
-	inUse bool
 }
 
 // withdrawal is a caller that waits until an endpoint is removed from its service.
@@ -135,8 +116,6 @@ func New(cfg Config) (*Publisher, error) {
 		cfg: cfg, log: cfg.Log, cache: cfg.Cache, kube: forServices, engine: cfg.Engine, assignments: &assignments{self: cfg.Self},
 		changed:   make(chan struct{}),
 		pending:   pendingChanges{},
-		clusters:  map[string]cachedCluster{},
-		names:     map[model.ServiceKey]map[string]struct{}{},
 		awaited:   map[model.ServiceKey]*awaitedStep{},
 		withdrawn: map[string][]withdrawal{},
 		kickSave:  kick.New(),
@@ -154,6 +133,11 @@ func New(cfg Config) (*Publisher, error) {
 		return nil, err
 	}
 	p.exports = newExportTable(cfg, p.assignments)
+	p.clusters = &clusterTable{
+		engine: cfg.Engine, cache: cfg.Cache, log: cfg.Log, trustDomain: cfg.TrustDomain,
+		assignments: p.assignments, exports: p.exports, routes: p.routes, pending: p.pending,
+		byName: map[string]cachedCluster{}, names: map[model.ServiceKey]map[string]struct{}{},
+	}
 	return p, nil
 }
 

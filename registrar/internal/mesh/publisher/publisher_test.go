@@ -822,7 +822,7 @@ func TestEndpointsComeWithTheirCluster(t *testing.T) {
 	f.flushChanges()
 	second, _ := f.engine.Shape(payments)
 	b := batch.New(f.Publisher.log)
-	f.setEndpointsByName(b, name)
+	f.clusters.setEndpointsByName(b, name)
 	f.mu.Unlock()
 	if first.Step != projection.Splitting || second.Step != projection.Moving {
 		t.Fatalf("steps are %s and %s", first.Step, second.Step)

@@ -147,7 +147,7 @@ func TestEndpointsOutliveOnDemandStream(t *testing.T) {
 	must(t, odcds.Close())
 	for evicted := false; !evicted; runtime.Gosched() {
 		f.mu.Lock()
-		evicted = f.clusters[name].kind != cache.OnDemandCluster
+		evicted = f.clusters.byName[name].kind != cache.OnDemandCluster
 		f.mu.Unlock()
 	}
 	f.upsertPod("b", "10.1.0.3", 8080, "8080 9090")

@@ -81,7 +81,7 @@ func (p *Publisher) awaitKeys(awaits []projection.Await) []cache.Key {
 				keys = append(keys, p.cache.Unsettled(kind, a.Name+resource.SubsetMark)...)
 			}
 		case projection.AwaitEndpoints:
-			if _, ok := p.clusters[a.Name]; ok {
+			if _, ok := p.clusters.byName[a.Name]; ok {
 				keys = append(keys, cache.Key{Kind: cache.Endpoints, Name: a.Name})
 			}
 		}
