@@ -22,7 +22,7 @@ const maxMethods = 60
 var exceptions = map[string]int{
 	"registrar/internal/envoy/xds/cache.Cache":    131,
 	"registrar/internal/envoy/xds/cache.Stream":   86,
-	"registrar/internal/mesh/publisher.Publisher": 80,
+	"registrar/internal/mesh/publisher.Publisher": 71,
 }
 
 // No type exceeds maxMethods, and each exception has exactly its listed count. With -v, the test lists the large types.

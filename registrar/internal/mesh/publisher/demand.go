@@ -31,7 +31,7 @@ func (p *Publisher) onDemand(d cache.Demand) {
 		case cache.Extension: // never absent: see renewAccessFilters
 		}
 	}
-	p.renewAccessFilters(b, d)
+	p.pods.renewAccessFilters(b, d)
 	b.ApplyTo(p.cache)
 	// A request can make an alias part of a service, and can reach the cap
 	// of unknown names.
@@ -58,7 +58,7 @@ func (p *Publisher) updateConnected() {
 // request. They are never removed, because removing a name from the wildcard subscription while it is also
 // requested on demand makes its requests fail for seconds. A name that was requested on demand stays on demand.
 func (p *Publisher) setAllUpstreams(b *batch.Batch) {
-	for _, key := range slices.SortedFunc(maps.Keys(p.pods), model.AttachmentKey.Compare) {
-		p.clusters.setUpstreams(b, p.pods[key].pod)
+	for _, key := range slices.SortedFunc(maps.Keys(p.pods.byKey), model.AttachmentKey.Compare) {
+		p.clusters.setUpstreams(b, p.pods.byKey[key].pod)
 	}
 }

@@ -7,6 +7,9 @@
 // the pods' port sets, then publish the names to the mesh DNS. The order matters, because a name may be resolved
 // only when its address is saved and the pods' port sets contain it.
 //
+// Publisher holds the lock and decides the order of changes. The resources are built by clusterTable, podTable,
+// exportTable and package routetable, and Ports programs the kernel. None of them refers to the Publisher.
+//
 // Kubernetes Services and pod addresses are delegated to package kube, which has a separate engine and lock.
 //
 // It is called by the registry's watch, the identity manager and package attach, and serves the cache's on-demand

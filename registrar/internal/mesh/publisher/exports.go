@@ -51,12 +51,12 @@ func (p *Publisher) applyToExports(b *batch.Batch, key model.ServiceKey, pc *pen
 			p.exports.renewEndpoints(b, name)
 		}
 	}
-	p.renewExportChains(b, key)
+	p.pods.renewExportChains(b, key)
 }
 
 // renewExports adds the ingress clusters and the local pods' listeners to the batch, after a service's ports or
 // exports have changed.
 func (p *Publisher) renewExports(b *batch.Batch, key model.ServiceKey) {
 	p.exports.renewService(b, key)
-	p.renewExportChains(b, key)
+	p.pods.renewExportChains(b, key)
 }

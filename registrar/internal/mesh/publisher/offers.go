@@ -147,7 +147,7 @@ func (p *Publisher) checkIngress(key model.ServiceKey, workers error) error {
 			path.inAny = append(path.inAny, cluster, cache.Key{Kind: cache.Endpoints, Name: name})
 		}
 	}
-	for _, lp := range p.pods {
+	for _, lp := range p.pods.byKey {
 		// The ingress connects only to healthy pods, so a broken pod must not block the service.
 		if lp.pod.Service == key && slices.ContainsFunc(lp.exports, func(e resource.Export) bool { return e.Healthy }) {
 			path.addPod(lp)

@@ -86,13 +86,8 @@ type Publisher struct {
 	clusters *clusterTable
 	routes   *routetable.Hostnames
 	dns      nameTable
-	// pods are this node's pods with resources in the cache.
-	pods map[model.AttachmentKey]localPod
-	// podsByNetns holds their keys by model.Pod.Netns.
-	podsByNetns map[string]model.AttachmentKey
-	// serviceClusters are the clusters that all listeners for Services share; nil until a pod needs them.
-	serviceClusters []cache.Key
-	exports         *exportTable
+	pods     *podTable
+	exports  *exportTable
 	// oldest returns when the oldest local attachment was created; nil before ReuseAddresses.
 	oldest func() (time.Time, bool)
 	// kickSave and kickNames wake runBackground for work that must not be done under mu.
@@ -122,9 +117,6 @@ func New(cfg Config) (*Publisher, error) {
 		kickNames: kick.New(),
 		dns:       newNameTable(),
 		ports:     newPorts(cfg.PortMap, cfg.Log, cfg.Now),
-		pods:      map[model.AttachmentKey]localPod{},
-
-		podsByNetns: map[string]model.AttachmentKey{},
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -133,6 +125,7 @@ func New(cfg Config) (*Publisher, error) {
 		return nil, err
 	}
 	p.exports = newExportTable(cfg, p.assignments)
+	p.pods = newPodTable(cfg, p.exports)
 	p.clusters = &clusterTable{
 		engine: cfg.Engine, cache: cfg.Cache, log: cfg.Log, trustDomain: cfg.TrustDomain,
 		assignments: p.assignments, exports: p.exports, routes: p.routes, pending: p.pending,
