@@ -22,15 +22,13 @@ type Ports struct {
 	now func() time.Time
 	// kickPods wakes runPodSync, and kickMap wakes runMapSync.
 	kickPods, kickMap kick.Signal
-	// stale is set if the pods need a round although the table has not changed.
+	// stale is set if the pods need a round, because the table or the usability of the port map has changed.
 	stale atomic.Bool
 
-	// programming is held while the pods are programmed. It guards program and programmed.
+	// programming is held while the pods are programmed. It guards program.
 	programming sync.Mutex
 	// program sets the ports of all running pods; nil until SyncPods is called.
 	program func()
-	// programmed is the value of changes at the start of the last round.
-	programmed int
 
 	portMap portMap
 
@@ -38,8 +36,6 @@ type Ports struct {
 	// it is taken.
 	mu    sync.Mutex
 	table tcpTable
-	// changes counts the changes of the table.
-	changes int
 	// complete is set once the table contains all saved services. Programming an incomplete table would remove
 	// ports that pods use.
 	complete bool
@@ -58,7 +54,7 @@ func (p *Ports) update(changed map[model.ServiceKey]tcpService, complete bool) {
 	defer p.mu.Unlock()
 	for key, s := range changed {
 		if p.table.set(key, s) {
-			p.changes++
+			p.stale.Store(true)
 		}
 	}
 	p.complete = complete
@@ -133,14 +129,13 @@ func (p *Ports) flush() time.Duration {
 	p.programming.Lock()
 	defer p.programming.Unlock()
 	p.mu.Lock()
-	complete, changes := p.complete, p.changes
+	complete := p.complete // read first, so that no round precedes the first write of the port map
 	p.mu.Unlock()
 	p.writePortMap()
-	if !complete || p.program == nil || !p.stale.Swap(false) && p.programmed == changes {
+	if !complete || p.program == nil || !p.stale.Swap(false) {
 		return 0
 	}
 	begin := p.now()
 	p.program()
-	p.programmed = changes
 	return p.now().Sub(begin)
 }
