@@ -9,8 +9,8 @@ import (
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 )
 
-// defaultGateTimeout is the longest time that a gate holds back a resource.
-const defaultGateTimeout = 2 * time.Second
+// gateTimeout is the longest time that a gate holds back a resource.
+const gateTimeout = 2 * time.Second
 
 // maxLogs limits the number of log records queued for a slow handler.
 const maxLogs = 256
@@ -33,9 +33,6 @@ type Config struct {
 	Logger *slog.Logger
 	// Clock defaults to the wall clock.
 	Clock Clock
-	// GateTimeout limits how long a resource waits for its dependencies to be acknowledged. The default is two
-	// seconds.
-	GateTimeout time.Duration
 	// NodeID is the node ID in the bootstrap of this node's Envoys. If it is empty,
 	// every Envoy counts as this node's.
 	NodeID string
@@ -69,11 +66,10 @@ type Batch struct {
 // sent before Release. Its methods are safe for concurrent use, never block on a client, and never call the
 // caller's functions synchronously.
 type Cache struct {
-	log         *slog.Logger
-	clock       Clock
-	gateTimeout time.Duration
-	nodeID      string
-	admin       func(*corev3.Node) string
+	log    *slog.Logger
+	clock  Clock
+	nodeID string
+	admin  func(*corev3.Node) string
 
 	// mu guards everything below and the state of every Stream of this cache. No
 	// call that can block is made while it is held.
@@ -173,16 +169,15 @@ func (e *entry) wantedVersion() string {
 // New returns an empty, held cache.
 func New(cfg Config) *Cache {
 	c := &Cache{
-		log:         cfg.Logger,
-		clock:       cfg.Clock,
-		gateTimeout: cfg.GateTimeout,
-		nodeID:      cfg.NodeID,
-		admin:       cfg.Admin,
-		seq:         firstSeq,
-		held:        true,
-		demand:      newDemand(),
-		waits:       newWaits(),
-		logs:        callbackQueue{limit: maxLogs},
+		log:    cfg.Logger,
+		clock:  cfg.Clock,
+		nodeID: cfg.NodeID,
+		admin:  cfg.Admin,
+		seq:    firstSeq,
+		held:   true,
+		demand: newDemand(),
+		waits:  newWaits(),
+		logs:   callbackQueue{limit: maxLogs},
 	}
 	if c.log == nil {
 		c.log = slog.New(slog.DiscardHandler)
@@ -192,9 +187,6 @@ func New(cfg Config) *Cache {
 	}
 	if c.admin == nil {
 		c.admin = func(*corev3.Node) string { return "" }
-	}
-	if c.gateTimeout == 0 {
-		c.gateTimeout = defaultGateTimeout
 	}
 	for k := range numKinds {
 		c.entries[k] = make(map[string]*entry)

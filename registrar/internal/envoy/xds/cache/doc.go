@@ -18,7 +18,7 @@
 //     acknowledged. Cluster removals wait for the listeners and routes that referenced the cluster, and secret
 //     removals wait for the listeners and clusters that referenced the secret. An on-demand cluster's load
 //     assignment waits until the cluster is acknowledged. None of these gates holds a resource longer than
-//     Config.GateTimeout.
+//     two seconds.
 //   - A cluster that an Envoy received on both of its streams is removed on the on-demand stream first.
 //   - Whenever a cluster is sent, its load assignment, which has the same name, is sent after it, changed or
 //     not.

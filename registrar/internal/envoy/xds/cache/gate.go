@@ -36,7 +36,7 @@ func (g *gate) mustHold(v *view, want string) bool {
 	if g.sub.kind == Listener && want != versionGone && g.sub.st.behindLocked() {
 		// Pods would send traffic through this Envoy although the other Envoy can serve them. Check again
 		// later, because an event on either Envoy can change that.
-		g.sub.st.checkAtLocked(g.now.Add(g.sub.st.cache.gateTimeout))
+		g.sub.st.checkAtLocked(g.now.Add(gateTimeout))
 		return true
 	}
 	closed := g.isClosed(v, want)
@@ -51,7 +51,7 @@ func (g *gate) mustHold(v *view, want string) bool {
 		v.heldSince = g.now
 	}
 	st := g.sub.st
-	end := v.heldSince.Add(st.cache.gateTimeout)
+	end := v.heldSince.Add(gateTimeout)
 	if !end.After(g.now) {
 		g.timedOut++
 		v.early = true
@@ -146,10 +146,10 @@ func (g *gate) reportTimeouts() {
 	s := g.sub
 	c := s.st.cache
 	c.counters[s.kind].GateTimeouts++
-	kind, id, n, timeout := s.kind.String(), s.st.id, g.timedOut, c.gateTimeout
+	kind, id, n := s.kind.String(), s.st.id, g.timedOut
 	c.logs.add(func() {
 		c.log.Warn("sent resources before their dependencies were acknowledged",
-			"type", kind, "stream", id, "resources", n, "waited", timeout)
+			"type", kind, "stream", id, "resources", n, "waited", gateTimeout)
 	})
 }
 
