@@ -48,7 +48,7 @@ func (c *Cache) startAwait(keys []Key, subscribed bool, fn func(Result)) (cancel
 	defer c.flushAndUnlock()
 	w := &waiter{fn: fn, subscribed: subscribed, targets: make([]target, 0, len(keys))}
 	for _, key := range keys {
-		w.targets = append(w.targets, c.targetLocked(key))
+		w.targets = append(w.targets, c.entries.newTarget(key))
 	}
 	c.waits.add(w)
 	for _, key := range keys {
@@ -82,15 +82,6 @@ type target struct {
 	seq uint64
 	// held is true if the key existed when the await began.
 	held bool
-}
-
-// targetLocked returns the target for the current state of a key.
-func (c *Cache) targetLocked(key Key) target {
-	t := target{key: key}
-	if e := c.entries[key.Kind][key.Name]; e != nil {
-		t.seq, t.held = e.seq, e.isHeld()
-	}
-	return t
 }
 
 // waits indexes waiters by the keys that they wait for. Guarded by Cache.mu.
@@ -262,7 +253,7 @@ func (st *Stream) stateLocked(t target, must bool) (state, *Rejection) {
 		switch {
 		case sub.wildcard && t.key.Kind.isComplete():
 			return acknowledged, nil // it does not exist, and the client does not have it
-		case must && t.held && !st.cache.existsLocked(t.key):
+		case must && t.held && !st.cache.entries.isHeld(t.key):
 			return acknowledged, nil // it was removed meanwhile, and Envoy will not ask for it
 		case must:
 			return outstanding, nil

@@ -80,7 +80,7 @@ type Cache struct {
 	// released is the time of Release. No client can have acknowledged anything earlier.
 	released time.Time
 	stopped  bool // see End
-	entries  [numKinds]map[string]*entry
+	entries  entries
 	// count is the number of held entries of each kind.
 	count [numKinds]int
 	// wildcards are the subscriptions to all resources of a kind.
@@ -101,69 +101,6 @@ type Cache struct {
 	results callbackQueue
 	logs    callbackQueue
 	scratch []*view
-}
-
-// entry is the state of one key. It exists while the key is held or a stream
-// has a view of it.
-type entry struct {
-	key Key
-	// wire is the resource that is sent; nil if the key is not held and has
-	// no placeholder.
-	wire *discoveryv3.Resource
-	// absent is true if the publisher reported that the key does not exist.
-	absent bool
-	// asked is true if the key was added to Demand.Wanted and has been neither resolved nor dropped since.
-	asked bool
-	// seq is the sequence number of the last change or resend.
-	seq uint64
-	// named counts the views that subscribe by name, plus the wildcard cluster that is an alias of this
-	// on-demand cluster.
-	named int
-	// handOver is true if the key was in Batch.HandOver when it was last set.
-	handOver bool
-	// withheld is true if the key was in Batch.Withhold when it was last set.
-	withheld bool
-	// onDemand is the on-demand cluster of the same name if this wildcard cluster is its alias. See
-	// handover.go.
-	onDemand *entry
-	// views holds every stream's view of the entry, unordered. Each view stores its index.
-	views []*view
-}
-
-// isHeld reports whether the publisher set a resource for the key.
-func (e *entry) isHeld() bool { return e.wire != nil && !e.absent }
-
-// Sentinel versions, which no real resource has.
-const (
-	// versionUnknown means that nothing was sent, or that the publisher has not set or removed the key yet.
-	versionUnknown = ""
-	// versionGone means that the resource does not exist.
-	versionGone = "-"
-	// versionUnsure means that the resource was in a rejected response with other resources, so the client may
-	// or may not have applied it.
-	versionUnsure = "?"
-)
-
-// currentResource returns the resource that is sent; nil if there is none.
-func (e *entry) currentResource() *discoveryv3.Resource {
-	if e.wire == nil && e.onDemand != nil {
-		return e.onDemand.wire
-	}
-	return e.wire
-}
-
-// wantedVersion returns the version that every subscriber should have.
-func (e *entry) wantedVersion() string {
-	switch {
-	case e.wire != nil:
-		return e.wire.GetVersion()
-	case e.onDemand != nil:
-		return e.onDemand.wantedVersion()
-	case e.absent || e.key.Kind.isComplete():
-		return versionGone
-	default:
-		return versionUnknown
-	}
 }
 
 // New returns an empty, held cache.
@@ -267,7 +204,7 @@ func (c *Cache) Apply(b Batch) {
 }
 
 func (c *Cache) setLocked(key Key, r *Resource) {
-	e := c.entryLocked(key)
+	e := c.entries.ensure(key)
 	if !e.isHeld() {
 		c.count[key.Kind]++
 	}
@@ -332,22 +269,6 @@ func (c *Cache) changedLocked(e *entry) {
 	}
 }
 
-// existsLocked reports whether the publisher set a resource for the key.
-func (c *Cache) existsLocked(key Key) bool {
-	e := c.entries[key.Kind][key.Name]
-	return e != nil && e.isHeld()
-}
-
-// entryLocked returns the entry for key, creating it if necessary.
-func (c *Cache) entryLocked(key Key) *entry {
-	e := c.entries[key.Kind][key.Name]
-	if e == nil {
-		e = &entry{key: key}
-		c.entries[key.Kind][key.Name] = e
-	}
-	return e
-}
-
 // deleteUnusedLocked deletes an entry that is neither held nor subscribed to,
 // so unused names take no memory.
 func (c *Cache) deleteUnusedLocked(e *entry) {
@@ -362,8 +283,8 @@ func (c *Cache) deleteUnusedLocked(e *entry) {
 func (c *Cache) flushAndUnlock() {
 	c.flushLocked()
 	c.resolveLocked()
-	c.startLocked(&c.results)
-	c.startLocked(&c.logs)
+	c.results.start(&c.mu)
+	c.logs.start(&c.mu)
 	c.mu.Unlock()
 }
 

@@ -1,5 +1,7 @@
 package cache
 
+import "sync"
+
 // callbackQueue holds functions to call in order, without the lock, on a goroutine that exists only while the
 // queue is not empty. Guarded by Cache.mu.
 type callbackQueue struct {
@@ -16,20 +18,21 @@ func (q *callbackQueue) add(f func()) {
 	}
 }
 
-func (c *Cache) startLocked(q *callbackQueue) {
+// start begins to call the queued functions. The caller holds mu, which guards the queue.
+func (q *callbackQueue) start(mu *sync.Mutex) {
 	if len(q.queue) > 0 && !q.running {
 		q.running = true
-		go c.runCallbacks(q)
+		go q.run(mu)
 	}
 }
 
-func (c *Cache) runCallbacks(q *callbackQueue) {
+func (q *callbackQueue) run(mu *sync.Mutex) {
 	for {
-		c.mu.Lock()
+		mu.Lock()
 		list := q.queue
 		q.queue = nil
 		q.running = len(list) > 0
-		c.mu.Unlock()
+		mu.Unlock()
 		if len(list) == 0 {
 			return
 		}

@@ -46,22 +46,22 @@ func (d *demand) addDropped(key Key) {
 // cancelDrop removes key from the dropped set because a stream subscribed again.
 func (d *demand) cancelDrop(key Key) { delete(d.dropped, key) }
 
-// askLocked counts a subscription to e by name, and requests e from the publisher if it is still unresolved.
-func (c *Cache) askLocked(e *entry) {
+// subscribe counts a subscription to e by name, and requests e from the publisher if it is still unresolved.
+func (d *demand) subscribe(e *entry) {
 	e.named++
-	c.demand.cancelDrop(e.key)
+	d.cancelDrop(e.key)
 	if !e.key.Kind.isComplete() && e.wantedVersion() == versionUnknown && !e.asked {
 		e.asked = true
-		c.demand.addWanted(e.key)
+		d.addWanted(e.key)
 	}
 }
 
-// dropLocked reverses askLocked.
-func (c *Cache) dropLocked(e *entry) {
+// unsubscribe reverses subscribe.
+func (d *demand) unsubscribe(e *entry) {
 	e.named--
 	if e.named == 0 && !e.key.Kind.isComplete() {
 		e.asked = false
-		c.demand.addDropped(e.key)
+		d.addDropped(e.key)
 	}
 }
 

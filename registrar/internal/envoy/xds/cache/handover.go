@@ -20,7 +20,7 @@ func (c *Cache) handOverLocked(od *entry) {
 	}
 	for sub := range c.wildcards[WildcardCluster] {
 		if sub.st.takesOverLocked(od.key.Name) {
-			w := c.entryLocked(Key{Kind: WildcardCluster, Name: od.key.Name})
+			w := c.entries.ensure(Key{Kind: WildcardCluster, Name: od.key.Name})
 			sub.viewLocked(w).markDirty()
 			c.setAliasLocked(w)
 		}
@@ -53,8 +53,8 @@ func (c *Cache) setAliasLocked(w *entry) {
 	if w.isHeld() || w.onDemand != nil {
 		return
 	}
-	od := c.entryLocked(Key{Kind: OnDemandCluster, Name: w.key.Name})
-	c.askLocked(od)
+	od := c.entries.ensure(Key{Kind: OnDemandCluster, Name: w.key.Name})
+	c.demand.subscribe(od)
 	w.onDemand, w.seq = od, c.seq
 }
 
@@ -62,7 +62,7 @@ func (c *Cache) setAliasLocked(w *entry) {
 func (c *Cache) clearAliasLocked(w *entry) {
 	if od := w.onDemand; od != nil {
 		w.onDemand = nil
-		c.dropLocked(od)
+		c.demand.unsubscribe(od)
 		c.deleteUnusedLocked(od)
 	}
 }

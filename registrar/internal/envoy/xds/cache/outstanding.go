@@ -53,7 +53,7 @@ func (c *Cache) Check(keys []Key, subscribed bool) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, key := range keys {
-		r, done := c.outcomeLocked(&waiter{subscribed: subscribed, targets: []target{c.targetLocked(key)}})
+		r, done := c.outcomeLocked(&waiter{subscribed: subscribed, targets: []target{c.entries.newTarget(key)}})
 		switch {
 		case !done:
 			return fmt.Errorf("envoy has not acknowledged %s", key)

@@ -148,7 +148,7 @@ func (s *subscription) startWildcardLocked(known map[string]string) {
 	c := s.st.cache
 	c.wildcards[s.kind][s] = struct{}{}
 	for name, version := range known {
-		e := c.entryLocked(Key{Kind: s.kind, Name: name})
+		e := c.entries.ensure(Key{Kind: s.kind, Name: name})
 		v := s.viewLocked(e)
 		v.inherited = !e.isHeld()
 		v.sent, v.acked = version, version
@@ -187,12 +187,12 @@ func (s *subscription) endWildcardLocked() {
 // clusters has changed and stays warming until its assignment is resent.
 func (s *subscription) subscribeLocked(name string, known map[string]string) {
 	c := s.st.cache
-	e := c.entryLocked(Key{Kind: s.kind, Name: name})
+	e := c.entries.ensure(Key{Kind: s.kind, Name: name})
 	v := s.viewLocked(e)
 	if !v.named {
 		v.named = true
 		s.named++
-		c.askLocked(e)
+		c.demand.subscribe(e)
 	}
 	version, has := known[name]
 	if has {
@@ -260,7 +260,7 @@ func (s *subscription) unsubscribeLocked(name string) {
 func (s *subscription) unnameLocked(v *view) {
 	v.named = false
 	s.named--
-	s.st.cache.dropLocked(v.e)
+	s.st.cache.demand.unsubscribe(v.e)
 }
 
 // viewLocked returns the stream's view of e and creates it if there is none.
