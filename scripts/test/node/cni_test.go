@@ -106,7 +106,7 @@ func TestAddDuringOutage(t *testing.T) {
 			"Envoy hangs",
 			func() error { return n.Envoy.Signal(syscall.SIGSTOP) },
 			func(context.Context) error { return n.Envoy.Signal(syscall.SIGCONT) },
-			"the node's Envoy has not accepted the pod's listeners: no acknowledgement in time",
+			"the node's Envoy has not accepted the pod's listeners: timed out waiting for an acknowledgement",
 		},
 	}
 	for _, tt := range tests {

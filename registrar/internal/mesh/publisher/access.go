@@ -29,7 +29,7 @@ func (p *Publisher) AccessProblem(key model.AttachmentKey) string {
 		return ""
 	case lp.pod.Access.Unknown:
 		return "the pod's access rule is not known yet, so a running Envoy keeps its last rule and a new Envoy accepts no calls to the pod: " +
-			"correct the invalid rule that the pod's events name"
+			"correct the invalid rule reported in the pod's events"
 	}
 	keys := lp.filters
 	if slices.ContainsFunc(lp.pod.Access.Rule, restrictsIdentities) {
@@ -41,7 +41,7 @@ func (p *Publisher) AccessProblem(key model.AttachmentKey) string {
 	}
 	isOlder := func(node *corev3.Node) bool { return !resource.SupportsAccess(node) }
 	if restrictsRawTCP(lp.pod) && slices.ContainsFunc(p.cache.AcceptingNodes(), isOlder) {
-		return "Envoy was started by an older release, so it refuses every raw TCP connection to a port whose callers the pod's access rule lists: " +
+		return "Envoy was started by an older release, so it refuses every raw TCP connection to a port that the pod's access rule restricts: " +
 			"replace the node's data plane pod"
 	}
 	return ""

@@ -81,7 +81,7 @@ func (t *exportTable) setCleartext(b *batch.Batch) {
 	for _, number := range t.cleartext {
 		built, err := t.buildCleartext(number, listeners[number])
 		if err != nil {
-			t.log.Error("cleartext ingress listener cannot be built; Envoy keeps the last good one", "port", number, "error", err)
+			t.log.Error("cannot build a cleartext ingress listener; Envoy keeps the previous version", "port", number, "error", err)
 			continue
 		}
 		b.Put(cache.Listener, built.GetName(), built)

@@ -156,7 +156,7 @@ func (t *clusterTable) setCluster(b *batch.Batch, name string, kind cache.Kind) 
 	case projection.Real:
 		cluster, err := resource.Cluster(t.serviceCluster(a.Cluster))
 		if err != nil {
-			t.log.Error("cluster cannot be built; its name is refused", "cluster", name, "error", err)
+			t.log.Error("cannot build a cluster; calls to it fail", "cluster", name, "error", err)
 			break
 		}
 		msg = cluster

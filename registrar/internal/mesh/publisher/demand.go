@@ -48,10 +48,10 @@ func (p *Publisher) updateConnected() {
 	p.connected = connected
 	p.notifyWaiters()
 	if connected {
-		p.log.Info("envoy connected")
+		p.log.Info("Envoy connected")
 		return
 	}
-	p.log.Warn("no Envoy is connected any more")
+	p.log.Warn("the last Envoy disconnected")
 }
 
 // setAllUpstreams adds the clusters of all declared upstreams, so that every Envoy has them before the first

@@ -151,7 +151,7 @@ func (t *exportTable) setCluster(b *batch.Batch, name string) {
 		})
 	}
 	if err != nil {
-		t.log.Error("cluster of an exported port cannot be built; calls to it fail", "cluster", name, "error", err)
+		t.log.Error("cannot build an exported port's cluster; calls to it fail", "cluster", name, "error", err)
 		return
 	}
 	b.Put(cache.OnDemandCluster, name, c)
@@ -204,7 +204,7 @@ func (t *exportTable) setIngress(b *batch.Batch) {
 	}
 	l, err := resource.Ingress(resource.IngressParams{Addresses: t.addresses, ServerNames: names})
 	if err != nil {
-		t.log.Error("the listener for other meshes cannot be built; Envoy keeps the last good one", "error", err)
+		t.log.Error("cannot build the ingress listener; Envoy keeps the previous version", "error", err)
 		return
 	}
 	b.Put(cache.Listener, l.GetName(), l)

@@ -71,7 +71,7 @@ func (p *Publisher) flushChanges() {
 		}
 	}
 	for _, c := range p.engine.TakeContests() {
-		p.log.Warn("pods of several nodes claim one address; only the owner gets requests",
+		p.log.Warn("pods on several nodes claim the same IP; only the owner gets requests",
 			"address", c.Addr.String(), "owner", c.Owner.UID, "owner_node", c.Owner.Node, "owner_service", c.Owner.Service.String(),
 			"other", c.Other.UID, "other_node", c.Other.Node, "other_service", c.Other.Service.String(),
 			"hint", "either the previous pod's record is about to be removed, or a node claims an address that it does not own")
@@ -144,7 +144,7 @@ func (p *Publisher) applyShape(b *batch.Batch, key model.ServiceKey, shape proje
 	}
 	p.clusters.setSubscribed(b, shape)
 	for _, c := range shape.Conflicts {
-		p.log.Warn("pods of a service disagree", "service", key.String(), "conflict", c)
+		p.log.Warn("pods of a service have conflicting settings", "service", key.String(), "conflict", c)
 	}
 }
 

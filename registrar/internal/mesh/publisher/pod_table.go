@@ -76,7 +76,7 @@ func (t *podTable) add(pod model.Pod) *batch.Batch {
 	old := t.byKey[pod.Key]
 	former := slices.Concat(old.listeners, old.clusters, lp.clusters)
 	if err != nil {
-		t.log.Error("listeners of a pod cannot be built", "attachment", pod.Key.String(), "error", err)
+		t.log.Error("cannot build a pod's listeners", "attachment", pod.Key.String(), "error", err)
 		b, lp = batch.New(t.log), localPod{pod: pod, failed: err}
 	}
 	for _, k := range former {
@@ -186,7 +186,7 @@ func (t *podTable) renewExportChains(b *batch.Batch, key model.ServiceKey) {
 		}
 		rp := t.resourcePod(lp.pod)
 		if err := t.setInbound(b, &lp, rp); err != nil {
-			t.log.Error("listener of a pod cannot be built; Envoy keeps the last good one", "attachment", id.String(), "error", err)
+			t.log.Error("cannot build a pod's inbound listener; Envoy keeps the previous version", "attachment", id.String(), "error", err)
 			continue
 		}
 		t.setAccessFilters(b, &lp, rp)

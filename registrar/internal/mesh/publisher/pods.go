@@ -43,7 +43,7 @@ func (p *Publisher) lookupPod(key model.AttachmentKey) (localPod, error) {
 	defer p.mu.Unlock()
 	lp, ok := p.pods.byKey[key]
 	if !ok {
-		return localPod{}, fmt.Errorf("attachment %s was removed meanwhile", key)
+		return localPod{}, fmt.Errorf("attachment %s no longer exists", key)
 	}
 	return lp, nil
 }
@@ -114,7 +114,7 @@ func (p *Publisher) awaitAcknowledged(ctx context.Context, keys []cache.Key, mod
 		case !r.Disconnected:
 			return nil
 		case p.Missing() != "":
-			return fmt.Errorf("no Envoy is connected to %s any more", p.cfg.XDSSocket)
+			return fmt.Errorf("no Envoy is connected to %s anymore", p.cfg.XDSSocket)
 		}
 		select {
 		case <-time.After(identifyPollInterval):
@@ -140,7 +140,7 @@ func (p *Publisher) awaitOnce(ctx context.Context, keys []cache.Key, mode awaitM
 		for _, o := range p.cache.Outstanding(keys, mode == allEnvoys) {
 			missing = append(missing, o.String())
 		}
-		return cache.Result{}, fmt.Errorf("no acknowledgement in time: check Envoy's log, or restart it: %s (%w)", strings.Join(missing, "; "), ctx.Err())
+		return cache.Result{}, fmt.Errorf("timed out waiting for an acknowledgement: check Envoy's log, or restart it: %s (%w)", strings.Join(missing, "; "), ctx.Err())
 	}
 }
 
@@ -161,7 +161,7 @@ func (p *Publisher) AwaitWithdrawn(ctx context.Context, service model.ServiceKey
 	select {
 	case <-gone:
 	case <-ctx.Done():
-		return fmt.Errorf("withdrawal of %s has not come back from the registry: %w", uid, ctx.Err())
+		return fmt.Errorf("the registry has not confirmed the withdrawal of endpoint %s: %w", uid, ctx.Err())
 	}
 	p.mu.Lock()
 	keys := p.clusters.listEndpointKeys(service)

@@ -100,7 +100,7 @@ func (p *Ports) list() []model.TCPPort {
 	ports := p.table.tcpPorts()
 	if fitted && p.table.leftOut > 0 {
 		p.log.Error("too many tcp ports in the mesh; connections to the excess ports fail",
-			"most", cniv1.MaxTCPPorts, "left_out", p.table.leftOut,
+			"limit", cniv1.MaxTCPPorts, "dropped", p.table.leftOut,
 			"hint", "declare fewer ports as tcp; the ports of per-pod names are dropped first")
 	}
 	return ports

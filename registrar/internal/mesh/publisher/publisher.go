@@ -156,7 +156,7 @@ func (p *Publisher) OnRegistry(ev registry.Event) {
 	switch ev.Kind {
 	case registry.Upsert:
 		if err := p.engine.Upsert(ev.Endpoint, now); err != nil {
-			p.log.Warn("endpoint is not usable and left out", "uid", ev.Endpoint.UID, "error", err)
+			p.log.Warn("ignoring an invalid endpoint", "uid", ev.Endpoint.UID, "error", err)
 		}
 	case registry.Delete:
 		p.engine.Delete(ev.UID, ev.Generation, now)
@@ -306,7 +306,7 @@ func (p *Publisher) AwaitProjected(ctx context.Context, uids []string) error {
 	return p.awaitChange(ctx, func() string {
 		for _, uid := range uids {
 			if !p.engine.Has(uid) {
-				return "record " + uid + " has not come from the registry"
+				return "the registry has not delivered record " + uid + " yet"
 			}
 		}
 		switch {

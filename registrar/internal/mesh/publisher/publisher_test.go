@@ -547,7 +547,7 @@ func TestContestIsLoggedOnce(t *testing.T) {
 			Ports: []model.PortStatus{{Port: port.Port{Number: 8080, Protocol: port.HTTP}, Health: model.Healthy}},
 		}})
 	}
-	const line = "pods of several nodes claim one address"
+	const line = "pods on several nodes claim the same IP"
 	logged := func(what string, lines, contested int) {
 		t.Helper()
 		if got := f.log.linesContaining(line); len(got) != lines || f.Contested() != contested {

@@ -97,7 +97,7 @@ func (p *Publisher) onStep(key model.ServiceKey, step *awaitedStep, keys []cache
 	}
 	switch {
 	case len(r.Rejections) > 0:
-		p.log.Error("envoy rejected a step of a service; it is sent again", "service", key.String(), "reason", r.Rejections[0].Reason)
+		p.log.Error("Envoy rejected a service update; retrying", "service", key.String(), "reason", r.Rejections[0].Reason)
 		p.retryLater(key, step, stepRetryDelay, keys)
 	case r.Disconnected && p.cfg.Now().Sub(step.since) < stepReconnectTimeout:
 		p.retryLater(key, step, stepPollInterval, nil)

@@ -428,7 +428,7 @@ func TestOutstanding(t *testing.T) {
 		m.mustSettle(c.Subscribe(resource.ListenerType))
 		m.checkOutstanding(keys, true,
 			`cluster/c: sent, not acknowledged (node "n1", stream 1)`,
-			`secret/s: Envoy has not asked for it (node "n1", stream 1)`,
+			`secret/s: Envoy has not requested it (node "n1", stream 1)`,
 			`listener/l: waiting for its dependencies to be acknowledged (node "n1", stream 1)`)
 		m.releaseAcks(c, cache.WildcardCluster)
 		m.checkOutstanding(keys, false, `listener/l: sent, not acknowledged (node "n1", stream 1)`)
@@ -437,7 +437,7 @@ func TestOutstanding(t *testing.T) {
 		m.checkOutstanding(keys[2:], true, `secret/s: queued behind an unacknowledged response (node "n1", stream 1)`)
 		m.releaseAcks(c, cache.Secret)
 		m.releaseAcks(c, cache.Secret)
-		m.checkOutstanding([]cache.Key{newKey(cache.Secret, "later")}, true, `secret/later: the registrar has not answered yet (node "n1", stream 1)`)
+		m.checkOutstanding([]cache.Key{newKey(cache.Secret, "later")}, true, `secret/later: the registrar has not responded yet (node "n1", stream 1)`)
 		m.checkOutstanding(keys[2:], true)
 		m.releaseAcks(c, cache.Listener)
 		m.Hold()

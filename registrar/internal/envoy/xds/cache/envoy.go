@@ -118,7 +118,7 @@ func (st *Stream) missingLocked() string {
 		switch {
 		case sub == nil || !sub.started:
 			if kind.isComplete() {
-				return fmt.Sprintf("it has not asked for resources of type %s", kind)
+				return fmt.Sprintf("it has not requested resources of type %s", kind)
 			}
 		case len(sub.rejections) > 0:
 			first := slices.MinFunc(slices.Collect(maps.Values(sub.rejections)), func(a, b *Rejection) int { return a.compare(*b) })
@@ -141,5 +141,5 @@ func (s *subscription) describeWithheld() string {
 	if first == "" {
 		return ""
 	}
-	return fmt.Sprintf("the registrar withholds %s: its status says why", Key{Kind: s.kind, Name: first})
+	return fmt.Sprintf("the registrar withholds %s: see the registrar's status for the reason", Key{Kind: s.kind, Name: first})
 }

@@ -35,7 +35,7 @@ func TestEnvoys(t *testing.T) {
 		m.setResources(cache.Listener, "in", "1")
 		old, _ := m.openStream(options{node: "old"})
 		m.mustSettle(old.Subscribe(resource.ClusterType))
-		m.checkMissing("old: it has not asked for resources of type listener")
+		m.checkMissing("old: it has not requested resources of type listener")
 		m.mustSettle(old.Subscribe(resource.ListenerType))
 		m.checkMissing("old: ")
 		fresh, closeFresh := m.openStream(options{node: "new", respond: withholdAll})

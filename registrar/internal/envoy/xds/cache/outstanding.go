@@ -58,7 +58,7 @@ func (c *Cache) Check(keys []Key, subscribed bool) error {
 		case !done:
 			return fmt.Errorf("envoy has not acknowledged %s", key)
 		case r.Disconnected:
-			return errors.New("no Envoy that accepts connections is connected")
+			return errors.New("no connected Envoy accepts connections")
 		case len(r.Rejections) > 0:
 			return fmt.Errorf("envoy rejected %s: %s", key, r.Rejections[0].Reason)
 		}
@@ -84,7 +84,7 @@ func (c *Cache) FindRejection(keys ...Key) (Rejection, bool) {
 func (st *Stream) reasonLocked(key Key) string {
 	sub := st.subs[key.Kind]
 	if sub == nil || sub.views[key.Name] == nil {
-		return "Envoy has not asked for it"
+		return "Envoy has not requested it"
 	}
 	v := sub.views[key.Name]
 	switch {
@@ -97,7 +97,7 @@ func (st *Stream) reasonLocked(key Key) string {
 	case !v.heldSince.IsZero():
 		return "waiting for its dependencies to be acknowledged"
 	case v.e.wantedVersion() == versionUnknown:
-		return "the registrar has not answered yet"
+		return "the registrar has not responded yet"
 	case sub.flight != nil:
 		return "queued behind an unacknowledged response"
 	}

@@ -17,7 +17,7 @@ var (
 	_ delta.Callbacks        = (*Stream)(nil)
 
 	errClosed = errors.New("xds stream is closed")
-	errSotW   = errors.New("state-of-the-world xds is not served: set api_type DELTA_GRPC")
+	errSotW   = errors.New("state-of-the-world xDS is not supported: set api_type DELTA_GRPC")
 )
 
 // envoyAgent is the user agent name in every Envoy's node message.
@@ -165,7 +165,7 @@ func (st *Stream) refuseLocked(req *discoveryv3.DeltaDiscoveryRequest, out chan 
 	}
 	c := st.cache
 	c.logs.add(func() {
-		c.log.Warn("xds client asks for a type that is not served",
+		c.log.Warn("xDS client requested an unsupported resource type",
 			"type", req.GetTypeUrl(), "stream", st.id, "service", st.service.String())
 	})
 	if len(out) == cap(out) {

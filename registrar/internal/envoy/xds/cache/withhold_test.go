@@ -27,7 +27,7 @@ func TestWithheldListener(t *testing.T) {
 		m.mustSettle(fresh.Subscribe(resource.ClusterType))
 		m.mustSettle(fresh.Subscribe(resource.ListenerType))
 		m.checkHolds(fresh, cache.Listener, "other", "1")
-		m.checkMissing("old: ", "new: the registrar withholds listener/changed: its status says why")
+		m.checkMissing("old: ", "new: the registrar withholds listener/changed: see the registrar's status for the reason")
 		same := m.beginAwait(newKey(cache.Listener, "same"))
 		m.checkOutcome(same, "pending")
 

@@ -28,7 +28,7 @@ func New(log *slog.Logger) *Batch {
 func (b *Batch) Put(kind cache.Kind, name string, msg proto.Message) {
 	r, err := cache.NewResource(name, msg)
 	if err != nil {
-		b.log.Error("resource cannot be serialized; Envoy keeps the last good one", "kind", kind.String(), "name", name, "error", err)
+		b.log.Error("cannot serialize a resource; Envoy keeps the previous version", "kind", kind.String(), "name", name, "error", err)
 		return
 	}
 	b.Set[kind] = append(b.Set[kind], r)

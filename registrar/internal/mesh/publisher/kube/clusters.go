@@ -148,7 +148,7 @@ func (c *clusterTable) renewName(b *batch.Batch, name string) {
 	}
 	built, err := resource.KubeCluster(p)
 	if err != nil {
-		c.log.Error("cluster cannot be built; its name is refused", "cluster", name, "error", err)
+		c.log.Error("cannot build a cluster; calls to it fail", "cluster", name, "error", err)
 		c.setTombstone(b, cluster)
 		return
 	}

@@ -93,13 +93,13 @@ func (t *Hostnames) setCap(reached *bool, now bool) bool {
 // Update rebuilds an outdated table when its pace allows, or immediately if urgent is set.
 func (t *Hostnames) Update(urgent bool) {
 	if t.setCap(&t.atCap, t.engine.AtCap()) {
-		t.cfg.Log.Warn("too many unknown names were requested; the route table refuses further ones", "names", t.engine.Asked())
+		t.cfg.Log.Warn("too many unknown names were requested; new unknown names get 503", "names", t.engine.Asked())
 	}
 	if t.setCap(&t.subsetsAtCap, t.engine.SubsetsAtCap()) {
-		t.cfg.Log.Warn("too many different subsets of pods were selected; further ones get 503", "subsets", t.engine.Subsets(), "hint", subsetHint)
+		t.cfg.Log.Warn("too many pod subsets were requested; new subsets get 503", "subsets", t.engine.Subsets(), "hint", subsetHint)
 	}
 	if t.setCap(&t.emptySubsetsAtCap, t.engine.EmptySubsetsAtCap()) {
-		t.cfg.Log.Warn("many selections matched no pod; the route table now refuses such selections", "subsets", t.engine.Subsets(), "hint", subsetHint)
+		t.cfg.Log.Warn("too many subset selectors matched no pod; the route table now rejects them", "subsets", t.engine.Subsets(), "hint", subsetHint)
 		urgent = true // until the table is updated, each new selector consumes memory
 	}
 	if t.setCap(&t.destinationsAtCap, t.engine.DestinationsAtCap()) {

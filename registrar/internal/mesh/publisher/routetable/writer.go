@@ -72,7 +72,7 @@ func (w *writer) update(urgent bool) {
 // rebuild writes the tables, which makes a delayed rebuild unnecessary.
 func (w *writer) rebuild() {
 	if err := w.write(); err != nil {
-		w.cfg.Log.Error("route table cannot be built; Envoy keeps the last good one", "error", err)
+		w.cfg.Log.Error("cannot build a route table; Envoy keeps the previous version", "error", err)
 	}
 	if w.delayed != nil {
 		w.timer.Stop()
