@@ -20,8 +20,6 @@ const maxMethods = 60
 
 // exceptions are the types that exceed maxMethods. Never add an entry or raise a count.
 var exceptions = map[string]int{
-	"registrar/internal/envoy/xds/cache.Cache":    124,
-	"registrar/internal/envoy/xds/cache.Stream":   86,
 	"registrar/internal/mesh/publisher.Publisher": 71,
 }
 

@@ -48,11 +48,11 @@ func (c *Cache) startAwait(keys []Key, subscribed bool, fn func(Result)) (cancel
 	defer c.flushAndUnlock()
 	w := &waiter{fn: fn, subscribed: subscribed, targets: make([]target, 0, len(keys))}
 	for _, key := range keys {
-		w.targets = append(w.targets, c.entries.newTarget(key))
+		w.targets = append(w.targets, c.store.entries.newTarget(key))
 	}
-	c.waits.add(w)
+	c.store.waits.add(w)
 	for _, key := range keys {
-		if e := c.entries[key.Kind][key.Name]; e != nil {
+		if e := c.store.entries[key.Kind][key.Name]; e != nil {
 			for _, v := range e.views {
 				v.resendForAwaitLocked()
 			}
@@ -62,7 +62,7 @@ func (c *Cache) startAwait(keys []Key, subscribed bool, fn func(Result)) (cancel
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		w.done = true
-		c.waits.remove(w)
+		c.store.waits.remove(w)
 	}
 }
 
@@ -144,33 +144,33 @@ func (w *waits) push(x *waiter) {
 
 // resolveLocked checks the queued waiters and queues the callbacks of finished waiters, oldest first.
 func (c *Cache) resolveLocked() {
-	slices.SortFunc(c.waits.queue, func(a, b *waiter) int { return cmp.Compare(a.id, b.id) })
-	for _, w := range c.waits.queue {
+	slices.SortFunc(c.store.waits.queue, func(a, b *waiter) int { return cmp.Compare(a.id, b.id) })
+	for _, w := range c.store.waits.queue {
 		w.queued = false
 		if w.done {
 			continue
 		}
-		result, done := c.outcomeLocked(w)
+		result, done := c.clients.outcomeLocked(w)
 		if !done {
 			continue
 		}
 		w.done = true
-		c.waits.remove(w)
+		c.store.waits.remove(w)
 		c.results.add(func() { w.fn(result) })
 	}
-	clear(c.waits.queue)
-	c.waits.queue = c.waits.queue[:0]
+	clear(c.store.waits.queue)
+	c.store.waits.queue = c.store.waits.queue[:0]
 }
 
 // outcomeLocked returns the result of w if nothing is outstanding.
-func (c *Cache) outcomeLocked(w *waiter) (r Result, done bool) {
-	if !c.envoyConnectedLocked() {
+func (cs *clientSet) outcomeLocked(w *waiter) (r Result, done bool) {
+	if !cs.envoyConnectedLocked() {
 		return Result{Disconnected: true}, true
 	}
 	for _, t := range w.targets {
 		acknowledging := 0
-		for st := range c.streams[t.key.Kind.service()] {
-			state, rejection := st.stateLocked(t, w.subscribed)
+		for cl := range cs.byService[t.key.Kind.service()] {
+			state, rejection := cl.stateLocked(t, w.subscribed)
 			switch state {
 			case outstanding:
 				return Result{}, false
@@ -186,7 +186,7 @@ func (c *Cache) outcomeLocked(w *waiter) (r Result, done bool) {
 		case acknowledging > 0:
 		case w.subscribed || t.key.Kind.isComplete():
 			return Result{Disconnected: true}, true
-		case t.key.Kind == OnDemandCluster && c.onDemandLateLocked():
+		case t.key.Kind == OnDemandCluster && cs.onDemandLateLocked():
 			return Result{}, false
 		default:
 			r.Unsubscribed = append(r.Unsubscribed, t.key)
@@ -199,9 +199,9 @@ func (c *Cache) outcomeLocked(w *waiter) (r Result, done bool) {
 // envoyConnectedLocked reports whether an ADS stream belongs to an Envoy of this node, or to a client that has
 // not identified itself yet. An Envoy's two streams close one after the other, and a remaining on-demand stream
 // says nothing about what was sent on the ADS stream.
-func (c *Cache) envoyConnectedLocked() bool {
-	for st := range c.streams[ADS] {
-		if st.isLocalEnvoyLocked() {
+func (cs *clientSet) envoyConnectedLocked() bool {
+	for cl := range cs.byService[ADS] {
+		if cl.isLocalEnvoyLocked() {
 			return true
 		}
 	}
@@ -210,10 +210,10 @@ func (c *Cache) envoyConnectedLocked() bool {
 
 // onDemandLateLocked reports whether an Envoy has just reconnected its ADS stream but not yet its on-demand
 // stream, so that it may still hold on-demand clusters. The two streams reconnect independently.
-func (c *Cache) onDemandLateLocked() bool {
-	for st := range c.streams[ADS] {
-		resumed := slices.ContainsFunc(st.subs[:], func(sub *subscription) bool { return sub != nil && sub.resumed })
-		if resumed && st.isLocalEnvoyLocked() && c.clock.Now().Sub(st.since) < firstAckTimeout && !st.onDemandStartedLocked() {
+func (cs *clientSet) onDemandLateLocked() bool {
+	for cl := range cs.byService[ADS] {
+		resumed := slices.ContainsFunc(cl.subs[:], func(sub *subscription) bool { return sub != nil && sub.resumed })
+		if resumed && cl.isLocalEnvoyLocked() && cs.clock.Now().Sub(cl.since) < firstAckTimeout && !cl.onDemandStartedLocked() {
 			return true
 		}
 	}
@@ -234,16 +234,16 @@ const (
 // their keys are outstanding until it does. If must is set, the same applies to every key. A reconnecting Envoy
 // subscribes to everything that it holds before it acknowledges anything, so until its first acknowledgement it
 // may hold any key.
-func (st *Stream) stateLocked(t target, must bool) (state, *Rejection) {
-	if st.unresponsiveLocked() || !st.isLocalEnvoyLocked() || st.behindLocked() {
+func (cl *client) stateLocked(t target, must bool) (state, *Rejection) {
+	if cl.unresponsiveLocked() || !cl.isLocalEnvoyLocked() || cl.behindLocked() {
 		return unsubscribed, nil
 	}
-	if st.draining && (t.key.Kind == Listener || t.key.Kind == Secret) {
+	if cl.draining && (t.key.Kind == Listener || t.key.Kind == Secret) {
 		return unsubscribed, nil
 	}
-	sub := st.subs[t.key.Kind]
+	sub := cl.subs[t.key.Kind]
 	if sub == nil || !sub.started {
-		if must || t.key.Kind.isComplete() || st.service == ADS && !st.answered {
+		if must || t.key.Kind.isComplete() || cl.service == ADS && !cl.answered {
 			return outstanding, nil
 		}
 		return unsubscribed, nil
@@ -253,7 +253,7 @@ func (st *Stream) stateLocked(t target, must bool) (state, *Rejection) {
 		switch {
 		case sub.wildcard && t.key.Kind.isComplete():
 			return acknowledged, nil // it does not exist, and the client does not have it
-		case must && t.held && !st.cache.entries.isHeld(t.key):
+		case must && t.held && !cl.store.entries.isHeld(t.key):
 			return acknowledged, nil // it was removed meanwhile, and Envoy will not ask for it
 		case must:
 			return outstanding, nil

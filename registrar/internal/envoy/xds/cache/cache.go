@@ -12,13 +12,6 @@ import (
 // gateTimeout is the longest time that a gate holds back a resource.
 const gateTimeout = 2 * time.Second
 
-// maxLogs limits the number of log records queued for a slow handler.
-const maxLogs = 256
-
-// firstSeq is the sequence number before the first change. A view that has
-// acknowledged nothing has a smaller one.
-const firstSeq = 1
-
 // Clock returns the time and calls functions later; tests provide their own.
 type Clock interface {
 	// Now returns the current time.
@@ -66,96 +59,63 @@ type Batch struct {
 // sent before Release. Its methods are safe for concurrent use, never block on a client, and never call the
 // caller's functions synchronously.
 type Cache struct {
-	log    *slog.Logger
-	clock  Clock
-	nodeID string
-	admin  func(*corev3.Node) string
+	clock Clock
+	admin func(*corev3.Node) string
 
 	// mu guards everything below and the state of every Stream of this cache. No
 	// call that can block is made while it is held.
-	mu sync.Mutex
-	// seq counts changes. It determines whether an acknowledgement covers a resource's content.
-	seq  uint64
-	held bool
-	// released is the time of Release. No client can have acknowledged anything earlier.
-	released time.Time
-	stopped  bool // see End
-	entries  entries
-	// count is the number of held entries of each kind.
-	count [numKinds]int
-	// wildcards are the subscriptions to all resources of a kind.
-	wildcards [numKinds]map[*subscription]struct{}
-	streams   [numServices]map[*Stream]struct{}
-	// lastStream is the number of the newest stream.
-	lastStream uint64
-	// pairing changes whenever a stream opens, is identified or closes.
-	pairing uint64
-	// flushQueue holds the streams that may have something to send.
-	flushQueue [numServices][]*Stream
-
-	demand   demand
-	waits    waits
-	counters [numKinds]Counters
-	// results queues the callbacks of finished awaits, and logs queues log records. Both run without the lock,
-	// because a log handler may block on a file.
+	mu      sync.Mutex
+	stopped bool // see End
+	store   *store
+	clients *clientSet
+	// streams holds the open streams by ID.
+	streams  map[uint64]*Stream
+	reporter reporter
+	// results queues the callbacks of finished awaits, which run without the lock.
 	results callbackQueue
-	logs    callbackQueue
-	scratch []*view
 }
 
 // New returns an empty, held cache.
 func New(cfg Config) *Cache {
-	c := &Cache{
-		log:    cfg.Logger,
-		clock:  cfg.Clock,
-		nodeID: cfg.NodeID,
-		admin:  cfg.Admin,
-		seq:    firstSeq,
-		held:   true,
-		demand: newDemand(),
-		waits:  newWaits(),
-		logs:   callbackQueue{limit: maxLogs},
+	if cfg.Logger == nil {
+		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	if c.log == nil {
-		c.log = slog.New(slog.DiscardHandler)
+	if cfg.Clock == nil {
+		cfg.Clock = wallClock{}
 	}
-	if c.clock == nil {
-		c.clock = wallClock{}
+	if cfg.Admin == nil {
+		cfg.Admin = func(*corev3.Node) string { return "" }
 	}
-	if c.admin == nil {
-		c.admin = func(*corev3.Node) string { return "" }
+	resources := newStore()
+	return &Cache{
+		clock:    cfg.Clock,
+		admin:    cfg.Admin,
+		store:    resources,
+		clients:  newClientSet(resources, cfg.Clock, cfg.NodeID),
+		streams:  make(map[uint64]*Stream),
+		reporter: reporter{log: cfg.Logger, logs: callbackQueue{limit: maxLogs}},
 	}
-	for k := range numKinds {
-		c.entries[k] = make(map[string]*entry)
-		c.wildcards[k] = make(map[*subscription]struct{})
-	}
-	for s := range numServices {
-		c.streams[s] = make(map[*Stream]struct{})
-	}
-	return c
 }
 
 // Held reports whether responses are still withheld.
 func (c *Cache) Held() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.held
+	return c.store.held
 }
 
 // Release starts sending responses. Call it once the content is complete.
 func (c *Cache) Release() {
 	c.mu.Lock()
 	defer c.flushAndUnlock()
-	c.held, c.released = false, c.clock.Now()
+	c.store.held, c.store.released = false, c.clock.Now()
 	c.scheduleAckCheckLocked()
-	c.demand.signal()
-	for sub := range c.wildcards[WildcardCluster] {
+	c.store.demand.signal()
+	for sub := range c.store.wildcards[WildcardCluster] {
 		sub.keepMissingLocked()
 	}
 	for s := range numServices {
-		for st := range c.streams[s] {
-			st.scheduleFlush()
-		}
+		c.store.flushes.scheduleAll(s)
 	}
 }
 
@@ -173,58 +133,58 @@ func (c *Cache) End() {
 func (c *Cache) Apply(b Batch) {
 	c.mu.Lock()
 	defer c.flushAndUnlock()
-	c.seq++
+	c.store.seq++
 	for _, key := range b.Remove {
-		c.removeLocked(key)
+		c.store.removeLocked(key)
 	}
 	for _, key := range b.Absent {
-		if e := c.entries[key.Kind][key.Name]; e != nil && !e.isHeld() {
-			c.removeLocked(key)
+		if e := c.store.entries[key.Kind][key.Name]; e != nil && !e.isHeld() {
+			c.store.removeLocked(key)
 		}
 	}
 	for kind, list := range b.Set {
 		for i := range list {
-			c.setLocked(Key{Kind: kind, Name: list[i].Name}, &list[i])
+			c.store.setLocked(Key{Kind: kind, Name: list[i].Name}, &list[i])
 		}
 	}
 	for _, name := range b.HandOver {
-		if e := c.entries[OnDemandCluster][name]; e != nil {
+		if e := c.store.entries[OnDemandCluster][name]; e != nil {
 			e.handOver = true
-			c.handOverLocked(e)
+			c.clients.handOverLocked(e)
 		}
 	}
 	for _, name := range b.Withhold {
-		if e := c.entries[Listener][name]; e != nil && e.isHeld() {
+		if e := c.store.entries[Listener][name]; e != nil && e.isHeld() {
 			e.withheld = true
 		}
 	}
 	for _, key := range b.Resend {
-		c.resendLocked(key)
+		c.store.resendLocked(key)
 	}
 }
 
-func (c *Cache) setLocked(key Key, r *Resource) {
-	e := c.entries.ensure(key)
+func (s *store) setLocked(key Key, r *Resource) {
+	e := s.entries.ensure(key)
 	if !e.isHeld() {
-		c.count[key.Kind]++
+		s.count[key.Kind]++
 	}
 	wasWithheld := e.withheld
 	e.absent, e.handOver, e.withheld = false, false, false
-	c.clearAliasLocked(e)
+	s.clearAliasLocked(e)
 	if e.wire != nil && e.wire.GetVersion() == r.Version && !wasWithheld {
 		return // unchanged, or the real resource equals the placeholder
 	}
 	e.wire = &discoveryv3.Resource{Name: r.Name, Version: r.Version, Resource: r.Body}
-	c.changedLocked(e)
+	s.changedLocked(e)
 }
 
-func (c *Cache) removeLocked(key Key) {
-	e := c.entries[key.Kind][key.Name]
+func (s *store) removeLocked(key Key) {
+	e := s.entries[key.Kind][key.Name]
 	if e == nil || e.absent {
 		return
 	}
 	if e.isHeld() {
-		c.count[key.Kind]--
+		s.count[key.Kind]--
 	}
 	e.wire = nil
 	if key.Kind == Endpoints && len(e.views) > 0 {
@@ -233,48 +193,48 @@ func (c *Cache) removeLocked(key Key) {
 		}
 	}
 	e.absent, e.handOver, e.withheld = true, false, false
-	if od := c.entries[OnDemandCluster][key.Name]; key.Kind == WildcardCluster && od != nil && od.handOver && od.named > 0 {
-		c.setAliasLocked(e)
+	if od := s.entries[OnDemandCluster][key.Name]; key.Kind == WildcardCluster && od != nil && od.handOver && od.named > 0 {
+		s.setAliasLocked(e)
 	}
-	c.changedLocked(e)
-	c.waits.recheck(key)
-	c.deleteUnusedLocked(e)
+	s.changedLocked(e)
+	s.waits.recheck(key)
+	s.deleteUnusedLocked(e)
 }
 
-func (c *Cache) resendLocked(key Key) {
-	e := c.entries[key.Kind][key.Name]
+func (s *store) resendLocked(key Key) {
+	e := s.entries[key.Kind][key.Name]
 	if e == nil || e.currentResource() == nil {
 		return
 	}
 	for _, v := range e.views {
 		v.forceResend()
 	}
-	c.changedLocked(e)
+	s.changedLocked(e)
 }
 
 // changedLocked records that e has new content and wakes its subscribers.
-func (c *Cache) changedLocked(e *entry) {
-	e.seq = c.seq
-	c.demand.cancelWant(e.key)
+func (s *store) changedLocked(e *entry) {
+	e.seq = s.seq
+	s.demand.cancelWant(e.key)
 	if e.wire != nil {
-		for sub := range c.wildcards[e.key.Kind] {
+		for sub := range s.wildcards[e.key.Kind] {
 			sub.viewLocked(e)
 		}
 	}
 	for _, v := range e.views {
 		v.markDirty()
 	}
-	if w := c.entries[WildcardCluster][e.key.Name]; w != nil && w.onDemand == e {
-		c.changedLocked(w)
+	if w := s.entries[WildcardCluster][e.key.Name]; w != nil && w.onDemand == e {
+		s.changedLocked(w)
 	}
 }
 
 // deleteUnusedLocked deletes an entry that is neither held nor subscribed to,
 // so unused names take no memory.
-func (c *Cache) deleteUnusedLocked(e *entry) {
+func (s *store) deleteUnusedLocked(e *entry) {
 	if !e.isHeld() && len(e.views) == 0 && e.named == 0 {
-		delete(c.entries[e.key.Kind], e.key.Name)
-		c.clearAliasLocked(e)
+		delete(s.entries[e.key.Kind], e.key.Name)
+		s.clearAliasLocked(e)
 	}
 }
 
@@ -284,27 +244,20 @@ func (c *Cache) flushAndUnlock() {
 	c.flushLocked()
 	c.resolveLocked()
 	c.results.start(&c.mu)
-	c.logs.start(&c.mu)
+	c.reporter.logs.start(&c.mu)
 	c.mu.Unlock()
 }
 
-// flushLocked flushes every queued stream. On-demand streams go first, because settling their changes opens
-// gates on ADS streams.
+// flushLocked flushes every queued stream.
 func (c *Cache) flushLocked() {
-	if c.held || c.stopped {
+	if c.store.held || c.stopped {
 		return
 	}
-	for len(c.flushQueue[OnDemand])+len(c.flushQueue[ADS]) > 0 {
-		list := &c.flushQueue[OnDemand]
-		if len(*list) == 0 {
-			list = &c.flushQueue[ADS]
+	for slot := c.store.flushes.pop(); slot != nil; slot = c.store.flushes.pop() {
+		if !slot.closed {
+			c.streams[slot.stream].flushLocked()
 		}
-		n := len(*list)
-		st := (*list)[n-1]
-		(*list)[n-1] = nil
-		*list = (*list)[:n-1]
-		st.flushLocked()
-		st.flushScheduled = false // cleared last, since a flush also handles its own stream's new work
+		slot.scheduled = false // cleared last, since a flush also handles its own stream's new work
 	}
 }
 

@@ -77,7 +77,7 @@ func (d *demand) signal() {
 
 // DemandReady returns a channel that receives a value when there may be new demand for TakeDemand, after Release, and
 // when a stream opens or closes. Only one goroutine may receive from it.
-func (c *Cache) DemandReady() <-chan struct{} { return c.demand.ready }
+func (c *Cache) DemandReady() <-chan struct{} { return c.store.demand.ready }
 
 // TakeDemand returns the demand since the last call, sorted. A name that was dropped and subscribed to again in
 // between is reported only if it is unresolved.
@@ -85,11 +85,11 @@ func (c *Cache) TakeDemand() Demand {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	out := Demand{
-		Wanted:  slices.SortedFunc(maps.Keys(c.demand.wanted), Key.Compare),
-		Dropped: slices.SortedFunc(maps.Keys(c.demand.dropped), Key.Compare),
+		Wanted:  slices.SortedFunc(maps.Keys(c.store.demand.wanted), Key.Compare),
+		Dropped: slices.SortedFunc(maps.Keys(c.store.demand.dropped), Key.Compare),
 	}
-	clear(c.demand.wanted)
-	clear(c.demand.dropped)
+	clear(c.store.demand.wanted)
+	clear(c.store.demand.dropped)
 	return out
 }
 
@@ -99,7 +99,7 @@ func (c *Cache) Demanded(kind Kind) []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var names []string
-	for name, e := range c.entries[kind] {
+	for name, e := range c.store.entries[kind] {
 		if e.named > 0 {
 			names = append(names, name)
 		}
@@ -114,12 +114,12 @@ func (c *Cache) Demanded(kind Kind) []string {
 func (c *Cache) Evict(keys ...Key) (evicted []Key) {
 	c.mu.Lock()
 	defer c.flushAndUnlock()
-	c.seq++
+	c.store.seq++
 	for _, key := range keys {
-		if e := c.entries[key.Kind][key.Name]; key.Kind.isComplete() || (e != nil && e.named > 0) {
+		if e := c.store.entries[key.Kind][key.Name]; key.Kind.isComplete() || (e != nil && e.named > 0) {
 			continue
 		}
-		c.removeLocked(key)
+		c.store.removeLocked(key)
 		evicted = append(evicted, key)
 	}
 	return evicted
@@ -129,6 +129,6 @@ func (c *Cache) Evict(keys ...Key) (evicted []Key) {
 func (c *Cache) Subscribed(key Key) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	e := c.entries[key.Kind][key.Name]
+	e := c.store.entries[key.Kind][key.Name]
 	return e != nil && e.named > 0
 }

@@ -26,6 +26,14 @@
 //   - A listener in Batch.Withhold is neither sent nor removed, and delays no other listener.
 //   - No response is sent before Release.
 //
+// The types form layers, and each layer uses only the layers below it:
+//
+//   - Cache and Stream are the API. They take the mutex, set timers and run flushes.
+//   - sender and gate decide what a stream sends and when.
+//   - client and clientSet pair an Envoy's streams, and hold the rules that span several kinds or streams.
+//   - store and subscription hold the resources and the sent and acknowledged versions. They request a flush
+//     through flushQueue.
+//
 // One mutex guards the store and all streams. The work in each critical section is proportional to what
 // changed, and none makes a call that can block.
 package cache

@@ -28,9 +28,9 @@ func (c *Cache) Envoys() []Envoy {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var out []Envoy
-	for _, st := range slices.SortedFunc(maps.Keys(c.streams[ADS]), func(a, b *Stream) int { return cmp.Compare(a.id, b.id) }) {
-		if st.node != nil && st.isLocalEnvoyLocked() {
-			out = append(out, Envoy{Admin: st.admin, Draining: st.draining, Missing: st.missingLocked(), Behind: st.behindLocked()})
+	for _, cl := range slices.SortedFunc(maps.Keys(c.clients.byService[ADS]), func(a, b *client) int { return cmp.Compare(a.id, b.id) }) {
+		if cl.node != nil && cl.isLocalEnvoyLocked() {
+			out = append(out, Envoy{Admin: cl.admin, Draining: cl.draining, Missing: cl.missingLocked(), Behind: cl.behindLocked()})
 		}
 	}
 	return out
@@ -42,9 +42,9 @@ func (c *Cache) AcceptingNodes() []*corev3.Node {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var out []*corev3.Node
-	for st := range c.streams[ADS] {
-		if st.node != nil && st.isLocalEnvoyLocked() && !st.draining {
-			out = append(out, st.node)
+	for cl := range c.clients.byService[ADS] {
+		if cl.node != nil && cl.isLocalEnvoyLocked() && !cl.draining {
+			out = append(out, cl.node)
 		}
 	}
 	return out
@@ -56,11 +56,11 @@ func (c *Cache) AcceptingNodes() []*corev3.Node {
 func (c *Cache) SetDraining(admin string) {
 	c.mu.Lock()
 	defer c.flushAndUnlock()
-	for _, streams := range c.streams {
-		for st := range streams {
-			if st.admin == admin && !st.draining {
-				st.draining = true
-				c.recheckBehindLocked()
+	for _, clients := range c.clients.byService {
+		for cl := range clients {
+			if cl.admin == admin && !cl.draining {
+				cl.draining = true
+				c.store.recheckBehindLocked()
 			}
 		}
 	}
@@ -68,11 +68,11 @@ func (c *Cache) SetDraining(admin string) {
 
 // behindLocked computes Envoy.Behind. An Envoy that may have listeners is never behind. It serves traffic, so
 // the publisher's steps that keep requests on the right port must wait for it.
-func (st *Stream) behindLocked() bool {
-	if st.mayServeLocked() || !st.rejectingLocked() {
+func (cl *client) behindLocked() bool {
+	if cl.mayServeLocked() || !cl.rejectingLocked() {
 		return false
 	}
-	for other := range st.cache.streams[ADS] {
+	for other := range cl.set.byService[ADS] {
 		listeners := other.subs[Listener]
 		if other.node != nil && other.isLocalEnvoyLocked() && !other.draining && listeners != nil && listeners.started && !other.rejectingLocked() {
 			return true
@@ -83,38 +83,36 @@ func (st *Stream) behindLocked() bool {
 
 // recheckBehindLocked is called when an Envoy may have fallen behind or caught up. An Envoy that is no longer
 // behind receives its listeners immediately, because it may be the only one that can serve.
-func (c *Cache) recheckBehindLocked() {
-	c.waits.recheckAll()
-	for st := range c.streams[ADS] {
-		st.scheduleFlush()
-	}
+func (s *store) recheckBehindLocked() {
+	s.waits.recheckAll()
+	s.flushes.scheduleAll(ADS)
 }
 
 // mayServeLocked reports whether this Envoy may have listeners.
-func (st *Stream) mayServeLocked() bool {
-	return st.anyLocked(func(sub *subscription) bool { return sub.kind == Listener && (sub.resumed || sub.responded) })
+func (cl *client) mayServeLocked() bool {
+	return cl.anyLocked(func(sub *subscription) bool { return sub.kind == Listener && (sub.resumed || sub.responded) })
 }
 
 // rejectingLocked reports whether this Envoy has rejected a resource that it is still expected to have.
-func (st *Stream) rejectingLocked() bool {
-	return st.anyLocked(func(sub *subscription) bool { return len(sub.rejections) > 0 })
+func (cl *client) rejectingLocked() bool {
+	return cl.anyLocked(func(sub *subscription) bool { return len(sub.rejections) > 0 })
 }
 
 // anyLocked reports whether any subscription on either of this Envoy's streams satisfies the predicate.
-func (st *Stream) anyLocked(is func(*subscription) bool) bool {
-	has := func(st *Stream) bool {
-		return slices.ContainsFunc(st.subs[:], func(sub *subscription) bool { return sub != nil && is(sub) })
+func (cl *client) anyLocked(is func(*subscription) bool) bool {
+	has := func(cl *client) bool {
+		return slices.ContainsFunc(cl.subs[:], func(sub *subscription) bool { return sub != nil && is(sub) })
 	}
-	return has(st) || slices.ContainsFunc(st.partnersLocked(), func(partner *Stream) bool { return partner.pairsLocked(st) && has(partner) })
+	return has(cl) || slices.ContainsFunc(cl.partnersLocked(), func(partner *client) bool { return partner.pairsLocked(cl) && has(partner) })
 }
 
 // missingLocked computes Envoy.Missing for an ADS stream.
-func (st *Stream) missingLocked() string {
-	if st.cache.held {
+func (cl *client) missingLocked() string {
+	if cl.store.held {
 		return "the registrar has not loaded its state yet"
 	}
 	for _, kind := range []Kind{WildcardCluster, Listener, Route, Secret, Extension} {
-		sub := st.subs[kind]
+		sub := cl.subs[kind]
 		switch {
 		case sub == nil || !sub.started:
 			if kind.isComplete() {
@@ -127,7 +125,7 @@ func (st *Stream) missingLocked() string {
 			return fmt.Sprintf("%d resources of type %s are not acknowledged", sub.countPending(), kind)
 		}
 	}
-	return st.subs[Listener].describeWithheld()
+	return cl.subs[Listener].describeWithheld()
 }
 
 // describeWithheld names a withheld resource of which the client has no version. It returns "" if there is none.

@@ -6,7 +6,7 @@ func Entries(c *Cache) int {
 	defer c.mu.Unlock()
 	n := 0
 	for kind := range numKinds {
-		n += len(c.entries[kind])
+		n += len(c.store.entries[kind])
 	}
 	return n
 }
@@ -16,5 +16,5 @@ func Entries(c *Cache) int {
 func (c *Cache) Hold() {
 	c.mu.Lock()
 	defer c.flushAndUnlock()
-	c.held = true
+	c.store.held = true
 }

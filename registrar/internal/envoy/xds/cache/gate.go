@@ -17,8 +17,9 @@ const never uint64 = math.MaxUint64
 // changed together with it or before it, but not for later ones. So a type that
 // changes all the time cannot starve another.
 type gate struct {
-	sub *subscription
-	now time.Time
+	sender *sender
+	sub    *subscription
+	now    time.Time
 	// computed is true once the fields below are set. Each holds the oldest unsettled change of its kind.
 	computed                    bool
 	clusters, listeners, routes uint64
@@ -33,10 +34,10 @@ type gate struct {
 
 // mustHold reports whether v has to wait before the client is sent the version want.
 func (g *gate) mustHold(v *view, want string) bool {
-	if g.sub.kind == Listener && want != versionGone && g.sub.st.behindLocked() {
+	if g.sub.kind == Listener && want != versionGone && g.sender.client.behindLocked() {
 		// Pods would send traffic through this Envoy although the other Envoy can serve them. Check again
 		// later, because an event on either Envoy can change that.
-		g.sub.st.checkAtLocked(g.now.Add(gateTimeout))
+		g.sender.checkAtLocked(g.now.Add(gateTimeout))
 		return true
 	}
 	closed := g.isClosed(v, want)
@@ -50,14 +51,13 @@ func (g *gate) mustHold(v *view, want string) bool {
 	if v.heldSince.IsZero() {
 		v.heldSince = g.now
 	}
-	st := g.sub.st
 	end := v.heldSince.Add(gateTimeout)
 	if !end.After(g.now) {
 		g.timedOut++
 		v.early = true
 		return false
 	}
-	st.checkAtLocked(end)
+	g.sender.checkAtLocked(end)
 	return true
 }
 
@@ -72,7 +72,7 @@ func (g *gate) isClosed(v *view, want string) bool {
 	removal := want == versionGone
 	switch g.sub.kind {
 	case Endpoints:
-		return g.sub.st.clusterBusyLocked(v.e.key.Name) || g.sub.st.clusterUnsentLocked(v)
+		return g.sender.client.clusterBusyLocked(v.e.key.Name) || g.sender.client.clusterUnsentLocked(v)
 	case WildcardCluster:
 		// Listeners and routes that name the cluster are removed first; additions
 		// wait for nothing.
@@ -96,7 +96,7 @@ func (g *gate) isClosed(v *view, want string) bool {
 		g.findUnsettled()
 		return v.e.seq >= min(g.clusters, g.listeners)
 	case OnDemandCluster:
-		return g.sub.st.removingLocked(v.e.key.Name)
+		return g.sender.client.removingLocked(v.e.key.Name)
 	case Secret:
 		// Keep the secret while a resource that uses it may remain, because Envoy does not request a removed
 		// secret again.
@@ -116,13 +116,13 @@ func (g *gate) findUnsettled() {
 		return
 	}
 	g.computed = true
-	subs := &g.sub.st.subs
+	subs := &g.sender.client.subs
 	// Cluster removals wait for listeners and routes, so they must not hold either back.
 	g.clusters = subs[WildcardCluster].unsettledSince(false)
 	g.clustersAndRemovals = subs[WildcardCluster].unsettledSince(true)
 	g.clustersSent = subs[WildcardCluster] != nil && subs[WildcardCluster].unsentSince(false) == never
 	g.listeners = subs[Listener].unsettledSince(true)
-	if g.sub.st.behindLocked() {
+	if g.sender.client.behindLocked() {
 		// It receives no listeners until what it rejected is accepted or removed.
 		g.listeners = never
 	}
@@ -143,14 +143,10 @@ func (g *gate) reportTimeouts() {
 	if g.timedOut == 0 {
 		return
 	}
-	s := g.sub
-	c := s.st.cache
-	c.counters[s.kind].GateTimeouts++
-	kind, id, n := s.kind.String(), s.st.id, g.timedOut
-	c.logs.add(func() {
-		c.log.Warn("sent resources before their dependencies were acknowledged",
-			"type", kind, "stream", id, "resources", n, "waited", gateTimeout)
-	})
+	r := g.sender.reporter
+	r.counters[g.sub.kind].GateTimeouts++
+	r.warn("sent resources before their dependencies were acknowledged",
+		"type", g.sub.kind.String(), "stream", g.sender.client.id, "resources", g.timedOut, "waited", gateTimeout)
 }
 
 // unsettledSince returns the oldest change that the client has not acknowledged
@@ -189,8 +185,8 @@ func (s *subscription) unsentSince(removals bool) uint64 {
 // clusterBusyLocked reports whether this Envoy has not yet acknowledged the current version of a load
 // assignment's on-demand cluster. That includes a cluster from an earlier stream that the publisher has not
 // resolved yet.
-func (st *Stream) clusterBusyLocked(name string) bool {
-	for v := range st.onDemandLocked(name) {
+func (cl *client) clusterBusyLocked(name string) bool {
+	for v := range cl.onDemandLocked(name) {
 		if v.isPending() || v.e.wantedVersion() == versionUnknown {
 			return true
 		}
@@ -202,18 +198,18 @@ func (st *Stream) clusterBusyLocked(name string) bool {
 // this Envoy. Envoy's cluster of that name may still refer to a different port or service than the assignment.
 // A wildcard cluster need not be acknowledged first, because Envoy acknowledges it only after the assignment
 // arrives.
-func (st *Stream) clusterUnsentLocked(v *view) bool {
-	clusters := st.subs[WildcardCluster]
+func (cl *client) clusterUnsentLocked(v *view) bool {
+	clusters := cl.subs[WildcardCluster]
 	if clusters != nil {
 		switch c := clusters.views[v.e.key.Name]; {
 		case c == nil:
 		case c.e.wantedVersion() != versionGone:
-			return c.unsentLocked(v)
+			return cl.unsentLocked(c, v)
 		case v.e.absent:
 			return false // both are removed
 		}
 	}
-	if !v.sub.resumed || !st.isLocalEnvoyLocked() {
+	if !v.sub.resumed || !cl.isLocalEnvoyLocked() {
 		return false
 	}
 	if v.sent == versionUnknown || v.sent == v.e.wantedVersion() {
@@ -221,7 +217,7 @@ func (st *Stream) clusterUnsentLocked(v *view) bool {
 		// and while a cluster warms, Envoy subscribes to no others on this stream.
 		return false
 	}
-	for c := range st.onDemandLocked(v.e.key.Name) {
+	for c := range cl.onDemandLocked(v.e.key.Name) {
 		if c.e.wire != nil {
 			// Envoy acknowledged this version: see clusterBusyLocked. If it changed, it is
 			// warming until the assignment arrives.
@@ -233,18 +229,18 @@ func (st *Stream) clusterUnsentLocked(v *view) bool {
 	if clusters == nil {
 		return true
 	}
-	return !st.onDemandStartedLocked()
+	return !cl.onDemandStartedLocked()
 }
 
 // onDemandStartedLocked reports whether this Envoy has subscribed to on-demand clusters.
-func (st *Stream) onDemandStartedLocked() bool {
-	return slices.ContainsFunc(st.partnersLocked(), func(od *Stream) bool { return od.subs[OnDemandCluster] != nil && od.pairsLocked(st) })
+func (cl *client) onDemandStartedLocked() bool {
+	return slices.ContainsFunc(cl.partnersLocked(), func(od *client) bool { return od.subs[OnDemandCluster] != nil && od.pairsLocked(cl) })
 }
 
 // unsentLocked reports whether a wildcard cluster's load assignment must wait because the cluster's current
 // version has yet to be sent.
-func (v *view) unsentLocked(assignment *view) bool {
-	for od := range v.sub.st.onDemandLocked(v.e.key.Name) {
+func (cl *client) unsentLocked(v, assignment *view) bool {
+	for od := range cl.onDemandLocked(v.e.key.Name) {
 		if od.acked == v.e.wantedVersion() {
 			return false // Envoy has this version from its other stream
 		}
@@ -260,9 +256,9 @@ func (v *view) unsentLocked(assignment *view) bool {
 // removingLocked reports whether this Envoy has not yet acknowledged the removal of a wildcard cluster with
 // this name. Envoy has only one cluster per name, whatever its source, so an on-demand cluster sent before that
 // acknowledgement would be removed as well.
-func (st *Stream) removingLocked(name string) bool {
-	for _, ads := range st.partnersLocked() {
-		if sub := ads.subs[WildcardCluster]; sub != nil && ads.pairsLocked(st) {
+func (cl *client) removingLocked(name string) bool {
+	for _, ads := range cl.partnersLocked() {
+		if sub := ads.subs[WildcardCluster]; sub != nil && ads.pairsLocked(cl) {
 			if v := sub.views[name]; v != nil && v.inFlight && v.sent == versionGone {
 				return true
 			}
@@ -274,9 +270,9 @@ func (st *Stream) removingLocked(name string) bool {
 // keepOnDemandLocked reports whether this Envoy also subscribes to the name on demand. The wildcard cluster's
 // removal must then not be sent, because it would remove the only cluster of that name and Envoy would not
 // request it again. Instead, the on-demand stream sends its version if Envoy has a different one.
-func (st *Stream) keepOnDemandLocked(v *view) bool {
+func (cl *client) keepOnDemandLocked(v *view) bool {
 	keep := false
-	for c := range st.onDemandLocked(v.e.key.Name) {
+	for c := range cl.onDemandLocked(v.e.key.Name) {
 		if c.e.wire == nil {
 			continue
 		}
@@ -293,8 +289,8 @@ func (st *Stream) keepOnDemandLocked(v *view) bool {
 // with this name. The wildcard cluster's removal must come second. It also deletes the cluster, but an Envoy
 // that reconnected in between would still list the cluster on its on-demand stream. If the cluster existed
 // again by then, it would not be resent, and every request to it would time out.
-func (st *Stream) listsOnDemandLocked(name string) bool {
-	for v := range st.onDemandLocked(name) {
+func (cl *client) listsOnDemandLocked(name string) bool {
+	for v := range cl.onDemandLocked(name) {
 		if v.isPending() || v.acked != versionGone && v.acked != versionUnknown {
 			return true
 		}
@@ -304,19 +300,19 @@ func (st *Stream) listsOnDemandLocked(name string) bool {
 
 // resendOnDemandLocked is called when a wildcard cluster's removal is sent. The removal also deletes Envoy's
 // on-demand cluster of the same name, so that cluster is resent even if unchanged.
-func (st *Stream) resendOnDemandLocked(name string) {
-	for v := range st.onDemandLocked(name) {
+func (cl *client) resendOnDemandLocked(name string) {
+	for v := range cl.onDemandLocked(name) {
 		v.forceResend()
 		v.markDirty()
 	}
 }
 
 // onDemandLocked iterates over this Envoy's on-demand views of a name.
-func (st *Stream) onDemandLocked(name string) iter.Seq[*view] {
+func (cl *client) onDemandLocked(name string) iter.Seq[*view] {
 	return func(yield func(*view) bool) {
-		for _, od := range st.partnersLocked() {
+		for _, od := range cl.partnersLocked() {
 			sub := od.subs[OnDemandCluster]
-			if sub == nil || !od.pairsLocked(st) {
+			if sub == nil || !od.pairsLocked(cl) {
 				continue
 			}
 			if v := sub.views[name]; v != nil && !yield(v) {

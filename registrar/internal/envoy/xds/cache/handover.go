@@ -14,26 +14,27 @@ import "slices"
 // handOverLocked sends an on-demand cluster to this node's Envoys that have not requested it, if another client
 // has and the publisher listed it in Batch.HandOver. A cluster that an Envoy rejected is not in use, and must
 // not keep the other Envoys from becoming ready.
-func (c *Cache) handOverLocked(od *entry) {
+func (cs *clientSet) handOverLocked(od *entry) {
 	if !od.handOver || od.named == 0 || slices.ContainsFunc(od.views, func(v *view) bool { return v.rejected == od.wantedVersion() }) {
 		return
 	}
-	for sub := range c.wildcards[WildcardCluster] {
-		if sub.st.takesOverLocked(od.key.Name) {
-			w := c.entries.ensure(Key{Kind: WildcardCluster, Name: od.key.Name})
+	for cl := range cs.byService[ADS] {
+		sub := cl.subs[WildcardCluster]
+		if _, wildcard := cs.store.wildcards[WildcardCluster][sub]; wildcard && cl.takesOverLocked(od.key.Name) {
+			w := cs.store.entries.ensure(Key{Kind: WildcardCluster, Name: od.key.Name})
 			sub.viewLocked(w).markDirty()
-			c.setAliasLocked(w)
+			cs.store.setAliasLocked(w)
 		}
 	}
 }
 
 // takesOverLocked reports whether the client is an Envoy of this node that needs on-demand clusters
 // for new connections, and has not asked for this one itself.
-func (st *Stream) takesOverLocked(name string) bool {
-	for range st.onDemandLocked(name) {
+func (cl *client) takesOverLocked(name string) bool {
+	for range cl.onDemandLocked(name) {
 		return false
 	}
-	return st.node != nil && st.isLocalEnvoyLocked() && !st.draining
+	return cl.node != nil && cl.isLocalEnvoyLocked() && !cl.draining
 }
 
 // keepMissingLocked asks the publisher about wildcard clusters that the client holds from an earlier stream and
@@ -41,7 +42,7 @@ func (st *Stream) takesOverLocked(name string) bool {
 func (s *subscription) keepMissingLocked() {
 	for _, v := range s.views {
 		if v.inherited && !v.e.isHeld() && !v.e.absent {
-			s.st.cache.setAliasLocked(v.e)
+			s.store.setAliasLocked(v.e)
 			v.markDirty()
 		}
 	}
@@ -49,20 +50,20 @@ func (s *subscription) keepMissingLocked() {
 
 // setAliasLocked makes a wildcard cluster that the publisher has not set an alias of the on-demand cluster with
 // the same name.
-func (c *Cache) setAliasLocked(w *entry) {
+func (s *store) setAliasLocked(w *entry) {
 	if w.isHeld() || w.onDemand != nil {
 		return
 	}
-	od := c.entries.ensure(Key{Kind: OnDemandCluster, Name: w.key.Name})
-	c.demand.subscribe(od)
-	w.onDemand, w.seq = od, c.seq
+	od := s.entries.ensure(Key{Kind: OnDemandCluster, Name: w.key.Name})
+	s.demand.subscribe(od)
+	w.onDemand, w.seq = od, s.seq
 }
 
 // clearAliasLocked reverses setAliasLocked.
-func (c *Cache) clearAliasLocked(w *entry) {
+func (s *store) clearAliasLocked(w *entry) {
 	if od := w.onDemand; od != nil {
 		w.onDemand = nil
-		c.demand.unsubscribe(od)
-		c.deleteUnusedLocked(od)
+		s.demand.unsubscribe(od)
+		s.deleteUnusedLocked(od)
 	}
 }

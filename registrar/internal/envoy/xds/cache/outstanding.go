@@ -31,14 +31,14 @@ func (c *Cache) Outstanding(keys []Key, subscribed bool) []Outstanding {
 	var out []Outstanding
 	for _, key := range keys {
 		t := target{key: key}
-		if e := c.entries[key.Kind][key.Name]; e != nil {
+		if e := c.store.entries[key.Kind][key.Name]; e != nil {
 			t.seq = e.seq
 		}
-		for st := range c.streams[key.Kind.service()] {
-			if how, _ := st.stateLocked(t, subscribed); how != outstanding {
+		for cl := range c.clients.byService[key.Kind.service()] {
+			if how, _ := cl.stateLocked(t, subscribed); how != outstanding {
 				continue
 			}
-			out = append(out, Outstanding{Key: key, Stream: st.id, Node: st.node.GetId(), Reason: st.reasonLocked(key)})
+			out = append(out, Outstanding{Key: key, Stream: cl.id, Node: cl.node.GetId(), Reason: cl.reasonLocked(key)})
 		}
 	}
 	slices.SortFunc(out, func(a, b Outstanding) int {
@@ -53,7 +53,7 @@ func (c *Cache) Check(keys []Key, subscribed bool) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, key := range keys {
-		r, done := c.outcomeLocked(&waiter{subscribed: subscribed, targets: []target{c.entries.newTarget(key)}})
+		r, done := c.clients.outcomeLocked(&waiter{subscribed: subscribed, targets: []target{c.store.entries.newTarget(key)}})
 		switch {
 		case !done:
 			return fmt.Errorf("envoy has not acknowledged %s", key)
@@ -72,8 +72,8 @@ func (c *Cache) FindRejection(keys ...Key) (Rejection, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, key := range keys {
-		for st := range c.streams[key.Kind.service()] {
-			if sub := st.subs[key.Kind]; sub != nil && sub.rejections[key.Name] != nil && st.isLocalEnvoyLocked() {
+		for cl := range c.clients.byService[key.Kind.service()] {
+			if sub := cl.subs[key.Kind]; sub != nil && sub.rejections[key.Name] != nil && cl.isLocalEnvoyLocked() {
 				return *sub.rejections[key.Name], true
 			}
 		}
@@ -81,14 +81,14 @@ func (c *Cache) FindRejection(keys ...Key) (Rejection, bool) {
 	return Rejection{}, false
 }
 
-func (st *Stream) reasonLocked(key Key) string {
-	sub := st.subs[key.Kind]
+func (cl *client) reasonLocked(key Key) string {
+	sub := cl.subs[key.Kind]
 	if sub == nil || sub.views[key.Name] == nil {
 		return "Envoy has not requested it"
 	}
 	v := sub.views[key.Name]
 	switch {
-	case st.cache.held:
+	case cl.store.held:
 		return "held back until the registrar has loaded its state"
 	case v.inFlight:
 		return "sent, not acknowledged"
@@ -117,13 +117,13 @@ func (c *Cache) Unsettled(kind Kind, prefix string) []Key {
 			names[name] = struct{}{}
 		}
 	}
-	for key := range c.demand.wanted {
+	for key := range c.store.demand.wanted {
 		if key.Kind == kind {
 			add(key.Name)
 		}
 	}
-	for st := range c.streams[kind.service()] {
-		if sub := st.subs[kind]; sub != nil {
+	for cl := range c.clients.byService[kind.service()] {
+		if sub := cl.subs[kind]; sub != nil {
 			sub.eachUnsettledLocked(add)
 		}
 	}

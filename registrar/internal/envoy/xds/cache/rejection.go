@@ -24,29 +24,46 @@ type retryGroup struct {
 
 // handleAckLocked handles the acknowledgement or rejection of the response
 // with the nonce. An unknown nonce is ignored.
-func (s *subscription) handleAckLocked(nonce string, detail *rpcstatus.Status) {
-	f := s.flight
-	if f == nil || f.nonce != nonce {
+func (st *Stream) handleAckLocked(sub *subscription, nonce string, detail *rpcstatus.Status) {
+	f := sub.takeFlight(nonce)
+	if f == nil {
 		return
 	}
-	s.flight = nil
-	if !s.st.answered {
-		s.st.answered = true
-		s.st.cache.waits.recheckAll() // it has resubscribed to everything that it held
+	c := st.cache
+	if !st.client.answered {
+		st.client.answered = true
+		c.store.waits.recheckAll() // it has resubscribed to everything that it held
 	}
+	if detail == nil {
+		c.reporter.counters[sub.kind].Acknowledged++
+		sub.acknowledgeLocked(f)
+		return
+	}
+	c.reporter.counters[sub.kind].Rejected++
+	r := Rejection{Stream: st.client.id, Node: st.client.node.GetId(), Reason: detail.GetMessage(), At: c.clock.Now()}
+	bad, rest := sub.findRejected(f, r.Reason)
+	if len(r.Reason) > maxReason {
+		r.Reason = strings.ToValidUTF8(r.Reason[:maxReason], "") + "…"
+	}
+	names := sub.rejectLocked(f, bad, rest, &r)
+	c.reporter.warn("envoy rejected configuration", "type", sub.kind.String(), "stream", r.Stream, "node", r.Node,
+		"resources", names[:min(len(names), maxLoggedNames)], "reason", r.Reason, "retried", len(rest))
+}
+
+// takeFlight removes and returns the unacknowledged response if it has the nonce. Otherwise it returns nil.
+func (s *subscription) takeFlight(nonce string) *flight {
+	f := s.flight
+	if f == nil || f.nonce != nonce {
+		return nil
+	}
+	s.flight = nil
 	for i := range f.views {
 		f.views[i].v.inFlight = false
 	}
-	if detail == nil {
-		s.acknowledgeLocked(f)
-	} else {
-		s.rejectLocked(f, detail.GetMessage())
-	}
+	return f
 }
 
 func (s *subscription) acknowledgeLocked(f *flight) {
-	c := s.st.cache
-	c.counters[s.kind].Acknowledged++
 	s.forgetRejectionLocked("")
 	for i := range f.views {
 		v := f.views[i].v
@@ -58,38 +75,30 @@ func (s *subscription) acknowledgeLocked(f *flight) {
 		v.rejected = versionUnknown
 		v.early = false
 		s.forgetRejectionLocked(v.e.key.Name)
-		c.waits.recheck(v.e.key)
+		s.store.waits.recheck(v.e.key)
 		if v.acked == versionGone && !v.named && !v.dirty {
 			s.forgetLocked(v)
 		}
 	}
 }
 
-func (s *subscription) rejectLocked(f *flight, reason string) {
-	c := s.st.cache
-	c.counters[s.kind].Rejected++
-	bad, rest := s.findRejected(f, reason)
-	if len(reason) > maxReason {
-		reason = strings.ToValidUTF8(reason[:maxReason], "") + "…"
-	}
+// rejectLocked records a rejection of each bad view, queues the rest for a retry, and returns the bad views' names.
+// cause supplies the client, the reason and the time.
+func (s *subscription) rejectLocked(f *flight, bad, rest []*view, cause *Rejection) []string {
 	names := make([]string, 0, len(bad))
 	for _, v := range bad {
 		names = append(names, v.e.key.Name)
-		s.markRejectedLocked(v, f, reason)
+		s.markRejectedLocked(v, f, cause)
 	}
 	if len(bad) == 0 {
-		s.recordRejectionLocked("", versionUnknown, reason)
+		s.recordRejectionLocked("", versionUnknown, cause)
 		half := (len(rest) + 1) / 2
 		s.addRetryGroupLocked(rest[:half], f)
 		s.addRetryGroupLocked(rest[half:], f)
 	} else {
 		s.addRetryGroupLocked(rest, f)
 	}
-	kind, id, node := s.kind.String(), s.st.id, s.st.node.GetId()
-	c.logs.add(func() {
-		c.log.Warn("envoy rejected configuration", "type", kind, "stream", id, "node", node,
-			"resources", names[:min(len(names), maxLoggedNames)], "reason", reason, "retried", len(rest))
-	})
+	return names
 }
 
 // findRejected splits the views of a rejected response. bad holds the views that the reason names, or the
@@ -120,7 +129,7 @@ func (s *subscription) findRejected(f *flight, reason string) (bad, rest []*view
 
 // markRejectedLocked records that the client rejected the version of v
 // that f carried.
-func (s *subscription) markRejectedLocked(v *view, f *flight, reason string) {
+func (s *subscription) markRejectedLocked(v *view, f *flight, cause *Rejection) {
 	at, _ := slices.BinarySearchFunc(f.views, v.e.key.Name,
 		func(sent sentView, name string) int { return strings.Compare(sent.v.e.key.Name, name) })
 	v.rejected = f.views[at].version
@@ -130,19 +139,19 @@ func (s *subscription) markRejectedLocked(v *view, f *flight, reason string) {
 	} else {
 		v.rejectedSeq = f.seq
 	}
-	s.recordRejectionLocked(v.e.key.Name, v.rejected, reason)
-	s.st.cache.waits.recheck(v.e.key)
+	s.recordRejectionLocked(v.e.key.Name, v.rejected, cause)
+	s.store.waits.recheck(v.e.key)
 }
 
-func (s *subscription) recordRejectionLocked(name, version, reason string) {
+func (s *subscription) recordRejectionLocked(name, version string, cause *Rejection) {
 	r := s.rejections[name]
 	if r == nil {
-		s.st.cache.recheckBehindLocked()
-		r = &Rejection{Key: Key{Kind: s.kind, Name: name}, Stream: s.st.id, Node: s.st.node.GetId()}
+		s.store.recheckBehindLocked()
+		r = &Rejection{Key: Key{Kind: s.kind, Name: name}, Stream: cause.Stream, Node: cause.Node}
 		s.rejections[name] = r
 	}
-	r.Version, r.Reason = version, reason
-	r.At = s.st.cache.clock.Now()
+	r.Version, r.Reason = version, cause.Reason
+	r.At = cause.At
 	r.Count++
 }
 
@@ -151,7 +160,7 @@ func (s *subscription) forgetRejectionLocked(name string) {
 		return
 	}
 	delete(s.rejections, name)
-	s.st.cache.recheckBehindLocked()
+	s.store.recheckBehindLocked()
 }
 
 func (s *subscription) addRetryGroupLocked(views []*view, f *flight) {
@@ -179,12 +188,12 @@ func (s *subscription) nextRetryGroup() []*view {
 
 // retryEarlyLocked resends resources that were sent before their gate opened and then rejected, once the gate
 // is open. Envoy may have rejected them only because a dependency was missing.
-func (s *subscription) retryEarlyLocked() {
-	if len(s.rejectedEarly) == 0 {
+func (s *sender) retryEarlyLocked(sub *subscription) {
+	if len(sub.rejectedEarly) == 0 {
 		return
 	}
-	g := gate{sub: s, now: s.st.cache.clock.Now()}
-	s.rejectedEarly = slices.DeleteFunc(s.rejectedEarly, func(v *view) bool {
+	g := gate{sender: s, sub: sub, now: s.clock.Now()}
+	sub.rejectedEarly = slices.DeleteFunc(sub.rejectedEarly, func(v *view) bool {
 		if v.gone || v.e.wantedVersion() != v.rejected {
 			return true
 		}

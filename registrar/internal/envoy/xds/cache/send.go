@@ -9,6 +9,18 @@ import (
 	gcpcache "github.com/envoyproxy/go-control-plane/pkg/cache/v3"
 )
 
+// sender decides what one stream sends and in which order, and writes the responses. Guarded by Cache.mu.
+type sender struct {
+	client   *client
+	clock    Clock
+	reporter *reporter
+	// deadline is the earliest time at which a gate times out or is to be checked again, found
+	// while flushing; zero if there is none.
+	deadline time.Time
+	// scratch is the reused buffer of pickLocked.
+	scratch []*view
+}
+
 // flight is a response that is not acknowledged yet.
 type flight struct {
 	// nonce is known once the response is written.
@@ -44,84 +56,83 @@ const (
 
 // sendLocked sends one response if the client has an open request, no response is in flight, and there is
 // something to send.
-func (s *subscription) sendLocked() {
-	if s.out == nil || s.flight != nil || len(s.out) == cap(s.out) {
+func (s *sender) sendLocked(sub *subscription) {
+	if sub.out == nil || sub.flight != nil || len(sub.out) == cap(sub.out) {
 		return
 	}
-	s.retryEarlyLocked()
+	s.retryEarlyLocked(sub)
 	// Retry groups and new changes take turns.
-	if s.retriedLast {
-		_ = s.sendDirtyLocked() || s.sendRetryGroupLocked()
+	if sub.retriedLast {
+		_ = s.sendDirtyLocked(sub) || s.sendRetryGroupLocked(sub)
 	} else {
-		_ = s.sendRetryGroupLocked() || s.sendDirtyLocked()
+		_ = s.sendRetryGroupLocked(sub) || s.sendDirtyLocked(sub)
 	}
 }
 
-func (s *subscription) sendRetryGroupLocked() bool {
-	for len(s.retryGroups) > 0 {
-		if list := s.nextRetryGroup(); len(list) > 0 {
-			s.retriedLast = true
-			s.respondLocked(list)
+func (s *sender) sendRetryGroupLocked(sub *subscription) bool {
+	for len(sub.retryGroups) > 0 {
+		if list := sub.nextRetryGroup(); len(list) > 0 {
+			sub.retriedLast = true
+			s.respondLocked(sub, list)
 			return true
 		}
 	}
-	s.forgetRejectionLocked("") // each bad resource is known by now, or gone
+	sub.forgetRejectionLocked("") // each bad resource is known by now, or gone
 	return false
 }
 
-func (s *subscription) sendDirtyLocked() bool {
-	list, complete := s.pickLocked()
-	if len(list) == 0 && (!s.wildcardUnanswered || !complete) {
+func (s *sender) sendDirtyLocked(sub *subscription) bool {
+	list, complete := s.pickLocked(sub)
+	if len(list) == 0 && (!sub.wildcardUnanswered || !complete) {
 		return false
 	}
-	s.retriedLast = false
-	s.respondLocked(list)
-	clear(s.st.cache.scratch)
+	sub.retriedLast = false
+	s.respondLocked(sub, list)
+	clear(s.scratch)
 	return true
 }
 
 // pickLocked removes and returns the dirty views that are ready to send, and leaves the views that a gate
 // holds. The first response to a wildcard subscription is sent in full or not at all, since Envoy treats it as
 // the full state. complete is false while any part is held. Only cluster removals may follow later.
-func (s *subscription) pickLocked() (list []*view, complete bool) {
-	c := s.st.cache
-	if len(s.dirty) == 0 {
+func (s *sender) pickLocked(sub *subscription) (list []*view, complete bool) {
+	if len(sub.dirty) == 0 {
 		return nil, true
 	}
-	gate := gate{sub: s, now: c.clock.Now()}
-	list = c.scratch[:0]
+	gate := gate{sender: s, sub: sub, now: s.clock.Now()}
+	list = s.scratch[:0]
 	kept := 0
-	for _, v := range s.dirty {
+	for _, v := range sub.dirty {
 		if v.gone {
 			continue
 		}
-		switch s.chooseAction(v, &gate) {
+		switch s.chooseAction(sub, v, &gate) {
 		case settle:
-			s.settleLocked(v)
+			s.settleLocked(sub, v)
 		case wait:
 			v.dirty = false
 		case hold:
-			s.dirty[kept] = v
+			sub.dirty[kept] = v
 			kept++
 		case push:
 			list = append(list, v)
 		}
 	}
-	c.scratch = list
-	clear(s.dirty[kept:])
-	s.dirty = s.dirty[:kept]
-	if kept > 0 && s.wildcardUnanswered && s.kind != WildcardCluster {
-		s.dirty = append(s.dirty, list...)
+	s.scratch = list
+	clear(sub.dirty[kept:])
+	sub.dirty = sub.dirty[:kept]
+	if kept > 0 && sub.wildcardUnanswered && sub.kind != WildcardCluster {
+		sub.dirty = append(sub.dirty, list...)
 		return nil, false
 	}
 	gate.reportTimeouts()
 	return list, true
 }
 
-func (s *subscription) chooseAction(v *view, g *gate) decision {
+func (s *sender) chooseAction(sub *subscription, v *view, g *gate) decision {
 	want := v.e.wantedVersion()
 	switch {
-	case want == versionUnknown && s.kind.isComplete():
+	case want == versionUnknown && sub.kind.isComplete():
 		return hold // what depends on the cluster's removal waits as well
 	case want == versionUnknown:
 		return wait
@@ -130,9 +141,9 @@ func (s *subscription) chooseAction(v *view, g *gate) decision {
 		return settle
 	case want == versionGone && v.sent == versionUnknown:
 		return settle
-	case want == versionGone && s.kind == WildcardCluster && s.st.keepOnDemandLocked(v):
+	case want == versionGone && sub.kind == WildcardCluster && s.client.keepOnDemandLocked(v):
 		return settle
-	case want == versionGone && s.kind == WildcardCluster && s.st.listsOnDemandLocked(v.e.key.Name):
+	case want == versionGone && sub.kind == WildcardCluster && s.client.listsOnDemandLocked(v.e.key.Name):
 		return hold
 	}
 	if v.e.withheld {
@@ -145,44 +156,42 @@ func (s *subscription) chooseAction(v *view, g *gate) decision {
 }
 
 // settleLocked records that nothing has to be sent to the client for v.
-func (s *subscription) settleLocked(v *view) {
+func (s *sender) settleLocked(sub *subscription, v *view) {
 	v.dirty = false
 	v.heldSince = time.Time{}
-	c := s.st.cache
 	want := v.e.wantedVersion()
 	if want == v.rejected {
-		v.rejectedSeq = c.seq
+		v.rejectedSeq = sub.store.seq
 	} else {
-		v.ackedSeq = c.seq
+		v.ackedSeq = sub.store.seq
 	}
-	c.waits.recheck(v.e.key)
-	if s.kind == OnDemandCluster {
-		s.st.schedulePartnerFlush() // opens the gate of its load assignment, as an acknowledgement does
+	sub.store.waits.recheck(v.e.key)
+	if sub.kind == OnDemandCluster {
+		s.client.schedulePartnerFlush() // opens the gate of its load assignment, as an acknowledgement does
 	}
 	if want == versionGone && !v.named {
-		s.forgetLocked(v)
+		sub.forgetLocked(v)
 	}
 }
 
 // respondLocked sends views as one response, sorted by name, with each name once. The list is empty only in the
 // first response to a wildcard.
-func (s *subscription) respondLocked(list []*view) {
-	c := s.st.cache
+func (s *sender) respondLocked(sub *subscription, list []*view) {
 	slices.SortFunc(list, func(a, b *view) int { return cmp.Compare(a.e.key.Name, b.e.key.Name) })
 	f := &flight{
-		seq: c.seq, since: never, sinceSet: never,
-		views: make([]sentView, 0, len(list)), at: c.clock.Now(),
+		seq: sub.store.seq, since: never, sinceSet: never,
+		views: make([]sentView, 0, len(list)), at: s.clock.Now(),
 	}
-	resp := &discoveryv3.DeltaDiscoveryResponse{TypeUrl: s.kind.TypeURL()}
+	resp := &discoveryv3.DeltaDiscoveryResponse{TypeUrl: sub.kind.TypeURL()}
 	for _, v := range list {
 		want := v.e.wantedVersion()
 		if want == versionGone {
 			resp.RemovedResources = append(resp.RemovedResources, v.e.key.Name)
 			if v.inherited {
-				s.removed[v.e.key.Name] = struct{}{}
+				sub.removed[v.e.key.Name] = struct{}{}
 			}
-			if s.kind == WildcardCluster {
-				s.st.resendOnDemandLocked(v.e.key.Name)
+			if sub.kind == WildcardCluster {
+				s.client.resendOnDemandLocked(v.e.key.Name)
 			}
 		} else {
 			resp.Resources = append(resp.Resources, v.e.currentResource())
@@ -195,36 +204,36 @@ func (s *subscription) respondLocked(list []*view) {
 		v.dirty, v.inRetryGroup, v.forced, v.inFlight = false, false, false, true
 		v.heldSince = time.Time{}
 	}
-	s.flight = f
-	s.wildcardUnanswered, s.responded = false, true
-	s.out <- &gcpcache.DeltaPassthroughResponse{
-		DeltaRequest:           s.request,
+	sub.flight = f
+	sub.wildcardUnanswered, sub.responded = false, true
+	sub.out <- &gcpcache.DeltaPassthroughResponse{
+		DeltaRequest:           sub.request,
 		NextVersionMap:         map[string]string{}, // the delta server writes to it
 		DeltaDiscoveryResponse: resp,
 	}
-	s.out = nil
-	c.counters[s.kind].Responses++
-	c.counters[s.kind].Resources += uint64(len(list))
-	if s.kind == WildcardCluster || s.kind == OnDemandCluster {
-		s.resendAssignmentsLocked(f)
+	sub.out = nil
+	s.reporter.counters[sub.kind].Responses++
+	s.reporter.counters[sub.kind].Resources += uint64(len(list))
+	if sub.kind == WildcardCluster || sub.kind == OnDemandCluster {
+		s.resendAssignmentsLocked(sub, f)
 	}
 }
 
 // resendAssignmentsLocked sends the load assignments of clusters that were just sent, even if they are
 // unchanged. Envoy treats a changed cluster as a new object, which stays warming until it gets a load
 // assignment.
-func (s *subscription) resendAssignmentsLocked(f *flight) {
-	if s.kind == WildcardCluster {
-		s.st.resendAssignmentsLocked(f)
+func (s *sender) resendAssignmentsLocked(sub *subscription, f *flight) {
+	if sub.kind == WildcardCluster {
+		s.client.resendAssignmentsLocked(f)
 		return
 	}
-	for _, ads := range s.st.partnersLocked() {
+	for _, ads := range s.client.partnersLocked() {
 		ads.resendAssignmentsLocked(f)
 	}
 }
 
-func (st *Stream) resendAssignmentsLocked(f *flight) {
-	sub := st.subs[Endpoints]
+func (cl *client) resendAssignmentsLocked(f *flight) {
+	sub := cl.subs[Endpoints]
 	if sub == nil {
 		return
 	}

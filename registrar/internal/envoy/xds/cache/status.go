@@ -77,14 +77,14 @@ type TypeStatus struct {
 func (c *Cache) Status() Status {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	out := Status{Held: c.held, Resources: make(map[Kind]int)}
+	out := Status{Held: c.store.held, Resources: make(map[Kind]int)}
 	for kind := range numKinds {
-		out.Resources[kind] = c.count[kind]
+		out.Resources[kind] = c.store.count[kind]
 	}
 	for service := range numServices {
-		for st := range c.streams[service] {
-			out.Streams = append(out.Streams, st.statusLocked())
-			for _, sub := range st.subs {
+		for cl := range c.clients.byService[service] {
+			out.Streams = append(out.Streams, cl.statusLocked())
+			for _, sub := range cl.subs {
 				if sub == nil {
 					continue
 				}
@@ -99,12 +99,12 @@ func (c *Cache) Status() Status {
 	return out
 }
 
-func (st *Stream) statusLocked() StreamStatus {
+func (cl *client) statusLocked() StreamStatus {
 	out := StreamStatus{
-		ID: st.id, Service: st.service, Peer: st.peer, Since: st.since,
-		Node: st.node.GetId(), Agent: formatUserAgent(st.node), Envoy: st.node != nil && st.isLocalEnvoyLocked(), Admin: st.admin,
+		ID: cl.id, Service: cl.service, Peer: cl.peer, Since: cl.since,
+		Node: cl.node.GetId(), Agent: formatUserAgent(cl.node), Envoy: cl.node != nil && cl.isLocalEnvoyLocked(), Admin: cl.admin,
 	}
-	for _, sub := range st.subs {
+	for _, sub := range cl.subs {
 		if sub == nil {
 			continue
 		}
@@ -178,24 +178,24 @@ func (c *Cache) Metrics() Metrics {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	m := Metrics{
-		Held:     c.held,
+		Held:     c.store.held,
 		Streams:  make(map[Service]int, numServices),
 		Counters: make(map[Kind]Counters, numKinds),
 		Gauges:   make(map[Kind]Gauges, numKinds),
 	}
 	for service := range numServices {
-		m.Streams[service] = len(c.streams[service])
+		m.Streams[service] = len(c.clients.byService[service])
 	}
-	for st := range c.streams[ADS] {
-		if st.node != nil && st.isLocalEnvoyLocked() {
+	for cl := range c.clients.byService[ADS] {
+		if cl.node != nil && cl.isLocalEnvoyLocked() {
 			m.Envoys++
 		}
 	}
 	for kind := range numKinds {
-		m.Counters[kind] = c.counters[kind]
-		g := Gauges{Held: c.count[kind]}
-		for st := range c.streams[kind.service()] {
-			if sub := st.subs[kind]; sub != nil {
+		m.Counters[kind] = c.reporter.counters[kind]
+		g := Gauges{Held: c.store.count[kind]}
+		for cl := range c.clients.byService[kind.service()] {
+			if sub := cl.subs[kind]; sub != nil {
 				g.Named += sub.named
 				g.Pending += sub.countPending()
 			}

@@ -33,53 +33,29 @@ type StreamParams struct {
 	Peer string
 }
 
-// Stream is the server's end of one gRPC stream. It stores the client's
-// subscriptions and what the client was sent and has acknowledged. It is the
-// ConfigWatcher and the Callbacks of one delta server, which serves this stream
-// alone; nothing else calls it.
+// Stream is the server's end of one gRPC stream. It is the ConfigWatcher and the Callbacks of one delta server,
+// which serves this stream alone; nothing else calls it.
 type Stream struct {
-	cache   *Cache
-	id      uint64
-	service Service
-	since   time.Time
+	cache  *Cache
+	client *client
 
 	// The fields below are guarded by cache.mu.
 
-	// peer starts as StreamParams.Peer and becomes the admin socket path once the client reports one, because a
-	// registrar in a container cannot see other containers' process IDs.
-	peer string
-	// admin is the path of the client's admin interface, empty if unknown.
-	admin string
-	// draining is true if the Envoy no longer opens listeners. See SetDraining.
-	draining       bool
-	closed         bool
-	flushScheduled bool
-	// answered is true once the client has acknowledged or rejected a response.
-	answered bool
-	node     *corev3.Node
-	subs     [numKinds]*subscription
-	// partners are the streams of the other service that belong to the same Envoy;
-	// valid while pairing equals the cache's.
-	partners []*Stream
-	pairing  uint64
+	sender sender
 	// stopTimer stops the timer that is set for timerAt. It is nil if no timer is set.
 	stopTimer func() bool
 	timerAt   time.Time
-	// deadline is the earliest time at which a gate times out or is to be checked again, found
-	// while flushing; zero if there is none.
-	deadline time.Time
 }
 
 // Open returns a new stream. The caller closes it.
 func (c *Cache) Open(p StreamParams) *Stream {
 	c.mu.Lock()
 	defer c.flushAndUnlock()
-	c.lastStream++
-	c.pairing++
-	st := &Stream{cache: c, id: c.lastStream, service: p.Service, peer: p.Peer, since: c.clock.Now()}
-	c.streams[p.Service][st] = struct{}{}
-	c.waits.recheckAll()
-	c.demand.signal()
+	cl := c.clients.add(p)
+	st := &Stream{cache: c, client: cl, sender: sender{client: cl, clock: c.clock, reporter: &c.reporter}}
+	c.streams[cl.id] = st
+	c.store.waits.recheckAll()
+	c.store.demand.signal()
 	c.scheduleAckCheckLocked()
 	return st
 }
@@ -90,7 +66,7 @@ func (c *Cache) scheduleAckCheckLocked() {
 	c.clock.AfterFunc(firstAckTimeout, func() {
 		c.mu.Lock()
 		defer c.flushAndUnlock()
-		c.waits.recheckAll()
+		c.store.waits.recheckAll()
 	})
 }
 
@@ -99,24 +75,17 @@ func (st *Stream) Close() {
 	c := st.cache
 	c.mu.Lock()
 	defer c.flushAndUnlock()
-	if st.closed {
+	if st.client.slot.closed {
 		return
 	}
-	st.schedulePartnerFlush() // opens gates that waited for this stream
-	st.closed = true
-	delete(c.streams[st.service], st)
-	c.pairing++
-	for _, sub := range st.subs {
-		if sub != nil {
-			sub.closeLocked()
-		}
-	}
+	c.clients.remove(st.client)
+	delete(c.streams, st.client.id)
 	if st.stopTimer != nil {
 		st.stopTimer()
 		st.stopTimer = nil
 	}
-	c.recheckBehindLocked()
-	c.demand.signal()
+	c.store.recheckBehindLocked()
+	c.store.demand.signal()
 }
 
 // CreateWatch implements ConfigWatcher; it is never reached by a delta server.
@@ -132,28 +101,28 @@ func (st *Stream) CreateDeltaWatch(
 	c := st.cache
 	c.mu.Lock()
 	defer c.flushAndUnlock()
-	if st.closed {
+	if st.client.slot.closed {
 		return nil, errClosed
 	}
 	st.identifyLocked(req.GetNode())
-	kind, ok := st.service.lookupKind(req.GetTypeUrl())
+	kind, ok := st.client.service.lookupKind(req.GetTypeUrl())
 	if !ok {
 		st.refuseLocked(req, out)
 		return nil, nil
 	}
-	sub := st.subscriptionLocked(kind)
+	sub := st.client.subscriptionLocked(kind)
 	if nonce := req.GetResponseNonce(); nonce != "" {
-		sub.handleAckLocked(nonce, req.GetErrorDetail())
+		st.handleAckLocked(sub, nonce, req.GetErrorDetail())
 	}
-	sub.changeLocked(req, state.IsWildcard())
+	st.client.changeLocked(sub, req, state.IsWildcard())
 	sub.out = out
 	sub.watch++
 	watch := sub.watch
-	st.scheduleFlush()
+	st.client.slot.schedule()
 	if kind == OnDemandCluster || kind == WildcardCluster {
-		st.schedulePartnerFlush() // an acknowledgement opens gates of load assignments and of on-demand clusters
+		st.client.schedulePartnerFlush() // an acknowledgement opens gates of load assignments and of on-demand clusters
 	}
-	return func() { sub.cancelWatch(watch) }, nil
+	return func() { st.cancelWatch(sub, watch) }, nil
 }
 
 // refuseLocked responds to a request for an unsupported type by reporting that none of the names exist. Without
@@ -163,11 +132,8 @@ func (st *Stream) refuseLocked(req *discoveryv3.DeltaDiscoveryRequest, out chan 
 	if req.GetResponseNonce() != "" && len(req.GetResourceNamesSubscribe()) == 0 {
 		return // an acknowledgement
 	}
-	c := st.cache
-	c.logs.add(func() {
-		c.log.Warn("xDS client requested an unsupported resource type",
-			"type", req.GetTypeUrl(), "stream", st.id, "service", st.service.String())
-	})
+	st.cache.reporter.warn("xDS client requested an unsupported resource type",
+		"type", req.GetTypeUrl(), "stream", st.client.id, "service", st.client.service.String())
 	if len(out) == cap(out) {
 		return
 	}
@@ -201,55 +167,40 @@ func (st *Stream) OnStreamDeltaResponse(
 	c := st.cache
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	kind, ok := st.service.lookupKind(resp.GetTypeUrl())
-	if !ok || st.subs[kind] == nil || st.subs[kind].flight == nil {
+	kind, ok := st.client.service.lookupKind(resp.GetTypeUrl())
+	if !ok || st.client.subs[kind] == nil || st.client.subs[kind].flight == nil {
 		return
 	}
-	st.subs[kind].flight.nonce = resp.GetNonce()
-}
-
-// scheduleFlush queues the stream to be flushed before the mutex is released.
-func (st *Stream) scheduleFlush() {
-	if !st.flushScheduled && !st.closed {
-		st.flushScheduled = true
-		st.cache.flushQueue[st.service] = append(st.cache.flushQueue[st.service], st)
-	}
+	st.client.subs[kind].flight.nonce = resp.GetNonce()
 }
 
 // schedulePartnerFlush queues the same Envoy's other streams to be flushed.
-func (st *Stream) schedulePartnerFlush() {
-	for _, partner := range st.partnersLocked() {
-		partner.scheduleFlush()
+func (cl *client) schedulePartnerFlush() {
+	for _, partner := range cl.partnersLocked() {
+		partner.slot.schedule()
 	}
 }
 
-func (st *Stream) subscriptionLocked(kind Kind) *subscription {
-	if st.subs[kind] == nil {
-		st.subs[kind] = newSubscription(st, kind)
-		st.cache.waits.recheckAll()
+func (cl *client) subscriptionLocked(kind Kind) *subscription {
+	if cl.subs[kind] == nil {
+		cl.subs[kind] = newSubscription(cl.store, cl.slot, kind)
+		cl.store.waits.recheckAll()
 	}
-	return st.subs[kind]
+	return cl.subs[kind]
 }
 
 func (st *Stream) identifyLocked(node *corev3.Node) {
-	if st.node != nil {
+	if st.client.node != nil {
 		return
 	}
-	st.node = node // not nil: the delta server guarantees it
 	c := st.cache
-	if st.admin = c.admin(node); st.admin != "" {
-		st.peer = st.admin
-	}
-	c.pairing++
-	c.waits.recheckAll() // an await may depend on whether this is an Envoy
-	c.demand.signal()
-	if node.GetUserAgentName() == envoyAgent && !st.isLocalEnvoyLocked() {
-		got := node.GetId()
-		c.logs.add(func() {
-			c.log.Warn("Envoy has an unexpected node ID; pods will not wait for it",
-				"hint", "start it with the bootstrap that this node's registrar prints",
-				"node", got, "want", c.nodeID, "stream", st.id)
-		})
+	st.client.identify(node, c.admin(node)) // node is not nil: the delta server guarantees it
+	c.store.waits.recheckAll()              // an await may depend on whether this is an Envoy
+	c.store.demand.signal()
+	if node.GetUserAgentName() == envoyAgent && !st.client.isLocalEnvoyLocked() {
+		c.reporter.warn("Envoy has an unexpected node ID; pods will not wait for it",
+			"hint", "start it with the bootstrap that this node's registrar prints",
+			"node", node.GetId(), "want", c.clients.nodeID, "stream", st.client.id)
 	}
 }
 
@@ -260,114 +211,111 @@ const firstAckTimeout = 5 * time.Second
 // unresponsiveLocked reports whether the client receives responses but acknowledges none
 // on either of its streams. It is not a working Envoy, so nothing waits for it; otherwise
 // it could keep pods from starting.
-func (st *Stream) unresponsiveLocked() bool {
-	c, since := st.cache, st.since
-	if c.released.After(since) {
-		since = c.released
+func (cl *client) unresponsiveLocked() bool {
+	since := cl.since
+	if cl.store.released.After(since) {
+		since = cl.store.released
 	}
-	if st.answered || c.held || c.clock.Now().Sub(since) < firstAckTimeout {
+	if cl.answered || cl.store.held || cl.set.clock.Now().Sub(since) < firstAckTimeout {
 		return false
 	}
-	return !slices.ContainsFunc(st.partnersLocked(), func(partner *Stream) bool {
-		return partner.answered && partner.pairsLocked(st)
+	return !slices.ContainsFunc(cl.partnersLocked(), func(partner *client) bool {
+		return partner.answered && partner.pairsLocked(cl)
 	})
 }
 
 // isLocalEnvoyLocked reports whether the client is an Envoy of this node, or has not
 // identified itself yet. Other clients, such as debugging tools, are served, but
 // nothing waits for them.
-func (st *Stream) isLocalEnvoyLocked() bool {
-	if st.node == nil {
+func (cl *client) isLocalEnvoyLocked() bool {
+	if cl.node == nil {
 		return true
 	}
-	return st.node.GetUserAgentName() == envoyAgent && (st.cache.nodeID == "" || st.node.GetId() == st.cache.nodeID)
+	return cl.node.GetUserAgentName() == envoyAgent && (cl.set.nodeID == "" || cl.node.GetId() == cl.set.nodeID)
 }
 
 // partnersLocked returns the streams of the other service that belong to the same Envoy. For an ADS stream
 // these are the on-demand streams with the same peer or, if there are none, with the same node ID; for an
 // on-demand stream, the ADS streams that have it as a partner. During a hot restart the old and the new Envoy
 // have the same node ID, and the peer distinguishes them.
-func (st *Stream) partnersLocked() []*Stream {
-	c := st.cache
-	if st.pairing == c.pairing {
-		return st.partners
+func (cl *client) partnersLocked() []*client {
+	if cl.pairing == cl.set.pairing {
+		return cl.partners
 	}
-	st.pairing = c.pairing
-	st.partners = nil
-	if st.service == OnDemand {
-		for ads := range c.streams[ADS] {
+	cl.pairing = cl.set.pairing
+	cl.partners = nil
+	if cl.service == OnDemand {
+		for ads := range cl.set.byService[ADS] {
 			for _, od := range ads.partnersLocked() {
-				if od == st {
-					st.partners = append(st.partners, ads)
+				if od == cl {
+					cl.partners = append(cl.partners, ads)
 				}
 			}
 		}
-		return st.partners
+		return cl.partners
 	}
-	var byNode []*Stream
-	for od := range c.streams[OnDemand] {
+	var byNode []*client
+	for od := range cl.set.byService[OnDemand] {
 		switch {
-		case st.peer != "" && od.peer == st.peer:
-			st.partners = append(st.partners, od)
-		case st.node.GetId() != "" && od.node.GetId() == st.node.GetId():
+		case cl.peer != "" && od.peer == cl.peer:
+			cl.partners = append(cl.partners, od)
+		case cl.node.GetId() != "" && od.node.GetId() == cl.node.GetId():
 			byNode = append(byNode, od)
 		}
 	}
-	if st.partners == nil {
-		st.partners = byNode
+	if cl.partners == nil {
+		cl.partners = byNode
 	}
-	return st.partners
+	return cl.partners
 }
 
 // pairsLocked reports whether a partner certainly belongs to the same Envoy. While an
 // Envoy has opened only one of its streams, partnersLocked may return a stream of another
 // Envoy with the same node ID.
-func (st *Stream) pairsLocked(partner *Stream) bool { return st.peer == partner.peer }
+func (cl *client) pairsLocked(partner *client) bool { return cl.peer == partner.peer }
 
-// flushLocked sends what can be sent, kind by kind, and sets the timer
-// for closed gates.
-func (st *Stream) flushLocked() {
-	if st.closed {
-		return
-	}
-	st.deadline = time.Time{}
-	for _, sub := range st.subs {
+// flushLocked sends what can be sent, kind by kind, and sets the deadline for closed gates.
+func (s *sender) flushLocked() {
+	s.deadline = time.Time{}
+	for _, sub := range s.client.subs {
 		if sub != nil {
-			sub.sendLocked()
+			s.sendLocked(sub)
 		}
 	}
 	for _, kind := range []Kind{WildcardCluster, Secret} {
-		if sub := st.subs[kind]; sub != nil && len(sub.dirty) > 0 {
-			sub.sendLocked() // removals wait for listeners and routes, which were sent after them
+		if sub := s.client.subs[kind]; sub != nil && len(sub.dirty) > 0 {
+			s.sendLocked(sub) // removals wait for listeners and routes, which were sent after them
 		}
 	}
-	st.armLocked()
 }
 
 // checkAtLocked schedules another check of the gates no later than at.
-func (st *Stream) checkAtLocked(at time.Time) {
-	if st.deadline.IsZero() || at.Before(st.deadline) {
-		st.deadline = at
+func (s *sender) checkAtLocked(at time.Time) {
+	if s.deadline.IsZero() || at.Before(s.deadline) {
+		s.deadline = at
 	}
 }
 
-func (st *Stream) armLocked() {
-	if st.deadline.IsZero() || (st.stopTimer != nil && !st.timerAt.After(st.deadline)) {
+// flushLocked sends what can be sent and sets the timer for closed gates.
+func (st *Stream) flushLocked() {
+	st.sender.flushLocked()
+	deadline := st.sender.deadline
+	if deadline.IsZero() || (st.stopTimer != nil && !st.timerAt.After(deadline)) {
 		return
 	}
 	if st.stopTimer != nil {
 		st.stopTimer()
 	}
 	c := st.cache
-	st.timerAt = st.deadline
-	st.stopTimer = c.clock.AfterFunc(st.deadline.Sub(c.clock.Now()), func() {
+	st.timerAt = deadline
+	st.stopTimer = c.clock.AfterFunc(deadline.Sub(c.clock.Now()), func() {
 		c.mu.Lock()
 		defer c.flushAndUnlock()
 		st.stopTimer = nil
-		st.scheduleFlush()
-		st.schedulePartnerFlush() // a cluster whose gate times out at the same moment is sent before its load assignment
+		st.client.slot.schedule()
+		st.client.schedulePartnerFlush() // a cluster whose gate times out at the same moment is sent before its load assignment
 	})
 }
 
 // ID returns the stream's number in logs and in Status.
-func (st *Stream) ID() uint64 { return st.id }
+func (st *Stream) ID() uint64 { return st.client.id }

@@ -14,7 +14,9 @@ const wildcardName = "*"
 // subscription tracks the resources of one kind that a stream subscribes to, and which of them were sent and
 // acknowledged. Guarded by Cache.mu.
 type subscription struct {
-	st   *Stream
+	store *store
+	// slot queues the stream for a flush.
+	slot *flushSlot
 	kind Kind
 	// started is true once the first request was received. Only that request carries initial versions.
 	started  bool
@@ -88,9 +90,10 @@ type view struct {
 	heldSince time.Time
 }
 
-func newSubscription(st *Stream, kind Kind) *subscription {
+func newSubscription(resources *store, slot *flushSlot, kind Kind) *subscription {
 	return &subscription{
-		st:         st,
+		store:      resources,
+		slot:       slot,
 		kind:       kind,
 		views:      make(map[string]*view),
 		request:    &discoveryv3.DeltaDiscoveryRequest{TypeUrl: kind.TypeURL()},
@@ -100,17 +103,17 @@ func newSubscription(st *Stream, kind Kind) *subscription {
 }
 
 // cancelWatch cancels a request's watch, which permitted one response.
-func (s *subscription) cancelWatch(watch uint64) {
-	s.st.cache.mu.Lock()
-	defer s.st.cache.mu.Unlock()
-	if s.watch == watch {
-		s.out = nil
+func (st *Stream) cancelWatch(sub *subscription, watch uint64) {
+	st.cache.mu.Lock()
+	defer st.cache.mu.Unlock()
+	if sub.watch == watch {
+		sub.out = nil
 	}
 }
 
 // changeLocked applies the subscription changes of a request. They count even
 // if the request's nonce is stale.
-func (s *subscription) changeLocked(req *discoveryv3.DeltaDiscoveryRequest, wildcard bool) {
+func (cl *client) changeLocked(s *subscription, req *discoveryv3.DeltaDiscoveryRequest, wildcard bool) {
 	var known map[string]string
 	if !s.started {
 		s.started = true
@@ -120,11 +123,11 @@ func (s *subscription) changeLocked(req *discoveryv3.DeltaDiscoveryRequest, wild
 	was := s.wildcard
 	s.wildcard = wildcard
 	if wildcard && !was {
-		s.startWildcardLocked(known)
+		cl.startWildcardLocked(s, known)
 	}
 	for _, name := range req.GetResourceNamesSubscribe() {
 		if name != wildcardName {
-			s.subscribeLocked(name, known)
+			cl.subscribeLocked(s, name, known)
 		}
 	}
 	for _, name := range req.GetResourceNamesUnsubscribe() {
@@ -140,21 +143,20 @@ func (s *subscription) changeLocked(req *discoveryv3.DeltaDiscoveryRequest, wild
 // startWildcardLocked starts a wildcard subscription: it marks everything held, and everything that the client
 // says it holds, as dirty. Only kinds whose set is complete are sent by wildcard. A wildcard of another kind
 // gets an empty response, so an on-demand cluster is sent only to clients that subscribe to its name.
-func (s *subscription) startWildcardLocked(known map[string]string) {
+func (cl *client) startWildcardLocked(s *subscription, known map[string]string) {
 	s.wildcardUnanswered = true
 	if !s.kind.isComplete() {
 		return
 	}
-	c := s.st.cache
-	c.wildcards[s.kind][s] = struct{}{}
+	cl.store.wildcards[s.kind][s] = struct{}{}
 	for name, version := range known {
-		e := c.entries.ensure(Key{Kind: s.kind, Name: name})
+		e := cl.store.entries.ensure(Key{Kind: s.kind, Name: name})
 		v := s.viewLocked(e)
 		v.inherited = !e.isHeld()
 		v.sent, v.acked = version, version
 		v.markDirty()
 	}
-	for _, e := range c.entries[s.kind] {
+	for _, e := range cl.store.entries[s.kind] {
 		if e.isHeld() {
 			s.viewLocked(e).markDirty()
 		}
@@ -162,11 +164,11 @@ func (s *subscription) startWildcardLocked(known map[string]string) {
 	if s.kind != WildcardCluster {
 		return
 	}
-	if !c.held {
+	if !cl.store.held {
 		s.keepMissingLocked()
 	}
-	for _, od := range c.entries[OnDemandCluster] {
-		c.handOverLocked(od)
+	for _, od := range cl.store.entries[OnDemandCluster] {
+		cl.set.handOverLocked(od)
 	}
 }
 
@@ -174,7 +176,7 @@ func (s *subscription) startWildcardLocked(known map[string]string) {
 // by name are deleted.
 func (s *subscription) endWildcardLocked() {
 	s.wildcardUnanswered = false
-	delete(s.st.cache.wildcards[s.kind], s)
+	delete(s.store.wildcards[s.kind], s)
 	for _, v := range s.views {
 		if !v.named {
 			s.forgetLocked(v)
@@ -185,36 +187,35 @@ func (s *subscription) endWildcardLocked() {
 // subscribeLocked adds a name. The client gets a response unless the stream's first request says that it has
 // the current version. The exception is an Envoy that requests load assignments before clusters. One of its
 // clusters has changed and stays warming until its assignment is resent.
-func (s *subscription) subscribeLocked(name string, known map[string]string) {
-	c := s.st.cache
-	e := c.entries.ensure(Key{Kind: s.kind, Name: name})
+func (cl *client) subscribeLocked(s *subscription, name string, known map[string]string) {
+	e := cl.store.entries.ensure(Key{Kind: s.kind, Name: name})
 	v := s.viewLocked(e)
 	if !v.named {
 		v.named = true
 		s.named++
-		c.demand.subscribe(e)
+		cl.store.demand.subscribe(e)
 	}
 	version, has := known[name]
 	if has {
 		v.sent, v.acked = version, version
 	}
 	switch {
-	case !has, s.kind == Endpoints && (s.clusterPushedLocked(name) || s.st.subs[WildcardCluster] == nil), s.kind == OnDemandCluster && s.st.removedLocked(name):
+	case !has, s.kind == Endpoints && (cl.clusterPushedLocked(name) || cl.subs[WildcardCluster] == nil), s.kind == OnDemandCluster && cl.removedLocked(name):
 		v.forceResend()
 	default:
 		v.resendForAwaitLocked()
 	}
 	v.markDirty()
-	c.waits.recheck(e.key)
-	c.handOverLocked(e)
+	cl.store.waits.recheck(e.key)
+	cl.set.handOverLocked(e)
 }
 
 // removedLocked reports whether this Envoy was sent the removal of the name as a
 // wildcard cluster that it held from an earlier stream. Envoy has then also lost
 // the on-demand cluster of that name.
-func (st *Stream) removedLocked(name string) bool {
-	for _, ads := range st.partnersLocked() {
-		if sub := ads.subs[WildcardCluster]; sub != nil && ads.pairsLocked(st) {
+func (cl *client) removedLocked(name string) bool {
+	for _, ads := range cl.partnersLocked() {
+		if sub := ads.subs[WildcardCluster]; sub != nil && ads.pairsLocked(cl) {
 			if _, ok := sub.removed[name]; ok {
 				return true
 			}
@@ -227,13 +228,13 @@ func (st *Stream) removedLocked(name string) bool {
 // to this Envoy since it connected. Its assignment must then follow, even if the
 // client says that it has it: Envoy may ask for it before the cluster arrives,
 // and never again.
-func (s *subscription) clusterPushedLocked(name string) bool {
-	if sub := s.st.subs[WildcardCluster]; sub != nil {
+func (cl *client) clusterPushedLocked(name string) bool {
+	if sub := cl.subs[WildcardCluster]; sub != nil {
 		if v := sub.views[name]; v != nil && v.pushed {
 			return true
 		}
 	}
-	for v := range s.st.onDemandLocked(name) {
+	for v := range cl.onDemandLocked(name) {
 		if v.pushed {
 			return true
 		}
@@ -260,7 +261,7 @@ func (s *subscription) unsubscribeLocked(name string) {
 func (s *subscription) unnameLocked(v *view) {
 	v.named = false
 	s.named--
-	s.st.cache.demand.unsubscribe(v.e)
+	s.store.demand.unsubscribe(v.e)
 }
 
 // viewLocked returns the stream's view of e and creates it if there is none.
@@ -284,13 +285,13 @@ func (s *subscription) forgetLocked(v *view) {
 	v.e.views[v.pos] = moved
 	moved.pos = v.pos
 	v.e.views = slices.Delete(v.e.views, last, last+1)
-	s.st.cache.waits.recheck(v.e.key)
-	s.st.cache.deleteUnusedLocked(v.e)
+	s.store.waits.recheck(v.e.key)
+	s.store.deleteUnusedLocked(v.e)
 }
 
 // closeLocked deletes all views of a closed stream.
 func (s *subscription) closeLocked() {
-	delete(s.st.cache.wildcards[s.kind], s)
+	delete(s.store.wildcards[s.kind], s)
 	s.out, s.flight = nil, nil
 	for _, v := range s.views {
 		if v.named {
@@ -302,10 +303,9 @@ func (s *subscription) closeLocked() {
 
 // forceResend marks the view to be sent even if the client has it.
 func (v *view) forceResend() {
-	c := v.sub.st.cache
-	c.seq++ // greater than the seq of every response in flight
+	v.sub.store.seq++ // greater than the seq of every response in flight
 	v.forced = true
-	v.needSeq = c.seq
+	v.needSeq = v.sub.store.seq
 }
 
 // markDirty queues the view to be checked and wakes its stream.
@@ -314,7 +314,7 @@ func (v *view) markDirty() {
 		v.dirty = true
 		v.sub.dirty = append(v.sub.dirty, v)
 	}
-	v.sub.st.scheduleFlush()
+	v.sub.slot.schedule()
 }
 
 // mayBeRemoved reports whether the client is about to lose the resource, or will if the publisher reports that
@@ -340,7 +340,7 @@ func (v *view) isPending() bool { return v.dirty || v.inFlight || v.inRetryGroup
 // may have received it with an older version of the cluster while the current version is still warming. An
 // acknowledgement of the new copy shows that the cluster is active.
 func (v *view) resendForAwaitLocked() {
-	if c := v.sub.st.cache; v.e.key.Kind == Endpoints && v.sub.resumed && !v.pushed && len(c.waits.byKey[v.e.key]) > 0 {
+	if v.e.key.Kind == Endpoints && v.sub.resumed && !v.pushed && len(v.sub.store.waits.byKey[v.e.key]) > 0 {
 		v.forceResend()
 		v.markDirty()
 	}
