@@ -3,8 +3,6 @@ package cache
 import (
 	"slices"
 	"strings"
-
-	rpcstatus "google.golang.org/genproto/googleapis/rpc/status"
 )
 
 const (
@@ -20,34 +18,6 @@ const (
 type retryGroup struct {
 	views []*view
 	since uint64
-}
-
-// handleAckLocked handles the acknowledgement or rejection of the response
-// with the nonce. An unknown nonce is ignored.
-func (st *Stream) handleAckLocked(sub *subscription, nonce string, detail *rpcstatus.Status) {
-	f := sub.takeFlight(nonce)
-	if f == nil {
-		return
-	}
-	c := st.cache
-	if !st.client.answered {
-		st.client.answered = true
-		c.store.waits.recheckAll() // it has resubscribed to everything that it held
-	}
-	if detail == nil {
-		c.reporter.counters[sub.kind].Acknowledged++
-		sub.acknowledgeLocked(f)
-		return
-	}
-	c.reporter.counters[sub.kind].Rejected++
-	r := Rejection{Stream: st.client.id, Node: st.client.node.GetId(), Reason: detail.GetMessage(), At: c.clock.Now()}
-	bad, rest := sub.findRejected(f, r.Reason)
-	if len(r.Reason) > maxReason {
-		r.Reason = strings.ToValidUTF8(r.Reason[:maxReason], "") + "…"
-	}
-	names := sub.rejectLocked(f, bad, rest, &r)
-	c.reporter.warn("envoy rejected configuration", "type", sub.kind.String(), "stream", r.Stream, "node", r.Node,
-		"resources", names[:min(len(names), maxLoggedNames)], "reason", r.Reason, "retried", len(rest))
 }
 
 // takeFlight removes and returns the unacknowledged response if it has the nonce. Otherwise it returns nil.
@@ -183,26 +153,6 @@ func (s *subscription) nextRetryGroup() []*view {
 			v.inRetryGroup = false
 		}
 		return v.gone || !v.inRetryGroup
-	})
-}
-
-// retryEarlyLocked resends resources that were sent before their gate opened and then rejected, once the gate
-// is open. Envoy may have rejected them only because a dependency was missing.
-func (s *sender) retryEarlyLocked(sub *subscription) {
-	if len(sub.rejectedEarly) == 0 {
-		return
-	}
-	g := gate{sender: s, sub: sub, now: s.clock.Now()}
-	sub.rejectedEarly = slices.DeleteFunc(sub.rejectedEarly, func(v *view) bool {
-		if v.gone || v.e.wantedVersion() != v.rejected {
-			return true
-		}
-		if g.isClosed(v, v.e.wantedVersion()) {
-			return false
-		}
-		v.forceResend()
-		v.markDirty()
-		return true
 	})
 }
 

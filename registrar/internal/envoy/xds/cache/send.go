@@ -54,6 +54,28 @@ const (
 	push
 )
 
+// flushLocked sends what can be sent, kind by kind, and sets the deadline for closed gates.
+func (s *sender) flushLocked() {
+	s.deadline = time.Time{}
+	for _, sub := range s.client.subs {
+		if sub != nil {
+			s.sendLocked(sub)
+		}
+	}
+	for _, kind := range []Kind{WildcardCluster, Secret} {
+		if sub := s.client.subs[kind]; sub != nil && len(sub.dirty) > 0 {
+			s.sendLocked(sub) // removals wait for listeners and routes, which were sent after them
+		}
+	}
+}
+
+// checkAtLocked schedules another check of the gates no later than at.
+func (s *sender) checkAtLocked(at time.Time) {
+	if s.deadline.IsZero() || at.Before(s.deadline) {
+		s.deadline = at
+	}
+}
+
 // sendLocked sends one response if the client has an open request, no response is in flight, and there is
 // something to send.
 func (s *sender) sendLocked(sub *subscription) {
@@ -247,4 +269,24 @@ func (cl *client) resendAssignmentsLocked(f *flight) {
 			v.heldSince = time.Time{} // the gate now waits for this cluster version, so restart its timeout
 		}
 	}
+}
+
+// retryEarlyLocked resends resources that were sent before their gate opened and then rejected, once the gate
+// is open. Envoy may have rejected them only because a dependency was missing.
+func (s *sender) retryEarlyLocked(sub *subscription) {
+	if len(sub.rejectedEarly) == 0 {
+		return
+	}
+	g := gate{sender: s, sub: sub, now: s.clock.Now()}
+	sub.rejectedEarly = slices.DeleteFunc(sub.rejectedEarly, func(v *view) bool {
+		if v.gone || v.e.wantedVersion() != v.rejected {
+			return true
+		}
+		if g.isClosed(v, v.e.wantedVersion()) {
+			return false
+		}
+		v.forceResend()
+		v.markDirty()
+		return true
+	})
 }

@@ -1,6 +1,10 @@
 package cache
 
-import "time"
+import (
+	"time"
+
+	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
+)
 
 // firstSeq is the sequence number before the first change. A view that has
 // acknowledged nothing has a smaller one.
@@ -33,4 +37,79 @@ func newStore() *store {
 		s.wildcards[k] = make(map[*subscription]struct{})
 	}
 	return s
+}
+
+func (s *store) setLocked(key Key, r *Resource) {
+	e := s.entries.ensure(key)
+	if !e.isHeld() {
+		s.count[key.Kind]++
+	}
+	wasWithheld := e.withheld
+	e.absent, e.handOver, e.withheld = false, false, false
+	s.clearAliasLocked(e)
+	if e.wire != nil && e.wire.GetVersion() == r.Version && !wasWithheld {
+		return // unchanged, or the real resource equals the placeholder
+	}
+	e.wire = &discoveryv3.Resource{Name: r.Name, Version: r.Version, Resource: r.Body}
+	s.changedLocked(e)
+}
+
+func (s *store) removeLocked(key Key) {
+	e := s.entries[key.Kind][key.Name]
+	if e == nil || e.absent {
+		return
+	}
+	if e.isHeld() {
+		s.count[key.Kind]--
+	}
+	e.wire = nil
+	if key.Kind == Endpoints && len(e.views) > 0 {
+		if r, ok := emptyAssignment(key.Name); ok {
+			e.wire = &discoveryv3.Resource{Name: r.Name, Version: r.Version, Resource: r.Body}
+		}
+	}
+	e.absent, e.handOver, e.withheld = true, false, false
+	if od := s.entries[OnDemandCluster][key.Name]; key.Kind == WildcardCluster && od != nil && od.handOver && od.named > 0 {
+		s.setAliasLocked(e)
+	}
+	s.changedLocked(e)
+	s.waits.recheck(key)
+	s.deleteUnusedLocked(e)
+}
+
+func (s *store) resendLocked(key Key) {
+	e := s.entries[key.Kind][key.Name]
+	if e == nil || e.currentResource() == nil {
+		return
+	}
+	for _, v := range e.views {
+		v.forceResend()
+	}
+	s.changedLocked(e)
+}
+
+// changedLocked records that e has new content and wakes its subscribers.
+func (s *store) changedLocked(e *entry) {
+	e.seq = s.seq
+	s.demand.cancelWant(e.key)
+	if e.wire != nil {
+		for sub := range s.wildcards[e.key.Kind] {
+			sub.viewLocked(e)
+		}
+	}
+	for _, v := range e.views {
+		v.markDirty()
+	}
+	if w := s.entries[WildcardCluster][e.key.Name]; w != nil && w.onDemand == e {
+		s.changedLocked(w)
+	}
+}
+
+// deleteUnusedLocked deletes an entry that is neither held nor subscribed to,
+// so unused names take no memory.
+func (s *store) deleteUnusedLocked(e *entry) {
+	if !e.isHeld() && len(e.views) == 0 && e.named == 0 {
+		delete(s.entries[e.key.Kind], e.key.Name)
+		s.clearAliasLocked(e)
+	}
 }

@@ -3,13 +3,14 @@ package cache
 import (
 	"context"
 	"errors"
-	"slices"
+	"strings"
 	"time"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	gcpcache "github.com/envoyproxy/go-control-plane/pkg/cache/v3"
 	"github.com/envoyproxy/go-control-plane/pkg/server/delta/v3"
+	rpcstatus "google.golang.org/genproto/googleapis/rpc/status"
 )
 
 var (
@@ -125,6 +126,43 @@ func (st *Stream) CreateDeltaWatch(
 	return func() { st.cancelWatch(sub, watch) }, nil
 }
 
+// cancelWatch cancels a request's watch, which permitted one response.
+func (st *Stream) cancelWatch(sub *subscription, watch uint64) {
+	st.cache.mu.Lock()
+	defer st.cache.mu.Unlock()
+	if sub.watch == watch {
+		sub.out = nil
+	}
+}
+
+// handleAckLocked handles the acknowledgement or rejection of the response
+// with the nonce. An unknown nonce is ignored.
+func (st *Stream) handleAckLocked(sub *subscription, nonce string, detail *rpcstatus.Status) {
+	f := sub.takeFlight(nonce)
+	if f == nil {
+		return
+	}
+	c := st.cache
+	if !st.client.answered {
+		st.client.answered = true
+		c.store.waits.recheckAll() // it has resubscribed to everything that it held
+	}
+	if detail == nil {
+		c.reporter.counters[sub.kind].Acknowledged++
+		sub.acknowledgeLocked(f)
+		return
+	}
+	c.reporter.counters[sub.kind].Rejected++
+	r := Rejection{Stream: st.client.id, Node: st.client.node.GetId(), Reason: detail.GetMessage(), At: c.clock.Now()}
+	bad, rest := sub.findRejected(f, r.Reason)
+	if len(r.Reason) > maxReason {
+		r.Reason = strings.ToValidUTF8(r.Reason[:maxReason], "") + "…"
+	}
+	names := sub.rejectLocked(f, bad, rest, &r)
+	c.reporter.warn("envoy rejected configuration", "type", sub.kind.String(), "stream", r.Stream, "node", r.Node,
+		"resources", names[:min(len(names), maxLoggedNames)], "reason", r.Reason, "retried", len(rest))
+}
+
 // refuseLocked responds to a request for an unsupported type by reporting that none of the names exist. Without
 // a response the client would wait, and an error would close the stream for every other type. The client
 // keeps the resources that it holds: after a rollback, its listeners need them until they are replaced.
@@ -174,21 +212,6 @@ func (st *Stream) OnStreamDeltaResponse(
 	st.client.subs[kind].flight.nonce = resp.GetNonce()
 }
 
-// schedulePartnerFlush queues the same Envoy's other streams to be flushed.
-func (cl *client) schedulePartnerFlush() {
-	for _, partner := range cl.partnersLocked() {
-		partner.slot.schedule()
-	}
-}
-
-func (cl *client) subscriptionLocked(kind Kind) *subscription {
-	if cl.subs[kind] == nil {
-		cl.subs[kind] = newSubscription(cl.store, cl.slot, kind)
-		cl.store.waits.recheckAll()
-	}
-	return cl.subs[kind]
-}
-
 func (st *Stream) identifyLocked(node *corev3.Node) {
 	if st.client.node != nil {
 		return
@@ -201,98 +224,6 @@ func (st *Stream) identifyLocked(node *corev3.Node) {
 		c.reporter.warn("Envoy has an unexpected node ID; pods will not wait for it",
 			"hint", "start it with the bootstrap that this node's registrar prints",
 			"node", node.GetId(), "want", c.clients.nodeID, "stream", st.client.id)
-	}
-}
-
-// firstAckTimeout is how long a client may take to acknowledge its first response. Envoy acknowledges that
-// response, which is empty, immediately.
-const firstAckTimeout = 5 * time.Second
-
-// unresponsiveLocked reports whether the client receives responses but acknowledges none
-// on either of its streams. It is not a working Envoy, so nothing waits for it; otherwise
-// it could keep pods from starting.
-func (cl *client) unresponsiveLocked() bool {
-	since := cl.since
-	if cl.store.released.After(since) {
-		since = cl.store.released
-	}
-	if cl.answered || cl.store.held || cl.set.clock.Now().Sub(since) < firstAckTimeout {
-		return false
-	}
-	return !slices.ContainsFunc(cl.partnersLocked(), func(partner *client) bool {
-		return partner.answered && partner.pairsLocked(cl)
-	})
-}
-
-// isLocalEnvoyLocked reports whether the client is an Envoy of this node, or has not
-// identified itself yet. Other clients, such as debugging tools, are served, but
-// nothing waits for them.
-func (cl *client) isLocalEnvoyLocked() bool {
-	if cl.node == nil {
-		return true
-	}
-	return cl.node.GetUserAgentName() == envoyAgent && (cl.set.nodeID == "" || cl.node.GetId() == cl.set.nodeID)
-}
-
-// partnersLocked returns the streams of the other service that belong to the same Envoy. For an ADS stream
-// these are the on-demand streams with the same peer or, if there are none, with the same node ID; for an
-// on-demand stream, the ADS streams that have it as a partner. During a hot restart the old and the new Envoy
-// have the same node ID, and the peer distinguishes them.
-func (cl *client) partnersLocked() []*client {
-	if cl.pairing == cl.set.pairing {
-		return cl.partners
-	}
-	cl.pairing = cl.set.pairing
-	cl.partners = nil
-	if cl.service == OnDemand {
-		for ads := range cl.set.byService[ADS] {
-			for _, od := range ads.partnersLocked() {
-				if od == cl {
-					cl.partners = append(cl.partners, ads)
-				}
-			}
-		}
-		return cl.partners
-	}
-	var byNode []*client
-	for od := range cl.set.byService[OnDemand] {
-		switch {
-		case cl.peer != "" && od.peer == cl.peer:
-			cl.partners = append(cl.partners, od)
-		case cl.node.GetId() != "" && od.node.GetId() == cl.node.GetId():
-			byNode = append(byNode, od)
-		}
-	}
-	if cl.partners == nil {
-		cl.partners = byNode
-	}
-	return cl.partners
-}
-
-// pairsLocked reports whether a partner certainly belongs to the same Envoy. While an
-// Envoy has opened only one of its streams, partnersLocked may return a stream of another
-// Envoy with the same node ID.
-func (cl *client) pairsLocked(partner *client) bool { return cl.peer == partner.peer }
-
-// flushLocked sends what can be sent, kind by kind, and sets the deadline for closed gates.
-func (s *sender) flushLocked() {
-	s.deadline = time.Time{}
-	for _, sub := range s.client.subs {
-		if sub != nil {
-			s.sendLocked(sub)
-		}
-	}
-	for _, kind := range []Kind{WildcardCluster, Secret} {
-		if sub := s.client.subs[kind]; sub != nil && len(sub.dirty) > 0 {
-			s.sendLocked(sub) // removals wait for listeners and routes, which were sent after them
-		}
-	}
-}
-
-// checkAtLocked schedules another check of the gates no later than at.
-func (s *sender) checkAtLocked(at time.Time) {
-	if s.deadline.IsZero() || at.Before(s.deadline) {
-		s.deadline = at
 	}
 }
 
