@@ -65,7 +65,7 @@ func TestAccess(t *testing.T) {
 		{"payments --propose", "", 0, "\nkubectl " + annotate},
 		{"payments --propose --context=prod", "", 0, "\nkubectl --context=prod " + annotate},
 		{"payments --propose -o json", "", 0, `"value": "8080=ns/shop/sa/a 10.1.0.7/32; *=none"`},
-		{"payments --propose", older, 2, "# incomplete: node3: registrar-c does not answer: unknown command \"access\"\n# kubectl " + annotate},
+		{"payments --propose", older, 2, "# incomplete: node3: registrar-c does not respond: unknown command \"access\"\n# kubectl " + annotate},
 		{"payments --propose", incomplete, 2, "# incomplete: node3: no Envoy\n# kubectl " + annotate},
 		{"payments", incomplete, 2, "\nincomplete: node3: no Envoy\n"},
 		{"paymnets", "", 1, `no pod in the mesh belongs to the service "paymnets" in the namespace shop; choose among payments and web`},

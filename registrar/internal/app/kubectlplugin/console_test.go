@@ -27,7 +27,7 @@ esac`
 		}
 		for i, node := range []string{"node1", "node2", "node3", "node4", "node5"} {
 			r := readings[i]
-			want := []string{"", "", "no registrar runs on node3: kubectl -n mesh get pods", `registrar-d does not answer: unknown command "console"`, "node5 is down"}[i]
+			want := []string{"", "", "no registrar runs on node3: kubectl -n mesh get pods", `registrar-d does not respond: unknown command "console"`, "node5 or its kubelet is down"}[i]
 			if r.Node != node || len(r.Services) != services[i] || !strings.Contains(strings.Join(r.Problems, " "), want) || (want == "") != (len(r.Problems) == 0) {
 				t.Errorf("round %d: %+v", round, r)
 			}

@@ -188,7 +188,7 @@ case "$*" in
 *registrar-f*) echo '[{"name": "version", "found": "v1"}, {"name": "pods", "problems": ["too many"]}]'; exit 2 ;;
 *) echo '[{"name": "version", "found": "v1"}, {"name": "pods"}]' ;;
 esac`
-	const want = `2 nodes registrar  FAILED: registrar-b does not answer: no answer from registrar-b (node2 and node3)
+	const want = `2 nodes registrar  FAILED: registrar-b does not respond: no answer from registrar-b (node2 and node3)
 2 nodes pods       FAILED: too many (node6 and node7)
 node7 pods         FAILED: shop/a-1: no port
 2 nodes registrar  FAILED: no registrar runs on node8: kubectl -n portolan-system get pods -o wide --field-selector spec.nodeName=node8 (node8 and node9)

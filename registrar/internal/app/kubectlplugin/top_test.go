@@ -41,7 +41,7 @@ func TestTop(t *testing.T) {
 		t.Errorf("exit status %d\n%s%s", code, out, errText)
 	}
 	code, out, errText := withKubectl(t, "MORE_NODES='node2 Unknown'"+busyCluster, "top", "payments:8080", "--interval=1ms")
-	if code != report.ExitFailure || !table.MatchString(out) || !strings.Contains(out, "shop/web") || !strings.Contains(errText, "calls from node2 are unknown: node2 is down") {
+	if code != report.ExitFailure || !table.MatchString(out) || !strings.Contains(out, "shop/web") || !strings.Contains(errText, "calls from node2 are unknown: node2 or its kubelet is down") {
 		t.Errorf("with a node down: exit status %d\n%s%s", code, out, errText)
 	}
 	if code, out, errText := withKubectl(t, busyCluster, "top", "-A", "-n", "other", "-o", "json", "--interval=1ms"); code != 0 || !strings.Contains(out, `"failedPercent": 50,`) {

@@ -200,7 +200,7 @@ func TestImportRefuses(t *testing.T) {
 		{"name of this mesh or of another peer", func(s *service) { s.Fqdn = "payments.shop.mesh-b.example" }, codes.PermissionDenied, `fqdn: payments.shop.mesh-b.example is not in mesh-a.example, the domains of peer mesh-a`},
 		{"name that only ends like the peer's", func(s *service) { s.Fqdn = "evilmesh-a.example" }, codes.PermissionDenied, `fqdn: evilmesh-a.example is not in`},
 		{"TLS without identities", func(s *service) { s.Sans = nil }, codes.InvalidArgument, `sans: there is none, but instances[0] uses TLS; list the identities that its endpoints present`},
-		{"identity of this mesh or of another peer", func(s *service) { s.Sans[0] = "URI:spiffe://mesh-b.example/ns/shop/sa/payments" }, codes.PermissionDenied, `sans[0]: spiffe://mesh-b.example/ns/shop/sa/payments is not of mesh-a.example, the trust domain of peer mesh-a`},
+		{"identity of this mesh or of another peer", func(s *service) { s.Sans[0] = "URI:spiffe://mesh-b.example/ns/shop/sa/payments" }, codes.PermissionDenied, `sans[0]: spiffe://mesh-b.example/ns/shop/sa/payments is not in mesh-a.example, the trust domain of peer mesh-a`},
 		{"identity that is a whole trust domain", func(s *service) { s.Sans[0] = "spiffe://mesh-a.example" }, codes.InvalidArgument, `sans[0]: spiffe://mesh-a.example is a trust domain, not a workload`},
 		{"identity that is not a SPIFFE ID", func(s *service) { s.Sans[0] = "https://mesh-a.example/x" }, codes.InvalidArgument, `sans[0]: "https://mesh-a.example/x" is not a SPIFFE ID`},
 		{"control character", func(s *service) { s.Instances[0].Description = "\x1b[31m" }, codes.InvalidArgument, `instances[0].description: "\x1b[31m" has a control character`},

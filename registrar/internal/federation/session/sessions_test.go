@@ -146,7 +146,7 @@ func TestIdentity(t *testing.T) {
 		{
 			name:  "another workload of the peer",
 			id:    "spiffe://b.example/ns/shop/sa/web",
-			state: Connecting, want: "it proves spiffe://b.example/ns/shop/sa/web, not spiffe://b.example/ns/portolan-system/sa/portolan-federation",
+			state: Connecting, want: "it identifies spiffe://b.example/ns/shop/sa/web, not spiffe://b.example/ns/portolan-system/sa/portolan-federation",
 		},
 		{
 			name: "wrong context", id: identityOf("b.example"),
