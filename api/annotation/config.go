@@ -164,7 +164,7 @@ func (p *parser) failIfFits(key, problem, fix string) bool {
 }
 
 // labelFix is the fix for a string that is not a DNS label.
-const labelFix = `use a-z, 0-9 and "-" inside, at most 63`
+const labelFix = `use 1-63 characters: a-z, 0-9, inner "-"`
 
 func (p *parser) parseService() string {
 	name, ok := p.lowerValue(KeyService)
@@ -182,7 +182,7 @@ func (p *parser) parseWeight() uint32 {
 	// A weight has the same syntax and range as a port number.
 	n, err := port.ParseNumber(text)
 	if err != nil {
-		p.failSpelling(KeyWeight, text, "not a whole number in 1-65535", "write one, such as 10")
+		p.failSpelling(KeyWeight, text, "not an integer in 1-65535", "use a value such as 10")
 	}
 	return uint32(n)
 }
@@ -223,7 +223,7 @@ func (p *parser) parseMaxConnections() uint32 {
 	n, err := strconv.ParseUint(text, 10, 32)
 	// Like ports and weights, the value has no leading zeros, which YAML reads as octal.
 	if err != nil || text[0] == '0' || n > highestMaxConnections {
-		p.failSpelling(KeyMaxConnections, text, fmt.Sprintf("not a whole number in 1-%d", highestMaxConnections), "write one, such as 50000")
+		p.failSpelling(KeyMaxConnections, text, fmt.Sprintf("not an integer in 1-%d", highestMaxConnections), "use a value such as 50000")
 		return 0
 	}
 	return uint32(n)

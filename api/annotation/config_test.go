@@ -249,7 +249,7 @@ func TestParseMaxConnections(t *testing.T) {
 		}
 	}
 	for _, value := range []string{"", "0", "-1", "1.5", "none", "1000001", "4294967297"} {
-		want := fmt.Sprintf("config.aether.io/max-connections=%q: not a whole number in 1-1000000; write one, such as 50000", value)
+		want := fmt.Sprintf("config.aether.io/max-connections=%q: not an integer in 1-1000000; use a value such as 50000", value)
 		if _, err := Parse(map[string]string{KeyMaxConnections: value}); err == nil || err.Error() != want {
 			t.Errorf("got %v, want %s", err, want)
 		}

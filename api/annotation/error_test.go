@@ -88,7 +88,7 @@ func TestParseReportsAll(t *testing.T) {
 			`endpoint.aether.io/ports="a,b,a,9090=h9": "b": only the digits 0-9 are allowed`,
 			`endpoint.aether.io/ports="a,b,a,9090=h9": port 9090: unknown protocol "h9"`,
 			`endpoint.aether.io/service="s!": not a DNS label`,
-			`endpoint.aether.io/weight="w": not a whole number in 1-65535`,
+			`endpoint.aether.io/weight="w": not an integer in 1-65535`,
 			`metadata.endpoint.aether.io/A="": the key is not a DNS label`,
 			`metadata.endpoint.aether.io/B="": the key is not a DNS label`,
 			`config.aether.io/upstreams="u!": "u!" is not a service name`,

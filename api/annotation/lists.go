@@ -14,7 +14,7 @@ import (
 )
 
 // emptyListFix is the fix for an empty value of a list that is empty by default.
-const emptyListFix = "remove the key, or list something"
+const emptyListFix = "remove the key, or add an entry"
 
 // parseMetadata reads the keys under KeyMetadataPrefix in the order of their names.
 func (p *parser) parseMetadata() map[string]string {
@@ -146,7 +146,7 @@ func (p *parser) excludeRanges() []netip.Prefix {
 		case err != nil:
 			p.failSpelling(KeyExcludeRanges, element, quoteTruncated(element, maxEntryText)+" is not a CIDR", fix)
 		case prefix.Addr().Is4In6():
-			p.failSpelling(KeyExcludeRanges, element, quoteTruncated(element, maxEntryText)+" is IPv4 in IPv6", fix)
+			p.failSpelling(KeyExcludeRanges, element, quoteTruncated(element, maxEntryText)+" is IPv4-mapped", fix)
 		default:
 			list = append(list, prefix.Masked())
 		}

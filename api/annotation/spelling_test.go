@@ -111,7 +111,7 @@ func TestPartialSuggestions(t *testing.T) {
 		{map[string]string{KeyPort: "5432/tcp"}, `replace the key with endpoint.aether.io/ports="5432=tcp"`},
 		{map[string]string{KeyPort: "grpc:9090", KeyPorts: "8080"}, `write one number, and list "9090=h2" in endpoint.aether.io/ports`},
 		{map[string]string{KeyMetadataPrefix + "App_Version": "v2"}, `name it "app-version"`},
-		{map[string]string{KeyService: "\u212aafka"}, `use a-z, 0-9 and "-" inside, at most 63`},
+		{map[string]string{KeyService: "\u212aafka"}, `use 1-63 characters: a-z, 0-9, inner "-"`},
 		{map[string]string{KeyRedirectAll: "on"}, "remove the key"},
 		{map[string]string{KeyExcludeRanges: "10.0.0.0/255.0.255.0"}, `write "10.0.0.0/8" or "fd00::/8"`},
 	} {

@@ -205,7 +205,7 @@ func TestErrorMessage(t *testing.T) {
 	for _, tt := range []struct{ name, want string }{
 		{"evil.com", `authority "evil.com": not under the mesh domain`},
 		{"a.b.c.aether.internal", `authority "a.b.c.aether.internal": not of the form service[.namespace].domain[:port]: more than two labels before the domain`},
-		{"x.aether.internal:0", `authority "x.aether.internal:0": not of the form service[.namespace].domain[:port]: port "0": no leading zero, and 0 is no port`},
+		{"x.aether.internal:0", `authority "x.aether.internal:0": not of the form service[.namespace].domain[:port]: port "0": must not be 0 or start with 0`},
 		{"aether.internal", `authority "aether.internal": not of the form service[.namespace].domain[:port]: it names no service`},
 	} {
 		if _, err := Parse(tt.name, domain); err == nil || err.Error() != tt.want {

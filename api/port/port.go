@@ -156,7 +156,7 @@ func ParseNumber(s string) (uint16, error) {
 		}
 	}
 	if s[0] == '0' {
-		return 0, &NumberError{Text: s, Reason: "no leading zero, and 0 is no port"}
+		return 0, &NumberError{Text: s, Reason: "must not be 0 or start with 0"}
 	}
 	n, err := strconv.ParseUint(s, 10, 16)
 	if err != nil {

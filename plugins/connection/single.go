@@ -83,7 +83,7 @@ func ResetAll(path string, connections []Open) (int, error) {
 func ResetOne(path string, local, remote netip.AddrPort) (found bool, err error) {
 	local, remote = normalizeAddress(local), normalizeAddress(remote)
 	if !local.IsValid() || !remote.IsValid() || local.Addr().Is4() != remote.Addr().Is4() {
-		return false, fmt.Errorf("reset the connection from %s to %s: need two addresses of the same family", remote, local)
+		return false, fmt.Errorf("reset the connection from %s to %s: the addresses must be of the same family", remote, local)
 	}
 	d, err := openDiag(path)
 	if errors.Is(err, fs.ErrNotExist) {

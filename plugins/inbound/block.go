@@ -35,7 +35,7 @@ func Block(path string, local, remote netip.AddrPort) error {
 	}
 	local, remote = normalize(local), normalize(remote)
 	if !local.IsValid() || !remote.IsValid() || local.Addr().Is4() != remote.Addr().Is4() {
-		return fmt.Errorf("block the connection from %s to %s: need two addresses of the same family", remote, local)
+		return fmt.Errorf("block the connection from %s to %s: the addresses must be of the same family", remote, local)
 	}
 	if err := blockAll(path, []tuple{{from: local, to: remote}}); !errors.Is(err, netns.ErrGone) {
 		return err

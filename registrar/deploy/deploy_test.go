@@ -420,7 +420,7 @@ func wantRestarts(t *testing.T, server *apiservertest.Server, hyperkube string) 
 			t.Fatal(err)
 		}
 		found := false
-		for line := range strings.Lines(script) {
+		for line := range strings.Lines(strings.ReplaceAll(script, "\\\n", "")) {
 			if strings.Contains(line, " rollout restart ") {
 				found = true
 				if out := kubectl(t, server, hyperkube, strings.Replace(line, " rollout restart ", " get -o name ", 1)); !strings.Contains(out, "daemonset.apps/portolan-registrar\n") {

@@ -104,9 +104,9 @@
 - annotations: {endpoint.aether.io/port: ""}
   error: 'endpoint.aether.io/port="": empty value; write a number in 1-65535, such as 8080'
 - annotations: {endpoint.aether.io/port: "0"}
-  error: 'endpoint.aether.io/port="0": "0": no leading zero, and 0 is no port; write a number in 1-65535, such as 8080'
+  error: 'endpoint.aether.io/port="0": "0": must not be 0 or start with 0; write a number in 1-65535, such as 8080'
 - annotations: {endpoint.aether.io/port: "08080"}
-  error: 'endpoint.aether.io/port="08080": "08080": no leading zero, and 0 is no port; write "8080"'
+  error: 'endpoint.aether.io/port="08080": "08080": must not be 0 or start with 0; write "8080"'
 - annotations: {endpoint.aether.io/port: "65536"}
   error: 'endpoint.aether.io/port="65536": "65536": not in 1-65535; write a number in 1-65535, such as 8080'
 - annotations: {endpoint.aether.io/port: "+80"}
@@ -151,7 +151,7 @@
 - annotations: {endpoint.aether.io/ports: "8080\n9090\n"}
   error: 'endpoint.aether.io/ports="8080\n9090\n": "8080\n9090": only the digits 0-9 are allowed; write "8080,9090"'
 - annotations: {endpoint.aether.io/ports: "8080,0"}
-  error: 'endpoint.aether.io/ports="8080,0": "0": no leading zero, and 0 is no port; write 1-65535, as in "8080,9090=h2,5432=tcp"'
+  error: 'endpoint.aether.io/ports="8080,0": "0": must not be 0 or start with 0; write 1-65535, as in "8080,9090=h2,5432=tcp"'
 - annotations: {endpoint.aether.io/ports: "8080,65536"}
   error: 'endpoint.aether.io/ports="8080,65536": "65536": not in 1-65535; write 1-65535, as in "8080,9090=h2,5432=tcp"'
 - annotations: {endpoint.aether.io/ports: "=h2"}
@@ -192,27 +192,27 @@
   error: 'endpoint.aether.io/ports="NONE,x": "none" is listed with ports; write "none" alone, or only ports'
 
 - annotations: {endpoint.aether.io/service: ""}
-  error: 'endpoint.aether.io/service="": not a DNS label; use a-z, 0-9 and "-" inside, at most 63'
+  error: 'endpoint.aether.io/service="": not a DNS label; use 1-63 characters: a-z, 0-9, inner "-"'
 - annotations: {endpoint.aether.io/service: "payments.shop"}
-  error: 'endpoint.aether.io/service="payments.shop": not a DNS label; use a-z, 0-9 and "-" inside, at most 63'
+  error: 'endpoint.aether.io/service="payments.shop": not a DNS label; use 1-63 characters: a-z, 0-9, inner "-"'
 - annotations: {endpoint.aether.io/service: "xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx"}
-  error: 'endpoint.aether.io/service="xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx...": not a DNS label; use a-z, 0-9 and "-" inside, at most 63'
+  error: 'endpoint.aether.io/service="xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx...": not a DNS label; use 1-63 characters: a-z, 0-9, inner "-"'
 
 - annotations: {endpoint.aether.io/weight: "0"}
-  error: 'endpoint.aether.io/weight="0": not a whole number in 1-65535; write one, such as 10'
+  error: 'endpoint.aether.io/weight="0": not an integer in 1-65535; use a value such as 10'
 - annotations: {endpoint.aether.io/weight: "65536"}
-  error: 'endpoint.aether.io/weight="65536": not a whole number in 1-65535; write one, such as 10'
+  error: 'endpoint.aether.io/weight="65536": not an integer in 1-65535; use a value such as 10'
 - annotations: {endpoint.aether.io/weight: ""}
-  error: 'endpoint.aether.io/weight="": not a whole number in 1-65535; write one, such as 10'
+  error: 'endpoint.aether.io/weight="": not an integer in 1-65535; use a value such as 10'
 - annotations: {endpoint.aether.io/weight: "1.5"}
-  error: 'endpoint.aether.io/weight="1.5": not a whole number in 1-65535; write one, such as 10'
+  error: 'endpoint.aether.io/weight="1.5": not an integer in 1-65535; use a value such as 10'
 
 - annotations: {metadata.endpoint.aether.io/Version: "v"}
   error: 'metadata.endpoint.aether.io/Version="v": the key is not a DNS label; name it "version"'
 - annotations: {metadata.endpoint.aether.io/: "v"}
-  error: 'metadata.endpoint.aether.io/="v": the key is not a DNS label; use a-z, 0-9 and "-" inside, at most 63'
+  error: 'metadata.endpoint.aether.io/="v": the key is not a DNS label; use 1-63 characters: a-z, 0-9, inner "-"'
 - annotations: {metadata.endpoint.aether.io/a/b: "v"}
-  error: 'metadata.endpoint.aether.io/a/b="v": the key is not a DNS label; use a-z, 0-9 and "-" inside, at most 63'
+  error: 'metadata.endpoint.aether.io/a/b="v": the key is not a DNS label; use 1-63 characters: a-z, 0-9, inner "-"'
 - annotations: {metadata.endpoint.aether.io/ip: "v"}
   error: 'metadata.endpoint.aether.io/ip="v": the key is reserved; use a name other than ip, pod, node, namespace'
 - annotations: {metadata.endpoint.aether.io/pod: "v"}
@@ -225,7 +225,7 @@
   error: 'metadata.endpoint.aether.io/a="xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx...": value of 300 bytes; use at most 253 bytes'
 
 - annotations: {config.aether.io/upstreams: ""}
-  error: 'config.aether.io/upstreams="": empty value; remove the key, or list something'
+  error: 'config.aether.io/upstreams="": empty value; remove the key, or add an entry'
 - annotations: {config.aether.io/upstreams: "payments,"}
   error: 'config.aether.io/upstreams="payments,": empty element; remove the extra comma'
 - annotations: {config.aether.io/upstreams: "payments:9090"}
@@ -243,16 +243,16 @@
   error: 'config.aether.io/host-routing="true": neither "authority" nor "destination"; write "destination" for a reverse proxy that keeps the Host'
 
 - annotations: {capture.aether.io/exclude-outbound-ports: ""}
-  error: 'capture.aether.io/exclude-outbound-ports="": empty value; remove the key, or list something'
+  error: 'capture.aether.io/exclude-outbound-ports="": empty value; remove the key, or add an entry'
 - annotations: {capture.aether.io/exclude-outbound-ports: "25,0"}
-  error: 'capture.aether.io/exclude-outbound-ports="25,0": "0": no leading zero, and 0 is no port; write 1-65535, as in "25,3306"'
+  error: 'capture.aether.io/exclude-outbound-ports="25,0": "0": must not be 0 or start with 0; write 1-65535, as in "25,3306"'
 - annotations: {capture.aether.io/exclude-outbound-ports: "25-30"}
   error: 'capture.aether.io/exclude-outbound-ports="25-30": "25-30" is a range; write "25,26,27,28,29,30"'
 - annotations: {capture.aether.io/exclude-outbound-ports: "*"}
   error: 'capture.aether.io/exclude-outbound-ports="*": "*": only the digits 0-9 are allowed; write 1-65535, as in "25,3306"'
 
 - annotations: {capture.aether.io/exclude-outbound-ip-ranges: ""}
-  error: 'capture.aether.io/exclude-outbound-ip-ranges="": empty value; remove the key, or list something'
+  error: 'capture.aether.io/exclude-outbound-ip-ranges="": empty value; remove the key, or add an entry'
 - annotations: {capture.aether.io/exclude-outbound-ip-ranges: "10.0.0.0/33"}
   error: 'capture.aether.io/exclude-outbound-ip-ranges="10.0.0.0/33": "10.0.0.0/33" is not a CIDR; write "10.0.0.0/8" or "fd00::/8"'
 - annotations: {capture.aether.io/exclude-outbound-ip-ranges: "10.0.0.0/08"}
@@ -260,7 +260,7 @@
 - annotations: {capture.aether.io/exclude-outbound-ip-ranges: "fd00::%eth0/8"}
   error: 'capture.aether.io/exclude-outbound-ip-ranges="fd00::%eth0/8": "fd00::%eth0/8" is not a CIDR; write "10.0.0.0/8" or "fd00::/8"'
 - annotations: {capture.aether.io/exclude-outbound-ip-ranges: "::ffff:10.0.0.0/104"}
-  error: 'capture.aether.io/exclude-outbound-ip-ranges="::ffff:10.0.0.0/104": "::ffff:10.0.0.0/104" is IPv4 in IPv6; write "10.0.0.0/8"'
+  error: 'capture.aether.io/exclude-outbound-ip-ranges="::ffff:10.0.0.0/104": "::ffff:10.0.0.0/104" is IPv4-mapped; write "10.0.0.0/8"'
 - annotations: {capture.aether.io/exclude-outbound-ip-ranges: "*"}
   error: 'capture.aether.io/exclude-outbound-ip-ranges="*": "*" is not a CIDR; write "10.0.0.0/8" or "fd00::/8"'
 

@@ -81,7 +81,7 @@ type ServiceEndpointSpec struct {
 	// +kubebuilder:validation:MaxLength=63
 	// +kubebuilder:validation:Pattern=`^[a-z0-9]([-a-z0-9]*[a-z0-9])?$`
 	Service string `json:"service"`
-	// ClusterName is the service's mesh name. It is informational.
+	// ClusterName is the service's mesh hostname. It is informational.
 	// +kubebuilder:validation:MaxLength=253
 	// +optional
 	ClusterName string `json:"clusterName,omitempty"`

@@ -135,7 +135,7 @@ func TestValidateRefuses(t *testing.T) {
 		want   string
 	}{
 		{"ingress without port", func(c *Config, _ *Peer) { c.Ingress[0] = "gw.example" }, `ingress[0]: "gw.example" has no port; write host:port, such as gw.mesh-a.example:15443`},
-		{"ingress on port 0", func(c *Config, _ *Peer) { c.Ingress[0] = "gw.example:0" }, `ingress[0]: "gw.example:0": port "0": no leading zero, and 0 is no port; write`},
+		{"ingress on port 0", func(c *Config, _ *Peer) { c.Ingress[0] = "gw.example:0" }, `ingress[0]: "gw.example:0": port "0": must not be 0 or start with 0; write`},
 		{"ingress without host", func(c *Config, _ *Peer) { c.Ingress[0] = ":15443" }, `ingress[0]: "" is neither an IP address nor a host name; write`},
 		{"ingress on loopback", func(c *Config, _ *Peer) { c.Ingress[0] = "127.0.0.1:15443" }, `ingress[0]: "127.0.0.1:15443" is a loopback address; write the address that other meshes dial`},
 		{"ingress on any address", func(c *Config, _ *Peer) { c.Ingress[0] = "[::]:15443" }, `ingress[0]: "[::]:15443" is not a host address; write`},

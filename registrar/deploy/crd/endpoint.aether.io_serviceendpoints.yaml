@@ -93,7 +93,7 @@ spec:
                 type: array
                 x-kubernetes-list-type: atomic
               clusterName:
-                description: ClusterName is the service's mesh name. It is informational.
+                description: ClusterName is the service's mesh hostname. It is informational.
                 maxLength: 253
                 type: string
               containerID:

@@ -36,7 +36,7 @@ func TestParseListenSpec(t *testing.T) {
 		{name: "IPv6 only", arg: "http:8080,bind=::,v6only", want: listenSpec{protocol: port.HTTP, number: 8080, bind: "::", v6only: true}},
 		{name: "no protocol", arg: "8080", wantErr: `"8080": want protocol:port`},
 		{name: "unknown protocol", arg: "udp:53", wantErr: `unknown protocol "udp"`},
-		{name: "bad port", arg: "http:0", wantErr: `port "0": no leading zero`},
+		{name: "bad port", arg: "http:0", wantErr: `port "0": must not be 0`},
 		{name: "bad delay", arg: "http:80,delay=soon", wantErr: `invalid duration "soon"`},
 		{name: "unknown option", arg: "http:80,tls=yes", wantErr: `unknown option "tls"`},
 	}

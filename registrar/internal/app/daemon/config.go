@@ -68,16 +68,16 @@ func (c *runConfig) validate() error {
 	errs = append(errs, c.Validate(),
 		flags.ValidateAbsolute("xds-socket", c.XDSSocket), flags.ValidateAbsolute("dns-socket", c.DNSSocket), flags.ValidateAbsolute("admin-socket", c.AdminSocket))
 	if c.SweepInterval <= 0 {
-		errs = append(errs, fmt.Errorf("--sweep-interval %s: need a duration above 0", c.SweepInterval))
+		errs = append(errs, fmt.Errorf("--sweep-interval %s: must be positive", c.SweepInterval))
 	}
 	if c.DrainWait < 0 {
-		errs = append(errs, fmt.Errorf("--drain-wait %s: need 0 or a positive duration", c.DrainWait))
+		errs = append(errs, fmt.Errorf("--drain-wait %s: must not be negative", c.DrainWait))
 	}
 	if c.Mesh.UnknownCap < 1 {
-		errs = append(errs, fmt.Errorf("--unknown-names %d: need at least 1", c.Mesh.UnknownCap))
+		errs = append(errs, fmt.Errorf("--unknown-names %d: must be at least 1", c.Mesh.UnknownCap))
 	}
 	if c.Mesh.Retention <= 0 {
-		errs = append(errs, fmt.Errorf("--service-retention %s: need a duration above 0", c.Mesh.Retention))
+		errs = append(errs, fmt.Errorf("--service-retention %s: must be positive", c.Mesh.Retention))
 	}
 	errs = append(errs, c.Identity.validate(c.Registry), c.Install.Validate(), c.Federation.validate(c.Registry), c.Ingress.validate(), c.Metrics.validate(), flags.ValidateHTTPAddress(c.HTTPAddress, flags.DefaultHTTP))
 	return errors.Join(errs...)

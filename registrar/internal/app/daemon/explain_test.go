@@ -47,7 +47,7 @@ func TestExplainCommand(t *testing.T) {
 	}
 	for _, tt := range []struct{ pod, call, want string }{
 		{"ghost-1", "payments", `no pod "ghost-1" runs here`},
-		{"checkout-1", "payments:0", `"payments:0": port "0": no leading zero`},
+		{"checkout-1", "payments:0", `"payments:0": port "0": must not be 0`},
 	} {
 		if code, out, errText := explainCall(tt.pod, tt.call); code != 1 || out != "" || !strings.Contains(errText, tt.want) {
 			t.Errorf("%s calls %s: exit status %d, %q, %q", tt.pod, tt.call, code, out, errText)

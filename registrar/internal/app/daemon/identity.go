@@ -83,7 +83,7 @@ func (c *identityConfig) validate(registry string) error {
 		errs = append(errs, fmt.Errorf("--svid-lifetime %w", err))
 	}
 	if c.Linger < 0 {
-		errs = append(errs, fmt.Errorf("--svid-linger %s: need 0 or a positive duration", c.Linger))
+		errs = append(errs, fmt.Errorf("--svid-linger %s: must not be negative", c.Linger))
 	}
 	return errors.Join(errs...)
 }

@@ -26,7 +26,7 @@ func (c *ingressConfig) validate() error {
 	var errs []error
 	for _, s := range c.Addresses {
 		if a, err := netip.ParseAddrPort(s); err != nil || a.Port() == 0 || a.Addr().Zone() != "" {
-			errs = append(errs, fmt.Errorf("--ingress-address %q: need an IP address with a port, such as 203.0.113.10:%d", s, resource.IngressPort))
+			errs = append(errs, fmt.Errorf("--ingress-address %q: must be an IP address with a port, such as 203.0.113.10:%d", s, resource.IngressPort))
 		}
 	}
 	return errors.Join(errs...)

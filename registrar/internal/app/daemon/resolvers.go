@@ -53,7 +53,7 @@ func chooseResolvers(flag []string, host []netip.Addr) ([]netip.AddrPort, error)
 		if err != nil {
 			a, err2 := netip.ParseAddr(strings.Trim(s, "[]"))
 			if err2 != nil {
-				return nil, fmt.Errorf("--dns-upstream %q: need an IP address or address:port", s)
+				return nil, fmt.Errorf("--dns-upstream %q: must be an IP address or address:port", s)
 			}
 			ap = netip.AddrPortFrom(a, port)
 		}

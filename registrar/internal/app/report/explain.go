@@ -23,7 +23,7 @@ const (
 	ExplainSummary = "explain whether a pod's call works, and why it fails"
 	ExplainHelp    = `CALLER is POD, NAMESPACE/POD, or a workload: deploy/NAME, sts/NAME, ds/NAME, rs/NAME or job/NAME.
 TARGET is a URL, a hostname, an address, svc/NAME or pod/NAME, with an optional port number or port name.
-A short name such as payments means the Kubernetes Service in the caller's namespace, else the mesh service
+A short target such as payments means the Kubernetes Service in the caller's namespace, else the mesh service
 there, else the short hostname, else the pod. The first line shows which. Without a port, a mesh hostname means
 its default port and other targets mean port 80.
 

@@ -178,7 +178,7 @@ func TestImportRefuses(t *testing.T) {
 		{"SNI with a blank", func(s *service) { s.Instances[0].Metadata["SNI"] = "a b" }, codes.InvalidArgument, `instances[0].metadata["SNI"]: "a b" contains characters other than visible ASCII`},
 		{"SNI in two spellings", func(s *service) { s.Instances[0].Metadata["sni"] = "other" }, codes.InvalidArgument, `instances[0].metadata: SNI appears in two spellings with different values`},
 		{"cleartext that the configuration does not allow", func(s *service) { s.Instances[0].Protocol, s.Instances[0].Metadata = "HTTP", nil }, codes.FailedPrecondition, `instances[0].protocol: HTTP without SNI has no TLS, which peer mesh-a may not offer; set cleartext: true`},
-		{"port with a leading zero", func(s *service) { s.Instances[0].Metadata["PORT"] = "08080" }, codes.InvalidArgument, `instances[0].metadata["PORT"]: port "08080": no leading zero, and 0 is no port`},
+		{"port with a leading zero", func(s *service) { s.Instances[0].Metadata["PORT"] = "08080" }, codes.InvalidArgument, `instances[0].metadata["PORT"]: port "08080": must not be 0 or start with 0`},
 		{"port past the last", func(s *service) { s.Instances[0].Metadata["PORT"] = "65536" }, codes.InvalidArgument, `instances[0].metadata["PORT"]: port "65536": not in 1-65535`},
 		{"endpoint on port 0", func(s *service) { s.Endpoints[0].Port = 0 }, codes.InvalidArgument, `endpoints[0].port: 0 is not in 1-65535`},
 		{"endpoint past the last port", func(s *service) { s.Endpoints[0].Port = 65536 }, codes.InvalidArgument, `endpoints[0].port: 65536 is not in 1-65535`},

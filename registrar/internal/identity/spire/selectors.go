@@ -32,11 +32,11 @@ func ParseSelectors(s string) (Selectors, error) {
 	for _, t := range templates {
 		kind, value, ok := strings.Cut(t, ":")
 		if !ok || kind == "" || value == "" || strings.ContainsAny(kind, "{}") {
-			return Selectors{}, fmt.Errorf("selector %q: need TYPE:VALUE, such as %s", t, DefaultSelectors)
+			return Selectors{}, fmt.Errorf("selector %q: must be TYPE:VALUE, such as %s", t, DefaultSelectors)
 		}
 	}
 	if !strings.Contains(s, namespaceMark) || !strings.Contains(s, accountMark) {
-		return Selectors{}, errors.New("selectors " + s + ": need both " + namespaceMark + " and " + accountMark)
+		return Selectors{}, errors.New("selectors " + s + ": must contain both " + namespaceMark + " and " + accountMark)
 	}
 	return Selectors{templates: templates}, nil
 }

@@ -180,7 +180,7 @@ func (s *Source) Bundle(ctx context.Context) (identity.Bundle, error) {
 	if loadErr != nil {
 		return identity.Bundle{}, errors.Join(err, loadErr)
 	}
-	s.cfg.Log.Warn("roots cannot be fetched; the saved ones are used", "error", err)
+	s.cfg.Log.Warn("cannot fetch the roots; using the saved roots", "error", err)
 	return saved, nil
 }
 
@@ -231,7 +231,7 @@ func (s *Source) followRoots(ctx context.Context, changed func()) {
 			}
 			progress()
 			if unavailable {
-				s.cfg.Log.Info("the SPIRE agent answers again", "socket", s.cfg.Socket)
+				s.cfg.Log.Info("reconnected to the SPIRE agent", "socket", s.cfg.Socket)
 				unavailable = false
 			}
 			changed()
@@ -297,7 +297,7 @@ func (s *Source) addHint(err error) error {
 	case codes.PermissionDenied:
 		return fmt.Errorf("the SPIRE agent does not let the registrar act for workloads: the registrar needs a registration entry whose SPIFFE ID is in the agent's authorized_delegates: %w", err)
 	case codes.Unavailable:
-		return fmt.Errorf("the SPIRE agent does not answer: check that it runs with admin_socket_path = %q: %w", s.cfg.Socket, err)
+		return fmt.Errorf("the SPIRE agent is unavailable: check that it runs with admin_socket_path = %q: %w", s.cfg.Socket, err)
 	default:
 		return fmt.Errorf("SPIRE agent at %s: %w", s.cfg.Socket, err)
 	}

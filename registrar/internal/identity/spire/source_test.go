@@ -307,7 +307,7 @@ func TestAgentAway(t *testing.T) {
 	}
 	checkSVID(t, n.mustEnsure(t, db), n.Bundle())
 	// The roots stream logs this, and may reconnect later than a certificate's stream.
-	wait.Until(t, "the log reports that the agent answers again", func() bool { return strings.Contains(n.log.String(), "the SPIRE agent answers again") })
+	wait.Until(t, "the log reports that the agent answers again", func() bool { return strings.Contains(n.log.String(), "reconnected to the SPIRE agent") })
 	if lines := strings.Count(n.log.String(), "no certificates from the SPIRE agent"); lines != 1 {
 		t.Errorf("%d log lines that the agent is unavailable, want one", lines)
 	}
