@@ -30,9 +30,9 @@ jobs:
         - e2e-features
         - test-clusters
         - test-kubernetes
+        - test-variants
         - generate-check
         - lint
-        - test-variants
         - test-kernels
         - test
         - test-federation

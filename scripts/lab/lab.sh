@@ -14,6 +14,7 @@ net=$(cat "$LAB/net" 2> /dev/null || echo "${LAB_NET:-10.200.0}") # the first th
 hk=$root/bin/lab/hyperkube pki=$LAB/pki
 api=$net.254 pods=10.201.0.0/16 services=10.202.0.0/20 dns=10.202.0.10
 own=(/etc/cni /opt/cni /var/lib /var/log) # the disk of each node, kept in $LAB/nodeI
+import_image=(ctr -n k8s.io images import --local) # twice as fast as containerd's transfer service
 
 # --- processes ---
 
@@ -188,7 +189,7 @@ init() { # I: process 1 of the node
   file_systems "$i"
   containerd -c "$d/containerd.toml" >> "$LAB/log/containerd$i.log" 2>&1 &
   try ctr version
-  for image in app coredns; do ctr -n k8s.io images import "$root/bin/lab/$image.tar"; done
+  for image in app coredns; do "${import_image[@]}" "$root/bin/lab/$image.tar"; done
   try test -e "$LAB/ready"
   "$hk" kubelet --kubeconfig="$d/kubelet.kubeconfig" --config="$d/kubelet.yaml" --node-ip="$net.$i" >> "$LAB/log/kubelet$i.log" 2>&1 &
   "$hk" kube-proxy --config="$d/proxy.yaml" >> "$LAB/log/proxy$i.log" 2>&1 &
@@ -208,8 +209,8 @@ switch() { # N: configures the control plane's network namespace, which is also 
   ip -n "$name-wire" link set br0 up
   for i in $(seq "$1"); do ip -n "$name-wire" route add "10.201.$i.0/24" via "$net.$i"; done
 }
-on_wire() { # NAME ARGS...: start a program of the control plane
-  start "$1" nsenter --net="$(netns wire)" "$hk" "$@"
+on_wire() { # NAME ARGS...: starts a program of the control plane, which trades memory for CPU time
+  GOGC=400 start "$1" nsenter --net="$(netns wire)" "$hk" "$@"
 }
 api_server() {
   on_wire kube-apiserver --etcd-servers=http://127.0.0.1:2379 --bind-address="$api" --advertise-address="$api" \
@@ -304,7 +305,7 @@ load() { # IMAGE FILE...: loads an image with these programs on every node
   archive=$LAB/images/${image//[\/:]/_}.tar
   pack -o "$archive" -name "$image" "$@"
   for i in $(seq "$n"); do
-    in_node "$i" ctr -n k8s.io images import "$archive" >> "$LAB/log/import.log" 2>&1 &
+    in_node "$i" "${import_image[@]}" "$archive" >> "$LAB/log/import.log" 2>&1 &
     imports+=($!)
   done
   for import in "${imports[@]}"; do wait "$import" || die "cannot import $image: see $LAB/log/import.log"; done
