@@ -23,10 +23,10 @@ func shopReading(n uint64) reading.Reading {
 	}
 	r := reading.Reading{Node: "node1", Time: time.Unix(int64(10*n), 0)}
 	r.Services = []reading.Service{
-		{Key: "shop/api", Names: []string{"api.shop.aether.internal"}, Addresses: []string{"198.18.0.1"}, Ports: []reading.Port{{8080, "http", 1, 1}, {9090, "h2", 1, 1}}},
-		{Key: "shop/db", Names: []string{"db.shop.aether.internal"}, Addresses: []string{"198.18.0.2"}, Ports: []reading.Port{{5432, "tcp", 1, 1}, {5433, "tcp", 2, 0}}},
-		{Key: "shop/cart", Names: []string{"cart.shop.svc"}, Ports: []reading.Port{{80, "http", 1, 1}}, Pods: []reading.Pod{{Name: "shop/cart-1", Node: "node1", Ports: []reading.PodPort{{Number: 80, Target: 8080}}}}},
-		{Key: "tax@east", Names: []string{"tax.east.aether.internal"}, Ports: []reading.Port{{443, "http", 1, 1}}},
+		{Key: "shop/api", Names: []string{"api.shop.aether.internal"}, Addresses: []string{"198.18.0.1"}, Ports: []reading.Port{{Number: 8080, Protocol: "http", Pods: 1, Ready: 1}, {Number: 9090, Protocol: "h2", Pods: 1, Ready: 1}}},
+		{Key: "shop/db", Names: []string{"db.shop.aether.internal"}, Addresses: []string{"198.18.0.2"}, Ports: []reading.Port{{Number: 5432, Protocol: "tcp", Pods: 1, Ready: 1}, {Number: 5433, Protocol: "tcp", Pods: 2, Ready: 0}}},
+		{Key: "shop/cart", Names: []string{"cart.shop.svc"}, Ports: []reading.Port{{Number: 80, Protocol: "http", Pods: 1, Ready: 1}}, Pods: []reading.Pod{{Name: "shop/cart-1", Node: "node1", Ports: []reading.PodPort{{Number: 80, Target: 8080}}}}},
+		{Key: "tax@east", Names: []string{"tax.east.aether.internal"}, Ports: []reading.Port{{Number: 443, Protocol: "http", Pods: 1, Ready: 1}}},
 	}
 	r.Workloads = []reading.Workload{
 		{Pod: "shop/job-1", Names: []string{"shop/job", "shop/web"}},
