@@ -317,7 +317,7 @@ func (f Facts) checkCertificate() Step {
 	}
 	switch {
 	case f.Caller.CertificateEnds.IsZero():
-		s.Text, s.Fault = "", f.Caller.Pod+" has no certificate, so it cannot use mutual TLS: "+logs
+		s.Text, s.Fault = "", f.Caller.Pod+" has no certificate, so its calls through the mesh fail: "+logs
 	case f.Caller.CertificateEnds.Before(f.Time):
 		s.Fault = fmt.Sprintf("the certificate of %s expired at %s and was not renewed: %s", f.Caller.Pod, f.Caller.CertificateEnds.Format(timeFormat), logs)
 	}

@@ -166,7 +166,7 @@ func TestVerdicts(t *testing.T) {
 			f.Service.Peer = "mesh-a"
 		}, []string{"the mesh mesh-a does not export port 9090 of default/payments, only 8080"}},
 		{"other mesh away", "", func(f *explain.Facts) { f.Service.Peer, f.Pods = "mesh-a", nil }, []string{"the mesh mesh-a currently has no ingress for port 9090"}},
-		{"certificate missing", "", func(f *explain.Facts) { f.Caller.CertificateEnds = time.Time{} }, []string{"default/checkout-7d9f has no certificate", "cannot use mutual TLS: check the registrar's log"}},
+		{"certificate missing", "", func(f *explain.Facts) { f.Caller.CertificateEnds = time.Time{} }, []string{"default/checkout-7d9f has no certificate", "calls through the mesh fail: check the registrar's log"}},
 		{"certificate of the mesh's signer missing", "", func(f *explain.Facts) { f.Signer, f.Caller.CertificateEnds = true, time.Time{} }, []string{"logs -l app.kubernetes.io/name=portolan-signer"}},
 		{"certificate expired", "", func(f *explain.Facts) { f.Caller.CertificateEnds = f.Time.Add(-time.Second) }, []string{"expired at 2026-01-02 03:04:04 UTC and was not renewed"}},
 		{"rejected resource", "", func(f *explain.Facts) { f.Rejected = []string{"listener out-http|c1: no such field"} }, []string{"Envoy on node1 rejects", "or roll back to the previous version of the mesh", "listener out-http|c1: no such field"}},

@@ -114,7 +114,7 @@ func (f Facts) explainUnhealthy(p Pod) string {
 	case p.Unmanaged:
 		return f.explainUnmanaged(p)
 	case f.CallsOnePod():
-		return fmt.Sprintf("nothing listens on the port at the pod IP: run `registrar status` on %s", p.Node)
+		return fmt.Sprintf("nothing listens on the port at an address that the mesh uses: run `registrar status` on %s", p.Node)
 	}
 	return fmt.Sprintf("it is not Ready, or nothing listens on the port: run `registrar status` on %s for details", p.Node)
 }

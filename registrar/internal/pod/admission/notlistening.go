@@ -29,7 +29,7 @@ type NotListening struct {
 
 // Problem returns the problem, naming the annotation that advertises the ports.
 func (p NotListening) Problem() Problem {
-	what := "nothing listens on " + formatPorts(p.Ports) + " at the pod IP, so the mesh sends no requests there" + formatListeners(p.Listeners)
+	what := "nothing listens on " + formatPorts(p.Ports) + " at an address that the mesh uses, so no requests are sent there" + formatListeners(p.Listeners)
 	var message string
 	key := p.advertisingKey()
 	value, set := p.Annotations[key]

@@ -24,8 +24,8 @@ func TestNotListening(t *testing.T) {
 		of   NotListening
 		want []string
 	}{
-		{"one of two", both, []string{`endpoint.aether.io/ports="8080,9090=h2": nothing listens on port 9090 at the pod IP`, hint + `list only ports that the pod serves, or "none"`}},
-		{"both", with(func(n *NotListening) { n.Ports = []uint16{8080, 9090} }), []string{"on ports 8080 and 9090 at the pod IP"}},
+		{"one of two", both, []string{`endpoint.aether.io/ports="8080,9090=h2": nothing listens on port 9090 at an address that the mesh uses`, hint + `list only ports that the pod serves, or "none"`}},
+		{"both", with(func(n *NotListening) { n.Ports = []uint16{8080, 9090} }), []string{"on ports 8080 and 9090 at an address that the mesh uses"}},
 		{"the single port", with(func(n *NotListening) {
 			n.Annotations, n.Has, n.Ports = map[string]string{annotation.KeyPort: "8080"}, []port.Port{http}, []uint16{8080}
 		}), []string{`endpoint.aether.io/port="8080": nothing listens on port 8080`}},

@@ -15,8 +15,8 @@ import (
 
 // The events for a multiPort pod when port 9090 is not listening, and when both ports are not.
 const (
-	notListening9090 = `default/payments-1 NotListening: endpoint.aether.io/ports="8080,9090=h2": nothing listens on port 9090 at the pod IP, so the mesh sends no requests there; ` + notListeningHint
-	notListeningBoth = `default/payments-1 NotListening: endpoint.aether.io/ports="8080,9090=h2": nothing listens on ports 8080 and 9090 at the pod IP, so the mesh sends no requests there; ` + notListeningHint
+	notListening9090 = `default/payments-1 NotListening: endpoint.aether.io/ports="8080,9090=h2": nothing listens on port 9090 at an address that the mesh uses, so no requests are sent there; ` + notListeningHint
+	notListeningBoth = `default/payments-1 NotListening: endpoint.aether.io/ports="8080,9090=h2": nothing listens on ports 8080 and 9090 at an address that the mesh uses, so no requests are sent there; ` + notListeningHint
 
 	notListeningHint = `listen on the pod IP, 0.0.0.0 or ::, or list only ports that the pod serves, or "none"`
 )
@@ -183,7 +183,7 @@ func TestNotListeningNewPort(t *testing.T) {
 		advertise("8080,9090=h2,7000")
 		expectLines(t, "before a minute", o.newReports(time.Minute-2*store))
 		expectLines(t, "after it", o.newReports(2*store),
-			`default/payments-1 NotListening: endpoint.aether.io/ports="8080,9090=h2,7000": nothing listens on ports 7000 and 9090 at the pod IP, so the mesh sends no requests there; `+notListeningHint)
+			`default/payments-1 NotListening: endpoint.aether.io/ports="8080,9090=h2,7000": nothing listens on ports 7000 and 9090 at an address that the mesh uses, so no requests are sent there; `+notListeningHint)
 		advertise("8080")
 		expectLines(t, "on its way out", o.newReports(m.cfg.DrainWait))
 		w.reportPorts(keyOf("c1"), listeningOn(8080))
@@ -241,25 +241,25 @@ func TestNotListeningText(t *testing.T) {
 			"on the pod's address alone",
 			map[string]string{annotation.KeyPorts: "8080"},
 			"8080 (only on 10.1.0.2)",
-			`endpoint.aether.io/ports="8080": nothing listens on port 8080 at the pod IP, so the mesh sends no requests there; the application listens on 8080 (only on 10.1.0.2); ` + notListeningHint,
+			`endpoint.aether.io/ports="8080": nothing listens on port 8080 at an address that the mesh uses, so no requests are sent there; the application listens on 8080 (only on 10.1.0.2); ` + notListeningHint,
 		},
 		{
 			"by the key of one port",
 			map[string]string{annotation.KeyPort: "8080"},
 			"",
-			`endpoint.aether.io/port="8080": nothing listens on port 8080 at the pod IP, so the mesh sends no requests there; ` + notListeningHint,
+			`endpoint.aether.io/port="8080": nothing listens on port 8080 at an address that the mesh uses, so no requests are sent there; ` + notListeningHint,
 		},
 		{
 			"by both keys, the default alone",
 			map[string]string{annotation.KeyPorts: "9090", annotation.KeyPort: "8080"},
 			"",
-			`endpoint.aether.io/port="8080": nothing listens on port 8080 at the pod IP, so the mesh sends no requests there; ` + notListeningHint,
+			`endpoint.aether.io/port="8080": nothing listens on port 8080 at an address that the mesh uses, so no requests are sent there; ` + notListeningHint,
 		},
 		{
 			"by no key",
 			map[string]string{annotation.KeyManaged: "true"},
 			"",
-			`the pod has no port annotation, so it advertises "8080": nothing listens on port 8080 at the pod IP, so the mesh sends no requests there; ` +
+			`the pod has no port annotation, so it advertises "8080": nothing listens on port 8080 at an address that the mesh uses, so no requests are sent there; ` +
 				`listen on the pod IP, 0.0.0.0 or ::, or set endpoint.aether.io/ports to only ports that the pod serves, or "none"`,
 		},
 	} {
@@ -283,7 +283,7 @@ func TestNotListeningText(t *testing.T) {
 func TestNotListeningOfFormerAnnotation(t *testing.T) {
 	t.Parallel()
 	const kept = `default/payments-1 NotListening: the pod has the ports "8080,9090=h2", which differ from its current annotations: ` +
-		`nothing listens on port 9090 at the pod IP, so the mesh sends no requests there; ` +
+		`nothing listens on port 9090 at an address that the mesh uses, so no requests are sent there; ` +
 		`listen on the pod IP, 0.0.0.0 or ::, or set endpoint.aether.io/ports to only ports that the pod serves, or "none"`
 	notListening := func(problems []string) []string {
 		return slices.DeleteFunc(problems, func(p string) bool { return !strings.Contains(p, admission.ReasonNotListening) })
