@@ -11,7 +11,8 @@ export LAB PATH=$root/bin/lab:$root/bin/cni:$PATH
 name_of() { echo "$(basename "$1")-$(printf %s "$1" | sha256sum | head -c 6)"; } # DIR: prints the prefix of a lab's network namespaces
 name=$(name_of "$LAB")
 net=$(cat "$LAB/net" 2> /dev/null || echo "${LAB_NET:-10.200.0}") # the first three bytes of the nodes' addresses
-hk=$root/bin/lab/hyperkube pki=$LAB/pki
+# A running lab keeps its Kubernetes release, even if build.sh links another one.
+hk=$(readlink "$LAB/hyperkube" || echo "$root/bin/lab/hyperkube") pki=$LAB/pki
 api=$net.254 pods=10.201.0.0/16 services=10.202.0.0/20 dns=10.202.0.10
 own=(/etc/cni /opt/cni /var/lib /var/log) # the disk of each node, kept in $LAB/nodeI
 import_image=(ctr -n k8s.io images import --local) # twice as fast as containerd's transfer service
@@ -26,6 +27,7 @@ try() { # COMMAND...: repeats it until it succeeds
   done
   die "gave up waiting for: $*"
 }
+with_machine_lock() { { flock 9 && "$@"; } 9< /run; } # COMMAND...: orders the starts and stops of all labs
 netns() { echo "/run/netns/$name-$1"; } # I or wire
 wire() { nsenter --net="$(netns wire)" "$@"; } # nsenter, not `ip netns exec`: that mounts a fresh /sys, without the cgroups
 kubectl_() { (run_kubectl "$@"); }
@@ -246,11 +248,12 @@ preconditions() {
 up() { # [N]
   local n=${1:-1} i
   preconditions
-  ip netns add "$name-wire" 2> /dev/null || die "a lab runs in $LAB: stop it first (lab.sh down), or set LAB to another directory"
+  with_machine_lock ip netns add "$name-wire" 2> /dev/null || die "a lab runs in $LAB: stop it first (lab.sh down), or set LAB to another directory"
   trap 'echo "lab: cannot start: see $LAB/log, then clean up (lab.sh down)" >&2' EXIT
   mkdir -p "$LAB"/{log,pid,pki} "${own[@]}"
   echo "$n" > "$LAB/nodes"
   echo "$net" > "$LAB/net"
+  ln -sfn "$(readlink -f "$root/bin/lab/hyperkube")" "$LAB/hyperkube"
   switch "$n"
   weigh_pods "$n"
   on_wire etcd --data-dir "$LAB/etcd" --unsafe-no-fsync
@@ -338,10 +341,12 @@ down() {
   for ns in $(ip netns list | cut -d' ' -f1); do
     case ${ns#"$name-"} in "$ns") ;; wire | [1-9] | [1-9][0-9]) ip netns del "$ns" ;; esac
   done
-  rm -rf --one-file-system "$LAB"/{etcd,images,log,net,pid,pki,node*,ready,kubeconfig}
+  rm -rf --one-file-system "$LAB"/{etcd,hyperkube,images,log,net,pid,pki,node*,ready,kubeconfig}
   rmdir "$LAB" 2> /dev/null || true
-  # Remove the mount points that up has created, unless another lab uses them.
-  ip netns list | grep -q -- '-wire' || rmdir /sys/fs/cgroup/{,*/}k8s.io "${own[@]}" 2> /dev/null || true
+  with_machine_lock remove_mount_points
+}
+remove_mount_points() { # removes the directories that up has created, unless another lab uses them
+  compgen -G '/run/netns/*-wire' > /dev/null || rmdir /sys/fs/cgroup/{,*/}k8s.io "${own[@]}" 2> /dev/null || true
 }
 
 cmd=${1:-}
