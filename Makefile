@@ -40,11 +40,12 @@ REFERENCE      := go test -count=1 -vet=off -run '^TestReference$$' ./registrar/
 export LONG ?=
 # How many minutes make soak keeps starting new rounds.
 MINUTES ?= 4
-# The name of the image that make image builds. make push has no default.
+# The name of the image that make image builds. make push has no default. IMAGE and ARCH ignore the
+# environment, where other projects set them too.
 UNPUBLISHED := docker.io/portolan/registrar:latest
-export IMAGE ?= $(UNPUBLISHED)
+export IMAGE := $(UNPUBLISHED)
 # The CPU architectures of the nodes that will run the image: amd64, arm64, or amd64,arm64.
-ARCH    ?= $(shell go env GOHOSTARCH)
+ARCH    := $(shell go env GOHOSTARCH)
 comma   := ,
 ARCHITECTURES  = $(sort $(subst $(comma), ,$(ARCH)))
 IMAGE_PROGRAMS = $(foreach arch,$(ARCHITECTURES),$(BIN)/linux-$(arch)/registrar $(BIN)/linux-$(arch)/portolan)

@@ -39,6 +39,20 @@ func TestInstallFile(t *testing.T) {
 	u.wantCleanNodes(t)
 }
 
+// Without values, the chart in a clone uses the image of make image, when each node has imported it. This test must also
+// precede the tests that pull the image.
+func TestWithoutRegistry(t *testing.T) {
+	u := newUser(t)
+	u.run(t, `make image
+		for node in 1 2; do "$ROOT/scripts/lab/lab.sh" node $node ctr -n k8s.io images import "$ROOT/bin/image.tar"; done
+		helm install portolan "$ROOT/registrar/deploy/chart" -n portolan-system --create-namespace --wait
+		`+awaitRollout)
+	u.callPorts(t)
+	u.deleteApplications(t)
+	u.run(t, readScript(t, "docs/upgrade.md", "## Uninstall"))
+	u.wantCleanNodes(t)
+}
+
 // README's commands install the mesh, and the first call and the quick start's commands work. An upgrade that changes a
 // setting replaces every pod of the mesh without a failed request. Uninstalling leaves only what docs/upgrade.md lists.
 func TestLifecycle(t *testing.T) {

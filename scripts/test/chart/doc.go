@@ -2,5 +2,5 @@
 // directory outside the checkout. It contains only tests.
 //
 // `make test-chart` uses the chart and the image of the working tree. `make test-release` sets RELEASE to bin/release,
-// and the tests then use only those artifacts.
+// and all tests but TestWithoutRegistry then use only those artifacts.
 package chart
