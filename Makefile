@@ -76,7 +76,7 @@ SMOKE_TESTS := ^Test(Authorities|PodWithoutThePort|RawTCP|InboundSNI|Identity|DN
 # The parts of make e2e, each of which can have its own lab. The tests of "load" need a fixed request rate, and
 # therefore an idle machine. The tests of "outages" mostly wait. "features" has all other tests.
 E2E_LOAD     := RolledDataplane|PortRollout|ServiceRollout
-E2E_OUTAGES  := InstallAndUninstall|RewritingPrimary|FailedNode|Reboot.*|AddressReuse|RolledRegistrar|WithoutRegistrars|Prometheus
+E2E_OUTAGES  := InstallAndUninstall|RewritingPrimary|FailedNode|Reboot.*|Prometheus
 e2e-load:     E2E_FILTER := -run '^Test($(E2E_LOAD))$$'
 e2e-outages:  E2E_FILTER := -run '^Test($(E2E_OUTAGES))$$'
 e2e-features: E2E_FILTER := -skip '^Test($(E2E_LOAD)|$(E2E_OUTAGES))$$'
@@ -351,7 +351,7 @@ vulncheck: $(BIN)/govulncheck ## check the released programs for known vulnerabi
 .PHONY: compatible
 compatible: root $(BIN)/buf $(BIN)/apidiff ## fail if an API of an earlier release was removed or changed incompatibly
 	scripts/tools/compatible.sh $(BIN)
-	go test -run '^TestSurface' $$(git grep --untracked -l '^func TestSurface' -- '*_test.go' | xargs -n 1 dirname | sort -u | sed 's,^,./,')
+	go test -vet=off -run '^TestSurface' $$(git grep --untracked -l '^func TestSurface' -- '*_test.go' | xargs -n 1 dirname | sort -u | sed 's,^,./,')
 
 .PHONY: fmt
 fmt: $(BIN)/golangci-lint ## format the Go files

@@ -21,15 +21,15 @@ jobs:
       matrix:
         step:
         - ci-programs
-        - demo
-        - demo-federation
-        - e2e-outages
-        - test-chart
-        - test-upgrade
-        - test-applications
         - e2e-features
         - test-clusters
+        - test-chart
+        - demo
+        - demo-federation
+        - test-upgrade
+        - test-applications
         - test-kubernetes
+        - e2e-outages
         - test-variants
         - generate-check
         - lint

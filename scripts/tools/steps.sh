@@ -91,10 +91,11 @@ run_concurrently() { # LIST...
 }
 
 run_stage() { # STAGE
-  local start=$SECONDS ticks lists
+  local start=$SECONDS ticks lists steps step
   IFS='&' read -ra lists <<< "${1//$'\n'/ }"
   if [ ${#lists[@]} = 1 ]; then
-    run_step alone "$1"
+    IFS=';' read -ra steps <<< "${lists[0]}"
+    for step in "${steps[@]}"; do run_step alone "$step"; done
     return
   fi
   ticks=$(read_cpu_ticks)

@@ -37,7 +37,7 @@ func wantFailedSteps(t *testing.T, makefile string, stages []string, patterns ..
 // steps.sh fails the steps that change the mode or the owner of /tmp, and only those.
 func TestStepsWatchTmp(t *testing.T) {
 	t.Parallel()
-	wantFailedSteps(t, "chmod:; chmod 755 /tmp\nchown:; chown 1:2 /tmp\nwrite:; touch /tmp/file\n", []string{"chmod", "write", "chown"},
+	wantFailedSteps(t, "chmod:; chmod 755 /tmp\nchown:; chown 1:2 /tmp\nwrite:; touch /tmp/file\n", []string{"chmod", "write; chown"},
 		"FAILED: changed /tmp from mode 1777, owner 0:0 to mode 755, owner 0:0\n",
 		"FAILED: changed /tmp from mode 755, owner 0:0 to mode 755, owner 1:2\n",
 		"== failures\nmake chmod\nmake chown\n")
