@@ -21,6 +21,9 @@ jobs:
       matrix:
         step:
         - ci-programs
+        - test
+        - test-node
+        - test-federation
         - e2e-features
         - test-clusters
         - test-chart
@@ -30,13 +33,9 @@ jobs:
         - test-applications
         - test-kubernetes
         - e2e-outages
-        - test-variants
         - generate-check
         - lint
         - test-kernels
-        - test
-        - test-federation
-        - test-node
         - e2e-load
     uses: ./.github/workflows/make.yml
     with:
