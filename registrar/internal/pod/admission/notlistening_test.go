@@ -36,7 +36,7 @@ func TestNotListening(t *testing.T) {
 			`the pod has the ports "8080,9090=h2", which differ from its current annotations: `,
 		}},
 		{"no other pod serves it", with(func(n *NotListening) { n.Lost = true }), []string{"no other pod serves it anymore, so requests fail"}},
-		{"elsewhere", with(func(n *NotListening) { n.Listeners = "3000, 8080" }), []string{"sends no requests there; the application listens on 3000, 8080; listen on"}},
+		{"elsewhere", with(func(n *NotListening) { n.Listeners = "3000, 8080" }), []string{"no requests are sent there; the application listens on 3000, 8080; listen on"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			got := tt.of.Problem()
