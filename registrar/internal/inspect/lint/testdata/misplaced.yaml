@@ -82,7 +82,7 @@ metadata:
 ---
 kind: pod # error: Kubernetes has no kind "pod": write Pod
 metadata:
-  annotations: {endpoint.aether.io/weight: "0"} # error: not a whole number
+  annotations: {endpoint.aether.io/weight: "0"} # error: not an integer
 ---
 kind: Database
 metadata:
