@@ -239,6 +239,19 @@ power_cut() { # NODE: its memory is lost, its disk is kept, and all its pods run
   has "ClusterIP from node $n" "$(soon "$lab" node "$n" curl -sS -m 5 "http://$(echo_ip)/")" "pod=echo-"
   has "DNS from a pod on node $n" "$(soon app "$(first app=echo "node$n")" get http://echo/)" "pod=echo-"
 }
+enter_booting_node() { # a node that has its namespaces but no process 1 yet must refuse commands
+  local booting output
+  booting=$(mktemp -d)
+  mkdir "$booting/pid"
+  mkfifo "$booting/started"
+  unshare --pid sh -c 'echo > "$0"; exec sleep 60' "$booting/started" &
+  echo $! > "$booting/pid/node1"
+  read -r < "$booting/started"
+  output=$(LAB=$booting "$lab" node 1 sh -c 'echo "ran as process $$"' 2>&1) || true
+  kill $!
+  rm -r "$booting"
+  has "a command in a booting node" "$output" "has not booted"
+}
 
 spaces() { # the lab's network and process namespaces, as [NUMBER]
   local p
@@ -275,6 +288,7 @@ status
 gc
 images
 power_cut "$nodes"
+enter_booting_node
 k delete namespace check > /dev/null
 [ "${1:-}" != down ] || taken_down "$nodes"
 echo "all ok"

@@ -32,11 +32,13 @@ netns() { echo "/run/netns/$name-$1"; } # I or wire
 wire() { nsenter --net="$(netns wire)" "$@"; } # nsenter, not `ip netns exec`: that mounts a fresh /sys, without the cgroups
 kubectl_() { (run_kubectl "$@"); }
 in_node() { # I COMMAND...: runs it in the current directory
-  local p
+  local p init=
   p=$(cat "$LAB/pid/node$1" 2> /dev/null) || die "no node $1 runs in $LAB"
-  shift
-  # pid_for_children, because the process itself is only the parent of the node's process 1
-  nsenter -t "$p" -m -n -u --pid="/proc/$p/ns/pid_for_children" --wdns="$PWD" -- "$@"
+  # Enter the namespaces of the node's process 1, not those of its parent. Before the parent has forked, a recent kernel
+  # would make COMMAND process 1, and kill the node when COMMAND exits.
+  read -r init _ 2> /dev/null < "/proc/$p/task/$p/children" || true
+  [ -n "$init" ] || { echo "lab: node $1 has not booted: see $LAB/log/node$1.log" >&2; return 1; }
+  nsenter -t "$init" -m -n -u -p --wdns="$PWD" -- "${@:2}"
 }
 start() { # NAME COMMAND...: in the background
   local log=$LAB/log/$1.log pid=$LAB/pid/$1
