@@ -6,7 +6,9 @@ SHELL       := /bin/bash
 .DEFAULT_GOAL := help
 
 # Programs, tests and linters share one build variant. Only the race detector needs a second one.
-export GOFLAGS     := $(filter-out -trimpath,$(shell go env GOFLAGS)) -trimpath
+# The binaries are stripped, so the compiler need not spend time on debug information.
+BUILD_VARIANT      := -trimpath -gcflags=all=-dwarf=false
+export GOFLAGS     := $(filter-out $(BUILD_VARIANT),$(shell go env GOFLAGS)) $(BUILD_VARIANT)
 export CGO_ENABLED := 0
 
 BIN     := $(CURDIR)/bin

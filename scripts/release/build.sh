@@ -25,7 +25,8 @@ work=$(mktemp -d)
 trap 'rm -rf "$work" "$tools/release.part"' EXIT
 umask 022
 SOURCE_DATE_EPOCH=$(git -C "$root" log -1 --format=%ct)
-export VERSION RELEASE_URL=${RELEASE_URL%/} SOURCE_DATE_EPOCH CGO_ENABLED=0 GOFLAGS=-trimpath GOWORK=off LC_ALL=C TZ=UTC
+export VERSION RELEASE_URL=${RELEASE_URL%/} SOURCE_DATE_EPOCH CGO_ENABLED=0 GOWORK=off LC_ALL=C TZ=UTC
+export GOFLAGS='-trimpath -gcflags=all=-dwarf=false' # shares the Makefile's build cache
 git clone --quiet --shared --no-checkout --config core.autocrlf=false "$root" "$work/source"
 cd "$work/source"
 git checkout --quiet --detach "$commit"

@@ -11,7 +11,7 @@ shift
 # -count=1: Go's test cache does not see the programs that a test starts, so it could report a stale pass.
 # -parallel=4: most slow tests wait, so twice as many as the CPUs of a small machine can run.
 # -vet=off: make lint runs vet.
-# -toolexec: the compiler and the linker collect less garbage, as in the Makefile, but the tests keep the default.
+# -toolexec: the compiler and the linker collect garbage less often, as in the Makefile, but the tests keep the default.
 flags=(-count=1 -parallel=4 -vet=off '-toolexec=env GOGC=400')
 if [ -n "${LONG:-}" ]; then flags+=(-timeout=1h); else flags+=(-short -timeout=35m); fi
 # The race detector needs cgo. Everything else is built without it, like the released programs.

@@ -90,7 +90,7 @@ func TestGoInstall(t *testing.T) {
 		nested=$(git -C "$ROOT" ls-files '*/go.mod' | sed 's,^,:!,; s,/go.mod$,,')
 		git -C "$ROOT" archive --format=zip --prefix=`+module+`@`+version+`/ HEAD -- . $nested > "$versions/`+version+`.zip"
 		export GOPROXY="file://$PWD/proxy,file://$(go env GOMODCACHE)/cache/download,$(go env GOPROXY)"
-		export GOMODCACHE=$PWD/modules GOBIN=$PWD GOSUMDB=off GOFLAGS='-modcacherw -trimpath'
+		export GOMODCACHE=$PWD/modules GOBIN=$PWD GOSUMDB=off GOFLAGS='-modcacherw -trimpath -gcflags=all=-dwarf=false'
 		go install `+module+`/{plugins/portolan,registrar,registrar/kubectl-portolan}@`+version)
 	wantVersion(t, dir, "", version, "registrar", "portolan", "kubectl-portolan")
 }
