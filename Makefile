@@ -89,7 +89,7 @@ KERNELS         ?= $(if $(LONG),oldoldstable stable-backports)
 KERNEL_PACKAGES ?= $(addprefix ./plugins/,capture connection inbound portolan/internal/pin) \
 	$(addprefix ./registrar/internal/,dns/pods host/destinations host/listen pod/podnet)
 # Directories whose product code starts no goroutine and shares no state, so that the race detector has nothing to find.
-WITHOUT_RACE := ./api/% $(addprefix ./plugins/,connection internal/netns portolan/internal/netconf portolan/internal/pin) \
+WITHOUT_RACE := ./api/% ./registrar/deploy $(addprefix ./plugins/,connection internal/netns portolan/internal/netconf portolan/internal/pin) \
 	$(addprefix ./registrar/internal/,pod/admission envoy/protocolcheck host/atomicfile mesh/catalogue pod/cri dns/responder \
 		inspect/explain federation/consumer federation/owner installer/plugintest model mesh/projection envoy/xds/resource envoy/xds/wire) \
 	$(addprefix ./scripts/,cmd/demo harness/expect harness/netnstest harness/page)
@@ -229,7 +229,10 @@ $(BIN)/kernels/%: $(KERNEL_TESTS)/download.sh
 test-kubernetes: $(BIN)/gotestsum $(BIN)/helm ## run the tests that start an API server, and the SPIRE tests (with LONG=1 against the real SPIRE)
 	@scripts/tools/packages.sh openssl gcc
 	@scripts/lab/build.sh hyperkube $(if $(LONG),spire)
-	$(GOTEST) kubernetes -race $(KUBERNETES_TESTS)
+	@status=0; \
+	$(if $(LONG),,$(GOTEST) kubernetes $(filter $(WITHOUT_RACE),$(KUBERNETES_TESTS)) || $(keep-status);) \
+	$(GOTEST) kubernetes-race -race $(filter-out $(WITHOUT_RACE),$(KUBERNETES_TESTS)) || $(keep-status); \
+	exit $$status
 
 .PHONY: e2e e2e-load e2e-outages e2e-features
 e2e: ## run the tests on a real Kubernetes of two nodes (KEEP=1 leaves it up); e2e-features, e2e-outages and e2e-load run its parts

@@ -100,6 +100,14 @@ func (l *lineCounter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
+// scaleRate returns a fifth of the rate in the short form, for loads that run long enough to use much CPU time.
+func scaleRate(full int) int {
+	if testing.Short() {
+		return full / 5
+	}
+	return full
+}
+
 // startLoad makes a pod send requests to the URLs in turn, at rate requests per second, until stop is called.
 func (c *cluster) startLoad(t *testing.T, pod *corev1.Pod, rate int, urls ...string) *load {
 	t.Helper()

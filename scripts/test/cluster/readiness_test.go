@@ -77,7 +77,7 @@ func TestReadiness(t *testing.T) {
 		if n, answers := failedResponses(c.sendRequests(t, &callers[i], urls...)); n != 0 {
 			t.Fatalf("%s: %v", callers[i].Name, answers)
 		}
-		loads = append(loads, c.startLoad(t, &callers[i], 50, urls...))
+		loads = append(loads, c.startLoad(t, &callers[i], scaleRate(50), urls...))
 	}
 
 	ctx, stop := context.WithCancel(t.Context())

@@ -119,7 +119,7 @@ func (c *cluster) loadPayments(t *testing.T, namespace string, callers []corev1.
 		if n, answers := failedResponses(c.sendRequests(t, &callers[i], urls...)); n != 0 {
 			t.Fatalf("%s: %v", callers[i].Name, answers)
 		}
-		loads[i] = c.startLoad(t, &callers[i], perNode, append([]string{"-keepalive=false"}, urls...)...)
+		loads[i] = c.startLoad(t, &callers[i], scaleRate(perNode), append([]string{"-keepalive=false"}, urls...)...)
 	}
 	return loads
 }
@@ -289,7 +289,7 @@ func TestChangedPorts(t *testing.T) {
 		if n, answers := failedResponses(c.sendRequests(t, &callers[i], url+":8080/", url+":9090/")); n != 0 {
 			t.Fatalf("%s: %v", callers[i].Name, answers)
 		}
-		loads[i] = c.startLoad(t, &callers[i], perNode, "-keepalive=false", url+":8080/")
+		loads[i] = c.startLoad(t, &callers[i], scaleRate(perNode), "-keepalive=false", url+":8080/")
 	}
 	annotate := func(ports string) {
 		c.kubectl(t, "-n", namespace, "annotate", "--overwrite", "pod", "payments", "endpoint.aether.io/ports="+ports)

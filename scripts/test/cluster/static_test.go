@@ -41,7 +41,7 @@ func TestStaticPod(t *testing.T) {
 	c.awaitServing(t, namespace, "fixed", 1)
 	var loads []*load
 	for i := range callers {
-		loads = append(loads, c.startLoad(t, &callers[i], 50, "http://fixed.static.aether.internal/", "http://fixed.static.aether.internal:9090/"))
+		loads = append(loads, c.startLoad(t, &callers[i], scaleRate(50), "http://fixed.static.aether.internal/", "http://fixed.static.aether.internal:9090/"))
 	}
 	mirror := c.awaitMirrorPod(t, namespace, name, "")
 	c.kubectl(t, "-n", namespace, "delete", "pod", name, "--grace-period=0", "--force")
