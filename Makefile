@@ -76,7 +76,7 @@ PACKAGE_TESTS      = $(filter-out $(ENVOY_TESTS) $(NODE_TESTS) $(APPLICATION_TES
 # The node tests that also belong to the first tier: the path of a multi-port service from ADD to the response.
 SMOKE_TESTS := ^Test(Authorities|PodWithoutThePort|RawTCP|InboundSNI|Identity|DNS|PortIsAddedAndRemoved|CheckStatusGC|PodAddress)$$
 # The parts of make e2e, each of which can have its own lab. The tests of "load" need a fixed request rate, and
-# therefore an idle machine. The tests of "outages" mostly wait. "features" has all other tests.
+# therefore an idle machine. The tests of "outages" are too slow for .ci/run. "features" has all other tests.
 E2E_LOAD     := RolledDataplane|PortRollout|ServiceRollout
 E2E_OUTAGES  := InstallAndUninstall|RewritingPrimary|FailedNode|Reboot.*|Prometheus
 e2e-load:     E2E_FILTER := -run '^Test($(E2E_LOAD))$$'
