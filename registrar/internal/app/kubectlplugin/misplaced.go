@@ -18,7 +18,7 @@ import (
 // addMisplaced looks for misplaced keys on the workloads of a caller or a target that is not in the mesh. It runs no
 // command if both are in the mesh.
 func addMisplaced(ctx context.Context, s process.Streams, c *kubectl.Cluster, f *explain.Facts) {
-	pods, services := f.ListOutsideTargets(), f.ListMissingServices()
+	pods, services, keys := f.ListOutsideTargets(), f.ListMissingServices(), f.ListJoinKeys()
 	names := slices.Concat(pods, services)
 	if f.IsCallerOutside() {
 		names = append(names, f.Caller.Pod)
@@ -36,7 +36,7 @@ func addMisplaced(ctx context.Context, s process.Streams, c *kubectl.Cluster, f 
 			ofCaller := f.IsCallerOutside() && ownsPod(w, f.Caller.Pod)
 			ofTarget := slices.ContainsFunc(pods, func(pod string) bool { return ownsPod(w, pod) }) ||
 				slices.ContainsFunc(services, func(service string) bool { return mayHaveName(w, service) })
-			if finding, ok := findCause(w, f.Kube != nil); ok && (ofCaller || ofTarget) {
+			if finding, ok := findCause(w, keys); ok && (ofCaller || ofTarget) {
 				f.Misplaced = append(f.Misplaced, explain.Misplaced{OfCaller: ofCaller, Problem: finding.Describe()})
 			}
 		}
@@ -59,13 +59,8 @@ func mayHaveName(w kubectl.Workload, service string) bool {
 	return ok && slices.Contains([]string{w.Metadata.Name, w.Metadata.Annotations[annotation.KeyService], w.Template.Annotations[annotation.KeyService]}, name)
 }
 
-// findCause returns the first misplaced key that decides whether the workload's pods have a mesh name or, for a call to a
-// Kubernetes Service, whether they use the mesh for Services.
-func findCause(w kubectl.Workload, forServices bool) (lint.Finding, bool) {
-	keys := []string{annotation.KeyManaged, annotation.KeyPort, annotation.KeyPorts, annotation.KeyService}
-	if forServices {
-		keys = append(keys, annotation.KeyServices)
-	}
+// findCause returns the first of these keys that is misplaced on the workload.
+func findCause(w kubectl.Workload, keys []string) (lint.Finding, bool) {
 	w.Metadata.Labels, w.Metadata.Annotations = maps.Clone(w.Metadata.Labels), maps.Clone(w.Metadata.Annotations)
 	isOther := func(key, _ string) bool { return !slices.Contains(keys, annotation.Meant(key)) }
 	maps.DeleteFunc(w.Metadata.Labels, isOther)

@@ -5,10 +5,8 @@ import (
 	"context"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
-	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/outcome"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/netpath"
@@ -19,7 +17,7 @@ import (
 
 // addEvidence adds the latest calls that Envoy has counted for the call.
 func (c *Explain) addEvidence(ctx context.Context, f *explain.Facts, caller model.Pod, records []model.Endpoint) {
-	want, ok := identifyFlow(f, caller)
+	want, ok := f.SelectFlows(caller)
 	if !ok || !c.canReadCalls(f) || f.Caller.Fault != "" {
 		return
 	}
@@ -28,15 +26,11 @@ func (c *Explain) addEvidence(ctx context.Context, f *explain.Facts, caller mode
 		f.Evidence.Problem = err.Error()
 		return
 	}
-	recent = slices.DeleteFunc(recent, func(r traffic.Recent) bool {
-		// Calls to a pod's address are raw TCP. HTTP flows with the same labels belong to a service named after the account.
-		isOther := f.Kube != nil && f.Kube.Direct && r.Protocol != port.TCP.String()
-		return isOther || r.Caller != want.Caller || r.Service != want.Service || r.Port != want.Port
-	})
+	recent = slices.DeleteFunc(recent, func(r traffic.Recent) bool { return !want.Matches(r.Flow) })
 	f.Evidence = sumLatest(recent, want.Protocol)
 	switch e := &f.Evidence; {
 	case e.Calls == 0:
-		e.Refusal = c.findRefusal(ctx, want)
+		e.Refusal = c.findRefusal(ctx, want.Flow)
 	case e.Failed == 0 || e.Change != "":
 	case areCalledPodsNewer(f, records, e.Time):
 		e.Change = "the destination pods have since been replaced"
@@ -87,31 +81,6 @@ func (c *Explain) addRejections(ctx context.Context, f *explain.Facts, local []a
 			}
 		}
 	}
-}
-
-// identifyFlow returns the labels under which Envoy counts the call. Protocol is empty if it depends on the client.
-// ok is false if the call leads to no port.
-func identifyFlow(f *explain.Facts, caller model.Pod) (flow traffic.Flow, ok bool) {
-	if f.Kube == nil {
-		if f.Service == nil || f.Service.Route == nil {
-			return flow, false
-		}
-		service, _ := f.Service.ParentName()
-		service, _, _ = strings.Cut(service, "@") // the labels of an imported service omit the peer
-		return traffic.Flow{Caller: caller.Service.String(), Service: service, Port: strconv.Itoa(int(f.Port())), Protocol: f.Service.Route.Protocol}, true
-	}
-	flow = traffic.Flow{Caller: caller.Namespace + "/" + caller.ReportedName(), Port: strconv.Itoa(int(f.Call.KubePort()))}
-	switch k := f.Kube; {
-	case !f.Caller.Services || len(k.Endpoints) == 0:
-		return flow, false
-	case k.Direct:
-		flow.Service = explain.FormatAccount(k.Endpoints[0].SPIFFE)
-	case k.Service.Protocol == port.TCP.String():
-		flow.Service, flow.Protocol = k.Service.Name, k.Service.Protocol
-	default:
-		flow.Service = k.Service.Name
-	}
-	return flow, true
 }
 
 // sumLatest adds up the flows of a port that had calls most recently. A port has several flows if it has plaintext
@@ -166,7 +135,7 @@ func (c *Explain) addPath(ctx context.Context, f *explain.Facts, caller model.Po
 	attempts := netpath.Sample(targets, maxPathAttempts)
 	connectAll(ctx, attempts, map[string]string{f.Caller.Pod: caller.Netns})
 	// A terminating pod still gets the calls to its own name or address.
-	byPod := f.CallsOnePod() || f.Kube != nil && f.Kube.Direct
+	byPod := f.IsDirect()
 	f.Path.Total, f.Path.Attempts = len(targets), c.paths.dropDeparted(attempts, func(ep model.Endpoint) bool { return byPod || !isDraining(ep) })
 	c.paths.diagnoseFailures(ctx, f.Path.Attempts)
 }

@@ -93,7 +93,7 @@ func (t callTarget) concludeSilent(a Answer, e Evidence) Answer {
 // findLastingFailure returns the most frequent failure whose cause the other steps cannot see, and the number of all
 // such failures. The other steps have already found that the remaining causes are gone.
 func (t callTarget) findLastingFailure(e Evidence) (most outcome.Failure, count uint64) {
-	if e.Change != "" || t.sharesCounters {
+	if e.Change != "" || t.direct {
 		return "", 0
 	}
 	for _, failure := range traffic.SortByCount(e.Failures) {
@@ -110,7 +110,7 @@ func (t callTarget) describeChange(e Evidence) string {
 	switch {
 	case e.Change != "":
 		return e.Change
-	case t.sharesCounters:
+	case t.direct:
 		return "the count includes calls to other pods"
 	}
 	return "no current cause was found"

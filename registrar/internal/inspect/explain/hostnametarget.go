@@ -3,6 +3,7 @@ package explain
 import (
 	"fmt"
 	"net/netip"
+	"strconv"
 	"strings"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
@@ -18,6 +19,7 @@ func newHostnameTarget(f Facts) callTarget {
 		fullName:      f.Call.Name(),
 		endpoints:     make([]endpoint, 0, len(f.Pods)),
 		log:           logFilter{host: f.Call.Host, authority: f.Call.Name(), port: f.Port()},
+		joinKeys:      listHostnameKeys(),
 		callerOutside: f.Caller.Unnamed || f.Caller.Fault != "" && f.Caller.SPIFFE == "",
 	}
 	for i := range f.Pods {
@@ -30,11 +32,19 @@ func newHostnameTarget(f Facts) callTarget {
 	}
 	t.description, t.peer, t.fixes = fmt.Sprintf("port %d of %s", f.Port(), s.Name), s.Peer, s.suggestFixes()
 	t.log.service, t.log.onePod = s.ParentName()
-	t.log.addresses, t.sharesCounters = s.Addresses, t.log.onePod
+	t.log.addresses, t.direct = s.Addresses, t.log.onePod
+	if s.Route != nil {
+		t.flows.Service, _, _ = strings.Cut(t.log.service, "@") // the labels of an imported service omit the peer
+		t.flows.Port, t.flows.Protocol = strconv.Itoa(int(f.Port())), s.Route.Protocol
+	}
 	if f.isGuess() {
 		t.fixes.guess = f.suggestFullName()
 	}
 	return t
+}
+
+func listHostnameKeys() []string {
+	return []string{annotation.KeyManaged, annotation.KeyPort, annotation.KeyPorts, annotation.KeyService}
 }
 
 // convertPod leaves the transport empty if the call has no route.

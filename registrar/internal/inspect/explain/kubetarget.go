@@ -3,7 +3,9 @@ package explain
 import (
 	"fmt"
 	"net/netip"
+	"strconv"
 
+	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/netpath"
 )
@@ -23,9 +25,13 @@ func newKubeTarget(f Facts) callTarget {
 			protocol:    checkApplication + "; if it does not accept the client's HTTP version, change the client; if it needs raw TCP, " + declareTCP,
 			declareTCP:  declareTCP,
 		},
-		sharesCounters: k.Direct,
-		meshOptional:   true,
-		callerOutside:  !f.Caller.Services,
+		direct:        k.Direct,
+		meshOptional:  true,
+		callerOutside: !f.Caller.Services,
+		joinKeys:      append(listHostnameKeys(), annotation.KeyServices),
+	}
+	if f.Caller.Services && len(k.Endpoints) > 0 {
+		t.flows = k.selectFlows(number)
 	}
 	if !k.Direct {
 		t.log.service = k.Service.Name
@@ -38,6 +44,20 @@ func newKubeTarget(f Facts) callTarget {
 		t.endpoints = append(t.endpoints, k.convertEndpoint(&k.Endpoints[i], f.Caller.Pod, bypassed))
 	}
 	return t
+}
+
+func (k *Kube) selectFlows(number uint16) FlowSelector {
+	s := FlowSelector{byReportedName: true, onlyTCP: k.Direct}
+	s.Port = strconv.Itoa(int(number))
+	switch {
+	case k.Direct:
+		s.Service = FormatAccount(k.Endpoints[0].SPIFFE)
+	case k.Service.Protocol == port.TCP.String():
+		s.Service, s.Protocol = k.Service.Name, k.Service.Protocol
+	default:
+		s.Service = k.Service.Name
+	}
+	return s
 }
 
 func (k *Kube) convertEndpoint(e *KubeEndpoint, caller string, bypassed bool) endpoint {

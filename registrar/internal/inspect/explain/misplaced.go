@@ -32,6 +32,11 @@ func (f Facts) ListMissingServices() []string {
 	return newCallTarget(f).missingServices
 }
 
+// ListJoinKeys returns the annotations and labels that decide whether a pod joins the mesh for this kind of call.
+func (f Facts) ListJoinKeys() []string {
+	return newCallTarget(f).joinKeys
+}
+
 // applyMisplaced adds the misplaced keys to an answer. If one of them explains the verdict, its fix replaces the advice
 // to annotate the running pod, which the next rollout would undo.
 func (t callTarget) applyMisplaced(a Answer, keys []Misplaced) Answer {

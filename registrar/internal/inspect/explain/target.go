@@ -19,13 +19,16 @@ type callTarget struct {
 	peer      string
 	endpoints []endpoint
 	log       logFilter
+	flows     FlowSelector
 	fixes     fixes
-	// sharesCounters is true for a call to one pod, which Envoy counts together with calls to other pods.
-	sharesCounters bool
+	// direct is true for a call to a pod's own hostname or IP, which Envoy counts together with calls to other pods.
+	direct bool
 	// meshOptional is true if a caller or an endpoint outside the mesh makes the call use plaintext rather than fail.
 	meshOptional bool
 	// callerOutside is true if the caller has not joined the mesh for this kind of call.
 	callerOutside bool
+	// joinKeys are the annotations and labels that decide whether a pod joins the mesh for this kind of call.
+	joinKeys []string
 	// missingServices are the services that the call may mean and that are not in the mesh.
 	missingServices []string
 }
@@ -71,6 +74,9 @@ func newCallTarget(f Facts) callTarget {
 	}
 	return newHostnameTarget(f)
 }
+
+// IsDirect reports whether the call is for a pod's own hostname or IP, so that Envoy does not choose the pod.
+func (f Facts) IsDirect() bool { return newCallTarget(f).direct }
 
 func (t callTarget) filterEndpoints(keep func(endpoint) bool) []endpoint {
 	return slices.DeleteFunc(slices.Clone(t.endpoints), func(e endpoint) bool { return !keep(e) })
