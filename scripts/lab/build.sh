@@ -52,7 +52,9 @@ compile() { # PROGRAM DIR FLAG...
 }
 install_packages() { # hyperkube DIR FLAG...: creates a hyperkube that runs conda-forge's binaries
   echo "installing ${packages[*]} from conda-forge (KUBERNETES=source builds Kubernetes instead)"
-  micromamba create --quiet --yes --override-channels --channel conda-forge --prefix "$2/.packages" "${packages[@]}"
+  MAMBA_ROOT_PREFIX=$2/.mamba micromamba create --quiet --yes --override-channels --channel conda-forge \
+    --prefix "$2/.packages" "${packages[@]}"
+  rm -rf "$2/.mamba"
   # conda-forge's etcd 3.4.16 is too old for the API server's streaming lists, which the registrar uses.
   (cd "$(home "$1")" && go build "${@:3}" -o "$2/.packages/bin/etcd" go.etcd.io/etcd/server/v3)
   printf '#!/bin/sh\nname=$1\nshift\nexec "$(dirname "$(readlink -f "$0")")/.packages/bin/$name" "$@"\n' > "$2/hyperkube"
