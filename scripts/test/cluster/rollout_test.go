@@ -68,7 +68,7 @@ func TestRolledRegistrar(t *testing.T) {
 	for _, name := range firsts {
 		c.awaitServing(t, namespace, name, 1)
 	}
-	loads := c.loadPayments(t, namespace, callers)
+	loads := c.loadPayments(t, namespace, callers, perNode) // a lower rate could miss a short gap
 	old := c.awaitPods(t, meshNamespace, registrars, nodes)
 	c.kubectl(t, "-n", meshNamespace, "rollout", "restart", "daemonset/portolan-registrar")
 	asked := 0
@@ -111,7 +111,7 @@ func (c *cluster) notReplaced(ctx context.Context, selector string, old []corev1
 
 // loadPayments makes every client send requests to both ports of payments, each over a new connection and therefore
 // with a new DNS lookup.
-func (c *cluster) loadPayments(t *testing.T, namespace string, callers []corev1.Pod) []*load {
+func (c *cluster) loadPayments(t *testing.T, namespace string, callers []corev1.Pod, perSecond int) []*load {
 	t.Helper()
 	urls := []string{"http://payments." + namespace + ".aether.internal/", "http://payments." + namespace + ".aether.internal:9090/"}
 	loads := make([]*load, len(callers))
@@ -119,7 +119,7 @@ func (c *cluster) loadPayments(t *testing.T, namespace string, callers []corev1.
 		if n, answers := failedResponses(c.sendRequests(t, &callers[i], urls...)); n != 0 {
 			t.Fatalf("%s: %v", callers[i].Name, answers)
 		}
-		loads[i] = c.startLoad(t, &callers[i], scaleRate(perNode), append([]string{"-keepalive=false"}, urls...)...)
+		loads[i] = c.startLoad(t, &callers[i], perSecond, append([]string{"-keepalive=false"}, urls...)...)
 	}
 	return loads
 }
@@ -167,7 +167,7 @@ func TestWithoutRegistrars(t *testing.T) {
 	c.awaitPods(t, namespace, "app=deleted", 1)
 	c.awaitServing(t, namespace, "payments", 2)
 	c.awaitServing(t, namespace, "deleted", 1)
-	loads := c.loadPayments(t, namespace, callers)
+	loads := c.loadPayments(t, namespace, callers, scaleRate(perNode))
 
 	t.Cleanup(func() { // the next test needs the registrars
 		if _, err := c.kubectlInput(context.WithoutCancel(t.Context()), "", "-n", meshNamespace, "patch", "daemonset/portolan-registrar", "--patch", startRegistrars); err != nil {
