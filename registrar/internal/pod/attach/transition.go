@@ -268,7 +268,7 @@ func (t transition) assignName(ctx context.Context, named model.Pod) error {
 	}
 	t.listeners.confirmPorts(ctx, named)
 	t.ports.reconcile(context.WithoutCancel(ctx), t.key)
-	t.log.Info("running pod got its mesh name", "attachment", t.key.String(), "pod", named.Name, "service", named.Service.String())
+	t.log.Info("running pod got its mesh hostname", "attachment", t.key.String(), "pod", named.Name, "service", named.Service.String())
 	return nil
 }
 
