@@ -29,6 +29,9 @@ type Open struct {
 	socket socket
 }
 
+// IsEstablished reports whether the handshake is complete, and neither side has closed the connection.
+func (c Open) IsEstablished() bool { return c.socket.State == unix.BPF_TCP_ESTABLISHED }
+
 // List returns the connections in the network namespace at path, in both directions.
 func List(path string) ([]Open, error) {
 	d, err := openDiag(path)

@@ -4,6 +4,7 @@
 // process of the mesh is down. It admits loopback, the mesh's ports, the ranges in the rule, and probes.
 //
 // When a rule changes, the connections that it refuses are reset. On a kernel that cannot do that, Block cuts them off.
+// ListUncaptured and ResetUncaptured find and reset plaintext connections from the client's side.
 //
 // Neither the source address nor the TTL distinguishes the kubelet's probes from masqueraded NodePort traffic, so a
 // probe proves itself with a token. Tokens is a table in the node's network namespace. It writes a pod's token into

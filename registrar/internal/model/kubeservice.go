@@ -15,6 +15,8 @@ type KubeService struct {
 	Ports []ServicePort `json:",omitempty"`
 	// HasSelector is set if Kubernetes manages the Service's endpoints.
 	HasSelector bool `json:",omitempty"`
+	// Selector has the syntax of `kubectl -l`. It is only displayed, and v0.3.0 did not store it.
+	Selector string `json:",omitempty"`
 	// ClientIPAffinity is set for sessionAffinity: ClientIP.
 	ClientIPAffinity bool `json:",omitempty"`
 	// LocalTraffic is set for internalTrafficPolicy: Local.

@@ -56,7 +56,7 @@ type Workload struct {
 	ObjectUID string
 	// Account is the pod's ServiceAccount.
 	Account string
-	// Owner is the result of NameOwner. It is set only if Account is DefaultAccount.
+	// Owner is the result of NameOwner.
 	Owner string
 	// AppNames are the values of the pod's labels app.kubernetes.io/name and app, in that order. For a pod that Flagger
 	// has copied, they end with the original's value.

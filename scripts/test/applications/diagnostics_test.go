@@ -89,7 +89,7 @@ func (s *diagnosedShop) describeMismatch(t *testing.T, command string, status in
 // not. Deliberate exceptions fail no check, and a pod that has to stay out does.
 func TestServiceDiagnostics(t *testing.T) {
 	s := startDiagnosedShop(t)
-	s.awaitCommand(t, "status", 0, `\(no service yet\)`, `shop/web \S+ \S+ yes 80=http 2\+1/3, 6379=tcp 2\+1/3`, `shop/client - \S+ attached on`)
+	s.awaitCommand(t, "status", 0, `\(no service has a mesh hostname\)`, `shop/web \S+ \S+ yes 80=http 2\+1/3, 6379=tcp 2\+1/3`, `shop/client - \S+ attached on`)
 	s.awaitCommand(t, "check", 0,
 		"ok 2 of 4 carried by the mesh",
 		"shop/sticky: not carried by the mesh: it has sessionAffinity",

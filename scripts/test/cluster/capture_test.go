@@ -31,6 +31,8 @@ type connection struct {
 	readable bool
 	// sent is set once the client has sent data.
 	sent bool
+	// bytes counts the data of both directions.
+	bytes int
 }
 
 // uses reports whether the packets so far show that the connection uses a transport. A connection that has
@@ -134,6 +136,7 @@ func (c *capture) recordSegment(s segment) {
 	case !c.opened[i].sent && len(s.payload) > 0:
 		c.opened[i].sent, c.opened[i].handshake = true, bytes.HasPrefix(s.payload, []byte{22, 3})
 	}
+	c.opened[i].bytes += len(s.payload)
 	if bytes.Contains(s.payload, []byte(marker)) || bytes.HasPrefix(s.payload, []byte(http2Preface)) {
 		c.opened[i].readable = true
 	}

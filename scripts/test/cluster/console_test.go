@@ -27,6 +27,20 @@ func TestClusterConsole(t *testing.T) {
 	c.awaitPods(t, namespace, "app=silent", 1)
 	c.awaitServing(t, namespace, "tea", 1)
 
+	await := c.startConsole(t)
+	await("", `console/tea`)
+	for i := range callers {
+		c.sendRequests(t, &callers[i], "-n", "20", "http://tea."+namespace+".aether.internal/")
+	}
+	await("service?name="+namespace+"/tea", fmt.Sprintf(`console/shop console/tea:8080 [0-9.]+/s none [0-9. ms]*\b%d Explain`, 20*nodes))
+	await("explain?caller=console/shop&service=console/tea&port=8080", `kubectl portolan explain console/\S+ tea.console.aether.internal:8080 reaches `)
+	await("checks", `Checks: (healthy|warning|failing) .* node1 \S+ .* node2 \S+ .* Nodes .* node1 [0-9:]+ none node2 [0-9:]+ none`)
+	await("service?name="+namespace+"/silent", `down console/silent:9099 no ready pod .* console/silent node2 [0-9.]+ 9099 unhealthy`)
+}
+
+// startConsole serves the console until the test ends. await waits until the text of a page matches a pattern.
+func (c *cluster) startConsole(t *testing.T) (await func(path, pattern string)) {
+	t.Helper()
 	cmd := c.portolanCommand(t.Context(), t, "console", "--address=127.0.0.1:0")
 	out, err := cmd.StdoutPipe()
 	if err != nil {
@@ -44,7 +58,7 @@ func TestClusterConsole(t *testing.T) {
 		t.Fatal(err)
 	}
 	url, _, _ := strings.Cut(line, " ")
-	await := func(path, pattern string) {
+	return func(path, pattern string) {
 		t.Helper()
 		want := regexp.MustCompile(pattern)
 		wait.Within(t, waitTimeout, func() string {
@@ -55,12 +69,4 @@ func TestClusterConsole(t *testing.T) {
 			return ""
 		})
 	}
-	await("", `console/tea`)
-	for i := range callers {
-		c.sendRequests(t, &callers[i], "-n", "20", "http://tea."+namespace+".aether.internal/")
-	}
-	await("service?name="+namespace+"/tea", fmt.Sprintf(`console/shop console/tea:8080 [0-9.]+/s none [0-9. ms]*\b%d Explain`, 20*nodes))
-	await("explain?caller=console/shop&service=console/tea&port=8080", `kubectl portolan explain console/\S+ tea.console.aether.internal:8080 reaches `)
-	await("checks", `Checks: (healthy|warning|failing) .* node1 \S+ .* node2 \S+ .* Nodes .* node1 [0-9:]+ none node2 [0-9:]+ none`)
-	await("service?name="+namespace+"/silent", `down console/silent:9099 no ready pod .* console/silent node2 [0-9.]+ 9099 unhealthy`)
 }

@@ -32,7 +32,7 @@ func TestStatusText(t *testing.T) {
 	problem := strings.TrimSpace(strings.Repeat("dial unix /run/portolan/dns/dns.sock: no such file; ", 6))
 	doc := status.Document{Node: "n1", Version: "v1", Ready: true, DNS: status.DNS{Problem: problem}}
 	_, out, _ := registrar.Run("status", "--admin-socket", apptest.ServeStatus(t, doc))
-	for _, want := range []string{"Envoy: none is connected", "(no service yet)", "(no pod of this node is in the mesh)"} {
+	for _, want := range []string{"Envoy: none is connected", "(no service has a mesh hostname)", "(no pod of this node is in the mesh)"} {
 		if !strings.Contains(out, want) {
 			t.Errorf("%q is not in\n%s", want, out)
 		}

@@ -49,6 +49,7 @@ func (d *daemon) adminRoutes() *http.ServeMux {
 	mux.HandleFunc(status.CheckPath, h.handleCheck)
 	mux.HandleFunc(status.ConsolePath, h.handleConsole)
 	mux.HandleFunc(status.AccessPath, h.handleAccess)
+	mux.HandleFunc(status.ReconnectPath, d.handleReconnect)
 	mux.HandleFunc(status.EnvoyReadyPath, d.handleEnvoyReady)
 	mux.HandleFunc(status.EnvoyDrainPath, d.handleEnvoyDrain)
 	mux.HandleFunc(status.RootsPath, d.handleRoots)

@@ -56,7 +56,7 @@ func mergeChecks(nodes []kubectl.Node, found [][]check.Result, namespace string)
 			switch one.Name {
 			case check.VersionName:
 				versions[node.Name] = one.Found
-			case check.ServicesName, check.KubeServicesName, check.NamespaceRulesName, check.PlaintextName:
+			case check.ServicesName, check.KubeServicesName, check.NamespaceRulesName, check.PlaintextName, check.BypassesName:
 				shared[one.Name] = append(shared[one.Name], one)
 				continue
 			}
@@ -76,6 +76,9 @@ func mergeChecks(nodes []kubectl.Node, found [][]check.Result, namespace string)
 	}
 	if results := shared[check.PlaintextName]; len(results) > 0 {
 		all = append(all, check.MergePlaintext(results))
+	}
+	if results := shared[check.BypassesName]; len(results) > 0 {
+		all = append(all, check.MergeFindings(check.BypassesName, results))
 	}
 	return append(all, checkVersions(versions, namespace))
 }

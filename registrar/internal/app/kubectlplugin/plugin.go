@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -69,13 +70,17 @@ func NewCommand(s process.Streams, program string) *cobra.Command {
 	f.StringVar(&c.Kubeconfig, "kubeconfig", "", "path of the kubeconfig file (default: $KUBECONFIG, or ~/.kube/config)")
 	f.StringVar(&c.Context, "context", "", "name of the kubeconfig context (default: the current context)")
 	f.StringVar(&c.Namespace, "mesh-namespace", model.DefaultMeshNamespace, "namespace of the mesh's own pods")
+	f.Var((*requestTimeout)(&c.Timeout), "request-timeout", "timeout for each request, such as 30s (default: 20s for a registrar, none for the API server)")
 	root.AddCommand(
 		newExplainCommand(s, c), newStatusCommand(s, c), newCheckCommand(s, c), newConsoleCommand(s, c),
 		newAccessCommand(s, c), newVersionCommand(s, c), newTopCommand(s, c),
-		newLintCommand(s),
+		newLintCommand(s), newReconnectCommand(s, c),
 	)
 	for _, cmd := range root.Commands() {
 		cmd.Args = withUsage(cmd.Args)
+		if slices.Contains([]string{"check", "status", "console"}, cmd.Name()) {
+			cmd.Flags().BoolP("all-namespaces", "A", false, "has no effect, because the command always covers all namespaces")
+		}
 	}
 	addCompletions(root, c)
 	root.SetFlagErrorFunc(explainFlagError)

@@ -60,14 +60,24 @@ func TestKubectlFlags(t *testing.T) {
 	const script = `echo "ran $*" >&2; exit 1`
 	for args, want := range map[string]string{
 		"--context c -n shop explain a b --kubeconfig k": "ran --kubeconfig=k --context=c get pod a -o jsonpath={.metadata.namespace}/{.metadata.name} {.spec.nodeName} -n shop\n",
-		"top --context c":        "ran --context=c config view --minify",
-		"status -n shop":         "status covers all namespaces: omit -n, or",
-		"check --namespace=shop": "check covers all namespaces",
-		"check --no":             "unknown flag: --no",
+		"top --context c":                "ran --context=c config view --minify",
+		"status -n shop":                 "status covers all namespaces: omit -n, or",
+		"check --namespace=shop":         "check covers all namespaces",
+		"check -A --request-timeout 600": "ran get nodes",
+		"status --request-timeout=soon":  `"soon" for "--request-timeout" flag: use a duration such as 30s`,
+		"check --no":                     "unknown flag: --no",
 	} {
 		if code, _, errText := withKubectl(t, script, strings.Fields(args)...); code != 1 || !strings.Contains(errText, want) {
 			t.Errorf("%s: exit status %d, %q; want %q", args, code, errText, want)
 		}
+	}
+}
+
+// --request-timeout also limits the requests to the API server.
+func TestRequestTimeout(t *testing.T) {
+	t.Parallel()
+	if code, _, errText := withKubectl(t, "exec sleep 600", "check", "--request-timeout=10ms"); code != 1 || !strings.Contains(errText, "no response from kubectl within 10ms") {
+		t.Errorf("exit status %d, %q", code, errText)
 	}
 }
 

@@ -32,6 +32,9 @@ func checkKubeServices(services []status.KubeService) Result {
 		if len(s.Lost) > 0 { // unlike the other exceptions, this is never deliberate
 			out.Warnings, s.Lost = append(out.Warnings, s.Service+": "+s.DescribeLost()), nil
 		}
+		if s.UnmatchedSelector != "" { // the kernel refuses its connections, so no other check sees a failure
+			out.Warnings, s.UnmatchedSelector = append(out.Warnings, s.Service+": "+status.DescribeUnmatched(s.Service, s.UnmatchedSelector)), ""
+		}
 		notes := s.ListExceptions()
 		if len(notes) > 0 && (omitted > 0 || len(out.Notes)+len(notes) > maxNotes) {
 			omitted++

@@ -66,6 +66,7 @@ func (f NodeFacts) Check() []Result {
 		f.Probe.check(),
 		checkPlaintext(f.Plaintext, f.Uncounted),
 	}
+	out = append(out, checkBypasses(s.Bypasses)...)
 	if f.Settings != "" {
 		out = append(out, NewResult("settings", f.Settings))
 	}

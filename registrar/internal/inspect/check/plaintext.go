@@ -19,14 +19,21 @@ func checkPlaintext(counts []status.PlaintextCount, uncounted []string) Result {
 	if len(uncounted) > 0 {
 		out.Notes = append(out.Notes, status.Note{Text: "not counted for " + status.JoinNames(out.Uncounted) + ": if this persists, check the registrar's log"})
 	}
-	var admitted, refused uint64
+	var admitted, refused, open uint64
 	for _, c := range out.Plaintext {
-		admitted, refused = admitted+c.Admitted, refused+c.Refused
-		out.Notes = append(out.Notes, status.Note{Text: fmt.Sprintf("%s %s: %d admitted, %d refused", c.Service, c.FormatPort(), c.Admitted, c.Refused)})
+		admitted, refused, open = admitted+c.Admitted, refused+c.Refused, open+c.Open
+		out.Notes = append(out.Notes, status.Note{Text: fmt.Sprintf("%s %s: %d admitted, %d refused", c.Service, c.FormatPort(), c.Admitted, c.Refused) + formatOpen(c.Open)})
 	}
 	out.Notes = limitNotes(out.Notes)
-	out.Found = fmt.Sprintf("%d connections from outside the mesh admitted, %d refused", admitted, refused)
+	out.Found = fmt.Sprintf("%d connections from outside the mesh admitted, %d refused", admitted, refused) + formatOpen(open)
 	return out
+}
+
+func formatOpen(count uint64) string {
+	if count == 0 {
+		return ""
+	}
+	return fmt.Sprintf(", %d open now", count)
 }
 
 // MergePlaintext adds up the nodes' results of the check PlaintextName.

@@ -140,10 +140,17 @@ func (c *Access) NewMetrics() func(nodemetrics.InboundCounts) prometheus.Gathere
 func (c *Access) countPlaintext() (counts []status.PlaintextCount, uncounted []string) {
 	facts, _ := c.collectAccessFacts("")
 	for _, p := range facts.Pods {
-		if p.Err != nil {
+		service := p.Namespace + "/" + p.ReportedName()
+		connected, err := listConnected(p.Pod)
+		for _, client := range connected {
+			if _, isMeshed := c.src.Kube.LookupAddress(client.Address); !isMeshed || p.Services.State != model.ServicesOn {
+				counts = append(counts, status.PlaintextCount{Service: service, Port: client.Port, Open: client.Admitted})
+			}
+		}
+		if p.Err != nil || err != nil && !errors.Is(err, fs.ErrNotExist) {
 			uncounted = append(uncounted, p.Namespace+"/"+p.Name)
 		}
-		counts = append(counts, convertTraffic(p.Namespace+"/"+p.ReportedName(), p.Traffic)...)
+		counts = append(counts, convertTraffic(service, p.Traffic)...)
 	}
 	return status.SumPlaintext(counts), uncounted
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/bypass"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher"
@@ -39,6 +40,8 @@ func (c *Console) Collect(ctx context.Context, services bool) reading.Reading {
 	for _, pod := range uncounted {
 		r.PodProblems[pod] = append(r.PodProblems[pod], "its plaintext connections are not counted: if this persists, check the registrar's log")
 	}
+	bypasses := c.src.ListBypasses(bypass.Selector{})
+	r.Bypasses, r.Problems = bypasses.Found, bypasses.Problems
 	if missing := c.src.Readiness().Describe(); missing != "" {
 		r.Problems = append(r.Problems, missing)
 	}

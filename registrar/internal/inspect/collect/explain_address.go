@@ -38,11 +38,12 @@ func (c kubeCall) describeAddress(address netip.Addr) explain.KubeEndpoint {
 
 // listNamedPods returns the pods whose addresses the cluster's DNS returns for a name. It asks the API server, because
 // the registrar watches neither hostnames nor the EndpointSlices of headless Services.
-func (c kubeCall) listNamedPods(ctx context.Context, name explain.KubeName) ([]explain.KubeEndpoint, error) {
+// isEmpty is set if the Service has no endpoints at all.
+func (c kubeCall) listNamedPods(ctx context.Context, name explain.KubeName) (out []explain.KubeEndpoint, isEmpty bool, err error) {
 	list, err := c.src.Cluster.Client.DiscoveryV1().EndpointSlices(name.Service.Namespace).List(ctx,
 		metav1.ListOptions{LabelSelector: discoveryv1.LabelServiceName + "=" + name.Service.Name})
 	if err != nil {
-		return nil, fmt.Errorf("list the EndpointSlices of %s: %w", name.Service, err)
+		return nil, false, fmt.Errorf("list the EndpointSlices of %s: %w", name.Service, err)
 	}
 	named := map[netip.Addr]discoveryv1.Endpoint{}
 	for _, slice := range list.Items {
@@ -52,7 +53,6 @@ func (c kubeCall) listNamedPods(ctx context.Context, name explain.KubeName) ([]e
 			}
 		}
 	}
-	var out []explain.KubeEndpoint
 	for _, address := range c.chooseAddresses(slices.SortedFunc(maps.Keys(named), netip.Addr.Compare)) {
 		e, ep := c.describeAddress(address), named[address]
 		if ep.TargetRef != nil && ep.NodeName != nil {
@@ -60,7 +60,7 @@ func (c kubeCall) listNamedPods(ctx context.Context, name explain.KubeName) ([]e
 		}
 		out = append(out, e)
 	}
-	return out, nil
+	return out, !slices.ContainsFunc(list.Items, func(s discoveryv1.EndpointSlice) bool { return len(s.Endpoints) > 0 }), nil
 }
 
 // resolveEndpoint returns an endpoint's address if DNS returns it for this hostname. An empty hostname stands for the

@@ -12,6 +12,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/bypass"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher"
@@ -67,6 +68,7 @@ func (c *Explain) addKubeFacts(ctx context.Context, f *explain.Facts, caller cal
 	for i := range f.Kube.Endpoints {
 		call.addLocalFacts(&f.Kube.Endpoints[i])
 	}
+	f.Kube.Bypasses = c.src.ListBypasses(bypass.Selector{Namespace: pod.Namespace, Client: "pod/" + pod.Name})
 	markHTTPEndpoints(f.Kube.Endpoints, records)
 	c.addRejections(ctx, f, local)
 	return nil
@@ -93,10 +95,11 @@ func (c kubeCall) describeName(ctx context.Context, name explain.KubeName, v ser
 	case name.Address.IsValid():
 		k = &explain.Kube{Direct: true, Endpoints: []explain.KubeEndpoint{c.describeAddress(name.Address)}}
 	case known && (name.Hostname != "" || v.Reason == services.Headless):
-		var err error
-		k.Direct = true
-		k.Endpoints, err = c.listNamedPods(ctx, name)
-		k.Incomplete = status.ErrorText(err)
+		endpoints, isEmpty, err := c.listNamedPods(ctx, name)
+		k.Direct, k.Endpoints, k.Incomplete = true, endpoints, status.ErrorText(err)
+		if isEmpty && v.ExternalName == "" {
+			k.Service.UnmatchedSelector = v.Selector
+		}
 	case known:
 		k = c.describeService(v)
 	}
@@ -110,6 +113,7 @@ func (c kubeCall) describeName(ctx context.Context, name explain.KubeName, v ser
 // describeService describes a call to a Service's ClusterIP.
 func (c kubeCall) describeService(v services.View) *explain.Kube {
 	k := &explain.Kube{Service: &explain.KubeService{Name: v.Key.String(), Found: true, ClusterIPs: v.ClusterIPs, NotCarried: explainNotCarried(v)}}
+	k.Service.UnmatchedSelector = v.UnmatchedSelector
 	for _, p := range v.Ports {
 		k.Service.Ports = append(k.Service.Ports, p.Number)
 		if p.Number != c.f.Call.KubePort() || len(v.ClusterIPs) == 0 {

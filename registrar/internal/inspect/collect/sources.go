@@ -15,6 +15,8 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 	"github.com/portolan-mesh/portolan/registrar/internal/federation"
 	auditcollect "github.com/portolan-mesh/portolan/registrar/internal/inspect/audit/collect"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/bypass"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/projection"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
@@ -39,6 +41,8 @@ type Sources struct {
 	Handover   Handover
 	Callers    Callers
 	Counters   *Counters
+	// ListBypasses is [bypass.Finder.List].
+	ListBypasses func(bypass.Selector) status.BypassReport
 	// Readiness returns the problems for which /readyz fails now.
 	Readiness func() Readiness
 

@@ -9,6 +9,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/dns"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/handover"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/bypass"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status/peers"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher"
@@ -43,7 +44,7 @@ func (c *Status) Collect(ctx context.Context) status.Document {
 		Version: c.src.Version, Node: c.src.Node, Started: c.src.Started, Missing: c.src.Readiness().Describe(),
 		Registry: status.Registry{Backend: c.src.Backend, SetAside: c.src.SetAside},
 		Envoy:    []status.Envoy{}, NACKs: []status.NACK{}, Attachments: []status.Attachment{}, Outside: []status.OutsidePod{}, Services: []status.Service{},
-		Unknown: c.src.Mesh.Asked(),
+		Unknown: c.src.Mesh.Asked(), Bypasses: c.src.ListBypasses(bypass.Selector{}),
 	}
 	doc.Ready = doc.Missing == ""
 	doc.Registry.Problem = cmp.Or(status.ErrorText(c.src.Registry.Health()), c.src.Cluster.checkPodsSynced())

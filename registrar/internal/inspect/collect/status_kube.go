@@ -33,7 +33,7 @@ func (c *Status) addKubeServices(doc *status.Document) {
 func convertKubeService(v services.View, causes map[string]string) status.KubeService {
 	out := status.KubeService{
 		Service: v.Key.String(), ClusterIPs: append([]netip.Addr{}, v.ClusterIPs...), Carried: v.Carried(), Reason: explainNotCarried(v),
-		Ports: []status.KubeServicePort{},
+		Ports: []status.KubeServicePort{}, UnmatchedSelector: v.UnmatchedSelector,
 	}
 	// Any other reason applies whatever the pods do.
 	namePods := v.Carried() || v.Reason == services.NoMeshEndpoints && v.HasSelector

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/outcome"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 )
 
@@ -36,7 +37,11 @@ type edge struct {
 	Refusals []traffic.RefusalStats
 	// Admitted and Rejected count the connections of outsideCaller. They are totals, and have no rate.
 	Admitted, Rejected uint64
-	// hasFlow is false if the edge is known only from refusals or from outsideCaller.
+	// Bypassing counts the open plaintext connections that Envoy does not see.
+	Bypassing uint64
+	// bypass describes one client of these connections. It is nil for outsideCaller.
+	bypass *status.Bypass
+	// hasFlow is false if Envoy has counted no calls of the edge, other than refusals.
 	hasFlow bool
 }
 
@@ -120,7 +125,19 @@ func (v *view) addOutsideCalls() {
 	for _, c := range v.plaintext {
 		e := v.ensureEdge(edgeKey{Caller: outsideCaller, Service: c.Service, Port: v.services[c.Service].translatePort(formatPort(c.Port))})
 		e.Admitted, e.Rejected = e.Admitted+c.Admitted, e.Rejected+c.Refused
+		e.Bypassing += c.Open
 	}
+}
+
+// addBypass adds connections that are older than the label.
+func (v *view) addBypass(b status.Bypass) {
+	s, number := v.resolveService(b.Service), formatPort(b.Address.Port())
+	if s.byPort[number] == nil {
+		s.addPort(number, "tcp").Unlisted = true
+	}
+	s.byPort[number].Plaintext = true
+	e := v.ensureEdge(edgeKey{Caller: b.Caller, Service: s.Key, Port: number})
+	e.Bypassing, e.bypass = e.Bypassing+uint64(b.Connections), cmp.Or(e.bypass, &b)
 }
 
 // translatePort returns the service's port for a port that a server's node reports, which may be a target port.
@@ -147,7 +164,7 @@ func (e *edge) IsOutside() bool { return e.Caller == outsideCaller }
 // IsPlaintext reports whether the edge has calls in plaintext now, or may have them.
 func (e *edge) IsPlaintext() bool {
 	u := &e.Unencrypted
-	return e.Admitted > 0 || u.Rate() > 0 || u.Open > 0 || u.Total > 0 && !u.Measured
+	return e.Admitted+e.Bypassing > 0 || u.Rate() > 0 || u.Open > 0 || u.Total > 0 && !u.Measured
 }
 
 // IsMeasured reports whether the edge's rates are known.
@@ -184,16 +201,19 @@ func (e *edge) State() state {
 	return unmeasured
 }
 
-// NeedsAttention reports whether calls fail or are refused now.
-func (e *edge) NeedsAttention() bool { return e.State() <= refused }
+// NeedsAttention reports whether calls fail, are refused, or use connections that are older than the label.
+func (e *edge) NeedsAttention() bool { return e.State() <= refused || e.bypass != nil }
 
-// Why returns the reasons for the current failures and refusals in plain words.
+// Why returns in plain words why the edge needs attention.
 func (e *edge) Why() string {
 	reasons := listFailures(&e.Calls)
 	for _, r := range e.Refusals {
 		if text := describeReason(r.Reason); r.PerSecond > 0 && !slices.Contains(reasons, text) {
 			reasons = append(reasons, text)
 		}
+	}
+	if e.bypass != nil {
+		reasons = append(reasons, "connected before both joined the mesh: "+e.bypass.SuggestFix())
 	}
 	return strings.Join(reasons, "; ")
 }

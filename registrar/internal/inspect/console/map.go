@@ -255,6 +255,8 @@ func describeEdge(e *edge) edgeView {
 		out.Lines = append(out.Lines, labelLine{fitText(words, graph.LabelWidth-6, 10.5), (len(out.Lines) + 1) * graph.LineHeight, s})
 	}
 	switch {
+	case e.Bypassing > 0 && e.Admitted == 0 && e.Rate() == 0:
+		addLine(active, fmt.Sprint(e.Bypassing, " open"))
 	case e.IsOutside() && e.Admitted == 0:
 		addLine(idle, fmt.Sprint(e.Rejected, " refused"))
 	case e.IsOutside():

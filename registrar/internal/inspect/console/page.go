@@ -107,6 +107,7 @@ func (s *Server) buildPage(r *http.Request) (p *page, code int) {
 	case "/plaintext":
 		p.Title, p.Plaintext = "Plaintext", truncateList(maxTableRows, v.plaintext)
 		p.Calls = truncateList(p.rowLimit, selectUnencrypted(v.sortedEdges))
+		p.Problems = truncateList(p.problemLimit, slices.DeleteFunc(selectProblems(v.sortedEdges), func(e *edge) bool { return e.bypass == nil }))
 	case "/checks":
 		p.Title, p.Nodes = "Checks", truncateList(p.rowLimit, v.nodes)
 	case "/explain":

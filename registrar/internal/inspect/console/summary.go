@@ -14,13 +14,15 @@ type summary struct {
 	RefusedRate        float64
 	// Admitted counts the connections from outside the mesh.
 	Admitted uint64
+	// Bypassing counts the open plaintext connections that Envoy does not see.
+	Bypassing uint64
 	// Failing and Refused count edges.
 	Failing, Refused int
 }
 
 // HasPlaintext reports whether any of the calls are in plaintext.
 func (s *summary) HasPlaintext() bool {
-	return s.Admitted > 0 || s.Unencrypted.Rate() > 0 || s.Unencrypted.Open > 0
+	return s.Admitted+s.Bypassing > 0 || s.Unencrypted.Rate() > 0 || s.Unencrypted.Open > 0
 }
 
 // summarize returns the totals of edges. Without edges, they are known to be zero once the nodes are measured.
@@ -31,6 +33,7 @@ func (v *view) summarize(edges []*edge) *summary {
 		s.Unencrypted.Add(e.Unencrypted)
 		s.RefusedRate += e.RefusedRate()
 		s.Admitted += e.Admitted
+		s.Bypassing += e.Bypassing
 		if e.State() == failing {
 			s.Failing++
 		}

@@ -99,6 +99,11 @@ func buildView(m *reading.Mesh) *view {
 	for _, r := range m.History.Refusals() {
 		v.addRefusal(r)
 	}
+	for _, r := range v.nodes {
+		for _, b := range r.Bypasses {
+			v.addBypass(b)
+		}
+	}
 	v.addOutsideCalls()
 	v.sortAll()
 	return v

@@ -9,6 +9,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 )
 
 // Transport says how a call to a Kubernetes Service or a pod's address travels.
@@ -17,7 +18,7 @@ type Transport string
 // The transports.
 const (
 	MutualTLS Transport = "mtls"
-	// Mixed means that some of the endpoints get plaintext.
+	// Mixed means that some of the endpoints get plaintext, or that older connections are still in plaintext.
 	Mixed Transport = "mixed"
 	// Plaintext means that the call bypasses the mesh, or that all endpoints get plaintext.
 	Plaintext Transport = "plaintext"
@@ -46,7 +47,7 @@ func (f Facts) explainKube(t callTarget) Answer {
 	if runSteps(&a, f.checkKubeCapture, f.checkKubeEndpoints) && f.checkConnection(&a, t) {
 		a = f.reviewVerdict(f.concludeCarried(a, t), t)
 	}
-	return a.appendFailures(f.Failures)
+	return f.appendBypasses(a).appendFailures(f.Failures)
 }
 
 func (f Facts) describeKubeCaller() Step {
@@ -78,6 +79,8 @@ func (f Facts) checkKubeTarget() Step {
 	case !service.Found:
 		namespace, _, _ := strings.Cut(service.Name, "/")
 		s.Fault = fmt.Sprintf("there is no Kubernetes Service %s: kubectl -n %s get services", service.Name, namespace)
+	case service.UnmatchedSelector != "":
+		s.Fault = fmt.Sprintf("the Kubernetes Service %s has no endpoints, because %s", service.Name, status.DescribeUnmatched(service.Name, service.UnmatchedSelector))
 	case k.Direct && len(k.Endpoints) == 0:
 		s.Fault = fmt.Sprintf("%s does not resolve, because the Kubernetes Service %s has no ready pod with that name: %s", asked, service.Name, service.suggestListing())
 	case k.Direct:
@@ -199,6 +202,9 @@ func (f Facts) concludeCarried(a Answer, t callTarget) Answer {
 	case len(plain) == 0:
 		a.Transport = MutualTLS
 		a.Verdict += " with mutual TLS"
+		if f.mayBypass() {
+			a.Verdict += " on new connections"
+		}
 	case len(plain) < len(called):
 		a.Transport = Mixed
 		a.Verdict += fmt.Sprintf(", %d of %d endpoints in plaintext and the others with mutual TLS", len(plain), len(called))

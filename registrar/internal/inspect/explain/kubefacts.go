@@ -6,6 +6,8 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 )
 
 // Kube holds the facts of a call to a Kubernetes Service or to a pod's address.
@@ -18,6 +20,8 @@ type Kube struct {
 	Endpoints []KubeEndpoint `json:"endpoints,omitempty"`
 	// Domain is the cluster domain in the called name, if it has one.
 	Domain string `json:"domain,omitempty"`
+	// Bypasses are the caller's plaintext connections that are older than the label, to any target.
+	Bypasses status.BypassReport `json:"bypasses,omitzero"`
 	// Incomplete is why these facts may be missing or outdated.
 	Incomplete string `json:"incomplete,omitempty"`
 }
@@ -34,6 +38,8 @@ type KubeService struct {
 	// Ports are the TCP ports. Protocol is empty if the called port is not among them.
 	Ports    []uint16 `json:"ports,omitempty"`
 	Protocol string   `json:"protocol,omitempty"`
+	// UnmatchedSelector is the selector if the Service has no endpoints.
+	UnmatchedSelector string `json:"unmatchedSelector,omitempty"`
 	// NotCarried is why the mesh does not carry the Service.
 	NotCarried string `json:"notCarried,omitempty"`
 }

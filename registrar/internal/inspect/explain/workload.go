@@ -40,6 +40,11 @@ func ValidateCaller(text string) error {
 // String returns KIND/NAME.
 func (w Workload) String() string { return string(w.Kind) + "/" + w.Name }
 
+// CanRestart reports whether `kubectl rollout restart` supports the workload.
+func (w Workload) CanRestart() bool {
+	return w.Kind == KindDeployment || w.Kind == KindStatefulSet || w.Kind == KindDaemonSet
+}
+
 // ChoosePod returns the workload's pod that best represents it: a Ready pod before a starting or terminating pod, and
 // the newest among equals. It ignores pods that have no node or have finished.
 func (w Workload) ChoosePod(pods []corev1.Pod) (*corev1.Pod, error) {

@@ -23,7 +23,7 @@ type Cluster struct {
 	Kubeconfig, Context string
 	// Namespace contains the mesh's own pods.
 	Namespace string
-	// Timeout limits how long a registrar may take to respond. 0 means 20 seconds.
+	// Timeout limits each run of kubectl. If it is 0, only the registrars' responses have a limit, of 20 seconds.
 	Timeout time.Duration
 }
 
@@ -178,6 +178,11 @@ func (c *Cluster) ListFlags() []string {
 
 // Output runs kubectl and returns its standard output, which is valid even with an *ExitError.
 func (c *Cluster) Output(ctx context.Context, args ...string) (string, error) {
+	if c.Timeout > 0 { // kubectl's own flag would not cover exec, or the retries of its API discovery
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeoutCause(ctx, c.Timeout, fmt.Errorf("no response from kubectl within %s: check the cluster, or raise --request-timeout", c.Timeout))
+		defer cancel()
+	}
 	args = append(c.ListFlags(), args...)
 	var out, report bytes.Buffer
 	cmd := exec.CommandContext(ctx, c.Program, args...) //nolint:gosec // G204: the user could run kubectl with these arguments

@@ -20,6 +20,8 @@ type Reading struct {
 	Access map[string]status.Access `json:"access,omitempty"`
 	// Plaintext counts the connections from outside the mesh to the node's pods.
 	Plaintext []status.PlaintextCount `json:"plaintext,omitempty"`
+	// Bypasses are the plaintext connections of the node's pods that are older than the label.
+	Bypasses []status.Bypass `json:"bypasses,omitempty"`
 	// Workloads lists the node's pods, including pods that serve no port. An older registrar omits it.
 	Workloads []Workload `json:"workloads,omitempty"`
 	// Services lists all services of the mesh. It is nil if they were not requested.

@@ -25,6 +25,8 @@ type Document struct {
 	KubeServices []KubeService `json:"kubernetesServices,omitempty"`
 	// KubeServicesProblem is why this node may handle calls to Kubernetes Services with outdated data, and the fix.
 	KubeServicesProblem string `json:"kubernetesServicesProblem,omitempty"`
+	// Bypasses is omitted if no pod uses the mesh for Services.
+	Bypasses BypassReport `json:"bypasses,omitzero"`
 	// Federation is omitted if federation is disabled.
 	Federation *Federation `json:"federation,omitempty"`
 }

@@ -17,6 +17,8 @@ type KubeService struct {
 	Carried bool              `json:"carried"`
 	Reason  string            `json:"reason,omitempty"`
 	Ports   []KubeServicePort `json:"ports"`
+	// UnmatchedSelector is the selector if the Service has no endpoints.
+	UnmatchedSelector string `json:"unmatchedSelector,omitempty"`
 	// Plaintext are the endpoints that do not use the mesh, sorted by name.
 	Plaintext []PlaintextEndpoint `json:"plaintext,omitempty"`
 	// Lost names the ready endpoints that get no calls because their ServiceEndpoint has disappeared, sorted.
@@ -75,6 +77,9 @@ func (s KubeService) ListExceptions() []Note {
 	if !s.Carried {
 		out = append(out, Note{Text: "not carried by the mesh: " + s.Reason})
 	}
+	if s.UnmatchedSelector != "" {
+		out = append(out, Note{Text: DescribeUnmatched(s.Service, s.UnmatchedSelector)})
+	}
 	if len(s.Lost) > 0 {
 		out = append(out, Note{Text: s.DescribeLost()})
 	}
@@ -99,6 +104,12 @@ func (s KubeService) ListExceptions() []Note {
 		out = append(out, Note{Text: name + " does not use the mesh for Services and gets plaintext calls", Cause: e.Cause})
 	}
 	return out
+}
+
+// DescribeUnmatched returns the problem of the Service namespace/name, which has a selector and no endpoints.
+func DescribeUnmatched(service, selector string) string {
+	namespace, _, _ := strings.Cut(service, "/")
+	return fmt.Sprintf("its selector %s matches no running pod: start the pods, or compare their labels: kubectl -n %s get pods --show-labels", selector, namespace)
 }
 
 // DescribeLost returns the problem of the lost endpoints, of which there must be at least one.

@@ -12,6 +12,8 @@ const (
 	ExplainPath = "/explain"
 	// AccessPath returns an audit.Report for the parameter namespace, or for all namespaces if that is empty.
 	AccessPath = "/access"
+	// ReconnectPath returns a BypassReport for the parameters namespace and client. With reset=true it resets the connections.
+	ReconnectPath = "/reconnect"
 	// EnvoyReadyPath succeeds if the Envoy that the parameter admin identifies serves every pod.
 	EnvoyReadyPath = "/envoy/ready"
 	// EnvoyDrainPath starts to drain the Envoy that the parameter admin identifies, and returns a handover.Progress.

@@ -15,6 +15,9 @@ type PlaintextCount struct {
 	Port     uint16 `json:"port"`
 	Admitted uint64 `json:"admitted"`
 	Refused  uint64 `json:"refused"`
+	// Open counts the open connections, which may be older than the other counts. It omits clients that use the mesh for
+	// Services, whose nodes report a Bypass.
+	Open uint64 `json:"open,omitempty"`
 }
 
 // FormatPort returns the port for display.
@@ -35,6 +38,7 @@ func SumPlaintext(counts []PlaintextCount) []PlaintextCount {
 		if last := len(out) - 1; last >= 0 && compare(out[last], c) == 0 {
 			out[last].Admitted += c.Admitted
 			out[last].Refused += c.Refused
+			out[last].Open += c.Open
 			continue
 		}
 		out = append(out, c)

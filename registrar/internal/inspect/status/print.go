@@ -37,6 +37,9 @@ func (doc Document) Print(w io.Writer) error {
 	doc.printServices(t)
 	doc.printKubeServices(t)
 	doc.printPods(t)
+	for _, text := range doc.Bypasses.ListWarnings() {
+		fmt.Fprintf(t, "\n%s\n", text) // not wrapped, so that the commands can be copied
+	}
 	doc.Federation.Print(t)
 	for _, n := range doc.NACKs {
 		fmt.Fprintln(t)
@@ -58,7 +61,7 @@ func (doc Document) printServices(w io.Writer) {
 	}
 	t.Print(w)
 	if len(doc.Services) == 0 {
-		fmt.Fprintln(w, "(no service yet)")
+		fmt.Fprintln(w, "(no service has a mesh hostname)")
 	}
 }
 

@@ -23,6 +23,8 @@ type group struct {
 	pods      *PodCount
 	plaintext bool
 	isDown    bool
+	// bypassing counts the open connections that Envoy does not see.
+	bypassing int
 	// requestRate is the part of the rate that has a latency. Raw TCP connections have none.
 	requestRate float64
 	// refusals holds the rate of each reason.
@@ -78,7 +80,7 @@ func (g *group) addRefusal(r traffic.RefusalStats) {
 
 // buildRow returns the group's row. anyMeasured is set if any node has rates, which a row without calls needs to be idle.
 func (g *group) buildRow(key traffic.Flow, anyMeasured bool) Row {
-	row := Row{Port: key.Port, Caller: key.Caller, Protocol: strings.Join(g.protocols, ","), Pods: g.pods, Plaintext: g.plaintext, Down: g.isDown}
+	row := Row{Port: key.Port, Caller: key.Caller, Protocol: strings.Join(g.protocols, ","), Pods: g.pods, Plaintext: g.plaintext, Down: g.isDown, Bypassing: g.bypassing}
 	row.Namespace, row.Service = splitKey(key.Service)
 	hasConnections := slices.Contains(g.protocols, "tcp")
 	if !g.measured && (g.counted || !anyMeasured) {

@@ -113,6 +113,13 @@ func (m *Monitor) groupCalls(q Query) groups {
 			g.addRefusal(r)
 		}
 	}
+	for _, node := range m.mesh.Nodes {
+		for _, b := range node.Bypasses {
+			if g := all.ensure(q, traffic.Flow{Caller: b.Caller, Service: b.Service, Port: strconv.Itoa(int(b.Address.Port()))}); g != nil {
+				g.bypassing += b.Connections
+			}
+		}
+	}
 	m.addPorts(q, all)
 	return all
 }

@@ -199,6 +199,9 @@ func (r Row) formatNotes() string {
 	if r.Down && !slices.ContainsFunc(r.Failures, func(f Reason) bool { return f.Reason == string(outcome.NoReadyPod) }) {
 		notes = append(notes, outcome.NoReadyPod.Describe())
 	}
+	if r.Bypassing > 0 {
+		notes = append(notes, "not measured: "+status.FormatCount(r.Bypassing, "plaintext connection")+" from before the label (see check)")
+	}
 	if r.Plaintext {
 		notes = append(notes, "plaintext to endpoints outside the mesh")
 	}

@@ -35,6 +35,8 @@ type Row struct {
 	Pods *PodCount `json:"pods,omitempty"`
 	// Plaintext is set if some calls go to endpoints outside the mesh.
 	Plaintext bool `json:"plaintext,omitempty"`
+	// Bypassing counts the plaintext connections that are older than the label. The other fields omit their calls.
+	Bypassing int `json:"bypassingConnections,omitempty"`
 	// Down is set if a port has pods, but none is ready. The kernel then refuses raw TCP connections, and no metric counts
 	// them.
 	Down bool `json:"down,omitempty"`

@@ -56,6 +56,9 @@ type View struct {
 	ExternalName string
 	// HasSelector is set if Kubernetes manages the Service's endpoints.
 	HasSelector bool
+	// UnmatchedSelector is Selector if the Service has no endpoints, ready or not. It is empty for a headless Service,
+	// whose endpoints the Engine does not get.
+	Selector, UnmatchedSelector string
 	// Labeled is set if the Service's namespace has the label.
 	Labeled bool
 	// Reason is empty if the mesh carries the Service.
@@ -142,8 +145,11 @@ func (e *Engine) LookupAddress(ip netip.Addr) (AddressView, bool) {
 
 func (e *Engine) describeService(s *model.KubeService) View {
 	v := View{
-		Key: s.Key, ClusterIPs: s.ClusterIPs, ExternalName: s.ExternalName, HasSelector: s.HasSelector,
+		Key: s.Key, ClusterIPs: s.ClusterIPs, ExternalName: s.ExternalName, HasSelector: s.HasSelector, Selector: s.Selector,
 		Labeled: e.isLabeled(s.Key.Namespace), Reason: e.findReason(s),
+	}
+	if len(s.ClusterIPs) > 0 && !e.hasEndpoints(s) {
+		v.UnmatchedSelector = s.Selector
 	}
 	for _, p := range s.Ports {
 		v.Ports = append(v.Ports, e.resolvePort(s, p))
@@ -167,17 +173,24 @@ func (e *Engine) findReason(s *model.KubeService) Reason {
 	case s.ClientIPAffinity:
 		return SessionAffinity
 	}
-	empty := true
 	for _, slice := range e.slicesOf[s.Key] {
 		// A pod whose record is lost counts too. Otherwise kube-proxy would send it plaintext.
 		if slices.ContainsFunc(slice.Endpoints, func(ep model.SliceEndpoint) bool { return ep.Meshed }) {
 			return ""
 		}
-		empty = empty && len(slice.Endpoints) == 0
 	}
 	// A Service without pods is carried, so that the first connection to its first pod has mutual TLS.
-	if empty && s.HasSelector {
+	if s.HasSelector && !e.hasEndpoints(s) {
 		return ""
 	}
 	return NoMeshEndpoints
+}
+
+func (e *Engine) hasEndpoints(s *model.KubeService) bool {
+	for _, slice := range e.slicesOf[s.Key] {
+		if len(slice.Endpoints) > 0 {
+			return true
+		}
+	}
+	return false
 }

@@ -141,10 +141,7 @@ func podOf(p *corev1.Pod) pod {
 		Namespace: p.Namespace, Name: p.Name, UID: string(p.UID), ObjectUID: string(p.UID),
 		Account: cmp.Or(p.Spec.ServiceAccountName, model.DefaultAccount), HostNetwork: p.Spec.HostNetwork, AppNames: listAppNames(p),
 		ResolvConf: resolvConf(p.Spec), Running: p.Status.Phase == corev1.PodRunning, Ready: condition, Ending: endingOf(p),
-		NetAdmin: findNetAdmin(p.Spec),
-	}
-	if w.Account == model.DefaultAccount {
-		w.Owner = nameOwner(p)
+		NetAdmin: findNetAdmin(p.Spec), Owner: nameOwner(p),
 	}
 	if p.Spec.RuntimeClassName != nil {
 		w.RuntimeClass = *p.Spec.RuntimeClassName

@@ -9,6 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/utils/ptr"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -21,6 +22,7 @@ func convertService(s *corev1.Service) model.KubeService {
 	out := model.KubeService{
 		Key: model.ServiceKey{Namespace: intern(s.Namespace), Name: s.Name}, UID: string(s.UID),
 		HasSelector:      len(s.Spec.Selector) > 0,
+		Selector:         labels.Set(s.Spec.Selector).String(),
 		ClientIPAffinity: s.Spec.SessionAffinity == corev1.ServiceAffinityClientIP,
 		LocalTraffic:     ptr.Deref(s.Spec.InternalTrafficPolicy, "") == corev1.ServiceInternalTrafficPolicyLocal,
 	}

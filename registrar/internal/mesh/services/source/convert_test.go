@@ -46,6 +46,7 @@ func TestConvertService(t *testing.T) {
 	for text, want := range map[string]model.KubeService{
 		serviceJSON: {
 			Key: model.ServiceKey{Namespace: "shop", Name: "pay"}, UID: "1", HasSelector: true, ClientIPAffinity: true, LocalTraffic: true, OtherProxy: true,
+			Selector:   "app=pay",
 			ClusterIPs: []netip.Addr{netip.MustParseAddr("10.96.0.1"), netip.MustParseAddr("fd96::1")},
 			Ports:      []model.ServicePort{{Name: "web", Number: 80, AppProtocol: "http"}},
 		},

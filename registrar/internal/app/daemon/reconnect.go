@@ -1,0 +1,35 @@
+package daemon
+
+import (
+	"cmp"
+	"net/http"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/app/process"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/bypass"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+)
+
+func (d *daemon) newBypassFinder() bypass.Finder {
+	f := bypass.Finder{Pods: d.pods.Pods, LookupAddress: d.publisher.Kube().LookupAddress}
+	if d.cluster != nil {
+		f.LookupWorkload = d.cluster.source.Known
+	}
+	return f
+}
+
+func (d *daemon) handleReconnect(w http.ResponseWriter, r *http.Request) {
+	selector := bypass.Selector{Namespace: r.FormValue("namespace"), Client: r.FormValue("client")}
+	// A working connection must not be reset while a new one would fail, and without the Services the list would be empty.
+	switch problem := cmp.Or(d.publisher.Missing(), d.publisher.Kube().Problem()); {
+	case problem != "":
+		process.WriteJSON(w, status.BypassReport{Problems: []string{"skipped the pods on " + d.cfg.Mesh.Node + ": " + problem}})
+	case r.FormValue("reset") != "true":
+		process.WriteJSON(w, d.newBypassFinder().List(selector))
+	default:
+		report := d.newBypassFinder().Reset(selector)
+		for _, b := range report.Found {
+			d.log.Info("reset plaintext connections on request", "pod", b.Namespace+"/"+b.Pod, "target", b.FormatTarget(), "connections", b.Connections)
+		}
+		process.WriteJSON(w, report)
+	}
+}

@@ -1,0 +1,36 @@
+package kubectlplugin
+
+import (
+	"strings"
+	"testing"
+)
+
+// reconnect passes its selection to every node, and never reports success for nodes or pods that it has not inspected.
+func TestReconnect(t *testing.T) {
+	t.Parallel()
+	const script = `case "$*" in
+"get nodes"*) printf 'node1\nnode2\n' ;;
+"get pods"*) printf 'node1 registrar-a\nnode2 registrar-b\n' ;;
+*registrar-b*--all-namespaces=true*) echo 'connection refused' >&2; exit 1 ;;
+*"--namespace=shop --all-namespaces=false --dry-run=true deploy/web"|*"--all-namespaces=true --dry-run=false")
+	echo '{"pods": 1, "found": [{"namespace": "shop", "pod": "web-1", "service": "shop/db", "address": "10.96.0.1:80", "connections": 2}]}' ;;
+*) echo '{}' ;;
+esac`
+	for _, tt := range []struct {
+		args string
+		code int
+		want string
+	}{
+		{"-n shop deployments/web --dry-run", 0, "would reset 4 plaintext connections after inspecting 2 pods"},
+		{"-A", 2, "\nreset 2 plaintext connections after inspecting 1 pod\n"},
+		{"-A", 2, "registrar-b does not respond: connection refused"},
+		{"-n shop wbe-1", 1, "found no pod that uses the mesh for Services (pod/wbe-1 in shop)"},
+		{"-n shop svc/web", 1, `"svc/web" is not a valid client`},
+		{"", 1, "either -n NAMESPACE or -A"},
+		{"-n shop -A", 1, "either -n NAMESPACE or -A"},
+	} {
+		if code, out, errText := withKubectl(t, script, strings.Fields("reconnect "+tt.args)...); code != tt.code || !strings.Contains(out+errText, tt.want) {
+			t.Errorf("%s: exit status %d, %q; want %d, %q", tt.args, code, out+errText, tt.code, tt.want)
+		}
+	}
+}

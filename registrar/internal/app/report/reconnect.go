@@ -1,0 +1,95 @@
+package report
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/spf13/cobra"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/app/process"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+)
+
+// The help of both reconnect commands.
+const (
+	ReconnectUsage   = "reconnect [CLIENT]"
+	ReconnectSummary = "reset the plaintext connections that are older than the label"
+	ReconnectHelp    = `Resets the connections that pods opened before they or their servers joined the mesh, so that they connect again
+with mutual TLS. Requests in progress on these connections fail. Other connections are not affected.
+CLIENT is POD, deploy/NAME, sts/NAME or ds/NAME. The default is every pod of the namespace.
+
+Exit status: 0 on success, 2 when the connections of a pod or a node could not be listed or reset, 1 on other errors.`
+)
+
+// ReconnectOptions holds the arguments that both reconnect commands take.
+type ReconnectOptions struct {
+	Namespace     string
+	AllNamespaces bool
+	// Client is KIND/NAME with the kind's short name, or empty.
+	Client string
+	DryRun bool
+	output Format
+}
+
+// AddFlags adds the flags.
+func (o *ReconnectOptions) AddFlags(cmd *cobra.Command) {
+	cmd.Flags().StringVarP(&o.Namespace, "namespace", "n", "", "namespace of the client pods")
+	cmd.Flags().BoolVarP(&o.AllNamespaces, "all-namespaces", "A", false, "select the client pods of all namespaces")
+	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "only list the connections")
+	o.output.AddFlag(cmd)
+}
+
+// Complete takes the client from the arguments, and validates the flags. The command interrupts requests, so it has no
+// default namespace.
+func (o *ReconnectOptions) Complete(args []string) error {
+	if o.AllNamespaces == (o.Namespace != "") {
+		return errors.New("select the client pods with either -n NAMESPACE or -A")
+	}
+	if len(args) > 0 {
+		text := args[0]
+		if !strings.Contains(text, "/") {
+			text = "pod/" + text
+		}
+		w, ok := explain.ParseWorkload(text)
+		if !ok || w.Kind != explain.KindPod && !w.CanRestart() || explain.ValidateCaller(text) != nil {
+			return fmt.Errorf("%.80q is not a valid client: write POD, deploy/NAME, sts/NAME or ds/NAME", args[0])
+		}
+		o.Client = w.String()
+	}
+	return ValidateNamespace(o.Namespace)
+}
+
+// Print writes the connections. If some may be missing, it returns an error that determines the exit status.
+func (o *ReconnectOptions) Print(w io.Writer, r status.BypassReport) error {
+	slices.SortStableFunc(r.Found, func(a, b status.Bypass) int {
+		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Pod, b.Pod))
+	})
+	err := o.output.Print(w, r, func(w io.Writer) error { return o.printTable(w, r) })
+	if err == nil && len(r.Problems) > 0 {
+		return process.ExitError{Status: ExitFailure, Err: errors.New(strings.Join(r.Problems, "\n"))}
+	}
+	return err
+}
+
+func (o *ReconnectOptions) printTable(w io.Writer, r status.BypassReport) error {
+	t := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
+	if len(r.Found) > 0 {
+		fmt.Fprintln(t, "POD\tWORKLOAD\tTARGET\tCONNECTIONS")
+	}
+	count, verb := 0, "reset"
+	for _, b := range r.Found {
+		fmt.Fprintf(t, "%s/%s\t%s\t%s\t%d\n", b.Namespace, b.Pod, cmp.Or(b.Workload, "-"), b.FormatTarget(), b.Connections)
+		count += b.Connections
+	}
+	if o.DryRun {
+		verb = "would reset"
+	}
+	fmt.Fprintf(t, "%s %s after inspecting %s\n", verb, status.FormatCount(count, "plaintext connection"), status.FormatCount(r.Pods, "pod"))
+	return t.Flush()
+}
