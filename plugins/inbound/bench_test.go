@@ -37,5 +37,9 @@ func BenchmarkPod(b *testing.B) {
 	measure("Add", inbound.Tokens{ipv4.pod: filter.Token}.Add)
 	measure("Verify", func() error { _, err := filter.Verify(pod.Path); return err })
 	measure("ReadTraffic", func() error { _, err := inbound.ReadTraffic(pod.Path); return err })
+	measure("ListUncaptured", func() error {
+		_, err := inbound.ListUncaptured(pod.Path, func(netip.AddrPort) bool { return true })
+		return err
+	})
 	measure("ResetRefused", func() error { _, err := filter.ResetRefused(pod.Path); return err })
 }

@@ -22,7 +22,7 @@ func TestConnectionsOlderThanLabel(t *testing.T) {
 	c := startControlPlane(t)
 	c.CreateNamespace(t, shop, annotation.KeyManaged) // without a container runtime, the registrar cannot adopt pods
 	c.startNode(t)
-	client := c.addEdited(t, servingPod("client"), func(p *corev1.Pod) {
+	client := c.addEdited(t, servingPod("client", "http:8080"), func(p *corev1.Pod) {
 		p.Spec.ServiceAccountName = "buyer"
 		p.OwnerReferences = []metav1.OwnerReference{{APIVersion: "apps/v1", Kind: "StatefulSet", Name: "buyer", UID: "1", Controller: new(true)}}
 	})
