@@ -36,5 +36,5 @@ spec: {podSelector: {matchLabels: {app: web}}, ingress: [{ports: [{port: 8080}]}
 	})
 	const cause = "the connection to dropped/web on node2 timed out: the ingress rules of NetworkPolicy dropped/web-only lack port 15008"
 	c.awaitPlugin(t, 2, explain, "^node1 cannot connect to 1 of 1 pods on port 15008: "+cause)
-	c.awaitPlugin(t, 2, []string{"check"}, "node1 network FAILED: .*"+cause, "node2 network ok")
+	c.awaitPlugin(t, 2, []string{"check"}, "node1 network FAILED: .*"+cause, "node2 network (ok|not tested)") // node1 may have no server
 }

@@ -37,7 +37,7 @@ func TestCheckProvesProbePath(t *testing.T) {
 		})
 	}
 	const passed = "probes ok a test probe passed"
-	awaitCheck(0, "probes ok not tested")
+	awaitCheck(0, "probes not tested", " passed, 1 not tested")
 	client := addClient(t, n, "client")
 	awaitCheck(0, passed)
 	restore := dropTokens(t, client, client.IP())

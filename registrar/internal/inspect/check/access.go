@@ -39,7 +39,7 @@ func (p ProbeTest) check() Result {
 	const name = "probes"
 	switch {
 	case p.Pod == "":
-		return Result{Name: name, Found: "not tested, because no pod of this node has a packet filter"}
+		return Result{Name: name, Found: foundUntested + "no pod of this node has a packet filter"}
 	case p.Err == nil:
 		return Result{Name: name, Found: "a test probe passed a pod's packet filter"}
 	}

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"text/tabwriter"
 
@@ -51,6 +52,14 @@ func NewWarning(name, text string) Result {
 // registrars write a warning there, and their plugins look for it there.
 const foundWarning = "with a warning: "
 
+// foundUntested starts the field "found" of a check that had nothing to test.
+const foundUntested = "not tested, because "
+
+// IsUntested reports whether the check has neither passed nor found anything.
+func (c Result) IsUntested() bool {
+	return c.Health() == Healthy && strings.HasPrefix(c.Found, foundUntested)
+}
+
 // plainResult is a Result without its JSON methods.
 type plainResult Result
 
@@ -84,7 +93,9 @@ func Print(w io.Writer, results []Result) error {
 		printLine := func(label, text string) {
 			fmt.Fprintf(t, "%s\t%s\n", status.OneLine(c.Name), status.OneLine(label+text))
 		}
-		if c.Health() == Healthy {
+		if c.IsUntested() {
+			printLine("", c.Found)
+		} else if c.Health() == Healthy {
 			printLine("ok ", c.Found)
 		}
 		for _, text := range c.Problems {
@@ -103,7 +114,11 @@ func Print(w io.Writer, results []Result) error {
 
 // formatSummary omits counts of zero, so that a search of the output for "failed" or "warning" finds only real ones.
 func formatSummary(results []Result) string {
-	text := fmt.Sprintf("%s: %d passed", Summarize(results), Count(results, Healthy))
+	untested := len(results) - len(slices.DeleteFunc(slices.Clone(results), Result.IsUntested))
+	text := fmt.Sprintf("%s: %d passed", Summarize(results), Count(results, Healthy)-untested)
+	if untested > 0 {
+		text += fmt.Sprintf(", %d not tested", untested)
+	}
 	if n := Count(results, Warning); n > 0 {
 		text += fmt.Sprintf(", %d with warnings", n)
 	}

@@ -40,9 +40,9 @@ func (p PathTest) check() Result {
 	switch {
 	case r.Health() != Healthy:
 	case p.Skipped != "":
-		r.Found = "not tested, because " + p.Skipped
+		r.Found = foundUntested + p.Skipped
 	case len(reached) == 0:
-		r.Found = "not tested, because no other node has a mesh pod that this node may call"
+		r.Found = foundUntested + "no other node has a mesh pod that this node may call"
 	default:
 		r.Found = fmt.Sprintf("connected to pods on %d of %d other nodes", len(reached), p.Nodes)
 	}
