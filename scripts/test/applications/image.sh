@@ -7,7 +7,7 @@ set -euo pipefail
 target=$(realpath -m "$1")
 packages=(
   postgresql mariadb-server-core mariadb-client-core redis-server nginx haproxy pgbouncer
-  etcd-server etcd-client
+  etcd-server etcd-client vsftpd
   busybox-static netcat-openbsd curl openssl python3
   dash coreutils util-linux sed grep mawk
   openjdk-17-jre-headless ecj # a compiler of 3 MB; the JDK's is 70 MB
