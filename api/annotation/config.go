@@ -43,6 +43,8 @@ type Config struct {
 	// Ports are all ports served, ascending by number, Default among them. Empty
 	// for a pure client.
 	Ports []port.Port
+	// OnDemandPorts always count as open; sorted, without duplicates.
+	OnDemandPorts []PortRange
 	// Service is the service's name; empty when the annotation is absent.
 	Service string
 	// Weight is 1-65535.
@@ -104,6 +106,7 @@ func (p *parser) parse() Config {
 		return cfg
 	}
 	cfg.Ports, cfg.Default = p.parsePorts()
+	cfg.OnDemandPorts = p.parseOnDemandPorts()
 	cfg.Service = p.parseService()
 	cfg.Weight = p.parseWeight()
 	cfg.ExportTo = p.exportTo()

@@ -17,6 +17,9 @@ const (
 	KeyPort = "endpoint.aether.io/port"
 	// KeyPorts lists all ports served, each with an optional protocol, or is "none".
 	KeyPorts = "endpoint.aether.io/ports"
+	// KeyOnDemandPorts lists ports and ranges that calls to Services and pod addresses treat as open even while nothing
+	// listens on them.
+	KeyOnDemandPorts = "endpoint.aether.io/on-demand-ports"
 	// KeyService is the service's name.
 	KeyService = "endpoint.aether.io/service"
 	// KeyWeight is the load-balancing weight.
@@ -59,7 +62,7 @@ const ownDomain = "aether.io"
 // ownKeys returns all keys except the subset keys.
 func ownKeys() []string {
 	return []string{
-		KeyManaged, KeyServices, KeyPort, KeyPorts, KeyService, KeyWeight, KeyExportTo, KeyUpstreams, KeyHostRouting,
+		KeyManaged, KeyServices, KeyPort, KeyPorts, KeyOnDemandPorts, KeyService, KeyWeight, KeyExportTo, KeyUpstreams, KeyHostRouting,
 		KeyMaxConnections, KeyExcludePorts, KeyExcludeRanges, KeyRedirectAll, KeyStrict, KeyAllow, KeyDryRun,
 	}
 }

@@ -138,6 +138,7 @@ func TestEmptyAndTruncatedValues(t *testing.T) {
 		KeyHostRouting:    {"dest"},
 		KeyMaxConnections: {"1e"},
 		KeyExcludePorts:   {"25,", "25-"},
+		KeyOnDemandPorts:  {"25,", "25-", "25-3"},
 		KeyExcludeRanges:  {"10.0.0.0/8,", "10.0.0.0/", "10.0.0.", "10.0", "fd00:", "/0"},
 		KeyRedirectAll:    {"fals"},
 		KeyStrict:         {"tru"},

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/port"
 )
 
@@ -61,6 +62,8 @@ type Pod struct {
 	ByDestination bool
 	// MaxConnections limits the pod's outbound connections; 0 means the default.
 	MaxConnections uint32 `json:",omitempty"`
+	// OnDemandPorts are never listed as closed in ServicesKey.
+	OnDemandPorts []annotation.PortRange `json:",omitempty"`
 	// ExcludePorts and ExcludeRanges are destinations that are never captured.
 	ExcludePorts  []uint16
 	ExcludeRanges []netip.Prefix

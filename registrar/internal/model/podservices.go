@@ -62,14 +62,17 @@ const (
 	// noClosedPorts is the value of ServicesKey if no port is known to be closed.
 	noClosedPorts = "true"
 	closedPrefix  = "closed="
+	// partialEntry is the last entry of a list that may omit closed ports. Older versions skip it.
+	partialEntry = "?"
 	// maxClosedLength is the longest metadata value of a record.
 	maxClosedLength = 253
 )
 
 // FormatClosedPorts returns the value of ServicesKey for a pod with these addresses, at most one per family. closed
 // are the watched ports on which nothing listens. The value is "true" or a list such as "closed=8080,9090/6", where
-// the suffix limits a port to one IP family. Ports that do not fit are omitted, and count as open.
-func FormatClosedPorts(addresses []netip.Addr, closed []netip.AddrPort) string {
+// the suffix limits a port to one IP family. Ports that do not fit are omitted, and count as open. In that case, or if
+// partial is set, the list's last entry is "?".
+func FormatClosedPorts(addresses []netip.Addr, closed []netip.AddrPort, partial bool) string {
 	byPort := map[uint16][]netip.Addr{}
 	var numbers []uint16
 	for _, c := range closed {
@@ -85,16 +88,23 @@ func FormatClosedPorts(addresses []netip.Addr, closed []netip.AddrPort) string {
 		if at := byPort[n]; len(at) < len(addresses) {
 			entry += "/" + formatFamily(at[0])
 		}
-		if len(value)+len(entry) > maxClosedLength {
+		if len(value)+len(entry)+len(","+partialEntry) > maxClosedLength {
+			partial = true
 			break
 		}
 		value, separator = value+entry, ","
+	}
+	if partial {
+		return value + separator + partialEntry
 	}
 	if value == "" {
 		return noClosedPorts
 	}
 	return value
 }
+
+// OmitsClosedPorts reports whether a watched port may be closed although a value of ServicesKey does not list it.
+func OmitsClosedPorts(value string) bool { return strings.HasSuffix(value, partialEntry) }
 
 // ParseClosedPorts is the reverse of FormatClosedPorts. It skips entries that it does not understand, which a
 // newer version may have written.

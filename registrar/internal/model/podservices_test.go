@@ -15,6 +15,8 @@ func TestClosedPorts(t *testing.T) {
 	t.Parallel()
 	for value, texts := range map[string][]string{
 		"true":               nil,
+		"closed=?":           nil,
+		"closed=80/4,?":      {"10.0.0.1:80"},
 		"closed=80":          {"10.0.0.1:80", "[fd00::1]:80"},
 		"closed=80/6,9090/4": {"[fd00::1]:80", "10.0.0.1:9090"},
 		"closed=443/4,65535": {"10.0.0.1:443", "10.0.0.1:65535", "[fd00::1]:65535"},
@@ -23,7 +25,7 @@ func TestClosedPorts(t *testing.T) {
 		for _, text := range texts {
 			closed = append(closed, netip.MustParseAddrPort(text))
 		}
-		if got := FormatClosedPorts(dualStack(), closed); got != value {
+		if got := FormatClosedPorts(dualStack(), closed, OmitsClosedPorts(value)); got != value {
 			t.Errorf("%v: formatted as %q, want %q", closed, got, value)
 		}
 		if got := ParseClosedPorts(dualStack(), value); !slices.Equal(got, closed) {
@@ -40,9 +42,9 @@ func TestClosedPortsLimit(t *testing.T) {
 	for n := range uint16(1000) {
 		closed = append(closed, netip.AddrPortFrom(addresses[0], 10000+n))
 	}
-	value := FormatClosedPorts(addresses, closed)
-	if got := ParseClosedPorts(addresses, value); len(value) > 253 || !slices.Equal(got, closed[:41]) {
-		t.Errorf("%d bytes with %d ports, want at most 253 with the first 41: %s", len(value), len(got), value)
+	value := FormatClosedPorts(addresses, closed, false)
+	if got := ParseClosedPorts(addresses, value); len(value) > 253 || !slices.Equal(got, closed[:40]) || !OmitsClosedPorts(value) {
+		t.Errorf("%d bytes with %d ports, want at most 253 with the first 40: %s", len(value), len(got), value)
 	}
 }
 

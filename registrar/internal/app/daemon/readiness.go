@@ -27,7 +27,7 @@ func openTable(netns, ifname string) (readiness.Table, error) { return listen.Op
 func (l listenTables) Watch(pod model.Pod, readyFor func() time.Duration, fn func(attach.PortState)) error {
 	spec := readiness.Spec{
 		Netns: pod.Netns, Interface: pod.Key.IfName, Addresses: pod.Own(), Hops: pod.Hops, ReadyFor: readyFor, Inbound: len(pod.Ports) > 0,
-		Unnamed: pod.Unnamed, Since: pod.Since,
+		Unnamed: pod.Unnamed, Since: pod.Since, OnDemandPorts: pod.OnDemandPorts,
 	}
 	if pod.Services.HasListeners() {
 		spec.ServicePorts = func() []uint16 { return slices.Concat(pod.Services.ContainerPorts, l.targetPorts(pod.Addresses)) }
@@ -42,7 +42,7 @@ func (l listenTables) Watch(pod model.Pod, readyFor func() time.Duration, fn fun
 		}
 		out := attach.PortState{
 			Inbound: s.Inbound, OutboundHTTP: s.OutboundHTTP, OutboundTCP: s.OutboundTCP, Listening: s.Listening, Hops: s.Hops,
-			ServiceListeners: s.ServiceListeners, Closed: s.Closed, Listeners: s.Listeners,
+			ServiceListeners: s.ServiceListeners, Closed: s.Closed, AssumesOpen: s.AssumesOpen, Listeners: s.Listeners,
 		}
 		for _, m := range s.Misbound {
 			out.Misbound = append(out.Misbound, m.String())

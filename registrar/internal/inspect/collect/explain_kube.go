@@ -154,7 +154,7 @@ func convertKubeEndpoint(e services.EndpointView) explain.KubeEndpoint {
 		out.Withheld = "its ServiceEndpoint is missing: if the pod still runs, check the registrar on its node"
 	case e.State == services.AddressTaken:
 		out.Withheld = "another pod has the same IP address: delete the pod that is no longer running"
-	case e.State == services.MutualTLS:
+	case e.State == services.MutualTLS && !e.MayBeClosed:
 		out.Listening = new(true) // the pod's node watches its target ports
 	}
 	return out

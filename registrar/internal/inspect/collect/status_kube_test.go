@@ -56,6 +56,14 @@ func TestLostEndpointIsListed(t *testing.T) {
 	}
 }
 
+// explain does not claim that a pod listens on a port that merely counts as open.
+func TestExplainAssumedPort(t *testing.T) {
+	t.Parallel()
+	if got := convertKubeEndpoint(services.EndpointView{State: services.MutualTLS, Selected: true, MayBeClosed: true}); got.Listening != nil || got.Withheld != "" {
+		t.Errorf("got %+v", got)
+	}
+}
+
 // explain says why an endpoint gets no calls.
 func TestExplainWithheldEndpoints(t *testing.T) {
 	t.Parallel()

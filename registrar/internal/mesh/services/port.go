@@ -50,7 +50,7 @@ func (e *Engine) resolvePort(s *model.KubeService, p model.ServicePort) PortView
 			view := EndpointView{Pod: c.Pod, Node: c.Node, Target: netip.AddrPortFrom(c.Address, c.port), Ready: c.Ready, Selected: isSelected(c)}
 			view.State = a.findState(r, c)
 			if r != nil {
-				view.Pod, view.Identity = r.pod, r.identity.Value()
+				view.Pod, view.Identity, view.MayBeClosed = r.pod, r.identity.Value(), r.omitsClosed
 				if slices.Contains(r.tcpPorts, c.port) {
 					out.Protocol = port.TCP
 				}

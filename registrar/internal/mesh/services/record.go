@@ -24,6 +24,8 @@ type record struct {
 	tcpPorts []uint16
 	since    time.Time
 	local    bool
+	// omitsClosed is set if closed may be incomplete.
+	omitsClosed bool
 }
 
 // compareClaims orders the records of one address. A pod on this node comes first, then the newer pod.
@@ -49,7 +51,7 @@ func (e *Engine) SetRecord(ep model.Endpoint) {
 	}
 	r := &record{
 		uid: ep.UID, pod: pod, identity: unique.Make(ep.Identity.SPIFFE()), addresses: model.Pod{Addresses: ep.Addresses}.Own(),
-		since: ep.Since, local: ep.Node == e.node,
+		since: ep.Since, local: ep.Node == e.node, omitsClosed: model.OmitsClosedPorts(value),
 	}
 	r.closed = model.ParseClosedPorts(r.addresses, value)
 	for _, p := range ep.Ports {

@@ -95,6 +95,8 @@ type EndpointView struct {
 	Ready bool
 	// Selected is set if kube-proxy on this node would use the endpoint.
 	Selected bool
+	// MayBeClosed is set if the state MutualTLS does not prove that the pod listens on the target port.
+	MayBeClosed bool
 }
 
 // GetsCallsTo reports whether the mesh sends the endpoint this node's calls to one of the Service's ClusterIPs.

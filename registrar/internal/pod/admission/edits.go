@@ -96,6 +96,7 @@ func (r Rules) findUnnamedEdits(given model.Pod, w model.Workload, cfg annotatio
 		return nil
 	}
 	now := given
+	now.OnDemandPorts = cfg.OnDemandPorts
 	now.MaxConnections, now.ExcludePorts, now.ExcludeRanges = cfg.MaxConnections, cfg.ExcludePorts, cfg.ExcludeRanges
 	return compareSettings(given, now, w)
 }
@@ -148,6 +149,7 @@ func compareSettings(given, now model.Pod, w model.Workload) []Problem {
 		}
 	}
 	differs(given.Service != now.Service, annotation.KeyService, describeKept(given.Service.Name))
+	differs(!slices.Equal(given.OnDemandPorts, now.OnDemandPorts), annotation.KeyOnDemandPorts, describeKeptList(given.OnDemandPorts))
 	differs(given.Weight != now.Weight, annotation.KeyWeight, describeKept(fmt.Sprint(given.Weight)))
 	differs(!slices.Equal(given.Upstreams, now.Upstreams), annotation.KeyUpstreams, describeKeptList(given.Upstreams))
 	differs(given.ByDestination != now.ByDestination, annotation.KeyHostRouting, describeKept(annotation.HostRouting(given.ByDestination)))

@@ -65,6 +65,7 @@ func (r Rules) buildPod(req *cniv1.AddRequest, cfg annotation.Config, w *model.W
 		Identity:       model.Identity{TrustDomain: r.TrustDomain, Namespace: namespace, Account: cmp.Or(account, service)}, // in standalone mode the account is the service
 		Default:        cfg.Default,
 		Ports:          slices.Clone(cfg.Ports),
+		OnDemandPorts:  cfg.OnDemandPorts,
 		Weight:         cfg.Weight,
 		ExportTo:       cfg.ExportTo,
 		Metadata:       cfg.Metadata,
@@ -81,7 +82,7 @@ func (r Rules) buildPod(req *cniv1.AddRequest, cfg annotation.Config, w *model.W
 }
 
 // buildUnnamedPod is like buildPod for a pod that is attached only because of aether.io/services. Of its annotations,
-// only the exclusions and the connection limit apply.
+// only the exclusions, the on-demand ports and the connection limit apply.
 func (r Rules) buildUnnamedPod(req *cniv1.AddRequest, cfg annotation.Config, w *model.Workload, now time.Time) (model.Pod, error) {
 	names := []string{cfg.Service, req.GetCniArgs()[cniv1.ArgName]}
 	if w != nil {
@@ -89,7 +90,7 @@ func (r Rules) buildUnnamedPod(req *cniv1.AddRequest, cfg annotation.Config, w *
 	}
 	r.ServiceRanges = model.Ranges{} // the pod's VIP ranges are not captured
 	pod, err := r.buildPod(req, annotation.Config{
-		Service: chooseDisplayName(names[0], names[1]), Weight: 1,
+		Service: chooseDisplayName(names[0], names[1]), Weight: 1, OnDemandPorts: cfg.OnDemandPorts,
 		MaxConnections: cfg.MaxConnections, ExcludePorts: cfg.ExcludePorts, ExcludeRanges: cfg.ExcludeRanges,
 	}, w, now)
 	if err != nil {

@@ -124,7 +124,7 @@ func (m *Manager) beginAttachment(ctx context.Context, d *admission.Decision) er
 		keepServices(&pod, old.pod, *d)
 		// The new attachment takes over the first ADD's endpoint and identity.
 		now.generation, now.heldIdentity = old.generation, old.heldIdentity
-		now.state.Closed = old.state.Closed
+		now.state.Closed, now.state.AssumesOpen = old.state.Closed, old.state.AssumesOpen
 		now.announced = old.announced && pod.Services.State == model.ServicesOn
 	}
 	now.pod, d.Pod = pod, pod

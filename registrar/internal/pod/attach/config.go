@@ -77,6 +77,8 @@ type PortState struct {
 	ServiceListeners []uint16
 	// Closed are the pod's containerPorts and target ports on which nothing listens, by address.
 	Closed []netip.AddrPort
+	// AssumesOpen is true if Closed ignores a port, because it listens on demand or is flapping.
+	AssumesOpen bool
 	// Hops says where the pod's applications are dialed, as in model.Pod.
 	Hops map[uint16]model.Hop
 	// Misbound describes the ports that listen only on addresses that Envoy cannot reach.

@@ -72,6 +72,7 @@ func TestPendingAnnotation(t *testing.T) {
 		{"host routing", allAnnotations(), map[string]string{annotation.KeyHostRouting: "authority"}, 0, []string{`config.aether.io/host-routing="authority": the running pod keeps "destination"`}},
 		{"the first host routing", ports, map[string]string{annotation.KeyHostRouting: "destination"}, 0, []string{`config.aether.io/host-routing="destination": the running pod keeps "authority"`}},
 		{"the default host routing", ports, map[string]string{annotation.KeyHostRouting: "authority"}, 0, nil},
+		{"on-demand ports", ports, map[string]string{annotation.KeyOnDemandPorts: "20-22"}, 0, []string{`endpoint.aether.io/on-demand-ports="20-22": the running pod continues without it`}},
 		{"connection limit", allAnnotations(), map[string]string{annotation.KeyMaxConnections: "600"}, 0, []string{`config.aether.io/max-connections="600": the running pod keeps "500"`}},
 		{"the first connection limit", ports, map[string]string{annotation.KeyMaxConnections: "600"}, 0, []string{`config.aether.io/max-connections="600": the running pod continues without it`}},
 		{"what it joined by", ports, map[string]string{annotation.KeyPorts: "-"}, 0, []string{`the running pod stays in the mesh and keeps its ports: no port annotation and no aether.io/managed`}},

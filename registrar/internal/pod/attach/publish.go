@@ -194,7 +194,7 @@ func (a *attachment) buildMetadata() map[string]string {
 	if !a.announced {
 		return forMeshName
 	}
-	out := map[string]string{model.ServicesKey: model.FormatClosedPorts(a.pod.Own(), a.state.Closed)}
+	out := map[string]string{model.ServicesKey: model.FormatClosedPorts(a.pod.Own(), a.state.Closed, a.state.AssumesOpen)}
 	maps.Copy(out, forMeshName)
 	if len(out) > endpointv1.MaxMetadata {
 		// Drop a subset key, because callers would send plaintext without ServicesKey.

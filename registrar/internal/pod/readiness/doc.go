@@ -6,7 +6,8 @@
 // first stay open for a time that grows with each loss.
 //
 // For a pod that uses the mesh for Kubernetes Services, it reports the declared ports on which nothing listens at the
-// pod's addresses.
+// pod's addresses. Connections to those ports are refused, so here a port that is flapping or that listens on demand
+// counts as open.
 //
 // The package also decides where Envoy dials the application of each port. That is the pod's own address, or loopback
 // if the port listens only there and has never been seen on the pod's address. The caller of Watch persists these

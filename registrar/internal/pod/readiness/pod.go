@@ -42,13 +42,13 @@ type pod struct {
 	schedule schedule
 	dampers  map[uint16]*damper
 	hops     hops
-	// serviceDampers are the dampers of the addresses that are watched for State.Closed.
-	serviceDampers map[netip.AddrPort]damper
-	misbound       []Misbound // from the last dump
-	listeners      string     // from the last dump
-	dumpAt         time.Time  // when the table may be dumped again
-	last           State
-	reported       time.Time // when last was put in the mailbox; zero before the first
+	// flaps holds the addresses that are watched for State.Closed.
+	flaps     map[netip.AddrPort]flapDetector
+	misbound  []Misbound // from the last dump
+	listeners string     // from the last dump
+	dumpAt    time.Time  // when the table may be dumped again
+	last      State
+	reported  time.Time // when last was put in the mailbox; zero before the first
 }
 
 // newPod returns a pod that is due for a poll immediately. The pod owns table.
@@ -139,7 +139,7 @@ func (p *pod) readState(w *Watcher, now time.Time) (State, error) {
 		return State{}, err
 	}
 	seen := locatePorts(found, p.spec)
-	listeners, closed, err := p.readServicePorts(now)
+	services, err := p.readServicePorts(now)
 	if err != nil {
 		return State{}, err
 	}
@@ -166,7 +166,7 @@ func (p *pod) readState(w *Watcher, now time.Time) (State, error) {
 		}
 	}
 	state := p.buildState(seen, described, now)
-	state.ServiceListeners, state.Closed = listeners, closed
+	state.ServiceListeners, state.Closed, state.AssumesOpen = services.ServiceListeners, services.Closed, services.AssumesOpen
 	return state, nil
 }
 

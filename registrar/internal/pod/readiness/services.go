@@ -8,37 +8,41 @@ import (
 	"github.com/portolan-mesh/portolan/api/port"
 )
 
-// readServicePorts returns the values of State.ServiceListeners and State.Closed. It never dumps the table, because a
-// declared port may stay closed for the pod's whole life.
-func (p *pod) readServicePorts(now time.Time) (listeners []uint16, closed []netip.AddrPort, err error) {
+// readServicePorts returns a State with only ServiceListeners, Closed and AssumesOpen. It never dumps the table,
+// because a declared port may stay closed for the pod's whole life.
+func (p *pod) readServicePorts(now time.Time) (s State, err error) {
 	if p.spec.ServicePorts == nil {
-		return nil, nil, nil
+		return State{}, nil
 	}
-	numbers := slices.Compact(slices.Sorted(slices.Values(p.spec.ServicePorts())))
+	declared := slices.Compact(slices.Sorted(slices.Values(p.spec.ServicePorts())))
+	numbers := slices.DeleteFunc(slices.Clone(declared), func(n uint16) bool { return isOnDemand(n, declared, p.spec.OnDemandPorts) })
+	s.AssumesOpen = len(numbers) < len(declared)
 	watched, inbound := combine(p.spec.Addresses, numbers...), combine(p.spec.Addresses, port.ServicesInbound)
 	outbound := combine([]netip.Addr{outboundAddr()}, port.ServicesHTTP, port.ServicesTCP, port.ServicesPod)
 	found, err := p.table.Lookup(slices.Concat(outbound, inbound, watched))
 	if err != nil {
-		return nil, nil, err
+		return State{}, err
 	}
 	for _, at := range outbound {
 		if found.Bound(at) {
-			listeners = append(listeners, at.Port())
+			s.ServiceListeners = append(s.ServiceListeners, at.Port())
 		}
 	}
 	if !slices.ContainsFunc(inbound, func(at netip.AddrPort) bool { return !found.Reaches(at) }) {
-		listeners = append(listeners, port.ServicesInbound)
+		s.ServiceListeners = append(s.ServiceListeners, port.ServicesInbound)
 	}
-	dampers := make(map[netip.AddrPort]damper, len(watched))
+	flaps := make(map[netip.AddrPort]flapDetector, len(watched))
 	for _, at := range watched {
-		d := p.serviceDampers[at]
-		if !d.update(found.Reaches(at), now) {
-			closed = append(closed, at)
+		f := p.flaps[at]
+		if f.update(found.Reaches(at), now) {
+			s.AssumesOpen = true
+		} else if !f.listening {
+			s.Closed = append(s.Closed, at)
 		}
-		dampers[at] = d
+		flaps[at] = f
 	}
-	p.serviceDampers = dampers
-	return listeners, closed, nil
+	p.flaps = flaps
+	return s, nil
 }
 
 // combine returns each port at each address, ordered by port.

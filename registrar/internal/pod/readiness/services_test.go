@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/readiness"
 	"github.com/portolan-mesh/portolan/scripts/harness/netnstest"
@@ -46,7 +47,31 @@ func TestServicePorts(t *testing.T) {
 	})
 }
 
-// The watched ports may change at any time. A flapping port stays closed until it is stable, and a closed port causes
+// Annotated ports, and five or more consecutive ports, are never closed.
+func TestOnDemandPorts(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w, _ := startWatcher(t, newFakeTables(), nil)
+		spec := newUnnamedSpec("a", func() []uint16 {
+			return []uint16{1, 2, 3, 4, 5, 7, 8, 9, 10, 10, 20, 21, 22, 65535, 65534, 65533, 65532, 65531, 65530}
+		})
+		spec.Addresses, spec.OnDemandPorts = spec.Addresses[:1], []annotation.PortRange{{First: 20, Last: 21}}
+		r := newRecorder()
+		if err := w.Watch(keyOf("a"), spec, r.record); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		var closed []uint16
+		for _, at := range r.last(t).Closed {
+			closed = append(closed, at.Port())
+		}
+		if !slices.Equal(closed, []uint16{7, 8, 9, 10, 22}) || !r.last(t).AssumesOpen {
+			t.Errorf("reported %+v", r.last(t))
+		}
+	})
+}
+
+// The watched ports may change at any time. A flapping port counts as open until it is stable, and a closed port causes
 // no dump of the table.
 func TestClosedPortsOverTime(t *testing.T) {
 	t.Parallel()
@@ -68,12 +93,18 @@ func TestClosedPortsOverTime(t *testing.T) {
 			}
 		}
 		const moment = 200 * time.Millisecond
-		for range 2 {
+		expect(moment, "[::]:80", 0)
+		expect(moment, "[::]:81", 2)
+		for range 5 {
 			expect(moment, "[::]:80", 0)
-			expect(moment, "[::]:81", 2)
+			expect(moment, "[::]:81", 0)
 		}
-		expect(moment, "[::]:80", 2)
-		expect(2*time.Second, "[::]:80", 0)
+		if !r.last(t).AssumesOpen {
+			t.Error("a flapping port is reported as if it were known to listen")
+		}
+		expect(31*time.Second, "[::]:81", 2)
+		expect(time.Minute, "[::]:81", 2)
+		expect(500*time.Millisecond, "[::]:80", 0)
 		watched.Store(81)
 		expect(moment, "[::]:80", 2)
 		tables.withLock(func() {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/host/listen"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -44,6 +45,8 @@ type Spec struct {
 	// ServicePorts is set if the pod has the listeners for Kubernetes Services. It returns the ports to report in
 	// State.Closed. It is called at each poll, and must not wait for the Watcher.
 	ServicePorts func() []uint16
+	// OnDemandPorts are never reported in State.Closed.
+	OnDemandPorts []annotation.PortRange
 }
 
 // expectedPorts returns the ports that listen in a healthy pod. If all of them do, a lookup is enough and the table is
@@ -72,6 +75,8 @@ type State struct {
 	// Closed are the addresses of the pod, with the ports from Spec.ServicePorts, on which nothing listens. They are
 	// sorted by port.
 	Closed []netip.AddrPort
+	// AssumesOpen is true if Closed ignores a port, because it listens on demand or is flapping.
+	AssumesOpen bool
 	// Hops says where the applications are dialed, for the ports that have a decision.
 	Hops map[uint16]model.Hop
 	// Misbound are the pod's ports that listen only on addresses that Envoy does not dial, and that are not merely
@@ -111,7 +116,8 @@ func (s State) Equal(o State) bool {
 // sameListeners compares the fields that affect traffic.
 func (s State) sameListeners(o State) bool {
 	return s.Inbound == o.Inbound && s.OutboundHTTP == o.OutboundHTTP && s.OutboundTCP == o.OutboundTCP && slices.Equal(s.Listening, o.Listening) &&
-		maps.Equal(s.Hops, o.Hops) && slices.Equal(s.ServiceListeners, o.ServiceListeners) && slices.Equal(s.Closed, o.Closed)
+		maps.Equal(s.Hops, o.Hops) && slices.Equal(s.ServiceListeners, o.ServiceListeners) && slices.Equal(s.Closed, o.Closed) &&
+		s.AssumesOpen == o.AssumesOpen
 }
 
 func errorText(err error) string {
