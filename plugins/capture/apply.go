@@ -103,7 +103,7 @@ func removeTables(c *nftables.Conn) error {
 		return fmt.Errorf("list tables: %w", err)
 	}
 	for _, t := range tables {
-		if isOurs(t) || isOld(t) {
+		if isOurs(t) || isOld(t) || isUnreachableTable(t) {
 			c.DelTable(t)
 		}
 	}

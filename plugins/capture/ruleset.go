@@ -75,11 +75,7 @@ func buildRuleset(cfg Config) ruleset {
 	for _, vip := range cfg.VIPRanges {
 		out.sets = append(out.sets, portSet(vip.Addr().Is4(), cfg.TCPPorts))
 	}
-	output := outputChain(
-		ruleSpec{"loopback is never captured", slices.Concat(nft.MatchLoopback(expr.MetaKeyOIF), nft.Accept())},
-		ruleSpec{"the mesh's own sockets", slices.Concat(matchMark(Mark), nft.Accept())},
-	)
-	output.rules = append(output.rules, buildExclusionRules(cfg)...)
+	output := outputChain(buildBypassRules(cfg)...)
 	for _, vip := range cfg.VIPRanges {
 		v4 := vip.Addr().Is4()
 		output.rules = append(output.rules,
@@ -143,10 +139,13 @@ func portSetName(v4 bool) string {
 	return setTCPPorts6
 }
 
-// buildExclusionRules returns the rules that accept excluded destinations before anything is redirected. Each
+// buildBypassRules returns the rules that accept what is never captured, before anything is redirected. Each
 // exclusion is a separate rule, so overlapping ranges need no merging.
-func buildExclusionRules(cfg Config) []ruleSpec {
-	var out []ruleSpec
+func buildBypassRules(cfg Config) []ruleSpec {
+	out := []ruleSpec{
+		{"loopback is never captured", slices.Concat(nft.MatchLoopback(expr.MetaKeyOIF), nft.Accept())},
+		{"the mesh's own sockets", slices.Concat(matchMark(Mark), nft.Accept())},
+	}
 	for _, r := range cfg.ExcludeRanges {
 		out = append(out, ruleSpec{"excluded by annotation", slices.Concat(nft.MatchDestination(r), nft.Accept())})
 	}

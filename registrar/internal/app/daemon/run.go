@@ -306,6 +306,7 @@ func (d *daemon) run(ctx context.Context) error {
 	g.Go(func() error { return d.watchRegistry(ctx) })
 	g.Go(func() error { d.handover.Run(ctx); return nil })
 	g.Go(func() error { d.monitorConnections(ctx); return nil })
+	g.Go(func() error { d.refuseUnreachable(ctx); return nil })
 	g.Go(func() error { d.counters.Run(ctx); return nil })
 	if d.cluster != nil {
 		g.Go(func() error { return d.cluster.source.Run(ctx, d.pods.Observe) })

@@ -35,7 +35,7 @@ func Connect(ctx context.Context, netns string, to netip.AddrPort) (model.DialRe
 	defer cancel()
 	failure := model.DialTimedOut
 	for ctx.Err() == nil {
-		result, err := connectOnce(ctx, netns, to)
+		result, err := ConnectOnce(ctx, netns, to)
 		if !result.IsFailure() {
 			return result, err
 		}
@@ -55,7 +55,8 @@ func Connect(ctx context.Context, netns string, to netip.AddrPort) (model.DialRe
 	return failure, nil
 }
 
-func connectOnce(ctx context.Context, netns string, to netip.AddrPort) (model.DialResult, error) {
+// ConnectOnce is like Connect, but makes one attempt, which times out when ctx is done.
+func ConnectOnce(ctx context.Context, netns string, to netip.AddrPort) (model.DialResult, error) {
 	ip := to.Addr().Unmap()
 	family, address := unix.AF_INET6, unix.Sockaddr(&unix.SockaddrInet6{Addr: ip.As16(), Port: int(to.Port())})
 	if ip.Is4() {

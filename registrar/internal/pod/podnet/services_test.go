@@ -66,6 +66,42 @@ func TestServicesCaptured(t *testing.T) {
 	})
 }
 
+// Only new connections that would be captured are refused, and only while the address is listed and belongs to a pod.
+func TestRefuseUnreachable(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.fillTable()
+	r.pod.ExcludePorts = []uint16{81}
+	r.setState(model.ServicesOn)
+	refuse := func(addresses ...netip.Addr) {
+		t.Helper()
+		if err := capture.RefuseUnreachable(r.pod.Netns, r.capture.BuildConfig(r.pod, model.TCPCapture{}), addresses); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, f := range listFamilies() {
+		peer, outside := addrPort(f.peer, 80), addrPort(f.outside, 80)
+		open := r.mustDial(r.netns, client{}, peer)
+		for to, want := range map[netip.AddrPort]string{peer: "refused", outside: "world", addrPort(f.peer, 81): "world", addrPort(f.peer, 15009): "world"} {
+			refuse(peer.Addr(), outside.Addr())
+			r.expect(client{}, to, want)
+		}
+		r.expect(client{mark: capture.Mark}, peer, "world")
+		if _, _, err := ask(open); err != nil {
+			t.Errorf("the open connection: %v", err)
+		}
+		refuse()
+		r.expect(client{}, peer, "pod")
+		refuse(peer.Addr())
+		refuse(outside.Addr())
+		r.expect(client{}, peer, "pod")
+	}
+	err := capture.Remove(r.pod.Netns)
+	if tables := r.netns.Exec(t, "nft", "list", "tables"); err != nil || strings.Contains(tables, capture.Table) {
+		t.Errorf("after the removal: %s (%v)", tables, err)
+	}
+}
+
 // checkUDP checks that a datagram from the pod reaches the world.
 func checkUDP(t *testing.T, r *rig, to netip.AddrPort) {
 	t.Helper()

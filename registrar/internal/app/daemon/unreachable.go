@@ -1,0 +1,46 @@
+package daemon
+
+import (
+	"context"
+	"net/netip"
+
+	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/plugins/capture"
+	"github.com/portolan-mesh/portolan/plugins/connection"
+	"github.com/portolan-mesh/portolan/registrar/internal/host/destinations"
+	"github.com/portolan-mesh/portolan/registrar/internal/host/tcpcheck"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/unreachable"
+)
+
+// refuseUnreachable refuses connections to the pod IPs that do not respond, until ctx is canceled.
+func (d *daemon) refuseUnreachable(ctx context.Context) {
+	unreachable.Run(ctx, unreachable.Config{
+		Log: d.componentLogger("connections"), ListPods: d.pods.Pods,
+		FindOwner: func(address netip.Addr) (model.PodRef, bool) {
+			v, ok := d.publisher.Kube().LookupAddress(address)
+			return v.Pod, ok && v.Service == nil
+		},
+		NewNetwork: func(netns string) unreachable.Network {
+			return &callerNetwork{connection.DialMonitor{Path: netns, Port: port.ServicesInbound}, d.capture.Destinations}
+		},
+	})
+}
+
+// callerNetwork implements unreachable.Network.
+type callerNetwork struct {
+	connection.DialMonitor
+	table *destinations.Table
+}
+
+// Probe implements unreachable.Network.
+func (n *callerNetwork) Probe(ctx context.Context, to netip.Addr) model.DialResult {
+	result, _ := tcpcheck.ConnectOnce(ctx, n.Path, netip.AddrPortFrom(to, n.Port)) // after an error, the result is DialUnknown
+	return result
+}
+
+// Refuse implements unreachable.Network.
+func (n *callerNetwork) Refuse(pod model.Pod, addresses []netip.Addr) error {
+	cfg := capture.Config{ExcludePorts: pod.ExcludePorts, ExcludeRanges: pod.ExcludeRanges, ServicePrograms: n.table.Programs()}
+	return capture.RefuseUnreachable(n.Path, cfg, addresses)
+}

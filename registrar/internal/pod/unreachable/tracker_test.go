@@ -1,0 +1,125 @@
+package unreachable
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+)
+
+// fakeNode has pods whose connections have stalled once. mu guards the other fields.
+type fakeNode struct {
+	mu      sync.Mutex
+	state   model.ServicesState
+	owner   string
+	result  model.DialResult
+	refused int
+	stop    func()
+}
+
+type fakeNetwork struct {
+	node             *fakeNode
+	stalled, refused int
+}
+
+func (n *fakeNetwork) ListStalled() (out []netip.Addr, _ error) {
+	for ; n.stalled > 0; n.stalled-- {
+		out = append(out, netip.AddrFrom4([4]byte{10, 0, 0, byte(n.stalled)}))
+	}
+	return out, nil
+}
+
+func (n *fakeNetwork) Probe(context.Context, netip.Addr) (result model.DialResult) {
+	n.node.withLock(func() { result = n.node.result })
+	return result
+}
+
+func (n *fakeNetwork) Refuse(_ model.Pod, addresses []netip.Addr) error {
+	n.node.withLock(func() { n.node.refused += len(addresses) - n.refused })
+	n.refused = len(addresses)
+	return nil
+}
+
+func (*fakeNetwork) Close() {}
+
+func (f *fakeNode) withLock(fn func()) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	fn()
+}
+
+func startNode(t *testing.T, pods, stalled int) *fakeNode {
+	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	f := &fakeNode{state: model.ServicesOn, owner: "old", result: model.DialTimedOut, stop: cancel}
+	go Run(ctx, Config{
+		Log:        slog.New(slog.DiscardHandler),
+		NewNetwork: func(string) Network { return &fakeNetwork{node: f, stalled: stalled} },
+		FindOwner: func(netip.Addr) (owner model.PodRef, ok bool) {
+			f.withLock(func() { owner.UID = f.owner })
+			return owner, owner.UID != ""
+		},
+		ListPods: func() (out []model.Pod) {
+			f.mu.Lock()
+			defer f.mu.Unlock()
+			for i := range pods {
+				out = append(out, model.Pod{Netns: fmt.Sprint(i), Services: model.PodServices{State: f.state}})
+			}
+			return out
+		},
+	})
+	f.wantRefused(t, minFailures, 0)
+	return f
+}
+
+func (f *fakeNode) wantRefused(t *testing.T, rounds, want int) {
+	t.Helper()
+	time.Sleep(time.Duration(rounds) * roundInterval) // fake time
+	synctest.Wait()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.refused != want {
+		t.Errorf("%d refusals after %d rounds, want %d", f.refused, rounds, want)
+	}
+}
+
+// A refusal is removed in the first round after its evidence is gone.
+func TestRefusalIsRemoved(t *testing.T) {
+	t.Parallel()
+	for name, change := range map[string]func(*fakeNode){
+		"connected":         func(f *fakeNode) { f.result = model.DialConnected },
+		"reset":             func(f *fakeNode) { f.result = model.DialRefused },
+		"no probe":          func(f *fakeNode) { f.result = model.DialUnknown },
+		"reused address":    func(f *fakeNode) { f.owner = "new" },
+		"deleted pod":       func(f *fakeNode) { f.owner = "" },
+		"caller has left":   func(f *fakeNode) { f.state = model.ServicesStandby },
+		"registrar stopped": func(f *fakeNode) { f.stop() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f := startNode(t, 1, 1)
+				f.wantRefused(t, 1, 1)
+				f.withLock(func() { change(f) })
+				f.wantRefused(t, 1, 0)
+			})
+		})
+	}
+}
+
+func TestLimits(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) { startNode(t, 1, 200).wantRefused(t, 1, maxPerCaller) })
+	synctest.Test(t, func(t *testing.T) { startNode(t, 110, 110).wantRefused(t, 1, maxPerNode) })
+	synctest.Test(t, func(t *testing.T) {
+		f := startNode(t, 1, 1)
+		f.withLock(func() { f.result = model.DialNoRoute })
+		f.wantRefused(t, maxFailures-minFailures+1, 1)
+		f.wantRefused(t, 1, 0)
+	})
+}

@@ -1,0 +1,85 @@
+package applications
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/scripts/harness/node"
+	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
+)
+
+// HAProxy's plain TCP checks notice a pod IP that stops responding, and notice its return. A refusal affects only the
+// caller whose connections time out, and expires without a registrar.
+func TestUnreachablePodAddress(t *testing.T) {
+	m := &members{node: nodetest.Start(t, node.Options{})}
+	add := func(name string) *node.Pod {
+		return nodetest.AddPod(t, m.node, node.PodSpec{
+			Name: name, Annotations: map[string]string{annotation.KeyServices: "true", annotation.KeyExcludePorts: "5432"},
+			Servers: []node.Server{{Container: "app", Listen: []string{"http:8080", "tcp:5432"}}},
+		})
+	}
+	proxy, good, failing, blocked := m.addPod(t, "proxy"), add("good"), add("failing"), add("blocked")
+	nodetest.AwaitCaptured(t, proxy, good, failing)
+	haproxy := startProgram(t, proxy, "haproxy", "-db", "-f", createFile(t, proxy, "haproxy.cfg", fmt.Sprintf(`
+listen web
+	bind 127.0.0.1:80
+	mode http
+	log stdout format raw local0
+	option log-health-checks
+	timeout connect 5s
+	timeout client 1m
+	timeout server 1m
+	default-server check inter 300ms
+	server good %s
+	server failing %s
+`, formatAddress(good, 8080), formatAddress(failing, 8080))))
+	awaitLog := func(text string) {
+		t.Helper()
+		start := time.Now()
+		wait.Within(t, readyTimeout, func() string {
+			if log := haproxy.Log(); !strings.Contains(log, text) {
+				return fmt.Sprintf("HAProxy has not logged %q:\n%s", text, log)
+			}
+			return ""
+		})
+		t.Logf("%q after %v", text, time.Since(start))
+	}
+	awaitLog("web/failing succeeded")
+
+	const drop = "table inet outage { chain in { type filter hook prerouting priority -400; %s drop; }; }"
+	runProgram(t, failing, "nft", fmt.Sprintf(drop, ""))
+	// Like a NetworkPolicy, this rule blocks one caller.
+	runProgram(t, good, "nft", fmt.Sprintf(drop, fmt.Sprint("ip6 saddr ", blocked.IPs()[1], " tcp dport 15009")))
+	good6 := func(number uint16) string { return netip.AddrPortFrom(good.IPs()[1], number).String() }
+	startProgram(t, proxy, "sh", "-c", "while sleep 0.3; do curl -s 127.0.0.1; done")
+	_ = dialOnce(t, blocked, good6(8080))
+	awaitLog("web/failing is DOWN")
+	awaitDial(t, blocked, good6(8080), syscall.ECONNREFUSED)
+	runProgram(t, proxy, "curl", "-fsS", "http://127.0.0.1/[1-10]", "http://"+good6(8080))
+	if _, err := blocked.TCP(t.Context(), good6(5432), "hello"); err != nil {
+		t.Errorf("a call to an excluded port: %v", err)
+	}
+	(&diagnosedShop{node: m.node}).awaitCommand(t, "explain default/proxy "+formatAddress(failing, 8080), 2, "cannot connect to 1 of 1 pods")
+	if log := haproxy.Log(); strings.Contains(log, "web/failing is UP") {
+		t.Errorf("the refusal was interrupted:\n%s", log)
+	}
+
+	runProgram(t, failing, "nft", "delete table inet outage")
+	awaitLog("web/failing is UP")
+	runProgram(t, proxy, "curl", "-fsS", formatAddress(failing, 8080))
+
+	awaitDial(t, blocked, good6(8080), syscall.ECONNREFUSED)
+	if err := m.node.Registrar.Kill(); err != nil {
+		t.Fatal(err)
+	}
+	awaitDial(t, blocked, good6(8080), nil)
+	if err := m.node.StartRegistrar(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+}
