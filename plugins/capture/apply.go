@@ -144,7 +144,7 @@ func replaceTable(c *nftables.Conn, cfg Config, alive bool) error {
 	if err != nil {
 		return fmt.Errorf("list tables: %w", err)
 	}
-	want := buildRuleset(cfg)
+	want := buildRuleset(cfg, cfg.findObserver())
 	replace := slices.ContainsFunc(tables, isOurs)
 	for _, t := range tables {
 		if isOld(t) || isRefusal(t) {

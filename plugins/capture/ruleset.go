@@ -69,8 +69,9 @@ type ruleSpec struct {
 	exprs   []expr.Any
 }
 
-// buildRuleset returns the table's content for a canonical config. Equal configs produce equal rulesets.
-func buildRuleset(cfg Config) ruleset {
+// buildRuleset returns the table's content for a canonical config. observer is the result of findObserver. Equal
+// arguments produce equal rulesets.
+func buildRuleset(cfg Config, observer string) ruleset {
 	var out ruleset
 	for _, vip := range cfg.VIPRanges {
 		out.sets = append(out.sets, portSet(vip.Addr().Is4(), cfg.TCPPorts))
@@ -103,7 +104,12 @@ func buildRuleset(cfg Config) ruleset {
 	}
 	out.chains = append(out.chains, output)
 	if cfg.ServiceReplies {
-		out.chains = append(out.chains, zoneChain(), markChain(), sourcePortChain())
+		marks := markChain()
+		if observer != "" {
+			// This chain already sees every packet, and an older registrar's Verify finds the extra rule in it.
+			marks.rules = append(marks.rules, buildObserverRule(observer))
+		}
+		out.chains = append(out.chains, zoneChain(), marks, sourcePortChain())
 	}
 	return out
 }

@@ -45,7 +45,7 @@ func verifyNetns(path string, cfg Config, withPorts bool) error {
 }
 
 func (s sockets) verifyCapture(cfg Config, withPorts bool) error {
-	want := buildRuleset(cfg)
+	want := buildRuleset(cfg, cfg.findObserver())
 	if err := verifyTable(s.nft, want); err != nil {
 		return err
 	}

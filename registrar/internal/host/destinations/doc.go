@@ -5,4 +5,6 @@
 // The maps and the programs are pinned in a BPF file system, so they outlive the registrar, and the CNI plugin can
 // refer to the programs by path. The programs' paths contain the map's ID. If the pins are lost and a new map is
 // created, the pods' rules therefore differ from the expected ones, and are repaired.
+//
+// One more program only observes: it counts which raw TCP connections to Services begin with HTTP (observer.go).
 package destinations

@@ -17,6 +17,8 @@ type layout struct {
 	capacity uint32
 	// selects holds the destination that each program selects, by the program's name.
 	selects map[string]model.Destination
+	// observes is set if the programs include capture.ProgramObserve.
+	observes bool
 	// probe checks that the kernel accepts the rules that use the programs with this path prefix.
 	probe func(programs string) error
 	// fullHint names the entries of a full map, and the fix.
@@ -25,7 +27,7 @@ type layout struct {
 
 func newServicesLayout() layout {
 	return layout{
-		pin: pinPrefix + "v1", capacity: 1 << 19, probe: capture.ProbeServices,
+		pin: pinPrefix + "v1", capacity: 1 << 19, probe: capture.ProbeServices, observes: true,
 		selects: map[string]model.Destination{
 			capture.ProgramRefused: model.Refused,
 			capture.ProgramHTTP:    model.ToServiceHTTP,

@@ -22,7 +22,8 @@ const retryInterval = 10 * time.Second
 type Table struct {
 	layout
 
-	dir string
+	dir      string
+	observer observer
 	// writing serializes Update and Replace. It is separate from mu, so that a large write delays no pod's ADD.
 	writing sync.Mutex
 
@@ -73,6 +74,9 @@ func (t *Table) openLocked() error {
 		}
 	}
 	programs, err := t.pinAll(t.dir, t.entries)
+	if err == nil && t.observes {
+		t.observer.open(programs)
+	}
 	if err == nil {
 		err = t.probe(programs)
 	}
@@ -97,6 +101,7 @@ func (t *Table) Close() {
 	defer t.mu.Unlock()
 	_ = t.entries.Close() // accepts nil
 	t.entries, t.closed = nil, true
+	t.observer.close()
 }
 
 // Update sets the entries in changes, and deletes those that are model.NotCaptured. It opens the table if necessary.
@@ -163,11 +168,11 @@ func readEntries(m *ebpf.Map) (map[netip.AddrPort]model.Destination, error) {
 // writeEntries adds before it deletes, so that a connection that is captured before and after the change is also
 // captured during it. It continues after an error, so that deletions make room for the next attempt, and returns the
 // first error.
-func (l layout) writeEntries(m *ebpf.Map, changes map[netip.AddrPort]model.Destination) error {
+func (t *Table) writeEntries(m *ebpf.Map, changes map[netip.AddrPort]model.Destination) error {
 	var first error
 	for at, d := range changes {
 		if d != model.NotCaptured {
-			first = cmp.Or(first, l.putEntry(m, at, d))
+			first = cmp.Or(first, t.putEntry(m, at, d))
 		}
 	}
 	for at, d := range changes {
@@ -175,6 +180,7 @@ func (l layout) writeEntries(m *ebpf.Map, changes map[netip.AddrPort]model.Desti
 			first = cmp.Or(first, deleteEntry(m, at))
 		}
 	}
+	t.observer.dropDeleted(changes)
 	return first
 }
 
