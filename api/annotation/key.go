@@ -37,6 +37,9 @@ const (
 	// KeyMaxConnections limits the pod's open connections to HTTP ports of the mesh and,
 	// separately, its open connections to tcp ports.
 	KeyMaxConnections = "config.aether.io/max-connections"
+	// KeyHTTPPorts, on a namespace, lists the Kubernetes Services and Service ports that are HTTP although they declare
+	// no protocol.
+	KeyHTTPPorts = "config.aether.io/http-ports"
 	// KeyExcludePorts lists destination ports that are never captured.
 	KeyExcludePorts = "capture.aether.io/exclude-outbound-ports"
 	// KeyExcludeRanges lists destination CIDRs that are never captured.
@@ -59,7 +62,7 @@ const (
 // ownDomain is the domain of all our keys.
 const ownDomain = "aether.io"
 
-// ownKeys returns all keys except the subset keys.
+// ownKeys returns all keys of a pod except the subset keys.
 func ownKeys() []string {
 	return []string{
 		KeyManaged, KeyServices, KeyPort, KeyPorts, KeyOnDemandPorts, KeyService, KeyWeight, KeyExportTo, KeyUpstreams, KeyHostRouting,
@@ -78,7 +81,7 @@ const maxEditDistance = 2
 // Meant returns the known key of which an unknown key is probably a typo, or "" if no key is similar.
 func Meant(key string) string {
 	best, least := "", maxEditDistance+1
-	for _, k := range ownKeys() {
+	for _, k := range append(ownKeys(), KeyHTTPPorts) {
 		if n := editDistance(strings.ToLower(key), k); n < least {
 			best, least = k, n
 		}

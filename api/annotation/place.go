@@ -14,7 +14,7 @@ func IsPodKey(key string) bool { return isKnownKey(key) }
 // IsNamespaceKey reports whether the mesh reads key as an annotation of a Namespace.
 func IsNamespaceKey(key string) bool {
 	_, isForService := CutServiceKey(key)
-	return isForService || slices.Contains([]string{KeyExportTo, KeyAllow, KeyStrict, KeyDryRun}, key)
+	return isForService || slices.Contains([]string{KeyExportTo, KeyHTTPPorts, KeyAllow, KeyStrict, KeyDryRun}, key)
 }
 
 // MergeStrictLabel returns an object's annotations, with its label KeyStrict in place of an annotation that is absent or
@@ -31,8 +31,8 @@ func MergeStrictLabel(annotations, labels map[string]string) map[string]string {
 }
 
 // FindMisplaced returns an error for each key of a pod or a Namespace that is a label but must be an annotation, or the
-// reverse, and for each label that is a misspelled key. A key that is in both places with the same value is in order,
-// because a selector may need the label.
+// reverse, for each label that is a misspelled key, and for a misspelled KeyHTTPPorts. A key that is in both places with
+// the same value is in order, because a selector may need the label.
 func FindMisplaced(labels, annotations map[string]string, onNamespace bool) (found Errors) {
 	isRead := IsPodKey
 	if onNamespace {
@@ -59,6 +59,11 @@ func FindMisplaced(labels, annotations map[string]string, onNamespace bool) (fou
 	for _, key := range []string{KeyManaged, KeyServices} {
 		if value, ok := annotations[key]; ok && onNamespace && labels[key] != value {
 			found = append(found, &Error{Key: key, Value: value, Problem: "it has no effect as an annotation of a namespace", Remedy: "make it a label"})
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(annotations)) {
+		if onNamespace && key != KeyHTTPPorts && Meant(key) == KeyHTTPPorts {
+			found = append(found, &Error{Key: key, Value: annotations[key], Problem: "unknown annotation", Remedy: "write " + KeyHTTPPorts})
 		}
 	}
 	return found[:min(len(found), maxErrors)]

@@ -94,6 +94,8 @@ func TestKeyPolicy(t *testing.T) {
 		{"Namespace", ports, "", "warning: endpoint.aether.io/ports has no effect on a Namespace; set it on the pod template"},
 		{"Service", "annotations: {inbound.aether.io/allow: '*=none'}", "", "warning: inbound.aether.io/allow has no effect on a Service"},
 		{"Service", app, "", ""},
+		{"Namespace", "annotations: {config.aether.io/http-ports: web}", "", ""},
+		{"Service", "annotations: {config.aether.io/http-ports: web}", "", "warning: config.aether.io/http-ports has no effect on a Service; set it on the Namespace"},
 		{"Deployment", ports + ", " + app, app, ""},
 		{"Deployment", ports + ", labels: " + services, app, "aether.io/services has no effect on a Deployment; move it to the pod template"},
 		{"Deployment", rule, app, "allow.inbound.aether.io/db has no effect on a Deployment; move it to the Namespace"},
@@ -142,7 +144,7 @@ func (p *keyPolicy) compareLabels(t *testing.T) {
 	for _, key := range []string{
 		annotation.KeyManaged, annotation.KeyServices, annotation.KeyStrict, annotation.KeyAllow, annotation.KeyDryRun, annotation.KeyAllowPrefix + "db",
 		annotation.KeyDryRunPrefix + "db", annotation.KeyPort, annotation.KeyExportTo, annotation.KeyMetadataPrefix + "version", annotation.KeyUpstreams,
-		annotation.KeyExcludePorts, "aether.io/team-of-this-pod", "example.org/ports",
+		annotation.KeyExcludePorts, annotation.KeyHTTPPorts, "aether.io/team-of-this-pod", "example.org/ports",
 	} {
 		for _, kind := range []string{"Pod", "Namespace"} {
 			want := annotation.FindMisplaced(map[string]string{key: "true"}, nil, kind == "Namespace")

@@ -34,6 +34,8 @@ type ServicePort struct {
 	Number uint16
 	// AppProtocol is only set for a Service's port.
 	AppProtocol string `json:",omitempty"`
+	// Index is the position of a Service's port in spec.ports, which includes UDP ports.
+	Index int `json:",omitempty"`
 }
 
 // SliceKey names an EndpointSlice.

@@ -108,11 +108,15 @@ type NamespaceKeys struct {
 	Access map[string]string
 	// Misplaced is the result of annotation.FindMisplaced.
 	Misplaced annotation.Errors
+	// HTTPPorts is the value of annotation.KeyHTTPPorts, if HasHTTPPorts is set.
+	HTTPPorts    string
+	HasHTTPPorts bool
 }
 
 // Equal reports whether k and other have the same keys and values.
 func (k NamespaceKeys) Equal(other NamespaceKeys) bool {
-	return maps.Equal(k.Access, other.Access) && k.Misplaced.Error() == other.Misplaced.Error()
+	return maps.Equal(k.Access, other.Access) && k.Misplaced.Error() == other.Misplaced.Error() &&
+		k.HTTPPorts == other.HTTPPorts && k.HasHTTPPorts == other.HasHTTPPorts
 }
 
 // WorkloadServices holds what decides whether a pod uses the mesh for Kubernetes Services. If Asks is false, only

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
@@ -22,7 +23,11 @@ func TestExplainAfterFailedCalls(t *testing.T) {
 	succeed := func(t *testing.T, call string) {
 		t.Helper()
 		t.Logf("%s responds with %s", call, callService(t, client, call))
-		awaitVerdict(t, n, "client "+call, 0, "reaches port .*; the last .* succeeded$")
+		result := "succeeded$"
+		if strings.HasSuffix(call, ":5432") {
+			result = "connected; the mesh cannot see errors inside raw TCP$"
+		}
+		awaitVerdict(t, n, "client "+call, 0, "reaches port .*; the last .* "+result)
 	}
 	const unseen = "reaches port .*; no recent call was seen, so this result is based on the configuration and a test connection$"
 

@@ -61,7 +61,7 @@ spec:
       !(key in v.labels) && !(key in v.annotations) && !variables.onNamespace.exists(keys, key in keys &&
       keys[key] == (key in v.ownLabels ? v.ownLabels : v.ownAnnotations)[key])).map(key,
       key + ' has no effect on a ' + variables.kind + '; move it to ' +
-      (key.matches(r'\.inbound\.') ? 'the Namespace' : 'the pod template')))
+      (key.matches(r'\.inbound\.|/http-ports$') ? 'the Namespace' : 'the pod template')))
   - name: added
     expression: variables.mistakes[0].filter(mistake, oldObject == null || !(mistake in variables.mistakes[1]))
   validations:
@@ -97,13 +97,15 @@ spec:
   - name: added
     expression: >-
       variables.keys[0].filter(key, !(key in variables.keys[1]) && (variables.isNamespace ?
-      key.matches(r'^((metadata\.)?endpoint|config|capture)\.aether\.io/') && key != 'endpoint.aether.io/export-to' :
+      key.matches(r'^((metadata\.)?endpoint|config|capture)\.aether\.io/') &&
+      !(key in ['endpoint.aether.io/export-to', 'config.aether.io/http-ports']) :
       key.matches(r'^(aether\.io/(managed|services)$|([a-z-]+\.)?(endpoint|inbound|config|capture)\.aether\.io/)')))
   validations:
   - expression: variables.added.size() == 0
     messageExpression: >-
-      string(variables.added[0]) + ' has no effect on a ' + request.kind.kind + '; set it on the pod template' +
-      (variables.isNamespace ? '' : ' or the Namespace')
+      string(variables.added[0]) + ' has no effect on a ' + request.kind.kind + '; set it on the ' +
+      (variables.added[0] == 'config.aether.io/http-ports' ? 'Namespace' :
+      variables.isNamespace ? 'pod template' : 'pod template or the Namespace')
   - expression: >-
       !variables.isNamespace || oldObject != null || !variables.keys[0].exists(key, key in ['aether.io/managed', 'aether.io/services'] &&
       !(key in object.metadata.?labels.orValue({})))

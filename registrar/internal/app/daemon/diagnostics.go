@@ -26,7 +26,7 @@ func (d *daemon) newCollectors() collect.Collectors {
 		},
 		Log: d.log, Pods: d.pods, Capture: d.capture, Registry: d.backend, Mesh: d.publisher, Kube: d.publisher.Kube(),
 		DNS: d.names, Identities: d.identities, XDS: d.cache, Handover: d.handover, Callers: &d.callers,
-		Counters: d.counters, Readiness: d.checkReadiness, Protocols: d.protocols,
+		Counters: d.counters, Readiness: d.checkReadiness, Protocols: d.protocols, Observer: d.capture.Destinations,
 	}
 	src.ListBypasses = d.newBypassFinder().List
 	if d.cluster != nil {

@@ -56,7 +56,7 @@ func mergeChecks(nodes []kubectl.Node, found [][]check.Result, namespace string)
 			switch one.Name {
 			case check.VersionName:
 				versions[node.Name] = one.Found
-			case check.ServicesName, check.KubeServicesName, check.NamespaceRulesName, check.PlaintextName, check.BypassesName:
+			case check.ServicesName, check.KubeServicesName, check.ProtocolsName, check.NamespaceRulesName, check.PlaintextName, check.BypassesName:
 				shared[one.Name] = append(shared[one.Name], one)
 				continue
 			}
@@ -70,6 +70,9 @@ func mergeChecks(nodes []kubectl.Node, found [][]check.Result, namespace string)
 	all = append(all, check.MergeFindings(check.ServicesName, shared[check.ServicesName]))
 	if results := shared[check.KubeServicesName]; len(results) > 0 {
 		all = append(all, check.MergeKubeServices(results))
+	}
+	if results := shared[check.ProtocolsName]; len(results) > 0 {
+		all = append(all, check.MergeProtocols(results))
 	}
 	if results := shared[check.NamespaceRulesName]; len(results) > 0 {
 		all = append(all, check.MergeNamespaceRules(results, len(nodes)))

@@ -95,17 +95,31 @@ func (f NodeFacts) checkCalls() Result {
 
 // summarizeCalls says what a check without findings rests on.
 func (f NodeFacts) summarizeCalls() string {
-	text := "no recent calls"
+	var hasRequests, hasConnections, hasSilent bool
 	for _, r := range f.Calls.Recent {
 		if r.Failed >= r.Calls || f.Now.Sub(r.Time) > callWarningTimeout {
 			continue
 		}
-		if !r.Silent {
-			return "recent calls succeeded"
+		switch {
+		case r.Silent:
+			hasSilent = true
+		case r.IsRawTCP():
+			hasConnections = true
+		default:
+			hasRequests = true
 		}
-		text = "recent connections opened, but received no data"
 	}
-	return text
+	switch {
+	case hasRequests && hasConnections:
+		return "recent HTTP calls succeeded; the mesh cannot see errors inside raw TCP"
+	case hasRequests:
+		return "recent calls succeeded"
+	case hasConnections:
+		return "recent connections opened; the mesh cannot see errors inside raw TCP"
+	case hasSilent:
+		return "recent connections opened, but received no data"
+	}
+	return "no recent calls"
 }
 
 func (f NodeFacts) newCallJudge() callJudge {

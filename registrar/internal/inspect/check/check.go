@@ -27,6 +27,8 @@ type Result struct {
 	Keys      []KeyUse                `json:"keys,omitempty"`
 	Plaintext []status.PlaintextCount `json:"plaintext,omitempty"`
 	Uncounted []string                `json:"uncounted,omitempty"`
+	// Unmarked is a node's data for the check ProtocolsName.
+	Unmarked []status.UnmarkedPort `json:"unmarked,omitempty"`
 	// Node is the cluster node that was checked. Its name is the first word of Name. Node is empty for a cluster-wide
 	// check, and when the command runs on the node itself.
 	Node kubectl.Node `json:"-"`

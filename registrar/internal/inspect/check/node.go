@@ -38,6 +38,7 @@ type NodeFacts struct {
 	Plaintext  []status.PlaintextCount
 	Uncounted  []string
 	Namespaces NamespaceFacts
+	Protocols  ProtocolFacts
 	Calls      CallFacts
 }
 
@@ -78,6 +79,9 @@ func (f NodeFacts) Check() []Result {
 	}
 	if len(s.KubeServices) > 0 {
 		out = append(out, checkKubeServices(s.KubeServices))
+	}
+	if !f.Protocols.isEmpty() {
+		out = append(out, f.Protocols.check(s))
 	}
 	if text := f.SocketLB.describeProblem(); text != "" {
 		out = append(out, NewWarning("socket load balancing", text))

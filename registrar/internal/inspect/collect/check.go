@@ -34,6 +34,7 @@ func (c *Check) Collect(ctx context.Context) check.NodeFacts {
 		Paths: c.testPaths(ctx), Settings: c.src.Refusal,
 	}
 	facts.Claims = FindClaims(facts.Records, c.src.Kube.LookupAddress)
+	facts.Protocols = c.collectProtocolFacts()
 	facts.SocketLB = testSocketLB(ctx, facts.Status.KubeServices)
 	facts.Plaintext, facts.Uncounted = c.access.countPlaintext()
 	return facts

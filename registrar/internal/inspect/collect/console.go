@@ -35,6 +35,7 @@ func (c *Console) Collect(ctx context.Context, services bool) reading.Reading {
 			r.Access[a.Pod.Namespace+"/"+a.Pod.Name] = rule
 		}
 	}
+	r.Unmarked, _ = c.src.listUnmarkedPorts() // check reports the error
 	var uncounted []string
 	r.Plaintext, uncounted = c.access.countPlaintext()
 	for _, pod := range uncounted {

@@ -102,6 +102,7 @@ func sumLatest(flows []traffic.Recent, protocol string) explain.Evidence {
 	for _, r := range flows {
 		e.Calls, e.Failed = e.Calls+r.Calls, e.Failed+r.Failed
 		e.Silent = e.Silent && (r.Silent || r.Failed >= r.Calls)
+		e.RawTCP = e.RawTCP || r.IsRawTCP() && r.Failed < r.Calls
 		for failure, n := range r.Failures {
 			e.Failures[failure] += n
 		}

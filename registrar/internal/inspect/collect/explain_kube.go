@@ -120,6 +120,9 @@ func (c kubeCall) describeService(v services.View) *explain.Kube {
 			continue
 		}
 		k.Service.Protocol = p.Protocol.String()
+		if p.Unmarked {
+			k.Service.Unmarked = c.src.findHTTPPort(v.Key, p.Number)
+		}
 		dialed := cmp.Or(c.f.Call.Address, c.chooseAddresses(v.ClusterIPs)[0])
 		for _, e := range p.Endpoints {
 			if e.Target.Addr().Is4() == dialed.Is4() {

@@ -35,6 +35,7 @@ type Sources struct {
 	Registry   Registry
 	Mesh       Mesh
 	Kube       KubeServices
+	Observer   Observer
 	DNS        DNS
 	Identities Identities
 	XDS        XDS

@@ -39,7 +39,7 @@ func convertKubeService(v services.View, causes map[string]string) status.KubeSe
 	namePods := v.Carried() || v.Reason == services.NoMeshEndpoints && v.HasSelector
 	plaintext := map[string]status.PlaintextEndpoint{}
 	for _, p := range v.Ports {
-		counts := status.KubeServicePort{Port: p.Number, Protocol: p.Protocol.String()}
+		counts := status.KubeServicePort{Name: p.Name, Port: p.Number, Protocol: p.Protocol.String()}
 		for _, e := range listPrimaryEndpoints(v, p) {
 			counts.Endpoints++
 			switch {

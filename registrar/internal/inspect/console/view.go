@@ -47,6 +47,8 @@ type serviceView struct {
 	// Callers are the incoming calls, and Calls are the outgoing calls of the service's pods.
 	Callers, Calls []*edge
 	Refused        []refusalView
+	// Unmarked are the ports that carry HTTP without declaring it.
+	Unmarked []status.UnmarkedPort
 	// Plaintext counts the connections from outside the mesh to the service's pods.
 	Plaintext []status.PlaintextCount
 }
@@ -60,6 +62,8 @@ type portView struct {
 	Callers     int
 	// Unlisted is set if the port is known only from its calls, as with calls to a pod's address.
 	Unlisted bool
+	// CarriesHTTP is set if the port is in serviceView.Unmarked.
+	CarriesHTTP bool
 	// Refuses is set if the mesh refuses calls to the port now.
 	Refuses bool
 	// MayCall has the distinct lists of callers that the pods admit.
@@ -93,6 +97,7 @@ func buildView(m *reading.Mesh) *view {
 	}
 	v.addServices(m.Services)
 	v.addAccess(v.nodes)
+	v.addUnmarkedPorts()
 	for _, flow := range m.History.Flows() {
 		v.addFlow(flow)
 	}

@@ -19,6 +19,8 @@ type Evidence struct {
 	Failed uint64    `json:"failed"`
 	// Failures counts the failed calls by kind.
 	Failures map[outcome.Failure]uint64 `json:"failures,omitempty"`
+	// RawTCP is set if any of the calls that did not fail is a raw TCP connection, inside which errors cannot be seen.
+	RawTCP bool `json:"rawTCP,omitempty"`
 	// Silent is set if the calls that did not fail are raw TCP connections that closed without data from the server.
 	Silent bool `json:"silent,omitempty"`
 	// Change is what has changed since these calls, so that their failures may no longer apply.
@@ -41,6 +43,8 @@ func (t callTarget) applyEvidence(a Answer, e Evidence) Answer {
 	switch {
 	case e.Failed == 0 && a.Works && e.Silent:
 		return t.concludeSilent(a, e)
+	case e.Failed == 0 && a.Works && e.RawTCP:
+		a.Verdict += "; " + e.formatCalls() + " connected; the mesh cannot see errors inside raw TCP"
 	case e.Failed == 0 && a.Works:
 		a.Verdict += "; " + e.formatCalls() + " succeeded"
 	case e.Failed == 0:
@@ -159,6 +163,9 @@ func (e Evidence) formatFailed() string {
 
 func (e Evidence) describe() Step {
 	result := "succeeded"
+	if e.RawTCP {
+		result = "connected"
+	}
 	if e.Silent {
 		result = "connected but received no data"
 	}

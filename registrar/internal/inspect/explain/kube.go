@@ -109,6 +109,9 @@ func (f Facts) checkKubePort() Step {
 	case f.Kube.Direct || len(service.ClusterIPs) == 0: // any port can be called
 	case service.Protocol != "":
 		s.Text += " (" + service.Protocol + ")"
+		if service.Unmarked != nil {
+			s.Notes = append(s.Notes, service.Unmarked.FormatAdvice())
+		}
 	case len(service.Ports) == 0:
 		s.Fault = fmt.Sprintf("the Kubernetes Service %s has no TCP port: add port %d to it", service.Name, number)
 	default:
@@ -116,7 +119,7 @@ func (f Facts) checkKubePort() Step {
 			service.Name, number, joinValues(service.Ports))
 	}
 	if f.Call.Port == 0 {
-		s.Notes = []string{"HTTP clients use port 80 by default"}
+		s.Notes = append(s.Notes, "HTTP clients use port 80 by default")
 	}
 	return s
 }

@@ -40,6 +40,8 @@ type KubeService struct {
 	Protocol string   `json:"protocol,omitempty"`
 	// UnmatchedSelector is the selector if the Service has no endpoints.
 	UnmatchedSelector string `json:"unmatchedSelector,omitempty"`
+	// Unmarked is set if the called port declares no protocol, and the node's connections to it were all HTTP.
+	Unmarked *status.UnmarkedPort `json:"unmarked,omitempty"`
 	// NotCarried is why the mesh does not carry the Service.
 	NotCarried string `json:"notCarried,omitempty"`
 }

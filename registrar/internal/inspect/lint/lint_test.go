@@ -224,3 +224,31 @@ func FuzzLint(f *testing.F) {
 		}
 	})
 }
+
+func TestHTTPPorts(t *testing.T) {
+	t.Parallel()
+	const manifest = `apiVersion: v1
+kind: Namespace
+metadata:
+  name: shop
+  annotations:
+    config.aether.io/http-ports: "web,api:0" # error: "api:0" is not a Service or a port
+    config.aether.io/http-port: web # error: write config.aether.io/http-ports
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: web
+  annotations:
+    config.aether.io/http-ports: "80" # error: move it to the Namespace's annotations
+---
+apiVersion: v1
+kind: Pod
+metadata:
+  name: web
+  annotations:
+    config.aether.io/http-ports: web # error: move it to the Namespace's annotations
+spec: {containers: [{name: app}]}
+`
+	wantMarked(t, manifest, lintText(manifest).Findings)
+}

@@ -96,7 +96,7 @@ func judgeMisplaced(k placedKey, path string, template Metadata) (Severity, stri
 	if path == "" {
 		problem = fmt.Sprintf("%s has no effect in %s", formatKey(k.key), k.describePlace())
 	}
-	if _, isForService := annotation.CutServiceKey(key); isForService {
+	if annotation.IsNamespaceKey(key) && !annotation.IsPodKey(key) {
 		return Error, problem + ": move it to the Namespace's annotations"
 	}
 	if text, ok := template.Annotations[k.key]; ok && key != k.key && text == k.value.text {

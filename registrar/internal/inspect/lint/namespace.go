@@ -39,6 +39,10 @@ func (l *Linter) addNamespace(o object, v *value) {
 		_, err := annotation.ParseExportTo(text)
 		l.addErrors(o, annotations, err)
 	}
+	if text, ok := annotations.values[annotation.KeyHTTPPorts]; ok {
+		_, invalid := annotation.ParseHTTPPorts(text)
+		l.addErrors(o, annotations, invalid)
+	}
 	annotations.mergeStrictLabel(labels)
 	l.addErrors(o, annotations, annotation.ParseNamespaceAccess(annotations.values).Errors)
 }

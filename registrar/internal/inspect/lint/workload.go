@@ -104,6 +104,9 @@ func (l *Linter) addPod(o object, t template) {
 	l.pods = append(l.pods, p)
 	for _, f := range slices.Concat(p.labels.fields, p.annotations.fields) {
 		switch {
+		case f.key == annotation.KeyHTTPPorts:
+			l.add(o, f.line, Error, f.key+" has no effect on a pod: move it to the Namespace's annotations")
+			delete(p.annotations.values, f.key)
 		case !annotation.IsPodKey(f.key):
 			l.add(o, f.line, Error, f.key+" has no effect on a pod: move it to the Namespace's annotations, or write "+suggestPodKey(f.key))
 			delete(p.annotations.values, f.key)

@@ -39,6 +39,7 @@ type ClosedEndpoint struct {
 // KubeServicePort is a TCP port of a Kubernetes Service. MutualTLS and Plaintext count the endpoints that get this
 // node's calls, and Endpoints counts all of them.
 type KubeServicePort struct {
+	Name      string `json:"name,omitempty"`
 	Port      uint16 `json:"port"`
 	Protocol  string `json:"protocol"`
 	Endpoints int    `json:"endpoints"`

@@ -66,7 +66,7 @@ func (g *group) addFlow(s traffic.Stats) {
 	g.addProtocol(s.Protocol)
 	g.counted, g.measured = true, g.measured || s.Measured
 	g.plaintext = g.plaintext || s.Plaintext && (s.Rate() > 0 || s.Open > 0)
-	if s.Protocol != "tcp" {
+	if !s.IsRawTCP() {
 		g.requestRate += s.Rate() - s.FailureRate(outcome.NotHTTP) - s.FailureRate(outcome.NoRequest)
 	}
 }
@@ -95,7 +95,9 @@ func (g *group) buildRow(key traffic.Flow, anyMeasured bool) Row {
 		return row
 	}
 	row.Rate, row.Failures, row.Refusals = newNumber(g.stats.Rate()), g.listFailures(), g.listRefusals()
-	if g.stats.Rate() > 0 {
+	row.PartlyRawTCP = g.stats.HasRawTCP() && !g.stats.IsOnlyRawTCP()
+	// Every request on a raw TCP connection can fail without the connection failing.
+	if g.stats.Failed() > 0 || g.stats.Rate() > 0 && !g.stats.IsOnlyRawTCP() {
 		row.Failed = newNumber(100 * g.stats.Failed())
 	}
 	var refused float64

@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// none fills a cell that has nothing to measure, and unknown a cell that could not be measured.
+	// none fills a cell that has nothing that the mesh can measure, and unknown a cell that could not be measured.
 	none, unknown = "-", "?"
 	// maxShownReasons limits a row's failures, and its refusals. The JSON output has all of them.
 	maxShownReasons = 2
@@ -123,7 +123,7 @@ func (r Report) FormatScreen(width, height int) []string {
 		return n
 	}
 	footer := slices.Concat([]string{""}, r.FormatWarnings(),
-		[]string{fmt.Sprintf("%s  up to the last minute  %s none  %s unknown  Ctrl-C exits", r.Time.Format("15:04:05"), none, unknown)})
+		[]string{fmt.Sprintf("%s  up to the last minute  %s no data  %s unknown  Ctrl-C exits", r.Time.Format("15:04:05"), none, unknown)})
 	table := r.FormatTable()
 	free := height - 1 - countLines(footer...) // the cursor needs the last line
 	if countLines(table...) <= free {
@@ -201,6 +201,9 @@ func (r Row) formatNotes() string {
 	}
 	if r.Bypassing > 0 {
 		notes = append(notes, "not measured: "+status.FormatCount(r.Bypassing, "plaintext connection")+" from before the label (see check)")
+	}
+	if r.PartlyRawTCP {
+		notes = append(notes, "errors inside raw TCP are not visible")
 	}
 	if r.Plaintext {
 		notes = append(notes, "plaintext to endpoints outside the mesh")

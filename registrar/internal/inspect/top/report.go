@@ -37,6 +37,8 @@ type Row struct {
 	Plaintext bool `json:"plaintext,omitempty"`
 	// Bypassing counts the plaintext connections that are older than the label. The other fields omit their calls.
 	Bypassing int `json:"bypassingConnections,omitempty"`
+	// PartlyRawTCP is set if the row sums requests and raw TCP connections.
+	PartlyRawTCP bool `json:"partlyRawTCP,omitempty"`
 	// Down is set if a port has pods, but none is ready. The kernel then refuses raw TCP connections, and no metric counts
 	// them.
 	Down bool `json:"down,omitempty"`

@@ -112,7 +112,7 @@ NAMESPACE  SERVICE                  CALLS/s  FAILED%  REFUSED/s  P50(ms)  P95(ms
 depot      stock                        1.0      0.0        0.0      5.0      9.5      9.9     -  plaintext to endpoints outside the mesh
 -          paymnts.aether.internal      0.0        -        0.3        -        -        -     -  refused: no such name
 shop       orders                       0.0        -        0.0        -        -        -     -  -
-shop       payments                    20.5      7.3        2.0      5.0      9.5      9.9     4  failed: the application returned an error, no ready pod; refused: not allowed by the access rule`},
+shop       payments                    20.5      7.3        2.0      5.0      9.5      9.9     4  failed: the application returned an error, no ready pod; refused: not allowed by the access rule; errors inside raw TCP are not visible`},
 		{Query{Namespace: "default", Service: "payments.aether.internal", Port: "8080", Sort: "refused"}, `
 SERVICE   PORT  PROTOCOL  CALLER       CALLS/s  FAILED%  REFUSED/s  P50(ms)  P95(ms)  P99(ms)  OPEN  NOTES
 payments  8080  http      shop/orders     10.0      0.0        2.0      5.0      9.5      9.9     -  refused: not allowed by the access rule
@@ -128,6 +128,22 @@ orders   8080  http      -           0.0        -        0.0        -        -  
 		}
 	}
 	compareLines(t, "no services or calls in the namespace other: -A lists all namespaces", buildReport(t, m, Query{Namespace: "other"}).FormatWarnings())
+}
+
+// Raw TCP has a share of failures only if connections fail.
+func TestRawTCPFailures(t *testing.T) {
+	t.Parallel()
+	for failed, want := range map[uint64]string{0: "-", 5: "50.0"} {
+		read := func(n uint64) []reading.Reading {
+			return []reading.Reading{{Node: "node1", Time: time.Unix(int64(10*n), 0), Counters: traffic.Counters{Calls: []traffic.Call{{
+				Flow:    traffic.Flow{Caller: "shop/web", Service: "shop/api", Port: "80", Protocol: "tcp"},
+				Results: map[string]uint64{"-": (10 - failed) * n, "UH": failed * n}, Failures: failures{outcome.NoReadyPod: failed * n},
+			}}}}}
+		}
+		if got := buildReport(t, newMonitor(read(1), read(2)), Query{}).Rows[0].formatFailed(); got != want {
+			t.Errorf("%d of 10 connections failed: got %q, want %q", failed, got, want)
+		}
+	}
 }
 
 // A tcp port without a ready pod is listed first, with the reason, although Envoy counts none of its connections.

@@ -108,3 +108,6 @@ func classifyResult(result string) outcome.Failure {
 	}
 	return outcome.ClassifyConnection(result, false)
 }
+
+// IsRawTCP reports whether the flow's calls are connections instead of requests.
+func (f Flow) IsRawTCP() bool { return f.Protocol == "tcp" }

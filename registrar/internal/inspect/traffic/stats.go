@@ -20,6 +20,9 @@ type Stats struct {
 	// Incomplete is set if the rates lack the calls of at least one of Nodes.
 	Incomplete bool
 
+	// hasRawTCP and hasHTTP say which kinds of flows have calls or open connections.
+	hasRawTCP, hasHTTP bool
+
 	rate, failedRate float64
 	failures         map[outcome.Failure]float64
 	results          map[string]float64
@@ -44,6 +47,9 @@ func (p *Point) add(o Point) {
 
 func (s *Stats) setRates(d delta, seconds float64) {
 	s.rate, s.failedRate = float64(d.calls)/seconds, float64(d.failed)/seconds
+	if s.rate > 0 || s.Open > 0 {
+		s.hasRawTCP, s.hasHTTP = s.IsRawTCP(), !s.IsRawTCP()
+	}
 	for failure, n := range d.failures {
 		s.failures = addCount(s.failures, failure, float64(n)/seconds)
 	}
@@ -66,6 +72,7 @@ func (s *Stats) Add(o Stats) {
 			s.Nodes = slices.Insert(s.Nodes, i, node)
 		}
 	}
+	s.hasRawTCP, s.hasHTTP = s.hasRawTCP || o.hasRawTCP, s.hasHTTP || o.hasHTTP
 	s.rate += o.rate
 	s.failedRate += o.failedRate
 	for failure, n := range o.failures {
@@ -96,6 +103,12 @@ func (s Stats) Failed() float64 {
 	}
 	return s.failedRate / s.rate
 }
+
+// HasRawTCP reports whether some of the calls are raw TCP connections, inside which errors cannot be seen.
+func (s Stats) HasRawTCP() bool { return s.hasRawTCP }
+
+// IsOnlyRawTCP is like HasRawTCP, for all of the calls.
+func (s Stats) IsOnlyRawTCP() bool { return s.hasRawTCP && !s.hasHTTP }
 
 // Failures returns the ways in which calls failed, the most frequent first.
 func (s Stats) Failures() []outcome.Failure { return SortByCount(s.failures) }

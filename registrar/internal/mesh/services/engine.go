@@ -6,6 +6,7 @@ import (
 	"reflect"
 	"slices"
 
+	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -32,12 +33,15 @@ type Snapshot struct {
 	Batch
 	// Labeled is the complete list of labeled namespaces.
 	Labeled []string
+	// HTTPPorts holds all their values of annotation.KeyHTTPPorts.
+	HTTPPorts map[string]string
 }
 
 // Engine holds one node's view of Services, slices and records. It is not safe for concurrent use.
 type Engine struct {
 	node, zone string
 	labeled    map[string]struct{}
+	httpPorts  map[string][]annotation.PortSelector
 
 	services map[model.ServiceKey]*model.KubeService
 	slices   map[model.SliceKey]*model.EndpointSlice

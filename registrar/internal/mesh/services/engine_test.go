@@ -165,7 +165,7 @@ func TestParseProtocol(t *testing.T) {
 		{"http", "kubernetes.io/wss", port.TCP},
 		{"http", "http-x", port.TCP},
 	} {
-		if got := parseProtocol(model.ServicePort{Name: tt.name, AppProtocol: tt.appProtocol}); got != tt.want {
+		if got, _ := New("", "").chooseProtocol(model.ServiceKey{}, model.ServicePort{Name: tt.name, AppProtocol: tt.appProtocol}); got != tt.want {
 			t.Errorf("name %q, appProtocol %q: got %s, want %s", tt.name, tt.appProtocol, got, tt.want)
 		}
 	}

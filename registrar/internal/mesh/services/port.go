@@ -3,7 +3,6 @@ package services
 import (
 	"net/netip"
 	"slices"
-	"strings"
 
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -40,7 +39,8 @@ func (e *Engine) Backends(at netip.AddrPort) (b Backends, ok bool) {
 
 // resolvePort joins a Service port with the Service's slices and the records.
 func (e *Engine) resolvePort(s *model.KubeService, p model.ServicePort) PortView {
-	out := PortView{Name: p.Name, Number: p.Number, Protocol: parseProtocol(p)}
+	out := PortView{Name: p.Name, Number: p.Number, Index: p.Index}
+	out.Protocol, out.Unmarked = e.chooseProtocol(s.Key, p)
 	for _, ip := range s.ClusterIPs {
 		candidates := e.listCandidates(s.Key, p.Name, ip)
 		isSelected := e.chooseFilter(s, candidates)
@@ -52,7 +52,7 @@ func (e *Engine) resolvePort(s *model.KubeService, p model.ServicePort) PortView
 			if r != nil {
 				view.Pod, view.Identity, view.MayBeClosed = r.pod, r.identity.Value(), r.omitsClosed
 				if slices.Contains(r.tcpPorts, c.port) {
-					out.Protocol = port.TCP
+					out.Protocol, out.Unmarked = port.TCP, false
 				}
 			}
 			out.Endpoints = append(out.Endpoints, view)
@@ -95,20 +95,4 @@ func (a *address) findState(r *record, c candidate) EndpointState {
 		return RecordLost
 	}
 	return Plaintext
-}
-
-// parseProtocol returns the protocol that a Service port declares. The default is raw TCP, which is safe for every
-// application.
-func parseProtocol(p model.ServicePort) port.Protocol {
-	name := strings.ToLower(p.AppProtocol)
-	if name == "" {
-		name, _, _ = strings.Cut(p.Name, "-")
-	}
-	switch name {
-	case "http", "kubernetes.io/ws":
-		return port.HTTP
-	case "http2", "grpc", "kubernetes.io/h2c":
-		return port.H2
-	}
-	return port.TCP
 }

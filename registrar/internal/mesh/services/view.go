@@ -74,8 +74,12 @@ func (v View) Carried() bool { return v.Reason == "" }
 type PortView struct {
 	Name   string
 	Number uint16
-	// Protocol is what the port declares, or port.TCP if the annotation of an endpoint's pod says so.
+	// Index is the position in the Service's spec.ports.
+	Index int
+	// Protocol is what the port or its namespace declares, or port.TCP if the annotation of an endpoint's pod says so.
 	Protocol port.Protocol
+	// Unmarked is set if the port is raw TCP only by default.
+	Unmarked bool
 	// Endpoints has the endpoints of all ClusterIPs, ordered by target.
 	Endpoints []EndpointView
 }

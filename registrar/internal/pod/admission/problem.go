@@ -49,6 +49,9 @@ func UnknownKeys(keys []string) []Problem {
 }
 
 func unknownKeys(keys []string) string {
+	if len(keys) == 1 && annotation.Meant(keys[0]) == annotation.KeyHTTPPorts {
+		return "the mesh ignores " + keys[0] + " on a pod: annotate the namespace with " + annotation.KeyHTTPPorts
+	}
 	if meant := annotation.Meant(keys[0]); len(keys) == 1 && meant != "" {
 		return "the mesh ignores the unknown annotation " + keys[0] + ": write " + meant
 	}

@@ -30,6 +30,11 @@ func (n namespace) check(listPods func() ([]model.Workload, error)) (found []fin
 	for _, e := range n.keys.Misplaced {
 		found = append(found, finding{admission.Misplaced(e), e.Key})
 	}
+	if _, invalid := annotation.ParseHTTPPorts(n.keys.HTTPPorts); n.keys.HasHTTPPorts {
+		for _, e := range invalid {
+			found = append(found, finding{admission.Problem{Reason: admission.ReasonInvalid, Message: e.Error()}, e.Key})
+		}
+	}
 	unknown := annotation.ParseNamespaceAccess(n.keys.Access).Unknown
 	for _, key := range unknown {
 		found = append(found, finding{admission.UnknownNamespaceKey(key), key})

@@ -25,7 +25,7 @@ func filterKeys(all map[string]string, keep func(string) bool) (out map[string]s
 	return out
 }
 
-// ListNamespaceKeys returns the access keys and misplaced keys of every namespace that has any, by the namespace's name.
+// ListNamespaceKeys returns the keys of every namespace that has any, by the namespace's name.
 // ok is false until the initial list of namespaces is complete.
 func (s *Source) ListNamespaceKeys() (keys map[string]model.NamespaceKeys, ok bool) {
 	if !s.namespacesSynced() {

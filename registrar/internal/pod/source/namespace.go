@@ -59,9 +59,11 @@ func (s *Source) onNamespace(obj any) {
 			// With the invalid value none of its pods could start.
 			next.exportTo, next.exportProblem = s.lookupLastExportTo(o.Name), "annotation of the namespace: "+err.Error()
 		}
+		httpPorts, hasHTTPPorts := o.Annotations[annotation.KeyHTTPPorts]
 		s.setNamespace(o.Name, next, model.NamespaceKeys{
 			Access:    annotation.MergeStrictLabel(filterKeys(o.Annotations, annotation.IsAccessKey), o.Labels),
 			Misplaced: annotation.FindMisplaced(o.Labels, o.Annotations, true),
+			HTTPPorts: httpPorts, HasHTTPPorts: hasHTTPPorts,
 		})
 	}
 }
@@ -103,7 +105,7 @@ func (s *Source) setNamespace(namespace string, next namespaceSettings, keys mod
 	s.applyChange(func() []podKey {
 		s.namespaceSettings[namespace] = next
 		delete(s.namespaceKeys, namespace)
-		if len(keys.Access)+len(keys.Misplaced) > 0 {
+		if len(keys.Access)+len(keys.Misplaced) > 0 || keys.HasHTTPPorts {
 			s.namespaceKeys[namespace] = keys
 		}
 		delete(s.serviceNamespaces, namespace)
@@ -126,11 +128,24 @@ func (s *Source) listPodKeys(namespace string) (keys []podKey) {
 }
 
 // WatchServiceNamespaces calls fn with the sorted names of all namespaces whose label aether.io/services is "true",
-// once the namespaces are listed and after each change of that list. It returns when ctx is canceled.
-func (s *Source) WatchServiceNamespaces(ctx context.Context, fn func(labeled []string)) {
-	if cache.WaitForCacheSync(ctx.Done(), s.namespacesSynced) {
-		s.watchList(ctx, func() []string { return slices.Sorted(maps.Keys(s.serviceNamespaces)) }, fn)
+// and with their values of annotation.KeyHTTPPorts, once the namespaces are listed and after each change. It returns
+// when ctx is canceled.
+func (s *Source) WatchServiceNamespaces(ctx context.Context, fn func(labeled []string, httpPorts map[string]string)) {
+	if !cache.WaitForCacheSync(ctx.Done(), s.namespacesSynced) {
+		return
 	}
+	var labeled []string
+	var httpPorts map[string]string
+	s.watchList(ctx, func() (compared []string) {
+		labeled, httpPorts = slices.Sorted(maps.Keys(s.serviceNamespaces)), map[string]string{}
+		for _, name := range labeled {
+			if value := s.namespaceKeys[name].HTTPPorts; value != "" {
+				httpPorts[name] = value
+			}
+			compared = append(compared, name, httpPorts[name])
+		}
+		return compared
+	}, func([]string) { fn(labeled, httpPorts) })
 }
 
 // watchList calls fn with the result of list, and again whenever that changes, until ctx is canceled. It holds mu

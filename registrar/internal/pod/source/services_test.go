@@ -164,7 +164,9 @@ func TestWatchesOnDemand(t *testing.T) {
 	lists := make(chan []string, 8)
 	var watching sync.WaitGroup
 	t.Cleanup(watching.Wait)
-	watching.Go(func() { c.source.WatchServiceNamespaces(t.Context(), func(labeled []string) { lists <- labeled }) })
+	watching.Go(func() {
+		c.source.WatchServiceNamespaces(t.Context(), func(labeled []string, _ map[string]string) { lists <- labeled })
+	})
 	expectList := func(want ...string) {
 		t.Helper()
 		wait.Until(t, "the next list of namespaces", func() bool { return len(lists) > 0 })

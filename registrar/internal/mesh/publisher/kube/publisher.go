@@ -69,6 +69,8 @@ type Publisher struct {
 	// labeled are the sorted labeled namespaces, from the snapshot until labeledKnown is set.
 	labeled      []string
 	labeledKnown bool
+	// httpPorts holds their values of annotation.KeyHTTPPorts. The map is replaced, never modified.
+	httpPorts map[string]string
 	// recordsSynced is set once the registry has delivered all its records.
 	recordsSynced bool
 	// pacing is set while updatePaced only collects changes.
@@ -231,11 +233,14 @@ func (p *Publisher) checkHealth() error {
 	return errors.Join(p.cfg.Source.Health(), p.destinations.err)
 }
 
-// SetNamespaces sets the complete list of namespaces that are labeled aether.io/services=true.
-func (p *Publisher) SetNamespaces(labeled []string) {
+// SetNamespaces sets the complete list of namespaces that are labeled aether.io/services=true, and their values of
+// annotation.KeyHTTPPorts. The Publisher owns httpPorts from then on.
+func (p *Publisher) SetNamespaces(labeled []string, httpPorts map[string]string) {
 	p.update(func() {
 		p.labeled, p.labeledKnown = slices.Sorted(slices.Values(labeled)), true
+		p.httpPorts = httpPorts
 		p.engine.SetLabeled(labeled)
+		p.engine.SetHTTPPorts(httpPorts)
 		p.kickWatch.Send()
 	})
 }

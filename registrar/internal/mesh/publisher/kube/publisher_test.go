@@ -39,7 +39,7 @@ func newSynced(t *testing.T, kernel Destinations) *Publisher {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p.SetNamespaces([]string{"shop"})
+	p.SetNamespaces([]string{"shop"}, nil)
 	p.SetPod(model.AttachmentKey{}, true)
 	p.OnRegistry(registry.Event{Kind: registry.Complete})
 	return p

@@ -2,6 +2,7 @@ package kube
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"time"
 
@@ -28,9 +29,10 @@ type snapshotState struct {
 	exists, due bool
 	// obsolete is set if the store must be cleared before the next save.
 	obsolete bool
-	// saved is set if the store has a snapshot, whose namespaces are in labeled.
-	saved   bool
-	labeled []string
+	// saved is set if the store has a snapshot, whose namespaces are in labeled and httpPorts.
+	saved     bool
+	labeled   []string
+	httpPorts map[string]string
 	// failing is set if the last save failed.
 	failing bool
 }
@@ -46,8 +48,9 @@ func (p *Publisher) loadSnapshot() error {
 	p.engine.Apply(s.Batch)
 	p.engine.TakeUnsaved()
 	p.engine.SetLabeled(s.Labeled)
-	p.labeled = s.Labeled
-	p.snapshot = snapshotState{exists: true, saved: true, labeled: s.Labeled}
+	p.engine.SetHTTPPorts(s.HTTPPorts)
+	p.labeled, p.httpPorts = s.Labeled, s.HTTPPorts
+	p.snapshot = snapshotState{exists: true, saved: true, labeled: s.Labeled, httpPorts: s.HTTPPorts}
 	return nil
 }
 
@@ -86,12 +89,12 @@ func (p *Publisher) saveSnapshot() bool {
 	p.mu.Lock()
 	before := p.snapshot
 	p.snapshot.obsolete = false
-	changes := services.Snapshot{Labeled: p.labeled}
+	changes := services.Snapshot{Labeled: p.labeled, HTTPPorts: p.httpPorts}
 	// A partial list must not become a snapshot.
 	save := before.exists || p.watch.isListed() && p.labeledKnown
 	if save {
 		changes.Batch = p.engine.TakeUnsaved()
-		save = !changes.IsEmpty() || !before.saved || !slices.Equal(before.labeled, p.labeled)
+		save = !changes.IsEmpty() || !before.saved || !slices.Equal(before.labeled, p.labeled) || !maps.Equal(before.httpPorts, p.httpPorts)
 	}
 	p.mu.Unlock()
 	if !save && !before.obsolete {
@@ -117,7 +120,7 @@ func (p *Publisher) saveSnapshot() bool {
 		p.snapshot.obsolete = before.obsolete
 		p.engine.MarkUnsaved(changes.Batch)
 	default:
-		p.snapshot.saved, p.snapshot.labeled = save, changes.Labeled
+		p.snapshot.saved, p.snapshot.labeled, p.snapshot.httpPorts = save, changes.Labeled, changes.HTTPPorts
 	}
 	return true
 }

@@ -36,9 +36,9 @@ func convertService(s *corev1.Service) model.KubeService {
 			out.ClusterIPs = append(out.ClusterIPs, ip)
 		}
 	}
-	for _, p := range s.Spec.Ports {
+	for i, p := range s.Spec.Ports {
 		if isTCPPort(p.Protocol, p.Port) {
-			out.Ports = append(out.Ports, model.ServicePort{Name: intern(p.Name), Number: uint16(p.Port), AppProtocol: ptr.Deref(p.AppProtocol, "")})
+			out.Ports = append(out.Ports, model.ServicePort{Name: intern(p.Name), Number: uint16(p.Port), AppProtocol: ptr.Deref(p.AppProtocol, ""), Index: i})
 		}
 	}
 	return out

@@ -25,6 +25,8 @@ type stored struct {
 	Service *model.KubeService   `json:",omitempty"`
 	Slice   *model.EndpointSlice `json:",omitempty"`
 	Labeled []string             `json:",omitempty"`
+	// HTTPPorts is stored with Labeled.
+	HTTPPorts map[string]string `json:",omitempty"`
 }
 
 // Store keeps a snapshot of the Services, slices and labeled namespaces in state.db, for a registrar that starts
@@ -59,7 +61,7 @@ func (s *Store) Load() (*services.Snapshot, error) {
 		case v.Slice != nil:
 			out.Slices = append(out.Slices, *v.Slice)
 		default:
-			out.Labeled, complete = v.Labeled, true
+			out.Labeled, out.HTTPPorts, complete = v.Labeled, v.HTTPPorts, true
 		}
 	}
 	if !complete {
@@ -98,7 +100,7 @@ func (s *Store) Save(changes services.Snapshot) error {
 	if err != nil {
 		return err
 	}
-	set := map[string]stored{labeledKey: {Labeled: changes.Labeled}}
+	set := map[string]stored{labeledKey: {Labeled: changes.Labeled, HTTPPorts: changes.HTTPPorts}}
 	for _, v := range changes.Services {
 		set[servicePrefix+v.Key.String()] = stored{Service: &v}
 	}

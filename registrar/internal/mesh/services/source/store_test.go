@@ -43,6 +43,7 @@ func TestStore(t *testing.T) {
 	service, slice := convertService(decode[corev1.Service](t, serviceJSON)), convertSlice(decode[discoveryv1.EndpointSlice](t, sliceJSON))
 	service.Identities, slice.Endpoints[0].Meshed = []string{"spiffe://td/ns/shop/sa/a"}, true
 	full := services.Snapshot{Batch: services.Batch{Services: []model.KubeService{service}, Slices: []model.EndpointSlice{slice}}, Labeled: []string{"shop"}}
+	full.HTTPPorts = map[string]string{"shop": "web:80"}
 	must(t, s.Save(full))
 	checkLoad(t, s, &full)
 	must(t, s.Save(services.Snapshot{Batch: services.Batch{DeletedServices: []model.ServiceKey{service.Key}, DeletedSlices: []model.SliceKey{slice.Key}}}))

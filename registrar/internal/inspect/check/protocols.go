@@ -1,0 +1,91 @@
+package check
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+)
+
+// ProtocolsName is the name of the check of Service ports that declare no protocol, which describes the whole cluster.
+// A node reports it only if it has ProtocolFacts.
+const ProtocolsName = "protocols"
+
+// ProtocolFacts holds what a node knows about the Service ports that declare no protocol.
+type ProtocolFacts struct {
+	// Unmarked are the ports that the node's pods have called. Err is why they are unknown.
+	Unmarked []status.UnmarkedPort
+	Err      error
+	// HTTPPorts holds the namespaces' values of annotation.KeyHTTPPorts.
+	HTTPPorts map[string]string
+}
+
+func (f ProtocolFacts) isEmpty() bool { return len(f.Unmarked)+len(f.HTTPPorts) == 0 && f.Err == nil }
+
+func (f ProtocolFacts) check(doc status.Document) Result {
+	out := Result{Name: ProtocolsName, Unmarked: f.Unmarked, Notes: listHTTPNotes(f.Unmarked)}
+	if f.Err != nil {
+		out.Warnings = append(out.Warnings, doc.Node+" cannot observe which ports carry HTTP: "+status.OneLine(f.Err.Error()))
+	}
+	for _, namespace := range slices.Sorted(maps.Keys(f.HTTPPorts)) {
+		valid, invalid := annotation.ParseHTTPPorts(f.HTTPPorts[namespace])
+		for _, err := range invalid {
+			out.Problems = append(out.Problems, namespace+": "+err.Error())
+		}
+		for _, entry := range valid {
+			if why := explainUnusedEntry(namespace, entry, doc.KubeServices); why != "" && doc.KubeServicesProblem == "" {
+				out.Warnings = append(out.Warnings, fmt.Sprintf("%s: %q in %s has no effect, because %s", namespace, entry, annotation.KeyHTTPPorts, why))
+			}
+		}
+	}
+	out.Warnings = limitLines(out.Warnings)
+	return out
+}
+
+// explainUnusedEntry returns why an entry of a namespace's annotation selects no HTTP port, or "" if it selects one.
+func explainUnusedEntry(namespace string, entry annotation.PortSelector, services []status.KubeService) string {
+	var hasServices bool
+	why := "it matches no Service port: write a Service's name, its port rather than the targetPort, or *:NAME for a port's name"
+	for _, s := range services {
+		name, ok := strings.CutPrefix(s.Service, namespace+"/")
+		hasServices = hasServices || ok
+		for _, p := range s.Ports {
+			switch {
+			case !ok || !entry.Matches(name, p.Name, p.Port):
+			case !s.Carried:
+				why = "the mesh does not carry " + name + ": " + s.Reason
+			case p.Protocol == port.TCP.String():
+				why = fmt.Sprintf("port %d of %s is marked as raw TCP: change its appProtocol, its name, or its pods' %s", p.Port, name, annotation.KeyPorts)
+			default:
+				return ""
+			}
+		}
+	}
+	if !hasServices {
+		return "the namespace has no Services, or lacks the label " + annotation.KeyServices + "=true"
+	}
+	return why
+}
+
+// listHTTPNotes returns notes rather than warnings, because such a port works as it does without the mesh.
+func listHTTPNotes(ports []status.UnmarkedPort) (notes []status.Note) {
+	for _, p := range status.SelectHTTPPorts(ports) {
+		notes = append(notes, status.Note{Text: p.Service + ": " + p.FormatAdvice()})
+	}
+	return limitNotes(notes)
+}
+
+// MergeProtocols combines the nodes' results of the check ProtocolsName.
+func MergeProtocols(results []Result) Result {
+	var ports []status.UnmarkedPort
+	for _, r := range results {
+		ports = append(ports, r.Unmarked...)
+	}
+	out := MergeFindings(ProtocolsName, results)
+	out.Notes = listHTTPNotes(ports)
+	return out
+}

@@ -1,0 +1,56 @@
+package services
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+)
+
+// SetHTTPPorts sets the values of annotation.KeyHTTPPorts of all namespaces, by name.
+func (e *Engine) SetHTTPPorts(values map[string]string) {
+	old := e.httpPorts
+	e.httpPorts = make(map[string][]annotation.PortSelector, len(values))
+	for namespace, value := range values {
+		e.httpPorts[namespace], _ = annotation.ParseHTTPPorts(value) // package keycheck reports invalid entries
+	}
+	for key := range e.services {
+		if !slices.Equal(old[key.Namespace], e.httpPorts[key.Namespace]) {
+			e.touchService(key)
+		}
+	}
+}
+
+// chooseProtocol returns the protocol that a Service port or its namespace declares. An unmarked port is raw TCP, which
+// is safe for every application.
+func (e *Engine) chooseProtocol(key model.ServiceKey, p model.ServicePort) (protocol port.Protocol, unmarked bool) {
+	if protocol = parseProtocol(p); protocol != port.Unknown {
+		return protocol, false
+	}
+	if slices.ContainsFunc(e.httpPorts[key.Namespace], func(s annotation.PortSelector) bool { return s.Matches(key.Name, p.Name, p.Number) }) {
+		return port.HTTP, false
+	}
+	return port.TCP, true
+}
+
+// parseProtocol returns the protocol that a Service port itself declares, or port.Unknown.
+func parseProtocol(p model.ServicePort) port.Protocol {
+	name := strings.ToLower(p.AppProtocol)
+	if name == "" {
+		name, _, _ = strings.Cut(p.Name, "-")
+	}
+	switch name {
+	case "http", "kubernetes.io/ws":
+		return port.HTTP
+	case "http2", "grpc", "kubernetes.io/h2c":
+		return port.H2
+	case "tcp", "tls", "https":
+		return port.TCP
+	}
+	if p.AppProtocol != "" {
+		return port.TCP
+	}
+	return port.Unknown
+}
