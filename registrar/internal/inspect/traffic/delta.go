@@ -16,7 +16,7 @@ type delta struct {
 	failures      map[outcome.Failure]uint64
 	// results counts only the results that indicate a failure.
 	results   map[string]uint64
-	durations []Bucket
+	durations histogram
 }
 
 // subtractCall returns what a flow's counters have gained since an earlier sample. Each counter is compared by itself,
@@ -86,24 +86,6 @@ func subtractCounter(now, before uint64) uint64 {
 	return now - before
 }
 
-// subtractHistogram returns a cumulative histogram's increase, or nil if it has none.
-func subtractHistogram(now, before []Bucket) []Bucket {
-	last := len(now) - 1
-	switch {
-	case last < 0:
-		return nil
-	case len(before) != len(now) || now[last].Count < before[last].Count:
-		return now
-	case now[last].Count == before[last].Count:
-		return nil
-	}
-	out := make([]Bucket, len(now))
-	for i, b := range now {
-		out[i] = Bucket{Seconds: b.Seconds, Count: subtractCounter(b.Count, before[i].Count)}
-	}
-	return out
-}
-
 // add adds the calls of a later interval.
 func (d *delta) add(o delta) {
 	d.calls += o.calls
@@ -114,14 +96,7 @@ func (d *delta) add(o delta) {
 	for result, n := range o.results {
 		d.results = addCount(d.results, result, n)
 	}
-	if len(o.durations) == 0 {
-		return
-	}
-	sum := append([]Bucket(nil), o.durations...) // a histogram may be shared with a sample
-	for i := range min(len(sum), len(d.durations)) {
-		sum[i].Count += d.durations[i].Count
-	}
-	d.durations = sum
+	d.durations = addHistograms(d.durations, o.durations)
 }
 
 // addCount adds n to a key, and creates the map if necessary.

@@ -139,3 +139,26 @@ func TestNodes(t *testing.T) {
 		t.Errorf("a point before the first sample is known: %+v", s.Series())
 	}
 }
+
+// During an upgrade, the buckets differ between nodes, and between the samples of one node.
+func TestDifferentBuckets(t *testing.T) {
+	t.Parallel()
+	coarse := []Bucket{{0.5, 0}, {1, 10}, {5, 10}, {5, 10}}
+	fine := []Bucket{{0.5, 0}, {0.7, 0}, {0.85, 10}, {1, 10}, {5, 10}, {5, 10}}
+	for name, nodes := range map[string]map[string][][]Bucket{
+		"old node first": {"a": {nil, coarse}, "b": {nil, fine}},
+		"new node first": {"a": {nil, fine}, "b": {nil, coarse}},
+		"upgrade":        {"a": {nil, coarse, fine}},
+		"rollback":       {"a": {nil, fine, coarse}},
+	} {
+		var h History
+		for node, samples := range nodes {
+			for second, buckets := range samples {
+				h.Add(node, atSecond(second), Counters{Calls: []Call{{Flow: newFlow(), Durations: buckets}}})
+			}
+		}
+		if got := h.Flows()[0].Quantile(0.5); !isNear(got, 0.75) {
+			t.Errorf("%s: the median is %v, want 0.75", name, got)
+		}
+	}
+}

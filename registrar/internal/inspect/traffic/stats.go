@@ -27,12 +27,9 @@ type Stats struct {
 	failures         map[outcome.Failure]float64
 	results          map[string]float64
 	// durations are cumulative rates.
-	durations []duration
+	durations histogram
 	series    [SeriesLength]Point
 }
-
-// duration is a rate of requests that took at most this number of seconds.
-type duration struct{ seconds, perSecond float64 }
 
 // Point holds the calls and the failed calls per second during one SeriesStep.
 type Point struct {
@@ -57,7 +54,7 @@ func (s *Stats) setRates(d delta, seconds float64) {
 		s.results = addCount(s.results, result, float64(n)/seconds)
 	}
 	for _, b := range d.durations {
-		s.durations = append(s.durations, duration{b.Seconds, float64(b.Count) / seconds})
+		s.durations = append(s.durations, duration{b.seconds, b.requests / seconds})
 	}
 }
 
@@ -84,13 +81,7 @@ func (s *Stats) Add(o Stats) {
 	for i, p := range o.series {
 		s.series[i].add(p)
 	}
-	if len(s.durations) == 0 {
-		s.durations = slices.Clone(o.durations)
-		return
-	}
-	for i := range min(len(s.durations), len(o.durations)) { // all Envoys have the same buckets
-		s.durations[i].perSecond += o.durations[i].perSecond
-	}
+	s.durations = addHistograms(s.durations, o.durations)
 }
 
 // Rate returns the completed requests and closed connections per second.
@@ -128,18 +119,18 @@ func (s Stats) Quantile(share float64) float64 {
 	if len(s.durations) == 0 {
 		return 0
 	}
-	wanted := share * s.durations[len(s.durations)-1].perSecond
+	wanted := share * s.durations[len(s.durations)-1].requests
 	var from duration
 	for i, to := range s.durations {
 		switch {
 		case wanted == 0:
 			return 0
-		case to.perSecond < wanted:
+		case to.requests < wanted:
 			from = to
 		case i == len(s.durations)-1: // above the highest bucket bound
 			return from.seconds
 		default:
-			return from.seconds + (to.seconds-from.seconds)*(wanted-from.perSecond)/(to.perSecond-from.perSecond)
+			return from.seconds + (to.seconds-from.seconds)*(wanted-from.requests)/(to.requests-from.requests)
 		}
 	}
 	return from.seconds

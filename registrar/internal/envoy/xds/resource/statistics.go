@@ -63,6 +63,22 @@ func statisticTags() []*metricsv3.TagSpecifier {
 // ofAccessFilters is the prefix of the statistics that Envoy would keep for each of the AccessFilters.
 const ofAccessFilters = "extension_config_discovery."
 
+// requestBuckets returns the bounds of request durations, in milliseconds. Queries may name any of Envoy's default
+// bounds, so all of them are included. Each bound is a series for every caller and port, so the bounds are close only
+// from 2 ms to 10 s, where they differ by about half or less. Envoy records two significant digits.
+func requestBuckets() []*metricsv3.HistogramBucketSettings {
+	return []*metricsv3.HistogramBucketSettings{{
+		Match: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: CallStatistics + ".request_duration"}},
+		Buckets: []float64{
+			0.5, 1, 2, 3, 5, 7,
+			10, 15, 20, 25, 35, 50, 70, 85,
+			100, 150, 200, 250, 350, 500, 700, 850,
+			1000, 1500, 2000, 2500, 3500, 5000, 7000,
+			10_000, 15_000, 30_000, 60_000, 300_000, 600_000, 1_800_000, 3_600_000,
+		},
+	}}
+}
+
 func statsConfig() *metricsv3.StatsConfig {
 	excluded := []*matcherv3.StringMatcher{buildRegexMatcher(unusedOfClusters() + "|" + unusedOfListeners() + "|" + constantOfApplications)}
 	for _, prefix := range append(repeatedStatistics(), ofAccessFilters) {
@@ -70,8 +86,9 @@ func statsConfig() *metricsv3.StatsConfig {
 		excluded = append(excluded, &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: prefix}})
 	}
 	return &metricsv3.StatsConfig{
-		UseAllDefaultTags: wrapBool(false),
-		StatsTags:         statisticTags(),
+		UseAllDefaultTags:       wrapBool(false),
+		StatsTags:               statisticTags(),
+		HistogramBucketSettings: requestBuckets(),
 		StatsMatcher: &metricsv3.StatsMatcher{StatsMatcher: &metricsv3.StatsMatcher_ExclusionList{
 			ExclusionList: &matcherv3.ListStringMatcher{Patterns: excluded},
 		}},
