@@ -6,9 +6,11 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 )
 
-// unrouted is a series of connections that matched no filter chain, with the call to which they now belong.
+// unrouted is a series of connections or requests that got no cluster, with the call to which they now belong.
 type unrouted struct {
 	sample
+	// isRequest is false for connections, which matched no filter chain.
+	isRequest bool
 	// target is the zero value while the series is omitted.
 	target resource.Call
 }

@@ -40,14 +40,6 @@ envoy_server_initialization_time_ms_sum{} 25
 	)
 	const want = `# TYPE envoy_server_live gauge
 envoy_server_live{} 1
-# HELP portolan_requests_total HTTP and gRPC requests that have ended
-# TYPE portolan_requests_total counter
-portolan_requests_total{reporter="source",` + caller + `,` + called + `,code="200",grpc_status="0"} 3
-portolan_requests_total{reporter="destination",` + caller + `,` + called + `,code="200",grpc_status=""} 2
-portolan_requests_total{reporter="",source_namespace="",source_service="destination|spiffe://b/\"|x|h2://default/payments:9090",` + none + `,code="200",grpc_status=""} 1
-# HELP portolan_refused_requests_total Requests that the mesh refused
-# TYPE portolan_refused_requests_total counter
-portolan_refused_requests_total{reporter="source",` + caller + `,` + none + `,dialled="a{call=\"\\?",reason="no such name"} 1
 # HELP portolan_open_connections Raw TCP connections that are open
 # TYPE portolan_open_connections gauge
 portolan_open_connections{reporter="source",` + caller + `,destination_namespace="default",destination_service="db",port="5432",protocol="tcp"} 7
@@ -61,6 +53,14 @@ portolan_request_duration_seconds_sum{reporter="source",` + caller + `,` + none 
 portolan_request_duration_seconds_count{reporter="source",` + caller + `,` + none + `} 2
 # TYPE envoy_server_initialization_time_ms histogram
 envoy_server_initialization_time_ms_sum{} 25
+# HELP portolan_refused_requests_total Requests that the mesh refused
+# TYPE portolan_refused_requests_total counter
+portolan_refused_requests_total{reporter="source",` + caller + `,` + none + `,dialled="a{call=\"\\?",reason="no such name"} 1
+# HELP portolan_requests_total HTTP and gRPC requests that have ended
+# TYPE portolan_requests_total counter
+portolan_requests_total{reporter="",source_namespace="",source_service="destination|spiffe://b/\"|x|h2://default/payments:9090",` + none + `,code="200",grpc_status=""} 1
+portolan_requests_total{reporter="destination",` + caller + `,` + called + `,code="200",grpc_status=""} 2
+portolan_requests_total{reporter="source",` + caller + `,` + called + `,code="200",grpc_status="0"} 3
 `
 	var got strings.Builder
 	if err := New(Config{TrustDomain: "td"}).rewriteMetrics(&got, strings.NewReader(from), nil); err != nil {

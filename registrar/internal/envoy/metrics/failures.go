@@ -18,6 +18,7 @@ import (
 const (
 	requests           = "requests"
 	failedRequests     = "failed_requests"
+	refusedRequests    = "refused_requests"
 	connections        = "connections"
 	failedConnections  = "failed_connections"
 	refusedConnections = "refused_connections"
@@ -66,7 +67,7 @@ type failures struct {
 	earlier *attributions
 	// series has the values of the held counters, by name and labels.
 	series map[string]map[string]uint64
-	// requested has the calls with at least one request, and unrouted has the connections without a request.
+	// requested has the calls with at least one request, and unrouted has the calls that Envoy counts by address.
 	requested map[resource.Call]bool
 	unrouted  []unrouted
 }
@@ -77,15 +78,11 @@ func newFailures(resolve AddressResolver, earlier *attributions) *failures {
 
 // isHeld reports whether failures writes the counter.
 func isHeld(name string) bool {
-	return name == failedRequests || name == connections || name == refusedConnections
+	return slices.Contains([]string{requests, failedRequests, refusedRequests, resource.UnroutedRequests, connections, refusedConnections}, name)
 }
 
 // add takes one series of a call metric. rest is the series' line after the call's tag.
 func (f *failures) add(name string, call resource.Call, rest string) {
-	if name == requests {
-		call.Plaintext = false
-		f.requested[call] = true
-	}
 	if !isHeld(name) {
 		return
 	}
@@ -95,11 +92,24 @@ func (f *failures) add(name string, call resource.Call, rest string) {
 	}
 	atDestination := call.Reporter == "destination"
 	switch name {
+	case requests:
+		f.store(name, s)
+		call.Plaintext = false
+		f.requested[call] = true
+	case refusedRequests:
+		f.store(name, s)
+	case resource.UnroutedRequests:
+		// An HTTP/2 stream with invalid headers has no response that could carry the reason.
+		s.labels = strings.Replace(s.labels, `,reason=""`, `,reason="`+outcome.ReasonInvalidRequest+`"`, 1)
+		f.unrouted = append(f.unrouted, unrouted{sample: s, isRequest: true})
 	case failedRequests:
 		code, _ := strconv.Atoi(s.findLabel("code")) // empty means that no response started
-		f.storeFailed(failedRequests, s, outcome.Request{
+		failure := outcome.Request{
 			Code: code, GRPCStatus: s.findLabel("grpc_status"), Flags: s.findLabel("flags"), Reason: s.findLabel("reason"), AtDestination: atDestination,
-		}.Classify())
+		}.Classify()
+		if call.DestinationService != "" || !failure.IsRejection() { // the others are among the unrouted requests
+			f.storeFailed(failedRequests, s, failure)
+		}
 	case connections:
 		f.store(connections, s)
 		f.storeFailed(failedConnections, s, outcome.ClassifyConnection(s.findLabel("code"), atDestination))
@@ -110,15 +120,18 @@ func (f *failures) add(name string, call resource.Call, rest string) {
 
 // addRefused takes refused connections. Envoy does not know the destination of connections that carry no request.
 func (f *failures) addRefused(s sample) {
-	if reason := s.findLabel("reason"); f.resolve != nil && (reason == outcome.ReasonNotHTTP || reason == outcome.ReasonNoRequest) {
+	if reason := s.findLabel("reason"); reason == outcome.ReasonNotHTTP || reason == outcome.ReasonNoRequest {
 		f.unrouted = append(f.unrouted, unrouted{sample: s})
 		return
 	}
 	f.store(refusedConnections, s)
 }
 
-// findTarget returns the call to which unrouted connections belong, or the zero value to omit them.
+// findTarget returns the call to which an unrouted series belongs, or the zero value to omit it.
 func (f *failures) findTarget(s sample) resource.Call {
+	if f.resolve == nil {
+		return s.call
+	}
 	dialed, _ := netip.ParseAddrPort(s.findLabel("dialled")) // the zero value resolves to nothing
 	service, pt, ok := f.resolve(dialed)
 	if !ok {
@@ -132,8 +145,7 @@ func (f *failures) findTarget(s sample) resource.Call {
 	return target
 }
 
-// storeUnrouted stores the refused connections that carried no request. Connections to an HTTP port also count as failed
-// calls of that port.
+// storeUnrouted stores the unrouted calls as refused. Those to an HTTP port also count as failed calls of that port.
 func (f *failures) storeUnrouted() {
 	for i, u := range f.unrouted {
 		f.unrouted[i].target = f.findTarget(u.sample)
@@ -141,6 +153,10 @@ func (f *failures) storeUnrouted() {
 	f.earlier.subtractEarlier(f.unrouted)
 	for _, u := range f.unrouted {
 		if u.value == 0 || u.target == (resource.Call{}) {
+			continue
+		}
+		if u.isRequest {
+			f.storeRejected(sample{u.target, u.labels, u.value})
 			continue
 		}
 		f.store(refusedConnections, sample{u.target, u.labels, u.value})
@@ -154,6 +170,15 @@ func (f *failures) storeUnrouted() {
 		f.store(connections, s)
 		f.storeFailed(failedConnections, s, failure)
 	}
+}
+
+// storeRejected stores unrouted requests. Their labels keep them apart from the application's responses with that status.
+func (f *failures) storeRejected(s sample) {
+	reason := s.findLabel("reason")
+	f.store(requests, s)
+	f.storeFailed(failedRequests, s, outcome.ClassifyReason(reason))
+	s.labels = `,dialled="` + s.findLabel("dialled") + `",reason="` + reason + `"`
+	f.store(refusedRequests, s)
 }
 
 func (f *failures) storeFailed(name string, s sample, failure outcome.Failure) {

@@ -22,6 +22,8 @@ envoy_portolan_failed_requests{call="source|a/b|http://c/d:80",code="500",grpc_s
 envoy_portolan_refused_connections{call="source|a/b|",dialled="198.18.0.1:80",reason="no request"} 7
 envoy_portolan_refused_connections{call="source|a/b|",dialled="198.18.0.1:81",reason="not http"} 5
 envoy_portolan_refused_connections{call="source|a/b|",dialled="[fd00::1]:81",reason="not http"} 1
+# TYPE envoy_portolan_refused_unrouted_requests counter
+envoy_portolan_refused_unrouted_requests{call="source|a/b|",code="0",dialled="198.18.0.1:82",reason=""} 2
 # TYPE envoy_portolan_requests counter
 envoy_portolan_requests{call="source|a/b|http://c/d:80|plaintext",code="500",grpc_status=""} 3
 `
@@ -45,7 +47,6 @@ func TestFailures(t *testing.T) {
 		}
 	}
 	want := []string{
-		`portolan_requests_total{reporter="source",port="80",protocol="http",mtls="false",code="500",grpc_status=""} 3`,
 		`portolan_connections_total{reporter="destination",port="5432",protocol="tcp",code="UF,URX"} 1`,
 		`portolan_connections_total{reporter="source",port="5432",protocol="tcp",code="-"} 9`,
 		`portolan_connections_total{reporter="source",port="5432",protocol="tcp",mtls="false",code="UF,URX"} 2`,
@@ -54,8 +55,12 @@ func TestFailures(t *testing.T) {
 		`portolan_failed_connections_total{reporter="source",port="5432",protocol="tcp",mtls="false",failure="pod not reached",code="UF,URX"} 2`,
 		`portolan_failed_connections_total{reporter="source",port="81",protocol="http",failure="not http",code="NR"} 6`,
 		`portolan_failed_requests_total{reporter="source",port="80",protocol="http",failure="server error",code="500",grpc_status="",flags="-",reason="\",code=\"200\"} 1"} 3`,
+		`portolan_failed_requests_total{reporter="source",port="82",protocol="http",failure="invalid request",code="0",dialled="198.18.0.1:82",reason="protocol: invalid request"} 2`,
 		`portolan_refused_connections_total{reporter="source",port="81",protocol="http",dialled="198.18.0.1:81",reason="not http"} 5`,
 		`portolan_refused_connections_total{reporter="source",port="81",protocol="http",dialled="[fd00::1]:81",reason="not http"} 1`,
+		`portolan_refused_requests_total{reporter="source",port="82",protocol="http",dialled="198.18.0.1:82",reason="protocol: invalid request"} 2`,
+		`portolan_requests_total{reporter="source",port="80",protocol="http",mtls="false",code="500",grpc_status=""} 3`,
+		`portolan_requests_total{reporter="source",port="82",protocol="http",code="0",dialled="198.18.0.1:82",reason="protocol: invalid request"} 2`,
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("-want +got:\n%s", diff)

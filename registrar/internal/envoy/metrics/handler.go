@@ -37,7 +37,7 @@ type Config struct {
 	// Access returns the metrics of access rules, which combine Envoy's counters with the counters of plaintext. It is
 	// called once for each page, never concurrently, and with nil if Envoy did not respond. It may be nil.
 	Access func(InboundCounts) prometheus.Gatherer
-	// ResolveAddress finds the destination of connections that are not HTTP. If it is nil, they count only as refused.
+	// ResolveAddress finds the destination of rejected requests, and of connections that are not HTTP. It may be nil.
 	ResolveAddress AddressResolver
 	// TrustDomain is the mesh's.
 	TrustDomain string

@@ -27,6 +27,10 @@ const (
 	// ProtocolError means that the application did not respond in the port's protocol, or that an HTTP port cannot
 	// carry the request.
 	ProtocolError Failure = "protocol error"
+	// InvalidRequest means that the mesh rejected a request that is malformed or exceeds a limit.
+	InvalidRequest Failure = "invalid request"
+	// UnsupportedRequest means that the mesh rejected CONNECT or an upgrade.
+	UnsupportedRequest Failure = "unsupported request"
 	// NotHTTP is TLS or raw TCP on an HTTP port.
 	NotHTTP Failure = "not http"
 	// NoRequest means that a client which sends no requests to an HTTP port waited on a connection to it. The client may
@@ -55,6 +59,10 @@ func (f Failure) Describe() string {
 		return "the response broke off"
 	case ProtocolError:
 		return "the port's declared protocol does not match the traffic"
+	case InvalidRequest:
+		return "the mesh rejected the request's syntax or size"
+	case UnsupportedRequest:
+		return "the mesh rejected CONNECT or an unsupported upgrade"
 	case NotHTTP:
 		return "the client uses TLS or raw TCP on an HTTP port"
 	case NoRequest:
@@ -76,6 +84,13 @@ func (f Failure) Describe() string {
 func (f Failure) IsFromApplication() bool {
 	return f == ServerError || f == NoResponse || f == ConnectionClosed || f == BrokenResponse
 }
+
+// IsRejection reports whether the mesh rejected a request that a tcp port would have passed on.
+func (f Failure) IsRejection() bool { return f == InvalidRequest || f == UnsupportedRequest }
+
+// IsHiddenFromCaller reports whether the caller's node misses this failure when the server's node records it. Such a
+// call reaches the server's node only inside a raw TCP connection.
+func (f Failure) IsHiddenFromCaller() bool { return f == NotHTTP || f == UnsupportedRequest }
 
 // FailedStatuses returns the gRPC statuses of calls that failed in the server or in the mesh.
 func FailedStatuses() []codes.Code {
@@ -102,13 +117,15 @@ type Request struct {
 	AtDestination bool
 }
 
-// Classify returns the way in which the request failed, or "" if it succeeded, was the client's mistake or was
-// refused with a 4xx status.
+// Classify returns the way in which the request failed, or "" if it succeeded, got the application's 4xx status, or
+// was refused because of its name or its caller.
 func (r Request) Classify() Failure {
 	if reason, ok := lookupReason(r.Reason); ok {
 		return reason.failure
 	}
 	switch {
+	case r.Code == 0 && hasFlag(r.Flags, "DPE"): // HTTP/2 resets the stream instead of responding
+		return InvalidRequest
 	case r.Code == 0:
 		return NoResponse
 	// The caller's Envoy forwards only valid HTTP, unless it passes the connection on as raw TCP.

@@ -14,6 +14,8 @@ type LogEntry struct {
 	Pod    string `json:"source_pod"`
 	Dialed string `json:"dialled"`
 	Called string `json:"called"`
+	// Address is the address to which the client of a request connected.
+	Address string `json:"address"`
 	// Code is nil for a raw TCP connection, and 0 for a request without a response.
 	Code  *int   `json:"code"`
 	GRPC  string `json:"grpc_status"`

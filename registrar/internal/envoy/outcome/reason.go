@@ -29,6 +29,9 @@ const (
 	ReasonUnreachedApp    = "application not reached"
 	ReasonClosedEarly     = "connection ended without an answer"
 	ReasonInvalidResponse = "protocol: invalid response"
+	ReasonInvalidRequest  = "protocol: invalid request"
+	ReasonLargeHeaders    = "protocol: headers too large"
+	ReasonConnect         = "protocol: CONNECT not supported"
 	// ReasonNotHTTP is for a connection to an HTTP port whose first bytes are not HTTP.
 	ReasonNotHTTP = "not http"
 	// ReasonNoRequest is for a connection to an HTTP port on which the client waited without sending a request. It may
@@ -53,7 +56,13 @@ func lookupReason(reason string) (meaning, bool) {
 	case ReasonUnknownSubset:
 		return meaning{text: "the request selects pods of an unknown service"}, true
 	case ReasonUnlistedUpgrade:
-		return meaning{text: "an HTTP port does not support this upgrade"}, true
+		return meaning{UnsupportedRequest, "an HTTP port does not support this upgrade"}, true
+	case ReasonConnect:
+		return meaning{UnsupportedRequest, "an HTTP port does not support CONNECT"}, true
+	case ReasonInvalidRequest:
+		return describeAs(InvalidRequest), true
+	case ReasonLargeHeaders:
+		return meaning{InvalidRequest, "the request's headers exceed the mesh's limits"}, true
 	case ReasonNoRequest:
 		return meaning{text: NoRequest.Describe()}, true
 	case ReasonUnservedPort, ReasonTooManyNames, ReasonAbsentCluster, ReasonWithdrawnPort, ReasonNoSubset:
@@ -78,6 +87,12 @@ func lookupReason(reason string) (meaning, bool) {
 		return describeAs(NotHTTP), true
 	}
 	return meaning{}, false
+}
+
+// ClassifyReason returns the failure that one of the mesh's reasons indicates, or "" if it indicates none.
+func ClassifyReason(reason string) Failure {
+	known, _ := lookupReason(reason)
+	return known.failure
 }
 
 func describeAs(f Failure) meaning { return meaning{f, f.Describe()} }
@@ -151,3 +166,6 @@ func describeTransportError(reason string) string {
 	}
 	return ""
 }
+
+// DelayDescription says what happens to a connection to a Service's HTTP port on which the client sends no request.
+const DelayDescription = "waited 15 seconds, because the port is declared as HTTP and the client sent no request"

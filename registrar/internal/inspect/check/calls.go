@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/outcome"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
@@ -35,9 +36,9 @@ type CallFacts struct {
 // callFinding is a line of the check, without its callers.
 type callFinding struct {
 	// health is Healthy for a note.
-	health                 Health
-	service, port          string
-	amount, cause, outlook string
+	health                  Health
+	service, port           string
+	amount, result, outlook string
 }
 
 // portState is what a node currently knows about a port of a mesh service or a Kubernetes Service.
@@ -69,7 +70,11 @@ func (f NodeFacts) checkCalls() Result {
 	var findings []callFinding
 	callers := map[callFinding][]string{}
 	for _, r := range f.Calls.Recent {
-		if finding, ok := judge.judgeFlow(r); ok {
+		for _, judgeFlow := range []func(traffic.Recent) (callFinding, bool){judge.judgeFailures, judge.judgeDelay} {
+			finding, ok := judgeFlow(r)
+			if !ok {
+				continue
+			}
 			if callers[finding] == nil {
 				findings = append(findings, finding)
 			}
@@ -153,13 +158,26 @@ func (f NodeFacts) newCallJudge() callJudge {
 	return j
 }
 
-// judgeFlow returns the finding for a flow's latest calls, if they need one.
-func (j callJudge) judgeFlow(r traffic.Recent) (finding callFinding, ok bool) {
+// judgeDelay returns the finding for a flow's delayed connections, unless the caller or the HTTP port is gone.
+func (j callJudge) judgeDelay(r traffic.Recent) (finding callFinding, ok bool) {
+	isHTTP := func(p portState) bool { return p.number == r.Port && p.protocol != port.TCP.String() }
+	if r.Delayed == 0 || !j.localCallers[r.Caller] || !slices.ContainsFunc(j.ports[r.Service], isHTTP) {
+		return callFinding{}, false
+	}
+	finding = callFinding{Warning, r.Service, r.Port, "recent", outcome.DelayDescription, "if the server sends first, set appProtocol: tcp on the Service's port"}
+	if j.now.Sub(r.Time) > callWarningTimeout {
+		finding.health, finding.amount = Healthy, "earlier"
+	}
+	return finding, true
+}
+
+// judgeFailures returns the finding for a flow's latest failures, if they need one.
+func (j callJudge) judgeFailures(r traffic.Recent) (finding callFinding, ok bool) {
 	age, failure := j.now.Sub(r.Time), findMainFailure(r.Failures)
 	if r.Failed == 0 || r.Failed < r.Calls && age > callWarningTimeout || j.isSuperseded(r) {
 		return callFinding{}, false
 	}
-	finding = callFinding{Warning, r.Service, r.Port, "all recent", failure.Describe(), "run `explain` for this call"}
+	finding = callFinding{Warning, r.Service, r.Port, "all recent", "failed: " + failure.Describe(), "run `explain` for this call"}
 	if r.Partial {
 		finding.amount = "recent"
 	}
@@ -200,7 +218,7 @@ func (j callJudge) describeExcuse(r traffic.Recent, failure outcome.Failure) str
 	ports := slices.DeleteFunc(slices.Clone(all), func(p portState) bool { return p.number != r.Port })
 	isUnserved := failure == outcome.NoRoute || failure == outcome.NoReadyPod
 	// The server's node counts the calls from other meshes, and the calls to a Kubernetes Service that are not HTTP.
-	isRemote := strings.HasPrefix(r.Caller, "spiffe://") || failure == outcome.NotHTTP && j.meshCallers[r.Caller]
+	isRemote := strings.HasPrefix(r.Caller, "spiffe://") || (r.Partial || failure == outcome.NotHTTP) && j.meshCallers[r.Caller]
 	switch {
 	case !j.localCallers[r.Caller] && !isRemote:
 		return "the calling pod no longer exists"
@@ -214,7 +232,7 @@ func (j callJudge) describeExcuse(r traffic.Recent, failure outcome.Failure) str
 		return ""
 	case isUnserved && !slices.ContainsFunc(ports, func(p portState) bool { return !p.isReady }):
 		return "the port has a ready pod now: repeat the call"
-	case !slices.ContainsFunc(ports, func(p portState) bool { return p.protocol == r.Protocol }) && (failure == outcome.NotHTTP || failure == outcome.ProtocolError):
+	case !slices.ContainsFunc(ports, func(p portState) bool { return p.protocol == r.Protocol }) && (failure == outcome.NotHTTP || failure == outcome.ProtocolError || failure.IsRejection()):
 		return "the port's protocol has changed since: repeat the call"
 	}
 	return ""
@@ -231,7 +249,7 @@ func findMainFailure(failures map[outcome.Failure]uint64) outcome.Failure {
 func (f callFinding) format(callers []string) string {
 	// A caller in another mesh is named by its certificate, which can contain control characters.
 	quoted := strconv.Quote(status.JoinNames(callers))
-	return fmt.Sprintf("%s port %s: %s calls from %s failed: %s; %s", f.service, f.port, f.amount, quoted[1:len(quoted)-1], f.cause, f.outlook)
+	return fmt.Sprintf("%s port %s: %s calls from %s %s; %s", f.service, f.port, f.amount, quoted[1:len(quoted)-1], f.result, f.outlook)
 }
 
 // limitLines replaces the lines after maxNotes with their number.

@@ -119,3 +119,15 @@ func TestCallsAreLimited(t *testing.T) {
 		t.Errorf("got %d problems", len(got))
 	}
 }
+
+// Delayed connections are a warning until the port is declared as tcp.
+func TestDelayedCalls(t *testing.T) {
+	t.Parallel()
+	for protocol, want := range map[string]Health{"http": Warning, "tcp": Healthy} {
+		f := newFailingCalls("")
+		f.Calls.Recent[0].Failed, f.Calls.Recent[0].Delayed, f.Status.Services[0].Ports[0].Protocol = 0, 1, protocol
+		if got := f.checkCalls(); got.Health() != want {
+			t.Errorf("%s: got %+v", protocol, got)
+		}
+	}
+}

@@ -58,7 +58,7 @@ func (c *Explain) findRefusal(ctx context.Context, flow traffic.Flow) string {
 	return ""
 }
 
-// addRejections adds the callers that have sent TLS or raw TCP to an HTTP port of this node's endpoints.
+// addRejections adds the callers that have sent TLS, raw TCP or CONNECT to an HTTP port of this node's endpoints.
 func (c *Explain) addRejections(ctx context.Context, f *explain.Facts, local []attach.Status) {
 	isAffected := func(e explain.KubeEndpoint) bool { return e.ServesHTTP && e.Node == f.Node }
 	if !c.canReadCalls(f) || !slices.ContainsFunc(f.Kube.Endpoints, isAffected) {
@@ -68,7 +68,9 @@ func (c *Explain) addRejections(ctx context.Context, f *explain.Facts, local []a
 	if err != nil {
 		f.Kube.Incomplete = cmp.Or(f.Kube.Incomplete, "cannot read the inbound call counters of its pods: "+err.Error())
 	}
-	recent = slices.DeleteFunc(recent, func(r traffic.Recent) bool { return r.Failures[outcome.NotHTTP] == 0 })
+	recent = slices.DeleteFunc(recent, func(r traffic.Recent) bool {
+		return r.Failures[outcome.NotHTTP]+r.Failures[outcome.UnsupportedRequest] == 0
+	})
 	names := map[string]string{}
 	for _, a := range local {
 		names[a.Pod.Namespace+"/"+a.Pod.Name] = a.Pod.Namespace + "/" + a.Pod.ReportedName()
@@ -77,7 +79,9 @@ func (c *Explain) addRejections(ctx context.Context, f *explain.Facts, local []a
 		e := &f.Kube.Endpoints[i]
 		for _, r := range recent {
 			if isAffected(*e) && r.Service == names[e.Pod] && r.Port == strconv.Itoa(int(e.Target.Port())) {
-				e.Rejections = append(e.Rejections, explain.Rejection{Account: r.Caller, Calls: r.Calls, NotHTTP: r.Failures[outcome.NotHTTP]})
+				e.Rejections = append(e.Rejections, explain.Rejection{
+					Account: r.Caller, Calls: r.Calls, NotHTTP: r.Failures[outcome.NotHTTP], Connect: r.Failures[outcome.UnsupportedRequest],
+				})
 			}
 		}
 	}
@@ -100,14 +104,18 @@ func sumLatest(flows []traffic.Recent, protocol string) explain.Evidence {
 	}
 	e.Silent = slices.ContainsFunc(flows, func(r traffic.Recent) bool { return r.Silent })
 	for _, r := range flows {
-		e.Calls, e.Failed = e.Calls+r.Calls, e.Failed+r.Failed
+		e.Calls, e.Failed, e.Delayed = e.Calls+r.Calls, e.Failed+r.Failed, e.Delayed+r.Delayed
 		e.Silent = e.Silent && (r.Silent || r.Failed >= r.Calls)
 		e.RawTCP = e.RawTCP || r.IsRawTCP() && r.Failed < r.Calls
 		for failure, n := range r.Failures {
 			e.Failures[failure] += n
 		}
 	}
-	if e.Change != "" && e.Failed == 0 { // successes in another protocol prove nothing
+	// Only a Service's HTTP port, which has no fixed protocol, delays calls. Otherwise they predate the fix.
+	if protocol != "" && e.Delayed > 0 {
+		e.Calls, e.Delayed = e.Calls-e.Delayed, 0
+	}
+	if e.Calls == 0 || e.Change != "" && e.Failed == 0 { // successes in another protocol prove nothing
 		return explain.Evidence{}
 	}
 	return e

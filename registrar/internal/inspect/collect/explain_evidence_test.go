@@ -44,3 +44,13 @@ func TestCalledPodsNewer(t *testing.T) {
 		t.Error("want true before both pods started, and false between their starts")
 	}
 }
+
+// Delayed connections are no evidence once the port is declared as tcp.
+func TestDelayBeforeFix(t *testing.T) {
+	t.Parallel()
+	for protocol, want := range map[string]uint64{"": 2, "tcp": 0} {
+		if got := sumLatest([]traffic.Recent{{Flow: traffic.Flow{Protocol: "tcp"}, Calls: 2, Delayed: 2}}, protocol); got.Calls != want || got.Delayed != want {
+			t.Errorf("protocol %q: got %+v", protocol, got)
+		}
+	}
+}

@@ -23,6 +23,8 @@ type Evidence struct {
 	RawTCP bool `json:"rawTCP,omitempty"`
 	// Silent is set if the calls that did not fail are raw TCP connections that closed without data from the server.
 	Silent bool `json:"silent,omitempty"`
+	// Delayed counts the connections that an HTTP port held while it waited for a request. They did not fail.
+	Delayed uint64 `json:"delayed,omitempty"`
 	// Change is what has changed since these calls, so that their failures may no longer apply.
 	Change string `json:"change,omitempty"`
 	// Refusal is the reason for which the mesh has refused calls. It is set only if Calls is 0.
@@ -41,6 +43,8 @@ func (t callTarget) applyEvidence(a Answer, e Evidence) Answer {
 	a.Steps = append(a.Steps, e.describe())
 	failure, lasting := t.findLastingFailure(e)
 	switch {
+	case e.Delayed > 0:
+		return a.addDoubt(fmt.Sprintf("%s %s: if the server sends first, %s", e.formatShare(e.Delayed), outcome.DelayDescription, t.fixes.declareTCP))
 	case e.Failed == 0 && a.Works && e.Silent:
 		return t.concludeSilent(a, e)
 	case e.Failed == 0 && a.Works && e.RawTCP:
@@ -56,6 +60,8 @@ func (t callTarget) applyEvidence(a Answer, e Evidence) Answer {
 		return a.addDoubt(e.formatFailed() + ": that is harmless if the client keeps idle HTTP connections; if it waits for the server to send first, " + t.fixes.declareTCP)
 	case e.Failed >= e.Calls:
 		return a.addDoubt(fmt.Sprintf("%s, but %s: %s", e.formatFailed(), t.describeChange(e), repeatCall))
+	case failure.IsRejection(): // the other requests succeed, but the same request fails every time
+		return a.addDoubt(e.formatFailed() + ": " + t.fixes.choose(failure))
 	case lasting > e.Calls/2: // the few successes may have come before the failures, or after them
 		return a.addDoubt(e.formatFailed() + ": " + repeatCall)
 	default:
@@ -102,7 +108,7 @@ func (t callTarget) findLastingFailure(e Evidence) (most outcome.Failure, count 
 	}
 	for _, failure := range traffic.SortByCount(e.Failures) {
 		// A Kubernetes Service passes raw TCP, so NotHTTP belongs to the mesh service with the same name.
-		if failure.IsFromApplication() || failure == outcome.ProtocolError || failure == outcome.NotHTTP && t.fixes.notHTTP != "" {
+		if failure.IsFromApplication() || failure.IsRejection() || failure == outcome.ProtocolError || failure == outcome.NotHTTP && t.fixes.notHTTP != "" {
 			most, count = cmp.Or(most, failure), count+e.Failures[failure]
 		}
 	}
@@ -125,6 +131,10 @@ func (f fixes) choose(failure outcome.Failure) string {
 	switch {
 	case f.guess != "":
 		return f.guess
+	case failure == outcome.UnsupportedRequest:
+		return f.declareTCP
+	case failure == outcome.InvalidRequest:
+		return "correct the client, or " + f.declareTCP
 	case failure == outcome.NotHTTP:
 		return f.notHTTP
 	case failure == outcome.ProtocolError || failure == outcome.ConnectionClosed:
@@ -149,12 +159,17 @@ func (e Evidence) formatCalls() string {
 	return fmt.Sprintf("the last %d calls", e.Calls)
 }
 
+// formatShare names n of the calls.
+func (e Evidence) formatShare(n uint64) string {
+	if n < e.Calls {
+		return fmt.Sprintf("%d of %s", n, e.formatCalls())
+	}
+	return e.formatCalls()
+}
+
 // formatFailed says how many calls failed, and the most frequent reason.
 func (e Evidence) formatFailed() string {
-	text := e.formatCalls() + " failed"
-	if e.Failed < e.Calls {
-		text = fmt.Sprintf("%d of %s", e.Failed, text)
-	}
+	text := e.formatShare(e.Failed) + " failed"
 	if failures := traffic.SortByCount(e.Failures); len(failures) > 0 {
 		text += " (" + failures[0].Describe() + ")"
 	}
@@ -163,11 +178,13 @@ func (e Evidence) formatFailed() string {
 
 func (e Evidence) describe() Step {
 	result := "succeeded"
-	if e.RawTCP {
-		result = "connected"
-	}
-	if e.Silent {
+	switch {
+	case e.Delayed > 0:
+		result = fmt.Sprintf("connected, %d of them after a delay", e.Delayed)
+	case e.Silent:
 		result = "connected but received no data"
+	case e.RawTCP:
+		result = "connected"
 	}
 	s := Step{Name: "recent calls", Text: fmt.Sprintf("%d of %d %s (sampled at %s for the caller's service on its node)",
 		e.Calls-min(e.Failed, e.Calls), e.Calls, result, e.Time.Format(timeFormat))}

@@ -41,6 +41,7 @@ func TestEvidence(t *testing.T) {
 		"hangs":            {withCalls(4, 4, outcome.NoResponse), failed + "the client gave up before a response arrived: check the application", ""},
 		"not HTTP":         {withCalls(4, 4, outcome.NotHTTP), failed + "the client uses TLS", "write 9090=tcp"},
 		"no request":       {withCalls(4, 4, outcome.NoRequest), unknown, "write 9090=tcp"},
+		"some rejected":    {withCalls(4, 1, outcome.InvalidRequest), unknown + "1 of the last 4 calls failed (the mesh rejected", "correct the client, or write 9090=tcp"},
 		"lacks h2":         {withCalls(4, 4, outcome.ConnectionClosed, func(f *explain.Facts) { f.Service.Route.Protocol = "http" }), failed, "write 9090=h2"},
 		"rule not known":   {withCalls(4, 4, outcome.ServerError, func(f *explain.Facts) { f.Pods[1].Access = nil }), failed, ""},
 		"cause is known":   {withCalls(4, 4, outcome.PodNotReached, func(f *explain.Facts) { f.Missing = []string{"no Envoy"} }), "fails [] on node1, no Envoy\n", ""},

@@ -1,6 +1,7 @@
 package explain
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"net/netip"
@@ -52,6 +53,9 @@ type logFilter struct {
 }
 
 func (f logFilter) matches(l outcome.LogEntry) bool {
+	if l.Called == "" && l.Classify().IsRejection() { // the authority is missing, or names a proxy's target
+		l.Dialed = cmp.Or(l.Address, l.Dialed)
+	}
 	to, err := netip.ParseAddrPort(l.Dialed)
 	hasAddress := err == nil && slices.Contains(f.addresses, to.Addr())
 	if _, called, routed := strings.Cut(l.Called, "://"); routed && f.service != "" {

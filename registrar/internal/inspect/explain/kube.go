@@ -220,7 +220,7 @@ func (f Facts) concludeCarried(a Answer, t callTarget) Answer {
 		return a
 	}
 	a.Works = true
-	if e, r := f.Kube.findRejection(f.Caller); r.NotHTTP > 0 {
+	if e, r := f.Kube.findRejection(f.Caller); r.countFailed() > 0 {
 		return a.addDoubt(e.describeRejection(r))
 	}
 	if len(plain) > 0 {

@@ -59,13 +59,13 @@ func (k *Kube) explainNotHTTP(caller Caller, call Call) string {
 			return call.explainScheme(e.Pod, e.Target.Port()) + ": " + suggestTCP(e.Target.Port())
 		}
 	}
-	if e, r := k.findRejection(caller); r.NotHTTP > 0 && r.NotHTTP >= r.Calls {
+	if e, r := k.findRejection(caller); r.countFailed() > 0 && r.countFailed() >= r.Calls {
 		return e.describeRejection(r)
 	}
 	return ""
 }
 
-// findRejection returns the first endpoint that has rejected TLS or raw TCP from the caller's account.
+// findRejection returns the first endpoint that has rejected calls from the caller's account.
 func (k *Kube) findRejection(caller Caller) (KubeEndpoint, Rejection) {
 	for _, e := range k.Endpoints {
 		if i := slices.IndexFunc(e.Rejections, func(r Rejection) bool { return r.Account == FormatAccount(caller.SPIFFE) }); i >= 0 && e.Withheld == "" {
@@ -76,8 +76,12 @@ func (k *Kube) findRejection(caller Caller) (KubeEndpoint, Rejection) {
 }
 
 func (e KubeEndpoint) describeRejection(r Rejection) string {
-	calls := Evidence{Calls: r.Calls, Failed: r.NotHTTP}
-	return fmt.Sprintf("%s at port %d of %s, because %s: %s", calls.formatFailed(), e.Target.Port(), e.Pod, outcome.NotHTTP.Describe(), suggestTCP(e.Target.Port()))
+	failure, fix := outcome.NotHTTP, suggestTCP(e.Target.Port())
+	if r.Connect > r.NotHTTP {
+		failure, fix = outcome.UnsupportedRequest, suggestTCPAnnotation(e.Target.Port())
+	}
+	calls := Evidence{Calls: r.Calls, Failed: r.countFailed()}
+	return fmt.Sprintf("%s at port %d of %s, because %s: %s", calls.formatFailed(), e.Target.Port(), e.Pod, failure.Describe(), fix)
 }
 
 // rank is higher the more an endpoint needs attention.

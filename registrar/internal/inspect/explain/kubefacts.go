@@ -66,20 +66,23 @@ type KubeEndpoint struct {
 	Listeners string `json:"listeners,omitempty"`
 	// ServesHTTP is true if the pod's ports annotation lists the port as HTTP, so that its Envoy rejects anything else.
 	ServesHTTP bool `json:"servesHTTP,omitempty"`
-	// Rejections are the callers whose latest calls to the port included TLS or raw TCP. Only the pod's own node knows
+	// Rejections are the callers whose latest calls to the port included TLS, raw TCP or CONNECT. Only the pod's own node knows
 	// them, because the caller's node sees an ordinary connection.
 	Rejections []Rejection `json:"rejections,omitempty"`
 	// Access is nil if the endpoint gets no calls, or if its access rule is not known.
 	Access *PortAccess `json:"access,omitempty"`
 }
 
-// Rejection counts a caller's latest calls to an HTTP port, and those among them that were not HTTP.
+// Rejection counts a caller's latest calls to an HTTP port, and those among them that were not HTTP or used CONNECT.
 type Rejection struct {
 	// Account is the caller's namespace/ServiceAccount.
 	Account string `json:"account"`
 	Calls   uint64 `json:"calls"`
 	NotHTTP uint64 `json:"notHTTP"`
+	Connect uint64 `json:"connect,omitempty"`
 }
+
+func (r Rejection) countFailed() uint64 { return r.NotHTTP + r.Connect }
 
 // learn merges what another node's registrar knows about its own pods.
 func (k *Kube) learn(there Facts) {

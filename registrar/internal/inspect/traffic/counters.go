@@ -42,6 +42,9 @@ type Call struct {
 	Open int `json:"open,omitempty"`
 	// SentBytes is what the server has sent on the closed connections. Only the node's own Recorder needs it.
 	SentBytes uint64 `json:"-"`
+	// Delayed counts the raw TCP connections that an HTTP port held while it waited for a request. Only the node's own
+	// Recorder needs it.
+	Delayed uint64 `json:"-"`
 	// Partial is set if this node counts only the flow's failures, and the caller's node counts its other calls.
 	Partial bool `json:"-"`
 }
@@ -106,7 +109,7 @@ func classifyResult(result string) outcome.Failure {
 	if code, err := strconv.Atoi(result); err == nil {
 		return outcome.Request{Code: code}.Classify()
 	}
-	return outcome.ClassifyConnection(result, false)
+	return cmp.Or(outcome.ClassifyReason(result), outcome.ClassifyConnection(result, false))
 }
 
 // IsRawTCP reports whether the flow's calls are connections instead of requests.

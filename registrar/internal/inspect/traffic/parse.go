@@ -3,7 +3,6 @@ package traffic
 import (
 	"io"
 	"math"
-	"net/http"
 	"slices"
 	"strings"
 
@@ -35,8 +34,7 @@ func parse(metrics io.Reader, include func(labels) bool) (Counters, error) {
 		for _, metric := range families[name].GetMetric() {
 			l := labelsOf(metric)
 			flow := l.toFlow()
-			// Only the server's node can tell that a call to a Kubernetes Service was not HTTP.
-			counted := include(l) || outcome.Failure(l["failure"]) == outcome.NotHTTP && l["reporter"] == "destination"
+			counted := include(l) || outcome.Failure(l["failure"]).IsHiddenFromCaller() && l["reporter"] == "destination"
 			if !counted || flow.Service == "" { // calls to unknown names are counted as refusals
 				continue
 			}
@@ -60,6 +58,7 @@ func parse(metrics io.Reader, include func(labels) bool) (Counters, error) {
 	}
 	each("portolan_open_connections", func(c *Call, _ labels, m *dto.Metric) { c.Open += int(m.GetGauge().GetValue()) })
 	each("portolan_connection_sent_bytes_total", func(c *Call, _ labels, m *dto.Metric) { c.SentBytes += readCounter(m) })
+	each("portolan_delayed_connections_total", func(c *Call, _ labels, m *dto.Metric) { c.Delayed += readCounter(m) })
 	each("portolan_request_duration_seconds", func(c *Call, _ labels, m *dto.Metric) {
 		var bound float64
 		for _, b := range m.GetHistogram().GetBucket() {
@@ -85,7 +84,7 @@ func listRefusals(families map[string]*dto.MetricFamily) []Refusal {
 		for _, metric := range families[name].GetMetric() {
 			l := labelsOf(metric)
 			flow := l.toFlow()
-			failed := name == "portolan_refused_connections_total" || outcome.Request{Code: http.StatusForbidden, Reason: l["reason"]}.Classify() != ""
+			failed := name == "portolan_refused_connections_total" || outcome.ClassifyReason(l["reason"]) != ""
 			out = append(out, Refusal{
 				Caller: flow.Caller, Dialed: l["dialled"], Reason: l["reason"], Count: readCounter(metric), Service: flow.Service, Port: flow.Port,
 				Failed: l.shouldCount() && flow.Service != "" && failed,
@@ -130,8 +129,12 @@ func (l labels) shouldCount() bool {
 	return l["reporter"] == "source" || l["source_namespace"] == "" && strings.HasPrefix(l["source_service"], "spiffe://")
 }
 
-// formatResult returns the status of a request, or Envoy's flags for a connection.
+// formatResult returns the status of a request, the reason of a request that was rejected without a route, or Envoy's
+// flags for a connection.
 func (l labels) formatResult() string {
+	if l["dialled"] != "" {
+		return l["reason"]
+	}
 	if status := l["grpc_status"]; status != "" && status != "0" {
 		return "gRPC " + status
 	}

@@ -3,7 +3,9 @@ package traffic
 import (
 	"context"
 	"maps"
+	"net/http"
 	"slices"
+	"strconv"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -32,6 +34,9 @@ type Recent struct {
 	// Silent is set if the calls are raw TCP connections that all closed without data from the server. The caller's node
 	// sees nothing else when an access rule denies a connection or the application does not accept it.
 	Silent bool `json:"silent,omitempty"`
+	// Delayed counts the connections among Calls that an HTTP port held while it waited for a request. It is 0 if the
+	// caller also gets HTTP responses from the port, because HTTP clients leave spare connections unused.
+	Delayed uint64 `json:"delayed,omitempty"`
 	// Undated is set for the calls of the first sample, which may be hours older than Time.
 	Undated bool `json:"undated,omitempty"`
 	// Partial is Call.Partial.
@@ -103,12 +108,18 @@ func (r *Recorder) addSample(now time.Time, c Counters) {
 		if flow.Plaintext { // only the mesh rejects calls
 			refused = 0
 		}
-		count := d.failed + uint64(max(passed-int64(refused), 0))
+		delayed := subtractCounter(call.Delayed, r.calls[flow].Delayed)
+		if delayed > 0 && hasHTTPResponses(c.Calls, flow) {
+			delayed = 0
+		}
+		// Envoy counts the delay a moment after the connection, so a sample may have only the delay.
+		count := d.failed + max(uint64(max(passed-int64(refused), 0)), delayed)
 		silent := isSilent(call, r.calls[flow])
 		switch last, known := r.recent[flow]; {
 		case count > 0:
 			r.recent[flow] = Recent{
-				Flow: flow, Time: now, Calls: count, Failed: d.failed, Failures: d.failures, Silent: silent, Undated: r.calls == nil, Partial: call.Partial,
+				Flow: flow, Time: now, Calls: count, Failed: d.failed, Failures: d.failures, Silent: silent, Delayed: delayed,
+				Undated: r.calls == nil, Partial: call.Partial,
 			}
 		case last.Silent && !silent: // Envoy counts a connection's bytes a moment after the connection
 			last.Silent = false
@@ -125,4 +136,20 @@ func (r *Recorder) addSample(now time.Time, c Counters) {
 // isSilent reports whether a raw TCP flow has gained neither data from the server nor an open connection.
 func isSilent(now, before Call) bool {
 	return now.Protocol == port.TCP.String() && now.Open <= before.Open && subtractCounter(now.SentBytes, before.SentBytes) == 0
+}
+
+// hasHTTPResponses reports whether the flow's caller has had a response from the same port. A 5xx status proves nothing,
+// because Envoy sends it for a server that does not speak HTTP.
+func hasHTTPResponses(calls []Call, flow Flow) bool {
+	for _, c := range calls {
+		if c.Caller != flow.Caller || c.Service != flow.Service || c.Port != flow.Port {
+			continue
+		}
+		for result := range c.Results {
+			if code, err := strconv.Atoi(result); err == nil && code > 0 && code < http.StatusInternalServerError {
+				return true
+			}
+		}
+	}
+	return false
 }

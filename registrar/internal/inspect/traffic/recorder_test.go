@@ -27,6 +27,11 @@ func TestRecorder(t *testing.T) {
 		c.Calls[0].Protocol, c.Calls[0].SentBytes = "tcp", sentBytes
 		return c
 	}
+	withDelay := func(c Counters, n uint64, status string) Counters {
+		c.Calls[0].Delayed = n
+		c.Calls = append(c.Calls, Call{Flow: newFlow(), Results: results{status: 0}})
+		return c
+	}
 	unreached := failures{outcome.PodNotReached: 2}
 	for name, tt := range map[string]struct {
 		samples []Counters
@@ -37,6 +42,9 @@ func TestRecorder(t *testing.T) {
 		"server is silent": {[]Counters{closed(1, 4), closed(3, 4), closed(3, 4)}, []Recent{{Calls: 2, Silent: true}}},
 		"bytes are late":   {[]Counters{closed(1, 4), closed(2, 4), closed(2, 8)}, []Recent{{Calls: 1}}},
 		"silent but open":  {[]Counters{closed(1, 4), withOpen(closed(1, 4), 1)}, []Recent{{Calls: 1}}},
+		"delayed":          {[]Counters{closed(1, 4), withDelay(closed(3, 8), 1, "502")}, []Recent{{Calls: 2, Delayed: 1}}},
+		"delay is late":    {[]Counters{closed(1, 4), withDelay(closed(1, 8), 1, "502")}, []Recent{{Calls: 1, Delayed: 1}}},
+		"spare connection": {[]Counters{closed(1, 4), withDelay(closed(2, 8), 1, "200")}, []Recent{{Calls: 1}}},
 		"failed last": {
 			[]Counters{newCounters(results{"200": 3}, failures{}), newCounters(results{"200": 3, "503": 2}, unreached), newCounters(results{"200": 3, "503": 2}, unreached)},
 			[]Recent{{Calls: 2, Failed: 2, Failures: unreached}},

@@ -20,8 +20,8 @@ const (
 	// reasonAtSource also has a reason if the client gave up while Envoy was still connecting. Otherwise dropped
 	// packets would look like an application that hangs. Without the header the expression fails, and the log omits
 	// the field.
-	reasonAtSource = "%CEL(!has(response.code) && !has(upstream.local_address) ? '" + outcome.ReasonUnreachedPod +
-		"' : response.headers['" + ReasonHeader + "']):" + maxReason + "%"
+	reasonAtSource = "%CEL(!has(response.code) && !has(upstream.local_address) ? (" + hasInvalidHeaders + " ? '" + outcome.ReasonInvalidRequest +
+		"' : '" + outcome.ReasonUnreachedPod + "') : response.headers['" + ReasonHeader + "']):" + maxReason + "%"
 )
 
 // minSilence is how long a client must wait on a connection without a request to be reported. A check for an open port
@@ -35,7 +35,7 @@ func failedRequest() *accesslogv3.AccessLogFilter {
 	unknown := ifAll(grpcStatus(false, codes.Unknown), ifExpression("response.flags == 0"))
 	others := slices.DeleteFunc(outcome.FailedStatuses(), func(c codes.Code) bool { return c == codes.Unknown })
 	return ifAny(
-		ifStatusAtLeast(500), ifStatus(accesslogv3.ComparisonFilter_EQ, 0),
+		ifStatusAtLeast(500), ifStatusIs(0),
 		ifAll(repliesFor(outcome.BrokenFlags()...), ifStatusAtLeast(200)),
 		ifAll(isGRPC(), ifAny(grpcStatus(false, others...), unknown)),
 	)
@@ -53,7 +53,7 @@ func failedRequests(call, reason string) *accesslogv3.AccessLog {
 			buildTag("flags", "%RESPONSE_FLAGS%"), buildTag("reason", reason))),
 	}})
 	l.Filter = ifAny(
-		ifStatusAtLeast(500), ifStatus(accesslogv3.ComparisonFilter_EQ, 0), repliesFor(append(outcome.BrokenFlags(), "DPE")...),
+		ifStatusAtLeast(500), ifStatusIs(0), repliesFor(append(outcome.BrokenFlags(), "DPE", "NR")...),
 		ifAll(isGRPC(), grpcStatus(false, outcome.FailedStatuses()...)),
 	)
 	return l
@@ -88,7 +88,7 @@ func reportUnrouted(service model.ServiceKey, c caller, filter *accesslogv3.Acce
 // logInvalidRequests logs TLS and raw TCP that arrive at port 15009 for a port that the pod lists as HTTP. The caller's
 // Envoy cannot log them, because it sees a raw TCP connection on which the server responds.
 func logInvalidRequests(p Pod) *accesslogv3.AccessLog {
-	return callLog(caller{}, unlessLogOff(ifAll(repliesFor("DPE"), ifStatus(accesslogv3.ComparisonFilter_EQ, 400))), map[string]string{
+	return callLog(caller{}, unlessLogOff(ifAll(repliesFor("DPE"), ifStatusIs(400))), map[string]string{
 		"source": ownCaller, "called": selectedPortURL(p.servicesKey(), port.HTTP),
 		"code": "%RESPONSE_CODE%", "reason": outcome.ReasonNotHTTP, "detail": "%RESPONSE_CODE_DETAILS%",
 	})

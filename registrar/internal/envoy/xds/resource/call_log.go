@@ -79,7 +79,7 @@ func unlessLogOff(filter *accesslogv3.AccessLogFilter) *accesslogv3.AccessLogFil
 func requestLog(c caller) *accesslogv3.AccessLog {
 	return callLog(c, ifLogged(ifAny(failedRequest(), refusedRequest())), map[string]string{
 		"dialled": "%REQ(:AUTHORITY):" + maxDialedLength + "%", "code": "%RESPONSE_CODE%", "grpc_status": "%GRPC_STATUS%",
-		"reason": reasonAtSource, "detail": "%RESPONSE_CODE_DETAILS%",
+		"address": dialedAddress, "reason": reasonAtSource, "detail": "%RESPONSE_CODE_DETAILS%",
 	})
 }
 
@@ -112,8 +112,15 @@ func ifLogType(exclude bool, types ...datav3.AccessLogType) *accesslogv3.AccessL
 // refusedRequest selects the requests that the mesh itself refused. Most requests are excluded
 // before the expression, which is slow.
 func refusedRequest() *accesslogv3.AccessLogFilter {
-	return ifAll(ifAny(ifStatusAtLeast(400), ifAll(isGRPC(), grpcStatus(true, codes.OK))),
-		ifExpression("'"+ReasonHeader+"' in response.headers"))
+	return ifAll(errorResponse(), ifExpression(hasReason))
+}
+
+func errorResponse() *accesslogv3.AccessLogFilter {
+	return ifAny(ifStatusAtLeast(400), ifAll(isGRPC(), grpcStatus(true, codes.OK)))
+}
+
+func ifStatusIs(status uint32) *accesslogv3.AccessLogFilter {
+	return ifStatus(accesslogv3.ComparisonFilter_EQ, status)
 }
 
 func ifStatusAtLeast(from uint32) *accesslogv3.AccessLogFilter {
@@ -173,7 +180,10 @@ func ifAny(filters ...*accesslogv3.AccessLogFilter) *accesslogv3.AccessLogFilter
 
 // requestsFrom returns the access logs for requests at the source. call is the tag's format string.
 func requestsFrom(call string, c caller) []*accesslogv3.AccessLog {
-	return []*accesslogv3.AccessLog{requestStatistics(call), failedRequests(call, reasonAtSource), refusedRequests(call), requestLog(c)}
+	failed, refused := failedRequests(call, reasonAtSource), refusedRequests(call)
+	failed.Filter = ifAny(failed.GetFilter(), ifStatusIs(403)) // an upgrade that is not listed
+	refused.Filter = ifAll(errorResponse(), ifExpression(hasReason+" && !"+isUnrouted))
+	return []*accesslogv3.AccessLog{restrictLog(requestStatistics(call), unlessUnrouted()), failed, refused, countUnrouted(call), requestLog(c)}
 }
 
 // logConnectionsFrom adds the logs of raw TCP connections at the source to the proxy.

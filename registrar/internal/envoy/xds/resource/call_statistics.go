@@ -31,7 +31,7 @@ const (
 	// CallStatistics is the name prefix of all these statistics.
 	CallStatistics = "portolan"
 	// CallCounters is a regular expression for the names of the counters that MaxCallCounters limits.
-	CallCounters = "requests|request_bytes|response_bytes|failed_requests|connections|connection_received_bytes|connection_sent_bytes"
+	CallCounters = "requests|request_bytes|response_bytes|failed_requests|connections|delayed_connections|connection_received_bytes|connection_sent_bytes"
 	// CallTag is the name of the tag that holds a Call.
 	CallTag = "call"
 )

@@ -64,7 +64,7 @@ func connectionManager(statPrefix string) *hcmv3.HttpConnectionManager {
 			IdleTimeout:     wrapDuration(serverIdleTimeout),
 			MaxHeadersCount: wrapUint32(maxHeaders),
 		},
-		HttpProtocolOptions:  http1Options(),
+		HttpProtocolOptions:  http1Server(),
 		Http2ProtocolOptions: http2Server(),
 		MaxRequestHeadersKb:  wrapUint32(maxHeadersKB),
 		// A gRPC or WebSocket stream may be idle, and a client may take any time to read a response. TCP
@@ -149,6 +149,14 @@ func http1Options() *corev3.Http1ProtocolOptions {
 			{MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: "HTTP/"}, IgnoreCase: true},
 		},
 	}
+}
+
+// http1Server returns the downstream HTTP/1 options, which accept any method, such as Vault's LIST. Clusters need no
+// such option, because they parse only responses. Envoy marks the option as work in progress, and has no other way.
+func http1Server() *corev3.Http1ProtocolOptions {
+	out := http1Options()
+	out.AllowCustomMethods = true
+	return out
 }
 
 // http2Options allow WebSocket over an HTTP/2 hop (RFC 8441), and make a malformed message reset only its own

@@ -178,7 +178,7 @@ func notDeliveredReplies() *hcmv3.LocalReplyConfig {
 	}, {
 		Filter:       repliesFor("UR"),
 		HeadersToAdd: []*corev3.HeaderValueOption{notDelivered("%RESPONSE_CODE_DETAILS%"), noResponse.buildHeader()},
-	}, buildReasonMapper(repliesFor("UC"), noResponse), buildReasonMapper(repliesFor("UPE"), invalidResponse)}}
+	}, buildReasonMapper(repliesFor("UC"), noResponse), buildReasonMapper(repliesFor("UPE"), invalidResponse), buildConnectMapper()}}
 }
 
 // unreachedRequest selects the requests whose last attempt did not reach the application.

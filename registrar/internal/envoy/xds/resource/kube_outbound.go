@@ -3,6 +3,7 @@ package resource
 import (
 	"fmt"
 
+	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 
@@ -48,15 +49,16 @@ func buildServiceHTTPListener(p Pod, name string) *listenerv3.Listener {
 		stateFilter(identityState(p.Identity), netnsState(p)), networkFilter(hcmName, packAny(hcm)))
 	l.ContinueOnListenerFiltersTimeout = true
 	l.AccessLog = reportNoRequest(p.servicesKey(), p.asCaller())
-	l.DefaultFilterChain = buildLimitedChain(p, chainTCP, outboundTCPStats, buildServiceTCPFilters(p))
+	l.DefaultFilterChain = buildLimitedChain(p, chainTCP, outboundTCPStats, buildFallbackFilters(p))
 	l.TcpKeepalive = buildKeepalive()
 	return l
 }
 
 // buildServiceTCPFilters returns the filters that pass raw TCP to the cluster of the dialed ClusterIP and port.
-func buildServiceTCPFilters(p Pod) []*listenerv3.Filter {
+func buildServiceTCPFilters(p Pod, moreLogs ...*accesslogv3.AccessLog) []*listenerv3.Filter {
 	proxy := onDemandProxy(outboundTCPStats, noCluster)
 	logConnectionsFrom(fromServiceToEndpoint(p.servicesKey()), p.asCaller(), proxy)
+	proxy.AccessLog = append(proxy.AccessLog, moreLogs...)
 	return []*listenerv3.Filter{
 		stateFilter(identityState(p.Identity), netnsState(p), buildState(clusterKey, kubeTCPPrefix+dialedAddress)),
 		networkFilter(tcpProxyName, packAny(proxy)),

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	ondemandv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/on_demand/v3"
@@ -113,22 +112,19 @@ func onDemandManager(statPrefix, routes string) *hcmv3.HttpConnectionManager {
 // has no such cluster. Since the registrar resolves every name, it must have been unavailable for as long as
 // the request waited. 403 means an Upgrade that is not listed.
 func explainedReplies() *hcmv3.LocalReplyConfig {
-	forbidden := &accesslogv3.AccessLogFilter{FilterSpecifier: &accesslogv3.AccessLogFilter_StatusCodeFilter{
-		StatusCodeFilter: &accesslogv3.StatusCodeFilter{Comparison: &accesslogv3.ComparisonFilter{
-			Op:    accesslogv3.ComparisonFilter_EQ,
-			Value: &corev3.RuntimeUInt32{DefaultValue: 403, RuntimeKey: "portolan.forbidden"},
-		}},
-	}}
 	return &hcmv3.LocalReplyConfig{Mappers: []*hcmv3.ResponseMapper{
 		subsetReply("UH", noMatchingPod),
 		subsetReply("NC", noSubset),
 		buildReasonMapper(repliesFor("NC"), noRegistrar),
-		buildReasonMapper(forbidden, unlistedUpgrade),
+		buildReasonMapper(ifStatusIs(403), unlistedUpgrade),
 		buildUnavailableMapper(),
 		buildReasonMapper(ifAll(repliesFor("UF"), ifExpression("upstream.transport_failure_reason.contains('CERTIFICATE')")), otherIdentity),
 		buildReasonMapper(repliesFor("UF", "UO"), unreachedPod),
 		buildReasonMapper(repliesFor("UC", "UR"), noResponse),
 		buildReasonMapper(repliesFor("UPE"), invalidResponse),
+		buildConnectMapper(),
+		buildReasonMapper(ifStatusIs(431), largeHeaders),
+		buildInvalidRequestMapper(),
 	}}
 }
 

@@ -37,6 +37,9 @@ const (
 	unreachedApp    reason = outcome.ReasonUnreachedApp
 	noResponse      reason = outcome.ReasonClosedEarly
 	invalidResponse reason = outcome.ReasonInvalidResponse
+	invalidRequest  reason = outcome.ReasonInvalidRequest
+	largeHeaders    reason = outcome.ReasonLargeHeaders
+	connectMethod   reason = outcome.ReasonConnect
 )
 
 // bodyText returns the response body, which is a format string for Envoy's local replies. If it is empty, the
@@ -51,6 +54,7 @@ func (r reason) bodyText() string {
 		withdrawnPort:   "portolan: this pod does not serve the port\n",
 		otherPort:       "portolan: this request is for another port or another service\n",
 		unlistedUpgrade: "portolan: an http port does not pass this Upgrade: %REQ(UPGRADE)%; serve the port as tcp\n",
+		connectMethod:   "portolan: an http port does not pass CONNECT; serve the port as tcp\n",
 		bodyOfUpgrade:   "portolan: a request with an Upgrade and a body passes only to a tcp port\n",
 		notAllowed:      "portolan: the access rule of this port does not allow " + ownCaller + "\n",
 		noMatchingPod:   storedByScript("subset") + ": no ready pod matches\n",

@@ -46,7 +46,8 @@ func TestEnvoyAccepts(t *testing.T) {
 			if err != nil {
 				t.Errorf("%v\n%s", err, out)
 			}
-			if strings.Contains(out, "[warning]") { // for example about a deprecated field, which Envoy does not check on nodes
+			// A warning may be about a deprecated field, which Envoy does not check on nodes.
+			if strings.Count(out, "[warning]") > strings.Count(out, "allow_custom_methods' is marked as work-in-progress") {
 				t.Errorf("Envoy warns:\n%s", out)
 			}
 		})

@@ -176,7 +176,7 @@ func TestDifferencesAreDocumented(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, section, _ := strings.Cut(string(page), "## Differences from a direct connection\n")
-	section, _, _ = strings.Cut(section, "\n## ")
+	section, _, _ = strings.Cut(section, "\n#")
 	var rows []string
 	for line := range strings.Lines(section) {
 		first, _, _ := strings.Cut(line, " | ")

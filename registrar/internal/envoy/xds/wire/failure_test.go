@@ -81,7 +81,9 @@ func (m *mesh) awaitReports(reporter string, want map[string]report) {
 				continue
 			}
 			target := entry.Called
-			if target == "" {
+			if target == "" && entry.Classify().IsRejection() {
+				target = entry.Address
+			} else if target == "" {
 				target = entry.Dialed
 			}
 			_, number, _ := net.SplitHostPort(target[strings.LastIndex(target, "/")+1:])
