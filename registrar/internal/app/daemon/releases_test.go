@@ -86,10 +86,10 @@ func TestRulesAndServicesAfterRelease(t *testing.T) {
 			}, "--node-name="+want.Node, "--registry=kubernetes", "--kubeconfig="+apptest.StartFailingAPI(t), "--cri-socket=",
 				"--netns-dir="+cniv1.DefaultNetnsDir, "--spool-dir="+cniv1.DefaultSpoolDir)
 			r.start(t)
-			// The ignored fields are not stored. They need Envoy or the API server.
+			// The ignored fields are not stored. They need Envoy or the API server. Older releases report no port names.
 			options := cmp.Options{
 				cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{}), cmpopts.EquateEmpty(), cmpopts.IgnoreFields(status.Access{}, "Problem"),
-				cmpopts.IgnoreFields(status.PodPort{}, "Listening"), cmpopts.IgnoreFields(status.KubeService{}, "Lost"), cmpopts.IgnoreFields(status.KubeServicePort{}, "MutualTLS"),
+				cmpopts.IgnoreFields(status.PodPort{}, "Listening"), cmpopts.IgnoreFields(status.KubeService{}, "Lost"), cmpopts.IgnoreFields(status.KubeServicePort{}, "Name", "MutualTLS"),
 			}
 			wait.Within(t, waitTimeout, func() string {
 				got := r.buildStatus(t.Context())
