@@ -103,7 +103,6 @@ func awaitProtocolFindings(t *testing.T, n *node.Node, patterns ...string) []str
 	type result struct {
 		Name               string
 		Problems, Warnings []string
-		Notes              []struct{ Text string }
 	}
 	want := regexp.MustCompile("^" + strings.Join(patterns, "\n") + "$")
 	var match []string
@@ -112,9 +111,6 @@ func awaitProtocolFindings(t *testing.T, n *node.Node, patterns ...string) []str
 		for _, r := range nodetest.QueryRegistrar[[]result](t, n, "check") {
 			if r.Name == "protocols" {
 				lines = slices.Concat(r.Problems, r.Warnings)
-				for _, note := range r.Notes {
-					lines = append(lines, note.Text)
-				}
 			}
 		}
 		if match = want.FindStringSubmatch(strings.Join(lines, "\n")); match == nil {

@@ -27,7 +27,7 @@ type ProtocolFacts struct {
 func (f ProtocolFacts) isEmpty() bool { return len(f.Unmarked)+len(f.HTTPPorts) == 0 && f.Err == nil }
 
 func (f ProtocolFacts) check(doc status.Document) Result {
-	out := Result{Name: ProtocolsName, Unmarked: f.Unmarked, Notes: listHTTPNotes(f.Unmarked)}
+	out := Result{Name: ProtocolsName, Unmarked: f.Unmarked}
 	if f.Err != nil {
 		out.Warnings = append(out.Warnings, doc.Node+" cannot observe which ports carry HTTP: "+status.OneLine(f.Err.Error()))
 	}
@@ -42,7 +42,7 @@ func (f ProtocolFacts) check(doc status.Document) Result {
 			}
 		}
 	}
-	out.Warnings = limitLines(out.Warnings)
+	out.Warnings = append(limitLines(out.Warnings), listHTTPWarnings(f.Unmarked)...)
 	return out
 }
 
@@ -71,21 +71,26 @@ func explainUnusedEntry(namespace string, entry annotation.PortSelector, service
 	return why
 }
 
-// listHTTPNotes returns notes rather than warnings, because such a port works as it does without the mesh.
-func listHTTPNotes(ports []status.UnmarkedPort) (notes []status.Note) {
+// listHTTPWarnings returns warnings rather than notes, because every request to such a port could fail unnoticed.
+func listHTTPWarnings(ports []status.UnmarkedPort) (warnings []string) {
 	for _, p := range status.SelectHTTPPorts(ports) {
-		notes = append(notes, status.Note{Text: p.Service + ": " + p.FormatAdvice()})
+		warnings = append(warnings, p.Service+": "+p.FormatAdvice())
 	}
-	return limitNotes(notes)
+	return limitLines(warnings)
 }
 
-// MergeProtocols combines the nodes' results of the check ProtocolsName.
+// MergeProtocols combines the nodes' results of the check ProtocolsName. It replaces their advice, because another node
+// may have seen another protocol.
 func MergeProtocols(results []Result) Result {
 	var ports []status.UnmarkedPort
+	replaced := map[string]bool{}
 	for _, r := range results {
 		ports = append(ports, r.Unmarked...)
+		for _, text := range listHTTPWarnings(r.Unmarked) {
+			replaced[text] = true
+		}
 	}
 	out := MergeFindings(ProtocolsName, results)
-	out.Notes = listHTTPNotes(ports)
+	out.Warnings = append(slices.DeleteFunc(out.Warnings, func(text string) bool { return replaced[text] }), listHTTPWarnings(ports)...)
 	return out
 }

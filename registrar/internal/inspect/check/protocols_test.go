@@ -8,7 +8,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-// A port gets one note for all nodes, and none if any node has seen another protocol.
+// A port gets one warning for all nodes, and none if any node has seen another protocol.
 func TestMergeProtocols(t *testing.T) {
 	t.Parallel()
 	report := func(web, proxy model.Observation) Result {
@@ -19,7 +19,7 @@ func TestMergeProtocols(t *testing.T) {
 	got := MergeProtocols([]Result{
 		report(model.Observation{HTTP2: 1}, model.Observation{HTTP1: 9}), report(model.Observation{HTTP1: 1}, model.Observation{Other: 1}),
 	})
-	if len(got.Notes) != 1 || !strings.HasPrefix(got.Notes[0].Text, "shop/web: port 80 carries HTTP/1 and HTTP/2 ") || !strings.HasSuffix(got.Notes[0].Text, `"http"}]'`) {
-		t.Errorf("notes: %q", got.Notes)
+	if len(got.Warnings) != 1 || !strings.HasPrefix(got.Warnings[0], "shop/web: port 80 carries HTTP/1 and HTTP/2 ") || !strings.HasSuffix(got.Warnings[0], `"http"}]'`) {
+		t.Errorf("warnings: %q", got.Warnings)
 	}
 }
