@@ -46,7 +46,10 @@ func TestParseNormalizes(t *testing.T) {
 		"1=ns/shop/sa/b ns/ops/sa/* ns/shop/sa/b":        "1=ns/ops/sa/* ns/shop/sa/b",
 		"65535=fd00::1 10.0.0.1 10.0.0.1/32; *=mesh":     "65535=10.0.0.1/32 fd00::1/128; *=mesh",
 		"80=spiffe://b.example/* spiffe://c/Some/Path_1": "80=spiffe://b.example/* spiffe://c/Some/Path_1",
-		"15009=ns/a/sa/with.dot":                         "15009=ns/a/sa/with.dot",
+		"80=ns/a/sa/b,ns/a/sa/c, mesh;\n":                "80=mesh ns/a/sa/b ns/a/sa/c",
+		"80=mesh,\r\n  ns/a/sa/b\n\n81=mesh\n*=none\n":   "80=mesh ns/a/sa/b; 81=mesh; *=none",
+		"80\n=\nmesh":            "80=mesh",
+		"15009=ns/a/sa/with.dot": "15009=ns/a/sa/with.dot",
 	} {
 		if got := mustParse(t, value).String(); got != want {
 			t.Errorf("%q: got %q, want %q", value, got, want)
@@ -68,7 +71,10 @@ func TestParseErrors(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct{ value, want string }{
 		{" \n", `empty value; write "*=none"`},
-		{"80=mesh;", "empty entry; remove the extra semicolon"},
+		{"80=mesh;;", "empty entry; remove the extra semicolon"},
+		{";", "empty entry"},
+		{"80=\n81=mesh", `"80=": no callers`},
+		{repeatFormat("%d=mesh", "\n", access.MaxEntries+1), "more than 65 entries"},
 		{"mesh", `"mesh": not port=callers`},
 		{"=mesh", "an entry has no port"},
 		{"80=", `"80=": no callers`},
@@ -77,7 +83,7 @@ func TestParseErrors(t *testing.T) {
 		{"80,81=mesh", `"80,81": not a port; write one number`},
 		{"15008=mesh", `"15008": a port of the mesh`},
 		{"80=mesh, 81=mesh", "separate entries with semicolons"},
-		{"80=ns/a/sa/b,ns/a/sa/c", "separate callers with spaces"},
+		{"80=,", "no callers"},
 		{"80=mesh; 80=none", `"80": listed twice`},
 		{"*=mesh; *=none", `"*": listed twice`},
 		{"80=mesh anyone", `"anyone": listed with other callers`},
@@ -218,6 +224,7 @@ func TestIntersect(t *testing.T) {
 // A valid rule survives printing and storing, and its identities need no escaping in Envoy's configuration.
 func FuzzParse(f *testing.F) {
 	f.Add("5432=ns/shop/sa/checkout ns/ops/sa/*; 8080=mesh 10.9.0.0/16; 9100=anyone")
+	f.Add("80=mesh,\n ns/a/sa/b\n*=none;")
 	f.Add("*=none;1=spiffe://b.example/* fd00::/8 ::1")
 	f.Fuzz(func(t *testing.T, value string) {
 		rule, err := access.Parse(value, access.Origin{})

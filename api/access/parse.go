@@ -47,20 +47,22 @@ func (e *SyntaxError) Error() string {
 	return fmt.Sprintf("%.80q: %s; %s", e.Text, e.Problem, e.Fix)
 }
 
-// Parse reads a rule, and gives each entry the origin. Semicolons separate entries, and whitespace separates callers.
-// Keywords are case-insensitive. The error is a *SyntaxError. An empty value or entry is an error, because the value
-// may have been truncated.
+// Parse reads a rule, and gives each entry the origin. Semicolons or line breaks separate entries, and whitespace or
+// commas separate callers. Keywords are case-insensitive. The error is a *SyntaxError. The last entry may end with a
+// semicolon. Otherwise an empty value or entry is an error, because a template may have lost its text.
 func Parse(value string, origin Origin) (Rule, error) {
 	switch {
 	case len(value) > MaxLength:
 		return nil, &SyntaxError{Problem: fmt.Sprintf("longer than %d bytes", MaxLength), Fix: "admit whole namespaces, as in ns/shop/sa/*"}
 	case strings.Trim(value, blanks) == "":
 		return nil, &SyntaxError{Problem: "empty value", Fix: `write "*=none" to refuse everybody, or remove the key`}
-	case strings.Count(value, ";") >= MaxEntries:
+	}
+	entries := splitEntries(value)
+	if len(entries) > MaxEntries {
 		return nil, &SyntaxError{Problem: fmt.Sprintf("more than %d entries", MaxEntries), Fix: `use "*" for the ports with the same callers`}
 	}
 	var rule Rule
-	for text := range strings.SplitSeq(value, ";") {
+	for _, text := range entries {
 		entry, err := parseEntry(strings.Trim(text, blanks))
 		if err != nil {
 			return nil, err
@@ -75,6 +77,23 @@ func Parse(value string, origin Origin) (Rule, error) {
 	return rule, nil
 }
 
+// splitEntries splits a rule at semicolons, and before each line that would add a second "=" to an entry. Other lines
+// continue the entry, so that a long list of callers can be wrapped.
+func splitEntries(value string) []string {
+	var entries []string
+	for part := range strings.SplitSeq(strings.TrimSuffix(strings.TrimRight(value, blanks), ";"), ";") {
+		start, end := 0, 0
+		for line := range strings.Lines(part) {
+			if strings.Contains(line, "=") && strings.Contains(part[start:end], "=") {
+				entries, start = append(entries, part[start:end]), end
+			}
+			end += len(line)
+		}
+		entries = append(entries, part[start:])
+	}
+	return entries
+}
+
 func parseEntry(text string) (Entry, error) {
 	number, list, ok := strings.Cut(text, "=")
 	switch {
@@ -84,15 +103,13 @@ func parseEntry(text string) (Entry, error) {
 		return Entry{}, &SyntaxError{text, "not port=callers", exampleEntry}
 	case strings.Contains(list, "="):
 		return Entry{}, &SyntaxError{text, `more than one "="`, "separate entries with semicolons"}
-	case strings.Contains(list, ","):
-		return Entry{}, &SyntaxError{text, "contains a comma", "separate callers with spaces"}
 	}
 	var entry Entry
 	var err error
 	if entry.Port, err = parsePort(strings.Trim(number, blanks)); err != nil {
 		return Entry{}, err
 	}
-	words := strings.FieldsFunc(list, func(r rune) bool { return strings.ContainsRune(blanks, r) })
+	words := strings.FieldsFunc(list, func(r rune) bool { return strings.ContainsRune(blanks+",", r) })
 	switch {
 	case len(words) == 0:
 		return Entry{}, &SyntaxError{text, "no callers", `list them, or write "none"`}

@@ -33,33 +33,38 @@ spec:
     expression: >-
       variables.new.filter(key, key.lowerAscii().matches(r'(^|\.)inbound\.aether\.io/') &&
       !(key in variables.old && variables.old[key] == variables.new[key]))
+  # Each rule's text has a semicolon between its entries, and none at the end. An entry includes the following lines
+  # that have no "=".
   - name: rules
-    expression: variables.changed.filter(key, key.matches(variables.ruleKey))
+    expression: >-
+      variables.changed.filter(key, key.matches(variables.ruleKey)).map(key, [variables.new[key]].map(value, {'key': string(key),
+      'text': (value.matches(r';[ \t\r\n]*$') ? value.substring(0, value.lastIndexOf(';')) : string(value)).split(';').map(part,
+      part.findAll(r'(?m)[^=]*=.*(\n[^=\n]*$)*|[^=]+').join(';')).join(';')})[0])
   - name: tooLong
-    expression: variables.rules.filter(key, variables.new[key].size() > 32768 || variables.new[key].split(';').size() > 65)
+    expression: variables.rules.map(rule, variables.new[rule.key].size() > 32768 || rule.text.split(';').size() > 65, rule.key)
   # Each of the next three variables has a list of mistakes for each rule that has any.
   - name: badEntries
     expression: >-
-      variables.rules.map(key, variables.new[key].split(';').map(entry,
-      !entry.matches(r'^[ \t\r\n]*(\*|[1-9][0-9]{0,4})[ \t\r\n]*=[ \t\r\n]*[^= \t\r\n][^=]*$') ||
+      variables.rules.map(rule, rule.text.split(';').map(entry,
+      !entry.matches(r'^[ \t\r\n]*(\*|[1-9][0-9]{0,4})[ \t\r\n]*=[, \t\r\n]*[^=, \t\r\n][^=]*$') ||
       [entry.split('=')[0].trim()].exists(port, port != '*' && (int(port) > 65535 || int(port) in [15001, 15002, 15008, 15053])) ||
-      [entry.split('=')[1].lowerAscii().findAll(r'[^ \t\r\n]+')].exists(callers,
+      [entry.split('=')[1].lowerAscii().findAll(r'[^, \t\r\n]+')].exists(callers,
       callers.size() > 256 || callers.size() > 1 && ('anyone' in callers || 'none' in callers)),
-      key + ': ' + strings.quote(entry.find(r'(?s)^.{0,80}').trim()))).filter(found, found.size() > 0)
+      rule.key + ': ' + strings.quote(entry.find(r'(?s)^.{0,80}').trim()))).filter(found, found.size() > 0)
   - name: badCallers
     expression: >-
-      variables.rules.map(key, variables.new[key].findAll('=[^;]*').join(' ').findAll(r'[^= \t\r\n]+').map(caller, !(
+      variables.rules.map(rule, rule.text.findAll('=[^;]*').join(' ').findAll(r'[^=, \t\r\n]+').map(caller, !(
       caller.startsWith('ns/') ?
       caller.matches(r'^ns/[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?/sa/(\*|[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?)$') :
       caller.startsWith('spiffe://') ?
       caller.size() <= 586 && caller.matches(r'^spiffe://[a-z0-9._-]+(/[\w.-]+)*/(\*|[\w.-]+)$') && !caller.matches(r'[^/]/\.\.?(/|$)') :
       caller.lowerAscii() in ['anyone', 'mesh', 'none'] || isIP(caller) || isCIDR(caller) && cidr(caller).ip() == cidr(caller).masked().ip()),
-      key + ': ' + strings.quote(caller.find(r'(?s)^.{0,80}')))).filter(found, found.size() > 0)
+      rule.key + ': ' + strings.quote(caller.find(r'(?s)^.{0,80}')))).filter(found, found.size() > 0)
   - name: repeatedPorts
     expression: >-
-      variables.rules.map(key, [variables.new[key].split(';').map(entry, entry.split('=')[0].trim())].map(ports,
+      variables.rules.map(rule, [rule.text.split(';').map(entry, entry.split('=')[0].trim())].map(ports,
       ports.map(port, port != '' && ports.indexOf(port) != ports.lastIndexOf(port),
-      key + ': ' + strings.quote(port.find(r'(?s)^.{0,80}'))))[0]).filter(found, found.size() > 0)
+      rule.key + ': ' + strings.quote(port.find(r'(?s)^.{0,80}'))))[0]).filter(found, found.size() > 0)
   # Whether the new and the old object have a key with which an unknown key is an error.
   - name: hasKnownKey
     expression: >-
@@ -82,7 +87,7 @@ spec:
   - expression: variables.badCallers.size() == 0
     messageExpression: >-
       variables.badCallers[0][0] + ': not a caller; write ns/<namespace>/sa/<name or *>, spiffe://<trust domain>/<path or *>,
-      a CIDR without host bits or mesh, and separate callers with spaces'
+      a CIDR without host bits or mesh'
   - expression: variables.repeatedPorts.size() == 0
     messageExpression: "variables.repeatedPorts[0][0] + ': listed twice; put all its callers into one entry'"
   - expression: >-

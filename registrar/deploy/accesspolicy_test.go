@@ -113,6 +113,9 @@ func formatEntries(n int, callers string) string {
 func listRuleValues() []string {
 	values := []string{
 		"", " ", ";", "80=mesh;", "80", "=mesh", "80=", "80= ", "80==mesh", "80=mesh 81=mesh", "80=mesh;80=none", "*=mesh; * =none", "\f80=mesh", "80=mesh\u00a0",
+		"80=mesh;;", "80=mesh; \n", "80=mesh\n81=none\n", "80\n=mesh", "80=mesh\n81\n=mesh", "80=\n81=mesh", "80=mesh\n80=none", "80=,", "80,=mesh", "80=,mesh,",
+		"80=mesh,\r\n ns/a/sa/b\r\n\r\n*=none;", "80=mesh\nmesh 81=mesh", formatEntries(access.MaxEntries, "mesh") + ";",
+		strings.ReplaceAll(formatEntries(access.MaxEntries+1, "mesh"), ";", "\n"),
 		formatEntries(access.MaxEntries, "mesh"), formatEntries(access.MaxEntries+1, "mesh"),
 		"80=" + strings.Repeat("ns/a/sa/b ", access.MaxCallers), "80=" + strings.Repeat("ns/a/sa/b ", access.MaxCallers+1),
 		"80=mesh" + strings.Repeat(" ", access.MaxLength-7), "80=mesh" + strings.Repeat(" ", access.MaxLength-6),
@@ -135,7 +138,7 @@ func listRuleValues() []string {
 	}
 	alphabet := []rune(" \t\n;=*/.:-_,018aA\u017f")
 	for range count {
-		value := []rune("80=mesh 10.8.0.0/16; 81 = ns/shop/sa/a ns/ops/sa/*;\n8=spiffe://b.example/ns/a/* fd00::/8; *=none")
+		value := []rune("80=mesh 10.8.0.0/16; 81 = ns/shop/sa/a ns/ops/sa/*;\n8=spiffe://b.example/ns/a/* fd00::/8,::1\n*=none;")
 		for range 1 + random.IntN(2) {
 			at, inserted := random.IntN(len(value)), random.IntN(len(alphabet))
 			value = slices.Replace(value, at, at+random.IntN(2), alphabet[inserted:inserted+random.IntN(2)]...)
