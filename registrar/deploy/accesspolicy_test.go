@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 	typedv1 "k8s.io/client-go/kubernetes/typed/core/v1"
 
@@ -59,6 +60,7 @@ func TestAccessPolicy(t *testing.T) {
 	t.Run("same verdicts", p.testSameVerdicts)
 	t.Run("messages", p.testMessages)
 	t.Run("updates", p.testUpdates)
+	t.Run("label", func(t *testing.T) { checkLabelPolicy(t, kubernetes.NewForConfigOrDie(config).CoreV1()) })
 }
 
 func (p accessPolicy) testSameVerdicts(t *testing.T) {
@@ -204,5 +206,34 @@ func (p accessPolicy) testUpdates(t *testing.T) {
 	}
 	if _, err := p.namespaces.Get(t.Context(), "invalid", metav1.GetOptions{}); !apierrors.IsNotFound(err) {
 		t.Errorf("the Namespace is not deleted: %v", err)
+	}
+}
+
+// checkLabelPolicy checks that the label cannot be removed while a rule depends on identities, and that "false" gets a warning.
+func checkLabelPolicy(t *testing.T, client typedv1.CoreV1Interface) {
+	t.Helper()
+	labeled := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "labeled", Labels: annotations{annotation.KeyServices: "true"}}}
+	if _, err := client.Namespaces().Create(t.Context(), labeled, metav1.CreateOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	for _, tt := range []struct {
+		label, annotations string
+		rejected, warned   bool
+	}{
+		{`null`, `"allow.inbound.aether.io/db": "80=ns/a/sa/b"`, true, false},
+		{`"false"`, `"inbound.aether.io/allow": "*=Mesh"`, false, true},
+		{`null`, `"inbound.aether.io/strict": "true"`, true, false},
+		{`null, "inbound.aether.io/strict": "true"`, ``, true, false},
+		{`"true"`, `"inbound.aether.io/strict": "true"`, false, false},
+		{`null`, `"inbound.aether.io/allow": "80=anyone; *=none", "inbound.aether.io/dry-run": "*=mesh", "inbound.aether.io/strict": "false"`, false, false},
+		{`null`, ``, false, false},
+	} {
+		patch := fmt.Appendf(nil, `{"metadata": {"labels": {"aether.io/services": %s}, "annotations": {%s}}}`, tt.label, tt.annotations)
+		wait.Until(t, fmt.Sprintf("the policy decides %+v", tt), func() bool {
+			result := client.RESTClient().Patch(types.MergePatchType).Resource("namespaces").Name(labeled.Name).Param("dryRun", metav1.DryRunAll).Body(patch).Do(t.Context())
+			err := result.Error()
+			return (err != nil) == tt.rejected && (err == nil || strings.Contains(err.Error(), "remove the access rules first")) &&
+				strings.Contains(fmt.Sprint(result.Warnings()), "restore the label") == tt.warned
+		})
 	}
 }

@@ -108,3 +108,57 @@ metadata:
 spec:
   policyName: portolan-access-rules
   validationActions: [Deny]
+---
+# Without the label aether.io/services, calls are plaintext, but running pods keep their access rules. A rule that lists
+# identities then refuses every call. Removing the label is therefore rejected. Setting it to another value only gets a
+# warning, because the rules may be meant for pods that stay in the mesh.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: portolan-services-label
+spec:
+  failurePolicy: Ignore
+  matchConstraints:
+    resourceRules:
+    - {apiGroups: [""], apiVersions: [v1], operations: [UPDATE], resources: [namespaces]}
+  matchConditions:
+  - name: leaves
+    expression: >-
+      !has(object.metadata.deletionTimestamp) &&
+      [oldObject, object].map(o, o.metadata.?labels[?'aether.io/services'].orValue('').lowerAscii() == 'true') == [true, false]
+  variables:
+  - name: keys
+    expression: >-
+      object.metadata.?annotations.orValue({}).filter(key,
+      key.matches(r'^(inbound\.aether\.io/allow$|allow\.inbound\.aether\.io/)') &&
+      object.metadata.annotations[key].matches('(?i)mesh|ns/|spiffe:')) +
+      ['inbound.aether.io/strict'].filter(key, [object.metadata.?annotations[?key], object.metadata.?labels[?key]].exists(value,
+      value.orValue('').trim().lowerAscii() == 'true'))
+  validations:
+  - expression: variables.keys.size() == 0
+    messageExpression: >-
+      'without aether.io/services=true, calls to Kubernetes Services are plaintext, and running pods refuse the callers that ' +
+      string(variables.keys[0]) + ' admits by identity; ' + (object.metadata.?labels[?'aether.io/services'].hasValue() ?
+      'remove the access rules, or restore the label' : 'remove the access rules first, or set the label to "false" to proceed anyway')
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: portolan-services-label-removed
+spec:
+  policyName: portolan-services-label
+  validationActions: [Deny]
+  matchResources:
+    objectSelector:
+      matchExpressions: [{key: aether.io/services, operator: DoesNotExist}]
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: portolan-services-label-changed
+spec:
+  policyName: portolan-services-label
+  validationActions: [Warn]
+  matchResources:
+    objectSelector:
+      matchExpressions: [{key: aether.io/services, operator: Exists}, {key: aether.io/services, operator: NotIn, values: ["true"]}]
