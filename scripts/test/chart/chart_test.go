@@ -1,7 +1,6 @@
 package chart
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -12,7 +11,6 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/portolan-mesh/portolan/scripts/harness/answer"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
@@ -49,12 +47,13 @@ func TestWithoutRegistry(t *testing.T) {
 		`+awaitRollout)
 	u.callPorts(t)
 	u.deleteApplications(t)
-	u.run(t, readScript(t, "docs/upgrade.md", "## Uninstall"))
+	u.run(t, readScript(t, "docs/upgrade.md", "### Remove the mesh"))
 	u.wantCleanNodes(t)
 }
 
 // README's commands install the mesh, and the first call and the quick start's commands work. An upgrade that changes a
-// setting replaces every pod of the mesh without a failed request. Uninstalling leaves only what docs/upgrade.md lists.
+// setting replaces every pod of the mesh without a failed request. Neither does a request fail when a service is locked
+// down and the mesh is uninstalled, which leaves only what docs/upgrade.md lists.
 func TestLifecycle(t *testing.T) {
 	u := newUser(t)
 	before := u.listClusterObjects(t)
@@ -79,9 +78,7 @@ func TestLifecycle(t *testing.T) {
 	stopLoad()
 	u.run(t, "kubectl -n portolan-system get configmap portolan -o yaml", "logLevel: warn")
 
-	u.run(t, "helm -n portolan-system uninstall portolan --wait")
-	// The hook has waited for the registrars, so the nodes are clean by now.
-	u.wantCleanNodes(t)
+	u.lockDownAndUninstall(t)
 	u.run(t, "until kubectl -n shop exec checkout -- /usr/local/bin/podserver get http://stock/ | grep '200 stock'; do sleep 1; done")
 	wait.Within(t, time.Minute, func() string {
 		return cmp.Diff([]string{
@@ -121,7 +118,7 @@ func TestMoveFromKustomize(t *testing.T) {
 		t.Error("the CA has changed")
 	}
 	u.deleteApplications(t)
-	u.run(t, readScript(t, "docs/upgrade.md", "## Uninstall"))
+	u.run(t, readScript(t, "docs/upgrade.md", "### Remove the mesh"))
 	u.wantCleanNodes(t)
 	if d := cmp.Diff(before, u.listClusterObjects(t)); d != "" {
 		t.Errorf("cluster-wide objects (-before +after):\n%s", d)
@@ -155,27 +152,14 @@ func (u user) startLoad(t *testing.T) (stop func()) {
 	for _, keepAlive := range []string{"true", "false"} {
 		cmd := u.newCommand(t.Context(), "exec kubectl exec -i client -- /usr/local/bin/podserver get -until-eof -c 8 -rate 40 -keepalive="+keepAlive+
 			" http://payments.aether.internal/ http://payments.aether.internal:9090/")
-		var out, errOut bytes.Buffer
-		cmd.Stdout, cmd.Stderr = &out, &errOut
 		stdin, err := cmd.StdinPipe()
-		if err == nil {
-			err = cmd.Start()
-		}
 		if err != nil {
 			t.Fatal(err)
 		}
+		await := startTally(t, "keepalive="+keepAlive, cmd)
 		stops = append(stops, func() {
 			_ = stdin.Close()
-			var tally answer.Tally
-			if err := cmd.Wait(); err != nil || json.Unmarshal(out.Bytes(), &tally) != nil || tally.Requests == 0 {
-				t.Fatalf("the load has failed: %v\n%s%s", err, &out, &errOut)
-			}
-			t.Logf("%d requests with keepalive=%s: %v", tally.Requests, keepAlive, tally.Answers)
-			for response, n := range tally.Answers {
-				if !strings.HasPrefix(response, "200 payments-") {
-					t.Errorf("%d of %d requests got %s", n, tally.Requests, response)
-				}
-			}
+			await()
 		})
 	}
 	u.run(t, `until [ "$(pgrep -fc '^/usr/local/bin/podserver get -until-eof -c 8 -rate 40')" -ge 2 ]; do sleep 0.1; done`)
