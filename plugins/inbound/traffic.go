@@ -38,6 +38,8 @@ type Client struct {
 	Address           netip.Addr
 	Port              uint16
 	Admitted, Refused uint64
+	// LastAdmitted and LastRefused are when the latest such connections were opened. Only Traffic.Clients has them.
+	LastAdmitted, LastRefused time.Time
 }
 
 // Traffic counts the plaintext connections to a pod since its filter was created. It excludes probes, loopback and the
@@ -123,8 +125,9 @@ func ReadTraffic(path string) (Traffic, error) {
 }
 
 func readTraffic(c conn) (Traffic, error) {
-	admitted, full, admittedErr := admittedTally().readSets(c)
-	refused, refusedFull, refusedErr := refusedTally().readSets(c)
+	lastAdmitted, lastRefused := map[netip.AddrPort]time.Time{}, map[netip.AddrPort]time.Time{}
+	admitted, full, admittedErr := admittedTally().readSets(c, lastAdmitted)
+	refused, refusedFull, refusedErr := refusedTally().readSets(c, lastRefused)
 	// The totals are read last, so that they are never less than the sums of the sets.
 	totals, err := readCounters(c)
 	if err = cmp.Or(err, admittedErr, refusedErr); err != nil {
@@ -133,6 +136,8 @@ func readTraffic(c conn) (Traffic, error) {
 	out := Traffic{Admitted: totals[admittedTally().name], Refused: totals[refusedTally().name], Full: full, RefusedFull: refusedFull}
 	for _, client := range mergeCounts(admitted, refused) {
 		if client.Address.IsValid() {
+			key := netip.AddrPortFrom(client.Address, client.Port)
+			client.LastAdmitted, client.LastRefused = lastAdmitted[key], lastRefused[key]
 			out.Clients = append(out.Clients, client)
 		} else {
 			out.Ports = append(out.Ports, client)
@@ -155,7 +160,8 @@ func mergeCounts(admitted, refused counts) []Client {
 	return out
 }
 
-func (t tally) readSets(c conn) (out counts, full bool, err error) {
+// readSets also adds the time of each client's latest connection to last.
+func (t tally) readSets(c conn, last map[netip.AddrPort]time.Time) (out counts, full bool, err error) {
 	out = counts{}
 	for _, set := range t.listSets() {
 		set.Table = table{name: PodTable}.toTable()
@@ -167,6 +173,9 @@ func (t tally) readSets(c conn) (out counts, full bool, err error) {
 		for _, e := range elements {
 			if key, ok := parseKey(e.Key); ok && e.Counter != nil {
 				out[key] = e.Counter.Packets
+				if e.Expires > 0 { // each connection restarts the timeout
+					last[key] = time.Now().Add(e.Expires - ClientTimeout)
+				}
 			}
 		}
 	}

@@ -3,6 +3,7 @@ package inbound_test
 import (
 	"net/netip"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
@@ -38,7 +39,14 @@ func TestReadTraffic(t *testing.T) {
 		Ports:    []inbound.Client{{Port: 8080, Admitted: 4}, {Port: 9090, Admitted: 2, Refused: 2}},
 		Admitted: 6, Refused: 2,
 	}
-	if diff := cmp.Diff(want, r.readTraffic(), compareAddresses); diff != "" {
+	got := r.readTraffic()
+	for i, c := range got.Clients {
+		if time.Since(c.LastAdmitted).Abs() > inbound.ClientTimeout/2 || c.LastRefused.IsZero() != (c.Refused == 0) {
+			t.Errorf("wrong times: %+v", c)
+		}
+		got.Clients[i].LastAdmitted, got.Clients[i].LastRefused = time.Time{}, time.Time{}
+	}
+	if diff := cmp.Diff(want, got, compareAddresses); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 }

@@ -308,6 +308,7 @@ func (d *daemon) run(ctx context.Context) error {
 	g.Go(func() error { d.monitorConnections(ctx); return nil })
 	g.Go(func() error { d.refuseUnreachable(ctx); return nil })
 	g.Go(func() error { d.counters.Run(ctx); return nil })
+	g.Go(func() error { d.counters.WatchCallers(ctx); return nil })
 	if d.cluster != nil {
 		g.Go(func() error { return d.cluster.source.Run(ctx, d.pods.Observe) })
 		g.Go(func() error {

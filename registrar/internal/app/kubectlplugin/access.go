@@ -5,6 +5,8 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"net/netip"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -23,7 +25,7 @@ func newAccessCommand(s process.Streams, c *kubectl.Cluster) *cobra.Command {
 			if err := o.Complete(args); err != nil {
 				return err
 			}
-			if o.Namespace == "" {
+			if o.Namespace == "" && !o.AllNamespaces {
 				var err error
 				if o.Namespace, err = c.CurrentNamespace(cmd.Context()); err != nil {
 					return err
@@ -38,7 +40,7 @@ func newAccessCommand(s process.Streams, c *kubectl.Cluster) *cobra.Command {
 				if err != nil {
 					fmt.Fprintf(s.Err, "plaintext clients are listed without their pods: %v\n", err)
 				}
-				result.NamePods(pods)
+				result.NamePods(func(a netip.Addr) (string, time.Time) { return pods[a].Name, pods[a].Created })
 			}
 			return o.Print(s.Out, result, c.ListFlags())
 		},
@@ -54,11 +56,15 @@ func readClusterAccess(ctx context.Context, c *kubectl.Cluster, namespace string
 	if err != nil {
 		return audit.Report{}, err
 	}
+	args := []string{"access", "-n", namespace, "-o", "json"}
+	if namespace == "" {
+		args = []string{"access", "-o", "json"}
+	}
 	return audit.Merge(queryNodesWithProgress(ctx, nodes, func(node kubectl.Node) audit.Report {
 		if node.Problem != "" {
 			return audit.Report{Problems: []string{node.Problem}}
 		}
-		out, err := c.AskPod(ctx, node.Registrar, "access", "-n", namespace, "-o", "json")
+		out, err := c.AskPod(ctx, node.Registrar, args...)
 		var result audit.Report
 		if invalid := json.Unmarshal([]byte(out), &result); invalid != nil { // err is also set if the report is incomplete
 			result = audit.Report{Problems: []string{describeSilence(node, cmp.Or(err, invalid))}}

@@ -40,6 +40,7 @@ case "$*" in
 	{"metadata": {"namespace": "ops", "name": "agent"}, "spec": {"hostNetwork": true}, "status": {"podIPs": [{"ip": "10.1.0.7"}]}}]}' ;;
 *"registrar-a -c registrar -- registrar access -n shop -o json") echo '%s' ;;
 *"registrar-b -c registrar -- registrar access -n shop -o json") echo '%s' ;;
+*"registrar access -o json") echo '{"services": [{"namespace": "ops", "name": "db"}]}' ;;
 *registrar-c*) %s ;;
 *) echo "unexpected: $*" >&2; exit 9 ;;
 esac
@@ -70,6 +71,9 @@ func TestAccess(t *testing.T) {
 		{"payments", incomplete, 2, "\nincomplete: node3: no Envoy\n"},
 		{"paymnets", "", 1, `no pod in the mesh belongs to the service "paymnets" in the namespace shop; choose among payments and web`},
 		{"paymnets", incomplete, 1, "the result is incomplete: node3: no Envoy"},
+		{"-A", "", 0, "ops/db, calls since"},
+		{"payments --since 1m", "", 0, "warning: --since keeps the callers whose calls have no known time"},
+		{"--since -1m", "", 1, "write a positive duration"},
 		{"-n Shop", "", 1, `-n "Shop": write the name of a namespace`},
 		{"-o xml", "", 1, "use text, json or yaml"},
 	} {

@@ -39,7 +39,11 @@ func checkCluster(ctx context.Context, c *kubectl.Cluster) ([]check.Result, erro
 		return nil, err
 	}
 	found := queryNodesWithProgress(ctx, nodes, func(node kubectl.Node) []check.Result { return checkNode(ctx, c, node) })
-	return append(mergeChecks(nodes, found, c.Namespace), checkTemplates(ctx, c), check.Capacity(ctx, c), check.Image(ctx, c)), nil
+	merged := mergeChecks(nodes, found, c.Namespace)
+	for i := range merged {
+		merged[i].VerifyAccounts(ctx, c)
+	}
+	return append(check.ReferToCallers(merged), checkTemplates(ctx, c), check.Capacity(ctx, c), check.Image(ctx, c)), nil
 }
 
 // mergeChecks returns the results of all nodes, prefixed with the node's name, followed by the cluster-wide results for
@@ -56,7 +60,7 @@ func mergeChecks(nodes []kubectl.Node, found [][]check.Result, namespace string)
 			switch one.Name {
 			case check.VersionName:
 				versions[node.Name] = one.Found
-			case check.ServicesName, check.KubeServicesName, check.ProtocolsName, check.NamespaceRulesName, check.PlaintextName, check.BypassesName:
+			case check.ServicesName, check.KubeServicesName, check.ProtocolsName, check.NamespaceRulesName, check.PlaintextName, check.BypassesName, check.CallersName:
 				shared[one.Name] = append(shared[one.Name], one)
 				continue
 			}
@@ -73,6 +77,9 @@ func mergeChecks(nodes []kubectl.Node, found [][]check.Result, namespace string)
 	}
 	if results := shared[check.ProtocolsName]; len(results) > 0 {
 		all = append(all, check.MergeProtocols(results))
+	}
+	if results := shared[check.CallersName]; len(results) > 0 {
+		all = append(all, check.MergeCallers(results))
 	}
 	if results := shared[check.NamespaceRulesName]; len(results) > 0 {
 		all = append(all, check.MergeNamespaceRules(results, len(nodes)))

@@ -1,6 +1,7 @@
 package report
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -28,15 +29,19 @@ const (
 // AccessOptions holds the arguments that both access commands take.
 type AccessOptions struct {
 	// Namespace is empty for all namespaces.
-	Namespace string
-	service   string
-	output    Format
-	propose   bool
+	Namespace     string
+	AllNamespaces bool
+	since         time.Duration
+	service       string
+	output        Format
+	propose       bool
 }
 
 // AddFlags adds the flags. defaultNamespace describes what the command does without -n.
 func (o *AccessOptions) AddFlags(cmd *cobra.Command, defaultNamespace string) {
 	cmd.Flags().StringVarP(&o.Namespace, "namespace", "n", "", "namespace of the called pods (default: "+defaultNamespace+")")
+	cmd.Flags().BoolVarP(&o.AllNamespaces, "all-namespaces", "A", false, "show the called pods of all namespaces")
+	cmd.Flags().DurationVar(&o.since, "since", 0, "omit the callers that were last seen longer ago, such as 10m; the counts still include earlier calls")
 	o.output.AddFlag(cmd)
 	cmd.Flags().BoolVar(&o.propose, "propose", false, "print the command for a rule that admits exactly the callers that were allowed")
 }
@@ -46,6 +51,12 @@ func (o *AccessOptions) Complete(args []string) error {
 	if len(args) > 0 {
 		o.service = args[0]
 	}
+	if o.since < 0 {
+		return fmt.Errorf("--since %s: write a positive duration, such as 10m", o.since)
+	}
+	if o.AllNamespaces { // as in kubectl, -A overrides -n
+		o.Namespace = ""
+	}
 	return ValidateNamespace(o.Namespace)
 }
 
@@ -54,6 +65,9 @@ func (o *AccessOptions) Print(w io.Writer, report audit.Report, kubectlFlags []s
 	report, err := o.selectServices(report)
 	if err != nil {
 		return err
+	}
+	if o.since > 0 { // by the nodes' clocks, except with older registrars
+		report.KeepSince(cmp.Or(report.Time, time.Now()).Add(-o.since))
 	}
 	isComplete := report.IsComplete()
 	if o.propose {

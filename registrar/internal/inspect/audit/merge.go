@@ -2,6 +2,7 @@ package audit
 
 import (
 	"cmp"
+	"net/netip"
 	"slices"
 	"time"
 )
@@ -9,7 +10,7 @@ import (
 // Merge combines the reports of several nodes, and prefixes their problems and warnings with the node's name. It decides
 // every verdict again, because a node remembers the callers of a pod that has moved to another node.
 func Merge(reports ...Report) Report {
-	var out Report
+	out := Report{DefaultUsers: map[string][]string{}}
 	for _, r := range reports {
 		prefix := ""
 		if r.Node != "" {
@@ -22,7 +23,10 @@ func Merge(reports ...Report) Report {
 			out.Warnings = append(out.Warnings, prefix+warning)
 		}
 		out.TrustDomain, out.Since = cmp.Or(out.TrustDomain, r.TrustDomain), pickLater(out.Since, r.Since)
-		out.Services = append(out.Services, r.Services...)
+		out.Services, out.Time = append(out.Services, r.Services...), pickLater(out.Time, r.Time)
+		for namespace, users := range r.DefaultUsers {
+			out.DefaultUsers[namespace] = sortDistinct(append(out.DefaultUsers[namespace], users...))
+		}
 	}
 	out.Services = mergeServices(out.Services, out.TrustDomain)
 	return out
@@ -60,6 +64,11 @@ func mergePorts(parts []Port, rules []Rules, trustDomain string) []Port {
 		p.Callers = combineEqual(p.Callers, compareCallers, func(s *Seen, part Seen) {
 			s.Caller, s.Pod, s.Open = part.Caller, cmp.Or(s.Pod, part.Pod), s.Open || part.Open
 			s.Passed, s.Refused = s.Passed+part.Passed, s.Refused+part.Refused
+			s.LastPassed, s.LastRefused = pickLater(s.LastPassed, part.LastPassed), pickLater(s.LastRefused, part.LastRefused)
+			s.Undated = s.Undated || part.Undated || part.Passed > 0 && part.LastPassed.IsZero() || part.Refused > 0 && part.LastRefused.IsZero()
+			s.Captured, s.PlaintextFrom = s.Captured || part.Captured, append(s.PlaintextFrom, part.PlaintextFrom...)
+			slices.SortFunc(s.PlaintextFrom, netip.Addr.Compare)
+			s.PlaintextFrom = slices.Compact(s.PlaintextFrom)
 			s.Verdict = DecideVerdict(rules, p.Number, s.Caller, trustDomain)
 		})
 	}
@@ -82,6 +91,10 @@ func combineEqual[T any](parts []T, compare func(a, b T) int, add func(sum *T, p
 		add(&out[len(out)-1], part)
 	}
 	return out
+}
+
+func sortDistinct(names []string) []string {
+	return slices.Compact(slices.Sorted(slices.Values(names)))
 }
 
 func pickLater(a, b time.Time) time.Time {

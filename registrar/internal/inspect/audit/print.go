@@ -19,7 +19,7 @@ func (r Report) Print(w io.Writer) error {
 		if i > 0 {
 			fmt.Fprintln(out)
 		}
-		s.print(out, r.TrustDomain)
+		s.print(out, r.TrustDomain, r.Time)
 	}
 	if len(r.Services) == 0 {
 		fmt.Fprintln(out, "no pods in the mesh")
@@ -29,13 +29,13 @@ func (r Report) Print(w io.Writer) error {
 	return out.Flush()
 }
 
-func (s Service) print(w io.Writer, trustDomain string) {
+func (s Service) print(w io.Writer, trustDomain string, now time.Time) {
 	fmt.Fprintf(w, "%s, calls since %s\n", s, formatTime(s.Since))
 	for _, p := range s.Ports {
 		printEntries(w, fmt.Sprintf("port %d", p.Number), p.Entries, p.DryRun)
 		columns := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
 		for _, seen := range p.Callers {
-			fmt.Fprintf(columns, "    %s\t%s\t%s\n", seen.formatCaller(trustDomain), seen.Verdict, seen.formatCounts())
+			fmt.Fprintf(columns, "    %s\t%s\t%s\n", seen.FormatCaller(trustDomain), seen.Verdict, seen.formatCounts(now))
 		}
 		_ = columns.Flush() // w keeps the error
 	}
@@ -79,7 +79,8 @@ func sanitizeLine(text string) string {
 	}, strings.Join(strings.Fields(text), " "))
 }
 
-func (s Seen) formatCaller(trustDomain string) string {
+// FormatCaller describes the caller in one line of printable characters.
+func (s Seen) FormatCaller(trustDomain string) string {
 	switch {
 	case !s.IsPlaintext():
 		return sanitizeLine(s.Caller.Format(trustDomain))
@@ -89,7 +90,7 @@ func (s Seen) formatCaller(trustDomain string) string {
 	return s.Caller.Address.String() + " in plaintext"
 }
 
-func (s Seen) formatCounts() string {
+func (s Seen) formatCounts(now time.Time) string {
 	var parts []string
 	if s.Passed > 0 {
 		parts = append(parts, fmt.Sprintf("%d passed", s.Passed))
@@ -99,8 +100,18 @@ func (s Seen) formatCounts() string {
 	}
 	if s.Open {
 		parts = append(parts, "connected")
+	} else if last := pickLater(s.LastPassed, s.LastRefused); !last.IsZero() {
+		parts = append(parts, "last seen "+formatAge(now.Sub(last))+" ago")
+	}
+	if len(parts) == 0 && len(s.PlaintextFrom) > 0 {
+		return fmt.Sprintf("expected when %s reconnects", s.PlaintextFrom[0])
 	}
 	return strings.Join(parts, ", ")
+}
+
+// formatAge has a precision of one minute, like the samples of Envoy's counters.
+func formatAge(age time.Duration) string {
+	return strings.TrimSuffix(max(age.Round(time.Minute), time.Minute).String(), "0s")
 }
 
 func formatTime(t time.Time) string { return t.UTC().Format(time.DateTime + " MST") }

@@ -13,6 +13,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/authority"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
 // Proposal is the rule that admits exactly the callers that got through to a service. `access --propose -o json` prints
@@ -38,7 +39,7 @@ func (r Report) Propose(now time.Time, kubectlFlags ...string) []Proposal {
 	for _, s := range r.Services {
 		p := Proposal{
 			Namespace: s.Namespace, Service: s.Name, Since: s.Since,
-			Problems: slices.Concat(r.Problems, s.Problems), Warnings: slices.Concat(r.Warnings, s.listWarnings(now, r.TrustDomain)),
+			Problems: slices.Concat(r.Problems, s.Problems), Warnings: slices.Concat(r.Warnings, r.listGaps(s, now), s.listWarnings(r.TrustDomain), r.listSharedAccounts(s)),
 		}
 		value, problems := s.buildRule(r.TrustDomain)
 		if p.Problems = append(p.Problems, problems...); value != "" {
@@ -96,13 +97,48 @@ func namesOneCaller(word string, caller access.Caller, trustDomain string) bool 
 	return !c.AllowsEveryIdentity() && len(c.Identities)+len(c.Ranges) == 1 && c.Allows(caller, trustDomain)
 }
 
-func (s Service) listWarnings(now time.Time, trustDomain string) []string {
-	var revoked, unchecked, pods, addresses []string
+// listGaps says why a service may have had more callers.
+func (r Report) listGaps(s Service, now time.Time) (warnings []string) {
+	switch observed := now.Sub(s.Since); {
+	case !r.cutoff.IsZero() && s.Since.Equal(r.cutoff):
+		warnings = append(warnings, "--since omits the earlier callers, and the rule refuses them")
+	case observed < Window-5*time.Minute: // the margin allows for the time that it took to query the nodes, and for their clocks
+		warnings = append(warnings, fmt.Sprintf("calls are known for only %s, because an Envoy started recently", max(observed, 0).Round(time.Second)))
+	}
+	if s.NewestPod.After(s.Since) {
+		warnings = append(warnings, "a pod started at "+formatTime(s.NewestPod)+"; if it replaced a pod, that pod's plaintext clients are missing")
+	}
+	return warnings
+}
+
+// listSharedAccounts warns of each default ServiceAccount that a service's proposal admits.
+func (r Report) listSharedAccounts(s Service) (warnings []string) {
+	for _, p := range s.Ports {
+		for _, seen := range p.Callers {
+			word := seen.Caller.Format(r.TrustDomain)
+			path, isDefault := strings.CutSuffix(word, "/sa/"+model.DefaultAccount)
+			if !isDefault || !seen.GotThrough() {
+				continue
+			}
+			text := word + " admits every mesh pod of that namespace without a serviceAccountName"
+			if users := r.DefaultUsers[strings.TrimPrefix(path, "ns/")]; len(users) > 0 {
+				text += ", including " + status.JoinNames(sortDistinct(users))
+			}
+			warnings = append(warnings, text+"; give the caller its own ServiceAccount, and propose again with --since")
+		}
+	}
+	return sortDistinct(warnings)
+}
+
+func (s Service) listWarnings(trustDomain string) []string {
+	var revoked, unchecked, captured, pods, addresses []string
 	for _, p := range s.Ports {
 		for _, seen := range p.Callers {
 			switch {
 			case !seen.GotThrough():
 				continue
+			case seen.Pod != "" && seen.Captured:
+				captured = append(captured, fmt.Sprintf("%s (%s)", seen.Pod, seen.Caller.Address))
 			case seen.Pod != "":
 				pods = append(pods, fmt.Sprintf("%s (%s)", seen.Pod, seen.Caller.Address))
 			case seen.IsPlaintext():
@@ -119,20 +155,15 @@ func (s Service) listWarnings(now time.Time, trustDomain string) []string {
 		}
 	}
 	var warnings []string
-	// The margin allows for the time that it took to query the nodes, and for their clocks.
-	if observed := now.Sub(s.Since); observed < Window-5*time.Minute {
-		warnings = append(warnings, fmt.Sprintf("calls are known for only %s, because an Envoy started recently", max(observed, 0).Round(time.Second)))
-	}
-	if s.NewestPod.After(s.Since) {
-		warnings = append(warnings, "a pod started at "+formatTime(s.NewestPod)+"; if it replaced a pod, that pod's plaintext clients are missing")
-	}
 	warn := func(format string, names []string) {
 		if len(names) > 0 {
-			warnings = append(warnings, fmt.Sprintf(format, status.JoinNames(slices.Compact(slices.Sorted(slices.Values(names))))))
+			warnings = append(warnings, fmt.Sprintf(format, status.JoinNames(sortDistinct(names))))
 		}
 	}
 	warn("this admits callers that were allowed earlier and that the current rule refuses: %s", revoked)
 	warn("no pod with a known rule has this name now, but the key also applies to renamed pods, whose current rule may refuse these callers: %s", unchecked)
+	warn("these mesh pods called in plaintext, so the rule admits both their addresses and their identities: %s; "+
+		"remove the addresses after a restart of the pods or `kubectl portolan reconnect`", captured)
 	warn("these pods call in plaintext, and get new addresses when they are replaced: %s; bring their calls into the mesh, or admit the pod range", pods)
 	warn("these addresses call in plaintext: %s; if they can change, admit their range", addresses)
 	return warnings

@@ -1,7 +1,6 @@
 package audit
 
 import (
-	"cmp"
 	"net/netip"
 	"slices"
 	"time"
@@ -19,23 +18,19 @@ type Report struct {
 	TrustDomain string `json:"trustDomain"`
 	// Since is the time from which no caller is missing, apart from Problems. Earlier calls may be included too.
 	Since time.Time `json:"since,omitzero"`
+	// Time is when the report was collected.
+	Time time.Time `json:"time,omitzero"`
 	// Services are sorted by namespace and name.
 	Services []Service `json:"services"`
 	// Problems say why callers of any service are missing. Warnings say why some might be, and which rules are
 	// invalid or not in force.
 	Problems []string `json:"problems,omitempty"`
 	Warnings []string `json:"warnings,omitempty"`
-}
+	// DefaultUsers lists the workloads in the mesh that have the default ServiceAccount, by namespace.
+	DefaultUsers map[string][]string `json:"defaultUsers,omitempty"`
 
-// NamePods sets Seen.Pod for the plaintext clients whose addresses are in pods.
-func (r Report) NamePods(pods map[netip.Addr]string) {
-	for _, s := range r.Services {
-		for _, p := range s.Ports {
-			for i, seen := range p.Callers {
-				p.Callers[i].Pod = cmp.Or(pods[seen.Caller.Address], seen.Pod)
-			}
-		}
-	}
+	// cutoff is the argument of KeepSince.
+	cutoff time.Time
 }
 
 // HasPlaintext reports whether the report lists a plaintext client.
@@ -96,9 +91,18 @@ type Seen struct {
 	Caller access.Caller `json:"caller"`
 	// Pod is the namespace/name of the pod that now has a plaintext client's address, if that is known.
 	Pod string `json:"pod,omitempty"`
+	// Captured is set if that pod's new connections to the service go through the mesh.
+	Captured bool `json:"captured,omitempty"`
+	// PlaintextFrom has the addresses of the captured pods with this identity that got through in plaintext. Their next
+	// connections will have the identity, which no address in a rule admits.
+	PlaintextFrom []netip.Addr `json:"plaintextFrom,omitempty"`
 	// Passed and Refused count requests and connections, under the rules that were in force at the time.
 	Passed  uint64 `json:"passed"`
 	Refused uint64 `json:"refused"`
+	// LastPassed and LastRefused are the latest known times of these calls. Undated is set if there may be later calls.
+	LastPassed  time.Time `json:"lastPassed,omitzero"`
+	LastRefused time.Time `json:"lastRefused,omitzero"`
+	Undated     bool      `json:"undated,omitempty"`
 	// Open is set if the caller has a long-lived connection or stream.
 	Open    bool    `json:"open,omitempty"`
 	Verdict Verdict `json:"verdict"`
@@ -148,8 +152,8 @@ func containsEntry(entries []access.Entry, e access.Entry) bool {
 	return slices.ContainsFunc(entries, func(o access.Entry) bool { return access.Rule{o}.Equal(access.Rule{e}) })
 }
 
-// GotThrough reports whether any of the caller's calls was admitted.
-func (s Seen) GotThrough() bool { return s.Passed > 0 || s.Open }
+// GotThrough reports whether any of the caller's calls was admitted, even if only in plaintext.
+func (s Seen) GotThrough() bool { return s.Passed > 0 || s.Open || len(s.PlaintextFrom) > 0 }
 
 // IsPlaintext reports whether the caller has no identity.
 func (s Seen) IsPlaintext() bool { return s.Caller.ID == "" }

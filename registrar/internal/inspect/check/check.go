@@ -23,7 +23,8 @@ type Result struct {
 	Warnings []string `json:"warnings,omitempty"`
 	// Notes list facts that need no action.
 	Notes []status.Note `json:"notes,omitempty"`
-	// Keys, Plaintext and Uncounted are a node's data for the checks that describe the whole cluster.
+	// Accounts, Keys, Plaintext and Uncounted are a node's data for the checks that describe the whole cluster.
+	Accounts  []AccountUse            `json:"accounts,omitempty"`
 	Keys      []KeyUse                `json:"keys,omitempty"`
 	Plaintext []status.PlaintextCount `json:"plaintext,omitempty"`
 	Uncounted []string                `json:"uncounted,omitempty"`

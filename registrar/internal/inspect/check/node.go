@@ -32,6 +32,8 @@ type NodeFacts struct {
 	Probe  ProbeTest
 	// SocketLB is zero unless the mesh carries a Kubernetes Service.
 	SocketLB SocketLBTest
+	// Callers is nil if no pod has an access rule or a dry run.
+	Callers *CallerFacts
 	// Paths is nil without a cluster.
 	Paths *PathTest
 	// Plaintext counts the connections from outside the mesh. Uncounted names the pods whose counters cannot be read.
@@ -73,6 +75,9 @@ func (f NodeFacts) Check() []Result {
 	}
 	if f.Paths != nil {
 		out = append(out, f.Paths.check())
+	}
+	if f.Callers != nil {
+		out = ReferToCallers(append(out, f.Callers.check(f.Now)))
 	}
 	if len(f.Namespaces.Keys) > 0 {
 		out = append(out, f.Namespaces.check())

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"io/fs"
 	"maps"
-	"net/netip"
 	"slices"
 	"time"
 
@@ -37,7 +36,9 @@ func (c *Access) Collect(ctx context.Context, namespace string) audit.Report {
 	if oldest := facts.Now.Add(-audit.Window); facts.Since.Before(oldest) {
 		facts.Since = oldest
 	}
+	facts.LastCalls, facts.Peers = envoy.last, c.listPeers()
 	report := facts.BuildReport(namespace)
+	report.DefaultUsers = c.listDefaultUsers()
 	if err != nil {
 		report.Problems = append(report.Problems, "cannot read the mesh callers from Envoy: "+err.Error())
 	}
@@ -49,9 +50,6 @@ func (c *Access) Collect(ctx context.Context, namespace string) audit.Report {
 	hasOlderPod := slices.ContainsFunc(facts.Pods, func(p auditcollect.Pod) bool { return p.Since.Before(c.src.Started) })
 	if c.src.XDS.Status().Held || hasOlderPod && facts.Now.Sub(c.src.Started) < auditcollect.OpenTimeout {
 		report.Problems = append(report.Problems, "the registrar has just started, so some open connections may be missing; try again in 30 seconds")
-	}
-	if report.HasPlaintext() {
-		report.NamePods(c.listPodAddresses())
 	}
 	return report
 }
@@ -103,22 +101,6 @@ func listConnected(p model.Pod) ([]inbound.Client, error) {
 	return inbound.Filter{MeshPorts: []uint16{port.MeshInbound, port.ServicesInbound}}.ListOpen(p.Netns)
 }
 
-// listPodAddresses returns the namespace/name of the pods that this node knows, by address.
-func (c *Access) listPodAddresses() map[netip.Addr]string {
-	pods := map[netip.Addr]string{}
-	for _, ep := range c.src.Registry.Snapshot() {
-		for _, address := range ep.Addresses {
-			pods[address] = podName(ep)
-		}
-	}
-	for _, p := range c.src.Pods.Pods() {
-		for _, address := range p.Addresses {
-			pods[address] = p.Namespace + "/" + p.Name
-		}
-	}
-	return pods
-}
-
 // NewMetrics returns the source of the access metrics on the node's page. The pods' counters are read only when a
 // page is built, so the page's cache limits how often that happens.
 func (c *Access) NewMetrics() func(nodemetrics.InboundCounts) prometheus.Gatherer {
@@ -129,6 +111,9 @@ func (c *Access) NewMetrics() func(nodemetrics.InboundCounts) prometheus.Gathere
 		for i, p := range facts.Pods {
 			if len(p.Access.DryRun) > 0 {
 				facts.Pods[i].Connected, _ = listConnected(p.Pod) // `registrar access` reports the error
+				if facts.Peers == nil {
+					facts.Peers = c.listPeers()
+				}
 			}
 		}
 		meter.Update(facts)

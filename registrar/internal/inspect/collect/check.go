@@ -33,6 +33,7 @@ func (c *Check) Collect(ctx context.Context) check.NodeFacts {
 		Probe:  c.testProbe(ctx), Namespaces: c.collectNamespaceFacts(), Calls: c.collectCallFacts(ctx),
 		Paths: c.testPaths(ctx), Settings: c.src.Refusal,
 	}
+	facts.Callers = c.access.collectCallerFacts(ctx)
 	facts.Claims = FindClaims(facts.Records, c.src.Kube.LookupAddress)
 	facts.Protocols = c.collectProtocolFacts()
 	facts.SocketLB = testSocketLB(ctx, facts.Status.KubeServices)

@@ -5,10 +5,11 @@ import (
 	"context"
 	"errors"
 	"io"
-	"os"
-	"time"
+
+	"golang.org/x/sync/semaphore"
 
 	nodemetrics "github.com/portolan-mesh/portolan/registrar/internal/envoy/metrics"
+	auditcollect "github.com/portolan-mesh/portolan/registrar/internal/inspect/audit/collect"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 )
 
@@ -18,11 +19,14 @@ type Counters struct {
 	// recent holds the flows that start on this node or enter the mesh here, and is sampled periodically. inbound is
 	// sampled only when explain asks for it.
 	recent, inbound *traffic.Recorder
+	// dating guards timeline. It is held while Envoy is read, so that samples are applied in order.
+	dating   *semaphore.Weighted
+	timeline auditcollect.Timeline
 }
 
 // NewCounters returns a reader for the admin socket cfg.Envoy. If that is empty, every read fails.
 func NewCounters(cfg nodemetrics.Config) *Counters {
-	c := &Counters{cfg: cfg}
+	c := &Counters{cfg: cfg, dating: semaphore.NewWeighted(1)}
 	c.recent, c.inbound = traffic.NewRecorder(c.readCallCounts), traffic.NewRecorder(c.readInboundCounts)
 	return c
 }
@@ -59,29 +63,4 @@ func (c *Counters) readCallMetrics(ctx context.Context, write func(*nodemetrics.
 		return traffic.Counters{}, err
 	}
 	return parse(&metrics)
-}
-
-// envoyCallers is what the newest Envoy has counted.
-type envoyCallers struct {
-	calls   nodemetrics.InboundCounts
-	started time.Time
-	limits  nodemetrics.Limits
-}
-
-func (c *Counters) readEnvoyCallers(ctx context.Context) (envoyCallers, error) {
-	if !c.isEnabled() {
-		return envoyCallers{}, errors.New("the registrar runs without --envoy-admin-path")
-	}
-	calls, err := nodemetrics.New(c.cfg).ReadInbound(ctx)
-	if err != nil {
-		return envoyCallers{}, err
-	}
-	// Envoy creates its admin socket when it starts. Its uptime statistic lags by seconds, so it would give a different
-	// start each time. If another Envoy has taken over since the first request, its start only understates what is known.
-	socket, err := os.Stat(c.cfg.Envoy)
-	if err != nil {
-		return envoyCallers{calls: calls}, err
-	}
-	limits, err := nodemetrics.New(c.cfg).ReadLimits(ctx)
-	return envoyCallers{calls: calls, started: socket.ModTime(), limits: limits}, err
 }

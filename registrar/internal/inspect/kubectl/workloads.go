@@ -94,3 +94,8 @@ func (c *Cluster) ListPodless(ctx context.Context, keep func(metav1.ObjectMeta) 
 	all.Wait()
 	return slices.Concat(found...), cmp.Or(errs...)
 }
+
+// VisitServiceAccounts calls visit for the ServiceAccounts of all namespaces.
+func (c *Cluster) VisitServiceAccounts(ctx context.Context, visit func(namespace, name string)) error {
+	return visitObjects(ctx, c, "/api/v1/serviceaccounts", url.Values{}, func(o *Object) { visit(o.Metadata.Namespace, o.Metadata.Name) })
+}

@@ -26,10 +26,23 @@ type Facts struct {
 	Pods []Pod
 	// Calls is nil if Envoy did not respond.
 	Calls metrics.InboundCounts
+	// LastCalls dates the counters in Calls.
+	LastCalls map[resource.Call]LastCall
+	// Peers holds the pods of all nodes, by address.
+	Peers map[netip.Addr]Peer
 	// Limits says which calls are missing from Calls.
 	Limits metrics.Limits
 	// Open is the result of Recorder.ListOpen.
 	Open map[OpenCaller]time.Time
+}
+
+// Peer is a pod that may be a plaintext client.
+type Peer struct {
+	// Name is namespace/name.
+	Name     string
+	Identity model.Identity
+	// IsCaptured is set if the pod uses the mesh for Kubernetes Services and pod IPs.
+	IsCaptured bool
 }
 
 // Pod is a local pod with the plaintext that it has received.
@@ -74,7 +87,7 @@ func (f Facts) BuildReport(namespace string) audit.Report {
 		parts = append(parts, audit.Service{Namespace: o.service.Namespace, Name: o.service.Name, Since: f.Since, Ports: []audit.Port{seen}})
 	}
 	parts = slices.DeleteFunc(parts, func(s audit.Service) bool { return namespace != "" && s.Namespace != namespace })
-	report := audit.Merge(audit.Report{TrustDomain: f.TrustDomain, Since: f.Since, Services: parts})
+	report := audit.Merge(audit.Report{TrustDomain: f.TrustDomain, Since: f.Since, Time: f.Now, Services: parts})
 	report.Node = f.Node
 	report.Problems, report.Warnings = f.describeLimits(namespace)
 	return report
@@ -141,10 +154,16 @@ func (f Facts) listObservations() []observation {
 	for _, p := range f.Pods {
 		add := func(address netip.Addr, number uint16, s audit.Seen) {
 			s.Caller.Address = address.Unmap().WithZone("")
+			peer := f.Peers[s.Caller.Address]
+			s.Pod, s.Captured = peer.Name, peer.IsCaptured && p.Services.State == model.ServicesOn
 			all = append(all, observation{service: findService(p.Pod), port: number, Seen: s})
+			if s.Captured && s.GotThrough() {
+				next := audit.Seen{Caller: access.Caller{ID: peer.Identity.SPIFFE()}, PlaintextFrom: []netip.Addr{s.Caller.Address}}
+				all = append(all, observation{service: findService(p.Pod), port: number, Seen: next})
+			}
 		}
 		for _, c := range p.Traffic.Clients {
-			add(c.Address, c.Port, audit.Seen{Passed: c.Admitted, Refused: c.Refused})
+			add(c.Address, c.Port, audit.Seen{Passed: c.Admitted, Refused: c.Refused, LastPassed: c.LastAdmitted, LastRefused: c.LastRefused})
 		}
 		for _, c := range p.Connected {
 			add(c.Address, c.Port, audit.Seen{Open: true})
@@ -158,7 +177,7 @@ func (f Facts) listObservations() []observation {
 		}
 	}
 	for c, reported := range f.Open {
-		s := audit.Seen{Caller: access.Caller{ID: c.ID}, Open: f.Now.Sub(reported) <= OpenTimeout}
+		s := audit.Seen{Caller: access.Caller{ID: c.ID}, Open: f.Now.Sub(reported) <= OpenTimeout, LastPassed: reported}
 		if !s.Open && !counted[c] { // the call completed on an Envoy that has been replaced
 			s.Passed = 1
 		}
@@ -191,8 +210,10 @@ func (f Facts) listCompletedCalls() []observation {
 		if keys == nil { // the pod is gone, but the service may have pods on other nodes
 			keys = []model.ServiceKey{counted}
 		}
+		last := f.LastCalls[call]
+		seen := audit.Seen{Caller: access.Caller{ID: id}, Passed: count.Passed, Refused: count.Refused, LastPassed: last.Passed, LastRefused: last.Refused}
 		for _, key := range keys {
-			all = append(all, observation{key, number, call.Protocol, audit.Seen{Caller: access.Caller{ID: id}, Passed: count.Passed, Refused: count.Refused}})
+			all = append(all, observation{key, number, call.Protocol, seen})
 		}
 	}
 	return all

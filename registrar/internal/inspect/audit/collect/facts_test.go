@@ -117,8 +117,8 @@ func TestReport(t *testing.T) {
 		openFrom("db", 5432): noon().Add(-10 * time.Second), openFrom("b", 8080): noon(),
 		openFrom("a", 8080): noon().Add(-time.Minute), openFrom("drained", 5432): noon().Add(-time.Minute),
 	}
+	f.Peers = map[netip.Addr]Peer{netip.MustParseAddr("10.1.0.7"): {Name: "ops/scraper"}}
 	built := f.BuildReport("shop")
-	built.NamePods(map[netip.Addr]string{netip.MustParseAddr("10.1.0.7"): "ops/scraper"})
 	var r audit.Report
 	encoded, err := json.Marshal(built)
 	if err := errors.Join(err, json.Unmarshal(encoded, &r)); err != nil {
@@ -129,11 +129,11 @@ shop/payments, calls since 2026-01-02 11:00:00 UTC
   port 5432: 5432=mesh (inbound.aether.io/allow on the pod)
     dry run: 5432=mesh (inbound.aether.io/dry-run on the pod)
     ns/shop/sa/db       allowed  connected
-    ns/shop/sa/drained  allowed  1 passed
+    ns/shop/sa/drained  allowed  1 passed, last seen 1m ago
   port 8080: 8080=ns/shop/sa/a ns/shop/sa/b 10.1.0.0/24 (inbound.aether.io/allow on the pod)
     dry run: 8080=ns/shop/sa/a (inbound.aether.io/dry-run on the pod)
     spiffe://b/ns/shop/sa/a                  refused           1 refused
-    ns/shop/sa/a                             allowed           7 passed
+    ns/shop/sa/a                             allowed           7 passed, last seen 1m ago
     ns/shop/sa/b                             would be refused  3 passed, connected
     ns/shop/sa/c                             refused           1 passed, 2 refused
     10.1.0.7 (pod ops/scraper) in plaintext  would be refused  5 passed

@@ -49,8 +49,8 @@ func TestPropose(t *testing.T) {
 	f.Since = noon().Add(-5 * time.Minute)
 	f.Calls = metrics.InboundCounts{callFrom("a", "8080"): {Passed: 1}, callFrom("revoked", "8080"): {Passed: 1, Refused: 1}, callFrom("c", "8080"): {Refused: 1}}
 	f.Open[openFrom("db", 5432)] = noon()
+	f.Peers = map[netip.Addr]Peer{netip.MustParseAddr("10.1.0.7"): {Name: "ops/scraper"}}
 	r := f.BuildReport("")
-	r.NamePods(map[netip.Addr]string{netip.MustParseAddr("10.1.0.7"): "ops/scraper"})
 
 	const key = "allow.inbound.aether.io/payments=5432=ns/shop/sa/db; 8080=ns/shop/sa/a ns/shop/sa/revoked 10.1.0.7/32; 9100=fd00::7/128; *=none"
 	want := `# shop/idle: no rule, because no caller was allowed since 2026-01-02 11:55:00 UTC.
@@ -177,7 +177,7 @@ func TestProposeAdmitsExactlyTheCallers(t *testing.T) {
 
 // Whatever ID another mesh certifies, it cannot widen the proposed rule or add a line to the script.
 func FuzzProposeID(f *testing.F) {
-	for _, path := range []string{"ns/a/sa/b", "*", "x mesh", "x;80=anyone", "x 0.0.0.0/0", "x'; id; '", "x\nid", "x\xff", "x "} {
+	for _, path := range []string{"ns/a/sa/b", "*", "x mesh", "x;80=anyone", "x 0.0.0.0/0", "x'; id; '", "x\nid", "x\xff", "x ", "x,", "x;", "x,mesh", "x\n80=anyone"} {
 		f.Add(path)
 	}
 	f.Fuzz(func(t *testing.T, path string) {

@@ -1,0 +1,56 @@
+package kubectlplugin
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/portolan-mesh/portolan/api/access"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/audit"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/check"
+)
+
+// A ServiceAccount that does not exist is a warning, and fails the check if its entry refuses a caller. Failed calls on
+// other nodes then refer to that finding.
+func TestCheckServiceAccounts(t *testing.T) {
+	const script = `
+case "$*" in
+*"get --raw /api/v1/serviceaccounts"*) echo '{"items": [{"metadata": {"namespace": "shop", "name": "web"}}]}' ;;
+*"get --raw"*) echo '{}' ;;
+*"get nodes"*) printf 'node1\nnode2\n' ;;
+*"get pods"*) printf 'node1 registrar-a\nnode2 registrar-b\n' ;;
+*registrar-b*) echo '[{"name": "calls", "warnings": ["the application returned an error"]}]' ;;
+*) cat << 'END'
+%s
+END
+esac`
+	for _, tt := range []struct {
+		rule string
+		code int
+		want string
+	}{
+		{"80=ns/shop/sa/wbe", 2, "admits ns/shop/sa/wbe, but no such ServiceAccount exists, and the entry recently refused ns/shop/sa/web"},
+		{"*=spiffe://td/ns/shpo/sa/*", 2, "node2 calls note: an access rule may cause these failures"},
+		{"80=mesh; 81=ns/shop/sa/job", 0, "callers warning: shop/db: key on the pod admits ns/shop/sa/job, but no such ServiceAccount exists: "},
+		{"80=ns/shop/sa/* ns/shop/sa/web spiffe://other/ns/a/sa/b spiffe://td/*", 0, "callers ok"},
+		{"80=none", 0, "callers note: shop/db port 80: the access rule recently refused ns/shop/sa/web"},
+	} {
+		rule, err := access.Parse(tt.rule, access.Origin{Key: "key"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		seen := audit.Seen{Caller: access.Caller{ID: "spiffe://td/ns/shop/sa/web"}, Refused: 1, LastRefused: time.Now()}
+		service := audit.Service{Namespace: "shop", Name: "db", Rules: []audit.Rules{{Rule: rule}}, Ports: []audit.Port{{Number: 80, Callers: []audit.Seen{seen}}}}
+		callers := check.CallerFacts{Report: audit.Merge(audit.Report{TrustDomain: "td", Services: []audit.Service{service}})}
+		response, err := json.Marshal(check.NodeFacts{Now: seen.LastRefused, Callers: &callers}.Check())
+		if err != nil {
+			t.Fatal(err)
+		}
+		code, out, errText := withKubectl(t, fmt.Sprintf(script, response), "check")
+		if code != tt.code || !strings.Contains(strings.Join(strings.Fields(out), " "), tt.want) {
+			t.Errorf("%+v: exit status %d:\n%s%s", tt, code, out, errText)
+		}
+	}
+}

@@ -1,0 +1,82 @@
+package check
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/portolan-mesh/portolan/api/access"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/audit"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/kubectl"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+)
+
+// AccountUse lists the ServiceAccounts of this mesh that one entry of a service's rule or dry run names.
+type AccountUse struct {
+	Service string        `json:"service"`
+	Origin  access.Origin `json:"origin"`
+	// Accounts have the form ns/<namespace>/sa/<name or *>.
+	Accounts []string `json:"accounts"`
+	// Refused are the identities that the entry has recently refused.
+	Refused []string `json:"refused,omitempty"`
+}
+
+// listAccountUses describes a service's entries. refused has the refused identities by port.
+func listAccountUses(s audit.Service, refused map[uint16][]string, trustDomain string) (uses []AccountUse) {
+	for _, r := range s.Rules {
+		for i, e := range slices.Concat(r.Rule, r.DryRun) {
+			use := AccountUse{Service: s.String(), Origin: e.Origin}
+			for _, identity := range e.Callers.Identities {
+				if word := (access.Caller{ID: string(identity)}).Format(trustDomain); strings.HasPrefix(word, "ns/") {
+					use.Accounts = append(use.Accounts, word)
+				}
+			}
+			for _, p := range s.Ports {
+				if i < len(r.Rule) && r.Rule.Find(p.Number).Port == e.Port {
+					use.Refused = append(use.Refused, refused[p.Number]...)
+				}
+			}
+			if len(use.Accounts) > 0 {
+				uses = append(uses, use)
+			}
+		}
+	}
+	return uses
+}
+
+// VerifyAccounts replaces the result's Accounts with a finding for each one that does not exist. That is only a warning
+// until the entry refuses a caller, because a rule may precede its caller's deployment. Registrars may not read
+// ServiceAccounts, so the kubectl plugin does this.
+func (c *Result) VerifyAccounts(ctx context.Context, cluster *kubectl.Cluster) {
+	uses := c.Accounts
+	if c.Accounts = nil; len(uses) == 0 {
+		return
+	}
+	exists := map[string]bool{}
+	if err := cluster.VisitServiceAccounts(ctx, func(namespace, name string) {
+		exists["ns/"+namespace+"/sa/"+name], exists["ns/"+namespace+"/sa/*"] = true, true
+	}); err != nil {
+		c.Warnings = append(c.Warnings, notChecked+" for misspelled callers, because the ServiceAccounts cannot be listed: "+err.Error())
+		return
+	}
+	refused := map[string][]string{} // by finding
+	for _, use := range uses {
+		for _, account := range use.Accounts {
+			if !exists[account] {
+				text := fmt.Sprintf("%s: %s admits %s, but no such ServiceAccount exists", use.Service, use.Origin, account)
+				refused[text] = append(refused[text], use.Refused...)
+			}
+		}
+	}
+	var problems, warnings []string
+	for _, text := range slices.Sorted(maps.Keys(refused)) {
+		if callers := slices.Compact(slices.Sorted(slices.Values(refused[text]))); len(callers) > 0 {
+			problems = append(problems, text+", and the entry recently refused "+status.JoinNames(callers)+": correct the name, or remove it")
+		} else {
+			warnings = append(warnings, text+": correct the name, or create the ServiceAccount")
+		}
+	}
+	c.Problems, c.Warnings = append(c.Problems, limitLines(problems)...), append(c.Warnings, limitLines(warnings)...)
+}

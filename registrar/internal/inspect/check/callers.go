@@ -1,0 +1,145 @@
+package check
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/portolan-mesh/portolan/api/access"
+	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/audit"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+)
+
+// CallersName is the name of the check for callers that an access rule locks out. A node reports it only if one of its pods
+// has a rule or a dry run.
+const CallersName = "callers"
+
+// notChecked starts a warning that reports missing facts rather than a finding.
+const notChecked = "not checked"
+
+// CallerFacts holds the rules and the callers of a node's pods.
+type CallerFacts struct {
+	Report audit.Report
+	// Err is why the callers in the mesh are missing from Report.
+	Err error
+	// Left are the running pods that have lost aether.io/services.
+	Left []model.Pod
+}
+
+func (f CallerFacts) check(now time.Time) Result {
+	out := Result{Name: CallersName}
+	if f.Err != nil {
+		out.Warnings = append(out.Warnings, notChecked+" for refusals in the mesh, because Envoy's counters cannot be read: "+f.Err.Error())
+	}
+	for _, p := range f.Left {
+		checkLeftPod(p, &out)
+	}
+	for _, s := range f.Report.Services {
+		refused := map[uint16][]string{}
+		for _, p := range s.Ports {
+			refused[p.Number] = f.checkRefusals(s, p, now, &out)
+			f.checkReconnects(s, p, &out)
+		}
+		out.Accounts = append(out.Accounts, listAccountUses(s, refused, f.Report.TrustDomain)...)
+	}
+	return MergeCallers([]Result{out})
+}
+
+// MergeCallers combines the nodes' results of the check CallersName.
+func MergeCallers(results []Result) Result {
+	out := MergeFindings(CallersName, results)
+	for _, r := range results {
+		out.Accounts = append(out.Accounts, r.Accounts...)
+		for _, n := range r.Notes {
+			if !slices.Contains(out.Notes, n) {
+				out.Notes = append(out.Notes, n)
+			}
+		}
+	}
+	out.Problems, out.Warnings, out.Notes = limitLines(out.Problems), limitLines(out.Warnings), limitNotes(out.Notes)
+	return out
+}
+
+func needsIdentity(e access.Entry) bool { return e.Callers.Mesh || len(e.Callers.Identities) > 0 }
+
+// checkLeftPod reports the entries of a pod that its callers can no longer match. It only warns if they may still be
+// admitted, by address or through a mesh hostname.
+func checkLeftPod(p model.Pod, out *Result) {
+	for _, e := range p.Access.Rule {
+		text := fmt.Sprintf("%s/%s has left the mesh, so calls to its Services and pod IPs are plaintext, but %s still admits callers by identity: "+
+			"remove the rule, or restore the label %s=true", p.Namespace, p.ReportedName(), e.Origin, annotation.KeyServices)
+		switch {
+		case !needsIdentity(e):
+		case p.Unnamed && !e.Callers.AllowsSomePlaintext():
+			out.Problems = append(out.Problems, text)
+		default:
+			out.Warnings = append(out.Warnings, text)
+		}
+	}
+}
+
+// checkRefusals reports the mesh pods that a port has recently refused and still refuses, and returns their identities.
+// Refusing is a rule's purpose, so it warns only if the rule seems to miss the callers that it is meant for.
+func (f CallerFacts) checkRefusals(s audit.Service, p audit.Port, now time.Time, out *Result) (identities []string) {
+	var pods []string
+	servesOthers := false
+	for _, c := range p.Callers {
+		switch {
+		case c.Verdict != audit.Refused:
+			servesOthers = servesOthers || c.Open || now.Sub(c.LastPassed) <= callWarningTimeout
+		case now.Sub(c.LastRefused) > callWarningTimeout:
+		case !c.IsPlaintext():
+			identities = append(identities, c.FormatCaller(f.Report.TrustDomain))
+		case c.Pod != "" && !c.Captured:
+			pods = append(pods, "pod "+c.Pod+" in plaintext")
+		}
+	}
+	if len(identities)+len(pods) == 0 {
+		return nil
+	}
+	var entries []string
+	for _, e := range p.Entries {
+		entries = append(entries, fmt.Sprintf("%.200q in %s", e.String(), e.Origin))
+	}
+	text := fmt.Sprintf("%s port %d: the access rule recently refused %s, because of %s", s, p.Number, status.JoinNames(slices.Concat(identities, pods)), status.JoinNames(entries))
+	switch {
+	case !slices.ContainsFunc(p.Entries, needsIdentity) || servesOthers && len(pods) == 0:
+		out.Notes = append(out.Notes, status.Note{Text: text})
+	case len(pods) > 0:
+		out.Warnings = append(out.Warnings, text+": calls to Services and pod IPs have an identity only if both pods have "+annotation.KeyServices+"=true")
+	default:
+		out.Warnings = append(out.Warnings, text+": unless that is intended, correct the rule")
+	}
+	return identities
+}
+
+// checkReconnects warns of the mesh pods that depend on a plaintext connection, because the rule admits only their address.
+func (f CallerFacts) checkReconnects(s audit.Service, p audit.Port, out *Result) {
+	for _, c := range p.Callers {
+		isConnected := func(o audit.Seen) bool { return o.Open && slices.Contains(c.PlaintextFrom, o.Caller.Address) }
+		if c.Verdict == audit.Refused && len(c.PlaintextFrom) > 0 && slices.ContainsFunc(p.Callers, isConnected) {
+			out.Warnings = append(out.Warnings, fmt.Sprintf("%s port %d: %s is connected in plaintext, and will be refused when it reconnects through the mesh: "+
+				"add this identity to the access rule", s, p.Number, c.FormatCaller(f.Report.TrustDomain)))
+		}
+	}
+}
+
+// ReferToCallers adds a note to the failed calls if the check CallersName has findings. A caller's node sees a refusal only
+// as a failed connection, or as an error from an application whose own call was refused.
+func ReferToCallers(results []Result) []Result {
+	isFinding := func(text string) bool { return !strings.HasPrefix(text, notChecked) }
+	hasFindings := func(r Result) bool { return slices.ContainsFunc(slices.Concat(r.Problems, r.Warnings), isFinding) }
+	if !slices.ContainsFunc(results, func(r Result) bool { return r.Name == CallersName && hasFindings(r) }) {
+		return results
+	}
+	note := status.Note{Text: fmt.Sprintf("an access rule may cause these failures: resolve the findings of %q first", CallersName)}
+	for i, r := range results {
+		if r.nameOnNode() == "calls" && hasFindings(r) && !slices.Contains(r.Notes, note) {
+			results[i].Notes = append(r.Notes, note)
+		}
+	}
+	return results
+}
