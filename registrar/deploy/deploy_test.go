@@ -421,7 +421,7 @@ func wantRestarts(t *testing.T, server *apiservertest.Server, hyperkube string) 
 		}
 		found := false
 		for line := range strings.Lines(strings.ReplaceAll(script, "\\\n", "")) {
-			if strings.Contains(line, " rollout restart ") {
+			if strings.Contains(line, " rollout restart ") && !strings.Contains(line, `-n "$ns"`) { // that command restarts applications
 				found = true
 				if out := kubectl(t, server, hyperkube, strings.Replace(line, " rollout restart ", " get -o name ", 1)); !strings.Contains(out, "daemonset.apps/portolan-registrar\n") {
 					t.Errorf("%s: %s does not restart the registrars:\n%s", name, line, out)
