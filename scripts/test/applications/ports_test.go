@@ -86,6 +86,9 @@ pasv_max_port=%d
 		}
 	}
 	nodetest.WantOnlyMesh(t, p)
+	for _, address := range []string{formatAddress(p, 21100), s.Address(21100)} {
+		(&diagnosedShop{node: c.node}).awaitCommand(t, "explain default/client "+address, 1, "normal only if the application opens it on demand")
+	}
 }
 
 // checkReopenedPort checks that a port is no longer refused once it has closed twice.

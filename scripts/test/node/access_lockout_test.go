@@ -42,7 +42,7 @@ func TestAccessLockouts(t *testing.T) {
 		awaitAccessText(t, c.node, `ns/shop/sa/pool +would be refused +expected when \S+ reconnects`)
 		nodetest.AwaitMetric(t, 1, "portolan_access_would_refuse", `source_service="pool"`, `via="mesh"`, `port="5432"`)
 		c.AnnotateNamespace(t, shop, map[string]string{key: byAddress})
-		awaitFinding(t, c.node, `warning: shop/payments port 5432: ns/shop/sa/pool .* will be refused when it reconnects`)
+		awaitFinding(t, c.node, `warning: shop/payments port 5432: ns/shop/sa/pool .* will be refused if it reconnects`)
 		c.Kubectl(t, readProposal(t, c.node, fmt.Sprintf("5432=ns/shop/sa/pool %s/32; 8080=ns/shop/sa/default; *=none", pool.IP()))...)
 		awaitProbe(t, database, true)
 		session.echo(t)

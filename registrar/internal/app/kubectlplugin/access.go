@@ -38,7 +38,7 @@ func newAccessCommand(s process.Streams, c *kubectl.Cluster) *cobra.Command {
 			if result.HasPlaintext() {
 				pods, err := c.ListPodAddresses(cmd.Context())
 				if err != nil {
-					fmt.Fprintf(s.Err, "plaintext clients are listed without their pods: %v\n", err)
+					fmt.Fprintf(s.Err, "plaintext clients are listed without their pods, and an expected identity may belong to a pod that only inherited the address: %v\n", err)
 				}
 				result.NamePods(func(a netip.Addr) (string, time.Time) { return pods[a].Name, pods[a].Created })
 			}

@@ -162,8 +162,8 @@ func (s Service) listWarnings(trustDomain string) []string {
 	}
 	warn("this admits callers that were allowed earlier and that the current rule refuses: %s", revoked)
 	warn("no pod with a known rule has this name now, but the key also applies to renamed pods, whose current rule may refuse these callers: %s", unchecked)
-	warn("these mesh pods called in plaintext, so the rule admits both their addresses and their identities: %s; "+
-		"remove the addresses after a restart of the pods or `kubectl portolan reconnect`", captured)
+	warn("the addresses of these mesh pods called in plaintext, so the rule admits both their addresses and their identities: %s; "+
+		"restart or reconnect the pods, and remove the addresses only if `access --since` then shows no plaintext from these workloads", captured)
 	warn("these pods call in plaintext, and get new addresses when they are replaced: %s; bring their calls into the mesh, or admit the pod range", pods)
 	warn("these addresses call in plaintext: %s; if they can change, admit their range", addresses)
 	return warnings

@@ -91,7 +91,7 @@ type Seen struct {
 	Caller access.Caller `json:"caller"`
 	// Pod is the namespace/name of the pod that now has a plaintext client's address, if that is known.
 	Pod string `json:"pod,omitempty"`
-	// Captured is set if that pod's new connections to the service go through the mesh.
+	// Captured is set if both pods use the mesh for Services. Excluded ports and Services that are not carried still bypass it.
 	Captured bool `json:"captured,omitempty"`
 	// PlaintextFrom has the addresses of the captured pods with this identity that got through in plaintext. Their next
 	// connections will have the identity, which no address in a rule admits.

@@ -93,7 +93,7 @@ func (f CallerFacts) checkRefusals(s audit.Service, p audit.Port, now time.Time,
 		case now.Sub(c.LastRefused) > callWarningTimeout:
 		case !c.IsPlaintext():
 			identities = append(identities, c.FormatCaller(f.Report.TrustDomain))
-		case c.Pod != "" && !c.Captured:
+		case c.Pod != "":
 			pods = append(pods, "pod "+c.Pod+" in plaintext")
 		}
 	}
@@ -109,7 +109,7 @@ func (f CallerFacts) checkRefusals(s audit.Service, p audit.Port, now time.Time,
 	case !slices.ContainsFunc(p.Entries, needsIdentity) || servesOthers && len(pods) == 0:
 		out.Notes = append(out.Notes, status.Note{Text: text})
 	case len(pods) > 0:
-		out.Warnings = append(out.Warnings, text+": calls to Services and pod IPs have an identity only if both pods have "+annotation.KeyServices+"=true")
+		out.Warnings = append(out.Warnings, text+": calls to Services and pod IPs have an identity only if both pods have "+annotation.KeyServices+"=true, and the mesh carries the call")
 	default:
 		out.Warnings = append(out.Warnings, text+": unless that is intended, correct the rule")
 	}
@@ -121,7 +121,7 @@ func (f CallerFacts) checkReconnects(s audit.Service, p audit.Port, out *Result)
 	for _, c := range p.Callers {
 		isConnected := func(o audit.Seen) bool { return o.Open && slices.Contains(c.PlaintextFrom, o.Caller.Address) }
 		if c.Verdict == audit.Refused && len(c.PlaintextFrom) > 0 && slices.ContainsFunc(p.Callers, isConnected) {
-			out.Warnings = append(out.Warnings, fmt.Sprintf("%s port %d: %s is connected in plaintext, and will be refused when it reconnects through the mesh: "+
+			out.Warnings = append(out.Warnings, fmt.Sprintf("%s port %d: %s is connected in plaintext, and will be refused if it reconnects through the mesh: "+
 				"add this identity to the access rule", s, p.Number, c.FormatCaller(f.Report.TrustDomain)))
 		}
 	}

@@ -13,7 +13,9 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/host/listen"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/attach"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/readiness"
 )
 
 // describeAddress describes the called port at an address that is not a ClusterIP.
@@ -92,12 +94,20 @@ func (c kubeCall) addLocalFacts(e *explain.KubeEndpoint) {
 	switch {
 	case err != nil:
 		c.src.Log.Warn("cannot read a pod's listen table for explain", "pod", e.Pod, "error", err)
+	case len(sockets.Addrs(e.Target.Port())) == 0 && e.Listening == nil && c.isOnDemand(c.local[i].Pod, e.Target.Port()):
+		e.OnDemand = true
 	case !sockets.Reaches(e.Target):
 		e.Listening, e.BoundTo = new(false), sockets.Addrs(e.Target.Port())
 		e.Listeners = sockets.Describe(e.Target.Addr())
 	case e.Listening == nil: // a port that the record lists as closed is still refused
 		e.Listening = new(true)
 	}
+}
+
+func (c kubeCall) isOnDemand(p model.Pod, number uint16) bool {
+	declared := slices.Concat(p.Services.ContainerPorts, c.src.Kube.TargetPorts(p.Addresses))
+	slices.Sort(declared)
+	return readiness.IsOnDemand(number, slices.Compact(declared), p.OnDemandPorts)
 }
 
 func readListenTable(netns, ifname string) (listen.Snapshot, error) {

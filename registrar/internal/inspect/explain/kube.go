@@ -237,6 +237,8 @@ func (k *Kube) findDoubt(called []KubeEndpoint, clusterDomain string) string {
 		return k.Incomplete
 	case k.Domain != "" && k.Domain != cmp.Or(clusterDomain, defaultClusterDomain):
 		return fmt.Sprintf("the hostname resolves only if the cluster's domain is %q", k.Domain)
+	case unseen >= 0 && called[unseen].OnDemand:
+		return fmt.Sprintf("nothing listens on port %d of %s now, which is normal only if the application opens it on demand", called[unseen].Target.Port(), called[unseen].Pod)
 	case unseen >= 0:
 		return fmt.Sprintf("only the registrar on %s knows whether %s listens on the port", called[unseen].Node, called[unseen].Pod)
 	case !slices.ContainsFunc(called, func(e KubeEndpoint) bool { return e.Listening != nil }):

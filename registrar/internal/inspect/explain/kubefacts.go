@@ -60,6 +60,8 @@ type KubeEndpoint struct {
 	Withheld string `json:"withheld,omitempty"`
 	// Listening says whether an application listens on Target. It is nil if that is not known.
 	Listening *bool `json:"listening,omitempty"`
+	// OnDemand is set instead of Listening if nothing listens now, but the port counts as open.
+	OnDemand bool `json:"onDemand,omitempty"`
 	// BoundTo are the other addresses on which the port listens.
 	BoundTo []netip.Addr `json:"boundTo,omitempty"`
 	// Listeners describes the ports on which the pod does listen, if Target is closed. Only the pod's own node knows them.
@@ -99,6 +101,7 @@ func (k *Kube) learn(there Facts) {
 		e.Cause, e.Rejections = cmp.Or(o.Cause, e.Cause), o.Rejections
 		if o.Target == e.Target { // the other node may have chosen the other IP family
 			e.Listening, e.BoundTo, e.Listeners = cmp.Or(o.Listening, e.Listening), o.BoundTo, o.Listeners
+			e.OnDemand = o.OnDemand
 		}
 	}
 }

@@ -11,10 +11,10 @@ import (
 // listens on one of them for milliseconds, so no poll could announce it before the client connects.
 const minPoolSize = 5
 
-// isOnDemand reports whether a port is annotated or belongs to a pool. declared is sorted, without duplicates.
-func isOnDemand(number uint16, declared []uint16, annotated []annotation.PortRange) bool {
-	i, _ := slices.BinarySearch(declared, number)
-	for first := max(0, i-minPoolSize+1); first <= i && first+minPoolSize <= len(declared); first++ {
+// IsOnDemand reports whether a port is annotated or belongs to a pool. declared is sorted, without duplicates.
+func IsOnDemand(number uint16, declared []uint16, annotated []annotation.PortRange) bool {
+	i, isDeclared := slices.BinarySearch(declared, number)
+	for first := max(0, i-minPoolSize+1); isDeclared && first <= i && first+minPoolSize <= len(declared); first++ {
 		if declared[first+minPoolSize-1]-declared[first] == minPoolSize-1 {
 			return true
 		}

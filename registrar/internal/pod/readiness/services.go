@@ -15,7 +15,7 @@ func (p *pod) readServicePorts(now time.Time) (s State, err error) {
 		return State{}, nil
 	}
 	declared := slices.Compact(slices.Sorted(slices.Values(p.spec.ServicePorts())))
-	numbers := slices.DeleteFunc(slices.Clone(declared), func(n uint16) bool { return isOnDemand(n, declared, p.spec.OnDemandPorts) })
+	numbers := slices.DeleteFunc(slices.Clone(declared), func(n uint16) bool { return IsOnDemand(n, declared, p.spec.OnDemandPorts) })
 	s.AssumesOpen = len(numbers) < len(declared)
 	watched, inbound := combine(p.spec.Addresses, numbers...), combine(p.spec.Addresses, port.ServicesInbound)
 	outbound := combine([]netip.Addr{outboundAddr()}, port.ServicesHTTP, port.ServicesTCP, port.ServicesPod)
