@@ -146,13 +146,14 @@ func findFlow(pending *ebpf.Map, start int16) asm.Instructions {
 }
 
 // classifyRequest sets flowClientKind. HTTP/1 is an uppercase method followed by a path. That excludes the requests to
-// a forward proxy, whose port must stay raw TCP.
+// a forward proxy, whose port must stay raw TCP. So must a port that gets CONNECT with a path, as from Go's net/rpc.
 func classifyRequest() asm.Instructions {
 	const (
-		preface            = "PRI * HTTP/2.0\r\n"
-		method, path, done = "method", "path", "request_done"
+		preface                     = "PRI * HTTP/2.0\r\n"
+		connect, method, path, done = "connect", "method", "path", "request_done"
 	)
-	program := slices.Concat(loadPayload(len(preface), done), matchPayload(preface, kindHTTP2, done, method))
+	program := slices.Concat(loadPayload(len(preface), done), matchPayload(preface, kindHTTP2, done, connect),
+		setLabel(connect, matchPayload("CONNECT ", kindOther, done, method)))
 	var letters asm.Instructions
 	for i := range int16(len(preface) - 2) {
 		letters = append(letters,
@@ -172,16 +173,20 @@ func classifyRequest() asm.Instructions {
 	})
 }
 
-// classifyResponse sets flowServerKind.
+// classifyResponse sets flowServerKind. An upgrade does not count as HTTP, because an HTTP port supports only some
+// upgrades, and the first bytes do not say which one it is.
 func classifyResponse() asm.Instructions {
 	const (
-		settingsFrame = "\x00\x00?\x04\x00\x00\x00\x00\x00"
-		http2, done   = "settings", "response_done"
+		settingsFrame       = "\x00\x00?\x04\x00\x00\x00\x00\x00"
+		upgrade             = "HTTP/1.? 101"
+		http1, status, done = "http1", "status", "response_done"
 	)
 	return slices.Concat(
 		loadPayload(len(settingsFrame), done),
-		matchPayload("HTTP/1.? ", kindHTTP1, done, http2),
-		setLabel(http2, matchPayload(settingsFrame, kindHTTP2, done, done)),
+		matchPayload(settingsFrame, kindHTTP2, done, http1),
+		setLabel(http1, loadPayload(len(upgrade), done)),
+		matchPayload(upgrade, kindOther, done, status),
+		setLabel(status, matchPayload("HTTP/1.? ", kindHTTP1, done, done)),
 		asm.Instructions{asm.StoreMem(regFlow, flowServerKind, regKind, asm.Word).WithSymbol(done)},
 	)
 }

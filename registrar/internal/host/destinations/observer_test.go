@@ -105,6 +105,8 @@ func TestObserve(t *testing.T) {
 			{"GET /a/key/in/redis\r\n", "$-1\r\n"},
 			{"CONNECT example.test:443 HTTP/1.1\r\n\r\n", response},
 			{"GET http://example.test/ HTTP/1.1\r\n\r\n", response},
+			{"CONNECT /_goRPC_ HTTP/1.0\n\n", "HTTP/1.0 200 Connected to Go RPC\n\n"},
+			{"GET / HTTP/1.1\r\nUpgrade: derp\r\n\r\n", "HTTP/1.1 101 Switching Protocols\r\n\r\n"},
 			{preface, response},
 		},
 	} {
@@ -134,13 +136,13 @@ func (p *observedPod) removeObserver(tb testing.TB) {
 }
 
 func FuzzObserve(f *testing.F) {
-	for _, seed := range []string{request, preface, "ABCDEFGHIJKLMN /", "ABCDEFGHIJKLMNO /", " / HTTP/1.1\r\n\r\n\r\n", "GET /"} {
+	for _, seed := range []string{request, preface, "ABCDEFGHIJKLMN /", "ABCDEFGHIJKLMNO /", " / HTTP/1.1\r\n\r\n\r\n", "GET /", "CONNECT / HTTP/1.0"} {
 		f.Add(seed)
 	}
 	p, http1 := newObservedPod(f), regexp.MustCompile(`^[A-Z]{1,14} /`)
 	f.Fuzz(func(t *testing.T, first string) {
 		var want model.Observation
-		if len(first) >= 16 && http1.MatchString(first) {
+		if len(first) >= 16 && http1.MatchString(first) && !strings.HasPrefix(first, "CONNECT ") {
 			want.HTTP1 = 1
 		} else if first != "" {
 			want.Other = 1
