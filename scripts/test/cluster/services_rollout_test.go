@@ -8,9 +8,12 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/portolan-mesh/portolan/scripts/harness/answer"
 	"github.com/portolan-mesh/portolan/scripts/harness/expect"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 // serviceRolloutPods is the number of pods that TestServiceRollout replaces.
@@ -76,6 +79,7 @@ func rollOutTargetPorts(t *testing.T, namespace string, o rolloutOptions) *expec
 	ports := o.releases[len(o.releases)-2].advertised
 	changing := time.Now()
 	c.apply(t, namespace, renderRolloutService(fmt.Sprint(ports[0]), fmt.Sprint(ports[1]), fmt.Sprint(ports[2])))
+	c.awaitSlicePorts(t, namespace, "payments", ports)
 	changed := time.Now()
 	time.Sleep(staleWindow + rolloutInterval)
 	var calls []answer.Call
@@ -103,6 +107,26 @@ func rollOutTargetPorts(t *testing.T, namespace string, o rolloutOptions) *expec
 		}
 	}
 	return report
+}
+
+// awaitSlicePorts waits until a Service's EndpointSlices have only these ports. The mesh learns of new target ports from
+// the slices, and their controller backs off for a second or more if its cache is stale.
+func (c *cluster) awaitSlicePorts(t *testing.T, namespace, service string, ports []uint16) {
+	t.Helper()
+	wait.For(t, func() string {
+		list, err := c.client.DiscoveryV1().EndpointSlices(namespace).List(t.Context(), metav1.ListOptions{LabelSelector: discoveryv1.LabelServiceName + "=" + service})
+		if err != nil {
+			return err.Error()
+		}
+		for _, slice := range list.Items {
+			for _, p := range slice.Ports {
+				if len(slice.Endpoints) > 0 && !slices.Contains(ports, uint16(*p.Port)) {
+					return fmt.Sprintf("the EndpointSlice %s still has port %d", slice.Name, *p.Port)
+				}
+			}
+		}
+		return ""
+	})
 }
 
 // askTargetPort returns the call as if it had asked for the target port that it reached, if that is one of the two for
