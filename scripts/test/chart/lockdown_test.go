@@ -30,6 +30,9 @@ func (u user) lockDownAndUninstall(t *testing.T) {
 		! kubectl portolan check`, "FAILED: shop/stock: .*sa/check-out, but no such ServiceAccount exists.*refused ns/shop/sa/checkout")
 	u.run(t, "! kubectl label namespace shop aether.io/services-", "remove the access rules first")
 
+	// The page leaves the edit of pod templates to the reader.
+	u.run(t, `kubectl -n shop patch deployment payments -p '{"spec": {"template": {"metadata": {"annotations": {"inbound.aether.io/strict": null}}}}}'
+		kubectl -n shop rollout status --timeout=2m deployment/payments`)
 	// The pod checkout has no controller, so it stays. Its connections are all closed.
 	u.run(t, readScript(t, "docs/upgrade.md", "### Take the applications out of the mesh"))
 	awaitMeshClients()

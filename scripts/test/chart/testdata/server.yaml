@@ -15,6 +15,7 @@ spec:
   template:
     metadata:
       labels: {app: payments}
+      annotations: {inbound.aether.io/strict: "true"}
     spec:
       containers:
       - name: payments
