@@ -43,12 +43,17 @@ func (r Report) NamePods(lookup func(netip.Addr) (name string, created time.Time
 	r.editCallers(func(s *Seen) {
 		switch name, created := lookup(s.Caller.Address); {
 		case name == "":
-		case !s.Open && !s.Undated && created.Sub(pickLater(s.LastPassed, s.LastRefused)) > clockTolerance:
-			s.Pod = ""
+		case s.wasLastSeenBefore(created):
+			s.Pod, s.PodJoined = "", time.Time{}
 		default:
-			s.Pod = name
+			s.Pod, s.PodJoined = name, time.Time{}
 		}
 	})
+}
+
+// wasLastSeenBefore reports whether all of the caller's calls are known to precede t.
+func (s Seen) wasLastSeenBefore(t time.Time) bool {
+	return !s.Open && !s.Undated && t.Sub(pickLater(s.LastPassed, s.LastRefused)) > clockTolerance
 }
 
 // editCallers calls edit for each caller. It then removes the identities that are no longer expected, and the callers

@@ -63,6 +63,7 @@ func mergePorts(parts []Port, rules []Rules, trustDomain string) []Port {
 		p.Entries, p.DryRun = findEntries(rules, p.Number)
 		p.Callers = combineEqual(p.Callers, compareCallers, func(s *Seen, part Seen) {
 			s.Caller, s.Pod, s.Open = part.Caller, cmp.Or(s.Pod, part.Pod), s.Open || part.Open
+			s.PodJoined = pickLater(s.PodJoined, part.PodJoined)
 			s.Passed, s.Refused = s.Passed+part.Passed, s.Refused+part.Refused
 			s.LastPassed, s.LastRefused = pickLater(s.LastPassed, part.LastPassed), pickLater(s.LastRefused, part.LastRefused)
 			s.Undated = s.Undated || part.Undated || part.Passed > 0 && part.LastPassed.IsZero() || part.Refused > 0 && part.LastRefused.IsZero()

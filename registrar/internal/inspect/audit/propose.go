@@ -131,12 +131,14 @@ func (r Report) listSharedAccounts(s Service) (warnings []string) {
 }
 
 func (s Service) listWarnings(trustDomain string) []string {
-	var revoked, unchecked, captured, pods, addresses []string
+	var revoked, unchecked, captured, inherited, pods, addresses []string
 	for _, p := range s.Ports {
 		for _, seen := range p.Callers {
 			switch {
 			case !seen.GotThrough():
 				continue
+			case seen.Pod != "" && seen.wasLastSeenBefore(seen.PodJoined):
+				inherited = append(inherited, fmt.Sprintf("%s (%s)", seen.Pod, seen.Caller.Address))
 			case seen.Pod != "" && seen.Captured:
 				captured = append(captured, fmt.Sprintf("%s (%s)", seen.Pod, seen.Caller.Address))
 			case seen.Pod != "":
@@ -164,6 +166,8 @@ func (s Service) listWarnings(trustDomain string) []string {
 	warn("no pod with a known rule has this name now, but the key also applies to renamed pods, whose current rule may refuse these callers: %s", unchecked)
 	warn("the addresses of these mesh pods called in plaintext, so the rule admits both their addresses and their identities: %s; "+
 		"restart or reconnect the pods, and remove the addresses only if `access --since` then shows no plaintext from these workloads", captured)
+	warn("these pods joined the mesh after the last call from their addresses, so earlier pods may have made the calls: %s; "+
+		"remove such a pod's address and identity unless it is a caller", inherited)
 	warn("these pods call in plaintext, and get new addresses when they are replaced: %s; bring their calls into the mesh, or admit the pod range", pods)
 	warn("these addresses call in plaintext: %s; if they can change, admit their range", addresses)
 	return warnings

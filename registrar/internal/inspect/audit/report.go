@@ -91,6 +91,8 @@ type Seen struct {
 	Caller access.Caller `json:"caller"`
 	// Pod is the namespace/name of the pod that now has a plaintext client's address, if that is known.
 	Pod string `json:"pod,omitempty"`
+	// PodJoined is when that pod joined the mesh, which may be long after it got the address. NamePods clears it.
+	PodJoined time.Time `json:"podJoined,omitzero"`
 	// Captured is set if both pods use the mesh for Services. Excluded ports and Services that are not carried still bypass it.
 	Captured bool `json:"captured,omitempty"`
 	// PlaintextFrom has the addresses of the captured pods with this identity that got through in plaintext. Their next

@@ -72,12 +72,12 @@ func (c *Access) listPeers() map[netip.Addr]auditcollect.Peer {
 	peers := map[netip.Addr]auditcollect.Peer{}
 	for _, ep := range c.src.Registry.Snapshot() {
 		for _, address := range ep.Addresses {
-			peers[address] = auditcollect.Peer{Name: podName(ep), Identity: ep.Identity, IsCaptured: ep.Metadata[model.ServicesKey] != ""}
+			peers[address] = auditcollect.Peer{Name: podName(ep), Identity: ep.Identity, IsCaptured: ep.Metadata[model.ServicesKey] != "", Joined: ep.Since}
 		}
 	}
 	for _, p := range c.src.Pods.Pods() {
 		for _, address := range p.Addresses {
-			peers[address] = auditcollect.Peer{Name: p.Namespace + "/" + p.Name, Identity: p.Identity, IsCaptured: p.Services.State == model.ServicesOn}
+			peers[address] = auditcollect.Peer{Name: p.Namespace + "/" + p.Name, Identity: p.Identity, IsCaptured: p.Services.State == model.ServicesOn, Joined: p.Since}
 		}
 	}
 	return peers

@@ -43,6 +43,8 @@ type Peer struct {
 	Identity model.Identity
 	// IsCaptured is set if the pod uses the mesh for Kubernetes Services and pod IPs.
 	IsCaptured bool
+	// Joined is when the pod joined the mesh.
+	Joined time.Time
 }
 
 // Pod is a local pod with the plaintext that it has received.
@@ -155,7 +157,7 @@ func (f Facts) listObservations() []observation {
 		add := func(address netip.Addr, number uint16, s audit.Seen) {
 			s.Caller.Address = address.Unmap().WithZone("")
 			peer := f.Peers[s.Caller.Address]
-			s.Pod, s.Captured = peer.Name, peer.IsCaptured && p.Services.State == model.ServicesOn
+			s.Pod, s.PodJoined, s.Captured = peer.Name, peer.Joined, peer.IsCaptured && p.Services.State == model.ServicesOn
 			all = append(all, observation{service: findService(p.Pod), port: number, Seen: s})
 			if s.Captured && s.GotThrough() {
 				next := audit.Seen{Caller: access.Caller{ID: peer.Identity.SPIFFE()}, PlaintextFrom: []netip.Addr{s.Caller.Address}}

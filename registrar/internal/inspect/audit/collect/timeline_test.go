@@ -2,6 +2,7 @@ package collect
 
 import (
 	"net/netip"
+	"strings"
 	"testing"
 	"time"
 
@@ -52,11 +53,16 @@ func TestProposeIdentityOfPlaintextClient(t *testing.T) {
 		pod.Services.State = model.ServicesOn
 		pod.Traffic.Clients = []inbound.Client{{Address: address, Port: 8080, Admitted: 1, LastAdmitted: noon().Add(-time.Hour)}}
 		f := newFacts("node1", pod)
-		f.Peers = map[netip.Addr]Peer{address: {"shop/pool", model.Identity{TrustDomain: trustDomain, Namespace: "shop", Account: "pool"}, tt.isCaptured}}
+		f.Peers = map[netip.Addr]Peer{address: {"shop/pool", model.Identity{TrustDomain: trustDomain, Namespace: "shop", Account: "pool"}, tt.isCaptured, noon()}}
 		r := f.BuildReport("")
+		// A registrar does not know when the pod was created.
+		const doubt = "earlier pods may have made the calls: shop/pool (10.1.0.7)"
+		if got := formatScript(t, r.Propose(noon())); !strings.Contains(got, doubt) {
+			t.Errorf("%+v: the node's proposal lacks %q:\n%s", tt, doubt, got)
+		}
 		r.NamePods(func(a netip.Addr) (string, time.Time) { return f.Peers[a].Name, tt.created })
-		if got := r.Propose(noon())[0].Value; got != tt.want {
-			t.Errorf("%+v: got %q", tt, got)
+		if got := r.Propose(noon()); got[0].Value != tt.want || strings.Contains(formatScript(t, got), doubt) {
+			t.Errorf("%+v: got %+v", tt, got)
 		}
 	}
 }
