@@ -42,6 +42,7 @@ func checkCluster(ctx context.Context, c *kubectl.Cluster) ([]check.Result, erro
 	merged := mergeChecks(nodes, found, c.Namespace)
 	for i := range merged {
 		merged[i].VerifyAccounts(ctx, c)
+		merged[i].VerifySelectors(ctx, c)
 	}
 	return append(check.ReferToCallers(merged), checkTemplates(ctx, c), check.Capacity(ctx, c), check.Image(ctx, c)), nil
 }

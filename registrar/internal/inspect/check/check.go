@@ -30,6 +30,8 @@ type Result struct {
 	Uncounted []string                `json:"uncounted,omitempty"`
 	// Unmarked is a node's data for the check ProtocolsName.
 	Unmarked []status.UnmarkedPort `json:"unmarked,omitempty"`
+	// HeadlessSelectors holds the selector of each headless Service, by namespace/name, for VerifySelectors.
+	HeadlessSelectors map[string]string `json:"headlessSelectors,omitempty"`
 	// Node is the cluster node that was checked. Its name is the first word of Name. Node is empty for a cluster-wide
 	// check, and when the command runs on the node itself.
 	Node kubectl.Node `json:"-"`

@@ -2,10 +2,13 @@ package check
 
 import (
 	"cmp"
+	"context"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/kubectl"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -23,7 +26,7 @@ func checkKubeServices(services []status.KubeService) Result {
 	// A Service without a ClusterIP is never carried, so it must not crowd out the others.
 	rank := func(s status.KubeService) int { return min(len(s.ClusterIPs), 1) }
 	services = slices.SortedStableFunc(slices.Values(services), func(a, b status.KubeService) int { return rank(b) - rank(a) })
-	out := Result{Name: KubeServicesName}
+	out := Result{Name: KubeServicesName, HeadlessSelectors: map[string]string{}}
 	carried, omitted := 0, 0
 	for _, s := range services {
 		if s.Carried {
@@ -34,6 +37,9 @@ func checkKubeServices(services []status.KubeService) Result {
 		}
 		if s.UnmatchedSelector != "" { // the kernel refuses its connections, so no other check sees a failure
 			out.Warnings, s.UnmatchedSelector = append(out.Warnings, s.Service+": "+status.DescribeUnmatched(s.Service, s.UnmatchedSelector)), ""
+		}
+		if s.HeadlessSelector != "" {
+			out.HeadlessSelectors[s.Service] = s.HeadlessSelector
 		}
 		notes := s.ListExceptions()
 		if len(notes) > 0 && (omitted > 0 || len(out.Notes)+len(notes) > maxNotes) {
@@ -50,6 +56,24 @@ func checkKubeServices(services []status.KubeService) Result {
 	out.Warnings = limitLines(out.Warnings)
 	out.Found = fmt.Sprintf("%d of %d carried by the mesh", carried, len(services))
 	return out
+}
+
+// VerifySelectors replaces the result's HeadlessSelectors with a warning for each one that matches no pod. The kubectl
+// plugin does this, so that the API server gets one list request instead of one from each node.
+func (c *Result) VerifySelectors(ctx context.Context, cluster *kubectl.Cluster) {
+	unmatched := c.HeadlessSelectors
+	if c.HeadlessSelectors = nil; len(unmatched) == 0 {
+		return
+	}
+	if err := cluster.VisitHeadlessWithEndpoints(ctx, func(service string) { delete(unmatched, service) }); err != nil {
+		c.Warnings = append(c.Warnings, notChecked+" for the selectors of headless Services, because the EndpointSlices cannot be listed: "+err.Error())
+		return
+	}
+	var warnings []string
+	for _, service := range slices.Sorted(maps.Keys(unmatched)) {
+		warnings = append(warnings, service+": "+status.DescribeUnmatched(service, unmatched[service]))
+	}
+	c.Warnings = append(c.Warnings, limitLines(warnings)...)
 }
 
 // Claim is a pod's address in a ServiceEndpoint that is also the ClusterIP of a Kubernetes Service.

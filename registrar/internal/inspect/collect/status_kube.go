@@ -35,6 +35,9 @@ func convertKubeService(v services.View, causes map[string]string) status.KubeSe
 		Service: v.Key.String(), ClusterIPs: append([]netip.Addr{}, v.ClusterIPs...), Carried: v.Carried(), Reason: explainNotCarried(v),
 		Ports: []status.KubeServicePort{}, UnmatchedSelector: v.UnmatchedSelector,
 	}
+	if v.Reason == services.Headless {
+		out.HeadlessSelector = v.Selector
+	}
 	// Any other reason applies whatever the pods do.
 	namePods := v.Carried() || v.Reason == services.NoMeshEndpoints && v.HasSelector
 	plaintext := map[string]status.PlaintextEndpoint{}

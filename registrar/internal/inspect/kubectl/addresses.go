@@ -7,6 +7,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
 )
 
 // AddressOwner is the pod that has an address.
@@ -27,4 +28,15 @@ func (c *Cluster) ListPodAddresses(ctx context.Context) (map[netip.Addr]AddressO
 		}
 	})
 	return pods, err
+}
+
+// VisitHeadlessWithEndpoints calls visit with the namespace/name of each headless Service that has an endpoint, ready or
+// not. It may visit a Service more than once.
+func (c *Cluster) VisitHeadlessWithEndpoints(ctx context.Context, visit func(service string)) error {
+	query := url.Values{"labelSelector": {corev1.IsHeadlessService}}
+	return visitObjects(ctx, c, "/apis/discovery.k8s.io/v1/endpointslices", query, func(s *discoveryv1.EndpointSlice) {
+		if len(s.Endpoints) > 0 {
+			visit(s.Namespace + "/" + s.Labels[discoveryv1.LabelServiceName])
+		}
+	})
 }

@@ -19,6 +19,8 @@ type KubeService struct {
 	Ports   []KubeServicePort `json:"ports"`
 	// UnmatchedSelector is the selector if the Service has no endpoints.
 	UnmatchedSelector string `json:"unmatchedSelector,omitempty"`
+	// HeadlessSelector is the selector of a headless Service, whose endpoints a registrar does not watch.
+	HeadlessSelector string `json:"headlessSelector,omitempty"`
 	// Plaintext are the endpoints that do not use the mesh, sorted by name.
 	Plaintext []PlaintextEndpoint `json:"plaintext,omitempty"`
 	// Lost names the ready endpoints that get no calls because their ServiceEndpoint has disappeared, sorted.
