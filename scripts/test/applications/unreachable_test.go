@@ -65,7 +65,11 @@ listen web
 	if _, err := blocked.TCP(t.Context(), good6(5432), "hello"); err != nil {
 		t.Errorf("a call to an excluded port: %v", err)
 	}
-	(&diagnosedShop{node: m.node}).awaitCommand(t, "explain default/proxy "+formatAddress(failing, 8080), 2, "cannot connect to 1 of 1 pods")
+	tools := &diagnosedShop{node: m.node}
+	tools.awaitCommand(t, "explain default/proxy "+formatAddress(failing, 8080), 2, "cannot connect to 1 of 1 pods")
+	const finding = "pod default/failing does not respond to default/proxy, so the mesh refuses"
+	tools.awaitCommand(t, "check --strict", 2, "pod IPs warning: "+finding, "pod default/good does not respond to default/blocked, ")
+	tools.awaitCommand(t, "status", 0, finding)
 	if log := haproxy.Log(); strings.Contains(log, "web/failing is UP") {
 		t.Errorf("the refusal was interrupted:\n%s", log)
 	}

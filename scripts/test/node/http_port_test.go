@@ -3,7 +3,6 @@ package node
 import (
 	"bufio"
 	"encoding/json"
-	"fmt"
 	"io"
 	"net"
 	"net/netip"
@@ -68,7 +67,7 @@ func TestUnusualCallsToHTTPPorts(t *testing.T) {
 				return describeWrongVerdict(t, c.node, "shop/client "+tc.address, 2, rejected+": "+tc.fix)
 			})
 		}
-		awaitCheckOutput(t, c.node, "shop/web port 80: all recent calls from \\S+ failed: "+rejected)
+		awaitFinding(t, c.node, "shop/web port 80: all recent calls from \\S+ failed: "+rejected)
 		nodetest.AwaitMetric(t, 1, "portolan_failed_requests_total", `reporter="source"`, `destination_service="web"`, `port="80"`, `code="404"`)
 		awaitPage(t, console, "→ shop/web:80 [^→]*"+rejected)
 	})
@@ -78,7 +77,7 @@ func TestUnusualCallsToHTTPPorts(t *testing.T) {
 		must(t, err)
 		const delayed = "waited 15 seconds, .* set appProtocol: tcp on the Service's port"
 		awaitVerdict(t, c.node, "shop/client "+db.Address(80), 1, "the last call "+delayed)
-		awaitCheckOutput(t, c.node, "shop/db port 80: recent calls from \\S+ "+delayed)
+		awaitFinding(t, c.node, "shop/db port 80: recent calls from \\S+ "+delayed)
 
 		_, err = dialAndWrite(t, client, db.Address(80), "\x00not HTTP\n").Read(make([]byte, 1))
 		must(t, err)
@@ -96,15 +95,4 @@ func dialAndWrite(t *testing.T, from *node.Pod, address, text string) net.Conn {
 	_, err = io.WriteString(conn, text)
 	must(t, err)
 	return conn
-}
-
-// awaitCheckOutput waits until a problem or a warning of `registrar check` matches the pattern.
-func awaitCheckOutput(t *testing.T, n *node.Node, pattern string) {
-	t.Helper()
-	wait.Within(t, readyTimeout, func() string {
-		if got := fmt.Sprint(nodetest.QueryRegistrar[[]struct{ Problems, Warnings []string }](t, n, "check")); !regexp.MustCompile(pattern).MatchString(got) {
-			return "no " + pattern + " in " + got
-		}
-		return ""
-	})
 }

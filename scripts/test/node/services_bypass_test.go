@@ -42,7 +42,7 @@ func TestConnectionsOlderThanLabel(t *testing.T) {
 	awaitIdentity(t, client, web.Address(80), true)
 	kept = append(kept, holdTCP(t, client, web.Address(81)), holdTCP(t, client, podAddress(server, 5432)))
 	const finding, restart = "sts/buyer in shop still has plaintext connections to ", " .*kubectl -n shop rollout restart sts/buyer"
-	awaitRegistrarOutput(t, c.node, "check --strict", 2, finding+"shop/web:80"+restart, finding+"pod shop/web-1:5432", `port 5432: \d+ admitted, 0 refused, 1 open now`)
+	awaitRegistrarOutput(t, c.node, "check --strict", 2, finding+"shop/web:80"+restart, finding+"pod shop/web-1:5432", `port 5432: \d+ admitted, 0 refused, 2 open now`)
 	awaitRegistrarOutput(t, c.node, "status", 0, finding+"shop/web:80"+restart)
 	awaitVerdict(t, c.node, "shop/client web:80", 0, "with mutual TLS on new connections; .* still has 1 plaintext connection"+restart)
 	awaitPage(t, startConsole(t, c.node), "plaintext shop/buyer → shop/web:80 connected before"+restart)

@@ -21,6 +21,8 @@ tests:
   - {series: 'portolan_registry_refused{instance="good"}', values: '0x20'}
   - {series: 'portolan_contested_addresses{instance="bad"}', values: '1x20'}
   - {series: 'portolan_contested_addresses{instance="good"}', values: '0x20'}
+  - {series: 'portolan_unreachable_pod_ips{instance="bad"}', values: '1x9 0 1x10'}
+  - {series: 'portolan_unreachable_pod_ips{instance="one call"}', values: '1x10 0x10'}
   - {series: 'portolan_claimed_cluster_ips{instance="bad"}', values: '1x20'}
   - {series: 'portolan_claimed_cluster_ips{instance="good"}', values: '0x20'}
   - {series: 'portolan_access_unused_key{instance="a", destination_namespace="shop", key="allow.inbound.aether.io/db"}', values: '1x5 stale'}
@@ -81,6 +83,13 @@ tests:
       exp_annotations:
         summary: Pods of several nodes claim the same address.
         description: One of them gets no requests. The registrars' logs name both.
+  - eval_time: 15m
+    alertname: PortolanPodsUnreachable
+    exp_alerts:
+    - exp_labels: {severity: warning, instance: bad}
+      exp_annotations:
+        summary: Pods on bad keep calling pods that do not respond.
+        description: The mesh refuses their connections to those pod IPs without counting them. `kubectl portolan check` names the pods.
   - eval_time: 10m
     alertname: PortolanClusterIPClaimed
     exp_alerts:

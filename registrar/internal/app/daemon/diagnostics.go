@@ -28,7 +28,7 @@ func (d *daemon) newCollectors() collect.Collectors {
 		DNS: d.names, Identities: d.identities, XDS: d.cache, Handover: d.handover, Callers: &d.callers,
 		Counters: d.counters, Readiness: d.checkReadiness, Protocols: d.protocols, Observer: d.capture.Destinations,
 	}
-	src.ListBypasses = d.newBypassFinder().List
+	src.ListBypasses, src.ListRefusals = d.newBypassFinder().List, d.refusals.list
 	if d.cluster != nil {
 		src.Cluster = &collect.Cluster{
 			Client: d.cluster.client, Source: d.cluster.source, Namespace: d.cfg.Cluster.Namespace, HasSigner: d.cfg.Identity.Kind == identityCluster,

@@ -87,6 +87,7 @@ type daemon struct {
 	removal    *daemonset.Removal    // nil if the plugin is never uninstalled
 	taint      *startuptaint.Remover // nil if the node's taints are not changed
 	callers    auditcollect.Recorder
+	refusals   currentRefusals
 	counters   *collect.Counters
 	started    time.Time
 }

@@ -3,6 +3,7 @@ package daemon
 import (
 	"context"
 	"net/netip"
+	"sync/atomic"
 
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/plugins/capture"
@@ -16,7 +17,7 @@ import (
 // refuseUnreachable refuses connections to the pod IPs that do not respond, until ctx is canceled.
 func (d *daemon) refuseUnreachable(ctx context.Context) {
 	unreachable.Run(ctx, unreachable.Config{
-		Log: d.componentLogger("connections"), ListPods: d.pods.Pods,
+		Log: d.componentLogger("connections"), ListPods: d.pods.Pods, Report: d.refusals.set,
 		FindOwner: func(address netip.Addr) (model.PodRef, bool) {
 			v, ok := d.publisher.Kube().LookupAddress(address)
 			return v.Pod, ok && v.Service == nil
@@ -25,6 +26,20 @@ func (d *daemon) refuseUnreachable(ctx context.Context) {
 			return &callerNetwork{connection.DialMonitor{Path: netns, Port: port.ServicesInbound}, d.capture.Destinations}
 		},
 	})
+}
+
+// currentRefusals holds the latest report of unreachable.Run for the diagnostics. It is safe for concurrent use.
+type currentRefusals struct {
+	latest atomic.Pointer[[]unreachable.Refusal]
+}
+
+func (r *currentRefusals) set(all []unreachable.Refusal) { r.latest.Store(&all) }
+
+func (r *currentRefusals) list() []unreachable.Refusal {
+	if all := r.latest.Load(); all != nil {
+		return *all
+	}
+	return nil
 }
 
 // callerNetwork implements unreachable.Network.

@@ -187,7 +187,7 @@ func (j callJudge) judgeFailures(r traffic.Recent) (finding callFinding, ok bool
 	case r.Failed < r.Calls:
 		finding.amount = "some recent"
 	case age > callWarningTimeout:
-		finding.health, finding.amount, finding.outlook = Healthy, "the last", fmt.Sprintf("there were no calls in the last %.0f minutes", callWarningTimeout.Minutes())
+		finding.health, finding.amount, finding.outlook = Healthy, "the last", fmt.Sprintf("the mesh has counted no calls in the last %.0f minutes", callWarningTimeout.Minutes())
 		return finding, excuse == ""
 	case excuse != "":
 		finding.outlook = excuse

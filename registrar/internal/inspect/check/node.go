@@ -70,6 +70,9 @@ func (f NodeFacts) Check() []Result {
 		checkPlaintext(f.Plaintext, f.Uncounted),
 	}
 	out = append(out, checkBypasses(s.Bypasses)...)
+	if texts := status.DescribeUnreachable(s.Unreachable); len(texts) > 0 {
+		out = append(out, Result{Name: "pod IPs", Warnings: limitLines(texts)})
+	}
 	if f.Settings != "" {
 		out = append(out, NewResult("settings", f.Settings))
 	}

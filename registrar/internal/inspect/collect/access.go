@@ -26,11 +26,7 @@ type Access struct{ src Sources }
 
 // Collect returns the callers of this node's pods in a namespace, or in all namespaces if that is empty.
 func (c *Access) Collect(ctx context.Context, namespace string) audit.Report {
-	facts, hasAllOpen := c.collectAccessFacts(namespace)
-	for i, p := range facts.Pods {
-		connected, err := listConnected(p.Pod)
-		facts.Pods[i].Connected, facts.Pods[i].Err = connected, cmp.Or(p.Err, err)
-	}
+	facts, hasAllOpen := c.collectWithConnections(namespace)
 	envoy, err := c.src.Counters.readEnvoyCallers(ctx)
 	facts.Calls, facts.Limits, facts.Since = envoy.calls, envoy.limits, cmp.Or(envoy.started, facts.Now)
 	if oldest := facts.Now.Add(-audit.Window); facts.Since.Before(oldest) {
@@ -96,6 +92,17 @@ func (c *Access) collectAccessFacts(namespace string) (facts auditcollect.Facts,
 	return facts, hasAllOpen
 }
 
+// collectWithConnections is like collectAccessFacts, with the open plaintext connections.
+func (c *Access) collectWithConnections(namespace string) (facts auditcollect.Facts, hasAllOpen bool) {
+	facts, hasAllOpen = c.collectAccessFacts(namespace)
+	for i, p := range facts.Pods {
+		if connected, err := listConnected(p.Pod); !errors.Is(err, fs.ErrNotExist) { // otherwise the pod has just terminated
+			facts.Pods[i].Connected, facts.Pods[i].Err = connected, cmp.Or(p.Err, err)
+		}
+	}
+	return facts, hasAllOpen
+}
+
 // listConnected returns a pod's open plaintext connections. This takes much longer than reading its counters.
 func listConnected(p model.Pod) ([]inbound.Client, error) {
 	return inbound.Filter{MeshPorts: []uint16{port.MeshInbound, port.ServicesInbound}}.ListOpen(p.Netns)
@@ -121,18 +128,18 @@ func (c *Access) NewMetrics() func(nodemetrics.InboundCounts) prometheus.Gathere
 	}
 }
 
-// countPlaintext returns the plaintext connections to this node's pods, and the pods whose counters cannot be read.
-func (c *Access) countPlaintext() (counts []status.PlaintextCount, uncounted []string) {
-	facts, _ := c.collectAccessFacts("")
-	for _, p := range facts.Pods {
+// countPlaintext returns the plaintext connections to the pods, and the pods whose counters cannot be read.
+func (c *Access) countPlaintext(pods []auditcollect.Pod) (counts []status.PlaintextCount, uncounted []string) {
+	for _, p := range pods {
 		service := p.Namespace + "/" + p.ReportedName()
-		connected, err := listConnected(p.Pod)
-		for _, client := range connected {
-			if _, isMeshed := c.src.Kube.LookupAddress(client.Address); !isMeshed || p.Services.State != model.ServicesOn {
-				counts = append(counts, status.PlaintextCount{Service: service, Port: client.Port, Open: client.Admitted})
+		for _, client := range p.Connected {
+			count := status.PlaintextCount{Service: service, Port: client.Port, Open: client.Admitted}
+			if view, isMeshed := c.src.Kube.LookupAddress(client.Address); isMeshed && p.Services.State == model.ServicesOn {
+				count.OpenByPod = map[string]uint64{formatPodRef(view.Pod): count.Open}
 			}
+			counts = append(counts, count)
 		}
-		if p.Err != nil || err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if p.Err != nil {
 			uncounted = append(uncounted, p.Namespace+"/"+p.Name)
 		}
 		counts = append(counts, convertTraffic(service, p.Traffic)...)

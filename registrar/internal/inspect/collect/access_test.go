@@ -3,6 +3,8 @@ package collect
 import (
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+
 	"github.com/portolan-mesh/portolan/plugins/inbound"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 )
@@ -18,7 +20,7 @@ func TestPlaintextBeyondPortLimit(t *testing.T) {
 		traffic.Ports = append(traffic.Ports, inbound.Client{Port: number + 1, Refused: 2})
 	}
 	got := convertTraffic("shop/web", traffic)
-	if want := (status.PlaintextCount{Service: "shop/web", Refused: 1000 - 2*inbound.MaxPorts}); got[len(got)-1] != want {
+	if want := (status.PlaintextCount{Service: "shop/web", Refused: 1000 - 2*inbound.MaxPorts}); !cmp.Equal(got[len(got)-1], want) {
 		t.Errorf("the last count is %+v, want %+v", got[len(got)-1], want)
 	}
 }

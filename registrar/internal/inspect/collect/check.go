@@ -33,11 +33,12 @@ func (c *Check) Collect(ctx context.Context) check.NodeFacts {
 		Probe:  c.testProbe(ctx), Namespaces: c.collectNamespaceFacts(), Calls: c.collectCallFacts(ctx),
 		Paths: c.testPaths(ctx), Settings: c.src.Refusal,
 	}
-	facts.Callers = c.access.collectCallerFacts(ctx)
+	inbound, _ := c.access.collectWithConnections("")
+	facts.Plaintext, facts.Uncounted = c.access.countPlaintext(inbound.Pods)
+	facts.Callers = c.access.collectCallerFacts(ctx, inbound)
 	facts.Claims = FindClaims(facts.Records, c.src.Kube.LookupAddress)
 	facts.Protocols = c.collectProtocolFacts()
 	facts.SocketLB = testSocketLB(ctx, facts.Status.KubeServices)
-	facts.Plaintext, facts.Uncounted = c.access.countPlaintext()
 	return facts
 }
 

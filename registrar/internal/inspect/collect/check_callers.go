@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/api/annotation"
+	auditcollect "github.com/portolan-mesh/portolan/registrar/internal/inspect/audit/collect"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/check"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -14,22 +14,18 @@ import (
 // callerFactsTimeout is like callFactsTimeout, for the callers of this node's pods.
 const callerFactsTimeout = 3 * time.Second
 
-// collectCallerFacts returns nil if no pod of this node has an access rule or a dry run.
-func (c *Access) collectCallerFacts(ctx context.Context) *check.CallerFacts {
-	if !slices.ContainsFunc(c.src.Pods.Pods(), func(p model.Pod) bool { return p.Access.Rule.Restricts() || p.Access.DryRun.Restricts() }) {
+// collectCallerFacts adds Envoy's counters to the facts about this node's pods. It returns nil if no pod has an access rule
+// or a dry run.
+func (c *Access) collectCallerFacts(ctx context.Context, facts auditcollect.Facts) *check.CallerFacts {
+	if !slices.ContainsFunc(facts.Pods, func(p auditcollect.Pod) bool { return p.Access.Rule.Restricts() || p.Access.DryRun.Restricts() }) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, callerFactsTimeout)
 	defer cancel()
 	envoy, err := c.src.Counters.sampleCallers(ctx)
-	facts, _ := c.collectAccessFacts("")
 	facts.Calls, facts.LastCalls, facts.Peers = envoy.calls, envoy.last, c.listPeers()
 	out, workloads := check.CallerFacts{Err: err}, c.indexWorkloads()
-	for i, p := range facts.Pods {
-		// Only an address can admit a pod whose identity is refused.
-		if slices.ContainsFunc(p.Access.Rule, func(e access.Entry) bool { return len(e.Callers.Ranges) > 0 }) {
-			facts.Pods[i].Connected, _ = listConnected(p.Pod) // the access command reports the error
-		}
+	for _, p := range facts.Pods {
 		if w, ok := workloads[p.UID]; ok && hasLeft(p.Pod, w) {
 			out.Left = append(out.Left, p.Pod)
 		}

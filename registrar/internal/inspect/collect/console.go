@@ -36,13 +36,14 @@ func (c *Console) Collect(ctx context.Context, services bool) reading.Reading {
 		}
 	}
 	r.Unmarked, _ = c.src.listUnmarkedPorts() // check reports the error
+	inbound, _ := c.access.collectWithConnections("")
 	var uncounted []string
-	r.Plaintext, uncounted = c.access.countPlaintext()
+	r.Plaintext, uncounted = c.access.countPlaintext(inbound.Pods)
 	for _, pod := range uncounted {
 		r.PodProblems[pod] = append(r.PodProblems[pod], "its plaintext connections are not counted: if this persists, check the registrar's log")
 	}
 	bypasses := c.src.ListBypasses(bypass.Selector{})
-	r.Bypasses, r.Problems = bypasses.Found, bypasses.Problems
+	r.Bypasses, r.Problems, r.Unreachable = bypasses.Found, bypasses.Problems, c.src.listUnreachable()
 	if missing := c.src.Readiness().Describe(); missing != "" {
 		r.Problems = append(r.Problems, missing)
 	}

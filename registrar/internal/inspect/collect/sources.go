@@ -23,6 +23,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/attach"
 	podsource "github.com/portolan-mesh/portolan/registrar/internal/pod/source"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/unreachable"
 )
 
 // Sources is what the collectors read. Its interfaces omit the methods that change a component.
@@ -44,6 +45,8 @@ type Sources struct {
 	Counters   *Counters
 	// ListBypasses is [bypass.Finder.List].
 	ListBypasses func(bypass.Selector) status.BypassReport
+	// ListRefusals returns the pod IPs that do not respond to this node's pods.
+	ListRefusals func() []unreachable.Refusal
 	// Readiness returns the problems for which /readyz fails now.
 	Readiness func() Readiness
 

@@ -44,7 +44,7 @@ func (c *Status) Collect(ctx context.Context) status.Document {
 		Version: c.src.Version, Node: c.src.Node, Started: c.src.Started, Missing: c.src.Readiness().Describe(),
 		Registry: status.Registry{Backend: c.src.Backend, SetAside: c.src.SetAside},
 		Envoy:    []status.Envoy{}, NACKs: []status.NACK{}, Attachments: []status.Attachment{}, Outside: []status.OutsidePod{}, Services: []status.Service{},
-		Unknown: c.src.Mesh.Asked(), Bypasses: c.src.ListBypasses(bypass.Selector{}),
+		Unknown: c.src.Mesh.Asked(), Bypasses: c.src.ListBypasses(bypass.Selector{}), Unreachable: c.src.listUnreachable(),
 	}
 	doc.Ready = doc.Missing == ""
 	doc.Registry.Problem = cmp.Or(status.ErrorText(c.src.Registry.Health()), c.src.Cluster.checkPodsSynced())

@@ -122,10 +122,37 @@ func (v *view) addRefusal(r traffic.RefusalStats) {
 
 // addOutsideCalls adds an edge for each port that had plaintext connections from outside the mesh.
 func (v *view) addOutsideCalls() {
+	hasOwnEdges := map[string]bool{}
+	for _, r := range v.nodes {
+		for _, b := range r.Bypasses {
+			hasOwnEdges[b.Namespace+"/"+b.Pod] = true
+		}
+	}
 	for _, c := range v.plaintext {
-		e := v.ensureEdge(edgeKey{Caller: outsideCaller, Service: c.Service, Port: v.services[c.Service].translatePort(formatPort(c.Port))})
+		open := c.Open
+		for pod, count := range c.OpenByPod {
+			if hasOwnEdges[pod] {
+				open -= min(open, count)
+			}
+		}
+		if c.Admitted+c.Refused+open == 0 {
+			continue
+		}
+		s := v.services[c.Service]
+		e := v.ensureEdge(edgeKey{Caller: outsideCaller, Service: c.Service, Port: s.translatePort(formatPort(c.Port))})
 		e.Admitted, e.Rejected = e.Admitted+c.Admitted, e.Rejected+c.Refused
-		e.Bypassing += c.Open
+		e.addUncounted(s.byPort[e.Port], open)
+	}
+}
+
+// addUncounted adds open connections that Envoy does not see. p is the edge's port, and may be nil.
+func (e *edge) addUncounted(p *portView, connections uint64) {
+	if connections == 0 {
+		return
+	}
+	e.Bypassing, e.Calls.Uncounted = e.Bypassing+connections, true
+	if p != nil {
+		p.Plaintext, p.Uncounted = true, true
 	}
 }
 
@@ -135,9 +162,9 @@ func (v *view) addBypass(b status.Bypass) {
 	if s.byPort[number] == nil {
 		s.addPort(number, "tcp").Unlisted = true
 	}
-	s.byPort[number].Plaintext = true
 	e := v.ensureEdge(edgeKey{Caller: b.Caller, Service: s.Key, Port: number})
-	e.Bypassing, e.bypass = e.Bypassing+uint64(b.Connections), cmp.Or(e.bypass, &b)
+	e.bypass = cmp.Or(e.bypass, &b)
+	e.addUncounted(s.byPort[number], uint64(b.Connections))
 }
 
 // translatePort returns the service's port for a port that a server's node reports, which may be a target port.

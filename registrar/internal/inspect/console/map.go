@@ -265,7 +265,7 @@ func describeEdge(e *edge) edgeView {
 		addLine(unmeasured, unknown)
 	case e.Rate() == 0 && e.Calls.Open > 0:
 		addLine(active, fmt.Sprint(e.Calls.Open, " open"))
-	case e.Calls.Incomplete:
+	case e.Calls.Incomplete || e.Calls.Uncounted:
 		addLine(active, "≥ "+formatRate(e.Rate()))
 	default:
 		addLine(max(e.State(), active), formatRate(e.Rate()))

@@ -98,7 +98,9 @@ func buildView(m *reading.Mesh) *view {
 	v.addServices(m.Services)
 	v.addAccess(v.nodes)
 	v.addUnmarkedPorts()
+	unreachable := m.IndexUnreachable()
 	for _, flow := range m.History.Flows() {
+		flow.Uncounted = unreachable.Affects(flow.Flow)
 		v.addFlow(flow)
 	}
 	for _, r := range m.History.Refusals() {

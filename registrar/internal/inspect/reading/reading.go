@@ -22,6 +22,8 @@ type Reading struct {
 	Plaintext []status.PlaintextCount `json:"plaintext,omitempty"`
 	// Bypasses are the plaintext connections of the node's pods that are older than the label.
 	Bypasses []status.Bypass `json:"bypasses,omitempty"`
+	// Unreachable lists the pod IPs to which the connections of the node's pods are refused.
+	Unreachable []status.Unreachable `json:"unreachable,omitempty"`
 	// Unmarked lists the Service ports without a protocol that the node's pods have called.
 	Unmarked []status.UnmarkedPort `json:"unmarked,omitempty"`
 	// Workloads lists the node's pods, including pods that serve no port. An older registrar omits it.

@@ -27,6 +27,8 @@ type Document struct {
 	KubeServicesProblem string `json:"kubernetesServicesProblem,omitempty"`
 	// Bypasses is omitted if no pod uses the mesh for Services.
 	Bypasses BypassReport `json:"bypasses,omitzero"`
+	// Unreachable lists the pod IPs to which the connections of this node's pods are refused.
+	Unreachable []Unreachable `json:"unreachable,omitempty"`
 	// Federation is omitted if federation is disabled.
 	Federation *Federation `json:"federation,omitempty"`
 }

@@ -15,9 +15,11 @@ type PlaintextCount struct {
 	Port     uint16 `json:"port"`
 	Admitted uint64 `json:"admitted"`
 	Refused  uint64 `json:"refused"`
-	// Open counts the open connections, which may be older than the other counts. It omits clients that use the mesh for
-	// Services, whose nodes report a Bypass.
+	// Open counts the open connections, which may be older than the other counts.
 	Open uint64 `json:"open,omitempty"`
+	// OpenByPod holds the part of Open whose clients use the mesh for Services, by namespace/name. Their nodes report these
+	// connections as a Bypass too, unless new connections would also be plaintext.
+	OpenByPod map[string]uint64 `json:"openByPod,omitempty"`
 }
 
 // FormatPort returns the port for display.
@@ -35,13 +37,17 @@ func SumPlaintext(counts []PlaintextCount) []PlaintextCount {
 	}
 	var out []PlaintextCount
 	for _, c := range slices.SortedFunc(slices.Values(counts), compare) {
-		if last := len(out) - 1; last >= 0 && compare(out[last], c) == 0 {
-			out[last].Admitted += c.Admitted
-			out[last].Refused += c.Refused
-			out[last].Open += c.Open
-			continue
+		if len(out) == 0 || compare(out[len(out)-1], c) != 0 {
+			out = append(out, PlaintextCount{Service: c.Service, Port: c.Port})
 		}
-		out = append(out, c)
+		sum := &out[len(out)-1]
+		sum.Admitted, sum.Refused, sum.Open = sum.Admitted+c.Admitted, sum.Refused+c.Refused, sum.Open+c.Open
+		for pod, count := range c.OpenByPod {
+			if sum.OpenByPod == nil {
+				sum.OpenByPod = map[string]uint64{}
+			}
+			sum.OpenByPod[pod] += count
+		}
 	}
 	return out
 }

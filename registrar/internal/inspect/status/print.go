@@ -37,7 +37,7 @@ func (doc Document) Print(w io.Writer) error {
 	doc.printServices(t)
 	doc.printKubeServices(t)
 	doc.printPods(t)
-	for _, text := range doc.Bypasses.ListWarnings() {
+	for _, text := range slices.Concat(doc.Bypasses.ListWarnings(), DescribeUnreachable(doc.Unreachable)) {
 		fmt.Fprintf(t, "\n%s\n", text) // not wrapped, so that the commands can be copied
 	}
 	doc.Federation.Print(t)

@@ -25,6 +25,8 @@ type group struct {
 	isDown    bool
 	// bypassing counts the open connections that Envoy does not see.
 	bypassing int
+	// hasUnreachable is set if the kernel refuses some of the row's connections.
+	hasUnreachable bool
 	// requestRate is the part of the rate that has a latency. Raw TCP connections have none.
 	requestRate float64
 	// refusals holds the rate of each reason.
@@ -82,6 +84,7 @@ func (g *group) addRefusal(r traffic.RefusalStats) {
 func (g *group) buildRow(key traffic.Flow, anyMeasured bool) Row {
 	row := Row{Port: key.Port, Caller: key.Caller, Protocol: strings.Join(g.protocols, ","), Pods: g.pods, Plaintext: g.plaintext, Down: g.isDown, Bypassing: g.bypassing}
 	row.Namespace, row.Service = splitKey(key.Service)
+	row.Unreachable = g.hasUnreachable
 	hasConnections := slices.Contains(g.protocols, "tcp")
 	if !g.measured && (g.counted || !anyMeasured) {
 		unknown := Number{state: stateUnknown}

@@ -98,10 +98,11 @@ func (m *Monitor) BuildReport(q Query, now time.Time) Report {
 
 // groupCalls returns what the query selects, by the fields of a flow that identify a row.
 func (m *Monitor) groupCalls(q Query) groups {
-	all := groups{}
+	all, unreachable := groups{}, m.mesh.IndexUnreachable()
 	for _, s := range m.mesh.History.Flows() {
 		if g := all.ensure(q, s.Flow); g != nil {
 			g.addFlow(s)
+			g.hasUnreachable = g.hasUnreachable || unreachable.Affects(s.Flow)
 		}
 	}
 	for _, r := range m.mesh.History.Refusals() {

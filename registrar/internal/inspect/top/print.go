@@ -202,6 +202,9 @@ func (r Row) formatNotes() string {
 	if r.Bypassing > 0 {
 		notes = append(notes, "not measured: "+status.FormatCount(r.Bypassing, "plaintext connection")+" from before the label (see check)")
 	}
+	if r.Unreachable {
+		notes = append(notes, "not measured: connections to a pod IP that does not respond (see check)")
+	}
 	if r.PartlyRawTCP {
 		notes = append(notes, "errors inside raw TCP are not visible")
 	}

@@ -37,6 +37,8 @@ type Row struct {
 	Plaintext bool `json:"plaintext,omitempty"`
 	// Bypassing counts the plaintext connections that are older than the label. The other fields omit their calls.
 	Bypassing int `json:"bypassingConnections,omitempty"`
+	// Unreachable is set if a pod does not respond to a caller. No metric counts that caller's connections to the pod IP.
+	Unreachable bool `json:"unreachable,omitempty"`
 	// PartlyRawTCP is set if the row sums requests and raw TCP connections.
 	PartlyRawTCP bool `json:"partlyRawTCP,omitempty"`
 	// Down is set if a port has pods, but none is ready. The kernel then refuses raw TCP connections, and no metric counts

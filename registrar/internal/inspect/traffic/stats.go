@@ -19,6 +19,8 @@ type Stats struct {
 	Measured bool
 	// Incomplete is set if the rates lack the calls of at least one of Nodes.
 	Incomplete bool
+	// Uncounted is set if there are or may be further calls that do not pass through Envoy.
+	Uncounted bool
 
 	// hasRawTCP and hasHTTP say which kinds of flows have calls or open connections.
 	hasRawTCP, hasHTTP bool
@@ -63,7 +65,7 @@ func (s *Stats) setRates(d delta, seconds float64) {
 func (s *Stats) Add(o Stats) {
 	s.Total += o.Total
 	s.Open += o.Open
-	s.Measured, s.Incomplete = s.Measured || o.Measured, s.Incomplete || o.Incomplete
+	s.Measured, s.Incomplete, s.Uncounted = s.Measured || o.Measured, s.Incomplete || o.Incomplete, s.Uncounted || o.Uncounted
 	for _, node := range o.Nodes {
 		if i, found := slices.BinarySearch(s.Nodes, node); !found {
 			s.Nodes = slices.Insert(s.Nodes, i, node)

@@ -30,6 +30,9 @@ const (
 	// maxPerCaller and maxPerNode limit the probes of one round. Further addresses are not refused.
 	maxPerCaller = 128
 	maxPerNode   = 1024
+	// reservedPerCaller addresses do not count against maxPerNode. Calls to Services stall too when a node fails, and must
+	// not leave another caller without room.
+	reservedPerCaller = 8
 	// costFactor limits the searches for stalled connections to a tenth of a core, even if all pods lose packets.
 	costFactor = 10
 )
@@ -54,7 +57,15 @@ type Config struct {
 	FindOwner func(netip.Addr) (model.PodRef, bool)
 	// NewNetwork returns the Network for the path of a network namespace.
 	NewNetwork func(netns string) Network
-	Log        *slog.Logger
+	// Report receives all current refusals after each round, and owns the slice.
+	Report func([]Refusal)
+	Log    *slog.Logger
+}
+
+// Refusal is a pod IP to which a pod's new connections are refused.
+type Refusal struct {
+	Caller  model.Pod
+	Address netip.Addr
 }
 
 // tracker is the state of Run.
@@ -84,6 +95,7 @@ type suspect struct {
 // Run maintains the refusals until ctx is canceled, and then removes them.
 func Run(ctx context.Context, cfg Config) {
 	t := &tracker{Config: cfg}
+	defer t.Report(nil)
 	defer t.setCallers(nil)
 	ticker := time.NewTicker(roundInterval)
 	defer ticker.Stop()
@@ -97,9 +109,13 @@ func Run(ctx context.Context, cfg Config) {
 		t.probeSuspects(ctx)
 		// The pods are listed after the probes, which take most of the round.
 		t.setCallers(t.ListPods())
+		var refusals []Refusal
 		for _, c := range t.callers {
-			t.writeRefusals(c)
+			for _, address := range t.writeRefusals(c) {
+				refusals = append(refusals, Refusal{c.pod, address})
+			}
 		}
+		t.Report(refusals)
 	}
 }
 
@@ -133,18 +149,21 @@ func (t *tracker) findSuspects() {
 	}
 	room := maxPerNode
 	for _, c := range t.callers {
-		room -= len(c.suspects)
+		room -= max(0, len(c.suspects)-reservedPerCaller)
 	}
 	for _, c := range t.callers {
 		stalled, err := c.network.ListStalled()
 		t.logError(c, err)
 		for _, address := range stalled {
-			if c.suspects[address] != nil || room == 0 || len(c.suspects) == maxPerCaller {
+			needsRoom := len(c.suspects) >= reservedPerCaller
+			if c.suspects[address] != nil || needsRoom && room == 0 || len(c.suspects) == maxPerCaller {
 				continue
 			}
 			if owner, ok := t.FindOwner(address); ok {
 				c.suspects[address] = &suspect{owner: owner}
-				room--
+				if needsRoom {
+					room--
+				}
 			}
 		}
 	}
@@ -177,17 +196,18 @@ func (t *tracker) probeSuspects(ctx context.Context) {
 	}
 }
 
-func (t *tracker) writeRefusals(c *caller) {
-	var refused []netip.Addr
+// writeRefusals returns the addresses that it has refused.
+func (t *tracker) writeRefusals(c *caller) (refused []netip.Addr) {
 	for address, s := range c.suspects {
 		if s.failures >= minFailures {
 			refused = append(refused, address)
 		}
 	}
 	if len(refused) == 0 && c.refused == 0 {
-		return
+		return nil
 	}
-	switch err, name := c.network.Refuse(c.pod, refused), c.pod.Namespace+"/"+c.pod.Name; {
+	err := c.network.Refuse(c.pod, refused)
+	switch name := c.pod.Namespace + "/" + c.pod.Name; {
 	case err != nil:
 		t.logError(c, err)
 	case len(refused) > c.refused:
@@ -195,7 +215,10 @@ func (t *tracker) writeRefusals(c *caller) {
 	case len(refused) == 0:
 		t.Log.Info("stopped refusing connections to pod IPs", "pod", name)
 	}
-	c.refused = len(refused)
+	if c.refused = len(refused); err != nil {
+		return nil
+	}
+	return refused
 }
 
 // logError logs a pod's first error, unless the pod was deleted.

@@ -20,7 +20,9 @@ type fakeNode struct {
 	owner   string
 	result  model.DialResult
 	refused int
-	stop    func()
+	// reported is the length of the last report.
+	reported int
+	stop     func()
 }
 
 type fakeNetwork struct {
@@ -61,6 +63,7 @@ func startNode(t *testing.T, pods, stalled int) *fakeNode {
 	go Run(ctx, Config{
 		Log:        slog.New(slog.DiscardHandler),
 		NewNetwork: func(string) Network { return &fakeNetwork{node: f, stalled: stalled} },
+		Report:     func(all []Refusal) { f.withLock(func() { f.reported = len(all) }) },
 		FindOwner: func(netip.Addr) (owner model.PodRef, ok bool) {
 			f.withLock(func() { owner.UID = f.owner })
 			return owner, owner.UID != ""
@@ -84,8 +87,8 @@ func (f *fakeNode) wantRefused(t *testing.T, rounds, want int) {
 	synctest.Wait()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.refused != want {
-		t.Errorf("%d refusals after %d rounds, want %d", f.refused, rounds, want)
+	if f.refused != want || f.reported != want {
+		t.Errorf("%d refusals and %d reported after %d rounds, want %d", f.refused, f.reported, rounds, want)
 	}
 }
 
@@ -115,7 +118,7 @@ func TestRefusalIsRemoved(t *testing.T) {
 func TestLimits(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) { startNode(t, 1, 200).wantRefused(t, 1, maxPerCaller) })
-	synctest.Test(t, func(t *testing.T) { startNode(t, 110, 110).wantRefused(t, 1, maxPerNode) })
+	synctest.Test(t, func(t *testing.T) { startNode(t, 110, 110).wantRefused(t, 1, maxPerNode+110*reservedPerCaller) })
 	synctest.Test(t, func(t *testing.T) {
 		f := startNode(t, 1, 1)
 		f.withLock(func() { f.result = model.DialNoRoute })

@@ -57,6 +57,14 @@ spec:
       annotations:
         summary: Pods of several nodes claim the same address.
         description: One of them gets no requests. The registrars' logs name both.
+    - alert: PortolanPodsUnreachable
+      # One call that times out causes a refusal of 10 minutes. The range bridges the gap until the next call renews it.
+      expr: max_over_time(portolan_unreachable_pod_ips[2m]) > 0
+      for: 15m
+      labels: {severity: warning}
+      annotations:
+        summary: Pods on {{ $labels.instance }} keep calling pods that do not respond.
+        description: The mesh refuses their connections to those pod IPs without counting them. `kubectl portolan check` names the pods.
     - alert: PortolanClusterIPClaimed
       expr: max(portolan_claimed_cluster_ips) > 0
       for: 5m
