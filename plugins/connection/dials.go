@@ -22,8 +22,9 @@ const dialing = 1 << 2
 type DialMonitor struct {
 	// Path is the network namespace.
 	Path string
-	// Port selects the connections to this remote port.
+	// Port and Mark select the connections that have this remote port and this socket mark.
 	Port uint16
+	Mark uint32
 
 	// netstat stays open, because entering the namespace costs several times as much as reading it.
 	netstat *os.File
@@ -51,7 +52,7 @@ func (m *DialMonitor) ListStalled() ([]netip.Addr, error) {
 	sockets, err := d.dumpSockets(oldRequest{states: dialing, brief: true, id: sockdiag.ID{}.WithRemote(netip.AddrPortFrom(netip.Addr{}, m.Port))})
 	var peers []netip.Addr
 	for _, s := range sockets {
-		if s.Retransmits > 0 {
+		if s.Retransmits > 0 && s.hasMark(m.Mark) {
 			peers = append(peers, s.Remote.Addr())
 		}
 	}

@@ -56,9 +56,13 @@ func (out Outbound) Reset() error {
 // markAttribute is INET_DIAG_MARK. The kernel includes it for a process with CAP_NET_ADMIN.
 const markAttribute = 15
 
-func (out Outbound) selects(s socket) bool {
+func (s socket) hasMark(marks ...uint32) bool {
 	mark, err := s.Attribute(markAttribute)
-	if err != nil || len(mark) != 4 || !slices.Contains(out.Marks, binary.NativeEndian.Uint32(mark)) {
+	return err == nil && len(mark) == 4 && slices.Contains(marks, binary.NativeEndian.Uint32(mark))
+}
+
+func (out Outbound) selects(s socket) bool {
+	if !s.hasMark(out.Marks...) {
 		return false
 	}
 	return len(out.Addresses) == 0 || slices.Contains(out.Addresses, s.Local.Addr()) || slices.Contains(out.Addresses, s.Remote.Addr())

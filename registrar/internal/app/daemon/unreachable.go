@@ -23,7 +23,7 @@ func (d *daemon) refuseUnreachable(ctx context.Context) {
 			return v.Pod, ok && v.Service == nil
 		},
 		NewNetwork: func(netns string) unreachable.Network {
-			return &callerNetwork{connection.DialMonitor{Path: netns, Port: port.ServicesInbound}, d.capture.Destinations}
+			return &callerNetwork{connection.DialMonitor{Path: netns, Port: port.ServicesInbound, Mark: capture.Mark}, d.capture.Destinations}
 		},
 	})
 }

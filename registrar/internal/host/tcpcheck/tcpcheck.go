@@ -13,7 +13,6 @@ import (
 	"github.com/mdlayher/socket"
 	"golang.org/x/sys/unix"
 
-	"github.com/portolan-mesh/portolan/plugins/capture"
 	"github.com/portolan-mesh/portolan/registrar/internal/host/nodesocket"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -83,24 +82,25 @@ func ConnectOnce(ctx context.Context, netns string, to netip.AddrPort) (model.Di
 	return model.DialUnknown, err
 }
 
-// openSocket returns a socket that never gets a probe token. In a pod it bypasses the capture, as Envoy's sockets do.
-// Unlike a net.Dialer, it occupies no thread in the pod's namespace while it connects.
+// openSocket returns a socket that never gets a probe token. Unlike a net.Dialer, it occupies no thread in the pod's
+// namespace while it connects.
+//
+// In a pod, the socket lacks Envoy's mark, so that a failed test does not make the mesh refuse the pod's connections. The
+// capture ignores connections to a pod's inbound ports anyway.
 func openSocket(netns string, family int) (*socket.Conn, error) {
-	var cfg socket.Config
-	option, value := unix.SO_PRIORITY, nodesocket.Priority
 	if netns != "" {
 		namespace, err := os.Open(netns)
 		if err != nil {
 			return nil, err
 		}
 		defer func() { _ = namespace.Close() }()
-		cfg.NetNS, option, value = int(namespace.Fd()), unix.SO_MARK, int(capture.Mark)
+		return socket.Socket(family, unix.SOCK_STREAM, unix.IPPROTO_TCP, "tcp", &socket.Config{NetNS: int(namespace.Fd())})
 	}
-	conn, err := socket.Socket(family, unix.SOCK_STREAM, unix.IPPROTO_TCP, "tcp", &cfg)
+	conn, err := socket.Socket(family, unix.SOCK_STREAM, unix.IPPROTO_TCP, "tcp", nil)
 	if err != nil {
 		return nil, err
 	}
-	if err := conn.SetsockoptInt(unix.SOL_SOCKET, option, value); err != nil {
+	if err := conn.SetsockoptInt(unix.SOL_SOCKET, unix.SO_PRIORITY, nodesocket.Priority); err != nil {
 		return nil, errors.Join(err, conn.Close())
 	}
 	return conn, nil

@@ -38,8 +38,8 @@ func TestConnectFromPod(t *testing.T) {
 		tcp dport 4 tcp flags == syn numgen inc mod 100 == 0 reject with tcp reset
 		tcp dport 5 reject with icmpx admin-prohibited
 	}; }`)
-	// The capture would redirect a socket without the mark.
-	client.Exec(t, "nft", fmt.Sprintf("table inet capture { chain out { type filter hook output priority 0; tcp flags == syn meta mark != %d drop; }; }", capture.Mark))
+	// With the mark, a test would pass for one of Envoy's connections.
+	client.Exec(t, "nft", fmt.Sprintf("table inet capture { chain out { type filter hook output priority 0; tcp flags == syn meta mark %d drop; }; }", capture.Mark))
 	var running sync.WaitGroup // t.Parallel would run only as many as there are CPUs
 	for to, want := range map[string]model.DialResult{
 		"10.9.0.2:1": model.DialConnected, "[fd09::2]:7": model.DialConnected, "10.9.0.2:3": model.DialConnected, "10.9.0.2:4": model.DialConnected,
