@@ -116,6 +116,15 @@ func (s Snapshot) Addrs(port uint16) []netip.Addr {
 	return slices.Compact(out)
 }
 
+// ListPorts returns the ports that listen at any address, ascending.
+func (s Snapshot) ListPorts() []uint16 {
+	ports := make([]uint16, len(s.sockets))
+	for i, socket := range s.sockets {
+		ports[i] = socket.addr.Port()
+	}
+	return slices.Compact(ports)
+}
+
 // Bound reports whether a socket listens at exactly this address and port, bound
 // to no interface. An IPv4-mapped address is the IPv4 address.
 func (s Snapshot) Bound(addr netip.AddrPort) bool {

@@ -116,7 +116,11 @@ func TestKeysMatchPods(t *testing.T) {
 	const port, pod = "shop: allow.inbound.aether.io/db has an entry for port 80, which none", "shop: dry-run.inbound.aether.io/wbe matches no pod"
 	wantLines(t, MergeNamespaceRules(results, 3), []string{port, pod}, nil)
 	const partial = "on the 3 of 4 nodes that report it, "
-	wantLines(t, MergeNamespaceRules(results, 4), nil, []string{partial + port, partial + pod})
+	incomplete := MergeNamespaceRules(results, 4)
+	wantLines(t, incomplete, nil, []string{partial + port, partial + pod})
+	if last := incomplete.Notes[len(incomplete.Notes)-1].Text; strings.Contains(last, "remove the key") {
+		t.Errorf("the missing node may run the pod, but the note is %q", last)
+	}
 }
 
 // Invalid keys fail the check, and so does a pod that a rule is meant for but that has not joined the mesh.

@@ -30,7 +30,7 @@ type NamespacePod struct {
 	Namespace, Name string
 	// Names and Aliases select the Namespace's keys for one service; see annotation.AccessSource.
 	Names, Aliases []string
-	// Ports are the ports that the pod declares, and the target ports of its Services.
+	// Ports are the ports that the pod declares or listens on, and the target ports of its Services.
 	Ports []uint16
 	// Outside is why the pod is not in the mesh, or "" if it is. OptedOut is set if that is deliberate.
 	Outside  string
@@ -48,7 +48,7 @@ type KeyUse struct {
 	Pods      int    `json:"pods"`
 	// Names are the current names of these pods, if the key is for one service.
 	Names []string `json:"names,omitempty"`
-	// Undeclared are the rule's ports that none of these pods declares.
+	// Undeclared are the rule's ports that are not among the Ports of any of these pods.
 	Undeclared []uint16 `json:"undeclared,omitempty"`
 }
 
@@ -156,13 +156,13 @@ func MergeNamespaceRules(results []Result, nodes int) Result {
 		if shared := describeSharing(uses[name]); shared != "" {
 			out.Warnings = append(out.Warnings, name+" "+shared)
 		}
-		switch mismatch := describeMismatch(uses[name]); {
+		switch mismatch, fix := describeMismatch(uses[name]); {
 		case mismatch == "":
 			continue
 		case len(uses[name]) < nodes:
 			out.Notes = append(out.Notes, status.Note{Text: fmt.Sprintf("on the %d of %d nodes that report it, %s %s", len(uses[name]), nodes, name, mismatch)})
 		default:
-			out.Problems = append(out.Problems, name+" "+mismatch)
+			out.Problems = append(out.Problems, name+" "+mismatch+": "+fix)
 		}
 	}
 	slices.Sort(out.Problems)
@@ -186,7 +186,7 @@ func describeSharing(uses []KeyUse) string {
 }
 
 // describeMismatch returns the problem of a key that matches no pod or port on any of the nodes, or "" if it has none.
-func describeMismatch(uses []KeyUse) string {
+func describeMismatch(uses []KeyUse) (problem, fix string) {
 	pods, undeclared := 0, slices.Clone(uses[0].Undeclared)
 	for _, use := range uses {
 		pods += use.Pods
@@ -195,9 +195,10 @@ func describeMismatch(uses []KeyUse) string {
 	_, isForService := annotation.CutServiceKey(uses[0].Key)
 	switch {
 	case pods == 0 && isForService:
-		return fmt.Sprintf("matches no pod in the mesh: use a service name from `kubectl portolan access -n %s`, or remove the key", uses[0].Namespace)
+		return "matches no pod in the mesh", fmt.Sprintf("use a service name from `kubectl portolan access -n %s`, or remove the key", uses[0].Namespace)
 	case pods > 0 && len(undeclared) > 0:
-		return fmt.Sprintf("has an entry for port %d, which none of its pods declares: write the pod's port rather than the Service's, or add a containerPort", undeclared[0])
+		return fmt.Sprintf("has an entry for port %d, which none of its pods declares or listens on", undeclared[0]),
+			"write the pod's port rather than the Service's, or add a containerPort"
 	}
-	return ""
+	return "", ""
 }

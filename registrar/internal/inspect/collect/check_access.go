@@ -83,11 +83,13 @@ func (c *Check) collectNamespaceFacts() check.NamespaceFacts {
 			w = workloads[i]
 		}
 		source := admission.DescribeAccess(p, w)
-		f.Pods = append(f.Pods, check.NamespacePod{
-			Namespace: p.Namespace, Name: p.Name, Names: source.Names, Aliases: source.Aliases,
-			// An unmodified application often has no containerPorts.
-			Ports: append(source.Ports, c.src.Kube.TargetPorts(p.Addresses)...),
-		})
+		// An unmodified application often has no containerPorts, and the target ports of headless Services are not known.
+		ports := append(source.Ports, c.src.Kube.TargetPorts(p.Addresses)...)
+		if len(f.Keys[p.Namespace]) > 0 {
+			sockets, _ := readListenTable(p.Netns, p.Key.IfName) // the readiness watcher reports the error
+			ports = append(ports, sockets.ListPorts()...)
+		}
+		f.Pods = append(f.Pods, check.NamespacePod{Namespace: p.Namespace, Name: p.Name, Names: source.Names, Aliases: source.Aliases, Ports: ports})
 	}
 	unmeshed := c.src.Pods.UnmeshedPods()
 	for _, w := range c.src.Pods.Outside() {
