@@ -66,7 +66,8 @@ listen web
 		t.Errorf("a call to an excluded port: %v", err)
 	}
 	tools := &diagnosedShop{node: m.node}
-	tools.awaitCommand(t, "explain default/proxy "+formatAddress(failing, 8080), 2, "cannot connect to 1 of 1 pods")
+	tools.awaitCommand(t, "explain default/proxy "+formatAddress(failing, 8080), 2, "cannot connect to 1 of 1 pods",
+		"the mesh refuses new connections to default/failing")
 	const finding = "pod default/failing does not respond to default/proxy, so the mesh refuses"
 	tools.awaitCommand(t, "check --strict", 2, "pod IPs warning: "+finding, "pod default/good does not respond to default/blocked, ")
 	tools.awaitCommand(t, "status", 0, finding)

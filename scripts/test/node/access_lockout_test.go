@@ -53,7 +53,7 @@ func TestAccessLockouts(t *testing.T) {
 		}
 	})
 	t.Run("last seen", func(t *testing.T) {
-		awaitAccessText(t, c.node, `ns/shop/sa/default +allowed +\d+ passed, last seen \d+m ago`)
+		awaitAccessText(t, c.node, `ns/shop/sa/default +allowed +\d+ passed, last seen <?\d+m ago`)
 		for since, want := range map[time.Duration]bool{time.Hour: true, time.Nanosecond: false} {
 			out, err := runAccessCommand(t, c.node, "--propose", "--since", since.String())
 			if err != nil || strings.Contains(out, "8080=") != want || !strings.Contains(out, "5432=") {
@@ -65,6 +65,13 @@ func TestAccessLockouts(t *testing.T) {
 		c.AnnotateNamespace(t, shop, map[string]string{key: "5432=mesh; 8080=ns/shop/sa/front"})
 		awaitProbe(t, web, false)
 		awaitFinding(t, c.node, `warning: shop/payments port 8080: .*refused ns/shop/sa/default.*8080=ns/shop/sa/front`)
+	})
+	t.Run("undeclared port", func(t *testing.T) {
+		// Only a listening socket shows that the rule means the right port, as behind a headless Service.
+		add("queue", "queue", "tcp:5672")
+		c.AnnotateNamespace(t, shop, map[string]string{annotation.KeyAllowPrefix + "queue": "5672=mesh; 5673=mesh"})
+		awaitOutputs(t, c.node, output{"check -o json", anyStatus, `/queue", "pods": 1, "names": \[ "queue" \], "undeclared": \[ 5673 \]`})
+		c.Kubectl(t, "annotate", "namespace", shop, annotation.KeyAllowPrefix+"queue-")
 	})
 	t.Run("label removed", func(t *testing.T) {
 		if _, err := c.TryKubectl(t, "label", "namespace", shop, annotation.KeyServices+"-"); err == nil || !strings.Contains(err.Error(), key) {

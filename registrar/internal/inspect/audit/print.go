@@ -42,6 +42,7 @@ func (s Service) print(w io.Writer, trustDomain string, now time.Time) {
 	entries, dryRun := findEntries(s.Rules, access.OtherPorts)
 	printEntries(w, "other ports", entries, dryRun)
 	printNotes(w, "  incomplete: ", s.Problems)
+	printNotes(w, "  note: ", s.describeLatePod())
 }
 
 func printEntries(w io.Writer, title string, entries, dryRun []access.Entry) {
@@ -111,7 +112,10 @@ func (s Seen) formatCounts(now time.Time) string {
 
 // formatAge has a precision of one minute, like the samples of Envoy's counters.
 func formatAge(age time.Duration) string {
-	return strings.TrimSuffix(max(age.Round(time.Minute), time.Minute).String(), "0s")
+	if age < time.Minute { // the call may precede its sample by another minute
+		return "<2m"
+	}
+	return strings.TrimSuffix(age.Round(time.Minute).String(), "0s")
 }
 
 func formatTime(t time.Time) string { return t.UTC().Format(time.DateTime + " MST") }

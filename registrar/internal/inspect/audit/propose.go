@@ -103,12 +103,17 @@ func (r Report) listGaps(s Service, now time.Time) (warnings []string) {
 	case !r.cutoff.IsZero() && s.Since.Equal(r.cutoff):
 		warnings = append(warnings, "--since omits the earlier callers, and the rule refuses them")
 	case observed < Window-5*time.Minute: // the margin allows for the time that it took to query the nodes, and for their clocks
-		warnings = append(warnings, fmt.Sprintf("calls are known for only %s, because an Envoy started recently", max(observed, 0).Round(time.Second)))
+		warnings = append(warnings, fmt.Sprintf("calls are known for at most %s, because an Envoy started recently", max(observed, 0).Round(time.Second)))
 	}
-	if s.NewestPod.After(s.Since) {
-		warnings = append(warnings, "a pod started at "+formatTime(s.NewestPod)+"; if it replaced a pod, that pod's plaintext clients are missing")
+	return append(warnings, s.describeLatePod()...)
+}
+
+// describeLatePod returns a warning if a pod was not observed during the whole period of the report.
+func (s Service) describeLatePod() []string {
+	if !s.NewestPod.After(s.Since) {
+		return nil
 	}
-	return warnings
+	return []string{"a pod joined the mesh at " + formatTime(s.NewestPod) + "; its earlier plaintext clients are missing, as are those of any pod that it replaced"}
 }
 
 // listSharedAccounts warns of each default ServiceAccount that a service's proposal admits.

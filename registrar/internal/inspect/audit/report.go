@@ -51,7 +51,7 @@ type Service struct {
 	Name      string `json:"name"`
 	// Since is like Report.Since, for the nodes that know the service.
 	Since time.Time `json:"since,omitzero"`
-	// NewestPod is when the newest pod started. The plaintext counters of any pod that it replaced are lost.
+	// NewestPod is when the newest pod joined the mesh, which is when its plaintext counters start.
 	NewestPod time.Time `json:"newestPod,omitzero"`
 	// Rules are the distinct rules of the pods. There are none if the pods are gone, or if their rules are unknown.
 	Rules []Rules `json:"rules,omitempty"`

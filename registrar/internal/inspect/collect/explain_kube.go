@@ -19,6 +19,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/attach"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/unreachable"
 )
 
 // servicesTimeout limits how long an explain request waits for the list of Kubernetes Services.
@@ -65,8 +66,12 @@ func (c *Explain) addKubeFacts(ctx context.Context, f *explain.Facts, caller cal
 			f.Caller.ClusterDomain = strings.TrimSuffix(domain, ".")
 		}
 	}
-	for i := range f.Kube.Endpoints {
+	refusals := c.src.ListRefusals()
+	for i, e := range f.Kube.Endpoints {
 		call.addLocalFacts(&f.Kube.Endpoints[i])
+		f.Kube.Endpoints[i].Unreachable = f.Kube.Direct && slices.ContainsFunc(refusals, func(r unreachable.Refusal) bool {
+			return r.Caller.Netns == pod.Netns && r.Address == e.Target.Addr()
+		})
 	}
 	f.Kube.Bypasses = c.src.ListBypasses(bypass.Selector{Namespace: pod.Namespace, Client: "pod/" + pod.Name})
 	markHTTPEndpoints(f.Kube.Endpoints, records)

@@ -47,3 +47,16 @@ func TestUncountedCalls(t *testing.T) {
 		checkText(t, newTestServer(readings...), "/service?name=shop/db", want)
 	}
 }
+
+// Failed connections to the IP of an unreachable pod appear under its ServiceAccount, like the earlier calls.
+func TestUnreachablePodIsNamed(t *testing.T) {
+	t.Parallel()
+	var readings []reading.Reading
+	for n := range uint64(2) {
+		r := shopReading(n + 1)
+		r.Refusals = []traffic.Refusal{{Caller: "shop/web", Dialed: "10.9.9.9:5432", Reason: "UpstreamConnectionFailure", Count: 1 + n}}
+		r.Unreachable = []status.Unreachable{{Caller: "shop/web", Service: "shop/queue", Address: netip.MustParseAddr("10.9.9.9")}}
+		readings = append(readings, r)
+	}
+	checkText(t, newTestServer(readings...), "/", "shop/web → shop/queue:5432 the connection could not be opened")
+}

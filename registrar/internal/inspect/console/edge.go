@@ -106,6 +106,8 @@ func (v *view) addRefusal(r traffic.RefusalStats) {
 	s := v.byName[strings.TrimSuffix(host, ".")]
 	if r.Service != "" {
 		s = v.resolveService(r.Service)
+	} else if account := v.accounts[host]; s == nil && account != "" {
+		s = v.resolveService(account)
 	}
 	if s != nil {
 		key.Service, key.Port, key.Stray = s.Key, s.translatePort(key.Port), false
@@ -245,14 +247,14 @@ func (e *edge) Why() string {
 	return strings.Join(reasons, "; ")
 }
 
-// Target returns the called service and port. An address appears only if no service has it, and then says so.
+// Target returns the called service and port. An address appears only if no known pod or service has it, and then says so.
 func (e *edge) Target() string {
 	target := cmp.Or(e.Service, "no name")
 	if e.Port != "" {
 		target += ":" + e.Port
 	}
 	if _, err := netip.ParseAddr(e.Service); err == nil && e.Stray {
-		return "unassigned address " + strings.TrimSuffix(net.JoinHostPort(e.Service, e.Port), ":")
+		return "unknown address " + strings.TrimSuffix(net.JoinHostPort(e.Service, e.Port), ":")
 	}
 	return target
 }

@@ -67,7 +67,7 @@ func TestProblems(t *testing.T) {
 		"failing shop/web → shop/api:9090 the application returned an error (gRPC Unavailable) 100% of 2.0/s Explain",
 		"failing shop/web → shop/db:5432 no connection to the pod 100% of 2.0/s Explain",
 		"refused shop/web → shop/api:7777 no pod serves this name and port 0.1/s Explain",
-		"refused shop/web → unassigned address 198.18.9.9:25",
+		"refused shop/web → unknown address 198.18.9.9:25",
 		"refused shop/web → typo.aether.internal no such name 0.1/s Explain",
 		"refused shop/default → shop/cart:80 not allowed by the access rule",
 		"refused unidentified client → shop/api the connection timed out",

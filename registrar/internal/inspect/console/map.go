@@ -85,7 +85,7 @@ type cardKey struct {
 const (
 	groupOutside = "outside the mesh"
 	groupPeers   = "other meshes"
-	groupStrays  = "no such service"
+	groupStrays  = "no known service"
 )
 
 func newCardKey(name string, stray bool) cardKey {
@@ -197,7 +197,7 @@ func (v *view) describeCard(key cardKey, called []string, detailed bool) cardVie
 	s := &serviceView{}
 	switch _, err := netip.ParseAddr(name); {
 	case key.stray && err == nil:
-		name = "unassigned address"
+		name = "unknown address"
 	case key.stray && strings.Count(name, ".") > 1: // hostnames differ at their start
 		name = strings.Join(strings.SplitN(name, ".", 3)[:2], ".") + "…"
 	case !key.stray && key.group != groupOutside:

@@ -31,6 +31,8 @@ type view struct {
 	sortedEdges      []*edge
 	// failing counts the failing edges.
 	failing int
+	// accounts holds the namespace/ServiceAccount of unreachable pods, by address. Envoy learns it only from a pod that responds.
+	accounts map[string]string
 	// podProblems holds the pods' problems, by namespace/name.
 	podProblems map[string][]string
 	// refused starts with the most frequent refusals.
@@ -85,7 +87,7 @@ func (p *portView) Readiness() string {
 func buildView(m *reading.Mesh) *view {
 	v := &view{
 		services: map[string]*serviceView{}, byName: map[string]*serviceView{}, edges: map[edgeKey]*edge{},
-		podProblems: map[string][]string{}, measured: m.History.Measured(), time: time.Now(),
+		accounts: map[string]string{}, podProblems: map[string][]string{}, measured: m.History.Measured(), time: time.Now(),
 	}
 	if m.Err != nil {
 		v.problem = m.Err.Error()
@@ -94,6 +96,9 @@ func buildView(m *reading.Mesh) *view {
 	for _, r := range v.nodes {
 		v.incomplete = v.incomplete || !m.History.IsNodeMeasured(r.Node)
 		maps.Copy(v.podProblems, r.PodProblems)
+		for _, u := range r.Unreachable {
+			v.accounts[u.Address.String()] = u.Service
+		}
 	}
 	v.addServices(m.Services)
 	v.addAccess(v.nodes)

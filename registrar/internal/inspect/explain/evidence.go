@@ -86,6 +86,9 @@ func (f Facts) concludeWithoutCalls(a Answer) Answer {
 	default:
 		a.Verdict += "; no recent call was seen, so this result is based on the configuration"
 	}
+	if a.Works && f.Kube != nil && f.Kube.Direct {
+		a.Verdict += "; connections to a pod IP count only once they close"
+	}
 	return a
 }
 

@@ -183,6 +183,12 @@ func (k *Kube) concludeBypass(a Answer, t callTarget, why string) Answer {
 
 func (f Facts) checkKubeCapture() Step {
 	s := Step{Name: "capture"}
+	var refused []string
+	for _, e := range f.Kube.Endpoints {
+		if e.Unreachable {
+			refused = append(refused, e.Pod)
+		}
+	}
 	switch {
 	case len(f.Missing) > 0:
 		s.Fault = "on " + f.Node + ", " + strings.Join(f.Missing, "; ")
@@ -190,6 +196,8 @@ func (f Facts) checkKubeCapture() Step {
 		s.Fault = f.Caller.Pod + " cannot call the mesh: " + f.Caller.Fault
 	case f.Caller.Capture != "":
 		s.Fault = "traffic capture for " + f.Caller.Pod + " is incomplete: " + f.Caller.Capture
+	case len(refused) > 0:
+		s.Text = "the mesh refuses new connections to " + status.JoinNames(refused) + " until a test connection gets a response"
 	default:
 		s.Text = "the connection is redirected to Envoy"
 	}
@@ -235,6 +243,8 @@ func (k *Kube) findDoubt(called []KubeEndpoint, clusterDomain string) string {
 	switch {
 	case k.Incomplete != "":
 		return k.Incomplete
+	case slices.ContainsFunc(called, func(e KubeEndpoint) bool { return e.Unreachable }):
+		return "a pod has not responded until now, and the mesh still refuses connections to it: run explain again"
 	case k.Domain != "" && k.Domain != cmp.Or(clusterDomain, defaultClusterDomain):
 		return fmt.Sprintf("the hostname resolves only if the cluster's domain is %q", k.Domain)
 	case unseen >= 0 && called[unseen].OnDemand:

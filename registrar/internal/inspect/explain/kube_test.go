@@ -139,6 +139,7 @@ func TestAddressVerdicts(t *testing.T) {
 		"loopback": {func(f *explain.Facts) {
 			f.Kube.Endpoints[0].Listening, f.Kube.Endpoints[0].BoundTo = new(false), []netip.Addr{netip.IPv6Loopback()}
 		}, "fails [] shop/web-2: port 8080 listens only on ::1: bind", ""},
+		"unreachable":     {func(f *explain.Facts) { f.Kube.Endpoints[0].Unreachable = true }, "unknown [mtls]", "capture: the mesh refuses new connections to shop/web-2"},
 		"on another node": {func(f *explain.Facts) { f.Kube.Endpoints[0].Listening = nil }, "unknown [mtls]", "only the registrar on node2 knows whether shop/web-2 listens"},
 		"own address":     {func(f *explain.Facts) { f.Caller.Pod = "shop/web-2" }, "unknown [plaintext]", "its own address"},
 		"reserved port":   {func(f *explain.Facts) { f.Call.Port = 15001 }, "fails [] port 15001 is reserved for the mesh", ""},

@@ -58,6 +58,8 @@ type KubeEndpoint struct {
 	Cause     string `json:"cause,omitempty"`
 	// Withheld is why the endpoint of a Service gets no calls from the caller's node.
 	Withheld string `json:"withheld,omitempty"`
+	// Unreachable is true if the mesh refuses the caller's new connections to the pod IP, because it does not respond.
+	Unreachable bool `json:"unreachable,omitempty"`
 	// Listening says whether an application listens on Target. It is nil if that is not known.
 	Listening *bool `json:"listening,omitempty"`
 	// OnDemand is set instead of Listening if nothing listens now, but the port counts as open.

@@ -54,7 +54,7 @@ func (p UnmarkedPort) SuggestAnnotation() string {
 
 // FormatAdvice returns the description and both fixes. The command is last, so that it is easy to copy.
 func (p UnmarkedPort) FormatAdvice() string {
-	return p.Describe() + ": " + p.SuggestAnnotation() + ", or run " + p.FormatPatch()
+	return p.Describe() + ": to treat new connections as HTTP, " + p.SuggestAnnotation() + ", or run " + p.FormatPatch()
 }
 
 // SelectHTTPPorts adds up the observations of several nodes, and returns the sorted ports that carry HTTP.

@@ -98,7 +98,7 @@ func (g *group) buildRow(key traffic.Flow, anyMeasured bool) Row {
 		return row
 	}
 	row.Rate, row.Failures, row.Refusals = newNumber(g.stats.Rate()), g.listFailures(), g.listRefusals()
-	row.PartlyRawTCP = g.stats.HasRawTCP() && !g.stats.IsOnlyRawTCP()
+	row.PartlyRawTCP = g.stats.HasRawTCP() && len(g.protocols) > 1
 	// Every request on a raw TCP connection can fail without the connection failing.
 	if g.stats.Failed() > 0 || g.stats.Rate() > 0 && !g.stats.IsOnlyRawTCP() {
 		row.Failed = newNumber(100 * g.stats.Failed())

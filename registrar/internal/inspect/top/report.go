@@ -39,7 +39,7 @@ type Row struct {
 	Bypassing int `json:"bypassingConnections,omitempty"`
 	// Unreachable is set if a pod does not respond to a caller. No metric counts that caller's connections to the pod IP.
 	Unreachable bool `json:"unreachable,omitempty"`
-	// PartlyRawTCP is set if the row sums requests and raw TCP connections.
+	// PartlyRawTCP is set if a row that also has an HTTP protocol includes raw TCP connections.
 	PartlyRawTCP bool `json:"partlyRawTCP,omitempty"`
 	// Down is set if a port has pods, but none is ready. The kernel then refuses raw TCP connections, and no metric counts
 	// them.

@@ -260,3 +260,17 @@ func FuzzSetTarget(f *testing.F) {
 		}
 	})
 }
+
+// After a port is marked as HTTP, the row says that the connections that are still raw TCP hide their errors.
+func TestRawTCPOnHTTPPort(t *testing.T) {
+	t.Parallel()
+	read := func(n uint64) []reading.Reading {
+		r := readShop(n)[0]
+		r.Calls = []traffic.Call{{Flow: traffic.Flow{Caller: "shop/web", Service: "shop/orders", Port: "8080", Protocol: "tcp"}, Open: 1}}
+		return []reading.Reading{r}
+	}
+	row := buildReport(t, newMonitor(read(1), read(2)), Query{Namespace: "shop", Service: "orders", By: ByPort}).Rows[0]
+	if got := row.formatNotes(); row.Protocol != "http,tcp" || got != "errors inside raw TCP are not visible" {
+		t.Errorf("the row for %s has the notes %q", row.Protocol, got)
+	}
+}

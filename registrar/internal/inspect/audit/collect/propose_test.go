@@ -54,11 +54,11 @@ func TestPropose(t *testing.T) {
 
 	const key = "allow.inbound.aether.io/payments=5432=ns/shop/sa/db; 8080=ns/shop/sa/a ns/shop/sa/revoked 10.1.0.7/32; 9100=fd00::7/128; *=none"
 	want := `# shop/idle: no rule, because no caller was allowed since 2026-01-02 11:55:00 UTC.
-# warning: calls are known for only 5m0s, because an Envoy started recently
+# warning: calls are known for at most 5m0s, because an Envoy started recently
 
 # shop/payments: admits the callers that were allowed since 2026-01-02 11:55:00 UTC.
-# warning: calls are known for only 5m0s, because an Envoy started recently
-# warning: a pod started at 2026-01-02 11:59:00 UTC; if it replaced a pod, that pod's plaintext clients are missing
+# warning: calls are known for at most 5m0s, because an Envoy started recently
+# warning: a pod joined the mesh at 2026-01-02 11:59:00 UTC; its earlier plaintext clients are missing, as are those of any pod that it replaced
 # warning: this admits callers that were allowed earlier and that the current rule refuses: ns/shop/sa/revoked on port 8080
 # warning: these pods call in plaintext, and get new addresses when they are replaced: ops/scraper (10.1.0.7); bring their calls into the mesh, or admit the pod range
 # warning: these addresses call in plaintext: fd00::7; if they can change, admit their range
