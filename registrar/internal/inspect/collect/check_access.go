@@ -84,7 +84,7 @@ func (c *Check) collectNamespaceFacts() check.NamespaceFacts {
 		}
 		source := admission.DescribeAccess(p, w)
 		// An unmodified application often has no containerPorts, and the target ports of headless Services are not known.
-		ports := append(source.Ports, c.src.Kube.TargetPorts(p.Addresses)...)
+		ports := slices.Concat(source.Ports, c.src.Kube.TargetPorts(p.Addresses))
 		if len(f.Keys[p.Namespace]) > 0 {
 			sockets, _ := readListenTable(p.Netns, p.Key.IfName) // the readiness watcher reports the error
 			ports = append(ports, sockets.ListPorts()...)
