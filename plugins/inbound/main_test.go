@@ -2,7 +2,6 @@ package inbound_test
 
 import (
 	"errors"
-	"flag"
 	"io"
 	"net"
 	"net/netip"
@@ -21,13 +20,7 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/sandbox"
 )
 
-func TestMain(m *testing.M) {
-	flag.Parse()
-	if flag.Lookup("test.fuzz").Value.String() != "" { // fuzzing does not work in a sandbox
-		os.Exit(m.Run())
-	}
-	os.Exit(sandbox.Run(m.Run))
-}
+func TestMain(m *testing.M) { os.Exit(sandbox.Run(m.Run)) }
 
 // family holds a rig's addresses in one IP family.
 type family struct {

@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"runtime"
+	"slices"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -61,6 +62,10 @@ func Run(inside func() int) int {
 	case stageInit:
 		code, err = runInit()
 	default:
+		// A fuzz worker inherits its coordinator's sandbox, and file descriptors that a new sandbox would lose.
+		if slices.Contains(os.Args, "-test.fuzzworker") {
+			return inside()
+		}
 		code, err = runOuter()
 	}
 	if err != nil {
