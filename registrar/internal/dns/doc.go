@@ -12,6 +12,6 @@
 //	pods       the sockets in the pods' network namespaces
 //
 // The table is synchronized with the protocol api/dns/v1. This package contains its client and server and the
-// process itself, and selects the entries of a pod's resolv.conf that are valid on the node. It makes no
+// process itself, and selects the entries of a pod's resolv.conf to forward to. It makes no
 // decisions about queries.
 package dns

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 
 	dnsv1 "github.com/portolan-mesh/portolan/api/dns/v1"
+	"github.com/portolan-mesh/portolan/plugins/capture"
 	"github.com/portolan-mesh/portolan/registrar/internal/dns/forward"
 	"github.com/portolan-mesh/portolan/registrar/internal/dns/pods"
 	"github.com/portolan-mesh/portolan/registrar/internal/dns/responder"
@@ -85,7 +86,6 @@ func Run(ctx context.Context, cfg Config) error {
 		return fmt.Errorf("directory of the state file: %w", err)
 	}
 	p := newProcess(cfg)
-	defer p.forwarder.Close()
 	p.restoreTable(ctx)
 	if err := locks.markServing(); err != nil {
 		return err
@@ -139,25 +139,27 @@ func (p *process) startSaver(ctx context.Context) (end func()) {
 
 // process holds the components of the mesh-DNS process.
 type process struct {
-	cfg       Config
-	table     *table.Table
-	forwarder *forward.Forwarder
-	pods      *pods.Set
-	server    *server
-	saver     *saver
+	cfg    Config
+	table  *table.Table
+	pods   *pods.Set
+	server *server
+	saver  *saver
 }
 
 func newProcess(cfg Config) *process {
 	p := &process{cfg: cfg, table: table.New()}
 	limiter := forward.NewLimiter(cfg.Limits)
 	m := newMetrics(cfg.Registry, p.table, limiter)
-	p.forwarder = forward.New(forward.Config{Metrics: forward.NewMetrics(cfg.Registry)})
+	forwardMetrics := forward.NewMetrics(cfg.Registry)
+	newForwarder := func(dial forward.DialFunc) pods.Forwarder {
+		return forward.New(forward.Config{Dial: dial, Metrics: forwardMetrics})
+	}
 	p.saver = newSaver(table.File{Path: cfg.StateFile}, p.table, m, cfg.Log)
 	p.server = &server{table: p.table, changed: p.saver.markDirty, metrics: m, log: cfg.Log}
 	p.pods = pods.New(pods.Config{
-		Responder: responder.New(p.table), Forwarder: p.forwarder, Limiter: limiter,
+		Responder: responder.New(p.table), NewForwarder: newForwarder, Limiter: limiter,
 		Upstreams: p.table.Upstreams, OpenAlive: cfg.OpenAlive, OnChange: p.server.podChanged,
-		Metrics: pods.NewMetrics(cfg.Registry), Log: cfg.Log, Port: dnsv1.Port,
+		Metrics: pods.NewMetrics(cfg.Registry), Log: cfg.Log, Port: dnsv1.Port, Mark: capture.Mark,
 	})
 	p.server.pods = p.pods
 	return p

@@ -59,7 +59,7 @@ func newFixture(tb testing.TB) *fixture {
 		netnstest.End{In: s.pod.Namespace, Addrs: []string{"10.0.0.2/24", "fd00::2/64"}},
 		netnstest.End{In: s.outside.Namespace, Addrs: []string{"10.0.0.1/24", "10.0.0.53/24", "10.0.0.54/24", "fd00::53/64"}})
 	s.pod.Route(tb, "eth0", "10.0.0.1")
-	s.upstream = dnstest.NewResolver(tb, nil, "127.0.0.1:0")
+	s.upstream = dnstest.NewResolver(tb, s.outside, "10.0.0.1:53")
 	for _, addr := range []string{real4, real6, "10.0.0.54:53"} {
 		s.old = dnstest.NewResolver(tb, s.outside, addr)
 		s.old.Handle(func(w mdns.ResponseWriter, q *mdns.Msg) {

@@ -12,12 +12,11 @@ import (
 // portDNS is the port of the nameservers in a resolv.conf.
 const portDNS = 53
 
-// Upstreams returns the pod's nameservers that are usable from the node, up to the limit. It skips addresses
-// that mean something else on the node or that would send the query back to mesh DNS:
+// Upstreams returns the pod's nameservers that mesh DNS can forward to, up to the limit. It skips:
 //
 //   - loopback addresses and the pod's own: a DNS server in the pod, such as dnsmasq.
-//     Clients reach it without us, and its own queries are captured;
-//   - addresses of the mesh's services, which work only in a pod;
+//     Clients reach it without us, and its own queries are captured, so they would loop;
+//   - addresses of the mesh's services, which work only through the capture;
 //   - IPv6 addresses of link scope, which have no meaning without their interface.
 func Upstreams(pod model.Pod, servers []netip.Addr, services model.Ranges) []netip.AddrPort {
 	var out []netip.AddrPort

@@ -21,7 +21,7 @@ func TestSurface(t *testing.T) {
 		Limits: forward.DefaultLimits(),
 	}
 	p := newProcess(cfg)
-	t.Cleanup(func() { p.pods.Close(); p.forwarder.Close() })
+	t.Cleanup(p.pods.Close)
 	if err := testdata.CheckMetrics("dns", cfg.Registry); err != nil {
 		t.Error(err)
 	}

@@ -33,7 +33,7 @@ func (f *Forwarder) queryUpstream(ctx context.Context, server netip.AddrPort, re
 	if req.TCP {
 		return f.queryTCP(ctx, server, query)
 	}
-	reply, err := queryUDP(ctx, server, query)
+	reply, err := f.queryUDP(ctx, server, query)
 	if err != nil || !isTruncated(reply) {
 		return reply, err
 	}
@@ -69,9 +69,8 @@ func isTruncated(msg []byte) bool { return msg[2]&0x02 != 0 }
 
 // queryUDP sends the query from a new socket. It ignores messages that do not match the query, so that an
 // attacker cannot abort a lookup.
-func queryUDP(ctx context.Context, server netip.AddrPort, query []byte) ([]byte, error) {
-	var d net.Dialer
-	conn, err := d.DialUDP(ctx, "udp", netip.AddrPort{}, server)
+func (f *Forwarder) queryUDP(ctx context.Context, server netip.AddrPort, query []byte) ([]byte, error) {
+	conn, err := f.dial(ctx, "udp", server)
 	if err != nil {
 		return nil, err
 	}
@@ -105,35 +104,19 @@ func truncateToQuestion(msg []byte, end int) []byte {
 	return msg[:end]
 }
 
-// failOnDone makes reads and writes of conn fail when ctx is canceled. The returned function undoes that, and
-// returns false if ctx was already canceled.
+// failOnDone makes reads and writes of conn fail when ctx is canceled. The returned function undoes that.
 func failOnDone(ctx context.Context, conn net.Conn) func() bool {
 	return context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 }
 
-// queryTCP reuses an idle connection if there is one. It replaces a connection that the
-// resolver has closed meanwhile.
+// queryTCP sends the query on a new connection. A reused connection would outlast a NetworkPolicy that
+// denies it.
 func (f *Forwarder) queryTCP(ctx context.Context, server netip.AddrPort, query []byte) ([]byte, error) {
-	for {
-		conn, reused, err := f.idle.getOrDial(ctx, server)
-		if err != nil {
-			return nil, err
-		}
-		reply, err := exchangeTCP(ctx, conn, query)
-		if err == nil {
-			f.idle.put(server, conn)
-			return reply, nil
-		}
-		_ = conn.Close()
-		if !reused || ctx.Err() != nil {
-			return nil, err
-		}
+	conn, err := f.dial(ctx, "tcp", server)
+	if err != nil {
+		return nil, err
 	}
-}
-
-// exchangeTCP sends one query and reads one response. After an error the caller must close the connection,
-// because the next message may be the response to this query.
-func exchangeTCP(ctx context.Context, conn net.Conn, query []byte) ([]byte, error) {
+	defer conn.Close()
 	stop := failOnDone(ctx, conn)
 	defer stop()
 	frame := make([]byte, 2, 2+len(query))
@@ -150,9 +133,6 @@ func exchangeTCP(ctx context.Context, conn net.Conn, query []byte) ([]byte, erro
 	}
 	if _, ok := matchResponse(reply, query); !ok {
 		return nil, errMismatchedResponse
-	}
-	if !stop() {
-		return nil, ctx.Err()
 	}
 	return reply, nil
 }

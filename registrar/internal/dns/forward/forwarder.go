@@ -25,6 +25,8 @@ var ErrNoUpstream = errors.New("no upstream resolver is configured; add one to t
 
 // Config configures a Forwarder.
 type Config struct {
+	// Dial opens the socket of each attempt. Required.
+	Dial DialFunc
 	// Metrics is required.
 	Metrics *Metrics
 	// Now is the clock that times the demotion of failing resolvers; nil means time.Now.
@@ -33,21 +35,19 @@ type Config struct {
 	TryInterval, Timeout time.Duration
 }
 
-// Forwarder queries upstream resolvers from the network namespace of its process. Safe for concurrent use.
+// Forwarder queries upstream resolvers for one pod. Pods do not share a Forwarder, because a resolver that a
+// NetworkPolicy denies to one pod is healthy for the others. Safe for concurrent use.
 type Forwarder struct {
+	dial        DialFunc
 	metrics     *Metrics
 	tryInterval time.Duration
 	timeout     time.Duration
 	health      *health
-	idle        *idlePool
 }
 
-// New returns a forwarder. Close it to close its idle connections.
+// New returns a forwarder.
 func New(cfg Config) *Forwarder {
-	f := &Forwarder{
-		metrics: cfg.Metrics, tryInterval: cfg.TryInterval, timeout: cfg.Timeout,
-		idle: newIdlePool(),
-	}
+	f := &Forwarder{dial: cfg.Dial, metrics: cfg.Metrics, tryInterval: cfg.TryInterval, timeout: cfg.Timeout}
 	now := cfg.Now
 	if now == nil {
 		now = time.Now
@@ -61,9 +61,6 @@ func New(cfg Config) *Forwarder {
 	}
 	return f
 }
-
-// Close closes idle connections. Running lookups stop when their contexts are canceled.
-func (f *Forwarder) Close() { f.idle.close() }
 
 // Request is one query to forward.
 type Request struct {

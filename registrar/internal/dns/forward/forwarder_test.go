@@ -366,6 +366,6 @@ func TestExchangeDemotes(t *testing.T) {
 	ask(5)
 	ask(6)
 	first.Handle(hangUp)
-	ask(8) // once over the connection that was kept, once over a new one
-	ask(9)
+	ask(7)
+	ask(8)
 }

@@ -13,7 +13,7 @@ const (
 	// demotionPeriod is how long a resolver stays demoted before lookups try it again.
 	demotionPeriod = 10 * time.Second
 	// maxTrackedServers limits memory use if the lists of resolvers keep changing.
-	maxTrackedServers = 4096
+	maxTrackedServers = 64
 )
 
 // health tracks which resolvers fail, so that a failing first resolver does not delay every lookup by

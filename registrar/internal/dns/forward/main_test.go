@@ -43,15 +43,14 @@ func (c *clock) advance(d time.Duration) {
 func newForwarder(tb testing.TB, change func(*forward.Config)) *forward.Forwarder {
 	tb.Helper()
 	cfg := forward.Config{
+		Dial:        forward.DialFromNode,
 		Metrics:     forward.NewMetrics(prometheus.NewRegistry()),
 		TryInterval: 100 * time.Millisecond, Timeout: dnstest.WaitTimeout,
 	}
 	if change != nil {
 		change(&cfg)
 	}
-	f := forward.New(cfg)
-	tb.Cleanup(f.Close)
-	return f
+	return forward.New(cfg)
 }
 
 func startResolver(tb testing.TB, handle func(dns.ResponseWriter, *dns.Msg)) *dnstest.Resolver {

@@ -1,14 +1,10 @@
 package forward_test
 
 import (
-	"context"
-	"encoding/binary"
-	"io"
 	"net"
 	"net/netip"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 
 	"github.com/miekg/dns"
@@ -78,76 +74,6 @@ func TestExchangeTruncated(t *testing.T) {
 				t.Errorf("%d answers, truncated %t, %d by TCP, %d by UDP; want %d, %t, %d, 1",
 					len(m.Answer), m.Truncated, r.TCP.Load(), r.UDP.Load(), tc.answers, tc.truncated, tc.tcp)
 			}
-		})
-	}
-}
-
-// streamServer accepts connections and closes each after perConn responses.
-func streamServer(tb testing.TB, perConn int) (netip.AddrPort, *atomic.Int64) {
-	tb.Helper()
-	var lc net.ListenConfig
-	l, err := lc.Listen(context.Background(), "tcp", "127.0.0.1:0")
-	if err != nil {
-		tb.Fatal(err)
-	}
-	var conns atomic.Int64
-	var done sync.WaitGroup
-	done.Go(func() {
-		for {
-			conn, err := l.Accept()
-			if err != nil {
-				return
-			}
-			conns.Add(1)
-			done.Go(func() {
-				defer conn.Close()
-				for range perConn {
-					frame := make([]byte, 2)
-					if _, err := io.ReadFull(conn, frame); err != nil {
-						return
-					}
-					msg := make([]byte, binary.BigEndian.Uint16(frame))
-					if _, err := io.ReadFull(conn, msg); err != nil {
-						return
-					}
-					msg[2] |= 0x80
-					_, _ = conn.Write(append(frame, msg...))
-				}
-			})
-		}
-	})
-	tb.Cleanup(func() {
-		_ = l.Close()
-		done.Wait()
-	})
-	return l.Addr().(*net.TCPAddr).AddrPort(), &conns
-}
-
-// Sequential TCP queries reuse a connection, so that TCP-only clients do not exhaust the node's ports. A
-// connection that the resolver has closed is replaced without an error.
-func TestExchangeReusesConnections(t *testing.T) {
-	t.Parallel()
-	for _, tc := range []struct {
-		name    string
-		perConn int
-		want    int64
-	}{
-		{name: "kept open", perConn: 1000, want: 1},
-		{name: "closed after each answer", perConn: 1, want: 20},
-		{name: "closed after some answers", perConn: 5, want: 4},
-	} {
-		t.Run(tc.name, func(t *testing.T) {
-			server, conns := streamServer(t, tc.perConn)
-			f := newForwarder(t, func(c *forward.Config) { c.TryInterval = dnstest.WaitTimeout })
-			for range 20 {
-				if _, err := f.Exchange(t.Context(), forward.Request{Query: packQuery(t, "example.com.", dns.TypeA), Upstreams: []netip.AddrPort{server}, TCP: true}); err != nil {
-					t.Fatal(err)
-				}
-			}
-			if got := conns.Load(); got != tc.want {
-				t.Errorf("%d connections, want %d", got, tc.want)
-			}
-			f.Close()
 		})
 	}
 }

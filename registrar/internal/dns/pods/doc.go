@@ -10,5 +10,5 @@
 // process dies, the capture expires by itself.
 //
 // The responder decides how to handle a query, and the forwarder queries upstream resolvers. This package
-// does not interpret names.
+// opens the forwarder's sockets in the pod's namespace, and does not interpret names.
 package pods

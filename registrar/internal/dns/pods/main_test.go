@@ -142,10 +142,12 @@ func newFixture(tb testing.TB, change func(*pods.Config)) *fixture {
 	}); err != nil {
 		tb.Fatal(err)
 	}
-	f := forward.New(forward.Config{Metrics: forward.NewMetrics(w.metrics), Timeout: dnstest.WaitTimeout})
-	tb.Cleanup(f.Close)
+	forwardMetrics := forward.NewMetrics(w.metrics)
+	newForwarder := func(dial forward.DialFunc) pods.Forwarder {
+		return forward.New(forward.Config{Dial: dial, Metrics: forwardMetrics, Timeout: dnstest.WaitTimeout})
+	}
 	cfg := pods.Config{
-		Responder: responder.New(w.table), Forwarder: f, Limiter: w.limiter, Upstreams: w.table.Upstreams,
+		Responder: responder.New(w.table), NewForwarder: newForwarder, Limiter: w.limiter, Upstreams: w.table.Upstreams,
 		OpenAlive: w.openAlive, Metrics: pods.NewMetrics(w.metrics), Log: slog.New(slog.DiscardHandler), Port: port,
 		OnChange: func(k model.AttachmentKey) {
 			w.mu.Lock()

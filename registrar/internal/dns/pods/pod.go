@@ -188,7 +188,7 @@ func (p *pod) openAndServe(ctx context.Context, opened func()) (bool, error) {
 	// Lookups may outlive ctx while the capture is withdrawn and the service drains.
 	lookups, endLookups := context.WithCancel(context.WithoutCancel(ctx))
 	defer endLookups()
-	s := p.set.newService(p)
+	s := p.set.newService(p, socks.dialer)
 	s.start(lookups, socks)
 	p.setStatus(Status{State: Serving, CaptureErr: "not captured yet"})
 	opened()

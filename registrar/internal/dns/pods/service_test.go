@@ -298,7 +298,9 @@ func (p panicker) Exchange(ctx context.Context, req forward.Request) ([]byte, er
 func TestPanic(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t, func(c *pods.Config) {
-		c.Responder, c.Forwarder = panicker{next: c.Responder}, panicker{forwarder: c.Forwarder}
+		newForwarder := c.NewForwarder
+		c.Responder = panicker{next: c.Responder}
+		c.NewForwarder = func(dial forward.DialFunc) pods.Forwarder { return panicker{forwarder: newForwarder(dial)} }
 	})
 	ns := dnstest.NewNamespace(t)
 	w.setPods(t, table.Pod{Key: attachmentKey("a"), Netns: ns.Path})

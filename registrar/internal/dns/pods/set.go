@@ -3,6 +3,7 @@ package pods
 import (
 	"context"
 	"log/slog"
+	"net"
 	"net/netip"
 	"sync"
 
@@ -18,8 +19,8 @@ const maxOpening = 8
 type Config struct {
 	// Responder decides how to handle queries.
 	Responder Responder
-	// Forwarder looks up names outside the mesh.
-	Forwarder Forwarder
+	// NewForwarder returns one pod's forwarder, which looks up names outside the mesh.
+	NewForwarder func(forward.DialFunc) Forwarder
 	// Limiter limits concurrent upstream lookups.
 	Limiter *forward.Limiter
 	// Upstreams returns the resolvers for pods that specify none.
@@ -35,6 +36,8 @@ type Config struct {
 	Log *slog.Logger
 	// Port is the port to listen on at each pod's loopback addresses.
 	Port uint16
+	// Mark is the socket mark that exempts forwarded queries from the capture.
+	Mark uint32
 }
 
 // Set holds the pods in which DNS is served. Apply and Close must not be called concurrently; Status may be
@@ -185,12 +188,33 @@ func (s *Set) openPodSockets(ctx context.Context, conf table.Pod) (*sockets, err
 		return nil, ctx.Err()
 	}
 	defer func() { <-s.opening }()
-	return openSockets(ctx, conf.Netns, listenAddresses(s.cfg.Port))
+	return openSockets(ctx, conf.Netns, listenAddresses(s.cfg.Port), s.cfg.Mark)
 }
 
-func (s *Set) newService(p *pod) *service {
+// newService returns the service of a pod. Without a dialer, it forwards all queries from the node.
+func (s *Set) newService(p *pod, d *dialer) *service {
+	if d == nil {
+		s.cfg.Log.Warn("queries are forwarded from the node, so the pod's NetworkPolicies do not apply to them",
+			"netns", p.currentConfig().Netns, "error", errNoConntrack)
+	}
+	dial := func(ctx context.Context, network string, server netip.AddrPort) (net.Conn, error) {
+		if d == nil || needsNode(p.currentConfig(), server.Addr().Unmap()) {
+			return forward.DialFromNode(ctx, network, server)
+		}
+		return d.dial(ctx, network, server)
+	}
 	return &service{
-		responder: s.cfg.Responder, forwarder: s.cfg.Forwarder, share: s.cfg.Limiter.Share(),
+		responder: s.cfg.Responder, forwarder: s.cfg.NewForwarder(dial), share: s.cfg.Limiter.Share(),
 		metrics: s.cfg.Metrics, log: s.cfg.Log, pod: p.currentConfig, upstreams: s.cfg.Upstreams,
 	}
+}
+
+// needsNode reports whether only the node can reach a resolver: on its loopback, as with systemd-resolved, on
+// one of its links, or in an IP family that the pod lacks. A pod cannot choose such a resolver. The registrar
+// omits a pod's loopback and link-local nameservers, and the family matters only for the node's resolvers.
+func needsNode(pod table.Pod, server netip.Addr) bool {
+	if server.IsLoopback() || server.Is6() && server.IsLinkLocalUnicast() {
+		return true
+	}
+	return len(pod.Upstreams) == 0 && (server.Is4() && pod.IPv6Only || server.Is6() && !pod.IPv6)
 }

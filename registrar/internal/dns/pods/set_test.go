@@ -1,6 +1,7 @@
 package pods_test
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -202,6 +203,47 @@ func TestRemoveFreesNamespace(t *testing.T) {
 	if n := w.readMetric(t, "portolan_dns_pods_serving") + w.readMetric(t, "portolan_dns_pods_captured") + w.readMetric(t, "portolan_dns_tcp_connections"); n != 0 {
 		t.Errorf("the gauges add up to %v, want 0", n)
 	}
+}
+
+// Forwarded queries without a response do not keep the namespace of a removed pod alive, even if the network
+// drops the pod's packets by then.
+func TestRemoveAbortsForwarding(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t, nil)
+	peer, ns := dnstest.NewNamespace(t), dnstest.NewNamespace(t)
+	netnstest.Connect(t, "eth0",
+		netnstest.End{In: ns.Namespace, Addrs: []string{"10.0.0.2/24"}}, netnstest.End{In: peer.Namespace, Addrs: []string{"10.0.0.53/24"}})
+	upstream := dnstest.NewResolver(t, peer, "10.0.0.53:53")
+	upstream.Handle(dnstest.NoAnswer)
+	w.setPods(t, table.Pod{Key: attachmentKey("a"), Netns: ns.Path, Upstreams: []netip.AddrPort{upstream.Addr}})
+	for _, network := range []string{"udp4", "tcp4"} {
+		conn, err := ns.Dial(t, network, addr4)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := errors.Join(conn.WriteMsg(dnstest.Question("example.com", dns.TypeA)), conn.Close()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	dnstest.Eventually(t, func() string {
+		if upstream.UDP.Load() == 0 || upstream.TCP.Load() == 0 {
+			return "the queries have not reached the resolver"
+		}
+		return ""
+	})
+	peer.Exec(t, "nft", "table ip deny { chain input { type filter hook input priority 0; policy drop; }; }")
+	w.removePods(t, "a")
+	// An orphaned socket would keep the namespace alive until its retransmissions time out.
+	if sockets := ns.Exec(t, "cat", "/proc/net/tcp", "/proc/net/udp"); strings.Contains(sockets, ":0035 ") {
+		t.Fatalf("sockets to port 53 remain:\n%s", sockets)
+	}
+	ns.Unmount(t)
+	dnstest.Eventually(t, func() string {
+		if peer.HasLink(t, "eth0") {
+			return "the namespace of the removed pod still exists"
+		}
+		return ""
+	})
 }
 
 // If a pod terminates while the registrar is unavailable, its sockets are closed once its path is missing.

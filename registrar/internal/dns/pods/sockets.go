@@ -17,16 +17,17 @@ type sockets struct {
 	udp []*net.UDPConn
 	tcp []*net.TCPListener
 	id  netnsID
+	// dialer is nil if the kernel cannot forward queries from a pod.
+	dialer *dialer
 }
 
 // openSockets opens UDP and TCP sockets on the loopback of the namespace at path. It opens all sockets or
-// none, except that it skips IPv6 on a kernel without IPv6.
-func openSockets(ctx context.Context, path string, addrs []netip.AddrPort) (*sockets, error) {
+// none, except that it skips IPv6 on a kernel without IPv6. Forwarded queries get the socket mark.
+func openSockets(ctx context.Context, path string, addrs []netip.AddrPort, mark uint32) (*sockets, error) {
 	ns, err := openNamespace(path)
 	if err != nil {
 		return nil, err
 	}
-	defer ns.close()
 	s := &sockets{id: ns.id}
 	err = ns.do(func() error {
 		for _, a := range addrs {
@@ -36,7 +37,13 @@ func openSockets(ctx context.Context, path string, addrs []netip.AddrPort) (*soc
 		}
 		return nil
 	})
-	if err != nil {
+	if err == nil {
+		s.dialer, err = openDialer(ns, mark)
+	}
+	if s.dialer == nil {
+		_ = ns.close()
+	}
+	if err != nil && !errors.Is(err, errNoConntrack) {
 		return nil, errors.Join(fmt.Errorf("serve DNS in %s: %w", path, err), s.close())
 	}
 	return s, nil
@@ -127,7 +134,7 @@ func awaitRead(raw syscall.RawConn) {
 	}
 }
 
-// close closes all sockets; their readers get net.ErrClosed.
+// close closes all sockets; their readers get net.ErrClosed. The caller must first cancel the lookups.
 func (s *sockets) close() error {
 	var errs []error
 	for _, c := range s.udp {
@@ -135,6 +142,9 @@ func (s *sockets) close() error {
 	}
 	for _, l := range s.tcp {
 		errs = append(errs, l.Close())
+	}
+	if s.dialer != nil {
+		errs = append(errs, s.dialer.close())
 	}
 	return errors.Join(errs...)
 }

@@ -17,7 +17,7 @@ func TestForwardingIsNoProbe(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	conn, _, err := newIdlePool().getOrDial(t.Context(), l.Addr().(*net.TCPAddr).AddrPort())
+	conn, err := DialFromNode(t.Context(), "tcp", l.Addr().(*net.TCPAddr).AddrPort())
 	if err != nil {
 		t.Fatal(err)
 	}
