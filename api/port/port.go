@@ -119,11 +119,15 @@ const (
 	ServicesInbound = 15009
 )
 
-// Services returns these four ports in ascending order.
+// ServicesMarked receives the mutual TLS that is sent to an application's own port, and that the pod's rules recognize
+// by its TTL. It is in neither Services nor Reserved, because a pod may serve it while the mesh dials ServicesInbound.
+const ServicesMarked = 15007
+
+// Services returns ServicesHTTP, ServicesTCP, ServicesPod and ServicesInbound, in ascending order.
 func Services() []uint16 { return []uint16{ServicesHTTP, ServicesTCP, ServicesPod, ServicesInbound} }
 
-// Reserved returns all ports on which the mesh can listen in a pod, in ascending order. A pod that
-// serves any of them cannot use aether.io/services.
+// Reserved returns the ports on which the mesh can listen in a pod, other than ServicesMarked, in ascending order. A pod
+// that serves any of them cannot use aether.io/services.
 func Reserved() []uint16 {
 	return []uint16{MeshHTTP, MeshTCP, ServicesHTTP, ServicesTCP, ServicesPod, MeshInbound, ServicesInbound, MeshDNS}
 }

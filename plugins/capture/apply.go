@@ -63,7 +63,7 @@ func (s sockets) programCapture(cfg Config, alive bool) error {
 		return err
 	}
 	if cfg.ServiceReplies {
-		if err := errors.Join(replaceZoneRule(s.netfilter), addReplyRouting(s.routes, cfg)); err != nil {
+		if err := errors.Join(sourceZoneRule().replace(s.netfilter), addReplyRouting(s.routes, cfg)); err != nil {
 			return err
 		}
 	}
@@ -76,7 +76,7 @@ func (s sockets) programCapture(cfg Config, alive bool) error {
 // old connection from the new one. If this fails, the pod still works, subject to that limit.
 func reusePorts() { _ = os.WriteFile("/proc/sys/net/ipv4/tcp_tw_reuse", []byte("1"), 0) }
 
-// Remove deletes the Portolan table, the tables of earlier versions, and Portolan's routes and ip rules from the
+// Remove deletes the tables of this package, the tables of earlier versions, and Portolan's routes and ip rules from the
 // namespace at path.
 //
 // It succeeds if they or the namespace do not exist. When it returns, nothing is captured. The kernel frees
@@ -103,7 +103,7 @@ func removeTables(c *nftables.Conn) error {
 		return fmt.Errorf("list tables: %w", err)
 	}
 	for _, t := range tables {
-		if isOurs(t) || isOld(t) || isUnreachableTable(t) {
+		if isOurs(t) || isOld(t) || isUnreachableTable(t) || isMarkerTable(t) {
 			c.DelTable(t)
 		}
 	}
@@ -190,7 +190,7 @@ func canReuse(c *nftables.Conn, table *nftables.Table, want ruleset, mayGrow boo
 	if err != nil {
 		return false, fmt.Errorf("list sets: %w", err)
 	}
-	chains, err := listOurChains(c)
+	chains, err := listChains(c, table)
 	if err != nil {
 		return false, err
 	}
@@ -207,15 +207,15 @@ func canReuse(c *nftables.Conn, table *nftables.Table, want ruleset, mayGrow boo
 	return mayGrow || len(sets) == len(want.sets) && len(chains) == len(want.chains), nil
 }
 
-// listOurChains returns the chains of our table by name.
-func listOurChains(c *nftables.Conn) (map[string]*nftables.Chain, error) {
+// listChains returns the chains of an inet table by name.
+func listChains(c *nftables.Conn, table *nftables.Table) (map[string]*nftables.Chain, error) {
 	chains, err := c.ListChainsOfTableFamily(nftables.TableFamilyINet)
 	if err != nil {
 		return nil, fmt.Errorf("list chains: %w", err)
 	}
 	out := map[string]*nftables.Chain{}
 	for _, ch := range chains {
-		if ch.Table.Name == Table {
+		if ch.Table.Name == table.Name {
 			out[ch.Name] = ch
 		}
 	}
@@ -244,7 +244,7 @@ func (r ruleset) queueAll(c *nftables.Conn, table *nftables.Table, replace bool)
 	}
 	for _, spec := range r.chains {
 		chain := c.AddChain(spec.toChain(table))
-		if replace && spec.name != chainZone { // see replaceZoneRule
+		if replace && spec.name != chainZone { // see zoneRule.replace
 			c.FlushChain(chain)
 		}
 		for _, rule := range spec.rules {

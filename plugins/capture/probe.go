@@ -54,11 +54,15 @@ func (s sockets) probeServices(dial dialer, cfg Config) error {
 	if cause := withConn(dial, func(c *nftables.Conn) error { return replaceTable(c, cfg, false) }); cause != nil {
 		return findMissingFeature(dial, append(listFeatures(), listServiceFeatures(cfg.ServicePrograms)...), cause)
 	}
-	if err := replaceZoneRule(s.netfilter); err != nil {
+	if err := sourceZoneRule().replace(s.netfilter); err != nil {
 		return &FeatureError{Feature: "conntrack zones (CONFIG_NF_CONNTRACK_ZONES)", Err: err}
 	}
 	if err := addReplyRouting(s.routes, cfg); err != nil {
 		return &FeatureError{Feature: "policy routing (CONFIG_IP_MULTIPLE_TABLES)", Err: err}
+	}
+	// The rules above have needed all of the marker's other features.
+	if err := s.programMarker(Marker{Accepted: []netip.Addr{netip.MustParseAddr("192.0.2.1")}}); err != nil {
+		return &FeatureError{Feature: "nft reject (CONFIG_NFT_REJECT_INET)", Err: err}
 	}
 	return nil
 }

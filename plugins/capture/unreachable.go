@@ -21,12 +21,13 @@ const unreachableTable = "portolan_unreachable"
 // refusalTimeout is how long a refusal outlives the process that renews it.
 const refusalTimeout = 5 * time.Second
 
-// RefuseUnreachable refuses the new connections to these pod addresses that cfg would capture in the namespace at
-// path. It replaces the effect of an earlier call, and expires after 5 seconds. Pass at most 1000 addresses.
-func RefuseUnreachable(path string, cfg Config, addresses []netip.Addr) error {
+// RefuseUnreachable refuses the new connections to these ports of pods that cfg would capture in the namespace at path.
+// Port 0 stands for all ports. It replaces the effect of an earlier call, and expires after 5 seconds. Pass at most 1000
+// targets.
+func RefuseUnreachable(path string, cfg Config, targets []netip.AddrPort) error {
 	c, err := netns.Open(path, dialNftables)
 	if err == nil {
-		err = replaceUnreachable(c, cfg, addresses)
+		err = replaceUnreachable(c, cfg, targets)
 		nft.CloseLate(c)
 	}
 	if err != nil {
@@ -35,9 +36,9 @@ func RefuseUnreachable(path string, cfg Config, addresses []netip.Addr) error {
 	return nil
 }
 
-func replaceUnreachable(c *nftables.Conn, cfg Config, addresses []netip.Addr) error {
+func replaceUnreachable(c *nftables.Conn, cfg Config, targets []netip.AddrPort) error {
 	table := c.AddTable(&nftables.Table{Name: unreachableTable, Family: nftables.TableFamilyINet})
-	if len(addresses) == 0 {
+	if len(targets) == 0 {
 		c.DelTable(table)
 		return c.Flush()
 	}
@@ -47,8 +48,12 @@ func replaceUnreachable(c *nftables.Conn, cfg Config, addresses []netip.Addr) er
 	}
 	for _, spec := range rules.sets {
 		var elements []nftables.SetElement
-		for _, a := range addresses {
-			if key := a.AsSlice(); len(key) == int(spec.key.Bytes) {
+		for _, t := range targets {
+			key := t.Addr().AsSlice()
+			if t.Port() != 0 {
+				key = portKey(TCPPort{AddrPort: t})
+			}
+			if len(key) == int(spec.key.Bytes) { // each set has another key length
 				elements = append(elements, nftables.SetElement{Key: key})
 			}
 		}
@@ -66,22 +71,25 @@ func replaceUnreachable(c *nftables.Conn, cfg Config, addresses []netip.Addr) er
 
 // buildUnreachableRuleset returns a chain that precedes the capture. It also consults the destination map, so that a
 // refusal stops the moment that its address no longer belongs to a mesh pod.
-func buildUnreachableRuleset(cfg Config) ruleset {
-	sets := []setSpec{
-		{name: "pods4", key: nftables.TypeIPAddr, timeout: refusalTimeout},
-		{name: "pods6", key: nftables.TypeIP6Addr, timeout: refusalTimeout},
-	}
+func buildUnreachableRuleset(cfg Config) (out ruleset) {
 	chain := outputChain(buildBypassRules(cfg)...)
 	chain.priority = new(*chain.priority - 1)
-	for _, set := range sets {
-		v4 := set.key == nftables.TypeIPAddr
-		chain.rules = append(chain.rules, ruleSpec{"pod addresses that do not respond", slices.Concat(
-			nft.MatchHandshake(nft.FlagSYN), nft.MatchFamily(v4), nft.LoadDestination(v4),
-			[]expr.Any{&expr.Lookup{SourceRegister: unix.NFT_REG_1, SetName: set.name}},
-			matchProgram(cfg.ServicePrograms+ProgramPod), refusePacket(),
-		)})
+	refuse := slices.Concat(nft.MatchHandshake(nft.FlagSYN), matchProgram(cfg.ServicePrograms+ProgramPod), refusePacket())
+	for _, v4 := range []bool{true, false} {
+		pods := setSpec{name: "pods6", key: nftables.TypeIP6Addr, timeout: refusalTimeout}
+		if v4 {
+			pods.name, pods.key = "pods4", nftables.TypeIPAddr
+		}
+		ports := portSet(v4, nil)
+		ports.ports, ports.timeout = nil, refusalTimeout
+		out.sets = append(out.sets, pods, ports)
+		chain.rules = append(chain.rules,
+			ruleSpec{"pods that do not respond", slices.Concat(
+				nft.MatchFamily(v4), nft.LoadDestination(v4), []expr.Any{&expr.Lookup{SourceRegister: unix.NFT_REG_1, SetName: pods.name}}, refuse)},
+			tcpPortsRule("ports that do not respond", v4, false, refuse))
 	}
-	return ruleset{sets: sets, chains: []chainSpec{chain}}
+	out.chains = []chainSpec{chain}
+	return out
 }
 
 func isUnreachableTable(t *nftables.Table) bool {

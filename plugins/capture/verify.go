@@ -58,7 +58,7 @@ func (s sockets) verifyCapture(cfg Config, withPorts bool) error {
 		}
 	}
 	if cfg.ServiceReplies {
-		if err := verifyZoneRule(s.netfilter); err != nil {
+		if err := sourceZoneRule().verify(s.netfilter); err != nil {
 			return err
 		}
 		if err := verifyReplyRouting(s.routes, cfg); err != nil {
@@ -82,7 +82,11 @@ func verifyTable(c *nftables.Conn, want ruleset) error {
 			return &MissingError{Kind: "set", Name: spec.name}
 		}
 	}
-	chains, err := listOurChains(c)
+	return verifyChains(c, ourTable(), want)
+}
+
+func verifyChains(c *nftables.Conn, table *nftables.Table, want ruleset) error {
+	chains, err := listChains(c, table)
 	if err != nil {
 		return err
 	}
@@ -92,9 +96,9 @@ func verifyTable(c *nftables.Conn, want ruleset) error {
 			return &MissingError{Kind: "chain", Name: spec.name}
 		}
 		if spec.name == chainZone {
-			continue // see verifyZoneRule
+			continue // see zoneRule.verify
 		}
-		if err := verifyRules(c, spec); err != nil {
+		if err := verifyRules(c, table, spec); err != nil {
 			return err
 		}
 	}
@@ -119,8 +123,8 @@ func verifyPorts(c *nftables.Conn, spec setSpec, exact bool) error {
 	return nil
 }
 
-func verifyRules(c *nftables.Conn, spec chainSpec) error {
-	rules, err := c.GetRules(ourTable(), &nftables.Chain{Name: spec.name})
+func verifyRules(c *nftables.Conn, table *nftables.Table, spec chainSpec) error {
+	rules, err := c.GetRules(table, &nftables.Chain{Name: spec.name})
 	if err != nil {
 		return fmt.Errorf("list rules of chain %s: %w", spec.name, err)
 	}

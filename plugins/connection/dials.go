@@ -11,7 +11,6 @@ import (
 	"strings"
 
 	"github.com/portolan-mesh/portolan/plugins/internal/netns"
-	"github.com/portolan-mesh/portolan/plugins/sockdiag"
 )
 
 // dialing is the state TCP_SYN_SENT, as a bit.
@@ -22,9 +21,8 @@ const dialing = 1 << 2
 type DialMonitor struct {
 	// Path is the network namespace.
 	Path string
-	// Port and Mark select the connections that have this remote port and this socket mark.
-	Port uint16
-	Mark uint32
+	// Selects selects the connections by their remote port and their socket mark.
+	Selects func(port uint16, mark uint32) bool
 
 	// netstat stays open, because entering the namespace costs several times as much as reading it.
 	netstat *os.File
@@ -34,7 +32,7 @@ type DialMonitor struct {
 
 // ListStalled returns the peer of each connection that is retransmitting its SYN. A search takes milliseconds, so it
 // returns nothing unless the namespace has had a retransmission timeout since the last call.
-func (m *DialMonitor) ListStalled() ([]netip.Addr, error) {
+func (m *DialMonitor) ListStalled() ([]netip.AddrPort, error) {
 	netstat, err := m.readNetstat()
 	if err != nil {
 		return nil, fmt.Errorf("read the TCP counters in %s: %w", m.Path, err)
@@ -49,11 +47,11 @@ func (m *DialMonitor) ListStalled() ([]netip.Addr, error) {
 		return nil, err
 	}
 	defer d.close()
-	sockets, err := d.dumpSockets(oldRequest{states: dialing, brief: true, id: sockdiag.ID{}.WithRemote(netip.AddrPortFrom(netip.Addr{}, m.Port))})
-	var peers []netip.Addr
+	sockets, err := d.dumpSockets(oldRequest{states: dialing, brief: true})
+	var peers []netip.AddrPort
 	for _, s := range sockets {
-		if s.Retransmits > 0 && s.hasMark(m.Mark) {
-			peers = append(peers, s.Remote.Addr())
+		if s.Retransmits > 0 && m.Selects(s.Remote.Port(), s.readMark()) {
+			peers = append(peers, s.Remote)
 		}
 	}
 	return peers, err

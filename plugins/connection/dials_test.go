@@ -13,7 +13,7 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
-// Only the connections with the monitor's mark and port count as stalled.
+// Only the selected connections count as stalled.
 func TestListStalled(t *testing.T) {
 	t.Parallel()
 	pod, peer := netnstest.New(t), netnstest.New(t)
@@ -39,11 +39,11 @@ func TestListStalled(t *testing.T) {
 	dial(1, 80, 0)
 	dial(2, 81, 7)
 	dial(3, 80, 7)
-	m := DialMonitor{Path: pod.Path, Port: 80, Mark: 7}
+	m := DialMonitor{Path: pod.Path, Selects: func(port uint16, mark uint32) bool { return port == 80 && mark == 7 }}
 	defer m.Close()
 	wait.Until(t, "a stalled connection", func() bool {
 		stalled, err := m.ListStalled()
-		if err != nil || len(stalled) > 0 && fmt.Sprint(stalled) != "[10.9.0.3]" {
+		if err != nil || len(stalled) > 0 && fmt.Sprint(stalled) != "[10.9.0.3:80]" {
 			t.Fatalf("got %v, %v", stalled, err)
 		}
 		return len(stalled) > 0
@@ -74,7 +74,7 @@ func FuzzParseTimeouts(f *testing.F) {
 
 // The registrar makes this call for every pod, once a second.
 func BenchmarkListStalled(b *testing.B) {
-	m := DialMonitor{Path: netnstest.New(b).Path, Port: 1}
+	m := DialMonitor{Path: netnstest.New(b).Path, Selects: func(uint16, uint32) bool { return true }}
 	defer m.Close()
 	for b.Loop() {
 		if _, err := m.ListStalled(); err != nil {

@@ -28,6 +28,8 @@ type Monitor struct {
 	// Port selects the connections to this remote port. Their peers must send keepalive probes more often
 	// than Timeout.
 	Port uint16
+	// Marks also select the sockets that have one of these marks, with the same requirement.
+	Marks []uint32
 	// Timeout is how long a peer may send nothing.
 	Timeout time.Duration
 
@@ -111,7 +113,7 @@ func (m *Monitor) selectPending(sockets []socket, others []netip.AddrPort) []soc
 		if selected[peer] {
 			m.others[peer] = true
 		}
-		return s.Unacknowledged == 0 || served[s.Local.Port()] || peer.Port() != m.Port && !selected[peer]
+		return s.Unacknowledged == 0 || served[s.Local.Port()] || !m.expectsKeepalive(s) && !selected[peer]
 	})
 }
 
@@ -122,7 +124,11 @@ func (m *Monitor) isUnreachable(s socket, silence time.Duration) bool {
 	if s.Retransmits >= 2 {
 		return max(silence, s.sinceAck) >= m.Timeout
 	}
-	return silence >= m.Timeout && s.Remote.Port() == m.Port && s.Unread == 0
+	return silence >= m.Timeout && m.expectsKeepalive(s) && s.Unread == 0
+}
+
+func (m *Monitor) expectsKeepalive(s socket) bool {
+	return s.Remote.Port() == m.Port || s.hasMark(m.Marks...)
 }
 
 // Probe resets a temporary loopback socket in the Monitor's namespace. The error wraps

@@ -56,10 +56,16 @@ func (out Outbound) Reset() error {
 // markAttribute is INET_DIAG_MARK. The kernel includes it for a process with CAP_NET_ADMIN.
 const markAttribute = 15
 
-func (s socket) hasMark(marks ...uint32) bool {
+// readMark returns the socket's mark, or 0 if it is unknown.
+func (s socket) readMark() uint32 {
 	mark, err := s.Attribute(markAttribute)
-	return err == nil && len(mark) == 4 && slices.Contains(marks, binary.NativeEndian.Uint32(mark))
+	if err != nil || len(mark) != 4 {
+		return 0
+	}
+	return binary.NativeEndian.Uint32(mark)
 }
+
+func (s socket) hasMark(marks ...uint32) bool { return slices.Contains(marks, s.readMark()) }
 
 func (out Outbound) selects(s socket) bool {
 	if !s.hasMark(out.Marks...) {

@@ -32,6 +32,9 @@ type Open struct {
 // IsEstablished reports whether the handshake is complete, and neither side has closed the connection.
 func (c Open) IsEstablished() bool { return c.socket.State == unix.BPF_TCP_ESTABLISHED }
 
+// HasMark reports whether the connection's socket has one of the marks.
+func (c Open) HasMark(marks ...uint32) bool { return c.socket.hasMark(marks...) }
+
 // List returns the connections in the network namespace at path, in both directions.
 func List(path string) ([]Open, error) {
 	d, err := openDiag(path)

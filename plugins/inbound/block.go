@@ -114,7 +114,6 @@ func unblockClosed(c conn, path string) error {
 // buildBlockTable returns a table that sees the addresses as the pod's sockets do: before NAT on the way out, and after
 // NAT on the way in. A socket accepts no data in a SYN or an RST, so these can pass.
 func buildBlockTable() table {
-	const flagRST = 0x04
 	reset := []expr.Any{&expr.Reject{Type: unix.NFT_REJECT_TCP_RST}}
 	input := chain{name: "input", hook: nftables.ChainHookInput, priority: new(*nftables.ChainPriorityNATSource + 1)}
 	output := chain{name: "output", hook: nftables.ChainHookOutput, priority: nftables.ChainPriorityRaw}
@@ -124,12 +123,12 @@ func buildBlockTable() table {
 		t.sets = append(t.sets, set)
 		sent, received := loadBlockKey(v4, true), loadBlockKey(v4, false)
 		isBlocked := []expr.Any{&expr.Lookup{SourceRegister: unix.NFT_REG_1, SetName: set.Name}}
-		input.rules = append(input.rules, newRule("from the peer", nft.MatchFlags(nft.FlagSYN|flagRST, 0), received, isBlocked, reset))
+		input.rules = append(input.rules, newRule("from the peer", nft.MatchFlags(nft.FlagSYN|nft.FlagRST, 0), received, isBlocked, reset))
 		output.rules = append(output.rules,
 			// An open socket sends no SYN-ACK, so the blocked one is gone.
 			newRule("a new connection with the same addresses", nft.MatchHandshake(nft.FlagSYN|nft.FlagACK), sent,
 				[]expr.Any{&expr.Dynset{SrcRegKey: unix.NFT_REG_1, SetName: set.Name, Operation: deleteElement}}),
-			newRule("to the peer", nft.MatchFlags(flagRST, 0), sent, isBlocked, reset),
+			newRule("to the peer", nft.MatchFlags(nft.FlagRST, 0), sent, isBlocked, reset),
 			// NAT must not change the packets that close the pod's socket.
 			newRule("in the peer's name", nft.MatchL4Proto(unix.IPPROTO_TCP), received, isBlocked, []expr.Any{&expr.Notrack{}}),
 		)

@@ -6,12 +6,14 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/portolan-mesh/portolan/plugins/capture"
 	"github.com/portolan-mesh/portolan/plugins/connection"
 	"github.com/portolan-mesh/portolan/plugins/internal/netns"
 )
 
 // ListUncaptured returns the established connections that were opened from the network namespace at path to a selected
-// address, and that no rule has redirected to loopback. A namespace that no longer exists has none.
+// address, and that no rule has redirected to loopback. It omits Envoy's mutual TLS. A namespace that no longer exists has
+// none.
 func ListUncaptured(path string, selects func(remote netip.AddrPort) bool) ([]connection.Open, error) {
 	found, err := connection.List(path)
 	if found = selectCandidates(found, selects); len(found) > 0 {
@@ -32,8 +34,8 @@ func ResetUncaptured(path string, connections []connection.Open) error {
 	return nil
 }
 
-// selectCandidates drops the connections that the sockets alone show to be accepted or redirected. That usually leaves
-// none, and saves reading conntrack, whose table all namespaces share.
+// selectCandidates drops the connections that the sockets alone show to be accepted, redirected or encrypted. That usually
+// leaves none, and saves reading conntrack, whose table all namespaces share.
 func selectCandidates(all []connection.Open, selects func(netip.AddrPort) bool) []connection.Open {
 	// The other end of a redirected connection is in the same namespace. Connections to different servers can share a
 	// source port, so the ends are counted.
@@ -47,7 +49,7 @@ func selectCandidates(all []connection.Open, selects func(netip.AddrPort) bool) 
 	}
 	return slices.DeleteFunc(all, func(c connection.Open) bool {
 		// Conntrack soon forgets a half-closed connection, which would then look as if it was never redirected.
-		return !c.IsEstablished() || c.HasListener || unpaired[c.Local] <= 0 || !selects(c.Remote)
+		return !c.IsEstablished() || c.HasListener || c.HasMark(capture.ListTLSMarks()...) || unpaired[c.Local] <= 0 || !selects(c.Remote)
 	})
 }
 

@@ -19,6 +19,7 @@ const (
 // Flags of the TCP header.
 const (
 	FlagSYN = 0x02
+	FlagRST = 0x04
 	FlagACK = 0x10
 )
 
@@ -91,6 +92,24 @@ func matchRange(load func(v4 bool) []expr.Any, p netip.Prefix) []expr.Any {
 		out = append(out, applyMask(net.CIDRMask(p.Bits(), p.Addr().BitLen())))
 	}
 	return append(out, Equal(p.Addr().AsSlice()))
+}
+
+// MatchBits matches if the bits of NFT_REG_1 that are in mask equal value. Both are in host byte order.
+func MatchBits(mask, value uint32) []expr.Any {
+	return []expr.Any{applyMask(binaryutil.NativeEndian.PutUint32(mask)), Equal(binaryutil.NativeEndian.PutUint32(value))}
+}
+
+// MatchConnectionMark matches the packets whose conntrack entry has the mark.
+func MatchConnectionMark(mark uint32) []expr.Any {
+	return []expr.Any{&expr.Ct{Key: expr.CtKeyMARK, Register: unix.NFT_REG_1}, Equal(binaryutil.NativeEndian.PutUint32(mark))}
+}
+
+// SetConnectionMark sets the mark of the packet's conntrack entry.
+func SetConnectionMark(mark uint32) []expr.Any {
+	return []expr.Any{
+		&expr.Immediate{Register: unix.NFT_REG_1, Data: binaryutil.NativeEndian.PutUint32(mark)},
+		&expr.Ct{Key: expr.CtKeyMARK, Register: unix.NFT_REG_1, SourceRegister: true},
+	}
 }
 
 func applyMask(mask []byte) expr.Any {
