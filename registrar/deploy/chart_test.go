@@ -45,10 +45,10 @@ func TestChartEqualsKustomize(t *testing.T) {
 			components: "folders",
 			settings: `cniConfDir=/a/net.d, cniBinDir=/a/bin, criSocket=/a/run/cri.sock, criSocketDir=/a, runtimeNetnsDir=/a/netns, meshDomain=a.example,
 				"flatNamespaces=a,b", vipRange=10.0.0.0/16, "vipRange6=fd00::/64", "bypassNamespaces=a,portolan-system", svidLifetime=1h,
-				logLevel=warn, accessLog=off, "metricsAddress=127.0.0.1:15073", "dnsUpstream=10.1.0.1,10.1.0.2"`,
+				logLevel=warn, accessLog=off, servicesPort=15009, "metricsAddress=127.0.0.1:15073", "dnsUpstream=10.1.0.1,10.1.0.2"`,
 			values: `{cniConfDir: /a/net.d, cniBinDir: /a/bin, criSocket: /a/run/cri.sock, criSocketDir: /a, runtimeNetnsDir: /a/netns, meshDomain: a.example,
 				flatNamespaces: [a, b], vipRange: 10.0.0.0/16, vipRange6: "fd00::/64", bypassNamespaces: [a], svidLifetime: 1h,
-				logLevel: warn, accessLog: off, metricsAddress: "127.0.0.1:15073", dnsUpstream: [10.1.0.1, 10.1.0.2]}`,
+				logLevel: warn, accessLog: off, services: {port: 15009}, metricsAddress: "127.0.0.1:15073", dnsUpstream: [10.1.0.1, 10.1.0.2]}`,
 		},
 	} {
 		components := strings.Fields(tt.components)
@@ -127,6 +127,7 @@ func TestChartValues(t *testing.T) {
 		{"logLevel: debug", settings + pods, ""},
 		{"accessLog: all", settings + registrar + dataplane + signer + federation + hook, ""},
 		{"meshDomain: b.example", settings + registrar + signer + federation + hook, ""},
+		{"services: {port: both}", settings + registrar + signer + federation + hook, ""},
 		{"flatNamespaces: []", settings + registrar + signer + federation + hook, ""},
 	}
 	for key, workload := range map[string]string{

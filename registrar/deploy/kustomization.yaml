@@ -28,6 +28,9 @@ configMapGenerator:
   - vipRange=198.18.0.0/15
   - vipRange6=fd70:6f72:746f::/64
   - bypassNamespaces=kube-system,portolan-system
+  # The port for mutual TLS to Kubernetes Services: target, both or 15009. If empty, a running mesh keeps its value, and a
+  # new one uses target. Read docs/network-policies.md before you change it.
+  - servicesPort=
   - svidLifetime=24h
   - logLevel=info
   # Calls that Envoy logs: off, failures or all.

@@ -38,6 +38,11 @@ accessLog: failures
 # The address at which each node serves metrics, or `off`.
 metricsAddress: ":15073"
 
+services:
+  # The port at which mutual TLS to Kubernetes Services and pod IPs arrives: `target`, `both` or `15009`. If empty, a running
+  # mesh keeps its value, and a new one uses `target`. Change it by one step at a time.
+  port: ""
+
 # Selects the container runtime's paths, and adds the objects that the platform needs: `crio`, `gke`, `k3s`, `microk8s` or
 # `openshift`. If empty, containerd with its default directories.
 platform: ""

@@ -20,7 +20,7 @@ rules:
   resources: [endpointslices]
   verbs: [list, watch]
 - apiGroups: [networking.k8s.io]
-  resources: [networkpolicies] # a pod stays out if a policy would block port 15009
+  resources: [networkpolicies] # to keep the mesh from bypassing or breaking them
   verbs: [list, watch]
 - apiGroups: [""]
   resources: [nodes] # region and zone

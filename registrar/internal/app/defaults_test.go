@@ -80,7 +80,7 @@ func newServiceDefaults(t *testing.T) *envoyDefaults {
 	t.Helper()
 	listeners := buildServiceListeners(t)
 	d := &envoyDefaults{
-		t: t, service: buildServiceCluster(t), app: resource.SharedServiceClusters("td")[1],
+		t: t, service: buildServiceCluster(t), app: resource.SharedServiceClusters("td", model.PortMode15009)[1],
 		outHTTP: listeners[0], outTCP: listeners[1], tables: []*routev3.RouteConfiguration{resource.ServiceRoutes()},
 	}
 	d.managers, d.proxies = listProxyFilters(t, listeners...)

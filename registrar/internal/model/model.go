@@ -159,6 +159,8 @@ const (
 	// ServicesKey marks a pod that accepts calls to Kubernetes Services and to its address over mutual TLS. The
 	// value lists its closed ports; see FormatClosedPorts.
 	ServicesKey = "aether.io/services"
+	// PortModeKey holds the PortMode of the pod's node, once the pod has the listeners and rules for it.
+	PortModeKey = "aether.io/services-port"
 	// OwnerKey holds Workload.Owner of a pod whose service is named after DefaultAccount. It lets each node detect
 	// unrelated workloads in that service without listing the pods of other nodes.
 	OwnerKey = "aether.io/owner"
@@ -223,7 +225,7 @@ type Endpoint struct {
 	Weight uint32
 	// Locality of the pod's node.
 	Locality Locality
-	// Metadata are the subset keys and values, HostnameKey, ExportKey, ListeningKey, ServicesKey and OwnerKey.
+	// Metadata are the subset keys and values, and the reserved keys.
 	Metadata map[string]string
 	// PodName, PodUID, Node and ContainerID are for logs and for the status command.
 	PodName     string

@@ -9,13 +9,16 @@ const (
 	DialTimedOut  DialResult = "timed out"
 	DialRefused   DialResult = "refused"
 	DialNoRoute   DialResult = "no route"
+	// DialUnconfirmed means that the address responded without the TTL that marks mutual TLS on an application's port.
+	// Either the pod lacks the mesh's rules, or the network changes TTLs.
+	DialUnconfirmed DialResult = "unconfirmed"
 	// DialUnknown means that the test could not start or finish.
 	DialUnknown DialResult = "unknown"
 )
 
 // IsFailure reports whether the result proves that the address cannot be reached.
 func (r DialResult) IsFailure() bool {
-	return r == DialTimedOut || r == DialRefused || r == DialNoRoute
+	return r == DialTimedOut || r == DialRefused || r == DialNoRoute || r == DialUnconfirmed
 }
 
 // PolicyEffect is what the NetworkPolicies that select a pod do with one port in one direction. It is zero if they

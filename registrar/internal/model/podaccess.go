@@ -15,4 +15,12 @@ type PodAccess struct {
 	// Unknown is set if the rule could not be determined, because the pod's record was lost and its current
 	// annotations are invalid. Envoy and the packet filter then keep the rule that they have.
 	Unknown bool `json:",omitempty"`
+	// Isolated is set if the pod has a mesh hostname and a NetworkPolicy restricts its ingress, or if that is not known yet.
+	Isolated bool `json:",omitempty"`
+}
+
+// RefusesHostnames reports whether the pod refuses all calls to its mesh hostnames. They come from nodes, so they could
+// bypass its NetworkPolicies, and it has no rule that decides them instead.
+func (a PodAccess) RefusesHostnames(mode PortMode) bool {
+	return a.Isolated && len(a.Rule) == 0 && mode == PortModeTarget
 }

@@ -34,6 +34,40 @@ type PodServices struct {
 	PortsListed bool `json:",omitempty"`
 	// ContainerPorts are the TCP ports that the pod's containers declare, in ascending order.
 	ContainerPorts []uint16 `json:",omitempty"`
+	// Marked is set if the pod has the listener at port.ServicesMarked, and OnlyMarked if it lacks the one at
+	// port.ServicesInbound. A running pod never loses a listener, because its open connections would close.
+	Marked     bool `json:",omitempty"`
+	OnlyMarked bool `json:",omitempty"`
+}
+
+// ListInboundPorts returns the ports of the pod's inbound listeners for Kubernetes Services, in ascending order.
+func (s PodServices) ListInboundPorts() (ports []uint16) {
+	if s.HasListeners() && s.Marked {
+		ports = append(ports, port.ServicesMarked)
+	}
+	if s.HasListeners() && !s.OnlyMarked {
+		ports = append(ports, port.ServicesInbound)
+	}
+	return ports
+}
+
+// ListPorts returns the ports of all the pod's listeners for Kubernetes Services, in ascending order.
+func (s PodServices) ListPorts() []uint16 {
+	if !s.HasListeners() {
+		return nil
+	}
+	return append([]uint16{port.ServicesHTTP, port.ServicesTCP, port.ServicesPod}, s.ListInboundPorts()...)
+}
+
+// LimitMode returns the mode that the pod's listeners support on a node with this mode.
+func (s PodServices) LimitMode(node PortMode) PortMode {
+	switch {
+	case !s.Marked:
+		return PortModeOlder
+	case s.OnlyMarked:
+		return PortModeTarget
+	}
+	return node
 }
 
 // HasListeners reports whether the pod has the listeners for Kubernetes Services and pod addresses.

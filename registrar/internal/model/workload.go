@@ -99,6 +99,8 @@ type Workload struct {
 	Ending Ending
 	// Services says whether the pod asks to use the mesh for Kubernetes Services.
 	Services WorkloadServices
+	// Isolation says which NetworkPolicies restrict the pod.
+	Isolation Isolation
 }
 
 // NamespaceKeys are the keys of a Namespace that can be wrong without any pod showing it. They are shared and must not
@@ -133,14 +135,13 @@ type WorkloadServices struct {
 	OptOut string
 	// ContainerPorts are the TCP ports that the pod's containers and sidecars declare, in ascending order.
 	ContainerPorts []uint16
-	// PoliciesPending is true until the NetworkPolicies have been listed. PoliciesError is set if that has failed.
-	PoliciesPending bool
-	PoliciesError   string
-	// BlockingRule names a NetworkPolicy rule that applies to the pod and does not allow port 15009, for example
-	// "ingress rule 1 of NetworkPolicy db". It is empty if there is none.
+	// BlockingRule names a NetworkPolicy rule that applies to the pod and has a peer for which no rule allows port 15009,
+	// for example "ingress rule 1 of NetworkPolicy db". It is empty if there is none.
 	BlockingRule string
 	// BlocksEgress is true if any such rule is an egress rule.
 	BlocksEgress bool
+	// OpeningIngress and OpeningEgress name a rule that allows port 15009 for a peer that may not use all ports.
+	OpeningIngress, OpeningEgress string
 }
 
 // GrantsNetAdmin reports whether a capability that a container adds lets it change packet rules. Runtimes differ in the

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	rules "github.com/portolan-mesh/portolan/plugins/capture"
 	"github.com/portolan-mesh/portolan/plugins/inbound"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/projection"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher"
@@ -144,6 +145,8 @@ func (*outside) AddSources(model.Pod, []netip.Addr) error { return nil }
 type capture struct{ *outside }
 
 // Ensure implements attach.Rules.
+func (capture) EnsureMarker(model.Pod, rules.Marker) (bool, error) { return false, nil }
+
 func (capture) Ensure(model.Pod, model.TCPCapture) (bool, error) { return false, nil }
 
 // filters implements attach.Filters. The simulated pods have no packets to filter.

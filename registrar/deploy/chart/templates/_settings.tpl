@@ -16,6 +16,7 @@
   "vipRange" $v.vipRange
   "vipRange6" $v.vipRange6
   "bypassNamespaces" (append ($v.bypassNamespaces | default list) .Release.Namespace | uniq | join ",")
+  "servicesPort" (($v.services).port | default "" | toString)
   "svidLifetime" $v.svidLifetime
   "logLevel" $v.logLevel
   "accessLog" ($v.accessLog | default "off")

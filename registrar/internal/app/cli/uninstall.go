@@ -14,6 +14,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/app/process"
 	"github.com/portolan-mesh/portolan/registrar/internal/host/state"
 	"github.com/portolan-mesh/portolan/registrar/internal/installer"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/portmode"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/attach"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/podnet"
 )
@@ -81,7 +82,7 @@ func runUninstall(ctx context.Context, c uninstallConfig, s process.Streams) (er
 	if len(changes) == 0 {
 		fmt.Fprintf(s.Out, "%s: no network configuration has the plugin\n", c.ConfDir)
 	}
-	if err := podnet.Dismantle(pods, c.NetnsDir, c.StateDir); err != nil {
+	if err := errors.Join(podnet.Dismantle(pods, c.NetnsDir, c.StateDir), portmode.Forget(db, log)); err != nil {
 		return fmt.Errorf("remove the mesh from the node's pods: %w", err)
 	}
 	fmt.Fprintf(s.Out, "%s, %s and certificates: removed; the node's pods continue without the mesh\n", c.NetnsDir, c.SpoolDir)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/app/flags"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/projection"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
 // runConfig holds the flags of `registrar run`.
@@ -26,6 +27,7 @@ type runConfig struct {
 	Federation    federationConfig
 	DNSUpstream   []string
 	Registry      string
+	ServicesPort  string
 	Install       flags.Install
 	Cluster       clusterConfig
 	DrainWait     time.Duration
@@ -46,6 +48,7 @@ func (c *runConfig) addFlags(f *pflag.FlagSet) {
 	c.Metrics.addFlags(f)
 	f.StringSliceVar(&c.DNSUpstream, "dns-upstream", nil, "resolvers (address or address:port) that replace the nameservers in this host's resolv.conf; pods with other nameservers are not affected")
 	f.StringVar(&c.Registry, "registry", backendEmbedded, "where endpoints are stored: embedded (on this machine) or kubernetes (shared by all nodes)")
+	f.StringVar(&c.ServicesPort, "services-port", "", "port for mutual TLS to Kubernetes Services and pod IPs: target, both or 15009 (default: the current value, or target in a new mesh)")
 	c.Cluster.addFlags(f)
 	c.Identity.addFlags(f)
 	c.Federation.addFlags(f)
@@ -67,6 +70,9 @@ func (c *runConfig) validate() error {
 	}
 	errs = append(errs, c.Validate(),
 		flags.ValidateAbsolute("xds-socket", c.XDSSocket), flags.ValidateAbsolute("dns-socket", c.DNSSocket), flags.ValidateAbsolute("admin-socket", c.AdminSocket))
+	if _, err := model.ParsePortMode(c.ServicesPort); err != nil && c.ServicesPort != "" {
+		errs = append(errs, fmt.Errorf("--services-port %q: %w", c.ServicesPort, err))
+	}
 	if c.SweepInterval <= 0 {
 		errs = append(errs, fmt.Errorf("--sweep-interval %s: must be positive", c.SweepInterval))
 	}

@@ -31,7 +31,7 @@ func (d *daemon) handleEnvoyDrain(w http.ResponseWriter, r *http.Request) {
 func (d *daemon) httpRoutes() *http.ServeMux {
 	mux := monitoring.NewRoutes(d.metrics)
 	mux.HandleFunc("/readyz", func(w http.ResponseWriter, _ *http.Request) {
-		if missing := cmp.Or(d.refusal, d.checkReadiness().Describe()); missing != "" {
+		if missing := cmp.Or(d.refusal, d.checkReadiness().Describe(), d.checkPortMode()); missing != "" {
 			process.WriteText(w, http.StatusServiceUnavailable, missing)
 			return
 		}

@@ -42,6 +42,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/installer/daemonset"
 	"github.com/portolan-mesh/portolan/registrar/internal/kube/startuptaint"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/catalogue"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/portmode"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/projection"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/registry"
@@ -73,6 +74,7 @@ type daemon struct {
 	cache      *cache.Cache
 	xds        *server.Server
 	publisher  *publisher.Publisher
+	portMode   *portmode.Selector
 	readiness  *readiness.Watcher
 	identities *identity.Manager
 	ca         *identity.CA    // nil unless the identities are built in
@@ -109,7 +111,7 @@ func newDaemon(ctx context.Context, cfg runConfig, vips []netip.Prefix, log *slo
 	}
 	locate := func() error { return d.resolveLocality(ctx) }
 	guard := func() error { return guardSettings(ctx, d) }
-	for _, step := range []func() error{d.initRemoval, d.openState, d.initCluster, guard, d.initRegistry, d.initXDS, locate, d.initIdentities, d.initFederation, d.initPublisher, d.initRevoker, d.restoreFederation, d.initPods, d.initInstaller, d.registerGauges} {
+	for _, step := range []func() error{d.initRemoval, d.openState, d.initCluster, guard, d.initRegistry, d.initXDS, locate, d.initIdentities, d.initFederation, d.initPublisher, d.initRevoker, d.restoreFederation, d.initPortMode, d.initPods, d.initInstaller, d.registerGauges} {
 		if err := step(); err != nil {
 			d.close()
 			return nil, err
@@ -249,7 +251,7 @@ func (d *daemon) initPods() error {
 		Readiness: listenTables{Watcher: d.readiness, log: d.componentLogger("readiness"), targetPorts: d.publisher.Kube().TargetPorts},
 		Rules:     d.capture, Filters: podnet.Filters{}, Connections: d.capture, Pins: d.capture, Targets: serviceTargets{d.publisher.Kube(), d.log},
 		ServiceRanges: d.capture.VIPRanges, Bypass: d.cfg.Install.ListBypassed(), Metrics: d.metrics,
-		Probe: capture.Probe, ProbeServices: d.capture.Destinations.Open, IsProtected: d.protected.covers,
+		Probe: capture.Probe, ProbeServices: d.capture.Destinations.Open, IsProtected: d.protected.covers, PortMode: d.portMode.Current,
 	}
 	if d.cfg.Cluster.EnvoyAdmin != "" {
 		d.protocols = protocolcheck.NewReader(d.cfg.Cluster.EnvoyAdmin)
@@ -316,6 +318,10 @@ func (d *daemon) run(ctx context.Context) error {
 			d.cluster.source.WatchServiceNamespaces(ctx, d.publisher.Kube().SetNamespaces)
 			return nil
 		})
+		g.Go(func() error {
+			d.cluster.source.WatchPolicyChanges(ctx, publisher.NewPolicies(d.publisher).SetChanges)
+			return nil
+		})
 		g.Go(func() error { return d.watchLocality(ctx) })
 	}
 	if d.federation != nil {
@@ -334,6 +340,7 @@ func (d *daemon) watchRegistry(ctx context.Context) error {
 		if d.federation != nil {
 			federator.ForwardEvent(d.federation.annotated, e)
 		}
+		d.portMode.OnRegistry(e) // first, because the publisher reports that the registry is synced
 		d.publisher.OnRegistry(e)
 	})
 	if ctx.Err() == nil {
@@ -348,6 +355,7 @@ func (d *daemon) servePods(ctx context.Context) error {
 	if d.publisher.AwaitSynced(ctx) != nil {
 		return process.IgnoreCanceled(ctx.Err())
 	}
+	d.portMode.Decide(ctx)
 	d.awaitPortMap(ctx)
 	if err := d.pods.Restore(ctx); err != nil {
 		return err
@@ -380,6 +388,7 @@ func (d *daemon) servePods(ctx context.Context) error {
 		return nil
 	})
 	g.Go(func() error { return d.pods.Run(ctx) })
+	g.Go(func() error { d.portMode.Run(ctx); return nil })
 	g.Go(func() error { return d.checkNamespaceKeys(ctx) })
 	g.Go(func() error { d.maintainProtected(ctx); return nil }) // it must stop before Dismantle removes the file
 	installed := make(chan struct{})
@@ -396,7 +405,7 @@ func (d *daemon) servePods(ctx context.Context) error {
 	err = g.Wait()
 	if d.installer != nil && d.installer.State().Removed {
 		d.capture.Ports.Close() // a late write would pin the map again
-		err = errors.Join(err, podnet.Dismantle(d.pods, d.cfg.NetnsDir, d.cfg.StateDir))
+		err = errors.Join(err, podnet.Dismantle(d.pods, d.cfg.NetnsDir, d.cfg.StateDir), portmode.Forget(d.db, d.log))
 	}
 	return err
 }

@@ -23,9 +23,14 @@ func (d *daemon) refuseUnreachable(ctx context.Context) {
 			return v.Pod, ok && v.Service == nil
 		},
 		NewNetwork: func(netns string) unreachable.Network {
-			return &callerNetwork{connection.DialMonitor{Path: netns, Port: port.ServicesInbound, Mark: capture.Mark}, d.capture.Destinations}
+			return &callerNetwork{connection.DialMonitor{Path: netns, Selects: isPodCall}, d.capture.Destinations}
 		},
 	})
+}
+
+// isPodCall reports whether a socket may carry a call to a pod IP. At port 15009, calls to Services look the same.
+func isPodCall(number uint16, mark uint32) bool {
+	return mark == capture.PodTLSMark || mark == capture.Mark && number == port.ServicesInbound
 }
 
 // currentRefusals holds the latest report of unreachable.Run for the diagnostics. It is safe for concurrent use.
@@ -49,13 +54,13 @@ type callerNetwork struct {
 }
 
 // Probe implements unreachable.Network.
-func (n *callerNetwork) Probe(ctx context.Context, to netip.Addr) model.DialResult {
-	result, _ := tcpcheck.ConnectOnce(ctx, n.Path, netip.AddrPortFrom(to, n.Port)) // after an error, the result is DialUnknown
+func (n *callerNetwork) Probe(ctx context.Context, to netip.AddrPort) model.DialResult {
+	result, _ := tcpcheck.ConnectOnce(ctx, n.Path, to) // after an error, the result is DialUnknown
 	return result
 }
 
 // Refuse implements unreachable.Network.
-func (n *callerNetwork) Refuse(pod model.Pod, addresses []netip.Addr) error {
+func (n *callerNetwork) Refuse(pod model.Pod, addresses []netip.AddrPort) error {
 	cfg := capture.Config{ExcludePorts: pod.ExcludePorts, ExcludeRanges: pod.ExcludeRanges, ServicePrograms: n.table.Programs()}
 	return capture.RefuseUnreachable(n.Path, cfg, addresses)
 }

@@ -65,7 +65,7 @@ func listUses(ctx context.Context, envoy admin.Socket) ([]model.EnvoyUse, error)
 	var out []model.EnvoyUse
 	for name, count := range stats {
 		cluster := strings.TrimSuffix(strings.TrimPrefix(name, prefix), suffix)
-		if count == 0 || cluster == resource.XDSCluster {
+		if count == 0 || cluster == resource.XDSCluster || resource.IsRelay(cluster) {
 			continue
 		}
 		use := model.EnvoyUse{Called: cluster, Count: count}

@@ -3,6 +3,7 @@ package outcome
 import (
 	"cmp"
 	"strconv"
+	"strings"
 	"time"
 )
 
@@ -52,7 +53,8 @@ func (e LogEntry) Describe() string {
 		text += ", " + why
 	}
 	if e.Upstream != "" {
-		text += ", from " + e.Upstream
+		// An endpoint behind a listener inside Envoy is logged as envoy://<listener>/<address>.
+		text += ", from " + e.Upstream[strings.LastIndex(e.Upstream, "/")+1:]
 	}
 	return text
 }

@@ -21,7 +21,7 @@ const (
 // snapshot must be a whole table.
 func (s Snapshot) Describe(own ...netip.Addr) string {
 	var numbers []uint16
-	reserved := port.Reserved()
+	reserved := append(port.Reserved(), port.ServicesMarked)
 	for _, x := range s.sockets {
 		if !slices.Contains(reserved, x.addr.Port()) {
 			numbers = append(numbers, x.addr.Port())

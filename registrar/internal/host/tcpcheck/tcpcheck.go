@@ -13,6 +13,8 @@ import (
 	"github.com/mdlayher/socket"
 	"golang.org/x/sys/unix"
 
+	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/plugins/capture"
 	"github.com/portolan-mesh/portolan/registrar/internal/host/nodesocket"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -23,10 +25,15 @@ const (
 	dialTimeout = 3500 * time.Millisecond
 	// retryDelay is the pause after a connection that failed immediately.
 	retryDelay = 500 * time.Millisecond
+	// confirmTimeout is how long a connection with the marker may take to close. The reset of an unconfirmed connection comes
+	// from the pod's own kernel, and therefore much sooner.
+	confirmTimeout = 250 * time.Millisecond
 )
 
 // Connect opens and closes a connection from the network namespace at the path netns, or from the node if netns is
-// empty. It reports a failure only if that lasts for dialTimeout, which also gives the record of a deleted pod time to
+// empty. From a pod, it dials an application's port with the marker, as Envoy does, so that no application accepts it.
+//
+// It reports a failure only if that lasts for dialTimeout, which also gives the record of a deleted pod time to
 // disappear. The error is set exactly if the result is model.DialUnknown.
 func Connect(ctx context.Context, netns string, to netip.AddrPort) (model.DialResult, error) {
 	errLasting := errors.New("the failure lasts")
@@ -66,9 +73,19 @@ func ConnectOnce(ctx context.Context, netns string, to netip.AddrPort) (model.Di
 		return model.DialUnknown, fmt.Errorf("open a socket: %w", err)
 	}
 	defer func() { _ = conn.Close() }() // nothing was written
-	_, err = conn.Connect(ctx, address)
+	isMarked := netns != "" && to.Port() != port.MeshInbound && to.Port() != port.ServicesInbound
+	if isMarked {
+		if err := setMarker(conn, ip); err != nil {
+			return model.DialUnknown, fmt.Errorf("mark a socket: %w", err)
+		}
+	}
+	if _, err = conn.Connect(ctx, address); err == nil && isMarked {
+		err = awaitClose(conn)
+	}
 	errno, _ := errors.AsType[unix.Errno](err)
 	switch {
+	case isMarked && (errno == unix.ECONNRESET || errno == unix.EPIPE || errno == unix.ENOTCONN):
+		return model.DialUnconfirmed, nil
 	case err == nil || errno == unix.ECONNRESET || errno == unix.EPIPE: // the server has accepted and already closed it
 		return model.DialConnected, nil
 	case errno == unix.ECONNREFUSED || errno == unix.EPERM:
@@ -80,6 +97,25 @@ func ConnectOnce(ctx context.Context, netns string, to netip.AddrPort) (model.Di
 		return model.DialTimedOut, nil
 	}
 	return model.DialUnknown, err
+}
+
+func setMarker(conn *socket.Conn, to netip.Addr) error {
+	level, option := unix.IPPROTO_IPV6, unix.IPV6_UNICAST_HOPS
+	if to.Is4() {
+		level, option = unix.IPPROTO_IP, unix.IP_TTL
+	}
+	return errors.Join(conn.SetsockoptInt(level, option, capture.MarkerTTL), conn.SetsockoptInt(unix.SOL_SOCKET, unix.SO_MARK, int(capture.TestTLSMark)))
+}
+
+// awaitClose closes the sending side, and returns an error if the connection is reset instead of closed.
+func awaitClose(conn *socket.Conn) error {
+	if err := errors.Join(conn.Shutdown(unix.SHUT_WR), conn.SetReadDeadline(time.Now().Add(confirmTimeout))); err != nil {
+		return err
+	}
+	if _, err := conn.Read(make([]byte, 1)); errors.Is(err, unix.ECONNRESET) {
+		return err
+	}
+	return nil
 }
 
 // openSocket returns a socket that never gets a probe token. Unlike a net.Dialer, it occupies no thread in the pod's

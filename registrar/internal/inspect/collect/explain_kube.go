@@ -172,7 +172,7 @@ func convertKubeEndpoint(e services.EndpointView) explain.KubeEndpoint {
 func listKubeResources(pod model.Pod, f explain.Facts) []string {
 	names := append(resource.ServiceListenerNames(pod.Key.String()), resource.ServiceRoutesName)
 	if f.Kube.Direct {
-		for _, cluster := range resource.SharedServiceClusters(pod.Identity.TrustDomain) {
+		for _, cluster := range resource.SharedServiceClusters(pod.Identity.TrustDomain, model.PortModeTarget) {
 			names = append(names, cluster.GetName())
 		}
 		return names

@@ -47,6 +47,9 @@ type Sources struct {
 	ListBypasses func(bypass.Selector) status.BypassReport
 	// ListRefusals returns the pod IPs that do not respond to this node's pods.
 	ListRefusals func() []unreachable.Refusal
+	// PortMode returns the value of services.port that is in force, and PortRefusal why that is not the configured value.
+	PortMode    func() model.PortMode
+	PortRefusal func() string
 	// Readiness returns the problems for which /readyz fails now.
 	Readiness func() Readiness
 

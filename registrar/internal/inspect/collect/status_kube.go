@@ -121,7 +121,7 @@ func (s *Sources) explainPodsWithoutServices() map[string]string {
 	for _, o := range s.Pods.UnmeshedPods() {
 		reported[o.Namespace+"/"+o.Name] = o.Problems
 	}
-	out, rules := map[string]string{}, admission.Rules{Bypass: s.Bypass}
+	out, rules := map[string]string{}, admission.Rules{Bypass: s.Bypass, PortMode: s.PortMode}
 	workloads, _ := s.Cluster.Source.Pods()
 	for _, w := range workloads {
 		out[w.Ref()] = rules.WhyNoServices(w, reported[w.Ref()])

@@ -10,6 +10,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/annotation"
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
 	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
 )
 
@@ -25,7 +26,7 @@ func (l *Linter) checkMembership(p *pod) (meshed bool) {
 	if keys := slices.Concat(p.annotations.fields, p.labels.fields); len(keys) > 0 {
 		line = keys[0].line
 	}
-	w, rules := p.workload, admission.Rules{Bypass: cniv1.DefaultBypass()}
+	w, rules := p.workload, admission.Rules{Bypass: cniv1.DefaultBypass(), PortMode: func() model.PortMode { return model.PortModeTarget }}
 	doubt := ""
 	if !isKnown && annotation.OptIn(w.Annotations) == annotation.Unset && w.OptIn == annotation.Unset && !w.Services.Asks && !w.HostNetwork {
 		doubt = " (unless its Namespace, which is not among the manifests, has a label for the mesh)"

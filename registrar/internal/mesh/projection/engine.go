@@ -127,9 +127,12 @@ func (e *Engine) recordIn(s *service, ep model.Endpoint) *record {
 	if !ep.Since.IsZero() {
 		r.since = ep.Since.UnixNano()
 	}
-	// No subset can select by ServicesKey, so a pod that has only that key needs no map.
-	if _, services := ep.Metadata[model.ServicesKey]; len(ep.Metadata) > 1 || len(ep.Metadata) == 1 && !services {
-		r.metadata = ep.Metadata
+	for key := range ep.Metadata {
+		// No subset can select by these keys, so a pod that has no others needs no map.
+		if key != model.ServicesKey && key != model.PortModeKey {
+			r.metadata = ep.Metadata
+			break
+		}
 	}
 	if len(ep.Ports) > 0 {
 		e.scratch = profileKey(e.scratch, ep.Default, ep.Ports)

@@ -52,7 +52,7 @@ func restrictsIdentities(e access.Entry) bool { return !e.Callers.AllowsEveryIde
 // restrictsRawTCP reports whether the pod's rule applies to a chain for raw TCP.
 func restrictsRawTCP(pod model.Pod) bool {
 	rule := pod.Access.Rule
-	if pod.Services.HasListeners() { // port 15009 has one for all ports
+	if pod.Services.HasListeners() { // its inbound listeners have one for all ports
 		return slices.ContainsFunc(rule, restrictsIdentities)
 	}
 	return slices.ContainsFunc(pod.Ports, func(pt port.Port) bool {

@@ -29,8 +29,9 @@ type clusterTable struct {
 	// exports builds the clusters of the ingress, and routes is told which services are called.
 	exports *exportTable
 	routes  *routetable.Hostnames
-	// pending is only read. The engine is ahead of the cache for these services.
+	// pending holds the services for which the engine is ahead of the cache.
 	pending pendingChanges
+	changes model.PolicyChanges
 
 	// byName holds the service clusters in the cache, and names holds their names by service.
 	byName map[string]cachedCluster
@@ -93,6 +94,21 @@ func (t *clusterTable) renewService(b *batch.Batch, key model.ServiceKey, pc *pe
 			t.setCluster(b, name, g.kind)
 		case (!cached || g.kind == cache.Endpoints) && t.cache.Subscribed(cache.Key{Kind: cache.OnDemandCluster, Name: name}):
 			t.setCluster(b, name, cache.OnDemandCluster) // a refused subset
+		}
+	}
+}
+
+// setPolicyChanges adds the clusters that the changes begin or cease to affect to the batch.
+func (t *clusterTable) setPolicyChanges(b *batch.Batch, changes model.PolicyChanges) {
+	former := t.changes
+	t.changes = changes
+	for _, key := range slices.SortedFunc(maps.Keys(t.names), model.ServiceKey.Compare) {
+		switch pc := t.pending[key]; {
+		case changes.AffectsHostnames(key.Namespace) == former.AffectsHostnames(key.Namespace):
+		case pc != nil:
+			pc.clusters = true // they must not overtake the change that waits for the disk
+		default:
+			t.renewService(b, key, &pendingChange{clusters: true})
 		}
 	}
 }
@@ -324,7 +340,7 @@ func (t *clusterTable) serviceCluster(c projection.Cluster) resource.ServiceClus
 	out := resource.ServiceCluster{
 		Name: c.Name, SNI: c.SNI, Protocol: c.Protocol, Identities: c.Identities,
 		TrustDomain: cmp.Or(c.TrustDomain, t.trustDomain), Imported: c.Imported, Host: c.Host,
-		Service: c.ID.Service, Port: c.ID.Port,
+		Service: c.ID.Service, Port: c.ID.Port, Recheck: t.changes.AffectsHostnames(c.ID.Service.Namespace),
 	}
 	if c.ByAddress {
 		// Statistics use the service's name instead of the address.

@@ -294,7 +294,7 @@ func TestListenersForServices(t *testing.T) {
 	added := add(unnamed)
 	maps.DeleteFunc(added, func(name, version string) bool { return before[name] == version })
 	want := slices.Concat(resource.ServiceListenerNames("named-eth0"), resource.ServiceListenerNames("unnamed-eth0"))
-	for _, c := range resource.SharedServiceClusters(domain) {
+	for _, c := range resource.SharedServiceClusters(domain, model.PortMode15009) {
 		want = append(want, c.GetName())
 	}
 	if diff := cmp.Diff(slices.Sorted(slices.Values(want)), slices.Sorted(maps.Keys(added))); diff != "" {

@@ -32,6 +32,7 @@ type podTable struct {
 	byNetns map[string]model.AttachmentKey
 	// serviceClusters are the clusters that all listeners for Services share; nil until a pod needs them.
 	serviceClusters []cache.Key
+	mode            model.PortMode
 }
 
 // localPod is one pod and the cache keys of its resources.
@@ -117,16 +118,35 @@ func (t *podTable) buildClusters(b *batch.Batch, lp *localPod, rp resource.Pod) 
 	return nil
 }
 
-// shareServiceClusters adds the clusters that all listeners for Services use. They are never removed,
-// because draining listeners may still use them.
-func (t *podTable) shareServiceClusters() {
-	if t.serviceClusters != nil {
-		return
+// shareServiceResources adds the resources that all listeners for Services use. They are never removed, because open
+// connections and draining listeners may still use them.
+func (t *podTable) shareServiceResources() {
+	b, clusters := batch.New(t.log), resource.SharedServiceClusters(t.trustDomain, t.mode)
+	if t.mode.DialsTarget() {
+		ofRelays, listeners := resource.Relays()
+		clusters = append(clusters, ofRelays...)
+		for _, l := range listeners {
+			b.Put(cache.Listener, l.GetName(), l)
+		}
 	}
-	b := batch.New(t.log)
-	for _, c := range resource.SharedServiceClusters(t.trustDomain) {
+	t.serviceClusters = nil
+	for _, c := range clusters {
 		b.Put(cache.WildcardCluster, c.GetName(), c)
 		t.serviceClusters = append(t.serviceClusters, cache.Key{Kind: cache.WildcardCluster, Name: c.GetName()})
+	}
+	b.ApplyTo(t.cache)
+}
+
+// setMode applies a new mode to the shared resources and to the pods' access filters.
+func (t *podTable) setMode(mode model.PortMode) {
+	t.mode = mode
+	if t.serviceClusters != nil {
+		t.shareServiceResources()
+	}
+	b := batch.New(t.log)
+	for key, lp := range t.byKey {
+		t.setAccessFilters(b, &lp, t.resourcePod(lp.pod))
+		t.byKey[key] = lp
 	}
 	b.ApplyTo(t.cache)
 }
@@ -210,7 +230,8 @@ func (t *podTable) resourcePod(pod model.Pod) resource.Pod {
 		ID: pod.Key.String(), Name: pod.Namespace + "/" + pod.Name, Netns: pod.Netns, Identity: pod.Identity, Service: pod.Service, OwnNames: names,
 		Domain: t.domain, Default: pod.Default, IPv6: pod.IPv6(), VIPRanges: t.vipRanges, ByDestination: pod.ByDestination,
 		Addresses: pod.Own(), Exports: t.exports.podExports(pod), MaxConnections: pod.MaxConnections,
-		UID: pod.RecordUID(), ServicesName: pod.Services.Name,
+		UID: pod.RecordUID(), ServicesName: pod.Services.Name, Marked: pod.Services.Marked, OnlyMarked: pod.Services.OnlyMarked,
+		RefusesHostnames: pod.Access.RefusesHostnames(t.mode),
 	}
 	if pod.Unnamed {
 		rp.OwnNames = nil

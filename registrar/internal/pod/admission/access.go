@@ -34,17 +34,18 @@ func isRestricted(w model.Workload) bool {
 // UpdateAccess returns a running pod's access after a change of w, and the problems of its rule. The pod keeps its last
 // valid rule, but not its dry run, which would describe outdated annotations.
 func UpdateAccess(pod model.Pod, w model.Workload) (model.PodAccess, []Problem) {
+	isolated := decideIsolated(pod, w, pod.Access.Isolated)
 	resolved, err := ResolveAccess(pod, w)
 	if err != nil {
 		kept := pod.Access
-		kept.DryRun = nil
+		kept.DryRun, kept.Isolated = nil, isolated
 		effect := "the pod keeps its last valid access rule"
 		if !kept.Unknown && !kept.Rule.Restricts() {
 			effect = "the pod still accepts every caller"
 		}
 		return kept, []Problem{{ReasonInvalidAccess, effect + ", and gets no new ports: " + err.Error()}}
 	}
-	return model.PodAccess{Rule: resolved.Rule, DryRun: resolved.DryRun, Token: pod.Access.Token}, checkDryRun(resolved)
+	return model.PodAccess{Rule: resolved.Rule, DryRun: resolved.DryRun, Token: pod.Access.Token, Isolated: isolated}, checkDryRun(resolved)
 }
 
 func checkDryRun(resolved annotation.Access) []Problem {
@@ -63,7 +64,7 @@ func (r Rules) addAccess(d Decision, w model.Workload) (Decision, error) {
 		return d, nil
 	}
 	resolved, err := ResolveAccess(d.Pod, w)
-	d.Pod.Access = model.PodAccess{Rule: resolved.Rule, DryRun: resolved.DryRun, Unknown: err != nil}
+	d.Pod.Access = model.PodAccess{Rule: resolved.Rule, DryRun: resolved.DryRun, Unknown: err != nil, Isolated: decideIsolated(d.Pod, w, true)}
 	d.Meshed, d.AccessProblems = err == nil, checkDryRun(resolved)
 	return d, err
 }
@@ -122,7 +123,7 @@ func (r Rules) checkAccessOutside(w model.Workload, joins bool) []Problem {
 		why = wrong[0].Message
 	}
 	switch err := r.rejectOpenStart(w, why); {
-	case errors.Is(err, ErrNotYet) && w.Services.PoliciesPending && w.Services.PoliciesError == "":
+	case errors.Is(err, ErrNotYet) && w.Isolation.Pending && w.Isolation.Error == "":
 		return nil // a moment later it is adopted
 	case err != nil:
 		return []Problem{{ReasonNotEnforced, err.Error()}}

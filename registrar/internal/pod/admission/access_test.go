@@ -65,7 +65,7 @@ func TestDecideAccess(t *testing.T) {
 	type edits = []workloadEdit
 	strictPod, strictNamespace := annotatePod(annotation.KeyStrict, "true"), annotateNamespace(annotation.KeyStrict, "true")
 	blocked := func(w *model.Workload) { w.Services.BlockingRule = "ingress rule 1 of NetworkPolicy db" }
-	pending := func(w *model.Workload) { w.Services.PoliciesPending = true }
+	pending := func(w *model.Workload) { w.Isolation.Pending = true }
 	sandboxed := func(w *model.Workload) { w.RuntimeClass = "gvisor" }
 	const cannotJoin, invalid, ignored = "fails: the pod has an access rule and cannot join the mesh: ", ReasonInvalidAccess, ReasonNotEnforced
 	for name, tt := range map[string]struct {

@@ -21,6 +21,16 @@ type Rules struct {
 	// ProbeServices returns an error if this node cannot capture connections to Kubernetes Services. It is called
 	// only for a pod that would otherwise use the mesh for them. It may be nil.
 	ProbeServices func() error
+	// PortMode returns the node's current value of services.port. If it is nil, the mode is model.PortModeOlder.
+	PortMode func() model.PortMode
+}
+
+// Mode returns the node's current value of services.port.
+func (r Rules) Mode() model.PortMode {
+	if r.PortMode == nil {
+		return model.PortModeOlder
+	}
+	return r.PortMode()
 }
 
 // Decision says whether a pod joins the mesh, and with which configuration.
@@ -119,7 +129,7 @@ func (r Rules) decideJoin(req *cniv1.AddRequest, w *model.Workload, asker model.
 			d.Reason, d.Services = notUsingServices+err.Error(), StayOut
 			return d, nil //nolint:nilerr // the pod starts outside the mesh
 		}
-		d.Reason, d.Pod.Services = "attached to enforce its access rule", BuildServices(d.Pod, asker, model.ServicesStandby)
+		d.Reason, d.Pod.Services = "attached to enforce its access rule", r.BuildServices(d.Pod, asker, model.ServicesStandby)
 		if verdict == Join {
 			d.Reason = "joined by " + annotation.KeyServices
 		}
@@ -131,7 +141,7 @@ func (r Rules) decideJoin(req *cniv1.AddRequest, w *model.Workload, asker model.
 	}
 	d.Meshed = true
 	if verdict == Join {
-		d.Pod.Services = BuildServices(d.Pod, asker, model.ServicesOn)
+		d.Pod.Services = r.BuildServices(d.Pod, asker, model.ServicesOn)
 	}
 	return d, nil
 }

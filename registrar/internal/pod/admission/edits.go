@@ -35,7 +35,7 @@ func (r Rules) Edits(given model.Pod, w model.Workload) []Problem {
 	if filtered := r.checkOnlyFiltered(given, w); filtered != nil {
 		return slices.Concat(filtered, checkMisplaced(w), UnknownKeys(cfg.Unknown))
 	}
-	wrong = append(wrong, checkMisplaced(w)...)
+	wrong = slices.Concat(wrong, checkMisplaced(w), r.checkPolicies(given, w))
 	if given.Unnamed {
 		return slices.Concat(wrong, r.findUnnamedEdits(given, w, cfg, err), UnknownKeys(cfg.Unknown))
 	}

@@ -34,7 +34,7 @@ func (r Rules) attachesForRule(w model.Workload) bool {
 		return false
 	}
 	// Any other obstacle to the listeners still counts. NetworkPolicies do not, because nothing calls the listeners.
-	w.NetAdmin, w.OptIn = "", annotation.Unset
+	w.NetAdmin, w.OptIn, w.Isolation = "", annotation.Unset, model.Isolation{}
 	w.Services = model.WorkloadServices{Asks: true, ContainerPorts: w.ContainerPorts}
 	verdict, _ := r.DecideServices(w)
 	return verdict == Join

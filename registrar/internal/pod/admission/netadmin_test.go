@@ -16,7 +16,7 @@ func TestNetAdmin(t *testing.T) {
 	ownServices := func(w *model.Workload) { w.Services.Asks, w.Services.Own = true, true }
 	ownLabel := func(w *model.Workload) { w.OptIn, w.OwnOptIn = annotation.Joined, true }
 	strict := annotateNamespace(annotation.KeyStrict, "true")
-	pending := func(w *model.Workload) { w.Services.PoliciesPending = true }
+	pending := func(w *model.Workload) { w.Isolation.Pending = true }
 	sandboxed := func(w *model.Workload) { w.RuntimeClass = "gvisor" }
 	const why, plaintext = `its container "firewall" is privileged or has NET_ADMIN`, "all its callers use plaintext"
 	for name, tt := range map[string]struct {

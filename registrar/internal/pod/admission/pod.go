@@ -113,7 +113,7 @@ func (r Rules) AssignName(given model.Pod, w model.Workload) (pod model.Pod, ok 
 
 // buildNamedPod does the work of AssignName for valid annotations.
 func (r Rules) buildNamedPod(given model.Pod, cfg annotation.Config, w model.Workload) (model.Pod, error) {
-	if n := findReserved(listNumbers(cfg.Ports), port.Services()); n != 0 {
+	if n := findReserved(listNumbers(cfg.Ports), append(port.Services(), given.Services.ListPorts()...)); n != 0 {
 		return model.Pod{}, fmt.Errorf("the mesh listens on port %d in the running pod: serve another port, or recreate the pod", n)
 	}
 	pod, err := r.buildPod(rebuildRequest(given), cfg, &w, given.Since)

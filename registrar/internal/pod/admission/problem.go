@@ -25,6 +25,14 @@ const (
 	ReasonNotEnforced = "AccessRuleNotEnforced"
 	// ReasonPolicyBlocks is for a pod that uses the mesh for Kubernetes Services although a NetworkPolicy blocks that.
 	ReasonPolicyBlocks = "BlockedByNetworkPolicy"
+	// ReasonIsolated is for a pod with a mesh hostname, an ingress policy and no access rule.
+	ReasonIsolated = "IsolatedByNetworkPolicy"
+	// ReasonEgressBypassed is for a pod whose calls to mesh hostnames bypass its egress policy.
+	ReasonEgressBypassed = "EgressPolicyBypassed"
+	// ReasonPortsOpened is for a pod whose NetworkPolicy allows port 15009, and with it the ports that it does not list.
+	ReasonPortsOpened = "PortsOpenedByMesh"
+	// ReasonPortTaken is for a pod that serves the port of a listener that other values of services.port need.
+	ReasonPortTaken = "MeshPortInUse"
 	// ReasonTargetClosed is for a pod that does not listen on a target port of a Kubernetes Service.
 	ReasonTargetClosed = "TargetPortClosed"
 	// ReasonMisplaced is for a key that has no effect where it is.

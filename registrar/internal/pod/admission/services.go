@@ -35,6 +35,10 @@ func explainNoServices(reason, why string) []Problem {
 // A pod with an access rule joins even if a NetworkPolicy blocks the mesh, because its rule could identify no caller
 // otherwise. The result is then Join with a problem.
 func (r Rules) DecideServices(w model.Workload) (Verdict, []Problem) {
+	mode := r.Mode()
+	if !mode.Accepts15009() { // policies then treat the pod as they would without the mesh
+		w.Services.BlockingRule, w.Isolation = "", model.Isolation{}
+	}
 	s := w.Services
 	switch {
 	case slices.Contains(r.Bypass, w.Namespace) || w.Ending == model.Finished || w.HostNetwork && !s.Own:
@@ -46,7 +50,7 @@ func (r Rules) DecideServices(w model.Workload) (Verdict, []Problem) {
 	}
 	cfg, err := annotation.Parse(w.Annotations)
 	named, _ := decideMembership(cfg, &w)
-	if why := findObstacle(w, cfg.Ports, named); why != "" {
+	if why := findObstacle(w, cfg.Ports, named, mode); why != "" {
 		return StayOut, explainNoServices(ReasonUnmeshed, why)
 	}
 	var blocked []Problem
@@ -62,9 +66,9 @@ func (r Rules) DecideServices(w model.Workload) (Verdict, []Problem) {
 		return Undecided, nil
 	case err != nil:
 		return Undecided, explainNoServices(ReasonInvalid, err.Error())
-	case s.PoliciesError != "":
-		return Undecided, explainNoServices(ReasonUnmeshed, "the registrar cannot list NetworkPolicies: check its ClusterRole and the API server: "+s.PoliciesError)
-	case s.PoliciesPending:
+	case w.Isolation.Error != "":
+		return Undecided, explainNoServices(ReasonUnmeshed, describeUnlisted(w.Isolation))
+	case w.Isolation.Pending:
 		return Undecided, nil
 	case r.ProbeServices == nil:
 		return Join, blocked
@@ -77,13 +81,16 @@ func (r Rules) DecideServices(w model.Workload) (Verdict, []Problem) {
 
 // findObstacle returns what would break if the pod used the mesh for Services, with the fix, or "". listed are the
 // ports in its annotations, and named says whether it asks for a mesh name.
-func findObstacle(w model.Workload, listed []port.Port, named bool) string {
+func findObstacle(w model.Workload, listed []port.Port, named bool, mode model.PortMode) string {
 	const optOut = `, or label the pod ` + annotation.KeyServices + `=false`
 	s := w.Services
 	// In a pod with a mesh name, the other reserved ports belong to Envoy anyway.
 	reserved, served := port.Reserved(), s.ContainerPorts
 	if named {
 		reserved, served = port.Services(), slices.Concat(served, listNumbers(listed))
+	}
+	if mode.DialsTarget() {
+		reserved = append(reserved, port.ServicesMarked)
 	}
 	switch taken := findReserved(served, reserved); {
 	case w.HostNetwork:
@@ -99,12 +106,6 @@ func findObstacle(w model.Workload, listed []port.Port, named bool) string {
 		return describeBlockingRule(s.BlockingRule, optOut)
 	}
 	return ""
-}
-
-// describeBlockingRule explains a model.WorkloadServices.BlockingRule. alternative is appended to the fix.
-func describeBlockingRule(rule, alternative string) string {
-	return fmt.Sprintf("%[1]s lists TCP ports but not %[2]d, to which the mesh sends its connections; add port %[2]d to every such rule%[3]s. "+
-		"Note that port %[2]d gives access to all ports of a pod", rule, port.ServicesInbound, alternative)
 }
 
 // findReserved returns the first of the served ports that is reserved, or 0.
@@ -142,10 +143,24 @@ func toWorkload(annotations map[string]string, w *model.Workload) model.Workload
 }
 
 // BuildServices returns the settings of a pod that gets the listeners for Kubernetes Services.
-func BuildServices(pod model.Pod, w model.Workload, state model.ServicesState) model.PodServices {
-	return model.PodServices{
+func (r Rules) BuildServices(pod model.Pod, w model.Workload, state model.ServicesState) model.PodServices {
+	pod.Services = model.PodServices{
 		State: state, Name: pod.Service.Name, PortsListed: ListsPorts(w.Annotations), ContainerPorts: w.Services.ContainerPorts,
 	}
+	pod.Services.OnlyMarked = !r.Mode().Accepts15009()
+	pod.Services.Marked = r.Mode() != model.PortModeOlder && !DeclaresMarkedPort(pod)
+	return pod.Services
+}
+
+// DeclaresMarkedPort reports whether a pod says that its application serves port.ServicesMarked.
+func DeclaresMarkedPort(pod model.Pod) bool {
+	return slices.Contains(slices.Concat(pod.Services.ContainerPorts, listNumbers(pod.Ports)), port.ServicesMarked)
+}
+
+// MarkedPortTaken is the problem of a pod that lacks the listener at port.ServicesMarked, because it serves that port.
+func MarkedPortTaken() Problem {
+	return Problem{ReasonPortTaken, fmt.Sprintf("the pod serves port %d, which the mesh needs before services.port can be %s or %s: "+
+		"use another port, or label the pod %s=false", port.ServicesMarked, model.PortModeBoth, model.PortModeTarget, annotation.KeyServices)}
 }
 
 // ListsPorts reports whether a pod's annotations name its ports.
@@ -158,6 +173,11 @@ func ListsPorts(annotations map[string]string) bool {
 // JoinFailed is the problem of a running pod whose listeners or capture for Kubernetes Services could not be set up.
 func JoinFailed(err error) Problem {
 	return Problem{ReasonUnmeshed, "the pod does not use the mesh for Kubernetes Services yet, and the registrar is retrying: " + err.Error()}
+}
+
+// ListenerFailed is the problem of a running pod that could not get an inbound listener for the node's services.port.
+func ListenerFailed(err error) Problem {
+	return Problem{ReasonPending, "the pod lacks a listener for the current value of services.port, and the registrar is retrying: " + err.Error()}
 }
 
 // CaptureFailed is the problem of a running pod whose capture for Kubernetes Services does not match its state.

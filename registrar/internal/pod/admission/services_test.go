@@ -42,12 +42,12 @@ func TestStayOutOfServices(t *testing.T) {
 		},
 		"policy": {
 			func(w *pod) { w.Services.BlockingRule = "egress rule 2 of NetworkPolicy db" }, StayOut,
-			out + "egress rule 2 of NetworkPolicy db lists TCP ports but not 15009, to which the mesh sends its connections; add port 15009 " +
-				"to every such rule, or label the pod aether.io/services=false. Note that port 15009 gives access to all ports of a pod",
+			out + "egress rule 2 of NetworkPolicy db lists TCP ports but not 15009, which the mesh needs until services.port is target: move to that " +
+				"value (see docs/network-policies.md), or allow port 15009 for the rule's peers, which opens all ports to them, or label the pod aether.io/services=false",
 		},
-		"policies pending": {func(w *pod) { w.Services.PoliciesPending = true }, Undecided, ""},
+		"policies pending": {func(w *pod) { w.Isolation.Pending = true }, Undecided, ""},
 		"policies forbidden": {
-			func(w *pod) { w.Services.PoliciesPending, w.Services.PoliciesError = true, "forbidden" }, Undecided,
+			func(w *pod) { w.Isolation.Pending, w.Isolation.Error = true, "forbidden" }, Undecided,
 			out + "the registrar cannot list NetworkPolicies: check its ClusterRole and the API server: forbidden",
 		},
 		"reserved port": {

@@ -10,6 +10,8 @@ func (p Problem) IsWarning() bool {
 		return strings.HasSuffix(p.Message, whenRecreated)
 	case ReasonTargetClosed: // Services often list a port that is switched off, such as one for metrics
 		return true
+	case ReasonIsolated, ReasonEgressBypassed, ReasonPortsOpened, ReasonPortTaken: // each may be what the owner wants
+		return true
 	case ReasonOverriddenKey: // the components of one chart often share a label, and each has its own key
 		return true
 	case ReasonUnmeshed: // a pod with its own firewall has no other way to keep its rule

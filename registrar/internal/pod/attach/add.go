@@ -114,7 +114,7 @@ func (m *Manager) beginAttachment(ctx context.Context, d *admission.Decision) er
 		m.table.mu.Unlock()
 		return newEvictedError(pod)
 	}
-	now := &attachment{access: accessState{invalid: d.AccessProblems}, needsSets: d.NeedsSets}
+	now := &attachment{access: accessState{invalid: d.AccessProblems}, needsSets: d.NeedsSets, markerMode: m.admitter.rules.Mode()}
 	pod.Access.Token = chooseToken(m.table.pods, pod.Key.ContainerID, recovered)
 	if again {
 		pod.Since, pod.Hops = old.pod.Since, old.pod.Hops
@@ -166,11 +166,12 @@ func newEvictedError(pod model.Pod) error {
 }
 
 // confirmAndStore waits for everything that a pod needs before it may start: listeners, certificates, DNS and the map
-// of Kubernetes Services. It writes the record to disk concurrently, and also the packet filter if it only counts.
+// of Kubernetes Services. It writes the record to disk concurrently, and also the marker rules, and the packet filter if it
+// only counts.
 func (m *Manager) confirmAndStore(ctx context.Context, pod model.Pod) error {
 	stored, filtered := make(chan error, 1), make(chan error, 1)
 	go func() { stored <- m.storeNew(pod) }()
-	go func() { filtered <- m.enforcer.prepare(pod.Key) }()
+	go func() { filtered <- cmp.Or(m.enforcer.prepare(pod.Key), m.markers.prepare(pod)) }()
 	err := m.listeners.confirm(ctx, pod)
 	if err == nil && !pod.Unnamed {
 		err = awaitDNS(ctx, m.cfg.Names, pod.Key)

@@ -52,7 +52,9 @@ func (a *admitter) lookupCached(namespace, name, uid string) (model.Workload, er
 func ignorePendingPolicies(find lookupFunc) lookupFunc {
 	return func(namespace, name, uid string) (model.Workload, error) {
 		w, err := find(namespace, name, uid)
-		w.Services.PoliciesPending, w.Services.PoliciesError = false, ""
+		if w.Services.Asks {
+			w.Isolation.Pending, w.Isolation.Error = false, ""
+		}
 		return w, err
 	}
 }

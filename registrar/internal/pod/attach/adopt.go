@@ -177,7 +177,7 @@ func (m *Manager) removeUnfinished(ctx context.Context, c candidate) {
 // its callers would fall back to plaintext.
 func (m *Manager) attachRunning(ctx context.Context, d admission.Decision) error {
 	if d.Pod.Services.HasListeners() && !m.strays.mayExist(d.Pod.Key) {
-		d.Pod.Services.State = model.ServicesStandby
+		d.Pod.Services = limitForRunning(d.Pod.Services, m.admitter.rules.Mode())
 	}
 	err := m.attachPod(ctx, d, func(admission.Decision) error { return nil })
 	m.metrics.adds.WithLabelValues(classifyOutcome(true, err)).Inc()

@@ -1,6 +1,7 @@
 package attach
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -65,6 +66,15 @@ type attachment struct {
 	// callsReset is true if transition.resetCalls has run since the pod last left model.ServicesOn.
 	callsReset bool
 	access     accessState
+	// markerMode is the mode for which the pod's marker rules were last programmed.
+	markerMode model.PortMode
+	// confirmed holds the pod's previous listeners while transition.openInbound adds one.
+	confirmed *model.PodServices
+}
+
+// limitMode returns the mode that the pod's confirmed listeners support on a node with this mode.
+func (a *attachment) limitMode(node model.PortMode) model.PortMode {
+	return cmp.Or(a.confirmed, &a.pod.Services).LimitMode(node)
 }
 
 // isRegistered reports whether this process has registered the pod with the publisher and the mesh DNS.
@@ -73,9 +83,9 @@ func (a *attachment) isRegistered() bool { return a.heldIdentity != model.Identi
 // newStoredAttachment returns an attachment that an earlier process created. Either its listeners were confirmed, or
 // its ADD failed and the plugin's DEL is in the spool. Its ports stay published unchanged until the listen table is
 // read. If it is removed before that, they must still be withdrawn.
-func newStoredAttachment(pod model.Pod) *attachment {
+func newStoredAttachment(pod model.Pod, mode model.PortMode) *attachment {
 	a := &attachment{
-		pod: pod, phase: attached, unread: true, access: accessState{unapplied: true},
+		pod: pod, phase: attached, unread: true, access: accessState{unapplied: true}, markerMode: mode,
 		announced: pod.Services.State == model.ServicesOn, staleCapture: pod.Services.HasListeners(),
 	}
 	if pod.HasRecord() {

@@ -30,6 +30,7 @@ type tcpPortSource interface {
 type captureWriter struct {
 	table    *table
 	keys     *keyLocks
+	markers  *markerWriter
 	mesh     tcpPortSource
 	rules    Rules
 	log      *slog.Logger
@@ -92,6 +93,11 @@ func (w *captureWriter) verify(key model.AttachmentKey, skipSets func(elements i
 	}
 	want, have := w.chooseTCPCapture(key), w.lookupCaptured(key)
 	want.SkipSets = skipSets(len(want.Ports))
+	// The marker rules come first, because the capture would redirect Envoy's own connections without them.
+	markerRepaired, err := w.markers.ensure(p)
+	if err != nil {
+		return false, err
+	}
 	repaired, err = w.rules.Ensure(p, want)
 	switch {
 	case err != nil && have != nil:
@@ -100,7 +106,7 @@ func (w *captureWriter) verify(key model.AttachmentKey, skipSets func(elements i
 		// A verification tolerates additional open ports, so the next change reads the elements from the kernel.
 		w.setCaptured(key, model.TCPCapture{Mapped: want.Mapped})
 	}
-	return repaired, err
+	return repaired || markerRepaired, err
 }
 
 // chooseTCPCapture returns how a pod's capture should recognize TCP ports now.

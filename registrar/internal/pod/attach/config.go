@@ -10,6 +10,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
+	"github.com/portolan-mesh/portolan/plugins/capture"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/problems"
 )
@@ -105,6 +106,8 @@ type Rules interface {
 	PlanTCPPorts(known, ports []model.TCPPort) func(model.Pod) error
 	// Ensure reprograms the whole capture if any part of it is missing, and reports whether it had to.
 	Ensure(pod model.Pod, tcp model.TCPCapture) (bool, error)
+	// EnsureMarker is like Ensure for the rules for mutual TLS on an application's own port.
+	EnsureMarker(pod model.Pod, m capture.Marker) (bool, error)
 	// AddSources makes addresses that belong to no interface usable as source addresses in the pod.
 	AddSources(pod model.Pod, addrs []netip.Addr) error
 	// Remove removes the pod's capture. It succeeds if the pod has no capture or no network namespace.
@@ -183,6 +186,9 @@ type Config struct {
 	// ProbeServices is like Probe for the features that Kubernetes Services need. It is called whenever a pod asks for
 	// them, so it must cache its result. It may be nil.
 	ProbeServices func() error
+	// PortMode returns the node's current value of services.port. Call Mover.Start after it changes. It may be
+	// nil, as in admission.Rules.
+	PortMode func() model.PortMode
 	// Metrics registers the metrics. It may be nil.
 	Metrics prometheus.Registerer
 

@@ -43,7 +43,7 @@ func (a *attachment) updateAccess(w model.Workload) {
 	}
 	old := a.pod.Access
 	a.pod.Access, a.access.invalid = admission.UpdateAccess(a.pod, w)
-	if now := a.pod.Access; now.Unknown != old.Unknown || !now.Rule.Equal(old.Rule) || !now.DryRun.Equal(old.DryRun) {
+	if now := a.pod.Access; now.Unknown != old.Unknown || now.Isolated != old.Isolated || !now.Rule.Equal(old.Rule) || !now.DryRun.Equal(old.DryRun) {
 		a.access.unsaved, a.access.unpublished, a.access.unapplied = true, true, true
 	}
 }

@@ -18,6 +18,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
+	"github.com/portolan-mesh/portolan/plugins/capture"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
 )
@@ -315,6 +316,8 @@ func (f fakeCapture) Ensure(p model.Pod, tcp model.TCPCapture) (bool, error) {
 	f.w.ensured[p.Key] = append(f.w.ensured[p.Key], tcp)
 	return f.w.flushed, f.w.ensureErr
 }
+
+func (fakeCapture) EnsureMarker(model.Pod, capture.Marker) (bool, error) { return false, nil }
 
 func (f fakeCapture) AddSources(p model.Pod, addrs []netip.Addr) error {
 	f.w.recordEvent("add sources %s %v", p.Key, addrs)

@@ -213,8 +213,8 @@ func (s PortState) describeMissing(pod model.Pod) string {
 	if !pod.Unnamed && !s.OutboundTCP {
 		out = append(out, strconv.Itoa(port.MeshTCP))
 	}
-	for _, n := range port.Services() {
-		if pod.Services.HasListeners() && !slices.Contains(s.ServiceListeners, n) {
+	for _, n := range pod.Services.ListPorts() {
+		if !slices.Contains(s.ServiceListeners, n) {
 			out = append(out, strconv.Itoa(int(n)))
 		}
 	}

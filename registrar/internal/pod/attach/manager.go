@@ -51,7 +51,7 @@ func New(cfg Config) (*Manager, error) {
 		return nil, err
 	}
 	for _, p := range pods {
-		m.table.pods[p.Key] = newStoredAttachment(p)
+		m.table.pods[p.Key] = newStoredAttachment(p, m.admitter.rules.Mode())
 	}
 	return m, nil
 }

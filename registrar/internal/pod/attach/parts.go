@@ -14,6 +14,7 @@ type parts struct {
 	prerequisites *prerequisites
 	files         *pluginFiles
 	filters       *filterWriter
+	markers       *markerWriter
 	captures      *captureWriter
 	endpoints     *endpointWriter
 	listeners     *podListeners
@@ -28,15 +29,18 @@ func newParts(cfg Config, pods *table, tracker *problems.Tracker, stopping <-cha
 	standalone := cfg.Workloads == nil
 	p := parts{keys: &keyLocks{}}
 	p.admitter = &admitter{
-		rules:     admission.Rules{TrustDomain: cfg.TrustDomain, ServiceRanges: cfg.ServiceRanges, Bypass: cfg.Bypass, ProbeServices: cfg.ProbeServices},
+		rules: admission.Rules{
+			TrustDomain: cfg.TrustDomain, ServiceRanges: cfg.ServiceRanges, Bypass: cfg.Bypass, ProbeServices: cfg.ProbeServices, PortMode: cfg.PortMode,
+		},
 		workloads: cfg.Workloads, isProtected: cfg.IsProtected, now: cfg.Now,
 	}
 	p.prerequisites = &prerequisites{probe: cfg.Probe, mesh: cfg.Mesh, names: cfg.Names}
 	p.files = &pluginFiles{netnsDir: cfg.NetnsDir, spoolDir: cfg.SpoolDir, table: pods, pins: cfg.Pins, log: cfg.Log, now: cfg.Now}
 	p.filters = &filterWriter{table: pods, kernel: cfg.Filters, log: cfg.Log, written: inbound.Tokens{}}
-	p.captures = &captureWriter{table: pods, keys: p.keys, mesh: cfg.Mesh, rules: cfg.Rules, log: cfg.Log, stopping: stopping}
+	p.markers = &markerWriter{table: pods, rules: cfg.Rules, mode: p.admitter.rules.Mode}
+	p.captures = &captureWriter{table: pods, keys: p.keys, markers: p.markers, mesh: cfg.Mesh, rules: cfg.Rules, log: cfg.Log, stopping: stopping}
 	p.endpoints = &endpointWriter{
-		table: pods, problems: tracker,
+		table: pods, problems: tracker, mode: p.admitter.rules.Mode,
 		registry: cfg.Registry, log: cfg.Log, now: cfg.Now, node: cfg.Node, standalone: standalone, locality: cfg.Locality,
 	}
 	p.listeners = &podListeners{

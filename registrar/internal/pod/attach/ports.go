@@ -69,7 +69,8 @@ func newPorts(pod model.Pod, w model.Workload) (ports []port.Port, def uint16, c
 	}
 	if pod.Services.HasListeners() {
 		// The application cannot serve a port on which Envoy listens.
-		ok = ok && !slices.ContainsFunc(ports, func(p port.Port) bool { return slices.Contains(port.Services(), p.Number) })
+		reserved := append(port.Services(), pod.Services.ListPorts()...)
+		ok = ok && !slices.ContainsFunc(ports, func(p port.Port) bool { return slices.Contains(reserved, p.Number) })
 		change = pod.Services.PortsListed != admission.ListsPorts(w.Annotations)
 	}
 	return ports, def, ok && (change || pod.Default != def || !slices.Equal(pod.Ports, ports))

@@ -28,6 +28,7 @@ type endpointWriter struct {
 	now        func() time.Time
 	node       string
 	standalone bool
+	mode       func() model.PortMode
 
 	// locality is the node's current locality. table.mu guards it, so that a later generation never has an older locality.
 	locality model.Locality
@@ -203,6 +204,19 @@ func (a *attachment) buildMetadata() map[string]string {
 	return out
 }
 
+// addPortMode returns the metadata with model.PortModeKey, if there is room for it. The caller holds table.mu.
+func (a *attachment) addPortMode(metadata map[string]string, mode model.PortMode) map[string]string {
+	if a.announced {
+		mode = a.limitMode(mode)
+	}
+	if mode == model.PortModeOlder || len(metadata) >= endpointv1.MaxMetadata {
+		return metadata
+	}
+	out := map[string]string{model.PortModeKey: string(mode)}
+	maps.Copy(out, metadata)
+	return out
+}
+
 // isReachable reports whether a connection through the mesh would reach the application on a port.
 func (a *attachment) isReachable(number uint16) bool {
 	return a.phase == attached && slices.Contains(a.state.Listening, number) && a.state.Inbound && !slices.Contains(a.unconfirmed, number)
@@ -235,7 +249,7 @@ func (w *endpointWriter) buildEndpoint(a *attachment) model.Endpoint {
 		Default:     p.Default,
 		Weight:      p.Weight,
 		Locality:    w.locality,
-		Metadata:    a.buildMetadata(),
+		Metadata:    a.addPortMode(a.buildMetadata(), w.mode()),
 		PodName:     p.Name,
 		PodUID:      p.RecordUID(),
 		Node:        w.node,

@@ -36,7 +36,7 @@ func (n *servicesNode) leaveAttachedNote(annotations map[string]string) {
 
 func newUndecidedWorkload(annotations map[string]string) model.Workload {
 	w := newServicesWorkload(annotations, true)
-	w.Services.PoliciesPending = true
+	w.Isolation.Pending = true
 	return w
 }
 
@@ -64,7 +64,7 @@ func TestLostStateUndecided(t *testing.T) {
 					}) {
 						n.t.Errorf("the pod is %s after %q", describeState(n.getMeshed()), trace)
 					}
-					w.Services.PoliciesPending, w.Services.BlockingRule = false, "ingress rule 1 of NetworkPolicy db"
+					w.Isolation.Pending, w.Services.BlockingRule = false, "ingress rule 1 of NetworkPolicy db"
 					n.observe(w)
 					if got := n.getMeshed().Services.State; got != model.ServicesStandby {
 						n.t.Errorf("the blocked pod is %q", got)

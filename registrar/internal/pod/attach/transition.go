@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -133,8 +134,10 @@ func (t transition) planSteps() (steps []step) {
 		t.table.mu.Unlock()
 		return nil
 	}
-	pod, w, stale := a.pod, a.workload, a.staleCapture
-	cutOff := w != nil && w.Services.BlocksEgress && pod.Services.State == model.ServicesStandby && !a.callsReset
+	pod, w, mode := a.pod, a.workload, t.admitter.rules.Mode()
+	stale := a.staleCapture || pod.Services.HasListeners() && a.markerMode != mode
+	inbound, _ := a.planInbound(mode)
+	cutOff := w != nil && w.Services.BlocksEgress && !mode.DialsTarget() && pod.Services.State == model.ServicesStandby && !a.callsReset
 	t.table.mu.Unlock()
 	verdict := admission.Undecided
 	switch {
@@ -143,10 +146,16 @@ func (t transition) planSteps() (steps []step) {
 	case t.standalone && pod.Services.HasListeners():
 		verdict = admission.Join // in standalone mode a pod never leaves
 	}
+	opens := !slices.Equal(inbound.ListPorts(), pod.Services.ListPorts()) && t.mesh.Missing() == ""
+	if opens {
+		steps = append(steps, step{func(ctx context.Context) error { return t.openInbound(ctx, inbound) }, admission.ListenerFailed})
+	}
+	// Callers must be able to reach a pod before it joins.
+	isReachable := !pod.Services.HasListeners() || pod.Services.LimitMode(mode).WorksWith(mode)
 	switch on := pod.Services.State == model.ServicesOn; {
 	case on && verdict == admission.StayOut:
 		steps = append(steps, step{t.leave, admission.CaptureFailed})
-	case !on && verdict == admission.Join && t.mesh.Missing() == "":
+	case !on && verdict == admission.Join && isReachable && t.mesh.Missing() == "":
 		steps = append(steps, step{t.join, admission.JoinFailed})
 	case stale:
 		steps = append(steps, step{func(context.Context) error { return t.ensureCapture() }, admission.CaptureFailed})
@@ -193,7 +202,7 @@ func (t transition) openListeners(ctx context.Context) error {
 	var former model.PodServices
 	err := t.updateAndStore(func(a *attachment) {
 		if former = a.pod.Services; !former.HasListeners() {
-			a.pod.Services = admission.BuildServices(a.pod, *a.workload, model.ServicesStandby)
+			a.pod.Services = limitForRunning(t.admitter.rules.BuildServices(a.pod, *a.workload, model.ServicesStandby), t.admitter.rules.Mode())
 		}
 	})
 	if err == nil {
@@ -241,6 +250,7 @@ func (t transition) assignName(ctx context.Context, named model.Pod) error {
 	var former model.Pod
 	t.table.update(t.key, func(a *attachment) {
 		named.Services.State, named.Access = a.pod.Services.State, a.pod.Access
+		named.Services.Marked, named.Services.OnlyMarked = a.pod.Services.Marked, a.pod.Services.OnlyMarked
 		former, a.pod = a.pod, named
 		a.setWorkload(*a.workload, t.now()) // its exports may have changed since named was built, and its name selects its rule
 		for _, p := range named.Ports {
@@ -335,7 +345,15 @@ func (t transition) updateAndStore(change func(*attachment)) error {
 // report replaces the pod's problems with transitions. In standalone mode it only logs them.
 func (t transition) report(found ...admission.Problem) {
 	var w *model.Workload
-	t.table.update(t.key, func(a *attachment) { w = a.workload })
+	var isTaken bool
+	t.table.update(t.key, func(a *attachment) {
+		w = a.workload
+		_, isTaken = a.planInbound(t.admitter.rules.Mode())
+		isTaken = isTaken && w != nil && w.Services.Asks
+	})
+	if isTaken {
+		found = append(found, admission.MarkedPortTaken())
+	}
 	if w != nil {
 		t.problems.Report(*w, problems.Transition, found...)
 		return

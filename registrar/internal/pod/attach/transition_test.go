@@ -184,7 +184,7 @@ func TestPolicyChanges(t *testing.T) {
 		free := newServicesWorkload(nil, true)
 		blocked, unknown := free, free
 		blocked.Services.BlockingRule = "ingress rule 1 of NetworkPolicy db"
-		unknown.Services.PoliciesPending, unknown.Services.PoliciesError = true, "forbidden"
+		unknown.Isolation.Pending, unknown.Isolation.Error = true, "forbidden"
 		const event = "NotMeshed: the pod does not use the mesh for Kubernetes Services: ingress rule 1 of NetworkPolicy db"
 		n.add(blocked)
 		n.observe(blocked)

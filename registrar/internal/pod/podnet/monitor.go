@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/plugins/capture"
 	"github.com/portolan-mesh/portolan/plugins/connection"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -39,7 +40,7 @@ func (m *PodMonitor) ResetUnreachable(now time.Time, pods []model.Pod) ([]netip.
 		}
 		monitor := previous[pod.Netns]
 		if monitor == nil {
-			monitor = &connection.Monitor{Path: pod.Netns, Port: port.ServicesInbound, Timeout: UnreachableTimeout}
+			monitor = &connection.Monitor{Path: pod.Netns, Port: port.ServicesInbound, Marks: capture.ListTLSMarks(), Timeout: UnreachableTimeout}
 		}
 		m.byNetns[pod.Netns] = monitor
 		reset, err := monitor.ResetUnreachable(now)

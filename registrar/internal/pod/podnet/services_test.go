@@ -73,7 +73,7 @@ func TestRefuseUnreachable(t *testing.T) {
 	r.fillTable()
 	r.pod.ExcludePorts = []uint16{81}
 	r.setState(model.ServicesOn)
-	refuse := func(addresses ...netip.Addr) {
+	refuse := func(addresses ...netip.AddrPort) {
 		t.Helper()
 		if err := capture.RefuseUnreachable(r.pod.Netns, r.capture.BuildConfig(r.pod, model.TCPCapture{}), addresses); err != nil {
 			t.Fatal(err)
@@ -81,9 +81,13 @@ func TestRefuseUnreachable(t *testing.T) {
 	}
 	for _, f := range listFamilies() {
 		peer, outside := addrPort(f.peer, 80), addrPort(f.outside, 80)
+		wholePeer, wholeOutside := addrPort(f.peer, 0), addrPort(f.outside, 0)
 		open := r.mustDial(r.netns, client{}, peer)
+		refuse(addrPort(f.peer, 82))
+		r.expect(client{}, addrPort(f.peer, 82), "refused")
+		r.expect(client{}, peer, "pod")
 		for to, want := range map[netip.AddrPort]string{peer: "refused", outside: "world", addrPort(f.peer, 81): "world", addrPort(f.peer, 15009): "world"} {
-			refuse(peer.Addr(), outside.Addr())
+			refuse(wholePeer, wholeOutside)
 			r.expect(client{}, to, want)
 		}
 		r.expect(client{mark: capture.Mark}, peer, "world")
@@ -92,8 +96,8 @@ func TestRefuseUnreachable(t *testing.T) {
 		}
 		refuse()
 		r.expect(client{}, peer, "pod")
-		refuse(peer.Addr())
-		refuse(outside.Addr())
+		refuse(wholePeer)
+		refuse(wholeOutside)
 		r.expect(client{}, peer, "pod")
 	}
 	err := capture.Remove(r.pod.Netns)

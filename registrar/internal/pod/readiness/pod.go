@@ -124,7 +124,7 @@ func (p *pod) isEstablished(now time.Time) bool {
 	return !p.spec.Since.IsZero() && now.Sub(p.spec.Since) >= warmDuration && s.Err == nil &&
 		(s.Inbound || !p.spec.Inbound) && (s.OutboundHTTP && s.OutboundTCP || p.spec.Unnamed) &&
 		len(s.Listening) == len(p.spec.Ports) && len(s.Closed) == 0 &&
-		(p.spec.ServicePorts == nil || len(s.ServiceListeners) == len(apiport.Services()))
+		(p.spec.ServicePorts == nil || len(s.ServiceListeners) >= len(apiport.Services()))
 }
 
 // readState looks up the pod's listeners, decides where its ports are dialed, and passes the result through the

@@ -27,16 +27,13 @@ type namespaceSettings struct {
 func (s *Source) applyNamespace(p pod) (w model.Workload, ok bool) {
 	namespace, ok := s.namespaceSettings[p.workload.Namespace]
 	w = admission.ResolveOptIn(p.workload, p.switches, namespace.switches, p.services.containerPorts)
-	if w.Services.Asks {
-		s.applyPolicies(p, &w.Services)
-	}
+	s.policies.applyTo(&w, p.services.labels)
 	w.NamespaceAccess = s.namespaceKeys[w.Namespace].Access
 	if w.NamespaceAccess != nil || filterKeys(w.Annotations, annotation.IsAccessKey) != nil {
 		w.ContainerPorts = p.services.containerPorts
 	}
 	// A pod outside the mesh must not inherit export-to, or it would be reported for having a mesh annotation.
-	joins := annotation.OptIn(w.Annotations) == annotation.Joined || w.OptIn == annotation.Joined
-	if _, own := w.Annotations[annotation.KeyExportTo]; own || !joins {
+	if _, own := w.Annotations[annotation.KeyExportTo]; own || !asksForHostname(w) {
 		return w, ok
 	}
 	w.ExportProblem = namespace.exportProblem
@@ -48,6 +45,10 @@ func (s *Source) applyNamespace(p pod) (w model.Workload, ok bool) {
 		w.Annotations[annotation.KeyExportTo] = namespace.exportTo
 	}
 	return w, ok
+}
+
+func asksForHostname(w model.Workload) bool {
+	return annotation.OptIn(w.Annotations) == annotation.Joined || w.OptIn == annotation.Joined
 }
 
 func (s *Source) onNamespace(obj any) {
@@ -111,7 +112,6 @@ func (s *Source) setNamespace(namespace string, next namespaceSettings, keys mod
 		delete(s.serviceNamespaces, namespace)
 		if next.switches.Services.Value == annotation.Joined {
 			s.serviceNamespaces[namespace] = true
-			s.policies.startWatch()
 		}
 		return s.listPodKeys(namespace) // later pods get it when they are added
 	})

@@ -10,7 +10,6 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
-	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -44,7 +43,7 @@ func (s *Source) LookupNetwork(ctx context.Context, pod model.PodRef, number uin
 }
 
 func evaluatePolicies(p *corev1.Pod, policies []networkingv1.NetworkPolicy, number uint16) model.PodNetwork {
-	selecting := slices.DeleteFunc(policies, func(o networkingv1.NetworkPolicy) bool { return !readPolicy(&o).selector.Matches(labels.Set(p.Labels)) })
+	selecting := slices.DeleteFunc(policies, func(o networkingv1.NetworkPolicy) bool { return !readPolicy(&o).selects(p.Labels) })
 	ready, _ := readyConditionOf(p)
 	return model.PodNetwork{
 		Ready:   ready,
@@ -89,7 +88,7 @@ func listAllowedPeers(spec networkingv1.NetworkPolicySpec, direction networkingv
 	return out
 }
 
-// allowsPort reports whether the network plugin lets a rule's peers connect to a TCP port. Unlike blocksMesh, which asks
+// allowsPort reports whether the network plugin lets a rule's peers connect to a TCP port. Unlike findBlocking, which asks
 // what the policy's author intended, it counts a range. No container declares the mesh's ports, so a name never matches.
 func allowsPort(ports []networkingv1.NetworkPolicyPort, number uint16) bool {
 	return len(ports) == 0 || slices.ContainsFunc(ports, func(p networkingv1.NetworkPolicyPort) bool {

@@ -4,7 +4,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
 )
 
@@ -27,13 +26,4 @@ func listContainerPorts(containers []corev1.Container) (out []admission.Containe
 		}
 	}
 	return out
-}
-
-// applyPolicies adds the effect of the NetworkPolicies on a pod that asks for Kubernetes Services. The caller holds mu.
-func (s *Source) applyPolicies(p pod, services *model.WorkloadServices) {
-	if !s.policies.listed {
-		services.PoliciesPending, services.PoliciesError = true, s.policies.listError
-		return
-	}
-	services.BlockingRule, services.BlocksEgress = s.policies.findBlockingRule(p.workload.Namespace, p.services.labels)
 }

@@ -125,7 +125,7 @@ func TestPoliciesReachPods(t *testing.T) {
 		}
 	}
 	must(t)(policies.Update(t.Context(), newPolicy(6379, 15009), metav1.UpdateOptions{}))
-	c.awaitServices(db, free)
+	c.awaitServices(db, model.WorkloadServices{Asks: true, OpeningIngress: blocked.BlockingRule})
 	must(t)(policies.Update(t.Context(), newPolicy(6379), metav1.UpdateOptions{}))
 	asDB(web)
 	must(t)(c.client.CoreV1().Pods(shop).Update(t.Context(), web, metav1.UpdateOptions{}))
@@ -134,27 +134,23 @@ func TestPoliciesReachPods(t *testing.T) {
 	c.awaitServices(web, free)
 }
 
-// policyGate counts the requests for NetworkPolicies, and sends them as a user without permissions until it is opened.
+// policyGate sends the requests for NetworkPolicies as a user without permissions until it is opened.
 type policyGate struct {
-	next     http.RoundTripper
-	requests atomic.Int32
-	open     atomic.Bool
+	next http.RoundTripper
+	open atomic.Bool
 }
 
 func (g *policyGate) RoundTrip(req *http.Request) (*http.Response, error) {
-	if strings.HasSuffix(req.URL.Path, "/networkpolicies") {
-		g.requests.Add(1)
-		if !g.open.Load() {
-			req = req.Clone(req.Context())
-			req.Header.Set("Impersonate-User", "nobody")
-		}
+	if strings.HasSuffix(req.URL.Path, "/networkpolicies") && !g.open.Load() {
+		req = req.Clone(req.Context())
+		req.Header.Set("Impersonate-User", "nobody")
 	}
 	return g.next.RoundTrip(req)
 }
 
-// NetworkPolicies are not watched until they matter. While they cannot be listed, pods still reach the sink, with the
-// error. WatchServiceNamespaces reports the empty list too.
-func TestWatchesOnDemand(t *testing.T) {
+// While NetworkPolicies cannot be listed, pods still reach the sink, with the error, and Lookup waits only for those that
+// ask for the mesh. WatchServiceNamespaces reports the empty list too.
+func TestUnlistedPolicies(t *testing.T) {
 	t.Parallel()
 	server := apiservertest.Start(t) // other tests label namespaces
 	gate := &policyGate{}
@@ -178,20 +174,20 @@ func TestWatchesOnDemand(t *testing.T) {
 	shop := c.createNamespace("shop", nil)
 	p := c.createPod(shop, "web", c.node, nil)
 	c.awaitServices(p, model.WorkloadServices{})
-	if n := gate.requests.Load(); n > 0 {
-		t.Errorf("%d requests for NetworkPolicies without the label", n)
+	if w, err := c.source.Lookup(t.Context(), shop, "web", ""); err != nil || !w.Isolation.Pending {
+		t.Errorf("without the label, Lookup returned %+v, %v", w.Isolation, err)
 	}
 
 	c.labelNamespace(shop, `"true"`)
 	expectList(shop)
-	c.awaitState("the error", func(w model.Workload) bool { return strings.Contains(w.Services.PoliciesError, "forbidden") })
+	c.awaitState("the error", func(w model.Workload) bool { return strings.Contains(w.Isolation.Error, "forbidden") })
 	expired, cancel := context.WithCancel(t.Context())
 	cancel()
-	if w, err := c.source.Lookup(expired, shop, "web", ""); err != nil || !w.Services.PoliciesPending {
+	if w, err := c.source.Lookup(expired, shop, "web", ""); err != nil || !w.Isolation.Pending {
 		t.Errorf("after its timeout, Lookup returned %+v, %v", w.Services, err)
 	}
 	gate.open.Store(true)
-	if w, err := c.source.Lookup(t.Context(), shop, "web", ""); err != nil || w.Services.PoliciesPending {
+	if w, err := c.source.Lookup(t.Context(), shop, "web", ""); err != nil || w.Isolation.Pending {
 		t.Errorf("Lookup did not wait: %+v, %v", w.Services, err)
 	}
 	c.awaitServices(p, model.WorkloadServices{Asks: true})

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net/url"
 	"slices"
 	"sync"
@@ -23,7 +24,6 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/util/workqueue"
 
-	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -85,7 +85,7 @@ func New(cfg Config) (*Source, error) {
 		namespaceSettings: map[string]namespaceSettings{},
 		serviceNamespaces: map[string]bool{},
 		namespaceKeys:     map[string]model.NamespaceKeys{},
-		policies:          newPolicies(),
+		policies:          policies{byNamespace: map[string][]policy{}, changes: recentChanges{}},
 		changed:           make(chan struct{}), failures: map[string]error{},
 	}
 	s.pods = s.informer("pods", &corev1.Pod{}, cfg.Client, cache.ListWatch{
@@ -254,7 +254,7 @@ func (s *Source) takeState(key podKey) (model.Workload, bool) {
 func (s *Source) Lookup(ctx context.Context, namespace, name, uid string) (model.Workload, error) {
 	for {
 		w, ok, changed := s.findPod(namespace, name, uid)
-		if ok && !w.Services.PoliciesPending {
+		if ok && (!w.Isolation.Pending || !w.Services.Asks && !asksForHostname(w)) {
 			return w, nil
 		}
 		select {
@@ -336,9 +336,9 @@ func (s *Source) onPod(obj any) {
 	s.applyChange(func() []podKey {
 		if old, ok := s.known[key]; ok {
 			p.inheritStatus(old)
-		}
-		if p.switches.Services.Value == annotation.Joined {
-			s.policies.startWatch()
+			if len(s.policies.byNamespace) > 0 && !maps.Equal(old.services.labels, p.services.labels) {
+				s.noteChange(localClients)
+			}
 		}
 		s.known[key] = p
 		return []podKey{key}

@@ -2,7 +2,8 @@
 // connection before it dials, so a client's TCP health check would otherwise pass for a pod on a failed node.
 //
 // A wrong refusal is an outage. Each caller therefore has its own refusals, which last only while test connections
-// from its own network namespace keep failing.
+// from its own network namespace keep failing. A NetworkPolicy can block a single port, so a refusal covers only the port
+// that does not respond, unless that is port 15009.
 package unreachable
 
 import (
@@ -14,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -30,8 +32,8 @@ const (
 	// maxPerCaller and maxPerNode limit the probes of one round. Further addresses are not refused.
 	maxPerCaller = 128
 	maxPerNode   = 1024
-	// reservedPerCaller addresses do not count against maxPerNode. Calls to Services stall too when a node fails, and must
-	// not leave another caller without room.
+	// reservedPerCaller addresses do not count against maxPerNode. One caller's port scan must not leave another caller
+	// without room.
 	reservedPerCaller = 8
 	// costFactor limits the searches for stalled connections to a tenth of a core, even if all pods lose packets.
 	costFactor = 10
@@ -40,11 +42,12 @@ const (
 // Network operates on the network namespace of one calling pod.
 type Network interface {
 	// ListStalled returns the addresses to which a mesh connection is retransmitting its SYN.
-	ListStalled() ([]netip.Addr, error)
-	// Probe opens and closes a connection to the mesh's port at an address. It is called concurrently.
-	Probe(ctx context.Context, to netip.Addr) model.DialResult
-	// Refuse replaces the refused addresses. They expire unless the call is repeated every few seconds.
-	Refuse(pod model.Pod, addresses []netip.Addr) error
+	ListStalled() ([]netip.AddrPort, error)
+	// Probe opens and closes a connection as Envoy would. It is called concurrently.
+	Probe(ctx context.Context, to netip.AddrPort) model.DialResult
+	// Refuse replaces the refused addresses, in which port 0 stands for all ports. They expire unless the call is repeated
+	// every few seconds.
+	Refuse(pod model.Pod, addresses []netip.AddrPort) error
 	// Close releases the namespace.
 	Close()
 }
@@ -66,6 +69,8 @@ type Config struct {
 type Refusal struct {
 	Caller  model.Pod
 	Address netip.Addr
+	// Port is the refused port, or 0 if all ports are refused.
+	Port uint16
 }
 
 // tracker is the state of Run.
@@ -79,7 +84,7 @@ type tracker struct {
 type caller struct {
 	pod      model.Pod
 	network  Network
-	suspects map[netip.Addr]*suspect
+	suspects map[netip.AddrPort]*suspect
 	// refused is the number of addresses in the last call of Refuse.
 	refused int
 	// warned is set once an error was logged.
@@ -112,7 +117,7 @@ func Run(ctx context.Context, cfg Config) {
 		var refusals []Refusal
 		for _, c := range t.callers {
 			for _, address := range t.writeRefusals(c) {
-				refusals = append(refusals, Refusal{c.pod, address})
+				refusals = append(refusals, Refusal{Caller: c.pod, Address: address.Addr(), Port: address.Port()})
 			}
 		}
 		t.Report(refusals)
@@ -129,7 +134,7 @@ func (t *tracker) setCallers(pods []model.Pod) {
 		}
 		c := previous[pod.Netns]
 		if c == nil || !c.pod.Since.Equal(pod.Since) { // a new attachment can have another namespace at the same path
-			c = &caller{network: t.NewNetwork(pod.Netns), suspects: map[netip.Addr]*suspect{}}
+			c = &caller{network: t.NewNetwork(pod.Netns), suspects: map[netip.AddrPort]*suspect{}}
 		}
 		c.pod, t.callers[pod.Netns] = pod, c
 	}
@@ -159,7 +164,7 @@ func (t *tracker) findSuspects() {
 			if c.suspects[address] != nil || needsRoom && room == 0 || len(c.suspects) == maxPerCaller {
 				continue
 			}
-			if owner, ok := t.FindOwner(address); ok {
+			if owner, ok := t.FindOwner(address.Addr()); ok {
 				c.suspects[address] = &suspect{owner: owner}
 				if needsRoom {
 					room--
@@ -189,7 +194,7 @@ func (t *tracker) probeSuspects(ctx context.Context) {
 	probes.Wait()
 	for _, c := range t.callers {
 		for address, s := range c.suspects {
-			if owner, ok := t.FindOwner(address); !ok || owner != s.owner || s.failures == 0 || s.failures > maxFailures || ctx.Err() != nil {
+			if owner, ok := t.FindOwner(address.Addr()); !ok || owner != s.owner || s.failures == 0 || s.failures > maxFailures || ctx.Err() != nil {
 				delete(c.suspects, address)
 			}
 		}
@@ -197,9 +202,13 @@ func (t *tracker) probeSuspects(ctx context.Context) {
 }
 
 // writeRefusals returns the addresses that it has refused.
-func (t *tracker) writeRefusals(c *caller) (refused []netip.Addr) {
+func (t *tracker) writeRefusals(c *caller) (refused []netip.AddrPort) {
 	for address, s := range c.suspects {
-		if s.failures >= minFailures {
+		switch {
+		case s.failures < minFailures:
+		case address.Port() == port.ServicesInbound:
+			refused = append(refused, netip.AddrPortFrom(address.Addr(), 0))
+		default:
 			refused = append(refused, address)
 		}
 	}

@@ -22,6 +22,7 @@ type fakeNode struct {
 	refused int
 	// reported is the length of the last report.
 	reported int
+	last     []Refusal
 	stop     func()
 }
 
@@ -30,19 +31,19 @@ type fakeNetwork struct {
 	stalled, refused int
 }
 
-func (n *fakeNetwork) ListStalled() (out []netip.Addr, _ error) {
+func (n *fakeNetwork) ListStalled() (out []netip.AddrPort, _ error) {
 	for ; n.stalled > 0; n.stalled-- {
-		out = append(out, netip.AddrFrom4([4]byte{10, 0, 0, byte(n.stalled)}))
+		out = append(out, netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(n.stalled)}), uint16(15008+n.stalled)))
 	}
 	return out, nil
 }
 
-func (n *fakeNetwork) Probe(context.Context, netip.Addr) (result model.DialResult) {
+func (n *fakeNetwork) Probe(context.Context, netip.AddrPort) (result model.DialResult) {
 	n.node.withLock(func() { result = n.node.result })
 	return result
 }
 
-func (n *fakeNetwork) Refuse(_ model.Pod, addresses []netip.Addr) error {
+func (n *fakeNetwork) Refuse(_ model.Pod, addresses []netip.AddrPort) error {
 	n.node.withLock(func() { n.node.refused += len(addresses) - n.refused })
 	n.refused = len(addresses)
 	return nil
@@ -63,7 +64,7 @@ func startNode(t *testing.T, pods, stalled int) *fakeNode {
 	go Run(ctx, Config{
 		Log:        slog.New(slog.DiscardHandler),
 		NewNetwork: func(string) Network { return &fakeNetwork{node: f, stalled: stalled} },
-		Report:     func(all []Refusal) { f.withLock(func() { f.reported = len(all) }) },
+		Report:     func(all []Refusal) { f.withLock(func() { f.reported, f.last = len(all), all }) },
 		FindOwner: func(netip.Addr) (owner model.PodRef, ok bool) {
 			f.withLock(func() { owner.UID = f.owner })
 			return owner, owner.UID != ""
@@ -98,6 +99,7 @@ func TestRefusalIsRemoved(t *testing.T) {
 	for name, change := range map[string]func(*fakeNode){
 		"connected":         func(f *fakeNode) { f.result = model.DialConnected },
 		"reset":             func(f *fakeNode) { f.result = model.DialRefused },
+		"unconfirmed":       func(f *fakeNode) { f.result = model.DialUnconfirmed },
 		"no probe":          func(f *fakeNode) { f.result = model.DialUnknown },
 		"reused address":    func(f *fakeNode) { f.owner = "new" },
 		"deleted pod":       func(f *fakeNode) { f.owner = "" },
@@ -113,6 +115,24 @@ func TestRefusalIsRemoved(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A refusal covers the port that does not respond. Port 15009 leads to all ports, so its refusal covers them too.
+func TestRefusedPorts(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := startNode(t, 1, 2)
+		f.wantRefused(t, 1, 2)
+		got := map[string]uint16{}
+		f.withLock(func() {
+			for _, r := range f.last {
+				got[r.Address.String()] = r.Port
+			}
+		})
+		if want := "map[10.0.0.1:0 10.0.0.2:15010]"; fmt.Sprint(got) != want {
+			t.Errorf("got %v, want %s", got, want)
+		}
+	})
 }
 
 func TestLimits(t *testing.T) {

@@ -208,7 +208,7 @@ func (cl *client) subscribeLocked(s *subscription, name string, known map[string
 		v.sent, v.acked = version, version
 	}
 	switch {
-	case !has, s.kind == Endpoints && (cl.clusterPushedLocked(name) || cl.subs[WildcardCluster] == nil), s.kind == OnDemandCluster && cl.removedLocked(name):
+	case !has, s.kind == Endpoints && (cl.clusterPushedLocked(FindCluster(name)) || cl.subs[WildcardCluster] == nil), s.kind == OnDemandCluster && cl.removedLocked(name):
 		v.forceResend()
 	default:
 		v.resendForAwaitLocked()

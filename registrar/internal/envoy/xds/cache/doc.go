@@ -20,8 +20,7 @@
 //     assignment waits until the cluster is acknowledged. None of these gates holds a resource longer than
 //     two seconds.
 //   - A cluster that an Envoy received on both of its streams is removed on the on-demand stream first.
-//   - Whenever a cluster is sent, its load assignment, which has the same name, is sent after it, changed or
-//     not.
+//   - Whenever a cluster is sent, its load assignment is sent after it, changed or not. See AssignmentNames.
 //   - A starting Envoy receives the on-demand clusters in use on the node before its listeners.
 //   - A listener in Batch.Withhold is neither sent nor removed, and delays no other listener.
 //   - No response is sent before Release.

@@ -72,7 +72,7 @@ func (g *gate) isClosed(v *view, want string) bool {
 	removal := want == versionGone
 	switch g.sub.kind {
 	case Endpoints:
-		return g.sender.client.clusterBusyLocked(v.e.key.Name) || g.sender.client.clusterUnsentLocked(v)
+		return g.sender.client.clusterBusyLocked(FindCluster(v.e.key.Name)) || g.sender.client.clusterUnsentLocked(v)
 	case WildcardCluster:
 		// Listeners and routes that name the cluster are removed first; additions
 		// wait for nothing.
@@ -199,9 +199,9 @@ func (cl *client) clusterBusyLocked(name string) bool {
 // A wildcard cluster need not be acknowledged first, because Envoy acknowledges it only after the assignment
 // arrives.
 func (cl *client) clusterUnsentLocked(v *view) bool {
-	clusters := cl.subs[WildcardCluster]
+	clusters, name := cl.subs[WildcardCluster], FindCluster(v.e.key.Name)
 	if clusters != nil {
-		switch c := clusters.views[v.e.key.Name]; {
+		switch c := clusters.views[name]; {
 		case c == nil:
 		case c.e.wantedVersion() != versionGone:
 			return cl.unsentLocked(c, v)
@@ -217,7 +217,7 @@ func (cl *client) clusterUnsentLocked(v *view) bool {
 		// and while a cluster warms, Envoy subscribes to no others on this stream.
 		return false
 	}
-	for c := range cl.onDemandLocked(v.e.key.Name) {
+	for c := range cl.onDemandLocked(name) {
 		if c.e.wire != nil {
 			// Envoy acknowledged this version: see clusterBusyLocked. If it changed, it is
 			// warming until the assignment arrives.

@@ -14,8 +14,8 @@ const (
 	// WildcardCluster is a cluster that every Envoy holds: CDS on the ADS stream.
 	// The cache's set is complete: a name that is not in it does not exist.
 	WildcardCluster Kind = iota
-	// Endpoints is a ClusterLoadAssignment on the ADS stream. It has its cluster's
-	// name. If it does not exist, Envoy is sent an empty assignment, because Envoy
+	// Endpoints is a ClusterLoadAssignment on the ADS stream. It has one of its cluster's
+	// AssignmentNames. If it does not exist, Envoy is sent an empty assignment, because Envoy
 	// ignores the removal of one.
 	Endpoints
 	// Secret is a TLS secret on the ADS stream.

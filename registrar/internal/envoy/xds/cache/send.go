@@ -263,10 +263,12 @@ func (cl *client) resendAssignmentsLocked(f *flight) {
 		if f.views[i].version == versionGone {
 			continue
 		}
-		if v := sub.views[f.views[i].v.e.key.Name]; v != nil {
-			v.forceResend()
-			v.markDirty()
-			v.heldSince = time.Time{} // the gate now waits for this cluster version, so restart its timeout
+		for _, name := range AssignmentNames(f.views[i].v.e.key.Name) {
+			if v := sub.views[name]; v != nil {
+				v.forceResend()
+				v.markDirty()
+				v.heldSince = time.Time{} // the gate now waits for this cluster version, so restart its timeout
+			}
 		}
 	}
 }

@@ -33,7 +33,7 @@ func AccessFilters(p Pod, rule access.Rule) []*corev3.TypedExtensionConfig {
 	}
 	out := make([]*corev3.TypedExtensionConfig, len(scopes))
 	for i, s := range scopes {
-		out[i] = s.buildFilter(rule, p.Identity.TrustDomain)
+		out[i] = s.buildFilter(p.chooseRule(s, rule), p.Identity.TrustDomain)
 	}
 	return out
 }
@@ -45,7 +45,15 @@ func AccessFilter(p Pod, rule access.Rule, name string) (*corev3.TypedExtensionC
 	if !ok || s.pod != p.ID {
 		return nil, false
 	}
-	return s.buildFilter(rule, p.Identity.TrustDomain), true
+	return s.buildFilter(p.chooseRule(s, rule), p.Identity.TrustDomain), true
+}
+
+// chooseRule returns the rule for one of the pod's filters.
+func (p Pod) chooseRule(s accessScope, rule access.Rule) access.Rule {
+	if p.RefusesHostnames && s.port != anyPort {
+		return access.Rule{{Port: access.OtherPorts}}
+	}
+	return rule
 }
 
 // ParseAccessFilter returns the ID of the pod that an access filter belongs to. ok is false for other names.
@@ -54,15 +62,18 @@ func ParseAccessFilter(name string) (podID string, ok bool) {
 	return s.pod, ok
 }
 
-// accessScope describes the calls that one access filter decides. The filter's name contains all of it.
+// accessScope describes the calls that one access filter decides. The filter's name identifies it.
 type accessScope struct {
 	pod string
-	// port is anyPort for the chains of port 15009. There the caller chooses the chain, so both chains enforce the
+	// port is anyPort for the chains of ServiceListeners. There the caller chooses the chain, so both chains enforce the
 	// rule for every port.
 	port uint16
 	// clients is the trust domain of the chain's clients.
 	clients string
 	isTCP   bool
+	// isTranslated is set for the chains of port 15007. It is not part of the name, because they share the filters of
+	// port 15009.
+	isTranslated bool
 }
 
 const anyPort = 0

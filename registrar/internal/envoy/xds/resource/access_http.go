@@ -17,7 +17,7 @@ func buildPortRBAC(callers allowedCallers) *httprbacv3.RBAC {
 	return &httprbacv3.RBAC{Matcher: buildCallerMatcher(callers)}
 }
 
-// buildAnyPortRBAC returns the filter for the requests to port 15009. It checks the port that Envoy will dial.
+// buildAnyPortRBAC returns the filter for the requests to ServiceListeners. It checks the port that Envoy will dial.
 func buildAnyPortRBAC(rule allowedByPort) *httprbacv3.RBAC {
 	if len(rule.ports) == 0 || rule.allowsAll() {
 		return buildPortRBAC(rule.others)

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// callerAttribute and portAttribute are CEL for the caller's SPIFFE ID, and for the port that the SNI selects at
-	// port 15009.
+	// callerAttribute and portAttribute are CEL for the caller's SPIFFE ID, and for the port that a call to
+	// ServiceListeners is for.
 	callerAttribute = "connection.uri_san_peer_certificate"
 	portAttribute   = "filter_state['" + portKey + "']"
 	// callersPerExpression keeps an expression with the longest IDs below CEL's limit of 100,000 characters.
@@ -31,7 +31,7 @@ func buildPortSelector(callers allowedCallers, cluster string) *setfilterstatev3
 	return &setfilterstatev3.Config{OnDownstreamTlsHandshake: selectCluster("true", callers, cluster)}
 }
 
-// buildAnyPortSelector is like buildPortSelector, for port 15009.
+// buildAnyPortSelector is like buildPortSelector, for ServiceListeners.
 func buildAnyPortSelector(rule allowedByPort) *setfilterstatev3.Config {
 	if len(rule.ports) == 0 || rule.allowsAll() {
 		return buildPortSelector(rule.others, tcpApplications)

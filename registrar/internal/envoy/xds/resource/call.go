@@ -74,12 +74,12 @@ func toPort(caller string, service model.ServiceKey, pt port.Port) string {
 	return atDestination + "|" + caller + "|" + escapeFormat(portURL(service, pt))
 }
 
-// toSelectedPort is like toPort, for the port that the connection's SNI selects at port 15009.
+// toSelectedPort is like toPort, for the port that a call to ServiceListeners is for.
 func toSelectedPort(service model.ServiceKey, protocol port.Protocol) string {
 	return atDestination + "|" + ownCaller + "|" + selectedPortURL(service, protocol)
 }
 
-// selectedPortURL returns the format string for portURL of the port that the connection's SNI selects.
+// selectedPortURL returns the format string for portURL of that port.
 func selectedPortURL(service model.ServiceKey, protocol port.Protocol) string {
 	return escapeFormat(protocol.String()+"://"+service.String()) + ":" + selectedPort
 }

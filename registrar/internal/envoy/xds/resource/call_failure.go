@@ -85,7 +85,7 @@ func reportUnrouted(service model.ServiceKey, c caller, filter *accesslogv3.Acce
 	return []*accesslogv3.AccessLog{counter, callLog(c, unlessLogOff(filter), map[string]string{"dialled": dialedAddress, "reason": reason})}
 }
 
-// logInvalidRequests logs TLS and raw TCP that arrive at port 15009 for a port that the pod lists as HTTP. The caller's
+// logInvalidRequests logs TLS and raw TCP that arrive at ServiceListeners for a port that the pod lists as HTTP. The caller's
 // Envoy cannot log them, because it sees a raw TCP connection on which the server responds.
 func logInvalidRequests(p Pod) *accesslogv3.AccessLog {
 	return callLog(caller{}, unlessLogOff(ifAll(repliesFor("DPE"), ifStatusIs(400))), map[string]string{

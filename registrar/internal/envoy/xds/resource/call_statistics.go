@@ -22,7 +22,7 @@ const (
 	// separate so that they cannot crowd out the call statistics.
 	maxRefused = 1_000
 	// MaxDenied limits the number of statistics for calls that an access rule denied, once for the pods' declared ports
-	// and once for port 15009, where callers can invent ports.
+	// and once for ServiceListeners, where callers can invent ports.
 	MaxDenied = 2_000
 	// callEvictionInterval is how often Envoy evicts call statistics that were unused since the previous
 	// eviction.

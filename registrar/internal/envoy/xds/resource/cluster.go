@@ -73,6 +73,8 @@ type ServiceCluster struct {
 	Imported bool
 	// Host replaces the authority of requests to an imported service, unless it is empty.
 	Host string
+	// Recheck makes Envoy replace its HTTP connections every few seconds, so that a changed NetworkPolicy applies.
+	Recheck bool
 }
 
 func (c ServiceCluster) validate() error {
@@ -117,7 +119,7 @@ func Cluster(c ServiceCluster) (*clusterv3.Cluster, error) {
 
 // meshCluster is like Cluster, but takes the name separately and assumes that c is valid.
 func meshCluster(name string, c ServiceCluster) *clusterv3.Cluster {
-	options := buildMeshOptions(c.Protocol)
+	options := buildMeshOptions(c.Protocol, c.Recheck)
 	if c.Imported {
 		options.requests, options.maxAge = importedRequests, maxImportedAge
 	}
@@ -152,8 +154,12 @@ func describePort(service model.ServiceKey, pt port.Port) map[string]string {
 }
 
 // buildMeshOptions returns the HTTP options for the hop to another Envoy.
-func buildMeshOptions(protocol port.Protocol) clientOptions {
-	return clientOptions{protocol: protocol, idleTimeout: clientIdleTimeout, maxAge: maxConnectionAge, retry: retryPolicy()}
+func buildMeshOptions(protocol port.Protocol, recheck bool) clientOptions {
+	options := clientOptions{protocol: protocol, idleTimeout: clientIdleTimeout, maxAge: maxConnectionAge, retry: retryPolicy()}
+	if recheck {
+		options.maxAge = recheckAge
+	}
+	return options
 }
 
 // buildEDSCluster returns a cluster whose endpoints come from the load assignment of the same name.

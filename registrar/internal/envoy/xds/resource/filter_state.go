@@ -16,6 +16,8 @@ const (
 	clusterKey = "envoy.tcp_proxy.cluster"
 	// netnsKey selects the network namespace in which a cluster with buildPodBinding dials.
 	netnsKey = "envoy.network.upstream_bind_override.network_namespace"
+	// netnsOfConnection is the format string for that value.
+	netnsOfConnection = "%FILTER_STATE(" + netnsKey + ":PLAIN)%"
 	// serverNameKey sets the SNI of the upstream connection.
 	serverNameKey = "envoy.network.upstream_server_name"
 	// targetKey sets the address that an ORIGINAL_DST cluster dials.

@@ -11,6 +11,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resourcetest"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
 // The builders for Kubernetes Services refuse incomplete parameters, and the error names the cause.
@@ -47,6 +48,7 @@ func TestServiceListenersIgnoreMeshName(t *testing.T) {
 	t.Parallel()
 	unnamed, named := resourcetest.NewUnnamedPod("c1-eth0", "payments"), resourcetest.NewPod(t, "c1-eth0", "shop", "payments", "8080 5432=tcp")
 	named.UID, named.ServicesName, named.ListedHTTP = unnamed.UID, unnamed.ServicesName, []uint16{8080}
+	named.Marked, unnamed.Marked = true, true
 	before, after := resourcetest.BuildServiceListeners(t, unnamed), resourcetest.BuildServiceListeners(t, named)
 	for i, name := range resource.ServiceListenerNames("c1-eth0") {
 		a, b := before[i].(*listenerv3.Listener), after[i].(*listenerv3.Listener)
@@ -75,7 +77,7 @@ func TestKubeClusterIsStable(t *testing.T) {
 		reversed.Identities, reversed.Endpoints = copyReversed(mixed.Identities), copyReversed(mixed.Endpoints)
 		meshed.Endpoints = slices.DeleteFunc(slices.Clone(mixed.Endpoints), func(e resource.KubeEndpoint) bool { return e.Plaintext })
 		empty.Endpoints = nil
-		if build(mixed) != build(reversed) || marshalMessages(t, resource.KubeEndpoints(mixed)) != marshalMessages(t, resource.KubeEndpoints(reversed)) {
+		if build(mixed) != build(reversed) || marshalMessages(t, resource.KubeEndpoints(mixed, mixed.ChooseDialing())) != marshalMessages(t, resource.KubeEndpoints(reversed, reversed.ChooseDialing())) {
 			t.Errorf("class %d: the order matters", class)
 		}
 		if build(meshed) != build(empty) || (build(mixed) != build(meshed)) != (class == port.ClassHTTP) {
@@ -87,7 +89,7 @@ func TestKubeClusterIsStable(t *testing.T) {
 // The statistics of the shared clusters are not mistaken for those of one pod's application.
 func TestSharedClusterNames(t *testing.T) {
 	t.Parallel()
-	for _, c := range resource.SharedServiceClusters(trustDomain) {
+	for _, c := range resource.SharedServiceClusters(trustDomain, model.PortMode15009) {
 		if _, _, ok := resource.ParseAppStatistics(c.GetAltStatName()); ok || resource.IsKubeCluster(c.GetName()) || !strings.Contains(c.GetName(), "|") {
 			t.Errorf("%s can be mistaken for another kind of cluster", c.GetName())
 		}

@@ -30,6 +30,10 @@ const (
 	// applicationTag holds the address that Envoy is connected to. The report's own field has the first address of a
 	// dual-stack pod, even if the application listens only on the second.
 	applicationTag = "application"
+	// socketTag and netnsTag hold the local address of Envoy's socket, and its network namespace. Only a translated listener
+	// has them, because the report's own field then has the address that the client dialed.
+	socketTag = "socket"
+	netnsTag  = "netns"
 )
 
 // severalIdentities is the caller of a certificate with more than one URI. No list of identities admits it.
@@ -38,9 +42,9 @@ const severalIdentities = "several identities"
 // addReports adds the log that reports open calls to the registrar, and keeps these periodic entries out of the other
 // logs. Envoy applies a changed access rule only to new calls, so the registrar closes the calls that it revokes.
 //
-// HTTP chains use the TCP logger too, whose entries contain no path or header. The configuration is the same in every
-// chain, because each distinct configuration would open another stream on each worker.
-func addReports(logs []*accesslogv3.AccessLog) []*accesslogv3.AccessLog {
+// HTTP chains use the TCP logger too, whose entries contain no path or header. There are only two configurations,
+// because each opens another stream on each worker.
+func addReports(isTranslated bool, logs []*accesslogv3.AccessLog) []*accesslogv3.AccessLog {
 	ifPeriodic := func(exclude bool) *accesslogv3.AccessLogFilter {
 		return ifLogType(exclude, datav3.AccessLogType_TcpPeriodic, datav3.AccessLogType_DownstreamPeriodic)
 	}
@@ -57,6 +61,11 @@ func addReports(logs []*accesslogv3.AccessLog) []*accesslogv3.AccessLog {
 			{Tag: applicationTag, Type: &tracingv3.CustomTag_Value{Value: "%UPSTREAM_REMOTE_ADDRESS%"}},
 		},
 	}}
+	if isTranslated {
+		config.CommonConfig.CustomTags = append(config.CommonConfig.CustomTags,
+			&tracingv3.CustomTag{Tag: socketTag, Type: &tracingv3.CustomTag_Value{Value: "%DOWNSTREAM_DIRECT_LOCAL_ADDRESS%"}},
+			&tracingv3.CustomTag{Tag: netnsTag, Type: &tracingv3.CustomTag_Value{Value: netnsOfConnection}})
+	}
 	return append(logs, &accesslogv3.AccessLog{
 		Name: "envoy.access_loggers.tcp_grpc", Filter: ifPeriodic(false), ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: packAny(config)},
 	})
@@ -84,6 +93,10 @@ func parseOpenCall(entry *datav3.AccessLogCommon) (model.OpenCall, bool) {
 		Client: parseAddress(entry.GetDownstreamDirectRemoteAddress()),
 		Local:  parseAddress(entry.GetDownstreamLocalAddress()),
 		At:     at,
+	}
+	if netns, ok := entry.GetCustomTags()[netnsTag]; ok {
+		local, _ := netip.ParseAddrPort(entry.GetCustomTags()[socketTag])
+		call.Netns, call.Local = netns, unmap(local)
 	}
 	if entry.GetAccessLogType() == datav3.AccessLogType_TcpPeriodic {
 		app, _ := netip.ParseAddrPort(entry.GetCustomTags()[applicationTag])

@@ -61,9 +61,13 @@ type Pod struct {
 	UID string
 	// ServicesName is the pod's name in the metrics of ServiceListeners, a DNS label.
 	ServicesName string
-	// ListedHTTP are the ports that the pod's annotation lists as HTTP. Port 15009 treats every connection to them
-	// as HTTP, so that no caller can forge x-forwarded-client-cert by asking for raw TCP.
+	// ListedHTTP are the ports that the pod's annotation lists as HTTP. ServiceListeners treat every connection to
+	// them as HTTP, so that no caller can forge x-forwarded-client-cert by asking for raw TCP.
 	ListedHTTP []uint16
+	// Marked and OnlyMarked select the inbound listeners for Services, as in model.PodServices.
+	Marked, OnlyMarked bool
+	// RefusesHostnames makes the access filters refuse all calls to the pod's mesh hostnames.
+	RefusesHostnames bool
 }
 
 // validate returns an error for parameters that would produce an incorrect or unsafe listener.

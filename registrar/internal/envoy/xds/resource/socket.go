@@ -27,7 +27,10 @@ const tcpBufferLimit = 128 << 10
 // Linux's levels and names of socket options.
 const (
 	ipprotoIP           = 0
+	ipTTL               = 2
 	ipBindAddressNoPort = 24
+	ipprotoIPv6         = 41
+	ipv6UnicastHops     = 16
 	solSocket           = 1
 	soPriority          = 12
 	soMark              = 36
@@ -35,12 +38,17 @@ const (
 	tcpUserTimeout      = 18
 )
 
-// The socket marks that a pod's capture rules know as capture.Mark and capture.SourceMark.
+// The socket marks and the TTL that a pod's rules know. Package capture has the same values.
 const (
 	// meshMark exempts Envoy's connections out of a pod from capture.
 	meshMark = 0x706f7274
 	// sourceMark makes the kernel route an application's replies back to Envoy, which dials with the caller's address.
 	sourceMark = 0x706f7275
+	// serviceTLSMark and podTLSMark replace meshMark for mutual TLS to an application's own port.
+	serviceTLSMark = 0x706f7278
+	podTLSMark     = 0x706f7279
+	// markerTTL tells the other pod's rules that such a connection comes from Envoy, or has reached it.
+	markerTTL = 192
 )
 
 // noNetns is a path that cannot exist.
@@ -62,6 +70,18 @@ func userTimeout() []*corev3.SocketOption {
 
 func buildMarkOption() *corev3.SocketOption {
 	return buildSocketOption("SO_MARK", solSocket, soMark, meshMark)
+}
+
+// buildMarkerOptions returns the options of a socket that dials an application's own port with mutual TLS.
+func buildMarkerOptions(mark int64) []*corev3.SocketOption {
+	return append(buildTTLOptions(), buildSocketOption("SO_MARK", solSocket, soMark, mark))
+}
+
+func buildTTLOptions() []*corev3.SocketOption {
+	four := buildSocketOption("IP_TTL", ipprotoIP, ipTTL, markerTTL)
+	six := buildSocketOption("IPV6_UNICAST_HOPS", ipprotoIPv6, ipv6UnicastHops, markerTTL)
+	four.IpVersion, six.IpVersion = corev3.SocketOption_SOCKET_IP_VERSION_IPV4, corev3.SocketOption_SOCKET_IP_VERSION_IPV6
+	return []*corev3.SocketOption{four, six}
 }
 
 // buildNoTokenOption keeps a connection on the node's network from passing a pod's plaintext filter as a probe.

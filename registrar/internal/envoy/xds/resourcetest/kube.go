@@ -38,7 +38,7 @@ func BuildServiceListeners(tb testing.TB, p resource.Pod) []proto.Message {
 // BuildSharedResources builds the clusters and the route table that those listeners refer to.
 func BuildSharedResources() []proto.Message {
 	out := []proto.Message{resource.ServiceRoutes()}
-	for _, c := range resource.SharedServiceClusters(TrustDomain) {
+	for _, c := range resource.SharedServiceClusters(TrustDomain, model.PortMode15009) {
 		out = append(out, c)
 	}
 	return out
@@ -69,7 +69,7 @@ func buildKubePorts(tb testing.TB) []proto.Message {
 		if err != nil {
 			tb.Fatal(err)
 		}
-		out = append(out, c, resource.KubeEndpoints(p))
+		out = append(out, c, resource.KubeEndpoints(p, p.ChooseDialing()))
 	}
 	return out
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resourcetest"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/wiretest"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
 // noHandshake is the result of a connection that Envoy closed before the end of the handshake.
@@ -182,7 +183,7 @@ func TestWireServiceWithoutNetns(t *testing.T) {
 func TestWireServiceForgetsAddresses(t *testing.T) {
 	t.Parallel()
 	forEachFamily(t, func(m kubeMesh) {
-		for _, c := range resource.SharedServiceClusters(trustDomain) {
+		for _, c := range resource.SharedServiceClusters(trustDomain, model.PortMode15009) {
 			c.CleanupInterval = durationpb.New(50 * time.Millisecond)
 			m.xds.Set(c)
 		}

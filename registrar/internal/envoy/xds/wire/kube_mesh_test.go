@@ -117,7 +117,7 @@ func (m kubeMesh) setKubePort(at netip.AddrPort, accounts string, endpoints ...r
 		if err != nil {
 			m.Fatal(err)
 		}
-		m.xds.Set(resource.KubeEndpoints(p))
+		m.xds.Set(resource.KubeEndpoints(p, p.ChooseDialing()))
 		m.xds.SetOnDemand(c)
 	}
 	m.xds.Sync()

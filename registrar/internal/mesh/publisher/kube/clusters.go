@@ -12,6 +12,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/batch"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
 // MaxTombstones limits the tombstones for deleted Service ports. Envoy stays subscribed to a name until it exits.
@@ -24,6 +25,8 @@ type clusterTable struct {
 	cache       *cache.Cache
 	log         *slog.Logger
 	trustDomain string
+	mode        model.PortMode
+	changes     model.PolicyChanges
 	// serving is set while requests are answered. It is unset while the engine lacks some of its inputs.
 	serving bool
 	// cached are the keys that were put into the cache.
@@ -40,10 +43,7 @@ func (c *clusterTable) publish(changed []netip.AddrPort, serve bool) {
 	var names []string
 	switch {
 	case resumed:
-		names = slices.Concat(c.cache.Demanded(cache.OnDemandCluster), c.cache.Demanded(cache.Endpoints))
-		for key := range c.cached {
-			names = append(names, key.Name)
-		}
+		names = slices.Concat(c.cache.Demanded(cache.OnDemandCluster), c.cache.Demanded(cache.Endpoints), c.listCachedNames())
 		names = slices.DeleteFunc(names, func(name string) bool { return !resource.IsKubeCluster(name) })
 	case serve:
 		for _, at := range changed {
@@ -53,21 +53,39 @@ func (c *clusterTable) publish(changed []netip.AddrPort, serve bool) {
 	c.renew(names)
 }
 
+// renewCached renews all resources after a change of the table's settings.
+func (c *clusterTable) renewCached() {
+	if c.serving {
+		c.renew(c.listCachedNames())
+	}
+}
+
+func (c *clusterTable) listCachedNames() (names []string) {
+	for key := range c.cached {
+		names = append(names, key.Name)
+	}
+	return names
+}
+
 // listClusterNames returns the names of a Service port's clusters. Both exist whatever the port's protocol, because
 // open connections outlive a change of protocol, and an HTTP port also carries other bytes.
 func listClusterNames(at netip.AddrPort) []string {
 	return []string{resource.KubeClusterName(port.ClassHTTP, at), resource.KubeClusterName(port.ClassTCP, at)}
 }
 
-func listClusterKeys(name string) []cache.Key {
-	return []cache.Key{{Kind: cache.OnDemandCluster, Name: name}, {Kind: cache.Endpoints, Name: name}}
+// listAssignmentKeys returns the keys of a cluster's load assignments, indexed by resource.Dialing.
+func listAssignmentKeys(cluster string) (keys []cache.Key) {
+	for _, name := range cache.AssignmentNames(cluster) {
+		keys = append(keys, cache.Key{Kind: cache.Endpoints, Name: name})
+	}
+	return keys
 }
 
 // listCached returns the keys of a Service port's resources that are in the cache.
 func (c *clusterTable) listCached(at netip.AddrPort) []cache.Key {
 	var keys []cache.Key
 	for _, name := range listClusterNames(at) {
-		for _, key := range listClusterKeys(name) {
+		for _, key := range append(listAssignmentKeys(name), cache.Key{Kind: cache.OnDemandCluster, Name: name}) {
 			if _, ok := c.cached[key]; ok {
 				keys = append(keys, key)
 			}
@@ -86,7 +104,11 @@ func (c *clusterTable) takeDemand(d cache.Demand) cache.Demand {
 			continue
 		}
 		// A load assignment is cached with its cluster, even if no client has subscribed to it.
-		for _, evicted := range c.cache.Evict(key, cache.Key{Kind: cache.Endpoints, Name: key.Name}) {
+		unused := []cache.Key{key}
+		if key.Kind == cache.OnDemandCluster {
+			unused = append(unused, listAssignmentKeys(key.Name)...)
+		}
+		for _, evicted := range c.cache.Evict(unused...) {
 			c.untrack(evicted)
 		}
 	}
@@ -107,10 +129,13 @@ func isKubeKey(key cache.Key) bool {
 	return (key.Kind == cache.OnDemandCluster || key.Kind == cache.Endpoints) && resource.IsKubeCluster(key.Name)
 }
 
-// renew applies the current state of the names that a client needs, as one batch.
+// renew applies the current state of the clusters and load assignments that a client needs, as one batch.
 func (c *clusterTable) renew(names []string) {
 	if len(names) == 0 {
 		return
+	}
+	for i, name := range names {
+		names[i] = cache.FindCluster(name)
 	}
 	slices.Sort(names)
 	b := batch.New(c.log)
@@ -129,20 +154,22 @@ func (c *clusterTable) renew(names []string) {
 }
 
 func (c *clusterTable) renewName(b *batch.Batch, name string) {
-	cluster, endpoints := cache.Key{Kind: cache.OnDemandCluster, Name: name}, cache.Key{Kind: cache.Endpoints, Name: name}
+	cluster, assignments := cache.Key{Kind: cache.OnDemandCluster, Name: name}, listAssignmentKeys(name)
 	withCluster := c.isWanted(cluster)
-	if !withCluster && !c.isWanted(endpoints) {
+	if !withCluster && !slices.ContainsFunc(assignments, c.isWanted) {
 		return
 	}
 	p, ok := c.lookupPort(name)
 	if !ok {
-		c.remove(b, endpoints)
+		for _, key := range assignments {
+			c.remove(b, key)
+		}
 		if withCluster {
 			c.setTombstone(b, cluster)
 		}
 		return
 	}
-	c.set(b, endpoints, resource.KubeEndpoints(p))
+	c.setAssignments(b, p, assignments)
 	if !withCluster {
 		return
 	}
@@ -155,6 +182,20 @@ func (c *clusterTable) renewName(b *batch.Batch, name string) {
 	c.untrack(cluster) // it may have been a tombstone
 	c.set(b, cluster, built)
 	b.HandOver = append(b.HandOver, name)
+}
+
+// setAssignments sets the load assignment of the current cluster, and those of the versions that Envoy is about to replace.
+func (c *clusterTable) setAssignments(b *batch.Batch, p resource.KubePort, keys []cache.Key) {
+	current := p.ChooseDialing()
+	for i, key := range keys {
+		_, cached := c.cached[key]
+		switch dialing := resource.Dialing(i); {
+		case dialing == resource.DialMarked && current == resource.DialRelayed && cached:
+			// An update could leave it without endpoints. A pod that has just left the mesh still accepts mutual TLS.
+		case dialing == current || c.isWanted(key):
+			c.set(b, key, resource.KubeEndpoints(p, dialing))
+		}
+	}
 }
 
 // isWanted reports whether a key must be kept up to date. A cached key without a subscriber counts, because a client
@@ -172,6 +213,7 @@ func (c *clusterTable) lookupPort(name string) (resource.KubePort, bool) {
 	backends, ok := c.engine.Backends(at)
 	p := resource.KubePort{
 		Class: class, At: at, Service: backends.Service, Protocol: backends.Protocol, TrustDomain: c.trustDomain, Identities: backends.Identities,
+		Mode: c.mode, Recheck: c.changes.AffectsServices(backends.Service.Namespace),
 	}
 	for _, ep := range backends.Endpoints {
 		p.Endpoints = append(p.Endpoints, resource.KubeEndpoint{Target: ep.Target, PodUID: ep.Pod.UID, Plaintext: ep.State == services.Plaintext})

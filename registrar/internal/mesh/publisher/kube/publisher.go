@@ -196,6 +196,22 @@ func (p *Publisher) SetZone(zone string) {
 	p.update(func() { p.engine.SetZone(zone) })
 }
 
+// SetPortMode sets the port that calls to Services dial.
+func (p *Publisher) SetPortMode(mode model.PortMode) {
+	p.update(func() {
+		p.clusters.mode = mode
+		p.clusters.renewCached()
+	})
+}
+
+// SetPolicyChanges makes Envoy keep replacing the pooled connections that the changes affect, until the next call.
+func (p *Publisher) SetPolicyChanges(changes model.PolicyChanges) {
+	p.update(func() {
+		p.clusters.changes = changes
+		p.clusters.renewCached()
+	})
+}
+
 // OnRegistry applies one event of the registry's watch.
 func (p *Publisher) OnRegistry(ev registry.Event) {
 	p.updatePaced(func() {

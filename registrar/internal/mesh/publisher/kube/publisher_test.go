@@ -88,11 +88,13 @@ func TestChangesOfLargeServiceArePaced(t *testing.T) {
 func TestDroppedClusterIsForgotten(t *testing.T) {
 	t.Parallel()
 	p := newSynced(t, memoryDestinations{})
-	keys, b := listClusterKeys("service|tcp|10.96.0.1:80"), batch.New(p.log)
-	p.clusters.setTombstone(b, keys[0])
-	p.clusters.set(b, keys[1], resource.Endpoints(resource.LoadAssignment{Name: keys[1].Name}))
+	cluster, b := cache.Key{Kind: cache.OnDemandCluster, Name: "service|tcp|10.96.0.1:80"}, batch.New(p.log)
+	p.clusters.setTombstone(b, cluster)
+	for _, key := range listAssignmentKeys(cluster.Name) {
+		p.clusters.set(b, key, resource.Endpoints(resource.LoadAssignment{Name: key.Name}))
+	}
 	b.ApplyTo(p.cache)
-	p.OnDemand(cache.Demand{Dropped: keys[:1]})
+	p.OnDemand(cache.Demand{Dropped: []cache.Key{cluster}})
 	if c := p.clusters; len(c.cached)+len(c.tombstones) > 0 {
 		t.Errorf("cached %v, tombstones %v", c.cached, c.tombstones)
 	}

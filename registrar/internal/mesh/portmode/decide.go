@@ -1,0 +1,71 @@
+package portmode
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+)
+
+// claim is the mode that one record states.
+type claim struct {
+	mode      model.PortMode
+	pod, node string
+}
+
+// facts are the inputs of decide.
+type facts struct {
+	// wanted is the setting, and current the stored mode. Each is empty if there is none.
+	wanted, current model.PortMode
+	hasPods         bool
+	// own and others hold an example for each mode that the records of this node, and of the other nodes, state.
+	own, others []claim
+	// envoy says why this node's Envoy cannot dial target ports; empty if it can.
+	envoy string
+}
+
+// decide returns the mode to use, and the reason if that is not the wanted mode.
+func decide(f facts) (mode model.PortMode, refusal string) {
+	all, previous := slices.Concat(f.others, f.own), f.current
+	// Nothing depends on the mode of a node without pods, so it follows the cluster if it has missed a move.
+	if _, conflicts := findConflict(previous, all); len(all) > 0 && (previous == "" || conflicts && !f.hasPods) {
+		lowest := slices.MinFunc(all, func(a, b claim) int { return cmp.Compare(a.mode.Rank(), b.mode.Rank()) })
+		previous = cmp.Or(lowest.mode, model.PortMode15009)
+	}
+	previous = cmp.Or(previous, f.wanted, model.PortModeTarget)
+	if f.wanted == "" || f.wanted == previous {
+		return previous, ""
+	}
+	if slices.ContainsFunc(f.others, func(c claim) bool { return c.mode == f.wanted }) {
+		all = f.others // a node that was down during several moves can only catch up in one
+	}
+	why := ""
+	if c, conflicts := findConflict(f.wanted, all); conflicts {
+		why = describeConflict(f.wanted, c)
+	} else if f.wanted.DialsTarget() && !previous.DialsTarget() {
+		why = f.envoy
+	}
+	if why == "" {
+		return f.wanted, ""
+	}
+	return previous, fmt.Sprintf("services.port (--services-port) stays %s instead of %s, because %s", previous, f.wanted, why)
+}
+
+// findConflict returns the first claim that does not work with the mode.
+func findConflict(mode model.PortMode, claims []claim) (claim, bool) {
+	i := slices.IndexFunc(claims, func(c claim) bool { return !mode.WorksWith(c.mode) })
+	if i < 0 {
+		return claim{}, false
+	}
+	return claims[i], true
+}
+
+func describeConflict(wanted model.PortMode, c claim) string {
+	if c.mode == model.PortModeOlder {
+		return fmt.Sprintf("pod %s on node %s accepts only port 15009: first upgrade all nodes with the value %s, and move applications off port 15007",
+			c.pod, c.node, model.PortMode15009)
+	}
+	fix := "finish a rollout with the value " + string(model.PortModeBoth) + " first"
+	return fmt.Sprintf("pod %s on node %s has the value %s, which does not work with %s: %s", c.pod, c.node, c.mode, wanted, fix)
+}

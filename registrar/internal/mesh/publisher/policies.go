@@ -1,0 +1,68 @@
+package publisher
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/batch"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/kube"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+)
+
+// Policies changes a Publisher's resources so that NetworkPolicies keep their meaning. It is safe for concurrent use.
+type Policies struct {
+	cache *cache.Cache
+	log   *slog.Logger
+	kube  *kube.Publisher
+
+	// lock is Publisher.mu, which guards the tables.
+	lock     sync.Locker
+	pods     *podTable
+	clusters *clusterTable
+}
+
+// NewPolicies returns the Policies of a Publisher.
+func NewPolicies(p *Publisher) Policies {
+	return Policies{cache: p.cache, log: p.log, kube: p.kube, lock: &p.mu, pods: p.pods, clusters: p.clusters}
+}
+
+// SetPortMode applies the setting services.port. It gives Envoy until ctx is done to accept the relays, before the
+// clusters that need them.
+func (p Policies) SetPortMode(ctx context.Context, mode model.PortMode) {
+	p.lock.Lock()
+	p.pods.setMode(mode)
+	hasRelays := mode.DialsTarget() && p.pods.serviceClusters != nil
+	p.lock.Unlock()
+	if hasRelays && !p.cache.Held() {
+		p.awaitRelays(ctx)
+	}
+	p.kube.SetPortMode(mode)
+}
+
+func (p Policies) awaitRelays(ctx context.Context) {
+	_, relays := resource.Relays()
+	var keys []cache.Key
+	for _, l := range relays {
+		keys = append(keys, cache.Key{Kind: cache.Listener, Name: l.GetName()})
+	}
+	done := make(chan struct{})
+	defer p.cache.Await(keys, func(cache.Result) { close(done) })()
+	select {
+	case <-done:
+	case <-ctx.Done():
+		p.log.Warn("dialing target ports before Envoy has the listeners for Services with plaintext endpoints")
+	}
+}
+
+// SetChanges makes Envoy keep replacing the pooled connections that the changes affect, until the next call.
+func (p Policies) SetChanges(changes model.PolicyChanges) {
+	p.kube.SetPolicyChanges(changes)
+	p.lock.Lock()
+	defer p.lock.Unlock()
+	b := batch.New(p.log)
+	p.clusters.setPolicyChanges(b, changes)
+	b.ApplyTo(p.cache)
+}

@@ -1,0 +1,145 @@
+package attach
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/plugins/capture"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
+)
+
+// Mover moves a Manager's pods to another value of services.port. It is safe for concurrent use.
+type Mover struct {
+	parts
+
+	table *table
+}
+
+// NewMover returns the Mover of a Manager.
+func NewMover(m *Manager) Mover { return Mover{parts: m.parts, table: m.table} }
+
+// Start begins to bring the pods' listeners, rules, records and problems in line with a new result of Config.PortMode. It
+// does not wait for Envoy.
+func (m Mover) Start(ctx context.Context) {
+	for _, p := range m.table.listPods() {
+		m.endpoints.publish(ctx, p.Key)
+		m.ports.checkAnnotations(p.Key)
+		m.transitions.start(ctx, p.Key)
+	}
+	if m.admitter.workloads == nil {
+		return
+	}
+	all, _ := m.admitter.workloads.Pods()
+	for _, w := range all {
+		if len(m.table.attachmentsOf(w)) == 0 {
+			m.missed.wakeAdoption(w)
+		}
+	}
+}
+
+// DescribeUnmoved names a running pod that lacks a listener or a rule that the node's mode needs, or returns "".
+func (m Mover) DescribeUnmoved() string {
+	mode := m.admitter.rules.Mode()
+	unmoved := m.table.filterPods(func(a *attachment) bool {
+		return a.phase == attached && a.isRegistered() && a.endingState() == model.Living && a.pod.Services.HasListeners() &&
+			(a.markerMode != mode || mode.Accepts15009() && a.limitMode(mode) == model.PortModeTarget)
+	})
+	if len(unmoved) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("pod %s/%s does not have the listeners and rules for services.port=%s yet: if this lasts, check its events",
+		unmoved[0].Namespace, unmoved[0].Name, mode)
+}
+
+// limitForRunning returns the settings with which a running pod gets its first listeners. It may serve port 15007 without
+// declaring it, so unless the mode needs that listener, a separate step adds it.
+func limitForRunning(s model.PodServices, mode model.PortMode) model.PodServices {
+	s.State, s.Marked = model.ServicesStandby, s.Marked && mode.DialsTarget()
+	return s
+}
+
+// planInbound returns the settings with all inbound listeners that the pod should have, and whether its application keeps
+// it from getting the one at port 15007. The caller holds table.mu.
+func (a *attachment) planInbound(mode model.PortMode) (want model.PodServices, isTaken bool) {
+	want = a.pod.Services
+	if !want.HasListeners() || mode == model.PortModeOlder || a.unread {
+		return want, false
+	}
+	isTaken = !want.Marked && (admission.DeclaresMarkedPort(a.pod) || slices.Contains(a.state.ServiceListeners, port.ServicesMarked))
+	want.Marked, want.OnlyMarked = !isTaken, want.OnlyMarked && !mode.Accepts15009()
+	return want, isTaken
+}
+
+// openInbound gives a running pod the inbound listeners of want. Its record states the node's mode only afterward. After a
+// failure, the pod is in its previous state.
+func (t transition) openInbound(ctx context.Context, want model.PodServices) error {
+	var former model.PodServices
+	err := t.updateAndStore(func(a *attachment) {
+		former = a.pod.Services
+		a.confirmed, a.pod.Services.Marked, a.pod.Services.OnlyMarked = &former, want.Marked, want.OnlyMarked
+	})
+	if err == nil {
+		err = t.confirmListeners(ctx)
+	}
+	if err == nil {
+		err = t.ensureCapture()
+	}
+	if err != nil {
+		t.revert(ctx, func(a *attachment) { a.confirmed, a.pod.Services = nil, former })
+		t.logRevert(t.ensureCapture())
+		return err
+	}
+	t.table.update(t.key, func(a *attachment) { a.confirmed = nil })
+	t.endpoints.publish(ctx, t.key)
+	return nil
+}
+
+// markerWriter programs the pods' rules for mutual TLS on an application's own port.
+type markerWriter struct {
+	table *table
+	rules Rules
+	mode  func() model.PortMode
+	// sandboxes has a lock for each network namespace, whose attachments share the rules. It is held while the rules are
+	// built, so that older rules never overwrite newer ones.
+	sandboxes keyLocks
+}
+
+// prepare programs the rules during an ADD. A pod that does not use the mesh for Services yet gets them when it joins, so
+// that a failed adoption leaves none behind.
+func (w *markerWriter) prepare(pod model.Pod) error {
+	if pod.Services.State != model.ServicesOn {
+		return nil
+	}
+	_, err := w.ensure(pod)
+	return errorOf(NotReady, err)
+}
+
+// ensure programs the rules of a pod that has listeners for Services. repaired is true if a pod that uses them had lost them.
+func (w *markerWriter) ensure(pod model.Pod) (repaired bool, err error) {
+	if !pod.Services.HasListeners() {
+		return false, nil
+	}
+	defer w.sandboxes.lockUncancelable(model.AttachmentKey{ContainerID: pod.Key.ContainerID})()
+	var marker capture.Marker
+	mode := w.mode()
+	for _, p := range w.table.filterPods(func(a *attachment) bool { return a.pod.Key.ContainerID == pod.Key.ContainerID }) {
+		ports := p.Services.ListInboundPorts()
+		if slices.Contains(ports, port.ServicesMarked) {
+			marker.Accepted = append(marker.Accepted, p.Own()...)
+		}
+		if slices.Contains(ports, port.ServicesInbound) && !mode.Accepts15009() {
+			marker.Retired = append(marker.Retired, p.Own()...)
+		}
+	}
+	changed, err := w.rules.EnsureMarker(pod, marker)
+	if err != nil {
+		return false, err
+	}
+	w.table.update(pod.Key, func(a *attachment) {
+		repaired, a.markerMode = changed && a.markerMode == mode && pod.Services.State == model.ServicesOn, mode
+	})
+	return repaired, nil
+}
