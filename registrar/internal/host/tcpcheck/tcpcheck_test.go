@@ -54,6 +54,41 @@ func TestConnectFromPod(t *testing.T) {
 	running.Wait()
 }
 
+// From a pod with the mesh's rules, a port counts as connected only if the response has the marker. The application accepts
+// nothing.
+func TestConnectWithMarker(t *testing.T) {
+	t.Parallel()
+	client, server := netnstest.New(t), netnstest.New(t)
+	netnstest.Connect(t, "eth0", netnstest.End{In: client, Addrs: []string{"10.9.0.1/24"}}, netnstest.End{In: server, Addrs: []string{"10.9.0.2/24", "10.9.0.3/24"}})
+	server.Listen(t, net.ListenConfig{}, "tcp4", ":15007")
+	server.Listen(t, net.ListenConfig{}, "tcp4", ":15009")
+	application := server.Listen(t, net.ListenConfig{}, "tcp4", ":8080")
+	server.Exec(t, "nft", "table ip envoy { chain out { type filter hook output priority 0; tcp sport 15007 ip ttl set 192; }; }")
+	for n, m := range map[*netnstest.Namespace]capture.Marker{client: {}, server: {Accepted: []netip.Addr{netip.MustParseAddr("10.9.0.2")}}} {
+		if _, err := m.Ensure(n.Path); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for to, want := range map[string]model.DialResult{
+		"10.9.0.2:8080": model.DialConnected, "10.9.0.3:8080": model.DialUnconfirmed, "10.9.0.3:8081": model.DialRefused, "10.9.0.3:15009": model.DialConnected,
+	} {
+		if got, err := tcpcheck.ConnectOnce(t.Context(), client.Path, netip.MustParseAddrPort(to)); got != want || err != nil {
+			t.Errorf("%s: %s, %v; want %s", to, got, err, want)
+		}
+	}
+	// The application's first connection is the one that follows the tests, from its own pod.
+	server.Do(t, func() error {
+		conn, err := net.Dial("tcp4", "127.0.0.1:8080")
+		if err == nil {
+			t.Cleanup(func() { _ = conn.Close() })
+		}
+		return err
+	})
+	if conn, err := application.Accept(); err != nil || !strings.HasPrefix(conn.RemoteAddr().String(), "127.") || conn.Close() != nil {
+		t.Errorf("the application accepted a test connection (%v)", err)
+	}
+}
+
 // A connection from the node asks for no probe token, and sends nothing.
 func TestConnectFromNode(t *testing.T) {
 	t.Parallel()

@@ -293,7 +293,7 @@ func TestListenersForServices(t *testing.T) {
 	unnamed := newUnnamedPod("unnamed")
 	added := add(unnamed)
 	maps.DeleteFunc(added, func(name, version string) bool { return before[name] == version })
-	want := slices.Concat(resource.ServiceListenerNames("named-eth0"), resource.ServiceListenerNames("unnamed-eth0"))
+	want := slices.Concat(resource.ServiceListenerNames("named-eth0")[:4], resource.ServiceListenerNames("unnamed-eth0")[:4])
 	for _, c := range resource.SharedServiceClusters(domain, model.PortMode15009) {
 		want = append(want, c.GetName())
 	}

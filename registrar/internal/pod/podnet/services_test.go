@@ -351,13 +351,16 @@ func TestCallersOfServices(t *testing.T) {
 	}
 }
 
-// The monitor resets a pod's connections to port 15009 of an unreachable peer, if they belong to Envoy. A deleted pod
-// is no error.
+// The monitor resets a pod's connections to an unreachable peer, if their port or their mark says that they belong to
+// Envoy. A deleted pod is no error.
 func TestPodMonitor(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	peer := addrPort("10.0.0.3", 15009)
-	conns := []net.Conn{r.mustDial(r.netns, client{}, peer), r.mustDial(r.netns, client{}, addrPort("10.0.0.3", 80))}
+	peer, target := addrPort("10.0.0.3", 15009), addrPort("10.0.0.3", 81)
+	conns := []net.Conn{
+		r.mustDial(r.netns, client{}, peer), r.mustDial(r.netns, client{mark: capture.ServiceTLSMark}, target),
+		r.mustDial(r.netns, client{mark: capture.Mark}, addrPort("10.0.0.3", 80)),
+	}
 	r.netns.Exec(t, "nft", "add table inet t; add chain inet t in { type filter hook input priority 0; policy drop; }")
 	for _, conn := range conns {
 		fmt.Fprintln(conn)
@@ -368,9 +371,10 @@ func TestPodMonitor(t *testing.T) {
 	for i, step := range []struct {
 		state model.ServicesState
 		want  []netip.AddrPort
-	}{{model.ServicesOff, nil}, {model.ServicesOff, nil}, {model.ServicesStandby, nil}, {model.ServicesOn, []netip.AddrPort{peer}}} {
+	}{{model.ServicesOff, nil}, {model.ServicesOff, nil}, {model.ServicesStandby, nil}, {model.ServicesOn, []netip.AddrPort{target, peer}}} {
 		r.pod.Services.State, now = step.state, now.Add(UnreachableTimeout)
-		if reset, err := monitor.ResetUnreachable(now, []model.Pod{deleted, r.pod}); err != nil || !slices.Equal(reset, step.want) {
+		reset, err := monitor.ResetUnreachable(now, []model.Pod{deleted, r.pod})
+		if slices.SortFunc(reset, netip.AddrPort.Compare); err != nil || !slices.Equal(reset, step.want) {
 			t.Errorf("step %d reset %v, %v, want %v", i, reset, err, step.want)
 		}
 	}

@@ -125,6 +125,9 @@ func TestRegexes(t *testing.T) {
 			[]string{"", "0.uid-c1-eth0", "080.uid-c1-eth0", "65536.uid-c1-eth0", "80.uid-c1-eth01", "80.10.1.0.22", "80.10x1x0x2", "80.tcp.uid-c1-eth0"},
 		},
 		`(15001|15002|15003|15004|15005|15008|15009|15053)\..*`: {[]string{"15008.uid", "15053.http.uid"}, []string{"1500.uid", "15006.uid", "80.15008.uid"}},
+		`15001|15002|15003|15004|15005|15007|15008|15009|15053`: {[]string{"15001", "15007"}, []string{"1500", "15006", "115007"}},
+		`\d+\.http\..*`:        {[]string{"9090.http.uid"}, []string{"9090.uid", "9090.http"}},
+		"8080":                 {[]string{"8080"}, []string{"18080", "80"}},
 		`(8080|\d+\.http)\..*`: {[]string{"8080.uid", "9090.http.uid"}, []string{"18080.uid", "9090.uid", "9090.http"}},
 		".+":                   {[]string{"a", "8080", "payments.aether.internal"}, []string{""}},
 		"[^:]*|" + authority.PortRegex(): {

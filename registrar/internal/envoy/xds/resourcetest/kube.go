@@ -61,10 +61,10 @@ func KubePorts() []resource.KubePort {
 	}}
 }
 
-func buildKubePorts(tb testing.TB) []proto.Message {
+func buildKubePorts(tb testing.TB, ports ...resource.KubePort) []proto.Message {
 	tb.Helper()
 	var out []proto.Message
-	for _, p := range KubePorts() {
+	for _, p := range ports {
 		c, err := resource.KubeCluster(p)
 		if err != nil {
 			tb.Fatal(err)
@@ -72,4 +72,31 @@ func buildKubePorts(tb testing.TB) []proto.Message {
 		out = append(out, c, resource.KubeEndpoints(p, p.ChooseDialing()))
 	}
 	return out
+}
+
+// buildTargetPod returns what differs for a new pod if services.port is target: its inbound listener, the cluster for pod
+// IPs, and the relays.
+func buildTargetPod(tb testing.TB) []proto.Message {
+	tb.Helper()
+	pod := NewUnnamedPod("c1-eth0", "payments", 8080)
+	pod.Marked, pod.OnlyMarked = true, true
+	var out []proto.Message
+	clusters, listeners := resource.Relays()
+	for _, c := range append(clusters, resource.SharedServiceClusters(TrustDomain, model.PortModeTarget)...) {
+		out = append(out, c)
+	}
+	for _, l := range listeners {
+		out = append(out, l)
+	}
+	return append(out, BuildServiceListeners(tb, pod)[3:]...)
+}
+
+// buildTargetPorts returns a Service port with that value, with and without a plaintext endpoint.
+func buildTargetPorts(tb testing.TB) []proto.Message {
+	tb.Helper()
+	mixed := KubePorts()[0]
+	mixed.Mode = model.PortModeTarget
+	meshed := mixed
+	meshed.Class, meshed.Endpoints = port.ClassTCP, mixed.Endpoints[:2]
+	return buildKubePorts(tb, mixed, meshed)
 }
