@@ -48,6 +48,7 @@ updates:
   allow:
   - {dependency-type: direct}
   - {dependency-type: all, dependency-name: github.com/containerd/containerd/v2}
+  - {dependency-type: all, dependency-name: github.com/containernetworking/plugins}
   ignore:
   # Kubernetes is updated by hand, because hyperkube's replace directives must change with it (see scripts/lab/README.md).
   # etcd is linked into the same binary, and shares its client modules with Kubernetes.

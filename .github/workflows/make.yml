@@ -67,7 +67,8 @@ jobs:
         path: ~/.cache/portolan-lab
         key: >-
           lab-${{ inputs.step }}-${{ steps.go.outputs.go-version }}-${{ hashFiles('scripts/lab/build.sh', 'scripts/lab/*/go.*',
-          'scripts/lab/hyperkube/*.go', 'scripts/lab/coredns/*.go', 'scripts/tools/spire/go.*') }}
+          'scripts/lab/hyperkube/*.go', 'scripts/lab/coredns/*.go', 'scripts/lab/flannel/*.go', 'scripts/lab/networks/xtables.sh',
+          'scripts/lab/kube-network-policies/*', 'scripts/tools/spire/go.*') }}
 
     - name: make ${{ inputs.step }}
       env:

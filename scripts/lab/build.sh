@@ -2,9 +2,9 @@
 # Builds the lab's programs and its two images into bin/lab. Each upstream program has its own module with
 # pinned versions. All checkouts share a cache of the results; their names depend on the module's files, the
 # compiler and its flags. The lab does not need SPIRE, which tests use, nor Istio's pilot, which a benchmark uses.
-# usage: build.sh [hyperkube|containerd|coredns|spire|pilot]...
+# usage: build.sh [hyperkube|containerd|coredns|flannel|kube-network-policies|xtables|spire|pilot]...
 # environment: KUBERNETES (source, or packages for conda-forge's older release; the default is packages if micromamba is
-# installed on an amd64 machine, unless LONG is set)
+# installed on an amd64 machine, unless LONG is set), LAB_NETWORK (adds the programs of flannel or ptp)
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 root=$(cd "$here/../.." && pwd)
@@ -35,7 +35,7 @@ ldflags() { # PROGRAM: flags that set its reported version, as upstream releases
   esac
 }
 target() { # PROGRAM: the packages to install
-  case $1 in containerd | spire | pilot) echo tool ;; *) echo . ;; esac
+  case $1 in containerd | spire | pilot) echo tool ;; kube-network-policies) echo . tool ;; *) echo . ;; esac
 }
 key() { # PROGRAM FLAG...: a hash of everything that the result depends on
   local program=$1
@@ -43,13 +43,20 @@ key() { # PROGRAM FLAG...: a hash of everything that the result depends on
   (
     cd "$(home "$program")"
     shopt -s nullglob
-    { go env GOVERSION GOARCH && echo "$@" && sha256sum go.mod go.sum ./*.go; } | sha256sum | cut -c1-16
+    { go env GOVERSION GOARCH && echo "$@" && sha256sum go.mod go.sum ./*.go ./*.sh; } | sha256sum | cut -c1-16
   )
 }
 compile() { # PROGRAM DIR FLAG...
   echo "building $1 (takes minutes if Go's build cache is cold)"
-  (cd "$(home "$1")" && GOBIN=$2 go install "${@:3}" "$(target "$1")")
+  (cd "$(home "$1")" && GOBIN=$2 go install "${@:3}" $(target "$1"))
 }
+compile_patched() { # PROGRAM DIR FLAG...: compiles with the changes of the module's patch.sh
+  mkdir -p "$2/.source"
+  (cd "$(home "$1")" && ./patch.sh "$2/.source")
+  compile "$@" -modfile="$2/.source/go.mod"
+  rm -rf "$2/.source"
+}
+unpack_xtables() { "$here/networks/xtables.sh" "$2"; } # xtables DIR
 install_packages() { # hyperkube DIR FLAG...: creates a hyperkube that runs conda-forge's binaries
   echo "installing ${packages[*]} from conda-forge (KUBERNETES=source builds Kubernetes instead)"
   MAMBA_ROOT_PREFIX=$2/.mamba micromamba create --quiet --yes --override-channels --channel conda-forge \
@@ -72,7 +79,12 @@ program() { # PROGRAM: builds it into the cache if it is not there, and links it
   case $1 in spire) local -x CGO_ENABLED=1 ;; esac # the server uses SQLite, which needs cgo
   local flags=(-trimpath -tags no_btrfs -ldflags "-s -w $(ldflags "$1")") create=compile inputs=() dir file
   if [ "$1" = hyperkube ] && use_packages; then create=install_packages inputs=("${packages[@]}"); fi
-  dir=$cache/$1-$(key "$1" "${flags[@]}" "${inputs[@]}")
+  if [ -e "$(home "$1")/patch.sh" ]; then create=compile_patched; fi
+  if [ "$1" = xtables ]; then
+    create=unpack_xtables dir=$cache/$1-$(cat /etc/os-release "$here/networks/xtables.sh" | sha256sum | cut -c1-16)
+  else
+    dir=$cache/$1-$(key "$1" "${flags[@]}" "${inputs[@]}")
+  fi
   [ -d "$dir" ] || (
     flock 9 # another checkout may be building the same program
     [ ! -d "$dir" ] || exit 0
@@ -93,5 +105,11 @@ if [ $# -gt 0 ]; then
   for p in "$@"; do program "$p"; done
   exit
 fi
-for p in hyperkube containerd coredns; do program "$p"; done
+case ${LAB_NETWORK:-bridge} in
+  bridge) network_programs=() ;;
+  flannel) network_programs=(flannel xtables) ;;
+  ptp) network_programs=(kube-network-policies xtables) ;;
+  *) echo "build.sh: LAB_NETWORK=$LAB_NETWORK: use bridge, flannel or ptp" >&2 && exit 2 ;;
+esac
+for p in hyperkube containerd coredns "${network_programs[@]}"; do program "$p"; done
 images

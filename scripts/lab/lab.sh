@@ -95,6 +95,7 @@ plug() { # I: creates the node's network namespace, connected to the wire, with 
   ip -n "$ns" link set eth0 up
   ip -n "$ns" route add default dev eth0
   nsenter --net="$(netns "$i")" sysctl -qw net.ipv4.ip_forward=1
+  network_routes_pods || return 0
   for j in $(seq "$(cat "$LAB/nodes")"); do
     [ "$i" = "$j" ] || ip -n "$ns" route add "10.201.$j.0/24" via "$net.$j"
   done
@@ -109,12 +110,7 @@ create() { # I: creates the node's disk with plugins, configuration and credenti
   for o in "${own[@]}" /cgroup; do mkdir -p "$d$o"; done
   mkdir -p "$d/etc/cni/net.d" "$d/opt/cni/bin" "$d/manifests"
   cp "$root"/bin/cni/{bridge,host-local,loopback,portmap} "$d/opt/cni/bin/"
-  cat > "$d/etc/cni/net.d/10-lab.conflist" << J
-{"cniVersion":"1.1.0","name":"lab","plugins":[
-{"type":"bridge","bridge":"cni0","isGateway":true,"ipMasq":false,"hairpinMode":true,
- "ipam":{"type":"host-local","ranges":[[{"subnet":"10.201.$i.0/24"}]],"routes":[{"dst":"0.0.0.0/0"}]}},
-{"type":"portmap","capabilities":{"portMappings":true}}]}
-J
+  network_configure "$i" "$d"
   cat > "$d/containerd.toml" << J
 version = 3
 [plugins.'io.containerd.cri.v1.images'.pinned_images]
@@ -144,10 +140,10 @@ J
   cat > "$d/proxy.yaml" << J
 apiVersion: kubeproxy.config.k8s.io/v1alpha1
 kind: KubeProxyConfiguration
-mode: nftables
+mode: $proxy_mode
 clusterCIDR: $pods
 clientConnection: {kubeconfig: $pki/proxy.kubeconfig}
-nftables: {minSyncPeriod: 100ms}
+$proxy_mode: {minSyncPeriod: 100ms}
 conntrack: {maxPerCore: 0, min: 0, tcpEstablishedTimeout: 0s, tcpCloseWaitTimeout: 0s}
 J
   kubeconfig "$d/kubelet.kubeconfig" "node$i" "/O=system:nodes/CN=system:node:node$i"
@@ -197,6 +193,7 @@ init() { # I: process 1 of the node
   try test -e "$LAB/ready"
   "$hk" kubelet --kubeconfig="$d/kubelet.kubeconfig" --config="$d/kubelet.yaml" --node-ip="$net.$i" >> "$LAB/log/kubelet$i.log" 2>&1 &
   "$hk" kube-proxy --config="$d/proxy.yaml" >> "$LAB/log/proxy$i.log" 2>&1 &
+  network_boot "$i" >> "$LAB/log/network$i.log" 2>&1 &
   while true; do # reap orphaned processes
     wait
     sleep 1
@@ -233,6 +230,7 @@ await() { # N: waits until every node is Ready and CoreDNS serves
   local i
   for i in $(seq "$1"); do kubectl_ wait --for=create --timeout=60s "node/node$i" > /dev/null; done
   kubectl_ wait --for=condition=Ready --timeout=60s node --all > /dev/null
+  for i in $(seq "$1"); do network_await "$i"; done
   kubectl_ -n kube-system rollout status --timeout=60s deployment/coredns > /dev/null
 }
 
@@ -245,6 +243,7 @@ preconditions() {
     case $(readlink -f "$hk")/ in "$o"/*) die "the programs cannot be in $o: set XDG_CACHE_HOME and build again" ;; esac
   done
   for o in app.tar coredns.tar hyperkube containerd; do [ -e "$root/bin/lab/$o" ] || die "bin/lab/$o is missing: run make lab-build"; done
+  for o in "${network_programs[@]}"; do [ -e "$root/bin/lab/$o" ] || die "bin/lab/$o is missing: run make lab-build LAB_NETWORK=$network"; done
   [ -e "$root/bin/cni/portmap" ] || die "bin/cni/portmap is missing: run make lab-build"
 }
 up() { # [N]
@@ -255,6 +254,7 @@ up() { # [N]
   mkdir -p "$LAB"/{log,pid,pki} "${own[@]}"
   echo "$n" > "$LAB/nodes"
   echo "$net" > "$LAB/net"
+  echo "$network" > "$LAB/network"
   ln -sfn "$(readlink -f "$root/bin/lab/hyperkube")" "$LAB/hyperkube"
   switch "$n"
   weigh_pods "$n"
@@ -343,13 +343,15 @@ down() {
   for ns in $(ip netns list | cut -d' ' -f1); do
     case ${ns#"$name-"} in "$ns") ;; wire | [1-9] | [1-9][0-9]) ip netns del "$ns" ;; esac
   done
-  rm -rf --one-file-system "$LAB"/{etcd,hyperkube,images,log,net,pid,pki,node*,ready,kubeconfig}
+  rm -rf --one-file-system "$LAB"/{etcd,hyperkube,images,log,net,network,pid,pki,node*,ready,kubeconfig}
   rmdir "$LAB" 2> /dev/null || true
   with_machine_lock remove_mount_points
 }
 remove_mount_points() { # removes the directories that up has created, unless another lab uses them
   compgen -G '/run/netns/*-wire' > /dev/null || rmdir /sys/fs/cgroup/{,*/}k8s.io "${own[@]}" 2> /dev/null || true
 }
+
+. "$here/networks/network.sh"
 
 cmd=${1:-}
 shift || true
