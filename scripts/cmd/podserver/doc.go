@@ -7,6 +7,7 @@
 //	podserver grpc payments.aether.internal:9090
 //	podserver call "post://payments.aether.internal?rate=50" "grpc://payments.aether.internal:9090?rate=20"
 //	podserver tcp payments.aether.internal:5432 hello
+//	podserver reach http://10.0.0.7:8080/ tcp://10.0.0.7:5432/hello
 //	podserver lookup ghost.aether.internal
 //	podserver lookup -every 100ms www.outside.test
 //

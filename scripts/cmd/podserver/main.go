@@ -54,12 +54,13 @@ func listCommands() []command {
 		{"grpc", "HOST:PORT", "call the gRPC health service", grpcCommand},
 		{"call", "PROTOCOL://HOST[:PORT]?rate=N[&hold=2s][&every=1s][&calls=N][&open=N][&fresh=true]...", "call servers at a steady rate and print every call", callCommand},
 		{"tcp", "HOST:PORT [LINE]", "read the banner, send a line and read it back", tcpCommand},
+		{"reach", "http://HOST:PORT/PATH|tcp://HOST:PORT/LINE...", "call each URL once, concurrently, and list the servers that responded", reachCommand},
 		{"lookup", "NAME", "query the resolver in /etc/resolv.conf", lookupCommand},
 	}
 }
 
 // commandHint is the advice in the error for a missing or unknown command.
-const commandHint = "want serve, get, grpc, call, tcp or lookup; see podserver --help"
+const commandHint = "want serve, get, grpc, call, tcp, reach or lookup; see podserver --help"
 
 func dispatchCommand(ctx context.Context, args []string, stdout io.Writer) error {
 	if len(args) == 0 {

@@ -72,6 +72,11 @@ func TestServersAndClients(t *testing.T) {
 		want []string
 	}{
 		{name: "http/1.1", args: []string{"get", "-n", "3", "http://" + http + "/"}, want: []string{`"200 p1:` + ports[0] + `":3`}},
+		{
+			name: "reach, where only the right protocol gets a response",
+			args: []string{"reach", "http://" + http + "/", "http://" + tcp + "/", "tcp://" + tcp + "/hello"},
+			want: []string{`"port":` + ports[0] + `},{"pod":"","port":0},{"pod":"p1"`, `"port":` + ports[2] + `}]`},
+		},
 		{name: "h2c on an http port", args: []string{"get", "-h2", "http://" + http + "/"}, want: []string{`"200 p1:` + ports[0] + `":1`}},
 		{name: "another address", args: []string{"get", "-dial", http, "http://nowhere.test/"}, want: []string{`"200 p1:` + ports[0] + `":1`}},
 		{name: "a status", args: []string{"get", "http://" + http + "/status/418"}, want: []string{`"418 p1:` + ports[0] + `":1`}},
@@ -144,7 +149,7 @@ func TestServeDelay(t *testing.T) {
 // With invalid arguments the program exits with 2 and prints what it expects.
 func TestUsage(t *testing.T) {
 	t.Parallel()
-	for _, args := range [][]string{{}, {"dance"}, {"serve"}, {"serve", "8080"}, {"get"}, {"grpc"}, {"call"}, {"call", "udp://x:1?rate=1"}, {"tcp"}, {"lookup"}, {"lookup", "-type", "Q", "x"}} {
+	for _, args := range [][]string{{}, {"dance"}, {"serve"}, {"serve", "8080"}, {"get"}, {"grpc"}, {"call"}, {"call", "udp://x:1?rate=1"}, {"tcp"}, {"reach"}, {"reach", "udp://x:1"}, {"lookup"}, {"lookup", "-type", "Q", "x"}} {
 		var stdout, stderr bytes.Buffer
 		if code := run(t.Context(), args, &stdout, &stderr); code != 2 || stdout.Len() != 0 {
 			t.Errorf("podserver %q: exit %d, printed %q, %q; want exit 2", args, code, &stdout, &stderr)
