@@ -76,12 +76,15 @@ PACKAGE_TESTS      = $(filter-out $(ENVOY_TESTS) $(NODE_TESTS) $(APPLICATION_TES
 # The node tests that also belong to the first tier: the path of a multi-port service from ADD to the response.
 SMOKE_TESTS := ^Test(Authorities|PodWithoutThePort|RawTCP|InboundSNI|Identity|DNS|PortIsAddedAndRemoved|CheckStatusGC|PodAddress)$$
 # The parts of make e2e, each of which can have its own lab. The tests of "load" need a fixed request rate, and
-# therefore an idle machine. The tests of "outages" are too slow for .ci/run. "features" has all other tests.
+# therefore an idle machine. The tests of "outages" are too slow for .ci/run. "features" has all other tests,
+# except for those of e2e-policies, which need a network that enforces NetworkPolicies.
 E2E_LOAD     := RolledDataplane|PortRollout|ServiceRollout
 E2E_OUTAGES  := InstallAndUninstall|RewritingPrimary|FailedNode|Reboot.*|Prometheus
+E2E_POLICIES := NetworkPolicy.*
+e2e:          E2E_FILTER := -skip '^Test($(E2E_POLICIES))$$'
 e2e-load:     E2E_FILTER := -run '^Test($(E2E_LOAD))$$'
 e2e-outages:  E2E_FILTER := -run '^Test($(E2E_OUTAGES))$$'
-e2e-features: E2E_FILTER := -skip '^Test($(E2E_LOAD)|$(E2E_OUTAGES))$$'
+e2e-features: E2E_FILTER := -skip '^Test($(E2E_LOAD)|$(E2E_OUTAGES)|$(E2E_POLICIES))$$'
 e2e-load e2e-outages e2e-features: export LAB = /tmp/portolan-$@
 # The Debian suites on whose kernels make test-kernels runs the packages that depend on the kernel. The long form uses the
 # oldest and the newest kernel, by aliases that follow Debian's releases.
@@ -239,6 +242,12 @@ e2e: ## run the tests on a real Kubernetes of two nodes (KEEP=1 leaves it up); e
 e2e e2e-load e2e-outages e2e-features: root lab-build $(BIN)/gotestsum $(BIN)/prometheus $(BIN)/applications
 	GOTESTSUM_FORMAT=testname $(GOTEST) $@ $(LAB_TESTS) $(E2E_FILTER) $(if $(LONG),-kubetest.absence=1m)
 
+.PHONY: e2e-policies
+e2e-policies: export LAB = /tmp/portolan-$@
+e2e-policies: export LAB_NETWORK := $(or $(LAB_NETWORK),flannel)
+e2e-policies: root lab-build $(BIN)/gotestsum ## run the tests of NetworkPolicies in a separate lab with flannel and kube-router (LAB_NETWORK=ptp, SEED=1)
+	GOTESTSUM_FORMAT=testname $(GOTEST) $@-$(LAB_NETWORK) $(LAB_TESTS) -run '^Test($(E2E_POLICIES))$$' $(if $(SEED),-kubetest.seed=$(SEED))
+
 .PHONY: test-clusters
 test-clusters: root lab-build $(BIN)/gotestsum $(BIN)/applications $(RELEASES) ## run the tests of two real clusters that federate
 	GOTESTSUM_FORMAT=testname $(GOTEST) clusters $(CLUSTER_TESTS)
@@ -283,7 +292,8 @@ test-faults: root ## fail unless rollout and soak detect each of their BREAK fau
 .PHONY: test-long
 test-long: root ## run every tier with full counts, plus fuzzing, a seeded and a random soak, the simulation and the checks of the lab
 	@LONG=1 scripts/tools/steps.sh lab-check simulate test-quickstart test-release test-upgrade test-applications fuzz \
-		'soak SEED=1 MINUTES=0' soak test-kubernetes test-federation test-kernels test-faults test-clusters 'rollout FULL=1' test test-node e2e
+		'soak SEED=1 MINUTES=0' soak test-kubernetes test-federation test-kernels test-faults test-clusters 'rollout FULL=1' test test-node e2e \
+		e2e-policies 'e2e-policies LAB_NETWORK=ptp'
 
 .PHONY: simulate
 simulate: $(BIN)/gotestsum ## run the simulation with a patched Go runtime, in which a seed always gives the same trace
@@ -294,7 +304,7 @@ fuzz: ## run every fuzz target for FUZZTIME (default 5s; 3m makes an hour)
 	@scripts/tools/fuzz.sh $(FUZZTIME) $(FUZZWORKERS)
 
 .PHONY: lab-build
-lab-build: $(BIN)/cni/bridge ## build the lab: Kubernetes, containerd, CoreDNS (KUBERNETES=source or packages)
+lab-build: $(BIN)/cni/bridge ## build the lab: Kubernetes, containerd, CoreDNS (KUBERNETES=source or packages, LAB_NETWORK=flannel or ptp)
 	@scripts/tools/packages.sh runc openssl nft sysctl ip mount nsenter unshare curl
 	@scripts/lab/build.sh
 
@@ -395,6 +405,7 @@ tools: run-tools $(BIN)/gotestsum $(BIN)/prometheus $(BIN)/promtool $(BIN)/golan
 .PHONY: ci-programs
 ci-programs: test-programs chart-test-programs $(addprefix $(BIN)/,applications prometheus promtool kernels/bookworm) $(RELEASES)
 	@scripts/tools/packages.sh $(if $(CHROMIUM),,chromium) qemu-system-x86_64 modprobe
+	@scripts/lab/build.sh flannel xtables
 
 # The programs that the demo and the tests run, besides this module's.
 .PHONY: run-tools

@@ -25,6 +25,7 @@ jobs:
         - test-node
         - test-federation
         - e2e-features
+        - e2e-policies
         - test-chart
         - demo
         - demo-federation

@@ -10,6 +10,9 @@
 // inspects the whole cluster, or needs a fixed call rate does not. In CI, only the tests in the Makefile's E2E_LOAD
 // have the machine to themselves.
 //
+// The tests named TestNetworkPolicy* need a lab whose LAB_NETWORK enforces NetworkPolicies. Only `make e2e-policies`
+// runs them.
+//
 // KEEP=1 leaves the lab running, and uses a lab that already runs, for manual tests:
 //
 //	KEEP=1 go test -count 1 -v ./scripts/test/cluster -run TestAddressing
