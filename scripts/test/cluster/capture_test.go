@@ -14,8 +14,6 @@ import (
 
 	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
-
-	"github.com/portolan-mesh/portolan/api/port"
 )
 
 // marker is part of the payload of every connection that a capture inspects. The exception is gRPC, which compresses
@@ -25,6 +23,8 @@ const marker, http2Preface = "payload-marker", "PRI * HTTP/2.0"
 // connection is a TCP connection between pods on different nodes.
 type connection struct {
 	from, to netip.AddrPort
+	// marked is set if the SYN had the TTL of the mesh's mutual TLS.
+	marked bool
 	// handshake is set if the client's first bytes were a TLS handshake record.
 	handshake bool
 	// readable is set if the marker was seen in either direction.
@@ -41,15 +41,15 @@ func (c connection) uses(want transport) bool {
 	if want == plaintext {
 		return c.readable
 	}
-	return c.to.Port() == port.ServicesInbound && c.handshake && !c.readable
+	return c.marked && c.handshake && !c.readable
 }
 
 // contradicts reports whether the connection cannot use a transport, whatever it carries later.
 func (c connection) contradicts(want transport) bool {
 	if want == plaintext {
-		return c.to.Port() == port.ServicesInbound
+		return c.marked
 	}
-	return c.to.Port() != port.ServicesInbound || c.readable || c.sent && !c.handshake
+	return !c.marked || c.readable || c.sent && !c.handshake
 }
 
 // capture reads the packets on the link of node1 in the lab's own network namespace, in which the tests run. All
@@ -126,7 +126,7 @@ func (c *capture) recordSegment(s segment) {
 	switch {
 	case s.opens && (!fromClient || c.opened[i].sent): // otherwise it is a retransmission
 		c.index[[2]netip.AddrPort{s.from, s.to}] = len(c.opened)
-		c.opened = append(c.opened, connection{from: s.from, to: s.to})
+		c.opened = append(c.opened, connection{from: s.from, to: s.to, marked: 161 <= s.ttl && s.ttl <= 192})
 		return
 	case !fromClient:
 		var known bool
@@ -193,6 +193,7 @@ type segment struct {
 	from, to netip.AddrPort
 	// opens is set for a SYN without ACK.
 	opens   bool
+	ttl     byte
 	payload []byte
 }
 
@@ -210,6 +211,7 @@ func parseSegment(packet []byte) (segment, bool) {
 		from:    netip.AddrPortFrom(netip.AddrFrom4([4]byte(packet[12:])), binary.BigEndian.Uint16(tcp)),
 		to:      netip.AddrPortFrom(netip.AddrFrom4([4]byte(packet[16:])), binary.BigEndian.Uint16(tcp[2:])),
 		opens:   tcp[13]&(syn|ack) == syn,
+		ttl:     packet[8],
 		payload: tcp[min(len(tcp), int(tcp[12]>>4)*4):],
 	}, true
 }

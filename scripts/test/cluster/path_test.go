@@ -15,7 +15,8 @@ func TestDroppedPackets(t *testing.T) {
 	const namespace = "dropped"
 	c := newScenario(t, namespace)
 	place := func(node, name, ports string) string {
-		return strings.Replace(barePod(name, map[string]string{annotation.KeyService: name, annotation.KeyPorts: ports}), "\nspec:\n", "\nspec:\n  nodeName: "+node+"\n", 1) + "---\n"
+		annotations := map[string]string{annotation.KeyService: name, annotation.KeyPorts: ports, annotation.KeyAllow: "*=anyone"}
+		return strings.Replace(barePod(name, annotations), "\nspec:\n", "\nspec:\n  nodeName: "+node+"\n", 1) + "---\n"
 	}
 	c.apply(t, namespace, place("node1", "client", "none")+place("node2", "web", "8080")+`
 apiVersion: networking.k8s.io/v1

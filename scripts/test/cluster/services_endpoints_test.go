@@ -194,38 +194,3 @@ func (c *cluster) awaitProxied(t *testing.T, pods []corev1.Pod) {
 		})
 	}
 }
-
-// A pod stays out of the mesh while a NetworkPolicy would block the mesh's port, and is called in plaintext. It joins
-// without a restart when the policy allows that port. The lab's network plugin does not enforce policies.
-func TestServiceNetworkPolicy(t *testing.T) {
-	t.Parallel()
-	const namespace = "network-policy"
-	const policy = `
-apiVersion: networking.k8s.io/v1
-kind: NetworkPolicy
-metadata: {name: only-cache}
-spec: {podSelector: {matchLabels: {app: cache}}, ingress: [{ports: [%s]}]}
----
-`
-	echo := newCluster(t).startEcho(t, namespace)
-	echo.apply(t, namespace, fmt.Sprintf(policy, "{port: 6379}")+renderPod("cache", "cache", "node2", renderContainer("http:6379", ""))+
-		renderService("cache", "cache", "ports: [{name: http, port: 6379}]"))
-	callers := echo.awaitTransport(t, mutualTLS)
-	echo.awaitPods(t, namespace, "app=cache", 1)
-	running := echo.listContainers(t, namespace)
-	event := echo.awaitEvent(t, namespace, "cache", "NotMeshed", "only-cache")
-	if !strings.Contains(event, "15009") {
-		t.Errorf("the event does not name the port to allow: %s", event)
-	}
-	for i := range callers {
-		echo.awaitResponses(t, &callers[i], "http://cache:6379/", plaintext, "cache:6379")
-	}
-	echo.apply(t, namespace, fmt.Sprintf(policy, "{port: 6379}, {port: 15009}"))
-	for i := range callers {
-		echo.awaitResponses(t, &callers[i], "http://cache:6379/", mutualTLS, "cache:6379")
-	}
-	if now := echo.listContainers(t, namespace); !equalMaps(running, now) {
-		t.Errorf("containers were %v, are %v after the policy changed", running, now)
-	}
-	logChecked(t, "the pod joined after this event: %s", event)
-}
