@@ -103,7 +103,7 @@ func removeTables(c *nftables.Conn) error {
 		return fmt.Errorf("list tables: %w", err)
 	}
 	for _, t := range tables {
-		if isOurs(t) || isOld(t) || isUnreachableTable(t) || isMarkerTable(t) {
+		if isOurs(t) || isOld(t) || t.Family == nftables.TableFamilyINet && slices.Contains([]string{unreachableTable, MarkerTable, QueryTable}, t.Name) {
 			c.DelTable(t)
 		}
 	}

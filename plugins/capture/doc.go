@@ -19,11 +19,12 @@
 // With ServiceReplies, three more chains and an ip rule let Envoy connect to an application from its caller's
 // address (replies.go).
 //
-// A second table recognizes mutual TLS on an application's own port by its TTL (marker.go).
+// Separate tables recognize mutual TLS on an application's own port by its TTL (marker.go), and keep forwarded DNS queries
+// apart from the application's (queryzone.go).
 //
 // A pure function builds the rules (ruleset.go), and one nftables transaction programs them, so a namespace has
-// either the old rules or the new ones. Only the zone rule has its own transaction (zone.go). Tables of other
-// programs are never modified.
+// either the old rules or the new ones. Only the zone rule has its own transaction (zone.go). Other software's
+// tables are never modified.
 //
 // The package runs no other process, resolves no names, and reads none of the pod's files. Only dedicated threads
 // enter the namespace, and a thread that cannot switch back is discarded.

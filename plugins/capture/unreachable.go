@@ -91,7 +91,3 @@ func buildUnreachableRuleset(cfg Config) (out ruleset) {
 	out.chains = []chainSpec{chain}
 	return out
 }
-
-func isUnreachableTable(t *nftables.Table) bool {
-	return t.Name == unreachableTable && t.Family == nftables.TableFamilyINet
-}

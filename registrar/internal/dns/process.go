@@ -159,7 +159,7 @@ func newProcess(cfg Config) *process {
 	p.pods = pods.New(pods.Config{
 		Responder: responder.New(p.table), NewForwarder: newForwarder, Limiter: limiter,
 		Upstreams: p.table.Upstreams, OpenAlive: cfg.OpenAlive, OnChange: p.server.podChanged,
-		Metrics: pods.NewMetrics(cfg.Registry), Log: cfg.Log, Port: dnsv1.Port, Mark: capture.Mark,
+		Metrics: pods.NewMetrics(cfg.Registry), Log: cfg.Log, Port: dnsv1.Port, Mark: capture.Mark, EnsureZone: capture.EnsureQueryZone,
 	})
 	p.server.pods = p.pods
 	return p

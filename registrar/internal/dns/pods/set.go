@@ -38,6 +38,9 @@ type Config struct {
 	Port uint16
 	// Mark is the socket mark that exempts forwarded queries from the capture.
 	Mark uint32
+	// EnsureZone keeps the queries with Mark apart from the application's in the conntrack table of a network namespace.
+	// It may be nil.
+	EnsureZone func(netns string) error
 }
 
 // Set holds the pods in which DNS is served. Apply and Close must not be called concurrently; Status may be
@@ -191,14 +194,11 @@ func (s *Set) openPodSockets(ctx context.Context, conf table.Pod) (*sockets, err
 	return openSockets(ctx, conf.Netns, listenAddresses(s.cfg.Port), s.cfg.Mark)
 }
 
-// newService returns the service of a pod. Without a dialer, it forwards all queries from the node.
+// newService returns the service of a pod.
 func (s *Set) newService(p *pod, d *dialer) *service {
-	if d == nil {
-		s.cfg.Log.Warn("queries are forwarded from the node, so the pod's NetworkPolicies do not apply to them",
-			"netns", p.currentConfig().Netns, "error", errNoConntrack)
-	}
+	z := &zone{ensure: s.cfg.EnsureZone, netns: p.currentConfig().Netns, log: s.cfg.Log}
 	dial := func(ctx context.Context, network string, server netip.AddrPort) (net.Conn, error) {
-		if d == nil || needsNode(p.currentConfig(), server.Addr().Unmap()) {
+		if needsNode(p.currentConfig(), server.Addr().Unmap()) || !z.isReady() {
 			return forward.DialFromNode(ctx, network, server)
 		}
 		return d.dial(ctx, network, server)

@@ -17,7 +17,7 @@ type sockets struct {
 	udp []*net.UDPConn
 	tcp []*net.TCPListener
 	id  netnsID
-	// dialer is nil if the kernel cannot forward queries from a pod.
+	// dialer owns the namespace's descriptor.
 	dialer *dialer
 }
 
@@ -28,7 +28,7 @@ func openSockets(ctx context.Context, path string, addrs []netip.AddrPort, mark 
 	if err != nil {
 		return nil, err
 	}
-	s := &sockets{id: ns.id}
+	s := &sockets{id: ns.id, dialer: &dialer{ns: ns, mark: mark}}
 	err = ns.do(func() error {
 		for _, a := range addrs {
 			if err := s.listenOn(ctx, a); err != nil && (a.Addr().Is4() || !errors.Is(err, unix.EAFNOSUPPORT)) {
@@ -37,13 +37,7 @@ func openSockets(ctx context.Context, path string, addrs []netip.AddrPort, mark 
 		}
 		return nil
 	})
-	if err == nil {
-		s.dialer, err = openDialer(ns, mark)
-	}
-	if s.dialer == nil {
-		_ = ns.close()
-	}
-	if err != nil && !errors.Is(err, errNoConntrack) {
+	if err != nil {
 		return nil, errors.Join(fmt.Errorf("serve DNS in %s: %w", path, err), s.close())
 	}
 	return s, nil
@@ -134,7 +128,7 @@ func awaitRead(raw syscall.RawConn) {
 	}
 }
 
-// close closes all sockets; their readers get net.ErrClosed. The caller must first cancel the lookups.
+// close closes all sockets; their readers get net.ErrClosed.
 func (s *sockets) close() error {
 	var errs []error
 	for _, c := range s.udp {
