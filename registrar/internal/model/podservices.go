@@ -34,7 +34,7 @@ type PodServices struct {
 	PortsListed bool `json:",omitempty"`
 	// ContainerPorts are the TCP ports that the pod's containers declare, in ascending order.
 	ContainerPorts []uint16 `json:",omitempty"`
-	// Marked is set if the pod has the listener at port.ServicesMarked, and OnlyMarked if it lacks the one at
+	// Marked is set if the pod has the listener at port.ServicesMarked, and OnlyMarked if it lacks the listener at
 	// port.ServicesInbound. A running pod never loses a listener, because its open connections would close.
 	Marked     bool `json:",omitempty"`
 	OnlyMarked bool `json:",omitempty"`

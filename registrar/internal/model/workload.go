@@ -135,6 +135,8 @@ type WorkloadServices struct {
 	OptOut string
 	// ContainerPorts are the TCP ports that the pod's containers and sidecars declare, in ascending order.
 	ContainerPorts []uint16
+	// AssumesUnblocked is set if the pod must not wait for the NetworkPolicies, because it may already use the mesh.
+	AssumesUnblocked bool
 	// BlockingRule names a NetworkPolicy rule that applies to the pod and has a peer for which no rule allows port 15009,
 	// for example "ingress rule 1 of NetworkPolicy db". It is empty if there is none.
 	BlockingRule string

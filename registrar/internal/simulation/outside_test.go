@@ -147,6 +147,8 @@ type capture struct{ *outside }
 // Ensure implements attach.Rules.
 func (capture) EnsureMarker(model.Pod, rules.Marker) (bool, error) { return false, nil }
 
+func (capture) VerifyMarker(model.Pod, rules.Marker) bool { return false }
+
 func (capture) Ensure(model.Pod, model.TCPCapture) (bool, error) { return false, nil }
 
 // filters implements attach.Filters. The simulated pods have no packets to filter.

@@ -14,7 +14,7 @@ type claim struct {
 	pod, node string
 }
 
-// facts are the inputs of decide.
+// facts are the inputs of chooseMode.
 type facts struct {
 	// wanted is the setting, and current the stored mode. Each is empty if there is none.
 	wanted, current model.PortMode
@@ -25,8 +25,8 @@ type facts struct {
 	envoy string
 }
 
-// decide returns the mode to use, and the reason if that is not the wanted mode.
-func decide(f facts) (mode model.PortMode, refusal string) {
+// chooseMode returns the mode to use, and the reason if that is not the wanted mode.
+func chooseMode(f facts) (mode model.PortMode, refusal string) {
 	all, previous := slices.Concat(f.others, f.own), f.current
 	// Nothing depends on the mode of a node without pods, so it follows the cluster if it has missed a move.
 	if _, conflicts := findConflict(previous, all); len(all) > 0 && (previous == "" || conflicts && !f.hasPods) {

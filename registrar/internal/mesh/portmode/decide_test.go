@@ -46,7 +46,7 @@ func TestDecide(t *testing.T) {
 		"node with an earlier release":  {wanted: both, current: old, others: "older 15009", want: old, refusal: "first upgrade all nodes"},
 		"Envoy from an earlier release": {wanted: both, current: old, own: "15009", envoy: "it is older", want: old, refusal: "because it is older"},
 	} {
-		got, refusal := decide(facts{
+		got, refusal := chooseMode(facts{
 			wanted: tt.wanted, current: tt.current, hasPods: tt.own != "", own: parseClaims(tt.own), others: parseClaims(tt.others), envoy: tt.envoy,
 		})
 		if got != tt.want || (refusal == "") != (tt.refusal == "") || !strings.Contains(refusal, tt.refusal) {

@@ -153,7 +153,7 @@ func (s *Selector) Decide(ctx context.Context) {
 	f.own, f.others = s.listExamples(true), s.listExamples(false)
 	applied := s.applied
 	s.mu.Unlock()
-	mode, refusal := decide(f)
+	mode, refusal := chooseMode(f)
 	if mode != f.current {
 		s.save(mode)
 	}

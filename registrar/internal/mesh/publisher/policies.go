@@ -53,7 +53,7 @@ func (p Policies) awaitRelays(ctx context.Context) {
 	select {
 	case <-done:
 	case <-ctx.Done():
-		p.log.Warn("dialing target ports before Envoy has the listeners for Services with plaintext endpoints")
+		p.log.Warn("dialing target ports before Envoy has acknowledged the relays")
 	}
 }
 

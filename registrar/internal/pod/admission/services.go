@@ -36,7 +36,7 @@ func explainNoServices(reason, why string) []Problem {
 // otherwise. The result is then Join with a problem.
 func (r Rules) DecideServices(w model.Workload) (Verdict, []Problem) {
 	mode := r.Mode()
-	if !mode.Accepts15009() { // policies then treat the pod as they would without the mesh
+	if !mode.Accepts15009() || w.Services.AssumesUnblocked { // without port 15009, policies treat the pod as they do outside the mesh
 		w.Services.BlockingRule, w.Isolation = "", model.Isolation{}
 	}
 	s := w.Services

@@ -171,7 +171,7 @@ func newEvictedError(pod model.Pod) error {
 func (m *Manager) confirmAndStore(ctx context.Context, pod model.Pod) error {
 	stored, filtered := make(chan error, 1), make(chan error, 1)
 	go func() { stored <- m.storeNew(pod) }()
-	go func() { filtered <- cmp.Or(m.enforcer.prepare(pod.Key), m.markers.prepare(pod)) }()
+	go func() { filtered <- cmp.Or(m.enforcer.prepare(pod.Key), m.markers.ensureForAdd(pod)) }()
 	err := m.listeners.confirm(ctx, pod)
 	if err == nil && !pod.Unnamed {
 		err = awaitDNS(ctx, m.cfg.Names, pod.Key)

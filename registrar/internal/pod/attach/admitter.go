@@ -52,9 +52,7 @@ func (a *admitter) lookupCached(namespace, name, uid string) (model.Workload, er
 func ignorePendingPolicies(find lookupFunc) lookupFunc {
 	return func(namespace, name, uid string) (model.Workload, error) {
 		w, err := find(namespace, name, uid)
-		if w.Services.Asks {
-			w.Isolation.Pending, w.Isolation.Error = false, ""
-		}
+		w.Services.AssumesUnblocked = w.Isolation.Pending
 		return w, err
 	}
 }

@@ -179,6 +179,7 @@ func (m *Manager) attachRunning(ctx context.Context, d admission.Decision) error
 	if d.Pod.Services.HasListeners() && !m.strays.mayExist(d.Pod.Key) {
 		d.Pod.Services = limitForRunning(d.Pod.Services, m.admitter.rules.Mode())
 	}
+	m.markers.recoverMarked(&d.Pod)
 	err := m.attachPod(ctx, d, func(admission.Decision) error { return nil })
 	m.metrics.adds.WithLabelValues(classifyOutcome(true, err)).Inc()
 	if err != nil && d.Pod.Access.Rule.Restricts() && !m.strays.mayExist(d.Pod.Key) {

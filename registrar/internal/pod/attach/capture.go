@@ -94,9 +94,9 @@ func (w *captureWriter) verify(key model.AttachmentKey, skipSets func(elements i
 	want, have := w.chooseTCPCapture(key), w.lookupCaptured(key)
 	want.SkipSets = skipSets(len(want.Ports))
 	// The marker rules come first, because the capture would redirect Envoy's own connections without them.
-	markerRepaired, err := w.markers.ensure(p)
-	if err != nil {
-		return false, err
+	markerRepaired, markerErr := w.markers.ensureRules(p)
+	if markerErr != nil && p.Services.State == model.ServicesOn && w.markers.mode().DialsTarget() {
+		return false, markerErr
 	}
 	repaired, err = w.rules.Ensure(p, want)
 	switch {
@@ -106,7 +106,7 @@ func (w *captureWriter) verify(key model.AttachmentKey, skipSets func(elements i
 		// A verification tolerates additional open ports, so the next change reads the elements from the kernel.
 		w.setCaptured(key, model.TCPCapture{Mapped: want.Mapped})
 	}
-	return repaired || markerRepaired, err
+	return repaired || markerRepaired, errors.Join(markerErr, err)
 }
 
 // chooseTCPCapture returns how a pod's capture should recognize TCP ports now.

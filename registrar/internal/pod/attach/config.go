@@ -108,6 +108,8 @@ type Rules interface {
 	Ensure(pod model.Pod, tcp model.TCPCapture) (bool, error)
 	// EnsureMarker is like Ensure for the rules for mutual TLS on an application's own port.
 	EnsureMarker(pod model.Pod, m capture.Marker) (bool, error)
+	// VerifyMarker reports whether the pod has exactly those rules.
+	VerifyMarker(pod model.Pod, m capture.Marker) bool
 	// AddSources makes addresses that belong to no interface usable as source addresses in the pod.
 	AddSources(pod model.Pod, addrs []netip.Addr) error
 	// Remove removes the pod's capture. It succeeds if the pod has no capture or no network namespace.

@@ -319,6 +319,8 @@ func (f fakeCapture) Ensure(p model.Pod, tcp model.TCPCapture) (bool, error) {
 
 func (fakeCapture) EnsureMarker(model.Pod, capture.Marker) (bool, error) { return false, nil }
 
+func (fakeCapture) VerifyMarker(model.Pod, capture.Marker) bool { return false }
+
 func (f fakeCapture) AddSources(p model.Pod, addrs []netip.Addr) error {
 	f.w.recordEvent("add sources %s %v", p.Key, addrs)
 	return nil

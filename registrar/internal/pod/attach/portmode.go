@@ -62,7 +62,7 @@ func limitForRunning(s model.PodServices, mode model.PortMode) model.PodServices
 }
 
 // planInbound returns the settings with all inbound listeners that the pod should have, and whether its application keeps
-// it from getting the one at port 15007. The caller holds table.mu.
+// it from getting a listener at port 15007. The caller holds table.mu.
 func (a *attachment) planInbound(mode model.PortMode) (want model.PodServices, isTaken bool) {
 	want = a.pod.Services
 	if !want.HasListeners() || mode == model.PortModeOlder || a.unread {
@@ -107,18 +107,26 @@ type markerWriter struct {
 	sandboxes keyLocks
 }
 
-// prepare programs the rules during an ADD. A pod that does not use the mesh for Services yet gets them when it joins, so
+// recoverMarked corrects the settings of a running pod whose record was lost. Unless the mode needs the listener at port
+// 15007, the pod keeps it only if its rules show that Envoy has that port, rather than the application.
+func (w *markerWriter) recoverMarked(pod *model.Pod) {
+	if pod.Services.Marked && !w.mode().DialsTarget() {
+		pod.Services.Marked = w.rules.VerifyMarker(*pod, capture.Marker{Accepted: pod.Own()})
+	}
+}
+
+// ensureForAdd programs the rules during an ADD. A pod that does not use the mesh for Services yet gets them when it joins, so
 // that a failed adoption leaves none behind.
-func (w *markerWriter) prepare(pod model.Pod) error {
+func (w *markerWriter) ensureForAdd(pod model.Pod) error {
 	if pod.Services.State != model.ServicesOn {
 		return nil
 	}
-	_, err := w.ensure(pod)
+	_, err := w.ensureRules(pod)
 	return errorOf(NotReady, err)
 }
 
-// ensure programs the rules of a pod that has listeners for Services. repaired is true if a pod that uses them had lost them.
-func (w *markerWriter) ensure(pod model.Pod) (repaired bool, err error) {
+// ensureRules programs the rules of a pod that has listeners for Services. repaired is true if a pod that uses them had lost them.
+func (w *markerWriter) ensureRules(pod model.Pod) (repaired bool, err error) {
 	if !pod.Services.HasListeners() {
 		return false, nil
 	}

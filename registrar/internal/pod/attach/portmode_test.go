@@ -128,3 +128,30 @@ func TestMoveAdmitsBlockedPod(t *testing.T) {
 		n.expectInbound("[15007] accepted [10.1.0.2] retired [] record target")
 	})
 }
+
+// A pod whose record is recovered while the policies are unknown refuses calls to its hostnames. It does not take port
+// 15007, which its application may have.
+func TestRecoveredPodFailsClosed(t *testing.T) {
+	runOnMovingNode(t, model.PortMode15009, func(n *movingNode) {
+		w := newServicesWorkload(multiPort(), true)
+		w.Isolation.Pending = true
+		n.o.set(w)
+		d, err := n.m.admitter.decide(addRequest("c1", "payments-1", "10.1.0.2", w.Annotations), ignorePendingPolicies(n.m.admitter.lookupCached))
+		if n.m.markers.recoverMarked(&d.Pod); err != nil || d.Pod.Services.State != model.ServicesOn || !d.Pod.Access.Isolated || d.Pod.Services.Marked {
+			n.t.Errorf("got %+v and %+v, %v", d.Pod.Services, d.Pod.Access, err)
+		}
+	})
+}
+
+// With 15009, a running pod gets the listener at port 15007 before callers learn that it has joined.
+func TestJoinOpensMarkedFirst(t *testing.T) {
+	runOnMovingNode(t, model.PortMode15009, func(n *movingNode) {
+		n.add(newServicesWorkload(multiPort(), false))
+		n.takeTrace()
+		n.observe(newServicesWorkload(multiPort(), true))
+		n.expectInbound("[15007 15009] accepted [10.1.0.2] retired [] record 15009")
+		if trace := n.takeTrace(); !strings.HasPrefix(trace[len(trace)-1], "record ") {
+			n.t.Errorf("the record is not the last step: %q", trace)
+		}
+	})
+}

@@ -117,6 +117,7 @@ func (m *Manager) recoverFromNotes(ctx context.Context) {
 			continue
 		}
 		d.Pod.Since = noted
+		m.markers.recoverMarked(&d.Pod)
 		if err := m.store.put(d.Pod); err != nil {
 			m.log.Error("cannot store a recovered attachment; the next start recovers it again", "attachment", key.String(), "error", err)
 		}

@@ -180,6 +180,11 @@ func (t transition) join(ctx context.Context) error {
 	if err := t.ensureCapture(); err != nil {
 		return err
 	}
+	// Callers on other nodes may already dial target ports. After a failure, the next step tries again and reports it.
+	var want model.PodServices
+	if _, pod, ok := t.table.update(t.key, func(a *attachment) { want, _ = a.planInbound(t.admitter.rules.Mode()) }); ok && want.Marked != pod.Services.Marked {
+		_ = t.openInbound(ctx, want)
+	}
 	if err := awaitServices(ctx, t.mesh); err != nil {
 		return err
 	}
@@ -251,6 +256,7 @@ func (t transition) assignName(ctx context.Context, named model.Pod) error {
 	t.table.update(t.key, func(a *attachment) {
 		named.Services.State, named.Access = a.pod.Services.State, a.pod.Access
 		named.Services.Marked, named.Services.OnlyMarked = a.pod.Services.Marked, a.pod.Services.OnlyMarked
+		named.Access.Isolated = named.Access.Isolated || a.workload.Isolation.Pending // until the policies say otherwise
 		former, a.pod = a.pod, named
 		a.setWorkload(*a.workload, t.now()) // its exports may have changed since named was built, and its name selects its rule
 		for _, p := range named.Ports {

@@ -10,13 +10,13 @@ import (
 )
 
 const (
-	// changeWindow is how long a change counts as recent. Network plugins usually apply a policy within a few seconds.
-	changeWindow = 30 * time.Second
-	// missedChangeAge is the age up to which a policy may have been written while no registrar ran.
-	missedChangeAge = 10 * time.Minute
+	// changeTimeout is how long a change counts as recent. Network plugins usually apply a policy within a few seconds.
+	changeTimeout = 30 * time.Second
+	// missedChangeTimeout is the age up to which a policy may have been written while no registrar ran.
+	missedChangeTimeout = 10 * time.Minute
 )
 
-// recentChanges holds the end of the changeWindow for each namespace in model.PolicyChanges.Servers, and for localClients.
+// recentChanges holds the end of the changeTimeout for each namespace in model.PolicyChanges.Servers, and for localClients.
 type recentChanges map[string]time.Time
 
 // localClients is the key for model.PolicyChanges.LocalClients. No namespace has this name.
@@ -25,9 +25,9 @@ const localClients = ""
 // noteChange opens or extends the window for a key of recentChanges. The caller holds mu, and signals the change.
 func (s *Source) noteChange(key string) {
 	_, isOpen := s.policies.changes[key]
-	s.policies.changes[key] = time.Now().Add(changeWindow)
+	s.policies.changes[key] = time.Now().Add(changeTimeout)
 	if !isOpen {
-		s.closeWindowAfter(changeWindow, key)
+		s.closeWindowAfter(changeTimeout, key)
 	}
 }
 

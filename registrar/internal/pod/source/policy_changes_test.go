@@ -14,7 +14,7 @@ import (
 )
 
 // A change of an ingress policy affects its namespace. An egress policy or a label affects the local clients only if a
-// local pod is concerned. Each effect lasts for changeWindow after the last change.
+// local pod is concerned. Each effect lasts for changeTimeout after the last change.
 func TestPolicyChanges(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -51,16 +51,17 @@ func TestPolicyChanges(t *testing.T) {
 		expect(0, "nothing")
 		set(fmt.Sprintf(egress, "b"), true)
 		expect(0, clients)
-		expect(changeWindow, none)
+		expect(changeTimeout, none)
 		label("c")
 		expect(0, clients)
-		expect(changeWindow, none)
+		expect(changeTimeout, none)
 		set("{}", false)
+		label("d") // no policy selects by this label anymore
 		expect(0, "nothing")
 		set("{ingress: [{}]}", true)
-		expect(changeWindow/2, "{[shop] false}")
+		expect(changeTimeout/2, "{[shop] false}")
 		s.setPolicy("shop", policy{name: "a"}, true)
-		expect(changeWindow-time.Second, "nothing")
+		expect(changeTimeout-time.Second, "nothing")
 		expect(time.Second, none)
 	})
 }

@@ -2,6 +2,7 @@ package source
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -19,6 +20,8 @@ type policy struct {
 	name            string
 	selector        labels.Selector
 	ingress, egress ruleSet
+	// podKeys are the keys of the labels by which it selects pods, including its peers.
+	podKeys []string
 }
 
 func (p policy) selects(podLabels map[string]string) bool {
@@ -61,7 +64,7 @@ func readPolicy(o *networkingv1.NetworkPolicy) policy {
 	if err != nil {
 		selector = labels.Everything() // it is unknown which pods would break
 	}
-	p := policy{name: o.Name, selector: selector}
+	p := policy{name: o.Name, selector: selector, podKeys: listSelectorKeys(o.Spec)}
 	name := func(direction string, i int) string {
 		return fmt.Sprintf("%s rule %d of NetworkPolicy %s", direction, i+1, o.Name)
 	}
@@ -80,6 +83,25 @@ func readPolicy(o *networkingv1.NetworkPolicy) policy {
 		}
 	}
 	return p
+}
+
+func listSelectorKeys(spec networkingv1.NetworkPolicySpec) (keys []string) {
+	peers := []networkingv1.NetworkPolicyPeer{{PodSelector: &spec.PodSelector}}
+	for _, r := range spec.Ingress {
+		peers = append(peers, r.From...)
+	}
+	for _, r := range spec.Egress {
+		peers = append(peers, r.To...)
+	}
+	for _, peer := range peers {
+		if s := peer.PodSelector; s != nil {
+			keys = slices.AppendSeq(keys, maps.Keys(s.MatchLabels))
+			for _, e := range s.MatchExpressions {
+				keys = append(keys, e.Key)
+			}
+		}
+	}
+	return slices.Compact(slices.Sorted(slices.Values(keys)))
 }
 
 // readRule converts a rule. The exempt ports do not count for listsOthers.
@@ -128,7 +150,7 @@ func formatPeer(peer networkingv1.NetworkPolicyPeer) string {
 	return "namespaces(" + format(peer.NamespaceSelector) + ") " + pods
 }
 
-// selectRules returns the rules that apply to a pod. Policies add up, so it does not matter which policy has a rule.
+// selectRules returns the rules that apply to a pod. Policies are additive, so it does not matter which policy has a rule.
 func selectRules(all []policy, podLabels map[string]string) (ingress, egress ruleSet) {
 	for _, p := range all {
 		if p.selects(podLabels) {

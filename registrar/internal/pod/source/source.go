@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"net/url"
 	"slices"
 	"sync"
@@ -336,7 +335,7 @@ func (s *Source) onPod(obj any) {
 	s.applyChange(func() []podKey {
 		if old, ok := s.known[key]; ok {
 			p.inheritStatus(old)
-			if len(s.policies.byNamespace) > 0 && !maps.Equal(old.services.labels, p.services.labels) {
+			if s.policies.dependsOnChange(old.services.labels, p.services.labels) {
 				s.noteChange(localClients)
 			}
 		}

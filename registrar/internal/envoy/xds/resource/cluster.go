@@ -157,7 +157,7 @@ func describePort(service model.ServiceKey, pt port.Port) map[string]string {
 func buildMeshOptions(protocol port.Protocol, recheck bool) clientOptions {
 	options := clientOptions{protocol: protocol, idleTimeout: clientIdleTimeout, maxAge: maxConnectionAge, retry: retryPolicy()}
 	if recheck {
-		options.maxAge = recheckAge
+		options.maxAge = recheckInterval
 	}
 	return options
 }

@@ -42,9 +42,9 @@ const (
 	// maxConnectionAge is how long a mesh connection is reused. It keeps a connection from outliving the
 	// certificate that opened it (24 h, rotated at half-life). Requests in progress finish.
 	maxConnectionAge = time.Hour
-	// recheckAge replaces it after a NetworkPolicy has changed. Draining once would not be enough, because the network
+	// recheckInterval replaces it after a NetworkPolicy has changed. Draining once would not be enough, because the network
 	// plugin may apply the change later than the registrar.
-	recheckAge = 5 * time.Second
+	recheckInterval = 5 * time.Second
 	// closeDelay is how long Envoy waits before it closes a connection from another Envoy. Closing
 	// with unread data resets the connection, and the other Envoy would then report an early response,
 	// such as a 413, as a 503. The delay must be short, because only the close tells the other Envoy

@@ -53,11 +53,27 @@ func (c *clusterTable) publish(changed []netip.AddrPort, serve bool) {
 	c.renew(names)
 }
 
-// renewCached renews all resources after a change of the table's settings.
-func (c *clusterTable) renewCached() {
-	if c.serving {
+// setMode renews all resources for another mode.
+func (c *clusterTable) setMode(mode model.PortMode) {
+	if c.mode = mode; c.serving {
 		c.renew(c.listCachedNames())
 	}
+}
+
+// setPolicyChanges renews the HTTP clusters that the changes begin or cease to affect.
+func (c *clusterTable) setPolicyChanges(changes model.PolicyChanges) {
+	former := c.changes
+	if c.changes = changes; !c.serving {
+		return
+	}
+	c.renew(slices.DeleteFunc(c.listCachedNames(), func(name string) bool {
+		class, at, _ := resource.ParseKubeCluster(name)
+		if class != port.ClassHTTP {
+			return true
+		}
+		backends, _ := c.engine.Backends(at)
+		return changes.AffectsServices(backends.Service.Namespace) == former.AffectsServices(backends.Service.Namespace)
+	}))
 }
 
 func (c *clusterTable) listCachedNames() (names []string) {
@@ -184,7 +200,8 @@ func (c *clusterTable) renewName(b *batch.Batch, name string) {
 	b.HandOver = append(b.HandOver, name)
 }
 
-// setAssignments sets the load assignment of the current cluster, and those of the versions that Envoy is about to replace.
+// setAssignments sets the load assignment of the current cluster, and the load assignments of the versions that Envoy is
+// about to replace.
 func (c *clusterTable) setAssignments(b *batch.Batch, p resource.KubePort, keys []cache.Key) {
 	current := p.ChooseDialing()
 	for i, key := range keys {

@@ -198,18 +198,12 @@ func (p *Publisher) SetZone(zone string) {
 
 // SetPortMode sets the port that calls to Services dial.
 func (p *Publisher) SetPortMode(mode model.PortMode) {
-	p.update(func() {
-		p.clusters.mode = mode
-		p.clusters.renewCached()
-	})
+	p.update(func() { p.clusters.setMode(mode) })
 }
 
 // SetPolicyChanges makes Envoy keep replacing the pooled connections that the changes affect, until the next call.
 func (p *Publisher) SetPolicyChanges(changes model.PolicyChanges) {
-	p.update(func() {
-		p.clusters.changes = changes
-		p.clusters.renewCached()
-	})
+	p.update(func() { p.clusters.setPolicyChanges(changes) })
 }
 
 // OnRegistry applies one event of the registry's watch.
