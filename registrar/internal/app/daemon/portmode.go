@@ -8,6 +8,7 @@ import (
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/portmode"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher"
@@ -26,6 +27,9 @@ func (d *daemon) initPortMode() (err error) {
 		CheckEnvoy: func() string {
 			if len(d.cache.AcceptingNodes()) == 0 && len(d.pods.Pods()) > 0 {
 				return "no Envoy is connected: start the node's Envoy, or check its log"
+			}
+			if slices.ContainsFunc(d.cache.Envoys(), func(e cache.Envoy) bool { return e.Draining }) {
+				return "a replaced Envoy still serves connections, and cannot open the listeners for target ports: wait until it exits"
 			}
 			return d.checkRelays()
 		},
