@@ -21,12 +21,12 @@ func (r DialResult) IsFailure() bool {
 	return r == DialTimedOut || r == DialRefused || r == DialNoRoute || r == DialUnconfirmed
 }
 
-// PolicyEffect is what the NetworkPolicies that select a pod do with one port in one direction. It is zero if they
-// allow the port for all peers, or if there are none. Policies are named namespace/name.
+// PolicyEffect is what the NetworkPolicies that select a pod do with one connection. It is zero if they
+// are known to allow it, or if there are none. Policies are named namespace/name.
 type PolicyEffect struct {
 	// Lacking are the policies without a rule for the port.
 	Lacking []string `json:"lacking,omitempty"`
-	// Limiting are the policies that allow the port only for the peers that they list.
+	// Limiting are the policies that allow the port only for other pods, or for address ranges.
 	Limiting []string `json:"limiting,omitempty"`
 }
 
@@ -36,9 +36,9 @@ func (e PolicyEffect) Restricts() bool { return len(e.Lacking)+len(e.Limiting) >
 // Blocks reports whether the policies block the port for all peers.
 func (e PolicyEffect) Blocks() bool { return len(e.Lacking) > 0 && len(e.Limiting) == 0 }
 
-// PodNetwork is what the Kubernetes API says about the connections of a pod on one port.
+// PodNetwork is what the Kubernetes API says about a connection to a pod.
 type PodNetwork struct {
-	// Gone is true if the pod is terminating, has finished or no longer exists.
+	// Gone is true if either pod is terminating, has finished or no longer exists. Ready is the server's condition.
 	Gone            bool
 	Ready           bool
 	Ingress, Egress PolicyEffect

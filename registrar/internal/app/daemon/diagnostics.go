@@ -29,7 +29,7 @@ func (d *daemon) newCollectors() collect.Collectors {
 		Counters: d.counters, Readiness: d.checkReadiness, Protocols: d.protocols, Observer: d.capture.Destinations,
 	}
 	src.ListBypasses, src.ListRefusals = d.newBypassFinder().List, d.refusals.list
-	src.PortMode, src.PortRefusal = d.portMode.Current, d.checkPortMode
+	src.PortMode, src.PortRefusal, src.CheckRelays = d.portMode.Current, d.checkPortMode, d.checkRelays
 	if d.cluster != nil {
 		src.Cluster = &collect.Cluster{
 			Client: d.cluster.client, Source: d.cluster.source, Namespace: d.cfg.Cluster.Namespace, HasSigner: d.cfg.Identity.Kind == identityCluster,

@@ -38,7 +38,7 @@ func mergeServices(parts []Service, trustDomain string) []Service {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 	}
 	services := combineEqual(parts, compare, func(s *Service, part Service) {
-		s.Namespace, s.Name = part.Namespace, part.Name
+		s.Namespace, s.Name, s.HostnameRefusal = part.Namespace, part.Name, cmp.Or(s.HostnameRefusal, part.HostnameRefusal)
 		s.Since, s.NewestPod = pickLater(s.Since, part.Since), pickLater(s.NewestPod, part.NewestPod)
 		s.Ports, s.Problems = append(s.Ports, part.Ports...), append(s.Problems, part.Problems...)
 		for _, r := range part.Rules {

@@ -31,21 +31,30 @@ func (r Report) Print(w io.Writer) error {
 
 func (s Service) print(w io.Writer, trustDomain string, now time.Time) {
 	fmt.Fprintf(w, "%s, calls since %s\n", s, formatTime(s.Since))
+	except := ""
+	if s.HostnameRefusal != "" {
+		except = ", except by hostname"
+		printNotes(w, "  note: ", []string{s.HostnameRefusal})
+	}
 	for _, p := range s.Ports {
-		printEntries(w, fmt.Sprintf("port %d", p.Number), p.Entries, p.DryRun)
+		printEntries(w, fmt.Sprintf("port %d", p.Number), except, p.Entries, p.DryRun)
 		columns := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
 		for _, seen := range p.Callers {
-			fmt.Fprintf(columns, "    %s\t%s\t%s\n", seen.FormatCaller(trustDomain), seen.Verdict, seen.formatCounts(now))
+			verdict := string(seen.Verdict)
+			if seen.Verdict != Refused && !seen.IsPlaintext() {
+				verdict += except
+			}
+			fmt.Fprintf(columns, "    %s\t%s\t%s\n", seen.FormatCaller(trustDomain), verdict, seen.formatCounts(now))
 		}
 		_ = columns.Flush() // w keeps the error
 	}
 	entries, dryRun := findEntries(s.Rules, access.OtherPorts)
-	printEntries(w, "other ports", entries, dryRun)
+	printEntries(w, "other ports", "", entries, dryRun)
 	printNotes(w, "  incomplete: ", s.Problems)
 	printNotes(w, "  note: ", s.describeLatePod())
 }
 
-func printEntries(w io.Writer, title string, entries, dryRun []access.Entry) {
+func printEntries(w io.Writer, title, except string, entries, dryRun []access.Entry) {
 	if len(entries) == 0 {
 		fmt.Fprintf(w, "  %s: no pod with a known rule\n", title)
 	}
@@ -53,7 +62,7 @@ func printEntries(w io.Writer, title string, entries, dryRun []access.Entry) {
 		if i > 0 {
 			title = "  on other pods"
 		}
-		fmt.Fprintf(w, "  %s: %s (%s)\n", title, e, e.Origin)
+		fmt.Fprintf(w, "  %s: %s (%s)%s\n", title, e, e.Origin, except)
 	}
 	for _, e := range dryRun {
 		if !containsEntry(entries, e) {

@@ -183,3 +183,17 @@ func TestSharedKey(t *testing.T) {
 		t.Errorf("got the warnings %q", got)
 	}
 }
+
+// A rule's port is not reported as unused if a pod's listening ports could not be read.
+func TestUnreadListeners(t *testing.T) {
+	t.Parallel()
+	for isUnread, want := range map[bool]Health{false: Failing, true: Healthy} {
+		f := NamespaceFacts{
+			Keys: map[string]map[string]string{"shop": {annotation.KeyAllow: "9090=mesh"}},
+			Pods: []NamespacePod{{Namespace: "shop", Name: "db-0", Names: []string{"db"}, MayServeOthers: isUnread}},
+		}
+		if got := MergeNamespaceRules([]Result{f.check()}, 1); got.Health() != want {
+			t.Errorf("unread %t: got %+v", isUnread, got)
+		}
+	}
+}

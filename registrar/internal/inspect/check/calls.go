@@ -31,6 +31,8 @@ type CallFacts struct {
 	Err error
 	// Callers holds the namespace/service of each of the node's pods.
 	Callers map[string]bool
+	// Retests has an entry for each flow of ListUnreached. It is nil without a cluster.
+	Retests map[traffic.Flow]Retest
 }
 
 // callFinding is a line of the check, without its callers.
@@ -58,6 +60,7 @@ type callJudge struct {
 	succeeded map[[2]string]time.Time
 	// succeededBy is like succeeded, for each flow.
 	succeededBy map[traffic.Flow]time.Time
+	retests     map[traffic.Flow]Retest
 }
 
 // checkCalls reports the ports whose latest calls failed. The text has no counts, so that nodes can share a line.
@@ -145,7 +148,7 @@ func (f NodeFacts) newCallJudge() callJudge {
 			j.ports[s.Service] = append(j.ports[s.Service], portState{fmt.Sprint(p.Port), p.Protocol, p.MutualTLS+p.Plaintext > 0})
 		}
 	}
-	j.succeededBy = map[traffic.Flow]time.Time{}
+	j.succeededBy, j.retests = map[traffic.Flow]time.Time{}, f.Calls.Retests
 	for _, r := range f.Calls.Recent {
 		if r.Failed >= r.Calls {
 			continue
@@ -194,7 +197,7 @@ func (j callJudge) judgeFailures(r traffic.Recent) (finding callFinding, ok bool
 	case r.Undated:
 		finding.outlook = "they may predate the registrar's start: repeat the call"
 	case !r.Partial && !failure.IsFromApplication() && age <= callFailureTimeout && j.succeeded[[2]string{r.Service, r.Port}].Before(r.Time):
-		finding.health = Failing
+		finding.health, finding.outlook = j.retests[r.Flow].judge(finding.outlook)
 	}
 	return finding, true
 }

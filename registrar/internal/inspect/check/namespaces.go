@@ -32,6 +32,8 @@ type NamespacePod struct {
 	Names, Aliases []string
 	// Ports are the ports that the pod declares or listens on, and the target ports of its Services.
 	Ports []uint16
+	// MayServeOthers is set if the ports on which the pod listens could not be read.
+	MayServeOthers bool
 	// Outside is why the pod is not in the mesh, or "" if it is. OptedOut is set if that is deliberate.
 	Outside  string
 	OptedOut bool
@@ -130,7 +132,7 @@ func (f NamespaceFacts) matchKey(namespace, key string, rule access.Rule) KeyUse
 			if _, isForService := annotation.CutServiceKey(key); isForService && !slices.Contains(use.Names, p.Names[0]) {
 				use.Names = append(use.Names, p.Names[0])
 			}
-			use.Undeclared = slices.DeleteFunc(use.Undeclared, func(port uint16) bool { return slices.Contains(p.Ports, port) })
+			use.Undeclared = slices.DeleteFunc(use.Undeclared, func(port uint16) bool { return p.MayServeOthers || slices.Contains(p.Ports, port) })
 		}
 	}
 	return use

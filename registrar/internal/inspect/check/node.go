@@ -25,6 +25,8 @@ type NodeFacts struct {
 	DataPlane, MeshDNS, Sockets, Chain, Roots string
 	// Settings describes a refused change of the settings, if there is one.
 	Settings string
+	// PortRefusal says why the node does not work as services.port asks. OldEnvoy says why its Envoy cannot dial target ports.
+	PortRefusal, OldEnvoy string
 	// Expiring lists the identities whose certificate is missing or about to expire.
 	Expiring []string
 	// Kernel describes the optional features that the kernel lacks. It is nil if none is missing.
@@ -76,6 +78,7 @@ func (f NodeFacts) Check() []Result {
 	if f.Settings != "" {
 		out = append(out, NewResult("settings", f.Settings))
 	}
+	out = append(out, f.checkPortMode()...)
 	if f.Paths != nil {
 		out = append(out, f.Paths.check())
 	}

@@ -15,12 +15,17 @@ type PathTest struct {
 	Skipped string
 	// Nodes is the number of other nodes with pods that could have been tried.
 	Nodes int
-	// FromNode go to the port for mesh names, and FromPods to the port for Kubernetes Services.
+	// Mode is the node's value of services.port.
+	Mode model.PortMode
+	// FromNode go to the port for mesh hostnames, and FromPods where Envoy sends the calls to Kubernetes Services.
 	FromNode, FromPods []netpath.Attempt
+	// Trial go to the target ports while Envoy still dials port 15009. No call depends on them.
+	Trial []netpath.Attempt
 }
 
 // check fails if a running pod cannot be reached from the node, because every node must reach every pod. Between two
-// arbitrary pods, a policy that the mesh cannot read may block the connection deliberately, so that is only a warning.
+// arbitrary pods, a policy that the mesh cannot read may block the connection deliberately, so that is only a warning,
+// unless a response lacks the marker. A connection that a NetworkPolicy denies never fails the check.
 func (p PathTest) check() Result {
 	r := Result{Name: "network"}
 	fromNode, fromPods := dropExcused(p.FromNode), dropExcused(p.FromPods)
@@ -29,7 +34,10 @@ func (p PathTest) check() Result {
 	} else if text != "" {
 		r.Warnings = append(r.Warnings, text)
 	}
-	if text, _ := describeFailures(fromPods, "this node's pods"); text != "" {
+	p.reportDenied(&r)
+	if text, _ := describeFailures(fromPods, "this node's pods"); slices.ContainsFunc(fromPods, lacksMarker) {
+		r.Problems = append(r.Problems, "calls to Kubernetes Services fail: "+text)
+	} else if text != "" {
 		r.Warnings = append(r.Warnings, "unless a policy blocks them deliberately, calls to Kubernetes Services fail: "+text)
 	}
 	all := slices.Concat(fromNode, fromPods)
@@ -49,13 +57,30 @@ func (p PathTest) check() Result {
 	return r
 }
 
+func lacksMarker(a netpath.Attempt) bool { return a.Result == model.DialUnconfirmed && a.IsOutage() }
+
+// reportDenied reports the pods whose mesh hostnames a NetworkPolicy closes to this node. With target, policies need no
+// rule for the mesh unless those hostnames are called, which the check of calls would show.
+func (p PathTest) reportDenied(r *Result) {
+	i := slices.IndexFunc(p.FromNode, func(a netpath.Attempt) bool { return a.IsDenied() && !a.Diagnosis.Unready })
+	if i < 0 {
+		return
+	}
+	text := "this node's pods cannot call every pod by its mesh hostname: " + p.FromNode[i].DescribeFailure()
+	if p.Mode == model.PortModeTarget {
+		r.Notes = append(r.Notes, status.Note{Text: text})
+	} else {
+		r.Warnings = append(r.Warnings, text)
+	}
+}
+
 // dropExcused removes the failures that are not faults of the network: a pod is starting or terminating, or
-// NetworkPolicies separate two pods. Only the first failures have a diagnosis. If all of those are excused, the others
+// NetworkPolicies deny the connection. Only the first failures have a diagnosis. If all of those are excused, the others
 // are removed too.
 func dropExcused(attempts []netpath.Attempt) []netpath.Attempt {
 	rest := slices.DeleteFunc(slices.Clone(attempts), func(a netpath.Attempt) bool {
 		d := a.Diagnosis
-		return d != nil && (d.Gone || d.Unready || a.From != "" && (d.Ingress.Restricts() || d.Egress.Restricts()))
+		return d != nil && (d.Gone || d.Unready || a.IsDenied())
 	})
 	if slices.ContainsFunc(rest, func(a netpath.Attempt) bool { return a.Diagnosis != nil }) {
 		return rest
@@ -72,8 +97,11 @@ func describeFailures(attempts []netpath.Attempt, from string) (text string, isC
 	}
 	i := slices.IndexFunc(failed, func(a netpath.Attempt) bool { return a.Diagnosis != nil && a.Diagnosis.Error == "" })
 	example := failed[max(i, 0)]
-	return fmt.Sprintf("%s cannot connect to port %d of %d of %d sampled pods, on %s: %s",
-		from, example.Address.Port(), len(failed), len(attempts), status.JoinNames(listNodes(failed)), example.DescribeFailure()), i >= 0
+	if n := slices.IndexFunc(failed, lacksMarker); n >= 0 {
+		example = failed[n]
+	}
+	return fmt.Sprintf("%s cannot connect to %s of %d of %d sampled pods, on %s: %s",
+		from, netpath.FormatPorts(failed), len(failed), len(attempts), status.JoinNames(listNodes(failed)), example.DescribeFailure()), i >= 0
 }
 
 func listNodes(attempts []netpath.Attempt) []string {

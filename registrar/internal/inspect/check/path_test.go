@@ -10,7 +10,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-// Only a running pod that the node cannot reach fails the check of the network.
+// Only a running pod that cannot be reached although no policy denies it fails the check of the network.
 func TestPathCheck(t *testing.T) {
 	t.Parallel()
 	type attempts = []netpath.Attempt
@@ -33,7 +33,10 @@ func TestPathCheck(t *testing.T) {
 			Failing,
 			"this node cannot connect to port 15008 of 2 of 3 sampled pods, on node3: the connection to shop/b on node3 timed out: allow TCP port 15008",
 		},
-		"policy":              {PathTest{FromNode: attempts{drop("", &netpath.Diagnosis{Ingress: policy})}}, Failing, "NetworkPolicy shop/closed lack port 15008"},
+		"policy":              {PathTest{FromNode: attempts{drop("", &netpath.Diagnosis{Ingress: policy})}}, Warning, "NetworkPolicy shop/closed lack port 15008"},
+		"policy with target":  {PathTest{Mode: model.PortModeTarget, FromNode: attempts{open, drop("", &netpath.Diagnosis{Ingress: policy})}}, Healthy, "shop/closed lack port 15008"},
+		"changed TTL":         {PathTest{FromPods: attempts{newTargetAttempt(model.DialUnconfirmed, netpath.Diagnosis{Ingress: policy})}}, Failing, "the network changes TTLs"},
+		"trial":               {PathTest{FromPods: attempts{open}, Trial: attempts{newTargetAttempt(model.DialUnconfirmed, netpath.Diagnosis{})}}, Healthy, passed},
 		"deleted pods":        {PathTest{FromNode: attempts{open, drop("", &netpath.Diagnosis{Gone: true}), drop("", nil)}}, Healthy, passed},
 		"starting pod":        {PathTest{FromNode: attempts{open, drop("", &netpath.Diagnosis{Unready: true})}}, Healthy, passed},
 		"no API":              {PathTest{FromNode: attempts{drop("", &netpath.Diagnosis{Error: "API is down"})}}, Warning, "API is down"},
@@ -42,8 +45,17 @@ func TestPathCheck(t *testing.T) {
 		"policy between pods": {PathTest{FromPods: attempts{open, drop("shop/c", &netpath.Diagnosis{Egress: policy})}}, Healthy, passed},
 	} {
 		tt.test.Nodes = 9
-		if got := tt.test.check(); got.Health() != tt.health || !strings.Contains(fmt.Sprint(got.Found, got.Problems, got.Warnings), tt.want) {
+		if got := tt.test.check(); got.Health() != tt.health || !strings.Contains(fmt.Sprint(got.Found, got.Problems, got.Warnings, got.Notes), tt.want) {
 			t.Errorf("%s: got %+v, want %s and %q", name, got, tt.health, tt.want)
 		}
 	}
+}
+
+// newTargetAttempt returns a connection from a pod to a target port.
+func newTargetAttempt(result model.DialResult, d netpath.Diagnosis) netpath.Attempt {
+	a := netpath.Attempt{From: "shop/a-1", Pod: "shop/web-1", Node: "node2", Address: netip.MustParseAddrPort("10.2.0.1:8080"), AcceptsMarker: true, Result: result}
+	if result.IsFailure() {
+		a.Diagnosis = &d
+	}
+	return a
 }

@@ -33,6 +33,9 @@ func (c *Access) Collect(ctx context.Context, namespace string) audit.Report {
 		facts.Since = oldest
 	}
 	facts.LastCalls, facts.Peers = envoy.last, c.listPeers()
+	for i, p := range facts.Pods {
+		facts.Pods[i].HostnameRefusal = c.src.describeHostnameRefusal(p.Pod)
+	}
 	report := facts.BuildReport(namespace)
 	report.DefaultUsers = c.listDefaultUsers()
 	if err != nil {
@@ -105,7 +108,7 @@ func (c *Access) collectWithConnections(namespace string) (facts auditcollect.Fa
 
 // listConnected returns a pod's open plaintext connections. This takes much longer than reading its counters.
 func listConnected(p model.Pod) ([]inbound.Client, error) {
-	return inbound.Filter{MeshPorts: []uint16{port.MeshInbound, port.ServicesInbound}}.ListOpen(p.Netns)
+	return inbound.Filter{MeshPorts: append(p.Services.ListInboundPorts(), port.MeshInbound)}.ListOpen(p.Netns)
 }
 
 // NewMetrics returns the source of the access metrics on the node's page. The pods' counters are read only when a

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/netip"
 	"os"
+	"sync"
 	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/handover"
@@ -31,8 +32,12 @@ func (c *Check) Collect(ctx context.Context) check.NodeFacts {
 		Roots: problems.Roots, Expiring: c.src.Identities.Late(),
 		Kernel: errors.Join(handover.CheckMigration(os.DirFS("/")), podnet.ExplainProbe(podnet.NewMonitor().Probe(ctx))),
 		Probe:  c.testProbe(ctx), Namespaces: c.collectNamespaceFacts(), Calls: c.collectCallFacts(ctx),
-		Paths: c.testPaths(ctx), Settings: c.src.Refusal,
+		Settings: c.src.Refusal, PortRefusal: c.src.PortRefusal(), OldEnvoy: c.src.CheckRelays(),
 	}
+	var running sync.WaitGroup // both may wait for a timeout
+	running.Go(func() { facts.Calls.Retests = c.retestCalls(ctx, facts.Calls.ListUnreached(facts.Now), facts.Records) })
+	facts.Paths = c.testPaths(ctx)
+	running.Wait()
 	inbound, _ := c.access.collectWithConnections("")
 	facts.Plaintext, facts.Uncounted = c.access.countPlaintext(inbound.Pods)
 	facts.Callers = c.access.collectCallerFacts(ctx, inbound)

@@ -85,11 +85,14 @@ func (c *Check) collectNamespaceFacts() check.NamespaceFacts {
 		source := admission.DescribeAccess(p, w)
 		// An unmodified application often has no containerPorts, and the target ports of headless Services are not known.
 		ports := slices.Concat(source.Ports, c.src.Kube.TargetPorts(p.Addresses))
+		isUnread := false
 		if len(f.Keys[p.Namespace]) > 0 {
-			sockets, _ := readListenTable(p.Netns, p.Key.IfName) // the readiness watcher reports the error
-			ports = append(ports, sockets.ListPorts()...)
+			sockets, err := readListenTable(p.Netns, p.Key.IfName) // the readiness watcher reports the error
+			ports, isUnread = append(ports, sockets.ListPorts()...), err != nil
 		}
-		f.Pods = append(f.Pods, check.NamespacePod{Namespace: p.Namespace, Name: p.Name, Names: source.Names, Aliases: source.Aliases, Ports: ports})
+		f.Pods = append(f.Pods, check.NamespacePod{
+			Namespace: p.Namespace, Name: p.Name, Names: source.Names, Aliases: source.Aliases, Ports: ports, MayServeOthers: isUnread,
+		})
 	}
 	unmeshed := c.src.Pods.UnmeshedPods()
 	for _, w := range c.src.Pods.Outside() {

@@ -2,9 +2,18 @@ package collect
 
 import (
 	"context"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
 	"time"
 
+	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/check"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/netpath"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
 // callFactsTimeout keeps an Envoy that hangs from delaying the other checks past the kubectl plugin's timeout.
@@ -19,4 +28,93 @@ func (c *Check) collectCallFacts(ctx context.Context) check.CallFacts {
 		f.Callers[p.Namespace+"/"+p.Service.Name], f.Callers[p.Namespace+"/"+p.Services.Name] = true, true
 	}
 	return f
+}
+
+const (
+	// maxRetestedFlows and maxRetestedPods limit the test connections for failed calls, in total and for each kind of call.
+	maxRetestedFlows = 8
+	maxRetestedPods  = 2
+)
+
+// retestCalls repeats the connections of the flows that reached no pod. It returns nil without a cluster.
+func (c *Check) retestCalls(ctx context.Context, flows []traffic.Flow, records []model.Endpoint) map[traffic.Flow]check.Retest {
+	if c.src.Cluster == nil || len(flows) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, pathCheckTimeout)
+	defer cancel()
+	sources, retests := c.listPathSources(), make([]check.Retest, len(flows))
+	var running sync.WaitGroup
+	for i, flow := range flows {
+		for _, name := range []string{flow.Caller, flow.Service} {
+			namespace, _, _ := strings.Cut(name, "/")
+			retests[i].HadPolicies = retests[i].HadPolicies || c.src.Cluster.Source.HadPolicies(namespace)
+		}
+		// A test of a plaintext endpoint would reach the application.
+		if i < maxRetestedFlows && !flow.Plaintext && c.src.Mesh.Missing() == "" {
+			attempts := c.listRetests(flow, sources, records)
+			running.Go(func() {
+				retests[i].Attempts = c.runAttempts(ctx, attempts, sources, func(ep model.Endpoint) bool { return !isDraining(ep) })
+			})
+		}
+	}
+	running.Wait()
+	out := map[traffic.Flow]check.Retest{}
+	for i, flow := range flows {
+		out[flow] = retests[i]
+	}
+	return out
+}
+
+// listRetests returns a sample of the connections that Envoy opens for a flow. Its name can mean a mesh service, a Kubernetes
+// Service, or the ServiceAccount of pods that are called by their IPs.
+func (c *Check) listRetests(flow traffic.Flow, sources []model.Pod, records []model.Endpoint) []netpath.Attempt {
+	number, err := port.ParseNumber(flow.Port)
+	if err != nil {
+		return nil
+	}
+	var byName, byService []netpath.Attempt
+	for _, ep := range records {
+		if ep.Service.String() == flow.Service && slices.ContainsFunc(ep.Ports, func(p model.PortStatus) bool { return p.Number == number && p.Health == model.Healthy }) {
+			byName = append(byName, netpath.Attempt{Pod: podName(ep), Node: ep.Node, Address: netip.AddrPortFrom(ep.Addresses[0], port.MeshInbound)})
+		}
+	}
+	isCaller := func(p model.Pod) bool {
+		return flow.Caller == p.Namespace+"/"+p.Service.Name || flow.Caller == p.Namespace+"/"+p.Services.Name
+	}
+	if !slices.ContainsFunc(c.src.Pods.Pods(), func(p model.Pod) bool { return isCaller(p) && !p.Unnamed }) {
+		byName = nil
+	}
+	if i := slices.IndexFunc(sources, isCaller); i >= 0 {
+		from := sources[i]
+		for _, a := range c.listServiceTargets(flow, number, records) {
+			if slices.ContainsFunc(from.Own(), func(own netip.Addr) bool { return own.Is4() == a.Address.Addr().Is4() }) {
+				a.From, a.Address = from.Namespace+"/"+from.Name, netpath.ChooseAddress(c.src.PortMode(), a.Address)
+				byService = append(byService, a)
+			}
+		}
+	}
+	return slices.Concat(netpath.Sample(byName, maxRetestedPods), netpath.Sample(byService, maxRetestedPods))
+}
+
+// listServiceTargets returns the pods and target ports that get a flow's mutual TLS, if it is for a Service or for pod IPs.
+func (c *Check) listServiceTargets(flow traffic.Flow, number uint16, records []model.Endpoint) (targets []netpath.Attempt) {
+	namespace, name, _ := strings.Cut(flow.Service, "/")
+	view, _ := c.src.Kube.Service(model.ServiceKey{Namespace: namespace, Name: name})
+	for _, p := range view.Ports {
+		for _, e := range p.Endpoints {
+			if p.Number == number && e.Selected && e.State == services.MutualTLS {
+				targets = append(targets, netpath.Attempt{Pod: formatPodRef(e.Pod), Node: e.Node, Address: e.Target})
+			}
+		}
+	}
+	if len(targets) > 0 || !flow.IsRawTCP() {
+		return targets
+	}
+	for _, ep := range records {
+		if ep.Identity.Namespace == namespace && ep.Identity.Account == name && servesServices(ep) {
+			targets = append(targets, netpath.Attempt{Pod: podName(ep), Node: ep.Node, Address: netip.AddrPortFrom(ep.Addresses[0], number)})
+		}
+	}
+	return targets
 }

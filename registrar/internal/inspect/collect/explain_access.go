@@ -11,14 +11,17 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/attach"
 )
 
 // addRules adds the access rules of the called pods on this node. Only its own node knows the rule that a pod has in
-// force, so for another node's pod the API can only show that it has none.
-func (c *Explain) addRules(ctx context.Context, f *explain.Facts, local []attach.Status) {
+// force, so for another node's pod the API can only show that it has none, and whether it then refuses its hostnames.
+func (c *Explain) addRules(ctx context.Context, f *explain.Facts, local []attach.Status, records []model.Endpoint) {
 	attachments := make([]status.Attachment, len(local))
 	for i, a := range local {
 		attachments[i] = convertAttachment(a, c.src.describeAccess(a.Pod))
@@ -33,17 +36,41 @@ func (c *Explain) addRules(ctx context.Context, f *explain.Facts, local []attach
 		byNamespace[namespace] = append(byNamespace[namespace], pod)
 	}
 	for namespace, pods := range byNamespace {
-		hasKeys := c.listRemoteKeys(ctx, namespace)
+		workloads := c.listRemoteWithoutKeys(ctx, namespace)
 		for _, pod := range pods {
-			if has, known := hasKeys[pod]; known && !has {
+			w, ok := workloads[pod]
+			if !ok {
+				continue
+			}
+			if f.Kube != nil {
 				f.SetRule(pod, status.Access{})
+			} else if refusal, known := predictHostnameRefusal(w, records); known {
+				f.SetRule(pod, status.Access{HostnameRefusal: refusal})
 			}
 		}
 	}
 }
 
-// listRemoteKeys reports whether each of a namespace's pods on other nodes has an access key, or inherits any.
-func (c *Explain) listRemoteKeys(ctx context.Context, namespace string) map[explain.Target]bool {
+// predictHostnameRefusal returns status.Access.HostnameRefusal for another node's pod that has no access rule. known is false
+// if the policies or that node's value of services.port are unknown.
+func predictHostnameRefusal(w model.Workload, records []model.Endpoint) (refusal string, known bool) {
+	if !w.Isolation.Pending && w.Isolation.Ingress == "" {
+		return "", true
+	}
+	i := slices.IndexFunc(records, func(ep model.Endpoint) bool { return podName(ep) == w.Ref() && len(ep.Ports) > 0 })
+	if i < 0 {
+		return "", false
+	}
+	pod := model.Pod{Ports: []port.Port{records[i].Ports[0].Port}, Access: model.PodAccess{Isolated: true}}
+	mode, stated := records[i].ReadPortMode()
+	if !pod.Access.RefusesHostnames(mode) || w.Isolation.Pending {
+		return "", stated && mode != model.PortModeTarget
+	}
+	return admission.DescribeIsolation(pod, w, mode), true
+}
+
+// listRemoteWithoutKeys returns a namespace's pods on other nodes that neither have an access key nor inherit any.
+func (c *Explain) listRemoteWithoutKeys(ctx context.Context, namespace string) map[explain.Target]model.Workload {
 	if c.src.Cluster == nil {
 		return nil
 	}
@@ -54,9 +81,11 @@ func (c *Explain) listRemoteKeys(ctx context.Context, namespace string) map[expl
 	if err != nil {
 		c.src.Log.Warn("cannot list the pods of other nodes for explain", "error", err)
 	}
-	out := map[explain.Target]bool{}
+	out := map[explain.Target]model.Workload{}
 	for _, p := range pods {
-		out[explain.Target{Pod: p.Ref(), Node: p.Node}] = len(p.NamespaceAccess) > 0 || slices.ContainsFunc(slices.Collect(maps.Keys(p.Annotations)), annotation.IsAccessKey)
+		if len(p.NamespaceAccess) == 0 && !slices.ContainsFunc(slices.Collect(maps.Keys(p.Annotations)), annotation.IsAccessKey) {
+			out[explain.Target{Pod: p.Ref(), Node: p.Node}] = p.Workload
+		}
 	}
 	return out
 }

@@ -67,7 +67,7 @@ func (c *Explain) Collect(ctx context.Context, pod, asked string) (explain.Facts
 		c.addRuntimeClasses(&f)
 		c.addEvidence(ctx, &f, caller.Pod, records)
 		c.addPath(ctx, &f, caller.Pod)
-		c.addRules(ctx, &f, local)
+		c.addRules(ctx, &f, local, records)
 		return f, nil
 	}
 	if missing := c.src.DNS.Missing(); missing != "" {
@@ -86,7 +86,7 @@ func (c *Explain) Collect(ctx context.Context, pod, asked string) (explain.Facts
 	c.addEvidence(ctx, &f, caller.Pod, records)
 	c.addPath(ctx, &f, caller.Pod)
 	c.addRemote(ctx, &f, records)
-	c.addRules(ctx, &f, local)
+	c.addRules(ctx, &f, local, records)
 	return f, nil
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/bypass"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
@@ -57,7 +58,7 @@ func (c *Explain) addKubeFacts(ctx context.Context, f *explain.Facts, caller cal
 	if f.Kube == nil || err != nil {
 		return err
 	}
-	f.Kube.Incomplete = cmp.Or(f.Kube.Incomplete, incomplete)
+	f.Kube.Incomplete, f.Kube.PortMode = cmp.Or(f.Kube.Incomplete, incomplete), c.src.PortMode()
 	if !f.Caller.Services {
 		f.Caller.ServicesOff = cmp.Or(f.Caller.ServicesOff, "it lacks the annotation "+annotation.KeyServices)
 	}
@@ -69,9 +70,12 @@ func (c *Explain) addKubeFacts(ctx context.Context, f *explain.Facts, caller cal
 	refusals := c.src.ListRefusals()
 	for i, e := range f.Kube.Endpoints {
 		call.addLocalFacts(&f.Kube.Endpoints[i])
-		f.Kube.Endpoints[i].Unreachable = f.Kube.Direct && slices.ContainsFunc(refusals, func(r unreachable.Refusal) bool {
-			return r.Caller.Netns == pod.Netns && r.Address == e.Target.Addr()
+		n := slices.IndexFunc(refusals, func(r unreachable.Refusal) bool {
+			return r.Caller.Netns == pod.Netns && r.Address == e.Target.Addr() && (r.Port == 0 || r.Port == e.Target.Port())
 		})
+		if f.Kube.Direct && n >= 0 {
+			f.Kube.Endpoints[i].Unreachable, f.Kube.Endpoints[i].OnlyPortRefused = true, refusals[n].Port != 0
+		}
 	}
 	f.Kube.Bypasses = c.src.ListBypasses(bypass.Selector{Namespace: pod.Namespace, Client: "pod/" + pod.Name})
 	markHTTPEndpoints(f.Kube.Endpoints, records)
@@ -172,14 +176,23 @@ func convertKubeEndpoint(e services.EndpointView) explain.KubeEndpoint {
 func listKubeResources(pod model.Pod, f explain.Facts) []string {
 	names := append(resource.ServiceListenerNames(pod.Key.String()), resource.ServiceRoutesName)
 	if f.Kube.Direct {
-		for _, cluster := range resource.SharedServiceClusters(pod.Identity.TrustDomain, model.PortModeTarget) {
+		for _, cluster := range resource.SharedServiceClusters(pod.Identity.TrustDomain, f.Kube.PortMode) {
 			names = append(names, cluster.GetName())
 		}
 		return names
 	}
 	for _, ip := range f.Kube.Service.ClusterIPs {
 		at := netip.AddrPortFrom(ip, f.Call.KubePort())
-		names = append(names, resource.KubeClusterName(port.ClassHTTP, at), resource.KubeClusterName(port.ClassTCP, at))
+		for _, class := range []port.Class{port.ClassHTTP, port.ClassTCP} {
+			variants := cache.AssignmentNames(resource.KubeClusterName(class, at)) // the first is also the cluster's name
+			names = append(names, variants[:]...)
+		}
+	}
+	if f.Kube.PortMode.DialsTarget() && slices.ContainsFunc(f.Kube.Endpoints, func(e explain.KubeEndpoint) bool { return e.Plaintext }) {
+		relays, _ := resource.Relays() // each listener has its cluster's name
+		for _, relay := range relays {
+			names = append(names, relay.GetName())
+		}
 	}
 	return names
 }

@@ -65,11 +65,16 @@ func (p pathDiagnoser) dropDeparted(attempts []netpath.Attempt, isTarget func(mo
 	})
 }
 
-// diagnoseFailures asks the Kubernetes API about the first failed attempts.
+// diagnoseFailures looks up the records of the unconfirmed attempts, and asks the Kubernetes API about the first failed
+// attempts.
 func (p pathDiagnoser) diagnoseFailures(ctx context.Context, attempts []netpath.Attempt) {
 	var running sync.WaitGroup
 	started := 0
+	records := sync.OnceValue(p.registry.Snapshot)
 	for i, a := range attempts {
+		attempts[i].AcceptsMarker = a.Result == model.DialUnconfirmed && slices.ContainsFunc(records(), func(ep model.Endpoint) bool {
+			return slices.Contains(ep.Addresses, a.Address.Addr()) && podName(ep) == a.Pod && acceptsMarker(ep)
+		})
 		if p.cluster != nil && a.Result.IsFailure() && a.Pod != "" && started < maxDiagnoses {
 			started++
 			running.Go(func() { attempts[i].Diagnosis = p.diagnoseFailure(ctx, a) })
@@ -79,17 +84,19 @@ func (p pathDiagnoser) diagnoseFailures(ctx context.Context, attempts []netpath.
 }
 
 func (p pathDiagnoser) diagnoseFailure(ctx context.Context, a netpath.Attempt) *netpath.Diagnosis {
-	lookup := func(pod string) (model.PodNetwork, error) {
+	parse := func(pod string) model.PodRef {
 		namespace, name, _ := strings.Cut(pod, "/")
-		return p.cluster.Source.LookupNetwork(ctx, model.PodRef{Namespace: namespace, Name: name}, a.Address.Port())
+		return model.PodRef{Namespace: namespace, Name: name}
 	}
-	var source model.PodNetwork
-	target, err := lookup(a.Pod)
-	if err == nil && a.From != "" {
-		source, err = lookup(a.From)
-	}
+	n, err := p.cluster.Source.LookupNetwork(ctx, parse(a.From), parse(a.Pod), a.Address.Port())
 	if err != nil {
 		return &netpath.Diagnosis{Error: err.Error()}
 	}
-	return &netpath.Diagnosis{Gone: target.Gone || source.Gone, Unready: !target.Ready, Ingress: target.Ingress, Egress: source.Egress}
+	return &netpath.Diagnosis{Gone: n.Gone, Unready: !n.Ready, Ingress: n.Ingress, Egress: n.Egress}
+}
+
+// acceptsMarker reports whether a record says that its pod accepts mutual TLS on its application's ports.
+func acceptsMarker(ep model.Endpoint) bool {
+	mode, ok := ep.ReadPortMode()
+	return ok && mode != model.PortModeOlder && ep.Metadata[model.ServicesKey] != ""
 }

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// maxCheckedNodes and maxCheckedPods limit the sample that check tries for each of the two inbound ports.
+	// maxCheckedNodes and maxCheckedPods limit the sample that check tries for each kind of connection.
 	maxCheckedNodes = 8
 	maxCheckedPods  = 32
 	// pathCheckTimeout limits the connections and the queries about their failures. With the other checks, it must
@@ -33,26 +33,29 @@ func (c *Check) testPaths(ctx context.Context) *check.PathTest {
 	}
 	ctx, cancel := context.WithTimeout(ctx, pathCheckTimeout)
 	defer cancel()
-	sources, records := c.listPathSources(), c.src.Registry.Snapshot()
-	test := samplePaths(c.src.Node, records, sources)
+	sources := c.listPathSources()
+	test := pathSampler{self: c.src.Node, mode: c.src.PortMode(), sources: sources, listTargetPorts: c.src.Kube.TargetPorts}.sample(c.src.Registry.Snapshot())
+	var running sync.WaitGroup
+	running.Go(func() { test.FromNode = c.runAttempts(ctx, test.FromNode, nil, servesMeshName) })
+	running.Go(func() { test.FromPods = c.runAttempts(ctx, test.FromPods, sources, servesServices) })
+	running.Go(func() { test.Trial = c.runAttempts(ctx, test.Trial, sources, servesServices) })
+	running.Wait()
+	return &test
+}
+
+// runAttempts opens the connections and diagnoses their failures. It omits those whose pods have left in the meantime.
+func (c *Check) runAttempts(ctx context.Context, attempts []netpath.Attempt, sources []model.Pod, isTarget func(model.Endpoint) bool) []netpath.Attempt {
 	namespaces := map[string]string{}
 	for _, p := range sources {
 		namespaces[p.Namespace+"/"+p.Name] = p.Netns
 	}
-	var running sync.WaitGroup
-	running.Go(func() {
-		connectAll(ctx, test.FromNode, nil)
-		test.FromNode = c.paths.dropDeparted(test.FromNode, servesMeshName)
-		c.paths.diagnoseFailures(ctx, test.FromNode)
-	})
-	connectAll(ctx, test.FromPods, namespaces)
+	connectAll(ctx, attempts, namespaces)
 	remaining := c.listPathSources()
-	test.FromPods = slices.DeleteFunc(c.paths.dropDeparted(test.FromPods, servesServices), func(a netpath.Attempt) bool {
-		return !slices.ContainsFunc(remaining, func(p model.Pod) bool { return p.Netns == namespaces[a.From] })
+	attempts = slices.DeleteFunc(c.paths.dropDeparted(attempts, isTarget), func(a netpath.Attempt) bool {
+		return a.From != "" && !slices.ContainsFunc(remaining, func(p model.Pod) bool { return p.Netns == namespaces[a.From] })
 	})
-	c.paths.diagnoseFailures(ctx, test.FromPods)
-	running.Wait()
-	return &test
+	c.paths.diagnoseFailures(ctx, attempts)
+	return attempts
 }
 
 // listPathSources returns the local pods from whose network namespaces Envoy calls Kubernetes Services.
@@ -71,26 +74,72 @@ func servesServices(ep model.Endpoint) bool {
 	return ep.Metadata[model.ServicesKey] != "" && !isDraining(ep)
 }
 
-// samplePaths selects the connections from the node self, without their results.
-func samplePaths(self string, records []model.Endpoint, sources []model.Pod) check.PathTest {
-	isServicesTarget := func(ep model.Endpoint) bool { return len(sources) > 0 && servesServices(ep) }
+// pathSampler selects the test connections from the node self and from its pods.
+type pathSampler struct {
+	self    string
+	mode    model.PortMode
+	sources []model.Pod
+	// listTargetPorts is KubeServices.TargetPorts.
+	listTargetPorts func([]netip.Addr) []uint16
+}
+
+// sample returns the connections without their results.
+func (s pathSampler) sample(records []model.Endpoint) check.PathTest {
+	isServicesTarget := func(ep model.Endpoint) bool { return len(s.sources) > 0 && servesServices(ep) }
 	nodes := map[string]bool{}
 	for _, ep := range records {
-		if ep.Node != self && (servesMeshName(ep) || isServicesTarget(ep)) {
+		if ep.Node != s.self && (servesMeshName(ep) || isServicesTarget(ep)) {
 			nodes[ep.Node] = true
 		}
 	}
-	test, selected := check.PathTest{Nodes: len(nodes)}, netpath.SelectNodes(nodes, self, maxCheckedNodes)
+	test, selected := check.PathTest{Mode: s.mode, Nodes: len(nodes)}, netpath.SelectNodes(nodes, s.self, maxCheckedNodes)
 	for _, ep := range listRepresentatives(records, selected, servesMeshName) {
 		test.FromNode = append(test.FromNode, netpath.Attempt{Pod: podName(ep), Node: ep.Node, Address: netip.AddrPortFrom(ep.Addresses[0], port.MeshInbound)})
 	}
 	for _, ep := range listRepresentatives(records, selected, isServicesTarget) {
-		if from := chooseSource(sources, ep); from != "" {
-			test.FromPods = append(test.FromPods, netpath.Attempt{From: from, Pod: podName(ep), Node: ep.Node, Address: netip.AddrPortFrom(ep.Addresses[0], port.ServicesInbound)})
+		if from := chooseSource(s.sources, ep); from != "" {
+			s.addPodAttempts(&test, from, ep)
 		}
 	}
-	test.FromNode, test.FromPods = netpath.Sample(test.FromNode, maxCheckedPods), netpath.Sample(test.FromPods, maxCheckedPods)
+	for _, attempts := range []*[]netpath.Attempt{&test.FromNode, &test.FromPods, &test.Trial} {
+		*attempts = netpath.Sample(*attempts, maxCheckedPods)
+	}
 	return test
+}
+
+// addPodAttempts adds the connection that Envoy opens to a pod, and the one that it would open after the next move.
+func (s pathSampler) addPodAttempts(test *check.PathTest, from string, ep model.Endpoint) {
+	attempt := func(number uint16) netpath.Attempt {
+		return netpath.Attempt{From: from, Pod: podName(ep), Node: ep.Node, Address: netip.AddrPortFrom(ep.Addresses[0], number)}
+	}
+	number, ok := s.chooseTargetPort(ep)
+	if s.mode.DialsTarget() {
+		if ok {
+			test.FromPods = append(test.FromPods, attempt(number))
+		}
+		return
+	}
+	test.FromPods = append(test.FromPods, attempt(port.ServicesInbound))
+	if ok && acceptsMarker(ep) {
+		test.Trial = append(test.Trial, attempt(number))
+	}
+}
+
+// chooseTargetPort returns a port that a pod is known to serve. Firewalls may block any other port deliberately.
+func (s pathSampler) chooseTargetPort(ep model.Endpoint) (uint16, bool) {
+	numbers := slices.Clone(s.listTargetPorts(ep.Addresses))
+	for _, p := range ep.Ports {
+		if p.Health == model.Healthy {
+			numbers = append(numbers, p.Number)
+		}
+	}
+	closed := model.ParseClosedPorts(ep.Addresses, ep.Metadata[model.ServicesKey])
+	for _, n := range numbers {
+		if !slices.Contains(closed, netip.AddrPortFrom(ep.Addresses[0], n)) && !slices.Contains(port.Reserved(), n) {
+			return n, true
+		}
+	}
+	return 0, false
 }
 
 // listRepresentatives returns one target for each service on each of the nodes, because replicas have the same policies.

@@ -24,7 +24,8 @@ func TestSamplePaths(t *testing.T) {
 	}
 	stranger, onlyIPv6, peer := newPod("s", "10.1.0.1"), newPod("v6", "fd00::1"), newPod("p", "10.1.0.2")
 	stranger.Namespace, peer.Name = "other", "peer"
-	got := samplePaths("node996", records, []model.Pod{stranger, onlyIPv6, peer})
+	sampler := pathSampler{self: "node996", sources: []model.Pod{stranger, onlyIPv6, peer}, listTargetPorts: func([]netip.Addr) []uint16 { return nil }}
+	got := sampler.sample(records)
 	if got.Nodes != 998 {
 		t.Errorf("%d other nodes", got.Nodes)
 	}
@@ -39,7 +40,8 @@ func TestSamplePaths(t *testing.T) {
 			t.Errorf("%q: pods by node: %v", want, byNode)
 		}
 	}
-	if got := samplePaths("node996", records, nil); len(got.FromPods) > 0 {
+	sampler.sources = nil
+	if got := sampler.sample(records); len(got.FromPods) > 0 {
 		t.Errorf("without a source pod: %+v", got.FromPods)
 	}
 }
@@ -69,5 +71,35 @@ func TestDropDeparted(t *testing.T) {
 	}
 	if got := (pathDiagnoser{registry: records}).dropDeparted(attempts, servesMeshName); len(got) != 1 || got[0].Pod != "default/running" {
 		t.Errorf("got %+v, want only the running pod", got)
+	}
+}
+
+// check dials a port that the pod serves. With 15009, that is only a trial, and only for pods that accept the marker.
+func TestSampleTargetPorts(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		node, record model.PortMode
+		targetPorts  []uint16
+		want         string
+	}{
+		{model.PortMode15009, model.PortModeOlder, []uint16{90}, "[15009] []"},
+		{model.PortMode15009, model.PortMode15009, []uint16{90}, "[15009] [90]"},
+		{model.PortModeBoth, model.PortMode15009, []uint16{90}, "[90] []"},
+		{model.PortModeTarget, model.PortModeTarget, []uint16{80, 90}, "[90] []"},
+		{model.PortModeTarget, model.PortModeTarget, nil, "[] []"},
+	} {
+		ep := newRecord(newPod("server", "10.2.0.1"))
+		ep.Node, ep.Ports, ep.Metadata = "node2", nil, map[string]string{model.ServicesKey: "closed=80", model.PortModeKey: string(tt.record)}
+		sampler := pathSampler{self: "node1", mode: tt.node, sources: []model.Pod{newPod("client", "10.1.0.1")}, listTargetPorts: func([]netip.Addr) []uint16 { return tt.targetPorts }}
+		test := sampler.sample([]model.Endpoint{ep})
+		listPorts := func(attempts []netpath.Attempt) (ports []uint16) {
+			for _, a := range attempts {
+				ports = append(ports, a.Address.Port())
+			}
+			return ports
+		}
+		if got := fmt.Sprint(listPorts(test.FromPods), listPorts(test.Trial)); got != tt.want {
+			t.Errorf("%+v: got %s", tt, got)
+		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"net/netip"
+	"slices"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/dns"
@@ -46,7 +47,7 @@ func (c *Status) Collect(ctx context.Context) status.Document {
 		Envoy:    []status.Envoy{}, NACKs: []status.NACK{}, Attachments: []status.Attachment{}, Outside: []status.OutsidePod{}, Services: []status.Service{},
 		Unknown: c.src.Mesh.Asked(), Bypasses: c.src.ListBypasses(bypass.Selector{}), Unreachable: c.src.listUnreachable(),
 	}
-	doc.Ready = doc.Missing == ""
+	doc.Ready, doc.ServicesPort = doc.Missing == "", c.src.PortMode()
 	doc.Registry.Problem = cmp.Or(status.ErrorText(c.src.Registry.Health()), c.src.Cluster.checkPodsSynced())
 	addEnvoy(&doc, c.src.XDS.Status(), c.src.Handover.Status(ctx))
 	st := c.src.DNS.Status()
@@ -161,7 +162,7 @@ func (s *Sources) describeAccess(p model.Pod) status.Access {
 	if p.Access.Unknown {
 		return status.Access{Problem: "its access rule was lost with the registrar's state, and cannot be restored from its annotations: correct them, or recreate the pod"}
 	}
-	out := status.Access{Rule: p.Access.Rule, DryRun: p.Access.DryRun, Problem: s.Mesh.AccessProblem(p.Key)}
+	out := status.Access{Rule: p.Access.Rule, DryRun: p.Access.DryRun, Problem: s.Mesh.AccessProblem(p.Key), HostnameRefusal: s.describeHostnameRefusal(p)}
 	if len(out.Rule)+len(out.DryRun) > 0 {
 		out.Service = p.ReportedName()
 	}
@@ -172,4 +173,18 @@ func (s *Sources) describeAccess(p model.Pod) status.Access {
 		}
 	}
 	return out
+}
+
+// describeHostnameRefusal returns the value of status.Access.HostnameRefusal for a local pod.
+func (s *Sources) describeHostnameRefusal(p model.Pod) string {
+	if !p.Access.Isolated || s.Cluster == nil || len(p.Ports) == 0 || p.Access.Unknown || !p.Access.RefusesHostnames(s.PortMode()) {
+		return ""
+	}
+	var w model.Workload
+	workloads, _ := s.Cluster.Source.Pods()
+	if i := slices.IndexFunc(workloads, func(w model.Workload) bool { return w.ObjectUID == p.UID }); i >= 0 {
+		w = workloads[i]
+	}
+	return cmp.Or(admission.DescribeIsolation(p, w, model.PortModeTarget),
+		"the pod refuses calls to its mesh hostnames until its registrar has read its NetworkPolicies: try again")
 }

@@ -70,6 +70,9 @@ func describeCallers(r reading.Reading, pod reading.Pod, port uint16) callersVie
 	}
 	entry := a.Rule.Find(port)
 	out := callersView{Callers: entry.Callers.String(), Origin: entry.Origin.String()}
+	if a.HostnameRefusal != "" {
+		out.Callers, out.Origin = out.Callers+", except by hostname", a.HostnameRefusal
+	}
 	if proposed := a.DryRun.Find(port).Callers; len(a.DryRun) > 0 && !proposed.Equal(entry.Callers) {
 		out.DryRun = proposed.String()
 	}

@@ -91,7 +91,7 @@ func (a Answer) addDoubt(doubt string) Answer {
 
 func (d endpoint) mayHaveRule() bool {
 	rule := *d.rule
-	return rule == nil || rule.Problem != "" || rule.Invalid != "" || rule.DryRun != nil || rule.Entry.Origin != access.Origin{}
+	return rule == nil || rule.Problem != "" || rule.Refusal != "" || rule.Invalid != "" || rule.DryRun != nil || rule.Entry.Origin != access.Origin{}
 }
 
 func (t callTarget) judgeCall(d endpoint) ruling {
@@ -104,6 +104,8 @@ func (t callTarget) judgeCall(d endpoint) ruling {
 		}
 	case rule.Problem != "":
 		return ruling{note: rule.Problem, doubt: d.Pod + ": " + rule.Problem}
+	case rule.Refusal != "":
+		return ruling{note: "refuses calls to its mesh hostnames", denial: d.Pod + ": " + rule.Refusal}
 	}
 	entry := describeEntry(rule.Entry)
 	switch admits, known := t.caller.isAdmitted(d, rule.Entry); {

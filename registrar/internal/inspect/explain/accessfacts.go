@@ -16,6 +16,8 @@ type PortAccess struct {
 	DryRun *access.Entry `json:"dryRun,omitempty"`
 	// Problem is why the pod's node may enforce a different rule.
 	Problem string `json:"problem,omitempty"`
+	// Refusal is status.Access.HostnameRefusal, if the call is for a mesh hostname.
+	Refusal string `json:"refusal,omitempty"`
 	// Service is as in status.Access.
 	Service string `json:"service,omitempty"`
 	// Invalid describes a mistake in the pod's current access annotations, which are then not in force.
@@ -96,6 +98,9 @@ func (d endpoint) setRule(call access.Call, pod status.Attachment) {
 	rule := &PortAccess{Entry: a.Rule.Decide(call).Entry, Problem: a.Problem, Service: a.Service}
 	if i := slices.IndexFunc(pod.Problems, func(p status.Problem) bool { return p.Reason == status.ReasonInvalidAccess }); i >= 0 {
 		rule.Invalid = pod.Problems[i].Message
+	}
+	if d.byHostname {
+		rule.Refusal = a.HostnameRefusal
 	}
 	if len(a.DryRun) > 0 {
 		rule.DryRun = new(a.DryRun.Decide(call).Entry)

@@ -57,6 +57,7 @@ func (f Facts) convertPod(p *Pod) endpoint {
 		address:     netip.AddrPortFrom(p.Address, f.Port()),
 		selected:    p.Assigned && healthy && !f.callsOwnName(),
 		healthy:     healthy,
+		byHostname:  true,
 		mayBeClosed: p.isUnhealthy(),
 		mayLackKey:  isMeant && (p.Outside || p.Protocol == "" || p.isUnhealthy()),
 		needsQuery:  p.Assigned || p.isUnhealthy(),

@@ -186,7 +186,7 @@ func (f Facts) checkKubeCapture() Step {
 	var refused []string
 	for _, e := range f.Kube.Endpoints {
 		if e.Unreachable {
-			refused = append(refused, e.Pod)
+			refused = append(refused, e.formatRefused())
 		}
 	}
 	switch {

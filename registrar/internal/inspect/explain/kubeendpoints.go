@@ -39,7 +39,7 @@ func (f Facts) checkKubeEndpoints() Step {
 	case called == 0:
 		s.Fault = fmt.Sprintf("connections to %s are refused, because no endpoint is usable: %s: %s", k.describePort(number), endpoints[0].formatName(),
 			endpoints[0].Withheld+endpoints[0].formatListeners())
-	case k.Direct && slices.Contains(port.Reserved(), number):
+	case k.Direct && (slices.Contains(port.Reserved(), number) || number == port.ServicesMarked && k.PortMode.DialsTarget()):
 		s.Fault = fmt.Sprintf("port %d is reserved for the mesh, and other pods cannot call it: move the application to another port", number)
 	case endpoints[0].refuses():
 		s.Fault = endpoints[0].formatName() + ": " + endpoints[0].describeClosed()
@@ -101,6 +101,14 @@ func (e KubeEndpoint) rank() int {
 func (e KubeEndpoint) refuses() bool { return e.Withheld == "" && e.IsClosed() }
 
 func (e KubeEndpoint) formatName() string { return cmp.Or(e.Pod, e.Target.Addr().String()) }
+
+// formatRefused names what the mesh refuses connections to, if Unreachable is set.
+func (e KubeEndpoint) formatRefused() string {
+	if e.OnlyPortRefused {
+		return fmt.Sprintf("port %d of %s", e.Target.Port(), e.Pod)
+	}
+	return e.Pod
+}
 
 func (e KubeEndpoint) formatLocation() string {
 	return Pod{Name: cmp.Or(e.Pod, "address"), Address: e.Target.Addr(), Node: e.Node}.formatLocation()

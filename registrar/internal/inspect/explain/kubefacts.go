@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
 // Kube holds the facts of a call to a Kubernetes Service or to a pod's address.
@@ -18,6 +19,8 @@ type Kube struct {
 	Direct bool `json:"direct,omitempty"`
 	// Endpoints are the endpoints of the Service's port, or the addresses to which the client may connect directly.
 	Endpoints []KubeEndpoint `json:"endpoints,omitempty"`
+	// PortMode is the value of services.port on the caller's node. Registrars up to v0.3.0 omit it.
+	PortMode model.PortMode `json:"portMode,omitempty"`
 	// Domain is the cluster domain in the called name, if it has one.
 	Domain string `json:"domain,omitempty"`
 	// Bypasses are the caller's plaintext connections that are older than the label, to any target.
@@ -60,6 +63,8 @@ type KubeEndpoint struct {
 	Withheld string `json:"withheld,omitempty"`
 	// Unreachable is true if the mesh refuses the caller's new connections to the pod IP, because it does not respond.
 	Unreachable bool `json:"unreachable,omitempty"`
+	// OnlyPortRefused is true if that refusal does not cover the pod's other ports.
+	OnlyPortRefused bool `json:"onlyPortRefused,omitempty"`
 	// Listening says whether an application listens on Target. It is nil if that is not known.
 	Listening *bool `json:"listening,omitempty"`
 	// OnDemand is set instead of Listening if nothing listens now, but the port counts as open.

@@ -2,7 +2,6 @@ package explain
 
 import (
 	"fmt"
-	"net/netip"
 	"strconv"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
@@ -74,7 +73,7 @@ func (k *Kube) convertEndpoint(e *KubeEndpoint, caller string, bypassed bool) en
 	}
 	if !bypassed && !e.Plaintext {
 		out.transport = MutualTLS
-		out.tunnel = netpath.Attempt{From: caller, Pod: e.Pod, Node: e.Node, Address: netip.AddrPortFrom(e.Target.Addr(), port.ServicesInbound)}
+		out.tunnel = netpath.Attempt{From: caller, Pod: e.Pod, Node: e.Node, Address: netpath.ChooseAddress(k.PortMode, e.Target)}
 	}
 	// The packet filter passes loopback traffic, and leaves the mesh's ports to Envoy.
 	isExempt := k.Direct && (e.Pod == caller || e.Target.Port() == port.MeshInbound || e.Target.Port() == port.ServicesInbound)

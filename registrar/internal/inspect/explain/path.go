@@ -33,7 +33,7 @@ func (t callTarget) checkPath(report *netpath.Report, node string) Step {
 	if attempts[0].Peer != "" {
 		endpoints = "ingresses"
 	} else {
-		endpoints += fmt.Sprintf(" on port %d", attempts[0].Address.Port())
+		endpoints += " on " + netpath.FormatPorts(attempts)
 	}
 	others := slices.DeleteFunc(slices.Clone(attempts), func(a netpath.Attempt) bool { return a.Result == model.DialConnected })
 	s.Text = fmt.Sprintf("%s connects to %d of %d %s", from, len(attempts)-len(others), len(attempts), endpoints)
@@ -51,8 +51,20 @@ func (t callTarget) checkPath(report *netpath.Report, node string) Step {
 	failed := slices.DeleteFunc(netpath.ListFailures(attempts), func(a netpath.Attempt) bool { return a.Diagnosis != nil && a.Diagnosis.Gone })
 	if len(failed) > 0 {
 		s.Fault = fmt.Sprintf("%s cannot connect to %d of %d %s: %s", from, len(failed), len(attempts), endpoints, failed[0].DescribeFailure())
+		s.Fault += t.describeLaterRefusal(failed[0].Pod)
 	}
 	return s
+}
+
+// describeLaterRefusal says that an unreachable pod would refuse the call anyway, or returns "". The same policy usually
+// causes both, and opening the port would not be enough.
+func (t callTarget) describeLaterRefusal(pod string) string {
+	for _, d := range t.listDestinations() {
+		if rule := *d.rule; d.Pod == pod && rule != nil && rule.Refusal != "" {
+			return "; in addition, " + rule.Refusal
+		}
+	}
+	return ""
 }
 
 // describeUntried returns a note if the call has endpoints without TLS.

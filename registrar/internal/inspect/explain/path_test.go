@@ -7,6 +7,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/netpath"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -72,6 +73,41 @@ func TestPathToService(t *testing.T) {
 	})
 }
 
+// A connection to a target port names a changed TTL only if no policy explains its failure.
+func TestPathToTargetPort(t *testing.T) {
+	t.Parallel()
+	const fails = "fails [] shop/client cannot connect to 1 of 3 pods on port 8080"
+	policy := &netpath.Diagnosis{Ingress: model.PolicyEffect{Lacking: []string{"shop/in"}}}
+	runKubeCases(t, func(f *explain.Facts) { f.Kube.PortMode = model.PortModeTarget }, map[string]kubeCase{
+		"changed TTL": {
+			func(f *explain.Facts) {
+				failPath(model.DialUnconfirmed, policy)(f)
+				f.Path.Attempts[2].AcceptsMarker = true
+			},
+			fails, "the network changes TTLs or has more than 31 hops, or the pod's own NAT rule redirects port 8080",
+		},
+		"older pod": {failPath(model.DialUnconfirmed, nil), fails, "upgrade its node"},
+		"refused":   {failPath(model.DialRefused, nil), fails, "the network may change TTLs"},
+		"rejected":  {failPath(model.DialRefused, policy), fails, "shop/in lack port 8080: allow TCP port 8080 from shop/client\n"},
+	})
+}
+
+// A pod that refuses its hostnames denies only those calls, and is named even if the policy also blocks the path.
+func TestHostnameRefusal(t *testing.T) {
+	t.Parallel()
+	refuse := func(f *explain.Facts) {
+		for _, pod := range f.ListCalledPods() {
+			f.SetRule(pod, status.Access{HostnameRefusal: "it is isolated"})
+		}
+	}
+	byHostname := func(f *explain.Facts) { *f = newWorkingFacts(t, "payments:9090"); refuse(f) }
+	runKubeCases(t, keepFacts, map[string]kubeCase{
+		"Service":  {refuse, "works", ""},
+		"hostname": {byHostname, "", "default/payments-1: it is isolated"},
+		"blocked":  {func(f *explain.Facts) { byHostname(f); failPath(model.DialTimedOut, nil)(f) }, "fails", "; in addition, it is isolated"},
+	})
+}
+
 // No connection goes to an application, to an address that only the user named, or to a pod that gets no calls.
 func TestPathTargets(t *testing.T) {
 	t.Parallel()
@@ -86,6 +122,7 @@ func TestPathTargets(t *testing.T) {
 		"plaintext import": {mesh, func(f *explain.Facts) { importService(f); f.Service.Route.Plaintext = true }, ""},
 		"withheld":         {keepFacts, func(f *explain.Facts) { f.Kube.Endpoints[0].Withheld = "not Ready" }, "10.1.0.2:15009 10.1.0.3:15009"},
 		"not carried":      {keepFacts, func(f *explain.Facts) { f.Kube.Service.NotCarried = "affinity" }, ""},
+		"target port":      {callAddress, func(f *explain.Facts) { f.Kube.PortMode = model.PortModeBoth }, "10.1.0.2:8080"},
 		"pod address":      {callAddress, keepFacts, "10.1.0.2:15009"},
 		"other address":    {callAddress, func(f *explain.Facts) { leaveMesh(&f.Kube.Endpoints[0]) }, ""},
 	} {

@@ -49,6 +49,8 @@ type endpoint struct {
 	mayLackKey bool
 	// needsQuery is true if the registrar on the pod's node may know more about the call.
 	needsQuery bool
+	// byHostname is true if the call is for a mesh hostname.
+	byHostname bool
 	// rule points to the endpoint's Access in the Facts. It is nil if no access rule of this mesh applies.
 	rule **PortAccess
 }

@@ -1,5 +1,5 @@
 // Package netpath selects and describes the TCP connections with which explain and check test the network between a
-// caller and Envoy's inbound ports. It performs no I/O.
+// caller and the server's Envoy. It performs no I/O.
 package netpath
 
 import (
@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -35,6 +37,9 @@ type Attempt struct {
 	Peer    string         `json:"peer,omitempty"`
 	Address netip.AddrPort `json:"address"`
 
+	// AcceptsMarker is true if the result is unconfirmed although the pod's record says that it accepts the marker.
+	AcceptsMarker bool `json:"acceptsMarker,omitempty"`
+
 	Result model.DialResult `json:"result"`
 	// Error is why the result is unknown.
 	Error string `json:"error,omitempty"`
@@ -57,6 +62,41 @@ type Diagnosis struct {
 // ListFailures returns the attempts that prove an address unreachable.
 func ListFailures(attempts []Attempt) []Attempt {
 	return slices.DeleteFunc(slices.Clone(attempts), func(a Attempt) bool { return !a.Result.IsFailure() })
+}
+
+// ChooseAddress returns the address that Envoy dials for mutual TLS to a Service's endpoint or a pod IP.
+func ChooseAddress(mode model.PortMode, target netip.AddrPort) netip.AddrPort {
+	if mode.DialsTarget() {
+		return target
+	}
+	return netip.AddrPortFrom(target.Addr(), port.ServicesInbound)
+}
+
+// isMarked reports whether the connection goes to an application's port, where only its TTL leads it to Envoy.
+func (a Attempt) isMarked() bool {
+	return a.From != "" && a.Address.Port() != port.MeshInbound && a.Address.Port() != port.ServicesInbound
+}
+
+// IsDenied reports whether a NetworkPolicy explains the failure. A policy never explains a response without the marker.
+func (a Attempt) IsDenied() bool {
+	d := a.Diagnosis
+	return d != nil && a.Result != model.DialUnconfirmed && (d.Ingress.Restricts() || d.Egress.Restricts())
+}
+
+// IsOutage reports whether the connection failed although the Kubernetes API says that both pods run, and that no
+// NetworkPolicy separates them.
+func (a Attempt) IsOutage() bool {
+	d := a.Diagnosis
+	return a.Result.IsFailure() && d != nil && d.Error == "" && !d.Gone && !d.Unready && !a.IsDenied()
+}
+
+// FormatPorts names the dialed ports of at least one attempt, as in "port 80". Pods can have different target ports.
+func FormatPorts(attempts []Attempt) string {
+	first := attempts[0].Address.Port()
+	if slices.ContainsFunc(attempts, func(a Attempt) bool { return a.Address.Port() != first }) {
+		return "the target ports"
+	}
+	return fmt.Sprint("port ", first)
 }
 
 // FormatTarget names the called pod and its node, or the ingress.
@@ -84,8 +124,22 @@ func (a Attempt) DescribeFailure() string {
 		symptom = "was refused"
 	case model.DialNoRoute:
 		symptom = "found no route"
+	case model.DialUnconfirmed:
+		symptom = "got a response without the mesh's TTL"
 	}
 	return fmt.Sprintf("the connection to %s %s: %s", a.FormatTarget(), symptom, a.suggestFix())
+}
+
+// ttlFix is the fix for a network that changes TTLs.
+const ttlFix = "use services.port=15009, rolling out both first if the value is target (see docs/network-policies.md#networks-that-change-the-ttl)"
+
+func (a Attempt) explainUnconfirmed() string {
+	if !a.AcceptsMarker {
+		return "its ServiceEndpoint does not say that it accepts mutual TLS on the application's port: " +
+			"upgrade its node, or look for the reason MeshPortInUse in its events"
+	}
+	return fmt.Sprintf("the network changes TTLs or has more than 31 hops, or the pod's own NAT rule redirects port %d: "+
+		"for such a rule, label the pod %s=false; for such a network, %s", a.Address.Port(), annotation.KeyServices, ttlFix)
 }
 
 func (a Attempt) suggestFix() string {
@@ -98,7 +152,9 @@ func (a Attempt) suggestFix() string {
 		return fmt.Sprintf("check that the ingress runs, and that the firewalls between the meshes allow TCP to %s from all nodes", a.Address)
 	case d.Gone:
 		return "the pod is terminating or was deleted: try again, and check the registrar on its node if this persists"
-	case d.Ingress.Restricts() || d.Egress.Restricts():
+	case a.Result == model.DialUnconfirmed:
+		return a.explainUnconfirmed()
+	case a.IsDenied():
 		causes := slices.Concat(describePolicies(d.Ingress, "ingress", number), describePolicies(d.Egress, "egress", number))
 		fix := fmt.Sprintf("%s: allow TCP port %d from %s", strings.Join(causes, "; "), number, sources)
 		if !d.Ingress.Blocks() && !d.Egress.Blocks() { // the listed peers may include the caller
@@ -107,6 +163,10 @@ func (a Attempt) suggestFix() string {
 		return fix
 	case d.Error != "":
 		return fmt.Sprintf("allow TCP port %d from %s in NetworkPolicies, firewalls and security groups (%s)", number, sources, d.Error)
+	case a.Result == model.DialRefused && a.isMarked():
+		// Without the marker, the connection is plaintext, which an access rule or a closed port refuses.
+		return fmt.Sprintf("check that Envoy runs on the pod's node, and that no firewall rejects TCP port %d; "+
+			"otherwise the network may change TTLs, in which case %s", number, ttlFix)
 	case a.Result == model.DialRefused:
 		return fmt.Sprintf("check that Envoy runs on the pod's node, and that no firewall rejects TCP port %d", number)
 	case a.Result == model.DialNoRoute:

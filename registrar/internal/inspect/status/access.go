@@ -12,6 +12,8 @@ type Access struct {
 	DryRun access.Rule `json:"dryRun,omitempty"`
 	// Service is the name that selects the namespace's keys for this pod. It is empty without a rule or a dry run.
 	Service string `json:"service,omitempty"`
+	// HostnameRefusal is why the pod refuses all calls to its mesh hostnames although it has no rule, and the fix.
+	HostnameRefusal string `json:"hostnameRefusal,omitempty"`
 	// Problem is why the node may enforce a different rule, and the fix.
 	Problem string `json:"problem,omitempty"`
 }

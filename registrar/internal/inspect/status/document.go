@@ -3,6 +3,8 @@ package status
 import (
 	"net/netip"
 	"time"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
 // Document is what `registrar status -o json` prints. Field names are stable.
@@ -21,6 +23,8 @@ type Document struct {
 	// Outside are the pods outside the mesh that have a problem.
 	Outside  []OutsidePod `json:"outside"`
 	Services []Service    `json:"services"`
+	// ServicesPort is the value of services.port that is in force. Registrars up to v0.3.0 omit it.
+	ServicesPort model.PortMode `json:"servicesPort,omitempty"`
 	// KubeServices are the Kubernetes Services of the namespaces with the label aether.io/services.
 	KubeServices []KubeService `json:"kubernetesServices,omitempty"`
 	// KubeServicesProblem is why this node may handle calls to Kubernetes Services with outdated data, and the fix.

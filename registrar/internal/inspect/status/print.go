@@ -28,6 +28,9 @@ func (doc Document) Print(w io.Writer) error {
 	if doc.KubeServicesProblem != "" {
 		printParagraph(t, "Kubernetes Services: "+doc.KubeServicesProblem)
 	}
+	if doc.ServicesPort != "" {
+		printParagraph(t, "services.port: "+string(doc.ServicesPort))
+	}
 	dns := "connected"
 	if !doc.DNS.Connected {
 		dns = "not connected: " + doc.DNS.Problem

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -28,6 +29,8 @@ type Summary struct {
 	Version string    `json:"version,omitempty"`
 	// Envoy lists the versions of the connected Envoys. There can be two during an upgrade.
 	Envoy []string `json:"envoy,omitempty"`
+	// ServicesPort is as in Document.
+	ServicesPort string `json:"servicesPort,omitempty"`
 	Counts
 	// Problems lists the problems of the node itself.
 	Problems []string `json:"problems,omitempty"`
@@ -45,7 +48,7 @@ type Counts struct {
 
 // Summarize returns the node's row in the status of a cluster.
 func (doc Document) Summarize() Summary {
-	s := Summary{Node: doc.Node, State: NodeReady, Version: doc.Version, Counts: doc.count(), Problems: doc.listNodeProblems()}
+	s := Summary{Node: doc.Node, State: NodeReady, Version: doc.Version, ServicesPort: string(doc.ServicesPort), Counts: doc.count(), Problems: doc.listNodeProblems()}
 	if !doc.Ready {
 		s.State = NodeNotReady
 	}
@@ -133,6 +136,7 @@ func NewCluster(nodes []Summary) Cluster {
 func (c Cluster) Print(w io.Writer) error {
 	out := bufio.NewWriter(w)
 	c.Totals.print(out)
+	c.printServicesPort(out)
 	t := NewTable()
 	t.AddRow(nil, "NODE", "STATE", "VERSION", "ENVOY", "PODS", "POD PROBLEMS", "SERVICES")
 	for _, n := range c.Nodes {
@@ -148,6 +152,26 @@ func (c Cluster) Print(w io.Writer) error {
 	}
 	t.Print(out)
 	return out.Flush()
+}
+
+// printServicesPort writes the value of services.port, and the nodes that have each value if they differ.
+func (c Cluster) printServicesPort(w io.Writer) {
+	nodes, stating := map[string][]string{}, 0
+	for _, n := range c.Nodes {
+		if n.ServicesPort != "" {
+			nodes[n.ServicesPort] = append(nodes[n.ServicesPort], n.Node)
+			stating++
+		}
+	}
+	values := slices.Sorted(maps.Keys(nodes))
+	if len(values) > 1 || stating < len(c.Nodes) {
+		for i, value := range values {
+			values[i] += " on " + JoinNames(nodes[value])
+		}
+	}
+	if len(values) > 0 {
+		printParagraph(w, "services.port: "+strings.Join(values, "; "))
+	}
 }
 
 func (t Totals) print(w io.Writer) {

@@ -14,19 +14,25 @@ type Unreachable struct {
 	Pod       string     `json:"pod"`
 	ServerPod string     `json:"serverPod"`
 	Address   netip.Addr `json:"address"`
+	// Port is the refused port, or 0 if all ports are refused.
+	Port uint16 `json:"port,omitempty"`
 	// Caller and Service are as in Bypass.
 	Caller  string `json:"caller"`
 	Service string `json:"service"`
 }
 
-// DescribeUnreachable returns a finding with its fix for each server pod, sorted.
+// DescribeUnreachable returns a finding with its fix for each server pod and port, sorted.
 func DescribeUnreachable(all []Unreachable) (texts []string) {
 	callers := map[string][]string{}
 	for _, u := range all {
-		callers[u.ServerPod] = append(callers[u.ServerPod], u.Pod)
+		server := "pod " + u.ServerPod
+		if u.Port != 0 {
+			server = fmt.Sprintf("port %d of %s", u.Port, server)
+		}
+		callers[server] = append(callers[server], u.Pod)
 	}
 	for _, server := range slices.Sorted(maps.Keys(callers)) {
-		texts = append(texts, fmt.Sprintf("pod %s does not respond to %s, so the mesh refuses new connections to its pod IP without counting them: "+
+		texts = append(texts, fmt.Sprintf("%s does not respond to %s, so the mesh refuses new connections to it by pod IP without counting them: "+
 			"check that pod's node, and the network policies and firewalls between the pods", server, JoinNames(slices.Compact(slices.Sorted(slices.Values(callers[server]))))))
 	}
 	return texts

@@ -37,6 +37,8 @@ type Recent struct {
 	// Delayed counts the connections among Calls that an HTTP port held while it waited for a request. It is 0 if the
 	// caller also gets HTTP responses from the port, because HTTP clients leave spare connections unused.
 	Delayed uint64 `json:"delayed,omitempty"`
+	// BadCertificate is set if a certificate was rejected in any of the failed calls. Envoy counts that only for HTTP.
+	BadCertificate bool `json:"badCertificate,omitempty"`
 	// Undated is set for the calls of the first sample, which may be hours older than Time.
 	Undated bool `json:"undated,omitempty"`
 	// Partial is Call.Partial.
@@ -91,12 +93,8 @@ func (r *Recorder) List(ctx context.Context) ([]Recent, error) {
 func (r *Recorder) addSample(now time.Time, c Counters) {
 	maps.DeleteFunc(r.recent, func(_ Flow, recent Recent) bool { return now.Sub(recent.Time) >= recentTimeout })
 	calls, refusals := indexCalls(c.Calls), indexRefusals(c.Refusals)
-	rejected := map[Flow]uint64{}
-	for key, n := range refusals {
-		if !key.Failed {
-			rejected[Flow{Caller: key.Caller, Service: key.Service, Port: key.Port}] += subtractCounter(n, r.refusals[key])
-		}
-	}
+	rejected := r.sumNewRefusals(refusals, func(key Refusal) bool { return !key.Failed })
+	badCertificates := r.sumNewRefusals(refusals, func(key Refusal) bool { return key.Reason == outcome.ReasonOtherIdentity })
 	for flow, call := range calls {
 		d := subtractCall(call, r.calls[flow])
 		// A connection counts when it opens. Otherwise the close of an old connection would hide newer failures.
@@ -104,7 +102,8 @@ func (r *Recorder) addSample(now time.Time, c Counters) {
 		if wasOpen := int64(r.calls[flow].Open); wasOpen <= passed { // otherwise they belonged to a replaced Envoy
 			passed -= wasOpen
 		}
-		refused := rejected[Flow{Caller: flow.Caller, Service: flow.Service, Port: flow.Port}]
+		anyProtocol := Flow{Caller: flow.Caller, Service: flow.Service, Port: flow.Port}
+		refused := rejected[anyProtocol]
 		if flow.Plaintext { // only the mesh rejects calls
 			refused = 0
 		}
@@ -119,7 +118,7 @@ func (r *Recorder) addSample(now time.Time, c Counters) {
 		case count > 0:
 			r.recent[flow] = Recent{
 				Flow: flow, Time: now, Calls: count, Failed: d.failed, Failures: d.failures, Silent: silent, Delayed: delayed,
-				Undated: r.calls == nil, Partial: call.Partial,
+				Undated: r.calls == nil, Partial: call.Partial, BadCertificate: badCertificates[anyProtocol] > 0,
 			}
 		case last.Silent && !silent: // Envoy counts a connection's bytes a moment after the connection
 			last.Silent = false
@@ -131,6 +130,17 @@ func (r *Recorder) addSample(now time.Time, c Counters) {
 		}
 	}
 	r.calls, r.refusals = calls, refusals
+}
+
+// sumNewRefusals counts the selected refusals since the last sample, by flow without its protocol.
+func (r *Recorder) sumNewRefusals(refusals map[Refusal]uint64, selects func(Refusal) bool) map[Flow]uint64 {
+	sums := map[Flow]uint64{}
+	for key, n := range refusals {
+		if selects(key) {
+			sums[Flow{Caller: key.Caller, Service: key.Service, Port: key.Port}] += subtractCounter(n, r.refusals[key])
+		}
+	}
+	return sums
 }
 
 // isSilent reports whether a raw TCP flow has gained neither data from the server nor an open connection.

@@ -113,3 +113,19 @@ func TestRecorderRun(t *testing.T) {
 		}
 	})
 }
+
+// A rejected certificate marks only the sample that has it.
+func TestRecorderNotesBadCertificate(t *testing.T) {
+	t.Parallel()
+	flow, r := Flow{Caller: "shop/a", Service: "shop/web", Port: "80", Protocol: "http"}, NewRecorder(nil)
+	for i, want := range []bool{true, false} {
+		failed := uint64(i + 1)
+		r.addSample(time.Now(), Counters{
+			Calls:    []Call{{Flow: flow, Results: map[string]uint64{"503": failed}, Failures: map[outcome.Failure]uint64{outcome.PodNotReached: failed}}},
+			Refusals: []Refusal{{Caller: flow.Caller, Service: flow.Service, Port: flow.Port, Reason: outcome.ReasonOtherIdentity, Count: 1, Failed: true}},
+		})
+		if got := r.recent[flow]; got.Failed != 1 || got.BadCertificate != want {
+			t.Errorf("sample %d: got %+v", i, got)
+		}
+	}
+}

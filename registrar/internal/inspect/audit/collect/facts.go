@@ -53,6 +53,8 @@ type Pod struct {
 	Traffic inbound.Traffic
 	// Connected are the plaintext clients that have an open connection, which may be older than Traffic.
 	Connected []inbound.Client
+	// HostnameRefusal is as in status.Access.
+	HostnameRefusal string
 	// Err is why Traffic or Connected could not be read.
 	Err error
 }
@@ -123,7 +125,7 @@ func (f Facts) describeLimits(namespace string) (problems, warnings []string) {
 // describePod returns a pod's part of its service, without the callers.
 func (f Facts) describePod(p Pod) audit.Service {
 	key := findService(p.Pod)
-	s := audit.Service{Namespace: key.Namespace, Name: key.Name, Since: f.Since, NewestPod: p.Since}
+	s := audit.Service{Namespace: key.Namespace, Name: key.Name, Since: f.Since, NewestPod: p.Since, HostnameRefusal: p.HostnameRefusal}
 	if !p.Access.Unknown {
 		s.Rules = []audit.Rules{{Rule: p.Access.Rule, DryRun: p.Access.DryRun}}
 	}

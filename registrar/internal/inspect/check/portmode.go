@@ -1,0 +1,144 @@
+package check
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/netpath"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
+)
+
+const (
+	portModeName = "services.port"
+	portModeDocs = "docs/network-policies.md#move-to-the-target-port"
+)
+
+// checkPortMode reports the next value of services.port, unless the node has the last value and no problem. Every value is
+// supported, so the obstacles to a move are only notes.
+func (f NodeFacts) checkPortMode() []Result {
+	mode := f.Status.ServicesPort
+	out := NewResult(portModeName, f.PortRefusal, describeModeConflict(mode, f.Records))
+	var next model.PortMode
+	var obstacles []string
+	switch mode {
+	case model.PortMode15009:
+		next, obstacles = model.PortModeBoth, []string{f.OldEnvoy, describeOlderPods(f.Records), f.Paths.describeTrialFailure()}
+	case model.PortModeBoth:
+		next, obstacles = model.PortModeTarget, []string{describeLaggingNodes(f.Records), describeIsolatedPods(f.Status.Attachments)}
+	case model.PortModeOlder, model.PortModeTarget:
+	}
+	for _, text := range slices.DeleteFunc(obstacles, func(text string) bool { return text == "" }) {
+		out.Notes = append(out.Notes, status.Note{Text: fmt.Sprintf("before %s: %s", next, text)})
+	}
+	switch {
+	case out.Health() != Healthy:
+	case next == "":
+		return nil
+	default:
+		out.Found = fmt.Sprintf("%s; %s is next, once no node has a note here (see %s)", mode, next, portModeDocs)
+		if mode == model.PortMode15009 {
+			out.Found += "; " + f.Paths.summarizeTrial()
+		}
+	}
+	return []Result{out}
+}
+
+// describeModeConflict names two values, of the records or of this node, that do not work together, or returns "".
+func describeModeConflict(own model.PortMode, records []model.Endpoint) string {
+	if own == model.PortModeOlder {
+		return ""
+	}
+	low, high, lowOwner, highOwner := own, own, "this node", "this node"
+	for _, ep := range records {
+		switch mode, ok := ep.ReadPortMode(); {
+		case ok && mode.Rank() < low.Rank():
+			low, lowOwner = mode, "pod "+formatRecord(ep)
+		case ok && mode.Rank() > high.Rank():
+			high, highOwner = mode, "pod "+formatRecord(ep)
+		}
+	}
+	switch {
+	case low.WorksWith(high):
+		return ""
+	case low == model.PortModeOlder:
+		return fmt.Sprintf("%s has the value %s, but %s accepts only port %d: %s", highOwner, high, lowOwner, port.ServicesInbound, olderPodFix)
+	}
+	return fmt.Sprintf("%s has the value %s, which does not work with the value %s of %s: roll out services.port=%s to all nodes",
+		highOwner, high, low, lowOwner, model.PortModeBoth)
+}
+
+const olderPodFix = "upgrade the registrar there, or, if the pod has the event " + admission.ReasonPortTaken + ", move its application off port 15007"
+
+func formatRecord(ep model.Endpoint) string {
+	return ep.Identity.Namespace + "/" + ep.PodName + " on " + ep.Node
+}
+
+// listByMode returns the distinct names of the records that state a mode.
+func listByMode(records []model.Endpoint, wanted model.PortMode, name func(model.Endpoint) string) (names []string) {
+	for _, ep := range records {
+		if mode, ok := ep.ReadPortMode(); ok && mode == wanted {
+			names = append(names, name(ep))
+		}
+	}
+	return slices.Compact(slices.Sorted(slices.Values(names)))
+}
+
+func describeOlderPods(records []model.Endpoint) string {
+	pods := listByMode(records, model.PortModeOlder, formatRecord)
+	if len(pods) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("only port %d accepts mutual TLS at %s: %s", port.ServicesInbound, status.JoinNames(pods), olderPodFix)
+}
+
+func describeLaggingNodes(records []model.Endpoint) string {
+	nodes := listByMode(records, model.PortMode15009, func(ep model.Endpoint) string { return ep.Node })
+	if len(nodes) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("the value is still %s on %s: finish the rollout", model.PortMode15009, status.JoinNames(nodes))
+}
+
+func describeIsolatedPods(attachments []status.Attachment) string {
+	var pods []string
+	for _, a := range attachments {
+		if slices.ContainsFunc(a.Problems, func(p status.Problem) bool { return p.Reason == admission.ReasonIsolated }) {
+			pods = append(pods, a.Namespace+"/"+a.Pod)
+		}
+	}
+	if len(pods) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("give an access rule to the pods with the event %s, which would refuse calls to their mesh hostnames: %s",
+		admission.ReasonIsolated, status.JoinNames(slices.Compact(pods)))
+}
+
+// describeTrialFailure describes the pods that are reached at port 15009 but not at their target port, or returns "".
+// p may be nil.
+func (p *PathTest) describeTrialFailure() string {
+	if p == nil {
+		return ""
+	}
+	failed := slices.DeleteFunc(netpath.ListFailures(p.Trial), func(a netpath.Attempt) bool {
+		d := cmp.Or(a.Diagnosis, &netpath.Diagnosis{})
+		return d.Gone || d.Unready || slices.ContainsFunc(p.FromPods, func(now netpath.Attempt) bool { return now.Pod == a.Pod && now.Result.IsFailure() })
+	})
+	if len(failed) == 0 {
+		return ""
+	}
+	example := failed[max(0, slices.IndexFunc(failed, lacksMarker))]
+	return fmt.Sprintf("this node's pods cannot connect to %s of %d of %d sampled pods: %s", netpath.FormatPorts(failed), len(failed), len(p.Trial), example.DescribeFailure())
+}
+
+// summarizeTrial counts the successful connections to target ports. p may be nil.
+func (p *PathTest) summarizeTrial() string {
+	if p == nil || len(p.Trial) == 0 {
+		return "no target port on another node was tested"
+	}
+	connected := slices.DeleteFunc(slices.Clone(p.Trial), func(a netpath.Attempt) bool { return a.Result != model.DialConnected })
+	return fmt.Sprintf("connected to the target ports of %d of %d sampled pods", len(connected), len(p.Trial))
+}
