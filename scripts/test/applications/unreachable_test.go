@@ -55,7 +55,7 @@ listen web
 	const drop = "table inet outage { chain in { type filter hook prerouting priority -400; %s drop; }; }"
 	runProgram(t, failing, "nft", fmt.Sprintf(drop, ""))
 	// Like a NetworkPolicy, this rule blocks one caller.
-	runProgram(t, good, "nft", fmt.Sprintf(drop, fmt.Sprint("ip6 saddr ", blocked.IPs()[1], " tcp dport 15009")))
+	runProgram(t, good, "nft", fmt.Sprintf(drop, fmt.Sprint("ip6 saddr ", blocked.IPs()[1], " tcp dport 8080")))
 	good6 := func(number uint16) string { return netip.AddrPortFrom(good.IPs()[1], number).String() }
 	startProgram(t, proxy, "sh", "-c", "while sleep 0.3; do curl -s 127.0.0.1; done")
 	_ = dialOnce(t, blocked, good6(8080))
@@ -67,9 +67,9 @@ listen web
 	}
 	tools := &diagnosedShop{node: m.node}
 	tools.awaitCommand(t, "explain default/proxy "+formatAddress(failing, 8080), 2, "cannot connect to 1 of 1 pods",
-		"the mesh refuses new connections to default/failing")
-	const finding = "pod default/failing does not respond to default/proxy, so the mesh refuses"
-	tools.awaitCommand(t, "check --strict", 2, "pod IPs warning: "+finding, "pod default/good does not respond to default/blocked, ")
+		"the mesh refuses new connections to port 8080 of default/failing")
+	const finding = "port 8080 of pod default/failing does not respond to default/proxy, so the mesh refuses"
+	tools.awaitCommand(t, "check --strict", 2, "pod IPs warning: "+finding, "port 8080 of pod default/good does not respond to default/blocked, ")
 	tools.awaitCommand(t, "status", 0, finding)
 	if log := haproxy.Log(); strings.Contains(log, "web/failing is UP") {
 		t.Errorf("the refusal was interrupted:\n%s", log)

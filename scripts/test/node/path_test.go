@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -38,11 +39,11 @@ func TestBlockedPath(t *testing.T) {
 	}
 	client, open, dropping, rejecting := addNamed("client", "client"), addNamed("web-1", "web"), addNamed("web-2", "web"), addNamed("db-1", "db")
 	c.addService(t, "web", open, dropping)
-	// These pods stand for pods on node2, whose Envoy listens on both ports.
+	// These pods stand for pods on node2, whose Envoy listens on port 15008, and responds with the marker at the other ports.
 	remote, deleted := c.addOutsider(t, "remote"), c.addOutsider(t, "deleted")
 	for _, p := range []*node.Pod{remote, deleted} {
 		serveTLS(t, p, port.MeshInbound)
-		serveTLS(t, p, port.ServicesInbound)
+		setTTL(t, p, "postrouting", 192)
 	}
 	c.createRemoteRecord(t, client, remote, true)
 	c.createRemoteRecord(t, rejecting, deleted, true)
@@ -51,35 +52,35 @@ func TestBlockedPath(t *testing.T) {
 	onePod, address := "explain shop/client web-2.web.shop.aether.internal:5432", "explain shop/client "+podAddress(dropping, 5432)
 	awaitOutputs(t, c.node,
 		output{meshName, 0, `path \S+ connects to 2 of 2 pods on port 15008`},
-		output{service, 0, "path shop/client connects to 2 of 2 pods on port 15009"},
+		output{service, 0, "path shop/client connects to 2 of 2 pods on port 8080"},
 		output{onePod, 0, "connects to 1 of 1 pods on port 15008"},
-		output{address, 0, "connects to 1 of 1 pods on port 15009"},
+		output{address, 0, "connects to 1 of 1 pods on port 5432"},
 	)
 	nodetest.WantOnlyMesh(t, open, dropping)
 	awaitOutputs(t, c.node, output{"check", anyStatus, "network ok connected to pods on 1 of 1 other nodes"})
 
-	const meshPorts = "tcp dport { 15008, 15009 }"
+	const meshPorts = dialedPort + "{ 15008, 8080, 5432 }"
 	addFirewallRule(t, dropping, meshPorts+" drop")
 	addFirewallRule(t, remote, meshPorts+" drop")
 	addFirewallRule(t, rejecting, meshPorts+" reject with tcp reset")
 	// The record of this pod stays, as it does until the registrar on its node has seen the deletion.
 	c.DeletePod(t, deleted)
-	// The first policy lists port 15009, so the pod keeps using the mesh for Services. The second selects other pods.
+	// The first policy admits another client, and the second selects other pods.
 	for name, spec := range map[string]string{
-		"web-ports": "{podSelector: {matchLabels: {name: web-2}}, ingress: [{ports: [{port: 8080}, {port: 15009}], from: [{podSelector: {matchLabels: {name: other}}}]}]}",
+		"web-ports": "{podSelector: {matchLabels: {name: web-2}}, ingress: [{ports: [{port: 8080}], from: [{podSelector: {matchLabels: {name: other}}}]}]}",
 		"unrelated": "{podSelector: {matchLabels: {name: other}}}",
 	} {
 		c.Apply(t, fmt.Sprintf("{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: %s, namespace: shop}, spec: %s}", name, spec))
 	}
 	const timedOut = `: the connection to shop/web-2 on \S+ timed out: the ingress rules of NetworkPolicy shop/web-ports `
 	awaitOutputs(t, c.node,
-		output{meshName, 2, `^\S+ cannot connect to 1 of 2 pods on port 15008` + timedOut + "lack port 15008: allow TCP port 15008 from all nodes"},
-		output{service, 2, "^shop/client cannot connect to 1 of 2 pods on port 15009" + timedOut + "allow port 15009 only for some peers"},
+		output{meshName, 2, `^\S+ cannot connect to 1 of 2 pods on port 15008` + timedOut + "lack port 15008: allow TCP port 15008 from all nodes; in addition, the pod refuses calls to its mesh hostnames"},
+		output{service, 2, "^shop/client cannot connect to 1 of 2 pods on port 8080" + timedOut + "allow port 8080 only for some peers"},
 		output{onePod, 2, `^\S+ cannot connect to 1 of 1 pods on port 15008`},
-		output{address, 2, "^shop/client cannot connect to 1 of 1 pods on port 15009"},
+		output{address, 2, "^shop/client cannot connect to 1 of 1 pods on port 5432"},
 		output{"explain shop/client db-1.db.shop.aether.internal:5432", 2, `^\S+ cannot connect to .* was refused: check that Envoy runs`},
 		output{"check", 2, "network FAILED: this node cannot connect to port 15008 of 1 of 1 sampled pods, on node2: the connection to shop/remote on node2 timed out: .*security groups" +
-			".* network warning: .* port 15009 of 1 of 1 sampled pods"},
+			".* network warning: .* port 5432 of 1 of 1 sampled pods"},
 	)
 	// Envoy has had the seconds of the timeouts to count and log the connections that succeeded.
 	if counted := readTrafficCounters(t); counted != "" {
@@ -97,6 +98,71 @@ func TestBlockedPath(t *testing.T) {
 		return ""
 	})
 }
+
+// If the network resets the TTL in either direction, calls fail immediately, and explain and check name the cause and the
+// setting. Calls that a NetworkPolicy denies are only a warning, even after the policy is deleted.
+func TestChangedTTLAndPolicies(t *testing.T) {
+	c := startServicesCluster(t)
+	addNamed := func(name string) *node.Pod {
+		spec := servingPod(name, "http:8080")
+		spec.Annotations = map[string]string{annotation.KeyService: name, annotation.KeyPorts: "8080"}
+		return c.addEdited(t, spec, func(object *corev1.Pod) {
+			object.Labels, object.Spec.ServiceAccountName = map[string]string{"name": name}, name
+		})
+	}
+	client, inward, outward, denied, isolated := addNamed("client"), c.addServer(t, "inward"), c.addServer(t, "outward"), c.addServer(t, "denied"), addNamed("isolated")
+	c.Kubectl(t, "-n", shop, "label", "pod", "denied", "name=denied")
+	c.Apply(t, "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: closed, namespace: shop}, "+
+		"spec: {podSelector: {matchExpressions: [{key: name, operator: In, values: [denied, isolated]}]}}}")
+	var addresses []string
+	for _, p := range []*node.Pod{inward, outward, denied} {
+		addresses = append(addresses, c.addService(t, p.Spec.Name, p).Address(80))
+	}
+	nodetest.AwaitCaptured(t, client, inward, outward, denied, isolated)
+	const refuses = "the pod refuses calls to its mesh hostnames, because they come from nodes and would bypass NetworkPolicy closed"
+	awaitOutputs(t, c.node,
+		output{"explain shop/client denied.shop.svc:80", 0, "connects to 1 of 1 pods on port 8080"}, // no network plugin enforces the policy
+		output{"explain shop/client isolated.shop.aether.internal:8080", 2, "^shop/isolated: " + refuses},
+		output{"access", anyStatus, refuses + `.* port 8080: \S*anyone \([^)]*\), except by hostname`},
+		output{"status", 0, "services.port: target"},
+		output{"check", anyStatus, "pods warning: shop/isolated: " + refuses},
+	)
+
+	setTTL(t, inward, "prerouting", 64)
+	setTTL(t, outward, "postrouting", 64)
+	addFirewallRule(t, denied, dialedPort+"8080 reject with tcp reset")
+	for _, address := range addresses {
+		start := time.Now()
+		if _, err := callHTTP(t.Context(), client, address); err == nil || time.Since(start) > 1500*time.Millisecond { // Envoy's timeout is 2 seconds
+			t.Errorf("the call to %s returned %v after %v, want an immediate failure", address, err, time.Since(start))
+		}
+	}
+	const cause = "[^;]* got a response without the mesh's TTL: the network changes TTLs[^;]*; for such a network, use services.port=15009"
+	const calls = " port 80: all recent calls from shop/client failed: no connection to the pod; "
+	awaitOutputs(t, c.node,
+		output{"explain shop/client inward.shop.svc:80", 2, "^" + cause},
+		output{"explain shop/client " + podAddress(outward, 5432), 2, "^" + cause},
+		output{"check", 2, "calls FAILED: shop/inward" + calls + cause + ".* calls FAILED: shop/outward" + calls + cause +
+			".* calls warning: shop/denied" + calls + "unless this is intended[^;]* NetworkPolicy shop/closed lack port 8080"},
+	)
+	wantNoCalls(t, inward)
+	wantNoCalls(t, outward)
+
+	c.Kubectl(t, "-n", shop, "delete", "networkpolicy", "closed")
+	inPod(t, denied, "nft", "delete table inet firewall")
+	inPod(t, inward, "nft", "delete table inet ttl_change")
+	inPod(t, outward, "nft", "delete table inet ttl_change")
+	awaitOutputs(t, c.node, output{"check", anyStatus, "calls warning: shop/denied" + calls + "a test connection succeeds now"})
+}
+
+// setTTL changes the TTL of the packets that a pod receives (prerouting) or sends (postrouting), as a router could.
+func setTTL(t *testing.T, p *node.Pod, hook string, ttl int) {
+	t.Helper()
+	inPod(t, p, "nft", fmt.Sprintf("table inet ttl_change { chain change { type filter hook %s priority -400; ip ttl set %d; }; }", hook, ttl))
+}
+
+// dialedPort starts a rule for the port that the network sees, which the pod has translated by the time of addFirewallRule.
+const dialedPort = `iifname != "lo" meta l4proto tcp ct original proto-dst `
 
 // addFirewallRule adds an nftables rule for the packets that arrive at a pod. The mesh's own rules run later.
 func addFirewallRule(t *testing.T, p *node.Pod, rule string) {
