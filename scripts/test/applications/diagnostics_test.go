@@ -29,11 +29,11 @@ type diagnosedShop struct {
 	web    *controlplane.Service
 }
 
-func startDiagnosedShop(t *testing.T) *diagnosedShop {
+func startDiagnosedShop(t *testing.T, flags ...string) *diagnosedShop {
 	t.Helper()
 	s := &diagnosedShop{ControlPlane: controlplane.Start(t, filepath.Join(nodetest.Bin(t), "registrar"), repo.Path("registrar/deploy"))}
 	s.CreateNamespace(t, "shop", annotation.KeyServices)
-	s.node = nodetest.Start(t, node.Options{RegistrarFlags: s.NodeFlags(t)})
+	s.node = nodetest.Start(t, node.Options{RegistrarFlags: append(s.NodeFlags(t), flags...)})
 	add := func(name, app string, annotations map[string]string, listen ...string) *node.Pod {
 		spec := node.PodSpec{Name: name, Namespace: "shop", Annotations: annotations}
 		if len(listen) > 0 {
@@ -88,10 +88,10 @@ func (s *diagnosedShop) describeMismatch(t *testing.T, command string, status in
 // status, check, explain and the console say which calls to Kubernetes Services get mutual TLS, and why the others do
 // not. Deliberate exceptions fail no check, and a pod that has to stay out does.
 func TestServiceDiagnostics(t *testing.T) {
-	s := startDiagnosedShop(t)
+	s := startDiagnosedShop(t, "--services-port=15009") // with target, no policy keeps a pod out of the mesh
 	s.awaitCommand(t, "status", 0, `\(no service has a mesh hostname\)`, `shop/web \S+ \S+ yes 80=http 2\+1/3, 6379=tcp 2\+1/3`, `shop/client - \S+ attached on`)
 	s.awaitCommand(t, "check", 0,
-		"ok 2 of 4 carried by the mesh",
+		"ok 2 of 4 carried by the mesh", "services.port ok 15009; both is next",
 		"shop/sticky: not carried by the mesh: it has sessionAffinity",
 		`shop/web: shop/web-3 on \S+ does not use the mesh for Services and gets plaintext calls: it has aether.io/managed=false`)
 	s.checkExplainServices(t)
