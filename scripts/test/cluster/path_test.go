@@ -9,8 +9,9 @@ import (
 	"github.com/portolan-mesh/portolan/api/annotation"
 )
 
-// explain and check name the NetworkPolicy that blocks port 15008 between two nodes. The lab's network enforces no
-// policies, so an nftables rule drops the packets. The test runs serially, because it checks the whole cluster.
+// explain and check name the NetworkPolicy that blocks port 15008 between two nodes, and check fails only if no policy
+// explains the loss. The lab's network enforces no policies, so an nftables rule drops the packets. The test runs serially,
+// because it checks the whole cluster.
 func TestDroppedPackets(t *testing.T) {
 	const namespace = "dropped"
 	c := newScenario(t, namespace)
@@ -37,5 +38,8 @@ spec: {podSelector: {matchLabels: {app: web}}, ingress: [{ports: [{port: 8080}]}
 	})
 	const cause = "the connection to dropped/web on node2 timed out: the ingress rules of NetworkPolicy dropped/web-only lack port 15008"
 	c.awaitPlugin(t, 2, explain, "^node1 cannot connect to 1 of 1 pods on port 15008: "+cause)
-	c.awaitPlugin(t, 2, []string{"check"}, "node1 network FAILED: .*"+cause, "node2 network (ok|not tested)") // node1 may have no server
+	c.awaitPlugin(t, 0, []string{"check"}, "cannot call every pod by its mesh hostname: "+cause)
+
+	c.kubectl(t, "delete", "networkpolicy", "web-only", "--namespace", namespace)
+	c.awaitPlugin(t, 2, []string{"check"}, "node1 network FAILED: .*dropped/web on node2 timed out", "node2 network (ok|not tested)") // node1 may have no server
 }
