@@ -43,6 +43,7 @@ func (l listenTables) Watch(pod model.Pod, readyFor func() time.Duration, fn fun
 		out := attach.PortState{
 			Inbound: s.Inbound, OutboundHTTP: s.OutboundHTTP, OutboundTCP: s.OutboundTCP, Listening: s.Listening, Hops: s.Hops,
 			ServiceListeners: s.ServiceListeners, Closed: s.Closed, AssumesOpen: s.AssumesOpen, Listeners: s.Listeners,
+			MarkedPortUsed: s.MarkedPortUsed,
 		}
 		for _, m := range s.Misbound {
 			out.Misbound = append(out.Misbound, m.String())

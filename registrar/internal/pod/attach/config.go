@@ -76,6 +76,8 @@ type PortState struct {
 	Listening []uint16
 	// ServiceListeners are the mesh's ports for Kubernetes Services that are listening.
 	ServiceListeners []uint16
+	// MarkedPortUsed is true if port 15007 is listening at any of the pod's addresses. ServiceListeners requires all of them.
+	MarkedPortUsed bool
 	// Closed are the pod's containerPorts and target ports on which nothing listens, by address.
 	Closed []netip.AddrPort
 	// AssumesOpen is true if Closed ignores a port, because it listens on demand or is flapping.

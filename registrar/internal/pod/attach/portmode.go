@@ -68,7 +68,8 @@ func (a *attachment) planInbound(mode model.PortMode) (want model.PodServices, i
 	if !want.HasListeners() || mode == model.PortModeOlder || a.unread {
 		return want, false
 	}
-	isTaken = !want.Marked && (admission.DeclaresMarkedPort(a.pod) || slices.Contains(a.state.ServiceListeners, port.ServicesMarked))
+	isUsed := a.state.MarkedPortUsed || slices.Contains(a.state.ServiceListeners, port.ServicesMarked)
+	isTaken = !want.Marked && (isUsed || admission.DeclaresMarkedPort(a.pod))
 	want.Marked, want.OnlyMarked = !isTaken, want.OnlyMarked && !mode.Accepts15009()
 	return want, isTaken
 }

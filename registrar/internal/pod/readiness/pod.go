@@ -167,6 +167,7 @@ func (p *pod) readState(w *Watcher, now time.Time) (State, error) {
 	}
 	state := p.buildState(seen, described, now)
 	state.ServiceListeners, state.Closed, state.AssumesOpen = services.ServiceListeners, services.Closed, services.AssumesOpen
+	state.MarkedPortUsed = services.MarkedPortUsed
 	return state, nil
 }
 

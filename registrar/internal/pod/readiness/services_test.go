@@ -21,7 +21,7 @@ func newUnnamedSpec(name string, ports func() []uint16) readiness.Spec {
 }
 
 // In a real namespace, a port is closed at each address where nothing listens, even if it listens on loopback. Port
-// 15009 counts once it listens at all addresses.
+// 15009 counts once it listens at all addresses, but one address suffices to occupy port 15007.
 func TestServicePorts(t *testing.T) {
 	t.Parallel()
 	pod := netnstest.New(t)
@@ -43,7 +43,12 @@ func TestServicePorts(t *testing.T) {
 	listenIn(t, pod, "[fd00:77::2]:15009")
 	listenIn(t, pod, "[fd00:77::2]:81")
 	awaitState(t, reported, func(s readiness.State) bool {
-		return slices.Equal(s.Closed, closed[1:]) && slices.Equal(s.ServiceListeners, port.Services())
+		return slices.Equal(s.Closed, closed[1:]) && slices.Equal(s.ServiceListeners, port.Services()) && !s.MarkedPortUsed
+	})
+	listenIn(t, pod, "10.77.0.2:15007")
+	w.Kick(keyOf("a"))
+	awaitState(t, reported, func(s readiness.State) bool {
+		return s.MarkedPortUsed && slices.Equal(s.ServiceListeners, port.Services())
 	})
 }
 

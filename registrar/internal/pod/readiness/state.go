@@ -72,6 +72,8 @@ type State struct {
 	Listening []uint16
 	// ServiceListeners are the mesh's ports for Kubernetes Services that are listening, in ascending order.
 	ServiceListeners []uint16
+	// MarkedPortUsed is true if port 15007 is listening at any of the pod's addresses. ServiceListeners requires all of them.
+	MarkedPortUsed bool
 	// Closed are the addresses of the pod, with the ports from Spec.ServicePorts, on which nothing listens. They are
 	// sorted by port.
 	Closed []netip.AddrPort
@@ -117,7 +119,7 @@ func (s State) Equal(o State) bool {
 func (s State) sameListeners(o State) bool {
 	return s.Inbound == o.Inbound && s.OutboundHTTP == o.OutboundHTTP && s.OutboundTCP == o.OutboundTCP && slices.Equal(s.Listening, o.Listening) &&
 		maps.Equal(s.Hops, o.Hops) && slices.Equal(s.ServiceListeners, o.ServiceListeners) && slices.Equal(s.Closed, o.Closed) &&
-		s.AssumesOpen == o.AssumesOpen
+		s.AssumesOpen == o.AssumesOpen && s.MarkedPortUsed == o.MarkedPortUsed
 }
 
 func errorText(err error) string {
