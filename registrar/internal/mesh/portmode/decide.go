@@ -33,6 +33,9 @@ func chooseMode(f facts) (mode model.PortMode, refusal string) {
 		lowest := slices.MinFunc(all, func(a, b claim) int { return cmp.Compare(a.mode.Rank(), b.mode.Rank()) })
 		previous = cmp.Or(lowest.mode, model.PortMode15009)
 	}
+	if previous.DialsTarget() && wasRolledBack(f.own, all) {
+		previous = model.PortMode15009
+	}
 	previous = cmp.Or(previous, f.wanted, model.PortModeTarget)
 	if f.wanted == "" || f.wanted == previous {
 		return previous, ""
@@ -50,6 +53,13 @@ func chooseMode(f facts) (mode model.PortMode, refusal string) {
 		return f.wanted, ""
 	}
 	return previous, fmt.Sprintf("services.port (--services-port) stays %s instead of %s, because %s", previous, f.wanted, why)
+}
+
+// wasRolledBack reports whether an earlier release, which ignores the stored mode, has rewritten the node's records, in a
+// mesh where no node dials target ports.
+func wasRolledBack(own, all []claim) bool {
+	return slices.ContainsFunc(own, func(c claim) bool { return c.mode == model.PortModeOlder }) &&
+		!slices.ContainsFunc(all, func(c claim) bool { return c.mode.DialsTarget() })
 }
 
 // findConflict returns the first claim that does not work with the mode.
