@@ -302,8 +302,11 @@ func (n *Node) DrainEnvoy(ctx context.Context, envoy *Process, args ...string) (
 
 // WaitReady waits until the registrar is ready.
 func (n *Node) WaitReady(ctx context.Context) error {
-	return awaitStartup(ctx, "the registrar's /readyz", func(ctx context.Context) error { return getOK(ctx, runURL+"/readyz") }, n.Registrar)
+	return awaitStartup(ctx, "the registrar's /readyz", n.CheckReady, n.Registrar)
 }
+
+// CheckReady requests the registrar's /readyz once. The error contains the reason why it is not ready.
+func (n *Node) CheckReady(ctx context.Context) error { return getOK(ctx, runURL+"/readyz") }
 
 // awaitStartup waits for one step of Start.
 func awaitStartup(ctx context.Context, what string, check func(context.Context) error, needs ...*Process) error {

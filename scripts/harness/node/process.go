@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -71,6 +72,17 @@ func (p *Process) AppendArgs(args ...string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.argv = append(p.argv, args...)
+}
+
+// SetFlag replaces the argument name=value for the next start. An empty value removes it, for a program that does not
+// know the flag.
+func (p *Process) SetFlag(name, value string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.argv = slices.DeleteFunc(slices.Clone(p.argv), func(arg string) bool { return strings.HasPrefix(arg, name+"=") })
+	if value != "" {
+		p.argv = append(p.argv, name+"="+value)
+	}
 }
 
 func (r *processRun) hasExited() bool {
