@@ -17,6 +17,7 @@ import (
 
 // Pods that started under a release use the mesh for Services after the upgrade. After a rollback with the label still
 // set, their calls and those of newer pods work as the release supports them, and a second upgrade uses the mesh again.
+// Each upgrade leaves services.port at 15009.
 func TestServicesOverUpgrade(t *testing.T) {
 	k := controlplane.Start(t, filepath.Join(nodetest.Bin(t), "registrar"), repo.Path("registrar/deploy"))
 	for _, release := range listReleases(t) {
@@ -57,6 +58,7 @@ func checkServicesUpgrade(t *testing.T, k *controlplane.ControlPlane, release st
 		if release == "1" {
 			c.restartDataPlane(t)
 		}
+		awaitRecords(t, k, namespace, at15009)
 	}
 	upgrade()
 	awaitCalls(t, calls, true)

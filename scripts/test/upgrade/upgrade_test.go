@@ -21,7 +21,9 @@ import (
 	"github.com/portolan-mesh/portolan/testdata"
 )
 
-func TestMain(m *testing.M) { os.Exit(shard.Run(m.Run, shard.Order{})) }
+func TestMain(m *testing.M) {
+	os.Exit(shard.Run(m.Run, shard.Order{First: []string{"TestServicesPort"}}))
+}
 
 const (
 	today       = "" // the binaries built from this tree
@@ -102,14 +104,15 @@ func (c *cluster) installRelease(t *testing.T, release string) {
 // replaceRegistrar is the first step of an upgrade.
 func (c *cluster) replaceRegistrar(t *testing.T, release string) {
 	t.Helper()
-	if err := c.Registrar.Stop(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	must(t, c.Registrar.Stop(t.Context()))
 	c.installRelease(t, release)
-	if err := c.StartRegistrar(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	if err := c.WaitReady(t.Context()); err != nil {
+	must(t, c.StartRegistrar(t.Context()))
+	must(t, c.WaitReady(t.Context()))
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
 		t.Fatal(err)
 	}
 }
