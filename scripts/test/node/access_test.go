@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/netip"
 	"os"
 	"os/exec"
 	"slices"
@@ -101,10 +102,9 @@ func (s accessScene) checkServerSpeaksFirst(t *testing.T) {
 				wantNoBytes(t, a.String()+", which sends first", conn)
 			}
 		}
-		for number, sni := range map[uint16]string{port.MeshInbound: "5432", port.ServicesInbound: fmt.Sprint("5432.", g.IP())} {
-			conn := tls.Client(dialFrom(t, s.outsider, podAddress(g.Pod, number)), &tls.Config{ServerName: sni, InsecureSkipVerify: true})
-			wantNoBytes(t, fmt.Sprint("a client without a certificate on port ", number), conn)
-		}
+		conn := tls.Client(dialFrom(t, s.outsider, podAddress(g.Pod, port.MeshInbound)), &tls.Config{ServerName: "5432", InsecureSkipVerify: true})
+		wantNoBytes(t, "a client of the mesh hostname without a certificate", conn)
+		wantCertificateRequired(t, s.outsider, netip.AddrPortFrom(g.IP(), 5432))
 	}
 	// The server accepts in order, so it has logged every earlier connection when this one gets the banner.
 	if got := attempts[0].try(t.Context()); got != admitted {
@@ -201,7 +201,8 @@ func (s accessScene) checkPrecedence(t *testing.T) {
 // removed, probes and plaintext clients pass.
 func TestAccessTablesAreRepaired(t *testing.T) {
 	n := startNode(t, node.Options{RegistrarFlags: []string{"--sweep-interval=100ms"}})
-	server, outsider := addPod(t, n, guardedPod("strict", map[string]string{annotation.KeyStrict: "true"})), addPod(t, n, servingPod("outsider"))
+	server := addPod(t, n, guardedPod("strict", map[string]string{annotation.KeyStrict: "true", annotation.KeyServices: "true"}))
+	outsider := addPod(t, n, servingPod("outsider"))
 	attempts := slices.Concat(listProbes(server), listPlaintextAttempts(server, outsider))
 	isProbe := func(a attempt) bool { return a.from == nil }
 	awaitOutcomes(t, attempts, isProbe)
@@ -219,6 +220,9 @@ func TestAccessTablesAreRepaired(t *testing.T) {
 		awaitOutcomes(t, attempts, isProbe)
 	}
 
+	wait.Until(t, "the table for the marker is restored", func() bool {
+		return strings.Contains(runOnNode(t, append(inServer, "list", "tables")...), "portolan_marker")
+	})
 	must(t, n.Registrar.Stop(t.Context()))
 	runOnNode(t, n.Binary("registrar"), "uninstall", "--cni-conf-dir", t.TempDir(), "--cni-bin-dir", t.TempDir())
 	awaitOutcomes(t, attempts, allowAll)

@@ -1,9 +1,7 @@
 package node
 
 import (
-	"crypto/tls"
 	"fmt"
-	"io"
 	"net/netip"
 	"strings"
 	"testing"
@@ -45,10 +43,7 @@ func TestPodAddress(t *testing.T) {
 	if got, err := probeTCP(t.Context(), a, podAddress(b, 9000)); err == nil {
 		t.Errorf("a port on loopback responded: %+v", got)
 	}
-	anonymous := tls.Client(dialFrom(t, a, podAddress(b, port.ServicesInbound)), &tls.Config{ServerName: fmt.Sprint("7003.", b.IP()), InsecureSkipVerify: true})
-	if got, err := io.ReadAll(io.LimitReader(anonymous, 1)); err == nil || !strings.Contains(err.Error(), "certificate required") {
-		t.Errorf("a client without a certificate got %q (%v)", got, err)
-	}
+	wantCertificateRequired(t, addPod(t, n, servingPod("outsider")), netip.AddrPortFrom(b.IP(), 7003))
 
 	for i, ip := range b.IPs() {
 		echo, err := callHTTP(t.Context(), a, netip.AddrPortFrom(ip, 7001).String())
@@ -128,8 +123,12 @@ func TestPodAddressDelete(t *testing.T) {
 		holdTCP(t, p, podAddress(second, 7002))
 	}
 	deleteClient := func(p *node.Pod) {
+		wantConnections(t, second, port.ServicesMarked, p)
 		must(t, p.Del(t.Context()))
-		wantNoConnections(t, second, port.ServicesInbound, p)
+		wantNoConnections(t, second, port.ServicesMarked, p)
+		if tables, err := p.Exec(t.Context(), "nft", "list", "tables"); err != nil || strings.Contains(tables, "portolan_marker") {
+			t.Errorf("after DEL, %s has the tables %q (%v)", p.Spec.Name, tables, err)
+		}
 	}
 
 	must(t, first.Del(t.Context()))
@@ -150,10 +149,24 @@ func TestPodAddressDelete(t *testing.T) {
 // because keepalive probes would close the connection eventually.
 func wantNoConnections(t *testing.T, server *node.Pod, number uint16, client *node.Pod) {
 	t.Helper()
-	out, err := server.Exec(t.Context(), "ss", "-Htn", "state", "established", "dst", client.IP().String(), fmt.Sprint("sport = :", number))
-	if err != nil || out != "" {
-		t.Errorf("%s still has connections from %s: %s (%v)", server.Spec.Name, client.Spec.Name, out, err)
+	if out := listConnections(t, server, number, client); out != "" {
+		t.Errorf("%s still has connections from %s: %s", server.Spec.Name, client.Spec.Name, out)
 	}
+}
+
+// wantConnections is the opposite of wantNoConnections.
+func wantConnections(t *testing.T, server *node.Pod, number uint16, client *node.Pod) {
+	t.Helper()
+	if listConnections(t, server, number, client) == "" {
+		t.Errorf("port %d of %s has no connection from %s", number, server.Spec.Name, client.Spec.Name)
+	}
+}
+
+func listConnections(t *testing.T, server *node.Pod, number uint16, client *node.Pod) string {
+	t.Helper()
+	out, err := server.Exec(t.Context(), "ss", "-Htn", "state", "established", "dst", client.IP().String(), fmt.Sprint("sport = :", number))
+	must(t, err)
+	return out
 }
 
 // The registrar restores each part of a pod's network configuration that another program removed.
@@ -161,10 +174,13 @@ func TestPodAddressRulesAreRepaired(t *testing.T) {
 	n := startNode(t, node.Options{RegistrarFlags: []string{"--sweep-interval=100ms"}})
 	a, b := addServicesPod(t, n, "a"), addServicesPod(t, n, "b", "http:7001")
 	nodetest.AwaitCaptured(t, a, b)
-	const show = `nft list table inet portolan; for f in -4 -6; do ip $f rule; ip $f route show table all type local | grep default; done`
+	const show = `nft list table inet portolan; nft list table inet portolan_marker
+		for f in -4 -6; do ip $f rule; ip $f route show table all type local | grep default; done`
 	for _, damage := range []string{
 		"nft flush ruleset",
 		"nft flush chain inet portolan output",
+		"nft flush chain inet portolan_marker prerouting",
+		"nft flush chain inet portolan_marker source_zone",
 		`for f in -4 -6; do ip $f rule del pref $(ip $f rule | awk -F: '/fwmark/ { print $1; exit }'); done`,
 		`for f in -4 -6; do ip $f route flush table $(ip $f rule | awk '/fwmark/ { print $NF; exit }'); done`,
 	} {

@@ -14,6 +14,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/annotation"
 	endpointv1alpha1 "github.com/portolan-mesh/portolan/api/endpoint/v1alpha1"
 	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/scripts/harness/controlplane"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
@@ -29,6 +30,7 @@ func TestServiceEndpoints(t *testing.T) {
 	t.Run("closed port", func(t *testing.T) { c.checkClosedPorts(t, client, good) })
 	t.Run("reused ClusterIP", func(t *testing.T) { c.checkReusedClusterIP(t, client, good) })
 	t.Run("deleted client", c.checkDeletedClient)
+	t.Run("wrong certificate", func(t *testing.T) { c.checkWrongCertificate(t, client, good) })
 	t.Run("no fallback to plaintext", func(t *testing.T) { c.checkNoFallback(t, client, good) })
 }
 
@@ -176,34 +178,62 @@ func (c *cluster) checkDeletedClient(t *testing.T) {
 	t.Helper()
 	job, server, outsider := c.add(t, "job"), c.addServer(t, "job-server"), c.addOutsider(t, "job-outsider")
 	awaitService(t, job, c.addService(t, "job", server, outsider), server, outsider)
+	// Envoy soon closes the idle connections of a Service with a plaintext endpoint, but keeps those of another Service.
+	awaitService(t, job, c.addService(t, "job-mesh", server), server)
+	wantConnections(t, server, port.ServicesMarked, job)
 	c.DeletePod(t, job)
-	wantNoConnections(t, server, port.ServicesInbound, job)
+	wantNoConnections(t, server, port.ServicesMarked, job)
 	wantNoConnections(t, outsider, 8080, job)
 }
 
-// checkNoFallback checks that a pod on another node gets no plaintext if its certificate is refused, or if its record
-// disappears while its registrar is down. Only a record that says so makes the pod a plaintext endpoint again.
-func (c *cluster) checkNoFallback(t *testing.T, client, good *node.Pod) {
+// checkWrongCertificate checks that a pod that responds with the marker gets no calls if its certificate is not the mesh's.
+func (c *cluster) checkWrongCertificate(t *testing.T, client, good *node.Pod) {
+	t.Helper()
+	remote := c.addEdited(t, servingPod("uncertified"), func(p *corev1.Pod) { p.Labels = map[string]string{annotation.KeyManaged: "false"} })
+	inPod(t, remote, "sh", "-c", fmt.Sprint("echo ", markerTTL, " > /proc/sys/net/ipv4/ip_default_ttl"))
+	serveTLS(t, remote, 8080)
+	serveTLS(t, remote, 5432)
+	handshakes := addPacketRule(t, remote, "handshakes", "input priority 0", clientHello, "")
+	c.exposeRemote(t, client, good, remote)
+	if handshakes.countPackets(t) == 0 {
+		t.Error("Envoy has not begun a TLS handshake")
+	}
+	nodetest.WantOnlyMesh(t, remote)
+}
+
+// exposeRemote creates a Service for good and a pod whose record says that it uses the mesh on another node. It waits
+// until Envoy has tried that pod on both ports, and checks that good responds instead.
+func (c *cluster) exposeRemote(t *testing.T, client, good, remote *node.Pod) *controlplane.Service {
 	t.Helper()
 	// This node's registrar ignores the pod, and the test writes the record for the other node's registrar.
-	remote := c.addOutsider(t, "remote")
-	serveTLS(t, remote, port.ServicesInbound)
 	c.createRemoteRecord(t, good, remote, true)
 	nodetest.AwaitCaptured(t, client, remote)
 	nodetest.CountArrivals(t, remote)
-	s := c.addService(t, "guarded", good, remote)
+	s := c.addService(t, remote.Spec.Name, good, remote)
+	awaitService(t, client, s, good)
 	wait.Within(t, readyTimeout, func() string {
 		for _, r := range routesTo(client, s) {
 			before := nodetest.ReadArrivals(t, remote).Mesh
-			if got := r.count(t, callsPerPod); got[remote.Spec.Name] > 0 {
-				t.Fatalf("calls to %s: %v", r.address, got)
-			}
+			r.want(t, good)
 			if nodetest.ReadArrivals(t, remote).Mesh == before {
-				return "Envoy has not tried the pod with the wrong certificate for " + r.address
+				return "Envoy has not tried " + remote.Spec.Name + " for " + r.address
 			}
 		}
 		return ""
 	})
+	return s
+}
+
+// checkNoFallback checks that the application of a pod on another node gets neither TLS nor plaintext if it responds
+// without the marker, or if the pod's record disappears while its registrar is down. Only a record that says so makes the
+// pod a plaintext endpoint again.
+func (c *cluster) checkNoFallback(t *testing.T, client, good *node.Pod) {
+	t.Helper()
+	remote := c.addOutsider(t, "remote")
+	s := c.exposeRemote(t, client, good, remote)
+	for _, address := range s.Addresses(81) {
+		route{client, address, probeTCP}.await(t, good)
+	}
 
 	c.Kubectl(t, "-n", shop, "delete", "serviceendpoint", remote.Spec.Name)
 	awaitUncalled := func() {

@@ -118,7 +118,7 @@ func (c *cluster) countWatches(t *testing.T) map[string]int {
 	t.Helper()
 	page, err := c.Client.CoreV1().RESTClient().Get().AbsPath("/metrics").DoRaw(t.Context())
 	must(t, err)
-	series := regexp.MustCompile(`(?m)^apiserver_longrunning_requests\{.*resource="(services|endpointslices|networkpolicies)".*verb="WATCH".*\} (\d+)$`)
+	series := regexp.MustCompile(`(?m)^apiserver_longrunning_requests\{.*resource="(services|endpointslices)".*verb="WATCH".*\} (\d+)$`)
 	counts := map[string]int{}
 	for _, match := range series.FindAllStringSubmatch(string(page), -1) {
 		count, _ := strconv.Atoi(match[2]) // the expression matches only digits
