@@ -1,9 +1,11 @@
 package node
 
 import (
-	"context"
 	"errors"
 	"fmt"
+	"io"
+	"net"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -13,6 +15,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/scripts/harness/answer"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
+	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
@@ -80,18 +83,34 @@ func TestRawTCP(t *testing.T) {
 	})
 }
 
-// The server's network disappears, and the client then sends. The registrar resets Envoy's connection,
-// for which the kernel would take a quarter of an hour.
+// The server's network disappears, and the client then sends. The registrar resets Envoy's connection, for which the
+// kernel would take a quarter of an hour. That holds for a mesh hostname, a pod IP, and a Service with or without an
+// endpoint outside the mesh.
 func TestRawTCPServerDisappears(t *testing.T) {
-	n := startNode(t, node.Options{})
-	server, client := addPod(t, n, multiPort("payments-1")), addClient(t, n, "client")
-	waitHealthy(t, n, 5432, 1)
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
-	defer cancel()
-	const script = `exec 3<>/dev/tcp/payments.aether.internal/5432 && read -r <&3 && nsenter --net="$0" ip link set eth0 down &&
-		echo hello >&3 && { cat <&3; echo closed; }`
-	if out, err := client.Exec(ctx, "bash", "-c", script, server.Netns); err != nil || strings.TrimSpace(out) != "closed" {
-		t.Errorf("got %q, %v, want a closed connection", out, err)
+	c := startAccessCluster(t, shop)
+	client := c.addNamed(t, shop, servingPod("client"))
+	server := c.expose(t, c.addNamed(t, shop, guardedPod("server", nil)), client)
+	outsider := c.addOutsider(t, "outsider")
+	mixed := c.addService(t, "mixed", server.Pod, outsider)
+	nodetest.AwaitCaptured(t, client, server.Pod)
+	route{client, mixed.Address(81), probeTCP}.await(t, server.Pod, outsider)
+	attempts := slices.DeleteFunc(server.listMeshAttempts(client), func(a attempt) bool { return a.port != 5432 })
+	awaitOutcomes(t, attempts, allowAll)
+	connections := map[string]net.Conn{}
+	for _, a := range append(attempts, attempt{address: mixed.Address(81)}) {
+		connections[a.target()], _ = dialEndpoint(t, client, a.address, server.Pod)
+	}
+
+	inPod(t, server.Pod, "ip", "link", "set", "eth0", "down")
+	for _, conn := range connections {
+		must(t, conn.SetDeadline(time.Now().Add(3*time.Minute)))
+		_, err := io.WriteString(conn, "hello\n")
+		must(t, err)
+	}
+	for target, conn := range connections {
+		if _, err := conn.Read(make([]byte, 1)); err == nil || classifyFailure(err) != closed {
+			t.Errorf("%s: %v, want a closed connection", target, err)
+		}
 	}
 }
 
