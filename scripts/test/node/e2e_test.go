@@ -19,7 +19,8 @@ func TestMain(m *testing.M) {
 	os.Exit(shard.Run(m.Run, shard.Order{
 		First: []string{
 			"TestAccessOverRestarts", "TestAccessRevocation", "TestAccessRules",
-			"TestRawTCPServerDisappears", "TestRegistrarRestart", "TestKilledInAdd", "TestInstallOnOneMachine", "TestInboundSNI", "TestRotation", "TestRawTCP",
+			"TestRawTCPServerDisappears", "TestNetworkPolicies", "TestMixedService",
+			"TestRegistrarRestart", "TestKilledInAdd", "TestInstallOnOneMachine", "TestInboundSNI", "TestRotation", "TestRawTCP",
 		},
 		Alone: []string{"TestDeletesOverRestarts", "TestDeleteWithoutRegistrar", "TestDataPlaneIsReplacedWithoutOutage", "TestPortIsAddedAndRemoved"},
 	}))

@@ -1,0 +1,124 @@
+package node
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/scripts/harness/node"
+	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
+)
+
+// denyIngress is a NetworkPolicy that denies all ingress to the pods of a namespace. No network plugin enforces it.
+const denyIngress = `
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: default-deny, namespace: %s}
+spec: {podSelector: {}, policyTypes: [Ingress]}
+`
+
+// Neither pooled connections nor mesh hostnames bypass a NetworkPolicy. The subtests share a cluster.
+func TestNetworkPolicies(t *testing.T) {
+	c := startAccessCluster(t, shop, "pooled", "isolated")
+	client := c.addNamed(t, shop, servingPod("client"))
+	t.Run("pooled connections", func(t *testing.T) { c.checkPooledConnections(t, client) })
+	t.Run("mesh hostnames", func(t *testing.T) { c.checkIsolatedPod(t, client) })
+}
+
+// checkPooledConnections checks that a new policy applies to the requests on open connections, even if the network plugin
+// enforces it later than the registrar sees it. Allowed requests do not fail, and WebSockets and raw TCP
+// connections stay open.
+func (c *cluster) checkPooledConnections(t *testing.T, client *node.Pod) {
+	t.Helper()
+	var open []*heldStream
+	addServer := func(name string) (*node.Pod, []*heldStream) {
+		g := c.expose(t, c.addNamed(t, "pooled", guardedPod(name, map[string]string{annotation.KeyAllow: "*=anyone"})), client)
+		nodetest.AwaitCaptured(t, client, g.Pod)
+		attempts := g.listMeshAttempts(client)
+		awaitOutcomes(t, attempts, allowAll)
+		var requests []*heldStream
+		for _, a := range attempts {
+			if a.address != g.service.Address(8081) && a.address != netip.AddrPortFrom(g.virtualIP, 8080).String() {
+				continue
+			}
+			conn := dialFrom(t, client, a.address)
+			requests = append(requests, holdStream(t, a.String(), func() error {
+				if got := tryHTTP(t.Context(), conn, a.target()); got != admitted {
+					return fmt.Errorf("request: %s", got)
+				}
+				return nil
+			}))
+			open = append(open, holdWebSocket(t, client, a.address, a.target()))
+		}
+		open = append(open, holdTCP(t, client, g.service.Address(5433)))
+		return g.Pod, requests
+	}
+	early, toEarly := addServer("early")
+	late, toLate := addServer("late")
+	blockConnections(t, early, "", "reject with tcp reset")
+	wantAlive(t, toEarly...)
+	var dials []packetRule
+	for _, number := range []int{8080, 15008} {
+		dials = append(dials, addPacketRule(t, late, fmt.Sprint("port", number), "prerouting priority -400", fmt.Sprint("iif != lo tcp flags syn tcp dport ", number), ""))
+	}
+
+	c.Apply(t, fmt.Sprintf(denyIngress, "pooled"))
+	awaitClosed(t, toEarly...)
+	for _, rule := range dials {
+		wait.Until(t, "Envoy has replaced its connection to "+rule.table, func() bool { return rule.countPackets(t) > 0 })
+	}
+	wantAlive(t, toLate...)
+	blockConnections(t, late, "", "reject with tcp reset")
+	awaitClosed(t, toLate...)
+	wantAlive(t, open...)
+}
+
+// checkIsolatedPod checks that a pod with an ingress policy refuses calls to its mesh hostnames until it has an access
+// rule, but only while services.port is target.
+func (c *cluster) checkIsolatedPod(t *testing.T, client *node.Pod) {
+	t.Helper()
+	n := c.node
+	g := c.expose(t, c.addNamed(t, "isolated", guardedPod("server", nil)), client)
+	nodetest.AwaitCaptured(t, client, g.Pod)
+	attempts := g.listMeshAttempts(client)
+	byName := slices.DeleteFunc(slices.Clone(attempts), func(a attempt) bool { return a.name == "" })
+	// The network plugin decides the calls to Services and pod IPs.
+	isByAddress := func(a attempt) bool { return a.name == "" }
+	awaitOutcomes(t, attempts, allowAll)
+
+	c.Apply(t, fmt.Sprintf(denyIngress, "isolated"))
+	awaitOutcomes(t, attempts, isByAddress)
+	c.awaitEvent(t, g.Pod, "refuses calls to its mesh hostnames", "default-deny", "*=anyone")
+	if events := c.Kubectl(t, "get", "events", "-n", "isolated", "--field-selector=reason=IsolatedByNetworkPolicy"); !strings.Contains(events, "pod/server") {
+		t.Errorf("events with the reason IsolatedByNetworkPolicy: %q", events)
+	}
+	c.AnnotatePod(t, g.Pod, map[string]string{annotation.KeyAllow: "*=anyone"})
+	awaitOutcomes(t, attempts, allowAll)
+	c.AnnotatePod(t, g.Pod, map[string]string{annotation.KeyAllow: ""})
+	awaitOutcomes(t, attempts, isByAddress)
+
+	restart := func(flags ...string) {
+		must(t, n.Registrar.Kill())
+		n.Registrar.AppendArgs(flags...)
+		must(t, n.StartRegistrar(t.Context()))
+		must(t, n.WaitReady(t.Context()))
+	}
+	before := g.Servers()[0].Log()
+	stop := keepCalling(t, byName)
+	restart()
+	awaitOutcomes(t, byName, allowNone)
+	stop()
+	if calls := strings.TrimPrefix(g.Servers()[0].Log(), before); calls != "" {
+		t.Errorf("the application was called during the registrar's restart:\n%s", calls)
+	}
+
+	for _, value := range []string{"both", "15009"} {
+		restart("--services-port=" + value)
+		awaitOutcomes(t, attempts, allowAll)
+	}
+	c.awaitEvent(t, g.Pod, "can bypass NetworkPolicy", "default-deny")
+}
