@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
 	"github.com/portolan-mesh/portolan/scripts/harness/sandbox"
@@ -94,7 +95,7 @@ type scene struct {
 }
 
 // Calls by mesh hostname to HTTP and TCP ports, and calls to the IPs of a pod with aether.io/services, have mutual TLS.
-// An access rule refuses another caller in the mesh, and plaintext.
+// A response without the marker fails the call. An access rule refuses another caller in the mesh, and plaintext.
 func TestMesh(t *testing.T) {
 	requireFreshBoot(t)
 	n := nodetest.Start(t, node.Options{Workers: 1, Plugin: map[string]any{"timeoutSeconds": 60}})
@@ -152,6 +153,22 @@ func (s scene) checkLabeledPod(t *testing.T) {
 		wantEcho(t, s.allowed, netip.AddrPortFrom(ip, 5432).String())
 	}
 	nodetest.WantOnlyMesh(t, s.labeled)
+
+	// These calls have used the application's port, because nothing listens on the alternative.
+	wantRefused(t, s.outsider, s.labeled, port.ServicesInbound)
+	const loseMarker = `table inet router { chain out {
+		type filter hook postrouting priority 0
+		tcp sport 15007 ip ttl set 64
+		tcp sport 15007 ip6 hoplimit set 64
+	}; }`
+	if _, err := s.labeled.Exec(t.Context(), "nft", loseMarker); err != nil {
+		t.Fatal(err)
+	}
+	for _, ip := range s.labeled.IPs() {
+		if got, err := s.allowed.TCP(t.Context(), netip.AddrPortFrom(ip, 5432).String(), "hello"); err == nil && got.Banner != "" {
+			t.Errorf("raw TCP to %s, which responds without the marker: %+v, want a closed connection", ip, got)
+		}
+	}
 }
 
 func (s scene) checkAccessRule(t *testing.T) {
@@ -163,13 +180,18 @@ func (s scene) checkAccessRule(t *testing.T) {
 	if got, err := s.refused.TCP(t.Context(), "payments.aether.internal:5432", "hello"); err != nil || got.Banner != "" || got.Error == "" {
 		t.Errorf("raw TCP: %+v (%v), want a closed connection", got, err)
 	}
-	for _, ip := range s.named.IPs() {
-		conn, err := node.Dial(t.Context(), s.outsider.Netns, "tcp", netip.AddrPortFrom(ip, 8080).String())
+	wantRefused(t, s.outsider, s.named, 8080)
+}
+
+func wantRefused(t *testing.T, from, to *node.Pod, number uint16) {
+	t.Helper()
+	for _, ip := range to.IPs() {
+		conn, err := node.Dial(t.Context(), from.Netns, "tcp", netip.AddrPortFrom(ip, number).String())
 		if err == nil {
 			_ = conn.Close()
 		}
 		if !errors.Is(err, unix.ECONNREFUSED) {
-			t.Errorf("plaintext to %s: %v, want a refused connection", ip, err)
+			t.Errorf("plaintext to port %d of %s: %v, want a refused connection", number, ip, err)
 		}
 	}
 }
