@@ -42,6 +42,7 @@ func TestMarkedConnections(t *testing.T) {
 	t.Run("strict pod", s.checkStrictPod)
 	t.Run("pod's own redirect", s.checkOwnRedirect)
 	t.Run("call to itself", s.checkCallToItself)
+	t.Run("Envoy's log", s.checkEnvoyLog)
 	t.Run("lost packets and SYN cookies", s.checkHandshakes)
 	t.Run("dropped port", s.checkDroppedPort)
 	t.Run("plaintext without Envoy", s.checkPlaintextWithoutEnvoy)
@@ -203,6 +204,20 @@ func (s markerScene) checkCallToItself(t *testing.T) {
 		must(t, err)
 		wantRemote(t, echo, p.IPs()[i])
 		route{p, listPodAddresses(p, 5432)[i], probeTCP}.want(t, p)
+	}
+}
+
+// checkEnvoyLog checks that Envoy does not log the other IP family's TTL option for every connection.
+func (s markerScene) checkEnvoyLog(t *testing.T) {
+	t.Helper()
+	server := s.addServer(t, "quiet")
+	countLines := func() int { return strings.Count(s.node.Envoy.Log(), "socket option") }
+	before := countLines()
+	for _, address := range listPodAddresses(server, 5432) {
+		route{s.client, address, probeTCP}.want(t, server)
+	}
+	if got := countLines() - before; got >= callsPerPod {
+		t.Errorf("Envoy logged %d lines about socket options:\n%s", got, s.node.Envoy.LogTail(3))
 	}
 }
 

@@ -1,6 +1,7 @@
 package resource
 
 import (
+	"slices"
 	"time"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -102,14 +103,24 @@ func buildSocketOption(description string, level, name, value int64) *corev3.Soc
 // buildPodBinding makes a cluster dial in the network namespace that the listener has set (netnsState). Without that
 // state the connection fails, rather than leave from the node.
 func buildPodBinding(options ...*corev3.SocketOption) *corev3.BindConfig {
+	// Envoy binds before it connects. Without this option each connection would reserve a port for all
+	// destinations, and take it away from the application.
+	options = append(options, buildSocketOption("IP_BIND_ADDRESS_NO_PORT", ipprotoIP, ipBindAddressNoPort, 1))
+	four, six := omitFamily(options, corev3.SocketOption_SOCKET_IP_VERSION_IPV6), &corev3.ExtraSourceAddress{Address: inNetns(noNetns, "::", 0)}
+	// Envoy would skip an option of the other family by itself, but log that for every connection.
+	if len(four) < len(options) {
+		six.SocketOptions = &corev3.SocketOptionsOverride{SocketOptions: omitFamily(options, corev3.SocketOption_SOCKET_IP_VERSION_IPV4)}
+	}
 	return &corev3.BindConfig{
 		SourceAddress:        inNetns(noNetns, "0.0.0.0", 0),
-		ExtraSourceAddresses: []*corev3.ExtraSourceAddress{{Address: inNetns(noNetns, "::", 0)}},
+		ExtraSourceAddresses: []*corev3.ExtraSourceAddress{six},
 		LocalAddressSelector: packExtension("envoy.upstream.local_address_selector.filter_state_override", &netnsoverridev3.Config{}),
-		// Envoy binds before it connects. Without this option each connection would reserve a port for all
-		// destinations, and take it away from the application.
-		SocketOptions: append(options, buildSocketOption("IP_BIND_ADDRESS_NO_PORT", ipprotoIP, ipBindAddressNoPort, 1)),
+		SocketOptions:        four,
 	}
+}
+
+func omitFamily(options []*corev3.SocketOption, family corev3.SocketOption_SocketIpVersion) []*corev3.SocketOption {
+	return slices.DeleteFunc(slices.Clone(options), func(o *corev3.SocketOption) bool { return o.GetIpVersion() == family })
 }
 
 // chooseBufferLimit returns the buffer limit of a cluster; nil keeps Envoy's default.
