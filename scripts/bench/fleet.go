@@ -53,6 +53,7 @@ func buildRecord(service, replica int) *v1alpha1.ServiceEndpoint {
 			UID: id + "-eth0", Generation: 1, ContainerID: id, SinceUnixNanos: int64(time.Hour),
 			Service: name, ServiceAccount: name, TrustDomain: "aether.internal", IP: ip, Addresses: []v1alpha1.Address{ip}, Weight: 1,
 			NodeName: nodeName, PodName: pod, PodUID: uid,
+			Metadata: map[string]v1alpha1.MetadataValue{"aether.io/services-port": "target"},
 		},
 	}
 }
@@ -69,7 +70,7 @@ func (f fleet) writeRecords(tb testing.TB, c *cluster, usesServices bool) {
 		record := buildRecord(i/podsPerService, i%podsPerService)
 		if usesServices {
 			record.Spec.Generation++
-			record.Spec.Metadata = map[string]v1alpha1.MetadataValue{annotation.KeyServices: "true"}
+			record.Spec.Metadata[annotation.KeyServices] = "true"
 		}
 		group.Go(func() error { return putRecord(ctx, client, c.Server.EtcdURL(), record) })
 	}
