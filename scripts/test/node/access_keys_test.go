@@ -157,6 +157,9 @@ func (s accessScene) checkOwnPacketRules(t *testing.T) {
 	call := func(from *node.Pod) attempt {
 		return attempt{from: from, address: podAddress(guarded, 8080), protocol: port.HTTP, port: 8080, denial: closed}
 	}
+	// The mesh does not bypass the redirect, so even the allowed caller fails until the pod removes it.
+	awaitOutcomes(t, []attempt{call(s.a), call(s.b)}, allowNone)
+	inPod(t, guarded, "nft", "flush chain inet own redirects")
 	awaitOutcomes(t, []attempt{call(s.a), call(s.b)}, func(a attempt) bool { return a.from == s.a })
 }
 
