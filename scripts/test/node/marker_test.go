@@ -230,18 +230,17 @@ type packetRule struct {
 	table string
 }
 
-// addPacketRule counts the packets that match at a hook, such as "input priority 0", and applies the verdict, which may be
-// empty.
-func addPacketRule(t *testing.T, p *node.Pod, table, hook, match, verdict string) packetRule {
+// addPacketRule adds a rule at a hook, such as "input priority 0". The rule must contain a counter.
+func addPacketRule(t *testing.T, p *node.Pod, table, hook, rule string) packetRule {
 	t.Helper()
-	inPod(t, p, "nft", fmt.Sprintf("table inet %s { chain test { type filter hook %s; %s counter %s; }; }", table, hook, match, verdict))
+	inPod(t, p, "nft", fmt.Sprintf("table inet %s { chain test { type filter hook %s; %s; }; }", table, hook, rule))
 	return packetRule{p, table}
 }
 
 // blockConnections treats new connections to a pod as a network plugin's policy engine does, before the pod's own rules.
 func blockConnections(t *testing.T, p *node.Pod, match, verdict string) packetRule {
 	t.Helper()
-	return addPacketRule(t, p, "blocked", "prerouting priority -400", "iif != lo tcp flags & (syn | ack) == syn "+match, verdict)
+	return addPacketRule(t, p, "blocked", "prerouting priority -400", "iif != lo tcp flags & (syn | ack) == syn "+match+" counter "+verdict)
 }
 
 func (r packetRule) countPackets(t *testing.T) int {
@@ -265,7 +264,7 @@ func (s markerScene) checkHandshakes(t *testing.T) {
 	nodetest.CountArrivals(t, server)
 	callAfterLoss := func(address string, receiver *node.Pod, flags string) {
 		first := "iif != lo tcp flags & (syn | ack) == " + flags + " numgen inc mod 1000000 == 0"
-		loss := addPacketRule(t, receiver, "loss", "prerouting priority -400", first, "drop")
+		loss := addPacketRule(t, receiver, "loss", "prerouting priority -400", first+" counter drop")
 		defer loss.remove(t)
 		if got, err := probeTCP(t.Context(), s.client, address); err != nil || loss.countPackets(t) != 1 {
 			t.Errorf("%s after %d lost packets with %s: %s (%v)", address, loss.countPackets(t), flags, got, err)

@@ -63,7 +63,7 @@ func (c *cluster) checkPooledConnections(t *testing.T, client *node.Pod) {
 	wantAlive(t, toEarly...)
 	var dials []packetRule
 	for _, number := range []int{8080, 15008} {
-		dials = append(dials, addPacketRule(t, late, fmt.Sprint("port", number), "prerouting priority -400", fmt.Sprint("iif != lo tcp flags syn tcp dport ", number), ""))
+		dials = append(dials, addPacketRule(t, late, fmt.Sprint("port", number), "prerouting priority -400", fmt.Sprint("iif != lo tcp flags syn tcp dport ", number, " counter")))
 	}
 
 	c.Apply(t, fmt.Sprintf(denyIngress, "pooled"))

@@ -193,7 +193,7 @@ func (c *cluster) checkWrongCertificate(t *testing.T, client, good *node.Pod) {
 	inPod(t, remote, "sh", "-c", fmt.Sprint("echo ", markerTTL, " > /proc/sys/net/ipv4/ip_default_ttl"))
 	serveTLS(t, remote, 8080)
 	serveTLS(t, remote, 5432)
-	handshakes := addPacketRule(t, remote, "handshakes", "input priority 0", clientHello, "")
+	handshakes := addPacketRule(t, remote, "handshakes", "input priority 0", clientHello+" counter")
 	c.exposeRemote(t, client, good, remote)
 	if handshakes.countPackets(t) == 0 {
 		t.Error("Envoy has not begun a TLS handshake")

@@ -137,8 +137,8 @@ func (s mixedScene) checkRetries(t *testing.T, name, verdict string) {
 		service := s.addService(t, faulty.Spec.Name, faulty, healthy)
 		awaitService(t, s.client, service, faulty, healthy)
 		for i, target := range []int{8080, 5432} {
-			match := fmt.Sprintf("ip saddr %s tcp dport %d", client.IP(), target)
-			outages = append(outages, outage{routesTo(client, service)[i], addPacketRule(t, faulty, fmt.Sprint("port", target), "prerouting priority -400", match, verdict)})
+			rule := fmt.Sprintf("ip saddr %s tcp dport %d counter %s", client.IP(), target, verdict)
+			outages = append(outages, outage{routesTo(client, service)[i], addPacketRule(t, faulty, fmt.Sprint("port", target), "prerouting priority -400", rule)})
 		}
 	}
 	// The calls of a round are concurrent, because each can wait for Envoy's connect timeout.
@@ -175,10 +175,10 @@ func (s mixedScene) checkLabelChanges(t *testing.T) {
 		}
 	}
 	const input = "input priority 0" // which sees the translated port
-	toEnvoy := addPacketRule(t, first, "envoy", input, fmt.Sprint(clientHello, " tcp dport ", port.ServicesMarked), "")
+	toEnvoy := addPacketRule(t, first, "envoy", input, fmt.Sprint(clientHello, " tcp dport ", port.ServicesMarked, " counter"))
 	var toApplications []packetRule
 	for _, p := range []*node.Pod{first, second} {
-		toApplications = append(toApplications, addPacketRule(t, p, "application", input, clientHello+" tcp dport { 8080, 5432 }", ""))
+		toApplications = append(toApplications, addPacketRule(t, p, "application", input, clientHello+" tcp dport { 8080, 5432 } counter"))
 	}
 	awaitMembers := func(members ...*node.Pod) {
 		awaitIdentity(t, s.client, single.Address(80), slices.Contains(members, first))
