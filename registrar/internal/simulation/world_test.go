@@ -346,7 +346,7 @@ func (w *world) readPorts(key model.AttachmentKey) attach.PortState {
 		s.OutboundHTTP = s.OutboundHTTP || has(resource.OutboundHTTPListener(key.String()))
 		s.OutboundTCP = s.OutboundTCP || has(resource.OutboundTCPListener(key.String()))
 		for i, name := range resource.ServiceListenerNames(key.String()) {
-			if number := port.Services()[i]; has(name) && !slices.Contains(s.ServiceListeners, number) {
+			if number := append(port.Services(), port.ServicesMarked)[i]; has(name) && !slices.Contains(s.ServiceListeners, number) {
 				s.ServiceListeners = append(s.ServiceListeners, number)
 			}
 		}

@@ -1,10 +1,12 @@
 package node
 
 import (
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
@@ -21,12 +23,22 @@ metadata: {name: default-deny, namespace: %s}
 spec: {podSelector: {}, policyTypes: [Ingress]}
 `
 
-// Neither pooled connections nor mesh hostnames bypass a NetworkPolicy. The subtests share a cluster.
+// allowPort is a NetworkPolicy that admits any client to one port of the pods in the namespace "ports".
+const allowPort = `
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: allow-%[1]d, namespace: ports}
+spec: {podSelector: {}, ingress: [{ports: [{port: %[1]d}]}]}
+`
+
+// Neither pooled connections, mesh hostnames nor port 15009 silently bypass a NetworkPolicy. The subtests share a cluster,
+// and the last one needs the value of services.port that the previous one leaves.
 func TestNetworkPolicies(t *testing.T) {
-	c := startAccessCluster(t, shop, "pooled", "isolated")
+	c := startAccessCluster(t, shop, "pooled", "isolated", "ports")
 	client := c.addNamed(t, shop, servingPod("client"))
 	t.Run("pooled connections", func(t *testing.T) { c.checkPooledConnections(t, client) })
 	t.Run("mesh hostnames", func(t *testing.T) { c.checkIsolatedPod(t, client) })
+	t.Run("port 15009", func(t *testing.T) { c.checkPoliciesAddUp(t, client) })
 }
 
 // checkPooledConnections checks that a new policy applies to the requests on open connections, even if the network plugin
@@ -121,4 +133,33 @@ func (c *cluster) checkIsolatedPod(t *testing.T, client *node.Pod) {
 		awaitOutcomes(t, attempts, allowAll)
 	}
 	c.awaitEvent(t, g.Pod, "can bypass NetworkPolicy", "default-deny")
+}
+
+// checkPoliciesAddUp checks that, with the value 15009, a pod whose policy lists ports joins once another policy allows port
+// 15009, and that check then warns.
+func (c *cluster) checkPoliciesAddUp(t *testing.T, client *node.Pod) {
+	t.Helper()
+	server := c.addNamed(t, "ports", guardedPod("server", nil))
+	nodetest.AwaitCaptured(t, client, server)
+	c.Apply(t, fmt.Sprintf(allowPort, 8080))
+	c.awaitEvent(t, server, "allow-8080", "15009")
+	wait.Until(t, "the pod has left the mesh", func() bool {
+		conn, err := node.Dial(t.Context(), client.Netns, "tcp", netip.AddrPortFrom(server.IP(), 9).String())
+		if err == nil {
+			_ = conn.Close()
+		}
+		return errors.Is(err, syscall.ECONNREFUSED)
+	})
+
+	c.Apply(t, fmt.Sprintf(allowPort, 15009))
+	nodetest.AwaitCaptured(t, client, server)
+	const warning = "allows port 15009, through which its peers in the mesh reach all ports of the pod"
+	c.awaitEvent(t, server, "allow-15009", warning)
+	wait.For(t, func() string {
+		results := nodetest.QueryRegistrar[[]struct{ Warnings []string }](t, c.node, "check")
+		if warnings := fmt.Sprint(results); !strings.Contains(warnings, warning) {
+			return "warnings of check: " + warnings
+		}
+		return ""
+	})
 }

@@ -17,7 +17,7 @@ func TestCheckCommand(t *testing.T) {
 	r := newRunner(t, func(runConfig) []model.Pod { return nil })
 	r.start(t)
 	code, out, errText := registrar.Run("check", "--admin-socket", r.cfg.AdminSocket)
-	if code != report.ExitFailure || !strings.Contains(out, "data plane    FAILED: "+r.pods.Missing()+"\n") || !strings.HasPrefix(errText, "registrar: 1 of ") {
+	if code != report.ExitFailure || !strings.Contains(out, "data plane     FAILED: "+r.pods.Missing()+"\n") || !strings.HasPrefix(errText, "registrar: 1 of ") {
 		t.Errorf("exit status %d, %q\n%s", code, errText, out)
 	}
 	lines := strings.Count(out, "\n") - 2 // without the summary
