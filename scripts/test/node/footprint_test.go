@@ -91,7 +91,7 @@ func storedKeys(t *testing.T) []string {
 				return walk(path+"/"+string(key), b.Bucket(key))
 			}
 			var entry struct{ ReleasedAt time.Time }
-			if path == "settings" || path == "services" && json.Unmarshal(value, &entry) == nil && !entry.ReleasedAt.IsZero() {
+			if path == "settings" || path == "services_port" || path == "services" && json.Unmarshal(value, &entry) == nil && !entry.ReleasedAt.IsZero() {
 				return nil
 			}
 			found = append(found, fmt.Sprintf("%s/%q = %s", path, key, value))
