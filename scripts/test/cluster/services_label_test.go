@@ -99,9 +99,10 @@ func (s *shop) awaitEnvoyEndpoints(t *testing.T, want transport) {
 			}
 			for line := range strings.Lines(string(clusters)) {
 				name, rest, _ := strings.Cut(line, "::")
-				host, _, _ := strings.Cut(rest, "::")
-				to, err := netip.ParseAddrPort(host)
-				if err == nil && strings.HasPrefix(name, "service|") && containsAddress(s.servers, to.Addr()) && (connection{to: to}).contradicts(want) {
+				// Only an endpoint in the mesh has a hostname, which is its SNI. Behind a relay, its address ends a URL.
+				host, sni, found := strings.Cut(strings.TrimSpace(rest), "::hostname::")
+				to, err := netip.ParseAddrPort(host[strings.LastIndex(host, "/")+1:])
+				if found && err == nil && strings.HasPrefix(name, "service|") && containsAddress(s.servers, to.Addr()) && (sni != "") != (want == mutualTLS) {
 					return fmt.Sprintf("the cluster %s of node%d has the endpoint %s, want %s", name, node, to, want)
 				}
 			}

@@ -104,10 +104,21 @@ func TestPoliciesAddUp(t *testing.T) {
 		of80, of15009 string
 		joins         bool
 	}{
-		{web, "", true}, {web, web, true}, {web + "," + db, db + "," + web, true}, {web, `{podSelector: {}}`, true},
-		{"", `{namespaceSelector: {}}`, true}, {teamWeb, team, true}, {`{ipBlock: {cidr: 10.0.0.0/8}}`, `{namespaceSelector: {}}`, true},
-		{web, db, false}, {web + "," + db, web, false}, {"", web, false}, {team, teamWeb, false}, {teamWeb, web, false},
-		{teamWeb, `{podSelector: {}}`, false}, {web, team, false}, {`{ipBlock: {cidr: 10.0.0.0/8}}`, `{podSelector: {}}`, false},
+		{web, "", true},
+		{web, web, true},
+		{web + "," + db, db + "," + web, true},
+		{web, `{podSelector: {}}`, true},
+		{"", `{namespaceSelector: {}}`, true},
+		{teamWeb, team, true},
+		{`{ipBlock: {cidr: 10.0.0.0/8}}`, `{namespaceSelector: {}}`, true},
+		{web, db, false},
+		{web + "," + db, web, false},
+		{"", web, false},
+		{team, teamWeb, false},
+		{teamWeb, web, false},
+		{teamWeb, `{podSelector: {}}`, false},
+		{web, team, false},
+		{`{ipBlock: {cidr: 10.0.0.0/8}}`, `{podSelector: {}}`, false},
 	} {
 		specs := fmt.Sprintf(`[{ingress: [{from: [%s], ports: [{port: 80}]}]}, {ingress: [{from: [%s], ports: [{port: 15009}]}]}]`, tt.of80, tt.of15009)
 		if got := applyPolicies(parsePolicies(t, specs)...).Services.BlockingRule; (got == "") != tt.joins {
