@@ -417,6 +417,9 @@ func (r *rollout) skipBoth(t *testing.T) {
 	r.awaitRefusal(t, refusal...)
 	r.checkTraffic(t, at15009)
 	r.awaitRefusal(t, refusal...)
+	if got := nodetest.QueryRegistrar[struct{ SettingsProblem string }](t, r.Node, "status"); !strings.Contains(got.SettingsProblem, refusal[0]) {
+		t.Errorf("status reports the problem %q, want %q", got.SettingsProblem, refusal[0])
+	}
 }
 
 func (r *rollout) moveToBoth(t *testing.T) {

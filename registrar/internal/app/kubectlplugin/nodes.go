@@ -2,6 +2,7 @@ package kubectlplugin
 
 import (
 	"fmt"
+	"strings"
 
 	"golang.org/x/sync/errgroup"
 
@@ -33,6 +34,9 @@ func queryNodes[T any](nodes []kubectl.Node, ask func(kubectl.Node) T) []T {
 func describeSilence(node kubectl.Node, err error) string {
 	if err == nil {
 		return node.Registrar + " sent an invalid response: use the kubectl plugin of the cluster's version"
+	}
+	if strings.Contains(err.Error(), "container not found") { // the kubelet's response to kubectl exec
+		return fmt.Sprintf("%s does not respond, because it is starting or keeps exiting: kubectl logs --previous shows why it exited", node.Registrar)
 	}
 	return fmt.Sprintf("%s does not respond: %v", node.Registrar, err)
 }

@@ -194,31 +194,33 @@ case "$*" in
 *"get nodes"*) printf 'node%s\n' 1 2 3 4 5 6 7 8 9 ;;
 *"get pods"*) printf 'node%s registrar-%s\n' 1 a 2 b 3 c 4 d 5 e 6 f 7 g ;;
 *registrar-b*|*registrar-c*) echo "no answer from ${4}" >&2; exit 1 ;;
+*registrar-e*) echo 'unable to upgrade connection: container not found ("registrar")' >&2; exit 1 ;;
 *registrar-g*) echo '[{"name": "version", "found": "v1"}, {"name": "pods", "problems": ["shop/a-1: no port", "shop/a-1: no port", "too many"]}]'; exit 2 ;;
 *registrar-f*) echo '[{"name": "version", "found": "v1"}, {"name": "pods", "problems": ["too many"]}]'; exit 2 ;;
 *) echo '[{"name": "version", "found": "v1"}, {"name": "pods"}]' ;;
 esac`
 	const want = `2 nodes registrar  FAILED: registrar-b does not respond: no answer from registrar-b (node2 and node3)
+node5 registrar    FAILED: registrar-e does not respond, because it is starting or keeps exiting: kubectl logs --previous shows why it exited
 2 nodes pods       FAILED: too many (node6 and node7)
 node7 pods         FAILED: shop/a-1: no port
 2 nodes registrar  FAILED: no registrar runs on node8: kubectl -n portolan-system get pods -o wide --field-selector spec.nodeName=node8 (node8 and node9)
-5 nodes version    ok v1 (node1, node4, node5, node6 and node7)
-3 nodes pods       ok
+4 nodes version    ok v1 (node1, node4, node6 and node7)
+2 nodes pods       ok
 services           ok
 versions           ok
 templates          ok
 capacity           ok
 image              ok
 
-failing: 13 passed, 6 failed
+failing: 11 passed, 7 failed
 `
 	code, out, errText := withKubectl(t, script, "check")
-	if d := cmp.Diff(want, out); code != report.ExitFailure || errText != "kubectl portolan: 6 of 19 checks failed\n" || d != "" {
+	if d := cmp.Diff(want, out); code != report.ExitFailure || errText != "kubectl portolan: 7 of 18 checks failed\n" || d != "" {
 		t.Errorf("exit status %d, %q, -want +got:\n%s", code, errText, d)
 	}
 	code, out, _ = withKubectl(t, script, "check", "-o", "json")
 	var checks []map[string]any
-	if err := json.Unmarshal([]byte(out), &checks); err != nil || code != report.ExitFailure || len(checks) != 19 || len(checks[0]) != 2 || checks[0]["name"] != "node1 version" {
+	if err := json.Unmarshal([]byte(out), &checks); err != nil || code != report.ExitFailure || len(checks) != 18 || len(checks[0]) != 2 || checks[0]["name"] != "node1 version" {
 		t.Errorf("exit status %d, %v:\n%s", code, err, out)
 	}
 }

@@ -174,6 +174,8 @@ func (j callJudge) judgeDelay(r traffic.Recent) (finding callFinding, ok bool) {
 	return finding, true
 }
 
+const undatedOutlook = "they may predate the registrar's start: repeat the call"
+
 // judgeFailures returns the finding for a flow's latest failures, if they need one.
 func (j callJudge) judgeFailures(r traffic.Recent) (finding callFinding, ok bool) {
 	age, failure := j.now.Sub(r.Time), findMainFailure(r.Failures)
@@ -187,15 +189,21 @@ func (j callJudge) judgeFailures(r traffic.Recent) (finding callFinding, ok bool
 	switch excuse := j.describeExcuse(r, failure); {
 	case r.Failed < r.Calls && float64(r.Failed) <= warningRatio*float64(r.Calls):
 		finding.health, finding.amount, finding.outlook = Healthy, "a few recent", "the access log lists them"
+		if r.Undated {
+			finding.outlook += ", and they may predate the registrar's start"
+		}
 	case r.Failed < r.Calls:
 		finding.amount = "some recent"
+		if r.Undated {
+			finding.outlook = undatedOutlook
+		}
 	case age > callWarningTimeout:
 		finding.health, finding.amount, finding.outlook = Healthy, "the last", fmt.Sprintf("the mesh has counted no calls in the last %.0f minutes", callWarningTimeout.Minutes())
 		return finding, excuse == ""
 	case excuse != "":
 		finding.outlook = excuse
 	case r.Undated:
-		finding.outlook = "they may predate the registrar's start: repeat the call"
+		finding.outlook = undatedOutlook
 	case !r.Partial && !failure.IsFromApplication() && age <= callFailureTimeout && j.succeeded[[2]string{r.Service, r.Port}].Before(r.Time):
 		finding.health, finding.outlook = j.retests[r.Flow].judge(finding.outlook)
 	}

@@ -65,6 +65,8 @@ func TestCalls(t *testing.T) {
 		"none":              {outcome.PodNotReached, fail(0), Healthy, "ok recent calls succeeded\n\n"},
 		"silent":            {"", func(_ *NodeFacts, r *traffic.Recent) { r.Failed, r.Silent = 0, true }, Healthy, "ok recent connections opened, but received no data"},
 		"registrar is new":  {outcome.PodNotReached, func(_ *NodeFacts, r *traffic.Recent) { r.Undated = true }, Warning, "may predate the registrar's start"},
+		"some, undated":     {outcome.PodNotReached, func(_ *NodeFacts, r *traffic.Recent) { r.Failed, r.Undated = 2, true }, Warning, "may predate"},
+		"a few, undated":    {outcome.PodNotReached, func(_ *NodeFacts, r *traffic.Recent) { r.Failed, r.Undated = 1, true }, Healthy, "may predate"},
 		"no ready pod":      {outcome.NoReadyPod, setPorts(status.ServicePort{Port: 80, Advertised: 1}), Failing, all},
 		"ready again":       {outcome.NoReadyPod, unchanged, Warning, "has a ready pod now"},
 		"wrong port":        {outcome.NoRoute, setPorts(status.ServicePort{Port: 81, Advertised: 1}), Warning, "correct the client, or add the port"},

@@ -39,7 +39,7 @@ func (f NodeFacts) checkPortMode() []Result {
 	case next == "":
 		return nil
 	default:
-		out.Found = fmt.Sprintf("%s; %s is next, once no node has a note here (see %s)", mode, next, portModeDocs)
+		out.Found = fmt.Sprintf("%s; %s is next, unless a note here names an obstacle (see %s)", mode, next, portModeDocs)
 		if mode == model.PortMode15009 {
 			out.Found += "; " + f.Paths.summarizeTrial()
 		}

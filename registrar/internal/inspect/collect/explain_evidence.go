@@ -105,6 +105,7 @@ func sumLatest(flows []traffic.Recent, protocol string) explain.Evidence {
 	e.Silent = slices.ContainsFunc(flows, func(r traffic.Recent) bool { return r.Silent })
 	for _, r := range flows {
 		e.Calls, e.Failed, e.Delayed = e.Calls+r.Calls, e.Failed+r.Failed, e.Delayed+r.Delayed
+		e.Undated = e.Undated || r.Undated
 		e.Silent = e.Silent && (r.Silent || r.Failed >= r.Calls)
 		e.RawTCP = e.RawTCP || r.IsRawTCP() && r.Failed < r.Calls
 		for failure, n := range r.Failures {

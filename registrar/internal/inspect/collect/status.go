@@ -48,6 +48,9 @@ func (c *Status) Collect(ctx context.Context) status.Document {
 		Unknown: c.src.Mesh.Asked(), Bypasses: c.src.ListBypasses(bypass.Selector{}), Unreachable: c.src.listUnreachable(),
 	}
 	doc.Ready, doc.ServicesPort = doc.Missing == "", c.src.PortMode()
+	if doc.SettingsProblem = c.src.Refusal; doc.Ready { // /readyz has the same order
+		doc.SettingsProblem = cmp.Or(doc.SettingsProblem, c.src.PortRefusal())
+	}
 	doc.Registry.Problem = cmp.Or(status.ErrorText(c.src.Registry.Health()), c.src.Cluster.checkPodsSynced())
 	addEnvoy(&doc, c.src.XDS.Status(), c.src.Handover.Status(ctx))
 	st := c.src.DNS.Status()

@@ -25,6 +25,8 @@ type Evidence struct {
 	Silent bool `json:"silent,omitempty"`
 	// Delayed counts the connections that an HTTP port held while it waited for a request. They did not fail.
 	Delayed uint64 `json:"delayed,omitempty"`
+	// Undated is set if the calls may be much older than Time, because Envoy counted them before the registrar's first sample.
+	Undated bool `json:"undated,omitempty"`
 	// Change is what has changed since these calls, so that their failures may no longer apply.
 	Change string `json:"change,omitempty"`
 	// Refusal is the reason for which the mesh has refused calls. It is set only if Calls is 0.
@@ -193,6 +195,9 @@ func (e Evidence) describe() Step {
 		e.Calls-min(e.Failed, e.Calls), e.Calls, result, e.Time.Format(timeFormat))}
 	for _, failure := range traffic.SortByCount(e.Failures) {
 		s.Notes = append(s.Notes, fmt.Sprintf("%d failed: %s", e.Failures[failure], failure.Describe()))
+	}
+	if e.Undated && e.Failed > 0 {
+		s.Notes = append(s.Notes, "these calls may predate the registrar's start")
 	}
 	return s
 }

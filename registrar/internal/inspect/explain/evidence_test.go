@@ -38,6 +38,7 @@ func TestEvidence(t *testing.T) {
 		"some failed":      {withCalls(4, 1, outcome.ServerError), "works [] " + reaches + "; 1 of the last 4 calls failed (the application returned an error)\n", ""},
 		"most failed":      {withCalls(4, 3, outcome.BrokenResponse), unknown + "3 of the last 4 calls failed (the response broke off): repeat", ""},
 		"recovered":        {withCalls(4, 3, outcome.NoReadyPod), "works [] " + reaches + "; 3 of the last 4 calls failed (no ready pod)\n", ""},
+		"undated":          {withCalls(4, 1, outcome.NoReadyPod, func(f *explain.Facts) { f.Evidence.Undated = true }), "works []", "may predate the registrar's start"},
 		"hangs":            {withCalls(4, 4, outcome.NoResponse), failed + "the client gave up before a response arrived: check the application", ""},
 		"not HTTP":         {withCalls(4, 4, outcome.NotHTTP), failed + "the client uses TLS", "write 9090=tcp"},
 		"no request":       {withCalls(4, 4, outcome.NoRequest), unknown, "write 9090=tcp"},

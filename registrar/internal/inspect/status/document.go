@@ -25,6 +25,9 @@ type Document struct {
 	Services []Service    `json:"services"`
 	// ServicesPort is the value of services.port that is in force. Registrars up to v0.3.0 omit it.
 	ServicesPort model.PortMode `json:"servicesPort,omitempty"`
+	// SettingsProblem is why a changed setting is not in force, and the fix. The registrar's pod is then not Ready, although
+	// the node works with the previous value.
+	SettingsProblem string `json:"settingsProblem,omitempty"`
 	// KubeServices are the Kubernetes Services of the namespaces with the label aether.io/services.
 	KubeServices []KubeService `json:"kubernetesServices,omitempty"`
 	// KubeServicesProblem is why this node may handle calls to Kubernetes Services with outdated data, and the fix.

@@ -31,6 +31,9 @@ func (doc Document) Print(w io.Writer) error {
 	if doc.ServicesPort != "" {
 		printParagraph(t, "services.port: "+string(doc.ServicesPort))
 	}
+	if doc.SettingsProblem != "" {
+		printParagraph(t, doc.SettingsProblem)
+	}
 	dns := "connected"
 	if !doc.DNS.Connected {
 		dns = "not connected: " + doc.DNS.Problem

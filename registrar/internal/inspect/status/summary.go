@@ -90,6 +90,7 @@ func (doc Document) listNodeProblems() []string {
 		}
 	}
 	add("", doc.Missing)
+	add("", doc.SettingsProblem)
 	add("registry: ", doc.Registry.Problem)
 	add("Kubernetes Services: ", doc.KubeServicesProblem)
 	if !doc.DNS.Connected {

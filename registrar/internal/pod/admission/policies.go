@@ -41,7 +41,7 @@ func (r Rules) checkPolicies(pod model.Pod, w model.Workload) (found []Problem) 
 		return found
 	}
 	warn := func(rule, effect string) {
-		found = append(found, Problem{ReasonPortsOpened, fmt.Sprintf("%s allows port %d, through which %s: move services.port to %s (see %s)",
+		found = append(found, Problem{ReasonPortsOpened, fmt.Sprintf("%s allows port %d, through which %s: move services.port step by step to %s (see %s)",
 			rule, port.ServicesInbound, effect, model.PortModeTarget, portModeDocs)})
 	}
 	if rule := w.Services.OpeningIngress; rule != "" && !pod.Access.Rule.Restricts() {
