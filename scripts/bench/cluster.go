@@ -86,8 +86,14 @@ func (c *cluster) addPod(tb testing.TB, namespace, name string, annotations map[
 // createService creates an IPv4 Service whose HTTP port 80 leads to the pods' port 8080.
 func (c *cluster) createService(tb testing.TB, name string, pods ...*node.Pod) *controlplane.Service {
 	tb.Helper()
+	return c.createServiceWithPort(tb, name, "http", pods...)
+}
+
+// createServiceWithPort is like createService, but the port's name selects its protocol.
+func (c *cluster) createServiceWithPort(tb testing.TB, name, portName string, pods ...*node.Pod) *controlplane.Service {
+	tb.Helper()
 	s := c.CreateService(tb, labeled, name, corev1.ServiceSpec{
-		IPFamilyPolicy: new(corev1.IPFamilyPolicySingleStack), Ports: []corev1.ServicePort{controlplane.Port("http", 80, 8080)},
+		IPFamilyPolicy: new(corev1.IPFamilyPolicySingleStack), Ports: []corev1.ServicePort{controlplane.Port(portName, 80, 8080)},
 	})
 	s.SetEndpoints(tb, pods...)
 	return s

@@ -92,7 +92,11 @@ func (b *requestBench) addMeshPath(name, rule string) *requestPath {
 
 func (b *requestBench) addServicePath() *requestPath {
 	client, server := b.addPodPair(labeled, "web", "")
-	return b.newPath("service", client, "http://"+b.createService(b.tb, "web", server).Address(80)+"/", b.node.Envoy.Pid())
+	portName := "http"
+	if b.raw {
+		portName = "tcp"
+	}
+	return b.newPath("service", client, "http://"+b.createServiceWithPort(b.tb, "web", portName, server).Address(80)+"/", b.node.Envoy.Pid())
 }
 
 func (b *requestBench) addDirectPath() *requestPath {
@@ -154,6 +158,9 @@ func measureRequestCost(tb testing.TB, r *rig) []measure.Figure {
 func measureConnectionCost(tb testing.TB, r *rig) []measure.Figure {
 	tb.Helper()
 	b := startRequestBench(tb, r, true)
-	must(tb, measureInTurns(tb.Context(), connectionSamples, connectionsPerTurn, b.listPaths()...))
-	return b.compareCPUTimes("proxy's CPU time for a raw TCP connection")
+	service := b.addServicePath()
+	must(tb, measureInTurns(tb.Context(), connectionSamples, connectionsPerTurn, append(b.listPaths(), service)...))
+	const what = "proxy's CPU time for a raw TCP connection"
+	return append(b.compareCPUTimes(what),
+		compareSamples(what+" through a Kubernetes Service", service.cpu, "hand-written Envoy", b.envoy.cpu, traffic.MaxCost))
 }
