@@ -137,8 +137,5 @@ func (s *sockets) close() error {
 	for _, l := range s.tcp {
 		errs = append(errs, l.Close())
 	}
-	if s.dialer != nil {
-		errs = append(errs, s.dialer.close())
-	}
-	return errors.Join(errs...)
+	return errors.Join(append(errs, s.dialer.close())...)
 }
