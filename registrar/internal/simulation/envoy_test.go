@@ -601,11 +601,11 @@ func (e *envoy) recordStateLoss(lost bool) {
 }
 
 // keptClusters returns the clusters that it keeps until it exits: the clusters that it requested, and the
-// clusters that it received because the other Envoy requested them.
+// clusters that it received because the other Envoy requested them. It also reports the warming ones to a new registrar.
 func (e *envoy) keptClusters() []string {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return slices.Concat(slices.Collect(maps.Keys(e.asked)), slices.Collect(maps.Keys(e.active)))
+	return slices.Concat(slices.Collect(maps.Keys(e.asked)), slices.Collect(maps.Keys(e.active)), slices.Collect(maps.Keys(e.warming)))
 }
 
 // meshClusters returns the versions of its service clusters, and its route table.
