@@ -242,6 +242,31 @@ func TestProtocols(t *testing.T) {
 	})
 }
 
+// While a rollout changes a port between http and h2, a pod that declares http never gets HTTP/2 from an HTTP/1.1
+// client, even if most pods declare h2. Its application may support only HTTP/1.1.
+func TestMixedProtocols(t *testing.T) {
+	n := startNode(t, node.Options{})
+	addPod(t, n, paymentsPod("payments-1", "8080", "http:8080"))
+	addPod(t, n, paymentsPod("payments-2", "8080=h2", "h2:8080"))
+	addPod(t, n, paymentsPod("payments-3", "8080=h2", "h2:8080"))
+	client := addClient(t, n, "client")
+	waitHealthy(t, n, 8080, 3)
+	got := map[string]string{}
+	wait.For(t, func() string {
+		response, err := client.Curl(t.Context(), "http://payments.aether.internal:8080/")
+		if err != nil || response.Status != 200 {
+			t.Fatalf("%s (%v), want 200", response, err)
+		}
+		if got[response.Echo.Pod] = response.Echo.Protocol; len(got) < 3 {
+			return fmt.Sprintf("not every pod has responded: %v", got)
+		}
+		return ""
+	})
+	if diff := cmp.Diff(map[string]string{"payments-1": "HTTP/1.1", "payments-2": "HTTP/2.0", "payments-3": "HTTP/2.0"}, got); diff != "" {
+		t.Errorf("protocols (-want +got):\n%s", diff)
+	}
+}
+
 // Two containers of one pod serve a port each, and requests reach the port's container.
 func TestTwoContainers(t *testing.T) {
 	n := startNode(t, node.Options{})

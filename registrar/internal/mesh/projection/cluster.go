@@ -27,7 +27,7 @@ type Cluster struct {
 	ByAddress bool
 	// Backend is set if the cluster is a route's backend.
 	Backend bool
-	// Protocol is the protocol of the port, decided by majority.
+	// Protocol is the protocol of the port. See decideProtocol for pods that disagree.
 	Protocol port.Protocol
 	// Balancing holds the merged settings of all pods that list the port, even for a subset.
 	Balancing annotation.Balancing

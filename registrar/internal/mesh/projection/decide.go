@@ -97,11 +97,13 @@ func (v *vote) beats(o *vote, anyHealthy bool) bool {
 	return a.declared > b.declared
 }
 
-// decideProtocol picks the port's protocol by a vote of the HEALTHY endpoints that advertise it, or of all its
-// endpoints if none is HEALTHY. It picks the wire class first, so that most endpoints stay usable, and then the
-// protocol within that class. Ties are resolved in the order http, h2, tcp. Endpoints with a protocol unknown to
-// this version do not vote and are excluded. The port is unroutable only if no endpoint advertises it with a known
+// decideProtocol picks the port's wire class by a vote of the HEALTHY endpoints that advertise it, or of all its
+// endpoints if none is HEALTHY, so that most endpoints stay usable. HTTP wins a tie. Endpoints with a protocol unknown
+// to this version do not vote and are excluded. The port is unroutable only if no endpoint advertises it with a known
 // protocol.
+//
+// The port is h2 only if no endpoint declares http, whatever its health. An h2 cluster sends HTTP/2 to every pod, which
+// the application of an http pod may not support, whereas the Envoy of an h2 pod translates HTTP/1.1.
 func (v *vote) decideProtocol() port.Protocol {
 	by := v.byHealthy
 	if by[port.HTTP]+by[port.H2]+by[port.TCP] == 0 {
@@ -113,7 +115,7 @@ func (v *vote) decideProtocol() port.Protocol {
 		return port.Unknown
 	case tcp > web:
 		return port.TCP
-	case by[port.H2] > by[port.HTTP]:
+	case v.by[port.HTTP] == 0:
 		return port.H2
 	}
 	return port.HTTP

@@ -58,8 +58,12 @@ func TestDecide(t *testing.T) {
 			conflicts: []string{"default port: 1 of 3 endpoints declares 8080, using 5432" + defaultPortHint},
 		},
 		{
-			name: "h2 by majority, all stay in", pods: []string{"8080*+", "8080=h2*+", "8080=h2*+"}, want: "8080 h2", ports: []string{"8080 h2 3"},
-			conflicts: []string{"port 8080: 1 endpoint declares http and 2 declare h2, using h2" + protocolHint},
+			name: "h2 only if no pod declares http", pods: []string{"8080*+", "8080=h2*+", "8080=h2*+"}, want: "8080 http", ports: []string{"8080 http 3"},
+			conflicts: []string{"port 8080: 1 endpoint declares http and 2 declare h2, using http" + protocolHint},
+		},
+		{
+			name: "an http pod counts before it is HEALTHY", pods: []string{"8080*-", "8080=h2*+"}, want: "8080 http", ports: []string{"8080 http 1"},
+			conflicts: []string{"port 8080: 1 endpoint declares http and 1 declares h2, using http" + protocolHint},
 		},
 		{
 			name: "http and h2 tie: http", pods: []string{"8080*+", "8080=h2*+"}, want: "8080 http", ports: []string{"8080 http 2"},
@@ -70,11 +74,15 @@ func TestDecide(t *testing.T) {
 			conflicts: []string{"port 8080: 1 of 3 endpoints speaks a protocol other than http and is left out" + protocolHint},
 		},
 		{
-			name: "the class first, then the protocol", pods: []string{"8080=tcp*+", "8080=tcp*+", "8080*+", "8080=h2*+", "8080=h2*+"}, want: "8080 h2", ports: []string{"8080 h2 3"},
+			name: "the class first, then the protocol", pods: []string{"8080=tcp*+", "8080=tcp*+", "8080*+", "8080=h2*+", "8080=h2*+"}, want: "8080 http", ports: []string{"8080 http 3"},
 			conflicts: []string{
-				"port 8080: 2 of 5 endpoints speak a protocol other than h2 and are left out" + protocolHint,
-				"port 8080: 1 endpoint declares http and 2 declare h2, using h2" + protocolHint,
+				"port 8080: 2 of 5 endpoints speak a protocol other than http and are left out" + protocolHint,
+				"port 8080: 1 endpoint declares http and 2 declare h2, using http" + protocolHint,
 			},
+		},
+		{
+			name: "h2 beside another wire class", pods: []string{"8080=tcp*+", "8080=h2*+", "8080=h2*+"}, want: "8080 h2", ports: []string{"8080 h2 2"},
+			conflicts: []string{"port 8080: 1 of 3 endpoints speaks a protocol other than h2 and is left out" + protocolHint},
 		},
 		{
 			name: "class tie: http", pods: []string{"8080=tcp*+", "8080*+"}, want: "8080 http", ports: []string{"8080 http 1"},
