@@ -83,6 +83,9 @@ type runner struct {
 	isOnlyWaiting bool
 }
 
+// hasAborted reports whether this command has undone a rotation.
+func (r *runner) hasAborted() bool { return r.Abort && !r.isOnlyWaiting }
+
 // findReasonToWait returns why the command belongs to a rotation whose last step the CA has already taken, or "". Such
 // a command must not start another rotation. Nothing delays an immediate replacement, because another key may have leaked.
 func (r *runner) findReasonToWait(ctx context.Context, s Status) (string, error) {
@@ -123,7 +126,11 @@ func (r *runner) begin(ctx context.Context, s Status) (Status, error) {
 		fmt.Fprintf(r.out, "Continuing the rotation to root %s.\n", s.target().Root)
 		return s, nil
 	}
-	return r.mesh.Submit(ctx, request)
+	next, err := r.mesh.Submit(ctx, request)
+	if err != nil && ctx.Err() != nil {
+		return s, fmt.Errorf("%w: %w; the CA may have taken the step: see `ca status` before you repeat the command", ErrUnfinished, err)
+	}
+	return next, err
 }
 
 // confirmReplacement says what an immediate replacement breaks, and fails unless the user has accepted that.
@@ -174,7 +181,7 @@ func (r *runner) complete(ctx context.Context, s Status) error {
 
 func (r *runner) describeWait(s Status) string {
 	switch {
-	case r.Abort:
+	case r.hasAborted():
 		return "the nodes remove the root of the aborted rotation"
 	case s.Phase == Steady && (r.Immediate || r.isOnlyWaiting):
 		return "the nodes load the current roots and certificates"
@@ -265,7 +272,7 @@ func (r *runner) newPeersError(peers []string, root string) error {
 
 func (r *runner) printResult(s Status, nodes []Node) {
 	result := "Done: the mesh signs"
-	if r.Abort && !r.isOnlyWaiting {
+	if r.hasAborted() {
 		result = "Aborted: the mesh still signs"
 	}
 	fmt.Fprintf(r.out, "%s with the %s CA %q, under root %s.\n", result, s.Signing.Kind, s.Signing.Subject, s.Signing.Root)
@@ -281,7 +288,7 @@ func (r *runner) printResult(s Status, nodes []Node) {
 	}
 	switch peers := strings.Join(listPeers(nodes), ", "); {
 	case peers == "":
-	case r.Abort:
+	case r.hasAborted():
 		fmt.Fprintf(r.out, "If you have added the aborted root to %s, set this mesh's roots there to the output of: %s\n", peers, r.RootsCommand)
 	case r.Immediate:
 		fmt.Fprintf(r.out, "The old root is still trusted by %s. Set this mesh's roots there now to the output of: %s\n", peers, r.RootsCommand)

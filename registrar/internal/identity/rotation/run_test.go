@@ -21,6 +21,8 @@ type fakeMesh struct {
 	steps []rotation.Step
 	// loseAnswers makes each step after the first report an error, although it was taken.
 	loseAnswers bool
+	// isSlow makes Submit take the step, and then wait until its context is canceled.
+	isSlow bool
 }
 
 func (m *fakeMesh) ReadStatus(context.Context) (rotation.Status, error) {
@@ -42,11 +44,15 @@ func (m *fakeMesh) QueryNodes(context.Context) ([]rotation.Node, error) {
 	return nodes, nil
 }
 
-func (m *fakeMesh) Submit(_ context.Context, r rotation.Request) (rotation.Status, error) {
+func (m *fakeMesh) Submit(ctx context.Context, r rotation.Request) (rotation.Status, error) {
 	m.steps = append(m.steps, r.Step)
 	err := m.ca.Apply(r)
 	if m.loseAnswers && r.Step != rotation.Start {
 		err = errors.New("the signer has restarted")
+	}
+	if m.isSlow {
+		<-ctx.Done()
+		return rotation.Status{}, ctx.Err()
 	}
 	return m.ca.Describe().CA, err
 }
@@ -154,6 +160,41 @@ func TestLostAnswers(t *testing.T) {
 			t.Error(out, err)
 		}
 		m.wantSteps(t, rotation.Start, rotation.Switch, rotation.Retire)
+	})
+}
+
+// A timeout during the first step does not claim that the step has failed.
+func TestTimeoutInFirstStep(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := newMesh(t)
+		m.isSlow = true
+		out, err := m.run(t, rotation.Options{Immediate: true, Confirmed: true})
+		if !errors.Is(err, rotation.ErrUnfinished) || !strings.Contains(err.Error(), "the CA may have taken the step") {
+			t.Error(out, err)
+		}
+	})
+}
+
+// After a completed rotation, --abort only waits for the nodes, and does not speak of an abort.
+func TestAbortAfterLastStep(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := newMesh(t)
+		old := m.ca.Describe().CA.Signing.Root
+		if out, err := m.run(t, rotation.Options{}); err != nil {
+			t.Fatal(out, err)
+		}
+		caughtUp := time.Now().Add(10 * time.Second)
+		m.editB = func(n *rotation.Node, _ rotation.Status) {
+			if n.Peers = []string{"mesh-b"}; time.Now().Before(caughtUp) {
+				n.Roots = append(n.Roots, old)
+			}
+		}
+		out, err := m.run(t, rotation.Options{Abort: true})
+		if err != nil || strings.Contains(strings.ToLower(out), "abort") || !strings.Contains(out, "To remove the old root from mesh-b") {
+			t.Error(out, err)
+		}
 	})
 }
 
