@@ -70,6 +70,14 @@ func isEjected(f Facts, pod string) bool {
 	return f.Balancing != nil && !callsSubset(f) && slices.Contains(f.Balancing.Ejected, pod)
 }
 
+// countAvoided returns how many of the ejected pods get no calls. Envoy calls them again if no other pod remains.
+func countAvoided(ejected, assigned int) int {
+	if ejected == assigned {
+		return 0
+	}
+	return ejected
+}
+
 // formatEjected returns the suffix of a count of pods that omits this many ejected ones.
 func formatEjected(count int) string {
 	if count == 0 {

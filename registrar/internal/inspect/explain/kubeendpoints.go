@@ -35,6 +35,7 @@ func (f Facts) checkKubeEndpoints() Step {
 	if rest := len(endpoints) - maxListedEndpoints; rest > 0 {
 		s.Notes = append(s.Notes, fmt.Sprintf("and %d more", rest))
 	}
+	ejected = countAvoided(ejected, called)
 	s.Text = fmt.Sprintf("%d of %d receive calls", called-closed-ejected, len(endpoints)) + formatEjected(ejected)
 	switch number := f.Call.KubePort(); {
 	case called == 0:

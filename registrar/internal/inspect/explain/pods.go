@@ -33,6 +33,7 @@ func (f Facts) checkPods() Step {
 		}
 	}
 	r := f.Service.Route
+	ejected = countAvoided(ejected, serving+failing)
 	s.Text = fmt.Sprintf("%d of %d receive requests for port %d", serving-ejected, len(f.Pods), r.Port) + formatEjected(ejected)
 	switch {
 	case serving > 0 && failing > 0:
