@@ -71,7 +71,7 @@ func (f NodeFacts) checkCalls() Result {
 	if f.Calls.Err != nil {
 		return NewWarning(name, "not checked, because Envoy's counters cannot be read: "+f.Calls.Err.Error())
 	}
-	out, judge := Result{Name: name, Found: f.summarizeCalls(), Suspects: map[string][]string{}}, f.newCallJudge()
+	out, judge := Result{Name: name, Suspects: map[string][]string{}}, f.newCallJudge()
 	var findings []callFinding
 	callers := map[callFinding][]string{}
 	for _, r := range f.Calls.Recent {
@@ -99,17 +99,15 @@ func (f NodeFacts) checkCalls() Result {
 			out.Notes = append(out.Notes, status.Note{Text: text})
 		}
 	}
-	if out.Health() != Healthy {
-		out.Found = ""
-	} else if len(out.Notes) > 0 {
-		out.Found = strings.Replace(out.Found, " succeeded", " succeeded, except as noted", 1)
+	if out.Health() == Healthy {
+		out.Found = f.summarizeCalls(len(out.Notes) > 0)
 	}
 	out.Problems, out.Warnings, out.Notes = limitLines(out.Problems), limitLines(out.Warnings), limitNotes(out.Notes)
 	return out
 }
 
 // summarizeCalls says what a check without findings rests on.
-func (f NodeFacts) summarizeCalls() string {
+func (f NodeFacts) summarizeCalls(hasNotes bool) string {
 	var hasRequests, hasConnections, hasSilent bool
 	for _, r := range f.Calls.Recent {
 		if r.Failed >= r.Calls || f.Now.Sub(r.Time) > callWarningTimeout {
@@ -124,11 +122,15 @@ func (f NodeFacts) summarizeCalls() string {
 			hasRequests = true
 		}
 	}
+	succeeded := "succeeded"
+	if hasNotes {
+		succeeded += ", except as noted"
+	}
 	switch {
 	case hasRequests && hasConnections:
-		return "recent HTTP calls succeeded; the mesh cannot see errors inside raw TCP"
+		return "recent HTTP calls " + succeeded + "; the mesh cannot see errors inside raw TCP"
 	case hasRequests:
-		return "recent calls succeeded"
+		return "recent calls " + succeeded
 	case hasConnections:
 		return "recent connections opened; the mesh cannot see errors inside raw TCP"
 	case hasSilent:
