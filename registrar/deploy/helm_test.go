@@ -139,8 +139,9 @@ func TestMoveFromKustomize(t *testing.T) {
 				helm package "$CHART" && touch values.yaml`)
 			const identify = `kubectl get -k . -o 'jsonpath={.items[*].metadata.uid}'`
 			before := u.run(t, identify)
-			u.wantError(t, move, `meshDomain from "a.example"`, `federation.ingress from "a.example:15443"`, "federation.enabled from true to false")
-			u.run(t, `echo '{meshDomain: a.example, bypassNamespaces: [a, kube-system], federation: {enabled: true, ingress: ["a.example:15443"]}}' > values.yaml
+			u.wantError(t, move, `meshDomain from "a.example"`, `federation.ingress from "a.example:15443"`, `services.port from "15009"`,
+				"federation.enabled from true to false")
+			u.run(t, `echo '{meshDomain: a.example, services: {port: 15009}, bypassNamespaces: [a, kube-system], federation: {enabled: true, ingress: ["a.example:15443"]}}' > values.yaml
 				`+move)
 			if after := u.run(t, identify); after != before {
 				t.Errorf("objects were recreated: %s, then %s", before, after)
@@ -160,7 +161,7 @@ func TestMoveFromKustomize(t *testing.T) {
 const overlayToMove = `
 resources: [portolan/registrar/deploy]
 components: [portolan/registrar/deploy/components/federation]
-configMapGenerator: [{name: portolan, behavior: merge, literals: [meshDomain=a.example, "bypassNamespaces=kube-system,a", "ingress=a.example:15443"]}]
+configMapGenerator: [{name: portolan, behavior: merge, literals: [meshDomain=a.example, servicesPort=15009, "bypassNamespaces=kube-system,a", "ingress=a.example:15443"]}]
 patches:
 - target: {kind: Deployment, name: portolan-signer}
   patch: '[{"op": "add", "path": "/spec/template/spec/nodeSelector/a", "value": "b"}]'

@@ -69,7 +69,7 @@ a list of namespaces.
 {{- end }}
 {{- range $key, $current := $running }}
 {{- if and (hasKey $wanted $key) (ne (get $wanted $key) $current) (or $.Release.IsInstall (has $key $fixed)) }}
-{{- $value := ternary (print "federation." $key) $key (has $key (list "ingress" "sessionNames")) }}
+{{- $value := get (dict "ingress" "federation.ingress" "sessionNames" "federation.sessionNames" "servicesPort" "services.port") $key | default $key }}
 {{- $changes = append $changes (printf "%s from %q to %q" $value $current (get $wanted $key)) }}
 {{- end }}
 {{- end }}
