@@ -18,7 +18,7 @@ import (
 )
 
 // spareGoroutines allows for the goroutines of the scrape itself, whose number varies. The baseline is one sample, and
-// may be lower than nearly all others. A leak grows with each pod, and exceeds this.
+// may be lower than nearly all others. A leak shows only once it has exceeded this, as it does with many pods.
 const spareGoroutines = 4
 
 // awaitFootprint waits until no count is higher than before. The limit is longer than Envoy

@@ -234,7 +234,7 @@ func TestRemoveAbortsForwarding(t *testing.T) {
 	peer.Exec(t, "nft", "table ip deny { chain input { type filter hook input priority 0; policy drop; }; }")
 	w.removePods(t, "a")
 	// An orphaned socket would keep the namespace alive until its retransmissions time out. A socket can stay
-	// open briefly, because a process that another test starts holds a copy of each descriptor until its exec.
+	// open briefly, because a canceled attempt closes it after the lookup has returned.
 	dnstest.Eventually(t, func() string {
 		const inodeColumn = 9
 		open := ""
