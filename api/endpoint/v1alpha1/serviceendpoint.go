@@ -28,7 +28,7 @@ type Address string
 // +kubebuilder:validation:MaxLength=253
 type MetadataValue string
 
-// ServiceEndpoint is one pod of the mesh with all the ports that it serves. The registrar
+// ServiceEndpoint is one pod of the mesh with the ports of its mesh hostname. The registrar
 // of the pod's node writes it, and restores it after a change or deletion by another
 // client. Do not edit it.
 //
@@ -104,7 +104,7 @@ type ServiceEndpointSpec struct {
 	// +optional
 	Addresses []Address `json:"addresses,omitempty"`
 
-	// Port is the default port. Without it the pod is a pure client.
+	// Port is the default port. Without it the pod has no mesh hostname.
 	// +kubebuilder:validation:Minimum=1
 	// +kubebuilder:validation:Maximum=65535
 	// +optional
@@ -133,7 +133,7 @@ type ServiceEndpointSpec struct {
 	// Locality is where the pod's node is.
 	// +optional
 	Locality *Locality `json:"locality,omitempty"`
-	// Metadata holds the subset keys and values of this endpoint.
+	// Metadata holds the subset keys and values of this endpoint, and the mesh's reserved keys.
 	// +kubebuilder:validation:MaxProperties=32
 	// +kubebuilder:validation:XValidation:rule="self.all(key, size(key) <= 63)",message="a key has at most 63 bytes"
 	// +mapType=atomic

@@ -178,8 +178,7 @@ type Export struct {
 	// +nullable
 	// +optional
 	Cleartext bool `json:"cleartext,omitempty"`
-	// CleartextPort is the ingress port for a cleartext tcp export. The ports field must contain exactly one
-	// port.
+	// CleartextPort is reserved, like Cleartext.
 	// +nullable
 	// +optional
 	CleartextPort PortNumber `json:"cleartextPort,omitempty"`

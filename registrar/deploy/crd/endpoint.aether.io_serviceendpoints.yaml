@@ -54,7 +54,7 @@ spec:
     schema:
       openAPIV3Schema:
         description: |-
-          ServiceEndpoint is one pod of the mesh with all the ports that it serves. The registrar
+          ServiceEndpoint is one pod of the mesh with the ports of its mesh hostname. The registrar
           of the pod's node writes it, and restores it after a change or deletion by another
           client. Do not edit it.
         properties:
@@ -139,7 +139,8 @@ spec:
                   description: MetadataValue is the value of a subset key.
                   maxLength: 253
                   type: string
-                description: Metadata holds the subset keys and values of this endpoint.
+                description: Metadata holds the subset keys and values of this endpoint,
+                  and the mesh's reserved keys.
                 maxProperties: 32
                 type: object
                 x-kubernetes-map-type: atomic
@@ -164,8 +165,8 @@ spec:
                 maxLength: 128
                 type: string
               port:
-                description: Port is the default port. Without it the pod is a pure
-                  client.
+                description: Port is the default port. Without it the pod has no mesh
+                  hostname.
                 format: int32
                 maximum: 65535
                 minimum: 1

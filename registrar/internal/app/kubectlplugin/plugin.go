@@ -59,7 +59,7 @@ func NewCommand(s process.Streams, program string) *cobra.Command {
 		Use:   pluginName,
 		Short: "inspect and troubleshoot the Portolan mesh of a cluster",
 		Long: "Inspects the mesh by running the registrar's commands on the cluster's nodes. It needs kubectl in PATH, and\n" +
-			"permission to execute commands in the pods of the mesh's namespace. tap needs permissions only in the tapped pods' namespace.",
+			"permission to list and execute commands in the pods of the mesh's namespace. tap needs permissions only in the tapped pods' namespace.",
 		Annotations:  map[string]string{cobra.CommandDisplayNameAnnotation: "kubectl portolan"},
 		SilenceUsage: true, SilenceErrors: true, Version: version.Get(), // without Args, cobra suggests a command for a typo
 		RunE: func(cmd *cobra.Command, _ []string) error {

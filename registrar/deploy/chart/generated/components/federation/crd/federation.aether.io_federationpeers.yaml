@@ -139,9 +139,7 @@ spec:
                       nullable: true
                       type: boolean
                     cleartextPort:
-                      description: |-
-                        CleartextPort is the ingress port for a cleartext tcp export. The ports field must contain exactly one
-                        port.
+                      description: CleartextPort is reserved, like Cleartext.
                       format: int32
                       maximum: 65535
                       minimum: 1
