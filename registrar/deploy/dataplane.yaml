@@ -75,9 +75,8 @@ spec:
         # our tests do that check instead.
         args: [-c, /etc/envoy-portolan/envoy.yaml, --disable-hot-restart, --drain-time-s, "30", --drain-strategy, immediate, --ignore-unknown-dynamic-fields, --log-level, warning]
         resources:
-          # make bench-kubernetes: 70 MB; make bench: 127 MB with 1,000 clusters of 10 endpoints each, and 116 MB
-          # with 110 pods that use aether.io/services, however many Services they do not call. CPU time depends
-          # on the traffic, at 0.2-0.3 ms per request. On busy nodes, request as much CPU as Envoy uses, because under
+          # Memory grows with the node's pods and the ports that they call (docs/scale.md), and CPU time with the traffic
+          # (docs/capacity.md). On busy nodes, request as much CPU as Envoy uses, because under
           # contention the kernel divides CPU in proportion to requests.
           requests: {cpu: 100m, memory: 128Mi}
           # Sets the number of workers: Envoy starts one for each core of this limit, and at
@@ -115,7 +114,7 @@ spec:
         livenessProbe:
           httpGet: {host: 127.0.0.1, port: 15071, path: /healthz}
         resources:
-          # make bench-kubernetes: 52 MB, however many endpoints there are.
+          # Memory does not grow with the number of endpoints (make bench-kubernetes ROWS=many).
           requests: {cpu: 20m, memory: 64Mi}
         securityContext:
           runAsUser: 0

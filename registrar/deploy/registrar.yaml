@@ -84,9 +84,7 @@ spec:
           httpGet: {host: 127.0.0.1, port: 15070, path: /readyz}
           periodSeconds: 2
         resources:
-          # make bench-kubernetes: 77 MB with few endpoints, 114 MB with 10,000 of two ports; 85m for 100 changes a
-          # second. The binary accounts for 45 MB. make bench, with aether.io/services and 10 pods per Service: 103 MB
-          # with 200 Services and 419 MB with 5,000. The request covers about 1,000.
+          # Memory grows with the cluster's endpoints. docs/scale.md says when to raise the request.
           requests: {cpu: 100m, memory: 192Mi}
         securityContext:
           # It enters pods' network namespaces and removes the plugin's pins on the node,

@@ -65,7 +65,7 @@ spec:
         livenessProbe:
           httpGet: {host: 127.0.0.1, port: 15072, path: /healthz}
         resources:
-          # make bench-kubernetes: 55 MB, however many endpoints there are.
+          # Memory does not grow with the number of endpoints (make bench-kubernetes ROWS=many).
           requests: {cpu: 10m, memory: 64Mi}
         securityContext:
           allowPrivilegeEscalation: false

@@ -65,7 +65,7 @@ spec:
         livenessProbe:
           httpGet: {port: 15073, path: /healthz}
         resources:
-          # make bench-kubernetes ROWS=imports: 85 MB with 1,000 services of other meshes.
+          # This covers 1,000 services of other meshes (docs/benchmarks.md).
           requests: {cpu: 10m, memory: 128Mi}
         securityContext:
           allowPrivilegeEscalation: false

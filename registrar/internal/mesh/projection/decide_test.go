@@ -9,8 +9,8 @@ import (
 
 // If a service's pods disagree, the default port is chosen among the defaults that HEALTHY endpoints declare: the
 // port that most HEALTHY endpoints advertise wins. Ties go to the port declared most often, then to the lower
-// number. If no endpoint is HEALTHY, all endpoints count. The protocol is decided in the same way. Each case runs
-// with every order of the pods.
+// number. If no endpoint is HEALTHY, all endpoints count. The wire class is decided in the same way, and a port is h2
+// only if no endpoint declares http. Each case runs with every order of the pods.
 func TestDecide(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
