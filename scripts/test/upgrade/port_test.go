@@ -295,6 +295,20 @@ func (r *rollout) awaitRound(t *testing.T) {
 	}
 }
 
+// awaitUnused waits until a whole round of calls leaves one of the firewall's counters unchanged. A registrar can be ready
+// shortly before Envoy's workers dial the new port, so a firewall must not close the old port at that moment.
+func (r *rollout) awaitUnused(t *testing.T, counter string) {
+	t.Helper()
+	nodetest.Eventually(t, waitTimeout, func() string {
+		before := r.firewall.count(t)[counter]
+		r.awaitRound(t)
+		if after := r.firewall.count(t)[counter]; after != before {
+			return fmt.Sprintf("the firewall's counter %s still rises, from %d to %d", counter, before, after)
+		}
+		return ""
+	})
+}
+
 // checkTraffic fails unless the pods' records, their port 15009 and the load's new connections match a value. For release
 // 3, that is unset.
 func (r *rollout) checkTraffic(t *testing.T, value string) {
@@ -477,6 +491,7 @@ func (r *rollout) moveBack(t *testing.T) {
 	r.move(t, atBoth)
 	r.checkTraffic(t, atBoth)
 	r.move(t, at15009)
+	r.awaitUnused(t, "marked")
 	r.firewall.allow(t, only15009)
 	r.checkTraffic(t, at15009)
 }
