@@ -3,10 +3,12 @@ package node
 import (
 	"bufio"
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
 	"net"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -104,21 +106,34 @@ func (s mixedScene) checkTransfer(t *testing.T) {
 	sent := make([]byte, 16<<20) // far more than Envoy's buffers hold
 	_, _ = rand.NewChaCha8([32]byte{}).Read(sent)
 	for _, address := range s.service.Addresses(81) {
-		conn, reader := dialEndpoint(t, s.client, address, s.member)
-		must(t, conn.SetDeadline(time.Now().Add(readyTimeout)))
-		written := make(chan error, 1)
-		go func() {
-			_, err := conn.Write(sent)
-			if err == nil {
-				err = conn.(*net.TCPConn).CloseWrite()
-			}
-			written <- err
-		}()
-		if got, err := io.ReadAll(reader); err != nil || !bytes.Equal(got, sent) {
+		got, err := s.echoAndClose(t, address, sent)
+		if bytes.Equal(got, sent) && errors.Is(err, os.ErrDeadlineExceeded) {
+			// Envoy rarely loses a close (docs/protocols.md). A close that is lost twice has another cause.
+			t.Logf("repeating once, because a close was lost: %v", err)
+			got, err = s.echoAndClose(t, address, sent)
+		}
+		if err != nil || !bytes.Equal(got, sent) {
 			t.Errorf("%s returned %d of %d bytes (%v)", address, len(got), len(sent), err)
 		}
-		must(t, <-written)
 	}
+}
+
+// echoAndClose sends bytes to the member, half-closes the connection, and returns all that comes back.
+func (s mixedScene) echoAndClose(t *testing.T, address string, sent []byte) ([]byte, error) {
+	t.Helper()
+	conn, reader := dialEndpoint(t, s.client, address, s.member)
+	defer func() { _ = conn.Close() }()
+	must(t, conn.SetDeadline(time.Now().Add(readyTimeout)))
+	written := make(chan error, 1)
+	go func() {
+		_, err := conn.Write(sent)
+		if err == nil {
+			err = conn.(*net.TCPConn).CloseWrite()
+		}
+		written <- err
+	}()
+	got, err := io.ReadAll(reader)
+	return got, errors.Join(err, <-written)
 }
 
 // checkRetries checks that a call goes to the other endpoint if either kind of endpoint is unreachable.
