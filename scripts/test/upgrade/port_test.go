@@ -40,8 +40,8 @@ const (
 )
 
 // A node moves from release 3 through every value of services.port and back, behind a firewall that opens only the ports
-// that each step needs. No call fails or arrives in plaintext. The steps share the node and the load, so each depends on
-// the previous steps.
+// that each step needs. No call fails in a documented step, or arrives in plaintext. The steps share the node and the
+// load, so each depends on the previous steps.
 func TestServicesPort(t *testing.T) {
 	r := startRollout(t)
 	for _, step := range []struct {
@@ -309,6 +309,12 @@ func (r *rollout) awaitUnused(t *testing.T, counter string) {
 	})
 }
 
+func (r *rollout) excuseCallsUntil(end time.Time) {
+	for _, c := range r.callers {
+		c.excusedUntil = end
+	}
+}
+
 // checkTraffic fails unless the pods' records, their port 15009 and the load's new connections match a value. For release
 // 3, that is unset.
 func (r *rollout) checkTraffic(t *testing.T, value string) {
@@ -533,13 +539,18 @@ func (r *rollout) moveWithoutPause(t *testing.T) {
 }
 
 // rollBackFromBoth skips a documented step, so that state.db still holds the value both during the next upgrade.
+// Calls can fail during that rollback, because release 3 removes the listeners that connections to target ports need.
 func (r *rollout) rollBackFromBoth(t *testing.T) {
 	t.Helper()
 	r.release(atBoth)
 	r.firewall.allow(t, allPorts)
 	r.move(t, atBoth)
+	r.awaitRound(t)
+	r.excuseCallsUntil(time.Now().Add(time.Hour))
 	r.Registrar.SetFlag("--services-port", unset)
 	r.replaceRegistrar(t, lastWithoutSetting)
+	r.awaitUnused(t, "marked")
+	r.excuseCallsUntil(time.Now())
 	r.checkTraffic(t, unset)
 	r.firewall.allow(t, only15009)
 	r.replaceRegistrar(t, today)
