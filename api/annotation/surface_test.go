@@ -10,7 +10,7 @@ import (
 func TestSurface(t *testing.T) {
 	err := testdata.CheckSurface("annotation", func(key string) bool {
 		_, isServiceKey := CutServiceKey(key + "payments")
-		return isKnownKey(key) || isServiceKey
+		return isKnownKey(key) || isServiceKey || key == KeyHTTPPorts
 	})
 	if err != nil {
 		t.Error(err)

@@ -13,6 +13,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
 	"github.com/portolan-mesh/portolan/scripts/harness/controlplane"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
@@ -94,10 +95,11 @@ func (r recording) recordFederation(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	r.recordRotation(t, k)
 }
 
 // publishPods runs a node of the cluster until its ServiceEndpoints are healthy, and records its state. Its namespace
-// uses Kubernetes Services and access rules. The registrar stops before the pods are deleted, so the objects remain.
+// uses Kubernetes Services, routes and access rules. The registrar stops before the pods are deleted, so the objects remain.
 func (r recording) publishPods(t *testing.T, k *controlPlane) {
 	t.Helper()
 	k.LabelNamespace(t, "default", "aether.io/services", "true")
@@ -105,10 +107,15 @@ func (r recording) publishPods(t *testing.T, k *controlPlane) {
 		"inbound.aether.io/strict":           "true",
 		"allow.inbound.aether.io/payments":   "*=ns/default/sa/shop; 5432=10.0.0.0/8",
 		"dry-run.inbound.aether.io/payments": "*=none",
+		"config.aether.io/http-ports":        "web:81",
 	})
-	n := nodetest.Start(t, node.Options{Bin: linkPrograms(t, r.release).bin, RegistrarFlags: k.NodeFlags(t)})
+	k.Server.InstallGatewayAPI(t, apiservertest.Standard)
+	// The value both is the default neither of an upgrade nor of an installation.
+	n := nodetest.Start(t, node.Options{Bin: linkPrograms(t, r.release).bin, RegistrarFlags: append(k.NodeFlags(t), "--services-port="+atBoth)})
 	for _, spec := range []node.PodSpec{
-		newServingPod("default", "payments-1", nil),
+		newServingPod("default", "payments-1", map[string]string{
+			"endpoint.aether.io/load-balancing": "9090=least-request", "endpoint.aether.io/slow-start": "30s", "endpoint.aether.io/eject-after": "8080=5",
+		}),
 		newServingPod("default", "payments-2", map[string]string{"endpoint.aether.io/weight": "3", "metadata.endpoint.aether.io/version": "v2"}),
 		newServingPod("default", "orders-1", map[string]string{"endpoint.aether.io/export-to": "mesh-b"}),
 	} {
@@ -117,17 +124,24 @@ func (r recording) publishPods(t *testing.T, k *controlPlane) {
 	k.awaitOutput(t, strings.Repeat("Healthy 5432=tcp,8080,9090=h2;", 3),
 		"get", "serviceendpoints", "--all-namespaces", "-o", "jsonpath={range .items[*]}{.spec.health} {.spec.ports};{end}")
 	// This pod has no mesh name, and its own rule.
-	web := k.AddPod(t, n, node.PodSpec{
-		Name: "web-1", Namespace: "default", Annotations: map[string]string{"inbound.aether.io/allow": "*=ns/default/sa/shop"},
+	web := k.AddEditedPod(t, n, node.PodSpec{
+		Name: "web-1", Namespace: "default", Annotations: map[string]string{
+			"inbound.aether.io/allow": "*=ns/default/sa/shop; 8080=mesh; 8080 POST /admin=ns/default/sa/cli", "endpoint.aether.io/on-demand-ports": "5000-5002",
+		},
 		Servers: []node.Server{{Container: "app", Listen: []string{"http:8080"}}},
-	}, "")
+	}, func(p *corev1.Pod) { p.Spec.Containers[0].Ports = []corev1.ContainerPort{{ContainerPort: 8080}} })
 	k.SetReady(t, web)
-	k.CreateService(t, "default", "web", corev1.ServiceSpec{Ports: []corev1.ServicePort{controlplane.Port("http", 80, 8080)}}).SetEndpoints(t, web)
+	k.createRoutedServices(t, web)
 	nodetest.Eventually(t, waitTimeout, func() string {
 		status := runCommand(t, "/", k.registrar, "status", "-o", "json")
 		writeFile(t, filepath.Join(r.dir, "cluster-node/status.json"), status)
-		if !strings.Contains(status, `"mutualTLS": 1`) || strings.Contains(status, `"standby"`) {
-			return "the mesh does not carry the Service:\n" + status
+		for _, text := range []string{`"mutualTLS": 1`, `"needsHTTP"`, `"unmatchedSelector"`, "HTTPRoute default/canary", "GRPCRoute default/payments"} {
+			if !strings.Contains(status, text) {
+				return "the status lacks " + text + ":\n" + status
+			}
+		}
+		if strings.Contains(status, `"standby"`) || strings.Contains(status, "ReferenceGrant") {
+			return "a pod or a route is not in force yet:\n" + status
 		}
 		return ""
 	})
@@ -139,6 +153,28 @@ func (r recording) publishPods(t *testing.T, k *controlPlane) {
 	if err != nil {
 		t.Fatal(err)
 	}
+}
+
+// createRoutedServices creates a Service with a load balancing annotation, a Service without endpoints, and a route each for
+// a Service and for a mesh hostname. One backend needs a ReferenceGrant.
+func (k *controlPlane) createRoutedServices(t *testing.T, web *node.Pod) {
+	t.Helper()
+	http := controlplane.Port("http", 80, 8080)
+	s := k.CreateService(t, "default", "web", corev1.ServiceSpec{Ports: []corev1.ServicePort{
+		http, controlplane.Port("annotated", 81, 8080), controlplane.Port("raw", 82, 8080),
+	}})
+	s.Annotate(t, map[string]string{"endpoint.aether.io/load-balancing": "least-request"})
+	s.SetEndpoints(t, web)
+	k.CreateNamespace(t, "staging", "aether.io/services")
+	k.CreateService(t, "staging", "web", corev1.ServiceSpec{Ports: []corev1.ServicePort{http}}).SetEndpoints(t)
+	k.GrantServices(t, "default", "staging")
+	k.ApplyRoute(t, controlplane.Route{Namespace: "default", Name: "canary", Parent: controlplane.ServiceRef("web", 80)},
+		"matches: [{path: {value: /api}, headers: [{name: x-canary, value: always}]}], timeouts: {request: 5s}, "+
+			controlplane.Backends(controlplane.ServiceRef("web", 80, "weight: 90"), controlplane.ServiceRef("web", 80, "namespace: staging", "weight: 10")),
+		"filters: [{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: x-route, value: canary}]}}], "+
+			controlplane.Backends(controlplane.ServiceRef("web", 80)))
+	k.ApplyRoute(t, controlplane.Route{Kind: "GRPCRoute", Namespace: "default", Name: "payments", Parent: controlplane.MeshRef("payments", 9090)},
+		"matches: [{method: {service: shop.Orders}}], "+controlplane.Backends(controlplane.MeshRef("orders", 9090)))
 }
 
 // startMachine starts the mesh without Kubernetes. It exports one service by configuration and one

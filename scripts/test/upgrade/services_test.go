@@ -17,7 +17,7 @@ import (
 
 // Pods that started under a release use the mesh for Services after the upgrade. After a rollback with the label still
 // set, their calls and those of newer pods work as the release supports them, and a second upgrade uses the mesh again.
-// Each upgrade leaves services.port at 15009.
+// Each upgrade keeps the release's services.port, which is 15009 for a release without that setting.
 func TestServicesOverUpgrade(t *testing.T) {
 	k := controlplane.Start(t, filepath.Join(nodetest.Bin(t), "registrar"), repo.Path("registrar/deploy"))
 	for _, release := range listReleases(t) {
@@ -51,6 +51,10 @@ func checkServicesUpgrade(t *testing.T, k *controlplane.ControlPlane, release st
 	expose(peer, old)
 	awaitCalls(t, calls, !isBeforeThird(release))
 
+	value := atTarget
+	if isBeforeThird(release) || release == lastWithoutSetting {
+		value = at15009
+	}
 	upgrade := func() {
 		c.replaceRegistrar(t, today)
 		// Release 1's listeners leave a stale entry in Envoy, which can crash it when they are added again. A real
@@ -58,7 +62,7 @@ func checkServicesUpgrade(t *testing.T, k *controlplane.ControlPlane, release st
 		if release == "1" {
 			c.restartDataPlane(t)
 		}
-		awaitRecords(t, k, namespace, at15009)
+		awaitRecords(t, k, namespace, value)
 	}
 	upgrade()
 	awaitCalls(t, calls, true)

@@ -25,14 +25,15 @@ func TestUnreadyPodOnOtherNodes(t *testing.T) {
 	k.SetReady(t, k.AddPod(t, n, newServingPod("default", "db-1", nil), "db"))
 
 	// The current version runs first. Once it has seen the final records, the other versions start with them.
-	for _, tc := range []struct {
-		release string
-		byName  int
-	}{{today, 1}, {"1", 0}, {"2", 0}, {"3", 1}} {
-		t.Run(cmp.Or(tc.release, "current"), func(t *testing.T) {
-			registrar, dir := current, filepath.Join("/run/node2", cmp.Or(tc.release, "current"))
-			if tc.release != today {
-				registrar = filepath.Join(nodetest.Bin(t), "releases", tc.release, "registrar")
+	for _, release := range append([]string{today}, listReleases(t)...) {
+		wantByName := 1
+		if isBeforeThird(release) {
+			wantByName = 0
+		}
+		t.Run(cmp.Or(release, "current"), func(t *testing.T) {
+			registrar, dir := current, filepath.Join("/run/node2", cmp.Or(release, "current"))
+			if release != today {
+				registrar = filepath.Join(nodetest.Bin(t), "releases", release, "registrar")
 			}
 			k.StartSecondNode(t, registrar, dir)
 			nodetest.Eventually(t, waitTimeout, func() string {
@@ -43,8 +44,8 @@ func TestUnreadyPodOnOtherNodes(t *testing.T) {
 					return errors.Join(runErr, err).Error()
 				}
 				for _, port := range []uint16{5432, 8080, 9090} {
-					if service, byName := status.Healthy("default/db", port), status.Healthy("default/db-0.db", port); service != 1 || byName != tc.byName {
-						return fmt.Sprintf("port %d has %d pods in the service and %d by db-0's name, want 1 and %d", port, service, byName, tc.byName)
+					if service, byName := status.Healthy("default/db", port), status.Healthy("default/db-0.db", port); service != 1 || byName != wantByName {
+						return fmt.Sprintf("port %d has %d pods in the service and %d by db-0's name, want 1 and %d", port, service, byName, wantByName)
 					}
 				}
 				return ""

@@ -63,7 +63,18 @@ func ServeStatus(t *testing.T, doc status.Document) (socket string) {
 // of a kubeconfig for it.
 func StartFailingAPI(t *testing.T) string {
 	t.Helper()
-	api := httptest.NewServer(http.NotFoundHandler())
+	return startAPI(t, http.StatusNotFound)
+}
+
+// StartUnavailableAPI is like StartFailingAPI, but responds with 503. A 404 tells a registrar that the cluster has no routes.
+func StartUnavailableAPI(t *testing.T) string {
+	t.Helper()
+	return startAPI(t, http.StatusServiceUnavailable)
+}
+
+func startAPI(t *testing.T, status int) string {
+	t.Helper()
+	api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { http.Error(w, http.StatusText(status), status) }))
 	t.Cleanup(api.Close)
 	kubeconfig := filepath.Join(t.TempDir(), "kubeconfig")
 	WriteFile(t, kubeconfig, `{"clusters": [{"name": "c", "cluster": {"server": "`+api.URL+`"}}], "contexts": [{"name": "c", "context": {"cluster": "c"}}], "current-context": "c"}`)

@@ -73,7 +73,7 @@ func TestStartAfterRelease(t *testing.T) {
 }
 
 // While the Kubernetes API is unavailable, a node of a cluster keeps the access rules, the probe tokens, the list of
-// protected namespaces and pods, and the Kubernetes Services that an earlier release stored.
+// protected namespaces and pods, the Kubernetes Services, the routes and services.port that an earlier release stored.
 func TestRulesAndServicesAfterRelease(t *testing.T) {
 	for release, files := range listRecordings(t, "cluster-node") {
 		t.Run(release, func(t *testing.T) {
@@ -83,18 +83,27 @@ func TestRulesAndServicesAfterRelease(t *testing.T) {
 				restoreFiles(t, files, cfg)
 				restorePods(t, cfg.NetnsDir, want.Attachments)
 				tokens = readTokens(t, cfg.StateDir)
-			}, "--node-name="+want.Node, "--registry=kubernetes", "--kubeconfig="+apptest.StartFailingAPI(t), "--cri-socket=",
+			}, "--node-name="+want.Node, "--registry=kubernetes", "--kubeconfig="+apptest.StartUnavailableAPI(t), "--cri-socket=",
 				"--netns-dir="+cniv1.DefaultNetnsDir, "--spool-dir="+cniv1.DefaultSpoolDir)
 			r.start(t)
 			// The ignored fields are not stored. They need Envoy or the API server. Older releases report no port names.
 			options := cmp.Options{
 				cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{}), cmpopts.EquateEmpty(), cmpopts.IgnoreFields(status.Access{}, "Problem"),
 				cmpopts.IgnoreFields(status.PodPort{}, "Listening"), cmpopts.IgnoreFields(status.KubeService{}, "Lost"), cmpopts.IgnoreFields(status.KubeServicePort{}, "Name", "MutualTLS"),
+				cmpopts.IgnoreFields(status.RouteParent{}, "Warnings", "Notes"), cmpopts.IgnoreFields(status.RouteBackend{}, "Problem"),
 			}
 			wait.Within(t, waitTimeout, func() string {
 				got := r.buildStatus(t.Context())
-				return cmp.Diff(want.Attachments, got.Attachments, options) + cmp.Diff(want.KubeServices, got.KubeServices, options)
+				return cmp.Diff(want.Attachments, got.Attachments, options) + cmp.Diff(want.KubeServices, got.KubeServices, options) +
+					cmp.Diff(want.Routes, got.Routes, options)
 			})
+			wantMode := want.ServicesPort
+			if wantMode == model.PortModeOlder {
+				wantMode = model.PortMode15009
+			}
+			if got := r.portMode.Current(); got != wantMode {
+				t.Errorf("services.port is %s, want %s", got, wantMode)
+			}
 			for _, p := range r.pods.Pods() {
 				if p.Access.Token == 0 || p.Access.Token != tokens[p.Name] {
 					t.Errorf("%s has the token %x, want %x", p.Name, p.Access.Token, tokens[p.Name])
@@ -107,7 +116,8 @@ func TestRulesAndServicesAfterRelease(t *testing.T) {
 	}
 }
 
-// readTokens returns the token of each stored pod. It does not use the current type of a pod, which is under test.
+// readTokens returns the token of each stored pod, without relying on the current type of a pod. It fails if that type
+// lacks a stored field.
 func readTokens(t *testing.T, stateDir string) map[string]uint64 {
 	t.Helper()
 	db, err := bolt.Open(filepath.Join(stateDir, state.FileName), 0o600, nil)
@@ -121,7 +131,9 @@ func readTokens(t *testing.T, stateDir string) map[string]uint64 {
 				Name   string
 				Access struct{ Token uint64 }
 			}
-			err := json.Unmarshal(value, &pod)
+			decoder := json.NewDecoder(bytes.NewReader(value))
+			decoder.DisallowUnknownFields()
+			err := errors.Join(json.Unmarshal(value, &pod), decoder.Decode(new(model.Pod)))
 			tokens[pod.Name] = pod.Access.Token
 			return err
 		})

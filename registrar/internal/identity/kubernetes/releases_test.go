@@ -9,20 +9,24 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	clientgo "k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 	"sigs.k8s.io/yaml"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/identity"
+	"github.com/portolan-mesh/portolan/registrar/internal/identity/rotation"
 	"github.com/portolan-mesh/portolan/testdata"
 )
 
 // The signer keeps the root in the Secret of an earlier release, and registrars read the same root from that
-// release's ConfigMap. Peers have a copy of this root, so a new root would break federation.
+// release's ConfigMap. Peers have a copy of this root, so a new root would break federation. A rotation
+// continues at the step that the release has published.
 func TestRootsOfReleases(t *testing.T) {
 	const namespace, trustDomain = "portolan-system", "aether.internal"
-	files, err := fs.Glob(testdata.Releases, "releases/*/cluster/ca.yaml")
+	files, err := fs.Glob(testdata.Releases, "releases/*/cluster/ca*.yaml")
 	if err != nil || len(files) == 0 {
 		t.Fatalf("no releases: %v", err)
 	}
@@ -39,13 +43,21 @@ func TestRootsOfReleases(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			clock := func() time.Time { return published.Roots[0].NotBefore.Add(time.Hour) }
+			clock := func() time.Time { return published.Roots[len(published.Roots)-1].NotBefore.Add(time.Hour) }
 			ca, err := identity.NewCA(&secret{client: client.CoreV1().Secrets(namespace), namespace: namespace, now: clock, ctx: t.Context()}, trustDomain, clock, log)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got, err := ca.Bundle(t.Context()); err != nil || string(got.PEM()) != string(published.PEM()) {
+			got, err := ca.Bundle(t.Context())
+			if err != nil || string(got.PEM()) != string(published.PEM()) {
 				t.Errorf("the signer has the roots\n%s(%v), want\n%s", got.PEM(), err, published.PEM())
+			}
+			if release := strings.Split(file, "/")[1]; release == "2" || release == "3" {
+				return // these signers publish no status
+			}
+			// Pending depends on the signer's flags.
+			if d := cmp.Diff(published.CA, got.CA, cmpopts.IgnoreFields(rotation.Status{}, "Pending")); d != "" {
+				t.Errorf("the CA's status (-release +today):\n%s", d)
 			}
 		})
 	}

@@ -12,6 +12,8 @@ func TestSurface(t *testing.T) {
 	reasons := []string{
 		ReasonInvalid, ReasonPending, ReasonUnknown, ReasonUnmeshed, ReasonNotListening, ReasonProtocol,
 		ReasonInvalidAccess, ReasonNotEnforced, ReasonPolicyBlocks, ReasonTargetClosed, ReasonMerged,
+		ReasonIsolated, ReasonEgressBypassed, ReasonPortsOpened, ReasonPortTaken, ReasonMisplaced, ReasonUnusedKey, ReasonOverriddenKey,
+		ReasonUndeclaredPort,
 	}
 	if err := testdata.CheckSurface("reason", func(name string) bool { return slices.Contains(reasons, name) }); err != nil {
 		t.Error(err)
