@@ -323,7 +323,7 @@ test-release: chart-test-programs run-tools release $(RELEASES) ## test the arti
 	exit $$status
 
 .PHONY: test-faults
-test-faults: root ## fail unless rollout and soak detect each of their BREAK faults
+test-faults: test-programs ## fail unless CI fails a late run with failed calls, and rollout and soak detect each of their BREAK faults
 	@scripts/tools/faults.sh
 
 .PHONY: test-long

@@ -1,23 +1,69 @@
 #!/usr/bin/env bash
-# Runs rollout and soak against meshes with a known bug, and fails unless each run reports unexpected
-# calls. Any other failure, such as a lab that does not start, does not count.
+# Checks that the tests detect faults. Any other failure, such as a lab that does not start, does not count.
+# usage: faults.sh [late|mesh]...   (default: both)
+#   late: CI fails a run that has failed calls, even if it missed its rate on a busy machine.
+#   mesh: rollout and soak report unexpected calls if the mesh has a known bug.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 scratch=$(mktemp -d)
-trap 'rm -rf "$scratch"' EXIT
-
+spinner=
+trap 'rm -rf "$scratch"; [ -z "$spinner" ] || kill "$spinner"' EXIT
 status=0
-for run in 'soak SEED=1 ROUND=0 BREAK=advertise' 'soak SEED=1 ROUND=0 BREAK=admit' 'rollout BREAK=publish-unready' 'rollout BREAK=publish-draining'; do
-  read -ra arguments <<< "$run"
-  # A failed run saves its logs in TMPDIR.
-  if TMPDIR=$scratch make --no-print-directory "${arguments[@]}" > "$scratch/log" 2>&1 ||
-    ! found=$(grep -Eom 1 '[0-9]+ of [0-9]+ calls were unexpected' "$scratch/log"); then
-    cat "$scratch/log"
-    echo "FAIL  make $run has not detected the bug"
-    status=1
+
+report_miss() { # MESSAGE
+  cat "$scratch/log"
+  echo "FAIL  $1"
+  status=1
+}
+
+want_late_run() { # TESTS EXIT-STATUS PATTERN
+  local got=0 found
+  "$scratch/ci/scripts/tools/steps.sh" "late TESTS=$1" > "$scratch/log" 2>&1 || got=$?
+  if [ "$got" = "$2" ] && found=$(grep -Eom 1 "$3" "$scratch/log"); then
+    echo "ok    late run $1: exit status $got, $found"
   else
-    echo "ok    make $run: $found"
+    report_miss "late run $1: exit status $got, want $2 and \"$3\""
   fi
-  rm -f bin/results/rollout.json # keep this expected failure out of the summary of steps.sh
+}
+
+check_late() {
+  # steps.sh deletes bin/results, which may belong to the steps.sh that runs this script, so it gets its own tree.
+  mkdir -p "$scratch"/ci/{bin,scripts/tools}
+  cp --parents go.mod scripts/tools/{steps,gotest}.sh "$scratch/ci"
+  ln -s "$PWD/bin/gotestsum" "$scratch/ci/bin"
+  printf 'late:; cd %q && %q late ./scripts/harness/expect/testdata/late -run "$(TESTS)"\n' \
+    "$PWD" "$scratch/ci/scripts/tools/gotest.sh" > "$scratch/ci/Makefile"
+  # On an idle machine, every void step fails. The first run shows that this machine counts as busy.
+  timeout 600 nice -n 19 sh -c 'while :; do :; done' &
+  spinner=$!
+  want_late_run NoCallFails 0 'void: other programs kept the machine busy'
+  want_late_run AllCallsFail 1 '100 of 100 calls were unexpected'
+  want_late_run LaterCallsFail 1 '50 of 100 calls were unexpected'
+  want_late_run 'AllCallsFail|NoCallFails' 1 'tests: 1 passed, 1 failed'
+  kill "$spinner"
+  spinner=
+}
+
+check_mesh() {
+  local run arguments found
+  for run in 'soak SEED=1 ROUND=0 BREAK=advertise' 'soak SEED=1 ROUND=0 BREAK=admit' 'rollout BREAK=publish-unready' 'rollout BREAK=publish-draining'; do
+    read -ra arguments <<< "$run"
+    # A failed run saves its logs in TMPDIR.
+    if TMPDIR=$scratch make --no-print-directory "${arguments[@]}" > "$scratch/log" 2>&1 ||
+      ! found=$(grep -Eom 1 '[0-9]+ of [0-9]+ calls were unexpected' "$scratch/log"); then
+      report_miss "make $run has not detected the bug"
+    else
+      echo "ok    make $run: $found"
+    fi
+    rm -f bin/results/rollout.json # keep this expected failure out of the summary of steps.sh
+  done
+}
+
+[ $# -gt 0 ] || set -- late mesh
+for part in "$@"; do
+  case $part in
+    late | mesh) "check_$part" ;;
+    *) echo "faults.sh: unknown part \"$part\": want late or mesh" >&2 && exit 2 ;;
+  esac
 done
 exit "$status"

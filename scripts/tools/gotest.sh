@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs go test, records its events in bin/results/NAME.json, and fails if no test ran. The tests
-# run in their short form unless LONG is set. Exits with 3 if a test has set the attribute "void",
-# because the machine was too busy for it to check anything.
+# run in their short form unless LONG is set. Exits with 3 if no test failed, but one has set the
+# attribute "void", because the machine was too busy for it to check anything.
 # usage: gotest.sh NAME GO-TEST-ARGS...
 set -euo pipefail
 bin=$(cd "$(dirname "$0")/../.." && pwd)/bin
@@ -23,4 +23,4 @@ export GORACE=${GORACE:-atexit_sleep_ms=0}
 mkdir -p "$bin/results"
 "$bin/gotestsum" --format "${GOTESTSUM_FORMAT:-pkgname}" --jsonfile "$events" -- "${flags[@]}" "$@" || exit 1
 grep -q '"Action":"pass".*"Test":' "$events" || { echo "gotest.sh: no test ran: $*" >&2 && exit 1; }
-if grep '"Action":"attr".*"Key":"void"' "$events" >&2; then exit 3; fi
+if sed -En 's/.*"Action":"attr".*"Test":"([^"]*)","Key":"void","Value":"(void: )?(.*)".*/void: \1: \3/p' "$events" | grep . >&2; then exit 3; fi

@@ -29,10 +29,10 @@ is_machine_busy() {
   done
 }
 
-# A step is void if its callers missed their rate, so that it has checked nothing. Its recipe then
-# exits with 3, but so do other tools when they fail.
+# A step is void if its callers missed their rate, so that it has checked nothing. Its recipe then prints a line that
+# starts with "void: ", and exits with 3, as other tools do when they fail. With -j, another recipe may have failed too.
 is_step_void() { # LOG
-  tail -n 1 "$1" | grep -q '\] Error 3$' && grep -q 'void: ' "$1"
+  tail -n 1 "$1" | grep -q '\] Error 3$' && grep -q '^void: ' "$1" && [ "$(grep -Ec '^make[][0-9]*: \*\*\* \[' "$1")" = 1 ]
 }
 
 format_duration() { printf '%d:%02d' $(($1 / 60)) $(($1 % 60)); } # SECONDS

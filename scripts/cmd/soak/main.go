@@ -76,7 +76,8 @@ func runInSandbox() int {
 		return 130
 	}
 	fmt.Fprintln(os.Stderr, "soak:", err)
-	if errors.Is(err, expect.ErrVoid) {
+	if expect.IsVoid(err) {
+		fmt.Fprintln(os.Stderr, "void: repeat the soak on an idle machine") // scripts/tools/steps.sh looks for this line
 		return 3
 	}
 	return 1

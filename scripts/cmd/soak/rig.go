@@ -98,9 +98,9 @@ func (r *rig) judgeReports(reports map[string]*expect.Report, describeStepAt fun
 		r.logf("calls of %s:\n%s", name, report)
 		switch err := report.Err(); {
 		case err == nil:
-		case !errors.Is(err, expect.ErrVoid):
+		case !expect.IsVoid(err):
 			failures = errors.Join(failures, fmt.Errorf("%s: calls of %s: %w", describeStepAt(report.First()), name, err))
-		case report.Total().Calls > 0 && report.First().IsZero():
+		case report.First().IsZero():
 			r.logf("calls of %s were late, but had the expected results", name)
 			isLate = true
 		default:

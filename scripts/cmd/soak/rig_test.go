@@ -1,7 +1,6 @@
 package main
 
 import (
-	"errors"
 	"io"
 	"os"
 	"path/filepath"
@@ -50,6 +49,7 @@ func TestJudgeReports(t *testing.T) {
 	t.Parallel()
 	newReport := func(delay time.Duration, verdict expect.Verdict) *expect.Report {
 		report, due := expect.NewReport(expect.Timeline{}), time.Unix(1, 0)
+		report.Count(answer.Call{}, expect.Good, "")
 		report.Count(answer.Call{Due: due, Begin: due.Add(delay), End: due.Add(delay)}, verdict, "")
 		return report
 	}
@@ -63,12 +63,12 @@ func TestJudgeReports(t *testing.T) {
 		"good":             {good, good, false, false, 0},
 		"late":             {late, late, false, false, 1},
 		"late and failed":  {good, lateAndFailed, true, true, 0},
-		"no calls":         {good, expect.NewReport(expect.Timeline{}), true, true, 0},
+		"no calls":         {good, expect.NewReport(expect.Timeline{}), true, false, 0},
 		"failure and void": {failed, lateAndFailed, true, false, 0},
 	} {
 		r := rig{log: io.Discard}
 		err := r.judgeReports(map[string]*expect.Report{"a": tt.a, "b": tt.b}, time.Time.String)
-		if (err != nil) != tt.fails || errors.Is(err, expect.ErrVoid) != tt.isVoid || r.lateRounds != tt.lateRounds {
+		if (err != nil) != tt.fails || expect.IsVoid(err) != tt.isVoid || r.lateRounds != tt.lateRounds {
 			t.Errorf("%s: got %v and %d late rounds", name, err, r.lateRounds)
 		}
 	}

@@ -7,5 +7,5 @@
 //		report.Add(call)
 //	}
 //	fmt.Println(report)
-//	err := report.Err()
+//	expect.Record(t, report.Err())
 package expect

@@ -13,17 +13,16 @@ import (
 )
 
 const (
-	// A run is void if more than one in callsPerLateCall calls started more than maxStartDelay late, because the
-	// callers then missed their rate. A call that reached a port that its pod never advertises is always an error,
-	// since load cannot explain it.
+	// A call that begins more than maxStartDelay late shows that its caller has stalled. The callers have missed their
+	// rate if more than one in callsPerLateCall calls is late.
 	maxStartDelay    = 250 * time.Millisecond
 	callsPerLateCall = 100
+	// recoveryTimeout is how long after a stall a call may fail because of it. Without this limit, every stall would
+	// excuse the connections that are held open, and the requests that hang until their timeout.
+	recoveryTimeout = 2 * time.Second
 	// maxExamples is how many unexpected calls of each kind the report describes.
 	maxExamples = 5
 )
-
-// ErrVoid marks a run as inconclusive, because the callers missed their rate.
-var ErrVoid = errors.New("void")
 
 // Row counts calls by their verdict.
 type Row struct {
@@ -45,11 +44,15 @@ func (r *Row) add(o Row) {
 	r.Slowest = max(r.Slowest, o.Slowest)
 }
 
+// period is the time between two instants.
+type period struct{ from, to time.Time }
+
 // Report counts the verdicts on calls.
 type Report struct {
 	timeline Timeline
-	rows     map[string]*Row // by kind
-	late     int
+	rows     map[string]*Row     // by kind
+	stalls   []period            // one for each late call, from when it was due until it began
+	failed   []period            // one for each unexpected call, from when it was due until it finished
 	strays   int                 // calls to a port that its pod never advertises
 	texts    map[string][]string // of the first unexpected calls, by kind
 	first    time.Time           // when the first unexpected call finished; zero if there was none
@@ -75,7 +78,7 @@ func (r *Report) Count(c answer.Call, verdict Verdict, reason string) {
 	}
 	row.Calls++
 	if c.Begin.Sub(c.Due) > maxStartDelay {
-		r.late++
+		r.stalls = append(r.stalls, period{c.Due, c.Begin})
 	}
 	switch verdict {
 	case Good:
@@ -96,6 +99,7 @@ func (r *Report) Count(c answer.Call, verdict Verdict, reason string) {
 	case Failure:
 		row.Failures++
 	}
+	r.failed = append(r.failed, period{c.Due, c.End})
 	if r.first.IsZero() || c.End.Before(r.first) {
 		r.first = c.End
 	}
@@ -117,19 +121,41 @@ func (r *Report) Total() Row {
 	return total
 }
 
-// Err returns nil if every call was expected, ErrVoid if the callers missed their rate, and
-// else an error with the number of unexpected calls.
-func (r *Report) Err() error {
+// Err returns nil if the callers kept their rate and every call was expected. It returns ErrVoid if they missed their
+// rate and their stalls can explain every unexpected call. Any other error is a failure.
+func (r *Report) Err() error { return r.ErrAllowing(0) }
+
+// ErrAllowing is like Err, but accepts this number of failed calls. It never accepts a wrong landing.
+func (r *Report) ErrAllowing(failures int) error {
 	total := r.Total()
+	unexpected := total.countUnexpected()
+	isAccepted := total.WrongLandings == 0 && unexpected <= failures
 	switch {
 	case total.Calls == 0:
-		return fmt.Errorf("%w: there was no call", ErrVoid)
-	case r.late*callsPerLateCall > total.Calls && r.strays == 0:
-		return fmt.Errorf("%w: %d of %d calls began more than %v late: the machine is too busy for this rate", ErrVoid, r.late, total.Calls, maxStartDelay)
-	case total.countUnexpected() > 0:
-		return fmt.Errorf("%d of %d calls were unexpected", total.countUnexpected(), total.Calls)
+		return errors.New("there was no call")
+	case len(r.stalls)*callsPerLateCall > total.Calls && (isAccepted || r.canStallsExplainFailures()):
+		return fmt.Errorf("%w: %d of %d calls began more than %v late, and %d failed: the machine is too busy for this rate",
+			ErrVoid, len(r.stalls), total.Calls, maxStartDelay, unexpected)
+	case !isAccepted:
+		return fmt.Errorf("%d of %d calls were unexpected", unexpected, total.Calls)
 	}
 	return nil
+}
+
+// canStallsExplainFailures reports whether each unexpected call overlaps a stall, and finished during it or soon after.
+// Stalls cannot explain a call to a port that its pod never advertises, or a run in which no call succeeded.
+func (r *Report) canStallsExplainFailures() bool {
+	if total := r.Total(); r.strays > 0 || total.countUnexpected()+total.Excused == total.Calls {
+		return false
+	}
+	for _, call := range r.failed {
+		if !slices.ContainsFunc(r.stalls, func(stall period) bool {
+			return !call.from.After(stall.to) && !call.to.Before(stall.from) && call.to.Sub(stall.to) <= recoveryTimeout
+		}) {
+			return false
+		}
+	}
+	return true
 }
 
 // String returns a table with a line for each kind, and the first unexpected calls.

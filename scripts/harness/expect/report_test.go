@@ -1,7 +1,8 @@
 package expect
 
 import (
-	"errors"
+	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -42,7 +43,7 @@ func TestReport(t *testing.T) {
 				r.Add(c)
 			}
 			err := r.Err()
-			if (err == nil) != (tt.want == "") || err != nil && !strings.Contains(err.Error(), tt.want) || errors.Is(err, ErrVoid) != tt.void {
+			if (err == nil) != (tt.want == "") || err != nil && !strings.Contains(err.Error(), tt.want) || IsVoid(err) != tt.void {
 				t.Errorf("error %v, want %q, void %v", err, tt.want, tt.void)
 			}
 			if r.First().IsZero() == strings.Contains(tt.want, "unexpected") {
@@ -53,7 +54,77 @@ func TestReport(t *testing.T) {
 			}
 		})
 	}
-	if err := NewReport(newRolloutTimeline()).Err(); !errors.Is(err, ErrVoid) {
-		t.Errorf("without calls: %v, want ErrVoid", err)
+	if err := NewReport(newRolloutTimeline()).Err(); err == nil || IsVoid(err) {
+		t.Errorf("without calls: %v, want a failure", err)
+	}
+}
+
+// newCall returns a call with these times in seconds.
+func newCall(due, begin, end float64) answer.Call {
+	return answer.Call{Kind: "http", Due: afterSeconds(due), Begin: afterSeconds(begin), End: afterSeconds(end)}
+}
+
+// A late run is void only if a stall explains each of its failures.
+func TestFailuresInLateRun(t *testing.T) {
+	t.Parallel()
+	late, during := newCall(5, 6, 6.01), newCall(4.9, 4.9, 6.1)
+	for _, tt := range []struct {
+		name   string
+		failed []answer.Call
+		void   bool
+	}{
+		{"during the stall", []answer.Call{during}, true},
+		{"delayed by the stall", []answer.Call{late, newCall(5.9, 6.01, 6.5)}, true},
+		{"before the stall", []answer.Call{newCall(4, 4, 4.9)}, false},
+		{"after the stall", []answer.Call{newCall(6.1, 6.1, 6.2)}, false},
+		{"open until long after the stall", []answer.Call{newCall(1, 1, 11)}, false},
+		{"during and after the stall", []answer.Call{during, newCall(9, 9, 9.1)}, false},
+	} {
+		for _, verdict := range []Verdict{Reset, Failure} {
+			r := NewReport(Timeline{})
+			for _, c := range tt.failed {
+				r.Count(c, verdict, "")
+			}
+			r.Count(late, Good, "")
+			if err := r.Err(); err == nil || IsVoid(err) != tt.void {
+				t.Errorf("%s %s: %v, want void %t", verdict, tt.name, err, tt.void)
+			}
+		}
+	}
+}
+
+// A run in which all 100 calls failed and two began late fails, even if the stall covers all of them.
+func TestAllCallsFailInLateRun(t *testing.T) {
+	t.Parallel()
+	r := NewReport(Timeline{})
+	for _, c := range append(slices.Repeat([]answer.Call{newCall(5, 5, 6)}, 98), newCall(5, 6, 6), newCall(5, 6, 6)) {
+		r.Count(c, Failure, "")
+	}
+	if err := r.Err(); err == nil || err.Error() != "100 of 100 calls were unexpected" {
+		t.Errorf("got %v, want 100 unexpected calls", err)
+	}
+}
+
+// An allowance accepts only that many failures, and neither a wrong landing nor a missed rate.
+func TestErrAllowing(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		verdicts []Verdict
+		delay    float64 // of the run's only good call
+		want     string
+	}{
+		{[]Verdict{Reset, Failure}, 0, "<nil>"},
+		{[]Verdict{Reset, Failure, Failure}, 0, "3 of 4 calls were unexpected"},
+		{[]Verdict{WrongLanding}, 0, "1 of 2 calls were unexpected"},
+		{[]Verdict{Failure}, 1, "void: 1 of 2 calls began more than 250ms late, and 1 failed"},
+	} {
+		r := NewReport(Timeline{})
+		r.Count(newCall(5-tt.delay, 5, 5), Good, "")
+		for _, verdict := range tt.verdicts {
+			r.Count(newCall(9, 9, 9), verdict, "")
+		}
+		if got := fmt.Sprint(r.ErrAllowing(2)); !strings.HasPrefix(got, tt.want) {
+			t.Errorf("%v: got %s, want %s", tt.verdicts, got, tt.want)
+		}
 	}
 }

@@ -31,7 +31,7 @@ const fresh, streamed, plain = 40, 40, 120
 
 // pooled is the maximum number of connections for each kind of request. Without a limit, each request that waits on a
 // busy machine opens another connection, whose TLS handshake delays more requests, until they time out even without a
-// rollout. With the limit, requests start late instead, and the log reports that.
+// rollout. With the limit, requests start late instead, and the test is void.
 const pooled = 16
 
 // held is the number of raw TCP connections that TestRolledDataplane keeps open across all replacements.
@@ -104,18 +104,19 @@ func TestRolledDataplane(t *testing.T) {
 		wait.Within(t, waitTimeout, func() string { return c.notDraining(t.Context(), i+1) })
 	}
 	for i := range callers {
-		allGood(t, &callers[i], connections[i], databases)
+		wantNoFailure(t, &callers[i], connections[i], databases) // these connections need no particular rate
 	}
 	stopEchoLoad()
 	c.awaitPods(t, meshNamespace, dataplanes, nodes)
 	echo.awaitTransport(t, mutualTLS)
 	for i := range callers {
-		allGood(t, &callers[i], requests[i], web)
+		expect.Record(t, wantNoFailure(t, &callers[i], requests[i], web).Err())
 	}
 	due := int(time.Since(begin).Seconds()) * fresh
 	for i, sent := range stopLoads(t, callers, loads) {
 		if sent < due*9/10 {
-			t.Logf("void: %s has sent %d of %d requests over new connections: the machine is too busy for this rate", callers[i].Spec.NodeName, sent, due)
+			expect.Record(t, fmt.Errorf("%w: %s has sent %d of %d requests over new connections: the machine is too busy for this rate",
+				expect.ErrVoid, callers[i].Spec.NodeName, sent, due))
 		}
 	}
 }
@@ -156,20 +157,18 @@ func (c *cluster) notDraining(ctx context.Context, want int) string {
 	return ""
 }
 
-// allGood stops a pod's `podserver call`, and fails the test if any call did not get its response or was closed by
-// another party. It logs a message if the machine was too busy for the rate.
-func allGood(t *testing.T, caller *corev1.Pod, l *load, servers expect.Timeline) {
+// wantNoFailure stops a pod's `podserver call`, and fails the test if any call did not get its response or was closed by
+// another party. Late calls excuse no failure here, because a mesh that hangs also fills the callers' pools and delays them.
+func wantNoFailure(t *testing.T, caller *corev1.Pod, l *load, servers expect.Timeline) *expect.Report {
 	t.Helper()
 	report := expect.NewReport(servers)
 	for _, call := range l.stopCalls(t) {
 		report.Add(call)
 	}
 	t.Logf("calls from %s:\n%s", caller.Spec.NodeName, report)
-	total, err := report.Total(), report.Err()
-	switch {
-	case total.Calls == 0, total.WrongLandings+total.Resets+total.Failures > 0:
-		t.Errorf("%s on %s: %v", caller.Name, caller.Spec.NodeName, err)
-	case err != nil:
-		t.Log(err)
+	total := report.Total()
+	if failed := total.WrongLandings + total.Resets + total.Failures; failed > 0 || total.Calls == 0 {
+		t.Errorf("%s on %s: %d of %d calls failed", caller.Name, caller.Spec.NodeName, failed, total.Calls)
 	}
+	return report
 }

@@ -57,8 +57,6 @@ type rolloutOptions struct {
 	slowStart int
 	// releases are rolled out in this order.
 	releases []release
-	// share is the fraction of the callers' full rate.
-	share float64
 }
 
 // renderManifest returns the Deployment of a release.

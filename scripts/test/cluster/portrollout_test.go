@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"path/filepath"
@@ -33,9 +32,6 @@ const (
 // While the ports of a Deployment change, every call from both nodes gets the response that package
 // expect allows. The pods always listen on 8080, 9090 and 5432, and each release advertises some of
 // these ports, so a request that reaches a pod without the port is detected.
-//
-// If the callers miss their rate, the run is repeated at half the rate. If they miss that too, the
-// test sets the attribute "void", which scripts/tools/gotest.sh does not count as a pass.
 func TestPortRollout(t *testing.T) {
 	runs := planRollouts(t)
 	if *injectedBug != "" {
@@ -44,29 +40,21 @@ func TestPortRollout(t *testing.T) {
 	for _, o := range runs {
 		t.Run(fmt.Sprintf("preStop %d s", o.preStop), func(t *testing.T) {
 			t.Logf("%d pods, %d rollouts, callers on %d nodes", rolloutPods, len(o.releases)-1, nodes)
-			checkRollout(t, "rollout", o, rollOutReleases)
+			checkRollout(t, o, rollOutReleases(t, "rollout", o))
 		})
 	}
 }
 
-// checkRollout calls run, again at half the rate if the result is void, and fails the test for unexpected calls.
-func checkRollout(t *testing.T, namespace string, o rolloutOptions, run func(*testing.T, string, rolloutOptions) *expect.Report) {
+// checkRollout fails the test for unexpected calls, or marks it as void.
+func checkRollout(t *testing.T, o rolloutOptions, report *expect.Report) {
 	t.Helper()
-	report := run(t, namespace, o)
-	if errors.Is(report.Err(), expect.ErrVoid) {
-		t.Logf("%v; repeating at half the rate\n%s", report.Err(), report)
-		o.share /= 2
-		report = run(t, namespace+"-again", o)
-	}
 	t.Logf("\n%s", report)
-	// Without a pause some calls fail, as docs/port-rollout.md says, but none reaches a wrong port.
-	documented := o.preStop == 0 && report.Total().WrongLandings == 0
-	switch err := report.Err(); {
-	case errors.Is(err, expect.ErrVoid):
-		t.Attr("void", err.Error())
-	case err != nil && !documented:
-		t.Error(err)
+	allowed := 0
+	if o.preStop == 0 {
+		// Without a pause a few calls fail, as docs/port-rollout.md says.
+		allowed = report.Total().Calls / 100
 	}
+	expect.Record(t, report.ErrAllowing(allowed))
 }
 
 // planRollouts returns the runs that the flags ask for.
@@ -78,7 +66,7 @@ func planRollouts(t *testing.T) (runs []rolloutOptions) {
 	case "publish-unready", "publish-draining":
 		// One port is added and removed, by pods that start and stop slowly enough to receive calls
 		// that come too early or too late.
-		return []rolloutOptions{{preStop: 4, slowStart: 4, releases: all[:3], share: 1}}
+		return []rolloutOptions{{preStop: 4, slowStart: 4, releases: all[:3]}}
 	default:
 		t.Fatalf("-kubetest.break: unknown bug %q: want publish-unready or publish-draining", *injectedBug)
 	}
@@ -90,7 +78,7 @@ func planRollouts(t *testing.T) (runs []rolloutOptions) {
 		if err != nil || seconds < 0 {
 			t.Fatalf("-kubetest.prestop: %q: want whole seconds", text)
 		}
-		runs = append(runs, rolloutOptions{preStop: seconds, releases: all[len(all)-1-*rollouts:], share: 1})
+		runs = append(runs, rolloutOptions{preStop: seconds, releases: all[len(all)-1-*rollouts:]})
 	}
 	return runs
 }
@@ -113,7 +101,7 @@ func rollOutReleases(t *testing.T, namespace string, o rolloutOptions) *expect.R
 	callers := c.awaitPods(t, namespace, "app=client", nodes)
 	loads := make([]*load, len(callers))
 	for i := range callers {
-		loads[i] = c.startPodserver(t, &callers[i], append([]string{"call"}, listTargets(namespace, o.share)...)...)
+		loads[i] = c.startPodserver(t, &callers[i], append([]string{"call"}, listTargets(namespace)...)...)
 	}
 	for _, next := range o.releases[1:] {
 		rollOut(next)
@@ -133,11 +121,11 @@ func rollOutReleases(t *testing.T, namespace string, o rolloutOptions) *expect.R
 	return report
 }
 
-// listTargets returns what the callers on each node call, at this share of the full rate: HTTP/1.1
-// requests on persistent connections, POST requests that nothing retries, gRPC calls and streams, and
-// raw TCP. Two CPUs must sustain the full rate during the rollouts. On a saturated machine calls take
-// longer than the preStop pause, and then some must fail.
-func listTargets(namespace string, share float64) []string {
+// listTargets returns what the callers on each node call: HTTP/1.1 requests on persistent connections,
+// POST requests that nothing retries, gRPC calls and streams, and raw TCP. Two CPUs must sustain these
+// rates during the rollouts. On a saturated machine calls take longer than the preStop pause, and then
+// some must fail.
+func listTargets(namespace string) []string {
 	service := "payments." + namespace + ".aether.internal"
 	var all []string
 	for _, t := range []struct {
@@ -155,7 +143,7 @@ func listTargets(namespace string, share float64) []string {
 		{"tcp://" + service + ":5432", 5, ""},
 		{"tcp://" + service + ":5432", 0.5, "&hold=20s"},
 	} {
-		all = append(all, fmt.Sprintf("%s?rate=%g%s", t.address, t.rate*share, t.options))
+		all = append(all, fmt.Sprintf("%s?rate=%g%s", t.address, t.rate, t.options))
 	}
 	return all
 }

@@ -40,7 +40,7 @@ func TestServiceRollout(t *testing.T) {
 				o.releases = append(o.releases, newServiceRelease(uint16(i%2)))
 			}
 			t.Logf("%d pods, %d rollouts and one changed Service, callers on %d nodes", serviceRolloutPods, len(o.releases)-1, nodes)
-			checkRollout(t, "service-rollout", o, rollOutTargetPorts)
+			checkRollout(t, o, rollOutTargetPorts(t, "service-rollout", o))
 		})
 	}
 }
@@ -78,7 +78,7 @@ func rollOutTargetPorts(t *testing.T, namespace string, o rolloutOptions) *expec
 	clusterIP := c.kubectl(t, "-n", namespace, "get", "service", "payments", "-o", "jsonpath={.spec.clusterIP}")
 	loads := make([]*load, len(callers))
 	for i := range callers {
-		loads[i] = c.startPodserver(t, &callers[i], append([]string{"call"}, listServiceTargets(clusterIP, o.share)...)...)
+		loads[i] = c.startPodserver(t, &callers[i], append([]string{"call"}, listServiceTargets(clusterIP)...)...)
 	}
 	for _, next := range o.releases[1:] {
 		rollOut(next)
@@ -148,9 +148,9 @@ func askTargetPort(call answer.Call) answer.Call {
 }
 
 // listServiceTargets is like listTargets, for the Service with this ClusterIP.
-func listServiceTargets(clusterIP string, share float64) []string {
+func listServiceTargets(clusterIP string) []string {
 	format := func(protocol string, port int, rate float64, options string) string {
-		return fmt.Sprintf("%s://%s:%d?rate=%g%s", protocol, clusterIP, port, rate*share, options)
+		return fmt.Sprintf("%s://%s:%d?rate=%g%s", protocol, clusterIP, port, rate, options)
 	}
 	return []string{
 		format("http", rolloutHTTP, 20, ""),

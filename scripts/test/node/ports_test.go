@@ -2,7 +2,6 @@ package node
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -74,13 +73,9 @@ func TestPortIsAddedAndRemoved(t *testing.T) {
 			switch err := report.Err(); {
 			case total.Calls == 0, (total.WrongLandings == 0) != tt.right:
 				t.Errorf("%d of %d calls reached a pod without the port (%v)", total.WrongLandings, total.Calls, err)
-			case errors.Is(err, expect.ErrVoid):
-				// There are so few calls that one late call exceeds the limit. It matters only if it can explain a failure.
-				if total.Resets+total.Failures > 0 {
-					t.Attr("void", err.Error()) // see scripts/tools/gotest.sh
-				}
-			case (err == nil) != tt.right:
-				t.Errorf("%v", err)
+			case tt.right && total.Resets+total.Failures > 0:
+				// There are so few calls that one late call misses the rate, which matters only if it can explain a failure.
+				expect.Record(t, err)
 			}
 		})
 	}

@@ -57,6 +57,18 @@ func TestStepsRepeatFailures(t *testing.T) {
 		"== failures\nmake test\na TestA/b\n    a_test.go:7: got \"503\"\na TestA\n\ntests: 0 passed, 2 failed\n")
 }
 
+// A step is not void just because a tool exits with 3, or because one of its recipes is.
+func TestFailureIsNotVoid(t *testing.T) {
+	t.Parallel()
+	const makefile = `
+lint:; @echo 'a.go:7: {void: true}'; exit 3
+fail:; @false
+void:; @timeout 60 sh -c 'until grep -q "Error 1" bin/results/both*.log; do sleep 0.1; done'; echo 'void: too slow'; exit 3
+both: void fail
+`
+	wantFailedSteps(t, makefile, []string{"lint", "both -j2"}, `\nlint .* FAILED\n`, `\nboth -j2 .* FAILED\n`)
+}
+
 // The lists of a stage run concurrently, and continue after a failure. The next stage waits for all of them. A failed or
 // void step in a list fails the run.
 func TestConcurrentSteps(t *testing.T) {
