@@ -438,7 +438,7 @@ tools: ## install the tools of .ci/run into bin/
 tools: run-tools $(BIN)/gotestsum $(BIN)/prometheus $(BIN)/promtool $(BIN)/golangci-lint $(BIN)/buf $(BIN)/apidiff $(BIN)/protoc-gen-go $(BIN)/controller-gen \
 	$(BIN)/actionlint $(BIN)/helm
 
-# Everything that more than one of the concurrent steps of .ci/run would build. apt cannot run concurrently either.
+# Everything that more than one of the concurrent steps of .ci/run would build.
 .PHONY: ci-programs
 ci-programs: test-programs chart-test-programs $(addprefix $(BIN)/,applications prometheus promtool kernels/bookworm) $(RELEASES)
 	@scripts/tools/packages.sh $(if $(CHROMIUM),,chromium) qemu-system-x86_64 modprobe

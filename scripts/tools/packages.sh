@@ -40,5 +40,6 @@ if ! command -v apt-get > /dev/null || [ "$(id -u)" != 0 ]; then
 fi
 echo "installing ${missing[*]}"
 export DEBIAN_FRONTEND=noninteractive
-apt-get update -qq
-apt-get install -y -qq --no-install-recommends "${missing[@]}" > /dev/null
+apt=$(dirname "$0")/apt.sh
+"$apt" update -qq
+"$apt" install -y -qq --no-install-recommends "${missing[@]}" > /dev/null

@@ -10,7 +10,7 @@ if ! command -v apt-get > /dev/null || [ "$(id -u)" != 0 ]; then
 fi
 tmp=$(mktemp -d)
 trap 'rm -rf "$tmp"' EXIT
-apt=(apt-get -qq -o APT::Sandbox::User=root)
+apt=("$(realpath "$(dirname "$0")")/apt.sh" -qq -o APT::Sandbox::User=root)
 "${apt[@]}" update
 (cd "$tmp" && "${apt[@]}" download prometheus)
 dpkg-deb --fsys-tarfile "$tmp"/prometheus_*.deb | tar -x -C "$tmp" "./usr/bin/$program"

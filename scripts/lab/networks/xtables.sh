@@ -5,11 +5,12 @@
 set -euo pipefail
 # Their other libraries are dependencies of nftables.
 packages=(iptables libxtables12 libip4tc2 libip6tc2 libnetfilter-conntrack3 libnfnetlink0 ipset libipset13)
+apt=$(realpath "$(dirname "$0")/../../tools/apt.sh")
 echo "downloading ${packages[*]}"
 mkdir -p "$1"/xtables/.{archives,files}
 cd "$1/xtables"
 download() { (cd .archives && apt-get -qq -o APT::Sandbox::User=root download "${packages[@]}"); }
-download 2> /dev/null || { apt-get update -qq && download; }
+download 2> /dev/null || { "$apt" update -qq && download; }
 for archive in .archives/*.deb; do dpkg-deb --extract "$archive" .files; done
 rm -r .archives
 

@@ -28,7 +28,7 @@ apt=(apt-get -qq -o "Dir::State::status=$tmp/status" -o "Dir::Cache::archives=$t
   -o APT::Install-Recommends=false -o APT::Sandbox::User=root)
 
 echo "downloading ${packages[*]}"
-apt-get update -qq
+"$(dirname "$0")/../../tools/apt.sh" update -qq
 "${apt[@]}" --yes --print-uris install "${packages[@]}" | sed -n "s/.* \([^ _]*\)_.*\.deb .*/\1/p" |
   grep -vxE "$unneeded" > "$tmp/names"
 (cd "$tmp/archives" && xargs "${apt[@]}" download < "$tmp/names")

@@ -44,7 +44,7 @@ unpack() { # PACKAGE DIR: creates DIR only when it is complete
 }
 
 command -v apt-get > /dev/null || fail "the kernels come from Debian packages: run it on Debian"
-[ -n "$(find_mirror)" ] || apt-get update -qq
+[ -n "$(find_mirror)" ] || "$(dirname "$0")/../../tools/apt.sh" update -qq
 mirror=$(find_mirror)
 [ -n "$mirror" ] || fail "apt has no source of Debian's main archive: add one"
 mkdir -p "$tmp/lists/partial" "$cache" "$(dirname "$target")"
