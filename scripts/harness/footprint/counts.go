@@ -3,6 +3,7 @@
 // added indicates a leak:
 //
 //	before, err := footprint.Measure(ctx, n)
+//	err = before.SampleGoroutines(ctx, n)
 //	...
 //	now, err := footprint.Measure(ctx, n)
 //	leaks := now.More(before)
@@ -24,6 +25,12 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 )
 
+const (
+	goroutinesMetric = "go_goroutines"
+	// goroutineSamples is how many more measurements SampleGoroutines takes.
+	goroutineSamples = 8
+)
+
 // Counts maps each kind of resource to its count.
 type Counts map[string]int
 
@@ -36,6 +43,19 @@ func Measure(ctx context.Context, n *node.Node) (Counts, error) {
 		}
 	}
 	return c, nil
+}
+
+// SampleGoroutines raises a baseline's number of goroutines to the highest of several measurements. That number includes
+// the goroutines that serve the measurement itself, so one sample may be lower than nearly all later ones.
+func (c Counts) SampleGoroutines(ctx context.Context, n *node.Node) error {
+	for range goroutineSamples {
+		sample, err := Measure(ctx, n)
+		if err != nil {
+			return err
+		}
+		c[goroutinesMetric] = max(c[goroutinesMetric], sample[goroutinesMetric])
+	}
+	return nil
 }
 
 // countKernelObjects counts the file descriptors and mounts of the node's processes, as well as processes, links
@@ -107,7 +127,7 @@ func (c Counts) countRegistrarState(ctx context.Context, n *node.Node) error {
 	if err != nil {
 		return err
 	}
-	return c.Gauges(metrics, "go_goroutines", "portolan_xds_resources", "portolan_xds_subscriptions", "portolan_xds_pending_resources",
+	return c.Gauges(metrics, goroutinesMetric, "portolan_xds_resources", "portolan_xds_subscriptions", "portolan_xds_pending_resources",
 		"portolan_xds_streams", "portolan_registry_endpoints", "portolan_registry_unsaved", "portolan_services", "portolan_unknown_names")
 }
 

@@ -79,7 +79,7 @@ func TestChurn(t *testing.T) {
 	})
 	// Warm up before the first count, so that state that is created once and kept already exists.
 	runCycles(t, n, 0, 40)
-	before := awaitSettled(t, n, podLeftovers)
+	before := measureBaseline(t, n)
 	count := 1000
 	if testing.Short() {
 		count = 100
@@ -195,7 +195,7 @@ func TestKilledInAdd(t *testing.T) {
 	if err := addAndDelete(t.Context(), n, 1); err != nil {
 		t.Fatal(err)
 	}
-	before := awaitSettled(t, n, podLeftovers)
+	before := measureBaseline(t, n)
 	for _, point := range []string{"noted", "pinned", "decided", "proven"} {
 		t.Run(point+", DEL", func(t *testing.T) {
 			p := killed(t, point)

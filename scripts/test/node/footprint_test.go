@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"os"
 	"strings"
 	"testing"
@@ -17,17 +16,19 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 )
 
-// spareGoroutines allows for the goroutines of the scrape itself, whose number varies. The baseline is one sample, and
-// may be lower than nearly all others. A leak shows only once it has exceeded this, as it does with many pods.
-const spareGoroutines = 4
+// measureBaseline waits until no pod is left, and returns the counts for awaitFootprint.
+func measureBaseline(t *testing.T, n *node.Node) footprint.Counts {
+	t.Helper()
+	baseline := awaitSettled(t, n, podLeftovers)
+	must(t, baseline.SampleGoroutines(t.Context(), n))
+	return baseline
+}
 
 // awaitFootprint waits until no count is higher than before. The limit is longer than Envoy
 // drains and the registrar keeps unused state.
 func awaitFootprint(t *testing.T, n *node.Node, before footprint.Counts) {
 	t.Helper()
-	limits := maps.Clone(before)
-	limits["go_goroutines"] += spareGoroutines
-	awaitSettled(t, n, func(now footprint.Counts) []string { return now.More(limits) })
+	awaitSettled(t, n, func(now footprint.Counts) []string { return now.More(before) })
 }
 
 // settleInterval is the time between two measurements, each of which starts processes.
