@@ -77,23 +77,15 @@ func TestAliveExpires(t *testing.T) {
 		t.Fatalf("answered by %q before", got)
 	}
 	pause()
-	// A stall between the two readings hides the extension, so one success is enough.
-	for attempt := 1; ; attempt++ {
-		time.Sleep(capture.AliveTimeout / 10) // the kernel's clock is the thing under test
-		before := readExpiry(t, pod)
-		if err := alive.Refresh(); err != nil {
-			t.Fatal(err)
-		}
-		after := readExpiry(t, pod)
-		if after > capture.AliveTimeout {
-			t.Fatalf("the redirection expires in %v, want at most %v", after, capture.AliveTimeout)
-		}
-		if before > 0 && after > before {
-			break
-		}
-		if attempt == 6 {
-			t.Fatalf("the redirection expires in %v before a refresh and in %v after it", before, after)
-		}
+	time.Sleep(capture.AliveTimeout / 5) // the kernel's clock is the thing under test
+	refreshed := time.Now()
+	if err := alive.Refresh(); err != nil {
+		t.Fatal(err)
+	}
+	left := readExpiry(t, pod)
+	// The time since the refresh makes up for a stall, and the margin for the kernel's clock ticks.
+	if least := capture.AliveTimeout*9/10 - time.Since(refreshed); left < least || left > capture.AliveTimeout {
+		t.Fatalf("after a refresh the redirection expires in %v, want %v to %v", left, least, capture.AliveTimeout)
 	}
 	if err := alive.Close(); err != nil {
 		t.Fatal(err)

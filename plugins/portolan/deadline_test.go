@@ -11,6 +11,7 @@ import (
 
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
 	"github.com/portolan-mesh/portolan/api/cni/v1/cnitest"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 // maxAttempts is how often a test runs a command whose fixed timeout a slow machine can exceed.
@@ -18,12 +19,14 @@ const maxAttempts = 20
 
 // repeatIfLate repeats a command while its output reports a timeout, unless want expects one.
 // STATUS has less than a second whatever the configuration.
-func repeatIfLate(want string, command func() (output string)) {
+func repeatIfLate(t *testing.T, want string, command func() (output string)) {
+	t.Helper()
 	const late = "did not respond in time"
 	for range maxAttempts {
 		if !strings.Contains(command(), late) || want == late {
 			return
 		}
+		wait.NoteRepeat(t, "the registrar "+late)
 	}
 }
 
@@ -113,6 +116,7 @@ func TestDeadlines(t *testing.T) {
 					}
 					return
 				}
+				wait.NoteRepeat(t, "the registrar received no "+tc.method)
 			}
 			t.Errorf("the registrar received no %s:\n%s", tc.method, n.stderr.String())
 		})

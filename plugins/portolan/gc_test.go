@@ -198,7 +198,7 @@ func TestStatus(t *testing.T) {
 			n.conf["reportStatus"] = true
 			var stdout string
 			var code int
-			repeatIfLate(tc.text, func() string {
+			repeatIfLate(t, tc.text, func() string {
 				stdout, code = n.runPlugin(envWithoutContainer("STATUS"), n.buildStdin(nil))
 				return stdout
 			})
@@ -211,7 +211,7 @@ func TestStatus(t *testing.T) {
 			}
 			wantDocument(t, stdout, tc.code, tc.text)
 			var err error
-			repeatIfLate(tc.text, func() string {
+			repeatIfLate(t, tc.text, func() string {
 				err = n.cniConfig().GetStatusNetworkList(commandContext(t), n.confList())
 				return fmt.Sprint(err)
 			})

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs make once for each step, even after a failure. Then prints the slowest tests, the wall and
-# CPU time of each stage, and every failure. Exits with 1 if a step failed, or changed the mode or owner of /tmp.
+# CPU time of each stage, every repeat and every failure. Exits with 1 if a step failed, or changed the mode or owner of /tmp.
 # usage: steps.sh STAGE...
 #
 # A step is a target with its variables, such as 'soak SEED=1'. With the prefix 'nice', it has the lowest CPU priority.
@@ -120,6 +120,13 @@ print_failed_tests() {
   done
 }
 
+# Prints how often each test has called wait.NoteRepeat, and why.
+list_repeats() {
+  find "$results" -name '*.json' -exec cat {} + |
+    sed -En 's,.*"Action":"attr"\,"Package":"'"$(go list -m)"'/([^"]*)"\,"Test":"([^"]*)"\,"Key":"repeat"\,"Value":"(.*)".*,\1 \2: \3,p' |
+    cut -c 1-300 | sort | uniq -c
+}
+
 first_ticks=$(read_cpu_ticks)
 for stage in "$@"; do run_stage "$stage"; done
 add_row total '' 0 "$first_ticks"
@@ -128,6 +135,8 @@ printf '\n== the 30 slowest tests\n'
 list_tests 'pass|fail' '[^"/]*' | sort -rn | awk 'NR <= 30 { printf "%6.1f s  %s %s\n", $1, $2, $3 }'
 printf '\n== steps\n%-30s %6s %6s\n' '' wall CPU
 cat "$results/rows.txt"
+repeats=$(list_repeats)
+[ -z "$repeats" ] || printf '\n== repeats\n%s\n' "$repeats"
 if [ -s "$results/failures.txt" ]; then
   printf '\n== failures\n'
   cat "$results/failures.txt"

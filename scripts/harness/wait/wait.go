@@ -6,6 +6,7 @@
 package wait
 
 import (
+	"strings"
 	"testing"
 	"time"
 )
@@ -41,6 +42,13 @@ func For(tb testing.TB, check func() string) {
 func Within(tb testing.TB, timeout time.Duration, check func() string) {
 	tb.Helper()
 	poll(tb, timeout, checkInterval, check)
+}
+
+// NoteRepeat records that a test repeats an action whose result it would otherwise have to report. A repeat can hide a
+// fault, so scripts/tools/steps.sh lists each one in its summary, and docs/development.md gives the reasons.
+func NoteRepeat(tb testing.TB, reason string) {
+	tb.Helper()
+	tb.Attr("repeat", strings.Join(strings.Fields(reason), " ")) // an attribute is one line
 }
 
 func poll(tb testing.TB, timeout, interval time.Duration, check func() string) {

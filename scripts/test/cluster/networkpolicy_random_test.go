@@ -125,6 +125,7 @@ func (s *twinScenario) awaitSameMatrix(t *testing.T, complete func(matrix) bool)
 			return "without the label, " + problem
 		}
 		if problem := both[1].describeDifferences(allowed, mutualTLS); problem != "" {
+			wait.NoteRepeat(t, "with the label, "+problem)
 			return "with the label, " + problem
 		}
 		return ""

@@ -37,7 +37,11 @@ func TestNetworkPolicyPorts(t *testing.T) {
 			c.apply(t, namespace, manifests)
 			peers := c.awaitPeers(t, namespace, 5)
 			wait.Within(t, policyTimeout, func() string {
-				return c.probeMatrices(t, packets, peers)[0].describeDifferences(allowed, want)
+				problem := c.probeMatrices(t, packets, peers)[0].describeDifferences(allowed, want)
+				if problem != "" {
+					wait.NoteRepeat(t, problem)
+				}
+				return problem
 			})
 			// The server knows the client's identity, so the TLS is mutual.
 			server, client := findPeer(t, peers, "by-number"), findPeer(t, peers, "egress")

@@ -105,22 +105,12 @@ func (c *cluster) checkShare(t *testing.T, caller *corev1.Pod, weight int) int {
 		}
 		return ""
 	})
-	// Chance exceeds five standard deviations about once in a million steps. The short form first tries a smaller sample.
-	deviations := []int{5}
-	if testing.Short() {
-		deviations = []int{3, 5}
+	// In a sample of this size, the tolerance is five standard deviations, which chance exceeds about once in a million steps.
+	requests := max(5*5*weight*(100-weight)/(shareTolerance*shareTolerance), 200)
+	if math.Abs(c.measureShare(t, caller, weight, requests)-float64(weight)) > shareTolerance {
+		t.Errorf("weight %d: the share is more than %d points away", weight, shareTolerance)
 	}
-	sent := 0
-	for _, z := range deviations {
-		// In a sample of this size, the tolerance is z standard deviations.
-		requests := max(z*z*weight*(100-weight)/(shareTolerance*shareTolerance), 200)
-		sent += requests
-		if math.Abs(c.measureShare(t, caller, weight, requests)-float64(weight)) <= shareTolerance {
-			return sent
-		}
-	}
-	t.Errorf("weight %d: the share is more than %d points away", weight, shareTolerance)
-	return sent
+	return requests
 }
 
 // measureShare sends requests, checks that each reaches a backend's target port, and returns the canary's percentage.

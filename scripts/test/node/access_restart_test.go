@@ -224,6 +224,7 @@ func addSandbox(t *testing.T, n *node.Node, spec node.PodSpec) (p *node.Pod) {
 		must(t, err)
 		if err := p.Add(t.Context()); err != nil {
 			must(t, p.Delete(t.Context()))
+			wait.NoteRepeat(t, err.Error())
 			return err.Error()
 		}
 		return ""

@@ -50,6 +50,9 @@ func (s routeScene) checkTimeouts(t *testing.T) {
 		// On a slow machine, a request can time out before its delivery.
 		var path string
 		for attempt := 0; path == "" || len(app.list(path)) == 0 && attempt < 20; attempt++ {
+			if attempt > 0 {
+				wait.NoteRepeat(t, path+" timed out before its delivery")
+			}
 			path = fmt.Sprintf("/hang/%s/%d", field, attempt)
 			call.with(path).open(t).wantResult(t, resultTimeout)
 		}
@@ -69,8 +72,12 @@ func (s routeScene) holdTimedWebSocket(t *testing.T, address, host string) (held
 		reader := bufio.NewReader(conn)
 		response, err := http.ReadResponse(reader, nil) //nolint:bodyclose // the test closes the connection
 		must(t, err)
-		if response.StatusCode != http.StatusSwitchingProtocols {
+		if response.StatusCode == http.StatusGatewayTimeout {
+			wait.NoteRepeat(t, "a WebSocket's handshake timed out")
 			return "upgrade: " + response.Status
+		}
+		if response.StatusCode != http.StatusSwitchingProtocols {
+			t.Fatalf("upgrade: %s", response.Status)
 		}
 		held = holdStream(t, "a WebSocket with the timeout "+host, echoExchange(conn, reader))
 		return ""

@@ -235,36 +235,43 @@ func (c guideCall) send(t *testing.T) string {
 	return fmt.Sprintf("%d %s%s", response.StatusCode, response.Header.Get("Pod"), response.Header.Get("X-Portolan-Reason"))
 }
 
-// compareShares returns "" if the results of count requests have these percentages, within 5 points.
-func (c guideCall) compareShares(t *testing.T, count int, want map[string]int) string {
+// sampledRequests is the size of the sample from which a share is measured.
+const sampledRequests = 1000
+
+// count sends requests and counts their results.
+func (c guideCall) count(t *testing.T, requests int) map[string]int {
 	t.Helper()
-	got := map[string]int{}
-	for range count {
-		result := c.send(t)
-		if got[result]++; want[result] == 0 {
-			return fmt.Sprintf("%s %s: %q, want the percentages %v", c.method, c.path, result, want)
-		}
+	counts := map[string]int{}
+	for range requests {
+		counts[c.send(t)]++
 	}
-	for result := range want {
-		if percent := 100 * got[result] / count; percent < want[result]-5 || percent > want[result]+5 {
-			return fmt.Sprintf("%s %s: %v, want the percentages %v", c.method, c.path, got, want)
-		}
-	}
-	return ""
+	return counts
 }
 
 // await waits until many consecutive requests have this result. They are enough to rule out the guide's splits.
 func (c guideCall) await(t *testing.T, want string) {
 	t.Helper()
-	wait.Within(t, readyTimeout, func() string { return c.compareShares(t, 60, map[string]int{want: 100}) })
+	wait.Within(t, readyTimeout, func() string {
+		for range 60 {
+			if got := c.send(t); got != want {
+				return fmt.Sprintf("%s %s: %q, want %q", c.method, c.path, got, want)
+			}
+		}
+		return ""
+	})
 }
 
-// awaitCanary waits until a tenth of the requests go to the pod NAME-v2, and the others to NAME-v1.
+// awaitCanary waits until requests reach the pods NAME-v1 and NAME-v2, and checks that NAME-v2 then gets a tenth of them.
 func (c guideCall) awaitCanary(t *testing.T, name string) {
 	t.Helper()
+	stable, canary := "200 "+name+"-v1", "200 "+name+"-v2"
 	wait.Within(t, readyTimeout, func() string {
-		return c.compareShares(t, 300, map[string]int{"200 " + name + "-v1": 90, "200 " + name + "-v2": 10})
+		if got := c.count(t, 30); got[stable] == 0 || got[canary] == 0 {
+			return fmt.Sprintf("%s %s: %v, want %q and %q", c.method, c.path, got, stable, canary)
+		}
+		return ""
 	})
+	wantShares(t, c.count(t, sampledRequests), map[string]int{stable: 90, canary: 10})
 }
 
 func (g *guideCluster) callGRPC(method string) guideCall {
@@ -300,6 +307,7 @@ func (g *guideCluster) checkTimeout(t *testing.T) {
 
 func (g *guideCluster) checkRetry(t *testing.T) {
 	t.Helper()
+	wait.Until(t, "a request is retried", func() bool { return g.call(g.fromShop, g.newPath("/fail-1")).send(t) == "200 payments" })
 	for _, test := range []struct {
 		method, prefix, status string
 		deliveries             int
@@ -309,29 +317,28 @@ func (g *guideCluster) checkRetry(t *testing.T) {
 		{http.MethodPost, "/fail-1", "503 ", 1},
 		{http.MethodGet, "/hang", "504 ", 3},
 	} {
-		wait.Within(t, readyTimeout, func() string {
-			c := g.call(g.fromShop, g.newPath(test.prefix))
-			c.method = test.method
-			got := c.send(t)
-			if deliveries := g.countDeliveries("payments", c.path); !strings.HasPrefix(got, test.status) || deliveries != test.deliveries {
-				return fmt.Sprintf("%q after %d deliveries, want %+v", got, deliveries, test)
-			}
-			return ""
-		})
+		c := g.call(g.fromShop, g.newPath(test.prefix))
+		c.method = test.method
+		got := c.send(t)
+		if deliveries := g.countDeliveries("payments", c.path); !strings.HasPrefix(got, test.status) || deliveries != test.deliveries {
+			t.Errorf("%q after %d deliveries, want %+v", got, deliveries, test)
+		}
 	}
 }
 
 func (g *guideCluster) checkMirror(t *testing.T) {
 	t.Helper()
-	g.call(g.fromShop, "/").await(t, "200 payments-v1")
+	first := g.call(g.fromShop, g.newPath("/mirrored"))
+	wait.Until(t, "the first copy", func() bool {
+		first.send(t)
+		return g.countDeliveries("payments-v2", first.path) > 0
+	})
+	c := g.call(g.fromShop, g.newPath("/mirrored"))
+	wantShares(t, c.count(t, sampledRequests), map[string]int{"200 payments-v1": 100})
+	// The copies may arrive after the responses. Ten points are six standard deviations.
 	wait.Within(t, readyTimeout, func() string {
-		const requests = 300
-		c := g.call(g.fromShop, g.newPath("/mirrored"))
-		if problem := c.compareShares(t, requests, map[string]int{"200 payments-v1": 100}); problem != "" {
-			t.Fatal(problem)
-		}
-		if copies := g.countDeliveries("payments-v2", c.path); copies < requests*4/10 || copies > requests*6/10 {
-			return fmt.Sprintf("%d copies of %d requests, want half", copies, requests)
+		if copies := g.countDeliveries("payments-v2", c.path); copies < sampledRequests*4/10 || copies > sampledRequests*6/10 {
+			return fmt.Sprintf("%d copies of %d requests, want half", copies, sampledRequests)
 		}
 		return ""
 	})

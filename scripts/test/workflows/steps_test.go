@@ -57,6 +57,19 @@ func TestStepsRepeatFailures(t *testing.T) {
 		"== failures\nmake test\na TestA/b\n    a_test.go:7: got \"503\"\na TestA\n\ntests: 0 passed, 2 failed\n")
 }
 
+// The summary counts the repeats of each test, even if it has passed.
+func TestStepsListRepeats(t *testing.T) {
+	t.Parallel()
+	const events = `
+{"Action":"attr","Package":"example.org/steps/a","Test":"TestA/b","Key":"repeat","Value":"it timed out"}
+{"Action":"attr","Package":"example.org/steps/a","Test":"TestA/b","Key":"repeat","Value":"it timed out"}
+{"Action":"attr","Package":"example.org/steps/a","Test":"TestA/c","Key":"other","Value":"text"}
+{"Action":"pass","Package":"example.org/steps/a","Test":"TestA/b","Elapsed":1}
+`
+	wantFailedSteps(t, "define EVENTS"+events+"endef\ntest:; $(file > bin/results/a.json,$(EVENTS)) false\n", []string{"test"},
+		"== repeats\n +2 a TestA/b: it timed out\n\n")
+}
+
 // A step is not void just because a tool exits with 3, or because one of its recipes is.
 func TestFailureIsNotVoid(t *testing.T) {
 	t.Parallel()

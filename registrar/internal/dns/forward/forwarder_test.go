@@ -17,6 +17,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/dns/dnstest"
 	"github.com/portolan-mesh/portolan/registrar/internal/dns/forward"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 // Forwarding changes only the ID: cookies, options and unknown types pass in both directions, and the client
@@ -230,6 +231,7 @@ func TestExchangeSlowNames(t *testing.T) {
 			ask("slow.example.com.")
 		}
 		if ask("quick.example.com."); quick.Load() == before {
+			wait.NoteRepeat(t, "the first resolver is asked last")
 			return "the first resolver is asked last"
 		}
 		return ""

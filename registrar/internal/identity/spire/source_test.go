@@ -139,6 +139,9 @@ func (n *node) awaitCertificate(t *testing.T, id model.Identity) (svid identity.
 		if svid, err = n.ensure(t, id); err != nil && !errors.Is(err, identity.ErrRefused) {
 			t.Fatal(err)
 		}
+		if err != nil {
+			wait.NoteRepeat(t, err.Error())
+		}
 		return err == nil
 	})
 	return svid

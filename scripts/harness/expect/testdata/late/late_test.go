@@ -30,6 +30,7 @@ func TestAllCallsFail(t *testing.T)   { runLate(t, 0) }
 // runLate makes 100 calls in four seconds, and stalls the caller after the first. The server responds with 503 once it
 // has served the given number of calls.
 func runLate(t *testing.T, served int64) {
+	t.Helper()
 	var received atomic.Int64
 	server := httptest.NewUnstartedServer(nil)
 	address := netip.MustParseAddrPort(server.Listener.Addr().String())
