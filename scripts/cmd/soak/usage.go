@@ -16,9 +16,9 @@ import (
 const (
 	// settleTimeout exceeds Envoy's drain time and the registrar's retention of a deleted pod's state.
 	settleTimeout = 90 * time.Second
-	// spareCount is how many extra file descriptors and goroutines a process may have, because their number varies
-	// with its connections. A leak adds one per change, and so exceeds it.
-	spareCount = 10
+	// spareDescriptors is how many extra file descriptors a process may have, because their number varies with its
+	// connections. A leak adds one per change, and so exceeds it.
+	spareDescriptors = 10
 	// A process may grow by 25% plus spareMemory bytes.
 	spareMemory = 16 << 20
 
@@ -89,7 +89,7 @@ func (h usage) listLeaks(before usage) []string {
 		if what == activeClustersMetric {
 			return count-h.counts[servedClustersMetric] <= before.counts[what]-before.counts[servedClustersMetric]
 		}
-		return (strings.HasPrefix(what, "descriptors") || what == "go_goroutines") && count <= before.counts[what]+spareCount
+		return strings.HasPrefix(what, "descriptors") && count <= before.counts[what]+spareDescriptors
 	})
 	out := counts.More(before.counts)
 	for _, name := range slices.Sorted(maps.Keys(h.programs)) {
@@ -133,7 +133,10 @@ func (r *rig) awaitSettled(ctx context.Context, before *usage) (usage, error) {
 			left = append(now.listPendingCleanup(), now.listLeaks(*before)...)
 		}
 		if len(left) == 0 {
-			return now, nil
+			if before == nil {
+				err = now.counts.SampleGoroutines(ctx, r.node)
+			}
+			return now, err
 		}
 		if sleepContext(ctx, time.Second) != nil {
 			return now, fmt.Errorf("after %v the node still has leaked resources:\n%s", settleTimeout, strings.Join(left, "\n"))

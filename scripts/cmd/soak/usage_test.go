@@ -41,6 +41,14 @@ func TestListLeaks(t *testing.T) {
 	}
 }
 
+// A single goroutine above the baseline is a leak.
+func TestGoroutineIsLeak(t *testing.T) {
+	countWith := func(goroutines int) usage { return usage{counts: footprint.Counts{"go_goroutines": goroutines}} }
+	if leaks := countWith(81).listLeaks(countWith(80)); len(leaks) != 1 {
+		t.Errorf("81 goroutines after 80: %q, want a leak", leaks)
+	}
+}
+
 // A round may request a cluster that the first round did not.
 func TestRequestedClusterIsNoLeak(t *testing.T) {
 	countWith := func(requested int) usage {
