@@ -176,8 +176,8 @@ func (r *rollout) call(t *testing.T, path route, tcp, fresh, kept string) {
 	r.callers = append(r.callers, startCaller(t, r.Node, path, targets...))
 }
 
-// callService creates a Service and calls it. There is no kube-proxy, so only the mesh can deliver these calls.
-func (r *rollout) callService(t *testing.T, name string, from *node.Pod, endpoints ...*node.Pod) {
+// createService creates a Service, and waits until a pod reaches it. There is no kube-proxy, so only the mesh can deliver calls.
+func (r *rollout) createService(t *testing.T, name string, from *node.Pod, endpoints ...*node.Pod) *controlplane.Service {
 	t.Helper()
 	s := r.k.CreateService(t, shop, name, corev1.ServiceSpec{Ports: []corev1.ServicePort{
 		controlplane.Port("http", 80, 8080), controlplane.Port("db", 81, 5432), controlplane.Port("http-kept", 82, 8080),
@@ -191,6 +191,13 @@ func (r *rollout) callService(t *testing.T, name string, from *node.Pod, endpoin
 		}
 		return ""
 	})
+	return s
+}
+
+// callService creates a Service and calls it.
+func (r *rollout) callService(t *testing.T, name string, from *node.Pod, endpoints ...*node.Pod) {
+	t.Helper()
+	s := r.createService(t, name, from, endpoints...)
 	if from == r.client && !slices.Contains(endpoints, r.outsider) {
 		r.rawAddresses["Service "+name] = s.Address(81)
 	}

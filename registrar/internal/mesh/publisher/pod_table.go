@@ -33,6 +33,8 @@ type podTable struct {
 	// serviceClusters are the clusters that all listeners for Services share; nil until a pod needs them.
 	serviceClusters []cache.Key
 	mode            model.PortMode
+	// isModeAcknowledged is set once Envoy has had the clusters for mode.
+	isModeAcknowledged bool
 }
 
 // localPod is one pod and the cache keys of its resources.
@@ -139,7 +141,7 @@ func (t *podTable) shareServiceResources() {
 
 // setMode applies a new mode to the shared resources and to the pods' access filters.
 func (t *podTable) setMode(mode model.PortMode) {
-	t.mode = mode
+	t.mode, t.isModeAcknowledged = mode, false
 	if t.serviceClusters != nil {
 		t.shareServiceResources()
 	}

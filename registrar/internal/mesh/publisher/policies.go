@@ -2,6 +2,8 @@ package publisher
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"log/slog"
 	"sync"
 
@@ -55,6 +57,42 @@ func (p Policies) awaitRelays(ctx context.Context) {
 	case <-ctx.Done():
 		p.log.Warn("dialing target ports before Envoy has acknowledged the relays")
 	}
+}
+
+// DescribeUnacknowledged names a cluster with which an Envoy may still dial the port of the previous services.port, or
+// returns "". Once it has returned "", it does so until the next SetPortMode, so that a starting Envoy does not count.
+func (p Policies) DescribeUnacknowledged() string {
+	p.lock.Lock()
+	defer p.lock.Unlock()
+	if p.pods.isModeAcknowledged {
+		return ""
+	}
+	if err := p.checkClusters(); err != nil {
+		return fmt.Sprintf("Envoy does not have the clusters for services.port=%s yet: %v", p.pods.mode, err)
+	}
+	p.pods.isModeAcknowledged = true
+	return ""
+}
+
+// checkClusters returns nil if the clusters of all Envoys dial as the mode says. The caller holds lock.
+func (p Policies) checkClusters() error {
+	if p.cache.Held() {
+		return errors.New("the registrar has not restored its pods")
+	}
+	// This comes first, because a reconnecting Envoy subscribes to all its load assignments before it acknowledges anything.
+	if err := p.cache.Check(p.pods.serviceClusters, false); err != nil {
+		return err
+	}
+	// Envoy acknowledges a Service's cluster while it still uses the previous version. It unsubscribes from that version's
+	// load assignment only when the new version is active.
+	for _, name := range p.cache.Demanded(cache.Endpoints) {
+		cluster := cache.FindCluster(name)
+		dials15009 := name == cache.AssignmentNames(cluster)[resource.Dial15009]
+		if resource.IsKubeCluster(name) && dials15009 == p.pods.mode.DialsTarget() {
+			return fmt.Errorf("cluster %s still dials the previous port", cluster)
+		}
+	}
+	return nil
 }
 
 // SetChanges makes Envoy keep replacing the pooled connections that the changes affect, until the next call.

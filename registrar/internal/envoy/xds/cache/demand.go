@@ -93,8 +93,7 @@ func (c *Cache) TakeDemand() Demand {
 	return out
 }
 
-// Demanded returns the names of a kind that streams subscribe to, held or not, sorted. Tests in other packages
-// use it to see what Envoys have requested.
+// Demanded returns the names of a kind that streams subscribe to, held or not, sorted.
 func (c *Cache) Demanded(kind Kind) []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
