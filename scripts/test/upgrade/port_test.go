@@ -40,8 +40,8 @@ const (
 )
 
 // A node moves from release 3 through every value of services.port and back, behind a firewall that opens only the ports
-// that each step needs. No call fails in a documented step, or arrives in plaintext. The steps share the node and the
-// load, so each depends on the previous steps.
+// that each step needs. No call fails or arrives in plaintext. The steps share the node and the load, so each depends on
+// the previous steps.
 func TestServicesPort(t *testing.T) {
 	r := startRollout(t)
 	for _, step := range []struct {
@@ -93,8 +93,7 @@ func startRollout(t *testing.T) *rollout {
 	r := &rollout{cluster: linkPrograms(t, lastWithoutSetting), rawAddresses: map[string]string{}, held: map[string][]heldConnection{}}
 	r.k = controlplane.Start(t, filepath.Join(nodetest.Bin(t), "registrar"), repo.Path("registrar/deploy"))
 	r.k.CreateNamespace(t, shop, annotation.KeyServices)
-	// Each worker has its own connection pools, and a second worker might get no request during a drain. See rollout.call.
-	r.Node = nodetest.Start(t, node.Options{Bin: r.bin, RegistrarFlags: r.k.NodeFlags(t), DrainTime: 6 * time.Second, Workers: 1})
+	r.Node = nodetest.Start(t, node.Options{Bin: r.bin, RegistrarFlags: r.k.NodeFlags(t), DrainTime: 6 * time.Second, Workers: 2})
 	r.outsider = r.addPod(t, newServer("outsider"), func(p *corev1.Pod) { p.Labels = map[string]string{annotation.KeyManaged: "false"} })
 	r.firewall = firewall{exempt: r.outsider, open: only15009}
 	r.client = r.addMember(t, newServingPod(shop, "client", nil))
@@ -116,7 +115,7 @@ func startRollout(t *testing.T) *rollout {
 		t.Fatalf("look up %s: %+v (%v)", hostname, found, err)
 	}
 	r.rawAddresses["hostname"] = found.Addresses[0] + ":5432"
-	r.call(t, route{"hostname", r.client, []*node.Pod{named}}, hostname+":5432", hostname+":9090", hostname+":8080")
+	r.call(t, route{"hostname", r.client, []*node.Pod{named}}, hostname+":5432", hostname+":8080", hostname+":8080", hostname+":9090")
 	r.checkTraffic(t, unset)
 	return r
 }
@@ -162,16 +161,13 @@ func (r *rollout) addOccupants(t *testing.T) {
 	}
 }
 
-// call starts the load on one destination: raw TCP, POSTs on new connections and, unless kept is empty, POSTs on a persistent
-// connection.
-//
-// The two kinds of POSTs use different ports, so that Envoy's pools have no spare connections. Another release replaces the
-// inbound listeners, and Envoy then closes the connections that stay idle, which would fail a request sent at that moment.
-func (r *rollout) call(t *testing.T, path route, tcp, fresh, kept string) {
+// call starts the load on one destination: raw TCP, POSTs on new connections, and POSTs on a persistent connection to each
+// address in kept. The POSTs share Envoy's pools, which therefore have spare connections.
+func (r *rollout) call(t *testing.T, path route, tcp, fresh string, kept ...string) {
 	t.Helper()
 	targets := []string{"tcp://" + tcp + "?fresh=true", "post://" + fresh + "?fresh=true"}
-	if kept != "" {
-		targets = append(targets, "post://"+kept+"?fresh=false")
+	for _, address := range kept {
+		targets = append(targets, "post://"+address+"?fresh=false")
 	}
 	r.callers = append(r.callers, startCaller(t, r.Node, path, targets...))
 }
@@ -180,7 +176,7 @@ func (r *rollout) call(t *testing.T, path route, tcp, fresh, kept string) {
 func (r *rollout) createService(t *testing.T, name string, from *node.Pod, endpoints ...*node.Pod) *controlplane.Service {
 	t.Helper()
 	s := r.k.CreateService(t, shop, name, corev1.ServiceSpec{Ports: []corev1.ServicePort{
-		controlplane.Port("http", 80, 8080), controlplane.Port("db", 81, 5432), controlplane.Port("http-kept", 82, 8080),
+		controlplane.Port("http", 80, 8080), controlplane.Port("db", 81, 5432),
 	}})
 	s.SetEndpoints(t, endpoints...)
 	nodetest.Eventually(t, waitTimeout, func() string {
@@ -201,7 +197,7 @@ func (r *rollout) callService(t *testing.T, name string, from *node.Pod, endpoin
 	if from == r.client && !slices.Contains(endpoints, r.outsider) {
 		r.rawAddresses["Service "+name] = s.Address(81)
 	}
-	r.call(t, route{"Service " + name, from, endpoints}, s.Address(81), s.Address(80), s.Address(82))
+	r.call(t, route{"Service " + name, from, endpoints}, s.Address(81), s.Address(80), s.Address(80))
 }
 
 // callAddress makes the client call a pod IP. Envoy treats such a connection as raw TCP, and cannot ask an HTTP client to
@@ -209,7 +205,7 @@ func (r *rollout) callService(t *testing.T, name string, from *node.Pod, endpoin
 func (r *rollout) callAddress(t *testing.T, name string, to *node.Pod, ip netip.Addr) {
 	t.Helper()
 	r.rawAddresses[name] = netip.AddrPortFrom(ip, 5432).String()
-	r.call(t, route{name, r.client, []*node.Pod{to}}, r.rawAddresses[name], netip.AddrPortFrom(ip, 8080).String(), "")
+	r.call(t, route{name, r.client, []*node.Pod{to}}, r.rawAddresses[name], netip.AddrPortFrom(ip, 8080).String())
 }
 
 // addNewcomer adds a pod at the current value. It is a client and a server for the rest of the test.
@@ -299,26 +295,6 @@ func (r *rollout) awaitRound(t *testing.T) {
 	since := time.Now()
 	for _, c := range r.callers {
 		c.awaitCallsSince(t, since)
-	}
-}
-
-// awaitUnused waits until a whole round of calls leaves one of the firewall's counters unchanged. A registrar can be ready
-// shortly before Envoy's workers dial the new port, so a firewall must not close the old port at that moment.
-func (r *rollout) awaitUnused(t *testing.T, counter string) {
-	t.Helper()
-	nodetest.Eventually(t, waitTimeout, func() string {
-		before := r.firewall.count(t)[counter]
-		r.awaitRound(t)
-		if after := r.firewall.count(t)[counter]; after != before {
-			return fmt.Sprintf("the firewall's counter %s still rises, from %d to %d", counter, before, after)
-		}
-		return ""
-	})
-}
-
-func (r *rollout) excuseCallsUntil(end time.Time) {
-	for _, c := range r.callers {
-		c.excusedUntil = end
 	}
 }
 
@@ -504,7 +480,6 @@ func (r *rollout) moveBack(t *testing.T) {
 	r.move(t, atBoth)
 	r.checkTraffic(t, atBoth)
 	r.move(t, at15009)
-	r.awaitUnused(t, "marked")
 	r.firewall.allow(t, only15009)
 	r.checkTraffic(t, at15009)
 }
@@ -545,21 +520,27 @@ func (r *rollout) moveWithoutPause(t *testing.T) {
 	r.checkTraffic(t, atTarget)
 }
 
-// rollBackFromBoth skips a documented step, so that state.db still holds the value both during the next upgrade.
-// Calls can fail during that rollback, because release 3 removes the listeners that connections to target ports need.
+// rollBackFromBoth skips a documented step, so that state.db still holds the value both during the next upgrade. Release 3
+// does not support that rollback: it removes the listeners for target ports while Envoy still dials them. The load
+// therefore resumes only with a new Envoy, which has never had those listeners and clusters.
 func (r *rollout) rollBackFromBoth(t *testing.T) {
 	t.Helper()
-	r.release(atBoth)
+	r.release(slices.Collect(maps.Keys(r.held))...)
 	r.firewall.allow(t, allPorts)
 	r.move(t, atBoth)
 	r.awaitRound(t)
-	r.excuseCallsUntil(time.Now().Add(time.Hour))
+	for _, c := range r.callers {
+		c.stop(t)
+	}
 	r.Registrar.SetFlag("--services-port", unset)
 	r.replaceRegistrar(t, lastWithoutSetting)
-	r.awaitUnused(t, "marked")
-	r.excuseCallsUntil(time.Now())
-	r.checkTraffic(t, unset)
+	r.installRelease(t, today) // an Envoy of release 3 would keep the value at 15009 by itself
+	r.surgeDataPlane(t)
 	r.firewall.allow(t, only15009)
+	for _, c := range r.callers {
+		must(t, c.process.Start())
+	}
+	r.checkTraffic(t, unset)
 	r.replaceRegistrar(t, today)
 	r.checkTraffic(t, at15009)
 }

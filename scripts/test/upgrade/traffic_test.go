@@ -31,8 +31,6 @@ type caller struct {
 	servers []string
 	// kinds are the protocols of its targets.
 	kinds []string
-	// excusedUntil lets the calls fail that begin before it, and have not been read yet.
-	excusedUntil time.Time
 
 	calls []answer.Call
 	read  int // the bytes of the log that are in calls
@@ -61,7 +59,7 @@ func startCaller(t *testing.T, n *node.Node, r route, targets ...string) *caller
 	return c
 }
 
-// readCalls reads the calls that have finished since the last time. Each must have succeeded, unless it is excused.
+// readCalls reads the calls that have finished since the last time. Each must have succeeded.
 func (c *caller) readCalls(t *testing.T) {
 	t.Helper()
 	for line := range strings.Lines(c.process.Log()[c.read:]) {
@@ -72,8 +70,7 @@ func (c *caller) readCalls(t *testing.T) {
 		if err := json.Unmarshal([]byte(line), &call); err != nil {
 			t.Fatalf("%s printed %q: %v", c.name, line, err)
 		}
-		isExcused := call.Outcome != answer.Answered && call.Begin.Before(c.excusedUntil)
-		if !isExcused && (call.Outcome != answer.Answered || !slices.Contains(c.servers, call.Pod)) {
+		if call.Outcome != answer.Answered || !slices.Contains(c.servers, call.Pod) {
 			t.Errorf("%s, want a response from %v: %s", c.name, c.servers, line)
 		}
 		c.calls, c.read = append(c.calls, call), c.read+len(line)
