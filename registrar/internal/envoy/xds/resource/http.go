@@ -33,9 +33,10 @@ const (
 	// round trip takes 10 ms.
 	streamWindow = 2 << 20
 	// serverIdleTimeout and clientIdleTimeout close idle mesh connections. The client side closes first, so
-	// that it never sends a request on a connection that is being closed.
+	// that it never sends a request on a connection that is being closed. It must also close before a drain of
+	// the server's listener ends, which takes 30 seconds by default and gives an idle connection no notice.
 	serverIdleTimeout = time.Hour
-	clientIdleTimeout = 10 * time.Minute
+	clientIdleTimeout = 20 * time.Second
 	// appIdleTimeout closes idle connections to the application. It is shorter than the keep-alive of common
 	// servers (2-5 s) for the same reason; a new loopback connection costs about 50 us.
 	appIdleTimeout = time.Second

@@ -1,6 +1,7 @@
 package wire_test
 
 import (
+	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -8,8 +9,12 @@ import (
 	"testing"
 	"time"
 
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	"google.golang.org/protobuf/proto"
+
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resourcetest"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 // The kernel resets a connection that is closed with unread data, such as the session tickets of
@@ -128,6 +133,24 @@ func TestWireNoResponseHasReason(t *testing.T) {
 	}
 }
 
+// A drain closes its remaining connections without notice, and a request that is sent at that moment gets a 503. The
+// client's Envoy must therefore close idle connections before the default drain time has passed.
+func TestWireClientClosesIdleConnectionBeforeDrainEnds(t *testing.T) {
+	t.Parallel()
+	m := newMesh(t, "--drain-time-s", "30")
+	const prefix = "cluster.payments_aether_internal.upstream_cx_"
+	drainIdleConnections(t, m, (*meshPod).newHTTP1Client, (*meshPod).newH2CClient)
+	wait.Within(t, time.Minute, func() string {
+		if got := m.envoy.Stat(prefix + "destroy"); got != 2 {
+			return fmt.Sprintf("%d of 2 idle connections are closed", got)
+		}
+		return ""
+	})
+	if got := m.envoy.Stat(prefix + "destroy_remote"); got != 0 {
+		t.Errorf("the server's Envoy closed %d idle connections", got)
+	}
+}
+
 // The server's Envoy discards all data while it delays a close, and the client's Envoy does not learn of the delay.
 // A drain must therefore close an idle connection without one, or the next request on it would get a 503.
 // This test also fails if Envoy removes the runtime flag that the bootstrap sets for it.
@@ -135,21 +158,34 @@ func TestWireDrainClosesIdleConnectionWithoutDelay(t *testing.T) {
 	t.Parallel()
 	// Envoy would drain idle connections in the last third of this time, if that is longer than 5 seconds.
 	m := newMesh(t, "--drain-time-s", "21")
-	client, pod := m.addPod("client", "client", ""), m.addPod("payments-1", "payments", "8080")
-	pod.ServeHTTP(t, "0.0.0.0:8080", newTickHandler("8080"))
-	m.setService(service{name: "payments", ports: "8080"})
-	m.setEndpoints("payments."+domain, pod)
-	m.xds.Sync()
-	if got := m.sendRequest(client.newHTTP1Client(t), "payments."+domain); got.status != http.StatusOK {
-		t.Fatalf("got %d before the drain", got.status)
+	m.edit = func(r proto.Message) { // a client's Envoy of release 4 keeps idle connections for longer than the drain time
+		if c, ok := r.(*clusterv3.Cluster); ok && c.GetName() == "payments."+domain {
+			c.TypedExtensionProtocolOptions = nil
+		}
 	}
-	pod.spec.Ports = resourcetest.ParsePorts(t, "8080 9090") // replaces the filter chain of port 8080
-	m.setListeners(pod)
-	m.xds.Sync()
+	drainIdleConnections(t, m, (*meshPod).newHTTP1Client)
 	m.envoy.Eventually("the idle connection is closed", func() bool {
 		return m.envoy.Stat("cluster.payments_aether_internal.upstream_cx_destroy_remote") == 1
 	})
 	if got := m.envoy.Stat("http.in_http.downstream_cx_drain_close"); got != 0 {
 		t.Errorf("the connection manager closed %d idle connections, and it always delays a close", got)
 	}
+}
+
+// drainIdleConnections sends a request with each client, and then replaces the filter chain of Envoy's pooled connections.
+func drainIdleConnections(t *testing.T, m *mesh, newClients ...func(*meshPod, testing.TB) *http.Client) {
+	t.Helper()
+	client, pod := m.addPod("client", "client", ""), m.addPod("payments-1", "payments", "8080")
+	pod.ServeHTTP(t, "0.0.0.0:8080", newTickHandler("8080"))
+	m.setService(service{name: "payments", ports: "8080"})
+	m.setEndpoints("payments."+domain, pod)
+	m.xds.Sync()
+	for _, newClient := range newClients {
+		if got := m.sendRequest(newClient(client, t), "payments."+domain); got.status != http.StatusOK {
+			t.Fatalf("got %d before the drain", got.status)
+		}
+	}
+	pod.spec.Ports = resourcetest.ParsePorts(t, "8080 9090")
+	m.setListeners(pod)
+	m.xds.Sync()
 }
