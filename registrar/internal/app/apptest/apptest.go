@@ -72,9 +72,9 @@ func StartUnavailableAPI(t *testing.T) string {
 	return startAPI(t, http.StatusServiceUnavailable)
 }
 
-func startAPI(t *testing.T, status int) string {
+func startAPI(t *testing.T, code int) string {
 	t.Helper()
-	api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { http.Error(w, http.StatusText(status), status) }))
+	api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { http.Error(w, http.StatusText(code), code) }))
 	t.Cleanup(api.Close)
 	kubeconfig := filepath.Join(t.TempDir(), "kubeconfig")
 	WriteFile(t, kubeconfig, `{"clusters": [{"name": "c", "cluster": {"server": "`+api.URL+`"}}], "contexts": [{"name": "c", "context": {"cluster": "c"}}], "current-context": "c"}`)
