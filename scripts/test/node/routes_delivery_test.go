@@ -29,7 +29,7 @@ func (s routeScene) addRecorder(t *testing.T, name string) (*recorder, *node.Pod
 }
 
 // resultTimeout is the result of a request that exceeds its rule's timeout.
-const resultTimeout = "504 upstream request timeout"
+const resultTimeout = "504 route timeout"
 
 // checkTimeouts checks that both timeouts give a 504 after one delivery, and close no WebSocket.
 func (s routeScene) checkTimeouts(t *testing.T) {

@@ -24,6 +24,8 @@ const (
 	Timeout Failure = "timeout"
 	// ConnectionClosed means that the server or the network closed the connection before the response started.
 	ConnectionClosed Failure = "connection closed"
+	// NotRetried means that an attempt failed in a way that allows a retry, but the request's body was too large.
+	NotRetried Failure = "not retried"
 	// BrokenResponse means that the server or the network broke off a response that had started.
 	BrokenResponse Failure = "broken response"
 	// ProtocolError means that the application did not respond in the port's protocol, or that an HTTP port cannot
@@ -61,6 +63,8 @@ func (f Failure) Describe() string {
 		return "the route's timeout expired before a response arrived"
 	case ConnectionClosed:
 		return "the connection closed before a response arrived"
+	case NotRetried:
+		return "an attempt failed, and the request's body is too large to retry"
 	case BrokenResponse:
 		return "the response broke off"
 	case ProtocolError:

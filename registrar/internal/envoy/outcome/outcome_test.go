@@ -28,6 +28,8 @@ func TestLogEntry(t *testing.T) {
 		{`"code":504,"flags":"-"`, outcome.ServerError, "504"},
 		{`"code":504,"flags":"UT,URX"`, outcome.Timeout, "504, the route's timeout expired before a response arrived"},
 		{`"code":200,"flags":"UT","grpc_status":"Unavailable"`, outcome.Timeout, "gRPC Unavailable, the route's timeout expired before a response arrived"},
+		{`"code":504,"flags":"UT","reason":"route timeout"`, outcome.Timeout, "504, the route's timeout expired before a response arrived"},
+		{`"code":503,"flags":"-","reason":"body too large to retry"`, outcome.NotRetried, "503, an attempt failed, and the request's body is too large to retry"},
 		{`"code":302,"flags":"-"`, "", ""},
 		{`"code":404,"reason":"no route matches"`, "", "404, the request matches no rule of the port's routes"},
 		{`"code":500,"reason":"route has no such backend"`, outcome.InvalidRoute, "500, the route's backend is missing or not permitted"},

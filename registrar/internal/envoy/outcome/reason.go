@@ -32,6 +32,11 @@ const (
 	ReasonInvalidRequest  = "protocol: invalid request"
 	ReasonLargeHeaders    = "protocol: headers too large"
 	ReasonConnect         = "protocol: CONNECT not supported"
+	// ReasonNotRetried is for a request whose body outgrew Envoy's buffer while it waited for a retry. Envoy no longer
+	// knows why the attempt before failed.
+	ReasonNotRetried = "body too large to retry"
+	// ReasonTimeout is for a request whose route's timeout expired. It counts as failed, but not as refused.
+	ReasonTimeout = "route timeout"
 	// ReasonNoRule is for a request to a port with routes that matches none of their rules.
 	ReasonNoRule = "no route matches"
 	// ReasonNoBackend is for the share of a rule's requests whose backend is missing or not permitted.
@@ -91,6 +96,10 @@ func lookupReason(reason string) (meaning, bool) {
 		return describeAs(ApplicationNotReached), true
 	case ReasonClosedEarly:
 		return describeAs(ConnectionClosed), true
+	case ReasonNotRetried:
+		return describeAs(NotRetried), true
+	case ReasonTimeout:
+		return describeAs(Timeout), true
 	case ReasonInvalidResponse:
 		return meaning{ProtocolError, "the application did not respond in the port's protocol"}, true
 	case ReasonBodyOfUpgrade:

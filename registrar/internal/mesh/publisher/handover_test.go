@@ -52,7 +52,7 @@ func TestClustersInUseAreHandedOver(t *testing.T) {
 	f.upsertPod("b", "10.1.0.3", 8080, "8080 9090=h2")
 	must(t, ads.Subscribe(resourcev3.EndpointType, port9090))
 	waitFor(t, ads, resourcev3.EndpointType, "both pods", func(st *xdstest.State) bool { return len(endpointHosts(st, port9090)) == 2 })
-	if diff := cmp.Diff([]string{dialed, bare, port9090}, ads.State(resourcev3.ClusterType).Names()); diff != "" {
+	if diff := cmp.Diff([]string{resource.HoldCluster().GetName(), dialed, bare, port9090}, ads.State(resourcev3.ClusterType).Names()); diff != "" {
 		t.Errorf("clusters (-want +got):\n%s", diff)
 	}
 }
@@ -72,7 +72,7 @@ func TestSubsetsInUseAreHandedOver(t *testing.T) {
 	f.removeRecord("first")
 	ads, _ := f.connectEnvoy(t, nil)
 	waitFor(t, ads, resourcev3.ClusterType, "its clusters", func(st *xdstest.State) bool { return len(st.Responses) > 0 })
-	if diff := cmp.Diff([]string{present}, ads.State(resourcev3.ClusterType).Names()); diff != "" {
+	if diff := cmp.Diff([]string{resource.HoldCluster().GetName(), present}, ads.State(resourcev3.ClusterType).Names()); diff != "" {
 		t.Errorf("clusters (-want +got):\n%s", diff)
 	}
 }

@@ -285,7 +285,7 @@ func TestListenersForServices(t *testing.T) {
 	named := clientPod("named")
 	named.Ports, named.Default = []port.Port{{Number: 8080, Protocol: port.HTTP}}, 8080
 	before := add(named)
-	if _, writes := kernel.read(); len(before) != 4 || writes > 0 {
+	if _, writes := kernel.read(); len(before) != 5 || writes > 0 {
 		t.Errorf("before any pod uses Services: %d writes of the map, resources %v", writes, before)
 	}
 	named.Services = model.PodServices{State: model.ServicesStandby, Name: "client"}

@@ -9,7 +9,9 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/projection"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/batch"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/kick"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/kube"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/routetable"
@@ -136,6 +138,9 @@ func New(cfg Config) (*Publisher, error) {
 		byName: map[string]cachedCluster{}, names: map[model.ServiceKey]map[string]struct{}{},
 	}
 	p.assignments.slowStart = slowstart.New(&p.mu, cfg.Now, p.clusters.renewWeights)
+	b, hold := batch.New(cfg.Log), resource.HoldCluster()
+	b.Put(cache.WildcardCluster, hold.GetName(), hold)
+	b.ApplyTo(cfg.Cache)
 	return p, nil
 }
 

@@ -872,12 +872,14 @@ func TestPodOrder(t *testing.T) {
 	pod := clientPod("c1")
 	pod.Ports, pod.Default = []port.Port{{Number: 8080, Protocol: port.HTTP}}, 8080
 	must(t, f.AwaitReady(t.Context()))
+	waitFor(t, ads, resourcev3.ClusterType, "the shared cluster", hasResource(resource.HoldCluster().GetName()))
+	earlier := len(ads.Order())
 	f.AddPod(pod)
 	must(t, f.AwaitListeners(t.Context(), pod.Key))
 	f.RemovePod(pod.Key)
 	waitFor(t, ads, resourcev3.ClusterType, "no app cluster", func(st *xdstest.State) bool { return st.Removed["app|c1-eth0|8080"] == 1 })
 	var order []string
-	for _, resp := range ads.Order() {
+	for _, resp := range ads.Order()[earlier:] {
 		kind := map[string]string{resourcev3.ClusterType: "cluster", resourcev3.ListenerType: "listener"}[resp.GetTypeUrl()]
 		switch {
 		case kind != "" && len(resp.GetResources()) > 0:

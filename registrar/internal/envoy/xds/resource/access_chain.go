@@ -24,7 +24,7 @@ func (s accessScope) guardRequests(hcm *hcmv3.HttpConnectionManager, call string
 	hcm.HttpFilters = append([]*hcmv3.HttpFilter{filter}, hcm.GetHttpFilters()...)
 	s.exemptMisdirected(hcm.GetRouteConfig())
 	// Only Envoy's own responses are mapped, so an application's 403 stays as it is.
-	hcm.LocalReplyConfig.Mappers = append(hcm.GetLocalReplyConfig().GetMappers(), buildReasonMapper(deniedRequest(), notAllowed))
+	hcm.LocalReplyConfig.Mappers = append([]*hcmv3.ResponseMapper{buildReasonMapper(deniedRequest(), notAllowed)}, hcm.GetLocalReplyConfig().GetMappers()...)
 	hcm.AccessLogOptions = &hcmv3.HttpConnectionManager_HcmAccessLogOptions{AccessLogFlushInterval: wrapDuration(reportInterval)}
 	logs = append(logs, restrictLog(s.deniedCalls(call), deniedRequest()), countDryRun(call), countMethods(call), countEntries(call), recordRequests(s.pod))
 	hcm.AccessLog = s.addReports(logs)

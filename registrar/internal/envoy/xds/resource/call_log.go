@@ -190,7 +190,7 @@ func ifAny(filters ...*accesslogv3.AccessLogFilter) *accesslogv3.AccessLogFilter
 func requestsFrom(call string, c caller) []*accesslogv3.AccessLog {
 	failed, refused := failedRequests(call, reasonAtSource), refusedRequests(call)
 	failed.Filter = ifAny(failed.GetFilter(), ifStatusIs(403)) // an upgrade that is not listed
-	refused.Filter = ifAll(errorResponse(), ifExpression(hasReason+" && !"+isUnrouted))
+	refused.Filter = ifAll(errorResponse(), ifExpression(isRefused+" && !"+isUnrouted))
 	logs := []*accesslogv3.AccessLog{restrictLog(requestStatistics(call), unlessUnrouted()), failed, refused, countUnrouted(call), requestLog(c)}
 	if c.podID != "" {
 		logs = append(logs, countRules(call), recordRequests(c.podID))

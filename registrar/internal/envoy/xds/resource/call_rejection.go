@@ -2,10 +2,10 @@ package resource
 
 import (
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
-	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	statsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/stats/v3"
-	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	"google.golang.org/grpc/codes"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/outcome"
 )
 
 // UnroutedRequests is the counter of the requests that Envoy rejected before they had a cluster. The registrar finds
@@ -15,23 +15,13 @@ const UnroutedRequests = "refused_unrouted_requests"
 // CEL conditions. None of them may fail to evaluate, because Envoy would then treat its negation as false too.
 const (
 	hasReason = "'" + ReasonHeader + "' in response.headers"
+	// isRefused is true if the mesh created the response for another reason than a timeout.
+	isRefused = "(" + hasReason + " && response.headers['" + ReasonHeader + "'] != '" + outcome.ReasonTimeout + "')"
 	// hasInvalidHeaders is true if Envoy reset an HTTP/2 stream because of its headers, which leaves no response.
 	hasInvalidHeaders = "!has(request.method) && has(response.code_details) && response.code_details.startsWith('http2.')"
 	// isUnrouted is true for the UnroutedRequests.
 	isUnrouted = "(!has(xds.cluster_name) && (" + hasReason + " ? response.headers['" + ReasonHeader + "'].startsWith('protocol:') : " + hasInvalidHeaders + "))"
 )
-
-// buildConnectMapper adds the reason to Envoy's response to CONNECT. All other requests match a route.
-func buildConnectMapper() *hcmv3.ResponseMapper {
-	return buildReasonMapper(repliesFor("NR"), connectMethod)
-}
-
-// buildInvalidRequestMapper adds the reason to Envoy's responses to malformed requests. A route's own 404 keeps its reason.
-func buildInvalidRequestMapper() *hcmv3.ResponseMapper {
-	out := buildReasonMapper(ifAny(ifStatusIs(400), ifStatusIs(404), ifStatusIs(501)), invalidRequest)
-	out.HeadersToAdd[0].AppendAction = corev3.HeaderValueOption_ADD_IF_ABSENT
-	return out
-}
 
 // countUnrouted counts the UnroutedRequests. Their authority is useless, because it is missing or names a proxy's target.
 func countUnrouted(call string) *accesslogv3.AccessLog {

@@ -10,6 +10,7 @@ import (
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 
 	"github.com/portolan-mesh/portolan/api/authority"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -79,6 +80,8 @@ func CleartextHTTP(c CleartextIngress) (*listenerv3.Listener, error) {
 	l.StatPrefix = "ingress_http"
 	for _, callers := range c.sortedCallers() {
 		hcm := onDemandManager("ingress_http", CleartextRoutesName(callers.Peer))
+		hcm.HttpFilters = append([]*hcmv3.HttpFilter{buildHoldFilter()}, hcm.GetHttpFilters()...)
+		hcm.EarlyHeaderMutationExtensions = copyToHeader(destinationHeader, dialedAddress) // only for that filter
 		hcm.AccessLog = requestsFrom(fromService(c.sourceService()), caller{identity: c.Identity})
 		l.FilterChains = append(l.FilterChains, &listenerv3.FilterChain{
 			Name:             callers.Peer,
@@ -97,9 +100,11 @@ func CleartextRoutes(peer string, exported []VirtualHost) *routev3.RouteConfigur
 		hosts = append(hosts, NewVirtualHost(v))
 	}
 	slices.SortFunc(hosts, func(a, b *routev3.VirtualHost) int { return cmp.Compare(a.GetName(), b.GetName()) })
-	return onDemandRoutes(CleartextRoutesName(peer), append(hosts, &routev3.VirtualHost{
+	out := onDemandRoutes(CleartextRoutesName(peer), append(hosts, &routev3.VirtualHost{
 		Name: catchAllHost, Domains: []string{"*"}, Routes: []*routev3.Route{buildDirectResponse(404, notExported)},
 	}))
+	out.TypedPerFilterConfig = enableHold()
+	return out
 }
 
 // CleartextTCP builds the listener for one exported tcp port, which forwards to cluster. Connections from

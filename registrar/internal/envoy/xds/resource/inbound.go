@@ -172,16 +172,17 @@ func mtlsChain(p Pod, c chain) *listenerv3.FilterChain {
 // retry, the application has received nothing. If the application reset the stream (UR), the mark is Envoy's reason,
 // because the caller must distinguish a refused stream from a stream that may have been processed, and no
 // filter here can. After a closed connection (UC) or an invalid response (UPE) the application may have
-// processed the request, so the response only gets a reason.
+// processed the request, so the response only gets a reason. The caller's Envoy forwards only valid HTTP, so a 400
+// is for a connection that it has passed on as raw TCP.
 func notDeliveredReplies() *hcmv3.LocalReplyConfig {
 	unreached := unreachedRequest()
-	return &hcmv3.LocalReplyConfig{Mappers: []*hcmv3.ResponseMapper{buildReasonMapper(ifAll(unreached, deliveredBeforeRetry()), noResponse), {
+	return &hcmv3.LocalReplyConfig{Mappers: append([]*hcmv3.ResponseMapper{buildReasonMapper(ifAll(unreached, deliveredBeforeRetry()), noResponse), {
 		Filter:       unreached,
 		HeadersToAdd: []*corev3.HeaderValueOption{notDelivered("1"), unreachedApp.buildHeader()},
 	}, {
 		Filter:       repliesFor("UR"),
 		HeadersToAdd: []*corev3.HeaderValueOption{notDelivered("%RESPONSE_CODE_DETAILS%"), noResponse.buildHeader()},
-	}, buildReasonMapper(repliesFor("UC"), noResponse), buildReasonMapper(repliesFor("UPE"), invalidResponse), buildConnectMapper()}}
+	}, buildReasonMapper(ifStatusIs(400), notHTTP)}, buildCommonMappers()...)}
 }
 
 // unreachedRequest selects the requests whose last attempt did not reach the application.

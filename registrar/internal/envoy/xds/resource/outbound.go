@@ -111,22 +111,18 @@ func onDemandManager(statPrefix, routes string) *hcmv3.HttpConnectionManager {
 
 // explainedReplies add a reason to Envoy's local replies whose text is empty or unclear. NC means that Envoy
 // has no such cluster. Since the registrar resolves every name, it must have been unavailable for as long as
-// the request waited. 403 means an Upgrade that is not listed.
+// the request waited.
 func explainedReplies() *hcmv3.LocalReplyConfig {
-	return &hcmv3.LocalReplyConfig{Mappers: []*hcmv3.ResponseMapper{
+	return &hcmv3.LocalReplyConfig{Mappers: append([]*hcmv3.ResponseMapper{
 		subsetReply("UH", noMatchingPod),
 		subsetReply("NC", noSubset),
 		buildReasonMapper(repliesFor("NC"), noRegistrar),
-		buildReasonMapper(ifStatusIs(403), unlistedUpgrade),
 		buildUnavailableMapper(),
 		buildReasonMapper(ifAll(repliesFor("UF"), ifExpression("upstream.transport_failure_reason.contains('CERTIFICATE')")), otherIdentity),
 		buildReasonMapper(repliesFor("UF", "UO"), unreachedPod),
-		buildReasonMapper(repliesFor("UC", "UR"), noResponse),
-		buildReasonMapper(repliesFor("UPE"), invalidResponse),
-		buildConnectMapper(),
-		buildReasonMapper(ifStatusIs(431), largeHeaders),
-		buildInvalidRequestMapper(),
-	}}
+		buildReasonMapper(ifStatusIs(504), routeTimeout),
+		buildNotRetriedMapper(),
+	}, buildCommonMappers()...)}
 }
 
 // OutboundTCP builds the listener for the pod's captured connections to tcp ports. The cluster's name is the

@@ -40,6 +40,9 @@ const (
 	invalidRequest  reason = outcome.ReasonInvalidRequest
 	largeHeaders    reason = outcome.ReasonLargeHeaders
 	connectMethod   reason = outcome.ReasonConnect
+	notHTTP         reason = outcome.ReasonNotHTTP
+	notRetried      reason = outcome.ReasonNotRetried
+	routeTimeout    reason = outcome.ReasonTimeout
 	noRule          reason = outcome.ReasonNoRule
 	noBackend       reason = outcome.ReasonNoBackend
 	unknownFilter   reason = outcome.ReasonUnknownFilter
@@ -59,6 +62,7 @@ func (r reason) bodyText() string {
 		unlistedUpgrade: "portolan: an http port does not pass this Upgrade: %REQ(UPGRADE)%; serve the port as tcp\n",
 		connectMethod:   "portolan: an http port does not pass CONNECT; serve the port as tcp\n",
 		bodyOfUpgrade:   "portolan: a request with an Upgrade and a body passes only to a tcp port\n",
+		notRetried:      "portolan: an attempt failed, and the request's body is too large to retry\n",
 		noRule:          "portolan: no rule of this port's routes matches the request\n",
 		noBackend:       "portolan: the route has no usable backend for this request; read the route's status\n",
 		unknownFilter:   "portolan: the route has a filter that the mesh does not support; read the route's status\n",
@@ -97,6 +101,35 @@ func buildReasonMapper(filter *accesslogv3.AccessLogFilter, r reason) *hcmv3.Res
 	if r.bodyText() != "" {
 		out.BodyFormatOverride = buildTextFormat(r.bodyText())
 	}
+	return out
+}
+
+// buildFallbackMapper is like buildReasonMapper, but a route's own response keeps its reason.
+func buildFallbackMapper(filter *accesslogv3.AccessLogFilter, r reason) *hcmv3.ResponseMapper {
+	out := buildReasonMapper(filter, r)
+	out.HeadersToAdd[0].AppendAction = corev3.HeaderValueOption_ADD_IF_ABSENT
+	return out
+}
+
+// buildCommonMappers returns the last mappers of the caller's and the server's side, so that none of Envoy's own errors
+// lacks a reason. 403 means an Upgrade that is not listed. The remaining server errors, such as UC and UR, all mean that
+// the stream ended before a response.
+func buildCommonMappers() []*hcmv3.ResponseMapper {
+	return []*hcmv3.ResponseMapper{
+		buildReasonMapper(ifStatusIs(403), unlistedUpgrade),
+		buildReasonMapper(repliesFor("UPE"), invalidResponse),
+		buildReasonMapper(repliesFor("NR"), connectMethod), // all other requests match a route
+		buildReasonMapper(ifStatusIs(431), largeHeaders),
+		buildFallbackMapper(ifAny(ifStatusIs(400), ifStatusIs(404), ifStatusIs(501)), invalidRequest),
+		buildFallbackMapper(ifStatusAtLeast(500), noResponse),
+	}
+}
+
+// buildNotRetriedMapper replaces the 507 that Envoy sends if a body outgrows the buffer during the backoff before a retry.
+// Clients take that status for a full disk, and do not retry it.
+func buildNotRetriedMapper() *hcmv3.ResponseMapper {
+	out := buildReasonMapper(ifStatusIs(507), notRetried)
+	out.StatusCode = wrapUint32(503)
 	return out
 }
 

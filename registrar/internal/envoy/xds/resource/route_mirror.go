@@ -95,6 +95,7 @@ func buildMirrorRoutes() *routev3.RouteConfiguration {
 	forward := buildDialedRoute()
 	forward.GetRoute().Timeout = wrapDuration(mirrorTimeout)
 	forward.GetRoute().RetryPolicy = retryPolicy()
+	forward.TypedPerFilterConfig = enableHold()
 	forward.Match.Headers = []*routev3.HeaderMatcher{{
 		Name: protocolHeader, InvertMatch: true, TreatMissingHeaderAsEmpty: true,
 		HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: matchText(model.TextMatch{Value: "HTTP/2"})},
@@ -120,6 +121,7 @@ func buildMirrorManager() *hcmv3.HttpConnectionManager {
 		httpFilter("envoy.filters.http.set_filter_state", packAny(&httpfilterstatev3.Config{OnRequestHeaders: []*commonfilterstatev3.FilterStateValue{
 			buildPoolState(identityKey, "%REQ("+identityHeader+")%"), buildPoolState(netnsKey, "%REQ("+netnsHeader+")%"), buildForwardedState(),
 		}})),
+		buildHoldFilter(),
 	}, hcm.GetHttpFilters()...)
 	return hcm
 }

@@ -2,6 +2,7 @@ package resource
 
 import (
 	"cmp"
+	"maps"
 	"net/netip"
 	"slices"
 
@@ -45,7 +46,9 @@ func NewRoutedService(clusterIP netip.Addr, p RoutedPort) *routev3.VirtualHost {
 	nameBackend := func(ref model.BackendRef, _ map[string]string) string {
 		return KubeBackend{Service: ref.Target.Service, Port: ref.Port, IPv6: clusterIP.Is6()}.ClusterName()
 	}
-	return p.addRules(&routev3.VirtualHost{Name: name, Domains: []string{name}}, nameBackend, buildNoAuthorityRoute(false), buildDialedRoute())
+	out := p.addRules(&routev3.VirtualHost{Name: name, Domains: []string{name}}, nameBackend, buildNoAuthorityRoute(false), buildDialedRoute())
+	maps.Copy(out.GetTypedPerFilterConfig(), enableHold()) // buildTrailerRoutes would triple the rules
+	return out
 }
 
 // CompactHost returns a virtual host that marshals to the same bytes, and of which only the name can be read. A host with rules

@@ -55,13 +55,13 @@ func (s subsets) buildScript() string {
 	return code
 }
 
-// buildLuaConfig returns the configuration of the Lua filter for a route table or a virtual host. The listeners
-// have only the empty filter (subsetFilter), because a changed listener closes long-lived streams. Envoy runs
-// equal code in one interpreter per thread, even after the table has changed.
+// buildLuaConfig returns the configuration of the Lua filter for a route table or a virtual host. It appends trailers.lua.
+// The listeners have only the empty filter (subsetFilter), because a changed listener closes long-lived streams.
+// Envoy runs equal code in one interpreter per thread, even after the table has changed.
 func buildLuaConfig(code string) map[string]*anypb.Any {
 	return map[string]*anypb.Any{luaName: packAny(&luav3.LuaPerRoute{
 		Override: &luav3.LuaPerRoute_SourceCode{SourceCode: &corev3.DataSource{
-			Specifier: &corev3.DataSource_InlineString{InlineString: code},
+			Specifier: &corev3.DataSource_InlineString{InlineString: code + buildHoldScript()},
 		}},
 		SharedVmId: ownMetadata,
 	})}

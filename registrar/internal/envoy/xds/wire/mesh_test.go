@@ -71,7 +71,7 @@ func newMeshWith(tb testing.TB, params resource.BootstrapParams, args ...string)
 	if err != nil {
 		tb.Fatal(err)
 	}
-	m.xds.Set(resource.Bundle(trustDomain, m.ca.PEM))
+	m.xds.Set(resource.Bundle(trustDomain, m.ca.PEM), resource.HoldCluster())
 	m.xds.Unknown(resource.Tombstone)
 	m.setRoutes()
 	m.envoy = m.lab.StartEnvoy(wiretest.EnvoyConfig{Bootstrap: config, AdminSocket: params.AdminSocket, Args: args})

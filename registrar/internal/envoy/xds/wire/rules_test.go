@@ -26,24 +26,34 @@ const (
 	toV1       = "backendRefs: [{MESH, name: v1, port: 8080}]"
 )
 
-// routedMesh has a client, and the backends v1 and v2 with one pod each.
+// routedMesh has a client, and the backends v1 and v2 with one pod each. They respond to /unavailable with 503,
+// without reading the body, and never respond to /hang.
 type routedMesh struct {
 	*mesh
+	caller *meshPod
 	client *http.Client
 	// copies receives the headers of the requests that v2 gets for /mirrored.
 	copies chan http.Header
 }
 
-func newRoutedMesh(t *testing.T) routedMesh {
+func newRoutedMesh(t *testing.T, args ...string) routedMesh {
 	t.Helper()
-	m := routedMesh{mesh: newMesh(t), copies: make(chan http.Header, 1)}
-	m.client = m.addPod("client-eth0", "client", "").newHTTP1Client(t)
+	m := routedMesh{mesh: newMesh(t, args...), copies: make(chan http.Header, 1)}
+	m.caller = m.addPod("client-eth0", "client", "")
+	m.client = m.caller.newHTTP1Client(t)
 	m.client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	for _, name := range []string{"v1", "v2"} {
 		pod, key := m.addPod(name+"-eth0", name, "8080"), model.ServiceKey{Namespace: "default", Name: name}
 		pod.ServeHTTP(t, "0.0.0.0:8080", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if name == "v2" && r.URL.Path == "/mirrored" {
+			switch {
+			case name == "v2" && r.URL.Path == "/mirrored":
 				m.copies <- r.Header
+			case r.URL.Path == "/unavailable":
+				w.Header().Set("Connection", "close") // otherwise the server would first read some of the body
+				w.WriteHeader(http.StatusServiceUnavailable)
+				return
+			case r.URL.Path == "/hang":
+				<-r.Context().Done()
 			}
 			wiretest.Echo(name).ServeHTTP(w, r)
 		}))
