@@ -67,7 +67,7 @@ func (s sockets) programCapture(cfg Config, alive bool) error {
 			return err
 		}
 	}
-	return addRoutes(s.routes, cfg)
+	return errors.Join(addRoutes(s.routes, cfg), ensureResponseTable(s.nft))
 }
 
 // reusePorts lets new connections reuse the source ports of recently closed connections. Envoy connects to an
@@ -103,7 +103,7 @@ func removeTables(c *nftables.Conn) error {
 		return fmt.Errorf("list tables: %w", err)
 	}
 	for _, t := range tables {
-		if isOurs(t) || isOld(t) || t.Family == nftables.TableFamilyINet && slices.Contains([]string{unreachableTable, MarkerTable, QueryTable}, t.Name) {
+		if isOurs(t) || isOld(t) || t.Family == nftables.TableFamilyINet && slices.Contains([]string{unreachableTable, MarkerTable, QueryTable, ResponseTable}, t.Name) {
 			c.DelTable(t)
 		}
 	}
@@ -277,7 +277,7 @@ func changePorts(change func(*nftables.Set, []nftables.SetElement) error, set *n
 // toSet returns the library's form of a set.
 func (s setSpec) toSet(table *nftables.Table) *nftables.Set {
 	return &nftables.Set{
-		Table: table, Name: s.name, KeyType: s.key, Concatenation: s.concat,
+		Table: table, Name: s.name, KeyType: s.key, Concatenation: s.concat, Dynamic: s.dynamic,
 		HasTimeout: s.timeout != 0, Timeout: s.timeout, KeyByteOrder: bigEndian(),
 	}
 }

@@ -31,6 +31,9 @@ func AppCluster(p Pod, pt port.Port) (*clusterv3.Cluster, error) {
 			HostIdentifier: &endpointv3.LbEndpoint_Endpoint{Endpoint: appEndpoint(paths, pt.Number)},
 		}}}},
 	}
+	if pt.Protocol.Class() == port.ClassHTTP {
+		return keepEarlyResponses(out), nil
+	}
 	return out, nil
 }
 

@@ -1,0 +1,95 @@
+package capture_test
+
+import (
+	"errors"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/portolan-mesh/portolan/plugins/capture"
+	"github.com/portolan-mesh/portolan/plugins/internal/nettest"
+)
+
+// dialAndReset connects with a priority, and sends the request. The server resets the connection. The result is the
+// error of the client's next read.
+func dialAndReset(t *testing.T, pod *nettest.Namespace, listener net.Listener, from *net.TCPAddr, priority int, request string) error {
+	t.Helper()
+	dialer := net.Dialer{LocalAddr: from, Control: func(_, _ string, raw syscall.RawConn) (err error) {
+		return errors.Join(raw.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_PRIORITY, priority) }), err)
+	}}
+	var client net.Conn
+	pod.Do(t, func() (err error) {
+		client, err = dialer.DialContext(t.Context(), "tcp", listener.Addr().String())
+		return err
+	})
+	defer func() { _, _ = client.(*net.TCPConn).SetLinger(0), client.Close() }() // frees the port
+	server, err := listener.Accept()
+	if err == nil {
+		_, _ = io.WriteString(client, request)
+		_, err = io.ReadFull(server, []byte(request))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, _ = server.(*net.TCPConn).SetLinger(0), server.Close()
+	_, err = client.Read(make([]byte, 1))
+	return err
+}
+
+// Only a connection on which Envoy has sent an HTTP request gets a close instead of a reset. All connections use the same
+// ports, so an earlier one must leave no effect.
+func TestResetBecomesClose(t *testing.T) {
+	t.Parallel()
+	pod, _ := newPod(t, true)
+	mustApply(t, pod, dualStackConfig())
+	request := strings.Repeat("x", 128)
+	for _, host := range []string{"10.0.0.2", "fd00::2"} {
+		listener := pod.Listen(t, net.ListenConfig{}, "tcp", net.JoinHostPort(host, "8080"))
+		for i, tt := range []struct {
+			priority int
+			request  string
+			want     error
+		}{
+			{capture.HTTPPriority, request, io.EOF},
+			{0, request, unix.ECONNRESET},
+			{capture.HTTPPriority, "", unix.ECONNRESET},
+		} {
+			if got := dialAndReset(t, pod, listener, &net.TCPAddr{IP: net.ParseIP(host), Port: 2000}, tt.priority, tt.request); !errors.Is(got, tt.want) {
+				t.Errorf("%s, connection %d: got %v, want %v", host, i, got, tt.want)
+			}
+		}
+	}
+}
+
+// EnsureResponseTable restores flushed rules, and leaves complete ones alone. nft can read back its own listing.
+func TestEnsureResponseTable(t *testing.T) {
+	t.Parallel()
+	pod, _ := newPod(t, true)
+	ensure := func(flags string) string {
+		t.Helper()
+		if err := capture.EnsureResponseTable(pod.Path); err != nil {
+			t.Fatal(err)
+		}
+		return pod.Exec(t, "nft", flags, "list", "table", "inet", capture.ResponseTable)
+	}
+	rules := ensure("-s")
+	if first, second := ensure("-a"), ensure("-a"); first != second {
+		t.Errorf("the rules were replaced:\n%s\n%s", first, second)
+	}
+	pod.Exec(t, "nft", "flush", "chain", "inet", capture.ResponseTable, "closes")
+	if got := ensure("-s"); got != rules {
+		t.Errorf("after a flush, got\n%s\nwant\n%s", got, rules)
+	}
+	saved := filepath.Join(t.TempDir(), "rules.nft")
+	if err := os.WriteFile(saved, []byte("flush ruleset\n"+rules), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	pod.Exec(t, "nft", "-f", saved)
+	ensure("-s")
+}
