@@ -75,7 +75,7 @@ func buildResponseRuleset() ruleset {
 	// Envoy's packets have their final source port only after source NAT.
 	requests := chainSpec{
 		name: "requests", kind: nftables.ChainTypeFilter, hook: nftables.ChainHookPostrouting,
-		priority: nftables.ChainPriorityRef(*nftables.ChainPriorityNATSource + 1),
+		priority: new(*nftables.ChainPriorityNATSource + 1),
 		rules: []ruleSpec{{"Envoy reaches applications over loopback", []expr.Any{
 			&expr.Meta{Key: expr.MetaKeyOIF, Register: unix.NFT_REG_1},
 			&expr.Cmp{Op: expr.CmpOpNeq, Register: unix.NFT_REG_1, Data: binaryutil.NativeEndian.PutUint32(nft.LoopbackIndex)},

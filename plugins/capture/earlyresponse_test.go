@@ -2,9 +2,11 @@ package capture_test
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -18,8 +20,9 @@ import (
 
 // dialAndReset connects with a priority, and sends the request. The server resets the connection. The result is the
 // error of the client's next read.
-func dialAndReset(t *testing.T, pod *nettest.Namespace, listener net.Listener, from *net.TCPAddr, priority int, request string) error {
+func dialAndReset(t *testing.T, pod *nettest.Namespace, listener net.Listener, priority int, request string) error {
 	t.Helper()
+	from := &net.TCPAddr{IP: listener.Addr().(*net.TCPAddr).IP, Port: 2000}
 	dialer := net.Dialer{LocalAddr: from, Control: func(_, _ string, raw syscall.RawConn) (err error) {
 		return errors.Join(raw.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_PRIORITY, priority) }), err)
 	}}
@@ -60,7 +63,7 @@ func TestResetBecomesClose(t *testing.T) {
 			{0, request, unix.ECONNRESET},
 			{capture.HTTPPriority, "", unix.ECONNRESET},
 		} {
-			if got := dialAndReset(t, pod, listener, &net.TCPAddr{IP: net.ParseIP(host), Port: 2000}, tt.priority, tt.request); !errors.Is(got, tt.want) {
+			if got := dialAndReset(t, pod, listener, tt.priority, tt.request); !errors.Is(got, tt.want) {
 				t.Errorf("%s, connection %d: got %v, want %v", host, i, got, tt.want)
 			}
 		}
@@ -92,4 +95,21 @@ func TestEnsureResponseTable(t *testing.T) {
 	}
 	pod.Exec(t, "nft", "-f", saved)
 	ensure("-s")
+}
+
+// Newer kernels refuse to change packets in a namespace that belongs to a user namespace. Such a pod still gets its capture.
+func TestApplyInUserNamespace(t *testing.T) {
+	t.Parallel()
+	owner := exec.CommandContext(t.Context(), "sleep", "infinity")
+	owner.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWUSER | unix.CLONE_NEWNET}
+	if err := owner.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = owner.Wait() })
+	pod := nettest.At(fmt.Sprintf("/proc/%d/ns/net", owner.Process.Pid))
+	pod.Exec(t, "ip", "link", "set", "lo", "up")
+	mustApply(t, pod, dualStackConfig())
+	if err := errors.Join(capture.Verify(pod.Path, dualStackConfig()), capture.EnsureResponseTable(pod.Path)); err != nil {
+		t.Error(err)
+	}
 }

@@ -22,8 +22,10 @@ const largeBody = 5 << 20
 
 // upload sends a request from the pod, and returns the status and the reason. It reads while it sends, because Go's
 // HTTP/1 client may report only that an early response has ended its upload.
-func (m *mesh) upload(p *meshPod, address, authority, path string, h2c bool, body io.Reader) string {
+func (m *mesh) upload(p *meshPod, address, target string, h2c bool, body io.Reader) string {
 	m.Helper()
+	authority, path, _ := strings.Cut(target, "/")
+	path = "/" + path
 	if h2c {
 		return describeResult(m.sendRequest(p.Client(m, address, true), authority, withTarget(path), withUpload(body)))
 	}
@@ -51,7 +53,7 @@ func TestWireBodyTooLargeToRetry(t *testing.T) {
 		}()
 		pause := readerFunc(func([]byte) (int, error) { <-isWaiting; return 0, io.EOF })
 		body := io.MultiReader(strings.NewReader("x"), pause, io.LimitReader(zeros{}, largeBody-1))
-		if got, want := m.upload(m.caller, outboundHTTP, routedName+":8080", "/unavailable", h2c, body), "503 "+outcome.ReasonNotRetried; got != want {
+		if got, want := m.upload(m.caller, outboundHTTP, routedName+":8080/unavailable", h2c, body), "503 "+outcome.ReasonNotRetried; got != want {
 			t.Fatalf("h2c %t: got %q, want %q", h2c, got, want)
 		}
 	}
@@ -76,7 +78,7 @@ func TestWireLargeBodyDuringRollout(t *testing.T) {
 	m.setKubePort(at, "web", m.endpointAt(stopped, 8080), m.endpointAt(running, 8080))
 	for _, h2c := range []bool{false, true} {
 		results := countResults(30, func() string {
-			return m.upload(client, at.String(), "web", "/", h2c, io.LimitReader(zeros{}, largeBody))
+			return m.upload(client, at.String(), "web/", h2c, io.LimitReader(zeros{}, largeBody))
 		})
 		for got := range results {
 			if !slices.Contains([]string{"200", "503 " + outcome.ReasonNotRetried, "503 " + outcome.ReasonUnreachedApp}, got) {
