@@ -7,6 +7,8 @@
 //
 // Outbound does the same for the connections that Envoy has opened from inside the namespace.
 //
+// Delivery first waits for the data that an application wrote before it exited.
+//
 // List, FindDirections, ResetAll and ResetOne select and reset individual connections, for access rules.
 //
 // Monitor resets the connections to peers that disappeared without such a notification.

@@ -16,8 +16,8 @@ import (
 	"github.com/portolan-mesh/portolan/plugins/portolan/internal/pin"
 )
 
-// maxDelTimeout limits DEL regardless of the configured timeout, because the runtime keeps the pod's address until
-// the whole chain is deleted.
+// maxDelTimeout limits the wait for the registrar regardless of the configured timeout, because the runtime keeps the
+// pod's address until the whole chain is deleted.
 const maxDelTimeout = 5 * time.Second
 
 const (
@@ -51,6 +51,7 @@ func (p *plugin) del(args *skel.CmdArgs) error {
 	}
 	d := &detaching{plugin: p, log: log, conf: conf, base: base, request: &cniv1.DelRequest{Attachment: key, Network: conf.Name}}
 	d.netns, d.adopted = callersNetns(args, conf, base)
+	d.deliverData()
 	response, delErr := d.unregisterPod()
 	if delErr != nil {
 		log.Warn("DEL not delivered; leaving a note for the registrar", "error", delErr)
@@ -116,6 +117,19 @@ func neverAttached(args *skel.CmdArgs, conf netconf.Config, key *cniv1.Attachmen
 	conf.Annotations = nil
 	decision, _ := conf.Decide(cniArgs)
 	return decision == netconf.Pass && !isAttached(conf, key)
+}
+
+// deliverData waits for the data that the pod's processes wrote before they exited. Envoy needs the pod's interface and
+// rules to send it, so this precedes everything else, and does not depend on the registrar.
+func (d *detaching) deliverData() {
+	prev, _ := d.conf.Previous() // without addresses, all connections count
+	cut, err := d.plugin.capture.Deliver(d.netns, prev.Addresses)
+	if len(cut) > 0 {
+		d.log.Warn("reset connections whose peers did not read the pod's last data in time", "count", len(cut), "first", cut[0].String())
+	}
+	if err != nil {
+		d.log.Warn("cannot wait for the pod's last data", "error", err)
+	}
 }
 
 // unregisterPod sends the DEL to the registrar. After an error the caller leaves a note

@@ -29,6 +29,9 @@ type capturer interface {
 	Remove(netns string) error
 	// Connected reports whether the pod's inbound listener has a connection.
 	Connected(netns string) (bool, error)
+	// Deliver waits until Envoy has passed on what the pod wrote at the given addresses, or at all addresses if there are
+	// none. It returns the peers whose connections it had to reset instead.
+	Deliver(netns string, at []netip.Addr) (cut []netip.AddrPort, err error)
 	// Disconnect resets the mesh's connections to and from the given addresses, or all of them if there are no
 	// addresses, and refuses new ones. A namespace that no longer exists is not an error.
 	Disconnect(netns string, to []netip.Addr) error

@@ -1,0 +1,120 @@
+package connection
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/netip"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// The limits with which the CNI plugin waits for a Delivery. The kubelet allows the runtime two minutes to stop a pod.
+const (
+	DeliveryTimeout      = 30 * time.Second
+	DeliveryStallTimeout = 10 * time.Second
+)
+
+const (
+	// deliveryInterval is the time between two searches of a Delivery, each of which can take milliseconds.
+	deliveryInterval = 25 * time.Millisecond
+	// settleDelay is how long the kernel's queues must stay empty, because the proxy's own buffers are not visible.
+	settleDelay = 250 * time.Millisecond
+)
+
+// Delivery selects the data that an application has written, and that a proxy has not yet passed out of the
+// application's network namespace. The proxy accepts megabytes more than the receiver has read, so an application can exit
+// long before its data has left.
+type Delivery struct {
+	// Path is the network namespace.
+	Path string
+	// InboundPorts are the ports at which the proxy accepts other pods' connections, and CapturePorts those at which it
+	// accepts the application's connections.
+	InboundPorts, CapturePorts []uint16
+	// Marks are the marks of the sockets with which the proxy dials other pods.
+	Marks []uint32
+	// Addresses are the pod's addresses. If it is not empty, connections from and to other addresses are ignored.
+	Addresses []netip.Addr
+	// Timeout limits the whole wait, and StallTimeout the time for which no data moves.
+	Timeout, StallTimeout time.Duration
+}
+
+// Finish waits until the data has left, unless no connection in the namespace is closing. After a timeout, it resets the
+// connections to other pods that still have data, so that their receivers do not take a part for the whole, and returns their peers.
+// A namespace that no longer exists has no data.
+//
+// It has the same requirements as Inbound.Reset.
+func (dl Delivery) Finish() (cut []netip.AddrPort, err error) {
+	d, err := openDiag(dl.Path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer d.close()
+	if d.hasOnlyListeners() {
+		return nil, nil
+	}
+	left, err := dl.awaitEmpty(d)
+	for _, s := range left {
+		switch err := d.destroySocket(s); {
+		case err == nil:
+			cut = append(cut, s.Remote)
+		case !errors.Is(err, unix.ENOENT): // it may have closed meanwhile
+			return cut, fmt.Errorf("reset the connection to %s: %w", s.Remote, err)
+		}
+	}
+	return cut, err
+}
+
+// awaitEmpty returns the senders that still have data after a timeout.
+func (dl Delivery) awaitEmpty(d diag) ([]socket, error) {
+	begin := time.Now()
+	var last backlog
+	for changed := begin; ; time.Sleep(deliveryInterval) {
+		now, err := dl.readBacklog(d)
+		if err != nil || !now.isClosing && last.bytes == 0 {
+			return nil, err
+		}
+		if now.bytes != last.bytes {
+			changed = time.Now()
+		}
+		switch unchanged := time.Since(changed); {
+		case now.bytes == 0 && (!now.isClosing || unchanged >= settleDelay):
+			return nil, nil
+		case unchanged >= dl.StallTimeout || time.Since(begin) >= dl.Timeout:
+			return now.senders, nil
+		}
+		last = now
+	}
+}
+
+// backlog is the result of one search.
+type backlog struct {
+	// isClosing is set if one end of a connection inside the namespace has closed, and the connection still exists.
+	isClosing bool
+	// bytes is the data in the proxy's sockets.
+	bytes uint64
+	// senders are the sockets that have data for another pod.
+	senders []socket
+}
+
+// readBacklog omits the application's own sockets and the proxy's connections to the application, because they hold
+// data only while one of the other sockets does.
+func (dl Delivery) readBacklog(d diag) (b backlog, err error) {
+	isOwn := func(a netip.AddrPort) bool { return len(dl.Addresses) == 0 || slices.Contains(dl.Addresses, a.Addr()) }
+	sockets, err := d.dumpSockets(oldRequest{states: sending, brief: true})
+	for _, s := range sockets {
+		b.isClosing = b.isClosing || s.State != unix.BPF_TCP_ESTABLISHED
+		switch number := s.Local.Port(); {
+		case s.Local.Addr().IsLoopback() && slices.Contains(dl.CapturePorts, number) && isOwn(s.Remote):
+			b.bytes += uint64(s.Unread)
+		case s.Unacknowledged > 0 && isOwn(s.Local) && (slices.Contains(dl.InboundPorts, number) || s.hasMark(dl.Marks...)):
+			b.bytes, b.senders = b.bytes+uint64(s.Unacknowledged), append(b.senders, s)
+		}
+	}
+	return b, err
+}

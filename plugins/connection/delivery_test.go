@@ -1,0 +1,94 @@
+package connection_test
+
+import (
+	"errors"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/portolan-mesh/portolan/plugins/connection"
+	"github.com/portolan-mesh/portolan/scripts/harness/netnstest"
+	"github.com/portolan-mesh/portolan/scripts/harness/streamtest"
+)
+
+// backedUp is a connection at the port 15008, whose client reads nothing while the proxy's end has data for it.
+type backedUp struct {
+	client, proxy *net.TCPConn
+	written       int
+}
+
+func backUp(t *testing.T, pod *netnstest.Namespace, address string) backedUp {
+	t.Helper()
+	client, proxy := connectInPod(t, pod, "tcp", address, address)
+	b := backedUp{client: client.(*net.TCPConn), proxy: proxy.(*net.TCPConn)}
+	b.written = streamtest.Fill(t, b.proxy)
+	if err := b.client.SetDeadline(time.Now().Add(streamtest.Timeout)); err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
+func finish(t *testing.T, d connection.Delivery) []netip.AddrPort {
+	t.Helper()
+	d.InboundPorts = []uint16{15008}
+	cut, err := d.Finish()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return cut
+}
+
+// When Finish returns, the data no longer needs the pod's network.
+func TestDeliveryWaits(t *testing.T) {
+	t.Parallel()
+	pod := netnstest.New(t)
+	b := backUp(t, pod, "127.0.0.1:15008")
+	_ = b.proxy.Close()
+	read := make(chan streamtest.Result)
+	go func() { read <- streamtest.Read(streamtest.Throttle(b.client, 4<<20)) }()
+	cut := finish(t, connection.Delivery{Path: pod.Path, Timeout: time.Hour, StallTimeout: time.Hour})
+	pod.Exec(t, "nft", dropAll)
+	if got := <-read; len(cut) > 0 || got != (streamtest.Result{Bytes: b.written, End: streamtest.EOF}) {
+		t.Errorf("the client got %v of %d bytes, and %v were cut", got, b.written, cut)
+	}
+}
+
+// After either timeout, Finish resets the connections with data at the pod's addresses, and no others.
+func TestDeliveryTimesOut(t *testing.T) {
+	t.Parallel()
+	for name, d := range map[string]connection.Delivery{
+		"whole wait": {Timeout: moment, StallTimeout: time.Hour},
+		"stall":      {Timeout: time.Hour, StallTimeout: moment},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			pod := netnstest.New(t)
+			b, otherAddress, otherPort := backUp(t, pod, "127.0.0.1:15008"), backUp(t, pod, "127.0.0.2:15008"), backUp(t, pod, "127.0.0.1:80")
+			idle, _ := connectInPod(t, pod, "tcp", "127.0.0.3:15008", "127.0.0.3:15008")
+			d.Path, d.Addresses = pod.Path, []netip.Addr{netip.MustParseAddr("127.0.0.1"), netip.MustParseAddr("127.0.0.3")}
+			if cut := finish(t, d); len(cut) > 0 {
+				t.Fatalf("%v were cut, although no connection is closing", cut)
+			}
+			for _, each := range []backedUp{b, otherAddress, otherPort} {
+				_ = each.proxy.CloseWrite()
+			}
+			cut, want := finish(t, d), []netip.AddrPort{netip.MustParseAddrPort(b.client.LocalAddr().String())}
+			if got := streamtest.Read(b.client); got.End != streamtest.Reset || !slices.Equal(cut, want) {
+				t.Errorf("the client got %v, and %v were cut; want a reset of %v", got, cut, want)
+			}
+			if err := tryRead(t, idle, moment); !errors.Is(err, os.ErrDeadlineExceeded) {
+				t.Errorf("the idle connection got %v", err)
+			}
+		})
+	}
+}
+
+func TestDeliveryWithoutNamespace(t *testing.T) {
+	t.Parallel()
+	if cut := finish(t, connection.Delivery{Path: t.TempDir() + "/gone"}); cut != nil {
+		t.Errorf("%v were cut", cut)
+	}
+}
