@@ -37,7 +37,6 @@ const (
 	// is reset before its first request must still count as refused, so that the request goes to another pod.
 	minRequestPacket = 128
 
-	flagFIN = 0x01
 	// dynsetDelete is NFT_DYNSET_OP_DELETE.
 	dynsetDelete = 2
 )
@@ -85,7 +84,7 @@ func buildResponseRuleset() ruleset {
 	// Conntrack must see the FIN, or it would not translate the packets that acknowledge it.
 	closes := chainSpec{
 		name: "closes", kind: nftables.ChainTypeFilter, hook: nftables.ChainHookOutput, priority: nftables.ChainPriorityRaw,
-		rules: []ruleSpec{{"neither a close nor a reset", slices.Concat(nft.MatchFlags(flagFIN|nft.FlagRST, 0), nft.Accept())}},
+		rules: []ruleSpec{{"neither a close nor a reset", slices.Concat(nft.MatchFlags(nft.FlagFIN|nft.FlagRST, 0), nft.Accept())}},
 	}
 	var sets []setSpec
 	for _, f := range []responseSets{{true, "open4", "closed4"}, {false, "open6", "closed6"}} {
@@ -140,13 +139,13 @@ func (f responseSets) buildCloseRules() []ruleSpec {
 	markClosed := slices.Concat(isIn(f.open), key, changeSet(unix.NFT_DYNSET_OP_UPDATE, f.closed), key, changeSet(dynsetDelete, f.open))
 	// The packet stays on loopback, so it never gets a checksum.
 	setFIN := []expr.Any{
-		&expr.Immediate{Register: unix.NFT_REG_1, Data: []byte{flagFIN | nft.FlagACK}},
+		&expr.Immediate{Register: unix.NFT_REG_1, Data: []byte{nft.FlagFIN | nft.FlagACK}},
 		&expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: unix.NFT_REG_1, Base: expr.PayloadBaseTransportHeader, Offset: offsetFlags, Len: 1},
 	}
 	const closeWithReset = nft.FlagRST | nft.FlagACK
 	return []ruleSpec{
 		{"Envoy reads the response first", slices.Concat(nft.MatchFlags(nft.FlagRST, nft.FlagRST), isIn(f.closed), []expr.Any{&expr.Verdict{Kind: expr.VerdictDrop}})},
-		{"the application closes", slices.Concat(nft.MatchFlags(flagFIN, flagFIN), markClosed)},
+		{"the application closes", slices.Concat(nft.MatchFlags(nft.FlagFIN, nft.FlagFIN), markClosed)},
 		{"the application closes with unread data", slices.Concat(nft.MatchFlags(closeWithReset, closeWithReset), markClosed, setFIN)},
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"os"
 	"slices"
 
-	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
@@ -16,28 +15,35 @@ import (
 // ignored.
 const ProgramObserve = "observe"
 
-// findObserver returns the path of ProgramObserve, or "" if the registrar does not provide it.
-func (c Config) findObserver() string {
-	if c.ServicePrograms == "" {
+// optionalPrograms holds the paths of ProgramObserve and ProgramAborted. A path is "" if the program is not available.
+type optionalPrograms struct {
+	observe, aborted string
+}
+
+// findOptionalPrograms returns the programs that the namespace at path can use.
+func (c Config) findOptionalPrograms(path string) optionalPrograms {
+	return optionalPrograms{observe: findProgram(c.ServicePrograms, ProgramObserve), aborted: c.findAbortProgram(path)}
+}
+
+// findProgram returns the path of a program, or "" if the registrar does not provide it.
+func findProgram(prefix, name string) string {
+	if prefix == "" {
 		return ""
 	}
-	path := c.ServicePrograms + ProgramObserve
-	if _, err := os.Stat(path); err != nil {
+	if _, err := os.Stat(prefix + name); err != nil {
 		return ""
 	}
-	return path
+	return prefix + name
 }
 
 // buildObserverRule returns a rule without a verdict, which therefore cannot affect a connection.
 func buildObserverRule(program string) ruleSpec {
-	const statusDestinationNAT = 1 << 5
-	redirected := binaryutil.NativeEndian.PutUint32(statusDestinationNAT)
 	return ruleSpec{"Kubernetes Services: recognize HTTP on raw TCP ports", slices.Concat(
-		[]expr.Any{
-			&expr.Ct{Key: expr.CtKeySTATUS, Register: unix.NFT_REG_1},
-			&expr.Bitwise{SourceRegister: unix.NFT_REG_1, DestRegister: unix.NFT_REG_1, Len: 4, Mask: redirected, Xor: make([]byte, 4)},
-			nft.Equal(redirected),
-		},
-		nft.MatchL4Proto(unix.IPPROTO_TCP), matchProgram(program),
-	)}
+		matchRedirected(), nft.MatchL4Proto(unix.IPPROTO_TCP), matchProgram(program))}
+}
+
+// matchRedirected matches both directions of a connection whose destination was translated.
+func matchRedirected() []expr.Any {
+	const statusDestinationNAT = 1 << 5
+	return append([]expr.Any{&expr.Ct{Key: expr.CtKeySTATUS, Register: unix.NFT_REG_1}}, nft.MatchBits(statusDestinationNAT, statusDestinationNAT)...)
 }

@@ -13,17 +13,22 @@ const MarkerTTL = 192
 const minMarkerTTL = 161
 
 // MatchMarker matches the packets of one family that were sent with MarkerTTL.
-func MatchMarker(v4 bool) []expr.Any { return matchTTL(v4, expr.CmpOpEq) }
+func MatchMarker(v4 bool) []expr.Any { return matchMarkerRange(v4, expr.CmpOpEq) }
 
 // MatchNoMarker matches the other packets of that family.
-func MatchNoMarker(v4 bool) []expr.Any { return matchTTL(v4, expr.CmpOpNeq) }
+func MatchNoMarker(v4 bool) []expr.Any { return matchMarkerRange(v4, expr.CmpOpNeq) }
 
-func matchTTL(v4 bool, op expr.CmpOp) []expr.Any {
+func matchMarkerRange(v4 bool, op expr.CmpOp) []expr.Any {
+	return append(loadTTL(v4), &expr.Range{Op: op, Register: unix.NFT_REG_1, FromData: []byte{minMarkerTTL}, ToData: []byte{MarkerTTL}})
+}
+
+// MatchTTL matches the packets of one family that have this TTL or hop limit.
+func MatchTTL(v4 bool, ttl byte) []expr.Any { return append(loadTTL(v4), Equal([]byte{ttl})) }
+
+func loadTTL(v4 bool) []expr.Any {
 	const offsetTTL, offsetHopLimit = 8, 7
-	load := loadNetwork(offsetHopLimit, 1)
 	if v4 {
-		load = loadNetwork(offsetTTL, 1)
+		return append(MatchFamily(v4), loadNetwork(offsetTTL, 1)...)
 	}
-	inRange := &expr.Range{Op: op, Register: unix.NFT_REG_1, FromData: []byte{minMarkerTTL}, ToData: []byte{MarkerTTL}}
-	return append(append(MatchFamily(v4), load...), inRange)
+	return append(MatchFamily(v4), loadNetwork(offsetHopLimit, 1)...)
 }

@@ -16,8 +16,12 @@ const (
 	OffsetDestinationPort = 2
 )
 
+// offsetFlags is the offset of the flags in the TCP header.
+const offsetFlags = 13
+
 // Flags of the TCP header.
 const (
+	FlagFIN = 0x01
 	FlagSYN = 0x02
 	FlagRST = 0x04
 	FlagACK = 0x10
@@ -129,7 +133,16 @@ func MatchHandshake(flags byte) []expr.Any { return MatchFlags(FlagSYN|FlagACK, 
 
 // MatchFlags matches the TCP packets in which the flags in mask are as in flags.
 func MatchFlags(mask, flags byte) []expr.Any {
-	const offsetFlags = 13
 	return append(MatchL4Proto(unix.IPPROTO_TCP),
 		LoadTransport(unix.NFT_REG_1, offsetFlags, 1), applyMask([]byte{mask}), Equal([]byte{flags}))
+}
+
+// ReplaceFIN turns a TCP packet that has FlagFIN into a reset. It is only for packets from a local socket, whose checksum
+// the kernel has not computed yet. Newer kernels ignore a write that includes the byte before the flags, as nft's does.
+func ReplaceFIN() []expr.Any {
+	return []expr.Any{
+		LoadTransport(unix.NFT_REG_1, offsetFlags, 1),
+		&expr.Bitwise{SourceRegister: unix.NFT_REG_1, DestRegister: unix.NFT_REG_1, Len: 1, Mask: []byte{0xff}, Xor: []byte{FlagFIN | FlagRST}},
+		&expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: unix.NFT_REG_1, Base: expr.PayloadBaseTransportHeader, Offset: offsetFlags, Len: 1},
+	}
 }

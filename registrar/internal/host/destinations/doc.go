@@ -6,5 +6,6 @@
 // refer to the programs by path. The programs' paths contain the map's ID. If the pins are lost and a new map is
 // created, the pods' rules therefore differ from the expected ones, and are repaired.
 //
-// One more program only observes: it counts which raw TCP connections to Services begin with HTTP (observer.go).
+// Two more programs are optional. One counts which raw TCP connections to Services begin with HTTP (observer.go), and
+// the other recognizes the connections that Envoy has aborted (aborted.go).
 package destinations

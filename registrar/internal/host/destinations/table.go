@@ -33,6 +33,8 @@ type Table struct {
 	closed   bool
 	failure  error
 	failedAt time.Time
+	// abortFailure is why capture.ProgramAborted is missing. Calls do not need it.
+	abortFailure error
 }
 
 // Dir returns the directory for the pins, which is next to the directory of the pinned network namespaces.
@@ -81,6 +83,7 @@ func (t *Table) openLocked() error {
 		err = t.probe(programs)
 	}
 	if err == nil {
+		t.abortFailure = pinAborted(programs + capture.ProgramAborted)
 		t.programs = programs
 	}
 	return err
