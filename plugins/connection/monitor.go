@@ -32,6 +32,11 @@ type Monitor struct {
 	Marks []uint32
 	// Timeout is how long a peer may send nothing.
 	Timeout time.Duration
+	// HTTPTimeout, unless it is 0, is how long the peer of an HTTP socket may ignore retransmissions. Such a socket is
+	// recognized by its option IP_FREEBIND.
+	HTTPTimeout time.Duration
+	// PlaintextMark, unless it is 0, also selects the HTTP sockets with this mark. Their peers need not send probes.
+	PlaintextMark uint32
 
 	// others are the additional peers to which connections exist.
 	others map[netip.AddrPort]bool
@@ -113,7 +118,8 @@ func (m *Monitor) selectPending(sockets []socket, others []netip.AddrPort) []soc
 		if selected[peer] {
 			m.others[peer] = true
 		}
-		return s.Unacknowledged == 0 || served[s.Local.Port()] || !m.expectsKeepalive(s) && !selected[peer]
+		isPlaintext := m.PlaintextMark != 0 && s.hasMark(m.PlaintextMark) && s.isHTTP()
+		return s.Unacknowledged == 0 || served[s.Local.Port()] || !m.expectsKeepalive(s) && !selected[peer] && !isPlaintext
 	})
 }
 
@@ -122,13 +128,23 @@ func (m *Monitor) selectPending(sockets []socket, others []netip.AddrPort) []soc
 // unless the peer is blocked too.
 func (m *Monitor) isUnreachable(s socket, silence time.Duration) bool {
 	if s.Retransmits >= 2 {
-		return max(silence, s.sinceAck) >= m.Timeout
+		return max(silence, s.sinceAck) >= m.Timeout || m.HTTPTimeout > 0 && s.isHTTP() && silence >= m.HTTPTimeout
 	}
 	return silence >= m.Timeout && m.expectsKeepalive(s) && s.Unread == 0
 }
 
 func (m *Monitor) expectsKeepalive(s socket) bool {
 	return s.Remote.Port() == m.Port || s.hasMark(m.Marks...)
+}
+
+// optionsAttribute is INET_DIAG_SOCKOPT, which holds one bit for each of several socket options.
+const optionsAttribute = 22
+
+// isHTTP reports whether the socket has IP_FREEBIND.
+func (s socket) isHTTP() bool {
+	const freebind = 1 << 2
+	options, err := s.Attribute(optionsAttribute)
+	return err == nil && len(options) > 0 && options[0]&freebind != 0
 }
 
 // Probe resets a temporary loopback socket in the Monitor's namespace. The error wraps

@@ -12,6 +12,8 @@ import (
 
 	"github.com/portolan-mesh/portolan/plugins/connection"
 	"github.com/portolan-mesh/portolan/scripts/harness/netnstest"
+	"github.com/portolan-mesh/portolan/scripts/harness/streamtest"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 const dropAll = "add table inet t; add chain inet t in { type filter hook input priority 0; policy drop; }"
@@ -60,6 +62,59 @@ func TestMonitor(t *testing.T) {
 		}
 	}
 	for _, c := range []net.Conn{idle, unrelated} {
+		if err := tryRead(t, c, moment); !errors.Is(err, os.ErrDeadlineExceeded) {
+			t.Errorf("%s: got %v, want an open connection", c.RemoteAddr(), err)
+		}
+	}
+}
+
+// The shorter timeout applies only to HTTP sockets, and only if their peer ignores retransmissions. A peer that merely
+// does not read keeps its connection.
+func TestMonitorHTTP(t *testing.T) {
+	t.Parallel()
+	const plaintextMark = 7
+	node := netnstest.New(t)
+	dial := func(address string, freebind, mark int) net.Conn {
+		c, _ := connectInPod(t, node, "tcp", address, address)
+		raw, err := c.(*net.TCPConn).SyscallConn()
+		if err == nil {
+			_ = raw.Control(func(fd uintptr) {
+				err = errors.Join(syscall.SetsockoptInt(int(fd), syscall.IPPROTO_IP, syscall.IP_FREEBIND, freebind),
+					syscall.SetsockoptInt(int(fd), syscall.SOL_SOCKET, syscall.SO_MARK, mark))
+			})
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		return c
+	}
+	busy := dial("127.0.0.9:15008", 1, 0)
+	streamtest.Fill(t, busy.(*net.TCPConn))
+	lost := []net.Conn{dial("127.0.0.1:15008", 1, 0), dial("[::1]:15008", 1, 0), dial("127.0.0.1:80", 1, plaintextMark)}
+	kept := []net.Conn{dial("127.0.0.2:15008", 0, 0), dial("127.0.0.2:80", 0, plaintextMark), dial("127.0.0.3:80", 1, 0)}
+	node.Exec(t, "nft", dropAll+"; add rule inet t in ip saddr 127.0.0.9 accept; add rule inet t in ip daddr 127.0.0.9 accept")
+	for _, c := range slices.Concat(kept, lost) {
+		if _, err := c.Write([]byte("?")); err != nil {
+			t.Fatal(err)
+		}
+	}
+	monitor := connection.Monitor{Path: node.Path, Port: 15008, PlaintextMark: plaintextMark, Timeout: 1000 * time.Hour, HTTPTimeout: time.Minute}
+	now, count := time.Now(), 0
+	wait.Until(t, "the HTTP connections are reset", func() bool {
+		now = now.Add(time.Minute)
+		reset, err := monitor.ResetUnreachable(now)
+		if err != nil {
+			t.Fatal(err)
+		}
+		count += len(reset)
+		return count >= len(lost)
+	})
+	for _, c := range lost {
+		if err := tryRead(t, c, moment); !errors.Is(err, syscall.ECONNABORTED) {
+			t.Errorf("%s: got %v, want an aborted connection", c.RemoteAddr(), err)
+		}
+	}
+	for _, c := range append(kept, busy) {
 		if err := tryRead(t, c, moment); !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("%s: got %v, want an open connection", c.RemoteAddr(), err)
 		}
