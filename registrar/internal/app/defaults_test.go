@@ -28,6 +28,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/plugins/connection"
 	"github.com/portolan-mesh/portolan/registrar/internal/app/process"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -276,15 +277,6 @@ func (d *envoyDefaults) countSamePodRetries() uint32 {
 	return retries
 }
 
-func (d *envoyDefaults) readUnackedTimeout() time.Duration {
-	for _, option := range d.service.GetUpstreamBindConfig().GetSocketOptions() {
-		if option.GetDescription() == "TCP_USER_TIMEOUT" {
-			return time.Duration(option.GetIntValue()) * time.Millisecond
-		}
-	}
-	return 0
-}
-
 // formatEjection returns value if the cluster ejects pods at all.
 func (d *envoyDefaults) formatEjection(value string) string {
 	if d.service.GetOutlierDetection() == nil {
@@ -336,7 +328,8 @@ func (d *envoyDefaults) listRows() [][2]string {
 		{"Ejection time", d.formatEjection(fmt.Sprintf("%s, longer each time, up to %s", formatProtoDuration(outlier.GetBaseEjectionTime()), formatProtoDuration(outlier.GetMaxEjectionTime())))},
 		{"Delay before an unreachable node's endpoints are removed (`registrar controller --after`)", readFlagDuration(t, "controller --after")},
 		{"Share of a port's pods that can be ejected", d.formatEjection(half[outlier.GetMaxEjectionPercent().GetValue()])},
-		{"Timeout for unacknowledged data to an HTTP server", formatDuration(d.readUnackedTimeout())},
+		{"Timeout for unacknowledged data to an HTTP server", fmt.Sprintf("%.0f to %s", podnet.MonitorInterval.Seconds(), formatDuration(2*podnet.MonitorInterval))},
+		{"The same timeout on a kernel without `CONFIG_INET_DIAG_DESTROY`", formatDuration(resource.UnackedTimeout)},
 		{"Timeout for a raw TCP server that sends no packets while data is pending", formatDuration(podnet.UnreachableTimeout)},
 		{"TCP keepalive probes", fmt.Sprintf("after %d seconds, then %d every %d seconds",
 			probes.GetKeepaliveTime().GetValue(), probes.GetKeepaliveProbes().GetValue(), probes.GetKeepaliveInterval().GetValue())},
@@ -356,6 +349,7 @@ func (d *envoyDefaults) listRows() [][2]string {
 			"%d%% of the node's memory, and at most %d%% of Envoy's memory limit", resource.LimitHeap(100<<30, 0)>>30, resource.LimitHeap(1<<50, 100<<30)>>30)},
 		{"Envoy worker threads (`resources.limits.cpu`)", "one for each core, at most " + readManifestNumber(t, `limits: {cpu: "`)},
 		{"Buffer for each side of a raw TCP connection", fmt.Sprintf("%d KiB", d.outTCP.GetPerConnectionBufferLimitBytes().GetValue()>>10)},
+		{"Send buffer of a raw TCP connection between pods", fmt.Sprintf("%d MiB", resource.SendBuffer>>20)},
 
 		{"Idle timeout from an application to the mesh", formatProtoDuration(d.managers[0].GetCommonHttpProtocolOptions().GetIdleTimeout())},
 		{"Idle timeout between pods", formatProtoDuration(toService.GetCommonHttpProtocolOptions().GetIdleTimeout())},
@@ -372,6 +366,8 @@ func (d *envoyDefaults) listRows() [][2]string {
 		},
 
 		{"Drain time for requests to a deleted pod (`registrar run --drain-wait`)", readFlagDuration(t, "run --drain-wait")},
+		{"Wait for the data that a deleted pod has written", fmt.Sprintf("%s, or %s without progress",
+			formatDuration(connection.DeliveryTimeout), formatDuration(connection.DeliveryStallTimeout))},
 		{"Drain time for connections on a changed listener (Envoy's `--drain-time-s`)", readManifestDuration(t, `--drain-time-s, "`)},
 		{"Drain time for idle connections when Envoy is replaced (`registrar envoy drain --idle-time`)", readFlagDuration(t, "envoy drain --idle-time")},
 		{"Drain time for requests, streams and raw TCP when Envoy is replaced (`terminationGracePeriodSeconds`)", readManifestDuration(t, "terminationGracePeriodSeconds: ")},

@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"slices"
+	"net/http"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -15,7 +17,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/scripts/harness/answer"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
-	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
+	"github.com/portolan-mesh/portolan/scripts/harness/streamtest"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
@@ -83,35 +85,54 @@ func TestRawTCP(t *testing.T) {
 	})
 }
 
-// The server's network disappears, and the client then sends. The registrar resets Envoy's connection, for which the
-// kernel would take a quarter of an hour. That holds for a mesh hostname, a pod IP, and a Service with or without an
-// endpoint outside the mesh.
+// The server's network disappears, and the client then sends. The registrar resets Envoy's connections, for which the
+// kernel would take a quarter of an hour: first those with an HTTP request, and then those of raw TCP. That holds for a mesh
+// hostname, a pod IP, and a Service with or without an endpoint outside the mesh. Readers at both ends get a reset.
 func TestRawTCPServerDisappears(t *testing.T) {
 	c := startAccessCluster(t, shop)
-	client := c.addNamed(t, shop, servingPod("client"))
-	server := c.expose(t, c.addNamed(t, shop, guardedPod("server", nil)), client)
-	outsider := c.addOutsider(t, "outsider")
-	mixed := c.addService(t, "mixed", server.Pod, outsider)
-	nodetest.AwaitCaptured(t, client, server.Pod)
-	route{client, mixed.Address(81), probeTCP}.await(t, server.Pod, outsider)
-	attempts := slices.DeleteFunc(server.listMeshAttempts(client), func(a attempt) bool { return a.port != 5432 })
-	awaitOutcomes(t, attempts, allowAll)
-	connections := map[string]net.Conn{}
-	for _, a := range append(attempts, attempt{address: mixed.Address(81)}) {
-		connections[a.target()], _ = dialEndpoint(t, client, a.address, server.Pod)
+	s, outsider := c.addStreamScene(t, "lost"), c.addOutsider(t, "outsider")
+	serveInPod(t, s.server.Pod, ":8080", func(http.ResponseWriter, *http.Request) {})
+	mixed := c.addService(t, "mixed", s.server.Pod, outsider)
+	pairs := s.connectAll(t)
+	for _, address := range mixed.Addresses(81) {
+		pairs[streamPath(address)] = s.listener.Connect(t, s.client.Netns, address)
+	}
+	// Each of these connections has a pooled connection to the server behind it.
+	callers, host := map[streamPath]net.Conn{}, s.server.meshName+":8080"
+	for _, path := range []streamPath{byService, byHostname} {
+		wait.Until(t, "the HTTP port responds by "+string(path), func() bool {
+			callers[path] = dialFrom(t, s.client, s.findAddress(path, 8080))
+			return tryHTTP(t.Context(), callers[path], host) == admitted
+		})
 	}
 
-	inPod(t, server.Pod, "ip", "link", "set", "eth0", "down")
-	for _, conn := range connections {
-		must(t, conn.SetDeadline(time.Now().Add(3*time.Minute)))
-		_, err := io.WriteString(conn, "hello\n")
-		must(t, err)
+	inPod(t, s.server.Pod, "ip", "link", "set", "eth0", "down")
+	var failedRequests atomic.Int64
+	var running sync.WaitGroup
+	for path, conn := range callers {
+		running.Go(func() {
+			_ = conn.SetDeadline(time.Now().Add(streamtest.Timeout))
+			if got := tryHTTP(t.Context(), conn, host); !strings.Contains(string(got), "503") {
+				t.Errorf("%s: the request got %s, want a 503", path, got)
+			}
+			failedRequests.Add(1)
+		})
 	}
-	for target, conn := range connections {
-		if _, err := conn.Read(make([]byte, 1)); err == nil || classifyFailure(err) != closed {
-			t.Errorf("%s: %v, want a closed connection", target, err)
-		}
+	for path, p := range pairs {
+		running.Go(func() {
+			_, err := io.WriteString(p.Client, "hello\n")
+			if got := streamtest.Read(p.Client); err != nil || got.End != streamtest.Reset {
+				t.Errorf("%s: the client got %v (%v), want a reset", path, got, err)
+			}
+			if int(failedRequests.Load()) < len(callers) {
+				t.Errorf("%s: raw TCP failed before the HTTP requests", path)
+			}
+			if got := streamtest.Read(p.Server); got.End != streamtest.Reset {
+				t.Errorf("%s: the server got %v, want a reset", path, got)
+			}
+		})
 	}
+	running.Wait()
 }
 
 // connect() to a tcp port is refused while no pod is ready there, even from a pod that has just started, and succeeds

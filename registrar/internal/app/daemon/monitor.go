@@ -8,21 +8,18 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/podnet"
 )
 
-// monitorInterval is how often the node's sockets are listed.
-const monitorInterval = 10 * time.Second
-
 // monitorConnections resets Envoy's connections to unreachable pods and ingresses until ctx is canceled.
 // Envoy shares the node's network namespace with the registrar, but calls Kubernetes Services from the
 // network namespaces of pods.
 func (d *daemon) monitorConnections(ctx context.Context) {
 	log := d.componentLogger("connections")
-	monitor := podnet.NewMonitor()
-	if err := podnet.ExplainProbe(monitor.Probe(ctx)); err != nil {
-		log.Warn("node failure detection will be delayed", "error", err)
+	if d.kernel.LacksReset {
+		log.Warn("node failure detection will be delayed", "error", d.kernel.noReset)
 		return
 	}
+	monitor := podnet.NewMonitor()
 	var inPods podnet.PodMonitor
-	ticker := time.NewTicker(monitorInterval)
+	ticker := time.NewTicker(podnet.MonitorInterval)
 	defer ticker.Stop()
 	for failed := false; ; {
 		select {

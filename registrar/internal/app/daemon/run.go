@@ -60,6 +60,7 @@ type daemon struct {
 	log     *slog.Logger
 	metrics *prometheus.Registry
 	capture podnet.Capture
+	kernel  nodeKernel
 	// refusal describes the flags that are not in force, because they would disrupt the running mesh.
 	refusal string
 
@@ -101,7 +102,7 @@ type daemon struct {
 // first, so that a second registrar fails before it writes anything, even with another state directory.
 func newDaemon(ctx context.Context, cfg runConfig, vips []netip.Prefix, log *slog.Logger) (*daemon, error) {
 	d := &daemon{
-		cfg: cfg, log: log, metrics: monitoring.NewMetrics(), started: time.Now(),
+		cfg: cfg, log: log, metrics: monitoring.NewMetrics(), started: time.Now(), kernel: probeKernel(ctx, cfg.XDSGroup),
 		// PID 1 means that the registrar runs in a container.
 		capture: podnet.Capture{
 			NetnsDir: cfg.NetnsDir, VIPRanges: vips, InContainer: os.Getpid() == 1,
@@ -164,7 +165,7 @@ func (d *daemon) meshName(key model.ServiceKey) string {
 
 // initXDS creates the xDS cache and server, and the mesh DNS client.
 func (d *daemon) initXDS() error {
-	d.cache = cache.New(cache.Config{Logger: d.componentLogger("xds"), NodeID: d.cfg.Mesh.Node, Admin: resource.AdminSocket})
+	d.cache = cache.New(cache.Config{Logger: d.componentLogger("xds"), NodeID: d.cfg.Mesh.Node, Admin: resource.AdminSocket, Adapt: d.kernel.Adapt})
 	var err error
 	if d.records, err = newRecords(d); err != nil {
 		return err
@@ -386,6 +387,7 @@ func (d *daemon) servePods(ctx context.Context) error {
 	if d.federation != nil {
 		d.federation.AwaitIngress(ctx)
 	}
+	d.handover.ExpectNewSockets()
 	d.cache.Release()
 	l, err := unixsocket.Listen(ctx, d.privateSocketConfig(d.cfg.CNISocket))
 	if err != nil {
@@ -403,6 +405,7 @@ func (d *daemon) servePods(ctx context.Context) error {
 	})
 	g.Go(func() error { return d.pods.Run(ctx) })
 	g.Go(func() error { d.portMode.Run(ctx); return nil })
+	g.Go(func() error { d.handover.AwaitNewSockets(ctx); return nil })
 	g.Go(func() error { return d.checkNamespaceKeys(ctx) })
 	g.Go(func() error { d.maintainProtected(ctx); return nil }) // it must stop before Dismantle removes the file
 	installed := make(chan struct{})
@@ -419,8 +422,9 @@ func (d *daemon) servePods(ctx context.Context) error {
 	err = g.Wait()
 	if d.installer != nil && d.installer.State().Removed {
 		d.capture.Ports.Close() // a late write would pin the map again
-		err = errors.Join(err, podnet.Dismantle(d.pods, d.cfg.NetnsDir, d.cfg.StateDir), portmode.Forget(d.db, d.log))
+		return errors.Join(err, podnet.Dismantle(d.pods, d.cfg.NetnsDir, d.cfg.StateDir), portmode.Forget(d.db, d.log))
 	}
+	d.handover.ExpectNewSockets()
 	return err
 }
 

@@ -18,7 +18,7 @@ const servicesListTimeout = 5 * time.Second
 
 // buildKubeConfig returns the publisher's components for Kubernetes Services and pod addresses.
 func (d *daemon) buildKubeConfig() kube.Options {
-	cfg := kube.Options{Node: d.cfg.Mesh.Node, Destinations: d.capture.Destinations, ListTimeout: servicesListTimeout}
+	cfg := kube.Options{Node: d.cfg.Mesh.Node, Destinations: d.capture.Destinations, ListTimeout: servicesListTimeout, LacksIPv6: d.kernel.LacksIPv6}
 	if d.cluster != nil {
 		log := d.componentLogger("services")
 		cfg.Source = servicesource.New(servicesource.Config{Client: d.cluster.client, Leaving: d.isUninstalling, Log: log})

@@ -169,21 +169,19 @@ func (m *Manager) stopListening(ctx context.Context, path string) error {
 		m.cfg.Log.Warn("new connections may be reset while Envoy is replaced", "error", err)
 	}
 	pods := m.cfg.Pods()
-	for _, p := range pods {
-		// A pod that has terminated in the meantime has no callers.
-		if err := setMigration(p.Netns, true); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			m.cfg.Log.Warn("new connections to a pod may be reset while Envoy is replaced", "attachment", p.Key.String(), "error", err)
-		}
-	}
-	defer func() {
-		for _, p := range pods {
-			if err := setMigration(p.Netns, false); err != nil && !errors.Is(err, fs.ErrNotExist) {
-				m.cfg.Log.Warn("sysctl tcp_migrate_req of a pod was not reset", "attachment", p.Key.String(), "error", err)
-			}
-		}
-	}()
+	m.setMigration(pods, true)
+	defer m.setMigration(pods, false)
 	m.cfg.Log.Info("draining Envoy because its successor serves every pod", "envoy", path)
 	return stopListening(ctx, admin.Socket(path))
+}
+
+func (m *Manager) setMigration(pods []model.Pod, on bool) {
+	for _, p := range pods {
+		// A pod that has terminated in the meantime has no callers.
+		if err := setMigration(p.Netns, on); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			m.cfg.Log.Warn("cannot set a pod's sysctl tcp_migrate_req", "attachment", p.Key.String(), "on", on, "error", err)
+		}
+	}
 }
 
 // Status returns the progress of the drains of connected Envoys, by the path of the admin

@@ -2,18 +2,14 @@ package collect
 
 import (
 	"context"
-	"errors"
 	"net/netip"
-	"os"
 	"sync"
 	"time"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/handover"
 	"github.com/portolan-mesh/portolan/registrar/internal/identity/rotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/check"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
-	"github.com/portolan-mesh/portolan/registrar/internal/pod/podnet"
 )
 
 // Check collects the facts that `registrar check` evaluates.
@@ -31,7 +27,7 @@ func (c *Check) Collect(ctx context.Context) check.NodeFacts {
 		Now: time.Now(), Status: c.status.Collect(ctx), Records: c.src.Registry.Snapshot(), Contested: c.src.Mesh.Contested(),
 		DataPlane: problems.DataPlane, MeshDNS: c.src.DNS.CheckResponding(ctx), Sockets: problems.Sockets, Chain: problems.Chain,
 		Roots: problems.Roots, Expiring: c.src.Identities.Late(),
-		Kernel: errors.Join(handover.CheckMigration(os.DirFS("/")), podnet.ExplainProbe(podnet.NewMonitor().Probe(ctx))),
+		Kernel: c.src.CheckKernel(),
 		Probe:  c.testProbe(ctx), Namespaces: c.collectNamespaceFacts(), Calls: c.collectCallFacts(ctx),
 		Settings: c.src.Refusal, PortRefusal: c.src.PortRefusal(), OldEnvoy: c.src.CheckRelays(), MirrorsOff: c.src.Routes.AreMirrorsOff(),
 	}

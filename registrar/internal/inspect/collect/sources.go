@@ -55,6 +55,8 @@ type Sources struct {
 	PortRefusal func() string
 	// TelemetryProblem returns the field of that name in status.Document.
 	TelemetryProblem func() string
+	// CheckKernel returns the optional features that the kernel lacks, or nil.
+	CheckKernel func() error
 	// CheckRelays says why a connected Envoy cannot dial target ports, or returns "".
 	CheckRelays func() string
 	// Readiness returns the problems for which /readyz fails now.

@@ -17,9 +17,16 @@ import (
 // for it. Envoy's keepalive allows the same time on an idle connection.
 const UnreachableTimeout = 45 * time.Second
 
+// MonitorInterval is how often the monitors must be called.
+const MonitorInterval = 10 * time.Second
+
+// httpTimeout gives up on an HTTP server that has sent nothing between two calls, even if the first call was a little
+// late. Pooled connections to a failed node would otherwise keep getting requests.
+const httpTimeout = MonitorInterval - time.Second
+
 // NewMonitor returns a monitor for connections from this network namespace to the inbound port of pods.
 func NewMonitor() *connection.Monitor {
-	return &connection.Monitor{Path: "/proc/thread-self/ns/net", Port: resource.InboundPort, Timeout: UnreachableTimeout}
+	return &connection.Monitor{Path: "/proc/thread-self/ns/net", Port: resource.InboundPort, Timeout: UnreachableTimeout, HTTPTimeout: httpTimeout}
 }
 
 // PodMonitor monitors Envoy's connections to Kubernetes Services and pod addresses, whose sockets are in the network
@@ -40,7 +47,10 @@ func (m *PodMonitor) ResetUnreachable(now time.Time, pods []model.Pod) ([]netip.
 		}
 		monitor := previous[pod.Netns]
 		if monitor == nil {
-			monitor = &connection.Monitor{Path: pod.Netns, Port: port.ServicesInbound, Marks: capture.ListTLSMarks(), Timeout: UnreachableTimeout}
+			monitor = &connection.Monitor{
+				Path: pod.Netns, Port: port.ServicesInbound, Marks: capture.ListTLSMarks(), PlaintextMark: capture.Mark,
+				Timeout: UnreachableTimeout, HTTPTimeout: httpTimeout,
+			}
 		}
 		m.byNetns[pod.Netns] = monitor
 		reset, err := monitor.ResetUnreachable(now)
@@ -59,6 +69,7 @@ func ExplainProbe(err error) error {
 		return nil
 	}
 	return errors.New("the kernel cannot reset sockets, so a raw TCP client that sends to a failed node waits 15 minutes, " +
+		"an HTTP upload fails if its server reads nothing for 15 seconds, " +
 		"and a caller that an access rule revokes is cut off but notices only when it next sends a packet: " +
 		"use a kernel with CONFIG_INET_DIAG_DESTROY, or set timeouts in the clients")
 }

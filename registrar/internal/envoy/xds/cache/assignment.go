@@ -6,15 +6,15 @@ import "strings"
 //
 // Envoy gives a load assignment to both the active and the warming version of a cluster. If a new version needs endpoints
 // that the old version cannot use, it must therefore refer to another name.
-func AssignmentNames(cluster string) [3]string {
-	return [...]string{cluster, cluster + variantMark + "1", cluster + variantMark + "2"}
+func AssignmentNames(cluster string) [4]string {
+	return [...]string{cluster, cluster + variantMark + "1", cluster + variantMark + "2", cluster + variantMark + "3"}
 }
 
 const variantMark = "|variant"
 
 // FindCluster is the reverse of AssignmentNames.
 func FindCluster(assignment string) string {
-	for _, suffix := range []string{variantMark + "1", variantMark + "2"} {
+	for _, suffix := range []string{variantMark + "1", variantMark + "2", variantMark + "3"} {
 		if cluster, ok := strings.CutSuffix(assignment, suffix); ok {
 			return cluster
 		}

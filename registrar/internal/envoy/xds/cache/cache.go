@@ -6,6 +6,7 @@ import (
 	"time"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	"google.golang.org/protobuf/proto"
 )
 
 // gateTimeout is the longest time that a gate holds back a resource.
@@ -31,6 +32,8 @@ type Config struct {
 	// Admin returns the admin socket path from an Envoy's node message, or "" if the message has none. The path
 	// is unique among the node's Envoys. If Admin is nil, no paths are known.
 	Admin func(*corev3.Node) string
+	// Adapt, if it is not nil, changes each message of Cache.NewResource for this node.
+	Adapt func(proto.Message)
 }
 
 // Batch is a set of changes that streams see together or not at all. Removals and
@@ -60,6 +63,7 @@ type Batch struct {
 type Cache struct {
 	clock Clock
 	admin func(*corev3.Node) string
+	adapt func(proto.Message)
 
 	// mu guards everything below and the state of every Stream of this cache. No
 	// call that can block is made while it is held.
@@ -89,6 +93,7 @@ func New(cfg Config) *Cache {
 	return &Cache{
 		clock:    cfg.Clock,
 		admin:    cfg.Admin,
+		adapt:    cfg.Adapt,
 		store:    resources,
 		clients:  newClientSet(resources, cfg.Clock, cfg.NodeID),
 		streams:  make(map[uint64]*Stream),

@@ -50,6 +50,14 @@ func NewResource(name string, m proto.Message) (Resource, error) {
 	}, nil
 }
 
+// NewResource is like the function NewResource, but first passes m to Config.Adapt.
+func (c *Cache) NewResource(name string, m proto.Message) (Resource, error) {
+	if c.adapt != nil {
+		c.adapt(m)
+	}
+	return NewResource(name, m)
+}
+
 var errName = errors.New(`must be neither empty nor "*"`)
 
 func computeVersion(body []byte) string {

@@ -2,6 +2,7 @@ package resource
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
@@ -24,7 +25,7 @@ func AppCluster(p Pod, pt port.Port) (*clusterv3.Cluster, error) {
 	name, paths := AppClusterName(p.ID, pt.Number), appPaths(p, pt.Number)
 	out := buildApplicationCluster(name, pt.Protocol)
 	out.ClusterDiscoveryType = &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC}
-	out.UpstreamBindConfig = appSource(p, paths)
+	out.UpstreamBindConfig = appSource(p, paths, pt.Protocol.Class())
 	out.LoadAssignment = &endpointv3.ClusterLoadAssignment{
 		ClusterName: name,
 		Endpoints: []*endpointv3.LocalityLbEndpoints{{LbEndpoints: []*endpointv3.LbEndpoint{{
@@ -64,15 +65,30 @@ func appPaths(p Pod, number uint16) []model.Path {
 // appSource returns the bind configuration. The source is never a loopback address, because applications trust
 // loopback clients and mesh clients must not get that trust. The network namespace is set on the bind address,
 // because Envoy rejects it on an endpoint.
-func appSource(p Pod, paths []model.Path) *corev3.BindConfig {
-	out := &corev3.BindConfig{SourceAddress: inNetns(p.Netns, paths[0].From.String(), 0)}
+func appSource(p Pod, paths []model.Path, class port.Class) *corev3.BindConfig {
+	out := &corev3.BindConfig{SourceAddress: inNetns(p.Netns, paths[0].From.String(), 0), SocketOptions: buildAppOptions(class, paths[0].From)}
 	for _, path := range paths[1:] {
-		out.ExtraSourceAddresses = append(out.ExtraSourceAddresses, &corev3.ExtraSourceAddress{Address: inNetns(p.Netns, path.From.String(), 0)})
+		extra := &corev3.ExtraSourceAddress{Address: inNetns(p.Netns, path.From.String(), 0)}
+		if options := buildAppOptions(class, path.From); options != nil {
+			extra.SocketOptions = &corev3.SocketOptionsOverride{SocketOptions: options}
+		}
+		out.ExtraSourceAddresses = append(out.ExtraSourceAddresses, extra)
 	}
 	if len(paths) > len(p.Addresses) {
 		out.Freebind = wrapBool(true) // the substitute source address is on no interface
 	}
 	return out
+}
+
+// buildAppOptions returns the options of a socket that dials an application from this address.
+func buildAppOptions(class port.Class, from netip.Addr) []*corev3.SocketOption {
+	switch {
+	case class != port.ClassTCP:
+		return nil
+	case from.Is4():
+		return omitFamily(buildTTLOptions(applicationTTL), corev3.SocketOption_SOCKET_IP_VERSION_IPV6)
+	}
+	return omitFamily(buildTTLOptions(applicationTTL), corev3.SocketOption_SOCKET_IP_VERSION_IPV4)
 }
 
 // appEndpoint returns the addresses at which Envoy dials the port.

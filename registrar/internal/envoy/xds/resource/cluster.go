@@ -131,16 +131,14 @@ func meshCluster(name string, c ServiceCluster) *clusterv3.Cluster {
 	out := buildEDSCluster(name)
 	out.TransportSocket = clientTLS(c)
 	out.PerConnectionBufferLimitBytes = chooseBufferLimit(c.Protocol)
-	var sockets []*corev3.SocketOption
-	if c.Protocol.Class() == port.ClassHTTP {
-		sockets = userTimeout()
-	}
+	sockets := []*corev3.SocketOption{buildHopOption(c.Protocol.Class())}
 	if c.Imported { // the other mesh chooses the address and the port
 		sockets = append(sockets, buildNoTokenOption())
+		if c.Protocol.Class() == port.ClassTCP {
+			sockets = append(sockets, buildPacingOption())
+		}
 	}
-	if sockets != nil {
-		out.UpstreamBindConfig = &corev3.BindConfig{SocketOptions: sockets}
-	}
+	out.UpstreamBindConfig = &corev3.BindConfig{SocketOptions: sockets}
 	metadata := describePort(c.Service, port.Port{Number: c.Port, Protocol: c.Protocol})
 	if c.Host != "" {
 		metadata[hostKey] = c.Host

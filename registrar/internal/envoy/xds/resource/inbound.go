@@ -83,6 +83,7 @@ func buildInboundListener(p Pod, name string, number uint32, service model.Servi
 		ListenerFilters:        []*listenerv3.ListenerFilter{serverNameInspector()},
 		ListenerFiltersTimeout: wrapDuration(handshakeTimeout),
 		TcpKeepalive:           buildKeepalive(),
+		SocketOptions:          []*corev3.SocketOption{buildSendBufferOption()},
 		AccessLog:              []*accesslogv3.AccessLog{refusedClients(service)},
 	}
 	// The limit also applies to the HTTP chains, which never retry a request with a body.

@@ -19,15 +19,14 @@ import (
 // it. Its cluster then dials the endpoints in the mesh through a relay, which is a listener inside Envoy with its own
 // cluster. The TLS handshake passes through the relay, so an unreachable endpoint still counts as a failed connection, and
 // is retried. Rejected: relaying the plaintext endpoints, whose connections would always seem to succeed.
+//
+// Raw TCP over IPv4 avoids the relay (DialMapped), which loses the end of a long stream far more often than a socket does.
 
 // Relays builds the relays' clusters and listeners. Envoy rejects the listeners unless SupportsRelays is true.
 func Relays() (clusters []*clusterv3.Cluster, listeners []*listenerv3.Listener) {
 	for _, class := range []port.Class{port.ClassHTTP, port.ClassTCP} {
-		name, sockets := relayName(class), buildMarkerOptions(serviceTLSMark)
-		if class == port.ClassHTTP {
-			sockets = append(sockets, userTimeout()...)
-		}
-		cluster := useOriginalDestination(buildBaseCluster(name), sockets...)
+		name := relayName(class)
+		cluster := useOriginalDestination(buildBaseCluster(name), append(buildMarkerOptions(serviceTLSMark), buildHopOption(class))...)
 		cluster.PerConnectionBufferLimitBytes = wrapUint32(tcpBufferLimit)
 		clusters = append(clusters, cluster)
 		listeners = append(listeners, &listenerv3.Listener{
@@ -47,9 +46,10 @@ func Relays() (clusters []*clusterv3.Cluster, listeners []*listenerv3.Listener) 
 
 const relayStats = "relay"
 
-// buildRelayExtension returns the bootstrap extension that relays need.
+// buildRelayExtension returns the bootstrap extension that relays need. It keeps Envoy's buffer size of 1 MiB, because a
+// relay loses the end of a stream whenever the last data fills that buffer.
 func buildRelayExtension() *corev3.TypedExtensionConfig {
-	return packExtension("envoy.bootstrap.internal_listener", &internallistenerv3.InternalListener{BufferSizeKb: wrapUint32(tcpBufferLimit >> 10)})
+	return packExtension("envoy.bootstrap.internal_listener", &internallistenerv3.InternalListener{})
 }
 
 // sendThroughRelay wraps a transport socket, so that the relay learns the address that divertToRelay has stored.

@@ -1,8 +1,8 @@
 package resource
 
 import (
+	"math"
 	"slices"
-	"time"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	netnsoverridev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/local_address_selectors/filter_state_override/v3"
@@ -12,13 +12,10 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/host/nodesocket"
 )
 
-// unackedTimeout is how long a server on the mesh hop may leave data unacknowledged. Without it, after a node
-// failed, open requests and new ones on its pooled connections would wait for the kernel's timeout of a quarter
-// of an hour. The kernel also closes a connection whose peer reads nothing for so long. The server side
-// therefore does not set the option, because a client may pause while it reads a response. Raw TCP does not set
-// it either, because brokers stop reading to slow their publishers down. The registrar detects failed nodes
-// there (connection.Monitor).
-const unackedTimeout = 15 * time.Second
+// SendBuffer is the size of the kernel's send buffer for raw TCP between two Envoys, and the most that Linux would give
+// the socket by default. Envoy tries only once to send the TLS alert that ends a stream, and loses it if the last data has
+// just filled the buffer. A buffer that the kernel tunes is full after 46 kB on a new connection.
+const SendBuffer = 4 << 20
 
 // tcpBufferLimit is how many bytes Envoy buffers for each side of a raw TCP connection. With Envoy's
 // default of 1 MiB, a client that stops reading holds 3 MB. Outbound HTTP listeners keep the default,
@@ -29,17 +26,21 @@ const tcpBufferLimit = 128 << 10
 const (
 	ipprotoIP           = 0
 	ipTTL               = 2
+	ipFreebind          = 15
 	ipBindAddressNoPort = 24
 	ipprotoIPv6         = 41
 	ipv6UnicastHops     = 16
 	solSocket           = 1
+	soSndbuf            = 7
 	soPriority          = 12
+	soSndbufForce       = 32
 	soMark              = 36
+	soMaxPacingRate     = 47
 	ipprotoTCP          = 6
 	tcpUserTimeout      = 18
 )
 
-// The socket marks and the TTL that a pod's rules know. Package capture has the same values.
+// The socket marks and the TTLs that a pod's rules know. Package capture has the same values.
 const (
 	// meshMark exempts Envoy's connections out of a pod from capture.
 	meshMark = 0x706f7274
@@ -50,6 +51,8 @@ const (
 	podTLSMark     = 0x706f7279
 	// markerTTL tells the other pod's rules that such a connection comes from Envoy, or has reached it.
 	markerTTL = 192
+	// applicationTTL identifies Envoy's raw TCP connections to an application, which the rules reset if Envoy aborts them.
+	applicationTTL = 112
 )
 
 // noNetns is a path that cannot exist.
@@ -58,15 +61,30 @@ const noNetns = "/dev/null/netns"
 // buildKeepalive detects a lost peer on an idle connection. Inside a pod it also keeps the connection in the
 // kernel's connection tracking, which translates the address that the application dialed. A half-closed
 // connection is dropped from that table after 60 s without data, and the application's close would never
-// arrive. With unackedTimeout, the kernel closes the connection at the first unanswered probe that is older
-// than that timeout.
+// arrive.
 func buildKeepalive() *corev3.TcpKeepalive {
 	return &corev3.TcpKeepalive{KeepaliveTime: wrapUint32(30), KeepaliveInterval: wrapUint32(5), KeepaliveProbes: wrapUint32(3)}
 }
 
-// userTimeout detects a lost server while data is unacknowledged.
-func userTimeout() []*corev3.SocketOption {
-	return []*corev3.SocketOption{buildSocketOption("TCP_USER_TIMEOUT", ipprotoTCP, tcpUserTimeout, unackedTimeout.Milliseconds())}
+// buildHopOption returns the option of the sockets that carry a class of calls to another pod or mesh.
+//
+// An HTTP socket gets IP_FREEBIND, which has no effect on it, but which sock_diag reports. connection.Monitor gives up sooner
+// on such a socket's server. Rejected: TCP_USER_TIMEOUT, which also closes a connection whose server is alive and busy.
+func buildHopOption(class port.Class) *corev3.SocketOption {
+	if class == port.ClassHTTP {
+		return buildSocketOption("IP_FREEBIND", ipprotoIP, ipFreebind, 1)
+	}
+	return buildSendBufferOption()
+}
+
+func buildSendBufferOption() *corev3.SocketOption {
+	return buildSocketOption("SO_SNDBUF", solSocket, soSndbuf, SendBuffer/2) // the kernel doubles the value
+}
+
+// buildPacingOption turns on pacing for a socket with a long round trip, with a limit that it does not reach. The kernel
+// then holds the last packet back for a moment, and can append the alert that ends the stream even if the buffer is full.
+func buildPacingOption() *corev3.SocketOption {
+	return buildSocketOption("SO_MAX_PACING_RATE", solSocket, soMaxPacingRate, math.MaxInt32)
 }
 
 func buildMarkOption() *corev3.SocketOption {
@@ -75,12 +93,12 @@ func buildMarkOption() *corev3.SocketOption {
 
 // buildMarkerOptions returns the options of a socket that dials an application's own port with mutual TLS.
 func buildMarkerOptions(mark int64) []*corev3.SocketOption {
-	return append(buildTTLOptions(), buildSocketOption("SO_MARK", solSocket, soMark, mark))
+	return append(buildTTLOptions(markerTTL), buildSocketOption("SO_MARK", solSocket, soMark, mark))
 }
 
-func buildTTLOptions() []*corev3.SocketOption {
-	four := buildSocketOption("IP_TTL", ipprotoIP, ipTTL, markerTTL)
-	six := buildSocketOption("IPV6_UNICAST_HOPS", ipprotoIPv6, ipv6UnicastHops, markerTTL)
+func buildTTLOptions(ttl int64) []*corev3.SocketOption {
+	four := buildSocketOption("IP_TTL", ipprotoIP, ipTTL, ttl)
+	six := buildSocketOption("IPV6_UNICAST_HOPS", ipprotoIPv6, ipv6UnicastHops, ttl)
 	four.IpVersion, six.IpVersion = corev3.SocketOption_SOCKET_IP_VERSION_IPV4, corev3.SocketOption_SOCKET_IP_VERSION_IPV6
 	return []*corev3.SocketOption{four, six}
 }

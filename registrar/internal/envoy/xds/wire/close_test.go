@@ -5,6 +5,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"regexp"
 	"syscall"
 	"testing"
 	"time"
@@ -14,6 +15,8 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resourcetest"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/wiretest"
+	"github.com/portolan-mesh/portolan/scripts/harness/repo"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
@@ -57,6 +60,16 @@ func TestWireTCPCloseWithUnreadData(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// Envoy loses a half-close if its TLS socket is full, which two plain Envoys show too. If this test fails, Envoy may have
+// fixed that: remove the fixed send buffer, and the limit from README and docs/protocols.md.
+func TestEnvoyLosesClose(t *testing.T) {
+	t.Parallel()
+	out, _ := wiretest.NewLab(t).Node.Run(t.Context(), "python3", repo.Path("testdata/envoy-lost-close/reproduce.py"), wiretest.Binary(t))
+	if !regexp.MustCompile(`(?m)^[1-9]\d* uploads got no EOF, .* [1-9]\d* times$`).MatchString(out) {
+		t.Errorf("the reproduction printed:\n%s", out)
 	}
 }
 

@@ -104,6 +104,7 @@ func TestWireDifferential(t *testing.T) {
 	}
 	m := newKubeMesh(t, false)
 	m.edit = func(r proto.Message) { stretchCloseDelay(t, r) }
+	m.lab.LoadPrograms()
 	clients := m.addTestbedClients()
 	// The scripts mostly wait, so more of them run concurrently than -parallel would allow.
 	idle := make(chan *testbed, 10)
@@ -133,28 +134,12 @@ func (b *testbed) compareScripts(t *testing.T, scripts []script) {
 	for _, r := range []route{byMeshName, byClusterIP, byPodAddress} {
 		t.Run(string(r), func(t *testing.T) {
 			meshed, err := b.runScripts(t.Context(), scripts, r)
-			if err == nil && scripts[0].kind == rawTCP && missesClose(direct[0], meshed[0]) {
-				t.Logf("repeating once, because a close was lost: %v", meshed)
-				meshed, err = b.runScripts(t.Context(), scripts, r)
-			}
 			if err != nil {
 				t.Fatalf("%v: %v", err, scripts)
 			}
 			compareObservations(t, scripts, direct, meshed)
 		})
 	}
-}
-
-// missesClose reports whether the first difference is a reader that got all data, and then timed out instead of getting EOF.
-// Envoy passes a close on as a TLS close_notify alert, and does not retry that write if the socket is full
-// (SslSocket::shutdownSsl in its source). That is rare, so a close that is lost twice has another cause.
-func missesClose(direct, meshed []observation) bool {
-	for i, want := range direct {
-		if got := meshed[i]; got != want {
-			return want.outcome == gotEOF && got.outcome == gotTimeout && got.bytes == want.bytes
-		}
-	}
-	return false
 }
 
 func compareObservations(t *testing.T, scripts []script, direct, meshed [][]observation) {

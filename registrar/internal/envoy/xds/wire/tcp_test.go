@@ -112,28 +112,21 @@ func TestWireTCPHalfClose(t *testing.T) {
 		}
 		_, _ = io.Copy(c, bytes.NewReader(data))
 	})
+	c, err := client.DialContext(t.Context(), "tcp", "198.18.0.10:5432")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = c.Close() }()
+	_ = c.SetDeadline(time.Now().Add(waitTimeout))
 	sent := make([]byte, size)
 	_, _ = rand.Read(sent)
-	echo := func() ([]byte, error) {
-		c, err := client.DialContext(t.Context(), "tcp", "198.18.0.10:5432")
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer func() { _ = c.Close() }()
-		_ = c.SetDeadline(time.Now().Add(waitTimeout))
-		if _, err := c.Write(sent); err != nil {
-			t.Fatal(err)
-		}
-		if err := c.(*net.TCPConn).CloseWrite(); err != nil {
-			t.Fatal(err)
-		}
-		return io.ReadAll(c)
+	if _, err := c.Write(sent); err != nil {
+		t.Fatal(err)
 	}
-	got, err := echo()
-	if errors.Is(err, os.ErrDeadlineExceeded) && (len(got) == 0 || len(got) == size) { // see missesClose
-		t.Logf("repeating once, because a close was lost: %v", err)
-		got, err = echo()
+	if err := c.(*net.TCPConn).CloseWrite(); err != nil {
+		t.Fatal(err)
 	}
+	got, err := io.ReadAll(c)
 	if err != nil || !bytes.Equal(got, sent) {
 		t.Errorf("got %d bytes, %v; want the %d that were sent", len(got), err, size)
 	}

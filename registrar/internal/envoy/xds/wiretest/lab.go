@@ -12,6 +12,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/portolan-mesh/portolan/plugins/capture"
+	"github.com/portolan-mesh/portolan/registrar/internal/host/destinations"
 )
 
 // Lab is a node: a namespace with a bridge, to which pods are attached. Envoy runs
@@ -21,6 +22,8 @@ type Lab struct {
 	Node *Namespace
 	tb   testing.TB
 	next int
+	// programs is capture.Config.PortPrograms after LoadPrograms.
+	programs string
 }
 
 // Pod is one pod's namespace, attached to the node's bridge.
@@ -117,10 +120,24 @@ func (l *Lab) RedirectInbound(pod *Pod, from, to uint16) {
 		"  iif != lo tcp dport %d redirect to :%d\n }\n}\n", from, to))
 }
 
+// LoadPrograms makes later calls of RouteReplies add the rules that reset the connections that Envoy aborts.
+func (l *Lab) LoadPrograms() {
+	l.tb.Helper()
+	dir := l.tb.TempDir() + "/bpf"
+	table := destinations.NewPorts(dir)
+	l.tb.Cleanup(func() {
+		table.Close()
+		l.checkNoError(destinations.Remove(dir))
+	})
+	l.checkNoError(table.Open())
+	l.checkNoError(table.CheckAborts())
+	l.programs = table.Programs()
+}
+
 // RouteReplies makes the pod's applications reply to Envoy when Envoy dials them with a caller's address.
 func (l *Lab) RouteReplies(pod *Pod) {
 	l.tb.Helper()
-	l.checkNoError(capture.Apply(pod.Path, capture.Config{ServiceReplies: true, IPv6: true}))
+	l.checkNoError(capture.Apply(pod.Path, capture.Config{ServiceReplies: true, IPv6: true, PortPrograms: l.programs}))
 }
 
 func (l *Lab) applyRules(pod *Pod, rules string) {

@@ -25,6 +25,7 @@ import (
 
 	xdsresource "github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/rtds"
+	"github.com/portolan-mesh/portolan/registrar/internal/host/sendbuffer"
 	"github.com/portolan-mesh/portolan/registrar/internal/record"
 )
 
@@ -46,6 +47,8 @@ type XDS struct {
 	Socket string
 	// Runtime is the layer that selects records. At first it selects none.
 	Runtime *rtds.Layer
+	// Kernel adapts the resources that are set later. At first it only gives the sockets their send buffers on this machine.
+	Kernel xdsresource.Kernel
 
 	tb     testing.TB
 	server *grpc.Server
@@ -76,6 +79,7 @@ func NewXDS(tb testing.TB) *XDS {
 	x := &XDS{
 		Socket:   filepath.Join(tb.TempDir(), "xds.sock"),
 		Runtime:  rtds.NewLayer(),
+		Kernel:   xdsresource.Kernel{NeedsForcedBuffer: sendbuffer.Probe(xdsresource.SendBuffer) == sendbuffer.Forced},
 		tb:       tb,
 		sets:     make(map[string]map[string]*resource),
 		onDemand: make(map[string]*resource),
@@ -251,6 +255,7 @@ func (x *XDS) wakeAll() {
 
 func (x *XDS) wrapResource(m proto.Message) *resource {
 	x.tb.Helper()
+	x.Kernel.Adapt(m)
 	body := new(anypb.Any)
 	if err := anypb.MarshalFrom(body, m, proto.MarshalOptions{Deterministic: true}); err != nil {
 		x.tb.Fatal(err)

@@ -15,7 +15,14 @@ type Batch struct {
 	// Evict are resources to delete after the batch, unless a client subscribes to them.
 	Evict []cache.Key
 
-	log *slog.Logger
+	log  *slog.Logger
+	puts []put
+}
+
+// put holds the arguments of Put.
+type put struct {
+	key cache.Key
+	msg proto.Message
 }
 
 // New returns an empty batch.
@@ -23,15 +30,9 @@ func New(log *slog.Logger) *Batch {
 	return &Batch{Batch: cache.Batch{Set: map[cache.Kind][]cache.Resource{}}, log: log}
 }
 
-// Put adds or replaces a resource. An error indicates a bug in a builder. It is logged, and Envoy keeps its current
-// resource.
+// Put adds or replaces a resource. The batch owns msg from then on.
 func (b *Batch) Put(kind cache.Kind, name string, msg proto.Message) {
-	r, err := cache.NewResource(name, msg)
-	if err != nil {
-		b.log.Error("cannot serialize a resource; Envoy keeps the previous version", "kind", kind.String(), "name", name, "error", err)
-		return
-	}
-	b.Set[kind] = append(b.Set[kind], r)
+	b.puts = append(b.puts, put{cache.Key{Kind: kind, Name: name}, msg})
 }
 
 // Delete removes resources. A Put of the same key in the same batch takes precedence.
@@ -39,6 +40,14 @@ func (b *Batch) Delete(keys ...cache.Key) { b.Remove = append(b.Remove, keys...)
 
 // ApplyTo applies the changes and then the evictions.
 func (b *Batch) ApplyTo(c *cache.Cache) {
+	for _, p := range b.puts {
+		r, err := c.NewResource(p.key.Name, p.msg)
+		if err != nil { // a bug in a builder
+			b.log.Error("cannot serialize a resource; Envoy keeps the previous version", "kind", p.key.Kind.String(), "name", p.key.Name, "error", err)
+			continue
+		}
+		b.Set[p.key.Kind] = append(b.Set[p.key.Kind], r)
+	}
 	if len(b.Set)+len(b.Remove)+len(b.Absent)+len(b.Resend) > 0 {
 		c.Apply(b.Batch)
 	}

@@ -26,6 +26,7 @@ type clusterTable struct {
 	cache       *cache.Cache
 	log         *slog.Logger
 	trustDomain string
+	lacksIPv6   bool
 	mode        model.PortMode
 	changes     model.PolicyChanges
 	slowStart   *slowstart.Schedule
@@ -216,7 +217,7 @@ func (c *clusterTable) setAssignments(b *batch.Batch, p resource.KubePort, keys 
 	for i, key := range keys {
 		_, cached := c.cached[key]
 		switch dialing := resource.Dialing(i); {
-		case dialing == resource.DialMarked && current == resource.DialRelayed && cached:
+		case dialing == resource.DialMarked && (current == resource.DialRelayed || current == resource.DialMapped) && cached:
 			// An update could leave it without endpoints. A pod that has just left the mesh still accepts mutual TLS.
 		case dialing == current || c.isWanted(key):
 			c.set(b, key, resource.KubeEndpoints(p, dialing))
@@ -233,7 +234,7 @@ func (c *clusterTable) isWanted(key cache.Key) bool {
 
 // lookupPort returns the parameters of a cluster, and separately its endpoints.
 func (c *clusterTable) lookupPort(name string) (resource.KubePort, []services.EndpointView, bool) {
-	p := resource.KubePort{TrustDomain: c.trustDomain, Mode: c.mode}
+	p := resource.KubePort{TrustDomain: c.trustDomain, Mode: c.mode, LacksIPv6: c.lacksIPv6}
 	var backends services.Backends
 	class, at, ok := resource.ParseKubeCluster(name)
 	if ok {

@@ -42,6 +42,8 @@ type Options struct {
 	ListTimeout time.Duration
 	// Destinations is not used until a local pod has the listeners for Services.
 	Destinations Destinations
+	// LacksIPv6 is as in resource.Kernel.
+	LacksIPv6 bool
 }
 
 // Source watches Services and EndpointSlices.
@@ -92,7 +94,9 @@ func New(cfg Config) (*Publisher, error) {
 		pods:         map[model.AttachmentKey]struct{}{},
 		destinations: destinationState{changed: make(chan struct{})},
 	}
-	p.clusters = clusterTable{engine: p.engine, cache: cfg.Cache, log: cfg.Log, trustDomain: cfg.TrustDomain, cached: map[cache.Key]struct{}{}}
+	p.clusters = clusterTable{
+		engine: p.engine, cache: cfg.Cache, log: cfg.Log, trustDomain: cfg.TrustDomain, lacksIPv6: cfg.LacksIPv6, cached: map[cache.Key]struct{}{},
+	}
 	p.clusters.slowStart = slowstart.New(&p.mu, time.Now, p.clusters.renewWeights)
 	table := routetable.NewServices(routetable.Config{Lock: &p.mu, Cache: cfg.Cache, Log: cfg.Log, Now: time.Now, TrustDomain: cfg.TrustDomain, OnWrite: p.kickMap.Send})
 	p.router = router{set: routes.NewSet(), engine: p.engine, table: table}

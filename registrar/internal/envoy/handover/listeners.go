@@ -1,0 +1,38 @@
+package handover
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
+)
+
+// Another version of the registrar can give a listener other socket options. Envoy then replaces the listener's sockets,
+// which resets the handshakes in progress unless the kernel migrates them. A call to a pod IP would fail, because it has no
+// second attempt.
+
+// socketReplacementDelay is how long after acknowledging a listener Envoy may still close its old sockets.
+const socketReplacementDelay = 5 * time.Second
+
+// ExpectNewSockets makes the kernel migrate handshakes in every pod. Call it before Envoy gets its first listeners, and
+// before the process exits, because the next registrar can be an older version that does not call it.
+func (m *Manager) ExpectNewSockets() { m.setMigration(m.cfg.Pods(), true) }
+
+// AwaitNewSockets reverses ExpectNewSockets once the Envoys have applied their configuration, unless ctx is canceled first.
+func (m *Manager) AwaitNewSockets(ctx context.Context) {
+	check := time.NewTicker(socketReplacementDelay)
+	defer check.Stop()
+	for isConfigured := false; !isConfigured; {
+		envoys := m.cfg.Envoys.Envoys()
+		isConfigured = slices.ContainsFunc(envoys, func(e cache.Envoy) bool { return e.Missing == "" })
+		select {
+		case <-ctx.Done():
+			return
+		case <-check.C:
+		}
+	}
+	m.closing.Lock()
+	defer m.closing.Unlock()
+	m.setMigration(m.cfg.Pods(), false)
+}
