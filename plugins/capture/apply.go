@@ -40,7 +40,7 @@ func applyCapture(path string, cfg Config, alive bool) error {
 		return openSockets()
 	})
 	if err == nil {
-		err = errors.Join(s.programCapture(cfg, cfg.findOptionalPrograms(path), alive), s.close())
+		err = errors.Join(s.programCapture(cfg, alive), s.close())
 	}
 	if lacksFeature(err) {
 		// The error of a transaction does not identify the missing feature.
@@ -54,12 +54,12 @@ func applyCapture(path string, cfg Config, alive bool) error {
 	return nil
 }
 
-func (s sockets) programCapture(cfg Config, optional optionalPrograms, alive bool) error {
-	if cfg.ServicePrograms != "" || cfg.PortPrograms != "" {
+func (s sockets) programCapture(cfg Config, alive bool) error {
+	if cfg.ServicePrograms != "" || cfg.PortPrograms != "" || cfg.AbortProgram != "" {
 		// The registrar's probe has loaded the module, but it can be unloaded while no pod uses it.
 		requestBPFMatch(s.netfilter)
 	}
-	if err := replaceTable(s.nft, cfg, optional, alive); err != nil {
+	if err := replaceTable(s.nft, cfg, alive); err != nil {
 		return err
 	}
 	if cfg.ServiceReplies {
@@ -67,7 +67,7 @@ func (s sockets) programCapture(cfg Config, optional optionalPrograms, alive boo
 			return err
 		}
 	}
-	return errors.Join(addRoutes(s.routes, cfg), ensureResponseTable(s.nft))
+	return errors.Join(addRoutes(s.routes, cfg), s.ensureOptionalTables(cfg.AbortProgram))
 }
 
 // reusePorts lets new connections reuse the source ports of recently closed connections. Envoy connects to an
@@ -103,7 +103,7 @@ func removeTables(c *nftables.Conn) error {
 		return fmt.Errorf("list tables: %w", err)
 	}
 	for _, t := range tables {
-		if isOurs(t) || isOld(t) || t.Family == nftables.TableFamilyINet && slices.Contains([]string{unreachableTable, MarkerTable, QueryTable, ResponseTable}, t.Name) {
+		if isOurs(t) || isOld(t) || t.Family == nftables.TableFamilyINet && slices.Contains([]string{unreachableTable, MarkerTable, QueryTable, ResponseTable, AbortTable}, t.Name) {
 			c.DelTable(t)
 		}
 	}
@@ -139,12 +139,12 @@ func ourTable() *nftables.Table {
 
 // replaceTable programs the rules of a canonical config in one transaction. If alive is true, it also redirects
 // DNS.
-func replaceTable(c *nftables.Conn, cfg Config, optional optionalPrograms, alive bool) error {
+func replaceTable(c *nftables.Conn, cfg Config, alive bool) error {
 	tables, err := c.ListTables()
 	if err != nil {
 		return fmt.Errorf("list tables: %w", err)
 	}
-	want := buildRuleset(cfg, optional)
+	want := buildRuleset(cfg, cfg.findObserver())
 	replace := slices.ContainsFunc(tables, isOurs)
 	for _, t := range tables {
 		if isOld(t) || isRefusal(t) {
@@ -193,11 +193,6 @@ func canReuse(c *nftables.Conn, table *nftables.Table, want ruleset, mayGrow boo
 	chains, err := listChains(c, table)
 	if err != nil {
 		return false, err
-	}
-	if got, ok := chains[chainMark]; !ok || markChain().matches(got) {
-		// This chain comes and goes with the optional programs, and its old rules do no harm.
-		delete(chains, chainMark)
-		want.chains = slices.DeleteFunc(slices.Clone(want.chains), func(ch chainSpec) bool { return ch.name == chainMark })
 	}
 	for _, got := range sets {
 		if !slices.ContainsFunc(want.sets, func(s setSpec) bool { return s.matches(got) }) {

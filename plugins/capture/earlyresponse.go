@@ -1,8 +1,6 @@
 package capture
 
 import (
-	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -11,7 +9,6 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
-	"github.com/portolan-mesh/portolan/plugins/internal/netns"
 	"github.com/portolan-mesh/portolan/plugins/internal/nft"
 )
 
@@ -40,35 +37,6 @@ const (
 	// dynsetDelete is NFT_DYNSET_OP_DELETE.
 	dynsetDelete = 2
 )
-
-// EnsureResponseTable programs ResponseTable in the namespace at path, unless it is complete or the kernel refuses its
-// rules, as it can in a user namespace. Apply includes this step, and Remove undoes it.
-func EnsureResponseTable(path string) error {
-	s, err := netns.Open(path, openSockets)
-	if err == nil {
-		err = errors.Join(ensureResponseTable(s.nft), s.close())
-	}
-	if err != nil {
-		return fmt.Errorf("program table inet %s in %s: %w", ResponseTable, path, err)
-	}
-	return nil
-}
-
-func ensureResponseTable(c *nftables.Conn) error {
-	table, want := &nftables.Table{Name: ResponseTable, Family: nftables.TableFamilyINet}, buildResponseRuleset()
-	if verifyChains(c, table, want) == nil {
-		return nil
-	}
-	// A deletion would make ADD wait for a kernel grace period, so it is queued only if there is a table.
-	if _, err := c.ListTableOfFamily(table.Name, table.Family); err == nil {
-		c.DelTable(table)
-	}
-	err := errors.Join(want.queueAll(c, c.AddTable(table), true), c.Flush())
-	if lacksFeature(err) || errors.Is(err, unix.EPERM) {
-		return nil
-	}
-	return err
-}
 
 func buildResponseRuleset() ruleset {
 	// Envoy's packets have their final source port only after source NAT.

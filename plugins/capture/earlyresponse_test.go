@@ -11,6 +11,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 
@@ -24,14 +25,17 @@ func dialAndReset(t *testing.T, pod *nettest.Namespace, listener net.Listener, p
 	t.Helper()
 	from := &net.TCPAddr{IP: listener.Addr().(*net.TCPAddr).IP, Port: 2000}
 	dialer := net.Dialer{LocalAddr: from, Control: func(_, _ string, raw syscall.RawConn) (err error) {
-		return errors.Join(raw.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_PRIORITY, priority) }), err)
+		_ = raw.Control(func(fd uintptr) {
+			err = errors.Join(unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_PRIORITY, priority), unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEADDR, 1))
+		})
+		return err
 	}}
 	var client net.Conn
 	pod.Do(t, func() (err error) {
 		client, err = dialer.DialContext(t.Context(), "tcp", listener.Addr().String())
 		return err
 	})
-	defer func() { _, _ = client.(*net.TCPConn).SetLinger(0), client.Close() }() // frees the port
+	defer abortConnection(client.(*net.TCPConn))
 	server, err := listener.Accept()
 	if err == nil {
 		_, _ = io.WriteString(client, request)
@@ -43,6 +47,18 @@ func dialAndReset(t *testing.T, pod *nettest.Namespace, listener net.Listener, p
 	_, _ = server.(*net.TCPConn).SetLinger(0), server.Close()
 	_, err = client.Read(make([]byte, 1))
 	return err
+}
+
+// abortConnection frees a connection's ports immediately. Closing it would not, while a parallel test's child process has
+// a copy of the descriptor.
+func abortConnection(conn *net.TCPConn) {
+	if raw, err := conn.SyscallConn(); err == nil {
+		unspecified := unix.RawSockaddr{Family: unix.AF_UNSPEC}
+		_ = raw.Control(func(fd uintptr) {
+			_, _, _ = unix.Syscall(unix.SYS_CONNECT, fd, uintptr(unsafe.Pointer(&unspecified)), unsafe.Sizeof(unspecified))
+		})
+	}
+	_ = conn.Close()
 }
 
 // Only a connection on which Envoy has sent an HTTP request gets a close instead of a reset. All connections use the same
@@ -70,13 +86,13 @@ func TestResetBecomesClose(t *testing.T) {
 	}
 }
 
-// EnsureResponseTable restores flushed rules, and leaves complete ones alone. nft can read back its own listing.
+// EnsureOptionalTables restores flushed rules, and leaves complete ones alone. nft can read back its own listing.
 func TestEnsureResponseTable(t *testing.T) {
 	t.Parallel()
 	pod, _ := newPod(t, true)
 	ensure := func(flags string) string {
 		t.Helper()
-		if err := capture.EnsureResponseTable(pod.Path); err != nil {
+		if err := capture.EnsureOptionalTables(pod.Path, ""); err != nil {
 			t.Fatal(err)
 		}
 		return pod.Exec(t, "nft", flags, "list", "table", "inet", capture.ResponseTable)
@@ -109,7 +125,7 @@ func TestApplyInUserNamespace(t *testing.T) {
 	pod := nettest.At(fmt.Sprintf("/proc/%d/ns/net", owner.Process.Pid))
 	pod.Exec(t, "ip", "link", "set", "lo", "up")
 	mustApply(t, pod, dualStackConfig())
-	if err := errors.Join(capture.Verify(pod.Path, dualStackConfig()), capture.EnsureResponseTable(pod.Path)); err != nil {
+	if err := errors.Join(capture.Verify(pod.Path, dualStackConfig()), capture.EnsureOptionalTables(pod.Path, "")); err != nil {
 		t.Error(err)
 	}
 }

@@ -15,25 +15,17 @@ import (
 // ignored.
 const ProgramObserve = "observe"
 
-// optionalPrograms holds the paths of ProgramObserve and ProgramAborted. A path is "" if the program is not available.
-type optionalPrograms struct {
-	observe, aborted string
+// findObserver returns the path of ProgramObserve, or "" if the registrar does not provide it.
+func (c Config) findObserver() string {
+	if path := c.ServicePrograms + ProgramObserve; c.ServicePrograms != "" && isPinned(path) {
+		return path
+	}
+	return ""
 }
 
-// findOptionalPrograms returns the programs that the namespace at path can use.
-func (c Config) findOptionalPrograms(path string) optionalPrograms {
-	return optionalPrograms{observe: findProgram(c.ServicePrograms, ProgramObserve), aborted: c.findAbortProgram(path)}
-}
-
-// findProgram returns the path of a program, or "" if the registrar does not provide it.
-func findProgram(prefix, name string) string {
-	if prefix == "" {
-		return ""
-	}
-	if _, err := os.Stat(prefix + name); err != nil {
-		return ""
-	}
-	return prefix + name
+func isPinned(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
 }
 
 // buildObserverRule returns a rule without a verdict, which therefore cannot affect a connection.

@@ -51,7 +51,7 @@ func inTempNetns(fn func() error) error {
 }
 
 func (s sockets) probeServices(dial dialer, cfg Config) error {
-	if cause := withConn(dial, func(c *nftables.Conn) error { return replaceTable(c, cfg, optionalPrograms{}, false) }); cause != nil {
+	if cause := withConn(dial, func(c *nftables.Conn) error { return replaceTable(c, cfg, false) }); cause != nil {
 		return findMissingFeature(dial, append(listFeatures(), listServiceFeatures(cfg.ServicePrograms)...), cause)
 	}
 	if err := sourceZoneRule().replace(s.netfilter); err != nil {
@@ -74,7 +74,7 @@ func probeKernel(dial dialer) error {
 		TCPPorts:      []TCPPort{{AddrPort: netip.MustParseAddrPort("198.18.0.1:1")}, {AddrPort: netip.MustParseAddrPort("[fd70:6f72:746f::1]:1")}},
 		ExcludeRanges: []netip.Prefix{netip.MustParsePrefix("198.18.0.0/24")}, ExcludePorts: []uint16{1}, DNS: true,
 	}
-	cause := withConn(dial, func(c *nftables.Conn) error { return replaceTable(c, whole, optionalPrograms{}, true) })
+	cause := withConn(dial, func(c *nftables.Conn) error { return replaceTable(c, whole, true) })
 	if cause == nil {
 		return nil
 	}

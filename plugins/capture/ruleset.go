@@ -71,8 +71,9 @@ type ruleSpec struct {
 	exprs   []expr.Any
 }
 
-// buildRuleset returns the table's content for a canonical config. Equal arguments produce equal rulesets.
-func buildRuleset(cfg Config, optional optionalPrograms) ruleset {
+// buildRuleset returns the table's content for a canonical config. observer is the result of findObserver. Equal
+// arguments produce equal rulesets.
+func buildRuleset(cfg Config, observer string) ruleset {
 	var out ruleset
 	for _, vip := range cfg.VIPRanges {
 		out.sets = append(out.sets, portSet(vip.Addr().Is4(), cfg.TCPPorts))
@@ -104,22 +105,13 @@ func buildRuleset(cfg Config, optional optionalPrograms) ruleset {
 		output.rules = append(output.rules, buildServiceRules(cfg.ServicePrograms)...)
 	}
 	out.chains = append(out.chains, output)
-	// The optional rules join this chain, which sees every packet. An older registrar's Verify finds the extra rules in
-	// it, and a pod that begins to use Services keeps its chains.
-	marks := markChain()
-	if !cfg.ServiceReplies {
-		marks.rules = nil
-	} else if optional.observe != "" {
-		marks.rules = append(marks.rules, buildObserverRule(optional.observe))
-	}
-	if optional.aborted != "" {
-		marks.rules = append(marks.rules, buildAbortRules(optional.aborted)...)
-	}
-	switch {
-	case cfg.ServiceReplies:
+	if cfg.ServiceReplies {
+		marks := markChain()
+		if observer != "" {
+			// This chain already sees every packet, and an older registrar's Verify finds the extra rule in it.
+			marks.rules = append(marks.rules, buildObserverRule(observer))
+		}
 		out.chains = append(out.chains, zoneChain(), marks, sourcePortChain())
-	case len(marks.rules) > 0:
-		out.chains = append(out.chains, marks)
 	}
 	return out
 }

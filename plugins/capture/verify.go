@@ -32,7 +32,7 @@ func verifyNetns(path string, cfg Config, withPorts bool) error {
 	}
 	s, err := netns.Open(path, openSockets)
 	if err == nil {
-		err = errors.Join(s.verifyCapture(cfg, cfg.findOptionalPrograms(path), withPorts), s.close())
+		err = errors.Join(s.verifyCapture(cfg, withPorts), s.close())
 	}
 	if missing, ok := errors.AsType[*MissingError](err); ok {
 		missing.NetNS = path
@@ -44,8 +44,8 @@ func verifyNetns(path string, cfg Config, withPorts bool) error {
 	return nil
 }
 
-func (s sockets) verifyCapture(cfg Config, optional optionalPrograms, withPorts bool) error {
-	want := buildRuleset(cfg, optional)
+func (s sockets) verifyCapture(cfg Config, withPorts bool) error {
+	want := buildRuleset(cfg, cfg.findObserver())
 	if err := verifyTable(s.nft, want); err != nil {
 		return err
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/asm"
@@ -13,9 +14,12 @@ import (
 	"github.com/portolan-mesh/portolan/plugins/capture"
 )
 
-// pinAborted pins capture.ProgramAborted at path, unless it is there. It leaves no pin if the kernel refuses the rules
-// that would use the program.
-func pinAborted(path string) error {
+// abortPin is the pin of capture.Config.AbortProgram, which both tables provide. A changed program needs a new version.
+const abortPin = pinPrefix + "aborted-v1"
+
+// pinAborted pins that program, unless it is there. The pin appears only if the kernel accepts the rules that use it.
+func (t *Table) pinAborted() error {
+	path, candidate := filepath.Join(t.dir, abortPin), filepath.Join(t.dir, t.pin+"-candidate")
 	if exists(path) {
 		return nil
 	}
@@ -28,13 +32,28 @@ func pinAborted(path string) error {
 	if err != nil {
 		return explainError("load the BPF program "+path, err)
 	}
-	if err := errors.Join(program.Pin(path), program.Close()); err != nil {
+	_ = os.Remove(candidate) // a registrar that was killed may have left it
+	if err := errors.Join(program.Pin(candidate), program.Close()); err != nil {
 		return err
 	}
-	if err := capture.ProbeAborts(path); err != nil {
-		return errors.Join(err, os.Remove(path))
+	if err := capture.ProbeAborts(candidate); err != nil {
+		return errors.Join(err, os.Remove(candidate))
 	}
-	return nil
+	return os.Rename(candidate, path)
+}
+
+// AbortProgram returns the value for capture.Config.AbortProgram, or "" if Open has not provided the program. The table may
+// be nil.
+func (t *Table) AbortProgram() string {
+	if t == nil {
+		return ""
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.programs == "" || t.abortFailure != nil {
+		return ""
+	}
+	return filepath.Join(t.dir, abortPin)
 }
 
 // socketFields holds the offsets of one-byte fields in the kernel's struct tcp_sock.

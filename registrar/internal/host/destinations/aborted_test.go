@@ -122,6 +122,6 @@ func TestAbortedInUserNamespace(t *testing.T) {
 	if out, err := exec.CommandContext(t.Context(), "nsenter", "--net="+path, "ip", "link", "set", "lo", "up").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, strings.TrimSpace(string(out)))
 	}
-	config := capture.Config{ServiceReplies: true, ServicePrograms: table.Programs()}
+	config := capture.Config{ServiceReplies: true, ServicePrograms: table.Programs(), AbortProgram: table.AbortProgram()}
 	must(t, errors.Join(capture.Apply(path, config), capture.Verify(path, config)))
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"path/filepath"
 	"sync"
 	"time"
 
@@ -33,7 +34,7 @@ type Table struct {
 	closed   bool
 	failure  error
 	failedAt time.Time
-	// abortFailure is why capture.ProgramAborted is missing. Calls do not need it.
+	// abortFailure is why abortPin is missing. Calls do not need it.
 	abortFailure error
 }
 
@@ -55,7 +56,7 @@ func (t *Table) Open() error {
 	switch {
 	case t.closed:
 		return fmt.Errorf("the BPF map in %s is closed", t.dir)
-	case t.programs != "" && t.hasPins(t.dir, t.programs):
+	case t.programs != "" && t.hasPins(t.dir, t.programs) && (t.abortFailure != nil || exists(filepath.Join(t.dir, abortPin))):
 		return nil
 	case t.failure != nil && time.Since(t.failedAt) < retryInterval:
 		return t.failure
@@ -83,7 +84,7 @@ func (t *Table) openLocked() error {
 		err = t.probe(programs)
 	}
 	if err == nil {
-		t.abortFailure = pinAborted(programs + capture.ProgramAborted)
+		t.abortFailure = t.pinAborted()
 		t.programs = programs
 	}
 	return err

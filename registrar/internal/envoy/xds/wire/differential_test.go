@@ -104,7 +104,7 @@ func TestWireDifferential(t *testing.T) {
 	}
 	m := newKubeMesh(t, false)
 	m.edit = func(r proto.Message) { stretchCloseDelay(t, r) }
-	m.lab.LoadPrograms()
+	m.lab.LoadAbortProgram()
 	clients := m.addTestbedClients()
 	// The scripts mostly wait, so more of them run concurrently than -parallel would allow.
 	idle := make(chan *testbed, 10)

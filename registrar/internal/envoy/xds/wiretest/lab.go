@@ -22,8 +22,8 @@ type Lab struct {
 	Node *Namespace
 	tb   testing.TB
 	next int
-	// programs is capture.Config.PortPrograms after LoadPrograms.
-	programs string
+	// abortProgram is set by LoadAbortProgram.
+	abortProgram string
 }
 
 // Pod is one pod's namespace, attached to the node's bridge.
@@ -74,7 +74,7 @@ func (l *Lab) AddPod() *Pod {
 	for _, gateway := range []string{"10.77.0.1", "fd77::1"} {
 		l.checkNoError(inside.RouteAdd(&netlink.Route{LinkIndex: eth.Attrs().Index, Gw: net.IP(netip.MustParseAddr(gateway).AsSlice())}))
 	}
-	l.checkNoError(capture.EnsureResponseTable(pod.Path))
+	l.checkNoError(capture.EnsureOptionalTables(pod.Path, l.abortProgram))
 	return pod
 }
 
@@ -120,8 +120,8 @@ func (l *Lab) RedirectInbound(pod *Pod, from, to uint16) {
 		"  iif != lo tcp dport %d redirect to :%d\n }\n}\n", from, to))
 }
 
-// LoadPrograms makes later calls of RouteReplies add the rules that reset the connections that Envoy aborts.
-func (l *Lab) LoadPrograms() {
+// LoadAbortProgram gives the pods that are added later the rules that reset the connections that Envoy aborts.
+func (l *Lab) LoadAbortProgram() {
 	l.tb.Helper()
 	dir := l.tb.TempDir() + "/bpf"
 	table := destinations.NewPorts(dir)
@@ -131,13 +131,13 @@ func (l *Lab) LoadPrograms() {
 	})
 	l.checkNoError(table.Open())
 	l.checkNoError(table.CheckAborts())
-	l.programs = table.Programs()
+	l.abortProgram = table.AbortProgram()
 }
 
 // RouteReplies makes the pod's applications reply to Envoy when Envoy dials them with a caller's address.
 func (l *Lab) RouteReplies(pod *Pod) {
 	l.tb.Helper()
-	l.checkNoError(capture.Apply(pod.Path, capture.Config{ServiceReplies: true, IPv6: true, PortPrograms: l.programs}))
+	l.checkNoError(capture.Apply(pod.Path, capture.Config{ServiceReplies: true, IPv6: true}))
 }
 
 func (l *Lab) applyRules(pod *Pod, rules string) {
