@@ -62,7 +62,7 @@ func TestListenerSocketsAreReplaced(t *testing.T) {
 		awaitCalls()
 	}
 	replace(today)
-	wait.Until(t, "the pod has its own setting again", func() bool {
+	wait.Until(t, "the migration is off again", func() bool {
 		value, err := server.Exec(t.Context(), "cat", "/proc/sys/net/ipv4/tcp_migrate_req")
 		return err == nil && value == "0\n"
 	})

@@ -10,7 +10,7 @@ import (
 
 // Another version of the registrar can give a listener other socket options. Envoy then replaces the listener's sockets,
 // which resets the handshakes in progress unless the kernel migrates them. A call to a pod IP would fail, because it has no
-// second attempt.
+// second attempt. A call to a mesh hostname can fail too, because all of the node's listeners are replaced together.
 
 // socketReplacementDelay is how long after acknowledging a listener Envoy may still close its old sockets.
 const socketReplacementDelay = 5 * time.Second
