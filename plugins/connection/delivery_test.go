@@ -46,7 +46,7 @@ func TestDeliveryWaits(t *testing.T) {
 	t.Parallel()
 	pod := netnstest.New(t)
 	b := backUp(t, pod, "127.0.0.1:15008")
-	_ = b.proxy.Close()
+	_ = b.proxy.CloseWrite()
 	read := make(chan streamtest.Result)
 	go func() { read <- streamtest.Read(streamtest.Throttle(b.client, 4<<20)) }()
 	cut := finish(t, connection.Delivery{Path: pod.Path, Timeout: time.Hour, StallTimeout: time.Hour})

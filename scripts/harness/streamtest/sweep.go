@@ -17,10 +17,11 @@ func ListBoundarySizes(limit int) (sizes []int) {
 			sizes = append(sizes, size)
 		}
 	}
-	// A TLS record, a segment with offloads, Envoy's buffer, a relay's buffer, and the fixed send buffer.
+	// A TLS record, a segment with offloads, Envoy's buffer, and a relay's buffer.
 	for _, around := range []int{16 << 10, 64 << 10, 128 << 10, 1 << 20} {
 		sizes = append(sizes, around-1, around, around+1)
 	}
+	// The last size is the fixed send buffer's. It is never full here, because the readers keep up with the link.
 	sizes = append(sizes, 0, 1, 256<<10, 2<<20, 4<<20)
 	return slices.DeleteFunc(sizes, func(size int) bool { return size > limit })
 }

@@ -14,7 +14,8 @@ import (
 )
 
 // Raw TCP between two meshes ends as a direct connection does, at every size and over a link with a delay. If an Envoy
-// dies, the application on its node gets a reset, while the other application gets EOF, as docs/protocols.md says.
+// is stopped, as at the end of a replacement, the application on its node gets a reset, while the other application gets
+// EOF, as docs/protocols.md says.
 func TestStreamEnds(t *testing.T) {
 	p := startMeshPair(t)
 	spec := newServerSpec("payments-1", "payments")
@@ -49,7 +50,7 @@ func TestStreamEnds(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := p.Consumer.Exec(t.Context(), "sh", "-c", "kill -9 "+strconv.Itoa(processes.Envoy)); err != nil {
+	if _, err := p.Consumer.Exec(t.Context(), "sh", "-c", "kill -TERM "+strconv.Itoa(processes.Envoy)); err != nil {
 		t.Fatal(err)
 	}
 	if near, far := streamtest.Read(open.Client), streamtest.Read(open.Server); near.End != streamtest.Reset || far.End != streamtest.EOF {

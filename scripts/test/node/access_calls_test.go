@@ -200,28 +200,28 @@ func guardedPod(name string, annotations map[string]string) node.PodSpec {
 }
 
 // startAccessCluster starts a cluster in whose namespaces the pods have mesh names and use the mesh for Services.
-func startAccessCluster(t *testing.T, namespaces ...string) *cluster {
-	t.Helper()
-	c := startControlPlane(t)
+func startAccessCluster(tb testing.TB, namespaces ...string) *cluster {
+	tb.Helper()
+	c := startControlPlane(tb)
 	for _, name := range namespaces {
-		c.CreateNamespace(t, name, annotation.KeyManaged, annotation.KeyServices)
+		c.CreateNamespace(tb, name, annotation.KeyManaged, annotation.KeyServices)
 	}
-	c.node = startNode(t, node.Options{RegistrarFlags: append(c.NodeFlags(t), nodetest.MetricsFlag, "--sweep-interval=500ms")})
+	c.node = startNode(tb, node.Options{RegistrarFlags: append(c.NodeFlags(tb), nodetest.MetricsFlag, "--sweep-interval=500ms")})
 	return c
 }
 
 // createNamed creates the object of a pod whose ServiceAccount, and therefore whose service, has the pod's name.
-func (c *cluster) createNamed(t *testing.T, namespace string, spec node.PodSpec) node.PodSpec {
-	t.Helper()
+func (c *cluster) createNamed(tb testing.TB, namespace string, spec node.PodSpec) node.PodSpec {
+	tb.Helper()
 	spec.Namespace = namespace
-	return c.CreatePod(t, spec, func(p *corev1.Pod) { p.Spec.ServiceAccountName = spec.Name })
+	return c.CreatePod(tb, spec, func(p *corev1.Pod) { p.Spec.ServiceAccountName = spec.Name })
 }
 
 // addNamed is createNamed, and also adds the pod to the node and makes it Ready.
-func (c *cluster) addNamed(t *testing.T, namespace string, spec node.PodSpec) *node.Pod {
-	t.Helper()
-	p := addPod(t, c.node, c.createNamed(t, namespace, spec))
-	c.SetReady(t, p)
+func (c *cluster) addNamed(tb testing.TB, namespace string, spec node.PodSpec) *node.Pod {
+	tb.Helper()
+	p := addPod(tb, c.node, c.createNamed(tb, namespace, spec))
+	c.SetReady(tb, p)
 	return p
 }
 
@@ -236,15 +236,15 @@ type guarded struct {
 }
 
 // expose creates a Service for a pod of addNamed, and resolves the pod's mesh name in the pod client.
-func (c *cluster) expose(t *testing.T, p, client *node.Pod) guarded {
-	t.Helper()
+func (c *cluster) expose(tb testing.TB, p, client *node.Pod) guarded {
+	tb.Helper()
 	g := guarded{Pod: p, meshName: p.Spec.Name + "." + p.Spec.Namespace + ".aether.internal"}
-	g.service = c.CreateService(t, p.Spec.Namespace, p.Spec.Name, corev1.ServiceSpec{Ports: []corev1.ServicePort{
+	g.service = c.CreateService(tb, p.Spec.Namespace, p.Spec.Name, corev1.ServiceSpec{Ports: []corev1.ServicePort{
 		controlplane.Port("http", 8081, 8080), controlplane.Port("grpc", 9091, 9090), controlplane.Port("db", 5433, 5432),
 	}})
-	g.service.SetEndpoints(t, p)
-	wait.Within(t, readyTimeout, func() string {
-		found, err := client.Lookup(t.Context(), g.meshName)
+	g.service.SetEndpoints(tb, p)
+	wait.Within(tb, readyTimeout, func() string {
+		found, err := client.Lookup(tb.Context(), g.meshName)
 		if err != nil || len(found.Addresses) == 0 {
 			return fmt.Sprintf("lookup of %s: %+v (%v)", g.meshName, found, err)
 		}

@@ -30,9 +30,9 @@ func TestMain(m *testing.M) {
 const readyTimeout = time.Minute
 
 // startNode starts a node that is stopped when the test ends.
-func startNode(t *testing.T, options node.Options) *node.Node {
-	t.Helper()
-	return nodetest.Start(t, options)
+func startNode(tb testing.TB, options node.Options) *node.Node {
+	tb.Helper()
+	return nodetest.Start(tb, options)
 }
 
 // scratchDir returns the test's directory.
@@ -58,9 +58,9 @@ func binWith(t *testing.T, variant, name string) string {
 }
 
 // addPod adds a pod and fails the test if ADD fails.
-func addPod(t *testing.T, n *node.Node, spec node.PodSpec) *node.Pod {
-	t.Helper()
-	return nodetest.AddPod(t, n, spec)
+func addPod(tb testing.TB, n *node.Node, spec node.PodSpec) *node.Pod {
+	tb.Helper()
+	return nodetest.AddPod(tb, n, spec)
 }
 
 // addClient adds a pod that serves nothing. Its service has the pod's name.

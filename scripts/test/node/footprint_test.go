@@ -63,8 +63,9 @@ func awaitSettled(t *testing.T, n *node.Node, left func(footprint.Counts) []stri
 // podLeftovers lists the counts which show that pods still exist.
 func podLeftovers(now footprint.Counts) []string {
 	return now.More(footprint.Counts{
-		"portolan_xds_resources{type=\"secret\"}": 1, // of the trust domain
-		"portolan_xds_resources{type=\"route\"}":  2, // by authority and by destination
+		"portolan_xds_resources{type=\"cluster\"}": 1, // which holds trailers back
+		"portolan_xds_resources{type=\"secret\"}":  1, // of the trust domain
+		"portolan_xds_resources{type=\"route\"}":   2, // by authority and by destination
 	}, "attachments", "portolan_services", "portolan_xds_resources", "portolan_dns_names", "Envoy's listener_manager")
 }
 

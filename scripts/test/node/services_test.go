@@ -40,14 +40,14 @@ type cluster struct {
 	node *node.Node
 }
 
-func startControlPlane(t *testing.T) *cluster {
-	t.Helper()
-	return &cluster{ControlPlane: controlplane.Start(t, filepath.Join(nodetest.Bin(t), "registrar"), repo.Path("registrar/deploy"))}
+func startControlPlane(tb testing.TB) *cluster {
+	tb.Helper()
+	return &cluster{ControlPlane: controlplane.Start(tb, filepath.Join(nodetest.Bin(tb), "registrar"), repo.Path("registrar/deploy"))}
 }
 
-func (c *cluster) startNode(t *testing.T) {
-	t.Helper()
-	c.node = startNode(t, node.Options{RegistrarFlags: append(c.NodeFlags(t), nodetest.MetricsFlag)})
+func (c *cluster) startNode(tb testing.TB) {
+	tb.Helper()
+	c.node = startNode(tb, node.Options{RegistrarFlags: append(c.NodeFlags(tb), nodetest.MetricsFlag)})
 }
 
 // startServicesCluster starts a cluster whose namespace shop has the label aether.io/services.
@@ -60,11 +60,11 @@ func startServicesCluster(t *testing.T) *cluster {
 }
 
 // addEdited adds a Ready pod to shop, after edit has changed its object.
-func (c *cluster) addEdited(t *testing.T, spec node.PodSpec, edit func(*corev1.Pod)) *node.Pod {
-	t.Helper()
+func (c *cluster) addEdited(tb testing.TB, spec node.PodSpec, edit func(*corev1.Pod)) *node.Pod {
+	tb.Helper()
 	spec.Namespace = shop
-	p := c.AddEditedPod(t, c.node, spec, edit)
-	c.SetReady(t, p)
+	p := c.AddEditedPod(tb, c.node, spec, edit)
+	c.SetReady(tb, p)
 	return p
 }
 
@@ -87,9 +87,9 @@ func (c *cluster) addServer(t *testing.T, name string) *node.Pod {
 }
 
 // addOutsider is like addServer, for a pod that opts out of the mesh.
-func (c *cluster) addOutsider(t *testing.T, name string) *node.Pod {
-	t.Helper()
-	return c.addEdited(t, servingPod(name, "http:8080", "tcp:5432"), func(p *corev1.Pod) {
+func (c *cluster) addOutsider(tb testing.TB, name string) *node.Pod {
+	tb.Helper()
+	return c.addEdited(tb, servingPod(name, "http:8080", "tcp:5432"), func(p *corev1.Pod) {
 		p.Labels = map[string]string{annotation.KeyManaged: "false"}
 	})
 }
@@ -100,10 +100,10 @@ func webPorts() []corev1.ServicePort {
 }
 
 // addService creates a Service in shop with webPorts and these endpoints.
-func (c *cluster) addService(t *testing.T, name string, pods ...*node.Pod) *controlplane.Service {
-	t.Helper()
-	s := c.CreateService(t, shop, name, corev1.ServiceSpec{Ports: webPorts()})
-	s.SetEndpoints(t, pods...)
+func (c *cluster) addService(tb testing.TB, name string, pods ...*node.Pod) *controlplane.Service {
+	tb.Helper()
+	s := c.CreateService(tb, shop, name, corev1.ServiceSpec{Ports: webPorts()})
+	s.SetEndpoints(tb, pods...)
 	return s
 }
 

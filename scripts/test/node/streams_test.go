@@ -7,7 +7,9 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -19,6 +21,7 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
 	"github.com/portolan-mesh/portolan/scripts/harness/streamtest"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 // streamPath is a way to call a pod.
@@ -40,13 +43,13 @@ type streamScene struct {
 }
 
 // addStreamScene adds two pods whose names begin with name.
-func (c *cluster) addStreamScene(t *testing.T, name string) (s streamScene) {
-	t.Helper()
-	s.client = c.addNamed(t, shop, servingPod(name+"-client"))
-	server := c.addNamed(t, shop, node.PodSpec{Name: name + "-server", Annotations: map[string]string{annotation.KeyPorts: "8080,5432=tcp"}})
-	s.listener = streamtest.Listen(t, server.Netns, 5432)
-	s.server = c.expose(t, server, s.client)
-	nodetest.AwaitCaptured(t, s.client, server)
+func (c *cluster) addStreamScene(tb testing.TB, name string) (s streamScene) {
+	tb.Helper()
+	s.client = c.addNamed(tb, shop, servingPod(name+"-client"))
+	server := c.addNamed(tb, shop, node.PodSpec{Name: name + "-server", Annotations: map[string]string{annotation.KeyPorts: "8080,5432=tcp"}})
+	s.listener = streamtest.Listen(tb, server.Netns, 5432)
+	s.server = c.expose(tb, server, s.client)
+	nodetest.AwaitCaptured(tb, s.client, server)
 	return s
 }
 
@@ -155,7 +158,7 @@ func TestExitedPodDeliversData(t *testing.T) {
 				exited = s.server.Pod
 			}
 			s.listener.Close()
-			_ = writer.Close()
+			_, _ = writer.CloseWrite(), writer.Close() // another case's child process may have a copy of the descriptor
 			if err := exited.Delete(t.Context()); err != nil {
 				t.Errorf("%+v: %v", tt, err)
 			}
@@ -208,6 +211,7 @@ func TestCutStreams(t *testing.T) {
 	t.Run("killed client", func(t *testing.T) { s.checkKilledClient(t) })
 	t.Run("killed Envoy", func(t *testing.T) {
 		pairs, halfClosed := s.connectAll(t), s.connect(t, byService)
+		pairs["pods that have left the mesh"] = c.connectAndLeave(t)
 		if got := halfClosed.Transfer(streamtest.Upload, nil); got.End != streamtest.EOF {
 			t.Fatalf("the half-close arrived as %v", got)
 		}
@@ -219,6 +223,24 @@ func TestCutStreams(t *testing.T) {
 		}
 		must(t, c.node.StartEnvoy(t.Context()))
 	})
+}
+
+// connectAndLeave returns a connection through the mesh between two pods that have only the label, which is then removed.
+func (c *cluster) connectAndLeave(t *testing.T) streamtest.Pair {
+	t.Helper()
+	const namespace = "leaving"
+	c.CreateNamespace(t, namespace, annotation.KeyServices)
+	client, server := c.addNamed(t, namespace, servingPod("client")), c.addNamed(t, namespace, servingPod("server"))
+	nodetest.AwaitCaptured(t, client, server)
+	p := streamtest.Listen(t, server.Netns, 5432).Connect(t, client.Netns, podAddress(server, 5432))
+	c.LabelNamespace(t, namespace, annotation.KeyServices, "")
+	for _, pod := range []*node.Pod{client, server} {
+		wait.Until(t, pod.Spec.Name+" has left", func() bool {
+			rules, err := pod.Exec(t.Context(), "nft", "list", "chain", "inet", "portolan", "output")
+			return err == nil && !strings.Contains(rules, "pod addresses")
+		})
+	}
+	return p
 }
 
 // checkKilledClient checks what docs/protocols.md says about a client whose kernel resets its connection: the server gets
@@ -242,45 +264,56 @@ func TestUploadToBusyServer(t *testing.T) {
 	c := startAccessCluster(t, shop)
 	s := c.addStreamScene(t, "busy")
 	outsider := c.addEdited(t, servingPod("outsider"), func(p *corev1.Pod) { p.Labels = map[string]string{annotation.KeyManaged: "false"} })
+	arrived := make(chan *node.Pod, 1)
 	for _, p := range []*node.Pod{s.server.Pod, outsider} {
 		serveInPod(t, p, ":8080", func(w http.ResponseWriter, r *http.Request) {
 			if r.Method == http.MethodPost {
+				arrived <- p
 				time.Sleep(busy)
 			}
 			n, _ := io.Copy(io.Discard, r.Body)
 			_, _ = fmt.Fprint(w, n)
 		})
 	}
-	mixed, body := c.addService(t, "mixed", s.server.Pod, outsider).Address(80), make([]byte, size)
-	var uploads sync.WaitGroup
-	for _, address := range []string{s.findAddress(byService, 8080), s.findAddress(byHostname, 8080), mixed, mixed} {
-		send := func(method string, body []byte) string {
-			request, err := http.NewRequestWithContext(t.Context(), method, "http://"+address, bytes.NewReader(body))
-			if err != nil {
-				return err.Error()
-			}
-			request.Host = s.server.meshName + ":8080"
-			response, err := httpClientIn(s.client).Do(request)
-			if err != nil {
-				return err.Error()
-			}
-			defer response.Body.Close()
-			text, _ := io.ReadAll(response.Body)
-			return fmt.Sprint(response.StatusCode, " ", string(text))
+	send := func(method, address string, body []byte) string {
+		request, err := http.NewRequestWithContext(t.Context(), method, "http://"+address, bytes.NewReader(body))
+		if err != nil {
+			return err.Error()
 		}
-		nodetest.Eventually(t, readyTimeout, func() string {
-			if got := send(http.MethodGet, nil); got != "200 0" {
-				return address + ": " + got
+		request.Host = s.server.meshName + ":8080"
+		response, err := httpClientIn(s.client).Do(request)
+		if err != nil {
+			return err.Error()
+		}
+		defer response.Body.Close()
+		text, _ := io.ReadAll(response.Body)
+		return fmt.Sprint(response.StatusCode, " ", string(text))
+	}
+	var uploads sync.WaitGroup
+	defer uploads.Wait()
+	body := make([]byte, size)
+	// uploadTo starts uploads until each of the pods has received one.
+	uploadTo := func(address string, pods ...*node.Pod) {
+		wait.Until(t, address+" responds", func() bool { return send(http.MethodGet, address, nil) == "200 0" })
+		wait.Until(t, "each pod behind "+address+" has an upload", func() bool {
+			finished := make(chan struct{})
+			uploads.Go(func() {
+				defer close(finished)
+				if got := send(http.MethodPost, address, body); got != fmt.Sprint("200 ", size) {
+					t.Errorf("%s: %s", address, got)
+				}
+			})
+			select {
+			case p := <-arrived:
+				pods = slices.DeleteFunc(pods, func(other *node.Pod) bool { return other == p })
+			case <-finished:
 			}
-			return ""
-		})
-		uploads.Go(func() {
-			if got := send(http.MethodPost, body); got != fmt.Sprint("200 ", size) {
-				t.Errorf("%s: %s", address, got)
-			}
+			return len(pods) == 0 || t.Failed()
 		})
 	}
-	uploads.Wait()
+	uploadTo(s.findAddress(byService, 8080), s.server.Pod)
+	uploadTo(s.findAddress(byHostname, 8080), s.server.Pod)
+	uploadTo(c.addService(t, "mixed", s.server.Pod, outsider).Address(80), s.server.Pod, outsider)
 }
 
 // serveInPod serves HTTP from this process until the test finishes.
