@@ -18,7 +18,7 @@ const (
 )
 
 const (
-	// deliveryInterval is the time between two searches of a Delivery, each of which can take milliseconds.
+	// deliveryInterval is the time between two polls of a Delivery, each of which can take milliseconds.
 	deliveryInterval = 25 * time.Millisecond
 	// settleDelay is how long the kernel's queues must stay empty, because the proxy's own buffers are not visible.
 	settleDelay = 250 * time.Millisecond
@@ -42,8 +42,8 @@ type Delivery struct {
 }
 
 // Finish waits until the data has left, unless no connection in the namespace is closing. After a timeout, it resets the
-// connections to other pods that still have data, so that their receivers do not take a part for the whole, and returns their peers.
-// A namespace that no longer exists has no data.
+// connections to other pods that still have data, so that their receivers do not mistake a truncated stream for a complete one,
+// and returns their peers. A namespace that no longer exists has no data.
 //
 // It has the same requirements as Inbound.Reset.
 func (dl Delivery) Finish() (cut []netip.AddrPort, err error) {
@@ -92,7 +92,7 @@ func (dl Delivery) awaitEmpty(d diag) ([]socket, error) {
 	}
 }
 
-// backlog is the result of one search.
+// backlog is the result of one poll.
 type backlog struct {
 	// isClosing is set if one end of a connection inside the namespace has closed, and the connection still exists.
 	isClosing bool

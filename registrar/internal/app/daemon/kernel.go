@@ -36,8 +36,8 @@ func chooseSendBuffer(method sendbuffer.Method, isEnvoyRoot bool) (force bool, e
 	if force = method == sendbuffer.Forced && isEnvoyRoot; force || method == sendbuffer.Plain {
 		return force, nil
 	}
-	return false, fmt.Errorf("net.core.wmem_max limits Envoy's send buffers, so raw TCP streams of a few hundred kilobytes can lose their end: "+
-		"set it to %d on the host, and restart the registrar and Envoy", resource.SendBuffer/2)
+	return false, fmt.Errorf("net.core.wmem_max limits Envoy's send buffers, so raw TCP streams of a few hundred kilobytes can lose their end, "+
+		"and connections over long links are slow: set it to %d on the host, and restart the registrar and Envoy", resource.SendBuffer/2)
 }
 
 func hasIPv6Sockets() bool {

@@ -33,7 +33,7 @@ const (
 	ReasonLargeHeaders    = "protocol: headers too large"
 	ReasonConnect         = "protocol: CONNECT not supported"
 	// ReasonNotRetried is for a request whose body outgrew Envoy's buffer while it waited for a retry. Envoy no longer
-	// knows why the attempt before failed.
+	// knows why the previous attempt failed.
 	ReasonNotRetried = "body too large to retry"
 	// ReasonTimeout is for a request whose route's timeout expired. It counts as failed, but not as refused.
 	ReasonTimeout = "route timeout"

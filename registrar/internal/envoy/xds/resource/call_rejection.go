@@ -15,7 +15,7 @@ const UnroutedRequests = "refused_unrouted_requests"
 // CEL conditions. None of them may fail to evaluate, because Envoy would then treat its negation as false too.
 const (
 	hasReason = "'" + ReasonHeader + "' in response.headers"
-	// isRefused is true if the mesh created the response for another reason than a timeout.
+	// isRefused is true if the mesh created the response for a reason other than a timeout.
 	isRefused = "(" + hasReason + " && response.headers['" + ReasonHeader + "'] != '" + outcome.ReasonTimeout + "')"
 	// hasInvalidHeaders is true if Envoy reset an HTTP/2 stream because of its headers, which leaves no response.
 	hasInvalidHeaders = "!has(request.method) && has(response.code_details) && response.code_details.startsWith('http2.')"

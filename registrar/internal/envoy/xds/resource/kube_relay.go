@@ -20,7 +20,7 @@ import (
 // cluster. The TLS handshake passes through the relay, so an unreachable endpoint still counts as a failed connection, and
 // is retried. Rejected: relaying the plaintext endpoints, whose connections would always seem to succeed.
 //
-// Raw TCP over IPv4 avoids the relay (DialMapped), which loses the end of a long stream far more often than a socket does.
+// Raw TCP over IPv4 uses DialMapped, because a relay loses the end of a long stream far more often than a socket does.
 
 // Relays builds the relays' clusters and listeners. Envoy rejects the listeners unless SupportsRelays is true.
 func Relays() (clusters []*clusterv3.Cluster, listeners []*listenerv3.Listener) {
