@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"net/netip"
 	"slices"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -39,6 +40,8 @@ type Delivery struct {
 	Addresses []netip.Addr
 	// Timeout limits the whole wait, and StallTimeout the time for which no data moves.
 	Timeout, StallTimeout time.Duration
+	// BeforeWait is optional. It is called once if there is data to wait for.
+	BeforeWait func()
 }
 
 // Finish waits until the data has left, unless no connection in the namespace is closing. After a timeout, it resets the
@@ -74,10 +77,14 @@ func (dl Delivery) Finish() (cut []netip.AddrPort, err error) {
 func (dl Delivery) awaitEmpty(d diag) ([]socket, error) {
 	begin := time.Now()
 	var last backlog
+	var beforeWait sync.Once
 	for changed := begin; ; time.Sleep(deliveryInterval) {
 		now, err := dl.readBacklog(d)
 		if err != nil || !now.isClosing && last.bytes == 0 {
 			return nil, err
+		}
+		if now.bytes > 0 && dl.BeforeWait != nil {
+			beforeWait.Do(dl.BeforeWait)
 		}
 		if now.bytes != last.bytes {
 			changed = time.Now()
@@ -96,24 +103,32 @@ func (dl Delivery) awaitEmpty(d diag) ([]socket, error) {
 type backlog struct {
 	// isClosing is set if one end of a connection inside the namespace has closed, and the connection still exists.
 	isClosing bool
-	// bytes is the data in the proxy's sockets.
+	// bytes is the data in the proxy's sockets, and in those that the application has closed.
 	bytes uint64
 	// senders are the sockets that have data for another pod.
 	senders []socket
 }
 
-// readBacklog omits the application's own sockets and the proxy's connections to the application, because they hold
-// data only while one of the other sockets does.
+// readBacklog omits the proxy's connections to the application, because they hold data only while one of the other
+// sockets does.
 func (dl Delivery) readBacklog(d diag) (b backlog, err error) {
 	isOwn := func(a netip.AddrPort) bool { return len(dl.Addresses) == 0 || slices.Contains(dl.Addresses, a.Addr()) }
-	sockets, err := d.dumpSockets(oldRequest{states: sending, brief: true})
+	sockets, err := d.dumpSockets(oldRequest{states: sending | 1<<unix.BPF_TCP_FIN_WAIT2, brief: true})
+	peers := make(map[netip.AddrPort]bool, len(sockets))
 	for _, s := range sockets {
-		b.isClosing = b.isClosing || s.State != unix.BPF_TCP_ESTABLISHED
+		peers[s.Remote] = true
+	}
+	for _, s := range sockets {
+		isClosing := s.State != unix.BPF_TCP_ESTABLISHED && s.State != unix.BPF_TCP_FIN_WAIT2
+		b.isClosing = b.isClosing || isClosing
 		switch number := s.Local.Port(); {
 		case s.Local.Addr().IsLoopback() && slices.Contains(dl.CapturePorts, number) && isOwn(s.Remote):
 			b.bytes += uint64(s.Unread)
 		case s.Unacknowledged > 0 && isOwn(s.Local) && (slices.Contains(dl.InboundPorts, number) || s.hasMark(dl.Marks...)):
 			b.bytes, b.senders = b.bytes+uint64(s.Unacknowledged), append(b.senders, s)
+		case isClosing && s.State != unix.BPF_TCP_CLOSE_WAIT && peers[s.Local] && s.hasMark(0):
+			// The application's data for the proxy. After a lost packet, it waits for a timer while the proxy has none.
+			b.bytes += uint64(s.Unacknowledged)
 		}
 	}
 	return b, err

@@ -2,6 +2,7 @@ package node
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -159,7 +160,9 @@ func TestExitedPodDeliversData(t *testing.T) {
 			}
 			s.listener.Close()
 			_, _ = writer.CloseWrite(), writer.Close() // another case's child process may have a copy of the descriptor
-			if err := exited.Delete(t.Context()); err != nil {
+			// containerd calls the loopback plugin's DEL first.
+			_, err := exited.Exec(t.Context(), "ip", "link", "set", "lo", "down")
+			if err := errors.Join(err, exited.Delete(t.Context())); err != nil {
 				t.Errorf("%+v: %v", tt, err)
 			}
 		}
