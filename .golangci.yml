@@ -125,6 +125,12 @@ linters:
             - {pkg: github.com/portolan-mesh/portolan/registrar/internal/installer, desc: host and kube are below the subsystems}
             - {pkg: github.com/portolan-mesh/portolan/registrar/internal/mesh, desc: host and kube are below the subsystems}
             - {pkg: github.com/portolan-mesh/portolan/registrar/internal/pod, desc: host and kube are below the subsystems}
+        record:
+          list-mode: lax
+          files: ["**/internal/record/**"]
+          deny:
+            - {pkg: github.com/portolan-mesh/portolan/registrar/internal/envoy, desc: the envoy packages produce records}
+            - {pkg: github.com/envoyproxy, desc: record has its own types}
         envoy:
           list-mode: lax
           files: ["**/internal/envoy/**", "!$test"]

@@ -7,7 +7,7 @@ package record
 import (
 	"time"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/outcome"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
 // Direction says on which side of a call the recording pod is.

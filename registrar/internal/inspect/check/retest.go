@@ -4,9 +4,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/outcome"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/netpath"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
 // Retest holds new evidence about calls that reached no pod. Envoy's counters cannot tell an outage from a NetworkPolicy.

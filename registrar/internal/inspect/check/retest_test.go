@@ -5,10 +5,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/outcome"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/netpath"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
 // Calls that reached no pod fail the check, unless a NetworkPolicy denies them or may have denied them.

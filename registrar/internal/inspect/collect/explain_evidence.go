@@ -8,12 +8,12 @@ import (
 	"time"
 
 	nodemetrics "github.com/portolan-mesh/portolan/registrar/internal/envoy/metrics"
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/outcome"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/netpath"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/attach"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
 // addEvidence adds the latest calls that Envoy has counted for the call.

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/outcome"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
 // shopReading returns the nth reading of a node whose pods have every kind of trouble. Readings are 10 seconds apart.

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/outcome"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
 // Evidence holds the latest calls to the port that Envoy counted for the pods of the caller's service on its node.

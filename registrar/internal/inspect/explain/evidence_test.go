@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/portolan-mesh/portolan/api/access"
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/outcome"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
 // withCalls returns an edit that gives the facts this many recent calls, of which some have failed in one way.

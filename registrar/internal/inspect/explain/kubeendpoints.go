@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/portolan-mesh/portolan/api/port"
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/outcome"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
 // maxListedEndpoints limits the endpoints that a step lists.

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/outcome"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
 // maxShownResults limits the status codes in the description of an application's errors.

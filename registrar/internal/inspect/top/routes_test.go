@@ -3,9 +3,9 @@ package top
 import (
 	"testing"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/outcome"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
 // readRoutes is readShop with requests by route. The Kubernetes Service shop/api leads to port 9090 of the payments pods.

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/outcome"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
 // Counters holds the calls that a node's Envoy has counted since it started. Envoy drops counters that have not changed

@@ -8,7 +8,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/outcome"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
 type (

@@ -6,7 +6,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/outcome"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
 // A call is counted once, though both ends report it. Callers in other meshes are known only at the

@@ -10,7 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/outcome"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
 // A flow's record holds its latest calls: successes replace failures, idle samples change nothing, and neither a

@@ -3,8 +3,8 @@ package traffic
 import (
 	dto "github.com/prometheus/client_model/go"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/outcome"
 	"github.com/portolan-mesh/portolan/registrar/internal/record"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
 // RouteCounters holds the requests that a node's Envoy has counted by route. The source counts rules, and the destination

@@ -3,7 +3,7 @@ package traffic
 import (
 	"slices"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/outcome"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
 // Stats holds the statistics of a flow, or the sum of several flows. Rates and latencies cover the last RateWindow.

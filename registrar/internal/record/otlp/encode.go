@@ -17,8 +17,8 @@ import (
 	tracev1 "go.opentelemetry.io/proto/slim/otlp/trace/v1"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/outcome"
 	"github.com/portolan-mesh/portolan/registrar/internal/record"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
 const meshName = "portolan"

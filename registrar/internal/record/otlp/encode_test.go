@@ -10,8 +10,8 @@ import (
 	commonv1 "go.opentelemetry.io/proto/slim/otlp/common/v1"
 	tracev1 "go.opentelemetry.io/proto/slim/otlp/trace/v1"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/outcome"
 	"github.com/portolan-mesh/portolan/registrar/internal/record"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
 func formatAttributes(list []*commonv1.KeyValue) map[string]string {

@@ -5,7 +5,7 @@ import (
 	statsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/stats/v3"
 	"google.golang.org/grpc/codes"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/outcome"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
 // UnroutedRequests is the counter of the requests that Envoy rejected before they had a cluster. The registrar finds

@@ -10,8 +10,8 @@ import (
 	alsv3 "github.com/envoyproxy/go-control-plane/envoy/service/accesslog/v3"
 	"google.golang.org/grpc/codes"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/outcome"
 	"github.com/portolan-mesh/portolan/registrar/internal/record"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
 // ParseRecords returns the completed calls in a message of Envoy's access log service. It keeps no query, and no header

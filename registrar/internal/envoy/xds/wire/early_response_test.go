@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/outcome"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/wiretest"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
 // uploadPath is the way of a request from a client to port 8080 of a server.

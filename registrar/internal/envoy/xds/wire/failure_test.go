@@ -17,9 +17,9 @@ import (
 	"github.com/prometheus/common/expfmt"
 	prometheusmodel "github.com/prometheus/common/model"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/outcome"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resourcetest"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 

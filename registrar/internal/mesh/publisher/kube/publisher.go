@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
-	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/kick"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/kick"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/routetable"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/slowstart"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/registry"

@@ -18,7 +18,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/kube/election"
 	"github.com/portolan-mesh/portolan/registrar/internal/kube/gatewayapi"
-	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/kick"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/kick"
 	routesource "github.com/portolan-mesh/portolan/registrar/internal/mesh/routes/source"
 )
 
