@@ -211,6 +211,14 @@ func (p *Pod) Command(ctx context.Context, argv ...string) *exec.Cmd {
 	return p.mesh.newCommand(ctx, append([]string{"nsenter", "-t", strconv.Itoa(p.PID), "-n", "-m", "--"}, argv...)...)
 }
 
+// PodName returns the pod's name.
+func (p *Pod) PodName() string { return p.name }
+
+// PodserverCommand returns a command that runs podserver inside the pod.
+func (p *Pod) PodserverCommand(ctx context.Context, args ...string) *exec.Cmd {
+	return p.Command(ctx, append([]string{filepath.Join(p.mesh.bin, "podserver")}, args...)...)
+}
+
 // Delete deletes the pod.
 func (p *Pod) Delete(ctx context.Context) error {
 	return p.mesh.callAgent(ctx, "DeletePod", p.name, &None{})

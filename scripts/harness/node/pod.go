@@ -292,6 +292,18 @@ func (p *Pod) Exec(ctx context.Context, argv ...string) (string, error) {
 	return stdout, nil
 }
 
+// PodName returns the pod's name.
+func (p *Pod) PodName() string { return p.Spec.Name }
+
+// PodserverCommand returns a command that runs podserver inside the pod. Unlike a process of Start, it is not stopped
+// when the pod is deleted.
+func (p *Pod) PodserverCommand(ctx context.Context, args ...string) *exec.Cmd {
+	argv := p.wrapInNsenter(append([]string{p.podserver}, args...))
+	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
+	cmd.Env = p.env
+	return cmd
+}
+
 // Start starts a process in the pod, which is stopped when the pod is deleted. The log file is named after the pod
 // and name.
 func (p *Pod) Start(name string, argv ...string) (*Process, error) {

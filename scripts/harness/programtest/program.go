@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"runtime"
 	"strings"
 	"syscall"
@@ -20,9 +21,10 @@ import (
 
 // Program is a running process. Only the test's goroutine may call its methods, except for Ended.
 type Program struct {
-	cmd    *exec.Cmd
-	exited chan struct{} // closed after err is set
-	err    error
+	cmd     *exec.Cmd
+	logFile string
+	exited  chan struct{} // closed after err is set
+	err     error
 }
 
 // Start starts a process that exits with the test, even if the test process is killed. Its output is appended to
@@ -34,8 +36,16 @@ func Start(tb testing.TB, logFile, name string, args ...string) *Program {
 	return p
 }
 
+// StartCommand is like Start for a prepared command, with a temporary log file.
+func StartCommand(tb testing.TB, cmd *exec.Cmd) *Program {
+	tb.Helper()
+	p := Launch(tb, filepath.Join(tb.TempDir(), "log"), cmd)
+	tb.Cleanup(p.Close)
+	return p
+}
+
 // Launch starts a command that may outlive the test: it runs until Close is called or the test
-// process exits or is killed. Its output is appended to the log file.
+// process exits or is killed. Its output is appended to the log file, and so is its standard error unless cmd.Stderr is set.
 func Launch(tb testing.TB, logFile string, cmd *exec.Cmd) *Program {
 	tb.Helper()
 	log, err := os.OpenFile(logFile, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
@@ -43,9 +53,12 @@ func Launch(tb testing.TB, logFile string, cmd *exec.Cmd) *Program {
 		tb.Fatal(err)
 	}
 	defer log.Close() // the program has its own descriptor
-	cmd.Stdout, cmd.Stderr = log, log
+	cmd.Stdout = log
+	if cmd.Stderr == nil {
+		cmd.Stderr = log
+	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	p := &Program{cmd: cmd, exited: make(chan struct{})}
+	p := &Program{cmd: cmd, logFile: logFile, exited: make(chan struct{})}
 	started := make(chan error)
 	go func() {
 		// The kernel sends the parent-death signal when the forking thread exits, so keep this thread until the
@@ -91,6 +104,21 @@ func (p *Program) Signal(tb testing.TB, signal syscall.Signal) {
 	if signal == syscall.SIGSTOP {
 		wait.Stopped(p.cmd.Process.Pid)
 	}
+}
+
+// Log returns everything that the program has written to its log file.
+func (p *Program) Log() string {
+	data, err := os.ReadFile(p.logFile)
+	if err != nil {
+		return err.Error()
+	}
+	return string(data)
+}
+
+// Wait waits for the process to exit, and returns its error.
+func (p *Program) Wait() error {
+	<-p.exited
+	return p.err
 }
 
 // Tail returns the last lines of a file.

@@ -6,6 +6,8 @@
 package wait
 
 import (
+	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -18,6 +20,9 @@ const (
 	conditionInterval = 5 * time.Millisecond
 	checkInterval     = 20 * time.Millisecond
 	maxInterval       = 200 * time.Millisecond
+
+	// maxQuoted is how many bytes of an output a failure shows.
+	maxQuoted = 8 << 10
 )
 
 // Until polls until condition returns true. After two minutes it fails the test with the description.
@@ -42,6 +47,21 @@ func For(tb testing.TB, check func() string) {
 func Within(tb testing.TB, timeout time.Duration, check func() string) {
 	tb.Helper()
 	poll(tb, timeout, checkInterval, check)
+}
+
+// Output waits until the text that read returns, such as a process's log, matches a regular expression. It returns the
+// match. In the expression, ^ and $ match at each line.
+func Output(tb testing.TB, timeout time.Duration, read func() string, pattern string) (match string) {
+	tb.Helper()
+	want := regexp.MustCompile("(?m)" + pattern)
+	Within(tb, timeout, func() string {
+		text := read()
+		if match = want.FindString(text); match == "" {
+			return fmt.Sprintf("the output does not match %s; it ends with:\n%s", pattern, text[max(0, len(text)-maxQuoted):])
+		}
+		return ""
+	})
+	return match
 }
 
 // NoteRepeat records that a test repeats an action whose result it would otherwise have to report. A repeat can hide a

@@ -33,6 +33,20 @@ func TestUntil(t *testing.T) {
 	}
 }
 
+// Output returns the match once a line has it.
+func TestOutput(t *testing.T) {
+	t.Parallel()
+	log := "not ready 0\n"
+	lines := []string{"starting\n", "ready 1\n"}
+	read := func() string {
+		log, lines = log+lines[0], lines[1:]
+		return log
+	}
+	if got := Output(t, time.Minute, read, `^ready \d$`); got != "ready 1" {
+		t.Errorf("got %q, want the last line", got)
+	}
+}
+
 // A check that never succeeds fails the test with its last result.
 func TestTimeout(t *testing.T) {
 	t.Parallel()
