@@ -8,6 +8,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 // forgetAfter is the time in seconds after which the pods' kernels drop the state of an idle
@@ -26,17 +27,9 @@ func TestIdleConnection(t *testing.T) {
 	startPostgreSQL(t, db)
 	startRedis(t, db, "--protected-mode", "no", "--timeout", "1") // closes connections that are idle for a second, except subscribers'
 	waitHealthy(t, n, "db", 5432, 6379)
-	waitLog := func(p *node.Process, text string) {
-		t.Helper()
-		nodetest.Eventually(t, forgetAfter*time.Second+readyTimeout, func() string {
-			if !strings.Contains(p.Log(), text) {
-				return p.Name + " has printed only " + p.Log()
-			}
-			return ""
-		})
-	}
+	const logTimeout = forgetAfter*time.Second + readyTimeout
 	subscriber := startProgram(t, client, "redis-cli", "-h", "db.aether.internal", "subscribe", "news")
-	waitLog(subscriber, "subscribe")
+	wait.Output(t, logTimeout, subscriber.Log, "subscribe")
 	pool := startProgram(t, client, "python3", "-c", "import signal, socket; c = socket.create_connection(('db.aether.internal', 6379)); signal.pause()")
 	listener := startProgram(t, client, append(withPassword("db.aether.internal", "LISTEN news"), "-c", fmt.Sprintf("SELECT pg_sleep(%d)", forgetAfter+5))...)
 	nodetest.Eventually(t, readyTimeout, func() string {
@@ -44,9 +37,9 @@ func TestIdleConnection(t *testing.T) {
 	})
 	runProgram(t, db, psqlCommand("127.0.0.1", "NOTIFY news, 'hello'")...)
 
-	waitLog(listener, `"news" with payload "hello"`) // psql prints it after the query's result
+	wait.Output(t, logTimeout, listener.Log, `"news" with payload "hello"`) // psql prints it after the query's result
 	runProgram(t, db, "redis-cli", "publish", "news", "hello")
-	waitLog(subscriber, "hello")
+	wait.Output(t, logTimeout, subscriber.Log, "hello")
 
 	nodetest.Eventually(t, readyTimeout, func() string { // psql's connection has only just closed
 		if got := listSockets(t, client, meshTCP); len(got) != 2 {

@@ -3,12 +3,12 @@ package applications
 import (
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 // startPostgreSQL starts a server like the official image: local connections need no
@@ -28,12 +28,7 @@ func startPostgreSQL(t *testing.T, p *node.Pod) *node.Process {
 	server := startProgram(t, p, asApp("postgres", "-D", data, "-c", "listen_addresses=*", "-c", "unix_socket_directories=",
 		"-c", "fsync=off", "-c", "dynamic_shared_memory_type=mmap")...) // nothing in the machine's /dev/shm
 	// The server listens earlier, but refuses clients until it has started up.
-	nodetest.Eventually(t, readyTimeout, func() string {
-		if log := server.Log(); !strings.Contains(log, "ready to accept connections") {
-			return "PostgreSQL is not ready: " + log
-		}
-		return ""
-	})
+	wait.Output(t, readyTimeout, server.Log, "ready to accept connections")
 	return server
 }
 
@@ -127,20 +122,11 @@ server_lifetime = 1
 	})
 	load := startProgram(t, client, "pgbench", "-S", "-n", "-c", "4", "-T", "10", "-P", "1", pool)
 	// pgbench omits the report of a second in which it did not run, so a later report counts too.
-	progress := func(seconds string) {
-		t.Helper()
-		nodetest.Eventually(t, readyTimeout, func() string {
-			if !regexp.MustCompile(`progress: (` + seconds + `|\d\d)\.`).MatchString(load.Log()) {
-				return "no progress: " + load.LogTail(3)
-			}
-			return ""
-		})
-	}
-	progress("[1-9]")
+	wait.Output(t, readyTimeout, load.Log, `progress: ([1-9]|\d\d)\.`)
 	if err := n.Registrar.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	progress("[4-9]")
+	wait.Output(t, readyTimeout, load.Log, `progress: ([4-9]|\d\d)\.`)
 	if err := n.StartRegistrar(t.Context()); err != nil {
 		t.Fatal(err)
 	}

@@ -3,12 +3,12 @@ package applications
 import (
 	"fmt"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/portolan-mesh/portolan/scripts/harness/answer"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 // The ports of the reverse proxies, by how they are configured.
@@ -62,12 +62,7 @@ listen checks
 	option httpchk
 	server web web.aether.internal:8081 check inter 5s
 `, haproxyPlain, haproxyChecks)))
-	nodetest.Eventually(t, readyTimeout, func() string {
-		if !strings.Contains(haproxy.Log(), "Health check for server checks/web") {
-			return "HAProxy has not checked its server: " + haproxy.Log()
-		}
-		return ""
-	})
+	wait.Output(t, readyTimeout, haproxy.Log, "Health check for server checks/web")
 }
 
 // upgradeCommand returns a command that runs testdata/upgrade.py for this address: it requests an upgrade to the

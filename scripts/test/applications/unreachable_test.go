@@ -6,7 +6,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
@@ -39,18 +38,7 @@ listen web
 	server good %s
 	server failing %s
 `, formatAddress(good, 8080), formatAddress(failing, 8080))))
-	awaitLog := func(text string) {
-		t.Helper()
-		start := time.Now()
-		wait.Within(t, readyTimeout, func() string {
-			if log := haproxy.Log(); !strings.Contains(log, text) {
-				return fmt.Sprintf("HAProxy has not logged %q:\n%s", text, log)
-			}
-			return ""
-		})
-		t.Logf("%q after %v", text, time.Since(start))
-	}
-	awaitLog("web/failing succeeded")
+	wait.Output(t, readyTimeout, haproxy.Log, "web/failing succeeded")
 
 	const drop = "table inet outage { chain in { type filter hook prerouting priority -400; %s drop; }; }"
 	runProgram(t, failing, "nft", fmt.Sprintf(drop, ""))
@@ -59,7 +47,7 @@ listen web
 	good6 := func(number uint16) string { return netip.AddrPortFrom(good.IPs()[1], number).String() }
 	startProgram(t, proxy, "sh", "-c", "while sleep 0.3; do curl -s 127.0.0.1; done")
 	_ = dialOnce(t, blocked, good6(8080))
-	awaitLog("web/failing is DOWN")
+	wait.Output(t, readyTimeout, haproxy.Log, "web/failing is DOWN")
 	awaitDial(t, blocked, good6(8080), syscall.ECONNREFUSED)
 	runProgram(t, proxy, "curl", "-fsS", "http://127.0.0.1/[1-10]", "http://"+good6(8080))
 	if _, err := blocked.TCP(t.Context(), good6(5432), "hello"); err != nil {
@@ -76,7 +64,7 @@ listen web
 	}
 
 	runProgram(t, failing, "nft", "delete table inet outage")
-	awaitLog("web/failing is UP")
+	wait.Output(t, readyTimeout, haproxy.Log, "web/failing is UP")
 	runProgram(t, proxy, "curl", "-fsS", formatAddress(failing, 8080))
 
 	awaitDial(t, blocked, good6(8080), syscall.ECONNREFUSED)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
@@ -67,7 +68,7 @@ func TestLifecycle(t *testing.T) {
 		`\npayments +8080 +http +2/2 +[0-9.]+ `, `\d+ passed`, "reaches .*payments", "7777", `\nexit status 2\n`)
 
 	old := strings.Fields(u.run(t, listMeshPods))
-	stopLoad := u.startLoad(t)
+	requests := u.startLoad(t)
 	u.run(t, "helm -n portolan-system upgrade portolan "+chart+" --reset-then-reuse-values --set logLevel=warn\n"+awaitRollout)
 	wait.Within(t, 2*time.Minute, func() string {
 		if now := u.run(t, listMeshPods); slices.ContainsFunc(old, func(pod string) bool { return strings.Contains(now, pod) }) {
@@ -75,7 +76,7 @@ func TestLifecycle(t *testing.T) {
 		}
 		return ""
 	})
-	stopLoad()
+	requests.Stop(t, fromPayments())
 	u.run(t, "kubectl -n portolan-system get configmap portolan -o yaml", "logLevel: warn")
 
 	u.lockDownAndUninstall(t)
@@ -106,12 +107,12 @@ func TestMoveFromKustomize(t *testing.T) {
 	const readCA = "kubectl -n portolan-system get secret portolan-ca -o jsonpath={.data} | sha256sum"
 	ca := u.run(t, readCA)
 
-	stopLoad := u.startLoad(t)
+	requests := u.startLoad(t)
 	u.run(t, `skopeo copy --all --preserve-digests oci-archive:bin/release/image.tar docker://registry.example.org/portolan:v2
 		echo 'image: {repository: "registry.example.org/portolan", tag: v2}' > values.yaml
 		cp bin/release/portolan-*.tgz .
 		`+readScript(t, "docs/kustomize.md", "## Move to Helm")+awaitRollout)
-	stopLoad()
+	requests.Stop(t, fromPayments())
 	u.wantOneVersion(t)
 	u.callPorts(t)
 	if u.run(t, readCA) != ca {
@@ -144,31 +145,19 @@ func (u user) callPorts(t *testing.T) {
 		`"200 payments-[a-z0-9-]+:8080": ?1`, `"port": ?9090`, `"echo": ?"hello"`, `"200 orders-[a-z0-9-]+:8081": ?1`, `"503": ?1`)
 }
 
-// startLoad sends requests to both HTTP ports of payments. Half of them need a DNS lookup and a new connection. The
-// function that it returns stops the load, and fails the test if a request has failed.
-func (u user) startLoad(t *testing.T) (stop func()) {
+// startLoad sends requests to both HTTP ports of payments. Half of them need a DNS lookup and a new connection.
+func (u user) startLoad(t *testing.T) (loads load.Group) {
 	t.Helper()
-	var stops []func()
-	for _, keepAlive := range []string{"true", "false"} {
-		cmd := u.newCommand(t.Context(), "exec kubectl exec -i client -- /usr/local/bin/podserver get -until-eof -c 8 -rate 40 -keepalive="+keepAlive+
-			" http://payments.aether.internal/ http://payments.aether.internal:9090/")
-		stdin, err := cmd.StdinPipe()
-		if err != nil {
-			t.Fatal(err)
-		}
-		await := startTally(t, "keepalive="+keepAlive, cmd)
-		stops = append(stops, func() {
-			_ = stdin.Close()
-			await()
-		})
+	for _, keepAlive := range []string{"-keepalive=true", "-keepalive=false"} {
+		loads = append(loads, load.Start(t, keepAlive, u.newCommand(t.Context(), "exec kubectl exec -i client -- /usr/local/bin/podserver get -until-eof -c 8 -rate 40 "+
+			keepAlive+" http://payments.aether.internal/ http://payments.aether.internal:9090/")))
 	}
 	u.run(t, `until [ "$(pgrep -fc '^/usr/local/bin/podserver get -until-eof -c 8 -rate 40')" -ge 2 ]; do sleep 0.1; done`)
-	return func() {
-		for _, stop := range stops {
-			stop()
-		}
-	}
+	return loads
 }
+
+// fromPayments requires a response from a pod of payments to every request.
+func fromPayments() load.Want { return load.Want{From: []string{"payments-*"}} }
 
 // wantOneVersion checks that the nodes run the plugin's version.
 func (u user) wantOneVersion(t *testing.T) {

@@ -1,13 +1,10 @@
 package chart
 
 import (
-	"bytes"
-	"encoding/json"
-	"os/exec"
 	"strings"
 	"testing"
 
-	"github.com/portolan-mesh/portolan/scripts/harness/answer"
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 )
 
 // lockDownAndUninstall protects a service of the labeled namespace shop and uninstalls the mesh, both with the documented
@@ -21,7 +18,7 @@ func (u user) lockDownAndUninstall(t *testing.T) {
 		kubectl apply -f "$ROOT/scripts/test/chart/testdata/clients.yaml"
 		kubectl -n shop rollout status --timeout=2m deployment -l role=load
 		until kubectl portolan access -n shop payments | grep sa/reports; do sleep 1; done`)
-	awaitMeshClients := u.followClients(t)
+	meshClients := u.followClients(t)
 
 	// The registrars learn of the dry run after kubectl annotate has returned.
 	const listCallers = "kubectl portolan access -n shop payments"
@@ -41,57 +38,29 @@ func (u user) lockDownAndUninstall(t *testing.T) {
 		kubectl -n shop rollout status --timeout=2m deployment/payments`)
 	// The pod checkout has no controller, so it stays. Its connections are all closed.
 	u.run(t, readScript(t, "docs/upgrade.md", "### Take the applications out of the mesh"))
-	awaitMeshClients()
+	meshClients.Stop(t, fromPayments())
 	u.run(t, "while kubectl -n shop get pods | grep -E 'Terminating|Completed'; do sleep 1; done")
-	awaitPlainClients := u.followClients(t)
+	plainClients := u.followClients(t)
 	uninstall, _, _ := strings.Cut(readScript(t, "docs/upgrade.md", "### Remove the mesh"), "\n")
 	u.run(t, uninstall+" --wait")
 	// The hook has waited for the registrars, so the nodes are clean by now.
 	u.wantCleanNodes(t)
 	u.run(t, `kubectl -n shop delete deployments -l role=load
 		kubectl -n shop delete pods -l role=load --grace-period=3 --wait=false`)
-	awaitPlainClients()
+	plainClients.Stop(t, fromPayments())
 	u.run(t, "kubectl -n shop delete deployment,service payments")
 }
 
-// followClients follows the logs of the current pods of testdata/clients.yaml. The function that it returns waits until
-// these pods have terminated, and fails the test if a request has failed.
-func (u user) followClients(t *testing.T) (await func()) {
+// followClients follows the logs of the current pods of testdata/clients.yaml. Stopping the result waits until these pods
+// have terminated.
+func (u user) followClients(t *testing.T) (loads load.Group) {
 	t.Helper()
 	pods := strings.Fields(u.run(t, "kubectl -n shop get pods -l role=load -o name"))
 	if len(pods) != 2 {
 		t.Fatalf("the clients are %q, want two", pods)
 	}
-	var awaits []func()
 	for _, pod := range pods {
-		awaits = append(awaits, startTally(t, pod, u.newCommand(t.Context(), "exec kubectl -n shop logs -f "+pod)))
+		loads = append(loads, load.Start(t, pod, u.newCommand(t.Context(), "exec kubectl -n shop logs -f "+pod)))
 	}
-	return func() {
-		for _, await := range awaits {
-			await()
-		}
-	}
-}
-
-// startTally starts a command that prints the results of `podserver get`. The function that it returns waits for them,
-// and fails the test unless payments has served every request.
-func startTally(t *testing.T, name string, cmd *exec.Cmd) (await func()) {
-	t.Helper()
-	var out, errOut bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &errOut
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	return func() {
-		var tally answer.Tally
-		if err := cmd.Wait(); err != nil || json.Unmarshal(out.Bytes(), &tally) != nil || tally.Requests == 0 {
-			t.Fatalf("%s: the load has failed: %v\n%s%s", name, err, &out, &errOut)
-		}
-		t.Logf("%s: %d requests: %v", name, tally.Requests, tally.Answers)
-		for response, n := range tally.Answers {
-			if !strings.HasPrefix(response, "200 payments-") {
-				t.Errorf("%s: %d of %d requests got %s", name, n, tally.Requests, response)
-			}
-		}
-	}
+	return loads
 }

@@ -8,7 +8,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -18,7 +17,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	applycorev1 "k8s.io/client-go/applyconfigurations/core/v1"
 
-	"github.com/portolan-mesh/portolan/scripts/harness/answer"
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/pkitest"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
@@ -53,12 +52,8 @@ func TestCertificates(t *testing.T) {
 		t.Helper()
 		loads := startCalls(t)
 		return func() {
-			calls := 0
-			for _, l := range loads {
-				l.awaitCalls(t, 40)
-				calls += len(l.wantAnswered(t))
-			}
-			logChecked(t, "0 of %d new connections failed", calls)
+			loads.AwaitCalls(t, 40)
+			logChecked(t, "0 of %d new connections failed", loads.Stop(t, load.Want{}).Requests)
 		}
 	}
 	p384, err := ecdsa.GenerateKey(elliptic.P384(), rand.Reader)
@@ -130,23 +125,19 @@ func TestCertificates(t *testing.T) {
 		loads := startCalls(t)
 		c.rotateCA(t, nil, "--immediate", "--yes")
 		for _, l := range loads {
-			l.awaitCalls(t, 40)
-			calls := l.stopCalls(t)
-			failed := slices.DeleteFunc(calls, func(c answer.Call) bool { return c.Outcome == answer.Answered })
-			if len(failed) > 0 {
-				t.Logf("%s: %d connections failed within %s", l.name, len(failed), failed[len(failed)-1].Begin.Sub(failed[0].Begin))
+			l.AwaitCalls(t, 40)
+			if failed := l.Stop(t, load.Want{AnyFailure: true}).ListFailed(); len(failed) > 0 {
+				t.Logf("%d connections failed within %s", len(failed), failed[len(failed)-1].Begin.Sub(failed[0].Begin))
 			}
 		}
-		for _, l := range startCalls(t) {
-			l.wantAnswered(t)
-		}
+		startCalls(t).Stop(t, load.Want{})
 	})
 }
 
 // startCertificateApps starts a server on each node. It returns a function that makes each node open ten raw TCP and ten
 // HTTP connections a second to the other node. Envoy reuses its connections for HTTP requests to a Service, so the
 // raw TCP connections, and the HTTP connections to a pod IP, are those that need a handshake.
-func (c *cluster) startCertificateApps(t *testing.T) (startCalls func(*testing.T) []*load) {
+func (c *cluster) startCertificateApps(t *testing.T) (startCalls func(*testing.T) load.Group) {
 	t.Helper()
 	c.setServicesLabel(t, certificatesNamespace, mutualTLS)
 	manifests := clients + "\n---\n"
@@ -157,20 +148,20 @@ func (c *cluster) startCertificateApps(t *testing.T) (startCalls func(*testing.T
 	}
 	c.apply(t, certificatesNamespace, manifests)
 	callers := c.awaitPods(t, certificatesNamespace, "app=client", nodes)
-	commands := map[*corev1.Pod][]string{}
+	targets := map[*corev1.Pod][]string{}
 	for from, to := range map[string]string{"node1": "on-node2", "node2": "on-node1"} {
 		caller, server := podOnNode(t, callers, from), c.awaitPods(t, certificatesNamespace, "app="+to, 1)[0]
 		byIP := "http://" + server.Status.PodIP + ":8080"
 		c.awaitResponses(t, caller, "http://"+to+"/", mutualTLS, to+":8080")
 		// Plaintext would pass the test without any certificate.
 		c.kubectl(t, "-n", certificatesNamespace, "annotate", "pod", to, "inbound.aether.io/strict=true")
-		commands[caller] = []string{"call", "tcp://" + to + ":7000?rate=10", "http://" + to + "?rate=10&fresh=true", byIP + "?rate=10&fresh=true"}
+		targets[caller] = []string{"tcp://" + to + ":7000?rate=10", "http://" + to + "?rate=10&fresh=true", byIP + "?rate=10&fresh=true"}
 	}
-	return func(t *testing.T) (loads []*load) {
+	return func(t *testing.T) (loads load.Group) {
 		t.Helper()
-		for caller, args := range commands {
-			l := c.startPodserver(t, caller, args...)
-			l.awaitCalls(t, 30)
+		for caller := range targets {
+			l := load.Call(t, c.enterPod(caller), targets[caller]...)
+			l.AwaitCalls(t, 30)
 			loads = append(loads, l)
 		}
 		return loads

@@ -1,14 +1,14 @@
 package cluster
 
 import (
-	"bufio"
 	"fmt"
+	"os"
 	"regexp"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/portolan-mesh/portolan/scripts/harness/page"
+	"github.com/portolan-mesh/portolan/scripts/harness/programtest"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
@@ -42,22 +42,8 @@ func TestClusterConsole(t *testing.T) {
 func (c *cluster) startConsole(t *testing.T) (await func(path, pattern string)) {
 	t.Helper()
 	cmd := c.portolanCommand(t.Context(), t, "console", "--address=127.0.0.1:0")
-	out, err := cmd.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		_ = cmd.Process.Signal(syscall.SIGINT)
-		_ = cmd.Wait()
-	})
-	line, err := bufio.NewReader(out).ReadString('\n')
-	if err != nil {
-		t.Fatal(err)
-	}
-	url, _, _ := strings.Cut(line, " ")
+	cmd.Stderr = os.Stderr
+	url := wait.Output(t, waitTimeout, programtest.StartCommand(t, cmd).Log, `\Ahttp://\S+/`)
 	return func(path, pattern string) {
 		t.Helper()
 		want := regexp.MustCompile(pattern)

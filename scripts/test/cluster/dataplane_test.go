@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/portolan-mesh/portolan/scripts/harness/expect"
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
@@ -82,17 +83,17 @@ func TestRolledDataplane(t *testing.T) {
 	stopEchoLoad := echo.startLoad(t)
 	begin := time.Now()
 	url := "payments." + namespace + ".aether.internal"
-	loads, requests, connections := make([]*load, len(callers)), make([]*load, len(callers)), make([]*load, len(callers))
+	loads, requests, connections := make(load.Group, len(callers)), make(load.Group, len(callers)), make(load.Group, len(callers))
 	for i := range callers {
 		loads[i] = c.startLoad(t, &callers[i], fresh, "-keepalive=false", "http://"+url+"/", "http://"+url+":9090/")
-		calls := []string{"call", pooledTarget("http://"+url, plain), pooledTarget("grpc://"+url+":9090", streamed)}
+		calls := []string{pooledTarget("http://"+url, plain), pooledTarget("grpc://"+url+":9090", streamed)}
 		if more := *rate - fresh - streamed - plain; more > 0 {
 			calls = append(calls, pooledTarget("http://"+url+":9090", more))
 		}
-		requests[i] = c.startPodserver(t, &callers[i], calls...)
+		requests[i] = load.Call(t, c.enterPod(&callers[i]), calls...)
 		database := "tcp://database." + namespace + ".aether.internal:5432"
 		// The second target gives every Envoy some connections.
-		connections[i] = c.startPodserver(t, &callers[i], "call", fmt.Sprintf("%s?rate=20&hold=1h&every=1s&calls=%d", database, held/len(callers)), database+"?rate=1&hold=1h&every=1s")
+		connections[i] = load.Call(t, c.enterPod(&callers[i]), fmt.Sprintf("%s?rate=20&hold=1h&every=1s&calls=%d", database, held/len(callers)), database+"?rate=1&hold=1h&every=1s")
 	}
 	for i := range *rolls {
 		c.kubectl(t, "-n", meshNamespace, "rollout", "restart", "daemonset/portolan-dataplane")
@@ -113,8 +114,8 @@ func TestRolledDataplane(t *testing.T) {
 		expect.Record(t, wantNoFailure(t, &callers[i], requests[i], web).Err())
 	}
 	due := int(time.Since(begin).Seconds()) * fresh
-	for i, sent := range stopLoads(t, callers, loads) {
-		if sent < due*9/10 {
+	for i, l := range loads {
+		if sent := l.Stop(t, load.Want{}).Requests; sent < due*9/10 {
 			expect.Record(t, fmt.Errorf("%w: %s has sent %d of %d requests over new connections: the machine is too busy for this rate",
 				expect.ErrVoid, callers[i].Spec.NodeName, sent, due))
 		}
@@ -159,15 +160,12 @@ func (c *cluster) notDraining(ctx context.Context, want int) string {
 
 // wantNoFailure stops a pod's `podserver call`, and fails the test if any call did not get its response or was closed by
 // another party. Late calls excuse no failure here, because a mesh that hangs also fills the callers' pools and delays them.
-func wantNoFailure(t *testing.T, caller *corev1.Pod, l *load, servers expect.Timeline) *expect.Report {
+func wantNoFailure(t *testing.T, caller *corev1.Pod, l *load.Load, servers expect.Timeline) *expect.Report {
 	t.Helper()
-	report := expect.NewReport(servers)
-	for _, call := range l.stopCalls(t) {
-		report.Add(call)
-	}
+	report := l.Stop(t, load.Want{AnyFailure: true}).Report(servers)
 	t.Logf("calls from %s:\n%s", caller.Spec.NodeName, report)
 	total := report.Total()
-	if failed := total.WrongLandings + total.Resets + total.Failures; failed > 0 || total.Calls == 0 {
+	if failed := total.WrongLandings + total.Resets + total.Failures; failed > 0 {
 		t.Errorf("%s on %s: %d of %d calls failed", caller.Name, caller.Spec.NodeName, failed, total.Calls)
 	}
 	return report

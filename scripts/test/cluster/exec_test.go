@@ -6,18 +6,15 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"sync/atomic"
 	"testing"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/portolan-mesh/portolan/scripts/harness/answer"
-	"github.com/portolan-mesh/portolan/scripts/harness/wait"
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 )
 
 // kubectlCommand returns a kubectl command that runs as administrator.
@@ -82,24 +79,6 @@ func (c *cluster) sendRequests(t *testing.T, pod *corev1.Pod, args ...string) an
 	return tally
 }
 
-// load is a stream of requests from a pod, from startLoad to stop.
-type load struct {
-	name   string
-	cmd    *exec.Cmd
-	stdin  io.Closer
-	stdout bytes.Buffer
-	stderr bytes.Buffer
-	lines  lineCounter
-}
-
-// lineCounter counts the lines that are written to it.
-type lineCounter struct{ atomic.Int64 }
-
-func (l *lineCounter) Write(p []byte) (int, error) {
-	l.Add(int64(bytes.Count(p, []byte("\n"))))
-	return len(p), nil
-}
-
 // scaleRate returns a fifth of the rate in the short form, for loads that run long enough to use much CPU time.
 func scaleRate(full int) int {
 	if testing.Short() {
@@ -108,73 +87,25 @@ func scaleRate(full int) int {
 	return full
 }
 
-// startLoad makes a pod send requests to the URLs in turn, at rate requests per second, until stop is called.
-func (c *cluster) startLoad(t *testing.T, pod *corev1.Pod, rate int, urls ...string) *load {
-	t.Helper()
-	return c.startPodserver(t, pod, append([]string{"get", "-until-eof", "-c", "20", "-rate", fmt.Sprint(rate)}, urls...)...)
+// labPod runs loads in a pod with kubectl exec.
+type labPod struct {
+	cluster *cluster
+	pod     *corev1.Pod
 }
 
-// startPodserver starts a podserver command in a pod. The command exits when its standard input is closed.
-func (c *cluster) startPodserver(t *testing.T, pod *corev1.Pod, args ...string) *load {
-	t.Helper()
-	l := &load{name: pod.Name, cmd: c.inPod(t.Context(), pod, args...)}
-	l.cmd.Stdout, l.cmd.Stderr = io.MultiWriter(&l.stdout, &l.lines), &l.stderr
-	var err error
-	if l.stdin, err = l.cmd.StdinPipe(); err != nil {
-		t.Fatal(err)
-	}
-	if err := l.cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = l.stdin.Close() })
-	return l
+func (p labPod) PodName() string { return p.pod.Name + " on " + p.pod.Spec.NodeName }
+
+func (p labPod) PodserverCommand(ctx context.Context, args ...string) *exec.Cmd {
+	return p.cluster.inPod(ctx, p.pod, args...)
 }
 
-// stop stops the load after the requests in flight have completed, and returns the responses.
-func (l *load) stop(t *testing.T) answer.Tally {
-	t.Helper()
-	l.terminate(t)
-	var tally answer.Tally
-	if err := json.Unmarshal(l.stdout.Bytes(), &tally); err != nil {
-		t.Fatalf("load of %s: %v: %s", l.name, err, l.stdout.String())
-	}
-	if tally.Requests == 0 {
-		t.Errorf("load of %s sent nothing", l.name)
-	}
-	return tally
-}
+// enterPod returns a pod as the source of a load.
+func (c *cluster) enterPod(pod *corev1.Pod) load.Pod { return labPod{c, pod} }
 
-// awaitCalls waits until a `podserver call` has reported this many more calls.
-func (l *load) awaitCalls(t *testing.T, more int) {
+// startLoad makes a pod send requests to the URLs in turn, at rate requests per second.
+func (c *cluster) startLoad(t *testing.T, pod *corev1.Pod, rate int, urls ...string) *load.Load {
 	t.Helper()
-	want := l.lines.Load() + int64(more)
-	wait.Until(t, "calls of "+l.name, func() bool { return l.lines.Load() >= want })
-}
-
-// stopCalls stops a `podserver call` gracefully and returns its calls.
-func (l *load) stopCalls(t *testing.T) []answer.Call {
-	t.Helper()
-	l.terminate(t)
-	var calls []answer.Call
-	for decoder := json.NewDecoder(&l.stdout); decoder.More(); {
-		var call answer.Call
-		if err := decoder.Decode(&call); err != nil {
-			t.Fatalf("calls of %s: %v", l.name, err)
-		}
-		calls = append(calls, call)
-	}
-	return calls
-}
-
-// terminate stops the command and waits for it to exit.
-func (l *load) terminate(t *testing.T) {
-	t.Helper()
-	timer := time.AfterFunc(waitTimeout, func() { _ = l.cmd.Process.Kill() })
-	defer timer.Stop()
-	_ = l.stdin.Close()
-	if err := l.cmd.Wait(); err != nil {
-		t.Fatalf("load of %s: %v: %s", l.name, err, l.stderr.String())
-	}
+	return load.Get(t, c.enterPod(pod), append([]string{"-c", "20", "-rate", fmt.Sprint(rate)}, urls...)...)
 }
 
 // failedResponses returns the responses other than a pod's 200, and how many requests got them.

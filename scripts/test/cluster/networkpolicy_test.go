@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/portolan-mesh/portolan/scripts/harness/answer"
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
@@ -65,7 +66,7 @@ func TestNetworkPolicyNewDeny(t *testing.T) {
 	t.Parallel()
 	const namespace = "deny"
 	a := startPolicyApp(t, namespace)
-	busy := a.startPodserver(t, a.caller.Pod, "get", "-until-eof", "-c=20", "-rate=20", "-keepalive=false", "-timeout=1s", a.serverURL)
+	busy := a.startLoad(t, a.caller.Pod, 20, "-keepalive=false", "-timeout=1s", a.serverURL)
 	for _, tt := range []struct{ direction, policy string }{
 		{"ingress", renderAppPolicy("server", denyIngress)},
 		{"egress", renderAppPolicy("client", "policyTypes: [Egress], egress: [{to: [{podSelector: {matchLabels: {app: control}}}]}]")},
@@ -75,7 +76,7 @@ func TestNetworkPolicyNewDeny(t *testing.T) {
 		a.deletePolicies(t, namespace)
 		a.awaitServer(t)
 	}
-	busy.stop(t)
+	busy.Stop(t, load.Want{AnyFailure: true})
 }
 
 // policyApp has a client, and two Services on the other node. Policies deny the calls to server, but not to control.

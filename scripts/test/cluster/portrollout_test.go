@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/portolan-mesh/portolan/scripts/harness/answer"
 	"github.com/portolan-mesh/portolan/scripts/harness/expect"
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 )
 
 var (
@@ -99,26 +99,19 @@ func rollOutReleases(t *testing.T, namespace string, o rolloutOptions) *expect.R
 	c.apply(t, namespace, clients)
 	rollOut(o.releases[0])
 	callers := c.awaitPods(t, namespace, "app=client", nodes)
-	loads := make([]*load, len(callers))
+	loads := make(load.Group, len(callers))
 	for i := range callers {
-		loads[i] = c.startPodserver(t, &callers[i], append([]string{"call"}, listTargets(namespace)...)...)
+		loads[i] = load.Call(t, c.enterPod(&callers[i]), listTargets(namespace)...)
 	}
 	for _, next := range o.releases[1:] {
 		rollOut(next)
 	}
-	var calls []answer.Call
-	for _, l := range loads {
-		calls = append(calls, l.stopCalls(t)...)
-	}
+	calls := loads.Stop(t, load.Want{AnyFailure: true})
 	ready, err := observer.recordedSpans()
 	if err != nil {
 		t.Fatal(err)
 	}
-	report := expect.NewReport(expect.Timeline{Spans: ready, Window: staleWindow})
-	for _, call := range calls {
-		report.Add(call)
-	}
-	return report
+	return calls.Report(expect.Timeline{Spans: ready, Window: staleWindow})
 }
 
 // listTargets returns what the callers on each node call: HTTP/1.1 requests on persistent connections,

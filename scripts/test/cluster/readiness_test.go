@@ -11,6 +11,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
@@ -71,7 +72,7 @@ func TestReadiness(t *testing.T) {
 	callers := c.awaitPods(t, namespace, "app=client", nodes)
 	urls := []string{"http://payments.readiness.aether.internal/", "http://payments.readiness.aether.internal:9090/"}
 	c.awaitServing(t, namespace, "payments", 1)
-	var loads []*load
+	var loads load.Group
 	for i := range callers {
 		// Both nodes' Envoys get the clusters before endpoints change.
 		if n, answers := failedResponses(c.sendRequests(t, &callers[i], urls...)); n != 0 {
@@ -143,10 +144,7 @@ func TestReadiness(t *testing.T) {
 		logChecked(t, "node%d: late is an endpoint of 8080 first and of 9090 later, unready of none: %d states, %v", i+1, len(views[i].allStates()), views[i].allStates())
 	}
 	for i, l := range loads {
-		tally := l.stop(t)
-		if n, answers := failedResponses(tally); n != 0 {
-			t.Errorf("%s: %d of %d requests failed: %v", callers[i].Name, n, tally.Requests, answers)
-		}
+		tally := l.Stop(t, load.Want{})
 		for answer := range tally.Answers {
 			if strings.Contains(answer, "unready") {
 				t.Errorf("%s: unready answered: %v", callers[i].Name, tally.Answers)

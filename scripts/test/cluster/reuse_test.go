@@ -11,6 +11,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
@@ -48,7 +49,7 @@ func TestAddressReuse(t *testing.T) {
 		}
 	}
 	near, far := podOnNode(t, callers, "node1"), podOnNode(t, callers, "node2")
-	loads := []*load{c.startLoad(t, near, 50, urls...)}
+	loads := load.Group{c.startLoad(t, near, 50, urls...)}
 
 	// Drop all traffic between clients on node2 and the API server. The output rule runs after the Service's address
 	// is translated, and the input rule before it is translated back. The API server can still call node2's kubelet,
@@ -127,13 +128,6 @@ add rule inet cut input tcp sport 6443 drop
 		}
 		return c.unhealthyAnywhere(t.Context(), namespace+"/second", 1)
 	})
-	for _, l := range loads {
-		tally := l.stop(t)
-		for answer, n := range tally.Answers {
-			if !strings.HasPrefix(answer, "200 first-") {
-				t.Errorf("%s: %d of %d requests to first got %q", l.name, n, tally.Requests, answer)
-			}
-		}
-		logChecked(t, "%s: %d requests to first in the meantime, none failed, none went to second: %v", l.name, tally.Requests, tally.Answers)
-	}
+	meanwhile := loads.Stop(t, load.Want{From: []string{"first-*"}})
+	logChecked(t, "%d requests to first in the meantime, none failed, none went to second: %v", meanwhile.Requests, meanwhile.Answers)
 }

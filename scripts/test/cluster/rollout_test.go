@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/portolan-mesh/portolan/scripts/harness/answer"
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
@@ -81,7 +82,7 @@ func TestRolledRegistrar(t *testing.T) {
 	}
 	wait.Within(t, waitTimeout, func() string { return c.notReplaced(t.Context(), registrars, old, nodes) })
 	c.awaitPods(t, meshNamespace, registrars, nodes)
-	stopLoads(t, callers, loads)
+	loads.Stop(t, load.Want{})
 	for i := 1; i <= nodes; i++ {
 		// No pod has changed, so any write would publish a wrong state to all nodes.
 		if writes, _ := c.sumMetric(t, i, "portolan_registry_api_writes_total"); writes != 0 {
@@ -111,10 +112,10 @@ func (c *cluster) notReplaced(ctx context.Context, selector string, old []corev1
 
 // loadPayments makes every client send requests to both ports of payments, each over a new connection and therefore
 // with a new DNS lookup.
-func (c *cluster) loadPayments(t *testing.T, namespace string, callers []corev1.Pod, perSecond int) []*load {
+func (c *cluster) loadPayments(t *testing.T, namespace string, callers []corev1.Pod, perSecond int) load.Group {
 	t.Helper()
 	urls := []string{"http://payments." + namespace + ".aether.internal/", "http://payments." + namespace + ".aether.internal:9090/"}
-	loads := make([]*load, len(callers))
+	loads := make(load.Group, len(callers))
 	for i := range callers {
 		if n, answers := failedResponses(c.sendRequests(t, &callers[i], urls...)); n != 0 {
 			t.Fatalf("%s: %v", callers[i].Name, answers)
@@ -122,21 +123,6 @@ func (c *cluster) loadPayments(t *testing.T, namespace string, callers []corev1.
 		loads[i] = c.startLoad(t, &callers[i], perSecond, append([]string{"-keepalive=false"}, urls...)...)
 	}
 	return loads
-}
-
-// stopLoads stops the loads and fails the test if any request has failed. It returns how many requests each has sent.
-func stopLoads(t *testing.T, callers []corev1.Pod, loads []*load) []int {
-	t.Helper()
-	sent := make([]int, len(loads))
-	for i, l := range loads {
-		tally := l.stop(t)
-		sent[i] = tally.Requests
-		if n, answers := failedResponses(tally); n != 0 {
-			t.Errorf("%s on %s: %d of %d requests failed: %v", callers[i].Name, callers[i].Spec.NodeName, n, tally.Requests, answers)
-		}
-		logChecked(t, "from %s: %d requests, each with a lookup, all answered; the slowest took %d ms", callers[i].Spec.NodeName, tally.Requests, tally.MaxMillis)
-	}
-	return sent
 }
 
 // wantReachable resolves a service's hostname and sends it a request, with a timeout longer than a registrar restart.
@@ -222,7 +208,7 @@ func TestWithoutRegistrars(t *testing.T) {
 	for i := range callers {
 		c.wantReachable(t, &callers[i], "meshed", namespace)
 	}
-	stopLoads(t, callers, loads)
+	loads.Stop(t, load.Want{})
 	logChecked(t, "the meshed pod started with the registrars, %v after they had stopped, and nothing is left of the pod that was deleted meanwhile", time.Since(begin).Round(time.Second))
 }
 
@@ -284,7 +270,7 @@ func TestChangedPorts(t *testing.T) {
 	before := c.awaitPods(t, namespace, "app=payments", 1)[0]
 	c.awaitServing(t, namespace, "payments", 1)
 	url := "http://payments." + namespace + ".aether.internal"
-	loads := make([]*load, len(callers))
+	loads := make(load.Group, len(callers))
 	for i := range callers {
 		if n, answers := failedResponses(c.sendRequests(t, &callers[i], url+":8080/", url+":9090/")); n != 0 {
 			t.Fatalf("%s: %v", callers[i].Name, answers)
@@ -316,7 +302,7 @@ func TestChangedPorts(t *testing.T) {
 		}
 	}
 	logChecked(t, "an invalid value keeps the ports and is reported: %s", event)
-	stopLoads(t, callers, loads)
+	loads.Stop(t, load.Want{})
 	after := c.awaitPods(t, namespace, "app=payments", 1)[0]
 	if containerID(&after) != containerID(&before) {
 		t.Error("the pod was restarted")

@@ -20,6 +20,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/portolan-mesh/portolan/scripts/harness/answer"
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
@@ -45,12 +46,12 @@ func TestCanary(t *testing.T) {
 	c.setCanaryWeight(t, 0)
 	callers := c.awaitPods(t, routedNamespace, "app=client", nodes)
 	first := c.awaitPods(t, routedNamespace, "app=payments", 2*canaryPods)
-	loads := make([]*load, len(callers))
+	loads := make(load.Group, len(callers))
 	for i := range callers {
 		c.awaitResponses(t, &callers[i], "http://payments:8080/", mutualTLS, listServers(first[:canaryPods], 8081)...)
-		loads[i] = c.startPodserver(t, &callers[i], "call",
+		loads[i] = load.Call(t, c.enterPod(&callers[i]),
 			"http://payments:8080?rate=20", "post://payments:8080?rate=20", "post://payments:8080?rate=5&fresh=true", "grpc://payments:9090?rate=10")
-		loads[i].awaitCalls(t, 1)
+		loads[i].AwaitCalls(t, 1)
 	}
 
 	restarts, measured := 0, 0
@@ -69,7 +70,7 @@ func TestCanary(t *testing.T) {
 
 	steady := 0
 	for _, l := range loads {
-		calls := l.wantAnswered(t)
+		calls := l.Stop(t, load.Want{}).Calls
 		checkCanaryCalls(t, calls)
 		steady += len(calls)
 	}

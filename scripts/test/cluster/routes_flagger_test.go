@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/portolan-mesh/portolan/scripts/harness/answer"
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
@@ -39,7 +40,7 @@ func TestFlagger(t *testing.T) {
 	callers := c.awaitPods(t, flaggerNamespace, "app=client", nodes)
 	caller := &callers[0]
 	c.awaitResponses(t, caller, "http://payments/", mutualTLS, listServers(c.awaitPods(t, flaggerNamespace, "app=payments", 1), 8080)...)
-	startCalls := func() *load { return c.startPodserver(t, caller, "call", "post://payments:80?rate=40") }
+	startCalls := func() *load.Load { return load.Call(t, c.enterPod(caller), "post://payments:80?rate=40") }
 
 	calls := startCalls()
 	// Only the address and the pace differ from the examples.
@@ -48,7 +49,7 @@ func TestFlagger(t *testing.T) {
 	c.awaitCanaryPhase(t, "Initialized")
 	c.awaitRouteAccepted(t, flaggerNamespace, "httproutes", "payments")
 	c.analyzeRelease(t, "v2", healthyServer, "Succeeded")
-	promotion := calls.wantAnswered(t)
+	promotion := calls.Stop(t, load.Want{}).Calls
 	if !slices.ContainsFunc(promotion, func(call answer.Call) bool { return call.Version == "v2" && !isPrimary(call.Pod) }) {
 		t.Error("no call has reached the canary")
 	}
@@ -56,8 +57,8 @@ func TestFlagger(t *testing.T) {
 
 	calls = startCalls()
 	c.analyzeRelease(t, "v3", brokenServer, "Failed")
-	rollback := calls.stopCalls(t)
-	failed := len(slices.DeleteFunc(slices.Clone(rollback), func(call answer.Call) bool { return call.Outcome == answer.Answered }))
+	rollback := calls.Stop(t, load.Want{AnyFailure: true})
+	failed := len(rollback.ListFailed())
 	if failed == 0 {
 		t.Error("no call has reached the broken canary")
 	}
@@ -69,11 +70,11 @@ func TestFlagger(t *testing.T) {
 		"templateRef": {"name": "portolan-mirror-success-rate"}, "thresholdRange": {"min": 99}, "interval": "10s"}]}}}`)
 	calls = startCalls()
 	c.analyzeRelease(t, "v4", brokenServer, "Failed")
-	mirrored := calls.wantAnswered(t)
+	mirrored := calls.Stop(t, load.Want{}).Calls
 	wantLogged(t, log, "advancement mirror-success-rate ")
 	c.wantOnlyPrimary(t, caller, "v2")
 	logChecked(t, "0 of %d calls failed during the promotion, %d of %d until the rollback, and 0 of %d until the rollback of a mirrored release",
-		len(promotion), failed, len(rollback), len(mirrored))
+		len(promotion), failed, rollback.Requests, len(mirrored))
 }
 
 // startFlagger runs Flagger next to the control plane until the test ends, and returns the path of its log.
@@ -131,9 +132,9 @@ func (c *cluster) awaitCanaryPhase(t *testing.T, phases ...string) string {
 // wantOnlyPrimary checks that the primary pods respond to all calls, with this version.
 func (c *cluster) wantOnlyPrimary(t *testing.T, caller *corev1.Pod, version string) {
 	t.Helper()
-	l := c.startPodserver(t, caller, "call", "post://payments:80?rate=100")
-	l.awaitCalls(t, 100)
-	for _, call := range l.wantAnswered(t) {
+	l := load.Call(t, c.enterPod(caller), "post://payments:80?rate=100")
+	l.AwaitCalls(t, 100)
+	for _, call := range l.Stop(t, load.Want{}).Calls {
 		if call.Version != version || !isPrimary(call.Pod) {
 			t.Fatalf("a call has not reached the primary with %s: %+v", version, call)
 		}

@@ -9,6 +9,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
@@ -82,7 +83,7 @@ func TestRecreated(t *testing.T) {
 	object := c.endpointUIDs(t, namespace)
 	logChecked(t, "%s was recreated (%s -> %s) beside its old sandbox: every view has only the new one", old.Name, old.Status.PodIP, recreated[0].Status.PodIP)
 
-	var loads []*load
+	var loads load.Group
 	log := c.followLog(t, &recreated[0])
 	for i := range callers {
 		path := fmt.Sprint("load-", i)
@@ -103,10 +104,7 @@ func TestRecreated(t *testing.T) {
 		if tally := c.sendRequests(t, &callers[i], append([]string{"-n", "20"}, urls...)...); !slices.Equal(sortedKeys(tally.Answers), want) {
 			t.Errorf("%s: got %v, want %v", callers[i].Name, tally.Answers, want)
 		}
-		tally := loads[i].stop(t)
-		if !slices.Equal(sortedKeys(tally.Answers), want) {
-			t.Errorf("%s: during the late DEL got %v, want %v", callers[i].Name, tally.Answers, want)
-		}
+		tally := loads[i].Stop(t, load.Want{From: []string{string(recreated[0].UID) + ":8080", string(recreated[0].UID) + ":9090"}})
 		logChecked(t, "%s: %d requests during the old sandbox's DEL, all answered by the new pod", callers[i].Name, tally.Requests)
 	}
 	if got := c.endpointUIDs(t, namespace); !slices.Equal(got, object) {

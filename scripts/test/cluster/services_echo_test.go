@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/portolan-mesh/portolan/scripts/harness/answer"
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
@@ -137,17 +138,6 @@ func listServers(pods []corev1.Pod, port int) []string {
 	return all
 }
 
-// wantAnswered stops a `podserver call`, fails the test unless all calls have succeeded, and returns them.
-func (l *load) wantAnswered(t *testing.T) []answer.Call {
-	t.Helper()
-	calls := l.stopCalls(t)
-	failed := slices.DeleteFunc(slices.Clone(calls), func(c answer.Call) bool { return c.Outcome == answer.Answered })
-	if len(failed) > 0 || len(calls) == 0 {
-		t.Errorf("%s: %d of %d calls failed: %+v", l.name, len(failed), len(calls), failed[:min(len(failed), 5)])
-	}
-	return calls
-}
-
 // echoApp is the smallest application that uses the mesh for Kubernetes Services: the pods of the Service echo, which
 // call each other.
 type echoApp struct {
@@ -180,23 +170,17 @@ func (e echoApp) startLoad(t *testing.T) (stop func()) {
 	t.Helper()
 	pods := e.awaitTransport(t, mutualTLS)
 	packets := startCapture(t)
-	loads := make([]*load, len(pods))
+	loads := make(load.Group, len(pods))
 	for i := range pods {
 		other := pods[(i+1)%len(pods)].Status.PodIP
-		loads[i] = e.startPodserver(t, &pods[i], "call", "post://echo?rate=4", "post://echo?rate=4&fresh=true", "tcp://echo:7000?rate=1",
+		loads[i] = load.Call(t, e.enterPod(&pods[i]), "post://echo?rate=4", "post://echo?rate=4&fresh=true", "tcp://echo:7000?rate=1",
 			"tcp://echo:7000?rate=10&hold=1h&every=1s&calls=4", "tcp://"+other+":7000?rate=1&hold=1h&every=1s&calls=1")
 	}
-	for _, l := range loads {
-		l.awaitCalls(t, 10)
-	}
+	loads.AwaitCalls(t, 10)
 	return func() {
 		t.Helper()
-		for _, l := range loads {
-			l.awaitCalls(t, 10)
-		}
-		for _, l := range loads {
-			l.wantAnswered(t)
-		}
+		loads.AwaitCalls(t, 10)
+		loads.Stop(t, load.Want{})
 		packets.wantOnly(t, 0, pods, pods, mutualTLS)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/portolan-mesh/portolan/scripts/harness/answer"
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
@@ -127,13 +128,13 @@ func TestServiceFirstEndpoint(t *testing.T) {
 		}
 	}
 	packets := startCapture(t)
-	retries := echo.startPodserver(t, caller, "call", "tcp://late:7000?rate=50&open=1")
-	retries.awaitCalls(t, 1)
+	retries := load.Call(t, echo.enterPod(caller), "tcp://late:7000?rate=50&open=1")
+	retries.AwaitCalls(t, 1)
 	echo.apply(t, namespace, renderPod("late", "late", "node2", renderContainer("tcp:7000", "")))
 	servers, callers := echo.awaitPods(t, namespace, "app=late", 1), []corev1.Pod{*caller}
 	wait.Within(t, waitTimeout, func() string { return packets.describeUnreached(0, callers, servers, mutualTLS) })
-	retries.awaitCalls(t, 100)
-	calls := retries.stopCalls(t)
+	retries.AwaitCalls(t, 100)
+	calls := retries.Stop(t, load.Want{Failures: map[string]int{string(answer.Refused): load.Unlimited}}).Calls
 	packets.wantOnly(t, 0, callers, servers, mutualTLS)
 	first := slices.IndexFunc(calls, func(c answer.Call) bool { return c.Outcome != answer.Refused })
 	if first < 0 {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/scripts/harness/answer"
 	"github.com/portolan-mesh/portolan/scripts/harness/expect"
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
@@ -76,9 +77,9 @@ func rollOutTargetPorts(t *testing.T, namespace string, o rolloutOptions) *expec
 	}
 	packets := startCapture(t)
 	clusterIP := c.kubectl(t, "-n", namespace, "get", "service", "payments", "-o", "jsonpath={.spec.clusterIP}")
-	loads := make([]*load, len(callers))
+	loads := make(load.Group, len(callers))
 	for i := range callers {
-		loads[i] = c.startPodserver(t, &callers[i], append([]string{"call"}, listServiceTargets(clusterIP)...)...)
+		loads[i] = load.Call(t, c.enterPod(&callers[i]), listServiceTargets(clusterIP)...)
 	}
 	for _, next := range o.releases[1:] {
 		rollOut(next)
@@ -90,10 +91,7 @@ func rollOutTargetPorts(t *testing.T, namespace string, o rolloutOptions) *expec
 	changed := time.Now()
 	const window = staleWindow + sliceSeconds*time.Second
 	time.Sleep(window + rolloutInterval)
-	var calls []answer.Call
-	for _, l := range loads {
-		calls = append(calls, l.stopCalls(t)...)
-	}
+	calls := loads.Stop(t, load.Want{AnyFailure: true}).Calls
 	packets.wantOnly(t, 0, callers, servers, mutualTLS)
 	spans, err := observer.recordedSpans()
 	if err != nil {

@@ -15,6 +15,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/portolan-mesh/portolan/scripts/harness/answer"
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
@@ -140,20 +141,15 @@ func startShop(t *testing.T, namespace string) *shop {
 
 // startCalls starts `podserver call` in the stores and the outsider, and waits until each has made some calls. targets
 // returns a caller's targets. The names of Services must be followed by suffix, and peer is a raw TCP server.
-func (s *shop) startCalls(t *testing.T, targets func(suffix, peer string) []string) []*load {
+func (s *shop) startCalls(t *testing.T, targets func(suffix, peer string) []string) load.Group {
 	t.Helper()
-	start := func(caller *corev1.Pod, all ...[]string) *load {
-		return s.startPodserver(t, caller, append([]string{"call"}, slices.Concat(all...)...)...)
+	loads := load.Group{
+		load.Call(t, s.enterPod(&s.stores[0]), targets("", "store-1.store")...),
+		load.Call(t, s.enterPod(&s.stores[1]), targets("", "store-0.store")...),
+		load.Call(t, s.enterPod(&s.stores[1]), targets("", s.outsider.Status.PodIP)...),
+		load.Call(t, s.enterPod(s.outsider), targets("."+s.namespace, "store-1.store."+s.namespace)...),
 	}
-	loads := []*load{
-		start(&s.stores[0], targets("", "store-1.store")),
-		start(&s.stores[1], targets("", "store-0.store")),
-		start(&s.stores[1], targets("", s.outsider.Status.PodIP)),
-		start(s.outsider, targets("."+s.namespace, "store-1.store."+s.namespace)),
-	}
-	for _, l := range loads {
-		l.awaitCalls(t, 8)
-	}
+	loads.AwaitCalls(t, 8)
 	return loads
 }
 
@@ -192,11 +188,7 @@ func (s *shop) startSteadyLoad(t *testing.T) (stop func()) {
 		if err := <-result; err != nil {
 			t.Errorf("a new connection to PostgreSQL: %v", err)
 		}
-		calls := 0
-		for _, l := range loads {
-			calls += len(l.wantAnswered(t))
-		}
-		logChecked(t, "all %d calls over new connections have succeeded", calls)
+		logChecked(t, "all %d calls over new connections have succeeded", loads.Stop(t, load.Want{}).Requests)
 	}
 }
 
@@ -221,9 +213,10 @@ func (s *shop) holdConnections(t *testing.T) (stop func()) {
 			t.Errorf("the PostgreSQL session was %q, and is %q, %v", before, after, err)
 		}
 		for _, l := range loads {
-			dialed := slices.DeleteFunc(l.wantAnswered(t), func(c answer.Call) bool { return !c.Dialed })
+			got := l.Stop(t, load.Want{})
+			dialed := slices.DeleteFunc(got.Calls, func(c answer.Call) bool { return !c.Dialed })
 			if len(dialed) != 1 {
-				t.Errorf("%s needed %d HTTP connections, want 1: %+v", l.name, len(dialed), dialed)
+				t.Errorf("%s needed %d HTTP connections, want 1: %+v", got.Name, len(dialed), dialed)
 			}
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
@@ -39,14 +40,14 @@ func TestStaticPod(t *testing.T) {
 	c.apply(t, namespace, clients)
 	callers := c.awaitPods(t, namespace, "app=client", nodes)
 	c.awaitServing(t, namespace, "fixed", 1)
-	var loads []*load
+	var loads load.Group
 	for i := range callers {
 		loads = append(loads, c.startLoad(t, &callers[i], scaleRate(50), "http://fixed.static.aether.internal/", "http://fixed.static.aether.internal:9090/"))
 	}
 	mirror := c.awaitMirrorPod(t, namespace, name, "")
 	c.kubectl(t, "-n", namespace, "delete", "pod", name, "--grace-period=0", "--force")
 	c.awaitMirrorPod(t, namespace, name, mirror)
-	stopLoads(t, callers, loads)
+	loads.Stop(t, load.Want{})
 	if endpoints, err := c.listEndpoints(t.Context(), namespace); err != nil || len(endpoints) != 1 || endpoints[0].OwnerReferences[0].Kind != "Node" {
 		t.Errorf("endpoints %v, %v", endpoints, err)
 	}

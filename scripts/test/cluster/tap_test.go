@@ -2,10 +2,8 @@ package cluster
 
 import (
 	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -14,6 +12,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
+	"github.com/portolan-mesh/portolan/scripts/harness/programtest"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
@@ -73,8 +72,8 @@ func TestTap(t *testing.T) {
 	}
 	c.awaitTapPorts(t, servers)
 	paths, methods := user.startTap(t, "-n", shop, "ds/payments", "--failed"), user.startTap(t, "-n", shop, "svc/payments", "--failed", "--port=9090")
-	for _, tap := range []runningTap{paths, methods} {
-		tap.awaitOutput(t, `(?s)(: watching.*){2}`, func() {})
+	for _, tap := range []*programtest.Program{paths, methods} {
+		wait.Output(t, waitTimeout, tap.Log, `(?s)(: watching.*){2}`)
 	}
 	// podserver does not implement Refund. The calls are repeated until the Service has endpoints.
 	call := func() {
@@ -82,21 +81,24 @@ func TestTap(t *testing.T) {
 		_ = c.inPod(t.Context(), web, "grpc", "payments:9090").Run()
 		_ = c.inPod(t.Context(), web, "grpc", "-method=/shop.Payments/Refund", "payments:9090").Run()
 	}
-	found := paths.awaitOutput(t, `in tap-shop/default -> payments-\w+:8080 GET /status/500 500`, call) +
-		methods.awaitOutput(t, `in tap-shop/default -> payments-\w+:9090 gRPC /shop.Payments/Refund Unimplemented`, call)
+	for tap, pattern := range map[*programtest.Program]string{
+		paths:   `in tap-shop/default -> payments-\w+:8080 GET /status/500 500`,
+		methods: `in tap-shop/default -> payments-\w+:9090 gRPC /shop.Payments/Refund Unimplemented`,
+	} {
+		wait.Output(t, waitTimeout, func() string { call(); return tap.Log() }, pattern)
+	}
+	found := paths.Log() + methods.Log()
 	// A call that timed out has failed, so it may appear without its status.
 	if strings.Contains(found, "/orders 200") || strings.Contains(found, "Health/Check OK") {
 		t.Errorf("--failed printed successful calls:\n%s", found)
 	}
 
-	if err := paths.Process.Signal(syscall.SIGINT); err != nil {
-		t.Fatal(err)
-	}
+	paths.Signal(t, syscall.SIGINT)
 	if err := paths.Wait(); err != nil {
 		t.Errorf("after Ctrl-C: %v", err)
 	}
 	c.kubectl(t, "-n", shop, "delete", "--wait=false", "ds/payments")
-	methods.awaitOutput(t, `(?s)(: the pod has terminated.*){2}`, func() {})
+	wait.Output(t, waitTimeout, methods.Log, `(?s)(: the pod has terminated.*){2}`)
 	if err := methods.Wait(); err != nil {
 		t.Errorf("after the pods' deletion: %v", err)
 	}
@@ -149,40 +151,7 @@ func (u limitedUser) newCommand(t *testing.T, args ...string) *exec.Cmd {
 	return u.cluster.portolanCommand(t.Context(), t, append([]string{"tap", "--kubeconfig=" + u.kubeconfig}, args...)...)
 }
 
-// runningTap is a running `kubectl portolan tap`.
-type runningTap struct {
-	*exec.Cmd
-
-	// path is the file with both of its outputs.
-	path string
-}
-
-func (u limitedUser) startTap(t *testing.T, args ...string) runningTap {
+func (u limitedUser) startTap(t *testing.T, args ...string) *programtest.Program {
 	t.Helper()
-	out, err := os.CreateTemp(t.TempDir(), "tap")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer out.Close()
-	tap := runningTap{u.newCommand(t, args...), out.Name()}
-	tap.Stdout, tap.Stderr = out, out
-	if err := tap.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = tap.Wait() }) // the test's context has stopped it
-	return tap
-}
-
-// awaitOutput calls provoke until the output matches a regular expression, and returns the output.
-func (r runningTap) awaitOutput(t *testing.T, pattern string, provoke func()) (text string) {
-	t.Helper()
-	wait.Within(t, waitTimeout, func() string {
-		raw, err := os.ReadFile(r.path)
-		if text = string(raw); !regexp.MustCompile(pattern).MatchString(text) {
-			provoke()
-			return fmt.Sprintf("the output does not match %s (%v):\n%s", pattern, err, text)
-		}
-		return ""
-	})
-	return text
+	return programtest.StartCommand(t, u.newCommand(t, args...))
 }

@@ -2,10 +2,9 @@ package federation
 
 import (
 	"fmt"
-	"sync"
 	"testing"
 
-	"github.com/portolan-mesh/portolan/scripts/harness/meshes"
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 )
 
@@ -14,25 +13,23 @@ import (
 // lasts longer than a connection is reused.
 func TestIngressHandover(t *testing.T) {
 	p := startPair(t, 1)
-	call := func(client *meshes.Pod, port int, query string, flags ...string) {
-		got, err := client.Get(t.Context(), append(flags, fmt.Sprintf("http://%s:%d/?%s", payments, port, query))...)
-		if err != nil {
-			t.Error(err)
-		}
-		checkResponses(t, got, "payments", port)
+	callOnce := func(port int) {
+		load.Get(t, p.client, "-n", "1", fmt.Sprintf("http://%s:%d/", payments, port)).Stop(t, fromService("payments", port))
 	}
 	// This client has another identity, so it does not reuse the idle connections.
 	busy := addPod(t, p.Consumer, node.PodSpec{Name: "busy", Annotations: map[string]string{"endpoint.aether.io/ports": "none"}})
-	var calls sync.WaitGroup
+	loads := map[int]load.Group{}
 	for _, port := range []int{8080, 9090} {
-		call(p.client, port, "") // leaves an idle connection
-		calls.Go(func() { call(busy, port, "", "-rate", "5", "-duration", "63s") })
-		calls.Go(func() { call(busy, port, "hold=63s", "-timeout", "2m") })
+		callOnce(port) // leaves an idle connection
+		url := fmt.Sprintf("http://%s:%d/", payments, port)
+		loads[port] = load.Group{load.Get(t, busy, "-rate", "5", "-duration", "63s", url), load.Get(t, busy, "-n", "1", "-timeout", "2m", url+"?hold=63s")}
 	}
 	if err := p.Owner.ReplaceEnvoy(t.Context()); err != nil {
 		t.Error(err)
 	}
-	calls.Wait()
-	call(p.client, 8080, "")
-	call(p.client, 9090, "")
+	for port, group := range loads {
+		group.Stop(t, fromService("payments", port))
+	}
+	callOnce(8080)
+	callOnce(9090)
 }

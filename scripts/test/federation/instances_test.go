@@ -18,6 +18,7 @@ import (
 
 	federationv1alpha1 "github.com/portolan-mesh/portolan/api/federation/v1alpha1"
 	hamlettypes "github.com/portolan-mesh/portolan/api/hamlet/types/v1alpha2"
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/meshes"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
@@ -64,12 +65,12 @@ func TestInstances(t *testing.T) {
 			t.Fatal(err)
 		}
 		stream.echo(t, "before")
-		finish := startLoad(t, p.client, "-c", "4", "-rate", "50", "http://"+ledger+":8080/")
+		requests := load.Get(t, p.client, "-c", "4", "-rate", "50", "http://"+ledger+":8080/")
 		export(others)
 		p.awaitResponse(t, "503", "http://"+ledger+":9090/")
 		p.awaitNXDomain(t, "p9090."+ledger)
 		stream.echo(t, "after")
-		checkResponses(t, finish(), "ledger", 8080)
+		requests.Stop(t, fromService("ledger", 8080))
 	})
 	t.Run("names come and go together", func(t *testing.T) {
 		export()
@@ -184,11 +185,7 @@ func (p testPair) findCalledIngresses(t *testing.T, name string, port int, url s
 		t.Fatal(err)
 	}
 	service, _, _ := strings.Cut(name, ".")
-	got, err := p.client.Get(t.Context(), "-c", "8", "-n", "200", url)
-	if err != nil {
-		t.Fatal(err)
-	}
-	checkResponses(t, got, service, port)
+	load.Get(t, p.client, "-c", "8", "-n", "200", url).Stop(t, fromService(service, port))
 	after, err := p.Owner.Accepted(ingress)
 	if err != nil {
 		t.Fatal(err)

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/meshes"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
@@ -31,7 +32,7 @@ func TestRegistrarRestarts(t *testing.T) {
 	if got, err := p.client.Curl(ctx, "http://"+payments+"/"); err != nil || got.String() != "200 payments-1:8080" {
 		t.Errorf("got %v, %v", got, err)
 	}
-	finish := startLoad(t, p.client, "-c", "4", "-rate", "50", "http://"+payments+"/")
+	requests := load.Get(t, p.client, "-c", "4", "-rate", "50", "http://"+payments+"/")
 	awaitSynced(t, p.Consumer, "mesh-a")
 	before := readChangeMarkers(t, p.Consumer)
 	restart := func(m *meshes.Mesh) func() error {
@@ -62,7 +63,7 @@ func TestRegistrarRestarts(t *testing.T) {
 		callH2() // over a new connection, after a new DNS lookup
 	}
 	awaitSynced(t, p.Consumer, "mesh-a")
-	checkResponses(t, finish(), "payments", 8080)
+	requests.Stop(t, fromService("payments", 8080))
 }
 
 // awaitSynced waits until the mesh's session with a peer is synced.
@@ -116,9 +117,9 @@ func TestLinkCut(t *testing.T) {
 	ctx := t.Context()
 	addPod(t, p.Consumer, newServerSpec("local-1", "payments"))
 	waitHealthy(t, p.Consumer, 1)
-	finish := startLoad(t, p.client, "-c", "4", "-rate", "50", "http://payments.shop.mesh-b.example/")
+	requests := load.Get(t, p.client, "-c", "4", "-rate", "50", "http://payments.shop.mesh-b.example/")
 
-	finishCut := startLoad(t, p.client, "-c", "4", "-rate", "10", "-timeout", "2s", "http://"+payments+"/")
+	acrossLink := load.Get(t, p.client, "-c", "4", "-rate", "10", "-timeout", "2s", "http://"+payments+"/")
 	begin := p.cutLink(t, cut, func() {})
 	wait.Within(t, waitTimeout, func() string {
 		got, err := p.client.Curl(ctx, "--max-time", "2", "http://"+payments+"/")
@@ -128,7 +129,7 @@ func TestLinkCut(t *testing.T) {
 		return ""
 	})
 	t.Logf("%v after the link was back, calls succeeded", time.Since(begin).Round(time.Millisecond))
-	for got := range finishCut().Answers {
+	for got := range acrossLink.Stop(t, load.Want{AnyFailure: true}).Answers {
 		if strings.HasPrefix(got, "200") && got != "200 payments-1:8080" {
 			t.Errorf("during the cut: %s", got)
 		}
@@ -147,7 +148,7 @@ func TestLinkCut(t *testing.T) {
 		return ""
 	})
 	t.Logf("%v after the link was back, the withdrawn service was gone", time.Since(begin).Round(time.Second))
-	checkResponses(t, finish(), "local", 8080)
+	requests.Stop(t, fromService("local", 8080))
 }
 
 // cutLink takes the link down for the given duration, calls the function meanwhile, and checks that the imported

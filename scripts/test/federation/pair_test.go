@@ -2,16 +2,13 @@ package federation
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"os"
-	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
 	federationv1alpha1 "github.com/portolan-mesh/portolan/api/federation/v1alpha1"
-	"github.com/portolan-mesh/portolan/scripts/harness/answer"
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/meshes"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/repo"
@@ -103,43 +100,7 @@ const (
 	responseTimeout = 30 * time.Second
 )
 
-// startLoad sends requests from the pod until finish is called, which returns the responses.
-func startLoad(t *testing.T, from *meshes.Pod, args ...string) (finish func() answer.Tally) {
-	t.Helper()
-	cmd := from.Command(t.Context(), append([]string{filepath.Join(repo.Path("bin"), "podserver"), "get", "-until-eof"}, args...)...)
-	var out strings.Builder
-	cmd.Stdout, cmd.Stderr = &out, os.Stderr
-	in, err := cmd.StdinPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	return func() answer.Tally {
-		t.Helper()
-		_ = in.Close()
-		if err := cmd.Wait(); err != nil {
-			t.Fatal(err)
-		}
-		var tally answer.Tally
-		if err := json.Unmarshal([]byte(out.String()), &tally); err != nil {
-			t.Fatalf("the load printed %q: %v", out.String(), err)
-		}
-		return tally
-	}
-}
-
-// checkResponses fails the test unless every response is a 200 from the given port of a pod of the service.
-func checkResponses(t *testing.T, got answer.Tally, service string, port int) {
-	t.Helper()
-	for from, count := range got.Answers {
-		if !strings.HasPrefix(from, "200 "+service+"-") || !strings.HasSuffix(from, fmt.Sprintf(":%d", port)) {
-			t.Errorf("%d x %s", count, from)
-		}
-	}
-	if got.Requests == 0 {
-		t.Error("no request was sent")
-	}
-	t.Logf("%d requests, the slowest in %d ms: %v", got.Requests, got.MaxMillis, got.Answers)
+// fromService requires a response from this port of a service's pods to every call.
+func fromService(service string, port int) load.Want {
+	return load.Want{From: []string{fmt.Sprintf("%s-*:%d", service, port)}}
 }

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/portolan-mesh/portolan/scripts/harness/answer"
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 )
 
 // While the owner replaces its pods one by one, HTTP/2 requests from the other mesh succeed, and none reaches a
@@ -14,11 +14,7 @@ func TestRollout(t *testing.T) {
 	url := "http://" + payments + ":9090/"
 
 	// A connection carries 1,000 requests to a single pod, so this opens at least ten connections.
-	got, err := p.client.Get(t.Context(), "-h2", "-c", "16", "-n", "10000", url)
-	if err != nil {
-		t.Fatal(err)
-	}
-	checkResponses(t, got, "payments", 9090)
+	got := load.Get(t, p.client, "-h2", "-c", "16", "-n", "10000", url).Stop(t, fromService("payments", 9090))
 	for _, pod := range []string{"payments-1", "payments-2"} {
 		if share := got.Answers["200 "+pod+":9090"]; share < got.Requests/10 {
 			t.Errorf("%s got %d of %d requests", pod, share, got.Requests)
@@ -29,16 +25,8 @@ func TestRollout(t *testing.T) {
 	if testing.Short() {
 		requests = 2500
 	}
-	type result struct {
-		answer.Tally
-		error
-	}
-	done := make(chan result, 1)
-	go func() {
-		got, err := p.client.Get(t.Context(), "-h2", "-c", "16", "-rate", "300", "-n", fmt.Sprint(requests), url)
-		done <- result{got, err}
-	}()
-	for i := 3; ; i++ {
+	during := load.Get(t, p.client, "-h2", "-c", "16", "-rate", "300", "-n", fmt.Sprint(requests), url)
+	for i := 3; during.Running(); i++ {
 		p.pods = append(p.pods, addPod(t, p.Owner, newServerSpec(fmt.Sprintf("payments-%d", i), "payments")))
 		waitHealthy(t, p.Owner, 3)
 		former := p.pods[0]
@@ -49,18 +37,8 @@ func TestRollout(t *testing.T) {
 		successor := newServerSpec(fmt.Sprintf("ledger-%d", i), "ledger")
 		successor.IP = former.IP
 		addPod(t, p.Owner, successor)
-		select {
-		case got := <-done:
-			if got.error != nil {
-				t.Fatal(got.error)
-			}
-			checkResponses(t, got.Tally, "payments", 9090)
-			t.Logf("%d pods were replaced", i-2)
-			if len(got.Answers) < 3 { // there were two pods before
-				t.Errorf("no new pod got requests")
-			}
-			return
-		default:
-		}
+	}
+	if got := during.Stop(t, fromService("payments", 9090)); len(got.Answers) < 3 { // there were two pods before
+		t.Errorf("no new pod got requests: %v", got.Answers)
 	}
 }

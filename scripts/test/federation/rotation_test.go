@@ -3,20 +3,14 @@ package federation
 import (
 	"context"
 	"encoding/base64"
-	"encoding/json"
-	"errors"
 	"io"
 	"net"
 	"net/http"
 	"regexp"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 
-	"github.com/portolan-mesh/portolan/scripts/harness/answer"
-	"github.com/portolan-mesh/portolan/scripts/harness/meshes"
-	"github.com/portolan-mesh/portolan/scripts/harness/repo"
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
@@ -28,7 +22,8 @@ func TestCARotation(t *testing.T) {
 		return p.Owner.Registrar(t.Context(), append([]string{"ca", "rotate", "--admin-socket=/run/portolan/admin.sock"}, args...)...)
 	}
 	// Each raw TCP connection has its own handshake. HTTP requests would share a connection between the meshes.
-	stop := startCalls(t, p.client, "tcp://"+payments+":5432?rate=10", "http://"+payments+":8080?rate=10&fresh=true")
+	calls := load.Call(t, p.client, "tcp://"+payments+":5432?rate=10", "http://"+payments+":8080?rate=10&fresh=true")
+	calls.AwaitCalls(t, 10)
 
 	_, err := rotate()
 	if err == nil || !strings.Contains(err.Error(), "exit status 2") || !strings.Contains(err.Error(), "must trust the new root before it is used: mesh-b") {
@@ -55,7 +50,8 @@ func TestCARotation(t *testing.T) {
 		t.Fatal(err)
 	}
 	awaitSynced(t, p.Consumer, "mesh-a")
-	stop()
+	calls.AwaitCalls(t, 10)
+	calls.Stop(t, load.Want{})
 }
 
 // copyRoots gives the owner's roots to the consumer, and waits until its Envoy has them.
@@ -80,43 +76,4 @@ func copyRoots(t *testing.T, p testPair, count int) {
 		dump, _ := io.ReadAll(response.Body)
 		return strings.Contains(string(dump), `"`+base64.StdEncoding.EncodeToString([]byte(peer.Roots))+`"`)
 	})
-}
-
-// startCalls runs `podserver call` in a pod, and returns after the first calls. stop fails the test unless all have succeeded.
-func startCalls(t *testing.T, from *meshes.Pod, targets ...string) (stop func()) {
-	t.Helper()
-	cmd := from.Command(t.Context(), append([]string{repo.Path("bin/podserver"), "call"}, targets...)...)
-	in, errIn := cmd.StdinPipe()
-	out, errOut := cmd.StdoutPipe()
-	if err := errors.Join(errIn, errOut, cmd.Start()); err != nil {
-		t.Fatal(err)
-	}
-	var count atomic.Int64
-	var failed []answer.Call
-	var reading sync.WaitGroup
-	reading.Go(func() {
-		for decoder := json.NewDecoder(out); ; count.Add(1) {
-			var call answer.Call
-			if decoder.Decode(&call) != nil {
-				return
-			}
-			if call.Outcome != answer.Answered {
-				failed = append(failed, call)
-			}
-		}
-	})
-	awaitMore := func() {
-		want := count.Load() + 10
-		wait.Until(t, "more calls", func() bool { return count.Load() >= want })
-	}
-	awaitMore()
-	return func() {
-		awaitMore()
-		_ = in.Close()
-		reading.Wait()
-		if err := cmd.Wait(); err != nil || len(failed) > 0 {
-			t.Errorf("%d of %d calls failed: %+v (%v)", len(failed), count.Load(), failed, err)
-		}
-		t.Logf("%d calls", count.Load())
-	}
 }

@@ -1,8 +1,6 @@
 package multicluster
 
 import (
-	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -15,7 +13,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/portolan-mesh/portolan/scripts/harness/answer"
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 	"github.com/portolan-mesh/portolan/scripts/lab"
 )
@@ -66,33 +64,14 @@ func (c cluster) startLoad(t *testing.T, to cluster) (finish func()) {
 	// Use containerd directly, because kubectl exec exits if the API server hangs for a minute.
 	container := c.kubectl(t, "", "-n", "shop", "get", "pods", "-l", "app=client", "-o", "jsonpath={.items[0].status.containerStatuses[0].containerID}")
 	ctr := []string{c.Script(), "node", "1", "ctr", "-n", "k8s.io", "task", "exec", "--exec-id=load", strings.TrimPrefix(container, "containerd://")}
-	cmd := c.Command(t.Context(), append(ctr, calls...)...)
-	var stdout, stderr bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &stdout, &stderr
-	stdin, err := cmd.StdinPipe()
-	if err == nil {
-		err = cmd.Start()
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	requests := load.Start(t, c.name+" calls "+to.name, c.Command(t.Context(), append(ctr, calls...)...))
 	wait.For(t, func() string { // the load must start before the disruption
 		_, err := findProcess(func(args string) bool { return strings.HasPrefix(args, strings.Join(calls, " ")+" ") })
 		return errorText(err)
 	})
 	return func() {
 		t.Helper()
-		_ = stdin.Close()
-		err := cmd.Wait()
-		var tally answer.Tally
-		if json.Unmarshal(stdout.Bytes(), &tally) != nil {
-			t.Fatalf("%s: %v: %s%s", c.name, err, stdout.String(), stderr.String())
-		}
-		http, h2 := tally.Answers["200 "+to.name+":8080"], tally.Answers["200 "+to.name+":9090"]
-		if http == 0 || h2 == 0 || http+h2 != tally.Requests {
-			t.Errorf("%s calls %s %d times: %v", c.name, to.name, tally.Requests, tally.Answers)
-		}
-		t.Logf("%s called %s %d times, in at most %d ms", c.name, to.name, tally.Requests, tally.MaxMillis)
+		requests.Stop(t, load.Want{From: []string{to.name + ":8080", to.name + ":9090"}})
 	}
 }
 

@@ -1,8 +1,6 @@
 package node
 
 import (
-	"context"
-	"encoding/json"
 	"fmt"
 	"strings"
 	"sync"
@@ -11,7 +9,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/portolan-mesh/portolan/scripts/harness/answer"
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
@@ -86,29 +84,6 @@ func restartEnvoy(t *testing.T, n *node.Node) {
 	}
 }
 
-// startRequestStream sends requests from the pod until the test calls the returned function, which returns the
-// responses.
-func startRequestStream(t *testing.T, from *node.Pod, n *node.Node, name string, args ...string) func() answer.Tally {
-	t.Helper()
-	p, err := from.Start(name, append([]string{n.Binary("podserver"), "get", "-duration", "10m"}, args...)...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return func() answer.Tally {
-		t.Helper()
-		ctx, cancel := context.WithTimeout(t.Context(), readyTimeout)
-		defer cancel()
-		if err := p.Stop(ctx); err != nil {
-			t.Fatal(err)
-		}
-		var tally answer.Tally
-		if err := json.Unmarshal([]byte(p.LogTail(1)), &tally); err != nil {
-			t.Fatalf("read the tally of %s, %q: %v", name, p.Log(), err)
-		}
-		return tally
-	}
-}
-
 // The default port changes and changes back as pods are added and deleted, under 3 x 200
 // requests a second and with delayed xDS responses. No request fails, a request for an
 // explicit port never reaches another port, and after each change no cluster has the
@@ -129,33 +104,20 @@ func TestDefaultPortChange(t *testing.T) {
 	waitRoutes(t, n)
 
 	const rate = 200
-	flags := []string{"-rate", fmt.Sprint(rate), "-c", "8"}
-	streams := []struct {
-		url    string
-		answer map[string]bool // ports
-		finish func() answer.Tally
-	}{
-		{url: "http://payments.aether.internal/", answer: map[string]bool{"8080": true, "9090": true}},
-		{url: "http://payments.aether.internal:8080/", answer: map[string]bool{"8080": true}},
-		{url: "http://payments.default.aether.internal:9090/", answer: map[string]bool{"9090": true}},
-	}
-	for i := range streams {
-		streams[i].finish = startRequestStream(t, client, n, fmt.Sprintf("stream-%d", i), append(flags, streams[i].url)...)
+	const bare = "payments.aether.internal"
+	servers := map[*load.Load][]string{}
+	for url, from := range map[string][]string{
+		"http://" + bare + "/":                          {"*:8080", "*:9090"},
+		"http://" + bare + ":8080/":                     {"*:8080"},
+		"http://payments.default.aether.internal:9090/": {"*:9090"},
+	} {
+		servers[load.Get(t, client, "-rate", fmt.Sprint(rate), "-c", "8", url)] = from
 	}
 	portless := func(want string) {
 		t.Helper()
-		got, err := client.Get(t.Context(), "-n", "20", streams[0].url, "http://payments.default.aether.internal/")
-		if err != nil {
-			t.Fatal(err)
-		}
-		for what := range got.Answers {
-			if !strings.HasPrefix(what, "200 ") || !strings.HasSuffix(what, ":"+want) {
-				t.Errorf("without a port, while %s is the default: %v", want, got.Answers)
-			}
-		}
+		load.Get(t, client, "-n", "20", "http://"+bare+"/", "http://payments.default.aether.internal/").Stop(t, load.Want{From: []string{"*:" + want}})
 	}
 
-	const bare = "payments.aether.internal"
 	awaitClusters(t, n, bare, bare+":9090")
 	portless("8080")
 	// Now two of three pods declare 9090.
@@ -170,21 +132,8 @@ func TestDefaultPortChange(t *testing.T) {
 	awaitClusters(t, n, bare, bare+":9090")
 	portless("8080")
 
-	for _, s := range streams {
-		tally := s.finish()
-		ports := make(map[string]bool)
-		for what, count := range tally.Answers {
-			from, ok := strings.CutPrefix(what, "200 ")
-			_, port, _ := strings.Cut(from, ":")
-			if !ok || !s.answer[port] {
-				t.Errorf("%s: %d x %s", s.url, count, what)
-			}
-			ports[port] = true
-		}
-		if len(ports) != len(s.answer) || tally.Requests < rate {
-			t.Errorf("%s: %d requests, ports %v: want at least %d requests and answers of %v", s.url, tally.Requests, ports, rate, s.answer)
-		}
-		t.Logf("%s: %d requests, the slowest took %d ms", s.url, tally.Requests, tally.MaxMillis)
+	for l, from := range servers {
+		l.Stop(t, load.Want{From: from, MinCalls: rate})
 	}
 }
 
@@ -209,17 +158,13 @@ func TestRetryDuringDefaultPortChange(t *testing.T) {
 	})
 	inPod(t, pods[1], "nft", "add table inet silent; add chain inet silent in { type filter hook prerouting priority -400; }; "+
 		"add rule inet silent in tcp dport 15008 tcp flags syn counter drop")
-	finish := startRequestStream(t, client, n, "requests", "-rate", "50", "-c", "4", "http://"+bare+":8080/")
+	requests := load.Get(t, client, "-rate", "50", "-c", "4", "http://"+bare+":8080/")
 	wait.Until(t, "a request waits for the silent pod", func() bool {
 		rules, err := pods[1].Exec(t.Context(), "nft", "list", "table", "inet", "silent")
 		return err == nil && !strings.Contains(rules, "packets 0 ")
 	})
 	must(t, pods[2].Del(t.Context())) // one pod declares each port, so the lower number wins
-	for what, count := range finish().Answers {
-		if !strings.HasPrefix(what, "200 ") {
-			t.Errorf("%d requests got %s", count, what)
-		}
-	}
+	requests.Stop(t, load.Want{})
 }
 
 const (

@@ -1,15 +1,16 @@
 package node
 
 import (
-	"bufio"
 	"html"
+	"os"
 	"os/exec"
 	"regexp"
-	"strings"
 	"testing"
 
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/page"
+	"github.com/portolan-mesh/portolan/scripts/harness/programtest"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
@@ -24,13 +25,9 @@ func TestConsole(t *testing.T) {
 	url := startConsole(t, n)
 	// The calls continue, because rates cover only the last minute.
 	const payments = "http://payments.aether.internal"
-	for name, args := range map[string][]string{
-		"served": {payments + ":8080/"}, "refused": {payments + ":7777/"}, "hanging": {"-timeout", "500ms", payments + ":9090/?hold=1h"},
-	} {
-		if _, err := client.Start(name, append([]string{n.Binary("podserver"), "get", "-duration", "5m", "-rate", "5"}, args...)...); err != nil {
-			t.Fatal(err)
-		}
-	}
+	load.Get(t, client, "-rate", "5", payments+":8080/")
+	load.Get(t, client, "-rate", "5", payments+":7777/")
+	load.Get(t, client, "-rate", "5", "-timeout", "500ms", payments+":9090/?hold=1h")
 	body := awaitPage(t, url,
 		`default/payments 8080 http 1/1 1 [0-9.]+/s none [0-9.]+ m?s [0-9.]+ m?s anyone`,
 		`default/client → default/payments:7777 (no such port|no pod serves this name and port)`,
@@ -65,21 +62,6 @@ func awaitPage(t *testing.T, url string, patterns ...string) (body string) {
 func startConsole(t *testing.T, n *node.Node) string {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), n.Binary("registrar"), "console", "--node", "--address=127.0.0.1:0")
-	out, err := cmd.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		_ = cmd.Process.Kill()
-		_ = cmd.Wait()
-	})
-	line, err := bufio.NewReader(out).ReadString('\n')
-	if err != nil {
-		t.Fatal(err)
-	}
-	url, _, _ := strings.Cut(line, " ")
-	return url
+	cmd.Stderr = os.Stderr
+	return wait.Output(t, readyTimeout, programtest.StartCommand(t, cmd).Log, `\Ahttp://\S+/`)
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
@@ -150,7 +151,7 @@ func TestUnknownNamesAreBounded(t *testing.T) {
 	if err != nil || len(found.Addresses) == 0 {
 		t.Fatalf("the address of payments: %+v (%v)", found, err)
 	}
-	served := startRequestStream(t, other, n, "stream", "-rate", "100", "-c", "4", "http://payments.aether.internal/", "http://payments.aether.internal:9090/")
+	served := load.Get(t, other, "-rate", "100", "-c", "4", "http://payments.aether.internal/", "http://payments.aether.internal:9090/")
 
 	random := rand.New(rand.NewPCG(1, 9)) // the same names each time
 	measured := []growth{measureGrowth(t, n, console)}
@@ -213,13 +214,5 @@ func TestUnknownNamesAreBounded(t *testing.T) {
 	if err != nil || reply.String() != "200 late:9090" {
 		t.Errorf("a request without a Host: %s (%v)", reply, err)
 	}
-	tally := served()
-	for what, requests := range tally.Answers {
-		if what != "200 payments-1:8080" && what != "200 payments-1:9090" {
-			t.Errorf("another pod got %d x %s", requests, what)
-		}
-	}
-	if tally.Requests < 100 {
-		t.Errorf("another pod sent only %d requests meanwhile", tally.Requests)
-	}
+	served.Stop(t, load.Want{From: []string{"payments-1:8080", "payments-1:9090"}, MinCalls: 100})
 }

@@ -1,11 +1,11 @@
 package node
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -13,7 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
 
-	"github.com/portolan-mesh/portolan/scripts/harness/answer"
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
@@ -79,23 +79,6 @@ func wantRefused(t *testing.T, n *node.Node, spec node.PodSpec, code uint, words
 	t.Logf("ADD: %s", text)
 }
 
-// awaitLog waits until the process's log has a line with all these words.
-func awaitLog(t *testing.T, p *node.Process, words ...string) {
-	t.Helper()
-	wait.Within(t, readyTimeout, func() string {
-	lines:
-		for line := range strings.Lines(p.Log()) {
-			for _, word := range words {
-				if !strings.Contains(line, word) {
-					continue lines
-				}
-			}
-			return ""
-		}
-		return fmt.Sprintf("the log of %s has no line with %q; it ends with\n%s", p.Name, words, p.LogTail(20))
-	})
-}
-
 // With a full disk, ADD fails with the path and the fix, DEL succeeds, no request fails, and the processes can
 // restart. Once space is available again, everything is stored. No pod is lost, and deleted pods do not reappear.
 func TestDiskFull(t *testing.T) {
@@ -108,7 +91,7 @@ func TestDiskFull(t *testing.T) {
 	if got, err := client.Curl(t.Context(), "http://payments.aether.internal/"); err != nil || got.Status != 200 {
 		t.Fatalf("before: %s (%v)", got, err)
 	}
-	traffic := loadUntil(t, n, client, "http://payments.aether.internal/")
+	traffic := callPayments(t, client)
 	free := fillDisk(t)
 
 	// A small record could still fit into a free page of the file.
@@ -122,8 +105,8 @@ func TestDiskFull(t *testing.T) {
 		t.Errorf("DEL: %v", err)
 	}
 	waitHealthy(t, n, 8080, 1)
-	awaitLog(t, n.DNS, "level=ERROR", stateDir+"/dns.json", "no space left")
-	awaitLog(t, n.Registrar, stateFile, "no space left", "free space")
+	wait.Output(t, readyTimeout, n.DNS.Log, "level=ERROR.*"+stateDir+`/dns\.json.*no space left`)
+	wait.Output(t, readyTimeout, n.Registrar.Log, regexp.QuoteMeta(stateFile)+".*no space left.*free space")
 	traffic()
 
 	// Both processes restart on the full disk and still have their state.
@@ -143,11 +126,11 @@ func TestDiskFull(t *testing.T) {
 	wantPods(t, n, "payments-1", "client")
 	wantRefused(t, n, large, 11, stateFile, "no space left", "free space")
 
-	traffic = loadUntil(t, n, client, "http://payments.aether.internal/")
+	traffic = callPayments(t, client)
 	free()
 	addPod(t, n, large)
 	waitHealthy(t, n, 8080, 2)
-	awaitLog(t, n.DNS, "level=INFO", "table is saved again", stateDir+"/dns.json")
+	wait.Output(t, readyTimeout, n.DNS.Log, "level=INFO.*table is saved again.*"+stateDir+`/dns\.json`)
 	if err := errors.Join(n.Registrar.Kill(), n.StartRegistrar(t.Context()), n.WaitReady(t.Context())); err != nil {
 		t.Fatal(err)
 	}
@@ -168,7 +151,7 @@ func TestReadOnlyState(t *testing.T) {
 		t.Fatalf("before: %s (%v)", got, err)
 	}
 	awaitTable(t, client)
-	traffic := loadUntil(t, n, client, "http://payments.aether.internal/")
+	traffic := callPayments(t, client)
 	if err := n.Registrar.Kill(); err != nil {
 		t.Fatal(err)
 	}
@@ -177,7 +160,7 @@ func TestReadOnlyState(t *testing.T) {
 	if err := n.Registrar.Start(); err != nil {
 		t.Fatal(err)
 	}
-	awaitLog(t, n.Registrar, stateFile, "read-only file system", "make "+stateDir+" writable")
+	wait.Output(t, readyTimeout, n.Registrar.Log, regexp.QuoteMeta(stateFile)+".*read-only file system.*make "+stateDir+" writable")
 	wait.Within(t, readyTimeout, func() string {
 		if n.Registrar.Running() {
 			return "the registrar runs"
@@ -191,7 +174,7 @@ func TestReadOnlyState(t *testing.T) {
 	}
 	awaitServed(t, client)
 	wantRefused(t, n, multiPort("payments-2"), 11, "registrar is unavailable", "registrar run")
-	traffic = loadUntil(t, n, client, "http://payments.aether.internal/")
+	traffic = callPayments(t, client)
 	remountState(t, 0)
 	if err := errors.Join(n.StartRegistrar(t.Context()), n.WaitReady(t.Context())); err != nil {
 		t.Fatal(err)
@@ -244,49 +227,15 @@ func wantPods(t *testing.T, n *node.Node, names ...string) {
 	}
 }
 
-// loadUntil sends requests over persistent and new connections until the test calls the returned function, which fails
-// the test unless a payments pod served every request.
-func loadUntil(t *testing.T, n *node.Node, from *node.Pod, url string) func() {
+// callPayments sends requests over persistent and new connections until the test calls the returned function.
+func callPayments(t *testing.T, from *node.Pod) (stop func()) {
 	t.Helper()
-	var finish []func()
-	for name, keep := range map[string]string{"load-kept": "-keepalive=true", "load-new": "-keepalive=false"} {
-		p, err := from.Start(fmt.Sprintf("%s-%d", name, len(from.Servers())), n.Binary("podserver"), "get", "-duration", "1h", "-c", "4", "-rate", "50", keep, url)
-		if err != nil {
-			t.Fatal(err)
-		}
-		finish = append(finish, func() {
-			t.Helper()
-			if err := p.Stop(t.Context()); err != nil {
-				t.Fatal(err)
-			}
-			var tally answer.Tally
-			if err := json.Unmarshal([]byte(p.Log()), &tally); err != nil {
-				t.Fatalf("%s printed %q: %v", p.Name, p.Log(), err)
-			}
-			wantServed(t, p.Name, tally)
-			t.Logf("%s: %d requests, the slowest in %d ms", p.Name, tally.Requests, tally.MaxMillis)
-		})
-	}
+	const url = "http://payments.aether.internal/"
+	loads := load.Group{load.Get(t, from, "-c", "4", "-rate", "50", url), load.Get(t, from, "-c", "4", "-rate", "50", "-keepalive=false", url)}
 	return func() {
 		t.Helper()
 		// These requests are sent during the failure, however short it is.
-		tally, err := from.Get(t.Context(), "-n", "100", "-c", "4", "-keepalive=false", url)
-		if err != nil {
-			t.Fatal(err)
-		}
-		wantServed(t, "at the end", tally)
-		for _, f := range finish {
-			f()
-		}
-	}
-}
-
-// wantServed fails the test for each response that did not come from a pod of payments.
-func wantServed(t *testing.T, when string, tally answer.Tally) {
-	t.Helper()
-	for got, count := range tally.Answers {
-		if !strings.HasPrefix(got, "200 payments-") {
-			t.Errorf("%s: %d of %d x %s", when, count, tally.Requests, got)
-		}
+		load.Get(t, from, "-n", "100", "-c", "4", "-keepalive=false", url).Stop(t, fromPayments())
+		loads.Stop(t, fromPayments())
 	}
 }

@@ -1,16 +1,14 @@
 package node
 
 import (
-	"encoding/json"
 	"flag"
 	"fmt"
 	"regexp"
-	"strings"
 	"syscall"
 	"testing"
 	"time"
 
-	"github.com/portolan-mesh/portolan/scripts/harness/answer"
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
@@ -64,7 +62,7 @@ func TestDeletesOverRestarts(t *testing.T) {
 	}
 	client := addClient(t, n, "client")
 	waitHealthy(t, n, 8080, 3)
-	finish := r.startLoad(t, client)
+	numbered := sendNumbered(t, client)
 	for i := range *restarts {
 		removePod(t, r.takeOldest())
 		r.addReplica(t)
@@ -101,7 +99,8 @@ func TestDeletesOverRestarts(t *testing.T) {
 		}
 		return ""
 	})
-	finish(0)
+	numbered.Stop(t, fromPayments())
+	r.wantSingleDeliveries(t)
 }
 
 // Without a registrar, DEL of a pod resets its callers' connections between two requests, and they connect to other
@@ -116,7 +115,7 @@ func TestDeleteWithoutRegistrar(t *testing.T) {
 	}
 	client := addClient(t, n, "client")
 	waitHealthy(t, n, 8080, 3)
-	finish := r.startLoad(t, client)
+	numbered := sendNumbered(t, client)
 	reached := func(count int) {
 		t.Helper()
 		wait.Within(t, time.Minute, func() string {
@@ -132,38 +131,23 @@ func TestDeleteWithoutRegistrar(t *testing.T) {
 	}
 	removePod(t, r.takeOldest())
 	reached(len(r.deliveryCounts()) + 500)
-	finish(workers)
+	numbered.Stop(t, load.Want{From: []string{"payments-*"}, Failures: map[string]int{"503": workers}})
+	r.wantSingleDeliveries(t)
 }
 
-// startLoad sends requests from the pod over eight persistent connections. The returned function stops the load, and
-// fails the test unless each request was delivered once and served by a pod. Up to lost requests may get a 503
-// instead.
-func (r *rollout) startLoad(t *testing.T, from *node.Pod) (finish func(lost int)) {
+// sendNumbered sends requests that the servers' logs can tell apart, over eight persistent connections.
+func sendNumbered(t *testing.T, from *node.Pod) *load.Load {
 	t.Helper()
-	load, err := from.Start("load", r.node.Binary("podserver"), "get", "-c", "8", "-rate", "250", "-duration", "1h", "-numbered", "http://payments.aether.internal/")
-	if err != nil {
-		t.Fatal(err)
-	}
-	return func(lost int) {
-		t.Helper()
-		if err := load.Stop(t.Context()); err != nil {
-			t.Fatal(err)
+	return load.Get(t, from, "-c", "8", "-rate", "250", "-numbered", "http://payments.aether.internal/")
+}
+
+// wantSingleDeliveries fails the test if a request has reached the servers more than once.
+func (r *rollout) wantSingleDeliveries(t *testing.T) {
+	t.Helper()
+	for number, times := range r.deliveryCounts() {
+		if times > 1 {
+			t.Errorf("request %s was delivered %d times", number, times)
 		}
-		var tally answer.Tally
-		if err := json.Unmarshal([]byte(load.Log()), &tally); err != nil {
-			t.Fatalf("the load printed %q: %v", load.Log(), err)
-		}
-		for got, count := range tally.Answers {
-			if !strings.HasPrefix(got, "200 payments-") && (got != "503" || count > lost) {
-				t.Errorf("%d x %s", count, got)
-			}
-		}
-		for number, times := range r.deliveryCounts() {
-			if times > 1 {
-				t.Errorf("request %s was delivered %d times", number, times)
-			}
-		}
-		t.Logf("%d requests to %d pods, the slowest in %d ms", tally.Requests, len(r.servers), tally.MaxMillis)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
@@ -142,7 +143,7 @@ func TestOlderState(t *testing.T) {
 	addPod(t, n, paymentsPod("payments-1", "8080,9090", "http:8080,bind=127.0.0.1", "http:9090"))
 	waitHealthy(t, n, 8080, 1)
 	waitHealthy(t, n, 9090, 1)
-	finish := startTimedLoad(t, client, 6*time.Second, "-keepalive=false", "http://payments.aether.internal/")
+	requests := load.Get(t, client, "-duration", "6s", "-c", "2", "-keepalive=false", "http://payments.aether.internal/")
 	if err := n.Registrar.Stop(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -155,9 +156,7 @@ func TestOlderState(t *testing.T) {
 	}
 	waitHealthy(t, n, 8080, 1)
 	waitHealthy(t, n, 9090, 1)
-	if tally := finish(); len(tally.Answers) != 1 || tally.Answers["200 payments-1:8080"] == 0 {
-		t.Errorf("answers %v, want only those of payments-1:8080", tally.Answers)
-	}
+	requests.Stop(t, load.Want{From: []string{"payments-1:8080"}})
 	expectCall(t, client, 9090, 200, "app")
 }
 

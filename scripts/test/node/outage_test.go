@@ -14,10 +14,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
-
 	"github.com/portolan-mesh/portolan/scripts/harness/answer"
 	"github.com/portolan-mesh/portolan/scripts/harness/footprint"
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
@@ -95,30 +94,6 @@ func (h heldLookup) awaitRcode(t *testing.T, after int, rcode string) {
 	})
 }
 
-// startTraffic sends 200 requests per second to two ports of payments, over persistent connections and over new
-// connections that each resolve the hostname. The returned function waits for the traffic to finish and fails the test
-// unless every request succeeded.
-func startTraffic(t *testing.T, client *node.Pod, duration time.Duration) func() {
-	t.Helper()
-	finish := map[string]func() answer.Tally{}
-	for want, url := range map[string]string{
-		"200 payments-1:8080": "http://payments.aether.internal/", "200 payments-1:9090": "http://payments.aether.internal:9090/",
-	} {
-		finish[want] = startTimedLoad(t, client, duration, "-c", "8", "-rate", "50", url)
-		finish[want+" "] = startTimedLoad(t, client, duration, "-c", "8", "-rate", "50", "-keepalive=false", url)
-	}
-	return func() {
-		t.Helper()
-		for want, result := range finish {
-			tally := result()
-			if diff := cmp.Diff(map[string]int{strings.TrimSpace(want): tally.Requests}, tally.Answers); diff != "" {
-				t.Errorf("answers (-want +got):\n%s", diff)
-			}
-			t.Logf("%d x %s, the slowest in %d ms", tally.Requests, want, tally.MaxMillis)
-		}
-	}
-}
-
 // xdsTotals waits until no resource is pending on any stream. It returns how many
 // resources were sent since the registrar started, and how many exist, each by type.
 func xdsTotals(t *testing.T, n *node.Node) (sent, held footprint.Counts) {
@@ -173,7 +148,13 @@ func TestRegistrarRestart(t *testing.T) {
 	}
 	mesh := holdLookup(t, client, n, "payments.aether.internal")
 	outside := holdLookup(t, client, n, node.OutsideName)
-	finish := startTraffic(t, client, outageDuration+10*time.Second)
+	// Each new connection resolves the hostname.
+	loads, duration := map[string]load.Group{}, outageDuration+10*time.Second
+	for server, url := range map[string]string{"payments-1:8080": "http://payments.aether.internal/", "payments-1:9090": "http://payments.aether.internal:9090/"} {
+		for _, keepAlive := range []string{"-keepalive=true", "-keepalive=false"} {
+			loads[server] = append(loads[server], load.Get(t, client, "-duration", duration.String(), "-c", "8", "-rate", "50", keepAlive, url))
+		}
+	}
 
 	for _, down := range []time.Duration{outageDuration, 0} {
 		if err := n.Registrar.Kill(); err != nil {
@@ -201,7 +182,9 @@ func TestRegistrarRestart(t *testing.T) {
 			t.Errorf("down for %v: sent again:\n%v\nof\n%v\nwant fewer than 1 %%", down, sent, held)
 		}
 	}
-	finish()
+	for server, group := range loads {
+		group.Stop(t, load.Want{From: []string{server}})
+	}
 	for _, h := range []heldLookup{mesh, outside} {
 		all := h.responses(t)
 		for i, got := range all {
@@ -259,7 +242,7 @@ func TestEnvoyRestart(t *testing.T) {
 	if got, err := client.Curl(t.Context(), "http://payments.aether.internal/"); err != nil || got.String() != "200 payments-1:8080" {
 		t.Fatalf("before: %s (%v)", got, err)
 	}
-	finish := startRequestStream(t, client, n, "load", "-c", "8", "-rate", "100", "-keepalive=false", "http://payments.aether.internal/")
+	requests := load.Get(t, client, "-c", "8", "-rate", "100", "-keepalive=false", "http://payments.aether.internal/")
 	awaitRequest(t, pods[0])
 	before, _ := xdsTotals(t, n)
 	if err := n.Envoy.Kill(); err != nil {
@@ -292,11 +275,9 @@ func TestEnvoyRestart(t *testing.T) {
 		}
 		return ""
 	})
-	tally := startTimedLoad(t, client, 2*time.Second, "-c", "8", "-rate", "100", "-keepalive=false", "http://payments.aether.internal/")()
-	if diff := cmp.Diff(map[string]int{"200 payments-1:8080": tally.Requests}, tally.Answers); diff != "" {
-		t.Errorf("answers after the restart (-want +got):\n%s", diff)
-	}
-	if tally := finish(); tally.Answers["200 payments-1:8080"] == tally.Requests {
+	load.Get(t, client, "-duration", "2s", "-c", "8", "-rate", "100", "-keepalive=false", "http://payments.aether.internal/").
+		Stop(t, load.Want{From: []string{"payments-1:8080"}})
+	if tally := requests.Stop(t, load.Want{AnyFailure: true}); tally.Answers["200 payments-1:8080"] == tally.Requests {
 		t.Errorf("answers %v: no request failed, so the load did not cover the restart", tally.Answers)
 	}
 	after, held := xdsTotals(t, n)

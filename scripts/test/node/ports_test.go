@@ -1,15 +1,13 @@
 package node
 
 import (
-	"encoding/json"
 	"fmt"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
-	"github.com/portolan-mesh/portolan/scripts/harness/answer"
 	"github.com/portolan-mesh/portolan/scripts/harness/expect"
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 )
 
@@ -49,29 +47,16 @@ func TestPortIsAddedAndRemoved(t *testing.T) {
 			replace(tt.without, 8080, 5432)
 			const service = "payments.aether.internal"
 			// On a saturated machine calls take longer than a DEL waits for them, and some must fail.
-			callers, err := client.Start("callers", n.Binary("podserver"), "call", "-duration=1h",
+			calls := load.Call(t, client,
 				"http://"+service+"?rate=10", "post://"+service+":8080?rate=20", "post://"+service+":9090?rate=20",
 				"grpc://"+service+":9090?rate=10", "tcp://"+service+":5432?rate=10")
-			if err != nil {
-				t.Fatal(err)
-			}
 			replace("8080,9090=h2,5432=tcp", 8080, 9090, 5432)
 			replace(tt.without, 8080, 5432)
-			if err := callers.Stop(t.Context()); err != nil {
-				t.Fatal(err)
-			}
-			report := expect.NewReport(timeline)
-			for line := range strings.Lines(callers.Log()) {
-				var call answer.Call
-				if err := json.Unmarshal([]byte(line), &call); err != nil {
-					t.Fatalf("the callers printed %q: %v", line, err)
-				}
-				report.Add(call)
-			}
+			report := calls.Stop(t, load.Want{AnyFailure: true}).Report(timeline)
 			t.Logf("\n%s", report)
 			total := report.Total()
 			switch err := report.Err(); {
-			case total.Calls == 0, (total.WrongLandings == 0) != tt.right:
+			case (total.WrongLandings == 0) != tt.right:
 				t.Errorf("%d of %d calls reached a pod without the port (%v)", total.WrongLandings, total.Calls, err)
 			case tt.right && total.Resets+total.Failures > 0:
 				// There are so few calls that one late call misses the rate, which matters only if it can explain a failure.

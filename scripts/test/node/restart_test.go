@@ -3,35 +3,14 @@ package node
 import (
 	"strings"
 	"testing"
-	"time"
 
-	"github.com/portolan-mesh/portolan/scripts/harness/answer"
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
-// startTimedLoad sends requests from the pod in the background for this duration. The returned function waits for the
-// load to finish and returns the responses.
-func startTimedLoad(t *testing.T, from *node.Pod, duration time.Duration, args ...string) func() answer.Tally {
-	t.Helper()
-	type result struct {
-		tally answer.Tally
-		err   error
-	}
-	done := make(chan result, 1)
-	go func() {
-		tally, err := from.Get(t.Context(), append([]string{"-duration", duration.String(), "-c", "2"}, args...)...)
-		done <- result{tally, err}
-	}()
-	return func() answer.Tally {
-		t.Helper()
-		r := <-done
-		if r.err != nil {
-			t.Fatal(r.err)
-		}
-		return r.tally
-	}
-}
+// fromPayments requires a response from a pod of payments to every call.
+func fromPayments() load.Want { return load.Want{From: []string{"payments-*"}} }
 
 // requestsTo returns how many requests the pod's servers have received.
 func requestsTo(p *node.Pod) int {
@@ -65,7 +44,7 @@ func TestDeleteUnderLoad(t *testing.T) {
 	deleted := addPod(t, n, multiPort("payments-2"))
 	client := addClient(t, n, "client")
 	waitHealthy(t, n, 8080, 2)
-	finish := startRequestStream(t, client, n, "load", "-rate", "500", "-c", "4", "http://payments.aether.internal/")
+	requests := load.Get(t, client, "-rate", "500", "-c", "4", "http://payments.aether.internal/")
 	awaitRequest(t, deleted)
 	// In Kubernetes, the containers' preStop hooks leave the mesh time to drain. Without
 	// Kubernetes, DEL drains the pod.
@@ -73,15 +52,7 @@ func TestDeleteUnderLoad(t *testing.T) {
 		t.Fatal(err)
 	}
 	awaitRequest(t, other)
-	tally := finish()
-	for got, count := range tally.Answers {
-		if got != "200 payments-1:8080" && got != "200 payments-2:8080" {
-			t.Errorf("%d x %s", count, got)
-		}
-	}
-	if tally.Answers["200 payments-2:8080"] == 0 || tally.Answers["200 payments-1:8080"] == 0 {
-		t.Errorf("answers %v, want some of both pods", tally.Answers)
-	}
+	requests.Stop(t, load.Want{From: []string{"payments-1:8080", "payments-2:8080"}})
 }
 
 // When a rollout adds a port, requests for it get a 503 until the first pod serves it, and
@@ -91,7 +62,7 @@ func TestNewPortMidRollout(t *testing.T) {
 	addPod(t, n, paymentsPod("payments-1", "8080", "http:8080", "http:9090"))
 	client := addClient(t, n, "client")
 	waitHealthy(t, n, 8080, 1)
-	finish := startRequestStream(t, client, n, "load", "-rate", "200", "-c", "2", "-keepalive=false", "http://payments.aether.internal:9090/")
+	requests := load.Get(t, client, "-rate", "200", "-c", "2", "-keepalive=false", "http://payments.aether.internal:9090/")
 	wait.Within(t, readyTimeout, func() string {
 		const refused = "http.out_http.downstream_rq_5xx"
 		got, err := n.EnvoyAdmin(t.Context(), "/stats?filter=^"+refused+"$")
@@ -105,13 +76,8 @@ func TestNewPortMidRollout(t *testing.T) {
 	})
 	added := addPod(t, n, paymentsPod("payments-2", "8080,9090", "http:8080", "http:9090"))
 	awaitRequest(t, added)
-	tally := finish()
-	for got, count := range tally.Answers {
-		if got != "503" && got != "200 payments-2:9090" {
-			t.Errorf("%d x %s", count, got)
-		}
-	}
-	if tally.Answers["503"] == 0 || tally.Answers["200 payments-2:9090"] == 0 {
-		t.Errorf("answers %v, want some of each: 503 and 200 payments-2:9090", tally.Answers)
+	got := requests.Stop(t, load.Want{From: []string{"payments-2:9090"}, Failures: map[string]int{"503": load.Unlimited}})
+	if got.Answers["503"] == 0 {
+		t.Errorf("answers %v, want some 503", got.Answers)
 	}
 }

@@ -10,9 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
-
 	"github.com/portolan-mesh/portolan/scripts/harness/answer"
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 )
 
@@ -27,9 +26,9 @@ func TestRotation(t *testing.T) {
 		waitHealthy(t, n, port, 1)
 	}
 	const duration = 20 * time.Second
-	finish := map[string]func() answer.Tally{
-		"200 payments-1:8080": startTimedLoad(t, client, duration, "-rate", "50", "-keepalive=false", "http://payments.aether.internal/"),
-		"200 payments-1:9090": startTimedLoad(t, client, duration, "-rate", "50", "-h2", "http://payments.aether.internal:9090/"),
+	loads := map[string]*load.Load{
+		"payments-1:8080": load.Get(t, client, "-duration", duration.String(), "-c", "2", "-rate", "50", "-keepalive=false", "http://payments.aether.internal/"),
+		"payments-1:9090": load.Get(t, client, "-duration", duration.String(), "-c", "2", "-rate", "50", "-h2", "http://payments.aether.internal:9090/"),
 	}
 	type result struct {
 		got answer.TCP
@@ -62,11 +61,8 @@ func TestRotation(t *testing.T) {
 			t.Errorf("after %d rotations: %s (%v)", len(seen)-1, got, err)
 		}
 	}
-	for want, wait := range finish {
-		tally := wait()
-		if diff := cmp.Diff(map[string]int{want: tally.Requests}, tally.Answers); diff != "" {
-			t.Errorf("answers (-want +got):\n%s", diff)
-		}
+	for server, l := range loads {
+		l.Stop(t, load.Want{From: []string{server}})
 	}
 	if r := <-long; r.err != nil || r.got.Error != "" || r.got.Lines < 10 {
 		t.Errorf("the long connection: %+v (%v)", r.got, r.err)

@@ -1,13 +1,12 @@
 package node
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
 	"testing"
 
-	"github.com/portolan-mesh/portolan/scripts/harness/answer"
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
@@ -25,17 +24,10 @@ func TestDataPlaneIsReplacedWithoutOutage(t *testing.T) {
 	waitHealthy(t, n, 8080, 2)
 	waitHealthy(t, n, 9090, 2)
 	waitHealthy(t, n, 5432, 2)
-	var loads []*node.Process
-	for name, args := range map[string][]string{
-		"kept connections": {"-c", "8", "-rate", "200", "http://payments.aether.internal/"},
-		"HTTP2":            {"-c", "4", "-rate", "100", "-h2", "http://payments.aether.internal:9090/"},
-		"new connections":  {"-c", "8", "-rate", "200", "-keepalive=false", "http://payments.aether.internal:8080/"},
-	} {
-		load, err := client.Start(name, append([]string{n.Binary("podserver"), "get", "-duration", "1h"}, args...)...)
-		if err != nil {
-			t.Fatal(err)
-		}
-		loads = append(loads, load)
+	loads := load.Group{
+		load.Get(t, client, "-c", "8", "-rate", "200", "http://payments.aether.internal/"),
+		load.Get(t, client, "-c", "4", "-rate", "100", "-h2", "http://payments.aether.internal:9090/"),
+		load.Get(t, client, "-c", "8", "-rate", "200", "-keepalive=false", "http://payments.aether.internal:8080/"),
 	}
 	for i, workers := range []int{8, 1, 4} {
 		held, err := client.Start(fmt.Sprintf("held-%d", i), n.Binary("podserver"), "tcp", "-duration", "1h", "payments.aether.internal:5432")
@@ -97,21 +89,7 @@ func TestDataPlaneIsReplacedWithoutOutage(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for _, l := range loads {
-		if err := l.Stop(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		var tally answer.Tally
-		if err := json.Unmarshal([]byte(l.Log()), &tally); err != nil {
-			t.Fatalf("%s printed %q: %v", l.Name, l.Log(), err)
-		}
-		for got, count := range tally.Answers {
-			if !strings.HasPrefix(got, "200 payments-") {
-				t.Errorf("%s: %d of %d requests got %s", l.Name, count, tally.Requests, got)
-			}
-		}
-		t.Logf("%s: %d requests, the slowest in %d ms", l.Name, tally.Requests, tally.MaxMillis)
-	}
+	loads.Stop(t, fromPayments())
 }
 
 // callWithoutRegistrar calls each port of payments over new connections, while two Envoys serve the
@@ -122,15 +100,7 @@ func callWithoutRegistrar(t *testing.T, client *node.Pod) {
 		{"http://payments.aether.internal/", "http://payments.aether.internal:8080/"},
 		{"-h2", "http://payments.aether.internal:9090/"},
 	} {
-		tally, err := client.Get(t.Context(), append([]string{"-n", "20", "-keepalive=false"}, args...)...)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for got, count := range tally.Answers {
-			if !strings.HasPrefix(got, "200 payments-") {
-				t.Errorf("without a registrar: %v: %d of %d requests got %s", args, count, tally.Requests, got)
-			}
-		}
+		load.Get(t, client, append([]string{"-n", "20", "-keepalive=false"}, args...)...).Stop(t, fromPayments())
 	}
 	for range 10 {
 		if got, err := client.TCP(t.Context(), "payments.aether.internal:5432"); err != nil || !strings.HasPrefix(got.Banner, "hello from payments-") {

@@ -7,9 +7,7 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"os"
 	"os/exec"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -19,27 +17,17 @@ import (
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
+	"github.com/portolan-mesh/portolan/scripts/harness/programtest"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 // tapCommand is a running `registrar tap`.
-type tapCommand struct {
-	*exec.Cmd
-
-	// path is the file with both of its outputs.
-	path string
-}
+type tapCommand struct{ *programtest.Program }
 
 // startTap runs `registrar tap` for one pod of shop, and waits until Envoy records.
 func startTap(t *testing.T, n *node.Node, args ...string) tapCommand {
 	t.Helper()
-	out, err := os.CreateTemp(scratchDir(t), "tap")
-	must(t, err)
-	defer out.Close()
-	c := tapCommand{newTapCommand(t, n, args...), out.Name()}
-	c.Stdout, c.Stderr = out, out
-	must(t, c.Start())
-	t.Cleanup(func() { _ = c.Wait() }) // the test's context has killed it
+	c := tapCommand{programtest.StartCommand(t, newTapCommand(t, n, args...))}
 	c.awaitLine(t, `: watching`)
 	return c
 }
@@ -49,24 +37,10 @@ func newTapCommand(t *testing.T, n *node.Node, args ...string) *exec.Cmd {
 	return exec.CommandContext(t.Context(), n.Binary("registrar"), append([]string{"tap", "--admin-socket=/run/portolan/admin.sock", "-n", shop}, args...)...)
 }
 
-func (c tapCommand) readOutput(t *testing.T) string {
-	t.Helper()
-	text, err := os.ReadFile(c.path)
-	must(t, err)
-	return string(text)
-}
-
 // awaitLine waits for a line that matches a regular expression, and returns the match.
-func (c tapCommand) awaitLine(t *testing.T, pattern string) (match string) {
+func (c tapCommand) awaitLine(t *testing.T, pattern string) string {
 	t.Helper()
-	wait.Within(t, readyTimeout, func() string {
-		text := c.readOutput(t)
-		if match = regexp.MustCompile("(?m)" + pattern).FindString(text); match == "" {
-			return fmt.Sprintf("no line matches %s:\n%s", pattern, text)
-		}
-		return ""
-	})
-	return match
+	return wait.Output(t, readyTimeout, c.Log, pattern)
 }
 
 // tapScene has the server payments, whose rule admits only the caller web to /admin and to port 5432.
@@ -126,7 +100,7 @@ func (s tapScene) checkKilledWatcher(t *testing.T) {
 	watcher.awaitLine(t, `GET /watched 200`)
 	socket.mustExchange(t)
 
-	must(t, watcher.Process.Kill())
+	watcher.Kill(t)
 	wait.Within(t, readyTimeout, func() string {
 		if runtime, err := s.node.EnvoyAdmin(t.Context(), "/runtime"); err != nil || strings.Contains(runtime, "portolan.record_") {
 			return fmt.Sprintf("Envoy still records (%v): %s", err, runtime)
@@ -173,7 +147,7 @@ func (s tapScene) checkChains(t *testing.T) {
 			wantCall(5432, `TCP`)
 			server.awaitLine(t, `in shop/other -> payments:8080 GET /admin 403 not allowed \S+ route="/admin"$`)
 			server.awaitLine(t, `in shop/other -> payments:5432 TCP not allowed`)
-			if text := client.readOutput(t); strings.Contains(text, "other") {
+			if text := client.Log(); strings.Contains(text, "other") {
 				t.Errorf("the view of web has calls of another pod:\n%s", text)
 			}
 		})
@@ -186,7 +160,7 @@ func (s tapScene) checkFilters(t *testing.T) {
 	failed.awaitLine(t, `GET /status/503 503`)
 	var got struct{ Request struct{ Status int } }
 	must(t, json.Unmarshal([]byte(below.awaitLine(t, `^.*"/status/404".*$`)), &got))
-	if text := failed.readOutput(t) + below.readOutput(t); got.Request.Status != 404 || strings.Contains(text, "/statuses") || strings.Contains(text, "GET /status/404") {
+	if text := failed.Log() + below.Log(); got.Request.Status != 404 || strings.Contains(text, "/statuses") || strings.Contains(text, "GET /status/404") {
 		t.Errorf("unexpected calls:\n%s", text)
 	}
 }
@@ -199,7 +173,7 @@ func (s tapScene) checkHostileText(t *testing.T) {
 	}
 	watcher.awaitLine(t, `GET /long/a{503}\.\.\. 200`)
 	watcher.awaitLine(t, `(?s)( out web .*){8}`)
-	text := watcher.readOutput(t)
+	text := watcher.Log()
 	t.Log(text)
 	if !utf8.ValidString(text) || strings.ContainsFunc(text, func(c rune) bool { return c != '\n' && !unicode.IsPrint(c) }) {
 		t.Errorf("the output is not printable: %q", text)

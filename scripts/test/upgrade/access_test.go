@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
 )
@@ -71,13 +72,10 @@ func checkAccessUpgrade(t *testing.T, release string) {
 func (c *cluster) startIntruder(t *testing.T) (checkRule func()) {
 	t.Helper()
 	intruder := nodetest.AddPod(t, c.Node, node.PodSpec{Name: "intruder", Annotations: map[string]string{annotation.KeyPorts: "none"}})
-	process, err := intruder.Start("intruder", c.Binary("podserver"), "get", "-duration", "1h", "-c", "2", "-rate", "100", "http://"+service+"/")
-	if err != nil {
-		t.Fatal(err)
-	}
+	requests := load.Get(t, intruder, "-c", "2", "-rate", "100", "http://"+service+"/")
 	t.Cleanup(func() {
 		// While the data plane is down, requests fail in other ways.
-		answers := load{"intruder", process}.stop(t).Answers
+		answers := requests.Stop(t, load.Want{AnyFailure: true}).Answers
 		for got := range answers {
 			if strings.HasPrefix(got, "200") || answers["403"] == 0 {
 				t.Fatalf("the intruder got %v", answers)

@@ -65,11 +65,10 @@ func TestServicesPort(t *testing.T) {
 			t.FailNow()
 		}
 	}
-	total := 0
 	for _, c := range r.callers {
-		total += c.stop(t)
+		c.stop(t)
 	}
-	t.Logf("%d calls, and these connections: %v", total, r.firewall.count(t))
+	t.Logf("connections: %v", r.firewall.count(t))
 }
 
 // rollout is a node of a cluster whose pods call each other continuously.
@@ -169,7 +168,9 @@ func (r *rollout) call(t *testing.T, path route, tcp, fresh string, kept ...stri
 	for _, address := range kept {
 		targets = append(targets, "post://"+address+"?fresh=false")
 	}
-	r.callers = append(r.callers, startCaller(t, r.Node, path, targets...))
+	c := &caller{route: path, targets: targets}
+	c.start(t)
+	r.callers = append(r.callers, c)
 }
 
 // createService creates a Service, and waits until a pod reaches it. There is no kube-proxy, so only the mesh can deliver calls.
@@ -538,7 +539,7 @@ func (r *rollout) rollBackFromBoth(t *testing.T) {
 	r.surgeDataPlane(t)
 	r.firewall.allow(t, only15009)
 	for _, c := range r.callers {
-		must(t, c.process.Start())
+		c.start(t)
 	}
 	r.checkTraffic(t, unset)
 	r.replaceRegistrar(t, today)

@@ -2,7 +2,6 @@ package upgrade
 
 import (
 	"bufio"
-	"encoding/json"
 	"fmt"
 	"io"
 	"net"
@@ -12,6 +11,7 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/scripts/harness/answer"
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
 )
@@ -25,67 +25,50 @@ type route struct {
 
 // caller is a client that calls one destination at a steady rate, and never retries.
 type caller struct {
-	name    string
-	process *node.Process
-	// servers are the names of the pods that must respond.
-	servers []string
-	// kinds are the protocols of its targets.
-	kinds []string
+	route
 
-	calls []answer.Call
-	read  int // the bytes of the log that are in calls
+	// targets are arguments of `podserver call` that lack a rate.
+	targets []string
+	calls   *load.Load
 }
 
-// startCaller starts `podserver call` with targets that lack a rate.
-func startCaller(t *testing.T, n *node.Node, r route, targets ...string) *caller {
+// start starts the calls, or resumes them after stop.
+func (c *caller) start(t *testing.T) {
 	t.Helper()
 	rate := 15
 	if testing.Short() {
 		rate = 4
 	}
-	args := []string{n.Binary("podserver"), "call", "-duration", "1h"}
-	c := &caller{name: r.name}
-	for _, target := range targets {
-		kind, _, _ := strings.Cut(target, ":")
-		c.kinds = append(c.kinds, kind)
-		args = append(args, fmt.Sprintf("%s&open=1&rate=%d", target, rate))
+	var targets []string
+	for _, target := range c.targets {
+		targets = append(targets, fmt.Sprintf("%s&open=1&rate=%d", target, rate))
 	}
-	var err error
-	c.process, err = r.from.Start(r.name, args...)
-	must(t, err)
+	c.calls = load.Call(t, c.from, targets...)
+}
+
+// wantServers requires a response from one of the route's pods to every call.
+func (r route) wantServers() (want load.Want) {
 	for _, p := range r.to {
-		c.servers = append(c.servers, p.Spec.Name)
+		want.From = append(want.From, p.Spec.Name+":*")
 	}
-	return c
+	return want
 }
 
-// readCalls reads the calls that have finished since the last time. Each must have succeeded.
-func (c *caller) readCalls(t *testing.T) {
-	t.Helper()
-	for line := range strings.Lines(c.process.Log()[c.read:]) {
-		if !strings.HasSuffix(line, "\n") {
-			return
-		}
-		var call answer.Call
-		if err := json.Unmarshal([]byte(line), &call); err != nil {
-			t.Fatalf("%s printed %q: %v", c.name, line, err)
-		}
-		if call.Outcome != answer.Answered || !slices.Contains(c.servers, call.Pod) {
-			t.Errorf("%s, want a response from %v: %s", c.name, c.servers, line)
-		}
-		c.calls, c.read = append(c.calls, call), c.read+len(line)
-	}
-}
-
-// awaitCallsSince waits until each server has responded to a call of each kind that began after a time.
+// awaitCallsSince waits until each server has responded to a call of each kind that began after a time. All calls so
+// far must have succeeded.
 func (c *caller) awaitCallsSince(t *testing.T, since time.Time) {
 	t.Helper()
+	var got load.Result
+	defer func() { got.Check(t, c.wantServers()) }() // failed calls also explain a timeout
 	nodetest.Eventually(t, waitTimeout, func() string {
-		c.readCalls(t)
-		for _, server := range c.servers {
-			for _, kind := range c.kinds {
-				if !slices.ContainsFunc(c.calls, func(call answer.Call) bool { return call.Pod == server && call.Kind == kind && call.Begin.After(since) }) {
-					return fmt.Sprintf("%s: no new %s call has reached %s", c.name, kind, server)
+		got = c.calls.Read(t)
+		for _, server := range c.to {
+			for _, target := range c.targets {
+				kind, _, _ := strings.Cut(target, ":")
+				if !slices.ContainsFunc(got.Calls, func(call answer.Call) bool {
+					return call.Pod == server.Spec.Name && call.Kind == kind && call.Begin.After(since)
+				}) {
+					return fmt.Sprintf("%s: no new %s call has reached %s", c.name, kind, server.Spec.Name)
 				}
 			}
 		}
@@ -93,12 +76,10 @@ func (c *caller) awaitCallsSince(t *testing.T, since time.Time) {
 	})
 }
 
-// stop stops the client, checks its remaining calls, and returns the number of all its calls.
-func (c *caller) stop(t *testing.T) int {
+// stop stops the calls and checks them.
+func (c *caller) stop(t *testing.T) {
 	t.Helper()
-	must(t, c.process.Stop(t.Context()))
-	c.readCalls(t)
-	return len(c.calls)
+	c.calls.Stop(t, c.wantServers())
 }
 
 // heldConnection is a long-lived connection to a raw TCP server.

@@ -1,7 +1,6 @@
 package upgrade
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -15,6 +14,7 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/scripts/harness/answer"
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
 	"github.com/portolan-mesh/portolan/scripts/harness/shard"
@@ -145,72 +145,33 @@ func (c *cluster) restartDataPlane(t *testing.T) {
 	}
 }
 
-// load is a client that sends requests until the test stops it.
-type load struct {
-	name    string
-	process *node.Process
-}
-
-// stop stops the client, and returns its responses.
-func (l load) stop(t *testing.T) (tally answer.Tally) {
-	t.Helper()
-	if err := l.process.Stop(context.WithoutCancel(t.Context())); err != nil {
-		t.Fatal(err)
-	}
-	if err := json.Unmarshal([]byte(l.process.Log()), &tally); err != nil {
-		t.Fatalf("%s printed %q: %v", l.name, l.process.Log(), err)
-	}
-	return tally
-}
-
 // startLoads sends HTTP/1.1 requests on persistent connections, HTTP/2 requests, and requests that resolve the
 // hostname and connect each time.
-func (c *cluster) startLoads(t *testing.T, when string) []load {
+func (c *cluster) startLoads(t *testing.T, when string) load.Group {
 	t.Helper()
-	var loads []load
-	for name, args := range map[string][]string{
-		"kept connections": {"-c", "8", "-rate", "200", "http://" + service + "/"},
-		"HTTP2":            {"-c", "8", "-rate", "100", "-h2", "http://" + service + ":9090/"},
-		"new connections":  {"-c", "4", "-rate", "50", "-keepalive=false", "http://" + service + ":8080/"},
-	} {
-		args = append([]string{c.Binary("podserver"), "get", "-duration", "1h"}, args...)
-		process, err := c.client.Start(when+" "+name, args...)
-		if err != nil {
-			t.Fatal(err)
-		}
-		loads = append(loads, load{when + ", " + name, process})
-	}
-	return loads
-}
-
-// finishLoads stops the loads. Each request must have reached a pod that serves the port, except during a rollback.
-// rollbackTo is the release of that rollback, and otherwise today.
-func finishLoads(t *testing.T, loads []load, rollbackTo string) {
-	t.Helper()
-	for _, l := range loads {
-		tally := l.stop(t)
-		for got, count := range tally.Answers {
-			if !strings.HasPrefix(got, "200 payments-") && !isRollbackFailure(rollbackTo, got) {
-				t.Errorf("%s: %d of %d requests got %s", l.name, count, tally.Requests, got)
-			}
-		}
-		t.Logf("%s: %d requests, the slowest in %d ms", l.name, tally.Requests, tally.MaxMillis)
+	t.Log("load:", when)
+	return load.Group{
+		load.Get(t, c.client, "-c", "8", "-rate", "200", "http://"+service+"/"),
+		load.Get(t, c.client, "-c", "8", "-rate", "100", "-h2", "http://"+service+":9090/"),
+		load.Get(t, c.client, "-c", "4", "-rate", "50", "-keepalive=false", "http://"+service+":8080/"),
 	}
 }
 
-// isRollbackFailure reports whether docs/release-notes.md lists this status for a rollback to the release. How long the
-// failures last depends on the machine, so checkUpgrade requires only that they stop.
-func isRollbackFailure(release, status string) bool {
-	switch status {
-	case "500":
+// wantDuringMoveTo requires a response from payments to every request, except for the statuses that docs/release-notes.md
+// lists for a rollback to the release. How long these last depends on the machine, so checkUpgrade requires only that
+// they stop.
+func wantDuringMoveTo(release string) load.Want {
+	want := load.Want{From: []string{"payments-*"}, Failures: map[string]int{}}
+	if isBeforeThird(release) {
 		// These registrars remove the access filters when Envoy connects, and replace the listeners only once they have
 		// restored their pods.
-		return isBeforeThird(release)
-	case "503":
-		// This registrar routes to listeners that later releases do not configure, and that Envoy has to open first.
-		return release == "1"
+		want.Failures["500"] = load.Unlimited
 	}
-	return false
+	if release == "1" {
+		// This registrar routes to listeners that later releases do not configure, and that Envoy has to open first.
+		want.Failures["503"] = load.Unlimited
+	}
+	return want
 }
 
 // awaitRequests waits until this number of additional requests has reached the pods.
@@ -290,6 +251,7 @@ func TestUpgradeFromLatest(t *testing.T) {
 func checkUpgrade(t *testing.T, release string) {
 	t.Helper()
 	c := newCluster(t, release)
+	noFailure := load.Want{From: []string{"payments-*"}}
 	checkRule := func() {}
 	if !isBeforeThird(release) {
 		checkRule = c.startIntruder(t)
@@ -300,11 +262,11 @@ func checkUpgrade(t *testing.T, release string) {
 		c.replaceRegistrar(t, step.to)
 		c.awaitDrained(t)
 		c.awaitRequests(t, 2000)
-		finishLoads(t, loads, step.to)
+		loads.Stop(t, wantDuringMoveTo(step.to))
 		if step.to != today {
 			loads = c.startLoads(t, "with the older registrar")
 			c.awaitRequests(t, 1000)
-			finishLoads(t, loads, today)
+			loads.Stop(t, noFailure)
 		}
 		c.checkTCP(t)
 		checkRule()
@@ -313,7 +275,7 @@ func checkUpgrade(t *testing.T, release string) {
 		c.replaceDataPlane(t)
 		loads = c.startLoads(t, "after the "+step.name)
 		c.awaitRequests(t, 1000)
-		finishLoads(t, loads, today)
+		loads.Stop(t, noFailure)
 		c.checkTCP(t)
 		checkRule()
 	}
