@@ -45,7 +45,7 @@ func checkCluster(ctx context.Context, c *kubectl.Cluster) ([]check.Result, erro
 		merged[i].VerifySelectors(ctx, c)
 		merged[i].NameSkippingPods(ctx, c)
 	}
-	return append(check.ReferToCallers(merged), checkTemplates(ctx, c), check.Capacity(ctx, c), check.Image(ctx, c)), nil
+	return append(check.ReferToCallers(merged), check.Templates(ctx, c), check.Capacity(ctx, c), check.Image(ctx, c)), nil
 }
 
 // mergeChecks returns the results of all nodes, prefixed with the node's name, followed by the cluster-wide results for

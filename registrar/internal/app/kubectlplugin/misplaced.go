@@ -10,6 +10,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/app/process"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/check"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/kubectl"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/lint"
@@ -43,6 +44,12 @@ func addMisplaced(ctx context.Context, s process.Streams, c *kubectl.Cluster, f 
 	}
 }
 
+// listMisplacing returns the workloads with a misplaced key in a namespace, or in all namespaces if it is empty. With an
+// error, the list is incomplete.
+func listMisplacing(ctx context.Context, c *kubectl.Cluster, namespace string) ([]kubectl.Workload, error) {
+	return c.ListWorkloads(ctx, namespace, func(w kubectl.Workload) bool { return len(check.LintWorkload(w)) > 0 })
+}
+
 // podSuffixes matches what Kubernetes appends to a workload's name to name its pods: the hash of the revision or the time
 // of the Job, and then a random string or an ordinal.
 var podSuffixes = regexp.MustCompile(`^(-[0-9bcdfghjklmnpqrstvwxz]{6,10})?(-\d+)?(-[0-9bcdfghjklmnpqrstvwxz]{5})?$`)
@@ -65,7 +72,7 @@ func findCause(w kubectl.Workload, keys []string) (lint.Finding, bool) {
 	isOther := func(key, _ string) bool { return !slices.Contains(keys, annotation.Meant(key)) }
 	maps.DeleteFunc(w.Metadata.Labels, isOther)
 	maps.DeleteFunc(w.Metadata.Annotations, isOther)
-	for _, finding := range lintWorkload(w) {
+	for _, finding := range check.LintWorkload(w) {
 		if finding.Severity == lint.Error {
 			return finding, true
 		}

@@ -1,4 +1,4 @@
-package kubectlplugin
+package check
 
 import (
 	"cmp"
@@ -10,22 +10,21 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/check"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/kubectl"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/lint"
 )
 
-// maxTemplateFindings limits the problems, and separately the warnings, of checkTemplates.
+// maxTemplateFindings limits the problems, and separately the warnings, of Templates.
 const maxTemplateFindings = 50
 
-// checkTemplates reports the mesh's keys that are on a workload or another object instead of on a pod template. The plugin
+// Templates reports the mesh's keys that are on a workload or another object instead of on a pod template. The plugin
 // does this with the user's permissions, because the registrars may not read workloads.
-func checkTemplates(ctx context.Context, c *kubectl.Cluster) check.Result {
-	out := check.Result{Name: "templates"}
+func Templates(ctx context.Context, c *kubectl.Cluster) Result {
+	out := Result{Name: "templates"}
 	workloads, err := c.ListWorkloads(ctx, "", func(w kubectl.Workload) bool { return hasMeshKey(w.Metadata) || hasMeshKey(w.Template) })
 	var findings []lint.Finding
 	for _, w := range workloads {
-		findings = append(findings, lintWorkload(w)...)
+		findings = append(findings, LintWorkload(w)...)
 	}
 	if err == nil { // a key is a stray only if no template has it
 		var objects []kubectl.Object
@@ -53,13 +52,8 @@ func checkTemplates(ctx context.Context, c *kubectl.Cluster) check.Result {
 	return out
 }
 
-// listMisplacing returns the workloads with a misplaced key in a namespace, or in all namespaces if it is empty. With an
-// error, the list is incomplete.
-func listMisplacing(ctx context.Context, c *kubectl.Cluster, namespace string) ([]kubectl.Workload, error) {
-	return c.ListWorkloads(ctx, namespace, func(w kubectl.Workload) bool { return len(lintWorkload(w)) > 0 })
-}
-
-func lintWorkload(w kubectl.Workload) []lint.Finding {
+// LintWorkload returns the mesh's keys that are on a workload instead of on its pod template.
+func LintWorkload(w kubectl.Workload) []lint.Finding {
 	return lint.FindMisplaced(lint.Ref{Kind: w.Kind, Namespace: w.Metadata.Namespace, Name: w.Metadata.Name},
 		convertMetadata(w.Metadata), convertMetadata(w.Template))
 }
