@@ -12,9 +12,6 @@ import (
 // maxConcurrentNodes limits how many nodes are queried concurrently. Each query runs a kubectl process.
 const maxConcurrentNodes = 8
 
-// noNodesProblem keeps a cluster without nodes from passing for healthy.
-const noNodesProblem = "the cluster has no node that can run the mesh: kubectl get nodes --show-labels"
-
 // queryNodes calls ask for each node and returns the results in the order of the nodes.
 func queryNodes[T any](nodes []kubectl.Node, ask func(kubectl.Node) T) []T {
 	out := make([]T, len(nodes))

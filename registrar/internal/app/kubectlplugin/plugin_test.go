@@ -197,7 +197,7 @@ case "$*" in
 *registrar-e*) echo 'unable to upgrade connection: container not found ("registrar")' >&2; exit 1 ;;
 *registrar-g*) echo '[{"name": "version", "found": "v1"}, {"name": "pods", "problems": ["shop/a-1: no port", "shop/a-1: no port", "too many"]}]'; exit 2 ;;
 *registrar-f*) echo '[{"name": "version", "found": "v1"}, {"name": "pods", "problems": ["too many"]}]'; exit 2 ;;
-*) echo '[{"name": "version", "found": "v1"}, {"name": "pods"}]' ;;
+*) echo '[{"name": "version", "found": "v1"}, {"name": "services"}, {"name": "pods"}]' ;;
 esac`
 	const want = `2 nodes registrar  FAILED: registrar-b does not respond: no answer from registrar-b (node2 and node3)
 node5 registrar    FAILED: registrar-e does not respond, because it is starting or keeps exiting: kubectl logs --previous shows why it exited

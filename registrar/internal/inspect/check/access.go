@@ -21,7 +21,7 @@ type ProbeTest struct {
 
 // checkRules reports the pods whose current rule may not be in force, and warns of request entries that are probably
 // mistakes. The check of pods reports invalid rules.
-func (f NodeFacts) checkRules() Result {
+func checkRules(f NodeFacts) *Result {
 	var problems, warnings []string
 	for _, a := range f.Status.Attachments {
 		warnings = append(warnings, listRuleWarnings(a)...)
@@ -34,8 +34,8 @@ func (f NodeFacts) checkRules() Result {
 				"if the registrar's next sweep does not restore it, check the registrar's log")
 		}
 	}
-	out := NewResult("access rules", problems...)
-	out.Warnings = limitLines(slices.Compact(slices.Sorted(slices.Values(warnings))))
+	out := reportProblems(problems...)
+	out.Warnings = limitLines(sortDistinct(warnings))
 	return out
 }
 
@@ -49,19 +49,19 @@ func listRuleWarnings(a status.Attachment) (warnings []string) {
 	return warnings
 }
 
-// check fails only if a pod depends on the token. Otherwise it warns, because the next rule may depend on it.
-func (p ProbeTest) check() Result {
-	const name = "probes"
+// checkProbes fails only if a pod depends on the token. Otherwise it warns, because the next rule may depend on it.
+func checkProbes(f NodeFacts) *Result {
+	p := f.Probe
 	switch {
 	case p.Pod == "":
-		return Result{Name: name, Found: foundUntested + "no pod of this node has a packet filter"}
+		return &Result{Found: foundUntested + "no pod of this node has a packet filter"}
 	case p.Err == nil:
-		return Result{Name: name, Found: "a test probe passed a pod's packet filter"}
+		return &Result{Found: "a test probe passed a pod's packet filter"}
 	}
 	text := fmt.Sprintf("the kubelet's probes fail on ports that refuse plaintext: %s: %v: if this persists, the network plugin drops the probe token: "+
 		"add <probe port>=<node range> to %s, which also admits NodePort traffic and every process on those nodes", p.Pod, p.Err, annotation.KeyAllow)
 	if p.NeedsToken {
-		return NewResult(name, text)
+		return reportProblems(text)
 	}
-	return NewWarning(name, "with an access rule, "+text)
+	return reportWarning("with an access rule, " + text)
 }

@@ -80,7 +80,7 @@ func TestPlaintext(t *testing.T) {
 	one := NodeFacts{Plaintext: []status.PlaintextCount{{Service: "shop/db", Refused: 7}, {Service: "shop/web", Port: 80, Admitted: 1, Refused: 2}}, Uncounted: []string{"shop/db-2"}}
 	other := NodeFacts{Plaintext: []status.PlaintextCount{{Service: "shop/web", Port: 80, Admitted: 2}}}
 	merge := func() Result {
-		return MergePlaintext([]Result{runCheck(t, one, PlaintextName), runCheck(t, other, PlaintextName)})
+		return mergePlaintext([]Result{runCheck(t, one, "plaintext"), runCheck(t, other, "plaintext")}, 2)
 	}
 	wantLines(t, merge(), nil, []string{"not counted for shop/db-2", "shop/web port 80: 3 admitted, 2 refused", "shop/db other ports: 0 admitted, 7 refused"})
 	for i := range 2 * maxNotes {
@@ -109,14 +109,14 @@ func TestKeysMatchPods(t *testing.T) {
 		{{Namespace: "shop", Names: []string{"web", "default"}, Ports: []uint16{81}}, {Namespace: "shop", Names: []string{"db"}, Ports: []uint16{5432}}},
 		nil,
 	} {
-		r := runCheck(t, NodeFacts{Namespaces: NamespaceFacts{Keys: keys, Pods: pods}}, NamespaceRulesName)
+		r := runCheck(t, NodeFacts{Namespaces: NamespaceFacts{Keys: keys, Pods: pods}}, "namespace rules")
 		wantLines(t, r, nil, nil)
 		results = append(results, r)
 	}
 	const port, pod = "shop: allow.inbound.aether.io/db has an entry for port 80, which none", "shop: dry-run.inbound.aether.io/wbe matches no pod"
-	wantLines(t, MergeNamespaceRules(results, 3), []string{port, pod}, nil)
+	wantLines(t, mergeNamespaceRules(results, 3), []string{port, pod}, nil)
 	const partial = "on the 3 of 4 nodes that report it, "
-	incomplete := MergeNamespaceRules(results, 4)
+	incomplete := mergeNamespaceRules(results, 4)
 	wantLines(t, incomplete, nil, []string{partial + port, partial + pod})
 	if last := incomplete.Notes[len(incomplete.Notes)-1].Text; strings.Contains(last, "remove the key") {
 		t.Errorf("the missing node may run the pod, but the note is %q", last)
@@ -141,8 +141,8 @@ func TestNamespaceProblems(t *testing.T) {
 			{Namespace: "strict", Name: "b", Outside: "it opted out", OptedOut: true},
 		},
 	}
-	r := runCheck(t, NodeFacts{Namespaces: f}, NamespaceRulesName)
-	for _, r := range []Result{r, MergeNamespaceRules([]Result{r, r}, 2)} {
+	r := runCheck(t, NodeFacts{Namespaces: f}, "namespace rules")
+	for _, r := range []Result{r, mergeNamespaceRules([]Result{r, r}, 2)} {
 		wantLines(t, r, []string{
 			`bad: inbound.aether.io/dry-run="80=shop/a"`, "label: allow.inbound.aether.io/db.v2 is an unknown key and has no effect: write allow.inbound.aether.io/db-v2",
 			"shop/db-1 is not in the mesh, so the access rules of its namespace do not protect it: no label", "strict/a is not",
@@ -164,7 +164,7 @@ func TestKeysMatchAliases(t *testing.T) {
 			{Namespace: "shop", Name: "c", Names: []string{"db-primary"}},
 		},
 	}
-	r := MergeNamespaceRules([]Result{runCheck(t, NodeFacts{Namespaces: f}, NamespaceRulesName)}, 1)
+	r := mergeNamespaceRules([]Result{runCheck(t, NodeFacts{Namespaces: f}, "namespace rules")}, 1)
 	wantLines(t, r, nil, []string{"shop: allow.inbound.aether.io/db applies to the pods named db-account"})
 	if want := "shop: allow.inbound.aether.io/db does not apply to the pods named db-primary: add allow.inbound.aether.io/db-primary"; !slices.Equal(r.Warnings, []string{want}) {
 		t.Errorf("got the warnings %q", r.Warnings)
@@ -177,9 +177,9 @@ func TestSharedKey(t *testing.T) {
 	var results []Result
 	for _, pod := range []NamespacePod{{Namespace: "shop", Names: []string{"shop"}}, {Namespace: "shop", Names: []string{"db"}, Aliases: []string{"shop"}}} {
 		f := NamespaceFacts{Keys: map[string]map[string]string{"shop": {annotation.KeyAllowPrefix + "shop": "*=anyone"}}, Pods: []NamespacePod{pod}}
-		results = append(results, runCheck(t, NodeFacts{Namespaces: f}, NamespaceRulesName))
+		results = append(results, runCheck(t, NodeFacts{Namespaces: f}, "namespace rules"))
 	}
-	if got := MergeNamespaceRules(results, 2).Warnings; len(got) != 1 || !strings.Contains(got[0], "allow.inbound.aether.io/shop applies to the pods named db") {
+	if got := mergeNamespaceRules(results, 2).Warnings; len(got) != 1 || !strings.Contains(got[0], "allow.inbound.aether.io/shop applies to the pods named db") {
 		t.Errorf("got the warnings %q", got)
 	}
 }
@@ -192,7 +192,7 @@ func TestUnreadListeners(t *testing.T) {
 			Keys: map[string]map[string]string{"shop": {annotation.KeyAllow: "9090=mesh"}},
 			Pods: []NamespacePod{{Namespace: "shop", Name: "db-0", Names: []string{"db"}, MayServeOthers: isUnread}},
 		}
-		if got := MergeNamespaceRules([]Result{f.check()}, 1); got.Health() != want {
+		if got := mergeNamespaceRules([]Result{*checkNamespaceRules(NodeFacts{Namespaces: f})}, 1); got.Health() != want {
 			t.Errorf("unread %t: got %+v", isUnread, got)
 		}
 	}

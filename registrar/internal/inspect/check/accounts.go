@@ -53,20 +53,20 @@ func listAccounts(e access.Entry, trustDomain string) (accounts []string) {
 	return accounts
 }
 
-// VerifyAccounts replaces the result's Accounts with a finding for each one that does not exist. That is only a warning
+// verifyAccounts replaces the result's Accounts with a finding for each one that does not exist. That is only a warning
 // until the entry refuses a caller, because a rule may precede its caller's deployment. Registrars may not read
 // ServiceAccounts, so the kubectl plugin does this.
-func (c *Result) VerifyAccounts(ctx context.Context, cluster *kubectl.Cluster) {
+func verifyAccounts(ctx context.Context, cluster *kubectl.Cluster, c Result) Result {
 	uses := c.Accounts
 	if c.Accounts = nil; len(uses) == 0 {
-		return
+		return c
 	}
 	exists := map[string]bool{}
 	if err := cluster.VisitServiceAccounts(ctx, func(namespace, name string) {
 		exists["ns/"+namespace+"/sa/"+name], exists["ns/"+namespace+"/sa/*"] = true, true
 	}); err != nil {
 		c.Warnings = append(c.Warnings, notChecked+" for misspelled callers, because the ServiceAccounts cannot be listed: "+err.Error())
-		return
+		return c
 	}
 	refused := map[string][]string{} // by finding
 	for _, use := range uses {
@@ -79,11 +79,12 @@ func (c *Result) VerifyAccounts(ctx context.Context, cluster *kubectl.Cluster) {
 	}
 	var problems, warnings []string
 	for _, text := range slices.Sorted(maps.Keys(refused)) {
-		if callers := slices.Compact(slices.Sorted(slices.Values(refused[text]))); len(callers) > 0 {
+		if callers := sortDistinct(refused[text]); len(callers) > 0 {
 			problems = append(problems, text+", and the entry refuses the recent calls of "+status.JoinNames(callers)+": correct the name, or remove it")
 		} else {
 			warnings = append(warnings, text+": correct the name, or create the ServiceAccount")
 		}
 	}
 	c.Problems, c.Warnings = append(c.Problems, limitLines(problems)...), append(c.Warnings, limitLines(warnings)...)
+	return c
 }

@@ -12,13 +12,6 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-// CallersName is the name of the check for callers that an access rule locks out. A node reports it only if one of its pods
-// has a rule or a dry run.
-const CallersName = "callers"
-
-// notChecked starts a warning that reports missing facts rather than a finding.
-const notChecked = "not checked"
-
 // CallerFacts holds the rules and the callers of a node's pods.
 type CallerFacts struct {
 	Report audit.Report
@@ -28,8 +21,13 @@ type CallerFacts struct {
 	Left []model.Pod
 }
 
-func (f CallerFacts) check(now time.Time) Result {
-	out := Result{Name: CallersName}
+// checkCallers reports the callers that an access rule locks out, if one of the node's pods has a rule or a dry run.
+func checkCallers(node NodeFacts) *Result {
+	f := node.Callers
+	if f == nil {
+		return nil
+	}
+	var out Result
 	if f.Err != nil {
 		out.Warnings = append(out.Warnings, notChecked+" for refusals in the mesh, because Envoy's counters cannot be read: "+f.Err.Error())
 	}
@@ -39,26 +37,20 @@ func (f CallerFacts) check(now time.Time) Result {
 	for _, s := range f.Report.Services {
 		refused := map[uint16][]string{}
 		for _, p := range s.Ports {
-			refused[p.Number] = f.checkRefusals(s, p, now, &out)
+			refused[p.Number] = f.checkRefusals(s, p, node.Now, &out)
 			f.checkReconnects(s, p, &out)
 		}
 		out.Accounts = append(out.Accounts, listAccountUses(s, refused, f.Report.TrustDomain)...)
 	}
-	return MergeCallers([]Result{out})
+	return new(mergeCallers([]Result{out}, 1))
 }
 
-// MergeCallers combines the nodes' results of the check CallersName.
-func MergeCallers(results []Result) Result {
-	out := MergeFindings(CallersName, results)
+func mergeCallers(results []Result, nodes int) Result {
+	out := mergeFindings(results, nodes)
 	for _, r := range results {
 		out.Accounts, out.Refusals = append(out.Accounts, r.Accounts...), append(out.Refusals, r.Refusals...)
-		for _, n := range r.Notes {
-			if !slices.Contains(out.Notes, n) {
-				out.Notes = append(out.Notes, n)
-			}
-		}
 	}
-	out.Refusals = slices.Compact(slices.Sorted(slices.Values(out.Refusals)))
+	out.Refusals = sortDistinct(out.Refusals)
 	out.Problems, out.Warnings, out.Notes = limitLines(out.Problems), limitLines(out.Warnings), limitNotes(out.Notes)
 	return out
 }

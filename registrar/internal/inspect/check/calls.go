@@ -66,12 +66,11 @@ type callJudge struct {
 }
 
 // checkCalls reports the ports whose latest calls failed. The text has no counts, so that nodes can share a line.
-func (f NodeFacts) checkCalls() Result {
-	const name = "calls"
+func checkCalls(f NodeFacts) *Result {
 	if f.Calls.Err != nil {
-		return NewWarning(name, "not checked, because Envoy's counters cannot be read: "+f.Calls.Err.Error())
+		return reportWarning("not checked, because Envoy's counters cannot be read: " + f.Calls.Err.Error())
 	}
-	out, judge := Result{Name: name, Suspects: map[string][]string{}}, f.newCallJudge()
+	out, judge := &Result{Suspects: map[string][]string{}}, f.newCallJudge()
 	var findings []callFinding
 	callers := map[callFinding][]string{}
 	for _, r := range f.Calls.Recent {
@@ -85,7 +84,7 @@ func (f NodeFacts) checkCalls() Result {
 			}
 			callers[finding] = append(callers[finding], r.Caller)
 			if called := r.Service + " port " + r.Port; finding.health != Healthy && r.Failed > 0 {
-				out.Suspects[called] = slices.Compact(slices.Sorted(slices.Values(append(out.Suspects[called], f.Calls.listSuspects(r)...))))
+				out.Suspects[called] = sortDistinct(append(out.Suspects[called], f.Calls.listSuspects(r)...))
 			}
 		}
 	}
@@ -270,12 +269,4 @@ func (f callFinding) format(callers []string) string {
 	// A caller in another mesh is named by its certificate, which can contain control characters.
 	quoted := strconv.Quote(status.JoinNames(callers))
 	return fmt.Sprintf("%s port %s: %s calls from %s %s; %s", f.service, f.port, f.amount, quoted[1:len(quoted)-1], f.result, f.outlook)
-}
-
-// limitLines replaces the lines after maxNotes with their number.
-func limitLines(lines []string) []string {
-	if len(lines) <= maxNotes {
-		return lines
-	}
-	return append(lines[:maxNotes:maxNotes], fmt.Sprintf("and %d more", len(lines)-maxNotes))
 }

@@ -118,7 +118,7 @@ func TestCallsAreLimited(t *testing.T) {
 		r.Service = fmt.Sprint("shop/s", i)
 		f.Calls.Recent = append(f.Calls.Recent, r)
 	}
-	if got := f.checkCalls().Problems; len(got) != maxNotes+1 || got[maxNotes] != "and 4950 more" {
+	if got := checkCalls(f).Problems; len(got) != maxNotes+1 || got[maxNotes] != "and 4950 more" {
 		t.Errorf("got %d problems", len(got))
 	}
 }
@@ -129,7 +129,7 @@ func TestDelayedCalls(t *testing.T) {
 	for protocol, want := range map[string]Health{"http": Warning, "tcp": Healthy} {
 		f := newFailingCalls("")
 		f.Calls.Recent[0].Failed, f.Calls.Recent[0].Delayed, f.Status.Services[0].Ports[0].Protocol = 0, 1, protocol
-		if got := f.checkCalls(); got.Health() != want {
+		if got := checkCalls(f); got.Health() != want {
 			t.Errorf("%s: got %+v", protocol, got)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 
 // Result is the outcome of one check.
 type Result struct {
+	// Name is the check's ID, after the node's name if Node is set.
 	Name string `json:"name"`
 	// Found is additional information, such as a version.
 	Found string `json:"found,omitempty"`
@@ -23,25 +24,26 @@ type Result struct {
 	Warnings []string `json:"warnings,omitempty"`
 	// Notes list facts that need no action.
 	Notes []status.Note `json:"notes,omitempty"`
-	// Accounts, Keys, Plaintext and Uncounted are a node's data for the checks that describe the whole cluster.
+	// Data is what the check's merge needs from a node; see defineListCheck.
+	Data json.RawMessage `json:"data,omitempty"`
+
+	// The following ten fields hold such data for the checks whose JSON was released without Data. Add no others.
 	Accounts  []AccountUse            `json:"accounts,omitempty"`
 	Keys      []KeyUse                `json:"keys,omitempty"`
 	Plaintext []status.PlaintextCount `json:"plaintext,omitempty"`
 	Uncounted []string                `json:"uncounted,omitempty"`
 	// Refusals names the pods' ports that refuse callers, and those callers. Suspects holds, for each port with failed calls,
-	// the Refusals that could explain them. ReferToCallers compares them.
-	Refusals []string            `json:"refusals,omitempty"`
-	Suspects map[string][]string `json:"suspects,omitempty"`
-	// RouteAccess is a node's data for the check RoutesName.
-	RouteAccess []RouteAccess `json:"routeAccess,omitempty"`
-	// Unmarked is a node's data for the check ProtocolsName.
-	Unmarked []status.UnmarkedPort `json:"unmarked,omitempty"`
-	// Skips is a node's data for the check SkipsName.
-	Skips []RouteSkip `json:"skips,omitempty"`
-	// HeadlessSelectors holds the selector of each headless Service, by namespace/name, for VerifySelectors.
+	// the Refusals that could explain them. referToCallers compares them.
+	Refusals    []string              `json:"refusals,omitempty"`
+	Suspects    map[string][]string   `json:"suspects,omitempty"`
+	RouteAccess []RouteAccess         `json:"routeAccess,omitempty"`
+	Unmarked    []status.UnmarkedPort `json:"unmarked,omitempty"`
+	Skips       []RouteSkip           `json:"skips,omitempty"`
+	// HeadlessSelectors holds the selector of each headless Service, by namespace/name.
 	HeadlessSelectors map[string]string `json:"headlessSelectors,omitempty"`
-	// Node is the cluster node that was checked. Its name is the first word of Name. Node is empty for a cluster-wide
-	// check, and when the command runs on the node itself.
+
+	// Node is the cluster node that was checked. It is empty for a cluster-wide check, and when the command runs on the
+	// node itself.
 	Node kubectl.Node `json:"-"`
 }
 
@@ -140,6 +142,3 @@ func formatSummary(results []Result) string {
 	}
 	return text
 }
-
-// RegistrarName is the name of the check that fails if a node's registrar cannot be queried.
-const RegistrarName = "registrar"

@@ -62,7 +62,7 @@ func (c Result) splitLines() []Result {
 // groupKey returns a key that is equal for nodes with the same result.
 func (c Result) groupKey() string {
 	name, problems := c.nameOnNode(), strings.Join(c.Problems, "\n")
-	if name == RegistrarName { // the problem names the node, or its registrar
+	if name == RegistrarID { // the problem names the node, or its registrar
 		problems = strings.NewReplacer(c.Node.Name, "", c.Node.Registrar, "").Replace(problems)
 	}
 	return fmt.Sprintf("%q %q %q %q %q", name, c.Found, problems, c.Warnings, c.Notes)
@@ -84,16 +84,4 @@ func (c Result) sharedBy(nodes []string) Result {
 		c.Found += names
 	}
 	return c
-}
-
-// MergeFindings returns a result with the distinct problems and warnings of several nodes, sorted.
-func MergeFindings(name string, results []Result) Result {
-	out := Result{Name: name}
-	for _, r := range results {
-		out.Problems, out.Warnings = append(out.Problems, r.Problems...), append(out.Warnings, r.Warnings...)
-	}
-	slices.Sort(out.Problems)
-	slices.Sort(out.Warnings)
-	out.Problems, out.Warnings = slices.Compact(out.Problems), slices.Compact(out.Warnings)
-	return out
 }

@@ -25,7 +25,7 @@ func (c Result) Health() Health {
 }
 
 // Summarize returns the worst verdict among the results. It defines the mesh's health for `check` and for the console.
-// A node that cannot be queried fails the check RegistrarName, so it makes the mesh Failing.
+// A node that cannot be queried fails the check RegistrarID, so it makes the mesh Failing.
 func Summarize(results []Result) Health {
 	for _, h := range []Health{Failing, Warning, Healthy} {
 		if Count(results, h) > 0 {

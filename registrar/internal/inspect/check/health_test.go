@@ -17,7 +17,7 @@ import (
 // The worst result decides, notes do not count, and no results are not healthy.
 func TestSummarize(t *testing.T) {
 	t.Parallel()
-	passed, warned, failed := Result{Notes: make([]status.Note, 1)}, NewWarning("a", "text"), NewResult(RegistrarName, "down")
+	passed, warned, failed := Result{Notes: make([]status.Note, 1)}, NewWarning("a", "text"), NewResult(RegistrarID, "down")
 	for want, results := range map[Health][]Result{Unknown: nil, Healthy: {passed}, Warning: {passed, warned}, Failing: {warned, failed, passed}} {
 		if got := Summarize(results); got != want {
 			t.Errorf("got %s, want %s", got, want)
@@ -31,10 +31,10 @@ func TestNodeWarnings(t *testing.T) {
 	now := time.Unix(1000, 0)
 	unknown := []status.Problem{{Reason: "UnknownAnnotation", Message: "nothing reads it"}}
 	for name, f := range map[string]NodeFacts{
-		"pods":           {Status: status.Document{Attachments: []status.Attachment{{Problems: unknown}}}},
-		ServicesName:     {Status: status.Document{Services: []status.Service{{SharedIdentity: []string{"shared"}}}}},
-		KubeServicesName: {Status: status.Document{KubeServices: []status.KubeService{{Lost: []string{"shop/a-1"}}}}},
-		"clocks":         {Now: now, Records: []model.Endpoint{{Node: "node2", Since: now.Add(clockLimit - time.Second)}}},
+		"pods":                {Status: status.Document{Attachments: []status.Attachment{{Problems: unknown}}}},
+		"services":            {Status: status.Document{Services: []status.Service{{SharedIdentity: []string{"shared"}}}}},
+		"Kubernetes Services": {Status: status.Document{KubeServices: []status.KubeService{{Lost: []string{"shop/a-1"}}}}},
+		"clocks":              {Now: now, Records: []model.Endpoint{{Node: "node2", Since: now.Add(clockLimit - time.Second)}}},
 	} {
 		if r := runCheck(t, f, name); r.Health() != Warning || len(r.Warnings) != 1 {
 			t.Errorf("got %+v", r)

@@ -13,20 +13,16 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-// KubeServicesName is the name of the check of Kubernetes Services, which describes the whole cluster. A node reports
-// it only if a namespace with the label aether.io/services has a Service.
-const KubeServicesName = "Kubernetes Services"
-
-// maxNotes limits the notes of a check.
-const maxNotes = 50
-
 // checkKubeServices lists the Services whose calls do not all get mutual TLS. Only an invalid annotation fails the
 // check. An exception is either deliberate, or a pod stays out against its configuration, which fails the check of pods on its node.
-func checkKubeServices(services []status.KubeService) Result {
+func checkKubeServices(f NodeFacts) *Result {
+	if len(f.Status.KubeServices) == 0 {
+		return nil
+	}
 	// A Service without a ClusterIP is never carried, so it must not crowd out the others.
 	rank := func(s status.KubeService) int { return min(len(s.ClusterIPs), 1) }
-	services = slices.SortedStableFunc(slices.Values(services), func(a, b status.KubeService) int { return rank(b) - rank(a) })
-	out := Result{Name: KubeServicesName, HeadlessSelectors: map[string]string{}}
+	services := slices.SortedStableFunc(slices.Values(f.Status.KubeServices), func(a, b status.KubeService) int { return rank(b) - rank(a) })
+	out := &Result{HeadlessSelectors: map[string]string{}}
 	carried, omitted := 0, 0
 	for _, s := range services {
 		if s.Carried {
@@ -71,22 +67,23 @@ func (c *Result) addBalancingFindings(s status.KubeService) {
 	}
 }
 
-// VerifySelectors replaces the result's HeadlessSelectors with a warning for each one that matches no pod. The kubectl
+// verifySelectors replaces the result's HeadlessSelectors with a warning for each one that matches no pod. The kubectl
 // plugin does this, so that the API server gets one list request instead of one from each node.
-func (c *Result) VerifySelectors(ctx context.Context, cluster *kubectl.Cluster) {
+func verifySelectors(ctx context.Context, cluster *kubectl.Cluster, c Result) Result {
 	unmatched := c.HeadlessSelectors
 	if c.HeadlessSelectors = nil; len(unmatched) == 0 {
-		return
+		return c
 	}
 	if err := cluster.VisitHeadlessWithEndpoints(ctx, func(service string) { delete(unmatched, service) }); err != nil {
 		c.Warnings = append(c.Warnings, notChecked+" for the selectors of headless Services, because the EndpointSlices cannot be listed: "+err.Error())
-		return
+		return c
 	}
 	var warnings []string
 	for _, service := range slices.Sorted(maps.Keys(unmatched)) {
 		warnings = append(warnings, service+": "+status.DescribeUnmatched(service, unmatched[service]))
 	}
 	c.Warnings = append(c.Warnings, limitLines(warnings)...)
+	return c
 }
 
 // Claim is a pod's address in a ServiceEndpoint that is also the ClusterIP of a Kubernetes Service.
@@ -105,10 +102,9 @@ func describeClaims(claims []Claim) (texts []string) {
 	return limitLines(texts)
 }
 
-// MergeKubeServices combines the nodes' results of the check KubeServicesName, of which there must be at least one.
-// The nodes differ only while a change spreads, so it keeps the longest result, and adds the causes that other nodes
-// know.
-func MergeKubeServices(results []Result) Result {
+// mergeKubeServices keeps the longest result, because the nodes differ only while a change spreads. It adds the causes
+// that other nodes know.
+func mergeKubeServices(results []Result, nodes int) Result {
 	causes := map[string]string{}
 	for _, r := range results {
 		for _, n := range r.Notes {
@@ -116,7 +112,7 @@ func MergeKubeServices(results []Result) Result {
 		}
 	}
 	out := slices.MaxFunc(results, func(a, b Result) int { return len(a.Notes) - len(b.Notes) })
-	merged := MergeFindings(out.Name, results)
+	merged := mergeFindings(results, nodes)
 	out.Problems, out.Warnings, out.Notes = merged.Problems, merged.Warnings, slices.Clone(out.Notes)
 	for i, n := range out.Notes {
 		out.Notes[i].Cause = causes[n.Text]

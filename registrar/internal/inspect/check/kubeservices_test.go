@@ -18,7 +18,7 @@ func newCarriedService(name string, plaintext ...status.PlaintextEndpoint) statu
 // Exceptions are listed once for the cluster, with the cause that only the pod's node knows, and fail no check.
 func TestKubeServiceNotes(t *testing.T) {
 	t.Parallel()
-	checkNode := func(cause string) Result {
+	checkNode := func(cause string) NodeReport {
 		sticky := newCarriedService("shop/sticky")
 		sticky.Carried, sticky.Reason = false, "it has session affinity"
 		results := NodeFacts{Status: status.Document{KubeServices: []status.KubeService{
@@ -26,11 +26,11 @@ func TestKubeServiceNotes(t *testing.T) {
 			newCarriedService("shop/good"), sticky,
 			newCarriedService("shop/web", status.PlaintextEndpoint{Name: "shop/web-3", Node: "node2", Cause: cause}),
 		}}}.Check()
-		return results[len(results)-1]
+		return NodeReport{Results: results[len(results)-1:]}
 	}
-	merged := MergeKubeServices([]Result{{Name: KubeServicesName}, checkNode(""), checkNode("it opted out"), checkNode("")})
+	merged := ClusterFacts{Nodes: []NodeReport{{Results: []Result{{Name: "Kubernetes Services"}}}, checkNode(""), checkNode("it opted out"), checkNode("")}}.Merge()
 	var out strings.Builder
-	if err := Print(&out, []Result{merged}); err != nil {
+	if err := Print(&out, merged); err != nil {
 		t.Fatal(err)
 	}
 	const want = `Kubernetes Services  ok 2 of 4 carried by the mesh
@@ -52,7 +52,7 @@ func TestKubeServiceNotesAreLimited(t *testing.T) {
 	for i := range services {
 		services[i] = newCarriedService(fmt.Sprint("shop/s", i), make([]status.PlaintextEndpoint, 100)...)
 	}
-	notes := checkKubeServices(services).Notes
+	notes := checkKubeServices(NodeFacts{Status: status.Document{KubeServices: services}}).Notes
 	if len(notes) != 49 || notes[5].Text != "shop/s0: 95 more endpoints get plaintext calls" || !strings.HasPrefix(notes[48].Text, "992 more Services") {
 		t.Errorf("got %d notes: %v", len(notes), notes)
 	}

@@ -13,10 +13,6 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
 )
 
-// NamespaceRulesName is the name of the check of the Namespaces' access keys. A node reports it only if a Namespace has
-// such a key, or a misplaced key.
-const NamespaceRulesName = "namespace rules"
-
 // NamespaceFacts holds the Namespaces' access keys, and the pods of one node.
 type NamespaceFacts struct {
 	// Keys holds the access annotations of each Namespace that has any, or has a key in Misplaced.
@@ -54,10 +50,14 @@ type KeyUse struct {
 	Undeclared []uint16 `json:"undeclared,omitempty"`
 }
 
-// check reports invalid keys, and pods that a rule does not protect. Whether a key matches a pod depends on the other
-// nodes too, so MergeNamespaceRules decides that.
-func (f NamespaceFacts) check() Result {
-	out := Result{Name: NamespaceRulesName, Found: "`kubectl portolan check` also matches the keys against the pods of all nodes"}
+// checkNamespaceRules reports invalid keys, and pods that a rule does not protect. Whether a key matches a pod depends on
+// the other nodes too, so mergeNamespaceRules decides that.
+func checkNamespaceRules(node NodeFacts) *Result {
+	f := node.Namespaces
+	if len(f.Keys) == 0 {
+		return nil
+	}
+	out := &Result{Found: "`kubectl portolan check` also matches the keys against the pods of all nodes"}
 	for _, namespace := range slices.Sorted(maps.Keys(f.Keys)) {
 		parsed := annotation.ParseNamespaceAccess(f.Keys[namespace])
 		for _, err := range slices.Concat(parsed.Errors, f.Misplaced[namespace]) {
@@ -79,7 +79,7 @@ func (f NamespaceFacts) check() Result {
 	for _, p := range f.Pods {
 		keys := f.Keys[p.Namespace]
 		if p.Outside == "" {
-			p.checkNames(keys, &out)
+			p.checkNames(keys, out)
 		}
 		if p.Outside == "" || !annotation.HasRule(keys, true) {
 			continue
@@ -105,11 +105,8 @@ func (p NamespacePod) checkNames(keys map[string]string, out *Result) {
 	}
 	name := p.Names[0]
 	if i := slices.IndexFunc(p.Aliases, hasKey); i >= 0 {
-		note := status.Note{Text: fmt.Sprintf("%s: %s applies to the pods named %s, through their labels, annotations or ServiceAccount",
-			p.Namespace, annotation.KeyAllowPrefix+p.Aliases[i], name)}
-		if !slices.Contains(out.Notes, note) {
-			out.Notes = append(out.Notes, note)
-		}
+		out.addNoteOnce(status.Note{Text: fmt.Sprintf("%s: %s applies to the pods named %s, through their labels, annotations or ServiceAccount",
+			p.Namespace, annotation.KeyAllowPrefix+p.Aliases[i], name)})
 	} else if original, ok := strings.CutSuffix(name, model.PrimarySuffix); ok && hasKey(original) {
 		text := fmt.Sprintf("%s: %s does not apply to the pods named %s: add %s", p.Namespace, annotation.KeyAllowPrefix+original, name, annotation.KeyAllowPrefix+name)
 		if !slices.Contains(out.Warnings, text) {
@@ -138,17 +135,12 @@ func (f NamespaceFacts) matchKey(namespace, key string, rule access.Rule) KeyUse
 	return use
 }
 
-// MergeNamespaceRules combines the nodes' results of the check NamespaceRulesName, and adds the keys that match no pod
-// or port. Those keys are only notes unless all nodes have reported them, because another node may run the pod.
-func MergeNamespaceRules(results []Result, nodes int) Result {
-	out := MergeFindings(NamespaceRulesName, results)
+// mergeNamespaceRules adds the keys that match no pod or port. Those keys are only notes unless all nodes have reported
+// them, because another node may run the pod.
+func mergeNamespaceRules(results []Result, nodes int) Result {
+	out := mergeFindings(results, nodes)
 	uses := map[string][]KeyUse{}
 	for _, r := range results {
-		for _, n := range r.Notes {
-			if !slices.Contains(out.Notes, n) {
-				out.Notes = append(out.Notes, n)
-			}
-		}
 		for _, use := range r.Keys {
 			name := use.Namespace + ": " + use.Key
 			uses[name] = append(uses[name], use)
@@ -181,7 +173,7 @@ func describeSharing(uses []KeyUse) string {
 			names = append(names, strings.TrimSuffix(name, model.PrimarySuffix))
 		}
 	}
-	if names = slices.Compact(slices.Sorted(slices.Values(names))); len(names) < 2 {
+	if names = sortDistinct(names); len(names) < 2 {
 		return ""
 	}
 	return "applies to the pods named " + status.JoinNames(names) + ": unless a rollout is renaming them, give each name its own key"

@@ -54,78 +54,46 @@ type NodeFacts struct {
 	Skips      SkipFacts
 }
 
-const (
-	// VersionName is the name of the check that reports the version, which should be the same on all nodes.
-	VersionName = "version"
-	// ServicesName is the name of the check of mesh-wide state, for which every node reports the same problems.
-	ServicesName = "services"
-)
-
 // Check evaluates all checks of the node. It is a pure function of the facts.
-func (f NodeFacts) Check() []Result {
-	s := f.Status
-	out := []Result{
-		{Name: VersionName, Found: s.Version},
-		NewResult("registry", s.Registry.Problem),
-		NewResult("data plane", f.DataPlane, f.MeshDNS, f.Sockets, s.KubeServicesProblem, s.RoutesProblem),
-		NewResult("Envoy", f.checkEnvoy()...),
-		NewResult("CNI chain", f.Chain),
-		f.checkCertificates(),
-		f.checkClocks(),
-		f.checkServices(),
-		f.checkPods(),
-		f.checkCalls(),
-		f.checkRules(),
-		f.Probe.check(),
-		checkPlaintext(f.Plaintext, f.Uncounted),
+func (f NodeFacts) Check() (out []Result) {
+	for _, d := range table {
+		if d.onNode != nil {
+			out = d.appendResult(out, d.onNode(f))
+		}
 	}
-	out = append(out, checkBypasses(s.Bypasses)...)
-	if texts := status.DescribeUnreachable(s.Unreachable); len(texts) > 0 {
-		out = append(out, Result{Name: "pod IPs", Warnings: limitLines(texts)})
+	return referToCallers(out)
+}
+
+func checkDataPlane(f NodeFacts) *Result {
+	return reportProblems(f.DataPlane, f.MeshDNS, f.Sockets, f.Status.KubeServicesProblem, f.Status.RoutesProblem)
+}
+
+// checkBypasses warns of plaintext connections that are older than the label.
+func checkBypasses(f NodeFacts) *Result { return reportWarnings(f.Status.Bypasses.ListWarnings()) }
+
+func checkPodIPs(f NodeFacts) *Result {
+	return reportWarnings(status.DescribeUnreachable(f.Status.Unreachable))
+}
+
+func checkSettings(f NodeFacts) *Result {
+	if f.Settings == "" {
+		return nil
 	}
-	if s.TelemetryProblem != "" {
-		out = append(out, NewWarning("telemetry", s.TelemetryProblem))
+	return reportProblems(f.Settings)
+}
+
+// checkKernel only warns, because a kernel without the optional features is supported.
+func checkKernel(f NodeFacts) *Result {
+	if f.Kernel == nil {
+		return nil
 	}
-	if f.Settings != "" {
-		out = append(out, NewResult("settings", f.Settings))
-	}
-	out = append(out, f.checkPortMode()...)
-	if f.Paths != nil {
-		out = append(out, f.Paths.check())
-	}
-	if f.Callers != nil {
-		out = ReferToCallers(append(out, f.Callers.check(f.Now)))
-	}
-	if len(f.Namespaces.Keys) > 0 {
-		out = append(out, f.Namespaces.check())
-	}
-	if len(s.KubeServices) > 0 {
-		out = append(out, checkKubeServices(s.KubeServices))
-	}
-	if len(s.Routes) > 0 {
-		out = append(out, checkRoutes(s.Routes, f.RouteAccess))
-	}
-	out = append(out, f.Skips.check()...)
-	if f.MirrorsOff {
-		out = append(out, NewWarning("mirrors", mirrorsOffWarning))
-	}
-	if !f.Protocols.isEmpty() {
-		out = append(out, f.Protocols.check(s))
-	}
-	if text := f.SocketLB.describeProblem(); text != "" {
-		out = append(out, NewWarning("socket load balancing", text))
-	}
-	if f.Kernel != nil {
-		// The kernel is supported, so the check does not fail.
-		out = append(out, NewWarning("kernel", strings.ReplaceAll(f.Kernel.Error(), "\n", "; ")))
-	}
-	return out
+	return reportWarning(strings.ReplaceAll(f.Kernel.Error(), "\n", "; "))
 }
 
 // The minimum Envoy version that can listen in the pods' network namespaces.
 const envoyMajor, envoyMinor = 1, 40
 
-func (f NodeFacts) checkEnvoy() []string {
+func checkEnvoy(f NodeFacts) *Result {
 	var out []string
 	for _, e := range f.Status.Envoy {
 		var major, minor int
@@ -139,7 +107,7 @@ func (f NodeFacts) checkEnvoy() []string {
 	for _, n := range f.Status.NACKs {
 		out = append(out, fmt.Sprintf("it rejects %s %s: %s%s: %s", n.Kind, n.Name, f.suggestFirstFix(n.Name), explain.RejectedHint, n.Reason))
 	}
-	return append(out, describeRejectedRoutes(f.Status.Routes)...)
+	return reportProblems(append(out, describeRejectedRoutes(f.Status.Routes)...)...)
 }
 
 // suggestFirstFix returns the most likely fix for a resource that Envoy rejects, or "". Envoy cannot listen in a pod
@@ -157,12 +125,12 @@ func (f NodeFacts) suggestFirstFix(rejected string) string {
 	return ""
 }
 
-func (f NodeFacts) checkCertificates() Result {
+func checkCertificates(f NodeFacts) *Result {
 	problems, warnings := f.CA.Evaluate(f.Now)
 	for _, id := range f.Expiring {
 		problems = append(problems, id+" has no certificate, or one that expires soon and was not renewed: check the registrar's log")
 	}
-	out := NewResult("certificates", append([]string{f.Roots}, problems...)...)
+	out := reportProblems(append([]string{f.Roots}, problems...)...)
 	out.Warnings = warnings
 	return out
 }
@@ -176,14 +144,14 @@ const (
 )
 
 // checkClocks detects nodes whose clocks are ahead of this node's, by records with a timestamp in the future.
-func (f NodeFacts) checkClocks() Result {
+func checkClocks(f NodeFacts) *Result {
 	ahead := map[string]time.Duration{}
 	for _, ep := range f.Records {
 		if by := ep.Since.Sub(f.Now); by > clockTolerance && ep.Node != f.Status.Node {
 			ahead[ep.Node] = max(ahead[ep.Node], by)
 		}
 	}
-	out := Result{Name: "clocks"}
+	out := &Result{}
 	for _, node := range slices.Sorted(maps.Keys(ahead)) {
 		by := ahead[node].Truncate(clockTolerance) // so that nodes queried in turn usually report the same value
 		text := fmt.Sprintf("the clock of %s is at least %s ahead of this node's: synchronize both with NTP", node, by)
@@ -196,8 +164,9 @@ func (f NodeFacts) checkClocks() Result {
 	return out
 }
 
-func (f NodeFacts) checkServices() Result {
-	out := Result{Name: ServicesName}
+// checkServices reports mesh-wide state, for which every node finds the same problems.
+func checkServices(f NodeFacts) *Result {
+	out := &Result{}
 	for _, s := range f.Status.Services {
 		for _, text := range s.Conflicts {
 			out.Problems = append(out.Problems, s.Service+": "+text)
@@ -214,8 +183,8 @@ func (f NodeFacts) checkServices() Result {
 	return out
 }
 
-func (f NodeFacts) checkPods() Result {
-	out := Result{Name: "pods"}
+func checkPods(f NodeFacts) *Result {
+	out := &Result{}
 	add := func(namespace, pod string, problems []status.Problem) {
 		for _, p := range problems {
 			text := namespace + "/" + pod + ": " + p.Message

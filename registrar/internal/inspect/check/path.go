@@ -23,18 +23,21 @@ type PathTest struct {
 	Trial []netpath.Attempt
 }
 
-// check fails if a running pod cannot be reached from the node, because every node must reach every pod. Between two
+// checkNetwork fails if a running pod cannot be reached from the node, because every node must reach every pod. Between two
 // arbitrary pods, a policy that the mesh cannot read may block the connection deliberately, so that is only a warning,
 // unless a response lacks the marker. A connection that a NetworkPolicy denies never fails the check.
-func (p PathTest) check() Result {
-	r := Result{Name: "network"}
+func checkNetwork(f NodeFacts) *Result {
+	p, r := f.Paths, &Result{}
+	if p == nil {
+		return nil
+	}
 	fromNode, fromPods := dropExcused(p.FromNode), dropExcused(p.FromPods)
 	if text, isConfirmed := describeFailures(fromNode, "this node"); isConfirmed {
 		r.Problems = append(r.Problems, text)
 	} else if text != "" {
 		r.Warnings = append(r.Warnings, text)
 	}
-	p.reportDenied(&r)
+	p.reportDenied(r)
 	if text, _ := describeFailures(fromPods, "this node's pods"); slices.ContainsFunc(fromPods, lacksMarker) {
 		r.Problems = append(r.Problems, "calls to Kubernetes Services fail: "+text)
 	} else if text != "" {
@@ -109,6 +112,5 @@ func listNodes(attempts []netpath.Attempt) []string {
 	for _, a := range attempts {
 		nodes = append(nodes, a.Node)
 	}
-	slices.Sort(nodes)
-	return slices.Compact(nodes)
+	return sortDistinct(nodes)
 }

@@ -45,7 +45,7 @@ func TestPathCheck(t *testing.T) {
 		"policy between pods": {PathTest{FromPods: attempts{open, drop("shop/c", &netpath.Diagnosis{Egress: policy})}}, Healthy, passed},
 	} {
 		tt.test.Nodes = 9
-		if got := tt.test.check(); got.Health() != tt.health || !strings.Contains(fmt.Sprint(got.Found, got.Problems, got.Warnings, got.Notes), tt.want) {
+		if got := checkNetwork(NodeFacts{Paths: &tt.test}); got.Health() != tt.health || !strings.Contains(fmt.Sprint(got.Found, got.Problems, got.Warnings, got.Notes), tt.want) {
 			t.Errorf("%s: got %+v, want %s and %q", name, got, tt.health, tt.want)
 		}
 	}

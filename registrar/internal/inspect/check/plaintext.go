@@ -8,13 +8,13 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 )
 
-// PlaintextName is the name of the check that counts plaintext connections. It never fails.
-const PlaintextName = "plaintext"
+// checkPlaintext counts plaintext connections. It never fails.
+func checkPlaintext(f NodeFacts) *Result { return new(describePlaintext(f.Plaintext, f.Uncounted)) }
 
-// checkPlaintext lists the ports that got plaintext connections, starting with the most admitted connections. uncounted
+// describePlaintext lists the ports that got plaintext connections, starting with the most admitted connections. uncounted
 // names the pods whose counters cannot be read.
-func checkPlaintext(counts []status.PlaintextCount, uncounted []string) Result {
-	out := Result{Name: PlaintextName, Plaintext: status.SumPlaintext(counts), Uncounted: slices.Compact(slices.Sorted(slices.Values(uncounted)))}
+func describePlaintext(counts []status.PlaintextCount, uncounted []string) Result {
+	out := Result{Plaintext: status.SumPlaintext(counts), Uncounted: sortDistinct(uncounted)}
 	slices.SortStableFunc(out.Plaintext, func(a, b status.PlaintextCount) int { return cmp.Compare(b.Admitted, a.Admitted) })
 	if len(uncounted) > 0 {
 		out.Notes = append(out.Notes, status.Note{Text: "not counted for " + status.JoinNames(out.Uncounted) + ": if this persists, check the registrar's log"})
@@ -36,19 +36,10 @@ func formatOpen(count uint64) string {
 	return fmt.Sprintf(", %d open now", count)
 }
 
-// MergePlaintext adds up the nodes' results of the check PlaintextName.
-func MergePlaintext(results []Result) Result {
+func mergePlaintext(results []Result, _ int) Result {
 	var all Result
 	for _, r := range results {
 		all.Plaintext, all.Uncounted = append(all.Plaintext, r.Plaintext...), append(all.Uncounted, r.Uncounted...)
 	}
-	return checkPlaintext(all.Plaintext, all.Uncounted)
-}
-
-// limitNotes replaces the notes after maxNotes with their number.
-func limitNotes(notes []status.Note) []status.Note {
-	if len(notes) <= maxNotes {
-		return notes
-	}
-	return append(notes[:maxNotes:maxNotes], status.Note{Text: fmt.Sprintf("and %d more", len(notes)-maxNotes)})
+	return describePlaintext(all.Plaintext, all.Uncounted)
 }

@@ -12,16 +12,13 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
 )
 
-const (
-	portModeName = "services.port"
-	portModeDocs = "docs/network-policies.md#move-to-the-target-port"
-)
+const portModeDocs = "docs/network-policies.md#move-to-the-target-port"
 
 // checkPortMode reports the next value of services.port, unless the node has the last value and no problem. Every value is
 // supported, so the obstacles to a move are only notes.
-func (f NodeFacts) checkPortMode() []Result {
+func checkPortMode(f NodeFacts) *Result {
 	mode := f.Status.ServicesPort
-	out := NewResult(portModeName, f.PortRefusal, describeModeConflict(mode, f.Records))
+	out := reportProblems(f.PortRefusal, describeModeConflict(mode, f.Records))
 	var next model.PortMode
 	var obstacles []string
 	switch mode {
@@ -44,7 +41,7 @@ func (f NodeFacts) checkPortMode() []Result {
 			out.Found += "; " + f.Paths.summarizeTrial()
 		}
 	}
-	return []Result{out}
+	return out
 }
 
 // describeModeConflict names two values, of the records or of this node, that do not work together, or returns "".
@@ -84,7 +81,7 @@ func listByMode(records []model.Endpoint, wanted model.PortMode, name func(model
 			names = append(names, name(ep))
 		}
 	}
-	return slices.Compact(slices.Sorted(slices.Values(names)))
+	return sortDistinct(names)
 }
 
 func describeOlderPods(records []model.Endpoint) string {

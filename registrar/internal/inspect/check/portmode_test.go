@@ -47,14 +47,14 @@ func TestPortMode(t *testing.T) {
 		"older with both":  {both, record(model.PortModeOlder), Failing, 0, "pod shop/db on node2 accepts only port 15009"},
 	} {
 		tt.facts.Status.ServicesPort = tt.mode
-		got := runCheck(t, tt.facts, portModeName)
+		got := runCheck(t, tt.facts, "services.port")
 		if got.Health() != tt.health || len(got.Notes) != tt.notes || !strings.Contains(fmt.Sprint(got.Found, got.Problems, got.Notes), tt.want) {
 			t.Errorf("%s: got %+v, want %s, %d notes and %q", name, got, tt.health, tt.notes, tt.want)
 		}
 	}
 	done := record(both)
 	done.Status.ServicesPort = target
-	if got := done.checkPortMode(); got != nil {
+	if got := checkPortMode(done); got != nil {
 		t.Errorf("with the last value: %+v", got)
 	}
 }
@@ -64,7 +64,7 @@ func TestPolicyProblemsWarn(t *testing.T) {
 	t.Parallel()
 	for _, reason := range []string{admission.ReasonIsolated, admission.ReasonEgressBypassed, admission.ReasonPortsOpened, admission.ReasonPortTaken} {
 		pod := status.Attachment{Namespace: "shop", Pod: "db", Problems: []status.Problem{{Reason: reason, Message: "the text"}}}
-		got := NodeFacts{Status: status.Document{Attachments: []status.Attachment{pod}}}.checkPods()
+		got := checkPods(NodeFacts{Status: status.Document{Attachments: []status.Attachment{pod}}})
 		if got.Health() != Warning || !slices.Equal(got.Warnings, []string{"shop/db: the text"}) {
 			t.Errorf("%s: got %+v", reason, got)
 		}

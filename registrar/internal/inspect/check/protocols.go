@@ -11,10 +11,6 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 )
 
-// ProtocolsName is the name of the check of Service ports that declare no protocol, which describes the whole cluster.
-// A node reports it only if it has ProtocolFacts.
-const ProtocolsName = "protocols"
-
 // ProtocolFacts holds what a node knows about the Service ports that declare no protocol.
 type ProtocolFacts struct {
 	// Unmarked are the ports that the node's pods have called. Err is why they are unknown.
@@ -24,10 +20,13 @@ type ProtocolFacts struct {
 	HTTPPorts map[string]string
 }
 
-func (f ProtocolFacts) isEmpty() bool { return len(f.Unmarked)+len(f.HTTPPorts) == 0 && f.Err == nil }
-
-func (f ProtocolFacts) check(doc status.Document) Result {
-	out := Result{Name: ProtocolsName, Unmarked: f.Unmarked}
+// checkProtocols reports the Service ports that carry HTTP without declaring it, and mistakes in annotation.KeyHTTPPorts.
+func checkProtocols(node NodeFacts) *Result {
+	f, doc := node.Protocols, node.Status
+	if len(f.Unmarked)+len(f.HTTPPorts) == 0 && f.Err == nil {
+		return nil
+	}
+	out := &Result{Unmarked: f.Unmarked}
 	if f.Err != nil {
 		out.Warnings = append(out.Warnings, doc.Node+" cannot observe which ports carry HTTP: "+status.OneLine(f.Err.Error()))
 	}
@@ -79,9 +78,8 @@ func listHTTPWarnings(ports []status.UnmarkedPort) (warnings []string) {
 	return limitLines(warnings)
 }
 
-// MergeProtocols combines the nodes' results of the check ProtocolsName. It replaces their advice, because another node
-// may have seen another protocol.
-func MergeProtocols(results []Result) Result {
+// mergeProtocols replaces the nodes' advice, because another node may have seen another protocol.
+func mergeProtocols(results []Result, nodes int) Result {
 	var ports []status.UnmarkedPort
 	replaced := map[string]bool{}
 	for _, r := range results {
@@ -90,7 +88,7 @@ func MergeProtocols(results []Result) Result {
 			replaced[text] = true
 		}
 	}
-	out := MergeFindings(ProtocolsName, results)
+	out := mergeFindings(results, nodes)
 	out.Warnings = append(slices.DeleteFunc(out.Warnings, func(text string) bool { return replaced[text] }), listHTTPWarnings(ports)...)
 	return out
 }

@@ -13,11 +13,11 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/api/annotation"
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/outcome"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/audit"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/netpath"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
 // For the same facts, a node reports the checks of v0.4.0 with that release's JSON and in its order, so that scripts and

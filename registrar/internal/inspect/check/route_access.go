@@ -46,5 +46,5 @@ func listOpenPaths(facts []RouteAccess) (warnings []string) {
 			}
 		}
 	}
-	return slices.Compact(slices.Sorted(slices.Values(warnings)))
+	return sortDistinct(warnings)
 }

@@ -6,23 +6,22 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 )
 
-// RoutesName is the name of the check of HTTPRoutes and GRPCRoutes, which describes the whole cluster. A node reports it
-// only if there is a route.
-const RoutesName = "routes"
-
 // checkRoutes never fails, because a bad route affects only the calls that its author chose.
-func checkRoutes(parents []status.RouteParent, facts []RouteAccess) Result {
-	out, applied := Result{Name: RoutesName, Warnings: listOpenPaths(facts), RouteAccess: facts}, map[string]bool{}
+func checkRoutes(f NodeFacts) *Result {
+	if len(f.Status.Routes) == 0 {
+		return nil
+	}
+	out, applied := &Result{Warnings: listOpenPaths(f.RouteAccess), RouteAccess: f.RouteAccess}, map[string]bool{}
 	var notes []string
-	for _, p := range parents {
+	for _, p := range f.Status.Routes {
 		out.Warnings, notes = append(out.Warnings, p.Warnings...), append(notes, p.Notes...)
 		for _, r := range p.Rules {
 			applied[r.Route] = true
 		}
 	}
 	// A route with several parents has the same backends for each of them.
-	out.Warnings = limitLines(slices.Compact(slices.Sorted(slices.Values(out.Warnings))))
-	for _, text := range slices.Compact(slices.Sorted(slices.Values(notes))) {
+	out.Warnings = limitLines(sortDistinct(out.Warnings))
+	for _, text := range sortDistinct(notes) {
 		out.Notes = append(out.Notes, status.Note{Text: text})
 	}
 	out.Notes = limitNotes(out.Notes)
@@ -32,16 +31,15 @@ func checkRoutes(parents []status.RouteParent, facts []RouteAccess) Result {
 	return out
 }
 
-// MergeRoutes combines the nodes' results of the check RoutesName, of which there must be at least one. The nodes differ
-// only in their RouteAccess, and while a change spreads.
-func MergeRoutes(results []Result) Result {
+// mergeRoutes keeps the longest result, because the nodes differ only in their RouteAccess, and while a change spreads.
+func mergeRoutes(results []Result, nodes int) Result {
 	out := slices.MaxFunc(results, func(a, b Result) int { return len(a.Notes) - len(b.Notes) })
 	var facts []RouteAccess
 	for _, r := range results {
 		facts = append(facts, r.RouteAccess...)
 	}
 	out.RouteAccess = nil
-	if out.Warnings = MergeFindings(out.Name, append([]Result{{Warnings: limitLines(listOpenPaths(facts))}}, results...)).Warnings; len(out.Warnings) > 0 {
+	if out.Warnings = sortDistinct(append(mergeFindings(results, nodes).Warnings, limitLines(listOpenPaths(facts))...)); len(out.Warnings) > 0 {
 		out.Found = ""
 	}
 	return out
@@ -56,4 +54,9 @@ func describeRejectedRoutes(parents []status.RouteParent) (texts []string) {
 	return limitLines(texts)
 }
 
-const mirrorsOffWarning = "routes send no copies from this node, because its Envoy started before the mesh supported mirrors: restart Envoy with the current bootstrap"
+func checkMirrors(f NodeFacts) *Result {
+	if !f.MirrorsOff {
+		return nil
+	}
+	return reportWarning("routes send no copies from this node, because its Envoy started before the mesh supported mirrors: restart Envoy with the current bootstrap")
+}

@@ -17,8 +17,8 @@ func TestRoutes(t *testing.T) {
 	for _, r := range f.Check() {
 		results[r.Name] = r
 	}
-	healthy := checkRoutes([]status.RouteParent{{Rules: []status.RouteRule{{Route: "a"}, {Route: "a"}}}}, nil)
-	merged := MergeRoutes([]Result{healthy, results[RoutesName], results[RoutesName]})
+	healthy := *checkRoutes(NodeFacts{Status: status.Document{Routes: []status.RouteParent{{Rules: []status.RouteRule{{Route: "a"}, {Route: "a"}}}}}})
+	merged := mergeRoutes([]Result{healthy, results["routes"], results["routes"]}, 3)
 	if merged.Health() != Warning || len(merged.Warnings) != 1 || len(merged.Notes) != 1 || healthy.Found != "1 route in effect" {
 		t.Errorf("got %+v and %+v", merged, healthy)
 	}

@@ -15,10 +15,6 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 )
 
-// SkipsName is the name of the check for calls that reach a Service's pods without its route. A node reports it only if it
-// has a finding. It never fails.
-const SkipsName = "skipped routes"
-
 // RouteSkip is a caller that has recently reached an endpoint of a routed Service port without the route.
 type RouteSkip struct {
 	// Target is a text such as "shop/web:80 (HTTPRoute shop/canary)".
@@ -40,15 +36,15 @@ type SkipFacts struct {
 	Unread []string
 }
 
-func (f SkipFacts) check() []Result {
-	if len(f.Found)+len(f.Unread) == 0 {
+// checkSkips reports the calls that reach a Service's pods without its route. It never fails.
+func checkSkips(f NodeFacts) *Result {
+	if len(f.Skips.Found)+len(f.Skips.Unread) == 0 {
 		return nil
 	}
-	return []Result{describeSkips(f.Found, f.Unread)}
+	return new(describeSkips(f.Skips.Found, f.Skips.Unread))
 }
 
-// MergeSkips combines the nodes' results of the check SkipsName.
-func MergeSkips(results []Result) Result {
+func mergeSkips(results []Result, _ int) Result {
 	var all Result
 	for _, r := range results {
 		all.Skips, all.Uncounted = append(all.Skips, r.Skips...), append(all.Uncounted, r.Uncounted...)
@@ -56,18 +52,17 @@ func MergeSkips(results []Result) Result {
 	return describeSkips(all.Skips, all.Uncounted)
 }
 
-// NameSkippingPods adds the pods of plaintext clients to a result of MergeSkips, because a registrar knows no pod outside
-// the mesh on other nodes. It does nothing for other results.
-func (c *Result) NameSkippingPods(ctx context.Context, cluster *kubectl.Cluster) {
+// nameSkippingPods adds the pods of plaintext clients, because a registrar knows no pod outside the mesh on other nodes.
+func nameSkippingPods(ctx context.Context, cluster *kubectl.Cluster, c Result) Result {
 	if !slices.ContainsFunc(c.Skips, func(s RouteSkip) bool { return s.Address.IsValid() }) {
-		return
+		return c
 	}
 	owners := map[netip.Addr][]kubectl.AddressOwner{}
 	if err := cluster.VisitPodAddresses(ctx, func(a netip.Addr, o kubectl.AddressOwner) { owners[a] = append(owners[a], o) }); err != nil {
 		c.Notes = append(c.Notes, status.Note{Text: "plaintext clients are not named, because the pods of all namespaces cannot be listed: " + err.Error()})
-		return
+		return c
 	}
-	*c = describeSkips(nameSkips(c.Skips, owners), c.Uncounted)
+	return describeSkips(nameSkips(c.Skips, owners), c.Uncounted)
 }
 
 func nameSkips(skips []RouteSkip, owners map[netip.Addr][]kubectl.AddressOwner) []RouteSkip {
@@ -85,7 +80,7 @@ func nameSkips(skips []RouteSkip, owners map[netip.Addr][]kubectl.AddressOwner) 
 
 // describeSkips returns a line for each caller, and one for all addresses without a pod.
 func describeSkips(skips []RouteSkip, unread []string) Result {
-	out := Result{Name: SkipsName, Skips: skips, Uncounted: unread}
+	out := Result{Skips: skips, Uncounted: unread}
 	groups := map[string][]RouteSkip{}
 	for _, s := range skips {
 		key := fmt.Sprint(s.Caller, " ", s.Address.IsValid())
@@ -122,9 +117,7 @@ func describeSkippingCaller(skips []RouteSkip) string {
 	return fmt.Sprintf("plaintext calls from %s skip the route of %s", from, joinDistinct(targets))
 }
 
-func joinDistinct(names []string) string {
-	return status.JoinNames(slices.Compact(slices.Sorted(slices.Values(names))))
-}
+func joinDistinct(names []string) string { return status.JoinNames(sortDistinct(names)) }
 
 func (s RouteSkip) suggestFix() string {
 	if s.isHostNetwork {

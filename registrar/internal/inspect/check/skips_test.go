@@ -27,7 +27,7 @@ func TestSkips(t *testing.T) {
 		{Found: []RouteSkip{{Target: web, Caller: "edge/traefik"}, {Target: api, Caller: "edge/traefik"}, plaintext("10.1.0.1"), plaintext("10.1.0.2")}, Unread: []string{"shop/web-1"}},
 	} {
 		var decoded []Result
-		encoded, err := json.Marshal(f.check())
+		encoded, err := json.Marshal(definition{}.appendResult(nil, checkSkips(NodeFacts{Skips: f})))
 		if err := errors.Join(err, json.Unmarshal(encoded, &decoded)); err != nil {
 			t.Fatal(err)
 		}
@@ -36,13 +36,14 @@ func TestSkips(t *testing.T) {
 	if len(results) != 2 {
 		t.Fatalf("got %+v, want no result from the node without findings", results)
 	}
-	merged := MergeSkips(results)
+	merged := mergeSkips(results, 3)
 	named := describeSkips(nameSkips(merged.Skips, map[netip.Addr][]kubectl.AddressOwner{
 		address("10.0.0.1"): {{Name: "edge/haproxy-x", HostNetwork: true}, {Name: "kube-system/kube-proxy-x", HostNetwork: true}},
 		address("10.0.0.2"): {{Name: "kube-system/cilium-envoy-x", HostNetwork: true}},
 		address("10.1.0.1"): {{Name: "ingress-nginx/controller-x", Created: seen}},
 		address("10.1.0.2"): {{Name: "edge/kong-x", Created: seen.Add(time.Second)}},
 	}), merged.Uncounted)
+	named.Name = "skipped routes"
 	var got strings.Builder
 	if err := Print(&got, []Result{named}); err != nil {
 		t.Fatal(err)
@@ -60,7 +61,7 @@ func TestSkips(t *testing.T) {
 		"note: the connections of shop/web-1 could not be inspected",
 		"", "warning: 0 passed, 1 with warnings", "",
 	}
-	if diff := cmp.Diff(want, strings.Split(strings.ReplaceAll(got.String(), SkipsName+"  ", ""), "\n")); diff != "" {
+	if diff := cmp.Diff(want, strings.Split(strings.ReplaceAll(got.String(), named.Name+"  ", ""), "\n")); diff != "" {
 		t.Error(diff)
 	}
 }

@@ -16,15 +16,14 @@ type SocketLBTest struct {
 	Err error
 }
 
-// describeProblem returns what needs attention and the fix, or "".
-func (t SocketLBTest) describeProblem() string {
-	switch {
+func checkSocketLB(f NodeFacts) *Result {
+	switch t := f.SocketLB; {
 	case t.Err != nil:
-		return "not tested: " + t.Err.Error()
+		return reportWarning("not tested: " + t.Err.Error())
 	case t.Replaced:
-		return fmt.Sprintf("outside the node's network namespace, the kernel replaces %s (Service %s) before the mesh sees the connection, "+
+		return reportWarning(fmt.Sprintf("outside the node's network namespace, the kernel replaces %s (Service %s) before the mesh sees the connection, "+
 			"so calls to Services become raw TCP calls to pod IPs: with Cilium, set socketLB.hostNamespaceOnly=true (bpf-lb-sock-hostns-only) "+
-			"and restart its agents; with Calico's eBPF data plane, disable bpfConnectTimeLoadBalancing", t.Address, t.Service)
+			"and restart its agents; with Calico's eBPF data plane, disable bpfConnectTimeLoadBalancing", t.Address, t.Service))
 	}
-	return ""
+	return nil
 }

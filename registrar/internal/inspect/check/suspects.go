@@ -43,11 +43,11 @@ func (f CallFacts) listSuspects(r traffic.Recent) []string {
 	return suspects
 }
 
-// ReferToCallers adds a note to the failed calls that the findings of the check CallersName could explain.
-func ReferToCallers(results []Result) []Result {
+// referToCallers adds a note to the failed calls that the findings of checkCallers could explain.
+func referToCallers(results []Result) []Result {
 	isFinding := func(text string) bool { return !strings.HasPrefix(text, notChecked) }
 	i := slices.IndexFunc(results, func(r Result) bool {
-		return r.Name == CallersName && slices.ContainsFunc(slices.Concat(r.Problems, r.Warnings), isFinding)
+		return r.Name == callersID && slices.ContainsFunc(slices.Concat(r.Problems, r.Warnings), isFinding)
 	})
 	if i < 0 {
 		return results
@@ -55,9 +55,9 @@ func ReferToCallers(results []Result) []Result {
 	isRefused := func(suspect string) bool { return slices.Contains(results[i].Refusals, suspect) }
 	for j, r := range results {
 		for _, called := range slices.Sorted(maps.Keys(r.Suspects)) {
-			note := status.Note{Text: fmt.Sprintf("an access rule may cause the failures of %s: resolve the findings of %q first", called, CallersName)}
-			if slices.ContainsFunc(r.Suspects[called], isRefused) && !slices.Contains(r.Notes, note) {
-				results[j].Notes = append(results[j].Notes, note)
+			note := status.Note{Text: fmt.Sprintf("an access rule may cause the failures of %s: resolve the findings of %q first", called, callersID)}
+			if slices.ContainsFunc(r.Suspects[called], isRefused) {
+				results[j].addNoteOnce(note)
 			}
 		}
 	}

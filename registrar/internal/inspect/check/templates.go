@@ -14,34 +14,34 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/lint"
 )
 
-// maxTemplateFindings limits the problems, and separately the warnings, of Templates.
+// maxTemplateFindings limits the problems, and separately the warnings, of checkTemplates.
 const maxTemplateFindings = 50
 
-// Templates reports the mesh's keys that are on a workload or another object instead of on a pod template. The plugin
+// checkTemplates reports the mesh's keys that are on a workload or another object instead of on a pod template. The plugin
 // does this with the user's permissions, because the registrars may not read workloads.
-func Templates(ctx context.Context, c *kubectl.Cluster) Result {
-	out := Result{Name: "templates"}
-	workloads, err := c.ListWorkloads(ctx, "", func(w kubectl.Workload) bool { return hasMeshKey(w.Metadata) || hasMeshKey(w.Template) })
+func checkTemplates(ctx context.Context, f ClusterFacts) *Result {
+	out := &Result{}
+	workloads, err := f.API.ListWorkloads(ctx, "", func(w kubectl.Workload) bool { return hasMeshKey(w.Metadata) || hasMeshKey(w.Template) })
 	var findings []lint.Finding
 	for _, w := range workloads {
 		findings = append(findings, LintWorkload(w)...)
 	}
 	if err == nil { // a key is a stray only if no template has it
 		var objects []kubectl.Object
-		objects, err = c.ListPodless(ctx, hasMeshKey)
+		objects, err = f.API.ListPodless(ctx, hasMeshKey)
 		findings = append(findings, findStrays(objects, workloads)...)
 	}
 	omitted := 0
-	for _, f := range findings {
+	for _, finding := range findings {
 		list := &out.Warnings
-		if f.Severity == lint.Error {
+		if finding.Severity == lint.Error {
 			list = &out.Problems
 		}
 		if len(*list) == maxTemplateFindings {
 			omitted++
 			continue
 		}
-		*list = append(*list, f.Describe())
+		*list = append(*list, finding.Describe())
 	}
 	if omitted > 0 {
 		out.Warnings = append(out.Warnings, fmt.Sprintf("%d more keys are misplaced: kubectl get ns,svc,sa,deploy,sts,ds,cj,job -A -o yaml | kubectl portolan lint -f -", omitted))

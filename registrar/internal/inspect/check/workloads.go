@@ -9,35 +9,33 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 )
 
-// Capacity warns of nodes on which a rollout of the data plane would preempt a pod.
-func Capacity(ctx context.Context, c *kubectl.Cluster) Result {
-	const name = "capacity"
-	full, err := c.FullNodes(ctx)
+// checkCapacity warns of nodes on which a rollout of the data plane would preempt a pod.
+func checkCapacity(ctx context.Context, f ClusterFacts) *Result {
+	full, err := f.API.FullNodes(ctx)
 	if err != nil {
-		return NewWarning(name, "not checked, because the nodes or the pods of all namespaces cannot be listed: "+err.Error())
+		return reportWarning("not checked, because the nodes or the pods of all namespaces cannot be listed: " + err.Error())
 	}
 	if len(full) == 0 {
-		return NewResult(name)
+		return &Result{}
 	}
 	nodes := make([]string, len(full))
 	for i, n := range full {
 		nodes[i] = fmt.Sprintf("%s (%s)", n.Name, strings.Join(n.Lacks, ", "))
 	}
 	// All nodes are named, because each of them needs an action.
-	return NewWarning(name, "no room for a second data plane pod on "+strings.Join(nodes, ", ")+
+	return reportWarning("no room for a second data plane pod on " + strings.Join(nodes, ", ") +
 		": an upgrade preempts an application pod there unless you move one first")
 }
 
-// Image warns while a node could pull the default image name from a public registry.
-func Image(ctx context.Context, c *kubectl.Cluster) Result {
-	const name = "image"
-	pulling, err := c.PullingWorkloads(ctx)
+// checkImage warns while a node could pull the default image name from a public registry.
+func checkImage(ctx context.Context, f ClusterFacts) *Result {
+	pulling, err := f.API.PullingWorkloads(ctx)
 	if err != nil {
-		return NewWarning(name, "not checked, because the mesh's DaemonSets and Deployments cannot be listed: "+err.Error())
+		return reportWarning("not checked, because the mesh's DaemonSets and Deployments cannot be listed: " + err.Error())
 	}
 	if len(pulling) == 0 {
-		return NewResult(name)
+		return &Result{}
 	}
-	return NewWarning(name, fmt.Sprintf("a node that lacks the image %s pulls it from Docker Hub, where this project does not publish it, for %s: "+
+	return reportWarning(fmt.Sprintf("a node that lacks the image %s pulls it from Docker Hub, where this project does not publish it, for %s: "+
 		"use your own registry, or set image.pullPolicy=Never (with Kustomize, add the component imported-image)", kubectl.DefaultImage, status.JoinNames(pulling)))
 }

@@ -2,6 +2,7 @@ package collect
 
 import (
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 
@@ -44,7 +45,7 @@ func TestOpenCanary(t *testing.T) {
 			backend := model.RouteBackend{BackendRef: model.BackendRef{Target: model.RouteTarget{Kind: kind, Service: key("canary")}, Port: number}, Weight: tt.weight}
 			rule := model.RoutedRule{Match: model.RouteMatch{Path: model.TextMatch{Type: model.MatchPrefix, Value: tt.prefix}}, Rule: &model.RouteRule{Backends: []model.RouteBackend{backend}}}
 			routed := []routes.Result{{Parent: model.RouteTarget{Kind: kind, Service: key("web")}, Ports: map[uint16]model.PortRoutes{number: {{Rules: []model.RoutedRule{rule}}}}}}
-			var results []check.Result
+			var cluster check.ClusterFacts
 			for name, text := range map[string]string{"web": stableRule, "canary": tt.canaryRule} {
 				parsed, err := access.Parse(text, access.Origin{})
 				if err != nil {
@@ -52,13 +53,10 @@ func TestOpenCanary(t *testing.T) {
 				}
 				pod := model.Pod{Addresses: []netip.Addr{addresses[name]}, Access: model.PodAccess{Rule: parsed}}
 				facts := check.NodeFacts{Status: status.Document{Routes: []status.RouteParent{{}}}, RouteAccess: judge.listAccess(routed, []model.Pod{pod})}
-				for _, r := range facts.Check() {
-					if r.Name == check.RoutesName {
-						results = append(results, r)
-					}
-				}
+				cluster.Nodes = append(cluster.Nodes, check.NodeReport{Results: facts.Check()})
 			}
-			got := strings.Join(check.MergeRoutes(results).Warnings, "\n")
+			merged := cluster.Merge()
+			got := strings.Join(merged[slices.IndexFunc(merged, func(r check.Result) bool { return r.Name == "routes" })].Warnings, "\n")
 			if tt.warns != (got != "") || tt.warns && !strings.Contains(got, "restricts /admin, but a route sends requests to the backend "+status.NameBackend(backend)) {
 				t.Errorf("%s, %+v: got the warnings %q", kind, tt, got)
 			}

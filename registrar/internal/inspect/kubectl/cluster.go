@@ -38,6 +38,9 @@ type Node struct {
 	Registrar, Problem string
 }
 
+// NoNodesProblem keeps a cluster without nodes from passing for healthy.
+const NoNodesProblem = "the cluster has no node that can run the mesh: kubectl get nodes --show-labels"
+
 // ExitError is the error of a command that has failed, in a pod or in kubectl itself.
 type ExitError struct {
 	// Status is the command's exit status, and Report is its standard error.

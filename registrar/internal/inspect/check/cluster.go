@@ -1,0 +1,105 @@
+package check
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/kubectl"
+)
+
+// ClusterFacts holds what the kubectl plugin knows about a cluster.
+type ClusterFacts struct {
+	API   *kubectl.Cluster
+	Nodes []NodeReport
+}
+
+// NodeReport holds the results of `registrar check` on one node, which may run another release.
+type NodeReport struct {
+	Node    kubectl.Node
+	Results []Result
+}
+
+// Check returns all that `kubectl portolan check` prints.
+func (f ClusterFacts) Check(ctx context.Context) []Result {
+	out := f.Merge()
+	for _, d := range table {
+		if i := slices.IndexFunc(out, func(r Result) bool { return r.Name == d.id }); i >= 0 && d.verify != nil {
+			out[i] = d.verify(ctx, f.API, out[i])
+			out[i].Name = d.id
+		}
+		if d.onCluster != nil {
+			out = d.appendResult(out, d.onCluster(ctx, f))
+		}
+	}
+	return referToCallers(out)
+}
+
+// Merge returns each node's own results, prefixed with the node's name, followed by the merged results. A check that is
+// not in the table comes from a newer registrar, and stays with its node. Merge does not use the API.
+func (f ClusterFacts) Merge() (out []Result) {
+	merged := slices.DeleteFunc(slices.Clone(table), func(d definition) bool { return d.merge == nil })
+	slices.SortStableFunc(merged, func(a, b definition) int {
+		return cmp.Compare(cmp.Or(a.position, math.MaxInt), cmp.Or(b.position, math.MaxInt))
+	})
+	reported := map[string][]Result{} // by ID
+	for _, n := range f.Nodes {
+		for _, r := range n.Results {
+			if slices.ContainsFunc(merged, func(d definition) bool { return d.id == r.Name }) {
+				reported[r.Name] = append(reported[r.Name], r)
+				continue
+			}
+			r.Name, r.Node = n.Node.Name+" "+r.Name, n.Node
+			out = append(out, r)
+		}
+	}
+	for _, d := range merged {
+		if results := reported[d.id]; len(results) > 0 {
+			out = d.appendResult(out, new(d.merge(results, len(f.Nodes))))
+		}
+	}
+	return out
+}
+
+// mergeFindings returns the distinct problems and warnings of several nodes, sorted, and their distinct notes.
+func mergeFindings(results []Result, _ int) (out Result) {
+	for _, r := range results {
+		out.Problems, out.Warnings = append(out.Problems, r.Problems...), append(out.Warnings, r.Warnings...)
+		for _, n := range r.Notes {
+			out.addNoteOnce(n)
+		}
+	}
+	out.Problems, out.Warnings = sortDistinct(out.Problems), sortDistinct(out.Warnings)
+	return out
+}
+
+// checkNodes keeps a cluster without nodes from passing for healthy.
+func checkNodes(_ context.Context, f ClusterFacts) *Result {
+	if len(f.Nodes) > 0 {
+		return nil
+	}
+	return reportProblems(kubectl.NoNodesProblem)
+}
+
+// checkVersions warns if the registrars run different versions, as they do during a rollout.
+func checkVersions(_ context.Context, f ClusterFacts) *Result {
+	var texts []string
+	seen := map[string]bool{}
+	for _, n := range slices.SortedFunc(slices.Values(f.Nodes), func(a, b NodeReport) int { return cmp.Compare(a.Node.Name, b.Node.Name) }) {
+		for _, r := range n.Results {
+			if r.Name == versionID && !seen[r.Found] {
+				texts, seen[r.Found] = append(texts, n.Node.Name+" runs "+r.Found), true
+			}
+		}
+	}
+	switch len(texts) {
+	case 0: // no node responded
+		return nil
+	case 1:
+		return &Result{}
+	}
+	return reportWarning(fmt.Sprintf("%s: kubectl -n %s rollout status daemonset/portolan-registrar", strings.Join(texts, ", "), f.API.Namespace))
+}
