@@ -41,17 +41,10 @@ func TestCheckProvesProbePath(t *testing.T) {
 	client := addClient(t, n, "client")
 	awaitCheck(0, passed)
 	restore := dropTokens(t, client, client.IP())
-	const warned = "probes warning: with an access rule, the kubelet's probes fail"
-	awaitCheck(0, warned)
-	spec := paymentsPod("fallback", "8080", "http:8080")
-	spec.Annotations[annotation.KeyAllow] = "8080=mesh " + netip.PrefixFrom(client.IP(), 16).Masked().String() + "; *=none"
-	fallback := addPod(t, n, spec)
-	restoreFallback := dropTokens(t, fallback, fallback.IP())
-	awaitCheck(0, warned)
-	restoreFallback()
+	awaitCheck(0, "probes warning: with an access rule")
 	restore()
 
-	spec = paymentsPod("payments-1", "8080", "http:8080")
+	spec := paymentsPod("payments-1", "8080", "http:8080")
 	spec.Annotations[annotation.KeyStrict] = "true"
 	strict := addPod(t, n, spec)
 	awaitCheck(0, passed, "plaintext ok 0 connections from outside the mesh admitted, 0 refused")

@@ -15,13 +15,15 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
-// The diagnostics name two mistakes of new users: a wrong port, and workloads that share the default ServiceAccount.
+// The diagnostics name three mistakes of new users: workloads that share the default ServiceAccount, a wrong port, and a
+// network plugin with socket load balancing.
 func TestCommonMistakes(t *testing.T) {
 	c := startControlPlane(t)
 	c.CreateNamespace(t, shop, annotation.KeyManaged, annotation.KeyServices)
 	c.startNode(t)
 	c.checkMergedWorkloads(t)
 	c.checkWrongPort(t)
+	c.checkSocketLoadBalancing(t)
 }
 
 // addReplica adds a pod of a Deployment's revision.
