@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"encoding/json"
 	"flag"
+	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -25,17 +27,26 @@ const (
 
 var update = flag.Bool("update", false, "rewrite the golden files")
 
-// Every shape equals its golden file. Golden files are reviewed like code.
+// The shapes equal the golden files, and no golden file is left over. Golden files are reviewed like code.
 func TestGolden(t *testing.T) {
 	t.Parallel()
-	for _, s := range resourcetest.BuildShapes(t) {
-		t.Run(s.Name, func(t *testing.T) {
-			var got bytes.Buffer
-			for _, r := range s.Resources {
-				got.Write(canonicalJSON(t, r))
-			}
-			checkGolden(t, s.Name+".json", got.Bytes())
-		})
+	files := buildGoldenFiles(t, resourcetest.BuildShapes(t))
+	for _, name := range slices.Sorted(maps.Keys(files)) {
+		checkGolden(t, name+".yaml", files[name].formatYAML(t))
+	}
+	err := fs.WalkDir(os.DirFS("testdata"), ".", func(path string, _ fs.DirEntry, err error) error {
+		name, isYAML := strings.CutSuffix(path, ".yaml")
+		switch {
+		case err != nil || !isYAML || files[name].exists():
+			return err
+		case *update:
+			return os.Remove(filepath.Join("testdata", path))
+		}
+		t.Errorf("no shape produces testdata/%s; run with -update to delete it", path)
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
 }
 
@@ -43,7 +54,7 @@ func checkGolden(t *testing.T, name string, got []byte) {
 	t.Helper()
 	path := filepath.Join("testdata", name)
 	if *update {
-		if err := os.MkdirAll("testdata", 0o755); err != nil {
+		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 			t.Fatal(err)
 		}
 		if err := os.WriteFile(path, got, 0o644); err != nil {

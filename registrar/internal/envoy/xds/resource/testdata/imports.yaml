@@ -1,0 +1,295 @@
+Secret/spiffe://td.mesh-a: {name: 'spiffe://td.mesh-a', validation_context: {trusted_ca: {inline_bytes: cm9vdHM=}}}
+---
+Cluster/payments.shop.mesh-a.example:
+  name: payments.shop.mesh-a.example
+  alt_stat_name: payments_shop_mesh-a_example
+  type: EDS
+  eds_cluster_config:
+    eds_config: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
+    service_name: payments.shop.mesh-a.example
+  connect_timeout: 3s
+  circuit_breakers:
+    thresholds:
+    - max_connections: 4294967295
+      max_pending_requests: 4294967295
+      max_requests: 4294967295
+      max_retries: 1024
+  typed_extension_protocol_options:
+    envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
+      '@type': type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
+      common_http_protocol_options:
+        idle_timeout: 20s
+        max_connection_duration: 60s
+        max_headers_count: 1000
+        max_response_headers_kb: 256
+        max_requests_per_connection: 1000
+      use_downstream_protocol_config:
+        http_protocol_options: {$ref: parts/http-options/cluster/http_protocol_options, allow_chunked_length: null}
+        http2_protocol_options: {$ref: parts/http-options/cluster/http2_protocol_options}
+      retry_policy:
+        retry_on: connect-failure,refused-stream,reset-before-request,retriable-headers
+        num_retries: 3
+        retry_host_predicate:
+        - name: envoy.retry_host_predicates.previous_hosts
+          typed_config: {'@type': type.googleapis.com/envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate}
+        host_selection_retry_max_attempts: "10"
+        retry_back_off: {base_interval: 0.005s, max_interval: 0.050s}
+        retriable_headers:
+        - {name: x-portolan-not-delivered, string_match: {exact: "1"}}
+        - {name: x-portolan-not-delivered, string_match: {contains: '{remote_refused_stream_reset'}}
+  outlier_detection:
+    interval: 5s
+    base_ejection_time: 5s
+    max_ejection_percent: 50
+    enforcing_consecutive_5xx: 0
+    enforcing_success_rate: 0
+    enforcing_consecutive_gateway_failure: 0
+    split_external_local_origin_errors: true
+    consecutive_local_origin_failure: 5
+    enforcing_consecutive_local_origin_failure: 100
+    enforcing_local_origin_success_rate: 0
+    max_ejection_time: 30s
+  upstream_bind_config:
+    socket_options:
+    - {description: IP_FREEBIND, name: "15", int_value: "1"}
+    - {description: SO_PRIORITY, level: "1", name: "12", int_value: "4"}
+  common_lb_config: {healthy_panic_threshold: {}}
+  transport_socket:
+    name: envoy.transport_sockets.tls
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext
+      common_tls_context:
+        tls_params: {tls_minimum_protocol_version: TLSv1_3, tls_maximum_protocol_version: TLSv1_3}
+        custom_tls_certificate_selector:
+          name: envoy.tls.certificate_selectors.on_demand_secret
+          typed_config:
+            '@type': type.googleapis.com/envoy.extensions.transport_sockets.tls.cert_selectors.on_demand_secret.v3.Config
+            config_source: {ads: {}, initial_fetch_timeout: 1s, resource_api_version: V3}
+            certificate_mapper:
+              name: envoy.tls.upstream_certificate_mappers.filter_state_override
+              typed_config:
+                '@type': type.googleapis.com/envoy.extensions.transport_sockets.tls.cert_mappers.filter_state_override.v3.Config
+                default_value: no|identity
+        combined_validation_context:
+          default_validation_context:
+            match_typed_subject_alt_names: [{san_type: URI, matcher: {exact: 'spiffe://td.mesh-a/ns/shop/sa/payments'}}]
+          validation_context_sds_secret_config:
+            name: spiffe://td.mesh-a
+            sds_config: {ads: {}, initial_fetch_timeout: 1s, resource_api_version: V3}
+      sni: 8080.payments.shop.mesh-b.mesh-a.example
+      max_session_keys: 0
+  metadata:
+    filter_metadata: {portolan: {called: 'http://payments.shop.mesh-a.example@mesh-a:8080', unavailable: no ready pod}}
+  upstream_connection_options: {tcp_keepalive: {keepalive_probes: 3, keepalive_time: 30, keepalive_interval: 5}}
+---
+Cluster/198.18.0.20:5432:
+  name: 198.18.0.20:5432
+  alt_stat_name: payments_shop_mesh-a_example_5432
+  type: EDS
+  eds_cluster_config:
+    eds_config: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
+    service_name: 198.18.0.20:5432
+  connect_timeout: 3s
+  per_connection_buffer_limit_bytes: 131072
+  circuit_breakers:
+    thresholds:
+    - max_connections: 4294967295
+      max_pending_requests: 4294967295
+      max_requests: 4294967295
+      max_retries: 1024
+  outlier_detection:
+    interval: 5s
+    base_ejection_time: 5s
+    max_ejection_percent: 50
+    enforcing_consecutive_5xx: 0
+    enforcing_success_rate: 0
+    enforcing_consecutive_gateway_failure: 0
+    split_external_local_origin_errors: true
+    consecutive_local_origin_failure: 5
+    enforcing_consecutive_local_origin_failure: 100
+    enforcing_local_origin_success_rate: 0
+    max_ejection_time: 30s
+  upstream_bind_config:
+    socket_options:
+    - {description: SO_SNDBUF, level: "1", name: "7", int_value: "2097152"}
+    - {description: SO_PRIORITY, level: "1", name: "12", int_value: "4"}
+    - {description: SO_MAX_PACING_RATE, level: "1", name: "47", int_value: "2147483647"}
+  common_lb_config: {healthy_panic_threshold: {}}
+  transport_socket:
+    name: envoy.transport_sockets.tls
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext
+      common_tls_context:
+        tls_params: {tls_minimum_protocol_version: TLSv1_3, tls_maximum_protocol_version: TLSv1_3}
+        custom_tls_certificate_selector:
+          name: envoy.tls.certificate_selectors.on_demand_secret
+          typed_config:
+            '@type': type.googleapis.com/envoy.extensions.transport_sockets.tls.cert_selectors.on_demand_secret.v3.Config
+            config_source: {ads: {}, initial_fetch_timeout: 1s, resource_api_version: V3}
+            certificate_mapper:
+              name: envoy.tls.upstream_certificate_mappers.filter_state_override
+              typed_config:
+                '@type': type.googleapis.com/envoy.extensions.transport_sockets.tls.cert_mappers.filter_state_override.v3.Config
+                default_value: no|identity
+        combined_validation_context:
+          default_validation_context:
+            match_typed_subject_alt_names: [{san_type: URI, matcher: {exact: 'spiffe://td.mesh-a/ns/shop/sa/payments'}}]
+          validation_context_sds_secret_config:
+            name: spiffe://td.mesh-a
+            sds_config: {ads: {}, initial_fetch_timeout: 1s, resource_api_version: V3}
+      sni: 5432.payments.shop.mesh-b.mesh-a.example
+      max_session_keys: 0
+  metadata:
+    filter_metadata: {portolan: {called: 'tcp://payments.shop.mesh-a.example@mesh-a:8080', unavailable: no ready pod}}
+  upstream_connection_options: {tcp_keepalive: {keepalive_probes: 3, keepalive_time: 30, keepalive_interval: 5}}
+---
+Cluster/ratings.mesh-a.example:
+  name: ratings.mesh-a.example
+  alt_stat_name: ratings_mesh-a_example
+  type: EDS
+  eds_cluster_config:
+    eds_config: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
+    service_name: ratings.mesh-a.example
+  connect_timeout: 3s
+  circuit_breakers:
+    thresholds:
+    - max_connections: 4294967295
+      max_pending_requests: 4294967295
+      max_requests: 4294967295
+      max_retries: 1024
+  typed_extension_protocol_options:
+    envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
+      '@type': type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
+      common_http_protocol_options:
+        idle_timeout: 20s
+        max_connection_duration: 60s
+        max_headers_count: 1000
+        max_response_headers_kb: 256
+        max_requests_per_connection: 1000
+      explicit_http_config: {http2_protocol_options: {$ref: parts/http-options/cluster/http2_protocol_options}}
+      retry_policy:
+        retry_on: connect-failure,refused-stream,reset-before-request,retriable-headers
+        num_retries: 3
+        retry_host_predicate:
+        - name: envoy.retry_host_predicates.previous_hosts
+          typed_config: {'@type': type.googleapis.com/envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate}
+        host_selection_retry_max_attempts: "10"
+        retry_back_off: {base_interval: 0.005s, max_interval: 0.050s}
+        retriable_headers:
+        - {name: x-portolan-not-delivered, string_match: {exact: "1"}}
+        - {name: x-portolan-not-delivered, string_match: {contains: '{remote_refused_stream_reset'}}
+  outlier_detection:
+    interval: 5s
+    base_ejection_time: 5s
+    max_ejection_percent: 50
+    enforcing_consecutive_5xx: 0
+    enforcing_success_rate: 0
+    enforcing_consecutive_gateway_failure: 0
+    split_external_local_origin_errors: true
+    consecutive_local_origin_failure: 5
+    enforcing_consecutive_local_origin_failure: 100
+    enforcing_local_origin_success_rate: 0
+    max_ejection_time: 30s
+  upstream_bind_config:
+    socket_options:
+    - {description: IP_FREEBIND, name: "15", int_value: "1"}
+    - {description: SO_PRIORITY, level: "1", name: "12", int_value: "4"}
+  common_lb_config: {healthy_panic_threshold: {}}
+  transport_socket:
+    name: envoy.transport_sockets.tls
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext
+      common_tls_context:
+        tls_params: {tls_minimum_protocol_version: TLSv1_3, tls_maximum_protocol_version: TLSv1_3}
+        custom_tls_certificate_selector:
+          name: envoy.tls.certificate_selectors.on_demand_secret
+          typed_config:
+            '@type': type.googleapis.com/envoy.extensions.transport_sockets.tls.cert_selectors.on_demand_secret.v3.Config
+            config_source: {ads: {}, initial_fetch_timeout: 1s, resource_api_version: V3}
+            certificate_mapper:
+              name: envoy.tls.upstream_certificate_mappers.filter_state_override
+              typed_config:
+                '@type': type.googleapis.com/envoy.extensions.transport_sockets.tls.cert_mappers.filter_state_override.v3.Config
+                default_value: no|identity
+        combined_validation_context:
+          default_validation_context:
+            match_typed_subject_alt_names:
+            - {san_type: DNS, matcher: {exact: ingress.mesh-a.example}}
+            - {san_type: URI, matcher: {exact: 'spiffe://td.mesh-a/ns/shop/sa/payments'}}
+          validation_context_sds_secret_config:
+            name: spiffe://td.mesh-a
+            sds_config: {ads: {}, initial_fetch_timeout: 1s, resource_api_version: V3}
+      sni: Ratings_1
+      max_session_keys: 0
+  metadata:
+    filter_metadata: {portolan: {called: 'h2://payments.shop.mesh-a.example@mesh-a:8080', unavailable: no ready pod}}
+  upstream_connection_options: {tcp_keepalive: {keepalive_probes: 3, keepalive_time: 30, keepalive_interval: 5}}
+---
+Cluster/docs.mesh-a.example:
+  name: docs.mesh-a.example
+  alt_stat_name: docs_mesh-a_example
+  type: EDS
+  eds_cluster_config:
+    eds_config: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
+    service_name: docs.mesh-a.example
+  connect_timeout: 3s
+  circuit_breakers:
+    thresholds:
+    - max_connections: 4294967295
+      max_pending_requests: 4294967295
+      max_requests: 4294967295
+      max_retries: 1024
+  typed_extension_protocol_options:
+    envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
+      '@type': type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
+      common_http_protocol_options:
+        idle_timeout: 20s
+        max_connection_duration: 60s
+        max_headers_count: 1000
+        max_response_headers_kb: 256
+        max_requests_per_connection: 1000
+      use_downstream_protocol_config:
+        http_protocol_options: {$ref: parts/http-options/cluster/http_protocol_options, allow_chunked_length: null}
+        http2_protocol_options: {$ref: parts/http-options/cluster/http2_protocol_options}
+      retry_policy:
+        retry_on: connect-failure,refused-stream,reset-before-request,retriable-headers
+        num_retries: 3
+        retry_host_predicate:
+        - name: envoy.retry_host_predicates.previous_hosts
+          typed_config: {'@type': type.googleapis.com/envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate}
+        host_selection_retry_max_attempts: "10"
+        retry_back_off: {base_interval: 0.005s, max_interval: 0.050s}
+        retriable_headers:
+        - {name: x-portolan-not-delivered, string_match: {exact: "1"}}
+        - {name: x-portolan-not-delivered, string_match: {contains: '{remote_refused_stream_reset'}}
+  outlier_detection:
+    interval: 5s
+    base_ejection_time: 5s
+    max_ejection_percent: 50
+    enforcing_consecutive_5xx: 0
+    enforcing_success_rate: 0
+    enforcing_consecutive_gateway_failure: 0
+    split_external_local_origin_errors: true
+    consecutive_local_origin_failure: 5
+    enforcing_consecutive_local_origin_failure: 100
+    enforcing_local_origin_success_rate: 0
+    max_ejection_time: 30s
+  upstream_bind_config:
+    socket_options:
+    - {description: IP_FREEBIND, name: "15", int_value: "1"}
+    - {description: SO_PRIORITY, level: "1", name: "12", int_value: "4"}
+  common_lb_config: {healthy_panic_threshold: {}}
+  metadata:
+    filter_metadata: {portolan: {called: 'http://payments.shop.mesh-a.example@mesh-a:8080', unavailable: no ready pod}}
+  upstream_connection_options: {tcp_keepalive: {keepalive_probes: 3, keepalive_time: 30, keepalive_interval: 5}}
+---
+ClusterLoadAssignment/payments.shop.mesh-a.example:
+  cluster_name: payments.shop.mesh-a.example
+  endpoints:
+  - lb_endpoints:
+    - endpoint: {address: {socket_address: {address: 203.0.113.10, port_value: 15443}}}
+      health_status: HEALTHY
+      load_balancing_weight: 1
+    - endpoint: {address: {socket_address: {address: '2001:db8::10', port_value: 443}}}
+      health_status: HEALTHY
+      load_balancing_weight: 1

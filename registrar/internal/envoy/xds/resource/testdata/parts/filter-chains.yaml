@@ -1,0 +1,675 @@
+in/port|8080:
+  filters: [{$ref: parts/proxies/in_http}]
+  metadata: {filter_metadata: {portolan: {local: in|c1-eth0|default/payments|, port: "8080"}}}
+  transport_socket: {$ref: parts/listener-tls/in}
+  transport_socket_connect_timeout: 10s
+  name: port|8080
+---
+out_http/http:
+  filters:
+  - name: envoy.filters.network.connection_limit
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit
+      stat_prefix: out_http
+      max_connections: "16384"
+  - name: envoy.filters.network.set_filter_state
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
+      on_new_connection:
+      - object_key: envoy.tls.certificate_mappers.on_demand_secret
+        factory_key: envoy.hashable_string
+        format_string: {text_format_source: {inline_string: 'spiffe://td.test/ns/default/sa/payments'}}
+        shared_with_upstream: ONCE
+  - {$ref: parts/proxies/out_http}
+  metadata: {filter_metadata: {portolan: {local: out|c1-eth0|default/payments|}}}
+  name: http
+---
+out_tcp/tcp:
+  filter_chain_match:
+    prefix_ranges: [{address_prefix: 198.18.0.0, prefix_len: 15}, {address_prefix: 'fd70:6f72:746f::', prefix_len: 64}]
+  filters:
+  - name: envoy.filters.network.connection_limit
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit
+      stat_prefix: out_tcp
+      max_connections: "16384"
+  - name: envoy.filters.network.set_filter_state
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
+      on_new_connection:
+      - object_key: envoy.tls.certificate_mappers.on_demand_secret
+        factory_key: envoy.hashable_string
+        format_string: {text_format_source: {inline_string: 'spiffe://td.test/ns/default/sa/payments'}}
+        shared_with_upstream: ONCE
+  - name: envoy.filters.network.set_filter_state
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
+      on_new_connection:
+      - object_key: envoy.tcp_proxy.cluster
+        format_string: {text_format_source: {inline_string: '%DOWNSTREAM_LOCAL_ADDRESS%'}}
+  - {$ref: parts/proxies/out_tcp}
+  metadata: {filter_metadata: {portolan: {local: out|c1-eth0|default/payments|}}}
+  name: tcp
+---
+in/port|9090:
+  filters:
+  - $ref: parts/proxies/in_http
+    typed_config:
+      route_config: {$ref: parts/route-tables/port|9090}
+      http_filters:
+      - name: access|c1-eth0|9090|td.test|http
+        config_discovery:
+          config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
+          type_urls: [type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC]
+      - name: envoy.filters.http.router
+        typed_config:
+          '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
+          suppress_envoy_headers: true
+      $call: destination|%DOWNSTREAM_PEER_URI_SAN%|h2://default/payments:9090
+  metadata: {filter_metadata: {portolan: {local: in|c1-eth0|default/payments|, port: "9090"}}}
+  transport_socket: {$ref: parts/listener-tls/in}
+  transport_socket_connect_timeout: 10s
+  name: port|9090
+---
+in/unknown:
+  filters:
+  - name: envoy.filters.network.http_connection_manager
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
+      stat_prefix: in_unknown
+      route_config: {$ref: parts/route-tables/unknown}
+      http_filters:
+      - name: envoy.filters.http.router
+        typed_config:
+          '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
+          suppress_envoy_headers: true
+      common_http_protocol_options: {idle_timeout: 3600s, max_headers_count: 1000, max_requests_per_connection: 1}
+      http_protocol_options: {$ref: parts/http-options/in_http/http_protocol_options}
+      http2_protocol_options: {$ref: parts/http-options/in_http/http2_protocol_options}
+      server_header_transformation: PASS_THROUGH
+      max_request_headers_kb: 256
+      stream_idle_timeout: 0s
+      stream_flush_timeout: 0s
+      delayed_close_timeout: 1s
+      use_remote_address: false
+      skip_xff_append: true
+      generate_request_id: false
+      preserve_external_request_id: true
+      proxy_100_continue: true
+      upgrade_configs:
+      - {upgrade_type: websocket}
+      - {upgrade_type: connect-ip}
+      - {upgrade_type: tcp}
+      - {upgrade_type: SPDY/3.1}
+      - {upgrade_type: jboss-remoting}
+      - {upgrade_type: activemq-remoting}
+      - {upgrade_type: tailscale-control-protocol}
+      - {upgrade_type: DERP}
+      - {upgrade_type: alpn}
+      - {upgrade_type: alpn-ping}
+      normalize_path: false
+      path_with_escaped_slashes_action: KEEP_UNCHANGED
+      strip_trailing_host_dot: true
+  metadata: {filter_metadata: {portolan: {local: in|c1-eth0|default/payments|}}}
+  transport_socket: {$ref: parts/listener-tls/in}
+  transport_socket_connect_timeout: 10s
+  name: unknown
+---
+in/port|5432:
+  filters:
+  - name: access|c1-eth0|5432|td.test|tcp
+    config_discovery:
+      config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
+      type_urls: [type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config]
+  - {$ref: parts/proxies/in_tcp}
+  metadata: {filter_metadata: {portolan: {local: in|c1-eth0|default/db|, port: "5432"}}}
+  transport_socket:
+    $ref: parts/listener-tls/in
+    typed_config:
+      common_tls_context:
+        tls_certificate_sds_secret_configs:
+        - name: in|spiffe://td.test/ns/default/sa/db
+          sds_config: {ads: {}, initial_fetch_timeout: 1s, resource_api_version: V3}
+        alpn_protocols: null
+  transport_socket_connect_timeout: 10s
+  name: port|5432
+---
+in/export|5432.payments.default.mesh-b.aether.internal:
+  filters:
+  - name: envoy.filters.network.rbac
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+      matcher:
+        matcher_list:
+          matchers:
+          - predicate:
+              single_predicate:
+                input:
+                  name: uri_san
+                  typed_config: {'@type': type.googleapis.com/envoy.extensions.matching.common_inputs.ssl.v3.UriSanInput}
+                value_match: {safe_regex: {google_re2: {}, regex: 'spiffe://td\.mesh-b/[A-Za-z0-9._/-]+'}}
+            on_match:
+              action:
+                name: one identity
+                typed_config: {'@type': type.googleapis.com/envoy.config.rbac.v3.Action, name: one identity}
+      stat_prefix: in_peer_
+  - name: access|c1-eth0|5432|td.mesh-b|tcp
+    config_discovery:
+      config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
+      type_urls: [type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config]
+  - $ref: parts/proxies/in_tcp
+    typed_config: {$call: 'destination|%CEL(connection.uri_san_peer_certificate):588%|tcp://default/payments:5432'}
+  metadata: {filter_metadata: {portolan: {local: in|c1-eth0|default/payments|, port: "5432"}}}
+  transport_socket:
+    $ref: parts/listener-tls/in
+    typed_config:
+      common_tls_context:
+        combined_validation_context:
+          default_validation_context: {match_typed_subject_alt_names: [{san_type: URI, matcher: {prefix: 'spiffe://td.mesh-b/'}}]}
+          validation_context_sds_secret_config: {name: 'spiffe://td.mesh-b'}
+        alpn_protocols: null
+  transport_socket_connect_timeout: 10s
+  name: export|5432.payments.default.mesh-b.aether.internal
+---
+in/export|5432.payments.default.mesh-c.aether.internal:
+  filters:
+  - name: envoy.filters.network.rbac
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+      matcher:
+        matcher_list:
+          matchers:
+          - predicate:
+              single_predicate:
+                input:
+                  name: uri_san
+                  typed_config: {'@type': type.googleapis.com/envoy.extensions.matching.common_inputs.ssl.v3.UriSanInput}
+                value_match: {safe_regex: {google_re2: {}, regex: 'spiffe://td\.mesh-c/[A-Za-z0-9._/-]+'}}
+            on_match:
+              action:
+                name: one identity
+                typed_config: {'@type': type.googleapis.com/envoy.config.rbac.v3.Action, name: one identity}
+      stat_prefix: in_peer_
+  - name: access|c1-eth0|5432|td.mesh-c|tcp
+    config_discovery:
+      config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
+      type_urls: [type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config]
+  - $ref: parts/proxies/in_tcp
+    typed_config: {$call: 'destination|%CEL(connection.uri_san_peer_certificate):588%|tcp://default/payments:5432'}
+  metadata: {filter_metadata: {portolan: {local: in|c1-eth0|default/payments|, port: "5432"}}}
+  transport_socket:
+    $ref: parts/listener-tls/in
+    typed_config:
+      common_tls_context:
+        combined_validation_context:
+          default_validation_context: {match_typed_subject_alt_names: [{san_type: URI, matcher: {prefix: 'spiffe://td.mesh-c/'}}]}
+          validation_context_sds_secret_config: {name: 'spiffe://td.mesh-c'}
+        alpn_protocols: null
+  transport_socket_connect_timeout: 10s
+  name: export|5432.payments.default.mesh-c.aether.internal
+---
+in/export|8080.payments.default.mesh-b.aether.internal:
+  filters:
+  - name: envoy.filters.network.rbac
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+      matcher:
+        matcher_list:
+          matchers:
+          - predicate:
+              single_predicate:
+                input:
+                  name: uri_san
+                  typed_config: {'@type': type.googleapis.com/envoy.extensions.matching.common_inputs.ssl.v3.UriSanInput}
+                value_match: {safe_regex: {google_re2: {}, regex: 'spiffe://td\.mesh-b/[A-Za-z0-9._/-]+'}}
+            on_match:
+              action:
+                name: one identity
+                typed_config: {'@type': type.googleapis.com/envoy.config.rbac.v3.Action, name: one identity}
+      stat_prefix: in_peer_
+  - $ref: parts/proxies/in_http
+    typed_config:
+      route_config:
+        $ref: parts/route-tables/port|8080
+        virtual_hosts:
+        - name: own
+          domains:
+          - payments.aether.internal
+          - payments.aether.internal:*
+          - payments.default.aether.internal
+          - payments.default.aether.internal:*
+          - p8080.payments.default.aether.internal
+          - p8080.payments.default.aether.internal:*
+          routes:
+          - match:
+              prefix: /
+              headers:
+              - {name: upgrade, present_match: true}
+              - {name: content-length, range_match: {start: "1", end: "9223372036854775807"}}
+            direct_response:
+              status: 501
+              body: {inline_string: "portolan: a request with an Upgrade and a body passes only to a tcp port\n"}
+            response_headers_to_add:
+            - header: {key: x-portolan-reason, value: 'protocol: upgrade with a body'}
+              append_action: OVERWRITE_IF_EXISTS_OR_ADD
+          - match: {prefix: /}
+            route: {cluster: app|c1-eth0|8080, timeout: 0s}
+            request_headers_to_remove: [x-portolan-not-delivered, x-portolan-sni, x-portolan-request]
+            response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
+        - name: other
+          domains: ['*']
+          routes:
+          - match:
+              prefix: /
+              headers: [{name: ':authority', string_match: {suffix: .aether.internal, ignore_case: true}}]
+            direct_response:
+              status: 421
+              body: {inline_string: "portolan: this request is for another port or another service\n"}
+            typed_per_filter_config:
+              access|c1-eth0|8080|td.mesh-b|http: {'@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute}
+            response_headers_to_add:
+            - header: {key: x-portolan-reason, value: wrong port or service}
+              append_action: OVERWRITE_IF_EXISTS_OR_ADD
+            - {header: {key: x-portolan-not-delivered, value: "1"}, append_action: OVERWRITE_IF_EXISTS_OR_ADD}
+          - match:
+              prefix: /
+              headers: [{name: ':authority', string_match: {contains: '.aether.internal:', ignore_case: true}}]
+            direct_response:
+              status: 421
+              body: {inline_string: "portolan: this request is for another port or another service\n"}
+            typed_per_filter_config:
+              access|c1-eth0|8080|td.mesh-b|http: {'@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute}
+            response_headers_to_add:
+            - header: {key: x-portolan-reason, value: wrong port or service}
+              append_action: OVERWRITE_IF_EXISTS_OR_ADD
+            - {header: {key: x-portolan-not-delivered, value: "1"}, append_action: OVERWRITE_IF_EXISTS_OR_ADD}
+          - match:
+              prefix: /
+              headers:
+              - {name: upgrade, present_match: true}
+              - {name: content-length, range_match: {start: "1", end: "9223372036854775807"}}
+            direct_response:
+              status: 501
+              body: {inline_string: "portolan: a request with an Upgrade and a body passes only to a tcp port\n"}
+            response_headers_to_add:
+            - header: {key: x-portolan-reason, value: 'protocol: upgrade with a body'}
+              append_action: OVERWRITE_IF_EXISTS_OR_ADD
+          - match: {prefix: /}
+            route: {cluster: app|c1-eth0|8080, timeout: 0s}
+            request_headers_to_remove: [x-portolan-not-delivered, x-portolan-sni, x-portolan-request]
+            response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
+      http_filters:
+      - name: access|c1-eth0|8080|td.mesh-b|http
+        config_discovery:
+          config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
+          type_urls: [type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC]
+      - name: envoy.filters.http.router
+        typed_config:
+          '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
+          suppress_envoy_headers: true
+      $call: destination|%CEL(connection.uri_san_peer_certificate):588%|http://default/payments:8080
+  metadata: {filter_metadata: {portolan: {local: in|c1-eth0|default/payments|, port: "8080"}}}
+  transport_socket:
+    $ref: parts/listener-tls/in
+    typed_config:
+      common_tls_context:
+        combined_validation_context:
+          default_validation_context: {match_typed_subject_alt_names: [{san_type: URI, matcher: {prefix: 'spiffe://td.mesh-b/'}}]}
+          validation_context_sds_secret_config: {name: 'spiffe://td.mesh-b'}
+  transport_socket_connect_timeout: 10s
+  name: export|8080.payments.default.mesh-b.aether.internal
+---
+ingress/exports:
+  filters:
+  - name: envoy.filters.network.set_filter_state
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
+      on_new_connection:
+      - object_key: envoy.tcp_proxy.cluster
+        format_string: {text_format_source: {inline_string: export|%REQUESTED_SERVER_NAME%}}
+  - name: envoy.filters.network.tcp_proxy
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
+      stat_prefix: ingress
+      cluster: no|cluster
+      on_demand:
+        odcds_config:
+          api_config_source:
+            api_type: DELTA_GRPC
+            transport_api_version: V3
+            grpc_services:
+            - envoy_grpc:
+                cluster_name: xds|registrar
+                authority: registrar
+                retry_policy: {retry_back_off: {base_interval: 0.050s, max_interval: 1s}}
+            set_node_on_first_message_only: true
+          resource_api_version: V3
+        timeout: 15s
+      idle_timeout: 0s
+      max_connect_attempts: 10
+  name: exports
+---
+ingress_http/mesh-b:
+  filter_chain_match:
+    source_prefix_ranges: [{address_prefix: 198.51.100.0, prefix_len: 24}, {address_prefix: '2001:db8::', prefix_len: 32}]
+  filters:
+  - name: envoy.filters.network.set_filter_state
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
+      on_new_connection:
+      - object_key: envoy.tls.certificate_mappers.on_demand_secret
+        factory_key: envoy.hashable_string
+        format_string: {text_format_source: {inline_string: 'spiffe://td.test/ns/portolan-system/sa/portolan-ingress'}}
+        shared_with_upstream: ONCE
+  - {$ref: parts/proxies/ingress_http}
+  name: mesh-b
+---
+ingress_http/mesh-c:
+  filter_chain_match: {source_prefix_ranges: [{address_prefix: 192.0.2.1, prefix_len: 32}]}
+  filters:
+  - name: envoy.filters.network.set_filter_state
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
+      on_new_connection:
+      - object_key: envoy.tls.certificate_mappers.on_demand_secret
+        factory_key: envoy.hashable_string
+        format_string: {text_format_source: {inline_string: 'spiffe://td.test/ns/portolan-system/sa/portolan-ingress'}}
+        shared_with_upstream: ONCE
+  - $ref: parts/proxies/ingress_http
+    typed_config: {rds: {route_config_name: routes|ingress|mesh-c}}
+  name: mesh-c
+---
+ingress_tcp/tcp:
+  filter_chain_match:
+    source_prefix_ranges:
+    - {address_prefix: 192.0.2.1, prefix_len: 32}
+    - {address_prefix: 198.51.100.0, prefix_len: 24}
+    - {address_prefix: '2001:db8::', prefix_len: 32}
+  filters:
+  - name: envoy.filters.network.set_filter_state
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
+      on_new_connection:
+      - object_key: envoy.tls.certificate_mappers.on_demand_secret
+        factory_key: envoy.hashable_string
+        format_string: {text_format_source: {inline_string: 'spiffe://td.test/ns/portolan-system/sa/portolan-ingress'}}
+        shared_with_upstream: ONCE
+  - {$ref: parts/proxies/ingress_tcp}
+  name: tcp
+---
+in/http:
+  filters:
+  - name: envoy.filters.network.set_filter_state
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
+      on_new_connection:
+      - object_key: envoy.network.upstream_bind_override.network_namespace
+        factory_key: envoy.hashable_string
+        format_string: {text_format_source: {inline_string: /run/portolan/netns/c1-eth0}}
+        shared_with_upstream: ONCE
+      - object_key: portolan.port
+        factory_key: envoy.string
+        format_string:
+          text_format_source: {inline_string: '%CEL(re.extract(connection.requested_server_name, ''^[0-9]+'', ''\\0''))%'}
+      - object_key: envoy.network.transport_socket.original_dst_address
+        format_string:
+          text_format_source:
+            inline_string: '%CEL(re.extract(destination.address, ''^.*:'', ''\\0''))%%FILTER_STATE(portolan.port:PLAIN)%'
+  - $ref: parts/proxies/in_http
+    typed_config:
+      route_config: {$ref: parts/route-tables/http}
+      http_filters:
+      - name: access|c1-eth0|0|td.test|http
+        config_discovery:
+          config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
+          type_urls: [type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC]
+      - name: envoy.filters.http.router
+        typed_config:
+          '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
+          suppress_envoy_headers: true
+      http_protocol_options: {$ref: parts/http-options/out_http/http_protocol_options}
+      access_log:
+      - name: envoy.access_loggers.stats
+        filter:
+          $ref: parts/log-filters/in_http/requests
+          and_filter:
+            filters:
+            - {log_type_filter: {types: [TcpPeriodic, DownstreamPeriodic], exclude: true}}
+            - and_filter:
+                filters:
+                - or_filter:
+                    filters:
+                    - {grpc_status_filter: {statuses: [PERMISSION_DENIED], exclude: true}}
+                    - extension_filter:
+                        name: envoy.access_loggers.extension_filters.cel
+                        typed_config:
+                          '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                          expression: '!response.code_details.startsWith(''rbac_access_denied'')'
+                - or_filter:
+                    filters:
+                    - {grpc_status_filter: {statuses: [UNAVAILABLE], exclude: true}}
+                    - extension_filter:
+                        name: envoy.access_loggers.extension_filters.cel
+                        typed_config:
+                          '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                          expression: has(upstream.local_address)
+        typed_config: {$ref: parts/loggers/in_http/requests}
+      - name: envoy.access_loggers.stats
+        filter:
+          $ref: parts/log-filters/in_http/failed_requests
+          and_filter:
+            filters:
+            - {log_type_filter: {types: [TcpPeriodic, DownstreamPeriodic], exclude: true}}
+            - and_filter:
+                filters:
+                - or_filter:
+                    filters:
+                    - status_code_filter: {comparison: {op: GE, value: {default_value: 500, runtime_key: portolan.status}}}
+                    - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
+                    - {response_flag_filter: {flags: [LR, UC, UPE, UR, DPE, NR]}}
+                    - and_filter:
+                        filters:
+                        - {header_filter: {header: {name: content-type, string_match: {prefix: application/grpc}}}}
+                        - grpc_status_filter: {statuses: [UNKNOWN, DEADLINE_EXCEEDED, UNIMPLEMENTED, INTERNAL, UNAVAILABLE, DATA_LOSS]}
+                - or_filter:
+                    filters:
+                    - {grpc_status_filter: {statuses: [UNAVAILABLE], exclude: true}}
+                    - extension_filter:
+                        name: envoy.access_loggers.extension_filters.cel
+                        typed_config:
+                          '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                          expression: has(upstream.local_address)
+        typed_config: {$ref: parts/loggers/in_http/failed_requests}
+      - name: envoy.access_loggers.stats
+        filter: {$ref: parts/log-filters/in_http/refused_requests}
+        typed_config: {$ref: parts/loggers/out_http/refused_requests}
+      - name: envoy.access_loggers.stdout
+        filter: {$ref: parts/log-filters/in_http/stdout}
+        typed_config: {$ref: parts/loggers/in_http/stdout}
+      - name: envoy.access_loggers.stats
+        filter: {$ref: parts/log-filters/in_http/access_refused}
+        typed_config: {$ref: parts/loggers/in_http/access_refused, stats_scope: {sharing_name: denied_any_port}}
+      - name: envoy.access_loggers.stats
+        filter: {$ref: parts/log-filters/in_http/access_dry_run_requests}
+        typed_config: {$ref: parts/loggers/in_http/access_dry_run_requests}
+      - name: envoy.access_loggers.stats
+        filter: {$ref: parts/log-filters/in_http/route_requests}
+        typed_config: {$ref: parts/loggers/in_http/route_requests}
+      - name: envoy.access_loggers.stats
+        filter: {$ref: parts/log-filters/in_http/route_requests/request entry}
+        typed_config: {$ref: parts/loggers/in_http/route_requests/request entry}
+      - name: envoy.access_loggers.http_grpc
+        filter: {$ref: parts/log-filters/in_http/records}
+        typed_config: {$ref: parts/loggers/in_http/records}
+      - name: envoy.access_loggers.http_grpc
+        filter: {$ref: parts/log-filters/in_http/open calls}
+        typed_config: {$ref: parts/loggers/in_http/open calls}
+      $call: destination|%DOWNSTREAM_PEER_URI_SAN%|http://default/payments:%FILTER_STATE(portolan.port:PLAIN)%
+      $source: '%DOWNSTREAM_PEER_URI_SAN%'
+      strip_trailing_host_dot: null
+  metadata: {filter_metadata: {portolan: {local: in|c1-eth0|default/payments|}}}
+  transport_socket: {$ref: parts/listener-tls/in}
+  transport_socket_connect_timeout: 10s
+  name: http
+---
+in/tcp:
+  filters:
+  - name: envoy.filters.network.set_filter_state
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
+      on_new_connection:
+      - object_key: envoy.network.upstream_bind_override.network_namespace
+        factory_key: envoy.hashable_string
+        format_string: {text_format_source: {inline_string: /run/portolan/netns/c1-eth0}}
+        shared_with_upstream: ONCE
+      - object_key: portolan.port
+        factory_key: envoy.string
+        format_string:
+          text_format_source: {inline_string: '%CEL(re.extract(connection.requested_server_name, ''^[0-9]+'', ''\\0''))%'}
+      - object_key: envoy.network.transport_socket.original_dst_address
+        format_string:
+          text_format_source:
+            inline_string: '%CEL(re.extract(destination.address, ''^.*:'', ''\\0''))%%FILTER_STATE(portolan.port:PLAIN)%'
+  - name: access|c1-eth0|0|td.test|tcp
+    config_discovery:
+      config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
+      type_urls: [type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config]
+  - $ref: parts/proxies/in_tcp
+    typed_config:
+      access_log:
+      - name: envoy.access_loggers.stats
+        filter:
+          $ref: parts/log-filters/in_tcp/connections
+          and_filter:
+            filters:
+            - {log_type_filter: {types: [TcpPeriodic, DownstreamPeriodic], exclude: true}}
+            - extension_filter:
+                name: envoy.access_loggers.extension_filters.cel
+                typed_config:
+                  '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                  expression: has(upstream.local_address)
+        typed_config: {$ref: parts/loggers/out_tcp/connections}
+      - name: envoy.access_loggers.stats
+        filter: {$ref: parts/log-filters/in_tcp/refused_connections}
+        typed_config: {$ref: parts/loggers/out_tcp/refused_connections}
+      - name: envoy.access_loggers.stats
+        filter: {$ref: parts/log-filters/in_tcp/access_refused}
+        typed_config: {$ref: parts/loggers/in_tcp/access_refused}
+      - name: envoy.access_loggers.tcp_grpc
+        filter: {$ref: parts/log-filters/in_tcp/records}
+        typed_config: {$ref: parts/loggers/out_tcp/records}
+      - name: envoy.access_loggers.tcp_grpc
+        filter: {$ref: parts/log-filters/in_http/open calls}
+        typed_config: {$ref: parts/loggers/in_tcp/open calls}
+      $call: destination|%DOWNSTREAM_PEER_URI_SAN%|tcp://default/payments:%FILTER_STATE(portolan.port:PLAIN)%
+  metadata: {filter_metadata: {portolan: {local: in|c1-eth0|default/payments|}}}
+  transport_socket: {$ref: parts/listener-tls/in, typed_config: {common_tls_context: {alpn_protocols: null}}}
+  transport_socket_connect_timeout: 10s
+  name: tcp
+---
+relay:
+  filters:
+  - name: envoy.filters.network.set_filter_state
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
+      on_new_connection:
+      - object_key: envoy.network.upstream_bind_override.network_namespace
+        factory_key: envoy.hashable_string
+        format_string:
+          text_format_source: {inline_string: '%FILTER_STATE(envoy.network.upstream_bind_override.network_namespace:PLAIN)%'}
+        shared_with_upstream: ONCE
+  - name: envoy.filters.network.tcp_proxy
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
+      stat_prefix: relay
+      cluster: relay|http
+      idle_timeout: 0s
+---
+mirror:
+  filters:
+  - name: envoy.filters.network.http_connection_manager
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
+      stat_prefix: mirror
+      route_config: {$ref: parts/route-tables/mirror|http}
+      http_filters:
+      - name: envoy.filters.http.buffer
+        typed_config:
+          '@type': type.googleapis.com/envoy.extensions.filters.http.buffer.v3.Buffer
+          max_request_bytes: 262144
+      - name: envoy.filters.http.set_filter_state
+        typed_config:
+          '@type': type.googleapis.com/envoy.extensions.filters.http.set_filter_state.v3.Config
+          on_request_headers:
+          - object_key: envoy.tls.certificate_mappers.on_demand_secret
+            factory_key: envoy.hashable_string
+            format_string: {text_format_source: {inline_string: '%REQ(x-portolan-identity)%'}}
+            shared_with_upstream: ONCE
+          - object_key: envoy.network.upstream_bind_override.network_namespace
+            factory_key: envoy.hashable_string
+            format_string: {text_format_source: {inline_string: '%REQ(x-portolan-netns)%'}}
+            shared_with_upstream: ONCE
+          - object_key: portolan.forwarded_for
+            factory_key: envoy.string
+            format_string: {text_format_source: {inline_string: '%REQ(x-portolan-forwarded-for)%'}, omit_empty_values: true}
+            skip_if_empty: true
+      - name: hold_trailers
+        typed_config:
+          '@type': type.googleapis.com/envoy.extensions.filters.http.lua.v3.Lua
+          default_source_code:
+            inline_string: |2
+
+              -- Envoy's on_demand filter stops waiting for a cluster when the request's trailers reach it, and the
+              -- request then fails as if there were no registrar. This part keeps the trailers from that filter
+              -- while it waits, which is until the router removes the mesh's header.
+              --
+              -- A script can stop at the trailers only by waiting for a call. This call never returns, and Envoy
+              -- cancels it with the request. The script must not continue, because on_demand passes on the whole
+              -- request, including the trailers, when it has its result.
+
+              local routeRequest = envoy_on_request
+
+              function envoy_on_request(request)
+                if routeRequest then routeRequest(request) end
+                if request:trailers() and request:headers():get("x-portolan-destination") then
+                  request:httpCall("hold|trailers", {[":method"] = "GET", [":path"] = "/", [":authority"] = "hold.invalid"}, nil, 0)
+                end
+              end
+          shared_vm_id: hold_trailers
+        disabled: true
+      - name: envoy.filters.http.on_demand
+        typed_config:
+          '@type': type.googleapis.com/envoy.extensions.filters.http.on_demand.v3.OnDemand
+          odcds:
+            source:
+              api_config_source:
+                api_type: DELTA_GRPC
+                transport_api_version: V3
+                grpc_services:
+                - envoy_grpc:
+                    cluster_name: xds|registrar
+                    authority: registrar
+                    retry_policy: {retry_back_off: {base_interval: 0.050s, max_interval: 1s}}
+                set_node_on_first_message_only: true
+              resource_api_version: V3
+            timeout: 15s
+      - name: envoy.filters.http.router
+        typed_config:
+          '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
+          suppress_envoy_headers: true
+      common_http_protocol_options: {idle_timeout: 3600s, max_headers_count: 1000}
+      http_protocol_options: {$ref: parts/http-options/in_http/http_protocol_options}
+      http2_protocol_options: {$ref: parts/http-options/in_http/http2_protocol_options}
+      server_header_transformation: PASS_THROUGH
+      max_request_headers_kb: 256
+      stream_idle_timeout: 0s
+      stream_flush_timeout: 0s
+      request_timeout: 10s
+      delayed_close_timeout: 0s
+      use_remote_address: false
+      skip_xff_append: true
+      generate_request_id: false
+      preserve_external_request_id: true
+      proxy_100_continue: true
+      normalize_path: false
+      path_with_escaped_slashes_action: KEEP_UNCHANGED

@@ -1,0 +1,239 @@
+Cluster/app|c1-eth0|8080: {$ref: pod-single/Cluster/app|c1-eth0|8080}
+---
+Listener/in|c1-eth0:
+  $ref: pod-single/Listener/in|c1-eth0
+  filter_chains:
+  - $ref: parts/filter-chains/in/port|8080
+    filters:
+    - $ref: parts/proxies/in_http
+      typed_config:
+        route_config:
+          $ref: parts/route-tables/port|8080
+          virtual_hosts:
+          - name: own
+            domains: [payments.shop.aether.internal, 'payments.shop.aether.internal:8080']
+            routes:
+            - match:
+                prefix: /
+                headers:
+                - {name: upgrade, present_match: true}
+                - {name: content-length, range_match: {start: "1", end: "9223372036854775807"}}
+              direct_response:
+                status: 501
+                body: {inline_string: "portolan: a request with an Upgrade and a body passes only to a tcp port\n"}
+              response_headers_to_add:
+              - header: {key: x-portolan-reason, value: 'protocol: upgrade with a body'}
+                append_action: OVERWRITE_IF_EXISTS_OR_ADD
+            - match:
+                prefix: /
+                headers:
+                - name: x-portolan-sni
+                  string_match: {safe_regex: {regex: '(8080|p-8080|http\.8080\.payments\.shop)?'}}
+                  treat_missing_header_as_empty: true
+                - {name: x-portolan-request, string_match: {safe_regex: {regex: 'HTTP/1\.1\|(GET|HEAD|OPTIONS)\|0?'}}}
+              route:
+                cluster: app|c1-eth0|8080
+                timeout: 0s
+                retry_policy: {retry_on: reset, num_retries: 1, retry_back_off: {base_interval: 0.001s}}
+              request_headers_to_remove: [x-portolan-not-delivered, x-portolan-sni, x-portolan-request]
+              response_headers_to_add:
+              - header: {key: x-portolan-not-delivered, value: sent=%UPSTREAM_WIRE_BYTES_SENT%}
+                append_action: OVERWRITE_IF_EXISTS_OR_ADD
+              response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
+            - match:
+                prefix: /
+                headers:
+                - name: x-portolan-sni
+                  string_match: {safe_regex: {regex: '(8080|p-8080|http\.8080\.payments\.shop)?'}}
+                  treat_missing_header_as_empty: true
+              route: {cluster: app|c1-eth0|8080, timeout: 0s}
+              request_headers_to_remove: [x-portolan-not-delivered, x-portolan-sni, x-portolan-request]
+              response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
+            - match: {prefix: /}
+              direct_response:
+                status: 421
+                body: {inline_string: "portolan: this request is for another port or another service\n"}
+              typed_per_filter_config:
+                access|c1-eth0|8080|td.test|http: {'@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute}
+              response_headers_to_add:
+              - header: {key: x-portolan-reason, value: wrong port or service}
+                append_action: OVERWRITE_IF_EXISTS_OR_ADD
+              - {header: {key: x-portolan-not-delivered, value: "1"}, append_action: OVERWRITE_IF_EXISTS_OR_ADD}
+          - name: other
+            domains: ['*']
+            routes:
+            - match:
+                prefix: /
+                headers:
+                - name: x-portolan-sni
+                  string_match: {exact: http.8080.payments.shop}
+                  invert_match: true
+                  treat_missing_header_as_empty: true
+                - {name: ':authority', string_match: {suffix: .aether.internal, ignore_case: true}}
+              direct_response:
+                status: 421
+                body: {inline_string: "portolan: this request is for another port or another service\n"}
+              typed_per_filter_config:
+                access|c1-eth0|8080|td.test|http: {'@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute}
+              response_headers_to_add:
+              - header: {key: x-portolan-reason, value: wrong port or service}
+                append_action: OVERWRITE_IF_EXISTS_OR_ADD
+              - {header: {key: x-portolan-not-delivered, value: "1"}, append_action: OVERWRITE_IF_EXISTS_OR_ADD}
+            - match:
+                prefix: /
+                headers:
+                - name: x-portolan-sni
+                  string_match: {exact: http.8080.payments.shop}
+                  invert_match: true
+                  treat_missing_header_as_empty: true
+                - {name: ':authority', string_match: {contains: '.aether.internal:', ignore_case: true}}
+              direct_response:
+                status: 421
+                body: {inline_string: "portolan: this request is for another port or another service\n"}
+              typed_per_filter_config:
+                access|c1-eth0|8080|td.test|http: {'@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute}
+              response_headers_to_add:
+              - header: {key: x-portolan-reason, value: wrong port or service}
+                append_action: OVERWRITE_IF_EXISTS_OR_ADD
+              - {header: {key: x-portolan-not-delivered, value: "1"}, append_action: OVERWRITE_IF_EXISTS_OR_ADD}
+            - match:
+                prefix: /
+                headers:
+                - {name: upgrade, present_match: true}
+                - {name: content-length, range_match: {start: "1", end: "9223372036854775807"}}
+              direct_response:
+                status: 501
+                body: {inline_string: "portolan: a request with an Upgrade and a body passes only to a tcp port\n"}
+              response_headers_to_add:
+              - header: {key: x-portolan-reason, value: 'protocol: upgrade with a body'}
+                append_action: OVERWRITE_IF_EXISTS_OR_ADD
+            - match:
+                prefix: /
+                headers:
+                - name: x-portolan-sni
+                  string_match: {safe_regex: {regex: '(8080|p-8080|http\.8080\.payments\.shop)?'}}
+                  treat_missing_header_as_empty: true
+                - {name: x-portolan-request, string_match: {safe_regex: {regex: 'HTTP/1\.1\|(GET|HEAD|OPTIONS)\|0?'}}}
+              route:
+                cluster: app|c1-eth0|8080
+                timeout: 0s
+                retry_policy: {retry_on: reset, num_retries: 1, retry_back_off: {base_interval: 0.001s}}
+              request_headers_to_remove: [x-portolan-not-delivered, x-portolan-sni, x-portolan-request]
+              response_headers_to_add:
+              - header: {key: x-portolan-not-delivered, value: sent=%UPSTREAM_WIRE_BYTES_SENT%}
+                append_action: OVERWRITE_IF_EXISTS_OR_ADD
+              response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
+            - match:
+                prefix: /
+                headers:
+                - name: x-portolan-sni
+                  string_match: {safe_regex: {regex: '(8080|p-8080|http\.8080\.payments\.shop)?'}}
+                  treat_missing_header_as_empty: true
+              route: {cluster: app|c1-eth0|8080, timeout: 0s}
+              request_headers_to_remove: [x-portolan-not-delivered, x-portolan-sni, x-portolan-request]
+              response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
+            - match: {prefix: /}
+              direct_response:
+                status: 421
+                body: {inline_string: "portolan: this request is for another port or another service\n"}
+              typed_per_filter_config:
+                access|c1-eth0|8080|td.test|http: {'@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute}
+              response_headers_to_add:
+              - header: {key: x-portolan-reason, value: wrong port or service}
+                append_action: OVERWRITE_IF_EXISTS_OR_ADD
+              - {header: {key: x-portolan-not-delivered, value: "1"}, append_action: OVERWRITE_IF_EXISTS_OR_ADD}
+        $call: destination|%DOWNSTREAM_PEER_URI_SAN%|http://shop/payments:8080
+    metadata: {filter_metadata: {portolan: {local: in|c1-eth0|shop/payments|}}}
+    transport_socket:
+      $ref: parts/listener-tls/in
+      typed_config:
+        common_tls_context:
+          tls_certificate_sds_secret_configs:
+          - name: in|spiffe://td.test/ns/shop/sa/payments
+            sds_config: {ads: {}, initial_fetch_timeout: 1s, resource_api_version: V3}
+  filter_chain_matcher:
+    matcher_list:
+      matchers:
+      - predicate:
+          or_matcher:
+            predicate:
+            - not_matcher:
+                single_predicate:
+                  input:
+                    name: sni
+                    typed_config: {'@type': type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.ServerNameInput}
+                  value_match: {safe_regex: {google_re2: {}, regex: .+}}
+            - single_predicate:
+                input:
+                  name: sni
+                  typed_config: {'@type': type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.ServerNameInput}
+                value_match: {safe_regex: {google_re2: {}, regex: '(8080|p-8080|http\.8080\.payments\.shop)?'}}
+            - single_predicate:
+                input:
+                  name: alpn
+                  typed_config:
+                    '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.ApplicationProtocolInput
+                value_match: {safe_regex: {google_re2: {}, regex: .+}}
+        on_match:
+          action:
+            name: port|8080
+            typed_config: {'@type': type.googleapis.com/google.protobuf.StringValue, value: port|8080}
+  $call: 'destination||://shop/payments:'
+---
+Listener/out-http|c1-eth0:
+  $ref: pod-single/Listener/out-http|c1-eth0
+  filter_chains:
+  - $ref: parts/filter-chains/out_http/http
+    filters:
+    - name: envoy.filters.network.connection_limit
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit
+        stat_prefix: out_http
+        max_connections: "16384"
+    - name: envoy.filters.network.set_filter_state
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
+        on_new_connection:
+        - object_key: envoy.tls.certificate_mappers.on_demand_secret
+          factory_key: envoy.hashable_string
+          format_string: {text_format_source: {inline_string: 'spiffe://td.test/ns/shop/sa/payments'}}
+          shared_with_upstream: ONCE
+    - $ref: parts/proxies/out_http
+      typed_config:
+        $call: source|shop/payments|%METADATA(CLUSTER:portolan:called)%
+        $source: spiffe://td.test/ns/shop/sa/payments
+    metadata: {filter_metadata: {portolan: {local: out|c1-eth0|shop/payments|}}}
+  $call: source|shop/payments|%METADATA(CLUSTER:portolan:called)%
+  $source: spiffe://td.test/ns/shop/sa/payments
+---
+Listener/out-tcp|c1-eth0:
+  $ref: pod-single/Listener/out-tcp|c1-eth0
+  filter_chains:
+  - $ref: parts/filter-chains/out_tcp/tcp
+    filters:
+    - name: envoy.filters.network.connection_limit
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit
+        stat_prefix: out_tcp
+        max_connections: "16384"
+    - name: envoy.filters.network.set_filter_state
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
+        on_new_connection:
+        - object_key: envoy.tls.certificate_mappers.on_demand_secret
+          factory_key: envoy.hashable_string
+          format_string: {text_format_source: {inline_string: 'spiffe://td.test/ns/shop/sa/payments'}}
+          shared_with_upstream: ONCE
+    - name: envoy.filters.network.set_filter_state
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
+        on_new_connection:
+        - object_key: envoy.tcp_proxy.cluster
+          format_string: {text_format_source: {inline_string: '%DOWNSTREAM_LOCAL_ADDRESS%'}}
+    - $ref: parts/proxies/out_tcp
+      typed_config:
+        $call: source|shop/payments|%METADATA(CLUSTER:portolan:called)%
+        $source: spiffe://td.test/ns/shop/sa/payments
+    metadata: {filter_metadata: {portolan: {local: out|c1-eth0|shop/payments|}}}
+---
+TypedExtensionConfig/access|c1-eth0|8080|td.test|http: {$ref: pod-single/TypedExtensionConfig/access|c1-eth0|8080|td.test|http}

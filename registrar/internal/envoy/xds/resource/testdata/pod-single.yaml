@@ -1,0 +1,151 @@
+Cluster/app|c1-eth0|8080:
+  name: app|c1-eth0|8080
+  alt_stat_name: app|c1-eth0|8080
+  type: STATIC
+  connect_timeout: 3s
+  load_assignment:
+    cluster_name: app|c1-eth0|8080
+    endpoints:
+    - lb_endpoints:
+      - endpoint:
+          address: {socket_address: {address: 10.1.0.2, port_value: 8080}}
+          additional_addresses: [{address: {socket_address: {address: 'fd00::2', port_value: 8080}}}]
+  circuit_breakers:
+    thresholds:
+    - max_connections: 4294967295
+      max_pending_requests: 4294967295
+      max_requests: 4294967295
+      max_retries: 1024
+  typed_extension_protocol_options:
+    envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
+      '@type': type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
+      common_http_protocol_options: {idle_timeout: 1s, max_headers_count: 1000, max_response_headers_kb: 256}
+      use_downstream_protocol_config:
+        http_protocol_options: {$ref: parts/http-options/cluster/http_protocol_options}
+        http2_protocol_options: {$ref: parts/http-options/cluster/http2_protocol_options}
+  upstream_bind_config:
+    source_address: {address: 10.1.0.2, port_value: 0, network_namespace_filepath: /run/portolan/netns/c1-eth0}
+    socket_options: [{description: SO_PRIORITY, level: "1", name: "12", int_value: "5"}]
+    extra_source_addresses:
+    - address: {address: 'fd00::2', port_value: 0, network_namespace_filepath: /run/portolan/netns/c1-eth0}
+  upstream_connection_options: {tcp_keepalive: {keepalive_probes: 3, keepalive_time: 30, keepalive_interval: 5}}
+  connection_pool_per_downstream_connection: true
+---
+Listener/in|c1-eth0:
+  name: in|c1-eth0
+  address:
+    socket_address: {address: 10.1.0.2, port_value: 15008, network_namespace_filepath: /run/portolan/netns/c1-eth0}
+  additional_addresses:
+  - address:
+      socket_address: {address: 'fd00::2', port_value: 15008, network_namespace_filepath: /run/portolan/netns/c1-eth0}
+  stat_prefix: in
+  filter_chains: [{$ref: parts/filter-chains/in/port|8080}]
+  filter_chain_matcher:
+    matcher_list:
+      matchers:
+      - predicate:
+          or_matcher:
+            predicate:
+            - not_matcher:
+                single_predicate:
+                  input:
+                    name: sni
+                    typed_config: {'@type': type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.ServerNameInput}
+                  value_match: {safe_regex: {google_re2: {}, regex: .+}}
+            - single_predicate:
+                input:
+                  name: sni
+                  typed_config: {'@type': type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.ServerNameInput}
+                value_match: {safe_regex: {google_re2: {}, regex: '(8080|p-8080|http\.8080\.payments\.default)?'}}
+            - single_predicate:
+                input:
+                  name: alpn
+                  typed_config:
+                    '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.ApplicationProtocolInput
+                value_match: {safe_regex: {google_re2: {}, regex: .+}}
+        on_match:
+          action:
+            name: port|8080
+            typed_config: {'@type': type.googleapis.com/google.protobuf.StringValue, value: port|8080}
+  per_connection_buffer_limit_bytes: 131072
+  listener_filters:
+  - name: envoy.filters.listener.tls_inspector
+    typed_config: {'@type': type.googleapis.com/envoy.extensions.filters.listener.tls_inspector.v3.TlsInspector}
+  listener_filters_timeout: 10s
+  freebind: true
+  socket_options: [{description: SO_SNDBUF, level: "1", name: "7", int_value: "2097152"}]
+  traffic_direction: INBOUND
+  access_log:
+  - name: envoy.access_loggers.stats
+    filter: {$ref: parts/log-filters/in_listener/refused_connections}
+    typed_config: {$ref: parts/loggers/in_listener/refused_connections}
+  tcp_keepalive: {keepalive_probes: 3, keepalive_time: 30, keepalive_interval: 5}
+  $call: 'destination||://default/payments:'
+---
+Listener/out-http|c1-eth0:
+  name: out-http|c1-eth0
+  address:
+    socket_address: {address: 127.0.0.1, port_value: 15001, network_namespace_filepath: /run/portolan/netns/c1-eth0}
+  additional_addresses:
+  - address:
+      socket_address: {address: '::1', port_value: 15001, network_namespace_filepath: /run/portolan/netns/c1-eth0}
+  stat_prefix: out_http
+  filter_chains: [{$ref: parts/filter-chains/out_http/http}]
+  filter_chain_matcher:
+    matcher_list:
+      matchers:
+      - predicate:
+          single_predicate:
+            input:
+              name: alpn
+              typed_config:
+                '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.ApplicationProtocolInput
+            value_match: {safe_regex: {google_re2: {}, regex: .+}}
+        on_match:
+          action: {name: http, typed_config: {'@type': type.googleapis.com/google.protobuf.StringValue, value: http}}
+  listener_filters:
+  - name: envoy.filters.listener.original_dst
+    typed_config: {'@type': type.googleapis.com/envoy.extensions.filters.listener.original_dst.v3.OriginalDst}
+  - name: envoy.filters.listener.http_inspector
+    typed_config: {'@type': type.googleapis.com/envoy.extensions.filters.listener.http_inspector.v3.HttpInspector}
+  listener_filters_timeout: 15s
+  freebind: true
+  traffic_direction: OUTBOUND
+  access_log:
+  - name: envoy.access_loggers.stats
+    filter: {$ref: parts/log-filters/out_http_listener/refused_connections}
+    typed_config: {$ref: parts/loggers/out_http_listener/refused_connections}
+  - name: envoy.access_loggers.stdout
+    filter: {$ref: parts/log-filters/out_http_listener/stdout}
+    typed_config: {$ref: parts/loggers/out_http_listener/stdout}
+  - name: envoy.access_loggers.stats
+    filter: {$ref: parts/log-filters/out_http_listener/refused_connections/silent client}
+    typed_config: {$ref: parts/loggers/out_http_listener/refused_connections/silent client}
+  - name: envoy.access_loggers.stdout
+    filter: {$ref: parts/log-filters/out_http_listener/stdout/silent client}
+    typed_config: {$ref: parts/loggers/out_http_listener/stdout/silent client}
+  max_connections_to_accept_per_socket_event: 4
+  $call: source|default/payments|%METADATA(CLUSTER:portolan:called)%
+  $source: spiffe://td.test/ns/default/sa/payments
+---
+Listener/out-tcp|c1-eth0:
+  name: out-tcp|c1-eth0
+  address:
+    socket_address: {address: 127.0.0.1, port_value: 15002, network_namespace_filepath: /run/portolan/netns/c1-eth0}
+  additional_addresses:
+  - address:
+      socket_address: {address: '::1', port_value: 15002, network_namespace_filepath: /run/portolan/netns/c1-eth0}
+  stat_prefix: out_tcp
+  filter_chains: [{$ref: parts/filter-chains/out_tcp/tcp}]
+  per_connection_buffer_limit_bytes: 131072
+  listener_filters:
+  - name: envoy.filters.listener.original_dst
+    typed_config: {'@type': type.googleapis.com/envoy.extensions.filters.listener.original_dst.v3.OriginalDst}
+  freebind: true
+  traffic_direction: OUTBOUND
+  max_connections_to_accept_per_socket_event: 4
+  tcp_keepalive: {keepalive_probes: 3, keepalive_time: 30, keepalive_interval: 5}
+---
+TypedExtensionConfig/access|c1-eth0|8080|td.test|http:
+  name: access|c1-eth0|8080|td.test|http
+  typed_config: {'@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC}

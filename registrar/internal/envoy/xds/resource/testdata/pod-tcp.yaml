@@ -1,0 +1,164 @@
+Cluster/app|c1-eth0|5432:
+  name: app|c1-eth0|5432
+  alt_stat_name: app|c1-eth0|5432
+  type: STATIC
+  connect_timeout: 3s
+  per_connection_buffer_limit_bytes: 131072
+  load_assignment:
+    cluster_name: app|c1-eth0|5432
+    endpoints:
+    - lb_endpoints:
+      - endpoint:
+          address: {socket_address: {address: 10.1.0.2, port_value: 5432}}
+          additional_addresses: [{address: {socket_address: {address: 'fd00::2', port_value: 5432}}}]
+  circuit_breakers:
+    thresholds:
+    - max_connections: 4294967295
+      max_pending_requests: 4294967295
+      max_requests: 4294967295
+      max_retries: 1024
+  upstream_bind_config:
+    source_address: {address: 10.1.0.2, port_value: 0, network_namespace_filepath: /run/portolan/netns/c1-eth0}
+    socket_options: [{description: IP_TTL, name: "2", int_value: "112", ip_version: SOCKET_IP_VERSION_IPV4}]
+    extra_source_addresses:
+    - address: {address: 'fd00::2', port_value: 0, network_namespace_filepath: /run/portolan/netns/c1-eth0}
+      socket_options:
+        socket_options:
+        - description: IPV6_UNICAST_HOPS
+          level: "41"
+          name: "16"
+          int_value: "112"
+          ip_version: SOCKET_IP_VERSION_IPV6
+  upstream_connection_options: {tcp_keepalive: {keepalive_probes: 3, keepalive_time: 30, keepalive_interval: 5}}
+---
+Listener/in|c1-eth0:
+  $ref: pod-single/Listener/in|c1-eth0
+  filter_chains:
+  - {$ref: parts/filter-chains/in/port|5432}
+  - $ref: parts/filter-chains/in/unknown
+    metadata: {filter_metadata: {portolan: {local: in|c1-eth0|default/db|}}}
+    transport_socket:
+      $ref: parts/listener-tls/in
+      typed_config:
+        common_tls_context:
+          tls_certificate_sds_secret_configs:
+          - name: in|spiffe://td.test/ns/default/sa/db
+            sds_config: {ads: {}, initial_fetch_timeout: 1s, resource_api_version: V3}
+  filter_chain_matcher:
+    matcher_tree:
+      input:
+        name: sni
+        typed_config: {'@type': type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.ServerNameInput}
+      exact_match_map:
+        map:
+          "5432":
+            action:
+              name: port|5432
+              typed_config: {'@type': type.googleapis.com/google.protobuf.StringValue, value: port|5432}
+          5432.db.default:
+            action:
+              name: port|5432
+              typed_config: {'@type': type.googleapis.com/google.protobuf.StringValue, value: port|5432}
+          p-5432:
+            action:
+              name: port|5432
+              typed_config: {'@type': type.googleapis.com/google.protobuf.StringValue, value: port|5432}
+    on_no_match:
+      matcher:
+        matcher_list:
+          matchers:
+          - predicate:
+              and_matcher:
+                predicate:
+                - single_predicate:
+                    input:
+                      name: sni
+                      typed_config: {'@type': type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.ServerNameInput}
+                    value_match: {safe_regex: {google_re2: {}, regex: .+}}
+                - single_predicate:
+                    input:
+                      name: alpn
+                      typed_config:
+                        '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.ApplicationProtocolInput
+                    value_match: {safe_regex: {google_re2: {}, regex: .+}}
+            on_match:
+              action:
+                name: unknown
+                typed_config: {'@type': type.googleapis.com/google.protobuf.StringValue, value: unknown}
+          - predicate:
+              not_matcher:
+                single_predicate:
+                  input:
+                    name: sni
+                    typed_config: {'@type': type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.ServerNameInput}
+                  value_match: {safe_regex: {google_re2: {}, regex: .+}}
+            on_match:
+              action:
+                name: port|5432
+                typed_config: {'@type': type.googleapis.com/google.protobuf.StringValue, value: port|5432}
+    matcher_list: null
+  $call: 'destination||://default/db:'
+---
+Listener/out-http|c1-eth0:
+  $ref: pod-single/Listener/out-http|c1-eth0
+  filter_chains:
+  - $ref: parts/filter-chains/out_http/http
+    filters:
+    - name: envoy.filters.network.connection_limit
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit
+        stat_prefix: out_http
+        max_connections: "16384"
+    - name: envoy.filters.network.set_filter_state
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
+        on_new_connection:
+        - object_key: envoy.tls.certificate_mappers.on_demand_secret
+          factory_key: envoy.hashable_string
+          format_string: {text_format_source: {inline_string: 'spiffe://td.test/ns/default/sa/db'}}
+          shared_with_upstream: ONCE
+    - $ref: parts/proxies/out_http
+      typed_config:
+        $call: source|default/db|%METADATA(CLUSTER:portolan:called)%
+        $source: spiffe://td.test/ns/default/sa/db
+    metadata: {filter_metadata: {portolan: {local: out|c1-eth0|default/db|}}}
+  $call: source|default/db|%METADATA(CLUSTER:portolan:called)%
+  $source: spiffe://td.test/ns/default/sa/db
+---
+Listener/out-tcp|c1-eth0:
+  $ref: pod-single/Listener/out-tcp|c1-eth0
+  filter_chains:
+  - $ref: parts/filter-chains/out_tcp/tcp
+    filters:
+    - name: envoy.filters.network.connection_limit
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit
+        stat_prefix: out_tcp
+        max_connections: "16384"
+    - name: envoy.filters.network.set_filter_state
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
+        on_new_connection:
+        - object_key: envoy.tls.certificate_mappers.on_demand_secret
+          factory_key: envoy.hashable_string
+          format_string: {text_format_source: {inline_string: 'spiffe://td.test/ns/default/sa/db'}}
+          shared_with_upstream: ONCE
+    - name: envoy.filters.network.set_filter_state
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
+        on_new_connection:
+        - object_key: envoy.tcp_proxy.cluster
+          format_string: {text_format_source: {inline_string: '%DOWNSTREAM_LOCAL_ADDRESS%'}}
+    - $ref: parts/proxies/out_tcp
+      typed_config:
+        $call: source|default/db|%METADATA(CLUSTER:portolan:called)%
+        $source: spiffe://td.test/ns/default/sa/db
+    metadata: {filter_metadata: {portolan: {local: out|c1-eth0|default/db|}}}
+---
+TypedExtensionConfig/access|c1-eth0|5432|td.test|tcp:
+  name: access|c1-eth0|5432|td.test|tcp
+  typed_config:
+    '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
+    on_new_connection:
+    - object_key: envoy.tcp_proxy.cluster
+      format_string: {text_format_source: {inline_string: app|c1-eth0|5432}}

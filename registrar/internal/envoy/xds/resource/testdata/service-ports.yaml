@@ -1,0 +1,154 @@
+Cluster/service|http|10.96.0.10:80:
+  transport_socket_matches:
+  - name: plaintext
+    match: {plaintext: true}
+    transport_socket:
+      name: envoy.transport_sockets.raw_buffer
+      typed_config: {'@type': type.googleapis.com/envoy.extensions.transport_sockets.raw_buffer.v3.RawBuffer}
+  name: service|http|10.96.0.10:80
+  alt_stat_name: service|http|10_96_0_10_80
+  type: EDS
+  eds_cluster_config:
+    eds_config: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
+    service_name: service|http|10.96.0.10:80
+  connect_timeout: 3s
+  circuit_breakers:
+    thresholds:
+    - max_connections: 4294967295
+      max_pending_requests: 4294967295
+      max_requests: 4294967295
+      max_retries: 1024
+  typed_extension_protocol_options:
+    envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
+      '@type': type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
+      common_http_protocol_options:
+        idle_timeout: 1s
+        max_connection_duration: 3600s
+        max_headers_count: 1000
+        max_response_headers_kb: 256
+      use_downstream_protocol_config:
+        http_protocol_options: {$ref: parts/http-options/cluster/http_protocol_options}
+        http2_protocol_options: {$ref: parts/http-options/cluster/http2_protocol_options}
+      retry_policy:
+        retry_on: connect-failure,refused-stream,reset-before-request,retriable-headers
+        num_retries: 3
+        retry_host_predicate:
+        - name: envoy.retry_host_predicates.previous_hosts
+          typed_config: {'@type': type.googleapis.com/envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate}
+        host_selection_retry_max_attempts: "10"
+        retry_back_off: {base_interval: 0.005s, max_interval: 0.050s}
+        retriable_headers:
+        - {name: x-portolan-not-delivered, string_match: {exact: "1"}}
+        - {name: x-portolan-not-delivered, string_match: {contains: '{remote_refused_stream_reset'}}
+  upstream_bind_config:
+    source_address: {address: 0.0.0.0, port_value: 0, network_namespace_filepath: /dev/null/netns}
+    socket_options:
+    - {description: SO_MARK, level: "1", name: "36", int_value: "1886351988"}
+    - {description: IP_FREEBIND, name: "15", int_value: "1"}
+    - {description: IP_BIND_ADDRESS_NO_PORT, name: "24", int_value: "1"}
+    extra_source_addresses: [{address: {address: '::', port_value: 0, network_namespace_filepath: /dev/null/netns}}]
+    local_address_selector:
+      name: envoy.upstream.local_address_selector.filter_state_override
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.local_address_selectors.filter_state_override.v3.Config
+  common_lb_config: {healthy_panic_threshold: {}}
+  transport_socket:
+    name: envoy.transport_sockets.tls
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext
+      common_tls_context:
+        tls_params: {tls_minimum_protocol_version: TLSv1_3, tls_maximum_protocol_version: TLSv1_3}
+        custom_tls_certificate_selector:
+          name: envoy.tls.certificate_selectors.on_demand_secret
+          typed_config:
+            '@type': type.googleapis.com/envoy.extensions.transport_sockets.tls.cert_selectors.on_demand_secret.v3.Config
+            config_source: {ads: {}, initial_fetch_timeout: 1s, resource_api_version: V3}
+            certificate_mapper:
+              name: envoy.tls.upstream_certificate_mappers.filter_state_override
+              typed_config:
+                '@type': type.googleapis.com/envoy.extensions.transport_sockets.tls.cert_mappers.filter_state_override.v3.Config
+                default_value: no|identity
+        combined_validation_context:
+          default_validation_context:
+            match_typed_subject_alt_names:
+            - {san_type: URI, matcher: {exact: 'spiffe://td.test/ns/default/sa/canary'}}
+            - {san_type: URI, matcher: {exact: 'spiffe://td.test/ns/default/sa/payments'}}
+          validation_context_sds_secret_config: {name: 'spiffe://td.test', sds_config: {ads: {}, initial_fetch_timeout: 1s, resource_api_version: V3}}
+      auto_host_sni: true
+      max_session_keys: 0
+  metadata: {filter_metadata: {portolan: {called: 'h2://default/payments:80', unavailable: no ready pod}}}
+  upstream_connection_options: {tcp_keepalive: {keepalive_probes: 3, keepalive_time: 30, keepalive_interval: 5}}
+---
+ClusterLoadAssignment/service|http|10.96.0.10:80:
+  cluster_name: service|http|10.96.0.10:80
+  endpoints:
+  - lb_endpoints:
+    - endpoint: {address: {socket_address: {address: 10.1.0.2, port_value: 15009}}, hostname: 8080.http.0b5e-1}
+      health_status: HEALTHY
+      load_balancing_weight: 1
+    - endpoint: {address: {socket_address: {address: 10.1.0.3, port_value: 15009}}, hostname: 8081.http.10.1.0.3}
+      health_status: HEALTHY
+      load_balancing_weight: 1
+    - endpoint: {address: {socket_address: {address: 10.1.0.4, port_value: 8080}}}
+      health_status: HEALTHY
+      metadata: {filter_metadata: {envoy.transport_socket_match: {plaintext: true}, portolan: {tag: '|plaintext'}}}
+      load_balancing_weight: 1
+---
+Cluster/service|tcp|[fd96::10]:5432:
+  transport_socket_matches:
+  - name: plaintext
+    match: {plaintext: true}
+    transport_socket:
+      name: envoy.transport_sockets.raw_buffer
+      typed_config: {'@type': type.googleapis.com/envoy.extensions.transport_sockets.raw_buffer.v3.RawBuffer}
+  name: service|tcp|[fd96::10]:5432
+  alt_stat_name: service|tcp|[fd96__10]_5432
+  type: EDS
+  eds_cluster_config:
+    eds_config: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
+    service_name: service|tcp|[fd96::10]:5432
+  connect_timeout: 3s
+  per_connection_buffer_limit_bytes: 131072
+  circuit_breakers:
+    thresholds:
+    - max_connections: 4294967295
+      max_pending_requests: 4294967295
+      max_requests: 4294967295
+      max_retries: 1024
+  upstream_bind_config:
+    source_address: {address: 0.0.0.0, port_value: 0, network_namespace_filepath: /dev/null/netns}
+    socket_options:
+    - {description: SO_MARK, level: "1", name: "36", int_value: "1886351988"}
+    - {description: SO_SNDBUF, level: "1", name: "7", int_value: "2097152"}
+    - {description: IP_BIND_ADDRESS_NO_PORT, name: "24", int_value: "1"}
+    extra_source_addresses: [{address: {address: '::', port_value: 0, network_namespace_filepath: /dev/null/netns}}]
+    local_address_selector:
+      name: envoy.upstream.local_address_selector.filter_state_override
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.local_address_selectors.filter_state_override.v3.Config
+  common_lb_config: {healthy_panic_threshold: {}}
+  transport_socket:
+    name: envoy.transport_sockets.tls
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext
+      common_tls_context:
+        tls_params: {tls_minimum_protocol_version: TLSv1_3, tls_maximum_protocol_version: TLSv1_3}
+        custom_tls_certificate_selector:
+          name: envoy.tls.certificate_selectors.on_demand_secret
+          typed_config:
+            '@type': type.googleapis.com/envoy.extensions.transport_sockets.tls.cert_selectors.on_demand_secret.v3.Config
+            config_source: {ads: {}, initial_fetch_timeout: 1s, resource_api_version: V3}
+            certificate_mapper:
+              name: envoy.tls.upstream_certificate_mappers.filter_state_override
+              typed_config:
+                '@type': type.googleapis.com/envoy.extensions.transport_sockets.tls.cert_mappers.filter_state_override.v3.Config
+                default_value: no|identity
+        combined_validation_context:
+          default_validation_context: {match_typed_subject_alt_names: [{san_type: URI, matcher: {exact: 'spiffe://td.test/no|identity'}}]}
+          validation_context_sds_secret_config: {name: 'spiffe://td.test', sds_config: {ads: {}, initial_fetch_timeout: 1s, resource_api_version: V3}}
+      auto_host_sni: true
+      max_session_keys: 0
+  metadata: {filter_metadata: {portolan: {called: 'tcp://default/payments:5432', unavailable: no ready pod}}}
+  upstream_connection_options: {tcp_keepalive: {keepalive_probes: 3, keepalive_time: 30, keepalive_interval: 5}}
+---
+ClusterLoadAssignment/service|tcp|[fd96::10]:5432: {cluster_name: 'service|tcp|[fd96::10]:5432'}
