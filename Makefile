@@ -374,7 +374,7 @@ lab-check: root lab-build ## check the lab itself, in a separate one
 bench bench-kubernetes: export KUBERNETES ?= source
 
 .PHONY: bench
-bench: root build run-tools $(BIN)/fortio ## measure what the mesh costs (ROWS=add,use for some rows)
+bench: root build run-tools $(BIN)/fortio ## measure what the mesh costs (ROWS=add,first for some rows)
 	@scripts/tools/packages.sh haproxy
 	@scripts/lab/build.sh hyperkube
 	@$(STATIC) -o $(BIN)/ ./scripts/cmd/podserver ./scripts/bench
@@ -382,7 +382,6 @@ bench: root build run-tools $(BIN)/fortio ## measure what the mesh costs (ROWS=a
 
 .PHONY: bench-kubernetes
 bench-kubernetes: root lab-build $(BIN)/fortio ## measure what the mesh costs on a real Kubernetes of two nodes (ROWS as for bench)
-	@scripts/lab/build.sh pilot
 	@$(STATIC) -o $(BIN)/bench-kubernetes ./scripts/bench/kubernetes
 	@$(BIN)/bench-kubernetes $(if $(ROWS),-rows $(ROWS))
 

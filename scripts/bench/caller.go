@@ -106,21 +106,6 @@ func (c *caller) getOK(ctx context.Context, url string) (time.Duration, error) {
 	return took, err
 }
 
-// awaitStatus repeats a request until the response has this status, and returns the time of that response.
-func (c *caller) awaitStatus(ctx context.Context, url string, status int) (time.Time, error) {
-	ctx, cancel := context.WithTimeout(ctx, closeTimeout)
-	defer cancel()
-	for {
-		got, _, err := c.get(ctx, url)
-		if err != nil {
-			return time.Time{}, fmt.Errorf("wait for %d: %w", status, err)
-		}
-		if got == status {
-			return time.Now(), nil
-		}
-	}
-}
-
 // serveInNamespace serves HTTP on this port, on all IPv4 addresses of a network namespace.
 func serveInNamespace(ctx context.Context, netns string, port int) (*http.Server, error) {
 	return serveHandler(ctx, netns, port, func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "ok") })

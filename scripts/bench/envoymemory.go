@@ -139,18 +139,18 @@ func storeEndpoints() error {
 	var records []*endpointv1.ServiceEndpoint
 	for s := range memoryServices {
 		for e := range memoryEndpoints {
-			records = append(records, otherNodesPod("aether.internal", serviceName(s), s*memoryEndpoints+e, 8080))
+			records = append(records, otherNodesPod(serviceName(s), s*memoryEndpoints+e))
 		}
 	}
-	return storeRecords(stateFile, records)
+	return storeRecords(records)
 }
 
 // storeRecords writes endpoint records to the state file of a stopped registrar.
-func storeRecords(path string, records []*endpointv1.ServiceEndpoint) error {
-	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+func storeRecords(records []*endpointv1.ServiceEndpoint) error {
+	if err := os.MkdirAll(filepath.Dir(stateFile), 0o700); err != nil {
 		return fmt.Errorf("create the state directory: %w", err)
 	}
-	db, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: time.Second})
+	db, err := bbolt.Open(stateFile, 0o600, &bbolt.Options{Timeout: time.Second})
 	if err != nil {
 		return fmt.Errorf("open the state file: %w", err)
 	}
@@ -175,11 +175,12 @@ func storeRecords(path string, records []*endpointv1.ServiceEndpoint) error {
 
 func serviceName(s int) string { return fmt.Sprintf("memory-%d", s) }
 
-// otherNodesPod returns the record of the nth pod on other nodes. The first port is the default one.
-func otherNodesPod(domain, service string, n int, ports ...uint32) *endpointv1.ServiceEndpoint {
+// otherNodesPod returns the record of the nth pod on other nodes.
+func otherNodesPod(service string, n int) *endpointv1.ServiceEndpoint {
+	const domain = "aether.internal"
 	ip := fmt.Sprintf("10.77.%d.%d", n/250, n%250+1)
 	return &endpointv1.ServiceEndpoint{
-		Ip: ip, Addresses: []string{ip}, ClusterName: service + "." + domain, Port: ports[0], Ports: ports, Weight: 1,
+		Ip: ip, Addresses: []string{ip}, ClusterName: service + "." + domain, Port: 8080, Ports: []uint32{8080}, Weight: 1,
 		Health: endpointv1.Health_HEALTH_HEALTHY, Service: service, ServiceAccount: service, TrustDomain: domain,
 		Generation: 1,
 		KubernetesMetadata: &endpointv1.KubernetesMetadata{

@@ -17,80 +17,26 @@ import (
 // federatedRounds is the number of measurements of each call.
 const federatedRounds = 15
 
-// federationTimeout limits the wait for each change of a federation.
-const federationTimeout = time.Minute
-
-// federation is a pair of meshes and a client pod in the consumer mesh.
-type federation struct {
-	*meshes.Pair
-
-	client *meshes.Pod
-}
-
-// startFederation starts two meshes whose Envoys have this number of workers.
-func startFederation(ctx context.Context, r *rig, workers int) (*federation, error) {
-	if err := r.stopNode(ctx); err != nil {
-		return nil, err
-	}
-	options := r.nodeOptions()
-	options.Workers = workers
-	pair, err := meshes.StartPair(ctx, options)
-	if err != nil {
-		return nil, err
-	}
-	f := &federation{Pair: pair}
-	f.client, err = pair.Consumer.AddPod(ctx, node.PodSpec{Name: "client", Annotations: map[string]string{"endpoint.aether.io/ports": "none"}})
-	if err != nil {
-		return nil, f.close(ctx, err)
-	}
-	return f, nil
-}
-
-// close removes the meshes and adds its error to err.
-func (f *federation) close(ctx context.Context, err error) error {
-	return errors.Join(err, f.Close(context.WithoutCancel(ctx)))
-}
-
-// exportOf returns the export of a service in the default namespace.
-func exportOf(service string) federationv1alpha1.Export {
-	return federationv1alpha1.Export{Service: service + ".default"}
-}
-
-// importedName returns the hostname of an exported service in the consumer's mesh.
-func (f *federation) importedName(service string) string {
-	return service + ".default." + f.Owner.Domain
-}
-
-// pollUntil repeats a check at this interval until it returns nil.
-func pollUntil(ctx context.Context, pause time.Duration, check func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, federationTimeout)
-	defer cancel()
-	ticker := time.NewTicker(pause)
-	defer ticker.Stop()
-	for {
-		err := check(ctx)
-		if err == nil {
-			return nil
-		}
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("after %s: %w", federationTimeout, err)
-		case <-ticker.C:
-		}
-	}
-}
-
 // callToOtherMesh compares requests to another mesh with requests inside one mesh. Inside one mesh, a request passes
 // Envoy twice. A request to another mesh passes the caller's Envoy once and the other mesh's Envoy twice, at the
 // ingress and at the pod. startRequestBench explains why Envoy has one worker.
 func callToOtherMesh(ctx context.Context, r *rig) (_ []measure.Figure, err error) {
-	f, err := startFederation(ctx, r, 1)
+	if err := r.stopNode(ctx); err != nil {
+		return nil, err
+	}
+	options := r.nodeOptions()
+	options.Workers = 1
+	pair, err := meshes.StartPair(ctx, options)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = f.close(ctx, err) }()
+	defer func() { err = errors.Join(err, pair.Close(context.WithoutCancel(ctx))) }()
+	client, err := pair.Consumer.AddPod(ctx, node.PodSpec{Name: "client", Annotations: map[string]string{"endpoint.aether.io/ports": "none"}})
+	if err != nil {
+		return nil, err
+	}
 	var local *meshes.Pod
-	for _, m := range []*meshes.Mesh{f.Owner, f.Consumer} {
+	for _, m := range []*meshes.Mesh{pair.Owner, pair.Consumer} {
 		local, err = m.AddPod(ctx, node.PodSpec{
 			Name: "web", Annotations: map[string]string{"endpoint.aether.io/ports": "8080"}, Servers: []node.Server{{Listen: []string{"http:8080"}}},
 		})
@@ -101,14 +47,15 @@ func callToOtherMesh(ctx context.Context, r *rig) (_ []measure.Figure, err error
 			return nil, err
 		}
 	}
-	if err := f.Export(ctx, exportOf("web")); err != nil {
+	imported := "web.default." + pair.Owner.Domain
+	if err := pair.Export(ctx, federationv1alpha1.Export{Service: "web.default"}); err != nil {
 		return nil, err
 	}
-	if err := meshes.WaitImported(ctx, f.client.Client, f.importedName("web")); err != nil {
+	if err := meshes.WaitImported(ctx, client.Client, imported); err != nil {
 		return nil, err
 	}
 	fortio := func(ctx context.Context, args ...string) (string, error) {
-		out, err := f.client.Command(ctx, append([]string{filepath.Join(r.bin, "fortio")}, args...)...).Output()
+		out, err := client.Command(ctx, append([]string{filepath.Join(r.bin, "fortio")}, args...)...).Output()
 		return string(out), err
 	}
 	variant := func(name, host string) measure.Variant[time.Duration] {
@@ -117,7 +64,7 @@ func callToOtherMesh(ctx context.Context, r *rig) (_ []measure.Figure, err error
 		}}
 	}
 	got, err := measure.Interleave(ctx, federatedRounds,
-		variant("direct", local.IP.String()+":8080"), variant("in one mesh", "web."+f.Consumer.Domain), variant("to another mesh", f.importedName("web")))
+		variant("direct", local.IP.String()+":8080"), variant("in one mesh", "web."+pair.Consumer.Domain), variant("to another mesh", imported))
 	if err != nil {
 		return nil, err
 	}

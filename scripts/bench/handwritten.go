@@ -67,16 +67,30 @@ func startHandwritten(ctx context.Context, config handwritten.Config, binary str
 		return nil, fmt.Errorf("start a hand-written proxy: %w", err)
 	}
 	h := &handwrittenProxy{cmd: cmd}
-	client := newCaller(config.ClientNetns, false)
-	err = pollUntil(ctx, 20*time.Millisecond, func(ctx context.Context) error {
-		_, err := client.getOK(ctx, formatLoopbackURL(handwritten.HTTP1Port))
-		return err
-	})
-	if err != nil {
+	if err := awaitHandwritten(ctx, config.ClientNetns); err != nil {
 		text, _ := os.ReadFile(log.Name())
 		return nil, errors.Join(fmt.Errorf("%s does not respond: %w; its log is:\n%s", binary, err, text), h.stop())
 	}
 	return h, nil
+}
+
+// awaitHandwritten repeats a request from the client's network namespace until the proxy responds.
+func awaitHandwritten(ctx context.Context, netns string) error {
+	const startTimeout = time.Minute
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
+	client := newCaller(netns, false)
+	for {
+		_, err := client.getOK(ctx, formatLoopbackURL(handwritten.HTTP1Port))
+		if err == nil {
+			return nil
+		}
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("after %s: %w", startTimeout, err)
+		case <-time.After(20 * time.Millisecond):
+		}
+	}
 }
 
 func formatLoopbackURL(port int) string { return fmt.Sprintf("http://127.0.0.1:%d/", port) }

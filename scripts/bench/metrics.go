@@ -10,11 +10,10 @@ import (
 
 // metricsOfCalls measures what call metrics and access logs cost Envoy.
 func metricsOfCalls(ctx context.Context, r *rig) (_ []measure.Figure, err error) {
-	wire, err := compileBenchmarks(ctx, wirePackage)
+	wire, err := r.compileBenchmarks(ctx)
 	if err != nil {
 		return nil, err
 	}
-	wire.envoy = r.envoyPath()
 	restore, err := measure.PinToOneCore() // the benchmark and its Envoy inherit the core
 	if err != nil {
 		return nil, err

@@ -37,11 +37,10 @@ func measurePathRule(ctx context.Context, r *rig) ([]measure.Figure, error) {
 // compareRequestCosts returns a row for the control, and one for each case.
 func compareRequestCosts(ctx context.Context, r *rig, baseline string, cases ...costCase) (_ []measure.Figure, err error) {
 	const benchmark, what = "WireRequestCost", "Envoy's CPU time for "
-	wire, err := compileBenchmarks(ctx, wirePackage)
+	wire, err := r.compileBenchmarks(ctx)
 	if err != nil {
 		return nil, err
 	}
-	wire.envoy = r.envoyPath()
 	restore, err := measure.PinToOneCore() // the benchmark and its Envoy inherit the core
 	if err != nil {
 		return nil, err

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Builds the lab's programs and its two images into bin/lab. Each upstream program has its own module with
 # pinned versions. All checkouts share a cache of the results; their names depend on the module's files, the
-# compiler and its flags. The lab does not need the programs from spire on, which tests and a benchmark use.
-# usage: build.sh [hyperkube|containerd|coredns|flannel|kube-network-policies|xtables|spire|pilot|conformance|echo|flagger|certmanager|otlpreceiver|traefik]...
+# compiler and its flags. The lab does not need the programs from spire on, which only tests use.
+# usage: build.sh [hyperkube|containerd|coredns|flannel|kube-network-policies|xtables|spire|conformance|echo|flagger|certmanager|otlpreceiver|traefik]...
 # environment: KUBERNETES (source, or packages for conda-forge's older release; the default is packages if micromamba is
 # installed on an amd64 machine, unless LONG is set), LAB_NETWORK (adds the programs of flannel or ptp)
 set -euo pipefail
@@ -15,7 +15,7 @@ packages=(kubernetes-{server,node,client}=1.34.3)
 traefik_version=3.7.1
 
 home() { # PROGRAM: prints its module directory
-  case $1 in spire | pilot | conformance | echo | flagger | certmanager | otlpreceiver) echo "$root/scripts/tools/$1" ;; *) echo "$here/$1" ;; esac
+  case $1 in spire | conformance | echo | flagger | certmanager | otlpreceiver) echo "$root/scripts/tools/$1" ;; *) echo "$here/$1" ;; esac
 }
 version() { # PROGRAM MODULE: the pinned version
   sed -n "s,^\(require \|\t\)$2 \(v[^ ]*\).*,\2,p" "$(home "$1")/go.mod"
@@ -36,7 +36,7 @@ ldflags() { # PROGRAM: flags that set its reported version, as upstream releases
   esac
 }
 target() { # PROGRAM: the packages to install
-  case $1 in containerd | spire | pilot | echo | flagger) echo tool ;; kube-network-policies) echo . tool ;; *) echo . ;; esac
+  case $1 in containerd | spire | echo | flagger) echo tool ;; kube-network-policies) echo . tool ;; *) echo . ;; esac
 }
 key() { # PROGRAM FLAG...: a hash of everything that the result depends on
   local program=$1

@@ -10,6 +10,7 @@ import (
 	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 
+	"github.com/portolan-mesh/portolan/api/endpoint/v1alpha1"
 	"github.com/portolan-mesh/portolan/scripts/harness/delta"
 )
 
@@ -65,35 +66,34 @@ func awaitArrival(ctx context.Context, where string, arrived <-chan time.Time) (
 	}
 }
 
-// subscribeToEDS subscribes to load assignments of the server at target, as a node, and
-// records the arrivals of their changes.
-func subscribeToEDS(ctx context.Context, target, node string, names []string, to *arrivals) (*delta.Client, error) {
-	client, err := delta.Watch(ctx, target, node, func(resp *discoveryv3.DeltaDiscoveryResponse) { to.record(changesIn(resp)...) })
+// subscribeToEDS subscribes to load assignments of the registrar at target, and records the arrivals of their changes.
+func subscribeToEDS(ctx context.Context, target string, names []string, to *arrivals) (*delta.Client, error) {
+	client, err := delta.Watch(ctx, target, delta.Watcher, func(resp *discoveryv3.DeltaDiscoveryResponse) { to.record(changesIn(resp)...) })
 	if err != nil {
 		return nil, err
 	}
 	return client, client.Subscribe(delta.EndpointType, names...)
 }
 
-// watchArrivals watches the objects of a path in the API server and records the arrivals of their changes, until ctx
+// watchArrivals watches the namespace's ServiceEndpoints and records the arrivals of their changes, until ctx
 // is canceled or stop is called.
-func (r *rig) watchArrivals(ctx context.Context, path string, changes func(object json.RawMessage) []change, to *arrivals) (stop func() error, err error) {
+func (r *rig) watchArrivals(ctx context.Context, to *arrivals) (stop func() error, err error) {
 	ctx, cancel := context.WithCancel(ctx)
-	stream, err := r.client.CoreV1().RESTClient().Get().AbsPath(path).SetHeader("Accept", "application/json").Param("watch", "true").Stream(ctx)
+	stream, err := r.client.CoreV1().RESTClient().Get().AbsPath(endpointsPath).SetHeader("Accept", "application/json").Param("watch", "true").Stream(ctx)
 	if err != nil {
 		cancel()
-		return nil, fmt.Errorf("watch %s: %w", path, err)
+		return nil, fmt.Errorf("watch ServiceEndpoints: %w", err)
 	}
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		decoder := json.NewDecoder(stream)
 		for {
-			var event struct{ Object json.RawMessage }
+			var event struct{ Object v1alpha1.ServiceEndpoint }
 			if decoder.Decode(&event) != nil {
 				return // a pending wait then times out
 			}
-			to.record(changes(event.Object)...)
+			to.record(changeOf(&event.Object))
 		}
 	}()
 	return func() error {

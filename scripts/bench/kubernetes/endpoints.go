@@ -137,9 +137,8 @@ func (f *fleet) clusterNames(services int) []string {
 	return names
 }
 
-func (f *fleet) size() (endpoints, services int) { return len(f.endpoints), f.services }
-
-// next implements source. It changes the weight.
+// next prepares a change of the i-th endpoint's weight. It returns a function that writes the change, and the change as
+// clients receive it.
 func (f *fleet) next(i int) (func(context.Context) error, change) {
 	ep := f.endpoints[i]
 	ep.Spec.Generation++

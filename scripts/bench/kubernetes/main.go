@@ -19,13 +19,13 @@ const program = "bench-kubernetes"
 // mesh, and the last one changes how it is installed.
 func allRows() []measure.Row[*rig] {
 	return []measure.Row[*rig]{
-		{Name: "pods", Measure: podStart},
-		{Name: "ready", Measure: readyToEnvoy},
-		{Name: "crash", Measure: returnAfterCrash},
-		{Name: "traffic", Measure: measureRequests},
-		{Name: "write", Measure: writeToEDSResponse},
-		{Name: "many", Measure: manyEndpoints},
-		{Name: "imports", Measure: manyImports},
+		{Name: "pods", Measure: podStart, Purpose: "How much the mesh delays the start of a pod"},
+		{Name: "ready", Measure: readyToEnvoy, Purpose: "How soon another node's Envoy has a Ready pod"},
+		{Name: "crash", Measure: returnAfterCrash, Purpose: "How long a crash of Envoy interrupts requests"},
+		{Name: "traffic", Measure: measureRequests, Purpose: "What the mesh costs in latency and throughput between nodes"},
+		{Name: "write", Measure: writeToEDSResponse, Purpose: "How much delay the registrar adds to a watch"},
+		{Name: "many", Measure: manyEndpoints, Purpose: "Whether many endpoints fit the default memory requests"},
+		{Name: "imports", Measure: manyImports, Purpose: "What importing many services from another mesh costs"},
 	}
 }
 

@@ -17,10 +17,12 @@ const (
 	manyServices   = 500
 	manySubscribed = 200
 	manyChanges    = 2000
+	// manySettleDelay separates the steady changes from the burst that creates the endpoints.
+	manySettleDelay = 20 * time.Second
 )
 
-// manyEndpoints writes many endpoints of another node and measures the reader's
-// processes: without them, with unchanged endpoints, and while endpoints change.
+// manyEndpoints writes many endpoints of another node and changes them at a steady rate. It measures the delays of the
+// changes, and the memory of the reader's processes before and after.
 func manyEndpoints(ctx context.Context, r *rig) (_ []measure.Figure, err error) {
 	if err := r.ensureMesh(ctx); err != nil {
 		return nil, err
@@ -37,21 +39,20 @@ func manyEndpoints(ctx context.Context, r *rig) (_ []measure.Figure, err error) 
 	if err != nil {
 		return nil, err
 	}
-	var c *pipeline
-	begun := time.Now()
-	burstCPU, err := cpuTimeDuring(processes["registrar"], func() (err error) {
-		c, err = r.startPipeline(ctx, f, manySubscribed)
-		return err
-	})
+	c, err := r.startPipeline(ctx, f, manySubscribed)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, c.stop()) }()
-	writeRate := manyCount / time.Since(begun).Seconds()
-	ours, err := c.measureLoad(ctx, processes["registrar"])
+	if err := sleepFor(ctx, manySettleDelay); err != nil {
+		return nil, err
+	}
+	begin := time.Now()
+	d, err := c.writeAtPace(ctx, manyChanges)
 	if err != nil {
 		return nil, err
 	}
+	rate := manyChanges / time.Since(begin).Seconds()
 	many, err := processes.residentMemory()
 	if err != nil {
 		return nil, err
@@ -60,76 +61,8 @@ func manyEndpoints(ctx context.Context, r *rig) (_ []measure.Figure, err error) 
 	if err != nil {
 		return nil, err
 	}
-	pilots, err := manyOfPilot(ctx, r)
-	if err != nil {
-		return nil, err
-	}
-	what := fmt.Sprintf(", %d endpoints, %.0f changes/s, %d of %d services subscribed", manyCount, ours.rate, manySubscribed, manyServices)
-	cpu := cpuFigure(what, ours, pilots)
-	cpu.Measured += fmt.Sprintf(" (%.2f s when they came at %.0f/s, as all were written)", burstCPU.Seconds()/(manyCount/1000), writeRate)
-	return []measure.Figure{
-		ours.toFigure(what), addedFigure(what, ours, pilots), cpu, memoryFigure(few["registrar"], ours, pilots), requestsFigure(few, many, requests),
-	}, nil
-}
-
-// addedFigure compares the delays that the registrar and pilot add to the API server's delay.
-func addedFigure(what string, ours, pilots load) measure.Figure {
-	added, theirs := measure.Minus(ours.eds, ours.watch), measure.Minus(pilots.eds, pilots.watch)
-	return measure.Figure{
-		OK: measure.P50(added) <= measure.P50(theirs), What: "of that, what the registrar adds to a plain watch" + what,
-		Measured: fmt.Sprintf("p50 %s, p99 %s", measure.Millis(measure.P50(added)), measure.Millis(measure.Quantile(added, 0.99))),
-		Compared: fmt.Sprintf("Istio's pilot without its debounce (p50 %s, p99 %s; from the write of an EndpointSlice to its EDS response p50 %s, p99 %s, to a plain watch p50 %s)",
-			measure.Millis(measure.P50(theirs)), measure.Millis(measure.Quantile(theirs, 0.99)),
-			measure.Millis(measure.P50(pilots.eds)), measure.Millis(measure.Quantile(pilots.eds, 0.99)), measure.Millis(measure.P50(pilots.watch))),
-		Aim: "p50 not more than pilot",
-	}
-}
-
-// cpuFigure compares the CPU time that changes cost.
-func cpuFigure(what string, ours, pilots load) measure.Figure {
-	return measure.Figure{
-		OK: ours.cpuPerThousand() < pilots.cpuPerThousand(), What: "CPU time of the registrar for 1,000 changes" + what,
-		Measured: fmt.Sprintf("%.2f s", ours.cpuPerThousand().Seconds()), Compared: fmt.Sprintf("Istio's pilot without its debounce (%.2f s)", pilots.cpuPerThousand().Seconds()),
-		Aim: "less than pilot",
-	}
-}
-
-func memoryFigure(few int64, ours, pilots load) measure.Figure {
-	return measure.Figure{
-		OK: ours.memory < pilots.memory, What: fmt.Sprintf("resident memory of the registrar after that, %d endpoints with two ports", manyCount),
-		Measured: fmt.Sprintf("%d MB", ours.memory>>20), Compared: fmt.Sprintf("Istio's pilot (%d MB); with few endpoints (%d MB)", pilots.memory>>20, few>>20), Aim: "less than pilot",
-	}
-}
-
-// load holds the delays and resource usage of a process under a steady rate of changes.
-type load struct {
-	delays
-	// used is its CPU time during the changes. idle is its CPU time in an equally long period without changes.
-	used, idle time.Duration
-	// rate is the number of changes a second.
-	rate   float64
-	memory int64
-}
-
-// cpuPerThousand returns the CPU time for a thousand changes.
-func (l load) cpuPerThousand() time.Duration { return (l.used - l.idle) / (manyChanges / 1000) }
-
-func (c *pipeline) measureLoad(ctx context.Context, pid int) (l load, err error) {
-	l.idle, err = cpuTimeDuring(pid, func() error { return sleepFor(ctx, manyChanges*changeInterval) })
-	if err != nil {
-		return l, err
-	}
-	begin := time.Now()
-	l.used, err = cpuTimeDuring(pid, func() (err error) {
-		l.delays, err = c.writeAtPace(ctx, manyChanges)
-		return err
-	})
-	if err != nil {
-		return l, err
-	}
-	l.rate = manyChanges / time.Since(begin).Seconds()
-	l.memory, err = measure.ResidentMemory(pid)
-	return l, err
+	what := fmt.Sprintf(", %d endpoints, %.0f changes/s, %d of %d services subscribed", manyCount, rate, manySubscribed, manyServices)
+	return []measure.Figure{d.toFigure(what), requestsFigure(few, many, requests)}, nil
 }
 
 // writeAtPace writes n changes at a steady pace, without waiting for the arrival of earlier ones, and measures the
@@ -141,13 +74,13 @@ func (c *pipeline) writeAtPace(ctx context.Context, n int) (delays, error) {
 	defer ticker.Stop()
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(writers)
-	endpoints, services := c.size()
+	endpoints, services := len(c.fleet.endpoints), c.fleet.services
 	for i := range n {
 		<-ticker.C
 		group.Go(func() error {
 			at := i * 7 % endpoints
 			if at%services >= manySubscribed {
-				write, _ := c.next(at)
+				write, _ := c.fleet.next(at)
 				return write(ctx)
 			}
 			var one delays
@@ -160,19 +93,6 @@ func (c *pipeline) writeAtPace(ctx context.Context, n int) (delays, error) {
 	}
 	err := group.Wait()
 	return all, err
-}
-
-// cpuTimeDuring returns the CPU time that a process uses while f runs.
-func cpuTimeDuring(pid int, f func() error) (time.Duration, error) {
-	before, err := measure.CPUTime(pid)
-	if err != nil {
-		return 0, err
-	}
-	if err := f(); err != nil {
-		return 0, err
-	}
-	after, err := measure.CPUTime(pid)
-	return after - before, err
 }
 
 func sleepFor(ctx context.Context, d time.Duration) error {

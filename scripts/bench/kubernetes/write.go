@@ -2,16 +2,13 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/portolan-mesh/portolan/api/endpoint/v1alpha1"
 	"github.com/portolan-mesh/portolan/scripts/bench/internal/measure"
-	"github.com/portolan-mesh/portolan/scripts/harness/delta"
 )
 
 const (
@@ -37,43 +34,26 @@ func (d delays) toFigure(what string) measure.Figure {
 	return figure
 }
 
-// source is a set of objects in the API server from which a mesh gets its endpoints.
-type source interface {
-	size() (endpoints, services int)
-	// next prepares the next change of the i-th endpoint, which belongs to service i
-	// modulo services. It returns a function that writes the change, and the change as
-	// clients receive it.
-	next(i int) (write func(context.Context) error, ch change)
-}
-
-// pipeline is a source with the clients that receive its changes.
+// pipeline is a fleet with the clients that receive its changes.
 type pipeline struct {
-	source
-	answered, watched *arrivals // arrivals from the control plane and from the watch
+	fleet             *fleet
+	answered, watched *arrivals // arrivals from the registrar and from the watch
 	stops             []func() error
 }
 
-// clientConfig configures the clients.
-type clientConfig struct {
-	// target is the xDS server, node the client's node ID, clusters its subscriptions.
-	target, node string
-	clusters     []string
-	// path is the watched path of the API server, and changes returns the changes in an
-	// object there.
-	path    string
-	changes func(object json.RawMessage) []change
-}
-
-// connectClients starts the clients of a source whose objects exist, and waits until they have
-// received all of them.
-func (r *rig) connectClients(ctx context.Context, s source, to clientConfig) (*pipeline, error) {
-	c := &pipeline{source: s, answered: newArrivals(), watched: newArrivals()}
-	client, err := subscribeToEDS(ctx, to.target, to.node, to.clusters, c.answered)
+// connectClients starts the clients of a fleet whose endpoints exist, and waits until they have received all of them.
+func (r *rig) connectClients(ctx context.Context, f *fleet, subscribed int) (*pipeline, error) {
+	socket, err := r.lab.File(readerNode, "/run/portolan/xds/xds.sock")
+	if err != nil {
+		return nil, err
+	}
+	c := &pipeline{fleet: f, answered: newArrivals(), watched: newArrivals()}
+	client, err := subscribeToEDS(ctx, "unix://"+socket, f.clusterNames(subscribed), c.answered)
 	if err != nil {
 		return nil, err
 	}
 	c.stops = append(c.stops, client.Close)
-	stop, err := r.watchArrivals(ctx, to.path, to.changes, c.watched)
+	stop, err := r.watchArrivals(ctx, c.watched)
 	if err != nil {
 		return nil, errors.Join(err, c.stop())
 	}
@@ -96,21 +76,7 @@ func (r *rig) startPipeline(ctx context.Context, f *fleet, subscribed int) (*pip
 	if err := writeAll(ctx, f, all[1:]); err != nil {
 		return nil, err
 	}
-	socket, err := r.lab.File(readerNode, "/run/portolan/xds/xds.sock")
-	if err != nil {
-		return nil, err
-	}
-	return r.connectClients(ctx, f, clientConfig{
-		target: "unix://" + socket, node: delta.Watcher, clusters: f.clusterNames(subscribed), path: endpointsPath, changes: changesOfEndpoint,
-	})
-}
-
-func changesOfEndpoint(object json.RawMessage) []change {
-	var ep v1alpha1.ServiceEndpoint
-	if json.Unmarshal(object, &ep) != nil {
-		return nil // a pending wait then times out
-	}
-	return []change{changeOf(&ep)}
+	return r.connectClients(ctx, f, subscribed)
 }
 
 func (c *pipeline) stop() error {
@@ -122,11 +88,11 @@ func (c *pipeline) stop() error {
 }
 
 // writeAll writes the next change of each endpoint, in parallel.
-func writeAll(ctx context.Context, s source, endpoints []int) error {
+func writeAll(ctx context.Context, f *fleet, endpoints []int) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(writers)
 	for _, i := range endpoints {
-		write, _ := s.next(i)
+		write, _ := f.next(i)
 		group.Go(func() error { return write(ctx) })
 	}
 	return group.Wait()
@@ -135,7 +101,7 @@ func writeAll(ctx context.Context, s source, endpoints []int) error {
 // measureChange writes the next change of an endpoint of a subscribed service, waits for its
 // arrival and appends its delays to d.
 func (c *pipeline) measureChange(ctx context.Context, i int, d *delays) error {
-	write, ch := c.next(i)
+	write, ch := c.fleet.next(i)
 	answered, watched := c.answered.expect(ch), c.watched.expect(ch)
 	begin := time.Now()
 	if err := write(ctx); err != nil {
@@ -181,7 +147,7 @@ func writeToEDSResponse(ctx context.Context, r *rig) (_ []measure.Figure, err er
 	for i := range one {
 		one[i] = i * writeServices % writeEndpoints // all of one service
 	}
-	if err := errors.Join(writeAll(ctx, c, one), c.measureChange(ctx, 0, &delays{})); err != nil {
+	if err := errors.Join(writeAll(ctx, f, one), c.measureChange(ctx, 0, &delays{})); err != nil {
 		return nil, err
 	}
 	figure := d.toFigure(", one change at a time")

@@ -131,11 +131,11 @@ func (a *Agent) WaitHealthy(h Healthy, _ *None) error {
 }
 
 // Processes are the IDs of processes of the node. They are valid in the sandbox.
-type Processes struct{ Registrar, Envoy int }
+type Processes struct{ Envoy int }
 
 // Processes returns the current process IDs.
 func (a *Agent) Processes(_ None, p *Processes) error {
-	*p = Processes{Registrar: a.node.Registrar.Pid(), Envoy: a.node.Envoy.Pid()}
+	*p = Processes{Envoy: a.node.Envoy.Pid()}
 	return nil
 }
 

@@ -20,8 +20,6 @@ const established = 1
 type Connection struct {
 	// Local is the node's address, and Remote is the peer's address.
 	Local, Remote netip.AddrPort
-	// Received and Sent count bytes from and to the peer.
-	Received, Sent uint64
 }
 
 // Accepted returns the established connections to a port of the node.
@@ -40,7 +38,6 @@ func (m *Mesh) Accepted(port uint16) ([]Connection, error) {
 				}
 				out = append(out, Connection{
 					Local: addrPort(id.Source, id.SourcePort), Remote: addrPort(id.Destination, id.DestinationPort),
-					Received: s.TCPInfo.Bytes_received, Sent: s.TCPInfo.Bytes_acked,
 				})
 			}
 		}

@@ -159,7 +159,7 @@ func (m *Mesh) WaitHealthy(ctx context.Context, service string, port uint16, pod
 	return m.callAgent(ctx, "WaitHealthy", Healthy{Service: service, Port: port, Pods: pods}, &None{})
 }
 
-// Processes returns the node's process IDs. Their directories are under m.Path("/proc").
+// Processes returns the node's process IDs.
 func (m *Mesh) Processes(ctx context.Context) (Processes, error) {
 	var p Processes
 	return p, m.callAgent(ctx, "Processes", None{}, &p)

@@ -168,17 +168,6 @@ func TestMemoryPerEndpoint(t *testing.T) {
 	}
 }
 
-// The same as a benchmark.
-func BenchmarkMemoryPerEndpoint(b *testing.B) {
-	for _, podsPer := range []int{100, 10} {
-		b.Run(fmt.Sprintf("pods=%d", podsPer), func(b *testing.B) {
-			for b.Loop() {
-				b.ReportMetric(float64(memoryPerEndpoint(b, podsPer)), "bytes/endpoint")
-			}
-		})
-	}
-}
-
 // memoryPerEndpoint returns the bytes that an engine uses for each of 100,000 pods.
 func memoryPerEndpoint(tb testing.TB, podsPer int) uint64 {
 	tb.Helper()

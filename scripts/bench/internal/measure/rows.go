@@ -17,8 +17,20 @@ import (
 type Row[R any] struct {
 	// Name is its name in -rows.
 	Name string
+	// Purpose is the question that it answers. A row needs a page that publishes the answer.
+	Purpose string
 	// Measure may return figures together with an error.
 	Measure func(context.Context, R) ([]Figure, error)
+}
+
+// FormatPurposes returns the Markdown table of the rows that a make target measures, as docs/benchmarks.md has it.
+func FormatPurposes[R any](target string, rows []Row[R]) string {
+	var table strings.Builder
+	fmt.Fprintf(&table, "| Row of `make %s` | Purpose |\n|---|---|\n", target)
+	for _, row := range rows {
+		fmt.Fprintf(&table, "| `%s` | %s |\n", row.Name, row.Purpose)
+	}
+	return table.String()
 }
 
 // Selection holds the values of the flags that Flags defines.
