@@ -34,7 +34,7 @@ const (
 )
 
 // table lists all checks, in the order of the output.
-var table = []definition{
+var table = []definition{ //nolint:gochecknoglobals // a constant, which Go cannot declare for a slice
 	{id: RegistrarID}, // the kubectl plugin reports it in place of a node's results
 	{id: versionID, onNode: func(f NodeFacts) *Result { return &Result{Found: f.Status.Version} }},
 	{id: "registry", onNode: func(f NodeFacts) *Result { return reportProblems(f.Status.Registry.Problem) }},
