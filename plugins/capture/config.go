@@ -182,13 +182,14 @@ func (c Config) toCanonical() (Config, error) {
 }
 
 func (c Config) validatePrograms() error {
-	if p := c.ServicePrograms; p != "" && (!c.ServiceReplies || !filepath.IsAbs(p) || len(p) > cniv1.MaxServicePrograms) {
+	isValid := func(path string) bool { return filepath.IsAbs(path) && len(path) <= cniv1.MaxServicePrograms }
+	if p := c.ServicePrograms; p != "" && (!c.ServiceReplies || !isValid(p)) {
 		return fmt.Errorf("ServicePrograms %q must be an absolute path of at most %d bytes, and requires ServiceReplies", p, cniv1.MaxServicePrograms)
 	}
-	if p := c.PortPrograms; p != "" && (len(c.TCPPorts) > 0 || !filepath.IsAbs(p) || len(p) > cniv1.MaxServicePrograms) {
+	if p := c.PortPrograms; p != "" && (len(c.TCPPorts) > 0 || !isValid(p)) {
 		return fmt.Errorf("PortPrograms %q must be an absolute path of at most %d bytes, and excludes TCPPorts", p, cniv1.MaxServicePrograms)
 	}
-	if p := c.AbortProgram; p != "" && (!filepath.IsAbs(p) || len(p) > cniv1.MaxServicePrograms) {
+	if p := c.AbortProgram; p != "" && !isValid(p) {
 		return fmt.Errorf("AbortProgram %q must be an absolute path of at most %d bytes", p, cniv1.MaxServicePrograms)
 	}
 	return nil

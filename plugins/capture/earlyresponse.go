@@ -99,17 +99,13 @@ func (f responseSets) buildRequestRules() []ruleSpec {
 
 // buildCloseRules tells the two kinds of reset apart by their ACK flag. Only the reset that a close sends has it.
 func (f responseSets) buildCloseRules() []ruleSpec {
-	const offsetFlags = 13
 	key := f.loadKey(false)
 	isIn := func(set string) []expr.Any {
 		return append(slices.Clip(key), &expr.Lookup{SourceRegister: unix.NFT_REG_1, SetName: set})
 	}
 	markClosed := slices.Concat(isIn(f.open), key, changeSet(unix.NFT_DYNSET_OP_UPDATE, f.closed), key, changeSet(dynsetDelete, f.open))
 	// The packet stays on loopback, so it never gets a checksum.
-	setFIN := []expr.Any{
-		&expr.Immediate{Register: unix.NFT_REG_1, Data: []byte{nft.FlagFIN | nft.FlagACK}},
-		&expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: unix.NFT_REG_1, Base: expr.PayloadBaseTransportHeader, Offset: offsetFlags, Len: 1},
-	}
+	setFIN := nft.SetFlags(nft.FlagFIN | nft.FlagACK)
 	const closeWithReset = nft.FlagRST | nft.FlagACK
 	return []ruleSpec{
 		{"Envoy reads the response first", slices.Concat(nft.MatchFlags(nft.FlagRST, nft.FlagRST), isIn(f.closed), []expr.Any{&expr.Verdict{Kind: expr.VerdictDrop}})},

@@ -1,9 +1,6 @@
 package connection
 
 import (
-	"errors"
-	"fmt"
-	"io/fs"
 	"net/netip"
 	"slices"
 	"sync"
@@ -50,27 +47,7 @@ type Delivery struct {
 //
 // It has the same requirements as Inbound.Reset.
 func (dl Delivery) Finish() (cut []netip.AddrPort, err error) {
-	d, err := openDiag(dl.Path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, err
-	}
-	defer d.close()
-	if d.hasOnlyListeners() {
-		return nil, nil
-	}
-	left, err := dl.awaitEmpty(d)
-	for _, s := range left {
-		switch err := d.destroySocket(s); {
-		case err == nil:
-			cut = append(cut, s.Remote)
-		case !errors.Is(err, unix.ENOENT): // it may have closed meanwhile
-			return cut, fmt.Errorf("reset the connection to %s: %w", s.Remote, err)
-		}
-	}
-	return cut, err
+	return resetConnections(dl.Path, dl.awaitEmpty)
 }
 
 // awaitEmpty returns the senders that still have data after a timeout.

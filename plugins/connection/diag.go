@@ -184,6 +184,32 @@ func (d diag) destroySocket(s socket) error {
 	return err
 }
 
+// resetConnections resets the connections that find returns, even with an error, and returns their peers. It does not call
+// find if the namespace no longer exists or has only listeners.
+func resetConnections(path string, find func(diag) ([]socket, error)) (peers []netip.AddrPort, err error) {
+	d, err := openDiag(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer d.close()
+	if d.hasOnlyListeners() {
+		return nil, nil
+	}
+	found, err := find(d)
+	for _, s := range found {
+		switch err := d.destroySocket(s); {
+		case err == nil:
+			peers = append(peers, s.Remote)
+		case !errors.Is(err, unix.ENOENT): // it may have closed meanwhile
+			return peers, fmt.Errorf("reset the connection to %s in %s: %w", s.Remote, path, err)
+		}
+	}
+	return peers, err
+}
+
 func (d diag) sendRequest(kind, flags int, body []byte) ([][]byte, error) {
 	message := nl.NewNetlinkRequest(kind, flags)
 	message.Sockets = map[int]*nl.SocketHandle{unix.NETLINK_INET_DIAG: {Socket: d.socket}}

@@ -2,13 +2,8 @@ package connection
 
 import (
 	"encoding/binary"
-	"errors"
-	"fmt"
-	"io/fs"
 	"net/netip"
 	"slices"
-
-	"golang.org/x/sys/unix"
 )
 
 // Outbound selects the connections that a proxy has opened from inside a network namespace. They outlive the
@@ -27,30 +22,11 @@ type Outbound struct {
 //
 // It has the same requirements as Inbound.Reset.
 func (out Outbound) Reset() error {
-	d, err := openDiag(out.Path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	defer d.close()
-	if d.hasOnlyListeners() {
-		return nil
-	}
-	open, err := d.dumpSockets(oldRequest{states: connected, brief: true})
-	if err != nil {
-		return err
-	}
-	for _, s := range open {
-		if !out.selects(s) {
-			continue
-		}
-		if err := d.destroySocket(s); err != nil && !errors.Is(err, unix.ENOENT) { // it may have closed meanwhile
-			return fmt.Errorf("reset a connection from %s: %w", out.Path, err)
-		}
-	}
-	return nil
+	_, err := resetConnections(out.Path, func(d diag) ([]socket, error) {
+		open, err := d.dumpSockets(oldRequest{states: connected, brief: true})
+		return slices.DeleteFunc(open, func(s socket) bool { return !out.selects(s) }), err
+	})
+	return err
 }
 
 // markAttribute is INET_DIAG_MARK. The kernel includes it for a process with CAP_NET_ADMIN.

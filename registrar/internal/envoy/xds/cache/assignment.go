@@ -7,14 +7,13 @@ import "strings"
 // Envoy gives a load assignment to both the active and the warming version of a cluster. If a new version needs endpoints
 // that the old version cannot use, it must therefore refer to another name.
 func AssignmentNames(cluster string) [4]string {
-	return [...]string{cluster, cluster + variantMark + "1", cluster + variantMark + "2", cluster + variantMark + "3"}
+	return [...]string{cluster, cluster + "|variant1", cluster + "|variant2", cluster + "|variant3"}
 }
-
-const variantMark = "|variant"
 
 // FindCluster is the reverse of AssignmentNames.
 func FindCluster(assignment string) string {
-	for _, suffix := range []string{variantMark + "1", variantMark + "2", variantMark + "3"} {
+	suffixes := AssignmentNames("")
+	for _, suffix := range suffixes[1:] {
 		if cluster, ok := strings.CutSuffix(assignment, suffix); ok {
 			return cluster
 		}
