@@ -6,6 +6,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/portolan-mesh/portolan/internal/sleep"
 	"github.com/portolan-mesh/portolan/registrar/internal/host/unixsocket"
 )
 
@@ -89,7 +90,7 @@ func (t *handoverLocks) awaitSuccessor(ctx context.Context) bool {
 		if ctx.Err() != nil {
 			return false
 		}
-		sleep(ctx, handoverPollInterval)
+		sleep.For(ctx, handoverPollInterval)
 	}
 	return true
 }

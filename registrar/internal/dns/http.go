@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"github.com/portolan-mesh/portolan/internal/sleep"
 )
 
 const (
@@ -71,7 +73,7 @@ func (w *httpServer) serve(ctx context.Context, address string, log *slog.Logger
 			return
 		}
 		log.Error("cannot serve metrics and health at --http-address; retrying", "address", address, "error", err)
-		sleep(ctx, httpRetryDelay)
+		sleep.For(ctx, httpRetryDelay)
 	}
 }
 

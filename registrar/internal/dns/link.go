@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	dnsv1 "github.com/portolan-mesh/portolan/api/dns/v1"
+	"github.com/portolan-mesh/portolan/internal/sleep"
 	"github.com/portolan-mesh/portolan/registrar/internal/host/unixsocket"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -39,7 +40,7 @@ func (c *Client) Run(ctx context.Context) error {
 			delay = minReconnectDelay
 		}
 		c.metrics.reconnects.Inc()
-		sleep(ctx, delay/2+rand.N(delay/2)) //nolint:gosec // G404: jitter needs no secure randomness
+		sleep.For(ctx, delay/2+rand.N(delay/2)) //nolint:gosec // G404: jitter needs no secure randomness
 		delay = min(2*delay, maxReconnectDelay)
 	}
 	return nil

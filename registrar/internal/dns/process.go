@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
@@ -190,12 +189,4 @@ func (p *process) restoreTable(ctx context.Context) {
 	}
 	p.pods.Apply(ctx, nil, p.table.Pods())
 	p.cfg.Log.Info("last table restored", "names", len(last.GetNames()), "pods", len(last.GetPods()))
-}
-
-// sleep returns after d, or when ctx is canceled.
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
 }

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/portolan-mesh/portolan/internal/sleep"
 	"github.com/portolan-mesh/portolan/registrar/internal/dns/table"
 )
 
@@ -59,7 +60,7 @@ func (s *saver) run(ctx context.Context) {
 			s.markDirty()
 			delay = saveRetryDelay
 		}
-		sleep(ctx, delay)
+		sleep.For(ctx, delay)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 
 	federationv1alpha1 "github.com/portolan-mesh/portolan/api/federation/v1alpha1"
 	"github.com/portolan-mesh/portolan/api/limit"
+	"github.com/portolan-mesh/portolan/internal/sleep"
 )
 
 // filePollInterval is how often the files are read. They are small, and a watch would miss the symlink swap by
@@ -62,25 +63,15 @@ func NewFile(path string, to *Federation) *File { return &File{path: path, to: t
 
 // Follow polls the files until ctx is canceled, and applies a change after it has settled.
 func (f *File) Follow(ctx context.Context) {
-	for sleepContext(ctx, filePollInterval) {
+	for sleep.For(ctx, filePollInterval) {
 		if f.last.isCurrent() {
 			continue
 		}
 		files := snapshot{}
 		c, err := f.loadConfig(files)
-		if sleepContext(ctx, settleDelay) && files.isCurrent() {
+		if sleep.For(ctx, settleDelay) && files.isCurrent() {
 			f.applyConfig(files, c, err)
 		}
-	}
-}
-
-// sleepContext reports whether the delay passed before ctx was canceled.
-func sleepContext(ctx context.Context, delay time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(delay):
-		return true
 	}
 }
 

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/portolan-mesh/portolan/internal/sleep"
 )
 
 const (
@@ -42,10 +44,8 @@ func lockMarker(ctx context.Context, dir string) (*marker, error) {
 		if m != nil || err != nil {
 			return m, err
 		}
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, lockRetryDelay) {
 			return nil, fmt.Errorf("another process holds the lock of %s: stop it: %w", path, ctx.Err())
-		case <-time.After(lockRetryDelay):
 		}
 	}
 }

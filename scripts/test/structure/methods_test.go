@@ -70,7 +70,7 @@ func parsePackages(t *testing.T) map[string]declarations {
 		packages[dir].addFile(file)
 		return nil
 	}
-	for _, root := range []string{"api", "plugins", "registrar", "scripts"} {
+	for _, root := range []string{"api", "internal", "plugins", "registrar", "scripts"} {
 		if err := fs.WalkDir(os.DirFS(repo.Path(".")), root, visit); err != nil {
 			t.Fatal(err)
 		}

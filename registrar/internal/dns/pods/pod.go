@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/portolan-mesh/portolan/internal/sleep"
 	"github.com/portolan-mesh/portolan/registrar/internal/dns/table"
 )
 
@@ -160,20 +161,10 @@ func (p *pod) run(ctx context.Context) {
 			close(p.tried)
 			first = false
 		}
-		if !sleep(ctx, delay) {
+		if !sleep.For(ctx, delay) {
 			return
 		}
 		delay = min(2*delay, maxReopenDelay)
-	}
-}
-
-// sleep waits for d, and returns false if ctx is canceled first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/portolan-mesh/portolan/internal/sleep"
 	"github.com/portolan-mesh/portolan/registrar/internal/dns/forward"
 	"github.com/portolan-mesh/portolan/registrar/internal/dns/responder"
 	"github.com/portolan-mesh/portolan/registrar/internal/dns/table"
@@ -30,7 +31,7 @@ func (forwardAll) Respond(responder.Query) responder.Decision {
 type echo struct{ after time.Duration }
 
 func (e echo) Exchange(ctx context.Context, req forward.Request) ([]byte, error) {
-	if !sleep(ctx, e.after) {
+	if !sleep.For(ctx, e.after) {
 		return nil, ctx.Err()
 	}
 	return req.Query, nil

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/portolan-mesh/portolan/internal/sleep"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/projection"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/registry"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -150,10 +151,8 @@ func (x *Exporter) Run(ctx context.Context, poll func(context.Context) []NodeRep
 		if len(g.waiting) == 0 {
 			continue
 		}
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, pollInterval) {
 			return
-		case <-time.After(pollInterval):
 		}
 		if services := g.releaseServices(ctx); len(services) > 0 && ctx.Err() == nil {
 			changed(services)

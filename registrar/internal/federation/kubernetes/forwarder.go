@@ -7,6 +7,8 @@ import (
 	"net"
 	"sync"
 	"time"
+
+	"github.com/portolan-mesh/portolan/internal/sleep"
 )
 
 const (
@@ -39,10 +41,7 @@ func (f *Forwarder) Run(ctx context.Context) {
 			continue
 		}
 		f.Log.Error("cannot forward federation sessions", "error", err)
-		select {
-		case <-ctx.Done():
-		case <-time.After(listenRetryInterval):
-		}
+		sleep.For(ctx, listenRetryInterval)
 	}
 }
 

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/portolan-mesh/portolan/internal/sleep"
 )
 
 // pollInterval is the pause between two rounds of queries. It also precedes each step, so that the handshakes that
@@ -160,7 +162,7 @@ func (r *runner) complete(ctx context.Context, s Status) error {
 		if peers := listPeers(nodes); isReady && s.Phase == Trusting && len(peers) > 0 && r.PeersTrust != target {
 			return r.newPeersError(peers, target)
 		}
-		if !sleep(ctx, pollInterval) {
+		if !sleep.For(ctx, pollInterval) {
 			return fmt.Errorf("%w: %w; %s", ErrUnfinished, r.explainStop(ctx), r.adviseAfterStop(s))
 		}
 		next, err := r.advance(ctx, s, isReady)
@@ -301,17 +303,5 @@ func (r *runner) printChange(subject, line string) {
 	if r.printed[subject] != line {
 		r.printed[subject] = line
 		fmt.Fprintln(r.out, line)
-	}
-}
-
-// sleep reports whether d has passed before ctx was canceled.
-func sleep(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return false
-	case <-timer.C:
-		return ctx.Err() == nil
 	}
 }

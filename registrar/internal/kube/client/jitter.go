@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"k8s.io/client-go/transport"
+
+	"github.com/portolan-mesh/portolan/internal/sleep"
 )
 
 // maxJitter limits the additional delay, regardless of the value of Retry-After.
@@ -32,9 +34,6 @@ func (j jitter) RoundTrip(req *http.Request) (*http.Response, error) {
 	if err != nil || seconds <= 0 {
 		return resp, nil //nolint:nilerr // client-go does not retry without Retry-After
 	}
-	select {
-	case <-time.After(rand.N(min(time.Duration(seconds)*time.Second, maxJitter))): //nolint:gosec // no secret
-	case <-req.Context().Done():
-	}
+	sleep.For(req.Context(), rand.N(min(time.Duration(seconds)*time.Second, maxJitter))) //nolint:gosec // no secret
 	return resp, nil
 }

@@ -21,6 +21,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
+	"github.com/portolan-mesh/portolan/internal/sleep"
 	kubewatch "github.com/portolan-mesh/portolan/registrar/internal/kube/watch"
 )
 
@@ -142,10 +143,7 @@ func (w *Watcher) waitAfter(ctx context.Context, err error, pollDelay time.Durat
 	case apierrors.IsNotFound(err):
 		delay = pollDelay
 	}
-	select {
-	case <-ctx.Done():
-	case <-time.After(delay):
-	}
+	sleep.For(ctx, delay)
 }
 
 func (w *Watcher) runResource(ctx context.Context, r Resource, sink func(Event)) {

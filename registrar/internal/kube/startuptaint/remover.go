@@ -22,6 +22,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/wait"
 	typedv1 "k8s.io/client-go/kubernetes/typed/core/v1"
+
+	"github.com/portolan-mesh/portolan/internal/sleep"
 )
 
 const (
@@ -89,10 +91,8 @@ const recheckInterval = time.Minute
 func (r *Remover) Run(ctx context.Context) error {
 	for {
 		r.removeWhenReady(ctx)
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, wait.Jitter(recheckInterval, 1)) {
 			return nil
-		case <-time.After(wait.Jitter(recheckInterval, 1)):
 		}
 	}
 }
@@ -114,10 +114,8 @@ func (r *Remover) removeWhenReady(ctx context.Context) {
 			}
 			pause = retry.Step()
 		}
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, pause) {
 			return
-		case <-time.After(pause):
 		}
 	}
 }

@@ -17,6 +17,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/wait"
 	apiwatch "k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/tools/cache"
+
+	"github.com/portolan-mesh/portolan/internal/sleep"
 )
 
 // The delay before a reconnect doubles from minRetryDelay to MaxRetryDelay, with jitter.
@@ -61,11 +63,9 @@ func WithRetry(requests *cache.ListWatch, observe Observer) *cache.ListWatch {
 					return w, nil
 				}
 				last = err
-				select {
-				case <-ctx.Done():
+				if !sleep.For(ctx, delay/2+rand.N(delay/2)) { //nolint:gosec // jitter spreads the nodes' requests
 					// The informer stops this watch immediately. After an error, it would still send a list request.
 					return apiwatch.NewFake(), nil
-				case <-time.After(delay/2 + rand.N(delay/2)): //nolint:gosec // jitter spreads the nodes' requests
 				}
 			}
 		},

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
+	"github.com/portolan-mesh/portolan/internal/sleep"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/kick"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/kube"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -115,10 +116,8 @@ func (p *Ports) runPodSync(ctx context.Context) {
 		case <-p.kickPods:
 		}
 		took := p.flush()
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, portsDelayFactor*took) {
 			return
-		case <-time.After(portsDelayFactor * took):
 		}
 	}
 }

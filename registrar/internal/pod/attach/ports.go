@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/internal/sleep"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/problems"
@@ -115,9 +116,7 @@ func (u *portUpdater) changePortsOnce(ctx context.Context, key model.AttachmentK
 		}
 		// Always wait the full time. We cannot tell when other nodes' Envoys stop using the port, and unlike during a
 		// DEL, their connections are not refused.
-		select {
-		case <-time.After(u.drainWait):
-		case <-ctx.Done():
+		if !sleep.For(ctx, u.drainWait) {
 			return false
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/internal/sleep"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/tap"
 )
@@ -121,10 +122,7 @@ func awaitStarted(ctx context.Context, since time.Time, readyFor func() time.Dur
 		if age := time.Since(since); age >= tap.UnreadyDelay || age >= tap.ReadyDelay && (readyFor == nil || readyFor() >= tap.ReadyDelay) {
 			return true
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(pollInterval):
-		}
+		sleep.For(ctx, pollInterval)
 	}
 	return false
 }

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"golang.org/x/time/rate"
+
+	"github.com/portolan-mesh/portolan/internal/sleep"
 )
 
 const (
@@ -76,7 +78,7 @@ func (q *queue) run(ctx context.Context) {
 		if len(batch) == 0 {
 			return
 		}
-		q.export(sendCtx, batch, ctx.Done())
+		q.export(sendCtx, ctx, batch)
 	}
 }
 
@@ -101,8 +103,8 @@ func (q *queue) collectBatch(stopping <-chan struct{}) []*call {
 	return batch
 }
 
-// export counts each record of the batch as exported or as dropped.
-func (q *queue) export(ctx context.Context, batch []*call, stopping <-chan struct{}) {
+// export counts each record of the batch as exported or as dropped. It stops retrying when retryCtx is canceled.
+func (q *queue) export(ctx, retryCtx context.Context, batch []*call) {
 	size := int64(len(batch))
 	body, err := q.encode(batch)
 	if err != nil { // invalid UTF-8, which a clean record does not have
@@ -118,9 +120,9 @@ func (q *queue) export(ctx context.Context, batch []*call, stopping <-chan struc
 			q.counters.rejected.Add(float64(r.rejected))
 			return
 		}
-		if attempt == maxAttempts || !sleep(max(r.retryAfter, chooseBackoff(attempt)), stopping) {
+		if attempt == maxAttempts || !sleep.For(retryCtx, max(r.retryAfter, chooseBackoff(attempt))) {
 			q.counters.unavailable.Add(float64(size))
-			sleep(r.retryAfter, stopping) // it also applies to the next batch
+			sleep.For(retryCtx, r.retryAfter) // it also applies to the next batch
 			return
 		}
 	}
@@ -145,14 +147,4 @@ func (q *queue) setProblem(text string) {
 func chooseBackoff(attempt int) time.Duration {
 	delay := firstRetryDelay << (attempt - 1)
 	return delay*3/4 + rand.N(delay/2) //nolint:gosec // the delay is no secret
-}
-
-// sleep returns false if stopping is closed first.
-func sleep(delay time.Duration, stopping <-chan struct{}) bool {
-	select {
-	case <-time.After(delay):
-		return true
-	case <-stopping:
-		return false
-	}
 }

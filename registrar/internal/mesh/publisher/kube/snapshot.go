@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/portolan-mesh/portolan/internal/sleep"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
 )
 
@@ -59,10 +60,8 @@ func (p *Publisher) loadSnapshot() error {
 // now. If only the namespaces are missing, the snapshot provides their labels.
 func (p *Publisher) fallBackToSnapshot(ctx context.Context) {
 	for done := false; !done; {
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, p.cfg.ListTimeout) {
 			return
-		case <-time.After(p.cfg.ListTimeout):
 		}
 		p.update(func() {
 			p.snapshot.due = p.cfg.Source.Health() != nil || p.watch.isListed()
@@ -76,10 +75,7 @@ func (p *Publisher) runSaves(ctx context.Context) {
 	defer p.saveSnapshot()
 	p.kickSave.Run(ctx, func() {
 		if p.saveSnapshot() {
-			select {
-			case <-ctx.Done():
-			case <-time.After(snapshotInterval):
-			}
+			sleep.For(ctx, snapshotInterval)
 		}
 	})
 }

@@ -10,6 +10,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
+	"github.com/portolan-mesh/portolan/internal/sleep"
 	"github.com/portolan-mesh/portolan/registrar/internal/kube/gatewayapi"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/kick"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/routes"
@@ -70,7 +71,7 @@ func (s *Source) Run(ctx context.Context, sink func(routes.Batch)) {
 	wg.Go(func() {
 		s.kickSave.Run(ctx, func() {
 			s.save()
-			sleep(ctx, saveInterval)
+			sleep.For(ctx, saveInterval)
 		})
 	})
 	s.cfg.Watcher.Run(ctx, known, func(e gatewayapi.Event) { s.applyEvent(e, sink) })
@@ -111,7 +112,7 @@ func (s *Source) start(sink func(routes.Batch)) {
 // because the copy can be days old. If only some lists fail, it waits longer, because a new node has no copy.
 func (s *Source) fallBackToCopy(ctx context.Context, sink func(routes.Batch)) {
 	const partialListTimeouts = 6
-	for timeouts, started := 1, false; !started && sleep(ctx, s.cfg.ListTimeout); timeouts++ {
+	for timeouts, started := 1, false; !started && sleep.For(ctx, s.cfg.ListTimeout); timeouts++ {
 		s.mu.Lock()
 		if s.Health() != nil && (len(s.listed) == 0 || timeouts >= partialListTimeouts) {
 			s.start(sink)
@@ -140,15 +141,5 @@ func (s *Source) save() {
 		for key := range changes {
 			s.unsaved[key] = struct{}{}
 		}
-	}
-}
-
-// sleep reports whether d has passed before ctx was canceled.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
 	}
 }
