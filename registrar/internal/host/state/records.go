@@ -23,14 +23,22 @@ type Records[T any] struct {
 	lost   atomic.Bool
 }
 
-// OpenRecords creates the bucket if it is missing.
-func OpenRecords[T any](db *bbolt.DB, bucket string, log *slog.Logger) (*Records[T], error) {
-	var missing bool
-	err := db.View(func(tx *bbolt.Tx) error {
-		missing = tx.Bucket([]byte(bucket)) == nil
+// HasBucket reports whether a bucket exists. It fails only if db is closed.
+func HasBucket(db *bbolt.DB, bucket string) (found bool, err error) {
+	err = db.View(func(tx *bbolt.Tx) error {
+		found = tx.Bucket([]byte(bucket)) != nil
 		return nil
 	})
-	if err == nil && missing { // avoid the write otherwise, so that a registrar can start on a full disk
+	if err != nil {
+		return false, fmt.Errorf("read %s: %w", db.Path(), err)
+	}
+	return found, nil
+}
+
+// OpenRecords creates the bucket if it is missing.
+func OpenRecords[T any](db *bbolt.DB, bucket string, log *slog.Logger) (*Records[T], error) {
+	found, err := HasBucket(db, bucket)
+	if err == nil && !found { // avoid the write otherwise, so that a registrar can start on a full disk
 		err = db.Update(func(tx *bbolt.Tx) error {
 			_, err := tx.CreateBucketIfNotExists([]byte(bucket))
 			return err
@@ -40,7 +48,7 @@ func OpenRecords[T any](db *bbolt.DB, bucket string, log *slog.Logger) (*Records
 		return nil, fmt.Errorf("create bucket %s in %s: %w", bucket, db.Path(), addHint(db.Path(), err))
 	}
 	r := &Records[T]{db: db, bucket: bucket, log: log}
-	r.lost.Store(missing)
+	r.lost.Store(!found)
 	return r, nil
 }
 

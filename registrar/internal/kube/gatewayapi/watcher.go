@@ -4,10 +4,8 @@ package gatewayapi
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
-	"net/url"
 	"sync"
 	"time"
 
@@ -186,7 +184,11 @@ func (w *Watcher) watchWhileServed(ctx context.Context, r Resource, client dynam
 			cancel()
 		}
 	}
-	kubewatch.NewReflector(string(r), requests, &unstructured.Unstructured{}, forwarder{resource: r, sink: sink}, observe).RunWithContext(ctx)
+	keep := func(u *unstructured.Unstructured) *unstructured.Unstructured { return u }
+	store := kubewatch.Forward(keep, func(c kubewatch.Change[*unstructured.Unstructured]) {
+		sink(Event{Resource: r, Objects: c.Objects, Deleted: c.Deleted, Complete: c.Complete})
+	})
+	kubewatch.NewReflector(string(r), requests, &unstructured.Unstructured{}, store, observe).RunWithContext(ctx)
 }
 
 // Health returns why a watch is failing, or nil. A missing CRD is not a failure.
@@ -210,9 +212,12 @@ func (w *Watcher) recordResult(ctx context.Context, r Resource, err error) {
 	if ctx.Err() != nil {
 		return
 	}
+	if apierrors.IsNotFound(err) {
+		err = nil
+	}
 	w.mu.Lock()
 	before := w.findFailure()
-	w.failures[r] = w.describeFailure(r, err)
+	w.failures[r] = kubewatch.DescribeFailure(string(r), w.cfg.ClusterRole, err)
 	now := w.findFailure()
 	w.mu.Unlock()
 	// A missing permission needs an administrator, so an earlier failure must not hide it.
@@ -223,17 +228,4 @@ func (w *Watcher) recordResult(ctx context.Context, r Resource, err error) {
 	case isNew && (w.cfg.Leaving == nil || !w.cfg.Leaving()):
 		w.cfg.Log.Warn("watch of routes failed; using the last known routes", "error", now)
 	}
-}
-
-func (w *Watcher) describeFailure(r Resource, err error) error {
-	if request, ok := errors.AsType[*url.Error](err); ok {
-		err = request.Err // without the long URL
-	}
-	switch {
-	case err == nil, apierrors.IsNotFound(err):
-		return nil
-	case apierrors.IsForbidden(err):
-		return fmt.Errorf("watch %s: %w: apply the ClusterRole %s of this version", r, err, w.cfg.ClusterRole)
-	}
-	return fmt.Errorf("watch %s: %w", r, err)
 }

@@ -5,7 +5,10 @@ package watch
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"math/rand/v2"
+	"net/url"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -100,6 +103,21 @@ func NewReflector(name string, requests *cache.ListWatch, example runtime.Object
 		Name:    name,
 		Backoff: &wait.Backoff{Duration: minRetryDelay, Factor: 2, Jitter: 1, Steps: 10, Cap: MaxRetryDelay},
 	})
+}
+
+// DescribeFailure returns the error of a request for a resource as an operator should read it, or nil if err is nil.
+// clusterRole is the role that allows the request.
+func DescribeFailure(resource, clusterRole string, err error) error {
+	if request, ok := errors.AsType[*url.Error](err); ok {
+		err = request.Err // without the long URL
+	}
+	switch {
+	case err == nil:
+		return nil
+	case apierrors.IsForbidden(err):
+		return fmt.Errorf("watch %s: %w: apply the ClusterRole %s of this version", resource, err, clusterRole)
+	}
+	return fmt.Errorf("watch %s: %w", resource, err)
 }
 
 // needsDifferentRequest reports whether the reflector handles err by changing its request: the resource

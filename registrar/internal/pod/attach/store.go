@@ -37,11 +37,8 @@ func openStore(db *bolt.DB, log *slog.Logger) (*store, error) {
 }
 
 // HasStore reports whether a registrar has used db for attachments before.
-func HasStore(db *bolt.DB) (found bool) {
-	_ = db.View(func(tx *bolt.Tx) error { // fails only if db is closed
-		found = tx.Bucket([]byte(bucketAttachments)) != nil
-		return nil
-	})
+func HasStore(db *bolt.DB) bool {
+	found, _ := state.HasBucket(db, bucketAttachments)
 	return found
 }
 

@@ -52,7 +52,7 @@ type Source struct {
 // Open returns a Source that has loaded the copy.
 func Open(cfg Config) (*Source, error) {
 	s := &Source{
-		cfg: cfg, store: store{db: cfg.DB, log: cfg.Log}, kickSave: kick.New(), listed: map[gatewayapi.Resource]bool{}, unsaved: map[string]struct{}{},
+		cfg: cfg, store: newStore(cfg.DB, cfg.Log), kickSave: kick.New(), listed: map[gatewayapi.Resource]bool{}, unsaved: map[string]struct{}{},
 	}
 	var err error
 	if s.objects, err = s.store.load(); err != nil {

@@ -222,8 +222,9 @@ rules:
     filters: [{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: x-aether-subset-version, value: v2}]}}]}]},
  {filters: [{type: RequestRedirect, requestRedirect: {scheme: https, port: 8443}}]},
  {retry: {codes: []}, matches: [{headers: []}], backendRefs: [{name: v1, port: 80}], filters: [{type: RequestHeaderModifier, requestHeaderModifier: {remove: []}}]}]`
-	s, want := store{db: openDB(t), log: slog.New(slog.DiscardHandler)}, Objects{}
-	b := want.Apply(gatewayapi.Event{Resource: gatewayapi.HTTPRoutes, Objects: []*unstructured.Unstructured{buildObject(t, "a", toAPI+","+rules)}}, s.log)
+	log := slog.New(slog.DiscardHandler)
+	s, want := newStore(openDB(t), log), Objects{}
+	b := want.Apply(gatewayapi.Event{Resource: gatewayapi.HTTPRoutes, Objects: []*unstructured.Unstructured{buildObject(t, "a", toAPI+","+rules)}}, log)
 	if len(b.Routes) != 1 || len(b.Routes[0].Rules) != 3 {
 		t.Fatalf("the route was converted to %+v", b)
 	}
@@ -251,8 +252,9 @@ func TestUnusableRecords(t *testing.T) {
 		"httproutes/shop/renamed": formatRoute("other", ""),
 		"tcproutes/shop/moved":    formatRoute("moved", ""),
 	}
-	s := store{db: openDB(t), log: slog.New(slog.DiscardHandler)}
-	must(t, s.db.Update(func(tx *bbolt.Tx) error {
+	db := openDB(t)
+	s := newStore(db, slog.New(slog.DiscardHandler))
+	must(t, db.Update(func(tx *bbolt.Tx) error {
 		b, err := tx.CreateBucket([]byte("kubernetes.routes"))
 		must(t, err)
 		for key, value := range records {
@@ -263,7 +265,7 @@ func TestUnusableRecords(t *testing.T) {
 	if got, err := s.load(); err != nil || describeBatch(got.ListAll()) != "+grant +usable" {
 		t.Errorf("loaded %s, %v", describeBatch(got.ListAll()), err)
 	}
-	must(t, s.db.View(func(tx *bbolt.Tx) error {
+	must(t, db.View(func(tx *bbolt.Tx) error {
 		if got := tx.Bucket([]byte(bucket + ".unreadable")).Stats().KeyN; got != len(records)-2 {
 			t.Errorf("%d records were set aside", got)
 		}

@@ -16,29 +16,15 @@ import (
 const bucket = "kubernetes.routes"
 
 // store keeps Objects in state.db.
-type store struct {
-	db  *bbolt.DB
-	log *slog.Logger
+type store struct{ records state.LazyRecords[object] }
+
+func newStore(db *bbolt.DB, log *slog.Logger) store {
+	return store{records: state.NewLazyRecords[object](db, bucket, log)}
 }
 
 func (s store) load() (Objects, error) {
-	found := false
-	err := s.db.View(func(tx *bbolt.Tx) error {
-		found = tx.Bucket([]byte(bucket)) != nil
-		return nil
-	})
-	if err != nil {
-		return nil, fmt.Errorf("read %s: %w", s.db.Path(), err)
-	}
 	out := Objects{}
-	if !found {
-		return out, nil
-	}
-	records, err := state.OpenRecords[object](s.db, bucket, s.log)
-	if err != nil {
-		return nil, err
-	}
-	_, err = records.Load(func(key string, o object) error {
+	_, err := s.records.Load(func(key string, o object) error {
 		if (o.Route == nil) == (o.Grant == nil) {
 			return errors.New("it must hold either a route or a grant")
 		}
@@ -56,10 +42,6 @@ func (s store) load() (Objects, error) {
 
 // save stores the objects, and deletes those that are zero.
 func (s store) save(changes Objects) error {
-	records, err := state.OpenRecords[object](s.db, bucket, s.log)
-	if err != nil {
-		return err
-	}
 	set, deleted := Objects{}, []string{}
 	for key, o := range changes {
 		if o == (object{}) {
@@ -68,5 +50,5 @@ func (s store) save(changes Objects) error {
 			set[key] = o
 		}
 	}
-	return records.Save(set, deleted...)
+	return s.records.Save(set, deleted...)
 }

@@ -5,10 +5,7 @@ package source
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"log/slog"
-	"net/url"
 	"sync"
 
 	corev1 "k8s.io/api/core/v1"
@@ -21,6 +18,7 @@ import (
 
 	kubewatch "github.com/portolan-mesh/portolan/registrar/internal/kube/watch"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
 // Config holds the parameters of New.
@@ -62,19 +60,39 @@ func (s *Source) Run(ctx context.Context, sink func(services.Batch)) {
 	proxiedSlices := cache.NewFilteredListWatchFromClient(s.cfg.Client.DiscoveryV1().RESTClient(), slicesResource, metav1.NamespaceAll,
 		func(o *metav1.ListOptions) { o.LabelSelector = "!" + corev1.IsHeadlessService })
 	var wg sync.WaitGroup
-	start := func(resource string, requests *cache.ListWatch, example runtime.Object, complete services.Batch) {
+	start := func(resource string, requests *cache.ListWatch, example runtime.Object, store cache.ReflectorStore) {
 		observe := func(ctx context.Context, err error) { s.recordResult(ctx, resource, err) }
-		reflector := kubewatch.NewReflector(resource, requests, example, forwarder{sink: sink, emptyList: complete}, observe)
+		reflector := kubewatch.NewReflector(resource, requests, example, store, observe)
 		wg.Go(func() { reflector.RunWithContext(ctx) })
 	}
-	start(servicesResource, allServices, &corev1.Service{}, services.Batch{AllServices: true})
+	start(servicesResource, allServices, &corev1.Service{}, forwardServices(sink))
 	if !s.cfg.OmitSlices {
-		start(slicesResource, proxiedSlices, &discoveryv1.EndpointSlice{}, services.Batch{AllSlices: true})
+		start(slicesResource, proxiedSlices, &discoveryv1.EndpointSlice{}, forwardSlices(sink))
 	}
 	wg.Wait()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	clear(s.failures)
+}
+
+func forwardServices(sink func(services.Batch)) cache.ReflectorStore {
+	return kubewatch.Forward(convertService, func(c kubewatch.Change[model.KubeService]) {
+		if c.Deleted {
+			sink(services.Batch{DeletedServices: []model.ServiceKey{c.Objects[0].Key}})
+		} else {
+			sink(services.Batch{Services: c.Objects, AllServices: c.Complete})
+		}
+	})
+}
+
+func forwardSlices(sink func(services.Batch)) cache.ReflectorStore {
+	return kubewatch.Forward(convertSlice, func(c kubewatch.Change[model.EndpointSlice]) {
+		if c.Deleted {
+			sink(services.Batch{DeletedSlices: []model.SliceKey{c.Objects[0].Key}})
+		} else {
+			sink(services.Batch{Slices: c.Objects, AllSlices: c.Complete})
+		}
+	})
 }
 
 // Health returns why a watch is failing, or nil.
@@ -92,7 +110,7 @@ func (s *Source) recordResult(ctx context.Context, resource string, err error) {
 	if ctx.Err() != nil {
 		return
 	}
-	err = s.describeFailure(resource, err)
+	err = kubewatch.DescribeFailure(resource, cmp.Or(s.cfg.ClusterRole, "portolan-registrar"), err)
 	s.mu.Lock()
 	before := s.failures[resource]
 	s.failures[resource] = err
@@ -105,17 +123,4 @@ func (s *Source) recordResult(ctx context.Context, resource string, err error) {
 	case s.cfg.Leaving == nil || !s.cfg.Leaving():
 		s.cfg.Log.Error("watch failed; using the last known Kubernetes Services", "resource", resource, "error", err)
 	}
-}
-
-func (s *Source) describeFailure(resource string, err error) error {
-	if request, ok := errors.AsType[*url.Error](err); ok {
-		err = request.Err // without the long URL
-	}
-	switch {
-	case err == nil:
-		return nil
-	case apierrors.IsForbidden(err):
-		return fmt.Errorf("watch %s: %w: apply the ClusterRole %s of this version", resource, err, cmp.Or(s.cfg.ClusterRole, "portolan-registrar"))
-	}
-	return fmt.Errorf("watch %s: %w", resource, err)
 }

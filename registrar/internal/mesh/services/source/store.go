@@ -31,29 +31,21 @@ type stored struct {
 
 // Store keeps a snapshot of the Services, slices and labeled namespaces in state.db, for a registrar that starts
 // while the API server is down. Its bucket exists only while there is a snapshot. It is not safe for concurrent use.
-type Store struct {
-	db  *bbolt.DB
-	log *slog.Logger
-}
+type Store struct{ records state.LazyRecords[stored] }
 
 // NewStore returns a Store. It does no I/O.
-func NewStore(db *bbolt.DB, log *slog.Logger) *Store { return &Store{db: db, log: log} }
+func NewStore(db *bbolt.DB, log *slog.Logger) *Store {
+	return &Store{records: state.NewLazyRecords[stored](db, bucket, log)}
+}
 
 // Load returns the snapshot, or nil if there is none.
 func (s *Store) Load() (*services.Snapshot, error) {
-	if found, err := s.hasBucket(); err != nil || !found {
-		return nil, err
-	}
-	records, err := state.OpenRecords[stored](s.db, bucket, s.log)
-	if err != nil {
-		return nil, err
-	}
-	values, err := records.Load(validateStored)
+	values, err := s.records.Load(validateStored)
 	if err != nil {
 		return nil, err
 	}
 	var out services.Snapshot
-	complete := false // stays false if the first save failed after it created the bucket
+	complete := false // stays false without a bucket, or if the first save failed after creating it
 	for _, v := range values {
 		switch {
 		case v.Service != nil:
@@ -96,10 +88,6 @@ func validateStored(key string, v stored) error {
 
 // Save applies changes to the snapshot. The first call must contain all Services and slices.
 func (s *Store) Save(changes services.Snapshot) error {
-	records, err := state.OpenRecords[stored](s.db, bucket, s.log)
-	if err != nil {
-		return err
-	}
 	set := map[string]stored{labeledKey: {Labeled: changes.Labeled, HTTPPorts: changes.HTTPPorts}}
 	for _, v := range changes.Services {
 		set[servicePrefix+v.Key.String()] = stored{Service: &v}
@@ -114,27 +102,8 @@ func (s *Store) Save(changes services.Snapshot) error {
 	for _, key := range changes.DeletedSlices {
 		deleted = append(deleted, slicePrefix+key.String())
 	}
-	return records.Save(set, deleted...)
+	return s.records.Save(set, deleted...)
 }
 
 // Clear deletes the snapshot.
-func (s *Store) Clear() error {
-	if found, err := s.hasBucket(); err != nil || !found {
-		return err
-	}
-	if err := s.db.Update(func(tx *bbolt.Tx) error { return tx.DeleteBucket([]byte(bucket)) }); err != nil {
-		return fmt.Errorf("delete bucket %s from %s: %w", bucket, s.db.Path(), err)
-	}
-	return nil
-}
-
-func (s *Store) hasBucket() (found bool, err error) {
-	err = s.db.View(func(tx *bbolt.Tx) error {
-		found = tx.Bucket([]byte(bucket)) != nil
-		return nil
-	})
-	if err != nil {
-		return false, fmt.Errorf("read %s: %w", s.db.Path(), err)
-	}
-	return found, nil
-}
+func (s *Store) Clear() error { return s.records.Clear() }

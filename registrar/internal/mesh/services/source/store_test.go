@@ -15,22 +15,28 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-func newStore(t *testing.T) *Store {
+// testStore is a Store with its file.
+type testStore struct {
+	*Store
+	db *bbolt.DB
+}
+
+func newStore(t *testing.T) testStore {
 	t.Helper()
 	log := slog.New(slog.DiscardHandler)
 	db, _, err := state.Open(filepath.Join(t.TempDir(), state.FileName), log)
 	must(t, err)
 	t.Cleanup(func() { _ = db.Close() })
-	return NewStore(db, log)
+	return testStore{NewStore(db, log), db}
 }
 
-func checkLoad(t *testing.T, s *Store, want *services.Snapshot) {
+func checkLoad(t *testing.T, s testStore, want *services.Snapshot) {
 	t.Helper()
 	got, err := s.Load()
 	if err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("loaded %+v, %v; want %+v", got, err, want)
 	}
-	if found, _ := s.hasBucket(); found != (want != nil) {
+	if found, _ := state.HasBucket(s.db, bucket); found != (want != nil) {
 		t.Errorf("the bucket exists: %v", found)
 	}
 }
