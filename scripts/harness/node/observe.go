@@ -90,8 +90,8 @@ func (s Status) Healthy(service string, port uint16) int {
 // ready. Its output is valid.
 const notReady = 2
 
-// runStatusCommand runs `registrar status`. A registrar that is not ready is not an error.
-func (n *Node) runStatusCommand(ctx context.Context, args ...string) (string, error) {
+// StatusText returns the output of `registrar status` with these arguments. A registrar that is not ready is not an error.
+func (n *Node) StatusText(ctx context.Context, args ...string) (string, error) {
 	out, err := runCommand(ctx, append([]string{n.Binary("registrar"), "status"}, args...)...)
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == notReady {
 		return out, nil
@@ -102,7 +102,7 @@ func (n *Node) runStatusCommand(ctx context.Context, args ...string) (string, er
 // RegistrarStatus returns the parsed output of `registrar status`.
 func (n *Node) RegistrarStatus(ctx context.Context) (Status, error) {
 	var status Status
-	out, err := n.runStatusCommand(ctx, "-o", "json")
+	out, err := n.StatusText(ctx, "-o", "json")
 	if err != nil {
 		return status, err
 	}
@@ -110,11 +110,6 @@ func (n *Node) RegistrarStatus(ctx context.Context) (Status, error) {
 		return status, fmt.Errorf("read the registrar's status %q: %w", out, err)
 	}
 	return status, nil
-}
-
-// StatusText returns the human-readable output of `registrar status`.
-func (n *Node) StatusText(ctx context.Context) (string, error) {
-	return n.runStatusCommand(ctx)
 }
 
 // WaitHealthy waits until exactly this number of pods of the service

@@ -4,8 +4,10 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"go/types"
 	"maps"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -19,6 +21,12 @@ type declaration struct {
 	elements []string
 	// uses are the unqualified identifiers in the declaration and in its methods.
 	uses map[string]bool
+	// mutexes are the names of a struct's fields of the types sync.Mutex and sync.RWMutex.
+	mutexes map[string]bool
+	// borrowers are the types that hold one of the mutexes or one of the methods.
+	borrowers map[string]bool
+	// exportedLocks counts the places that pass one of the mutexes to another package.
+	exportedLocks int
 }
 
 // addUses records the identifiers in node, except for the names of fields, parameters and other packages' members.
@@ -43,9 +51,18 @@ func (d *declaration) addUses(node ast.Node) {
 // declarations holds the declarations of one package by name.
 type declarations map[string]*declaration
 
+func newDeclarations(fset *token.FileSet, files ...*ast.File) declarations {
+	ds := declarations{}
+	for _, file := range files {
+		ds.addFile(file)
+	}
+	ds.addLoans(fset, files)
+	return ds
+}
+
 func (ds declarations) ensure(name string) *declaration {
 	if ds[name] == nil {
-		ds[name] = &declaration{methods: map[string]bool{}, uses: map[string]bool{}}
+		ds[name] = &declaration{methods: map[string]bool{}, uses: map[string]bool{}, mutexes: map[string]bool{}, borrowers: map[string]bool{}}
 	}
 	return ds[name]
 }
@@ -86,8 +103,16 @@ func (ds declarations) addType(spec *ast.TypeSpec) {
 		for _, field := range s.Fields.List {
 			d.fields = append(d.fields, findTypeName(field.Type))
 			d.elements = append(d.elements, listElementTypes(field.Type)...)
+			for _, name := range field.Names {
+				d.mutexes[name.Name] = isMutex(field.Type)
+			}
 		}
 	}
+}
+
+func isMutex(expr ast.Expr) bool {
+	name := strings.TrimPrefix(types.ExprString(expr), "*")
+	return name == "sync.Mutex" || name == "sync.RWMutex"
 }
 
 // listElementTypes returns the key and element types of a collection and of its nested collections.
@@ -129,27 +154,28 @@ func (ds declarations) collectUses(name string, found map[string]bool) {
 }
 
 // countMethods counts the methods of a type and of the types that point back to it, and returns all these types. A type
-// points back if a counted type uses it and it has a field of a counted type. Such a cycle is attributed to its largest
-// type, and to a type that holds a collection of the largest type.
-func (ds declarations) countMethods(name string) (count int, types []string) {
-	types = []string{name}
-	isCounted := func(other string) bool { return slices.Contains(types, other) }
+// points back if a counted type uses it and it has a field of a counted type, or if it borrows from a counted type. Such a
+// group is attributed to its largest type, and to a type that holds a collection of the largest type.
+func (ds declarations) countMethods(name string) (count int, group []string) {
+	group = []string{name}
+	isCounted := func(other string) bool { return slices.Contains(group, other) }
 	used := map[string]bool{}
 	for pending := []string{name}; len(pending) > 0; pending = pending[1:] {
-		count += len(ds[pending[0]].methods)
+		current := ds[pending[0]]
+		count += len(current.methods)
 		ds.collectUses(pending[0], used)
-		for _, other := range slices.Sorted(maps.Keys(used)) {
+		for _, other := range slices.Concat(slices.Sorted(maps.Keys(used)), slices.Sorted(maps.Keys(current.borrowers))) {
 			d := ds[other]
 			isPart := len(d.methods) <= len(ds[name].methods) || slices.Contains(ds[name].elements, other)
-			if !isCounted(other) && isPart && slices.ContainsFunc(d.fields, isCounted) {
-				types, pending = append(types, other), append(pending, other)
+			if !isCounted(other) && isPart && (current.borrowers[other] || slices.ContainsFunc(d.fields, isCounted)) {
+				group, pending = append(group, other), append(pending, other)
 			}
 		}
 	}
-	return count, types
+	return count, group
 }
 
-// The methods of another type count only if the two types depend on each other.
+// The methods of another type count only if the two types depend on each other, or share a mutex or a bound method.
 func TestCountMethods(t *testing.T) {
 	t.Parallel()
 	const common = "package p; func (*T) A() {}; func (T) b() {}; func (part) c() {}; "
@@ -170,15 +196,35 @@ func TestCountMethods(t *testing.T) {
 		{"larger owner", "type T struct{ p *part }; type part struct{ t *T }; func (part) d() {}; func (part) e() {}", 2},
 		{"larger part", "type T struct{ p []part }; type part struct{ t *T }; func (part) d() {}; func (part) e() {}", 5},
 		{"one method for each build tag", "type T struct{}; func (T) b() {}", 2},
+		{"mutex in a literal", "type T struct{ mu sync.Mutex }; type part struct{ l sync.Locker }; func f(t *T) { _ = &part{l: &t.mu} }", 3},
+		{"mutex in an assignment", "type T struct{ mu sync.RWMutex }; type part struct{ l sync.Locker }; func f(p *part) { t := new(T); p.l = &t.mu }", 3},
+		{"mutex through a constructor", "type T struct{ mu *sync.Mutex }; type part struct{}; func f(sync.Locker) *part; func g(t T) { f(t.mu) }", 3},
+		{"other field", "type T struct{ n int }; type part struct{ n *int }; func f(t *T) { _ = part{&t.n} }", 2},
+		{"bound method", "type T struct{}; type part struct{ f func() }; func f(t *T) { _ = part{t.b} }", 3},
+		{"callback", "type T struct{}; type part struct{}; func (part) d(func()) {}; func f(t *T, p part) { p.d(t.b) }", 2},
 	} {
-		file, err := parser.ParseFile(token.NewFileSet(), tt.name, common+tt.source, parser.SkipObjectResolution)
-		if err != nil {
-			t.Fatal(err)
-		}
-		ds := declarations{}
-		ds.addFile(file)
-		if got, types := ds.countMethods("T"); got != tt.want {
-			t.Errorf("%s: counted %d methods in %v, want %d", tt.name, got, types, tt.want)
+		if got, group := parseSource(t, common+tt.source).countMethods("T"); got != tt.want {
+			t.Errorf("%s: counted %d methods in %v, want %d", tt.name, got, group, tt.want)
 		}
 	}
+}
+
+// A mutex leaves its package in a literal, an assignment or a call, but not when it is locked or passed to a local function.
+func TestCountExportedLocks(t *testing.T) {
+	t.Parallel()
+	const source = `package p; type T struct{ mu sync.Mutex }; func local(sync.Locker) {}
+		func (t *T) f(c *other.Config) { _ = other.Config{Lock: &t.mu}; c.Lock = &t.mu; other.New(&t.mu, t.f); t.mu.Lock(); local(&t.mu) }`
+	if got := parseSource(t, source)["T"].exportedLocks; got != 3 {
+		t.Errorf("counted %d places, want 3", got)
+	}
+}
+
+func parseSource(t *testing.T, source string) declarations {
+	t.Helper()
+	fset := token.NewFileSet()
+	file, err := parser.ParseFile(fset, "", source, parser.SkipObjectResolution)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return newDeclarations(fset, file)
 }

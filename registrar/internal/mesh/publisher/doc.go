@@ -8,7 +8,9 @@
 // only when its address is saved and the pods' port sets contain it.
 //
 // Publisher holds the lock and decides the order of changes. The resources are built by clusterTable, podTable,
-// exportTable and package routetable, and Ports programs the kernel. None of them refers to the Publisher.
+// exportTable and package routetable, and Ports programs the kernel. None of them refers to the Publisher. Routes and
+// Policies are further entry points of the Publisher. They take its lock, because their changes must be ordered with all
+// others, and their methods count as the Publisher's.
 //
 // Kubernetes Services and pod addresses are delegated to package kube, which has a separate engine and lock.
 //
