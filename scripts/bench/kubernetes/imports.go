@@ -16,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/portolan-mesh/portolan/api/peer/v1alpha1"
+	"github.com/portolan-mesh/portolan/internal/sleep"
 	"github.com/portolan-mesh/portolan/scripts/bench/internal/measure"
 	"github.com/portolan-mesh/portolan/scripts/lab"
 )
@@ -115,8 +116,11 @@ func (r *rig) importWrites(ctx context.Context, change func() error) (float64, e
 	if err != nil {
 		return 0, err
 	}
-	if err := errors.Join(change(), sleepFor(ctx, settleDelay)); err != nil {
+	if err := change(); err != nil {
 		return 0, err
+	}
+	if !sleep.For(ctx, settleDelay) {
+		return 0, ctx.Err()
 	}
 	after, err := r.settledWrites(ctx)
 	return after.minus(before)["apply "+v1alpha1.ServiceResource], err

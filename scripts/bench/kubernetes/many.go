@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/portolan-mesh/portolan/internal/sleep"
 	"github.com/portolan-mesh/portolan/scripts/bench/internal/measure"
 )
 
@@ -44,8 +45,8 @@ func manyEndpoints(ctx context.Context, r *rig) (_ []measure.Figure, err error) 
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, c.stop()) }()
-	if err := sleepFor(ctx, manySettleDelay); err != nil {
-		return nil, err
+	if !sleep.For(ctx, manySettleDelay) {
+		return nil, ctx.Err()
 	}
 	begin := time.Now()
 	d, err := c.writeAtPace(ctx, manyChanges)
@@ -93,13 +94,4 @@ func (c *pipeline) writeAtPace(ctx context.Context, n int) (delays, error) {
 	}
 	err := group.Wait()
 	return all, err
-}
-
-func sleepFor(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/internal/sleep"
 	"github.com/portolan-mesh/portolan/scripts/harness/answer"
 )
 
@@ -50,7 +51,7 @@ func serveCommand(flags *flag.FlagSet) func(context.Context, []string, io.Writer
 
 // servePort waits for the server's delay, then listens and serves until ctx is canceled.
 func servePort(ctx context.Context, log *slog.Logger, spec listenSpec, from answer.Origin) error {
-	if !sleepContext(ctx, spec.delay) {
+	if !sleep.For(ctx, spec.delay) {
 		return nil
 	}
 	var config net.ListenConfig
@@ -84,17 +85,4 @@ func servePort(ctx context.Context, log *slog.Logger, spec listenSpec, from answ
 	}
 	<-drained // Serve returns when the shutdown begins
 	return nil
-}
-
-// sleepContext sleeps for d, and returns false if ctx is canceled first.
-func sleepContext(ctx context.Context, d time.Duration) bool {
-	if d <= 0 {
-		return ctx.Err() == nil
-	}
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
 }

@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/portolan-mesh/portolan/internal/sleep"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 )
 
@@ -91,7 +92,7 @@ func (r *rig) awaitWorking(ctx context.Context) error {
 		if err == nil && succeeds && e.Works {
 			return nil
 		}
-		if sleepContext(ctx, 100*time.Millisecond) != nil {
+		if !sleep.For(ctx, 100*time.Millisecond) {
 			return errors.Join(fmt.Errorf("without a fault, the call's success is %t and explain says: %s", succeeds, e.Verdict), err)
 		}
 	}
@@ -100,8 +101,8 @@ func (r *rig) awaitWorking(ctx context.Context) error {
 func (r *rig) checkFailureExplained(ctx context.Context, f fault) error {
 	var e explanation
 	for attempt := range f.attempts {
-		if err := sleepContext(ctx, time.Duration(attempt)*time.Second); err != nil {
-			return err
+		if !sleep.For(ctx, time.Duration(attempt)*time.Second) {
+			return ctx.Err()
 		}
 		if r.tryCall(ctx) {
 			return fmt.Errorf("%s, but the call succeeds", f.name)

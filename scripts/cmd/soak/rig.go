@@ -13,6 +13,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/portolan-mesh/portolan/internal/sleep"
 	"github.com/portolan-mesh/portolan/scripts/harness/expect"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 )
@@ -71,11 +72,13 @@ func (r *rig) runRound(ctx context.Context, number int, p plan) error {
 		if err := r.runStep(ctx, h, s); err != nil {
 			return fmt.Errorf("step %d (%s): %w", i, s, err)
 		}
-		if err := sleepContext(ctx, s.pause); err != nil {
-			return err
+		if !sleep.For(ctx, s.pause) {
+			return ctx.Err()
 		}
 	}
-	if err := errors.Join(r.awaitRetired(), sleepContext(ctx, 2*window), r.stopCallers(ctx)); err != nil { // the callers must see the last change
+	retireErr := r.awaitRetired()
+	sleep.For(ctx, 2*window) // the callers must see the last change
+	if err := errors.Join(retireErr, ctx.Err(), r.stopCallers(ctx)); err != nil {
 		return err
 	}
 	reports, err := r.checkAllCalls(h)
@@ -330,13 +333,4 @@ func truncateLogs(dir string) error {
 
 func (r *rig) logf(format string, args ...any) {
 	fmt.Fprintf(r.log, "%s  %s\n", time.Now().Format("15:04:05.000"), fmt.Sprintf(format, args...))
-}
-
-func sleepContext(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(d):
-		return nil
-	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/prometheus/procfs"
 
+	"github.com/portolan-mesh/portolan/internal/sleep"
 	"github.com/portolan-mesh/portolan/scripts/harness/footprint"
 )
 
@@ -138,7 +139,7 @@ func (r *rig) awaitSettled(ctx context.Context, before *usage) (usage, error) {
 			}
 			return now, err
 		}
-		if sleepContext(ctx, time.Second) != nil {
+		if !sleep.For(ctx, time.Second) {
 			return now, fmt.Errorf("after %v the node still has leaked resources:\n%s", settleTimeout, strings.Join(left, "\n"))
 		}
 	}
