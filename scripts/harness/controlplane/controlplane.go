@@ -25,6 +25,9 @@ const (
 	// serviceRanges hold the ClusterIPs. The sandbox has no route to them, so only the mesh can
 	// deliver a connection to a Service.
 	serviceRanges = "10.202.0.0/24,fd00:202::/112"
+	// skipValidation keeps kubectl from parsing the OpenAPI documents, which takes two thirds of its CPU time. Server-side
+	// apply still rejects unknown fields.
+	skipValidation = "--validate=false"
 )
 
 // ControlPlane is an API server and a signer. Both exit with the test.
@@ -51,7 +54,7 @@ func Start(tb testing.TB, registrar, manifests string) *ControlPlane {
 	}
 	c.Client = kubernetes.NewForConfigOrDie(c.Server.Admin())
 	c.admin = apiservertest.WriteKubeconfig(tb, c.Server.Admin(), meshNamespace)
-	c.Kubectl(tb, "apply", "--server-side", "-k", manifests)
+	c.Kubectl(tb, "apply", "--server-side", skipValidation, "-k", manifests)
 	c.Kubectl(tb, "wait", "--for=condition=Established", "crd", "--all")
 	c.StartSigner(tb, registrar)
 	return c
@@ -109,6 +112,7 @@ func (c *ControlPlane) TryKubectl(tb testing.TB, args ...string) (string, error)
 	tb.Helper()
 	global := []string{"kubectl", "--kubeconfig=" + c.admin, "--cache-dir=" + filepath.Dir(c.admin)}
 	cmd := exec.CommandContext(tb.Context(), c.hyperkube, append(global, args...)...)
+	cmd.Env = append(os.Environ(), "GOGC=400") // saves a third of a short command's CPU time
 	var stderr strings.Builder
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
@@ -131,7 +135,7 @@ func (c *ControlPlane) Kubectl(tb testing.TB, args ...string) string {
 // Apply applies a manifest and returns the object's UID.
 func (c *ControlPlane) Apply(tb testing.TB, manifest string) string {
 	tb.Helper()
-	return c.Kubectl(tb, "apply", "--server-side", "-f", writeTempFile(tb, manifest), "-o", "jsonpath={.metadata.uid}")
+	return c.Kubectl(tb, "apply", "--server-side", skipValidation, "-f", writeTempFile(tb, manifest), "-o", "jsonpath={.metadata.uid}")
 }
 
 func writeTempFile(tb testing.TB, content string) string {
