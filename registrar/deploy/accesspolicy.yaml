@@ -1,5 +1,5 @@
 # Rejects invalid access rules on Namespaces, where one mistake would stop every new pod. The grammar is the same as in
-# api/access, and TestAccessPolicy compares the two.
+# api/access, and accesspolicy_test.go compares the two.
 #
 # Only keys that a request adds or changes are checked, so a Namespace that already has an invalid value can still be
 # updated and deleted.

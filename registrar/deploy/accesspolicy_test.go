@@ -18,7 +18,6 @@ import (
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
-	"github.com/portolan-mesh/portolan/scripts/harness/programtest"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
@@ -30,7 +29,7 @@ type accessPolicy struct{ namespaces typedv1.NamespaceInterface }
 // create creates a Namespace as a dry run.
 func (p accessPolicy) create(t *testing.T, with annotations) error {
 	t.Helper()
-	_, err := p.namespaces.Create(t.Context(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop", Annotations: with}},
+	_, err := p.namespaces.Create(t.Context(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "new", Annotations: with}},
 		metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
 	if err != nil && !strings.Contains(err.Error(), "portolan-access-rules") {
 		t.Fatalf("%.200q: %v", with, err)
@@ -38,29 +37,31 @@ func (p accessPolicy) create(t *testing.T, with annotations) error {
 	return err
 }
 
-// The policy for Namespaces rejects the same annotations as the registrar, and never gets in the way of a Namespace
-// that is already invalid.
-func TestAccessPolicy(t *testing.T) {
-	t.Parallel()
-	server := apiservertest.Start(t)
-	config := server.Admin()
-	config.QPS = -1
-	p := accessPolicy{kubernetes.NewForConfigOrDie(config).CoreV1().Namespaces()}
+// createInvalidNamespaces creates the Namespaces that checkAccessPolicy needs from before the policy.
+func createInvalidNamespaces(t *testing.T, server *apiservertest.Server) {
+	t.Helper()
+	namespaces := kubernetes.NewForConfigOrDie(server.Admin()).CoreV1().Namespaces()
 	for name, with := range map[string]annotations{
 		"invalid": {annotation.KeyAllow: "80=shop/a", annotation.KeyStrict: "yes", "inbound.aether.io/alow": "80=mesh"},
 		"unknown": {"inbound.aether.io/mode": "on"},
 	} {
-		if _, err := p.namespaces.Create(t.Context(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: with}}, metav1.CreateOptions{}); err != nil {
+		if _, err := namespaces.Create(t.Context(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: with}}, metav1.CreateOptions{}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	applyManifests(t, server, programtest.Binary(t, "HYPERKUBE", "hyperkube"), ".")
+}
+
+// The policy for Namespaces rejects the same annotations as the registrar, and never gets in the way of a Namespace
+// that is already invalid.
+func checkAccessPolicy(t *testing.T, server *apiservertest.Server) {
+	client := kubernetes.NewForConfigOrDie(server.Admin()).CoreV1()
+	p := accessPolicy{client.Namespaces()}
 	wait.Until(t, "the policy is in force", func() bool { return p.create(t, annotations{annotation.KeyAllow: ""}) != nil })
 
 	t.Run("same verdicts", p.testSameVerdicts)
 	t.Run("messages", p.testMessages)
 	t.Run("updates", p.testUpdates)
-	t.Run("label", func(t *testing.T) { checkLabelPolicy(t, kubernetes.NewForConfigOrDie(config).CoreV1()) })
+	t.Run("label", func(t *testing.T) { checkLabelPolicy(t, client) })
 }
 
 func (p accessPolicy) testSameVerdicts(t *testing.T) {

@@ -5,14 +5,12 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
-
-	"github.com/portolan-mesh/portolan/scripts/harness/programtest"
 )
 
 // renderDataplane returns the bootstrap and envoy containers of the unmodified manifests.
 func renderDataplane(t *testing.T) (bootstrap, envoy corev1.Container) {
 	t.Helper()
-	containers := renderWorkloads(t, programtest.Binary(t, "HYPERKUBE", "hyperkube"), ".")["portolan-dataplane"].InitContainers
+	containers := renderWorkloads(t, ".")["portolan-dataplane"].InitContainers
 	if got := containerNames(containers); !slices.Equal(got, []string{"bootstrap", "envoy"}) {
 		t.Fatalf("the init containers are %q; overlays patch them by index", got)
 	}

@@ -16,14 +16,12 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"sigs.k8s.io/yaml"
 
-	"github.com/portolan-mesh/portolan/scripts/harness/programtest"
 	"github.com/portolan-mesh/portolan/scripts/harness/repo"
 )
 
 // With corresponding values, the chart renders the same objects as the Kustomize base and each of its components.
 func TestChartEqualsKustomize(t *testing.T) {
 	t.Parallel()
-	hyperkube := programtest.Binary(t, "HYPERKUBE", "hyperkube")
 	untested, err := filepath.Glob("components/*")
 	if err != nil {
 		t.Fatal(err)
@@ -61,7 +59,7 @@ func TestChartEqualsKustomize(t *testing.T) {
 			addSettings(t, dir, strings.ReplaceAll(tt.settings, "\t", " "))
 			addText(t, dir, "namespace: "+in+"\nimages: [{name: portolan/registrar, newName: docker.io/portolan/registrar, newTag: latest},\n"+
 				"  {name: envoyproxy/envoy, newName: docker.io/envoyproxy/envoy}]\n")
-			want := parseObjects(t, renderManifests(t, hyperkube, dir))
+			want := parseObjects(t, renderManifests(t, dir))
 			delete(want, "Namespace/"+in)
 			unstructured.RemoveNestedField(want["ConfigMap/portolan"].Object, "data", "imagePullPolicy")
 			for name, o := range want {
@@ -291,7 +289,7 @@ func newHelmEnv(t *testing.T, kubeconfig string) []string {
 	if _, err := os.Stat(repo.Path("bin/helm")); err != nil {
 		t.Fatalf("%v: run make test-kubernetes, which builds it", err)
 	}
-	return []string{"PATH=" + repo.Path("bin") + ":" + os.Getenv("PATH"), "HOME=" + t.TempDir(), "KUBECONFIG=" + kubeconfig}
+	return []string{"PATH=" + repo.Path("bin") + ":" + os.Getenv("PATH"), "HOME=" + t.TempDir(), "KUBECONFIG=" + kubeconfig, fewerCollections}
 }
 
 // runTemplate runs helm template with a file for each of values.

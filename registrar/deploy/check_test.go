@@ -22,12 +22,12 @@ import (
 )
 
 // connectPlugin connects to the server as `kubectl portolan` does, through the real kubectl with these flags.
-func connectPlugin(t *testing.T, server *apiservertest.Server, hyperkube, flags string) *plugin.Cluster {
+func connectPlugin(t *testing.T, server *apiservertest.Server, namespace, flags string) *plugin.Cluster {
 	t.Helper()
 	admin, dir := server.Admin(), t.TempDir()
 	ca, program := filepath.Join(dir, "ca.pem"), filepath.Join(dir, "kubectl")
 	script := fmt.Sprintf("#!/bin/sh\nexec %q kubectl --cache-dir=%q --server=%q --token=%q --certificate-authority=%q %s \"$@\"\n",
-		hyperkube, dir, admin.Host, admin.BearerToken, ca, flags)
+		programtest.Binary(t, "HYPERKUBE", "hyperkube"), dir, admin.Host, admin.BearerToken, ca, flags)
 	if err := os.WriteFile(ca, admin.CAData, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -41,8 +41,9 @@ func connectPlugin(t *testing.T, server *apiservertest.Server, hyperkube, flags 
 // overlay that uses the imported-image component or its own registry.
 func TestCheckImage(t *testing.T) {
 	t.Parallel()
-	hyperkube, server := programtest.Binary(t, "HYPERKUBE", "hyperkube"), apiservertest.Start(t)
-	c := connectPlugin(t, server, hyperkube, "")
+	server := shared.Server(t)
+	namespace := server.UniqueName("mesh")
+	c := connectPlugin(t, server, namespace, "")
 	withText := func(text string, components ...string) string {
 		dir := writeOverlay(t, components...)
 		addText(t, dir, text+"\n")
@@ -65,12 +66,12 @@ func TestCheckImage(t *testing.T) {
 		{"the quick start", repo.Path("scripts/lab/deploy"), nil},
 		{"the lab with federation", repo.Path("scripts/lab/deploy-federation"), nil},
 	} {
-		applyManifests(t, server, hyperkube, tt.dir)
+		applyInNamespace(t, server, tt.dir, namespace)
 		if got, err := c.PullingWorkloads(t.Context()); err != nil || !slices.Equal(got, tt.want) {
 			t.Errorf("%s: got %q, %v, want %q", tt.name, got, err, tt.want)
 		}
 	}
-	if _, err := connectPlugin(t, server, hyperkube, "--as=nobody").PullingWorkloads(t.Context()); err == nil || !strings.Contains(err.Error(), "forbidden") {
+	if _, err := connectPlugin(t, server, namespace, "--as=nobody").PullingWorkloads(t.Context()); err == nil || !strings.Contains(err.Error(), "forbidden") {
 		t.Errorf("without permission: %v", err)
 	}
 }
@@ -79,8 +80,7 @@ func TestCheckImage(t *testing.T) {
 // that add or remove workloads. Nodes must still pull Envoy.
 func TestImportedImage(t *testing.T) {
 	t.Parallel()
-	hyperkube := programtest.Binary(t, "HYPERKUBE", "hyperkube")
-	for name, pod := range renderWorkloads(t, hyperkube, writeOverlay(t, "k3s", "spire", "federation", "imported-image")) {
+	for name, pod := range renderWorkloads(t, writeOverlay(t, "k3s", "spire", "federation", "imported-image")) {
 		for _, c := range slices.Concat(pod.InitContainers, pod.Containers) {
 			if (c.Image == plugin.DefaultImage) != (c.ImagePullPolicy == corev1.PullNever) {
 				t.Errorf("%s: container %s has image %s with policy %q", name, c.Name, c.Image, c.ImagePullPolicy)
@@ -103,9 +103,9 @@ func parseResources(text string) corev1.ResourceList {
 // scheduler does, over more than one page of pods.
 func TestCheckCapacity(t *testing.T) {
 	t.Parallel()
-	hyperkube, server := programtest.Binary(t, "HYPERKUBE", "hyperkube"), apiservertest.Start(t)
-	applyManifests(t, server, hyperkube, ".")
-	kubectl(t, server, hyperkube, "kubectl create serviceaccount -n "+namespace+" default")
+	server := shared.Server(t)
+	namespace := server.UniqueName("mesh")
+	kubectl(t, server, fmt.Sprintf("kubectl create namespace %s; for name in default portolan-dataplane; do kubectl -n %[1]s create serviceaccount $name; done", namespace))
 	admin, create := kubernetes.NewForConfigOrDie(server.Admin()), metav1.CreateOptions{}
 	must := func(_ metav1.Object, err error) {
 		t.Helper()
@@ -114,7 +114,7 @@ func TestCheckCapacity(t *testing.T) {
 		}
 	}
 	must(admin.NodeV1().RuntimeClasses().Create(t.Context(), &nodev1.RuntimeClass{
-		ObjectMeta: metav1.ObjectMeta{Name: "vm"}, Handler: "vm", Overhead: &nodev1.Overhead{PodFixed: parseResources("memory=1Mi")},
+		ObjectMeta: metav1.ObjectMeta{Name: namespace}, Handler: "vm", Overhead: &nodev1.Overhead{PodFixed: parseResources("memory=1Mi")},
 	}, create))
 	addPod := func(node string, spec corev1.PodSpec, labels map[string]string, phase corev1.PodPhase) {
 		t.Helper()
@@ -134,7 +134,7 @@ func TestCheckCapacity(t *testing.T) {
 	fits, small := containers("app", "cpu=760m memory=640Mi"), containers("init", "cpu=1m")
 	sidecar := containers("sidecar", "cpu=1m")
 	sidecar[0].RestartPolicy = new(corev1.ContainerRestartPolicyAlways)
-	dataPlane := renderWorkloads(t, hyperkube, ".")["portolan-dataplane"]
+	dataPlane := renderWorkloads(t, ".")["portolan-dataplane"]
 	var want []plugin.FullNode
 	for _, tt := range []struct {
 		node             string // in alphabetical order
@@ -150,34 +150,35 @@ func TestCheckCapacity(t *testing.T) {
 		{"init-small", 1, 1, corev1.PodSpec{Containers: fits, InitContainers: small}, "", ""},
 		{"many", 1, 509, corev1.PodSpec{Containers: containers("app", "")}, "", "pods"},
 		{"outside", 0, 2, corev1.PodSpec{Containers: fits}, "", ""},
-		{"overhead", 1, 1, corev1.PodSpec{Containers: fits, RuntimeClassName: new("vm")}, "", "memory"},
+		{"overhead", 1, 1, corev1.PodSpec{Containers: fits, RuntimeClassName: &namespace}, "", "memory"},
 		{"rolling", 2, 1, corev1.PodSpec{Containers: fits}, "", ""},
 		{"sidecar", 1, 1, corev1.PodSpec{Containers: fits, InitContainers: sidecar}, "", "cpu"},
 		{"succeeded", 1, 2, corev1.PodSpec{Containers: fits}, corev1.PodSucceeded, ""},
 	} {
+		node := namespace + "-" + tt.node
 		must(admin.CoreV1().Nodes().Create(t.Context(), &corev1.Node{
-			ObjectMeta: metav1.ObjectMeta{Name: tt.node}, Status: corev1.NodeStatus{Allocatable: parseResources("cpu=1 memory=1Gi pods=510")},
+			ObjectMeta: metav1.ObjectMeta{Name: node}, Status: corev1.NodeStatus{Allocatable: parseResources("cpu=1 memory=1Gi pods=510")},
 		}, create))
 		for range tt.dataPlanes {
-			addPod(tt.node, dataPlane, map[string]string{"app.kubernetes.io/name": "portolan-dataplane"}, "")
+			addPod(node, dataPlane, map[string]string{"app.kubernetes.io/name": "portolan-dataplane"}, "")
 		}
 		for range tt.apps {
-			addPod(tt.node, tt.app, nil, tt.phase)
+			addPod(node, tt.app, nil, tt.phase)
 		}
 		if tt.lacks != "" {
-			want = append(want, plugin.FullNode{Name: tt.node, Lacks: strings.Fields(tt.lacks)})
+			want = append(want, plugin.FullNode{Name: node, Lacks: strings.Fields(tt.lacks)})
 		}
 	}
-	got, err := connectPlugin(t, server, hyperkube, "").FullNodes(t.Context())
+	got, err := connectPlugin(t, server, namespace, "").FullNodes(t.Context())
 	if diff := cmp.Diff(want, got); err != nil || diff != "" {
 		t.Errorf("%v, -want +got:\n%s", err, diff)
 	}
 
-	restricted := connectPlugin(t, server, hyperkube, "--as=viewer")
+	restricted := connectPlugin(t, server, namespace, "--as="+namespace)
 	if _, err := restricted.FullNodes(t.Context()); err == nil || !strings.Contains(err.Error(), "pods is forbidden") {
 		t.Errorf("without permission for pods: %v", err)
 	}
-	kubectl(t, server, hyperkube, "kubectl create clusterrole viewer --verb=list --resource=pods && kubectl create clusterrolebinding viewer --clusterrole=viewer --user=viewer")
+	kubectl(t, server, fmt.Sprintf("kubectl create clusterrole %s --verb=list --resource=pods; kubectl create clusterrolebinding %[1]s --clusterrole=%[1]s --user=%[1]s", namespace))
 	if got, err := restricted.FullNodes(t.Context()); got != nil || err == nil || !strings.Contains(err.Error(), "is forbidden") {
 		t.Errorf("without permission for nodes: %v, %v", got, err)
 	}

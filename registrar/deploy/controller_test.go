@@ -17,17 +17,13 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/kube/nodefailure"
 	registrykubernetes "github.com/portolan-mesh/portolan/registrar/internal/mesh/registry/kubernetes"
 	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
-	"github.com/portolan-mesh/portolan/scripts/harness/programtest"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 // With the manifests' permissions, the controller removes the ServiceEndpoints of an unreachable node once most
 // kubelets report. If only the node's kubelet has failed, its registrar writes them again and they stay. Other nodes
 // are not affected. Leases of deleted Nodes do not count.
-func TestUnreachableNodes(t *testing.T) {
-	t.Parallel()
-	server := apiservertest.Start(t)
-	applyManifests(t, server, programtest.Binary(t, "HYPERKUBE", "hyperkube"), ".")
+func checkUnreachableNodes(t *testing.T, server *apiservertest.Server) {
 	admin := clientgo.NewForConfigOrDie(server.Admin())
 	if _, err := admin.CoreV1().Namespaces().Create(t.Context(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop"}}, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
@@ -111,7 +107,7 @@ func (l logLines) Write(line []byte) (int, error) {
 // If the node that runs both signer, controller or federation pods fails, replacements start soon.
 func TestBothOnFailedNode(t *testing.T) {
 	t.Parallel()
-	pods := renderWorkloads(t, programtest.Binary(t, "HYPERKUBE", "hyperkube"), writeOverlay(t, "federation"))
+	pods := renderWorkloads(t, writeOverlay(t, "federation"))
 	for _, name := range []string{"portolan-signer", "portolan-controller", "portolan-federation"} {
 		for _, taint := range []string{corev1.TaintNodeNotReady, corev1.TaintNodeUnreachable} {
 			if !slices.ContainsFunc(pods[name].Tolerations, func(o corev1.Toleration) bool {

@@ -1,44 +1,62 @@
 package deploy_test
 
 import (
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
-	"crypto/x509"
-	"encoding/pem"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
-	certificatesv1 "k8s.io/api/certificates/v1"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
-	typedv1 "k8s.io/client-go/kubernetes/typed/certificates/v1"
-	"k8s.io/client-go/rest"
 	"sigs.k8s.io/yaml"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/app"
 	"github.com/portolan-mesh/portolan/registrar/internal/kube/startuptaint"
 	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
 	"github.com/portolan-mesh/portolan/scripts/harness/page"
-	"github.com/portolan-mesh/portolan/scripts/harness/programtest"
 	"github.com/portolan-mesh/portolan/scripts/harness/repo"
 )
 
 const namespace = "portolan-system"
 
-// A real API server accepts the manifests as they are and with each component, applied by
-// the command in docs/kustomize.md, and each component has its effect.
+// shared is the server of tests that work in their own namespace. They overwrite each other's ClusterRoles, bindings and
+// admission policies, so a test that depends on those, or on the cluster's nodes, needs another server.
+var shared apiservertest.Shared
+
+func TestMain(m *testing.M) {
+	if len(os.Args) > 1 && os.Args[1] == asRegistrar {
+		os.Exit(app.Main(os.Args[2:], os.Stdout, os.Stderr))
+	}
+	defer shared.Close()
+	m.Run()
+}
+
+// The command in docs/kustomize.md installs the unmodified manifests, whose permissions and admission policies then work.
+func TestInstallation(t *testing.T) {
+	t.Parallel()
+	server := apiservertest.Start(t)
+	createInvalidNamespaces(t, server)
+	createInvalidDeployment(t, server)
+	applyManifests(t, server, ".")
+	for name, check := range map[string]func(*testing.T, *apiservertest.Server){
+		"access policy": checkAccessPolicy, "key policy": checkKeyPolicy,
+		"certificate requests": checkCertificateRequests, "unreachable nodes": checkUnreachableNodes,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			check(t, server)
+		})
+	}
+}
+
+// A real API server accepts the manifests as they are and with each component, and each component has its effect.
 func TestApply(t *testing.T) {
 	t.Parallel()
-	hyperkube := programtest.Binary(t, "HYPERKUBE", "hyperkube")
 	for _, tt := range []struct {
 		component string // empty: the base manifests
 		args      []string
@@ -51,12 +69,12 @@ func TestApply(t *testing.T) {
 	} {
 		t.Run("component "+tt.component, func(t *testing.T) {
 			t.Parallel()
-			server := apiservertest.Start(t)
-			dir := "."
+			server, dir := shared.Server(t), "."
 			if tt.component != "" {
 				dir = writeOverlay(t, tt.component)
 			}
-			applyManifests(t, server, hyperkube, dir)
+			namespace := server.UniqueName("mesh")
+			applied := applyInNamespace(t, server, dir, namespace)
 			admin, err := kubernetes.NewForConfig(server.Admin())
 			if err != nil {
 				t.Fatal(err)
@@ -66,7 +84,7 @@ func TestApply(t *testing.T) {
 				t.Fatal(err)
 			}
 			wantRegistrar(t, ds, tt.args, tt.mounts)
-			wantRestarts(t, server, hyperkube)
+			wantRestarts(t, server, namespace)
 			if tt.signer {
 				wantRollableSigner(t, admin, ds)
 			}
@@ -76,11 +94,8 @@ func TestApply(t *testing.T) {
 			case (err == nil) != tt.signer:
 				t.Errorf("portolan-signer exists: %v, want %v", err == nil, tt.signer)
 			}
-			switch _, err := admin.RbacV1().ClusterRoles().Get(t.Context(), "portolan-signer", metav1.GetOptions{}); {
-			case err != nil && !apierrors.IsNotFound(err):
-				t.Fatal(err)
-			case (err == nil) != tt.signer:
-				t.Errorf("the signer's ClusterRole exists: %v, want %v", err == nil, tt.signer)
+			if got := strings.Contains(applied, "clusterrole.rbac.authorization.k8s.io/portolan-signer "); got != tt.signer {
+				t.Errorf("the signer's ClusterRole was applied: %v, want %v", got, tt.signer)
 			}
 		})
 	}
@@ -90,10 +105,9 @@ func TestApply(t *testing.T) {
 // their operators does not know all of these kinds, so the test only reads the manifests.
 func TestMonitoring(t *testing.T) {
 	t.Parallel()
-	hyperkube := programtest.Binary(t, "HYPERKUBE", "hyperkube")
 	var all strings.Builder
 	for _, component := range []string{"pod-monitor", "monitoring"} {
-		all.WriteString(renderManifests(t, hyperkube, writeOverlay(t, component)))
+		all.WriteString(renderManifests(t, writeOverlay(t, component)))
 	}
 	for _, want := range []string{
 		"\nkind: PodMonitor\nmetadata:\n  labels:\n    app.kubernetes.io/part-of: portolan\n  name: portolan\n  namespace: portolan-system\n",
@@ -112,7 +126,6 @@ func TestMonitoring(t *testing.T) {
 // them to Grafana's namespace.
 func TestGrafanaFindsDashboards(t *testing.T) {
 	t.Parallel()
-	hyperkube := programtest.Binary(t, "HYPERKUBE", "hyperkube")
 	var values struct {
 		Sidecar struct {
 			Dashboards struct {
@@ -134,7 +147,7 @@ func TestGrafanaFindsDashboards(t *testing.T) {
 	patch, _, _ = strings.Cut(patch, "```")
 	addText(t, dir, "patches:\n"+patch)
 	want := "\n    " + sidecar.Label + ": \"1\"\n  name: portolan-dashboards\n  namespace: grafana\n"
-	if !strings.Contains(renderManifests(t, hyperkube, dir), want) {
+	if !strings.Contains(renderManifests(t, dir), want) {
 		t.Errorf("the patched manifests lack %q", want)
 	}
 }
@@ -152,8 +165,7 @@ func readText(t *testing.T, file string) string {
 // block every rollout.
 func TestNodes(t *testing.T) {
 	t.Parallel()
-	hyperkube := programtest.Binary(t, "HYPERKUBE", "hyperkube")
-	text := renderManifests(t, hyperkube, writeOverlay(t, "federation"))
+	text := renderManifests(t, writeOverlay(t, "federation"))
 	workloads := 0
 	for object := range strings.SplitSeq(text, "\n---\n") {
 		if !strings.Contains(object, "\nkind: DaemonSet\n") && !strings.Contains(object, "\nkind: Deployment\n") {
@@ -185,10 +197,9 @@ func TestNodes(t *testing.T) {
 // binding's subject only if the subject and the account name the same namespace.
 func TestOtherNamespace(t *testing.T) {
 	t.Parallel()
-	hyperkube := programtest.Binary(t, "HYPERKUBE", "hyperkube")
 	dir := writeOverlay(t, "federation", "birth-taint", "openshift", "issuer")
 	addText(t, dir, "namespace: mesh\n")
-	text := renderManifests(t, hyperkube, dir)
+	text := renderManifests(t, dir)
 	for object := range strings.SplitSeq(text, "\n---\n") {
 		if strings.Contains(object, "\n  namespace: "+namespace) {
 			t.Errorf("it is for the namespace %s:\n%s", namespace, object)
@@ -199,91 +210,9 @@ func TestOtherNamespace(t *testing.T) {
 // Without metrics the registrar neither serves the port nor reserves it on the node.
 func TestNoMetrics(t *testing.T) {
 	t.Parallel()
-	hyperkube := programtest.Binary(t, "HYPERKUBE", "hyperkube")
-	text := renderManifests(t, hyperkube, writeOverlay(t, "no-metrics"))
+	text := renderManifests(t, writeOverlay(t, "no-metrics"))
 	if !strings.Contains(text, "\n  metricsAddress: \"off\"\n") || strings.Contains(text, "15073") || strings.Contains(text, "prometheus.io") {
 		t.Errorf("the manifests are\n%s", text)
-	}
-}
-
-// A registrar may create certificate requests for the mesh's signer only, and may delete only its own node's requests.
-// Other users are not restricted.
-func TestCertificateRequests(t *testing.T) {
-	t.Parallel()
-	hyperkube := programtest.Binary(t, "HYPERKUBE", "hyperkube")
-	server := apiservertest.Start(t)
-	applyManifests(t, server, hyperkube, ".")
-	admin := server.Admin()
-	as := func(config *rest.Config) typedv1.CertificateSigningRequestInterface {
-		t.Helper()
-		client, err := kubernetes.NewForConfig(config)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return client.CertificatesV1().CertificateSigningRequests()
-	}
-	registrar1 := as(server.PodAccount(t, namespace, "portolan-registrar", "n1"))
-	registrar2 := as(server.PodAccount(t, namespace, "portolan-registrar", "n2"))
-	unbound := as(server.User(rest.ImpersonationConfig{
-		UserName: "system:serviceaccount:" + namespace + ":portolan-registrar", Groups: []string{"system:serviceaccounts", "system:authenticated"},
-	}))
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	create := func(client typedv1.CertificateSigningRequestInterface, signer string) (string, error) {
-		created, err := client.Create(t.Context(), &certificatesv1.CertificateSigningRequest{
-			ObjectMeta: metav1.ObjectMeta{GenerateName: "test-"},
-			Spec: certificatesv1.CertificateSigningRequestSpec{
-				Request: pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der}), SignerName: signer,
-				Usages: []certificatesv1.KeyUsage{certificatesv1.UsageClientAuth},
-			},
-		}, metav1.CreateOptions{})
-		return created.GetName(), err
-	}
-	const ours, kubelet = "portolan.aether.io/workload", certificatesv1.KubeAPIServerClientSignerName
-	// The API server enforces new policies and roles after a moment.
-	deadline := time.Now().Add(time.Minute)
-	for {
-		if _, err := create(registrar1, kubelet); apierrors.IsForbidden(err) && strings.Contains(err.Error(), "for the signer "+ours+" only") {
-			break
-		}
-		if time.Now().After(deadline) {
-			t.Fatal("the policy does not work")
-		}
-		time.Sleep(50 * time.Millisecond)
-	}
-	created := func(client typedv1.CertificateSigningRequestInterface, signer string) string {
-		t.Helper()
-		name, err := create(client, signer)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return name
-	}
-	other := as(admin)
-	for _, tt := range []struct {
-		name    string
-		client  typedv1.CertificateSigningRequestInterface
-		request string
-		allowed bool
-	}{
-		{"a registrar deletes its own request", registrar1, created(registrar1, ours), true},
-		{"a registrar deletes another node's request", registrar1, created(registrar2, ours), false},
-		{"a registrar deletes an administrator's request to the mesh's signer", registrar1, created(other, ours), false},
-		{"a registrar deletes a kubelet's request", registrar1, created(other, kubelet), false},
-		{"a token without a node deletes a registrar's request", unbound, created(registrar1, ours), false},
-		{"an administrator deletes a registrar's request", other, created(registrar1, ours), true},
-		{"an administrator deletes a kubelet's request", other, created(other, kubelet), true},
-	} {
-		err := tt.client.Delete(t.Context(), tt.request, metav1.DeleteOptions{})
-		if tt.allowed && err != nil || !tt.allowed && !apierrors.IsForbidden(err) {
-			t.Errorf("%s: %v", tt.name, err)
-		}
 	}
 }
 
@@ -316,7 +245,7 @@ func wantRegistrar(t *testing.T, ds *appsv1.DaemonSet, args, mounts []string) {
 // common flags from the same settings.
 func wantRollableSigner(t *testing.T, admin kubernetes.Interface, registrar *appsv1.DaemonSet) {
 	t.Helper()
-	d, err := admin.AppsV1().Deployments(namespace).Get(t.Context(), "portolan-signer", metav1.GetOptions{})
+	d, err := admin.AppsV1().Deployments(registrar.Namespace).Get(t.Context(), "portolan-signer", metav1.GetOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -376,43 +305,9 @@ func writeOverlay(t *testing.T, components ...string) string {
 	return dir
 }
 
-// renderManifests returns the rendered manifests of a kustomize directory.
-func renderManifests(t *testing.T, hyperkube, dir string) string {
-	t.Helper()
-	out, err := exec.CommandContext(t.Context(), hyperkube, "kubectl", "kustomize", dir).CombinedOutput()
-	if err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
-	return string(out)
-}
-
-func applyManifests(t *testing.T, server *apiservertest.Server, hyperkube, dir string) {
-	t.Helper()
-	kubectl(t, server, hyperkube, `kubectl apply --server-side -k "`+dir+`"`)
-}
-
-// kubectl runs a shell command line as the server's administrator and returns its output.
-func kubectl(t *testing.T, server *apiservertest.Server, hyperkube, command string) string {
-	t.Helper()
-	admin := server.Admin()
-	dir := t.TempDir()
-	ca := filepath.Join(dir, "ca.pem")
-	if err := os.WriteFile(ca, admin.CAData, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	cmd := exec.CommandContext(t.Context(), "bash", "-c", `kubectl() { "$0" kubectl "$@" "${flags[@]}"; }; flags=("$@"); `+command,
-		hyperkube, "--kubeconfig="+os.DevNull, "--cache-dir="+filepath.Join(dir, "cache"),
-		"--server="+admin.Host, "--token="+admin.BearerToken, "--certificate-authority="+ca)
-	out, err := cmd.CombinedOutput()
-	if err != nil {
-		t.Fatalf("%s: %v\n%s", command, err, out)
-	}
-	return string(out)
-}
-
 // wantRestarts checks the restart commands in the docs. Each must match the registrars, and none may name an object
 // that is not installed.
-func wantRestarts(t *testing.T, server *apiservertest.Server, hyperkube string) {
+func wantRestarts(t *testing.T, server *apiservertest.Server, installedIn string) {
 	t.Helper()
 	for _, name := range []string{"kustomize.md", "upgrade.md"} {
 		script, err := page.Script(filepath.Join(repo.Path("docs"), name), "")
@@ -423,7 +318,8 @@ func wantRestarts(t *testing.T, server *apiservertest.Server, hyperkube string) 
 		for line := range strings.Lines(strings.ReplaceAll(script, "\\\n", "")) {
 			if strings.Contains(line, " rollout restart ") && !strings.Contains(line, `-n "$ns"`) { // that command restarts applications
 				found = true
-				if out := kubectl(t, server, hyperkube, strings.Replace(line, " rollout restart ", " get -o name ", 1)); !strings.Contains(out, "daemonset.apps/portolan-registrar\n") {
+				list := strings.NewReplacer(" rollout restart ", " get -o name ", namespace, installedIn).Replace(line)
+				if out := kubectl(t, server, list); !strings.Contains(out, "daemonset.apps/portolan-registrar\n") {
 					t.Errorf("%s: %s does not restart the registrars:\n%s", name, line, out)
 				}
 			}

@@ -24,7 +24,6 @@ import (
 	federationv1alpha1 "github.com/portolan-mesh/portolan/api/federation/v1alpha1"
 	"github.com/portolan-mesh/portolan/api/peer/v1alpha1"
 	"github.com/portolan-mesh/portolan/api/port"
-	"github.com/portolan-mesh/portolan/registrar/internal/app"
 	"github.com/portolan-mesh/portolan/registrar/internal/federation"
 	federationkubernetes "github.com/portolan-mesh/portolan/registrar/internal/federation/kubernetes"
 	"github.com/portolan-mesh/portolan/registrar/internal/federation/session"
@@ -40,13 +39,6 @@ const asRegistrar = "as-registrar"
 // sessionName is the hostname by which the other mesh verifies the cluster's session certificate.
 const sessionName = "federation.cluster.example"
 
-func TestMain(m *testing.M) {
-	if len(os.Args) > 1 && os.Args[1] == asRegistrar {
-		os.Exit(app.Main(os.Args[2:], os.Stdout, os.Stderr))
-	}
-	os.Exit(m.Run())
-}
-
 // federatedCluster is a cluster with the federation component. No node runs, so the test acts as the registrar.
 type federatedCluster struct {
 	*apiservertest.Server
@@ -59,12 +51,12 @@ type federatedCluster struct {
 	node1 *rest.Config
 }
 
-func newFederatedCluster(t *testing.T) *federatedCluster {
+func newFederatedCluster(t *testing.T, server *apiservertest.Server) *federatedCluster {
 	t.Helper()
-	c := &federatedCluster{Server: apiservertest.Start(t), logs: t.TempDir(), peerRoots: t.TempDir()}
+	c := &federatedCluster{Server: server, logs: t.TempDir(), peerRoots: t.TempDir()}
 	dir := writeOverlay(t, "federation")
 	addSettings(t, dir, "ingress=203.0.113.10:15443")
-	applyManifests(t, c.Server, programtest.Binary(t, "HYPERKUBE", "hyperkube"), dir)
+	applyManifests(t, c.Server, dir)
 	c.admin, c.objects = clientgo.NewForConfigOrDie(c.Admin()), dynamic.NewForConfigOrDie(c.Admin())
 	c.node1 = c.PodAccount(t, namespace, "portolan-registrar", "node1")
 	return c
@@ -253,7 +245,7 @@ func (c *federatedCluster) startImporter(t *testing.T, dir string) *recorder {
 // permissions. The mesh connects to the standby process, and when the active process is killed, nothing is rewritten.
 func TestFederation(t *testing.T) {
 	t.Parallel()
-	c := newFederatedCluster(t)
+	c := newFederatedCluster(t, apiservertest.Start(t))
 	c.startCommand(t, "signer", "portolan-signer", "signer", "--http-address="+programtest.FreeAddress(t, 15072).String()+":15072",
 		"--federation-ingress=203.0.113.10:15443", "--federation-session-names="+sessionName)
 	roots := c.awaitRoots(t)

@@ -15,6 +15,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/portolan-mesh/portolan/api/peer/v1alpha1"
+	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
 	"github.com/portolan-mesh/portolan/scripts/harness/programtest"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 	"github.com/portolan-mesh/portolan/testdata"
@@ -38,7 +39,7 @@ func (c *federatedCluster) applyPeer(t *testing.T, fields string, dryRun ...stri
 // object is created and when the value replaces a valid one.
 func TestPeerEmptyValues(t *testing.T) {
 	t.Parallel()
-	c := newFederatedCluster(t)
+	c := newFederatedCluster(t, shared.Server(t)) // no other test uses the default namespace of the mesh there
 	wait.For(t, func() string {
 		return describeMismatch("applying a valid peer", fmt.Sprint(c.applyPeer(t, `session: {address: "gw.example:1", identity: a.example, context: a}, domains: [b.example],
 			addresses: [gw.example], exportNamespaces: [shop], cleartext: true, exports: [{service: a.b, ports: [80], ingress: ["gw.example:1"]}]`)), "<nil>")
@@ -90,7 +91,7 @@ func TestPeerEmptyValues(t *testing.T) {
 // withdrawn, and the peer's other export stays.
 func TestStoredPeerWithEmptyPorts(t *testing.T) {
 	t.Parallel()
-	c := newFederatedCluster(t)
+	c := newFederatedCluster(t, apiservertest.Start(t))
 	released, err := fs.ReadFile(testdata.Releases, "releases/2/crd-federationpeers.yaml")
 	if err != nil {
 		t.Fatal(err)
@@ -101,13 +102,12 @@ func TestStoredPeerWithEmptyPorts(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	hyperkube := programtest.Binary(t, "HYPERKUBE", "hyperkube")
 	const fields = "session: {}, exports: [{service: payments.shop, ports: []}, {service: stock.shop}]"
-	kubectl(t, c.Server, hyperkube, `kubectl apply --server-side -f "`+releasedPath+`"`)
+	kubectl(t, c.Server, `kubectl apply --server-side -f "`+releasedPath+`"`)
 	wait.For(t, func() string {
 		return describeMismatch("applying with the released CRD", fmt.Sprint(c.applyPeer(t, fields)), "<nil>")
 	})
-	kubectl(t, c.Server, hyperkube, "kubectl apply --server-side -f components/federation/crd/federation.aether.io_federationpeers.yaml")
+	kubectl(t, c.Server, "kubectl apply --server-side -f components/federation/crd/federation.aether.io_federationpeers.yaml")
 	wait.For(t, func() string {
 		return describeMismatch("the current CRD is in force", apierrors.IsInvalid(c.applyPeer(t, "domains: []", metav1.DryRunAll)), true)
 	})

@@ -2,8 +2,8 @@ package deploy_test
 
 import (
 	"os"
-	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -16,27 +16,32 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/app"
 	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
 	"github.com/portolan-mesh/portolan/scripts/harness/page"
-	"github.com/portolan-mesh/portolan/scripts/harness/programtest"
 	"github.com/portolan-mesh/portolan/scripts/harness/repo"
 )
 
-// helmUser runs shell commands with helm and kubectl against its own API server. No controllers run there.
+// helmUser runs shell commands with helm and kubectl against an API server. No controllers run there.
 type helmUser struct {
-	server *apiservertest.Server
-	dir    string
-	env    []string
+	server    *apiservertest.Server
+	namespace string // the default of both commands
+	dir       string
+	env       []string
 }
 
+// newHelmUser starts a server, because a release owns CRDs and other cluster-scoped objects.
 func newHelmUser(t *testing.T) helmUser {
 	t.Helper()
-	server := apiservertest.Start(t)
-	return helmUser{server, t.TempDir(), append(newHelmEnv(t, apiservertest.WriteKubeconfig(t, server.Admin(), "")),
-		"HYPERKUBE="+programtest.Binary(t, "HYPERKUBE", "hyperkube"), "ROOT="+repo.Path("."), "CHART="+repo.Path("registrar/deploy/chart"))}
+	return connectHelmUser(t, apiservertest.Start(t), "")
+}
+
+func connectHelmUser(t *testing.T, server *apiservertest.Server, namespace string) helmUser {
+	t.Helper()
+	return helmUser{server, namespace, t.TempDir(), append(newHelmEnv(t, apiservertest.WriteKubeconfig(t, server.Admin(), namespace)),
+		"ROOT="+repo.Path("."), "CHART="+repo.Path("registrar/deploy/chart"))}
 }
 
 func (u helmUser) try(t *testing.T, script string) (string, error) {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), "bash", "-euo", "pipefail", "-c", `kubectl() { "$HYPERKUBE" kubectl "$@"; }; `+script)
+	cmd := newShell(t, script)
 	cmd.Dir, cmd.Env = u.dir, u.env
 	out, err := cmd.CombinedOutput()
 	return string(out), err
@@ -180,42 +185,54 @@ func parseSpecs(t *testing.T, text string) []unstructured.Unstructured {
 	return list.Items
 }
 
+// applyPreDeleteHook applies the hook and the DaemonSets from helm template in a new namespace. It returns the flags with which
+// pre-delete has the hook's permissions there.
+func applyPreDeleteHook(t *testing.T) (u helmUser, flags []string) {
+	t.Helper()
+	server := shared.Server(t)
+	u = connectHelmUser(t, server, server.UniqueName("mesh"))
+	u.run(t, "kubectl create namespace "+u.namespace+`
+		helm template "$CHART" -s templates/pre-delete.yaml -s templates/registrar.yaml -s templates/dataplane.yaml |
+			kubectl apply --server-side -f -`)
+	account := server.PodAccount(t, u.namespace, "portolan-pre-delete", "node1")
+	return u, []string{"--namespace=" + u.namespace, "--kubeconfig=" + apiservertest.WriteKubeconfig(t, account, "")}
+}
+
 // With the hook's permissions, pre-delete deletes both DaemonSets, but only if Helm has installed both and has created the
 // Job. It names the nodes whose pods do not terminate, and succeeds when it runs again after they have.
 func TestPreDelete(t *testing.T) {
 	t.Parallel()
-	u := newHelmUser(t)
-	u.run(t, `kubectl create namespace portolan-system
-		helm -n portolan-system template "$CHART" -s templates/pre-delete.yaml -s templates/registrar.yaml -s templates/dataplane.yaml |
-			kubectl apply --server-side -f -`)
+	u, flags := applyPreDeleteHook(t)
 	admin := kubernetes.NewForConfigOrDie(u.server.Admin())
-	if _, err := admin.CoreV1().Pods(namespace).Create(t.Context(), &corev1.Pod{
+	if _, err := admin.CoreV1().Pods(u.namespace).Create(t.Context(), &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: "stuck", Labels: map[string]string{"app.kubernetes.io/name": "portolan-dataplane"}},
 		Spec:       corev1.PodSpec{NodeName: "down", ServiceAccountName: "portolan-dataplane", Containers: []corev1.Container{{Name: "c", Image: "i"}}},
 	}, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	kubeconfig := "--kubeconfig=" + apiservertest.WriteKubeconfig(t, u.server.PodAccount(t, namespace, "portolan-pre-delete", "node1"), "")
 	var out strings.Builder
-	const finalizers = "kubectl -n portolan-system get daemonsets -o 'jsonpath={.items[*].metadata.finalizers[*]}'"
-	u.run(t, "kubectl -n portolan-system annotate daemonset portolan-registrar meta.helm.sh/release-name=portolan")
-	if status := app.Main([]string{"pre-delete", kubeconfig}, &out, &out); status != 0 || u.run(t, finalizers) != "" {
+	runPreDelete := func(args ...string) int {
+		return app.Main(slices.Concat([]string{"pre-delete"}, flags, args), &out, &out)
+	}
+	const finalizers = "kubectl get daemonsets -o 'jsonpath={.items[*].metadata.finalizers[*]}'"
+	u.run(t, "kubectl annotate daemonset portolan-registrar meta.helm.sh/release-name=portolan")
+	if status := runPreDelete(); status != 0 || u.run(t, finalizers) != "" {
 		t.Fatalf("exit status %d, or DaemonSets were deleted that Helm had not installed:\n%s", status, &out)
 	}
-	u.run(t, "kubectl -n portolan-system annotate daemonset portolan-dataplane meta.helm.sh/release-name=portolan")
-	templateArgs := strings.Fields(u.run(t, "kubectl -n portolan-system get job portolan-pre-delete -o 'jsonpath={..containers[0].args[*]}'"))
-	if status := app.Main(append([]string{"pre-delete", kubeconfig, "--timeout=5s"}, templateArgs...), &out, &out); status != 0 || u.run(t, finalizers) != "" {
+	u.run(t, "kubectl annotate daemonset portolan-dataplane meta.helm.sh/release-name=portolan")
+	templateArgs := strings.Fields(u.run(t, "kubectl get job portolan-pre-delete -o 'jsonpath={..containers[0].args[*]}'"))
+	if status := runPreDelete(append(templateArgs, "--timeout=5s")...); status != 0 || u.run(t, finalizers) != "" {
 		t.Fatalf("exit status %d, or the Job from helm template deleted DaemonSets:\n%s", status, &out)
 	}
-	status := app.Main([]string{"pre-delete", kubeconfig, "--timeout=5s"}, &out, &out)
+	status := runPreDelete("--timeout=5s")
 	if status != 1 || !strings.Contains(out.String(), "have not terminated on down\n") || !strings.Contains(out.String(), "--no-hooks") {
 		t.Errorf("exit status %d:\n%s", status, &out)
 	}
 	if got := u.run(t, finalizers); got != "foregroundDeletion foregroundDeletion" {
 		t.Errorf("the finalizers of the DaemonSets are %q", got)
 	}
-	u.run(t, "kubectl -n portolan-system delete pod stuck --force")
-	if status := app.Main([]string{"pre-delete", kubeconfig}, &out, &out); status != 0 {
+	u.run(t, "kubectl delete pod stuck --force")
+	if status := runPreDelete(); status != 0 {
 		t.Errorf("exit status %d without the pod:\n%s", status, &out)
 	}
 }
@@ -223,12 +240,8 @@ func TestPreDelete(t *testing.T) {
 // The Job from helm template deletes the DaemonSets if Argo CD has created it as a hook of their Application.
 func TestPreDeleteWithArgoCD(t *testing.T) {
 	t.Parallel()
-	u := newHelmUser(t)
-	u.run(t, `kubectl create namespace portolan-system
-		helm -n portolan-system template "$CHART" -s templates/pre-delete.yaml -s templates/registrar.yaml -s templates/dataplane.yaml |
-			kubectl apply --server-side -f -`)
-	args := append(strings.Fields(u.run(t, "kubectl -n portolan-system get job portolan-pre-delete -o 'jsonpath={..containers[0].args[*]}'")),
-		"--kubeconfig="+apiservertest.WriteKubeconfig(t, u.server.PodAccount(t, namespace, "portolan-pre-delete", "node1"), ""))
+	u, flags := applyPreDeleteHook(t)
+	args := append(strings.Fields(u.run(t, "kubectl get job portolan-pre-delete -o 'jsonpath={..containers[0].args[*]}'")), flags...)
 	const track = " argocd.argoproj.io/tracking-id="
 	for _, step := range []struct{ annotate, wantFinalizers string }{
 		{"daemonsets --all" + track + "mesh:apps/DaemonSet:portolan-system/name", ""},
@@ -236,10 +249,10 @@ func TestPreDeleteWithArgoCD(t *testing.T) {
 		{"jobs --all helm.sh/hook-" + track + "mesh:batch/Job:portolan-system/portolan-pre-delete", ""},
 		{"jobs --all helm.sh/hook=pre-delete", "foregroundDeletion foregroundDeletion"},
 	} {
-		u.run(t, "kubectl -n portolan-system annotate --overwrite "+step.annotate)
+		u.run(t, "kubectl annotate --overwrite "+step.annotate)
 		var out strings.Builder
 		status := app.Main(append([]string{"pre-delete"}, args...), &out, &out)
-		if got := u.run(t, "kubectl -n portolan-system get daemonsets -o 'jsonpath={.items[*].metadata.finalizers[*]}'"); status != 0 || got != step.wantFinalizers {
+		if got := u.run(t, "kubectl get daemonsets -o 'jsonpath={.items[*].metadata.finalizers[*]}'"); status != 0 || got != step.wantFinalizers {
 			t.Fatalf("after annotate %s: exit status %d and finalizers %q:\n%s", step.annotate, status, got, &out)
 		}
 	}

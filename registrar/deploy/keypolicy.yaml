@@ -1,5 +1,5 @@
 # Rejects the mesh's keys in places where they have no effect, such as a label that must be an annotation, or an
-# annotation on a Deployment that belongs on its pod template. TestKeyPolicy compares the policy with api/annotation.
+# annotation on a Deployment that belongs on its pod template. keypolicy_test.go compares the policy with api/annotation.
 #
 # Only mistakes that a request adds are rejected, and objects that a controller writes are exempt. An existing workload
 # therefore keeps running and can be updated. The registrars and `kubectl portolan check` report its mistakes.

@@ -14,7 +14,6 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
-	"github.com/portolan-mesh/portolan/scripts/harness/programtest"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
@@ -22,6 +21,13 @@ import (
 type keyPolicy struct {
 	client   dynamic.Interface
 	warnings []string
+}
+
+func newKeyPolicy(server *apiservertest.Server) *keyPolicy {
+	p, config := &keyPolicy{}, server.Admin()
+	config.WarningHandler = p
+	p.client = dynamic.NewForConfigOrDie(config)
+	return p
 }
 
 func (p *keyPolicy) HandleWarningHeader(_ int, _, text string) { p.warnings = append(p.warnings, text) }
@@ -65,20 +71,20 @@ func (p *keyPolicy) apply(t *testing.T, kind, own, template string, dryRun ...st
 	return message
 }
 
+// createInvalidDeployment creates the Deployment that checkKeyPolicy needs from before the policies.
+func createInvalidDeployment(t *testing.T, server *apiservertest.Server) {
+	t.Helper()
+	newKeyPolicy(server).apply(t, "Deployment", "annotations: {endpoint.aether.io/ports: '80'}", "labels: {app: x}")
+}
+
 // The policies reject the same keys as the registrar, and those on a workload instead of its template. They accept keys
 // that a tool has put everywhere, and do not get in the way of a workload that already has a mistake.
-func TestKeyPolicy(t *testing.T) {
-	t.Parallel()
-	server, p := apiservertest.Start(t), &keyPolicy{}
-	config := server.Admin()
-	config.QPS, config.WarningHandler = -1, p
-	p.client = dynamic.NewForConfigOrDie(config)
+func checkKeyPolicy(t *testing.T, server *apiservertest.Server) {
+	p := newKeyPolicy(server)
 	const app, ports, portsLabel = "labels: {app: x}", "annotations: {endpoint.aether.io/ports: '80'}", "labels: {app: x, endpoint.aether.io/ports: '80'}"
 	const services, rule = "{aether.io/services: 'true'}", "annotations: {allow.inbound.aether.io/db: '*=none'}"
 	const owned = "ownerReferences: [{apiVersion: example.org/v1, kind: Owner, name: x, uid: x}]"
-	p.apply(t, "Deployment", ports, app)
-	hyperkube := programtest.Binary(t, "HYPERKUBE", "hyperkube")
-	kubectl(t, server, hyperkube, "kubectl create serviceaccount default && kubectl apply -f keypolicy.yaml")
+	kubectl(t, server, "kubectl create serviceaccount default")
 	wait.Until(t, "the policies are in force", func() bool {
 		return p.apply(t, "Pod", portsLabel, "", metav1.DryRunAll) != "" && p.apply(t, "Service", ports, "", metav1.DryRunAll) != ""
 	})

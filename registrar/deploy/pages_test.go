@@ -12,7 +12,6 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 	"sigs.k8s.io/yaml"
 
-	"github.com/portolan-mesh/portolan/scripts/harness/programtest"
 	"github.com/portolan-mesh/portolan/scripts/harness/repo"
 )
 
@@ -21,8 +20,7 @@ import (
 // can replace a whole map.
 func TestPatchesOfPages(t *testing.T) {
 	t.Parallel()
-	hyperkube := programtest.Binary(t, "HYPERKUBE", "hyperkube")
-	stock := renderWorkloads(t, hyperkube, ".")
+	stock := renderWorkloads(t, ".")
 	for _, name := range []string{"kustomize.md"} {
 		page, err := os.ReadFile(filepath.Join(repo.Path("docs"), name))
 		if err != nil {
@@ -36,7 +34,7 @@ func TestPatchesOfPages(t *testing.T) {
 			patches, _, _ := strings.Cut(block, "\n```\n")
 			dir := writeOverlay(t)
 			addText(t, dir, "patches:\n"+patches+"\n")
-			patched := renderWorkloads(t, hyperkube, dir)
+			patched := renderWorkloads(t, dir)
 			if equality.Semantic.DeepEqual(stock, patched) {
 				t.Errorf("%s: this patch changes nothing:\n%s", name, patches)
 			}
@@ -55,10 +53,10 @@ func TestPatchesOfPages(t *testing.T) {
 }
 
 // renderWorkloads returns the pods of the DaemonSets and Deployments that kubectl renders, by name.
-func renderWorkloads(t *testing.T, hyperkube, dir string) map[string]corev1.PodSpec {
+func renderWorkloads(t *testing.T, dir string) map[string]corev1.PodSpec {
 	t.Helper()
 	pods := map[string]corev1.PodSpec{}
-	for object := range strings.SplitSeq(renderManifests(t, hyperkube, dir), "\n---\n") {
+	for object := range strings.SplitSeq(renderManifests(t, dir), "\n---\n") {
 		if !strings.Contains(object, "\nkind: DaemonSet\n") && !strings.Contains(object, "\nkind: Deployment\n") {
 			continue
 		}

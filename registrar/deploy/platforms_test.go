@@ -16,7 +16,6 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/installer"
 	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
-	"github.com/portolan-mesh/portolan/scripts/harness/programtest"
 )
 
 // runtimePaths are the paths of a node's container runtime.
@@ -26,8 +25,7 @@ type runtimePaths struct{ conf, bin, socket, netns string }
 // component does the same with a user's settings. A real API server accepts each result.
 func TestRuntimePaths(t *testing.T) {
 	t.Parallel()
-	hyperkube := programtest.Binary(t, "HYPERKUBE", "hyperkube")
-	server := apiservertest.Start(t)
+	server := shared.Server(t)
 	admin, err := kubernetes.NewForConfig(server.Admin())
 	if err != nil {
 		t.Fatal(err)
@@ -52,14 +50,15 @@ func TestRuntimePaths(t *testing.T) {
 		{"openshift crio", "runtimeNetnsDir=/a/netns", runtimePaths{"/etc/kubernetes/cni/net.d", "/var/lib/cni/bin", "/run/crio/crio.sock", "/a/netns"}},
 	} {
 		t.Run("component "+tt.component, func(t *testing.T) {
-			dir := "."
+			t.Parallel()
+			dir, namespace := ".", server.UniqueName("mesh")
 			if tt.component != "" {
 				dir = writeOverlay(t, strings.Fields(tt.component)...)
 			}
 			if tt.settings != "" {
 				addSettings(t, dir, tt.settings)
 			}
-			applyManifests(t, server, hyperkube, dir)
+			applyInNamespace(t, server, dir, namespace)
 			settings, err := admin.CoreV1().ConfigMaps(namespace).Get(t.Context(), "portolan", metav1.GetOptions{})
 			if err != nil {
 				t.Fatal(err)
@@ -67,6 +66,9 @@ func TestRuntimePaths(t *testing.T) {
 			sets, err := admin.AppsV1().DaemonSets(namespace).List(t.Context(), metav1.ListOptions{})
 			if err != nil {
 				t.Fatal(err)
+			}
+			if len(sets.Items) != 2 {
+				t.Errorf("%d DaemonSets, want 2", len(sets.Items))
 			}
 			for _, ds := range sets.Items {
 				wantRuntimePaths(t, ds, settings.Data, tt.want)
@@ -86,9 +88,9 @@ func TestRuntimePaths(t *testing.T) {
 // On OpenShift, each account of the mesh may use the constraints that its pods need.
 func TestConstraints(t *testing.T) {
 	t.Parallel()
-	hyperkube := programtest.Binary(t, "HYPERKUBE", "hyperkube")
-	server := apiservertest.Start(t)
-	applyManifests(t, server, hyperkube, writeOverlay(t, "openshift"))
+	server := shared.Server(t)
+	namespace := server.UniqueName("mesh")
+	applyInNamespace(t, server, writeOverlay(t, "openshift"), namespace)
 	admin, err := kubernetes.NewForConfig(server.Admin())
 	if err != nil {
 		t.Fatal(err)
@@ -190,7 +192,6 @@ func addText(t *testing.T, dir, text string) {
 // With the gke component, the mesh's pods are admitted in clusters where critical pods need a quota.
 func TestCriticalPods(t *testing.T) {
 	t.Parallel()
-	hyperkube := programtest.Binary(t, "HYPERKUBE", "hyperkube")
 	config := filepath.Join(t.TempDir(), "admission.yaml")
 	err := os.WriteFile(config, []byte(`
 apiVersion: apiserver.config.k8s.io/v1
@@ -222,13 +223,13 @@ plugins:
 		return err
 	}
 	priorities := []string{"system-node-critical", "system-cluster-critical"}
-	applyManifests(t, server, hyperkube, ".")
+	applyManifests(t, server, ".")
 	for _, priority := range priorities {
 		if err := create(priority); err == nil || !strings.Contains(err.Error(), "insufficient quota") {
 			t.Errorf("%s without the component: %v", priority, err)
 		}
 	}
-	applyManifests(t, server, hyperkube, writeOverlay(t, "gke"))
+	applyManifests(t, server, writeOverlay(t, "gke"))
 	quota, err := admin.CoreV1().ResourceQuotas(namespace).Get(t.Context(), "portolan-critical-pods", metav1.GetOptions{})
 	if err != nil {
 		t.Fatal(err)

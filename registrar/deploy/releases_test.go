@@ -17,6 +17,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/portolan-mesh/portolan/api/peer/v1alpha1"
+	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 	"github.com/portolan-mesh/portolan/testdata"
 )
@@ -33,7 +34,8 @@ func TestStoredObjectsOfReleases(t *testing.T) {
 	for _, file := range files {
 		release := path.Dir(path.Dir(file))
 		t.Run(path.Base(release), func(t *testing.T) {
-			c := newFederatedCluster(t)
+			t.Parallel()
+			c := newFederatedCluster(t, apiservertest.Start(t))
 			c.restoreObjects(t, release+"/serviceendpoints.yaml")
 			restored := c.restoreObjects(t, file)
 
