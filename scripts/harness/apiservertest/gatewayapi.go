@@ -38,13 +38,7 @@ func (s *Server) InstallGatewayAPI(tb testing.TB, channel Channel, resources ...
 // names such as "gateways". The default is httproutes, grpcroutes and referencegrants.
 func ReadGatewayCRDs(tb testing.TB, channel Channel, resources ...string) string {
 	tb.Helper()
-	cmd := exec.CommandContext(tb.Context(), "go", "list", "-m", "-f", "{{.Dir}}", "sigs.k8s.io/gateway-api")
-	cmd.Dir, cmd.Stderr = repo.Path("."), os.Stderr
-	out, err := cmd.Output()
-	module := strings.TrimSpace(string(out))
-	if err != nil || module == "" {
-		tb.Fatalf("find the module sigs.k8s.io/gateway-api: %v: run go mod download", err)
-	}
+	module, _ := FindGatewayModule(tb)
 	if len(resources) == 0 {
 		resources = []string{"httproutes", "grpcroutes", "referencegrants"}
 	}
@@ -57,4 +51,17 @@ func ReadGatewayCRDs(tb testing.TB, channel Channel, resources ...string) string
 		crds = append(crds, string(crd))
 	}
 	return strings.Join(crds, "\n---\n")
+}
+
+// FindGatewayModule returns the directory and the version of the Gateway API module that go.mod requires.
+func FindGatewayModule(tb testing.TB) (dir, version string) {
+	tb.Helper()
+	cmd := exec.CommandContext(tb.Context(), "go", "list", "-m", "-f", "{{.Version}} {{.Dir}}", "sigs.k8s.io/gateway-api")
+	cmd.Dir, cmd.Stderr = repo.Path("."), os.Stderr
+	out, err := cmd.Output()
+	version, dir, _ = strings.Cut(strings.TrimSpace(string(out)), " ")
+	if err != nil || dir == "" {
+		tb.Fatalf("find the module sigs.k8s.io/gateway-api: %v: run go mod download", err)
+	}
+	return dir, version
 }

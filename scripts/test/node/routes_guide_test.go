@@ -58,14 +58,6 @@ func TestRoutesGuide(t *testing.T) {
 	}
 }
 
-// The guide installs the release of Gateway API that the tests use.
-func TestRoutesGuideVersion(t *testing.T) {
-	found := regexp.MustCompile(`/download/(v[0-9.]+)/standard-install.yaml`).FindStringSubmatch(readGuide(t))
-	if found == nil || !strings.Contains(apiservertest.ReadGatewayCRDs(t, apiservertest.Standard), "bundle-version: "+found[1]+"\n") {
-		t.Errorf("the page installs %q, which is not the release in go.mod", found)
-	}
-}
-
 func readGuide(t *testing.T) string {
 	t.Helper()
 	text, err := os.ReadFile(repo.Path("docs/routes.md"))

@@ -1,0 +1,85 @@
+package deploy_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/kube/gatewayapi"
+	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
+	"github.com/portolan-mesh/portolan/scripts/harness/page"
+	"github.com/portolan-mesh/portolan/scripts/harness/repo"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
+)
+
+// The commands of docs/routes.md install exactly the CRDs that the mesh reads, from either channel. The experimental CRDs
+// replace the standard CRDs and keep the routes, even after an installation that had Gateway API's policy against that.
+func TestGatewayCRDsOfPage(t *testing.T) {
+	t.Parallel()
+	u := newHelmUser(t)
+	standard, experimental := readCRDScript(t, "### Standard channel"), readCRDScript(t, "### Experimental channel")
+	u.run(t, experimental)
+	wantGatewayCRDs(t, u, apiservertest.Experimental)
+	u.run(t, "kubectl delete crd --all")
+
+	u.run(t, standard)
+	wantGatewayCRDs(t, u, apiservertest.Standard)
+	const route = "{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: %s}, spec: {rules: [{%s}]}}"
+	u.server.Apply(t, fmt.Sprintf(route, "kept", ""))
+	applyRetry := "kubectl create -f - <<< '" + fmt.Sprintf(route, "retry", "retry: {attempts: 2}") + "'"
+	u.wantError(t, applyRetry, `unknown field "spec.rules[0].retry"`)
+
+	u.server.Apply(t, apiservertest.ReadGatewayCRDs(t, apiservertest.Standard, "vap_safeupgrades"))
+	dryRun := strings.Replace(experimental, " apply ", " apply --dry-run=server ", 1)
+	awaitOutput(t, u, dryRun, "experimental CRDs on top of standard channel CRDs")
+	u.run(t, readCRDScript(t, "### If the replacement is refused"))
+	wait.For(t, func() string { // the API server notices the deletion asynchronously
+		out, err := u.try(t, experimental)
+		return describeMismatch(out, err, nil)
+	})
+	wantGatewayCRDs(t, u, apiservertest.Experimental)
+	awaitOutput(t, u, applyRetry, "retry created")
+	u.run(t, "kubectl get httproute kept")
+}
+
+// readCRDScript returns the commands of a section of docs/routes.md. It replaces the URL of the release that go.mod requires with
+// the module's directory, which has the same files.
+func readCRDScript(t *testing.T, heading string) string {
+	t.Helper()
+	script, err := page.Script(repo.Path("docs/routes.md"), heading)
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir, version := apiservertest.FindGatewayModule(t)
+	script = strings.ReplaceAll(script, "https://raw.githubusercontent.com/kubernetes-sigs/gateway-api/"+version+"/", dir+"/")
+	if strings.Contains(script, "://") {
+		t.Fatalf("the page names a file that is not in Gateway API %s, the release in go.mod:\n%s", version, script)
+	}
+	return script
+}
+
+// wantGatewayCRDs checks that the server has only the CRDs that the mesh reads, from this channel.
+func wantGatewayCRDs(t *testing.T, u helmUser, channel apiservertest.Channel) {
+	t.Helper()
+	var want []string
+	for _, resource := range gatewayapi.ListResources() {
+		want = append(want, fmt.Sprintf("%s=%s", resource, channel))
+	}
+	slices.Sort(want)
+	got := u.run(t, `kubectl get crd -o 'jsonpath={range .items[*]}{.spec.names.plural}={.metadata.annotations.gateway\.networking\.k8s\.io/channel} {end}'`)
+	if !slices.Equal(strings.Fields(got), want) {
+		t.Errorf("the CRDs are %s, want %s", got, want)
+	}
+}
+
+// awaitOutput runs a script until it prints want, whether or not it succeeds.
+func awaitOutput(t *testing.T, u helmUser, script, want string) {
+	t.Helper()
+	wait.For(t, func() string {
+		if out, err := u.try(t, script); !strings.Contains(out, want) {
+			return fmt.Sprintf("%s: got %v, want %q in:\n%s", script, err, want, out)
+		}
+		return ""
+	})
+}
