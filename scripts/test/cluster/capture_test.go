@@ -114,7 +114,7 @@ func (c *capture) mark() int {
 			}
 			return len(c.opened)
 		}
-		if s, ok := parseSegment(c.buffer[:n]); ok {
+		if s, ok := parseSegment(unwrapVXLAN(c.buffer[:n])); ok {
 			c.recordSegment(s)
 		}
 	}
@@ -195,6 +195,16 @@ type segment struct {
 	opens   bool
 	ttl     byte
 	payload []byte
+}
+
+// unwrapVXLAN returns the packet that flannel's VXLAN carries in an IPv4 packet. It returns any other packet unchanged.
+func unwrapVXLAN(packet []byte) []byte {
+	const ipHeader, udpHeader, vxlanHeader, ethernetHeader, vxlanPort = 20, 8, 8, 14, 8472
+	const inner = ipHeader + udpHeader + vxlanHeader + ethernetHeader
+	if len(packet) < inner || packet[0] != 4<<4|ipHeader/4 || packet[9] != unix.IPPROTO_UDP || binary.BigEndian.Uint16(packet[ipHeader+2:]) != vxlanPort {
+		return packet
+	}
+	return packet[inner:]
 }
 
 // parseSegment parses an IPv4 packet with a TCP segment, and returns false for any other packet.

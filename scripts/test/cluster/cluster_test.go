@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -75,6 +76,17 @@ func newScenario(t *testing.T, namespaces ...string) *cluster {
 	}
 	c.dumpOnFailure(t)
 	return c
+}
+
+// hasBridgeNetwork reports whether the lab has its default network. Only that network ignores NetworkPolicies, and
+// runs kube-proxy with nftables instead of iptables.
+func (c *cluster) hasBridgeNetwork(t *testing.T) bool {
+	t.Helper()
+	network, err := os.ReadFile(filepath.Join(c.lab.Dir, "network"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return strings.TrimSpace(string(network)) == "bridge"
 }
 
 // dumpOnFailure writes a dump if the test has failed. Call it after registering the cleanups that delete what the dump

@@ -7,12 +7,12 @@
 // status, Envoy's configuration and the events.
 //
 // A test calls t.Parallel if it changes nothing that another test uses. A test that disrupts a node or the mesh,
-// inspects the whole cluster, or needs a fixed call rate does not. In CI, only the tests in the Makefile's E2E_LOAD
-// have the machine to themselves.
+// inspects the whole cluster, or needs a fixed call rate does not. In .ci/run, other steps run at the same time, so
+// list a test that needs an idle machine in the Makefile's E2E_LOAD.
 //
-// The tests named TestNetworkPolicy* need a lab whose LAB_NETWORK enforces NetworkPolicies. Only `make e2e-policies`
-// runs them. TestConformance, TestFlagger and TestTelemetry need programs that only `make conformance`, `make e2e-flagger`
-// and `make e2e-telemetry` build.
+// The tests named TestNetworkPolicy* need a lab whose LAB_NETWORK enforces NetworkPolicies. `make e2e-policies` runs
+// only them, and `make e2e-features` runs them with most other tests. Those tests must therefore pass on both the bridge
+// and the flannel network. The tests in the Makefile's E2E_UPSTREAM need programs that only their own targets build.
 //
 // KEEP=1 leaves the lab running, and uses a lab that already runs, for manual tests:
 //

@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"net"
-	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -41,11 +39,7 @@ const (
 func newPolicyScenario(t *testing.T, namespaces ...string) *cluster {
 	t.Helper()
 	c := newCluster(t)
-	network, err := os.ReadFile(filepath.Join(c.lab.Dir, "network"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if strings.TrimSpace(string(network)) == "bridge" {
+	if c.hasBridgeNetwork(t) {
 		t.Fatal("the lab's network ignores NetworkPolicies: run make e2e-policies, or set LAB_NETWORK to flannel or ptp")
 	}
 	for _, namespace := range namespaces {

@@ -10,8 +10,8 @@ import (
 )
 
 // explain and check name the NetworkPolicy that blocks port 15008 between two nodes, and check fails only if no policy
-// explains the loss. The lab's network enforces no policies, so an nftables rule drops the packets. The test runs serially,
-// because it checks the whole cluster.
+// explains the loss. An nftables rule drops the packets, before a network that enforces the policy could reject them. The
+// test runs serially, because it checks the whole cluster.
 func TestDroppedPackets(t *testing.T) {
 	const namespace = "dropped"
 	c := newScenario(t, namespace)
@@ -19,23 +19,23 @@ func TestDroppedPackets(t *testing.T) {
 		annotations := map[string]string{annotation.KeyService: name, annotation.KeyPorts: ports, annotation.KeyAllow: "*=anyone"}
 		return strings.Replace(barePod(name, annotations), "\nspec:\n", "\nspec:\n  nodeName: "+node+"\n", 1) + "---\n"
 	}
-	c.apply(t, namespace, place("node1", "client", "none")+place("node2", "web", "8080")+`
-apiVersion: networking.k8s.io/v1
-kind: NetworkPolicy
-metadata: {name: web-only}
-spec: {podSelector: {matchLabels: {app: web}}, ingress: [{ports: [{port: 8080}]}]}
-`)
+	policy := renderPolicy("web-only", "podSelector: {matchLabels: {app: web}}, ingress: [{ports: [{port: 8080}]}]")
+	c.apply(t, namespace, place("node1", "client", "none")+place("node2", "web", "8080"))
+	if c.hasBridgeNetwork(t) {
+		c.apply(t, namespace, policy) // a policy that has no effect is not reported
+	}
 	pods := c.awaitPods(t, namespace, "", 2)
 	explain := []string{"explain", namespace + "/client", "web." + namespace + ".aether.internal:8080"}
 	c.awaitPlugin(t, 0, explain, "path node1 connects to 1 of 1 pods on port 15008")
 
-	c.inNode(t, "node2", "nft", fmt.Sprintf("table inet policy_test { chain forward { type filter hook forward priority 0; ip daddr %s tcp dport 15008 drop; }; }",
+	c.inNode(t, "node2", "nft", fmt.Sprintf("table inet policy_test { chain forward { type filter hook forward priority -1; ip daddr %s tcp dport 15008 drop; }; }",
 		podOnNode(t, pods, "node2").Status.PodIP))
 	t.Cleanup(func() {
 		if out, err := c.nodeCommand(context.WithoutCancel(t.Context()), "node2", "nft", "delete table inet policy_test").CombinedOutput(); err != nil {
 			t.Errorf("%v: %s", err, out)
 		}
 	})
+	c.apply(t, namespace, policy)
 	const cause = "the connection to dropped/web on node2 timed out: the ingress rules of NetworkPolicy dropped/web-only lack port 15008"
 	c.awaitPlugin(t, 2, explain, "^node1 cannot connect to 1 of 1 pods on port 15008: "+cause)
 	c.awaitPlugin(t, 0, []string{"check"}, "cannot call every pod by its mesh hostname: "+cause)

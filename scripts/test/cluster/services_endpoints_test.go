@@ -117,8 +117,12 @@ func TestServiceFirstEndpoint(t *testing.T) {
 	const namespace = "first-endpoint"
 	echo := echoApp{newScenario(t, namespace), namespace}
 	echo.apply(t, namespace, renderEcho()+renderService("late", "late", "ports: [{port: 7000}]"))
+	transports := []transport{plaintext, mutualTLS}
+	if !echo.hasBridgeNetwork(t) {
+		transports = transports[1:] // kube-router accepts a pod's packet before kube-proxy can refuse it
+	}
 	var caller *corev1.Pod
-	for _, want := range []transport{plaintext, mutualTLS} {
+	for _, want := range transports {
 		echo.setServicesLabel(t, namespace, want)
 		caller = podOnNode(t, echo.awaitTransport(t, want), "node1")
 		var got answer.TCP
@@ -183,11 +187,15 @@ func TestServiceSessionAffinity(t *testing.T) {
 // awaitProxied waits until kube-proxy on each node has rules for the pods.
 func (c *cluster) awaitProxied(t *testing.T, pods []corev1.Pod) {
 	t.Helper()
+	list, rule := []string{"iptables-save", "-t", "nat"}, `KUBE-SEP-.* --to-destination `
+	if c.hasBridgeNetwork(t) {
+		list, rule = []string{"nft", "list", "table", "ip", "kube-proxy"}, `dnat .* `
+	}
 	for node := 1; node <= nodes; node++ {
 		wait.Within(t, waitTimeout, func() string {
-			rules := c.inNode(t, fmt.Sprintf("node%d", node), "nft", "list", "table", "ip", "kube-proxy")
+			rules := c.inNode(t, fmt.Sprintf("node%d", node), list...)
 			for i := range pods {
-				if !regexp.MustCompile(`dnat .* ` + regexp.QuoteMeta(pods[i].Status.PodIP) + `\b`).MatchString(rules) {
+				if !regexp.MustCompile(rule + regexp.QuoteMeta(pods[i].Status.PodIP) + `\b`).MatchString(rules) {
 					return fmt.Sprintf("kube-proxy on node%d has no rule for %s", node, pods[i].Name)
 				}
 			}
