@@ -38,7 +38,7 @@ CHART_FILES    := *policy.yaml crd/* rbac/* $(addprefix components/,birth-taint/
 copy-chart-files = rm -rf $(1) && mkdir $(1) && (cd registrar/deploy && cp --parents $(CHART_FILES) $(1))
 # Compares docs/reference with the code, or with -update writes it.
 REFERENCE      := go test -count=1 -vet=off -run '^TestReference$$' ./registrar/internal/app ./scripts/test/reference
-# If not empty, the tests use their full counts and outages instead of -short.
+# If not empty, each tier runs all of its tests, with full counts and outages instead of -short.
 export LONG ?=
 # How many minutes make soak keeps starting new rounds.
 MINUTES ?= 4
@@ -59,7 +59,8 @@ ROWS    ?=
 # belongs to the first tier, make test.
 ENVOY_TESTS       := $(addprefix ./registrar/internal/,mesh/publisher envoy/xds/server envoy/xds/wire) ./scripts/harness/node
 NODE_TESTS        := ./scripts/test/node
-APPLICATION_TESTS := ./scripts/test/applications ./registrar/internal/inspect/console/browser
+APPLICATION_TESTS := ./scripts/test/applications
+BROWSER_TESTS     := ./registrar/internal/inspect/console/browser
 UPGRADE_TESTS     := ./scripts/test/upgrade
 FEDERATION_TESTS  := ./scripts/test/federation
 KUBERNETES_TESTS  := ./registrar/deploy ./scripts/harness/apiservertest \
@@ -71,24 +72,35 @@ QUICKSTART_TESTS  := ./scripts/test/cluster/quickstart
 CHART_TESTS       := ./scripts/test/chart
 RELEASE_TESTS     := ./scripts/test/release
 KERNEL_TESTS      := ./scripts/test/kernels
-PACKAGE_TESTS      = $(filter-out $(ENVOY_TESTS) $(NODE_TESTS) $(APPLICATION_TESTS) $(UPGRADE_TESTS) $(FEDERATION_TESTS) \
+PACKAGE_TESTS      = $(filter-out $(ENVOY_TESTS) $(NODE_TESTS) $(APPLICATION_TESTS) $(BROWSER_TESTS) $(UPGRADE_TESTS) $(FEDERATION_TESTS) \
 	$(KUBERNETES_TESTS) $(LAB_TESTS) $(CLUSTER_TESTS) $(QUICKSTART_TESTS) $(CHART_TESTS) $(RELEASE_TESTS) $(KERNEL_TESTS), \
 	$(patsubst $(shell go list -m)/%,./%,$(shell go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./...)))
+# The variables below name tests without the prefix Test. scripts/test/workflows checks that the tests exist.
+match-tests = '^Test($(1))$$'
 # The node tests that also belong to the first tier: the path of a multi-port service from ADD to the response.
-SMOKE_TESTS := ^Test(Authorities|PodWithoutThePort|RawTCP|InboundSNI|Identity|DNS|PortIsAddedAndRemoved|CheckStatusGC|PodAddress)$$
-# The parts of make e2e, each of which can have its own lab. The tests of "load" need a fixed request rate, and
-# therefore an idle machine. The tests of "outages" are too slow for .ci/run. "features" has all other tests,
-# except for those of e2e-policies, which need a network that enforces NetworkPolicies, and those that run other projects'
-# programs, which have their own targets.
+NODE_SMOKE := Authorities|PodWithoutThePort|RawTCP|InboundSNI|Identity|DNS|PortIsAddedAndRemoved|CheckStatusGC|PodAddress
+# Without LONG, three tiers run only these tests. make test-extended runs all of them.
+UPGRADE_SHORT     := UpgradeFromLatest|ListenersOfLatestRelease
+FEDERATION_SHORT  := FirstCall|AccessFromOtherMesh
+APPLICATION_SHORT := PathSpellings
+select-short = $(if $(LONG),,-run $(call match-tests,$(1)))
+# The groups of the lab's tests. e2e-features, which is part of .ci/run, has the policies and all tests without a group.
+# These need a fixed request rate, and therefore an idle machine.
 E2E_LOAD     := RolledDataplane|PortRollout|ServiceRollout|Canary
+# These are too slow for .ci/run.
 E2E_OUTAGES  := InstallAndUninstall|RewritingPrimary|FailedNode|Reboot.*|Prometheus
+# For these, .ci/run has a node test of the same tool.
+E2E_TOOLS    := ClusterConsole|Explain|CommonMistakes|AccessWorkflow
+# These need a network that enforces NetworkPolicies.
 E2E_POLICIES := NetworkPolicy.*
+# These run other projects' programs, and have their own targets.
 E2E_UPSTREAM := Certificates|Conformance|Flagger|Ingress|Telemetry
-e2e:          E2E_FILTER := -skip '^Test($(E2E_POLICIES)|$(E2E_UPSTREAM))$$'
-e2e-load:     E2E_FILTER := -run '^Test($(E2E_LOAD))$$' -kubetest.prestop=2 # a shared machine can stall for the default second
-e2e-outages:  E2E_FILTER := -run '^Test($(E2E_OUTAGES))$$'
-e2e-features: E2E_FILTER := -skip '^Test($(E2E_LOAD)|$(E2E_OUTAGES)|$(E2E_POLICIES)|$(E2E_UPSTREAM))$$'
-e2e-load e2e-outages e2e-features e2e-certificates e2e-flagger e2e-ingress e2e-telemetry conformance: export LAB = /tmp/portolan-$@
+e2e:          E2E_FILTER := -skip $(call match-tests,$(E2E_POLICIES)|$(E2E_UPSTREAM))
+e2e-load:     E2E_FILTER := -run $(call match-tests,$(E2E_LOAD)) -kubetest.prestop=2 # a shared machine can stall for the default second
+e2e-outages:  E2E_FILTER := -run $(call match-tests,$(E2E_OUTAGES))
+e2e-features: E2E_FILTER := -skip $(call match-tests,$(E2E_LOAD)|$(E2E_OUTAGES)|$(E2E_TOOLS)|$(E2E_UPSTREAM))
+e2e-features e2e-policies: export LAB_NETWORK := $(or $(LAB_NETWORK),flannel)
+e2e-load e2e-outages e2e-features e2e-policies e2e-certificates e2e-flagger e2e-ingress e2e-telemetry conformance: export LAB = /tmp/portolan-$@
 # The Debian suites on whose kernels make test-kernels runs the packages that depend on the kernel. The long form uses the
 # oldest and the newest kernel, by aliases that follow Debian's releases.
 KERNELS         ?= $(if $(LONG),oldoldstable stable-backports)
@@ -109,6 +121,7 @@ GOTEST       := scripts/tools/gotest.sh
 # In a recipe that continues after a failure: keeps the exit code if only one command fails, because 3 means void.
 keep-status  := status=$$((status ? 1 : $$?))
 RELEASES     := $(patsubst testdata/%/commit,$(BIN)/%,$(wildcard testdata/releases/*/commit))
+LATEST_RELEASE := $(BIN)/releases/$(words $(RELEASES))
 
 .PHONY: help
 help: ## list the targets
@@ -181,7 +194,7 @@ test: test-programs ## run the first tier of tests: packages, network namespaces
 	@status=0; \
 	$(GOTEST) packages $(filter $(WITHOUT_RACE) $(SIMULATION),$(PACKAGE_TESTS)) || $(keep-status); \
 	$(GOTEST) packages-race -race -p=3 $(filter-out $(WITHOUT_RACE),$(PACKAGE_TESTS)) -skip '^TestSimulation$$' || $(keep-status); \
-	$(GOTEST) smoke $(NODE_TESTS) -run '$(SMOKE_TESTS)' || $(keep-status); \
+	$(GOTEST) smoke $(NODE_TESTS) -run $(call match-tests,$(NODE_SMOKE)) || $(keep-status); \
 	exit $$status
 
 .PHONY: test-node
@@ -190,7 +203,7 @@ test-node: test-programs test-variants $(BIN)/prometheus $(BIN)/promtool ## run 
 	@status=0; \
 	$(GOTEST) envoy $(filter $(WITHOUT_RACE),$(ENVOY_TESTS)) || $(keep-status); \
 	$(GOTEST) envoy-race -race $(filter-out $(WITHOUT_RACE),$(ENVOY_TESTS)) || $(keep-status); \
-	$(GOTEST) node $(NODE_TESTS) -skip '$(SMOKE_TESTS)' || $(keep-status); \
+	$(GOTEST) node $(NODE_TESTS) -skip $(call match-tests,$(NODE_SMOKE)) || $(keep-status); \
 	exit $$status
 
 # The build variants that some node tests run.
@@ -200,19 +213,19 @@ test-variants: test-programs
 	$(STATIC) -tags failpoints,grpcnotrace -o $(BIN)/failpoints/ ./plugins/portolan
 
 .PHONY: test-applications
-test-applications: test-programs $(BIN)/applications ## run the tests with Debian packages: databases and proxies in the pods, the console in Chromium
-	@$(if $(CHROMIUM),,scripts/tools/packages.sh chromium)
+test-applications: test-programs $(BIN)/applications ## test access rules with real web servers; LONG=1 adds databases, proxies and the console in Chromium
+	@$(if $(LONG),$(if $(CHROMIUM),,scripts/tools/packages.sh chromium))
 	@scripts/lab/build.sh hyperkube
-	$(GOTEST) applications $(APPLICATION_TESTS)
+	$(GOTEST) applications $(APPLICATION_TESTS) $(if $(LONG),$(BROWSER_TESTS)) $(call select-short,$(APPLICATION_SHORT))
 
 .PHONY: test-federation
-test-federation: test-programs ## run the tests with two meshes
-	$(GOTEST) federation $(FEDERATION_TESTS)
+test-federation: test-programs ## test calls and access rules between two meshes; LONG=1 adds outages, rollouts and CA rotation
+	$(GOTEST) federation $(FEDERATION_TESTS) $(call select-short,$(FEDERATION_SHORT))
 
 .PHONY: test-upgrade
-test-upgrade: test-programs $(RELEASES) ## upgrade a node from each earlier release under traffic, and roll back
+test-upgrade: test-programs $(if $(LONG),$(RELEASES),$(LATEST_RELEASE)) ## upgrade a node from the latest release under traffic, and roll back; LONG=1 adds every release
 	@scripts/lab/build.sh hyperkube
-	$(GOTEST) upgrade $(UPGRADE_TESTS)
+	$(GOTEST) upgrade $(UPGRADE_TESTS) $(call select-short,$(UPGRADE_SHORT))
 
 $(BIN)/releases/%: testdata/releases/%/commit scripts/tools/release.sh
 	@scripts/tools/release.sh $(<D) $@
@@ -241,15 +254,14 @@ test-kubernetes: $(BIN)/gotestsum $(BIN)/helm ## run the tests that start an API
 	exit $$status
 
 .PHONY: e2e e2e-load e2e-outages e2e-features
-e2e: ## run the tests on a real Kubernetes of two nodes (KEEP=1 leaves it up); e2e-features, e2e-outages and e2e-load run its parts
+e2e: ## run the tests on a real Kubernetes of two nodes (KEEP=1 leaves it up); e2e-outages and e2e-load run parts of it
+e2e-features: ## run the faster of those tests, and the tests of NetworkPolicies, in a lab with flannel and kube-router
 e2e e2e-load e2e-outages e2e-features: root lab-build $(BIN)/gotestsum $(BIN)/prometheus $(BIN)/applications
 	GOTESTSUM_FORMAT=testname $(GOTEST) $@ $(LAB_TESTS) $(E2E_FILTER) $(if $(LONG),-kubetest.absence=1m)
 
 .PHONY: e2e-policies
-e2e-policies: export LAB = /tmp/portolan-$@
-e2e-policies: export LAB_NETWORK := $(or $(LAB_NETWORK),flannel)
 e2e-policies: root lab-build $(BIN)/gotestsum ## run the tests of NetworkPolicies in a separate lab with flannel and kube-router (LAB_NETWORK=ptp, SEED=1)
-	GOTESTSUM_FORMAT=testname $(GOTEST) $@-$(LAB_NETWORK) $(LAB_TESTS) -run '^Test($(E2E_POLICIES))$$' $(if $(SEED),-kubetest.seed=$(SEED))
+	GOTESTSUM_FORMAT=testname $(GOTEST) $@-$(LAB_NETWORK) $(LAB_TESTS) -run $(call match-tests,$(E2E_POLICIES)) $(if $(SEED),-kubetest.seed=$(SEED))
 
 .PHONY: conformance
 conformance: root lab-build $(BIN)/gotestsum ## run Gateway API's mesh conformance tests in a separate lab, and write bin/conformance/report.yaml
@@ -326,11 +338,28 @@ test-release: chart-test-programs run-tools release $(RELEASES) ## test the arti
 test-faults: test-programs ## fail unless CI fails a late run with failed calls, and rollout and soak detect each of their BREAK faults
 	@scripts/tools/faults.sh
 
-.PHONY: test-long
-test-long: root ## run every tier with full counts, plus fuzzing, a seeded and a random soak, the simulation and the checks of the lab
-	@LONG=1 scripts/tools/steps.sh lab-check simulate test-quickstart test-release test-upgrade test-applications fuzz \
-		'soak SEED=1 MINUTES=0' soak test-kubernetes test-federation test-kernels test-faults test-clusters 'rollout FULL=1' test test-node e2e \
-		e2e-policies 'e2e-policies LAB_NETWORK=ptp' conformance e2e-certificates e2e-flagger e2e-ingress e2e-telemetry
+# The three long targets, which together run every test.
+.PHONY: test-extended
+test-extended: root ## run the end-to-end tests that are too slow for .ci/run; it must pass before a feature is finished
+	@LONG=1 scripts/tools/steps.sh test-upgrade test-federation test-applications demo-federation e2e conformance
+
+.PHONY: test-integrations
+test-integrations: root ## run the tests with other projects' programs, two clusters, other kernels and Kubernetes versions, and the release artifacts
+	@LONG=1 scripts/tools/steps.sh ci-programs lab-check test-quickstart test-clusters e2e-certificates e2e-flagger e2e-ingress e2e-telemetry \
+		'test-kubernetes; test-release & nice test-kernels'
+
+.PHONY: test-random
+test-random: root ## run the package and node tests with full counts, random policies, fuzzing, the simulation and the soak tests
+	@LONG=1 scripts/tools/steps.sh test test-node simulate fuzz 'soak SEED=1 MINUTES=0' soak test-faults 'rollout FULL=1' \
+		e2e-policies 'e2e-policies LAB_NETWORK=ptp'
+
+.PHONY: stress
+stress: stress-arguments ci-programs test-variants $(RELEASES) ## run TEST ten times while other processes keep every CPU busy (PACKAGE=./directory if several have that test)
+	@scripts/tools/stress.sh run
+
+.PHONY: stress-arguments
+stress-arguments: # fail before the build if the test does not exist
+	@scripts/tools/stress.sh find > /dev/null
 
 .PHONY: simulate
 simulate: $(BIN)/gotestsum ## run the simulation with a patched Go runtime, in which a seed always gives the same trace
@@ -439,8 +468,8 @@ tools: run-tools $(BIN)/gotestsum $(BIN)/prometheus $(BIN)/promtool $(BIN)/golan
 
 # Everything that more than one of the concurrent steps of .ci/run would build.
 .PHONY: ci-programs
-ci-programs: test-programs chart-test-programs $(addprefix $(BIN)/,applications prometheus promtool kernels/bookworm) $(RELEASES)
-	@scripts/tools/packages.sh $(if $(CHROMIUM),,chromium) qemu-system-x86_64 modprobe
+ci-programs: test-programs chart-test-programs $(addprefix $(BIN)/,applications prometheus promtool kernels/bookworm) $(LATEST_RELEASE)
+	@scripts/tools/packages.sh qemu-system-x86_64 modprobe
 	@scripts/lab/build.sh flannel xtables
 
 # The programs that the demo and the tests run, besides this module's.

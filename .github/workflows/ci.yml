@@ -23,19 +23,16 @@ jobs:
         - ci-programs
         - test
         - test-node
-        - test-federation
         - e2e-features
-        - e2e-policies
         - test-chart
         - demo
-        - demo-federation
         - test-upgrade
         - test-applications
         - test-kubernetes
         - generate-check
         - lint
         - test-kernels
-        - e2e-load
+        - test-federation
     uses: ./.github/workflows/make.yml
     with:
       step: ${{ matrix.step }}

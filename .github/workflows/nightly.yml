@@ -12,11 +12,16 @@ concurrency:
   group: nightly-${{ github.ref }}
 
 jobs:
-  test-long:
+  long:
+    name: ${{ matrix.step }}
+    strategy:
+      fail-fast: false
+      matrix:
+        step: [test-extended, test-integrations, test-random]
     uses: ./.github/workflows/make.yml
     with:
-      step: test-long
-      timeout-minutes: 300
+      step: ${{ matrix.step }}
+      timeout-minutes: 180
   vulncheck:
     uses: ./.github/workflows/make.yml
     with:

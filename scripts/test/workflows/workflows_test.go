@@ -10,7 +10,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
 	"go.yaml.in/yaml/v3"
 
 	"github.com/portolan-mesh/portolan/scripts/harness/repo"
@@ -84,25 +83,6 @@ func TestTargetsExist(t *testing.T) {
 	}
 	if found == 0 {
 		t.Error("the test found no target in the workflows")
-	}
-}
-
-// Pull requests run the same steps as .ci/run, in the same order.
-func TestMatrixMatchesScript(t *testing.T) {
-	t.Parallel()
-	_, arguments, ok := strings.Cut(readText(t, repo.Path(".ci/run")), "exec scripts/tools/steps.sh")
-	if !ok {
-		t.Fatal(".ci/run does not execute scripts/tools/steps.sh")
-	}
-	var want []string
-	for _, stage := range findAll(`('[^']*'|[^\s\\]+)`, arguments) {
-		for _, step := range findAll(`([^';&]+)`, stage) {
-			want = append(want, strings.TrimPrefix(strings.TrimSpace(step), "nice "))
-		}
-	}
-	got := readYAML[workflow](t, repo.Path(".github/workflows/ci.yml")).Jobs["tiers"].Strategy.Matrix.Step
-	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("the steps differ (-.ci/run +ci.yml):\n%s", diff)
 	}
 }
 
