@@ -26,7 +26,7 @@ func (c *Explain) addRules(ctx context.Context, f *explain.Facts, local []attach
 	for i, a := range local {
 		attachments[i] = convertAttachment(a, c.src.describeAccess(a.Pod))
 	}
-	if c.src.Cluster != nil && f.Kube != nil && len(f.Caller.Addresses) == 0 {
+	if c.src.Cluster != nil && len(f.Caller.Addresses) == 0 && f.MayUsePlaintext() {
 		f.Caller.Addresses = c.lookupAddresses(ctx, f.Caller.Pod)
 	}
 	f.LearnRules(f.Node, attachments)

@@ -69,12 +69,13 @@ func describeIgnored(invalid annotation.Errors) (texts []string) {
 
 // findBalancedPort returns the zero value if the mesh does not balance the call.
 func (c kubeCall) findBalancedPort() balancedPort {
-	switch f := c.f; {
-	case f.Kube != nil && !f.Kube.Direct && len(f.Kube.Endpoints) > 0:
-		v, _ := c.src.Kube.Service(parseServiceKey(f.Kube.Service.Name))
+	f := c.f
+	switch parent, _ := f.FindRouteParent(); {
+	case parent.Kind == model.KubeTarget && len(f.Kube.Endpoints) > 0:
+		v, _ := c.src.Kube.Service(parent.Service)
 		return describeServicePort(v, f.Call.KubePort(), f.Kube.Endpoints[0].Target.Addr().Is4())
-	case f.Service != nil && f.Service.Peer == "" && f.Service.Route != nil && !f.CallsOnePod():
-		return c.describeHostnamePort()
+	case parent.Kind == model.MeshTarget && f.Service.Route != nil && !f.CallsOnePod():
+		return c.describeHostnamePort(parent.Service)
 	}
 	return balancedPort{}
 }
@@ -98,9 +99,9 @@ func describeServicePort(v services.View, number uint16, isIPv4 bool) balancedPo
 	return out
 }
 
-func (c kubeCall) describeHostnamePort() balancedPort {
+func (c kubeCall) describeHostnamePort(service model.ServiceKey) balancedPort {
 	f := c.f
-	to, _ := c.src.Mesh.Route(parseServiceKey(f.Service.Name), f.Call.Port)
+	to, _ := c.src.Mesh.Route(service, f.Call.Port)
 	out := balancedPort{settings: to.Balancing, rawTCP: to.Protocol.Class() != port.ClassHTTP, cluster: to.Name}
 	if f.Caller.ByDestination && len(f.Service.Addresses) > 0 {
 		dialed := cmp.Or(f.Call.Address, c.chooseAddresses(f.Service.Addresses)[0])

@@ -60,13 +60,8 @@ func (c *Explain) Collect(ctx context.Context, pod, asked string) (explain.Facts
 		f.Missing = append(f.Missing, missing)
 	}
 	call := kubeCall{src: &c.src, f: &f, caller: caller, local: local, records: c.src.Registry.Snapshot(), causes: c.src.explainPodsWithoutServices()}
-	if err := c.addKubeFacts(ctx, call); err != nil {
+	if err := c.addTarget(ctx, call, outside); err != nil {
 		return f, err
-	}
-	if f.Kube != nil {
-		f.Rejected = c.listRejected(caller.Pod, listKubeResources(caller.Pod, f))
-	} else {
-		c.addHostnameFacts(ctx, call, outside)
 	}
 	var backends sync.WaitGroup
 	f.RefusedRoutes = listRefusedRoutes(c.src.Routes, &f, caller.Pod.Namespace)

@@ -37,9 +37,9 @@ type kubeCall struct {
 	causes map[string]string
 }
 
-// addKubeFacts adds the caller's use of Kubernetes Services to the call's facts. It sets their Kube if the call is to a Service or a
-// pod's address. It fails for a target that names no pod or no port.
-func (c *Explain) addKubeFacts(ctx context.Context, call kubeCall) error {
+// addTarget adds the caller's use of Kubernetes Services, and the facts of the target. It fails for a target that names no pod
+// or no port.
+func (c *Explain) addTarget(ctx context.Context, call kubeCall, outside []model.Workload) error {
 	f, pod := call.f, call.caller.Pod
 	f.Caller.Services, f.Caller.Unnamed = pod.Services.State == model.ServicesOn, pod.Unnamed
 	incomplete := c.src.Kube.Problem()
@@ -54,9 +54,19 @@ func (c *Explain) addKubeFacts(ctx context.Context, call kubeCall) error {
 	if f.Kube, err = call.resolveTarget(ctx); err == nil && f.Call.PortName != "" {
 		err = fmt.Errorf("%q: only the ports of Kubernetes Services and pods have names: specify the port number", f.Call.Asked)
 	}
-	if f.Kube == nil || err != nil {
-		return err
+	switch {
+	case err != nil:
+	case f.Kube == nil:
+		c.addHostnameFacts(ctx, call, outside)
+	default:
+		c.addKubeFacts(ctx, call, incomplete)
 	}
+	return err
+}
+
+// addKubeFacts completes the facts of a call to a Service or a pod's address. incomplete is why the node may lack Services.
+func (c *Explain) addKubeFacts(ctx context.Context, call kubeCall, incomplete string) {
+	f, pod := call.f, call.caller.Pod
 	f.Kube.Incomplete, f.Kube.PortMode = cmp.Or(f.Kube.Incomplete, incomplete), c.src.PortMode()
 	if !f.Caller.Services {
 		f.Caller.ServicesOff = cmp.Or(f.Caller.ServicesOff, "it lacks the annotation "+annotation.KeyServices)
@@ -79,7 +89,7 @@ func (c *Explain) addKubeFacts(ctx context.Context, call kubeCall) error {
 	f.Kube.Bypasses = c.src.ListBypasses(bypass.Selector{Namespace: pod.Namespace, Client: "pod/" + pod.Name})
 	markHTTPEndpoints(f.Kube.Endpoints, call.records)
 	c.addRejections(ctx, f, call.local)
-	return nil
+	f.Rejected = c.listRejected(pod, listKubeResources(pod, *f))
 }
 
 // markHTTPEndpoints finds the endpoints whose pods advertise the target port as HTTP.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"net/netip"
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/portolan-mesh/portolan/api/port"
@@ -21,15 +20,8 @@ const maxBackends = 32
 
 // findRouting returns the caller's rules for the called port without their backends, or nil if there are none.
 func (c *Explain) findRouting(f *explain.Facts, namespace string) *explain.Routing {
-	parent, number := model.RouteTarget{Kind: model.MeshTarget}, f.Port()
-	switch {
-	case f.Caller.SPIFFE == "": // the caller is outside the mesh
-		return nil
-	case f.Kube != nil && !f.Kube.Direct && f.Kube.Service.Routed:
-		parent, number = model.RouteTarget{Kind: model.KubeTarget, Service: parseServiceKey(f.Kube.Service.Name)}, f.Call.KubePort()
-	case f.Service != nil && f.Service.Peer == "" && f.Service.Route != nil && f.Service.Route.Protocol != port.TCP.String() && !f.CallsOnePod():
-		parent.Service = parseServiceKey(f.Service.Name)
-	default:
+	parent, number := f.FindRouteParent()
+	if number == 0 || f.Caller.SPIFFE == "" { // a caller without an identity is outside the mesh
 		return nil
 	}
 	result := c.src.Routes.Find(parent)
@@ -47,13 +39,8 @@ func (c *Explain) findRouting(f *explain.Facts, namespace string) *explain.Routi
 // listRefusedRoutes returns Facts.RefusedRoutes for a caller in the namespace. It includes the routes for other ports, because
 // a wrong port is a reason for refusal.
 func listRefusedRoutes(source Routes, f *explain.Facts, namespace string) (out []explain.RefusedRoute) {
-	var parent model.RouteTarget
-	switch {
-	case f.Kube != nil && !f.Kube.Direct && f.Kube.Service != nil:
-		parent = model.RouteTarget{Kind: model.KubeTarget, Service: parseServiceKey(f.Kube.Service.Name)}
-	case f.Service != nil && f.Service.Peer == "":
-		parent = model.RouteTarget{Kind: model.MeshTarget, Service: parseServiceKey(f.Service.Name)}
-	default:
+	parent, _ := f.FindRouteParent()
+	if parent.Kind == "" {
 		return nil
 	}
 	for _, s := range source.Find(parent).Statuses {
@@ -89,7 +76,7 @@ func (c kubeCall) forBackend(b model.RouteBackend) kubeCall {
 		IsBackend: true, Call: explain.Call{Host: c.formatMeshName(b.Target.Service), Port: b.Port},
 	}
 	c.f.Caller.ExcludePorts, c.f.Caller.ExcludeRanges, c.f.Caller.OwnName = nil, nil, "" // they concern only what the caller dials
-	if parent.Kube != nil {
+	if b.Target.Kind == model.KubeTarget {                                               // a backend has the kind of its parent
 		c.f.Call.Host = explain.FormatKubeName(b.Target.Service.String(), "")
 		c.f.Kube = &explain.Kube{PortMode: parent.Kube.PortMode, Incomplete: parent.Kube.Incomplete}
 		if parent.Call.Address.IsValid() { // the backend's endpoints are in the family of the dialed address
@@ -130,9 +117,4 @@ func (c *Explain) addBackend(ctx context.Context, call kubeCall, b model.RouteBa
 	f.Rejected = c.listRejected(caller, append(resource.ServiceListenerNames(caller.Key.String()), cluster))
 	c.addBalancing(ctx, call, cluster)
 	c.addObservations(ctx, call)
-}
-
-func parseServiceKey(text string) model.ServiceKey {
-	namespace, name, _ := strings.Cut(text, "/")
-	return model.ServiceKey{Namespace: namespace, Name: name}
 }

@@ -10,83 +10,48 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 )
 
-const (
-	accessStep = "access"
-	// maxEntryLength limits the text of an entry, which can have hundreds of callers.
-	maxEntryLength = 160
-)
+// maxEntryLength limits the text of an entry, which can have hundreds of callers.
+const maxEntryLength = 160
 
-// ruling is what one pod's access rule does with the call.
-type ruling struct {
-	// note describes the result without the pod's name, so that pods with the same result can share a line.
-	note string
-	// At most one of these is set. denial is why the rule denies the call, doubt is why the result is not known, and
-	// warning is why the dry run would deny a call that the rule admits.
-	denial, doubt, warning string
-}
-
-// applyRules corrects the answer for a call that has passed all other steps. It adds a step unless the pods are known
-// to have no access rule for the port.
-func (t callTarget) applyRules(a Answer) Answer {
-	if t.peer != "" { // only that mesh knows its rules
-		return a
-	}
+// checkAccess checks the access rules of the pods that get the call. It reports nothing if the pods are known to have
+// no rule for the port.
+func (t callTarget) checkAccess() []finding {
 	destinations := t.listDestinations()
-	if !slices.ContainsFunc(destinations, endpoint.mayHaveRule) {
-		return a
+	if t.peer != "" || !slices.ContainsFunc(destinations, endpoint.mayHaveRule) { // only a peer knows its own rules
+		return nil
 	}
-	var first ruling
-	denied, unknown := 0, 0
-	pods := map[string][]string{} // by note
-	var notes []string
+	byResult := map[result][]finding{}
+	pods := map[string][]string{} // by text
+	var texts []string
 	for _, d := range destinations {
 		r := t.judgeCall(d)
 		if rule := *d.rule; rule != nil && rule.Invalid != "" {
-			r.note += "; " + rule.Invalid
+			r.text += "; " + rule.Invalid
 		}
-		if pods[r.note] == nil {
-			notes = append(notes, r.note)
+		if pods[r.text] == nil {
+			texts = append(texts, r.text)
 		}
-		pods[r.note] = append(pods[r.note], d.Pod)
-		first = ruling{denial: cmp.Or(first.denial, r.denial), doubt: cmp.Or(first.doubt, r.doubt), warning: cmp.Or(first.warning, r.warning)}
-		denied, unknown = denied+min(len(r.denial), 1), unknown+min(len(r.doubt), 1)
+		pods[r.text], byResult[r.result] = append(pods[r.text], d.Pod), append(byResult[r.result], r)
 	}
-	s := Step{Name: accessStep, Text: fmt.Sprintf("%d of %d pods admit the caller", len(destinations)-denied-unknown, len(destinations)), Fault: first.denial}
-	if unknown > 0 {
-		s.Text += fmt.Sprintf(", %d unknown", unknown)
+	denials, doubts := byResult[denied], byResult[doubtful]
+	s := finding{step: accessStep, text: fmt.Sprintf("%d of %d pods admit the caller", len(destinations)-len(denials)-len(doubts), len(destinations))}
+	for _, text := range texts {
+		s.notes = append(s.notes, status.JoinNames(pods[text])+": "+text)
 	}
-	for _, note := range notes {
-		s.Notes = append(s.Notes, status.JoinNames(pods[note])+": "+note)
+	if len(doubts) > 0 {
+		s.text += fmt.Sprintf(", %d unknown", len(doubts))
+		s = s.doubt(doubts[0].cause, doubts[0].advice)
 	}
-	if denied > 0 && denied < len(destinations) {
-		s.Fault = fmt.Sprintf("calls fail at %d of %d pods: %s", denied, len(destinations), s.Fault)
+	switch warnings := byResult[dryRunDenied]; {
+	case len(denials) > 0:
+		s.result, s.cause, s.advice = denied, denials[0].cause, denials[0].advice
+		if len(denials) < len(destinations) {
+			s.cause = fmt.Sprintf("calls fail at %d of %d pods: %s", len(denials), len(destinations), s.cause)
+		}
+	case len(warnings) > 0:
+		return []finding{s, {step: accessStep, result: dryRunDenied, cause: warnings[0].cause, advice: warnings[0].advice}}
 	}
-	a.Steps = append(a.Steps, s)
-	return a.applyRuling(first, s.Fault)
-}
-
-func (a Answer) applyRuling(r ruling, fault string) Answer {
-	if fault != "" {
-		return Answer{Denied: true, Verdict: fault, Steps: a.Steps}
-	}
-	if r.doubt != "" {
-		a = a.addDoubt(r.doubt)
-	}
-	if r.warning != "" {
-		a.DryRunDenied, a.Verdict = true, a.Verdict+"; "+r.warning
-	}
-	return a
-}
-
-// addDoubt makes the result unknown, and adds the reason to the verdict.
-func (a Answer) addDoubt(doubt string) Answer {
-	if a.Works {
-		a.Verdict = "cannot confirm that " + a.Verdict + ": " + doubt
-	} else {
-		a.Verdict += "; " + doubt
-	}
-	a.Works, a.Unknown = false, true
-	return a
+	return []finding{s}
 }
 
 func (d endpoint) mayHaveRule() bool {
@@ -94,61 +59,58 @@ func (d endpoint) mayHaveRule() bool {
 	return rule == nil || rule.Problem != "" || rule.Refusal != "" || rule.Invalid != "" || rule.DryRun != nil || rule.Entry.Origin != access.Origin{}
 }
 
-func (t callTarget) judgeCall(d endpoint) ruling {
+// judgeCall returns what one pod's access rule does with the call. The text omits the pod's name, so that pods with the
+// same result can share a line.
+func (t callTarget) judgeCall(d endpoint) finding {
 	rule := *d.rule
 	switch {
 	case rule == nil:
-		return ruling{
-			note:  "the access rule is unknown",
-			doubt: fmt.Sprintf("only the registrar on %s knows the access rule of %s (`kubectl portolan explain` queries that registrar)", cmp.Or(d.Node, "its node"), d.Pod),
-		}
+		return finding{text: "the access rule is unknown"}.doubt(
+			fmt.Sprintf("only the registrar on %s knows the access rule of %s (`kubectl portolan explain` queries that registrar)", cmp.Or(d.Node, "its node"), d.Pod), "")
 	case rule.Problem != "":
-		return ruling{note: rule.Problem, doubt: d.Pod + ": " + rule.Problem}
+		return finding{text: rule.Problem}.doubt(d.Pod+": "+rule.Problem, "")
 	case rule.Refusal != "":
-		return ruling{note: "refuses calls to its mesh hostnames", denial: d.Pod + ": " + rule.Refusal}
+		return finding{text: "refuses calls to its mesh hostnames", result: denied, cause: d.Pod + ": " + rule.Refusal}
 	}
-	enforced := t.judgeEntry(d, rule.Entry)
-	r := ruling{note: enforced.note}
-	switch subject := "the access rule of " + d.Pod; {
-	case enforced.denial != "":
-		r.note, r.denial = r.note+t.caller.describeMasquerading(d, rule.Entry), subject+" denies "+enforced.denial
-		return r
-	case enforced.doubt != "":
-		r.doubt = subject + " " + enforced.doubt
+	r, subject := t.judgeEntry(d, rule.Entry), "the access rule of "+d.Pod
+	if r.result == doubtful {
+		r.cause = subject + " " + r.cause
 		return r
 	}
-	if r.note += t.caller.describeMasquerading(d, rule.Entry); rule.DryRun == nil {
+	if r.text += t.caller.describeMasquerading(d, rule.Entry); r.result == denied {
+		r.cause = subject + " denies " + r.cause
+		return r
+	}
+	if rule.DryRun == nil {
 		return r
 	}
 	tried := t.judgeEntry(d, *rule.DryRun)
-	if tried.doubt != "" {
-		r.note += "; the dry run " + tried.note
+	if tried.result == doubtful {
+		r.text += "; the dry run " + tried.text
 	} else {
-		r.note += "; in the dry run, " + tried.note
+		r.text += "; in the dry run, " + tried.text
 	}
-	if tried.denial != "" {
-		r.warning = "the dry run of " + d.Pod + " would deny " + tried.denial
+	if tried.result == denied {
+		r.result, r.cause, r.advice = dryRunDenied, "the dry run of "+d.Pod+" would deny "+tried.cause, tried.advice
 	}
 	return r
 }
 
-// judgeEntry returns what the entry of a rule or a dry run does with the call. The denial names what is denied, and the doubt
-// lacks its subject.
-func (t callTarget) judgeEntry(d endpoint, e access.Entry) ruling {
+// judgeEntry returns what the entry of a rule or a dry run does with the call. The cause of a denial names what is
+// denied, and the cause of a doubt lacks its subject.
+func (t callTarget) judgeEntry(d endpoint, e access.Entry) finding {
 	call, entry := t.caller.describeCall(d), describeEntry(e)
 	call.Port = e.Port // the pod's node has already chosen the entry
 	switch {
 	case call.Caller == access.Caller{} && len(e.Callers.Ranges) > 0:
-		return ruling{
-			note:  "depends on the source address under " + entry,
-			doubt: "admits plaintext only from some addresses, and the call's source address is unknown: " + entry,
-		}
+		return finding{text: "depends on the source address under " + entry}.doubt(
+			"admits plaintext only from some addresses, and the call's source address is unknown: "+entry, "")
 	case len(e.Requests) > 0:
 		return t.judgeRequest(d, e, call)
 	case access.Rule{e}.Decide(call).Result == access.Allowed:
-		return ruling{note: "admitted by " + entry}
+		return finding{text: "admitted by " + entry}
 	}
-	return ruling{note: "denied by " + entry, denial: t.describeDenial(d, entry, func(word string) string { return d.suggestCaller(e, word) })}
+	return t.describeDenial(d, entry, func(word string) string { return d.suggestCaller(e, word) })
 }
 
 // describeMasquerading qualifies a result that depends on the source address.
@@ -161,7 +123,7 @@ func (c Caller) describeMasquerading(d endpoint, e access.Entry) string {
 
 // describeDenial names the caller, the port, the cause of the denial, and the fix. suggest returns the edit that admits a
 // caller, which it gets as it is written in a rule.
-func (t callTarget) describeDenial(d endpoint, cause string, suggest func(word string) string) string {
+func (t callTarget) describeDenial(d endpoint, cause string, suggest func(word string) string) finding {
 	who, word, alternative := "plaintext from "+t.caller.Pod, "<source CIDR>", ", or call through the mesh"
 	if caller := t.caller.identifyAt(d); caller != (access.Caller{}) {
 		word = caller.Format(t.caller.trustDomain())
@@ -169,10 +131,10 @@ func (t callTarget) describeDenial(d endpoint, cause string, suggest func(word s
 	if d.transport != Plaintext {
 		who, alternative = word, ""
 	}
-	if t.fixes.guess != "" {
-		return fmt.Sprintf("%s on port %d because of %s: %s", who, d.address.Port(), cause, t.fixes.guess)
+	return finding{
+		text: "denied by " + cause, result: denied, cause: fmt.Sprintf("%s on port %d because of %s", who, d.address.Port(), cause),
+		advice: cmp.Or(t.fixes.guess, "to admit it, "+suggest(word)+alternative),
 	}
-	return fmt.Sprintf("%s on port %d because of %s: to admit it, %s%s", who, d.address.Port(), cause, suggest(word), alternative)
 }
 
 // suggestCaller returns the edit that admits one more caller to one port, and leaves other ports and other services as

@@ -11,42 +11,43 @@ import (
 )
 
 // judgeRequest is judgeEntry for a port with request entries.
-func (t callTarget) judgeRequest(d endpoint, e access.Entry, call access.Call) ruling {
+func (t callTarget) judgeRequest(d endpoint, e access.Entry, call access.Call) finding {
 	call = t.request.addTo(call)
 	call.IsRawTCP = (*d.rule).IsTCP
 	if lookupScheme(t.scheme).needsTCP && !call.IsRawTCP && d.transport != Plaintext {
-		return ruling{
-			note: "accepts only HTTP because of the paths in " + describeEntry(e),
-			denial: fmt.Sprintf("%s:// on port %d, because the paths in %s make it an HTTP port: use plain HTTP, which the mesh encrypts, or remove the paths",
-				t.scheme, e.Port, describeEntry(e)),
+		return finding{
+			text: "accepts only HTTP because of the paths in " + describeEntry(e), result: denied,
+			cause:  fmt.Sprintf("%s:// on port %d, because the paths in %s make it an HTTP port", t.scheme, e.Port, describeEntry(e)),
+			advice: "use plain HTTP, which the mesh encrypts, or remove the paths",
 		}
 	}
 	switch decision := (access.Rule{e}).Decide(call); {
 	case decision.Result == access.DependsOnRequest:
 		dependence := describeDependence(e, call)
-		return ruling{note: "depends on the request: " + dependence, doubt: "admits only some requests: " + dependence + "; explain a URL with the path that the pod gets"}
+		return finding{text: "depends on the request: " + dependence}.doubt("admits only some requests: "+dependence+"; explain a URL with the path that the pod gets", "")
 	case decision.Request != nil:
 		return t.judgeByEntry(d, decision, call)
 	case decision.Result == access.Allowed:
-		return ruling{note: "admitted by every entry of " + describeEntry(e)}
+		return finding{text: "admitted by every entry of " + describeEntry(e)}
 	default:
 		return t.denyUnjudged(d, decision, call)
 	}
 }
 
 // judgeByEntry describes a request that one of the port's entries has decided.
-func (t callTarget) judgeByEntry(d endpoint, decision access.Decision, call access.Call) ruling {
+func (t callTarget) judgeByEntry(d endpoint, decision access.Decision, call access.Call) finding {
 	r := *decision.Request
 	entry := quoteEntry(r.Format(call.Port), decision.Entry.Origin)
 	if decision.Result == access.Allowed {
-		return ruling{note: t.request.describe() + " is admitted by " + entry}
+		return finding{text: t.request.describe() + " is admitted by " + entry}
 	}
 	fix := formatAddition("that entry", r)
 	if !isExactSpelling(r, call) {
 		entry, fix = entry+", which also covers similar spellings", fix+", and use the entry's spelling"
 	}
 	denial := t.describeDenial(d, entry, func(word string) string { return fmt.Sprintf(fix, word) })
-	return ruling{note: t.request.describe() + " is denied by " + entry, denial: t.request.describe() + " from " + denial}
+	denial.text, denial.cause = t.request.describe()+" is "+denial.text, t.request.describe()+" from "+denial.cause
+	return denial
 }
 
 // formatAddition returns the format string of the advice to add a caller to entries. "none" must be an entry's only caller.
@@ -64,7 +65,7 @@ func isExactSpelling(r access.RequestEntry, call access.Call) bool {
 }
 
 // denyUnjudged describes a denied call that would need every entry of the port, or that no entry admits.
-func (t callTarget) denyUnjudged(d endpoint, decision access.Decision, call access.Call) ruling {
+func (t callTarget) denyUnjudged(d endpoint, decision access.Decision, call access.Call) finding {
 	var what string
 	e := decision.Entry
 	fix := formatAddition("every entry of the port", e.Requests...)
@@ -79,9 +80,11 @@ func (t callTarget) denyUnjudged(d endpoint, decision access.Decision, call acce
 		what, fix = "an ambiguous path, such as one with a dot segment,", "normalize the path, or "+fix
 	default:
 		entry := describeEntry(e)
-		return ruling{note: "denied by every entry of " + entry, denial: t.describeDenial(d, entry, func(word string) string {
+		denial := t.describeDenial(d, entry, func(word string) string {
 			return fmt.Sprintf(formatAddition("the entries for the requests that it sends", e.Requests...), word)
-		})}
+		})
+		denial.text = "denied by every entry of " + entry
+		return denial
 	}
 	i := slices.IndexFunc(e.Requests, func(r access.RequestEntry) bool { return !r.Callers.Allows(call.Caller, call.TrustDomain) })
 	cause := describeEntry(e)
@@ -89,7 +92,7 @@ func (t callTarget) denyUnjudged(d endpoint, decision access.Decision, call acce
 		cause = quoteEntry(e.Requests[i].Format(e.Port), e.Origin)
 	}
 	cause += " (" + what + " must pass every entry of the port)"
-	return ruling{note: "denied by " + cause, denial: t.describeDenial(d, cause, func(word string) string { return fmt.Sprintf(fix, word) })}
+	return t.describeDenial(d, cause, func(word string) string { return fmt.Sprintf(fix, word) })
 }
 
 // describeDependence lists the entries that admit the caller, and those that deny it.

@@ -34,40 +34,41 @@ type StartingPod struct {
 	Percent uint32 `json:"percent"`
 }
 
-// describeBalancing returns a step that never fails, because a port keeps some of its pods whatever the settings are.
-func describeBalancing(f Facts) Step {
+// describeBalancing never fails, because a port keeps some of its pods whatever the settings are.
+func describeBalancing(f Facts, t callTarget) finding {
+	if f.Balancing == nil {
+		return finding{}
+	}
 	b := *f.Balancing
-	if callsSubset(f) {
+	if t.selectsPods() {
 		b.Unobserved = "the request selects a subset, which has its own ejections"
 	}
-	s, settings := Step{Name: "balancing"}, []string{string(b.Algorithm)}
+	s, settings := finding{step: "balancing"}, []string{string(b.Algorithm)}
 	if b.RawTCP && (b.Algorithm != annotation.RoundRobin || b.EjectAfter > 0) {
 		settings[0] = string(annotation.RoundRobin)
-		s.Notes = append(s.Notes, "the port is raw TCP, so least-request and ejection do not apply")
+		s.notes = append(s.notes, "the port is raw TCP, so least-request and ejection do not apply")
 	}
 	if b.SlowStart > 0 {
 		settings = append(settings, "slow start over "+b.SlowStart.String())
 	}
 	if b.EjectAfter > 0 && !b.RawTCP {
 		settings = append(settings, "ejection after "+status.FormatCount(int(b.EjectAfter), "consecutive failure"))
-		s.Notes = append(s.Notes, b.describeEjected(f.Node))
+		s.notes = append(s.notes, b.describeEjected(f.Node))
 	}
 	var starting []string
 	for _, p := range b.Starting {
 		starting = append(starting, fmt.Sprintf("%s (%d%% of its weight)", p.Name, p.Percent))
 	}
 	if len(starting) > 0 {
-		s.Notes = append(s.Notes, "in slow start: "+status.JoinNames(starting))
+		s.notes = append(s.notes, "in slow start: "+status.JoinNames(starting))
 	}
-	s.Text, s.Notes = strings.Join(settings, ", "), append(s.Notes, b.Invalid...)
+	s.text, s.notes = strings.Join(settings, ", "), append(s.notes, b.Invalid...)
 	return s
 }
 
-func callsSubset(f Facts) bool { return f.Kube == nil && !f.IsBackend && f.Request.selectsPods() }
-
 // isEjected reports whether the caller's Envoy is known to have ejected the pod for this call.
-func isEjected(f Facts, pod string) bool {
-	return f.Balancing != nil && !callsSubset(f) && slices.Contains(f.Balancing.Ejected, pod)
+func isEjected(f Facts, t callTarget, pod string) bool {
+	return f.Balancing != nil && !t.selectsPods() && slices.Contains(f.Balancing.Ejected, pod)
 }
 
 // countAvoided returns how many of the ejected pods get no calls. Envoy calls them again if no other pod remains.

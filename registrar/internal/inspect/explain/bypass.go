@@ -17,30 +17,20 @@ func (f Facts) selectBypasses() []status.Bypass {
 	})
 }
 
-// mayBypass reports whether the steps describe only the caller's new connections.
-func (f Facts) mayBypass() bool { return len(f.selectBypasses())+len(f.Kube.Bypasses.Problems) > 0 }
-
-// appendBypasses adds the caller's plaintext connections to the answer for a call that the mesh carries.
-func (f Facts) appendBypasses(a Answer) Answer {
-	s, found := Step{Name: "open connections"}, f.selectBypasses()
+// describeBypasses reports the caller's plaintext connections for a call that the mesh carries.
+func (f Facts) describeBypasses() finding {
+	// If the call fails, these may be the only connections that work, so the verdict must not advise resetting them.
+	s, found := finding{step: "open connections", mention: unlessFails}, f.selectBypasses()
 	count := 0
 	for _, b := range found {
 		count += b.Connections
 	}
 	switch {
 	case count > 0:
-		s.Text = fmt.Sprintf("the caller still has %s from before both joined the mesh", status.FormatCount(count, "plaintext connection"))
-		if a.Transport == MutualTLS {
-			a.Transport = Mixed
-		}
-		if a.Works || a.Unknown { // otherwise these may be the only connections that work
-			a.Verdict += "; " + s.Text + ": " + found[0].SuggestFix()
-		}
+		s.text = fmt.Sprintf("the caller still has %s from before both joined the mesh", status.FormatCount(count, "plaintext connection"))
+		s.cause, s.advice = s.text, found[0].SuggestFix()
 	case len(f.Kube.Bypasses.Problems) > 0:
-		s.Text = f.Kube.Bypasses.Problems[0]
-	default:
-		return a
+		s.text = f.Kube.Bypasses.Problems[0]
 	}
-	a.Steps = append(a.Steps, s)
-	return a
+	return s
 }

@@ -35,77 +35,78 @@ type Evidence struct {
 	Problem string `json:"problem,omitempty"`
 }
 
-const (
-	evidenceStep = "recent calls"
-	repeatCall   = "repeat the call and run explain again"
-)
+const repeatCall = "repeat the call and run explain again"
 
-// applyEvidence corrects an answer in which no step has failed by what happened to real calls.
-func (t callTarget) applyEvidence(a Answer, e Evidence) Answer {
-	if !a.Works && !a.Unknown {
-		return a
+// checkEvidence judges a call for which no step has failed by what happened to real calls.
+func (f Facts) checkEvidence(t callTarget) []finding {
+	if f.Evidence.Calls > 0 {
+		return []finding{t.judgeCalls(f.Evidence)}
 	}
-	a.Steps = append(a.Steps, e.describe())
-	failure, lasting := t.findLastingFailure(e)
-	switch {
+	var peer finding
+	if t.peer != "" { // this is no doubt, because scripts rely on the exit status and no command could ever learn more
+		peer = finding{step: accessStep, cause: fmt.Sprintf("only the mesh %s knows whether its access rules admit %s", t.peer, f.Caller.SPIFFE)}
+	}
+	return []finding{peer, f.judgeWithoutCalls(t)}
+}
+
+func (t callTarget) judgeCalls(e Evidence) finding {
+	s := e.describe()
+	switch failure, lasting := t.findLastingFailure(e); {
 	case e.Delayed > 0:
-		return a.addDoubt(fmt.Sprintf("%s %s: if the server sends first, %s", e.formatShare(e.Delayed), outcome.DelayDescription, t.fixes.declareTCP))
-	case e.Failed == 0 && a.Works && e.Silent:
-		return t.concludeSilent(a, e)
-	case e.Failed == 0 && a.Works && e.RawTCP:
-		a.Verdict += "; " + e.formatCalls() + " connected; the mesh cannot see errors inside raw TCP"
-	case e.Failed == 0 && a.Works:
-		a.Verdict += "; " + e.formatCalls() + " succeeded"
+		return s.doubt(e.formatShare(e.Delayed)+" "+outcome.DelayDescription, "if the server sends first, "+t.fixes.declareTCP)
 	case e.Failed == 0:
+		return t.judgeSuccesses(e)
 	case e.Failed >= e.Calls && lasting > 0:
-		fault := fmt.Sprintf("%s from %s to %s failed, because %s: %s", e.formatCalls(), t.caller.Pod, t.description, failure.Describe(), t.fixes.choose(failure))
-		a.Steps[len(a.Steps)-1].Fault = fault
-		return Answer{CallsFailed: true, Verdict: fault, Steps: a.Steps}
+		s = s.fail(fmt.Sprintf("%s from %s to %s failed, because %s", e.formatCalls(), t.caller.Pod, t.description, failure.Describe()), t.fixes.choose(failure))
+		s.result, s.namesTarget = callsFailed, t.namesService
+		return s
 	case e.Failed >= e.Calls && e.Change == "" && e.Failures[outcome.NoRequest] > 0:
-		return a.addDoubt(e.formatFailed() + ": that is harmless if the client keeps idle HTTP connections; if it waits for the server to send first, " + t.fixes.declareTCP)
+		return s.doubt(e.formatFailed(), "that is harmless if the client keeps idle HTTP connections; if it waits for the server to send first, "+t.fixes.declareTCP)
 	case e.Failed >= e.Calls:
-		return a.addDoubt(fmt.Sprintf("%s, but %s: %s", e.formatFailed(), t.describeChange(e), repeatCall))
+		return s.doubt(e.formatFailed()+", but "+t.describeChange(e), repeatCall)
 	case failure.IsRejection(): // the other requests succeed, but the same request fails every time
-		return a.addDoubt(e.formatFailed() + ": " + t.fixes.choose(failure))
+		return s.doubt(e.formatFailed(), t.fixes.choose(failure))
 	case lasting > e.Calls/2: // the few successes may have come before the failures, or after them
-		return a.addDoubt(e.formatFailed() + ": " + repeatCall)
-	default:
-		a.Verdict += "; " + e.formatFailed()
+		return s.doubt(e.formatFailed(), repeatCall)
 	}
-	return a
+	return s.remark(e.formatFailed())
 }
 
-// concludeWithoutCalls says what a verdict rests on if no call was counted. The log may still have calls that the mesh
+// judgeSuccesses describes calls of which none has failed. A server that sends nothing is normal for one-way protocols
+// and port checks, but it is also the only sign of another mesh's access rule.
+func (t callTarget) judgeSuccesses(e Evidence) finding {
+	s, silent := e.describe(), e.formatCalls()+" closed without data from the server"
+	s.mention = ifWorks
+	switch {
+	case e.Silent && t.peer != "":
+		return s.doubt(silent, "ask the operators of the mesh "+t.peer+" whether an access rule denies the caller")
+	case e.Silent:
+		return s.remark(silent + ", so this result is based on the configuration")
+	case e.RawTCP:
+		return s.remark(e.formatCalls() + " connected; the mesh cannot see errors inside raw TCP")
+	}
+	return s.remark(e.formatCalls() + " succeeded")
+}
+
+// judgeWithoutCalls says what a verdict rests on if no call was counted. The log may still have calls that the mesh
 // refused, or that an earlier Envoy counted.
-func (f Facts) concludeWithoutCalls(a Answer) Answer {
+func (f Facts) judgeWithoutCalls(t callTarget) finding {
+	const unconfirmed = ", and no successful call was observed"
+	s, basis := finding{step: evidenceStep, mention: ifWorks}, "the configuration"
 	switch last := len(f.Failures) - 1; {
-	case !a.Works:
 	case f.Evidence.Problem != "":
-		return a.addDoubt("recent calls could not be read: " + f.Evidence.Problem)
+		return s.doubt("recent calls could not be read: "+f.Evidence.Problem, "")
 	case f.Evidence.Refusal != "":
-		return a.addDoubt(fmt.Sprintf("earlier calls were refused (%s), and no successful call was observed: %s", outcome.DescribeReason(f.Evidence.Refusal), repeatCall))
+		return s.doubt("earlier calls were refused ("+outcome.DescribeReason(f.Evidence.Refusal)+")"+unconfirmed, repeatCall)
 	case last >= 0:
-		return a.addDoubt(fmt.Sprintf("the call last failed at %s (%s), and no successful call was observed: %s", f.Failures[last].Time.Format(timeFormat), f.Failures[last].Result, repeatCall))
+		return s.doubt(fmt.Sprintf("the call last failed at %s (%s)%s", f.Failures[last].Time.Format(timeFormat), f.Failures[last].Result, unconfirmed), repeatCall)
 	case f.Path.IsOpen():
-		a.Verdict += "; no recent call was seen, so this result is based on the configuration and a test connection"
-	default:
-		a.Verdict += "; no recent call was seen, so this result is based on the configuration"
+		basis += " and a test connection"
 	}
-	if a.Works && f.Kube != nil && f.Kube.Direct {
-		a.Verdict += "; connections to a pod IP count only once they close"
+	if t.flows.onlyTCP {
+		basis += "; connections to a pod IP count only once they close"
 	}
-	return a
-}
-
-// concludeSilent handles connections on which the server sent nothing. That is normal for one-way protocols and port
-// checks, but it is also the only sign of another mesh's access rule.
-func (t callTarget) concludeSilent(a Answer, e Evidence) Answer {
-	text := e.formatCalls() + " closed without data from the server"
-	if t.peer != "" {
-		return a.addDoubt(fmt.Sprintf("%s: ask the operators of the mesh %s whether an access rule denies the caller", text, t.peer))
-	}
-	a.Verdict += "; " + text + ", so this result is based on the configuration"
-	return a
+	return s.remark("no recent call was seen, so this result is based on " + basis)
 }
 
 // findLastingFailure returns the most frequent failure whose cause the other steps cannot see, and the number of all
@@ -186,7 +187,7 @@ func (e Evidence) formatFailed() string {
 	return text
 }
 
-func (e Evidence) describe() Step {
+func (e Evidence) describe() finding {
 	result := "succeeded"
 	switch {
 	case e.Delayed > 0:
@@ -196,13 +197,13 @@ func (e Evidence) describe() Step {
 	case e.RawTCP:
 		result = "connected"
 	}
-	s := Step{Name: evidenceStep, Text: fmt.Sprintf("%d of %d %s (sampled at %s for the caller's service on its node)",
+	s := finding{step: evidenceStep, text: fmt.Sprintf("%d of %d %s (sampled at %s for the caller's service on its node)",
 		e.Calls-min(e.Failed, e.Calls), e.Calls, result, e.Time.Format(timeFormat))}
 	for _, failure := range traffic.SortByCount(e.Failures) {
-		s.Notes = append(s.Notes, fmt.Sprintf("%d failed: %s", e.Failures[failure], failure.Describe()))
+		s.notes = append(s.notes, fmt.Sprintf("%d failed: %s", e.Failures[failure], failure.Describe()))
 	}
 	if e.Undated && e.Failed > 0 {
-		s.Notes = append(s.Notes, "these calls may predate the registrar's start")
+		s.notes = append(s.notes, "these calls may predate the registrar's start")
 	}
 	return s
 }

@@ -1,9 +1,9 @@
 package explain
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
@@ -31,6 +31,8 @@ type Answer struct {
 	Steps []Step `json:"steps"`
 }
 
+func (a Answer) fails() bool { return !a.Works && !a.Unknown }
+
 // Step is one stage on a call's path.
 type Step struct {
 	Name string `json:"name"`
@@ -43,142 +45,68 @@ type Step struct {
 
 // Explain traces a call to its first problem, or to the pods that serve it.
 func Explain(f Facts) Answer {
-	if f = f.withholdAdvice(); f.Evidence.Problem == RoutingIgnored {
-		f.Evidence.Problem = ""
-	}
-	t, formatReading := newCallTarget(f), f.formatMeshReading
-	if f.Kube != nil {
-		formatReading = f.formatKubeReading
-	}
-	a := t.applyMisplaced(qualifyHeaders(f, traceCall(f, t)), f.Misplaced)
-	if meaning := formatReading(a.Verdict); f.Call.Reading != "" && meaning != "" {
-		a.Verdict = f.Call.Label() + " is " + meaning + ": " + a.Verdict
-	}
-	return appendRefusedRoutes(a, f.RefusedRoutes)
+	var tr tracer
+	tr.traceCall(f)
+	return tr.conclude()
 }
 
-func traceCall(f Facts, t callTarget) (a Answer) {
-	switch {
-	case f.IsBackend:
-		return traceBackend(f, t)
-	case isRouted(f):
-		return explainRouted(f, t)
-	case f.Kube != nil:
-		a = f.explainKube(t)
-	default:
-		a = f.explainMeshName(t)
-	}
-	if f.Routing != nil {
-		a.Steps = append(a.Steps, Step{Name: ruleStep, Text: "the port's routes do not apply, because " + explainUnrouted(f)})
-	}
-	return a
-}
-
-func (f Facts) explainMeshName(t callTarget) Answer {
-	var a Answer
-	if s, ok := f.describeReading(); ok {
-		a.Steps = []Step{s}
-	}
-	canCall := runSteps(&a, f.checkCaller, f.checkDataPlane)
-	if canCall && f.callsOwnName() {
-		return f.qualifyVerdict(f.explainOwnName(a))
-	}
-	checkRoute := func() Step { return f.checkRoute(t.fixes) }
-	if canCall && runSteps(&a, f.checkName, f.checkCapture, checkRoute, f.checkPods) && f.checkConnection(&a, t) {
-		a.Works, a.Verdict = true, f.Caller.Pod+" reaches "+t.description
-		a = f.reviewVerdict(a, t)
-	}
-	return a.appendFailures(f)
-}
-
-// runSteps adds steps to an answer until one fails, and reports whether all have passed. A step can therefore rely on
-// the earlier steps.
-func runSteps(a *Answer, steps ...func() Step) bool {
-	for _, step := range steps {
-		s := step()
-		a.Steps = append(a.Steps, s)
-		if s.Fault != "" {
-			a.Verdict = s.Fault
-			return false
-		}
-	}
-	return true
-}
-
-// checkConnection runs the steps between the caller's Envoy and the endpoints, and reports whether all have passed.
-func (f Facts) checkConnection(a *Answer, t callTarget) bool {
-	if f.Balancing != nil {
-		a.Steps = append(a.Steps, describeBalancing(f))
-	}
-	return runSteps(a, f.checkCertificate, f.checkConfiguration, func() Step { return t.checkPath(f.Path, f.Node) })
-}
-
-// reviewVerdict corrects the answer for a call that the mesh carries and that has passed all steps.
-func (f Facts) reviewVerdict(a Answer, t callTarget) Answer {
-	a = t.applyRules(t.qualifyPath(f.qualifyVerdict(a), f.Path, f.Node))
-	if f.Evidence.Calls > 0 {
-		return t.applyEvidence(a, f.Evidence)
-	}
-	if t.peer != "" {
-		// The result stays as it is, because scripts rely on the exit status and no command could ever learn more.
-		a.Verdict += fmt.Sprintf("; only the mesh %s knows whether its access rules admit %s", t.peer, f.Caller.SPIFFE)
-	}
-	return f.concludeWithoutCalls(a)
-}
-
-func (f Facts) describeCaller() Step {
-	s := Step{Name: "caller", Text: fmt.Sprintf("%s on %s", f.Caller.Pod, f.Node) + formatRuntimeClass(f.Caller.RuntimeClass)}
+func (f Facts) describeCaller() finding {
+	s := finding{step: callerStep, text: fmt.Sprintf("%s on %s", f.Caller.Pod, f.Node) + formatRuntimeClass(f.Caller.RuntimeClass)}
 	if mayBeSandboxed(f.Caller.RuntimeClass) {
-		s.Notes = []string{describeSandbox(f.Caller.RuntimeClass)}
+		s.notes = []string{checkRuntime(f.Caller.RuntimeClass).format()}
 	}
 	return s
 }
 
-func (f Facts) checkCaller() Step {
+func (f Facts) checkCaller() finding {
 	s := f.describeCaller()
 	switch {
 	case f.Caller.Unnamed:
-		s.Fault = f.explainUnnamed()
+		text := f.Caller.Pod + " uses the mesh only for Kubernetes Services and pod IPs, and cannot call mesh hostnames"
+		if f.Caller.Services && !f.Call.Address.IsValid() && (f.Call.Foreign || f.Call.IsShort()) {
+			text = "no Kubernetes Service has the name " + f.Call.Label() + "; " + text
+			s.namesTarget = f.Service == nil && f.Call.Reading != ReadAsPod
+		}
+		return s.fail(text, "call a Kubernetes Service, or "+f.suggestAnnotation(f.Caller.Pod, false, setting{annotation.KeyPorts, "none"}))
 	case f.Caller.Fault != "":
-		s.Fault = f.Caller.Pod + " cannot call the mesh: " + f.Caller.Fault
+		return s.fail(f.Caller.Pod+" cannot call the mesh: "+f.Caller.Fault, "")
 	}
 	return s
 }
 
-func (f Facts) checkDataPlane() Step {
-	s := Step{Name: "data plane", Text: "Envoy and mesh DNS are running"}
+func (f Facts) checkDataPlane() finding {
+	s := finding{step: "data plane", text: "Envoy and mesh DNS are running"}
 	if len(f.Missing) > 0 {
-		s.Text = strings.Join(f.Missing, "; ")
-		s.Fault = "on " + f.Node + ", " + s.Text
+		s.text = strings.Join(f.Missing, "; ")
+		return s.fail("on "+f.Node+", "+s.text, "")
 	}
 	return s
 }
 
 // checkName checks the DNS lookup.
-func (f Facts) checkName() Step {
-	s := Step{Name: "name"}
+func (f Facts) checkName() finding {
+	s := finding{step: nameStep}
 	switch {
 	case f.Caller.NoNames && !f.Call.Address.IsValid():
-		s.Fault = f.Caller.Pod + " cannot resolve mesh hostnames, because it serves port 53 or lists it in " + annotation.KeyExcludePorts +
-			": remove port 53 from its annotations and recreate the pod"
-	case f.Service != nil && len(f.Service.Addresses) == 0:
-		s.Fault = fmt.Sprintf("%s has no VIP, so its hostname does not resolve on %s: run `registrar status` on that node for the cause and the fix", f.Service.Name, f.Node)
-	case f.Service != nil:
-		s.Text = fmt.Sprintf("%s resolves to %s (service %s)", f.Call.Host, joinValues(f.Service.Addresses), f.Service.Name)
-	default:
-		s.Fault = f.explainUnknownName()
+		return s.fail(f.Caller.Pod+" cannot resolve mesh hostnames, because it serves port 53 or lists it in "+annotation.KeyExcludePorts,
+			"remove port 53 from its annotations and recreate the pod")
+	case f.Service == nil:
+		return s.fail(f.explainUnknownName())
+	case len(f.Service.Addresses) == 0:
+		return s.fail(f.Service.Name+" has no VIP, so its hostname does not resolve on "+f.Node, "run `registrar status` on that node for the cause and the fix")
 	}
+	s.text = fmt.Sprintf("%s resolves to %s (service %s)", f.Call.Host, joinValues(f.Service.Addresses), f.Service.Name)
 	return s
 }
 
-func (f Facts) explainUnknownName() string {
+func (f Facts) explainUnknownName() (cause, advice string) {
 	none := f.Call.Host + " does not match any mesh service"
 	if f.Call.Foreign {
 		none = f.Call.Host + " is not a mesh hostname (connections to it bypass the mesh, and mesh services return 404 for this Host header)"
 	}
 	for _, p := range f.Pods {
 		if why := f.explainExcluded(p); why != "" {
-			return fmt.Sprintf("%s: %s: %s", none, p.Name, why)
+			return fmt.Sprintf("%s: %s: %s", none, p.Name, why), ""
 		}
 	}
 	if len(f.Similar) > 0 {
@@ -186,56 +114,46 @@ func (f Facts) explainUnknownName() string {
 		for i, n := range f.Similar {
 			names[i] = f.Call.withPort(n)
 		}
-		return none + ": call " + strings.Join(names, " or ")
+		return none, "call " + strings.Join(names, " or ")
 	}
 	switch {
 	case f.Call.Foreign && f.Caller.ByDestination:
-		return f.Call.Host + " is not a mesh hostname, and the caller's requests are routed by destination address: explain the hostname that it connects to"
+		return f.Call.Host + " is not a mesh hostname, and the caller's requests are routed by destination address", "explain the hostname that it connects to"
 	case f.Call.Foreign:
-		return none + ": call the service by its mesh hostname; if the pod is a reverse proxy that forwards its clients' Host header, " +
+		return none, "call the service by its mesh hostname; if the pod is a reverse proxy that forwards its clients' Host header, " +
 			f.suggestAnnotation(f.Caller.Pod, true, setting{annotation.KeyHostRouting, "destination"})
 	case f.Namespace != "":
-		return none + ": see the MESH NAME column of `kubectl get sep -A -o wide`"
+		return none, "see the MESH NAME column of `kubectl get sep -A -o wide`"
 	}
-	return none + ": `registrar status` lists the hostnames"
+	return none, "`registrar status` lists the hostnames"
 }
 
 // checkCapture checks the path from the application to Envoy's listener in the same pod.
-func (f Facts) checkCapture() Step {
-	s := Step{Name: "capture"}
-	dialed := f.Call.Port
-	if dialed == 0 {
-		dialed = httpPort
-	}
+func (f Facts) checkCapture() finding {
+	s, dialed := finding{step: captureStep}, cmp.Or(f.Call.Port, httpPort)
 	const bypassed = " bypass the mesh, but the service's VIP is reachable only through the mesh"
-	switch {
-	case slices.Contains(f.Caller.ExcludePorts, dialed):
-		var ports []string
-		for _, p := range f.Caller.ExcludePorts {
-			ports = append(ports, strconv.Itoa(int(p)))
-		}
-		s.Fault = (&annotation.Error{
-			Key: annotation.KeyExcludePorts, Value: strings.Join(ports, ","),
-			Problem: fmt.Sprintf("calls from %s to port %d%s", f.Caller.Pod, dialed, bypassed),
-			Remedy:  fmt.Sprintf("remove %d from the annotation and recreate the pod", dialed),
-		}).Error()
-	case f.Caller.Capture != "":
-		s.Fault = "traffic capture for " + f.Caller.Pod + " is incomplete: " + f.Caller.Capture
-	}
-	for _, r := range f.Caller.ExcludeRanges {
+	for _, r := range slices.Backward(f.Caller.ExcludeRanges) {
 		if slices.ContainsFunc(f.Service.Addresses, r.Contains) {
-			s.Fault = (&annotation.Error{
+			return s.fail((&annotation.Error{
 				Key: annotation.KeyExcludeRanges, Value: r.String(),
 				Problem: "calls from " + f.Caller.Pod + " to " + f.Service.Name + bypassed,
 				Remedy:  "remove this range from the annotation and recreate the pod",
-			}).Error()
+			}).Error(), "")
 		}
 	}
-	if s.Fault == "" {
-		s.Text = "the connection is redirected to Envoy"
-		if mayBeSandboxed(f.Caller.RuntimeClass) {
-			s.Text += ", unless the container runtime bypasses traffic capture"
-		}
+	switch {
+	case slices.Contains(f.Caller.ExcludePorts, dialed):
+		return s.fail((&annotation.Error{
+			Key: annotation.KeyExcludePorts, Value: strings.ReplaceAll(joinValues(f.Caller.ExcludePorts), " ", ""),
+			Problem: fmt.Sprintf("calls from %s to port %d%s", f.Caller.Pod, dialed, bypassed),
+			Remedy:  fmt.Sprintf("remove %d from the annotation and recreate the pod", dialed),
+		}).Error(), "")
+	case f.Caller.Capture != "":
+		return s.fail("traffic capture for "+f.Caller.Pod+" is incomplete: "+f.Caller.Capture, "")
+	}
+	s.text = "the connection is redirected to Envoy"
+	if f.Caller.MayBeSandboxed() {
+		s.text += ", unless the container runtime bypasses traffic capture"
 	}
 	return s
 }
@@ -245,55 +163,60 @@ func (f Facts) checkCapture() Step {
 const httpPort = 80
 
 // checkRoute checks that the call maps to one of the service's ports.
-func (f Facts) checkRoute(advice fixes) Step {
-	s := Step{Name: "route"}
-	service := f.Service
-	if r := service.Route; r != nil {
-		s.Text = fmt.Sprintf("port %d (%s), cluster %s", r.Port, r.Protocol, r.Cluster)
-		if f.Call.Port == 0 && r.Port != httpPort && service.servesTCP(httpPort) {
-			s.Fault = fmt.Sprintf("%s serves raw TCP on port 80, so HTTP clients that omit the port reach port 80 instead of the default port %d: call %s:%d",
-				service.Name, r.Port, f.Call.Host, r.Port)
-		}
-		if r.Protocol != tcp && lookupScheme(f.Call.Scheme).needsTCP {
-			s.Fault = f.Call.explainScheme(service.Name, r.Port) + ": " + advice.choose(outcome.NotHTTP)
-		} else if f.Call.Address.IsValid() && r.Protocol != tcp && !f.Caller.ByDestination {
-			s.Text, s.Fault = "", fmt.Sprintf("port %d of %s serves HTTP, and requests with an IP address in the Host header get 404: call %s", r.Port, service.Name, f.Call.Name())
-		}
-		return s
+func (f Facts) checkRoute(t callTarget) finding {
+	s, service, r := finding{step: routeStep}, f.Service, f.Service.Route
+	if r == nil {
+		return s.fail(f.explainMissingPort())
 	}
-	number := f.Call.Port
+	s.text = fmt.Sprintf("port %d (%s)", r.Port, r.Protocol)
+	if !t.isRouted { // otherwise the port's own cluster gets no requests
+		s.text += ", cluster " + r.Cluster
+	}
+	switch {
+	case r.Protocol != tcp && lookupScheme(f.Call.Scheme).needsTCP:
+		return s.fail(f.Call.explainScheme(service.Name, r.Port), t.fixes.choose(outcome.NotHTTP))
+	case r.Protocol != tcp && f.Call.Address.IsValid() && !f.Caller.ByDestination:
+		s.text = ""
+		return s.fail(fmt.Sprintf("port %d of %s serves HTTP, and requests with an IP address in the Host header get 404", r.Port, service.Name), "call "+f.Call.Name())
+	case f.Call.Port == 0 && r.Port != httpPort && service.servesTCP(httpPort):
+		return s.fail(fmt.Sprintf("%s serves raw TCP on port 80, so HTTP clients that omit the port reach port 80 instead of the default port %d", service.Name, r.Port),
+			fmt.Sprintf("call %s:%d", f.Call.Host, r.Port))
+	}
+	return s
+}
+
+// explainMissingPort says why the call maps to none of the service's ports.
+func (f Facts) explainMissingPort() (cause, advice string) {
+	service, number := f.Service, f.Call.Port
 	none := fmt.Sprintf("no pod of %s advertises port %d, only %s", service.Name, number, service.Ports)
 	if service.Ports == "" {
 		none = fmt.Sprintf("%s no longer has any pods", service.Name)
 	}
 	i := slices.IndexFunc(f.Pods, func(p Pod) bool { return p.Fault != "" })
 	member := slices.IndexFunc(f.Pods, func(p Pod) bool { return !p.Outside && p.Ports != "" })
-	switch {
+	switch defaultPort := fmt.Sprintf("%s:%d", f.Call.Host, service.Default); {
 	case service.servesTCP(number):
-		s.Fault = fmt.Sprintf("port %d of %s serves raw TCP, which needs a dedicated VIP, but %s has run out of VIPs: run `registrar status` on that node for the fix",
-			number, service.Name, f.Node)
+		return fmt.Sprintf("port %d of %s serves raw TCP, which needs a dedicated VIP, but %s has run out of VIPs", number, service.Name, f.Node),
+			"run `registrar status` on that node for the fix"
 	case service.Peer != "":
-		s.Fault = fmt.Sprintf("the mesh %s does not export port %d of %s, only %s: ask its operators to export it", service.Peer, number, service.Name, service.Ports)
+		return fmt.Sprintf("the mesh %s does not export port %d of %s, only %s", service.Peer, number, service.Name, service.Ports), "ask its operators to export it"
 	case number == 0:
-		s.Fault = fmt.Sprintf("the default port %d of %s serves raw TCP, so HTTP requests are not routed to it: connect to %s:%d with the application's protocol",
-			service.Default, service.Name, f.Call.Host, service.Default)
+		return fmt.Sprintf("the default port %d of %s serves raw TCP, so HTTP requests are not routed to it", service.Default, service.Name),
+			"connect to " + defaultPort + " with the application's protocol"
 	case f.isGuess():
-		s.Fault = none + ": " + f.suggestFullName()
+		return none, f.suggestFullName()
 	case i >= 0:
-		s.Fault = fmt.Sprintf("%s: %s: %s", none, f.Pods[i].Name, f.Pods[i].Fault)
-	case service.Unready && member >= 0:
-		s.Fault = fmt.Sprintf("%s, and no advertised port has a ready pod: explain %s:%d for the reason, or, if the application serves port %d instead, %s",
-			none, f.Call.Host, service.Default, number, f.suggestAnnotation(f.Pods[member].Name, false, setting{annotation.KeyPorts, fmt.Sprint(number)}))
-	case number == httpPort && member >= 0:
-		s.Fault = fmt.Sprintf("port 80 is not the default port of %s: clients that include :80 in the Host header, such as Go and gRPC clients, get 503, and clients that omit it reach port %d: call %s:%d, or, if the application serves port 80, %s",
-			service.Name, service.Default, f.Call.Host, service.Default, f.suggestAnnotation(f.Pods[member].Name, false, setting{annotation.KeyPort, "80"}))
-	case member >= 0:
-		s.Fault = fmt.Sprintf("%s: call one of these ports, or, if the application serves port %d, %s",
-			none, number, f.suggestPort(f.Pods[member], number))
-	default:
-		s.Fault = none + ": annotate the service's pods with " + annotation.KeyPorts
+		return fmt.Sprintf("%s: %s: %s", none, f.Pods[i].Name, f.Pods[i].Fault), ""
+	case member < 0:
+		return none, "annotate the service's pods with " + annotation.KeyPorts
+	case service.Unready:
+		return none + ", and no advertised port has a ready pod", fmt.Sprintf("explain %s for the reason, or, if the application serves port %d instead, %s",
+			defaultPort, number, f.suggestAnnotation(f.Pods[member].Name, false, setting{annotation.KeyPorts, fmt.Sprint(number)}))
+	case number == httpPort:
+		return fmt.Sprintf("port 80 is not the default port of %s: clients that include :80 in the Host header, such as Go and gRPC clients, get 503, and clients that omit it reach port %d", service.Name, service.Default),
+			"call " + defaultPort + ", or, if the application serves port 80, " + f.suggestAnnotation(f.Pods[member].Name, false, setting{annotation.KeyPort, "80"})
 	}
-	return s
+	return none, fmt.Sprintf("call one of these ports, or, if the application serves port %d, %s", number, f.suggestPort(f.Pods[member], number))
 }
 
 // explainScheme says that the URL's scheme does not fit an HTTP port.
@@ -331,17 +254,17 @@ func (f Facts) suggestAnnotation(pod string, recreate bool, settings ...setting)
 	return "annotate its pods: " + command
 }
 
-func (f Facts) checkCertificate() Step {
-	s := Step{Name: "certificate", Text: fmt.Sprintf("%s, valid until %s", f.Caller.SPIFFE, f.Caller.CertificateEnds.Format(timeFormat))}
+func (f Facts) checkCertificate() finding {
+	s := finding{step: certificateStep, text: fmt.Sprintf("%s, valid until %s", f.Caller.SPIFFE, f.Caller.CertificateEnds.Format(timeFormat))}
 	logs := "check the registrar's log"
 	if f.Signer {
 		logs = fmt.Sprintf("check the registrar's log and the signer's log: kubectl -n %s logs -l app.kubernetes.io/name=portolan-signer", f.Namespace)
 	}
 	switch {
 	case f.Caller.CertificateEnds.IsZero():
-		s.Text, s.Fault = "", f.Caller.Pod+" has no certificate, so its calls through the mesh fail: "+logs
+		return finding{step: certificateStep}.fail(f.Caller.Pod+" has no certificate, so its calls through the mesh fail", logs)
 	case f.Caller.CertificateEnds.Before(f.Time):
-		s.Fault = fmt.Sprintf("the certificate of %s expired at %s and was not renewed: %s", f.Caller.Pod, f.Caller.CertificateEnds.Format(timeFormat), logs)
+		return s.fail(fmt.Sprintf("the certificate of %s expired at %s and was not renewed", f.Caller.Pod, f.Caller.CertificateEnds.Format(timeFormat)), logs)
 	}
 	return s
 }
@@ -352,11 +275,9 @@ const timeFormat = "2006-01-02 15:04:05 MST"
 // Envoy.
 const RejectedHint = "run Envoy 1.40 or later, or roll back to the previous version of the mesh"
 
-func (f Facts) checkConfiguration() Step {
-	s := Step{Name: "Envoy", Text: "accepts the configuration for this call"}
+func (f Facts) checkConfiguration() finding {
 	if len(f.Rejected) > 0 {
-		s.Text, s.Fault = "", "Envoy on "+f.Node+" rejects the configuration for this call: "+RejectedHint+": "+
-			strings.Join(f.Rejected, "; ")
+		return finding{step: envoyStep}.fail("Envoy on "+f.Node+" rejects the configuration for this call", RejectedHint+": "+strings.Join(f.Rejected, "; "))
 	}
-	return s
+	return finding{step: envoyStep, text: "accepts the configuration for this call"}
 }

@@ -28,18 +28,18 @@ const maxFailures = 5
 
 // AddFailures adds the call's most recent failures from the Envoy logs of the caller's node.
 func (f *Facts) AddFailures(log string) {
-	filter, routed := newCallTarget(*f).log, isRouted(*f)
-	if routed {
+	t := newCallTarget(*f)
+	if t.isRouted {
 		for _, backend := range ListDestinations(f) {
 			backend.AddFailures(log)
 		}
 	}
 	for line := range strings.Lines(log) {
 		var l outcome.LogEntry
-		if json.Unmarshal([]byte(line), &l) != nil || l.Pod != f.Caller.Pod || !filter.matches(l) {
+		if json.Unmarshal([]byte(line), &l) != nil || l.Pod != f.Caller.Pod || !t.log.matches(l) {
 			continue // Envoy's own messages, and other calls
 		}
-		if routed && l.Called != "" || f.IsBackend && l.Called == "" {
+		if t.isRouted && l.Called != "" || f.IsBackend && l.Called == "" {
 			continue // a backend has the requests that reached it, and the parent has the others
 		}
 		// Healthy HTTP clients also leave spare connections unused.
@@ -93,25 +93,24 @@ func SetLogGap(f *Facts, why string) {
 	}
 }
 
-// appendFailures adds the call's failing routes and recent failures to an answer.
-func (a Answer) appendFailures(f Facts) Answer {
-	routes, hasRoutes := describeFailingRoutes(f)
-	if hasRoutes = hasRoutes && !isRouted(f); hasRoutes { // each backend lists its own
-		a.Steps = append(a.Steps, routes)
+// describeFailures lists the call's failing routes and recent failures.
+func describeFailures(f Facts, t callTarget) (out []finding) {
+	if routes, ok := describeFailingRoutes(f); ok && !t.isRouted { // each backend lists its own
+		out = append(out, routes)
 	}
-	s := Step{Name: "last failures", Text: fmt.Sprintf("up to %d failed calls from this pod to this port in the last hour", maxFailures)}
+	s := finding{step: "last failures"}
 	for _, failure := range f.Failures {
 		request := ""
 		if failure.Method != "" {
 			request = strings.TrimSpace(failure.Method+" "+failure.Path) + ": "
 		}
-		s.Notes = append(s.Notes, failure.Time.Format(timeFormat)+": "+request+failure.Result)
+		s.notes = append(s.notes, failure.Time.Format(timeFormat)+": "+request+failure.Result)
 	}
 	switch {
 	case len(f.Failures) > 0:
-		a.Steps = append(a.Steps, s)
-	case f.LogGap != "" && (hasRoutes || f.Evidence.Failed > 0):
-		a.Steps = append(a.Steps, Step{Name: s.Name, Text: f.LogGap})
+		s.text = fmt.Sprintf("up to %d failed calls from this pod to this port in the last hour", maxFailures)
+	case len(out) > 0 || f.Evidence.Failed > 0:
+		s.text = f.LogGap
 	}
-	return a
+	return append(out, s)
 }

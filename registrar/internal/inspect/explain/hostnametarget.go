@@ -15,12 +15,18 @@ import (
 // newHostnameTarget converts the facts of a call to a mesh hostname or a VIP.
 func newHostnameTarget(f Facts) callTarget {
 	t := callTarget{
+		trace:         (*tracer).traceHostname,
 		caller:        f.Caller,
+		meaning:       f.formatMeshMeaning(),
+		obeysHeaders:  true,
 		fullName:      f.Call.Name(),
 		endpoints:     make([]endpoint, 0, len(f.Pods)),
 		log:           logFilter{host: f.Call.Host, authority: f.Call.Name(), port: f.Port()},
 		joinKeys:      listHostnameKeys(),
 		callerOutside: f.Caller.Unnamed || f.Caller.Fault != "" && f.Caller.SPIFFE == "",
+	}
+	if f.callsOwnName() {
+		t.bypass = "the caller's own hostname resolves to its pod IP"
 	}
 	for i := range f.Pods {
 		t.endpoints = append(t.endpoints, f.convertPod(&f.Pods[i]))
@@ -36,6 +42,12 @@ func newHostnameTarget(f Facts) callTarget {
 	if s.Route != nil {
 		t.flows.Service, _, _ = strings.Cut(t.log.service, "@") // the labels of an imported service omit the peer
 		t.flows.Port, t.flows.Protocol = strconv.Itoa(int(f.Port())), s.Route.Protocol
+	}
+	if s.Peer == "" {
+		t.parent = newRouteTarget(model.MeshTarget, s.Name)
+		if s.Route != nil && s.Route.Protocol != tcp && !t.direct {
+			t.routablePort = s.Route.Port
+		}
 	}
 	if f.isGuess() {
 		t.fixes.guess = f.suggestFullName()

@@ -27,72 +27,49 @@ const (
 // defaultClusterDomain is assumed if the caller's search domains are not known.
 const defaultClusterDomain = "cluster.local"
 
-// explainKube traces a call to a Kubernetes Service or a pod's address. The mesh cannot see whether a call works that
-// it does not carry, so the result of such a call is unknown.
-func (f Facts) explainKube(t callTarget) Answer {
-	var a Answer
-	if !runSteps(&a, f.describeKubeCaller, f.checkKubeTarget, f.checkKubePort) {
-		if f.Kube.Incomplete != "" {
-			a.Unknown, a.Verdict = true, a.Verdict+"; the information on "+f.Node+" may be incomplete: "+f.Kube.Incomplete
-		}
-		return a
-	}
-	if s := f.Kube.Service; !f.Kube.Direct && s.Found && len(s.ClusterIPs) == 0 {
-		a.Unknown, a.Verdict = true, fmt.Sprintf("the Kubernetes Service %s has no ClusterIP (%s): explain the name or address that it resolves to", s.Name, s.NotCarried)
-		return a
-	}
-	if why := f.Kube.explainBypass(f.Caller, f.Call); why != "" {
-		return t.applyRules(f.Kube.concludeBypass(a, t, why))
-	}
-	if runSteps(&a, f.checkKubeCapture, f.checkKubeEndpoints) && f.checkConnection(&a, t) {
-		a = f.reviewVerdict(f.concludeCarried(a, t), t)
-	}
-	return f.appendBypasses(a).appendFailures(f)
-}
-
-func (f Facts) describeKubeCaller() Step {
+func (f Facts) describeKubeCaller() finding {
 	s := f.describeCaller()
 	if f.Caller.Services {
-		s.Text += ", uses the mesh for Services"
+		s.text += ", uses the mesh for Services"
 	} else {
-		s.Notes = append(s.Notes, "does not use the mesh for Services: "+f.Caller.ServicesOff)
+		s.notes = append(s.notes, "does not use the mesh for Services: "+f.Caller.ServicesOff)
 	}
 	return s
 }
 
 // checkKubeTarget checks the DNS lookup, or finds the owner of the called address.
-func (f Facts) checkKubeTarget() Step {
-	s, k := Step{Name: "target"}, f.Kube
+func (f Facts) checkKubeTarget() finding {
+	s, k := finding{step: targetStep, namesTarget: true}, f.Kube
 	asked := f.Call.askedHost()
 	if f.Call.Address.IsValid() {
 		asked = f.Call.Address.String()
 	}
 	switch service := k.Service; {
 	case k.Domain != "" && f.Caller.ClusterDomain != "" && k.Domain != f.Caller.ClusterDomain:
-		s.Fault = fmt.Sprintf("%s does not resolve: use the cluster's domain, %s", asked, f.Caller.ClusterDomain)
+		s = finding{step: targetStep}.fail(asked+" does not resolve", "use the cluster's domain, "+f.Caller.ClusterDomain)
 	case service == nil && k.Endpoints[0].Pod == "":
-		s.Text = asked + " is neither a known ClusterIP nor the IP of a pod in the mesh"
+		s.text = asked + " is neither a known ClusterIP nor the IP of a pod in the mesh"
 	case service == nil:
-		s.Text = asked + " is the pod " + k.Endpoints[0].formatLocation()
+		s.text = asked + " is the pod " + k.Endpoints[0].formatLocation()
 	case !service.Found && !service.Absent && !f.Caller.Services:
-		s.Text = asked + " refers to the Kubernetes Service " + service.Name + ", which may not exist"
+		s.text = asked + " refers to the Kubernetes Service " + service.Name + ", which may not exist"
 	case !service.Found:
 		namespace, _, _ := strings.Cut(service.Name, "/")
-		s.Fault = fmt.Sprintf("there is no Kubernetes Service %s: kubectl -n %s get services", service.Name, namespace)
+		s = s.fail("there is no Kubernetes Service "+service.Name, "kubectl -n "+namespace+" get services")
 	case service.UnmatchedSelector != "" && !service.Routed:
-		s.Fault = fmt.Sprintf("the Kubernetes Service %s has no endpoints, because %s", service.Name, status.DescribeUnmatched(service.Name, service.UnmatchedSelector))
+		s = s.fail("the Kubernetes Service "+service.Name+" has no endpoints, because "+status.DescribeUnmatched(service.Name, service.UnmatchedSelector), "")
 	case k.Direct && len(k.Endpoints) == 0:
-		s.Fault = fmt.Sprintf("%s does not resolve, because the Kubernetes Service %s has no ready pod with that name: %s", asked, service.Name, service.suggestListing())
+		s = s.fail(asked+" does not resolve, because the Kubernetes Service "+service.Name+" has no ready pod with that name", service.suggestListing())
 	case k.Direct:
-		s.Text = fmt.Sprintf("%s resolves to the pod IPs of the Kubernetes Service %s", asked, service.Name)
+		s.text = fmt.Sprintf("%s resolves to the pod IPs of the Kubernetes Service %s", asked, service.Name)
 	default:
-		s.Text = asked + " is the Kubernetes Service " + service.Name
+		s.text = asked + " is the Kubernetes Service " + service.Name
 		if len(service.ClusterIPs) > 0 {
-			s.Text += ", ClusterIP " + joinValues(service.ClusterIPs)
+			s.text += ", ClusterIP " + joinValues(service.ClusterIPs)
 		}
 	}
 	for _, name := range f.Similar {
-		s.Notes = append(s.Notes, "for the mesh service, explain "+f.Call.withPort(name))
+		s.notes = append(s.notes, "for the mesh service, explain "+f.Call.withPort(name))
 	}
 	return s
 }
@@ -102,26 +79,36 @@ func (s KubeService) suggestListing() string {
 	return fmt.Sprintf("kubectl -n %s get endpointslices -l kubernetes.io/service-name=%s", namespace, name)
 }
 
-func (f Facts) checkKubePort() Step {
+func (f Facts) checkKubePort() finding {
 	number, service := f.Call.KubePort(), f.Kube.Service
-	s := Step{Name: "port", Text: fmt.Sprint(number)}
+	s := finding{step: "port", text: fmt.Sprint(number), namesTarget: true}
 	switch {
 	case f.Kube.Direct || len(service.ClusterIPs) == 0: // any port can be called
 	case service.Protocol != "":
-		s.Text += " (" + service.Protocol + ")"
+		s.text += " (" + service.Protocol + ")"
 		if service.Unmarked != nil {
-			s.Notes = append(s.Notes, service.Unmarked.FormatAdvice())
+			s.notes = append(s.notes, service.Unmarked.FormatAdvice())
 		}
 	case len(service.Ports) == 0:
-		s.Fault = fmt.Sprintf("the Kubernetes Service %s has no TCP port: add port %d to it", service.Name, number)
+		s = s.fail("the Kubernetes Service "+service.Name+" has no TCP port", fmt.Sprintf("add port %d to it", number))
 	default:
-		s.Fault = fmt.Sprintf("the Kubernetes Service %s has no TCP port %d, only %s: call one of these ports, or add the port to the Service",
-			service.Name, number, joinValues(service.Ports))
+		s = s.fail(fmt.Sprintf("the Kubernetes Service %s has no TCP port %d, only %s", service.Name, number, joinValues(service.Ports)),
+			"call one of these ports, or add the port to the Service")
 	}
 	if f.Call.Port == 0 {
-		s.Notes = append(s.Notes, "HTTP clients use port 80 by default")
+		s.notes = append(s.notes, "HTTP clients use port 80 by default")
 	}
 	return s
+}
+
+func (k *Kube) lacksClusterIP() bool {
+	return !k.Direct && k.Service.Found && len(k.Service.ClusterIPs) == 0
+}
+
+// describeAlias returns the finding on a Service without a ClusterIP.
+func (s KubeService) describeAlias() finding {
+	return finding{step: targetStep, namesTarget: true}.doubt(fmt.Sprintf("the Kubernetes Service %s has no ClusterIP (%s)", s.Name, s.NotCarried),
+		"explain the name or address that it resolves to")
 }
 
 // explainBypass returns why the call never reaches Envoy, or "" if it does.
@@ -170,19 +157,17 @@ func (k *Kube) listDialedAddresses(call Call) []netip.Addr {
 	return out
 }
 
-func (k *Kube) concludeBypass(a Answer, t callTarget, why string) Answer {
+func (t callTarget) describeBypass() finding {
 	way := "goes to kube-proxy"
-	if k.Direct {
+	if t.direct {
 		way = "bypasses the mesh"
 	}
-	a.Steps = append(a.Steps, Step{Name: "capture", Text: "the connection " + way})
-	a.Unknown, a.Transport = true, Plaintext
-	a.Verdict = fmt.Sprintf("the call from %s to %s %s and does not use mutual TLS, because %s", t.caller.Pod, t.description, way, why)
-	return a
+	s := finding{step: captureStep, text: "the connection " + way, namesTarget: t.namesService}
+	return s.doubt(fmt.Sprintf("the call from %s to %s %s and does not use mutual TLS, because %s", t.caller.Pod, t.description, way, t.bypass), "")
 }
 
-func (f Facts) checkKubeCapture() Step {
-	s := Step{Name: "capture"}
+func (f Facts) checkKubeCapture() finding {
+	s := finding{step: captureStep}
 	var refused []string
 	for _, e := range f.Kube.Endpoints {
 		if e.Unreachable {
@@ -191,79 +176,59 @@ func (f Facts) checkKubeCapture() Step {
 	}
 	switch {
 	case len(f.Missing) > 0:
-		s.Fault = "on " + f.Node + ", " + strings.Join(f.Missing, "; ")
+		return s.fail("on "+f.Node+", "+strings.Join(f.Missing, "; "), "")
 	case f.Caller.Fault != "":
-		s.Fault = f.Caller.Pod + " cannot call the mesh: " + f.Caller.Fault
+		return s.fail(f.Caller.Pod+" cannot call the mesh: "+f.Caller.Fault, "")
 	case f.Caller.Capture != "":
-		s.Fault = "traffic capture for " + f.Caller.Pod + " is incomplete: " + f.Caller.Capture
+		return s.fail("traffic capture for "+f.Caller.Pod+" is incomplete: "+f.Caller.Capture, "")
 	case len(refused) > 0:
-		s.Text = "the mesh refuses new connections to " + status.JoinNames(refused) + " until a test connection gets a response"
+		s.text = "the mesh refuses new connections to " + status.JoinNames(refused) + " until a test connection gets a response"
 	default:
-		s.Text = "the connection is redirected to Envoy"
+		s.text = "the connection is redirected to Envoy"
 	}
 	return s
 }
 
-// concludeCarried gives the verdict on a call that has passed all steps.
-func (f Facts) concludeCarried(a Answer, t callTarget) Answer {
+// describeCarried says how a call that has passed all steps reaches its endpoints, and what makes that doubtful.
+func (f Facts) describeCarried(t callTarget) (transport Transport, reach, doubt finding) {
 	called := slices.DeleteFunc(slices.Clone(f.Kube.Endpoints), func(e KubeEndpoint) bool { return e.Withheld != "" })
 	plain := slices.DeleteFunc(slices.Clone(called), func(e KubeEndpoint) bool { return !e.Plaintext })
-	a.Verdict = f.Caller.Pod + " reaches " + t.description
+	transport, how := Plaintext, " in plaintext"
 	switch {
+	case len(plain) == 0 && len(f.selectBypasses())+len(f.Kube.Bypasses.Problems) > 0:
+		transport, how = MutualTLS, " with mutual TLS on new connections"
 	case len(plain) == 0:
-		a.Transport = MutualTLS
-		a.Verdict += " with mutual TLS"
-		if f.mayBypass() {
-			a.Verdict += " on new connections"
-		}
+		transport, how = MutualTLS, " with mutual TLS"
 	case len(plain) < len(called):
-		a.Transport = Mixed
-		a.Verdict += fmt.Sprintf(", %d of %d endpoints in plaintext and the others with mutual TLS", len(plain), len(called))
-	default:
-		a.Transport = Plaintext
-		a.Verdict += " in plaintext"
+		transport, how = Mixed, fmt.Sprintf(", %d of %d endpoints in plaintext and the others with mutual TLS", len(plain), len(called))
 	}
-	if doubt := f.Kube.findDoubt(called, f.Caller.ClusterDomain); doubt != "" {
-		a.Unknown, a.Verdict = true, "cannot confirm that "+a.Verdict+": "+doubt
-		return a
+	if doubt = f.Kube.findDoubt(called, f.Caller); doubt.result == passed && len(plain) > 0 {
+		how += ": " + plain[0].describePlaintext()
 	}
-	a.Works = true
-	if e, r := f.Kube.findRejection(f.Caller); r.countFailed() > 0 {
-		return a.addDoubt(e.describeRejection(r))
-	}
-	if len(plain) > 0 {
-		a.Verdict += ": " + plain[0].describePlaintext()
-	}
-	return a
+	return transport, finding{step: endpointsStep, cause: f.Caller.Pod + " reaches " + t.description + how, namesTarget: t.namesService}, doubt
 }
 
-// findDoubt returns why the facts do not prove that a call to these endpoints works, or "" if they do.
-func (k *Kube) findDoubt(called []KubeEndpoint, clusterDomain string) string {
+// findDoubt checks that the facts prove that a call to these endpoints works.
+func (k *Kube) findDoubt(called []KubeEndpoint, caller Caller) finding {
+	s := finding{step: endpointsStep}
 	unseen := slices.IndexFunc(called, func(e KubeEndpoint) bool { return !e.Plaintext && e.Listening == nil })
-	switch {
+	switch e, r := k.findRejection(caller); {
 	case k.Incomplete != "":
-		return k.Incomplete
+		return s.doubt(k.Incomplete, "")
 	case slices.ContainsFunc(called, func(e KubeEndpoint) bool { return e.Unreachable }):
-		return "a pod has not responded until now, and the mesh still refuses connections to it: run explain again"
-	case k.Domain != "" && k.Domain != cmp.Or(clusterDomain, defaultClusterDomain):
-		return fmt.Sprintf("the hostname resolves only if the cluster's domain is %q", k.Domain)
+		return s.doubt("a pod has not responded until now, and the mesh still refuses connections to it", "run explain again")
+	case k.Domain != "" && k.Domain != cmp.Or(caller.ClusterDomain, defaultClusterDomain):
+		return s.doubt(fmt.Sprintf("the hostname resolves only if the cluster's domain is %q", k.Domain), "")
 	case unseen >= 0 && called[unseen].OnDemand:
-		return fmt.Sprintf("nothing listens on port %d of %s now, which is normal only if the application opens it on demand", called[unseen].Target.Port(), called[unseen].Pod)
+		return s.doubt(fmt.Sprintf("nothing listens on port %d of %s now, which is normal only if the application opens it on demand", called[unseen].Target.Port(), called[unseen].Pod), "")
 	case unseen >= 0:
-		return fmt.Sprintf("only the registrar on %s knows whether %s listens on the port", called[unseen].Node, called[unseen].Pod)
+		return s.doubt(fmt.Sprintf("only the registrar on %s knows whether %s listens on the port", called[unseen].Node, called[unseen].Pod), "")
 	case !slices.ContainsFunc(called, func(e KubeEndpoint) bool { return e.Listening != nil }):
-		return called[0].describePlaintext()
+		return s.doubt(called[0].describePlaintext(), "")
+	case r.countFailed() > 0:
+		return s.doubt(e.describeRejection(r))
 	}
-	return ""
-}
-
-// explainUnnamed returns why a pod that uses the mesh only for Services cannot make a call that is not to one.
-func (f Facts) explainUnnamed() string {
-	text := f.Caller.Pod + " uses the mesh only for Kubernetes Services and pod IPs, and cannot call mesh hostnames"
-	if f.Caller.Services && !f.Call.Address.IsValid() && (f.Call.Foreign || f.Call.IsShort()) {
-		text = "no Kubernetes Service has the name " + f.Call.Label() + "; " + text
-	}
-	return text + ": call a Kubernetes Service, or " + f.suggestAnnotation(f.Caller.Pod, false, setting{annotation.KeyPorts, "none"})
+	return s
 }
 
 func joinValues[T any](values []T) string {

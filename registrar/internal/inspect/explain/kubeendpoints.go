@@ -14,71 +14,71 @@ import (
 const maxListedEndpoints = 20
 
 // checkKubeEndpoints checks that the call leads to an endpoint, and that none of these endpoints refuses it.
-func (f Facts) checkKubeEndpoints() Step {
-	s, k := Step{Name: "endpoints"}, f.Kube
+func (f Facts) checkKubeEndpoints(t callTarget) finding {
+	s, k := finding{step: endpointsStep}, f.Kube
 	// The endpoints that need attention come first, so that the limit does not hide them.
 	endpoints := slices.SortedStableFunc(slices.Values(k.Endpoints), func(a, b KubeEndpoint) int { return b.rank() - a.rank() })
 	called, closed, ejected := 0, 0, 0
-	for i, e := range endpoints {
+	for _, e := range endpoints {
 		if e.Withheld == "" {
 			called++
 		}
 		if e.refuses() {
 			closed++
-		} else if e.Withheld == "" && isEjected(f, e.formatName()) {
+		} else if e.Withheld == "" && isEjected(f, t, e.formatName()) {
 			ejected++
 		}
-		if i < maxListedEndpoints {
-			s.Notes = append(s.Notes, e.formatLocation()+": "+e.describe())
-		}
+		s.notes = append(s.notes, e.formatLocation()+": "+e.describe())
 	}
-	if rest := len(endpoints) - maxListedEndpoints; rest > 0 {
-		s.Notes = append(s.Notes, fmt.Sprintf("and %d more", rest))
-	}
+	s.notes = limitNotes(s.notes, maxListedEndpoints)
 	ejected = countAvoided(ejected, called)
-	s.Text = fmt.Sprintf("%d of %d receive calls", called-closed-ejected, len(endpoints)) + formatEjected(ejected)
+	s.text = fmt.Sprintf("%d of %d receive calls", called-closed-ejected, len(endpoints)) + formatEjected(ejected)
 	switch number := f.Call.KubePort(); {
 	case called == 0:
-		s.Fault = k.explainNoEndpoint(number, endpoints)
+		s.namesTarget = t.namesService
+		return s.fail(k.explainNoEndpoint(t.description, endpoints))
 	case k.Direct && (slices.Contains(port.Reserved(), number) || number == port.ServicesMarked && k.PortMode.DialsTarget()):
-		s.Fault = fmt.Sprintf("port %d is reserved for the mesh, and other pods cannot call it: move the application to another port", number)
+		return s.fail(fmt.Sprintf("port %d is reserved for the mesh, and other pods cannot call it", number), "move the application to another port")
 	case endpoints[0].refuses():
-		s.Fault = endpoints[0].formatName() + ": " + endpoints[0].describeClosed()
+		where := endpoints[0].formatName()
 		if called > 1 {
-			s.Fault = "calls fail at " + s.Fault
+			where = "calls fail at " + where
 		}
-	default:
-		s.Fault = k.explainNotHTTP(f.Caller, f.Call)
+		cause, advice := endpoints[0].describeClosed()
+		return s.fail(where+": "+cause, advice)
+	}
+	for _, e := range k.Endpoints {
+		if e.ServesHTTP && e.Withheld == "" && lookupScheme(t.scheme).needsTCP && !e.Access.hasRequests() { // the access step has the right fix
+			return s.fail(f.Call.explainScheme(e.Pod, e.Target.Port()), suggestTCP(e.Target.Port()))
+		}
+	}
+	if e, r := k.findRejection(f.Caller); r.countFailed() > 0 && r.countFailed() >= r.Calls {
+		return s.fail(e.describeRejection(r))
 	}
 	return s
 }
 
-// explainNoEndpoint says what happens to the calls to a port if all of these endpoints are withheld.
-func (k *Kube) explainNoEndpoint(number uint16, endpoints []KubeEndpoint) string {
-	result := "connections to " + k.describePort(number) + " are refused"
+// limitNotes replaces the notes beyond a limit with their number.
+func limitNotes(notes []string, limit int) []string {
+	if len(notes) <= limit {
+		return notes
+	}
+	return append(notes[:limit], fmt.Sprintf("and %d more", len(notes)-limit))
+}
+
+// explainNoEndpoint says what happens to the calls to a target if all of these endpoints are withheld.
+func (k *Kube) explainNoEndpoint(target string, endpoints []KubeEndpoint) (cause, advice string) {
+	effect := "connections to " + target + " are refused"
 	if k.Service != nil && k.Service.Routed {
-		result = "requests to " + k.describePort(number) + " get 503"
+		effect = "requests to " + target + " get 503"
 	}
 	switch {
 	case len(endpoints) > 0:
-		return fmt.Sprintf("%s, because no endpoint is usable: %s: %s", result, endpoints[0].formatName(), endpoints[0].Withheld+endpoints[0].formatListeners())
+		return fmt.Sprintf("%s, because no endpoint is usable: %s: %s", effect, endpoints[0].formatName(), endpoints[0].Withheld+endpoints[0].formatListeners()), ""
 	case k.Service.UnmatchedSelector != "":
-		return result + ", because " + status.DescribeUnmatched(k.Service.Name, k.Service.UnmatchedSelector)
+		return effect + ", because " + status.DescribeUnmatched(k.Service.Name, k.Service.UnmatchedSelector), ""
 	}
-	return result + ", because it has no endpoints: " + k.Service.suggestListing()
-}
-
-// explainNotHTTP returns why an endpoint rejects the client's TLS or raw TCP, or "" if no endpoint is known to.
-func (k *Kube) explainNotHTTP(caller Caller, call Call) string {
-	for _, e := range k.Endpoints {
-		if e.ServesHTTP && e.Withheld == "" && lookupScheme(call.Scheme).needsTCP && !e.Access.hasRequests() { // the access step has the right fix
-			return call.explainScheme(e.Pod, e.Target.Port()) + ": " + suggestTCP(e.Target.Port())
-		}
-	}
-	if e, r := k.findRejection(caller); r.countFailed() > 0 && r.countFailed() >= r.Calls {
-		return e.describeRejection(r)
-	}
-	return ""
+	return effect + ", because it has no endpoints", k.Service.suggestListing()
 }
 
 // findRejection returns the first endpoint that has rejected calls from the caller's account.
@@ -91,13 +91,13 @@ func (k *Kube) findRejection(caller Caller) (KubeEndpoint, Rejection) {
 	return KubeEndpoint{}, Rejection{}
 }
 
-func (e KubeEndpoint) describeRejection(r Rejection) string {
+func (e KubeEndpoint) describeRejection(r Rejection) (cause, advice string) {
 	failure, fix := outcome.NotHTTP, suggestTCP(e.Target.Port())
 	if r.Connect > r.NotHTTP {
 		failure, fix = outcome.UnsupportedRequest, suggestTCPAnnotation(e.Target.Port())
 	}
 	calls := Evidence{Calls: r.Calls, Failed: r.countFailed()}
-	return fmt.Sprintf("%s at port %d of %s, because %s: %s", calls.formatFailed(), e.Target.Port(), e.Pod, failure.Describe(), fix)
+	return fmt.Sprintf("%s at port %d of %s, because %s", calls.formatFailed(), e.Target.Port(), e.Pod, failure.Describe()), fix
 }
 
 // rank is higher the more an endpoint needs attention.
@@ -147,11 +147,11 @@ func (e KubeEndpoint) describe() string {
 	return fmt.Sprintf("mutual TLS as %s, %s port %d", e.SPIFFE, listens, e.Target.Port())
 }
 
-func (e KubeEndpoint) describeClosed() string {
+func (e KubeEndpoint) describeClosed() (cause, advice string) {
 	if len(e.BoundTo) > 0 {
-		return fmt.Sprintf("port %d listens only on %s: bind the application to %s or to all addresses", e.Target.Port(), joinValues(e.BoundTo), e.Target.Addr())
+		return fmt.Sprintf("port %d listens only on %s", e.Target.Port(), joinValues(e.BoundTo)), fmt.Sprintf("bind the application to %s or to all addresses", e.Target.Addr())
 	}
-	return fmt.Sprintf("nothing listens on port %d: call another port, or check the application", e.Target.Port()) + e.formatListeners()
+	return fmt.Sprintf("nothing listens on port %d", e.Target.Port()), "call another port, or check the application" + e.formatListeners()
 }
 
 func (e KubeEndpoint) describePlaintext() string {

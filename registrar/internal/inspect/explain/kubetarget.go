@@ -7,6 +7,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/netpath"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
 // newKubeTarget converts the facts of a call to a Kubernetes Service or a pod IP.
@@ -14,11 +15,13 @@ func newKubeTarget(f Facts) callTarget {
 	const declareTCP = "set appProtocol: tcp on the Service's port"
 	k, number := f.Kube, f.Call.KubePort()
 	t := callTarget{
-		caller:      f.Caller,
-		description: k.describePort(number),
-		fullName:    k.formatCall(f.Call),
-		endpoints:   make([]endpoint, 0, len(k.Endpoints)),
-		log:         logFilter{addresses: k.listDialedAddresses(f.Call), port: number},
+		trace:     (*tracer).traceKube,
+		caller:    f.Caller,
+		meaning:   k.formatMeaning(f.Call),
+		bypass:    k.explainBypass(f.Caller, f.Call),
+		fullName:  k.formatCall(f.Call),
+		endpoints: make([]endpoint, 0, len(k.Endpoints)),
+		log:       logFilter{addresses: k.listDialedAddresses(f.Call), port: number},
 		fixes: fixes{
 			application: checkApplication,
 			protocol:    checkApplication + "; if it does not accept the client's HTTP version, change the client; if it needs raw TCP, " + declareTCP,
@@ -29,18 +32,21 @@ func newKubeTarget(f Facts) callTarget {
 		callerOutside: !f.Caller.Services,
 		joinKeys:      append(listHostnameKeys(), annotation.KeyServices),
 	}
+	t.description, t.namesService = k.describePort(number)
 	if f.Caller.Services && len(k.Endpoints) > 0 {
 		t.flows = k.selectFlows(number)
 	}
 	if !k.Direct {
-		t.log.service = k.Service.Name
+		t.log.service, t.parent = k.Service.Name, newRouteTarget(model.KubeTarget, k.Service.Name)
+		if k.Service.Routed {
+			t.routablePort = number
+		}
 	}
 	if s := k.Service; s != nil && (!s.Found || s.NotCarried != "") {
 		t.missingServices = []string{s.Name}
 	}
-	bypassed := k.explainBypass(f.Caller, f.Call) != ""
 	for i := range k.Endpoints {
-		t.endpoints = append(t.endpoints, k.convertEndpoint(&k.Endpoints[i], f.Caller.Pod, bypassed))
+		t.endpoints = append(t.endpoints, k.convertEndpoint(&k.Endpoints[i], f.Caller.Pod, t.bypass != ""))
 	}
 	return t
 }
@@ -83,13 +89,13 @@ func (k *Kube) convertEndpoint(e *KubeEndpoint, caller string, bypassed bool) en
 	return out
 }
 
-func (k *Kube) describePort(number uint16) string {
+func (k *Kube) describePort(number uint16) (text string, namesService bool) {
 	switch s := k.Service; {
 	case s == nil || s.Hostname != "" && s.Found && len(k.Endpoints) > 0:
-		return fmt.Sprintf("port %d of %s", number, k.Endpoints[0].formatName())
+		return fmt.Sprintf("port %d of %s", number, k.Endpoints[0].formatName()), false
 	case k.Direct:
-		return fmt.Sprintf("port %d of the pods of the Kubernetes Service %s", number, s.Name)
+		return fmt.Sprintf("port %d of the pods of the Kubernetes Service %s", number, s.Name), true
 	default:
-		return fmt.Sprintf("port %d of the Kubernetes Service %s", number, s.Name)
+		return fmt.Sprintf("port %d of the Kubernetes Service %s", number, s.Name), true
 	}
 }

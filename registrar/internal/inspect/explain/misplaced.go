@@ -37,31 +37,26 @@ func (f Facts) ListJoinKeys() []string {
 	return newCallTarget(f).joinKeys
 }
 
-// applyMisplaced adds the misplaced keys to an answer. If one of them explains the verdict, its fix replaces the advice
-// to annotate the running pod, which the next rollout would undo.
-func (t callTarget) applyMisplaced(a Answer, keys []Misplaced) Answer {
+// checkMisplaced reports the misplaced keys. If one of them explains why the call fails at a step, its fix replaces the
+// advice to annotate the running pod, which the next rollout would undo.
+func (t callTarget) checkMisplaced(keys []Misplaced, failedStep string) finding {
 	if len(keys) == 0 {
-		return a
+		return finding{}
 	}
-	failed := ""
-	if i := slices.IndexFunc(a.Steps, func(s Step) bool { return s.Fault != "" }); i >= 0 {
-		failed = a.Steps[i].Name
-	}
-	s := Step{Name: "pod template", Text: "is missing annotations or labels that are set on the workload"}
+	s := finding{step: "pod template", text: "is missing annotations or labels that are set on the workload"}
 	for _, m := range keys {
-		s.Notes = append(s.Notes, m.Problem)
+		s.notes = append(s.notes, m.Problem)
 	}
-	a.Steps = append(a.Steps, s)
 	ofCaller := slices.IndexFunc(keys, func(m Misplaced) bool { return m.OfCaller })
 	ofTarget := slices.IndexFunc(keys, func(m Misplaced) bool { return !m.OfCaller })
 	isHealthy := func(e endpoint) bool { return e.healthy }
 	switch {
-	case t.meshOptional && failed == "":
-		a.Verdict += "; " + keys[max(ofCaller, 0)].Problem
-	case failed == "caller" && ofCaller >= 0:
-		a.Verdict = t.caller.Pod + " cannot call the mesh: " + keys[ofCaller].Problem
-	case slices.Contains([]string{"name", "route", "pods"}, failed) && ofTarget >= 0 && !slices.ContainsFunc(t.endpoints, isHealthy):
-		a.Verdict = "no pod serves " + t.fullName + ": " + keys[ofTarget].Problem
+	case t.meshOptional && failedStep == "":
+		return s.remark(keys[max(ofCaller, 0)].Problem)
+	case failedStep == callerStep && ofCaller >= 0:
+		return s.fail(t.caller.Pod+" cannot call the mesh: "+keys[ofCaller].Problem, "")
+	case slices.Contains([]string{nameStep, routeStep, podsStep}, failedStep) && ofTarget >= 0 && !slices.ContainsFunc(t.endpoints, isHealthy):
+		return s.fail("no pod serves "+t.fullName+": "+keys[ofTarget].Problem, "")
 	}
-	return a
+	return s
 }

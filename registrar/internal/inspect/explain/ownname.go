@@ -21,18 +21,17 @@ func (f Facts) callsOwnName() bool {
 	return f.Call.Host == f.Caller.OwnName && !f.Call.Address.IsValid() && !f.Caller.NoNames
 }
 
-// explainOwnName completes the answer for a pod that calls its own name.
-func (f Facts) explainOwnName(a Answer) Answer {
+// checkOwnName checks a pod's call to its own name.
+func (f Facts) checkOwnName() finding {
 	port := cmp.Or(f.Call.Port, httpPort)
-	s := Step{Name: "name", Text: f.Call.Host + " resolves to the caller's pod IP, so the connection bypasses the mesh"}
+	s := finding{step: nameStep, text: f.Call.Host + " resolves to the caller's pod IP, so the connection bypasses the mesh"}
 	if f.Call.Port == 0 && f.Service != nil && f.Service.Default != httpPort {
-		s.Fault = fmt.Sprintf("a pod's calls to its own hostname bypass the mesh, so the default port does not apply: call %s:%d", f.Call.Host, f.Service.Default)
+		return s.fail("a pod's calls to its own hostname bypass the mesh, so the default port does not apply", fmt.Sprintf("call %s:%d", f.Call.Host, f.Service.Default))
 	}
 	for _, p := range f.Pods {
-		if s.Fault == "" && p.Name == f.Caller.Pod && p.Health == model.Unhealthy.String() {
-			s.Fault = fmt.Sprintf("%s does not serve port %d: %s", p.Name, port, f.explainUnhealthy(p))
+		if p.Name == f.Caller.Pod && p.Health == model.Unhealthy.String() {
+			return s.fail(fmt.Sprintf("%s does not serve port %d: %s", p.Name, port, f.explainUnhealthy(p)), "")
 		}
 	}
-	verdict := fmt.Sprintf("%s connects directly to its own port %d, bypassing the mesh", f.Caller.Pod, port)
-	return Answer{Works: s.Fault == "", Verdict: cmp.Or(s.Fault, verdict), Steps: append(a.Steps, s)}
+	return s.remark(fmt.Sprintf("%s connects directly to its own port %d, bypassing the mesh", f.Caller.Pod, port))
 }

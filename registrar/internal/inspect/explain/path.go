@@ -19,10 +19,10 @@ func (f Facts) ListPathTargets() []netpath.Attempt {
 }
 
 // checkPath checks that the network lets Envoy on the caller's node connect to the call's endpoints.
-func (t callTarget) checkPath(report *netpath.Report, node string) Step {
-	s := Step{Name: "path", Text: "no test connection was attempted"}
+func (t callTarget) checkPath(report *netpath.Report, node string) finding {
+	s := finding{step: pathStep, text: "no test connection was attempted"}
 	if report == nil || len(report.Attempts) == 0 {
-		s.Notes = t.describeUntried()
+		s.notes = t.describeUntried()
 		return s
 	}
 	attempts := report.Attempts
@@ -36,24 +36,21 @@ func (t callTarget) checkPath(report *netpath.Report, node string) Step {
 		endpoints += " on " + netpath.FormatPorts(attempts)
 	}
 	others := slices.DeleteFunc(slices.Clone(attempts), func(a netpath.Attempt) bool { return a.Result == model.DialConnected })
-	s.Text = fmt.Sprintf("%s connects to %d of %d %s", from, len(attempts)-len(others), len(attempts), endpoints)
+	s.text = fmt.Sprintf("%s connects to %d of %d %s", from, len(attempts)-len(others), len(attempts), endpoints)
 	if len(attempts) < report.Total {
-		s.Text += fmt.Sprintf(" (sampled from %d)", report.Total)
+		s.text += fmt.Sprintf(" (sampled from %d)", report.Total)
 	}
-	for _, a := range others[:min(len(others), maxListedEndpoints)] {
-		s.Notes = append(s.Notes, a.DescribeResult())
+	for _, a := range others {
+		s.notes = append(s.notes, a.DescribeResult())
 	}
-	if rest := len(others) - maxListedEndpoints; rest > 0 {
-		s.Notes = append(s.Notes, fmt.Sprintf("and %d more", rest))
+	s.notes = append(limitNotes(s.notes, maxListedEndpoints), t.describeUntried()...)
+	// Calls may already avoid a pod that is gone, so reviewPath handles that failure.
+	blocked := slices.DeleteFunc(netpath.ListFailures(attempts), func(a netpath.Attempt) bool { return a.Diagnosis != nil && a.Diagnosis.Gone })
+	if len(blocked) == 0 {
+		return s
 	}
-	s.Notes = append(s.Notes, t.describeUntried()...)
-	// Calls may already avoid a pod that is gone, so qualifyPath handles that failure.
-	failed := slices.DeleteFunc(netpath.ListFailures(attempts), func(a netpath.Attempt) bool { return a.Diagnosis != nil && a.Diagnosis.Gone })
-	if len(failed) > 0 {
-		s.Fault = fmt.Sprintf("%s cannot connect to %d of %d %s: %s", from, len(failed), len(attempts), endpoints, failed[0].DescribeFailure())
-		s.Fault += t.describeLaterRefusal(failed[0].Pod)
-	}
-	return s
+	return s.fail(fmt.Sprintf("%s cannot connect to %d of %d %s: %s", from, len(blocked), len(attempts), endpoints, blocked[0].DescribeSymptom()),
+		blocked[0].SuggestFix()+t.describeLaterRefusal(blocked[0].Pod))
 }
 
 // describeLaterRefusal says that an unreachable pod would refuse the call anyway, or returns "". The same policy usually
@@ -75,24 +72,24 @@ func (t callTarget) describeUntried() []string {
 	return []string{"plaintext endpoints are not tested, because the connection would reach the application"}
 }
 
-// qualifyPath turns a call that works into an unknown result if no test connection supports that.
-func (t callTarget) qualifyPath(a Answer, report *netpath.Report, node string) Answer {
-	if !a.Works || len(t.listSelected(MutualTLS)) == 0 {
-		return a
-	}
-	if report == nil {
-		return a.addDoubt("the registrar on " + node + " did not test the network path: upgrade it")
-	}
-	if len(report.Attempts) == 0 && report.Total > 0 {
-		return a.addDoubt("the target's pods were replaced during the network test: try again")
+// reviewPath doubts a call unless test connections support it.
+func (t callTarget) reviewPath(report *netpath.Report, node string) finding {
+	s := finding{step: pathStep, mention: ifWorks}
+	switch {
+	case len(t.listSelected(MutualTLS)) == 0:
+		return s
+	case report == nil:
+		return s.doubt("the registrar on "+node+" did not test the network path", "upgrade it")
+	case len(report.Attempts) == 0 && report.Total > 0:
+		return s.doubt("the target's pods were replaced during the network test", "try again")
 	}
 	for _, attempt := range report.Attempts {
 		if attempt.Result.IsFailure() {
-			return a.addDoubt(attempt.DescribeFailure())
+			return s.doubt(attempt.DescribeSymptom(), attempt.SuggestFix())
 		}
 		if attempt.Result != model.DialConnected {
-			return a.addDoubt(fmt.Sprintf("the network path to %s could not be tested: %s", attempt.FormatTarget(), attempt.Error))
+			return s.doubt(fmt.Sprintf("the network path to %s could not be tested: %s", attempt.FormatTarget(), attempt.Error), "")
 		}
 	}
-	return a
+	return s
 }

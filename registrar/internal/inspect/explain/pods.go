@@ -7,8 +7,8 @@ import (
 )
 
 // checkPods checks that the load assignment contains a pod that can serve the call.
-func (f Facts) checkPods() Step {
-	s := Step{Name: "pods"}
+func (f Facts) checkPods(t callTarget) finding {
+	s := finding{step: podsStep}
 	serving, failing, ejected := 0, 0, 0
 	var closest, why string
 	rank := 0
@@ -17,14 +17,14 @@ func (f Facts) checkPods() Step {
 		if reason == "" {
 			serving++
 			state := "receives requests"
-			if isEjected(f, p.Name) {
+			if isEjected(f, t, p.Name) {
 				state = "is ejected"
 				ejected++
 			}
-			s.Notes = append(s.Notes, p.formatLocation()+": "+state)
+			s.notes = append(s.notes, p.formatLocation()+": "+state)
 			continue
 		}
-		s.Notes = append(s.Notes, p.formatLocation()+": "+reason)
+		s.notes = append(s.notes, p.formatLocation()+": "+reason)
 		if near == rankFailing {
 			failing++
 		}
@@ -34,22 +34,20 @@ func (f Facts) checkPods() Step {
 	}
 	r := f.Service.Route
 	ejected = countAvoided(ejected, serving+failing)
-	s.Text = fmt.Sprintf("%d of %d receive requests for port %d", serving-ejected, len(f.Pods), r.Port) + formatEjected(ejected)
+	s.text = fmt.Sprintf("%d of %d receive requests for port %d", serving-ejected, len(f.Pods), r.Port) + formatEjected(ejected)
 	switch {
 	case serving > 0 && failing > 0:
-		s.Fault = fmt.Sprintf("some calls fail, because %d of %d pods of %s cannot serve port %d: %s: %s", failing, serving+failing, f.Service.Name, r.Port, closest, why)
+		return s.fail(fmt.Sprintf("some calls fail, because %d of %d pods of %s cannot serve port %d: %s: %s", failing, serving+failing, f.Service.Name, r.Port, closest, why), "")
 	case serving > 0:
-	case f.Service.Peer != "":
-		s.Fault = fmt.Sprintf("the mesh %s currently has no ingress for port %d of %s: check the connection to that mesh with `registrar status`", f.Service.Peer, r.Port, f.Service.Name)
+		return s
+	case t.peer != "":
+		return s.fail(fmt.Sprintf("the mesh %s currently has no ingress for %s", t.peer, t.description), "check the connection to that mesh with `registrar status`")
 	case closest == "":
-		s.Fault = fmt.Sprintf("%s no longer has any pods for port %d", f.Service.Name, r.Port)
-	default:
-		s.Fault = fmt.Sprintf("no pod of %s serves port %d: %s: %s", f.Service.Name, r.Port, closest, why)
-		if others := len(f.Pods) - 1; others > 0 {
-			s.Fault += fmt.Sprintf(" (%d more below)", others)
-		}
+		return s.fail(fmt.Sprintf("%s no longer has any pods for port %d", f.Service.Name, r.Port), "")
+	case len(f.Pods) > 1:
+		why += fmt.Sprintf(" (%d more below)", len(f.Pods)-1)
 	}
-	return s
+	return s.fail(fmt.Sprintf("no pod of %s serves port %d: %s: %s", f.Service.Name, r.Port, closest, why), "")
 }
 
 func (p Pod) formatLocation() string {
@@ -94,7 +92,7 @@ func (f Facts) explainWithheld(p Pod) (why string, near int) {
 	case p.Health == model.Draining.String():
 		return "it is terminating and receives no new requests: wait for its replacement", 3
 	case p.Health != model.Healthy.String() && mayBeSandboxed(p.RuntimeClass):
-		return f.explainUnhealthy(p) + "; " + describeSandbox(p.RuntimeClass), 4
+		return f.explainUnhealthy(p) + "; " + checkRuntime(p.RuntimeClass).format(), 4
 	case p.Health != model.Healthy.String():
 		return f.explainUnhealthy(p), 4
 	case f.explainExcluded(p) != "":

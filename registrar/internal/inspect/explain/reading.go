@@ -19,27 +19,30 @@ const (
 	ReadAsNothing Reading = "nothing"
 )
 
-// formatKubeReading returns the Service or pod that a short target means, or "" if the verdict already says so.
-func (f Facts) formatKubeReading(verdict string) string {
-	switch s := f.Kube.Service; {
-	case s == nil:
-		return "the pod " + f.Kube.Endpoints[0].formatName() + " at " + f.Call.Host
-	case strings.Contains(verdict, "Kubernetes Service "+s.Name):
-		return ""
-	case s.Hostname != "":
-		return "a pod of the Kubernetes Service " + s.Name
-	default:
-		return "the Kubernetes Service " + s.Name
+// describeMeaning starts the verdict with what a short target means.
+func (t callTarget) describeMeaning(call Call) finding {
+	if call.Reading == "" {
+		return finding{}
 	}
+	return finding{step: targetStep, cause: call.Label() + " is " + t.meaning, mention: asReading}
 }
 
-// formatMeshReading returns the mesh service or pod that a short target means, or "" if the verdict already says so.
-func (f Facts) formatMeshReading(verdict string) string {
+// formatMeaning returns the Service or pod that a short target means.
+func (k *Kube) formatMeaning(call Call) string {
+	switch {
+	case k.Service == nil:
+		return "the pod " + k.Endpoints[0].formatName() + " at " + call.Host
+	case k.Service.Hostname != "":
+		return "a pod of the Kubernetes Service " + k.Service.Name
+	}
+	return "the Kubernetes Service " + k.Service.Name
+}
+
+// formatMeshMeaning returns the mesh service or pod that a short target means.
+func (f Facts) formatMeshMeaning() string {
 	switch {
 	case f.Call.Reading == ReadAsPod:
 		return "the pod " + f.Call.Host
-	case f.Service == nil && strings.HasPrefix(verdict, "no Kubernetes Service"):
-		return ""
 	case f.Service == nil:
 		return "interpreted as a mesh hostname"
 	case f.Call.Reading == ReadAsFlatName:
@@ -48,37 +51,37 @@ func (f Facts) formatMeshReading(verdict string) string {
 	return "the mesh service " + f.Service.Name
 }
 
-// describeReading returns the step that says why the call is not explained as a call to a Kubernetes Service. ok is
-// false if the question does not arise.
-func (f Facts) describeReading() (s Step, ok bool) {
-	s = Step{Name: "target", Text: f.Call.Label() + " is interpreted as the mesh hostname " + f.Call.Host}
+// describeReading says why the call is not explained as a call to a Kubernetes Service, if that question arises.
+func (f Facts) describeReading() finding {
+	s := finding{step: targetStep, text: f.Call.Label() + " is interpreted as the mesh hostname " + f.Call.Host}
 	switch short := f.Call.IsShort(); {
 	case short && f.Call.Unverified != "":
-		s.Notes = []string{"a Kubernetes Service or a pod may have that name: " + f.Call.Unverified}
+		s.notes = []string{"a Kubernetes Service or a pod may have that name: " + f.Call.Unverified}
 	case f.Call.Reading == ReadAsPod:
 	case short && (f.Call.Reading != "" || f.Caller.Services):
-		s.Text += ", because no Kubernetes Service has that name"
+		s.text += ", because no Kubernetes Service has that name"
 		if f.Call.Reading != "" {
-			s.Notes = []string{"the application must use the full mesh hostname"}
+			s.notes = []string{"the application must use the full mesh hostname"}
 		}
 	case f.Call.Foreign && f.Caller.ServicesOff != "":
-		s.Text, s.Notes = f.Call.Host+" is outside the mesh", []string{"the caller does not use the mesh for Services: " + f.Caller.ServicesOff}
+		s.text, s.notes = f.Call.Host+" is outside the mesh", []string{"the caller does not use the mesh for Services: " + f.Caller.ServicesOff}
 	default:
-		return Step{}, false
+		return finding{}
 	}
-	return s, true
+	return s
 }
 
-// qualifyName turns a call that works into an unknown result if its name may not lead where the user expects.
-func (f Facts) qualifyName(a Answer) Answer {
+// checkAmbiguity doubts a call whose mesh hostname may not lead where the user expects.
+func (f Facts) checkAmbiguity() finding {
+	s := finding{step: nameStep, mention: ifWorks}
 	switch {
-	case !a.Works || f.Service == nil:
+	case f.Service == nil:
 	case f.Call.Scheme != "" && f.Call.IsShort(): // a URL comes from an application's configuration, so it is no abbreviation
-		return a.addDoubt(fmt.Sprintf("in a URL, %s resolves only if the pod has a search domain for it: write %s", f.Call.Label(), f.Call.Host))
+		return s.doubt("in a URL, "+f.Call.Label()+" resolves only if the pod has a search domain for it", "write "+f.Call.Host)
 	case f.Service.Merged != "":
-		return a.addDoubt(f.Service.Merged)
+		return s.doubt(f.Service.Merged, "")
 	}
-	return a
+	return s
 }
 
 // isGuess reports whether a short name led to a service outside the caller's namespace. The user may not mean that

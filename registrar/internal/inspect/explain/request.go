@@ -87,25 +87,24 @@ func (r Request) describe() string {
 	return cmp.Or(r.Method, http.MethodGet) + " " + status.Escape(cmp.Or(path, "/"))
 }
 
-// selectsPods reports whether the request would select pods of a mesh hostname.
-func (r Request) selectsPods() bool {
-	for name := range r.Headers {
-		if name == "x-aether-pod" || strings.HasPrefix(name, "x-aether-subset-") {
+// selectsPods reports whether the request's headers select some of the target's pods.
+func (t callTarget) selectsPods() bool {
+	for name := range t.request.Headers {
+		if t.obeysHeaders && (name == "x-aether-pod" || strings.HasPrefix(name, "x-aether-subset-")) {
 			return true
 		}
 	}
 	return false
 }
 
-// qualifyHeaders makes the answer for a mesh hostname unknown if a header may send the request to other pods.
-func qualifyHeaders(f Facts, a Answer) Answer {
-	_, hasHost := f.Request.Headers["host"]
-	switch {
-	case f.Kube != nil || !a.Works:
-	case f.Request.selectsPods():
-		return a.addDoubt("the request selects pods, and explain does not check that one of them matches")
-	case hasHost && !f.Caller.ByDestination:
-		return a.addDoubt("the Host header decides where the request goes: explain that hostname instead")
+// checkHeaders doubts a call if a header may send the request to other pods.
+func (t callTarget) checkHeaders() finding {
+	s := finding{step: routeStep, mention: ifWorks}
+	switch _, hasHost := t.request.Headers["host"]; {
+	case t.selectsPods():
+		return s.doubt("the request selects pods, and explain does not check that one of them matches", "")
+	case hasHost && t.obeysHeaders && !t.caller.ByDestination:
+		return s.doubt("the Host header decides where the request goes", "explain that hostname instead")
 	}
-	return a
+	return s
 }

@@ -69,8 +69,8 @@ func selectServed(failures []RouteFailure) []RouteFailure {
 	return slices.DeleteFunc(slices.Clone(failures), func(r RouteFailure) bool { return r.Account == "" })
 }
 
-// describeFailingRoutes returns the step with the caller's failing routes, or false if none was counted.
-func describeFailingRoutes(f Facts) (Step, bool) {
+// describeFailingRoutes lists the caller's failing routes. It returns false if none was counted.
+func describeFailingRoutes(f Facts) (finding, bool) {
 	totals, byFailure, nodes := map[string]uint64{}, map[string]map[outcome.Failure]uint64{}, map[string]bool{}
 	for _, r := range f.RouteFailures {
 		if r.Account != "" && r.Account != FormatAccount(f.Caller.SPIFFE) {
@@ -83,7 +83,7 @@ func describeFailingRoutes(f Facts) (Step, bool) {
 		byFailure[r.Route][r.Failure] += r.Count
 		nodes[r.Node] = true
 	}
-	s := Step{Name: "failing routes", Text: "rules, gRPC methods and request entries that failed for this workload or its ServiceAccount in the last two hours, with totals from " +
+	s := finding{step: "failing routes", text: "rules, gRPC methods and request entries that failed for this workload or its ServiceAccount in the last two hours, with totals from " +
 		strings.Join(slices.Sorted(maps.Keys(nodes)), ", ")}
 	routes := traffic.SortByCount(totals)
 	for _, route := range routes[:min(len(routes), maxFailingRoutes)] {
@@ -91,10 +91,10 @@ func describeFailingRoutes(f Facts) (Step, bool) {
 		for _, failure := range traffic.SortByCount(byFailure[route]) {
 			counts = append(counts, fmt.Sprintf("%d failed (%s)", byFailure[route][failure], failure.Describe()))
 		}
-		s.Notes = append(s.Notes, record.CleanText(route, record.MaxPath)+": "+strings.Join(counts, ", "))
+		s.notes = append(s.notes, record.CleanText(route, record.MaxPath)+": "+strings.Join(counts, ", "))
 	}
 	if rest := len(routes) - maxFailingRoutes; rest > 0 {
-		s.Notes = append(s.Notes, fmt.Sprintf("and %d more: see kubectl portolan top --routes", rest))
+		s.notes = append(s.notes, fmt.Sprintf("and %d more: see kubectl portolan top --routes", rest))
 	}
 	return s, len(routes) > 0
 }

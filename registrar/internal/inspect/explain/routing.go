@@ -30,50 +30,54 @@ type RefusedRoute struct {
 	Message string `json:"message"`
 }
 
-// appendRefusedRoutes mentions the routes that have no effect, because the user may expect the call to follow them.
-func appendRefusedRoutes(a Answer, refused []RefusedRoute) Answer {
+// describeRefusedRoutes mentions the routes that have no effect, because the user may expect the call to follow them.
+func describeRefusedRoutes(refused []RefusedRoute) finding {
 	if len(refused) == 0 {
-		return a
+		return finding{}
 	}
-	s := Step{Name: "routes", Text: status.FormatCount(len(refused), "route") + " not accepted"}
+	s := finding{step: "routes", text: status.FormatCount(len(refused), "route") + " not accepted"}
 	for _, r := range refused[:min(len(refused), maxListedRules)] {
-		s.Notes = append(s.Notes, status.Escape(r.Route+": "+r.Message))
+		s.notes = append(s.notes, status.Escape(r.Route+": "+r.Message))
 	}
-	a.Steps = append(a.Steps, s)
-	a.Verdict += "; " + status.Escape(refused[0].Route) + " is not accepted, and has no effect"
-	return a
+	return s.remark(status.Escape(refused[0].Route) + " is not accepted, and has no effect")
 }
 
 // RoutingIgnored is Evidence.Problem for a port with routes. It keeps a kubectl plugin that ignores Facts.Routing from
 // confirming that the call reaches the port's own pods.
 const RoutingIgnored = "routes send this port's requests to backends, which an older kubectl plugin cannot explain"
 
-const (
-	ruleStep    = "rule"
-	backendStep = "backend"
-	// maxListedRules limits the rules that a step lists.
-	maxListedRules = 10
-)
+// maxListedRules limits the rules that a step lists.
+const maxListedRules = 10
+
+// FindRouteParent returns the service of this mesh for which Envoy chooses an endpoint, or the zero value. Its routes can
+// apply to the call only if number, which is the called port, is not 0.
+func (f Facts) FindRouteParent() (parent model.RouteTarget, number uint16) {
+	t := newCallTarget(f)
+	return t.parent, t.routablePort
+}
+
+func newRouteTarget(kind model.TargetKind, service string) model.RouteTarget {
+	namespace, name, _ := strings.Cut(service, "/")
+	return model.RouteTarget{Kind: kind, Service: model.ServiceKey{Namespace: namespace, Name: name}}
+}
 
 // explainUnrouted returns why the port's routes do not apply to the call, or "" if they do.
-func explainUnrouted(f Facts) string {
+func (t callTarget) explainUnrouted() string {
 	switch {
-	case f.Kube != nil && f.Kube.explainBypass(f.Caller, f.Call) != "", f.Kube == nil && f.callsOwnName():
+	case t.bypass != "":
 		return "the call bypasses the mesh"
-	case lookupScheme(f.Call.Scheme).needsTCP:
-		return f.Call.Scheme + ":// sends TLS or raw TCP"
-	case f.Kube == nil && f.Request.selectsPods():
+	case lookupScheme(t.scheme).needsTCP:
+		return t.scheme + ":// sends TLS or raw TCP"
+	case t.selectsPods():
 		return "the request selects pods"
 	}
 	return ""
 }
 
-func isRouted(f Facts) bool { return f.Routing != nil && explainUnrouted(f) == "" }
-
 // ListDestinations returns the facts whose endpoints get the request: those of the backends of the rule that it matches, or
 // f itself if no route applies.
 func ListDestinations(f *Facts) (out []*Facts) {
-	if !isRouted(*f) {
+	if !newCallTarget(*f).isRouted {
 		return []*Facts{f}
 	}
 	rule, ok := routes.FindRule(f.Routing.Scope, f.Request.complete(f.Caller, f.Call))
@@ -88,68 +92,36 @@ func ListDestinations(f *Facts) (out []*Facts) {
 	return out
 }
 
-// explainRouted traces a request to the rule that it matches, and from there to each backend.
-func explainRouted(f Facts, t callTarget) Answer {
-	var a Answer
-	steps := []func() Step{f.describeKubeCaller, f.checkKubeTarget, f.checkKubePort, f.checkKubeCapture}
-	if f.Kube == nil {
-		if s, ok := f.describeReading(); ok {
-			a.Steps = []Step{s}
-		}
-		steps = []func() Step{f.checkCaller, f.checkDataPlane, f.checkName, f.checkCapture, func() Step { return checkRoutedPort(f, t) }}
-	}
-	if !runSteps(&a, steps...) {
-		return a
-	}
-	a = f.qualifyVerdict(followRule(f, a, t))
-	if f.Routing.Problem != "" { // the verdict rests on rules that Envoy may not have
-		a = Answer{Unknown: true, Steps: a.Steps, Verdict: f.Routing.Problem + "; under the routes that the registrar knows, " + a.Verdict}
-	}
-	if f.Kube != nil {
-		a = f.appendBypasses(a)
-	}
-	return a.appendFailures(f)
-}
-
-// checkRoutedPort omits the port's own cluster, which gets no requests.
-func checkRoutedPort(f Facts, t callTarget) Step {
-	s := f.checkRoute(t.fixes)
-	s.Text, _, _ = strings.Cut(s.Text, ", cluster ")
-	return s
-}
-
-// followRule completes the answer for a request that has reached the route table.
-func followRule(f Facts, a Answer, t callTarget) Answer {
-	subject := fmt.Sprintf("%s from %s to %s", f.Request.describe(), f.Caller.Pod, t.description)
+// traceRule finds the rule that the request matches, and traces each of its backends.
+func (tr *tracer) traceRule(f Facts, t callTarget) {
+	s, subject := finding{step: ruleStep, namesTarget: t.namesService}, fmt.Sprintf("%s from %s to %s", f.Request.describe(), f.Caller.Pod, t.description)
 	routed, ok := routes.FindRule(f.Routing.Scope, f.Request.complete(f.Caller, f.Call))
 	if !ok {
-		return concludeWithoutRule(f, a, subject)
+		tr.add(describeUnmatched(f, s, subject))
+		return
 	}
 	rule := status.DescribeRule(routed)
 	name := fmt.Sprintf("rule %s of %s", rule.Name, rule.Route)
-	s := Step{Name: ruleStep, Text: fmt.Sprintf("%s matches %s (%s)", f.Request.describe(), name, rule.Match), Notes: slices.Concat(rule.Actions, listRuleNotes(f, routed))}
+	s.text, s.notes = fmt.Sprintf("%s matches %s (%s)", f.Request.describe(), name, rule.Match), slices.Concat(rule.Actions, listRuleNotes(f, routed))
 	failure := "gets 500"
 	if routed.Route.Kind == model.GRPCRoute {
 		failure = "gets the gRPC status Unavailable"
 	}
 	switch r := routed.Rule; {
 	case r.Problem != "":
-		s.Fault = fmt.Sprintf("%s %s from %s: %s", subject, failure, name, status.Escape(r.Problem))
+		tr.add(s.fail(fmt.Sprintf("%s %s from %s: %s", subject, failure, name, status.Escape(r.Problem)), ""))
 	case r.Redirect != nil:
-		a.Unknown, a.Steps = true, append(a.Steps, s)
-		a.Verdict = fmt.Sprintf("%s gets a redirect (%d %s) from %s: explain the URL in its Location header", subject, r.Redirect.Status, http.StatusText(r.Redirect.Status), name)
-		return a
+		tr.add(s.doubt(fmt.Sprintf("%s gets a redirect (%d %s) from %s", subject, r.Redirect.Status, http.StatusText(r.Redirect.Status), name), "explain the URL in its Location header"))
 	case len(r.Backends) == 0:
-		s.Fault = fmt.Sprintf("%s %s, because %s has no backend with a weight: add one to its backendRefs", subject, failure, name)
+		tr.add(s.fail(fmt.Sprintf("%s %s, because %s has no backend with a weight", subject, failure, name), "add one to its backendRefs"))
+	default:
+		tr.add(s)
+		traces := make([]*tracer, len(rule.Backends))
+		for i, b := range rule.Backends {
+			traces[i] = f.Routing.traceBackend(b, f.Request.forward(r), failure)
+		}
+		tr.addBackends(t, subject+" matches "+name, rule.Backends, traces)
 	}
-	if !runSteps(&a, func() Step { return s }) {
-		return a
-	}
-	answers := make([]Answer, len(rule.Backends))
-	for i, b := range rule.Backends {
-		answers[i] = f.Routing.explainBackend(b, f.Request.forward(routed.Rule), failure)
-	}
-	return combineBackends(a, subject+" matches "+name, rule.Backends, answers)
 }
 
 func listRuleNotes(f Facts, matched model.RoutedRule) (notes []string) {
@@ -172,114 +144,89 @@ func suggestRequest(scope model.RouteScope) string {
 	return "describe the request with a URL, --method and --header"
 }
 
-func concludeWithoutRule(f Facts, a Answer, subject string) Answer {
-	rules := f.Routing.Scope.Rules
-	s := Step{Name: ruleStep, Text: f.Request.describe() + " matches no rule"}
-	for _, r := range rules[:min(len(rules), maxListedRules)] {
-		s.Notes = append(s.Notes, fmt.Sprintf("rule %s of %s: %s", r.Rule.Name, r.Route, status.DescribeMatch(r.Match)))
+// describeUnmatched completes the finding on a request that matches no rule.
+func describeUnmatched(f Facts, s finding, subject string) finding {
+	for _, r := range f.Routing.Scope.Rules {
+		s.notes = append(s.notes, fmt.Sprintf("rule %s of %s: %s", r.Rule.Name, r.Route, status.DescribeMatch(r.Match)))
 	}
-	if rest := len(rules) - maxListedRules; rest > 0 {
-		s.Notes = append(s.Notes, fmt.Sprintf("and %d more", rest))
+	s.text, s.notes = f.Request.describe()+" matches no rule", limitNotes(s.notes, maxListedRules)
+	cause := subject + " gets 404, because it matches no rule of the port's routes"
+	if f.Request.isEmpty() { // the application may never send GET /
+		return s.doubt(cause, suggestRequest(f.Routing.Scope))
 	}
-	a.Verdict = subject + " gets 404, because it matches no rule of the port's routes: "
-	if a.Unknown = f.Request.isEmpty(); a.Unknown { // the application may never send GET /
-		a.Verdict += suggestRequest(f.Routing.Scope)
-	} else {
-		a.Verdict += "correct the request, or add a rule"
-		s.Fault = a.Verdict
-	}
-	a.Steps = append(a.Steps, s)
-	return a
+	return s.fail(cause, "correct the request, or add a rule")
 }
 
-// explainBackend returns the answer for one backend's share. failure says what a request gets if the backend is unresolved.
-func (r *Routing) explainBackend(b status.RouteBackend, request Request, failure string) (a Answer) {
-	s := Step{Name: backendStep, Text: b.Name + " gets " + b.Share}
+// traceBackend traces one backend's share. failure says what a request gets if the backend is unresolved.
+func (r *Routing) traceBackend(b status.RouteBackend, request Request, failure string) *tracer {
+	tr, s := &tracer{}, finding{step: "backend", text: b.Name + " gets " + b.Share}
 	switch facts := r.Backends[b.Name]; {
 	case b.Problem != "":
-		s.Fault = "the caller " + failure + ": " + b.Problem
-		a.Verdict = s.Fault
+		tr.add(s.fail("the caller "+failure+": "+b.Problem, ""))
 	case facts == nil:
-		a.Unknown, a.Verdict = true, "it was not checked, because the port has too many backends: explain a call to it"
+		tr.add(s.doubt("it was not checked, because the port has too many backends", "explain a call to it"))
 	default:
 		backend := *facts
 		backend.Request = request
-		a = Explain(backend)
+		tr.add(s)
+		tr.traceCall(backend)
 	}
-	a.Steps = slices.Insert(a.Steps, 0, s)
-	return a
+	return tr
 }
 
-// traceBackend runs the steps that follow the choice of a backend.
-func traceBackend(f Facts, t callTarget) Answer {
-	var a Answer
-	switch {
-	case f.Kube != nil:
-		if runSteps(&a, f.checkKubeEndpoints) && f.checkConnection(&a, t) {
-			a = f.reviewVerdict(f.concludeCarried(a, t), t)
-		}
-	case runSteps(&a, func() Step { return checkBackendPods(f, t) }) && f.checkConnection(&a, t):
-		a.Works, a.Verdict = true, f.Caller.Pod+" reaches "+t.description
-		a = f.reviewVerdict(a, t)
-	}
-	return a.appendFailures(f)
-}
-
-func checkBackendPods(f Facts, t callTarget) Step {
-	var fault string
-	switch s := f.Service; {
-	case s == nil:
-		fault = f.explainUnknownName()
+func checkBackendPods(f Facts, t callTarget) finding {
+	switch s, service := (finding{step: podsStep}), f.Service; {
+	case service == nil:
+		return s.fail(f.explainUnknownName())
 	case f.HasSelector && len(f.Pods) == 0:
-		fault = "its selector matches no pod of " + s.Name + ": start such a pod, or correct the route's header"
-	case s.Route == nil:
-		fault = f.checkRoute(t.fixes).Fault
-	case s.Route.Protocol == tcp:
-		fault = fmt.Sprintf("port %d of %s is declared as raw TCP: use an HTTP port as the backend", s.Route.Port, s.Name)
-	default:
-		return f.checkPods()
+		return s.fail("its selector matches no pod of "+service.Name, "start such a pod, or correct the route's header")
+	case service.Route == nil:
+		return s.fail(f.explainMissingPort())
+	case service.Route.Protocol == tcp:
+		return s.fail(t.description+" is declared as raw TCP", "use an HTTP port as the backend")
 	}
-	return Step{Name: "pods", Fault: fault}
+	return f.checkPods(t)
 }
 
-// combineBackends adds the backends' steps to an answer, and gives it the verdict of the backend that does worst.
-func combineBackends(a Answer, subject string, backends []status.RouteBackend, answers []Answer) Answer {
+// addBackends adds the rows of all backends, and the findings of the backend that does worst.
+func (tr *tracer) addBackends(t callTarget, subject string, backends []status.RouteBackend, traces []*tracer) {
+	preface := finding{step: ruleStep, mention: asPreface, namesTarget: t.namesService}
 	var shares []string
-	worst := 0
-	for i, one := range answers {
-		for _, s := range one.Steps {
-			isShared := s.Fault == "" && (s.Name == "certificate" || s.Name == "Envoy")
-			if !isShared || !slices.ContainsFunc(a.Steps, func(o Step) bool { return o.Name == s.Name }) {
-				a.Steps = append(a.Steps, s)
+	worst, worstRank := 0, 0
+	for i, one := range traces {
+		a := one.conclude()
+		for _, s := range a.Steps {
+			isShared := s.Fault == "" && (s.Name == certificateStep || s.Name == envoyStep)
+			if !isShared || !slices.ContainsFunc(tr.steps, func(o Step) bool { return o.Name == s.Name }) {
+				tr.steps = append(tr.steps, s)
 			}
 		}
-		if rankAnswer(one) > rankAnswer(answers[worst]) {
-			worst = i
+		if rank := rankAnswer(a); rank > worstRank {
+			worst, worstRank = i, rank
 		}
-		if a.Transport = cmp.Or(a.Transport, one.Transport); one.Transport != "" && one.Transport != a.Transport {
-			a.Transport = Mixed
+		if tr.transport = cmp.Or(tr.transport, a.Transport); a.Transport != "" && a.Transport != tr.transport {
+			tr.transport = Mixed
+		}
+		if a.DryRunDenied {
+			preface.result = dryRunDenied
 		}
 		shares = append(shares, backends[i].Share+" to "+backends[i].Name)
 	}
-	w := answers[worst]
-	a.Works, a.Unknown, a.Denied, a.CallsFailed = w.Works, w.Unknown, w.Denied, w.CallsFailed
-	a.DryRunDenied = slices.ContainsFunc(answers, func(one Answer) bool { return one.DryRunDenied })
-	if !a.Works && !a.Unknown {
-		a.Transport = ""
-		a.Verdict = fmt.Sprintf("%s, and the %s that it sends to %s fail: %s", subject, backends[worst].Share, backends[worst].Name, w.Verdict)
-		return a
+	tr.findings = append(tr.findings, traces[worst].findings...)
+	if tr.findFailedStep() != "" {
+		tr.add(preface.remark(fmt.Sprintf("%s, and the %s that it sends to %s fail", subject, backends[worst].Share, backends[worst].Name)))
+		return
 	}
-	a.Verdict = fmt.Sprintf("%s, which sends %s: %s", subject, status.JoinNames(shares), w.Verdict)
-	if a.Works && len(answers) > 1 {
-		a.Verdict += "; the other backends pass the same checks"
+	tr.add(preface.remark(subject + ", which sends " + status.JoinNames(shares)))
+	if len(traces) > 1 {
+		tr.add(finding{step: ruleStep, cause: "the other backends pass the same checks", mention: ifWorks})
 	}
-	return a
 }
 
 // rankAnswer is higher the more an answer needs attention.
 func rankAnswer(a Answer) int {
 	switch {
-	case !a.Works && !a.Unknown:
+	case a.fails():
 		return 3
 	case a.Unknown:
 		return 2

@@ -1,7 +1,6 @@
 package explain
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 )
@@ -17,19 +16,14 @@ func mayBeSandboxed(runtimeClass string) bool {
 // MayBeSandboxed reports whether the caller's runtime class may let it bypass the mesh.
 func (c Caller) MayBeSandboxed() bool { return mayBeSandboxed(c.RuntimeClass) }
 
-// qualifyVerdict turns a call that works into an unknown result if the caller may bypass the mesh, or if the
-// name may not lead where the user expects.
-func (f Facts) qualifyVerdict(a Answer) Answer {
-	if a.Works && f.Caller.MayBeSandboxed() {
-		return a.addDoubt(describeSandbox(f.Caller.RuntimeClass))
+// checkRuntime doubts that a pod can use the mesh if its runtime class may be a sandbox.
+func checkRuntime(runtimeClass string) finding {
+	if !mayBeSandboxed(runtimeClass) {
+		return finding{}
 	}
-	return f.qualifyName(a)
-}
-
-// describeSandbox explains why a pod of this runtime class may be unable to use the mesh.
-func describeSandbox(runtimeClass string) string {
-	return fmt.Sprintf("the pod uses the runtime class %s, and if that runtime has its own network stack, as gVisor and Kata Containers do, "+
-		"the pod bypasses the mesh: remove its runtimeClassName, or use a Kubernetes Service", runtimeClass)
+	return finding{step: callerStep, mention: ifWorks}.doubt(
+		"the pod uses the runtime class "+runtimeClass+", and if that runtime has its own network stack, as gVisor and Kata Containers do, the pod bypasses the mesh",
+		"remove its runtimeClassName, or use a Kubernetes Service")
 }
 
 // formatRuntimeClass returns the text that follows a pod's name and node.

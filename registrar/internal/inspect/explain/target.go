@@ -5,17 +5,31 @@ import (
 	"slices"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/netpath"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-// callTarget is where a call leads, in the same form for mesh hostnames, Kubernetes Services and pod IPs. Test
+// callTarget is where a call leads, in the same form for mesh hostnames, Kubernetes Services and pod IPs. Routes, test
 // connections, access rules, recent calls and misplaced keys are judged against it.
 type callTarget struct {
+	// trace runs the steps for this kind of target.
+	trace  func(*tracer, Facts, callTarget)
 	caller Caller
 	// request and scheme are what the user has said about the call. Access rules with paths need them.
 	request Request
 	scheme  string
 	// description is as in "port 80 of shop/web". It is empty for an unknown mesh hostname.
 	description string
+	// meaning says what a short target means. namesService is true if description says that too.
+	meaning      string
+	namesService bool
+	// bypass is why the call never reaches Envoy, or empty if it does.
+	bypass string
+	// parent and routablePort are as in Facts.FindRouteParent. isRouted is true if routes apply to the call.
+	parent       model.RouteTarget
+	routablePort uint16
+	isRouted     bool
+	// obeysHeaders is true if a request's headers can choose another service, or some of the pods.
+	obeysHeaders bool
 	// fullName is the target in a form that means the same on every node and in every namespace.
 	fullName string
 	// peer is the mesh that exports the service. It is empty for a target in this mesh.
@@ -80,11 +94,15 @@ func newCallTarget(f Facts) callTarget {
 	}
 	t := convert(f)
 	t.request, t.scheme = f.Request, f.Call.Scheme
+	t.isRouted = f.Routing != nil && t.explainUnrouted() == ""
 	return t
 }
 
 // IsDirect reports whether the call is for a pod's own hostname or IP, so that Envoy does not choose the pod.
 func (f Facts) IsDirect() bool { return newCallTarget(f).direct }
+
+// MayUsePlaintext reports whether the call uses plaintext rather than fail if either side is outside the mesh.
+func (f Facts) MayUsePlaintext() bool { return newCallTarget(f).meshOptional }
 
 func (t callTarget) filterEndpoints(keep func(endpoint) bool) []endpoint {
 	return slices.DeleteFunc(slices.Clone(t.endpoints), func(e endpoint) bool { return !keep(e) })

@@ -117,7 +117,10 @@ func (a Attempt) DescribeResult() string {
 }
 
 // DescribeFailure returns what happened to a failed connection, the most likely cause, and the fix.
-func (a Attempt) DescribeFailure() string {
+func (a Attempt) DescribeFailure() string { return a.DescribeSymptom() + ": " + a.SuggestFix() }
+
+// DescribeSymptom says how the attempt failed.
+func (a Attempt) DescribeSymptom() string {
 	symptom := "timed out"
 	switch a.Result { //nolint:exhaustive // the other results are not failures
 	case model.DialRefused:
@@ -127,7 +130,7 @@ func (a Attempt) DescribeFailure() string {
 	case model.DialUnconfirmed:
 		symptom = "got a response without the mesh's TTL"
 	}
-	return fmt.Sprintf("the connection to %s %s: %s", a.FormatTarget(), symptom, a.suggestFix())
+	return fmt.Sprintf("the connection to %s %s", a.FormatTarget(), symptom)
 }
 
 // ttlFix is the fix for a network that changes TTLs.
@@ -142,7 +145,8 @@ func (a Attempt) explainUnconfirmed() string {
 		"for such a rule, label the pod %s=false; for such a network, %s", a.Address.Port(), annotation.KeyServices, ttlFix)
 }
 
-func (a Attempt) suggestFix() string {
+// SuggestFix returns the fix for a failed attempt.
+func (a Attempt) SuggestFix() string {
 	number, sources := a.Address.Port(), "all nodes"
 	if a.From != "" {
 		sources = a.From

@@ -1,0 +1,115 @@
+package explain
+
+// finding is what one step has found out about a call. The zero value reports nothing.
+type finding struct {
+	step   string
+	result result
+	// text and notes form a row in Answer.Steps. A finding that has neither gets a row only if the call fails there.
+	text  string
+	notes []string
+	// cause is what the finding adds to the verdict, and advice is what to do about it. Some facts contain their own fix,
+	// which is then part of cause.
+	cause, advice string
+	mention       mention
+	// namesTarget is set if cause already says what a short target means.
+	namesTarget bool
+}
+
+// The steps that are named in more than one place.
+const (
+	callerStep      = "caller"
+	targetStep      = "target"
+	nameStep        = "name"
+	captureStep     = "capture"
+	routeStep       = "route"
+	ruleStep        = "rule"
+	podsStep        = "pods"
+	endpointsStep   = "endpoints"
+	certificateStep = "certificate"
+	envoyStep       = "Envoy"
+	pathStep        = "path"
+	accessStep      = "access"
+	evidenceStep    = "recent calls"
+)
+
+// result says whether a call passes a step. The results from failed on are failures.
+type result int
+
+const (
+	passed result = iota
+	// dryRunDenied passes a call that only a dry run would deny.
+	dryRunDenied
+	// doubtful means that the facts do not prove that the call works.
+	doubtful
+	// outdated means that the earlier findings rest on routes that Envoy may not have.
+	outdated
+	failed
+	// denied is a failure because of an access rule.
+	denied
+	// callsFailed is a failure that only the latest calls show.
+	callsFailed
+)
+
+// mention says when and where the verdict includes a finding. The conditions refer to the earlier findings.
+type mention int
+
+const (
+	always mention = iota
+	ifWorks
+	unlessFails
+	// asPreface and asReading put the finding first. A reading is omitted if another finding names the target.
+	asPreface
+	asReading
+)
+
+func (f finding) fail(cause, advice string) finding {
+	f.result, f.cause, f.advice = failed, cause, advice
+	return f
+}
+
+func (f finding) doubt(cause, advice string) finding {
+	f.result, f.cause, f.advice = doubtful, cause, advice
+	return f
+}
+
+func (f finding) remark(cause string) finding {
+	f.cause = cause
+	return f
+}
+
+func (f finding) fails() bool { return f.result >= failed }
+
+func (f finding) format() string {
+	if f.advice == "" {
+		return f.cause
+	}
+	return f.cause + ": " + f.advice
+}
+
+// formatVerdict returns the result and the verdict that follow from findings. Only this function writes a verdict.
+func formatVerdict(findings []finding) Answer {
+	a, isNamed := Answer{Works: true}, false
+	for _, f := range findings {
+		switch text := f.format(); {
+		case text == "", f.mention == ifWorks && !a.Works, f.mention == unlessFails && a.fails(), f.mention == asReading && isNamed:
+			continue
+		case f.fails():
+			a, isNamed = Answer{Denied: f.result == denied, CallsFailed: f.result == callsFailed, Verdict: text}, false
+		case f.result == outdated:
+			a = Answer{Unknown: true, Verdict: text + "; under the routes that the registrar knows, " + a.Verdict}
+		case f.mention == asPreface, f.mention == asReading:
+			a.Verdict = text + ": " + a.Verdict
+		case a.Verdict == "":
+			a.Verdict = text
+		case f.result == doubtful && a.Works:
+			a.Verdict = "cannot confirm that " + a.Verdict + ": " + text
+		default:
+			a.Verdict += "; " + text
+		}
+		if f.result == doubtful {
+			a.Works, a.Unknown = false, true
+		}
+		a.DryRunDenied, isNamed = a.DryRunDenied || f.result == dryRunDenied, isNamed || f.namesTarget
+	}
+	return a
+}
