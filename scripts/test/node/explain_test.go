@@ -20,8 +20,8 @@ type failureCase struct {
 	name         string
 	make         func(*testing.T)
 	caller, call string
-	// cause and fix are expected in the first line of `registrar explain`. fix is a pattern whose groups capture what
-	// the user types.
+	// cause and fix are patterns for the first line of `registrar explain`. They only identify the finding, because
+	// package tests assert its wording. The groups of fix capture what the user types.
 	cause, fix string
 	// follow applies the fix, and returns the call that should then work and its expected result.
 	follow func(t *testing.T, typed []string) (call, answer string)
@@ -108,7 +108,7 @@ func TestExplain(t *testing.T) {
 	for _, f := range []failureCase{
 		{
 			name: "unknown name", call: "paymints.aether.internal:9090",
-			cause: "paymints.aether.internal does not match any mesh service", fix: "`registrar (status)` lists the hostnames",
+			cause: "paymints.aether.internal does not match", fix: "`registrar (status)`",
 			follow: func(t *testing.T, typed []string) (string, string) {
 				t.Helper()
 				out, err := exec.CommandContext(t.Context(), n.Binary("registrar"), typed...).Output()
@@ -120,7 +120,7 @@ func TestExplain(t *testing.T) {
 		},
 		{
 			name: "name of another namespace", call: "till.aether.internal:8080",
-			cause: "till.aether.internal does not match any mesh service", fix: `call (\S+)$`, follow: callOther("200 till:8080"),
+			cause: "till.aether.internal does not match", fix: `call (\S+)$`, follow: callOther("200 till:8080"),
 		},
 		{
 			name: "name of a Kubernetes Service", call: "till.shop.svc.cluster.local:8080",
@@ -139,19 +139,19 @@ func TestExplain(t *testing.T) {
 			},
 		},
 		{
-			name: "port 80", call: "web.aether.internal:80", cause: "port 80 is not the default port of default/web", fix: giveAnnotation,
+			name: "port 80", call: "web.aether.internal:80", cause: "not the default port.*default/web", fix: giveAnnotation,
 			follow: annotate("web.aether.internal:80", "200 web:80"),
 		},
 		{
-			name: "port not advertised", call: "late.aether.internal:7777", cause: "no pod of default/late advertises port 7777, only 8080", fix: giveAnnotation,
+			name: "port not advertised", call: "late.aether.internal:7777", cause: "default/late.*7777.*only 8080", fix: giveAnnotation,
 			follow: annotate("late.aether.internal:7777", "200 late:7777"),
 		},
 		{
-			name: "raw TCP without a port", call: "db.aether.internal", cause: "the default port 5432 of default/db serves raw TCP",
-			fix: `connect to (\S+) with the application's protocol`, follow: callOther("hello from db port 5432"),
+			name: "raw TCP without a port", call: "db.aether.internal", cause: "5432.*default/db.*raw TCP",
+			fix: `connect to (\S+)`, follow: callOther("hello from db port 5432"),
 		},
 		{
-			name: "nobody listens", call: "idle.aether.internal:8080", cause: "default/idle: the pod advertises \"8080\": nothing listens on port 8080",
+			name: "nobody listens", call: "idle.aether.internal:8080", cause: "default/idle.*nothing listens on port 8080",
 			fix: `listen on .*(0\.0\.0\.0)`, follow: listen("idle"),
 		},
 		{
@@ -159,7 +159,7 @@ func TestExplain(t *testing.T) {
 			fix: `listen on .*(0\.0\.0\.0)`, follow: listen("hidden"),
 		},
 		{
-			name: "wrong protocol", call: "grpc.aether.internal:9090", cause: "default/grpc: port 9090 has not responded to any HTTP/1.1 request",
+			name: "wrong protocol", call: "grpc.aether.internal:9090", cause: "default/grpc.*9090.*HTTP/1.1",
 			make: func(t *testing.T) {
 				t.Helper()
 				if _, err := pods["client"].Get(t.Context(), "-n", "10", "http://grpc.aether.internal:9090/"); err != nil {
@@ -175,20 +175,20 @@ func TestExplain(t *testing.T) {
 		},
 		{
 			name: "port excluded from the capture", caller: "port", call: payments,
-			cause: excludePorts + `="3306,9090": calls from default/port to port 9090 bypass the mesh`, fix: "remove 9090 from the annotation and recreate the pod",
+			cause: excludePorts + `="3306,9090".*default/port`, fix: "remove 9090",
 			follow: exclude("port", excludePorts, "3306"),
 		},
 		{
 			name: "services excluded from the capture", caller: "range", call: payments,
-			cause: excludeRanges + `="198.18.0.0/15": calls from default/range to default/payments bypass the mesh`, fix: "remove this range from the annotation and recreate the pod",
+			cause: excludeRanges + `="198.18.0.0/15".*default/range.*default/payments`, fix: "remove this range",
 			follow: exclude("range", excludeRanges, ""),
 		},
 		{
-			name: "no mesh names", caller: "resolver", call: payments, cause: "default/resolver cannot resolve mesh hostnames",
-			fix: "remove port 53 from its annotations and recreate the pod", follow: exclude("resolver", excludePorts, ""),
+			name: "no mesh names", caller: "resolver", call: payments, cause: "default/resolver cannot resolve",
+			fix: "remove port 53", follow: exclude("resolver", excludePorts, ""),
 		},
 		{
-			name: "capture flushed", caller: "flushed", call: payments, cause: "traffic capture for default/flushed is incomplete: table inet portolan is missing",
+			name: "capture flushed", caller: "flushed", call: payments, cause: "default/flushed.*table inet portolan is missing",
 			make: func(t *testing.T) {
 				t.Helper()
 				inPod(t, pods["flushed"], "nft", "delete", "table", "inet", "portolan")
@@ -196,7 +196,7 @@ func TestExplain(t *testing.T) {
 			fix: "delete the pod", follow: exclude("flushed", excludePorts, ""),
 		},
 		{
-			name: "loopback down", caller: "down", call: payments, cause: "default/down cannot call the mesh: the pod's loopback interface is down",
+			name: "loopback down", caller: "down", call: payments, cause: "default/down.*the pod's loopback interface is down",
 			make: func(t *testing.T) {
 				t.Helper()
 				inPod(t, pods["down"], "ip", "link", "set", "lo", "down")
@@ -257,7 +257,7 @@ func TestExplain(t *testing.T) {
 				var works bool
 				verdict, works = explainCall(t, n, f.caller, f.call)
 				typed = regexp.MustCompile(f.fix).FindStringSubmatch(verdict)
-				if works || typed == nil || !strings.Contains(verdict, f.cause) {
+				if works || typed == nil || !regexp.MustCompile(f.cause).MatchString(verdict) {
 					return "the verdict is " + verdict
 				}
 				return ""

@@ -60,6 +60,9 @@ func TestInspectRoutes(t *testing.T) {
 	web, v1 := c.addInspectedServices(t, client)
 	c.Server.Apply(t, inspectedRoutes)
 	console := startConsole(t, c.node)
+	// This comes before the calls, because those that fail make check fail for a minute.
+	awaitInspected(t, c.node, "check", 0, `routes +warning: HTTPRoute shop/web has an unresolved reference \(BackendNotFound\)`,
+		`routes +warning: .*Service shop/empty:80 cannot serve`, `routes +warning: .*\(version=v2\) cannot serve`, `routes +note: .*shop/outside:80 .*plaintext`)
 
 	const front = "http://front.shop.aether.internal:8080"
 	for _, tt := range []struct {
@@ -67,15 +70,15 @@ func TestInspectRoutes(t *testing.T) {
 		status     int
 		verdict    string
 	}{
-		{web + "/good", "200", 0, "rule good of HTTPRoute shop/web, which sends 100% to Service shop/v1:80: .*with mutual TLS; the last .* succeeded"},
+		{web + "/good", "200", 0, "rule good .*HTTPRoute shop/web.*100%.*shop/v1:80.*mutual TLS.*succeeded"},
 		{"-X POST -H x-to:<b> " + web + "/good", "503", 2, "rule post .*shop/empty get 503"},
 		{web + "/ghost", "500", 2, "gets 500: .*Service shop/ghost does not exist"},
-		{web + "/closed", "403", 2, "the access rule of shop/closed denies"},
+		{web + "/closed", "403", 2, "shop/closed denies"},
 		{web + "/outside", "200", 1, "in plaintext"},
 		{web + "/moved", "302", 1, "gets a redirect"},
 		{web + "/slow", "504", 2, "the route's timeout expired"},
 		{web + "/other", "404", 2, "gets 404"},
-		{front + "/", "200", 0, "sends 100% to MeshService shop/named:8080: .* succeeded"},
+		{front + "/", "200", 0, "100%.*MeshService shop/named:8080.*succeeded"},
 		{front + "/v2", "503", 2, "its selector matches no pod"},
 	} {
 		wait.Within(t, readyTimeout, func() string {
@@ -87,12 +90,8 @@ func TestInspectRoutes(t *testing.T) {
 		awaitInspected(t, c.node, "explain shop/client "+tt.args, tt.status, tt.verdict)
 	}
 
-	awaitInspected(t, c.node, "explain shop/client "+web+"/good", 0, "HTTPRoute shop/typo is not accepted, and has no effect", "8080 is not a TCP port")
-	out := awaitInspected(t, c.node, "check", 0, `routes +warning: HTTPRoute shop/web has an unresolved reference \(BackendNotFound\)`,
-		`routes +warning: .*Service shop/empty:80 cannot serve`, `routes +warning: .*\(version=v2\) cannot serve`, `routes +note: .*shop/outside:80 .*plaintext`)
-	if regexp.MustCompile(`(warning|note): shop/(web|front)\b`).MatchString(out) {
-		t.Errorf("check blames a parent for its lack of pods:\n%s", out)
-	}
+	awaitInspected(t, c.node, "explain shop/client "+web+"/good", 0, "shop/typo is not accepted", "8080 is not a TCP port")
+	assertOnlyBackendsFail(t, c.node)
 	awaitInspected(t, c.node, "status", 0, `Service shop/web +80 +HTTPRoute shop/web`)
 	awaitPage(t, console+"service?name=shop/web", `rule good path prefix "/good" 100% Service shop/v1:80`, `Service shop/empty:80 fails`)
 	awaitPage(t, console+"refused", "matches no rule", "backend is missing")
@@ -117,6 +116,21 @@ func TestInspectRoutes(t *testing.T) {
 	awaitFinding(t, c.node, `warning: MeshService shop/named:8080: an access rule restricts /admin, but .* MeshService shop/closed:8080`)
 }
 
+// assertOnlyBackendsFail asserts that check fails for nothing but recent calls, and blames no parent for its lack of pods.
+func assertOnlyBackendsFail(t *testing.T, n *node.Node) {
+	t.Helper()
+	out, _ := runInspected(t, n, "check") // the exit status depends on the age of the calls
+	blamesParent := regexp.MustCompile(`(FAILED|warning|note): shop/(web|front)\b`)
+	for line := range strings.Lines(out) {
+		if blamesParent.MatchString(line) || strings.Contains(line, "FAILED: ") && !strings.HasPrefix(line, "calls ") {
+			t.Errorf("check reports %s", line)
+		}
+	}
+	if !regexp.MustCompile(`(?m)^calls +(FAILED|warning): shop/empty `).MatchString(out) {
+		t.Errorf("check does not report the calls to shop/empty:\n%s", out)
+	}
+}
+
 // addInspectedServices adds the backends of inspectedRoutes, and returns the URLs of the Service that is its parent and of v1.
 func (c *cluster) addInspectedServices(t *testing.T, client *node.Pod) (web, v1 string) {
 	t.Helper()
@@ -138,18 +152,23 @@ func (c *cluster) addInspectedServices(t *testing.T, client *node.Pod) (web, v1 
 }
 
 // awaitInspected waits until a command of the registrar has this exit status, and its output matches the patterns.
-func awaitInspected(t *testing.T, n *node.Node, args string, status int, patterns ...string) string {
+func awaitInspected(t *testing.T, n *node.Node, args string, status int, patterns ...string) {
 	t.Helper()
-	var out []byte
 	wait.Within(t, readyTimeout, func() string {
-		cmd := exec.CommandContext(t.Context(), n.Binary("registrar"), append(strings.Fields(args), "--admin-socket=/run/portolan/admin.sock")...)
-		out, _ = cmd.CombinedOutput() // the exit status is checked below
+		out, got := runInspected(t, n, args)
 		for _, pattern := range patterns {
-			if got := cmd.ProcessState.ExitCode(); got != status || !regexp.MustCompile(pattern).Match(out) {
+			if got != status || !regexp.MustCompile(pattern).MatchString(out) {
 				return fmt.Sprintf("%s: want the exit status %d and %q, got %d and\n%s", args, status, pattern, got, out)
 			}
 		}
 		return ""
 	})
-	return string(out)
+}
+
+// runInspected returns the output and the exit status of a command of the registrar.
+func runInspected(t *testing.T, n *node.Node, args string) (out string, status int) {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), n.Binary("registrar"), append(strings.Fields(args), "--admin-socket=/run/portolan/admin.sock")...)
+	text, _ := cmd.CombinedOutput() // the caller checks the exit status
+	return string(text), cmd.ProcessState.ExitCode()
 }

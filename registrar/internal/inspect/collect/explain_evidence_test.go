@@ -18,14 +18,14 @@ func TestSumLatest(t *testing.T) {
 	for name, tt := range map[string]struct {
 		flows         []traffic.Recent
 		calls, failed uint64
-		changed       bool
+		change        string
 	}{
-		"older success":       {[]traffic.Recent{flow(1, "h2", 9, 0), flow(2, "h2", 1, 1), flow(2, "h2", 2, 2)}, 3, 3, false},
-		"both protocols":      {[]traffic.Recent{flow(1, "http", 9, 9), flow(1, "h2", 1, 0)}, 1, 0, false},
-		"failed as HTTP/1.1":  {[]traffic.Recent{flow(1, "http", 9, 9)}, 9, 9, true},
-		"succeeded as HTTP/1": {[]traffic.Recent{flow(1, "http", 9, 0)}, 0, 0, false},
+		"older success":       {[]traffic.Recent{flow(1, "h2", 9, 0), flow(2, "h2", 1, 1), flow(2, "h2", 2, 2)}, 3, 3, ""},
+		"both protocols":      {[]traffic.Recent{flow(1, "http", 9, 9), flow(1, "h2", 1, 0)}, 1, 0, ""},
+		"failed as HTTP/1.1":  {[]traffic.Recent{flow(1, "http", 9, 9)}, 9, 9, "the port's protocol is now h2"},
+		"succeeded as HTTP/1": {[]traffic.Recent{flow(1, "http", 9, 0)}, 0, 0, ""},
 	} {
-		if got := sumLatest(tt.flows, "h2"); got.Calls != tt.calls || got.Failed != tt.failed || (got.Change != "") != tt.changed {
+		if got := sumLatest(tt.flows, "h2"); got.Calls != tt.calls || got.Failed != tt.failed || got.Change != tt.change {
 			t.Errorf("%s: got %+v", name, got)
 		}
 	}
