@@ -55,7 +55,7 @@ func parseResult(name, printed string) (Result, error) {
 func (r *Result) addCall(c answer.Call) {
 	response := string(c.Outcome)
 	if c.Outcome == answer.Answered {
-		response = successPrefix + c.Origin.String()
+		response = fmt.Sprint(successPrefix, c.Origin)
 	}
 	r.Requests++
 	r.Answers[response]++
