@@ -78,11 +78,6 @@ linters:
             - {pkg: github.com/portolan-mesh/portolan/registrar, desc: api is a leaf}
             - {pkg: github.com/portolan-mesh/portolan/plugins, desc: api is a leaf}
             - {pkg: github.com/portolan-mesh/portolan/scripts, desc: api is a leaf}
-        shared:
-          list-mode: strict
-          files: ["${config-path}/internal/**"]
-          # The plugin, the registrar and the scripts all link these packages.
-          allow: [$gostd, github.com/portolan-mesh/portolan/internal]
         model:
           list-mode: lax
           files: ["**/internal/model/**"]

@@ -12,7 +12,6 @@ import (
 	"github.com/portolan-mesh/portolan/api/cni/protected"
 	"github.com/portolan-mesh/portolan/api/cni/spool"
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
-	"github.com/portolan-mesh/portolan/internal/sleep"
 	"github.com/portolan-mesh/portolan/plugins/capture"
 	"github.com/portolan-mesh/portolan/plugins/portolan/internal/client"
 	"github.com/portolan-mesh/portolan/plugins/portolan/internal/netconf"
@@ -106,7 +105,7 @@ func (a *attaching) attachPod(must bool) (*cniv1.AddResponse, error) {
 	defer cancel()
 	a.undo = append(a.undo, a.unregisterPod)
 	decision, err := a.registerAndCapture(ctx, must)
-	for isInterrupted(err) && (must || decision.GetMeshed()) && sleep.For(ctx, restartRetryInterval) {
+	for isInterrupted(err) && (must || decision.GetMeshed()) && sleepContext(ctx, restartRetryInterval) {
 		var latest *cniv1.AddResponse
 		if latest, err = a.registerAndCapture(ctx, true); latest != nil {
 			decision = latest

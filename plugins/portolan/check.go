@@ -13,7 +13,6 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/cni/spool"
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
-	"github.com/portolan-mesh/portolan/internal/sleep"
 	"github.com/portolan-mesh/portolan/plugins/capture"
 	"github.com/portolan-mesh/portolan/plugins/portolan/internal/client"
 	"github.com/portolan-mesh/portolan/plugins/portolan/internal/netconf"
@@ -133,8 +132,18 @@ func (c *checking) verifyCapture(ctx context.Context, cfg capture.Config) error 
 			return err
 		}
 		missing.NetNS = c.args.Netns
-		if missing.Kind != "element" || attempt == checkAttempts || !sleep.For(ctx, checkRetryInterval) {
+		if missing.Kind != "element" || attempt == checkAttempts || !sleepContext(ctx, checkRetryInterval) {
 			return missing
 		}
+	}
+}
+
+// sleepContext waits for d. It returns false if ctx is done first.
+func sleepContext(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(d):
+		return true
 	}
 }

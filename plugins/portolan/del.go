@@ -11,7 +11,6 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/cni/spool"
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
-	"github.com/portolan-mesh/portolan/internal/sleep"
 	"github.com/portolan-mesh/portolan/plugins/portolan/internal/client"
 	"github.com/portolan-mesh/portolan/plugins/portolan/internal/netconf"
 	"github.com/portolan-mesh/portolan/plugins/portolan/internal/pin"
@@ -154,7 +153,7 @@ func (d *detaching) unregisterPod() (*cniv1.DelResponse, error) {
 	d.log.Info("the registrar is unavailable and the pod has callers: waiting for it", "error", err)
 	waiting, stop := context.WithTimeout(ctx, restartTimeout)
 	defer stop()
-	for isUnavailable(err) && sleep.For(waiting, restartRetryInterval) && registrar.Await(waiting) == nil {
+	for isUnavailable(err) && sleepContext(waiting, restartRetryInterval) && registrar.Await(waiting) == nil {
 		response, err = registrar.Del(ctx, d.request)
 	}
 	return response, err

@@ -6,7 +6,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/portolan-mesh/portolan/internal/sleep"
+	"github.com/portolan-mesh/portolan/registrar/internal/host/sleep"
 	"github.com/portolan-mesh/portolan/registrar/internal/host/unixsocket"
 )
 

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	dnsv1 "github.com/portolan-mesh/portolan/api/dns/v1"
-	"github.com/portolan-mesh/portolan/internal/sleep"
+	"github.com/portolan-mesh/portolan/registrar/internal/host/sleep"
 	"github.com/portolan-mesh/portolan/registrar/internal/host/unixsocket"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )

@@ -5,8 +5,8 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/portolan-mesh/portolan/internal/sleep"
 	"github.com/portolan-mesh/portolan/registrar/internal/dns/table"
+	"github.com/portolan-mesh/portolan/registrar/internal/host/sleep"
 )
 
 const (

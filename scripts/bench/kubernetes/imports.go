@@ -16,8 +16,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/portolan-mesh/portolan/api/peer/v1alpha1"
-	"github.com/portolan-mesh/portolan/internal/sleep"
 	"github.com/portolan-mesh/portolan/scripts/bench/internal/measure"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 	"github.com/portolan-mesh/portolan/scripts/lab"
 )
 
@@ -119,7 +119,7 @@ func (r *rig) importWrites(ctx context.Context, change func() error) (float64, e
 	if err := change(); err != nil {
 		return 0, err
 	}
-	if !sleep.For(ctx, settleDelay) {
+	if !wait.Sleep(ctx, settleDelay) {
 		return 0, ctx.Err()
 	}
 	after, err := r.settledWrites(ctx)

@@ -9,8 +9,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/portolan-mesh/portolan/internal/sleep"
 	"github.com/portolan-mesh/portolan/scripts/bench/internal/measure"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 const (
@@ -45,7 +45,7 @@ func manyEndpoints(ctx context.Context, r *rig) (_ []measure.Figure, err error) 
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, c.stop()) }()
-	if !sleep.For(ctx, manySettleDelay) {
+	if !wait.Sleep(ctx, manySettleDelay) {
 		return nil, ctx.Err()
 	}
 	begin := time.Now()

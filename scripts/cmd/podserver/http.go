@@ -12,8 +12,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/portolan-mesh/portolan/internal/sleep"
 	"github.com/portolan-mesh/portolan/scripts/harness/answer"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 // Response headers in which a gRPC server echoes what it received.
@@ -46,7 +46,7 @@ func serveEcho(w http.ResponseWriter, r *http.Request, from answer.Origin) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	if hold, err := time.ParseDuration(r.URL.Query().Get("hold")); err == nil && !sleep.For(r.Context(), hold) {
+	if hold, err := time.ParseDuration(r.URL.Query().Get("hold")); err == nil && !wait.Sleep(r.Context(), hold) {
 		return
 	}
 	status := http.StatusOK

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/portolan-mesh/portolan/api/port"
-	"github.com/portolan-mesh/portolan/internal/sleep"
 	"github.com/portolan-mesh/portolan/scripts/harness/answer"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 // drainTimeout limits how long requests in flight may take after SIGTERM.
@@ -51,7 +51,7 @@ func serveCommand(flags *flag.FlagSet) func(context.Context, []string, io.Writer
 
 // servePort waits for the server's delay, then listens and serves until ctx is canceled.
 func servePort(ctx context.Context, log *slog.Logger, spec listenSpec, from answer.Origin) error {
-	if !sleep.For(ctx, spec.delay) {
+	if !wait.Sleep(ctx, spec.delay) {
 		return nil
 	}
 	var config net.ListenConfig

@@ -10,8 +10,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/portolan-mesh/portolan/internal/sleep"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 const (
@@ -92,7 +92,7 @@ func (r *rig) awaitWorking(ctx context.Context) error {
 		if err == nil && succeeds && e.Works {
 			return nil
 		}
-		if !sleep.For(ctx, 100*time.Millisecond) {
+		if !wait.Sleep(ctx, 100*time.Millisecond) {
 			return errors.Join(fmt.Errorf("without a fault, the call's success is %t and explain says: %s", succeeds, e.Verdict), err)
 		}
 	}
@@ -101,7 +101,7 @@ func (r *rig) awaitWorking(ctx context.Context) error {
 func (r *rig) checkFailureExplained(ctx context.Context, f fault) error {
 	var e explanation
 	for attempt := range f.attempts {
-		if !sleep.For(ctx, time.Duration(attempt)*time.Second) {
+		if !wait.Sleep(ctx, time.Duration(attempt)*time.Second) {
 			return ctx.Err()
 		}
 		if r.tryCall(ctx) {

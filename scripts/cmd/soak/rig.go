@@ -13,9 +13,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/portolan-mesh/portolan/internal/sleep"
 	"github.com/portolan-mesh/portolan/scripts/harness/expect"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 // stepTimeout limits each step.
@@ -72,12 +72,12 @@ func (r *rig) runRound(ctx context.Context, number int, p plan) error {
 		if err := r.runStep(ctx, h, s); err != nil {
 			return fmt.Errorf("step %d (%s): %w", i, s, err)
 		}
-		if !sleep.For(ctx, s.pause) {
+		if !wait.Sleep(ctx, s.pause) {
 			return ctx.Err()
 		}
 	}
 	retireErr := r.awaitRetired()
-	sleep.For(ctx, 2*window) // the callers must see the last change
+	wait.Sleep(ctx, 2*window) // the callers must see the last change
 	if err := errors.Join(retireErr, ctx.Err(), r.stopCallers(ctx)); err != nil {
 		return err
 	}

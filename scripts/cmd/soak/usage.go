@@ -10,8 +10,8 @@ import (
 
 	"github.com/prometheus/procfs"
 
-	"github.com/portolan-mesh/portolan/internal/sleep"
 	"github.com/portolan-mesh/portolan/scripts/harness/footprint"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 const (
@@ -139,7 +139,7 @@ func (r *rig) awaitSettled(ctx context.Context, before *usage) (usage, error) {
 			}
 			return now, err
 		}
-		if !sleep.For(ctx, time.Second) {
+		if !wait.Sleep(ctx, time.Second) {
 			return now, fmt.Errorf("after %v the node still has leaked resources:\n%s", settleTimeout, strings.Join(left, "\n"))
 		}
 	}

@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/portolan-mesh/portolan/internal/sleep"
 	"github.com/portolan-mesh/portolan/registrar/internal/dns/table"
+	"github.com/portolan-mesh/portolan/registrar/internal/host/sleep"
 )
 
 const (

@@ -13,10 +13,10 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/portolan-mesh/portolan/internal/sleep"
 	"github.com/portolan-mesh/portolan/registrar/internal/dns/forward"
 	"github.com/portolan-mesh/portolan/registrar/internal/dns/responder"
 	"github.com/portolan-mesh/portolan/registrar/internal/dns/table"
+	"github.com/portolan-mesh/portolan/registrar/internal/host/sleep"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 

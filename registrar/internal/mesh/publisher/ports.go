@@ -8,7 +8,7 @@ import (
 	"time"
 
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
-	"github.com/portolan-mesh/portolan/internal/sleep"
+	"github.com/portolan-mesh/portolan/registrar/internal/host/sleep"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/kick"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/kube"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"

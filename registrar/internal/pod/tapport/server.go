@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/api/port"
-	"github.com/portolan-mesh/portolan/internal/sleep"
+	"github.com/portolan-mesh/portolan/registrar/internal/host/sleep"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/tap"
 )

@@ -10,7 +10,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
-	"github.com/portolan-mesh/portolan/internal/sleep"
+	"github.com/portolan-mesh/portolan/registrar/internal/host/sleep"
 	"github.com/portolan-mesh/portolan/registrar/internal/kube/gatewayapi"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/kick"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/routes"
