@@ -76,7 +76,8 @@ func (c kubeCall) forBackend(b model.RouteBackend) kubeCall {
 		IsBackend: true, Call: explain.Call{Host: c.formatMeshName(b.Target.Service), Port: b.Port},
 	}
 	c.f.Caller.ExcludePorts, c.f.Caller.ExcludeRanges, c.f.Caller.OwnName = nil, nil, "" // they concern only what the caller dials
-	if b.Target.Kind == model.KubeTarget {                                               // a backend has the kind of its parent
+	// A backend has the kind of its parent.
+	if b.Target.Kind == model.KubeTarget {
 		c.f.Call.Host = explain.FormatKubeName(b.Target.Service.String(), "")
 		c.f.Kube = &explain.Kube{PortMode: parent.Kube.PortMode, Incomplete: parent.Kube.Incomplete}
 		if parent.Call.Address.IsValid() { // the backend's endpoints are in the family of the dialed address
