@@ -28,6 +28,8 @@ type counter struct {
 	mu            sync.Mutex // guards the rest
 	requests      map[string]int
 	writing, most int
+	// refusedStreams counts the streaming lists of certificate requests that the API server refused, as Kubernetes 1.31 does.
+	refusedStreams int
 }
 
 // newClient returns a client as the product configures it, from a configuration with
@@ -40,7 +42,11 @@ func (c *counter) newClient(config *rest.Config) clientgo.Interface {
 		return roundTripper(func(req *http.Request) (*http.Response, error) {
 			done := c.beginRequest(req)
 			defer done()
-			return next.RoundTrip(req)
+			resp, err := next.RoundTrip(req)
+			if err == nil && resp.StatusCode == http.StatusUnprocessableEntity {
+				c.countRefusal(req)
+			}
+			return resp, err
 		})
 	})
 	return clientgo.NewForConfigOrDie(config)
@@ -72,6 +78,14 @@ func (c *counter) beginRequest(req *http.Request) (end func()) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.writing--
+	}
+}
+
+func (c *counter) countRefusal(req *http.Request) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if req.URL.Query().Has("sendInitialEvents") && strings.HasSuffix(req.URL.Path, "/certificatesigningrequests") {
+		c.refusedStreams++
 	}
 }
 
@@ -135,7 +149,10 @@ func TestManyCertificates(t *testing.T) {
 	asking.checkCounts(t, "the nodes", map[string]int{"POST certificatesigningrequests": pairs, "WATCH certificatesigningrequests": pairs, "DELETE": pairs})
 	// The API server closes a watch that falls behind, and a new watch replaces it.
 	watches := signing.requests["WATCH certificatesigningrequests"]
-	signing.checkCounts(t, "the signer", map[string]int{"PUT approval": pairs, "PUT status": pairs, "WATCH certificatesigningrequests": watches})
+	signing.checkCounts(t, "the signer", map[string]int{
+		"PUT approval": pairs, "PUT status": pairs, "WATCH certificatesigningrequests": watches,
+		"GET certificatesigningrequests": signing.refusedStreams, // a plain list only replaces a streaming list
+	})
 	if watches > pairs/10 {
 		t.Errorf("the signer began %d watches", watches)
 	}
