@@ -253,6 +253,16 @@ test-kubernetes: $(BIN)/gotestsum $(BIN)/helm ## run the tests that start an API
 	$(GOTEST) kubernetes-race -race $(filter-out $(WITHOUT_RACE),$(KUBERNETES_TESTS)) || $(keep-status); \
 	exit $$status
 
+.PHONY: test-kubernetes-oldest
+test-kubernetes-oldest: export HYPERKUBE := $(BIN)/lab/hyperkube-oldest
+test-kubernetes-oldest: $(BIN)/gotestsum $(BIN)/helm ## run the tests that start an API server on the oldest supported Kubernetes (needs micromamba)
+	@scripts/tools/packages.sh openssl
+	@scripts/lab/build.sh hyperkube-oldest
+	@status=0; \
+	$(GOTEST) kubernetes-oldest-deploy ./registrar/deploy -oldest || $(keep-status); \
+	$(GOTEST) kubernetes-oldest $(filter-out ./registrar/deploy %/spire,$(KUBERNETES_TESTS)) || $(keep-status); \
+	exit $$status
+
 .PHONY: e2e e2e-load e2e-outages e2e-features
 e2e: ## run the tests on a real Kubernetes of two nodes (KEEP=1 leaves it up); e2e-outages and e2e-load run parts of it
 e2e-features: ## run the faster of those tests, and the tests of NetworkPolicies, in a lab with flannel and kube-router

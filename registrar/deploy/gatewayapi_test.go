@@ -25,7 +25,8 @@ func TestGatewayCRDsOfPage(t *testing.T) {
 
 	u.run(t, standard)
 	wantGatewayCRDs(t, u, apiservertest.Standard)
-	const route = "{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: %s}, spec: {rules: [{%s}]}}"
+	// Without the separator, kubectl 1.31 reads the text as JSON.
+	const route = "---\n{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: %s}, spec: {rules: [{%s}]}}"
 	u.server.Apply(t, fmt.Sprintf(route, "kept", ""))
 	applyRetry := "kubectl create -f - <<< '" + fmt.Sprintf(route, "retry", "retry: {attempts: 2}") + "'"
 	u.wantError(t, applyRetry, `unknown field "spec.rules[0].retry"`)

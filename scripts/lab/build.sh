@@ -2,7 +2,7 @@
 # Builds the lab's programs and its two images into bin/lab. Each upstream program has its own module with
 # pinned versions. All checkouts share a cache of the results; their names depend on the module's files, the
 # compiler and its flags. The lab does not need the programs from spire on, which only tests use.
-# usage: build.sh [hyperkube|containerd|coredns|flannel|kube-network-policies|xtables|spire|conformance|echo|flagger|certmanager|otlpreceiver|traefik]...
+# usage: build.sh [hyperkube|containerd|coredns|flannel|kube-network-policies|xtables|spire|conformance|echo|flagger|certmanager|otlpreceiver|traefik|hyperkube-oldest]...
 # environment: KUBERNETES (source, or packages for conda-forge's older release; the default is packages if micromamba is
 # installed on an amd64 machine, unless LONG is set), LAB_NETWORK (adds the programs of flannel or ptp)
 set -euo pipefail
@@ -12,10 +12,15 @@ bin=$root/bin/lab
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/portolan-lab
 export CGO_ENABLED=0 GOGC=400 # as in the Makefile
 packages=(kubernetes-{server,node,client}=1.34.3)
+oldest_packages=(kubernetes-{server,node,client}=1.31.4) # the oldest minor version that README.md promises
 traefik_version=3.7.1
 
 home() { # PROGRAM: prints its module directory
-  case $1 in spire | conformance | echo | flagger | certmanager | otlpreceiver) echo "$root/scripts/tools/$1" ;; *) echo "$here/$1" ;; esac
+  case $1 in
+    spire | conformance | echo | flagger | certmanager | otlpreceiver) echo "$root/scripts/tools/$1" ;;
+    hyperkube-oldest) echo "$here/hyperkube" ;; # for its etcd
+    *) echo "$here/$1" ;;
+  esac
 }
 version() { # PROGRAM MODULE: the pinned version
   sed -n "s,^\(require \|\t\)$2 \(v[^ ]*\).*,\2,p" "$(home "$1")/go.mod"
@@ -59,23 +64,23 @@ compile_patched() { # PROGRAM DIR FLAG...: compiles with the changes of the modu
 }
 unpack_xtables() { "$here/networks/xtables.sh" "$2"; } # xtables DIR
 create_prefix() { # DIR PACKAGE...: installs packages from conda-forge into DIR/.packages
+  command -v micromamba > /dev/null || { echo "build.sh: install micromamba to get ${*:2} from conda-forge" >&2 && exit 1; }
   MAMBA_ROOT_PREFIX=$1/.mamba micromamba create --quiet --yes --override-channels --channel conda-forge \
     --prefix "$1/.packages" "${@:2}"
   rm -rf "$1/.mamba"
 }
 install_traefik() { # traefik DIR
-  command -v micromamba > /dev/null || { echo "build.sh: Traefik comes from conda-forge: install micromamba" >&2 && exit 1; }
   echo "installing traefik $traefik_version from conda-forge"
   create_prefix "$2" "traefik=$traefik_version"
   mv "$2/.packages/bin/traefik" "$2/"
 }
-install_packages() { # hyperkube DIR FLAG...: creates a hyperkube that runs conda-forge's binaries
-  echo "installing ${packages[*]} from conda-forge (KUBERNETES=source builds Kubernetes instead)"
+install_packages() { # PROGRAM DIR FLAG...: creates a hyperkube that runs conda-forge's binaries
+  echo "installing ${packages[*]} from conda-forge"
   create_prefix "$2" "${packages[@]}"
   # conda-forge's etcd 3.4.16 is too old for the API server's streaming lists, which the registrar uses.
   (cd "$(home "$1")" && go build "${@:3}" -o "$2/.packages/bin/etcd" go.etcd.io/etcd/server/v3)
-  printf '#!/bin/sh\nname=$1\nshift\nexec "$(dirname "$(readlink -f "$0")")/.packages/bin/$name" "$@"\n' > "$2/hyperkube"
-  chmod +x "$2/hyperkube"
+  printf '#!/bin/sh\nname=$1\nshift\nexec "$(dirname "$(readlink -f "$0")")/.packages/bin/$name" "$@"\n' > "$2/$1"
+  chmod +x "$2/$1"
 }
 use_packages() {
   case ${KUBERNETES:-} in
@@ -88,7 +93,8 @@ use_packages() {
 program() { # PROGRAM: builds it into the cache if it is not there, and links it into bin/lab
   case $1 in spire) local -x CGO_ENABLED=1 ;; esac # the server uses SQLite, which needs cgo
   local flags=(-trimpath -tags no_btrfs -ldflags "-s -w $(ldflags "$1")") create=compile inputs=() dir file
-  if [ "$1" = hyperkube ] && use_packages; then create=install_packages inputs=("${packages[@]}"); fi
+  if [ "$1" = hyperkube-oldest ]; then local packages=("${oldest_packages[@]}"); fi
+  if [ "$1" = hyperkube-oldest ] || { [ "$1" = hyperkube ] && use_packages; }; then create=install_packages inputs=("${packages[@]}"); fi
   if [ -e "$(home "$1")/patch.sh" ]; then create=compile_patched; fi
   if [ "$1" = xtables ]; then
     create=unpack_xtables dir=$cache/$1-$(cat /etc/os-release "$here/networks/xtables.sh" | sha256sum | cut -c1-16)
