@@ -37,7 +37,7 @@ func (p accessPolicy) create(t *testing.T, with annotations) error {
 	return err
 }
 
-// createInvalidNamespaces creates the Namespaces that checkAccessPolicy needs from before the policy.
+// createInvalidNamespaces creates the Namespaces that testAccessPolicy needs from before the policy.
 func createInvalidNamespaces(t *testing.T, server *apiservertest.Server) {
 	t.Helper()
 	namespaces := kubernetes.NewForConfigOrDie(server.Admin()).CoreV1().Namespaces()
@@ -53,8 +53,9 @@ func createInvalidNamespaces(t *testing.T, server *apiservertest.Server) {
 
 // The policy for Namespaces rejects the same annotations as the registrar, and never gets in the way of a Namespace
 // that is already invalid.
-func checkAccessPolicy(t *testing.T, server *apiservertest.Server) {
-	client := kubernetes.NewForConfigOrDie(server.Admin()).CoreV1()
+func (m installation) testAccessPolicy(t *testing.T) {
+	t.Parallel()
+	client := kubernetes.NewForConfigOrDie(m.server.Admin()).CoreV1()
 	p := accessPolicy{client.Namespaces()}
 	wait.Until(t, "the policy is in force", func() bool { return p.create(t, annotations{annotation.KeyAllow: ""}) != nil })
 

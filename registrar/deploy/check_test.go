@@ -105,7 +105,8 @@ func TestCheckCapacity(t *testing.T) {
 	t.Parallel()
 	server := shared.Server(t)
 	namespace := server.UniqueName("mesh")
-	kubectl(t, server, fmt.Sprintf("kubectl create namespace %s; for name in default portolan-dataplane; do kubectl -n %[1]s create serviceaccount $name; done", namespace))
+	applyInNamespace(t, server, ".", namespace)
+	kubectl(t, server, "kubectl create serviceaccount -n "+namespace+" default")
 	admin, create := kubernetes.NewForConfigOrDie(server.Admin()), metav1.CreateOptions{}
 	must := func(_ metav1.Object, err error) {
 		t.Helper()

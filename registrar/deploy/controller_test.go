@@ -16,14 +16,15 @@ import (
 	endpointv1alpha1 "github.com/portolan-mesh/portolan/api/endpoint/v1alpha1"
 	"github.com/portolan-mesh/portolan/registrar/internal/kube/nodefailure"
 	registrykubernetes "github.com/portolan-mesh/portolan/registrar/internal/mesh/registry/kubernetes"
-	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 // With the manifests' permissions, the controller removes the ServiceEndpoints of an unreachable node once most
 // kubelets report. If only the node's kubelet has failed, its registrar writes them again and they stay. Other nodes
 // are not affected. Leases of deleted Nodes do not count.
-func checkUnreachableNodes(t *testing.T, server *apiservertest.Server) {
+func (m installation) testUnreachableNodes(t *testing.T) {
+	t.Parallel()
+	server := m.server
 	admin := clientgo.NewForConfigOrDie(server.Admin())
 	if _, err := admin.CoreV1().Namespaces().Create(t.Context(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop"}}, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)

@@ -36,6 +36,9 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
+// installation is an API server with the unmodified manifests, which its parallel tests must not change.
+type installation struct{ server *apiservertest.Server }
+
 // The command in docs/kustomize.md installs the unmodified manifests, whose permissions and admission policies then work.
 func TestInstallation(t *testing.T) {
 	t.Parallel()
@@ -43,15 +46,11 @@ func TestInstallation(t *testing.T) {
 	createInvalidNamespaces(t, server)
 	createInvalidDeployment(t, server)
 	applyManifests(t, server, ".")
-	for name, check := range map[string]func(*testing.T, *apiservertest.Server){
-		"access policy": checkAccessPolicy, "key policy": checkKeyPolicy,
-		"certificate requests": checkCertificateRequests, "unreachable nodes": checkUnreachableNodes,
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			check(t, server)
-		})
-	}
+	m := installation{server}
+	t.Run("access policy", m.testAccessPolicy)
+	t.Run("key policy", m.testKeyPolicy)
+	t.Run("certificate requests", m.testCertificateRequests)
+	t.Run("unreachable nodes", m.testUnreachableNodes)
 }
 
 // A real API server accepts the manifests as they are and with each component, and each component has its effect.

@@ -71,7 +71,7 @@ func (p *keyPolicy) apply(t *testing.T, kind, own, template string, dryRun ...st
 	return message
 }
 
-// createInvalidDeployment creates the Deployment that checkKeyPolicy needs from before the policies.
+// createInvalidDeployment creates the Deployment that testKeyPolicy needs from before the policies.
 func createInvalidDeployment(t *testing.T, server *apiservertest.Server) {
 	t.Helper()
 	newKeyPolicy(server).apply(t, "Deployment", "annotations: {endpoint.aether.io/ports: '80'}", "labels: {app: x}")
@@ -79,7 +79,9 @@ func createInvalidDeployment(t *testing.T, server *apiservertest.Server) {
 
 // The policies reject the same keys as the registrar, and those on a workload instead of its template. They accept keys
 // that a tool has put everywhere, and do not get in the way of a workload that already has a mistake.
-func checkKeyPolicy(t *testing.T, server *apiservertest.Server) {
+func (m installation) testKeyPolicy(t *testing.T) {
+	t.Parallel()
+	server := m.server
 	p := newKeyPolicy(server)
 	const app, ports, portsLabel = "labels: {app: x}", "annotations: {endpoint.aether.io/ports: '80'}", "labels: {app: x, endpoint.aether.io/ports: '80'}"
 	const services, rule = "{aether.io/services: 'true'}", "annotations: {allow.inbound.aether.io/db: '*=none'}"

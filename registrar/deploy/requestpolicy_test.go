@@ -16,13 +16,14 @@ import (
 	typedv1 "k8s.io/client-go/kubernetes/typed/certificates/v1"
 	"k8s.io/client-go/rest"
 
-	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 // A registrar may create certificate requests for the mesh's signer only, and may delete only its own node's requests.
 // Other users are not restricted.
-func checkCertificateRequests(t *testing.T, server *apiservertest.Server) {
+func (m installation) testCertificateRequests(t *testing.T) {
+	t.Parallel()
+	server := m.server
 	admin := server.Admin()
 	as := func(config *rest.Config) typedv1.CertificateSigningRequestInterface {
 		t.Helper()
