@@ -60,6 +60,8 @@ const (
 	// asPreface and asReading put the finding first. A reading is omitted if another finding names the target.
 	asPreface
 	asReading
+	// asReplacement replaces the text of the verdict, and keeps the result of the earlier findings.
+	asReplacement
 )
 
 func (f finding) fail(cause, advice string) finding {
@@ -74,6 +76,11 @@ func (f finding) doubt(cause, advice string) finding {
 
 func (f finding) remark(cause string) finding {
 	f.cause = cause
+	return f
+}
+
+func (f finding) replaceVerdict(cause string) finding {
+	f.mention, f.cause = asReplacement, cause
 	return f
 }
 
@@ -95,6 +102,8 @@ func formatVerdict(findings []finding) Answer {
 			continue
 		case f.fails():
 			a, isNamed = Answer{Denied: f.result == denied, CallsFailed: f.result == callsFailed, Verdict: text}, false
+		case f.mention == asReplacement:
+			a.Verdict, isNamed = text, false
 		case f.result == outdated:
 			a = Answer{Unknown: true, Verdict: text + "; under the routes that the registrar knows, " + a.Verdict}
 		case f.mention == asPreface, f.mention == asReading:

@@ -24,9 +24,7 @@ func newHostnameTarget(f Facts) callTarget {
 		log:           logFilter{host: f.Call.Host, authority: f.Call.Name(), port: f.Port()},
 		joinKeys:      listHostnameKeys(),
 		callerOutside: f.Caller.Unnamed || f.Caller.Fault != "" && f.Caller.SPIFFE == "",
-	}
-	if f.callsOwnName() {
-		t.bypass = "the caller's own hostname resolves to its pod IP"
+		bypassesEnvoy: f.callsOwnName(),
 	}
 	for i := range f.Pods {
 		t.endpoints = append(t.endpoints, f.convertPod(&f.Pods[i]))

@@ -157,13 +157,13 @@ func (k *Kube) listDialedAddresses(call Call) []netip.Addr {
 	return out
 }
 
-func (t callTarget) describeBypass() finding {
+func (t callTarget) describeBypass(reason string) finding {
 	way := "goes to kube-proxy"
 	if t.direct {
 		way = "bypasses the mesh"
 	}
 	s := finding{step: captureStep, text: "the connection " + way, namesTarget: t.namesService}
-	return s.doubt(fmt.Sprintf("the call from %s to %s %s and does not use mutual TLS, because %s", t.caller.Pod, t.description, way, t.bypass), "")
+	return s.doubt(fmt.Sprintf("the call from %s to %s %s and does not use mutual TLS, because %s", t.caller.Pod, t.description, way, reason), "")
 }
 
 func (f Facts) checkKubeCapture() finding {

@@ -15,13 +15,13 @@ func newKubeTarget(f Facts) callTarget {
 	const declareTCP = "set appProtocol: tcp on the Service's port"
 	k, number := f.Kube, f.Call.KubePort()
 	t := callTarget{
-		trace:     (*tracer).traceKube,
-		caller:    f.Caller,
-		meaning:   k.formatMeaning(f.Call),
-		bypass:    k.explainBypass(f.Caller, f.Call),
-		fullName:  k.formatCall(f.Call),
-		endpoints: make([]endpoint, 0, len(k.Endpoints)),
-		log:       logFilter{addresses: k.listDialedAddresses(f.Call), port: number},
+		trace:         (*tracer).traceKube,
+		caller:        f.Caller,
+		meaning:       k.formatMeaning(f.Call),
+		bypassesEnvoy: k.explainBypass(f.Caller, f.Call) != "",
+		fullName:      k.formatCall(f.Call),
+		endpoints:     make([]endpoint, 0, len(k.Endpoints)),
+		log:           logFilter{addresses: k.listDialedAddresses(f.Call), port: number},
 		fixes: fixes{
 			application: checkApplication,
 			protocol:    checkApplication + "; if it does not accept the client's HTTP version, change the client; if it needs raw TCP, " + declareTCP,
@@ -46,7 +46,7 @@ func newKubeTarget(f Facts) callTarget {
 		t.missingServices = []string{s.Name}
 	}
 	for i := range k.Endpoints {
-		t.endpoints = append(t.endpoints, k.convertEndpoint(&k.Endpoints[i], f.Caller.Pod, t.bypass != ""))
+		t.endpoints = append(t.endpoints, k.convertEndpoint(&k.Endpoints[i], f.Caller.Pod, t.bypassesEnvoy))
 	}
 	return t
 }

@@ -54,9 +54,9 @@ func (t callTarget) checkMisplaced(keys []Misplaced, failedStep string) finding 
 	case t.meshOptional && failedStep == "":
 		return s.remark(keys[max(ofCaller, 0)].Problem)
 	case failedStep == callerStep && ofCaller >= 0:
-		return s.fail(t.caller.Pod+" cannot call the mesh: "+keys[ofCaller].Problem, "")
+		return s.replaceVerdict(t.caller.Pod + " cannot call the mesh: " + keys[ofCaller].Problem)
 	case slices.Contains([]string{nameStep, routeStep, podsStep}, failedStep) && ofTarget >= 0 && !slices.ContainsFunc(t.endpoints, isHealthy):
-		return s.fail("no pod serves "+t.fullName+": "+keys[ofTarget].Problem, "")
+		return s.replaceVerdict("no pod serves " + t.fullName + ": " + keys[ofTarget].Problem)
 	}
 	return s
 }

@@ -1,6 +1,7 @@
 package explain_test
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
@@ -24,4 +25,17 @@ func TestMisplacedKeys(t *testing.T) {
 		"Service, endpoint":    {func(f *explain.Facts) { leaveMesh(&f.Kube.Endpoints[0]); f.Misplaced = ofTarget }, "works [mixed]", "; move the key\n"},
 		"Service, other fault": {func(f *explain.Facts) { f.Missing, f.Misplaced = []string{"no Envoy"}, ofTarget }, "fails", "no Envoy\n"},
 	})
+}
+
+// A misplaced key does not make the result certain if Envoy may have other routes than the registrar.
+func TestMisplacedKeyWithOutdatedRoutes(t *testing.T) {
+	t.Parallel()
+	routed, f, backend := newServiceFacts(t, "web:80"), newWorkingFacts(t, "payments:9090"), newWorkingFacts(t, "payments:9090")
+	addRoutes(t, &routed)
+	backend.IsBackend, backend.HasSelector, backend.Pods = true, true, nil
+	f.Routing, f.Request, f.Pods, f.Misplaced = routed.Routing, routed.Request, nil, []explain.Misplaced{{Problem: "move the key"}}
+	f.Routing.Backends[stable], f.Routing.Backends[canary], f.Routing.Problem = &backend, &backend, "rejected"
+	if got := explain.Explain(f); !got.Unknown || got.Works || !strings.Contains(got.Verdict, "no pod serves") {
+		t.Errorf("want an unknown result that names the key, got\n%s", summarize(got))
+	}
 }

@@ -49,8 +49,8 @@ const RoutingIgnored = "routes send this port's requests to backends, which an o
 // maxListedRules limits the rules that a step lists.
 const maxListedRules = 10
 
-// FindRouteParent returns the service of this mesh for which Envoy chooses an endpoint, or the zero value. Its routes can
-// apply to the call only if number, which is the called port, is not 0.
+// FindRouteParent returns the service of this mesh for which Envoy chooses an endpoint, or the zero value. number is the
+// called port, or 0 if routes cannot apply.
 func (f Facts) FindRouteParent() (parent model.RouteTarget, number uint16) {
 	t := newCallTarget(f)
 	return t.parent, t.routablePort
@@ -64,7 +64,7 @@ func newRouteTarget(kind model.TargetKind, service string) model.RouteTarget {
 // explainUnrouted returns why the port's routes do not apply to the call, or "" if they do.
 func (t callTarget) explainUnrouted() string {
 	switch {
-	case t.bypass != "":
+	case t.bypassesEnvoy:
 		return "the call bypasses the mesh"
 	case lookupScheme(t.scheme).needsTCP:
 		return t.scheme + ":// sends TLS or raw TCP"

@@ -22,8 +22,8 @@ type callTarget struct {
 	// meaning says what a short target means. namesService is true if description says that too.
 	meaning      string
 	namesService bool
-	// bypass is why the call never reaches Envoy, or empty if it does.
-	bypass string
+	// bypassesEnvoy is true if the call never reaches the caller's Envoy.
+	bypassesEnvoy bool
 	// parent and routablePort are as in Facts.FindRouteParent. isRouted is true if routes apply to the call.
 	parent       model.RouteTarget
 	routablePort uint16
@@ -101,7 +101,7 @@ func newCallTarget(f Facts) callTarget {
 // IsDirect reports whether the call is for a pod's own hostname or IP, so that Envoy does not choose the pod.
 func (f Facts) IsDirect() bool { return newCallTarget(f).direct }
 
-// MayUsePlaintext reports whether the call uses plaintext rather than fail if either side is outside the mesh.
+// MayUsePlaintext reports whether the call falls back to plaintext if either side is outside the mesh.
 func (f Facts) MayUsePlaintext() bool { return newCallTarget(f).meshOptional }
 
 func (t callTarget) filterEndpoints(keep func(endpoint) bool) []endpoint {

@@ -11,11 +11,11 @@ type tracer struct {
 }
 
 // add records findings, and reports whether the call has passed all steps so far. A step that runs only in that case can
-// rely on the earlier steps. A second failure replaces the verdict, but the call still fails at the first.
+// rely on the earlier steps.
 func (tr *tracer) add(findings ...finding) bool {
 	for _, f := range findings {
 		row := Step{Name: f.step, Text: f.text, Notes: f.notes}
-		if f.fails() && tr.findFailedStep() == "" {
+		if f.fails() {
 			row.Fault = f.format()
 		}
 		if row.Text != "" || len(row.Notes) > 0 || row.Fault != "" {
@@ -62,7 +62,7 @@ func (tr *tracer) traceHostname(f Facts, t callTarget) {
 		return
 	}
 	canCall := tr.add(f.describeReading(), f.checkCaller()) && tr.add(f.checkDataPlane())
-	if canCall && t.bypass != "" {
+	if canCall && t.bypassesEnvoy {
 		tr.add(f.checkOwnName(), checkRuntime(f.Caller.RuntimeClass), f.checkAmbiguity())
 		return
 	}
@@ -99,9 +99,9 @@ func (tr *tracer) traceKube(f Facts, t callTarget) {
 	case f.Kube.lacksClusterIP():
 		tr.add(f.Kube.Service.describeAlias())
 		return
-	case t.bypass != "":
+	case t.bypassesEnvoy:
 		tr.transport = Plaintext
-		tr.add(t.describeBypass())
+		tr.add(t.describeBypass(f.Kube.explainBypass(f.Caller, f.Call)))
 		tr.add(t.checkAccess()...)
 		return
 	case !tr.add(f.checkKubeCapture()):
@@ -135,7 +135,7 @@ func (tr *tracer) traceConnection(f Facts, t callTarget) bool {
 	return tr.add(describeBalancing(f, t), f.checkCertificate()) && tr.add(f.checkConfiguration()) && tr.add(t.checkPath(f.Path, f.Node))
 }
 
-// reviewCall adds what speaks for or against a call that the mesh carries to its endpoints.
+// reviewCall adds the evidence about a call that the mesh carries to its endpoints.
 func (tr *tracer) reviewCall(f Facts, t callTarget) {
 	tr.add(checkRuntime(f.Caller.RuntimeClass), f.checkAmbiguity(), t.reviewPath(f.Path, f.Node))
 	if tr.add(t.checkAccess()...) {
