@@ -24,10 +24,8 @@ type Result struct {
 	Warnings []string `json:"warnings,omitempty"`
 	// Notes list facts that need no action.
 	Notes []status.Note `json:"notes,omitempty"`
-	// Data is what the check's merge needs from a node; see defineListCheck.
-	Data json.RawMessage `json:"data,omitempty"`
 
-	// The following ten fields hold such data for the checks whose JSON was released without Data. Add no others.
+	// The following ten fields hold what the merges of released checks need from a node. Add no others.
 	Accounts  []AccountUse            `json:"accounts,omitempty"`
 	Keys      []KeyUse                `json:"keys,omitempty"`
 	Plaintext []status.PlaintextCount `json:"plaintext,omitempty"`

@@ -25,7 +25,7 @@ type NodeReport struct {
 
 // Check returns all that `kubectl portolan check` prints.
 func (f ClusterFacts) Check(ctx context.Context) []Result {
-	out := f.Merge()
+	out := f.mergeResults()
 	for _, d := range table {
 		if i := slices.IndexFunc(out, func(r Result) bool { return r.Name == d.id }); i >= 0 && d.verify != nil {
 			out[i] = d.verify(ctx, f.API, out[i])
@@ -38,9 +38,9 @@ func (f ClusterFacts) Check(ctx context.Context) []Result {
 	return referToCallers(out)
 }
 
-// Merge returns each node's own results, prefixed with the node's name, followed by the merged results. A check that is
-// not in the table comes from a newer registrar, and stays with its node. Merge does not use the API.
-func (f ClusterFacts) Merge() (out []Result) {
+// mergeResults returns each node's own results, prefixed with the node's name, followed by the merged results. A check that is
+// not in the table comes from a newer registrar, and stays with its node. It does not use the API.
+func (f ClusterFacts) mergeResults() (out []Result) {
 	merged := slices.DeleteFunc(slices.Clone(table), func(d definition) bool { return d.merge == nil })
 	slices.SortStableFunc(merged, func(a, b definition) int {
 		return cmp.Compare(cmp.Or(a.position, math.MaxInt), cmp.Or(b.position, math.MaxInt))

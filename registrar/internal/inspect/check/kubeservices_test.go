@@ -28,7 +28,7 @@ func TestKubeServiceNotes(t *testing.T) {
 		}}}.Check()
 		return NodeReport{Results: results[len(results)-1:]}
 	}
-	merged := ClusterFacts{Nodes: []NodeReport{{Results: []Result{{Name: "Kubernetes Services"}}}, checkNode(""), checkNode("it opted out"), checkNode("")}}.Merge()
+	merged := ClusterFacts{Nodes: []NodeReport{{Results: []Result{{Name: "Kubernetes Services"}}}, checkNode(""), checkNode("it opted out"), checkNode("")}}.mergeResults()
 	var out strings.Builder
 	if err := Print(&out, merged); err != nil {
 		t.Fatal(err)

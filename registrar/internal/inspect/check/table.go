@@ -6,8 +6,8 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/kubectl"
 )
 
-// definition is an entry of the table of checks. Its functions leave Result.Name empty, and an evaluation returns nil if
-// the check has no line.
+// definition is an entry of the table of checks. The table sets Result.Name, and an evaluation returns nil if the check
+// has no line.
 type definition struct {
 	// id is the check's name in the output and in the documentation. Scripts and other releases depend on it.
 	id string
@@ -33,7 +33,8 @@ const (
 	callersID   = "callers"
 )
 
-// table lists all checks, in the order of the output.
+// table lists the checks, except those of `check --pre`. A node prints its results in this order. The kubectl plugin
+// orders the merged results by position.
 var table = []definition{ //nolint:gochecknoglobals // a constant, which Go cannot declare for a slice
 	{id: RegistrarID}, // the kubectl plugin reports it in place of a node's results
 	{id: versionID, onNode: func(f NodeFacts) *Result { return &Result{Found: f.Status.Version} }},

@@ -2,6 +2,7 @@ package collect
 
 import (
 	"net/netip"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -9,6 +10,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/check"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/kubectl"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/routes"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
@@ -45,7 +47,7 @@ func TestOpenCanary(t *testing.T) {
 			backend := model.RouteBackend{BackendRef: model.BackendRef{Target: model.RouteTarget{Kind: kind, Service: key("canary")}, Port: number}, Weight: tt.weight}
 			rule := model.RoutedRule{Match: model.RouteMatch{Path: model.TextMatch{Type: model.MatchPrefix, Value: tt.prefix}}, Rule: &model.RouteRule{Backends: []model.RouteBackend{backend}}}
 			routed := []routes.Result{{Parent: model.RouteTarget{Kind: kind, Service: key("web")}, Ports: map[uint16]model.PortRoutes{number: {{Rules: []model.RoutedRule{rule}}}}}}
-			var cluster check.ClusterFacts
+			cluster := check.ClusterFacts{API: &kubectl.Cluster{Program: filepath.Join(t.TempDir(), "kubectl")}} // missing, because routes need no API
 			for name, text := range map[string]string{"web": stableRule, "canary": tt.canaryRule} {
 				parsed, err := access.Parse(text, access.Origin{})
 				if err != nil {
@@ -55,7 +57,7 @@ func TestOpenCanary(t *testing.T) {
 				facts := check.NodeFacts{Status: status.Document{Routes: []status.RouteParent{{}}}, RouteAccess: judge.listAccess(routed, []model.Pod{pod})}
 				cluster.Nodes = append(cluster.Nodes, check.NodeReport{Results: facts.Check()})
 			}
-			merged := cluster.Merge()
+			merged := cluster.Check(t.Context())
 			got := strings.Join(merged[slices.IndexFunc(merged, func(r check.Result) bool { return r.Name == "routes" })].Warnings, "\n")
 			if tt.warns != (got != "") || tt.warns && !strings.Contains(got, "restricts /admin, but a route sends requests to the backend "+status.NameBackend(backend)) {
 				t.Errorf("%s, %+v: got the warnings %q", kind, tt, got)
