@@ -19,6 +19,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/app/process"
 	"github.com/portolan-mesh/portolan/registrar/internal/app/report"
+	"github.com/portolan-mesh/portolan/registrar/internal/host/sleep"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/kubectl"
 	"github.com/portolan-mesh/portolan/registrar/internal/record"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/tap"
@@ -105,10 +106,8 @@ func (t podTapper) watchPod(ctx context.Context, name tap.Pod, handle func(tap.E
 		if isFirst {
 			fmt.Fprintf(t.notices, "%s: the pod has just started, waiting for its port %d\n", name, port.Tap)
 		}
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, retryInterval) {
 			return ctx.Err()
-		case <-time.After(retryInterval):
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/app/process"
 	"github.com/portolan-mesh/portolan/registrar/internal/app/report"
+	"github.com/portolan-mesh/portolan/registrar/internal/host/sleep"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/kubectl"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/top"
 )
@@ -123,10 +124,8 @@ func (o *topOptions) run(ctx context.Context, s process.Streams, c *kubectl.Clus
 		if round > 0 { // in a large cluster, do not query the nodes all the time
 			delay = max(delay, time.Since(begin))
 		}
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, delay) {
 			return ctx.Err()
-		case <-time.After(delay):
 		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/host/sleep"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/check"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
@@ -85,10 +86,7 @@ func repeatTask(ctx context.Context, firstDelay, interval time.Duration, task fu
 	for delay := firstDelay; ctx.Err() == nil; delay = interval {
 		begin := time.Now()
 		task()
-		select {
-		case <-ctx.Done():
-		case <-time.After(max(delay, backoffFactor*time.Since(begin))):
-		}
+		sleep.For(ctx, max(delay, backoffFactor*time.Since(begin)))
 	}
 }
 
