@@ -12,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -105,9 +106,17 @@ func (m *monitoredMesh) awaitHealthy(t *testing.T, service string, ports ...uint
 	}
 }
 
-// dial connects the client to a port of a hostname. It retries while the pod's kernel refuses the connection, which no
-// metric counts.
-func (m *monitoredMesh) dial(t *testing.T, host, port string) (conn net.Conn) {
+// dial is like tryDial, and fails the test after an error.
+func (m *monitoredMesh) dial(t *testing.T, host, port string) net.Conn {
+	t.Helper()
+	conn, err := m.tryDial(t, host, port)
+	must(t, err)
+	return conn
+}
+
+// tryDial connects the client to a port of a hostname. It retries only while the pod's kernel refuses the connection,
+// which no metric counts.
+func (m *monitoredMesh) tryDial(t *testing.T, host, port string) (conn net.Conn, err error) {
 	t.Helper()
 	wait.Within(t, readyTimeout, func() string {
 		if m.vips[host] == "" {
@@ -117,15 +126,16 @@ func (m *monitoredMesh) dial(t *testing.T, host, port string) (conn net.Conn) {
 			}
 			m.vips[host] = got.Addresses[0]
 		}
-		var err error
-		if conn, err = node.Dial(t.Context(), m.client.Netns, "tcp", net.JoinHostPort(m.vips[host], port)); err != nil {
+		if conn, err = node.Dial(t.Context(), m.client.Netns, "tcp", net.JoinHostPort(m.vips[host], port)); errors.Is(err, syscall.ECONNREFUSED) {
 			return err.Error()
 		}
 		return ""
 	})
+	if err != nil {
+		return nil, err
+	}
 	t.Cleanup(func() { _ = conn.Close() })
-	must(t, conn.SetDeadline(time.Now().Add(readyTimeout)))
-	return conn
+	return conn, conn.SetDeadline(time.Now().Add(readyTimeout))
 }
 
 // sendRequest sends a request with a body of 10 bytes over a new connection.
@@ -170,7 +180,11 @@ func (m *monitoredMesh) exchange(t *testing.T, host, port string) net.Conn {
 // sendRefusedBytes sends the start of a TLS record, and waits until the mesh closes the connection.
 func (m *monitoredMesh) sendRefusedBytes(t *testing.T, host, port string) {
 	t.Helper()
-	conn := m.dial(t, host, port)
+	conn, err := m.tryDial(t, host, port)
+	if errors.Is(err, syscall.ECONNRESET) {
+		return // Envoy has accepted and reset the connection before connect returned
+	}
+	must(t, err)
 	_, _ = io.WriteString(conn, "\x16\x03\x01\x00\x05hello") // the connection may already be reset
 	if got, err := io.ReadAll(conn); len(got) > 0 || errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Fatalf("%s:%s: read %q, %v, want a closed connection", host, port, got, err)

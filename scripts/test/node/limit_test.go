@@ -3,6 +3,7 @@ package node
 import (
 	"errors"
 	"fmt"
+	"net"
 	"strings"
 	"testing"
 
@@ -13,7 +14,8 @@ import (
 // A pod's annotation limits its connections, even after the registrar and Envoy have restarted. Another pod still
 // connects, and the node's metrics count the refusal.
 func TestPodConnectionLimit(t *testing.T) {
-	const database = "payments.aether.internal:5432"
+	const host = "payments.aether.internal"
+	const database = host + ":5432"
 	n := startNode(t, node.Options{RegistrarFlags: []string{"--metrics-address=" + metricsAddress}})
 	addPod(t, n, multiPort("payments-1"))
 	neighbor := addClient(t, n, "neighbor")
@@ -38,7 +40,12 @@ func TestPodConnectionLimit(t *testing.T) {
 		t.Fatal(err)
 	}
 	awaitMetric(`envoy_connection_limit_active_connections{envoy_connection_limit_prefix="out_tcp"} 1`)
-	if got, _ := limited.TCP(t.Context(), database); got.Banner != "" {
+	// One address, because a client that is reset before its connect returns tries the hostname's other address.
+	resolved, err := limited.Lookup(t.Context(), host)
+	if err != nil || len(resolved.Addresses) == 0 {
+		t.Fatalf("look up %s: %+v, %v", host, resolved, err)
+	}
+	if got, _ := limited.TCP(t.Context(), net.JoinHostPort(resolved.Addresses[0], "5432")); got.Banner != "" {
 		t.Errorf("a connection above the limit got %+v", got)
 	}
 	if got, err := neighbor.TCP(t.Context(), database); err != nil || got.Banner == "" {
