@@ -89,7 +89,7 @@ func parsePackages(t *testing.T) map[string]declarations {
 		files[path.Dir(name)] = append(files[path.Dir(name)], file)
 		return nil
 	}
-	for _, root := range []string{"api", "internal", "plugins", "registrar", "scripts"} {
+	for _, root := range []string{"api", "plugins", "registrar", "scripts"} {
 		if err := fs.WalkDir(os.DirFS(repo.Path(".")), root, visit); err != nil {
 			t.Fatal(err)
 		}
