@@ -44,6 +44,11 @@ jobs:
       run: |
         git config --system --add safe.directory '*'
         scripts/tools/packages.sh zstd
+    # Traefik and the oldest supported Kubernetes come from conda-forge.
+    - uses: mamba-org/setup-micromamba@v2
+      if: inputs.step == 'test-integrations'
+      with:
+        init-shell: none
     - uses: actions/setup-go@v6
       id: go
       with:
