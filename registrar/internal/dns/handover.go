@@ -6,8 +6,8 @@ import (
 	"os"
 	"time"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/host/sleep"
 	"github.com/portolan-mesh/portolan/registrar/internal/host/unixsocket"
+	"github.com/portolan-mesh/portolan/registrar/internal/sleep"
 )
 
 const (

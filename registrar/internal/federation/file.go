@@ -10,7 +10,7 @@ import (
 
 	federationv1alpha1 "github.com/portolan-mesh/portolan/api/federation/v1alpha1"
 	"github.com/portolan-mesh/portolan/api/limit"
-	"github.com/portolan-mesh/portolan/registrar/internal/host/sleep"
+	"github.com/portolan-mesh/portolan/registrar/internal/sleep"
 )
 
 // filePollInterval is how often the files are read. They are small, and a watch would miss the symlink swap by

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/host/sleep"
+	"github.com/portolan-mesh/portolan/registrar/internal/sleep"
 )
 
 const (

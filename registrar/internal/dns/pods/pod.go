@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/dns/table"
-	"github.com/portolan-mesh/portolan/registrar/internal/host/sleep"
+	"github.com/portolan-mesh/portolan/registrar/internal/sleep"
 )
 
 const (

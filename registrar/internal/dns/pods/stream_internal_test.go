@@ -16,8 +16,8 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/dns/forward"
 	"github.com/portolan-mesh/portolan/registrar/internal/dns/responder"
 	"github.com/portolan-mesh/portolan/registrar/internal/dns/table"
-	"github.com/portolan-mesh/portolan/registrar/internal/host/sleep"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/sleep"
 )
 
 // forwardAll decides to forward every query.

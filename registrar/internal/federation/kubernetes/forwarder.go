@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/host/sleep"
+	"github.com/portolan-mesh/portolan/registrar/internal/sleep"
 )
 
 const (

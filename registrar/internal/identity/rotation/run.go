@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/host/sleep"
+	"github.com/portolan-mesh/portolan/registrar/internal/sleep"
 )
 
 // pollInterval is the pause between two rounds of queries. It also precedes each step, so that the handshakes that

@@ -8,7 +8,7 @@ import (
 
 	"k8s.io/client-go/transport"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/host/sleep"
+	"github.com/portolan-mesh/portolan/registrar/internal/sleep"
 )
 
 // maxJitter limits the additional delay, regardless of the value of Retry-After.

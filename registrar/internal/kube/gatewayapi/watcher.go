@@ -19,8 +19,8 @@ import (
 	"k8s.io/client-go/tools/cache"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/host/sleep"
 	kubewatch "github.com/portolan-mesh/portolan/registrar/internal/kube/watch"
+	"github.com/portolan-mesh/portolan/registrar/internal/sleep"
 )
 
 // Resource is the plural name of a watched kind.

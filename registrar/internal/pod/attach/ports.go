@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/api/port"
-	"github.com/portolan-mesh/portolan/registrar/internal/host/sleep"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/problems"
+	"github.com/portolan-mesh/portolan/registrar/internal/sleep"
 )
 
 // portUpdater applies edits of a running pod's port annotations.

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/api/port"
-	"github.com/portolan-mesh/portolan/registrar/internal/host/sleep"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/tap"
+	"github.com/portolan-mesh/portolan/registrar/internal/sleep"
 )
 
 const (

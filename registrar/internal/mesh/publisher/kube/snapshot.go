@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/host/sleep"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
+	"github.com/portolan-mesh/portolan/registrar/internal/sleep"
 )
 
 // Store persists the Services, slices and labeled namespaces. Its methods may block on the disk.

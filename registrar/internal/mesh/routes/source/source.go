@@ -10,10 +10,10 @@ import (
 
 	"go.etcd.io/bbolt"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/host/sleep"
 	"github.com/portolan-mesh/portolan/registrar/internal/kube/gatewayapi"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/kick"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/routes"
+	"github.com/portolan-mesh/portolan/registrar/internal/sleep"
 )
 
 // Watcher is implemented by gatewayapi.Watcher.

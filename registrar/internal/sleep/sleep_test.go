@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/host/sleep"
+	"github.com/portolan-mesh/portolan/registrar/internal/sleep"
 )
 
 // For waits for the duration or the context, whichever is shorter, and reports whether the context is still live.
