@@ -25,14 +25,14 @@ jobs:
         - test-node
         - e2e-features
         - test-chart
-        - demo
+        - test-federation
         - test-upgrade
         - test-applications
-        - test-kubernetes
+        - demo
         - generate-check
         - lint
+        - test-kubernetes
         - test-kernels
-        - test-federation
     uses: ./.github/workflows/make.yml
     with:
       step: ${{ matrix.step }}

@@ -66,7 +66,7 @@ func TestLongTargetsRunEveryTier(t *testing.T) {
 	if len(tiers) == 0 {
 		t.Fatal("the Makefile has no recipe with $(GOTEST)")
 	}
-	for _, tier := range strings.Fields(strings.Join(tiers, " ")) {
+	for tier := range strings.FieldsSeq(strings.Join(tiers, " ")) {
 		if !slices.Contains(covered, tier) {
 			t.Errorf("add %s to one of the targets %s", tier, listLongTargets())
 		}
