@@ -35,8 +35,9 @@ const fresh, streamed, plain = 40, 40, 120
 // rollout. With the limit, requests start late instead, and the test is void.
 const pooled = 16
 
-// held is the number of raw TCP connections that TestRolledDataplane keeps open across all replacements.
-const held = 200
+// held is the number of raw TCP connections that TestRolledDataplane keeps open across all replacements. Each caller
+// opens heldRate of them per second.
+const held, heldRate = 200, 20
 
 // databaseApp is a pod on each node with a server that speaks first, like most databases.
 const databaseApp = `
@@ -93,8 +94,12 @@ func TestRolledDataplane(t *testing.T) {
 		requests[i] = load.Call(t, c.enterPod(&callers[i]), calls...)
 		database := "tcp://database." + namespace + ".aether.internal:5432"
 		// The second target gives every Envoy some connections.
-		connections[i] = load.Call(t, c.enterPod(&callers[i]), fmt.Sprintf("%s?rate=20&hold=1h&every=1s&calls=%d", database, held/len(callers)), database+"?rate=1&hold=1h&every=1s")
+		connections[i] = load.Call(t, c.enterPod(&callers[i]), fmt.Sprintf("%s?rate=%d&hold=1h&every=1s&calls=%d", database, heldRate, held/len(callers)), database+"?rate=1&hold=1h&every=1s")
 	}
+	// The held connections must be open before the rollout begins. Two CPUs also cannot start the clients and the new Envoys
+	// at the same time without delaying requests.
+	openingSeconds := held / len(callers) / heldRate
+	requests[len(requests)-1].AwaitCalls(t, openingSeconds*(*rate-fresh))
 	for i := range *rolls {
 		c.kubectl(t, "-n", meshNamespace, "rollout", "restart", "daemonset/portolan-dataplane")
 		if i == 1 {
