@@ -87,12 +87,15 @@ func (p uploadPath) acceptUpload(listener net.Listener) *net.TCPConn {
 	if err != nil {
 		p.Fatal(err)
 	}
+	// Envoy pauses the upload at its buffer limit of 1 MiB, and resumes it at half of that. If the socket takes some more
+	// data in between, the buffer stays below the limit.
+	const lowWatermark = 512 << 10
 	p.envoy.Eventually("Envoy waits for the application to read", func() bool {
 		var buffered int64
 		for _, n := range p.envoy.Stats(`^cluster\.app.*\.upstream_cx_tx_bytes_buffered$`) {
 			buffered += n
 		}
-		return buffered >= 1<<20
+		return buffered >= lowWatermark
 	})
 	return c.(*net.TCPConn)
 }
