@@ -98,7 +98,7 @@ E2E_UPSTREAM := Certificates|Conformance|Flagger|Ingress|Telemetry
 e2e:          E2E_FILTER := -skip $(call match-tests,$(E2E_POLICIES)|$(E2E_UPSTREAM))
 e2e-load:     E2E_FILTER := -run $(call match-tests,$(E2E_LOAD)) -kubetest.prestop=2 # a shared machine can stall for the default second
 e2e-outages:  E2E_FILTER := -run $(call match-tests,$(E2E_OUTAGES))
-e2e-features: E2E_FILTER := -skip $(call match-tests,$(E2E_LOAD)|$(E2E_OUTAGES)|$(E2E_TOOLS)|$(E2E_UPSTREAM)) -parallel=8 # most of them wait for pods
+e2e-features: E2E_FILTER := -skip $(call match-tests,$(E2E_LOAD)|$(E2E_OUTAGES)|$(E2E_TOOLS)|$(E2E_UPSTREAM))
 e2e-features e2e-policies: export LAB_NETWORK := $(or $(LAB_NETWORK),flannel)
 e2e-load e2e-outages e2e-features e2e-policies e2e-certificates e2e-flagger e2e-ingress e2e-telemetry conformance: export LAB = /tmp/portolan-$@
 # The Debian suites on whose kernels make test-kernels runs the packages that depend on the kernel. The long form uses the

@@ -127,6 +127,19 @@ list_repeats() {
     cut -c 1-300 | sort | uniq -c
 }
 
+# On a real node, the pods compete for the CPUs with a few other cgroups. In the root cgroup, each thread of each step can count as
+# much as a whole cgroup. A busy step would then stall the lab's pods for seconds.
+leave_root_cgroup() {
+  local root=/sys/fs/cgroup/cpu entry='[:,]cpu(,.*)?:/$'
+  [ ! -e /sys/fs/cgroup/cgroup.controllers ] || root=/sys/fs/cgroup entry='^0::/$'
+  grep -Eq "$entry" /proc/$$/cgroup && [ -w $root/cgroup.procs ] || return 0
+  cgroup=$root/portolan-steps-$$
+  mkdir -p "$cgroup"
+  trap 'echo $$ > "${cgroup%/*}/cgroup.procs"; rmdir "$cgroup" 2> /dev/null || true' EXIT # a kept lab still uses it
+  echo $$ > "$cgroup/cgroup.procs"
+}
+
+leave_root_cgroup
 first_ticks=$(read_cpu_ticks)
 for stage in "$@"; do run_stage "$stage"; done
 add_row total '' 0 "$first_ticks"

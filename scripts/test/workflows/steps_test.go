@@ -98,3 +98,14 @@ void:; @echo 'void: too slow'; exit 3
 	wantFailedSteps(t, makefile, []string{"fifo", "fail; void; receive &\n send TEXT=hello & nice priority", "show"},
 		"== show\nhello\n", "== priority\n19\n", "FAILED: void, so it needs its own stage\n", "== failures\nmake fail\nmake void\n\n")
 }
+
+// A run that starts in the root cgroup competes with the lab's pods as one cgroup, not thread by thread.
+func TestStepsLeaveRootCgroup(t *testing.T) {
+	t.Parallel()
+	const makefile = `
+root := $(if $(wildcard /sys/fs/cgroup/cgroup.controllers),/sys/fs/cgroup,/sys/fs/cgroup/cpu)
+show:; @cat /proc/self/cgroup
+nested:; @echo $$$$ > $(root)/cgroup.procs; bash scripts/tools/steps.sh show & wait $$!; test -e $(root)/portolan-steps-$$! || echo removed; false
+`
+	wantFailedSteps(t, makefile, []string{"nested"}, `(?m)(^0:|[:,]cpu(,.*)?):/portolan-steps-\d+$`, "\nremoved\n")
+}
