@@ -128,15 +128,16 @@ list_repeats() {
 }
 
 # On a real node, the pods compete for the CPUs with a few other cgroups. In the root cgroup, each thread of each step can count as
-# much as a whole cgroup. A busy step would then stall the lab's pods for seconds.
+# much as a whole cgroup. A busy step would then stall the lab's pods for seconds. All runs share one cgroup, which is never
+# removed, because a kept lab or another run may still use it.
 leave_root_cgroup() {
   local root=/sys/fs/cgroup/cpu entry='[:,]cpu(,.*)?:/$'
   [ ! -e /sys/fs/cgroup/cgroup.controllers ] || root=/sys/fs/cgroup entry='^0::/$'
   grep -Eq "$entry" /proc/$$/cgroup && [ -w $root/cgroup.procs ] || return 0
-  cgroup=$root/portolan-steps-$$
-  mkdir -p "$cgroup"
-  trap 'echo $$ > "${cgroup%/*}/cgroup.procs"; rmdir "$cgroup" 2> /dev/null || true' EXIT # a kept lab still uses it
-  echo $$ > "$cgroup/cgroup.procs"
+  # The top of a container's cgroup namespace also appears as /, but only the real root lacks this file.
+  [ ! -e $root/cgroup.type ] || return 0
+  mkdir -p $root/portolan-steps
+  echo $$ > $root/portolan-steps/cgroup.procs
 }
 
 leave_root_cgroup

@@ -1,6 +1,9 @@
 package workflows
 
 import (
+	"errors"
+	"io/fs"
+	"os"
 	"os/exec"
 	"regexp"
 	"strings"
@@ -9,8 +12,8 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/repo"
 )
 
-// wantFailedSteps runs steps.sh with a Makefile, and checks that it fails and that its output matches the patterns.
-func wantFailedSteps(t *testing.T, makefile string, stages []string, patterns ...string) {
+// wantFailedSteps runs steps.sh with a Makefile, checks that it fails and that its output matches the patterns, and returns the output.
+func wantFailedSteps(t *testing.T, makefile string, stages []string, patterns ...string) string {
 	t.Helper()
 	// The script has its own /tmp, which can hide the repository, so it reads steps.sh from standard input.
 	const script = `
@@ -32,6 +35,7 @@ func wantFailedSteps(t *testing.T, makefile string, stages []string, patterns ..
 			t.Errorf("the output does not match %q:\n%s", pattern, out)
 		}
 	}
+	return string(out)
 }
 
 // steps.sh fails the steps that change the mode or the owner of /tmp, and only those.
@@ -99,13 +103,26 @@ void:; @echo 'void: too slow'; exit 3
 		"== show\nhello\n", "== priority\n19\n", "FAILED: void, so it needs its own stage\n", "== failures\nmake fail\nmake void\n\n")
 }
 
-// A run that starts in the root cgroup competes with the lab's pods as one cgroup, not thread by thread.
+// A run that starts in the root cgroup competes with the lab's pods as one cgroup, not thread by thread. In a container, which
+// cannot reach the root cgroup, the run stays where it is.
 func TestStepsLeaveRootCgroup(t *testing.T) {
 	t.Parallel()
 	const makefile = `
-root := $(if $(wildcard /sys/fs/cgroup/cgroup.controllers),/sys/fs/cgroup,/sys/fs/cgroup/cpu)
-show:; @cat /proc/self/cgroup
-nested:; @echo $$$$ > $(root)/cgroup.procs; bash scripts/tools/steps.sh show & wait $$!; test -e $(root)/portolan-steps-$$! || echo removed; false
+v2 := $(wildcard /sys/fs/cgroup/cgroup.controllers)
+read := sed -En 's/$(if $(v2),^0::,.*[:,]cpu(,.*)?:)//p' /proc/self/cgroup
+show:; @echo "to $$($(read))"
+nested:; @echo $$$$ > /sys/fs/cgroup/$(if $(v2),,cpu/)cgroup.procs; echo "from $$($(read))"; bash scripts/tools/steps.sh show; false
 `
-	wantFailedSteps(t, makefile, []string{"nested"}, `(?m)(^0:|[:,]cpu(,.*)?):/portolan-steps-\d+$`, "\nremoved\n")
+	out := wantFailedSteps(t, makefile, []string{"nested"})
+	move := regexp.MustCompile(`(?s)\nfrom (/\S*)\n.*\nto (/\S*)\n`).FindStringSubmatch(out)
+	if move == nil {
+		t.Fatalf("the output does not name both cgroups:\n%s", out)
+	}
+	from, to, want := move[1], move[2], move[1]
+	if _, err := os.Stat("/sys/fs/cgroup/cgroup.type"); from == "/" && errors.Is(err, fs.ErrNotExist) {
+		want = "/portolan-steps"
+	}
+	if to != want {
+		t.Errorf("a run that starts in the cgroup %s runs its steps in %s, want %s", from, to, want)
+	}
 }
