@@ -29,6 +29,7 @@ package=$(find_package)
 [ "${1:-}" = run ] || { echo "$package" && exit; }
 # As in make e2e-features.
 [ "$package" != ./scripts/test/cluster ] || export LAB=${LAB:-/tmp/portolan-stress} LAB_NETWORK=${LAB_NETWORK:-flannel}
+[[ $package != */browser || ${CHROMIUM:-} ]] || scripts/tools/packages.sh chromium
 go test -vet=off -c -o /dev/null "$package" # compile before the contention starts
 start_contention
 for run in $(seq $runs); do
