@@ -99,6 +99,10 @@ func TestChurn(t *testing.T) {
 	for _, key := range storedKeys(t) {
 		t.Errorf("left in state.db: %s", key)
 	}
+	// The mesh DNS saves its table at most once a second, and when it exits.
+	if err := n.DNS.Stop(t.Context()); err != nil {
+		t.Fatal(err)
+	}
 	if table, err := os.ReadFile("/var/lib/portolan/dns.json"); err != nil || strings.Contains(string(table), "churn-") {
 		t.Errorf("the table on disk is %s (%v)", table, err)
 	}
