@@ -142,6 +142,19 @@ func (r *Report) ErrAllowing(failures int) error {
 	return nil
 }
 
+// describeStalls counts the late calls by the second in which they were due, to show what else happened at that time.
+func (r *Report) describeStalls() string {
+	counts := make(map[string]int)
+	for _, stall := range r.stalls {
+		counts[stall.from.Format(time.TimeOnly)]++
+	}
+	var seconds []string
+	for _, second := range slices.Sorted(maps.Keys(counts)) {
+		seconds = append(seconds, fmt.Sprintf("%d at %s", counts[second], second))
+	}
+	return strings.Join(seconds, ", ")
+}
+
 // canStallsExplainFailures reports whether each unexpected call overlaps a stall, and finished during it or soon after.
 // Stalls cannot explain a call to a port that its pod never advertises, or a run in which no call succeeded.
 func (r *Report) canStallsExplainFailures() bool {
@@ -172,6 +185,9 @@ func (r *Report) String() string {
 	}
 	line("all", r.Total())
 	_ = w.Flush() // a Builder has no errors
+	if len(r.stalls) > 0 {
+		fmt.Fprintln(&text, "late calls:", r.describeStalls())
+	}
 	for _, kind := range kinds {
 		for _, example := range r.texts[kind] {
 			fmt.Fprintln(&text, example)

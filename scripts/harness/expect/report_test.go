@@ -28,7 +28,7 @@ func TestReport(t *testing.T) {
 		table string
 	}{
 		{name: "all expected", add: []answer.Call{excused}, table: "all    101                  1               0       0               0    20 ms"},
-		{name: "one late call", add: []answer.Call{late}},
+		{name: "one late call", add: []answer.Call{late}, table: "late calls: 1 at 03:04:10\n"},
 		{name: "two late calls", add: []answer.Call{late, late}, void: true, want: "2 of 102 calls began more than 250ms late"},
 		{name: "two late calls and a wrong port", add: []answer.Call{late, late, wrong}, want: "1 of 103 calls were unexpected"},
 		{name: "a wrong landing", add: []answer.Call{wrong}, want: "1 of 101 calls were unexpected", table: "wrong landing grpc to port 9090 from 03:04:10.000, 20ms old:9090: the pod advertises only [8080 5432]"},

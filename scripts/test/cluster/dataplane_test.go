@@ -35,6 +35,10 @@ const fresh, streamed, plain = 40, 40, 120
 // rollout. With the limit, requests start late instead, and the test is void.
 const pooled = 16
 
+// statusInterval is the time between two requests for the registrars' status during a rollout. At the usual interval,
+// they use a tenth of a CPU, which is most of what the load and the new Envoys leave.
+const statusInterval = time.Second
+
 // held is the number of raw TCP connections that TestRolledDataplane keeps open across all replacements. Each caller
 // opens heldRate of them per second.
 const held, heldRate = 200, 20
@@ -101,13 +105,17 @@ func TestRolledDataplane(t *testing.T) {
 	openingSeconds := held / len(callers) / heldRate
 	requests[len(requests)-1].AwaitCalls(t, openingSeconds*(*rate-fresh))
 	for i := range *rolls {
+		t.Log("rollout", i+1, "begins at", time.Now().Format(time.TimeOnly))
 		c.kubectl(t, "-n", meshNamespace, "rollout", "restart", "daemonset/portolan-dataplane")
 		if i == 1 {
 			c.kubectl(t, "-n", meshNamespace, "rollout", "restart", "daemonset/portolan-registrar")
 			c.kubectl(t, "-n", meshNamespace, "rollout", "status", "--timeout=5m", "daemonset/portolan-registrar")
 		}
 		// Do not use rollout status, which would wait until the old pods have terminated.
-		wait.Within(t, waitTimeout, func() string { return c.notDraining(t.Context(), i+1) })
+		wait.Within(t, waitTimeout, func() string {
+			time.Sleep(statusInterval)
+			return c.notDraining(t.Context(), i+1)
+		})
 	}
 	for i := range callers {
 		wantNoFailure(t, &callers[i], connections[i], databases) // these connections need no particular rate
