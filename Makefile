@@ -178,7 +178,7 @@ demo-federation: root build run-tools ## show two meshes on this machine that ca
 
 .PHONY: screenshots
 screenshots: root build run-tools ## make the pictures of the console in docs/images, from five minutes of real traffic
-	@scripts/tools/packages.sh $(if $(CHROMIUM),,chromium) nft pngquant fonts-inter
+	@scripts/tools/packages.sh chromium nft pngquant fonts-inter
 	@$(STATIC) -o $(BIN)/ ./scripts/cmd/podserver ./scripts/cmd/screenshots
 	$(BIN)/screenshots -bin $(BIN) -envoy $(ENVOY) -chromium $(or $(CHROMIUM),chromium) -out docs/images
 	pngquant --force --strip --nofs --ext .png docs/images/console*.png
@@ -214,7 +214,7 @@ test-variants: test-programs
 
 .PHONY: test-applications
 test-applications: test-programs $(BIN)/applications ## test access rules with real web servers; LONG=1 adds databases, proxies and the console in Chromium
-	@$(if $(LONG),$(if $(CHROMIUM),,scripts/tools/packages.sh chromium))
+	@$(if $(LONG),scripts/tools/packages.sh chromium)
 	@scripts/lab/build.sh hyperkube
 	$(GOTEST) applications $(APPLICATION_TESTS) $(if $(LONG),$(BROWSER_TESTS)) $(call select-short,$(APPLICATION_SHORT))
 

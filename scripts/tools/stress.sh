@@ -11,7 +11,7 @@ refuse() { echo "make stress: $1" >&2 && exit 2; } # MESSAGE
 find_package() {
   local name=${TEST:-} found
   name=${name%%/*}
-  [[ $name =~ ^Test[A-Za-z0-9_]*$ ]] || refuse "TEST=${TEST:-}: name one test, as in TEST=TestRawTCP"
+  [[ $name =~ ^Test[A-Za-z0-9_]*$ ]] || refuse "\"${TEST:-}\" is not the name of a test. Set TEST, as in TEST=TestRawTCP"
   mapfile -t found < <(git grep --untracked -l "^func $name(" -- ":(glob)${PACKAGE:-**}/*_test.go" | sed 's,^,./,; s,/[^/]*$,,' | sort -u)
   [ ${#found[@]} != 0 ] || refuse "${PACKAGE:-the repository} has no test $name"
   [ ${#found[@]} = 1 ] || refuse "several packages have a test $name. Add one of these: ${found[*]/#/PACKAGE=}"
@@ -29,7 +29,7 @@ package=$(find_package)
 [ "${1:-}" = run ] || { echo "$package" && exit; }
 # As in make e2e-features.
 [ "$package" != ./scripts/test/cluster ] || export LAB=${LAB:-/tmp/portolan-stress} LAB_NETWORK=${LAB_NETWORK:-flannel}
-[[ $package != */browser || ${CHROMIUM:-} ]] || scripts/tools/packages.sh chromium
+[[ $package != */browser ]] || scripts/tools/packages.sh chromium
 go test -vet=off -c -o /dev/null "$package" # compile before the contention starts
 start_contention
 for run in $(seq $runs); do

@@ -49,7 +49,7 @@ func TestStress(t *testing.T) {
 		{"with a package", "TEST=TestShared PACKAGE=./b", "11", 10, "stress ./b -run ^TestShared$", "passed 10 runs"},
 		{"ambiguous", "TEST=TestShared", "11", 0, "", "PACKAGE=./a PACKAGE=./b"},
 		{"unknown", "TEST=TestOwn PACKAGE=./b", "11", 0, "", "./b has no test TestOwn"},
-		{"missing", "", "11", 0, "", "name one test"},
+		{"missing", "", "11", 0, "", "is not the name of a test"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
