@@ -18,12 +18,14 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/kube/gatewayapi"
 	"github.com/portolan-mesh/portolan/registrar/internal/kube/nodefailure"
 	routestatus "github.com/portolan-mesh/portolan/registrar/internal/mesh/routes/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
 // config holds the flags of `registrar controller`.
 type config struct {
 	Kubeconfig, Namespace, LogLevel string
 	After                           time.Duration
+	Shares                          model.ShareMode
 }
 
 // NewCommand returns `registrar controller`.
@@ -42,6 +44,7 @@ func NewCommand(s process.Streams) *cobra.Command {
 	f.StringVar(&c.Kubeconfig, "kubeconfig", "", "path of the kubeconfig file (default: the pod's service account)")
 	f.StringVar(&c.Namespace, "namespace", flags.DefaultNamespace, "namespace of the Lease")
 	f.DurationVar(&c.After, "after", 15*time.Second, "how long a node must be unreachable; Kubernetes notices it after 40 to 50 seconds")
+	flags.AddSharesFlag(f, &c.Shares)
 	f.StringVar(&c.LogLevel, "log-level", "info", "minimum log level: debug, info, warn or error")
 	return cmd
 }
@@ -56,6 +59,9 @@ func (c *config) run(ctx context.Context, s process.Streams) error {
 	}
 	if !authority.ValidLabel(c.Namespace) {
 		return fmt.Errorf("--namespace %q is not a DNS label", c.Namespace)
+	}
+	if err := flags.ValidateShares(c.Shares); err != nil {
+		return err
 	}
 	klog.SetSlogLogger(log.With("component", "client-go"))
 	client, objects, err := kubeclient.NewWithMetadata(c.Kubeconfig)

@@ -29,6 +29,7 @@ type runConfig struct {
 	DNSUpstream   []string
 	Registry      string
 	ServicesPort  string
+	Shares        model.ShareMode
 	Install       flags.Install
 	Cluster       clusterConfig
 	DrainWait     time.Duration
@@ -51,6 +52,7 @@ func (c *runConfig) addFlags(f *pflag.FlagSet) {
 	f.StringSliceVar(&c.DNSUpstream, "dns-upstream", nil, "resolvers (address or address:port) that replace the nameservers in this host's resolv.conf; pods with other nameservers are not affected")
 	f.StringVar(&c.Registry, "registry", backendEmbedded, "where endpoints are stored: embedded (on this machine) or kubernetes (shared by all nodes)")
 	f.StringVar(&c.ServicesPort, "services-port", "", "port for mutual TLS to Kubernetes Services and pod IPs: target, both or 15009 (default: the current value, or target in a new mesh)")
+	flags.AddSharesFlag(f, &c.Shares)
 	c.Cluster.addFlags(f)
 	c.Identity.addFlags(f)
 	c.Federation.addFlags(f)
@@ -70,7 +72,7 @@ func (c *runConfig) validate() error {
 	if c.Registry == backendKubernetes {
 		errs = append(errs, c.Cluster.validate())
 	}
-	errs = append(errs, c.Validate(),
+	errs = append(errs, c.Validate(), flags.ValidateShares(c.Shares),
 		flags.ValidateAbsolute("xds-socket", c.XDSSocket), flags.ValidateAbsolute("dns-socket", c.DNSSocket), flags.ValidateAbsolute("admin-socket", c.AdminSocket))
 	if _, err := model.ParsePortMode(c.ServicesPort); err != nil && c.ServicesPort != "" {
 		errs = append(errs, fmt.Errorf("--services-port %q: %w", c.ServicesPort, err))

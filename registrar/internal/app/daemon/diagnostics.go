@@ -29,7 +29,7 @@ func (d *daemon) newCollectors() collect.Collectors {
 		Counters: d.counters, Readiness: d.checkReadiness, Protocols: d.protocols, Observer: d.capture.Destinations,
 	}
 	src.ListBypasses, src.ListRefusals = d.newBypassFinder().List, d.refusals.list
-	src.CheckKernel = d.checkKernel
+	src.CheckKernel, src.ListExcesses = d.checkKernel, d.shares.listExcesses
 	src.PortMode, src.PortRefusal, src.CheckRelays = d.portMode.Current, d.checkPortMode, d.checkRelays
 	src.TelemetryProblem = func() string { return d.records.describeExportProblem(d.cache.AcceptingNodes()) }
 	if d.cluster != nil {

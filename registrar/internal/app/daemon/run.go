@@ -94,6 +94,7 @@ type daemon struct {
 	taint      *startuptaint.Remover // nil if the node's taints are not changed
 	callers    auditcollect.Recorder
 	refusals   currentRefusals
+	shares     shareSources
 	counters   *collect.Counters
 	started    time.Time
 }

@@ -62,6 +62,7 @@ var table = []definition{ //nolint:gochecknoglobals // a constant, which Go cann
 	{id: "routes", onNode: checkRoutes, merge: mergeRoutes, position: 3},
 	{id: "skipped routes", onNode: checkSkips, merge: mergeSkips, verify: nameSkippingPods, position: 4},
 	{id: "mirrors", onNode: checkMirrors},
+	{id: "shares", onNode: checkShares, merge: mergeFindings},
 	{id: "protocols", onNode: checkProtocols, merge: mergeProtocols, position: 5},
 	{id: "socket load balancing", onNode: checkSocketLB},
 	{id: "kernel", onNode: checkKernel},

@@ -50,6 +50,8 @@ type Sources struct {
 	ListBypasses func(bypass.Selector) status.BypassReport
 	// ListRefusals returns the pod IPs that do not respond to this node's pods.
 	ListRefusals func() []unreachable.Refusal
+	// ListExcesses returns the namespaces that exceed their share of a resource.
+	ListExcesses func() []model.Excess
 	// PortMode returns the value of services.port that is in force, and PortRefusal why that is not the configured value.
 	PortMode    func() model.PortMode
 	PortRefusal func() string

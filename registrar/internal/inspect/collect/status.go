@@ -57,7 +57,7 @@ func (c *Status) Collect(ctx context.Context) status.Document {
 	doc.DNS = status.DNS{Connected: st.Connected, Problem: st.Err, Names: st.Names, Pods: st.Pods}
 	addPods(&doc, c.src.Pods, findUnserved(st), c.src.describeAccess)
 	doc.Routes, doc.RoutesProblem = c.src.listRoutes(), c.src.checkRouteWatch()
-	doc.TelemetryProblem = c.src.TelemetryProblem()
+	doc.TelemetryProblem, doc.Excesses = c.src.TelemetryProblem(), c.src.ListExcesses()
 	c.addKubeServices(&doc)
 	shared := sharedIdentities(c.src.Registry.Snapshot())
 	for _, v := range c.src.Mesh.Services() {

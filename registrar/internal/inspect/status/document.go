@@ -41,6 +41,8 @@ type Document struct {
 	Bypasses BypassReport `json:"bypasses,omitzero"`
 	// Unreachable lists the pod IPs to which the connections of this node's pods are refused.
 	Unreachable []Unreachable `json:"unreachable,omitempty"`
+	// Excesses lists the namespaces that exceed their share of a resource.
+	Excesses []model.Excess `json:"excesses,omitempty"`
 	// Federation is omitted if federation is disabled.
 	Federation *Federation `json:"federation,omitempty"`
 }

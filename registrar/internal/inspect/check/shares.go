@@ -1,0 +1,37 @@
+package check
+
+import (
+	"fmt"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+)
+
+// maxExcessLines limits the lines for one namespace and resource, so that a namespace cannot hide the lines of others.
+const maxExcessLines = 3
+
+// checkShares names the namespaces that exceed a share. It fails only if something is refused.
+func checkShares(f NodeFacts) *Result {
+	if len(f.Status.Excesses) == 0 {
+		return nil
+	}
+	var out Result
+	counts := map[model.Excess]int{}
+	for _, e := range f.Status.Excesses {
+		message := e.Message
+		e.Message = ""
+		switch counts[e]++; {
+		case counts[e] == maxExcessLines+1:
+			message = "`status -o json` lists more"
+		case counts[e] > maxExcessLines:
+			continue
+		}
+		text := fmt.Sprintf("namespace %s exceeds its share of %s: %s", e.Namespace, e.Resource, message)
+		if e.Effect == model.ShareRefused {
+			out.Problems = append(out.Problems, text)
+		} else {
+			out.Warnings = append(out.Warnings, text)
+		}
+	}
+	out.Problems, out.Warnings = limitLines(out.Problems), limitLines(out.Warnings)
+	return &out
+}
