@@ -45,6 +45,8 @@ type Options struct {
 	LogDir string
 	// RegistrarFlags are added to `registrar run`.
 	RegistrarFlags []string
+	// BootstrapFlags are added to `registrar bootstrap`.
+	BootstrapFlags []string
 	// EnvoyFlags are added to Envoy's command line.
 	EnvoyFlags []string
 	// Workers is Envoy's --concurrency; 2 when zero.
@@ -232,7 +234,8 @@ func (n *Node) startEnvoy(ctx context.Context, envoy *Process, admin string) err
 	if n.Relay != nil {
 		socket = relayPath
 	}
-	bootstrap, err := runCommand(ctx, n.Binary("registrar"), "bootstrap", "--admin-path", admin, "--xds-socket", socket)
+	args := append([]string{n.Binary("registrar"), "bootstrap", "--admin-path", admin, "--xds-socket", socket}, n.options.BootstrapFlags...)
+	bootstrap, err := runCommand(ctx, args...)
 	if err != nil {
 		return err
 	}
