@@ -32,8 +32,8 @@ controller-gen = $(BIN)/controller-gen paths=./api/$(1) object output:object:dir
 FEDERATION_CRD := registrar/deploy/components/federation/crd
 # The Kustomize manifests that the chart uses too. Helm reads no file outside a chart, so make generate copies them.
 CHART          := registrar/deploy/chart
-CHART_FILES    := *policy.yaml crd/* rbac/* $(addprefix components/,birth-taint/rbac.yaml federation/crd/* federation/policy.yaml \
-	federation/rbac.yaml federation-loadbalancer/services.yaml gke/quota.yaml monitoring/alerts.yaml monitoring/*.json \
+CHART_FILES    := *policy.yaml crd/* rbac/* $(addprefix components/,birth-taint/policy.yaml birth-taint/rbac.yaml federation/crd/* \
+	federation/policy.yaml federation/rbac.yaml federation-loadbalancer/services.yaml gke/quota.yaml monitoring/alerts.yaml monitoring/*.json \
 	openshift/rbac.yaml pod-monitor/podmonitor.yaml)
 copy-chart-files = rm -rf $(1) && mkdir $(1) && (cd registrar/deploy && cp --parents $(CHART_FILES) $(1))
 # Compares docs/reference with the code, or with -update writes it.

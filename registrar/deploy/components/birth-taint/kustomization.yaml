@@ -4,11 +4,10 @@
 # setting); the registrar removes it. In an overlay:
 #
 #   components: [portolan/registrar/deploy/components/birth-taint]
-#
-# Not the default, because it allows the registrar to change every Node.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources:
+- policy.yaml
 - rbac.yaml
 patches:
 - target: {kind: DaemonSet, name: portolan-registrar}

@@ -1,4 +1,4 @@
-# RBAC cannot limit a registrar to its own Node.
+# RBAC cannot limit a registrar to its own Node, so policy.yaml does.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
