@@ -35,9 +35,11 @@ spec:
         command: [/usr/local/bin/registrar, controller]
         args:
         - --namespace=$(POD_NAMESPACE)
+        - --shares=$(SHARES)
         - --log-level=$(LOG_LEVEL)
         env:
         - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+        - {name: SHARES, valueFrom: {configMapKeyRef: {name: portolan, key: shares}}}
         - {name: LOG_LEVEL, valueFrom: {configMapKeyRef: {name: portolan, key: logLevel}}}
         resources:
           requests: {cpu: 10m, memory: 64Mi}

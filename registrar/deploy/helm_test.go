@@ -66,6 +66,13 @@ func (u helmUser) wantError(t *testing.T, script string, want ...string) {
 	}
 }
 
+func (u helmUser) wantShares(t *testing.T, want string) {
+	t.Helper()
+	if got := u.run(t, "kubectl -n portolan-system get configmap portolan -o 'jsonpath={.data.shares}'"); got != want {
+		t.Errorf("the setting shares is %q, want %q", got, want)
+	}
+}
+
 // An upgrade updates the CRDs, and refuses to drop values that the mesh depends on. FederationPeers outlive both the federation
 // and the release, and the next installation takes their CRD over.
 func TestHelmUpgrade(t *testing.T) {
@@ -106,17 +113,24 @@ func TestHelmUpgrade(t *testing.T) {
 }
 
 // An upgrade must not return any path to its default, with or without a platform. It accepts values that mean the same as
-// the current ones.
+// the current ones. Only a new mesh enforces shares by default.
 func TestHelmUpgradeComparesSettings(t *testing.T) {
 	t.Parallel()
 	u := newHelmUser(t)
 	const upgrade = `helm -n portolan-system upgrade --install portolan "$CHART" --reset-values --set 'platform=crio,registrar.extraArgs={--birth-taint}' `
 	const paths = "--set cniBinDir=/usr/libexec/cni,runtimeNetnsDir=/a/netns"
 	u.run(t, upgrade+paths+" --create-namespace")
+	u.wantShares(t, "enforce")
 	u.wantError(t, upgrade, `cniBinDir from "/usr/libexec/cni"`, `runtimeNetnsDir from "/a/netns"`)
 	u.run(t, `kubectl -n portolan-system patch configmap portolan --field-manager=helm -p '{"data": {"bypassNamespaces": "kube-system"}}'
 		`+upgrade+paths+" --force-conflicts")
-	u.run(t, upgrade+paths+",platform=,criSocket=/run/containerd/containerd.sock,criSocketDir=/run")
+	u.wantShares(t, "enforce")
+	// A mesh of v0.4.0 has no such setting.
+	u.run(t, `kubectl -n portolan-system patch configmap portolan --field-manager=helm -p '{"data": {"shares": null}}'
+		`+upgrade+paths)
+	u.wantShares(t, "warn")
+	u.run(t, upgrade+paths+",platform=,criSocket=/run/containerd/containerd.sock,criSocketDir=/run,shares=enforce")
+	u.wantShares(t, "enforce")
 	u.wantError(t, upgrade+paths+",platform=", `criSocketDir from "/run"`)
 }
 
@@ -152,10 +166,11 @@ func TestMoveFromKustomize(t *testing.T) {
 				t.Errorf("objects were recreated: %s, then %s", before, after)
 			}
 			u.run(t, "helm -n portolan-system upgrade portolan portolan-*.tgz -f values.yaml --set metricsAddress=off,signer.replicas=3")
+			u.wantShares(t, "warn")
 			const read = "kubectl -n portolan-system get daemonset/portolan-registrar deployment/portolan-{signer,controller,federation} configmap/portolan -o json"
 			moved := u.run(t, read)
 			u.run(t, `helm -n portolan-system uninstall portolan --no-hooks --wait
-				helm -n portolan-system install portolan portolan-*.tgz -f values.yaml --set metricsAddress=off,signer.replicas=3`)
+				helm -n portolan-system install portolan portolan-*.tgz -f values.yaml --set metricsAddress=off,signer.replicas=3,shares=warn`)
 			if d := cmp.Diff(parseSpecs(t, u.run(t, read)), parseSpecs(t, moved)); d != "" {
 				t.Errorf("(-new installation +moved installation):\n%s", d)
 			}

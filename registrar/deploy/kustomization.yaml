@@ -31,6 +31,8 @@ configMapGenerator:
   # The port for mutual TLS to Kubernetes Services: target, both or 15009. If empty, a running mesh keeps its value, and a
   # new one uses target. Read docs/network-policies.md before you change it.
   - servicesPort=
+  # What happens when a namespace exceeds its share: warn or enforce. See docs/shares.md.
+  - shares=warn
   - svidLifetime=24h
   - logLevel=info
   # Calls that Envoy logs: off, failures or all.

@@ -52,6 +52,7 @@ spec:
         - --vip-range6=$(VIP_RANGE6)
         - --bypass-namespaces=$(BYPASS_NAMESPACES)
         - --services-port=$(SERVICES_PORT)
+        - --shares=$(SHARES)
         - --svid-lifetime=$(SVID_LIFETIME)
         - --dns-upstream=$(DNS_UPSTREAM)
         - --cri-socket=$(CRI_SOCKET)
@@ -68,6 +69,7 @@ spec:
         - {name: VIP_RANGE6, valueFrom: {configMapKeyRef: {name: portolan, key: vipRange6}}}
         - {name: BYPASS_NAMESPACES, valueFrom: {configMapKeyRef: {name: portolan, key: bypassNamespaces}}}
         - {name: SERVICES_PORT, valueFrom: {configMapKeyRef: {name: portolan, key: servicesPort}}}
+        - {name: SHARES, valueFrom: {configMapKeyRef: {name: portolan, key: shares}}}
         - {name: SVID_LIFETIME, valueFrom: {configMapKeyRef: {name: portolan, key: svidLifetime}}}
         - {name: DNS_UPSTREAM, valueFrom: {configMapKeyRef: {name: portolan, key: dnsUpstream}}}
         - {name: CRI_SOCKET, valueFrom: {configMapKeyRef: {name: portolan, key: criSocket}}}

@@ -48,6 +48,10 @@ telemetry:
   # For an `https` endpoint, a ConfigMap in the mesh's namespace with the CA certificates. The image contains none.
   caConfigMap: ""
 
+# What happens when a namespace exceeds its share of a node's Envoy or registrar: `enforce` refuses the excess, and `warn` only reports it.
+# If empty, a running mesh keeps its value, and a new one uses `enforce`. A mesh from before this value, and `helm template`, use `warn`.
+shares: ""
+
 services:
   # The port at which mutual TLS to Kubernetes Services and pod IPs arrives: `target`, `both` or `15009`. If empty, a running
   # mesh keeps its value, and a new one uses `target`. Change it by one step at a time.
@@ -146,7 +150,7 @@ controller:
   extraArgs: []
 
 birthTaint:
-  # Removes the startup taint from a new node when the mesh is ready there. This allows the registrars to change every Node.
+  # Removes the startup taint from a new node when the mesh is ready there. An admission policy allows a registrar no other change.
   enabled: false
 
 spire:

@@ -6,7 +6,7 @@ kind: Deployment
   replicas: {{ int $v.controller.replicas }}
   template:
     metadata:
-      {{- include "portolan.podMetadata" (dict "root" . "name" "portolan-controller" "settings" (list "logLevel")) | nindent 6 }}
+      {{- include "portolan.podMetadata" (dict "root" . "name" "portolan-controller" "settings" (list "shares" "logLevel")) | nindent 6 }}
     spec:
       serviceAccountName: portolan-controller
       {{- include "portolan.pullSecrets" . }}
@@ -16,9 +16,9 @@ kind: Deployment
       - name: controller
         {{- include "portolan.image" . | nindent 8 }}
         command: [/usr/local/bin/registrar, controller]
-        args: {{ concat (list "--namespace=$(POD_NAMESPACE)" "--log-level=$(LOG_LEVEL)") ($v.controller.extraArgs | default list) | toJson }}
+        args: {{ concat (list "--namespace=$(POD_NAMESPACE)" "--shares=$(SHARES)" "--log-level=$(LOG_LEVEL)") ($v.controller.extraArgs | default list) | toJson }}
         env:
         - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
-        {{- include "portolan.settingsEnv" (list "logLevel") | indent 8 }}
+        {{- include "portolan.settingsEnv" (list "shares" "logLevel") | indent 8 }}
         resources: {{ toJson $v.controller.resources }}
         {{- include "portolan.unprivileged" (eq $v.platform "openshift") | nindent 8 }}

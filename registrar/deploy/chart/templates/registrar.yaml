@@ -35,6 +35,7 @@ kind: DaemonSet
         - --vip-range6=$(VIP_RANGE6)
         - --bypass-namespaces=$(BYPASS_NAMESPACES)
         - --services-port=$(SERVICES_PORT)
+        - --shares=$(SHARES)
         - --svid-lifetime=$(SVID_LIFETIME)
         - --dns-upstream=$(DNS_UPSTREAM)
         - --cri-socket=$(CRI_SOCKET)
@@ -69,7 +70,7 @@ kind: DaemonSet
         - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
         - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
         {{- include "portolan.settingsEnv" (list "meshDomain" "flatNamespaces" "vipRange" "vipRange6" "bypassNamespaces" "servicesPort"
-          "svidLifetime" "dnsUpstream" "criSocket" "cniConfDir" "cniBinDir" "metricsAddress" "logLevel") | indent 8 }}
+          "shares" "svidLifetime" "dnsUpstream" "criSocket" "cniConfDir" "cniBinDir" "metricsAddress" "logLevel") | indent 8 }}
         {{- if $v.federation.enabled }}
         {{- include "portolan.settingsEnv" (list "ingress") | indent 8 }}
         {{- end }}

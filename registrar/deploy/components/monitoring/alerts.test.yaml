@@ -462,6 +462,21 @@ tests:
         summary: bad keeps dropping logs for the OpenTelemetry collector.
         description: Calls are not affected. Run `registrar status` for the reason.
 
+- name: shares
+  interval: 1m
+  input_series:
+  - {series: 'portolan_share_exceeded{instance="a", owner_namespace="ops", resource="routes", effect="refused"}', values: '1x20'}
+  - {series: 'portolan_share_exceeded{instance="b", owner_namespace="ops", resource="routes", effect="refused"}', values: '1x20'}
+  - {series: 'portolan_share_exceeded{instance="a", owner_namespace="brief", resource="mirrors", effect="dropped"}', values: '_x8 1x2 stale'}
+  alert_rule_test:
+  - eval_time: 10m
+    alertname: PortolanShareExceeded
+    exp_alerts:
+    - exp_labels: {severity: warning, owner_namespace: ops, resource: routes, effect: refused}
+      exp_annotations:
+        summary: The namespace ops exceeds its share of routes.
+        description: "`kubectl portolan check` names the object and the fix."
+
 # The registrars are replaced one after another. Envoy's old failures reappear with a new pod label, and are not new.
 - name: registrar rollout
   interval: 1m

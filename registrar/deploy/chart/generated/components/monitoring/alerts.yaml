@@ -161,6 +161,14 @@ spec:
       annotations:
         summary: Envoy on {{ $labels.instance }} uses {{ $value }}% of its heap limit.
         description: At 100% it refuses new connections. `portolan_open_connections` shows which services have the most connections.
+    - alert: PortolanShareExceeded
+      # Most shares are the same on every node, so the rule fires once for the cluster.
+      expr: max by (owner_namespace, resource, effect) (portolan_share_exceeded) > 0
+      for: 5m
+      labels: {severity: warning}
+      annotations:
+        summary: The namespace {{ $labels.owner_namespace }} exceeds its share of {{ $labels.resource }}.
+        description: "`kubectl portolan check` names the object and the fix."
     - alert: PortolanOtherMeshOutdated
       expr: portolan_federation_session_state{state=~"stale|denied"} == 1
       for: 10m
