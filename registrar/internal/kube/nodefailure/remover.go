@@ -51,7 +51,7 @@ func New(cfg Config) *Remover {
 // Run deletes the endpoints of unreachable nodes until ctx is canceled.
 func (r *Remover) Run(ctx context.Context) {
 	store, controller := cache.NewInformerWithOptions(cache.InformerOptions{
-		ListerWatcher: kubewatch.Resource(r.cfg.Core, "nodes", metav1.NamespaceAll),
+		ListerWatcher: kubewatch.Resource(kubewatch.PreferProtobuf(r.cfg.Core), "nodes", metav1.NamespaceAll),
 		ObjectType:    &corev1.Node{}, Handler: cache.ResourceEventHandlerFuncs{}, Transform: trimNode,
 	})
 	go controller.RunWithContext(ctx)

@@ -19,6 +19,7 @@ import (
 	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
 	"k8s.io/apimachinery/pkg/util/wait"
 	apiwatch "k8s.io/apimachinery/pkg/watch"
+	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/sleep"
@@ -45,6 +46,15 @@ func Resource(client cache.Getter, resource, namespace string) *cache.ListWatch 
 		}
 	})
 }
+
+// PreferProtobuf returns a client whose requests ask for protobuf, which only built-in resources support. The typed
+// clients do this themselves. A full EndpointSlice has about half the size of its JSON, and is faster to decode.
+func PreferProtobuf(client cache.Getter) cache.Getter { return protobufGetter{client} }
+
+type protobufGetter struct{ client cache.Getter }
+
+// Get implements cache.Getter.
+func (g protobufGetter) Get() *rest.Request { return g.client.Get().UseProtobufAsDefault() }
 
 // WithRetry returns an informer's source that retries failed watch requests itself, because an informer's
 // backoff is not configurable. observe receives every successful watch request, and each failure that is of

@@ -54,11 +54,11 @@ func New(cfg Config) *Source { return &Source{cfg: cfg, failures: map[string]err
 // Run passes a complete list of each resource to sink, and then every change, until ctx is canceled. It may call
 // sink from two goroutines concurrently. Run can be called again after it has returned.
 func (s *Source) Run(ctx context.Context, sink func(services.Batch)) {
-	allServices := cache.NewFilteredListWatchFromClient(s.cfg.Client.CoreV1().RESTClient(), servicesResource, metav1.NamespaceAll,
-		func(*metav1.ListOptions) {})
+	allServices := cache.NewFilteredListWatchFromClient(kubewatch.PreferProtobuf(s.cfg.Client.CoreV1().RESTClient()), servicesResource,
+		metav1.NamespaceAll, func(*metav1.ListOptions) {})
 	// The clients of a headless Service call pod addresses, which need no slices.
-	proxiedSlices := cache.NewFilteredListWatchFromClient(s.cfg.Client.DiscoveryV1().RESTClient(), slicesResource, metav1.NamespaceAll,
-		func(o *metav1.ListOptions) { o.LabelSelector = "!" + corev1.IsHeadlessService })
+	proxiedSlices := cache.NewFilteredListWatchFromClient(kubewatch.PreferProtobuf(s.cfg.Client.DiscoveryV1().RESTClient()), slicesResource,
+		metav1.NamespaceAll, func(o *metav1.ListOptions) { o.LabelSelector = "!" + corev1.IsHeadlessService })
 	var wg sync.WaitGroup
 	start := func(resource string, requests *cache.ListWatch, example runtime.Object, store cache.ReflectorStore) {
 		observe := func(ctx context.Context, err error) { s.recordResult(ctx, resource, err) }

@@ -3,6 +3,7 @@ package source
 import (
 	"context"
 	"log/slog"
+	"net/http"
 	"os"
 	"strings"
 	"sync"
@@ -107,12 +108,30 @@ func (w *watched) bindShippedRole(user string) {
 	must(w.t, err)
 }
 
-// With the shipped ClusterRole, the source delivers lists and changes, catches up after a pause, and reports an
-// outage. Without it, the error names the fix.
+// protobufChecker fails the test if a successful response is not protobuf.
+type protobufChecker struct {
+	t    *testing.T
+	next http.RoundTripper
+}
+
+func (c protobufChecker) RoundTrip(request *http.Request) (*http.Response, error) {
+	response, err := c.next.RoundTrip(request)
+	if err == nil && response.StatusCode == http.StatusOK {
+		if got := response.Header.Get("Content-Type"); !strings.HasPrefix(got, "application/vnd.kubernetes.protobuf") {
+			c.t.Errorf("%s has the content type %s, want protobuf", request.URL.Path, got)
+		}
+	}
+	return response, err
+}
+
+// With the shipped ClusterRole, the source delivers lists and changes as protobuf, catches up after a pause,
+// and reports an outage. Without it, the error names the fix.
 func TestWatch(t *testing.T) {
 	t.Parallel()
 	server := apiservertest.Start(t)
-	client := kubernetes.NewForConfigOrDie(server.User(rest.ImpersonationConfig{UserName: "registrar"}))
+	config := server.User(rest.ImpersonationConfig{UserName: "registrar"})
+	config.Wrap(func(next http.RoundTripper) http.RoundTripper { return protobufChecker{t, next} })
+	client := kubernetes.NewForConfigOrDie(config)
 	w := &watched{
 		t: t, admin: kubernetes.NewForConfigOrDie(server.Admin()), engine: services.New("node1", ""),
 		source: New(Config{Client: client, Log: slog.New(slog.DiscardHandler)}),
