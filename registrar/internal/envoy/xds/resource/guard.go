@@ -178,8 +178,17 @@ func buildRegexMatcher(expression string) *matcherv3.StringMatcher {
 func copyToHeader(header, format string, more ...*corev3.HeaderValueOption) []*corev3.TypedExtensionConfig {
 	mutations := []*mutationrulesv3.HeaderMutation{{Action: &mutationrulesv3.HeaderMutation_Remove{Remove: header}}}
 	for _, h := range append([]*corev3.HeaderValueOption{setHeader(header, format)}, more...) {
-		mutations = append(mutations, &mutationrulesv3.HeaderMutation{Action: &mutationrulesv3.HeaderMutation_Append{Append: h}})
+		mutations = append(mutations, appendHeader(h))
 	}
+	return mutateHeaders(mutations...)
+}
+
+func appendHeader(h *corev3.HeaderValueOption) *mutationrulesv3.HeaderMutation {
+	return &mutationrulesv3.HeaderMutation{Action: &mutationrulesv3.HeaderMutation_Append{Append: h}}
+}
+
+// mutateHeaders changes a request's headers before the route is selected.
+func mutateHeaders(mutations ...*mutationrulesv3.HeaderMutation) []*corev3.TypedExtensionConfig {
 	return []*corev3.TypedExtensionConfig{
 		packExtension("envoy.http.early_header_mutation.header_mutation", &headermutationv3.HeaderMutation{Mutations: mutations}),
 	}

@@ -94,7 +94,7 @@ func connectionManager(statPrefix string) *hcmv3.HttpConnectionManager {
 		// part of the route.
 		StripTrailingHostDot: true,
 		UpgradeConfigs:       buildUpgradeConfigs(),
-		HttpFilters:          []*hcmv3.HttpFilter{routerFilter()},
+		HttpFilters:          []*hcmv3.HttpFilter{routerFilter(false)},
 	}
 }
 
@@ -116,9 +116,10 @@ func buildUpgradeConfigs() []*hcmv3.HttpConnectionManager_UpgradeConfig {
 }
 
 // routerFilter forwards without Envoy's own headers (x-envoy-upstream-service-time
-// and the like) in either direction.
-func routerFilter() *hcmv3.HttpFilter {
-	return httpFilter(routerName, packAny(&routerv3.Router{SuppressEnvoyHeaders: true}))
+// and the like) in either direction. Counting each cluster's responses by status takes 3% of a request's CPU time, so
+// it is optional. The exported metrics come from access loggers, and do not need it.
+func routerFilter(countsStatuses bool) *hcmv3.HttpFilter {
+	return httpFilter(routerName, packAny(&routerv3.Router{SuppressEnvoyHeaders: true, DynamicStats: wrapBool(countsStatuses)}))
 }
 
 func httpFilter(name string, config *anypb.Any) *hcmv3.HttpFilter {

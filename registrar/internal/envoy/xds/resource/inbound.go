@@ -116,7 +116,10 @@ func toApplication(p Pod, pt port.Port, clients string, routes func(Pod, port.Po
 		allowed := restrictLog(connectionStatistics(call), ifAny(unreachedConnection(), ifConnected()))
 		return chain{clients: clients, metadata: metadata, filters: scope.guardConnections(call, allowed)}
 	}
-	manager := scope.guardRequests(buildInboundManager(routes(p, pt)), call,
+	hcm := buildInboundManager(routes(p, pt))
+	hcm.EarlyHeaderMutationExtensions = copyToHeader(serverNameHeader, "%REQUESTED_SERVER_NAME%", describeRequest())
+	hcm.HttpFilters = []*hcmv3.HttpFilter{routerFilter(true)} // package protocolcheck reads the statuses
+	manager := scope.guardRequests(hcm, call,
 		restrictLog(requestStatistics(call), undeniedRequest()), failedRequests(call, reasonOfResponse))
 	return chain{clients: clients, metadata: metadata, filters: []*listenerv3.Filter{manager}, alpn: httpALPN()}
 }
@@ -125,7 +128,6 @@ func toApplication(p Pod, pt port.Port, clients string, routes func(Pod, port.Po
 func buildInboundManager(routes *routev3.RouteConfiguration) *hcmv3.HttpConnectionManager {
 	hcm := connectionManager("in_http")
 	hcm.RouteSpecifier = &hcmv3.HttpConnectionManager_RouteConfig{RouteConfig: routes}
-	hcm.EarlyHeaderMutationExtensions = copyToHeader(serverNameHeader, "%REQUESTED_SERVER_NAME%", setHeader(requestHeader, requestFormat))
 	// x-forwarded-client-cert contains the caller's identity, taken only from this
 	// connection's certificate.
 	hcm.ForwardClientCertDetails = hcmv3.HttpConnectionManager_SANITIZE_SET

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	previoushostsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/retry/host/previous_hosts/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
@@ -17,6 +18,9 @@ const (
 	// where GOAWAY tells which requests were not read, and these go to another pod.
 	safeRequest = `HTTP/1\.1\|(GET|HEAD|OPTIONS)\|0?`
 )
+
+// describeRequest sets the header that retrySafeRequests matches.
+func describeRequest() *corev3.HeaderValueOption { return setHeader(requestHeader, requestFormat) }
 
 // retryPolicy sends a request to another pod only if it was certainly not delivered: no
 // connection, a refused HTTP/2 stream, headers that were not sent, or a response with

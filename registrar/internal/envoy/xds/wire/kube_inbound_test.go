@@ -5,9 +5,11 @@ import (
 	"crypto/tls"
 	"fmt"
 	"io"
+	"net/http"
 	"net/netip"
 	"os"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -199,6 +201,44 @@ func TestWireServiceForgetsAddresses(t *testing.T) {
 		}
 		if err := echoByte(open); err != nil {
 			m.Errorf("the open connection: %v", err)
+		}
+	})
+}
+
+// At a Service's port, a safe request without a body is retried once if the application closes the connection. The
+// application gets none of the mesh's headers, and Envoy does not count the responses of each cluster by status.
+func TestWireServiceRetrySafeRequests(t *testing.T) {
+	t.Parallel()
+	forEachFamily(t, func(m kubeMesh) {
+		client, server := m.addUnnamedPod("client", "client"), m.addUnnamedPod("web-1", "web", 8080)
+		var seen sync.Map // the paths
+		server.ServeHTTP(m, ":8080", http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			for name := range r.Header {
+				if strings.HasPrefix(name, "X-Portolan-") {
+					m.Errorf("the application got the header %s", name)
+				}
+			}
+			if _, isRetry := seen.LoadOrStore(r.URL.Path, true); !isRetry {
+				panic(http.ErrAbortHandler)
+			}
+		}))
+		web := m.clusterIP(1, httpPort)
+		m.setKubePort(web, "web", resource.KubeEndpoint{Target: m.portOf(server, 8080)})
+		for head, want := range map[string]int{
+			"GET /safe HTTP/1.1\r\n\r\n": http.StatusOK,
+			"GET /chunked HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nx\r\n0\r\n\r\n": http.StatusServiceUnavailable,
+			"POST /forged HTTP/1.1\r\nX-Portolan-Request: HTTP/1.1|GET|\r\n\r\n":             http.StatusServiceUnavailable,
+		} {
+			_, response := client.sendHead(m, web.String(), strings.Replace(head, "\r\n", "\r\nHost: web\r\n", 1))
+			if _ = response.Body.Close(); response.StatusCode != want {
+				m.Errorf("%q: got %d, want %d", head, response.StatusCode, want)
+			}
+		}
+		of := func(cluster string) map[string]int64 {
+			return m.envoy.Stats(`^cluster\.` + cluster + `[^.]*\.upstream_rq_2xx$`)
+		}
+		if got := of(""); sumValues(got) != sumValues(of("xds")) {
+			m.Errorf("Envoy counts statuses: %v", got)
 		}
 	})
 }

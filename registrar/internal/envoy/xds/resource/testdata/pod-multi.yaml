@@ -201,6 +201,7 @@ Listener/in|c1-eth0:
         - name: envoy.filters.http.router
           typed_config:
             '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
+            dynamic_stats: true
             suppress_envoy_headers: true
         $call: destination|%DOWNSTREAM_PEER_URI_SAN%|h2://default/payments:9090
   - {$ref: parts/filter-chains/in/unknown}

@@ -172,6 +172,7 @@ Listener/services-marked|c1-eth0:
         - name: envoy.filters.http.router
           typed_config:
             '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
+            dynamic_stats: false
             suppress_envoy_headers: true
         http_protocol_options: {$ref: parts/http-options/out_http/http_protocol_options}
         access_log:
@@ -257,6 +258,16 @@ Listener/services-marked|c1-eth0:
               - {tag: netns, value: '%FILTER_STATE(envoy.network.upstream_bind_override.network_namespace:PLAIN)%'}
               - {tag: socket, value: '%DOWNSTREAM_DIRECT_LOCAL_ADDRESS%'}
               - {tag: time, value: '%EMIT_TIME%'}
+        early_header_mutation_extensions:
+        - name: envoy.http.early_header_mutation.header_mutation
+          typed_config:
+            '@type': type.googleapis.com/envoy.extensions.http.early_header_mutation.header_mutation.v3.HeaderMutation
+            mutations:
+            - append:
+                header:
+                  key: x-portolan-request
+                  value: '%PROTOCOL%|%REQ(:METHOD)%|%REQ(CONTENT-LENGTH)%%REQ(TRANSFER-ENCODING)%%REQ(UPGRADE)%'
+                append_action: OVERWRITE_IF_EXISTS_OR_ADD
         $call: destination|%DOWNSTREAM_PEER_URI_SAN%|http://default/payments:%FILTER_STATE(portolan.port:PLAIN)%
         $source: '%DOWNSTREAM_PEER_URI_SAN%'
         strip_trailing_host_dot: null

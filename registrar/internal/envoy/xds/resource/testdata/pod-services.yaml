@@ -225,6 +225,7 @@ Listener/services-http|c1-eth0:
         - name: envoy.filters.http.router
           typed_config:
             '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
+            dynamic_stats: false
             suppress_envoy_headers: true
         early_header_mutation_extensions:
         - name: envoy.http.early_header_mutation.header_mutation

@@ -64,6 +64,7 @@ in/port|9090:
       - name: envoy.filters.http.router
         typed_config:
           '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
+          dynamic_stats: true
           suppress_envoy_headers: true
       $call: destination|%DOWNSTREAM_PEER_URI_SAN%|h2://default/payments:9090
   metadata: {filter_metadata: {portolan: {local: in|c1-eth0|default/payments|, port: "9090"}}}
@@ -82,6 +83,7 @@ in/unknown:
       - name: envoy.filters.http.router
         typed_config:
           '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
+          dynamic_stats: false
           suppress_envoy_headers: true
       common_http_protocol_options: {idle_timeout: 3600s, max_headers_count: 1000, max_requests_per_connection: 1}
       http_protocol_options: {$ref: parts/http-options/in_http/http_protocol_options}
@@ -306,6 +308,7 @@ in/export|8080.payments.default.mesh-b.aether.internal:
       - name: envoy.filters.http.router
         typed_config:
           '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
+          dynamic_stats: true
           suppress_envoy_headers: true
       $call: destination|%CEL(connection.uri_san_peer_certificate):588%|http://default/payments:8080
   metadata: {filter_metadata: {portolan: {local: in|c1-eth0|default/payments|, port: "8080"}}}
@@ -426,6 +429,7 @@ in/http:
       - name: envoy.filters.http.router
         typed_config:
           '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
+          dynamic_stats: false
           suppress_envoy_headers: true
       http_protocol_options: {$ref: parts/http-options/out_http/http_protocol_options}
       access_log:
@@ -504,6 +508,16 @@ in/http:
       - name: envoy.access_loggers.http_grpc
         filter: {$ref: parts/log-filters/in_http/open calls}
         typed_config: {$ref: parts/loggers/in_http/open calls}
+      early_header_mutation_extensions:
+      - name: envoy.http.early_header_mutation.header_mutation
+        typed_config:
+          '@type': type.googleapis.com/envoy.extensions.http.early_header_mutation.header_mutation.v3.HeaderMutation
+          mutations:
+          - append:
+              header:
+                key: x-portolan-request
+                value: '%PROTOCOL%|%REQ(:METHOD)%|%REQ(CONTENT-LENGTH)%%REQ(TRANSFER-ENCODING)%%REQ(UPGRADE)%'
+              append_action: OVERWRITE_IF_EXISTS_OR_ADD
       $call: destination|%DOWNSTREAM_PEER_URI_SAN%|http://default/payments:%FILTER_STATE(portolan.port:PLAIN)%
       $source: '%DOWNSTREAM_PEER_URI_SAN%'
       strip_trailing_host_dot: null
@@ -656,6 +670,7 @@ mirror:
       - name: envoy.filters.http.router
         typed_config:
           '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
+          dynamic_stats: false
           suppress_envoy_headers: true
       common_http_protocol_options: {idle_timeout: 3600s, max_headers_count: 1000}
       http_protocol_options: {$ref: parts/http-options/in_http/http_protocol_options}

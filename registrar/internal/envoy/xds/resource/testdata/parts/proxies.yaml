@@ -12,6 +12,7 @@ in_http:
     - name: envoy.filters.http.router
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
+        dynamic_stats: true
         suppress_envoy_headers: true
     common_http_protocol_options: {idle_timeout: 3600s, max_headers_count: 1000}
     http_protocol_options: {$ref: parts/http-options/in_http/http_protocol_options}
@@ -118,6 +119,7 @@ out_http:
     - name: envoy.filters.http.router
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
+        dynamic_stats: false
         suppress_envoy_headers: true
     common_http_protocol_options: {idle_timeout: 3600s, max_headers_count: 1000}
     http_protocol_options: {$ref: parts/http-options/out_http/http_protocol_options}
@@ -299,6 +301,7 @@ ingress_http:
     - name: envoy.filters.http.router
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
+        dynamic_stats: false
         suppress_envoy_headers: true
     common_http_protocol_options: {idle_timeout: 3600s, max_headers_count: 1000}
     http_protocol_options: {$ref: parts/http-options/in_http/http_protocol_options}
