@@ -29,6 +29,7 @@ type exhaustion struct {
 
 func listExhaustions() []exhaustion {
 	return []exhaustion{ // in alphabetical order
+		{"export-queue", exhaustExportQueue},
 	}
 }
 
@@ -39,6 +40,8 @@ type neighbors struct {
 
 	front  *controlplane.Service
 	mirror *recorder
+	// collector receives the spans of traced requests.
+	collector *slowCollector
 }
 
 // While ops exhausts each resource in turn, shop loses no call, no copy and no count, and check names ops and the resource.
@@ -62,10 +65,11 @@ func startNeighbors(t *testing.T) neighbors {
 	c.Server.InstallGatewayAPI(t, apiservertest.Experimental)
 	c.CreateNamespace(t, shop, annotation.KeyServices)
 	c.CreateNamespace(t, ops, annotation.KeyServices)
+	collector, flags := startSlowCollector(t)
 	c.node = startNode(t, node.Options{
-		RegistrarFlags: append(c.NodeFlags(t), nodetest.MetricsFlag, "--shares=enforce"), BootstrapFlags: []string{"--max-heap=512Mi"},
+		RegistrarFlags: append(append(flags, c.NodeFlags(t)...), nodetest.MetricsFlag, "--shares=enforce"), BootstrapFlags: []string{"--max-heap=512Mi"},
 	})
-	n := neighbors{routeScene: newRouteScene(t, c)}
+	n := neighbors{routeScene: newRouteScene(t, c), collector: collector}
 	n.mirror, _, _ = n.addRecorder(t, "shadow")
 	n.front = n.createParent(t, "front")
 	n.ApplyRoute(t, routeOn(n.front, 80), mirrorTo(controlplane.ServiceRef("shadow", 80))+sendTo(80, "v1"))

@@ -27,6 +27,7 @@ func newRecords(d *daemon) (*records, error) {
 	}
 	r := &records{trustDomain: d.cfg.Mesh.TrustDomain, runtime: rtds.NewLayer(), exporter: exporter, node: d.cfg.Telemetry.buildSelection()}
 	r.consumers = append(r.consumers, exporter.Consume)
+	d.shares = append(d.shares, exporter.ListExcesses)
 	return r, r.selectPods(nil)
 }
 

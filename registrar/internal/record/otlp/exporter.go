@@ -15,6 +15,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/record"
 )
 
@@ -81,6 +82,11 @@ func (e *Exporter) Run(ctx context.Context) {
 	running.Go(func() { e.spans.run(ctx) })
 	running.Wait()
 	e.logs.client.http.CloseIdleConnections() // the queues share the client
+}
+
+// ListExcesses returns the namespaces that have recently lost records because they filled a queue.
+func (e *Exporter) ListExcesses() []model.Excess {
+	return append(e.logs.losses.ListExcesses(), e.spans.losses.ListExcesses()...)
 }
 
 // DescribeProblem says what went wrong in each signal's last export, or returns "".

@@ -2,6 +2,7 @@ package otlp
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"math/rand/v2"
 	"sync/atomic"
@@ -9,6 +10,8 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/fairshare"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/sleep"
 )
 
@@ -29,6 +32,8 @@ const (
 	warnInterval = time.Minute
 )
 
+const sharedResource model.SharedResource = "export-queue"
+
 const problemHint = "check the collector, and that the endpoint is its OTLP/HTTP port, usually 4318"
 
 // signal is what differs between logs and spans.
@@ -44,9 +49,8 @@ type queue struct {
 	client   *client
 	counters counters
 	log      *slog.Logger
-	calls    chan *call
-	// hasOverflowed says that a record was dropped since the last attempt.
-	hasOverflowed atomic.Bool
+	backlog  *backlog
+	losses   fairshare.Losses
 	// problem is nil if the last attempt had none.
 	problem atomic.Pointer[string]
 	warn    rate.Sometimes
@@ -55,16 +59,13 @@ type queue struct {
 func newQueue(s signal, c *client, m metrics, log *slog.Logger) *queue {
 	return &queue{
 		signal: s, client: c, counters: m.createCounters(s.name), log: log,
-		calls: make(chan *call, queueLength), warn: rate.Sometimes{Interval: warnInterval},
+		backlog: newBacklog(), warn: rate.Sometimes{Interval: warnInterval},
 	}
 }
 
 func (q *queue) add(c *call) {
-	select {
-	case q.calls <- c:
-	default:
+	if q.backlog.add(c) {
 		q.counters.queueFull.Inc()
-		q.hasOverflowed.Store(true)
 	}
 }
 
@@ -86,21 +87,21 @@ func (q *queue) run(ctx context.Context) {
 func (q *queue) collectBatch(stopping <-chan struct{}) []*call {
 	var batch []*call
 	var due <-chan time.Time
-	for len(batch) < maxBatch {
+	for {
+		if batch = q.backlog.fillBatch(batch); len(batch) == maxBatch {
+			return batch
+		}
+		if len(batch) > 0 && due == nil {
+			due = time.After(batchDelay)
+		}
 		select {
-		case c := <-q.calls:
-			if batch = append(batch, c); due == nil {
-				due = time.After(batchDelay)
-			}
+		case <-q.backlog.arrived:
 		case <-due:
 			return batch
 		case <-stopping:
-			if len(q.calls) == 0 {
-				return batch
-			}
+			return q.backlog.fillBatch(batch)
 		}
 	}
-	return batch
 }
 
 // export counts each record of the batch as exported or as dropped. It stops retrying when retryCtx is canceled.
@@ -130,7 +131,9 @@ func (q *queue) export(ctx, retryCtx context.Context, batch []*call) {
 
 // setProblem stores the outcome of an attempt. text is empty if it succeeded.
 func (q *queue) setProblem(text string) {
-	if q.hasOverflowed.Swap(false) && text == "" {
+	// If the collector fails, the queue overflows through no fault of a namespace.
+	if dropped := q.backlog.takeDropped(); len(dropped) > 0 && text == "" {
+		q.recordLosses(dropped)
 		text = "records were dropped, because they arrive faster than the collector accepts them"
 	}
 	if text == "" {
@@ -141,6 +144,16 @@ func (q *queue) setProblem(text string) {
 	q.warn.Do(func() {
 		q.log.Warn("cannot export all telemetry", "signal", q.name, "error", text, "hint", problemHint)
 	})
+}
+
+func (q *queue) recordLosses(dropped map[string]int) {
+	for namespace, count := range dropped {
+		q.losses.Record(model.Excess{
+			Namespace: namespace, Resource: sharedResource, Effect: model.ShareDropped,
+			Message: fmt.Sprintf("it has the most of the %d %s that can wait for the collector, and lost %d during one export: "+
+				"make fewer calls that are exported, or scale up the collector", queueLength, q.name, count),
+		})
+	}
 }
 
 // chooseBackoff doubles with each attempt. It varies by 25%, so that the nodes do not retry together.
