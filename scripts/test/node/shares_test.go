@@ -30,6 +30,7 @@ type exhaustion struct {
 func listExhaustions() []exhaustion {
 	return []exhaustion{ // in alphabetical order
 		{"export-queue", exhaustExportQueue},
+		{"unreachable-addresses", exhaustUnreachableAddresses},
 	}
 }
 

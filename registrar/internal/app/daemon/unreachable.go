@@ -8,6 +8,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/plugins/capture"
 	"github.com/portolan-mesh/portolan/plugins/connection"
+	"github.com/portolan-mesh/portolan/registrar/internal/fairshare"
 	"github.com/portolan-mesh/portolan/registrar/internal/host/destinations"
 	"github.com/portolan-mesh/portolan/registrar/internal/host/tcpcheck"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -17,7 +18,7 @@ import (
 // refuseUnreachable refuses connections to the pod IPs that do not respond, until ctx is canceled.
 func (d *daemon) refuseUnreachable(ctx context.Context) {
 	unreachable.Run(ctx, unreachable.Config{
-		Log: d.componentLogger("connections"), ListPods: d.pods.Pods, Report: d.refusals.set,
+		Log: d.componentLogger("connections"), ListPods: d.pods.Pods, Report: d.refusals.set, Losses: &d.refusals.losses,
 		FindOwner: func(address netip.Addr) (model.PodRef, bool) {
 			v, ok := d.publisher.Kube().LookupAddress(address)
 			return v.Pod, ok && v.Service == nil
@@ -36,6 +37,7 @@ func isPodCall(number uint16, mark uint32) bool {
 // currentRefusals holds the latest report of unreachable.Run for the diagnostics. It is safe for concurrent use.
 type currentRefusals struct {
 	latest atomic.Pointer[[]unreachable.Refusal]
+	losses fairshare.Losses
 }
 
 func (r *currentRefusals) set(all []unreachable.Refusal) { r.latest.Store(&all) }

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/registrar/internal/fairshare"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -62,6 +63,8 @@ type Config struct {
 	NewNetwork func(netns string) Network
 	// Report receives all current refusals after each round, and owns the slice.
 	Report func([]Refusal)
+	// Losses receives the namespaces whose addresses do not fit.
+	Losses *fairshare.Losses
 	Log    *slog.Logger
 }
 
@@ -152,26 +155,25 @@ func (t *tracker) findSuspects() {
 	if start.Before(t.nextSearch) {
 		return
 	}
-	room := maxPerNode
-	for _, c := range t.callers {
-		room -= max(0, len(c.suspects)-reservedPerCaller)
-	}
+	room := newRoom(t.callers)
 	for _, c := range t.callers {
 		stalled, err := c.network.ListStalled()
 		t.logError(c, err)
 		for _, address := range stalled {
-			needsRoom := len(c.suspects) >= reservedPerCaller
-			if c.suspects[address] != nil || needsRoom && room == 0 || len(c.suspects) == maxPerCaller {
+			if c.suspects[address] != nil {
 				continue
 			}
-			if owner, ok := t.FindOwner(address.Addr()); ok {
-				c.suspects[address] = &suspect{owner: owner}
-				if needsRoom {
-					room--
-				}
+			owner, ok := t.FindOwner(address.Addr())
+			if !ok {
+				continue
 			}
+			if !room.admit(c) {
+				break
+			}
+			c.suspects[address] = &suspect{owner: owner}
 		}
 	}
+	room.recordLosses(t.Losses)
 	t.nextSearch = start.Add(costFactor * time.Since(start))
 }
 

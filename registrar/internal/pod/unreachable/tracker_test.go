@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/fairshare"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -24,6 +25,9 @@ type fakeNode struct {
 	reported int
 	last     []Refusal
 	stop     func()
+	// others are listed after the pods of startNode.
+	others []model.Pod
+	losses fairshare.Losses
 }
 
 type fakeNetwork struct {
@@ -63,6 +67,7 @@ func startNode(t *testing.T, pods, stalled int) *fakeNode {
 	f := &fakeNode{state: model.ServicesOn, owner: "old", result: model.DialTimedOut, stop: cancel}
 	go Run(ctx, Config{
 		Log:        slog.New(slog.DiscardHandler),
+		Losses:     &f.losses,
 		NewNetwork: func(string) Network { return &fakeNetwork{node: f, stalled: stalled} },
 		Report:     func(all []Refusal) { f.withLock(func() { f.reported, f.last = len(all), all }) },
 		FindOwner: func(netip.Addr) (owner model.PodRef, ok bool) {
@@ -75,7 +80,7 @@ func startNode(t *testing.T, pods, stalled int) *fakeNode {
 			for i := range pods {
 				out = append(out, model.Pod{Netns: fmt.Sprint(i), Services: model.PodServices{State: f.state}})
 			}
-			return out
+			return append(out, f.others...)
 		},
 	})
 	f.wantRefused(t, minFailures, 0)
