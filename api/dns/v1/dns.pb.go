@@ -344,7 +344,10 @@ type Pod struct {
 	Ipv6Only bool `protobuf:"varint,7,opt,name=ipv6_only,json=ipv6Only,proto3" json:"ipv6_only,omitempty"`
 	// own_name is the pod's own mesh name with the pod's addresses, if it has such a name. For queries
 	// of this pod it takes precedence over the entry in names, so that the pod can bind to its name.
-	OwnName       *Name `protobuf:"bytes,8,opt,name=own_name,json=ownName,proto3" json:"own_name,omitempty"`
+	OwnName *Name `protobuf:"bytes,8,opt,name=own_name,json=ownName,proto3" json:"own_name,omitempty"`
+	// namespace is the pod's Kubernetes namespace, whose pods share their part of the forwarded queries. Pods without
+	// a namespace share one part. At most 253 bytes.
+	Namespace     string `protobuf:"bytes,9,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -435,6 +438,13 @@ func (x *Pod) GetOwnName() *Name {
 	return nil
 }
 
+func (x *Pod) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
 // SyncResponse reports the current state. The pods of one acknowledgment may be split across several
 // responses, of which all but the last carry the previous revision. The server also sends unsolicited
 // responses when a pod's state changes.
@@ -505,7 +515,9 @@ type PodStatus struct {
 	// captured is true while the capture of port 53 is kept alive in the pod.
 	Captured bool `protobuf:"varint,4,opt,name=captured,proto3" json:"captured,omitempty"`
 	// capture_error is why captured is false though the pod is served. At most 512 bytes.
-	CaptureError  string `protobuf:"bytes,5,opt,name=capture_error,json=captureError,proto3" json:"capture_error,omitempty"`
+	CaptureError string `protobuf:"bytes,5,opt,name=capture_error,json=captureError,proto3" json:"capture_error,omitempty"`
+	// overloaded is true for a minute after a query got SERVFAIL because too many were waiting for upstream resolvers.
+	Overloaded    bool `protobuf:"varint,6,opt,name=overloaded,proto3" json:"overloaded,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -573,6 +585,13 @@ func (x *PodStatus) GetCaptureError() string {
 		return x.CaptureError
 	}
 	return ""
+}
+
+func (x *PodStatus) GetOverloaded() bool {
+	if x != nil {
+		return x.Overloaded
+	}
+	return false
 }
 
 // Table is everything the mesh-DNS process knows; it keeps the last one on disk.
@@ -662,7 +681,7 @@ const file_dns_v1_dns_proto_rawDesc = "" +
 	"\x04Name\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04vip4\x18\x02 \x01(\tR\x04vip4\x12\x12\n" +
-	"\x04vip6\x18\x03 \x01(\tR\x04vip6\"\x91\x02\n" +
+	"\x04vip6\x18\x03 \x01(\tR\x04vip6\"\xaf\x02\n" +
 	"\x03Pod\x12;\n" +
 	"\n" +
 	"attachment\x18\x01 \x01(\v2\x1b.portolan.cni.v1.AttachmentR\n" +
@@ -673,10 +692,11 @@ const file_dns_v1_dns_proto_rawDesc = "" +
 	"\bdisabled\x18\x05 \x01(\bR\bdisabled\x12\x1a\n" +
 	"\bsearches\x18\x06 \x03(\tR\bsearches\x12\x1b\n" +
 	"\tipv6_only\x18\a \x01(\bR\bipv6Only\x120\n" +
-	"\bown_name\x18\b \x01(\v2\x15.portolan.dns.v1.NameR\aownName\"Z\n" +
+	"\bown_name\x18\b \x01(\v2\x15.portolan.dns.v1.NameR\aownName\x12\x1c\n" +
+	"\tnamespace\x18\t \x01(\tR\tnamespace\"Z\n" +
 	"\fSyncResponse\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12.\n" +
-	"\x04pods\x18\x02 \x03(\v2\x1a.portolan.dns.v1.PodStatusR\x04pods\"\xd0\x01\n" +
+	"\x04pods\x18\x02 \x03(\v2\x1a.portolan.dns.v1.PodStatusR\x04pods\"\xf0\x01\n" +
 	"\tPodStatus\x12;\n" +
 	"\n" +
 	"attachment\x18\x01 \x01(\v2\x1b.portolan.cni.v1.AttachmentR\n" +
@@ -684,7 +704,10 @@ const file_dns_v1_dns_proto_rawDesc = "" +
 	"\x05state\x18\x02 \x01(\x0e2\x19.portolan.dns.v1.PodStateR\x05state\x12\x14\n" +
 	"\x05error\x18\x03 \x01(\tR\x05error\x12\x1a\n" +
 	"\bcaptured\x18\x04 \x01(\bR\bcaptured\x12#\n" +
-	"\rcapture_error\x18\x05 \x01(\tR\fcaptureError\"\x95\x01\n" +
+	"\rcapture_error\x18\x05 \x01(\tR\fcaptureError\x12\x1e\n" +
+	"\n" +
+	"overloaded\x18\x06 \x01(\bR\n" +
+	"overloaded\"\x95\x01\n" +
 	"\x05Table\x125\n" +
 	"\bsettings\x18\x01 \x01(\v2\x19.portolan.dns.v1.SettingsR\bsettings\x12+\n" +
 	"\x05names\x18\x02 \x03(\v2\x15.portolan.dns.v1.NameR\x05names\x12(\n" +

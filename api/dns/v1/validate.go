@@ -91,6 +91,9 @@ func (x *Pod) validateAt(field string) error {
 	if err := checkUpstreams(field+".upstreams", x.GetUpstreams()); err != nil {
 		return err
 	}
+	if err := limit.Bytes(field+".namespace", x.GetNamespace(), MaxName); err != nil {
+		return err
+	}
 	if own := x.GetOwnName(); own != nil {
 		if err := own.validateAt(field + ".own_name"); err != nil {
 			return err

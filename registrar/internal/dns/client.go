@@ -63,6 +63,8 @@ type PodStatus struct {
 	Captured bool
 	// CaptureErr explains why Captured is false.
 	CaptureErr string
+	// Overloaded is true if a query was recently refused because too many were waiting for upstream resolvers.
+	Overloaded bool
 }
 
 // ClientStatus is the state of the connection.

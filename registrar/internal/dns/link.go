@@ -206,7 +206,7 @@ func (c *Client) recordResponse(resp *dnsv1.SyncResponse) (Ack, bool) {
 func podStatusFrom(m *dnsv1.PodStatus) PodStatus {
 	st := PodStatus{
 		Key:      model.KeyOf(m.GetAttachment()),
-		Captured: m.GetCaptured(), CaptureErr: m.GetCaptureError(), Err: m.GetError(),
+		Captured: m.GetCaptured(), CaptureErr: m.GetCaptureError(), Err: m.GetError(), Overloaded: m.GetOverloaded(),
 	}
 	switch m.GetState() {
 	case dnsv1.PodState_POD_STATE_SERVING, dnsv1.PodState_POD_STATE_DISABLED:

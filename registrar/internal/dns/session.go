@@ -100,6 +100,7 @@ func statusMessage(k model.AttachmentKey, st pods.Status) *dnsv1.PodStatus {
 	m := &dnsv1.PodStatus{
 		Attachment: table.KeyMessage(k), State: dnsv1.PodState_POD_STATE_FAILED,
 		Error: limit.Cut(st.Err, dnsv1.MaxError), Captured: st.Captured, CaptureError: limit.Cut(st.CaptureErr, dnsv1.MaxError),
+		Overloaded: st.Overloaded,
 	}
 	switch st.State {
 	case pods.Serving:

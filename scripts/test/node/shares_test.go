@@ -29,6 +29,7 @@ type exhaustion struct {
 
 func listExhaustions() []exhaustion {
 	return []exhaustion{ // in alphabetical order
+		{"dns-queries", exhaustDNSQueries},
 		{"export-queue", exhaustExportQueue},
 		{"unreachable-addresses", exhaustUnreachableAddresses},
 	}

@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"net/netip"
 	"slices"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/authority"
 	"github.com/portolan-mesh/portolan/registrar/internal/dns"
+	"github.com/portolan-mesh/portolan/registrar/internal/dns/forward"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -42,6 +44,27 @@ func (n meshNames) Missing() string {
 
 // Status implements collect.DNS.
 func (n meshNames) Status() dns.ClientStatus { return n.client.Status() }
+
+const dnsQueries model.SharedResource = "dns-queries"
+
+// listExcesses returns an excess for each pod whose queries mesh DNS has recently refused.
+func (n meshNames) listExcesses(listPods func() []model.Pod) (out []model.Excess) {
+	overloaded := slices.DeleteFunc(n.client.Status().States, func(s dns.PodStatus) bool { return !s.Overloaded })
+	if len(overloaded) == 0 {
+		return nil
+	}
+	for _, pod := range listPods() {
+		if slices.ContainsFunc(overloaded, func(s dns.PodStatus) bool { return s.Key == pod.Key }) {
+			out = append(out, model.Excess{
+				Namespace: pod.Namespace, Resource: dnsQueries, Effect: model.ShareRefused,
+				Message: fmt.Sprintf("pod %s got SERVFAIL, because %d of its queries or its namespace's part of the node's %d were waiting for a "+
+					"nameserver: check that the pod can reach its nameservers, or cache its lookups",
+					pod.Name, forward.DefaultLimits().Most, forward.DefaultLimits().Shared),
+			})
+		}
+	}
+	return out
+}
 
 // pingTimeout is how long a check waits for mesh DNS.
 const pingTimeout = 2 * time.Second
@@ -116,6 +139,7 @@ func (n meshNames) convertPod(pod model.Pod) dns.Pod {
 	return dns.Pod{
 		Key: pod.Key, Netns: pod.Netns, IPv6: pod.IPv6(), IPv6Only: !pod.IPv4(), Disabled: !pod.MeshDNS(),
 		Upstreams: dns.Upstreams(pod, servers, n.services), Searches: dns.Searches(searches), OwnName: n.OwnName(pod),
+		Namespace: pod.Namespace,
 	}
 }
 

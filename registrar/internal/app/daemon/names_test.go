@@ -79,7 +79,7 @@ func TestPodNames(t *testing.T) {
 		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			tc.pod.Namespace, tc.pod.Addresses = "shop", parseAddrs("10.1.0.2")
+			tc.pod.Namespace, tc.pod.Addresses, tc.want.Namespace = "shop", parseAddrs("10.1.0.2"), "shop"
 			if diff := cmp.Diff(tc.want, tc.names.convertPod(tc.pod), cmp.Comparer(func(a, b netip.AddrPort) bool { return a == b }), cmpopts.EquateComparable(netip.Addr{})); diff != "" {
 				t.Errorf("mesh DNS gets (-want +got):\n%s", diff)
 			}

@@ -276,6 +276,7 @@ func (d *daemon) initPods() error {
 	if err != nil {
 		return err
 	}
+	d.shares = append(d.shares, func() []model.Excess { return d.names.listExcesses(d.pods.Pods) })
 	d.publisher.Ports().SyncPods(d.pods.SyncTCPPorts)
 	d.handover = handover.New(handover.Config{
 		Envoys: d.cache, Pods: d.pods.Registered, Link: flags.DefaultEnvoyAdmin, Log: d.componentLogger("handover"),

@@ -1,6 +1,11 @@
 package forward
 
-import "sync"
+import (
+	"sync"
+	"time"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/fairshare"
+)
 
 const (
 	// defaultReserved is the number of concurrent upstream lookups guaranteed to each pod.
@@ -17,7 +22,8 @@ type Limits struct {
 	Own int
 	// Most is the maximum for one pod.
 	Most int
-	// Shared limits what all pods together use beyond Own.
+	// Shared limits what all pods together use beyond Own. A namespace that has less than an equal part of it may exceed
+	// the limit. The other namespaces then get nothing until enough lookups have finished, which takes seconds at most.
 	Shared int
 }
 
@@ -30,8 +36,8 @@ func DefaultLimits() Limits {
 type Limiter struct {
 	limits Limits
 	mu     sync.Mutex
-	// shared counts the lookups that exceed their pod's reservation.
-	shared int
+	// shared counts the lookups that exceed their pod's reservation, by namespace.
+	shared fairshare.Usage
 	// inFlight counts all lookups.
 	inFlight int
 }
@@ -49,24 +55,30 @@ func (l *Limiter) InFlight() int {
 // Share counts the lookups of one pod. Limiter.Share creates it.
 type Share struct {
 	limiter *Limiter
-	// used is guarded by limiter.mu.
-	used int
+	// limiter.mu guards the other fields. namespace does not change while limiter.shared counts lookups of the pod.
+	used      int
+	namespace string
+	refusedAt time.Time
 }
 
 // Share returns a new Share with no lookups in flight.
 func (l *Limiter) Share() *Share { return &Share{limiter: l} }
 
-// TryAcquire reports whether one more lookup may run. If it returns true, the caller must call Release after
-// the lookup.
-func (s *Share) TryAcquire() bool {
+// TryAcquire reports whether the pod, which is in this namespace, may run one more lookup. If it returns true, the
+// caller must call Release after the lookup.
+func (s *Share) TryAcquire(namespace string) bool {
 	l := s.limiter
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if s.used <= l.limits.Own {
+		s.namespace = namespace
+	}
 	if s.used >= l.limits.Own {
-		if s.used >= l.limits.Most || l.shared >= l.limits.Shared {
+		if s.used >= l.limits.Most || l.shared.Total() >= l.limits.Shared && !l.shared.IsBelowEqualPart(s.namespace, l.limits.Shared) {
+			s.refusedAt = time.Now()
 			return false
 		}
-		l.shared++
+		l.shared.Add(s.namespace, 1)
 	}
 	s.used++
 	l.inFlight++
@@ -81,8 +93,15 @@ func (s *Share) Release() {
 	s.used--
 	l.inFlight--
 	if s.used >= l.limits.Own {
-		l.shared--
+		l.shared.Add(s.namespace, -1)
 	}
+}
+
+// WasRefused reports whether TryAcquire has failed in the last fairshare.ReportPeriod.
+func (s *Share) WasRefused() bool {
+	s.limiter.mu.Lock()
+	defer s.limiter.mu.Unlock()
+	return time.Since(s.refusedAt) < fairshare.ReportPeriod
 }
 
 // InUse returns the number of this pod's lookups in flight.

@@ -3,8 +3,11 @@ package forward_test
 import (
 	"math/rand/v2"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/dns/forward"
+	"github.com/portolan-mesh/portolan/registrar/internal/fairshare"
 )
 
 // Flooding pods together use no more than the shared capacity, and every other pod keeps its reservation.
@@ -15,7 +18,7 @@ func TestLimiterFloodStarvesNobody(t *testing.T) {
 	for range 10 {
 		s := l.Share()
 		taken := 0
-		for s.TryAcquire() {
+		for s.TryAcquire("ops") {
 			if taken++; taken > 100 {
 				t.Fatal("no limit")
 			}
@@ -30,11 +33,11 @@ func TestLimiterFloodStarvesNobody(t *testing.T) {
 	}
 	quiet := l.Share()
 	for i := range 4 {
-		if !quiet.TryAcquire() {
+		if !quiet.TryAcquire("ops") {
 			t.Fatalf("a quiet pod was refused its lookup %d", i)
 		}
 	}
-	if quiet.TryAcquire() {
+	if quiet.TryAcquire("ops") {
 		t.Error("the shared part exceeds its limit")
 	}
 }
@@ -62,7 +65,7 @@ func TestLimiterAgainstModel(t *testing.T) {
 				all += u
 			}
 			want := used[i] < limits.Own || used[i] < limits.Most && shared < limits.Shared
-			if got := shares[i].TryAcquire(); got != want {
+			if got := shares[i].TryAcquire("ops"); got != want {
 				t.Fatalf("pod %d of %v: %t, want %t", i, used, got, want)
 			}
 			if want {
@@ -74,4 +77,34 @@ func TestLimiterAgainstModel(t *testing.T) {
 			}
 		}
 	}
+}
+
+// After two namespaces have taken the shared capacity, a third still gets its equal part, at their expense.
+func TestLimiterIsShared(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l := forward.NewLimiter(forward.Limits{Own: 4, Most: 34, Shared: 60})
+		ops, batch, shop := l.Share(), l.Share(), l.Share()
+		acquire := func(s *forward.Share, namespace string, tries, want int) {
+			t.Helper()
+			for range tries {
+				s.TryAcquire(namespace)
+			}
+			if s.InUse() != want {
+				t.Errorf("%s has %d lookups, want %d", namespace, s.InUse(), want)
+			}
+		}
+		acquire(ops, "ops", 100, 34)
+		acquire(batch, "batch", 100, 34)
+		acquire(shop, "shop", 24, 24)
+		if !ops.WasRefused() || shop.WasRefused() {
+			t.Errorf("ops was refused: %t, shop: %t", ops.WasRefused(), shop.WasRefused())
+		}
+		acquire(shop, "shop", 1, 24)
+		ops.Release()
+		acquire(ops, "ops", 1, 33)
+		if time.Sleep(fairshare.ReportPeriod); ops.WasRefused() {
+			t.Error("an old refusal is still reported")
+		}
+	})
 }

@@ -78,6 +78,8 @@ type Status struct {
 	Captured bool
 	// CaptureErr explains why Captured is false although the state is Serving.
 	CaptureErr string
+	// Overloaded is the result of forward.Share.WasRefused.
+	Overloaded bool
 }
 
 // pod is served by one goroutine, run. cancel stops the goroutine, and done is closed when it exits.
@@ -266,7 +268,7 @@ func (p *pod) keepAlive(ctx context.Context, w watch) error {
 			}
 			continue
 		}
-		p.setStatus(Status{State: Serving, Captured: true})
+		p.setStatus(Status{State: Serving, Captured: true, Overloaded: w.service.share.WasRefused()})
 		next = aliveInterval
 		if first {
 			// Spread out the refreshes of pods that were opened together.

@@ -154,7 +154,7 @@ func (s *service) handleQuery(ctx context.Context, q query, reply func([]byte)) 
 	case d.Outcome != responder.Forwarded:
 		sendReply(reply, d.Reply)
 		done()
-	case !s.share.TryAcquire():
+	case !s.share.TryAcquire(pod.Namespace):
 		// Omit the extended error, which would cost more than the refusal itself.
 		s.metrics.overload.Inc()
 		sendReply(reply, d.ServerFailure(0, ""))

@@ -54,6 +54,8 @@ type Pod struct {
 	Disabled bool
 	// OwnName is the zero value if the pod has no mesh name.
 	OwnName OwnName
+	// Namespace is the Kubernetes namespace. It is empty if the registrar is from v0.4.0 or earlier.
+	Namespace string
 }
 
 // OwnName is the mesh name of one pod, as that pod itself resolves it.
@@ -83,7 +85,7 @@ func (o OwnName) message() *dnsv1.Name {
 // Equal compares every field.
 func (p Pod) Equal(o Pod) bool {
 	return p.Key == o.Key && p.Netns == o.Netns && p.IPv6 == o.IPv6 && p.IPv6Only == o.IPv6Only && p.Disabled == o.Disabled &&
-		p.OwnName == o.OwnName && slices.Equal(p.Upstreams, o.Upstreams) && slices.Equal(p.Searches, o.Searches)
+		p.Namespace == o.Namespace && p.OwnName == o.OwnName && slices.Equal(p.Upstreams, o.Upstreams) && slices.Equal(p.Searches, o.Searches)
 }
 
 // Message returns the wire form.
@@ -91,6 +93,7 @@ func (p Pod) Message() *dnsv1.Pod {
 	return &dnsv1.Pod{
 		Attachment: KeyMessage(p.Key), Netns: p.Netns, Ipv6: p.IPv6, Ipv6Only: p.IPv6Only,
 		Upstreams: upstreamTexts(p.Upstreams), Searches: p.Searches, Disabled: p.Disabled, OwnName: p.OwnName.message(),
+		Namespace: p.Namespace,
 	}
 }
 
@@ -137,7 +140,7 @@ func podFrom(m *dnsv1.Pod) (Pod, error) {
 	addresses, err := vipFrom(m.GetOwnName())
 	return Pod{
 		Key: model.KeyOf(m.GetAttachment()), Netns: m.GetNetns(), IPv6: m.GetIpv6(), IPv6Only: m.GetIpv6Only(),
-		Upstreams: upstreams, Searches: m.GetSearches(), Disabled: m.GetDisabled(),
+		Upstreams: upstreams, Searches: m.GetSearches(), Disabled: m.GetDisabled(), Namespace: m.GetNamespace(),
 		OwnName: OwnName{Name: m.GetOwnName().GetName(), Addresses: addresses},
 	}, err
 }
