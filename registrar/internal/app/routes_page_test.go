@@ -39,7 +39,7 @@ func TestRoutesPageLimits(t *testing.T) {
 
 func listRouteLimits(t *testing.T) [][2]string {
 	t.Helper()
-	clusters, listener := resource.Mirror()
+	_, listener := resource.Mirror()
 	managers, _ := listProxyFilters(t, listener)
 	buffer := unpackAny(t, managers[0].GetHttpFilters()[0].GetTypedConfig()).(*bufferv3.Buffer)
 	forward := managers[0].GetRouteConfig().GetVirtualHosts()[0].GetRoutes()[0].GetRoute()
@@ -60,7 +60,6 @@ func listRouteLimits(t *testing.T) [][2]string {
 		{"Size of a regular expression, in literal characters", fmt.Sprint(findLongestRegex())},
 		{"Request body that can be retried", retriedBody},
 		{"Request body that can be mirrored", formatSize(buffer.GetMaxRequestBytes().GetValue())},
-		{"Mirrored requests in progress on a node", fmt.Sprint(clusters[0].GetCircuitBreakers().GetThresholds()[0].GetMaxRequests().GetValue())},
 		{"Time for a mirror to respond", formatProtoDuration(forward.GetTimeout())},
 		{"Time until the mesh notices new CRDs", formatDuration(gatewayapi.DefaultPollInterval)},
 	}

@@ -31,6 +31,7 @@ func listExhaustions() []exhaustion {
 	return []exhaustion{ // in alphabetical order
 		{"dns-queries", exhaustDNSQueries},
 		{"export-queue", exhaustExportQueue},
+		{"mirrors", exhaustMirrors},
 		{"unreachable-addresses", exhaustUnreachableAddresses},
 	}
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/mirrorloss"
 	kubeclient "github.com/portolan-mesh/portolan/registrar/internal/kube/client"
 	"github.com/portolan-mesh/portolan/registrar/internal/kube/gatewayapi"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher"
@@ -16,6 +17,8 @@ import (
 type meshRoutes struct {
 	*publisher.Routes
 	source *routesource.Source // nil without a cluster
+	// mirrors is also nil without Envoy's admin interface.
+	mirrors *mirrorloss.Monitor
 }
 
 // openRoutes loads the stored routes. The publisher must have been created.
@@ -24,6 +27,7 @@ func openRoutes(d *daemon) error {
 	if d.cluster == nil {
 		return nil
 	}
+	monitorMirrors(d)
 	config, err := kubeclient.LoadConfig(d.cfg.Cluster.Kubeconfig)
 	if err != nil {
 		return err

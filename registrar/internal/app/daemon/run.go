@@ -342,6 +342,9 @@ func (d *daemon) run(ctx context.Context) error {
 		})
 		g.Go(func() error { return d.watchLocality(ctx) })
 	}
+	if d.routes.mirrors != nil {
+		g.Go(func() error { d.routes.mirrors.Run(ctx); return nil })
+	}
 	if d.federation != nil {
 		g.Go(func() error { d.runFederation(ctx); return nil })
 	}

@@ -120,7 +120,7 @@ func New(cfg Config) (*Publisher, error) {
 		kickSave:  kick.New(),
 		kickNames: kick.New(),
 		dns:       newNameTable(),
-		mirrors:   &mirrors{cache: cfg.Cache, log: cfg.Log},
+		mirrors:   &mirrors{cache: cfg.Cache, log: cfg.Log, routes: map[model.RouteKey]struct{}{}},
 		ports:     newPorts(cfg.PortMap, cfg.Log, cfg.Now),
 	}
 	p.mu.Lock()

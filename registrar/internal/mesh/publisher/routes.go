@@ -3,17 +3,11 @@ package publisher
 import (
 	"context"
 	"fmt"
-	"log/slog"
-	"slices"
 	"sync"
 	"time"
 
-	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
-
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/projection"
-	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/batch"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/kube"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/routetable"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/routes"
@@ -22,6 +16,9 @@ import (
 
 // Routes applies Gateway API routes to a Publisher's Kubernetes Services and mesh hostnames. It is safe for concurrent use.
 type Routes struct {
+	// Mirroring needs no lock.
+	Mirroring *MirrorNamespaces
+
 	kube  *kube.Publisher
 	cache *cache.Cache
 	now   func() time.Time
@@ -42,7 +39,7 @@ type Routes struct {
 // NewRoutes returns the Routes of a Publisher. Call it once.
 func NewRoutes(p *Publisher) *Routes {
 	return &Routes{
-		kube: p.kube, cache: p.cache, now: p.cfg.Now, applied: make(chan struct{}),
+		Mirroring: &p.mirrors.namespaces, kube: p.kube, cache: p.cache, now: p.cfg.Now, applied: make(chan struct{}),
 		lock: &p.mu, set: routes.NewSet(), engine: p.engine, table: p.routes, mirrors: p.mirrors, flush: p.flushChanges,
 	}
 }
@@ -53,8 +50,7 @@ func (r *Routes) Apply(b routes.Batch) {
 	defer r.kube.ApplyRoutes(b) // after the mirrors, and without the lock
 	r.lock.Lock()
 	defer r.lock.Unlock()
-	r.mirrors.wanted = r.mirrors.wanted || slices.ContainsFunc(b.Routes, hasMirror)
-	r.mirrors.publish()
+	r.mirrors.apply(b)
 	r.set.Apply(b)
 	for _, parent := range r.set.TakeChanged() {
 		if parent.Kind == model.MeshTarget {
@@ -114,39 +110,4 @@ func (r *Routes) AreMirrorsOff() bool {
 	r.lock.Lock()
 	defer r.lock.Unlock()
 	return r.mirrors.wanted && !r.mirrors.published
-}
-
-func hasMirror(r model.Route) bool {
-	return slices.ContainsFunc(r.Rules, func(rule model.RouteRule) bool { return len(rule.Mirrors) > 0 })
-}
-
-// mirrors keeps the resources that all mirrors share in the cache. Guarded by Publisher.mu.
-type mirrors struct {
-	cache *cache.Cache
-	log   *slog.Logger
-	// wanted is set from the first route with a mirror.
-	wanted, published bool
-}
-
-// publish adds the resources, unless an Envoy with an older bootstrap would reject them.
-func (m *mirrors) publish() {
-	isOld := func(node *corev3.Node) bool { return !resource.SupportsRelays(node) }
-	wanted := m.wanted && !slices.ContainsFunc(m.cache.AcceptingNodes(), isOld)
-	if wanted == m.published {
-		return
-	}
-	b := batch.New(m.log)
-	clusters, listener := resource.Mirror()
-	if m.published = wanted; wanted {
-		for _, c := range clusters {
-			b.Put(cache.WildcardCluster, c.GetName(), c)
-		}
-		b.Put(cache.Listener, resource.MirrorName, listener)
-	} else {
-		for _, c := range clusters {
-			b.Delete(cache.Key{Kind: cache.WildcardCluster, Name: c.GetName()})
-		}
-		b.Delete(cache.Key{Kind: cache.Listener, Name: resource.MirrorName})
-	}
-	b.ApplyTo(m.cache)
 }

@@ -172,6 +172,7 @@ func TestMirrorsWaitForNewEnvoy(t *testing.T) {
 	must(t, old.Close())
 	must(t, oldClusters.Close())
 	waitFor(t, current, resourcev3.ListenerType, "the mirrors' listener", hasResource(resource.MirrorName))
+	waitFor(t, current, resourcev3.ClusterType, "the namespace's cluster", hasResource(resource.MirrorClusterName("shop")))
 }
 
 // Routes that arrive while the cache is held are in Envoy's first table, however slow the earlier rebuilds were.

@@ -6,7 +6,7 @@
 //	the node's route table  Routes
 //	a Kubernetes Service    KubeCluster, KubeEndpoints
 //	its callers and pods    ServiceListeners, SharedServiceClusters, ServiceRoutes
-//	a port with routes      NewRoutedService, NewRoutedHost, NewRoutedDestination, Mirror
+//	a port with routes      NewRoutedService, NewRoutedHost, NewRoutedDestination, Mirror, MirrorCluster
 //	an exported port        ExportCluster, Endpoints
 //	the node's ingress      Ingress
 //	an identity             SVID, Bundle

@@ -33,11 +33,11 @@ func (b actionBuilder) buildRoutes(routed model.RoutedRule, prefix string) []*ro
 	case len(usable) == 0:
 		return []*routev3.Route{buildDirectResponse(status, noBackend)}
 	case len(usable) == len(rule.Backends):
-		return []*routev3.Route{b.buildForward(rule, usable, prefix)}
+		return []*routev3.Route{b.buildForward(routed, usable, prefix)}
 	}
 	missing, total, kept := buildDirectResponse(status, noBackend), sumWeights(rule.Backends), sumWeights(usable)
 	missing.Match.RuntimeFraction = buildFraction(uint32((total - kept) * model.AllRequests / total))
-	return []*routev3.Route{missing, b.buildForward(rule, scaleWeights(usable), prefix)}
+	return []*routev3.Route{missing, b.buildForward(routed, scaleWeights(usable), prefix)}
 }
 
 func sumWeights(backends []model.RouteBackend) (sum uint64) {
@@ -62,15 +62,16 @@ func buildFraction(perMillion uint32) *corev3.RuntimeFractionalPercent {
 	return &corev3.RuntimeFractionalPercent{DefaultValue: &typev3.FractionalPercent{Numerator: perMillion, Denominator: typev3.FractionalPercent_MILLION}}
 }
 
-func (b actionBuilder) buildForward(rule *model.RouteRule, backends []model.RouteBackend, prefix string) *routev3.Route {
-	action := &routev3.RouteAction{PrefixRewrite: prefix}
+func (b actionBuilder) buildForward(routed model.RoutedRule, backends []model.RouteBackend, prefix string) *routev3.Route {
+	rule, action := routed.Rule, &routev3.RouteAction{PrefixRewrite: prefix}
 	out := &routev3.Route{Action: buildForwardAction(action)}
 	if rule.Rewrite != nil && !rule.Rewrite.IsPrefix {
 		action.PathRewrite = escapeFormat(rule.Rewrite.Value)
 	}
 	setTimeouts(action, rule)
 	for _, m := range rule.Mirrors {
-		action.RequestMirrorPolicies = append(action.GetRequestMirrorPolicies(), buildMirrorPolicy(b.nameBackend(m.BackendRef, nil), m.PerMillion))
+		policy := buildMirrorPolicy(routed.Route.Namespace, b.nameBackend(m.BackendRef, nil), m.PerMillion)
+		action.RequestMirrorPolicies = append(action.GetRequestMirrorPolicies(), policy)
 	}
 	if len(backends) > 1 {
 		action.ClusterSpecifier = &routev3.RouteAction_WeightedClusters{WeightedClusters: b.buildWeights(backends)}

@@ -26,7 +26,7 @@ import (
 // listener passes a copy of an HTTP/2 request to itself once more, over HTTP/2. Otherwise no gRPC server would accept it.
 
 const (
-	// MirrorName names that listener and the cluster that leads to it.
+	// MirrorName names that listener.
 	MirrorName = "mirror|http"
 	// mirrorH2Name names the cluster that leads to the listener over HTTP/2.
 	mirrorH2Name = "mirror|h2"
@@ -42,15 +42,15 @@ const (
 	forwardedKey    = "portolan.forwarded_for"
 
 	// The listener reads a whole copy before it forwards it, because Envoy would otherwise slow the original request down
-	// to the mirror's pace. These limits bound the memory that mirrors which hang can hold. Further copies are dropped.
+	// to the mirror's pace. These limits and MirrorShare bound the memory that mirrors which hang can hold.
 	maxMirroredBody = 256 << 10
-	maxOpenCopies   = 1024
 	mirrorTimeout   = 10 * time.Second
 )
 
-// buildMirrorPolicy returns the policy that copies a share of a route's requests to a backend's cluster.
-func buildMirrorPolicy(cluster string, perMillion uint32) *routev3.RouteAction_RequestMirrorPolicy {
-	out := &routev3.RouteAction_RequestMirrorPolicy{Cluster: MirrorName, DisableShadowHostSuffixAppend: true}
+// buildMirrorPolicy returns the policy that copies a share of a route's requests to a backend's cluster. The copies use
+// the MirrorShare of the route's namespace.
+func buildMirrorPolicy(namespace, cluster string, perMillion uint32) *routev3.RouteAction_RequestMirrorPolicy {
+	out := &routev3.RouteAction_RequestMirrorPolicy{Cluster: MirrorClusterName(namespace), DisableShadowHostSuffixAppend: true}
 	if perMillion < model.AllRequests {
 		out.RuntimeFraction = buildFraction(perMillion)
 	}
@@ -66,10 +66,11 @@ func buildMirrorPolicy(cluster string, perMillion uint32) *routev3.RouteAction_R
 	return out
 }
 
-// Mirror builds the clusters and the listener that all mirrors share. Without them, requests are not copied. Envoy rejects the
-// listener unless SupportsRelays is true.
-func Mirror() ([]*clusterv3.Cluster, *listenerv3.Listener) {
-	return []*clusterv3.Cluster{buildMirrorCluster(MirrorName, port.HTTP), buildMirrorCluster(mirrorH2Name, port.H2)}, &listenerv3.Listener{
+// Mirror builds the cluster and the listener that all mirrors share. Without them and a MirrorCluster, requests are not copied.
+// Envoy rejects the listener unless SupportsRelays is true.
+func Mirror() (*clusterv3.Cluster, *listenerv3.Listener) {
+	// The cluster needs no limit, because a copy still counts in its MirrorCluster during the second pass.
+	return buildMirrorCluster(mirrorH2Name, port.H2), &listenerv3.Listener{
 		Name: MirrorName, StatPrefix: mirrorStats,
 		ListenerSpecifier: &listenerv3.Listener_InternalListener{InternalListener: &listenerv3.Listener_InternalListenerConfig{}},
 		FilterChains:      []*listenerv3.FilterChain{{Filters: []*listenerv3.Filter{networkFilter(hcmName, packAny(buildMirrorManager()))}}},
@@ -80,15 +81,13 @@ func buildMirrorCluster(name string, protocol port.Protocol) *clusterv3.Cluster 
 	address := &corev3.Address{Address: &corev3.Address_EnvoyInternalAddress{EnvoyInternalAddress: &corev3.EnvoyInternalAddress{
 		AddressNameSpecifier: &corev3.EnvoyInternalAddress_ServerListenerName{ServerListenerName: MirrorName},
 	}}}
-	out := &clusterv3.Cluster{
+	return &clusterv3.Cluster{
 		Name: name, ClusterDiscoveryType: &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC}, CircuitBreakers: circuitBreakers(),
 		LoadAssignment: &endpointv3.ClusterLoadAssignment{ClusterName: name, Endpoints: []*endpointv3.LocalityLbEndpoints{{
 			LbEndpoints: []*endpointv3.LbEndpoint{{HostIdentifier: &endpointv3.LbEndpoint_Endpoint{Endpoint: &endpointv3.Endpoint{Address: address}}}},
 		}}},
 		TypedExtensionProtocolOptions: clientOptions{protocol: protocol, idleTimeout: clientIdleTimeout}.packOptions(),
 	}
-	out.CircuitBreakers.Thresholds[0].MaxRequests = wrapUint32(maxOpenCopies)
-	return out
 }
 
 func buildMirrorRoutes() *routev3.RouteConfiguration {

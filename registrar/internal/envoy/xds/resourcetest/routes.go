@@ -35,6 +35,6 @@ func buildRoutedServices() []proto.Message {
 	host := resource.NewRoutedService(netip.MustParseAddr("10.96.0.10"), resource.RoutedPort{
 		Number: 80, TrustDomain: TrustDomain, Routes: model.PortRoutes{{Namespace: "web", Rules: []model.RoutedRule{forward, redirect}}},
 	})
-	clusters, listener := resource.Mirror()
-	return []proto.Message{resource.ServiceRoutes(host), clusters[0], clusters[1], listener}
+	cluster, listener := resource.Mirror()
+	return []proto.Message{resource.ServiceRoutes(host), resource.MirrorCluster(key.Namespace, resource.MirrorShare(1)), cluster, listener}
 }

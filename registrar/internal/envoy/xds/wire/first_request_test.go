@@ -218,8 +218,8 @@ func TestWireFirstCopyWithTrailer(t *testing.T) {
 	t.Parallel()
 	for _, h2c := range []bool{false, true} {
 		m := newRoutedMesh(t)
-		clusters, listener := resource.Mirror()
-		m.xds.Set(clusters[0], clusters[1], listener)
+		cluster, listener := resource.Mirror()
+		m.xds.Set(resource.MirrorCluster("default", resource.MirrorShare(1)), cluster, listener)
 		m.xds.Sync()
 		m.setRules(8080, model.HTTPRoute, "{filters: [{type: RequestMirror, requestMirror: {backendRef: {MESH, name: v2, port: 8080}}}], "+toV1+"}")
 		got := m.sendRequest(m.caller.Client(t, outboundHTTP, h2c), routedName, withTarget("/mirrored"), withUpload(strings.NewReader("body")), withTrailer)

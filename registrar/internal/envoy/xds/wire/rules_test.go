@@ -262,8 +262,8 @@ func TestWireRuleMethods(t *testing.T) {
 func TestWireRuleMirrorGetsChanges(t *testing.T) {
 	t.Parallel()
 	m := newRoutedMesh(t)
-	clusters, listener := resource.Mirror()
-	m.xds.Set(clusters[0], clusters[1], listener)
+	cluster, listener := resource.Mirror()
+	m.xds.Set(resource.MirrorCluster("default", resource.MirrorShare(1)), cluster, listener)
 	m.xds.Sync()
 	m.setRules(8080, model.HTTPRoute, `{filters: [{type: RequestMirror, requestMirror: {backendRef: {MESH, name: v2, port: 8080}}}],
 		backendRefs: [{MESH, name: v1, port: 8080, filters: [{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: x-backend, value: v1}]}}]}]}`)

@@ -56,7 +56,7 @@ RouteConfiguration/routes|services:
           - {name: x-portolan-not-delivered, string_match: {exact: "1"}}
           - {name: x-portolan-not-delivered, string_match: {contains: '{remote_refused_stream_reset'}}
         request_mirror_policies:
-        - cluster: mirror|http
+        - cluster: mirror|http|shop
           runtime_fraction: {default_value: {numerator: 1000, denominator: MILLION}}
           disable_shadow_host_suffix_append: true
           request_headers_mutations:
@@ -155,18 +155,18 @@ RouteConfiguration/routes|services:
     - {match: {prefix: /}, route: {cluster_header: x-portolan-destination, timeout: 0s}}
   vhost_header: x-portolan-destination
 ---
-Cluster/mirror|http:
-  name: mirror|http
+Cluster/mirror|http|shop:
+  name: mirror|http|shop
   type: STATIC
   load_assignment:
-    cluster_name: mirror|http
+    cluster_name: mirror|http|shop
     endpoints:
     - lb_endpoints: [{endpoint: {address: {envoy_internal_address: {server_listener_name: mirror|http}}}}]
   circuit_breakers:
     thresholds:
     - max_connections: 4294967295
       max_pending_requests: 4294967295
-      max_requests: 1024
+      max_requests: 256
       max_retries: 1024
   typed_extension_protocol_options:
     envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
@@ -187,7 +187,7 @@ Cluster/mirror|h2:
     thresholds:
     - max_connections: 4294967295
       max_pending_requests: 4294967295
-      max_requests: 1024
+      max_requests: 4294967295
       max_retries: 1024
   typed_extension_protocol_options:
     envoy.extensions.upstreams.http.v3.HttpProtocolOptions:

@@ -1,0 +1,18 @@
+package daemon
+
+import (
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/admin"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/mirrorloss"
+)
+
+// monitorMirrors sets d.routes.mirrors, unless Envoy's counters are not read.
+func monitorMirrors(d *daemon) {
+	if d.cfg.Cluster.EnvoyAdmin == "" {
+		return
+	}
+	d.routes.mirrors = mirrorloss.New(mirrorloss.Config{
+		ReadCounters: admin.Socket(d.cfg.Cluster.EnvoyAdmin).UsedCounters, ListNamespaces: d.routes.Mirroring.List, Log: d.componentLogger("mirrors"),
+	})
+	d.metrics.MustRegister(d.routes.mirrors)
+	d.shares = append(d.shares, d.routes.mirrors.ListExcesses)
+}

@@ -1,0 +1,102 @@
+package publisher
+
+import (
+	"log/slog"
+	"slices"
+	"sync/atomic"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/batch"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/routes"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+)
+
+// mirrors keeps the resources of mirrors in the cache: a cluster for each namespace, and the resources that all of them
+// share. Guarded by Publisher.mu.
+type mirrors struct {
+	cache *cache.Cache
+	log   *slog.Logger
+	// routes are the routes that have a mirror.
+	routes map[model.RouteKey]struct{}
+	// wanted is set from the first route with a mirror.
+	wanted, published bool
+	namespaces        MirrorNamespaces
+}
+
+// MirrorNamespaces holds the namespaces whose routes send copies from this node. It is safe for concurrent use.
+type MirrorNamespaces struct{ sorted atomic.Pointer[[]string] }
+
+// List returns them in order. Do not modify the result.
+func (n *MirrorNamespaces) List() []string {
+	if sorted := n.sorted.Load(); sorted != nil {
+		return *sorted
+	}
+	return nil
+}
+
+func hasMirror(r model.Route) bool {
+	return slices.ContainsFunc(r.Rules, func(rule model.RouteRule) bool { return len(rule.Mirrors) > 0 })
+}
+
+// apply applies changes of routes.
+func (m *mirrors) apply(b routes.Batch) {
+	for _, key := range b.DeletedRoutes {
+		delete(m.routes, key)
+	}
+	for _, r := range b.Routes {
+		if delete(m.routes, r.Key); len(r.Parents) > 0 && hasMirror(r) {
+			m.routes[r.Key], m.wanted = struct{}{}, true
+		}
+	}
+	m.publish()
+	m.publishNamespaces()
+}
+
+// publish adds the resources, unless an Envoy with an older bootstrap would reject them.
+func (m *mirrors) publish() {
+	isOld := func(node *corev3.Node) bool { return !resource.SupportsRelays(node) }
+	wanted := m.wanted && !slices.ContainsFunc(m.cache.AcceptingNodes(), isOld)
+	if wanted == m.published {
+		return
+	}
+	b := batch.New(m.log)
+	cluster, listener := resource.Mirror()
+	if m.published = wanted; wanted {
+		b.Put(cache.WildcardCluster, cluster.GetName(), cluster)
+		b.Put(cache.Listener, resource.MirrorName, listener)
+	} else {
+		b.Delete(cache.Key{Kind: cache.WildcardCluster, Name: cluster.GetName()})
+		b.Delete(cache.Key{Kind: cache.Listener, Name: resource.MirrorName})
+	}
+	b.ApplyTo(m.cache)
+	m.publishNamespaces()
+}
+
+// publishNamespaces gives each namespace with a mirror its cluster, while the shared resources are published.
+func (m *mirrors) publishNamespaces() {
+	var next []string
+	if m.published {
+		for key := range m.routes {
+			next = append(next, key.Namespace)
+		}
+		slices.Sort(next)
+	}
+	if next = slices.Compact(next); slices.Equal(next, m.namespaces.List()) {
+		return
+	}
+	b := batch.New(m.log)
+	for _, namespace := range m.namespaces.List() {
+		if _, stays := slices.BinarySearch(next, namespace); !stays {
+			b.Delete(cache.Key{Kind: cache.WildcardCluster, Name: resource.MirrorClusterName(namespace)})
+		}
+	}
+	for _, namespace := range next {
+		cluster := resource.MirrorCluster(namespace, resource.MirrorShare(len(next)))
+		b.Put(cache.WildcardCluster, cluster.GetName(), cluster)
+	}
+	b.ApplyTo(m.cache)
+	m.namespaces.sorted.Store(&next)
+}
