@@ -17,6 +17,8 @@ type address struct {
 	listings []listing
 	// reported are the address's entries in the destination map, as of the last TakeChanges.
 	reported []entry
+	// namespace is the namespace for which they count.
+	namespace string
 }
 
 // listing is an endpoint and the slice that contains it.

@@ -43,17 +43,18 @@ func (e *Engine) TakeChanges() Changes {
 			out.Ports = appendPorts(out.Ports, ip, s)
 		}
 		var entries []entry
+		e.destinations.Add(a.namespace, -len(a.reported))
 		// A Service takes precedence, so that a record cannot capture a ClusterIP.
 		if s := a.findService(); s != nil {
-			entries = e.listServiceEntries(ip, s)
+			entries, a.namespace = e.listServiceEntries(ip, s), s.Key.Namespace
 			for _, slice := range e.slicesOf[s.Key] {
 				out.Endpoints += len(slice.Endpoints)
 			}
 		} else if len(a.records) > 0 {
-			entries = listPodEntries(ip, a.records[0])
+			entries, a.namespace = listPodEntries(ip, a.records[0]), a.records[0].pod.Namespace
 		}
 		diffEntries(out.Destinations, ip, a.reported, entries)
-		e.destinations += len(entries) - len(a.reported)
+		e.destinations.Add(a.namespace, len(entries))
 		a.reported = entries
 		e.releaseAddress(ip, a)
 	}
@@ -64,14 +65,19 @@ func (e *Engine) TakeChanges() Changes {
 	return out
 }
 
+func compareEntries(a, b entry) int {
+	return cmp.Or(cmp.Compare(a.port, b.port), cmp.Compare(a.destination, b.destination))
+}
+
+// diffEntries needs sorted lists. A Service can have thousands of ports, and all other Services wait meanwhile.
 func diffEntries(changes map[netip.AddrPort]model.Destination, ip netip.Addr, before, after []entry) {
 	for _, old := range before {
-		if !slices.Contains(after, old) {
+		if _, found := slices.BinarySearchFunc(after, old, compareEntries); !found {
 			changes[netip.AddrPortFrom(ip, old.port)] = model.NotCaptured
 		}
 	}
 	for _, current := range after {
-		if !slices.Contains(before, current) {
+		if _, found := slices.BinarySearchFunc(before, current, compareEntries); !found {
 			changes[netip.AddrPortFrom(ip, current.port)] = current.destination
 		}
 	}
@@ -97,6 +103,7 @@ func (e *Engine) listServiceEntries(ip netip.Addr, s *model.KubeService) []entry
 		}
 		entries = append(entries, entry{port: p.Number, destination: destination})
 	}
+	slices.SortFunc(entries, compareEntries)
 	return entries
 }
 
@@ -122,7 +129,7 @@ func (r *record) listClosedPorts(ip netip.Addr) []uint16 {
 
 // Destinations returns the whole destination map as of the last call of TakeChanges.
 func (e *Engine) Destinations() map[netip.AddrPort]model.Destination {
-	out := make(map[netip.AddrPort]model.Destination, e.destinations)
+	out := make(map[netip.AddrPort]model.Destination, e.destinations.Total())
 	for ip, a := range e.addresses {
 		diffEntries(out, ip, nil, a.reported)
 	}
@@ -130,7 +137,7 @@ func (e *Engine) Destinations() map[netip.AddrPort]model.Destination {
 }
 
 // Count returns the numbers of Services and of entries in the destination map.
-func (e *Engine) Count() (services, destinations int) { return len(e.services), e.destinations }
+func (e *Engine) Count() (services, destinations int) { return len(e.services), e.destinations.Total() }
 
 // TakeUnsaved returns copies of the Services and slices that have changed since the last call. Applying all such
 // batches to a new Engine restores the Services, the slices, and what the Engine remembers about them.

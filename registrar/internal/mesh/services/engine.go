@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/registrar/internal/fairshare"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -61,7 +62,7 @@ type Engine struct {
 	formerPorts  []Port
 	changedSpecs map[model.ServiceKey]struct{}
 	// destinations counts the entries that TakeChanges has reported.
-	destinations int
+	destinations fairshare.Usage
 
 	unsavedServices map[model.ServiceKey]struct{}
 	unsavedSlices   map[model.SliceKey]struct{}

@@ -44,6 +44,13 @@ func (p *Publisher) LookupAddress(a netip.Addr) (services.AddressView, bool) {
 	return p.engine.LookupAddress(a)
 }
 
+// ListDestinationExcesses returns the namespaces that exceed their share of the destination map.
+func (p *Publisher) ListDestinationExcesses() []model.Excess {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.engine.ListExcesses()
+}
+
 // Problem says why Services cannot be watched or the destination map cannot be written. It is empty if both
 // work, or if nothing uses the mesh for Services.
 func (p *Publisher) Problem() string {
