@@ -33,6 +33,7 @@ func listExhaustions() []exhaustion {
 		{"dns-queries", exhaustDNSQueries},
 		{"export-queue", exhaustExportQueue},
 		{"mirrors", exhaustMirrors},
+		{"subsets", exhaustSubsets},
 		{"unreachable-addresses", exhaustUnreachableAddresses},
 	}
 }

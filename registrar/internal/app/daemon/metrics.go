@@ -14,7 +14,7 @@ func (d *daemon) registerGauges() error {
 		newGauge("portolan_registry_failed_writes", "Failed registry writes since startup.", func() float64 { return float64(d.backend.Stats().FailedWrites) }),
 		newGauge("portolan_services", "Services that are known.", func() float64 { return float64(d.publisher.Count()) }),
 		newGauge("portolan_unknown_names", "Cached hostnames that match no service.", func() float64 { return float64(d.publisher.Asked()) }),
-		newGauge("portolan_subsets", "Subsets of a port's pods that requests have selected.", func() float64 { return float64(d.publisher.Subsets()) }),
+		newGauge("portolan_subsets", "Subsets of a port's pods that requests have selected.", func() float64 { return float64(d.publisher.Subsets().Count) }),
 		newGauge("portolan_contested_addresses", "IP addresses that are claimed by pods on more than one node.", func() float64 { return float64(d.publisher.Contested()) }),
 		newGauge("portolan_unreachable_pod_ips", "Pairs of a local pod and a pod IP, or one of its ports, that does not respond to it.", func() float64 { return float64(len(d.refusals.list())) }),
 		newGauge("portolan_free_addresses", "VIPs that are available for new services.", func() float64 { return float64(d.publisher.FreeAddresses()) }),

@@ -256,7 +256,8 @@ func (d *daemon) initPods() error {
 		return err
 	}
 	d.tap = newLiveView(d)
-	d.shares = append(d.shares, d.refusals.losses.ListExcesses, d.publisher.Kube().ListDestinationExcesses)
+	d.shares = append(d.shares, d.refusals.losses.ListExcesses, d.publisher.Kube().ListDestinationExcesses,
+		func() []model.Excess { return d.publisher.Subsets().Excesses })
 	d.protected = &protectedFile{stateDir: d.cfg.StateDir, retryInterval: d.cfg.SweepInterval, log: d.componentLogger("attach")}
 	cfg := attach.Config{
 		DB: d.db, Log: d.componentLogger("attach"), Node: d.cfg.Mesh.Node, TrustDomain: d.cfg.Mesh.TrustDomain, Locality: d.locality,

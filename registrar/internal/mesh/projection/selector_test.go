@@ -107,8 +107,8 @@ func TestSubsetCap(t *testing.T) {
 	for i := range 100 {
 		kinds[e.Resolve(fmt.Sprintf("s.aether.internal?version=%d", i)).Kind]++
 	}
-	if want := map[AnswerKind]int{Real: 13, Refused: 87}; !maps.Equal(kinds, want) || !e.EmptySubsetsAtCap() || e.SubsetsAtCap() || e.AtCap() {
-		t.Errorf("answers %v, want %v; caps %v %v %v", kinds, want, e.EmptySubsetsAtCap(), e.SubsetsAtCap(), e.AtCap())
+	if want := map[AnswerKind]int{Real: 13, Refused: 87}; !maps.Equal(kinds, want) || !e.EmptySubsetsAtCap() || e.MatchedSubsets().AtCap() || e.AtCap() {
+		t.Errorf("answers %v, want %v; caps %v %v %v", kinds, want, e.EmptySubsetsAtCap(), e.MatchedSubsets().AtCap(), e.AtCap())
 	}
 	for i := range 10 {
 		if a := e.Resolve(fmt.Sprintf("unknown%d.aether.internal", i)); a.Kind != Tombstone {
@@ -135,8 +135,8 @@ func TestMatchedSubsetCap(t *testing.T) {
 	}
 	matched := func(i int) string { return fmt.Sprintf("s.aether.internal?k%d=v", i) }
 	for i, want := range []AnswerKind{Real, Real, Real, Real, Real, Refused} {
-		if got := e.Resolve(matched(i)).Kind; got != want || e.SubsetsAtCap() != (i >= 3) {
-			t.Errorf("subset %d: got %s, want %s; at the cap: %v", i, got, want, e.SubsetsAtCap())
+		if got := e.Resolve(matched(i)).Kind; got != want || e.MatchedSubsets().AtCap() != (i >= 3) {
+			t.Errorf("subset %d: got %s, want %s; at the cap: %v", i, got, want, e.MatchedSubsets().AtCap())
 		}
 	}
 	e.TakeDirty()
@@ -152,7 +152,7 @@ func TestMatchedSubsetCap(t *testing.T) {
 			t.Errorf("subset %d without its pod: %s", i, got)
 		}
 	}
-	if a := e.Resolve(refused); len(a.Cluster.Endpoints) != 1 || e.SubsetsAtCap() || e.Subsets() != 6 {
+	if a := e.Resolve(refused); len(a.Cluster.Endpoints) != 1 || e.MatchedSubsets().AtCap() || e.Subsets() != 6 {
 		t.Errorf("got %+v with %d subsets", a, e.Subsets())
 	}
 }

@@ -16,7 +16,7 @@ func maxSubsetClusters(limit int) int { return limit + (limit+3)/4 }
 // again, so the registrar must send the cluster when a pod matches.
 func (a *askedNames) rememberSubset(name string, now askedName, matched bool) bool {
 	if n, ok := a.byName[name]; ok {
-		a.counts[n.subset]--
+		a.count(name, n, -1)
 	} else {
 		a.byBase[now.base] = append(a.byBase[now.base], name)
 	}
@@ -24,10 +24,10 @@ func (a *askedNames) rememberSubset(name string, now askedName, matched bool) bo
 	if matched {
 		now.subset = matchedSubset
 	}
-	if a.counts[now.subset] >= maxSubsetClusters(a.limit) {
+	if !a.hasRoomForSubset(now) {
 		now.subset = refusedSubset
 	}
-	a.counts[now.subset]++
+	a.count(name, &now, 1)
 	a.byName[name] = &now
 	return now.subset != refusedSubset
 }
@@ -83,10 +83,6 @@ func containsTerms(terms map[string]bool, selectorText string) bool {
 	}
 	return true
 }
-
-// SubsetsAtCap reports whether the limit of subsets that match a pod is reached. The route table
-// should then stop Envoy from requesting further subsets.
-func (e *Engine) SubsetsAtCap() bool { return e.asked.atCap(matchedSubset) }
 
 // EmptySubsetsAtCap reports whether the limit of subsets that match no pod is reached. The route
 // table should then refuse such selections itself; see SelectablePorts.

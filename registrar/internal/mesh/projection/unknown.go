@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/fairshare"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -59,6 +60,10 @@ type askedNames struct {
 	byBase map[string][]string
 	// counts are the numbers of names of each kind.
 	counts [numAskedKinds]int
+	// matched counts the matchedSubset names by their owner's namespace.
+	matched fairshare.Usage
+	// closedSubsets is the result of MatchedSubsets.ListClosed, or nil if it must be computed again.
+	closedSubsets []string
 }
 
 // askedKind is a category of remembered names. Each category has a separate limit, so that an application that
@@ -135,7 +140,7 @@ func (a *askedNames) remember(name string, now askedName) bool {
 	if kind != destination && kind != formerDestination && a.counts[kind] >= a.limit {
 		return false
 	}
-	a.counts[kind]++
+	a.count(name, &now, 1)
 	a.byName[name] = &now
 	a.byBase[now.base] = append(a.byBase[now.base], name)
 	return kind != formerDestination || a.counts[kind] <= a.limit
@@ -145,9 +150,9 @@ func (a *askedNames) remember(name string, now askedName) bool {
 func (a *askedNames) update(name string, n *askedName, now askedName) {
 	now.former = now.former && (n.former || !n.unserved) // a wrong one stays wrong
 	now.subset = n.subset
-	a.counts[n.kind(name)]--
+	a.count(name, n, -1)
 	*n = now
-	a.counts[n.kind(name)]++
+	a.count(name, n, 1)
 }
 
 // forget drops a name, if it is remembered.
@@ -157,7 +162,7 @@ func (a *askedNames) forget(name string) {
 		return
 	}
 	delete(a.byName, name)
-	a.counts[n.kind(name)]--
+	a.count(name, n, -1)
 	rest := slices.DeleteFunc(a.byBase[n.base], func(s string) bool { return s == name })
 	if len(rest) == 0 {
 		delete(a.byBase, n.base)

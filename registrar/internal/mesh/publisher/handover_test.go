@@ -46,7 +46,7 @@ func TestClustersInUseAreHandedOver(t *testing.T) {
 	ads, _ := f.connectEnvoy(t, nil)
 	waitFor(t, ads, resourcev3.ClusterType, "the clusters", hasResource(port9090))
 	must(t, old.Close())
-	for f.Asked()+f.Subsets() > 0 {
+	for f.Asked()+f.Subsets().Count > 0 {
 		runtime.Gosched()
 	}
 	f.upsertPod("b", "10.1.0.3", 8080, "8080 9090=h2")

@@ -75,11 +75,17 @@ func (p *Publisher) Asked() int {
 	return p.engine.Asked()
 }
 
-// Subsets returns how many subsets of ports' pods Envoy has requested.
-func (p *Publisher) Subsets() int {
+// SubsetUsage describes the subsets of ports' pods that Envoy has requested.
+type SubsetUsage struct {
+	Count    int
+	Excesses []model.Excess
+}
+
+// Subsets returns the current usage.
+func (p *Publisher) Subsets() SubsetUsage {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.engine.Subsets()
+	return SubsetUsage{Count: p.engine.Subsets(), Excesses: p.engine.MatchedSubsets().ListExcesses()}
 }
 
 // Contested returns how many addresses are claimed by pods of several nodes.

@@ -182,7 +182,7 @@ func TestFormerSubsetsLeaveRoom(t *testing.T) {
 	for i := range 40 {
 		replace(i)
 	}
-	if n := m.Subsets(); n > 14 { // 13 without a pod, at a limit of 10
+	if n := m.Subsets().Count; n > 14 { // 13 without a pod, at a limit of 10
 		t.Errorf("%d subsets have a cluster", n)
 	}
 	replace(30)

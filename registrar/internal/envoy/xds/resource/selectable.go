@@ -18,6 +18,8 @@ var selectableScript string
 type SubsetLimits struct {
 	// AtCap stops Envoy from requesting further subsets. Existing subsets still work.
 	AtCap bool
+	// Closed is like AtCap, for only the ports with these cluster names.
+	Closed []string
 	// OnlySelectable makes the route table refuse every selection that Ports rules out.
 	OnlySelectable bool
 	Ports          []SelectablePort

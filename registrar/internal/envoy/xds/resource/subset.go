@@ -73,22 +73,29 @@ func subsetFilter() *hcmv3.HttpFilter { return httpFilter(luaName, packAny(&luav
 // buildVirtualHost returns the virtual host for requests that the script has changed. A client that sends the
 // headers itself can only reach what it can also select.
 func (s subsets) buildVirtualHost() *routev3.VirtualHost {
+	var routes []*routev3.Route
+	for _, name := range s.limits.Closed {
+		prefix := &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: name + SubsetMark}}
+		routes = append(routes, s.buildRoutes(prefix, true)...)
+	}
+	routes = append(routes, s.buildRoutes(buildRegexMatcher("("+s.names+`)\`+SubsetMark+printableRegex), s.limits.AtCap)...)
+	return &routev3.VirtualHost{Name: subsetVHost, Domains: []string{subsetHost}, Routes: append(routes, buildDirectResponse(404, unknownSubset))}
+}
+
+// buildRoutes returns the routes to the subsets whose cluster names match.
+func (s subsets) buildRoutes(names *matcherv3.StringMatcher, atCap bool) []*routev3.Route {
 	r := &routev3.Route{Match: anyPath(), Action: buildForwardAction(&routev3.RouteAction{
 		ClusterSpecifier:     &routev3.RouteAction_ClusterHeader{ClusterHeader: subsetHeader},
 		HostRewriteSpecifier: &routev3.RouteAction_HostRewrite{HostRewrite: storedByScript("authority")},
 	})}
-	r.Match.Headers = []*routev3.HeaderMatcher{{
-		Name:                 subsetHeader,
-		HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: buildRegexMatcher("(" + s.names + `)\` + SubsetMark + printableRegex)},
-	}}
-	if s.limits.AtCap {
+	r.Match.Headers = []*routev3.HeaderMatcher{{Name: subsetHeader, HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: names}}}
+	if atCap {
 		disableOnDemand(r)
 	}
-	routes := []*routev3.Route{r}
 	if s.limits.OnlySelectable {
-		routes = restrictToSelectable(r)
+		return restrictToSelectable(r)
 	}
-	return &routev3.VirtualHost{Name: subsetVHost, Domains: []string{subsetHost}, Routes: append(routes, buildDirectResponse(404, unknownSubset))}
+	return []*routev3.Route{r}
 }
 
 // storedByScript returns the format string that reads a value stored by the script.

@@ -2,6 +2,7 @@ package routetable
 
 import (
 	"fmt"
+	"slices"
 
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 
@@ -26,6 +27,8 @@ type Hostnames struct {
 	called map[model.ServiceKey]bool
 	// These are the caps in resource.RouteTable.
 	atCap, subsetsAtCap, emptySubsetsAtCap, destinationsAtCap bool
+	// closedSubsets is resource.SubsetLimits.Closed.
+	closedSubsets []string
 	// listed are the services for which a selector has matched no pod. While emptySubsetsAtCap is set, the table
 	// lists their pods. Listing all services would rebuild it for every pod of the mesh.
 	listed map[model.ServiceKey]bool
@@ -113,8 +116,14 @@ func (t *Hostnames) Update(urgent bool) {
 	if t.setCap(&t.atCap, t.engine.AtCap()) {
 		t.cfg.Log.Warn("too many unknown names were requested; new unknown names get 503", "names", t.engine.Asked())
 	}
-	if t.setCap(&t.subsetsAtCap, t.engine.SubsetsAtCap()) {
+	if t.setCap(&t.subsetsAtCap, t.engine.MatchedSubsets().IsExhausted()) {
 		t.cfg.Log.Warn("too many pod subsets were requested; new subsets get 503", "subsets", t.engine.Subsets(), "hint", subsetHint)
+	}
+	if closed := t.engine.MatchedSubsets().ListClosed(); !slices.Equal(closed, t.closedSubsets) {
+		if len(t.closedSubsets) == 0 {
+			t.cfg.Log.Warn("too many pod subsets were requested; new subsets of some namespaces get 503", "subsets", t.engine.Subsets(), "hint", subsetHint)
+		}
+		t.closedSubsets, t.dirty = closed, true
 	}
 	if t.setCap(&t.emptySubsetsAtCap, t.engine.EmptySubsetsAtCap()) {
 		t.cfg.Log.Warn("too many subset selectors matched no pod; the route table now rejects them", "subsets", t.engine.Subsets(), "hint", subsetHint)
@@ -151,7 +160,7 @@ func (t *Hostnames) nameBackend(ref model.BackendRef, selector map[string]string
 }
 
 func (t *Hostnames) buildSubsetLimits() resource.SubsetLimits {
-	limits := resource.SubsetLimits{AtCap: t.subsetsAtCap, OnlySelectable: t.emptySubsetsAtCap}
+	limits := resource.SubsetLimits{AtCap: t.subsetsAtCap, Closed: t.closedSubsets, OnlySelectable: t.emptySubsetsAtCap}
 	if limits.OnlySelectable {
 		for _, selectable := range t.engine.SelectablePorts(t.listed) {
 			limits.Ports = append(limits.Ports, resource.SelectablePort(selectable))
