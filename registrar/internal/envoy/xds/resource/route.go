@@ -78,6 +78,7 @@ const (
 	refusedHost  = "|refused"
 	absentVHost  = "|absent"
 	catchAllHost = "|any"
+	servedHost   = "|served"
 )
 
 // Routes builds the route table: the catalog's routable names, its refused names, requests without an
@@ -112,13 +113,22 @@ func Routes(t RouteTable) *routev3.RouteConfiguration {
 
 // DestinationRoutes builds the route table of pods with ByDestination. All requests go to the dialed address,
 // because a reverse proxy forwards the authority sent by its client, which may be the proxy's own name. The caps
-// are as in RouteTable. routed holds results of NewRoutedDestination.
+// are as in RouteTable. routed holds results of NewRoutedDestination and NewServedDestinations.
 func DestinationRoutes(atCap bool, limits SubsetLimits, routed ...*routev3.VirtualHost) *routev3.RouteConfiguration {
 	hosts, header := buildDialedHosts(atCap, buildDestinationRoute(atCap, clusterHostOrAuthority), routed)
 	s := subsets{nameHeader: destinationHeader, hostHeader: header, names: model.HTTPDestination + printableRegex, limits: limits}
 	out := outboundRoutes(DestinationRoutesName, s, hosts)
 	out.VhostHeader = header
 	return out
+}
+
+// NewServedDestinations builds a virtual host of DestinationRoutes for the addresses of HTTP ports. Envoy may request
+// their clusters even at the cap, which any pod on the node can reach by dialing wrong addresses.
+func NewServedDestinations(domains []string) *routev3.VirtualHost {
+	return &routev3.VirtualHost{
+		Name: servedHost, Domains: slices.Compact(slices.Sorted(slices.Values(domains))),
+		Routes: []*routev3.Route{buildNoAuthorityRoute(false), buildDestinationRoute(false, clusterHostOrAuthority)},
+	}
 }
 
 // buildDialedHosts returns the virtual hosts of a table that routes by the dialed address, and the header that selects among

@@ -70,7 +70,7 @@ func (t *Hostnames) Set(key model.ServiceKey, hosts []projection.VirtualHost, ro
 	}
 	if s := t.services[key]; s.routing != routing {
 		s.routing, s.routed = routing, routedHosts{}
-		t.dirty = t.dirty || rules != nil
+		t.dirty = t.dirty || rules != nil || t.destinationsAtCap
 	}
 }
 
@@ -131,7 +131,7 @@ func (t *Hostnames) Update(urgent bool) {
 	}
 	if t.setCap(&t.destinationsAtCap, t.engine.DestinationsAtCap()) {
 		t.cfg.Log.Warn("destination-routed requests dialed too many addresses without an HTTP port", "names", t.engine.Asked(),
-			"hint", "requests to addresses that are new to Envoy get 503 until it restarts")
+			"hint", "requests without a Host header get 503 at addresses that are new to Envoy, until it restarts")
 	}
 	t.update(urgent || t.urgent)
 	t.urgent = false
@@ -141,7 +141,11 @@ func (t *Hostnames) buildTables(rules results) (tables []*routev3.RouteConfigura
 	subsets := t.buildSubsetLimits()
 	table := resource.RouteTable{Domain: t.domain, AtCap: t.atCap, Subsets: subsets, DestinationsAtCap: t.destinationsAtCap}
 	var byAddress []*routev3.VirtualHost
+	var served []string
 	for key, s := range t.services {
+		if t.destinationsAtCap && rules[key] == nil {
+			served = s.appendDestinations(served)
+		}
 		switch {
 		case rules[key] != nil: // the index cannot express rules
 			routed := s.buildRouted(rules[key], t.cfg.TrustDomain, t.nameBackend)
@@ -151,6 +155,9 @@ func (t *Hostnames) buildTables(rules results) (tables []*routev3.RouteConfigura
 		default:
 			table.VirtualHosts = append(table.VirtualHosts, s.buildHosts()...)
 		}
+	}
+	if len(served) > 0 {
+		byAddress = append(byAddress, resource.NewServedDestinations(served))
 	}
 	return []*routev3.RouteConfiguration{resource.Routes(table), resource.DestinationRoutes(t.destinationsAtCap, subsets, byAddress...)}, t.services.isIndexed()
 }

@@ -90,6 +90,14 @@ func (s *routedService) buildRouted(rules *routes.Result, trustDomain string, na
 	return out
 }
 
+// appendDestinations adds the dialed addresses that lead to the service's HTTP ports.
+func (s *routedService) appendDestinations(to []string) []string {
+	for _, h := range s.hosts {
+		to = append(to, s.routing.ReplaceHost(projection.VirtualHost{Name: h.Name, Cluster: h.Cluster}).ByAddress.Domains...)
+	}
+	return to
+}
+
 func convertHost(h projection.VirtualHost) resource.VirtualHost {
 	return resource.VirtualHost{Name: h.Name, Domains: h.Domains, Cluster: h.Cluster}
 }
