@@ -29,6 +29,7 @@ type exhaustion struct {
 
 func listExhaustions() []exhaustion {
 	return []exhaustion{ // in alphabetical order
+		{"access-rules", exhaustAccessRules},
 		{"destinations", exhaustDestinations},
 		{"dns-queries", exhaustDNSQueries},
 		{"export-queue", exhaustExportQueue},

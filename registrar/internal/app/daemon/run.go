@@ -45,6 +45,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/portmode"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/projection"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/rulebudget"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/registry"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/attach"
@@ -95,6 +96,7 @@ type daemon struct {
 	callers    auditcollect.Recorder
 	refusals   currentRefusals
 	shares     shareSources
+	ruleBudget *rulebudget.Budget
 	counters   *collect.Counters
 	started    time.Time
 }
@@ -222,6 +224,8 @@ func (d *daemon) initPublisher() error {
 	if d.federation != nil { // a nil pointer in an interface would not be nil
 		cfg.Exports = d.federation
 	}
+	d.ruleBudget = rulebudget.New(d.cfg.Shares)
+	cfg.RuleBudget = d.ruleBudget
 	d.publisher, err = publisher.New(cfg)
 	return err
 }
@@ -267,6 +271,7 @@ func (d *daemon) initPods() error {
 		Rules:     d.capture, Filters: podnet.Filters{}, Connections: d.capture, Pins: d.capture, Targets: serviceTargets{d.publisher.Kube(), d.log},
 		ServiceRanges: d.capture.VIPRanges, Bypass: d.cfg.Install.ListBypassed(), Metrics: d.metrics,
 		Probe: capture.Probe, ProbeServices: d.capture.Destinations.Open, IsProtected: d.protected.covers, PortMode: d.portMode.Current,
+		RuleBudget: d.ruleBudget,
 	}
 	if d.cfg.Cluster.EnvoyAdmin != "" {
 		d.protocols = protocolcheck.NewReader(d.cfg.Cluster.EnvoyAdmin)
@@ -278,6 +283,7 @@ func (d *daemon) initPods() error {
 		return err
 	}
 	d.shares = append(d.shares, func() []model.Excess { return d.names.listExcesses(d.pods.Pods) })
+	d.shares = append(d.shares, d.ruleBudget.ListExcesses, func() []model.Excess { return listWaitingRules(d.pods.UnmeshedPods()) })
 	d.publisher.Ports().SyncPods(d.pods.SyncTCPPorts)
 	d.handover = handover.New(handover.Config{
 		Envoys: d.cache, Pods: d.pods.Registered, Link: flags.DefaultEnvoyAdmin, Log: d.componentLogger("handover"),

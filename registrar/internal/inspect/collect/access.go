@@ -56,10 +56,11 @@ func (c *Access) Collect(ctx context.Context, namespace string) audit.Report {
 // listRuleProblems describes the access rules that are invalid or not in force, in a namespace or in all namespaces. The
 // report's entries would otherwise pass for the rule that the user has written.
 func (c *Access) listRuleProblems(namespace string) []string {
+	reasons := []string{admission.ReasonInvalidAccess, admission.ReasonNotEnforced, admission.ReasonDryRunRefused}
 	pods := map[string][]string{} // by message, because a Namespace's key affects many pods
 	add := func(podNamespace, name string, problems []admission.Problem) {
 		for _, p := range problems {
-			if (namespace == "" || podNamespace == namespace) && (p.Reason == admission.ReasonInvalidAccess || p.Reason == admission.ReasonNotEnforced) {
+			if (namespace == "" || podNamespace == namespace) && slices.Contains(reasons, p.Reason) {
 				pods[p.Message] = append(pods[p.Message], podNamespace+"/"+name)
 			}
 		}

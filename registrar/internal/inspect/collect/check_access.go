@@ -118,7 +118,8 @@ func (c *Check) explainOutside(w model.Workload, unmeshed []attach.UnmeshedPod) 
 	}
 	for _, p := range unmeshed {
 		for _, problem := range p.Problems {
-			if p.Namespace == w.Namespace && p.Name == w.Name && problem.Reason == admission.ReasonUnmeshed {
+			isCause := problem.Reason == admission.ReasonUnmeshed || problem.Reason == admission.ReasonRuleRefused
+			if p.Namespace == w.Namespace && p.Name == w.Name && isCause {
 				why = problem.Message
 			}
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/rulebudget"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -38,6 +39,9 @@ func (p *Publisher) AccessProblem(key model.AttachmentKey) string {
 	if r, ok := p.cache.FindRejection(keys...); ok {
 		return fmt.Sprintf("Envoy keeps the pod's previous access rule because it rejected %s (%s): "+
 			"run the Envoy version of this release, or simplify the rule", r.Key, r.Reason)
+	}
+	if r := p.pods.rules.Find(key); r.Part == rulebudget.Rule {
+		return "the pod may refuse callers that its rule admits, because " + r.String()
 	}
 	isOlder := func(node *corev3.Node) bool { return !resource.SupportsAccess(node) }
 	if restrictsRawTCP(lp.pod) && slices.ContainsFunc(p.cache.AcceptingNodes(), isOlder) {

@@ -21,6 +21,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/wiretest"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/batch"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/rulebudget"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/registry"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
@@ -44,6 +45,7 @@ type ruleNode struct {
 	caller     *wiretest.Pod
 	// health is the ports of the pod's record at the next start of the registrar.
 	health string
+	budget *rulebudget.Budget
 	stop   func()
 }
 
@@ -68,7 +70,7 @@ func newRuleNode(t *testing.T, rule string) *ruleNode {
 func (n *ruleNode) restartRegistrar(a model.PodAccess) {
 	n.t.Helper()
 	n.stop()
-	n.fixture, n.stop = startUnsynced(n.t, n.dir+"/xds.sock")
+	n.fixture, n.stop = startUnsynced(n.t, n.dir+"/xds.sock", func(c *Config) { c.RuleBudget = n.budget })
 	n.SetBundle(domain, n.ca.PEM)
 	n.SetSVID(n.pod.Identity, n.chain, n.key)
 	n.SetPeers([]model.Peer{{Name: "mesh-b", TrustDomain: "mesh-b.example", Roots: n.peer.PEM}})

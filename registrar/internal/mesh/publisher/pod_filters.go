@@ -9,6 +9,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/batch"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/rulebudget"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -22,15 +23,36 @@ func setPodListener(b *batch.Batch, pod model.Pod, l *listenerv3.Listener) {
 	b.Put(cache.Listener, l.GetName(), l)
 }
 
-// setAccessFilters adds the pod's access filters to the batch and updates lp.filters. It includes the filters of
-// draining chains, whose connections must follow the rule too.
+// setAccessFilters is like putAccessFilters, for a pod whose rule or chains may have changed. It also adds
+// the filters of the pods that lose or regain their room in the budget.
 func (t *podTable) setAccessFilters(b *batch.Batch, lp *localPod, rp resource.Pod) {
-	former, rule := lp.filters, lp.pod.Access.Rule
+	claim := rulebudget.Claim{Key: lp.pod.Key}
+	if lp.hasKnownFilters() {
+		claim = rulebudget.EstimateClaim(lp.pod, rp.Exports)
+	}
+	t.rebuildAccessFilters(b, t.rules.Set(claim))
+	t.putAccessFilters(b, lp, rp)
+}
+
+// rebuildAccessFilters adds the access filters of known pods to the batch.
+func (t *podTable) rebuildAccessFilters(b *batch.Batch, keys []model.AttachmentKey) {
+	for _, key := range keys {
+		lp := t.byKey[key]
+		t.putAccessFilters(b, &lp, t.resourcePod(lp.pod))
+		t.byKey[key] = lp
+	}
+}
+
+// putAccessFilters adds the pod's access filters to the batch and updates lp.filters. It includes the filters of
+// draining chains, whose connections must follow the rule too.
+func (t *podTable) putAccessFilters(b *batch.Batch, lp *localPod, rp resource.Pod) {
+	former := lp.filters
 	lp.filters = nil
-	if lp.pod.Access.Unknown || lp.failed != nil {
+	if !lp.hasKnownFilters() {
 		b.Evict = append(b.Evict, former...)
 		return
 	}
+	rp, rule := t.rules.Find(lp.pod.Key).ApplyTo(rp, lp.pod.Access.Rule)
 	for _, f := range resource.AccessFilters(rp, rule) {
 		b.Put(cache.Extension, f.GetName(), f)
 		lp.filters = append(lp.filters, cache.Key{Kind: cache.Extension, Name: f.GetName()})
@@ -50,6 +72,8 @@ func (t *podTable) setAccessFilters(b *batch.Batch, lp *localPod, rp resource.Po
 	}
 }
 
+func (lp localPod) hasKnownFilters() bool { return !lp.pod.Access.Unknown && lp.failed == nil }
+
 func (lp localPod) hasFilter(name string) bool {
 	return slices.Contains(lp.filters, cache.Key{Kind: cache.Extension, Name: name})
 }
@@ -62,7 +86,8 @@ func (t *podTable) renewAccessFilters(b *batch.Batch, d cache.Demand) {
 		if !ok || lp.pod.Access.Unknown || lp.hasFilter(key.Name) {
 			continue
 		}
-		if f, ok := resource.AccessFilter(t.resourcePod(lp.pod), lp.pod.Access.Rule, key.Name); ok {
+		rp, rule := t.rules.Find(lp.pod.Key).ApplyTo(t.resourcePod(lp.pod), lp.pod.Access.Rule)
+		if f, ok := resource.AccessFilter(rp, rule, key.Name); ok {
 			b.Put(cache.Extension, key.Name, f)
 		}
 		b.Evict = append(b.Evict, key) // if the client has unsubscribed meanwhile

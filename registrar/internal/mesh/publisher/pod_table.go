@@ -1,7 +1,9 @@
 package publisher
 
 import (
+	"cmp"
 	"log/slog"
+	"maps"
 	"net/netip"
 	"runtime"
 	"slices"
@@ -13,6 +15,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/batch"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/rulebudget"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -30,6 +33,8 @@ type podTable struct {
 	// byKey holds the pods with resources in the cache, and byNetns holds their keys by model.Pod.Netns.
 	byKey   map[model.AttachmentKey]localPod
 	byNetns map[string]model.AttachmentKey
+	// rules decides which of their access rules and dry runs Envoy gets.
+	rules *rulebudget.Budget
 	// serviceClusters are the clusters that all listeners for Services share; nil until a pod needs them.
 	serviceClusters []cache.Key
 	mode            model.PortMode
@@ -59,6 +64,7 @@ func newPodTable(cfg Config, exports *exportTable) *podTable {
 		cache: cfg.Cache, log: cfg.Log, exports: exports,
 		domain: cfg.Domain, trustDomain: cfg.TrustDomain, flatNamespaces: cfg.FlatNamespaces, vipRanges: cfg.VIPRanges,
 		byKey: map[model.AttachmentKey]localPod{}, byNetns: map[string]model.AttachmentKey{},
+		rules: cmp.Or(cfg.RuleBudget, rulebudget.New(model.SharesWarn)),
 	}
 }
 
@@ -103,7 +109,8 @@ func (t *podTable) remove(key model.AttachmentKey) {
 	b := batch.New(t.log)
 	b.Delete(lp.listeners...)
 	b.Delete(lp.clusters...)
-	b.Evict = lp.filters
+	b.Evict = slices.Clone(lp.filters)
+	t.rebuildAccessFilters(b, t.rules.Remove(key))
 	b.ApplyTo(t.cache)
 }
 
@@ -146,10 +153,7 @@ func (t *podTable) setMode(mode model.PortMode) {
 		t.shareServiceResources()
 	}
 	b := batch.New(t.log)
-	for key, lp := range t.byKey {
-		t.setAccessFilters(b, &lp, t.resourcePod(lp.pod))
-		t.byKey[key] = lp
-	}
+	t.rebuildAccessFilters(b, slices.Collect(maps.Keys(t.byKey)))
 	b.ApplyTo(t.cache)
 }
 

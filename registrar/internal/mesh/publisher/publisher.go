@@ -15,6 +15,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/batch"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/kube"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/routetable"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/rulebudget"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/slowstart"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/registry"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -44,6 +45,8 @@ type Config struct {
 	Ingress []netip.AddrPort
 	// IngressIdentity is the identity that the ingress uses to call pods on behalf of cleartext peers.
 	IngressIdentity model.Identity
+	// RuleBudget decides which access rules Envoy gets. Only the Publisher sets its claims. If it is nil, all rules fit.
+	RuleBudget *rulebudget.Budget
 	// PortMap is the node's port map. If it is nil, every pod needs its own sets of TCP ports.
 	PortMap kube.Destinations
 	// Kube configures calls to Kubernetes Services and pod addresses.

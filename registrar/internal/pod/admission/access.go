@@ -11,6 +11,9 @@ import (
 // ErrNotYet marks an error of Decide that is not caused by the pod, so that a later ADD may succeed.
 var ErrNotYet = errors.New("the pod has an access rule and cannot join the mesh yet")
 
+// ErrRuleRefused marks the error of an ADD for a pod whose access rule exceeds a share of Envoy's memory.
+var ErrRuleRefused = errors.New("the node has no room for the pod")
+
 // notEnforced starts the message of a pod whose access rule has no effect.
 const notEnforced = "the pod's access rule is not enforced: "
 

@@ -52,6 +52,8 @@ type Decision struct {
 	Services Verdict
 	// NeedsSets is true if the plugin that programs the capture cannot use the node's port map. Package attach sets it.
 	NeedsSets bool
+	// IsStarting is true if the pod's containers wait for this ADD. Package attach sets it.
+	IsStarting bool
 }
 
 // NeedsWorkload reports whether a decision depends on the pod in the Kubernetes API. It does

@@ -1,6 +1,7 @@
 package admission
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -23,6 +24,10 @@ const (
 	ReasonInvalidAccess = "InvalidAccessRule"
 	// ReasonNotEnforced is for an access rule that has no effect, or only a part of it.
 	ReasonNotEnforced = "AccessRuleNotEnforced"
+	// ReasonRuleRefused is for a pod that cannot start, because its access rule exceeds a share of Envoy's memory.
+	ReasonRuleRefused = "AccessRuleRefused"
+	// ReasonDryRunRefused is for a dry run that exceeds that share.
+	ReasonDryRunRefused = "DryRunRefused"
 	// ReasonPolicyBlocks is for a pod that uses the mesh for Kubernetes Services although a NetworkPolicy blocks that.
 	ReasonPolicyBlocks = "BlockedByNetworkPolicy"
 	// ReasonIsolated is for a pod with a mesh hostname, an ingress policy and no access rule.
@@ -112,7 +117,11 @@ func notInMesh(why string) Problem {
 
 // NotStarted is the problem of a pod whose last ADD failed.
 func NotStarted(err error) Problem {
-	return Problem{ReasonUnmeshed, "the pod cannot start: " + err.Error()}
+	reason := ReasonUnmeshed
+	if errors.Is(err, ErrRuleRefused) {
+		reason = ReasonRuleRefused
+	}
+	return Problem{reason, "the pod cannot start: " + err.Error()}
 }
 
 // NotAdopted is the problem of a running pod whose adoption is blocked by something outside the pod.

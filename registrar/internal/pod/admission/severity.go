@@ -12,6 +12,8 @@ func (p Problem) IsWarning() bool {
 		return true
 	case ReasonIsolated, ReasonEgressBypassed, ReasonPortsOpened, ReasonPortTaken: // each may be what the owner wants
 		return true
+	case ReasonDryRunRefused: // the enforced rule is not affected
+		return true
 	case ReasonUndeclaredPort: // containerPorts are optional
 		return true
 	case ReasonOverriddenKey: // the components of one chart often share a label, and each has its own key

@@ -28,11 +28,12 @@ func (m *Manager) Add(ctx context.Context, req *cniv1.AddRequest, decided func(a
 	d, err := m.admitter.decide(req, m.admitter.lookupWithWait(ctx))
 	key := model.KeyOf(req.GetAttachment())
 	if err == nil {
-		if old, gone := m.Check(key); gone == nil && old.Unnamed && !d.Meshed {
+		old, gone := m.Check(key)
+		if gone == nil && old.Unnamed && !d.Meshed {
 			// The plugin would remove the pin of an unmeshed pod, which the pod's listeners still need.
 			d.Meshed, d.Pod = true, old
 		}
-		d.NeedsSets = !req.GetPortMapUsable()
+		d.NeedsSets, d.IsStarting = !req.GetPortMapUsable(), gone != nil
 		err = m.applyDecision(ctx, req, d, decided)
 	}
 	if err == nil {
@@ -88,6 +89,9 @@ func (m *Manager) attachPod(ctx context.Context, d admission.Decision, decided f
 	if err := m.evictAddresses(ctx, d.Pod); err != nil {
 		return err
 	}
+	if err := checkRuleBudget(m.cfg.RuleBudget, d); err != nil {
+		return err
+	}
 	if err := m.beginAttachment(ctx, &d); err != nil {
 		return err
 	}
@@ -97,7 +101,8 @@ func (m *Manager) attachPod(ctx context.Context, d admission.Decision, decided f
 		return err
 	}
 	begin := m.cfg.Now()
-	if err := m.confirmAndStore(ctx, d.Pod); err != nil {
+	// The budget is checked again, because a concurrent ADD can take the room.
+	if err := cmp.Or(m.confirmAndStore(ctx, d.Pod), checkRuleBudget(m.cfg.RuleBudget, d)); err != nil {
 		m.undoAdd(ctx, d.Pod)
 		return err
 	}

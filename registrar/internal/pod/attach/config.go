@@ -202,6 +202,8 @@ type Config struct {
 	PortMode func() model.PortMode
 	// Metrics registers the metrics. It may be nil.
 	Metrics prometheus.Registerer
+	// RuleBudget may be nil.
+	RuleBudget RuleBudget
 
 	Mesh       Mesh
 	Registry   Registry

@@ -87,6 +87,7 @@ type enforcer struct {
 
 	listeners  interface{ addToMesh(model.AttachmentKey) }
 	mesh       accessMesh
+	budget     RuleBudget // may be nil
 	pins       interface{ Gone(model.Pod) bool }
 	log        *slog.Logger
 	now        func() time.Time
@@ -236,5 +237,5 @@ func (e *enforcer) report(key model.AttachmentKey) {
 	if why := e.mesh.AccessProblem(key); why != "" {
 		found = append(found, admission.Problem{Reason: admission.ReasonNotEnforced, Message: why})
 	}
-	e.problems.Report(*w, problems.Access, found...)
+	e.problems.Report(*w, problems.Access, append(found, listDryRunProblems(e.budget, key)...)...)
 }

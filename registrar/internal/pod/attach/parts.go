@@ -50,7 +50,7 @@ func newParts(cfg Config, pods *table, tracker *problems.Tracker, stopping <-cha
 	}
 	p.enforcer = &enforcer{
 		table: pods, keys: p.keys, filters: p.filters, problems: tracker, listeners: p.listeners,
-		mesh: cfg.Mesh, pins: cfg.Pins, log: cfg.Log, now: cfg.Now, standalone: standalone,
+		mesh: cfg.Mesh, budget: cfg.RuleBudget, pins: cfg.Pins, log: cfg.Log, now: cfg.Now, standalone: standalone,
 	}
 	p.ports = &portUpdater{
 		table: pods, keys: p.keys, admitter: p.admitter, listeners: p.listeners, captures: p.captures, enforcer: p.enforcer,

@@ -8,6 +8,7 @@ import (
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	httprbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/api/port"
@@ -111,16 +112,21 @@ func parseAccessScope(name string) (accessScope, bool) {
 	return s, true
 }
 
-// buildFilter returns the filter for the rule. own is this mesh's trust domain. Raw TCP has no requests, so it admits only
-// the callers that all of a port's entries admit.
+// buildFilter returns the filter for the rule. own is this mesh's trust domain.
 func (s accessScope) buildFilter(rule, dryRun access.Rule, own string) *corev3.TypedExtensionConfig {
-	switch name := s.filterName(); {
+	return packExtension(s.filterName(), s.buildConfig(rule, dryRun, own))
+}
+
+// buildConfig returns the content of that filter. Raw TCP has no requests, so it admits only the callers that all of a
+// port's entries admit.
+func (s accessScope) buildConfig(rule, dryRun access.Rule, own string) proto.Message {
+	switch {
 	case !s.isTCP:
-		return packExtension(name, &httprbacv3.RBAC{Matcher: s.buildRuleMatcher(rule, own), ShadowMatcher: s.buildDryRunMatcher(dryRun, own)})
+		return &httprbacv3.RBAC{Matcher: s.buildRuleMatcher(rule, own), ShadowMatcher: s.buildDryRunMatcher(dryRun, own)}
 	case s.port == anyPort:
-		return packExtension(name, buildAnyPortSelector(selectRule(rule, own)))
+		return buildAnyPortSelector(selectRule(rule, own))
 	default:
-		return packExtension(name, buildPortSelector(selectCallers(rule.Find(s.port).Callers, own, s.clients), AppClusterName(s.pod, s.port)))
+		return buildPortSelector(selectCallers(rule.Find(s.port).Callers, own, s.clients), AppClusterName(s.pod, s.port))
 	}
 }
 

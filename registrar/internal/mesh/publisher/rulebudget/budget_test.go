@@ -1,0 +1,101 @@
+package rulebudget
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+)
+
+// newClaims returns claims in order of age. Each is written as "namespace rule dryRun", in MiB.
+func newClaims(t *testing.T, texts ...string) []Claim {
+	t.Helper()
+	claims := make([]Claim, len(texts))
+	for i, text := range texts {
+		c := Claim{Key: model.AttachmentKey{ContainerID: fmt.Sprint(1000 - i)}, Pod: fmt.Sprint("p", i), Since: time.Unix(int64(i), 0)}
+		var rule, dryRun float64
+		if _, err := fmt.Sscan(text, &c.Namespace, &rule, &dryRun); err != nil {
+			t.Fatal(err)
+		}
+		c.Rule, c.DryRun = int(rule*(1<<20)), int(dryRun*(1<<20))
+		claims[i] = c
+	}
+	return claims
+}
+
+// formatParts has a character for each claim: "." if it fits, "d" if it loses its dry run, and "R" if it loses its rule.
+func formatParts(b *Budget, claims []Claim) string {
+	var out []byte
+	for _, c := range claims {
+		out = append(out, ".dR"[b.Find(c.Key).Part])
+	}
+	return string(out)
+}
+
+// The result depends on the pods' ages, and not on the order in which they are added.
+func TestDivide(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name   string
+		claims []string
+		want   string
+	}{
+		{"oldest first", []string{"ops 24 0", "ops 24 0", "ops 24 0", "shop 48 0"}, "..R."},
+		{"a refused rule takes nothing", []string{"ops 49 1", "ops 40 0", "ops 9 0", "ops 8 0"}, "R.R."},
+		{"a newer rule comes before a dry run", []string{"ops 10 10", "ops 10 10", "ops 10 10"}, ".dd"},
+		{"small rules always fit", []string{"ops 48 0", "ops 0.1 0.1", "ops 0.25 0.1", "ops 0.3 0"}, "..dR"},
+		{"three namespaces starve nobody", []string{"a 48 9", "a 48 0", "b 48 0", "b 48 0", "c 48 0", "c 48 0", "shop 48 0"}, "dR.R.R."},
+		{"total", []string{"a 48 0", "b 48 0", "c 48 0", "d 48 0", "e 1 0", "e 0.2 0"}, "....R."},
+		{"dry runs starve no other namespace", []string{"a 0 48", "b 0 48", "c 0 48", "d 0 48", "e 48 0"}, "...d."},
+	} {
+		claims := newClaims(t, c.claims...)
+		for seed := range uint64(10) {
+			b := New(model.SharesEnforce)
+			for _, i := range rand.New(rand.NewPCG(seed, 0)).Perm(len(claims)) {
+				b.Set(claims[i])
+			}
+			if got := formatParts(b, claims); got != c.want {
+				t.Errorf("%s, seed %d: got %s, want %s", c.name, seed, got, c.want)
+			}
+		}
+	}
+}
+
+// Both modes report the same pods until the cause is removed, and only enforce refuses them.
+func TestModes(t *testing.T) {
+	t.Parallel()
+	claims := newClaims(t, "ops 30 0", "ops 30 0", "ops 0 18", "ops 0 0.5")
+	for mode, want := range map[model.ShareMode]struct {
+		parts, effects string
+		changed        int
+	}{model.SharesEnforce: {".R.d", "dropped refused", 1}, model.SharesWarn: {"....", "warned warned", 0}} {
+		b := New(mode)
+		for _, c := range claims {
+			b.Set(c)
+		}
+		var effects []string
+		for _, e := range b.ListExcesses() {
+			effects = append(effects, string(e.Effect))
+			if e.Namespace != "ops" || !strings.Contains(e.Message, "share of 48 MiB") {
+				t.Errorf("%s: excess %+v", mode, e)
+			}
+		}
+		if got := formatParts(b, claims); got != want.parts || strings.Join(effects, " ") != want.effects {
+			t.Errorf("%s: got %s and %q, want %+v", mode, got, effects, want)
+		}
+		rule, dryRun := b.ExplainRefusedRule(model.Pod{Key: claims[1].Key}), b.ExplainRefusedDryRun(claims[3].Key)
+		if strings.Contains(rule, "30.0 MiB") != mode.IsEnforced() || strings.Contains(dryRun, "0.5 MiB") != mode.IsEnforced() {
+			t.Errorf("%s: the explanations are %q and %q", mode, rule, dryRun)
+		}
+		if changed := b.Remove(claims[0].Key); !slices.Equal(changed, []model.AttachmentKey{claims[1].Key}[:want.changed]) {
+			t.Errorf("%s: removing the oldest pod changed %v", mode, changed)
+		}
+		if b.Remove(claims[2].Key); len(b.ListExcesses()) > 0 {
+			t.Errorf("%s: excesses remain: %v", mode, b.ListExcesses())
+		}
+	}
+}

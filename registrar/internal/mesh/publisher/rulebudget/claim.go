@@ -1,0 +1,59 @@
+package rulebudget
+
+import (
+	"slices"
+	"time"
+
+	"github.com/portolan-mesh/portolan/api/access"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+)
+
+// Claim is the memory that one pod needs.
+type Claim struct {
+	Key            model.AttachmentKey
+	Namespace, Pod string
+	// Since is stored with the attachment, so a restart keeps the order.
+	Since time.Time
+	// Rule is the number of bytes for the enforced rule, and DryRun is what the dry run adds.
+	Rule, DryRun int
+}
+
+// EstimateClaim returns the claim of a pod whose ports other meshes can call through these exports.
+func EstimateClaim(pod model.Pod, exports []resource.Export) Claim {
+	c := Claim{Key: pod.Key, Namespace: pod.Namespace, Pod: pod.Name, Since: pod.Since}
+	chains := resource.Pod{Identity: pod.Identity, Ports: pod.Ports, Exports: exports}
+	if s := pod.Services; s.HasListeners() {
+		chains.ServicesName, chains.Marked, chains.OnlyMarked = s.Name, s.Marked, s.OnlyMarked
+	}
+	c.Rule = resource.EstimateAccessMemory(chains, pod.Access.Rule)
+	if chains.DryRun = pod.Access.DryRun; len(chains.DryRun) > 0 {
+		c.DryRun = resource.EstimateAccessMemory(chains, pod.Access.Rule) - c.Rule
+	}
+	return c
+}
+
+func (c Claim) isCounted() bool { return c.Rule+c.DryRun > Allowance }
+
+// ApplyTo returns the parameters and the rule for a pod's access filters, without the refused part.
+//
+// A refused rule is replaced by a small rule that admits only calls that the refused rule admits too. Keeping the pod's
+// previous rule would not fail closed, because the new rule may refuse more.
+func (r Refusal) ApplyTo(p resource.Pod, rule access.Rule) (resource.Pod, access.Rule) {
+	if r.Part != Nothing {
+		p.DryRun = nil
+	}
+	if r.Part != Rule {
+		return p, rule
+	}
+	rule = slices.Clone(rule)
+	for i := range rule {
+		rule[i].Requests = nil // leaves the callers that all of the port's entries admit
+	}
+	if resource.EstimateAccessMemory(p, rule) > Allowance {
+		for i := range rule {
+			rule[i].Callers.Identities = nil
+		}
+	}
+	return p, rule
+}

@@ -1,0 +1,37 @@
+package rulebudget
+
+import "fmt"
+
+// Part is the part of a claim that is refused.
+type Part uint8
+
+// The parts. A pod whose rule is refused loses its dry run too.
+const (
+	Nothing Part = iota
+	DryRun
+	Rule
+)
+
+// Refusal says which part of a claim does not fit. The zero value refuses nothing.
+type Refusal struct {
+	Part  Part
+	bytes int
+	// isNodeFull is set if the part fits into the namespace's share, but not into the total.
+	isNodeFull bool
+}
+
+// String returns the cause and the fix. It omits what other pods use, because each new text becomes another event.
+func (r Refusal) String() string {
+	subject, others := "access rule", "the rules of older pods"
+	if r.Part == DryRun {
+		subject, others = "dry run", "the enforced rules and older dry runs"
+	}
+	limit, fix := fmt.Sprintf("the namespace's share of %d MiB on this node", Share>>20), "use fewer or shorter paths, or list fewer callers"
+	if r.isNodeFull {
+		limit = fmt.Sprintf("the total of %d MiB for all namespaces on this node", Total>>20)
+	}
+	if r.bytes <= Share {
+		limit, fix = limit+" together with "+others, "use fewer or shorter paths, list fewer callers, or spread the pods over more nodes"
+	}
+	return fmt.Sprintf("the %s needs about %.1f MiB of Envoy's memory, which exceeds %s: %s", subject, float64(r.bytes)/(1<<20), limit, fix)
+}
