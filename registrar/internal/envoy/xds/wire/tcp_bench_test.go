@@ -1,0 +1,91 @@
+package wire_test
+
+import (
+	"io"
+	"net"
+	"net/netip"
+	"testing"
+	"time"
+
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	tcpproxyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
+	"google.golang.org/protobuf/proto"
+)
+
+// tcpPath is a client and the address of a Service whose server echoes.
+type tcpPath struct {
+	name    string
+	client  *meshPod
+	address netip.AddrPort
+	cpu     time.Duration
+}
+
+// open returns a connection that has carried one byte in each direction.
+func (p tcpPath) open(b *testing.B) net.Conn {
+	b.Helper()
+	c := p.client.dialAndSend(b, p.address.String(), "x")
+	if _, err := c.Read(make([]byte, 1)); err != nil {
+		b.Fatal(err)
+	}
+	return c
+}
+
+// Measures where the cost of a raw TCP connection goes: Envoy's CPU time for a new connection, and its heap for an idle
+// one. The path "mesh" has both hops, and "no-logs" lacks their metrics, records and reports. The path "plaintext" ends
+// at a pod outside the mesh, so it has one hop and no TLS. The paths alternate as in BenchmarkWireWithoutRule.
+func BenchmarkWireRawTCP(b *testing.B) {
+	const connectionsPerTurn, idleConnections = 8, 300
+	m := newKubeMesh(b, false, "--concurrency", "1")
+	paths := []tcpPath{{name: "mesh"}, {name: "no-logs"}, {name: "plaintext"}}
+	for i, p := range paths {
+		if m.edit = nil; p.name == "no-logs" {
+			m.edit = func(r proto.Message) { removeConnectionLogs(b, r) }
+		}
+		server := m.addPlainPod()
+		if p.name != "plaintext" {
+			server = m.addUnnamedPod(p.name+"-server", p.name)
+		}
+		server.ServeTCP(b, ":5432", func(c *net.TCPConn) { _, _ = io.CopyN(c, c, 2) })
+		paths[i].client, paths[i].address = m.addUnnamedPod(p.name+"-client", "client"), m.clusterIP(byte(i+1), 5432)
+		m.setKubePort(paths[i].address, p.name, m.endpointAt(server, 5432))
+		_ = paths[i].open(b).Close() // Envoy fetches the cluster
+	}
+	for b.Loop() {
+		for i, p := range paths {
+			before := m.envoy.CPU()
+			for range connectionsPerTurn {
+				c := p.open(b)
+				_, _ = io.WriteString(c, "x") // makes the server close
+				_, _ = io.Copy(io.Discard, c)
+				_ = c.Close()
+			}
+			paths[i].cpu += m.envoy.CPU() - before
+		}
+	}
+	for _, p := range paths {
+		b.ReportMetric(float64(p.cpu.Microseconds())/float64(b.N*connectionsPerTurn), p.name+"-us")
+		before := readAllocatedBytes(b, m.mesh)
+		for range idleConnections {
+			p.open(b) // the benchmark's cleanup closes it
+		}
+		b.ReportMetric(float64(readAllocatedBytes(b, m.mesh)-before)/idleConnections/1000, p.name+"-kB")
+	}
+}
+
+// removeConnectionLogs removes the access loggers of a listener's TCP proxies.
+func removeConnectionLogs(tb testing.TB, r proto.Message) {
+	tb.Helper()
+	listener, _ := r.(*listenerv3.Listener)
+	for _, chain := range listener.GetFilterChains() {
+		for _, filter := range chain.GetFilters() {
+			var proxy tcpproxyv3.TcpProxy
+			if filter.GetTypedConfig().UnmarshalTo(&proxy) != nil {
+				continue
+			}
+			proxy.AccessLog, proxy.AccessLogOptions = nil, nil
+			if err := filter.GetTypedConfig().MarshalFrom(&proxy); err != nil {
+				tb.Fatal(err)
+			}
+		}
+	}
+}
