@@ -36,6 +36,7 @@ func allRows() []measure.Row[*rig] {
 		{Name: "stalled-collector", Measure: scripted(measureStalledCollector), Purpose: "Whether memory stays bounded while a collector stalls"},
 		{Name: "size", Measure: scripted(costsAtSize), Purpose: "What the largest supported mesh costs a node"},
 		{Name: "control-plane", Measure: scripted(measureControlPlane), Purpose: "What the largest supported mesh costs the API server"},
+		{Name: "slices", Measure: scripted(measureSlices), Purpose: "What the watches of EndpointSlices cost the API server"},
 		{Name: "not-captured", Measure: scripted(trafficNotCaptured), Purpose: "How much the capture rules slow other traffic"},
 		{Name: "federation", Measure: callToOtherMesh, Purpose: "How much latency a call to another mesh adds"},
 	}

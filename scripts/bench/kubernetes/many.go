@@ -32,7 +32,7 @@ func manyEndpoints(ctx context.Context, r *rig) (_ []measure.Figure, err error) 
 	if err != nil {
 		return nil, err
 	}
-	few, err := processes.residentMemory()
+	few, err := processes.chargedMemory()
 	if err != nil {
 		return nil, err
 	}
@@ -54,7 +54,7 @@ func manyEndpoints(ctx context.Context, r *rig) (_ []measure.Figure, err error) 
 		return nil, err
 	}
 	rate := manyChanges / time.Since(begin).Seconds()
-	many, err := processes.residentMemory()
+	many, err := processes.chargedMemory()
 	if err != nil {
 		return nil, err
 	}

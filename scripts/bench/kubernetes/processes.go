@@ -36,12 +36,12 @@ func (r *rig) findProcesses(node int) (processes, error) {
 	return all, nil
 }
 
-// residentMemory returns the resident memory of each process, by container.
-func (p processes) residentMemory() (map[string]int64, error) {
+// chargedMemory returns the charged memory of each process, by container.
+func (p processes) chargedMemory() (map[string]int64, error) {
 	all := make(map[string]int64)
 	for container, pid := range p {
 		var err error
-		if all[container], err = measure.ResidentMemory(pid); err != nil {
+		if all[container], err = measure.ChargedMemory(pid); err != nil {
 			return nil, fmt.Errorf("%s: %w", container, err)
 		}
 	}
@@ -65,7 +65,7 @@ func (r *rig) memoryRequests(ctx context.Context) (map[string]int64, error) {
 	return all, nil
 }
 
-// requestsFigure compares the resident memory, with few endpoints and with many, with the
+// requestsFigure compares the charged memory, with few endpoints and with many, with the
 // requests of the manifests.
 func requestsFigure(few, many, requests map[string]int64) measure.Figure {
 	ok := true
@@ -78,7 +78,7 @@ func requestsFigure(few, many, requests map[string]int64) measure.Figure {
 	slices.Sort(measured)
 	slices.Sort(asked)
 	return measure.Figure{
-		OK: ok, What: fmt.Sprintf("resident memory with few / %d endpoints", manyCount), Measured: strings.Join(measured, ", ") + " MB",
+		OK: ok, What: fmt.Sprintf("charged memory with few / %d endpoints", manyCount), Measured: strings.Join(measured, ", ") + " MB",
 		Compared: "the requests of registrar/deploy (" + strings.Join(asked, ", ") + " MB)", Aim: "not more than requested",
 	}
 }

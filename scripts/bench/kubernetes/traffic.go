@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"time"
 
@@ -46,7 +47,8 @@ func measureRequests(ctx context.Context, r *rig) (_ []measure.Figure, err error
 	defer w.Stop()
 	server := fortioPod("traffic", writerNode, map[string]string{"endpoint.aether.io/service": "traffic", "endpoint.aether.io/ports": "8080"})
 	client := fortioPod("traffic-client", readerNode, map[string]string{"endpoint.aether.io/ports": "none"})
-	if _, err := w.startPods(ctx, r, server, client); err != nil {
+	raw := fortioPod("traffic-tcp", writerNode, map[string]string{"endpoint.aether.io/service": "traffic-tcp", "endpoint.aether.io/ports": "8080=tcp"})
+	if _, err := w.startPods(ctx, r, server, raw, client); err != nil {
 		return nil, err
 	}
 	running, err := r.client.CoreV1().Pods(namespace).Get(ctx, server.Name, metav1.GetOptions{})
@@ -80,21 +82,26 @@ func measureRequests(ctx context.Context, r *rig) (_ []measure.Figure, err error
 			return r.runFortio(ctx, client.Name, args...)
 		},
 	}
-	if err := awaitServers(ctx, comparison); err != nil {
-		return nil, err
-	}
-	figures, err := comparison.Latency(ctx)
-	if err == nil {
-		var throughput []measure.Figure
-		throughput, err = comparison.Throughput(ctx)
-		figures = append(figures, throughput...)
-	}
-	return figures, errors.Join(err, w.deletePods(ctx, r, server, client))
+	figures, err := compareWays(ctx, comparison)
+	return figures, errors.Join(err, w.deletePods(ctx, r, server, raw, client))
 }
 
-// awaitServers waits until a request succeeds on each path of the comparison.
-func awaitServers(ctx context.Context, c traffic.Comparison) error {
-	for _, way := range []traffic.Way{c.Direct, c.Mesh, c.HTTP1, c.HTTP2} {
+// compareWays returns the rows for an HTTP port, and for a raw TCP port behind the same Envoys.
+func compareWays(ctx context.Context, c traffic.Comparison) ([]measure.Figure, error) {
+	mesh := traffic.Way{URL: "http://traffic-tcp." + namespace + ".aether.internal:8080/", Envoys: c.Mesh.Envoys}
+	written := traffic.Way{URL: fmt.Sprintf("http://127.0.0.1:%d/", handwritten.TCPPort), Envoys: c.HTTP1.Envoys}
+	if err := awaitServers(ctx, c, mesh, written); err != nil {
+		return nil, err
+	}
+	latency, latencyErr := c.Latency(ctx)
+	throughput, throughputErr := c.Throughput(ctx)
+	raw, err := c.RawTCP(ctx, mesh, written)
+	return slices.Concat(latency, throughput, raw), errors.Join(latencyErr, throughputErr, err)
+}
+
+// awaitServers waits until a request succeeds on each path of the comparison, and on the others.
+func awaitServers(ctx context.Context, c traffic.Comparison, others ...traffic.Way) error {
+	for _, way := range append(others, c.Direct, c.Mesh, c.HTTP1, c.HTTP2) {
 		if err := pollUntil(ctx, 100*time.Millisecond, way.URL+" to respond", func() (bool, error) {
 			_, err := c.Fortio(ctx, "curl", "-loglevel", "error", way.URL)
 			return err == nil, err

@@ -1,7 +1,12 @@
 package measure
 
 import (
+	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/prometheus/procfs"
@@ -30,4 +35,38 @@ func CPUTime(pid int) (time.Duration, error) {
 		return 0, fmt.Errorf("read the CPU time of process %d: %w", pid, err)
 	}
 	return time.Duration(used.Nano()), nil
+}
+
+// ChargedMemory returns the working set of a process's cgroup, in bytes. The kubelet reports and evicts by this figure.
+// Unlike resident memory, it counts a page of a shared binary for only one container.
+func ChargedMemory(pid int) (int64, error) {
+	proc, err := procfs.NewProc(pid)
+	if err != nil {
+		return 0, fmt.Errorf("find process %d: %w", pid, err)
+	}
+	groups, err := proc.Cgroups()
+	if err != nil || len(groups) == 0 {
+		return 0, errors.Join(fmt.Errorf("find the cgroup of process %d", pid), err)
+	}
+	if i := slices.IndexFunc(groups, func(g procfs.Cgroup) bool { return slices.Contains(g.Controllers, "memory") }); i >= 0 {
+		return readWorkingSet(filepath.Join(cgroupRoot, "memory", groups[i].Path), "memory.usage_in_bytes", "total_inactive_file")
+	}
+	return readWorkingSet(filepath.Join(cgroupRoot, groups[len(groups)-1].Path), "memory.current", "inactive_file") // cgroup v2
+}
+
+const cgroupRoot = "/sys/fs/cgroup"
+
+// readWorkingSet subtracts a field of memory.stat from the usage of a cgroup.
+func readWorkingSet(dir, usageFile, inactiveField string) (int64, error) {
+	usageText, usageErr := os.ReadFile(filepath.Join(dir, usageFile))
+	stat, err := os.ReadFile(filepath.Join(dir, "memory.stat"))
+	if err := errors.Join(usageErr, err); err != nil {
+		return 0, fmt.Errorf("read a cgroup's memory: %w", err)
+	}
+	_, inactiveText, _ := strings.Cut(string(stat), "\n"+inactiveField+" ")
+	var usage, inactive int64
+	if _, err := fmt.Sscan(string(usageText)+" "+inactiveText, &usage, &inactive); err != nil {
+		return 0, fmt.Errorf("parse the memory of %s: %w", dir, err)
+	}
+	return usage - inactive, nil
 }

@@ -57,6 +57,35 @@ func (c Comparison) Throughput(ctx context.Context) ([]measure.Figure, error) {
 	return []measure.Figure{c.throughputFigure(many, 2, "HTTP/1.1"), c.throughputFigure(many, 3, "HTTP/2")}, nil
 }
 
+// RawTCP returns the rows for the latency and the rate of the same requests on a raw TCP port, where the proxies only
+// forward bytes. mesh and written are the paths through the mesh and through the hand-written Envoys.
+func (c Comparison) RawTCP(ctx context.Context, mesh, written Way) (figures []measure.Figure, _ error) {
+	for _, connections := range []int{1, manyConnections} {
+		loads, err := measure.Interleave(ctx, rounds,
+			c.newVariant("direct", c.Direct, connections), c.newVariant("the mesh", mesh, connections), c.newVariant("hand-written", written, connections))
+		if err != nil {
+			return nil, err
+		}
+		var rates [3][]float64
+		var times [3][]time.Duration
+		for i, rounds := range loads {
+			for _, l := range rounds {
+				rates[i], times[i] = append(rates[i], l.qps), append(times[i], l.p50)
+			}
+		}
+		describe := func(i int) string {
+			return fmt.Sprintf("%.0f/s, median %s", measure.P50(rates[i]), measure.Millis(measure.P50(times[i])))
+		}
+		relative := measure.P50(measure.Ratios(rates[1], rates[2]))
+		figures = append(figures, measure.Figure{
+			OK: relative >= 1/MaxCost, What: fmt.Sprintf("requests/s over raw TCP, connections: %d, %s", connections, c.Hops),
+			Measured: fmt.Sprintf("%+.1f %% (%s; direct %s)", 100*(relative-1), describe(1), describe(0)),
+			Compared: "hand-written Envoy (" + describe(2) + ")", Aim: fmt.Sprintf(">= %+.0f %%", 100*(1/MaxCost-1)),
+		})
+	}
+	return figures, nil
+}
+
 // sendLoads measures all paths and returns the loads indexed by path, in field order, and by round.
 func (c Comparison) sendLoads(ctx context.Context, connections int) ([][]load, error) {
 	return measure.Interleave(ctx, rounds, c.newVariant("direct", c.Direct, connections), c.newVariant("the mesh", c.Mesh, connections),
