@@ -18,7 +18,7 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
-// With the manifests' permissions and admission policy, a registrar can remove the startup taints of its own Node, and
+// With the manifests' permissions and admission policy, a registrar can remove the startup taints from its Node, and
 // change nothing else. Other users are not restricted.
 func TestPolicy(t *testing.T) {
 	t.Parallel()
