@@ -2,7 +2,6 @@ package node
 
 import (
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -222,22 +221,19 @@ func (s accessScene) checkKeysAsLabels(t *testing.T) {
 // checkPortScan checks that `access` says which lists of refused callers a port scan has filled.
 func (s accessScene) checkPortScan(t *testing.T) {
 	t.Helper()
-	// The limits in docs/access.md.
-	const maxMeshRefusals, maxPlaintextRefusals = 2000, 192
+	// The limits in docs/shares.md.
+	const maxMeshRefusals, maxPlaintextRefusals = 256, 192
 	target := s.addPlain(t, shop, "payments", func(p *corev1.Pod) {
 		p.Spec.ServiceAccountName, p.Annotations = "payments", map[string]string{annotation.KeyAllow: "*=none"}
 	})
 	nodetest.AwaitCaptured(t, s.b, target)
 	scan := func(from *node.Pod, ports uint16) {
 		for number := range ports {
-			if conn, err := node.Dial(t.Context(), from.Netns, "tcp", podAddress(target, 1+number)); err == nil {
-				_, _ = io.Copy(io.Discard, conn) // until the mesh refuses the connection
-				_ = conn.Close()
-			}
+			callUntilClosed(t, from, podAddress(target, 1+number))
 		}
 	}
 	scan(s.outsider, maxPlaintextRefusals+1)
 	awaitAccessText(t, s.node, `list of refused plaintext clients is incomplete for shop/payments`)
-	scan(s.b, maxMeshRefusals+1)
-	awaitAccessText(t, s.node, `list of refused callers in the mesh is incomplete`)
+	scan(s.b, maxMeshRefusals+2) // the mesh does not carry port 53
+	awaitAccessText(t, s.node, `new refusals at shop/payments are listed without their port`)
 }

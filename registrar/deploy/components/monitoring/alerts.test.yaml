@@ -169,7 +169,7 @@ tests:
     - exp_labels: {severity: info, instance: bad}
       exp_annotations:
         summary: Metrics of some calls are missing on bad.
-        description: The node has reached its limit on combinations of caller, port and result. Refused calls to nonexistent hostnames can cause this.
+        description: A namespace has reached a limit on its series, as after a port scan or calls to nonexistent hostnames. `kubectl portolan check` names it.
 
 # Time starts at 0. Certificates are valid for an hour and are renewed after 30 minutes. Node "bad" renews its
 # certificates only once.

@@ -46,6 +46,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/projection"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/rulebudget"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/series"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/registry"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/attach"
@@ -98,7 +99,9 @@ type daemon struct {
 	shares     shareSources
 	ruleBudget *rulebudget.Budget
 	counters   *collect.Counters
-	started    time.Time
+	// series is nil without Envoy's admin socket, because nothing would release a namespace.
+	series  *series.Holder
+	started time.Time
 }
 
 // newDaemon opens the sockets and the stored state, and creates the components in dependency order. The sockets come
@@ -128,6 +131,7 @@ func newDaemon(ctx context.Context, cfg runConfig, vips []netip.Prefix, log *slo
 	d.counters = collect.NewCounters(nodemetrics.Config{
 		Envoy: d.cfg.Cluster.EnvoyAdmin, TrustDomain: d.cfg.Mesh.TrustDomain, Log: d.log, ResolveAddress: d.publisher.FindHTTPPort,
 	})
+	d.shares = append(d.shares, d.counters.ListExcesses, func() []model.Excess { return d.callers.ListExcesses(time.Now()) })
 	return d, nil
 }
 
@@ -226,6 +230,10 @@ func (d *daemon) initPublisher() error {
 	}
 	d.ruleBudget = rulebudget.New(d.cfg.Shares)
 	cfg.RuleBudget = d.ruleBudget
+	if d.cfg.Cluster.EnvoyAdmin != "" {
+		d.series = series.NewHolder(d.cache, cfg.Log)
+		cfg.Series = d.series
+	}
 	d.publisher, err = publisher.New(cfg)
 	return err
 }
@@ -337,6 +345,7 @@ func (d *daemon) run(ctx context.Context) error {
 	g.Go(func() error { d.refuseUnreachable(ctx); return nil })
 	g.Go(func() error { d.counters.Run(ctx); return nil })
 	g.Go(func() error { d.counters.WatchCallers(ctx); return nil })
+	g.Go(func() error { d.counters.WatchSeries(ctx, d.series.KeepNamespaces); return nil })
 	if d.cluster != nil {
 		g.Go(func() error { return d.cluster.source.Run(ctx, d.pods.Observe) })
 		g.Go(func() error {

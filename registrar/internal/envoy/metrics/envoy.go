@@ -39,16 +39,20 @@ func lookupHelp(name string) string {
 func (h *Handler) rewriteMetrics(to io.Writer, from io.Reader, inbound InboundCounts) error {
 	out := bufio.NewWriter(to)
 	f := family{trustDomain: h.cfg.TrustDomain, inbound: inbound, failures: newFailures(h.cfg.ResolveAddress, &h.attributions)}
+	routes := usage{}
 	err := visitLines(from, func(line string) {
 		if header, ok := strings.CutPrefix(line, "# TYPE "); ok {
 			f.parseHeader(header)
+		}
+		if f.shortName == resource.RouteRequests || f.shortName == resource.RouteDuration {
+			routes.add(line, f.trustDomain)
 		}
 		if f.name != "" {
 			line = f.rewriteLine(line)
 		} else {
 			line = rewriteEjection(line)
 		}
-		if f.name == AccessRefused && inbound != nil || f.name == dryRunRequests || isHeld(f.shortName) {
+		if f.name == AccessRefused && inbound != nil || f.name == dryRunRequests || f.name == serviceRefusals || isHeld(f.shortName) {
 			return
 		}
 		// A write that fails makes Flush fail.
@@ -59,7 +63,7 @@ func (h *Handler) rewriteMetrics(to io.Writer, from io.Reader, inbound InboundCo
 		return err
 	}
 	f.failures.write(out)
-	f.routes.write(out)
+	writeRouteLimit(out, routes)
 	return out.Flush()
 }
 
@@ -91,7 +95,6 @@ type family struct {
 	trustDomain string
 	inbound     InboundCounts
 	failures    *failures
-	routes      routeSeries
 	// envoyName is its name in Envoy, name is the name that replaces it, and shortName is the part that they share. All
 	// are empty for other metrics.
 	envoyName, name, shortName string
@@ -133,7 +136,6 @@ func (f *family) rewriteLine(line string) string {
 		f.inbound.add(f.name, call, rest)
 	}
 	f.failures.add(f.shortName, call, rest)
-	f.routes.add(f.shortName, suffix)
 	if f.histogram {
 		rest = toSeconds(suffix, rest)
 	}

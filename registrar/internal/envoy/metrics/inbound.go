@@ -16,6 +16,9 @@ const AccessRefused = "portolan_access_refused_total"
 type InboundCount struct {
 	// Passed counts those that the access rule admitted, and Refused counts the others.
 	Passed, Refused uint64
+	// ByService counts those among Refused that were for a Service or a pod IP. A call without a port has only this
+	// count, for all ports, including those that Envoy had no room for.
+	ByService uint64
 	// DryRun counts the admitted requests by what a dry run with request entries has decided.
 	DryRun map[DryRunResult]uint64
 }
@@ -30,13 +33,16 @@ type DryRunResult struct {
 // dryRunRequests is not on the page, because its entries are digests. portolan_access_would_refuse has the refusals.
 const dryRunRequests = resource.CallStatistics + "_" + resource.DryRunRequests + "_total"
 
+// serviceRefusals is not on the page either. AccessRefused has what it adds.
+const serviceRefusals = resource.CallStatistics + "_" + resource.ServiceRefusals + "_total"
+
 // InboundCounts holds Envoy's counters of the calls to this node's pods.
 type InboundCounts map[resource.Call]InboundCount
 
 // ReadInbound returns Envoy's counters of the calls to this node's pods.
 func (h *Handler) ReadInbound(ctx context.Context) (InboundCounts, error) {
 	counts := InboundCounts{}
-	if err := h.copyEnvoy(ctx, io.Discard, "^"+resource.CallStatistics+`\.(requests|connections|access_refused|`+resource.DryRunRequests+`)\.`, counts); err != nil {
+	if err := h.copyEnvoy(ctx, io.Discard, allCallStatistics+`(requests|connections|access_\w+)\.`, counts); err != nil {
 		return nil, err
 	}
 	return counts, nil
@@ -55,6 +61,11 @@ func (c InboundCounts) add(metric string, call resource.Call, rest string) {
 	switch {
 	case metric == AccessRefused:
 		count.Refused += n
+		if hasServiceTag(rest) {
+			count.ByService += n
+		}
+	case metric == serviceRefusals:
+		count.ByService += n
 	case metric == dryRunRequests:
 		_, entry, _ := strings.Cut(rest, ","+resource.DryRunEntryTag+`="`)
 		entry, _ = cutValue(entry)

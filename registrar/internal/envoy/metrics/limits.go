@@ -1,44 +1,66 @@
 package metrics
 
 import (
+	"cmp"
 	"context"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/admin"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 )
 
-// Limits says which calls Envoy has not counted, because it had too many counters.
+// Filters for the call statistics. Histograms are most of Envoy's work, so they are read only when they matter.
+const (
+	allCallStatistics = "^" + resource.CallStatistics + `\.`
+	withoutHistograms = allCallStatistics + `\w*(s|_refused)\.`
+)
+
+// Limits says which calls Envoy has not counted, because it had too many series.
 type Limits struct {
 	// Overflowed is set if Envoy has dropped any counter since it started.
 	Overflowed bool
-	// CallsFull and RefusalsFull are set if Envoy now has no room for a new caller that an access rule admits or refuses.
-	CallsFull, RefusalsFull bool
-	// DryRunFull is set if Envoy now has no room for a new result of a dry run with request entries.
-	DryRunFull bool
+	// Full has the tables that now have no room for a new series, sorted by owner.
+	Full []FullTable
 }
 
 // ReadLimits returns the limits that Envoy has reached.
 func (h *Handler) ReadLimits(ctx context.Context) (limits Limits, err error) {
-	// Envoy lists this counter only in the Prometheus format.
-	err = h.visitSeries(ctx, `^server\.stats_overflow\.counter$`, func(line string) { limits.Overflowed = !strings.HasSuffix(line, " 0") })
-	if err != nil || !limits.Overflowed {
-		return limits, err
-	}
-	var calls, refusals, tried int
-	err = h.visitSeries(ctx, "^"+resource.CallStatistics+`\.(`+resource.CallCounters+`|access_refused|`+resource.DryRunRequests+`)\.`, func(line string) {
-		switch name, _, _ := strings.Cut(strings.TrimPrefix(line, "envoy_"+resource.CallStatistics+"_"), "{"); name {
-		case "access_refused":
-			refusals++
-		case resource.DryRunRequests:
-			tried++
+	filter := ""
+	// Envoy lists these counters only in the Prometheus format.
+	err = h.visitSeries(ctx, `^server\.stats_overflow\.`, func(line string) {
+		switch {
+		case strings.HasSuffix(line, " 0"):
+		case strings.Contains(line, "_histogram"):
+			filter = allCallStatistics
 		default:
-			calls++
+			limits.Overflowed = limits.Overflowed || strings.Contains(line, "_counter")
+			filter = cmp.Or(filter, withoutHistograms)
 		}
 	})
-	limits.CallsFull, limits.RefusalsFull = calls >= resource.MaxCallCounters, refusals >= resource.MaxDenied
-	limits.DryRunFull = tried >= resource.MaxDryRunCounters
+	if err != nil || filter == "" {
+		return limits, err
+	}
+	used, err := h.readUsage(ctx, filter)
+	limits.Full = used.listFull()
 	return limits, err
+}
+
+// ListNamespaces returns the namespaces that own counters, sorted.
+func (h *Handler) ListNamespaces(ctx context.Context) ([]string, error) {
+	used, err := h.readUsage(ctx, withoutHistograms)
+	namespaces := map[string]bool{}
+	for scope := range used {
+		namespaces[scope.Owner.Namespace] = true
+	}
+	return slices.Sorted(maps.Keys(namespaces)), err
+}
+
+func (h *Handler) readUsage(ctx context.Context, filter string) (usage, error) {
+	used := usage{}
+	err := h.visitSeries(ctx, filter, func(line string) { used.add(line, h.cfg.TrustDomain) })
+	return used, err
 }
 
 // visitSeries calls visit with the line of each of Envoy's series whose name matches the filter.

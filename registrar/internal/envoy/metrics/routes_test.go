@@ -39,19 +39,20 @@ envoy_portolan_route_request_duration_bucket{call="destination|a/b|h2://c/d:80",
 	}
 }
 
-// The page says when the counters or the histograms have reached their limit.
+// The page says when the counters or the histograms have reached their limit in one namespace.
 func TestRouteLimit(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name, kind, suffix string
 		limit              int
 	}{
-		{resource.RouteRequests, "counter", "", resource.MaxRouteCounters},
-		{resource.RouteDuration, "histogram", "_count", resource.MaxRouteHistograms},
+		{resource.RouteRequests, "counter", "", resource.RouteSeries.Limit().Counters},
+		{resource.RouteDuration, "histogram", "_count", resource.RouteSeries.Limit().Histograms},
 	} {
 		for want, count := range []int{tt.limit - 1, tt.limit} {
 			var page strings.Builder
 			fmt.Fprintf(&page, "# TYPE envoy_portolan_%s %s\n", tt.name, tt.kind)
+			fmt.Fprintf(&page, "envoy_portolan_%s%s{call=\"source|other/b|\",route=\"a/r/0\"} 1\n", tt.name, tt.suffix)
 			for i := range count {
 				fmt.Fprintf(&page, "envoy_portolan_%s%s{call=\"source|a/b|\",route=\"a/r/%d\"} 1\n", tt.name, tt.suffix, i)
 			}

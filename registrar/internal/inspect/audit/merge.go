@@ -41,6 +41,7 @@ func mergeServices(parts []Service, trustDomain string) []Service {
 		s.Namespace, s.Name, s.HostnameRefusal = part.Namespace, part.Name, cmp.Or(s.HostnameRefusal, part.HostnameRefusal)
 		s.Since, s.NewestPod = pickLater(s.Since, part.Since), pickLater(s.NewestPod, part.NewestPod)
 		s.Ports, s.Problems = append(s.Ports, part.Ports...), append(s.Problems, part.Problems...)
+		s.Unlisted = append(s.Unlisted, part.Unlisted...)
 		for _, r := range part.Rules {
 			if !slices.ContainsFunc(s.Rules, r.Equal) {
 				s.Rules = append(s.Rules, r)
@@ -49,8 +50,17 @@ func mergeServices(parts []Service, trustDomain string) []Service {
 	})
 	for i, s := range services {
 		services[i].Ports = mergePorts(s.Ports, s.Rules, trustDomain)
+		if len(s.Unlisted) > 0 {
+			services[i].Unlisted = mergeUnlisted(s.Unlisted)
+		}
 	}
 	return services
+}
+
+func mergeUnlisted(parts []Unlisted) []Unlisted {
+	return combineEqual(parts, func(a, b Unlisted) int { return cmp.Compare(a.Caller.ID, b.Caller.ID) }, func(u *Unlisted, part Unlisted) {
+		u.Caller, u.Refused = part.Caller, u.Refused+part.Refused
+	})
 }
 
 func mergePorts(parts []Port, rules []Rules, trustDomain string) []Port {

@@ -42,6 +42,9 @@ func (s Service) print(w io.Writer, trustDomain string, now time.Time) {
 	}
 	entries, dryRun := findEntries(s.Rules, access.OtherPorts)
 	printEntries(w, "other ports", "", entries, dryRun)
+	for _, u := range s.Unlisted {
+		fmt.Fprintf(w, "  port not recorded: %s, %d refused\n", sanitizeLine(u.Caller.Format(trustDomain)), u.Refused)
+	}
 	printNotes(w, "  incomplete: ", s.Problems)
 	printNotes(w, "  note: ", s.describeLatePod())
 }

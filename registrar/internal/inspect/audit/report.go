@@ -59,8 +59,16 @@ type Service struct {
 	HostnameRefusal string `json:"hostnameRefusal,omitempty"`
 	// Ports are the ports that a pod declares, that a rule names, or that were called, in ascending order.
 	Ports []Port `json:"ports,omitempty"`
+	// Unlisted has the refusals that Ports lacks, because a node had no room for their ports. They have no time.
+	Unlisted []Unlisted `json:"unlisted,omitempty"`
 	// Problems say why callers of this service are missing.
 	Problems []string `json:"problems,omitempty"`
+}
+
+// Unlisted counts a caller's refused calls to unknown ports.
+type Unlisted struct {
+	Caller  access.Caller `json:"caller"`
+	Refused uint64        `json:"refused"`
 }
 
 // Rules holds a pod's access rule and its dry run. Each is empty if the pod has none.

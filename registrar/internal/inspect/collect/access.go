@@ -26,7 +26,7 @@ type Access struct{ src Sources }
 
 // Collect returns the callers of this node's pods in a namespace, or in all namespaces if that is empty.
 func (c *Access) Collect(ctx context.Context, namespace string) audit.Report {
-	facts, hasAllOpen := c.collectWithConnections(namespace)
+	facts := c.collectWithConnections(namespace)
 	envoy, err := c.src.Counters.readEnvoyCallers(ctx)
 	facts.Calls, facts.Limits, facts.Since = envoy.calls, envoy.limits, cmp.Or(envoy.started, facts.Now)
 	if oldest := facts.Now.Add(-audit.Window); facts.Since.Before(oldest) {
@@ -42,9 +42,6 @@ func (c *Access) Collect(ctx context.Context, namespace string) audit.Report {
 		report.Problems = append(report.Problems, "cannot read the mesh callers from Envoy: "+err.Error())
 	}
 	report.Warnings = append(report.Warnings, c.listRuleProblems(namespace)...)
-	if !hasAllOpen {
-		report.Problems = append(report.Problems, "there are too many callers with open connections to record them all")
-	}
 	// After a restart, Envoy has to report the open connections again.
 	hasOlderPod := slices.ContainsFunc(facts.Pods, func(p auditcollect.Pod) bool { return p.Since.Before(c.src.Started) })
 	if c.src.XDS.Status().Held || hasOlderPod && facts.Now.Sub(c.src.Started) < auditcollect.OpenTimeout {
@@ -79,10 +76,10 @@ func (c *Access) listRuleProblems(namespace string) []string {
 }
 
 // collectAccessFacts returns the facts about a namespace's pods, or about all pods, without Envoy's counters and the open
-// plaintext connections. hasAllOpen is false if callers with open connections through the mesh are missing.
-func (c *Access) collectAccessFacts(namespace string) (facts auditcollect.Facts, hasAllOpen bool) {
-	facts = auditcollect.Facts{Node: c.src.Node, TrustDomain: c.src.TrustDomain, Now: time.Now()}
-	facts.Open, hasAllOpen = c.src.Callers.ListOpen(facts.Now)
+// plaintext connections.
+func (c *Access) collectAccessFacts(namespace string) auditcollect.Facts {
+	facts := auditcollect.Facts{Node: c.src.Node, TrustDomain: c.src.TrustDomain, Now: time.Now()}
+	facts.Open, facts.OpenIncomplete = c.src.Callers.ListOpen(facts.Now)
 	// The attachments of one sandbox share a packet filter.
 	pods := slices.CompactFunc(c.src.Pods.Pods(), func(a, b model.Pod) bool { return a.Key.ContainerID == b.Key.ContainerID })
 	for _, p := range pods {
@@ -93,18 +90,18 @@ func (c *Access) collectAccessFacts(namespace string) (facts auditcollect.Facts,
 			facts.Pods = append(facts.Pods, auditcollect.Pod{Pod: p, Traffic: traffic, Err: err})
 		}
 	}
-	return facts, hasAllOpen
+	return facts
 }
 
 // collectWithConnections is like collectAccessFacts, with the open plaintext connections.
-func (c *Access) collectWithConnections(namespace string) (facts auditcollect.Facts, hasAllOpen bool) {
-	facts, hasAllOpen = c.collectAccessFacts(namespace)
+func (c *Access) collectWithConnections(namespace string) auditcollect.Facts {
+	facts := c.collectAccessFacts(namespace)
 	for i, p := range facts.Pods {
 		if connected, err := listConnected(p.Pod); !errors.Is(err, fs.ErrNotExist) { // otherwise the pod has just terminated
 			facts.Pods[i].Connected, facts.Pods[i].Err = connected, cmp.Or(p.Err, err)
 		}
 	}
-	return facts, hasAllOpen
+	return facts
 }
 
 // listConnected returns a pod's open plaintext connections. This takes much longer than reading its counters.
@@ -117,7 +114,7 @@ func listConnected(p model.Pod) ([]inbound.Client, error) {
 func (c *Access) NewMetrics() func(nodemetrics.InboundCounts) prometheus.Gatherer {
 	meter := auditcollect.NewMeter()
 	return func(calls nodemetrics.InboundCounts) prometheus.Gatherer {
-		facts, _ := c.collectAccessFacts("")
+		facts := c.collectAccessFacts("")
 		facts.Calls = calls
 		for i, p := range facts.Pods {
 			if len(p.Access.DryRun) > 0 {

@@ -62,7 +62,7 @@ func (c *Counters) sampleCallers(ctx context.Context) (envoyCallers, error) {
 func (c *Counters) readEnvoyCallers(ctx context.Context) (envoyCallers, error) {
 	callers, err := c.sampleCallers(ctx)
 	if err == nil {
-		callers.limits, err = nodemetrics.New(c.cfg).ReadLimits(ctx)
+		callers.limits, err = c.readLimits(ctx)
 	}
 	return callers, err
 }

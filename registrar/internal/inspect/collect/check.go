@@ -22,6 +22,7 @@ type Check struct {
 
 // Collect returns the facts about this node. It opens test connections.
 func (c *Check) Collect(ctx context.Context) check.NodeFacts {
+	c.src.Counters.refreshExcesses(ctx)
 	problems := c.src.Readiness()
 	facts := check.NodeFacts{
 		Now: time.Now(), Status: c.status.Collect(ctx), Records: c.src.Registry.Snapshot(), Contested: c.src.Mesh.Contested(),
@@ -36,7 +37,7 @@ func (c *Check) Collect(ctx context.Context) check.NodeFacts {
 	running.Go(func() { facts.CA = c.readCA(ctx) })
 	facts.Paths = c.testPaths(ctx)
 	running.Wait()
-	inbound, _ := c.access.collectWithConnections("")
+	inbound := c.access.collectWithConnections("")
 	facts.Plaintext, facts.Uncounted = c.access.countPlaintext(inbound.Pods)
 	facts.Callers = c.access.collectCallerFacts(ctx, inbound)
 	facts.Skips = c.collectSkipFacts(ctx, inbound)

@@ -38,7 +38,7 @@ func (c *Console) Collect(ctx context.Context, services bool) reading.Reading {
 		}
 	}
 	r.Unmarked, _ = c.src.listUnmarkedPorts() // check reports the error
-	inbound, _ := c.access.collectWithConnections("")
+	inbound := c.access.collectWithConnections("")
 	var uncounted []string
 	r.Plaintext, uncounted = c.access.countPlaintext(inbound.Pods)
 	for _, pod := range uncounted {

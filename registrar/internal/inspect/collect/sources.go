@@ -161,7 +161,7 @@ type Handover interface {
 
 // Callers lists the callers that have open connections through the mesh.
 type Callers interface {
-	ListOpen(now time.Time) (reported map[auditcollect.OpenCaller]time.Time, isComplete bool)
+	ListOpen(now time.Time) (reported map[auditcollect.OpenCaller]time.Time, incomplete []string)
 }
 
 // Federation describes the sessions with other meshes.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"net/netip"
+	"sync/atomic"
 
 	"golang.org/x/sync/semaphore"
 
@@ -24,6 +25,8 @@ type Counters struct {
 	// dating guards timeline. It is held while Envoy is read, so that samples are applied in order.
 	dating   *semaphore.Weighted
 	timeline auditcollect.Timeline
+	// limits is nil until Envoy has been read.
+	limits atomic.Pointer[nodemetrics.Limits]
 }
 
 // NewCounters returns a reader for the admin socket cfg.Envoy. If that is empty, every read fails.

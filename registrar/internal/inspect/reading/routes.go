@@ -14,7 +14,7 @@ func (m *Mesh) addRoutes(r Reading) (gap string) {
 	case r.Routes != nil:
 		counters = traffic.Counters{Calls: r.Routes.Calls, Refusals: r.Routes.Refusals}
 		if r.Routes.Full {
-			gap = "Envoy has reached its limit on route metrics, and omits new routes, callers and results"
+			gap = "a namespace has reached its limit on route metrics, so Envoy omits its new routes, callers and results"
 		}
 	case r.Calls != nil:
 		gap = "the registrar is too old to count requests by route: upgrade it"

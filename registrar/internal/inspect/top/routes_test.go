@@ -64,7 +64,7 @@ func TestRouteGaps(t *testing.T) {
 	m := newMonitor(readRoutes(1), last)
 	compareLines(t, `
 calls from node1 are unknown: the registrar is too old to count requests by route: upgrade it
-calls from node2 are unknown: Envoy has reached its limit on route metrics, and omits new routes, callers and results`,
+calls from node2 are unknown: a namespace has reached its limit on route metrics, so Envoy omits its new routes, callers and results`,
 		buildReport(t, m, Query{Routes: true}).FormatWarnings())
 	if missing := buildReport(t, m, Query{}).Missing; len(missing) > 0 {
 		t.Errorf("without routes, %v are missing", missing)

@@ -13,7 +13,7 @@ type RouteCounters struct {
 	Calls []Call `json:"calls"`
 	// Refusals are the refused requests among Calls that did not fail.
 	Refusals []Refusal `json:"refusals,omitempty"`
-	// Full is set if Envoy has no room for further routes, callers or results.
+	// Full is set if a namespace has no room for further routes, callers or results.
 	Full bool `json:"full,omitempty"`
 }
 

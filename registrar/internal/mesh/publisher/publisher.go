@@ -16,6 +16,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/kube"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/routetable"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/rulebudget"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/series"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/slowstart"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/registry"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -51,6 +52,8 @@ type Config struct {
 	PortMap kube.Destinations
 	// Kube configures calls to Kubernetes Services and pod addresses.
 	Kube kube.Options
+	// Series is told about the pods. It may be nil.
+	Series *series.Holder
 	// XDSSocket is named in messages when no Envoy is connected.
 	XDSSocket string
 	// RetireDelay is how long a port keeps its own cluster after it has become the default port, for the retries of

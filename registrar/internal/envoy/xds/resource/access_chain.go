@@ -26,7 +26,8 @@ func (s accessScope) guardRequests(hcm *hcmv3.HttpConnectionManager, call string
 	// Only Envoy's own responses are mapped, so an application's 403 stays as it is.
 	hcm.LocalReplyConfig.Mappers = append([]*hcmv3.ResponseMapper{buildReasonMapper(deniedRequest(), notAllowed)}, hcm.GetLocalReplyConfig().GetMappers()...)
 	hcm.AccessLogOptions = &hcmv3.HttpConnectionManager_HcmAccessLogOptions{AccessLogFlushInterval: wrapDuration(reportInterval)}
-	logs = append(logs, restrictLog(s.deniedCalls(call), deniedRequest()), countDryRun(call), countMethods(call), countEntries(call), recordRequests(s.pod))
+	logs = append(logs, s.countDenied(call, deniedRequest())...)
+	logs = append(logs, countDryRun(call), countMethods(call), countEntries(call), recordRequests(s.pod))
 	hcm.AccessLog = s.addReports(logs)
 	return networkFilter(hcmName, packAny(hcm))
 }
@@ -51,7 +52,8 @@ func (s accessScope) guardConnections(call string, logs ...*accesslogv3.AccessLo
 	// limit for early data in this mode; with 0 it stops reading until the application has accepted.
 	proxy.UpstreamConnectMode, proxy.MaxEarlyDataBytes = tcpproxyv3.UpstreamConnectMode_ON_DOWNSTREAM_TLS_HANDSHAKE, wrapUint32(0)
 	proxy.AccessLogOptions = &tcpproxyv3.TcpProxy_TcpAccessLogOptions{AccessLogFlushInterval: wrapDuration(reportInterval)}
-	proxy.AccessLog = s.addReports(append(logs, restrictLog(s.deniedCalls(call), repliesFor("NC")), recordConnections(s.pod)))
+	logs = append(logs, s.countDenied(call, repliesFor("NC"))...)
+	proxy.AccessLog = s.addReports(append(logs, recordConnections(s.pod)))
 	return []*listenerv3.Filter{
 		{Name: s.filterName(), ConfigType: &listenerv3.Filter_ConfigDiscovery{ConfigDiscovery: accessSource(&setfilterstatev3.Config{})}},
 		networkFilter(tcpProxyName, packAny(proxy)),

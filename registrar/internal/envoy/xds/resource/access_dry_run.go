@@ -7,7 +7,6 @@ import (
 	xdsmatcherv3 "github.com/cncf/xds/go/xds/type/matcher/v3"
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
 	statsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/stats/v3"
-	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 
 	"github.com/portolan-mesh/portolan/api/access"
 )
@@ -22,8 +21,6 @@ const (
 	// DryRunResultTag is DryRunAllowed if the dry run admits the request too.
 	DryRunResultTag = "result"
 	DryRunAllowed   = "allowed"
-	// MaxDryRunCounters limits the number of these counters on a node.
-	MaxDryRunCounters = 4_000
 )
 
 // NameDryRunEntry returns the name under which Envoy counts the requests that one of a port's request entries decides, or the
@@ -54,8 +51,7 @@ func (s accessScope) buildDryRunMatcher(dryRun access.Rule, own string) *xdsmatc
 
 // countDryRun counts the DryRunRequests. call is the tag's format string.
 func countDryRun(call string) *accesslogv3.AccessLog {
-	scope := &typev3.Scope{MaxCounters: wrapUint32(MaxDryRunCounters), EnableEviction: true, Prefix: CallStatistics, SharingName: "dry_run"}
-	l := statsLogger(scope, &statsv3.Config{Counters: []*statsv3.Config_Counter{buildCounter(DryRunRequests, buildCallTags(call,
+	l := statsLogger(DryRunSeries.buildScope(call), &statsv3.Config{Counters: []*statsv3.Config_Counter{buildCounter(DryRunRequests, buildCallTags(call,
 		buildTag(DryRunEntryTag, formatAccessResult(dryRunActionKey)), buildTag(DryRunResultTag, formatAccessResult(dryRunResultKey))))}})
 	l.Filter = ifAll(ifAccessResult(dryRunActionKey, buildRegexMatcher(presentRegex)), undeniedRequest())
 	return l

@@ -28,7 +28,7 @@ func buildFallbackFilters(p Pod) []*listenerv3.Filter {
 // countDelayed counts the connections that Envoy held for the whole sniffTimeout. They count when they reach the server,
 // because a database connection can stay open for days.
 func countDelayed(call string) *accesslogv3.AccessLog {
-	l := statsLogger(callScope(), &statsv3.Config{Counters: []*statsv3.Config_Counter{buildCounter("delayed_connections", buildCallTags(call))}})
+	l := statsLogger(CallSeries.buildScope(call), &statsv3.Config{Counters: []*statsv3.Config_Counter{buildCounter("delayed_connections", buildCallTags(call))}})
 	// Envoy's CEL has the state as bytes, and cannot convert them to a number.
 	digits := fmt.Sprint(minDelay.Milliseconds())
 	l.Filter = ifAll(ifLogType(false, datav3.AccessLogType_TcpUpstreamConnected),

@@ -47,7 +47,7 @@ func failedConnection() *accesslogv3.AccessLogFilter { return repliesFor(outcome
 // failedRequests counts the requests that may have failed, with the tags from which the registrar classifies them. Its
 // filter selects more than failedRequest does, because Envoy would compile an expression for every chain of every pod.
 func failedRequests(call, reason string) *accesslogv3.AccessLog {
-	l := statsLogger(callScope(), &statsv3.Config{Counters: []*statsv3.Config_Counter{
+	l := statsLogger(CallSeries.buildScope(call), &statsv3.Config{Counters: []*statsv3.Config_Counter{
 		buildCounter("failed_requests", buildCallTags(call, buildOutcomeTags(reason)...)),
 	}})
 	l.Filter = ifAny(
@@ -83,7 +83,7 @@ func reportNoRequest(service model.ServiceKey, c caller) []*accesslogv3.AccessLo
 // reportUnrouted counts and logs the connections that the filter selects. They have no cluster, so the registrar finds
 // their destination by the dialed address.
 func reportUnrouted(service model.ServiceKey, c caller, filter *accesslogv3.AccessLogFilter, reason string) []*accesslogv3.AccessLog {
-	counter := statsLogger(refusedScope(), &statsv3.Config{Counters: []*statsv3.Config_Counter{
+	counter := statsLogger(RefusedSeries.buildScope(fromService(service)), &statsv3.Config{Counters: []*statsv3.Config_Counter{
 		buildCounter("refused_connections", buildCallTags(fromService(service), buildTag("dialled", dialedAddress), buildTag("reason", reason))),
 	}})
 	counter.Filter = filter

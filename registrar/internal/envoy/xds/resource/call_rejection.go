@@ -25,7 +25,7 @@ const (
 
 // countUnrouted counts the UnroutedRequests. Their authority is useless, because it is missing or names a proxy's target.
 func countUnrouted(call string) *accesslogv3.AccessLog {
-	l := statsLogger(refusedScope(), &statsv3.Config{Counters: []*statsv3.Config_Counter{
+	l := statsLogger(RefusedSeries.buildScope(call), &statsv3.Config{Counters: []*statsv3.Config_Counter{
 		buildCounter(UnroutedRequests, buildCallTags(call,
 			buildTag("code", "%RESPONSE_CODE%"), buildTag("grpc_status", "%GRPC_STATUS_NUMBER%"), buildTag("flags", "%RESPONSE_FLAGS%"),
 			buildTag("dialled", dialedAddress), buildTag("reason", reasonOfResponse))),

@@ -1,6 +1,7 @@
 package resource
 
 import (
+	"strings"
 	"time"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
@@ -13,32 +14,24 @@ import (
 )
 
 const (
-	// MaxCallCounters limits the number of call statistics for all pods on a node, together with maxCallHistograms and
-	// maxOpen. Envoy counts the statistics that it drops in server.stats_overflow.
-	MaxCallCounters   = 20_000
-	maxCallHistograms = 4_000
-	maxOpen           = 4_000
-	// maxRefused limits the number of statistics for refused names, which applications can invent. The limit is
-	// separate so that they cannot crowd out the call statistics.
-	maxRefused = 1_000
-	// MaxDenied limits the number of statistics for calls that an access rule denied, once for the pods' declared ports
-	// and once for ServiceListeners, where callers can invent ports.
-	MaxDenied = 2_000
 	// callEvictionInterval is how often Envoy evicts call statistics that were unused since the previous
 	// eviction.
 	callEvictionInterval = time.Hour
 
 	// CallStatistics is the name prefix of all these statistics.
 	CallStatistics = "portolan"
-	// CallCounters is a regular expression for the names of the counters that MaxCallCounters limits.
-	CallCounters = "requests|request_bytes|response_bytes|failed_requests|connections|delayed_connections|connection_received_bytes|connection_sent_bytes"
 	// CallTag is the name of the tag that holds a Call.
 	CallTag = "call"
+	// ServiceTag marks the counters of denied calls to ServiceListeners, which are in another table than those of calls to
+	// mesh hostnames.
+	ServiceTag = "by_service"
+	// ServiceRefusals counts the same calls without their port, so that a port scan hides no caller and no refusal.
+	ServiceRefusals = "access_service_refusals"
 )
 
 // requestStatistics counts the requests of a chain. call is the tag's format string.
 func requestStatistics(call string) *accesslogv3.AccessLog {
-	return statsLogger(callScope(), &statsv3.Config{
+	return statsLogger(CallSeries.buildScope(call), &statsv3.Config{
 		Counters: []*statsv3.Config_Counter{
 			buildCounter("requests", buildCallTags(call, buildTag("code", "%RESPONSE_CODE%"), buildTag("grpc_status", "%GRPC_STATUS_NUMBER%"))),
 			buildSumCounter("request_bytes", "%BYTES_RECEIVED%", buildCallTags(call)),
@@ -50,7 +43,7 @@ func requestStatistics(call string) *accesslogv3.AccessLog {
 
 // connectionStatistics counts the raw TCP connections of a chain when they close.
 func connectionStatistics(call string) *accesslogv3.AccessLog {
-	return statsLogger(callScope(), &statsv3.Config{
+	return statsLogger(CallSeries.buildScope(call), &statsv3.Config{
 		Counters: []*statsv3.Config_Counter{
 			buildCounter("connections", buildCallTags(call, buildTag("code", "%RESPONSE_FLAGS%"))),
 			buildSumCounter("connection_received_bytes", "%BYTES_RECEIVED%", buildCallTags(call)),
@@ -63,7 +56,7 @@ func connectionStatistics(call string) *accesslogv3.AccessLog {
 // openConnections tracks the number of open raw TCP connections, many of which stay open for days. Only the
 // source counts them.
 func openConnections(call string) *accesslogv3.AccessLog {
-	l := statsLogger(openScope(), &statsv3.Config{Gauges: []*statsv3.Config_Gauge{{
+	l := statsLogger(OpenSeries.buildScope(call), &statsv3.Config{Gauges: []*statsv3.Config_Gauge{{
 		Stat: &statsv3.Config_Stat{Name: "open_connections", Tags: buildCallTags(call)}, ValueFixed: wrapperspb.UInt64(1),
 		AddSubtract: &statsv3.Config_Gauge_PairedAddSubtract{
 			AddLogType: datav3.AccessLogType_TcpUpstreamConnected, SubLogType: datav3.AccessLogType_TcpConnectionEnd,
@@ -79,7 +72,7 @@ func ifConnected() *accesslogv3.AccessLogFilter { return ifExpression("has(upstr
 
 // refusedRequests counts the requests that the mesh refused, by dialed name.
 func refusedRequests(call string) *accesslogv3.AccessLog {
-	l := statsLogger(refusedScope(), &statsv3.Config{Counters: []*statsv3.Config_Counter{
+	l := statsLogger(selectRefusalTable(call).buildScope(call), &statsv3.Config{Counters: []*statsv3.Config_Counter{
 		buildCounter("refused_requests", buildCallTags(call, buildTag("dialled", "%REQ(:AUTHORITY):100%"), buildTag("reason", reasonOfResponse))),
 	}})
 	l.Filter = refusedRequest()
@@ -88,7 +81,7 @@ func refusedRequests(call string) *accesslogv3.AccessLog {
 
 // refusedConnections counts the raw TCP connections that reached no application.
 func refusedConnections(call string) *accesslogv3.AccessLog {
-	l := statsLogger(refusedScope(), &statsv3.Config{Counters: []*statsv3.Config_Counter{
+	l := statsLogger(selectRefusalTable(call).buildScope(call), &statsv3.Config{Counters: []*statsv3.Config_Counter{
 		buildCounter("refused_connections", buildCallTags(call, buildTag("dialled", dialedAddress), buildTag("reason", "%RESPONSE_FLAGS_LONG%"))),
 	}})
 	l.Filter = failedConnection()
@@ -98,7 +91,7 @@ func refusedConnections(call string) *accesslogv3.AccessLog {
 // refusedClients counts the connections to a pod's inbound listener whose TLS handshake failed, for example
 // because the client's certificate is from another mesh.
 func refusedClients(service model.ServiceKey) *accesslogv3.AccessLog {
-	l := statsLogger(refusedScope(), &statsv3.Config{Counters: []*statsv3.Config_Counter{
+	l := statsLogger(UnreachedSeries.buildScope(toService(service)), &statsv3.Config{Counters: []*statsv3.Config_Counter{
 		buildCounter("refused_connections", buildCallTags(toService(service), buildTag("dialled", "%REQUESTED_SERVER_NAME%"), buildTag("reason", "%DOWNSTREAM_TRANSPORT_FAILURE_REASON%"))),
 	}})
 	// An established connection also has a failure reason if it times out.
@@ -106,36 +99,23 @@ func refusedClients(service model.ServiceKey) *accesslogv3.AccessLog {
 	return l
 }
 
-// deniedCalls counts the requests or connections that the scope's access filter denied.
-func (s accessScope) deniedCalls(call string) *accesslogv3.AccessLog {
-	scope := &typev3.Scope{MaxCounters: wrapUint32(MaxDenied), EnableEviction: true, Prefix: CallStatistics, SharingName: "denied"}
-	if s.port == anyPort {
-		scope.SharingName = "denied_any_port"
+// countDenied counts the requests or connections that the scope's access filter denied, which isDenied selects.
+func (s accessScope) countDenied(call string, isDenied *accesslogv3.AccessLogFilter) []*accesslogv3.AccessLog {
+	count := func(table SeriesTable, name string, tags []*statsv3.Config_Tag) *accesslogv3.AccessLog {
+		return restrictLog(statsLogger(table.buildScope(call), &statsv3.Config{Counters: []*statsv3.Config_Counter{buildCounter(name, tags)}}), isDenied)
 	}
-	return statsLogger(scope, &statsv3.Config{Counters: []*statsv3.Config_Counter{buildCounter("access_refused", buildCallTags(call))}})
+	if s.port != anyPort {
+		return []*accesslogv3.AccessLog{count(DeniedSeries, "access_refused", buildCallTags(call))}
+	}
+	return []*accesslogv3.AccessLog{
+		count(DeniedPortSeries, "access_refused", buildCallTags(call, buildTag(ServiceTag, "true"))),
+		count(DeniedSeries, ServiceRefusals, buildCallTags(strings.TrimSuffix(call, selectedPort))),
+	}
 }
 
 func statsLogger(scope *typev3.Scope, config *statsv3.Config) *accesslogv3.AccessLog {
 	config.StatsScope = scope
 	return &accesslogv3.AccessLog{Name: "envoy.access_loggers.stats", ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: packAny(config)}}
-}
-
-// callScope returns the scope that all listeners share. Envoy shares a scope only if all its fields are equal.
-func callScope() *typev3.Scope {
-	return &typev3.Scope{
-		MaxCounters: wrapUint32(MaxCallCounters), MaxHistograms: wrapUint32(maxCallHistograms), EnableEviction: true,
-		Prefix: CallStatistics, SharingName: "calls",
-	}
-}
-
-// openScope returns a scope without eviction, which would also remove the gauges of connections that stay open
-// for hours.
-func openScope() *typev3.Scope {
-	return &typev3.Scope{MaxGauges: wrapUint32(maxOpen), Prefix: CallStatistics, SharingName: "open"}
-}
-
-func refusedScope() *typev3.Scope {
-	return &typev3.Scope{MaxCounters: wrapUint32(maxRefused), EnableEviction: true, Prefix: CallStatistics, SharingName: "refused"}
 }
 
 func buildCounter(name string, tags []*statsv3.Config_Tag) *statsv3.Config_Counter {

@@ -1,14 +1,12 @@
 package resource_test
 
 import (
-	"maps"
-	"slices"
-	"strings"
 	"testing"
 
 	statsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/stats/v3"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/portolan-mesh/portolan/api/authority"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resourcetest"
 )
@@ -56,22 +54,36 @@ func TestParseCall(t *testing.T) {
 	}
 }
 
-// CallCounters names exactly the counters that MaxCallCounters limits, so that the registrar can tell when they are full.
-func TestCallCounters(t *testing.T) {
+// The registrar finds each statistic's scope from its name and tags, so that it can tell when a table is full. Every scope
+// belongs to a namespace.
+func TestFindSeriesScope(t *testing.T) {
 	t.Parallel()
-	limited := map[string]bool{}
+	tables := map[resource.SeriesTable]bool{}
 	for _, s := range resourcetest.BuildShapes(t) {
 		for _, r := range s.Resources {
 			eachMessage(t, r, func(m proto.Message) {
-				if config, ok := m.(*statsv3.Config); ok && config.GetStatsScope().GetMaxCounters().GetValue() == resource.MaxCallCounters {
-					for _, c := range config.GetCounters() {
-						limited[c.GetStat().GetName()] = true
-					}
+				config, ok := m.(*statsv3.Config)
+				if !ok {
+					return
 				}
+				eachMessage(t, config, func(m proto.Message) {
+					stat, ok := m.(*statsv3.Config_Stat)
+					if !ok {
+						return
+					}
+					tags := map[string]string{}
+					for _, tag := range stat.GetTags() {
+						tags[tag.GetName()] = tag.GetValueFormat()
+					}
+					scope, _ := resource.FindSeriesScope(stat.GetName(), tags[resource.CallTag], tags[resource.ServiceTag] != "")
+					if tables[scope.Table] = true; !proto.Equal(scope.Build(), config.GetStatsScope()) || !authority.ValidLabel(scope.Owner.Namespace) {
+						t.Errorf("%s: %s is in %v, but is found in %v", s.Name, stat.GetName(), config.GetStatsScope(), scope)
+					}
+				})
 			})
 		}
 	}
-	if got, want := slices.Sorted(strings.SplitSeq(resource.CallCounters, "|")), slices.Sorted(maps.Keys(limited)); !slices.Equal(got, want) {
-		t.Errorf("got %v, want %v", got, want)
+	if len(tables) != 8 {
+		t.Errorf("the shapes have only the tables %v", tables)
 	}
 }

@@ -189,6 +189,15 @@ func bindVariables(owner object) {
 		switch {
 		case field == "tags" && o.text("name") == "call":
 			bind("$call", o.get("value_format"))
+		case field == "stats_scope":
+			name := o.get("sharing_name")
+			table, key, _ := strings.Cut(name.Value, "|")
+			variable, value := "$namespace", newText(key)
+			if strings.Contains(key, "/") {
+				variable = "$service"
+			}
+			bind(variable, value)
+			name.Value = table + "|" + value.Value
 		case field == "json_format":
 			bind("$source", o.get("source"))
 			bind("$source_pod", o.get("source_pod"))

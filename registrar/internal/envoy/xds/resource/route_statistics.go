@@ -12,7 +12,6 @@ import (
 	transformv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/matching/actions/transform_stat/v3"
 	statsinputsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/matching/common_inputs/stats/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
-	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/structpb"
 )
@@ -25,11 +24,6 @@ const (
 	// RouteTag holds the name of a route's rule at the source, and a gRPC method or a request entry at the destination.
 	RouteTag = "route"
 
-	// MaxRouteCounters limits these counters on a node. The limit is separate, so that an
-	// application with many gRPC methods cannot crowd out the call statistics.
-	MaxRouteCounters = 4_000
-	// MaxRouteHistograms is the same for the histograms.
-	MaxRouteHistograms = 1_000
 	// MaxGRPCMethod is the length at which the name of a gRPC method is cut.
 	MaxGRPCMethod = 200
 
@@ -100,11 +94,7 @@ func countRoutes(call, route string, condition *statsv3.Config_Tag) *accesslogv3
 	buildTags := func(more ...*statsv3.Config_Tag) []*statsv3.Config_Tag {
 		return append([]*statsv3.Config_Tag{condition, buildTag(CallTag, call), buildTag(RouteTag, route)}, more...)
 	}
-	scope := &typev3.Scope{
-		MaxCounters: wrapUint32(MaxRouteCounters), MaxHistograms: wrapUint32(MaxRouteHistograms), EnableEviction: true,
-		Prefix: CallStatistics, SharingName: "routes",
-	}
-	return statsLogger(scope, &statsv3.Config{
+	return statsLogger(RouteSeries.buildScope(call), &statsv3.Config{
 		Counters:   []*statsv3.Config_Counter{buildCounter(RouteRequests, buildTags(buildOutcomeTags(reasonOfResponse)...))},
 		Histograms: []*statsv3.Config_Histogram{buildDurationHistogram(RouteDuration, buildTags())},
 	})

@@ -60,6 +60,7 @@ func BuildShapes(tb testing.TB) []Shape {
 		{"pod-services-target", buildTargetPod(tb)},
 		{"service-ports-target", buildTargetPorts(tb)},
 		{"certificate", []proto.Message{resource.CertificateCluster(v4only.Identity, []byte("chain"))}},
+		{"series-holder", []proto.Message{resource.SeriesHolder([]string{"shop"})}},
 		{"hold", []proto.Message{resource.HoldCluster()}},
 		{"secrets", []proto.Message{svid[0], svid[1], resource.Bundle(TrustDomain, []byte("roots"))}},
 		{"clusters", buildClusters(tb)},

@@ -78,7 +78,8 @@ func TestWireAccessServerSpeaksFirst(t *testing.T) {
 	}
 	const at, db = `{call="destination|spiffe://`, `|tcp://default/payments:5432"`
 	m.awaitCallStats(
-		`access_refused`+at+`td.test/ns/shop/sa/b`+db+`} 80`, `access_refused`+at+`td.mesh-b/ns/shop/sa/b`+db+`} 40`,
+		`access_refused`+at+`td.test/ns/shop/sa/b`+db+`} 40`, `access_refused`+at+`td.test/ns/shop/sa/b`+db+`,by_service="true"} 40`,
+		`access_refused`+at+`td.mesh-b/ns/shop/sa/b`+db+`} 40`,
 		`connections`+at+`td.test/ns/shop/sa/a`+db+`,code="-"} 2`, `connections`+at+`td.mesh-b/ns/shop/sa/a`+db+`,code="-"} 1`,
 	)
 	if page := m.envoy.Get("/stats/prometheus?filter=^portolan"); strings.Count(page, "envoy_portolan_connections{") != 2 || strings.Contains(page, "NoCluster") {

@@ -168,7 +168,8 @@ func TestWireLogAll(t *testing.T) {
 	m.envoy.Eventually("both calls are logged, and no longer name than DNS has", func() bool { return maps.Equal(m.readLoggedReasons(client), want) })
 }
 
-// Names that applications invent do not fill Envoy's memory, and a counter shows that some are missing.
+// Names that applications invent do not fill Envoy's memory, and a counter shows that some are missing. Another
+// namespace still has room.
 func TestWireRefusedBounded(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t)
@@ -185,6 +186,14 @@ func TestWireRefusedBounded(t *testing.T) {
 	if n := strings.Count(m.envoy.Get("/stats/prometheus?filter=^"+resource.CallStatistics), `dialled="invented-`); n != bound {
 		t.Errorf("%d names have statistics, want %d", n, bound)
 	}
+	other := &meshPod{Pod: m.lab.AddPod(), spec: resourcetest.NewPod(t, "other", "other", "other", "")}
+	other.spec.Netns, other.spec.Service.Namespace, other.spec.Identity.Namespace = other.Path, "shop", "shop"
+	m.setPod(other)
+	m.xds.Sync()
+	m.envoy.Eventually("the other namespace's name is counted", func() bool {
+		_, _ = tryRequest(other.newHTTP1Client(t), "mistyped.example") // the listener may not be open yet
+		return strings.Contains(m.envoy.Get("/stats/prometheus?filter=^"+resource.CallStatistics), `dialled="mistyped.example"`)
+	})
 }
 
 // readLoggedReasons returns the reasons in the pod's access log, by dialed name.

@@ -32,8 +32,9 @@ type Facts struct {
 	Peers map[netip.Addr]Peer
 	// Limits says which calls are missing from Calls.
 	Limits metrics.Limits
-	// Open is the result of Recorder.ListOpen.
-	Open map[OpenCaller]time.Time
+	// Open and OpenIncomplete are the results of Recorder.ListOpen.
+	Open           map[OpenCaller]time.Time
+	OpenIncomplete []string
 }
 
 // Peer is a pod that may be a plaintext client.
@@ -82,7 +83,7 @@ func listKnownPorts(p model.Pod) []uint16 {
 
 // BuildReport returns the node's report for a namespace, or for all namespaces if that is empty.
 func (f Facts) BuildReport(namespace string) audit.Report {
-	var parts []audit.Service
+	parts := f.describeUnlisted()
 	for _, p := range f.Pods {
 		parts = append(parts, f.describePod(p))
 	}
@@ -100,17 +101,14 @@ func (f Facts) BuildReport(namespace string) audit.Report {
 // describeLimits says which callers were not counted for lack of room. Missing refusals are only warnings: no proposal
 // depends on them, and a refused client must not be able to block a proposal.
 func (f Facts) describeLimits(namespace string) (problems, warnings []string) {
-	if f.Limits.CallsFull {
-		problems = append(problems, "Envoy has too many call counters to count new callers; it drops a counter after one to two hours without a call")
-	} else if f.Limits.Overflowed {
-		warnings = append(warnings, "Envoy has reached a limit on its counters since it started, and may not have counted every caller")
+	problems, warnings = f.describeFullTables(namespace)
+	if f.Limits.Overflowed && len(problems) == 0 {
+		warnings = append(warnings, "Envoy has reached a limit on some namespace's counters since it started, and may not have counted every caller")
 	}
-	if f.Limits.DryRunFull && len(indexTrials(f.Pods)) > 0 {
-		problems = append(problems, "Envoy has too many counters for dry runs with paths to count new results; it drops a counter after one to two hours without a call")
-	}
-	if f.Limits.RefusalsFull {
-		warnings = append(warnings, "the list of refused callers in the mesh is incomplete: Envoy has too many counters of refused calls, as after a port scan; "+
-			"it drops a counter after one to two hours without a call")
+	for _, incomplete := range f.OpenIncomplete {
+		if namespace == "" || incomplete == namespace {
+			problems = append(problems, "namespace "+incomplete+" has too many callers with open connections to record them all")
+		}
 	}
 	var full []string
 	for _, p := range f.Pods {
@@ -121,6 +119,27 @@ func (f Facts) describeLimits(namespace string) (problems, warnings []string) {
 	if len(full) > 0 {
 		warnings = append(warnings, "the list of refused plaintext clients is incomplete for "+status.JoinNames(full)+
 			": a pod has refused more than it can record, as after a port scan; a new pod starts with an empty list")
+	}
+	return problems, warnings
+}
+
+// describeFullTables is the part of describeLimits for the tables of a namespace that Envoy has no room in.
+func (f Facts) describeFullTables(namespace string) (problems, warnings []string) {
+	const expiry = "; it drops a counter after one to two hours without a call"
+	for _, t := range f.Limits.Full {
+		owner := t.FormatOwner()
+		hasTrials := func(p Pod) bool { return p.Namespace == t.Owner.Namespace && len(indexTrials([]Pod{p})) > 0 }
+		switch {
+		case t.OnlyHistograms || namespace != "" && t.Owner.Namespace != namespace:
+		case t.Table == resource.CallSeries:
+			problems = append(problems, "Envoy has too many call counters for "+owner+" to count new callers"+expiry)
+		case t.Table == resource.DryRunSeries && slices.ContainsFunc(f.Pods, hasTrials):
+			problems = append(problems, "Envoy has too many counters for the dry runs with paths of "+owner+" to count new results"+expiry)
+		case t.Table == resource.DeniedSeries:
+			warnings = append(warnings, "the list of refused callers in the mesh is incomplete for "+owner+": Envoy has too many counters of refused calls"+expiry)
+		case t.Table == resource.DeniedPortSeries:
+			warnings = append(warnings, "new refusals at "+owner+" are listed without their port: Envoy has counted too many ports, as after a port scan"+expiry)
+		}
 	}
 	return problems, warnings
 }
@@ -217,7 +236,7 @@ func (f Facts) listCompletedCalls(trials trialNames) []observation {
 		if err != nil || id == "" {
 			continue
 		}
-		counted := model.ServiceKey{Namespace: call.DestinationNamespace, Name: call.DestinationService}
+		counted := findDestination(call)
 		keys := reportedAs[counted]
 		if keys == nil { // the pod is gone, but the service may have pods on other nodes
 			keys = []model.ServiceKey{counted}

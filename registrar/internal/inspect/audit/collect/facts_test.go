@@ -199,17 +199,23 @@ func TestPodWithTwoNames(t *testing.T) {
 	}
 }
 
+func fillTable(table resource.SeriesTable, owner model.ServiceKey) metrics.Limits {
+	return metrics.Limits{Full: []metrics.FullTable{{SeriesScope: resource.SeriesScope{Table: table, Owner: owner}}}}
+}
+
 // The report says which callers are missing for lack of room. Only missing admitted callers hold back a proposal.
 func TestReportNamesLimits(t *testing.T) {
 	t.Parallel()
+	shop := model.ServiceKey{Namespace: "shop"}
 	for want, row := range map[string]struct {
 		limits                  metrics.Limits
 		refusedFull, isComplete bool
 	}{
 		"warning: Envoy has reached a limit":                                       {metrics.Limits{Overflowed: true}, false, true},
-		"warning: the list of refused callers in the mesh is incomplete":           {metrics.Limits{Overflowed: true, RefusalsFull: true}, false, true},
+		"warning: the list of refused callers in the mesh is incomplete":           {fillTable(resource.DeniedSeries, shop), false, true},
+		"warning: new refusals at shop/payments are listed without their port":     {fillTable(resource.DeniedPortSeries, payments()), false, true},
 		"warning: the list of refused plaintext clients is incomplete for shop/p1": {metrics.Limits{}, true, true},
-		"incomplete: Envoy has too many call counters":                             {metrics.Limits{Overflowed: true, CallsFull: true}, false, false},
+		"incomplete: Envoy has too many call counters":                             {fillTable(resource.CallSeries, shop), false, false},
 	} {
 		pod := newPod(t, "p1", "8080=anyone", "")
 		pod.addPlaintext("10.0.0.1", 8080, 1, 0)
@@ -222,8 +228,12 @@ func TestReportNamesLimits(t *testing.T) {
 		if err != nil || !strings.Contains(text.String(), want) || !strings.Contains(script.String(), want) || strings.Contains(script.String(), "\nkubectl") != row.isComplete {
 			t.Errorf("want %q, got %v and\n%s\n%s", want, err, &text, &script)
 		}
-		if other := facts.BuildReport("other"); row.refusedFull && len(other.Warnings) > 0 {
-			t.Errorf("another namespace has the warnings %q", other.Warnings)
+		facts.OpenIncomplete = []string{"shop"}
+		if facts.BuildReport("shop").IsComplete() {
+			t.Error("the report is complete without some open connections")
+		}
+		if other := facts.BuildReport("other"); !row.limits.Overflowed && len(other.Warnings) > 0 || !other.IsComplete() {
+			t.Errorf("another namespace has the warnings %q and the problems %q", other.Warnings, other.Problems)
 		}
 	}
 }

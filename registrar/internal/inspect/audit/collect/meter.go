@@ -33,6 +33,8 @@ type Meter struct {
 	// calls and pods hold the counters at the last successful read.
 	calls metrics.InboundCounts
 	pods  map[string]podCounts // by container ID
+	// overcounted has the negative results of countUnlisted, which its next results make up for.
+	overcounted map[resource.Call]int64
 	// fed has the last time at which each series had a counter behind it.
 	fed map[series]time.Time
 }
@@ -92,15 +94,18 @@ func (m *Meter) countRefusedCalls(f Facts, services localServices) {
 		if count.Refused == 0 {
 			continue
 		}
-		increase := count.Refused
-		if last := m.calls[call].Refused; last <= count.Refused { // otherwise the counter has restarted
-			increase -= last
-		}
+		increase := subtractCounter(count.Refused, m.calls[call].Refused)
 		number, _ := port.ParseNumber(call.Port) // 0 is not a known port
-		call.Port = services.formatPort(model.ServiceKey{Namespace: call.DestinationNamespace, Name: call.DestinationService}, number)
+		call.Port = services.formatPort(findDestination(call), number)
 		m.add(series{call, viaMesh}, increase, f.Now)
 	}
-	m.calls = f.Calls
+	unlisted := countUnlisted(f.Calls, m.calls)
+	for call, n := range unlisted {
+		n += m.overcounted[call]
+		m.add(series{call, viaMesh}, uint64(max(n, 0)), f.Now)
+		unlisted[call] = min(n, 0)
+	}
+	m.calls, m.overcounted = f.Calls, unlisted
 }
 
 // countPlaintext adds the increases since last, and returns the counters to compare with next time.

@@ -1,7 +1,9 @@
 package collect
 
 import (
+	"fmt"
 	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -16,11 +18,16 @@ const (
 	OpenTimeout = 25 * time.Second
 	// maxOpenCallers limits the combinations of service, port and identity in a Recorder.
 	maxOpenCallers = 20_000
+	// reservedOpenCallers is how many of them a namespace's pods can have even if other namespaces have filled the Recorder.
+	reservedOpenCallers = 1_000
 	// maxID is the length at which Envoy's counters truncate a SPIFFE ID. Another mesh can certify a much longer ID.
 	maxID = 588
 	// pruneInterval is how often a Recorder looks for callers to forget.
 	pruneInterval = time.Minute
 )
+
+// sharedCallers is the resource that a Recorder accounts for.
+const sharedCallers model.SharedResource = "callers"
 
 // OpenCaller is an identity that has had a long-lived connection or stream to a port of a service's pods.
 type OpenCaller struct {
@@ -37,8 +44,11 @@ type OpenCaller struct {
 type Recorder struct {
 	mu sync.Mutex
 	// reported has the time of each caller's last report.
-	reported          map[OpenCaller]time.Time
-	prunedAt, dropped time.Time
+	reported map[OpenCaller]time.Time
+	prunedAt time.Time
+	// counts has the number of those callers, and dropped has the last time that one had no room, by the called namespace.
+	counts  map[string]int
+	dropped map[string]time.Time
 }
 
 // RecordOpen records one of Envoy's periodic reports about a call to the pod.
@@ -53,25 +63,62 @@ func (r *Recorder) RecordOpen(pod model.Pod, call model.OpenCall) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.reported == nil {
-		r.reported = map[OpenCaller]time.Time{}
+		r.reported, r.counts, r.dropped = map[OpenCaller]time.Time{}, map[string]int{}, map[string]time.Time{}
 	}
 	if call.At.Sub(r.prunedAt).Abs() > pruneInterval {
-		maps.DeleteFunc(r.reported, func(_ OpenCaller, at time.Time) bool { return call.At.Sub(at) > audit.Window })
-		r.prunedAt = call.At
+		r.pruneCallers(call.At)
 	}
-	if _, ok := r.reported[key]; !ok && len(r.reported) >= maxOpenCallers {
-		r.dropped = call.At
-		return
+	if _, ok := r.reported[key]; !ok {
+		namespace := key.Service.Namespace
+		if len(r.reported) >= maxOpenCallers && r.counts[namespace] >= reservedOpenCallers {
+			r.dropped[namespace] = call.At
+			return
+		}
+		r.counts[namespace]++
 	}
 	r.reported[key] = call.At
 }
 
-// ListOpen returns the time of each caller's last report. isComplete is false if the Recorder has recently dropped a
-// caller because it was full.
-func (r *Recorder) ListOpen(now time.Time) (reported map[OpenCaller]time.Time, isComplete bool) {
+// pruneCallers forgets what has expired. The caller holds mu.
+func (r *Recorder) pruneCallers(now time.Time) {
+	maps.DeleteFunc(r.reported, func(_ OpenCaller, at time.Time) bool { return now.Sub(at) > audit.Window })
+	maps.DeleteFunc(r.dropped, func(_ string, at time.Time) bool { return now.Sub(at) > OpenTimeout })
+	clear(r.counts)
+	for caller := range r.reported {
+		r.counts[caller.Service.Namespace]++
+	}
+	r.prunedAt = now
+}
+
+// ListOpen returns the time of each caller's last report, and the sorted namespaces for which the Recorder has recently
+// dropped a caller because it was full.
+func (r *Recorder) ListOpen(now time.Time) (reported map[OpenCaller]time.Time, incomplete []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	reported = maps.Clone(r.reported)
 	maps.DeleteFunc(reported, func(_ OpenCaller, at time.Time) bool { return now.Sub(at) > audit.Window })
-	return reported, now.Sub(r.dropped) > OpenTimeout
+	return reported, r.listIncomplete(now)
+}
+
+// ListExcesses reports the same namespaces.
+func (r *Recorder) ListExcesses(now time.Time) (excesses []model.Excess) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, namespace := range r.listIncomplete(now) {
+		excesses = append(excesses, model.Excess{Namespace: namespace, Resource: sharedCallers, Effect: model.ShareDropped, Message: fmt.Sprintf(
+			"its pods have had %d combinations of caller and port with long-lived connections, and a full node records %d, so `access` omits new ones; "+
+				"spread the pods over more nodes", r.counts[namespace], reservedOpenCallers)})
+	}
+	return excesses
+}
+
+// listIncomplete needs mu.
+func (r *Recorder) listIncomplete(now time.Time) (namespaces []string) {
+	for namespace, at := range r.dropped {
+		if now.Sub(at) <= OpenTimeout {
+			namespaces = append(namespaces, namespace)
+		}
+	}
+	slices.Sort(namespaces)
+	return namespaces
 }

@@ -62,7 +62,7 @@ func TestReportTrials(t *testing.T) {
 	r.RecordOpen(pod.Pod, model.OpenCall{Port: 8080, CallerID: openFrom("stream", 8080).ID, Method: "GET", Path: "/admin/log", At: noon()})
 	r.RecordOpen(pod.Pod, model.OpenCall{Port: 8080, CallerID: openFrom("tunnel", 8080).ID, At: noon()})
 	f.Open, _ = r.ListOpen(noon())
-	f.Limits.DryRunFull = true
+	f.Limits = fillTable(resource.DryRunSeries, model.ServiceKey{Namespace: "shop"})
 	wantText(t, f.BuildReport(""), `
 shop/payments, calls since 2026-01-02 11:00:00 UTC
   port 8080: *=anyone (the default)
@@ -82,7 +82,7 @@ shop/payments, calls since 2026-01-02 11:00:00 UTC
       dry run of 8080 /admin: 0 would pass, 1 would be refused
       dry run of ambiguous requests: 0 would pass, 1 would be refused
   other ports: *=anyone (the default)
-incomplete: Envoy has too many counters for dry runs with paths to count new results; it drops a counter after one to two hours without a call
+incomplete: Envoy has too many counters for the dry runs with paths of namespace shop to count new results; it drops a counter after one to two hours without a call
 `)
 	wantSeries(t, NewMeter(), f,
 		"access_would_refuse port=8080 protocol=http source_service=stream via=mesh 1",

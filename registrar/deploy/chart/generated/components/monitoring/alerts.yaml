@@ -189,7 +189,7 @@ spec:
       labels: {severity: info}
       annotations:
         summary: Metrics of some calls are missing on {{ $labels.instance }}.
-        description: The node has reached its limit on combinations of caller, port and result. Refused calls to nonexistent hostnames can cause this.
+        description: A namespace has reached a limit on its series, as after a port scan or calls to nonexistent hostnames. `kubectl portolan check` names it.
   # A call series appears with its first call, and increase() misses that first value. These rules therefore count the
   # whole value of a series that is newer than their window. They exclude nodes whose Envoy was not scraped under the
   # same target labels before the window, such as after a registrar rollout, because all of their series only look new.

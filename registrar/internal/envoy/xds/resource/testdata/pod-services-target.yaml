@@ -229,13 +229,16 @@ Listener/services-marked|c1-eth0:
           typed_config: {$ref: parts/loggers/in_http/failed_requests}
         - name: envoy.access_loggers.stats
           filter: {$ref: parts/log-filters/in_http/refused_requests}
-          typed_config: {$ref: parts/loggers/out_http/refused_requests}
+          typed_config: {$ref: parts/loggers/in_http/refused_requests}
         - name: envoy.access_loggers.stdout
           filter: {$ref: parts/log-filters/in_http/stdout}
           typed_config: {$ref: parts/loggers/in_http/stdout}
         - name: envoy.access_loggers.stats
           filter: {$ref: parts/log-filters/in_http/access_refused}
           typed_config: {$ref: parts/loggers/in_tcp/access_refused}
+        - name: envoy.access_loggers.stats
+          filter: {$ref: parts/log-filters/in_http/access_refused}
+          typed_config: {$ref: parts/loggers/in_http/access_service_refusals}
         - name: envoy.access_loggers.stats
           filter: {$ref: parts/log-filters/in_http/access_dry_run_requests}
           typed_config: {$ref: parts/loggers/in_http/access_dry_run_requests}
@@ -269,6 +272,7 @@ Listener/services-marked|c1-eth0:
                   value: '%PROTOCOL%|%REQ(:METHOD)%|%REQ(CONTENT-LENGTH)%%REQ(TRANSFER-ENCODING)%%REQ(UPGRADE)%'
                 append_action: OVERWRITE_IF_EXISTS_OR_ADD
         $call: destination|%DOWNSTREAM_PEER_URI_SAN%|http://default/payments:%FILTER_STATE(portolan.port:PLAIN)%
+        $service: default/payments
         $source: '%DOWNSTREAM_PEER_URI_SAN%'
         strip_trailing_host_dot: null
   - $ref: parts/filter-chains/in/tcp
@@ -307,10 +311,13 @@ Listener/services-marked|c1-eth0:
           typed_config: {$ref: parts/loggers/out_tcp/connections}
         - name: envoy.access_loggers.stats
           filter: {$ref: parts/log-filters/in_tcp/refused_connections}
-          typed_config: {$ref: parts/loggers/out_tcp/refused_connections}
+          typed_config: {$ref: parts/loggers/in_tcp/refused_connections}
         - name: envoy.access_loggers.stats
           filter: {$ref: parts/log-filters/in_tcp/access_refused}
           typed_config: {$ref: parts/loggers/in_tcp/access_refused}
+        - name: envoy.access_loggers.stats
+          filter: {$ref: parts/log-filters/in_tcp/access_refused}
+          typed_config: {$ref: parts/loggers/in_tcp/access_service_refusals}
         - name: envoy.access_loggers.tcp_grpc
           filter: {$ref: parts/log-filters/in_tcp/records}
           typed_config: {$ref: parts/loggers/out_tcp/records}
@@ -325,6 +332,7 @@ Listener/services-marked|c1-eth0:
               - {tag: socket, value: '%DOWNSTREAM_DIRECT_LOCAL_ADDRESS%'}
               - {tag: time, value: '%EMIT_TIME%'}
         $call: destination|%DOWNSTREAM_PEER_URI_SAN%|tcp://default/payments:%FILTER_STATE(portolan.port:PLAIN)%
+        $service: default/payments
   filter_chain_matcher:
     matcher_list:
       matchers:
@@ -394,4 +402,5 @@ Listener/services-marked|c1-eth0:
     filter: {$ref: parts/log-filters/in_listener/refused_connections}
     typed_config: {$ref: parts/loggers/in_listener/refused_connections}
   tcp_keepalive: {keepalive_probes: 3, keepalive_time: 30, keepalive_interval: 5}
+  $service: default/payments
   $call: 'destination||://default/payments:'

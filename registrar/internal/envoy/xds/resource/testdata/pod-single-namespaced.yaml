@@ -142,6 +142,7 @@ Listener/in|c1-eth0:
               - header: {key: x-portolan-reason, value: wrong port or service}
                 append_action: OVERWRITE_IF_EXISTS_OR_ADD
               - {header: {key: x-portolan-not-delivered, value: "1"}, append_action: OVERWRITE_IF_EXISTS_OR_ADD}
+        $namespace: shop
         $call: destination|%DOWNSTREAM_PEER_URI_SAN%|http://shop/payments:8080
     metadata: {filter_metadata: {portolan: {local: in|c1-eth0|shop/payments|}}}
     transport_socket:
@@ -178,6 +179,7 @@ Listener/in|c1-eth0:
           action:
             name: port|8080
             typed_config: {'@type': type.googleapis.com/google.protobuf.StringValue, value: port|8080}
+  $service: shop/payments
   $call: 'destination||://shop/payments:'
 ---
 Listener/out-http|c1-eth0:
@@ -200,9 +202,11 @@ Listener/out-http|c1-eth0:
           shared_with_upstream: ONCE
     - $ref: parts/proxies/out_http
       typed_config:
+        $namespace: shop
         $call: source|shop/payments|%METADATA(CLUSTER:portolan:called)%
         $source: spiffe://td.test/ns/shop/sa/payments
     metadata: {filter_metadata: {portolan: {local: out|c1-eth0|shop/payments|}}}
+  $namespace: shop
   $call: source|shop/payments|%METADATA(CLUSTER:portolan:called)%
   $source: spiffe://td.test/ns/shop/sa/payments
 ---
@@ -232,6 +236,7 @@ Listener/out-tcp|c1-eth0:
           format_string: {text_format_source: {inline_string: '%DOWNSTREAM_LOCAL_ADDRESS%'}}
     - $ref: parts/proxies/out_tcp
       typed_config:
+        $namespace: shop
         $call: source|shop/payments|%METADATA(CLUSTER:portolan:called)%
         $source: spiffe://td.test/ns/shop/sa/payments
     metadata: {filter_metadata: {portolan: {local: out|c1-eth0|shop/payments|}}}

@@ -80,6 +80,7 @@ Listener/in|c1-eth0:
     filter: {$ref: parts/log-filters/in_listener/refused_connections}
     typed_config: {$ref: parts/loggers/in_listener/refused_connections}
   tcp_keepalive: {keepalive_probes: 3, keepalive_time: 30, keepalive_interval: 5}
+  $service: default/payments
   $call: 'destination||://default/payments:'
 ---
 Listener/out-http|c1-eth0:
@@ -125,6 +126,7 @@ Listener/out-http|c1-eth0:
     filter: {$ref: parts/log-filters/out_http_listener/stdout/silent client}
     typed_config: {$ref: parts/loggers/out_http_listener/stdout/silent client}
   max_connections_to_accept_per_socket_event: 4
+  $namespace: default
   $call: source|default/payments|%METADATA(CLUSTER:portolan:called)%
   $source: spiffe://td.test/ns/default/sa/payments
 ---

@@ -97,6 +97,7 @@ Listener/in|c1-eth0:
                 name: port|5432
                 typed_config: {'@type': type.googleapis.com/google.protobuf.StringValue, value: port|5432}
     matcher_list: null
+  $service: default/db
   $call: 'destination||://default/db:'
 ---
 Listener/out-http|c1-eth0:

@@ -486,13 +486,23 @@ in/http:
         typed_config: {$ref: parts/loggers/in_http/failed_requests}
       - name: envoy.access_loggers.stats
         filter: {$ref: parts/log-filters/in_http/refused_requests}
-        typed_config: {$ref: parts/loggers/out_http/refused_requests}
+        typed_config: {$ref: parts/loggers/in_http/refused_requests}
       - name: envoy.access_loggers.stdout
         filter: {$ref: parts/log-filters/in_http/stdout}
         typed_config: {$ref: parts/loggers/in_http/stdout}
       - name: envoy.access_loggers.stats
         filter: {$ref: parts/log-filters/in_http/access_refused}
-        typed_config: {$ref: parts/loggers/in_http/access_refused, stats_scope: {sharing_name: denied_any_port}}
+        typed_config:
+          $ref: parts/loggers/in_http/access_refused
+          stats_scope: {max_counters: 256, sharing_name: denied_any_port|$service}
+          counters:
+          - stat:
+              name: access_refused
+              tags: [{name: call, value_format: $call}, {name: by_service, value_format: "true"}]
+            value_fixed: "1"
+      - name: envoy.access_loggers.stats
+        filter: {$ref: parts/log-filters/in_http/access_refused}
+        typed_config: {$ref: parts/loggers/in_http/access_service_refusals}
       - name: envoy.access_loggers.stats
         filter: {$ref: parts/log-filters/in_http/access_dry_run_requests}
         typed_config: {$ref: parts/loggers/in_http/access_dry_run_requests}
@@ -519,6 +529,7 @@ in/http:
                 value: '%PROTOCOL%|%REQ(:METHOD)%|%REQ(CONTENT-LENGTH)%%REQ(TRANSFER-ENCODING)%%REQ(UPGRADE)%'
               append_action: OVERWRITE_IF_EXISTS_OR_ADD
       $call: destination|%DOWNSTREAM_PEER_URI_SAN%|http://default/payments:%FILTER_STATE(portolan.port:PLAIN)%
+      $service: default/payments
       $source: '%DOWNSTREAM_PEER_URI_SAN%'
       strip_trailing_host_dot: null
   metadata: {filter_metadata: {portolan: {local: in|c1-eth0|default/payments|}}}
@@ -565,10 +576,13 @@ in/tcp:
         typed_config: {$ref: parts/loggers/out_tcp/connections}
       - name: envoy.access_loggers.stats
         filter: {$ref: parts/log-filters/in_tcp/refused_connections}
-        typed_config: {$ref: parts/loggers/out_tcp/refused_connections}
+        typed_config: {$ref: parts/loggers/in_tcp/refused_connections}
       - name: envoy.access_loggers.stats
         filter: {$ref: parts/log-filters/in_tcp/access_refused}
         typed_config: {$ref: parts/loggers/in_tcp/access_refused}
+      - name: envoy.access_loggers.stats
+        filter: {$ref: parts/log-filters/in_tcp/access_refused}
+        typed_config: {$ref: parts/loggers/in_tcp/access_service_refusals}
       - name: envoy.access_loggers.tcp_grpc
         filter: {$ref: parts/log-filters/in_tcp/records}
         typed_config: {$ref: parts/loggers/out_tcp/records}
@@ -576,6 +590,7 @@ in/tcp:
         filter: {$ref: parts/log-filters/in_http/open calls}
         typed_config: {$ref: parts/loggers/in_tcp/open calls}
       $call: destination|%DOWNSTREAM_PEER_URI_SAN%|tcp://default/payments:%FILTER_STATE(portolan.port:PLAIN)%
+      $service: default/payments
   metadata: {filter_metadata: {portolan: {local: in|c1-eth0|default/payments|}}}
   transport_socket: {$ref: parts/listener-tls/in, typed_config: {common_tls_context: {alpn_protocols: null}}}
   transport_socket_connect_timeout: 10s
@@ -598,6 +613,8 @@ relay:
       stat_prefix: relay
       cluster: relay|http
       idle_timeout: 0s
+---
+series: {}
 ---
 mirror:
   filters:

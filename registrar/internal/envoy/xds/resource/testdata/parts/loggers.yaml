@@ -1,6 +1,6 @@
 in_listener/refused_connections:
   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
-  stats_scope: {max_counters: 1000, enable_eviction: true, prefix: portolan, sharing_name: refused}
+  stats_scope: {max_counters: 256, enable_eviction: true, prefix: portolan, sharing_name: unreached|$service}
   counters:
   - stat:
       name: refused_connections
@@ -17,7 +17,7 @@ in_http/requests:
     max_histograms: 4000
     enable_eviction: true
     prefix: portolan
-    sharing_name: calls
+    sharing_name: calls|$namespace
   histograms:
   - stat: {name: request_duration, tags: [{name: call, value_format: $call}]}
     unit: Milliseconds
@@ -42,7 +42,7 @@ in_http/failed_requests:
     max_histograms: 4000
     enable_eviction: true
     prefix: portolan
-    sharing_name: calls
+    sharing_name: calls|$namespace
   counters:
   - stat:
       name: failed_requests
@@ -56,12 +56,12 @@ in_http/failed_requests:
 ---
 in_http/access_refused:
   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
-  stats_scope: {max_counters: 2000, enable_eviction: true, prefix: portolan, sharing_name: denied}
+  stats_scope: {max_counters: 2000, enable_eviction: true, prefix: portolan, sharing_name: denied|$namespace}
   counters: [{stat: {name: access_refused, tags: [{name: call, value_format: $call}]}, value_fixed: "1"}]
 ---
 in_http/access_dry_run_requests:
   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
-  stats_scope: {max_counters: 4000, enable_eviction: true, prefix: portolan, sharing_name: dry_run}
+  stats_scope: {max_counters: 4000, enable_eviction: true, prefix: portolan, sharing_name: dry_run|$namespace}
   counters:
   - stat:
       name: access_dry_run_requests
@@ -79,7 +79,7 @@ in_http/route_requests:
     max_histograms: 1000
     enable_eviction: true
     prefix: portolan
-    sharing_name: routes
+    sharing_name: routes|$namespace
   histograms:
   - stat:
       name: route_request_duration
@@ -159,7 +159,7 @@ in_http/route_requests/request entry:
     max_histograms: 1000
     enable_eviction: true
     prefix: portolan
-    sharing_name: routes
+    sharing_name: routes|$namespace
   histograms:
   - stat:
       name: route_request_duration
@@ -286,7 +286,7 @@ in_http/open calls:
 ---
 out_http_listener/refused_connections:
   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
-  stats_scope: {max_counters: 1000, enable_eviction: true, prefix: portolan, sharing_name: refused}
+  stats_scope: {max_counters: 1000, enable_eviction: true, prefix: portolan, sharing_name: refused|$namespace}
   counters:
   - stat:
       name: refused_connections
@@ -313,7 +313,7 @@ out_http_listener/stdout:
 ---
 out_http_listener/refused_connections/silent client:
   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
-  stats_scope: {max_counters: 1000, enable_eviction: true, prefix: portolan, sharing_name: refused}
+  stats_scope: {max_counters: 1000, enable_eviction: true, prefix: portolan, sharing_name: refused|$namespace}
   counters:
   - stat:
       name: refused_connections
@@ -345,7 +345,7 @@ out_http/failed_requests:
     max_histograms: 4000
     enable_eviction: true
     prefix: portolan
-    sharing_name: calls
+    sharing_name: calls|$namespace
   counters:
   - stat:
       name: failed_requests
@@ -360,7 +360,7 @@ out_http/failed_requests:
 ---
 out_http/refused_requests:
   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
-  stats_scope: {max_counters: 1000, enable_eviction: true, prefix: portolan, sharing_name: refused}
+  stats_scope: {max_counters: 1000, enable_eviction: true, prefix: portolan, sharing_name: refused|$namespace}
   counters:
   - stat:
       name: refused_requests
@@ -372,7 +372,7 @@ out_http/refused_requests:
 ---
 out_http/refused_unrouted_requests:
   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
-  stats_scope: {max_counters: 1000, enable_eviction: true, prefix: portolan, sharing_name: refused}
+  stats_scope: {max_counters: 1000, enable_eviction: true, prefix: portolan, sharing_name: refused|$namespace}
   counters:
   - stat:
       name: refused_unrouted_requests
@@ -413,7 +413,7 @@ out_http/route_requests:
     max_histograms: 1000
     enable_eviction: true
     prefix: portolan
-    sharing_name: routes
+    sharing_name: routes|$namespace
   histograms:
   - stat:
       name: route_request_duration
@@ -482,7 +482,7 @@ out_http/route_requests:
 ---
 out_tcp/open_connections:
   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
-  stats_scope: {max_gauges: 4000, prefix: portolan, sharing_name: open}
+  stats_scope: {max_gauges: 4000, prefix: portolan, sharing_name: open|$namespace}
   gauges:
   - stat: {name: open_connections, tags: [{name: call, value_format: $call}]}
     value_fixed: "1"
@@ -495,7 +495,7 @@ out_tcp/connections:
     max_histograms: 4000
     enable_eviction: true
     prefix: portolan
-    sharing_name: calls
+    sharing_name: calls|$namespace
   histograms:
   - stat: {name: connection_duration, tags: [{name: call, value_format: $call}]}
     unit: Milliseconds
@@ -512,7 +512,7 @@ out_tcp/connections:
 ---
 out_tcp/refused_connections:
   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
-  stats_scope: {max_counters: 1000, enable_eviction: true, prefix: portolan, sharing_name: refused}
+  stats_scope: {max_counters: 1000, enable_eviction: true, prefix: portolan, sharing_name: refused|$namespace}
   counters:
   - stat:
       name: refused_connections
@@ -571,8 +571,20 @@ out_tcp/delayed_connections:
     max_histograms: 4000
     enable_eviction: true
     prefix: portolan
-    sharing_name: calls
+    sharing_name: calls|$namespace
   counters: [{stat: {name: delayed_connections, tags: [{name: call, value_format: $call}]}, value_fixed: "1"}]
+---
+in_http/refused_requests:
+  '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+  stats_scope: {max_counters: 256, enable_eviction: true, prefix: portolan, sharing_name: unreached|$service}
+  counters:
+  - stat:
+      name: refused_requests
+      tags:
+      - {name: call, value_format: $call}
+      - {name: dialled, value_format: '%REQ(:AUTHORITY):100%'}
+      - {name: reason, value_format: '%RESP(x-portolan-reason):50%'}
+    value_fixed: "1"
 ---
 in_http/stdout:
   '@type': type.googleapis.com/envoy.extensions.access_loggers.stream.v3.StdoutAccessLog
@@ -590,7 +602,54 @@ in_http/stdout:
       upstream: '%UPSTREAM_HOST%'
     omit_empty_values: true
 ---
+in_http/access_service_refusals:
+  '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+  stats_scope: {max_counters: 2000, enable_eviction: true, prefix: portolan, sharing_name: denied|$namespace}
+  counters:
+  - stat:
+      name: access_service_refusals
+      tags: [{name: call, value_format: 'destination|%DOWNSTREAM_PEER_URI_SAN%|http://default/payments:'}]
+    value_fixed: "1"
+---
+in_tcp/refused_connections:
+  '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+  stats_scope: {max_counters: 256, enable_eviction: true, prefix: portolan, sharing_name: unreached|$service}
+  counters:
+  - stat:
+      name: refused_connections
+      tags:
+      - {name: call, value_format: $call}
+      - {name: dialled, value_format: '%DOWNSTREAM_LOCAL_ADDRESS%'}
+      - {name: reason, value_format: '%RESPONSE_FLAGS_LONG%'}
+    value_fixed: "1"
+---
 in_tcp/access_refused:
   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
-  stats_scope: {max_counters: 2000, enable_eviction: true, prefix: portolan, sharing_name: denied_any_port}
-  counters: [{stat: {name: access_refused, tags: [{name: call, value_format: $call}]}, value_fixed: "1"}]
+  stats_scope:
+    max_counters: 256
+    enable_eviction: true
+    prefix: portolan
+    sharing_name: denied_any_port|$service
+  counters:
+  - stat:
+      name: access_refused
+      tags: [{name: call, value_format: $call}, {name: by_service, value_format: "true"}]
+    value_fixed: "1"
+---
+in_tcp/access_service_refusals:
+  '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+  stats_scope: {max_counters: 2000, enable_eviction: true, prefix: portolan, sharing_name: denied|$namespace}
+  counters:
+  - stat:
+      name: access_service_refusals
+      tags: [{name: call, value_format: 'destination|%DOWNSTREAM_PEER_URI_SAN%|tcp://default/payments:'}]
+    value_fixed: "1"
+---
+series_listener/stats:
+  '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+  stats_scope:
+    max_counters: 20000
+    max_histograms: 4000
+    enable_eviction: true
+    prefix: portolan
+    sharing_name: calls|$namespace

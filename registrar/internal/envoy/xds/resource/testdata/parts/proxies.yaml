@@ -84,6 +84,7 @@ in_http:
     path_with_escaped_slashes_action: KEEP_UNCHANGED
     local_reply_config: {$ref: parts/local-replies/in_http}
     strip_trailing_host_dot: true
+    $namespace: default
     $call: destination|%DOWNSTREAM_PEER_URI_SAN%|http://default/payments:8080
 ---
 out_http:
@@ -180,6 +181,7 @@ out_http:
     path_with_escaped_slashes_action: KEEP_UNCHANGED
     local_reply_config: {$ref: parts/local-replies/out_http}
     strip_trailing_host_dot: true
+    $namespace: default
     $call: source|default/payments|%METADATA(CLUSTER:portolan:called)%
     $source: spiffe://td.test/ns/default/sa/payments
 ---
@@ -221,6 +223,7 @@ out_tcp:
       typed_config: {$ref: parts/loggers/out_tcp/records}
     max_connect_attempts: 10
     access_log_options: {flush_access_log_on_connected: true}
+    $namespace: default
     $call: source|default/payments|%METADATA(CLUSTER:portolan:called)%
     $source: spiffe://td.test/ns/default/sa/payments
 ---
@@ -247,6 +250,7 @@ in_tcp:
     access_log_options: {access_log_flush_interval: 10s}
     upstream_connect_mode: ON_DOWNSTREAM_TLS_HANDSHAKE
     max_early_data_bytes: 0
+    $namespace: default
     $call: destination|%DOWNSTREAM_PEER_URI_SAN%|tcp://default/db:5432
 ---
 ingress_http:
@@ -356,6 +360,7 @@ ingress_http:
     path_with_escaped_slashes_action: KEEP_UNCHANGED
     local_reply_config: {$ref: parts/local-replies/out_http}
     strip_trailing_host_dot: true
+    $namespace: portolan-system
     $call: source|portolan-system/portolan-ingress|%METADATA(CLUSTER:portolan:called)%
     $source: spiffe://td.test/ns/portolan-system/sa/portolan-ingress
 ---
@@ -394,5 +399,6 @@ ingress_tcp:
       typed_config: {$ref: parts/loggers/out_tcp/stdout}
     max_connect_attempts: 10
     access_log_options: {flush_access_log_on_connected: true}
+    $namespace: portolan-system
     $call: source|portolan-system/portolan-ingress|%METADATA(CLUSTER:portolan:called)%
     $source: spiffe://td.test/ns/portolan-system/sa/portolan-ingress
