@@ -47,7 +47,8 @@ func (r Resource) listVersions() []string {
 // Event is a change of one resource's objects.
 type Event struct {
 	Resource Resource
-	Objects  []*unstructured.Unstructured
+	// Objects have no annotations. A route without a parent in a mesh has no rules either.
+	Objects []*unstructured.Unstructured
 	// Deleted is set if Objects were deleted. Complete is set if they are all objects, and replace the earlier ones. A
 	// resource without a CRD has no objects.
 	Deleted, Complete bool
@@ -184,8 +185,7 @@ func (w *Watcher) watchWhileServed(ctx context.Context, r Resource, client dynam
 			cancel()
 		}
 	}
-	keep := func(u *unstructured.Unstructured) *unstructured.Unstructured { return u }
-	store := kubewatch.Forward(keep, func(c kubewatch.Change[*unstructured.Unstructured]) {
+	store := kubewatch.Forward(trim, func(c kubewatch.Change[*unstructured.Unstructured]) {
 		sink(Event{Resource: r, Objects: c.Objects, Deleted: c.Deleted, Complete: c.Complete})
 	})
 	kubewatch.NewReflector(string(r), requests, &unstructured.Unstructured{}, store, observe).RunWithContext(ctx)
