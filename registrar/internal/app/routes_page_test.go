@@ -37,6 +37,22 @@ func TestRoutesPageLimits(t *testing.T) {
 	}
 }
 
+// The table in docs/shares.md has the shares of routes that the code uses.
+func TestSharesPageRoutes(t *testing.T) {
+	t.Parallel()
+	page, err := os.ReadFile(repo.Path("docs/shares.md"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for parents, limits := range map[string][2]uint32{
+		"Services": {routes.ServiceShare, routes.ServiceTotal}, "mesh hostnames": {routes.HostnameShare, routes.HostnameTotal},
+	} {
+		if want := fmt.Sprintf("for %s | %s | %s |", parents, formatSize(limits[0]), formatSize(limits[1])); !strings.Contains(string(page), want) {
+			t.Errorf("no row has %q", want)
+		}
+	}
+}
+
 func listRouteLimits(t *testing.T) [][2]string {
 	t.Helper()
 	_, listener := resource.Mirror()

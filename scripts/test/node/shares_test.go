@@ -34,6 +34,7 @@ func listExhaustions() []exhaustion {
 		{"dns-queries", exhaustDNSQueries},
 		{"export-queue", exhaustExportQueue},
 		{"mirrors", exhaustMirrors},
+		{"routes", exhaustRoutes},
 		{"series", scanPorts},
 		{"subsets", exhaustSubsets},
 		{"unreachable-addresses", exhaustUnreachableAddresses},

@@ -92,5 +92,7 @@ func (c *config) newStatusWriter(log *slog.Logger) (*routestatus.Writer, error) 
 	if err != nil {
 		return nil, fmt.Errorf("read the hostname, which names this process in the Lease: %w", err)
 	}
-	return routestatus.New(routestatus.Config{REST: config, Namespace: c.Namespace, Name: pod, PollInterval: gatewayapi.DefaultPollInterval, Log: log})
+	return routestatus.New(routestatus.Config{
+		REST: config, Namespace: c.Namespace, Name: pod, PollInterval: gatewayapi.DefaultPollInterval, Shares: c.Shares, Log: log,
+	})
 }

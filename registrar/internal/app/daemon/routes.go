@@ -24,6 +24,7 @@ type meshRoutes struct {
 // openRoutes loads the stored routes. The publisher must have been created.
 func openRoutes(d *daemon) error {
 	d.routes.Routes = publisher.NewRoutes(d.publisher)
+	d.shares = append(d.shares, d.routes.Shares.ListExcesses)
 	if d.cluster == nil {
 		return nil
 	}

@@ -221,7 +221,7 @@ func (d *daemon) initPublisher() error {
 		FlatNamespaces: d.cfg.Mesh.FlatNamespaces, Self: d.locality, XDSSocket: d.cfg.XDSSocket, Now: time.Now,
 		Ingress: d.cfg.Ingress.listAddresses(), IngressIdentity: d.ingressIdentity(), Kube: d.buildKubeConfig(), PortMap: d.capture.Ports,
 		CheckWorkers: func(ctx context.Context) error { return handover.CheckWorkers(ctx, d.cache) },
-		RetireDelay:  resource.RetryWindow,
+		RetireDelay:  resource.RetryWindow, Shares: d.cfg.Shares,
 	}
 	if d.federation != nil { // a nil pointer in an interface would not be nil
 		cfg.Exports = d.federation

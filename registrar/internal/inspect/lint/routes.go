@@ -95,11 +95,11 @@ func (l *Linter) checkRoutes() {
 	if len(m.routes) == 0 {
 		return
 	}
-	atBest, asWritten := routes.NewSet(), routes.NewSet()
+	atBest, asWritten := routes.NewSet(model.SharesWarn), routes.NewSet(model.SharesEnforce) // the cluster may not enforce shares
 	atBest.Apply(routes.Batch{Routes: m.routes, Grants: grantAll(m.routes)})
 	asWritten.Apply(routes.Batch{Routes: m.routes, Grants: m.grants})
 	specs := m.newSpecFinder(m.routes, l.namespaces)
-	for _, parent := range atBest.ListParents() {
+	for _, parent := range asWritten.TakeChanged(specs.findAsWritten) {
 		best, written := atBest.Compile(parent, specs.findAtBest), asWritten.Compile(parent, specs.findAsWritten)
 		for i, s := range written.Statuses {
 			source := m.sources[s.Route]

@@ -59,6 +59,8 @@ type Config struct {
 	// RetireDelay is how long a port keeps its own cluster after it has become the default port, for the retries of
 	// requests that were routed to that cluster.
 	RetireDelay time.Duration
+	// Shares says whether what exceeds a namespace's share is refused.
+	Shares model.ShareMode
 	// Now is the clock.
 	Now func() time.Time
 }
@@ -113,7 +115,7 @@ type withdrawal struct {
 // New returns a Publisher for an engine that has loaded the saved services and
 // a cache that does not respond yet.
 func New(cfg Config) (*Publisher, error) {
-	forServices, err := kube.New(kube.Config{Options: cfg.Kube, Cache: cfg.Cache, Log: cfg.Log, TrustDomain: cfg.TrustDomain, Zone: cfg.Self.Zone})
+	forServices, err := kube.New(kube.Config{Options: cfg.Kube, Cache: cfg.Cache, Log: cfg.Log, TrustDomain: cfg.TrustDomain, Zone: cfg.Self.Zone, Shares: cfg.Shares})
 	if err != nil {
 		return nil, err
 	}

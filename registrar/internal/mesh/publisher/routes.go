@@ -3,6 +3,7 @@ package publisher
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -16,8 +17,9 @@ import (
 
 // Routes applies Gateway API routes to a Publisher's Kubernetes Services and mesh hostnames. It is safe for concurrent use.
 type Routes struct {
-	// Mirroring needs no lock.
+	// Mirroring and Shares need no lock.
 	Mirroring *MirrorNamespaces
+	Shares    RouteShares
 
 	kube  *kube.Publisher
 	cache *cache.Cache
@@ -38,9 +40,11 @@ type Routes struct {
 
 // NewRoutes returns the Routes of a Publisher. Call it once.
 func NewRoutes(p *Publisher) *Routes {
+	set := routes.NewSet(p.cfg.Shares)
 	return &Routes{
-		Mirroring: &p.mirrors.namespaces, kube: p.kube, cache: p.cache, now: p.cfg.Now, applied: make(chan struct{}),
-		lock: &p.mu, set: routes.NewSet(), engine: p.engine, table: p.routes, mirrors: p.mirrors, flush: p.flushChanges,
+		Mirroring: &p.mirrors.namespaces, Shares: RouteShares{services: p.kube, hostnames: set},
+		kube: p.kube, cache: p.cache, now: p.cfg.Now, applied: make(chan struct{}),
+		lock: &p.mu, set: set, engine: p.engine, table: p.routes, mirrors: p.mirrors, flush: p.flushChanges,
 	}
 }
 
@@ -52,7 +56,7 @@ func (r *Routes) Apply(b routes.Batch) {
 	defer r.lock.Unlock()
 	r.mirrors.apply(b)
 	r.set.Apply(b)
-	for _, parent := range r.set.TakeChanged() {
+	for _, parent := range r.set.TakeChanged(nil) {
 		if parent.Kind == model.MeshTarget {
 			result := r.set.Compile(parent, nil)
 			r.engine.SetRouted(parent.Service, result.Claimed, r.now())
@@ -110,4 +114,15 @@ func (r *Routes) AreMirrorsOff() bool {
 	r.lock.Lock()
 	defer r.lock.Unlock()
 	return r.mirrors.wanted && !r.mirrors.published
+}
+
+// RouteShares reports on the shares of routes. It takes no lock.
+type RouteShares struct {
+	services  *kube.Publisher
+	hostnames *routes.Set
+}
+
+// ListExcesses returns the namespaces whose routes exceed a share.
+func (s RouteShares) ListExcesses() []model.Excess {
+	return slices.Concat(s.services.ListRouteExcesses(), s.hostnames.ListExcesses(model.MeshTarget))
 }

@@ -198,3 +198,14 @@ func TestFirstTableHasRules(t *testing.T) {
 		t.Errorf("the rules were in table %d", got)
 	}
 }
+
+// By default, a route of a mesh hostname that exceeds its share is reported, and still gets its rules.
+func TestHostnameRouteExceedsShare(t *testing.T) {
+	t.Parallel()
+	r := NewRoutes(startFixture(t).Publisher)
+	rule := "{matches: [" + strings.Repeat("{path: {type: RegularExpression, value: '/[a-z]{300}'}},", 64) + "]}"
+	r.Apply(routes.Batch{Routes: []model.Route{routestest.New(t, model.HTTPRoute, "ops/r", "{MESH, name: pay}", rule)}})
+	if got := r.Shares.ListExcesses(); len(got) != 1 || got[0].Namespace != "ops" || got[0].Effect != model.ShareWarned || r.Stats().Parents != 1 {
+		t.Errorf("the excesses are %+v, with %+v", got, r.Stats())
+	}
+}

@@ -21,14 +21,35 @@ type attachment struct {
 	// ports are the ports to which the route applies. They are empty unless it is accepted.
 	ports  []uint16
 	status Status
+	// warning ends the message of the condition Accepted, as long as that is true.
+	warning string
+}
+
+func (a *attachment) claimKey() claimKey {
+	return claimKey{route: a.route.Key, isForeign: a.ref.Target.Service.Namespace != a.route.Key.Namespace}
 }
 
 func (a *attachment) namesPort() bool { return a.ref.Port != 0 || a.ref.Section != "" }
 
-func (a *attachment) refuse(c Condition) { a.ports, a.status.Accepted = nil, c }
+func (a *attachment) refuse(c Condition) { a.ports, a.status.Accepted, a.warning = nil, c, "" }
 
-// Compile returns the rules and conditions of a parent's routes.
+// Compile returns the rules and conditions of a parent's routes. The shares are as of the last TakeChanged.
 func (s *Set) Compile(target model.RouteTarget, lookup LookupFunc) Result {
+	p, attached := s.attachRoutes(target, lookup)
+	// The ports are settled by now, so a refusal cannot take a port from another namespace's route.
+	s.pools[target.Kind].applyOverruns(attached)
+	out := Result{Parent: target, Claimed: p.listClaimed(attached), Unlabeled: target.Kind == model.KubeTarget && !p.spec.Labeled}
+	resolveConflicts(attached)
+	out.Ports = mergeRules(target.Service.Namespace, attached)
+	for _, a := range attached {
+		a.status.Accepted.Message += a.warning
+		out.Statuses = append(out.Statuses, a.status)
+	}
+	return out
+}
+
+// attachRoutes decides to which ports a parent's routes apply, regardless of shares and conflicts.
+func (s *Set) attachRoutes(target model.RouteTarget, lookup LookupFunc) (parent, []*attachment) {
 	p := parent{RouteTarget: target}
 	if target.Kind == model.KubeTarget {
 		p.spec = lookup(target.Service)
@@ -40,13 +61,7 @@ func (s *Set) Compile(target model.RouteTarget, lookup LookupFunc) Result {
 	s.budgets.refuseExcess(attached)
 	p.attachToUndeclared(attached)
 	applyLimits(attached)
-	out := Result{Parent: target, Claimed: p.listClaimed(attached), Unlabeled: target.Kind == model.KubeTarget && !p.spec.Labeled}
-	resolveConflicts(attached)
-	out.Ports = mergeRules(target.Service.Namespace, attached)
-	for _, a := range attached {
-		out.Statuses = append(out.Statuses, a.status)
-	}
-	return out
+	return p, attached
 }
 
 // listAttachments returns the parentRefs that name the target, in the order of their routes' precedence.

@@ -53,7 +53,7 @@ func compile(grants []model.Grant, all ...model.Route) routes.Result {
 	for i := range all {
 		all[i].Created = time.Unix(int64(i), 0)
 	}
-	set := routes.NewSet()
+	set := routes.NewSet(model.SharesEnforce)
 	set.Apply(routes.Batch{Routes: all, Grants: grants})
 	return set.Compile(all[0].Parents[0].Target, lookupSpec)
 }
@@ -265,7 +265,7 @@ func TestChangesAreComplete(t *testing.T) {
 		}
 		return lookupSpec(key)
 	}
-	set, results, current, grants := routes.NewSet(), map[model.RouteTarget]routes.Result{}, map[model.RouteKey]model.Route{}, map[model.GrantKey]model.Grant{}
+	set, results, current, grants := routes.NewSet(model.SharesEnforce), map[model.RouteTarget]routes.Result{}, map[model.RouteKey]model.Route{}, map[model.GrantKey]model.Grant{}
 	for step := range 500 {
 		parent, backend, own := pickKey(), pickKey(), pickKey()
 		r := newRoute(t, own.String(), fmt.Sprintf("{SERVICE, namespace: %s, name: %s}", parent.Namespace, parent.Name),
@@ -288,12 +288,12 @@ func TestChangesAreComplete(t *testing.T) {
 			current[r.Key] = r
 			set.Apply(routes.Batch{Routes: []model.Route{r}})
 		}
-		for _, changed := range set.TakeChanged() {
+		for _, changed := range set.TakeChanged(lookup) {
 			if results[changed] = set.Compile(changed, lookup); !set.Has(changed) {
 				delete(results, changed)
 			}
 		}
-		fresh, want := routes.NewSet(), map[model.RouteTarget]routes.Result{}
+		fresh, want := routes.NewSet(model.SharesEnforce), map[model.RouteTarget]routes.Result{}
 		fresh.Apply(routes.Batch{Routes: slices.Collect(maps.Values(current)), Grants: slices.Collect(maps.Values(grants))})
 		for _, p := range fresh.ListParents() {
 			want[p] = fresh.Compile(p, lookup)
@@ -329,15 +329,15 @@ func TestNamespaceBudget(t *testing.T) {
 		r.Size = routes.MaxSize
 		b.Routes = append(b.Routes, r)
 	}
-	set, newest := routes.NewSet(), b.Routes[len(b.Routes)-1].Parents[0].Target
+	set, newest := routes.NewSet(model.SharesEnforce), b.Routes[len(b.Routes)-1].Parents[0].Target
 	set.Apply(b)
 	set.Apply(routes.Batch{Routes: []model.Route{newRoute(t, "web/r", "{MESH, namespace: shop, name: "+newest.Service.Name+"}", "{}")}})
 	statuses := set.Compile(newest, nil).Statuses
 	checkCondition(t, "newest", statuses[0].Accepted, routes.UnsupportedValue, "the routes of namespace shop would exceed the limit of 8388608 bytes")
 	checkCondition(t, "another namespace", statuses[1].Accepted, routes.Accepted, "")
-	set.TakeChanged()
+	set.TakeChanged(nil)
 	set.Apply(routes.Batch{DeletedRoutes: []model.RouteKey{b.Routes[0].Key}})
-	if !slices.Contains(set.TakeChanged(), newest) || !set.Compile(newest, nil).Statuses[0].Accepted.IsTrue() {
+	if !slices.Contains(set.TakeChanged(nil), newest) || !set.Compile(newest, nil).Statuses[0].Accepted.IsTrue() {
 		t.Error("the newest route is not accepted after a deletion")
 	}
 }

@@ -26,6 +26,8 @@ type Set struct {
 	// byParent holds the routes of each parent, and byBackend the routes that refer to each backend or mirror.
 	byParent, byBackend index
 	budgets             budgets
+	memory              map[model.RouteKey]Memory
+	pools               map[model.TargetKind]*pool
 	changed             map[model.RouteTarget]struct{}
 }
 
@@ -44,11 +46,12 @@ func (x index) remove(target model.RouteTarget, r *model.Route) {
 	}
 }
 
-// NewSet returns an empty Set.
-func NewSet() *Set {
+// NewSet returns an empty Set. mode says whether it refuses the routes that exceed a share.
+func NewSet(mode model.ShareMode) *Set {
 	return &Set{
 		routes: map[model.RouteKey]*model.Route{}, grants: map[string]map[string]model.Grant{},
 		byParent: index{}, byBackend: index{}, budgets: budgets{}, changed: map[model.RouteTarget]struct{}{},
+		memory: map[model.RouteKey]Memory{}, pools: newPools(mode),
 	}
 }
 
@@ -69,7 +72,7 @@ func (s *Set) applyRoutes(b Batch) {
 			continue // only its status has changed
 		}
 		if s.deleteRoute(r.Key); len(r.Parents) > 0 {
-			s.routes[r.Key] = &r
+			s.routes[r.Key], s.memory[r.Key] = &r, EstimateMemory(&r)
 			s.updateIndexes(&r, index.add)
 			s.budgets.add(&r)
 		}
@@ -104,6 +107,7 @@ func (s *Set) applyGrants(b Batch) {
 func (s *Set) deleteRoute(key model.RouteKey) {
 	if old := s.routes[key]; old != nil {
 		delete(s.routes, key)
+		delete(s.memory, key)
 		s.updateIndexes(old, index.remove)
 		s.budgets.remove(old)
 	}
@@ -160,14 +164,38 @@ func (s *Set) MarkAll() {
 }
 
 // TakeChanged returns the sorted parents whose Result may have changed since the last call, including those that have
-// lost their last route.
-func (s *Set) TakeChanged() []model.RouteTarget {
+// lost their last route. It first brings the shares up to date. lookup may be nil if no Service will be compiled.
+func (s *Set) TakeChanged(lookup LookupFunc) []model.RouteTarget {
 	if len(s.changed) == 0 {
 		return nil
 	}
+	s.updateShares(lookup)
 	out := slices.SortedFunc(maps.Keys(s.changed), model.RouteTarget.Compare)
 	s.changed = map[model.RouteTarget]struct{}{} // a cleared map would keep its size
 	return out
+}
+
+// updateShares measures the changed parents, and marks the parents of the routes that start or stop fitting.
+func (s *Set) updateShares(lookup LookupFunc) {
+	for target := range s.changed {
+		if target.Kind == model.MeshTarget || lookup != nil {
+			s.pools[target.Kind].setClaims(target, s.listClaims(s.attachRoutes(target, lookup)))
+		}
+	}
+	for _, p := range s.pools {
+		for _, key := range p.update() {
+			s.markParents(s.routes[key])
+		}
+	}
+}
+
+// ListExcesses returns the namespaces whose routes for a kind of parent do not fit, as of the last TakeChanged. Unlike the
+// other methods, it is safe for concurrent use, so that a scrape does not wait for a table. The result must not be modified.
+func (s *Set) ListExcesses(kind model.TargetKind) []model.Excess {
+	if out := s.pools[kind].excesses.Load(); out != nil {
+		return *out
+	}
+	return nil
 }
 
 // ListParents returns the sorted parents that have a route.

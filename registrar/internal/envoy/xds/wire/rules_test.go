@@ -72,7 +72,7 @@ func newRoutedMesh(t *testing.T, args ...string) routedMesh {
 
 func compileRules(tb testing.TB, kind model.RouteKind, rules string) routes.Result {
 	tb.Helper()
-	set, r := routes.NewSet(), routestest.New(tb, kind, "default/r", "{MESH, name: shop}", rules)
+	set, r := routes.NewSet(model.SharesEnforce), routestest.New(tb, kind, "default/r", "{MESH, name: shop}", rules)
 	set.Apply(routes.Batch{Routes: []model.Route{r}})
 	return set.Compile(r.Parents[0].Target, nil)
 }

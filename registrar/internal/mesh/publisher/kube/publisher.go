@@ -28,7 +28,8 @@ type Config struct {
 	Log         *slog.Logger
 	TrustDomain string
 	// Zone is this node's zone at startup.
-	Zone string
+	Zone   string
+	Shares model.ShareMode
 }
 
 // Options are the parameters that are not shared with the publisher of mesh hostnames.
@@ -99,7 +100,7 @@ func New(cfg Config) (*Publisher, error) {
 	}
 	p.clusters.slowStart = slowstart.New(&p.mu, time.Now, p.clusters.renewWeights)
 	table := routetable.NewServices(routetable.Config{Lock: &p.mu, Cache: cfg.Cache, Log: cfg.Log, Now: time.Now, TrustDomain: cfg.TrustDomain, OnWrite: p.kickMap.Send})
-	p.router = router{set: routes.NewSet(), engine: p.engine, table: table}
+	p.router = router{set: routes.NewSet(cfg.Shares), engine: p.engine, table: table}
 	if err := p.loadSnapshot(); err != nil {
 		return nil, fmt.Errorf("load the stored Kubernetes Services: %w", err)
 	}

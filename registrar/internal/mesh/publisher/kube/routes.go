@@ -27,7 +27,7 @@ func (r *router) compile() {
 	for _, key := range r.engine.TakeChangedSpecs() {
 		r.set.MarkService(key)
 	}
-	for _, parent := range r.set.TakeChanged() {
+	for _, parent := range r.set.TakeChanged(r.engine.LookupSpec) {
 		if parent.Kind == model.KubeTarget {
 			result := r.set.Compile(parent, r.engine.LookupSpec)
 			r.engine.SetRouted(parent.Service, slices.Sorted(maps.Keys(result.Ports)))
@@ -48,6 +48,11 @@ func (r *router) publish(hasServices bool) {
 // ApplyRoutes applies changes of routes and ReferenceGrants. The complete list must precede the first SetPod.
 func (p *Publisher) ApplyRoutes(b routes.Batch) {
 	p.update(func() { p.router.set.Apply(b) })
+}
+
+// ListRouteExcesses returns the namespaces whose routes for Services exceed a share. The result must not be modified.
+func (p *Publisher) ListRouteExcesses() []model.Excess {
+	return p.router.set.ListExcesses(model.KubeTarget)
 }
 
 // FindRoutes returns the routes of a Service, or of all Services that have any if key is nil. It returns none while

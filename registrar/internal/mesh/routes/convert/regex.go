@@ -51,6 +51,15 @@ func describeSyntaxError(err error) string {
 	return text
 }
 
+// EstimateInstructions returns an upper bound for the size of RE2's program for an expression of a converted route.
+func EstimateInstructions(expression string) int {
+	parsed, err := syntax.Parse(expression, syntax.Perl)
+	if err != nil {
+		return maxRegexSize
+	}
+	return estimateProgram(parsed)
+}
+
 // estimateProgram returns an upper bound for the instructions of RE2's program. It does not compile the expression, which
 // for a short text can take a million instructions.
 func estimateProgram(re *syntax.Regexp) int {

@@ -24,9 +24,9 @@ type compiler struct {
 	byRoute  map[routeKey]map[int]routes.Status
 }
 
-func newCompiler() *compiler {
+func newCompiler(shares model.ShareMode) *compiler {
 	return &compiler{
-		set: routes.NewSet(), engine: services.New("", ""), labeled: map[string]string{},
+		set: routes.NewSet(shares), engine: services.New("", ""), labeled: map[string]string{},
 		byParent: map[model.RouteTarget][]routes.Status{}, byRoute: map[routeKey]map[int]routes.Status{},
 	}
 }
@@ -50,7 +50,7 @@ func (c *compiler) setNamespace(name string, labeled bool, httpPorts string) {
 // compile compiles the parents that the changes since the last call affect, and returns their former and current routes.
 func (c *compiler) compile() (affected []routeKey) {
 	c.markChanges()
-	parents := c.set.TakeChanged()
+	parents := c.set.TakeChanged(c.engine.LookupSpec)
 	// Remove all former statuses first, because a position in parentRefs can move from one parent to another.
 	for _, parent := range parents {
 		affected = append(affected, c.removeStatuses(parent)...)

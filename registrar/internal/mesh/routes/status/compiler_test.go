@@ -31,7 +31,7 @@ func buildRoute(name string, generation int64, parents ...int) model.Route {
 // Among a thousand routes, a change affects only the routes of its parent, and deleted routes leave nothing behind.
 func TestCompileOnlyChanges(t *testing.T) {
 	t.Parallel()
-	c := newCompiler()
+	c := newCompiler(model.SharesEnforce)
 	c.setNamespace("shop", true, "")
 	var all []model.RouteKey
 	for i := range 1000 {
@@ -65,7 +65,7 @@ func TestCompileOnlyChanges(t *testing.T) {
 // Parents that swap their positions both get the new generation.
 func TestCompileSwappedParents(t *testing.T) {
 	t.Parallel()
-	c := newCompiler()
+	c := newCompiler(model.SharesEnforce)
 	c.setNamespace("shop", true, "")
 	c.applyServices(services.Batch{Services: []model.KubeService{buildService(0)}})
 	c.set.Apply(routes.Batch{Routes: []model.Route{buildRoute("canary", 1, 0, 1)}})

@@ -18,6 +18,7 @@ import (
 	"k8s.io/client-go/rest"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
 	"github.com/portolan-mesh/portolan/scripts/harness/repo"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
@@ -80,6 +81,7 @@ func startReplica(t *testing.T, server *apiservertest.Server, name string) *repl
 	config.Wrap(r.wrapTransport)
 	w, err := New(Config{
 		REST: config, Namespace: meshNamespace, Name: name, PollInterval: 50 * time.Millisecond, Log: slog.New(slog.NewTextHandler(&r.log, nil)),
+		Shares: model.SharesEnforce,
 	})
 	must(t, err)
 	ctx, cancel := context.WithCancel(t.Context())

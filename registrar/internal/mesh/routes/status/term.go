@@ -52,7 +52,7 @@ func (t *term) enqueue(keys ...routeKey) {
 // runTerm writes the status until ctx is canceled, which happens when the Lease is lost.
 func (w *Writer) runTerm(ctx context.Context) error {
 	limiter := workqueue.NewTypedWithMaxWaitRateLimiter(workqueue.DefaultTypedControllerRateLimiter[routeKey](), maxRetryDelay)
-	t := &term{compiler: newCompiler(), queue: workqueue.NewTypedRateLimitingQueue(limiter)}
+	t := &term{compiler: newCompiler(w.cfg.Shares), queue: workqueue.NewTypedRateLimitingQueue(limiter)}
 	w.setTerm(t)
 	defer w.setTerm(nil)
 	var wg sync.WaitGroup

@@ -20,6 +20,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/kube/gatewayapi"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/kick"
 	routesource "github.com/portolan-mesh/portolan/registrar/internal/mesh/routes/source"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
 // ControllerName identifies the mesh's entries in a route's status.
@@ -38,7 +39,9 @@ type Config struct {
 	Namespace, Name string
 	// PollInterval is how often the Writer looks for CRDs that are missing.
 	PollInterval time.Duration
-	Log          *slog.Logger
+	// Shares must be the same as in the registrars, or the conditions would not describe the traffic.
+	Shares model.ShareMode
+	Log    *slog.Logger
 }
 
 // Writer keeps the status of routes up to date. Several may run concurrently.

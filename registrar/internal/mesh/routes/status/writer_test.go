@@ -44,7 +44,7 @@ func TestStatus(t *testing.T) {
 	startReplica(t, server, "a")
 	for name, check := range map[string]func(*namespace){
 		"backends": checkBackends, "grants": checkGrants, "namespace": checkNamespace, "parents": checkParents,
-		"other routes": checkOtherRoutes, "transition time": checkTransitionTime, "limit": checkLimit,
+		"other routes": checkOtherRoutes, "transition time": checkTransitionTime, "limit": checkLimit, "share": checkShare,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -116,6 +116,18 @@ func checkOtherRoutes(n *namespace) {
 	n.awaitStatus(canary, "api False/Conflicted True/ResolvedRefs")
 	n.apply("GRPCRoute", "canary", "parentRefs: []")
 	n.awaitStatus("grpcroutes/canary")
+	n.awaitStatus(canary, accepted)
+}
+
+// A route beyond the namespace's share is accepted once an older route of another parent makes room.
+func checkShare(n *namespace) {
+	long := "{path: {type: RegularExpression, value: /" + strings.Repeat("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ", 15) + "}},"
+	rules := ", rules: [{matches: [" + strings.Repeat(long, 48) + "]}, {matches: [" + strings.Repeat(long, 48) + "]}]"
+	n.apply("Service", "other", "ports: [{name: http, port: 80}]")
+	n.apply("HTTPRoute", "before", `parentRefs: [{group: "", kind: Service, name: other}]`+rules)
+	n.apply("HTTPRoute", "canary", toAPI+rules)
+	n.awaitStatus(canary, "api False/UnsupportedValue True/ResolvedRefs")
+	n.remove("HTTPRoute", "before")
 	n.awaitStatus(canary, accepted)
 }
 
