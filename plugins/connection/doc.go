@@ -11,5 +11,7 @@
 //
 // List, FindDirections, ResetAll and ResetOne select and reset individual connections, for access rules.
 //
+// ListAccepted finds the connections of a proxy's listeners, and tells which of them are stalled.
+//
 // Monitor resets the connections to peers that disappeared without such a notification.
 package connection

@@ -16,7 +16,6 @@ import (
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
-	connectionlimitv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/connection_limit/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	tcpproxyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
 	downstreamconnectionsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/resource_monitors/downstream_connections/v3"
@@ -339,9 +338,7 @@ func (d *envoyDefaults) listRows() [][2]string {
 		})},
 		{"Concurrent retries per port and node", breakers(func(b *clusterv3.CircuitBreakers_Thresholds) uint32 { return b.GetMaxRetries().GetValue() })},
 		{"Connections to a node's Envoy", fmt.Sprint(readNodeConnectionLimit(t))},
-		{"Outbound connections per pod, counted separately for HTTP and `tcp` ports (`config.aether.io/max-connections`)", requireSame(t, outbound, func(l *listenerv3.Listener) string {
-			return fmt.Sprint(unpackAny(t, l.GetFilterChains()[0].GetFilters()[0].GetTypedConfig()).(*connectionlimitv3.ConnectionLimit).GetMaxConnections().GetValue())
-		})},
+		{"Outbound connections per pod, counted separately for HTTP and `tcp` ports (`config.aether.io/max-connections`)", fmt.Sprint(model.Pod{}.ConnectionLimit())},
 		{"Consecutive connections that a worker accepts from one pod", requireSame(t, outbound, func(l *listenerv3.Listener) string {
 			return fmt.Sprint(l.GetMaxConnectionsToAcceptPerSocketEvent().GetValue())
 		})},

@@ -62,7 +62,7 @@ type Pod struct {
 	// ByDestination is set if HTTP requests are routed by the address that the pod dialed, not by their Host
 	// header.
 	ByDestination bool
-	// MaxConnections limits the pod's outbound connections; 0 means the default.
+	// MaxConnections limits the pod's outbound connections; 0 means the default. It can change while the pod runs.
 	MaxConnections uint32 `json:",omitempty"`
 	// OnDemandPorts are never listed as closed in ServicesKey.
 	OnDemandPorts []annotation.PortRange `json:",omitempty"`

@@ -30,9 +30,11 @@ type exhaustion struct {
 func listExhaustions() []exhaustion {
 	return []exhaustion{ // in alphabetical order
 		{"access-rules", exhaustAccessRules},
+		{"connections", exhaustConnections},
 		{"destinations", exhaustDestinations},
 		{"dns-queries", exhaustDNSQueries},
 		{"export-queue", exhaustExportQueue},
+		{"heap", exhaustHeap},
 		{"mirrors", exhaustMirrors},
 		{"routes", exhaustRoutes},
 		{"series", scanPorts},

@@ -447,6 +447,22 @@ tests:
         summary: An access rule keeps refusing mesh callers of shop/vault.
         description: "This lists the callers and the rule: kubectl portolan access -n shop vault"
 
+# A pod that is admitted for a moment keeps alerting, and a single burst does not alert.
+- name: pod overloads its node
+  interval: 30s
+  input_series:
+  - {series: 'portolan_pod_overload{instance="a", owner_namespace="ops", owner_pod="load-1", resource="heap"}', values: '1x3 stale 1x10'}
+  - {series: 'portolan_pod_overload{instance="a", owner_namespace="ops", owner_pod="burst", resource="cpu-time"}', values: '_x3 1 stale'}
+  alert_rule_test:
+  - {eval_time: 1m, alertname: PortolanPodOverloadsNode}
+  - eval_time: 4m
+    alertname: PortolanPodOverloadsNode
+    exp_alerts:
+    - exp_labels: {severity: warning, instance: a, owner_namespace: ops, owner_pod: load-1, resource: heap}
+      exp_annotations:
+        summary: Pod ops/load-1 on a exceeds its share of heap.
+        description: "`kubectl portolan check` shows the amount and the fix, and `kubectl portolan top -A --by pod` the busiest pods."
+
 - name: dropped telemetry
   interval: 1m
   input_series:

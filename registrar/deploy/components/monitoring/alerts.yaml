@@ -169,6 +169,13 @@ spec:
       annotations:
         summary: The namespace {{ $labels.owner_namespace }} exceeds its share of {{ $labels.resource }}.
         description: "`kubectl portolan check` names the object and the fix."
+    - alert: PortolanPodOverloadsNode
+      expr: max_over_time(portolan_pod_overload[1m]) > 0
+      for: 2m
+      labels: {severity: warning}
+      annotations:
+        summary: Pod {{ $labels.owner_namespace }}/{{ $labels.owner_pod }} on {{ $labels.instance }} exceeds its share of {{ $labels.resource }}.
+        description: "`kubectl portolan check` shows the amount and the fix, and `kubectl portolan top -A --by pod` the busiest pods."
     - alert: PortolanOtherMeshOutdated
       expr: portolan_federation_session_state{state=~"stale|denied"} == 1
       for: 10m

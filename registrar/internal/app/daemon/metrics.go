@@ -19,6 +19,7 @@ func (d *daemon) registerGauges() error {
 		newGauge("portolan_unreachable_pod_ips", "Pairs of a local pod and a pod IP, or one of its ports, that does not respond to it.", func() float64 { return float64(len(d.refusals.list())) }),
 		newGauge("portolan_free_addresses", "VIPs that are available for new services.", func() float64 { return float64(d.publisher.FreeAddresses()) }),
 		newGauge("portolan_ready", "1 while the registrar is ready to add pods.", func() float64 { return boolToFloat(d.checkReadiness().Describe() == "") }),
+		newFindingCollector(d.usage.ListFindings),
 		d.buildMeshInfo(),
 		newExcessCollector(d.shares.listExcesses),
 	) {

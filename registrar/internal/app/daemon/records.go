@@ -1,10 +1,13 @@
 package daemon
 
 import (
+	"sync"
+
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/service/accesslog/v3"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/rtds"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/record"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/otlp"
 )
@@ -18,6 +21,12 @@ type records struct {
 	node record.NodeSelection
 	// consumers get every record. They are called concurrently, and must not block.
 	consumers []func(record.Record)
+
+	// mu guards the contents of the runtime layer. Envoy has only one such layer, so it also holds the connection limits.
+	mu      sync.Mutex
+	watched map[string]record.Shares
+	// limits is nil until the pods are restored. An earlier layer would remove the limits that Envoy has kept.
+	limits map[string]model.ConnectionLimits
 }
 
 func newRecords(d *daemon) (*records, error) {
@@ -28,12 +37,26 @@ func newRecords(d *daemon) (*records, error) {
 	r := &records{trustDomain: d.cfg.Mesh.TrustDomain, runtime: rtds.NewLayer(), exporter: exporter, node: d.cfg.Telemetry.buildSelection()}
 	r.consumers = append(r.consumers, exporter.Consume)
 	d.shares = append(d.shares, exporter.ListExcesses)
-	return r, r.selectPods(nil)
+	return r, nil
 }
 
 // selectPods replaces the shares of the pods that someone watches.
 func (r *records) selectPods(pods map[string]record.Shares) error {
-	return r.runtime.Set(resource.RecordsRuntime(record.Selection{Node: r.node, Pods: pods}))
+	return r.updateLayer(func() { r.watched = pods })
+}
+
+// setLimits replaces the pods' connection limits.
+func (r *records) setLimits(limits map[string]model.ConnectionLimits) error {
+	return r.updateLayer(func() { r.limits = limits })
+}
+
+func (r *records) updateLayer(change func()) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if change(); r.limits == nil {
+		return nil
+	}
+	return r.runtime.Set(resource.AddConnectionLimits(resource.RecordsRuntime(record.Selection{Node: r.node, Pods: r.watched}), r.limits))
 }
 
 func (r *records) receive(m *accesslogv3.StreamAccessLogsMessage) {

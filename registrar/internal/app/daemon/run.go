@@ -52,6 +52,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/podnet"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/readiness"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/revoke"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/usage"
 )
 
 // daemon holds the components of `registrar run`.
@@ -94,6 +95,7 @@ type daemon struct {
 	taint      *startuptaint.Remover // nil if the node's taints are not changed
 	callers    auditcollect.Recorder
 	refusals   currentRefusals
+	usage      *usage.Monitor
 	shares     shareSources
 	ruleBudget *rulebudget.Budget
 	counters   *collect.Counters
@@ -242,7 +244,7 @@ func (d *daemon) initPods() error {
 	if err != nil {
 		return err
 	}
-	d.tap = newLiveView(d)
+	d.tap, d.usage = newLiveView(d), newUsageMonitor(d)
 	d.shares = append(d.shares, d.refusals.losses.ListExcesses, d.publisher.Kube().ListDestinationExcesses,
 		func() []model.Excess { return d.publisher.Subsets().Excesses })
 	d.protected = &protectedFile{stateDir: d.cfg.StateDir, retryInterval: d.cfg.SweepInterval, log: d.componentLogger("attach")}
@@ -254,7 +256,7 @@ func (d *daemon) initPods() error {
 		Rules:     d.capture, Filters: podnet.Filters{}, Connections: d.capture, Pins: d.capture, Targets: serviceTargets{d.publisher.Kube(), d.log},
 		ServiceRanges: d.capture.VIPRanges, Bypass: d.cfg.Install.ListBypassed(), Metrics: d.metrics,
 		Probe: capture.Probe, ProbeServices: d.capture.Destinations.Open, IsProtected: d.protected.covers, PortMode: d.portMode.Current,
-		RuleBudget: d.ruleBudget,
+		RuleBudget: d.ruleBudget, OnLimitChange: d.usage.UpdateLimits,
 	}
 	if d.cfg.Cluster.EnvoyAdmin != "" {
 		d.protocols = protocolcheck.NewReader(d.cfg.Cluster.EnvoyAdmin)
@@ -361,12 +363,8 @@ func (d *daemon) watchRegistry(ctx context.Context) error {
 	return process.IgnoreCanceled(ctx.Err())
 }
 
-// servePods restores the attached pods, then releases the xDS cache, and then opens the CNI socket. An earlier xDS
-// response would remove the pods' listeners from Envoy.
-func (d *daemon) servePods(ctx context.Context) error {
-	if d.publisher.AwaitSynced(ctx) != nil || d.routes.AwaitApplied(ctx) != nil {
-		return process.IgnoreCanceled(ctx.Err())
-	}
+// resumeStoredPods passes the stored pods to all components.
+func resumeStoredPods(ctx context.Context, d *daemon) error {
 	d.portMode.Decide(ctx)
 	d.awaitPortMap(ctx)
 	if err := d.pods.Restore(ctx); err != nil {
@@ -383,6 +381,19 @@ func (d *daemon) servePods(ctx context.Context) error {
 	d.publisher.Ports().RenewPods()
 	if d.federation != nil {
 		d.federation.AwaitIngress(ctx)
+	}
+	d.usage.Start(ctx)
+	return nil
+}
+
+// servePods restores the attached pods, then releases the xDS cache, and then opens the CNI socket. An earlier xDS
+// response would remove the pods' listeners from Envoy.
+func (d *daemon) servePods(ctx context.Context) error {
+	if d.publisher.AwaitSynced(ctx) != nil || d.routes.AwaitApplied(ctx) != nil {
+		return process.IgnoreCanceled(ctx.Err())
+	}
+	if err := resumeStoredPods(ctx, d); err != nil {
+		return err
 	}
 	d.handover.ExpectNewSockets()
 	d.cache.Release()
@@ -402,6 +413,7 @@ func (d *daemon) servePods(ctx context.Context) error {
 	})
 	g.Go(func() error { return d.pods.Run(ctx) })
 	g.Go(func() error { d.portMode.Run(ctx); return nil })
+	g.Go(func() error { d.usage.Run(ctx); return nil })
 	g.Go(func() error { d.handover.AwaitNewSockets(ctx); return nil })
 	g.Go(func() error { return d.checkNamespaceKeys(ctx) })
 	g.Go(func() error { d.maintainProtected(ctx); return nil }) // it must stop before Dismantle removes the file

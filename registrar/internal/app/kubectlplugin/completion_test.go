@@ -25,7 +25,7 @@ esac`)
 		"ex":                                   "explain :4",
 		"status --out":                         "--output :4",
 		"status -o ":                           "text json yaml :4",
-		"top --by ":                            "service port caller :4",
+		"top --by ":                            "service port caller pod :4",
 		"top --sort ":                          "failed refused rate p50 p95 p99 name :4",
 		"check --context ":                     "dev arn:aws:eks:cluster/prod :4",
 		"access -n s":                          "shop :4",

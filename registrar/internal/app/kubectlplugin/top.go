@@ -44,7 +44,7 @@ func newTopCommand(s process.Streams, c *kubectl.Cluster) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "top [[NAMESPACE/]SERVICE[:PORT]]", Short: "show the rate, failures and latency of calls", Long: topHelp, Args: cobra.MaximumNArgs(1),
 		Example: "  kubectl portolan top -n shop\n  kubectl portolan top shop/payments:9090\n  kubectl portolan top shop/payments --routes\n" +
-			"  kubectl portolan top -A --by service --sort p99",
+			"  kubectl portolan top -A --by service --sort p99\n  kubectl portolan top -A --by pod",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !cmd.Flags().Changed("watch") {
 				o.watch = o.output == report.Text && findTerminal(s.Out) != nil
@@ -62,13 +62,13 @@ func newTopCommand(s process.Streams, c *kubectl.Cluster) *cobra.Command {
 	f := cmd.Flags()
 	f.StringVarP(&o.query.Namespace, "namespace", "n", "", "namespace of the called services (default: the context's namespace)")
 	f.BoolVarP(&o.allNamespaces, "all-namespaces", "A", false, "show the services of all namespaces")
-	f.StringVar(&o.query.By, "by", "", "one row for each service, port or caller (default: port, or caller with a SERVICE and without --routes)")
+	f.StringVar(&o.query.By, "by", "", "one row for each service, port, caller or pod (default: port, or caller with a SERVICE and without --routes)")
 	f.BoolVar(&o.query.Routes, "routes", false, "split the rows by route rule, gRPC method and request entry, and omit other calls")
 	f.StringVar(&o.query.Sort, "sort", "failed", "order of the rows: failed, refused, rate, p50, p95, p99 or name")
 	f.BoolVarP(&o.watch, "watch", "w", false, "refresh until interrupted (default: true for a table on a terminal)")
 	f.DurationVar(&o.interval, "interval", defaultTopInterval, "time between two readings")
 	o.output.AddFlag(cmd)
-	completeFlag(cmd, "by", completeValues(top.ByService, top.ByPort, top.ByCaller))
+	completeFlag(cmd, "by", completeValues(top.ByService, top.ByPort, top.ByCaller, top.ByPod))
 	completeFlag(cmd, "sort", completeValues("failed", "refused", "rate", "p50", "p95", "p99", "name"))
 	return cmd
 }

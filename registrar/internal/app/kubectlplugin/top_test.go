@@ -60,7 +60,8 @@ func TestTopRoutesNeedNewRegistrar(t *testing.T) {
 // Bad arguments are reported with their value and the fix, without waiting for a second reading.
 func TestTopArguments(t *testing.T) {
 	for args, want := range map[string]string{
-		"--by pod":               `--by "pod": use service, port or caller`,
+		"--by node":              `--by "node": use service, port, caller or pod`,
+		"--by pod --routes":      "omit the service and --routes",
 		"--sort size":            `--sort "size": use failed, refused,`,
 		"-o wide":                `invalid argument "wide" for "-o, --output" flag: use text, json or yaml`,
 		"-n a/b":                 `-n "a/b": specify a namespace name`,

@@ -40,7 +40,11 @@ func (h *Handler) rewriteMetrics(to io.Writer, from io.Reader, inbound InboundCo
 	out := bufio.NewWriter(to)
 	f := family{trustDomain: h.cfg.TrustDomain, inbound: inbound, failures: newFailures(h.cfg.ResolveAddress, &h.attributions)}
 	routes := usage{}
+	var limited limitedSeries
 	err := visitLines(from, func(line string) {
+		if limited.add(line) {
+			return
+		}
 		if header, ok := strings.CutPrefix(line, "# TYPE "); ok {
 			f.parseHeader(header)
 		}
@@ -62,6 +66,7 @@ func (h *Handler) rewriteMetrics(to io.Writer, from io.Reader, inbound InboundCo
 	if err != nil {
 		return err
 	}
+	limited.write(out)
 	f.failures.write(out)
 	writeRouteLimit(out, routes)
 	return out.Flush()

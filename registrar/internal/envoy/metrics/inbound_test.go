@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
 const inboundCounters = `# TYPE envoy_portolan_access_refused counter
@@ -64,6 +65,9 @@ func TestInboundCounts(t *testing.T) {
 
 	if got, err := New(cfg).ReadInbound(t.Context()); err != nil || !cmp.Equal(want, got) {
 		t.Errorf("ReadInbound returns %v, %v", got, err)
+	}
+	if sent, received, err := New(cfg).ReadRequests(t.Context()); err != nil || len(sent) != 1 || sent[model.ServiceKey{Namespace: "shop", Name: "a"}] != 16 || received == 0 {
+		t.Errorf("ReadRequests returns %v, %d, %v", sent, received, err)
 	}
 	if _, page := scrapePage(t, New(cfg), http.MethodGet, "/metrics"); strings.Count(page, "\n"+AccessRefused) != 1 || !strings.Contains(page, `code="421"`) ||
 		strings.Contains(page, "dry_run") {

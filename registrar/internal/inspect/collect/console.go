@@ -37,6 +37,7 @@ func (c *Console) Collect(ctx context.Context, services bool) reading.Reading {
 			r.Access[a.Pod.Namespace+"/"+a.Pod.Name] = rule
 		}
 	}
+	r.Usage = c.src.ListUsage()
 	r.Unmarked, _ = c.src.listUnmarkedPorts() // check reports the error
 	inbound := c.access.collectWithConnections("")
 	var uncounted []string

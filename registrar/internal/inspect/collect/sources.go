@@ -52,6 +52,8 @@ type Sources struct {
 	ListRefusals func() []unreachable.Refusal
 	// ListExcesses returns the namespaces that exceed their share of a resource.
 	ListExcesses func() []model.Excess
+	// ListUsage returns what each pod asks of Envoy.
+	ListUsage func() []model.PodUsage
 	// PortMode returns the value of services.port that is in force, and PortRefusal why that is not the configured value.
 	PortMode    func() model.PortMode
 	PortRefusal func() string

@@ -5,6 +5,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
 // Reading is what the registrar of one node reports, as JSON. Field names are stable.
@@ -24,6 +25,8 @@ type Reading struct {
 	Bypasses []status.Bypass `json:"bypasses,omitempty"`
 	// Unreachable lists the pod IPs to which the connections of the node's pods are refused.
 	Unreachable []status.Unreachable `json:"unreachable,omitempty"`
+	// Usage says what each of the node's pods asks of Envoy. An older registrar omits it.
+	Usage []model.PodUsage `json:"usage,omitempty"`
 	// Unmarked lists the Service ports without a protocol that the node's pods have called.
 	Unmarked []status.UnmarkedPort `json:"unmarked,omitempty"`
 	// Workloads lists the node's pods, including pods that serve no port. An older registrar omits it.

@@ -12,6 +12,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
 // Monitor builds reports from the readings of all nodes. The zero value is ready to use.
@@ -90,6 +91,11 @@ func (m *Monitor) listChoices(q Query, field func(traffic.Flow) string) []string
 // BuildReport returns the current rows for a query that Complete has accepted.
 func (m *Monitor) BuildReport(q Query, now time.Time) Report {
 	r := Report{Time: now, Rows: []Row{}, Missing: m.listMissing(q), query: q}
+	r.Overloads = m.listPods(func(u model.PodUsage) bool { return len(u.Exceeds) > 0 })
+	if q.By == ByPod {
+		r.Pods = m.buildPodRows(q)
+		return r
+	}
 	group := m.groupCalls
 	if q.Routes {
 		group = m.groupRoutes

@@ -27,55 +27,62 @@ const (
 )
 
 // column is a column of the table. Numbers are aligned to the right.
-type column struct {
+type column[R any] struct {
 	header   string
 	isNumber bool
-	format   func(Row) string
+	format   func(R) string
 }
 
-func (r Report) listColumns() []column {
-	var out []column
+func (r Report) listColumns() []column[Row] {
+	var out []column[Row]
 	if r.query.Namespace == "" {
-		out = append(out, column{"NAMESPACE", false, func(r Row) string { return r.Namespace }})
+		out = append(out, column[Row]{"NAMESPACE", false, func(r Row) string { return r.Namespace }})
 	}
-	out = append(out, column{"SERVICE", false, func(r Row) string { return shortenName(r.Service) }})
+	out = append(out, column[Row]{"SERVICE", false, func(r Row) string { return shortenName(r.Service) }})
 	if r.query.By != ByService {
-		out = append(out, column{"PORT", true, func(r Row) string { return cmp.Or(shortenName(r.Port), unknown) }},
-			column{"PROTOCOL", false, func(r Row) string { return r.Protocol }})
+		out = append(out, column[Row]{"PORT", true, func(r Row) string { return cmp.Or(shortenName(r.Port), unknown) }},
+			column[Row]{"PROTOCOL", false, func(r Row) string { return r.Protocol }})
 	}
 	switch r.query.By {
 	case ByPort:
-		out = append(out, column{"READY", true, Row.formatPods})
+		out = append(out, column[Row]{"READY", true, Row.formatPods})
 	case ByCaller:
-		out = append(out, column{"CALLER", false, Row.formatCaller})
+		out = append(out, column[Row]{"CALLER", false, Row.formatCaller})
 	}
 	out = append(out,
-		column{"ROUTE", false, func(r Row) string { return r.Route }},
-		column{"CALLS/s", true, func(r Row) string { return r.Rate.format(1) }},
-		column{"FAILED%", true, Row.formatFailed},
-		column{"REFUSED/s", true, func(r Row) string { return r.Refused.format(1) }},
-		column{"P50(ms)", true, func(r Row) string { return r.P50.format(1) }},
-		column{"P95(ms)", true, func(r Row) string { return r.P95.format(1) }},
-		column{"P99(ms)", true, func(r Row) string { return r.P99.format(1) }},
-		column{"OPEN", true, func(r Row) string { return r.Open.format(0) }},
-		column{"NOTES", false, Row.formatNotes},
+		column[Row]{"ROUTE", false, func(r Row) string { return r.Route }},
+		column[Row]{"CALLS/s", true, func(r Row) string { return r.Rate.format(1) }},
+		column[Row]{"FAILED%", true, Row.formatFailed},
+		column[Row]{"REFUSED/s", true, func(r Row) string { return r.Refused.format(1) }},
+		column[Row]{"P50(ms)", true, func(r Row) string { return r.P50.format(1) }},
+		column[Row]{"P95(ms)", true, func(r Row) string { return r.P95.format(1) }},
+		column[Row]{"P99(ms)", true, func(r Row) string { return r.P99.format(1) }},
+		column[Row]{"OPEN", true, func(r Row) string { return r.Open.format(0) }},
+		column[Row]{"NOTES", false, Row.formatNotes},
 	)
 	omitted := []string{"ROUTE"}
 	if r.query.Routes {
 		omitted = []string{"PROTOCOL", "READY", "OPEN"}
 	}
-	return slices.DeleteFunc(out, func(c column) bool { return slices.Contains(omitted, c.header) })
+	return slices.DeleteFunc(out, func(c column[Row]) bool { return slices.Contains(omitted, c.header) })
 }
 
 // FormatTable returns the header and a line for each row, or nothing if there are no rows.
 func (r Report) FormatTable() []string {
-	if len(r.Rows) == 0 {
+	if r.query.By == ByPod {
+		return formatRows(r.listPodColumns(), r.Pods)
+	}
+	return formatRows(r.listColumns(), r.Rows)
+}
+
+func formatRows[R any](columns []column[R], rows []R) []string {
+	if len(rows) == 0 {
 		return nil
 	}
-	lines := make([]string, 1+len(r.Rows))
-	for _, c := range r.listColumns() {
+	lines := make([]string, 1+len(rows))
+	for _, c := range columns {
 		cells, width := []string{c.header}, len(c.header)
-		for _, row := range r.Rows {
+		for _, row := range rows {
 			cell := cmp.Or(makePrintable(c.format(row)), none)
 			cells, width = append(cells, cell), max(width, utf8.RuneCountInString(cell))
 		}
@@ -92,10 +99,16 @@ func (r Report) FormatTable() []string {
 	return lines
 }
 
-// FormatWarnings returns the lines that say what the table lacks. Nodes with the same problem share a line.
-func (r Report) FormatWarnings() []string {
+// FormatWarnings returns the lines that say what the table lacks, and which pods overload a node.
+func (r Report) FormatWarnings() []string { return append(r.formatGaps(), r.formatOverloads()...) }
+
+// formatGaps returns the lines that say what the table lacks. Nodes with the same problem share a line.
+func (r Report) formatGaps() []string {
 	var lines []string
-	if len(r.Rows) == 0 && len(r.Missing) == 0 {
+	if len(r.Rows)+len(r.Pods) == 0 && len(r.Missing) == 0 {
+		if r.query.By == ByPod {
+			return []string{"no measured pods: a registrar measures its pods every 10 seconds, and -A lists all namespaces"}
+		}
 		if r.query.Routes {
 			return []string{"no requests with a route's rule, a gRPC method or a request entry: for other requests, run kubectl portolan tap"}
 		}

@@ -2,6 +2,7 @@ package top
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -16,6 +17,7 @@ const (
 	ByService = "service"
 	ByPort    = "port"
 	ByCaller  = "caller"
+	ByPod     = "pod"
 )
 
 // Query selects, groups and sorts the rows.
@@ -71,8 +73,10 @@ func (q *Query) Complete() error {
 	switch {
 	case q.Namespace != "" && !authority.ValidLabel(q.Namespace):
 		return fmt.Errorf("-n %q: specify a namespace name, such as shop", q.Namespace)
-	case !slices.Contains([]string{ByService, ByPort, ByCaller}, q.By):
-		return fmt.Errorf("--by %q: use service, port or caller", q.By)
+	case !slices.Contains([]string{ByService, ByPort, ByCaller, ByPod}, q.By):
+		return fmt.Errorf("--by %q: use service, port, caller or pod", q.By)
+	case q.By == ByPod && (q.Service != "" || q.Routes):
+		return errors.New("--by pod lists all pods of a namespace: omit the service and --routes")
 	case lookupOrder(q.Sort) == nil:
 		return fmt.Errorf("--sort %q: use failed, refused, rate, p50, p95, p99 or name", q.Sort)
 	}

@@ -11,6 +11,10 @@ import (
 type Report struct {
 	Time time.Time `json:"time"`
 	Rows []Row     `json:"rows"`
+	// Pods replaces Rows if the query is ByPod.
+	Pods []PodRow `json:"pods,omitempty"`
+	// Overloads lists the pods of all namespaces that use too much of their node's Envoy, because they may delay the selected calls.
+	Overloads []PodRow `json:"overloads,omitempty"`
 	// Missing lists the nodes whose pods' calls the rows lack.
 	Missing []MissingNode `json:"missingNodes"`
 

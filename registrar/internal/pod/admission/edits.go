@@ -25,7 +25,8 @@ func staysInMesh(why string) Problem {
 }
 
 // Edits returns the problems of a running pod's current annotations: invalid values, and edits that apply only after
-// the pod is recreated. Changed ports, exports and balancing keys apply immediately; see Ports and ExportTo.
+// the pod is recreated. Changed ports, exports, balancing keys and connection limits apply immediately; see Ports, ExportTo
+// and MaxConnections.
 func (r Rules) Edits(given model.Pod, w model.Workload) []Problem {
 	verdict, wrong := r.DecideRunning(given, w)
 	if verdict == Undecided && given.Services.State == model.ServicesOn {
@@ -98,7 +99,7 @@ func (r Rules) findUnnamedEdits(given model.Pod, w model.Workload, cfg annotatio
 	}
 	now := given
 	now.OnDemandPorts = cfg.OnDemandPorts
-	now.MaxConnections, now.ExcludePorts, now.ExcludeRanges = cfg.MaxConnections, cfg.ExcludePorts, cfg.ExcludeRanges
+	now.ExcludePorts, now.ExcludeRanges = cfg.ExcludePorts, cfg.ExcludeRanges
 	return compareSettings(given, now, w)
 }
 
@@ -130,6 +131,17 @@ func ExportTo(w model.Workload) (meshes []string, ok bool) {
 	return meshes, err == nil
 }
 
+// MaxConnections returns the connection limit in a running pod's current annotations, or 0 for the default. ok is false if
+// the pod keeps its limit, because the value is invalid. Errors in other keys must not keep anyone from stopping a flood.
+func MaxConnections(w model.Workload) (limit uint32, ok bool) {
+	value, annotated := w.Annotations[annotation.KeyMaxConnections]
+	if !annotated {
+		return 0, true
+	}
+	cfg, err := annotation.Parse(map[string]string{annotation.KeyMaxConnections: value})
+	return cfg.MaxConnections, err == nil
+}
+
 // findPendingEdits returns the annotation edits that have not taken effect, by comparing the running pod with what an
 // ADD would configure now.
 func (r Rules) findPendingEdits(given model.Pod, cfg annotation.Config, w model.Workload) []Problem {
@@ -154,7 +166,6 @@ func compareSettings(given, now model.Pod, w model.Workload) []Problem {
 	differs(given.Weight != now.Weight, annotation.KeyWeight, describeKept(fmt.Sprint(given.Weight)))
 	differs(!slices.Equal(given.Upstreams, now.Upstreams), annotation.KeyUpstreams, describeKeptList(given.Upstreams))
 	differs(given.ByDestination != now.ByDestination, annotation.KeyHostRouting, describeKept(annotation.HostRouting(given.ByDestination)))
-	differs(given.MaxConnections != now.MaxConnections, annotation.KeyMaxConnections, describeKeptLimit(given.MaxConnections))
 	differs(!slices.Equal(given.ExcludePorts, now.ExcludePorts), annotation.KeyExcludePorts, describeKeptList(given.ExcludePorts))
 	differs(!slices.Equal(given.ExcludeRanges, now.ExcludeRanges), annotation.KeyExcludeRanges, describeKeptList(given.ExcludeRanges))
 	keys := map[string]string{}
@@ -197,14 +208,6 @@ const keptNothing = "the running pod continues without it"
 
 // describeKept returns the message for the value that applies until the pod is recreated.
 func describeKept(value string) string { return "the running pod keeps " + annotation.Quote(value) }
-
-// describeKeptLimit is like describeKept for a limit that is 0 if the pod did not have the annotation.
-func describeKeptLimit(limit uint32) string {
-	if limit == 0 {
-		return keptNothing
-	}
-	return describeKept(fmt.Sprint(limit))
-}
 
 func describeKeptList[T any](values []T) string {
 	if len(values) == 0 {

@@ -123,8 +123,8 @@ func (r Rules) buildNamedPod(given model.Pod, cfg annotation.Config, w model.Wor
 	}
 	pod.Network, pod.Netns, pod.RuntimeNetns = given.Network, given.Netns, given.RuntimeNetns
 	pod.ResolvConf, pod.DNSServers = given.ResolvConf, given.DNSServers
-	// The existing listeners contain the limit and the name, and Envoy would close their connections after a change.
-	pod.MaxConnections, pod.Services = given.MaxConnections, given.Services
+	// The existing listeners contain the name, and Envoy would close their connections after a change.
+	pod.Services = given.Services
 	pod.Services.PortsListed = ListsPorts(w.Annotations)
 	if given.Aliases != nil {
 		pod.Aliases = given.Aliases

@@ -142,6 +142,7 @@ func (m *Manager) beginAttachment(ctx context.Context, d *admission.Decision) er
 	delete(m.table.detached, pod.Key)
 	m.table.mu.Unlock()
 	m.refreshWorkload(pod)
+	m.cfg.notifyLimitChange()
 
 	if again {
 		m.cfg.Readiness.Forget(pod.Key)

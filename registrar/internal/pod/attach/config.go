@@ -200,6 +200,9 @@ type Config struct {
 	// PortMode returns the node's current value of services.port. Call Mover.Start after it changes. It may be
 	// nil, as in admission.Rules.
 	PortMode func() model.PortMode
+	// OnLimitChange is called when a pod is added, before Envoy gets its listeners, and when a pod's connection limit has
+	// changed. It may call the Manager, and may be nil.
+	OnLimitChange func()
 	// Metrics registers the metrics. It may be nil.
 	Metrics prometheus.Registerer
 	// RuleBudget may be nil.
@@ -231,4 +234,10 @@ type Config struct {
 	Targets problems.Targets
 	// Bypass lists the namespaces whose pods never join, such as the mesh's own and the cluster's system namespaces.
 	Bypass []string
+}
+
+func (c *Config) notifyLimitChange() {
+	if c.OnLimitChange != nil {
+		c.OnLimitChange()
+	}
 }

@@ -376,7 +376,7 @@ func keepServices(pod *model.Pod, old model.Pod, d admission.Decision) {
 		return
 	}
 	listed := pod.Services.PortsListed
-	pod.Services, pod.MaxConnections = old.Services, old.MaxConnections
+	pod.Services = old.Services
 	switch {
 	case d.Services == admission.Join:
 		pod.Services.State, pod.Services.PortsListed = model.ServicesOn, listed

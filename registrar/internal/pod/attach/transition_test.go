@@ -208,7 +208,7 @@ func TestAssignName(t *testing.T) {
 		n.add(newServicesWorkload(map[string]string{annotation.KeyMaxConnections: "7"}, true))
 		before := n.getMeshed()
 		named := newServicesWorkload(multiPort(), true)
-		named.Annotations[annotation.KeyExportTo] = "west"
+		named.Annotations[annotation.KeyExportTo], named.Annotations[annotation.KeyMaxConnections] = "west", "7"
 
 		n.dnsErr = errors.New("no socket")
 		n.observe(named)

@@ -58,6 +58,9 @@ func (a *attachment) setWorkload(w model.Workload, now time.Time) bool {
 	if meshes, ok := admission.ExportTo(w); ok && !a.pod.Unnamed {
 		a.pod.ExportTo = meshes
 	}
+	if limit, ok := admission.MaxConnections(w); ok && w.Ending != model.Finished { // a deleted pod has no annotations
+		a.pod.MaxConnections = limit
+	}
 	a.pod.Balancing = annotation.SelectBalancing(w.Annotations)
 	if !maps.Equal(balancing, a.describeBalancing()) {
 		return true
@@ -70,7 +73,7 @@ func (a *attachment) setWorkload(w model.Workload, now time.Time) bool {
 }
 
 // Observe handles a change of a pod in the Kubernetes API: readiness, termination, ports, exports, balancing, access
-// rule or opt-in. It must not be called concurrently for the same pod. It does not wait for Envoy.
+// rule, connection limit or opt-in. It must not be called concurrently for the same pod. It does not wait for Envoy.
 func (m *Manager) Observe(ctx context.Context, w model.Workload) {
 	keys := m.table.attachmentsOf(w)
 	if w.Ending == model.Finished {
@@ -88,11 +91,15 @@ func (m *Manager) Observe(ctx context.Context, w model.Workload) {
 		}
 		turned := w.Ready && (a.workload == nil || !a.workload.Ready)
 		edited := a.workload != nil && !maps.Equal(a.workload.Annotations, w.Annotations)
-		lacksUID, exported := a.pod.RuntimeUID == "", a.pod.ExportTo
+		lacksUID, exported, limit := a.pod.RuntimeUID == "", a.pod.ExportTo, a.pod.MaxConnections
 		changed := a.setWorkload(w, m.cfg.Now())
-		unstored := lacksUID && a.pod.Static() || !slices.Equal(exported, a.pod.ExportTo)
+		hasNewLimit := limit != a.pod.MaxConnections
+		unstored := hasNewLimit || lacksUID && a.pod.Static() || !slices.Equal(exported, a.pod.ExportTo)
 		m.table.mu.Unlock()
 		m.enforcer.start(ctx, key)
+		if hasNewLimit {
+			m.cfg.notifyLimitChange()
+		}
 		if unstored {
 			go m.storeObserved(ctx, key)
 		}
@@ -113,8 +120,8 @@ func (m *Manager) Observe(ctx context.Context, w model.Workload) {
 	}
 }
 
-// storeObserved stores what the next start cannot always read from the Kubernetes API: the last valid export-to, and a
-// static pod's runtime UID. That UID identifies the pod after its mirror is recreated, and older versions did not store
+// storeObserved stores what the next start cannot always read from the Kubernetes API: the last valid export-to and
+// max-connections, and a static pod's runtime UID. That UID identifies the pod after its mirror is recreated, and older versions did not store
 // it.
 func (m *Manager) storeObserved(ctx context.Context, key model.AttachmentKey) {
 	ctx, unlock, err := m.keys.lockYielding(ctx, key)

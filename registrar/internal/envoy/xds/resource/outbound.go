@@ -32,9 +32,6 @@ const (
 	// sockets. By default Envoy accepts a whole burst, and its TLS handshakes then block every pod of
 	// the node until they time out.
 	acceptsPerEvent = 4
-	// defaultPodConnections is how many connections each outbound listener of a pod keeps open. It
-	// leaves most of the node's limit, DefaultMaxConnections, to the other pods.
-	defaultPodConnections = 16_384
 
 	// chainHTTP and chainTCP name the chains that serve all ports of one class.
 	chainHTTP = "http"
@@ -88,7 +85,7 @@ func buildHTTPListener(p Pod, name string, number uint32, filters ...*listenerv3
 	l.StatPrefix = outboundHTTPStats
 	l.ListenerFilters = []*listenerv3.ListenerFilter{originalDestination(), listenerFilter(httpInspector, &httpinspectorv3.HttpInspector{})}
 	l.ListenerFiltersTimeout = wrapDuration(sniffTimeout)
-	l.FilterChains = []*listenerv3.FilterChain{buildLimitedChain(p, chainHTTP, outboundHTTPStats, filters)}
+	l.FilterChains = []*listenerv3.FilterChain{buildCountedChain(chainHTTP, outboundHTTPStats, filters)}
 	l.FilterChainMatcher = httpMatcher()
 	return l
 }
@@ -147,7 +144,7 @@ func buildTCPListener(p Pod, name string, number uint32, filters ...*listenerv3.
 	l.TcpKeepalive = buildKeepalive()
 	l.PerConnectionBufferLimitBytes = wrapUint32(tcpBufferLimit)
 	l.ListenerFilters = []*listenerv3.ListenerFilter{originalDestination()}
-	l.FilterChains = []*listenerv3.FilterChain{buildLimitedChain(p, chainTCP, outboundTCPStats, filters)}
+	l.FilterChains = []*listenerv3.FilterChain{buildCountedChain(chainTCP, outboundTCPStats, filters)}
 	return l
 }
 
@@ -184,12 +181,12 @@ func buildOutboundListener(p Pod, name string, number uint32) *listenerv3.Listen
 	return l
 }
 
-// buildLimitedChain returns a chain that closes new connections while the pod is at its limit, and passes the
-// others to the filters. Envoy counts per filter chain, across all workers.
-func buildLimitedChain(p Pod, name, statPrefix string, filters []*listenerv3.Filter) *listenerv3.FilterChain {
+// buildCountedChain returns a chain that counts its open connections, and passes them to the filters. The pod's limit is
+// not in the chain, because Envoy would close the connections when it changes; see AddConnectionLimits.
+func buildCountedChain(name, statPrefix string, filters []*listenerv3.Filter) *listenerv3.FilterChain {
 	limit := networkFilter(connectionLimit, packAny(&connectionlimitv3.ConnectionLimit{
 		StatPrefix:     statPrefix,
-		MaxConnections: wrapperspb.UInt64(uint64(cmp.Or(p.MaxConnections, defaultPodConnections))),
+		MaxConnections: wrapperspb.UInt64(unlimited),
 	}))
 	return &listenerv3.FilterChain{Name: name, Filters: append([]*listenerv3.Filter{limit}, filters...)}
 }

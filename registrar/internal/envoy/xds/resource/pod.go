@@ -51,9 +51,6 @@ type Pod struct {
 	IPv6 bool
 	// ByDestination routes requests by the address that the application dialed, not by their authority.
 	ByDestination bool
-	// MaxConnections limits the open connections of each outbound listener; 0 means
-	// defaultPodConnections.
-	MaxConnections uint32
 	// VIPRanges are the ranges of the services' virtual addresses. Only
 	// connections to them make Envoy request a cluster on demand. A connection
 	// that an application opens to port 15002 itself is closed.

@@ -71,41 +71,6 @@ func (m *mesh) addWeb() {
 	m.xds.Sync()
 }
 
-// A pod's limit applies to its raw TCP connections and, separately, to its HTTP connections, across both
-// address families and all workers. Other pods are not affected, and a closed connection frees its slot.
-func TestWirePodConnectionLimit(t *testing.T) {
-	t.Parallel()
-	const limit, excess = 10, 5
-	m, client, _ := newDatabaseMesh(t, serveEcho)
-	client.spec.MaxConnections = limit
-	m.setListeners(client)
-	m.addWeb()
-	neighbor := m.addPod("neighbor", "neighbor", "")
-	for _, tt := range []struct {
-		listener, address, address6 string
-		exchange                    func(net.Conn) error
-	}{
-		{"out_tcp", databaseAddress, "[fd70:6f72:746f::a]:5432", echoByte},
-		{"out_http", "127.0.0.1:15001", "[::1]:15001", requestRoot},
-	} {
-		open := client.openConcurrently(t, tt.address, limit+excess, tt.exchange)
-		open = append(open, client.openConcurrently(t, tt.address6, excess, tt.exchange)...)
-		if len(open) != limit {
-			t.Fatalf("%s: %d connections are open, want %d", tt.listener, len(open), limit)
-		}
-		if n := m.envoy.Stat("connection_limit." + tt.listener + ".limited_connections"); n != 2*excess {
-			t.Errorf("%s: %d refusals are counted, want %d", tt.listener, n, 2*excess)
-		}
-		_ = open[0].Close()
-		m.envoy.Eventually("the closed connection frees its slot", func() bool {
-			return len(client.openConcurrently(t, tt.address, 1, tt.exchange)) == 1
-		})
-	}
-	if n := len(neighbor.openConcurrently(t, "127.0.0.1:15001", limit+excess, requestRoot)); n != limit+excess {
-		t.Errorf("the neighbor has %d connections, want %d", n, limit+excess)
-	}
-}
-
 // One pod opens thousands of connections concurrently. Envoy accepts only a few per event, so that all
 // of them and all requests of a neighbor succeed.
 func TestWireConnectionBurst(t *testing.T) {

@@ -7,7 +7,7 @@ Listener/out-http|c1-eth0:
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit
         stat_prefix: out_http
-        max_connections: "16384"
+        max_connections: "4294967295"
     - name: envoy.filters.network.set_filter_state
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
@@ -33,7 +33,7 @@ Listener/out-tcp|c1-eth0:
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit
         stat_prefix: out_tcp
-        max_connections: "16384"
+        max_connections: "4294967295"
     - name: envoy.filters.network.set_filter_state
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config

@@ -162,7 +162,7 @@ Listener/services-http|c1-eth0:
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit
         stat_prefix: out_http
-        max_connections: "16384"
+        max_connections: "4294967295"
     - name: envoy.filters.network.set_filter_state
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
@@ -256,7 +256,7 @@ Listener/services-http|c1-eth0:
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit
         stat_prefix: out_tcp
-        max_connections: "16384"
+        max_connections: "4294967295"
     - name: envoy.filters.network.set_filter_state
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
@@ -339,7 +339,7 @@ Listener/services-tcp|c1-eth0:
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit
         stat_prefix: out_tcp
-        max_connections: "16384"
+        max_connections: "4294967295"
     - name: envoy.filters.network.set_filter_state
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
@@ -382,7 +382,7 @@ Listener/services-pod|c1-eth0:
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit
         stat_prefix: out_tcp
-        max_connections: "16384"
+        max_connections: "4294967295"
     - name: envoy.filters.network.set_filter_state
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config

@@ -1,0 +1,52 @@
+package connection
+
+import (
+	"errors"
+	"io/fs"
+	"slices"
+)
+
+const (
+	// timerZeroWindow is the timer of a socket whose peer has no room for more data.
+	timerZeroWindow = 4
+	// stalledBytes is more unread data than a burst of requests, and less than the smallest default receive buffer.
+	stalledBytes = 32 << 10
+)
+
+// Accepted is a connection that a listener has accepted.
+type Accepted struct {
+	Open
+
+	// IsStalled is set if data waits for the peer or for the local process to read it.
+	IsStalled bool
+}
+
+// ListAccepted returns the connections to these local ports in the network namespace at path. It does not set
+// HasListener. A namespace that no longer exists has no connections.
+func ListAccepted(path string, ports []uint16) ([]Accepted, error) {
+	d, err := openDiag(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer d.close()
+	if d.hasOnlyListeners() {
+		return nil, nil
+	}
+	sockets, err := d.dumpSockets(oldRequest{states: live &^ handshaking, brief: true})
+	var out []Accepted
+	for _, s := range sockets {
+		if s.isLive() && slices.Contains(ports, s.Local.Port()) {
+			out = append(out, Accepted{Open: Open{Local: s.Local, Remote: s.Remote, socket: s}, IsStalled: s.isStalled()})
+		}
+	}
+	return out, err
+}
+
+// isStalled also counts retransmissions, because a kernel that is short of memory drops segments instead of closing
+// its receive window.
+func (s socket) isStalled() bool {
+	return s.Unread >= stalledBytes || s.Unacknowledged > 0 && (s.Timer == timerZeroWindow || s.Retransmits > 0)
+}

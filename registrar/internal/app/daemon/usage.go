@@ -1,0 +1,89 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/portolan-mesh/portolan/plugins/connection"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/admin"
+	nodemetrics "github.com/portolan-mesh/portolan/registrar/internal/envoy/metrics"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/usage"
+)
+
+// newUsageMonitor returns the monitor of the pods' connections, and adds it to d.shares. It uses d.pods only after Start.
+func newUsageMonitor(d *daemon) *usage.Monitor {
+	m := usage.New(usage.Config{
+		Log: d.componentLogger("usage"), Shares: d.cfg.Shares, ListPods: func() []model.Pod { return d.pods.Pods() },
+		Envoy:        measuredEnvoy{d.cache.AcceptingNodes, nodemetrics.Config{Envoy: d.cfg.Cluster.EnvoyAdmin, TrustDomain: d.cfg.Mesh.TrustDomain}},
+		ListAccepted: connection.ListAccepted, Reset: connection.ResetAll, SetLimits: d.records.setLimits,
+	})
+	d.shares = append(d.shares, m.ListExcesses)
+	return m
+}
+
+// measuredEnvoy implements usage.Envoy.
+type measuredEnvoy struct {
+	listNodes func() []*corev3.Node
+	metrics   nodemetrics.Config
+}
+
+// ReadHeap implements usage.Envoy. Two Envoys accept connections only briefly, and then the fuller heap counts.
+func (e measuredEnvoy) ReadHeap(ctx context.Context) (fullest model.Heap, err error) {
+	for _, node := range e.listNodes() {
+		heap := model.Heap{Limit: resource.HeapLimit(node)}
+		if heap.Limit == 0 {
+			continue
+		}
+		if heap.Used, err = admin.Socket(resource.AdminSocket(node)).ReadAllocated(ctx); err != nil {
+			return model.Heap{}, err
+		}
+		if heap.Used >= fullest.Used {
+			fullest = heap
+		}
+	}
+	return fullest, nil
+}
+
+// ReadRequests implements usage.Envoy.
+func (e measuredEnvoy) ReadRequests(ctx context.Context) (sent map[model.ServiceKey]uint64, received uint64, err error) {
+	if e.metrics.Envoy == "" {
+		return nil, 0, errors.New("the registrar runs without --envoy-admin-path")
+	}
+	return nodemetrics.New(e.metrics).ReadRequests(ctx)
+}
+
+// CountWorkers implements usage.Envoy.
+func (e measuredEnvoy) CountWorkers(ctx context.Context) (int, error) {
+	stats, err := admin.Socket(e.metrics.Envoy).Stats(ctx, `^server\.concurrency$`)
+	return stats["server.concurrency"], err
+}
+
+// findingCollector exports a series for each pod that uses too much of a resource.
+type findingCollector struct {
+	desc *prometheus.Desc
+	list func() []usage.Finding
+}
+
+func newFindingCollector(list func() []usage.Finding) findingCollector {
+	const help = "1 while a pod is at its connection limit, or is the main cause of its namespace's excess of Envoy's heap or CPU time."
+	return findingCollector{prometheus.NewDesc("portolan_pod_overload", help, []string{"owner_namespace", "owner_pod", "resource"}, nil), list}
+}
+
+// Describe implements prometheus.Collector.
+func (c findingCollector) Describe(out chan<- *prometheus.Desc) { out <- c.desc }
+
+// Collect implements prometheus.Collector.
+func (c findingCollector) Collect(out chan<- prometheus.Metric) {
+	seen := map[[3]string]bool{} // a pod can fill the heap in both directions
+	for _, f := range c.list() {
+		if labels := [3]string{f.Namespace, f.Pod, string(f.Resource)}; !seen[labels] {
+			seen[labels] = true
+			out <- prometheus.MustNewConstMetric(c.desc, prometheus.GaugeValue, 1, labels[:]...)
+		}
+	}
+}

@@ -1,0 +1,158 @@
+package usage
+
+import (
+	"fmt"
+	"maps"
+	"time"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+)
+
+// The percentages of the heap limit at which the guard acts. At 100, Envoy closes the new connections of all pods.
+const (
+	admitPercent  = 65
+	refusePercent = 75
+	resetPercent  = 85
+)
+
+const (
+	// heapShares is the number of shares in the heap. A namespace that holds less than one is never restricted, because
+	// something else has filled the heap.
+	heapShares = 8
+	// refusedLimit is the connection limit of a refused pod. It is not 0, so that a pod that has closed its connections
+	// works even if the registrar is down and cannot admit it.
+	refusedLimit = 4
+	// admitDelay keeps a pod refused after the last pressure, so that it cannot refill the heap immediately.
+	admitDelay = 5 * time.Second
+	// steadyInterval is the time between two censuses while the heap does not grow.
+	steadyInterval = 2 * time.Second
+	// fillRate is the fastest growth of the heap that the guard expects, in bytes per second.
+	fillRate                         = 1 << 30
+	minHeapInterval, maxHeapInterval = 100 * time.Millisecond, 2 * time.Second
+)
+
+// guard restricts the pods whose connections fill Envoy's heap. It is not safe for concurrent use.
+type guard struct {
+	cfg       *Config
+	offenders map[holderKey]*offender
+	// counted is the time of the last census, and countedAt the heap's lowest size since then.
+	counted   time.Time
+	countedAt uint64
+}
+
+// offender is a holder that has exceeded its share under pressure.
+type offender struct {
+	// pods holds the container IDs of the refused pods.
+	pods map[string]bool
+	// pod and description name the largest pod.
+	pod, description string
+	// seen is when the holder last was large under pressure.
+	seen  time.Time
+	reset int
+}
+
+// chooseHeapInterval returns a time within which the heap cannot reach the size at which the guard acts.
+func chooseHeapInterval(heap model.Heap) time.Duration {
+	threshold := heap.Limit * refusePercent / 100
+	free := float64(threshold - min(heap.Used, threshold))
+	return min(max(time.Duration(free/fillRate*float64(time.Second)), minHeapInterval), maxHeapInterval)
+}
+
+// update decides which pods are refused with a heap of this size.
+func (g *guard) update(heap model.Heap, now time.Time) {
+	percent := heap.Used * 100 / heap.Limit
+	g.countedAt = min(g.countedAt, heap.Used)
+	isDue := heap.Used >= g.countedAt+heap.Limit/100 || now.Sub(g.counted) >= steadyInterval
+	if isDue && (percent >= refusePercent || percent >= admitPercent && len(g.offenders) > 0) {
+		g.counted, g.countedAt = now, heap.Used
+		g.restrictHolders(rankHolders(g.cfg.takeCensus()), heap, now)
+	}
+	maps.DeleteFunc(g.offenders, func(key holderKey, o *offender) bool {
+		if now.Sub(o.seen) < admitDelay {
+			return false
+		}
+		g.cfg.Log.Info("namespace no longer fills Envoy's heap", "namespace", key.namespace)
+		return true
+	})
+}
+
+// restrictHolders refuses the largest holder, and keeps refusing earlier offenders until they are well within their share.
+func (g *guard) restrictHolders(holders []holder, heap model.Heap, now time.Time) {
+	percent, share := heap.Used*100/heap.Limit, heap.Limit/heapShares
+	for i, h := range holders {
+		o := g.offenders[h.holderKey]
+		if o == nil && i == 0 && percent >= refusePercent && h.bytes > share {
+			o = &offender{pods: map[string]bool{}}
+			g.offenders[h.holderKey] = o
+			g.cfg.Log.Warn("namespace fills Envoy's heap", "namespace", h.namespace, "pod", h.pods[0].pod.Name, "percent", percent, "shares", g.cfg.Shares)
+		}
+		if o == nil || h.bytes <= share/2 {
+			continue
+		}
+		o.pod, o.description, o.seen = h.pods[0].pod.Name, h.describe(heap), now
+		for _, held := range h.listCulprits() {
+			o.pods[held.pod.Key.ContainerID] = true
+		}
+		if percent >= resetPercent && g.cfg.Shares.IsEnforced() {
+			o.reset += g.resetStalled(h, share)
+		}
+	}
+}
+
+// resetStalled resets the holder's stalled connections that exceed its share, and returns how many. A refusal is not
+// enough, because a connection that is already open grows eightfold when it stalls.
+func (g *guard) resetStalled(h holder, share uint64) (count int) {
+	excess := -int(share / h.scale(stalledBytes))
+	for _, held := range h.pods {
+		excess += len(held.stalled)
+	}
+	for _, held := range h.listCulprits() {
+		if excess <= 0 {
+			break
+		}
+		selected := held.stalled[:min(excess, len(held.stalled))]
+		n, err := g.cfg.Reset(held.pod.Netns, selected)
+		if err != nil {
+			g.cfg.Log.Warn("cannot reset stalled connections", "pod", held.pod.Namespace+"/"+held.pod.Name, "error", err)
+		}
+		excess, count = excess-len(selected), count+n
+	}
+	return count
+}
+
+// listRefused returns the directions in which pods are refused.
+func (g *guard) listRefused() map[refusal]bool {
+	if !g.cfg.Shares.IsEnforced() {
+		return nil
+	}
+	out := map[refusal]bool{}
+	for key, o := range g.offenders {
+		for id := range o.pods {
+			out[refusal{id, key.isInbound}] = true
+		}
+	}
+	return out
+}
+
+// listFindings returns a finding for each offender.
+func (g *guard) listFindings() []Finding {
+	var out []Finding
+	for key, o := range g.offenders {
+		effect, result := model.ShareWarned, "at the heap's limit, Envoy closes the new connections of all pods"
+		if g.cfg.Shares.IsEnforced() {
+			effect, result = model.ShareRefused, fmt.Sprintf("new connections are refused for %d of its pods", len(o.pods))
+		}
+		if o.reset > 0 {
+			result += fmt.Sprintf(", and %d stalled connections were reset", o.reset)
+		}
+		fix := "make the pod read or close its connections, lower its config.aether.io/max-connections, or raise envoy.maxHeap"
+		if key.isInbound {
+			fix = "make the pod and its callers read or close their connections, or raise envoy.maxHeap"
+		}
+		out = append(out, Finding{o.pod, model.Excess{
+			Namespace: key.namespace, Resource: ResourceHeap, Effect: effect, Message: o.description + "; " + result + ": " + fix,
+		}})
+	}
+
+	return out
+}

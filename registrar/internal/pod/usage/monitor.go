@@ -1,0 +1,198 @@
+package usage
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/portolan-mesh/portolan/plugins/connection"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/sleep"
+)
+
+// The resources that this package accounts for.
+const (
+	ResourceConnections model.SharedResource = "connections"
+	ResourceCPU         model.SharedResource = "cpu-time"
+	ResourceHeap        model.SharedResource = "heap"
+)
+
+const (
+	// heapTimeout limits one reading of the heap.
+	heapTimeout = time.Second
+	// loggedFailures is how many readings in a row must fail for a warning. A few fail whenever Envoy exits.
+	loggedFailures = 30
+)
+
+// Envoy reads the node's Envoy.
+type Envoy interface {
+	// ReadHeap returns a Limit of 0 if no Envoy with a limit is connected.
+	ReadHeap(ctx context.Context) (model.Heap, error)
+	// ReadRequests returns how many requests the pods have sent, by the caller's name, and how many they have received.
+	ReadRequests(ctx context.Context) (sent map[model.ServiceKey]uint64, received uint64, err error)
+	CountWorkers(ctx context.Context) (int, error)
+}
+
+// Config configures a Monitor.
+type Config struct {
+	Log      *slog.Logger
+	Shares   model.ShareMode
+	Envoy    Envoy
+	ListPods func() []model.Pod
+	// ListAccepted and Reset are [connection.ListAccepted] and [connection.ResetAll].
+	ListAccepted func(netns string, ports []uint16) ([]connection.Accepted, error)
+	Reset        func(netns string, connections []connection.Open) (int, error)
+	// SetLimits replaces the limits of all pods, by attachment ID. It must not block.
+	SetLimits func(map[string]model.ConnectionLimits) error
+}
+
+// Finding is an excess with the pod that contributes the most.
+type Finding struct {
+	Pod string
+	model.Excess
+}
+
+// refusal is a direction in which the new connections of a pod are refused.
+type refusal struct {
+	containerID string
+	isInbound   bool
+}
+
+// Monitor measures and limits the pods. Except for Start and Run, its methods are safe for concurrent use.
+type Monitor struct {
+	cfg   Config
+	guard guard
+	// failures counts the consecutive failed readings of the heap.
+	failures int
+
+	// mu guards the fields below, and orders the calls of SetLimits.
+	mu sync.Mutex
+	// limits is the last argument of SetLimits. It is nil before Start.
+	limits           map[string]model.ConnectionLimits
+	refused          map[refusal]bool
+	usage            []model.PodUsage
+	ofHeap, ofSurvey []Finding
+}
+
+// New returns a Monitor that sets no limits before Start.
+func New(cfg Config) *Monitor {
+	m := &Monitor{cfg: cfg}
+	m.guard = guard{cfg: &m.cfg, offenders: map[holderKey]*offender{}}
+	return m
+}
+
+// Start sets the first limits. Call it when ListPods is complete, because they replace the limits that Envoy has kept from
+// the previous registrar.
+func (m *Monitor) Start(ctx context.Context) {
+	m.checkHeap(ctx)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.setLimitsLocked()
+}
+
+// Run watches the heap and surveys the pods until ctx is canceled. Call it after Start.
+func (m *Monitor) Run(ctx context.Context) {
+	var surveys sync.WaitGroup
+	defer surveys.Wait()
+	surveys.Go(func() {
+		for s := (surveyor{cfg: &m.cfg}); sleep.For(ctx, surveyInterval); {
+			usage, findings := s.survey(ctx, time.Now())
+			m.mu.Lock()
+			m.usage, m.ofSurvey = usage, findings
+			m.mu.Unlock()
+			m.UpdateLimits() // forgets the deleted pods
+		}
+	})
+	for delay := minHeapInterval; sleep.For(ctx, delay); {
+		delay = m.checkHeap(ctx)
+	}
+}
+
+// checkHeap applies the guard's decision, and returns the time until the next check.
+func (m *Monitor) checkHeap(ctx context.Context) time.Duration {
+	ctx, cancel := context.WithTimeout(ctx, heapTimeout)
+	defer cancel()
+	heap, err := m.cfg.Envoy.ReadHeap(ctx)
+	if err != nil { // a busy Envoy may be slow to respond, so the refusals stay
+		if m.failures++; m.failures == loggedFailures {
+			m.cfg.Log.Warn("cannot read the size of Envoy's heap, so no pod is refused first", "error", err)
+		}
+		return minHeapInterval
+	}
+	m.failures = 0
+	if heap.Limit == 0 {
+		heap = model.Heap{Limit: 1} // no pressure
+	}
+	m.guard.update(heap, time.Now())
+	refused := m.guard.listRefused()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	isChanged := !maps.Equal(refused, m.refused)
+	m.refused, m.ofHeap = refused, m.guard.listFindings()
+	if isChanged && m.limits != nil {
+		m.setLimitsLocked()
+	}
+	return chooseHeapInterval(heap)
+}
+
+// UpdateLimits applies the limit of a pod that was added or edited.
+func (m *Monitor) UpdateLimits() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.limits != nil {
+		m.setLimitsLocked()
+	}
+}
+
+func (m *Monitor) setLimitsLocked() {
+	limits := map[string]model.ConnectionLimits{}
+	for _, p := range m.cfg.ListPods() {
+		l := model.ConnectionLimits{Outbound: p.ConnectionLimit()}
+		if m.refused[refusal{p.Key.ContainerID, false}] {
+			l.Outbound = min(l.Outbound, refusedLimit)
+		}
+		if m.refused[refusal{p.Key.ContainerID, true}] {
+			l.Inbound = refusedLimit
+		}
+		limits[p.Key.String()] = l
+	}
+	if m.limits != nil && maps.Equal(limits, m.limits) {
+		return
+	}
+	m.limits = limits
+	if err := m.cfg.SetLimits(limits); err != nil {
+		m.cfg.Log.Error("cannot set the pods' connection limits", "error", err)
+	}
+}
+
+// ListFindings returns the pods that use too much of a resource.
+func (m *Monitor) ListFindings() []Finding {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Concat(m.ofHeap, m.ofSurvey)
+}
+
+// ListExcesses is like ListFindings, without the pods.
+func (m *Monitor) ListExcesses() (out []model.Excess) {
+	for _, f := range m.ListFindings() {
+		out = append(out, f.Excess)
+	}
+	return out
+}
+
+// ListUsage returns the result of the last survey, starting with the busiest pod.
+func (m *Monitor) ListUsage() []model.PodUsage {
+	m.mu.Lock()
+	out := slices.Clone(m.usage)
+	m.mu.Unlock()
+	for _, f := range m.ListFindings() {
+		i := slices.IndexFunc(out, func(u model.PodUsage) bool { return u.Namespace == f.Namespace && u.Pod == f.Pod })
+		if i >= 0 && !slices.Contains(out[i].Exceeds, f.Resource) {
+			out[i].Exceeds = append(out[i].Exceeds, f.Resource)
+		}
+	}
+	return out
+}

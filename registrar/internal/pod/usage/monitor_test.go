@@ -1,0 +1,286 @@
+package usage
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/plugins/connection"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+)
+
+const testHeap = 512 << 20
+
+// testNode is a node whose heap, connections and request rates the test sets. A pod's namespace path is its name.
+type testNode struct {
+	*Monitor
+
+	t       *testing.T
+	started time.Time
+
+	mu      sync.Mutex
+	pods    []model.Pod
+	sockets map[string][]connection.Accepted
+	rates   map[model.ServiceKey]uint64
+	percent uint64
+	heapErr error
+	limits  map[string]model.ConnectionLimits
+	reset   map[string]int
+}
+
+func runOnNode(t *testing.T, mode model.ShareMode, test func(*testNode)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		n := &testNode{t: t, started: time.Now(), sockets: map[string][]connection.Accepted{}, rates: map[model.ServiceKey]uint64{}, reset: map[string]int{}}
+		n.Monitor = New(Config{
+			Log: slog.New(slog.DiscardHandler), Shares: mode, Envoy: n,
+			ListPods: func() (pods []model.Pod) { n.edit(func() { pods = slices.Clone(n.pods) }); return pods },
+			ListAccepted: func(netns string, _ []uint16) (found []connection.Accepted, _ error) {
+				n.edit(func() { found = n.sockets[netns] })
+				return found, nil
+			},
+			Reset: func(netns string, selected []connection.Open) (int, error) {
+				n.edit(func() {
+					n.reset[netns], n.sockets[netns] = n.reset[netns]+len(selected), n.sockets[netns][len(selected):]
+				})
+				return len(selected), nil
+			},
+			SetLimits: func(limits map[string]model.ConnectionLimits) error { n.edit(func() { n.limits = limits }); return nil },
+		})
+		if n.UpdateLimits(); n.limits != nil {
+			t.Error("limits were set before the pods were complete")
+		}
+		n.Start(t.Context())
+		go n.Run(t.Context())
+		test(n)
+	})
+}
+
+func (n *testNode) edit(change func()) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	change()
+}
+
+func (n *testNode) ReadHeap(context.Context) (heap model.Heap, err error) {
+	n.edit(func() { heap, err = model.Heap{Used: testHeap*n.percent/100 + 1, Limit: testHeap}, n.heapErr })
+	return heap, err
+}
+
+func (n *testNode) ReadRequests(context.Context) (sent map[model.ServiceKey]uint64, received uint64, _ error) {
+	n.edit(func() { sent = maps.Clone(n.rates) })
+	for key := range sent {
+		sent[key] *= uint64(time.Since(n.started).Seconds())
+	}
+	return sent, 0, nil
+}
+
+func (*testNode) CountWorkers(context.Context) (int, error) { return 2, nil }
+
+// addPod adds the pod namespace/service-suffix, and returns its address.
+func (n *testNode) addPod(name string, limit uint32, sockets ...[]connection.Accepted) netip.Addr {
+	namespace, pod, _ := strings.Cut(name, "/")
+	service, _, _ := strings.Cut(pod, "-")
+	address := netip.AddrFrom4([4]byte{10, 1, 0, byte(len(n.pods))})
+	n.edit(func() {
+		n.sockets[name], n.pods = slices.Concat(sockets...), append(n.pods, model.Pod{
+			Key: model.AttachmentKey{ContainerID: name, IfName: "eth0"}, Namespace: namespace, Name: pod, Netns: name,
+			Service: model.ServiceKey{Namespace: namespace, Name: service}, Addresses: []netip.Addr{address}, MaxConnections: limit,
+		})
+	})
+	n.UpdateLimits()
+	return address
+}
+
+func buildSockets(count int, number uint16, isStalled bool, from netip.Addr) []connection.Accepted {
+	open := connection.Open{Local: netip.AddrPortFrom(netip.Addr{}, number), Remote: netip.AddrPortFrom(from, 1)}
+	return slices.Repeat([]connection.Accepted{{Open: open, IsStalled: isStalled}}, count)
+}
+
+func buildStalled(count int) []connection.Accepted {
+	return buildSockets(count, port.MeshTCP, true, netip.Addr{})
+}
+
+func buildHTTP(count int) []connection.Accepted {
+	return buildSockets(count, port.MeshHTTP, false, netip.Addr{})
+}
+
+// setHeap sets the percentage of the heap in use, and lets the time pass.
+func (n *testNode) setHeap(percent uint64, d time.Duration) {
+	n.edit(func() { n.percent = percent })
+	time.Sleep(d)
+	synctest.Wait()
+}
+
+// want compares the refused pods, the resets and the findings.
+func (n *testNode) want(want ...string) {
+	n.t.Helper()
+	var got []string
+	n.edit(func() {
+		for _, p := range n.pods {
+			switch l := n.limits[p.Key.String()]; {
+			case l.Outbound != p.ConnectionLimit():
+				got = append(got, "outbound "+p.Netns)
+			case l.Inbound != 0:
+				got = append(got, "inbound "+p.Netns)
+			}
+			if count := n.reset[p.Netns]; count > 0 {
+				got = append(got, fmt.Sprintf("reset %d of %s", count, p.Netns))
+			}
+		}
+	})
+	for _, f := range n.ListFindings() {
+		got = append(got, fmt.Sprintf("%s %s %s/%s", f.Effect, f.Resource, f.Namespace, f.Pod))
+	}
+	slices.Sort(got)
+	if diff := cmp.Diff(slices.Sorted(slices.Values(want)), got); diff != "" {
+		n.t.Errorf("-want +got:\n%s", diff)
+	}
+}
+
+// The pod that holds the most is refused under pressure, but neither its server nor a small pod of its namespace. It stays
+// refused while Envoy does not respond and until the pressure has been low for a while.
+func TestRefuseAndAdmit(t *testing.T) {
+	t.Parallel()
+	runOnNode(t, model.SharesEnforce, func(n *testNode) {
+		flood := n.addPod("ops/flood", 0, buildStalled(700))
+		n.addPod("ops/small", 0, buildHTTP(10))
+		n.addPod("shop/server", 0, buildSockets(2000, port.MeshInbound, true, flood))
+		n.setHeap(74, time.Minute)
+		n.want()
+		refused := []string{"outbound ops/flood", "refused heap ops/flood"}
+		n.setHeap(75, minHeapInterval)
+		n.want(refused...)
+		n.setHeap(66, time.Minute)
+		n.want(refused...)
+		n.edit(func() { n.heapErr = errors.New("timeout") })
+		n.setHeap(10, time.Minute)
+		n.want(refused...)
+		n.edit(func() { n.heapErr = nil })
+		n.setHeap(80, time.Minute)
+		n.setHeap(64, time.Second)
+		n.want(refused...)
+		n.setHeap(64, admitDelay)
+		n.want()
+	})
+}
+
+// A pod is admitted when it has closed its connections, and none is refused if something else fills the heap.
+func TestPressureWithoutConnections(t *testing.T) {
+	t.Parallel()
+	runOnNode(t, model.SharesEnforce, func(n *testNode) {
+		n.addPod("ops/flood", 0, buildStalled(200))
+		n.addPod("shop/web", 0, buildHTTP(500), buildStalled(20))
+		n.setHeap(80, time.Second)
+		n.want("outbound ops/flood", "refused heap ops/flood")
+		n.edit(func() { n.sockets["ops/flood"] = nil })
+		n.setHeap(99, time.Minute)
+		n.want()
+	})
+}
+
+// Many small pods of one namespace are refused instead of another namespace's larger pod.
+func TestManyPods(t *testing.T) {
+	t.Parallel()
+	runOnNode(t, model.SharesEnforce, func(n *testNode) {
+		n.addPod("shop/web", 0, buildStalled(150))
+		want := []string{"refused heap ops/job-9"}
+		for i := range 10 {
+			name := fmt.Sprintf("ops/job-%d", i)
+			n.addPod(name, 0, buildStalled(50+i))
+			want = append(want, "outbound "+name)
+		}
+		n.setHeap(80, time.Second)
+		n.want(want...)
+	})
+}
+
+// If the callers are on other nodes, their server is refused only inbound.
+func TestRemoteCallers(t *testing.T) {
+	t.Parallel()
+	runOnNode(t, model.SharesEnforce, func(n *testNode) {
+		n.addPod("shop/server", 0, buildSockets(1000, port.MeshInbound, true, netip.MustParseAddr("10.2.0.1")))
+		n.setHeap(80, time.Second)
+		n.want("inbound shop/server", "refused heap shop/server")
+	})
+}
+
+// If the heap keeps growing, the stalled connections beyond the share are reset. Without enforcement, nothing is restricted.
+func TestResetAndWarn(t *testing.T) {
+	t.Parallel()
+	for mode, want := range map[model.ShareMode][]string{
+		model.SharesEnforce: {"outbound ops/flood", "refused heap ops/flood", "reset 872 of ops/flood"},
+		model.SharesWarn:    {"warned heap ops/flood"},
+	} {
+		runOnNode(t, mode, func(n *testNode) {
+			n.addPod("ops/flood", 0, buildStalled(1000), buildHTTP(50))
+			n.addPod("shop/web", 0, buildStalled(100))
+			n.setHeap(85, time.Minute)
+			n.want(want...)
+		})
+	}
+}
+
+// Only a pod with many connections that dominates a busy Envoy is reported as a flood.
+func TestFlood(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		connections int
+		ops, shop   uint64
+		want        []string
+	}{
+		"flood":           {512, 4000, 100, []string{"warned cpu-time ops/load-1"}},
+		"quiet Envoy":     {512, 3000, 100, nil},
+		"few connections": {16, 4000, 100, nil},
+		"minority":        {512, 2000, 3000, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runOnNode(t, model.SharesWarn, func(n *testNode) {
+				n.addPod("ops/load-0", 0)
+				n.addPod("ops/load-1", 0, buildHTTP(tt.connections))
+				n.addPod("shop/web", 0, buildHTTP(2))
+				n.edit(func() { n.rates[n.pods[0].Service], n.rates[n.pods[2].Service] = tt.ops, tt.shop })
+				n.setHeap(10, surveyInterval)
+				if got := n.ListUsage()[0]; got.Pod != "load-1" || got.Requests != nil {
+					n.t.Errorf("after one survey, the busiest pod is %+v", got)
+				}
+				n.setHeap(10, surveyInterval)
+				n.want(tt.want...)
+				got := n.ListUsage()
+				load := got[slices.IndexFunc(got, func(u model.PodUsage) bool { return u.Pod == "load-1" })]
+				if *load.Requests != float64(tt.ops) || load.Outbound != tt.connections || len(load.Exceeds) != len(tt.want) || got[2].Pod != "load-0" {
+					n.t.Errorf("the usage is %+v", got)
+				}
+			})
+		})
+	}
+}
+
+// A pod is at its limit if one of its listeners is. A namespace has a limited number of such findings.
+func TestAtLimit(t *testing.T) {
+	t.Parallel()
+	runOnNode(t, model.SharesWarn, func(n *testNode) {
+		for i := range 5 {
+			n.addPod(fmt.Sprintf("ops/job-%d", i), 10, buildHTTP(10))
+		}
+		n.addPod("shop/below", 10, buildHTTP(9), buildStalled(9))
+		n.addPod("shop/full", 10, buildStalled(10))
+		n.setHeap(10, surveyInterval)
+		n.want("refused connections ops/job-0", "refused connections ops/job-1", "refused connections ops/job-2", "refused connections shop/full")
+		n.edit(func() { clear(n.sockets) })
+		n.setHeap(10, surveyInterval)
+		n.want()
+	})
+}

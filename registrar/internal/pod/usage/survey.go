@@ -1,0 +1,151 @@
+package usage
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+)
+
+const (
+	// surveyInterval is the time between two surveys.
+	surveyInterval = 10 * time.Second
+	// busyRate is the requests per second and worker, in both directions, from which Envoy counts as busy. It is about
+	// half of what a worker can handle.
+	busyRate = 2000
+	// floodConnections is the number of HTTP connections from which a pod delays its neighbors by tens of milliseconds.
+	// Workers serve all busy connections in turn.
+	floodConnections = 64
+	// maxLimitFindings limits the pods of one namespace that are reported for their connection limit.
+	maxLimitFindings = 3
+)
+
+// surveyor measures the usage of all pods. It is not safe for concurrent use.
+type surveyor struct {
+	cfg *Config
+	// sent and received are Envoy's counters at the time read. sent is nil if they are unknown.
+	sent     map[model.ServiceKey]uint64
+	received uint64
+	read     time.Time
+}
+
+// rates holds the requests per second. byCaller is nil if they are unknown.
+type rates struct {
+	byCaller       map[model.ServiceKey]float64
+	sent, received float64
+}
+
+// survey returns the pods' usage, starting with the busiest pod, and the pods that use too much.
+func (s *surveyor) survey(ctx context.Context, now time.Time) ([]model.PodUsage, []Finding) {
+	census := s.cfg.takeCensus()
+	r := s.measureRates(ctx, now)
+	requests, atLimit := divideRequests(census, r), map[string]int{}
+	var usage []model.PodUsage
+	var findings []Finding
+	for i, p := range census {
+		u := model.PodUsage{Namespace: p.pod.Namespace, Pod: p.pod.Name, Outbound: len(p.outbound), Inbound: p.inbound, Stalled: p.stalled}
+		if r.byCaller != nil {
+			u.Requests = &requests[i]
+		}
+		usage = append(usage, u)
+		if limit := p.pod.ConnectionLimit(); p.fullest >= int(limit) && atLimit[u.Namespace] < maxLimitFindings {
+			atLimit[u.Namespace]++
+			findings = append(findings, Finding{u.Pod, model.Excess{
+				Namespace: u.Namespace, Resource: ResourceConnections, Effect: model.ShareRefused,
+				Message: fmt.Sprintf("pod %s has %d outbound connections of one kind, and its limit is %d, so Envoy closes its new connections: "+
+					"make the pod close or reuse connections, or raise its %s", u.Pod, p.fullest, limit, annotation.KeyMaxConnections),
+			}})
+		}
+	}
+	if f, ok := findFlood(census, requests, r); ok && s.isBusy(ctx, r) {
+		findings = append(findings, f)
+	}
+	slices.SortFunc(usage, model.PodUsage.Compare)
+	return usage, findings
+}
+
+// measureRates returns the rates since its previous call. A counter that has fallen belongs to another Envoy.
+func (s *surveyor) measureRates(ctx context.Context, now time.Time) (r rates) {
+	sent, received, err := s.cfg.Envoy.ReadRequests(ctx)
+	if err != nil { // check reports an Envoy that does not respond
+		s.sent = nil
+		return r
+	}
+	if s.sent != nil {
+		toRate := func(count, before uint64) float64 {
+			return float64(count-min(count, before)) / now.Sub(s.read).Seconds()
+		}
+		r.byCaller, r.received = map[model.ServiceKey]float64{}, toRate(received, s.received)
+		for caller, count := range sent {
+			r.byCaller[caller] = toRate(count, s.sent[caller])
+			r.sent += r.byCaller[caller]
+		}
+	}
+	s.sent, s.received, s.read = sent, received, now
+	return r
+}
+
+func (s *surveyor) isBusy(ctx context.Context, r rates) bool {
+	if r.sent+r.received < busyRate {
+		return false
+	}
+	workers, err := s.cfg.Envoy.CountWorkers(ctx)
+	return err == nil && r.sent+r.received >= float64(busyRate*workers)
+}
+
+// divideRequests returns the rate of each pod. Pods with the same name share its requests in proportion to their HTTP
+// connections, or equally if none is open.
+func divideRequests(census []podSockets, r rates) []float64 {
+	byName := map[model.ServiceKey][]int{}
+	for i, p := range census {
+		for _, name := range slices.Compact([]string{p.pod.Service.Name, p.pod.ReportedName()}) {
+			key := model.ServiceKey{Namespace: p.pod.Namespace, Name: name}
+			byName[key] = append(byName[key], i)
+		}
+	}
+	out := make([]float64, len(census))
+	for name, pods := range byName {
+		open := 0
+		for _, i := range pods {
+			open += census[i].http
+		}
+		for _, i := range pods {
+			part := 1 / float64(len(pods))
+			if open > 0 {
+				part = float64(census[i].http) / float64(open)
+			}
+			out[i] += part * r.byCaller[name]
+		}
+	}
+	return out
+}
+
+// findFlood names the busiest pod of the namespace that sends most of the node's requests, if it uses many connections.
+func findFlood(census []podSockets, requests []float64, r rates) (Finding, bool) {
+	type total struct {
+		requests      float64
+		http, busiest int
+	}
+	totals := map[string]total{}
+	for i, p := range census {
+		t, ok := totals[p.pod.Namespace]
+		if !ok || requests[i] > requests[t.busiest] {
+			t.busiest = i
+		}
+		totals[p.pod.Namespace] = total{t.requests + requests[i], t.http + p.http, t.busiest}
+	}
+	for namespace, t := range totals {
+		if p := census[t.busiest]; t.requests > r.sent/2 && t.requests >= r.received/2 && t.http >= floodConnections {
+			return Finding{p.pod.Name, model.Excess{
+				Namespace: namespace, Resource: ResourceCPU, Effect: model.ShareWarned,
+				Message: fmt.Sprintf("pod %s sends about %.0f requests per second over %d connections, and its namespace sends %.0f%% of a busy Envoy's requests, "+
+					"which delays other pods: lower the pod's %s, or raise Envoy's CPU limit",
+					p.pod.Name, requests[t.busiest], p.http, 100*t.requests/r.sent, annotation.KeyMaxConnections),
+			}}, true
+		}
+	}
+	return Finding{}, false
+}
