@@ -1,6 +1,6 @@
 package model
 
-import "slices"
+import "net/netip"
 
 // Isolation says which NetworkPolicies restrict a pod. Calls to mesh hostnames come from nodes, so policies cannot
 // decide them by their client.
@@ -16,19 +16,22 @@ type Isolation struct {
 // PolicyChanges says which calls the NetworkPolicies may have begun to deny a moment ago. Network plugins apply a policy
 // only to new connections, so Envoy must not keep sending requests over its pooled ones.
 type PolicyChanges struct {
-	// Servers are the sorted namespaces whose ingress policies have changed.
+	// Servers are the namespaces in which some pods may have begun to deny callers.
 	Servers []string
-	// LocalClients is set if a pod of this node may have lost access to any server.
-	LocalClients bool
+	// Clients are the pods of this node that may have lost access to any server. They have no UID.
+	Clients []PodRef
 }
 
-// AffectsHostnames reports whether the calls to the mesh hostnames of a namespace are affected.
-func (c PolicyChanges) AffectsHostnames(namespace string) bool {
-	_, found := slices.BinarySearch(c.Servers, namespace)
-	return found
-}
+// IsEmpty reports whether no call is affected.
+func (c PolicyChanges) IsEmpty() bool { return len(c.Servers)+len(c.Clients) == 0 }
 
-// AffectsServices reports whether the calls to the Kubernetes Services of a namespace are affected.
-func (c PolicyChanges) AffectsServices(namespace string) bool {
-	return c.LocalClients || c.AffectsHostnames(namespace)
+// PooledCluster describes a cluster whose HTTP connections Envoy reuses.
+type PooledCluster struct {
+	Name string
+	// Namespace is the service's.
+	Namespace string
+	// Pods are the endpoints. A pod's name is empty if it is unknown.
+	Pods []PodRef
+	// Targets are the endpoints' addresses with their target ports, if Envoy dials them from the client pods.
+	Targets []netip.AddrPort
 }

@@ -329,10 +329,7 @@ func (d *daemon) run(ctx context.Context) error {
 			d.cluster.source.WatchServiceNamespaces(ctx, d.publisher.Kube().SetNamespaces)
 			return nil
 		})
-		g.Go(func() error {
-			d.cluster.source.WatchPolicyChanges(ctx, publisher.NewPolicies(d.publisher).SetChanges)
-			return nil
-		})
+		g.Go(func() error { followPolicyChanges(ctx, d); return nil })
 		g.Go(func() error { return d.watchLocality(ctx) })
 	}
 	if d.routes.mirrors != nil {

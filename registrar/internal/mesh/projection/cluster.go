@@ -59,6 +59,8 @@ type ClusterEndpoint struct {
 	Health model.Health
 	// UID of the record.
 	UID string
+	// Pod is the name of the pod, if the record has one.
+	Pod string
 	// Metadata are the subset keys and values; do not change them.
 	Metadata map[string]string
 }
@@ -134,7 +136,7 @@ func (s *service) selectEndpoints(number uint16, class port.Class, selected stri
 		if health, ok := r.profile.endpointHealth(number, class); ok && pods.match(r) {
 			out = append(out, ClusterEndpoint{
 				Addr: r.addr, Weight: r.weight, Locality: r.locality.Value(), Health: health, UID: r.uid, Metadata: r.metadata,
-				SlowStart: r.findSlowStart(number),
+				SlowStart: r.findSlowStart(number), Pod: r.pod,
 			})
 		}
 	}

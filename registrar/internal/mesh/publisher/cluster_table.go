@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/projection"
@@ -31,7 +32,8 @@ type clusterTable struct {
 	routes  *routetable.Hostnames
 	// pending holds the services for which the engine is ahead of the cache.
 	pending pendingChanges
-	changes model.PolicyChanges
+	// rechecked holds the clusters that a recent change of a NetworkPolicy affects.
+	rechecked map[string]bool
 
 	// byName holds the service clusters in the cache, and names holds their names by service.
 	byName map[string]cachedCluster
@@ -98,17 +100,36 @@ func (t *clusterTable) renewService(b *batch.Batch, key model.ServiceKey, pc *pe
 	}
 }
 
-// setPolicyChanges adds the clusters that the changes begin or cease to affect to the batch.
-func (t *clusterTable) setPolicyChanges(b *batch.Batch, changes model.PolicyChanges) {
-	former := t.changes
-	t.changes = changes
-	for _, key := range slices.SortedFunc(maps.Keys(t.names), model.ServiceKey.Compare) {
-		switch pc := t.pending[key]; {
-		case changes.AffectsHostnames(key.Namespace) == former.AffectsHostnames(key.Namespace):
-		case pc != nil:
-			pc.clusters = true // they must not overtake the change that waits for the disk
+// listPooled describes the cached HTTP clusters of this mesh's services.
+func (t *clusterTable) listPooled() (out []model.PooledCluster) {
+	for name, g := range t.byName {
+		c, ok := t.engine.Cluster(name)
+		if g.tombstone || g.kind == cache.Endpoints || ok && (c.Imported || c.Protocol.Class() != port.ClassHTTP) {
+			continue
+		}
+		pooled := model.PooledCluster{Name: name, Namespace: g.service.Namespace}
+		if !ok { // Envoy still has an alias that the projection has dropped
+			pooled.Pods = []model.PodRef{{}}
+		}
+		for _, ep := range c.Endpoints {
+			pooled.Pods = append(pooled.Pods, model.PodRef{Namespace: pooled.Namespace, Name: ep.Pod, UID: ep.UID})
+		}
+		out = append(out, pooled)
+	}
+	return out
+}
+
+// setRechecked adds the clusters that enter or leave the set to the batch.
+func (t *clusterTable) setRechecked(b *batch.Batch, names map[string]bool) {
+	former := t.rechecked
+	t.rechecked = names
+	for _, name := range slices.Sorted(maps.Keys(t.byName)) {
+		switch g := t.byName[name]; {
+		case names[name] == former[name]:
+		case t.pending[g.service] != nil:
+			t.pending[g.service].clusters = true // they must not overtake the change that waits for the disk
 		default:
-			t.renewService(b, key, &pendingChange{clusters: true})
+			t.setCluster(b, name, g.kind)
 		}
 	}
 }
@@ -351,7 +372,7 @@ func (t *clusterTable) serviceCluster(c projection.Cluster) resource.ServiceClus
 	out := resource.ServiceCluster{
 		Name: c.Name, SNI: c.SNI, Protocol: c.Protocol, Identities: c.Identities,
 		TrustDomain: cmp.Or(c.TrustDomain, t.trustDomain), Imported: c.Imported, Host: c.Host, Backend: c.Backend,
-		Service: c.ID.Service, Port: c.ID.Port, Balancing: c.Balancing, Recheck: t.changes.AffectsHostnames(c.ID.Service.Namespace),
+		Service: c.ID.Service, Port: c.ID.Port, Balancing: c.Balancing, Recheck: t.rechecked[c.Name],
 	}
 	if c.ByAddress {
 		// Statistics use the service's name instead of the address.
@@ -363,8 +384,8 @@ func (t *clusterTable) serviceCluster(c projection.Cluster) resource.ServiceClus
 	}
 	if c.ID.Selector != "" {
 		// All subsets of a port share one statistics name, because applications can generate any number of subsets.
-		port, _, _ := strings.Cut(cmp.Or(out.StatName, c.Name), resource.SubsetMark)
-		out.StatName = port + ":subset"
+		whole, _, _ := strings.Cut(cmp.Or(out.StatName, c.Name), resource.SubsetMark)
+		out.StatName = whole + ":subset"
 	}
 	return out
 }

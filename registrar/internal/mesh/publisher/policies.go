@@ -95,12 +95,19 @@ func (p Policies) checkClusters() error {
 	return nil
 }
 
-// SetChanges makes Envoy keep replacing the pooled connections that the changes affect, until the next call.
-func (p Policies) SetChanges(changes model.PolicyChanges) {
-	p.kube.SetPolicyChanges(changes)
+// Recheck makes Envoy keep replacing the pooled connections of the clusters whose names choose returns, until the next call.
+// Envoy replaces each cluster that enters or leaves that set, and forgets its ejections. choose may block, and must not modify
+// its result later.
+func (p Policies) Recheck(choose func([]model.PooledCluster) map[string]bool) {
+	p.lock.Lock()
+	clusters := p.clusters.listPooled()
+	p.lock.Unlock()
+	names := choose(append(clusters, p.kube.ListPooled()...))
+
+	p.kube.SetRechecked(names)
 	p.lock.Lock()
 	defer p.lock.Unlock()
 	b := batch.New(p.log)
-	p.clusters.setPolicyChanges(b, changes)
+	p.clusters.setRechecked(b, names)
 	b.ApplyTo(p.cache)
 }

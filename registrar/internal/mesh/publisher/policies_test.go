@@ -1,6 +1,7 @@
 package publisher
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 
@@ -40,7 +41,7 @@ func TestDialingChangesWithAssignment(t *testing.T) {
 	f.waitForHosts(names[resource.DialMarked], "10.1.0.1")
 
 	received := f.ads.State(resourcev3.EndpointType).Received[names[resource.DialMarked]]
-	policies.SetChanges(model.PolicyChanges{Servers: []string{"shop"}})
+	policies.Recheck(func([]model.PooledCluster) map[string]bool { return map[string]bool{payHTTP: true} })
 	version = f.awaitOtherCluster(payHTTP, version)
 	waitFor(t, f.ads, resourcev3.EndpointType, "the same endpoints again", func(st *xdstest.State) bool { return st.Received[names[resource.DialMarked]] > received })
 
@@ -53,18 +54,21 @@ func TestDialingChangesWithAssignment(t *testing.T) {
 	}
 }
 
-// A policy change affects the HTTP clusters of its namespace, or all of them, until it is over.
-func TestPolicyChangeRenewsClusters(t *testing.T) {
+// A cluster is described with its endpoints, and differs only while it is chosen.
+func TestRecheckRenewsClusters(t *testing.T) {
 	t.Parallel()
 	f := startShop(t, newKubeStore(t))
-	f.subscribe(payHTTP)
+	f.subscribe(payHTTP, "service|tcp|10.96.0.1:80")
 	normal, policies := f.awaitOtherCluster(payHTTP, ""), NewPolicies(f.Publisher)
-	for _, changes := range []model.PolicyChanges{{Servers: []string{"a", "shop"}}, {LocalClients: true}} {
-		policies.SetChanges(changes)
-		short := f.awaitOtherCluster(payHTTP, normal)
-		policies.SetChanges(model.PolicyChanges{Servers: []string{"other"}})
-		if got := f.awaitOtherCluster(payHTTP, short); got != normal {
-			t.Errorf("after %v, the cluster is not as before", changes)
+	policies.Recheck(func(clusters []model.PooledCluster) map[string]bool {
+		if got, want := fmt.Sprint(clusters), "[{"+payHTTP+" shop [{shop 10.1.0.1 uid}] [10.1.0.1:8080]}]"; got != want {
+			t.Errorf("got %s, want %s", got, want)
 		}
+		return map[string]bool{payHTTP: true}
+	})
+	short := f.awaitOtherCluster(payHTTP, normal)
+	policies.Recheck(func([]model.PooledCluster) map[string]bool { return nil })
+	if got := f.awaitOtherCluster(payHTTP, short); got != normal {
+		t.Error("the cluster is not as before")
 	}
 }

@@ -1,67 +1,164 @@
 package source
 
 import (
+	"errors"
 	"fmt"
+	"log/slog"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	metadatafake "k8s.io/client-go/metadata/fake"
+	clienttesting "k8s.io/client-go/testing"
 	"k8s.io/client-go/util/workqueue"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-// A change of an ingress policy affects its namespace. An egress policy or a label affects the local clients only if a
-// local pod is concerned. Each effect lasts for changeTimeout after the last change.
+// changingSource is a Source without watches. The API server has the pods a, b and c in shop, whose label app is their name.
+type changingSource struct {
+	*Source
+
+	t   *testing.T
+	api *metadatafake.FakeMetadataClient
+}
+
+func newChangingSource(t *testing.T) changingSource {
+	t.Helper()
+	scheme := metadatafake.NewTestScheme()
+	if err := metav1.AddMetaToScheme(scheme); err != nil {
+		t.Fatal(err)
+	}
+	var pods []runtime.Object
+	for _, name := range []string{"a", "b", "c"} {
+		pods = append(pods, &metav1.PartialObjectMetadata{
+			TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "Pod"},
+			ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name, Labels: map[string]string{"app": name}},
+		})
+	}
+	api := metadatafake.NewSimpleMetadataClient(scheme, pods...)
+	s := &Source{
+		cfg:   Config{Namespaces: api, Log: slog.New(slog.DiscardHandler)},
+		queue: workqueue.NewTypedDelayingQueue[podKey](), known: map[podKey]pod{}, changed: make(chan struct{}),
+		policies: policies{byNamespace: map[string][]policy{}, changes: newRecentChanges()},
+	}
+	t.Cleanup(s.queue.ShutDown)
+	return changingSource{s, t, api}
+}
+
+func (s changingSource) set(spec string, isChange bool) {
+	s.setPolicy("shop", readPolicy(parsePolicies(s.t, "["+spec+"]")[0]), isChange)
+}
+
+func (s changingSource) setIngress(app string) {
+	s.set("{policyTypes: [Ingress], podSelector: {matchLabels: {app: "+app+"}}}", true)
+}
+
+// wantServers checks which of the pods, with one letter each, count as changed, and the number of API requests so far.
+func (s changingSource) wantServers(names, want string, requests int) {
+	s.t.Helper()
+	var pods []model.PodRef
+	for _, name := range names {
+		pods = append(pods, model.PodRef{Namespace: "shop", Name: string(name)})
+	}
+	s.ListPolicyChanges()
+	changed, got := s.FindChangedServers(s.t.Context(), "shop", pods), ""
+	for _, p := range pods {
+		if changed[p] {
+			got += p.Name
+		}
+	}
+	if made := len(s.api.Actions()); got != want || made != requests {
+		s.t.Fatalf("got %q after %d requests, want %q after %d", got, made, want, requests)
+	}
+}
+
+// A change of an ingress policy concerns its namespace. An egress policy or a label affects only the local pods that it
+// concerns. Each effect lasts for changeTimeout after the last change.
 func TestPolicyChanges(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := &Source{
-			queue: workqueue.NewTypedDelayingQueue[podKey](), known: map[podKey]pod{}, changed: make(chan struct{}),
-			policies: policies{byNamespace: map[string][]policy{}, changes: recentChanges{}},
-		}
-		defer s.queue.ShutDown()
-		reported := make(chan model.PolicyChanges, 1)
-		go s.WatchPolicyChanges(t.Context(), func(c model.PolicyChanges) { reported <- c })
+		s := newChangingSource(t)
 		expect := func(after time.Duration, want string) {
 			t.Helper()
 			time.Sleep(after) // fake time
-			synctest.Wait()
-			got := "nothing"
-			if len(reported) > 0 {
-				got = fmt.Sprint(<-reported)
-			}
-			if got != want {
+			if got := fmt.Sprint(s.ListPolicyChanges()); got != want {
 				t.Fatalf("got %s, want %s", got, want)
 			}
 		}
-		label := func(app string) {
-			s.onPod(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web", Labels: map[string]string{"app": app}}})
+		label := func(name, app string) {
+			s.onPod(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name, Labels: map[string]string{"app": app}}})
 		}
-		set := func(spec string, isChange bool) {
-			s.setPolicy("shop", readPolicy(parsePolicies(t, "["+spec+"]")[0]), isChange)
-		}
-		const none, clients, egress = "{[] false}", "{[] true}", "{policyTypes: [Egress], podSelector: {matchLabels: {app: %s}}}"
+		const none, egress = "{[] []}", "{policyTypes: [Egress], podSelector: {matchLabels: {app: %s}}}"
+		label("w", "a")
+		label("w", "b")
+		s.set(fmt.Sprintf(egress, "other"), true)
 		expect(0, none)
-		label("a")
-		label("b")
-		set(fmt.Sprintf(egress, "other"), true)
-		expect(0, "nothing")
-		set(fmt.Sprintf(egress, "b"), true)
-		expect(0, clients)
+		label("new", "other")
+		expect(0, "{[] [{shop new }]}")
 		expect(changeTimeout, none)
-		label("c")
-		expect(0, clients)
+		s.set(fmt.Sprintf(egress, "nothing"), true) // the previous version counts too
+		expect(0, "{[] [{shop new }]}")
 		expect(changeTimeout, none)
-		set("{}", false)
-		label("d") // no policy selects by this label anymore
-		expect(0, "nothing")
-		set("{ingress: [{}]}", true)
-		expect(changeTimeout/2, "{[shop] false}")
+		label("w", "c")
+		expect(0, "{[shop] [{shop w }]}")
+		s.wantServers("aw", "w", 0)
+		expect(changeTimeout, none)
+		s.set("{}", false)
+		label("w", "d") // no policy selects by this label anymore
+		expect(0, none)
+		s.set("{ingress: [{}]}", true)
+		expect(changeTimeout/2, "{[shop] []}")
 		s.setPolicy("shop", policy{name: "a"}, true)
-		expect(changeTimeout-time.Second, "nothing")
+		expect(changeTimeout-time.Second, "{[shop] []}")
+		s.wantServers("ab", "ab", 0)
 		expect(time.Second, none)
 	})
+}
+
+// Only the pods that either version of a policy selects have changed. They are looked up again only for a new pod or change.
+func TestChangedServers(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newChangingSource(t)
+		s.setIngress("c")
+		s.wantServers("", "", 0)
+		s.wantServers("ab", "", 1)
+		s.wantServers("ab", "", 1)
+		s.wantServers("abc", "c", 2)
+		time.Sleep(changeTimeout) // fake time
+		s.wantServers("abc", "", 2)
+		s.setIngress("a")
+		s.wantServers("abc", "ac", 4)
+	})
+}
+
+// All pods count as changed if the API server fails, or if a namespace's policies keep changing. They then cost no requests.
+func TestChangedServersInDoubt(t *testing.T) {
+	t.Parallel()
+	s := newChangingSource(t)
+	s.api.PrependReactor("list", "pods", func(clienttesting.Action) (bool, runtime.Object, error) { return true, nil, errors.New("down") })
+	s.setIngress("nothing")
+	s.wantServers("ab", "ab", 1)
+	s.wantServers("ab", "ab", 1)
+
+	s = newChangingSource(t)
+	for i := range maxLookups {
+		s.setIngress("nothing")
+		s.wantServers("ab", "", i+1)
+	}
+	s.setIngress("nothing")
+	s.wantServers("ab", "ab", maxLookups)
+
+	s = newChangingSource(t)
+	for i := range 100 {
+		s.setIngress(fmt.Sprint("app", i))
+	}
+	s.wantServers("ab", "ab", 0)
+	if kept := len(s.policies.changes.ingress["shop"].byText); kept > maxSelectors+1 {
+		t.Errorf("%d selectors are stored", kept)
+	}
 }

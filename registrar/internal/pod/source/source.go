@@ -32,6 +32,7 @@ const workers = 4
 // Config configures a Source.
 type Config struct {
 	// Client watches the node's pods and the NetworkPolicies, and Namespaces the labels and annotations of all namespaces.
+	// Namespaces also lists the pods that a changed policy selects.
 	Client     kubernetes.Interface
 	Namespaces metadata.Interface
 	// Node is the node's name in the API.
@@ -84,7 +85,7 @@ func New(cfg Config) (*Source, error) {
 		namespaceSettings: map[string]namespaceSettings{},
 		serviceNamespaces: map[string]bool{},
 		namespaceKeys:     map[string]model.NamespaceKeys{},
-		policies:          policies{byNamespace: map[string][]policy{}, changes: recentChanges{}},
+		policies:          policies{byNamespace: map[string][]policy{}, changes: newRecentChanges()},
 		changed:           make(chan struct{}), failures: map[string]error{},
 	}
 	s.pods = s.informer("pods", &corev1.Pod{}, cfg.Client, cache.ListWatch{
@@ -336,7 +337,7 @@ func (s *Source) onPod(obj any) {
 		if old, ok := s.known[key]; ok {
 			p.inheritStatus(old)
 			if s.policies.dependsOnChange(old.services.labels, p.services.labels) {
-				s.noteChange(localClients)
+				s.policies.changes.noteLabels(key)
 			}
 		}
 		s.known[key] = p

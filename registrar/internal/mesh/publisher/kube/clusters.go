@@ -28,8 +28,9 @@ type clusterTable struct {
 	trustDomain string
 	lacksIPv6   bool
 	mode        model.PortMode
-	changes     model.PolicyChanges
 	slowStart   *slowstart.Schedule
+	// rechecked holds the clusters that a recent change of a NetworkPolicy affects.
+	rechecked map[string]bool
 	// serving is set while requests are answered. It is unset while the engine lacks some of its inputs.
 	serving bool
 	// cached are the keys that were put into the cache.
@@ -66,16 +67,31 @@ func (c *clusterTable) setMode(mode model.PortMode) {
 	}
 }
 
-// setPolicyChanges renews the HTTP clusters that the changes begin or cease to affect.
-func (c *clusterTable) setPolicyChanges(changes model.PolicyChanges) {
-	former := c.changes
-	if c.changes = changes; !c.serving {
-		return
+// listPooled describes the cached HTTP clusters.
+func (c *clusterTable) listPooled() (out []model.PooledCluster) {
+	for key := range c.cached {
+		if key.Kind != cache.OnDemandCluster {
+			continue
+		}
+		p, endpoints, ok := c.lookupPort(key.Name)
+		if !ok || p.Class != port.ClassHTTP {
+			continue
+		}
+		pooled := model.PooledCluster{Name: key.Name, Namespace: p.Service.Namespace}
+		for _, ep := range endpoints {
+			pooled.Pods, pooled.Targets = append(pooled.Pods, ep.Pod), append(pooled.Targets, ep.Target)
+		}
+		out = append(out, pooled)
 	}
-	c.renew(slices.DeleteFunc(c.listCachedNames(), func(name string) bool {
-		p, _, _ := c.lookupPort(name)
-		return p.Class != port.ClassHTTP || p.Recheck == former.AffectsServices(p.Service.Namespace)
-	}))
+	return out
+}
+
+// setRechecked renews the clusters that enter or leave the set.
+func (c *clusterTable) setRechecked(names map[string]bool) {
+	former := c.rechecked
+	if c.rechecked = names; c.serving {
+		c.renew(slices.DeleteFunc(c.listCachedNames(), func(name string) bool { return names[name] == former[name] }))
+	}
 }
 
 // renewWeights takes the next step of a slow start. While requests are not answered, it is left to publish.
@@ -245,7 +261,7 @@ func (c *clusterTable) lookupPort(name string) (resource.KubePort, []services.En
 		backends, ok = c.engine.BackendsOf(b.Service, b.Port, b.IPv6)
 	}
 	p.At, p.Service, p.Protocol, p.Identities = backends.At, backends.Service, backends.Protocol, backends.Identities
-	p.Recheck = c.changes.AffectsServices(p.Service.Namespace)
+	p.Recheck = c.rechecked[name]
 	p.Balancing = backends.Balancing
 	return p, backends.Endpoints, ok
 }

@@ -218,9 +218,16 @@ func (p *Publisher) SetPortMode(mode model.PortMode) {
 	p.update(func() { p.clusters.setMode(mode) })
 }
 
-// SetPolicyChanges makes Envoy keep replacing the pooled connections that the changes affect, until the next call.
-func (p *Publisher) SetPolicyChanges(changes model.PolicyChanges) {
-	p.update(func() { p.clusters.setPolicyChanges(changes) })
+// ListPooled describes the cached HTTP clusters.
+func (p *Publisher) ListPooled() []model.PooledCluster {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.clusters.listPooled()
+}
+
+// SetRechecked makes Envoy keep replacing the pooled connections of these clusters, until the next call.
+func (p *Publisher) SetRechecked(names map[string]bool) {
+	p.update(func() { p.clusters.setRechecked(names) })
 }
 
 // OnRegistry applies one event of the registry's watch.

@@ -1,0 +1,17 @@
+package daemon
+
+import (
+	"context"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/recheck"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/podnet"
+)
+
+// followPolicyChanges applies changes of NetworkPolicies to Envoy's pooled connections until ctx is canceled.
+func followPolicyChanges(ctx context.Context, d *daemon) {
+	recheck.Run(ctx, recheck.Config{
+		Source: d.cluster.source, ListPods: d.pods.Pods, ListPeers: podnet.ListPeers, Apply: publisher.NewPolicies(d.publisher).Recheck,
+		Log: d.componentLogger("policies"),
+	})
+}
