@@ -152,7 +152,7 @@ func awaitCopy(t *testing.T, call httpCall, mirror *recorder) {
 func forgedHeaders(identity string, victim *node.Pod, cluster string) []string {
 	return []string{
 		"x-portolan-identity", identity, "x-portolan-netns", victim.Netns, "x-portolan-destination", cluster, "x-portolan-protocol", "HTTP/2",
-		"x-portolan-forwarded-for", "10.0.0.1",
+		"x-portolan-forwarded-for", "10.0.0.1", "x-portolan-owner", "other",
 	}
 }
 

@@ -24,7 +24,7 @@ func exhaustMirrors(t *testing.T, n neighbors) {
 	call := httpCall{from: client, address: parent.Address(80)}
 	awaitCopy(t, call, mirror)
 
-	large := call.with("/large")
+	large := call.with("/large", "x-portolan-owner", shop)
 	large.body = strings.Repeat("x", 300<<10)
 	for _, large.isH2 = range []bool{false, true} {
 		large.open(t).wantResult(t, "copier:8080")

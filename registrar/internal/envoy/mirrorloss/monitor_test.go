@@ -21,7 +21,7 @@ func TestExcessFollowsCounter(t *testing.T) {
 		m := New(Config{
 			ReadCounters: func(context.Context, string) (map[string]int, error) {
 				return map[string]int{
-					"cluster.mirror|http|ops.upstream_rq_active_overflow": int(dropped.Load()), "cluster.mirror|http|shop.upstream_rq_413": int(reads.Add(1)),
+					"cluster.mirror|http|ops.upstream_rq_active_overflow": int(dropped.Load()), "cluster.mirror|http.too_large.owner.shop": int(reads.Add(1)),
 				}, nil
 			},
 			ListNamespaces: func() []string {

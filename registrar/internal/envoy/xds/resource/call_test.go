@@ -63,7 +63,7 @@ func TestFindSeriesScope(t *testing.T) {
 		for _, r := range s.Resources {
 			eachMessage(t, r, func(m proto.Message) {
 				config, ok := m.(*statsv3.Config)
-				if !ok {
+				if !ok || config.GetStatsScope().GetPrefix() == "cluster."+resource.MirrorName { // one counter for each namespace, without a limit
 					return
 				}
 				eachMessage(t, config, func(m proto.Message) {

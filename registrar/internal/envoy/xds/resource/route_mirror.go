@@ -36,6 +36,8 @@ const (
 	identityHeader = "x-portolan-identity"
 	netnsHeader    = "x-portolan-netns"
 	protocolHeader = "x-portolan-protocol"
+	// ownerHeader holds the route's namespace, for countLargeCopies.
+	ownerHeader = "x-portolan-owner"
 	// Envoy appends the node's address to a copy's x-forwarded-for, and marks the copy as internal. Applications may trust
 	// both, so the listener restores the caller's value, which it holds under forwardedKey while it replaces the header.
 	forwardedHeader = "x-portolan-forwarded-for"
@@ -63,6 +65,8 @@ func buildMirrorPolicy(namespace, cluster string, perMillion uint32) *routev3.Ro
 			&mutationrulesv3.HeaderMutation{Action: &mutationrulesv3.HeaderMutation_Remove{Remove: h.GetHeader().GetKey()}},
 			&mutationrulesv3.HeaderMutation{Action: &mutationrulesv3.HeaderMutation_Append{Append: h}})
 	}
+	out.RequestHeadersMutations = append(out.GetRequestHeadersMutations(),
+		&mutationrulesv3.HeaderMutation{Action: &mutationrulesv3.HeaderMutation_Append{Append: setHeader(ownerHeader, escapeFormat(namespace))}})
 	return out
 }
 
@@ -104,7 +108,7 @@ func buildMirrorRoutes() *routev3.RouteConfiguration {
 	}})
 	// The second pass still needs the headers.
 	forward.RequestHeadersToRemove = append(routes.GetRequestHeadersToRemove(), identityHeader, netnsHeader, protocolHeader, forwardedHeader,
-		"x-forwarded-for", "x-envoy-internal")
+		ownerHeader, "x-forwarded-for", "x-envoy-internal")
 	forward.RequestHeadersToAdd = []*corev3.HeaderValueOption{setHeader("x-forwarded-for", "%FILTER_STATE("+forwardedKey+":PLAIN)%")}
 	routes.RequestHeadersToRemove = nil
 	return routes
@@ -115,6 +119,7 @@ func buildMirrorManager() *hcmv3.HttpConnectionManager {
 	hcm.RouteSpecifier = &hcmv3.HttpConnectionManager_RouteConfig{RouteConfig: buildMirrorRoutes()}
 	hcm.StripTrailingHostDot, hcm.LocalReplyConfig, hcm.UpgradeConfigs = false, nil, nil
 	hcm.RequestTimeout = wrapDuration(mirrorTimeout)
+	hcm.AccessLog = append(hcm.GetAccessLog(), countLargeCopies())
 	hcm.HttpFilters = append([]*hcmv3.HttpFilter{
 		httpFilter(bufferName, packAny(&bufferv3.Buffer{MaxRequestBytes: wrapUint32(maxMirroredBody)})),
 		httpFilter("envoy.filters.http.set_filter_state", packAny(&httpfilterstatev3.Config{OnRequestHeaders: []*commonfilterstatev3.FilterStateValue{

@@ -1,9 +1,13 @@
 package resource
 
 import (
+	"net/http"
 	"strings"
 
+	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	statsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/stats/v3"
+	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 
 	"github.com/portolan-mesh/portolan/api/port"
 )
@@ -39,14 +43,27 @@ func MirrorCluster(namespace string, share uint32) *clusterv3.Cluster {
 	return out
 }
 
+// largeCopies is the name of countLargeCopies's counter, which a tag with the namespace follows. It is among the statistics of
+// clusters, which the node's metrics omit.
+const largeCopies = "cluster." + MirrorName + ".too_large.owner."
+
+// countLargeCopies counts the copies that the listener refuses for their size, but not a mirror's own responses.
+func countLargeCopies() *accesslogv3.AccessLog {
+	isRefused := buildConditionTag("%RESPONSE_CODE_DETAILS%", hasSuffix(tagInput(), "request_payload_too_large"))
+	log := statsLogger(&typev3.Scope{Prefix: "cluster." + MirrorName, SharingName: mirrorStats}, &statsv3.Config{
+		Counters: []*statsv3.Config_Counter{buildCounter("too_large", []*statsv3.Config_Tag{isRefused, buildTag("owner", "%REQ("+ownerHeader+")%")})},
+	})
+	return restrictLog(log, ifStatus(accesslogv3.ComparisonFilter_EQ, http.StatusRequestEntityTooLarge))
+}
+
 // LostCopyCounters matches the names of the counters that ParseLostCopies reads.
-const LostCopyCounters = `^cluster\.mirror\|http\|[^.]*\.upstream_rq_(active_overflow|413)$`
+const LostCopyCounters = `^cluster\.mirror\|http(\|[^.]*\.upstream_rq_active_overflow$|\.too_large\.)`
 
 // LostCopies counts the copies of a namespace that no mirror has received.
 type LostCopies struct {
 	// OverShare were beyond the MirrorShare.
 	OverShare int
-	// TooLarge got a 413. Envoy's counter does not tell the listener's response from a mirror's.
+	// TooLarge had a body above the limit.
 	TooLarge int
 }
 
@@ -54,9 +71,12 @@ type LostCopies struct {
 func ParseLostCopies(counters map[string]int) map[string]LostCopies {
 	out := map[string]LostCopies{}
 	for name, count := range counters {
-		namespace, counter, _ := strings.Cut(strings.TrimPrefix(name, "cluster."+mirrorClusterPrefix), ".")
+		namespace, isTooLarge := strings.CutPrefix(name, largeCopies)
+		if !isTooLarge {
+			namespace, _, _ = strings.Cut(strings.TrimPrefix(name, "cluster."+mirrorClusterPrefix), ".")
+		}
 		lost := out[namespace]
-		if counter == "upstream_rq_413" {
+		if isTooLarge {
 			lost.TooLarge = count
 		} else {
 			lost.OverShare = count

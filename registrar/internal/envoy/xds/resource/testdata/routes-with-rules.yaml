@@ -82,6 +82,7 @@ RouteConfiguration/routes|services:
           - append:
               header: {key: x-portolan-forwarded-for, value: '%REQ(x-forwarded-for)%'}
               append_action: OVERWRITE_IF_EXISTS_OR_ADD
+          - append: {header: {key: x-portolan-owner, value: shop}, append_action: OVERWRITE_IF_EXISTS_OR_ADD}
     - name: shop/canary/1
       match:
         path: /api

@@ -497,3 +497,5 @@ in_tcp/refused_connections:
     filters:
     - {log_type_filter: {types: [TcpPeriodic, DownstreamPeriodic], exclude: true}}
     - {response_flag_filter: {flags: [UF, UH, UO, URX]}}
+---
+mirror/too_large: {status_code_filter: {comparison: {value: {default_value: 413, runtime_key: portolan.status}}}}

@@ -653,3 +653,36 @@ series_listener/stats:
     enable_eviction: true
     prefix: portolan
     sharing_name: calls|$namespace
+---
+mirror/too_large:
+  '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+  stats_scope: {prefix: cluster.mirror|http, sharing_name: mirror|$namespace}
+  counters:
+  - stat:
+      name: too_large
+      tags:
+      - name: condition
+        value_format: '%RESPONSE_CODE_DETAILS%'
+        rules:
+          matcher_list:
+            matchers:
+            - predicate:
+                single_predicate:
+                  input:
+                    name: tag
+                    typed_config: {'@type': type.googleapis.com/envoy.extensions.matching.common_inputs.stats.v3.StatTagValueInput}
+                  value_match: {suffix: request_payload_too_large}
+              on_match:
+                action:
+                  name: transform
+                  typed_config:
+                    '@type': type.googleapis.com/envoy.extensions.matching.actions.transform_stat.v3.TransformStat
+                    drop_tag: {}
+          on_no_match:
+            action:
+              name: transform
+              typed_config:
+                '@type': type.googleapis.com/envoy.extensions.matching.actions.transform_stat.v3.TransformStat
+                drop_stat: {}
+      - {name: owner, value_format: '%REQ(x-portolan-owner)%'}
+    value_fixed: "1"

@@ -402,3 +402,97 @@ ingress_tcp:
     $namespace: portolan-system
     $call: source|portolan-system/portolan-ingress|%METADATA(CLUSTER:portolan:called)%
     $source: spiffe://td.test/ns/portolan-system/sa/portolan-ingress
+---
+mirror:
+  name: envoy.filters.network.http_connection_manager
+  typed_config:
+    '@type': type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
+    stat_prefix: mirror
+    route_config: {$ref: parts/route-tables/mirror|http}
+    http_filters:
+    - name: envoy.filters.http.buffer
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.http.buffer.v3.Buffer
+        max_request_bytes: 262144
+    - name: envoy.filters.http.set_filter_state
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.http.set_filter_state.v3.Config
+        on_request_headers:
+        - object_key: envoy.tls.certificate_mappers.on_demand_secret
+          factory_key: envoy.hashable_string
+          format_string: {text_format_source: {inline_string: '%REQ(x-portolan-identity)%'}}
+          shared_with_upstream: ONCE
+        - object_key: envoy.network.upstream_bind_override.network_namespace
+          factory_key: envoy.hashable_string
+          format_string: {text_format_source: {inline_string: '%REQ(x-portolan-netns)%'}}
+          shared_with_upstream: ONCE
+        - object_key: portolan.forwarded_for
+          factory_key: envoy.string
+          format_string: {text_format_source: {inline_string: '%REQ(x-portolan-forwarded-for)%'}, omit_empty_values: true}
+          skip_if_empty: true
+    - name: hold_trailers
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.http.lua.v3.Lua
+        default_source_code:
+          inline_string: |2
+
+            -- Envoy's on_demand filter stops waiting for a cluster when the request's trailers reach it, and the
+            -- request then fails as if there were no registrar. This part keeps the trailers from that filter
+            -- while it waits, which is until the router removes the mesh's header.
+            --
+            -- A script can stop at the trailers only by waiting for a call. This call never returns, and Envoy
+            -- cancels it with the request. The script must not continue, because on_demand passes on the whole
+            -- request, including the trailers, when it has its result.
+
+            local routeRequest = envoy_on_request
+
+            function envoy_on_request(request)
+              if routeRequest then routeRequest(request) end
+              if request:trailers() and request:headers():get("x-portolan-destination") then
+                request:httpCall("hold|trailers", {[":method"] = "GET", [":path"] = "/", [":authority"] = "hold.invalid"}, nil, 0)
+              end
+            end
+        shared_vm_id: hold_trailers
+      disabled: true
+    - name: envoy.filters.http.on_demand
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.http.on_demand.v3.OnDemand
+        odcds:
+          source:
+            api_config_source:
+              api_type: DELTA_GRPC
+              transport_api_version: V3
+              grpc_services:
+              - envoy_grpc:
+                  cluster_name: xds|registrar
+                  authority: registrar
+                  retry_policy: {retry_back_off: {base_interval: 0.050s, max_interval: 1s}}
+              set_node_on_first_message_only: true
+            resource_api_version: V3
+          timeout: 15s
+    - name: envoy.filters.http.router
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
+        dynamic_stats: false
+        suppress_envoy_headers: true
+    common_http_protocol_options: {idle_timeout: 3600s, max_headers_count: 1000}
+    http_protocol_options: {$ref: parts/http-options/in_http/http_protocol_options}
+    http2_protocol_options: {$ref: parts/http-options/in_http/http2_protocol_options}
+    server_header_transformation: PASS_THROUGH
+    max_request_headers_kb: 256
+    stream_idle_timeout: 0s
+    stream_flush_timeout: 0s
+    request_timeout: 10s
+    delayed_close_timeout: 0s
+    access_log:
+    - name: envoy.access_loggers.stats
+      filter: {$ref: parts/log-filters/mirror/too_large}
+      typed_config: {$ref: parts/loggers/mirror/too_large}
+    use_remote_address: false
+    skip_xff_append: true
+    generate_request_id: false
+    preserve_external_request_id: true
+    proxy_100_continue: true
+    normalize_path: false
+    path_with_escaped_slashes_action: KEEP_UNCHANGED
+    $namespace: ""

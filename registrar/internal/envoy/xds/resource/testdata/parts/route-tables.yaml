@@ -341,6 +341,7 @@ mirror|http:
       - x-portolan-netns
       - x-portolan-protocol
       - x-portolan-forwarded-for
+      - x-portolan-owner
       - x-forwarded-for
       - x-envoy-internal
     - match: {prefix: /}
