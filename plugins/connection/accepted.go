@@ -17,8 +17,8 @@ const (
 type Accepted struct {
 	Open
 
-	// IsStalled is set if data waits for the peer or for the local process to read it.
-	IsStalled bool
+	// IsStalled is set if data waits for the peer or for the local process to read it. AwaitsPeer is set in the first case.
+	IsStalled, AwaitsPeer bool
 }
 
 // ListAccepted returns the connections to these local ports in the network namespace at path. It does not set
@@ -39,14 +39,15 @@ func ListAccepted(path string, ports []uint16) ([]Accepted, error) {
 	var out []Accepted
 	for _, s := range sockets {
 		if s.isLive() && slices.Contains(ports, s.Local.Port()) {
-			out = append(out, Accepted{Open: Open{Local: s.Local, Remote: s.Remote, socket: s}, IsStalled: s.isStalled()})
+			open := Open{Local: s.Local, Remote: s.Remote, socket: s}
+			out = append(out, Accepted{Open: open, IsStalled: s.Unread >= stalledBytes || s.awaitsPeer(), AwaitsPeer: s.awaitsPeer()})
 		}
 	}
 	return out, err
 }
 
-// isStalled also counts retransmissions, because a kernel that is short of memory drops segments instead of closing
+// awaitsPeer also counts retransmissions, because a kernel that is short of memory drops segments instead of closing
 // its receive window.
-func (s socket) isStalled() bool {
-	return s.Unread >= stalledBytes || s.Unacknowledged > 0 && (s.Timer == timerZeroWindow || s.Retransmits > 0)
+func (s socket) awaitsPeer() bool {
+	return s.Unacknowledged > 0 && (s.Timer == timerZeroWindow || s.Retransmits > 0)
 }

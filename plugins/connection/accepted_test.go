@@ -21,7 +21,10 @@ func TestListAccepted(t *testing.T) {
 			if err != nil || len(found) != 1 || found[0].Remote.String() != client.LocalAddr().String() {
 				t.Fatalf("got %+v, %v", found, err)
 			}
-			return found[0].IsStalled
+			if found[0].AwaitsPeer && sender == "client" {
+				t.Error("the client's data is said to wait for the client")
+			}
+			return found[0].IsStalled && found[0].AwaitsPeer == (sender == "server")
 		}
 		if isStalled() {
 			t.Error("an idle connection is stalled")

@@ -6,11 +6,6 @@ import "cmp"
 // otherwise. It leaves most of the node's limit to the other pods.
 const DefaultMaxConnections = 16_384
 
-// ConnectionLimits says how many connections each listener of a pod keeps open. 0 means no limit.
-type ConnectionLimits struct {
-	Outbound, Inbound uint32
-}
-
 // ConnectionLimit returns the limit of each of the pod's outbound listeners.
 func (p Pod) ConnectionLimit() uint32 { return cmp.Or(p.MaxConnections, DefaultMaxConnections) }
 

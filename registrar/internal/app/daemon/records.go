@@ -7,7 +7,6 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/rtds"
-	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/record"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/otlp"
 )
@@ -26,7 +25,7 @@ type records struct {
 	mu      sync.Mutex
 	watched map[string]record.Shares
 	// limits is nil until the pods are restored. An earlier layer would remove the limits that Envoy has kept.
-	limits map[string]model.ConnectionLimits
+	limits map[string]uint32
 }
 
 func newRecords(d *daemon) (*records, error) {
@@ -46,7 +45,7 @@ func (r *records) selectPods(pods map[string]record.Shares) error {
 }
 
 // setLimits replaces the pods' connection limits.
-func (r *records) setLimits(limits map[string]model.ConnectionLimits) error {
+func (r *records) setLimits(limits map[string]uint32) error {
 	return r.updateLayer(func() { r.limits = limits })
 }
 

@@ -35,6 +35,8 @@ const (
 type guard struct {
 	cfg       *Config
 	offenders map[holderKey]*offender
+	// earlier holds the bytes of all holders when the latest offender was found.
+	earlier map[holderKey]uint64
 	// counted is the time of the last census, and countedAt the heap's lowest size since then.
 	counted   time.Time
 	countedAt uint64
@@ -42,7 +44,9 @@ type guard struct {
 
 // offender is a holder that has exceeded its share under pressure.
 type offender struct {
-	// pods holds the container IDs of the refused pods.
+	// isResponsible is decided once, because resets leave only the healthy connections of a hung server's caller.
+	isResponsible bool
+	// pods holds the container IDs of the refused pods. It stays empty unless the holder is responsible.
 	pods map[string]bool
 	// pod and description name the largest pod.
 	pod, description string
@@ -76,22 +80,48 @@ func (g *guard) update(heap model.Heap, now time.Time) {
 	})
 }
 
-// restrictHolders refuses the largest holder, and keeps refusing earlier offenders until they are well within their share.
+// findOffender returns the holder that becomes an offender now. That is the largest holder, or while there are offenders, the
+// largest that has grown by a share since the latest was found. Healthy connections count only if connections explain a third of
+// the heap, because routes, rules or clusters may have filled it.
+func (g *guard) findOffender(holders []holder, heap model.Heap) (holder, bool) {
+	share, total := heap.Limit/heapShares, uint64(0)
+	for _, h := range holders {
+		total += h.bytes
+	}
+	if len(g.offenders) == 0 {
+		clear(g.earlier)
+	}
+	for _, h := range holders {
+		if g.offenders[h.holderKey] == nil && h.bytes > g.earlier[h.holderKey]+share && (h.stalledBytes > share/2 || 3*total >= heap.Used) {
+			g.earlier = map[holderKey]uint64{}
+			for _, other := range holders {
+				g.earlier[other.holderKey] = other.bytes
+			}
+			return h, true
+		}
+	}
+	return holder{}, false
+}
+
+// restrictHolders restricts a new offender, and keeps restricting earlier offenders until they are well within their share.
 func (g *guard) restrictHolders(holders []holder, heap model.Heap, now time.Time) {
 	percent, share := heap.Used*100/heap.Limit, heap.Limit/heapShares
-	for i, h := range holders {
-		o := g.offenders[h.holderKey]
-		if o == nil && i == 0 && percent >= refusePercent && h.bytes > share {
-			o = &offender{pods: map[string]bool{}}
-			g.offenders[h.holderKey] = o
+	if percent >= refusePercent {
+		if h, ok := g.findOffender(holders, heap); ok {
+			g.offenders[h.holderKey] = &offender{isResponsible: h.isResponsible(), pods: map[string]bool{}}
 			g.cfg.Log.Warn("namespace fills Envoy's heap", "namespace", h.namespace, "pod", h.pods[0].pod.Name, "percent", percent, "shares", g.cfg.Shares)
 		}
+	}
+	for _, h := range holders {
+		o := g.offenders[h.holderKey]
 		if o == nil || h.bytes <= share/2 {
 			continue
 		}
 		o.pod, o.description, o.seen = h.pods[0].pod.Name, h.describe(heap), now
-		for _, held := range h.listCulprits() {
-			o.pods[held.pod.Key.ContainerID] = true
+		if o.isResponsible {
+			for _, held := range h.listCulprits() {
+				o.pods[held.pod.Key.ContainerID] = true
+			}
 		}
 		if percent >= resetPercent && g.cfg.Shares.IsEnforced() {
 			o.reset += g.resetStalled(h, share)
@@ -120,16 +150,14 @@ func (g *guard) resetStalled(h holder, share uint64) (count int) {
 	return count
 }
 
-// listRefused returns the directions in which pods are refused.
-func (g *guard) listRefused() map[refusal]bool {
+// listRefused returns the container IDs of the refused pods.
+func (g *guard) listRefused() map[string]bool {
 	if !g.cfg.Shares.IsEnforced() {
 		return nil
 	}
-	out := map[refusal]bool{}
-	for key, o := range g.offenders {
-		for id := range o.pods {
-			out[refusal{id, key.isInbound}] = true
-		}
+	out := map[string]bool{}
+	for _, o := range g.offenders {
+		maps.Copy(out, o.pods)
 	}
 	return out
 }
@@ -139,20 +167,21 @@ func (g *guard) listFindings() []Finding {
 	var out []Finding
 	for key, o := range g.offenders {
 		effect, result := model.ShareWarned, "at the heap's limit, Envoy closes the new connections of all pods"
-		if g.cfg.Shares.IsEnforced() {
+		if g.cfg.Shares.IsEnforced() && o.isResponsible {
 			effect, result = model.ShareRefused, fmt.Sprintf("new connections are refused for %d of its pods", len(o.pods))
 		}
 		if o.reset > 0 {
-			result += fmt.Sprintf(", and %d stalled connections were reset", o.reset)
+			effect, result = model.ShareRefused, fmt.Sprintf("%d stalled connections were reset; %s", o.reset, result)
 		}
 		fix := "make the pod read or close its connections, lower its config.aether.io/max-connections, or raise envoy.maxHeap"
 		if key.isInbound {
 			fix = "make the pod and its callers read or close their connections, or raise envoy.maxHeap"
+		} else if !o.isResponsible {
+			fix = "the pod's servers do not read its data, so check them, or raise envoy.maxHeap"
 		}
 		out = append(out, Finding{o.pod, model.Excess{
 			Namespace: key.namespace, Resource: ResourceHeap, Effect: effect, Message: o.description + "; " + result + ": " + fix,
 		}})
 	}
-
 	return out
 }

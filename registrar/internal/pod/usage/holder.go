@@ -3,6 +3,7 @@ package usage
 import (
 	"cmp"
 	"fmt"
+	"net/netip"
 	"slices"
 
 	"github.com/portolan-mesh/portolan/plugins/connection"
@@ -28,8 +29,10 @@ type holder struct {
 	holderKey
 
 	// pods starts with the pod that holds the most.
-	pods  []holding
-	bytes uint64
+	pods []holding
+	// stalledBytes is the part of bytes that stalled connections hold. blamelessBytes is the part of that which waits only for
+	// the other end to read.
+	bytes, stalledBytes, blamelessBytes uint64
 }
 
 // holding is one pod's part of a holder.
@@ -57,9 +60,14 @@ func rankHolders(census []podSockets) []holder {
 			if c.IsStalled {
 				held.stalled = append(held.stalled, c.Open)
 			}
+			if c.IsStalled && !c.AwaitsPeer {
+				out[i].blamelessBytes += stalledBytes
+			}
 		}
+		sortByCaller(held.stalled)
 		held.bytes = key.scale(uint64(held.open-len(held.stalled))*openBytes + uint64(len(held.stalled))*stalledBytes)
 		out[i].pods, out[i].bytes = append(out[i].pods, held), out[i].bytes+held.bytes
+		out[i].stalledBytes += key.scale(uint64(len(held.stalled)) * stalledBytes)
 	}
 	for _, s := range census {
 		add(s.pod, false, s.outbound)
@@ -71,6 +79,21 @@ func rankHolders(census []podSockets) []holder {
 	slices.SortStableFunc(out, func(a, b holder) int { return cmp.Compare(b.bytes, a.bytes) })
 	return out
 }
+
+// sortByCaller puts the connections of the remote address with the most first, so that they are reset first.
+func sortByCaller(connections []connection.Open) {
+	counts := map[netip.Addr]int{}
+	for _, c := range connections {
+		counts[c.Remote.Addr()]++
+	}
+	slices.SortStableFunc(connections, func(a, b connection.Open) int {
+		return cmp.Or(cmp.Compare(counts[b.Remote.Addr()], counts[a.Remote.Addr()]), a.Remote.Addr().Compare(b.Remote.Addr()))
+	})
+}
+
+// isResponsible reports whether the holder's own pods cause most of what it holds. Otherwise a refusal would let a hung
+// server, or a caller on another node, cut a healthy pod off.
+func (h holder) isResponsible() bool { return !h.isInbound && 2*h.blamelessBytes < h.bytes }
 
 // scale converts the bytes of outbound connections to the key's direction.
 func (k holderKey) scale(bytes uint64) uint64 {
@@ -93,6 +116,10 @@ func (h holder) describe(heap model.Heap) string {
 	if h.isInbound {
 		direction = "inbound connections"
 	}
-	return fmt.Sprintf("pod %s has %d %s, %d of them stalled; the namespace's connections hold about %d MiB of Envoy's heap, "+
-		"and its share is %d MiB while the heap is almost full", first.pod.Name, first.open, direction, len(first.stalled), h.bytes>>20, heap.Limit/heapShares>>20)
+	caller := ""
+	if h.isInbound && len(first.stalled) > 0 {
+		caller = ", most from " + first.stalled[0].Remote.Addr().String()
+	}
+	return fmt.Sprintf("pod %s has %d %s, %d of them stalled%s; the namespace's connections hold about %d MiB of Envoy's heap, "+
+		"and its share is %d MiB while the heap is almost full", first.pod.Name, first.open, direction, len(first.stalled), caller, h.bytes>>20, heap.Limit/heapShares>>20)
 }

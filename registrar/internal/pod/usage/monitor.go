@@ -45,20 +45,14 @@ type Config struct {
 	// ListAccepted and Reset are [connection.ListAccepted] and [connection.ResetAll].
 	ListAccepted func(netns string, ports []uint16) ([]connection.Accepted, error)
 	Reset        func(netns string, connections []connection.Open) (int, error)
-	// SetLimits replaces the limits of all pods, by attachment ID. It must not block.
-	SetLimits func(map[string]model.ConnectionLimits) error
+	// SetLimits replaces the outbound limits of all pods, by attachment ID. It must not block.
+	SetLimits func(map[string]uint32) error
 }
 
 // Finding is an excess with the pod that contributes the most.
 type Finding struct {
 	Pod string
 	model.Excess
-}
-
-// refusal is a direction in which the new connections of a pod are refused.
-type refusal struct {
-	containerID string
-	isInbound   bool
 }
 
 // Monitor measures and limits the pods. Except for Start and Run, its methods are safe for concurrent use.
@@ -71,8 +65,8 @@ type Monitor struct {
 	// mu guards the fields below, and orders the calls of SetLimits.
 	mu sync.Mutex
 	// limits is the last argument of SetLimits. It is nil before Start.
-	limits           map[string]model.ConnectionLimits
-	refused          map[refusal]bool
+	limits           map[string]uint32
+	refused          map[string]bool // by container ID
 	usage            []model.PodUsage
 	ofHeap, ofSurvey []Finding
 }
@@ -148,16 +142,13 @@ func (m *Monitor) UpdateLimits() {
 }
 
 func (m *Monitor) setLimitsLocked() {
-	limits := map[string]model.ConnectionLimits{}
+	limits := map[string]uint32{}
 	for _, p := range m.cfg.ListPods() {
-		l := model.ConnectionLimits{Outbound: p.ConnectionLimit()}
-		if m.refused[refusal{p.Key.ContainerID, false}] {
-			l.Outbound = min(l.Outbound, refusedLimit)
+		limit := p.ConnectionLimit()
+		if m.refused[p.Key.ContainerID] {
+			limit = min(limit, refusedLimit)
 		}
-		if m.refused[refusal{p.Key.ContainerID, true}] {
-			l.Inbound = refusedLimit
-		}
-		limits[p.Key.String()] = l
+		limits[p.Key.String()] = limit
 	}
 	if m.limits != nil && maps.Equal(limits, m.limits) {
 		return

@@ -36,7 +36,7 @@ type testNode struct {
 	rates   map[model.ServiceKey]uint64
 	percent uint64
 	heapErr error
-	limits  map[string]model.ConnectionLimits
+	limits  map[string]uint32
 	reset   map[string]int
 }
 
@@ -48,16 +48,20 @@ func runOnNode(t *testing.T, mode model.ShareMode, test func(*testNode)) {
 			Log: slog.New(slog.DiscardHandler), Shares: mode, Envoy: n,
 			ListPods: func() (pods []model.Pod) { n.edit(func() { pods = slices.Clone(n.pods) }); return pods },
 			ListAccepted: func(netns string, _ []uint16) (found []connection.Accepted, _ error) {
-				n.edit(func() { found = n.sockets[netns] })
+				n.edit(func() { found = slices.Clone(n.sockets[netns]) })
 				return found, nil
 			},
 			Reset: func(netns string, selected []connection.Open) (int, error) {
 				n.edit(func() {
-					n.reset[netns], n.sockets[netns] = n.reset[netns]+len(selected), n.sockets[netns][len(selected):]
+					n.reset[netns] += len(selected)
+					for _, open := range selected {
+						i := slices.IndexFunc(n.sockets[netns], func(c connection.Accepted) bool { return c.IsStalled && c.Remote == open.Remote })
+						n.sockets[netns] = slices.Delete(n.sockets[netns], i, i+1)
+					}
 				})
 				return len(selected), nil
 			},
-			SetLimits: func(limits map[string]model.ConnectionLimits) error { n.edit(func() { n.limits = limits }); return nil },
+			SetLimits: func(limits map[string]uint32) error { n.edit(func() { n.limits = limits }); return nil },
 		})
 		if n.UpdateLimits(); n.limits != nil {
 			t.Error("limits were set before the pods were complete")
@@ -106,7 +110,7 @@ func (n *testNode) addPod(name string, limit uint32, sockets ...[]connection.Acc
 
 func buildSockets(count int, number uint16, isStalled bool, from netip.Addr) []connection.Accepted {
 	open := connection.Open{Local: netip.AddrPortFrom(netip.Addr{}, number), Remote: netip.AddrPortFrom(from, 1)}
-	return slices.Repeat([]connection.Accepted{{Open: open, IsStalled: isStalled}}, count)
+	return slices.Repeat([]connection.Accepted{{Open: open, IsStalled: isStalled, AwaitsPeer: isStalled}}, count)
 }
 
 func buildStalled(count int) []connection.Accepted {
@@ -130,11 +134,8 @@ func (n *testNode) want(want ...string) {
 	var got []string
 	n.edit(func() {
 		for _, p := range n.pods {
-			switch l := n.limits[p.Key.String()]; {
-			case l.Outbound != p.ConnectionLimit():
+			if n.limits[p.Key.String()] != p.ConnectionLimit() {
 				got = append(got, "outbound "+p.Netns)
-			case l.Inbound != 0:
-				got = append(got, "inbound "+p.Netns)
 			}
 			if count := n.reset[p.Netns]; count > 0 {
 				got = append(got, fmt.Sprintf("reset %d of %s", count, p.Netns))
@@ -207,13 +208,58 @@ func TestManyPods(t *testing.T) {
 	})
 }
 
-// If the callers are on other nodes, their server is refused only inbound.
+// A caller on another node never gets its server refused. If the heap keeps growing, only that caller's connections are reset.
 func TestRemoteCallers(t *testing.T) {
 	t.Parallel()
 	runOnNode(t, model.SharesEnforce, func(n *testNode) {
-		n.addPod("shop/server", 0, buildSockets(1000, port.MeshInbound, true, netip.MustParseAddr("10.2.0.1")))
+		slow, flood := netip.MustParseAddr("10.2.0.1"), netip.MustParseAddr("10.2.0.2")
+		n.addPod("shop/server", 0, buildSockets(56, port.MeshInbound, true, slow), buildSockets(1000, port.MeshInbound, true, flood))
 		n.setHeap(80, time.Second)
-		n.want("inbound shop/server", "refused heap shop/server")
+		n.want("warned heap shop/server")
+		if got := n.ListFindings()[0].Message; !strings.Contains(got, "most from 10.2.0.2") {
+			n.t.Errorf("the message does not name the caller: %s", got)
+		}
+		n.setHeap(85, time.Minute)
+		n.want("refused heap shop/server", "reset 800 of shop/server")
+		n.edit(func() {
+			if got := n.sockets["shop/server"]; got[55].Remote.Addr() != slow {
+				n.t.Error("a connection of the other caller was reset")
+			}
+		})
+	})
+}
+
+// A hung server never gets its callers refused. They lose only their stalled connections, and only if the heap keeps growing.
+func TestHungServer(t *testing.T) {
+	t.Parallel()
+	runOnNode(t, model.SharesEnforce, func(n *testNode) {
+		uploads := buildStalled(700)
+		for i := range uploads {
+			uploads[i].AwaitsPeer = false
+		}
+		n.addPod("shop/web", 0, uploads, buildHTTP(1500))
+		n.setHeap(80, time.Second)
+		n.want("warned heap shop/web")
+		n.setHeap(85, minHeapInterval)
+		n.want("refused heap shop/web", "reset 572 of shop/web")
+		n.setHeap(85, time.Minute)
+		n.want("refused heap shop/web", "reset 572 of shop/web")
+	})
+}
+
+// Healthy connections are refused only if they explain the pressure. A refused namespace does not shield a second flood.
+func TestHealthyConnections(t *testing.T) {
+	t.Parallel()
+	runOnNode(t, model.SharesEnforce, func(n *testNode) {
+		n.addPod("shop/web", 0, buildHTTP(1500))
+		n.setHeap(80, time.Minute)
+		n.want()
+		n.addPod("ops/pool", 0, buildHTTP(4000))
+		n.setHeap(80, time.Minute)
+		n.want("outbound ops/pool", "refused heap ops/pool")
+		n.addPod("lab/flood", 0, buildStalled(200))
+		n.setHeap(80, time.Minute)
+		n.want("outbound ops/pool", "refused heap ops/pool", "outbound lab/flood", "refused heap lab/flood")
 	})
 }
 
