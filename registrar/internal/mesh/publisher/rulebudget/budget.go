@@ -1,7 +1,7 @@
 // Package rulebudget divides Envoy's memory for access rules among the namespaces of a node's pods.
 //
-// The result depends only on the current pods. Enforced rules are admitted first, oldest pod first, and dry runs get
-// what is left, so a dry run never displaces an enforced rule.
+// The result depends only on the current pods. Enforced rules are admitted first, and dry runs get what is left, so a dry
+// run never displaces an enforced rule. A namespace's share goes to its oldest pods, and the total to the namespaces that use the least.
 package rulebudget
 
 import (
@@ -120,22 +120,32 @@ func (b *Budget) ListExcesses() (out []model.Excess) {
 func divide(claims map[model.AttachmentKey]Claim) map[model.AttachmentKey]Refusal {
 	ordered := slices.SortedFunc(maps.Values(claims), func(a, b Claim) int { return cmp.Or(a.Since.Compare(b.Since), a.Key.Compare(b.Key)) })
 	refusals, used, total := map[model.AttachmentKey]Refusal{}, map[string]int{}, 0
-	take := func(c Claim, part Part, bytes int) {
-		if fitsShare := used[c.Namespace]+bytes <= Share; !fitsShare || total+bytes > Total {
-			refusals[c.Key] = Refusal{Part: part, bytes: bytes, isNodeFull: fitsShare}
-			return
-		}
-		used[c.Namespace] += bytes
-		total += bytes
+	type candidate struct {
+		Claim
+		// level is what the namespace uses with these bytes.
+		bytes, level int
 	}
-	for _, c := range ordered {
-		if c.Rule > Allowance {
-			take(c, Rule, c.Rule)
+	for _, part := range []Part{Rule, DryRun} {
+		var candidates []candidate
+		levels := maps.Clone(used)
+		for _, c := range ordered {
+			switch bytes := c.countBytes(part); {
+			case bytes == 0 || refusals[c.Key].Part != Nothing:
+			case levels[c.Namespace]+bytes > Share:
+				refusals[c.Key] = Refusal{Part: part, bytes: bytes}
+			default:
+				levels[c.Namespace] += bytes
+				candidates = append(candidates, candidate{c, bytes, levels[c.Namespace]})
+			}
 		}
-	}
-	for _, c := range ordered {
-		if c.DryRun > 0 && refusals[c.Key].Part == Nothing {
-			take(c, DryRun, c.DryRun)
+		slices.SortStableFunc(candidates, func(a, b candidate) int { return cmp.Compare(a.level, b.level) })
+		for _, c := range candidates {
+			if total+c.bytes > Total {
+				refusals[c.Key] = Refusal{Part: part, bytes: c.bytes, isNodeFull: true}
+				continue
+			}
+			used[c.Namespace] += c.bytes
+			total += c.bytes
 		}
 	}
 	return refusals

@@ -49,7 +49,7 @@ func TestDivide(t *testing.T) {
 		{"a newer rule comes before a dry run", []string{"ops 10 10", "ops 10 10", "ops 10 10"}, ".dd"},
 		{"small rules always fit", []string{"ops 48 0", "ops 0.1 0.1", "ops 0.25 0.1", "ops 0.3 0"}, "..dR"},
 		{"three namespaces starve nobody", []string{"a 48 9", "a 48 0", "b 48 0", "b 48 0", "c 48 0", "c 48 0", "shop 48 0"}, "dR.R.R."},
-		{"total", []string{"a 48 0", "b 48 0", "c 48 0", "d 48 0", "e 1 0", "e 0.2 0"}, "....R."},
+		{"the largest namespace gives way", []string{"a 47 0", "b 24 0", "b 24 0", "c 47 0", "d 47 0", "shop 6 0"}, "..R..."},
 		{"dry runs starve no other namespace", []string{"a 0 48", "b 0 48", "c 0 48", "d 0 48", "e 48 0"}, "...d."},
 	} {
 		claims := newClaims(t, c.claims...)

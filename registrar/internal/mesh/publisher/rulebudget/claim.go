@@ -35,6 +35,17 @@ func EstimateClaim(pod model.Pod, exports []resource.Export) Claim {
 
 func (c Claim) isCounted() bool { return c.Rule+c.DryRun > Allowance }
 
+// countBytes returns what a part of the claim takes from the budget.
+func (c Claim) countBytes(part Part) int {
+	switch {
+	case part == DryRun:
+		return c.DryRun
+	case c.Rule > Allowance:
+		return c.Rule
+	}
+	return 0
+}
+
 // ApplyTo returns the parameters and the rule for a pod's access filters, without the refused part.
 //
 // A refused rule is replaced by a small rule that admits only calls that the refused rule admits too. Keeping the pod's

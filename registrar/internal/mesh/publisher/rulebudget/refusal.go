@@ -28,6 +28,7 @@ func (r Refusal) String() string {
 	}
 	limit, fix := fmt.Sprintf("the namespace's share of %d MiB on this node", Share>>20), "use fewer or shorter paths, or list fewer callers"
 	if r.isNodeFull {
+		others = "the namespaces that use less"
 		limit = fmt.Sprintf("the total of %d MiB for all namespaces on this node", Total>>20)
 	}
 	if r.bytes <= Share {
