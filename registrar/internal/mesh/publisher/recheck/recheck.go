@@ -9,6 +9,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/portolan-mesh/portolan/api/port"
@@ -27,7 +28,8 @@ const (
 // Source knows the recent changes.
 type Source interface {
 	ListPolicyChanges() model.PolicyChanges
-	// FindChangedServers returns which of a namespace's pods may have begun to deny callers.
+	// FindChangedServers returns which of a namespace's pods may have begun to deny callers. It is called
+	// concurrently for different namespaces.
 	FindChangedServers(ctx context.Context, namespace string, pods []model.PodRef) map[model.PodRef]bool
 }
 
@@ -74,21 +76,34 @@ func (c *chooser) chooseByServers(ctx context.Context, namespaces []string, clus
 	for _, cluster := range clusters {
 		byNamespace[cluster.Namespace] = append(byNamespace[cluster.Namespace], cluster)
 	}
+	// The lookups run concurrently, so that one namespace's slow lookup does not use up the timeout of the others.
+	names := make([][]string, len(namespaces))
+	var lookups sync.WaitGroup
+	for i, namespace := range namespaces {
+		lookups.Go(func() { names[i] = c.chooseInNamespace(ctx, namespace, byNamespace[namespace]) })
+	}
+	lookups.Wait()
 	chosen := map[string]bool{}
-	for _, namespace := range namespaces {
-		isUnknown := func(p model.PodRef) bool { return p.Name == "" || p.Namespace != namespace }
-		var pods []model.PodRef
-		for _, cluster := range byNamespace[namespace] {
-			pods = append(pods, cluster.Pods...)
-		}
-		changed := c.Source.FindChangedServers(ctx, namespace, slices.DeleteFunc(pods, isUnknown))
-		for _, cluster := range byNamespace[namespace] {
-			if slices.ContainsFunc(cluster.Pods, func(p model.PodRef) bool { return changed[p] || isUnknown(p) }) {
-				chosen[cluster.Name] = true
-			}
-		}
+	for _, name := range slices.Concat(names...) {
+		chosen[name] = true
 	}
 	return chosen
+}
+
+// chooseInNamespace is chooseByServers for the clusters of one namespace.
+func (c *chooser) chooseInNamespace(ctx context.Context, namespace string, clusters []model.PooledCluster) (names []string) {
+	isUnknown := func(p model.PodRef) bool { return p.Name == "" || p.Namespace != namespace }
+	var pods []model.PodRef
+	for _, cluster := range clusters {
+		pods = append(pods, cluster.Pods...)
+	}
+	changed := c.Source.FindChangedServers(ctx, namespace, slices.DeleteFunc(pods, isUnknown))
+	for _, cluster := range clusters {
+		if slices.ContainsFunc(cluster.Pods, func(p model.PodRef) bool { return changed[p] || isUnknown(p) }) {
+			names = append(names, cluster.Name)
+		}
+	}
+	return names
 }
 
 // chooseByClients returns the clusters to which these pods have had a connection since they changed. Envoy opens a pod's

@@ -82,3 +82,29 @@ func TestChoice(t *testing.T) {
 		}
 	})
 }
+
+// slowSource never finishes its lookup for ops. Like the real source, it counts all pods as changed after the timeout.
+type slowSource struct{ Source }
+
+func (slowSource) FindChangedServers(ctx context.Context, namespace string, pods []model.PodRef) map[model.PodRef]bool {
+	if namespace == "ops" {
+		<-ctx.Done()
+	}
+	return map[model.PodRef]bool{pods[0]: ctx.Err() != nil}
+}
+
+// One namespace's slow lookup does not replace another namespace's clusters.
+func TestSlowLookup(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		namespaces := []string{"ops", "shop"}
+		var clusters []model.PooledCluster
+		for _, namespace := range namespaces {
+			clusters = append(clusters, model.PooledCluster{Name: namespace, Namespace: namespace, Pods: []model.PodRef{{Namespace: namespace, Name: "web"}}})
+		}
+		c := chooser{Config: Config{Source: slowSource{}}}
+		if got := c.chooseByServers(t.Context(), namespaces, clusters); !got["ops"] || got["shop"] {
+			t.Errorf("got %v, want only ops", got)
+		}
+	})
+}
