@@ -18,7 +18,7 @@ import (
 func TestMain(m *testing.M) {
 	os.Exit(shard.Run(m.Run, shard.Order{
 		First: []string{
-			"TestAccessOverRestarts", "TestAccessRevocation", "TestAccessRules", "TestRoutesOverRestarts", "TestServiceRoutes", "TestHostnameRoutes",
+			"TestShares", "TestAccessOverRestarts", "TestAccessRevocation", "TestAccessRules", "TestRoutesOverRestarts", "TestServiceRoutes", "TestHostnameRoutes",
 			"TestRawTCPServerDisappears", "TestUploadToBusyServer", "TestExitedPodDeliversData", "TestNetworkPolicies", "TestMixedService",
 			"TestRegistrarRestart", "TestKilledInAdd", "TestInstallOnOneMachine", "TestInboundSNI", "TestRotation", "TestRawTCP",
 		},

@@ -105,6 +105,11 @@ func listNodeSeries(t *testing.T) map[string]bool {
 			series[name+"{"+label+"}"] = true
 		}
 	}
+	// These exist only while a namespace exceeds a share. TestShares checks them.
+	for _, label := range []string{"", "{owner_namespace}", "{resource}", "{effect}"} {
+		series[excessMetric+label] = true
+	}
+	series[overloadMetric] = true
 	// Some metrics exist only with other flags. An earlier release's list has them, and other tests compare it with the code.
 	must(t, testdata.CheckSurface("metric registrar run", func(name string) bool { series[name] = true; return true }))
 	return series

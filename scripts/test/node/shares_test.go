@@ -19,6 +19,8 @@ import (
 // ops is the namespace that exceeds its shares.
 const ops = "ops"
 
+const excessMetric = "portolan_share_exceeded"
+
 // exhaustion is a way in which ops exceeds a share.
 type exhaustion struct {
 	// resource is the name by which check reports it.
@@ -91,7 +93,7 @@ func startNeighbors(t *testing.T) neighbors {
 	return n
 }
 
-// awaitExcess waits until check names ops and the resource. It must never name shop.
+// awaitExcess waits until check and the metric name ops and the resource. check must never name shop.
 func (n neighbors) awaitExcess(t *testing.T, resource string) {
 	t.Helper()
 	type result struct {
@@ -114,6 +116,8 @@ func (n neighbors) awaitExcess(t *testing.T, resource string) {
 		}
 		return ""
 	})
+	// The prefix matches any effect.
+	nodetest.AwaitMetric(t, 1, excessMetric, `owner_namespace="ops"`, `resource="`+resource+`"`, `effect="`)
 }
 
 // shopCalls is the load of shop's client, with the metrics from before it started.
