@@ -73,7 +73,7 @@ func BenchmarkWireWithoutRule(b *testing.B) {
 // editInboundManagers applies the edits to each connection manager of a listener that passes requests to an application.
 func editInboundManagers(tb testing.TB, r proto.Message, edits []func(*hcmv3.HttpConnectionManager)) {
 	tb.Helper()
-	editManagers(tb, r, func(h *hcmv3.HttpConnectionManager) {
+	editConfigs(tb, r, func(h *hcmv3.HttpConnectionManager) {
 		for _, edit := range edits {
 			if h.GetStatPrefix() == "in_http" {
 				edit(h)
@@ -82,20 +82,13 @@ func editInboundManagers(tb testing.TB, r proto.Message, edits []func(*hcmv3.Htt
 	})
 }
 
-// editManagers applies the edit to each connection manager of a listener.
-func editManagers(tb testing.TB, r proto.Message, edit func(*hcmv3.HttpConnectionManager)) {
+// editConfigs applies the edit to each network filter of a listener that has this type of configuration.
+func editConfigs[Config proto.Message](tb testing.TB, r proto.Message, edit func(Config)) {
 	tb.Helper()
 	listener, _ := r.(*listenerv3.Listener)
-	for _, chain := range listener.GetFilterChains() {
-		for _, filter := range chain.GetFilters() {
-			var manager hcmv3.HttpConnectionManager
-			if filter.GetTypedConfig().UnmarshalTo(&manager) != nil {
-				continue
-			}
-			edit(&manager)
-			if err := filter.GetTypedConfig().MarshalFrom(&manager); err != nil {
-				tb.Fatal(err)
-			}
+	editFilters(tb, listener, func(_ *listenerv3.Filter, unpacked proto.Message) {
+		if config, ok := unpacked.(Config); ok {
+			edit(config)
 		}
-	}
+	})
 }

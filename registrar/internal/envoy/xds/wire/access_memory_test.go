@@ -54,12 +54,12 @@ func TestWireAccessMemory(t *testing.T) {
 	} {
 		m.server.spec.DryRun = nil
 		m.setRule()
-		before := readAllocatedBytes(t, m.mesh)
+		before := m.readHeap()
 		m.server.spec.DryRun = resourcetest.ParseRule(t, formatPathRule(c.dryRun))
 		rule := resourcetest.ParseRule(t, formatPathRule(c.rule))
 		m.setRule(formatPathRule(c.rule))
 		callEntries(access.Merge(m.server.spec.DryRun, rule))
-		got, estimate := int(readAllocatedBytes(t, m.mesh)-before), resource.EstimateAccessMemory(m.server.spec, rule)
+		got, estimate := m.readHeap()-before, resource.EstimateAccessMemory(m.server.spec, rule)
 		t.Logf("%s: %d KiB, estimated %d KiB", c.name, got>>10, estimate>>10)
 		if got > estimate || float64(estimate) > float64(got)*c.maxRatio {
 			t.Errorf("%s: the estimate must be between 1 and %g times the heap", c.name, c.maxRatio)

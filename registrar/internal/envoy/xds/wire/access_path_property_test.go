@@ -153,9 +153,9 @@ func TestWirePathLimits(t *testing.T) {
 	if len(rule) < access.MaxLength*9/10 {
 		t.Fatalf("the rule has only %d bytes", len(rule))
 	}
-	memory, spent := readAllocatedBytes(t, m.mesh), m.readMainThreadTime()
+	memory, spent := m.readHeap(), m.readMainThreadTime()
 	m.setRule(rule)
-	t.Logf("one filter took %v and %d MB", m.readMainThreadTime()-spent, (readAllocatedBytes(t, m.mesh)-memory)>>20)
+	t.Logf("one filter took %v and %d MB", m.readMainThreadTime()-spent, (m.readHeap()-memory)>>20)
 	if rejected := m.xds.NACKs(); len(rejected) > 0 {
 		t.Fatalf("Envoy rejected the rule: %.300s", rejected[0])
 	}
@@ -168,5 +168,5 @@ func TestWirePathLimits(t *testing.T) {
 		cli.checkArrival(r)
 	}
 	web.checkArrival(literalRequest{method: "GET", target: "/orders"})
-	t.Logf("with the expressions' caches, the filter has %d MB", (readAllocatedBytes(t, m.mesh)-memory)>>20)
+	t.Logf("with the expressions' caches, the filter has %d MB", (m.readHeap()-memory)>>20)
 }

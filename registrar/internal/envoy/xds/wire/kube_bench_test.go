@@ -21,7 +21,7 @@ func BenchmarkWirePodListeners(b *testing.B) {
 			m.addPod("named", "web", "8080")
 			m.addUnnamedPod("unnamed", "web")
 			var spent time.Duration
-			before, count := readAllocatedBytes(b, m.mesh), 0
+			before, count := m.readHeap(), 0
 			for b.Loop() {
 				count++
 				resources := m.buildListeners(fmt.Sprint("pod-", count), kind == "services")
@@ -31,7 +31,7 @@ func BenchmarkWirePodListeners(b *testing.B) {
 				spent += m.readMainThreadTime() - start
 			}
 			b.ReportMetric(float64(spent.Microseconds())/float64(b.N), "main-us/op")
-			b.ReportMetric(float64(readAllocatedBytes(b, m.mesh)-before)/1024/float64(b.N), "envoy-KiB/op")
+			b.ReportMetric(float64(m.readHeap()-before)/1024/float64(b.N), "envoy-KiB/op")
 		})
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"strconv"
 	"testing"
 
 	"google.golang.org/protobuf/proto"
@@ -69,23 +68,22 @@ func BenchmarkWireMetricsMemory(b *testing.B) {
 	}
 	callAll(first) // creates the clusters and their statistics
 	for b.Loop() {
-		before := readAllocatedBytes(b, m)
+		before := m.readHeap()
 		callAll(counted)
-		b.ReportMetric(float64(readAllocatedBytes(b, m)-before)/services, "bytes/port")
+		b.ReportMetric(float64(m.readHeap()-before)/services, "bytes/port")
 	}
 }
 
-func readAllocatedBytes(tb testing.TB, m *mesh) int64 {
-	tb.Helper()
-	var memory struct{ Allocated string }
+// readHeap returns the bytes that Envoy has allocated.
+func (m *mesh) readHeap() int {
+	m.Helper()
+	var memory struct {
+		Allocated int `json:"allocated,string"`
+	}
 	if err := json.Unmarshal([]byte(m.envoy.Get("/memory")), &memory); err != nil {
-		tb.Fatal(err)
+		m.Fatal(err)
 	}
-	n, err := strconv.ParseInt(memory.Allocated, 10, 64)
-	if err != nil {
-		tb.Fatal(err)
-	}
-	return n
+	return memory.Allocated
 }
 
 // withoutLogs removes every access log from a resource.

@@ -129,7 +129,7 @@ func (m *mesh) serveHealthChecks(p *meshPod, conn *grpc.ClientConn) (send func()
 // removeRequestLogs removes the loggers for records, route metrics and dry runs from a listener's HTTP chains.
 func removeRequestLogs(tb testing.TB, r proto.Message) {
 	tb.Helper()
-	editManagers(tb, r, func(h *hcmv3.HttpConnectionManager) {
+	editConfigs(tb, r, func(h *hcmv3.HttpConnectionManager) {
 		h.AccessLog = slices.DeleteFunc(h.GetAccessLog(), func(l *accesslogv3.AccessLog) bool {
 			config := protojson.Format(l)
 			return strings.Contains(config, `"records"`) || strings.Contains(config, resource.RouteRequests) || strings.Contains(config, resource.DryRunRequests)

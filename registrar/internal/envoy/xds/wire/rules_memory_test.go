@@ -1,7 +1,6 @@
 package wire_test
 
 import (
-	"encoding/json"
 	"fmt"
 	"net/netip"
 	"strings"
@@ -77,17 +76,6 @@ func buildServiceHosts(t *testing.T, r model.Route, count int) (hosts []*routev3
 		hosts = append(hosts, resource.NewRoutedService(ip, resource.RoutedPort{Number: 80, Routes: result.Ports[80], TrustDomain: trustDomain}))
 	}
 	return hosts
-}
-
-func (m routedMesh) readHeap() int {
-	m.Helper()
-	var memory struct {
-		Allocated int `json:"allocated,string"`
-	}
-	if err := json.Unmarshal([]byte(m.envoy.Get("/memory")), &memory); err != nil {
-		m.Fatal(err)
-	}
-	return memory.Allocated
 }
 
 // The estimate behind the shares of routes is close to the heap that Envoy uses, whatever makes a route large.

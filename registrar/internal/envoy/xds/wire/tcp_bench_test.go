@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	tcpproxyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
 	"google.golang.org/protobuf/proto"
 )
@@ -39,7 +38,9 @@ func BenchmarkWireRawTCP(b *testing.B) {
 	paths := []tcpPath{{name: "mesh"}, {name: "no-logs"}, {name: "plaintext"}}
 	for i, p := range paths {
 		if m.edit = nil; p.name == "no-logs" {
-			m.edit = func(r proto.Message) { removeConnectionLogs(b, r) }
+			m.edit = func(r proto.Message) {
+				editConfigs(b, r, func(proxy *tcpproxyv3.TcpProxy) { proxy.AccessLog, proxy.AccessLogOptions = nil, nil })
+			}
 		}
 		server := m.addPlainPod()
 		if p.name != "plaintext" {
@@ -64,28 +65,10 @@ func BenchmarkWireRawTCP(b *testing.B) {
 	}
 	for _, p := range paths {
 		b.ReportMetric(float64(p.cpu.Microseconds())/float64(b.N*connectionsPerTurn), p.name+"-us")
-		before := readAllocatedBytes(b, m.mesh)
+		before := m.readHeap()
 		for range idleConnections {
 			p.open(b) // the benchmark's cleanup closes it
 		}
-		b.ReportMetric(float64(readAllocatedBytes(b, m.mesh)-before)/idleConnections/1000, p.name+"-kB")
-	}
-}
-
-// removeConnectionLogs removes the access loggers of a listener's TCP proxies.
-func removeConnectionLogs(tb testing.TB, r proto.Message) {
-	tb.Helper()
-	listener, _ := r.(*listenerv3.Listener)
-	for _, chain := range listener.GetFilterChains() {
-		for _, filter := range chain.GetFilters() {
-			var proxy tcpproxyv3.TcpProxy
-			if filter.GetTypedConfig().UnmarshalTo(&proxy) != nil {
-				continue
-			}
-			proxy.AccessLog, proxy.AccessLogOptions = nil, nil
-			if err := filter.GetTypedConfig().MarshalFrom(&proxy); err != nil {
-				tb.Fatal(err)
-			}
-		}
+		b.ReportMetric(float64(m.readHeap()-before)/idleConnections/1000, p.name+"-kB")
 	}
 }
