@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/fairshare"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -112,30 +113,15 @@ func (p *pool) sumClaims() []claim {
 	return slices.SortedFunc(maps.Values(sums), compareClaims)
 }
 
-// findOverruns first fills each namespace's share. It then fills the total from all shares evenly, so that only the namespaces
-// that use the most can lose a route to it. A claim that does not fit takes nothing from other namespaces.
+// findOverruns returns the claims that do not fit.
 func (p *pool) findOverruns(sorted []claim) map[claimKey]overrun {
-	type candidate struct {
-		claim
-		// level is what the namespace uses with this claim.
-		level int
+	amounts, out := make([]fairshare.Claim, len(sorted)), map[claimKey]overrun{}
+	for i, c := range sorted {
+		amounts[i] = fairshare.Claim{Namespace: c.route.Namespace, Amount: c.bytes}
 	}
-	var candidates []candidate
-	out, used := map[claimKey]overrun{}, map[string]int{}
-	for _, c := range sorted {
-		if level := used[c.route.Namespace] + c.bytes; level <= p.share {
-			used[c.route.Namespace], candidates = level, append(candidates, candidate{c, level})
-		} else {
-			out[c.claimKey] = overrun{bytes: c.bytes}
-		}
-	}
-	slices.SortStableFunc(candidates, func(a, b candidate) int { return cmp.Compare(a.level, b.level) })
-	free := p.total
-	for _, c := range candidates {
-		if c.bytes <= free {
-			free -= c.bytes
-		} else {
-			out[c.claimKey] = overrun{bytes: c.bytes, isTotal: true}
+	for i, verdict := range new(fairshare.Usage).Admit(amounts, p.share, p.total) {
+		if verdict != fairshare.Fits {
+			out[sorted[i].claimKey] = overrun{bytes: sorted[i].bytes, isTotal: verdict == fairshare.OverTotal}
 		}
 	}
 	return out

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/fairshare"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -119,33 +120,20 @@ func (b *Budget) ListExcesses() (out []model.Excess) {
 // divide returns the claims that do not fit. A refused claim takes nothing, so a smaller claim of a newer pod can still fit.
 func divide(claims map[model.AttachmentKey]Claim) map[model.AttachmentKey]Refusal {
 	ordered := slices.SortedFunc(maps.Values(claims), func(a, b Claim) int { return cmp.Or(a.Since.Compare(b.Since), a.Key.Compare(b.Key)) })
-	refusals, used, total := map[model.AttachmentKey]Refusal{}, map[string]int{}, 0
-	type candidate struct {
-		Claim
-		// level is what the namespace uses with these bytes.
-		bytes, level int
-	}
+	refusals := map[model.AttachmentKey]Refusal{}
+	var usage fairshare.Usage
 	for _, part := range []Part{Rule, DryRun} {
-		var candidates []candidate
-		levels := maps.Clone(used)
+		var keys []model.AttachmentKey
+		var amounts []fairshare.Claim
 		for _, c := range ordered {
-			switch bytes := c.countBytes(part); {
-			case bytes == 0 || refusals[c.Key].Part != Nothing:
-			case levels[c.Namespace]+bytes > Share:
-				refusals[c.Key] = Refusal{Part: part, bytes: bytes}
-			default:
-				levels[c.Namespace] += bytes
-				candidates = append(candidates, candidate{c, bytes, levels[c.Namespace]})
+			if bytes := c.countBytes(part); bytes > 0 && refusals[c.Key].Part == Nothing {
+				keys, amounts = append(keys, c.Key), append(amounts, fairshare.Claim{Namespace: c.Namespace, Amount: bytes})
 			}
 		}
-		slices.SortStableFunc(candidates, func(a, b candidate) int { return cmp.Compare(a.level, b.level) })
-		for _, c := range candidates {
-			if total+c.bytes > Total {
-				refusals[c.Key] = Refusal{Part: part, bytes: c.bytes, isNodeFull: true}
-				continue
+		for i, verdict := range usage.Admit(amounts, Share, Total) {
+			if verdict != fairshare.Fits {
+				refusals[keys[i]] = Refusal{Part: part, bytes: amounts[i].Amount, isNodeFull: verdict == fairshare.OverTotal}
 			}
-			used[c.Namespace] += c.bytes
-			total += c.bytes
 		}
 	}
 	return refusals
