@@ -184,29 +184,37 @@ func (d diag) destroySocket(s socket) error {
 	return err
 }
 
-// resetConnections resets the connections that find returns, even with an error, and returns their peers. It does not call
-// find if the namespace no longer exists or has only listeners.
-func resetConnections(path string, find func(diag) ([]socket, error)) (peers []netip.AddrPort, err error) {
+// inspectConnections calls inspect, unless the network namespace no longer exists or has only listeners.
+func inspectConnections(path string, inspect func(diag) error) error {
 	d, err := openDiag(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
+		return nil
 	}
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer d.close()
 	if d.hasOnlyListeners() {
-		return nil, nil
+		return nil
 	}
-	found, err := find(d)
-	for _, s := range found {
-		switch err := d.destroySocket(s); {
-		case err == nil:
-			peers = append(peers, s.Remote)
-		case !errors.Is(err, unix.ENOENT): // it may have closed meanwhile
-			return peers, fmt.Errorf("reset the connection to %s in %s: %w", s.Remote, path, err)
+	return inspect(d)
+}
+
+// resetConnections resets the connections that find returns, even with an error, and returns their peers. It calls find as
+// inspectConnections does.
+func resetConnections(path string, find func(diag) ([]socket, error)) (peers []netip.AddrPort, err error) {
+	err = inspectConnections(path, func(d diag) error {
+		found, err := find(d)
+		for _, s := range found {
+			switch err := d.destroySocket(s); {
+			case err == nil:
+				peers = append(peers, s.Remote)
+			case !errors.Is(err, unix.ENOENT): // it may have closed meanwhile
+				return fmt.Errorf("reset the connection to %s in %s: %w", s.Remote, path, err)
+			}
 		}
-	}
+		return err
+	})
 	return peers, err
 }
 

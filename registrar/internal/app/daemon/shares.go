@@ -21,28 +21,35 @@ func (s *shareSources) listExcesses() (all []model.Excess) {
 	return slices.Compact(all)
 }
 
-// excessCollector exports a series for each namespace, resource and effect that has an excess.
-type excessCollector struct {
+// conditionCollector exports the value 1 for each distinct list of label values.
+type conditionCollector struct {
 	desc *prometheus.Desc
-	list func() []model.Excess
+	list func() [][3]string
 }
 
-func newExcessCollector(list func() []model.Excess) excessCollector {
-	const help = "1 while a namespace exceeds its share of a resource. The effect is refused, dropped or warned."
+// newExcessCollector returns a collector with a series for each namespace, resource and effect that has an excess.
+func newExcessCollector(list func() []model.Excess) conditionCollector {
+	const help = "1 while a namespace exceeds its share of a resource. The effect is refused, dropped, delayed or warned."
 	// Prometheus adds its own label namespace, which names the registrar's namespace.
-	return excessCollector{prometheus.NewDesc("portolan_share_exceeded", help, []string{"owner_namespace", "resource", "effect"}, nil), list}
+	desc := prometheus.NewDesc("portolan_share_exceeded", help, []string{"owner_namespace", "resource", "effect"}, nil)
+	return conditionCollector{desc, func() (series [][3]string) {
+		for _, e := range list() {
+			series = append(series, [3]string{e.Namespace, string(e.Resource), string(e.Effect)})
+		}
+		return series
+	}}
 }
 
 // Describe implements prometheus.Collector.
-func (c excessCollector) Describe(out chan<- *prometheus.Desc) { out <- c.desc }
+func (c conditionCollector) Describe(out chan<- *prometheus.Desc) { out <- c.desc }
 
 // Collect implements prometheus.Collector.
-func (c excessCollector) Collect(out chan<- prometheus.Metric) {
-	seen := map[model.Excess]bool{}
-	for _, e := range c.list() {
-		if e.Message = ""; !seen[e] {
-			seen[e] = true
-			out <- prometheus.MustNewConstMetric(c.desc, prometheus.GaugeValue, 1, e.Namespace, string(e.Resource), string(e.Effect))
+func (c conditionCollector) Collect(out chan<- prometheus.Metric) {
+	seen := map[[3]string]bool{}
+	for _, labels := range c.list() {
+		if !seen[labels] {
+			seen[labels] = true
+			out <- prometheus.MustNewConstMetric(c.desc, prometheus.GaugeValue, 1, labels[:]...)
 		}
 	}
 }

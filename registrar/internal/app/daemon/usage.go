@@ -63,27 +63,14 @@ func (e measuredEnvoy) CountWorkers(ctx context.Context) (int, error) {
 	return stats["server.concurrency"], err
 }
 
-// findingCollector exports a series for each pod that uses too much of a resource.
-type findingCollector struct {
-	desc *prometheus.Desc
-	list func() []usage.Finding
-}
-
-func newFindingCollector(list func() []usage.Finding) findingCollector {
+// newFindingCollector returns a collector with a series for each pod that uses too much of a resource.
+func newFindingCollector(list func() []usage.Finding) conditionCollector {
 	const help = "1 while a pod is at its connection limit, or is the main cause of its namespace's excess of Envoy's heap or CPU time."
-	return findingCollector{prometheus.NewDesc("portolan_pod_overload", help, []string{"owner_namespace", "owner_pod", "resource"}, nil), list}
-}
-
-// Describe implements prometheus.Collector.
-func (c findingCollector) Describe(out chan<- *prometheus.Desc) { out <- c.desc }
-
-// Collect implements prometheus.Collector.
-func (c findingCollector) Collect(out chan<- prometheus.Metric) {
-	seen := map[[3]string]bool{} // a pod can fill the heap in both directions
-	for _, f := range c.list() {
-		if labels := [3]string{f.Namespace, f.Pod, string(f.Resource)}; !seen[labels] {
-			seen[labels] = true
-			out <- prometheus.MustNewConstMetric(c.desc, prometheus.GaugeValue, 1, labels[:]...)
+	desc := prometheus.NewDesc("portolan_pod_overload", help, []string{"owner_namespace", "owner_pod", "resource"}, nil)
+	return conditionCollector{desc, func() (series [][3]string) {
+		for _, f := range list() {
+			series = append(series, [3]string{f.Namespace, f.Pod, string(f.Resource)})
 		}
-	}
+		return series
+	}}
 }

@@ -6,6 +6,7 @@ import (
 
 	nodemetrics "github.com/portolan-mesh/portolan/registrar/internal/envoy/metrics"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/sleep"
 )
 
 const (
@@ -19,12 +20,7 @@ const (
 
 // WatchSeries keeps ListExcesses current, and passes the namespaces that own series to keep, until ctx is canceled.
 func (c *Counters) WatchSeries(ctx context.Context, keep func(namespaces []string)) {
-	for delay := time.Duration(0); c.isEnabled(); {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(delay):
-		}
+	for delay := time.Duration(0); c.isEnabled() && sleep.For(ctx, delay); {
 		delay = seriesRetryInterval
 		if namespaces, err := nodemetrics.New(c.cfg).ListNamespaces(ctx); err == nil {
 			keep(namespaces)

@@ -63,10 +63,9 @@ func buildMirrorPolicy(namespace, cluster string, perMillion uint32) *routev3.Ro
 		// A client's own header would stay if the format has no value.
 		out.RequestHeadersMutations = append(out.GetRequestHeadersMutations(),
 			&mutationrulesv3.HeaderMutation{Action: &mutationrulesv3.HeaderMutation_Remove{Remove: h.GetHeader().GetKey()}},
-			&mutationrulesv3.HeaderMutation{Action: &mutationrulesv3.HeaderMutation_Append{Append: h}})
+			appendHeader(h))
 	}
-	out.RequestHeadersMutations = append(out.GetRequestHeadersMutations(),
-		&mutationrulesv3.HeaderMutation{Action: &mutationrulesv3.HeaderMutation_Append{Append: setHeader(ownerHeader, escapeFormat(namespace))}})
+	out.RequestHeadersMutations = append(out.GetRequestHeadersMutations(), appendHeader(setHeader(ownerHeader, escapeFormat(namespace))))
 	return out
 }
 
