@@ -32,6 +32,7 @@ type exhaustion struct {
 func listExhaustions() []exhaustion {
 	return []exhaustion{ // in alphabetical order
 		{"access-rules", exhaustAccessRules},
+		{"clusters", exhaustClusters},
 		{"connections", exhaustConnections},
 		{"destinations", exhaustDestinations},
 		{"dns-queries", exhaustDNSQueries},

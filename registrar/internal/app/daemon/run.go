@@ -245,7 +245,7 @@ func (d *daemon) initPods() error {
 		return err
 	}
 	d.tap, d.usage = newLiveView(d), newUsageMonitor(d)
-	d.shares = append(d.shares, d.refusals.losses.ListExcesses, d.publisher.Kube().ListDestinationExcesses,
+	d.shares = append(d.shares, d.refusals.losses.ListExcesses, d.publisher.Kube().ListExcesses,
 		func() []model.Excess { return d.publisher.Subsets().Excesses })
 	d.protected = &protectedFile{stateDir: d.cfg.StateDir, retryInterval: d.cfg.SweepInterval, log: d.componentLogger("attach")}
 	cfg := attach.Config{

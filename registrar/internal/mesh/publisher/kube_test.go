@@ -124,6 +124,7 @@ func startKube(t *testing.T, store kube.Store, listTimeout time.Duration) *kubeF
 	f, path := &kubeFixture{t: t, source: &manualSource{}, kernel: &memoryDestinations{}}, filepath.Join(t.TempDir(), "xds.sock")
 	f.fixture, f.stop = startUnsynced(t, path, func(cfg *Config) {
 		cfg.Kube = kube.Options{Node: "node1", Source: f.source, Store: store, ListTimeout: listTimeout, Destinations: f.kernel}
+		cfg.Shares = model.SharesEnforce
 	})
 	f.dialXDS(t, path)
 	f.OnRegistry(registry.Event{Kind: registry.Complete})

@@ -136,6 +136,16 @@ func (e *Engine) Destinations() map[netip.AddrPort]model.Destination {
 	return out
 }
 
+// FindDestination returns one entry of Destinations, or model.NotCaptured.
+func (e *Engine) FindDestination(at netip.AddrPort) model.Destination {
+	if a := e.addresses[at.Addr()]; a != nil {
+		if i, found := slices.BinarySearchFunc(a.reported, at.Port(), func(x entry, number uint16) int { return cmp.Compare(x.port, number) }); found {
+			return a.reported[i].destination
+		}
+	}
+	return model.NotCaptured
+}
+
 // Count returns the numbers of Services and of entries in the destination map.
 func (e *Engine) Count() (services, destinations int) { return len(e.services), e.destinations.Total() }
 

@@ -42,6 +42,19 @@ func (e *Engine) BackendsOf(key model.ServiceKey, number uint16, preferIPv6 bool
 	return e.listBackends(s, netip.AddrPortFrom(s.ClusterIPs[max(preferred, 0)], number))
 }
 
+// CountEndpoints returns how many endpoints a Service has for each ClusterIP, whether or not they get calls. ok is false if it
+// lacks the port. Unlike BackendsOf, it does not look at each endpoint.
+func (e *Engine) CountEndpoints(key model.ServiceKey, number uint16) (count int, ok bool) {
+	s := e.services[key]
+	if s == nil || len(s.ClusterIPs) == 0 || !slices.ContainsFunc(s.Ports, func(p model.ServicePort) bool { return p.Number == number }) {
+		return 0, false
+	}
+	for _, slice := range e.slicesOf[key] {
+		count += len(slice.Endpoints)
+	}
+	return count / len(s.ClusterIPs), true
+}
+
 func (e *Engine) listBackends(s *model.KubeService, at netip.AddrPort) (b Backends, ok bool) {
 	i := slices.IndexFunc(s.Ports, func(p model.ServicePort) bool { return p.Number == at.Port() })
 	if i < 0 {

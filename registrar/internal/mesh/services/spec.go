@@ -71,10 +71,15 @@ func (e *Engine) SetRouted(key model.ServiceKey, ports []uint16) {
 
 // FindRouted returns the Service with this ClusterIP, and reports whether SetRouted lists the port.
 func (e *Engine) FindRouted(at netip.AddrPort) (model.ServiceKey, bool) {
-	a := e.addresses[at.Addr()]
+	key, ok := e.FindService(at.Addr())
+	return key, ok && slices.Contains(e.routed[key], at.Port())
+}
+
+// FindService returns the Service with this ClusterIP.
+func (e *Engine) FindService(ip netip.Addr) (model.ServiceKey, bool) {
+	a := e.addresses[ip]
 	if a == nil || len(a.services) == 0 {
 		return model.ServiceKey{}, false
 	}
-	key := a.findService().Key
-	return key, slices.Contains(e.routed[key], at.Port())
+	return a.findService().Key, true
 }

@@ -50,6 +50,21 @@ func (c *Cache) AcceptingNodes() []*corev3.Node {
 	return out
 }
 
+// ListNodes returns the node message of each stream from an Envoy of this node. Unlike AcceptingNodes, it includes an Envoy
+// that has so far reconnected only its on-demand stream. The caller must not modify the messages.
+func (c *Cache) ListNodes() (out []*corev3.Node) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, clients := range c.clients.byService {
+		for cl := range clients {
+			if cl.node != nil && cl.isLocalEnvoyLocked() {
+				out = append(out, cl.node)
+			}
+		}
+	}
+	return out
+}
+
 // SetDraining records that the Envoy with this admin socket no longer opens listeners and only serves its
 // existing connections. Await then stops waiting for it to acknowledge new listeners and their secrets. The
 // mark lasts until the Envoy reconnects.

@@ -11,6 +11,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/batch"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/clusterbudget"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/slowstart"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -29,13 +30,18 @@ type clusterTable struct {
 	lacksIPv6   bool
 	mode        model.PortMode
 	slowStart   *slowstart.Schedule
+	budget      *clusterbudget.Budget
+	// heapLimit is 0 if Envoy has none, or has not connected yet.
+	heapLimit uint64
+	// redirected are the clusters whose refusal has started or ended since the last takeRedirected.
+	redirected []string
 	// rechecked holds the clusters that a recent change of a NetworkPolicy affects.
 	rechecked map[string]bool
 	// serving is set while requests are answered. It is unset while the engine lacks some of its inputs.
 	serving bool
 	// cached are the keys that were put into the cache.
 	cached map[cache.Key]struct{}
-	// tombstones are the names of the cached clusters that no Service has, oldest first.
+	// tombstones are the names of the cached clusters that no Service has or that are refused, oldest first.
 	tombstones []string
 }
 
@@ -49,7 +55,9 @@ func (c *clusterTable) publish(changed []services.Port, serve bool) {
 	case resumed:
 		names = slices.Concat(c.cache.Demanded(cache.OnDemandCluster), c.cache.Demanded(cache.Endpoints), c.listCachedNames())
 		names = slices.DeleteFunc(names, func(name string) bool { return !resource.IsKubeCluster(name) })
-	case serve:
+	case !serve:
+		return
+	default:
 		for _, p := range changed {
 			names = append(names, listClusterNames(p.At)...)
 			for _, ipv6 := range []bool{false, true} {
@@ -70,7 +78,7 @@ func (c *clusterTable) setMode(mode model.PortMode) {
 // listPooled describes the cached HTTP clusters.
 func (c *clusterTable) listPooled() (out []model.PooledCluster) {
 	for key := range c.cached {
-		if key.Kind != cache.OnDemandCluster {
+		if key.Kind != cache.OnDemandCluster || c.budget.IsRefused(key.Name) {
 			continue
 		}
 		p, endpoints, ok := c.lookupPort(key.Name)
@@ -152,6 +160,9 @@ func (c *clusterTable) takeDemand(d cache.Demand) cache.Demand {
 		for _, evicted := range c.cache.Evict(unused...) {
 			c.untrack(evicted)
 		}
+		if key.Kind == cache.OnDemandCluster && !c.isWanted(key) {
+			c.removeClaim(key.Name)
+		}
 	}
 	for _, key := range d.Wanted {
 		if isKubeKey(key) {
@@ -172,11 +183,12 @@ func isKubeKey(key cache.Key) bool {
 
 // renew applies the current state of the clusters and load assignments that a client needs, as one batch.
 func (c *clusterTable) renew(names []string) {
-	if len(names) == 0 {
-		return
-	}
 	for i, name := range names {
 		names[i] = cache.FindCluster(name)
+	}
+	slices.Sort(names)
+	if names = append(names, c.claimMemory(names)...); len(names) == 0 {
+		return
 	}
 	slices.Sort(names)
 	b := batch.New(c.log)
@@ -200,12 +212,14 @@ func (c *clusterTable) renewName(b *batch.Batch, name string) {
 	if !withCluster && !slices.ContainsFunc(assignments, c.isWanted) {
 		return
 	}
+	if c.budget.IsRefused(name) {
+		c.remove(b, assignments...)
+		c.refuseCluster(b, cluster)
+		return
+	}
 	p, endpoints, ok := c.lookupPort(name)
 	if !ok {
-		for _, key := range assignments {
-			c.remove(b, key)
-		}
-		if withCluster {
+		if c.remove(b, assignments...); withCluster {
 			c.setTombstone(b, cluster)
 		}
 		return
@@ -281,19 +295,23 @@ func (c *clusterTable) weighEndpoints(name string, endpoints []services.Endpoint
 // setTombstone makes calls fail immediately. If the cluster were removed, they would wait for a timeout.
 func (c *clusterTable) setTombstone(b *batch.Batch, key cache.Key) {
 	c.set(b, key, resource.Tombstone(key.Name))
-	if !slices.Contains(c.tombstones, key.Name) {
+	if !c.hasTombstone(key.Name) {
 		c.tombstones = append(c.tombstones, key.Name)
 	}
 }
+
+func (c *clusterTable) hasTombstone(name string) bool { return slices.Contains(c.tombstones, name) }
 
 func (c *clusterTable) set(b *batch.Batch, key cache.Key, msg proto.Message) {
 	b.Put(key.Kind, key.Name, msg)
 	c.cached[key] = struct{}{}
 }
 
-func (c *clusterTable) remove(b *batch.Batch, key cache.Key) {
-	b.Delete(key)
-	c.untrack(key)
+func (c *clusterTable) remove(b *batch.Batch, keys ...cache.Key) {
+	b.Delete(keys...)
+	for _, key := range keys {
+		c.untrack(key)
+	}
 }
 
 func (c *clusterTable) untrack(key cache.Key) {

@@ -92,6 +92,7 @@ func (p *Publisher) planWrite(ctx context.Context) func() error {
 		return nil
 	case d.pending == nil:
 		all := p.engine.Destinations()
+		p.clusters.closeRefused(all)
 		d.written, d.pending = true, map[netip.AddrPort]model.Destination{}
 		return func() error { return p.cfg.Destinations.Replace(all) }
 	case len(d.pending) == 0:
@@ -99,6 +100,7 @@ func (p *Publisher) planWrite(ctx context.Context) func() error {
 	}
 	immediate, opened := d.pending, map[netip.AddrPort]model.Destination{}
 	d.pending = map[netip.AddrPort]model.Destination{}
+	p.clusters.closeRefused(immediate)
 	var awaited []cache.Key
 	for at, destination := range immediate {
 		keys := p.clusters.listCached(at)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/kick"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/clusterbudget"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/routetable"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/slowstart"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/registry"
@@ -97,6 +99,7 @@ func New(cfg Config) (*Publisher, error) {
 	}
 	p.clusters = clusterTable{
 		engine: p.engine, cache: cfg.Cache, log: cfg.Log, trustDomain: cfg.TrustDomain, lacksIPv6: cfg.LacksIPv6, cached: map[cache.Key]struct{}{},
+		budget: clusterbudget.New(cfg.Shares),
 	}
 	p.clusters.slowStart = slowstart.New(&p.mu, time.Now, p.clusters.renewWeights)
 	table := routetable.NewServices(routetable.Config{Lock: &p.mu, Cache: cfg.Cache, Log: cfg.Log, Now: time.Now, TrustDomain: cfg.TrustDomain, OnWrite: p.kickMap.Send})
@@ -159,7 +162,8 @@ func (p *Publisher) publishChanges() {
 	}
 	p.clusters.publish(changes.Ports, complete || p.isIdle())
 	p.router.publish(complete || p.isIdle())
-	if p.destinations.add(changes.Destinations, complete) {
+	entries := p.clusters.takeRedirected()
+	if maps.Copy(entries, changes.Destinations); p.destinations.add(entries, complete) {
 		p.kickMap.Send()
 	}
 	if p.snapshot.exists || p.watch.isListed() {

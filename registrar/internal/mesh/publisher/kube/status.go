@@ -44,11 +44,11 @@ func (p *Publisher) LookupAddress(a netip.Addr) (services.AddressView, bool) {
 	return p.engine.LookupAddress(a)
 }
 
-// ListDestinationExcesses returns the namespaces that exceed their share of the destination map.
-func (p *Publisher) ListDestinationExcesses() []model.Excess {
+// ListExcesses returns the namespaces that exceed their share of the destination map or of the memory for clusters.
+func (p *Publisher) ListExcesses() []model.Excess {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.engine.ListExcesses()
+	return append(p.engine.ListExcesses(), p.clusters.budget.ListExcesses()...)
 }
 
 // Problem says why Services cannot be watched or the destination map cannot be written. It is empty if both

@@ -1,0 +1,97 @@
+package kube
+
+import (
+	"math"
+	"net/netip"
+
+	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/batch"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+)
+
+// claimMemory updates the claims of these clusters, and returns all clusters that are now refused or no longer refused.
+func (c *clusterTable) claimMemory(names []string) (changed []string) {
+	for _, name := range names {
+		if key, endpoints, ok := c.measureCluster(name); ok && c.isWanted(cache.Key{Kind: cache.OnDemandCluster, Name: name}) {
+			c.budget.Set(name, key, resource.EstimateKubeCluster(endpoints))
+		} else {
+			c.removeClaim(name)
+		}
+	}
+	changed = c.budget.Divide(c.chooseTotal())
+	c.redirected = append(c.redirected, changed...)
+	return changed
+}
+
+func (c *clusterTable) removeClaim(name string) {
+	if c.budget.IsRefused(name) {
+		c.redirected = append(c.redirected, name)
+	}
+	c.budget.Remove(name)
+}
+
+// measureCluster returns a cluster's Service, and how many endpoints it has at most.
+func (c *clusterTable) measureCluster(name string) (key model.ServiceKey, endpoints int, ok bool) {
+	b, ok := resource.ParseKubeBackend(name)
+	if _, at, isDialed := resource.ParseKubeCluster(name); isDialed {
+		b.Service, ok = c.engine.FindService(at.Addr())
+		b.Port = at.Port()
+	}
+	if ok {
+		endpoints, ok = c.engine.CountEndpoints(b.Service, b.Port)
+	}
+	return b.Service, endpoints, ok
+}
+
+// chooseTotal returns the memory for all clusters, which is half of the heap limit. While one Envoy replaces another, the larger
+// limit counts, so that raising it helps immediately. While none is connected, the previous limit stays.
+func (c *clusterTable) chooseTotal() int {
+	if nodes := c.cache.ListNodes(); len(nodes) > 0 {
+		c.heapLimit = 0
+		for _, node := range nodes {
+			c.heapLimit = max(c.heapLimit, resource.HeapLimit(node))
+		}
+	}
+	if c.heapLimit == 0 {
+		return math.MaxInt
+	}
+	return int(c.heapLimit / 2)
+}
+
+// refuseCluster makes the calls fail that have reached Envoy. It displaces no tombstone, because each renewal of a large Service
+// would otherwise make Envoy build one for every refused port.
+func (c *clusterTable) refuseCluster(b *batch.Batch, key cache.Key) {
+	if c.hasTombstone(key.Name) || len(c.tombstones) < MaxTombstones {
+		c.setTombstone(b, key)
+	} else {
+		c.remove(b, key)
+	}
+}
+
+// closeRefused changes the entries of the ports whose cluster is refused, so that the kernel refuses new connections. Envoy
+// would let them wait for a removed cluster.
+func (c *clusterTable) closeRefused(entries map[netip.AddrPort]model.Destination) {
+	if len(c.budget.ListExcesses()) == 0 {
+		return
+	}
+	classes := map[model.Destination]port.Class{model.ToServiceHTTP: port.ClassHTTP, model.ToServiceTCP: port.ClassTCP}
+	for at, destination := range entries {
+		if class, ok := classes[destination]; ok && c.budget.IsRefused(resource.KubeClusterName(class, at)) {
+			entries[at] = model.Refused
+		}
+	}
+}
+
+// takeRedirected returns the engine's entries for the ports that closeRefused treats differently since the last call.
+func (c *clusterTable) takeRedirected() map[netip.AddrPort]model.Destination {
+	entries := map[netip.AddrPort]model.Destination{}
+	for _, name := range c.redirected {
+		if _, at, ok := resource.ParseKubeCluster(name); ok {
+			entries[at] = c.engine.FindDestination(at)
+		}
+	}
+	c.redirected = nil
+	return entries
+}
