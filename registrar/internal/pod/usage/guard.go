@@ -5,6 +5,7 @@ import (
 	"maps"
 	"time"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/fairshare"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -16,7 +17,7 @@ const (
 )
 
 const (
-	// heapShares is the number of shares in the heap. A namespace that holds less than one is never restricted, because
+	// heapShares is the number of shares in the heap. A namespace that holds less than one is never refused, because
 	// something else has filled the heap.
 	heapShares = 8
 	// refusedLimit is the connection limit of a refused pod. It is not 0, so that a pod that has closed its connections
@@ -44,8 +45,12 @@ type guard struct {
 
 // offender is a holder that has exceeded its share under pressure.
 type offender struct {
-	// isResponsible is decided once, because resets leave only the healthy connections of a hung server's caller.
+	// isResponsible is never cleared. Resets leave only the healthy connections of a hung server's caller, so it is set later only
+	// if the holder's own bytes have grown by a share beyond ownBytes.
 	isResponsible bool
+	ownBytes      uint64
+	// share is the limit that the holder has exceeded.
+	share uint64
 	// pods holds the container IDs of the refused pods. It stays empty unless the holder is responsible.
 	pods map[string]bool
 	// pod and description name the largest pod.
@@ -103,30 +108,55 @@ func (g *guard) findOffender(holders []holder, heap model.Heap) (holder, bool) {
 	return holder{}, false
 }
 
-// restrictHolders restricts a new offender, and keeps restricting earlier offenders until they are well within their share.
+// restrictHolders restricts new offenders, and keeps restricting earlier offenders until they are well within their share.
 func (g *guard) restrictHolders(holders []holder, heap model.Heap, now time.Time) {
-	percent, share := heap.Used*100/heap.Limit, heap.Limit/heapShares
+	percent, share, stalledShare := heap.Used*100/heap.Limit, heap.Limit/heapShares, findStalledShare(holders, heap)
 	if percent >= refusePercent {
 		if h, ok := g.findOffender(holders, heap); ok {
-			g.offenders[h.holderKey] = &offender{isResponsible: h.isResponsible(), pods: map[string]bool{}}
-			g.cfg.Log.Warn("namespace fills Envoy's heap", "namespace", h.namespace, "pod", h.pods[0].pod.Name, "percent", percent, "shares", g.cfg.Shares)
+			g.addOffender(h, heap)
 		}
 	}
 	for _, h := range holders {
+		// This does not wait for growth, because a full heap admits no connection with which a second offender could grow.
+		needsReset := percent >= resetPercent && h.stalledBytes > stalledShare
+		if needsReset && g.offenders[h.holderKey] == nil {
+			g.addOffender(h, heap)
+		}
 		o := g.offenders[h.holderKey]
-		if o == nil || h.bytes <= share/2 {
+		if needsReset {
+			o.share = stalledShare
+		}
+		if o == nil || h.bytes <= o.share/2 {
 			continue
 		}
-		o.pod, o.description, o.seen = h.pods[0].pod.Name, h.describe(heap), now
+		o.pod, o.description, o.seen = h.pods[0].pod.Name, h.describe(o.share), now
+		o.isResponsible = o.isResponsible || percent >= refusePercent && h.isResponsible() && h.countOwnBytes() > o.ownBytes+share
 		if o.isResponsible {
 			for _, held := range h.listCulprits() {
 				o.pods[held.pod.Key.ContainerID] = true
 			}
 		}
-		if percent >= resetPercent && g.cfg.Shares.IsEnforced() {
-			o.reset += g.resetStalled(h, share)
+		if needsReset && g.cfg.Shares.IsEnforced() {
+			o.reset += g.resetStalled(h, stalledShare)
 		}
 	}
+}
+
+func (g *guard) addOffender(h holder, heap model.Heap) {
+	share := heap.Limit / heapShares
+	g.offenders[h.holderKey] = &offender{isResponsible: h.isResponsible() && h.bytes > share, ownBytes: h.countOwnBytes(), share: share, pods: map[string]bool{}}
+	g.cfg.Log.Warn("namespace fills Envoy's heap",
+		"namespace", h.namespace, "pod", h.pods[0].pod.Name, "percent", heap.Used*100/heap.Limit, "shares", g.cfg.Shares)
+}
+
+// findStalledShare returns the bytes that a holder's stalled connections may keep. That is less than a share if the stalled
+// connections of all holders would still take more than half of the heap, as when many namespaces call one hung server.
+func findStalledShare(holders []holder, heap model.Heap) uint64 {
+	var stalled []int
+	for _, h := range holders {
+		stalled = append(stalled, int(h.stalledBytes))
+	}
+	return min(heap.Limit/heapShares, uint64(fairshare.FindLevel(stalled, int(heap.Limit/2))))
 }
 
 // resetStalled resets the holder's stalled connections that exceed its share, and returns how many. A refusal is not

@@ -95,6 +95,9 @@ func sortByCaller(connections []connection.Open) {
 // server, or a caller on another node, cut a healthy pod off.
 func (h holder) isResponsible() bool { return !h.isInbound && 2*h.blamelessBytes < h.bytes }
 
+// countOwnBytes returns the bytes of an outbound holder that do not only wait for a server.
+func (h holder) countOwnBytes() uint64 { return h.bytes - min(h.bytes, h.blamelessBytes) }
+
 // scale converts the bytes of outbound connections to the key's direction.
 func (k holderKey) scale(bytes uint64) uint64 {
 	if k.isInbound {
@@ -111,7 +114,7 @@ func (h holder) listCulprits() []holding {
 }
 
 // describe returns the first part of the holder's message.
-func (h holder) describe(heap model.Heap) string {
+func (h holder) describe(share uint64) string {
 	first, direction := h.pods[0], "outbound connections"
 	if h.isInbound {
 		direction = "inbound connections"
@@ -121,5 +124,5 @@ func (h holder) describe(heap model.Heap) string {
 		caller = ", most from " + first.stalled[0].Remote.Addr().String()
 	}
 	return fmt.Sprintf("pod %s has %d %s, %d of them stalled%s; the namespace's connections hold about %d MiB of Envoy's heap, "+
-		"and its share is %d MiB while the heap is almost full", first.pod.Name, first.open, direction, len(first.stalled), caller, h.bytes>>20, heap.Limit/heapShares>>20)
+		"and its share is %d MiB while the heap is almost full", first.pod.Name, first.open, direction, len(first.stalled), caller, h.bytes>>20, share>>20)
 }
