@@ -1,10 +1,6 @@
 package connection
 
-import (
-	"errors"
-	"io/fs"
-	"slices"
-)
+import "slices"
 
 const (
 	// timerZeroWindow is the timer of a socket whose peer has no room for more data.
@@ -19,28 +15,23 @@ type Accepted struct {
 
 	// IsStalled is set if data waits for the peer or for the local process to read it. AwaitsPeer is set in the first case.
 	IsStalled, AwaitsPeer bool
+	// HasUnread is set if the local process has not read all data that has arrived.
+	HasUnread bool
 }
 
 // ListAccepted returns the connections to these local ports in the network namespace at path. It does not set
 // HasListener. A namespace that no longer exists has no connections.
 func ListAccepted(path string, ports []uint16) ([]Accepted, error) {
-	d, err := openDiag(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, err
-	}
-	defer d.close()
-	if d.hasOnlyListeners() {
-		return nil, nil
-	}
-	sockets, err := d.dumpSockets(oldRequest{states: live &^ handshaking, brief: true})
+	var sockets []socket
+	err := inspectConnections(path, func(d diag) (err error) {
+		sockets, err = d.dumpSockets(oldRequest{states: live &^ handshaking, brief: true})
+		return err
+	})
 	var out []Accepted
 	for _, s := range sockets {
 		if s.isLive() && slices.Contains(ports, s.Local.Port()) {
 			open := Open{Local: s.Local, Remote: s.Remote, socket: s}
-			out = append(out, Accepted{Open: open, IsStalled: s.Unread >= stalledBytes || s.awaitsPeer(), AwaitsPeer: s.awaitsPeer()})
+			out = append(out, Accepted{Open: open, IsStalled: s.Unread >= stalledBytes || s.awaitsPeer(), AwaitsPeer: s.awaitsPeer(), HasUnread: s.Unread > 0})
 		}
 	}
 	return out, err

@@ -24,7 +24,7 @@ func TestListAccepted(t *testing.T) {
 			if found[0].AwaitsPeer && sender == "client" {
 				t.Error("the client's data is said to wait for the client")
 			}
-			return found[0].IsStalled && found[0].AwaitsPeer == (sender == "server")
+			return found[0].IsStalled && found[0].AwaitsPeer == (sender == "server") && found[0].HasUnread == (sender == "client")
 		}
 		if isStalled() {
 			t.Error("an idle connection is stalled")

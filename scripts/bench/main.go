@@ -32,6 +32,7 @@ func allRows() []measure.Row[*rig] {
 		{Name: "service-scale", Measure: scripted(manyKubernetesServices), Purpose: "What many Kubernetes Services cost a node"},
 		{Name: "routed-request", Measure: scripted(measureRoutedRequest), Purpose: "What a route adds to a request"},
 		{Name: "least-request", Measure: scripted(measureLeastRequest), Purpose: "Whether least request avoids a slow pod, and what it costs"},
+		{Name: "flood", Measure: scripted(measureFlood), Purpose: "How much a flooding pod delays its neighbors"},
 		{Name: "route-scale", Measure: scripted(measureManyRoutes), Purpose: "What many routes cost a node"},
 		{Name: "stalled-collector", Measure: scripted(measureStalledCollector), Purpose: "Whether memory stays bounded while a collector stalls"},
 		{Name: "size", Measure: scripted(costsAtSize), Purpose: "What the largest supported mesh costs a node"},

@@ -181,9 +181,10 @@ func exhaustConnections(t *testing.T, n neighbors) {
 	awaitOverload(t, "pool", "connections")
 }
 
-// The reading for top starts with the pod that sends the most requests, and has the connections of both sides.
+// The reading for top starts with the pod that sends the most requests, and has the connections of both sides. A flood
+// gets the pod named and delayed.
 func TestPodUsage(t *testing.T) {
-	n := startNode(t, node.Options{RegistrarFlags: []string{nodetest.MetricsFlag}})
+	n := startNode(t, node.Options{Workers: 1, RegistrarFlags: []string{nodetest.MetricsFlag, "--shares=enforce"}})
 	addPod(t, n, multiPort("payments-1"))
 	client := addClient(t, n, "caller")
 	waitHealthy(t, n, 8080, 1)
@@ -203,6 +204,18 @@ func TestPodUsage(t *testing.T) {
 		return ""
 	})
 	calls.Stop(t, load.Want{})
+	if !testing.Short() { // Envoy needs a third of a CPU to count as busy
+		addPod(t, n, node.PodSpec{Namespace: "other", Name: "neighbor", Annotations: map[string]string{annotation.KeyPorts: "none"}})
+		flood := load.Get(t, client, "-c", "512", "http://payments.aether.internal:8080/")
+		wait.Within(t, time.Minute, func() string {
+			if nodetest.SumMetric(t, excessMetric, `resource="cpu-time"`, `effect="delayed"`) == 0 {
+				return "the flood is not delayed"
+			}
+			return ""
+		})
+		awaitOverload(t, "caller", "cpu-time")
+		flood.Stop(t, load.Want{})
+	}
 }
 
 // exhaustHeap stalls connections to a pod of shop until their client is refused.

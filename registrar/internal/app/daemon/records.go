@@ -7,6 +7,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/rtds"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/record"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/otlp"
 )
@@ -21,11 +22,11 @@ type records struct {
 	// consumers get every record. They are called concurrently, and must not block.
 	consumers []func(record.Record)
 
-	// mu guards the contents of the runtime layer. Envoy has only one such layer, so it also holds the connection limits.
+	// mu guards the contents of the runtime layer. Envoy has only one such layer, so it also holds the pods' limits.
 	mu      sync.Mutex
 	watched map[string]record.Shares
 	// limits is nil until the pods are restored. An earlier layer would remove the limits that Envoy has kept.
-	limits map[string]uint32
+	limits map[string]model.PodLimits
 }
 
 func newRecords(d *daemon) (*records, error) {
@@ -44,8 +45,8 @@ func (r *records) selectPods(pods map[string]record.Shares) error {
 	return r.updateLayer(func() { r.watched = pods })
 }
 
-// setLimits replaces the pods' connection limits.
-func (r *records) setLimits(limits map[string]uint32) error {
+// setLimits replaces the pods' limits.
+func (r *records) setLimits(limits map[string]model.PodLimits) error {
 	return r.updateLayer(func() { r.limits = limits })
 }
 
@@ -55,7 +56,7 @@ func (r *records) updateLayer(change func()) error {
 	if change(); r.limits == nil {
 		return nil
 	}
-	return r.runtime.Set(resource.AddConnectionLimits(resource.RecordsRuntime(record.Selection{Node: r.node, Pods: r.watched}), r.limits))
+	return r.runtime.Set(resource.AddPodLimits(resource.RecordsRuntime(record.Selection{Node: r.node, Pods: r.watched}), r.limits))
 }
 
 func (r *records) receive(m *accesslogv3.StreamAccessLogsMessage) {

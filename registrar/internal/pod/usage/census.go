@@ -18,6 +18,8 @@ type podSockets struct {
 	inbound, stalled  int
 	// http counts the outbound connections to HTTP ports, and fullest those of the outbound listener that has the most.
 	http, fullest int
+	// unread counts the former whose request waits for a worker.
+	unread int
 }
 
 // takeCensus returns the connections of each pod. It takes milliseconds for each pod that has any.
@@ -69,6 +71,9 @@ func classifySockets(p model.Pod, found []connection.Accepted, local map[netip.A
 		}
 		if number := c.Local.Port(); slices.Contains(outbound, number) {
 			byPort[number]++
+			if (number == port.MeshHTTP || number == port.ServicesHTTP) && c.HasUnread && !c.IsStalled {
+				s.unread++
+			}
 			s.outbound, s.fullest = append(s.outbound, c), max(s.fullest, byPort[number])
 			continue
 		}

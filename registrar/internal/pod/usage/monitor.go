@@ -46,7 +46,7 @@ type Config struct {
 	ListAccepted func(netns string, ports []uint16) ([]connection.Accepted, error)
 	Reset        func(netns string, connections []connection.Open) (int, error)
 	// SetLimits replaces the outbound limits of all pods, by attachment ID. It must not block.
-	SetLimits func(map[string]uint32) error
+	SetLimits func(map[string]model.PodLimits) error
 }
 
 // Finding is an excess with the pod that contributes the most.
@@ -65,8 +65,10 @@ type Monitor struct {
 	// mu guards the fields below, and orders the calls of SetLimits.
 	mu sync.Mutex
 	// limits is the last argument of SetLimits. It is nil before Start.
-	limits           map[string]uint32
-	refused          map[string]bool // by container ID
+	limits map[string]model.PodLimits
+	// refused and delays are keyed by container ID.
+	refused          map[string]bool
+	delays           map[string]time.Duration
 	usage            []model.PodUsage
 	ofHeap, ofSurvey []Finding
 }
@@ -92,16 +94,17 @@ func (m *Monitor) Run(ctx context.Context) {
 	var surveys sync.WaitGroup
 	defer surveys.Wait()
 	surveys.Go(func() {
-		for s := (surveyor{cfg: &m.cfg}); sleep.For(ctx, surveyInterval); {
+		s := surveyor{cfg: &m.cfg, throttle: throttle{cfg: &m.cfg, byNamespace: map[string]*delay{}}}
+		for sleep.For(ctx, surveyInterval) {
 			usage, findings := s.survey(ctx, time.Now())
 			m.mu.Lock()
-			m.usage, m.ofSurvey = usage, findings
+			m.usage, m.ofSurvey, m.delays = usage, findings, s.throttle.listDelays()
 			m.mu.Unlock()
-			m.UpdateLimits() // forgets the deleted pods
+			m.UpdateLimits() // also forgets the deleted pods
 		}
 	})
-	for delay := minHeapInterval; sleep.For(ctx, delay); {
-		delay = m.checkHeap(ctx)
+	for interval := minHeapInterval; sleep.For(ctx, interval); {
+		interval = m.checkHeap(ctx)
 	}
 }
 
@@ -142,20 +145,20 @@ func (m *Monitor) UpdateLimits() {
 }
 
 func (m *Monitor) setLimitsLocked() {
-	limits := map[string]uint32{}
+	limits := map[string]model.PodLimits{}
 	for _, p := range m.cfg.ListPods() {
 		limit := p.ConnectionLimit()
 		if m.refused[p.Key.ContainerID] {
 			limit = min(limit, refusedLimit)
 		}
-		limits[p.Key.String()] = limit
+		limits[p.Key.String()] = model.PodLimits{Connections: limit, Delay: m.delays[p.Key.ContainerID]}
 	}
 	if m.limits != nil && maps.Equal(limits, m.limits) {
 		return
 	}
 	m.limits = limits
 	if err := m.cfg.SetLimits(limits); err != nil {
-		m.cfg.Log.Error("cannot set the pods' connection limits", "error", err)
+		m.cfg.Log.Error("cannot set the pods' limits", "error", err)
 	}
 }
 

@@ -27,23 +27,26 @@ const testHeap = 512 << 20
 type testNode struct {
 	*Monitor
 
-	t       *testing.T
-	started time.Time
+	t *testing.T
 
 	mu      sync.Mutex
 	pods    []model.Pod
 	sockets map[string][]connection.Accepted
-	rates   map[model.ServiceKey]uint64
-	percent uint64
-	heapErr error
-	limits  map[string]uint32
-	reset   map[string]int
+	// sent holds the counters at the time counted, from which they grow at the rates.
+	rates, sent map[model.ServiceKey]uint64
+	counted     time.Time
+	surveys     int
+	percent     uint64
+	heapErr     error
+	limits      map[string]model.PodLimits
+	reset       map[string]int
 }
 
 func runOnNode(t *testing.T, mode model.ShareMode, test func(*testNode)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		n := &testNode{t: t, started: time.Now(), sockets: map[string][]connection.Accepted{}, rates: map[model.ServiceKey]uint64{}, reset: map[string]int{}}
+		n := &testNode{t: t, sockets: map[string][]connection.Accepted{}, reset: map[string]int{}}
+		n.rates, n.sent, n.counted = map[model.ServiceKey]uint64{}, map[model.ServiceKey]uint64{}, time.Now()
 		n.Monitor = New(Config{
 			Log: slog.New(slog.DiscardHandler), Shares: mode, Envoy: n,
 			ListPods: func() (pods []model.Pod) { n.edit(func() { pods = slices.Clone(n.pods) }); return pods },
@@ -61,7 +64,7 @@ func runOnNode(t *testing.T, mode model.ShareMode, test func(*testNode)) {
 				})
 				return len(selected), nil
 			},
-			SetLimits: func(limits map[string]uint32) error { n.edit(func() { n.limits = limits }); return nil },
+			SetLimits: func(limits map[string]model.PodLimits) error { n.edit(func() { n.limits = limits }); return nil },
 		})
 		if n.UpdateLimits(); n.limits != nil {
 			t.Error("limits were set before the pods were complete")
@@ -84,11 +87,28 @@ func (n *testNode) ReadHeap(context.Context) (heap model.Heap, err error) {
 }
 
 func (n *testNode) ReadRequests(context.Context) (sent map[model.ServiceKey]uint64, received uint64, _ error) {
-	n.edit(func() { sent = maps.Clone(n.rates) })
-	for key := range sent {
-		sent[key] *= uint64(time.Since(n.started).Seconds())
-	}
+	n.edit(func() {
+		n.countRequestsLocked()
+		sent, n.surveys = maps.Clone(n.sent), n.surveys+1
+	})
 	return sent, 0, nil
+}
+
+func (n *testNode) countRequestsLocked() {
+	for key, rate := range n.rates {
+		n.sent[key] += uint64(float64(rate) * time.Since(n.counted).Seconds())
+	}
+	n.counted = time.Now()
+}
+
+func (n *testNode) setRateLocked(key model.ServiceKey, rate uint64) {
+	n.countRequestsLocked()
+	n.rates[key] = rate
+}
+
+func (n *testNode) countSurveys() (count int) {
+	n.edit(func() { count = n.surveys })
+	return count
 }
 
 func (*testNode) CountWorkers(context.Context) (int, error) { return 2, nil }
@@ -134,7 +154,7 @@ func (n *testNode) want(want ...string) {
 	var got []string
 	n.edit(func() {
 		for _, p := range n.pods {
-			if n.limits[p.Key.String()] != p.ConnectionLimit() {
+			if n.limits[p.Key.String()].Connections != p.ConnectionLimit() {
 				got = append(got, "outbound "+p.Netns)
 			}
 			if count := n.reset[p.Netns]; count > 0 {
@@ -244,6 +264,40 @@ func TestHungServer(t *testing.T) {
 		n.want("refused heap shop/web", "reset 572 of shop/web")
 		n.setHeap(85, time.Minute)
 		n.want("refused heap shop/web", "reset 572 of shop/web")
+		n.addPod("shop/flood", 0, buildHTTP(8000)) // the hung server does not excuse this pod
+		n.setHeap(80, time.Minute)
+		n.want("outbound shop/flood", "refused heap shop/flood", "reset 572 of shop/web")
+	})
+}
+
+// In a heap that is already full, every namespace loses the stalled connections beyond its share, although none can grow.
+func TestTwoOffendersAtOnce(t *testing.T) {
+	t.Parallel()
+	runOnNode(t, model.SharesEnforce, func(n *testNode) {
+		n.addPod("ops/flood", 0, buildStalled(1000))
+		n.addPod("lab/flood", 0, buildStalled(900))
+		n.addPod("shop/web", 0, buildStalled(100))
+		n.setHeap(100, time.Minute)
+		n.want("outbound ops/flood", "refused heap ops/flood", "reset 872 of ops/flood",
+			"outbound lab/flood", "refused heap lab/flood", "reset 772 of lab/flood")
+	})
+}
+
+// If many namespaces within their shares fill the heap together, the largest lose stalled connections, and no pod is refused.
+func TestStallsInManyNamespaces(t *testing.T) {
+	t.Parallel()
+	runOnNode(t, model.SharesEnforce, func(n *testNode) {
+		n.addPod("shop/web", 0, buildStalled(8))
+		var want []string
+		for i := range 9 {
+			name := fmt.Sprintf("team-%d/uploader", i)
+			n.addPod(name, 0, buildStalled(120))
+			want = append(want, "refused heap "+name, "reset 64 of "+name)
+		}
+		n.setHeap(84, time.Minute)
+		n.want()
+		n.setHeap(100, time.Minute)
+		n.want(want...)
 	})
 }
 

@@ -16,16 +16,14 @@ const (
 	// busyRate is the requests per second and worker, in both directions, from which Envoy counts as busy. It is about
 	// half of what a worker can handle.
 	busyRate = 2000
-	// floodConnections is the number of HTTP connections from which a pod delays its neighbors by tens of milliseconds.
-	// Workers serve all busy connections in turn.
-	floodConnections = 64
 	// maxLimitFindings limits the pods of one namespace that are reported for their connection limit.
 	maxLimitFindings = 3
 )
 
 // surveyor measures the usage of all pods. It is not safe for concurrent use.
 type surveyor struct {
-	cfg *Config
+	cfg      *Config
+	throttle throttle
 	// sent and received are Envoy's counters at the time read. sent is nil if they are unknown.
 	sent     map[model.ServiceKey]uint64
 	received uint64
@@ -60,11 +58,13 @@ func (s *surveyor) survey(ctx context.Context, now time.Time) ([]model.PodUsage,
 			}})
 		}
 	}
-	if f, ok := findFlood(census, requests, r); ok && s.isBusy(ctx, r) {
-		findings = append(findings, f)
+	f := findFlood(census, requests, r)
+	if f != nil && !s.isBusy(ctx, r, f.namespace) {
+		f = nil
 	}
+	s.throttle.update(ctx, f)
 	slices.SortFunc(usage, model.PodUsage.Compare)
-	return usage, findings
+	return usage, append(findings, s.throttle.listFindings(f)...)
 }
 
 // measureRates returns the rates since its previous call. A counter that has fallen belongs to another Envoy.
@@ -88,12 +88,17 @@ func (s *surveyor) measureRates(ctx context.Context, now time.Time) (r rates) {
 	return r
 }
 
-func (s *surveyor) isBusy(ctx context.Context, r rates) bool {
-	if r.sent+r.received < busyRate {
+// isBusy accepts half of the rate if the namespace is delayed, because the delay itself lowers the rate.
+func (s *surveyor) isBusy(ctx context.Context, r rates, namespace string) bool {
+	rate := r.sent + r.received
+	if s.throttle.byNamespace[namespace] != nil {
+		rate *= 2
+	}
+	if rate < busyRate {
 		return false
 	}
 	workers, err := s.cfg.Envoy.CountWorkers(ctx)
-	return err == nil && r.sent+r.received >= float64(busyRate*workers)
+	return err == nil && rate >= float64(busyRate*workers)
 }
 
 // divideRequests returns the rate of each pod. Pods with the same name share its requests in proportion to their HTTP
@@ -121,31 +126,4 @@ func divideRequests(census []podSockets, r rates) []float64 {
 		}
 	}
 	return out
-}
-
-// findFlood names the busiest pod of the namespace that sends most of the node's requests, if it uses many connections.
-func findFlood(census []podSockets, requests []float64, r rates) (Finding, bool) {
-	type total struct {
-		requests      float64
-		http, busiest int
-	}
-	totals := map[string]total{}
-	for i, p := range census {
-		t, ok := totals[p.pod.Namespace]
-		if !ok || requests[i] > requests[t.busiest] {
-			t.busiest = i
-		}
-		totals[p.pod.Namespace] = total{t.requests + requests[i], t.http + p.http, t.busiest}
-	}
-	for namespace, t := range totals {
-		if p := census[t.busiest]; t.requests > r.sent/2 && t.requests >= r.received/2 && t.http >= floodConnections {
-			return Finding{p.pod.Name, model.Excess{
-				Namespace: namespace, Resource: ResourceCPU, Effect: model.ShareWarned,
-				Message: fmt.Sprintf("pod %s sends about %.0f requests per second over %d connections, and its namespace sends %.0f%% of a busy Envoy's requests, "+
-					"which delays other pods: lower the pod's %s, or raise Envoy's CPU limit",
-					p.pod.Name, requests[t.busiest], p.http, 100*t.requests/r.sent, annotation.KeyMaxConnections),
-			}}, true
-		}
-	}
-	return Finding{}, false
 }

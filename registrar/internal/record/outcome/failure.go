@@ -151,7 +151,7 @@ func (r Request) Classify() Failure {
 	}
 	status, ok := parseGRPCStatus(r.GRPCStatus)
 	// Envoy reports a stream without a final status as Unknown, even if the client canceled it.
-	canceled := status == codes.Unknown && r.Flags != "" && r.Flags != "-"
+	canceled := status == codes.Unknown && r.Flags != "" && r.Flags != "-" && r.Flags != "DI"
 	if ok && !canceled && slices.Contains(FailedStatuses(), status) {
 		return r.classifyError()
 	}
