@@ -204,7 +204,7 @@ func TestPodUsage(t *testing.T) {
 		return ""
 	})
 	calls.Stop(t, load.Want{})
-	if !testing.Short() { // Envoy needs a third of a CPU to count as busy
+	if !testing.Short() { // a flood needs an idle machine to reach its minimum rate
 		addPod(t, n, node.PodSpec{Namespace: "other", Name: "neighbor", Annotations: map[string]string{annotation.KeyPorts: "none"}})
 		flood := load.Get(t, client, "-c", "512", "http://payments.aether.internal:8080/")
 		wait.Within(t, time.Minute, func() string {

@@ -23,8 +23,10 @@ type podSockets struct {
 }
 
 // takeCensus returns the connections of each pod. It takes milliseconds for each pod that has any.
-func (c *Config) takeCensus() []podSockets {
-	pods, local := c.ListPods(), map[netip.Addr]bool{}
+func (c *Config) takeCensus() []podSockets { return c.takeCensusOf(c.ListPods()) }
+
+func (c *Config) takeCensusOf(pods []model.Pod) []podSockets {
+	local := map[netip.Addr]bool{}
 	for _, p := range pods {
 		for _, address := range p.Addresses {
 			local[address] = true

@@ -1,7 +1,27 @@
 package usage
 
-// floodConnections is the number of HTTP connections from which a pod delays its neighbors by more than ten milliseconds.
-const floodConnections = 64
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/sleep"
+)
+
+const (
+	// floodConnections is the number of HTTP connections from which a pod delays its neighbors by more than ten milliseconds.
+	floodConnections = 64
+	// busyRate is the requests per second and worker, in both directions, from which Envoy counts as busy. It is about half of
+	// what a worker can handle. From minFloodRate, a queue of minFloodQueue requests shows it too. Below that rate, a queue means that
+	// other processes take Envoy's CPU time, and a delay would not shorten it.
+	busyRate      = 2000
+	minFloodRate  = 500
+	minFloodQueue = 8
+	// The queue is sampled several times, because a single burst fills it too.
+	queueSamples   = 9
+	sampleInterval = 50 * time.Millisecond
+)
 
 // flood is the namespace that sends most of a node's requests.
 type flood struct {
@@ -10,8 +30,11 @@ type flood struct {
 	requests, percent float64
 	busiest           podSockets
 	busiestRequests   float64
-	// pods holds the container IDs of the pods that send at least half of the namespace's average.
-	pods map[string]bool
+	// pods are those that send at least half of the namespace's average. hasUnread is set if one of them had a request that Envoy had
+	// not read, and queue is the usual number of such requests.
+	pods      []model.Pod
+	hasUnread bool
+	queue     int
 	// hasNeighbors is set if another namespace has a pod on the node.
 	hasNeighbors bool
 }
@@ -24,7 +47,7 @@ func findFlood(census []podSockets, requests []float64, r rates) *flood {
 		byNamespace[p.pod.Namespace] = append(byNamespace[p.pod.Namespace], i)
 	}
 	for namespace, pods := range byNamespace {
-		f, connections := flood{namespace: namespace, pods: map[string]bool{}, hasNeighbors: len(byNamespace) > 1}, 0
+		f, connections := flood{namespace: namespace, hasNeighbors: len(byNamespace) > 1}, 0
 		for _, i := range pods {
 			if f.requests, connections = f.requests+requests[i], connections+census[i].http; requests[i] > f.busiestRequests {
 				f.busiest, f.busiestRequests = census[i], requests[i]
@@ -35,11 +58,23 @@ func findFlood(census []podSockets, requests []float64, r rates) *flood {
 		}
 		for _, i := range pods {
 			if requests[i] >= f.requests/float64(2*len(pods)) {
-				f.pods[census[i].pod.Key.ContainerID] = true
+				f.pods, f.hasUnread = append(f.pods, census[i].pod), f.hasUnread || census[i].unread > 0
 			}
 		}
 		f.percent = 100 * f.requests / r.sent
 		return &f
 	}
 	return nil
+}
+
+// measureQueue returns the median number of the pods' requests that Envoy has not read yet.
+func (c *Config) measureQueue(ctx context.Context, pods []model.Pod) int {
+	lengths := make([]int, queueSamples)
+	for i := 0; i < queueSamples && sleep.For(ctx, sampleInterval); i++ {
+		for _, s := range c.takeCensusOf(pods) {
+			lengths[i] += s.unread
+		}
+	}
+	slices.Sort(lengths)
+	return lengths[queueSamples/2]
 }

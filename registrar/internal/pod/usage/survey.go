@@ -13,9 +13,6 @@ import (
 const (
 	// surveyInterval is the time between two surveys.
 	surveyInterval = 10 * time.Second
-	// busyRate is the requests per second and worker, in both directions, from which Envoy counts as busy. It is about
-	// half of what a worker can handle.
-	busyRate = 2000
 	// maxLimitFindings limits the pods of one namespace that are reported for their connection limit.
 	maxLimitFindings = 3
 )
@@ -59,10 +56,10 @@ func (s *surveyor) survey(ctx context.Context, now time.Time) ([]model.PodUsage,
 		}
 	}
 	f := findFlood(census, requests, r)
-	if f != nil && !s.isBusy(ctx, r, f.namespace) {
+	if f != nil && !s.confirmFlood(ctx, f, r) {
 		f = nil
 	}
-	s.throttle.update(ctx, f)
+	s.throttle.update(f)
 	slices.SortFunc(usage, model.PodUsage.Compare)
 	return usage, append(findings, s.throttle.listFindings(f)...)
 }
@@ -88,17 +85,22 @@ func (s *surveyor) measureRates(ctx context.Context, now time.Time) (r rates) {
 	return r
 }
 
-// isBusy accepts half of the rate if the namespace is delayed, because the delay itself lowers the rate.
-func (s *surveyor) isBusy(ctx context.Context, r rates, namespace string) bool {
-	rate := r.sent + r.received
-	if s.throttle.byNamespace[namespace] != nil {
-		rate *= 2
-	}
-	if rate < busyRate {
+// confirmFlood reports whether the flood loads Envoy enough to matter, and measures its queue. The rate alone would miss a flood
+// on a slow or shared CPU.
+func (s *surveyor) confirmFlood(ctx context.Context, f *flood, r rates) bool {
+	if r.sent+r.received < minFloodRate {
 		return false
 	}
 	workers, err := s.cfg.Envoy.CountWorkers(ctx)
-	return err == nil && rate >= float64(busyRate*workers)
+	rate := (r.sent + r.received) / float64(max(workers, 1))
+	if err != nil || rate < minFloodRate {
+		return false
+	}
+	isDelayed := s.throttle.byNamespace[f.namespace] != nil
+	if f.hasUnread || isDelayed {
+		f.queue = s.cfg.measureQueue(ctx, f.pods)
+	}
+	return rate >= busyRate || f.queue >= minFloodQueue || isDelayed
 }
 
 // divideRequests returns the rate of each pod. Pods with the same name share its requests in proportion to their HTTP

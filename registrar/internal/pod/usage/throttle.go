@@ -1,23 +1,17 @@
 package usage
 
 import (
-	"context"
 	"fmt"
 	"maps"
-	"slices"
 	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
-	"github.com/portolan-mesh/portolan/registrar/internal/sleep"
 )
 
 const (
 	// minDelay is the time that requests may wait in Envoy's queues, and also the shortest delay.
 	minDelay = 20 * time.Millisecond
 	maxDelay = time.Second
-	// The queue is sampled several times, because a single burst fills it too.
-	queueSamples   = 9
-	sampleInterval = 50 * time.Millisecond
 	// queuePasses converts the wait of an unread request to its whole time in queues. A request also waits at its server's
 	// listener, and its response waits twice more. The factor is measured with the row flood of `make bench`.
 	queuePasses = 10
@@ -40,10 +34,11 @@ type delay struct {
 
 // update adjusts the delays once for each survey. f is nil if no namespace dominates a busy Envoy. A delay grows only while the
 // requests wait in Envoy, so it costs little throughput, and an Envoy that keeps up delays nothing.
-func (t *throttle) update(ctx context.Context, f *flood) {
+func (t *throttle) update(f *flood) {
 	var waited time.Duration
 	if f != nil && f.hasNeighbors && t.cfg.Shares.IsEnforced() {
-		waited = t.measureWait(ctx, *f)
+		// By Little's law, the wait is the queue's length divided by the rate.
+		waited = time.Duration(queuePasses * float64(f.queue) / f.requests * float64(time.Second))
 	}
 	maps.DeleteFunc(t.byNamespace, func(namespace string, d *delay) bool {
 		if f == nil || f.namespace != namespace {
@@ -63,24 +58,9 @@ func (t *throttle) update(ctx context.Context, f *flood) {
 		t.cfg.Log.Warn("namespace floods Envoy, so its requests are delayed", "namespace", f.namespace, "pod", f.busiest.pod.Name)
 	}
 	d.duration, d.busiest = min(d.duration+waited, maxDelay).Round(time.Millisecond), f.busiest.pod.Name
-	maps.Copy(d.pods, f.pods)
-}
-
-// measureWait returns how long a request of the flood waits in queues. By Little's law, that is their length divided by the rate.
-func (t *throttle) measureWait(ctx context.Context, f flood) time.Duration {
-	lengths := make([]int, queueSamples)
-	for i := range lengths {
-		for _, s := range t.cfg.takeCensus() {
-			if f.pods[s.pod.Key.ContainerID] {
-				lengths[i] += s.unread
-			}
-		}
-		if !sleep.For(ctx, sampleInterval) {
-			return 0
-		}
+	for _, p := range f.pods {
+		d.pods[p.Key.ContainerID] = true
 	}
-	slices.Sort(lengths)
-	return time.Duration(queuePasses * float64(lengths[queueSamples/2]) / f.requests * float64(time.Second))
 }
 
 // listDelays returns the delays by container ID.
@@ -104,8 +84,18 @@ func (t *throttle) listFindings(f *flood) (out []Finding) {
 	}
 	if f != nil && t.byNamespace[f.namespace] == nil {
 		out = append(out, Finding{f.busiest.pod.Name, model.Excess{Namespace: f.namespace, Resource: ResourceCPU, Effect: model.ShareWarned, Message: fmt.Sprintf(
-			"pod %s sends about %.0f requests per second over %d connections, and its namespace sends %.0f%% of a busy Envoy's requests, which can delay other pods: %s",
-			f.busiest.pod.Name, f.busiestRequests, f.busiest.http, f.percent, fix)}})
+			"pod %s sends about %.0f requests per second over %d connections, and its namespace sends %.0f%% of a busy Envoy's requests; %s: %s",
+			f.busiest.pod.Name, f.busiestRequests, f.busiest.http, f.percent, t.explainInaction(*f), fix)}})
 	}
 	return out
+}
+
+func (t *throttle) explainInaction(f flood) string {
+	switch {
+	case !t.cfg.Shares.IsEnforced():
+		return "it can slow down other pods, because shares are not enforced"
+	case !f.hasNeighbors:
+		return "it is not delayed, because no other namespace has a pod on the node"
+	}
+	return "it is not delayed while Envoy keeps up"
 }

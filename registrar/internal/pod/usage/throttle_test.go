@@ -68,6 +68,20 @@ func TestFloodIsDelayed(t *testing.T) {
 	})
 }
 
+// On a slow CPU, a flood is recognized by its queue instead of its rate.
+func TestFloodOnSlowCPU(t *testing.T) {
+	t.Parallel()
+	for mode, want := range map[model.ShareMode]string{model.SharesEnforce: "delayed", model.SharesWarn: "warned"} {
+		runOnNode(t, mode, func(n *testNode) {
+			n.addFlood("shop/web")
+			n.passSurvey(1500, minFloodQueue-1)
+			n.want()
+			n.passSurvey(1500, 30)
+			n.want(want + " cpu-time ops/load")
+		})
+	}
+}
+
 // Nothing is delayed without enforcement, without another namespace, or if Envoy is slow because it lacks CPU time.
 func TestFloodIsNotDelayed(t *testing.T) {
 	t.Parallel()
@@ -78,7 +92,7 @@ func TestFloodIsNotDelayed(t *testing.T) {
 	}{
 		"warn":    {model.SharesWarn, "shop/web", 5000},
 		"alone":   {model.SharesEnforce, "ops/web", 5000},
-		"starved": {model.SharesEnforce, "shop/web", 500},
+		"starved": {model.SharesEnforce, "shop/web", 700},
 	} {
 		runOnNode(t, tt.mode, func(n *testNode) {
 			n.addFlood(tt.neighbor)
