@@ -11,7 +11,8 @@ func monitorMirrors(d *daemon) {
 		return
 	}
 	d.routes.mirrors = mirrorloss.New(mirrorloss.Config{
-		ReadCounters: admin.Socket(d.cfg.Cluster.EnvoyAdmin).UsedCounters, ListNamespaces: d.routes.Mirroring.List, Log: d.componentLogger("mirrors"),
+		ReadCounters: admin.Socket(d.cfg.Cluster.EnvoyAdmin).UsedCounters, Log: d.componentLogger("mirrors"),
+		ListNamespaces: d.routes.Mirroring.List, ListRoutes: d.routes.Mirroring.ListRoutes,
 	})
 	d.metrics.MustRegister(d.routes.mirrors)
 	d.shares = append(d.shares, d.routes.mirrors.ListExcesses)

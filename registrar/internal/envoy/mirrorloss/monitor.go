@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"strings"
 	"sync"
 	"time"
 
@@ -33,7 +34,9 @@ type Config struct {
 	ReadCounters func(ctx context.Context, filter string) (map[string]int, error)
 	// ListNamespaces returns the namespaces whose routes send copies.
 	ListNamespaces func() []string
-	Log            *slog.Logger
+	// ListRoutes returns those routes. Envoy does not count lost copies by route.
+	ListRoutes func(namespace string) []model.RouteKey
+	Log        *slog.Logger
 }
 
 // Monitor follows Envoy's counters of lost copies. It is safe for concurrent use.
@@ -112,11 +115,27 @@ func (m *Monitor) ListExcesses() (out []model.Excess) {
 	for _, namespace := range m.namespaces {
 		if d, ok := m.drops[namespace]; ok {
 			out = append(out, model.Excess{Namespace: namespace, Resource: Resource, Effect: model.ShareDropped, Message: fmt.Sprintf(
-				"its routes dropped %d copies of requests, because %d were already in progress: repair the slow mirror, or lower requestMirror.percent",
-				d.count, resource.MirrorShare(len(m.namespaces)))})
+				"its routes dropped %d copies of requests, because %d were already in progress: repair the slow mirror of %s, or lower requestMirror.percent",
+				d.count, resource.MirrorShare(len(m.namespaces)), nameRoutes(m.cfg.ListRoutes(namespace)))})
 		}
 	}
 	return out
+}
+
+// nameRoutes lists the first few routes as alternatives.
+func nameRoutes(routes []model.RouteKey) string {
+	const maxNames = 3
+	var names []string
+	for _, key := range routes[:min(len(routes), maxNames)] {
+		names = append(names, string(key.Kind)+" "+key.Name)
+	}
+	switch {
+	case len(routes) == 0: // the last one has just been deleted
+		return "a route"
+	case len(routes) > maxNames:
+		names = append(names, "another route")
+	}
+	return strings.Join(names, " or ")
 }
 
 // Describe implements prometheus.Collector.

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
 // A namespace exceeds its share while its counter grows, even in a new Envoy, and not because of what it dropped before the
@@ -30,6 +32,9 @@ func TestExcessFollowsCounter(t *testing.T) {
 				}
 				return []string{"ops", "shop"}
 			},
+			ListRoutes: func(string) []model.RouteKey {
+				return []model.RouteKey{{Kind: model.HTTPRoute, Name: "web"}, {Kind: model.GRPCRoute, Name: "api"}}
+			},
 			Log: slog.New(slog.DiscardHandler),
 		})
 		go m.Run(t.Context())
@@ -47,7 +52,7 @@ func TestExcessFollowsCounter(t *testing.T) {
 		}
 		expect(readInterval, "")
 		dropped.Add(7)
-		expect(readInterval, "ops: its routes dropped 7 copies of requests, because 256 were")
+		expect(readInterval, "ops: its routes dropped 7 copies of requests, because 256 were already in progress: repair the slow mirror of HTTPRoute web or GRPCRoute api,")
 		expect(excessTimeout-readInterval, "ops: its routes dropped 7 ")
 		expect(readInterval, "")
 		dropped.Store(3)

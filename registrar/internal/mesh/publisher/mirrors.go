@@ -2,6 +2,7 @@ package publisher
 
 import (
 	"log/slog"
+	"maps"
 	"slices"
 	"sync/atomic"
 
@@ -27,7 +28,19 @@ type mirrors struct {
 }
 
 // MirrorNamespaces holds the namespaces whose routes send copies from this node. It is safe for concurrent use.
-type MirrorNamespaces struct{ sorted atomic.Pointer[[]string] }
+type MirrorNamespaces struct {
+	sorted atomic.Pointer[[]string]
+	routes atomic.Pointer[[]model.RouteKey]
+}
+
+// ListRoutes returns a namespace's routes that have a mirror, in order.
+func (n *MirrorNamespaces) ListRoutes(namespace string) []model.RouteKey {
+	all := n.routes.Load()
+	if all == nil {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(*all), func(key model.RouteKey) bool { return key.Namespace != namespace })
+}
 
 // List returns them in order. Do not modify the result.
 func (n *MirrorNamespaces) List() []string {
@@ -51,6 +64,7 @@ func (m *mirrors) apply(b routes.Batch) {
 			m.routes[r.Key], m.wanted = struct{}{}, true
 		}
 	}
+	m.namespaces.routes.Store(new(slices.SortedFunc(maps.Keys(m.routes), model.RouteKey.Compare)))
 	m.publish()
 	m.publishNamespaces()
 }
