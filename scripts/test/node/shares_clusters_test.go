@@ -47,7 +47,7 @@ func (n neighbors) createPortRange(t *testing.T, pod *node.Pod, first, last uint
 func exhaustClusters(t *testing.T, n neighbors) {
 	t.Helper()
 	const first, last = 20000, 20199
-	scanner := n.addNamed(t, ops, servingPod("scanner"))
+	scanner := n.addNamed(t, ops, servingPod("media"))
 	service := n.createPortRange(t, scanner, first, last)
 	awaitAccepted := func(number uint16) {
 		wait.Within(t, readyTimeout, func() string {
