@@ -23,6 +23,10 @@ type KubeService struct {
 	LocalTraffic bool `json:",omitempty"`
 	// OtherProxy is set if the label service.kubernetes.io/service-proxy-name takes the Service from kube-proxy.
 	OtherProxy bool `json:",omitempty"`
+	// ServicesLabel is the value of the Service's own label annotation.KeyServices, or nil.
+	ServicesLabel *string `json:",omitempty"`
+	// NetworkKey is the result of FindNetworkKey.
+	NetworkKey string `json:",omitempty"`
 	// Balancing is the result of annotation.SelectBalancing.
 	Balancing map[string]string `json:",omitempty"`
 	// Identities are the sorted SPIFFE IDs that the Service's endpoints have had. They do not come from the API

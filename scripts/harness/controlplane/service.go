@@ -106,8 +106,13 @@ func (s *Service) buildSlice(family corev1.IPFamily, pods []*node.Pod) *discover
 // Annotate changes annotations of the Service in one update. An empty value removes the key.
 func (s *Service) Annotate(tb testing.TB, annotations map[string]string) {
 	tb.Helper()
-	patch := encodeMetadataPatch(tb, "annotations", annotations)
-	if _, err := s.plane.Client.CoreV1().Services(s.Object.Namespace).Patch(tb.Context(), s.Object.Name, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
+	s.Patch(tb, string(encodeMetadataPatch(tb, "annotations", annotations)))
+}
+
+// Patch applies a JSON merge patch to the Service.
+func (s *Service) Patch(tb testing.TB, patch string) {
+	tb.Helper()
+	if _, err := s.plane.Client.CoreV1().Services(s.Object.Namespace).Patch(tb.Context(), s.Object.Name, types.MergePatchType, []byte(patch), metav1.PatchOptions{}); err != nil {
 		tb.Fatal(err)
 	}
 }

@@ -98,14 +98,17 @@ spec:
     expression: >-
       variables.keys[0].filter(key, !(key in variables.keys[1]) &&
       !(request.kind.kind == 'Service' && key in object.metadata.?annotations.orValue({}) &&
-      key.matches(r'^endpoint\.aether\.io/(load-balancing|slow-start|eject-after)$')) && (variables.isNamespace ?
+      key.matches(r'^endpoint\.aether\.io/(load-balancing|slow-start|eject-after)$')) &&
+      !(request.kind.kind == 'Service' && key == 'aether.io/services' && object.metadata.?labels[?key].orValue('').lowerAscii() == 'false') &&
+      (variables.isNamespace ?
       key.matches(r'^((metadata\.)?endpoint|config|capture)\.aether\.io/') &&
       !(key in ['endpoint.aether.io/export-to', 'config.aether.io/http-ports']) :
       key.matches(r'^(aether\.io/(managed|services)$|([a-z-]+\.)?(endpoint|inbound|config|capture)\.aether\.io/)')))
   validations:
   - expression: variables.added.size() == 0
     messageExpression: >-
-      string(variables.added[0]) + ' has no effect on a ' + request.kind.kind + '; set it on the ' +
+      string(variables.added[0]) + ' has no effect on a ' + request.kind.kind +
+      (request.kind.kind == 'Service' && variables.added[0] == 'aether.io/services' ? ', except as a label with the value false' : '') + '; set it on the ' +
       (variables.added[0] == 'config.aether.io/http-ports' ? 'Namespace' :
       variables.isNamespace ? 'pod template' : 'pod template or the Namespace')
   - expression: >-

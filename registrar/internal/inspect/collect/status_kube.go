@@ -126,6 +126,12 @@ func explainNotCarried(v services.View) string {
 		return "it has no TCP port"
 	case services.OtherProxy:
 		return "it has the label service.kubernetes.io/service-proxy-name"
+	case services.OptedOut:
+		return "it has the label " + annotation.KeyServices + "=false"
+	case services.Global:
+		return "it has the annotation " + v.NetworkKey + ", and only Cilium knows its pods in other clusters"
+	case services.Idled:
+		return "it has the annotation " + v.NetworkKey + ", and only a connection that the network sees starts its pods"
 	case services.SessionAffinity:
 		return "it has sessionAffinity: ClientIP, which only kube-proxy implements"
 	case services.NoMeshEndpoints:

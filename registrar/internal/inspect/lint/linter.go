@@ -77,7 +77,9 @@ func (l *Linter) addObject(file string, v *value, listedKind string) {
 	}
 	o.ref.Namespace = cmp.Or(v.getText("metadata", "namespace"), l.Namespace)
 	if kind == "Service" {
-		l.checkBalancing(o, v, l.routing.addService(o.ref, v))
+		s := l.routing.addService(o.ref, v)
+		l.checkBalancing(o, v, s)
+		l.checkOptOut(o, v, s)
 		l.rulePorts.services = append(l.rulePorts.services, serviceSpec{o.ref, v.get("spec")})
 	} else if strings.HasPrefix(v.getText("apiVersion"), gatewayGroup) {
 		l.addGatewayObject(o, v)
@@ -88,7 +90,7 @@ func (l *Linter) addObject(file string, v *value, listedKind string) {
 		l.addWorkload(o, v, templates)
 	case kind == "Service" || kind == "ServiceAccount":
 		for _, k := range findKeys(v.get("metadata"), "metadata", nil) {
-			if kind != "Service" || k.path != "metadata.annotations" || !annotation.IsBalancingKey(k.key) {
+			if kind != "Service" || !isServiceKey(k) {
 				l.strays = append(l.strays, stray{o, k})
 			}
 		}

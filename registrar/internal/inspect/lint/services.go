@@ -27,6 +27,14 @@ func (m *serviceManifests) addService(ref Ref, v *value) model.KubeService {
 		Key: model.ServiceKey{Namespace: cmp.Or(ref.Namespace, unknownNamespace), Name: ref.Name}, ExternalName: spec.getText("externalName"),
 		ClientIPAffinity: spec.getText("sessionAffinity") == "ClientIP", OtherProxy: v.get("metadata", "labels", "service.kubernetes.io/service-proxy-name") != nil,
 	}
+	if label := v.get("metadata", "labels", annotation.KeyServices); label != nil {
+		s.ServicesLabel = &label.text
+	}
+	annotations := map[string]string{}
+	for _, f := range v.get("metadata", "annotations").listFields() {
+		annotations[f.key] = f.value.text
+	}
+	s.NetworkKey = model.FindNetworkKey(annotations)
 	if spec.getText("clusterIP") != "None" {
 		s.ClusterIPs = []netip.Addr{netip.IPv4Unspecified()} // the API server assigns the real address
 	}
@@ -52,6 +60,31 @@ func (l *Linter) checkBalancing(o object, v *value, s model.KubeService) {
 		_, invalid = s.ParseBalancing()
 	}
 	l.addErrors(o, set, invalid)
+}
+
+// checkOptOut validates the label by which a Service opts out.
+func (l *Linter) checkOptOut(o object, v *value, s model.KubeService) {
+	set := keySet{values: map[string]string{}, lines: map[string]int{}}
+	for _, f := range v.get("metadata", "labels").listFields() {
+		if isServiceLabel(f.key, f.value.text) {
+			l.addKey(o, &set, f)
+		}
+	}
+	if len(set.values) > 0 {
+		_, invalid := s.ParseOptOut()
+		l.addErrors(o, set, invalid)
+	}
+}
+
+// isServiceLabel reports whether the mesh reads a label of a Service. A Service can opt out, but cannot join by itself.
+func isServiceLabel(key, text string) bool {
+	value, _ := annotation.ParseServices(text)
+	return key == annotation.KeyServices && value != annotation.Joined
+}
+
+// isServiceKey reports whether the mesh reads a key at its place in a Service.
+func isServiceKey(k placedKey) bool {
+	return k.path == "metadata.annotations" && annotation.IsBalancingKey(k.key) || k.path == "metadata.labels" && isServiceLabel(k.key, k.value.text)
 }
 
 func (m *serviceManifests) setHTTPPorts(namespace, text string) {

@@ -40,6 +40,8 @@ func judgeStray(kind, key string) (Severity, string) {
 	switch {
 	case !annotation.IsPodKey(key):
 		fix = "move it to the Namespace's annotations"
+	case kind == "Service" && key == annotation.KeyServices:
+		fix = `label the Namespace or the pod template instead; a Service can only opt out, with the value "false" in a label`
 	case isSwitchKey(key):
 		fix = "label the Namespace or the pod template instead"
 	case annotation.IsBalancingKey(key):
@@ -62,7 +64,11 @@ func FindStrays(ref Ref, own Metadata, others []Metadata) (found []Finding) {
 	if ref.Kind == "Namespace" { // the registrars report the rest
 		maps.DeleteFunc(keys, func(key, _ string) bool { return annotation.IsNamespaceKey(key) || isSwitchKey(key) })
 	} else {
-		maps.Copy(keys, own.Labels)
+		for key, text := range own.Labels {
+			if ref.Kind != "Service" || !isServiceLabel(key, text) { // the registrars validate that label too
+				keys[key] = text
+			}
+		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
 		hasKey := func(m Metadata) bool { text, ok := m.lookup(key); return ok && text == keys[key] }

@@ -142,7 +142,7 @@ func listPorts(ports []services.PortSpec) string {
 	return strings.Join(texts, " or ")
 }
 
-// describeUnusable completes a sentence about a Service that can be neither a parent nor a backend.
+// describeUnusable completes a sentence about a Service that cannot be a parent.
 func describeUnusable(reason services.Reason) string {
 	switch reason {
 	case services.ExternalName:
@@ -151,6 +151,12 @@ func describeUnusable(reason services.Reason) string {
 		return "is headless; use a Service with a ClusterIP"
 	case services.SessionAffinity:
 		return "has sessionAffinity: ClientIP, which the mesh does not implement; remove that field"
+	case services.OptedOut:
+		return "has opted out of the mesh; remove its label aether.io/services"
+	case services.Global:
+		return "is a global Service of Cilium, whose other clusters the mesh cannot reach; use a Service that is not global"
+	case services.Idled:
+		return "is idled, and only the network can start its pods; call it, or scale its workload up"
 	case services.OtherProxy:
 		return "belongs to another proxy; remove its label service.kubernetes.io/service-proxy-name"
 	default:

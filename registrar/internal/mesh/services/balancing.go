@@ -52,10 +52,10 @@ func findSlowStart(window time.Duration, r *record, ep *model.SliceEndpoint) mod
 	return model.SlowStart{Ready: cmp.Or(published, seen, started), Window: window}
 }
 
-// ListAnnotated returns the Services in labeled namespaces that have balancing annotations, in any order.
+// ListAnnotated returns the Services in labeled namespaces that have balancing annotations or their own label, in any order.
 func (e *Engine) ListAnnotated() (out []model.KubeService) {
 	for key, s := range e.services {
-		if len(s.Balancing) > 0 && e.isLabeled(key.Namespace) {
+		if (len(s.Balancing) > 0 || s.ServicesLabel != nil) && e.isLabeled(key.Namespace) {
 			out = append(out, *s)
 		}
 	}

@@ -25,11 +25,21 @@ const (
 	NoTCPPorts Reason = "no-tcp-ports"
 	// OtherProxy means that a proxy other than kube-proxy implements the Service.
 	OtherProxy Reason = "other-proxy"
+	// OptedOut means that the Service has the label aether.io/services=false.
+	OptedOut Reason = "opted-out"
+	// Global means that Cilium adds the pods of other clusters to the Service.
+	Global Reason = "global"
+	// Idled means that OpenShift starts the Service's pods when its network sees a connection.
+	Idled Reason = "idled"
 	// SessionAffinity means that the Service has sessionAffinity: ClientIP.
 	SessionAffinity Reason = "session-affinity"
 	// NoMeshEndpoints means that none of the Service's endpoints uses the mesh for Services.
 	NoMeshEndpoints Reason = "no-mesh-endpoints"
 )
+
+// AllowsBackend reports whether a Service with this Spec.Unusable can be a route's backend. A Service that is left to the
+// network can, as a Service in a namespace without the label can.
+func (r Reason) AllowsBackend() bool { return r == "" || r == OptedOut || r == Global || r == Idled }
 
 // EndpointState says how the mesh calls an endpoint, or why it does not.
 type EndpointState string
@@ -58,13 +68,15 @@ type View struct {
 	// HasSelector is set if Kubernetes manages the Service's endpoints.
 	HasSelector bool
 	// UnmatchedSelector is Selector if the Service has no endpoints, ready or not. It is empty for a headless Service,
-	// whose endpoints the Engine does not get.
+	// whose endpoints the Engine does not get, and for a Service with a NetworkKey, which needs none.
 	Selector, UnmatchedSelector string
 	// Labeled is set if the Service's namespace has the label.
 	Labeled bool
 	// Reason is empty if the mesh carries the Service.
 	Reason Reason
-	// Invalid are the ignored entries of the Service's balancing annotations.
+	// NetworkKey is the annotation behind the reasons Global and Idled.
+	NetworkKey string
+	// Invalid are the ignored values of the Service's label and balancing annotations.
 	Invalid annotation.Errors
 	// Ports are the TCP ports.
 	Ports []PortView
@@ -161,10 +173,9 @@ func (e *Engine) LookupAddress(ip netip.Addr) (AddressView, bool) {
 func (e *Engine) describeService(s *model.KubeService) View {
 	v := View{
 		Key: s.Key, ClusterIPs: s.ClusterIPs, ExternalName: s.ExternalName, HasSelector: s.HasSelector, Selector: s.Selector,
-		Labeled: e.isLabeled(s.Key.Namespace), Reason: e.findReason(s),
+		Labeled: e.isLabeled(s.Key.Namespace), Reason: e.findReason(s), NetworkKey: s.NetworkKey, Invalid: s.ListInvalid(),
 	}
-	_, v.Invalid = s.ParseBalancing()
-	if len(s.ClusterIPs) > 0 && !e.hasEndpoints(s) {
+	if len(s.ClusterIPs) > 0 && !e.hasEndpoints(s) && s.NetworkKey == "" {
 		v.UnmatchedSelector = s.Selector
 	}
 	for _, p := range s.Ports {
@@ -196,7 +207,7 @@ func (e *Engine) findReason(s *model.KubeService) Reason {
 
 // findUnusable returns Spec.Unusable.
 func findUnusable(s *model.KubeService) Reason {
-	switch {
+	switch optedOut, _ := s.ParseOptOut(); {
 	case s.ExternalName != "":
 		return ExternalName
 	case len(s.ClusterIPs) == 0:
@@ -205,6 +216,12 @@ func findUnusable(s *model.KubeService) Reason {
 		return NoTCPPorts
 	case s.OtherProxy:
 		return OtherProxy
+	case optedOut:
+		return OptedOut
+	case s.NetworkKey == model.IdledKey:
+		return Idled
+	case s.NetworkKey != "":
+		return Global
 	case s.ClientIPAffinity:
 		return SessionAffinity
 	}

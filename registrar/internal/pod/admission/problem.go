@@ -63,10 +63,14 @@ func UnknownKeys(keys []string) []Problem {
 	return []Problem{{ReasonUnknown, unknownKeys(keys)}}
 }
 
-// IgnoredEntries returns the problems for the errors of annotation.ParseBalancing.
+// IgnoredEntries returns the problems for the errors of annotation.ParseBalancing and model.KubeService.ListInvalid.
 func IgnoredEntries(invalid annotation.Errors) (found []Problem) {
 	for _, err := range invalid {
-		found = append(found, Problem{ReasonInvalid, "the mesh ignores an entry of " + err.Error()})
+		subject := "an entry of "
+		if err.Key == annotation.KeyServices {
+			subject = "the label "
+		}
+		found = append(found, Problem{ReasonInvalid, "the mesh ignores " + subject + err.Error()})
 	}
 	return found
 }

@@ -7,12 +7,12 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
 )
 
-// checkServices reports each invalid annotation of a Kubernetes Service once.
+// checkServices reports each invalid annotation or label of a Kubernetes Service once.
 func (c *Checker) checkServices() {
 	current := map[string][]admission.Problem{}
 	var unreported []model.KubeService
 	for _, s := range c.cfg.Services() {
-		_, invalid := s.ParseBalancing()
+		invalid := s.ListInvalid()
 		if current[s.UID] = admission.IgnoredEntries(invalid); len(invalid) > 0 && !slices.Equal(current[s.UID], c.ofServices[s.UID]) {
 			unreported = append(unreported, s)
 		}

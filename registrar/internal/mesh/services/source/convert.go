@@ -29,6 +29,10 @@ func convertService(s *corev1.Service) model.KubeService {
 		LocalTraffic:     ptr.Deref(s.Spec.InternalTrafficPolicy, "") == corev1.ServiceInternalTrafficPolicyLocal,
 	}
 	_, out.OtherProxy = s.Labels[proxyNameLabel]
+	out.NetworkKey = model.FindNetworkKey(s.Annotations)
+	if value, ok := s.Labels[annotation.KeyServices]; ok {
+		out.ServicesLabel = &value
+	}
 	if s.Spec.Type == corev1.ServiceTypeExternalName {
 		out.ExternalName = s.Spec.ExternalName
 	}

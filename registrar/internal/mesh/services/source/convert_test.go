@@ -50,6 +50,12 @@ func TestConvertService(t *testing.T) {
 			ClusterIPs: []netip.Addr{netip.MustParseAddr("10.96.0.1"), netip.MustParseAddr("fd96::1")},
 			Ports:      []model.ServicePort{{Name: "web", Number: 80, AppProtocol: "http"}},
 		},
+		`{"metadata": {"labels": {"aether.io/services": ""}}}`:                                                     {ServicesLabel: new("")},
+		`{"metadata": {"annotations": {"service.cilium.io/global": "True"}}}`:                                      {NetworkKey: "service.cilium.io/global"},
+		`{"metadata": {"annotations": {"io.cilium/global-service": "true"}}}`:                                      {NetworkKey: "io.cilium/global-service"},
+		`{"metadata": {"annotations": {"io.cilium/global-service": "true", "service.cilium.io/global": "false"}}}`: {},
+		`{"metadata": {"annotations": {"idling.alpha.openshift.io/idled-at": "2026-01-01T00:00:00Z"}}}`:            {NetworkKey: model.IdledKey},
+
 		`{"spec": {"clusterIPs": ["None"]}}`:                                 {},
 		`{"spec": {"type": "ExternalName", "externalName": "db.example"}}`:   {ExternalName: "db.example"},
 		`{"spec": {"type": "ClusterIP", "externalName": "earlier.example"}}`: {},
