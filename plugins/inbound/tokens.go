@@ -91,7 +91,7 @@ func (t Tokens) Apply() error {
 		if err != nil {
 			return err
 		}
-		return want.apply(c, state)
+		return explainRefusal(want.apply(c, state))
 	})
 }
 
@@ -164,7 +164,7 @@ func (t Tokens) addRules(c conn, want table) error {
 			return fmt.Errorf("delete rule %d: %w", r.Handle, err)
 		}
 	}
-	return want.commit(c)
+	return explainRefusal(want.commit(c))
 }
 
 func (t Tokens) buildTable() table {

@@ -14,6 +14,7 @@ import (
 	"github.com/portolan-mesh/portolan/plugins/inbound"
 	"github.com/portolan-mesh/portolan/plugins/internal/netns"
 	"github.com/portolan-mesh/portolan/plugins/internal/nettest"
+	"github.com/portolan-mesh/portolan/scripts/harness/netnstest"
 )
 
 // Only root's own sockets get a token, although all these clients arrive from the node's address.
@@ -190,6 +191,24 @@ func TestReadToken(t *testing.T) {
 		}
 		if got, err := inbound.ReadToken(pod.Path); got != f.Token || err != nil {
 			t.Errorf("got %#x, %v; want %#x", got, err, f.Token)
+		}
+	}
+}
+
+// On a node that refuses nftables rules, the probe and the tokens name the cause.
+func TestNodeRefusesRules(t *testing.T) {
+	if err := inbound.ProbeNode(); err != nil {
+		t.Errorf("on an ordinary node: %v", err)
+	}
+	var errs []error
+	netnstest.WithoutNodeRules(t, func() error {
+		tokens := inbound.Tokens{netip.MustParseAddr("10.0.0.2"): 1}
+		errs = []error{inbound.ProbeNode(), tokens.Add(), tokens.Apply()}
+		return inbound.Probe() // it uses another network namespace
+	})
+	for _, err := range errs {
+		if !errors.Is(err, unix.EPERM) || !strings.Contains(err.Error(), "AKS") {
+			t.Errorf("got %v", err)
 		}
 	}
 }

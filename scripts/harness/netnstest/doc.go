@@ -3,5 +3,5 @@
 // import it. It needs root, and test binaries that run in a sandbox
 // (scripts/harness/sandbox), which removes whatever a killed test leaves behind.
 //
-// WithoutSocketDestroy takes one optional feature away from the kernel.
+// WithoutSocketDestroy and WithoutNodeRules each take one feature away from the kernel.
 package netnstest

@@ -55,6 +55,7 @@ func (c *preConfig) runChecks(ctx context.Context) []check.Result {
 		checkServicesSupport(destinations.Probe()),
 		checkAccessSupport(inbound.Probe()),
 		checkResetSupport(podnet.NewMonitor().Probe(ctx)),
+		checkTokenSupport(inbound.ProbeNode()),
 	}
 }
 
@@ -74,6 +75,16 @@ func checkAccessSupport(probeErr error) check.Result {
 	const name = "kernel for access rules"
 	if probeErr != nil {
 		return check.NewWarning(name, fmt.Sprintf("pods with an access rule will not start on this node, and plaintext will not be counted: %v", probeErr))
+	}
+	return check.NewResult(name)
+}
+
+// checkTokenSupport reports whether the node accepts the rules for probe tokens. A failure is only a warning, as in
+// checkAccessSupport.
+func checkTokenSupport(probeErr error) check.Result {
+	const name = "probe tokens"
+	if probeErr != nil {
+		return check.NewWarning(name, fmt.Sprintf("pods with an access rule cannot start on this node: %v", probeErr))
 	}
 	return check.NewResult(name)
 }

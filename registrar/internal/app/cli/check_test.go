@@ -74,6 +74,11 @@ func TestPreChecks(t *testing.T) {
 	if len(checks) != 1 || checks[0].Health() != check.Warning || !strings.Contains(checks[0].Warnings[0], "an access rule revokes") {
 		t.Errorf("a kernel without INET_DIAG_DESTROY: %+v", checks)
 	}
+	netnstest.WithoutNodeRules(t, func() error { checks = c.runChecks(t.Context()); return nil })
+	checks = slices.DeleteFunc(checks, func(r check.Result) bool { return r.Health() == check.Healthy })
+	if len(checks) != 1 || checks[0].Health() != check.Warning || !strings.Contains(checks[0].Warnings[0], "AKS does with eBPF host routing") {
+		t.Errorf("a node that refuses nftables rules: %+v", checks)
+	}
 }
 
 // A kernel that lacks a feature for Kubernetes Services gets a warning, but passes.
