@@ -9,6 +9,7 @@ import (
 
 	"github.com/containernetworking/cni/pkg/types"
 
+	"github.com/portolan-mesh/portolan/api/cni/labeled"
 	"github.com/portolan-mesh/portolan/api/cni/protected"
 	"github.com/portolan-mesh/portolan/api/cni/spool"
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
@@ -50,8 +51,18 @@ func (a *attaching) isProtected() bool {
 	return err != nil || list.Covers(a.request)
 }
 
-// run attaches the pod, or leaves no trace of it. While the registrar is unavailable, a pod
-// that joins by its annotations or is protected fails, and any other starts unmeshed with a note for the registrar.
+// lookupUse returns what the pod's labels asked for when a registrar last ran.
+func (a *attaching) lookupUse() labeled.Use {
+	list, err := labeled.Read(a.conf.StateDir)
+	if err != nil {
+		a.log.Warn("assuming that the pod is not labeled", "error", err)
+	}
+	return list.Lookup(a.request)
+}
+
+// run attaches the pod, or leaves no trace of it. While the registrar is unavailable, a pod that joins by its
+// annotations or is protected fails, and any other starts unmeshed with a note for the registrar. Only a pod that is
+// not labeled does so without waiting.
 func (a *attaching) run(joins bool) error {
 	// Fail before changing anything, so that a pod that is already meshed is not affected.
 	if a.addressErr != nil && (joins || isAttached(a.conf, a.request.GetAttachment())) {
@@ -71,7 +82,11 @@ func (a *attaching) run(joins bool) error {
 		a.log.Error("starts unmeshed: the registrar does not accept the pod data", "error", err)
 		return nil
 	}
-	decided, err := a.attachPod(must)
+	use := labeled.None
+	if !must {
+		use = a.lookupUse()
+	}
+	decided, err := a.attachPod(must || use != labeled.None)
 	if err == nil {
 		meshed = decided.GetMeshed()
 		a.log.Info("attached", "meshed", meshed, "reason", decided.GetReason())
@@ -85,7 +100,7 @@ func (a *attaching) run(joins bool) error {
 	}
 	a.log.Warn("starts unmeshed: the registrar is unavailable", "error", err)
 	a.undoChanges()
-	a.leaveNote()
+	a.leaveNote(use)
 	return nil
 }
 
@@ -95,8 +110,8 @@ var errNotPinned = errors.New("network namespace is not pinned")
 // attachPod pins the namespace and asks the registrar to attach the pod. It returns the registrar's decision even
 // with an error, or nil if there is no decision yet.
 //
-// If the registrar exits during the call, as in every upgrade, a pod that must join waits for the next registrar.
-func (a *attaching) attachPod(must bool) (*cniv1.AddResponse, error) {
+// If wait is true, it waits for a registrar that is unavailable, or that exits during the call, as in every upgrade.
+func (a *attaching) attachPod(wait bool) (*cniv1.AddResponse, error) {
 	if err := a.pinNetns(); err != nil {
 		return nil, err
 	}
@@ -104,8 +119,8 @@ func (a *attaching) attachPod(must bool) (*cniv1.AddResponse, error) {
 	ctx, cancel := context.WithDeadline(context.Background(), a.deadline.Add(-a.reservedTime()))
 	defer cancel()
 	a.undo = append(a.undo, a.unregisterPod)
-	decision, err := a.registerAndCapture(ctx, must)
-	for isInterrupted(err) && (must || decision.GetMeshed()) && sleepContext(ctx, restartRetryInterval) {
+	decision, err := a.registerAndCapture(ctx, wait)
+	for isInterrupted(err) && (wait || decision.GetMeshed()) && sleepContext(ctx, restartRetryInterval) {
 		var latest *cniv1.AddResponse
 		if latest, err = a.registerAndCapture(ctx, true); latest != nil {
 			decision = latest
@@ -251,8 +266,8 @@ func (a *attaching) undoChanges() {
 }
 
 // leaveNote writes a note from which the registrar learns of a pod that started unmeshed.
-func (a *attaching) leaveNote() {
-	err := a.plugin.writeNote(a.conf.SpoolDir, &cniv1.Note{What: &cniv1.Note_Unmeshed{Unmeshed: a.request}})
+func (a *attaching) leaveNote(use labeled.Use) {
+	err := a.plugin.writeNote(a.conf.SpoolDir, &cniv1.Note{What: &cniv1.Note_Unmeshed{Unmeshed: a.request}, UsesServices: use == labeled.Services})
 	if err != nil {
 		a.log.Error("cannot write the note about an unmeshed pod", "error", err)
 	}

@@ -9,7 +9,7 @@ const (
 	DefaultSpoolDir = "/run/portolan/spool"
 	// DefaultNetnsDir holds the plugin's network namespace pins.
 	DefaultNetnsDir = "/run/portolan/netns"
-	// DefaultStateDir is the registrar's state directory, in which the plugin reads the file of package protected.
+	// DefaultStateDir is the registrar's state directory, in which the plugin reads the files of packages protected and labeled.
 	DefaultStateDir = "/var/lib/portolan"
 )
 

@@ -295,7 +295,8 @@ func (s *siege) replaceDataPlane(t *testing.T) {
 	s.awaitEnforced(t)
 }
 
-// rebootNode checks that the pods with a rule wait for a registrar that starts late, and that other pods do not.
+// rebootNode checks that the pods with a rule wait for a registrar that starts late, and that other labeled pods start
+// without it.
 func (s *siege) rebootNode(t *testing.T) {
 	t.Helper()
 	n := s.node

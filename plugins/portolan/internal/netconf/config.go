@@ -49,7 +49,7 @@ type Config struct {
 	ReportStatus bool
 	// SpoolDir holds notes for the registrar, NetnsDir the pins.
 	SpoolDir, NetnsDir string
-	// StateDir holds the registrar's list of the namespaces with an access rule.
+	// StateDir holds the registrar's lists of the namespaces with a label or an access rule.
 	StateDir string
 	// Annotations of the pod. AnnotationsKnown is false if the runtime does not pass them,
 	// which is not the same as a pod without annotations.

@@ -15,6 +15,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 	"golang.org/x/sys/unix"
 
+	"github.com/portolan-mesh/portolan/api/cni/labeled"
 	"github.com/portolan-mesh/portolan/api/cni/protected"
 	"github.com/portolan-mesh/portolan/api/cni/spool"
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
@@ -58,7 +59,7 @@ func TestUninstallNode(t *testing.T) {
 	n.copyMounts(t)
 	for _, path := range []string{
 		filepath.Join(n.spool, "c3-eth0.deleted.json.unreadable"), filepath.Join(n.run, "registrar.started"),
-		filepath.Join(n.state, state.CADir, "svids", "key.pem"), protected.Path(n.state),
+		filepath.Join(n.state, state.CADir, "svids", "key.pem"), protected.Path(n.state), labeled.Path(n.state),
 	} {
 		apptest.WriteFile(t, path, "x")
 	}
@@ -87,7 +88,7 @@ func TestUninstallNode(t *testing.T) {
 	if left, err := tokens.Verify(); left || err != nil {
 		t.Errorf("the node still has tokens: %v", err)
 	}
-	for _, path := range []string{n.netns, n.spool, filepath.Join(n.run, "registrar.started"), filepath.Join(n.state, state.CADir), protected.Path(n.state)} {
+	for _, path := range []string{n.netns, n.spool, filepath.Join(n.run, "registrar.started"), filepath.Join(n.state, state.CADir), protected.Path(n.state), labeled.Path(n.state)} {
 		if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("%s is left: %v", path, err)
 		}

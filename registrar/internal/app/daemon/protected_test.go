@@ -35,7 +35,7 @@ func TestProtectedBeforeSync(t *testing.T) {
 func TestProtectedFileIsWritten(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		p := &protectedFile{stateDir: filepath.Join(t.TempDir(), "missing"), retryInterval: time.Second, log: slog.New(slog.DiscardHandler)}
+		p := newProtectedFile(filepath.Join(t.TempDir(), "missing"), time.Second, slog.New(slog.DiscardHandler))
 		watches := make(chan func(protected.List))
 		go p.run(t.Context(), func(_ context.Context, fn func(protected.List)) { watches <- fn })
 		deliver := <-watches

@@ -36,6 +36,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/host/unixsocket"
 	"github.com/portolan-mesh/portolan/registrar/internal/identity"
 	auditcollect "github.com/portolan-mesh/portolan/registrar/internal/inspect/audit/collect"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/bypass"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/collect"
 	"github.com/portolan-mesh/portolan/registrar/internal/installer"
 	"github.com/portolan-mesh/portolan/registrar/internal/installer/daemonset"
@@ -86,6 +87,7 @@ type daemon struct {
 	protocols  *protocolcheck.Reader // nil without Envoy's admin interface
 	pods       *attach.Manager
 	protected  *protectedFile
+	labeled    *labeledFile
 	handover   *handover.Manager
 	revoker    *revoke.Revoker
 	records    *records
@@ -247,7 +249,8 @@ func (d *daemon) initPods() error {
 	d.tap, d.usage = newLiveView(d), newUsageMonitor(d)
 	d.shares = append(d.shares, d.refusals.losses.ListExcesses, d.publisher.Kube().ListExcesses,
 		func() []model.Excess { return d.publisher.Subsets().Excesses })
-	d.protected = &protectedFile{stateDir: d.cfg.StateDir, retryInterval: d.cfg.SweepInterval, log: d.componentLogger("attach")}
+	d.protected = newProtectedFile(d.cfg.StateDir, d.cfg.SweepInterval, d.componentLogger("attach"))
+	d.labeled = newLabeledFile(d.cfg.StateDir, d.cfg.SweepInterval, d.componentLogger("attach"))
 	cfg := attach.Config{
 		DB: d.db, Log: d.componentLogger("attach"), Node: d.cfg.Mesh.Node, TrustDomain: d.cfg.Mesh.TrustDomain, Locality: d.locality,
 		NetnsDir: d.cfg.NetnsDir, SpoolDir: d.cfg.SpoolDir, DrainWait: d.cfg.DrainWait, SweepInterval: d.cfg.SweepInterval, Now: time.Now,
@@ -257,6 +260,7 @@ func (d *daemon) initPods() error {
 		ServiceRanges: d.capture.VIPRanges, Bypass: d.cfg.Install.ListBypassed(), Metrics: d.metrics,
 		Probe: capture.Probe, ProbeServices: d.capture.Destinations.Open, IsProtected: d.protected.covers, PortMode: d.portMode.Current,
 		RuleBudget: d.ruleBudget, OnLimitChange: d.usage.UpdateLimits,
+		Labeled: d.labeled.getList, ResetPlaintext: bypass.Finder{LookupAddress: d.publisher.Kube().LookupAddress}.ResetPod,
 	}
 	if d.cfg.Cluster.EnvoyAdmin != "" {
 		d.protocols = protocolcheck.NewReader(d.cfg.Cluster.EnvoyAdmin)
@@ -414,6 +418,7 @@ func (d *daemon) servePods(ctx context.Context) error {
 	g.Go(func() error { d.handover.AwaitNewSockets(ctx); return nil })
 	g.Go(func() error { return d.checkNamespaceKeys(ctx) })
 	g.Go(func() error { d.maintainProtected(ctx); return nil }) // it must stop before Dismantle removes the file
+	g.Go(func() error { maintainLabeled(ctx, d); return nil })  // likewise
 	installed := make(chan struct{})
 	g.Go(func() error {
 		defer close(installed)

@@ -43,6 +43,18 @@ func (f Finder) List(s Selector) status.BypassReport {
 // Reset resets the connections of the selected pods, and returns them.
 func (f Finder) Reset(s Selector) status.BypassReport { return f.visitPods(s, inbound.ResetUncaptured) }
 
+// ResetPod resets the connections of one pod, and returns their number. It needs only LookupAddress.
+func (f Finder) ResetPod(p model.Pod) (int, error) {
+	if p.Services.State != model.ServicesOn {
+		return 0, nil
+	}
+	found, _, err := f.findConnections(p)
+	if len(found) == 0 {
+		return 0, err
+	}
+	return len(found), inbound.ResetUncaptured(p.Netns, found)
+}
+
 func (f Finder) visitPods(s Selector, visit func(netns string, found []connection.Open) error) (report status.BypassReport) {
 	// The attachments of one sandbox share their sockets.
 	for _, p := range slices.CompactFunc(f.Pods(), func(a, b model.Pod) bool { return a.Key.ContainerID == b.Key.ContainerID }) {

@@ -36,6 +36,7 @@ func (m *Manager) Add(ctx context.Context, req *cniv1.AddRequest, decided func(a
 		d.NeedsSets, d.IsStarting = !req.GetPortMapUsable(), gone != nil
 		err = m.applyDecision(ctx, req, d, decided)
 	}
+	m.late.recordAdd(req, d, err)
 	if err == nil {
 		m.transitions.start(context.WithoutCancel(ctx), key) // the pod may have changed since the decision
 		m.enforcer.start(context.WithoutCancel(ctx), key)

@@ -114,6 +114,7 @@ func (m *Manager) adoptCandidate(ctx context.Context, c candidate) bool {
 		return m.checkInvisibleNetns(c, d.Pod)
 	}
 	m.warnUnknown(d, c.req)
+	m.late.recordAdoption(c.req, d)
 	err = m.attachRunning(ctx, d)
 	if isRemovalPending(ctx) {
 		return true
@@ -186,8 +187,11 @@ func (m *Manager) attachRunning(ctx context.Context, d admission.Decision) error
 		// The pod had no filter before. Without an attachment, its token would be removed and its probes would fail.
 		_ = m.filters.remove(d.Pod) // it logs the error
 	}
-	if err == nil {
-		err = m.transitions.finishAdoption(ctx, d.Pod.Key)
+	if err != nil {
+		return err
 	}
-	return err
+	if d.Workload != nil {
+		m.problems.SetAddResult(*d.Workload, nil) // the plugin may have started the pod after a failed ADD
+	}
+	return m.transitions.finishAdoption(ctx, d.Pod.Key)
 }

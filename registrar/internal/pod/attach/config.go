@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	bolt "go.etcd.io/bbolt"
 
+	"github.com/portolan-mesh/portolan/api/cni/labeled"
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
 	"github.com/portolan-mesh/portolan/plugins/capture"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -228,12 +229,25 @@ type Config struct {
 	// IsProtected reports whether a pod that is not known from the Kubernetes API may have an access rule. It is required
 	// with Workloads.
 	IsProtected func(req *cniv1.AddRequest) bool
+	// Labeled returns the last known list of labeled namespaces. During Restore, that is the previous process's list. It may
+	// be nil.
+	Labeled func() labeled.List
+	// ResetPlaintext resets the pod's own connections that the mesh would carry if they were new, and returns their number.
+	// It may be nil.
+	ResetPlaintext func(model.Pod) (int, error)
 	// Answers finds ports with the wrong protocol. If it is nil, they are not reported.
 	Answers problems.ProtocolChecker
 	// Targets finds closed target ports of Kubernetes Services. If it is nil, they are not reported.
 	Targets problems.Targets
 	// Bypass lists the namespaces whose pods never join, such as the mesh's own and the cluster's system namespaces.
 	Bypass []string
+}
+
+func (c *Config) listLabeled() labeled.List {
+	if c.Labeled == nil {
+		return nil
+	}
+	return c.Labeled()
 }
 
 func (c *Config) notifyLimitChange() {

@@ -16,7 +16,8 @@
 // the other work to its parts, none of which holds a reference to it.
 //
 // An attached pod can start and stop using the mesh for Kubernetes Services; see transition. Its access rule
-// follows its annotations and its namespace's; see enforcer.
+// follows its annotations and its namespace's; see enforcer. A pod that started before the mesh was ready loses its
+// plaintext connections when it joins; see latePods.
 //
 // Package problems stores and reports what is wrong with a pod. Manager passes it invalid annotations, failed ADDs
 // and failed adoptions, and snapshots of the attachments.

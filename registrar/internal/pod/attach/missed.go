@@ -69,6 +69,9 @@ func (p *missedPods) shouldBeMeshed(w model.Workload) bool {
 	if !meshed {
 		p.problems.Report(w, problems.Adoption)
 	}
+	if !meshed && w.Running {
+		p.problems.SetAddResult(w, nil) // it has started, and will not join
+	}
 	return meshed
 }
 

@@ -1,6 +1,8 @@
 package attach
 
 import (
+	"time"
+
 	"github.com/portolan-mesh/portolan/plugins/inbound"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
@@ -20,6 +22,7 @@ type parts struct {
 	listeners     *podListeners
 	enforcer      *enforcer
 	ports         *portUpdater
+	late          *latePods
 	transitions   *transitions
 	strays        *strayCaptures
 	missed        *missedPods
@@ -56,9 +59,13 @@ func newParts(cfg Config, pods *table, tracker *problems.Tracker, stopping <-cha
 		table: pods, keys: p.keys, admitter: p.admitter, listeners: p.listeners, captures: p.captures, enforcer: p.enforcer,
 		endpoints: p.endpoints, problems: tracker, log: cfg.Log, drainWait: cfg.DrainWait,
 	}
+	p.late = &latePods{
+		table: pods, admitter: p.admitter, files: p.files, mesh: cfg.Mesh, listLabeled: cfg.listLabeled, reset: cfg.ResetPlaintext,
+		repeatDelay: cfg.SweepInterval, log: cfg.Log, now: cfg.Now, starts: map[podID]podStart{}, joined: map[model.AttachmentKey]time.Time{},
+	}
 	p.transitions = &transitions{
 		table: pods, keys: p.keys, admitter: p.admitter, prerequisites: p.prerequisites, listeners: p.listeners,
-		captures: p.captures, enforcer: p.enforcer, endpoints: p.endpoints, ports: p.ports, problems: tracker,
+		captures: p.captures, enforcer: p.enforcer, endpoints: p.endpoints, ports: p.ports, late: p.late, problems: tracker,
 		mesh: cfg.Mesh, names: cfg.Names, readiness: cfg.Readiness, connections: cfg.Connections,
 		log: cfg.Log, now: cfg.Now, standalone: standalone, stopping: stopping,
 	}

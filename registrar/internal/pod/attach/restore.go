@@ -33,6 +33,10 @@ func (m *Manager) Restore(ctx context.Context) error {
 	if !wiped && (m.store.records.MayBeIncomplete() || string(mark) == lostMark) {
 		m.strays.setStateLost(true)
 	}
+	// The marker is also missing after an uninstallation, at which an older release leaves the list, but no records.
+	if wiped && len(m.Pods()) > 0 {
+		m.late.recordBoot()
+	}
 	m.replayDeleted(ctx)
 	m.changeTrustDomain()
 	m.recoverFromNotes(ctx)

@@ -122,6 +122,7 @@ func (m *Manager) Sweep(ctx context.Context) {
 	m.sweepWorkloads(ctx)
 	m.strays.sweep(ctx)
 	m.transitions.sweep(ctx)
+	m.late.sweep()
 	m.captures.sweep(ctx)
 }
 

@@ -26,6 +26,7 @@ type transitions struct {
 	enforcer      *enforcer
 	endpoints     *endpointWriter
 	ports         *portUpdater
+	late          *latePods
 	problems      *problems.Tracker
 
 	mesh        Mesh
@@ -39,7 +40,7 @@ type transitions struct {
 }
 
 // transition changes whether a running pod uses the mesh for Kubernetes Services, and gives an Unnamed pod its mesh
-// name, without failing any of the pod's connections.
+// name, without failing any of the pod's connections. The exception is the plaintext of latePods.
 //
 // A joining pod gets its listeners first, then the capture that leads to them, and last the key in its record that
 // makes other pods call it over mutual TLS. A leaving pod loses the key and then the capture of new connections. It
@@ -198,6 +199,7 @@ func (t transition) join(ctx context.Context) error {
 	}
 	t.announce(ctx, true)
 	t.log.Info("running pod uses the mesh for Kubernetes Services", "attachment", t.key.String())
+	t.late.finishJoin(t.key)
 	return nil
 }
 

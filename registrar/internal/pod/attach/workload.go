@@ -76,6 +76,7 @@ func (a *attachment) setWorkload(w model.Workload, now time.Time) bool {
 // rule, connection limit or opt-in. It must not be called concurrently for the same pod. It does not wait for Envoy.
 func (m *Manager) Observe(ctx context.Context, w model.Workload) {
 	keys := m.table.attachmentsOf(w)
+	m.late.observe(w)
 	if w.Ending == model.Finished {
 		m.problems.Clear(w)
 	}

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/portolan-mesh/portolan/api/cni/labeled"
 	"github.com/portolan-mesh/portolan/api/cni/protected"
 	"github.com/portolan-mesh/portolan/registrar/internal/host/destinations"
 	"github.com/portolan-mesh/portolan/registrar/internal/host/state"
@@ -19,6 +20,7 @@ func Dismantle(pods *attach.Manager, netnsDir, stateDir string) error {
 		pods.Dismantle(),
 		removePins(netnsDir),
 		os.RemoveAll(protected.Path(stateDir)),
+		os.RemoveAll(labeled.Path(stateDir)),
 		destinations.Remove(destinations.Dir(netnsDir)),
 		// The signer's key was deleted with its namespace. After a reinstallation, nodes with the old certificates and
 		// roots would reject nodes with the new ones, and vice versa.

@@ -1,0 +1,61 @@
+package labeled_test
+
+import (
+	"maps"
+	"os"
+	"testing"
+
+	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/api/cni/labeled"
+	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
+)
+
+// A pod's annotation overrides its entry, and its entry overrides its namespace's.
+func TestLookup(t *testing.T) {
+	t.Parallel()
+	list := labeled.List{"shop": labeled.Services, "shop/db": labeled.None, "blog": labeled.Hostnames, "jobs/mailer": labeled.Services}
+	for _, tt := range []struct {
+		namespace, name, annotation string
+		want                        labeled.Use
+	}{
+		{"shop", "web", "", labeled.Services},
+		{"shop", "db", "", labeled.None},
+		{"shop", "web", "false", labeled.None},
+		{"shop", "web", "maybe", labeled.None},
+		{"blog", "web", "false", labeled.Hostnames},
+		{"jobs", "mailer", "", labeled.Services},
+		{"jobs", "backup", "", labeled.None},
+		{"jobs", "backup", "true", labeled.Services},
+	} {
+		req := &cniv1.AddRequest{CniArgs: map[string]string{cniv1.ArgNamespace: tt.namespace, cniv1.ArgName: tt.name}}
+		if tt.annotation != "" {
+			req.Annotations = map[string]string{annotation.KeyServices: tt.annotation}
+		}
+		if got := list.Lookup(req); got != tt.want {
+			t.Errorf("%+v: got %q", tt, got)
+		}
+	}
+}
+
+// Read returns what Encode wrote, takes a missing file for an empty list, and rejects every truncated file.
+func TestRead(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	if got, err := labeled.Read(dir); len(got) != 0 || err != nil {
+		t.Errorf("without a file: %v, %v", got, err)
+	}
+	want := labeled.List{"shop": labeled.Services, "shop/db": labeled.None}
+	text, err := want.Encode()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for size := range len(text) {
+		if err := os.WriteFile(labeled.Path(dir), text[:size], 0o600); err != nil {
+			t.Fatal(err)
+		}
+		got, err := labeled.Read(dir)
+		if isComplete := size == len(text)-1; isComplete != (err == nil) || isComplete && !maps.Equal(got, want) {
+			t.Errorf("%q: got %v, %v", text[:size], got, err)
+		}
+	}
+}
