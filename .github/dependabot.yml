@@ -27,6 +27,7 @@ updates:
   - {dependency-type: all, dependency-name: github.com/fluxcd/flagger}
   - {dependency-type: all, dependency-name: github.com/golangci/golangci-lint/v2}
   - {dependency-type: all, dependency-name: github.com/goreleaser/goreleaser/v2}
+  - {dependency-type: all, dependency-name: github.com/open-telemetry/opentelemetry-collector-contrib/connector/servicegraphconnector}
   - {dependency-type: all, dependency-name: github.com/rhysd/actionlint}
   - {dependency-type: all, dependency-name: github.com/spiffe/spire}
   - {dependency-type: all, dependency-name: go.opentelemetry.io/collector/receiver/otlpreceiver}

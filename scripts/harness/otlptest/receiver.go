@@ -4,6 +4,7 @@ package otlptest
 
 import (
 	"encoding/json"
+	"slices"
 	"strings"
 	"testing"
 
@@ -79,6 +80,17 @@ func Parse(tb testing.TB, output string) (spans, logs []Item) {
 		}
 	}
 	return spans, logs
+}
+
+// ListEdges returns the edges that the receiver's service graph connector has reported so far, sorted, as "client -> server".
+func ListEdges(output string) (edges []string) {
+	for line := range strings.Lines(output) {
+		if edge, ok := strings.CutPrefix(line, "edge "); ok {
+			edges = append(edges, strings.TrimSpace(edge))
+		}
+	}
+	slices.Sort(edges)
+	return edges
 }
 
 func appendItems(all, items []Item, resource Attributes) []Item {

@@ -6,6 +6,13 @@ import (
 	"strings"
 )
 
+// OTLP's kinds of spans.
+const (
+	kindInternal = 1
+	kindServer   = 2
+	kindClient   = 3
+)
+
 // Trace is a trace that an application has started. It has one span, whose ID the application sends with its request.
 type Trace uint64
 
@@ -19,8 +26,26 @@ func (t Trace) Traceparent() string { return "00-" + t.ID() + "-" + t.formatSpan
 
 // ExportCommand returns a command that sends the application's span to the receiver at this host and port.
 func (t Trace) ExportCommand(address string) []string {
-	body := fmt.Sprintf(`{"resourceSpans": [{"resource": {"attributes": [{"key": "service.name", "value": {"stringValue": "application"}}]},
-		"scopeSpans": [{"spans": [{"traceId": %q, "spanId": %q, "name": "checkout", "kind": 1}]}]}]}`, t.ID(), t.formatSpanID())
+	return buildExportCommand(address, t.formatSpan("application", kindInternal, t.formatSpanID(), ""))
+}
+
+// ExportCallCommand is like ExportCommand, but the application's span is a client's span. The called application's span is sent
+// with it, unless server is empty. client and server are service names.
+func (t Trace) ExportCallCommand(address, client, server string) []string {
+	spans := []string{t.formatSpan(client, kindClient, t.formatSpanID(), "")}
+	if server != "" {
+		spans = append(spans, t.formatSpan(server, kindServer, (^t).formatSpanID(), t.formatSpanID()))
+	}
+	return buildExportCommand(address, spans...)
+}
+
+func (t Trace) formatSpan(service string, kind int, id, parent string) string {
+	return fmt.Sprintf(`{"resource": {"attributes": [{"key": "service.name", "value": {"stringValue": %q}}]},
+		"scopeSpans": [{"spans": [{"traceId": %q, "spanId": %q, "parentSpanId": %q, "name": "checkout", "kind": %d}]}]}`, service, t.ID(), id, parent, kind)
+}
+
+func buildExportCommand(address string, spans ...string) []string {
+	body := `{"resourceSpans": [` + strings.Join(spans, ",") + "]}"
 	return []string{"curl", "-sS", "--fail", "--noproxy", "*", "--max-time", "20", "-H", "Content-Type: application/json", "-d", body, "http://" + address + "/v1/traces"}
 }
 
@@ -28,7 +53,7 @@ func (t Trace) ExportCommand(address string) []string {
 func (t Trace) Format(spans []Item) string { return t.formatChildren(spans, "", 0) }
 
 func (t Trace) formatChildren(spans []Item, parent string, depth int) string {
-	kinds := map[int]string{1: "internal", 2: "server", 3: "client"}
+	kinds := map[int]string{kindInternal: "internal", kindServer: "server", kindClient: "client"}
 	var children []string
 	for _, s := range spans {
 		if s.TraceID == t.ID() && s.ParentSpanID == parent {

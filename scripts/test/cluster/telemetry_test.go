@@ -52,7 +52,7 @@ func TestTelemetry(t *testing.T) {
 	}
 	for trace, name := range map[otlptest.Trace]string{viaHTTP: "GET", viaGRPC: "grpc.health.v1.Health/Check"} {
 		c.inNode(t, "node1", trace.ExportCommand(net.JoinHostPort(collector.Status.PodIP, otlptest.Port))...)
-		want := fmt.Sprintf("application internal checkout\n  payments.%[1]s.portolan server %[2]s\n  shop.%[1]s.portolan client %[2]s\n", telemetryNamespace, name)
+		want := fmt.Sprintf("application internal checkout\n  payments.%[1]s.portolan internal %[2]s\n  shop.%[1]s.portolan internal %[2]s\n", telemetryNamespace, name)
 		wait.Within(t, waitTimeout, func() string {
 			spans, _ := read()
 			return cmp.Diff(want, trace.Format(spans))

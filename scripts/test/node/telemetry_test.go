@@ -99,11 +99,8 @@ func TestTelemetrySpans(t *testing.T) {
 	n.get(t, "/status/500", "-X", "LIST", "-H", "traceparent: "+failed.Traceparent())
 
 	for trace, name := range map[otlptest.Trace]string{viaHTTP: "GET", viaGRPC: "grpc.health.v1.Health/Check", failed: "HTTP"} {
-		export := trace.ExportCommand(collectorAddress)
-		if out, err := exec.CommandContext(t.Context(), export[0], export[1:]...).CombinedOutput(); err != nil {
-			t.Fatalf("%v: %s", err, out)
-		}
-		want := "application internal checkout\n  payments.default.portolan server " + name + "\n  web.default.portolan client " + name + "\n"
+		runExport(t, trace.ExportCommand(collectorAddress))
+		want := "application internal checkout\n  payments.default.portolan internal " + name + "\n  web.default.portolan internal " + name + "\n"
 		wait.For(t, func() string {
 			spans, _ := otlptest.Parse(t, n.receiver.Log())
 			return cmp.Diff(want, trace.Format(spans))
@@ -124,6 +121,32 @@ func TestTelemetrySpans(t *testing.T) {
 		if l.Attributes["url.path"] == "/status/500" && !slices.ContainsFunc(spans, isItsSpan) {
 			t.Errorf("a log record does not refer to its span: %+v", l)
 		}
+	}
+}
+
+func runExport(t *testing.T, command []string) {
+	t.Helper()
+	if out, err := exec.CommandContext(t.Context(), command[0], command[1:]...).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+}
+
+// The Collector's service graph has the same edge for a call with the mesh's spans as for a call without them.
+func TestTelemetryServiceGraph(t *testing.T) {
+	const withMesh, withoutMesh, unanswered otlptest.Trace = 1, 2, 3
+	n := startExportingNode(t, "--telemetry-spans", "--telemetry-logs=failures")
+	n.get(t, "/", "-H", "traceparent: "+withMesh.Traceparent())
+	wait.Until(t, "the receiver has the mesh's spans", func() bool {
+		spans, _ := otlptest.Parse(t, n.receiver.Log())
+		return len(spans) == 2
+	})
+	runExport(t, withMesh.ExportCallCommand(collectorAddress, "with", "payments"))
+	runExport(t, withoutMesh.ExportCallCommand(collectorAddress, "without", "payments"))
+	// The connector reports unpaired spans in order when they expire, so this edge is the last.
+	runExport(t, unanswered.ExportCallCommand(collectorAddress, "last", ""))
+	wait.Until(t, "the graph is complete", func() bool { return slices.Contains(otlptest.ListEdges(n.receiver.Log()), "last -> unknown") })
+	if d := cmp.Diff([]string{"last -> unknown", "with -> payments", "without -> payments"}, otlptest.ListEdges(n.receiver.Log())); d != "" {
+		t.Errorf("the graph's edges (-want +got):\n%s", d)
 	}
 }
 

@@ -1,5 +1,6 @@
 // Command otlpreceiver runs the OpenTelemetry Collector's OTLP receiver for the tests. It listens for OTLP/HTTP at the
-// address in its only argument, and prints each export request as one line of OTLP's JSON encoding.
+// address in its only argument, and prints each export request as one line of OTLP's JSON encoding. It also passes
+// the spans to the Collector's service graph connector, and prints each edge of the graph.
 package main
 
 import (
@@ -34,11 +35,15 @@ func start(ctx context.Context, address string) error {
 	if err := confmap.NewFromStringMap(map[string]any{"protocols::http::endpoint": address}).Unmarshal(cfg); err != nil {
 		return err
 	}
+	graph, err := startGraph(ctx)
+	if err != nil {
+		return err
+	}
 	logs, logsErr := consumer.NewLogs(func(_ context.Context, l plog.Logs) error {
 		return printLine(new(plog.JSONMarshaler).MarshalLogs(l))
 	})
-	traces, tracesErr := consumer.NewTraces(func(_ context.Context, t ptrace.Traces) error {
-		return printLine(new(ptrace.JSONMarshaler).MarshalTraces(t))
+	traces, tracesErr := consumer.NewTraces(func(ctx context.Context, t ptrace.Traces) error {
+		return errors.Join(graph.ConsumeTraces(ctx, t), printLine(new(ptrace.JSONMarshaler).MarshalTraces(t)))
 	})
 	if err := errors.Join(logsErr, tracesErr); err != nil {
 		return err

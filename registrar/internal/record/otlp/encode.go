@@ -70,17 +70,14 @@ func (o origin) buildScope() *commonv1.InstrumentationScope {
 }
 
 // buildSpan needs a request with a trace context. The mesh changes no header, so both of a request's spans have the same
-// parent.
+// parent. They are internal, because a service graph pairs each client span with one server span below it.
 func buildSpan(c *call) *tracev1.Span {
 	trace, _ := c.Trace()
 	span := &tracev1.Span{
 		TraceId: trace.TraceID[:], ParentSpanId: trace.ParentID[:], SpanId: c.spanID,
 		Flags: uint32(trace.Flags) | uint32(tracev1.SpanFlags_SPAN_FLAGS_CONTEXT_HAS_IS_REMOTE_MASK|tracev1.SpanFlags_SPAN_FLAGS_CONTEXT_IS_REMOTE_MASK),
-		Name:  formatSpanName(c.Record), Kind: tracev1.Span_SPAN_KIND_SERVER, Attributes: convertAttributes(listAttributes(c.Record)),
+		Name:  formatSpanName(c.Record), Kind: tracev1.Span_SPAN_KIND_INTERNAL, Attributes: convertAttributes(listAttributes(c.Record)),
 		StartTimeUnixNano: convertTime(c.Start), EndTimeUnixNano: convertTime(c.Start.Add(c.Duration)),
-	}
-	if c.Direction == record.Outbound {
-		span.Kind = tracev1.Span_SPAN_KIND_CLIENT
 	}
 	if classifyError(c.Record) != "" {
 		span.Status = &tracev1.Status{Code: tracev1.Status_STATUS_CODE_ERROR, Message: describeCause(c.Record)}
