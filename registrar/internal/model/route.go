@@ -194,9 +194,9 @@ type RouteRedirect struct {
 	Response     HeaderChanges `json:",omitzero"`
 }
 
-// RouteRetry lets a request be delivered more than once.
+// RouteRetry replaces the mesh's default retries.
 type RouteRetry struct {
-	// Attempts is the maximum number of retries, and at least 1.
+	// Attempts is the maximum number of retries. 0 also turns off the retries of undelivered requests.
 	Attempts uint32
 	Codes    []uint32 `json:",omitempty"`
 	// Backoff is 0 for the mesh's default.

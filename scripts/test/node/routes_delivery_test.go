@@ -111,7 +111,7 @@ func (s routeScene) checkRetryRule(t *testing.T) {
 			}
 		}
 	}
-	call.with("/slow").open(t).wantResult(t, "flaky:8080")
+	call.with("/slow").open(t).wantResult(t, resultTimeout) // a second delivery would succeed, but the request is a POST
 }
 
 // checkStaleBackend checks that a rule without retry still avoids an endpoint that cannot be reached, and delivers each

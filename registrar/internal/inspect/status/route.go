@@ -123,14 +123,16 @@ func listActions(r *model.RouteRule) (out []string) {
 	} else if r.Rewrite != nil {
 		out = append(out, fmt.Sprintf("replaces the path with %q", r.Rewrite.Value))
 	}
-	if r.Timeout > 0 {
-		out = append(out, "times out after "+r.Timeout.String())
+	if total := r.TotalTimeout(); total > 0 {
+		out = append(out, "times out after "+total.String())
 	}
-	if r.AttemptTimeout > 0 {
+	if r.AttemptTimeout > 0 && r.HasRetries() {
 		out = append(out, "limits each attempt to "+r.AttemptTimeout.String())
 	}
-	if r.Retry != nil {
+	if r.HasRetries() {
 		out = append(out, "retries up to "+FormatCount(int(r.Retry.Attempts), "time"))
+	} else if r.Retry != nil {
+		out = append(out, "does not retry")
 	}
 	for _, m := range r.Mirrors {
 		out = append(out, fmt.Sprintf("mirrors %.4g%% to %s", 100*float64(m.PerMillion)/model.AllRequests, m.BackendRef))

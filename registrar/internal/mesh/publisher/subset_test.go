@@ -137,11 +137,13 @@ func TestUnmatchedSubsetsLeaveRoom(t *testing.T) {
 		{host + ":9090", "X-Aether-Pod: payments-9"},
 		{host + ":7777", "X-Aether-Subset-Version: v1"},
 		{"unknown.shop.mesh-a.example", "X-Aether-Subset-Version: v1"},
-		{"subset.invalid", "X-Portolan-Subset: " + host + "?version=forged"},
 	} {
 		if got := selectPod(t, c, tt[0], tt[1:]...); got != none {
 			t.Errorf("%q: got %q, want %q", tt, got, none)
 		}
+	}
+	if got := selectPod(t, c, "subset.invalid", "X-Portolan-Subset: "+host+"?version=forged"); !strings.HasPrefix(got, "404 ") {
+		t.Errorf("a forged selection: got %q, want 404", got)
 	}
 	if n := len(m.cache.Demanded(cache.OnDemandCluster)); n != requested {
 		t.Errorf("Envoy has requested %d more clusters for selections without a pod", n-requested)

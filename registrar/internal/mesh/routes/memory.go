@@ -20,6 +20,7 @@ const (
 	removalBytes   = 100
 	mirrorBytes    = 6000
 	retryBytes     = 2500
+	methodsBytes   = 3500
 	// A route for a parent in another namespace also matches the callers, and the other callers need a route to the pods.
 	foreignHostBytes  = 5000
 	foreignMatchBytes = 700
@@ -50,8 +51,13 @@ func EstimateMemory(r *model.Route) Memory {
 			copies = 2 // Envoy needs one route for /a, and another for /a/
 		}
 		for _, m := range rule.Matches {
-			size += copies * (estimateMatch(m) + action)
-			foreign += copies * foreignMatchBytes
+			routes := copies
+			if rule.HasRetries() && m.Method == "" {
+				routes *= 2 // idempotent methods have their own route
+				size += copies * methodsBytes
+			}
+			size += routes * (estimateMatch(m) + action)
+			foreign += routes * foreignMatchBytes
 		}
 	}
 	return Memory{Own: size, Foreign: size + foreign}
@@ -113,7 +119,7 @@ func estimateAction(rule model.RouteRule) int {
 		}
 	}
 	if rule.Retry != nil {
-		size += retryBytes
+		size += retryBytes + len(rule.Retry.Codes)*conditionBytes
 	}
 	if r := rule.Redirect; r != nil {
 		size += estimateHeaders(r.Response) + estimatePath(r.Path) + textCopies*len(r.Host)

@@ -81,7 +81,7 @@ func CleartextHTTP(c CleartextIngress) (*listenerv3.Listener, error) {
 	for _, callers := range c.sortedCallers() {
 		hcm := onDemandManager("ingress_http", CleartextRoutesName(callers.Peer))
 		hcm.HttpFilters = append([]*hcmv3.HttpFilter{buildHoldFilter()}, hcm.GetHttpFilters()...)
-		hcm.EarlyHeaderMutationExtensions = copyToHeader(destinationHeader, dialedAddress) // only for that filter
+		hcm.EarlyHeaderMutationExtensions = replaceOwnHeaders(setHeader(destinationHeader, dialedAddress)) // only for that filter
 		hcm.AccessLog = requestsFrom(fromService(c.sourceService()), caller{identity: c.Identity})
 		l.FilterChains = append(l.FilterChains, &listenerv3.FilterChain{
 			Name:             callers.Peer,

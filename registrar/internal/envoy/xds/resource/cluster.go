@@ -17,10 +17,7 @@ import (
 )
 
 const (
-	// connectTimeout limits one connection attempt, including the TLS handshake. A thousand clients that
-	// connect concurrently, for example after an Envoy restart, keep two CPUs busy for more than a second. If
-	// their attempts timed out by then, the work would be wasted and repeated on each retry.
-	connectTimeout = 3 * time.Second
+	connectTimeout = model.ConnectTimeout
 	// outlierInterval is how often Envoy restores ejected hosts and shortens the next ejection of the other
 	// hosts. It must exceed connectTimeout. Otherwise a dead host counts as recovered before its next
 	// connections have timed out, and its ejections never grow.
@@ -167,6 +164,7 @@ func buildMeshOptions(protocol port.Protocol, recheck, isBackend bool) clientOpt
 	}
 	if isBackend {
 		options.retry = nil // it would replace the route's policy
+		options.filters = buildOutcomeFilters()
 	}
 	return options
 }

@@ -85,7 +85,7 @@ func otherNames(domain string, also ...*routev3.HeaderMatcher) []*routev3.Route 
 	}
 }
 
-// appRoute forwards to the application. It removes the mesh's own headers, including any that a client or the
+// appRoute forwards to the application. It removes the mesh's own headers, including any that the
 // application forged. The response header is removed here and not for the whole table, because the table's
 // removals are applied after a route's own additions.
 func appRoute(cluster string, headers ...*routev3.HeaderMatcher) *routev3.Route {
@@ -97,7 +97,7 @@ func appRoute(cluster string, headers ...*routev3.HeaderMatcher) *routev3.Route 
 			ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: cluster},
 			Timeout:          wrapDuration(0),
 		}},
-		RequestHeadersToRemove:  []string{NotDeliveredHeader, serverNameHeader, requestHeader},
+		RequestHeadersToRemove:  []string{serverNameHeader, requestHeader},
 		ResponseHeadersToRemove: []string{NotDeliveredHeader, ReasonHeader},
 	}
 }
@@ -172,24 +172,21 @@ func buildRegexMatcher(expression string) *matcherv3.StringMatcher {
 	}}
 }
 
-// copyToHeader copies a property of the connection into a request header before the route is
-// selected. It first removes the client's own header of that name, which would stay if
-// the property has no value. The headers in more must always have a value.
-func copyToHeader(header, format string, more ...*corev3.HeaderValueOption) []*corev3.TypedExtensionConfig {
-	mutations := []*mutationrulesv3.HeaderMutation{{Action: &mutationrulesv3.HeaderMutation_Remove{Remove: header}}}
-	for _, h := range append([]*corev3.HeaderValueOption{setHeader(header, format)}, more...) {
+// replaceOwnHeaders removes the mesh's headers that a caller has sent, and then sets these, before the route is selected.
+func replaceOwnHeaders(headers ...*corev3.HeaderValueOption) []*corev3.TypedExtensionConfig {
+	mutations := []*mutationrulesv3.HeaderMutation{{Action: &mutationrulesv3.HeaderMutation_RemoveOnMatch_{
+		RemoveOnMatch: &mutationrulesv3.HeaderMutation_RemoveOnMatch{
+			KeyMatcher: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: ownHeaderPrefix}},
+		},
+	}}}
+	for _, h := range headers {
 		mutations = append(mutations, appendHeader(h))
 	}
-	return mutateHeaders(mutations...)
+	return []*corev3.TypedExtensionConfig{
+		packExtension("envoy.http.early_header_mutation.header_mutation", &headermutationv3.HeaderMutation{Mutations: mutations}),
+	}
 }
 
 func appendHeader(h *corev3.HeaderValueOption) *mutationrulesv3.HeaderMutation {
 	return &mutationrulesv3.HeaderMutation{Action: &mutationrulesv3.HeaderMutation_Append{Append: h}}
-}
-
-// mutateHeaders changes a request's headers before the route is selected.
-func mutateHeaders(mutations ...*mutationrulesv3.HeaderMutation) []*corev3.TypedExtensionConfig {
-	return []*corev3.TypedExtensionConfig{
-		packExtension("envoy.http.early_header_mutation.header_mutation", &headermutationv3.HeaderMutation{Mutations: mutations}),
-	}
 }

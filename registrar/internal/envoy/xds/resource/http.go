@@ -205,6 +205,8 @@ type clientOptions struct {
 	maxAge      time.Duration // 0: no limit
 	requests    uint32        // per connection; 0: no limit
 	retry       *routev3.RetryPolicy
+	// filters replace the default, which has only the codec.
+	filters []*hcmv3.HttpFilter
 	// failures selects the responses that count toward an ejection.
 	failures *upstreamhttpv3.HttpProtocolOptions_OutlierDetection
 	// application is true if the cluster's hosts are applications rather than Envoys.
@@ -233,7 +235,7 @@ func (o clientOptions) packOptions() map[string]*anypb.Any {
 	if o.requests > 0 {
 		common.MaxRequestsPerConnection = wrapUint32(o.requests)
 	}
-	options := &upstreamhttpv3.HttpProtocolOptions{CommonHttpProtocolOptions: common, RetryPolicy: o.retry, OutlierDetection: o.failures}
+	options := &upstreamhttpv3.HttpProtocolOptions{CommonHttpProtocolOptions: common, RetryPolicy: o.retry, OutlierDetection: o.failures, HttpFilters: o.filters}
 	if o.protocol == port.H2 {
 		options.UpstreamProtocolOptions = &upstreamhttpv3.HttpProtocolOptions_ExplicitHttpConfig_{
 			ExplicitHttpConfig: &upstreamhttpv3.HttpProtocolOptions_ExplicitHttpConfig{

@@ -25,6 +25,8 @@ const IngressPort = 15443
 // The mesh's own headers. They are removed from every request and response that
 // an application receives, whoever set them.
 const (
+	// ownHeaderPrefix must start the name of each, because replaceOwnHeaders removes a caller's headers by it.
+	ownHeaderPrefix = "x-portolan-"
 	// NotDeliveredHeader marks a response that Envoy created. Its value is "1" if the request was not delivered
 	// to the application, or Envoy's reason if the application reset the stream. After "1", or a reason that
 	// contains refusedStream, the caller's Envoy may send the request to another endpoint, whatever its method.
@@ -43,6 +45,8 @@ const (
 	// subsetHeader passes the cluster name of a request that selects pods, or that the index has routed, from the
 	// script to the outbound route table.
 	subsetHeader = "x-portolan-subset"
+	// outcomeHeader describes a backend's response to a rule's retry policy.
+	outcomeHeader = "x-portolan-outcome"
 )
 
 const (

@@ -76,7 +76,7 @@ func buildOutboundManager(p Pod, routes, prefix string) *hcmv3.HttpConnectionMan
 	hcm.HttpFilters = append([]*hcmv3.HttpFilter{buildRoutedMarker()}, hcm.GetHttpFilters()...)
 	// It follows the on_demand filter, which runs the earlier filters again.
 	hcm.HttpFilters = slices.Insert(hcm.GetHttpFilters(), len(hcm.GetHttpFilters())-1, buildThrottle(p.ID))
-	hcm.EarlyHeaderMutationExtensions = copyToHeader(destinationHeader, prefix+dialedAddress)
+	hcm.EarlyHeaderMutationExtensions = replaceOwnHeaders(setHeader(destinationHeader, prefix+dialedAddress))
 	hcm.HttpProtocolOptions.DefaultHostForHttp_10 = absentHost
 	return hcm
 }
@@ -119,6 +119,7 @@ func explainedReplies() *hcmv3.LocalReplyConfig {
 		buildUnavailableMapper(),
 		buildReasonMapper(ifAll(repliesFor("UF"), ifExpression("upstream.transport_failure_reason.contains('CERTIFICATE')")), otherIdentity),
 		buildReasonMapper(repliesFor("UF", "UO"), unreachedPod),
+		buildDeadlineMapper(),
 		buildReasonMapper(ifStatusIs(504), routeTimeout),
 		buildNotRetriedMapper(),
 	}, buildCommonMappers()...)}

@@ -1,10 +1,13 @@
 package resource
 
 import (
+	"strconv"
+
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	"google.golang.org/grpc/codes"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
@@ -130,6 +133,14 @@ func buildCommonMappers() []*hcmv3.ResponseMapper {
 func buildNotRetriedMapper() *hcmv3.ResponseMapper {
 	out := buildReasonMapper(ifStatusIs(507), notRetried)
 	out.StatusCode = wrapUint32(503)
+	return out
+}
+
+// buildDeadlineMapper gives a gRPC call that a route's timeout ends the status DeadlineExceeded. Envoy would send Unavailable,
+// which tells clients that they may repeat the call.
+func buildDeadlineMapper() *hcmv3.ResponseMapper {
+	out := buildReasonMapper(ifAll(ifStatusIs(504), isGRPC()), routeTimeout)
+	out.HeadersToAdd = append(out.GetHeadersToAdd(), setHeader(grpcStatusHeader, strconv.Itoa(int(codes.DeadlineExceeded))))
 	return out
 }
 

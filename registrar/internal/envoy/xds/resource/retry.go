@@ -8,6 +8,8 @@ import (
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	previoushostsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/retry/host/previous_hosts/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
 const (
@@ -43,8 +45,8 @@ func retryPolicy() *routev3.RetryPolicy {
 		}},
 		HostSelectionRetryMaxAttempts: hostPicks,
 		RetryBackOff: &routev3.RetryPolicy_RetryBackOff{
-			BaseInterval: wrapDuration(5 * time.Millisecond),
-			MaxInterval:  wrapDuration(50 * time.Millisecond),
+			BaseInterval: wrapDuration(model.DefaultBackoff),
+			MaxInterval:  wrapDuration(model.MaxBackoffFactor * model.DefaultBackoff),
 		},
 	}
 }

@@ -156,9 +156,9 @@ func onDemandRoutes(name string, hosts []*routev3.VirtualHost) *routev3.RouteCon
 		Name:             name,
 		VirtualHosts:     hosts,
 		ValidateClusters: wrapBool(false),
-		// Applications must neither send the mesh's headers nor receive them.
-		RequestHeadersToRemove:  []string{NotDeliveredHeader, serverNameHeader, destinationHeader, subsetHeader},
-		ResponseHeadersToRemove: []string{NotDeliveredHeader},
+		// Applications must not receive the headers that the mesh has set.
+		RequestHeadersToRemove:  []string{destinationHeader, subsetHeader},
+		ResponseHeadersToRemove: []string{NotDeliveredHeader, outcomeHeader},
 	}
 }
 

@@ -68,7 +68,7 @@ func (b actionBuilder) buildForward(routed model.RoutedRule, backends []model.Ro
 	if rule.Rewrite != nil && !rule.Rewrite.IsPrefix {
 		action.PathRewrite = escapeFormat(rule.Rewrite.Value)
 	}
-	setTimeouts(action, rule)
+	action.Timeout = wrapDuration(rule.TotalTimeout())
 	for _, m := range rule.Mirrors {
 		policy := buildMirrorPolicy(routed.Route.Namespace, b.nameBackend(m.BackendRef, nil), m.PerMillion)
 		action.RequestMirrorPolicies = append(action.GetRequestMirrorPolicies(), policy)
@@ -111,27 +111,6 @@ func convertChanges(changes model.HeaderChanges) (remove []string, add []*corev3
 		add = append(add, option)
 	}
 	return changes.Remove, add
-}
-
-// setTimeouts sets a rule's timeouts and retries. Only a rule with Retry lets a request be delivered twice.
-func setTimeouts(action *routev3.RouteAction, rule *model.RouteRule) {
-	action.Timeout = wrapDuration(rule.Timeout)
-	if rule.Retry == nil {
-		if rule.AttemptTimeout > 0 {
-			action.Timeout = wrapDuration(min(rule.AttemptTimeout, cmp.Or(rule.Timeout, rule.AttemptTimeout)))
-		}
-		return
-	}
-	policy := retryPolicy()
-	policy.RetryOn += ",reset,retriable-status-codes" // an attempt that times out is reset
-	policy.RetriableStatusCodes, policy.NumRetries = rule.Retry.Codes, wrapUint32(rule.Retry.Attempts)
-	if rule.AttemptTimeout > 0 {
-		policy.PerTryTimeout = wrapDuration(rule.AttemptTimeout)
-	}
-	if rule.Retry.Backoff > 0 {
-		policy.RetryBackOff = &routev3.RetryPolicy_RetryBackOff{BaseInterval: wrapDuration(rule.Retry.Backoff)}
-	}
-	action.RetryPolicy = policy
 }
 
 func (b actionBuilder) buildRedirect(r *model.RouteRedirect, prefix string) *routev3.Route {

@@ -60,7 +60,7 @@ func buildMirrorPolicy(namespace, cluster string, perMillion uint32) *routev3.Ro
 		setHeader(destinationHeader, escapeFormat(cluster)), setHeader(identityHeader, "%FILTER_STATE("+identityKey+":PLAIN)%"), setHeader(netnsHeader, netnsOfConnection),
 		setHeader(protocolHeader, "%PROTOCOL%"), setHeader(forwardedHeader, "%REQ(x-forwarded-for)%"),
 	} {
-		// A client's own header would stay if the format has no value.
+		// A client's own header would stay if the format has no value, and a draining listener of v0.4.0 does not remove it.
 		out.RequestHeadersMutations = append(out.GetRequestHeadersMutations(),
 			&mutationrulesv3.HeaderMutation{Action: &mutationrulesv3.HeaderMutation_Remove{Remove: h.GetHeader().GetKey()}},
 			appendHeader(h))

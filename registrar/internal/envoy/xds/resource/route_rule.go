@@ -94,7 +94,7 @@ func (b actionBuilder) buildScope(scope model.RouteScope) (out []*routev3.Route)
 		for _, part := range splitByRewrite(rule) {
 			for _, r := range b.buildRoutes(rule, part.rewrite) {
 				r.Name, r.Match = rule.Name(), completeMatch(part.match, r.GetMatch(), rule.Match)
-				out = append(out, r)
+				out = append(out, applyRetry(r, rule)...)
 			}
 		}
 		if m := rule.Match; m.Path.Type == model.MatchPrefix && m.Path.Value == "/" && m.Method == "" && len(m.Headers)+len(m.Query) == 0 {
@@ -151,10 +151,7 @@ func completeMatch(path, share *routev3.RouteMatch, m model.RouteMatch) *routev3
 		headers = append([]model.TextMatch{{Name: ":method", Value: m.Method}}, headers...)
 	}
 	for _, h := range headers {
-		out.Headers = append(out.GetHeaders(), &routev3.HeaderMatcher{
-			Name:                 cmp.Or(map[string]string{"host": ":authority"}[h.Name], h.Name),
-			HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: matchText(h)},
-		})
+		out.Headers = append(out.GetHeaders(), matchHeader(cmp.Or(map[string]string{"host": ":authority"}[h.Name], h.Name), h))
 	}
 	for _, q := range m.Query {
 		out.QueryParameters = append(out.GetQueryParameters(), &routev3.QueryParameterMatcher{

@@ -70,8 +70,7 @@ func buildLuaConfig(code string) map[string]*anypb.Any {
 // subsetFilter runs the script of the route table.
 func subsetFilter() *hcmv3.HttpFilter { return httpFilter(luaName, packAny(&luav3.Lua{})) }
 
-// buildVirtualHost returns the virtual host for requests that the script has changed. A client that sends the
-// headers itself can only reach what it can also select.
+// buildVirtualHost returns the virtual host for requests that the script has changed.
 func (s subsets) buildVirtualHost() *routev3.VirtualHost {
 	var routes []*routev3.Route
 	for _, name := range s.limits.Closed {

@@ -57,6 +57,7 @@ func listCostlyRules() map[string]string {
 		"mirrors":           withFilter(repeatNumbered(4, "{type: RequestMirror, requestMirror: {backendRef: {name: v#, port: 80}}}")),
 		"removed prefixes":  withFilter("{type: URLRewrite, urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /}}}"),
 		"retries":           withAction("retry: {codes: [503], attempts: 2}, " + toPay),
+		"retried statuses":  withMatches("{path: {value: /p#}, method: POST}", "retry: {codes: ["+repeatNumbered(10, "40#, 50#")+"]}, "+toPay),
 		"redirects":         withAction("filters: [{type: RequestRedirect, requestRedirect: {hostname: example.org}}]"),
 	}
 }

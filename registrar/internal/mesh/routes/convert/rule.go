@@ -114,16 +114,14 @@ func (c *converter) parseDuration(field string, text *gatewayv1.Duration) time.D
 	if text == nil {
 		return 0
 	}
-	const longest = 400_000 * time.Hour // more than the CRDs can express
 	d, err := time.ParseDuration(string(*text))
-	if err != nil || d < 0 || d > longest || d%time.Millisecond != 0 {
+	if err != nil || d < 0 || d > model.MaxRouteDuration || d%time.Millisecond != 0 {
 		c.refuse(describe(field, *text, "is not a duration; use a value such as 500ms or 10s"))
 		return 0
 	}
 	return d
 }
 
-// convertRetry returns nil if no retry is allowed.
 func (c *converter) convertRetry(field string, in *gatewayv1.HTTPRouteRetry) *model.RouteRetry {
 	if in == nil {
 		return nil
@@ -138,9 +136,6 @@ func (c *converter) convertRetry(field string, in *gatewayv1.HTTPRouteRetry) *mo
 			c.refuse(describe(fmt.Sprintf("%s.codes[%d]", field, i), code, "is not an error status; use 400 to 599"))
 		}
 		out.Codes = append(out.Codes, uint32(code))
-	}
-	if attempts == 0 {
-		return nil
 	}
 	return out
 }

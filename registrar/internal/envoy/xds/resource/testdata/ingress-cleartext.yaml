@@ -161,7 +161,7 @@ RouteConfiguration/routes|ingress|mesh-b:
       direct_response: {status: 404, body: {inline_string: "portolan: nothing is exported by this name\n"}}
       response_headers_to_add:
       - {header: {key: x-portolan-reason, value: not exported}, append_action: OVERWRITE_IF_EXISTS_OR_ADD}
-  response_headers_to_remove: [x-portolan-not-delivered]
-  request_headers_to_remove: [x-portolan-not-delivered, x-portolan-sni, x-portolan-destination, x-portolan-subset]
+  response_headers_to_remove: [x-portolan-not-delivered, x-portolan-outcome]
+  request_headers_to_remove: [x-portolan-destination, x-portolan-subset]
   validate_clusters: false
   typed_per_filter_config: {hold_trailers: {'@type': type.googleapis.com/envoy.extensions.filters.http.lua.v3.LuaPerRoute}}

@@ -50,14 +50,14 @@ Listener/in|c1-eth0:
                 cluster: app|c1-eth0|8080
                 timeout: 0s
                 retry_policy: {retry_on: reset, num_retries: 1, retry_back_off: {base_interval: 0.001s}}
-              request_headers_to_remove: [x-portolan-not-delivered, x-portolan-sni, x-portolan-request]
+              request_headers_to_remove: [x-portolan-sni, x-portolan-request]
               response_headers_to_add:
               - header: {key: x-portolan-not-delivered, value: sent=%UPSTREAM_WIRE_BYTES_SENT%}
                 append_action: OVERWRITE_IF_EXISTS_OR_ADD
               response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
             - match: {prefix: /}
               route: {cluster: app|c1-eth0|8080, timeout: 0s}
-              request_headers_to_remove: [x-portolan-not-delivered, x-portolan-sni, x-portolan-request]
+              request_headers_to_remove: [x-portolan-sni, x-portolan-request]
               response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
           - name: other
             domains: ['*']
@@ -115,14 +115,14 @@ Listener/in|c1-eth0:
                 cluster: app|c1-eth0|8080
                 timeout: 0s
                 retry_policy: {retry_on: reset, num_retries: 1, retry_back_off: {base_interval: 0.001s}}
-              request_headers_to_remove: [x-portolan-not-delivered, x-portolan-sni, x-portolan-request]
+              request_headers_to_remove: [x-portolan-sni, x-portolan-request]
               response_headers_to_add:
               - header: {key: x-portolan-not-delivered, value: sent=%UPSTREAM_WIRE_BYTES_SENT%}
                 append_action: OVERWRITE_IF_EXISTS_OR_ADD
               response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
             - match: {prefix: /}
               route: {cluster: app|c1-eth0|8080, timeout: 0s}
-              request_headers_to_remove: [x-portolan-not-delivered, x-portolan-sni, x-portolan-request]
+              request_headers_to_remove: [x-portolan-sni, x-portolan-request]
               response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
   - $ref: parts/filter-chains/in/port|9090
     filters:
@@ -151,7 +151,7 @@ Listener/in|c1-eth0:
                 append_action: OVERWRITE_IF_EXISTS_OR_ADD
             - match: {prefix: /}
               route: {cluster: app|c1-eth0|9090, timeout: 0s}
-              request_headers_to_remove: [x-portolan-not-delivered, x-portolan-sni, x-portolan-request]
+              request_headers_to_remove: [x-portolan-sni, x-portolan-request]
               response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
           - name: other
             domains: ['*']
@@ -203,7 +203,7 @@ Listener/in|c1-eth0:
                 append_action: OVERWRITE_IF_EXISTS_OR_ADD
             - match: {prefix: /}
               route: {cluster: app|c1-eth0|9090, timeout: 0s}
-              request_headers_to_remove: [x-portolan-not-delivered, x-portolan-sni, x-portolan-request]
+              request_headers_to_remove: [x-portolan-sni, x-portolan-request]
               response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
         http_filters:
         - name: access|c1-eth0|9090|td.test|http

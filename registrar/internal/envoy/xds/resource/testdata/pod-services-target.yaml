@@ -266,6 +266,7 @@ Listener/services-marked|c1-eth0:
           typed_config:
             '@type': type.googleapis.com/envoy.extensions.http.early_header_mutation.header_mutation.v3.HeaderMutation
             mutations:
+            - {remove_on_match: {key_matcher: {prefix: x-portolan-}}}
             - append:
                 header:
                   key: x-portolan-request

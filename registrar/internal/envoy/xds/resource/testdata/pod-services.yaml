@@ -30,8 +30,8 @@ RouteConfiguration/routes|services:
       route: {cluster_header: x-portolan-destination, timeout: 0s}
       typed_per_filter_config: {hold_trailers: {'@type': type.googleapis.com/envoy.extensions.filters.http.lua.v3.LuaPerRoute}}
     - {match: {prefix: /}, route: {cluster_header: x-portolan-destination, timeout: 0s}}
-  response_headers_to_remove: [x-portolan-not-delivered]
-  request_headers_to_remove: [x-portolan-not-delivered, x-portolan-sni, x-portolan-destination, x-portolan-subset]
+  response_headers_to_remove: [x-portolan-not-delivered, x-portolan-outcome]
+  request_headers_to_remove: [x-portolan-destination, x-portolan-subset]
   validate_clusters: false
 ---
 Cluster/pods|tcp:
@@ -238,7 +238,7 @@ Listener/services-http|c1-eth0:
           typed_config:
             '@type': type.googleapis.com/envoy.extensions.http.early_header_mutation.header_mutation.v3.HeaderMutation
             mutations:
-            - {remove: x-portolan-destination}
+            - {remove_on_match: {key_matcher: {prefix: x-portolan-}}}
             - append:
                 header: {key: x-portolan-destination, value: service|http|%DOWNSTREAM_LOCAL_ADDRESS%}
                 append_action: OVERWRITE_IF_EXISTS_OR_ADD

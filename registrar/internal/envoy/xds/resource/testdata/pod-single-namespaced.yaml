@@ -35,7 +35,7 @@ Listener/in|c1-eth0:
                 cluster: app|c1-eth0|8080
                 timeout: 0s
                 retry_policy: {retry_on: reset, num_retries: 1, retry_back_off: {base_interval: 0.001s}}
-              request_headers_to_remove: [x-portolan-not-delivered, x-portolan-sni, x-portolan-request]
+              request_headers_to_remove: [x-portolan-sni, x-portolan-request]
               response_headers_to_add:
               - header: {key: x-portolan-not-delivered, value: sent=%UPSTREAM_WIRE_BYTES_SENT%}
                 append_action: OVERWRITE_IF_EXISTS_OR_ADD
@@ -47,7 +47,7 @@ Listener/in|c1-eth0:
                   string_match: {safe_regex: {regex: '(8080|p-8080|http\.8080\.payments\.shop)?'}}
                   treat_missing_header_as_empty: true
               route: {cluster: app|c1-eth0|8080, timeout: 0s}
-              request_headers_to_remove: [x-portolan-not-delivered, x-portolan-sni, x-portolan-request]
+              request_headers_to_remove: [x-portolan-sni, x-portolan-request]
               response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
             - match: {prefix: /}
               direct_response:
@@ -118,7 +118,7 @@ Listener/in|c1-eth0:
                 cluster: app|c1-eth0|8080
                 timeout: 0s
                 retry_policy: {retry_on: reset, num_retries: 1, retry_back_off: {base_interval: 0.001s}}
-              request_headers_to_remove: [x-portolan-not-delivered, x-portolan-sni, x-portolan-request]
+              request_headers_to_remove: [x-portolan-sni, x-portolan-request]
               response_headers_to_add:
               - header: {key: x-portolan-not-delivered, value: sent=%UPSTREAM_WIRE_BYTES_SENT%}
                 append_action: OVERWRITE_IF_EXISTS_OR_ADD
@@ -130,7 +130,7 @@ Listener/in|c1-eth0:
                   string_match: {safe_regex: {regex: '(8080|p-8080|http\.8080\.payments\.shop)?'}}
                   treat_missing_header_as_empty: true
               route: {cluster: app|c1-eth0|8080, timeout: 0s}
-              request_headers_to_remove: [x-portolan-not-delivered, x-portolan-sni, x-portolan-request]
+              request_headers_to_remove: [x-portolan-sni, x-portolan-request]
               response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
             - match: {prefix: /}
               direct_response:

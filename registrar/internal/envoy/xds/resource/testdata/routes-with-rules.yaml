@@ -41,11 +41,11 @@ RouteConfiguration/routes|services:
             request_headers_to_add: [{header: {key: x-version, value: v2}, append_action: OVERWRITE_IF_EXISTS_OR_ADD}]
             request_headers_to_remove: [x-old]
         path_rewrite: /v2
-        timeout: 60s
+        timeout: 9.100s
         retry_policy:
           retry_on: connect-failure,refused-stream,reset-before-request,retriable-headers,reset,retriable-status-codes
           num_retries: 2
-          per_try_timeout: 1s
+          per_try_idle_timeout: 1s
           retry_host_predicate:
           - name: envoy.retry_host_predicates.previous_hosts
             typed_config: {'@type': type.googleapis.com/envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate}
@@ -55,6 +55,7 @@ RouteConfiguration/routes|services:
           retriable_headers:
           - {name: x-portolan-not-delivered, string_match: {exact: "1"}}
           - {name: x-portolan-not-delivered, string_match: {contains: '{remote_refused_stream_reset'}}
+          - {name: x-portolan-reason, string_match: {exact: connection ended without an answer}}
         request_mirror_policies:
         - cluster: mirror|http|shop
           runtime_fraction: {default_value: {numerator: 1000, denominator: MILLION}}

@@ -72,8 +72,8 @@ RouteConfiguration/routes|http:
       response_headers_to_add:
       - header: {key: x-portolan-reason, value: no service to select pods of}
         append_action: OVERWRITE_IF_EXISTS_OR_ADD
-  response_headers_to_remove: [x-portolan-not-delivered]
-  request_headers_to_remove: [x-portolan-not-delivered, x-portolan-sni, x-portolan-destination, x-portolan-subset]
+  response_headers_to_remove: [x-portolan-not-delivered, x-portolan-outcome]
+  request_headers_to_remove: [x-portolan-destination, x-portolan-subset]
   validate_clusters: false
   typed_per_filter_config:
     envoy.filters.http.lua:

@@ -256,7 +256,7 @@ in/export|8080.payments.default.mesh-b.aether.internal:
               append_action: OVERWRITE_IF_EXISTS_OR_ADD
           - match: {prefix: /}
             route: {cluster: app|c1-eth0|8080, timeout: 0s}
-            request_headers_to_remove: [x-portolan-not-delivered, x-portolan-sni, x-portolan-request]
+            request_headers_to_remove: [x-portolan-sni, x-portolan-request]
             response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
         - name: other
           domains: ['*']
@@ -298,7 +298,7 @@ in/export|8080.payments.default.mesh-b.aether.internal:
               append_action: OVERWRITE_IF_EXISTS_OR_ADD
           - match: {prefix: /}
             route: {cluster: app|c1-eth0|8080, timeout: 0s}
-            request_headers_to_remove: [x-portolan-not-delivered, x-portolan-sni, x-portolan-request]
+            request_headers_to_remove: [x-portolan-sni, x-portolan-request]
             response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
       http_filters:
       - name: access|c1-eth0|8080|td.mesh-b|http
@@ -523,6 +523,7 @@ in/http:
         typed_config:
           '@type': type.googleapis.com/envoy.extensions.http.early_header_mutation.header_mutation.v3.HeaderMutation
           mutations:
+          - {remove_on_match: {key_matcher: {prefix: x-portolan-}}}
           - append:
               header:
                 key: x-portolan-request

@@ -128,6 +128,15 @@ out_http:
     headers_to_add:
     - header: {key: x-portolan-reason, value: pod not reached}
       append_action: OVERWRITE_IF_EXISTS_OR_ADD
+  - filter:
+      and_filter:
+        filters:
+        - {status_code_filter: {comparison: {value: {default_value: 504, runtime_key: portolan.status}}}}
+        - {header_filter: {header: {name: content-type, string_match: {prefix: application/grpc}}}}
+    headers_to_add:
+    - header: {key: x-portolan-reason, value: route timeout}
+      append_action: OVERWRITE_IF_EXISTS_OR_ADD
+    - {header: {key: grpc-status, value: "4"}, append_action: OVERWRITE_IF_EXISTS_OR_ADD}
   - filter: {status_code_filter: {comparison: {value: {default_value: 504, runtime_key: portolan.status}}}}
     headers_to_add:
     - header: {key: x-portolan-reason, value: route timeout}

@@ -54,7 +54,7 @@ in_http:
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.http.early_header_mutation.header_mutation.v3.HeaderMutation
         mutations:
-        - {remove: x-portolan-sni}
+        - {remove_on_match: {key_matcher: {prefix: x-portolan-}}}
         - append:
             header: {key: x-portolan-sni, value: '%REQUESTED_SERVER_NAME%'}
             append_action: OVERWRITE_IF_EXISTS_OR_ADD
@@ -164,7 +164,7 @@ out_http:
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.http.early_header_mutation.header_mutation.v3.HeaderMutation
         mutations:
-        - {remove: x-portolan-destination}
+        - {remove_on_match: {key_matcher: {prefix: x-portolan-}}}
         - append:
             header: {key: x-portolan-destination, value: 'http://%DOWNSTREAM_LOCAL_ADDRESS%'}
             append_action: OVERWRITE_IF_EXISTS_OR_ADD
@@ -343,7 +343,7 @@ ingress_http:
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.http.early_header_mutation.header_mutation.v3.HeaderMutation
         mutations:
-        - {remove: x-portolan-destination}
+        - {remove_on_match: {key_matcher: {prefix: x-portolan-}}}
         - append:
             header: {key: x-portolan-destination, value: '%DOWNSTREAM_LOCAL_ADDRESS%'}
             append_action: OVERWRITE_IF_EXISTS_OR_ADD

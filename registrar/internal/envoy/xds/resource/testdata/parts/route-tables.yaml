@@ -30,7 +30,7 @@ port|8080:
         cluster: app|c1-eth0|8080
         timeout: 0s
         retry_policy: {retry_on: reset, num_retries: 1, retry_back_off: {base_interval: 0.001s}}
-      request_headers_to_remove: [x-portolan-not-delivered, x-portolan-sni, x-portolan-request]
+      request_headers_to_remove: [x-portolan-sni, x-portolan-request]
       response_headers_to_add:
       - header: {key: x-portolan-not-delivered, value: sent=%UPSTREAM_WIRE_BYTES_SENT%}
         append_action: OVERWRITE_IF_EXISTS_OR_ADD
@@ -42,7 +42,7 @@ port|8080:
           string_match: {safe_regex: {regex: '(8080|p-8080|http\.8080\.payments\.default)?'}}
           treat_missing_header_as_empty: true
       route: {cluster: app|c1-eth0|8080, timeout: 0s}
-      request_headers_to_remove: [x-portolan-not-delivered, x-portolan-sni, x-portolan-request]
+      request_headers_to_remove: [x-portolan-sni, x-portolan-request]
       response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
     - match: {prefix: /}
       direct_response:
@@ -113,7 +113,7 @@ port|8080:
         cluster: app|c1-eth0|8080
         timeout: 0s
         retry_policy: {retry_on: reset, num_retries: 1, retry_back_off: {base_interval: 0.001s}}
-      request_headers_to_remove: [x-portolan-not-delivered, x-portolan-sni, x-portolan-request]
+      request_headers_to_remove: [x-portolan-sni, x-portolan-request]
       response_headers_to_add:
       - header: {key: x-portolan-not-delivered, value: sent=%UPSTREAM_WIRE_BYTES_SENT%}
         append_action: OVERWRITE_IF_EXISTS_OR_ADD
@@ -125,7 +125,7 @@ port|8080:
           string_match: {safe_regex: {regex: '(8080|p-8080|http\.8080\.payments\.default)?'}}
           treat_missing_header_as_empty: true
       route: {cluster: app|c1-eth0|8080, timeout: 0s}
-      request_headers_to_remove: [x-portolan-not-delivered, x-portolan-sni, x-portolan-request]
+      request_headers_to_remove: [x-portolan-sni, x-portolan-request]
       response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
     - match: {prefix: /}
       direct_response:
@@ -166,7 +166,7 @@ port|9090:
           string_match: {safe_regex: {regex: '(9090|p-9090|http\.9090\.payments\.default)?'}}
           treat_missing_header_as_empty: true
       route: {cluster: app|c1-eth0|9090, timeout: 0s}
-      request_headers_to_remove: [x-portolan-not-delivered, x-portolan-sni, x-portolan-request]
+      request_headers_to_remove: [x-portolan-sni, x-portolan-request]
       response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
     - match: {prefix: /}
       direct_response:
@@ -233,7 +233,7 @@ port|9090:
           string_match: {safe_regex: {regex: '(9090|p-9090|http\.9090\.payments\.default)?'}}
           treat_missing_header_as_empty: true
       route: {cluster: app|c1-eth0|9090, timeout: 0s}
-      request_headers_to_remove: [x-portolan-not-delivered, x-portolan-sni, x-portolan-request]
+      request_headers_to_remove: [x-portolan-sni, x-portolan-request]
       response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
     - match: {prefix: /}
       direct_response:
@@ -281,7 +281,7 @@ http:
         cluster: applications|http
         host_rewrite: '%FILTER_STATE(envoy.network.transport_socket.original_dst_address:PLAIN)%'
         timeout: 0s
-      request_headers_to_remove: [x-portolan-not-delivered, x-portolan-sni, x-portolan-request]
+      request_headers_to_remove: [x-portolan-sni, x-portolan-request]
       response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
     - match:
         prefix: /
@@ -291,14 +291,14 @@ http:
         cluster: applications|http
         timeout: 0s
         retry_policy: {retry_on: reset, num_retries: 1, retry_back_off: {base_interval: 0.001s}}
-      request_headers_to_remove: [x-portolan-not-delivered, x-portolan-sni, x-portolan-request]
+      request_headers_to_remove: [x-portolan-sni, x-portolan-request]
       response_headers_to_add:
       - header: {key: x-portolan-not-delivered, value: sent=%UPSTREAM_WIRE_BYTES_SENT%}
         append_action: OVERWRITE_IF_EXISTS_OR_ADD
       response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
     - match: {prefix: /}
       route: {cluster: applications|http, timeout: 0s}
-      request_headers_to_remove: [x-portolan-not-delivered, x-portolan-sni, x-portolan-request]
+      request_headers_to_remove: [x-portolan-sni, x-portolan-request]
       response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
 ---
 mirror|http:
@@ -333,8 +333,6 @@ mirror|http:
       - header: {key: x-forwarded-for, value: '%FILTER_STATE(portolan.forwarded_for:PLAIN)%'}
         append_action: OVERWRITE_IF_EXISTS_OR_ADD
       request_headers_to_remove:
-      - x-portolan-not-delivered
-      - x-portolan-sni
       - x-portolan-destination
       - x-portolan-subset
       - x-portolan-identity
@@ -351,5 +349,5 @@ mirror|http:
           '@type': type.googleapis.com/envoy.extensions.filters.http.buffer.v3.BufferPerRoute
           disabled: true
       request_headers_to_remove: [x-portolan-protocol]
-  response_headers_to_remove: [x-portolan-not-delivered]
+  response_headers_to_remove: [x-portolan-not-delivered, x-portolan-outcome]
   validate_clusters: false
