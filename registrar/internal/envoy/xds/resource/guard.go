@@ -174,11 +174,27 @@ func buildRegexMatcher(expression string) *matcherv3.StringMatcher {
 
 // replaceOwnHeaders removes the mesh's headers that a caller has sent, and then sets these, before the route is selected.
 func replaceOwnHeaders(headers ...*corev3.HeaderValueOption) []*corev3.TypedExtensionConfig {
+	return replaceHeaders(nil, headers)
+}
+
+// replaceInboundHeaders also removes x-forwarded-client-cert in the spellings with underscores, which Envoy does not replace. A
+// server that turns headers into CGI variables gives all of them the same name.
+func replaceInboundHeaders(headers ...*corev3.HeaderValueOption) []*corev3.TypedExtensionConfig {
+	return replaceHeaders([]string{
+		"x-forwarded-client_cert", "x-forwarded_client-cert", "x-forwarded_client_cert",
+		"x_forwarded-client-cert", "x_forwarded-client_cert", "x_forwarded_client-cert", "x_forwarded_client_cert",
+	}, headers)
+}
+
+func replaceHeaders(alsoRemoved []string, headers []*corev3.HeaderValueOption) []*corev3.TypedExtensionConfig {
 	mutations := []*mutationrulesv3.HeaderMutation{{Action: &mutationrulesv3.HeaderMutation_RemoveOnMatch_{
 		RemoveOnMatch: &mutationrulesv3.HeaderMutation_RemoveOnMatch{
 			KeyMatcher: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: ownHeaderPrefix}},
 		},
 	}}}
+	for _, name := range alsoRemoved {
+		mutations = append(mutations, &mutationrulesv3.HeaderMutation{Action: &mutationrulesv3.HeaderMutation_Remove{Remove: name}})
+	}
 	for _, h := range headers {
 		mutations = append(mutations, appendHeader(h))
 	}

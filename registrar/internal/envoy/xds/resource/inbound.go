@@ -117,7 +117,7 @@ func toApplication(p Pod, pt port.Port, clients string, routes func(Pod, port.Po
 		return chain{clients: clients, metadata: metadata, filters: scope.guardConnections(call, allowed)}
 	}
 	hcm := buildInboundManager(routes(p, pt))
-	hcm.EarlyHeaderMutationExtensions = replaceOwnHeaders(setHeader(serverNameHeader, "%REQUESTED_SERVER_NAME%"), describeRequest())
+	hcm.EarlyHeaderMutationExtensions = replaceInboundHeaders(setHeader(serverNameHeader, "%REQUESTED_SERVER_NAME%"), describeRequest())
 	hcm.HttpFilters = []*hcmv3.HttpFilter{routerFilter(true)} // package protocolcheck reads the statuses
 	manager := scope.guardRequests(hcm, call,
 		restrictLog(requestStatistics(call), undeniedRequest()), failedRequests(call, reasonOfResponse))

@@ -127,3 +127,25 @@ func checkServiceHeaders(t *testing.T, m kubeMesh, f headerForger) {
 		f.checkReceived("mirror", <-copies)
 	}
 }
+
+// A caller cannot forge its identity in a spelling that CGI maps to the same variable as x-forwarded-client-cert.
+func TestWireIdentityHeaderSpellings(t *testing.T) {
+	t.Parallel()
+	m := newKubeMesh(t, false)
+	client, server := m.addUnnamedPod("client", "client"), m.addUnnamedPod("web-1", "web", 8080)
+	server.ServeHTTP(t, ":8080", wiretest.Echo("web"))
+	m.setKubePort(m.clusterIP(2, httpPort), "web", m.endpointAt(server, 8080))
+	named, payments := m.addPod("named", "named", ""), m.addPod("payments-1", "payments", "8080")
+	payments.ServeHTTP(t, ":8080", wiretest.Echo("payments"))
+	m.setService(service{name: "payments", ports: "8080"})
+	m.setEndpoints("payments."+domain, payments)
+	m.xds.Sync()
+	m.envoy.AwaitWorkers()
+
+	f := headerForger{mesh: m.mesh}
+	for i := range 8 {
+		f.names = append(f.names, fmt.Sprintf("x%cforwarded%cclient%ccert", "-_"[i&1], "-_"[i>>1&1], "-_"[i>>2]))
+	}
+	f.check("Service", client, m.clusterIP(2, httpPort).String(), "web")
+	f.check("mesh hostname", named, outboundHTTP, "payments."+domain)
+}

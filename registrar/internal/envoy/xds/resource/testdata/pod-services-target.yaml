@@ -267,6 +267,13 @@ Listener/services-marked|c1-eth0:
             '@type': type.googleapis.com/envoy.extensions.http.early_header_mutation.header_mutation.v3.HeaderMutation
             mutations:
             - {remove_on_match: {key_matcher: {prefix: x-portolan-}}}
+            - {remove: x-forwarded-client_cert}
+            - {remove: x-forwarded_client-cert}
+            - {remove: x-forwarded_client_cert}
+            - {remove: x_forwarded-client-cert}
+            - {remove: x_forwarded-client_cert}
+            - {remove: x_forwarded_client-cert}
+            - {remove: x_forwarded_client_cert}
             - append:
                 header:
                   key: x-portolan-request
