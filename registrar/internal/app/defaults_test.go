@@ -298,6 +298,9 @@ func (d *envoyDefaults) listRows() [][2]string {
 	t := d.t
 	toService, toApp := readHTTPOptions(t, d.service), readHTTPOptions(t, d.app)
 	toPlaintext := readHTTPOptions(t, buildServiceCluster(t, resource.KubeEndpoint{Plaintext: true}))
+	toAffinity := readHTTPOptions(t, requireBuilt(t)(resource.KubeCluster(resource.KubePort{
+		Class: port.ClassHTTP, At: netip.MustParseAddrPort("10.96.0.10:80"), TrustDomain: "td", Affinity: &resource.KubeAffinity{},
+	})).(*clusterv3.Cluster))
 	toImport := readHTTPOptions(t, requireBuilt(t)(resource.Cluster(resource.ServiceCluster{
 		Name: "payments.shop.mesh-b.example", Protocol: port.HTTP, TrustDomain: "mesh-b.example", Imported: true,
 	})).(*clusterv3.Cluster))
@@ -351,6 +354,7 @@ func (d *envoyDefaults) listRows() [][2]string {
 		{"Idle timeout from an application to the mesh", formatProtoDuration(d.managers[0].GetCommonHttpProtocolOptions().GetIdleTimeout())},
 		{"Idle timeout between pods", formatProtoDuration(toService.GetCommonHttpProtocolOptions().GetIdleTimeout())},
 		{"Maximum age of a connection between pods", "replaced after " + formatProtoDuration(toService.GetCommonHttpProtocolOptions().GetMaxConnectionDuration())},
+		{"Maximum age of an HTTP connection to a Service with session affinity", "replaced after " + formatProtoDuration(toAffinity.GetCommonHttpProtocolOptions().GetMaxConnectionDuration())},
 		{"Maximum age of an HTTP connection to another mesh", "replaced after " + formatProtoDuration(toImport.GetCommonHttpProtocolOptions().GetMaxConnectionDuration())},
 		{"Idle timeout from the mesh to an application", formatProtoDuration(toApp.GetCommonHttpProtocolOptions().GetIdleTimeout())},
 		{"Idle timeout between pods if a Service has a plaintext endpoint", formatProtoDuration(toPlaintext.GetCommonHttpProtocolOptions().GetIdleTimeout())},

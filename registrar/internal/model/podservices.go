@@ -38,6 +38,9 @@ type PodServices struct {
 	// port.ServicesInbound. A running pod never loses a listener, because its open connections would close.
 	Marked     bool `json:",omitempty"`
 	OnlyMarked bool `json:",omitempty"`
+	// AcceptsAffinity allows AffinityKey in the pod's record. A pod from an earlier release gets it once Envoy has confirmed
+	// its new listeners.
+	AcceptsAffinity bool `json:",omitempty"`
 }
 
 // ListInboundPorts returns the ports of the pod's inbound listeners for Kubernetes Services, in ascending order.

@@ -152,8 +152,8 @@ func TestServiceFirstEndpoint(t *testing.T) {
 	logChecked(t, "%d connections were refused, and the next %d succeeded", first, len(calls)-first)
 }
 
-// A Service with sessionAffinity is left to kube-proxy, so every client keeps its pod when the label is set and when a
-// pod is added. explain gives the reason.
+// kube-proxy selects the pods of a Service with sessionAffinity, so every client keeps its pod when the label is set and when a
+// pod is added. The calls use mutual TLS, on the client's node and across nodes.
 func TestServiceSessionAffinity(t *testing.T) {
 	t.Parallel()
 	const namespace = "affinity"
@@ -174,13 +174,20 @@ func TestServiceSessionAffinity(t *testing.T) {
 	echo.awaitProxied(t, echo.awaitPods(t, namespace, "app=sticky", 3))
 	echo.awaitTransport(t, mutualTLS)
 	for i := range callers {
-		if problem := echo.describeResponses(t.Context(), &callers[i], "http://sticky/", plaintext, kept[i:i+1]); problem != "" {
-			t.Error(problem)
-		}
+		wait.Within(t, waitTimeout, func() string {
+			return echo.describeResponses(t.Context(), &callers[i], "http://sticky/", mutualTLS, kept[i:i+1])
+		})
+	}
+	// With one pod left, one of the clients is on another node.
+	echo.apply(t, namespace, renderService("sticky", "remaining", httpPort+", sessionAffinity: ClientIP")+
+		renderPod("last", "remaining", "node2", renderContainer("http:8080", "")))
+	remaining := listServers(echo.awaitPods(t, namespace, "app=remaining", 1), 8080)
+	for i := range callers {
+		echo.awaitResponses(t, &callers[i], "http://sticky/", mutualTLS, remaining...)
 	}
 	out, err := echo.runPlugin(t, "explain", namespace+"/"+callers[0].Name, "sticky:80")
-	if !strings.Contains(out, "does not carry the Service") || !strings.Contains(out, "sessionAffinity") {
-		t.Errorf("explain does not say that the Service is not carried because of sessionAffinity: %v\n%s", err, out)
+	if !strings.Contains(out, "with mutual TLS") || !strings.Contains(out, "sessionAffinity") {
+		t.Errorf("explain does not name mutual TLS and sessionAffinity: %v\n%s", err, out)
 	}
 }
 

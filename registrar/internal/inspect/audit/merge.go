@@ -67,6 +67,9 @@ func mergePorts(parts []Port, rules []Rules, trustDomain string) []Port {
 	ports := combineEqual(parts, func(a, b Port) int { return cmp.Compare(a.Number, b.Number) }, func(p *Port, part Port) {
 		p.Number, p.IsTCP, p.Callers = part.Number, p.IsTCP || part.IsTCP, append(p.Callers, part.Callers...)
 		p.Plaintext, p.Incomplete = p.Plaintext+part.Plaintext, p.Incomplete || part.Incomplete
+		if len(part.Uncarried) > 0 {
+			p.Uncarried = sortDistinct(append(p.Uncarried, part.Uncarried...))
+		}
 	})
 	for i := range ports {
 		p := &ports[i]

@@ -53,6 +53,7 @@ func (p Port) printCallers(w io.Writer, except, trustDomain string, now time.Tim
 	if p.IsTCP {
 		fmt.Fprintln(w, "    note: the port is declared as tcp, so only callers that all its entries admit can connect")
 	}
+	printNotes(w, "    note: ", p.Uncarried)
 	// Lines without columns would interrupt the table's alignment, so they are inserted afterward.
 	var table strings.Builder
 	columns := tabwriter.NewWriter(&table, 0, 4, 2, ' ', 0)

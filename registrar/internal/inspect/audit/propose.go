@@ -136,7 +136,7 @@ func (r Report) listSharedAccounts(s Service) (warnings []string) {
 }
 
 func (s Service) listWarnings(trustDomain string) []string {
-	var revoked, unchecked, captured, inherited, pods, addresses []string
+	var revoked, unchecked, captured, inherited, pods, addresses, uncarried []string
 	for _, p := range s.Ports {
 		for _, seen := range p.Callers {
 			switch {
@@ -144,6 +144,8 @@ func (s Service) listWarnings(trustDomain string) []string {
 				continue
 			case seen.Pod != "" && seen.wasLastSeenBefore(seen.PodJoined):
 				inherited = append(inherited, fmt.Sprintf("%s (%s)", seen.Pod, seen.Caller.Address))
+			case seen.Pod != "" && seen.Captured && len(p.Uncarried) > 0:
+				uncarried = append(uncarried, p.Uncarried...)
 			case seen.Pod != "" && seen.Captured:
 				captured = append(captured, fmt.Sprintf("%s (%s)", seen.Pod, seen.Caller.Address))
 			case seen.Pod != "":
@@ -173,6 +175,7 @@ func (s Service) listWarnings(trustDomain string) []string {
 	warn("no pod with a known rule has this name now, but the key also applies to renamed pods, whose current rule may refuse these callers: %s", unchecked)
 	warn("the addresses of these mesh pods called in plaintext, so the rule admits both their addresses and their identities: %s; "+
 		"restart or reconnect the pods, and remove the addresses only if `access --since` then shows no plaintext from these workloads", captured)
+	warn("this admits the addresses of mesh pods, which change when the pods are replaced, because %s; change that, or admit the pod range", uncarried)
 	warn("these pods joined the mesh after the last call from their addresses, so earlier pods may have made the calls: %s; "+
 		"remove such a pod's address and identity unless it is a caller", inherited)
 	warn("these pods call in plaintext, and get new addresses when they are replaced: %s; bring their calls into the mesh, or admit the pod range", pods)

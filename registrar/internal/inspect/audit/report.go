@@ -94,6 +94,8 @@ type Port struct {
 	Callers []Seen `json:"callers,omitempty"`
 	// Plaintext is the number of plaintext connections that were admitted.
 	Plaintext uint64 `json:"plaintext,omitempty"`
+	// Uncarried says why mesh pods call the port in plaintext, for each Service that leads to it and that the mesh does not carry.
+	Uncarried []string `json:"uncarried,omitempty"`
 	// Incomplete is set if a pod had more plaintext clients than it can record.
 	Incomplete bool `json:"incomplete,omitempty"`
 }

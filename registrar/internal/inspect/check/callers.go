@@ -113,6 +113,8 @@ func (f CallerFacts) checkRefusals(s audit.Service, p audit.Port, now time.Time,
 		switch {
 		case !slices.ContainsFunc(p.Entries, needsIdentity) || servesOthers && !hasPlaintext:
 			out.Notes = append(out.Notes, status.Note{Text: text})
+		case hasPlaintext && len(p.Uncarried) > 0:
+			out.Warnings = append(out.Warnings, text+": "+status.JoinNames(p.Uncarried))
 		case hasPlaintext:
 			out.Warnings = append(out.Warnings, text+": calls to Services and pod IPs have an identity only if both pods have "+annotation.KeyServices+"=true, and the mesh carries the call")
 		default:

@@ -36,6 +36,7 @@ func (c *Access) Collect(ctx context.Context, namespace string) audit.Report {
 	for i, p := range facts.Pods {
 		facts.Pods[i].HostnameRefusal = c.src.describeHostnameRefusal(p.Pod)
 	}
+	c.addUncarried(facts.Pods)
 	report := facts.BuildReport(namespace)
 	report.DefaultUsers = c.listDefaultUsers()
 	if err != nil {

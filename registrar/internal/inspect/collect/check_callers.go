@@ -30,6 +30,7 @@ func (c *Access) collectCallerFacts(ctx context.Context, facts auditcollect.Fact
 			out.Left = append(out.Left, p.Pod)
 		}
 	}
+	c.addUncarried(facts.Pods)
 	out.Report = facts.BuildReport("")
 	return &out
 }

@@ -131,7 +131,7 @@ func (c kubeCall) describeName(ctx context.Context, name explain.KubeName, v ser
 // describeService describes a call to a Service's ClusterIP.
 func (c kubeCall) describeService(v services.View) *explain.Kube {
 	k := &explain.Kube{Service: &explain.KubeService{Name: v.Key.String(), Found: true, ClusterIPs: v.ClusterIPs, NotCarried: explainNotCarried(v)}}
-	k.Service.UnmatchedSelector = v.UnmatchedSelector
+	k.Service.UnmatchedSelector, k.Service.Affinity = v.UnmatchedSelector, v.Affinity != nil
 	for _, p := range v.Ports {
 		k.Service.Ports = append(k.Service.Ports, p.Number)
 		if p.Number != c.f.Call.KubePort() || len(v.ClusterIPs) == 0 {
@@ -147,8 +147,15 @@ func (c kubeCall) describeService(v services.View) *explain.Kube {
 		dialed := cmp.Or(c.f.Call.Address, c.chooseAddresses(v.ClusterIPs)[0])
 		for _, e := range p.Endpoints {
 			if e.Target.Addr().Is4() == dialed.Is4() {
-				k.Endpoints = append(k.Endpoints, convertKubeEndpoint(e))
+				converted := convertKubeEndpoint(e)
+				if v.Affinity != nil && e.Selected && e.State == services.PortClosed {
+					converted.Withheld = "" // kube-proxy does not skip it
+				}
+				k.Endpoints = append(k.Endpoints, converted)
 			}
+		}
+		if p.Routed {
+			markPlaintext(k.Endpoints, v)
 		}
 	}
 	return k

@@ -106,6 +106,7 @@ func (c *Explain) addBackend(ctx context.Context, call kubeCall, b model.RouteBa
 	v.Key = b.Target.Service // it may just have been deleted
 	described := call.describeService(v)
 	f.Kube.Service, f.Kube.Endpoints = described.Service, described.Endpoints
+	markPlaintext(f.Kube.Endpoints, v)
 	// The mesh calls a backend with HTTP, whatever it does with the calls to the backend's own ClusterIP.
 	s := f.Kube.Service
 	if s.NotCarried, s.Unmarked, s.Routed = "", nil, true; s.Protocol == port.TCP.String() {

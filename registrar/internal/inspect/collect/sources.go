@@ -122,6 +122,7 @@ type KubeServices interface {
 	Services() []services.View
 	Service(key model.ServiceKey) (services.View, bool)
 	LookupAddress(address netip.Addr) (services.AddressView, bool)
+	ListUncarried(addrs []netip.Addr) map[netip.Addr][]services.UncarriedTarget
 	TargetPorts(addresses []netip.Addr) []uint16
 }
 

@@ -76,7 +76,7 @@ func convertKubeService(v services.View, causes map[string]string) status.KubeSe
 			counts.Endpoints++
 			switch {
 			case !v.Carried() && !p.Routed || !e.GetsCallsTo(v.ClusterIPs[0]):
-			case e.State == services.Plaintext:
+			case e.State == services.Plaintext || v.Affinity.IsPlaintext():
 				counts.Plaintext++
 			default:
 				counts.MutualTLS++
@@ -133,7 +133,7 @@ func explainNotCarried(v services.View) string {
 	case services.Idled:
 		return "it has the annotation " + v.NetworkKey + ", and only a connection that the network sees starts its pods"
 	case services.SessionAffinity:
-		return "it has sessionAffinity: ClientIP, which only kube-proxy implements"
+		return explainObstacle(v.Affinity)
 	case services.NoMeshEndpoints:
 		if !v.HasSelector {
 			return "it has no selector, and none of its endpoints uses the mesh for Services"

@@ -39,7 +39,7 @@ func TestStatusOfKubeService(t *testing.T) {
 	if got, want := convertKubeService(v, causes).Ports[0], (status.KubeServicePort{Port: 80, Protocol: "http", Endpoints: 4, MutualTLS: 1, Plaintext: 1}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
-	for reason, want := range map[services.Reason][]status.PlaintextEndpoint{"": named, services.NoMeshEndpoints: named, services.SessionAffinity: nil} {
+	for reason, want := range map[services.Reason][]status.PlaintextEndpoint{"": named, services.NoMeshEndpoints: named, services.OptedOut: nil} {
 		v.Reason = reason
 		if diff := cmp.Diff(want, convertKubeService(v, causes).Plaintext); diff != "" {
 			t.Errorf("%q (-want +got):\n%s", reason, diff)
@@ -97,7 +97,7 @@ func TestExplainWithheldEndpoints(t *testing.T) {
 func TestConsoleKubeServices(t *testing.T) {
 	t.Parallel()
 	sticky := newServiceView()
-	sticky.Key.Name, sticky.Reason = "sticky", services.SessionAffinity
+	sticky.Key.Name, sticky.Reason, sticky.Affinity = "sticky", services.SessionAffinity, &services.Affinity{Obstacle: services.Dials15009}
 	mesh := reading.Service{Key: "shop/web", Names: []string{"web.shop.aether.internal"}, Ports: []reading.Port{{Number: 8080}}, Pods: []reading.Pod{{Name: "shop/port-closed"}}}
 	want := []reading.Service{{
 		Key: "shop/web", Names: []string{"web.shop.aether.internal", "web.shop.svc"}, Addresses: []string{"10.96.0.5", "fd96::5"},

@@ -131,6 +131,9 @@ func (t callTarget) describeDenial(d endpoint, cause string, suggest func(word s
 	if d.transport != Plaintext {
 		who, alternative = word, ""
 	}
+	if d.obstacle != "" { // the caller's own address would change when its pod is replaced
+		t.fixes.guess = cmp.Or(t.fixes.guess, "the caller has no identity, because "+d.obstacle+"; change that, or admit the pod range")
+	}
 	return finding{
 		text: "denied by " + cause, result: denied, cause: fmt.Sprintf("%s on port %d because of %s", who, d.address.Port(), cause),
 		advice: cmp.Or(t.fixes.guess, "to admit it, "+suggest(word)+alternative),

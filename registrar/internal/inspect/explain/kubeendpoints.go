@@ -31,6 +31,9 @@ func (f Facts) checkKubeEndpoints(t callTarget) finding {
 		s.notes = append(s.notes, e.formatLocation()+": "+e.describe())
 	}
 	s.notes = limitNotes(s.notes, maxListedEndpoints)
+	if k.Service != nil && k.Service.Affinity && !k.Direct {
+		s.notes = append(s.notes, "the Service has sessionAffinity: ClientIP, so kube-proxy selects one of them for the caller")
+	}
 	ejected = countAvoided(ejected, called)
 	s.text = fmt.Sprintf("%d of %d receive calls", called-closed-ejected, len(endpoints)) + formatEjected(ejected)
 	switch number := f.Call.KubePort(); {
@@ -135,7 +138,7 @@ func (e KubeEndpoint) describe() string {
 	case e.Withheld != "":
 		return "receives no calls: " + e.Withheld + e.formatListeners()
 	case e.Plaintext:
-		return fmt.Sprintf("plaintext to port %d: %s", e.Target.Port(), cmp.Or(e.Cause, "it does not use the mesh for Services"))
+		return fmt.Sprintf("plaintext to port %d: %s", e.Target.Port(), cmp.Or(e.Obstacle, e.Cause, "it does not use the mesh for Services"))
 	}
 	listens := "listens on"
 	switch {
@@ -155,6 +158,9 @@ func (e KubeEndpoint) describeClosed() (cause, advice string) {
 }
 
 func (e KubeEndpoint) describePlaintext() string {
+	if e.Obstacle != "" {
+		return e.Obstacle
+	}
 	if e.Pod == "" {
 		return e.Target.Addr().String() + " does not belong to a pod that uses the mesh for Services"
 	}

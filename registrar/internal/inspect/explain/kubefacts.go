@@ -45,6 +45,8 @@ type KubeService struct {
 	UnmatchedSelector string `json:"unmatchedSelector,omitempty"`
 	// Unmarked is set if the called port declares no protocol, and the node's connections to it were all HTTP.
 	Unmarked *status.UnmarkedPort `json:"unmarked,omitempty"`
+	// Affinity is set for sessionAffinity: ClientIP.
+	Affinity bool `json:"affinity,omitempty"`
 	// NotCarried is why the mesh does not carry the Service.
 	NotCarried string `json:"notCarried,omitempty"`
 	// Routed is set if the called port has routes, or is called as a route's backend. The mesh then carries it even without endpoints.
@@ -61,6 +63,8 @@ type KubeEndpoint struct {
 	// Plaintext is true if the endpoint does not use the mesh for Services, and Cause is why, if that is known.
 	Plaintext bool   `json:"plaintext,omitempty"`
 	Cause     string `json:"cause,omitempty"`
+	// Obstacle is why the endpoint is Plaintext although it uses the mesh for Services.
+	Obstacle string `json:"obstacle,omitempty"`
 	// Withheld is why the endpoint of a Service gets no calls from the caller's node.
 	Withheld string `json:"withheld,omitempty"`
 	// Unreachable is true if the mesh refuses the caller's new connections to the pod IP, because it does not respond.

@@ -46,9 +46,21 @@ func newKubeTarget(f Facts) callTarget {
 		t.missingServices = []string{s.Name}
 	}
 	for i := range k.Endpoints {
-		t.endpoints = append(t.endpoints, k.convertEndpoint(&k.Endpoints[i], f.Caller.Pod, t.bypassesEnvoy))
+		e := k.convertEndpoint(&k.Endpoints[i], f.Caller.Pod, t.bypassesEnvoy)
+		if f.Caller.Services {
+			e.obstacle = k.findObstacle(k.Endpoints[i])
+		}
+		t.endpoints = append(t.endpoints, e)
 	}
 	return t
+}
+
+// findObstacle returns the property of the Service that keeps calls to a pod in the mesh in plaintext, or "".
+func (k *Kube) findObstacle(e KubeEndpoint) string {
+	if !k.Direct && !e.Plaintext && k.Service.NotCarried != "" {
+		return "the mesh does not carry the Service: " + k.Service.NotCarried
+	}
+	return e.Obstacle
 }
 
 func (k *Kube) selectFlows(number uint16) FlowSelector {

@@ -56,6 +56,8 @@ type endpoint struct {
 	// address has the pod's own port, which may differ from the called port.
 	address   netip.AddrPort
 	transport Transport
+	// obstacle is why the call is plaintext although both pods use the mesh for Services, if the Service is the cause.
+	obstacle string
 	// tunnel is the connection that Envoy opens if transport is MutualTLS.
 	tunnel netpath.Attempt
 	// selected is true if the endpoint gets calls, and healthy if it could serve them.

@@ -25,7 +25,7 @@ func (m *serviceManifests) addService(ref Ref, v *value) model.KubeService {
 	spec := v.get("spec")
 	s := model.KubeService{
 		Key: model.ServiceKey{Namespace: cmp.Or(ref.Namespace, unknownNamespace), Name: ref.Name}, ExternalName: spec.getText("externalName"),
-		ClientIPAffinity: spec.getText("sessionAffinity") == "ClientIP", OtherProxy: v.get("metadata", "labels", "service.kubernetes.io/service-proxy-name") != nil,
+		OtherProxy: v.get("metadata", "labels", "service.kubernetes.io/service-proxy-name") != nil,
 	}
 	if label := v.get("metadata", "labels", annotation.KeyServices); label != nil {
 		s.ServicesLabel = &label.text

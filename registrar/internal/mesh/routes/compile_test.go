@@ -33,7 +33,7 @@ func lookupSpec(key model.ServiceKey) services.Spec {
 	if !out.Exists {
 		return out
 	}
-	out.Unusable = map[string]services.Reason{"headless": services.Headless, "sticky": services.SessionAffinity}[key.Name]
+	out.Unusable = map[string]services.Reason{"headless": services.Headless, "out": services.OptedOut}[key.Name]
 	out.Ports = []services.PortSpec{
 		{Name: "http", Number: 80, Protocol: port.HTTP}, {Name: "grpc", Number: 9090, Protocol: port.H2}, {Number: 5432, Protocol: port.TCP}, {Name: "web", Number: 3000},
 	}
@@ -97,7 +97,7 @@ func TestAttachment(t *testing.T) {
 		{"{SERVICE, name: unmarked}", nil, routes.NoMatchingParent, "has no port that is marked as HTTP"},
 		{"{SERVICE, name: ghost}", nil, routes.NoMatchingParent, "Service shop/ghost does not exist"},
 		{"{SERVICE, name: headless}", nil, routes.UnsupportedValue, "is headless"},
-		{"{SERVICE, name: sticky}", nil, routes.UnsupportedValue, "sessionAffinity"},
+		{"{SERVICE, name: out}", nil, routes.UnsupportedValue, "has opted out"},
 		{"{SERVICE, name: pay, namespace: outside}", nil, routes.NoMatchingParent, "kubectl label namespace outside"},
 		{"{MESH, name: pay}", []uint16{routes.OtherPorts}, routes.Accepted, ""},
 		{"{MESH, name: pay, port: 7777}", []uint16{7777}, routes.Accepted, ""},

@@ -149,8 +149,6 @@ func describeUnusable(reason services.Reason) string {
 		return "has the type ExternalName; use a Service with a ClusterIP"
 	case services.Headless:
 		return "is headless; use a Service with a ClusterIP"
-	case services.SessionAffinity:
-		return "has sessionAffinity: ClientIP, which the mesh does not implement; remove that field"
 	case services.OptedOut:
 		return "has opted out of the mesh; remove its label aether.io/services"
 	case services.Global:

@@ -44,6 +44,7 @@ type Snapshot struct {
 // Engine holds one node's view of Services, slices and records. It is not safe for concurrent use.
 type Engine struct {
 	node, zone string
+	mode       model.PortMode
 	labeled    map[string]struct{}
 	httpPorts  map[string][]annotation.PortSelector
 

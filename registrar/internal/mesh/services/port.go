@@ -18,6 +18,8 @@ type Backends struct {
 	Balancing annotation.Balancing
 	// Identities are the sorted SPIFFE IDs that the endpoints may have. The caller must not modify them.
 	Identities []string
+	// Affinity is as in View.
+	Affinity *Affinity
 	// Endpoints are the endpoints that get calls, one per target, ordered by target.
 	Endpoints []EndpointView
 }
@@ -64,7 +66,7 @@ func (e *Engine) listBackends(s *model.KubeService, at netip.AddrPort) (b Backen
 	endpoints := slices.DeleteFunc(view.Endpoints, func(ep EndpointView) bool { return !ep.GetsCallsTo(at.Addr()) })
 	// Two slices list the same endpoint while Kubernetes moves it.
 	endpoints = slices.CompactFunc(endpoints, func(x, y EndpointView) bool { return x.Target == y.Target })
-	return Backends{Service: s.Key, At: at, Protocol: view.Protocol, Balancing: view.Balancing, Identities: s.Identities, Endpoints: endpoints}, true
+	return Backends{Service: s.Key, At: at, Protocol: view.Protocol, Balancing: view.Balancing, Identities: s.Identities, Endpoints: endpoints, Affinity: e.findAffinity(s)}, true
 }
 
 // resolvePort joins a Service port with the Service's slices and the records.
@@ -94,6 +96,12 @@ func (e *Engine) resolvePort(s *model.KubeService, p model.ServicePort) PortView
 		}
 	}
 	out.Balancing = ofService.Or(ofPods)
+	if s.ClientIPAffinity { // kube-proxy selects the pod
+		out.Balancing = annotation.Balancing{}
+		for i := range out.Endpoints {
+			out.Endpoints[i].SlowStart = model.SlowStart{}
+		}
+	}
 	out.Routed = out.Protocol.Class() == port.ClassHTTP && slices.Contains(e.routed[s.Key], p.Number)
 	slices.SortStableFunc(out.Endpoints, func(x, y EndpointView) int { return x.Target.Compare(y.Target) })
 	return out

@@ -29,6 +29,8 @@ type record struct {
 	local        bool
 	// omitsClosed is set if closed may be incomplete.
 	omitsClosed bool
+	// acceptsAffinity is set if the record has model.AffinityKey.
+	acceptsAffinity bool
 }
 
 // compareClaims orders the records of one address. A pod on this node comes first, then the newer pod.
@@ -57,6 +59,7 @@ func (e *Engine) SetRecord(ep model.Endpoint) {
 		since: ep.Since, local: ep.Node == e.node, omitsClosed: model.OmitsClosedPorts(value),
 	}
 	r.balancing, _ = annotation.ParseBalancing(ep.Metadata) // the pod's node reports invalid entries
+	_, r.acceptsAffinity = ep.Metadata[model.AffinityKey]
 	r.ready = model.ParseReadyTime(ep.Metadata)
 	r.closed = model.ParseClosedPorts(r.addresses, value)
 	for _, p := range ep.Ports {

@@ -31,15 +31,17 @@ const (
 	Global Reason = "global"
 	// Idled means that OpenShift starts the Service's pods when its network sees a connection.
 	Idled Reason = "idled"
-	// SessionAffinity means that the Service has sessionAffinity: ClientIP.
-	SessionAffinity Reason = "session-affinity"
 	// NoMeshEndpoints means that none of the Service's endpoints uses the mesh for Services.
 	NoMeshEndpoints Reason = "no-mesh-endpoints"
+	// SessionAffinity means that the Service has sessionAffinity: ClientIP, and an Obstacle.
+	SessionAffinity Reason = "session-affinity"
 )
 
 // AllowsBackend reports whether a Service with this Spec.Unusable can be a route's backend. A Service that is left to the
 // network can, as a Service in a namespace without the label can.
-func (r Reason) AllowsBackend() bool { return r == "" || r == OptedOut || r == Global || r == Idled }
+func (r Reason) AllowsBackend() bool { return r == "" || r.isLeftToNetwork() }
+
+func (r Reason) isLeftToNetwork() bool { return r == OptedOut || r == Global || r == Idled }
 
 // EndpointState says how the mesh calls an endpoint, or why it does not.
 type EndpointState string
@@ -68,12 +70,14 @@ type View struct {
 	// HasSelector is set if Kubernetes manages the Service's endpoints.
 	HasSelector bool
 	// UnmatchedSelector is Selector if the Service has no endpoints, ready or not. It is empty for a headless Service,
-	// whose endpoints the Engine does not get, and for a Service with a NetworkKey, which needs none.
+	// whose endpoints the Engine does not get, and for a Service that is left to the network, which needs none.
 	Selector, UnmatchedSelector string
 	// Labeled is set if the Service's namespace has the label.
 	Labeled bool
 	// Reason is empty if the mesh carries the Service.
 	Reason Reason
+	// Affinity is nil unless the Service has sessionAffinity: ClientIP.
+	Affinity *Affinity
 	// NetworkKey is the annotation behind the reasons Global and Idled.
 	NetworkKey string
 	// Invalid are the ignored values of the Service's label and balancing annotations.
@@ -170,12 +174,17 @@ func (e *Engine) LookupAddress(ip netip.Addr) (AddressView, bool) {
 	return AddressView{}, false
 }
 
-func (e *Engine) describeService(s *model.KubeService) View {
-	v := View{
+// summarizeService returns a View without its ports and UnmatchedSelector.
+func (e *Engine) summarizeService(s *model.KubeService) View {
+	return View{
 		Key: s.Key, ClusterIPs: s.ClusterIPs, ExternalName: s.ExternalName, HasSelector: s.HasSelector, Selector: s.Selector,
-		Labeled: e.isLabeled(s.Key.Namespace), Reason: e.findReason(s), NetworkKey: s.NetworkKey, Invalid: s.ListInvalid(),
+		Labeled: e.isLabeled(s.Key.Namespace), Reason: e.findReason(s), NetworkKey: s.NetworkKey, Invalid: s.ListInvalid(), Affinity: e.findAffinity(s),
 	}
-	if len(s.ClusterIPs) > 0 && !e.hasEndpoints(s) && s.NetworkKey == "" {
+}
+
+func (e *Engine) describeService(s *model.KubeService) View {
+	v := e.summarizeService(s)
+	if len(s.ClusterIPs) > 0 && !e.hasEndpoints(s) && !findUnusable(s).isLeftToNetwork() {
 		v.UnmatchedSelector = s.Selector
 	}
 	for _, p := range s.Ports {
@@ -191,18 +200,23 @@ func (e *Engine) findReason(s *model.KubeService) Reason {
 		return NotLabeled
 	case reason != "":
 		return reason
+	case !e.expectsMeshPods(s):
+		return NoMeshEndpoints
+	case e.findAffinity(s).IsPlaintext():
+		return SessionAffinity
 	}
+	return ""
+}
+
+func (e *Engine) expectsMeshPods(s *model.KubeService) bool {
 	for _, slice := range e.slicesOf[s.Key] {
 		// A pod whose record is lost counts too. Otherwise kube-proxy would send it plaintext.
 		if slices.ContainsFunc(slice.Endpoints, func(ep model.SliceEndpoint) bool { return ep.Meshed }) {
-			return ""
+			return true
 		}
 	}
 	// A Service without pods is carried, so that the first connection to its first pod has mutual TLS.
-	if s.HasSelector && !e.hasEndpoints(s) {
-		return ""
-	}
-	return NoMeshEndpoints
+	return s.HasSelector && !e.hasEndpoints(s)
 }
 
 // findUnusable returns Spec.Unusable.
@@ -222,8 +236,6 @@ func findUnusable(s *model.KubeService) Reason {
 		return Idled
 	case s.NetworkKey != "":
 		return Global
-	case s.ClientIPAffinity:
-		return SessionAffinity
 	}
 	return ""
 }

@@ -146,6 +146,7 @@ func toWorkload(annotations map[string]string, w *model.Workload) model.Workload
 func (r Rules) BuildServices(pod model.Pod, w model.Workload, state model.ServicesState) model.PodServices {
 	pod.Services = model.PodServices{
 		State: state, Name: pod.Service.Name, PortsListed: ListsPorts(w.Annotations), ContainerPorts: w.Services.ContainerPorts,
+		AcceptsAffinity: true,
 	}
 	pod.Services.OnlyMarked = !r.Mode().Accepts15009()
 	pod.Services.Marked = r.Mode() != model.PortModeOlder && !DeclaresMarkedPort(pod)

@@ -151,6 +151,9 @@ func (t transition) planSteps() (steps []step) {
 	if opens {
 		steps = append(steps, step{func(ctx context.Context) error { return t.openInbound(ctx, inbound) }, admission.ListenerFailed})
 	}
+	if pod.Services.State == model.ServicesOn && !pod.Services.AcceptsAffinity && t.mesh.Missing() == "" {
+		steps = append(steps, step{t.acceptAffinity, admission.ListenerFailed})
+	}
 	// Callers must be able to reach a pod before it joins.
 	isReachable := !pod.Services.HasListeners() || pod.Services.LimitMode(mode).WorksWith(mode)
 	switch on := pod.Services.State == model.ServicesOn; {

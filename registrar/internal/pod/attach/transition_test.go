@@ -30,7 +30,7 @@ func TestJoinAndLeave(t *testing.T) {
 			n.expectTrace(append(prepare, "map", "listeners on", "capture on, stored on", "record "+healthyPorts+" true")...)
 			n.observe(newServicesWorkload(multiPort(), false))
 			n.expectTrace("record "+healthyPorts+" plain", "listeners standby", "capture standby, stored standby")
-			before.Services = model.PodServices{State: model.ServicesStandby, Name: "payments", PortsListed: true, ContainerPorts: []uint16{8080}}
+			before.Services = model.PodServices{State: model.ServicesStandby, Name: "payments", PortsListed: true, ContainerPorts: []uint16{8080}, AcceptsAffinity: true}
 			if d := diffPods(before, n.getMeshed()); d != "" {
 				n.t.Errorf("the pod changed, -want +got:\n%s", d)
 			}

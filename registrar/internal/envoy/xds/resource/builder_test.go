@@ -157,6 +157,10 @@ func TestRegexes(t *testing.T) {
 				"via_upstream 200 4 4 99m /a/b", "via_upstream 200 4 4 0S /a/b", "via_upstream 200 4 4 1S,0n /a/b", "via_upstream 200 4 4 1S /a/b /c/d",
 			},
 		},
+		`([1-9]\d{0,3}|[1-5]\d{4}|6[0-4]\d{3}|65[0-4]\d\d|655[0-2]\d|6553[0-5])\.(http\.)?(replicas(\.[0-9a-f]+)*\.e3b0c442(\.[0-9a-f]+)*|uid-c1-eth0|10\.1\.0\.2|fd00::2)`: {
+			[]string{"80.replicas.e3b0c442", "80.http.replicas.0a.e3b0c442.1b", "80.uid-c1-eth0"},
+			[]string{"80.replicas", "80.replicas.0a", "80.e3b0c442", "replicas.e3b0c442", "80.replicas.e3b0c442."},
+		},
 		`spiffe://td\.mesh-c/[A-Za-z0-9._/-]+`: {[]string{"spiffe://td.mesh-c/a"}, []string{"spiffe://td.mesh-b/a"}},
 		`(http://[ -~]*)\?[ -~]*`:              {[]string{"http://198.18.0.10:8080?version=v2"}, []string{"http://198.18.0.10:8080", "payments.aether.internal?version=v2"}},
 	}

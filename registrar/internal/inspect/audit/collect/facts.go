@@ -56,6 +56,8 @@ type Pod struct {
 	Connected []inbound.Client
 	// HostnameRefusal is as in status.Access.
 	HostnameRefusal string
+	// Uncarried holds the values of audit.Port.Uncarried.
+	Uncarried map[uint16][]string
 	// Err is why Traffic or Connected could not be read.
 	Err error
 }
@@ -154,6 +156,9 @@ func (f Facts) describePod(p Pod) audit.Service {
 	raw := listRawPorts(p.Pod)
 	for _, number := range listKnownPorts(p.Pod) {
 		s.Ports = append(s.Ports, audit.Port{Number: number, IsTCP: slices.Contains(raw, number)})
+	}
+	for number, texts := range p.Uncarried {
+		s.Ports = append(s.Ports, audit.Port{Number: number, Uncarried: texts})
 	}
 	for _, counted := range p.Traffic.Ports {
 		s.Ports = append(s.Ports, audit.Port{Number: counted.Port, Plaintext: counted.Admitted, Incomplete: p.Traffic.Full})

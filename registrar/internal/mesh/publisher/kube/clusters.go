@@ -247,7 +247,7 @@ func (c *clusterTable) setAssignments(b *batch.Batch, p resource.KubePort, keys 
 	for i, key := range keys {
 		_, cached := c.cached[key]
 		switch dialing := resource.Dialing(i); {
-		case dialing == resource.DialMarked && (current == resource.DialRelayed || current == resource.DialMapped) && cached:
+		case dialing == resource.DialMarked && current != dialing && (current != resource.Dial15009 || p.Affinity != nil) && cached:
 			// An update could leave it without endpoints. A pod that has just left the mesh still accepts mutual TLS.
 		case dialing == current || c.isWanted(key):
 			c.set(b, key, resource.KubeEndpoints(p, dialing))
@@ -277,6 +277,9 @@ func (c *clusterTable) lookupPort(name string) (resource.KubePort, []services.En
 	p.At, p.Service, p.Protocol, p.Identities = backends.At, backends.Service, backends.Protocol, backends.Identities
 	p.Recheck = c.rechecked[name]
 	p.Balancing = backends.Balancing
+	if a := backends.Affinity; a != nil {
+		p.Affinity = &resource.KubeAffinity{Replicas: a.Replicas, Plaintext: a.IsPlaintext()}
+	}
 	return p, backends.Endpoints, ok
 }
 

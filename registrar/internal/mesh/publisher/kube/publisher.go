@@ -219,7 +219,10 @@ func (p *Publisher) SetZone(zone string) {
 
 // SetPortMode sets the port that calls to Services dial.
 func (p *Publisher) SetPortMode(mode model.PortMode) {
-	p.update(func() { p.clusters.setMode(mode) })
+	p.update(func() {
+		p.engine.SetPortMode(mode)
+		p.clusters.setMode(mode)
+	})
 }
 
 // ListPooled describes the cached HTTP clusters.

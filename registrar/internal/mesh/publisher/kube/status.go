@@ -29,6 +29,13 @@ func (p *Publisher) ListAnnotated() []model.KubeService {
 	return p.engine.ListAnnotated()
 }
 
+// ListUncarried is as in services.Engine.
+func (p *Publisher) ListUncarried(addrs []netip.Addr) map[netip.Addr][]services.UncarriedTarget {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.engine.ListUncarried(addrs)
+}
+
 // Service describes one Kubernetes Service.
 func (p *Publisher) Service(key model.ServiceKey) (services.View, bool) {
 	p.mu.Lock()

@@ -354,7 +354,7 @@ Listener/services-marked|c1-eth0:
                 value_match:
                   safe_regex:
                     google_re2: {}
-                    regex: ([1-9]\d{0,3}|[1-5]\d{4}|6[0-4]\d{3}|65[0-4]\d\d|655[0-2]\d|6553[0-5])\.(http\.)?(uid-c1-eth0|10\.1\.0\.2|fd00::2)
+                    regex: ([1-9]\d{0,3}|[1-5]\d{4}|6[0-4]\d{3}|65[0-4]\d\d|655[0-2]\d|6553[0-5])\.(http\.)?(replicas(\.[0-9a-f]+)*\.e3b0c442(\.[0-9a-f]+)*|uid-c1-eth0|10\.1\.0\.2|fd00::2)
             - not_matcher:
                 single_predicate:
                   input:
