@@ -30,6 +30,7 @@ spec:
   - {name: closed, matches: [{path: {value: /closed}}], backendRefs: [{name: closed, port: 80}]}
   - {name: outside, matches: [{path: {value: /outside}}], backendRefs: [{name: outside, port: 80}]}
   - {name: moved, matches: [{path: {value: /moved}}], filters: [{type: RequestRedirect, requestRedirect: {hostname: example.org}}]}
+  - {name: bare, matches: [{path: {value: /bare}}], timeouts: {request: 1s}}
   - {name: slow, matches: [{path: {value: /slow}}], backendRefs: [{name: slow, port: 80}], timeouts: {request: 500ms}}
 ---
 apiVersion: gateway.networking.k8s.io/v1
@@ -48,6 +49,12 @@ kind: HTTPRoute
 metadata: {name: typo, namespace: shop}
 spec:
   parentRefs: [{group: "", kind: Service, name: web, port: 8080}]
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {name: unlabeled, namespace: default}
+spec:
+  parentRefs: [{group: core, kind: Service, name: books, port: 80}]
 `
 
 // The tools agree with what happens to the requests to a Service and to a mesh hostname that have routes and no pods.
@@ -59,10 +66,13 @@ func TestInspectRoutes(t *testing.T) {
 	client := c.addEdited(t, servingPod("client"), func(p *corev1.Pod) { p.Annotations = map[string]string{annotation.KeyPorts: "none"} })
 	web, v1 := c.addInspectedServices(t, client)
 	c.Server.Apply(t, inspectedRoutes)
+	c.Server.Apply(t, "{apiVersion: v1, kind: Service, metadata: {namespace: shop, name: web, annotations: {"+annotation.KeySlowStart+": 30s}}}")
 	console := startConsole(t, c.node)
 	// This comes before the calls, because those that fail make check fail for a minute.
 	awaitInspected(t, c.node, "check", 0, `routes +warning: HTTPRoute shop/web has an unresolved reference \(BackendNotFound\)`,
-		`routes +warning: .*Service shop/empty:80 cannot serve`, `routes +warning: .*\(version=v2\) cannot serve`, `routes +note: .*shop/outside:80 .*plaintext`)
+		`routes +warning: .*Service shop/empty:80 cannot serve`, `routes +warning: .*\(version=v2\) cannot serve`, `routes +note: .*shop/outside:80 .*plaintext`,
+		`routes +warning: HTTPRoute shop/web: .* get 500; add backendRefs`, `routes +warning: HTTPRoute default/unlabeled: .* will get 500 .*; add backendRefs`,
+		`routes +warning: port 80 of Service shop/web has \S+slow-start=30s, but .* Service shop/v1:80`)
 
 	const front = "http://front.shop.aether.internal:8080"
 	for _, tt := range []struct {
@@ -73,6 +83,7 @@ func TestInspectRoutes(t *testing.T) {
 		{web + "/good", "200", 0, "rule good .*HTTPRoute shop/web.*100%.*shop/v1:80.*mutual TLS.*succeeded"},
 		{"-X POST -H x-to:<b> " + web + "/good", "503", 2, "rule post .*shop/empty get 503"},
 		{web + "/ghost", "500", 2, "gets 500: .*Service shop/ghost does not exist"},
+		{web + "/bare", "500", 2, "gets 500, .*add backendRefs"},
 		{web + "/closed", "403", 2, "shop/closed denies"},
 		{web + "/outside", "200", 1, "in plaintext"},
 		{web + "/moved", "302", 1, "gets a redirect"},
@@ -90,7 +101,10 @@ func TestInspectRoutes(t *testing.T) {
 		awaitInspected(t, c.node, "explain shop/client "+tt.args, tt.status, tt.verdict)
 	}
 
-	awaitInspected(t, c.node, "explain shop/client "+web+"/good", 0, "shop/typo is not accepted", "8080 is not a TCP port")
+	awaitInspected(t, c.node, "explain shop/client "+web+"/good", 0, "shop/typo is not accepted", "8080 is not a TCP port", "Service shop/web has .*slow-start=30s")
+	books := c.CreateService(t, "default", "books", corev1.ServiceSpec{Ports: webPorts()[:1]}).Address(80)
+	awaitInspected(t, c.node, "explain shop/client "+books, 2, `default/unlabeled: spec.rules\[0\] has no backend`)
+	awaitInspected(t, c.node, "explain shop/client web:80", 2, "GET / .* gets 404", "the call fails")
 	assertOnlyBackendsFail(t, c.node)
 	awaitInspected(t, c.node, "status", 0, `Service shop/web +80 +HTTPRoute shop/web`)
 	awaitPage(t, console+"service?name=shop/web", `rule good path prefix "/good" 100% Service shop/v1:80`, `Service shop/empty:80 fails`)

@@ -180,7 +180,7 @@ func TestCheck(t *testing.T) {
 			t.Errorf("%q is not once in\n%s", want, out)
 		}
 	}
-	if code != report.ExitFailure || errText != "kubectl portolan: 4 of 10 checks failed\n" {
+	if code != report.ExitFailure || errText != "kubectl portolan: 4 of 11 checks failed\n" {
 		t.Errorf("exit status %d, %q", code, errText)
 	}
 }
@@ -260,7 +260,7 @@ case "$*" in
 *"get pods"*) printf 'node1 registrar-a\n' ;;
 *) echo '[{"name": "pods", "problems": ["\u001b[2J\u009b2J größer – \u007f"]}]'; exit 2 ;;
 esac`
-	if _, out, _ := withKubectl(t, script, "check"); !strings.Contains(out, "node1 pods  FAILED: ?[2J??2J größer – ?\n") {
+	if _, out, _ := withKubectl(t, script, "check"); !strings.Contains(out, "  FAILED: ?[2J??2J größer – ?\n") {
 		t.Errorf("got %q", out)
 	}
 	if _, _, errText := withKubectl(t, `printf '\033[2J' >&2; exit 1`, "check"); errText != "kubectl portolan: ?[2J\n" {

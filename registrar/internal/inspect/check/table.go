@@ -72,6 +72,7 @@ var table = []definition{ //nolint:gochecknoglobals // a constant, which Go cann
 	{id: "templates", onCluster: checkTemplates},
 	{id: "capacity", onCluster: checkCapacity},
 	{id: "image", onCluster: checkImage},
+	{id: "Gateway API", onCluster: checkGatewayAPI},
 }
 
 // appendResult appends a result under the check's ID, unless the result is nil.

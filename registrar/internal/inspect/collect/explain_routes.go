@@ -30,6 +30,7 @@ func (c *Explain) findRouting(f *explain.Facts, namespace string) *explain.Routi
 		return nil
 	}
 	out := &explain.Routing{Scope: scope, Backends: map[string]*explain.Facts{}, MirrorsOff: c.src.Routes.AreMirrorsOff(), Problem: c.src.checkRouteWatch()}
+	out.LostBalancing = findLostBalancing(c.src.Kube.Service, parent, number, scope)
 	if result.Rejection != "" {
 		out.Problem = status.RouteParent{Kind: string(parent.Kind), Service: parent.Service.String(), Rejection: status.Escape(status.OneLine(result.Rejection))}.DescribeRejection()
 	}
@@ -45,7 +46,11 @@ func listRefusedRoutes(source Routes, f *explain.Facts, namespace string) (out [
 	}
 	for _, s := range source.Find(parent).Statuses {
 		if !s.Accepted.IsTrue() && (s.Route.Namespace == namespace || s.Route.Namespace == parent.Service.Namespace) {
-			out = append(out, explain.RefusedRoute{Route: s.Route.String(), Message: s.Accepted.Message})
+			message := s.Accepted.Message
+			if s.MissingBackends != "" { // the message advises the label, which alone would make the requests fail
+				message = s.MissingBackends + ". " + message
+			}
+			out = append(out, explain.RefusedRoute{Route: s.Route.String(), Message: message})
 		}
 	}
 	return out

@@ -58,6 +58,9 @@ func describeRoutes(results []routes.Result, lookup func(model.ServiceKey) (serv
 func (j routeJudge) describeParent(r routes.Result) status.RouteParent {
 	out := status.RouteParent{Kind: string(r.Parent.Kind), Service: status.Escape(r.Parent.Service.String()), Rejection: status.Escape(status.OneLine(r.Rejection))}
 	for _, s := range r.Statuses {
+		if s.MissingBackends != "" {
+			out.Warnings = append(out.Warnings, status.Escape(fmt.Sprintf("%s: %s", s.Route, s.MissingBackends)))
+		}
 		if r.Unlabeled { // another mesh may own the Service
 			out.Notes = append(out.Notes, status.Escape(fmt.Sprintf("%s is ignored, because the namespace of %s lacks the label %s", s.Route, r.Parent, annotation.KeyServices)))
 			continue
@@ -72,6 +75,9 @@ func (j routeJudge) describeParent(r routes.Result) status.RouteParent {
 	for _, number := range slices.Sorted(maps.Keys(r.Ports)) {
 		isTCP, unserved := j.isRawTCP(r.Parent, number), j.describeUnserved(r.Parent, number)
 		for _, scope := range r.Ports[number] {
+			if !isTCP {
+				out.Warnings = slices.AppendSeq(out.Warnings, maps.Values(findLostBalancing(j.lookup, r.Parent, number, scope)))
+			}
 			for _, rule := range scope.Rules {
 				if isTCP {
 					out.Warnings = append(out.Warnings, fmt.Sprintf("%s does not apply to port %d of %s, because %s", rule.Route, number, r.Parent, declaredAsTCP))

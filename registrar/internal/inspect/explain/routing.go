@@ -18,6 +18,8 @@ type Routing struct {
 	Scope model.RouteScope `json:"scope"`
 	// Backends holds the facts of a call to each backend, by status.NameBackend. It is incomplete if there are very many.
 	Backends map[string]*Facts `json:"backends,omitempty"`
+	// LostBalancing describes the port's load balancing keys that a backend lacks, by status.NameBackend.
+	LostBalancing map[string]string `json:"lostBalancing,omitempty"`
 	// Problem is why Envoy may have other rules.
 	Problem string `json:"problem,omitempty"`
 	// MirrorsOff is set if Envoy is too old to apply mirrors.
@@ -113,7 +115,7 @@ func (tr *tracer) traceRule(f Facts, t callTarget) {
 	case r.Redirect != nil:
 		tr.add(s.doubt(fmt.Sprintf("%s gets a redirect (%d %s) from %s", subject, r.Redirect.Status, http.StatusText(r.Redirect.Status), name), "explain the URL in its Location header"))
 	case len(r.Backends) == 0:
-		tr.add(s.fail(fmt.Sprintf("%s %s, because %s has no backend with a weight", subject, failure, name), "add one to its backendRefs"))
+		tr.add(s.fail(fmt.Sprintf("%s %s, because %s has no backend with a weight", subject, failure, name), "add backendRefs, or raise a weight"))
 	default:
 		tr.add(s)
 		traces := make([]*tracer, len(rule.Backends))
@@ -151,8 +153,8 @@ func describeUnmatched(f Facts, s finding, subject string) finding {
 	}
 	s.text, s.notes = f.Request.describe()+" matches no rule", limitNotes(s.notes, maxListedRules)
 	cause := subject + " gets 404, because it matches no rule of the port's routes"
-	if f.Request.isEmpty() { // the application may never send GET /
-		return s.doubt(cause, suggestRequest(f.Routing.Scope))
+	if f.Request.isEmpty() {
+		return s.fail(cause, "add a rule, or if the application sends other requests, "+suggestRequest(f.Routing.Scope))
 	}
 	return s.fail(cause, "correct the request, or add a rule")
 }
@@ -160,6 +162,9 @@ func describeUnmatched(f Facts, s finding, subject string) finding {
 // traceBackend traces one backend's share. failure says what a request gets if the backend is unresolved.
 func (r *Routing) traceBackend(b status.RouteBackend, request Request, failure string) *tracer {
 	tr, s := &tracer{}, finding{step: "backend", text: b.Name + " gets " + b.Share}
+	if lost := r.LostBalancing[b.Name]; lost != "" {
+		s.notes = []string{lost}
+	}
 	switch facts := r.Backends[b.Name]; {
 	case b.Problem != "":
 		tr.add(s.fail("the caller "+failure+": "+b.Problem, ""))

@@ -55,7 +55,7 @@ func TestRoutedVerdicts(t *testing.T) {
 			f.Request.Method, f.Request.Headers = "POST", map[string][]string{"x-canary": {"\u009b1"}}
 		}, "works [mtls] POST /api/x", `(POST, path prefix "/api", header x-canary "\u009b1")` + "\ntimes out after 1s"},
 		"no rule":    {func(f *explain.Facts) { f.Request.Path = "/apix\x1b" }, `fails [] GET /apix\x1b from`, "gets 404"},
-		"no request": {func(f *explain.Facts) { f.Request = explain.Request{} }, "unknown [] GET / from", "--method"},
+		"no request": {func(f *explain.Facts) { f.Request = explain.Request{} }, "fails [] GET / from", "--method"},
 		"redirect": {
 			func(f *explain.Facts) {
 				*rule(f) = model.RouteRule{Name: "1", Redirect: &model.RouteRedirect{Status: 302}}
@@ -66,6 +66,10 @@ func TestRoutedVerdicts(t *testing.T) {
 		"no backend for gRPC": {
 			func(f *explain.Facts) { rule(f).Backends, f.Routing.Scope.Rules[1].Route.Kind = nil, model.GRPCRoute },
 			"fails [] " + subject + "gets the gRPC status Unavailable", "",
+		},
+		"lost balancing": {
+			func(f *explain.Facts) { f.Routing.LostBalancing = map[string]string{canary: "annotate it"} },
+			"works [mtls] " + matches, canary + " gets 10%\nannotate it",
 		},
 		"unresolved": {func(f *explain.Facts) { rule(f).Backends[1].Problem = "create it" }, fails + "the caller gets 500: create it", ""},
 		"no pods":    {func(f *explain.Facts) { f.Routing.Backends[canary].Kube.Endpoints = nil }, fails + "requests to port 80 of the Kubernetes Service shop/canary get 503", ""},

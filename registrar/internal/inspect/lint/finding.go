@@ -10,7 +10,7 @@ type Severity string
 
 // The severities.
 const (
-	// Error means that a pod does not start, or that a setting has no effect.
+	// Error means that a pod does not start, that a setting has no effect, or that a route fails requests.
 	Error Severity = "error"
 	// Warning means that a mistake is likely, but depends on something outside the manifests.
 	Warning Severity = "warning"

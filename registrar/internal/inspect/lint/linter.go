@@ -76,6 +76,7 @@ func (l *Linter) addObject(file string, v *value, listedKind string) {
 		return
 	}
 	o.ref.Namespace = cmp.Or(v.getText("metadata", "namespace"), l.Namespace)
+	l.checkLinkerd(o, v)
 	if kind == "Service" {
 		s := l.routing.addService(o.ref, v)
 		l.checkBalancing(o, v, s)

@@ -104,9 +104,11 @@ func (l *Linter) checkRoutes() {
 		for i, s := range written.Statuses {
 			source := m.sources[s.Route]
 			if written.Unlabeled { // another mesh may own the Service, and support other values
-				l.addCondition(source, Warning, s.Accepted, "")
+				l.addProblem(source, Warning, s.Accepted.Message)
+				l.addProblem(source, Warning, s.MissingBackends)
 				continue
 			}
+			l.addProblem(source, Error, best.Statuses[i].MissingBackends)
 			l.addWorse(source, best.Statuses[i].Accepted, s.Accepted)
 			l.addWorse(source, best.Statuses[i].ResolvedRefs, s.ResolvedRefs)
 		}
@@ -115,16 +117,19 @@ func (l *Linter) checkRoutes() {
 
 func (l *Linter) addWorse(source routeSource, atBest, asWritten routes.Condition) {
 	if !atBest.IsTrue() {
-		l.addCondition(source, Error, atBest, "")
+		l.addProblem(source, Error, atBest.Message)
 	} else if !asWritten.IsTrue() {
-		l.addCondition(source, Warning, asWritten, " (judged by these manifests alone)")
+		l.addProblem(source, Warning, asWritten.Message+" (judged by these manifests alone)")
 	}
 }
 
-// addCondition reports a condition at the line of the first field that its message names.
-func (l *Linter) addCondition(source routeSource, severity Severity, c routes.Condition, suffix string) {
-	path, _, _ := strings.Cut(c.Message, " ")
-	l.add(source.object, source.document.findLine(strings.TrimSuffix(path, ":")), severity, status.Escape(c.Message)+suffix)
+// addProblem reports a message at the line of the first field that it names, unless it is empty.
+func (l *Linter) addProblem(source routeSource, severity Severity, message string) {
+	if message == "" {
+		return
+	}
+	path, _, _ := strings.Cut(message, " ")
+	l.add(source.object, source.document.findLine(strings.TrimSuffix(path, ":")), severity, status.Escape(message))
 }
 
 // listReferences returns the backends and mirrors of a route.

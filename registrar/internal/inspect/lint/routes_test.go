@@ -14,6 +14,8 @@ metadata: {name: pay, namespace: ops}
 spec:
   parentRefs: [{group: endpoint.aether.io, kind: MeshService, name: pay}]
   rules: # warning: does not fit into the share of 16 MiB
-  - matches: [` + strings.Repeat("{path: {type: RegularExpression, value: '/[a-z]{300}'}},", 64) + "]\n"
+  - matches: [` + strings.Repeat("{path: {type: RegularExpression, value: '/[a-z]{300}'}},", 64) + `]
+    backendRefs: [{group: endpoint.aether.io, kind: MeshService, name: pay, port: 80}]
+`
 	wantMarked(t, manifest, lintText(manifest).Findings)
 }

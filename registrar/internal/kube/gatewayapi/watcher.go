@@ -36,8 +36,8 @@ const (
 // ListResources returns all watched resources.
 func ListResources() []Resource { return []Resource{HTTPRoutes, GRPCRoutes, ReferenceGrants} }
 
-// listVersions returns the versions to try. They have the same fields.
-func (r Resource) listVersions() []string {
+// ListVersions returns the versions to try. They have the same fields.
+func (r Resource) ListVersions() []string {
 	if r == ReferenceGrants {
 		return []string{"v1", "v1beta1"} // v1 was added in Gateway API 1.5
 	}
@@ -163,7 +163,7 @@ func (w *Watcher) runResource(ctx context.Context, r Resource, sink func(Event))
 func (w *Watcher) findVersion(ctx context.Context, r Resource) (client dynamic.ResourceInterface, err error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	for _, version := range r.listVersions() {
+	for _, version := range r.ListVersions() {
 		client = w.client.Resource(schema.GroupVersionResource{Group: gatewayv1.GroupName, Version: version, Resource: string(r)})
 		if _, err = client.List(ctx, metav1.ListOptions{Limit: 1}); !apierrors.IsNotFound(err) {
 			break

@@ -43,6 +43,7 @@ func (s *Set) Compile(target model.RouteTarget, lookup LookupFunc) Result {
 	out.Ports = mergeRules(target.Service.Namespace, attached)
 	for _, a := range attached {
 		a.status.Accepted.Message += a.warning
+		a.status.MissingBackends = a.describeMissingBackends(out.Unlabeled && p.spec.Unusable == "")
 		out.Statuses = append(out.Statuses, a.status)
 	}
 	return out

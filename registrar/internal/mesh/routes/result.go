@@ -20,7 +20,7 @@ type Result struct {
 	Claimed []uint16 `json:",omitempty"`
 	// Statuses has an entry for each parentRef that names the parent, from the oldest route to the newest.
 	Statuses []Status `json:",omitempty"`
-	// Unlabeled is set for a Service whose namespace lacks the label. Its routes have no effect, and their Statuses must not
+	// Unlabeled is set for a Service whose namespace lacks the label. Its routes have no effect, and their conditions must not
 	// be written, because another mesh may own the Service.
 	Unlabeled bool `json:",omitempty"`
 	// Rejection is Envoy's reason if it has rejected Ports, and still uses earlier rules. Compile does not set it.
@@ -42,6 +42,9 @@ type Status struct {
 	// Parent is the position in the route's parentRefs.
 	Parent                 int
 	Accepted, ResolvedRefs Condition
+	// MissingBackends describes the rules whose requests all fail because they have no backend, and the fix. Gateway API
+	// allows such rules, so neither condition reports them. It is also set if they will fail once the parent is labeled.
+	MissingBackends string `json:",omitempty"`
 }
 
 // Reason is the reason of a condition, as Gateway API spells it.

@@ -50,6 +50,7 @@ spec:
   - {group: "", kind: Service, name: wbe} # warning: Service shop/wbe does not exist
   - {group: "", kind: Service, name: api, namespace: ops, port: 80} # warning: is not marked as HTTP
   - {group: "", kind: Service, name: old, namespace: legacy} # warning: does not use the mesh
+  rules: [{filters: [{type: RequestRedirect, requestRedirect: {scheme: https}}]}]
 ---
 apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
@@ -74,7 +75,7 @@ spec:
 apiVersion: gateway.networking.k8s.io/v1
 kind: GRPCRoute
 metadata: {name: only-routes}
-spec:
+spec: # error: [{group: endpoint.aether.io, kind: MeshService, name: rpc, port: PORT}] | error: [{name: rpc, port: PORT}]
   parentRefs: [{group: "", kind: Service, name: rpc, sectionName: grpc}, {group: endpoint.aether.io, kind: MeshService, name: rpc}]
 ---
 apiVersion: gateway.networking.k8s.io/v1
@@ -84,6 +85,7 @@ spec:
   parentRefs:
   - {group: "", kind: Service, name: rpc}
   - {group: endpoint.aether.io, kind: MeshService, name: rpc} # error: GRPCRoute default/only-routes applies to the same port
+  rules: [{filters: [{type: RequestRedirect, requestRedirect: {scheme: https}}]}]
 ---
 apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute

@@ -56,11 +56,26 @@ func (c *compiler) compile() (affected []routeKey) {
 		affected = append(affected, c.removeStatuses(parent)...)
 	}
 	for _, parent := range parents {
-		if result := c.set.Compile(parent, c.engine.LookupSpec); !result.Unlabeled && len(result.Statuses) > 0 {
-			affected = append(affected, c.addStatuses(parent, result.Statuses)...)
+		if statuses := selectWritten(c.set.Compile(parent, c.engine.LookupSpec)); len(statuses) > 0 {
+			affected = append(affected, c.addStatuses(parent, statuses)...)
 		}
 	}
 	return affected
+}
+
+// selectWritten returns what the routes' status shows. Another mesh may own a Service without the label, and tools such
+// as Flagger would wait for a false condition. Its routes therefore get only the warning about missing backends.
+func selectWritten(r routes.Result) (out []routes.Status) {
+	if !r.Unlabeled {
+		return r.Statuses
+	}
+	for _, s := range r.Statuses {
+		if s.MissingBackends != "" {
+			s.Accepted, s.ResolvedRefs = routes.Condition{}, routes.Condition{}
+			out = append(out, s)
+		}
+	}
+	return out
 }
 
 // markChanges passes the changes of Services and namespaces to the set.

@@ -18,6 +18,9 @@ import (
 // maxEntries is the CRDs' limit for status.parents, which all controllers share.
 const maxEntries = 32
 
+// backendsMissing is the type of the mesh's own condition for routes.Status.MissingBackends. It is true or absent.
+const backendsMissing = "aether.io/BackendsMissing"
+
 type routeKey struct {
 	resource        gatewayapi.Resource
 	namespace, name string
@@ -104,14 +107,25 @@ func (r route) mergeEntries(statuses []routes.Status) (out []any, changed bool, 
 }
 
 // setConditions reports whether it has changed a condition. Conditions of other types stay, as Gateway API requires.
-func (e *entry) setConditions(s routes.Status) bool {
-	accepted := meta.SetStatusCondition(&e.Conditions, convertCondition(gatewayv1.RouteConditionAccepted, s.Accepted, s.Generation))
-	resolved := meta.SetStatusCondition(&e.Conditions, convertCondition(gatewayv1.RouteConditionResolvedRefs, s.ResolvedRefs, s.Generation))
-	return accepted || resolved
+func (e *entry) setConditions(s routes.Status) (changed bool) {
+	missing := metav1.Condition{Type: backendsMissing}
+	if s.MissingBackends != "" {
+		missing.Status, missing.Reason, missing.Message = metav1.ConditionTrue, "NoBackendRefs", s.MissingBackends
+	}
+	for _, c := range []metav1.Condition{
+		convertCondition(gatewayv1.RouteConditionAccepted, s.Accepted), convertCondition(gatewayv1.RouteConditionResolvedRefs, s.ResolvedRefs), missing,
+	} {
+		if c.ObservedGeneration = s.Generation; c.Reason == "" {
+			changed = meta.RemoveStatusCondition(&e.Conditions, c.Type) || changed
+		} else {
+			changed = meta.SetStatusCondition(&e.Conditions, c) || changed
+		}
+	}
+	return changed
 }
 
-func convertCondition(name gatewayv1.RouteConditionType, c routes.Condition, generation int64) metav1.Condition {
-	out := metav1.Condition{Type: string(name), Status: metav1.ConditionFalse, Reason: string(c.Reason), Message: c.Message, ObservedGeneration: generation}
+func convertCondition(name gatewayv1.RouteConditionType, c routes.Condition) metav1.Condition {
+	out := metav1.Condition{Type: string(name), Status: metav1.ConditionFalse, Reason: string(c.Reason), Message: c.Message}
 	if c.IsTrue() {
 		out.Status = metav1.ConditionTrue
 	}

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	clientgo "k8s.io/client-go/kubernetes"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
@@ -45,6 +46,7 @@ func TestStatus(t *testing.T) {
 	for name, check := range map[string]func(*namespace){
 		"backends": checkBackends, "grants": checkGrants, "namespace": checkNamespace, "parents": checkParents,
 		"other routes": checkOtherRoutes, "transition time": checkTransitionTime, "limit": checkLimit, "share": checkShare,
+		"missing backends": checkMissingBackends,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -66,6 +68,32 @@ func checkBackends(n *namespace) {
 	n.awaitStatus(canary, "api False/NoMatchingParent True/ResolvedRefs")
 }
 
+// A rule without backends gets the mesh's own condition until it is fixed. Without the label, that is the only condition.
+func checkMissingBackends(n *namespace) {
+	await := func(entry, message string) {
+		n.t.Helper()
+		wait.For(n.t, func() string {
+			r := n.awaitStatus(canary, entry)
+			got := meta.FindStatusCondition(r.Status.Parents[0].Conditions, backendsMissing)
+			if (got == nil) != (message == "") || got != nil && (!strings.Contains(got.Message, message) || got.ObservedGeneration != r.Generation) {
+				return fmt.Sprintf("the condition is %+v, want %q", got, message)
+			}
+			return ""
+		})
+	}
+	const broken, fixed = toAPI + ", rules: [{timeouts: {request: 1s}}]", toAPI + ", rules: [{backendRefs: [{name: api, port: 80}]}]"
+	n.apply("HTTPRoute", "canary", broken)
+	await(accepted, "get 500; add backendRefs, such as [{name: api, port: PORT}]")
+	n.apply("HTTPRoute", "canary", fixed)
+	await(accepted, "")
+	n.apply("HTTPRoute", "canary", broken)
+	await(accepted, "add backendRefs")
+	n.setMetadata("")
+	await("api", "has the label aether.io/services; add backendRefs")
+	n.apply("HTTPRoute", "canary", fixed)
+	n.awaitStatus(canary)
+}
+
 func checkGrants(n *namespace) {
 	other := createNamespace(n.t, n.server)
 	n.apply("HTTPRoute", "canary", toAPI+", rules: [{backendRefs: [{name: api, port: 80, namespace: "+other.name+"}]}]")
@@ -79,7 +107,8 @@ func checkGrants(n *namespace) {
 // Without the label, Services get no entry, even if they do not exist. Mesh hostnames need no label.
 func checkNamespace(n *namespace) {
 	const ghost, hostname = "ghost False/NoMatchingParent True/ResolvedRefs", "host True/Accepted True/ResolvedRefs"
-	n.apply("HTTPRoute", "canary", `parentRefs: [{group: endpoint.aether.io, kind: MeshService, name: host}, `+apiRef+`, {group: "", kind: Service, name: ghost}]`)
+	n.apply("HTTPRoute", "canary", `parentRefs: [{group: endpoint.aether.io, kind: MeshService, name: host}, `+apiRef+`, {group: "", kind: Service, name: ghost}],
+		rules: [{filters: [{type: RequestRedirect, requestRedirect: {scheme: https}}]}]`)
 	n.awaitStatus(canary, hostname, accepted, ghost)
 	n.setMetadata("")
 	n.awaitStatus(canary, hostname)
