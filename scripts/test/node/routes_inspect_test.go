@@ -104,7 +104,6 @@ func TestInspectRoutes(t *testing.T) {
 	awaitInspected(t, c.node, "explain shop/client "+web+"/good", 0, "shop/typo is not accepted", "8080 is not a TCP port", "Service shop/web has .*slow-start=30s")
 	books := c.CreateService(t, "default", "books", corev1.ServiceSpec{Ports: webPorts()[:1]}).Address(80)
 	awaitInspected(t, c.node, "explain shop/client "+books, 2, `default/unlabeled: spec.rules\[0\] has no backend`)
-	awaitInspected(t, c.node, "explain shop/client web:80", 2, "GET / .* gets 404", "the call fails")
 	assertOnlyBackendsFail(t, c.node)
 	awaitInspected(t, c.node, "status", 0, `Service shop/web +80 +HTTPRoute shop/web`)
 	awaitPage(t, console+"service?name=shop/web", `rule good path prefix "/good" 100% Service shop/v1:80`, `Service shop/empty:80 fails`)

@@ -153,8 +153,8 @@ func describeUnmatched(f Facts, s finding, subject string) finding {
 	}
 	s.text, s.notes = f.Request.describe()+" matches no rule", limitNotes(s.notes, maxListedRules)
 	cause := subject + " gets 404, because it matches no rule of the port's routes"
-	if f.Request.isEmpty() {
-		return s.fail(cause, "add a rule, or if the application sends other requests, "+suggestRequest(f.Routing.Scope))
+	if f.Request.isEmpty() { // the application may never send GET /
+		return s.doubt(cause, suggestRequest(f.Routing.Scope))
 	}
 	return s.fail(cause, "correct the request, or add a rule")
 }

@@ -55,7 +55,7 @@ func TestRoutedVerdicts(t *testing.T) {
 			f.Request.Method, f.Request.Headers = "POST", map[string][]string{"x-canary": {"\u009b1"}}
 		}, "works [mtls] POST /api/x", `(POST, path prefix "/api", header x-canary "\u009b1")` + "\ntimes out after 1s"},
 		"no rule":    {func(f *explain.Facts) { f.Request.Path = "/apix\x1b" }, `fails [] GET /apix\x1b from`, "gets 404"},
-		"no request": {func(f *explain.Facts) { f.Request = explain.Request{} }, "fails [] GET / from", "--method"},
+		"no request": {func(f *explain.Facts) { f.Request = explain.Request{} }, "unknown [] GET / from", "--method"},
 		"redirect": {
 			func(f *explain.Facts) {
 				*rule(f) = model.RouteRule{Name: "1", Redirect: &model.RouteRedirect{Status: 302}}
