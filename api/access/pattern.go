@@ -17,10 +17,12 @@ const (
 	slash   = `(?:[/\\]|` + percent + `(?:2f|5c))`
 	dot     = `(?:\.|` + percent + `2e)`
 	space   = percent + `20`
-	// padding is what some server ignores at the end of a segment: parameters, spaces and dots.
-	padding = `(?:(?:;|` + percent + `3b)[^/?]*|` + percent + `2[0e]|\.)`
+	// padding is what some server ignores at the end of a segment: parameters, spaces and dots. Form decoding turns "+" into a space.
+	padding = `(?:(?:;|` + percent + `3b)[^/?]*|` + percent + `2[0be]|[.+])`
 	// separator is everything that can stand between two segments.
-	separator = `(?:` + padding + `*` + slash + `)+(?:` + space + `)*`
+	separator = `(?:` + padding + `*` + slash + `)+(?:\+|` + percent + `2[0b])*`
+	// sharpS is both cases of the German letter that case folding turns into "ss".
+	sharpS = percent + `(?:c3` + percent + `9f|e1` + percent + `ba` + percent + `9e)`
 	// leadingHost is the start of "//host/path", which a URL parser takes for an authority. A proxy can create the second
 	// slash by decoding, and each parser on the way can remove another host.
 	leadingHost = `(?:/` + padding + `*` + slash + `[^?]*)?`
@@ -38,7 +40,7 @@ const (
 	// control character in any encoding, an unescaped byte outside ASCII, an escape inside an escape, or a %u escape.
 	AmbiguousPattern = `(?is)[^?]*(?:` + dotSegment + `|(?:` + control + `|` + nestedEscape + `|` + unicodeEscape + `).*)`
 
-	// segmentCharacters may occur in an entry's path, and in a segment that "*" matches exactly.
+	// segmentCharacters may occur in an entry's path.
 	segmentCharacters = lowerOrDigit + upper + "._~:@-"
 )
 
@@ -50,7 +52,7 @@ func (r RequestEntry) ExactPatterns() Patterns {
 	var path strings.Builder
 	for _, segment := range r.splitPath() {
 		if segment == wildcard {
-			path.WriteString("/[" + segmentCharacters + "]+")
+			path.WriteString("/" + wildcardSegment)
 		} else {
 			path.WriteString("/" + regexp.QuoteMeta(segment))
 		}
@@ -68,11 +70,28 @@ func (r RequestEntry) LoosePatterns() Patterns {
 			path.WriteString(`[^?]*`)
 			continue
 		}
-		for _, c := range []byte(strings.ToLower(segment)) {
-			path.WriteString(`(?:` + regexp.QuoteMeta(string(c)) + `|` + percent + `(?:` + formatCodes(c) + `))`)
-		}
+		path.WriteString(formatLooseSegment(strings.ToLower(segment)))
 	}
 	return Patterns{Method: r.formatMethod("(?i)"), Target: `(?is)` + leadingHost + path.String() + `(?:[^a-z0-9_-].*)?`}
+}
+
+// formatLooseSegment returns the pattern for the spellings of a lowercase segment.
+func formatLooseSegment(segment string) string {
+	var out strings.Builder
+	for segment != "" {
+		letter := `(?:` + regexp.QuoteMeta(segment[:1]) + `|` + percent + `(?:` + formatCodes(segment[0]) + `))`
+		length := max(1, len(segment)-len(strings.TrimLeft(segment, "s")))
+		switch length {
+		case 1:
+			out.WriteString(letter)
+		case 2:
+			out.WriteString(`(?:` + letter + letter + `|` + sharpS + `)`)
+		default:
+			out.WriteString(`(?:` + strings.Repeat(letter, length) + `|` + letter + `*(?:` + sharpS + letter + `*)+)`)
+		}
+		segment = segment[length:]
+	}
+	return out.String()
 }
 
 // formatCodes returns the pattern for what follows the "%" in the escapes of a lowercase character, in any case.

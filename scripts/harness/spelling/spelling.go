@@ -11,7 +11,7 @@ import (
 // invalid in HTTP, but contains no space or line break.
 func Generate(random *rand.Rand, path string) string {
 	changes := []func(*rand.Rand, string) string{
-		changeCase, encodeByte, encodeByte, replaceSlash, insertDetour, padSegment, addPrefix, addSuffix,
+		changeCase, encodeByte, encodeByte, replaceSlash, insertDetour, padSegment, addPrefix, addSuffix, insertIDCharacter,
 	}
 	for range random.IntN(4) {
 		path = pick(random, changes...)(random, path)
@@ -49,6 +49,14 @@ func encodeByte(random *rand.Rand, path string) string {
 	})
 }
 
+// insertIDCharacter adds a character that "*" admits, or a similar one that it does not admit.
+func insertIDCharacter(random *rand.Rand, path string) string {
+	return editByte(random, path, func(c string) string {
+		return c + pick(random, "+", ",", "=", "%2b", "%2C", "%3D", "%40", "%7c", "%C3%BC", "%e4%b8%AD", "%F0%9F%98%80",
+			"|", "%2540", "%C3", "%C0%AF", "%ED%A0%80", "%C2%A0", "%EF%BC%8F", "%E2%80%A5")
+	})
+}
+
 // editSlash replaces one of the slashes, but keeps a slash at the start.
 func editSlash(random *rand.Rand, path, replacement string) string {
 	var slashes []int
@@ -74,7 +82,7 @@ func insertDetour(random *rand.Rand, path string) string {
 }
 
 func padSegment(random *rand.Rand, path string) string {
-	return editSlash(random, path, pick(random, ";/", ";a=b/", "%3bx/", "./", "%20/", "/%20", "\t/", "%09/", "%00/", "\xa0/", "/\x85", "%ff/"))
+	return editSlash(random, path, pick(random, ";/", ";a=b/", "%3bx/", "./", "%20/", "/%20", "\t/", "%09/", "%00/", "\xa0/", "/\x85", "%ff/", "+/", "/%2B"))
 }
 
 func addPrefix(random *rand.Rand, path string) string {

@@ -177,8 +177,12 @@ func describeEntry(e access.Entry) string {
 }
 
 func quoteEntry(text string, origin access.Origin) string {
+	return fmt.Sprintf("%q in %s", shortenEntry(text), origin)
+}
+
+func shortenEntry(text string) string {
 	if len(text) > maxEntryLength {
-		text = text[:maxEntryLength] + "..."
+		return text[:maxEntryLength] + "..."
 	}
-	return fmt.Sprintf("%q in %s", text, origin)
+	return text
 }

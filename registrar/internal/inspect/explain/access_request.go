@@ -42,10 +42,14 @@ func (t callTarget) judgeByEntry(d endpoint, decision access.Decision, call acce
 		return finding{text: t.request.describe() + " is admitted by " + entry}
 	}
 	fix := formatAddition("that entry", r)
+	suggest := func(word string) string { return fmt.Sprintf(fix, word) }
 	if !isExactSpelling(r, call) {
 		entry, fix = entry+", which also covers similar spellings", fix+", and use the entry's spelling"
+	} else if miss, ok := findNearMiss(decision, call); ok {
+		entry += fmt.Sprintf(" (%q nearly matches, but %s)", shortenEntry(miss.entry.Format(call.Port)), miss.difference)
+		suggest = miss.suggest
 	}
-	denial := t.describeDenial(d, entry, func(word string) string { return fmt.Sprintf(fix, word) })
+	denial := t.describeDenial(d, entry, suggest)
 	denial.text, denial.cause = t.request.describe()+" is "+denial.text, t.request.describe()+" from "+denial.cause
 	return denial
 }

@@ -14,6 +14,7 @@ import (
 func TestRequestEntries(t *testing.T) {
 	t.Parallel()
 	const rule = "9090=mesh; 9090 /admin=ns/ops/sa/cli; 9090 POST /orders/*=none"
+	const users = "9090=none; 9090 GET /users/*/orders=mesh; 9090 /*/avatar=mesh"
 	override, upgrade := map[string][]string{"x-http-method-override": {"POST"}}, map[string][]string{"upgrade": {"websocket"}}
 	for _, tt := range []struct {
 		key, rule    string
@@ -38,6 +39,18 @@ func TestRequestEntries(t *testing.T) {
 		{annotation.KeyAllow, rule, explain.Request{}, "unknown", "admits only some requests: inbound.aether.io/allow on the pod denies POST /orders/* and /admin, and admits all other requests"},
 		{annotation.KeyAllow, "9090=mesh; 9090 /a=ns/default/sa/*", explain.Request{}, "works", "admitted by every entry of"},
 		{annotation.KeyAllow, "9090=none; 9090 /a=ns/ops/sa/*", explain.Request{}, "fails", "to the entries for the requests that it sends"},
+		{annotation.KeyAllow, users, explain.Request{Path: "/users/ann%40example.com/orders"}, "works", `admitted by "9090 GET /users/*/orders=mesh"`},
+		{
+			annotation.KeyAllow, users,
+			explain.Request{Path: "/users/a%20b/orders?token=secret"},
+			"fails",
+			`("9090 GET /users/*/orders=mesh" nearly matches, but "*" does not admit the segment "a%20b"): to admit it, send only`,
+		},
+		{annotation.KeyAllow, users, explain.Request{Path: "/users/a%2Fb/orders"}, "fails", `or add the entry "9090 GET /users=ns/default/sa/checkout"`},
+		{annotation.KeyAllow, users, explain.Request{Path: "/a;b/avatar"}, "fails", "admits in that segment\n"},
+		{annotation.KeyAllow, users, explain.Request{Path: "/users/7/Orders"}, "fails", "nearly matches, but admits only its exact spelling): to admit it, use that entry's"},
+		{annotation.KeyAllow, users, explain.Request{Method: "POST", Path: "/users/7/orders"}, "fails", `add the entry "9090 POST /users/*/orders=ns/default/sa/checkout"`},
+		{annotation.KeyAllow, users, explain.Request{Path: "/other"}, "fails", "on the pod: to admit it, add ns/default/sa/checkout to that entry"},
 		{annotation.KeyDryRun, rule, explain.Request{Path: "/admin"}, "works", "would deny GET /admin from ns/default/sa/checkout"},
 		{annotation.KeyDryRun, rule, explain.Request{}, "works", "the dry run depends on the request"},
 	} {

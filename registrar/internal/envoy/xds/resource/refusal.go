@@ -1,6 +1,7 @@
 package resource
 
 import (
+	"fmt"
 	"strconv"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
@@ -9,6 +10,7 @@ import (
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	"google.golang.org/grpc/codes"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/record"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
@@ -69,11 +71,17 @@ func (r reason) bodyText() string {
 		noRule:          "portolan: no rule of this port's routes matches the request\n",
 		noBackend:       "portolan: the route has no usable backend for this request; read the route's status\n",
 		unknownFilter:   "portolan: the route has a filter that the mesh does not support; read the route's status\n",
-		notAllowed:      "portolan: the access rule of this port does not allow " + ownCaller + "\n",
+		notAllowed:      "portolan: the access rule of this port does not allow " + ownCaller + " to send " + formatRequestLine() + "\n",
 		noMatchingPod:   storedByScript("subset") + ": no ready pod matches\n",
 		noSubset:        storedByScript("subset") + ": Envoy has no cluster for these pods: too many different ones were selected on this node, or its registrar does not answer; read its log\n",
 		noRegistrar:     "%REQ(:AUTHORITY)%: Envoy has no cluster for this name, and this node's registrar does not answer: check that it runs, and read its log\n",
 	}[r]
+}
+
+// formatRequestLine returns the format string for a request's method and path. It omits the query, which can hold secrets that
+// clients would log with the error.
+func formatRequestLine() string {
+	return fmt.Sprintf("%%REQ(:METHOD):%d%% %%PATH(NQ:PATH):%d%%", record.MaxMethod, record.MaxPath)
 }
 
 func (r reason) buildHeader() *corev3.HeaderValueOption { return setHeader(ReasonHeader, string(r)) }

@@ -29,7 +29,7 @@ func TestWireAccessMemory(t *testing.T) {
 	callEntries := func(rule access.Rule) {
 		for _, r := range rule.Find(8080).ListRequests() {
 			for _, c := range clients {
-				c.send(literalRequest{method: "GET", target: strings.ReplaceAll(r.Path, "*", "x") + "/"})
+				c.send(literalRequest{method: "GET", target: strings.ReplaceAll(r.Path, "*", "J%C3%BCrgen%40x") + "/"})
 			}
 		}
 	}
@@ -44,6 +44,8 @@ func TestWireAccessMemory(t *testing.T) {
 		{"dry run", "8080=mesh", methods, 1.5},
 		{"open methods", formatEntries("8080=none", method+"mesh", 64), "", 1.5},
 		{"closed methods", formatEntries("8080=mesh", method+"none", 64), "", 1.5},
+		{"open IDs", formatEntries("8080=none", "8080 /users%d/*/orders=mesh", 64), "", 2},
+		{"listed IDs", formatEntries("8080=none", "8080 /users%d/*/orders=operators", 64), "", 2},
 		{"short paths", formatEntries("8080=none", "8080 GET /%d=operators", 64), "", 5},
 		{"long segments", formatEntries("8080=none", "8080 /%d"+strings.Repeat("k", 190)+"=operators", 8), "", 5},
 		{"wildcards", formatEntries("8080=none", "8080 /%d"+strings.Repeat("/*", 95)+"=operators", 8), "", 5},

@@ -116,7 +116,7 @@ func generatePathRule(random *rand.Rand) (rule string, paths []string) {
 			path += "/" + pickRandom(random, "admin", "admin.json", "Keys", "public", "v1~a:b@c", "*")
 		}
 		method := pickRandom(random, "", "", "GET", "HEAD", "POST")
-		if paths = append(paths, strings.ReplaceAll(cmp.Or(path, "/"), "*", "x1")); !slices.Contains(names, method+" "+path) {
+		if paths = append(paths, strings.ReplaceAll(cmp.Or(path, "/"), "*", pickRandom(random, "x1", "a%40b+", "J%C3%BC"))); !slices.Contains(names, method+" "+path) {
 			names = append(names, method+" "+path)
 			entries = append(entries, "8080 "+method+" "+cmp.Or(path, "/")+"="+pickCallers())
 		}

@@ -162,19 +162,19 @@ func TestWireAccessDenial(t *testing.T) {
 	m.lab.RedirectTCP(client.Pod, resourcetest.VIPRanges(), vip)
 	m.setRule("8080=ns/default/sa/client; *=none")
 
-	const body = "portolan: the access rule of this port does not allow spiffe://td.test/ns/default/sa/client\n"
+	const body = "portolan: the access rule of this port does not allow spiffe://td.test/ns/default/sa/client to send "
 	http1 := client.newHTTP1Client(t)
 	if got := m.sendRequest(http1, guardedName); got.status != http.StatusForbidden || got.body != "own\n" || got.header.Get(resource.ReasonHeader) != "" {
 		t.Errorf("the application's 403: got %d %q %v", got.status, got.body, got.header)
 	}
 	for _, edit := range []func(*http.Request){addHeaders(), addHeaders("Connection", "Upgrade", "Upgrade", "websocket")} {
 		got := m.sendRequest(http1, guardedName+":9090", edit)
-		if got.status != http.StatusForbidden || got.header.Get(resource.ReasonHeader) != outcome.ReasonNotAllowed || got.body != body {
+		if got.status != http.StatusForbidden || got.header.Get(resource.ReasonHeader) != outcome.ReasonNotAllowed || got.body != body+"GET /\n" {
 			t.Errorf("got %d %q %v", got.status, got.body, got.header)
 		}
 	}
-	err := client.dialGRPC(t, guardedName+":9090").Invoke(t.Context(), "/a/b", new(emptypb.Empty), new(emptypb.Empty))
-	if s := status.Convert(err); s.Code() != codes.PermissionDenied || s.Message() != body {
+	err := client.dialGRPC(t, guardedName+":9090").Invoke(t.Context(), "/a/b%0d%0a?secret", new(emptypb.Empty), new(emptypb.Empty))
+	if s := status.Convert(err); s.Code() != codes.PermissionDenied || s.Message() != body+"POST /a/b%0d%0a\n" {
 		t.Errorf("gRPC: got %v", err)
 	}
 	checkAlways(t, "HTTP", forbidden, func() string { return describeCall(http1, guardedName+":9090") })

@@ -10,7 +10,9 @@ in_http:
               '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
               expression: response.code_details.startsWith('rbac_access_denied')
     body_format_override:
-      text_format_source: {inline_string: "portolan: the access rule of this port does not allow %DOWNSTREAM_PEER_URI_SAN%\n"}
+      text_format_source:
+        inline_string: |
+          portolan: the access rule of this port does not allow %DOWNSTREAM_PEER_URI_SAN% to send %REQ(:METHOD):32% %PATH(NQ:PATH):512%
     headers_to_add:
     - {header: {key: x-portolan-reason, value: not allowed}, append_action: OVERWRITE_IF_EXISTS_OR_ADD}
   - filter:
