@@ -89,6 +89,9 @@ type RouteRule struct {
 	Matches  []RouteMatch
 	Backends []RouteBackend `json:",omitempty"`
 	Mirrors  []RouteMirror  `json:",omitempty"`
+	// IdleBackends and IdleMirrors are the usable references that get no requests. Only a RoutedRule has them.
+	IdleBackends []RouteBackend `json:"-"`
+	IdleMirrors  []RouteMirror  `json:"-"`
 	// Redirect excludes Backends.
 	Redirect *RouteRedirect `json:",omitempty"`
 	// Rewrite changes the path that the backends get.

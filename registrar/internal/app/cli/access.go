@@ -25,8 +25,11 @@ func NewAccessCommand(s process.Streams) *cobra.Command {
 			if err := o.Complete(args); err != nil {
 				return err
 			}
-			var result audit.Report
-			if _, err := adminclient.FetchJSON(cmd.Context(), socket, status.AccessPath+"?"+url.Values{"namespace": {o.Namespace}}.Encode(), &result); err != nil {
+			result, err := o.Read(func(namespace string) (r audit.Report, err error) {
+				_, err = adminclient.FetchJSON(cmd.Context(), socket, status.AccessPath+"?"+url.Values{"namespace": {namespace}}.Encode(), &r)
+				return r, err
+			})
+			if err != nil {
 				return err
 			}
 			return o.Print(s.Out, result, nil)

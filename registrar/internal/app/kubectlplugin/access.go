@@ -31,7 +31,9 @@ func newAccessCommand(s process.Streams, c *kubectl.Cluster) *cobra.Command {
 					return err
 				}
 			}
-			result, err := readClusterAccess(withProgress(cmd.Context(), s), c, o.Namespace)
+			result, err := o.Read(func(namespace string) (audit.Report, error) {
+				return readClusterAccess(withProgress(cmd.Context(), s), c, namespace)
+			})
 			if err != nil {
 				return err
 			}

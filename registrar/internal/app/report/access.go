@@ -22,7 +22,8 @@ const (
 	AccessHelp    = "Lists the entry of the access rule that decides each port, where it is written, and the callers of the last\n" +
 		"hour: allowed, refused, or refused only by the dry run. A connection or stream through the mesh appears when\n" +
 		"it closes, or after it has been open for 10 seconds. With --propose it prints the command for a rule that\n" +
-		"admits exactly the callers that were allowed. It changes nothing.\n\n" +
+		"admits exactly the callers that were allowed, and the commands for the backends and mirrors of the service's\n" +
+		"routes. It changes nothing.\n\n" +
 		"Exit status: 0 on success, 2 when callers are known to be missing from the output, 1 on other errors."
 )
 
@@ -60,18 +61,34 @@ func (o *AccessOptions) Complete(args []string) error {
 	return ValidateNamespace(o.Namespace)
 }
 
+// Read returns the report that Print needs. read returns the report for a namespace, or for all namespaces if that is empty.
+func (o *AccessOptions) Read(read func(namespace string) (audit.Report, error)) (audit.Report, error) {
+	report, err := read(o.Namespace)
+	if err != nil || !o.propose {
+		return report, err
+	}
+	return report.FollowRoutes(o.buildSelection(), read)
+}
+
+func (o *AccessOptions) buildSelection() audit.Selection {
+	return audit.Selection{Namespace: o.Namespace, Service: o.service}
+}
+
 // Print writes the report or its proposals. If callers are missing, it returns an error that determines the exit status.
 func (o *AccessOptions) Print(w io.Writer, report audit.Report, kubectlFlags []string) error {
-	report, err := o.selectServices(report)
+	selected, err := o.selectServices(report)
 	if err != nil {
 		return err
+	}
+	if !o.propose { // a proposal also depends on the parents of routes
+		report = selected
 	}
 	if o.since > 0 { // by the nodes' clocks, except with older registrars
 		report.KeepSince(cmp.Or(report.Time, time.Now()).Add(-o.since))
 	}
 	isComplete := report.IsComplete()
 	if o.propose {
-		proposals := report.Propose(time.Now(), kubectlFlags...)
+		proposals := report.SelectProposals(report.Propose(time.Now(), kubectlFlags...), o.buildSelection())
 		isComplete = !slices.ContainsFunc(proposals, func(p audit.Proposal) bool { return len(p.Problems) > 0 })
 		err = o.output.Print(w, proposals, func(w io.Writer) error { return audit.PrintProposals(w, proposals) })
 	} else {
@@ -87,7 +104,7 @@ func (o *AccessOptions) Print(w io.Writer, report audit.Report, kubectlFlags []s
 // only for a list.
 func (o *AccessOptions) selectServices(report audit.Report) (audit.Report, error) {
 	var others []string
-	report.Services = slices.DeleteFunc(report.Services, func(s audit.Service) bool {
+	report.Services = slices.DeleteFunc(slices.Clone(report.Services), func(s audit.Service) bool {
 		others = append(others, s.Name)
 		return o.service != "" && s.Name != o.service
 	})

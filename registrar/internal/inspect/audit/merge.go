@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"slices"
 	"time"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/routeaccess"
 )
 
 // Merge combines the reports of several nodes, and prefixes their problems and warnings with the node's name. It decides
@@ -24,11 +26,12 @@ func Merge(reports ...Report) Report {
 		}
 		out.TrustDomain, out.Since = cmp.Or(out.TrustDomain, r.TrustDomain), pickLater(out.Since, r.Since)
 		out.Services, out.Time = append(out.Services, r.Services...), pickLater(out.Time, r.Time)
+		out.Routes = append(out.Routes, r.Routes...)
 		for namespace, users := range r.DefaultUsers {
 			out.DefaultUsers[namespace] = sortDistinct(append(out.DefaultUsers[namespace], users...))
 		}
 	}
-	out.Services = mergeServices(out.Services, out.TrustDomain)
+	out.Services, out.Routes = mergeServices(out.Services, out.TrustDomain), routeaccess.Merge(out.Routes)
 	return out
 }
 

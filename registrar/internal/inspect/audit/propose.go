@@ -21,6 +21,8 @@ type Proposal struct {
 	Namespace string    `json:"namespace"`
 	Service   string    `json:"service"`
 	Since     time.Time `json:"since,omitzero"`
+	// Parents are the services whose routes lead to this service, and whose proposals the rule follows.
+	Parents []string `json:"parents,omitempty"`
 	// Key and Value are the Namespace's annotation, and Command is the shell command that sets it. They are empty if
 	// nobody called, or if the callers do not fit into a rule.
 	Key     string `json:"key,omitempty"`
@@ -34,52 +36,74 @@ type Proposal struct {
 
 // Propose returns a proposal for each service. kubectlFlags select the cluster in the commands.
 func (r Report) Propose(now time.Time, kubectlFlags ...string) []Proposal {
-	proposals := []Proposal{}
-	for _, s := range r.Services {
-		p := Proposal{
+	all, ordered := drafts{}, make([]*draft, len(r.Services))
+	for i, s := range r.Services {
+		ordered[i] = &draft{service: s, trustDomain: r.TrustDomain, Proposal: Proposal{
 			Namespace: s.Namespace, Service: s.Name, Since: s.Since,
 			Problems: slices.Concat(r.Problems, s.Problems), Warnings: slices.Concat(r.Warnings, r.listGaps(s, now), s.listWarnings(r.TrustDomain), r.listSharedAccounts(s)),
-		}
-		if value := p.buildRule(s, r.TrustDomain); value != "" {
-			p.Key, p.Value = annotation.KeyAllowPrefix+s.Name, value
-			p.Command = joinForShell(slices.Concat([]string{"kubectl"}, kubectlFlags, []string{"annotate", "namespace", s.Namespace, "--overwrite", p.Key + "=" + value}))
-		}
-		proposals = append(proposals, p)
+		}}
+		ordered[i].buildRule()
+		all[model.ServiceKey{Namespace: s.Namespace, Name: s.Name}] = ordered[i]
+	}
+	all.passToBackends(r.Routes)
+	for _, d := range ordered {
+		d.addCommand(kubectlFlags)
+	}
+	all.warnOfGaps(r.Routes)
+	proposals := make([]Proposal, len(ordered))
+	for i, d := range ordered {
+		proposals[i] = d.Proposal
 	}
 	return proposals
 }
 
-// buildRule returns the rule for the callers that got through, or "" if there is none. It adds the rule's problems and
-// warnings to the proposal.
-func (p *Proposal) buildRule(s Service, trustDomain string) string {
+// draft builds the proposal for one service.
+type draft struct {
+	Proposal
+	service     Service
+	trustDomain string
+	ports       []portDraft
+	// rule is nil if the callers do not fit into a rule.
+	rule access.Rule
+}
+
+// buildRule sets the rule for the callers that got through.
+func (d *draft) buildRule() {
 	var entries []string
-	var drafts []portDraft
-	hasCallers := false
-	for _, port := range s.Ports {
-		d := portDraft{Port: port, proposal: p, trustDomain: trustDomain}
-		if d.selectCallers(); len(d.passed) > access.MaxCallers {
-			p.addProblem("port %d had %d callers, and a rule can list %d; admit whole namespaces or address ranges, as in ns/shop/sa/* or 10.9.0.0/16",
-				port.Number, len(d.passed), access.MaxCallers)
-			return ""
+	for _, port := range d.service.Ports {
+		p := portDraft{Port: port, proposal: &d.Proposal, trustDomain: d.trustDomain}
+		if p.selectCallers(); len(p.passed) > access.MaxCallers {
+			d.addProblem("port %d had %d callers, and a rule can list %d; admit whole namespaces or address ranges, as in ns/shop/sa/* or 10.9.0.0/16",
+				port.Number, len(p.passed), access.MaxCallers)
+			return
 		}
-		entries, drafts, hasCallers = append(entries, d.listEntries()...), append(drafts, d), hasCallers || len(d.passed) > 0
+		entries, d.ports = append(entries, p.listEntries()...), append(d.ports, p)
 	}
-	if !hasCallers {
-		return ""
+	d.parseRule(append(entries, "*=none"))
+}
+
+func (d *draft) parseRule(entries []string) {
+	var err error
+	if d.rule, err = access.Parse(strings.Join(entries, "; "), access.Origin{}); err != nil {
+		d.addProblem("the callers do not fit in one rule: %v", err)
 	}
-	if !authority.ValidLabel(s.Namespace) || !authority.ValidLabel(s.Name) {
-		p.addProblem("%.100q cannot be part of a Namespace's key; write %s on the pods", s.String(), annotation.KeyAllow)
-		return ""
+}
+
+// addCommand completes the proposal, unless it has no rule or no caller.
+func (d *draft) addCommand(kubectlFlags []string) {
+	hasPassed := slices.ContainsFunc(d.ports, func(p portDraft) bool { return len(p.passed) > 0 })
+	switch {
+	case d.rule == nil || !hasPassed && !hasCallers(d.rule):
+		return
+	case !authority.ValidLabel(d.Namespace) || !authority.ValidLabel(d.Service):
+		d.addProblem("%.100q cannot be part of a Namespace's key; write %s on the pods", d.service.String(), annotation.KeyAllow)
+		return
 	}
-	rule, err := access.Parse(strings.Join(append(entries, "*=none"), "; "), access.Origin{})
-	if err != nil {
-		p.addProblem("the callers do not fit in one rule: %v", err)
-		return ""
+	for _, p := range d.ports {
+		p.compareWithEnforced(d.rule.Find(p.Number))
 	}
-	for _, d := range drafts {
-		d.compareWithEnforced(rule.Find(d.Number))
-	}
-	return rule.String()
+	d.Key, d.Value = annotation.KeyAllowPrefix+d.Service, d.rule.String()
+	d.Command = joinForShell(slices.Concat([]string{"kubectl"}, kubectlFlags, []string{"annotate", "namespace", d.Namespace, "--overwrite", d.Key + "=" + d.Value}))
 }
 
 func (p *Proposal) addProblem(format string, args ...any) {
@@ -207,6 +231,9 @@ func PrintProposals(w io.Writer, proposals []Proposal) error {
 			summary = "no rule for the calls since "
 		}
 		printNotes(out, "# ", []string{p.Namespace + "/" + p.Service + ": " + summary + formatTime(p.Since) + "."})
+		if len(p.Parents) > 0 {
+			printNotes(out, "# ", []string{"Routes lead here from " + status.JoinNames(p.Parents) + ", so the rule follows that proposal."})
+		}
 		printNotes(out, "# warning: ", p.Warnings)
 		printNotes(out, "# incomplete: ", p.Problems)
 		switch {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/api/access"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/routeaccess"
 )
 
 // Window is how long a caller is remembered after its last call. Envoy keeps an unused counter at least this long.
@@ -28,6 +29,8 @@ type Report struct {
 	Warnings []string `json:"warnings,omitempty"`
 	// DefaultUsers lists the workloads in the mesh that have the default ServiceAccount, by namespace.
 	DefaultUsers map[string][]string `json:"defaultUsers,omitempty"`
+	// Routes are the routed ports whose parents, backends or mirrors are among the Services.
+	Routes []routeaccess.Port `json:"routes,omitempty"`
 
 	// cutoff is the argument of KeepSince.
 	cutoff time.Time

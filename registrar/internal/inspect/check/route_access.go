@@ -5,12 +5,17 @@ import (
 	"slices"
 
 	"github.com/portolan-mesh/portolan/api/access"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/routeaccess"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 )
 
 // RouteAccess is a fact about the access rule of a pod behind a routed port. Only the pod's own node knows its rule.
 type RouteAccess struct {
-	// Parent names the routed port. Either Restricted or OpenBackend is set.
+	// Parent names the routed port. One of the other fields is set.
 	Parent string `json:"parent"`
+	// Port allows an exact comparison with the parent's rule. The other two fields also compare the backends with each
+	// other, and are all that v0.4.0 knows.
+	Port *routeaccess.Port `json:"port,omitempty"`
 	// Restricted is a path that a pod of the parent or of a backend closes to some callers in the mesh.
 	Restricted string `json:"restricted,omitempty"`
 	// OpenBackend is a backend with a pod that admits every request from the mesh.
@@ -28,6 +33,29 @@ func DescribeRouteAccess(parent, backend string, isBackend bool, e access.Entry)
 		}
 	}
 	return out
+}
+
+// listRouteGaps warns of each backend that admits a request that its route's parent refuses, and of the open paths of the others.
+func listRouteGaps(facts []RouteAccess) (warnings []string) {
+	var ports []routeaccess.Port
+	for _, f := range facts {
+		if f.Port != nil {
+			ports = append(ports, *f.Port)
+		}
+	}
+	isReported := map[RouteAccess]bool{}
+	for _, p := range routeaccess.Merge(ports) {
+		for _, g := range p.ListGaps() {
+			fix := "bring its endpoints into the mesh"
+			if m := g.Admitting; m.Service != "" {
+				fix = fmt.Sprintf("refuse it on port %d of %s too, or admit it on the parent; `kubectl portolan access -n %s %s --propose` prints rules for both",
+					m.Port, m.Key(), g.Refusing.Namespace, g.Refusing.Service)
+			}
+			warnings = append(warnings, status.Escape(p.Parent+": "+g.String()+": "+fix))
+			isReported[RouteAccess{Parent: p.Parent, OpenBackend: g.Backend.Name}] = true
+		}
+	}
+	return append(warnings, listOpenPaths(slices.DeleteFunc(slices.Clone(facts), func(f RouteAccess) bool { return isReported[f] }))...)
 }
 
 // listOpenPaths warns of each path that is restricted on some pods behind a routed port, and open on a backend.

@@ -11,7 +11,7 @@ func checkRoutes(f NodeFacts) *Result {
 	if len(f.Status.Routes) == 0 {
 		return nil
 	}
-	out, applied := &Result{Warnings: listOpenPaths(f.RouteAccess), RouteAccess: f.RouteAccess}, map[string]bool{}
+	out, applied := &Result{Warnings: listRouteGaps(f.RouteAccess), RouteAccess: f.RouteAccess}, map[string]bool{}
 	var notes []string
 	for _, p := range f.Status.Routes {
 		out.Warnings, notes = append(out.Warnings, p.Warnings...), append(notes, p.Notes...)
@@ -39,7 +39,7 @@ func mergeRoutes(results []Result, nodes int) Result {
 		facts = append(facts, r.RouteAccess...)
 	}
 	out.RouteAccess = nil
-	if out.Warnings = sortDistinct(append(mergeFindings(results, nodes).Warnings, limitLines(listOpenPaths(facts))...)); len(out.Warnings) > 0 {
+	if out.Warnings = sortDistinct(append(mergeFindings(results, nodes).Warnings, limitLines(listRouteGaps(facts))...)); len(out.Warnings) > 0 {
 		out.Found = ""
 	}
 	return out

@@ -38,7 +38,7 @@ func (c *Access) Collect(ctx context.Context, namespace string) audit.Report {
 	}
 	c.addUncarried(facts.Pods)
 	report := facts.BuildReport(namespace)
-	report.DefaultUsers = c.listDefaultUsers()
+	report.DefaultUsers, report.Routes = c.listDefaultUsers(), c.src.listRoutedPorts(namespace)
 	if err != nil {
 		report.Problems = append(report.Problems, "cannot read the mesh callers from Envoy: "+err.Error())
 	}

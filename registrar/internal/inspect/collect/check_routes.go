@@ -29,10 +29,7 @@ func (j routeJudge) listAccess(results []routes.Result, local []model.Pod) (out 
 			if len(backends) == 0 {
 				continue
 			}
-			name := status.Escape(r.Parent.String())
-			if number != routes.OtherPorts {
-				name = status.NameBackend(parent)
-			}
+			name := nameRoutedPort(r.Parent, number)
 			for i, b := range append(backends, parent) {
 				for _, target := range j.listTargets(b) {
 					if rule, ok := rules[target.Addr()]; ok {
@@ -45,7 +42,11 @@ func (j routeJudge) listAccess(results []routes.Result, local []model.Pod) (out 
 	slices.SortFunc(out, func(a, b check.RouteAccess) int {
 		return cmp.Or(cmp.Compare(a.Parent, b.Parent), cmp.Compare(a.Restricted, b.Restricted), cmp.Compare(a.OpenBackend, b.OpenBackend))
 	})
-	return slices.Compact(out)
+	out = slices.Compact(out)
+	for _, p := range newMemberFinder(j, local).listPorts(results) {
+		out = append(out, check.RouteAccess{Parent: p.Parent, Port: &p})
+	}
+	return out
 }
 
 // listCanaryBackends returns the backends that can get any path of a port. It omits the routes that match or rewrite paths

@@ -40,7 +40,9 @@ func TestOpenCanary(t *testing.T) {
 			{"*=anyone", "/", 1, true},
 			{"8080=mesh", "/", 1, true},
 			{stableRule, "/", 1, false},
+			{"8080=ns/shop/sa/web", "/", 1, true},
 			{"8080=ns/ops/sa/cli", "/", 1, false},
+			{"*=anyone", "/admin/users", 1, true},
 			{"*=anyone", "/", 0, false},
 			{"*=anyone", "/static", 1, false},
 		} {
@@ -53,13 +55,13 @@ func TestOpenCanary(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				pod := model.Pod{Addresses: []netip.Addr{addresses[name]}, Access: model.PodAccess{Rule: parsed}}
+				pod := model.Pod{Namespace: "shop", Service: key(name), Addresses: []netip.Addr{addresses[name]}, Access: model.PodAccess{Rule: parsed}}
 				facts := check.NodeFacts{Status: status.Document{Routes: []status.RouteParent{{}}}, RouteAccess: judge.listAccess(routed, []model.Pod{pod})}
 				cluster.Nodes = append(cluster.Nodes, check.NodeReport{Results: facts.Check()})
 			}
 			merged := cluster.Check(t.Context())
 			got := strings.Join(merged[slices.IndexFunc(merged, func(r check.Result) bool { return r.Name == "routes" })].Warnings, "\n")
-			if tt.warns != (got != "") || tt.warns && !strings.Contains(got, "restricts /admin, but a route sends requests to the backend "+status.NameBackend(backend)) {
+			if tt.warns != (got != "") || tt.warns && (!strings.Contains(got, "shop/web refuses GET /admin") || !strings.Contains(got, status.NameBackend(backend)) || strings.Contains(got, "\n")) {
 				t.Errorf("%s, %+v: got the warnings %q", kind, tt, got)
 			}
 		}

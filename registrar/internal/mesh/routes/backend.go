@@ -33,11 +33,15 @@ func (r *resolver) resolveRules(rules []model.RouteRule) ([]model.RouteRule, Con
 		for _, b := range rule.Backends {
 			if b.Problem = r.resolve(b.BackendRef); b.Weight > 0 {
 				out[i].Backends = append(out[i].Backends, b)
+			} else if b.Problem == "" {
+				out[i].IdleBackends = append(out[i].IdleBackends, b)
 			}
 		}
 		for _, m := range rule.Mirrors {
-			if r.resolve(m.BackendRef) == "" && m.PerMillion > 0 {
+			if isUsable := r.resolve(m.BackendRef) == ""; isUsable && m.PerMillion > 0 {
 				out[i].Mirrors = append(out[i].Mirrors, m)
+			} else if isUsable {
+				out[i].IdleMirrors = append(out[i].IdleMirrors, m)
 			}
 		}
 	}
