@@ -115,6 +115,19 @@ func TestParseRefuses(t *testing.T) {
 	}
 }
 
+// Roots from concatenated files are passed on as well-formed PEM, which Envoy needs.
+func TestResolveNormalizesRoots(t *testing.T) {
+	t.Parallel()
+	root := selfSignedPEM(t, true)
+	joined := strings.Repeat("\uFEFF"+strings.TrimSpace(root), 2) + "\n"
+	for _, roots := range []string{joined, "roots.pem"} {
+		c, err := Config{Peers: []Peer{{Roots: roots}}}.Resolve(func(string) ([]byte, error) { return []byte(joined), nil })
+		if err != nil || c.Peers[0].Roots != root+root {
+			t.Errorf("%q: %+v, %v", roots, c, err)
+		}
+	}
+}
+
 // The error for an unreadable file names the field that refers to it.
 func TestResolveNamesTheField(t *testing.T) {
 	t.Parallel()

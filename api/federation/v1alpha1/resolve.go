@@ -11,6 +11,7 @@ import (
 
 	hamlettypes "github.com/portolan-mesh/portolan/api/hamlet/types/v1alpha2"
 	"github.com/portolan-mesh/portolan/api/limit"
+	"github.com/portolan-mesh/portolan/api/pemtext"
 )
 
 const (
@@ -18,8 +19,8 @@ const (
 	fixServices = "write what `registrar federation offer` prints in the peer's mesh, or [] to import nothing"
 )
 
-// Resolve replaces the file names in c with the files' contents, and checks each peer with CheckComplete. read
-// receives each name as it is written.
+// Resolve replaces the file names in c with the files' contents, normalizes the roots' PEM, and checks each peer
+// with CheckComplete. read receives each name as it is written.
 func (c Config) Resolve(read func(name string) ([]byte, error)) (Config, error) {
 	peers := make([]Peer, len(c.Peers))
 	for i, p := range c.Peers {
@@ -43,6 +44,7 @@ func (c Config) Resolve(read func(name string) ([]byte, error)) (Config, error) 
 			}
 			*field.text = string(data)
 		}
+		p.Roots = string(pemtext.Normalize([]byte(p.Roots)))
 		if err := p.CheckComplete(path); err != nil {
 			return Config{}, err
 		}

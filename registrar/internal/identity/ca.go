@@ -307,6 +307,7 @@ func (ca *CA) Describe() Bundle {
 	ca.mu.Lock()
 	defer ca.mu.Unlock()
 	b.CA.Refusals, b.CA.Pending = ca.company.refusals, ca.company.describePending(b.CA)
+	b.CA.Renewal = ca.company.renewal
 	return b
 }
 

@@ -10,9 +10,15 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/identity/rotation"
 )
 
-// renewalDelay is how long a renewed intermediate must have been valid before it signs. cert-manager does not backdate
-// certificates, so a node whose clock is behind would reject the chain. `check` warns about a larger skew.
-const renewalDelay = 10 * time.Second
+const (
+	// renewalDelay is how long a renewed intermediate must have been valid before it signs. cert-manager does not
+	// backdate certificates, so a node whose clock is behind would reject the chain. The delay counts from the
+	// certificates' own start, so a restarted signer or a new leader needs no state to continue it.
+	renewalDelay = backdate
+	// replacementNotice is how long before the old intermediate's expiry the delay is cut short. The nodes read the
+	// CA's state once a minute, and must then replace their certificates.
+	replacementNotice = 2 * time.Minute
+)
 
 // Company is what a company's own PKI provides. The zero value means that the mesh uses only built-in roots.
 type Company struct {
@@ -38,6 +44,8 @@ type companyState struct {
 	issuer   issuer
 	err      error
 	refusals []string
+	// renewal is zero unless issuer waits for renewalDelay.
+	renewal rotation.Renewal
 }
 
 // SetCompany applies the extra roots, and a renewal of the company's CA under the same root. A CA under another root
@@ -48,7 +56,11 @@ func (ca *CA) SetCompany(c Company) error {
 	defer ca.mu.Unlock()
 	now, keys := ca.clock(), ca.keys
 	state := companyState{where: c.Issuer.Where}
-	if extra, err := parseExtraRoots(c.ExtraRoots, ca.td); err != nil {
+	extra, err := parseExtraRoots(c.ExtraRoots, ca.td)
+	if len(extra) > 0 {
+		err = keyring{issuers: keys.issuers, extra: extra}.checkUnambiguous()
+	}
+	if err != nil {
 		state.refusals = append(state.refusals, fmt.Sprintf("%s is refused, and the extra roots stay as they were: %v", c.ExtraRoots.Where, err))
 	} else {
 		keys.extra = extra
@@ -57,9 +69,9 @@ func (ca *CA) SetCompany(c Company) error {
 		check := issuerCheck{td: ca.td, now: now, extra: keys.extra, hosts: slices.Concat(slices.Collect(maps.Values(ca.hosts))...)}
 		if state.issuer, state.err = check.parseIssuer(c.Issuer); state.err != nil {
 			state.err = fmt.Errorf("%s is refused: %w", state.where, state.err)
-			state.refusals = append(state.refusals, state.err.Error()+describeFallback(keys, now))
+			state.refusals = append(state.refusals, state.err.Error()+describeFallback(keys, check))
 		} else {
-			keys = keys.withRenewal(state.issuer, now)
+			keys, state.renewal = keys.withRenewal(state.issuer, check)
 		}
 	}
 	for _, text := range state.refusals {
@@ -78,27 +90,48 @@ func (ca *CA) SetCompany(c Company) error {
 }
 
 // describeFallback says what signs while the Secret is refused.
-func describeFallback(keys keyring, now time.Time) string {
-	signer, ok := keys.find(roleSigning, now)
-	if !ok {
+func describeFallback(keys keyring, check issuerCheck) string {
+	signer, ok := keys.find(roleSigning, check.now)
+	switch {
+	case !ok:
 		return "; no certificate is signed until this is fixed"
+	case check.checkForEnvoy(signer) != nil: // an earlier release has accepted it
+		return "; Envoy rejects the CA in use too, so new connections fail until this is fixed"
 	}
 	return fmt.Sprintf("; the last good CA stays in use, and is valid until %s", formatTime(signer.findFirstToExpire().NotAfter))
 }
 
-// withRenewal returns a keyring in which renewed replaces the company's issuer with the same root.
-func (k keyring) withRenewal(renewed issuer, now time.Time) keyring {
+// withRenewal returns a keyring in which renewed replaces the company's issuer with the same root. If it is too early
+// for that, it describes the renewal instead.
+func (k keyring) withRenewal(renewed issuer, check issuerCheck) (_ keyring, waiting rotation.Renewal) {
 	if len(k.issuers) == 0 {
-		return k.withSigner(renewed)
+		return k.withSigner(renewed), waiting
 	}
-	isSettled := renewed.validAt(now.Add(-renewalDelay))
 	k.issuers = slices.Clone(k.issuers)
-	for i, r := range k.issuers {
-		if r.kind == rotation.Secret && haveSameRoot(r, renewed) && (isSettled || !r.validAt(now.Add(renewalDelay))) {
-			k.issuers[i] = renewed.withRole(r.role)
+	for i, old := range k.issuers {
+		if old.kind != rotation.Secret || !haveSameRoot(old, renewed) {
+			continue
+		}
+		if at := computeRenewalTime(old, renewed); check.now.Before(at) && old.validAt(check.now) && check.checkForEnvoy(old) == nil {
+			waiting = rotation.Renewal{Issuer: renewed.describe(), At: at}
+		} else {
+			k.issuers[i] = renewed.withRole(old.role)
 		}
 	}
-	return k
+	return k, waiting
+}
+
+// computeRenewalTime returns when renewed replaces old. It is zero if renewed has no new certificate.
+func computeRenewalTime(old, renewed issuer) (at time.Time) {
+	for _, cert := range renewed.listCertificates() {
+		if settled := cert.NotBefore.Add(renewalDelay); settled.After(at) && !slices.ContainsFunc(old.listCertificates(), cert.Equal) {
+			at = settled
+		}
+	}
+	if latest := old.findFirstToExpire().NotAfter.Add(-replacementNotice); latest.Before(at) {
+		return latest
+	}
+	return at
 }
 
 func (k keyring) hasSameCertificates(o keyring) bool {

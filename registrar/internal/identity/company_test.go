@@ -7,6 +7,7 @@ import (
 	"crypto/x509/pkix"
 	"encoding/pem"
 	"errors"
+	"fmt"
 	"io/fs"
 	"net/url"
 	"slices"
@@ -99,6 +100,15 @@ func TestCompanyFormats(t *testing.T) {
 	pkcs8 := pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})
 	extra := withSecret(map[string][]byte{"tls.crt": short.PEM(), "tls.key": pkcs8})
 	extra.ExtraRoots = identity.Input{Where: "extra", Data: map[string][]byte{"a.pem": root.PEM()}}
+	// Windows tools begin a file with a byte order mark, and some tools omit the last newline.
+	join := func(blocks ...[]byte) (text []byte) {
+		for _, block := range blocks {
+			text = slices.Concat(text, []byte("\uFEFF"), bytes.TrimSpace(block))
+		}
+		return text
+	}
+	joined := withSecret(map[string][]byte{"tls.crt": join(short.PEM(), root.PEM()), "tls.key": join(pkcs8), "ca.crt": join(root.PEM())})
+	joined.ExtraRoots = identity.Input{Where: "extra", Data: map[string][]byte{"a.pem": join(root.PEM(), root.PEM())}}
 	for name, tt := range map[string]struct {
 		company identity.Company
 		length  int
@@ -109,6 +119,7 @@ func TestCompanyFormats(t *testing.T) {
 		"self-signed":       {withSecret(root.SecretData(t)), 1},
 		"root in tls.crt":   {withSecret(map[string][]byte{"tls.crt": slices.Concat(short.PEM(), []byte("# root\n"), root.PEM()), "tls.key": pkcs8}), 2},
 		"extra root":        {extra, 2},
+		"joined files":      {joined, 2},
 	} {
 		store := &memoryStore{}
 		ca := startCA(t, store, tt.company)
@@ -163,6 +174,8 @@ func TestCompanyRefused(t *testing.T) {
 		{"has the serial number 7,", issue(func(c *pkitest.CA) {
 			c.Cert.ExtraExtensions = []pkix.Extension{{Id: []int{2, 5, 29, 35}, Value: []byte{0x30, 5, 0xa1, 0, 0x82, 1, 7}}}
 		})},
+		{"Envoy ignores anyExtendedKeyUsage", issue(pkitest.WithUsages(x509.ExtKeyUsageAny))},
+		{`do not permit the directoryName "CN=bad"`, under(pkitest.WithPermitted(false, pkitest.EncodeDirectoryName("Example")))},
 		{"path length", under(func(c *pkitest.CA) { c.Cert.MaxPathLenZero = true })},
 		{"of another trust domain", under(func(c *pkitest.CA) { c.Cert.URIs = []*url.URL{mustParseURL(t, "spiffe://other.example")} })},
 	} {
@@ -176,7 +189,7 @@ func TestCompanyRefused(t *testing.T) {
 		setCompany(t, fresh, withSecret(tt.data))
 		for _, ca := range []*identity.CA{fresh, startCA(t, store, withSecret(tt.data))} {
 			s := ca.Describe().CA
-			if got := strings.Join(s.Refusals, "\n"); !strings.HasPrefix(got, "Secret mesh/issuer is refused: ") || !strings.Contains(got, tt.want) {
+			if got := strings.Join(s.Refusals, "\n"); !strings.HasPrefix(got, "Secret mesh/issuer is refused: ") || !strings.Contains(got, tt.want) || !strings.Contains(got, "the last good CA stays in use") {
 				t.Errorf("refusals %q, want %q", got, tt.want)
 			}
 			if err := ca.Apply(rotation.Request{Step: rotation.Start, Revision: s.Revision()}); err == nil || !signAndVerify(t, ca)[1].Equal(good.Cert) {
@@ -186,24 +199,32 @@ func TestCompanyRefused(t *testing.T) {
 	}
 }
 
-// A renewed intermediate signs once it has been valid for a moment. Another root waits for a rotation, and an expired CA signs nothing.
+// A renewed intermediate signs once it has been valid for five minutes, even if the signer restarts. Another root waits
+// for a rotation, and an expired CA signs nothing.
 func TestCompanyRenewal(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		root := pkitest.NewRoot(t, "root")
-		ca := startCA(t, &memoryStore{}, withSecret(root.Issue(t, "first").SecretData(t)))
+		store := &memoryStore{}
+		ca := startCA(t, store, withSecret(root.Issue(t, "first").SecretData(t)))
 		second := withSecret(root.Issue(t, "second", pkitest.WithValidity(0, time.Hour)).SecretData(t))
-		for _, want := range []string{"CN=first", "CN=second"} {
-			if s := setCompany(t, ca, second); s.Signing.Subject != want || s.Pending != "" || s.Phase != rotation.Steady {
-				t.Errorf("want %s: %+v", want, s)
+		for _, pause := range []time.Duration{5*time.Minute - time.Second, time.Second} {
+			var out strings.Builder
+			s := startCA(t, store, second).Describe().CA
+			if err := (rotation.Report{CA: s}).Print(&out, time.Now()); err != nil || s.Signing.Subject != "CN=first" ||
+				!strings.Contains(out.String(), "The renewed CA takes over at 2000-01-01T00:05:00Z") || strings.Contains(out.String(), "Warning") {
+				t.Errorf("while it waits: %v\n%s", err, &out)
 			}
-			time.Sleep(10 * time.Second)
+			time.Sleep(pause)
+		}
+		if s := setCompany(t, ca, second); s.Signing.Subject != "CN=second" || s.Pending != "" || s.Renewal != (rotation.Renewal{}) || s.Phase != rotation.Steady {
+			t.Errorf("after five minutes: %+v", s)
 		}
 		other := withSecret(pkitest.NewRoot(t, "other").SecretData(t))
 		if s := setCompany(t, ca, other); s.Signing.Subject != "CN=second" || len(s.Roots) != 1 || !strings.Contains(s.Pending, "`ca rotate` moves to it") {
 			t.Errorf("another root: %+v", s)
 		}
-		time.Sleep(55 * time.Minute)
+		time.Sleep(50 * time.Minute)
 		if problems, warnings := ca.Describe().CA.Evaluate(time.Now()); len(problems) > 0 || !strings.Contains(strings.Join(warnings, ""), `"CN=second" expires at`) {
 			t.Errorf("before the expiry: %q, %q", problems, warnings)
 		}
@@ -216,6 +237,73 @@ func TestCompanyRenewal(t *testing.T) {
 		takeSteps(t, ca, rotation.Start, rotation.Switch, rotation.Retire)
 		signAndVerify(t, ca)
 	})
+}
+
+// A renewed intermediate does not wait if it is backdated, or if the old intermediate cannot serve for that long.
+func TestCompanyRenewalWithoutDelay(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		root := pkitest.NewRoot(t, "root")
+		for name, tt := range map[string]struct{ oldUntil, newFrom, want time.Duration }{
+			"backdated":        {time.Hour, -time.Hour, 0},
+			"old expires soon": {3 * time.Minute, 0, time.Minute},
+			"old expires now":  {time.Second, 0, 0},
+		} {
+			ca := startCA(t, &memoryStore{}, withSecret(root.Issue(t, "old", pkitest.WithValidity(-time.Hour, tt.oldUntil)).SecretData(t)))
+			renewed := withSecret(root.Issue(t, "new", pkitest.WithValidity(tt.newFrom, time.Hour)).SecretData(t))
+			if s := setCompany(t, ca, renewed); tt.want > 0 && time.Until(s.Renewal.At) != tt.want {
+				t.Errorf("%s: %+v", name, s)
+			}
+			time.Sleep(tt.want)
+			if s := setCompany(t, ca, renewed); s.Signing.Subject != "CN=new" {
+				t.Errorf("%s: %+v", name, s)
+			}
+		}
+	})
+}
+
+// If an earlier release has stored a CA that Envoy rejects, the status says so, and its replacement does not wait.
+func TestCompanyRejectedByEnvoy(t *testing.T) {
+	t.Parallel()
+	root := pkitest.NewRoot(t, "root")
+	bad := root.Issue(t, "bad", pkitest.WithUsages(x509.ExtKeyUsageAny)).SecretData(t)
+	stored := fmt.Appendf(nil, `{"issuers": [{"role": "signing", "chain": %q, "key": %q}]}`, slices.Concat(bad["tls.crt"], bad["ca.crt"]), bad["tls.key"])
+	ca := startCA(t, &memoryStore{data: identity.Stored{Company: stored}}, withSecret(bad))
+	if got := strings.Join(ca.Describe().CA.Refusals, ""); !strings.Contains(got, "Envoy rejects the CA in use too") {
+		t.Errorf("the refusal is %q", got)
+	}
+	if s := setCompany(t, ca, withSecret(root.Issue(t, "good").SecretData(t))); s.Signing.Subject != "CN=good" {
+		t.Errorf("%+v", s)
+	}
+}
+
+// The expiry of the root, or of an intermediate in between, is announced although the CA expires first.
+func TestCompanyAncestorExpiry(t *testing.T) {
+	t.Parallel()
+	const day = 24 * time.Hour
+	aged, young, short := pkitest.WithValidity(-3000*day, 29*day), pkitest.WithValidity(-day, 3000*day), pkitest.WithValidity(-day, 9*day)
+	for want, options := range map[string][2]pkitest.Option{`"CN=root", which`: {aged, short}, `"CN=division", which`: {young, aged}, "": {young, short}} {
+		issuer := pkitest.NewRoot(t, "root", options[0]).Issue(t, "division", options[1]).Issue(t, "issuer", pkitest.WithValidity(-time.Hour, day))
+		_, warnings := startCA(t, &memoryStore{}, withSecret(issuer.SecretData(t))).Describe().CA.Evaluate(time.Now())
+		if got := strings.Join(warnings, ""); !strings.HasPrefix(got, want) || want == "" && got != "" {
+			t.Errorf("the warnings are %q, want %q", got, want)
+		}
+	}
+}
+
+// A root that Envoy could mistake for the current root is refused, both as an extra root and as the target of a rotation.
+func TestCompanyAmbiguousRoots(t *testing.T) {
+	t.Parallel()
+	company := withSecret(pkitest.NewRoot(t, "root").Issue(t, "issuer", pkitest.WithExtension(35, false, pkitest.EncodeSequence())).SecretData(t))
+	ca, twin := startCA(t, &memoryStore{}, company), pkitest.NewRoot(t, "root")
+	company.ExtraRoots = identity.Input{Where: "extra", Data: map[string][]byte{"a.pem": twin.PEM()}}
+	if s := setCompany(t, ca, company); len(s.Roots) != 1 || len(s.Refusals) != 1 {
+		t.Errorf("%+v", s)
+	}
+	setCompany(t, ca, withSecret(twin.SecretData(t)))
+	if err := tryStep(ca, rotation.Start); !strings.Contains(fmt.Sprint(err), "two CAs have the subject") {
+		t.Errorf("the rotation: %v", err)
+	}
 }
 
 // Envoy matches key identifiers, so a root that was renewed with another identifier needs a rotation, and a new intermediate.

@@ -2,24 +2,25 @@ package identity
 
 import (
 	"bytes"
+	"cmp"
 	"crypto"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rsa"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/asn1"
 	"encoding/pem"
 	"errors"
 	"fmt"
 	"maps"
-	"math/big"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
 
+	"github.com/portolan-mesh/portolan/api/pemtext"
+	"github.com/portolan-mesh/portolan/registrar/internal/identity/certpath"
 	"github.com/portolan-mesh/portolan/registrar/internal/identity/rotation"
 )
 
@@ -89,49 +90,29 @@ func (c issuerCheck) findPath(chain, roots []*x509.Certificate) ([]*x509.Certifi
 	if len(roots) == 0 {
 		return nil, fmt.Errorf("the root of %q is unknown: add it as %s, or to the extra roots", chain[0].Subject, rootKey)
 	}
-	paths, err := chain[0].Verify(x509.VerifyOptions{
-		Roots: newPool(roots), Intermediates: newPool(chain[1:]), CurrentTime: c.now, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny},
-	})
+	paths, err := verifyAt(chain, roots, c.now, x509.ExtKeyUsageAny)
 	if err == nil {
 		slices.SortStableFunc(paths, func(a, b []*x509.Certificate) int { return len(a) - len(b) })
-		if i := slices.IndexFunc(paths, func(path []*x509.Certificate) bool { return checkKeyIDs(path) == nil }); i >= 0 {
+		if i := slices.IndexFunc(paths, func(path []*x509.Certificate) bool { return certpath.CheckKeyIDs(path) == nil }); i >= 0 {
 			return paths[i], nil
 		}
-		return nil, checkKeyIDs(paths[0])
+		return nil, certpath.CheckKeyIDs(paths[0])
 	}
-	if invalid := checkValidities(slices.Concat(chain, roots), c.now); invalid != nil {
-		err = invalid
+	for _, cert := range slices.Concat(chain, roots) {
+		if cause := cmp.Or(checkValidity(cert, c.now), certpath.CheckSupported(cert)); cause != nil {
+			err = cause
+			break
+		}
 	}
-	return nil, fmt.Errorf("the chain in %s does not verify: %w; %[1]s must contain all intermediates, and %[3]s their root", chainKey, err, rootKey)
+	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
+		err = fmt.Errorf("%w; %s must contain all intermediates, and %s their root", err, chainKey, rootKey)
+	}
+	return nil, fmt.Errorf("the chain in %s does not verify: %w", chainKey, err)
 }
 
-// checkKeyIDs refuses a path in which a certificate names another key identifier or serial number than its issuer
-// has. Go accepts such a path, but Envoy does not.
-func checkKeyIDs(path []*x509.Certificate) error {
-	for i, parent := range path[1:] {
-		if named := path[i].AuthorityKeyId; len(named) > 0 && len(parent.SubjectKeyId) > 0 && !bytes.Equal(named, parent.SubjectKeyId) {
-			return fmt.Errorf("the Authority Key Identifier of %q is %x, but the Subject Key Identifier of %q is %x: issue %[1]q again", path[i].Subject, named, parent.Subject, parent.SubjectKeyId)
-		}
-		if named := findAuthoritySerial(path[i]); named != nil && named.Cmp(parent.SerialNumber) != 0 {
-			return fmt.Errorf("the Authority Key Identifier of %q has the serial number %x, but %q has %x: issue %[1]q again", path[i].Subject, named, parent.Subject, parent.SerialNumber)
-		}
-	}
-	return nil
-}
-
-// findAuthoritySerial returns the serial number in the Authority Key Identifier (RFC 5280, section 4.2.1.1), or nil.
-func findAuthoritySerial(cert *x509.Certificate) *big.Int {
-	var id struct {
-		Key    []byte        `asn1:"optional,tag:0"`
-		Issuer asn1.RawValue `asn1:"optional,tag:1"`
-		Serial *big.Int      `asn1:"optional,tag:2"`
-	}
-	for _, e := range cert.Extensions {
-		if e.Id.Equal(asn1.ObjectIdentifier{2, 5, 29, 35}) {
-			_, _ = asn1.Unmarshal(e.Value, &id) // Serial stays nil
-		}
-	}
-	return id.Serial
+// verifyAt returns the paths from the first certificate of chain to one of the roots.
+func verifyAt(chain, roots []*x509.Certificate, at time.Time, usage x509.ExtKeyUsage) ([][]*x509.Certificate, error) {
+	return certpath.Verify(chain, roots, x509.VerifyOptions{CurrentTime: at, KeyUsages: []x509.ExtKeyUsage{usage}})
 }
 
 // checkAuthority refuses a certificate of the path that Envoy would reject, although Go accepts it.
@@ -139,42 +120,53 @@ func (c issuerCheck) checkAuthority(cert *x509.Certificate) error {
 	if !isSupportedKey(cert.PublicKey) {
 		return fmt.Errorf("%q has an unsupported %s key: use ECDSA with P-256, P-384 or P-521, or RSA with at least %d bits", cert.Subject, cert.PublicKeyAlgorithm, minRSABits)
 	}
-	// In RFC 5280, section 4.2.1.10, only a constraint with a leading period covers subdomains. Go is more lenient.
-	covers := func(constraint string) bool {
-		constraint = strings.ToLower(constraint)
-		return constraint == c.td.Name() || strings.HasPrefix(constraint, ".") && strings.HasSuffix(c.td.Name(), constraint)
-	}
+	covers := func(constraint string) bool { return certpath.IsHostWithin(c.td.Name(), constraint) }
 	if len(cert.PermittedURIDomains) > 0 && !slices.ContainsFunc(cert.PermittedURIDomains, covers) || slices.ContainsFunc(cert.ExcludedURIDomains, covers) {
 		return fmt.Errorf("the name constraints of %q exclude the trust domain: permit the URI domain %s", cert.Subject, c.td.Name())
 	}
 	return checkIsCA(cert)
 }
 
-// trySigning verifies a certificate from r, which reveals limits on the path length, the names and the key usages.
+// trySigning verifies certificates from r, which reveals limits on the path length, the names and the key usages.
 func (c issuerCheck) trySigning(r issuer) error {
-	id, err := spiffeid.FromSegments(c.td, "ns", "default", "sa", "default")
+	if err := c.checkForEnvoy(r); err != nil {
+		return err
+	}
+	leaf, err := c.signSample(r, c.hosts)
 	if err != nil {
 		return err
 	}
-	// The certificate has no lifetime, and never leaves this function.
-	template := newLeaf(id, c.now, 0)
-	addHosts(template, c.hosts)
-	chain, err := r.sign(template, r.key.Public())
-	if err != nil {
-		return fmt.Errorf("the CA cannot sign: %w", err)
-	}
-	leaf, err := x509.ParseCertificate(chain[0])
-	for _, usage := range template.ExtKeyUsage {
-		if err == nil {
-			_, err = leaf.Verify(x509.VerifyOptions{
-				Roots: newPool([]*x509.Certificate{r.root}), Intermediates: newPool(r.intermediates), CurrentTime: leaf.NotBefore, KeyUsages: []x509.ExtKeyUsage{usage},
-			})
+	for _, usage := range leaf.ExtKeyUsage {
+		if _, err := verifyAt(append([]*x509.Certificate{leaf}, r.intermediates...), []*x509.Certificate{r.root}, leaf.NotBefore, usage); err != nil {
+			return fmt.Errorf("the CA's certificates would not be valid for both clients and servers of %s: %w", c.td.ID(), err)
 		}
 	}
-	if err != nil {
-		return fmt.Errorf("the CA's certificates would not be valid for both clients and servers of %s: %w", c.td.ID(), err)
-	}
 	return nil
+}
+
+// checkForEnvoy returns why Envoy would reject the pods' certificates from r.
+func (c issuerCheck) checkForEnvoy(r issuer) error {
+	leaf, err := c.signSample(r, nil) // only the certificates of federation sessions have hosts, and Envoy never gets them
+	if err != nil {
+		return err
+	}
+	path := r.listCertificates()
+	return cmp.Or(certpath.CheckForEnvoy(append([]*x509.Certificate{leaf}, path...)), certpath.CheckKeyIDs(path), certpath.CheckUnambiguous(path, c.extra))
+}
+
+// signSample returns a certificate that has no lifetime, and is never sent anywhere.
+func (c issuerCheck) signSample(r issuer, hosts []string) (*x509.Certificate, error) {
+	id, err := spiffeid.FromSegments(c.td, "ns", "default", "sa", "default")
+	if err != nil {
+		return nil, err
+	}
+	template := newLeaf(id, c.now, 0)
+	addHosts(template, hosts)
+	chain, err := r.sign(template, r.key.Public())
+	if err != nil {
+		return nil, fmt.Errorf("the CA cannot sign: %w", err)
+	}
+	return x509.ParseCertificate(chain[0])
 }
 
 // parseExtraRoots returns the certificates under all keys of the input. An expired root is harmless, so it is accepted.
@@ -186,7 +178,7 @@ func parseExtraRoots(in Input, td spiffeid.TrustDomain) ([]*x509.Certificate, er
 	for _, key := range slices.Sorted(maps.Keys(in.Data)) {
 		roots, err := parseCertificates(in.Data[key])
 		if err == nil {
-			_, err = ParseBundle(td.Name(), in.Data[key])
+			_, err = ParseBundle(td.Name(), encodeChain(roots))
 		}
 		for _, root := range roots {
 			if err == nil {
@@ -213,7 +205,7 @@ func parseKeyPair(chainPEM, keyPEM []byte) ([]*x509.Certificate, crypto.Signer, 
 	case len(chain) == 0 || len(keyPEM) == 0:
 		return nil, nil, fmt.Errorf("%s or %s is missing or empty", chainKey, privateKeyKey)
 	}
-	pair, err := tls.X509KeyPair(chainPEM, keyPEM)
+	pair, err := tls.X509KeyPair(encodeChain(chain), pemtext.Normalize(keyPEM))
 	if err != nil {
 		return nil, nil, fmt.Errorf("%s is not the unencrypted key of %q, the first certificate in %s: %w", privateKeyKey, chain[0].Subject, chainKey, err)
 	}
@@ -226,6 +218,7 @@ func parseKeyPair(chainPEM, keyPEM []byte) ([]*x509.Certificate, crypto.Signer, 
 
 // parseCertificates reads PEM certificates. It allows text between them, but no damaged block, which pem.Decode skips.
 func parseCertificates(data []byte) ([]*x509.Certificate, error) {
+	data = pemtext.Normalize(data)
 	var certs []*x509.Certificate
 	for block, rest := pem.Decode(data); block != nil; block, rest = pem.Decode(rest) {
 		if block.Type != pemCertificate {
@@ -244,7 +237,7 @@ func parseCertificates(data []byte) ([]*x509.Certificate, error) {
 }
 
 func checkIsCA(cert *x509.Certificate) error {
-	if !cert.IsCA || cert.KeyUsage != 0 && cert.KeyUsage&x509.KeyUsageCertSign == 0 {
+	if !certpath.CanSign(cert) {
 		return fmt.Errorf("%q is not a CA: it needs CA:TRUE and the key usage keyCertSign (isCA: true in cert-manager)", cert.Subject)
 	}
 	return nil
@@ -282,12 +275,4 @@ func isSupportedKey(key crypto.PublicKey) bool {
 		return key.Curve != elliptic.P224()
 	}
 	return false
-}
-
-func newPool(certs []*x509.Certificate) *x509.CertPool {
-	pool := x509.NewCertPool()
-	for _, cert := range certs {
-		pool.AddCert(cert)
-	}
-	return pool
 }

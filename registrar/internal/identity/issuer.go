@@ -80,8 +80,19 @@ func (r issuer) describe() rotation.Issuer {
 	limit := r.findFirstToExpire()
 	return rotation.Issuer{
 		ID: computeIssuerID(r.intermediates, r.root), Kind: r.kind, Subject: r.listCertificates()[0].Subject.String(),
-		Root: computeRootID(r.root), NotBefore: limit.NotBefore, NotAfter: limit.NotAfter,
+		Root: computeRootID(r.root), NotBefore: limit.NotBefore, NotAfter: limit.NotAfter, Ancestor: r.describeAncestor(),
 	}
+}
+
+// describeAncestor returns the field Ancestor of the description.
+func (r issuer) describeAncestor() (first rotation.Certificate) {
+	for _, cert := range r.listCertificates()[min(1, len(r.intermediates)):] {
+		c := rotation.Certificate{Subject: cert.Subject.String(), NotBefore: cert.NotBefore, NotAfter: cert.NotAfter}
+		if first.NotAfter.IsZero() || c.ComputeNoticeTime().Before(first.ComputeNoticeTime()) {
+			first = c
+		}
+	}
+	return first
 }
 
 // computeRootID hashes only what Envoy uses to find and verify an issuer: the subject, the key and the key's identifier.

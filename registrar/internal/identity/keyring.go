@@ -11,6 +11,7 @@ import (
 
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/identity/certpath"
 	"github.com/portolan-mesh/portolan/registrar/internal/identity/rotation"
 )
 
@@ -67,11 +68,35 @@ func (k keyring) bundle(td spiffeid.TrustDomain) Bundle {
 	if len(k.issuers) == 0 {
 		return NewBundle(td.Name(), nil)
 	}
-	roots := slices.Clone(k.extra)
+	return NewBundle(td.Name(), k.listRoots())
+}
+
+// listRoots returns the roots of the issuers and the extra roots. An extra root that an issuer has in a renewed version
+// is replaced by that version, because Envoy would keep choosing the old version after it has expired.
+func (k keyring) listRoots() []*x509.Certificate {
+	var roots, own []*x509.Certificate
 	for _, r := range k.issuers {
-		roots = append(roots, r.root)
+		roots, own = append(roots, r.root), append(own, r.listCertificates()...)
 	}
-	return NewBundle(td.Name(), roots)
+	for _, extra := range k.extra {
+		for _, cert := range own {
+			if cert.NotAfter.After(extra.NotAfter) && computeRootID(cert) == computeRootID(extra) {
+				extra = cert
+			}
+		}
+		roots = append(roots, extra)
+	}
+	return roots
+}
+
+// checkUnambiguous returns an error if Envoy could verify an issuer's certificates with the wrong root.
+func (k keyring) checkUnambiguous() error {
+	for _, r := range k.issuers {
+		if err := certpath.CheckUnambiguous(r.listCertificates(), k.listRoots()); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // describe returns the keyring's part of the status. b is its bundle.
@@ -87,9 +112,9 @@ func (k keyring) describe(b Bundle, now time.Time) rotation.Status {
 	}
 	s.Automatic = s.Phase != rotation.Steady && k.isAutomatic()
 	for _, c := range b.Roots {
-		s.Roots = append(s.Roots, rotation.Root{
-			ID: computeRootID(c), Subject: c.Subject.String(), NotAfter: c.NotAfter, Extra: slices.ContainsFunc(k.extra, c.Equal),
-		})
+		id := computeRootID(c)
+		isExtra := slices.ContainsFunc(k.extra, func(extra *x509.Certificate) bool { return computeRootID(extra) == id })
+		s.Roots = append(s.Roots, rotation.Root{ID: id, Subject: c.Subject.String(), NotAfter: c.NotAfter, Extra: isExtra})
 	}
 	return s
 }

@@ -56,6 +56,12 @@ func (x *metrics) register(reg prometheus.Registerer, m *Manager) error {
 		gauge("portolan_identity_issuer_start_timestamp_seconds", "Unix time when the CA certificate that expires first became valid; 0 if unknown.", func() float64 {
 			return toTimestamp(m.Bundle().CA.Signing.NotBefore)
 		}),
+		gauge("portolan_identity_root_expiry_timestamp_seconds", "Unix time when the CA's root expires, or an intermediate above the CA that needs attention earlier; 0 if unknown.", func() float64 {
+			return toTimestamp(m.Bundle().CA.Signing.Ancestor.NotAfter)
+		}),
+		gauge("portolan_identity_root_start_timestamp_seconds", "Unix time when the certificate in portolan_identity_root_expiry_timestamp_seconds became valid; 0 if unknown.", func() float64 {
+			return toTimestamp(m.Bundle().CA.Signing.Ancestor.NotBefore)
+		}),
 		gauge("portolan_identity_issuer_refusals", "Number of inputs that the signer refuses: the issuer's Secret and the extra roots.", func() float64 {
 			return float64(len(m.Bundle().CA.Refusals))
 		}),

@@ -3,6 +3,9 @@ package identity
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
+	"strings"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/identity/rotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -44,4 +47,18 @@ func (m *Manager) ReportProgress(ctx context.Context) (Progress, error) {
 		return p, fmt.Errorf("cannot read the current roots: %w", bundle.Stale)
 	}
 	return p, m.out.flush(ctx)
+}
+
+// SampleIssuers returns the newest SVID in use from each issuer, sorted by the issuers' IDs. It omits those that are known
+// to be expired or untrusted.
+func (m *Manager) SampleIssuers() []SVID {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	now, newest := m.cfg.Clock(), map[string]SVID{}
+	for _, e := range m.entries {
+		if s := e.svid; !e.isLingering() && !e.untrusted && s.NotAfter.After(now) && s.NotAfter.After(newest[s.issuer].NotAfter) {
+			newest[s.issuer] = s
+		}
+	}
+	return slices.SortedFunc(maps.Values(newest), func(a, b SVID) int { return strings.Compare(a.issuer, b.issuer) })
 }

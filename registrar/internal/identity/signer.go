@@ -10,7 +10,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/spiffe/go-spiffe/v2/bundle/x509bundle"
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/identity/rotation"
@@ -108,15 +107,6 @@ func (b Bundle) contains(o Bundle) bool {
 // supersedes reports whether the CA now signs with another issuer than the issuer of s.
 func (b Bundle) supersedes(s SVID) bool {
 	return b.CA.Signing.ID != "" && b.CA.Signing.ID != s.issuer
-}
-
-// spiffeBundle returns b in the form that the SPIFFE library needs.
-func (b Bundle) spiffeBundle() (*x509bundle.Bundle, error) {
-	td, err := spiffeid.TrustDomainFromString(b.TrustDomain)
-	if err != nil {
-		return nil, fmt.Errorf("trust domain of the bundle: %w", err)
-	}
-	return x509bundle.FromX509Authorities(td, b.Roots), nil
 }
 
 // spiffeID returns the SPIFFE ID of id. An identity with an empty or malformed

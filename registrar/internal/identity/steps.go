@@ -53,6 +53,7 @@ func (ca *CA) planStep(r rotation.Request, phase rotation.Phase, now time.Time) 
 		target, err := ca.chooseTarget(r.To, signer.kind, now)
 		if err == nil && !haveSameRoot(target, signer) {
 			keys.issuers = []issuer{signer.withRole(roleSigning), target.withRole(roleNext)}
+			err = keys.checkUnambiguous()
 		}
 		return keys, err
 	case r.Step == rotation.Switch && phase == rotation.Trusting:

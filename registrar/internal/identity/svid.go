@@ -13,8 +13,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
+	"github.com/spiffe/go-spiffe/v2/bundle/x509bundle"
+	"github.com/spiffe/go-spiffe/v2/spiffeid"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/identity/certpath"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -92,11 +94,11 @@ func verifyChain(id model.Identity, chain []*x509.Certificate, bundle Bundle, no
 	if err != nil {
 		return nil, err
 	}
-	source, err := bundle.spiffeBundle()
+	td, err := spiffeid.TrustDomainFromString(bundle.TrustDomain)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("trust domain of the bundle: %w", err)
 	}
-	got, paths, err := x509svid.Verify(chain, source, x509svid.WithTime(now))
+	got, paths, err := certpath.VerifySVID(chain, x509bundle.FromX509Authorities(td, bundle.Roots), now)
 	if err != nil {
 		return nil, fmt.Errorf("the certificate of %s does not verify: %w", want, err)
 	}

@@ -10,6 +10,7 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
+	"net/url"
 	"slices"
 	"testing"
 	"time"
@@ -57,6 +58,18 @@ func (c *CA) Issue(tb testing.TB, name string, options ...Option) *CA {
 		tb.Fatal(err)
 	}
 	return ca
+}
+
+// IssueSVID returns a pod's certificate in the signer's format.
+func (c *CA) IssueSVID(tb testing.TB, spiffeID string, options ...Option) *CA {
+	tb.Helper()
+	id, err := url.Parse(spiffeID)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	return c.Issue(tb, "", append([]Option{WithUsages(x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth), func(leaf *CA) {
+		leaf.Cert.IsCA, leaf.Cert.KeyUsage, leaf.Cert.URIs = false, x509.KeyUsageDigitalSignature, []*url.URL{id}
+	}}, options...)...)
 }
 
 // WithRSA gives the CA an RSA key, which is cert-manager's default.

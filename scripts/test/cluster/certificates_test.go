@@ -32,6 +32,7 @@ type caReport struct {
 	CA struct {
 		Phase    string
 		Signing  struct{ ID, Kind, Subject string }
+		Renewal  struct{ Issuer struct{ Subject string } }
 		Roots    []struct{ ID string }
 		Refusals []string
 	}
@@ -95,7 +96,8 @@ func TestCertificates(t *testing.T) {
 		c.awaitPods(t, certificatesNamespace, "app=late", 1)
 		c.awaitIssuer(t, "CN=first")
 
-		c.writeIssuer(t, division.Issue(t, "second", pkitest.WithValidity(0, time.Hour)).SecretData(t))
+		// Ten seconds are left of the five minutes for which a renewed CA waits.
+		c.writeIssuer(t, division.Issue(t, "second", pkitest.WithValidity(10*time.Second-5*time.Minute, time.Hour)).SecretData(t))
 		c.restartSigners(t)
 		c.restartRegistrar(t, "node1")
 		c.awaitIssuer(t, "CN=second")

@@ -31,15 +31,15 @@ func (c *cluster) useCertManager(t *testing.T, company *pkitest.CA) {
 	c.rotateCA(t, nil, "--to=secret")
 	c.awaitIssuer(t, subject)
 
-	// This is the request that `cmctl renew` makes.
+	// This is the request that `cmctl renew` makes. cert-manager does not backdate, so the result signs only after five
+	// minutes. The subtest "refusal and renewal" covers that step.
 	first := c.readCA(t).CA.Signing.ID
 	c.kubectl(t, "-n", meshNamespace, "patch", certificate, "--subresource=status", "--type=json", "--patch",
 		`[{"op": "add", "path": "/status/conditions/-", "value": {"type": "Issuing", "status": "True", "reason": "ManuallyTriggered"}}]`)
 	wait.Within(t, waitTimeout, func() string {
-		if ca := c.readCA(t).CA; ca.Signing.ID == first {
-			return "the signer has not loaded the renewed CA: " + strings.Join(ca.Refusals, "; ")
+		if ca := c.readCA(t).CA; ca.Renewal.Issuer.Subject != subject || ca.Signing.ID != first {
+			return "the renewed CA is not waiting: " + strings.Join(ca.Refusals, "; ")
 		}
 		return ""
 	})
-	c.awaitIssuer(t, subject)
 }

@@ -219,6 +219,30 @@ tests:
         summary: The signer refuses the CA's Secret or the extra roots, and uses the last good version.
         description: "`kubectl portolan ca status` shows the reason."
 
+# The root of "old" is valid for ten years, and has 30 days left after 50 minutes. Its intermediate is valid for a day.
+# The root of "first" expires before its intermediate, which PortolanIssuerExpiring reports.
+- name: root
+  interval: 5m
+  input_series:
+  - {series: 'portolan_identity_root_expiry_timestamp_seconds{job="old", instance="a"}', values: '2595000x19'}
+  - {series: 'portolan_identity_root_start_timestamp_seconds{job="old", instance="a"}', values: '-312765000x19'}
+  - {series: 'portolan_identity_issuer_expiry_timestamp_seconds{job="old", instance="a"}', values: '86400x19'}
+  - {series: 'portolan_identity_root_expiry_timestamp_seconds{job="first"}', values: '86400x19'}
+  - {series: 'portolan_identity_root_start_timestamp_seconds{job="first"}', values: '-312765000x19'}
+  - {series: 'portolan_identity_issuer_expiry_timestamp_seconds{job="first"}', values: '86400x19'}
+  - {series: 'portolan_identity_root_expiry_timestamp_seconds{job="spire"}', values: '0x19'}
+  - {series: 'portolan_identity_root_start_timestamp_seconds{job="spire"}', values: '0x19'}
+  - {series: 'portolan_identity_issuer_expiry_timestamp_seconds{job="spire"}', values: '0x19'}
+  alert_rule_test:
+  - {eval_time: 45m, alertname: PortolanRootExpiring}
+  - eval_time: 70m
+    alertname: PortolanRootExpiring
+    exp_alerts:
+    - exp_labels: {severity: warning, job: old}
+      exp_annotations:
+        summary: A certificate above the mesh's CA expires in 29d 23h 40m 0s, and all mesh calls will then fail.
+        description: "`kubectl portolan ca status` names it. Renew it, or move to another root with `kubectl portolan ca rotate`."
+
 - name: calls
   interval: 1m
   input_series:

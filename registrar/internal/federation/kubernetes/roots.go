@@ -9,6 +9,7 @@ import (
 
 	federationv1alpha1 "github.com/portolan-mesh/portolan/api/federation/v1alpha1"
 	"github.com/portolan-mesh/portolan/api/limit"
+	"github.com/portolan-mesh/portolan/api/pemtext"
 )
 
 // rootFiles reads the certificates of FederationPeers whose roots field names a key. The ConfigMap and the
@@ -20,17 +21,18 @@ type rootFiles struct {
 	used map[string]string
 }
 
-// fillRoots replaces a key name in peer.Roots with the certificates under that key.
+// fillRoots replaces a key name in peer.Roots with the certificates under that key, and normalizes the PEM.
 func (f *rootFiles) fillRoots(peer *federationv1alpha1.Peer) error {
 	key := peer.Roots
 	if strings.Contains(key, "-----BEGIN") {
+		peer.Roots = string(pemtext.Normalize([]byte(key)))
 		return nil
 	}
 	if len(validation.IsConfigMapKey(key)) > 0 { // only the CRD of an earlier release admits this
 		return limit.Errorf("spec.roots", "it is neither certificates as PEM nor the name of a key; write what `registrar federation roots` prints in the peer's mesh")
 	}
-	peer.Roots = f.readKey(key)
-	f.used[key] = peer.Roots
+	f.used[key] = f.readKey(key)
+	peer.Roots = string(pemtext.Normalize([]byte(f.used[key])))
 	if peer.Roots == "" {
 		return limit.Errorf("spec.roots", "neither the ConfigMap nor the Secret portolan-peer-roots has the key %q; add it, or write the certificates themselves. A new key takes up to two minutes to reach all nodes", key)
 	}

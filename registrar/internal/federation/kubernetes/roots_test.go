@@ -13,7 +13,7 @@ import (
 func TestRootFiles(t *testing.T) {
 	const pem = "-----BEGIN CERTIFICATE-----\n1"
 	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, "mesh-b.pem"), []byte(pem), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, "mesh-b.pem"), []byte("\uFEFF"+pem), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if err := os.WriteFile(filepath.Join(filepath.Dir(dir), "outside"), []byte(pem), 0o600); err != nil {
@@ -22,6 +22,7 @@ func TestRootFiles(t *testing.T) {
 	f := rootFiles{dir: dir, used: map[string]string{}}
 	for _, tt := range []struct{ roots, want, problem string }{
 		{pem + "2", pem + "2", ""},
+		{"\uFEFF" + pem, pem, ""},
 		{"mesh-b.pem", pem, ""},
 		{"mesh-c.pem", "", `has the key "mesh-c.pem"; add it`},
 		{"../outside", "../outside", "neither certificates as PEM nor the name of a key"},

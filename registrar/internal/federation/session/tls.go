@@ -12,9 +12,10 @@ import (
 
 	"github.com/spiffe/go-spiffe/v2/bundle/x509bundle"
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
-	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/peer"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/identity/certpath"
 )
 
 // verifyChain returns an error unless the chain has the peer's identity, is signed by one of the peer's roots,
@@ -24,23 +25,14 @@ func (p Peer) verifyChain(chain []*x509.Certificate, at time.Time) error {
 		return errors.New("no certificate")
 	}
 	if !strings.Contains(p.Identity, "://") {
-		roots, intermediates := x509.NewCertPool(), x509.NewCertPool()
-		for _, root := range p.Roots {
-			roots.AddCert(root)
-		}
-		for _, c := range chain[1:] {
-			intermediates.AddCert(c)
-		}
-		_, err := chain[0].Verify(x509.VerifyOptions{
-			DNSName: p.Identity, Roots: roots, Intermediates: intermediates, CurrentTime: at, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny},
-		})
+		_, err := certpath.Verify(chain, p.Roots, x509.VerifyOptions{DNSName: p.Identity, CurrentTime: at, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}})
 		return err
 	}
 	domain, err := spiffeid.TrustDomainFromString(p.TrustDomain)
 	if err != nil {
 		return err
 	}
-	id, _, err := x509svid.Verify(chain, x509bundle.FromX509Authorities(domain, p.Roots), x509svid.WithTime(at))
+	id, _, err := certpath.VerifySVID(chain, x509bundle.FromX509Authorities(domain, p.Roots), at)
 	if err != nil {
 		return err
 	}

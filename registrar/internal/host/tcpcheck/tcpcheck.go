@@ -1,5 +1,5 @@
-// Package tcpcheck tests whether a TCP connection can be opened from the node or from a pod. It closes the connection
-// without sending a byte, so Envoy's inbound listeners select no filter chain for it, and neither count nor log it.
+// Package tcpcheck tests whether a TCP connection can be opened from the node or from a pod. Connect closes the
+// connection without sending a byte, so Envoy's inbound listeners select no filter chain for it, and neither count nor log it.
 package tcpcheck
 
 import (
@@ -63,22 +63,12 @@ func Connect(ctx context.Context, netns string, to netip.AddrPort) (model.DialRe
 
 // ConnectOnce is like Connect, but makes one attempt, which times out when ctx is done.
 func ConnectOnce(ctx context.Context, netns string, to netip.AddrPort) (model.DialResult, error) {
-	ip := to.Addr().Unmap()
-	family, address := unix.AF_INET6, unix.Sockaddr(&unix.SockaddrInet6{Addr: ip.As16(), Port: int(to.Port())})
-	if ip.Is4() {
-		family, address = unix.AF_INET, &unix.SockaddrInet4{Addr: ip.As4(), Port: int(to.Port())}
-	}
-	conn, err := openSocket(netns, family)
+	conn, address, err := prepareSocket(netns, to)
 	if err != nil {
-		return model.DialUnknown, fmt.Errorf("open a socket: %w", err)
+		return model.DialUnknown, err
 	}
 	defer func() { _ = conn.Close() }() // nothing was written
-	isMarked := netns != "" && to.Port() != port.MeshInbound && to.Port() != port.ServicesInbound
-	if isMarked {
-		if err := setMarker(conn, ip); err != nil {
-			return model.DialUnknown, fmt.Errorf("mark a socket: %w", err)
-		}
-	}
+	isMarked := needsMarker(netns, to)
 	if _, err = conn.Connect(ctx, address); err == nil && isMarked {
 		err = awaitClose(conn)
 	}
@@ -97,6 +87,29 @@ func ConnectOnce(ctx context.Context, netns string, to netip.AddrPort) (model.Di
 		return model.DialTimedOut, nil
 	}
 	return model.DialUnknown, err
+}
+
+// prepareSocket returns a socket for a connection to an address, and the address in the kernel's form.
+func prepareSocket(netns string, to netip.AddrPort) (*socket.Conn, unix.Sockaddr, error) {
+	ip := to.Addr().Unmap()
+	family, address := unix.AF_INET6, unix.Sockaddr(&unix.SockaddrInet6{Addr: ip.As16(), Port: int(to.Port())})
+	if ip.Is4() {
+		family, address = unix.AF_INET, &unix.SockaddrInet4{Addr: ip.As4(), Port: int(to.Port())}
+	}
+	conn, err := openSocket(netns, family)
+	if err != nil {
+		return nil, nil, fmt.Errorf("open a socket: %w", err)
+	}
+	if needsMarker(netns, to) {
+		if err := setMarker(conn, ip); err != nil {
+			return nil, nil, errors.Join(fmt.Errorf("mark a socket: %w", err), conn.Close())
+		}
+	}
+	return conn, address, nil
+}
+
+func needsMarker(netns string, to netip.AddrPort) bool {
+	return netns != "" && to.Port() != port.MeshInbound && to.Port() != port.ServicesInbound
 }
 
 func setMarker(conn *socket.Conn, to netip.Addr) error {

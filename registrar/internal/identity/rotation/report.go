@@ -29,6 +29,10 @@ func (r Report) Print(w io.Writer, now time.Time) error {
 	printIssuer("previous", s.Previous)
 	printIssuer("signing", s.Signing)
 	printIssuer("next", s.Next)
+	printIssuer("renewed", s.Renewal.Issuer)
+	if s.Renewal.Issuer.ID != "" {
+		fmt.Fprintf(t, "\nThe renewed CA takes over at %s, so that nodes whose clocks are behind accept it.\n", formatTime(s.Renewal.At))
+	}
 	fmt.Fprint(t, "\nTRUSTED ROOT\tEXTRA\tEXPIRES\tSUBJECT\n")
 	for _, root := range s.Roots {
 		fmt.Fprintf(t, "%s\t%t\t%s\t%s\n", root.ID, root.Extra, formatTime(root.NotAfter), root.Subject)

@@ -38,6 +38,23 @@ type Issuer struct {
 	// NotBefore and NotAfter are from the certificate of the chain that expires first, including the root.
 	NotBefore time.Time `json:"notBefore"`
 	NotAfter  time.Time `json:"notAfter"`
+	// Ancestor is the root, or an intermediate above the CA whose expiry needs attention before the root's. It is zero
+	// if the signer is from v0.4.0.
+	Ancestor Certificate `json:"ancestor,omitzero"`
+}
+
+// Certificate is one certificate of an issuer's chain.
+type Certificate struct {
+	Subject   string    `json:"subject"`
+	NotBefore time.Time `json:"notBefore"`
+	NotAfter  time.Time `json:"notAfter"`
+}
+
+// Renewal is a renewed CA that does not sign yet, because nodes whose clocks are behind would reject it.
+type Renewal struct {
+	Issuer Issuer `json:"issuer"`
+	// At is when it replaces the CA with the same root.
+	At time.Time `json:"at"`
 }
 
 // Root is a trusted root certificate.
@@ -60,6 +77,8 @@ type Status struct {
 	Next     Issuer `json:"next,omitzero"`
 	Previous Issuer `json:"previous,omitzero"`
 	Roots    []Root `json:"roots"`
+	// Renewal is zero unless a renewed CA is waiting.
+	Renewal Renewal `json:"renewal,omitzero"`
 	// Refusals say why the configured Secret or extra roots are not used.
 	Refusals []string `json:"refusals,omitempty"`
 	// Pending says why the configuration takes effect only with a rotation.
@@ -80,11 +99,16 @@ func (s Status) target() Issuer {
 }
 
 // An issuer is about to expire when less than expiryPercent of its lifetime, and less than expiryNotice, is left.
-// cert-manager renews much earlier by default. The alert PortolanIssuerExpiring uses the same values.
+// cert-manager renews much earlier by default. The alerts PortolanIssuerExpiring and PortolanRootExpiring use the same values.
 const (
 	expiryPercent = 15
 	expiryNotice  = 30 * 24 * time.Hour
 )
+
+// ComputeNoticeTime returns from when the certificate is about to expire.
+func (c Certificate) ComputeNoticeTime() time.Time {
+	return c.NotAfter.Add(-min(expiryNotice, c.NotAfter.Sub(c.NotBefore)/100*expiryPercent))
+}
 
 // Evaluate returns what breaks calls, and what needs attention, each with its fix.
 func (s Status) Evaluate(now time.Time) (problems, warnings []string) {
@@ -97,12 +121,16 @@ func (s Status) Evaluate(now time.Time) (problems, warnings []string) {
 	}
 	i := s.Signing
 	const fix = "renew it, or replace it with `ca rotate`"
-	switch left := i.NotAfter.Sub(now); {
+	switch {
 	case i.ID == "":
-	case left <= 0:
+	case !now.Before(i.NotAfter):
 		problems = append(problems, fmt.Sprintf("the CA %q expired at %s: %s", i.Subject, formatTime(i.NotAfter), fix))
-	case left < min(expiryNotice, i.NotAfter.Sub(i.NotBefore)/100*expiryPercent):
+	case now.After(Certificate{NotBefore: i.NotBefore, NotAfter: i.NotAfter}.ComputeNoticeTime()):
 		warnings = append(warnings, fmt.Sprintf("the CA %q expires at %s, and all certificates with it: %s", i.Subject, formatTime(i.NotAfter), fix))
+	}
+	// A short-lived intermediate expires first until shortly before its root does.
+	if a := i.Ancestor; a.NotAfter.After(i.NotAfter) && now.Before(a.NotAfter) && now.After(a.ComputeNoticeTime()) {
+		warnings = append(warnings, fmt.Sprintf("%q, which certifies the CA, expires at %s, and all certificates with it: %s", a.Subject, formatTime(a.NotAfter), fix))
 	}
 	return problems, warnings
 }

@@ -36,6 +36,8 @@ type NodeFacts struct {
 	Expiring []string
 	// CA is zero if the state of the CA is unknown.
 	CA rotation.Status
+	// Handshakes has Envoy's verdict on each issuer of the node's certificates, as far as it could be tested.
+	Handshakes []Handshake
 	// Kernel describes the optional features that the kernel lacks. It is nil if none is missing.
 	Kernel error
 	Probe  ProbeTest
@@ -123,16 +125,6 @@ func (f NodeFacts) suggestFirstFix(rejected string) string {
 		}
 	}
 	return ""
-}
-
-func checkCertificates(f NodeFacts) *Result {
-	problems, warnings := f.CA.Evaluate(f.Now)
-	for _, id := range f.Expiring {
-		problems = append(problems, id+" has no certificate, or one that expires soon and was not renewed: check the registrar's log")
-	}
-	out := reportProblems(append([]string{f.Roots}, problems...)...)
-	out.Warnings = warnings
-	return out
 }
 
 const (

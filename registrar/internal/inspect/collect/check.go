@@ -35,6 +35,7 @@ func (c *Check) Collect(ctx context.Context) check.NodeFacts {
 	var running sync.WaitGroup // all may wait for a timeout
 	running.Go(func() { facts.Calls.Retests = c.retestCalls(ctx, facts.Calls.ListUnreached(facts.Now), facts.Records) })
 	running.Go(func() { facts.CA = c.readCA(ctx) })
+	running.Go(func() { facts.Handshakes = c.testCertificates(ctx) })
 	facts.Paths = c.testPaths(ctx)
 	running.Wait()
 	inbound := c.access.collectWithConnections("")

@@ -149,6 +149,7 @@ type DNS interface {
 type Identities interface {
 	Expiry(id model.Identity) time.Time
 	Late() []string
+	SampleIssuers() []identity.SVID
 	ReportProgress(ctx context.Context) (identity.Progress, error)
 }
 

@@ -1,6 +1,7 @@
 package resource
 
 import (
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -35,6 +36,12 @@ func serverTLS(id model.Identity, clients string, alpn ...string) *corev3.Transp
 			SessionTicketKeysType:            &tlsv3.DownstreamTlsContext_DisableStatelessSessionResumption{DisableStatelessSessionResumption: true},
 		}),
 	}}
+}
+
+// FormatTestServerName returns an SNI that, together with an ALPN, selects an HTTP chain in each inbound listener at a
+// pod's address.
+func FormatTestServerName(pod netip.Addr) string {
+	return "1." + httpLabel + "." + pod.Unmap().String()
 }
 
 // inboundCertificate refers to the certificate for connections to an identity's pods. Envoy shares

@@ -141,6 +141,18 @@ spec:
       annotations:
         summary: The mesh's CA expires in {{ $value | humanizeDuration }}, and all mesh calls will then fail.
         description: "Renew the intermediate or its root. `kubectl portolan ca status` shows why a renewed CA is not in use."
+    - alert: PortolanRootExpiring
+      # A short-lived intermediate hides its root from PortolanIssuerExpiring, which covers the certificate that expires first.
+      expr: |
+        min by (job) (
+          (portolan_identity_root_expiry_timestamp_seconds > portolan_identity_issuer_expiry_timestamp_seconds) - time()
+            < clamp_max(0.15 * (portolan_identity_root_expiry_timestamp_seconds - portolan_identity_root_start_timestamp_seconds), 30 * 86400)
+        )
+      for: 5m
+      labels: {severity: warning}
+      annotations:
+        summary: A certificate above the mesh's CA expires in {{ $value | humanizeDuration }}, and all mesh calls will then fail.
+        description: "`kubectl portolan ca status` names it. Renew it, or move to another root with `kubectl portolan ca rotate`."
     - alert: PortolanIssuerRefused
       expr: max by (job) (portolan_identity_issuer_refusals) > 0
       for: 5m

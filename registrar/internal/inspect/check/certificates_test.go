@@ -1,0 +1,31 @@
+package check
+
+import (
+	"testing"
+	"time"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
+)
+
+// The check warns while all of a local pod's calls to a service fail over a certificate, although the handshake succeeds.
+func TestCertificatesRejectedInCalls(t *testing.T) {
+	t.Parallel()
+	now := time.Now()
+	for name, tt := range map[string]struct {
+		edit func(*traffic.Recent)
+		want Health
+	}{
+		"all calls":      {func(*traffic.Recent) {}, Warning},
+		"one call":       {func(r *traffic.Recent) { r.Failed = 1 }, Healthy},
+		"another cause":  {func(r *traffic.Recent) { r.BadCertificate = false }, Healthy},
+		"another caller": {func(r *traffic.Recent) { r.Caller = "spiffe://other/a" }, Healthy},
+		"earlier":        {func(r *traffic.Recent) { r.Time = now.Add(-2 * time.Minute) }, Healthy},
+	} {
+		r := traffic.Recent{Flow: traffic.Flow{Caller: "shop/a", Service: "shop/b"}, Time: now, Calls: 5, Failed: 5, BadCertificate: true}
+		tt.edit(&r)
+		f := NodeFacts{Now: now, Handshakes: []Handshake{{Issuer: "CN=ca"}}, Calls: CallFacts{Recent: []traffic.Recent{r}, Callers: map[string]bool{"shop/a": true}}}
+		if got := checkCertificates(f); got.Health() != tt.want || (got.Found != "") != (tt.want == Healthy) {
+			t.Errorf("%s: %+v", name, got)
+		}
+	}
+}
