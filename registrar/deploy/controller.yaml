@@ -35,12 +35,19 @@ spec:
         command: [/usr/local/bin/registrar, controller]
         args:
         - --namespace=$(POD_NAMESPACE)
+        - --http-address=:15074
         - --shares=$(SHARES)
         - --log-level=$(LOG_LEVEL)
         env:
         - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
         - {name: SHARES, valueFrom: {configMapKeyRef: {name: portolan, key: shares}}}
         - {name: LOG_LEVEL, valueFrom: {configMapKeyRef: {name: portolan, key: logLevel}}}
+        # It fails while the API server cannot be used, for example because of a default deny. `check` reports that.
+        readinessProbe:
+          httpGet: {port: 15074, path: /readyz}
+          periodSeconds: 5
+          timeoutSeconds: 5
+          failureThreshold: 6
         resources:
           requests: {cpu: 10m, memory: 64Mi}
         securityContext:

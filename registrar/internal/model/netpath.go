@@ -42,4 +42,6 @@ type PodNetwork struct {
 	Gone            bool
 	Ready           bool
 	Ingress, Egress PolicyEffect
+	// Plugins names some of the PluginPolicies that may select either pod.
+	Plugins []string
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
@@ -34,9 +35,13 @@ spec: {podSelector: {}, ingress: [{ports: [{port: %[1]d}]}]}
 // Neither pooled connections, mesh hostnames nor port 15009 silently bypass a NetworkPolicy. The subtests share a cluster,
 // and the last one needs the value of services.port that the previous one leaves.
 func TestNetworkPolicies(t *testing.T) {
-	c := startAccessCluster(t, shop, "pooled", "isolated", "ports")
+	c := startAccessCluster(t, shop, "pooled", "isolated", "ports", "calico", "ranges")
+	c.Apply(t, apiservertest.FormatStandIn("crd.projectcalico.org/v1", "NetworkPolicy", "Namespaced"))
 	client := c.addNamed(t, shop, servingPod("client"))
 	t.Run("pooled connections", func(t *testing.T) { c.checkPooledConnections(t, client) })
+	t.Run("label on another node", func(t *testing.T) { c.checkRemoteLabel(t, client) })
+	t.Run("Calico", func(t *testing.T) { c.checkCalicoPolicy(t, client) })
+	t.Run("Service range", func(t *testing.T) { c.checkServiceRange(t, client) })
 	t.Run("mesh hostnames", func(t *testing.T) { c.checkIsolatedPod(t, client) })
 	t.Run("port 15009", func(t *testing.T) { c.checkPoliciesAddUp(t, client) })
 }

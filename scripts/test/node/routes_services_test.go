@@ -123,6 +123,7 @@ func TestServiceRoutes(t *testing.T) {
 		t.Run("hanging mirror", s.checkHangingMirror)
 		t.Run("gRPC mirror", s.checkGRPCMirror)
 	})
+	t.Run("denied mirror", s.checkDeniedMirror) // check would test the mirrors of the parallel cases too
 
 	c.Kubectl(t, "delete", "--raw", "/apis/gateway.networking.k8s.io/v1/namespaces/shop/grpcroutes")
 	c.Kubectl(t, "delete", "httproutes", "--all", "--all-namespaces", "--wait=false")

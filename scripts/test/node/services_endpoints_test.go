@@ -260,7 +260,7 @@ func (c *cluster) checkNoFallback(t *testing.T, client, good *node.Pod) {
 }
 
 // createRemoteRecord writes a pod's record as the registrar of node2 would, by changing a copy of another pod's record.
-func (c *cluster) createRemoteRecord(t *testing.T, like, p *node.Pod, usesMesh bool) {
+func (c *cluster) createRemoteRecord(t *testing.T, like, p *node.Pod, usesMesh bool, edits ...func(*endpointv1alpha1.ServiceEndpoint)) {
 	t.Helper()
 	var list endpointv1alpha1.ServiceEndpointList
 	must(t, json.Unmarshal([]byte(c.Kubectl(t, "-n", shop, "get", "serviceendpoints", "-o", "json")), &list))
@@ -282,6 +282,9 @@ func (c *cluster) createRemoteRecord(t *testing.T, like, p *node.Pod, usesMesh b
 	}
 	if usesMesh {
 		spec.Metadata[annotation.KeyServices] = "true"
+	}
+	for _, edit := range edits {
+		edit(&record)
 	}
 	manifest, err := json.Marshal(record)
 	must(t, err)

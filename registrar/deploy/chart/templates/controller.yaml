@@ -16,9 +16,14 @@ kind: Deployment
       - name: controller
         {{- include "portolan.image" . | nindent 8 }}
         command: [/usr/local/bin/registrar, controller]
-        args: {{ concat (list "--namespace=$(POD_NAMESPACE)" "--shares=$(SHARES)" "--log-level=$(LOG_LEVEL)") ($v.controller.extraArgs | default list) | toJson }}
+        args: {{ concat (list "--namespace=$(POD_NAMESPACE)" "--http-address=:15074" "--shares=$(SHARES)" "--log-level=$(LOG_LEVEL)") ($v.controller.extraArgs | default list) | toJson }}
         env:
         - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
         {{- include "portolan.settingsEnv" (list "shares" "logLevel") | indent 8 }}
+        readinessProbe:
+          httpGet: {port: 15074, path: /readyz}
+          periodSeconds: 5
+          timeoutSeconds: 5
+          failureThreshold: 6
         resources: {{ toJson $v.controller.resources }}
         {{- include "portolan.unprivileged" (eq $v.platform "openshift") | nindent 8 }}

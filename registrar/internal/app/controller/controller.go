@@ -23,9 +23,9 @@ import (
 
 // config holds the flags of `registrar controller`.
 type config struct {
-	Kubeconfig, Namespace, LogLevel string
-	After                           time.Duration
-	Shares                          model.ShareMode
+	Kubeconfig, Namespace, LogLevel, HTTPAddress string
+	After                                        time.Duration
+	Shares                                       model.ShareMode
 }
 
 // NewCommand returns `registrar controller`.
@@ -44,6 +44,7 @@ func NewCommand(s process.Streams) *cobra.Command {
 	f.StringVar(&c.Kubeconfig, "kubeconfig", "", "path of the kubeconfig file (default: the pod's service account)")
 	f.StringVar(&c.Namespace, "namespace", flags.DefaultNamespace, "namespace of the Lease")
 	f.DurationVar(&c.After, "after", 15*time.Second, "how long a node must be unreachable; Kubernetes notices it after 40 to 50 seconds")
+	f.StringVar(&c.HTTPAddress, "http-address", "", "address of /readyz, which fails while the API server cannot be used (empty: not served)")
 	flags.AddSharesFlag(f, &c.Shares)
 	f.StringVar(&c.LogLevel, "log-level", "info", "minimum log level: debug, info, warn or error")
 	return cmd
@@ -74,6 +75,13 @@ func (c *config) run(ctx context.Context, s process.Streams) error {
 	}
 	var wg sync.WaitGroup
 	defer wg.Wait()
+	if c.HTTPAddress != "" {
+		wg.Go(func() {
+			if err := process.ServeMetrics(ctx, c.HTTPAddress, newReadinessHandler(objects, log)); err != nil { // the probe then fails
+				log.Error("stopped serving /readyz", "error", err)
+			}
+		})
+	}
 	wg.Go(func() {
 		if err := writer.Run(ctx); err != nil { // the removal of endpoints must continue
 			log.Error("stopped writing the status of routes", "error", err)

@@ -2,6 +2,7 @@ package controller
 
 import (
 	"fmt"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -90,7 +91,8 @@ func startController(t *testing.T, args ...string) string {
 }
 
 // With the permissions of an older release, the controller still removes the endpoints of a failed node. It writes the status
-// of routes as soon as it has the current permissions, with its Lease in the namespace that the flag names.
+// of routes as soon as it has the current permissions, with its Lease in the namespace that the flag names. It is Ready only
+// while it can use the API server.
 func TestOlderPermissions(t *testing.T) {
 	t.Parallel()
 	server := apiservertest.Start(t)
@@ -101,7 +103,8 @@ func TestOlderPermissions(t *testing.T) {
 		server.Apply(t, manifest)
 	}
 	server.Apply(t, fmt.Sprintf(failedNode, time.Now().Format(time.RFC3339)))
-	log := startController(t, "--kubeconfig="+kubeconfig, "--namespace=mesh", "--after=0")
+	address := programtest.FreeAddress(t, 15074).String() + ":15074"
+	log := startController(t, "--kubeconfig="+kubeconfig, "--namespace=mesh", "--after=0", "--http-address="+address)
 	admin := clientgo.NewForConfigOrDie(server.Admin()).CoreV1().RESTClient()
 	wait.Until(t, "the endpoint is removed, and the missing permission is logged", func() bool {
 		server.Apply(t, fmt.Sprintf(heartbeat, time.Now().Format(metav1.RFC3339Micro)))
@@ -112,5 +115,16 @@ func TestOlderPermissions(t *testing.T) {
 	wait.Until(t, "the route has a status", func() bool {
 		got, _ := admin.Get().AbsPath("/apis/gateway.networking.k8s.io/v1/namespaces/default/grpcroutes/canary").DoRaw(t.Context())
 		return strings.Contains(string(got), "The route applies to MeshService default/orders")
+	})
+	awaitReadiness(t, address, http.StatusOK)
+	server.Stop(t)
+	awaitReadiness(t, address, http.StatusServiceUnavailable)
+}
+
+func awaitReadiness(t *testing.T, address string, want int) {
+	t.Helper()
+	wait.Until(t, fmt.Sprint("/readyz responds with ", want), func() bool {
+		response, err := http.Get("http://" + address + "/readyz")
+		return err == nil && response.Body.Close() == nil && response.StatusCode == want
 	})
 }

@@ -12,7 +12,9 @@ import (
 	"github.com/portolan-mesh/portolan/api/authority"
 	"github.com/portolan-mesh/portolan/registrar/internal/app/flags"
 	kubeclient "github.com/portolan-mesh/portolan/registrar/internal/kube/client"
+	"github.com/portolan-mesh/portolan/registrar/internal/kube/pluginpolicy"
 	"github.com/portolan-mesh/portolan/registrar/internal/kube/topology"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/recheck"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/attach"
@@ -55,6 +57,8 @@ type cluster struct {
 	client    clientgo.Interface
 	source    *podsource.Source
 	reporter  *podsource.Reporter
+	plugins   *pluginpolicy.Watcher
+	relabels  recheck.Relabels
 	sandboxes *cri.Runtime   // nil without a CRI socket
 	node      *topology.Node // nil if flags set the region and zone
 }
@@ -75,6 +79,9 @@ func (d *daemon) initCluster() error {
 	if err != nil {
 		return err
 	}
+	c.plugins = pluginpolicy.New(pluginpolicy.Config{
+		Discovery: client.Discovery().RESTClient(), Objects: namespaces, Sink: c.source.SetPluginPolicies, Leaving: d.isUninstalling, Log: d.componentLogger("policies"),
+	})
 	if d.cfg.Cluster.CRISocket != "" {
 		if c.sandboxes, err = cri.Open(d.cfg.Cluster.CRISocket, d.componentLogger("cri")); err != nil {
 			return err

@@ -36,6 +36,7 @@ func (d *daemon) newCollectors() collect.Collectors {
 	if d.cluster != nil {
 		src.Cluster = &collect.Cluster{
 			Client: d.cluster.client, Source: d.cluster.source, Namespace: d.cfg.Cluster.Namespace, HasSigner: d.cfg.Identity.Kind == identityCluster,
+			ListForbiddenPolicies: d.cluster.plugins.ListForbidden,
 		}
 	}
 	if d.federation != nil { // a nil pointer in an interface would not be nil

@@ -29,7 +29,7 @@ func TestExplainLocalRuntimeClasses(t *testing.T) {
 	}
 	netns := netnstest.New(t)
 	r := newRunner(t, func(runConfig) []model.Pod { return []model.Pod{newClientPod(netns.Path)} })
-	r.cluster = &cluster{client: api, source: source, reporter: podsource.NewReporter(api, "node1")}
+	r.cluster = &cluster{client: api, source: source, plugins: newIdlePlugins(t), reporter: podsource.NewReporter(api, "node1")}
 	r.start(t)
 	ep := newRecord(newPod("payments", "10.2.0.1", ""), "")
 	ep.PodName, ep.Service.Name, ep.Node = "payments-1", "payments", "node1"

@@ -8,10 +8,10 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/podnet"
 )
 
-// followPolicyChanges applies changes of NetworkPolicies to Envoy's pooled connections until ctx is canceled.
+// followPolicyChanges applies changes of policies and labels to Envoy's pooled connections until ctx is canceled.
 func followPolicyChanges(ctx context.Context, d *daemon) {
 	recheck.Run(ctx, recheck.Config{
-		Source: d.cluster.source, ListPods: d.pods.Pods, ListPeers: podnet.ListPeers, Apply: publisher.NewPolicies(d.publisher).Recheck,
-		Log: d.componentLogger("policies"),
+		Source: d.cluster.source, Relabels: &d.cluster.relabels, ListPods: d.pods.Pods, ListPeers: podnet.ListPeers,
+		Apply: publisher.NewPolicies(d.publisher).Recheck, Log: d.componentLogger("policies"),
 	})
 }

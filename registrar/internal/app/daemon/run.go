@@ -333,6 +333,7 @@ func (d *daemon) run(ctx context.Context) error {
 			d.cluster.source.WatchServiceNamespaces(ctx, d.publisher.Kube().SetNamespaces)
 			return nil
 		})
+		g.Go(func() error { d.cluster.plugins.Run(ctx); return nil })
 		g.Go(func() error { followPolicyChanges(ctx, d); return nil })
 		g.Go(func() error { return d.watchLocality(ctx) })
 	}
@@ -354,6 +355,9 @@ func (d *daemon) watchRegistry(ctx context.Context) error {
 		}
 		if d.federation != nil {
 			federator.ForwardEvent(d.federation.annotated, e)
+		}
+		if d.cluster != nil {
+			d.cluster.relabels.OnRegistry(e)
 		}
 		d.portMode.OnRegistry(e) // first, because the publisher reports that the registry is synced
 		d.publisher.OnRegistry(e)

@@ -32,6 +32,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/host/destinations"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/kube/pluginpolicy"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/registry"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	podsource "github.com/portolan-mesh/portolan/registrar/internal/pod/source"
@@ -342,6 +343,15 @@ func TestLocalityKnownLate(t *testing.T) {
 	})
 }
 
+// newIdlePlugins returns a watcher whose API server has no CRDs.
+func newIdlePlugins(t *testing.T) *pluginpolicy.Watcher {
+	t.Helper()
+	server := httptest.NewServer(http.NotFoundHandler())
+	t.Cleanup(server.Close)
+	client := clientgo.NewForConfigOrDie(&rest.Config{Host: server.URL})
+	return pluginpolicy.New(pluginpolicy.Config{Discovery: client.Discovery().RESTClient(), Log: slog.New(slog.DiscardHandler)})
+}
+
 // newTestCluster returns a cluster whose API server is at url.
 func newTestCluster(t *testing.T, url string) *cluster {
 	t.Helper()
@@ -358,7 +368,7 @@ func newTestCluster(t *testing.T, url string) *cluster {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &cluster{client: client, source: source, reporter: podsource.NewReporter(client, "node1")}
+	return &cluster{client: client, source: source, plugins: newIdlePlugins(t), reporter: podsource.NewReporter(client, "node1")}
 }
 
 // awaitPriorities waits until the zones in the load assignment of payments have these priorities.

@@ -30,6 +30,8 @@ type NodeFacts struct {
 	PortRefusal, OldEnvoy string
 	// MirrorsOff is set if a route has a mirror that the node's Envoy cannot apply.
 	MirrorsOff bool
+	Mirrors    []MirrorTest
+	Policies   PolicyFacts
 	// RouteAccess describes the access rules of the node's pods behind routed ports.
 	RouteAccess []RouteAccess
 	// Expiring lists the identities whose certificate is missing or about to expire.

@@ -92,14 +92,17 @@ func dropExcused(attempts []netpath.Attempt) []netpath.Attempt {
 }
 
 // describeFailures returns "" if no attempt failed. isConfirmed is true if the Kubernetes API says that one of the
-// unreachable pods is running. Without the API, this node's records may be outdated.
+// unreachable pods is running, and that no policy may deny the connection. Without the API, this node's records may be outdated.
 func describeFailures(attempts []netpath.Attempt, from string) (text string, isConfirmed bool) {
 	failed := netpath.ListFailures(attempts)
 	if len(failed) == 0 {
 		return "", false
 	}
-	i := slices.IndexFunc(failed, func(a netpath.Attempt) bool { return a.Diagnosis != nil && a.Diagnosis.Error == "" })
+	i := slices.IndexFunc(failed, netpath.Attempt.IsOutage)
 	example := failed[max(i, 0)]
+	if n := slices.IndexFunc(failed, netpath.Attempt.MayBeDenied); i < 0 && n >= 0 {
+		example = failed[n]
+	}
 	if n := slices.IndexFunc(failed, lacksMarker); n >= 0 {
 		example = failed[n]
 	}

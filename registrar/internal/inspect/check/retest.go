@@ -13,7 +13,7 @@ import (
 type Retest struct {
 	// Attempts are test connections along the calls' path. There are none if it could not be tested.
 	Attempts []netpath.Attempt
-	// HadPolicies is true if the caller's or the server's namespace has a NetworkPolicy, or had one a moment ago.
+	// HadPolicies is true if a policy of any kind can select the caller or the server, or could a moment ago.
 	HadPolicies bool
 }
 
@@ -36,6 +36,9 @@ func (r Retest) judge(fallback string) (health Health, outlook string) {
 	}
 	if i := slices.IndexFunc(r.Attempts, netpath.Attempt.IsDenied); i >= 0 {
 		return Warning, "unless this is intended, correct the policy: " + r.Attempts[i].DescribeFailure()
+	}
+	if i := slices.IndexFunc(r.Attempts, netpath.Attempt.MayBeDenied); i >= 0 {
+		return Warning, r.Attempts[i].DescribeFailure()
 	}
 	switch report := (netpath.Report{Attempts: r.Attempts}); {
 	case !r.HadPolicies:

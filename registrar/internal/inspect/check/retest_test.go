@@ -23,6 +23,8 @@ func TestRetestedCalls(t *testing.T) {
 		want   string
 	}{
 		"denied":               {Retest{attempts{denied}, true}, Warning, "NetworkPolicy shop/closed lack port 8080"},
+		"plugin's policy":      {Retest{attempts{newTargetAttempt(model.DialTimedOut, netpath.Diagnosis{Plugins: []string{"deny"}})}, true}, Warning, "such as deny: unless that is intended, allow TCP port 8080"},
+		"TTL beside it":        {Retest{attempts{newTargetAttempt(model.DialUnconfirmed, netpath.Diagnosis{Plugins: []string{"deny"}})}, true}, Failing, "services.port=15009"},
 		"policy deleted":       {Retest{attempts{open}, true}, Warning, "a test connection succeeds now"},
 		"not tested":           {Retest{nil, true}, Warning, "a NetworkPolicy may have denied them"},
 		"no API":               {Retest{attempts{newTargetAttempt(model.DialTimedOut, netpath.Diagnosis{Error: "down"})}, true}, Warning, "may have denied"},

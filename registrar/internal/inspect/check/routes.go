@@ -53,10 +53,3 @@ func describeRejectedRoutes(parents []status.RouteParent) (texts []string) {
 	}
 	return limitLines(texts)
 }
-
-func checkMirrors(f NodeFacts) *Result {
-	if !f.MirrorsOff {
-		return nil
-	}
-	return reportWarning("routes send no copies from this node, because its Envoy started before the mesh supported mirrors: restart Envoy with the current bootstrap")
-}

@@ -56,6 +56,7 @@ var table = []definition{ //nolint:gochecknoglobals // a constant, which Go cann
 	{id: "settings", onNode: checkSettings},
 	{id: "services.port", onNode: checkPortMode},
 	{id: "network", onNode: checkNetwork},
+	{id: "policies", onNode: checkPolicies, merge: mergeFindings},
 	{id: callersID, onNode: checkCallers, merge: mergeCallers, verify: verifyAccounts, position: 6},
 	{id: "namespace rules", onNode: checkNamespaceRules, merge: mergeNamespaceRules, position: 7},
 	{id: "Kubernetes Services", onNode: checkKubeServices, merge: mergeKubeServices, verify: verifySelectors, position: 2},
@@ -69,6 +70,7 @@ var table = []definition{ //nolint:gochecknoglobals // a constant, which Go cann
 
 	{id: "nodes", onCluster: checkNodes},
 	{id: "versions", onCluster: checkVersions},
+	{id: "controller", onCluster: checkController},
 	{id: "templates", onCluster: checkTemplates},
 	{id: "capacity", onCluster: checkCapacity},
 	{id: "image", onCluster: checkImage},

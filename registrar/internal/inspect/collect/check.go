@@ -34,6 +34,7 @@ func (c *Check) Collect(ctx context.Context) check.NodeFacts {
 	}
 	var running sync.WaitGroup // all may wait for a timeout
 	running.Go(func() { facts.Calls.Retests = c.retestCalls(ctx, facts.Calls.ListUnreached(facts.Now), facts.Records) })
+	running.Go(func() { facts.Mirrors = c.testMirrors(ctx, facts.Calls.Recent, facts.Records) })
 	running.Go(func() { facts.CA = c.readCA(ctx) })
 	running.Go(func() { facts.Handshakes = c.testCertificates(ctx) })
 	facts.Paths = c.testPaths(ctx)
@@ -46,6 +47,7 @@ func (c *Check) Collect(ctx context.Context) check.NodeFacts {
 	facts.Calls.Called = indexCalledPods(facts.Calls.Recent, c.src.Kube.Service, facts.Records)
 	facts.RouteAccess = newRouteJudge(c.src.Kube.Service, facts.Records).listAccess(c.src.Routes.List(), c.src.Pods.Pods())
 	facts.Protocols = c.collectProtocolFacts()
+	facts.Policies = c.collectPolicyFacts()
 	facts.SocketLB = testSocketLB(ctx, facts.Status.KubeServices)
 	return facts
 }

@@ -56,20 +56,22 @@ func listRefusedRoutes(source Routes, f *explain.Facts, namespace string) (out [
 	return out
 }
 
-// startBackends starts to collect the facts of the backends in f.Routing. They run concurrently, because each may wait for
+// startBackends starts to collect the facts of the backends and mirrors in f.Routing. They run concurrently, because each may wait for
 // its test connections to time out.
 func (c *Explain) startBackends(ctx context.Context, running *sync.WaitGroup, call kubeCall) {
 	routing := call.f.Routing
+	var backends, mirrors []model.RouteBackend
 	for _, rule := range routing.Scope.Rules {
-		for _, b := range rule.Rule.Backends {
-			name := status.NameBackend(b)
-			if b.Problem != "" || routing.Backends[name] != nil || len(routing.Backends) == maxBackends {
-				continue
-			}
-			backend := call.forBackend(b)
-			routing.Backends[name] = backend.f
-			running.Go(func() { c.addBackend(ctx, backend, b) })
+		backends, mirrors = append(backends, rule.Rule.Backends...), append(mirrors, explain.ListMirrors(rule.Rule)...)
+	}
+	for _, b := range slices.Concat(backends, mirrors) {
+		name := status.NameBackend(b)
+		if b.Problem != "" || routing.Backends[name] != nil || len(routing.Backends) == maxBackends {
+			continue
 		}
+		backend := call.forBackend(b)
+		routing.Backends[name] = backend.f
+		running.Go(func() { c.addBackend(ctx, backend, b) })
 	}
 }
 

@@ -92,7 +92,7 @@ func (p pathDiagnoser) diagnoseFailure(ctx context.Context, a netpath.Attempt) *
 	if err != nil {
 		return &netpath.Diagnosis{Error: err.Error()}
 	}
-	return &netpath.Diagnosis{Gone: n.Gone, Unready: !n.Ready, Ingress: n.Ingress, Egress: n.Egress}
+	return &netpath.Diagnosis{Gone: n.Gone, Unready: !n.Ready, Ingress: n.Ingress, Egress: n.Egress, Plugins: n.Plugins}
 }
 
 // acceptsMarker reports whether a record says that its pod accepts mutual TLS on its application's ports.

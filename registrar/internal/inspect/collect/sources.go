@@ -79,6 +79,8 @@ type Cluster struct {
 	Namespace string
 	// HasSigner is set if certificates come from `registrar signer`.
 	HasSigner bool
+	// ListForbiddenPolicies returns the installed kinds of network policies that the registrar may not watch.
+	ListForbiddenPolicies func() []string
 }
 
 // Pods describes this node's pods. See [attach.Manager].

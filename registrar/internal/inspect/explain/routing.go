@@ -16,7 +16,7 @@ import (
 // so it reports all rules and all their backends.
 type Routing struct {
 	Scope model.RouteScope `json:"scope"`
-	// Backends holds the facts of a call to each backend, by status.NameBackend. It is incomplete if there are very many.
+	// Backends holds the facts of a call to each backend and mirror, by status.NameBackend. It is incomplete if there are very many.
 	Backends map[string]*Facts `json:"backends,omitempty"`
 	// LostBalancing describes the port's load balancing keys that a backend lacks, by status.NameBackend.
 	LostBalancing map[string]string `json:"lostBalancing,omitempty"`
@@ -76,8 +76,8 @@ func (t callTarget) explainUnrouted() string {
 	return ""
 }
 
-// ListDestinations returns the facts whose endpoints get the request: those of the backends of the rule that it matches, or
-// f itself if no route applies.
+// ListDestinations returns the facts whose endpoints get the request: those of the backends and mirrors of the rule that it
+// matches, or f itself if no route applies.
 func ListDestinations(f *Facts) (out []*Facts) {
 	if !newCallTarget(*f).isRouted {
 		return []*Facts{f}
@@ -86,8 +86,8 @@ func ListDestinations(f *Facts) (out []*Facts) {
 	if !ok {
 		return nil
 	}
-	for _, b := range status.DescribeRule(rule).Backends {
-		if facts := f.Routing.Backends[b.Name]; facts != nil && !slices.Contains(out, facts) {
+	for _, b := range slices.Concat(rule.Rule.Backends, ListMirrors(rule.Rule)) {
+		if facts := f.Routing.Backends[status.NameBackend(b)]; facts != nil && !slices.Contains(out, facts) {
 			out = append(out, facts)
 		}
 	}
@@ -123,6 +123,7 @@ func (tr *tracer) traceRule(f Facts, t callTarget) {
 			traces[i] = f.Routing.traceBackend(b, f.Request.forward(r), failure)
 		}
 		tr.addBackends(t, subject+" matches "+name, rule.Backends, traces)
+		tr.add(f.Routing.checkMirrors(r, f.Request.forward(r))...)
 	}
 }
 

@@ -79,6 +79,13 @@ func TestRoutedVerdicts(t *testing.T) {
 			},
 			fails + "the access rule of shop/canary-1 denies", "",
 		},
+		"denied mirror": {
+			func(f *explain.Facts) {
+				rule(f).Backends, rule(f).Mirrors = rule(f).Backends[:1], []model.RouteMirror{{BackendRef: newBackend("canary", 0).BackendRef, PerMillion: 1}}
+				f.Routing.Backends[canary].Kube.Endpoints[0].Access = &explain.PortAccess{Entry: access.Entry{Port: 8080, Origin: access.Origin{Key: "allow"}}}
+			},
+			"works [mtls] " + matches, "its copies do not reach the mirror " + canary + ": the access rule of shop/canary-1 denies",
+		},
 		"timeouts": {func(f *explain.Facts) {
 			f.Routing.Backends[canary].Evidence = explain.Evidence{Calls: 2, Failed: 2, Failures: map[outcome.Failure]uint64{outcome.Timeout: 2}}
 		}, fails + "the last 2 calls", "raise the route's timeouts"},

@@ -57,6 +57,8 @@ type Diagnosis struct {
 	// Ingress is the effect of the called pod's NetworkPolicies, and Egress is the effect of the calling pod's.
 	Ingress model.PolicyEffect `json:"ingress,omitzero"`
 	Egress  model.PolicyEffect `json:"egress,omitzero"`
+	// Plugins names some of the policies that may select either pod, and that the mesh does not interpret.
+	Plugins []string `json:"plugins,omitempty"`
 }
 
 // ListFailures returns the attempts that prove an address unreachable.
@@ -83,11 +85,16 @@ func (a Attempt) IsDenied() bool {
 	return d != nil && a.Result != model.DialUnconfirmed && (d.Ingress.Restricts() || d.Egress.Restricts())
 }
 
+// MayBeDenied reports whether a policy that the mesh does not interpret could explain the failure.
+func (a Attempt) MayBeDenied() bool {
+	return a.Result.IsFailure() && a.Result != model.DialUnconfirmed && a.Diagnosis != nil && len(a.Diagnosis.Plugins) > 0
+}
+
 // IsOutage reports whether the connection failed although the Kubernetes API says that both pods run, and that no
-// NetworkPolicy separates them.
+// policy can separate them.
 func (a Attempt) IsOutage() bool {
 	d := a.Diagnosis
-	return a.Result.IsFailure() && d != nil && d.Error == "" && !d.Gone && !d.Unready && !a.IsDenied()
+	return a.Result.IsFailure() && d != nil && d.Error == "" && !d.Gone && !d.Unready && !a.IsDenied() && !a.MayBeDenied()
 }
 
 // FormatPorts names the dialed ports of at least one attempt, as in "port 80". Pods can have different target ports.
@@ -165,6 +172,9 @@ func (a Attempt) SuggestFix() string {
 			fix += ", there and in firewalls"
 		}
 		return fix
+	case a.MayBeDenied():
+		return fmt.Sprintf("a policy that the mesh does not interpret may deny it, such as %s: unless that is intended, %sallow TCP port %d from %s there and in firewalls, "+
+			"and check that the pod's node is up and runs Envoy", strings.Join(d.Plugins, " or "), a.suggestRule(), number, sources)
 	case d.Error != "":
 		return fmt.Sprintf("allow TCP port %d from %s in NetworkPolicies, firewalls and security groups (%s)", number, sources, d.Error)
 	case a.Result == model.DialRefused && a.isMarked():
@@ -177,6 +187,14 @@ func (a Attempt) SuggestFix() string {
 		return fmt.Sprintf("check that the pod's node is up, that the network plugin has a route to %s, and that no firewall rejects TCP port %d", a.Address.Addr(), number)
 	}
 	return fmt.Sprintf("allow TCP port %d from %s in firewalls, security groups and the network plugin's own policies, and check that the pod's node is up", number, sources)
+}
+
+// suggestRule returns the step that must precede opening the port for mesh hostnames, or "" for another port.
+func (a Attempt) suggestRule() string {
+	if a.Address.Port() != port.MeshInbound {
+		return ""
+	}
+	return "make sure that the pod has an access rule (" + annotation.KeyAllow + "), because the port admits every mesh pod on those nodes, and then "
 }
 
 func describePolicies(e model.PolicyEffect, direction string, number uint16) []string {

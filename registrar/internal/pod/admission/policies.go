@@ -32,6 +32,9 @@ func (r Rules) checkPolicies(pod model.Pod, w model.Workload) (found []Problem) 
 	mode := r.Mode()
 	if why := DescribeIsolation(pod, w, mode); why != "" {
 		found = append(found, Problem{ReasonIsolated, why})
+	} else if w.Isolation.Plugin != "" && len(pod.Ports) > 0 && len(pod.Access.Rule) == 0 {
+		found = append(found, Problem{ReasonIngressBypassed, fmt.Sprintf("calls to the pod's mesh hostnames come from nodes, so callers that a policy such as %s "+
+			"denies can still reach it: give it an access rule in %s, which can be '*=anyone' if all may call it", w.Isolation.Plugin, annotation.KeyAllow)})
 	}
 	if !pod.Unnamed && w.Isolation.Egress != "" {
 		found = append(found, Problem{ReasonEgressBypassed, fmt.Sprintf("NetworkPolicy %s does not apply to the pod's calls to mesh hostnames, "+

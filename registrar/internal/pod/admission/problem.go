@@ -32,6 +32,8 @@ const (
 	ReasonPolicyBlocks = "BlockedByNetworkPolicy"
 	// ReasonIsolated is for a pod with a mesh hostname, an ingress policy and no access rule.
 	ReasonIsolated = "IsolatedByNetworkPolicy"
+	// ReasonIngressBypassed is for a pod with a mesh hostname and no access rule, which a network plugin's own policy may select.
+	ReasonIngressBypassed = "IngressPolicyBypassed"
 	// ReasonEgressBypassed is for a pod whose calls to mesh hostnames bypass its egress policy.
 	ReasonEgressBypassed = "EgressPolicyBypassed"
 	// ReasonPortsOpened is for a pod whose NetworkPolicy allows port 15009, and with it the ports that it does not list.

@@ -10,7 +10,7 @@ func (p Problem) IsWarning() bool {
 		return strings.HasSuffix(p.Message, whenRecreated)
 	case ReasonTargetClosed: // Services often list a port that is switched off, such as one for metrics
 		return true
-	case ReasonIsolated, ReasonEgressBypassed, ReasonPortsOpened, ReasonPortTaken: // each may be what the owner wants
+	case ReasonIsolated, ReasonIngressBypassed, ReasonEgressBypassed, ReasonPortsOpened, ReasonPortTaken: // each may be what the owner wants
 		return true
 	case ReasonDryRunRefused: // the enforced rule is not affected
 		return true

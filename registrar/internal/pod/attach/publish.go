@@ -249,7 +249,7 @@ func (w *endpointWriter) buildEndpoint(a *attachment) model.Endpoint {
 		Default:     p.Default,
 		Weight:      p.Weight,
 		Locality:    w.locality,
-		Metadata:    a.addAffinity(addBalancing(a.addPortMode(a.buildMetadata(), w.mode()), a.describeBalancing())),
+		Metadata:    a.addRelabeled(a.addAffinity(addBalancing(a.addPortMode(a.buildMetadata(), w.mode()), a.describeBalancing()))),
 		PodName:     p.Name,
 		PodUID:      p.RecordUID(),
 		Node:        w.node,

@@ -51,7 +51,11 @@ func (s *Source) LookupNetwork(ctx context.Context, from, to model.PodRef, numbe
 			c.client.namespaceLabels, err = s.fetchNamespaceLabels(ctx, from.Namespace)
 		}
 	}
-	return c.evaluatePolicies(), err
+	n := c.evaluatePolicies()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	n.Plugins = s.policies.listPlugins(to.Namespace, from.Namespace)
+	return n, err
 }
 
 // podConnection is a TCP connection to a pod.
@@ -193,13 +197,14 @@ func allowsPort(ports []networkingv1.NetworkPolicyPort, number uint16, names ...
 // policyMemory is how long HadPolicies remembers a deleted policy. It exceeds the time for which a failed call fails `check`.
 const policyMemory = 5 * time.Minute
 
-// HadPolicies reports whether a namespace has a NetworkPolicy, or had one in the last few minutes. It is also true until
-// the policies are listed.
+// HadPolicies reports whether a policy of any kind can select a namespace's pods, or could in the last few minutes. It is also
+// true until the NetworkPolicies are listed.
 func (s *Source) HadPolicies(namespace string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p := &s.policies
-	return !p.listed || len(p.byNamespace[namespace]) > 0 || time.Since(p.emptied[namespace]) < policyMemory
+	return !p.listed || len(p.byNamespace[namespace]) > 0 || len(p.listPlugins(namespace)) > 0 ||
+		time.Since(p.emptied[namespace]) < policyMemory || time.Since(p.emptied[clusterWide]) < policyMemory
 }
 
 // noteEmptied records that a namespace has lost its last policy. The caller holds Source.mu.

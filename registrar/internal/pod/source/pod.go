@@ -69,7 +69,7 @@ func trimObject(obj any) (any, error) {
 	case *metav1.PartialObjectMetadata:
 		o.ObjectMeta = metav1.ObjectMeta{
 			Name: o.Name, ResourceVersion: o.ResourceVersion,
-			Labels: filterKeys(o.Labels, annotation.Own), Annotations: filterKeys(o.Annotations, annotation.Own),
+			Labels: o.Labels, Annotations: filterKeys(o.Annotations, annotation.Own),
 		}
 		return o, nil
 	}

@@ -13,22 +13,18 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-const (
-	// changeTimeout is how long a change counts as recent. Network plugins usually apply a policy within a few seconds.
-	changeTimeout = 30 * time.Second
-	// missedChangeTimeout is the age up to which a policy may have been written while no registrar ran.
-	missedChangeTimeout = 10 * time.Minute
-	// maxSelectors and maxLookups limit the memory and the API requests for a namespace whose policies keep changing. Beyond
-	// either, all of its pods count as selected.
-	maxSelectors, maxLookups = 8, 8
-)
+// maxSelectors and maxLookups limit the memory and the API requests for a namespace whose policies keep changing. Beyond
+// either, all of its pods count as selected.
+const maxSelectors, maxLookups = 8, 8
 
-// recentChanges holds what has changed within the changeTimeout. Guarded by Source.mu.
+// recentChanges holds what has changed within model.PolicyChangeTimeout. Guarded by Source.mu.
 type recentChanges struct {
 	// ingress and egress are keyed by namespace.
 	ingress, egress map[string]*changedSelectors
 	// relabeled holds until when a change of a local pod's labels is recent.
 	relabeled map[podKey]time.Time
+	// everywhere is until when all pods of all namespaces count as changed.
+	everywhere time.Time
 }
 
 // changedSelectors holds the pod selectors of one namespace's changed policies, for one direction.
@@ -50,7 +46,7 @@ func newRecentChanges() recentChanges {
 }
 
 // notePolicy records the previous or the new version of a policy that has changed.
-func (c recentChanges) notePolicy(namespace string, p policy) {
+func (c *recentChanges) notePolicy(namespace string, p policy) {
 	note := func(direction map[string]*changedSelectors) {
 		if direction[namespace] == nil {
 			direction[namespace] = &changedSelectors{byText: map[string]*changedSelector{}}
@@ -65,9 +61,20 @@ func (c recentChanges) notePolicy(namespace string, p policy) {
 	}
 }
 
-func (c recentChanges) noteLabels(key podKey) { c.relabeled[key] = time.Now().Add(changeTimeout) }
+// noteNamespace records a change that may concern any pod of a namespace, or of all for clusterWide, in either direction.
+func (c *recentChanges) noteNamespace(namespace string) {
+	if namespace == clusterWide {
+		c.everywhere = time.Now().Add(model.PolicyChangeTimeout)
+		return
+	}
+	c.notePolicy(namespace, policy{selector: labels.Everything(), ingress: ruleSet{isolates: true}, egress: ruleSet{isolates: true}})
+}
 
-func (c recentChanges) deleteExpired(now time.Time) {
+func (c *recentChanges) noteLabels(key podKey) {
+	c.relabeled[key] = time.Now().Add(model.PolicyChangeTimeout)
+}
+
+func (c *recentChanges) deleteExpired(now time.Time) {
 	maps.DeleteFunc(c.relabeled, func(_ podKey, until time.Time) bool { return !now.Before(until) })
 	for _, direction := range []map[string]*changedSelectors{c.ingress, c.egress} {
 		maps.DeleteFunc(direction, func(_ string, changed *changedSelectors) bool {
@@ -83,7 +90,7 @@ func (c *changedSelectors) add(selector labels.Selector) {
 	if c.byText[selector.String()] == nil && len(c.byText) >= maxSelectors {
 		selector = labels.Everything()
 	}
-	next := &changedSelector{selector: selector, until: time.Now().Add(changeTimeout), selects: map[model.PodRef]bool{}}
+	next := &changedSelector{selector: selector, until: time.Now().Add(model.PolicyChangeTimeout), selects: map[model.PodRef]bool{}}
 	if former := c.byText[selector.String()]; former != nil {
 		maps.Copy(next.selects, former.selects)
 		maps.DeleteFunc(next.selects, func(_ model.PodRef, isSelected bool) bool { return !isSelected })
@@ -99,13 +106,16 @@ func (c *changedSelectors) list() []*changedSelector {
 	return slices.Collect(maps.Values(c.byText))
 }
 
-// ListPolicyChanges returns the recent changes of NetworkPolicies, and of the labels by which they select this node's pods.
+// ListPolicyChanges returns the recent changes of policies, and of the labels by which they select namespaces and this node's pods.
 func (s *Source) ListPolicyChanges() model.PolicyChanges {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	c := s.policies.changes
+	c := &s.policies.changes
 	c.deleteExpired(time.Now())
 	out := model.PolicyChanges{Servers: slices.Collect(maps.Keys(c.ingress))}
+	if time.Now().Before(c.everywhere) { // every cluster has its servers in some namespace
+		out.Servers = slices.AppendSeq(out.Servers, maps.Keys(s.namespaceSettings))
+	}
 	for key, p := range s.known {
 		_, isRelabeled := c.relabeled[key]
 		selects := func(changed *changedSelector) bool { return changed.selector.Matches(labels.Set(p.services.labels)) }
@@ -127,9 +137,9 @@ func (s *Source) ListPolicyChanges() model.PolicyChanges {
 func (s *Source) FindChangedServers(ctx context.Context, namespace string, pods []model.PodRef) map[model.PodRef]bool {
 	s.mu.Lock()
 	changes := s.policies.changes.ingress[namespace]
-	selectors := changes.list()
+	selectors, isEverywhere := changes.list(), time.Now().Before(s.policies.changes.everywhere)
 	s.mu.Unlock()
-	selectsAll := slices.ContainsFunc(selectors, func(changed *changedSelector) bool { return changed.selector.Empty() })
+	selectsAll := isEverywhere || slices.ContainsFunc(selectors, func(changed *changedSelector) bool { return changed.selector.Empty() })
 	for _, changed := range selectors {
 		if !selectsAll {
 			s.lookupServers(ctx, changes, changed, pods)

@@ -43,7 +43,7 @@ func newChangingSource(t *testing.T) changingSource {
 	s := &Source{
 		cfg:   Config{Namespaces: api, Log: slog.New(slog.DiscardHandler)},
 		queue: workqueue.NewTypedDelayingQueue[podKey](), known: map[podKey]pod{}, changed: make(chan struct{}),
-		policies: policies{byNamespace: map[string][]policy{}, changes: newRecentChanges()},
+		policies: newPolicies(),
 	}
 	t.Cleanup(s.queue.ShutDown)
 	return changingSource{s, t, api}
@@ -77,7 +77,7 @@ func (s changingSource) wantServers(names, want string, requests int) {
 }
 
 // A change of an ingress policy concerns its namespace. An egress policy or a label affects only the local pods that it
-// concerns. Each effect lasts for changeTimeout after the last change.
+// concerns. Each effect lasts for model.PolicyChangeTimeout after the last change.
 func TestPolicyChanges(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -99,21 +99,21 @@ func TestPolicyChanges(t *testing.T) {
 		expect(0, none)
 		label("new", "other")
 		expect(0, "{[] [{shop new }]}")
-		expect(changeTimeout, none)
+		expect(model.PolicyChangeTimeout, none)
 		s.set(fmt.Sprintf(egress, "nothing"), true) // the previous version counts too
 		expect(0, "{[] [{shop new }]}")
-		expect(changeTimeout, none)
+		expect(model.PolicyChangeTimeout, none)
 		label("w", "c")
 		expect(0, "{[shop] [{shop w }]}")
 		s.wantServers("aw", "w", 0)
-		expect(changeTimeout, none)
+		expect(model.PolicyChangeTimeout, none)
 		s.set("{}", false)
 		label("w", "d") // no policy selects by this label anymore
 		expect(0, none)
 		s.set("{ingress: [{}]}", true)
-		expect(changeTimeout/2, "{[shop] []}")
+		expect(model.PolicyChangeTimeout/2, "{[shop] []}")
 		s.setPolicy("shop", policy{name: "a"}, true)
-		expect(changeTimeout-time.Second, "{[shop] []}")
+		expect(model.PolicyChangeTimeout-time.Second, "{[shop] []}")
 		s.wantServers("ab", "ab", 0)
 		expect(time.Second, none)
 	})
@@ -129,7 +129,7 @@ func TestChangedServers(t *testing.T) {
 		s.wantServers("ab", "", 1)
 		s.wantServers("ab", "", 1)
 		s.wantServers("abc", "c", 2)
-		time.Sleep(changeTimeout) // fake time
+		time.Sleep(model.PolicyChangeTimeout) // fake time
 		s.wantServers("abc", "", 2)
 		s.setIngress("a")
 		s.wantServers("abc", "ac", 4)

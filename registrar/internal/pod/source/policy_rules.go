@@ -20,8 +20,8 @@ type policy struct {
 	name            string
 	selector        labels.Selector
 	ingress, egress ruleSet
-	// podKeys are the keys of the labels by which it selects pods, including its peers.
-	podKeys []string
+	// podKeys and namespaceKeys are the keys of the labels by which it selects pods and namespaces, including its peers.
+	podKeys, namespaceKeys []string
 }
 
 func (p policy) selects(podLabels map[string]string) bool {
@@ -47,6 +47,9 @@ type policyRule struct {
 	allPorts, lists15009, allows15009 bool
 	// listsOthers is true if the rule allows other TCP ports, whose connections the mesh would send to port 15009.
 	listsOthers bool
+	// blocks are the peers that are address ranges.
+	blocks []ipBlock
+	ports  []networkingv1.NetworkPolicyPort
 }
 
 // The peers that include others.
@@ -64,7 +67,8 @@ func readPolicy(o *networkingv1.NetworkPolicy) policy {
 	if err != nil {
 		selector = labels.Everything() // it is unknown which pods would break
 	}
-	p := policy{name: o.Name, selector: selector, podKeys: listSelectorKeys(o.Spec)}
+	p := policy{name: o.Name, selector: selector}
+	p.podKeys, p.namespaceKeys = listSelectorKeys(o.Spec)
 	name := func(direction string, i int) string {
 		return fmt.Sprintf("%s rule %d of NetworkPolicy %s", direction, i+1, o.Name)
 	}
@@ -85,7 +89,7 @@ func readPolicy(o *networkingv1.NetworkPolicy) policy {
 	return p
 }
 
-func listSelectorKeys(spec networkingv1.NetworkPolicySpec) (keys []string) {
+func listSelectorKeys(spec networkingv1.NetworkPolicySpec) (pods, namespaces []string) {
 	peers := []networkingv1.NetworkPolicyPeer{{PodSelector: &spec.PodSelector}}
 	for _, r := range spec.Ingress {
 		peers = append(peers, r.From...)
@@ -94,21 +98,30 @@ func listSelectorKeys(spec networkingv1.NetworkPolicySpec) (keys []string) {
 		peers = append(peers, r.To...)
 	}
 	for _, peer := range peers {
-		if s := peer.PodSelector; s != nil {
-			keys = slices.AppendSeq(keys, maps.Keys(s.MatchLabels))
-			for _, e := range s.MatchExpressions {
-				keys = append(keys, e.Key)
-			}
-		}
+		pods, namespaces = appendKeys(pods, peer.PodSelector), appendKeys(namespaces, peer.NamespaceSelector)
 	}
-	return slices.Compact(slices.Sorted(slices.Values(keys)))
+	return slices.Compact(slices.Sorted(slices.Values(pods))), slices.Compact(slices.Sorted(slices.Values(namespaces)))
+}
+
+// appendKeys appends the keys of a selector, which may be nil.
+func appendKeys(keys []string, s *metav1.LabelSelector) []string {
+	if s == nil {
+		return keys
+	}
+	for _, e := range s.MatchExpressions {
+		keys = append(keys, e.Key)
+	}
+	return slices.AppendSeq(keys, maps.Keys(s.MatchLabels))
 }
 
 // readRule converts a rule. The exempt ports do not count for listsOthers.
 func readRule(name string, peers []networkingv1.NetworkPolicyPeer, ports []networkingv1.NetworkPolicyPort, exempt ...int32) policyRule {
-	r := policyRule{name: name, allPorts: len(ports) == 0, allows15009: allowsPort(ports, port.ServicesInbound)}
+	r := policyRule{name: name, ports: ports, allPorts: len(ports) == 0, allows15009: allowsPort(ports, port.ServicesInbound)}
 	for _, peer := range peers {
 		r.peers = append(r.peers, formatPeer(peer))
+		if peer.IPBlock != nil {
+			r.blocks = append(r.blocks, readBlock(peer.IPBlock))
+		}
 	}
 	if len(peers) == 0 {
 		r.peers = []string{anyPeer}

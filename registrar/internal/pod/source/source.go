@@ -85,7 +85,7 @@ func New(cfg Config) (*Source, error) {
 		namespaceSettings: map[string]namespaceSettings{},
 		serviceNamespaces: map[string]bool{},
 		namespaceKeys:     map[string]model.NamespaceKeys{},
-		policies:          policies{byNamespace: map[string][]policy{}, changes: newRecentChanges()},
+		policies:          newPolicies(),
 		changed:           make(chan struct{}), failures: map[string]error{},
 	}
 	s.pods = s.informer("pods", &corev1.Pod{}, cfg.Client, cache.ListWatch{
@@ -137,7 +137,7 @@ func (s *Source) addHandlers() error {
 	}
 	namespaces, err := s.namespaces.AddEventHandler(cache.ResourceEventHandlerFuncs{
 		AddFunc:    s.onNamespace,
-		UpdateFunc: func(_, obj any) { s.onNamespace(obj) },
+		UpdateFunc: s.onNamespaceChanged,
 		DeleteFunc: s.onNamespaceGone,
 	})
 	if err != nil {
@@ -336,7 +336,9 @@ func (s *Source) onPod(obj any) {
 	s.applyChange(func() []podKey {
 		if old, ok := s.known[key]; ok {
 			p.inheritStatus(old)
-			if s.policies.dependsOnChange(old.services.labels, p.services.labels) {
+			p.workload.Relabeled = old.workload.Relabeled
+			if s.policies.dependsOnChange(old.services.labels, p.services.labels, func(o policy) []string { return o.podKeys }) {
+				p.workload.Relabeled = time.Now()
 				s.policies.changes.noteLabels(key)
 			}
 		}

@@ -1,4 +1,4 @@
-// Package recheck chooses the clusters whose pooled connections a recent change of a NetworkPolicy may block. Envoy forgets a
+// Package recheck chooses the clusters whose pooled connections a recent change of a policy or a label may block. Envoy forgets a
 // cluster's ejections when it starts or stops replacing its connections, so all other clusters are left alone. A cluster is
 // chosen whenever that cannot be decided.
 package recheck
@@ -35,7 +35,8 @@ type Source interface {
 
 // Config holds the parameters of Run.
 type Config struct {
-	Source Source
+	Source   Source
+	Relabels *Relabels
 	// ListPods returns the pods of this node, and ListPeers the remote addresses of a pod's connections.
 	ListPods  func() []model.Pod
 	ListPeers func(model.Pod) ([]netip.AddrPort, error)
@@ -48,15 +49,17 @@ type Config struct {
 func Run(ctx context.Context, cfg Config) {
 	c := chooser{Config: cfg}
 	for wasEmpty := true; sleep.For(ctx, roundInterval); {
-		changes := cfg.Source.ListPolicyChanges()
-		if !changes.IsEmpty() || !wasEmpty {
+		changes, relabeled := cfg.Source.ListPolicyChanges(), cfg.Relabels.listRecent()
+		isEmpty := changes.IsEmpty() && len(relabeled) == 0
+		if !isEmpty || !wasEmpty {
 			cfg.Apply(func(clusters []model.PooledCluster) map[string]bool {
 				chosen := c.chooseByClients(changes.Clients, clusters)
 				maps.Copy(chosen, c.chooseByServers(ctx, changes.Servers, clusters))
+				maps.Copy(chosen, chooseByLabels(relabeled, clusters))
 				return chosen
 			})
 		}
-		wasEmpty = changes.IsEmpty()
+		wasEmpty = isEmpty
 	}
 }
 

@@ -56,7 +56,7 @@ func TestChoice(t *testing.T) {
 		var s script
 		var chosen atomic.Pointer[string]
 		go Run(t.Context(), Config{
-			Source: &s, ListPods: func() []model.Pod { return pods }, ListPeers: s.listPeers, Log: slog.New(slog.DiscardHandler),
+			Source: &s, Relabels: &Relabels{}, ListPods: func() []model.Pod { return pods }, ListPeers: s.listPeers, Log: slog.New(slog.DiscardHandler),
 			Apply: func(choose func([]model.PooledCluster) map[string]bool) {
 				chosen.Store(new(strings.Join(slices.Sorted(maps.Keys(choose(clusters))), " ")))
 			},

@@ -1,0 +1,38 @@
+package check
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/netpath"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+)
+
+// MirrorTest holds the test connections along the path of one caller's copies.
+type MirrorTest struct {
+	Caller   string
+	Route    model.RouteKey
+	Mirror   model.BackendRef
+	Attempts []netpath.Attempt
+}
+
+// checkMirrors never fails, because a lost copy fails no request.
+func checkMirrors(f NodeFacts) *Result {
+	if f.MirrorsOff {
+		return reportWarning("routes send no copies from this node, because its Envoy started before the mesh supported mirrors: restart Envoy with the current bootstrap")
+	}
+	var texts []string
+	for _, m := range f.Mirrors {
+		i := slices.IndexFunc(m.Attempts, func(a netpath.Attempt) bool {
+			return a.Result.IsFailure() && (a.Diagnosis == nil || !a.Diagnosis.Gone && !a.Diagnosis.Unready)
+		})
+		if i >= 0 {
+			texts = append(texts, status.Escape(fmt.Sprintf("%s: copies of requests from %s do not reach the mirror %s: ", m.Route, m.Caller, m.Mirror))+m.Attempts[i].DescribeFailure())
+		}
+	}
+	if len(texts) == 0 {
+		return nil
+	}
+	return &Result{Warnings: limitLines(texts)}
+}

@@ -1,0 +1,36 @@
+package check
+
+import (
+	"fmt"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+)
+
+// PolicyFacts holds what the node knows about network policies, apart from the problems of single pods.
+type PolicyFacts struct {
+	// Forbidden names the installed kinds of policies that the registrar may not watch.
+	Forbidden []string
+	Blocks    []model.ServiceBlock
+}
+
+// checkPolicies only warns, because most network plugins never see a ClusterIP, and the mesh cannot tell which kind it runs on.
+func checkPolicies(f NodeFacts) *Result {
+	var texts []string
+	if forbidden := f.Policies.Forbidden; len(forbidden) > 0 {
+		texts = append(texts, "the mesh does not notice the policies in "+status.JoinNames(forbidden)+
+			", because the registrar may not watch them: apply the ClusterRole portolan-registrar of this version")
+	}
+	for _, b := range f.Policies.Blocks {
+		verb, effect := "allows", "these calls are blocked unless another rule admits the Service's pods: allow those pods, and limit the ipBlock to other addresses"
+		if b.IsExcepted {
+			verb, effect = "excepts", "the exception no longer blocks these calls: except the pods' range too"
+		}
+		texts = append(texts, fmt.Sprintf("in namespace %s, the ipBlock %s in %s %s the ClusterIP of %s, but the mesh dials the Service's pods; "+
+			"if the network applies policies before kube-proxy, as on AWS, %s", b.Namespace, b.Range, b.Rule, verb, b.Service, effect))
+	}
+	if len(texts) == 0 {
+		return nil
+	}
+	return &Result{Warnings: limitLines(texts)}
+}
