@@ -25,7 +25,7 @@ func listServicePaths(views []services.View) (paths []model.ServicePath) {
 		for _, p := range v.Ports {
 			for _, ip := range v.ClusterIPs {
 				i := slices.IndexFunc(p.Endpoints, func(e services.EndpointView) bool { return e.Target.Addr().Is4() == ip.Is4() })
-				if i >= 0 && (v.Carried() || p.Routed) {
+				if i >= 0 && (v.Carried() || p.Routed) && v.Affinity == nil { // with session affinity, Envoy dials the ClusterIP
 					paths = append(paths, model.ServicePath{Service: v.Key, ClusterIP: netip.AddrPortFrom(ip, p.Number), Target: p.Endpoints[i].Target})
 				}
 			}
