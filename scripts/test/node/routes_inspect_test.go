@@ -109,7 +109,7 @@ func TestInspectRoutes(t *testing.T) {
 	awaitPage(t, console+"service?name=shop/web", `rule good path prefix "/good" 100% Service shop/v1:80`, `Service shop/empty:80 fails`)
 	awaitPage(t, console+"refused", "matches no rule", "backend is missing")
 	nodetest.AwaitMetric(t, 1, "portolan_failed_requests_total", `failure="timeout"`, `destination_service="slow"`, `code="504"`)
-	nodetest.AwaitMetric(t, 1, "portolan_failed_requests_total", `destination_service=""`, `code="500"`)
+	assertParentFails(t, c.node, client, web, console)
 	nodetest.AwaitMetric(t, 1, "portolan_route_requests_total", `route="shop/web/slow"`, `failure="timeout"`, `destination_service="slow"`)
 	awaitInspected(t, c.node, "explain shop/client "+web+"/slow", 2, `shop/web/slow: \d+ failed \(the route's timeout expired`, "cannot read Envoy's log")
 	awaitPage(t, console+"service?name=shop/slow", "80 shop/web/slow")
@@ -130,11 +130,28 @@ func TestInspectRoutes(t *testing.T) {
 	c.checkRulesOfBackends(t, client)
 }
 
+// assertParentFails asserts that the tools count a route's own 404 and 500 as failures of its parent.
+func assertParentFails(t *testing.T, n *node.Node, client *node.Pod, web, console string) {
+	t.Helper()
+	const parent = `destination_namespace="shop",destination_service="web",port="80"`
+	nodetest.AwaitMetric(t, 1, "portolan_failed_requests_total", parent, `failure="invalid route"`, `code="500"`)
+	nodetest.AwaitMetric(t, 1, "portolan_failed_requests_total", parent, `failure="no matching rule"`, `code="404"`)
+	nodetest.AwaitMetric(t, 1, "portolan_route_requests_total", parent, `failure="invalid route"`, `route="shop/web/ghost"`)
+	nodetest.AwaitMetric(t, 1, "portolan_forwarded_requests_total", parent, `backend="shop/v1:80"`)
+	nodetest.AwaitMetric(t, 1, "portolan_forwarded_requests_total", `destination_service="front"`, `backend="shop/named:8080"`)
+	awaitPage(t, console+"service?name=shop/web", "80 shop/web/ghost")
+	watcher := startTap(t, n, "client")
+	_, err := client.Curl(t.Context(), web+"/other")
+	must(t, err)
+	watcher.awaitLine(t, `out client -> shop/web:80 GET /other 404`)
+	awaitInspected(t, n, "explain shop/client "+web+"/good", 0, `route errors +requests that reached no backend`, `shop/web/ghost: \d+ failed`)
+}
+
 // assertOnlyBackendsFail asserts that check fails for nothing but recent calls, and blames no parent for its lack of pods.
 func assertOnlyBackendsFail(t *testing.T, n *node.Node) {
 	t.Helper()
 	out, _ := runInspected(t, n, "check") // the exit status depends on the age of the calls
-	blamesParent := regexp.MustCompile(`(FAILED|warning|note): shop/(web|front)\b`)
+	blamesParent := regexp.MustCompile(`(FAILED|warning|note): shop/(web|front)\b.*(pod|endpoint)`)
 	for line := range strings.Lines(out) {
 		if blamesParent.MatchString(line) || strings.Contains(line, "FAILED: ") && !strings.HasPrefix(line, "calls ") {
 			t.Errorf("check reports %s", line)

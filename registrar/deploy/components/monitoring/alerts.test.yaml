@@ -324,6 +324,25 @@ tests:
         summary: 10% of the requests to port 80 of shop/web fail.
         description: The label `failure` of portolan_failed_requests_total shows the type of failure, and `kubectl portolan explain` finds the cause.
 
+- name: a route's own responses
+  interval: 1m
+  input_series:
+  # Both parents count only the 404s of their routes. One in two requests to web gets it, and one in a hundred to cart.
+  - {series: 'portolan_requests_total{reporter="source", destination_namespace="shop", destination_service="web", port="80", code="404"}', values: '0+10x20'}
+  - {series: 'portolan_failed_requests_total{reporter="source", destination_namespace="shop", destination_service="web", port="80", code="404", failure="no matching rule"}', values: '0+10x20'}
+  - {series: 'portolan_forwarded_requests_total{reporter="source", destination_namespace="shop", destination_service="web", port="80", backend="shop/v1:80"}', values: '0+10x20'}
+  - {series: 'portolan_requests_total{reporter="source", destination_namespace="shop", destination_service="cart", port="80", code="404"}', values: '0+1x20'}
+  - {series: 'portolan_failed_requests_total{reporter="source", destination_namespace="shop", destination_service="cart", port="80", code="404", failure="no matching rule"}', values: '0+1x20'}
+  - {series: 'portolan_forwarded_requests_total{reporter="source", destination_namespace="shop", destination_service="cart", port="80", backend="shop/v1:80"}', values: '0+99x20'}
+  alert_rule_test:
+  - eval_time: 15m
+    alertname: PortolanRequestsFail
+    exp_alerts:
+    - exp_labels: {severity: warning, destination_namespace: shop, destination_service: web, port: "80"}
+      exp_annotations:
+        summary: 50% of the requests to port 80 of shop/web fail.
+        description: The label `failure` of portolan_failed_requests_total shows the type of failure, and `kubectl portolan explain` finds the cause.
+
 - name: access rules
   interval: 1m
   input_series:

@@ -215,6 +215,7 @@ spec:
   - name: portolan-calls
     rules:
     - alert: PortolanRequestsFail
+      # The requests that a port's routes send to other ports count among its requests, but not among its failures.
       expr: |
         clamp_max(sum by (destination_namespace, destination_service, port) (
           portolan_failed_requests_total{reporter="source", destination_service!=""}
@@ -223,11 +224,11 @@ spec:
               unless min_over_time(portolan_metrics_missing{process="envoy"}[5m] offset 5m) == 0)
           or increase(portolan_failed_requests_total{reporter="source", destination_service!=""}[5m])
         ) / (sum by (destination_namespace, destination_service, port) (
-          portolan_requests_total{reporter="source", destination_service!=""}
-            unless last_over_time(portolan_requests_total{reporter="source", destination_service!=""}[5m] offset 5m)
+          {__name__=~"portolan_(forwarded_)?requests_total", reporter="source", destination_service!=""}
+            unless last_over_time({__name__=~"portolan_(forwarded_)?requests_total", reporter="source", destination_service!=""}[5m] offset 5m)
             unless on (instance) (last_over_time(portolan_metrics_missing{process="envoy"}[5m])
               unless min_over_time(portolan_metrics_missing{process="envoy"}[5m] offset 5m) == 0)
-          or increase(portolan_requests_total{reporter="source", destination_service!=""}[5m])
+          or increase({__name__=~"portolan_(forwarded_)?requests_total", reporter="source", destination_service!=""}[5m])
         ) > 0), 1) > 0.05
       for: 5m
       labels: {severity: warning}

@@ -37,7 +37,7 @@ esac`
 		{"80=mesh; 80 /admin=ns/shop/sa/job", 0, "recently refused ns/shop/sa/web, possibly under an earlier access rule"},
 		{"80=mesh; 81=ns/shop/sa/job", 0, "callers warning: shop/db: key on the pod admits ns/shop/sa/job, but no such ServiceAccount exists: "},
 		{"80=ns/shop/sa/* ns/shop/sa/web spiffe://other/ns/a/sa/b spiffe://td/*", 0, "callers ok"},
-		{"80=none", 0, "callers note: shop/db port 80: recently refused ns/shop/sa/web, which the current access rule still refuses"},
+		{"80=none", 0, "callers warning: shop/db port 80: recently refused ns/shop/sa/web, which the current access rule still refuses"},
 	} {
 		rule, err := access.Parse(tt.rule, access.Origin{Key: "key"})
 		if err != nil {

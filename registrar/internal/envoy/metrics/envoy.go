@@ -28,6 +28,7 @@ func lookupHelp(name string) string {
 		"connection_sent_bytes":     "Bytes to the callers of raw TCP connections that have ended",
 		resource.RouteRequests:      "Requests that have ended, by route rule, gRPC method or request entry",
 		resource.RouteDuration:      "Time of requests, by route rule, gRPC method or request entry",
+		resource.ForwardedRequests:  "Requests that a port's routes have sent to another port, which counts their results",
 		"refused_requests":          "Requests that the mesh refused",
 		"refused_connections":       "Raw TCP connections that reached no application, and clients without a valid certificate",
 	}[name]

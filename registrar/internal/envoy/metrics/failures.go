@@ -89,7 +89,8 @@ func newFailures(resolve AddressResolver, earlier *attributions) *failures {
 // isHeld reports whether failures writes the counter.
 func isHeld(name string) bool {
 	return slices.Contains([]string{
-		requests, failedRequests, refusedRequests, resource.UnroutedRequests, resource.RouteRequests, connections, refusedConnections,
+		requests, failedRequests, refusedRequests, resource.UnroutedRequests, resource.RouteRequests, resource.ForwardedRequests,
+		connections, refusedConnections,
 	}, name)
 }
 
@@ -121,11 +122,22 @@ func (f *failures) add(name string, call resource.Call, rest string) {
 	case resource.RouteRequests:
 		s.labels += `,failure="` + string(s.classifyRequest()) + `"`
 		f.store(name, s)
+	case resource.ForwardedRequests:
+		f.addForwarded(s)
 	case connections:
 		f.store(connections, s)
 		f.storeFailed(failedConnections, s, outcome.ClassifyConnection(s.findLabel("code"), s.isAtDestination()))
 	case refusedConnections:
 		f.addRefused(s)
+	}
+}
+
+// addForwarded keeps the requests that went to another port. The parent already has the others among its own requests.
+func (f *failures) addForwarded(s sample) {
+	_, backend, _ := strings.Cut(s.findLabel(resource.BackendTag), "://")
+	if backend != "" && backend != s.call.DestinationNamespace+"/"+s.call.DestinationService+":"+s.call.Port {
+		s.labels = "," + resource.BackendTag + `="` + backend + `"`
+		f.store(resource.ForwardedRequests, s)
 	}
 }
 

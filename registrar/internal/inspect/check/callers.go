@@ -82,12 +82,12 @@ func checkLeftPod(p model.Pod, out *Result) {
 
 // checkRefusals reports the mesh pods that a port has recently refused and still refuses, at least for some requests. It
 // returns the identities that the port now refuses entirely. Refusing is a rule's purpose, so it warns only if the rule
-// seems to miss its intended callers.
+// seems to miss its intended callers, or refuses most calls. In that case it also reports the other plaintext clients.
 //
 // The counters do not say which rule refused a call, so the texts keep the refusals apart from the current rule.
 func (f CallerFacts) checkRefusals(s audit.Service, p audit.Port, now time.Time, out *Result) (identities []string) {
-	var pods, partly []string
-	servesOthers := false
+	var pods, addresses, partly []string
+	servesOthers, refusesMost := false, isMostlyRefused(p, now)
 	for _, c := range p.Callers {
 		if c.Verdict != audit.Refused {
 			servesOthers = servesOthers || c.Open || now.Sub(c.LastPassed) <= callWarningTimeout
@@ -102,6 +102,8 @@ func (f CallerFacts) checkRefusals(s audit.Service, p audit.Port, now time.Time,
 			identities = append(identities, c.FormatCaller(f.Report.TrustDomain))
 		case c.Pod != "":
 			pods = append(pods, "pod "+c.Pod+" in plaintext")
+		case refusesMost: // the network can hide a pod behind its node's address
+			addresses = append(addresses, c.Caller.Address.String()+" in plaintext")
 		}
 	}
 	report := func(callers []string, relation string, hasPlaintext bool) {
@@ -111,17 +113,17 @@ func (f CallerFacts) checkRefusals(s audit.Service, p audit.Port, now time.Time,
 		out.Refusals = slices.Concat(out.Refusals, callers, []string{namePodPort(s.Namespace, p.Number)})
 		text := fmt.Sprintf("%s port %d: recently refused %s, %s: %s", s, p.Number, status.JoinNames(callers), relation, formatEntries(p.Entries))
 		switch {
-		case !slices.ContainsFunc(p.Entries, needsIdentity) || servesOthers && !hasPlaintext:
+		case !refusesMost && (!slices.ContainsFunc(p.Entries, needsIdentity) || servesOthers && !hasPlaintext):
 			out.Notes = append(out.Notes, status.Note{Text: text})
 		case hasPlaintext && len(p.Uncarried) > 0:
 			out.Warnings = append(out.Warnings, text+": "+status.JoinNames(p.Uncarried))
-		case hasPlaintext:
+		case hasPlaintext && slices.ContainsFunc(p.Entries, needsIdentity):
 			out.Warnings = append(out.Warnings, text+": calls to Services and pod IPs have an identity only if both pods have "+annotation.KeyServices+"=true, and the mesh carries the call")
 		default:
 			out.Warnings = append(out.Warnings, text+": unless that is intended, correct the rule")
 		}
 	}
-	report(slices.Concat(identities, pods), "which the current access rule still refuses", len(pods) > 0)
+	report(slices.Concat(identities, pods, addresses), "which the current access rule still refuses", len(pods) > 0)
 	report(partly, "possibly under an earlier access rule; the current rule refuses only some of the requests", false)
 	return identities
 }

@@ -39,7 +39,19 @@ func TestCallers(t *testing.T) {
 		"no counters":  {&CallerFacts{Err: errors.New("timeout")}, []string{"callers warning: not checked for refusals in the mesh, because Envoy's counters cannot be read: timeout"}},
 		"only refuses": {refuse(other, func(*audit.Port) {}), []string{refer, "callers warning: " + refused}},
 		"long ago":     {refuse(other, func(p *audit.Port) { p.Callers[0].LastRefused = now.Add(-callWarningTimeout - 1) }), []string{"callers ok"}},
-		"closed port":  {refuse("80=none", func(*audit.Port) {}), []string{"callers ok", "callers note: " + refused}},
+		"closed port":  {refuse("80=none", func(*audit.Port) {}), []string{refer, "callers warning: " + refused}},
+		"refuses more than it serves": {refuse(other, func(p *audit.Port) {
+			p.Callers = append(p.Callers, audit.Seen{Verdict: audit.Allowed, Passed: 2, LastPassed: now})
+			p.Callers[0].Refused = 3
+		}), []string{refer, "callers warning: " + refused}},
+		"unknown address": {
+			refuse(other, func(p *audit.Port) { p.Callers[0].Caller = access.Caller{Address: address} }),
+			[]string{refer, "callers warning: shop/web port 80: recently refused 10.1.0.7 in plaintext, "},
+		},
+		"unknown address among others": {refuse(other, func(p *audit.Port) {
+			p.Callers[0].Caller = access.Caller{Address: address}
+			p.Callers = append(p.Callers, audit.Seen{Verdict: audit.Allowed, Passed: 2, LastPassed: now})
+		}), []string{"callers ok"}},
 		"serves others": {refuse(other, func(p *audit.Port) {
 			p.Callers = append(p.Callers, audit.Seen{Verdict: audit.Allowed, LastPassed: now})
 		}), []string{"callers ok", "callers note: " + refused}},

@@ -63,6 +63,7 @@ type callJudge struct {
 	// succeededBy is like succeeded, for each flow.
 	succeededBy map[traffic.Flow]time.Time
 	retests     map[traffic.Flow]Retest
+	flows       portFlows
 }
 
 // checkCalls reports the ports whose latest calls failed. The text has no counts, so that nodes can share a line.
@@ -74,7 +75,7 @@ func checkCalls(f NodeFacts) *Result {
 	var findings []callFinding
 	callers := map[callFinding][]string{}
 	for _, r := range f.Calls.Recent {
-		for _, judgeFlow := range []func(traffic.Recent) (callFinding, bool){judge.judgeFailures, judge.judgeDelay} {
+		for _, judgeFlow := range []func(traffic.Recent) (callFinding, bool){judge.judgeFailures, judge.judgeDenials, judge.judgeDelay} {
 			finding, ok := judgeFlow(r)
 			if !ok {
 				continue
@@ -156,7 +157,7 @@ func (f NodeFacts) newCallJudge() callJudge {
 			j.ports[s.Service] = append(j.ports[s.Service], portState{fmt.Sprint(p.Port), p.Protocol, p.MutualTLS+p.Plaintext > 0})
 		}
 	}
-	j.succeededBy, j.retests = map[traffic.Flow]time.Time{}, f.Calls.Retests
+	j.succeededBy, j.retests, j.flows = map[traffic.Flow]time.Time{}, f.Calls.Retests, groupByPort(f.Calls.Recent)
 	for _, r := range f.Calls.Recent {
 		if r.Failed >= r.Calls {
 			continue
@@ -187,7 +188,10 @@ const undatedOutlook = "they may predate the registrar's start: repeat the call"
 // judgeFailures returns the finding for a flow's latest failures, if they need one.
 func (j callJudge) judgeFailures(r traffic.Recent) (finding callFinding, ok bool) {
 	age, failure := j.now.Sub(r.Time), findMainFailure(r.Failures)
-	if r.Failed == 0 || r.Failed < r.Calls && age > callWarningTimeout || j.isSuperseded(r) {
+	if r.Failed == 0 || j.isSuperseded(r) {
+		return callFinding{}, false
+	}
+	if r = j.flows.addCallerTotals(r); r.Failed < r.Calls && age > callWarningTimeout {
 		return callFinding{}, false
 	}
 	finding = callFinding{Warning, r.Service, r.Port, "all recent", "failed: " + failure.Describe(), "run `explain` for this call"}
@@ -212,6 +216,8 @@ func (j callJudge) judgeFailures(r traffic.Recent) (finding callFinding, ok bool
 		finding.outlook = excuse
 	case r.Undated:
 		finding.outlook = undatedOutlook
+	case failure == outcome.NoMatchingRule: // routes can be meant to keep requests out
+		finding.outlook = "unless that is intended, add a rule: `explain` lists the rules"
 	case !r.Partial && !failure.IsFromApplication() && age <= callFailureTimeout && j.succeeded[[2]string{r.Service, r.Port}].Before(r.Time):
 		finding.health, finding.outlook = j.retests[r.Flow].judge(finding.outlook)
 	}
@@ -222,6 +228,9 @@ func (j callJudge) judgeFailures(r traffic.Recent) (finding callFinding, ok bool
 // to another flow, so they never replace this flow's failures.
 func (j callJudge) isSuperseded(r traffic.Recent) bool {
 	if r.Partial { // the caller's node counts the same calls as raw TCP connections that succeeded
+		return false
+	}
+	if r.CountRouteFailures() > 0 { // they count as HTTP on every port
 		return false
 	}
 	isCurrent := func(p portState) bool { return p.number == r.Port && p.protocol == r.Protocol }
@@ -241,6 +250,8 @@ func (j callJudge) describeExcuse(r traffic.Recent, failure outcome.Failure) str
 	switch {
 	case !j.localCallers[r.Caller] && !isRemote:
 		return "the calling pod no longer exists"
+	case failure.IsFromRoute(): // a route's parent needs no pods
+		return ""
 	case len(all) == 0 && (isKnown || isUnserved): // pod addresses and imported services are not known
 		return "the service has no pods in the mesh now"
 	case len(ports) == 0 && isUnserved: // the port may have been removed deliberately

@@ -43,6 +43,23 @@ func TestCalls(t *testing.T) {
 			f.Calls.Recent = append(f.Calls.Recent, other)
 		}
 	}
+	addPlaintext := func(failed uint64, after time.Duration) edit {
+		return func(f *NodeFacts, r *traffic.Recent) {
+			r.Plaintext, r.Calls, r.Failed = true, 3, 3
+			other := traffic.Recent{Flow: r.Flow, Time: r.Time.Add(after), Calls: 87, Failed: failed, Failures: r.Failures}
+			other.Plaintext = false
+			f.Calls.Recent = append(f.Calls.Recent, other)
+		}
+	}
+	forward := func(n uint64) edit { return func(_ *NodeFacts, r *traffic.Recent) { r.Forwarded = n } }
+	deny := func(n, servedToOthers uint64) edit {
+		return func(f *NodeFacts, r *traffic.Recent) {
+			r.Calls, r.Failed, r.Failures, r.Denied = 20-n, 0, nil, n
+			other := traffic.Recent{Flow: r.Flow, Time: r.Time, Calls: servedToOthers}
+			other.Caller = "shop/b"
+			f.Calls.Recent = append(f.Calls.Recent, other)
+		}
+	}
 	forget := func(f *NodeFacts, _ *traffic.Recent) { f.Status.Services = nil }
 	const all = "shop/web port 80: all recent calls from shop/a failed: "
 	for name, tt := range map[string]struct {
@@ -81,6 +98,19 @@ func TestCalls(t *testing.T) {
 		"mostly the server": {outcome.ServerError, func(_ *NodeFacts, r *traffic.Recent) { r.Failures[outcome.PodNotReached] = 1 }, Warning, outcome.ServerError.Describe()},
 		"no calls":          {"", func(f *NodeFacts, _ *traffic.Recent) { f.Calls.Recent = nil }, Healthy, "ok no recent calls"},
 		"no counters":       {"", func(f *NodeFacts, _ *traffic.Recent) { f.Calls.Err = errors.New("refused") }, Warning, "not checked"},
+
+		"one plaintext endpoint":  {outcome.PodNotReached, addPlaintext(0, 0), Healthy, "note: shop/web port 80: a few recent calls"},
+		"others succeed later":    {outcome.PodNotReached, addPlaintext(0, time.Second), Healthy, "note: shop/web port 80: a few recent calls"},
+		"others succeeded before": {outcome.PodNotReached, addPlaintext(0, -time.Second), Failing, all},
+		"both kinds of endpoints": {outcome.PodNotReached, addPlaintext(87, 0), Failing, all},
+		"route without a backend": {outcome.InvalidRoute, setPorts(), Failing, all + outcome.InvalidRoute.Describe()},
+		"no matching rule":        {outcome.NoMatchingRule, unchanged, Warning, "unless that is intended, add a rule"},
+		"most match a rule":       {outcome.NoMatchingRule, forward(980), Healthy, "note: shop/web port 80: a few recent calls"},
+		"other backends work":     {outcome.PodNotReached, forward(980), Failing, all},
+		"all denied":              {"", deny(20, 1), Warning, "shop/web port 80: most of the recent calls from shop/a were refused"},
+		"most denied":             {"", deny(15, 1), Warning, "were refused"},
+		"few denied":              {"", deny(5, 1), Healthy, "ok recent calls succeeded"},
+		"others are served":       {"", deny(20, 20), Healthy, "ok recent calls succeeded"},
 		"protocol fixed and call repeated": {outcome.ConnectionClosed, func(f *NodeFacts, r *traffic.Recent) {
 			repeated := traffic.Recent{Flow: r.Flow, Time: r.Time, Calls: 1}
 			repeated.Protocol, f.Status.Services[0].Ports[0].Protocol = "h2", "h2"

@@ -3,6 +3,7 @@ package collect
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"strconv"
 	"time"
@@ -28,7 +29,12 @@ func (c *Explain) addEvidence(ctx context.Context, f *explain.Facts, caller mode
 		return
 	}
 	recent = slices.DeleteFunc(recent, func(r traffic.Recent) bool { return !want.Matches(r.Flow) })
-	f.Evidence = sumLatest(recent, want.Protocol)
+	if f.IsBackend {
+		omitRouteFailures(recent)
+	} else if f.Routing != nil {
+		want.Protocol = "" // the routes' own responses count as HTTP on every port
+	}
+	f.Evidence = sumLatest(slices.DeleteFunc(recent, func(r traffic.Recent) bool { return r.Calls == 0 }), want.Protocol)
 	switch e := &f.Evidence; {
 	case e.Calls == 0:
 		e.Refusal = c.findRefusal(ctx, want.Flow)
@@ -37,6 +43,16 @@ func (c *Explain) addEvidence(ctx context.Context, f *explain.Facts, caller mode
 		e.Change = "the destination pods have since been replaced"
 	case caller.Since.After(e.Time) && e.Failures[outcome.NotHTTP] > 0:
 		e.Change = "the caller started later"
+	}
+}
+
+// omitRouteFailures leaves only the requests that went to the port's pods, for a parent that is its own backend.
+func omitRouteFailures(flows []traffic.Recent) {
+	for i, r := range flows {
+		n := r.CountRouteFailures()
+		r.Calls, r.Failed, r.Failures = r.Calls-n, r.Failed-n, maps.Clone(r.Failures) // the recorder owns the map
+		maps.DeleteFunc(r.Failures, func(f outcome.Failure, _ uint64) bool { return f.IsFromRoute() })
+		flows[i] = r
 	}
 }
 

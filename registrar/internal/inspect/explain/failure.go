@@ -39,7 +39,7 @@ func (f *Facts) AddFailures(log string) {
 		if json.Unmarshal([]byte(line), &l) != nil || l.Pod != f.Caller.Pod || !t.log.matches(l) {
 			continue // Envoy's own messages, and other calls
 		}
-		if t.isRouted && l.Called != "" || f.IsBackend && l.Called == "" {
+		if hasBackend := l.Called != "" && !l.Classify().IsFromRoute(); t.isRouted && hasBackend || f.IsBackend && !hasBackend {
 			continue // a backend has the requests that reached it, and the parent has the others
 		}
 		// Healthy HTTP clients also leave spare connections unused.
@@ -68,7 +68,7 @@ type logFilter struct {
 
 func (f logFilter) matches(l outcome.LogEntry) bool {
 	// The authority may be missing or name a proxy's target, and a Service has many names.
-	if l.Called == "" && (l.Classify().IsRejection() || outcome.IsRouteReason(l.Reason)) {
+	if l.Called == "" && (l.Classify().IsRejection() || l.Classify().IsFromRoute()) {
 		l.Dialed = cmp.Or(l.Address, l.Dialed)
 	}
 	to, err := netip.ParseAddrPort(l.Dialed)
@@ -95,7 +95,7 @@ func SetLogGap(f *Facts, why string) {
 
 // describeFailures lists the call's failing routes and recent failures.
 func describeFailures(f Facts, t callTarget) (out []finding) {
-	if routes, ok := describeFailingRoutes(f); ok && !t.isRouted { // each backend lists its own
+	if routes, ok := describeFailingRoutes(f); ok {
 		out = append(out, routes)
 	}
 	s := finding{step: "last failures"}

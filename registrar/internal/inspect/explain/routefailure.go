@@ -41,6 +41,9 @@ func ListRouteFailures(f Facts, caller model.Pod, local []model.Pod, calls []tra
 			continue
 		}
 		for _, failure := range traffic.SortByCount(c.Failures) {
+			if f.IsBackend && failure.IsFromRoute() {
+				continue // the parent lists it, even if it is its own backend
+			}
 			out = append(out, RouteFailure{Route: c.Route, Failure: failure, Count: c.Failures[failure], Node: f.Node, Account: account})
 		}
 	}
@@ -71,10 +74,14 @@ func selectServed(failures []RouteFailure) []RouteFailure {
 
 // describeFailingRoutes lists the caller's failing routes. It returns false if none was counted.
 func describeFailingRoutes(f Facts) (finding, bool) {
+	isRouted := newCallTarget(f).isRouted
 	totals, byFailure, nodes := map[string]uint64{}, map[string]map[outcome.Failure]uint64{}, map[string]bool{}
 	for _, r := range f.RouteFailures {
 		if r.Account != "" && r.Account != FormatAccount(f.Caller.SPIFFE) {
 			continue
+		}
+		if isRouted && !r.Failure.IsFromRoute() {
+			continue // each backend lists its own
 		}
 		if byFailure[r.Route] == nil {
 			byFailure[r.Route] = map[outcome.Failure]uint64{}
@@ -97,4 +104,21 @@ func describeFailingRoutes(f Facts) (finding, bool) {
 		s.notes = append(s.notes, fmt.Sprintf("and %d more: see kubectl portolan top --routes", rest))
 	}
 	return s, len(routes) > 0
+}
+
+// describeRouteErrors mentions the caller's latest requests that the routes sent to no backend. They may differ from the
+// explained request, so they do not change its result.
+func describeRouteErrors(e Evidence) finding {
+	s := finding{step: "route errors", mention: unlessFails}
+	var total uint64
+	for _, failure := range traffic.SortByCount(e.Failures) {
+		if n := e.Failures[failure]; failure.IsFromRoute() {
+			total, s.notes = total+n, append(s.notes, fmt.Sprintf("%d failed: %s", n, failure.Describe()))
+		}
+	}
+	if total == 0 {
+		return finding{}
+	}
+	s.text = "requests that reached no backend (sampled at " + e.Time.Format(timeFormat) + " for the caller's service on its node)"
+	return s.remark(fmt.Sprintf("the port's routes failed %d of the latest requests", total))
 }

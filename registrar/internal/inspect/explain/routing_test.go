@@ -131,7 +131,7 @@ func TestRoutedFailures(t *testing.T) {
 	t.Parallel()
 	f := newServiceFacts(t, "web:80")
 	addRoutes(t, &f)
-	f.AddFailures(`{"source_pod":"shop/client","dialled":"web","address":"10.96.0.5:80","code":404,"reason":"no route matches"}
+	f.AddFailures(`{"source_pod":"shop/client","dialled":"web","address":"10.96.0.5:80","called":"http://shop/web:80","code":404,"reason":"no route matches"}
 {"source_pod":"shop/client","dialled":"10.96.0.5:80","called":"http://shop/canary:80","code":504,"flags":"UT"}`)
 	if got := f.Failures; len(got) != 1 || !strings.HasPrefix(got[0].Result, "404, the request matches no rule") {
 		t.Errorf("the parent has %v", got)

@@ -146,7 +146,7 @@ func (tr *tracer) reviewCall(f Facts, t callTarget) {
 // traceRoutes continues from the route table to the rule that the request matches, and from there to each backend.
 func (tr *tracer) traceRoutes(f Facts, t callTarget) {
 	tr.traceRule(f, t)
-	tr.add(checkRuntime(f.Caller.RuntimeClass), f.checkAmbiguity())
+	tr.add(describeRouteErrors(f.Evidence), checkRuntime(f.Caller.RuntimeClass), f.checkAmbiguity())
 	if f.Routing.Problem != "" {
 		tr.transport = ""
 		tr.add(finding{step: ruleStep, result: outdated, cause: f.Routing.Problem})

@@ -16,6 +16,8 @@ type Counters struct {
 	// Calls is nil if Envoy did not respond.
 	Calls    []Call    `json:"calls"`
 	Refusals []Refusal `json:"refusals"`
+	// Forwarded is apart from Calls, so that earlier releases do not show a parent without its own calls as idle.
+	Forwarded []Forward `json:"forwarded,omitempty"`
 	// Routes is nil if Envoy did not respond, or if the registrar is too old to report them.
 	Routes *RouteCounters `json:"routes,omitempty"`
 }
@@ -53,6 +55,14 @@ type Call struct {
 	Delayed uint64 `json:"-"`
 	// Partial is set if this node counts only the flow's failures, and the caller's node counts its other calls.
 	Partial bool `json:"-"`
+	// Forwarded is the flow's sum of Counters.Forwarded. Only indexCalls sets it.
+	Forwarded uint64 `json:"-"`
+}
+
+// Forward counts the requests that the routes of a flow's port have sent to other ports, whose flows have their results.
+type Forward struct {
+	Flow
+	Count uint64 `json:"count"`
 }
 
 // Bucket is the number of requests that took at most this number of seconds.

@@ -13,7 +13,9 @@ import (
 type delta struct {
 	// calls counts completed requests and closed connections.
 	calls, failed uint64
-	failures      map[outcome.Failure]uint64
+	// forwarded counts the requests that routes sent to other ports. They are not among calls.
+	forwarded uint64
+	failures  map[outcome.Failure]uint64
 	// results counts only the results that indicate a failure.
 	results   map[string]uint64
 	durations histogram
@@ -25,7 +27,7 @@ func subtractCall(now, before Call) delta {
 	if wasReset(now, before) {
 		before = Call{}
 	}
-	var d delta
+	d := delta{forwarded: subtractCounter(now.Forwarded, before.Forwarded)}
 	for result, n := range now.Results {
 		n = subtractCounter(n, before.Results[result])
 		d.calls += n
@@ -90,6 +92,7 @@ func subtractCounter(now, before uint64) uint64 {
 func (d *delta) add(o delta) {
 	d.calls += o.calls
 	d.failed += o.failed
+	d.forwarded += o.forwarded
 	for failure, n := range o.failures {
 		d.failures = addCount(d.failures, failure, n)
 	}
@@ -113,11 +116,16 @@ func SortByCount[K ~string, N uint64 | float64](counts map[K]N) []K {
 	return slices.SortedFunc(maps.Keys(counts), func(a, b K) int { return cmp.Or(cmp.Compare(counts[b], counts[a]), cmp.Compare(a, b)) })
 }
 
-// indexCalls returns the calls by flow.
-func indexCalls(calls []Call) map[Flow]Call {
-	out := make(map[Flow]Call, len(calls))
-	for _, call := range calls {
+// indexCalls returns the calls by flow, including the flows that have only forwarded requests.
+func indexCalls(c Counters) map[Flow]Call {
+	out := make(map[Flow]Call, len(c.Calls))
+	for _, call := range c.Calls {
 		out[call.Flow] = call
+	}
+	for _, f := range c.Forwarded {
+		call := out[f.Flow]
+		call.Flow, call.Forwarded = f.Flow, call.Forwarded+f.Count
+		out[f.Flow] = call
 	}
 	return out
 }

@@ -56,7 +56,7 @@ func (h *History) Add(node string, at time.Time, c Counters) {
 	if n.silent = at.IsZero() || c.Calls == nil; n.silent || at.Equal(n.at) {
 		return
 	}
-	calls, refusals := indexCalls(c.Calls), indexRefusals(c.Refusals)
+	calls, refusals := indexCalls(c), indexRefusals(c.Refusals)
 	if n.at.IsZero() || at.Before(n.at) { // the first sample, or the clock was stepped back
 		n.intervals = nil
 	} else {
@@ -102,7 +102,7 @@ func (n *nodeHistory) addInterval(end time.Time, calls map[Flow]Call, refusals m
 	in.end = end
 	for flow, call := range calls {
 		// Envoy updates histograms less often than counters, so durations may arrive without calls.
-		if d := subtractCall(call, n.calls[flow]); d.calls > 0 || d.durations != nil {
+		if d := subtractCall(call, n.calls[flow]); d.calls+d.forwarded > 0 || d.durations != nil {
 			key := unique.Make(flow)
 			sum := in.calls[key]
 			sum.add(d)
@@ -148,7 +148,7 @@ func (h *History) Flows() []Stats {
 			newest = n.at
 		}
 	}
-	sums := map[Flow]*Stats{}
+	sums, hasCalls := map[Flow]*Stats{}, map[Flow]bool{}
 	for _, name := range slices.Sorted(maps.Keys(h.nodes)) {
 		n := h.nodes[name]
 		// A responding node's series ends at its own sample, so that differences between the clocks do not matter.
@@ -161,14 +161,17 @@ func (h *History) Flows() []Stats {
 			if sums[flow] == nil {
 				sums[flow] = &Stats{Flow: flow}
 			}
+			hasCalls[flow] = hasCalls[flow] || call.Forwarded == 0 || len(call.Results) > 0
 			s := n.measureCall(call, grid)
 			s.Nodes = []string{name}
 			sums[flow].Add(s)
 		}
 	}
 	out := make([]Stats, 0, len(sums))
-	for _, s := range sums {
-		out = append(out, *s)
+	for flow, s := range sums {
+		if hasCalls[flow] { // otherwise only the backends of its routes have any
+			out = append(out, *s)
+		}
 	}
 	slices.SortFunc(out, func(a, b Stats) int { return a.Compare(b.Flow) })
 	return out

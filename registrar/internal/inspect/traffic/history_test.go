@@ -162,3 +162,20 @@ func TestDifferentBuckets(t *testing.T) {
 		}
 	}
 }
+
+// The requests that a route sends to backends count toward the parent's share of failures, but give it no row.
+func TestForwardedRequests(t *testing.T) {
+	t.Parallel()
+	var h History
+	start := time.Unix(1000, 0)
+	h.Add("node1", start, Counters{Calls: []Call{}, Forwarded: []Forward{{newFlow(), 1000}}})
+	if got := h.Flows(); len(got) > 0 {
+		t.Errorf("without its own calls, the parent has the flows %+v", got)
+	}
+	c := newCounters(results{"404": 4}, failures{outcome.NoMatchingRule: 4})
+	c.Forwarded = []Forward{{newFlow(), 1012}}
+	h.Add("node1", start.Add(time.Second), c)
+	if got := h.Flows(); len(got) != 1 || got[0].Rate() != 4 || got[0].Failed() != 0.25 {
+		t.Errorf("got %+v, want 4 calls, which are a quarter of the requests", got)
+	}
+}

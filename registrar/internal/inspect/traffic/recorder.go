@@ -26,11 +26,15 @@ type Recent struct {
 	Flow
 	// Time is the end of the interval.
 	Time time.Time `json:"time"`
-	// Calls counts completed requests and new connections, and is never 0. It omits the requests that the mesh rejected
-	// with a 4xx status, so the calls that did not fail reached the application, unless Silent is set.
+	// Calls counts completed requests and new connections. It omits the calls that the mesh refused without a failure, so
+	// the calls that did not fail reached the application or got a redirect, unless Silent is set.
 	Calls    uint64                     `json:"calls"`
 	Failed   uint64                     `json:"failed"`
 	Failures map[outcome.Failure]uint64 `json:"failures,omitempty"`
+	// Denied counts the omitted requests for which outcome.IsDenial is true. Calls is 0 only if there are some.
+	Denied uint64 `json:"denied,omitempty"`
+	// Forwarded counts the requests that the port's routes sent to other ports. They are not among Calls either.
+	Forwarded uint64 `json:"forwarded,omitempty"`
 	// Silent is set if the calls are raw TCP connections that all closed without data from the server. The caller's node
 	// sees nothing else when an access rule denies a connection or the application does not accept it.
 	Silent bool `json:"silent,omitempty"`
@@ -43,6 +47,16 @@ type Recent struct {
 	Undated bool `json:"undated,omitempty"`
 	// Partial is Call.Partial.
 	Partial bool `json:"partial,omitempty"`
+}
+
+// CountRouteFailures returns the number of requests to which the port's routes responded with an error.
+func (r Recent) CountRouteFailures() (count uint64) {
+	for failure, n := range r.Failures {
+		if failure.IsFromRoute() {
+			count += n
+		}
+	}
+	return count
 }
 
 // Recorder remembers the latest calls of each flow on one node. Envoy's counters alone cannot tell whether the failures
@@ -92,8 +106,9 @@ func (r *Recorder) List(ctx context.Context) ([]Recent, error) {
 
 func (r *Recorder) addSample(now time.Time, c Counters) {
 	maps.DeleteFunc(r.recent, func(_ Flow, recent Recent) bool { return now.Sub(recent.Time) >= recentTimeout })
-	calls, refusals := indexCalls(c.Calls), indexRefusals(c.Refusals)
+	calls, refusals := indexCalls(c), indexRefusals(c.Refusals)
 	rejected := r.sumNewRefusals(refusals, func(key Refusal) bool { return !key.Failed })
+	denials := r.sumNewRefusals(refusals, func(key Refusal) bool { return outcome.IsDenial(key.Reason) })
 	badCertificates := r.sumNewRefusals(refusals, func(key Refusal) bool { return key.Reason == outcome.ReasonOtherIdentity })
 	for flow, call := range calls {
 		d := subtractCall(call, r.calls[flow])
@@ -107,6 +122,10 @@ func (r *Recorder) addSample(now time.Time, c Counters) {
 		if flow.Plaintext { // only the mesh rejects calls
 			refused = 0
 		}
+		var denied uint64
+		if !flow.IsRawTCP() && !flow.Plaintext {
+			denied = min(denials[anyProtocol], d.calls-d.failed)
+		}
 		delayed := subtractCounter(call.Delayed, r.calls[flow].Delayed)
 		if delayed > 0 && hasHTTPResponses(c.Calls, flow) {
 			delayed = 0
@@ -115,15 +134,18 @@ func (r *Recorder) addSample(now time.Time, c Counters) {
 		count := d.failed + max(uint64(max(passed-int64(refused), 0)), delayed)
 		silent := isSilent(call, r.calls[flow])
 		switch last, known := r.recent[flow]; {
-		case count > 0:
+		case count+denied > 0:
 			r.recent[flow] = Recent{
 				Flow: flow, Time: now, Calls: count, Failed: d.failed, Failures: d.failures, Silent: silent, Delayed: delayed,
+				Denied: denied, Forwarded: d.forwarded,
 				Undated: r.calls == nil, Partial: call.Partial, BadCertificate: badCertificates[anyProtocol] > 0,
 			}
 		case last.Silent && !silent: // Envoy counts a connection's bytes a moment after the connection
 			last.Silent = false
 			r.recent[flow] = last
 		case refused > 0: // earlier calls say nothing about a flow that is now refused
+			delete(r.recent, flow)
+		case d.forwarded > 0 && last.CountRouteFailures() > 0: // as after any other successful sample
 			delete(r.recent, flow)
 		case !known && call.Open > 0:
 			r.recent[flow] = Recent{Flow: flow, Time: now, Calls: uint64(call.Open)}

@@ -32,7 +32,8 @@ func TestRecorder(t *testing.T) {
 		c.Calls = append(c.Calls, Call{Flow: newFlow(), Results: results{status: 0}})
 		return c
 	}
-	unreached := failures{outcome.PodNotReached: 2}
+	withForwarded := func(c Counters, n uint64) Counters { c.Forwarded = []Forward{{newFlow(), n}}; return c }
+	unreached, unmatched := failures{outcome.PodNotReached: 2}, failures{outcome.NoMatchingRule: 2}
 	for name, tt := range map[string]struct {
 		samples []Counters
 		want    []Recent
@@ -50,8 +51,13 @@ func TestRecorder(t *testing.T) {
 			[]Recent{{Calls: 2, Failed: 2, Failures: unreached}},
 		},
 		"recovered": {[]Counters{newCounters(results{"503": 2}, unreached), newCounters(results{"200": 1, "503": 2}, unreached)}, []Recent{{Calls: 1}}},
-		"refused":   {[]Counters{newCounters(results{"200": 3}, failures{}), withRefusal(newCounters(results{"200": 3, "403": 2}, failures{}), 2)}, nil},
+		"refused":   {[]Counters{newCounters(results{"200": 3}, failures{}), withRefusal(newCounters(results{"200": 3, "403": 2}, failures{}), 2)}, []Recent{{Denied: 2}}},
 		"open":      {[]Counters{newCounters(results{"UF": 2}, unreached), withOpen(newCounters(results{"UF": 2}, unreached), 1)}, []Recent{{Calls: 1}}},
+		"first 404 of a route": {
+			[]Counters{withForwarded(Counters{}, 1000), withForwarded(newCounters(results{"404": 2}, unmatched), 1001)},
+			[]Recent{{Calls: 2, Failed: 2, Failures: unmatched, Forwarded: 1}},
+		},
+		"route corrected": {[]Counters{newCounters(results{"404": 2}, unmatched), withForwarded(newCounters(results{"404": 2}, unmatched), 1)}, nil},
 		"Envoy was replaced": {
 			[]Counters{withOpen(newCounters(nil, failures{}), 9), withOpen(newCounters(results{"UF": 2}, unreached), 3)}, []Recent{{Calls: 5, Failed: 2, Failures: unreached}},
 		},

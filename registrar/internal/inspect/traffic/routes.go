@@ -48,3 +48,10 @@ func parseRoutes(families map[string]*dto.MetricFamily) *RouteCounters {
 	out.Calls = sortCalls(calls)
 	return out
 }
+
+func listForwarded(families map[string]*dto.MetricFamily) (out []Forward) {
+	for _, m := range families["portolan_forwarded_requests_total"].GetMetric() {
+		out = append(out, Forward{Flow: labelsOf(m).toFlow(), Count: readCounter(m)})
+	}
+	return out
+}

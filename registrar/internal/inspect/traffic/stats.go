@@ -25,9 +25,9 @@ type Stats struct {
 	// hasRawTCP and hasHTTP say which kinds of flows have calls or open connections.
 	hasRawTCP, hasHTTP bool
 
-	rate, failedRate float64
-	failures         map[outcome.Failure]float64
-	results          map[string]float64
+	rate, failedRate, forwardedRate float64
+	failures                        map[outcome.Failure]float64
+	results                         map[string]float64
 	// durations are cumulative rates.
 	durations histogram
 	series    [SeriesLength]Point
@@ -46,6 +46,7 @@ func (p *Point) add(o Point) {
 
 func (s *Stats) setRates(d delta, seconds float64) {
 	s.rate, s.failedRate = float64(d.calls)/seconds, float64(d.failed)/seconds
+	s.forwardedRate = float64(d.forwarded) / seconds
 	if s.rate > 0 || s.Open > 0 {
 		s.hasRawTCP, s.hasHTTP = s.IsRawTCP(), !s.IsRawTCP()
 	}
@@ -74,6 +75,7 @@ func (s *Stats) Add(o Stats) {
 	s.hasRawTCP, s.hasHTTP = s.hasRawTCP || o.hasRawTCP, s.hasHTTP || o.hasHTTP
 	s.rate += o.rate
 	s.failedRate += o.failedRate
+	s.forwardedRate += o.forwardedRate
 	for failure, n := range o.failures {
 		s.failures = addCount(s.failures, failure, n)
 	}
@@ -89,12 +91,12 @@ func (s *Stats) Add(o Stats) {
 // Rate returns the completed requests and closed connections per second.
 func (s Stats) Rate() float64 { return s.rate }
 
-// Failed returns the fraction of calls that failed.
+// Failed returns the fraction of calls that failed. The calls include those that routes sent to other ports.
 func (s Stats) Failed() float64 {
 	if s.failedRate == 0 {
 		return 0
 	}
-	return s.failedRate / s.rate
+	return s.failedRate / (s.rate + s.forwardedRate)
 }
 
 // HasRawTCP reports whether some of the calls are raw TCP connections, inside which errors cannot be seen.

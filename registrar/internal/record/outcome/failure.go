@@ -20,7 +20,7 @@ const (
 	ServerError Failure = "server error"
 	// NoResponse means that the client gave up before the response started.
 	NoResponse Failure = "no response"
-	// Timeout means that a route's timeout expired before the response started.
+	// Timeout means that a route's timeout expired before the response was complete.
 	Timeout Failure = "timeout"
 	// ConnectionClosed means that the server or the network closed the connection before the response started.
 	ConnectionClosed Failure = "connection closed"
@@ -50,6 +50,8 @@ const (
 	NoRoute Failure = "no route"
 	// InvalidRoute means that the request matched a rule that lacks a usable backend, or has an unsupported filter.
 	InvalidRoute Failure = "invalid route"
+	// NoMatchingRule means that the port has routes, and the request matched none of their rules.
+	NoMatchingRule Failure = "no matching rule"
 )
 
 // Describe returns a short phrase. The value of a newer release is returned unchanged.
@@ -60,7 +62,7 @@ func (f Failure) Describe() string {
 	case NoResponse:
 		return "the client gave up before a response arrived"
 	case Timeout:
-		return "the route's timeout expired before a response arrived"
+		return "the route's timeout expired before the response was complete"
 	case ConnectionClosed:
 		return "the connection closed before a response arrived"
 	case NotRetried:
@@ -87,6 +89,8 @@ func (f Failure) Describe() string {
 		return "no pod serves this name and port"
 	case InvalidRoute:
 		return "the route has an unresolved backend or an unsupported filter"
+	case NoMatchingRule:
+		return "the request matches no rule of the port's routes"
 	}
 	return string(f)
 }
@@ -96,6 +100,9 @@ func (f Failure) Describe() string {
 func (f Failure) IsFromApplication() bool {
 	return f == ServerError || f == NoResponse || f == Timeout || f == ConnectionClosed || f == BrokenResponse
 }
+
+// IsFromRoute reports whether a port's routes responded, so that the request went to no backend.
+func (f Failure) IsFromRoute() bool { return f == InvalidRoute || f == NoMatchingRule }
 
 // IsRejection reports whether the mesh rejected a request that a tcp port would have passed on.
 func (f Failure) IsRejection() bool { return f == InvalidRequest || f == UnsupportedRequest }
@@ -113,7 +120,7 @@ func FailedStatuses() []codes.Code {
 func UnreachedFlags() []string { return []string{"NC", "NR", "UF", "UH", "UO", "URX"} }
 
 // BrokenFlags returns Envoy's response flags for requests whose upstream connection or stream was closed early.
-func BrokenFlags() []string { return []string{"LR", "UC", "UPE", "UR"} }
+func BrokenFlags() []string { return []string{"LR", "UC", "UPE", "UR", "UT"} }
 
 // Request is what Envoy records about a completed request.
 type Request struct {
@@ -143,27 +150,21 @@ func (r Request) Classify() Failure {
 	// The caller's Envoy forwards only valid HTTP, unless it passes the connection on as raw TCP.
 	case r.AtDestination && r.Code == 400 && hasFlag(r.Flags, "DPE"):
 		return NotHTTP
+	case r.Code >= 200 && hasFlag(r.Flags, "UT"): // a response that had started keeps its status
+		return Timeout
 	// After an upgrade, either side may close the connection at any time.
 	case r.Code >= 200 && hasFlag(r.Flags, BrokenFlags()...):
 		return BrokenResponse
 	case r.Code >= 500:
-		return r.classifyError()
+		return ServerError
 	}
 	status, ok := parseGRPCStatus(r.GRPCStatus)
 	// Envoy reports a stream without a final status as Unknown, even if the client canceled it.
 	canceled := status == codes.Unknown && r.Flags != "" && r.Flags != "-" && r.Flags != "DI"
 	if ok && !canceled && slices.Contains(FailedStatuses(), status) {
-		return r.classifyError()
+		return ServerError
 	}
 	return ""
-}
-
-// classifyError tells the application's error status from the status that Envoy sends after a timeout.
-func (r Request) classifyError() Failure {
-	if hasFlag(r.Flags, "UT") {
-		return Timeout
-	}
-	return ServerError
 }
 
 // ClassifyConnection returns the way in which a raw TCP connection with these short response flags failed, or "" if

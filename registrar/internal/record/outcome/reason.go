@@ -63,7 +63,7 @@ func lookupReason(reason string) (meaning, bool) {
 	case ReasonUnknownName, ReasonNotExported, ReasonOtherPort:
 		return meaning{}, true
 	case ReasonNoRule:
-		return meaning{text: "the request matches no rule of the port's routes"}, true
+		return describeAs(NoMatchingRule), true
 	case ReasonNoBackend:
 		return meaning{InvalidRoute, "the route's backend is missing or not permitted"}, true
 	case ReasonUnknownFilter:
@@ -116,9 +116,10 @@ func ClassifyReason(reason string) Failure {
 	return known.failure
 }
 
-// IsRouteReason reports whether a port's routes have refused the request, so that it has no backend.
-func IsRouteReason(reason string) bool {
-	return reason == ReasonNoRule || reason == ReasonNoBackend || reason == ReasonUnknownFilter
+// IsDenial reports whether the mesh refused a call for a reason that is no failure, such as an access rule.
+func IsDenial(reason string) bool {
+	known, ok := lookupReason(reason)
+	return ok && known.failure == "" && reason != ReasonNoRequest
 }
 
 func describeAs(f Failure) meaning { return meaning{f, f.Describe()} }

@@ -45,9 +45,14 @@ const (
 	plaintextSuffix = "|plaintext"
 )
 
+// calledPort is the format string for the port under which the source counts a call. A request that a route sends to no
+// cluster, such as one that matches no rule, belongs to the route's parent.
+const calledPort = `%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"` + ownMetadata + ":" + calledKey + `"},` +
+	`{"command":"DYNAMIC_METADATA","param":"` + ownMetadata + ":" + routedKey + `"}]})%`
+
 // fromService returns the tag's format string for calls made by a local pod's service.
 func fromService(service model.ServiceKey) string {
-	return atSource + "|" + escapeFormat(service.String()) + "|" + clusterValue(calledKey)
+	return atSource + "|" + escapeFormat(service.String()) + "|" + calledPort
 }
 
 // fromServiceToEndpoint is like fromService, for clusters that may have plaintext endpoints.

@@ -47,7 +47,7 @@ func callLog(c caller, filter *accesslogv3.AccessLogFilter, fields map[string]st
 	values := map[string]*structpb.Value{
 		"time":        structpb.NewStringValue("%START_TIME%"),
 		"source":      structpb.NewStringValue(escapeFormat(c.identity.SPIFFE())),
-		"called":      structpb.NewStringValue(clusterValue(calledKey)),
+		"called":      structpb.NewStringValue(calledPort),
 		"upstream":    structpb.NewStringValue("%UPSTREAM_HOST%"),
 		"flags":       structpb.NewStringValue("%RESPONSE_FLAGS%"),
 		"tls_failure": structpb.NewStringValue("%UPSTREAM_TRANSPORT_FAILURE_REASON%"),
@@ -189,11 +189,12 @@ func ifAny(filters ...*accesslogv3.AccessLogFilter) *accesslogv3.AccessLogFilter
 // requestsFrom returns the access logs for requests at the source. call is the tag's format string.
 func requestsFrom(call string, c caller) []*accesslogv3.AccessLog {
 	failed, refused := failedRequests(call, reasonAtSource), refusedRequests(call)
-	failed.Filter = ifAny(failed.GetFilter(), ifStatusIs(403)) // an upgrade that is not listed
+	// 403 is for an upgrade that is not listed, and 404 for a request that matches no rule.
+	failed.Filter = ifAny(failed.GetFilter(), ifStatusIs(403), ifAll(ifStatusIs(404), ifRouted()))
 	refused.Filter = ifAll(errorResponse(), ifExpression(isRefused+" && !"+isUnrouted))
 	logs := []*accesslogv3.AccessLog{restrictLog(requestStatistics(call), unlessUnrouted()), failed, refused, countUnrouted(call), requestLog(c)}
 	if c.podID != "" {
-		logs = append(logs, countRules(call), recordRequests(c.podID))
+		logs = append(logs, countRules(call), countForwarded(call), recordRequests(c.podID))
 	}
 	return logs
 }

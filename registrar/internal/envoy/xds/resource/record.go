@@ -129,7 +129,7 @@ func listRecordTags() map[string]string {
 	const ofChain = "%METADATA(LISTENER_FILTER_CHAIN:" + ownMetadata + ":"
 	return map[string]string{
 		localTag: ofChain + localKey + ")%", chainPortTag: ofChain + chainPortKey + ")%", portTag: selectedPort,
-		calledTag: clusterValue(calledKey), serverTag: "%UPSTREAM_PEER_URI_SAN%", upstreamTag: "%UPSTREAM_HOST%",
+		calledTag: calledPort, serverTag: "%UPSTREAM_PEER_URI_SAN%", upstreamTag: "%UPSTREAM_HOST%",
 		flagsTag: "%RESPONSE_FLAGS%", entryTag: formatAccessResult(enforcedActionKey),
 	}
 }

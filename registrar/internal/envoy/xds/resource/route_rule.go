@@ -18,6 +18,8 @@ type BackendNamer func(ref model.BackendRef, selector map[string]string) string
 
 // RoutedPort holds the parameters of the virtual hosts for a port with Gateway API routes.
 type RoutedPort struct {
+	// Service is the parent, under which the routes' own responses count.
+	Service model.ServiceKey
 	// Number is the parent's port, which redirects keep.
 	Number uint16
 	Routes model.PortRoutes
@@ -63,7 +65,7 @@ func CompactHost(host *routev3.VirtualHost) *routev3.VirtualHost {
 // addRules replaces a virtual host's routes. It appends unrouted unless the rules apply to all callers.
 func (p RoutedPort) addRules(host *routev3.VirtualHost, nameBackend BackendNamer, unrouted ...*routev3.Route) *routev3.VirtualHost {
 	host.Routes, host.RetryPolicy = nil, retryPolicy() // the backends' clusters have none
-	host.TypedPerFilterConfig = enableRoutedMarker()
+	host.TypedPerFilterConfig = p.enableRoutedMarker()
 	b := actionBuilder{port: p.Number, nameBackend: nameBackend}
 	for _, scope := range p.Routes {
 		routes := b.buildScope(scope)

@@ -2,6 +2,7 @@ package resource
 
 import (
 	"strconv"
+	"strings"
 
 	xdscorev3 "github.com/cncf/xds/go/xds/core/v3"
 	xdsmatcherv3 "github.com/cncf/xds/go/xds/type/matcher/v3"
@@ -14,6 +15,8 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/portolan-mesh/portolan/api/port"
 )
 
 const (
@@ -24,12 +27,17 @@ const (
 	// RouteTag holds the name of a route's rule at the source, and a gRPC method or a request entry at the destination.
 	RouteTag = "route"
 
+	// ForwardedRequests counts the requests to a port with routes under that port. Its BackendTag holds the port that got them.
+	ForwardedRequests = "forwarded_requests"
+	// BackendTag is empty if a request went to no backend.
+	BackendTag = "backend"
+
 	// MaxGRPCMethod is the length at which the name of a gRPC method is cut.
 	MaxGRPCMethod = 200
 
 	// routeMark occurs in the names of all rules and request entries, and in none of the mesh's own routes and actions.
 	routeMark = "/"
-	// routedKey names buildRoutedMarker's filter, and its key in the dynamic metadata.
+	// routedKey names buildRoutedMarker's filter, and the key in the dynamic metadata that holds the parent's portURL.
 	routedKey = "routed"
 )
 
@@ -37,8 +45,22 @@ const (
 func countRules(call string) *accesslogv3.AccessLog {
 	const name = "%ROUTE_NAME%"
 	isRule := &xdsmatcherv3.StringMatcher{MatchPattern: &xdsmatcherv3.StringMatcher_Contains{Contains: routeMark}}
-	isMarked := ifMetadata(ownMetadata, routedKey, buildRegexMatcher(presentRegex))
-	return restrictLog(countRoutes(call, name, buildConditionTag(name, valueMatches(tagInput(), isRule))), isMarked)
+	return restrictLog(countRoutes(call, name, buildConditionTag(name, valueMatches(tagInput(), isRule))), ifRouted())
+}
+
+// countForwarded counts the ForwardedRequests. Without them, a parent would have only the responses of its routes, and a
+// single 404 would be all of its requests.
+func countForwarded(call string) *accesslogv3.AccessLog {
+	caller, _, _ := strings.Cut(call, calledPort)
+	toParent := caller + "%DYNAMIC_METADATA(" + ownMetadata + ":" + routedKey + ")%"
+	return restrictLog(statsLogger(CallSeries.buildScope(call), &statsv3.Config{Counters: []*statsv3.Config_Counter{
+		buildCounter(ForwardedRequests, buildCallTags(toParent, buildTag(BackendTag, clusterValue(calledKey)))),
+	}}), ifRouted())
+}
+
+// ifRouted selects the requests to a port with routes.
+func ifRouted() *accesslogv3.AccessLogFilter {
+	return ifMetadata(ownMetadata, routedKey, buildRegexMatcher(presentRegex))
 }
 
 // buildRoutedMarker returns the filter that marks the requests to a port with routes, so that countRules can skip all other
@@ -49,8 +71,10 @@ func buildRoutedMarker() *hcmv3.HttpFilter {
 	return out
 }
 
-func enableRoutedMarker() map[string]*anypb.Any {
-	mark := &structpb.Struct{Fields: map[string]*structpb.Value{routedKey: structpb.NewStringValue("true")}}
+// enableRoutedMarker names the port as HTTP even if it is h2, so that a change of its protocol changes no route table.
+func (p RoutedPort) enableRoutedMarker() map[string]*anypb.Any {
+	parent := portURL(p.Service, port.Port{Number: p.Number, Protocol: port.HTTP})
+	mark := &structpb.Struct{Fields: map[string]*structpb.Value{routedKey: structpb.NewStringValue(parent)}}
 	return map[string]*anypb.Any{routedKey: packAny(&setmetadatav3.Config{
 		Metadata: []*setmetadatav3.Metadata{{MetadataNamespace: ownMetadata, Value: mark, AllowOverwrite: true}},
 	})}

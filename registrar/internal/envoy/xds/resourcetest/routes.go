@@ -33,7 +33,8 @@ func buildRoutedServices() []proto.Message {
 		Rule: &model.RouteRule{Name: "1", Redirect: &model.RouteRedirect{Status: 308, Scheme: "https", Path: &model.PathChange{Value: "/", IsPrefix: true}}},
 	}
 	host := resource.NewRoutedService(netip.MustParseAddr("10.96.0.10"), resource.RoutedPort{
-		Number: 80, TrustDomain: TrustDomain, Routes: model.PortRoutes{{Namespace: "web", Rules: []model.RoutedRule{forward, redirect}}},
+		Service: model.ServiceKey{Namespace: "shop", Name: "web"},
+		Number:  80, TrustDomain: TrustDomain, Routes: model.PortRoutes{{Namespace: "web", Rules: []model.RoutedRule{forward, redirect}}},
 	})
 	cluster, listener := resource.Mirror()
 	return []proto.Message{resource.ServiceRoutes(host), resource.MirrorCluster(key.Namespace, resource.MirrorShare(1)), cluster, listener}

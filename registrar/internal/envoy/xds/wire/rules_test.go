@@ -79,7 +79,7 @@ func compileRules(tb testing.TB, kind model.RouteKind, rules string) routes.Resu
 
 func buildRoutedHost(host string, number uint16, r routes.Result) *routev3.VirtualHost {
 	return resource.NewRoutedHost(resource.VirtualHost{Name: host, Domains: []string{host, fmt.Sprint(host, ":", number)}, Cluster: host},
-		resource.RoutedPort{Number: number, Routes: r.FindPort(number), TrustDomain: trustDomain},
+		resource.RoutedPort{Service: r.Parent.Service, Number: number, Routes: r.FindPort(number), TrustDomain: trustDomain},
 		func(ref model.BackendRef, _ map[string]string) string { return ref.Target.Service.Name })
 }
 

@@ -76,7 +76,7 @@ func (s *routedService) buildRouted(rules *routes.Result, trustDomain string, na
 	out := routedHosts{rules: rules}
 	for _, h := range s.hosts {
 		r := s.routing.ReplaceHost(projection.VirtualHost{Name: h.Name, Domains: h.Domains, Cluster: h.Cluster})
-		p := resource.RoutedPort{Number: r.Port, Routes: rules.FindPort(r.Port), TrustDomain: trustDomain}
+		p := resource.RoutedPort{Service: rules.Parent.Service, Number: r.Port, Routes: rules.FindPort(r.Port), TrustDomain: trustDomain}
 		if h.Cluster == "" {
 			out.byName = append(out.byName, resource.NewVirtualHost(h))
 		} else {

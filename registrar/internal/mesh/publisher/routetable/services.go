@@ -85,7 +85,7 @@ func (t *Services) buildTables(rules results) (tables []*routev3.RouteConfigurat
 
 func (t *Services) buildHosts(key builtKey) (out []*routev3.VirtualHost) {
 	for _, number := range slices.Sorted(maps.Keys(key.rules.Ports)) {
-		p := resource.RoutedPort{Number: number, Routes: key.rules.Ports[number], TrustDomain: t.cfg.TrustDomain}
+		p := resource.RoutedPort{Service: key.rules.Parent.Service, Number: number, Routes: key.rules.Ports[number], TrustDomain: t.cfg.TrustDomain}
 		out = append(out, resource.CompactHost(resource.NewRoutedService(key.clusterIP, p)))
 	}
 	return out

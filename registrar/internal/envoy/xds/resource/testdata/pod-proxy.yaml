@@ -19,10 +19,43 @@ Listener/out-http|c1-eth0:
     - $ref: parts/proxies/out_http
       typed_config:
         rds: {route_config_name: routes|destination}
-        $call: source|default/front|%METADATA(CLUSTER:portolan:called)%
+        access_log:
+        - name: envoy.access_loggers.stats
+          filter: {$ref: parts/log-filters/out_http/requests}
+          typed_config: {$ref: parts/loggers/in_http/requests}
+        - name: envoy.access_loggers.stats
+          filter: {$ref: parts/log-filters/out_http/failed_requests}
+          typed_config: {$ref: parts/loggers/out_http/failed_requests}
+        - name: envoy.access_loggers.stats
+          filter: {$ref: parts/log-filters/out_http/refused_requests}
+          typed_config: {$ref: parts/loggers/out_http/refused_requests}
+        - name: envoy.access_loggers.stats
+          filter: {$ref: parts/log-filters/out_http/refused_unrouted_requests}
+          typed_config: {$ref: parts/loggers/out_http/refused_unrouted_requests}
+        - name: envoy.access_loggers.stdout
+          filter: {$ref: parts/log-filters/out_http/stdout}
+          typed_config: {$ref: parts/loggers/out_http/stdout}
+        - name: envoy.access_loggers.stats
+          filter: {$ref: parts/log-filters/out_http/route_requests}
+          typed_config: {$ref: parts/loggers/out_http/route_requests}
+        - name: envoy.access_loggers.stats
+          filter: {$ref: parts/log-filters/out_http/route_requests}
+          typed_config:
+            $ref: parts/loggers/out_http/forwarded_requests
+            counters:
+            - stat:
+                name: forwarded_requests
+                tags:
+                - {name: call, value_format: 'source|default/front|%DYNAMIC_METADATA(portolan:routed)%'}
+                - {name: backend, value_format: '%METADATA(CLUSTER:portolan:called)%'}
+              value_fixed: "1"
+        - name: envoy.access_loggers.http_grpc
+          filter: {$ref: parts/log-filters/out_http/records}
+          typed_config: {$ref: parts/loggers/in_http/records}
+        $call: source|default/front|%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%
         $source: spiffe://td.test/ns/default/sa/front
     metadata: {filter_metadata: {portolan: {local: out|c1-eth0|default/front|}}}
-  $call: source|default/front|%METADATA(CLUSTER:portolan:called)%
+  $call: source|default/front|%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%
   $source: spiffe://td.test/ns/default/sa/front
 ---
 Listener/out-tcp|c1-eth0:
@@ -51,6 +84,6 @@ Listener/out-tcp|c1-eth0:
           format_string: {text_format_source: {inline_string: '%DOWNSTREAM_LOCAL_ADDRESS%'}}
     - $ref: parts/proxies/out_tcp
       typed_config:
-        $call: source|default/front|%METADATA(CLUSTER:portolan:called)%
+        $call: source|default/front|%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%
         $source: spiffe://td.test/ns/default/sa/front
     metadata: {filter_metadata: {portolan: {local: out|c1-eth0|default/front|}}}

@@ -242,7 +242,7 @@ Listener/services-http|c1-eth0:
             - append:
                 header: {key: x-portolan-destination, value: service|http|%DOWNSTREAM_LOCAL_ADDRESS%}
                 append_action: OVERWRITE_IF_EXISTS_OR_ADD
-        $call: source|default/payments|%METADATA(CLUSTER:portolan:called)%%METADATA(UPSTREAM_HOST:portolan:tag)%
+        $call: source|default/payments|%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%%METADATA(UPSTREAM_HOST:portolan:tag)%
         strip_trailing_host_dot: null
   filter_chain_matcher:
     matcher_list:
@@ -305,7 +305,7 @@ Listener/services-http|c1-eth0:
         - name: envoy.access_loggers.stats
           filter: {$ref: parts/log-filters/out_tcp/delayed_connections}
           typed_config: {$ref: parts/loggers/out_tcp/delayed_connections}
-        $call: source|default/payments|%METADATA(CLUSTER:portolan:called)%%METADATA(UPSTREAM_HOST:portolan:tag)%
+        $call: source|default/payments|%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%%METADATA(UPSTREAM_HOST:portolan:tag)%
     metadata: {filter_metadata: {portolan: {local: out|c1-eth0|default/payments|}}}
     name: tcp
   listener_filters:
@@ -327,7 +327,7 @@ Listener/services-http|c1-eth0:
   max_connections_to_accept_per_socket_event: 4
   tcp_keepalive: {keepalive_probes: 3, keepalive_time: 30, keepalive_interval: 5}
   $namespace: default
-  $call: source|default/payments|%METADATA(CLUSTER:portolan:called)%
+  $call: source|default/payments|%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%
   $source: spiffe://td.test/ns/default/sa/payments
 ---
 Listener/services-tcp|c1-eth0:
@@ -362,7 +362,7 @@ Listener/services-tcp|c1-eth0:
           format_string: {text_format_source: {inline_string: service|tcp|%DOWNSTREAM_LOCAL_ADDRESS%}}
     - $ref: parts/proxies/out_tcp
       typed_config:
-        $call: source|default/payments|%METADATA(CLUSTER:portolan:called)%%METADATA(UPSTREAM_HOST:portolan:tag)%
+        $call: source|default/payments|%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%%METADATA(UPSTREAM_HOST:portolan:tag)%
     filter_chain_match: null
   per_connection_buffer_limit_bytes: 131072
   listener_filters:

@@ -202,12 +202,45 @@ Listener/out-http|c1-eth0:
           shared_with_upstream: ONCE
     - $ref: parts/proxies/out_http
       typed_config:
+        access_log:
+        - name: envoy.access_loggers.stats
+          filter: {$ref: parts/log-filters/out_http/requests}
+          typed_config: {$ref: parts/loggers/in_http/requests}
+        - name: envoy.access_loggers.stats
+          filter: {$ref: parts/log-filters/out_http/failed_requests}
+          typed_config: {$ref: parts/loggers/out_http/failed_requests}
+        - name: envoy.access_loggers.stats
+          filter: {$ref: parts/log-filters/out_http/refused_requests}
+          typed_config: {$ref: parts/loggers/out_http/refused_requests}
+        - name: envoy.access_loggers.stats
+          filter: {$ref: parts/log-filters/out_http/refused_unrouted_requests}
+          typed_config: {$ref: parts/loggers/out_http/refused_unrouted_requests}
+        - name: envoy.access_loggers.stdout
+          filter: {$ref: parts/log-filters/out_http/stdout}
+          typed_config: {$ref: parts/loggers/out_http/stdout}
+        - name: envoy.access_loggers.stats
+          filter: {$ref: parts/log-filters/out_http/route_requests}
+          typed_config: {$ref: parts/loggers/out_http/route_requests}
+        - name: envoy.access_loggers.stats
+          filter: {$ref: parts/log-filters/out_http/route_requests}
+          typed_config:
+            $ref: parts/loggers/out_http/forwarded_requests
+            counters:
+            - stat:
+                name: forwarded_requests
+                tags:
+                - {name: call, value_format: 'source|shop/payments|%DYNAMIC_METADATA(portolan:routed)%'}
+                - {name: backend, value_format: '%METADATA(CLUSTER:portolan:called)%'}
+              value_fixed: "1"
+        - name: envoy.access_loggers.http_grpc
+          filter: {$ref: parts/log-filters/out_http/records}
+          typed_config: {$ref: parts/loggers/in_http/records}
         $namespace: shop
-        $call: source|shop/payments|%METADATA(CLUSTER:portolan:called)%
+        $call: source|shop/payments|%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%
         $source: spiffe://td.test/ns/shop/sa/payments
     metadata: {filter_metadata: {portolan: {local: out|c1-eth0|shop/payments|}}}
   $namespace: shop
-  $call: source|shop/payments|%METADATA(CLUSTER:portolan:called)%
+  $call: source|shop/payments|%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%
   $source: spiffe://td.test/ns/shop/sa/payments
 ---
 Listener/out-tcp|c1-eth0:
@@ -237,7 +270,7 @@ Listener/out-tcp|c1-eth0:
     - $ref: parts/proxies/out_tcp
       typed_config:
         $namespace: shop
-        $call: source|shop/payments|%METADATA(CLUSTER:portolan:called)%
+        $call: source|shop/payments|%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%
         $source: spiffe://td.test/ns/shop/sa/payments
     metadata: {filter_metadata: {portolan: {local: out|c1-eth0|shop/payments|}}}
 ---

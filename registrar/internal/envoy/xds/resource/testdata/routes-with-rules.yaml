@@ -117,7 +117,7 @@ RouteConfiguration/routes|services:
       hold_trailers: {'@type': type.googleapis.com/envoy.extensions.filters.http.lua.v3.LuaPerRoute}
       routed:
         '@type': type.googleapis.com/envoy.extensions.filters.http.set_metadata.v3.Config
-        metadata: [{metadata_namespace: portolan, allow_overwrite: true, value: {routed: "true"}}]
+        metadata: [{metadata_namespace: portolan, allow_overwrite: true, value: {routed: 'http://shop/web:80'}}]
     retry_policy:
       retry_on: connect-failure,refused-stream,reset-before-request,retriable-headers
       num_retries: 3

@@ -470,7 +470,7 @@ in/http:
                     filters:
                     - status_code_filter: {comparison: {op: GE, value: {default_value: 500, runtime_key: portolan.status}}}
                     - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
-                    - {response_flag_filter: {flags: [LR, UC, UPE, UR, DPE, NR]}}
+                    - {response_flag_filter: {flags: [LR, UC, UPE, UR, UT, DPE, NR]}}
                     - and_filter:
                         filters:
                         - {header_filter: {header: {name: content-type, string_match: {prefix: application/grpc}}}}

@@ -26,7 +26,7 @@ in_http/failed_requests:
         filters:
         - status_code_filter: {comparison: {op: GE, value: {default_value: 500, runtime_key: portolan.status}}}
         - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
-        - {response_flag_filter: {flags: [LR, UC, UPE, UR, DPE, NR]}}
+        - {response_flag_filter: {flags: [LR, UC, UPE, UR, UT, DPE, NR]}}
         - and_filter:
             filters:
             - {header_filter: {header: {name: content-type, string_match: {prefix: application/grpc}}}}
@@ -125,7 +125,7 @@ in_http/records:
                             - {header_filter: {header: {name: content-type, string_match: {prefix: application/grpc}}}}
                             - {grpc_status_filter: {statuses: [OK], exclude: true}}
                     - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
-                    - {response_flag_filter: {flags: [LR, UC, UPE, UR]}}
+                    - {response_flag_filter: {flags: [LR, UC, UPE, UR, UT]}}
                 - or_filter:
                     filters:
                     - runtime_filter:
@@ -197,12 +197,18 @@ out_http/failed_requests:
         filters:
         - status_code_filter: {comparison: {op: GE, value: {default_value: 500, runtime_key: portolan.status}}}
         - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
-        - {response_flag_filter: {flags: [LR, UC, UPE, UR, DPE, NR]}}
+        - {response_flag_filter: {flags: [LR, UC, UPE, UR, UT, DPE, NR]}}
         - and_filter:
             filters:
             - {header_filter: {header: {name: content-type, string_match: {prefix: application/grpc}}}}
             - grpc_status_filter: {statuses: [UNKNOWN, DEADLINE_EXCEEDED, UNIMPLEMENTED, INTERNAL, UNAVAILABLE, DATA_LOSS]}
     - {status_code_filter: {comparison: {value: {default_value: 403, runtime_key: portolan.status}}}}
+    - and_filter:
+        filters:
+        - {status_code_filter: {comparison: {value: {default_value: 404, runtime_key: portolan.status}}}}
+        - metadata_filter:
+            matcher: {filter: portolan, path: [{key: routed}], value: {string_match: {safe_regex: {regex: .+}}}}
+            match_if_key_not_found: false
 ---
 out_http/refused_requests:
   and_filter:
@@ -253,7 +259,7 @@ out_http/stdout:
                 - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
                 - and_filter:
                     filters:
-                    - {response_flag_filter: {flags: [LR, UC, UPE, UR]}}
+                    - {response_flag_filter: {flags: [LR, UC, UPE, UR, UT]}}
                     - status_code_filter: {comparison: {op: GE, value: {default_value: 200, runtime_key: portolan.status}}}
                 - and_filter:
                     filters:
@@ -332,7 +338,7 @@ out_http/records:
                         - {header_filter: {header: {name: content-type, string_match: {prefix: application/grpc}}}}
                         - {grpc_status_filter: {statuses: [OK], exclude: true}}
                 - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
-                - {response_flag_filter: {flags: [LR, UC, UPE, UR]}}
+                - {response_flag_filter: {flags: [LR, UC, UPE, UR, UT]}}
             - or_filter:
                 filters:
                 - runtime_filter:

@@ -244,7 +244,8 @@ in_http/records:
     transport_api_version: V3
     buffer_flush_interval: 0.250s
     custom_tags:
-    - {tag: called, value: '%METADATA(CLUSTER:portolan:called)%'}
+    - tag: called
+      value: '%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%'
     - {tag: chain_port, value: '%METADATA(LISTENER_FILTER_CHAIN:portolan:port)%'}
     - {tag: entry, value: '%DYNAMIC_METADATA(envoy.filters.http.rbac:enforced_effective_policy_id)%'}
     - {tag: flags, value: '%RESPONSE_FLAGS%'}
@@ -300,7 +301,7 @@ out_http_listener/stdout:
   '@type': type.googleapis.com/envoy.extensions.access_loggers.stream.v3.StdoutAccessLog
   log_format:
     json_format:
-      called: '%METADATA(CLUSTER:portolan:called)%'
+      called: '%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%'
       dialled: '%DOWNSTREAM_LOCAL_ADDRESS%'
       duration_ms: '%DURATION%'
       flags: '%RESPONSE_FLAGS%'
@@ -327,7 +328,7 @@ out_http_listener/stdout/silent client:
   '@type': type.googleapis.com/envoy.extensions.access_loggers.stream.v3.StdoutAccessLog
   log_format:
     json_format:
-      called: '%METADATA(CLUSTER:portolan:called)%'
+      called: '%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%'
       dialled: '%DOWNSTREAM_LOCAL_ADDRESS%'
       duration_ms: '%DURATION%'
       flags: '%RESPONSE_FLAGS%'
@@ -390,7 +391,7 @@ out_http/stdout:
   log_format:
     json_format:
       address: '%DOWNSTREAM_LOCAL_ADDRESS%'
-      called: '%METADATA(CLUSTER:portolan:called)%'
+      called: '%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%'
       code: '%RESPONSE_CODE%'
       detail: '%RESPONSE_CODE_DETAILS%'
       dialled: '%REQ(:AUTHORITY):259%'
@@ -480,6 +481,22 @@ out_http/route_requests:
       - {name: reason, value_format: '%RESP(x-portolan-reason):50%'}
     value_fixed: "1"
 ---
+out_http/forwarded_requests:
+  '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+  stats_scope:
+    max_counters: 20000
+    max_histograms: 4000
+    enable_eviction: true
+    prefix: portolan
+    sharing_name: calls|$namespace
+  counters:
+  - stat:
+      name: forwarded_requests
+      tags:
+      - {name: call, value_format: 'source|default/payments|%DYNAMIC_METADATA(portolan:routed)%'}
+      - {name: backend, value_format: '%METADATA(CLUSTER:portolan:called)%'}
+    value_fixed: "1"
+---
 out_tcp/open_connections:
   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
   stats_scope: {max_gauges: 4000, prefix: portolan, sharing_name: open|$namespace}
@@ -526,7 +543,7 @@ out_tcp/stdout:
   '@type': type.googleapis.com/envoy.extensions.access_loggers.stream.v3.StdoutAccessLog
   log_format:
     json_format:
-      called: '%METADATA(CLUSTER:portolan:called)%'
+      called: '%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%'
       detail: '%CONNECTION_TERMINATION_DETAILS%'
       dialled: '%DOWNSTREAM_LOCAL_ADDRESS%'
       duration_ms: '%DURATION%'
@@ -546,7 +563,8 @@ out_tcp/records:
     transport_api_version: V3
     buffer_flush_interval: 0.250s
     custom_tags:
-    - {tag: called, value: '%METADATA(CLUSTER:portolan:called)%'}
+    - tag: called
+      value: '%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%'
     - {tag: chain_port, value: '%METADATA(LISTENER_FILTER_CHAIN:portolan:port)%'}
     - {tag: entry, value: '%DYNAMIC_METADATA(envoy.filters.http.rbac:enforced_effective_policy_id)%'}
     - {tag: flags, value: '%RESPONSE_FLAGS%'}

@@ -162,6 +162,9 @@ out_http:
     - name: envoy.access_loggers.stats
       filter: {$ref: parts/log-filters/out_http/route_requests}
       typed_config: {$ref: parts/loggers/out_http/route_requests}
+    - name: envoy.access_loggers.stats
+      filter: {$ref: parts/log-filters/out_http/route_requests}
+      typed_config: {$ref: parts/loggers/out_http/forwarded_requests}
     - name: envoy.access_loggers.http_grpc
       filter: {$ref: parts/log-filters/out_http/records}
       typed_config: {$ref: parts/loggers/in_http/records}
@@ -195,7 +198,7 @@ out_http:
     local_reply_config: {$ref: parts/local-replies/out_http}
     strip_trailing_host_dot: true
     $namespace: default
-    $call: source|default/payments|%METADATA(CLUSTER:portolan:called)%
+    $call: source|default/payments|%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%
     $source: spiffe://td.test/ns/default/sa/payments
 ---
 out_tcp:
@@ -237,7 +240,7 @@ out_tcp:
     max_connect_attempts: 10
     access_log_options: {flush_access_log_on_connected: true}
     $namespace: default
-    $call: source|default/payments|%METADATA(CLUSTER:portolan:called)%
+    $call: source|default/payments|%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%
     $source: spiffe://td.test/ns/default/sa/payments
 ---
 in_tcp:
@@ -374,7 +377,7 @@ ingress_http:
     local_reply_config: {$ref: parts/local-replies/out_http}
     strip_trailing_host_dot: true
     $namespace: portolan-system
-    $call: source|portolan-system/portolan-ingress|%METADATA(CLUSTER:portolan:called)%
+    $call: source|portolan-system/portolan-ingress|%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%
     $source: spiffe://td.test/ns/portolan-system/sa/portolan-ingress
 ---
 ingress_tcp:
@@ -413,7 +416,7 @@ ingress_tcp:
     max_connect_attempts: 10
     access_log_options: {flush_access_log_on_connected: true}
     $namespace: portolan-system
-    $call: source|portolan-system/portolan-ingress|%METADATA(CLUSTER:portolan:called)%
+    $call: source|portolan-system/portolan-ingress|%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%
     $source: spiffe://td.test/ns/portolan-system/sa/portolan-ingress
 ---
 mirror:
