@@ -49,7 +49,7 @@ func TestRead(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for size := range len(text) {
+	for size := range text {
 		if err := os.WriteFile(labeled.Path(dir), text[:size], 0o600); err != nil {
 			t.Fatal(err)
 		}

@@ -55,7 +55,7 @@ func (s *Service) writeProxyRules(script *strings.Builder, clusterIP netip.Addr,
 			name := fmt.Sprintf("%s-%d", pod.Spec.Name, p.Port)
 			add("set", "%s { type %s; flags dynamic, timeout; timeout 3h; }", name, kind)
 			add("chain", "%s", name)
-			add("rule", "%s update @%s { %s saddr } meta l4proto tcp dnat to %s", name, name, family, netip.AddrPortFrom(ip, uint16(p.TargetPort.IntVal))) //nolint:gosec // a valid port
+			add("rule", "%s update @%s { %s saddr } meta l4proto tcp dnat to %s", name, name, family, netip.AddrPortFrom(ip, uint16(p.TargetPort.IntVal)))
 			add("rule", "%s %s saddr @%s goto %s", dialed, family, name, name)
 			add("rule", "hairpin %s saddr %s %s daddr %s masquerade", family, ip, family, ip)
 			choices = append(choices, fmt.Sprintf("%d: goto %s", i, name))

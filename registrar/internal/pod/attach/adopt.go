@@ -113,9 +113,15 @@ func (m *Manager) adoptCandidate(ctx context.Context, c candidate) bool {
 	if m.cfg.Pins.Gone(d.Pod) {
 		return m.checkInvisibleNetns(c, d.Pod)
 	}
-	m.warnUnknown(d, c.req)
-	m.late.recordAdoption(c.req, d)
-	err = m.attachRunning(ctx, d)
+	return m.adoptLocked(ctx, c.req, d)
+}
+
+// adoptLocked attaches a candidate whose key is locked, and returns the result of adoptCandidate.
+func (m *Manager) adoptLocked(ctx context.Context, req *cniv1.AddRequest, d admission.Decision) bool {
+	key := d.Pod.Key
+	m.warnUnknown(d, req)
+	m.late.recordAdoption(req, d)
+	err := m.attachRunning(ctx, d)
 	if isRemovalPending(ctx) {
 		return true
 	}
