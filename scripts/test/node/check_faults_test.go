@@ -345,5 +345,6 @@ func stageOnePlaintext(t *testing.T, s *faultScene) []sender {
 	t.Helper()
 	send := s.get(t, s.addWorkingService(t, s.addBackend(t, nil), s.addOutsider(t, s.name+"-outsider"))+"/status/500", callTimeout) // only podserver knows this path
 	send.await(t, "ok", "500 ")
+	runInspected(t, s.node, "check") // its sample takes the earlier successes of the plaintext endpoint
 	return repeatSender(40, send)
 }
