@@ -69,7 +69,6 @@ type PooledCluster struct {
 	Namespace string
 	// Pods are the endpoints. A pod's name is empty if it is unknown.
 	Pods []PodRef
-	// Targets are the endpoints' addresses with their target ports, if Envoy dials them from the client pods. With session
-	// affinity they include the ClusterIP, which Envoy then dials instead.
+	// Targets are the endpoints' addresses with their target ports, if Envoy dials them from the client pods.
 	Targets []netip.AddrPort
 }

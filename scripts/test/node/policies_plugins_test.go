@@ -94,15 +94,3 @@ func (s routeScene) checkDeniedMirror(t *testing.T) {
 		output{"check", anyStatus, "mirrors warning: .*copies of requests from shop/buyer" + cause},
 	)
 }
-
-// checkEgressPolicy checks that a client's new policy applies to its pooled connections, although they go to the ClusterIP.
-func (s affinityScene) checkEgressPolicy(t *testing.T) {
-	requests := holdHTTP(t, s.client, s.service.Address(80))
-	rule := blockConnections(t, s.kept, "", "reject with tcp reset")
-	wantAlive(t, requests)
-	s.Apply(t, "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: closed, namespace: shop}, spec: {podSelector: {}, policyTypes: [Egress]}}")
-	awaitClosed(t, requests)
-	s.Kubectl(t, "delete", "networkpolicy", "-n", shop, "closed")
-	rule.remove(t)
-	s.awaitCalls(t, s.kept)
-}

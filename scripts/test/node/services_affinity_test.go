@@ -52,7 +52,6 @@ func TestSessionAffinity(t *testing.T) {
 	t.Run("off and on", s.checkSwitch)
 	t.Run("routes", s.checkRoutes)
 	nodetest.WantOnlyMesh(t, s.kept)
-	t.Run("egress policy", s.checkEgressPolicy)
 	t.Run("mixed", s.checkMixed)
 	t.Run("left to the network", s.checkLeftToNetwork)
 	t.Run("stale rules", s.checkStaleRules)

@@ -89,9 +89,6 @@ func (c *clusterTable) listPooled() (out []model.PooledCluster) {
 		for _, ep := range endpoints {
 			pooled.Pods, pooled.Targets = append(pooled.Pods, ep.Pod), append(pooled.Targets, ep.Target)
 		}
-		if p.Affinity != nil {
-			pooled.Targets = append(pooled.Targets, p.At)
-		}
 		out = append(out, pooled)
 	}
 	return out
