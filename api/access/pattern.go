@@ -16,18 +16,19 @@ const (
 	percent = `%(?:25)*`
 	slash   = `(?:[/\\]|` + percent + `(?:2f|5c))`
 	dot     = `(?:\.|` + percent + `2e)`
-	space   = percent + `20`
-	// padding is what some server ignores at the end of a segment: parameters, spaces and dots. Form decoding turns "+" into a space.
+	// space includes "+", which form decoding turns into a space.
+	space = `(?:\+|` + percent + `2[0b])`
+	// padding is what some server ignores at the end of a segment: parameters, spaces and dots.
 	padding = `(?:(?:;|` + percent + `3b)[^/?]*|` + percent + `2[0be]|[.+])`
 	// separator is everything that can stand between two segments.
-	separator = `(?:` + padding + `*` + slash + `)+(?:\+|` + percent + `2[0b])*`
+	separator = `(?:` + padding + `*` + slash + `)+` + space + `*`
 	// sharpS is both cases of the German letter that case folding turns into "ss".
 	sharpS = percent + `(?:c3` + percent + `9f|e1` + percent + `ba` + percent + `9e)`
 	// leadingHost is the start of "//host/path", which a URL parser takes for an authority. A proxy can create the second
 	// slash by decoding, and each parser on the way can remove another host.
 	leadingHost = `(?:/` + padding + `*` + slash + `[^?]*)?`
 
-	dotSegment = slash + `(?:` + space + `)*` + dot + `+(?:(?:[/\\?;#]|` + percent + `(?:2f|5c|3b|3f|23|20)).*)?`
+	dotSegment = slash + space + `*` + dot + `+(?:(?:[/\\?;#+]|` + percent + `(?:2[03bf]|5c|3[bf])).*)?`
 	// control matches the characters that URL parsers remove, or at which C strings end. A byte outside ASCII must be
 	// escaped, and some parsers take it for white space if it is not.
 	control = `[^!-~]|` + percent + `(?:[01][0-9a-f]|7f)`

@@ -105,6 +105,17 @@ func TestWildcardBesideRefusal(t *testing.T) {
 	}
 }
 
+// A dot segment stays ambiguous with a "+" around it, which form decoding and trimming would remove.
+func TestWildcardWithPaddedDots(t *testing.T) {
+	t.Parallel()
+	rule := mustParse(t, "80=none; 80 /users/*/orders=mesh")
+	for _, id := range []string{"..+", "+..", "..%2B", "%2b..", ".+", "+.+"} {
+		if got := describeRequest(rule, 80, webID, "GET /users/"+id+"/orders"); !strings.HasPrefix(got, "refused") {
+			t.Errorf("%q: got %q", id, got)
+		}
+	}
+}
+
 // A segment that "*" admits decodes to valid UTF-8 without a delimiter.
 func FuzzWildcard(f *testing.F) {
 	for _, segment := range []string{"a+b", "%C3%BC", "%F0%9F%98%80", "%ED%A0%80", "%C0%AF"} {
