@@ -334,6 +334,10 @@ tests:
   - {series: 'portolan_requests_total{reporter="source", destination_namespace="shop", destination_service="cart", port="80", code="404"}', values: '0+1x20'}
   - {series: 'portolan_failed_requests_total{reporter="source", destination_namespace="shop", destination_service="cart", port="80", code="404", failure="no matching rule"}', values: '0+1x20'}
   - {series: 'portolan_forwarded_requests_total{reporter="source", destination_namespace="shop", destination_service="cart", port="80", backend="shop/v1:80"}', values: '0+99x20'}
+  # The pods of pay get one request in a hundred, and fail all of them.
+  - {series: 'portolan_requests_total{reporter="source", destination_namespace="shop", destination_service="pay", port="80", code="503"}', values: '0+1x20'}
+  - {series: 'portolan_failed_requests_total{reporter="source", destination_namespace="shop", destination_service="pay", port="80", code="503", failure="server error"}', values: '0+1x20'}
+  - {series: 'portolan_forwarded_requests_total{reporter="source", destination_namespace="shop", destination_service="pay", port="80", backend="shop/v1:80"}', values: '0+99x20'}
   alert_rule_test:
   - eval_time: 15m
     alertname: PortolanRequestsFail
@@ -341,6 +345,10 @@ tests:
     - exp_labels: {severity: warning, destination_namespace: shop, destination_service: web, port: "80"}
       exp_annotations:
         summary: 50% of the requests to port 80 of shop/web fail.
+        description: The label `failure` of portolan_failed_requests_total shows the type of failure, and `kubectl portolan explain` finds the cause.
+    - exp_labels: {severity: warning, destination_namespace: shop, destination_service: pay, port: "80"}
+      exp_annotations:
+        summary: 100% of the requests to port 80 of shop/pay fail.
         description: The label `failure` of portolan_failed_requests_total shows the type of failure, and `kubectl portolan explain` finds the cause.
 
 - name: access rules

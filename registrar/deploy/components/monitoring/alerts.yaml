@@ -215,21 +215,35 @@ spec:
   - name: portolan-calls
     rules:
     - alert: PortolanRequestsFail
-      # The requests that a port's routes send to other ports count among its requests, but not among its failures.
+      # The errors of a port's routes are a share of all its requests, including those that went to other ports. Those
+      # requests say nothing about the port's own pods, whose failures therefore have a separate ratio.
       expr: |
-        clamp_max(sum by (destination_namespace, destination_service, port) (
-          portolan_failed_requests_total{reporter="source", destination_service!=""}
-            unless last_over_time(portolan_failed_requests_total{reporter="source", destination_service!=""}[5m] offset 5m)
+        max by (destination_namespace, destination_service, port) (label_replace(clamp_max(sum by (destination_namespace, destination_service, port) (
+          portolan_failed_requests_total{failure!~"invalid route|no matching rule", reporter="source", destination_service!=""}
+            unless last_over_time(portolan_failed_requests_total{failure!~"invalid route|no matching rule", reporter="source", destination_service!=""}[5m] offset 5m)
             unless on (instance) (last_over_time(portolan_metrics_missing{process="envoy"}[5m])
               unless min_over_time(portolan_metrics_missing{process="envoy"}[5m] offset 5m) == 0)
-          or increase(portolan_failed_requests_total{reporter="source", destination_service!=""}[5m])
+          or increase(portolan_failed_requests_total{failure!~"invalid route|no matching rule", reporter="source", destination_service!=""}[5m])
+        ) / (sum by (destination_namespace, destination_service, port) (
+          portolan_requests_total{reporter="source", destination_service!=""}
+            unless last_over_time(portolan_requests_total{reporter="source", destination_service!=""}[5m] offset 5m)
+            unless on (instance) (last_over_time(portolan_metrics_missing{process="envoy"}[5m])
+              unless min_over_time(portolan_metrics_missing{process="envoy"}[5m] offset 5m) == 0)
+          or increase(portolan_requests_total{reporter="source", destination_service!=""}[5m])
+        ) > 0), 1), "of", "pods", "", "")
+        or clamp_max(sum by (destination_namespace, destination_service, port) (
+          portolan_failed_requests_total{failure=~"invalid route|no matching rule", reporter="source", destination_service!=""}
+            unless last_over_time(portolan_failed_requests_total{failure=~"invalid route|no matching rule", reporter="source", destination_service!=""}[5m] offset 5m)
+            unless on (instance) (last_over_time(portolan_metrics_missing{process="envoy"}[5m])
+              unless min_over_time(portolan_metrics_missing{process="envoy"}[5m] offset 5m) == 0)
+          or increase(portolan_failed_requests_total{failure=~"invalid route|no matching rule", reporter="source", destination_service!=""}[5m])
         ) / (sum by (destination_namespace, destination_service, port) (
           {__name__=~"portolan_(forwarded_)?requests_total", reporter="source", destination_service!=""}
             unless last_over_time({__name__=~"portolan_(forwarded_)?requests_total", reporter="source", destination_service!=""}[5m] offset 5m)
             unless on (instance) (last_over_time(portolan_metrics_missing{process="envoy"}[5m])
               unless min_over_time(portolan_metrics_missing{process="envoy"}[5m] offset 5m) == 0)
           or increase({__name__=~"portolan_(forwarded_)?requests_total", reporter="source", destination_service!=""}[5m])
-        ) > 0), 1) > 0.05
+        ) > 0), 1)) > 0.05
       for: 5m
       labels: {severity: warning}
       annotations:

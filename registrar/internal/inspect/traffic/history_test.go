@@ -179,3 +179,17 @@ func TestForwardedRequests(t *testing.T) {
 		t.Errorf("got %+v, want 4 calls, which are a quarter of the requests", got)
 	}
 }
+
+// The requests that a route sends to other backends do not hide that the parent's own pods fail.
+func TestForwardedRequestsBesideFailingPods(t *testing.T) {
+	t.Parallel()
+	var h History
+	start := time.Unix(1000, 0)
+	h.Add("node1", start, Counters{Calls: []Call{}})
+	c := newCounters(results{"503": 4}, failures{outcome.ServerError: 4})
+	c.Forwarded = []Forward{{newFlow(), 96}}
+	h.Add("node1", start.Add(time.Second), c)
+	if got := h.Flows(); len(got) != 1 || got[0].Failed() != 1 {
+		t.Errorf("got %+v, want that all calls fail", got)
+	}
+}

@@ -91,12 +91,19 @@ func (s *Stats) Add(o Stats) {
 // Rate returns the completed requests and closed connections per second.
 func (s Stats) Rate() float64 { return s.rate }
 
-// Failed returns the fraction of calls that failed. The calls include those that routes sent to other ports.
+// Failed returns the fraction of calls that failed. The requests that routes sent to other ports dilute the routes' own
+// errors, but not the failures of the port's pods. The result is the higher of these two fractions.
 func (s Stats) Failed() float64 {
 	if s.failedRate == 0 {
 		return 0
 	}
-	return s.failedRate / (s.rate + s.forwardedRate)
+	var fromRoutes float64
+	for failure, rate := range s.failures {
+		if failure.IsFromRoute() {
+			fromRoutes += rate
+		}
+	}
+	return max(s.failedRate/(s.rate+s.forwardedRate), (s.failedRate-fromRoutes)/s.rate)
 }
 
 // HasRawTCP reports whether some of the calls are raw TCP connections, inside which errors cannot be seen.
