@@ -51,7 +51,7 @@ func (c *cluster) checkCalicoPolicy(t *testing.T, client *node.Pod) {
 	g, requests := c.holdBlocked(t, client, "calico", "guarded")
 	c.Apply(t, "{apiVersion: crd.projectcalico.org/v1, kind: NetworkPolicy, metadata: {name: deny, namespace: calico}}")
 	awaitClosed(t, requests)
-	const policy, open = "Calico NetworkPolicy calico/deny", "denies can still reach it: give it an access rule"
+	const policy, open = "Calico NetworkPolicy calico/deny", "denies can still reach its port"
 	c.awaitEvent(t, g.Pod, policy, open)
 	send := httpCall{from: client, address: g.service.Address(8081)}.open(t)
 	wait.Within(t, readyTimeout, func() string {

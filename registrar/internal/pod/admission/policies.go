@@ -2,7 +2,9 @@ package admission
 
 import (
 	"fmt"
+	"slices"
 
+	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -32,9 +34,8 @@ func (r Rules) checkPolicies(pod model.Pod, w model.Workload) (found []Problem) 
 	mode := r.Mode()
 	if why := DescribeIsolation(pod, w, mode); why != "" {
 		found = append(found, Problem{ReasonIsolated, why})
-	} else if w.Isolation.Plugin != "" && len(pod.Ports) > 0 && len(pod.Access.Rule) == 0 {
-		found = append(found, Problem{ReasonIngressBypassed, fmt.Sprintf("calls to the pod's mesh hostnames come from nodes, so callers that a policy such as %s "+
-			"denies can still reach it: give it an access rule in %s, which can be '*=anyone' if all may call it", w.Isolation.Plugin, annotation.KeyAllow)})
+	} else if why := describeBypass(pod, w.Isolation); why != "" {
+		found = append(found, Problem{ReasonIngressBypassed, why})
 	}
 	if !pod.Unnamed && w.Isolation.Egress != "" {
 		found = append(found, Problem{ReasonEgressBypassed, fmt.Sprintf("NetworkPolicy %s does not apply to the pod's calls to mesh hostnames, "+
@@ -54,6 +55,23 @@ func (r Rules) checkPolicies(pod model.Pod, w model.Workload) (found []Problem) 
 		warn(rule, "the pod reaches all ports of its peers in the mesh")
 	}
 	return found
+}
+
+// describeBypass names a port that mesh hostnames keep open past the pod's policies, because no entry of its access rule
+// decides it. It returns "" if there is none.
+func describeBypass(pod model.Pod, i model.Isolation) string {
+	policy := i.Plugin
+	if i.Ingress != "" {
+		policy = "NetworkPolicy " + i.Ingress
+	}
+	for _, p := range pod.Ports {
+		decides := func(e access.Entry) bool { return e.Port == p.Number || e.Port == access.OtherPorts }
+		if policy != "" && !slices.ContainsFunc(pod.Access.Rule, decides) {
+			return fmt.Sprintf("calls to the pod's mesh hostnames come from nodes, so callers that a policy such as %s denies can still reach its port %d: "+
+				"give it an access rule for all ports in %s, which can end in '*=anyone' if all may call them", policy, p.Number, annotation.KeyAllow)
+		}
+	}
+	return ""
 }
 
 // DescribeIsolation says what happens to the calls to the mesh hostnames of a pod that has an ingress policy and no access

@@ -88,7 +88,7 @@ func (f Failure) Describe() string {
 	case NoRoute:
 		return "no pod serves this name and port"
 	case InvalidRoute:
-		return "the route has an unresolved backend or an unsupported filter"
+		return "the route has a missing or unresolved backend, or an unsupported filter"
 	case NoMatchingRule:
 		return "the request matches no rule of the port's routes"
 	}
