@@ -94,8 +94,7 @@ func (m *Manager) adoptCandidate(ctx context.Context, c candidate) bool {
 		return false
 	}
 	if !c.since.IsZero() {
-		// Date the attachment to its note, so that a DEL or a new owner of its address that came after the note counts
-		// as newer.
+		// Date the attachment to its note, so that a DEL or a new owner of its address that came later counts as newer.
 		d.Pod.Since = c.since
 	}
 	ctx, cancel := context.WithTimeout(ctx, adoptTimeout)
@@ -113,15 +112,9 @@ func (m *Manager) adoptCandidate(ctx context.Context, c candidate) bool {
 	if m.cfg.Pins.Gone(d.Pod) {
 		return m.checkInvisibleNetns(c, d.Pod)
 	}
-	return m.adoptLocked(ctx, c.req, d)
-}
-
-// adoptLocked attaches a candidate whose key is locked, and returns the result of adoptCandidate.
-func (m *Manager) adoptLocked(ctx context.Context, req *cniv1.AddRequest, d admission.Decision) bool {
-	key := d.Pod.Key
-	m.warnUnknown(d, req)
-	m.late.recordAdoption(req, d)
-	err := m.attachRunning(ctx, d)
+	m.warnUnknown(d, c.req)
+	m.late.recordAdoption(c.req, d)
+	err = m.attachRunning(ctx, d)
 	if isRemovalPending(ctx) {
 		return true
 	}
