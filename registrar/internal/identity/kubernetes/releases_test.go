@@ -55,8 +55,9 @@ func TestRootsOfReleases(t *testing.T) {
 			if release := strings.Split(file, "/")[1]; release == "2" || release == "3" {
 				return // these signers publish no status
 			}
-			// Pending depends on the signer's flags.
-			if d := cmp.Diff(published.CA, got.CA, cmpopts.IgnoreFields(rotation.Status{}, "Pending")); d != "" {
+			// Pending depends on the signer's flags, and no release has published Ancestor.
+			ignored := cmp.Options{cmpopts.IgnoreFields(rotation.Status{}, "Pending"), cmpopts.IgnoreFields(rotation.Issuer{}, "Ancestor")}
+			if d := cmp.Diff(published.CA, got.CA, ignored); d != "" {
 				t.Errorf("the CA's status (-release +today):\n%s", d)
 			}
 		})
