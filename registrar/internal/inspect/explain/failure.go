@@ -94,7 +94,7 @@ func SetLogGap(f *Facts, why string) {
 }
 
 // describeFailures lists the call's failing routes and recent failures.
-func describeFailures(f Facts, t callTarget) (out []finding) {
+func describeFailures(f Facts) (out []finding) {
 	if routes, ok := describeFailingRoutes(f); ok {
 		out = append(out, routes)
 	}

@@ -58,7 +58,7 @@ func (tr *tracer) traceCall(f Facts) {
 func (tr *tracer) traceHostname(f Facts, t callTarget) {
 	if f.IsBackend {
 		tr.tracePods(f, t, checkBackendPods(f, t))
-		tr.add(describeFailures(f, t)...)
+		tr.add(describeFailures(f)...)
 		return
 	}
 	canCall := tr.add(f.describeReading(), f.checkCaller()) && tr.add(f.checkDataPlane())
@@ -74,7 +74,7 @@ func (tr *tracer) traceHostname(f Facts, t callTarget) {
 	case t.isRouted:
 		return
 	}
-	tr.add(describeFailures(f, t)...)
+	tr.add(describeFailures(f)...)
 }
 
 // tracePods continues from the step that has looked at the pods of a mesh hostname.
@@ -117,7 +117,7 @@ func (tr *tracer) traceKube(f Facts, t callTarget) {
 		tr.transport = Mixed
 	}
 	tr.add(f.describeBypasses())
-	tr.add(describeFailures(f, t)...)
+	tr.add(describeFailures(f)...)
 }
 
 // traceEndpoints continues from the caller's Envoy to the endpoints of a Kubernetes Service, or to a pod IP.
