@@ -4,6 +4,7 @@ import (
 	"context"
 	"flag"
 	"fmt"
+	"runtime"
 	"testing"
 	"time"
 
@@ -21,9 +22,18 @@ var (
 	rolls = flag.Int("kubetest.rolls", 1, "how often TestRolledDataplane replaces the data plane: the second time together with the registrar")
 	// rate is the number of requests per second from each node during the rollout.
 	rate = flag.Int("kubetest.rate", 200, "requests a second from each node in TestRolledDataplane, at least 200")
-	// from halves the load, because two CPUs cannot sustain 500 requests per second from both nodes.
-	from = flag.String("kubetest.from", "", "the only node from which TestRolledDataplane calls")
+	// from halves the load.
+	from = flag.String("kubetest.from", chooseOnlyCaller(), "the only node from which TestRolledDataplane calls")
 )
+
+// chooseOnlyCaller returns "" if the machine can sustain the load of both nodes. That load saturates two CPUs while the old
+// and the new Envoys run, so that most runs are void.
+func chooseOnlyCaller() string {
+	if runtime.NumCPU() > 2 {
+		return ""
+	}
+	return "node1"
+}
 
 // Of these requests, fresh use a new connection and a new DNS lookup each, streamed use gRPC, and plain stay on
 // HTTP/1.1 between the nodes. All others go to an h2 port, which is cheaper. That matters because two CPUs run the
