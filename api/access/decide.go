@@ -58,7 +58,7 @@ func (r Rule) Decide(call Call) Decision {
 		if slices.ContainsFunc(requests, admits) {
 			d.Result = DependsOnRequest
 		}
-	case call.OverridesMethod && d.Entry.HasMethods() || matchWhole(AmbiguousPattern, call.Path):
+	case call.OverridesMethod && d.Entry.HasMethods() || matchWhole(AmbiguousTargets, call.Path):
 		d.IsAmbiguous = true
 	default:
 		// The first entry that admits the exact spelling, or refuses a similar one, decides.

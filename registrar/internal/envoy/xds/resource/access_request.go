@@ -33,7 +33,7 @@ func nameEnforcedAction(r *access.RequestEntry) string {
 
 // buildMatcher returns a matcher that always has a result.
 func (r requestRule) buildMatcher() *xdsmatcherv3.Matcher {
-	ambiguous := []*predicate{matchRegex(headerInput(":path"), access.AmbiguousPattern)}
+	ambiguous := []*predicate{matchRegex(headerInput(":path"), access.AmbiguousTargets)}
 	if r.entry.HasMethods() {
 		ambiguous = append(ambiguous, listMethodOverrides()...)
 	}
