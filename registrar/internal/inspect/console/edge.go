@@ -39,6 +39,8 @@ type edge struct {
 	Admitted, Rejected uint64
 	// Bypassing counts the open plaintext connections that Envoy does not see.
 	Bypassing uint64
+	// IsSlow is set if the port is much slower than earlier, and these calls are among the slow ones.
+	IsSlow bool
 	// bypass describes one client of these connections. It is nil for outsideCaller.
 	bypass *status.Bypass
 	// hasFlow is false if Envoy has counted no calls of the edge, other than refusals.
@@ -57,6 +59,7 @@ type state int
 const (
 	failing state = iota
 	refused
+	slow
 	plaintext
 	active
 	idle
@@ -65,7 +68,7 @@ const (
 
 // String returns the state's name, which is also its CSS class.
 func (s state) String() string {
-	return [...]string{"failing", "refused", "plaintext", "active", "idle", unknown}[s]
+	return [...]string{"failing", "refused", "slow", "plaintext", "active", "idle", unknown}[s]
 }
 
 func compareEdges(a, b *edge) int {
@@ -213,6 +216,14 @@ func (e *edge) RefusedRate() float64 {
 // Rate returns the calls per second. The flows count some refusals, but not all.
 func (e *edge) Rate() float64 { return max(e.Calls.Rate(), e.RefusedRate()) }
 
+// Latency returns the 95th percentile of the requests' latency. It is empty without requests, as with raw TCP.
+func (e *edge) Latency() string {
+	if p95 := e.Calls.Quantile(0.95); p95 > 0 {
+		return formatSeconds(p95)
+	}
+	return ""
+}
+
 // State returns the most important fact about the edge.
 func (e *edge) State() state {
 	switch {
@@ -220,6 +231,8 @@ func (e *edge) State() state {
 		return failing
 	case e.RefusedRate() > 0:
 		return refused
+	case e.IsSlow:
+		return slow
 	case e.IsPlaintext():
 		return plaintext
 	case e.Calls.Rate() > 0 || e.Calls.Open > 0:

@@ -17,8 +17,9 @@ const (
 	// shownRows limits a table unless the user asks for all rows, and maxTableRows limits tables that applications can
 	// fill with invented names.
 	shownRows, maxTableRows = 100, 1000
-	shownProblems           = 8
-	shownNodeProblems       = 3
+	// shownProblems limits the rows of each kind in "Needs attention".
+	shownProblems     = 5
+	shownNodeProblems = 3
 	// maxFilters is the highest number of namespaces that the overview offers as filters.
 	maxFilters = 10
 )
@@ -56,8 +57,8 @@ type page struct {
 	Totals         *summary
 	Map            *mapView
 	Namespaces     list[namespaceView]
-	Problems       list[*edge]
-	Unready, Ports list[*portView]
+	Problems       list[attention]
+	Ports          list[*portView]
 	Callers, Calls list[*edge]
 	Refused        list[refusalView]
 	Requests       list[*routeView]
@@ -108,7 +109,7 @@ func (s *Server) buildPage(r *http.Request) (p *page, code int) {
 	case "/plaintext":
 		p.Title, p.Plaintext = "Plaintext", truncateList(maxTableRows, v.plaintext)
 		p.Calls = truncateList(p.rowLimit, selectUnencrypted(v.sortedEdges))
-		p.Problems = truncateList(p.problemLimit, slices.DeleteFunc(selectProblems(v.sortedEdges), func(e *edge) bool { return e.bypass == nil }))
+		p.Problems = v.selectAttention(p.problemLimit, func(a attention) bool { return a.Edge != nil && a.Edge.bypass != nil })
 	case "/checks":
 		p.Title, p.Nodes = "Checks", truncateList(p.rowLimit, v.nodes)
 	case "/explain":
@@ -129,8 +130,10 @@ func (p *page) fillOverview(v *view) {
 	if len(namespaces) > 1 && len(namespaces) <= maxFilters {
 		p.Filters = namespaces
 	}
-	p.Totals, p.Problems = v.summarize(edges), truncateList(p.problemLimit, selectProblems(edges))
-	p.Unready = truncateList(p.problemLimit, selectUnready(v.filterPorts(p.Namespace, "", "")))
+	p.Totals = v.summarize(edges)
+	p.Problems = v.selectAttention(p.problemLimit, func(a attention) bool {
+		return p.Namespace == "" || slices.Contains(extractNamespaces(a.listServices()), p.Namespace)
+	})
 	if s := selectForMap(edges); s.full && p.Namespace == "" && len(namespaces) > 1 {
 		p.Namespaces = truncateList(p.rowLimit, v.summarizeNamespaces())
 	} else {
@@ -144,7 +147,7 @@ func (p *page) fillService(v *view, s *serviceView) {
 	if len(s.Ports) > 0 {
 		p.Totals = v.summarize(s.Callers)
 	}
-	p.Problems, p.Unready = truncateList(p.problemLimit, selectProblems(edges)), truncateList(p.problemLimit, selectUnready(s.Ports))
+	p.Problems = v.selectAttention(p.problemLimit, func(a attention) bool { return slices.Contains(a.listServices(), s.Key) })
 	p.Ports, p.Pods = truncateList(p.rowLimit, s.Ports), truncateList(p.rowLimit, s.Pods)
 	p.Requests = truncateList(p.rowLimit, s.Requests)
 	p.Callers, p.Calls = truncateList(p.rowLimit, selectFlows(s.Callers)), truncateList(p.rowLimit, selectFlows(s.Calls))
@@ -169,5 +172,5 @@ func selectUnencrypted(edges []*edge) []*edge {
 
 // Attention returns the number of entries that need attention. The browser's tab shows it.
 func (p *page) Attention() int {
-	return len(p.Problems.Rows) + p.Problems.More + len(p.Unready.Rows) + p.Unready.More
+	return len(p.Problems.Rows) + p.Problems.More
 }

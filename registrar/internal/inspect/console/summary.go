@@ -16,8 +16,8 @@ type summary struct {
 	Admitted uint64
 	// Bypassing counts the open plaintext connections that Envoy does not see.
 	Bypassing uint64
-	// Failing and Refused count edges.
-	Failing, Refused int
+	// Refused counts edges.
+	Refused int
 }
 
 // HasPlaintext reports whether any of the calls are in plaintext.
@@ -34,9 +34,6 @@ func (v *view) summarize(edges []*edge) *summary {
 		s.RefusedRate += e.RefusedRate()
 		s.Admitted += e.Admitted
 		s.Bypassing += e.Bypassing
-		if e.State() == failing {
-			s.Failing++
-		}
 		if e.RefusedRate() > 0 {
 			s.Refused++
 		}
@@ -50,9 +47,30 @@ func (v *view) summarize(edges []*edge) *summary {
 type namespaceView struct {
 	Name     string
 	Services int
-	// Unready counts the ports that have no ready pod.
-	Unready int
-	Totals  *summary
+	Badges   []badgeCount
+	Totals   *summary
+}
+
+// badgeCount counts the rows of one kind in "Needs attention".
+type badgeCount struct {
+	State state
+	Badge string
+	Count int
+}
+
+// countBadges returns the kinds of rows that each namespace has, the most urgent first.
+func (v *view) countBadges() map[string][]badgeCount {
+	out := map[string][]badgeCount{}
+	for _, a := range v.attention {
+		for _, name := range extractNamespaces(a.listServices()) {
+			i := slices.IndexFunc(out[name], func(b badgeCount) bool { return b.Badge == a.Badge })
+			if i < 0 {
+				i, out[name] = len(out[name]), append(out[name], badgeCount{State: a.State, Badge: a.Badge})
+			}
+			out[name][i].Count++
+		}
+	}
+	return out
 }
 
 // listNamespaces returns the names of the namespaces that have services or callers, sorted.
@@ -65,18 +83,26 @@ func (v *view) listNamespaces() []string {
 	return slices.Sorted(maps.Keys(names))
 }
 
-// listNamespaces returns the namespaces of the edge's caller and service, without duplicates.
-func (e *edge) listNamespaces() []string {
+// listServices returns the edge's caller, and its service if it has one.
+func (e *edge) listServices() []string {
 	if e.Stray {
-		return []string{extractNamespace(e.Caller)}
+		return []string{e.Caller}
 	}
-	return slices.Compact([]string{extractNamespace(e.Caller), extractNamespace(e.Service)})
+	return []string{e.Caller, e.Service}
+}
+
+// extractNamespaces replaces services by their namespaces, without repetitions.
+func extractNamespaces(keys []string) []string {
+	for i, key := range keys {
+		keys[i] = extractNamespace(key)
+	}
+	return slices.Compact(keys)
 }
 
 // selectEdges returns the calls from and to a namespace, or all calls if it is empty.
 func (v *view) selectEdges(namespace string) []*edge {
 	return slices.DeleteFunc(slices.Clone(v.sortedEdges), func(e *edge) bool {
-		return namespace != "" && !slices.Contains(e.listNamespaces(), namespace)
+		return namespace != "" && !slices.Contains(extractNamespaces(e.listServices()), namespace)
 	})
 }
 
@@ -84,33 +110,23 @@ func (v *view) selectEdges(namespace string) []*edge {
 func (v *view) summarizeNamespaces() []namespaceView {
 	edges := map[string][]*edge{}
 	for _, e := range v.sortedEdges {
-		for _, name := range e.listNamespaces() {
+		for _, name := range extractNamespaces(e.listServices()) {
 			edges[name] = append(edges[name], e)
 		}
 	}
-	services, unready := map[string]int{}, map[string]int{}
+	services, badges := map[string]int{}, v.countBadges()
 	for _, s := range v.sortedServices {
 		services[extractNamespace(s.Key)]++
-		unready[extractNamespace(s.Key)] += len(selectUnready(s.Ports))
 	}
 	var out []namespaceView
 	for _, name := range v.listNamespaces() {
-		out = append(out, namespaceView{name, services[name], unready[name], v.summarize(edges[name])})
+		out = append(out, namespaceView{name, services[name], badges[name], v.summarize(edges[name])})
 	}
-	countProblems := func(n namespaceView) int { return min(1, n.Totals.Failing+n.Totals.Refused+n.Unready) }
-	slices.SortStableFunc(out, func(a, b namespaceView) int { return countProblems(b) - countProblems(a) })
+	slices.SortStableFunc(out, func(a, b namespaceView) int { return min(1, len(b.Badges)) - min(1, len(a.Badges)) })
 	return out
 }
 
-// selectProblems returns the edges that need attention, failures first. Their order does not depend on rates, so that
-// the list does not move between refreshes.
-func selectProblems(edges []*edge) []*edge {
-	out := slices.DeleteFunc(slices.Clone(edges), func(e *edge) bool { return !e.NeedsAttention() })
-	slices.SortStableFunc(out, compareUrgency)
-	return out
-}
-
-// compareUrgency puts failing, refused and plaintext edges first. Within a state, names that belong to no service are
+// compareUrgency puts failing, refused, slow and plaintext edges first. Within a state, names that belong to no service are
 // last, because an application can invent any number of them.
 func compareUrgency(a, b *edge) int {
 	rank := func(e *edge) int {
@@ -120,10 +136,4 @@ func compareUrgency(a, b *edge) int {
 		return 2 * int(min(e.State(), active))
 	}
 	return cmp.Compare(rank(a), rank(b))
-}
-
-// selectUnready returns the ports that have no ready pod. The kernel refuses raw TCP connections to them before Envoy
-// can count a failure.
-func selectUnready(ports []*portView) []*portView {
-	return slices.DeleteFunc(slices.Clone(ports), func(p *portView) bool { return p.Unlisted || p.Routed || p.Ready > 0 || p.Pods == 0 })
 }

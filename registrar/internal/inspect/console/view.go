@@ -29,6 +29,8 @@ type view struct {
 	sortedServices   []*serviceView
 	edges            map[edgeKey]*edge
 	sortedEdges      []*edge
+	// attention starts with the most urgent rows.
+	attention []attention
 	// failing counts the failing edges.
 	failing int
 	// accounts holds the namespace/ServiceAccount of unreachable pods, by address. Envoy learns it only from a pod that responds.
@@ -123,6 +125,7 @@ func buildView(m *reading.Mesh) *view {
 	v.addOutsideCalls()
 	v.sortAll()
 	v.addRoutes(m)
+	v.collectAttention()
 	return v
 }
 

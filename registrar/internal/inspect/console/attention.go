@@ -1,0 +1,100 @@
+package console
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+)
+
+// attention is a row of "Needs attention".
+type attention struct {
+	// State decides the row's color and place, and Badge names its kind in one word.
+	State state
+	Badge string
+	// The subject is Edge, or else the text Subject with a link to the page of Service.
+	Edge             *edge
+	Service, Subject string
+	Cause            string
+	// Figure is emphasized, and Unit follows it, as in "33%" and "of 6.0/s".
+	Figure, Unit string
+	// Spark may be nil.
+	Spark *sparkline
+	// Action is the text of a button that leads to URL. It may be empty.
+	Action, URL string
+}
+
+// collectAttention builds all rows, the most urgent first. The view must be otherwise complete. The order does not depend
+// on rates, so that the list does not move between refreshes.
+func (v *view) collectAttention() {
+	v.attention = slices.Concat(
+		v.listUnreadyPorts(),
+		v.listTroubledEdges(),
+	)
+	slices.SortStableFunc(v.attention, func(a, b attention) int { return cmp.Compare(a.State, b.State) })
+}
+
+// listUnreadyPorts returns the ports that have no ready pod. The kernel refuses raw TCP connections to them before Envoy
+// can count a failure.
+func (v *view) listUnreadyPorts() (out []attention) {
+	for _, p := range v.filterPorts("", "", "") {
+		if !p.Unlisted && !p.Routed && p.Ready == 0 && p.Pods > 0 {
+			out = append(out, attention{
+				State: failing, Badge: "down", Service: p.Service, Subject: p.Service + ":" + p.Port, Cause: "no ready pod",
+				Figure: "0", Unit: "of " + status.FormatCount(p.Pods, "pod"), Action: "Pods", URL: formatServiceURL(p.Service) + "#pods",
+			})
+		}
+	}
+	return out
+}
+
+func (v *view) listTroubledEdges() (out []attention) {
+	edges := slices.DeleteFunc(slices.Clone(v.sortedEdges), func(e *edge) bool { return !e.NeedsAttention() })
+	slices.SortStableFunc(edges, compareUrgency)
+	for _, e := range edges {
+		a := attention{State: e.State(), Edge: e, Cause: e.Why()}
+		switch a.State {
+		case failing:
+			a.Figure, a.Unit = formatShare(e.Calls.Failed()), "of "+formatRate(e.Rate())
+		case refused:
+			a.Figure = formatRate(e.RefusedRate())
+		default:
+			a.State, a.Figure = plaintext, fmt.Sprint(e.Bypassing, " open")
+		}
+		a.Badge = a.State.String()
+		if e.Calls.Rate() > 0 {
+			a.Spark = new(drawCalls(e.Calls))
+		}
+		if e.HasCaller() {
+			a.Action, a.URL = "Explain", e.ExplainURL()
+		}
+		out = append(out, a)
+	}
+	return out
+}
+
+// listServices returns the services on whose pages the row appears.
+func (a attention) listServices() []string {
+	if a.Edge != nil {
+		return a.Edge.listServices()
+	}
+	return []string{a.Service}
+}
+
+// selectAttention returns the rows that match. The limit applies to each badge, so that many rows of one kind hide no
+// other kind.
+func (v *view) selectAttention(limit int, match func(attention) bool) (out list[attention]) {
+	counts := map[string]int{}
+	for _, a := range v.attention {
+		if !match(a) {
+			continue
+		}
+		if counts[a.Badge]++; counts[a.Badge] > limit {
+			out.More++
+		} else {
+			out.Rows = append(out.Rows, a)
+		}
+	}
+	return out
+}
