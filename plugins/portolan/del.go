@@ -53,6 +53,13 @@ func (p *plugin) del(args *skel.CmdArgs) error {
 	d.netns, d.adopted = callersNetns(args, conf, base)
 	d.deliverData()
 	response, delErr := d.unregisterPod()
+	if delErr != nil && !hasRegistrarRun(conf) {
+		// Runtimes call the plugin for every pod that was added with it, even after an uninstallation. No registrar
+		// would remove a note or the pin.
+		log.Info("the mesh is not running on this node; leaving no note")
+		d.cleanUp(nil, true, false)
+		return nil
+	}
 	if delErr != nil {
 		log.Warn("DEL not delivered; leaving a note for the registrar", "error", delErr)
 		delErr = p.writeNote(conf.SpoolDir, &cniv1.Note{What: &cniv1.Note_Deleted{Deleted: d.request}})

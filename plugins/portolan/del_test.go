@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/testing/protocmp"
 
+	"github.com/portolan-mesh/portolan/api/cni/spool"
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
 	"github.com/portolan-mesh/portolan/api/cni/v1/cnitest"
 	"github.com/portolan-mesh/portolan/plugins/internal/nettest"
@@ -179,6 +180,26 @@ func TestDelPassedThrough(t *testing.T) {
 		}
 	}
 	n.wantNothing()
+}
+
+// The runtime keeps a pod's network configuration, so DELs continue after an uninstallation. They leave nothing.
+func TestDelAfterUninstall(t *testing.T) {
+	t.Parallel()
+	n := newNode(t, meshEveryPod())
+	pod, _ := n.mustAdd("c1", joins)
+	n.registrar.Stop()
+	if err := os.Remove(spool.MarkerPath(n.netnsDir)); err != nil {
+		t.Fatal(err)
+	}
+	for range 2 {
+		if stdout, code := n.runPlugin(commandEnv("DEL", "c1", pod.Path), n.buildStdin(nil)); code != 0 || stdout != "" {
+			t.Errorf("exit code %d, standard output %q", code, stdout)
+		}
+		n.wantNothing(pod)
+	}
+	if _, err := os.Lstat(n.spoolDir); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("the spool exists: %v", err)
+	}
 }
 
 // A pod that its annotations kept out of the mesh when it started may have joined since: the

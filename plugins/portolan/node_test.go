@@ -77,6 +77,9 @@ func newNodeWithout(t *testing.T) *node {
 		socket: filepath.Join(dir, "cni.sock"), spoolDir: filepath.Join(dir, "spool"), netnsDir: filepath.Join(dir, "netns"), stateDir: dir,
 		result: `{"cniVersion":"1.1.0","interfaces":[{"name":"eth0","sandbox":"/x"}],"ips":[{"interface":0,"address":"10.0.0.2/24"}],"dns":{"nameservers":["10.96.0.10"]}}`,
 	}
+	if err := os.WriteFile(spool.MarkerPath(n.netnsDir), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
 	n.conf = map[string]any{
 		"type": "portolan", "socket": n.socket, "spoolDir": n.spoolDir, "netnsDir": n.netnsDir, "stateDir": n.stateDir,
 		"capabilities": map[string]bool{"io.kubernetes.cri.pod-annotations": true},

@@ -41,6 +41,12 @@ func isAttached(conf netconf.Config, key *cniv1.Attachment) bool {
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
+// hasRegistrarRun reports whether a registrar has run since the node's boot and the last uninstallation, or may have.
+func hasRegistrarRun(conf netconf.Config) bool {
+	_, err := os.Lstat(spool.MarkerPath(conf.NetnsDir))
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
 // sharesNetns reports whether another interface of the pod is attached. The capture applies to the whole network
 // namespace, so it stays until the last interface is deleted.
 func (p *plugin) sharesNetns(conf netconf.Config, key *cniv1.Attachment) bool {

@@ -6,6 +6,7 @@ import (
 	"os"
 	"slices"
 
+	"github.com/portolan-mesh/portolan/api/cni/spool"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -30,7 +31,7 @@ func (m *Manager) Dismantle() error {
 	for _, p := range pods {
 		errs = append(errs, m.cfg.Rules.Remove(p), m.cfg.Pins.Unpin(p.Key))
 	}
-	if err := os.Remove(markerPath(m.cfg.NetnsDir)); !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(spool.MarkerPath(m.cfg.NetnsDir)); !errors.Is(err, fs.ErrNotExist) {
 		errs = append(errs, err)
 	}
 	errs = append(errs, os.RemoveAll(m.cfg.SpoolDir), m.store.remove(keys...))

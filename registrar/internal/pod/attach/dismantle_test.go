@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/portolan-mesh/portolan/api/cni/spool"
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
 )
 
@@ -30,7 +31,7 @@ func TestDismantle(t *testing.T) {
 			t.Errorf("no %q", want)
 		}
 	}
-	for _, path := range []string{m.cfg.SpoolDir, markerPath(m.cfg.NetnsDir)} {
+	for _, path := range []string{m.cfg.SpoolDir, spool.MarkerPath(m.cfg.NetnsDir)} {
 		if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("%s is left: %v", path, err)
 		}

@@ -2,15 +2,13 @@ package attach
 
 import (
 	"os"
-	"path/filepath"
+
+	"github.com/portolan-mesh/portolan/api/cni/spool"
 )
 
 // Installed reports whether a registrar with this pin directory has served pods since the last boot, and the mesh has
 // not been removed from the node since.
 func Installed(netnsDir string) bool {
-	_, err := os.Stat(markerPath(netnsDir))
+	_, err := os.Stat(spool.MarkerPath(netnsDir))
 	return err == nil
 }
-
-// markerPath returns the path of runMarker.
-func markerPath(netnsDir string) string { return filepath.Join(filepath.Dir(netnsDir), runMarker) }

@@ -16,11 +16,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-// runMarker is a file beside the pin directory, which a reboot wipes. If it is missing, all stored pins are invalid and
-// a large number of orphans is expected.
-const runMarker = "registrar.started"
-
-// lostMark is the content of runMarker while strayCaptures.stateLost is set. The next process cannot tell from the
+// lostMark is the content of the run marker while strayCaptures.stateLost is set. The next process cannot tell from the
 // new state file that running pods may lack a record.
 const lostMark = "state lost\n"
 
@@ -28,7 +24,7 @@ const lostMark = "state lost\n"
 // plugin's pins, and registers all attached pods. Call it once, after the other components have started and before the
 // registrar responds to Envoy or opens the CNI socket.
 func (m *Manager) Restore(ctx context.Context) error {
-	mark, err := os.ReadFile(markerPath(m.cfg.NetnsDir))
+	mark, err := os.ReadFile(spool.MarkerPath(m.cfg.NetnsDir))
 	wiped := errors.Is(err, fs.ErrNotExist)
 	if !wiped && (m.store.records.MayBeIncomplete() || string(mark) == lostMark) {
 		m.strays.setStateLost(true)

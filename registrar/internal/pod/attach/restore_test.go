@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -115,7 +114,7 @@ func restoredWithoutC2(t *testing.T, db *bolt.DB) (*world, *Manager) {
 	again := newManager(t, w, db)
 	again.cfg.NetnsDir = m.cfg.NetnsDir
 	applyConfig(again)
-	if err := os.WriteFile(filepath.Join(filepath.Dir(m.cfg.NetnsDir), runMarker), nil, 0o600); err != nil {
+	if err := os.WriteFile(spool.MarkerPath(m.cfg.NetnsDir), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if err := again.Restore(t.Context()); err != nil {

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/portolan-mesh/portolan/api/cni/spool"
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -96,9 +97,9 @@ func (s *strayCaptures) sweep(ctx context.Context) {
 	}
 }
 
-// markRun writes runMarker.
+// markRun writes the run marker.
 func (s *strayCaptures) markRun() error {
-	path := markerPath(s.netnsDir)
+	path := spool.MarkerPath(s.netnsDir)
 	if err := os.MkdirAll(filepath.Dir(path), 0o750); err != nil {
 		return fmt.Errorf("create the run directory: %w", err)
 	}
