@@ -2,6 +2,7 @@ package console
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -10,8 +11,10 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 )
 
-// maxShownCallers limits the text of a list of callers in a table cell.
-const maxShownCallers = 40
+// maxShownEntries limits the entries of a rule on the overview, and maxShownCallers limits the callers of each entry.
+const maxShownEntries, maxShownCallers = 4, 2
+
+const exceptByHostname = ", except by hostname"
 
 // callersView is a list of callers that some pods of a service admit to a port.
 type callersView struct {
@@ -24,12 +27,25 @@ type callersView struct {
 // IsRestricted reports whether an access rule is known to limit the callers.
 func (c callersView) IsRestricted() bool { return c.Callers != unknown && c.Callers != "anyone" }
 
-// Short returns the list of callers for a table cell.
-func (c callersView) Short() string {
-	if len(c.Callers) > maxShownCallers {
-		return c.Callers[:maxShownCallers] + "…"
+// ListEntries returns the entries of the rule. It omits some entries and callers, but never part of a path, unless the page
+// belongs to a service.
+func (c callersView) ListEntries(page *serviceView) []string {
+	if page != nil {
+		return strings.Split(c.Callers, "; ")
 	}
-	return c.Callers
+	rule := strings.TrimSuffix(c.Callers, exceptByHostname)
+	shown := truncateList(maxShownEntries, strings.Split(rule, "; "))
+	for i, entry := range shown.Rows {
+		start := strings.LastIndex(entry, "=") + 1
+		if callers := strings.Fields(entry[start:]); len(callers) > maxShownCallers {
+			shown.Rows[i] = entry[:start] + strings.Join(callers[:maxShownCallers], " ") + " …"
+		}
+	}
+	if shown.More > 0 {
+		shown.Rows = append(shown.Rows, fmt.Sprintf("and %d more", shown.More))
+	}
+	shown.Rows[len(shown.Rows)-1] += c.Callers[len(rule):]
+	return shown.Rows
 }
 
 // addAccess adds the nodes' access rules and plaintext counts to the services.
@@ -73,7 +89,7 @@ func describeCallers(r reading.Reading, pod reading.Pod, port uint16) callersVie
 	entry := a.Rule.Find(port)
 	out := callersView{Callers: formatCallers(entry), Origin: entry.Origin.String()}
 	if a.HostnameRefusal != "" {
-		out.Callers, out.Origin = out.Callers+", except by hostname", a.HostnameRefusal
+		out.Callers, out.Origin = out.Callers+exceptByHostname, a.HostnameRefusal
 	}
 	if proposed := a.DryRun.Find(port); len(a.DryRun) > 0 && !proposed.HasSameCallers(entry) {
 		out.DryRun = formatCallers(proposed)

@@ -60,3 +60,16 @@ func TestFormatCallers(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 }
+
+// A service's page shows a whole rule. The overview omits callers and entries, but cuts no path.
+func TestLongRule(t *testing.T) {
+	t.Parallel()
+	const callers = "ns/shop/sa/checkout ns/shop/sa/reports ns/shop/sa/storefront"
+	rule := parseRule(t, "80="+callers+"; 80 POST /api/orders/refunds="+callers+"; 80 /a=none; 80 /b=none; 80 /c/d/e/f=mesh")
+	s := newTestServer(reading.Reading{
+		Node: "node1", Time: time.Unix(1, 0), Access: map[string]status.Access{"shop/web-1": {Rule: rule}},
+		Services: []reading.Service{{Key: "shop/web", Ports: []reading.Port{{Number: 80}}, Pods: []reading.Pod{{Name: "shop/web-1", Node: "node1", Ports: []reading.PodPort{{Number: 80}}}}}},
+	})
+	checkText(t, s, "/service?name=shop/web", "POST /api/orders/refunds="+callers, "/c/d/e/f=mesh")
+	checkText(t, s, "/", "POST /api/orders/refunds=ns/shop/sa/checkout ns/shop/sa/reports … and 1 more")
+}

@@ -22,7 +22,7 @@ func newFuncMap() template.FuncMap {
 		"rate": formatRate, "share": formatShare, "seconds": formatSeconds, "count": status.FormatCount, "age": formatAge,
 		"reason": describeReason, "namespace": extractNamespace, "spark": drawCalls, "failedSpark": drawFailures,
 		"failures": func(s traffic.Stats) string { return strings.Join(listFailures(&s), "; ") },
-		"words":    strings.Fields, "splittable": isSplittable,
+		"phrases":  splitPhrases, "tooltip": formatTooltip, "splittable": isSplittable,
 		"clock":  func(t time.Time) string { return t.Local().Format(time.TimeOnly) }, // a node may have another time zone
 		"column": func(p *page, order, name, help string) column { return column{p, order, name, help} },
 	}

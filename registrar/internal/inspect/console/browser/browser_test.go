@@ -363,7 +363,7 @@ func TestNarrow(t *testing.T) {
 			if wide := evaluate[int](b, "document.documentElement.scrollWidth"); wide > int(width) {
 				t.Errorf("%s takes %d of %d pixels", path, wide, width)
 			}
-			if wrapped := evaluate[[]string](b, `[...document.querySelectorAll("code, td a")].filter(e => { const r = new Range(); r.selectNodeContents(e); return r.getClientRects().length > 1 }).map(e => e.textContent)`); len(wrapped) > 0 {
+			if wrapped := evaluate[[]string](b, `[...document.querySelectorAll("code:not(.callers *), .callers .word, td a")].filter(e => { const r = new Range(); r.selectNodeContents(e); return r.getClientRects().length > 1 }).map(e => e.textContent)`); len(wrapped) > 0 {
 				t.Errorf("%s on %d pixels wraps %q", path, width, wrapped)
 			}
 			if width == 360 {
