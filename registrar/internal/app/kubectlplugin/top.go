@@ -24,7 +24,7 @@ const (
 
 	topHelp = "Shows the rate, failures, refusals and latency of calls, as the callers' nodes count them. A call is an HTTP or\n" +
 		"gRPC request, or a raw TCP connection when it closes. \"-\" means that there is nothing to measure, and \"?\" that\n" +
-		"the value is unknown.\n\n" +
+		"the value is unknown. A second table shows the namespace's calls to other namespaces.\n\n" +
 		"On a terminal, the table refreshes until Ctrl-C and covers up to the last minute. Otherwise, top measures for one\n" +
 		"interval and prints one table.\n\n" +
 		"Exit status: 0 on success, 2 when a single table lacks the calls of some nodes, 1 on other errors."
@@ -60,7 +60,7 @@ func newTopCommand(s process.Streams, c *kubectl.Cluster) *cobra.Command {
 		},
 	}
 	f := cmd.Flags()
-	f.StringVarP(&o.query.Namespace, "namespace", "n", "", "namespace of the called services (default: the context's namespace)")
+	f.StringVarP(&o.query.Namespace, "namespace", "n", "", "namespace of the called services, and of the callers in the second table (default: the context's namespace)")
 	f.BoolVarP(&o.allNamespaces, "all-namespaces", "A", false, "show the services of all namespaces")
 	f.StringVar(&o.query.By, "by", "", "one row for each service, port, caller or pod (default: port, or caller with a SERVICE and without --routes)")
 	f.BoolVar(&o.query.Routes, "routes", false, "split the rows by route rule, gRPC method and request entry, and omit other calls")

@@ -40,6 +40,15 @@ func (all groups) ensure(q Query, f traffic.Flow) *group {
 	if !q.selects(f) {
 		return nil
 	}
+	key := q.buildKey(f)
+	if all[key] == nil {
+		all[key] = &group{refusals: map[string]float64{}}
+	}
+	return all[key]
+}
+
+// buildKey returns the fields of a flow that identify its row.
+func (q *Query) buildKey(f traffic.Flow) traffic.Flow {
 	key := traffic.Flow{Service: f.Service, Route: f.Route}
 	switch q.By {
 	case ByPort:
@@ -47,10 +56,7 @@ func (all groups) ensure(q Query, f traffic.Flow) *group {
 	case ByCaller:
 		key.Port, key.Caller = f.Port, f.Caller
 	}
-	if all[key] == nil {
-		all[key] = &group{refusals: map[string]float64{}}
-	}
-	return all[key]
+	return key
 }
 
 func (g *group) addProtocol(protocol string) {

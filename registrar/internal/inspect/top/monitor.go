@@ -96,16 +96,25 @@ func (m *Monitor) BuildReport(q Query, now time.Time) Report {
 		r.Pods = m.buildPodRows(q)
 		return r
 	}
+	r.Rows = append(r.Rows, m.buildRows(q)...)
+	if q.Namespace != "" && q.Service == "" {
+		q.outgoing = true
+		r.Outgoing = m.buildRows(q)
+	}
+	return r
+}
+
+func (m *Monitor) buildRows(q Query) (rows []Row) {
 	group := m.groupCalls
 	if q.Routes {
 		group = m.groupRoutes
 	}
 	groups, measured := group(q), m.mesh.History.Measured()
 	for _, key := range slices.SortedFunc(maps.Keys(groups), traffic.Flow.Compare) {
-		r.Rows = append(r.Rows, groups[key].buildRow(key, measured))
+		rows = append(rows, groups[key].buildRow(key, measured))
 	}
-	slices.SortStableFunc(r.Rows, lookupOrder(q.Sort))
-	return r
+	slices.SortStableFunc(rows, lookupOrder(q.Sort))
+	return rows
 }
 
 // groupCalls returns what the query selects, by the fields of a flow that identify a row.
@@ -153,7 +162,11 @@ func (m *Monitor) addPorts(q Query, all groups) {
 				}
 				continue
 			}
-			if g := all.ensure(q, flow); g != nil {
+			g := all.ensure(q, flow)
+			if q.outgoing { // another namespace's port has a row only if it is called
+				g = all[q.buildKey(flow)]
+			}
+			if g != nil {
 				g.addProtocol(p.Protocol)
 				g.isDown = g.isDown || p.IsDown()
 				if q.By == ByPort {

@@ -35,7 +35,7 @@ type column[R any] struct {
 
 func (r Report) listColumns() []column[Row] {
 	var out []column[Row]
-	if r.query.Namespace == "" {
+	if r.query.Namespace == "" || r.query.outgoing {
 		out = append(out, column[Row]{"NAMESPACE", false, func(r Row) string { return r.Namespace }})
 	}
 	out = append(out, column[Row]{"SERVICE", false, func(r Row) string { return shortenName(r.Service) }})
@@ -67,12 +67,20 @@ func (r Report) listColumns() []column[Row] {
 	return slices.DeleteFunc(out, func(c column[Row]) bool { return slices.Contains(omitted, c.header) })
 }
 
-// FormatTable returns the header and a line for each row, or nothing if there are no rows.
+// FormatTable returns the header and a line for each row, or nothing if there are no rows. Outgoing calls get a second table.
 func (r Report) FormatTable() []string {
 	if r.query.By == ByPod {
 		return formatRows(r.listPodColumns(), r.Pods)
 	}
-	return formatRows(r.listColumns(), r.Rows)
+	lines := formatRows(r.listColumns(), r.Rows)
+	if len(r.Outgoing) == 0 {
+		return lines
+	}
+	if len(lines) > 0 {
+		lines = append(lines, "")
+	}
+	r.query.outgoing = true
+	return slices.Concat(lines, []string{"Calls from " + r.query.Namespace + " to other namespaces:"}, formatRows(r.listColumns(), r.Outgoing))
 }
 
 func formatRows[R any](columns []column[R], rows []R) []string {
@@ -105,7 +113,7 @@ func (r Report) FormatWarnings() []string { return append(r.formatGaps(), r.form
 // formatGaps returns the lines that say what the table lacks. Nodes with the same problem share a line.
 func (r Report) formatGaps() []string {
 	var lines []string
-	if len(r.Rows)+len(r.Pods) == 0 && len(r.Missing) == 0 {
+	if len(r.Rows)+len(r.Outgoing)+len(r.Pods) == 0 && len(r.Missing) == 0 {
 		if r.query.By == ByPod {
 			return []string{"no measured pods: a registrar measures its pods every 10 seconds, and -A lists all namespaces"}
 		}
@@ -151,7 +159,7 @@ func (r Report) FormatScreen(width, height int) []string {
 	if countLines(table...) <= free {
 		return append(table, footer...)
 	}
-	const more = "%d more rows: --watch=false prints all"
+	const more = "%d more lines: --watch=false prints all"
 	free -= countLines(fmt.Sprintf(more, len(table)))
 	shown := 0
 	for ; shown < len(table) && (shown < 2 || countLines(table[shown]) <= free); shown++ { // always the header and one row

@@ -29,12 +29,17 @@ type Query struct {
 	By, Sort      string
 	// Routes selects the requests that have a rule, a gRPC method or a request entry, with a row for each.
 	Routes bool
+
+	// outgoing selects the calls from Namespace to other namespaces instead.
+	outgoing bool
 }
 
 func (q *Query) selects(f traffic.Flow) bool {
 	namespace, name := splitKey(f.Service)
-	if namespace == "" { // an imported service or an unknown name is listed where its callers are
-		namespace, _ = splitKey(f.Caller)
+	callerNamespace, _ := splitKey(f.Caller)
+	namespace = cmp.Or(namespace, callerNamespace) // an imported service or an unknown name is listed where its callers are
+	if q.outgoing {
+		return callerNamespace == q.Namespace && namespace != q.Namespace
 	}
 	return (q.Namespace == "" || namespace == q.Namespace) && (q.Service == "" || name == q.Service) && (q.Port == "" || f.Port == q.Port)
 }

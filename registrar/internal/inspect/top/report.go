@@ -11,6 +11,8 @@ import (
 type Report struct {
 	Time time.Time `json:"time"`
 	Rows []Row     `json:"rows"`
+	// Outgoing holds the calls from the selected namespace to other namespaces. No call is also in Rows.
+	Outgoing []Row `json:"outgoing,omitempty"`
 	// Pods replaces Rows if the query is ByPod.
 	Pods []PodRow `json:"pods,omitempty"`
 	// Overloads lists the pods of all namespaces that use too much of their node's Envoy, because they may delay the selected calls.

@@ -106,7 +106,11 @@ payments                 9090  h2          0/2      0.5    100.0        0.0     
 payments                 8080  http        2/2     20.0      5.0        2.0      5.0      9.5      9.9     -  failed: the application returned an error (503); refused: not allowed by the access rule
 paymnts.aether.internal    80  -             -      0.0        -        0.3        -        -        -     -  refused: no such name
 orders                   8080  http        1/1      0.0        -        0.0        -        -        -     -  -
-payments                 5432  tcp         2/2      0.0        -        0.0        -        -        -     4  -`},
+payments                 5432  tcp         2/2      0.0        -        0.0        -        -        -     4  -
+
+Calls from shop to other namespaces:
+NAMESPACE  SERVICE  PORT  PROTOCOL  READY  CALLS/s  FAILED%  REFUSED/s  P50(ms)  P95(ms)  P99(ms)  OPEN  NOTES
+depot      stock      80  http          -      1.0      0.0        0.0      5.0      9.5      9.9     -  plaintext to endpoints outside the mesh`},
 		{Query{By: ByService, Sort: "name"}, `
 NAMESPACE  SERVICE                  CALLS/s  FAILED%  REFUSED/s  P50(ms)  P95(ms)  P99(ms)  OPEN  NOTES
 depot      stock                        1.0      0.0        0.0      5.0      9.5      9.9     -  plaintext to endpoints outside the mesh
@@ -228,7 +232,7 @@ func TestScreen(t *testing.T) {
 	r := buildReport(t, newMonitor(read(1), read(2)), Query{Namespace: "shop"})
 	for width, rows := range map[int]int{200: 19, 100: 9} {
 		lines := r.FormatScreen(width, 24)
-		if text := strings.Join(lines, " "); len(lines) != rows+4 || !strings.HasPrefix(lines[rows+1], fmt.Sprint(1000-rows, " more rows")) || strings.ContainsAny(text, "\n\x1b") {
+		if text := strings.Join(lines, " "); len(lines) != rows+4 || !strings.HasPrefix(lines[rows+1], fmt.Sprint(1000-rows, " more lines")) || strings.ContainsAny(text, "\n\x1b") {
 			t.Errorf("width %d:\n%s", width, strings.Join(lines, "\n"))
 		}
 	}
