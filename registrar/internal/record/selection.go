@@ -1,5 +1,7 @@
 package record
 
+import "time"
+
 // Selection says which calls Envoy records. It records a call once if any part selects it. The zero value selects none.
 type Selection struct {
 	Node NodeSelection
@@ -23,6 +25,10 @@ func (s NodeSelection) Includes(r Record) bool {
 	return s.Traced && ok && trace.IsSampled()
 }
 
-// Shares are the random fractions, from 0 to 1, of all calls and of the failed calls of a pod. Envoy draws for each
-// separately. It takes more calls for failed than Record.Failed does, such as an application's 404.
-type Shares struct{ All, Failed float64 }
+// Shares are the random fractions, from 0 to 1, of a pod's calls, its failed calls and its slow requests. Envoy draws
+// for each separately. It takes more calls for failed than Record.Failed does, such as an application's 404.
+type Shares struct {
+	All, Failed, Slow float64
+	// SlowFrom is the duration from which a request is slow. Envoy compares whole milliseconds.
+	SlowFrom time.Duration
+}

@@ -66,6 +66,7 @@ func TestTap(t *testing.T) {
 	t.Run("killed beside a WebSocket", s.checkKilledWatcher)
 	t.Run("chains", s.checkChains)
 	t.Run("filters", s.checkFilters)
+	t.Run("slow requests", s.checkSlowRequests)
 	t.Run("hostile text", s.checkHostileText)
 	t.Run("port of the pod", s.checkPodPort)
 	t.Run("deleted pod", s.checkDeletedPod)
@@ -101,13 +102,18 @@ func (s tapScene) checkKilledWatcher(t *testing.T) {
 	socket.mustExchange(t)
 
 	watcher.Kill(t)
+	s.awaitNoRecording(t)
+	socket.mustExchange(t)
+}
+
+func (s tapScene) awaitNoRecording(t *testing.T) {
+	t.Helper()
 	wait.Within(t, readyTimeout, func() string {
 		if runtime, err := s.node.EnvoyAdmin(t.Context(), "/runtime"); err != nil || strings.Contains(runtime, "portolan.record_") {
 			return fmt.Sprintf("Envoy still records (%v): %s", err, runtime)
 		}
 		return ""
 	})
-	socket.mustExchange(t)
 }
 
 func (s tapScene) checkChains(t *testing.T) {
@@ -162,6 +168,21 @@ func (s tapScene) checkFilters(t *testing.T) {
 	must(t, json.Unmarshal([]byte(below.awaitLine(t, `^.*"/status/404".*$`)), &got))
 	if text := failed.Log() + below.Log(); got.Request.Status != 404 || strings.Contains(text, "/statuses") || strings.Contains(text, "GET /status/404") {
 		t.Errorf("unexpected calls:\n%s", text)
+	}
+}
+
+// checkSlowRequests checks that Envoy records a slow request without recording all calls.
+func (s tapScene) checkSlowRequests(t *testing.T) {
+	s.awaitNoRecording(t)
+	server, client := startTap(t, s.node, "payments", "--slower-than=200ms"), startTap(t, s.node, "web", "--slower-than=1h")
+	runtime, err := s.node.EnvoyAdmin(t.Context(), "/runtime")
+	if err != nil || strings.Contains(runtime, "portolan.record_all") {
+		t.Errorf("Envoy records all calls (%v): %s", err, runtime)
+	}
+	s.sendRaw(t, s.web, "GET /slow?hold=250ms")
+	server.awaitLine(t, `in shop/web -> payments:8080 GET /slow 200`)
+	if text := client.Log(); strings.Contains(text, "/slow") {
+		t.Errorf("a request took an hour:\n%s", text)
 	}
 }
 

@@ -51,7 +51,8 @@ func newTapCommand(s process.Streams, c *kubectl.Cluster) *cobra.Command {
 		Use: "tap (POD | KIND/NAME | -l SELECTOR)", Short: report.TapSummary, Args: cobra.MaximumNArgs(1),
 		Long: report.TapHelp + "\n\nKIND is pod, deploy, sts, ds or svc. The command watches up to 20 of the pods that run when it starts. It needs\n" +
 			"permission only in their namespace: to get KIND, to get and list pods, and to create pods/portforward.",
-		Example:           "  kubectl portolan tap -n shop deploy/payments --failed\n  kubectl portolan tap -n shop -l app=web --path /orders -o json",
+		Example: "  kubectl portolan tap -n shop deploy/payments --failed\n  kubectl portolan tap -n shop svc/payments --slower-than 500ms\n" +
+			"  kubectl portolan tap -n shop -l app=web --path /orders -o json",
 		ValidArgsFunction: completeFirstArgument(c, "pods"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := o.Complete(); err != nil {

@@ -132,6 +132,9 @@ func TestTapErrors(t *testing.T) {
 		{"a -l app=web", "", "", "either an argument"},
 		{"a --path=orders", "", "", `invalid path "orders"`},
 		{"a --port=0", "", "", "invalid --port"},
+		{"a --slower-than=500", "", "", `invalid argument "500" for "--slower-than" flag: use a duration of at least 1ms with a unit`},
+		{"a --slower-than=0s", "", "", "at least 1ms"},
+		{"a --slower-than=-1s", "", "", "at least 1ms"},
 		{"a -o yaml", "", "", "use text or json"},
 	} {
 		if code, _, errText := runTap(t, renderTapPod("web-0", "Running", c.spec), c.forward, c.args); code != 1 || !strings.Contains(errText, c.want) {

@@ -21,8 +21,9 @@ import (
 const (
 	TapSummary = "print the calls of pods as they complete"
 	TapHelp    = `Prints each inbound and outbound request and raw TCP connection of the pods when it completes, until you press Ctrl-C.
-Above 100 calls per second in a pod, it prints a random share of them, and says which share. With --failed, only
-error responses count toward that limit. Calls go to standard output, and notices to standard error.
+Above 100 calls per second in a pod, it prints a random share of them, and says which share. With --slower-than or
+--failed, only slow requests or error responses count toward that limit. Calls go to standard output, and notices to
+standard error.
 
 Exit status: 0 after Ctrl-C or once all pods have terminated, and 1 if no pod is left to watch and a pod has had an error.`
 )
@@ -44,6 +45,10 @@ func (o *TapOptions) AddFlags(cmd *cobra.Command, defaultNamespace string) {
 	f.StringVar(&o.port, "port", "", "print only calls to this port")
 	f.StringVar(&o.Filter.Path, "path", "", "print only requests for this path or gRPC service, and the paths below it")
 	f.BoolVar(&o.Filter.Failed, "failed", false, "print only calls that failed, or that the mesh refused")
+	f.Func("slower-than", "print only requests that took longer than this `duration`, such as 500ms, and no raw TCP", func(text string) (err error) {
+		o.Filter.SlowerThan, err = tap.ParseThreshold(text)
+		return err
+	})
 	f.StringVarP(&o.output, "output", "o", string(Text), "output format: text, or json for one object per line")
 	// This fails only for a flag that is missing or already has a completion.
 	_ = cmd.RegisterFlagCompletionFunc("output", cobra.FixedCompletions([]string{string(Text), string(JSON)}, cobra.ShellCompDirectiveNoFileComp))
@@ -131,7 +136,9 @@ func (p *tapPrinter) printEvent(pod tap.Pod, e tap.Event) (err error) {
 
 func (p *tapPrinter) printShare(pod tap.Pod, share float64) {
 	calls := "calls"
-	if p.filter.Failed {
+	if p.filter.SlowerThan > 0 {
+		calls = "slow requests"
+	} else if p.filter.Failed {
 		calls = "failed calls"
 	}
 	if p.shares[pod] == 0 {

@@ -1,6 +1,7 @@
 package tap
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -50,15 +51,19 @@ type Hub struct {
 // pod is a pod that can be watched.
 type pod struct {
 	// name is namespace/name, and since is when the pod was added to the mesh.
-	name        string
-	since       time.Time
-	watchers    []*watcher
-	all, failed sampler
+	name              string
+	since             time.Time
+	watchers          []*watcher
+	all, failed, slow sampler
+	// slowFrom is the lowest threshold of the watchers that use slow, or 0.
+	slowFrom time.Duration
 	// isAdjusted is set while adjustShares is scheduled.
 	isAdjusted bool
 }
 
-func (p *pod) shares() record.Shares { return record.Shares{All: p.all.share, Failed: p.failed.share} }
+func (p *pod) shares() record.Shares {
+	return record.Shares{All: p.all.share, Failed: p.failed.share, Slow: p.slow.share, SlowFrom: p.slowFrom}
+}
 
 // watcher is one client of a pod.
 type watcher struct {
@@ -127,6 +132,9 @@ func (p *pod) distribute(r record.Record, node record.NodeSelection) {
 	if isFailedForEnvoy(&r) {
 		p.failed.calls += 1 / chance
 	}
+	if isSlowForEnvoy(&r, p.shares()) {
+		p.slow.calls += 1 / chance
+	}
 	// Envoy sends some calls more often than a watcher's share, for the export or for other watchers. Without thinning,
 	// these calls would seem more common than they are.
 	draw := rand.Float64() * chance //nolint:gosec // G404: a sample needs no secrecy
@@ -171,7 +179,10 @@ func (h *Hub) addWatcher(attachment string, f Filter, limit int, cancel context.
 		return nil, nil, errTooManyWatchers
 	}
 	w := &watcher{filter: f, sampler: &p.all, cancel: cancel, queue: make(chan Event, queueLength)}
-	if f.Failed {
+	if f.SlowerThan > 0 {
+		// A lower threshold than another watcher's waits for the next adjustment, so that clients cannot flood Envoy with updates.
+		w.sampler, p.slowFrom = &p.slow, cmp.Or(p.slowFrom, f.SlowerThan)
+	} else if f.Failed {
 		w.sampler = &p.failed
 	}
 	p.watchers = append(p.watchers, w)
@@ -202,7 +213,13 @@ func (h *Hub) adjustShares(p *pod, elapsed time.Duration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	before := p.shares()
-	for _, s := range []*sampler{&p.all, &p.failed} {
+	p.slowFrom = 0
+	for _, w := range p.watchers {
+		if w.sampler == &p.slow {
+			p.slowFrom = min(cmp.Or(p.slowFrom, w.filter.SlowerThan), w.filter.SlowerThan)
+		}
+	}
+	for _, s := range []*sampler{&p.all, &p.failed, &p.slow} {
 		if slices.ContainsFunc(p.watchers, func(w *watcher) bool { return w.sampler == s }) {
 			s.adjust(elapsed)
 		} else {

@@ -48,8 +48,14 @@ func (r *rig) readShares() record.Shares {
 	return r.selected["a"]
 }
 
+// slowStatus is the status of the calls that take a second.
+const slowStatus = 202
+
 func newCall(attachment string, status int) record.Record {
 	call := record.Record{Attachment: attachment, Direction: record.Inbound, Port: 80, Request: &record.Request{Method: "GET", Path: "/x", Status: status}}
+	if status == slowStatus {
+		call.Duration = time.Second
+	}
 	if status >= 500 {
 		call.Failure = outcome.ServerError
 	}
@@ -97,7 +103,8 @@ func (r *rig) sendTraffic(seconds int, rates map[int]int, watchers ...*tally) {
 		shares, node := r.readShares(), r.cfg.Node
 		for status, count := range rates {
 			for range count {
-				if node.All || r.random.Float64() < shares.All || status >= 400 && (node.Failed || r.random.Float64() < shares.Failed) {
+				isSlow := newCall("a", status).Duration >= shares.SlowFrom && shares.Slow > 0 && r.random.Float64() < shares.Slow
+				if isSlow || node.All || r.random.Float64() < shares.All || status >= 400 && (node.Failed || r.random.Float64() < shares.Failed) {
 					r.Consume(newCall("a", status))
 				}
 				for _, w := range watchers {
@@ -163,6 +170,38 @@ func TestSampling(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Fast calls do not count toward the limit of slow requests, and many slow requests are sampled. Envoy gets the lowest
+// threshold, at most once in an interval.
+func TestSlowRequests(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(record.NodeSelection{})
+		none := r.watch(t, Filter{SlowerThan: time.Minute})
+		slow := r.watch(t, Filter{SlowerThan: 500 * time.Millisecond})
+		if got := r.readShares(); got != (record.Shares{Slow: 1, SlowFrom: time.Minute}) || r.updates != 1 {
+			t.Errorf("before the adjustment: %v after %d updates", got, r.updates)
+		}
+		r.sendTraffic(1, nil)
+		all := r.watch(t, Filter{})
+		r.sendTraffic(10, map[int]int{200: 2000, slowStatus: 10}, none, slow, all)
+		if slow.statuses[slowStatus] != 100 || len(slow.statuses) != 1 || slow.share != 1 || len(none.statuses) > 0 || all.share == 1 {
+			t.Errorf("the watchers got %+v, %+v and %+v", slow, none, all)
+		}
+		if r.sendTraffic(3, map[int]int{slowStatus: 1000}, slow, all); slow.share > 1.0/8 {
+			t.Errorf("with many slow requests, the share is %v", slow.share)
+		}
+		slow.remove()
+		all.remove()
+		if r.sendTraffic(1, nil); r.readShares().SlowFrom != time.Minute {
+			t.Errorf("with the higher threshold alone: %v", r.readShares())
+		}
+		none.remove()
+		if r.sendTraffic(1, nil); len(r.selected) != 0 {
+			t.Errorf("without watchers: %v", r.selected)
+		}
+	})
 }
 
 // A watcher that does not read holds a fixed number of records, delays nobody, and later learns how many it has lost.

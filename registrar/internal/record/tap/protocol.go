@@ -6,6 +6,7 @@
 package tap
 
 import (
+	"errors"
 	"fmt"
 	"net/url"
 	"strconv"
@@ -44,6 +45,17 @@ type Filter struct {
 	// Path selects the requests for a path, and for the paths below it. A segment "*" matches any one segment.
 	Path   string
 	Failed bool
+	// SlowerThan selects the requests that took longer, unless it is 0. A raw TCP connection has a lifetime, but no latency.
+	SlowerThan time.Duration
+}
+
+// ParseThreshold parses a value of Filter.SlowerThan.
+func ParseThreshold(text string) (time.Duration, error) {
+	d, err := time.ParseDuration(text)
+	if err != nil || d < time.Millisecond {
+		return 0, errors.New("use a duration of at least 1ms with a unit, such as 500ms or 2s")
+	}
+	return d, nil
 }
 
 // Validate returns an error for a path that no request can have.
@@ -55,10 +67,14 @@ func (f Filter) Validate() error {
 }
 
 func (f Filter) matches(r *record.Record) bool {
-	if f.Port != 0 && f.Port != r.Port || f.Failed && !r.Failed() {
+	if f.Port != 0 && f.Port != r.Port || f.Failed && !r.Failed() || !f.matchesDuration(r) {
 		return false
 	}
 	return f.Path == "" || r.Request != nil && coversPath(f.Path, r.Request.Path)
+}
+
+func (f Filter) matchesDuration(r *record.Record) bool {
+	return f.SlowerThan == 0 || r.Request != nil && r.Duration > f.SlowerThan
 }
 
 // coversPath reports whether path starts with the segments of pattern.
@@ -81,6 +97,9 @@ func (f Filter) encode() url.Values {
 	if f.Port != 0 {
 		query.Set("port", strconv.Itoa(int(f.Port)))
 	}
+	if f.SlowerThan != 0 {
+		query.Set("slowerThan", f.SlowerThan.String())
+	}
 	return query
 }
 
@@ -89,6 +108,11 @@ func parseFilter(query url.Values) (f Filter, err error) {
 	if query.Has("port") {
 		if f.Port, err = port.ParseNumber(query.Get("port")); err != nil {
 			return f, err
+		}
+	}
+	if query.Has("slowerThan") {
+		if f.SlowerThan, err = ParseThreshold(query.Get("slowerThan")); err != nil {
+			return f, fmt.Errorf("invalid slowerThan %.80q: %w", query.Get("slowerThan"), err)
 		}
 	}
 	return f, f.Validate()

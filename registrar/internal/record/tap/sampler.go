@@ -45,13 +45,22 @@ func isFailedForEnvoy(r *record.Record) bool {
 	return r.Failed() || q != nil && (q.Status >= 400 || q.GRPCStatus != nil && *q.GRPCStatus != 0)
 }
 
+// isSlowForEnvoy reports whether pod.Slow applies to the call.
+func isSlowForEnvoy(r *record.Record, pod record.Shares) bool {
+	return r.Request != nil && r.Duration.Milliseconds() >= pod.SlowFrom.Milliseconds()
+}
+
 // computeChance returns the probability with which Envoy records a call like this one.
 func computeChance(r *record.Record, node record.NodeSelection, pod record.Shares) float64 {
-	switch {
-	case node.Includes(*r), node.Failed && isFailedForEnvoy(r):
+	if node.Includes(*r) || node.Failed && isFailedForEnvoy(r) {
 		return 1
-	case isFailedForEnvoy(r):
-		return 1 - (1-pod.All)*(1-pod.Failed)
 	}
-	return pod.All
+	missed := 1 - pod.All
+	if isFailedForEnvoy(r) {
+		missed *= 1 - pod.Failed
+	}
+	if isSlowForEnvoy(r, pod) {
+		missed *= 1 - pod.Slow
+	}
+	return 1 - missed
 }

@@ -47,6 +47,30 @@ func TestStream(t *testing.T) {
 	}
 }
 
+// The client gets only slow requests from a registrar that ignores the threshold.
+func TestThresholdWithOlderRegistrar(t *testing.T) {
+	t.Parallel()
+	r := newRig(record.NodeSelection{})
+	older := http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
+		request.URL.RawQuery = ""
+		r.NewPodHandler("a").ServeHTTP(w, request)
+	})
+	var statuses []int
+	err := watchServer(t, older, "a", Filter{SlowerThan: 500 * time.Millisecond}, func(e Event) error {
+		if e.Share == 1 {
+			r.Consume(newCall("a", http.StatusOK))
+			r.Consume(newCall("a", slowStatus))
+			r.RemovePod("a", PodRemoved)
+		} else if e.Record != nil {
+			statuses = append(statuses, e.Record.Request.Status)
+		}
+		return nil
+	})
+	if !errors.Is(err, PodRemoved) || len(statuses) != 1 || statuses[0] != slowStatus {
+		t.Errorf("got %v, and then %v", statuses, err)
+	}
+}
+
 // A client gets no event unless Envoy records the pod.
 func TestRefusals(t *testing.T) {
 	t.Parallel()
@@ -129,6 +153,7 @@ func FuzzReadEvents(f *testing.F) {
 func FuzzParseFilter(f *testing.F) {
 	f.Add("port=80&path=/a&failed=true")
 	f.Add("port=0")
+	f.Add("slowerThan=1.5s")
 	f.Fuzz(func(t *testing.T, text string) {
 		query, _ := url.ParseQuery(text)
 		if filter, err := parseFilter(query); err == nil {
@@ -139,16 +164,16 @@ func FuzzParseFilter(f *testing.F) {
 	})
 }
 
-// A path selects whole segments, and no raw TCP connection.
+// A path selects whole segments. Neither a path nor a threshold selects a raw TCP connection.
 func TestFilter(t *testing.T) {
 	t.Parallel()
-	call := record.Record{Port: 80, Request: &record.Request{Path: "/orders/1"}}
+	call := record.Record{Port: 80, Duration: time.Second, Request: &record.Request{Path: "/orders/1"}}
 	for f, want := range map[Filter]bool{
-		{}: true, {Port: 80}: true, {Port: 81}: false, {Failed: true}: false,
+		{}: true, {Port: 80}: true, {Port: 81}: false, {Failed: true}: false, {SlowerThan: time.Second - 1}: true, {SlowerThan: time.Second}: false,
 		{Path: "/"}: true, {Path: "/orders"}: true, {Path: "/orders/"}: true, {Path: "/orders/1"}: true, {Path: "/order"}: false,
 		{Path: "/*"}: true, {Path: "/*/1"}: true, {Path: "/*/2"}: false, {Path: "/orders/1/*"}: false,
 	} {
-		if f.matches(&call) != want || f.Path != "" && f.matches(&record.Record{}) {
+		if f.matches(&call) != want || (f.Path != "" || f.SlowerThan > 0) && f.matches(&record.Record{Duration: time.Hour}) {
 			t.Errorf("%+v: want %t", f, want)
 		}
 	}

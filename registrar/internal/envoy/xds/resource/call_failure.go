@@ -5,7 +5,6 @@ import (
 	"time"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
-	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	statsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/stats/v3"
 	"google.golang.org/grpc/codes"
 
@@ -71,12 +70,7 @@ func reportNotHTTP(service model.ServiceKey, c caller) []*accesslogv3.AccessLog 
 
 // reportNoRequest returns a listener's logs for the connections that close while Envoy waits for their first request.
 func reportNoRequest(service model.ServiceKey, c caller) []*accesslogv3.AccessLog {
-	waited := &accesslogv3.AccessLogFilter{FilterSpecifier: &accesslogv3.AccessLogFilter_DurationFilter{
-		DurationFilter: &accesslogv3.DurationFilter{Comparison: &accesslogv3.ComparisonFilter{
-			Op:    accesslogv3.ComparisonFilter_GE,
-			Value: &corev3.RuntimeUInt32{DefaultValue: uint32(minSilence.Milliseconds()), RuntimeKey: "portolan.silence"},
-		}},
-	}}
+	waited := ifLasted("portolan.silence", uint32(minSilence.Milliseconds()))
 	return reportUnrouted(service, c, ifAll(waited, ifExpression("xds.filter_chain_name == '' && response.flags == 0")), outcome.ReasonNoRequest)
 }
 

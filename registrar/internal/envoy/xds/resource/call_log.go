@@ -143,6 +143,16 @@ func ifStatus(op accesslogv3.ComparisonFilter_Op, status uint32) *accesslogv3.Ac
 	}}
 }
 
+// ifLasted selects the entries that took at least this many milliseconds, which the runtime key can override.
+func ifLasted(key string, milliseconds uint32) *accesslogv3.AccessLogFilter {
+	return &accesslogv3.AccessLogFilter{FilterSpecifier: &accesslogv3.AccessLogFilter_DurationFilter{
+		DurationFilter: &accesslogv3.DurationFilter{Comparison: &accesslogv3.ComparisonFilter{
+			Op:    accesslogv3.ComparisonFilter_GE,
+			Value: &corev3.RuntimeUInt32{DefaultValue: milliseconds, RuntimeKey: key},
+		}},
+	}}
+}
+
 const grpcContentType = "application/grpc"
 
 func isGRPC() *accesslogv3.AccessLogFilter {

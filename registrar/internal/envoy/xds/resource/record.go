@@ -33,7 +33,10 @@ const (
 	allRecordsKey    = "portolan.record_all"
 	failedRecordsKey = "portolan.record_failed"
 	tracedRecordsKey = "portolan.record_traced"
+	slowRecordsKey   = "portolan.record_slow"
 	million          = 1_000_000
+	// slowFromKey holds the milliseconds from which slowRecordsKey applies.
+	slowFromKey = "portolan.record_slow_from"
 )
 
 // formatPodKey returns the runtime key that applies a node's key to one pod.
@@ -84,6 +87,9 @@ func RecordsRuntime(s record.Selection) *runtimev3.Runtime {
 	for id, shares := range s.Pods {
 		setShare(formatPodKey(allRecordsKey, id), shares.All)
 		setShare(formatPodKey(failedRecordsKey, id), shares.Failed)
+		if setShare(formatPodKey(slowRecordsKey, id), shares.Slow); shares.Slow > 0 {
+			values[formatPodKey(slowFromKey, id)] = structpb.NewNumberValue(float64(shares.SlowFrom.Milliseconds()))
+		}
 	}
 	return &runtimev3.Runtime{Name: recordsName, Layer: &structpb.Struct{Fields: values}}
 }
@@ -114,7 +120,8 @@ func recordRequests(podID string) *accesslogv3.AccessLog {
 	}})
 	failed := ifAny(errorResponse(), ifStatusIs(0), repliesFor(outcome.BrokenFlags()...))
 	l := logRequestsToRegistrar(recordsName, listRecordTags(), []string{methodHeader, contentTypeHeader, traceHeader}, []string{ReasonHeader, grpcStatusHeader})
-	l.Filter = ifRecorded(podID, failed, traced)
+	slow := ifAll(ifShare(formatPodKey(slowRecordsKey, podID)), ifLasted(formatPodKey(slowFromKey, podID), math.MaxUint32))
+	l.Filter = ifRecorded(podID, failed, traced, slow)
 	return l
 }
 

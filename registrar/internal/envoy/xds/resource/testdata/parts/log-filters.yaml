@@ -105,6 +105,14 @@ in_http/records:
                     header:
                       name: traceparent
                       string_match: {safe_regex: {regex: '[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f][13579bdf](-.*)?'}}
+            - and_filter:
+                filters:
+                - runtime_filter:
+                    runtime_key: portolan.record_slow|c1-eth0
+                    percent_sampled: {denominator: MILLION}
+                    use_independent_randomness: true
+                - duration_filter:
+                    comparison: {op: GE, value: {default_value: 4294967295, runtime_key: portolan.record_slow_from|c1-eth0}}
             - runtime_filter:
                 runtime_key: portolan.record_all
                 percent_sampled: {denominator: MILLION}
@@ -318,6 +326,14 @@ out_http/records:
                 header:
                   name: traceparent
                   string_match: {safe_regex: {regex: '[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f][13579bdf](-.*)?'}}
+        - and_filter:
+            filters:
+            - runtime_filter:
+                runtime_key: portolan.record_slow|c1-eth0
+                percent_sampled: {denominator: MILLION}
+                use_independent_randomness: true
+            - duration_filter:
+                comparison: {op: GE, value: {default_value: 4294967295, runtime_key: portolan.record_slow_from|c1-eth0}}
         - runtime_filter:
             runtime_key: portolan.record_all
             percent_sampled: {denominator: MILLION}
