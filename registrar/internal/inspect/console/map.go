@@ -23,20 +23,25 @@ const (
 	maxDetailedCards = 15
 	// maxStrays limits the names that belong to no service.
 	maxStrays = 3
+	// maxPrefixedName is the length of the longest caller that leaves room for "from" in a label.
+	maxPrefixedName = 11
 )
 
 // mapView is the data for the template "map".
 type mapView struct {
-	Width, Height, Columns int
-	Frames                 []frameView
-	Cards                  []cardView
-	Edges                  []edgeView
+	Width, Height int
+	Frames        []frameView
+	Cards         []cardView
+	Edges         []edgeView
 	// Omitted is the number of edges that do not fit.
 	Omitted int
 }
 
 // IsTall reports whether the map would push what follows it far below the first screen.
 func (m *mapView) IsTall() bool { return m != nil && m.Height > 600 }
+
+// CountColumns returns the map's width in typical columns, by which the style sheet limits how far the map shrinks.
+func (m *mapView) CountColumns() int { return (m.Width + 150) / 314 }
 
 type frameView struct {
 	graph.Rect
@@ -48,12 +53,17 @@ type cardView struct {
 	graph.Rect
 	Key, URL, Class string
 	Name            text
+	Notes           []noteView
 	Rows            []rowView
+	// Top is the index of the card to which this card is attached, or else its own index.
+	Top int
+	// Stack surrounds the card and its attached cards. It is empty if there are none.
+	Stack graph.Rect
 }
 
-// rowView is a row of a card. Y is its top, within the card.
+// rowView is a row of a card. Its position is within the card.
 type rowView struct {
-	Y                      int
+	graph.Rect
 	Port, Protocol         string
 	Detail, Class, Callers string
 }
@@ -147,22 +157,26 @@ func (v *view) drawMap(s selection, current string) *mapView {
 		return nil
 	}
 	m := &mapView{Omitted: s.omitted}
-	keys := slices.SortedFunc(maps.Keys(s.ports), func(a, b cardKey) int { return cmp.Or(cmp.Compare(a.group, b.group), cmp.Compare(a.name, b.name)) })
-	var cards []graph.Card
+	v.addRoutedCards(s.ports)
+	keys, cards := slices.SortedFunc(maps.Keys(s.ports), v.compareCards(s.ports)), []graph.Card{}
 	for _, key := range keys {
-		c := v.describeCard(key, s.ports[key], len(keys) <= maxDetailedCards)
+		c, top := v.describeCard(key, s.ports[key], len(keys) <= maxDetailedCards), v.findTopCard(key, s.ports)
 		if key.name == current && !key.stray {
 			c.Class = "current"
 		}
-		m.Cards, cards = append(m.Cards, c), append(cards, graph.Card{Group: key.group, Rows: len(c.Rows)})
+		if top.group != key.group {
+			c.Name = fitText(key.name, graph.CardWidth-22, 13)
+		}
+		c.Top, c.Notes = slices.Index(keys, top), v.describeShares(key, s.ports)
+		m.Cards, cards = append(m.Cards, c), append(cards, graph.Card{Group: key.group, Notes: len(c.Notes), Rows: len(c.Rows), IsAttached: top != key})
 	}
 	var edges []graph.Edge
 	for _, e := range s.edges {
 		out := describeEdge(e)
 		out.From, out.To = slices.Index(keys, newCardKey(e.Caller, false)), slices.Index(keys, newCardKey(e.Service, e.Stray))
 		to := &m.Cards[out.To]
-		if e.State() == failing {
-			to.Class = cmp.Or(to.Class, "failing")
+		if s := e.State(); (s == failing || s == slow) && (to.Class == "" || to.Class == slow.String()) {
+			to.Class = s.String()
 		}
 		row := slices.IndexFunc(to.Rows, func(r rowView) bool { return r.Port == e.Port })
 		m.Edges, edges = append(m.Edges, out), append(edges, graph.Edge{From: out.From, To: out.To, Row: row, Lines: len(out.Lines)})
@@ -172,9 +186,17 @@ func (v *view) drawMap(s selection, current string) *mapView {
 }
 
 func (m *mapView) applyLayout(l graph.Layout) {
-	m.Width, m.Height, m.Columns = l.Width, l.Height, l.Columns
-	for i := range m.Cards {
-		m.Cards[i].Rect = l.Cards[i]
+	m.Width, m.Height = l.Width, l.Height
+	for i, box := range l.Cards {
+		c := &m.Cards[i]
+		c.Rect = box.Rect
+		for j, row := range box.Rows {
+			c.Rows[j].Rect = row
+		}
+		if c.Top != i {
+			top := &m.Cards[c.Top]
+			top.Stack = graph.Rect{X: top.X - 3, Y: top.Y - 3, Width: top.Width + 6, Height: c.Y + c.Height - top.Y + 6}
+		}
 	}
 	for i := range m.Edges {
 		m.Edges[i].Route = l.Routes[i]
@@ -186,8 +208,10 @@ func (m *mapView) applyLayout(l graph.Layout) {
 		}
 		m.Frames = append(m.Frames, out)
 	}
-	// The keyboard visits the edges from left to right.
-	slices.SortStableFunc(m.Edges, func(a, b edgeView) int { return cmp.Or(a.Label.X-b.Label.X, a.Label.Y-b.Label.Y) })
+	// Colored edges are drawn last, over the trunk that they share. The keyboard otherwise visits edges from left to right.
+	slices.SortStableFunc(m.Edges, func(a, b edgeView) int {
+		return cmp.Or(compareUrgency(b.edge, a.edge), a.Label.X-b.Label.X, a.Label.Y-b.Label.Y)
+	})
 }
 
 // describeCard returns a card with a row for each called port, and if it is detailed, for as many other ports as fit.
@@ -200,6 +224,8 @@ func (v *view) describeCard(key cardKey, called []string, detailed bool) cardVie
 		name = "unknown address"
 	case key.stray && strings.Count(name, ".") > 1: // hostnames differ at their start
 		name = strings.Join(strings.SplitN(name, ".", 3)[:2], ".") + "…"
+	case !key.stray && key.group != groupOutside && v.services[name] == nil: // a route's backend that does not exist
+		name = strings.TrimPrefix(name, key.group+"/")
 	case !key.stray && key.group != groupOutside:
 		s, c.Class, c.URL = v.services[key.name], "", formatServiceURL(key.name)
 		name = strings.TrimPrefix(s.Name(), "spiffe://")
@@ -222,9 +248,6 @@ func (v *view) describeCard(key cardKey, called []string, detailed bool) cardVie
 	if more > 0 {
 		c.Rows = append(c.Rows, rowView{Port: "…", Detail: status.FormatCount(more, "more port")})
 	}
-	for i := range c.Rows {
-		c.Rows[i].Y = graph.HeaderHeight + i*graph.RowHeight
-	}
 	return c
 }
 
@@ -234,6 +257,8 @@ func (s *serviceView) describeRow(port string) rowView {
 		row.Protocol = p.Protocol
 	}
 	switch {
+	case p != nil && p.Routed && p.Pods == 0:
+		row.Detail = "routed"
 	case p != nil && !p.Unlisted:
 		row.Detail, row.Class = fmt.Sprintf("%d/%d", p.Ready, p.Pods), p.Readiness()
 		if p.Pods < 10 { // longer numbers leave no room for the word
@@ -254,6 +279,7 @@ func describeEdge(e *edge) edgeView {
 	addLine := func(s state, words string) {
 		out.Lines = append(out.Lines, labelLine{fitText(words, graph.LabelWidth-6, 10.5), (len(out.Lines) + 1) * graph.LineHeight, s})
 	}
+	numbers := strings.TrimSuffix(formatRate(e.Rate())+" · "+e.Latency(), " · ")
 	switch {
 	case e.Bypassing > 0 && e.Admitted == 0 && e.Rate() == 0:
 		addLine(active, fmt.Sprint(e.Bypassing, " open"))
@@ -266,9 +292,9 @@ func describeEdge(e *edge) edgeView {
 	case e.Rate() == 0 && e.Calls.Open > 0:
 		addLine(active, fmt.Sprint(e.Calls.Open, " open"))
 	case e.Calls.Incomplete || e.Calls.Uncounted:
-		addLine(active, "≥ "+formatRate(e.Rate()))
+		addLine(active, "≥ "+numbers)
 	default:
-		addLine(max(e.State(), active), formatRate(e.Rate()))
+		addLine(max(e.State(), active), numbers)
 	}
 	if e.State() == failing {
 		addLine(failing, formatShare(e.Calls.Failed())+" failed")
@@ -276,8 +302,18 @@ func describeEdge(e *edge) edgeView {
 	if e.RefusedRate() > 0 {
 		addLine(refused, "refused")
 	}
+	if e.IsSlow {
+		addLine(slow, "slow")
+	}
 	if e.IsPlaintext() {
 		addLine(plaintext, "plaintext")
+	}
+	if len(out.Lines) == 1 && e.HasCaller() { // other edges have a color by which to follow them
+		caller := strings.TrimPrefix(e.Caller, extractNamespace(e.Service)+"/")
+		if len(caller) <= maxPrefixedName {
+			caller = "from " + caller
+		}
+		addLine(idle, caller)
 	}
 	for _, rate := range []float64{10, 100} {
 		if e.Rate() >= rate {

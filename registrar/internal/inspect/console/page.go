@@ -142,12 +142,14 @@ func (p *page) fillOverview(v *view) {
 }
 
 func (p *page) fillService(v *view, s *serviceView) {
-	edges := slices.Compact(slices.SortedFunc(slices.Values(slices.Concat(s.Callers, s.Calls)), compareEdges))
+	edges := slices.Compact(slices.SortedFunc(slices.Values(slices.Concat(s.Callers, s.Calls, v.listRoutedEdges(s.Key))), compareEdges))
 	p.Service, p.PodProblems, p.Map = s, v.podProblems, v.drawMap(selectForMap(edges), s.Key)
 	if len(s.Ports) > 0 {
 		p.Totals = v.summarize(s.Callers)
 	}
-	p.Problems = v.selectAttention(p.problemLimit, func(a attention) bool { return slices.Contains(a.listServices(), s.Key) })
+	p.Problems = v.selectAttention(p.problemLimit, func(a attention) bool {
+		return slices.Contains(a.listServices(), s.Key) || slices.Contains(edges, a.Edge)
+	})
 	p.Ports, p.Pods = truncateList(p.rowLimit, s.Ports), truncateList(p.rowLimit, s.Pods)
 	p.Requests = truncateList(p.rowLimit, s.Requests)
 	p.Callers, p.Calls = truncateList(p.rowLimit, selectFlows(s.Callers)), truncateList(p.rowLimit, selectFlows(s.Calls))

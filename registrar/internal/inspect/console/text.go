@@ -32,7 +32,7 @@ func estimateWidth(s string) float64 {
 	var width float64
 	for _, r := range s {
 		switch {
-		case strings.ContainsRune("ijl.: ", r):
+		case strings.ContainsRune("ijl.:· \"", r):
 			width += 0.27
 		case strings.ContainsRune("frt1-/", r):
 			width += 0.41

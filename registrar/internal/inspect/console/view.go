@@ -31,6 +31,8 @@ type view struct {
 	sortedEdges      []*edge
 	// attention starts with the most urgent rows.
 	attention []attention
+	// splits holds the backends of routes, under the keys of both the parent and the backend.
+	splits map[string][]split
 	// failing counts the failing edges.
 	failing int
 	// accounts holds the namespace/ServiceAccount of unreachable pods, by address. Envoy learns it only from a pod that responds.
@@ -125,6 +127,7 @@ func buildView(m *reading.Mesh) *view {
 	v.addOutsideCalls()
 	v.sortAll()
 	v.addRoutes(m)
+	v.addSplits()
 	v.collectAttention()
 	return v
 }

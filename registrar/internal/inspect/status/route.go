@@ -84,6 +84,9 @@ func NameBackend(b model.RouteBackend) string {
 	return Escape(name)
 }
 
+// AnyRequest is the description of a match without conditions.
+const AnyRequest = "any request"
+
 // DescribeMatch returns a text such as `POST, path prefix "/api", header x-canary "1"`.
 func DescribeMatch(m model.RouteMatch) string {
 	var terms []string
@@ -105,7 +108,7 @@ func DescribeMatch(m model.RouteMatch) string {
 	for _, q := range m.Query {
 		add("query parameter "+q.Name, q)
 	}
-	return cmp.Or(Escape(strings.Join(terms, ", ")), "any request")
+	return cmp.Or(Escape(strings.Join(terms, ", ")), AnyRequest)
 }
 
 // listActions omits the changes of headers, whose values can be credentials.

@@ -326,7 +326,7 @@ func TestKeyboard(t *testing.T) {
 	evaluate[int](b, `getSelection().selectAllChildren(document.querySelector("h1")), Object.defineProperty(document, "hidden", {value: true}), 0`)
 	grown.Store(true)
 	b.waitFor(`document.querySelectorAll(".map .edge").length == 2`)
-	if !evaluate[bool](b, onEdge+` && document.querySelectorAll(".faded").length == 1`) {
+	if !evaluate[bool](b, onEdge+` && document.querySelectorAll(".edge.faded").length == 1`) {
 		t.Fatalf("after a refresh, the focus is on %s", evaluate[string](b, "document.activeElement.outerHTML"))
 	}
 	if _, err := chromedp.RunResponse(b.ctx, chromedp.KeyEvent(kb.Enter)); err != nil {

@@ -2,6 +2,20 @@ package graph
 
 import "slices"
 
+// redirectAttached returns the edges as if each attached card were the card at the top of its stack.
+func redirectAttached(cards []Card, edges []Edge) (out []Edge) {
+	for _, e := range edges {
+		for cards[e.From].IsAttached {
+			e.From--
+		}
+		for cards[e.To].IsAttached {
+			e.To--
+		}
+		out = append(out, e)
+	}
+	return out
+}
+
 // assignColumns returns each card's column. Edges lead to the right, except for the edges that close a cycle or that
 // would need more than maxColumns.
 func assignColumns(cards int, edges []Edge) []int {

@@ -6,23 +6,21 @@ package graph
 const (
 	// CardWidth is the width of every card.
 	CardWidth = 164
-	// HeaderHeight is the height of a card's title, and RowHeight is the height of each row below it.
-	HeaderHeight = 32
-	RowHeight    = 24
+	// HeaderHeight is the height of a card's title, and NoteHeight is the height of each note below it.
+	HeaderHeight, NoteHeight = 32, 16
 	// LabelWidth is the width of an edge's label, and LineHeight is the height of each line in it.
-	LabelWidth = 74
+	LabelWidth = 100
 	LineHeight = 13
 
-	// The gap before a column has three zones: edges change their height, pass through their labels, and converge on
-	// their rows. Only the middle zone has labels, and edges are horizontal in it, so no edge crosses a label.
-	curveWidth, convergeWidth = 50, 26
-	gapWidth                  = curveWidth + LabelWidth + convergeWidth
-
-	cardSpacing, laneHeight    = 22, 10
-	labelPadding, labelSpacing = 5, 3
-	groupPadding, groupTitle   = 12, 20
-	groupSpacing, margin       = 16, 8
-	turnWidth, arrowLength     = 30, 7
+	// rowHeight is the height of a row without edges. Other rows are as high as the labels of their edges.
+	rowHeight                  = 24
+	labelPadding, labelSpacing = 5, 2
+	cardSpacing, laneHeight    = 22, 20
+	// lineSpacing is the least distance between the trunks in a channel, and between the lanes in a column.
+	lineSpacing, cornerRadius = 10, 7
+	groupPadding, groupTitle  = 12, 20
+	groupSpacing, margin      = 16, 8
+	arrowLength               = 7
 )
 
 const (
@@ -31,16 +29,18 @@ const (
 	placementRounds = 12
 )
 
-// Card is a box with a title and some rows.
+// Card is a box with a title, some notes and some rows.
 type Card struct {
-	Group string
-	Rows  int
+	Group       string
+	Notes, Rows int
+	// IsAttached places the card directly below the previous card, and in the same group.
+	IsAttached bool
 }
 
 // Edge leads from a card to a row of a card. From and To are indexes of cards, and may be equal.
 type Edge struct {
 	From, To, Row int
-	// Lines is the number of lines in the label. It does not affect the positions of cards.
+	// Lines is the number of lines in the label. Up to two lines do not affect the positions of cards.
 	Lines int
 }
 
@@ -49,6 +49,12 @@ type Rect struct{ X, Y, Width, Height int }
 
 // Point is a position on the map.
 type Point struct{ X, Y int }
+
+// Box is the position of a card. The positions of its rows are relative to it.
+type Box struct {
+	Rect
+	Rows []Rect
+}
 
 // Frame surrounds the cards of a group.
 type Frame struct {
@@ -66,33 +72,38 @@ type Route struct {
 
 // Layout holds the positions of everything on a map. Cards and Routes are in the order of the input.
 type Layout struct {
-	Width, Height, Columns int
-	Cards                  []Rect
-	Frames                 []Frame
-	Routes                 []Route
+	Width, Height int
+	Cards         []Box
+	Frames        []Frame
+	Routes        []Route
 }
 
-// Arrange lays out a map. No card, frame or label overlaps another of its kind, and no edge crosses a card or another
-// edge's label.
+// Arrange lays out a map. No card, frame or label overlaps another of its kind, no edge crosses a card or another edge's
+// label, and edges from different cards meet only where they cross.
 func Arrange(cards []Card, edges []Edge) Layout {
 	if len(cards) == 0 {
 		return Layout{}
 	}
-	p := newPlan(cards, edges, assignColumns(len(cards), edges))
+	p := newPlan(cards, edges)
 	p.place()
-	out := Layout{Width: p.width, Height: p.height, Columns: p.columns}
+	w := newWiring(p, edges)
+	out := Layout{Width: w.width, Height: p.height}
 	for _, c := range p.cards {
-		out.Cards = append(out.Cards, Rect{p.locateColumn(c.column), c.y + cardSpacing/2, CardWidth, c.height - cardSpacing})
+		out.Cards = append(out.Cards, Box{Rect{w.columnX[c.item.column], c.item.y + c.top, CardWidth, c.height}, c.rows})
 	}
 	for _, b := range p.blocks {
 		if b.framed {
-			x := p.locateColumn(b.first) - groupPadding
-			width := p.locateColumn(b.last) + CardWidth + groupPadding - x
+			x := w.columnX[b.first] - groupPadding
+			width := w.columnX[b.last] + CardWidth + groupPadding - x
 			out.Frames = append(out.Frames, Frame{Rect{x, b.y + groupSpacing/2, width, b.height - groupSpacing}, b.group})
 		}
 	}
-	var bottom int
-	out.Routes, bottom = p.routeEdges(edges)
-	out.Height = max(out.Height, bottom)
+	for i, e := range edges {
+		out.Routes = append(out.Routes, w.drawRoute(e, w.courses[i]))
+	}
 	return out
 }
+
+// measureSlot returns the height that an edge takes in its row. It has room for a second line, so that cards stay in place
+// when calls start to fail.
+func (e Edge) measureSlot() int { return max(e.Lines, 2)*LineHeight + labelPadding + labelSpacing }

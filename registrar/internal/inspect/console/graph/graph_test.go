@@ -3,7 +3,9 @@ package graph
 import (
 	"fmt"
 	"math/rand/v2"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -18,37 +20,62 @@ func (r Rect) contains(o Rect) bool {
 	return r.X <= o.X && r.Y <= o.Y && o.X+o.Width <= r.X+r.Width && o.Y+o.Height <= r.Y+r.Height
 }
 
-// samplePath returns points along a path.
-func samplePath(t *testing.T, path string) []Point {
+func (r Rect) grow(x, y int) Rect { return Rect{r.X - x, r.Y - y, r.Width + 2*x, r.Height + 2*y} }
+
+// listStretches returns the horizontal and vertical parts of a path, as if its corners were sharp.
+func listStretches(t *testing.T, path string) (stretches []Rect, start, end Point) {
 	t.Helper()
-	parts := strings.Split(path, "C")
-	var at, a, b, to Point
-	if _, err := fmt.Sscanf(parts[0], "M%d %d", &at.X, &at.Y); err != nil {
-		t.Fatal(path, err)
-	}
-	var out []Point
-	for _, part := range parts[1:] {
-		var x int
-		n, _ := fmt.Sscanf(part, "%d %d %d %d %d %dH%d", &a.X, &a.Y, &b.X, &b.Y, &to.X, &to.Y, &x)
-		if n == 6 {
-			x = to.X
+	for _, command := range pathCommand.FindAllString(path, -1) {
+		var n []int
+		for field := range strings.FieldsSeq(command[1:]) {
+			value, err := strconv.Atoi(field)
+			if err != nil {
+				t.Fatal(path, err)
+			}
+			n = append(n, value)
 		}
-		for i := 1; i < 8; i++ {
-			j := 8 - i
-			mix := func(p, q, r, s int) int { return (j*j*j*p + 3*j*j*i*q + 3*j*i*i*r + i*i*i*s) / 512 }
-			out = append(out, Point{mix(at.X, a.X, b.X, to.X), mix(at.Y, a.Y, b.Y, to.Y)}, Point{(j*to.X + i*x) / 8, to.Y})
+		var points []Point
+		switch command[0] {
+		case 'M':
+			start, end = Point{n[0], n[1]}, Point{n[0], n[1]}
+		case 'H':
+			points = []Point{{n[0], end.Y}}
+		case 'V':
+			points = []Point{{end.X, n[0]}}
+		default:
+			for pair := range slices.Chunk(n, 2) {
+				points = append(points, Point{pair[0], pair[1]})
+			}
 		}
-		at = Point{x, to.Y}
+		for _, p := range points {
+			if p.X != end.X && p.Y != end.Y {
+				t.Fatalf("%s has a diagonal to %v", path, p)
+			}
+			if p != end {
+				stretches = append(stretches, Rect{min(p.X, end.X), min(p.Y, end.Y), max(p.X-end.X, end.X-p.X), max(p.Y-end.Y, end.Y-p.Y)})
+			}
+			end = p
+		}
 	}
-	return out
+	return stretches, start, end
 }
 
+var pathCommand = regexp.MustCompile(`[A-Z][^A-Z]*`)
+
+// newRandomGraph returns a graph with cycles, self-calls and attached cards. For even seeds, it is one namespace with 8 to
+// 14 cards.
 func newRandomGraph(seed uint64) ([]Card, []Edge) {
 	random := rand.New(rand.NewPCG(seed, 1))
 	cards := make([]Card, 1+random.IntN(30))
 	groups := 1 + random.IntN(5)
+	if seed%2 == 0 {
+		cards, groups = make([]Card, 8+random.IntN(7)), 1
+	}
 	for i := range cards {
-		cards[i] = Card{Group: fmt.Sprint(random.IntN(groups)), Rows: 1 + random.IntN(4)}
+		cards[i] = Card{Group: fmt.Sprint(random.IntN(groups)), Notes: random.IntN(2), Rows: 1 + random.IntN(4)}
+		if i > 0 && random.IntN(8) == 0 {
+			cards[i].Group, cards[i].IsAttached = cards[i-1].Group, true
+		}
 	}
 	edges := make([]Edge, random.IntN(3*len(cards)))
 	for i := range edges {
@@ -58,15 +85,19 @@ func newRandomGraph(seed uint64) ([]Card, []Edge) {
 	return cards, edges
 }
 
-// In any graph, including graphs with cycles and self-calls, everything is inside the map, nothing overlaps, and each
-// edge ends at its row without crossing a card or another edge's label.
+// In any graph, including graphs with cycles and self-calls, everything is inside the map, and nothing overlaps.
 func TestNothingOverlaps(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(200) {
 		cards, edges := newRandomGraph(seed)
 		l := Arrange(cards, edges)
 		whole := Rect{0, 0, l.Width, l.Height}
-		boxes := slices.Clone(l.Cards)
+		var boxes []Rect
+		for i, c := range l.Cards {
+			if boxes = append(boxes, c.Rect); cards[i].IsAttached && (c.X != boxes[i-1].X || c.Y != boxes[i-1].Y+boxes[i-1].Height) {
+				t.Fatalf("seed %d: %v is not attached to %v", seed, c.Rect, boxes[i-1])
+			}
+		}
 		for _, r := range l.Routes {
 			boxes = append(boxes, r.Label)
 		}
@@ -80,27 +111,53 @@ func TestNothingOverlaps(t *testing.T) {
 				t.Fatalf("seed %d: %v overlaps a frame or leaves %v", seed, f, whole)
 			}
 			for j, c := range l.Cards {
-				if own := cards[j].Group == f.Group; f.contains(c) != own || f.overlaps(c) != own {
+				if own := cards[j].Group == f.Group; f.contains(c.Rect) != own || f.overlaps(c.Rect) != own {
 					t.Fatalf("seed %d: card %v of group %s, frame %v", seed, c, cards[j].Group, f)
-				}
-			}
-		}
-		for i, r := range l.Routes {
-			to := l.Cards[edges[i].To]
-			if want := (Point{to.X, to.Y + HeaderHeight + edges[i].Row*RowHeight + RowHeight/2}); r.End != want {
-				t.Fatalf("seed %d: edge %d ends at %v, want %v", seed, i, r.End, want)
-			}
-			for _, p := range samplePath(t, r.Path) {
-				dot := Rect{p.X, p.Y, 0, 0}
-				if !whole.contains(dot) || slices.ContainsFunc(boxes, func(box Rect) bool { return box != r.Label && box.overlaps(dot) }) {
-					t.Fatalf("seed %d: edge %d crosses a box or leaves the map at %v", seed, i, p)
 				}
 			}
 		}
 	}
 }
 
-// The same graph always has the same layout, and cards stay in place when labels grow.
+// In any graph, an edge leads from its card through its label to its row. It keeps its distance from all other cards and
+// labels, and neither touches nor runs close to the edge of another caller, except to cross it.
+func TestEdgesAreTraceable(t *testing.T) {
+	t.Parallel()
+	const cardDistance, edgeDistance = 10, 5
+	for seed := range uint64(300) {
+		cards, edges := newRandomGraph(seed)
+		l := Arrange(cards, edges)
+		callers := map[Rect]int{}
+		for i, r := range l.Routes {
+			stretches, start, end := listStretches(t, r.Path)
+			from, to := l.Cards[edges[i].From], l.Cards[edges[i].To]
+			row := to.Rows[edges[i].Row]
+			if start.X != from.X+from.Width || !from.contains(Rect{X: start.X, Y: start.Y}) || r.End != (Point{to.X, end.Y}) || end.X != to.X-arrowLength ||
+				!row.contains(Rect{Y: r.Label.Y - to.Y, Height: r.Label.Height}) || !r.Label.overlaps(stretches[len(stretches)-1]) {
+				t.Fatalf("seed %d: %+v does not lead from %v to row %d of %v", seed, r, from, edges[i].Row, to)
+			}
+			for _, s := range stretches {
+				if !(Rect{0, 0, l.Width, l.Height}).contains(s) || slices.ContainsFunc(l.Routes, func(o Route) bool { return o != r && o.Label.overlaps(s) }) {
+					t.Fatalf("seed %d: edge %d leaves the map or crosses a label at %v", seed, i, s)
+				}
+				for j, c := range l.Cards {
+					isEnd := j == edges[i].From && s == stretches[0] || j == edges[i].To && s == stretches[len(stretches)-1]
+					if c.overlaps(s) || !isEnd && c.grow(cardDistance, cardDistance).overlaps(s) {
+						t.Fatalf("seed %d: edge %d passes card %v at %v", seed, i, c.Rect, s)
+					}
+				}
+				for o, caller := range callers {
+					if caller != edges[i].From && (s.Width == 0) == (o.Width == 0) && s.grow(edgeDistance, edgeDistance).overlaps(o) {
+						t.Fatalf("seed %d: cards %d and %d have edges at %v and %v", seed, edges[i].From, caller, s, o)
+					}
+				}
+				callers[s] = edges[i].From
+			}
+		}
+	}
+}
+
+// The same graph always has the same layout, and cards stay in place when labels get a second line.
 func TestStable(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(50) {
@@ -110,7 +167,7 @@ func TestStable(t *testing.T) {
 			t.Fatalf("seed %d: %s", seed, diff)
 		}
 		for i := range edges {
-			edges[i].Lines += i % 2
+			edges[i].Lines = max(edges[i].Lines, 2)
 		}
 		if diff := cmp.Diff(first.Cards, Arrange(cards, edges).Cards); diff != "" {
 			t.Fatalf("seed %d, with longer labels: %s", seed, diff)

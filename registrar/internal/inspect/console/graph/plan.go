@@ -2,11 +2,11 @@ package graph
 
 import (
 	"cmp"
-	"math"
 	"slices"
 )
 
-// item takes up part of a column. It is a card with its spacing, or a lane in which an edge passes the column.
+// item takes up part of a column. It is a card with its attached cards and its spacing, or a lane in which the edges
+// of one card pass the column.
 type item struct {
 	column, y, height int
 	block             *block
@@ -31,41 +31,60 @@ type block struct {
 	wanted      int
 }
 
+// card is a part of an item, which starts at top.
+type card struct {
+	item        *item
+	top, height int
+	rows        []Rect
+}
+
+// laneKey identifies a lane by the card whose edges use it.
+type laneKey struct {
+	from, column int
+	block        *block
+}
+
 // plan is a layout in progress.
 type plan struct {
-	cards  []*item
+	cards  []card
 	blocks []*block
 	// lanes holds each edge's lanes, from its source to its target.
-	lanes                        [][]*item
-	columns, left, width, height int
+	lanes           [][]*item
+	sharedLanes     map[laneKey]*item
+	columns, height int
 }
 
-func newPlan(cards []Card, edges []Edge, columns []int) *plan {
-	p := &plan{columns: slices.Max(columns) + 1, left: margin + groupPadding}
+func newPlan(cards []Card, edges []Edge) *plan {
+	columns := assignColumns(len(cards), redirectAttached(cards, edges))
+	p := &plan{columns: slices.Max(columns) + 1, sharedLanes: map[laneKey]*item{}}
 	groups := map[string]*block{}
+	var it *item
 	for i, c := range cards {
-		if groups[c.Group] == nil {
-			groups[c.Group] = p.addBlock(columns[i])
-			groups[c.Group].group, groups[c.Group].framed = c.Group, true
+		if !c.IsAttached {
+			if groups[c.Group] == nil {
+				groups[c.Group] = p.addBlock(columns[i])
+				groups[c.Group].group, groups[c.Group].framed = c.Group, true
+			}
+			it = groups[c.Group].addItem(columns[i], cardSpacing)
 		}
-		p.cards = append(p.cards, groups[c.Group].addItem(columns[i], HeaderHeight+c.Rows*RowHeight+cardSpacing))
+		out := card{item: it, top: it.height - cardSpacing/2, height: HeaderHeight + c.Notes*NoteHeight}
+		for row := range c.Rows {
+			slots := 0
+			for _, e := range edges {
+				if e.To == i && e.Row == row {
+					slots += e.measureSlot()
+				}
+			}
+			out.rows = append(out.rows, Rect{0, out.height, CardWidth, max(slots, rowHeight)})
+			out.height += out.rows[row].Height
+		}
+		p.cards, it.height = append(p.cards, out), it.height+out.height
 	}
-	right := margin + groupPadding
 	for _, e := range edges {
 		p.lanes = append(p.lanes, p.addLanes(e))
-		if columns[e.To] == 0 {
-			p.left = gapWidth - curveWidth + turnWidth
-		}
-		if columns[e.From] == p.columns-1 {
-			right = margin + turnWidth
-		}
 	}
-	p.width = p.locateColumn(p.columns-1) + CardWidth + right
 	return p
 }
-
-// locateColumn returns the x of a column's left side.
-func (p *plan) locateColumn(column int) int { return p.left + column*(CardWidth+gapWidth) }
 
 func (p *plan) addBlock(column int) *block {
 	p.blocks = append(p.blocks, &block{first: column, last: column})
@@ -81,9 +100,10 @@ func (b *block) addItem(column, height int) *item {
 // addLanes reserves a lane in each column that an edge passes. An edge that does not lead to the right also passes the
 // columns of both cards, because it leaves on the right and arrives on the left.
 func (p *plan) addLanes(e Edge) []*item {
-	from, to := p.cards[e.From], p.cards[e.To]
+	source, target := p.cards[e.From], p.cards[e.To]
+	from, to, row := source.item, target.item, target.rows[e.Row]
 	first, stop, step := from.column+1, to.column, 1
-	offset, arrival := from.height/2, locateRow(e.Row)
+	offset, arrival := source.top+source.height/2, target.top+row.Y+row.Height/2
 	if to.column <= from.column {
 		first, stop, step = from.column, to.column-1, -1
 		offset, arrival = from.height, to.height // it passes below its cards, next to their rows
@@ -102,16 +122,17 @@ func (p *plan) addLanes(e Edge) []*item {
 			}
 			b = between
 		}
-		lane := b.addItem(column, laneHeight)
+		key := laneKey{e.From, column, b}
+		if p.sharedLanes[key] == nil {
+			p.sharedLanes[key] = b.addItem(column, laneHeight)
+		}
+		lane := p.sharedLanes[key]
 		connectItems(previous, lane, offset-laneHeight/2)
 		lanes, previous, offset = append(lanes, lane), lane, laneHeight/2
 	}
 	connectItems(previous, to, offset-arrival)
 	return lanes
 }
-
-// locateRow returns the distance from the top of a card's item to the middle of a row.
-func locateRow(row int) int { return cardSpacing/2 + HeaderHeight + row*RowHeight + RowHeight/2 }
 
 func connectItems(from, to *item, offset int) {
 	from.links, to.links = append(from.links, link{to, -offset}), append(to.links, link{from, offset})
@@ -231,9 +252,6 @@ func (p *plan) slideBlocks() {
 		b.moveTo(max(top, min(b.y+b.measurePull(), bottom-b.height)))
 	}
 }
-
-// unbounded is the bottom for items that may extend the map.
-const unbounded = math.MaxInt32
 
 // sortItems sorts items by the wanted positions of their centers.
 func sortItems(items []*item) {

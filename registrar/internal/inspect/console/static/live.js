@@ -3,7 +3,7 @@
 const stale = document.getElementById("stale");
 const search = document.querySelector("input[type=search]");
 const isLive = document.body.hasAttribute("data-live");
-let latestRequest = 0, shownRequest = 0;
+let latestRequest = 0, shownRequest = 0, latestInput = "hover";
 
 // Changes only what differs, so that scroll positions, tooltips and a click in progress survive.
 function patchChildren(old, next) {
@@ -55,16 +55,27 @@ async function update() {
   }
 }
 
-// Fades the edges that have nothing to do with the card or edge under the pointer or the keyboard focus.
+// Highlights the chosen edge, or the edges of the chosen card and of the backends under it, and fades what they do not connect.
 function highlightCalls() {
-  const chosen = document.querySelector(".map :is(.card, .edge):hover") ?? document.querySelector(".map :is(.card, .edge):focus-visible");
+  const find = state => document.querySelector(`.map :is(.card, .edge):${state}`);
+  const chosen = find(latestInput) ?? find("focus") ?? find("hover");
+  const cards = [...document.querySelectorAll(".map .card")], id = chosen?.dataset.card;
+  const own = cards.filter(card => card.dataset.card === id || card.dataset.top === id).map(card => card.dataset.card);
+  const shown = new Set(own);
   for (const edge of document.querySelectorAll(".map .edge")) {
-    const related = !chosen || edge === chosen || [edge.dataset.from, edge.dataset.to].includes(chosen.dataset.card);
-    edge.classList.toggle("faded", !related);
+    const ends = [edge.dataset.from, edge.dataset.to], isLit = edge === chosen || ends.some(end => own.includes(end));
+    edge.classList.toggle("lit", isLit);
+    edge.classList.toggle("faded", !!chosen && !isLit);
+    if (isLit) ends.forEach(end => shown.add(end));
   }
+  for (const id of [...shown]) shown.add(cards[id].dataset.top); // callers reach a backend through its parent
+  for (const card of cards) card.classList.toggle("faded", !!chosen && !shown.has(card.dataset.card));
 }
 
-for (const type of ["mouseover", "focusin", "focusout"]) document.addEventListener(type, highlightCalls);
+// A resting pointer must not hide what the keyboard chooses.
+document.addEventListener("keydown", () => { latestInput = "focus"; });
+document.addEventListener("mousemove", () => { if (latestInput !== "hover") { latestInput = "hover"; highlightCalls(); } });
+for (const type of ["mouseover", "mouseout", "focusin", "focusout"]) document.addEventListener(type, highlightCalls);
 
 if (isLive) {
   setInterval(update, 5000); // also in a background tab, whose title counts the problems

@@ -1,0 +1,162 @@
+package console
+
+import (
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/console/graph"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+)
+
+// maxShares limits the shares that a card lists.
+const maxShares = 4
+
+// split is the share of a rule's requests that a port of a route's parent sends to a backend.
+type split struct {
+	status.RouteBackend
+	rule                          status.RouteRule
+	parent, backend, port, subset string
+	// isFirst is set if no other rule is tried before.
+	isFirst bool
+}
+
+// noteView is a line under a card's name. Y is its baseline, within the card.
+type noteView struct {
+	text
+	Y            int
+	Class, Title string
+}
+
+// backendName matches the result of status.NameBackend, which is all that the registrars report of a backend.
+var backendName = regexp.MustCompile(`(\S+):(\d+)(?: \((.*)\))?$`)
+
+// addSplits omits the parents whose routes keep all requests, such as routes that only set a timeout.
+func (v *view) addSplits() {
+	v.splits = map[string][]split{}
+	for _, s := range v.sortedServices {
+		var all []split
+		for _, parent := range s.Routes {
+			for i, rule := range parent.Rules {
+				isFirst := i == 0 || parent.Rules[i-1].Port != rule.Port
+				for _, b := range rule.Backends {
+					if m := backendName.FindStringSubmatch(b.Name); m != nil {
+						all = append(all, split{b, rule, s.Key, m[1], m[2], m[3], isFirst})
+					}
+				}
+			}
+		}
+		if slices.ContainsFunc(all, func(x split) bool { return x.backend != x.parent || x.subset != "" }) {
+			for _, x := range all {
+				for _, key := range slices.Compact([]string{x.parent, x.backend}) {
+					v.splits[key] = append(v.splits[key], x)
+				}
+			}
+		}
+	}
+}
+
+// listParents returns the parents that send requests to a service, and the service itself if it is a parent.
+func (v *view) listParents(key string) (out []string) {
+	for _, x := range v.splits[key] {
+		out = append(out, x.parent)
+	}
+	return slices.Compact(out)
+}
+
+// listSiblings returns all splits of the parents that listParents returns.
+func (v *view) listSiblings(key string) (out []split) {
+	for _, parent := range v.listParents(key) {
+		out = append(out, slices.DeleteFunc(slices.Clone(v.splits[parent]), func(x split) bool { return x.parent != parent })...)
+	}
+	return out
+}
+
+// listRoutedEdges returns the calls to a service's backends, or to its parents' other backends. The metrics count a routed
+// request only under its backend.
+func (v *view) listRoutedEdges(key string) []*edge {
+	ports := map[[2]string]bool{}
+	for _, x := range v.listSiblings(key) {
+		ports[[2]string{x.backend, x.port}] = true
+	}
+	return slices.DeleteFunc(slices.Clone(v.sortedEdges), func(e *edge) bool { return e.Stray || !ports[[2]string{e.Service, e.Port}] })
+}
+
+// addRoutedCards adds the parents and backends of the called cards as far as they fit, because they may have no calls.
+func (v *view) addRoutedCards(cards map[cardKey][]string) {
+	for _, key := range slices.SortedFunc(maps.Keys(cards), v.compareCards(cards)) {
+		if len(cards[key]) == 0 || key.stray {
+			continue
+		}
+		for _, x := range v.listSiblings(key.name) {
+			for _, added := range []cardKey{newCardKey(x.parent, false), newCardKey(x.backend, false)} {
+				if len(cards) < maxCards {
+					cards[added] = slices.Clip(cards[added])
+				}
+			}
+		}
+	}
+}
+
+// findTopCard returns the card of a backend's parent. It returns the backend's own card if the parent is not on the map, if
+// there are several, or if the backend is a parent too.
+func (v *view) findTopCard(key cardKey, cards map[cardKey][]string) cardKey {
+	if parents := v.listParents(key.name); len(parents) == 1 && !key.stray {
+		if _, ok := cards[newCardKey(parents[0], false)]; ok {
+			return newCardKey(parents[0], false)
+		}
+	}
+	return key
+}
+
+// compareCards returns a function that sorts cards by group and name, except that backends follow their parent.
+func (v *view) compareCards(cards map[cardKey][]string) func(a, b cardKey) int {
+	listFields := func(key cardKey) []string {
+		top := v.findTopCard(key, cards)
+		if top == key {
+			return []string{key.group, key.name}
+		}
+		return []string{top.group, top.name, key.name}
+	}
+	return func(a, b cardKey) int { return slices.Compare(listFields(a), listFields(b)) }
+}
+
+// describeShares returns the shares that a card gets, and the shares that it sends to backends that are not under it.
+func (v *view) describeShares(key cardKey, cards map[cardKey][]string) (notes []noteView) {
+	addNote := func(class, words, title string) {
+		notes = append(notes, noteView{fitText(words, graph.CardWidth-20, 11), graph.HeaderHeight + len(notes)*graph.NoteHeight + 7, class, title})
+	}
+	shorten := func(name string) string { return strings.TrimPrefix(name, key.group+"/") }
+	shown := truncateList(maxShares, slices.DeleteFunc(slices.Clone(v.splits[key.name]), func(x split) bool {
+		_, isShown := cards[newCardKey(x.backend, false)]
+		return key.stray || x.backend != key.name && isShown && v.findTopCard(newCardKey(x.backend, false), cards) == key
+	}))
+	for _, x := range shown.Rows {
+		parent := strings.TrimSuffix(x.parent+":"+formatPort(x.rule.Port), ":")
+		title := x.Share + " of " + parent + " to " + x.Name + ", for " + x.rule.Match
+		switch {
+		case x.backend != key.name:
+			addNote("", x.Share+" to "+shorten(x.backend), title)
+		case x.subset != "" && x.parent == key.name:
+			addNote("", x.Share+" to "+x.subset, title)
+		default:
+			addNote("", x.Share+" of "+shorten(parent), title)
+		}
+		if x.rule.Callers != "" {
+			addNote("quiet", "from "+x.rule.Callers, title)
+		}
+		if x.rule.Match != status.AnyRequest {
+			addNote("quiet", "if "+x.rule.Match, title)
+		} else if !x.isFirst && x.rule.Callers == "" {
+			addNote("quiet", "if no other rule matches", title)
+		}
+		if x.Problem != "" {
+			addNote("failing", "cannot serve requests", x.Problem)
+		}
+	}
+	if shown.More > 0 {
+		addNote("quiet", status.FormatCount(shown.More, "more share"), "The page of the route's parent lists all rules.")
+	}
+	return notes
+}
