@@ -106,13 +106,13 @@ func TestInspectRoutes(t *testing.T) {
 	awaitInspected(t, c.node, "explain shop/client "+books, 2, `default/unlabeled: spec.rules\[0\] has no backend`)
 	assertOnlyBackendsFail(t, c.node)
 	awaitInspected(t, c.node, "status", 0, `Service shop/web +80 +HTTPRoute shop/web`)
-	awaitPage(t, console+"service?name=shop/web", `rule good path prefix "/good" 100% Service shop/v1:80`, `Service shop/empty:80 fails`)
+	awaitPage(t, console+"service?name=shop/web", `spec.rules\[name=good\] path prefix "/good" 100% Service shop/v1:80`, `Service shop/empty:80 fails`)
 	awaitPage(t, console+"refused", "matches no rule", "backend is missing")
 	nodetest.AwaitMetric(t, 1, "portolan_failed_requests_total", `failure="timeout"`, `destination_service="slow"`, `code="504"`)
 	assertParentFails(t, c.node, client, web, console)
 	nodetest.AwaitMetric(t, 1, "portolan_route_requests_total", `route="shop/web/slow"`, `failure="timeout"`, `destination_service="slow"`)
 	awaitInspected(t, c.node, "explain shop/client "+web+"/slow", 2, `shop/web/slow: \d+ failed \(the route's timeout expired`, "cannot read Envoy's log")
-	awaitPage(t, console+"service?name=shop/slow", "80 shop/web/slow")
+	awaitPage(t, console+"service?name=shop/slow", `80 web spec.rules\[name=slow\]`)
 
 	// The server's node counts the request entry under the pod's name and port, to which the Service leads.
 	wait.Within(t, readyTimeout, func() string {
@@ -139,7 +139,7 @@ func assertParentFails(t *testing.T, n *node.Node, client *node.Pod, web, consol
 	nodetest.AwaitMetric(t, 1, "portolan_route_requests_total", parent, `failure="invalid route"`, `route="shop/web/ghost"`)
 	nodetest.AwaitMetric(t, 1, "portolan_forwarded_requests_total", parent, `backend="shop/v1:80"`)
 	nodetest.AwaitMetric(t, 1, "portolan_forwarded_requests_total", `destination_service="front"`, `backend="shop/named:8080"`)
-	awaitPage(t, console+"service?name=shop/web", "80 shop/web/ghost")
+	awaitPage(t, console+"service?name=shop/web", `80 web spec.rules\[name=ghost\]`, `80 \(no matching rule\)`, `shop/v1 ?: ?80 web spec.rules\[name=good\]`)
 	watcher := startTap(t, n, "client")
 	_, err := client.Curl(t.Context(), web+"/other")
 	must(t, err)

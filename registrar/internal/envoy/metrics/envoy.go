@@ -27,6 +27,7 @@ func lookupHelp(name string) string {
 		"connection_received_bytes": "Bytes from the callers of raw TCP connections that have ended",
 		"connection_sent_bytes":     "Bytes to the callers of raw TCP connections that have ended",
 		resource.RouteRequests:      "Requests that have ended, by route rule, gRPC method or request entry",
+		resource.RouteRetried:       "Requests of a route rule that have ended after more than one attempt",
 		resource.RouteDuration:      "Time of requests, by route rule, gRPC method or request entry",
 		resource.ForwardedRequests:  "Requests that a port's routes have sent to another port, which counts their results",
 		"refused_requests":          "Requests that the mesh refused",
@@ -49,7 +50,7 @@ func (h *Handler) rewriteMetrics(to io.Writer, from io.Reader, inbound InboundCo
 		if header, ok := strings.CutPrefix(line, "# TYPE "); ok {
 			f.parseHeader(header)
 		}
-		if f.shortName == resource.RouteRequests || f.shortName == resource.RouteDuration {
+		if f.shortName == resource.RouteRequests || f.shortName == resource.RouteRetried || f.shortName == resource.RouteDuration {
 			routes.add(line, f.trustDomain)
 		}
 		if f.name != "" {

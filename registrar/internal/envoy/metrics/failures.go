@@ -89,8 +89,8 @@ func newFailures(resolve AddressResolver, earlier *attributions) *failures {
 // isHeld reports whether failures writes the counter.
 func isHeld(name string) bool {
 	return slices.Contains([]string{
-		requests, failedRequests, refusedRequests, resource.UnroutedRequests, resource.RouteRequests, resource.ForwardedRequests,
-		connections, refusedConnections,
+		requests, failedRequests, refusedRequests, resource.UnroutedRequests, resource.RouteRequests, resource.RouteRetried,
+		resource.ForwardedRequests, connections, refusedConnections,
 	}, name)
 }
 
@@ -121,6 +121,11 @@ func (f *failures) add(name string, call resource.Call, rest string) {
 		}
 	case resource.RouteRequests:
 		s.labels += `,failure="` + string(s.classifyRequest()) + `"`
+		f.store(name, s)
+	case resource.RouteRetried:
+		// A refusal is no failure, and neither is a 429 that used up the attempts (URX), but the retries did not help.
+		succeeded := s.classifyRequest() == "" && s.findLabel("reason") == "" && !strings.Contains(s.findLabel("flags"), "URX")
+		s.labels += `,succeeded="` + strconv.FormatBool(succeeded) + `"`
 		f.store(name, s)
 	case resource.ForwardedRequests:
 		f.addForwarded(s)

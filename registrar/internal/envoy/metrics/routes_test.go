@@ -23,6 +23,8 @@ func TestRoutes(t *testing.T) {
 	got := rewritePage(t, `# TYPE envoy_portolan_route_requests counter
 envoy_portolan_route_requests{call="destination|a/b|h2://c/d:80",route="/p.S/Get",code="200",grpc_status="13",flags="-",reason=""} 3
 envoy_portolan_route_requests{call="destination|a/b|h2://c/d:80",route="GET /admin",code="403",grpc_status="",flags="-",reason="not allowed"} 2
+# TYPE envoy_portolan_route_retried_requests counter
+envoy_portolan_route_retried_requests{call="destination|a/b|h2://c/d:80",route="c/r/0",code="403",grpc_status="",flags="-",reason="not allowed"} 1
 # TYPE envoy_portolan_route_request_duration histogram
 envoy_portolan_route_request_duration_bucket{call="destination|a/b|h2://c/d:80",route="/p.S/Get",le="250"} 3
 `)
@@ -31,6 +33,7 @@ envoy_portolan_route_request_duration_bucket{call="destination|a/b|h2://c/d:80",
 		`portolan_route_requests_total` + call + `route="/p.S/Get",code="200",grpc_status="13",flags="-",reason="",failure="server error"} 3`,
 		`portolan_route_requests_total` + call + `route="GET /admin",code="403",grpc_status="",flags="-",reason="not allowed",failure=""} 2`,
 		`portolan_route_request_duration_seconds_bucket` + call + `route="/p.S/Get",le="0.25"} 3`,
+		`portolan_route_retried_requests_total` + call + `route="c/r/0",code="403",grpc_status="",flags="-",reason="not allowed",succeeded="false"} 1`,
 		`portolan_route_limit_reached 0`,
 	} {
 		if !strings.Contains(got, "\n"+want+"\n") {
@@ -47,6 +50,7 @@ func TestRouteLimit(t *testing.T) {
 		limit              int
 	}{
 		{resource.RouteRequests, "counter", "", resource.RouteSeries.Limit().Counters},
+		{resource.RouteRetried, "counter", "", resource.RouteSeries.Limit().Counters},
 		{resource.RouteDuration, "histogram", "_count", resource.RouteSeries.Limit().Histograms},
 	} {
 		for want, count := range []int{tt.limit - 1, tt.limit} {

@@ -31,6 +31,7 @@ func (v *view) collectAttention() {
 	v.attention = slices.Concat(
 		v.listUnreadyPorts(),
 		v.listTroubledEdges(),
+		v.listHiddenFailures(),
 	)
 	slices.SortStableFunc(v.attention, func(a, b attention) int { return cmp.Compare(a.State, b.State) })
 }

@@ -20,7 +20,7 @@ const unknown = "unknown"
 func newFuncMap() template.FuncMap {
 	return template.FuncMap{
 		"rate": formatRate, "share": formatShare, "seconds": formatSeconds, "count": status.FormatCount, "age": formatAge,
-		"reason": describeReason, "namespace": extractNamespace, "spark": drawCalls, "failedSpark": drawFailures,
+		"reason": describeReason, "rule": traffic.FormatRule, "namespace": extractNamespace, "spark": drawCalls, "failedSpark": drawFailures,
 		"failures": func(s traffic.Stats) string { return strings.Join(listFailures(&s), "; ") },
 		"phrases":  splitPhrases, "tooltip": formatTooltip, "splittable": isSplittable,
 		"clock":  func(t time.Time) string { return t.Local().Format(time.TimeOnly) }, // a node may have another time zone

@@ -12,6 +12,7 @@ import (
 // routeView holds the requests of one rule, gRPC method or request entry to a service's port.
 type routeView struct {
 	traffic.Stats
+	Retries     reading.Retries
 	RefusedRate float64
 	// Edge is the failing edge whose explanation lists the most recent failed requests. It may be nil.
 	Edge *edge
@@ -33,9 +34,10 @@ func (v *view) addRoutes(m *reading.Mesh) {
 			visit(all[key])
 		}
 	}
-	for _, flow := range m.Routes.Flows() {
+	for _, flow := range m.ListRoutes() {
 		visitRoutes(flow.Flow, func(r *routeView) {
-			r.Add(flow)
+			r.Add(flow.Stats)
+			r.Retries.Add(flow.Retries)
 			if flow.Failed() > 0 && r.Edge == nil {
 				r.Edge = v.findFailingEdge(edgeKey{Caller: flow.Caller, Service: r.Service, Port: r.Port})
 			}
@@ -44,10 +46,38 @@ func (v *view) addRoutes(m *reading.Mesh) {
 	for _, refusal := range m.Routes.Refusals() {
 		visitRoutes(refusal.FindFlow(), func(r *routeView) { r.RefusedRate += refusal.PerSecond })
 	}
+	parents := m.IndexParents()
 	for _, r := range slices.SortedFunc(maps.Values(all), compareRoutes) {
 		r.Incomplete = r.Incomplete || v.incomplete || len(m.RouteGaps) > 0
-		v.services[r.Service].Requests = append(v.services[r.Service].Requests, r)
+		for _, port := range append([]traffic.Flow{r.Flow}, parents[r.Route]...) {
+			// A rule can apply to several ports of a parent, which can also be its backend.
+			if s := v.services[port.Service]; len(s.Requests) == 0 || s.Requests[len(s.Requests)-1] != r {
+				s.Requests = append(s.Requests, r)
+			}
+		}
 	}
+}
+
+// IsUnmatched reports whether the requests matched no rule.
+func (r *routeView) IsUnmatched() bool { return r.Route == traffic.NoRule }
+
+// listHiddenFailures returns the backends whose failures the retries of a rule keep from its callers.
+func (v *view) listHiddenFailures() (out []attention) {
+	for _, s := range v.sortedServices {
+		for _, r := range s.Requests {
+			if r.Service == s.Key && r.Retries.HideFailures() {
+				out = append(out, attention{
+					State: failing, Badge: "retried", Service: s.Key, Subject: s.Key + ":" + r.Port,
+					Cause:  "this backend fails, but retries of " + r.FormatRoute() + " hide " + formatShare(r.Retries.Recovered()) + " of the failures",
+					Figure: formatShare(r.Retries.Share()), Unit: "of " + formatRate(r.Rate()), Action: "Requests", URL: formatServiceURL(s.Key) + "#requests",
+				})
+			}
+		}
+	}
+	slices.SortFunc(out, func(a, b attention) int {
+		return cmp.Or(cmp.Compare(a.Subject, b.Subject), cmp.Compare(a.Cause, b.Cause))
+	})
+	return out
 }
 
 // findFailingEdge falls back to another caller of the port, because the server's node knows only a caller's ServiceAccount.
@@ -65,5 +95,6 @@ func (v *view) findFailingEdge(key edgeKey) *edge {
 
 // compareRoutes puts the routes with the largest share of failures first.
 func compareRoutes(a, b *routeView) int {
-	return cmp.Or(cmp.Compare(b.Failed(), a.Failed()), cmp.Compare(b.RefusedRate, a.RefusedRate), a.Compare(b.Flow))
+	return cmp.Or(cmp.Compare(b.Failed(), a.Failed()), cmp.Compare(b.RefusedRate, a.RefusedRate),
+		cmp.Compare(b.Retries.Share(), a.Retries.Share()), a.Compare(b.Flow))
 }

@@ -20,6 +20,8 @@ type Mesh struct {
 	// Routes is like History, for the requests by route. RouteGaps says, by node, what it lacks of the responding nodes.
 	Routes    traffic.History
 	RouteGaps map[string]string
+	// retried is like Routes, for the requests that took more than one attempt.
+	retried traffic.History
 	// Err is why no node could be queried in the last round, or nil.
 	Err error
 }
@@ -30,7 +32,7 @@ func (m *Mesh) Add(readings []Reading, err error) {
 	if m.Err = err; err != nil {
 		for _, r := range m.Nodes {
 			m.History.Add(r.Node, time.Time{}, traffic.Counters{})
-			m.Routes.Add(r.Node, time.Time{}, traffic.Counters{})
+			m.addRoutes(Reading{Node: r.Node})
 		}
 		return
 	}
@@ -60,4 +62,5 @@ func (m *Mesh) Add(readings []Reading, err error) {
 	}
 	m.History.Retain(names)
 	m.Routes.Retain(names)
+	m.retried.Retain(names)
 }

@@ -3,16 +3,18 @@ package reading
 import (
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 )
 
 // addRoutes records a reading's requests by route, and returns what they lack, or "".
 func (m *Mesh) addRoutes(r Reading) (gap string) {
-	var counters traffic.Counters
+	var counters, retried traffic.Counters
 	switch {
 	case r.Routes != nil:
-		counters = traffic.Counters{Calls: r.Routes.Calls, Refusals: r.Routes.Refusals}
+		counters = traffic.Counters{Calls: append(slices.Clip(r.Routes.Calls), traffic.ListUnmatched(r.Calls)...), Refusals: r.Routes.Refusals}
+		retried.Calls = r.Routes.Retried
 		if r.Routes.Full {
 			gap = "a namespace has reached its limit on route metrics, so Envoy omits its new routes, callers and results"
 		}
@@ -20,6 +22,7 @@ func (m *Mesh) addRoutes(r Reading) (gap string) {
 		gap = "the registrar is too old to count requests by route: upgrade it"
 	}
 	m.Routes.Add(r.Node, r.Time, counters)
+	m.retried.Add(r.Node, r.Time, retried)
 	return gap
 }
 
@@ -56,4 +59,22 @@ func (f Fronts) ListPorts(flow traffic.Flow) []traffic.Flow {
 		return []traffic.Flow{own}
 	}
 	return append([]traffic.Flow{own}, f[own]...)
+}
+
+// IndexParents returns the ports to which each rule applies, by Flow.Route. A rule's requests count under its backends, which
+// the user may not know. The values have only Service and Port.
+func (m *Mesh) IndexParents() map[string][]traffic.Flow {
+	out := map[string][]traffic.Flow{}
+	for _, s := range m.Services {
+		for _, parent := range s.Routes {
+			for _, rule := range parent.Rules {
+				_, route, _ := strings.Cut(rule.Route, " ") // it follows the kind
+				key, port := route+"/"+rule.Name, traffic.Flow{Service: s.Key, Port: strconv.Itoa(int(rule.Port))}
+				if !slices.Contains(out[key], port) {
+					out[key] = append(out[key], port)
+				}
+			}
+		}
+	}
+	return out
 }

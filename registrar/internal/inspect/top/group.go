@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
@@ -19,6 +20,7 @@ type groups map[traffic.Flow]*group
 // group sums the flows and the refusals of one row.
 type group struct {
 	stats     traffic.Stats
+	retries   reading.Retries
 	protocols []string
 	pods      *PodCount
 	plaintext bool
@@ -97,6 +99,7 @@ func (g *group) buildRow(key traffic.Flow, anyMeasured bool) Row {
 		if hasConnections {
 			row.Open = unknown
 		}
+		g.fillRetries(&row)
 		return row
 	}
 	row.Rate, row.Failures, row.Refusals = newNumber(g.stats.Rate()), g.listFailures(), g.listRefusals()
@@ -114,6 +117,7 @@ func (g *group) buildRow(key traffic.Flow, anyMeasured bool) Row {
 	if hasConnections {
 		row.Open = newNumber(float64(g.stats.Open))
 	}
+	g.fillRetries(&row)
 	return row
 }
 

@@ -142,6 +142,7 @@ func (m *Monitor) groupCalls(q Query) groups {
 			}
 		}
 	}
+	m.addRetries(q, all)
 	m.addPorts(q, all)
 	return all
 }

@@ -38,7 +38,7 @@ func (r Report) listColumns() []column[Row] {
 	if r.query.Namespace == "" || r.query.outgoing {
 		out = append(out, column[Row]{"NAMESPACE", false, func(r Row) string { return r.Namespace }})
 	}
-	out = append(out, column[Row]{"SERVICE", false, func(r Row) string { return shortenName(r.Service) }})
+	out = append(out, column[Row]{"SERVICE", false, r.formatService})
 	if r.query.By != ByService {
 		out = append(out, column[Row]{"PORT", true, func(r Row) string { return cmp.Or(shortenName(r.Port), unknown) }},
 			column[Row]{"PROTOCOL", false, func(r Row) string { return r.Protocol }})
@@ -50,9 +50,11 @@ func (r Report) listColumns() []column[Row] {
 		out = append(out, column[Row]{"CALLER", false, Row.formatCaller})
 	}
 	out = append(out,
-		column[Row]{"ROUTE", false, func(r Row) string { return r.Route }},
+		column[Row]{"ROUTE", false, Row.formatRoute},
 		column[Row]{"CALLS/s", true, func(r Row) string { return r.Rate.format(1) }},
 		column[Row]{"FAILED%", true, Row.formatFailed},
+		column[Row]{"RETRIED%", true, func(r Row) string { return r.Retried.format(1) }},
+		column[Row]{"RECOVERED%", true, func(r Row) string { return r.Recovered.format(1) }},
 		column[Row]{"REFUSED/s", true, func(r Row) string { return r.Refused.format(1) }},
 		column[Row]{"P50(ms)", true, func(r Row) string { return r.P50.format(1) }},
 		column[Row]{"P95(ms)", true, func(r Row) string { return r.P95.format(1) }},
@@ -60,7 +62,7 @@ func (r Report) listColumns() []column[Row] {
 		column[Row]{"OPEN", true, func(r Row) string { return r.Open.format(0) }},
 		column[Row]{"NOTES", false, Row.formatNotes},
 	)
-	omitted := []string{"ROUTE"}
+	omitted := []string{"ROUTE", "RETRIED%", "RECOVERED%"}
 	if r.query.Routes {
 		omitted = []string{"PROTOCOL", "READY", "OPEN"}
 	}
@@ -226,6 +228,7 @@ func (r Row) formatNotes() string {
 			notes = append(notes, kind.label+": "+strings.Join(texts, ", "))
 		}
 	}
+	notes = append(notes, r.listRouteNotes()...)
 	if r.Down && !slices.ContainsFunc(r.Failures, func(f Reason) bool { return f.Reason == string(outcome.NoReadyPod) }) {
 		notes = append(notes, outcome.NoReadyPod.Describe())
 	}

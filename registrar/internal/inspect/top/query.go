@@ -100,7 +100,8 @@ func (r Row) rankFailures() Number {
 func lookupOrder(name string) func(a, b Row) int {
 	return map[string]func(a, b Row) int{
 		"failed": func(a, b Row) int {
-			return cmp.Or(b.rankFailures().compare(a.rankFailures()), b.Refused.compare(a.Refused), b.Rate.compare(a.Rate))
+			return cmp.Or(b.rankFailures().compare(a.rankFailures()), b.Refused.compare(a.Refused),
+				cmp.Compare(b.Retried.value, a.Retried.value), b.Rate.compare(a.Rate))
 		},
 		"refused": func(a, b Row) int { return b.Refused.compare(a.Refused) },
 		"rate":    func(a, b Row) int { return b.Rate.compare(a.Rate) },

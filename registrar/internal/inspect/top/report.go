@@ -61,6 +61,12 @@ type Row struct {
 	P99     Number `json:"p99Milliseconds,omitzero"`
 	Open    Number `json:"openConnections,omitzero"`
 
+	// Retried is the percentage of a rule's requests that took more than one attempt, and Recovered is the percentage of those
+	// that succeeded. HiddenFailures is set if retries keep many failures of this service from its callers.
+	Retried        Number `json:"retriedPercent,omitzero"`
+	Recovered      Number `json:"recoveredPercent,omitzero"`
+	HiddenFailures bool   `json:"hiddenFailures,omitempty"`
+
 	// Failures and Refusals start with the most frequent reason.
 	Failures []Reason `json:"failures,omitempty"`
 	Refusals []Reason `json:"refusals,omitempty"`

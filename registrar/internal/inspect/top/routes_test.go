@@ -1,9 +1,11 @@
 package top
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
@@ -37,20 +39,21 @@ func readRoutes(n uint64) []reading.Reading {
 	return nodes
 }
 
-// Each route has a row, with failures first. A Kubernetes Service selects the rows of its pods' ports.
+// Each route has a row, with failures first. A Kubernetes Service selects the rows of its pods' ports. These registrars are too
+// old to count retries.
 func TestRoutes(t *testing.T) {
 	t.Parallel()
 	m := newMonitor(readRoutes(1), readRoutes(2))
 	compareLines(t, `
-SERVICE   PORT  ROUTE                  CALLS/s  FAILED%  REFUSED/s  P50(ms)  P95(ms)  P99(ms)  NOTES
-payments  9090  /shop.Payments/Refund      2.0     50.0        0.0      5.0      9.5      9.9  failed: the application returned an error (gRPC 13)
-payments  8080  /admin                     2.0      0.0        2.0      5.0      9.5      9.9  refused: not allowed by the access rule
-payments  8080  shop/canary/0              5.0      0.0        0.0      5.0      9.5      9.9  -`,
+SERVICE   PORT  ROUTE                  CALLS/s  FAILED%  RETRIED%  RECOVERED%  REFUSED/s  P50(ms)  P95(ms)  P99(ms)  NOTES
+payments  9090  /shop.Payments/Refund      2.0     50.0         -           -        0.0      5.0      9.5      9.9  failed: the application returned an error (gRPC 13)
+payments  8080  /admin                     2.0      0.0         -           -        2.0      5.0      9.5      9.9  refused: not allowed by the access rule
+payments  8080  canary spec.rules[0]       5.0      0.0         ?           ?        0.0      5.0      9.5      9.9  -`,
 		buildReport(t, m, Query{Namespace: "shop", Service: "payments", Routes: true}).FormatTable())
 	compareLines(t, `
-SERVICE   PORT  CALLER       ROUTE                  CALLS/s  FAILED%  REFUSED/s  P50(ms)  P95(ms)  P99(ms)  NOTES
-payments  9090  shop/orders  /shop.Payments/Refund      1.0    100.0        0.0      5.0      9.5      9.9  failed: the application returned an error (gRPC 13)
-payments  9090  shop/web     /shop.Payments/Refund      1.0      0.0        0.0      5.0      9.5      9.9  -`,
+SERVICE   PORT  CALLER       ROUTE                  CALLS/s  FAILED%  RETRIED%  RECOVERED%  REFUSED/s  P50(ms)  P95(ms)  P99(ms)  NOTES
+payments  9090  shop/orders  /shop.Payments/Refund      1.0    100.0         -           -        0.0      5.0      9.5      9.9  failed: the application returned an error (gRPC 13)
+payments  9090  shop/web     /shop.Payments/Refund      1.0      0.0         -           -        0.0      5.0      9.5      9.9  -`,
 		buildReport(t, m, Query{Namespace: "shop", Service: "api", Port: "80", By: ByCaller, Routes: true}).FormatTable())
 	compareLines(t, "no requests with a route's rule, a gRPC method or a request entry: for other requests, run kubectl portolan tap",
 		buildReport(t, m, Query{Namespace: "shop", Service: "orders", Routes: true}).FormatWarnings())
@@ -68,5 +71,46 @@ calls from node2 are unknown: a namespace has reached its limit on route metrics
 		buildReport(t, m, Query{Routes: true}).FormatWarnings())
 	if missing := buildReport(t, m, Query{}).Missing; len(missing) > 0 {
 		t.Errorf("without routes, %v are missing", missing)
+	}
+}
+
+// readCanary has a rule of shop/front with two backends. The mesh retries a few requests to b/v1, and the rule half of those to
+// shop/v2. Other requests match no rule.
+func readCanary(n uint64) []reading.Reading {
+	call := func(service, route string, succeeded, failed uint64) traffic.Call {
+		return traffic.Call{
+			Flow:    traffic.Flow{Caller: "shop/web", Service: service, Port: "80", Protocol: "http", Route: route},
+			Results: map[string]uint64{"200": succeeded * n, "503": failed * n}, Failures: failures{outcome.ServerError: failed * n},
+		}
+	}
+	const rule = "shop/canary/0"
+	unmatched := call("shop/front", "", 0, 0)
+	unmatched.Results, unmatched.Failures = map[string]uint64{"404": 10 * n}, failures{outcome.NoMatchingRule: 10 * n}
+	node := readShop(n)[0]
+	node.Services = []reading.Service{{Key: "shop/front", Routes: []status.RouteParent{{Rules: []status.RouteRule{{Port: 80, Route: "HTTPRoute shop/canary", Name: "0"}}}}}}
+	node.Counters = traffic.Counters{
+		Calls: []traffic.Call{unmatched, call("b/v1", "", 400, 0), call("shop/v2", "", 39, 1)},
+		Routes: &traffic.RouteCounters{
+			Calls:   []traffic.Call{call("b/v1", rule, 400, 0), call("shop/v2", rule, 39, 1)},
+			Retried: []traffic.Call{call("b/v1", rule, 8, 0), call("shop/v2", rule, 19, 1)},
+		},
+	}
+	return []reading.Reading{node}
+}
+
+// A parent's rows name the backend whose failures are hidden, and the requests that match no rule. The table of ports has a hint.
+func TestRetries(t *testing.T) {
+	t.Parallel()
+	m := newMonitor(readCanary(1), readCanary(2))
+	compareLines(t, `
+SERVICE  PORT  ROUTE                      CALLS/s  FAILED%  RETRIED%  RECOVERED%  REFUSED/s  P50(ms)  P95(ms)  P99(ms)  NOTES
+front      80  (no matching rule)             1.0    100.0         -           -        0.0        -        -        -  failed: the request matches no rule of the port's routes; add a final rule without matches
+v2         80  canary spec.rules[0]           4.0      2.5      50.0        95.0        0.0        ?        ?        ?  failed: the application returned an error (503); retries hide failures of v2
+b/v1       80  shop/canary spec.rules[0]     40.0      0.0       2.0       100.0        0.0        ?        ?        ?  -`,
+		buildReport(t, m, Query{Namespace: "shop", Service: "front", Routes: true}).FormatTable())
+	for _, line := range buildReport(t, m, Query{Namespace: "shop"}).FormatTable() {
+		if strings.HasSuffix(line, "retries hide failures (see --routes)") != strings.HasPrefix(line, "v2 ") {
+			t.Errorf("only v2 must have the hint: %s", line)
+		}
 	}
 }

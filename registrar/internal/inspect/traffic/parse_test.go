@@ -69,7 +69,7 @@ portolan_access_refused_total{` + peer + to + `} 3
 			{Caller: "shop/checkout", Dialed: "shop/db:5432", Reason: "not allowed", Count: 2, Service: "shop/db", Port: "5432"},
 			{Caller: foreign.Caller, Dialed: "shop/payments:9090", Reason: "not allowed", Count: 3, Service: "shop/payments", Port: "9090"},
 		},
-		Routes: &RouteCounters{Calls: []Call{}},
+		Routes: &RouteCounters{Calls: []Call{}, Retried: []Call{}},
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("-want +got:\n%s", diff)

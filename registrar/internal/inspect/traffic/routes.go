@@ -1,11 +1,20 @@
 package traffic
 
 import (
+	"strconv"
+	"strings"
+
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/record"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
+
+// NoRule is the Route of the requests that matched no rule of their port's routes.
+const NoRule = "(no matching rule)"
+
+// retriesFailed is the only failure in RouteCounters.Retried.
+const retriesFailed outcome.Failure = "retries failed"
 
 // RouteCounters holds the requests that a node's Envoy has counted by route. The source counts rules, and the destination
 // counts gRPC methods and request entries, so a request can have two routes.
@@ -13,13 +22,15 @@ type RouteCounters struct {
 	Calls []Call `json:"calls"`
 	// Refusals are the refused requests among Calls that did not fail.
 	Refusals []Refusal `json:"refusals,omitempty"`
+	// Retried are the requests among Calls that took more than one attempt. It is nil if the registrar is too old to count them.
+	Retried []Call `json:"retried,omitzero"`
 	// Full is set if a namespace has no room for further routes, callers or results.
 	Full bool `json:"full,omitempty"`
 }
 
 func parseRoutes(families map[string]*dto.MetricFamily) *RouteCounters {
-	out, calls := new(RouteCounters), map[Flow]*Call{}
-	ensureCall := func(l labels) *Call {
+	out, calls, retried := new(RouteCounters), map[Flow]*Call{}, map[Flow]*Call{}
+	ensureCall := func(calls map[Flow]*Call, l labels) *Call {
 		flow := l.toFlow()
 		flow.Route, flow.Inbound = record.CleanText(l["route"], record.MaxPath), l["reporter"] == "destination"
 		if calls[flow] == nil {
@@ -29,7 +40,7 @@ func parseRoutes(families map[string]*dto.MetricFamily) *RouteCounters {
 	}
 	for _, m := range families["portolan_route_requests_total"].GetMetric() {
 		l, n := labelsOf(m), readCounter(m)
-		c := ensureCall(l)
+		c := ensureCall(calls, l)
 		c.Results[l.formatResult()] += n
 		if failure := outcome.Failure(l["failure"]); failure != "" {
 			c.Failures[failure] += n
@@ -39,14 +50,55 @@ func parseRoutes(families map[string]*dto.MetricFamily) *RouteCounters {
 			})
 		}
 	}
+	for _, m := range families["portolan_route_retried_requests_total"].GetMetric() {
+		l, n := labelsOf(m), readCounter(m)
+		c := ensureCall(retried, l)
+		c.Results[l.formatResult()] += n
+		if l["succeeded"] != "true" {
+			c.Failures[retriesFailed] += n
+		}
+	}
 	for _, m := range families["portolan_route_request_duration_seconds"].GetMetric() {
-		ensureCall(labelsOf(m)).Durations = readBuckets(m)
+		ensureCall(calls, labelsOf(m)).Durations = readBuckets(m)
 	}
 	for _, m := range families["portolan_route_limit_reached"].GetMetric() {
 		out.Full = m.GetGauge().GetValue() > 0
 	}
-	out.Calls = sortCalls(calls)
+	out.Calls, out.Retried = sortCalls(calls), sortCalls(retried)
 	return out
+}
+
+// ListUnmatched returns the requests among the calls that matched no rule, with the route NoRule. The route metrics lack them.
+func ListUnmatched(calls []Call) (out []Call) {
+	for _, c := range calls {
+		if n := c.Failures[outcome.NoMatchingRule]; n > 0 {
+			c.Route = NoRule
+			out = append(out, Call{Flow: c.Flow, Results: map[string]uint64{"404": n}, Failures: map[outcome.Failure]uint64{outcome.NoMatchingRule: n}})
+		}
+	}
+	return out
+}
+
+// FormatRoute returns a flow's route for people. The rule shop/canary/0 becomes canary spec.rules[0], and keeps its namespace
+// only if the service has another one.
+func (f Flow) FormatRoute() string {
+	parts := strings.Split(f.Route, "/")
+	if len(parts) != 3 || parts[0] == "" || strings.Contains(parts[0], " ") { // a gRPC method or a request entry
+		return f.Route
+	}
+	route := parts[1]
+	if !strings.HasPrefix(f.Service, parts[0]+"/") {
+		route = parts[0] + "/" + route
+	}
+	return route + " " + FormatRule(parts[2])
+}
+
+// FormatRule returns the field of the rule with this index or name. The metrics do not have the index of a named rule.
+func FormatRule(rule string) string {
+	if _, err := strconv.Atoi(rule); err != nil {
+		rule = "name=" + rule
+	}
+	return "spec.rules[" + rule + "]"
 }
 
 func listForwarded(families map[string]*dto.MetricFamily) (out []Forward) {

@@ -161,6 +161,7 @@ func TestRegexes(t *testing.T) {
 			[]string{"80.replicas.e3b0c442", "80.http.replicas.0a.e3b0c442.1b", "80.uid-c1-eth0"},
 			[]string{"80.replicas", "80.replicas.0a", "80.e3b0c442", "replicas.e3b0c442", "80.replicas.e3b0c442."},
 		},
+		`[2-9]|\d\d+`:                          {[]string{"2", "9", "10", "11"}, []string{"", "-", "0", "1"}},
 		`spiffe://td\.mesh-c/[A-Za-z0-9._/-]+`: {[]string{"spiffe://td.mesh-c/a"}, []string{"spiffe://td.mesh-b/a"}},
 		`(http://[ -~]*)\?[ -~]*`:              {[]string{"http://198.18.0.10:8080?version=v2"}, []string{"http://198.18.0.10:8080", "payments.aether.internal?version=v2"}},
 	}

@@ -24,6 +24,8 @@ const (
 	RouteRequests = "route_requests"
 	// RouteDuration is their histogram.
 	RouteDuration = "route_request_duration"
+	// RouteRetried counts the RouteRequests at the source that took more than one attempt, and has the same tags.
+	RouteRetried = "route_retried_requests"
 	// RouteTag holds the name of a route's rule at the source, and a gRPC method or a request entry at the destination.
 	RouteTag = "route"
 
@@ -41,11 +43,16 @@ const (
 	routedKey = "routed"
 )
 
-// countRules counts the requests that a route's rule has matched. call is the tag's format string.
+// countRules counts the requests that a route's rule has matched, and those of them that were retried. All attempts go to
+// the same cluster, so the call names the backend whose attempt failed. call is the tag's format string.
 func countRules(call string) *accesslogv3.AccessLog {
 	const name = "%ROUTE_NAME%"
 	isRule := &xdsmatcherv3.StringMatcher{MatchPattern: &xdsmatcherv3.StringMatcher_Contains{Contains: routeMark}}
-	return restrictLog(countRoutes(call, name, buildConditionTag(name, valueMatches(tagInput(), isRule))), ifRouted())
+	config := buildRouteStatistics(call, name, buildConditionTag(name, valueMatches(tagInput(), isRule)))
+	isRetried := buildConditionTag("%UPSTREAM_REQUEST_ATTEMPT_COUNT%", matchRegex(tagInput(), `[2-9]|\d\d+`))
+	tags := append([]*statsv3.Config_Tag{isRetried}, config.GetCounters()[0].GetStat().GetTags()...)
+	config.Counters = append(config.GetCounters(), buildCounter(RouteRetried, tags))
+	return restrictLog(statsLogger(RouteSeries.buildScope(call), config), ifRouted())
 }
 
 // countForwarded counts the ForwardedRequests. Without them, a parent would have only the responses of its routes, and a
@@ -112,16 +119,20 @@ func buildMethodCondition(isKnown bool) *statsv3.Config_Tag {
 	return buildConditionTag(format+formatGRPCMethod(), condition)
 }
 
-// countRoutes counts the requests that meet the condition. The counter has the tags from which the registrar classifies
-// failures. call and route are format strings.
+// countRoutes counts the requests that meet the condition. call and route are format strings.
 func countRoutes(call, route string, condition *statsv3.Config_Tag) *accesslogv3.AccessLog {
+	return statsLogger(RouteSeries.buildScope(call), buildRouteStatistics(call, route, condition))
+}
+
+// buildRouteStatistics returns a histogram, and a counter with the tags from which the registrar classifies failures.
+func buildRouteStatistics(call, route string, condition *statsv3.Config_Tag) *statsv3.Config {
 	buildTags := func(more ...*statsv3.Config_Tag) []*statsv3.Config_Tag {
 		return append([]*statsv3.Config_Tag{condition, buildTag(CallTag, call), buildTag(RouteTag, route)}, more...)
 	}
-	return statsLogger(RouteSeries.buildScope(call), &statsv3.Config{
+	return &statsv3.Config{
 		Counters:   []*statsv3.Config_Counter{buildCounter(RouteRequests, buildTags(buildOutcomeTags(reasonOfResponse)...))},
 		Histograms: []*statsv3.Config_Histogram{buildDurationHistogram(RouteDuration, buildTags())},
-	})
+	}
 }
 
 // buildConditionTag returns a tag that never appears. Envoy drops the statistic unless the tag's value meets the condition,

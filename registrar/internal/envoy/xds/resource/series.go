@@ -79,7 +79,7 @@ func FindSeriesScope(name, call string, hasServiceTag bool) (SeriesScope, bool) 
 		table = OpenSeries
 	case "refused_requests", "refused_connections", UnroutedRequests:
 		table = selectRefusalTable(call)
-	case RouteRequests, RouteDuration:
+	case RouteRequests, RouteRetried, RouteDuration:
 		table = RouteSeries
 	case DryRunRequests:
 		table = DryRunSeries

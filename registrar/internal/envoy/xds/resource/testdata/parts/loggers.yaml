@@ -480,6 +480,62 @@ out_http/route_requests:
       - {name: flags, value_format: '%RESPONSE_FLAGS%'}
       - {name: reason, value_format: '%RESP(x-portolan-reason):50%'}
     value_fixed: "1"
+  - stat:
+      name: route_retried_requests
+      tags:
+      - name: condition
+        value_format: '%UPSTREAM_REQUEST_ATTEMPT_COUNT%'
+        rules:
+          matcher_list:
+            matchers:
+            - predicate:
+                single_predicate:
+                  input:
+                    name: tag
+                    typed_config: {'@type': type.googleapis.com/envoy.extensions.matching.common_inputs.stats.v3.StatTagValueInput}
+                  value_match: {safe_regex: {google_re2: {}, regex: '[2-9]|\d\d+'}}
+              on_match:
+                action:
+                  name: transform
+                  typed_config:
+                    '@type': type.googleapis.com/envoy.extensions.matching.actions.transform_stat.v3.TransformStat
+                    drop_tag: {}
+          on_no_match:
+            action:
+              name: transform
+              typed_config:
+                '@type': type.googleapis.com/envoy.extensions.matching.actions.transform_stat.v3.TransformStat
+                drop_stat: {}
+      - name: condition
+        value_format: '%ROUTE_NAME%'
+        rules:
+          matcher_list:
+            matchers:
+            - predicate:
+                single_predicate:
+                  input:
+                    name: tag
+                    typed_config: {'@type': type.googleapis.com/envoy.extensions.matching.common_inputs.stats.v3.StatTagValueInput}
+                  value_match: {contains: /}
+              on_match:
+                action:
+                  name: transform
+                  typed_config:
+                    '@type': type.googleapis.com/envoy.extensions.matching.actions.transform_stat.v3.TransformStat
+                    drop_tag: {}
+          on_no_match:
+            action:
+              name: transform
+              typed_config:
+                '@type': type.googleapis.com/envoy.extensions.matching.actions.transform_stat.v3.TransformStat
+                drop_stat: {}
+      - {name: call, value_format: $call}
+      - {name: route, value_format: '%ROUTE_NAME%'}
+      - {name: code, value_format: '%RESPONSE_CODE%'}
+      - {name: grpc_status, value_format: '%GRPC_STATUS_NUMBER%'}
+      - {name: flags, value_format: '%RESPONSE_FLAGS%'}
+      - {name: reason, value_format: '%RESP(x-portolan-reason):50%'}
+    value_fixed: "1"
 ---
 out_http/forwarded_requests:
   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
