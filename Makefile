@@ -179,6 +179,7 @@ demo-federation: root build run-tools ## show two meshes on this machine that ca
 .PHONY: screenshots
 screenshots: root build run-tools ## make the pictures of the console in docs/images, from five minutes of real traffic
 	@scripts/tools/packages.sh chromium nft pngquant fonts-inter
+	@scripts/lab/build.sh hyperkube
 	@$(STATIC) -o $(BIN)/ ./scripts/cmd/podserver ./scripts/cmd/screenshots
 	$(BIN)/screenshots -bin $(BIN) -envoy $(ENVOY) -chromium $(or $(CHROMIUM),chromium) -out docs/images
 	pngquant --force --strip --nofs --ext .png docs/images/console*.png

@@ -1,5 +1,5 @@
-// Screenshots makes the pictures of the console for the documentation. It starts a sandboxed node with a small shop,
-// sends traffic through the mesh, and captures the console in Chromium. Run it with `make screenshots`.
+// Screenshots makes the pictures of the console for the documentation. It starts a sandboxed node and an API server with
+// a small shop, stages the incidents in scene.go, and captures the console in Chromium. Run it with `make screenshots`.
 //
 // It is not shipped.
 package main
@@ -10,16 +10,20 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"sync"
 	"syscall"
+	"testing"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
+	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
+	"github.com/portolan-mesh/portolan/scripts/harness/controlplane"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
+	"github.com/portolan-mesh/portolan/scripts/harness/repo"
 	"github.com/portolan-mesh/portolan/scripts/harness/sandbox"
+	"github.com/portolan-mesh/portolan/scripts/harness/script"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 const (
@@ -47,17 +51,21 @@ func runInSandbox() int {
 	flag.StringVar(&s.envoy, "envoy", "", "another Envoy (default: the one in -bin)")
 	flag.StringVar(&s.chromium, "chromium", "chromium", "the browser")
 	flag.StringVar(&s.out, "out", "docs/images", "directory for the pictures")
-	flag.DurationVar(&s.duration, "duration", 5*time.Minute, "how long to send traffic first; the default fills the sparklines")
-	flag.BoolVar(&s.all, "all", false, "also capture every page, light and dark, at two widths, for review")
+	flag.DurationVar(&s.duration, "duration", 5*time.Minute, "how long to send traffic first, half of it with incidents; the default fills the sparklines")
+	flag.BoolVar(&s.all, "all", false, "also capture every page and the output of the commands, for review")
 	flag.Parse()
-	if err := runNode(ctx, s); err != nil {
+	if err := script.Run(ctx, "/run", func(tb testing.TB) error {
+		tb.Helper()
+		return runNode(tb, s)
+	}); err != nil {
 		fmt.Fprintln(os.Stderr, "screenshots:", sandbox.KeepLogs(logDir, "screenshots", err))
 		return 1
 	}
 	return 0
 }
 
-func runNode(ctx context.Context, s settings) error {
+func runNode(tb testing.TB, s settings) (err error) {
+	tb.Helper()
 	bin, err := filepath.Abs(s.bin)
 	if err != nil {
 		return err
@@ -65,37 +73,51 @@ func runNode(ctx context.Context, s settings) error {
 	if err := errors.Join(os.Mkdir(logDir, 0o755), os.MkdirAll(s.out, 0o755)); err != nil {
 		return err
 	}
-	n, err := node.Start(ctx, node.Options{Bin: bin, Envoy: s.envoy, LogDir: logDir})
+	plane := controlplane.Start(tb, filepath.Join(bin, "registrar"), repo.Path("registrar/deploy"))
+	// No kubelet runs these, and check would warn about their image.
+	plane.Kubectl(tb, "delete", "daemonsets,deployments", "--all", "--namespace=portolan-system", "--wait=false")
+	plane.Server.InstallGatewayAPI(tb, apiservertest.Experimental) // the standard HTTPRoute has no retry
+	n, err := node.Start(tb.Context(), node.Options{Bin: bin, Envoy: s.envoy, LogDir: logDir, RegistrarFlags: append(plane.NodeFlags(tb), "--log-level=info")})
 	if err != nil {
 		return err
 	}
-	err = showShop(ctx, n, s)
-	cleanUp, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
-	defer cancel()
-	return errors.Join(err, n.Close(cleanUp))
+	defer func() {
+		cleanUp, cancel := context.WithTimeout(context.WithoutCancel(tb.Context()), cleanupTimeout)
+		defer cancel()
+		err = errors.Join(err, n.Close(cleanUp))
+	}()
+	return showShop(tb, startShop(tb, plane, n), newTools(tb, plane, n), s)
 }
 
-// showShop runs the shop and the console, and captures the console while the traffic continues.
-func showShop(ctx context.Context, n *node.Node, s settings) error {
-	pods, err := addShop(ctx, n)
-	if err != nil {
-		return err
-	}
-	ctx, stop := context.WithCancel(ctx)
-	defer stop()
-	background, ctx := errgroup.WithContext(ctx)
-	background.Go(exec.CommandContext(ctx, n.Binary("registrar"), "console", "--node", "--admin-socket=/run/portolan/admin.sock", "--address="+consoleAddress).Run)
-	for i, c := range listCalls(pods) {
-		background.Go(func() error { return c.send(ctx, uint64(i), s.duration) })
+// showShop runs the traffic and the console, begins the incidents halfway, and captures the output while they continue.
+func showShop(tb testing.TB, shop *shop, t tools, s settings) error {
+	tb.Helper()
+	var background sync.WaitGroup
+	defer background.Wait()
+	ctx, stop := context.WithCancelCause(tb.Context())
+	defer stop(nil)
+	background.Go(func() {
+		out, err := t.newCommand(ctx, "console", "--address="+consoleAddress).CombinedOutput()
+		stop(errors.Join(fmt.Errorf("the console has exited: %s", out), err))
+	})
+	early, stopEarly := context.WithTimeout(ctx, s.duration/10)
+	defer stopEarly()
+	for i, c := range listCalls() {
+		if shop.deployments[c.from].namespace == outsideNamespace {
+			background.Go(func() { shop.repeatCall(early, c, 0) })
+		} else {
+			background.Go(func() { shop.repeatCall(ctx, c, float64(i)) })
+		}
 	}
 	fmt.Fprintf(os.Stderr, "sending traffic for %s\n", s.duration)
-	select {
-	case <-ctx.Done():
-		err = context.Cause(ctx)
-	case <-time.After(s.duration):
-		err = capturePages(ctx, s)
+	if wait.Sleep(ctx, s.duration/2) {
+		shop.beginIncidents(tb)
 	}
-	stop()
-	_ = background.Wait() // they report the cancellation
-	return err
+	if !wait.Sleep(ctx, s.duration/2) {
+		return context.Cause(ctx)
+	}
+	if err := capturePages(ctx, s); err != nil || !s.all {
+		return err
+	}
+	return t.writeOutputs(ctx, listCommands(shop), s.out)
 }
