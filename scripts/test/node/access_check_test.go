@@ -58,6 +58,7 @@ func TestCheckProvesProbePath(t *testing.T) {
 		restore()
 	}
 	awaitCheck(0, passed, fmt.Sprintf("plaintext note: default/payments port 8080: 0 admitted, %d refused", len(strict.IPs())))
+	awaitRegistrarOutput(t, n, "console --node -o json", 0, `"lastRefused":"\d{4}-`)
 
 	inPod(t, strict, "nft", "delete", "table", "inet", inbound.PodTable)
 	awaitCheck(2, "access rules FAILED: default/payments-1: its packet filter is missing", passed)

@@ -153,8 +153,19 @@ func (c *Access) countPlaintext(pods []auditcollect.Pod) (counts []status.Plaint
 func convertTraffic(service string, traffic inbound.Traffic) []status.PlaintextCount {
 	var counts []status.PlaintextCount
 	rest := status.PlaintextCount{Service: service, Admitted: traffic.Admitted, Refused: traffic.Refused}
+	admitted, refused := map[uint16]time.Time{}, map[uint16]time.Time{}
+	for _, c := range traffic.Clients { // a full list may lack the latest client
+		if !traffic.Full {
+			admitted[c.Port] = status.FindLatest(admitted[c.Port], c.LastAdmitted)
+		}
+		if !traffic.RefusedFull {
+			refused[c.Port] = status.FindLatest(refused[c.Port], c.LastRefused)
+		}
+	}
 	for _, c := range traffic.Ports {
-		counts = append(counts, status.PlaintextCount{Service: service, Port: c.Port, Admitted: c.Admitted, Refused: c.Refused})
+		counts = append(counts, status.PlaintextCount{
+			Service: service, Port: c.Port, Admitted: c.Admitted, Refused: c.Refused, LastAdmitted: admitted[c.Port], LastRefused: refused[c.Port],
+		})
 		rest.Admitted, rest.Refused = rest.Admitted-min(rest.Admitted, c.Admitted), rest.Refused-min(rest.Refused, c.Refused)
 	}
 	// Below the limit, the totals differ only by the connections that arrived while the counters were read.

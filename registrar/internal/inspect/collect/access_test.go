@@ -2,6 +2,7 @@ package collect
 
 import (
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -22,5 +23,20 @@ func TestPlaintextBeyondPortLimit(t *testing.T) {
 	got := convertTraffic("shop/web", traffic)
 	if want := (status.PlaintextCount{Service: "shop/web", Refused: 1000 - 2*inbound.MaxPorts}); !cmp.Equal(got[len(got)-1], want) {
 		t.Errorf("the last count is %+v, want %+v", got[len(got)-1], want)
+	}
+}
+
+// A port's count has the time of its latest client, unless the list of clients is full.
+func TestPlaintextTimes(t *testing.T) {
+	t.Parallel()
+	early, late := time.Unix(1, 0), time.Unix(2, 0)
+	traffic := inbound.Traffic{
+		Ports:       []inbound.Client{{Port: 80, Admitted: 2, Refused: 1}},
+		Clients:     []inbound.Client{{Port: 80, LastAdmitted: late}, {Port: 80, LastAdmitted: early, LastRefused: early}},
+		RefusedFull: true,
+	}
+	want := []status.PlaintextCount{{Service: "shop/web", Port: 80, Admitted: 2, Refused: 1, LastAdmitted: late}}
+	if diff := cmp.Diff(want, convertTraffic("shop/web", traffic)); diff != "" {
+		t.Error(diff)
 	}
 }

@@ -28,12 +28,12 @@ func TestAccess(t *testing.T) {
 	}
 	rule := status.Access{Rule: parseRule(t, "80=none; 8080=ns/shop/sa/a")}
 	proposed := status.Access{Rule: rule.Rule, DryRun: parseRule(t, "8080=ns/shop/sa/a; 9090=mesh")}
-	counts := []status.PlaintextCount{{Service: "shop/web", Port: 9090, Admitted: 3, Refused: 1}}
+	counts := []status.PlaintextCount{{Service: "shop/web", Port: 9090, Admitted: 3, Refused: 1, LastAdmitted: time.Unix(1, 0)}}
 	s := NewServer(Source{})
 	var m reading.Mesh
 	m.Add([]reading.Reading{
 		{Node: "node1", Time: time.Unix(1, 0), Services: []reading.Service{web}, Access: map[string]status.Access{"shop/web-1": rule}, Plaintext: counts},
-		{Node: "node2", Time: time.Unix(1, 0), Access: map[string]status.Access{"shop/web-2": proposed}, Plaintext: append(counts, status.PlaintextCount{Service: "shop/job", Refused: 9})},
+		{Node: "node2", Time: time.Unix(1, 0), Access: map[string]status.Access{"shop/web-2": proposed}, Plaintext: append(counts, status.PlaintextCount{Service: "shop/job", Refused: 9, LastRefused: time.Unix(1, 0)})},
 		{Node: "node3", Problems: []string{"it is down"}},
 	}, nil)
 	s.view.Store(buildView(&m))

@@ -25,14 +25,19 @@ type attention struct {
 	Action, URL string
 }
 
-// collectAttention builds all rows, the most urgent first. The view must be otherwise complete. The order does not depend
-// on rates, so that the list does not move between refreshes.
+// collectAttention builds the rows that follow from the view alone, which must be otherwise complete.
 func (v *view) collectAttention() {
-	v.attention = slices.Concat(
+	v.addAttention(slices.Concat(
 		v.listUnreadyPorts(),
 		v.listTroubledEdges(),
 		v.listHiddenFailures(),
-	)
+	))
+}
+
+// addAttention keeps the most urgent rows first. The order does not depend on rates, so that the list does not move between
+// refreshes.
+func (v *view) addAttention(rows []attention) {
+	v.attention = append(v.attention, rows...)
 	slices.SortStableFunc(v.attention, func(a, b attention) int { return cmp.Compare(a.State, b.State) })
 }
 
@@ -42,7 +47,7 @@ func (v *view) listUnreadyPorts() (out []attention) {
 	for _, p := range v.filterPorts("", "", "") {
 		if !p.Unlisted && !p.Routed && p.Ready == 0 && p.Pods > 0 {
 			out = append(out, attention{
-				State: failing, Badge: "down", Service: p.Service, Subject: p.Service + ":" + p.Port, Cause: "no ready pod",
+				State: failing, Badge: "down", Service: p.Service, Subject: p.Target(), Cause: "no ready pod",
 				Figure: "0", Unit: "of " + status.FormatCount(p.Pods, "pod"), Action: "Pods", URL: formatServiceURL(p.Service) + "#pods",
 			})
 		}
@@ -54,12 +59,15 @@ func (v *view) listTroubledEdges() (out []attention) {
 	edges := slices.DeleteFunc(slices.Clone(v.sortedEdges), func(e *edge) bool { return !e.NeedsAttention() })
 	slices.SortStableFunc(edges, compareUrgency)
 	for _, e := range edges {
-		a := attention{State: e.State(), Edge: e, Cause: e.Why()}
+		a := attention{State: e.State(), Edge: e, Cause: v.describeCause(e)}
 		switch a.State {
 		case failing:
 			a.Figure, a.Unit = formatShare(e.Calls.Failed()), "of "+formatRate(e.Rate())
 		case refused:
 			a.Figure = formatRate(e.RefusedRate())
+			if e.IsOutside() {
+				a.Figure = fmt.Sprint(e.Rejected, " total")
+			}
 		default:
 			a.State, a.Figure = plaintext, fmt.Sprint(e.Bypassing, " open")
 		}

@@ -7,6 +7,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
@@ -35,7 +36,8 @@ type edge struct {
 	Calls, Unencrypted traffic.Stats
 	// Refusals omits the refusals that are also failures in Calls.
 	Refusals []traffic.RefusalStats
-	// Admitted and Rejected count the connections of outsideCaller. They are totals, and have no rate.
+	// Admitted and Rejected count the connections of outsideCaller. They are totals, and have no rate. Each is 0
+	// unless there was such a connection in the last traffic.RateWindow.
 	Admitted, Rejected uint64
 	// Bypassing counts the open plaintext connections that Envoy does not see.
 	Bypassing uint64
@@ -145,20 +147,30 @@ func (v *view) addOutsideCalls() {
 		}
 		s := v.services[c.Service]
 		e := v.ensureEdge(edgeKey{Caller: outsideCaller, Service: c.Service, Port: s.translatePort(formatPort(c.Port))})
-		e.Admitted, e.Rejected = e.Admitted+c.Admitted, e.Rejected+c.Refused
-		e.addUncounted(s.byPort[e.Port], open)
+		p := cmp.Or(s.byPort[e.Port], &portView{})
+		seen := traffic.Stats{HadPlaintext: c.Admitted+open > 0, LastPlaintext: c.LastAdmitted}
+		e.Calls.Add(seen)
+		p.Add(seen)
+		if c.Admitted > 0 && isRecent(c.LastAdmitted) {
+			e.Admitted, p.Plaintext = e.Admitted+c.Admitted, true
+		}
+		if isRecent(c.LastRefused) {
+			e.Rejected += c.Refused
+		}
+		e.addUncounted(p, open)
 	}
 }
 
-// addUncounted adds open connections that Envoy does not see. p is the edge's port, and may be nil.
+// isRecent reports whether an event counts as current, like the calls in a rate.
+func isRecent(t time.Time) bool { return time.Since(t) < traffic.RateWindow }
+
+// addUncounted adds open connections that Envoy does not see. p is the edge's port.
 func (e *edge) addUncounted(p *portView, connections uint64) {
 	if connections == 0 {
 		return
 	}
 	e.Bypassing, e.Calls.Uncounted = e.Bypassing+connections, true
-	if p != nil {
-		p.Plaintext, p.Uncounted = true, true
-	}
+	p.Plaintext, p.Uncounted = true, true
 }
 
 // addBypass adds connections that are older than the label.
@@ -218,7 +230,7 @@ func (e *edge) Rate() float64 { return max(e.Calls.Rate(), e.RefusedRate()) }
 
 // Latency returns the 95th percentile of the requests' latency. It is empty without requests, as with raw TCP.
 func (e *edge) Latency() string {
-	if p95 := e.Calls.Quantile(0.95); p95 > 0 {
+	if p95 := e.Calls.P95(); p95 > 0 {
 		return formatSeconds(p95)
 	}
 	return ""
@@ -229,7 +241,7 @@ func (e *edge) State() state {
 	switch {
 	case e.Calls.Failed() > 0:
 		return failing
-	case e.RefusedRate() > 0:
+	case e.RefusedRate() > 0 || e.Rejected > 0:
 		return refused
 	case e.IsSlow:
 		return slow
@@ -253,6 +265,9 @@ func (e *edge) Why() string {
 		if text := describeReason(r.Reason); r.PerSecond > 0 && !slices.Contains(reasons, text) {
 			reasons = append(reasons, text)
 		}
+	}
+	if e.Rejected > 0 {
+		reasons = append(reasons, describeReason(outcome.ReasonNotAllowed))
 	}
 	if e.bypass != nil {
 		reasons = append(reasons, "connected before both joined the mesh: "+e.bypass.SuggestFix())

@@ -62,7 +62,7 @@ func shopReading(n uint64) reading.Reading {
 func TestProblems(t *testing.T) {
 	t.Parallel()
 	s := newTestServer(shopReading(1), shopReading(2))
-	checkText(t, s, "/?all=1", "3 edges failing",
+	checkText(t, s, "/?all=1", "10 need attention",
 		"failing shop/web → shop/api:8080 the client gave up before a response arrived 100% of 2.0/s Explain",
 		"failing shop/web → shop/api:9090 the application returned an error (gRPC Unavailable) 100% of 2.0/s Explain",
 		"failing shop/web → shop/db:5432 no connection to the pod 100% of 2.0/s Explain",

@@ -68,7 +68,7 @@ func isUserRequest(r *http.Request) bool {
 
 // chooseCall returns the arguments with which explain follows an edge.
 func (v *view) chooseCall(e *edge) (pod, target string, err error) {
-	if b := e.bypass; b != nil && e.State() == plaintext { // the workload's other pods may have no such connection
+	if b := e.bypass; b != nil && e.State() > refused { // the workload's other pods may have no such connection
 		return b.Namespace + "/" + b.Pod, b.Address.String(), nil
 	}
 	nodes := slices.Clone(e.Calls.Nodes)

@@ -24,6 +24,7 @@ func newFuncMap() template.FuncMap {
 		"failures": func(s traffic.Stats) string { return strings.Join(listFailures(&s), "; ") },
 		"phrases":  splitPhrases, "tooltip": formatTooltip, "splittable": isSplittable,
 		"clock":  func(t time.Time) string { return t.Local().Format(time.TimeOnly) }, // a node may have another time zone
+		"recent": isRecent,
 		"column": func(p *page, order, name, help string) column { return column{p, order, name, help} },
 	}
 }
@@ -71,10 +72,14 @@ func formatSeconds(seconds float64) string {
 }
 
 func formatAge(t time.Time) string {
-	if age := time.Since(t); age >= 2*time.Minute {
+	switch age := time.Since(t); {
+	case age >= 2*time.Hour:
+		return fmt.Sprintf("%d h ago", int(age.Hours()))
+	case age >= 2*time.Minute:
 		return fmt.Sprintf("%d min ago", int(age.Minutes()))
+	default:
+		return fmt.Sprintf("%d s ago", int(age.Seconds()))
 	}
-	return fmt.Sprintf("%d s ago", int(time.Since(t).Seconds()))
 }
 
 // formatPort returns a port as the metrics have it, where 0 is empty.

@@ -117,10 +117,11 @@ type selection struct {
 	full bool
 }
 
-// selectForMap chooses the edges that fit on a map, the most urgent first. Refusals that have stopped are dropped.
+// selectForMap chooses the edges that fit on a map, the most urgent first. Refusals and connections from
+// outside the mesh are dropped once they have stopped.
 func selectForMap(edges []*edge) selection {
 	s := selection{ports: map[cardKey][]string{}}
-	edges = slices.DeleteFunc(slices.Clone(edges), func(e *edge) bool { return !e.hasFlow && !e.IsOutside() && !e.NeedsAttention() })
+	edges = slices.DeleteFunc(slices.Clone(edges), func(e *edge) bool { return !e.hasFlow && !e.IsPlaintext() && !e.NeedsAttention() })
 	slices.SortStableFunc(edges, compareUrgency)
 	strays := 0
 	for _, e := range edges {
@@ -323,7 +324,7 @@ func describeEdge(e *edge) edgeView {
 	if e.NeedsAttention() {
 		out.Title += ": " + e.Why()
 	}
-	if e.HasCaller() && e.State() <= plaintext {
+	if e.HasCaller() && e.State() <= plaintext && e.State() != slow {
 		out.URL = e.ExplainURL()
 	} else if e.Stray {
 		out.URL = "/refused"

@@ -43,8 +43,8 @@ type page struct {
 	// AllURL leads to the same page with all rows.
 	AllURL string
 	Health *health
-	// Failing counts the failing edges of the whole mesh. Checks can pass while some calls fail.
-	Failing int
+	// AllProblems is what needs attention in the whole mesh. Checks can pass while some calls fail.
+	AllProblems []attention
 	// Problem is why no node could be read, and Troubled are the nodes with problems.
 	Problem  string
 	Troubled list[reading.Reading]
@@ -90,7 +90,7 @@ func (s *Server) buildPage(r *http.Request) (p *page, code int) {
 	}
 	query.Set("all", "1")
 	p.AllURL = (&url.URL{Path: r.URL.Path, RawQuery: query.Encode()}).String()
-	p.Problem, p.Failing, p.Measured = v.problem, v.failing, v.measured
+	p.Problem, p.AllProblems, p.Measured = v.problem, v.attention, v.measured
 	if time.Since(v.time) >= staleAfter {
 		p.StaleSince = v.time
 	}

@@ -55,6 +55,8 @@ type Server struct {
 	// view is nil until the first reading.
 	view   atomic.Pointer[view]
 	health atomic.Pointer[health]
+	// baselines belongs to the goroutine that reads the nodes.
+	baselines baselines
 	// explaining allows one explanation at a time.
 	explaining *semaphore.Weighted
 }
@@ -77,8 +79,14 @@ func (s *Server) Run(ctx context.Context) {
 	var m reading.Mesh
 	repeatTask(ctx, firstPollDelay, pollInterval, func() {
 		m.Add(s.source.Read(ctx))
-		s.view.Store(buildView(&m))
+		s.updateView(&m)
 	})
+}
+
+func (s *Server) updateView(m *reading.Mesh) {
+	v := buildView(m)
+	s.baselines = s.baselines.markSlow(v)
+	s.view.Store(v)
 }
 
 // repeatTask runs a task immediately, again after firstDelay, and then after each interval, until ctx is canceled.

@@ -69,7 +69,7 @@ func newTestServer(readings ...reading.Reading) *Server {
 	for _, r := range readings {
 		m.Add([]reading.Reading{r}, nil)
 	}
-	s.view.Store(buildView(&m))
+	s.updateView(&m)
 	return s
 }
 
@@ -241,7 +241,7 @@ func TestRun(t *testing.T) {
 		defer cancel()
 		go s.Run(ctx)
 		synctest.Wait()
-		checkText(t, s, "/", "Checks: unknown running", "Calls unknown Failed unknown Refused unknown", "8080 http 3/3 3 unknown unknown unknown unknown")
+		checkText(t, s, "/", "Checks: unknown running", "Calls unknown Failed unknown Latency unknown Refused unknown", "8080 http 3/3 3 unknown unknown unknown unknown")
 		time.Sleep(firstPollDelay)
 		synctest.Wait()
 		checkText(t, s, "/", "Calls 0.9/s Failed none", "8080 http 3/3 3 0.3/s none")

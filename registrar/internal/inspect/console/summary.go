@@ -12,12 +12,16 @@ import (
 type summary struct {
 	Calls, Unencrypted traffic.Stats
 	RefusedRate        float64
-	// Admitted counts the connections from outside the mesh.
+	// Admitted sums edge.Admitted.
 	Admitted uint64
 	// Bypassing counts the open plaintext connections that Envoy does not see.
 	Bypassing uint64
 	// Refused counts edges.
 	Refused int
+	// Slowest is the called port with the highest p95, and Awaited is the port for which it waits. Both may be nil.
+	Slowest, Awaited *portView
+	// IsSlow is set if any of the edges is slow.
+	IsSlow bool
 }
 
 // HasPlaintext reports whether any of the calls are in plaintext.
@@ -34,9 +38,16 @@ func (v *view) summarize(edges []*edge) *summary {
 		s.RefusedRate += e.RefusedRate()
 		s.Admitted += e.Admitted
 		s.Bypassing += e.Bypassing
-		if e.RefusedRate() > 0 {
+		s.IsSlow = s.IsSlow || e.IsSlow
+		if e.RefusedRate() > 0 || e.Rejected > 0 {
 			s.Refused++
 		}
+		if p := v.findPort(e); e.Calls.P95() > 0 && (s.Slowest == nil || p.P95() > s.Slowest.P95()) {
+			s.Slowest = p
+		}
+	}
+	if s.Slowest != nil {
+		s.Awaited = v.findDeepest(s.Slowest)
 	}
 	s.Calls.Measured = s.Calls.Measured || v.measured && !s.Calls.Incomplete
 	s.Calls.Incomplete = s.Calls.Incomplete || v.incomplete

@@ -33,8 +33,8 @@ type view struct {
 	attention []attention
 	// splits holds the backends of routes, under the keys of both the parent and the backend.
 	splits map[string][]split
-	// failing counts the failing edges.
-	failing int
+	// callerNames holds the name under which each pod calls Kubernetes Services, by namespace/name.
+	callerNames map[string]string
 	// accounts holds the namespace/ServiceAccount of unreachable pods, by address. Envoy learns it only from a pod that responds.
 	accounts map[string]string
 	// podProblems holds the pods' problems, by namespace/name.
@@ -61,7 +61,7 @@ type serviceView struct {
 	Plaintext []status.PlaintextCount
 }
 
-// portView is a port of a service with the sum of its calls. Plaintext is set if any of them was in plaintext.
+// portView is a port of a service with the sum of its calls. Plaintext is set if any of them is in plaintext now.
 type portView struct {
 	traffic.Stats
 	Default bool
@@ -74,6 +74,8 @@ type portView struct {
 	Routed bool
 	// CarriesHTTP is set if the port is in serviceView.Unmarked.
 	CarriesHTTP bool
+	// IsSlow is set if the port is much slower than its baseline.
+	IsSlow bool
 	// Refuses is set if the mesh refuses calls to the port now.
 	Refuses bool
 	// MayCall has the distinct lists of callers that the pods admit.
@@ -96,6 +98,7 @@ func buildView(m *reading.Mesh) *view {
 	v := &view{
 		services: map[string]*serviceView{}, byName: map[string]*serviceView{}, edges: map[edgeKey]*edge{},
 		accounts: map[string]string{}, podProblems: map[string][]string{}, measured: m.History.Measured(), time: time.Now(),
+		callerNames: map[string]string{},
 	}
 	if m.Err != nil {
 		v.problem = m.Err.Error()
@@ -104,6 +107,9 @@ func buildView(m *reading.Mesh) *view {
 	for _, r := range v.nodes {
 		v.incomplete = v.incomplete || !m.History.IsNodeMeasured(r.Node)
 		maps.Copy(v.podProblems, r.PodProblems)
+		for _, w := range r.Workloads {
+			v.callerNames[w.Pod] = w.ReportedName
+		}
 		for _, u := range r.Unreachable {
 			v.accounts[u.Address.String()] = u.Service
 		}
@@ -185,9 +191,6 @@ func (s *serviceView) addPort(number, protocol string) *portView {
 func (v *view) sortAll() {
 	v.sortedEdges = slices.SortedFunc(maps.Values(v.edges), compareEdges)
 	for _, e := range v.sortedEdges {
-		if e.State() == failing {
-			v.failing++
-		}
 		if e.HasCaller() {
 			s := v.ensureService(e.Caller)
 			s.Calls = append(s.Calls, e)

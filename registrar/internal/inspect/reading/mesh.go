@@ -54,6 +54,7 @@ func (m *Mesh) Add(readings []Reading, err error) {
 			m.RouteGaps[r.Node] = gap
 		}
 		r.Services, r.Counters = nil, traffic.Counters{}
+		r.Plaintext = datePlaintext(r, previous[r.Node], time.Now())
 		if last, ok := previous[r.Node]; ok && r.Time.IsZero() {
 			last.Problems = r.Problems
 			r = last

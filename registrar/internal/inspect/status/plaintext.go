@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"time"
 )
 
 // PlaintextCount counts the connections from outside the mesh to a port of a service's running pods. The kubelet's
@@ -15,6 +16,9 @@ type PlaintextCount struct {
 	Port     uint16 `json:"port"`
 	Admitted uint64 `json:"admitted"`
 	Refused  uint64 `json:"refused"`
+	// LastAdmitted and LastRefused are when the latest such connections were opened. They are zero if that is unknown.
+	LastAdmitted time.Time `json:"lastAdmitted,omitzero"`
+	LastRefused  time.Time `json:"lastRefused,omitzero"`
 	// Open counts the open connections, which may be older than the other counts.
 	Open uint64 `json:"open,omitempty"`
 	// OpenByPod holds the part of Open whose clients use the mesh for Services, by namespace/name. Their nodes report these
@@ -42,6 +46,7 @@ func SumPlaintext(counts []PlaintextCount) []PlaintextCount {
 		}
 		sum := &out[len(out)-1]
 		sum.Admitted, sum.Refused, sum.Open = sum.Admitted+c.Admitted, sum.Refused+c.Refused, sum.Open+c.Open
+		sum.LastAdmitted, sum.LastRefused = FindLatest(sum.LastAdmitted, c.LastAdmitted), FindLatest(sum.LastRefused, c.LastRefused)
 		for pod, count := range c.OpenByPod {
 			if sum.OpenByPod == nil {
 				sum.OpenByPod = map[string]uint64{}
@@ -51,3 +56,6 @@ func SumPlaintext(counts []PlaintextCount) []PlaintextCount {
 	}
 	return out
 }
+
+// FindLatest returns the latest of the given times.
+func FindLatest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }

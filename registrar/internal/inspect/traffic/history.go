@@ -29,6 +29,8 @@ type nodeHistory struct {
 	at       time.Time
 	calls    map[Flow]Call
 	refusals map[Refusal]uint64
+	// lastPlaintext holds Stats.LastPlaintext for the flows in calls.
+	lastPlaintext map[Flow]time.Time
 	// intervals are contiguous, oldest first.
 	intervals []interval
 	// silent is set if the last attempt to read the counters failed.
@@ -62,8 +64,24 @@ func (h *History) Add(node string, at time.Time, c Counters) {
 	} else {
 		n.addInterval(at, calls, refusals)
 	}
+	n.datePlaintext(calls)
 	n.at, n.calls, n.refusals = at, calls, refusals
 	n.dropOldData()
+}
+
+// datePlaintext notes which plaintext flows are open, or have had calls since the previous sample.
+func (n *nodeHistory) datePlaintext(calls map[Flow]Call) {
+	last := map[Flow]time.Time{}
+	for flow, call := range calls {
+		switch {
+		case !flow.Plaintext:
+		case call.Open > 0 || n.calls != nil && subtractCall(call, n.calls[flow]).calls > 0:
+			last[flow] = time.Now()
+		default:
+			last[flow] = n.lastPlaintext[flow]
+		}
+	}
+	n.lastPlaintext = last
 }
 
 // Retain forgets all nodes except the given nodes.
@@ -208,6 +226,7 @@ func (n *nodeHistory) measureCall(call Call, grid []weight) Stats {
 	for _, count := range call.Results {
 		s.Total += count
 	}
+	s.HadPlaintext, s.LastPlaintext = call.Plaintext, n.lastPlaintext[call.Flow]
 	if !n.silent {
 		s.Open = call.Open
 	}

@@ -2,6 +2,7 @@ package traffic
 
 import (
 	"slices"
+	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
@@ -21,6 +22,10 @@ type Stats struct {
 	Incomplete bool
 	// Uncounted is set if there are or may be further calls that do not pass through Envoy.
 	Uncounted bool
+	// HadPlaintext is set if any call in Total was in plaintext. LastPlaintext is when the History last saw such a call or an
+	// open connection, by the local clock. It is zero if that was before the first sample.
+	HadPlaintext  bool
+	LastPlaintext time.Time
 
 	// hasRawTCP and hasHTTP say which kinds of flows have calls or open connections.
 	hasRawTCP, hasHTTP bool
@@ -28,8 +33,9 @@ type Stats struct {
 	rate, failedRate, forwardedRate float64
 	failures                        map[outcome.Failure]float64
 	results                         map[string]float64
-	// durations are cumulative rates.
+	// durations are cumulative rates, and timed is the number of requests behind them.
 	durations histogram
+	timed     float64
 	series    [SeriesLength]Point
 }
 
@@ -58,6 +64,7 @@ func (s *Stats) setRates(d delta, seconds float64) {
 	}
 	for _, b := range d.durations {
 		s.durations = append(s.durations, duration{b.seconds, b.requests / seconds})
+		s.timed = b.requests
 	}
 }
 
@@ -66,6 +73,11 @@ func (s *Stats) setRates(d delta, seconds float64) {
 func (s *Stats) Add(o Stats) {
 	s.Total += o.Total
 	s.Open += o.Open
+	s.timed += o.timed
+	s.HadPlaintext = s.HadPlaintext || o.HadPlaintext
+	if o.LastPlaintext.After(s.LastPlaintext) {
+		s.LastPlaintext = o.LastPlaintext
+	}
 	s.Measured, s.Incomplete, s.Uncounted = s.Measured || o.Measured, s.Incomplete || o.Incomplete, s.Uncounted || o.Uncounted
 	for _, node := range o.Nodes {
 		if i, found := slices.BinarySearch(s.Nodes, node); !found {

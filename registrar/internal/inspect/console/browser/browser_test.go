@@ -353,7 +353,7 @@ func TestNarrow(t *testing.T) {
 		r.Refusals = append(r.Refusals, traffic.Refusal{Caller: long, Dialed: strings.Repeat("payments", 12), Reason: "no such name", Count: 7})
 		rule := access.Rule{{Port: 8080, Callers: access.Callers{Identities: []access.Identity{"ns/shop/sa/checkout", access.Identity("ns/" + long)}}}}
 		r.Access = map[string]status.Access{long + "-7d9f": {Rule: rule, DryRun: access.Rule{{Port: 8080}}}}
-		r.Plaintext = []status.PlaintextCount{{Service: long, Port: 8080, Admitted: 12, Refused: 3}}
+		r.Plaintext = []status.PlaintextCount{{Service: long, Port: 8080, Admitted: 12, Refused: 3, LastAdmitted: r.Time, LastRefused: r.Time}}
 		return r
 	})
 	for _, width := range []int64{700, 360} {

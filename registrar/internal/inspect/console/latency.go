@@ -1,0 +1,83 @@
+package console
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+)
+
+// Target returns the port with its service.
+func (p *portView) Target() string { return p.Service + ":" + p.Port }
+
+// findPort returns the port that an edge calls, or nil.
+func (v *view) findPort(e *edge) *portView {
+	if e.Stray {
+		return nil
+	}
+	return v.services[e.Service].byPort[e.Port]
+}
+
+// findAwaited returns the port for which a port most likely waits, or nil. That is the slowest port that its pods call, among
+// those that have slowed down too. If the port is not known to have slowed down, those that take half of its time count.
+func (v *view) findAwaited(p *portView) (awaited *portView) {
+	callers := map[string]bool{p.Service: true}
+	for _, pod := range v.services[p.Service].Pods { // a Kubernetes Service's pods may call under another name
+		callers[v.callerNames[pod.Name]] = true
+	}
+	for _, name := range slices.Sorted(maps.Keys(callers)) {
+		if v.services[name] == nil {
+			continue
+		}
+		for _, e := range v.services[name].Calls {
+			waits := e.IsSlow || !p.IsSlow && e.Calls.P95() >= max(p.P95()/2, slowIncrease)
+			if next := v.findPort(e); waits && next.Service != p.Service && (awaited == nil || next.P95() > awaited.P95()) {
+				awaited = next
+			}
+		}
+	}
+	return awaited
+}
+
+// findDeepest returns the last port in the chain for which a port waits. It returns nil if there is none, or if the chain
+// is a loop, which has no end to blame.
+func (v *view) findDeepest(p *portView) (deepest *portView) {
+	seen := map[*portView]bool{p: true}
+	for next := v.findAwaited(p); next != nil; next = v.findAwaited(next) {
+		if seen[next] {
+			return nil
+		}
+		deepest, seen[next] = next, true
+	}
+	return deepest
+}
+
+// listSlowPorts returns the rows of slow ports. Those that only wait for another slow port are last.
+func (v *view) listSlowPorts(ports []*portView, usual baselines) []attention {
+	deepest, waiters := map[*portView]*portView{}, map[*portView][]string{}
+	for _, p := range ports {
+		deepest[p] = v.findDeepest(p)
+		waiters[deepest[p]] = append(waiters[deepest[p]], p.Target())
+	}
+	var causes, effects []attention
+	for _, p := range ports {
+		b := usual[edgeKey{Service: p.Service, Port: p.Port}]
+		a := attention{
+			State: slow, Badge: "slow", Service: p.Service, Subject: p.Target(), Figure: formatSeconds(p.P95()), Unit: "p95",
+			Cause:  fmt.Sprintf("p95 rose from %s to %s, %s", formatSeconds(b.usual), formatSeconds(p.P95()), formatAge(b.slowSince)),
+			Action: "Pods", URL: formatServiceURL(p.Service) + "#pods",
+		}
+		if d := deepest[p]; d != nil {
+			a.Badge, a.Cause, a.URL = "waiting", "waits for "+d.Target()+", which is slow; "+a.Cause, formatServiceURL(d.Service)
+			a.Action = "Cause"
+			effects = append(effects, a)
+			continue
+		}
+		if len(waiters[p]) > 0 {
+			a.Cause += "; this slows down " + status.JoinNames(waiters[p])
+		}
+		causes = append(causes, a)
+	}
+	return append(causes, effects...)
+}
