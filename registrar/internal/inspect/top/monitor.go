@@ -96,7 +96,7 @@ func (m *Monitor) BuildReport(q Query, now time.Time) Report {
 		r.Pods = m.buildPodRows(q)
 		return r
 	}
-	r.Rows = append(r.Rows, m.buildRows(q)...)
+	r.Rows, r.refusingPorts = append(r.Rows, m.buildRows(q)...), m.listRefusingPorts(q, now)
 	if q.Namespace != "" && q.Service == "" {
 		q.outgoing = true
 		r.Outgoing = m.buildRows(q)

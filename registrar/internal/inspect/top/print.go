@@ -110,7 +110,9 @@ func formatRows[R any](columns []column[R], rows []R) []string {
 }
 
 // FormatWarnings returns the lines that say what the table lacks, and which pods overload a node.
-func (r Report) FormatWarnings() []string { return append(r.formatGaps(), r.formatOverloads()...) }
+func (r Report) FormatWarnings() []string {
+	return slices.Concat(r.formatGaps(), r.formatRefusedPlaintext(), r.formatOverloads())
+}
 
 // formatGaps returns the lines that say what the table lacks. Nodes with the same problem share a line.
 func (r Report) formatGaps() []string {

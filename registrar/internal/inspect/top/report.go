@@ -21,6 +21,8 @@ type Report struct {
 	Missing []MissingNode `json:"missingNodes"`
 
 	query Query
+	// refusingPorts names the ports that refuse plaintext.
+	refusingPorts []string
 }
 
 // MissingNode is a node whose calls are unknown.
