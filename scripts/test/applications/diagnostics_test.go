@@ -13,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/scripts/harness/checktext"
 	"github.com/portolan-mesh/portolan/scripts/harness/controlplane"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
@@ -71,14 +72,14 @@ func (s *diagnosedShop) awaitCommand(t *testing.T, command string, status int, p
 // describeMismatch runs the command of awaitCommand once, and returns "" if its result is as expected.
 func (s *diagnosedShop) describeMismatch(t *testing.T, command string, status int, patterns ...string) string {
 	t.Helper()
-	args := append(strings.Fields(command), "--admin-socket=/run/portolan/admin.sock")
+	args := append(checktext.AddVerbose(strings.Fields(command)), "--admin-socket=/run/portolan/admin.sock")
 	out, err := exec.CommandContext(t.Context(), s.node.Binary("registrar"), args...).CombinedOutput()
 	got := 0
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 		got = exit.ExitCode()
 	}
 	for _, pattern := range patterns {
-		if got != status || !regexp.MustCompile(pattern).MatchString(strings.Join(strings.Fields(string(out)), " ")) {
+		if got != status || !regexp.MustCompile(pattern).MatchString(strings.Join(strings.Fields(checktext.Unfold(string(out))), " ")) {
 			return fmt.Sprintf("%s: want exit status %d and %q, got %v:\n%s", command, status, pattern, err, out)
 		}
 	}

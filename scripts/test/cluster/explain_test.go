@@ -13,6 +13,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/portolan-mesh/portolan/scripts/harness/checktext"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
@@ -21,8 +22,8 @@ func (c *cluster) runPlugin(t *testing.T, args ...string) (string, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
-	out, err := c.portolanCommand(ctx, t, args...).Output()
-	return string(out), err
+	out, err := c.portolanCommand(ctx, t, checktext.AddVerbose(args)...).Output()
+	return checktext.Unfold(string(out)), err
 }
 
 func (c *cluster) portolanCommand(ctx context.Context, t *testing.T, args ...string) *exec.Cmd {
@@ -304,5 +305,5 @@ func TestKubectlPlugin(t *testing.T) {
 	}
 	c.awaitPlugin(t, 0, []string{"status"}, append(rows, fmt.Sprintf("^%d of %[1]d nodes ready", nodes))...)
 	c.awaitPlugin(t, 0, []string{"version"}, `^client \S+ registrar \S+ on node1\b.* Envoy 1\.\S+ on node1\b`)
-	c.awaitPlugin(t, 0, []string{"check"}, append(lines, `\nservices ok`, `\nversions ok`, `\n\n(healthy|warning): \d+ passed`)...)
+	c.awaitPlugin(t, 0, []string{"check"}, append(lines, `\nservices ok`, `\nversions ok`, `^(healthy|warning): `, `\n\n\d+ passed`)...)
 }

@@ -23,7 +23,7 @@ func TestCheckProvesProbePath(t *testing.T) {
 	awaitCheck := func(status int, wants ...string) {
 		t.Helper()
 		wait.Within(t, readyTimeout, func() string {
-			out, err := exec.CommandContext(t.Context(), n.Binary("registrar"), "check", "--admin-socket=/run/portolan/admin.sock").CombinedOutput()
+			out, err := exec.CommandContext(t.Context(), n.Binary("registrar"), "check", "--verbose", "--admin-socket=/run/portolan/admin.sock").CombinedOutput()
 			got := 0
 			if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 				got = exit.ExitCode()

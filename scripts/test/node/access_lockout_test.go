@@ -84,6 +84,8 @@ func TestAccessLockouts(t *testing.T) {
 		c.Kubectl(t, "annotate", "namespace", shop, key+"-")
 		awaitProbe(t, database, true)
 		wait.Until(t, "check forgets the rule", func() bool { return !strings.Contains(nodetest.ListProblems(t, c.node), "has left") })
+		c.Kubectl(t, "annotate", "namespace", shop, dryRunKey+"-")
+		awaitInspected(t, c.node, "check", 0, "plaintext +ok 0 connections")
 	})
 }
 

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -47,7 +48,7 @@ func listFaults() []fault {
 	const timeout = "the route's timeout expired"
 	return []fault{
 		{"no-backend", stageRoute("/", "timeouts: {request: 10s}"), "^500 route has no", wantFailure, "all recent calls .* unresolved backend"},
-		{"no-rule", stageRoute("/", "matches: [{path: {value: /api}}], BACKEND"), "^404 no route", wantWarning, "all recent calls .* matches no rule"},
+		{"no-rule", stageRoute("/", "matches: [{path: {value: /api}}], BACKEND"), "^404 no route", wantWarning, "all recent calls .* matches no rule.* add a final rule"},
 		{"rare-404", stageRare404, "^ok", wantNote, "a few recent calls .* matches no rule"},
 		{"app-error", stageRoute("/status/503", "BACKEND"), "^503", wantWarning, "the application returned an error"},
 		{"unavailable", stageUnavailable, "^Unavailable", wantWarning, "the application returned an error"},
@@ -107,7 +108,8 @@ func (f fault) compareResults(batch []sender) string {
 
 func (f fault) compareCheck(out string) string {
 	hasLine := func(level, finding string) bool {
-		return regexp.MustCompile(`(?m)^(calls|callers) +(` + level + `): shop/` + f.name + ` port .*` + finding).MatchString(out)
+		lines := regexp.MustCompile(`(?m)^(calls|callers) +(`+level+`): (.* to )?shop/`+f.name+` port .*`).FindAllString(out, -1)
+		return slices.ContainsFunc(lines, regexp.MustCompile(finding).MatchString)
 	}
 	isBroken := f.level == wantFailure || f.level == wantWarning
 	switch {

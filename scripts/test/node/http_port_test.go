@@ -67,7 +67,7 @@ func TestUnusualCallsToHTTPPorts(t *testing.T) {
 				return describeWrongVerdict(t, c.node, "shop/client "+tc.address, 2, rejected+": "+tc.fix)
 			})
 		}
-		awaitFinding(t, c.node, "shop/web port 80: all recent calls from \\S+ failed: "+rejected)
+		awaitFinding(t, c.node, "all recent calls from \\S+ to shop/web port 80 failed: "+rejected)
 		nodetest.AwaitMetric(t, 1, "portolan_failed_requests_total", `reporter="source"`, `destination_service="web"`, `port="80"`, `code="404"`)
 		awaitPage(t, console, "→ shop/web:80 [^→]*"+rejected)
 	})
@@ -77,7 +77,7 @@ func TestUnusualCallsToHTTPPorts(t *testing.T) {
 		must(t, err)
 		const delayed = "waited 15 seconds, .* set appProtocol: tcp on the Service's port"
 		awaitVerdict(t, c.node, "shop/client "+db.Address(80), 1, "the last call "+delayed)
-		awaitFinding(t, c.node, "shop/db port 80: recent calls from \\S+ "+delayed)
+		awaitFinding(t, c.node, "recent calls from \\S+ to shop/db port 80 "+delayed)
 
 		_, err = dialAndWrite(t, client, db.Address(80), "\x00not HTTP\n").Read(make([]byte, 1))
 		must(t, err)

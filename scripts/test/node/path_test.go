@@ -16,6 +16,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/scripts/harness/checktext"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
@@ -136,12 +137,12 @@ func TestChangedTTLAndPolicies(t *testing.T) {
 		}
 	}
 	const cause = "[^;]* got a response without the mesh's TTL: the network changes TTLs[^;]*; for such a network, use services.port=15009"
-	const calls = " port 80: all recent calls from shop/client failed: no connection to the pod; "
+	const calls, failed = "all recent calls from shop/client to shop/", " port 80 failed: no connection to the pod: "
 	awaitOutputs(t, c.node,
 		output{"explain shop/client inward.shop.svc:80", 2, "^" + cause},
 		output{"explain shop/client " + podAddress(outward, 5432), 2, "^" + cause},
-		output{"check", 2, "calls FAILED: shop/inward" + calls + cause + ".* calls FAILED: shop/outward" + calls + cause +
-			".* calls warning: shop/denied" + calls + "unless this is intended[^;]* NetworkPolicy shop/closed lack port 8080"},
+		output{"check", 2, "calls FAILED: " + calls + "inward" + failed + cause + ".* calls FAILED: " + calls + "outward" + failed + cause +
+			".* calls warning: " + calls + "denied" + failed + "[^;]* NetworkPolicy shop/closed lack port 8080: unless this is intended, allow"},
 	)
 	wantNoCalls(t, inward)
 	wantNoCalls(t, outward)
@@ -150,7 +151,7 @@ func TestChangedTTLAndPolicies(t *testing.T) {
 	inPod(t, denied, "nft", "delete table inet firewall")
 	inPod(t, inward, "nft", "delete table inet ttl_change")
 	inPod(t, outward, "nft", "delete table inet ttl_change")
-	awaitOutputs(t, c.node, output{"check", anyStatus, "calls warning: shop/denied" + calls + "a test connection succeeds now"})
+	awaitOutputs(t, c.node, output{"check", anyStatus, "calls warning: " + calls + "denied" + failed + "a test connection succeeds now"})
 }
 
 // setTTL changes the TTL of the packets that a pod receives (prerouting) or sends (postrouting), as a router could.
@@ -202,12 +203,12 @@ func awaitOutputs(t *testing.T, n *node.Node, wants ...output) {
 // describeOutput runs a command, and returns "" if it has the wanted output.
 func describeOutput(t *testing.T, n *node.Node, want output) string {
 	t.Helper()
-	out, err := exec.CommandContext(t.Context(), n.Binary("registrar"), append(strings.Fields(want.command), "--admin-socket=/run/portolan/admin.sock")...).CombinedOutput()
+	out, err := exec.CommandContext(t.Context(), n.Binary("registrar"), append(checktext.AddVerbose(strings.Fields(want.command)), "--admin-socket=/run/portolan/admin.sock")...).CombinedOutput()
 	status := 0
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 		status = exit.ExitCode()
 	}
-	if want.status != anyStatus && status != want.status || !regexp.MustCompile(want.pattern).MatchString(strings.Join(strings.Fields(string(out)), " ")) {
+	if want.status != anyStatus && status != want.status || !regexp.MustCompile(want.pattern).MatchString(strings.Join(strings.Fields(checktext.Unfold(string(out))), " ")) {
 		return fmt.Sprintf("want %+v, got %v:\n%s\n", want, err, out)
 	}
 	return ""

@@ -11,6 +11,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
+	"github.com/portolan-mesh/portolan/scripts/harness/checktext"
 	"github.com/portolan-mesh/portolan/scripts/harness/controlplane"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
@@ -71,7 +72,7 @@ func TestInspectRoutes(t *testing.T) {
 	// This comes before the calls, because those that fail make check fail for a minute.
 	awaitInspected(t, c.node, "check", 0, `routes +warning: HTTPRoute shop/web has an unresolved reference \(BackendNotFound\)`,
 		`routes +warning: .*Service shop/empty:80 cannot serve`, `routes +warning: .*\(version=v2\) cannot serve`, `routes +note: .*shop/outside:80 .*plaintext`,
-		`routes +warning: HTTPRoute shop/web: .* get 500; add backendRefs`, `routes +warning: HTTPRoute default/unlabeled: .* will get 500 .*; add backendRefs`,
+		`routes +warning: HTTPRoute shop/web: .* get 500: add backendRefs`, `routes +warning: HTTPRoute default/unlabeled: .* will get 500 .*: add backendRefs`,
 		`routes +warning: port 80 of Service shop/web has \S+slow-start=30s, but .* Service shop/v1:80`)
 
 	const front = "http://front.shop.aether.internal:8080"
@@ -126,7 +127,7 @@ func TestInspectRoutes(t *testing.T) {
 
 	c.AnnotateNamespace(t, shop, map[string]string{annotation.KeyAllowPrefix + "named": "8080=mesh; 8080 /admin=none", annotation.KeyAllowPrefix + "closed": "*=mesh"})
 	c.ApplyRoute(t, routeOnHostname("named", 8080), sendToHostname("closed", 8080))
-	awaitFinding(t, c.node, `warning: MeshService shop/named:8080: the access rule of shop/named refuses GET /admin .* MeshService shop/closed:8080`)
+	awaitFinding(t, c.node, `warning: MeshService shop/named:8080: its access rule refuses GET /admin .* MeshService shop/closed:8080`)
 	c.checkRulesOfBackends(t, client)
 }
 
@@ -151,13 +152,13 @@ func assertParentFails(t *testing.T, n *node.Node, client *node.Pod, web, consol
 func assertOnlyBackendsFail(t *testing.T, n *node.Node) {
 	t.Helper()
 	out, _ := runInspected(t, n, "check") // the exit status depends on the age of the calls
-	blamesParent := regexp.MustCompile(`(FAILED|warning|note): shop/(web|front)\b.*(pod|endpoint)`)
+	blamesParent := regexp.MustCompile(`(FAILED|warning|note): (.* calls from .* to )?shop/(web|front)\b.*(pod|endpoint)`)
 	for line := range strings.Lines(out) {
 		if blamesParent.MatchString(line) || strings.Contains(line, "FAILED: ") && !strings.HasPrefix(line, "calls ") {
 			t.Errorf("check reports %s", line)
 		}
 	}
-	if !regexp.MustCompile(`(?m)^calls +(FAILED|warning): shop/empty `).MatchString(out) {
+	if !regexp.MustCompile(`(?m)^calls +(FAILED|warning): .* to shop/empty `).MatchString(out) {
 		t.Errorf("check does not report the calls to shop/empty:\n%s", out)
 	}
 }
@@ -199,7 +200,7 @@ func awaitInspected(t *testing.T, n *node.Node, args string, status int, pattern
 // runInspected returns the output and the exit status of a command of the registrar.
 func runInspected(t *testing.T, n *node.Node, args string) (out string, status int) {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), n.Binary("registrar"), append(strings.Fields(args), "--admin-socket=/run/portolan/admin.sock")...)
+	cmd := exec.CommandContext(t.Context(), n.Binary("registrar"), append(checktext.AddVerbose(strings.Fields(args)), "--admin-socket=/run/portolan/admin.sock")...)
 	text, _ := cmd.CombinedOutput() // the caller checks the exit status
-	return string(text), cmd.ProcessState.ExitCode()
+	return checktext.Unfold(string(text)), cmd.ProcessState.ExitCode()
 }

@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/scripts/harness/checktext"
 	"github.com/portolan-mesh/portolan/scripts/harness/controlplane"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
@@ -63,7 +64,7 @@ func TestConnectionsOlderThanLabel(t *testing.T) {
 		awaitVerdict(t, c.node, "shop/client wbe:80", 2, "its selector app=wbe matches no running pod")
 		awaitVerdict(t, c.node, "shop/client peers:80", 2, "its selector app=peers matches no running pod")
 		// The registrar does not watch the endpoints of headless Services.
-		if out := awaitRegistrarOutput(t, c.node, "check", 0, "warning: shop/wbe: its selector app=wbe matches no running pod"); strings.Count(out, "its selector") != 1 {
+		if out := awaitRegistrarOutput(t, c.node, "check", 0, "warning: shop/wbe: its selector app=wbe matches no running pod"); strings.Contains(out, "app=peers") {
 			t.Errorf("check reports other selectors too: %s", out)
 		}
 	})
@@ -78,9 +79,9 @@ func TestConnectionsOlderThanLabel(t *testing.T) {
 func awaitRegistrarOutput(t *testing.T, n *node.Node, args string, status int, patterns ...string) (text string) {
 	t.Helper()
 	wait.Within(t, readyTimeout, func() string {
-		cmd := exec.CommandContext(t.Context(), n.Binary("registrar"), append(strings.Fields(args), "--admin-socket=/run/portolan/admin.sock")...)
+		cmd := exec.CommandContext(t.Context(), n.Binary("registrar"), append(checktext.AddVerbose(strings.Fields(args)), "--admin-socket=/run/portolan/admin.sock")...)
 		out, err := cmd.CombinedOutput()
-		text = strings.Join(strings.Fields(string(out)), " ")
+		text = strings.Join(strings.Fields(checktext.Unfold(string(out))), " ")
 		for _, pattern := range patterns {
 			if cmd.ProcessState.ExitCode() != status || !regexp.MustCompile(pattern).MatchString(text) {
 				return fmt.Sprintf("%s: want exit status %d and %q, got %v:\n%s", args, status, pattern, err, out)

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"errors"
+	"fmt"
 	"net"
 	"net/netip"
 	"os"
@@ -57,7 +58,7 @@ func TestPreChecks(t *testing.T) {
 	c := preConfig{dirs: flags.ChainDirs{ConfDir: dir, BinDir: dir}, ranges: model.Ranges{netip.MustParsePrefix("127.0.0.0/8")}, listen: []string{l.Addr().String()}}
 	checks := c.runChecks(t.Context())
 	for i, want := range []string{"", dir + " has no network configuration", "the node's address 127.0.0.1 is in 127.0.0.0/8", "address already in use: stop the process that listens there"} {
-		if got := strings.Join(checks[i].Problems, "\n"); !strings.Contains(got, want) || want == "" && got != "" {
+		if got := fmt.Sprint(checks[i].Problems); !strings.Contains(got, want) || want == "" && got != "[]" {
 			t.Errorf("%s: got %q, want %q", checks[i].Name, got, want)
 		}
 	}
@@ -71,12 +72,12 @@ func TestPreChecks(t *testing.T) {
 	}
 	netnstest.WithoutSocketDestroy(t, func() error { checks = c.runChecks(t.Context()); return nil })
 	checks = slices.DeleteFunc(checks, func(r check.Result) bool { return r.Health() == check.Healthy })
-	if len(checks) != 1 || checks[0].Health() != check.Warning || !strings.Contains(checks[0].Warnings[0], "an access rule revokes") {
+	if len(checks) != 1 || checks[0].Health() != check.Warning || !strings.Contains(checks[0].Warnings[0].String(), "an access rule revokes") {
 		t.Errorf("a kernel without INET_DIAG_DESTROY: %+v", checks)
 	}
 	netnstest.WithoutNodeRules(t, func() error { checks = c.runChecks(t.Context()); return nil })
 	checks = slices.DeleteFunc(checks, func(r check.Result) bool { return r.Health() == check.Healthy })
-	if len(checks) != 1 || checks[0].Health() != check.Warning || !strings.Contains(checks[0].Warnings[0], "AKS does with eBPF host routing") {
+	if len(checks) != 1 || checks[0].Health() != check.Warning || !strings.Contains(checks[0].Warnings[0].String(), "AKS does with eBPF host routing") {
 		t.Errorf("a node that refuses nftables rules: %+v", checks)
 	}
 }
@@ -85,7 +86,7 @@ func TestPreChecks(t *testing.T) {
 func TestPreCheckForServices(t *testing.T) {
 	t.Parallel()
 	got := checkServicesSupport(errors.New("kernel lacks BPF"))
-	if got.Health() != check.Warning || !strings.Contains(got.Warnings[0], "aether.io/services will have no effect on this node: kernel lacks BPF") {
+	if got.Health() != check.Warning || !strings.Contains(got.Warnings[0].String(), "aether.io/services will have no effect on this node: kernel lacks BPF") {
 		t.Errorf("got %+v", got)
 	}
 }
@@ -94,7 +95,7 @@ func TestPreCheckForServices(t *testing.T) {
 func TestPreCheckForAccessRules(t *testing.T) {
 	t.Parallel()
 	got := checkAccessSupport(errors.New("kernel lacks NFT_CT"))
-	if got.Health() != check.Warning || !strings.Contains(got.Warnings[0], "will not start on this node") || !strings.Contains(got.Warnings[0], "NFT_CT") {
+	if got.Health() != check.Warning || !strings.Contains(got.Warnings[0].String(), "will not start on this node") || !strings.Contains(got.Warnings[0].String(), "NFT_CT") {
 		t.Errorf("got %+v", got)
 	}
 }

@@ -9,18 +9,20 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/app/report"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/check"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/scripts/harness/checktext"
 )
 
-// The command prints a line for each check of the running registrar, and its exit status says
+// With --verbose, the command prints a line for each check of the running registrar, and its exit status says
 // whether one failed.
 func TestCheckCommand(t *testing.T) {
 	r := newRunner(t, func(runConfig) []model.Pod { return nil })
 	r.start(t)
-	code, out, errText := registrar.Run("check", "--admin-socket", r.cfg.AdminSocket)
+	code, out, errText := registrar.Run("check", "--verbose", "--admin-socket", r.cfg.AdminSocket)
+	out = checktext.Unfold(out)
 	if code != report.ExitFailure || !strings.Contains(out, "data plane     FAILED: "+r.pods.Missing()+"\n") || !strings.HasPrefix(errText, "registrar: 1 of ") {
 		t.Errorf("exit status %d, %q\n%s", code, errText, out)
 	}
-	lines := strings.Count(out, "\n") - 2 // without the summary
+	lines := strings.Count(out, "\n") - 4 // without the headline and the counts
 	var checks []check.Result
 	_, out, _ = registrar.Run("check", "-o", "json", "--admin-socket", r.cfg.AdminSocket)
 	if err := json.Unmarshal([]byte(out), &checks); err != nil || len(checks) != lines {

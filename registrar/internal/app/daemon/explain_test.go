@@ -153,7 +153,7 @@ func TestExplainFacts(t *testing.T) {
 	for _, call := range []string{"contested", "ending"} {
 		wait.Until(t, call+" works after the fix", func() bool { return explained(call, captured).Works })
 	}
-	const want = `default/idle-1: the pod advertises "8080": nothing listens on port 8080 at an address that the mesh uses, so no requests are sent there`
+	const want = `default/idle-1: the pod advertises "8080", but nothing listens on port 8080 at an address that the mesh uses, so no requests are sent there`
 	wait.Until(t, "a pod of this node says why it gets no requests", func() bool {
 		return strings.Contains(explained("idle", captured).Verdict, want)
 	})

@@ -17,6 +17,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/app/report"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/netpath"
+	"github.com/portolan-mesh/portolan/scripts/harness/checktext"
 )
 
 // writeKubectl writes a shell script that stands in for kubectl, and returns its path.
@@ -36,8 +37,8 @@ func writeKubectl(t *testing.T, script string) string {
 func withKubectl(t *testing.T, script string, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
 	var out, errText bytes.Buffer
-	code = run(writeKubectl(t, script), append([]string{pluginName}, args...), &out, &errText)
-	return code, out.String(), errText.String()
+	code = run(writeKubectl(t, script), append([]string{pluginName}, checktext.AddVerbose(args)...), &out, &errText)
+	return code, checktext.Unfold(out.String()), errText.String()
 }
 
 // The registrar acts as the plugin under the names that kubectl and Krew use on every platform.
@@ -199,11 +200,13 @@ case "$*" in
 *registrar-f*) echo '[{"name": "version", "found": "v1"}, {"name": "pods", "problems": ["too many"]}]'; exit 2 ;;
 *) echo '[{"name": "version", "found": "v1"}, {"name": "services"}, {"name": "pods"}]' ;;
 esac`
-	const want = `2 nodes registrar  FAILED: registrar-b does not respond: no answer from registrar-b (node2 and node3)
+	const want = `failing: registrar-b does not respond (2 nodes registrar), and 4 more findings
+
+2 nodes registrar  FAILED: registrar-b does not respond: no answer from registrar-b (node2 and node3)
 node5 registrar    FAILED: registrar-e does not respond, because it is starting or keeps exiting: kubectl logs --previous shows why it exited
 2 nodes pods       FAILED: too many (node6 and node7)
 node7 pods         FAILED: shop/a-1: no port
-2 nodes registrar  FAILED: no registrar runs on node8: kubectl -n portolan-system get pods -o wide --field-selector spec.nodeName=node8 (node8 and node9)
+2 nodes registrar  FAILED: no registrar runs on node8 (node8 and node9): kubectl -n portolan-system get pods -o wide --field-selector spec.nodeName=node8
 4 nodes version    ok v1 (node1, node4, node6 and node7)
 2 nodes pods       ok
 services           ok
@@ -212,7 +215,7 @@ templates          ok
 capacity           ok
 image              ok
 
-failing: 11 passed, 7 failed
+11 passed
 `
 	code, out, errText := withKubectl(t, script, "check")
 	if d := cmp.Diff(want, out); code != report.ExitFailure || errText != "kubectl portolan: 7 of 18 checks failed\n" || d != "" {

@@ -57,7 +57,7 @@ case "$*" in
 *"get pods"*) printf 'node%s registrar-%s\n' 1 a 2 b ;;
 *) echo '[{"name": "version"}, {"name": "routes", "warnings": ["HTTPRoute shop/web is not accepted"]}]' ;;
 esac`
-	if _, out, _ := withKubectl(t, script, "check"); strings.Count(out, "is not accepted") != 1 {
+	if _, out, _ := withKubectl(t, script, "check"); strings.Count(out, " warning: HTTPRoute shop/web is not accepted") != 1 {
 		t.Errorf("got\n%s", out)
 	}
 }

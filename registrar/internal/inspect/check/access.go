@@ -22,28 +22,28 @@ type ProbeTest struct {
 // checkRules reports the pods whose current rule may not be in force, and warns of request entries that are probably
 // mistakes. The check of pods reports invalid rules.
 func checkRules(f NodeFacts) *Result {
-	var problems, warnings []string
+	var problems, warnings []Finding
 	for _, a := range f.Status.Attachments {
 		warnings = append(warnings, listRuleWarnings(a)...)
 		pod := a.Namespace + "/" + a.Pod
 		if a.Access.Problem != "" {
-			problems = append(problems, pod+": "+a.Access.Problem)
+			problems = append(problems, Finding{Cause: pod + ": " + a.Access.Problem})
 		}
 		if a.State == status.Attached && a.Access.Rule.Restricts() && slices.Contains(f.Uncounted, pod) {
-			problems = append(problems, pod+": its packet filter is missing or unreadable, so plaintext may be admitted: "+
-				"if the registrar's next sweep does not restore it, check the registrar's log")
+			problems = append(problems, Finding{
+				Cause: pod + ": its packet filter is missing or unreadable, so plaintext may be admitted",
+				Fix:   "if the registrar's next sweep does not restore it, check the registrar's log",
+			})
 		}
 	}
-	out := reportProblems(problems...)
-	out.Warnings = limitLines(sortDistinct(warnings))
-	return out
+	return &Result{Problems: problems, Warnings: limitLines(sortFindings(warnings))}
 }
 
 // listRuleWarnings names the pod's service, so that its pods share their warnings.
-func listRuleWarnings(a status.Attachment) (warnings []string) {
+func listRuleWarnings(a status.Attachment) (warnings []Finding) {
 	for _, e := range slices.Concat(a.Access.Rule, a.Access.DryRun) {
 		for _, text := range admission.ListEntryWarnings(e, a.FindProtocol(e.Port)) {
-			warnings = append(warnings, fmt.Sprintf("%s/%s: %s: %s", a.Namespace, a.Access.Service, e.Origin, text))
+			warnings = append(warnings, Finding{Cause: fmt.Sprintf("%s/%s: in %s, %s", a.Namespace, a.Access.Service, e.Origin, text)})
 		}
 	}
 	return warnings
@@ -58,10 +58,14 @@ func checkProbes(f NodeFacts) *Result {
 	case p.Err == nil:
 		return &Result{Found: "a test probe passed a pod's packet filter"}
 	}
-	text := fmt.Sprintf("the kubelet's probes fail on ports that refuse plaintext: %s: %v: if this persists, the network plugin drops the probe token: "+
-		"add <probe port>=<node range> to %s, which also admits NodePort traffic and every process on those nodes", p.Pod, p.Err, annotation.KeyAllow)
-	if p.NeedsToken {
-		return reportProblems(text)
+	finding := Finding{
+		Cause: "the kubelet's probes fail on ports that refuse plaintext", Detail: fmt.Sprintf("%s: %v", p.Pod, p.Err),
+		Fix: "if this persists, the network plugin drops the probe token: add <probe port>=<node range> to " + annotation.KeyAllow +
+			", which also admits NodePort traffic and every process on those nodes",
 	}
-	return reportWarning("with an access rule, " + text)
+	if p.NeedsToken {
+		return &Result{Problems: []Finding{finding}}
+	}
+	finding.Cause = "with an access rule, " + finding.Cause
+	return reportWarnings(finding)
 }

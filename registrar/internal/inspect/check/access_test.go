@@ -31,7 +31,7 @@ func runCheck(t *testing.T, f NodeFacts, name string) Result {
 // wantLines checks the start of each problem and each note.
 func wantLines(t *testing.T, r Result, problems, notes []string) {
 	t.Helper()
-	if !slices.EqualFunc(r.Problems, problems, strings.HasPrefix) {
+	if !slices.EqualFunc(listMessages(r.Problems), problems, strings.HasPrefix) {
 		t.Errorf("%s has the problems %q, want %q", r.Name, r.Problems, problems)
 	}
 	if !slices.EqualFunc(r.Notes, notes, func(n status.Note, want string) bool { return strings.HasPrefix(n.Text, want) }) {
@@ -68,7 +68,7 @@ func TestProbes(t *testing.T) {
 		{ProbeTest{Pod: "shop/web-1", NeedsToken: true, Err: lost}, "", fallback},
 	} {
 		r := runCheck(t, NodeFacts{Probe: tt.probe}, "probes")
-		if problem := strings.Join(r.Problems, ""); !strings.Contains(r.Found+strings.Join(r.Warnings, ""), tt.found) || !strings.Contains(problem, tt.problem) || (problem == "") != (tt.problem == "") {
+		if problem := strings.Join(listMessages(r.Problems), ""); !strings.Contains(r.Found+strings.Join(listMessages(r.Warnings), ""), tt.found) || !strings.Contains(problem, tt.problem) || (problem == "") != (tt.problem == "") {
 			t.Errorf("%+v: got %+v", tt.probe, r)
 		}
 	}
@@ -147,7 +147,7 @@ func TestNamespaceProblems(t *testing.T) {
 			`bad: inbound.aether.io/dry-run="80=shop/a"`, "label: allow.inbound.aether.io/db.v2 is an unknown key and has no effect: write allow.inbound.aether.io/db-v2",
 			"shop/db-1 is not in the mesh, so the access rules of its namespace do not protect it: no label", "strict/a is not",
 		}, []string{"shop/job is not", "strict/b is not"})
-		if !slices.EqualFunc(r.Warnings, []string{"old: inbound.aether.io/mode is an unknown key"}, strings.HasPrefix) {
+		if !slices.EqualFunc(listMessages(r.Warnings), []string{"old: inbound.aether.io/mode is an unknown key"}, strings.HasPrefix) {
 			t.Errorf("got the warnings %q", r.Warnings)
 		}
 	}
@@ -166,7 +166,7 @@ func TestKeysMatchAliases(t *testing.T) {
 	}
 	r := mergeNamespaceRules([]Result{runCheck(t, NodeFacts{Namespaces: f}, "namespace rules")}, 1)
 	wantLines(t, r, nil, []string{"shop: allow.inbound.aether.io/db applies to the pods named db-account"})
-	if want := "shop: allow.inbound.aether.io/db does not apply to the pods named db-primary: add allow.inbound.aether.io/db-primary"; !slices.Equal(r.Warnings, []string{want}) {
+	if want := "shop: allow.inbound.aether.io/db does not apply to the pods named db-primary: add allow.inbound.aether.io/db-primary"; !slices.Equal(listMessages(r.Warnings), []string{want}) {
 		t.Errorf("got the warnings %q", r.Warnings)
 	}
 }
@@ -179,7 +179,7 @@ func TestSharedKey(t *testing.T) {
 		f := NamespaceFacts{Keys: map[string]map[string]string{"shop": {annotation.KeyAllowPrefix + "shop": "*=anyone"}}, Pods: []NamespacePod{pod}}
 		results = append(results, runCheck(t, NodeFacts{Namespaces: f}, "namespace rules"))
 	}
-	if got := mergeNamespaceRules(results, 2).Warnings; len(got) != 1 || !strings.Contains(got[0], "allow.inbound.aether.io/shop applies to the pods named db") {
+	if got := mergeNamespaceRules(results, 2).Warnings; len(got) != 1 || !strings.Contains(got[0].Cause, "allow.inbound.aether.io/shop applies to the pods named db") {
 		t.Errorf("got the warnings %q", got)
 	}
 }
@@ -206,9 +206,9 @@ func TestRequestEntryWarnings(t *testing.T) {
 		t.Fatal(err)
 	}
 	pod := status.Attachment{Namespace: "shop", Ports: []status.PodPort{{Port: 7000, Protocol: "tcp"}}, Access: status.Access{Rule: rule, Service: "web"}}
-	const prefix = "shop/web: inbound.aether.io/allow on the pod: "
+	const prefix = "shop/web: in inbound.aether.io/allow on the pod, "
 	got := runCheck(t, NodeFacts{Status: status.Document{Attachments: []status.Attachment{pod, pod}}}, "access rules").Warnings
-	if want := []string{prefix + `"8080=anyone" lists plaintext`, prefix + "port 7000 is declared as tcp"}; !slices.EqualFunc(got, want, strings.HasPrefix) {
+	if want := []string{prefix + `"8080=anyone" lists plaintext`, prefix + "port 7000 is declared as tcp"}; !slices.EqualFunc(listMessages(got), want, strings.HasPrefix) {
 		t.Errorf("got the warnings %q, want %q", got, want)
 	}
 }

@@ -65,7 +65,7 @@ func verifyAccounts(ctx context.Context, cluster *kubectl.Cluster, c Result) Res
 	if err := cluster.VisitServiceAccounts(ctx, func(namespace, name string) {
 		exists["ns/"+namespace+"/sa/"+name], exists["ns/"+namespace+"/sa/*"] = true, true
 	}); err != nil {
-		c.Warnings = append(c.Warnings, notChecked+" for misspelled callers, because the ServiceAccounts cannot be listed: "+err.Error())
+		c.Warnings = append(c.Warnings, describeUnchecked(" for misspelled callers, because the ServiceAccounts cannot be listed", err))
 		return c
 	}
 	refused := map[string][]string{} // by finding
@@ -77,12 +77,12 @@ func verifyAccounts(ctx context.Context, cluster *kubectl.Cluster, c Result) Res
 			}
 		}
 	}
-	var problems, warnings []string
+	var problems, warnings []Finding
 	for _, text := range slices.Sorted(maps.Keys(refused)) {
 		if callers := sortDistinct(refused[text]); len(callers) > 0 {
-			problems = append(problems, text+", and the entry refuses the recent calls of "+status.JoinNames(callers)+": correct the name, or remove it")
+			problems = append(problems, Finding{Cause: text + ", and the entry refuses the recent calls of " + status.JoinNames(callers), Fix: "correct the name, or remove it"})
 		} else {
-			warnings = append(warnings, text+": correct the name, or create the ServiceAccount")
+			warnings = append(warnings, Finding{Cause: text, Fix: "correct the name, or create the ServiceAccount"})
 		}
 	}
 	c.Problems, c.Warnings = append(c.Problems, limitLines(problems)...), append(c.Warnings, limitLines(warnings)...)

@@ -29,7 +29,7 @@ func checkCallers(node NodeFacts) *Result {
 	}
 	var out Result
 	if f.Err != nil {
-		out.Warnings = append(out.Warnings, notChecked+" for refusals in the mesh, because Envoy's counters cannot be read: "+f.Err.Error())
+		out.Warnings = append(out.Warnings, describeUnchecked(" for refusals in the mesh, because Envoy's counters cannot be read", f.Err))
 	}
 	for _, p := range f.Left {
 		checkLeftPod(p, &out)
@@ -66,16 +66,13 @@ func needsIdentity(e access.Entry) bool {
 // admitted, by address or through a mesh hostname.
 func checkLeftPod(p model.Pod, out *Result) {
 	for _, e := range p.Access.Rule {
-		text := fmt.Sprintf("%s/%s has left the mesh, so calls to its Services and pod IPs are plaintext, but %s still admits callers by identity: "+
-			"remove the rule, or restore the label %s=true", p.Namespace, p.ReportedName(), e.Origin, annotation.KeyServices)
-		switch {
-		case !needsIdentity(e):
+		if !needsIdentity(e) {
 			continue
-		case p.Unnamed && !e.Callers.AllowsSomePlaintext():
-			out.Problems = append(out.Problems, text)
-		default:
-			out.Warnings = append(out.Warnings, text)
 		}
+		out.add(p.Unnamed && !e.Callers.AllowsSomePlaintext(), Finding{
+			Cause: fmt.Sprintf("%s/%s has left the mesh, so calls to its Services and pod IPs are plaintext, but %s still admits callers by identity", p.Namespace, p.ReportedName(), e.Origin),
+			Fix:   "remove the rule, or restore the label " + annotation.KeyServices + "=true",
+		})
 		out.Refusals = append(out.Refusals, namePodPort(p.Namespace, e.Port))
 	}
 }
@@ -111,20 +108,24 @@ func (f CallerFacts) checkRefusals(s audit.Service, p audit.Port, now time.Time,
 			return
 		}
 		out.Refusals = slices.Concat(out.Refusals, callers, []string{namePodPort(s.Namespace, p.Number)})
-		text := fmt.Sprintf("%s port %d: recently refused %s, %s: %s", s, p.Number, status.JoinNames(callers), relation, formatEntries(p.Entries))
+		finding := Finding{
+			Cause:  fmt.Sprintf("%s port %d: recently refused %s, %s", s, p.Number, status.JoinNames(callers), relation),
+			Detail: formatEntries(p.Entries), Fix: "unless that is intended, correct the rule",
+		}
 		switch {
 		case !refusesMost && (!slices.ContainsFunc(p.Entries, needsIdentity) || servesOthers && !hasPlaintext):
-			out.Notes = append(out.Notes, status.Note{Text: text})
+			out.Notes = append(out.Notes, status.Note{Text: finding.String()})
+			return
 		case hasPlaintext && len(p.Uncarried) > 0:
-			out.Warnings = append(out.Warnings, text+": "+status.JoinNames(p.Uncarried))
+			finding.Cause += " (" + finding.Detail + ")"
+			finding.Detail, finding.Fix = p.Uncarried[0], "remove that obstacle, or admit the callers by address"
 		case hasPlaintext && slices.ContainsFunc(p.Entries, needsIdentity):
-			out.Warnings = append(out.Warnings, text+": calls to Services and pod IPs have an identity only if both pods have "+annotation.KeyServices+"=true, and the mesh carries the call")
-		default:
-			out.Warnings = append(out.Warnings, text+": unless that is intended, correct the rule")
+			finding.Fix = "label both pods " + annotation.KeyServices + "=true, because calls to Services and pod IPs have an identity only if the mesh carries them"
 		}
+		out.Warnings = append(out.Warnings, finding)
 	}
 	report(slices.Concat(identities, pods, addresses), "which the current access rule still refuses", len(pods) > 0)
-	report(partly, "possibly under an earlier access rule; the current rule refuses only some of the requests", false)
+	report(partly, "possibly under an earlier access rule, because the current rule refuses only some of the requests", false)
 	return identities
 }
 
@@ -141,8 +142,10 @@ func (f CallerFacts) checkReconnects(s audit.Service, p audit.Port, out *Result)
 	for _, c := range p.Callers {
 		isConnected := func(o audit.Seen) bool { return o.Open && slices.Contains(c.PlaintextFrom, o.Caller.Address) }
 		if c.Verdict == audit.Refused && len(c.PlaintextFrom) > 0 && slices.ContainsFunc(p.Callers, isConnected) {
-			out.Warnings = append(out.Warnings, fmt.Sprintf("%s port %d: %s is connected in plaintext, and will be refused if it reconnects through the mesh: "+
-				"add this identity to the access rule", s, p.Number, c.FormatCaller(f.Report.TrustDomain)))
+			out.Warnings = append(out.Warnings, Finding{
+				Cause: fmt.Sprintf("%s port %d: %s is connected in plaintext, and will be refused if it reconnects through the mesh", s, p.Number, c.FormatCaller(f.Report.TrustDomain)),
+				Fix:   "add this identity to the access rule",
+			})
 		}
 	}
 }

@@ -37,16 +37,16 @@ func TestCallers(t *testing.T) {
 		want  []string
 	}{
 		"no counters":  {&CallerFacts{Err: errors.New("timeout")}, []string{"callers warning: not checked for refusals in the mesh, because Envoy's counters cannot be read: timeout"}},
-		"only refuses": {refuse(other, func(*audit.Port) {}), []string{refer, "callers warning: " + refused}},
+		"only refuses": {refuse(other, func(*audit.Port) {}), []string{"callers warning: " + refused, refer}},
 		"long ago":     {refuse(other, func(p *audit.Port) { p.Callers[0].LastRefused = now.Add(-callWarningTimeout - 1) }), []string{"callers ok"}},
-		"closed port":  {refuse("80=none", func(*audit.Port) {}), []string{refer, "callers warning: " + refused}},
+		"closed port":  {refuse("80=none", func(*audit.Port) {}), []string{"callers warning: " + refused, refer}},
 		"refuses more than it serves": {refuse(other, func(p *audit.Port) {
 			p.Callers = append(p.Callers, audit.Seen{Verdict: audit.Allowed, Passed: 2, LastPassed: now})
 			p.Callers[0].Refused = 3
-		}), []string{refer, "callers warning: " + refused}},
+		}), []string{"callers warning: " + refused, refer}},
 		"unknown address": {
 			refuse(other, func(p *audit.Port) { p.Callers[0].Caller = access.Caller{Address: address} }),
-			[]string{refer, "callers warning: shop/web port 80: recently refused 10.1.0.7 in plaintext, "},
+			[]string{"callers warning: shop/web port 80: recently refused 10.1.0.7 in plaintext, ", refer},
 		},
 		"unknown address among others": {refuse(other, func(p *audit.Port) {
 			p.Callers[0].Caller = access.Caller{Address: address}
@@ -54,19 +54,19 @@ func TestCallers(t *testing.T) {
 		}), []string{"callers ok"}},
 		"serves others": {refuse(other, func(p *audit.Port) {
 			p.Callers = append(p.Callers, audit.Seen{Verdict: audit.Allowed, LastPassed: now})
-		}), []string{"callers ok", "callers note: " + refused}},
+		}), []string{"callers note: " + refused, "callers ok"}},
 		"plaintext pod": {refuse(other, func(p *audit.Port) {
 			p.Callers[0].Caller, p.Callers[0].Pod = access.Caller{Address: address}, "shop/b-1"
-		}), []string{refer, "callers warning: shop/web port 80: recently refused pod shop/b-1 in plaintext, "}},
+		}), []string{"callers warning: shop/web port 80: recently refused pod shop/b-1 in plaintext, ", refer}},
 		"next connection": {refuse("80=10.1.0.0/16", func(p *audit.Port) {
 			p.Callers = []audit.Seen{
 				{Caller: p.Callers[0].Caller, Verdict: audit.Refused, PlaintextFrom: []netip.Addr{address}},
 				{Caller: access.Caller{Address: address}, Verdict: audit.Allowed, Open: true},
 			}
 		}), []string{"callers warning: shop/web port 80: ns/shop/sa/a is connected in plaintext, and will be refused if it reconnects through the mesh"}},
-		"left":                 {leave("80=mesh", true), []string{refer, "callers FAILED: " + left}},
-		"left with a hostname": {leave("80=mesh", false), []string{refer, "callers warning: " + left}},
-		"left with a range":    {leave("80=mesh 10.1.0.0/16", true), []string{refer, "callers warning: " + left}},
+		"left":                 {leave("80=mesh", true), []string{"callers FAILED: " + left, refer}},
+		"left with a hostname": {leave("80=mesh", false), []string{"callers warning: " + left, refer}},
+		"left with a range":    {leave("80=mesh 10.1.0.0/16", true), []string{"callers warning: " + left, refer}},
 		"left and open":        {leave("80=anyone", true), []string{"callers ok"}},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -40,10 +40,14 @@ type CallFacts struct {
 // callFinding is a line of the check, without its callers.
 type callFinding struct {
 	// health is Healthy for a note.
-	health                  Health
-	service, port           string
-	amount, result, outlook string
+	health         Health
+	service, port  string
+	amount, result string
+	outlook
 }
+
+// outlook holds the Detail and the Fix of a finding about calls.
+type outlook struct{ detail, fix string }
 
 // portState is what a node currently knows about a port of a mesh service or a Kubernetes Service.
 type portState struct {
@@ -69,7 +73,7 @@ type callJudge struct {
 // checkCalls reports the ports whose latest calls failed. The text has no counts, so that nodes can share a line.
 func checkCalls(f NodeFacts) *Result {
 	if f.Calls.Err != nil {
-		return reportWarning("not checked, because Envoy's counters cannot be read: " + f.Calls.Err.Error())
+		return reportWarnings(describeUnchecked(", because Envoy's counters cannot be read", f.Calls.Err))
 	}
 	out, judge := &Result{Suspects: map[string][]string{}}, f.newCallJudge()
 	var findings []callFinding
@@ -84,19 +88,16 @@ func checkCalls(f NodeFacts) *Result {
 				findings = append(findings, finding)
 			}
 			callers[finding] = append(callers[finding], r.Caller)
-			if called := r.Service + " port " + r.Port; finding.health != Healthy && r.Failed > 0 {
-				out.Suspects[called] = sortDistinct(append(out.Suspects[called], f.Calls.listSuspects(r)...))
+			if called, suspects := r.Service+" port "+r.Port, f.Calls.listSuspects(r); finding.health != Healthy && r.Failed > 0 && len(suspects) > 0 {
+				out.Suspects[called] = sortDistinct(append(out.Suspects[called], suspects...))
 			}
 		}
 	}
 	for _, finding := range findings {
-		switch text := finding.format(slices.Compact(callers[finding])); finding.health {
-		case Failing:
-			out.Problems = append(out.Problems, text)
-		case Warning:
-			out.Warnings = append(out.Warnings, text)
-		case Healthy, Unknown:
-			out.Notes = append(out.Notes, status.Note{Text: text})
+		if described := finding.describe(slices.Compact(callers[finding])); finding.health == Healthy {
+			out.Notes = append(out.Notes, status.Note{Text: described.String()})
+		} else {
+			out.add(finding.health == Failing, described)
 		}
 	}
 	if out.Health() == Healthy {
@@ -176,14 +177,28 @@ func (j callJudge) judgeDelay(r traffic.Recent) (finding callFinding, ok bool) {
 	if r.Delayed == 0 || !j.localCallers[r.Caller] || !slices.ContainsFunc(j.ports[r.Service], isHTTP) {
 		return callFinding{}, false
 	}
-	finding = callFinding{Warning, r.Service, r.Port, "recent", outcome.DelayDescription, "if the server sends first, set appProtocol: tcp on the Service's port"}
+	finding = callFinding{Warning, r.Service, r.Port, "recent", outcome.DelayDescription, outlook{fix: "if the server sends first, set appProtocol: tcp on the Service's port"}}
 	if j.now.Sub(r.Time) > callWarningTimeout {
 		finding.health, finding.amount = Healthy, "earlier"
 	}
 	return finding, true
 }
 
-const undatedOutlook = "they may predate the registrar's start: repeat the call"
+const (
+	undatedDetail = "they may predate the registrar's start"
+	repeatFix     = "repeat the call"
+)
+
+// suggestFix returns the next step for a port whose calls fail.
+func suggestFix(failure outcome.Failure) string {
+	switch {
+	case failure == outcome.NoMatchingRule:
+		return "unless the 404 is intended, add a final rule without matches to the route (`explain` lists the rules)"
+	case failure.IsFromApplication():
+		return "read the logs of the called pods, or run `explain` for this call"
+	}
+	return "run `explain` for this call"
+}
 
 // judgeFailures returns the finding for a flow's latest failures, if they need one.
 func (j callJudge) judgeFailures(r traffic.Recent) (finding callFinding, ok bool) {
@@ -194,32 +209,31 @@ func (j callJudge) judgeFailures(r traffic.Recent) (finding callFinding, ok bool
 	if r = j.flows.addCallerTotals(r); r.Failed < r.Calls && age > callWarningTimeout {
 		return callFinding{}, false
 	}
-	finding = callFinding{Warning, r.Service, r.Port, "all recent", "failed: " + failure.Describe(), "run `explain` for this call"}
+	finding = callFinding{Warning, r.Service, r.Port, "all recent", "failed: " + failure.Describe(), outlook{fix: suggestFix(failure)}}
 	if r.Partial {
 		finding.amount = "recent"
 	}
 	switch excuse := j.describeExcuse(r, failure); {
 	case r.Failed < r.Calls && float64(r.Failed) <= warningRatio*float64(r.Calls):
-		finding.health, finding.amount, finding.outlook = Healthy, "a few recent", "the access log lists them"
+		finding.health, finding.amount, finding.outlook = Healthy, "a few recent", outlook{detail: "the access log lists them"}
 		if r.Undated {
-			finding.outlook += ", and they may predate the registrar's start"
+			finding.detail += ", and " + undatedDetail
 		}
 	case r.Failed < r.Calls:
 		finding.amount = "some recent"
 		if r.Undated {
-			finding.outlook = undatedOutlook
+			finding.detail = undatedDetail
 		}
 	case age > callWarningTimeout:
-		finding.health, finding.amount, finding.outlook = Healthy, "the last", fmt.Sprintf("the mesh has counted no calls in the last %.0f minutes", callWarningTimeout.Minutes())
-		return finding, excuse == ""
-	case excuse != "":
+		finding.health, finding.amount, finding.outlook = Healthy, "the last", outlook{detail: fmt.Sprintf("the mesh has counted no calls in the last %.0f minutes", callWarningTimeout.Minutes())}
+		return finding, excuse == outlook{}
+	case excuse != outlook{}:
 		finding.outlook = excuse
 	case r.Undated:
-		finding.outlook = undatedOutlook
+		finding.outlook = outlook{undatedDetail, repeatFix}
 	case failure == outcome.NoMatchingRule: // routes can be meant to keep requests out
-		finding.outlook = "unless that is intended, add a rule: `explain` lists the rules"
 	case !r.Partial && !failure.IsFromApplication() && age <= callFailureTimeout && j.succeeded[[2]string{r.Service, r.Port}].Before(r.Time):
-		finding.health, finding.outlook = j.retests[r.Flow].judge(finding.outlook)
+		finding.health, finding.outlook = j.retests[r.Flow].judge(finding.fix)
 	}
 	return finding, true
 }
@@ -239,8 +253,8 @@ func (j callJudge) isSuperseded(r traffic.Recent) bool {
 	})
 }
 
-// describeExcuse returns why a flow's failure does not show that the mesh is broken now, or "" if it may.
-func (j callJudge) describeExcuse(r traffic.Recent, failure outcome.Failure) string {
+// describeExcuse returns why a flow's failure does not show that the mesh is broken now, or nothing if it may.
+func (j callJudge) describeExcuse(r traffic.Recent, failure outcome.Failure) outlook {
 	all, isKnown := j.ports[r.Service]
 	// A mesh service and a Kubernetes Service can have the same name and port.
 	ports := slices.DeleteFunc(slices.Clone(all), func(p portState) bool { return p.number != r.Port })
@@ -249,23 +263,23 @@ func (j callJudge) describeExcuse(r traffic.Recent, failure outcome.Failure) str
 	isRemote := strings.HasPrefix(r.Caller, "spiffe://") || (r.Partial || failure == outcome.NotHTTP) && j.meshCallers[r.Caller]
 	switch {
 	case !j.localCallers[r.Caller] && !isRemote:
-		return "the calling pod no longer exists"
+		return outlook{"the calling pod no longer exists", "wait a few minutes for this warning to expire"}
 	case failure.IsFromRoute(): // a route's parent needs no pods
-		return ""
+		return outlook{}
 	case len(all) == 0 && (isKnown || isUnserved): // pod addresses and imported services are not known
-		return "the service has no pods in the mesh now"
+		return outlook{"the service has no pods in the mesh now", "start its pods, or stop the calls"}
 	case len(ports) == 0 && isUnserved: // the port may have been removed deliberately
-		return "correct the client, or add the port to " + annotation.KeyPorts
+		return outlook{fix: "correct the client, or add the port to " + annotation.KeyPorts}
 	case failure == outcome.NoRequest:
-		return "this is harmless if the client keeps idle HTTP connections; if it waits for the server to send first, declare the port as tcp"
+		return outlook{"this is harmless if the client keeps idle HTTP connections", "if it waits for the server to send first, declare the port as tcp"}
 	case len(ports) == 0:
-		return ""
+		return outlook{}
 	case isUnserved && !slices.ContainsFunc(ports, func(p portState) bool { return !p.isReady }):
-		return "the port has a ready pod now: repeat the call"
+		return outlook{"the port has a ready pod now", repeatFix}
 	case !slices.ContainsFunc(ports, func(p portState) bool { return p.protocol == r.Protocol }) && (failure == outcome.NotHTTP || failure == outcome.ProtocolError || failure.IsRejection()):
-		return "the port's protocol has changed since: repeat the call"
+		return outlook{"the port's protocol has changed since", repeatFix}
 	}
-	return ""
+	return outlook{}
 }
 
 // findMainFailure returns the most frequent failure.
@@ -276,8 +290,8 @@ func findMainFailure(failures map[outcome.Failure]uint64) outcome.Failure {
 	return traffic.SortByCount(failures)[0]
 }
 
-func (f callFinding) format(callers []string) string {
+func (f callFinding) describe(callers []string) Finding {
 	// A caller in another mesh is named by its certificate, which can contain control characters.
 	quoted := strconv.Quote(status.JoinNames(callers))
-	return fmt.Sprintf("%s port %s: %s calls from %s %s; %s", f.service, f.port, f.amount, quoted[1:len(quoted)-1], f.result, f.outlook)
+	return Finding{Cause: fmt.Sprintf("%s calls from %s to %s port %s %s", f.amount, quoted[1:len(quoted)-1], f.service, f.port, f.result), Detail: f.detail, Fix: f.fix}
 }

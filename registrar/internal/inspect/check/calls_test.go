@@ -61,24 +61,24 @@ func TestCalls(t *testing.T) {
 		}
 	}
 	forget := func(f *NodeFacts, _ *traffic.Recent) { f.Status.Services = nil }
-	const all = "shop/web port 80: all recent calls from shop/a failed: "
+	const all = "all recent calls from shop/a to shop/web port 80 failed: "
 	for name, tt := range map[string]struct {
 		failure outcome.Failure
 		edit    edit
 		health  Health
 		want    string
 	}{
-		"network":           {outcome.PodNotReached, unchanged, Failing, "FAILED: " + all + outcome.PodNotReached.Describe() + "; run `explain`"},
+		"network":           {outcome.PodNotReached, unchanged, Failing, "FAILED: " + all + outcome.PodNotReached.Describe() + ": run `explain`"},
 		"configuration":     {outcome.NotHTTP, unchanged, Failing, all},
 		"idle connections":  {outcome.NoRequest, unchanged, Warning, "harmless if the client keeps idle HTTP connections"},
 		"application":       {outcome.NoResponse, unchanged, Warning, "warning: " + all},
-		"two callers":       {outcome.PodNotReached, addCaller(20, 0), Failing, "from shop/a and shop/b failed"},
+		"two callers":       {outcome.PodNotReached, addCaller(20, 0), Failing, "from shop/a and shop/b to"},
 		"another succeeds":  {outcome.PodNotReached, addCaller(0, 0), Warning, all},
 		"another succeeded": {outcome.PodNotReached, addCaller(0, -time.Second), Failing, all},
 		"no more calls":     {outcome.PodNotReached, elapse(callFailureTimeout + 1), Warning, all},
-		"long ago":          {outcome.PodNotReached, elapse(callWarningTimeout + 1), Healthy, "note: shop/web port 80: the last calls"},
+		"long ago":          {outcome.PodNotReached, elapse(callWarningTimeout + 1), Healthy, "note: the last calls"},
 		"some":              {outcome.PodNotReached, fail(2), Warning, "some recent calls"},
-		"a few":             {outcome.PodNotReached, fail(1), Healthy, "note: shop/web port 80: a few recent calls"},
+		"a few":             {outcome.PodNotReached, fail(1), Healthy, "note: a few recent calls"},
 		"a few, in summary": {outcome.PodNotReached, fail(1), Healthy, "ok recent calls succeeded, except as noted"},
 		"none":              {outcome.PodNotReached, fail(0), Healthy, "ok recent calls succeeded\n\n"},
 		"silent":            {"", func(_ *NodeFacts, r *traffic.Recent) { r.Failed, r.Silent = 0, true }, Healthy, "ok recent connections opened, but received no data"},
@@ -94,20 +94,21 @@ func TestCalls(t *testing.T) {
 		"service deleted":   {outcome.NoReadyPod, forget, Warning, "has no pods in the mesh now"},
 		"pod address":       {outcome.PodNotReached, forget, Failing, all},
 		"caller deleted":    {outcome.PodNotReached, func(f *NodeFacts, _ *traffic.Recent) { f.Calls.Callers = nil }, Warning, "no longer exists"},
-		"foreign caller":    {outcome.PodNotReached, func(_ *NodeFacts, r *traffic.Recent) { r.Caller = "spiffe://b/\x1b" }, Failing, `from spiffe://b/\x1b failed`},
+		"foreign caller":    {outcome.PodNotReached, func(_ *NodeFacts, r *traffic.Recent) { r.Caller = "spiffe://b/\x1b" }, Failing, `from spiffe://b/\x1b to`},
 		"mostly the server": {outcome.ServerError, func(_ *NodeFacts, r *traffic.Recent) { r.Failures[outcome.PodNotReached] = 1 }, Warning, outcome.ServerError.Describe()},
 		"no calls":          {"", func(f *NodeFacts, _ *traffic.Recent) { f.Calls.Recent = nil }, Healthy, "ok no recent calls"},
 		"no counters":       {"", func(f *NodeFacts, _ *traffic.Recent) { f.Calls.Err = errors.New("refused") }, Warning, "not checked"},
 
-		"one plaintext endpoint":  {outcome.PodNotReached, addPlaintext(0, 0), Healthy, "note: shop/web port 80: a few recent calls"},
-		"others succeed later":    {outcome.PodNotReached, addPlaintext(0, time.Second), Healthy, "note: shop/web port 80: a few recent calls"},
+		"one plaintext endpoint":  {outcome.PodNotReached, addPlaintext(0, 0), Healthy, "note: a few recent calls"},
+		"others succeed later":    {outcome.PodNotReached, addPlaintext(0, time.Second), Healthy, "note: a few recent calls"},
 		"others succeeded before": {outcome.PodNotReached, addPlaintext(0, -time.Second), Failing, all},
 		"both kinds of endpoints": {outcome.PodNotReached, addPlaintext(87, 0), Failing, all},
 		"route without a backend": {outcome.InvalidRoute, setPorts(), Failing, all + outcome.InvalidRoute.Describe()},
-		"no matching rule":        {outcome.NoMatchingRule, unchanged, Warning, "unless that is intended, add a rule"},
-		"most match a rule":       {outcome.NoMatchingRule, forward(980), Healthy, "note: shop/web port 80: a few recent calls"},
+		"no matching rule":        {outcome.NoMatchingRule, unchanged, Warning, "unless the 404 is intended, add a final rule"},
+		"some match no rule":      {outcome.NoMatchingRule, forward(60), Warning, "unless the 404 is intended, add a final rule"},
+		"most match a rule":       {outcome.NoMatchingRule, forward(980), Healthy, "note: a few recent calls"},
 		"other backends work":     {outcome.PodNotReached, forward(980), Failing, all},
-		"all denied":              {"", deny(20, 1), Warning, "shop/web port 80: most of the recent calls from shop/a were refused"},
+		"all denied":              {"", deny(20, 1), Warning, "most of the recent calls from shop/a to shop/web port 80 were refused"},
 		"most denied":             {"", deny(15, 1), Warning, "were refused"},
 		"few denied":              {"", deny(5, 1), Healthy, "ok recent calls succeeded"},
 		"others are served":       {"", deny(20, 20), Healthy, "ok recent calls succeeded"},
@@ -124,7 +125,7 @@ func TestCalls(t *testing.T) {
 		"caller on another node": {outcome.NotHTTP, func(f *NodeFacts, r *traffic.Recent) {
 			r.Partial = true
 			f.Calls.Callers, f.Records = nil, []model.Endpoint{{Identity: model.Identity{Namespace: "shop", Account: "a"}}}
-		}, Warning, "port 80: recent calls from shop/a failed: " + outcome.NotHTTP.Describe() + "; run `explain`"},
+		}, Warning, ": recent calls from shop/a to shop/web port 80 failed: " + outcome.NotHTTP.Describe() + ": run `explain`"},
 		"empty Kubernetes Service": {outcome.NoReadyPod, func(f *NodeFacts, _ *traffic.Recent) {
 			f.Status.KubeServices = []status.KubeService{{Service: "shop/web", Ports: []status.KubeServicePort{{Port: 80}}}}
 		}, Failing, all},
@@ -132,9 +133,8 @@ func TestCalls(t *testing.T) {
 		f := newFailingCalls(tt.failure)
 		tt.edit(&f, &f.Calls.Recent[0])
 		got := runCheck(t, f, "calls")
-		var out strings.Builder
-		if err := Print(&out, []Result{got}); err != nil || got.Health() != tt.health || !strings.Contains(out.String(), tt.want) {
-			t.Errorf("%s: want %s and %q, got %v:\n%s", name, tt.health, tt.want, err, &out)
+		if out := printUnfolded(t, got); got.Health() != tt.health || !strings.Contains(out, tt.want) {
+			t.Errorf("%s: want %s and %q, got:\n%s", name, tt.health, tt.want, out)
 		}
 	}
 }
@@ -148,7 +148,7 @@ func TestCallsAreLimited(t *testing.T) {
 		r.Service = fmt.Sprint("shop/s", i)
 		f.Calls.Recent = append(f.Calls.Recent, r)
 	}
-	if got := checkCalls(f).Problems; len(got) != maxNotes+1 || got[maxNotes] != "and 4950 more" {
+	if got := checkCalls(f).Problems; len(got) != maxNotes+1 || got[maxNotes].Cause != "and 4950 more" {
 		t.Errorf("got %d problems", len(got))
 	}
 }

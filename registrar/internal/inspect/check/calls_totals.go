@@ -57,9 +57,9 @@ func (j callJudge) judgeDenials(r traffic.Recent) (finding callFinding, ok bool)
 	for _, o := range j.flows.listSince(r) {
 		lost, served = lost+o.Denied+o.Failed, served+o.Calls-o.Failed
 	}
-	finding = callFinding{Warning, r.Service, r.Port, "most of the recent", "were refused", "unless that is intended, run `explain` for this call"}
+	finding = callFinding{Warning, r.Service, r.Port, "most of the recent", "were refused", outlook{fix: "unless that is intended, admit the caller in the access rule (`explain` names the rule)"}}
 	if r.Undated {
-		finding.outlook = undatedOutlook
+		finding.outlook = outlook{undatedDetail, repeatFix}
 	}
 	return finding, lost > served
 }

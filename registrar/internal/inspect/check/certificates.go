@@ -16,19 +16,22 @@ type Handshake struct {
 
 func checkCertificates(f NodeFacts) *Result {
 	problems, warnings := f.CA.Evaluate(f.Now)
+	out := &Result{Problems: wrapMessages(append([]string{f.Roots}, problems...)...), Warnings: wrapMessages(warnings...)}
 	for _, id := range f.Expiring {
-		problems = append(problems, id+" has no certificate, or one that expires soon and was not renewed: check the registrar's log")
+		out.Problems = append(out.Problems, Finding{Cause: id + " has no certificate, or one that expires soon and was not renewed", Fix: "check the registrar's log"})
 	}
 	for _, h := range f.Handshakes {
 		if h.Alert != "" {
-			problems = append(problems, fmt.Sprintf("Envoy rejects the certificates from %q with the TLS alert %q, so new connections fail: "+
-				"replace that CA with one that meets the requirements in docs/certificates.md#refused-secrets", h.Issuer, h.Alert))
+			out.Problems = append(out.Problems, Finding{
+				Cause: fmt.Sprintf("Envoy rejects the certificates from %q with the TLS alert %q, so new connections fail", h.Issuer, h.Alert),
+				Fix:   "replace that CA with one that meets the requirements in docs/certificates.md#refused-secrets",
+			})
 		}
 	}
-	out := reportProblems(append([]string{f.Roots}, problems...)...)
-	out.Warnings = warnings
 	if services := f.listRejectingServices(); len(services) > 0 && len(out.Problems) == 0 {
-		out.Warnings = append(out.Warnings, fmt.Sprintf("a certificate was rejected in calls to %s: compare the nodes with `ca status`, and run `explain` for such a call", status.JoinNames(services)))
+		out.Warnings = append(out.Warnings, Finding{
+			Cause: "a certificate was rejected in calls to " + status.JoinNames(services), Fix: "compare the nodes with `ca status`, and run `explain` for such a call",
+		})
 	}
 	if len(f.Handshakes) > 0 && out.Health() == Healthy {
 		out.Found = "Envoy accepts them"

@@ -1,12 +1,9 @@
 package check
 
 import (
+	"cmp"
 	"encoding/json"
-	"fmt"
-	"io"
-	"slices"
 	"strings"
-	"text/tabwriter"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/kubectl"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
@@ -19,9 +16,9 @@ type Result struct {
 	// Found is additional information, such as a version.
 	Found string `json:"found,omitempty"`
 	// Problems lists what breaks calls, pod starts or access rules, each with its fix. It is empty if the check passed.
-	Problems []string `json:"problems,omitempty"`
+	Problems []Finding `json:"-"`
 	// Warnings lists what needs attention but does not fail the check, each with its fix.
-	Warnings []string `json:"warnings,omitempty"`
+	Warnings []Finding `json:"-"`
 	// Notes list facts that need no action.
 	Notes []status.Note `json:"notes,omitempty"`
 
@@ -47,18 +44,12 @@ type Result struct {
 
 // NewResult returns a result with the given problems. Empty problems are ignored.
 func NewResult(name string, problems ...string) Result {
-	c := Result{Name: name}
-	for _, p := range problems {
-		if p != "" {
-			c.Problems = append(c.Problems, p)
-		}
-	}
-	return c
+	return Result{Name: name, Problems: wrapMessages(problems...)}
 }
 
 // NewWarning returns a result that passes with a warning.
 func NewWarning(name, text string) Result {
-	return Result{Name: name, Warnings: []string{status.OneLine(text)}}
+	return Result{Name: name, Warnings: wrapMessages(status.OneLine(text))}
 }
 
 // foundWarning starts the field "found" of a result with a warning. Earlier releases have no field "warnings", so their
@@ -76,67 +67,57 @@ func (c Result) IsUntested() bool {
 // plainResult is a Result without its JSON methods.
 type plainResult Result
 
+// encodedResult is the JSON of a Result. Problems and Warnings hold whole messages, as in every release, and Findings
+// repeats those that have parts.
+type encodedResult struct {
+	plainResult
+
+	Problems []string  `json:"problems,omitempty"`
+	Warnings []string  `json:"warnings,omitempty"`
+	Findings []Finding `json:"findings,omitempty"`
+}
+
 // MarshalJSON implements json.Marshaler.
 func (c Result) MarshalJSON() ([]byte, error) {
-	if c.Found == "" && c.Health() == Warning {
-		c.Found = foundWarning + strings.Join(c.Warnings, "; ")
+	e := encodedResult{plainResult: plainResult(c)}
+	encode := func(findings []Finding) (texts []string) {
+		for _, f := range findings {
+			if texts = append(texts, f.String()); f.String() != f.Cause {
+				e.Findings = append(e.Findings, f)
+			}
+		}
+		return texts
 	}
-	return json.Marshal(plainResult(c))
+	e.Problems, e.Warnings = encode(c.Problems), encode(c.Warnings)
+	if c.Found == "" && c.Health() == Warning {
+		e.Found = foundWarning + strings.Join(e.Warnings, "; ")
+	}
+	return json.Marshal(e)
 }
 
 // UnmarshalJSON implements json.Unmarshaler.
 func (c *Result) UnmarshalJSON(data []byte) error {
-	if err := json.Unmarshal(data, (*plainResult)(c)); err != nil {
+	var e encodedResult
+	if err := json.Unmarshal(data, &e); err != nil {
 		return err
 	}
-	if text, ok := strings.CutPrefix(c.Found, foundWarning); ok {
-		c.Found = ""
-		if len(c.Warnings) == 0 {
-			c.Warnings = []string{text}
+	if text, ok := strings.CutPrefix(e.Found, foundWarning); ok {
+		e.Found = ""
+		if len(e.Warnings) == 0 {
+			e.Warnings = []string{text}
 		}
 	}
+	parts := map[string]Finding{}
+	for _, f := range e.Findings {
+		parts[f.String()] = f
+	}
+	decode := func(texts []string) (findings []Finding) {
+		for _, text := range texts {
+			findings = append(findings, cmp.Or(parts[text], Finding{Cause: text}))
+		}
+		return findings
+	}
+	*c = Result(e.plainResult)
+	c.Problems, c.Warnings = decode(e.Problems), decode(e.Warnings)
 	return nil
-}
-
-// Print writes a line for each problem, warning and note and for each check that has neither problems nor warnings,
-// followed by a summary.
-func Print(w io.Writer, results []Result) error {
-	t := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
-	for _, c := range GroupByNode(results) {
-		printLine := func(label, text string) {
-			fmt.Fprintf(t, "%s\t%s\n", status.OneLine(c.Name), status.OneLine(label+text))
-		}
-		if c.IsUntested() {
-			printLine("", c.Found)
-		} else if c.Health() == Healthy {
-			printLine("ok ", c.Found)
-		}
-		for _, text := range c.Problems {
-			printLine("FAILED: ", text)
-		}
-		for _, text := range c.Warnings {
-			printLine("warning: ", text)
-		}
-		for _, n := range c.Notes {
-			printLine("note: ", n.String())
-		}
-	}
-	fmt.Fprintf(t, "\n%s\n", formatSummary(results))
-	return t.Flush()
-}
-
-// formatSummary omits counts of zero, so that a search of the output for "failed" or "warning" finds only real ones.
-func formatSummary(results []Result) string {
-	untested := len(results) - len(slices.DeleteFunc(slices.Clone(results), Result.IsUntested))
-	text := fmt.Sprintf("%s: %d passed", Summarize(results), Count(results, Healthy)-untested)
-	if untested > 0 {
-		text += fmt.Sprintf(", %d not tested", untested)
-	}
-	if n := Count(results, Warning); n > 0 {
-		text += fmt.Sprintf(", %d with warnings", n)
-	}
-	if n := Count(results, Failing); n > 0 {
-		text += fmt.Sprintf(", %d failed", n)
-	}
-	return text
 }

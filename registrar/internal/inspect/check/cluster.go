@@ -72,7 +72,7 @@ func mergeFindings(results []Result, _ int) (out Result) {
 			out.addNoteOnce(n)
 		}
 	}
-	out.Problems, out.Warnings = sortDistinct(out.Problems), sortDistinct(out.Warnings)
+	out.Problems, out.Warnings = sortFindings(out.Problems), sortFindings(out.Warnings)
 	return out
 }
 
@@ -101,5 +101,5 @@ func checkVersions(_ context.Context, f ClusterFacts) *Result {
 	case 1:
 		return &Result{}
 	}
-	return reportWarning(fmt.Sprintf("%s: kubectl -n %s rollout status daemonset/portolan-registrar", strings.Join(texts, ", "), f.API.Namespace))
+	return reportWarnings(Finding{Cause: strings.Join(texts, ", "), Fix: fmt.Sprintf("kubectl -n %s rollout status daemonset/portolan-registrar", f.API.Namespace)})
 }

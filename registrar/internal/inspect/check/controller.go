@@ -16,7 +16,7 @@ const controllerStartTimeout = 30 * time.Second
 func checkController(ctx context.Context, f ClusterFacts) *Result {
 	unready, err := f.API.ListUnreadyControllers(ctx)
 	if err != nil {
-		return reportWarning("not checked, because the mesh's pods cannot be listed: " + err.Error())
+		return reportWarnings(describeUnchecked(", because the mesh's pods cannot be listed", err))
 	}
 	var blocked []string
 	for _, p := range unready {
@@ -27,6 +27,8 @@ func checkController(ctx context.Context, f ClusterFacts) *Result {
 	if len(blocked) == 0 {
 		return nil
 	}
-	return reportProblems(fmt.Sprintf("%s cannot use the API server, so failed nodes may keep their endpoints, and routes may get no status: "+
-		"allow the pods' egress to it in all network policies, and see kubectl -n %s logs %s", status.JoinNames(blocked), f.API.Namespace, blocked[0]))
+	return &Result{Problems: []Finding{{
+		Cause: status.JoinNames(blocked) + " cannot use the API server, so failed nodes may keep their endpoints, and routes may get no status",
+		Fix:   fmt.Sprintf("allow the pods' egress to it in all network policies, and see kubectl -n %s logs %s", f.API.Namespace, blocked[0]),
+	}}}
 }

@@ -1,7 +1,6 @@
 package check
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -9,9 +8,9 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 )
 
-// GroupByNode condenses a cluster's results for display. If there are more than status.MaxNamed nodes, nodes with the
-// same result share a line, and problems come first, followed by warnings.
-func GroupByNode(checks []Result) []Result {
+// groupByNode condenses a cluster's results for display. If there are more than status.MaxNamed nodes, nodes with the
+// same result share a line.
+func groupByNode(checks []Result) []Result {
 	all := map[string]bool{}
 	for _, c := range checks {
 		all[c.Node.Name] = true
@@ -36,9 +35,6 @@ func GroupByNode(checks []Result) []Result {
 			out[i] = c.sharedBy(on)
 		}
 	}
-	slices.SortStableFunc(out, func(a, b Result) int {
-		return cmp.Or(len(b.Problems)-len(a.Problems), len(b.Warnings)-len(a.Warnings))
-	})
 	return out
 }
 
@@ -49,11 +45,11 @@ func (c Result) splitLines() []Result {
 		return []Result{c}
 	}
 	var lines []Result
-	for _, text := range c.Problems {
-		lines = append(lines, Result{Name: c.Name, Node: c.Node, Problems: []string{text}})
+	for _, f := range c.Problems {
+		lines = append(lines, Result{Name: c.Name, Node: c.Node, Problems: []Finding{f.divide()}})
 	}
-	for _, text := range c.Warnings {
-		lines = append(lines, Result{Name: c.Name, Node: c.Node, Warnings: []string{text}})
+	for _, f := range c.Warnings {
+		lines = append(lines, Result{Name: c.Name, Node: c.Node, Warnings: []Finding{f.divide()}})
 	}
 	lines[len(lines)-1].Notes = c.Notes
 	return lines
@@ -61,7 +57,7 @@ func (c Result) splitLines() []Result {
 
 // groupKey returns a key that is equal for nodes with the same result.
 func (c Result) groupKey() string {
-	name, problems := c.nameOnNode(), strings.Join(c.Problems, "\n")
+	name, problems := c.nameOnNode(), fmt.Sprint(c.Problems)
 	if name == RegistrarID { // the problem names the node, or its registrar
 		problems = strings.NewReplacer(c.Node.Name, "", c.Node.Registrar, "").Replace(problems)
 	}
@@ -71,15 +67,15 @@ func (c Result) groupKey() string {
 // nameOnNode returns the check's name without the node prefix.
 func (c Result) nameOnNode() string { return strings.TrimPrefix(c.Name, c.Node.Name+" ") }
 
-// sharedBy returns the result as shared by several nodes. It lists the nodes unless the result is a plain ok.
+// sharedBy returns a result of splitLines as shared by several nodes. It lists the nodes unless the result is a plain ok.
 func (c Result) sharedBy(nodes []string) Result {
 	c.Name = fmt.Sprintf("%d nodes %s", len(nodes), c.nameOnNode())
 	names := " (" + status.JoinNames(nodes) + ")"
 	switch {
 	case len(c.Problems) > 0:
-		c.Problems = []string{c.Problems[0] + names}
+		c.Problems[0].Cause += names
 	case len(c.Warnings) > 0:
-		c.Warnings = []string{c.Warnings[0] + names}
+		c.Warnings[0].Cause += names
 	case c.Found != "":
 		c.Found += names
 	}

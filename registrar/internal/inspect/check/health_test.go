@@ -3,7 +3,6 @@ package check
 import (
 	"encoding/json"
 	"fmt"
-	"strings"
 	"testing"
 	"time"
 
@@ -61,20 +60,21 @@ func TestWarningsAcrossReleases(t *testing.T) {
 // In a large cluster, warnings come between failures and passed checks, and no line hides a node's warning.
 func TestWarningsOfManyNodes(t *testing.T) {
 	t.Parallel()
-	results := []Result{{}, {}, {Warnings: []string{"a"}}, {Warnings: []string{"a", "b"}}, {Problems: []string{"a"}, Warnings: []string{"b"}}, {}}
+	results := []Result{{}, {}, {Warnings: wrapMessages("a")}, {Warnings: wrapMessages("a", "b")}, {Problems: wrapMessages("a"), Warnings: wrapMessages("b")}, {}}
 	for i := range results {
 		node := fmt.Sprint("node", i)
 		results[i].Name, results[i].Node = node+" pods", kubectl.Node{Name: node}
 	}
-	const want = `node4 pods    FAILED: a
+	const want = `failing: the check "node4 pods" needs attention, and 2 more findings
+
+node4 pods    FAILED: a
 2 nodes pods  warning: a (node2 and node3)
 2 nodes pods  warning: b (node3 and node4)
 3 nodes pods  ok
 
-failing: 3 passed, 2 with warnings, 1 failed
+3 passed
 `
-	var out strings.Builder
-	if err := Print(&out, results); err != nil || out.String() != want {
-		t.Errorf("%v: got\n%s", err, &out)
+	if out := printUnfolded(t, results...); out != want {
+		t.Errorf("got\n%s", out)
 	}
 }

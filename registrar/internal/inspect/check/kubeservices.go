@@ -29,10 +29,10 @@ func checkKubeServices(f NodeFacts) *Result {
 			carried++
 		}
 		if len(s.Lost) > 0 { // unlike the other exceptions, this is never deliberate
-			out.Warnings, s.Lost = append(out.Warnings, s.Service+": "+s.DescribeLost()), nil
+			out.Warnings, s.Lost = append(out.Warnings, Finding{Cause: s.Service + ": " + s.DescribeLost()}), nil
 		}
 		if s.UnmatchedSelector != "" { // the kernel refuses its connections, so no other check sees a failure
-			out.Warnings, s.UnmatchedSelector = append(out.Warnings, s.Service+": "+status.DescribeUnmatched(s.Service, s.UnmatchedSelector)), ""
+			out.Warnings, s.UnmatchedSelector = append(out.Warnings, Finding{Cause: s.Service + ": " + status.DescribeUnmatched(s.Service, s.UnmatchedSelector)}), ""
 		}
 		out.addBalancingFindings(s)
 		if s.HeadlessSelector != "" {
@@ -58,11 +58,13 @@ func checkKubeServices(f NodeFacts) *Result {
 // addBalancingFindings adds the balancing annotations that have no effect on a Service.
 func (c *Result) addBalancingFindings(s status.KubeService) {
 	for _, text := range s.Invalid {
-		c.Problems = append(c.Problems, s.Service+": "+text)
+		c.Problems = append(c.Problems, Finding{Cause: s.Service + ": " + text})
 	}
 	for _, p := range s.Ports {
 		if p.NeedsHTTP {
-			c.Warnings = append(c.Warnings, fmt.Sprintf("%s: port %d declares no protocol, so least-request and ejection do not apply to it: set its appProtocol to http or tcp", s.Service, p.Port))
+			c.Warnings = append(c.Warnings, Finding{
+				Cause: fmt.Sprintf("%s: port %d declares no protocol, so least-request and ejection do not apply to it", s.Service, p.Port), Fix: "set its appProtocol to http or tcp",
+			})
 		}
 	}
 }
@@ -75,12 +77,12 @@ func verifySelectors(ctx context.Context, cluster *kubectl.Cluster, c Result) Re
 		return c
 	}
 	if err := cluster.VisitHeadlessWithEndpoints(ctx, func(service string) { delete(unmatched, service) }); err != nil {
-		c.Warnings = append(c.Warnings, notChecked+" for the selectors of headless Services, because the EndpointSlices cannot be listed: "+err.Error())
+		c.Warnings = append(c.Warnings, describeUnchecked(" for the selectors of headless Services, because the EndpointSlices cannot be listed", err))
 		return c
 	}
-	var warnings []string
+	var warnings []Finding
 	for _, service := range slices.Sorted(maps.Keys(unmatched)) {
-		warnings = append(warnings, service+": "+status.DescribeUnmatched(service, unmatched[service]))
+		warnings = append(warnings, Finding{Cause: service + ": " + status.DescribeUnmatched(service, unmatched[service])})
 	}
 	c.Warnings = append(c.Warnings, limitLines(warnings)...)
 	return c
@@ -93,13 +95,14 @@ type Claim struct {
 	Service model.ServiceKey
 }
 
-func describeClaims(claims []Claim) (texts []string) {
+func describeClaims(claims []Claim) (findings []Finding) {
 	for _, c := range claims {
-		texts = append(texts, fmt.Sprintf("the ServiceEndpoint of pod %s/%s on node %s claims %s, the ClusterIP of Service %s: "+
-			"unless the pod range overlaps the Service range, find out who wrote it, because that node may be compromised",
-			c.Record.Service.Namespace, c.Record.PodName, c.Record.Node, c.Address, c.Service))
+		findings = append(findings, Finding{
+			Cause: fmt.Sprintf("the ServiceEndpoint of pod %s/%s on node %s claims %s, the ClusterIP of Service %s", c.Record.Service.Namespace, c.Record.PodName, c.Record.Node, c.Address, c.Service),
+			Fix:   "unless the pod range overlaps the Service range, find out who wrote it, because that node may be compromised",
+		})
 	}
-	return limitLines(texts)
+	return limitLines(findings)
 }
 
 // mergeKubeServices keeps the longest result, because the nodes differ only while a change spreads. It adds the causes

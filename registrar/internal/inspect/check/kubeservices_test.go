@@ -29,18 +29,16 @@ func TestKubeServiceNotes(t *testing.T) {
 		return NodeReport{Results: results[len(results)-1:]}
 	}
 	merged := ClusterFacts{Nodes: []NodeReport{{Results: []Result{{Name: "Kubernetes Services"}}}, checkNode(""), checkNode("it opted out"), checkNode("")}}.mergeResults()
-	var out strings.Builder
-	if err := Print(&out, merged); err != nil {
-		t.Fatal(err)
-	}
-	const want = `Kubernetes Services  ok 2 of 4 carried by the mesh
+	const want = `healthy: no check found a problem
+
+Kubernetes Services  ok 2 of 4 carried by the mesh
 Kubernetes Services  note: shop/sticky: not carried by the mesh: it has session affinity
 Kubernetes Services  note: shop/web: shop/web-3 on node2 does not use the mesh for Services and gets plaintext calls: it opted out
 Kubernetes Services  note: shop/db: not carried by the mesh: it is headless
 
-healthy: 1 passed
+1 passed, 3 notes
 `
-	if diff := cmp.Diff(want, out.String()); diff != "" {
+	if diff := cmp.Diff(want, printUnfolded(t, merged...)); diff != "" {
 		t.Errorf("-want +got:\n%s", diff)
 	}
 }

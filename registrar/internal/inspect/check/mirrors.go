@@ -20,19 +20,16 @@ type MirrorTest struct {
 // checkMirrors never fails, because a lost copy fails no request.
 func checkMirrors(f NodeFacts) *Result {
 	if f.MirrorsOff {
-		return reportWarning("routes send no copies from this node, because its Envoy started before the mesh supported mirrors: restart Envoy with the current bootstrap")
+		return reportWarnings(Finding{Cause: "routes send no copies from this node, because its Envoy started before the mesh supported mirrors", Fix: "restart Envoy with the current bootstrap"})
 	}
-	var texts []string
+	var findings []Finding
 	for _, m := range f.Mirrors {
 		i := slices.IndexFunc(m.Attempts, func(a netpath.Attempt) bool {
 			return a.Result.IsFailure() && (a.Diagnosis == nil || !a.Diagnosis.Gone && !a.Diagnosis.Unready)
 		})
 		if i >= 0 {
-			texts = append(texts, status.Escape(fmt.Sprintf("%s: copies of requests from %s do not reach the mirror %s: ", m.Route, m.Caller, m.Mirror))+m.Attempts[i].DescribeFailure())
+			findings = append(findings, describeAttempt(status.Escape(fmt.Sprintf("%s: copies of requests from %s do not reach the mirror %s", m.Route, m.Caller, m.Mirror)), m.Attempts[i]))
 		}
 	}
-	if len(texts) == 0 {
-		return nil
-	}
-	return &Result{Warnings: limitLines(texts)}
+	return reportWarnings(findings...)
 }

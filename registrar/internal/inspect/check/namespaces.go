@@ -61,15 +61,11 @@ func checkNamespaceRules(node NodeFacts) *Result {
 	for _, namespace := range slices.Sorted(maps.Keys(f.Keys)) {
 		parsed := annotation.ParseNamespaceAccess(f.Keys[namespace])
 		for _, err := range slices.Concat(parsed.Errors, f.Misplaced[namespace]) {
-			out.Problems = append(out.Problems, namespace+": "+err.Error())
+			out.Problems = append(out.Problems, Finding{Cause: namespace + ": " + err.Error()})
 		}
 		for _, key := range parsed.Unknown {
-			switch text := namespace + ": " + admission.UnknownNamespaceKey(key).Message; {
-			case len(parsed.Errors) > 0:
-			case strings.HasPrefix(key, annotation.KeyAllowPrefix): // a rule that matches no pod
-				out.Problems = append(out.Problems, text)
-			default:
-				out.Warnings = append(out.Warnings, text)
+			if len(parsed.Errors) == 0 { // a key with the prefix is a rule that matches no pod
+				out.add(strings.HasPrefix(key, annotation.KeyAllowPrefix), Finding{Cause: namespace + ": " + admission.UnknownNamespaceKey(key).Message})
 			}
 		}
 		for _, key := range slices.Sorted(maps.Keys(parsed.Rules)) {
@@ -87,7 +83,7 @@ func checkNamespaceRules(node NodeFacts) *Result {
 		text := fmt.Sprintf("%s/%s is not in the mesh, so the access rules of its namespace do not protect it: %s", p.Namespace, p.Name, p.Outside)
 		// An invalid key is reported above.
 		if resolved, _ := annotation.ResolveAccess(p.toAccessSource(keys)); resolved.Rule.Restricts() && !p.OptedOut {
-			out.Problems = append(out.Problems, text)
+			out.Problems = append(out.Problems, Finding{Cause: text})
 		} else {
 			out.Notes = append(out.Notes, status.Note{Text: text})
 		}
@@ -108,9 +104,9 @@ func (p NamespacePod) checkNames(keys map[string]string, out *Result) {
 		out.addNoteOnce(status.Note{Text: fmt.Sprintf("%s: %s applies to the pods named %s, through their labels, annotations or ServiceAccount",
 			p.Namespace, annotation.KeyAllowPrefix+p.Aliases[i], name)})
 	} else if original, ok := strings.CutSuffix(name, model.PrimarySuffix); ok && hasKey(original) {
-		text := fmt.Sprintf("%s: %s does not apply to the pods named %s: add %s", p.Namespace, annotation.KeyAllowPrefix+original, name, annotation.KeyAllowPrefix+name)
-		if !slices.Contains(out.Warnings, text) {
-			out.Warnings = append(out.Warnings, text)
+		f := Finding{Cause: fmt.Sprintf("%s: %s does not apply to the pods named %s", p.Namespace, annotation.KeyAllowPrefix+original, name), Fix: "add " + annotation.KeyAllowPrefix + name}
+		if !slices.Contains(out.Warnings, f) {
+			out.Warnings = append(out.Warnings, f)
 		}
 	}
 }
@@ -148,7 +144,7 @@ func mergeNamespaceRules(results []Result, nodes int) Result {
 	}
 	for _, name := range slices.Sorted(maps.Keys(uses)) {
 		if shared := describeSharing(uses[name]); shared != "" {
-			out.Warnings = append(out.Warnings, name+" "+shared)
+			out.Warnings = append(out.Warnings, Finding{Cause: name + " " + shared, Fix: "unless a rollout is renaming them, give each name its own key"})
 		}
 		switch mismatch, fix := describeMismatch(uses[name]); {
 		case mismatch == "":
@@ -156,11 +152,10 @@ func mergeNamespaceRules(results []Result, nodes int) Result {
 		case len(uses[name]) < nodes:
 			out.Notes = append(out.Notes, status.Note{Text: fmt.Sprintf("on the %d of %d nodes that report it, %s %s", len(uses[name]), nodes, name, mismatch)})
 		default:
-			out.Problems = append(out.Problems, name+" "+mismatch+": "+fix)
+			out.Problems = append(out.Problems, Finding{Cause: name + " " + mismatch, Fix: fix})
 		}
 	}
-	slices.Sort(out.Problems)
-	out.Notes = limitNotes(out.Notes)
+	out.Problems, out.Notes = sortFindings(out.Problems), limitNotes(out.Notes)
 	return out
 }
 
@@ -176,7 +171,7 @@ func describeSharing(uses []KeyUse) string {
 	if names = sortDistinct(names); len(names) < 2 {
 		return ""
 	}
-	return "applies to the pods named " + status.JoinNames(names) + ": unless a rollout is renaming them, give each name its own key"
+	return "applies to the pods named " + status.JoinNames(names)
 }
 
 // describeMismatch returns the problem of a key that matches no pod or port on any of the nodes, or "" if it has none.

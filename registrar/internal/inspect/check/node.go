@@ -73,10 +73,16 @@ func checkDataPlane(f NodeFacts) *Result {
 }
 
 // checkBypasses warns of plaintext connections that are older than the label.
-func checkBypasses(f NodeFacts) *Result { return reportWarnings(f.Status.Bypasses.ListWarnings()) }
+func checkBypasses(f NodeFacts) *Result {
+	return reportWarnings(wrapMessages(f.Status.Bypasses.ListWarnings()...)...)
+}
 
 func checkPodIPs(f NodeFacts) *Result {
-	return reportWarnings(status.DescribeUnreachable(f.Status.Unreachable))
+	return reportWarnings(wrapMessages(status.DescribeUnreachable(f.Status.Unreachable)...)...)
+}
+
+func checkTelemetry(f NodeFacts) *Result {
+	return reportWarnings(wrapMessages(status.OneLine(f.Status.TelemetryProblem))...)
 }
 
 func checkSettings(f NodeFacts) *Result {
@@ -91,27 +97,28 @@ func checkKernel(f NodeFacts) *Result {
 	if f.Kernel == nil {
 		return nil
 	}
-	return reportWarning(strings.ReplaceAll(f.Kernel.Error(), "\n", "; "))
+	return reportWarnings(wrapMessages(strings.Split(f.Kernel.Error(), "\n")...)...)
 }
 
 // The minimum Envoy version that can listen in the pods' network namespaces.
 const envoyMajor, envoyMinor = 1, 40
 
 func checkEnvoy(f NodeFacts) *Result {
-	var out []string
+	var out []Finding
 	for _, e := range f.Status.Envoy {
 		var major, minor int
 		if _, err := fmt.Sscanf(e.Agent, "envoy %d.%d", &major, &minor); err != nil || e.Other {
 			continue
 		}
-		if text := fmt.Sprintf("%s is too old: run Envoy %d.%d or later", e.Agent, envoyMajor, envoyMinor); (major < envoyMajor || major == envoyMajor && minor < envoyMinor) && !slices.Contains(out, text) {
-			out = append(out, text)
+		old := Finding{Cause: e.Agent + " is too old", Fix: fmt.Sprintf("run Envoy %d.%d or later", envoyMajor, envoyMinor)}
+		if (major < envoyMajor || major == envoyMajor && minor < envoyMinor) && !slices.Contains(out, old) {
+			out = append(out, old)
 		}
 	}
 	for _, n := range f.Status.NACKs {
-		out = append(out, fmt.Sprintf("it rejects %s %s: %s%s: %s", n.Kind, n.Name, f.suggestFirstFix(n.Name), explain.RejectedHint, n.Reason))
+		out = append(out, Finding{Cause: fmt.Sprintf("it rejects %s %s", n.Kind, n.Name), Detail: n.Reason, Fix: f.suggestFirstFix(n.Name) + explain.RejectedHint})
 	}
-	return reportProblems(append(out, describeRejectedRoutes(f.Status.Routes)...)...)
+	return &Result{Problems: append(out, describeRejectedRoutes(f.Status.Routes)...)}
 }
 
 // suggestFirstFix returns the most likely fix for a resource that Envoy rejects, or "". Envoy cannot listen in a pod
@@ -148,12 +155,7 @@ func checkClocks(f NodeFacts) *Result {
 	out := &Result{}
 	for _, node := range slices.Sorted(maps.Keys(ahead)) {
 		by := ahead[node].Truncate(clockTolerance) // so that nodes queried in turn usually report the same value
-		text := fmt.Sprintf("the clock of %s is at least %s ahead of this node's: synchronize both with NTP", node, by)
-		if by < clockLimit {
-			out.Warnings = append(out.Warnings, text)
-		} else {
-			out.Problems = append(out.Problems, text)
-		}
+		out.add(by >= clockLimit, Finding{Cause: fmt.Sprintf("the clock of %s is at least %s ahead of this node's", node, by), Fix: "synchronize both with NTP"})
 	}
 	return out
 }
@@ -163,16 +165,18 @@ func checkServices(f NodeFacts) *Result {
 	out := &Result{}
 	for _, s := range f.Status.Services {
 		for _, text := range s.Conflicts {
-			out.Problems = append(out.Problems, s.Service+": "+text)
+			out.Problems = append(out.Problems, Finding{Cause: s.Service + ": " + text})
 		}
 		for _, text := range s.SharedIdentity {
-			out.Warnings = append(out.Warnings, s.Service+": "+text)
+			out.Warnings = append(out.Warnings, Finding{Cause: s.Service + ": " + text})
 		}
 	}
 	out.Problems = append(out.Problems, describeClaims(f.Claims)...)
 	if f.Contested > 0 {
-		out.Problems = append(out.Problems,
-			fmt.Sprintf("pods of several nodes claim %d addresses, and one pod per address receives no requests: delete the pods that are no longer running", f.Contested))
+		out.Problems = append(out.Problems, Finding{
+			Cause: "pods of several nodes claim " + status.FormatCount(f.Contested, "IP") + ", and one pod per address receives no requests",
+			Fix:   "delete the pods that are no longer running",
+		})
 	}
 	return out
 }
@@ -181,11 +185,8 @@ func checkPods(f NodeFacts) *Result {
 	out := &Result{}
 	add := func(namespace, pod string, problems []status.Problem) {
 		for _, p := range problems {
-			text := namespace + "/" + pod + ": " + p.Message
-			if (admission.Problem{Reason: p.Reason, Message: p.Message}).IsWarning() {
-				out.Warnings = append(out.Warnings, text)
-			} else {
-				out.Problems = append(out.Problems, text)
+			for line := range strings.SplitSeq(p.Message, "\n") { // each invalid annotation has its own line
+				out.add(!admission.Problem{Reason: p.Reason, Message: p.Message}.IsWarning(), Finding{Cause: namespace + "/" + pod + ": " + line})
 			}
 		}
 	}

@@ -24,50 +24,50 @@ func TestNodeChecks(t *testing.T) {
 	}
 	for name, tt := range map[string]struct {
 		inject func(*NodeFacts)
-		want   []Result
+		want   map[string][]string
 	}{
-		"none":            {func(*NodeFacts) {}, nil},
-		"registry":        {func(f *NodeFacts) { f.Status.Registry.Problem = "stale" }, []Result{{Name: "registry", Problems: []string{"stale"}}}},
-		"Envoy away":      {func(f *NodeFacts) { f.DataPlane = "no Envoy" }, []Result{{Name: "data plane", Problems: []string{"no Envoy"}}}},
-		"silent mesh DNS": {func(f *NodeFacts) { f.MeshDNS = "no answer" }, []Result{{Name: "data plane", Problems: []string{"no answer"}}}},
-		"lost sockets":    {func(f *NodeFacts) { f.Sockets = "sockets were removed" }, []Result{{Name: "data plane", Problems: []string{"sockets were removed"}}}},
-		"Services watch":  {func(f *NodeFacts) { f.Status.KubeServicesProblem = "forbidden" }, []Result{{Name: "data plane", Problems: []string{"forbidden"}}}},
+		"none":            {func(*NodeFacts) {}, map[string][]string{}},
+		"registry":        {func(f *NodeFacts) { f.Status.Registry.Problem = "stale" }, map[string][]string{"registry": {"stale"}}},
+		"Envoy away":      {func(f *NodeFacts) { f.DataPlane = "no Envoy" }, map[string][]string{"data plane": {"no Envoy"}}},
+		"silent mesh DNS": {func(f *NodeFacts) { f.MeshDNS = "no answer" }, map[string][]string{"data plane": {"no answer"}}},
+		"lost sockets":    {func(f *NodeFacts) { f.Sockets = "sockets were removed" }, map[string][]string{"data plane": {"sockets were removed"}}},
+		"Services watch":  {func(f *NodeFacts) { f.Status.KubeServicesProblem = "forbidden" }, map[string][]string{"data plane": {"forbidden"}}},
 		"old Envoy": {func(f *NodeFacts) {
 			f.Status.Envoy = []status.Envoy{{Agent: "envoy 1.39.2"}, {Agent: "envoy 1.39.2"}}
-		}, []Result{{Name: "Envoy", Problems: []string{"envoy 1.39.2 is too old: run Envoy 1.40 or later"}}}},
+		}, map[string][]string{"Envoy": {"envoy 1.39.2 is too old: run Envoy 1.40 or later"}}},
 		"rejected resources": {func(f *NodeFacts) {
 			f.Status.Attachments = []status.Attachment{{Attachment: "c1-eth0", Namespace: "shop", Pod: "a-1"}}
 			f.Status.NACKs = []status.NACK{{Kind: "cluster", Name: "x", Reason: "bad"}, {Kind: "listener", Name: "in|c1-eth0", Reason: "no socket"}, {Kind: "listener", Name: "ingress|exports", Reason: "in use"}}
-		}, []Result{{Name: "Envoy", Problems: []string{
-			"it rejects cluster x: run Envoy 1.40 or later, or roll back to the previous version of the mesh: bad",
-			"it rejects listener in|c1-eth0: recreate the pod shop/a-1; if this persists, run Envoy 1.40 or later, or roll back to the previous version of the mesh: no socket",
-			"it rejects listener ingress|exports: stop the process that uses its address, or choose another --ingress-address; if this persists, run Envoy 1.40 or later, or roll back to the previous version of the mesh: in use",
-		}}}},
-		"not chained": {func(f *NodeFacts) { f.Chain = "not in the chain" }, []Result{{Name: "CNI chain", Problems: []string{"not in the chain"}}}},
-		"signer away": {func(f *NodeFacts) { f.Roots = "no roots" }, []Result{{Name: "certificates", Problems: []string{"no roots"}}}},
-		"certificate expires": {func(f *NodeFacts) { f.Expiring = []string{"spiffe://td/a"} }, []Result{{Name: "certificates", Problems: []string{
+		}, map[string][]string{"Envoy": {
+			"it rejects cluster x: bad: run Envoy 1.40 or later, or roll back to the previous version of the mesh",
+			"it rejects listener in|c1-eth0: no socket: recreate the pod shop/a-1; if this persists, run Envoy 1.40 or later, or roll back to the previous version of the mesh",
+			"it rejects listener ingress|exports: in use: stop the process that uses its address, or choose another --ingress-address; if this persists, run Envoy 1.40 or later, or roll back to the previous version of the mesh",
+		}}},
+		"not chained": {func(f *NodeFacts) { f.Chain = "not in the chain" }, map[string][]string{"CNI chain": {"not in the chain"}}},
+		"signer away": {func(f *NodeFacts) { f.Roots = "no roots" }, map[string][]string{"certificates": {"no roots"}}},
+		"certificate expires": {func(f *NodeFacts) { f.Expiring = []string{"spiffe://td/a"} }, map[string][]string{"certificates": {
 			"spiffe://td/a has no certificate, or one that expires soon and was not renewed: check the registrar's log",
-		}}}},
+		}}},
 		"clock ahead": {func(f *NodeFacts) {
 			f.Records = append(f.Records, model.Endpoint{Node: "node3", Since: now.Add(67 * time.Second)}, model.Endpoint{Node: "node1", Since: now.Add(time.Hour)})
-		}, []Result{{Name: "clocks", Problems: []string{"the clock of node3 is at least 1m0s ahead of this node's: synchronize both with NTP"}}}},
+		}, map[string][]string{"clocks": {"the clock of node3 is at least 1m0s ahead of this node's: synchronize both with NTP"}}},
 		"services": {func(f *NodeFacts) {
 			f.Status.Services[0].Conflicts, f.Contested = []string{"port 8080 is http and tcp"}, 1
-		}, []Result{{Name: "services", Problems: []string{
-			"shop/a: port 8080 is http and tcp", "pods of several nodes claim 1 addresses, and one pod per address receives no requests: delete the pods that are no longer running",
-		}}}},
+		}, map[string][]string{"services": {
+			"shop/a: port 8080 is http and tcp", "pods of several nodes claim 1 IP, and one pod per address receives no requests: delete the pods that are no longer running",
+		}}},
 		"pods": {func(f *NodeFacts) {
 			f.Status.Attachments = []status.Attachment{{Namespace: "shop", Pod: "a-1", Problems: []status.Problem{{Reason: "NotListening", Message: "nothing listens"}}}}
 			f.Status.Outside = []status.OutsidePod{{Namespace: "shop", Pod: "b-1", Problems: []status.Problem{{Reason: "NotMeshed", Message: "no network"}}}}
-		}, []Result{{Name: "pods", Problems: []string{"shop/a-1: nothing listens", "shop/b-1: no network"}}}},
+		}, map[string][]string{"pods": {"shop/a-1: nothing listens", "shop/b-1: no network"}}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newHealthyFacts()
 			tt.inject(&f)
-			var got []Result
+			got := map[string][]string{}
 			for _, c := range f.Check() {
 				if len(c.Problems) > 0 {
-					got = append(got, c)
+					got[c.Name] = listMessages(c.Problems)
 				}
 			}
 			if d := cmp.Diff(tt.want, got); d != "" {

@@ -32,20 +32,20 @@ func checkNetwork(f NodeFacts) *Result {
 		return nil
 	}
 	fromNode, fromPods := dropExcused(p.FromNode), dropExcused(p.FromPods)
-	if text, isConfirmed := describeFailures(fromNode, "this node"); isConfirmed {
-		r.Problems = append(r.Problems, text)
-	} else if text != "" {
-		r.Warnings = append(r.Warnings, text)
+	if finding, isConfirmed := describeFailures(fromNode, "this node"); finding.Cause != "" {
+		r.add(isConfirmed, finding)
 	}
 	p.reportDenied(r)
-	if text, _ := describeFailures(fromPods, "this node's pods"); slices.ContainsFunc(fromPods, lacksMarker) {
-		r.Problems = append(r.Problems, "calls to Kubernetes Services fail: "+text)
-	} else if text != "" {
-		r.Warnings = append(r.Warnings, "unless a policy blocks them deliberately, calls to Kubernetes Services fail: "+text)
+	if finding, _ := describeFailures(fromPods, "this node's pods"); finding.Cause != "" {
+		isConfirmed := slices.ContainsFunc(fromPods, lacksMarker)
+		if finding.Cause = "calls to Kubernetes Services fail: " + finding.Cause; !isConfirmed {
+			finding.Cause = "unless a policy blocks them deliberately, " + finding.Cause
+		}
+		r.add(isConfirmed, finding)
 	}
 	all := slices.Concat(fromNode, fromPods)
 	if i := slices.IndexFunc(all, func(a netpath.Attempt) bool { return a.Result == model.DialUnknown }); i >= 0 {
-		r.Warnings = append(r.Warnings, fmt.Sprintf("the path to %s could not be tested: %s", all[i].FormatTarget(), all[i].Error))
+		r.Warnings = append(r.Warnings, Finding{Cause: fmt.Sprintf("the path to %s could not be tested", all[i].FormatTarget()), Detail: all[i].Error})
 	}
 	reached := listNodes(slices.DeleteFunc(all, func(a netpath.Attempt) bool { return a.Result != model.DialConnected }))
 	switch {
@@ -69,11 +69,11 @@ func (p PathTest) reportDenied(r *Result) {
 	if i < 0 {
 		return
 	}
-	text := "this node's pods cannot call every pod by its mesh hostname: " + p.FromNode[i].DescribeFailure()
+	finding := describeAttempt("this node's pods cannot call every pod by its mesh hostname", p.FromNode[i])
 	if p.Mode == model.PortModeTarget {
-		r.Notes = append(r.Notes, status.Note{Text: text})
+		r.Notes = append(r.Notes, status.Note{Text: finding.String()})
 	} else {
-		r.Warnings = append(r.Warnings, text)
+		r.Warnings = append(r.Warnings, finding)
 	}
 }
 
@@ -91,12 +91,12 @@ func dropExcused(attempts []netpath.Attempt) []netpath.Attempt {
 	return slices.DeleteFunc(rest, func(a netpath.Attempt) bool { return a.Result.IsFailure() })
 }
 
-// describeFailures returns "" if no attempt failed. isConfirmed is true if the Kubernetes API says that one of the
+// describeFailures returns no cause if no attempt failed. isConfirmed is true if the Kubernetes API says that one of the
 // unreachable pods is running, and that no policy may deny the connection. Without the API, this node's records may be outdated.
-func describeFailures(attempts []netpath.Attempt, from string) (text string, isConfirmed bool) {
+func describeFailures(attempts []netpath.Attempt, from string) (finding Finding, isConfirmed bool) {
 	failed := netpath.ListFailures(attempts)
 	if len(failed) == 0 {
-		return "", false
+		return Finding{}, false
 	}
 	i := slices.IndexFunc(failed, netpath.Attempt.IsOutage)
 	example := failed[max(i, 0)]
@@ -106,8 +106,14 @@ func describeFailures(attempts []netpath.Attempt, from string) (text string, isC
 	if n := slices.IndexFunc(failed, lacksMarker); n >= 0 {
 		example = failed[n]
 	}
-	return fmt.Sprintf("%s cannot connect to %s of %d of %d sampled pods, on %s: %s",
-		from, netpath.FormatPorts(failed), len(failed), len(attempts), status.JoinNames(listNodes(failed)), example.DescribeFailure()), i >= 0
+	return describeAttempt(fmt.Sprintf("%s cannot connect to %s of %d of %d sampled pods, on %s",
+		from, netpath.FormatPorts(failed), len(failed), len(attempts), status.JoinNames(listNodes(failed))), example), i >= 0
+}
+
+// describeAttempt returns a finding whose evidence is a failed test connection.
+func describeAttempt(cause string, a netpath.Attempt) Finding {
+	reason, fix := a.Diagnose()
+	return Finding{Cause: cause, Detail: Finding{Cause: a.DescribeSymptom(), Detail: reason}.String(), Fix: fix}
 }
 
 func listNodes(attempts []netpath.Attempt) []string {

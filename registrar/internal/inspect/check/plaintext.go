@@ -25,7 +25,7 @@ func describePlaintext(counts []status.PlaintextCount, uncounted []string) Resul
 		out.Notes = append(out.Notes, status.Note{Text: fmt.Sprintf("%s %s: %d admitted, %d refused", c.Service, c.FormatPort(), c.Admitted, c.Refused) + formatOpen(c.Open)})
 	}
 	out.Notes = limitNotes(out.Notes)
-	out.Found = fmt.Sprintf("%d connections from outside the mesh admitted, %d refused", admitted, refused) + formatOpen(open)
+	out.Found = fmt.Sprintf("%s from outside the mesh admitted, %d refused", status.FormatCount(int(admitted), "connection"), refused) + formatOpen(open)
 	return out
 }
 

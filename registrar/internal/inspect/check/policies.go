@@ -16,21 +16,22 @@ type PolicyFacts struct {
 
 // checkPolicies only warns, because most network plugins never see a ClusterIP, and the mesh cannot tell which kind it runs on.
 func checkPolicies(f NodeFacts) *Result {
-	var texts []string
+	var findings []Finding
 	if forbidden := f.Policies.Forbidden; len(forbidden) > 0 {
-		texts = append(texts, "the mesh does not notice the policies in "+status.JoinNames(forbidden)+
-			", because the registrar may not watch them: apply the ClusterRole portolan-registrar of this version")
+		findings = append(findings, Finding{
+			Cause: "the mesh does not notice the policies in " + status.JoinNames(forbidden) + ", because the registrar may not watch them",
+			Fix:   "apply the ClusterRole portolan-registrar of this version",
+		})
 	}
 	for _, b := range f.Policies.Blocks {
-		verb, effect := "allows", "these calls are blocked unless another rule admits the Service's pods: allow those pods, and limit the ipBlock to other addresses"
+		verb, effect, fix := "allows", "these calls are blocked unless another rule admits the Service's pods", "allow those pods, and limit the ipBlock to other addresses"
 		if b.IsExcepted {
-			verb, effect = "excepts", "the exception no longer blocks these calls: except the pods' range too"
+			verb, effect, fix = "excepts", "the exception no longer blocks these calls", "except the pods' range too"
 		}
-		texts = append(texts, fmt.Sprintf("in namespace %s, the ipBlock %s in %s %s the ClusterIP of %s, but the mesh dials the Service's pods; "+
-			"if the network applies policies before kube-proxy, as on AWS, %s", b.Namespace, b.Range, b.Rule, verb, b.Service, effect))
+		findings = append(findings, Finding{
+			Cause:  fmt.Sprintf("in namespace %s, the ipBlock %s in %s %s the ClusterIP of %s, but the mesh dials the Service's pods", b.Namespace, b.Range, b.Rule, verb, b.Service),
+			Detail: "if the network applies policies before kube-proxy, as on AWS, " + effect, Fix: fix,
+		})
 	}
-	if len(texts) == 0 {
-		return nil
-	}
-	return &Result{Warnings: limitLines(texts)}
+	return reportWarnings(findings...)
 }

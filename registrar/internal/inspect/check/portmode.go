@@ -38,7 +38,7 @@ func checkPortMode(f NodeFacts) *Result {
 	default:
 		out.Found = fmt.Sprintf("%s; %s is next, unless a note here names an obstacle (see %s)", mode, next, portModeDocs)
 		if mode == model.PortMode15009 {
-			out.Found += "; " + f.Paths.summarizeTrial()
+			out.Found += ", and " + f.Paths.summarizeTrial()
 		}
 	}
 	return out
@@ -137,5 +137,5 @@ func (p *PathTest) summarizeTrial() string {
 		return "no target port on another node was tested"
 	}
 	connected := slices.DeleteFunc(slices.Clone(p.Trial), func(a netpath.Attempt) bool { return a.Result != model.DialConnected })
-	return fmt.Sprintf("connected to the target ports of %d of %d sampled pods", len(connected), len(p.Trial))
+	return fmt.Sprintf("this node connected to the target ports of %d of %d sampled pods", len(connected), len(p.Trial))
 }

@@ -65,7 +65,7 @@ func TestPolicyProblemsWarn(t *testing.T) {
 	for _, reason := range []string{admission.ReasonIsolated, admission.ReasonEgressBypassed, admission.ReasonPortsOpened, admission.ReasonPortTaken} {
 		pod := status.Attachment{Namespace: "shop", Pod: "db", Problems: []status.Problem{{Reason: reason, Message: "the text"}}}
 		got := checkPods(NodeFacts{Status: status.Document{Attachments: []status.Attachment{pod}}})
-		if got.Health() != Warning || !slices.Equal(got.Warnings, []string{"shop/db: the text"}) {
+		if got.Health() != Warning || !slices.Equal(listMessages(got.Warnings), []string{"shop/db: the text"}) {
 			t.Errorf("%s: got %+v", reason, got)
 		}
 	}

@@ -28,16 +28,16 @@ func checkProtocols(node NodeFacts) *Result {
 	}
 	out := &Result{Unmarked: f.Unmarked}
 	if f.Err != nil {
-		out.Warnings = append(out.Warnings, doc.Node+" cannot observe which ports carry HTTP: "+status.OneLine(f.Err.Error()))
+		out.Warnings = append(out.Warnings, Finding{Cause: doc.Node + " cannot observe which ports carry HTTP", Detail: status.OneLine(f.Err.Error())})
 	}
 	for _, namespace := range slices.Sorted(maps.Keys(f.HTTPPorts)) {
 		valid, invalid := annotation.ParseHTTPPorts(f.HTTPPorts[namespace])
 		for _, err := range invalid {
-			out.Problems = append(out.Problems, namespace+": "+err.Error())
+			out.Problems = append(out.Problems, Finding{Cause: namespace + ": " + err.Error()})
 		}
 		for _, entry := range valid {
 			if why := explainUnusedEntry(namespace, entry, doc.KubeServices); why != "" && doc.KubeServicesProblem == "" {
-				out.Warnings = append(out.Warnings, fmt.Sprintf("%s: %q in %s has no effect, because %s", namespace, entry, annotation.KeyHTTPPorts, why))
+				out.Warnings = append(out.Warnings, Finding{Cause: fmt.Sprintf("%s: %q in %s has no effect, because %s", namespace, entry, annotation.KeyHTTPPorts, why)})
 			}
 		}
 	}
@@ -71,9 +71,9 @@ func explainUnusedEntry(namespace string, entry annotation.PortSelector, service
 }
 
 // listHTTPWarnings returns warnings rather than notes, because every request to such a port could fail unnoticed.
-func listHTTPWarnings(ports []status.UnmarkedPort) (warnings []string) {
+func listHTTPWarnings(ports []status.UnmarkedPort) (warnings []Finding) {
 	for _, p := range status.SelectHTTPPorts(ports) {
-		warnings = append(warnings, p.Service+": "+p.FormatAdvice())
+		warnings = append(warnings, Finding{Cause: p.Service + ": " + p.FormatAdvice()})
 	}
 	return limitLines(warnings)
 }
@@ -84,11 +84,11 @@ func mergeProtocols(results []Result, nodes int) Result {
 	replaced := map[string]bool{}
 	for _, r := range results {
 		ports = append(ports, r.Unmarked...)
-		for _, text := range listHTTPWarnings(r.Unmarked) {
-			replaced[text] = true
+		for _, f := range listHTTPWarnings(r.Unmarked) {
+			replaced[f.String()] = true
 		}
 	}
 	out := mergeFindings(results, nodes)
-	out.Warnings = append(slices.DeleteFunc(out.Warnings, func(text string) bool { return replaced[text] }), listHTTPWarnings(ports)...)
+	out.Warnings = append(slices.DeleteFunc(out.Warnings, func(f Finding) bool { return replaced[f.String()] }), listHTTPWarnings(ports)...)
 	return out
 }

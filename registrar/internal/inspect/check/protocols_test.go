@@ -19,7 +19,7 @@ func TestMergeProtocols(t *testing.T) {
 	got := mergeProtocols([]Result{
 		report(model.Observation{HTTP2: 1}, model.Observation{HTTP1: 9}), report(model.Observation{HTTP1: 1}, model.Observation{Other: 1}),
 	}, 2)
-	if len(got.Warnings) != 1 || !strings.HasPrefix(got.Warnings[0], "shop/web: port 80 carries HTTP/1 and HTTP/2 ") || !strings.HasSuffix(got.Warnings[0], `"http"}]'`) {
+	if len(got.Warnings) != 1 || !strings.HasPrefix(got.Warnings[0].String(), "shop/web: port 80 carries HTTP/1 and HTTP/2 ") || !strings.HasSuffix(got.Warnings[0].String(), `"http"}]'`) {
 		t.Errorf("warnings: %q", got.Warnings)
 	}
 }

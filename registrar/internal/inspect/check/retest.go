@@ -30,21 +30,25 @@ func (f CallFacts) ListUnreached(now time.Time) (flows []traffic.Flow) {
 
 // judge decides about calls that have all just failed. If no policy can have denied them, they fail the check even if a test
 // connection succeeds, because that does not include the TLS handshake.
-func (r Retest) judge(fallback string) (health Health, outlook string) {
+func (r Retest) judge(fallback string) (Health, outlook) {
+	describe := func(i int, condition string) outlook {
+		f := describeAttempt("", r.Attempts[i])
+		return outlook{f.Detail, condition + f.Fix}
+	}
 	if i := slices.IndexFunc(r.Attempts, netpath.Attempt.IsOutage); i >= 0 {
-		return Failing, r.Attempts[i].DescribeFailure()
+		return Failing, describe(i, "")
 	}
 	if i := slices.IndexFunc(r.Attempts, netpath.Attempt.IsDenied); i >= 0 {
-		return Warning, "unless this is intended, correct the policy: " + r.Attempts[i].DescribeFailure()
+		return Warning, describe(i, "unless this is intended, ")
 	}
 	if i := slices.IndexFunc(r.Attempts, netpath.Attempt.MayBeDenied); i >= 0 {
-		return Warning, r.Attempts[i].DescribeFailure()
+		return Warning, describe(i, "")
 	}
 	switch report := (netpath.Report{Attempts: r.Attempts}); {
 	case !r.HadPolicies:
-		return Failing, fallback
+		return Failing, outlook{fix: fallback}
 	case report.IsOpen():
-		return Warning, "a test connection succeeds now, so a NetworkPolicy may have denied them: repeat the call, and " + fallback + " if it fails"
+		return Warning, outlook{"a test connection succeeds now, so a NetworkPolicy may have denied them", "repeat the call, and " + fallback + " if it fails"}
 	}
-	return Warning, "a NetworkPolicy may have denied them: " + fallback
+	return Warning, outlook{"a NetworkPolicy may have denied them", fallback}
 }

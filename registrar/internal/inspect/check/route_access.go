@@ -3,6 +3,7 @@ package check
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/routeaccess"
@@ -36,7 +37,7 @@ func DescribeRouteAccess(parent, backend string, isBackend bool, e access.Entry)
 }
 
 // listRouteGaps warns of each backend that admits a request that its route's parent refuses, and of the open paths of the others.
-func listRouteGaps(facts []RouteAccess) (warnings []string) {
+func listRouteGaps(facts []RouteAccess) (warnings []Finding) {
 	var ports []routeaccess.Port
 	for _, f := range facts {
 		if f.Port != nil {
@@ -51,7 +52,11 @@ func listRouteGaps(facts []RouteAccess) (warnings []string) {
 				fix = fmt.Sprintf("refuse it on port %d of %s too, or admit it on the parent; `kubectl portolan access -n %s %s --propose` prints rules for both",
 					m.Port, m.Key(), g.Refusing.Namespace, g.Refusing.Service)
 			}
-			warnings = append(warnings, status.Escape(p.Parent+": "+g.String()+": "+fix))
+			gap := g.String()
+			if name := g.Refusing.Key().String(); strings.Contains(p.Parent, " "+name+":") {
+				gap = strings.Replace(gap, "the access rule of "+name, "its access rule", 1)
+			}
+			warnings = append(warnings, Finding{Cause: status.Escape(p.Parent + ": " + gap), Fix: status.Escape(fix)})
 			isReported[RouteAccess{Parent: p.Parent, OpenBackend: g.Backend.Name}] = true
 		}
 	}
@@ -59,7 +64,7 @@ func listRouteGaps(facts []RouteAccess) (warnings []string) {
 }
 
 // listOpenPaths warns of each path that is restricted on some pods behind a routed port, and open on a backend.
-func listOpenPaths(facts []RouteAccess) (warnings []string) {
+func listOpenPaths(facts []RouteAccess) (warnings []Finding) {
 	restricted := map[string][]string{}
 	for _, f := range facts {
 		if f.Restricted != "" && !slices.Contains(restricted[f.Parent], f.Restricted) {
@@ -69,10 +74,12 @@ func listOpenPaths(facts []RouteAccess) (warnings []string) {
 	for _, f := range facts {
 		for _, path := range restricted[f.Parent] {
 			if f.OpenBackend != "" {
-				warnings = append(warnings, fmt.Sprintf("%s: an access rule restricts %s, but a route sends requests to the backend %s, "+
-					"which has a pod that admits every caller in the mesh: give its pods the same rule", f.Parent, path, f.OpenBackend))
+				warnings = append(warnings, Finding{
+					Cause: fmt.Sprintf("%s: an access rule restricts %s, but a route sends requests to the backend %s, which has a pod that admits every caller in the mesh", f.Parent, path, f.OpenBackend),
+					Fix:   "give its pods the same rule",
+				})
 			}
 		}
 	}
-	return sortDistinct(warnings)
+	return sortFindings(warnings)
 }

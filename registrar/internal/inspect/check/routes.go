@@ -14,13 +14,13 @@ func checkRoutes(f NodeFacts) *Result {
 	out, applied := &Result{Warnings: listRouteGaps(f.RouteAccess), RouteAccess: f.RouteAccess}, map[string]bool{}
 	var notes []string
 	for _, p := range f.Status.Routes {
-		out.Warnings, notes = append(out.Warnings, p.Warnings...), append(notes, p.Notes...)
+		out.Warnings, notes = append(out.Warnings, wrapMessages(p.Warnings...)...), append(notes, p.Notes...)
 		for _, r := range p.Rules {
 			applied[r.Route] = true
 		}
 	}
 	// A route with several parents has the same backends for each of them.
-	out.Warnings = limitLines(sortDistinct(out.Warnings))
+	out.Warnings = limitLines(sortFindings(out.Warnings))
 	for _, text := range sortDistinct(notes) {
 		out.Notes = append(out.Notes, status.Note{Text: text})
 	}
@@ -39,17 +39,17 @@ func mergeRoutes(results []Result, nodes int) Result {
 		facts = append(facts, r.RouteAccess...)
 	}
 	out.RouteAccess = nil
-	if out.Warnings = sortDistinct(append(mergeFindings(results, nodes).Warnings, limitLines(listRouteGaps(facts))...)); len(out.Warnings) > 0 {
+	if out.Warnings = sortFindings(append(mergeFindings(results, nodes).Warnings, limitLines(listRouteGaps(facts))...)); len(out.Warnings) > 0 {
 		out.Found = ""
 	}
 	return out
 }
 
-func describeRejectedRoutes(parents []status.RouteParent) (texts []string) {
+func describeRejectedRoutes(parents []status.RouteParent) (findings []Finding) {
 	for _, p := range parents {
 		if p.Rejection != "" {
-			texts = append(texts, p.DescribeRejection())
+			findings = append(findings, Finding{Cause: p.DescribeRejection()})
 		}
 	}
-	return limitLines(texts)
+	return limitLines(findings)
 }

@@ -22,8 +22,8 @@ func TestRoutes(t *testing.T) {
 	if merged.Health() != Warning || len(merged.Warnings) != 1 || len(merged.Notes) != 1 || healthy.Found != "1 route in effect" {
 		t.Errorf("got %+v and %+v", merged, healthy)
 	}
-	if !slices.Contains(results["data plane"].Problems, "no watch") || results["mirrors"].Health() != Warning ||
-		!strings.Contains(strings.Join(results["Envoy"].Problems, ""), "rejected the routes of Service shop/web") {
+	if !slices.Contains(listMessages(results["data plane"].Problems), "no watch") || results["mirrors"].Health() != Warning ||
+		!strings.Contains(strings.Join(listMessages(results["Envoy"].Problems), ""), "rejected the routes of Service shop/web") {
 		t.Errorf("got %+v", results)
 	}
 }

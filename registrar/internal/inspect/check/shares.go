@@ -25,12 +25,7 @@ func checkShares(f NodeFacts) *Result {
 		case counts[e] > maxExcessLines:
 			continue
 		}
-		text := fmt.Sprintf("namespace %s exceeds its share of %s: %s", e.Namespace, e.Resource, message)
-		if e.Effect == model.ShareRefused {
-			out.Problems = append(out.Problems, text)
-		} else {
-			out.Warnings = append(out.Warnings, text)
-		}
+		out.add(e.Effect == model.ShareRefused, Finding{Cause: fmt.Sprintf("namespace %s exceeds its share of %s: %s", e.Namespace, e.Resource, message)})
 	}
 	out.Problems, out.Warnings = limitLines(out.Problems), limitLines(out.Warnings)
 	return &out

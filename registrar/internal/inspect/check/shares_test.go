@@ -24,17 +24,17 @@ func TestShares(t *testing.T) {
 		model.Excess{Namespace: "shop", Resource: "routes", Effect: model.ShareRefused, Message: "route a"},
 		model.Excess{Namespace: "shop", Resource: "routes", Effect: model.ShareWarned, Message: "route b"})
 	want := &Result{
-		Problems: []string{
+		Problems: wrapMessages(
 			"namespace ops exceeds its share of routes: route 0",
 			"namespace ops exceeds its share of routes: route 1",
 			"namespace ops exceeds its share of routes: route 2",
 			"namespace ops exceeds its share of routes: `status -o json` lists more",
 			"namespace shop exceeds its share of routes: route a",
-		},
-		Warnings: []string{
+		),
+		Warnings: wrapMessages(
 			"namespace ops exceeds its share of mirrors: copies are dropped",
 			"namespace shop exceeds its share of routes: route b",
-		},
+		),
 	}
 	if diff := cmp.Diff(want, checkShares(f)); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)

@@ -88,7 +88,7 @@ func describeSkips(skips []RouteSkip, unread []string) Result {
 	}
 	for _, key := range slices.Sorted(maps.Keys(groups)) {
 		if first, text := groups[key][0], describeSkippingCaller(groups[key]); IsIngressController(first.Caller) {
-			out.Warnings = append(out.Warnings, text+": "+first.suggestFix())
+			out.Warnings = append(out.Warnings, Finding{Cause: text, Fix: first.suggestFix()})
 		} else {
 			out.Notes = append(out.Notes, status.Note{Text: text + "; this needs no action unless it is a proxy (see docs/ingress.md)"})
 		}

@@ -44,12 +44,9 @@ func TestSkips(t *testing.T) {
 		address("10.1.0.2"): {{Name: "edge/kong-x", Created: seen.Add(time.Second)}},
 	}), merged.Uncounted)
 	named.Name = "skipped routes"
-	var got strings.Builder
-	if err := Print(&got, []Result{named}); err != nil {
-		t.Fatal(err)
-	}
 	const clusterIP, noAction = " (see docs/ingress.md#call-the-clusterip)", "; this needs no action unless it is a proxy (see docs/ingress.md)"
 	want := []string{
+		`warning: the check "skipped routes" needs attention, and 2 more findings`, "",
 		"warning: plaintext calls from 10.0.0.1, the address of the hostNetwork pod edge/haproxy-x, skip the route of " + web +
 			": if they are that pod's calls, replace hostNetwork with hostPort or a Service (see docs/ingress.md#hostnetwork-controllers)",
 		"warning: calls from edge/traefik to pod IPs skip the route of " + api + " and " + web +
@@ -59,9 +56,9 @@ func TestSkips(t *testing.T) {
 		"note: plaintext calls from 10.0.0.2 and 10.1.0.2 skip the route of " + web + noAction,
 		"note: calls from ingress/prometheus to pod IPs skip the route of " + web + noAction,
 		"note: the connections of shop/web-1 could not be inspected",
-		"", "warning: 0 passed, 1 with warnings", "",
+		"", "0 passed, 3 notes", "",
 	}
-	if diff := cmp.Diff(want, strings.Split(strings.ReplaceAll(got.String(), named.Name+"  ", ""), "\n")); diff != "" {
+	if diff := cmp.Diff(want, strings.Split(strings.ReplaceAll(printUnfolded(t, named), named.Name+"  ", ""), "\n")); diff != "" {
 		t.Error(diff)
 	}
 }

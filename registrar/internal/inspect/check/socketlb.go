@@ -19,11 +19,14 @@ type SocketLBTest struct {
 func checkSocketLB(f NodeFacts) *Result {
 	switch t := f.SocketLB; {
 	case t.Err != nil:
-		return reportWarning("not tested: " + t.Err.Error())
+		return reportWarnings(Finding{Cause: "not tested", Detail: t.Err.Error()})
 	case t.Replaced:
-		return reportWarning(fmt.Sprintf("outside the node's network namespace, the kernel replaces %s (Service %s) before the mesh sees the connection, "+
-			"so calls to Services become raw TCP calls to pod IPs: with Cilium, set socketLB.hostNamespaceOnly=true (bpf-lb-sock-hostns-only) "+
-			"and restart its agents; with Calico's eBPF data plane, disable bpfConnectTimeLoadBalancing", t.Address, t.Service))
+		return reportWarnings(Finding{
+			Cause: fmt.Sprintf("outside the node's network namespace, the kernel replaces %s (Service %s) before the mesh sees the connection, "+
+				"so calls to Services become raw TCP calls to pod IPs", t.Address, t.Service),
+			Fix: "with Cilium, set socketLB.hostNamespaceOnly=true (bpf-lb-sock-hostns-only) and restart its agents; " +
+				"with Calico's eBPF data plane, disable bpfConnectTimeLoadBalancing",
+		})
 	}
 	return nil
 }

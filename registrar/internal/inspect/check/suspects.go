@@ -10,6 +10,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
 // CalledPod is a pod that gets a flow's calls.
@@ -28,15 +29,23 @@ func namePodPort(namespace string, number uint16) string {
 
 // listSuspects returns the elements of Result.Refusals that could explain a flow's failures. A caller's node sees a
 // refusal only as a failed connection, or as an error from an application whose own call was refused.
-func (f CallFacts) listSuspects(r traffic.Recent) []string {
+func (f CallFacts) listSuspects(r traffic.Recent) (suspects []string) {
 	namespace, _, _ := strings.Cut(r.Service, "/")
-	suspects, pods := []string{namePodPort(namespace, access.OtherPorts)}, f.Called[r.Flow]
+	failure := findMainFailure(r.Failures)
+	// A refusal on the called port never looks like the response of a route or of the application.
+	mayBeRefused := !failure.IsFromRoute() && failure != outcome.ServerError
+	pods := f.Called[r.Flow]
+	if mayBeRefused {
+		suspects = append(suspects, namePodPort(namespace, access.OtherPorts))
+	}
 	if number, err := port.ParseNumber(r.Port); err == nil && len(pods) == 0 {
 		pods = []CalledPod{{Port: number}}
 	}
 	for _, p := range pods {
-		suspects = append(suspects, namePodPort(namespace, p.Port))
-		if p.Account != "" && findMainFailure(r.Failures).IsFromApplication() {
+		if mayBeRefused {
+			suspects = append(suspects, namePodPort(namespace, p.Port))
+		}
+		if p.Account != "" && failure.IsFromApplication() {
 			suspects = append(suspects, p.Account)
 		}
 	}
@@ -45,7 +54,7 @@ func (f CallFacts) listSuspects(r traffic.Recent) []string {
 
 // referToCallers adds a note to the failed calls that the findings of checkCallers could explain.
 func referToCallers(results []Result) []Result {
-	isFinding := func(text string) bool { return !strings.HasPrefix(text, notChecked) }
+	isFinding := func(f Finding) bool { return !strings.HasPrefix(f.Cause, notChecked) }
 	i := slices.IndexFunc(results, func(r Result) bool {
 		return r.Name == callersID && slices.ContainsFunc(slices.Concat(r.Problems, r.Warnings), isFinding)
 	})

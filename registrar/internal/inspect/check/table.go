@@ -30,6 +30,7 @@ const (
 	// RegistrarID is the check that fails if a node's registrar cannot be queried.
 	RegistrarID = "registrar"
 	versionID   = "version"
+	callsID     = "calls"
 	callersID   = "callers"
 )
 
@@ -46,13 +47,13 @@ var table = []definition{ //nolint:gochecknoglobals // a constant, which Go cann
 	{id: "clocks", onNode: checkClocks},
 	{id: "services", onNode: checkServices, merge: mergeFindings, position: 1},
 	{id: "pods", onNode: checkPods},
-	{id: "calls", onNode: checkCalls},
+	{id: callsID, onNode: checkCalls},
 	{id: "access rules", onNode: checkRules},
 	{id: "probes", onNode: checkProbes},
 	{id: "plaintext", onNode: checkPlaintext, merge: mergePlaintext, position: 8},
 	{id: "open connections", onNode: checkBypasses, merge: mergeFindings, position: 9},
 	{id: "pod IPs", onNode: checkPodIPs},
-	{id: "telemetry", onNode: func(f NodeFacts) *Result { return reportWarning(f.Status.TelemetryProblem) }},
+	{id: "telemetry", onNode: checkTelemetry},
 	{id: "settings", onNode: checkSettings},
 	{id: "services.port", onNode: checkPortMode},
 	{id: "network", onNode: checkNetwork},

@@ -41,13 +41,15 @@ func checkTemplates(ctx context.Context, f ClusterFacts) *Result {
 			omitted++
 			continue
 		}
-		*list = append(*list, finding.Describe())
+		*list = append(*list, Finding{Cause: finding.Describe()})
 	}
 	if omitted > 0 {
-		out.Warnings = append(out.Warnings, fmt.Sprintf("%d more keys are misplaced: kubectl get ns,svc,sa,deploy,sts,ds,cj,job -A -o yaml | kubectl portolan lint -f -", omitted))
+		out.Warnings = append(out.Warnings, Finding{
+			Cause: fmt.Sprintf("%d more keys are misplaced", omitted), Fix: "kubectl get ns,svc,sa,deploy,sts,ds,cj,job -A -o yaml | kubectl portolan lint -f -",
+		})
 	}
 	if err != nil {
-		out.Warnings = append(out.Warnings, "not checked, because the workloads, Services and ServiceAccounts of all namespaces cannot be listed: "+err.Error())
+		out.Warnings = append(out.Warnings, describeUnchecked(", because the workloads, Services and ServiceAccounts of all namespaces cannot be listed", err))
 	}
 	return out
 }

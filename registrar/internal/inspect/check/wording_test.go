@@ -10,19 +10,48 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
+	"github.com/portolan-mesh/portolan/scripts/harness/checktext"
 )
 
-// wantOutput checks the start of each line of `registrar check` that matches a pattern. Runs of white space count as one
-// space.
-func wantOutput(t *testing.T, f NodeFacts, pattern string, want ...string) {
+func listMessages(findings []Finding) (texts []string) {
+	for _, f := range findings {
+		texts = append(texts, f.String())
+	}
+	return texts
+}
+
+// printUnfolded returns the output of `check --verbose`, with one line for each finding.
+func printUnfolded(t *testing.T, results ...Result) string {
 	t.Helper()
 	var out strings.Builder
-	if err := Print(&out, f.Check()); err != nil {
+	if err := NewReport(results).Print(&out, true); err != nil {
 		t.Fatal(err)
 	}
+	wantShortChains(t, out.String())
+	return checktext.Unfold(out.String())
+}
+
+// wantShortChains fails for each line of the output whose message has more than one colon or semicolon, and for a long headline.
+func wantShortChains(t *testing.T, out string) {
+	t.Helper()
+	if headline, _, _ := strings.Cut(out, "\n"); len(strings.Fields(headline)) > maxHeadlineWords || len(findSeparators(headline)) > 1 {
+		t.Errorf("the headline is too long: %s", headline)
+	}
+	label := regexp.MustCompile(`  (FAILED|warning|note|detail|fix): `)
+	for line := range strings.Lines(out) {
+		if len(findSeparators(label.ReplaceAllString(line, " "))) > 1 {
+			t.Errorf("this line chains several clauses: %s", line)
+		}
+	}
+}
+
+// wantOutput checks the start of each line after the headline that matches a pattern. Runs of white space count as one space.
+func wantOutput(t *testing.T, f NodeFacts, pattern string, want ...string) {
+	t.Helper()
+	_, out, _ := strings.Cut(printUnfolded(t, f.Check()...), "\n")
 	var got []string
 	selected := regexp.MustCompile(pattern)
-	for line := range strings.Lines(out.String()) {
+	for line := range strings.Lines(out) {
 		if line = strings.Join(strings.Fields(line), " "); selected.MatchString(line) {
 			got = append(got, line)
 		}
@@ -36,7 +65,7 @@ func wantOutput(t *testing.T, f NodeFacts, pattern string, want ...string) {
 func TestUntestedChecks(t *testing.T) {
 	t.Parallel()
 	wantOutput(t, NodeFacts{}, "not tested", "probes not tested, because no pod of this node has a packet filter",
-		fmt.Sprintf("healthy: %d passed, 1 not tested", len(NodeFacts{}.Check())-1))
+		fmt.Sprintf("%d passed, 1 not tested", len(NodeFacts{}.Check())-1))
 	wantOutput(t, NodeFacts{SocketLB: SocketLBTest{Err: errors.New("no namespace")}}, "^socket", "socket load balancing warning: not tested: no namespace")
 	wantOutput(t, NodeFacts{Status: status.Document{Node: "node1"}, Protocols: ProtocolFacts{Err: errors.New("no BPF")}}, "^protocols",
 		"protocols warning: node1 cannot observe which ports carry HTTP: no BPF")
@@ -52,7 +81,7 @@ func TestProbeWarning(t *testing.T) {
 // A warning about failed calls names the failure, and then why it does not fail the check.
 func TestCallWarnings(t *testing.T) {
 	t.Parallel()
-	const failed = "calls warning: shop/web port 80: all recent calls from shop/a failed: "
-	wantOutput(t, newFailingCalls(outcome.NoReadyPod), "^calls", failed+"no ready pod; the port has a ready pod now: repeat the call")
+	const failed = "calls warning: all recent calls from shop/a to shop/web port 80 failed: "
+	wantOutput(t, newFailingCalls(outcome.NoReadyPod), "^calls", failed+"no ready pod: the port has a ready pod now: repeat the call")
 	wantOutput(t, newFailingCalls(outcome.ServerError), "^calls", failed+"the application returned an error")
 }

@@ -13,7 +13,7 @@ import (
 func checkCapacity(ctx context.Context, f ClusterFacts) *Result {
 	full, err := f.API.FullNodes(ctx)
 	if err != nil {
-		return reportWarning("not checked, because the nodes or the pods of all namespaces cannot be listed: " + err.Error())
+		return reportWarnings(describeUnchecked(", because the nodes or the pods of all namespaces cannot be listed", err))
 	}
 	if len(full) == 0 {
 		return &Result{}
@@ -23,19 +23,22 @@ func checkCapacity(ctx context.Context, f ClusterFacts) *Result {
 		nodes[i] = fmt.Sprintf("%s (%s)", n.Name, strings.Join(n.Lacks, ", "))
 	}
 	// All nodes are named, because each of them needs an action.
-	return reportWarning("no room for a second data plane pod on " + strings.Join(nodes, ", ") +
-		": an upgrade preempts an application pod there unless you move one first")
+	return reportWarnings(Finding{
+		Cause: "no room for a second data plane pod on " + strings.Join(nodes, ", "), Fix: "an upgrade preempts an application pod there unless you move one first",
+	})
 }
 
 // checkImage warns while a node could pull the default image name from a public registry.
 func checkImage(ctx context.Context, f ClusterFacts) *Result {
 	pulling, err := f.API.PullingWorkloads(ctx)
 	if err != nil {
-		return reportWarning("not checked, because the mesh's DaemonSets and Deployments cannot be listed: " + err.Error())
+		return reportWarnings(describeUnchecked(", because the mesh's DaemonSets and Deployments cannot be listed", err))
 	}
 	if len(pulling) == 0 {
 		return &Result{}
 	}
-	return reportWarning(fmt.Sprintf("a node that lacks the image %s pulls it from Docker Hub, where this project does not publish it, for %s: "+
-		"use your own registry, or set image.pullPolicy=Never (with Kustomize, add the component imported-image)", kubectl.DefaultImage, status.JoinNames(pulling)))
+	return reportWarnings(Finding{
+		Cause: fmt.Sprintf("a node that lacks the image %s pulls it from Docker Hub, where this project does not publish it, for %s", kubectl.DefaultImage, status.JoinNames(pulling)),
+		Fix:   "use your own registry, or set image.pullPolicy=Never (with Kustomize, add the component imported-image)",
+	})
 }

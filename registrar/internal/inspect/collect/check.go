@@ -3,10 +3,12 @@ package collect
 import (
 	"context"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/identity/rotation"
+	auditcollect "github.com/portolan-mesh/portolan/registrar/internal/inspect/audit/collect"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/check"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -40,7 +42,7 @@ func (c *Check) Collect(ctx context.Context) check.NodeFacts {
 	facts.Paths = c.testPaths(ctx)
 	running.Wait()
 	inbound := c.access.collectWithConnections("")
-	facts.Plaintext, facts.Uncounted = c.access.countPlaintext(inbound.Pods)
+	facts.Plaintext, facts.Uncounted = c.access.countPlaintext(slices.DeleteFunc(slices.Clone(inbound.Pods), expectsOnlyPlaintext))
 	facts.Callers = c.access.collectCallerFacts(ctx, inbound)
 	facts.Skips = c.collectSkipFacts(ctx, inbound)
 	facts.Claims = FindClaims(facts.Records, c.src.Kube.LookupAddress)
@@ -50,6 +52,12 @@ func (c *Check) Collect(ctx context.Context) check.NodeFacts {
 	facts.Policies = c.collectPolicyFacts()
 	facts.SocketLB = testSocketLB(ctx, facts.Status.KubeServices)
 	return facts
+}
+
+// expectsOnlyPlaintext reports whether a pod has lost its label, and has neither a mesh hostname nor an access rule. It stays
+// attached only for its open connections.
+func expectsOnlyPlaintext(p auditcollect.Pod) bool {
+	return p.Unnamed && p.Services.State != model.ServicesOn && len(p.Access.Rule)+len(p.Access.DryRun) == 0
 }
 
 // caTimeout limits the wait for the CA's state.

@@ -60,8 +60,12 @@ func TestOpenCanary(t *testing.T) {
 				cluster.Nodes = append(cluster.Nodes, check.NodeReport{Results: facts.Check()})
 			}
 			merged := cluster.Check(t.Context())
-			got := strings.Join(merged[slices.IndexFunc(merged, func(r check.Result) bool { return r.Name == "routes" })].Warnings, "\n")
-			if tt.warns != (got != "") || tt.warns && (!strings.Contains(got, "shop/web refuses GET /admin") || !strings.Contains(got, status.NameBackend(backend)) || strings.Contains(got, "\n")) {
+			var texts []string
+			for _, f := range merged[slices.IndexFunc(merged, func(r check.Result) bool { return r.Name == "routes" })].Warnings {
+				texts = append(texts, f.String())
+			}
+			got := strings.Join(texts, "\n")
+			if tt.warns != (got != "") || tt.warns && (!strings.Contains(got, ": its access rule refuses GET /admin") || !strings.Contains(got, status.NameBackend(backend)) || strings.Contains(got, "\n")) {
 				t.Errorf("%s, %+v: got the warnings %q", kind, tt, got)
 			}
 		}

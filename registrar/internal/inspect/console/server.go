@@ -67,7 +67,7 @@ func NewServer(source Source) *Server {
 		source: source, explaining: semaphore.NewWeighted(1),
 		pages: template.Must(template.New("").Funcs(newFuncMap()).ParseFS(files, "templates/*.html")),
 	}
-	s.health.Store(&health{Verdict: check.Unknown})
+	s.health.Store(&health{Report: check.Report{Verdict: check.Unknown}})
 	return s
 }
 

@@ -249,9 +249,9 @@ func TestRun(t *testing.T) {
 			results       []check.Result
 			verdict, want string
 		}{
-			{[]check.Result{{Name: "Envoy"}}, "healthy", "ok Envoy"},
-			{[]check.Result{{Name: "Envoy"}, check.NewWarning("pods", "a typo")}, "warning", "warning pods a typo ok Envoy"},
-			{[]check.Result{check.NewWarning("pods", "a typo"), check.NewResult("network", "dropped")}, "failing", "failed network dropped warning pods"},
+			{[]check.Result{{Name: "Envoy"}}, "healthy", "healthy no check found a problem 1 passed ok Envoy"},
+			{[]check.Result{{Name: "Envoy"}, check.NewWarning("pods", "a typo")}, "warning", "warning a typo (pods) warning pods a typo 1 passed ok Envoy"},
+			{[]check.Result{check.NewWarning("pods", "a typo"), check.NewResult("network", "dropped: allow it")}, "failing", "failed network dropped Fix allow it warning pods"},
 			{nil, "unknown", "could not run: no API server"},
 		} {
 			checks <- tt.results

@@ -46,7 +46,7 @@ func TestPathToMeshName(t *testing.T) {
 		"no route": {failPath(model.DialNoRoute, nil), fails + "found no route: check that the pod's node is up", ""},
 		"policies": {
 			failPath(model.DialRefused, &netpath.Diagnosis{Ingress: policies}),
-			fails + "was refused: the ingress rules of NetworkPolicy default/a and default/b lack port 15008; ", "default/c allow port 15008 only for some peers: allow TCP port 15008 from all nodes, there and in firewalls\n",
+			fails + "was refused: the ingress rules of NetworkPolicy default/a and default/b lack port 15008, and ", "default/c allow port 15008 only for some peers: allow TCP port 15008 from all nodes, there and in firewalls\n",
 		},
 		"no API":        {failPath(model.DialTimedOut, &netpath.Diagnosis{Error: "forbidden"}), fails, "in NetworkPolicies, firewalls and security groups (forbidden)"},
 		"deleted pod":   {failPath(model.DialTimedOut, &netpath.Diagnosis{Gone: true}), "unknown", "payments-2 on node2 timed out: the pod is terminating"},

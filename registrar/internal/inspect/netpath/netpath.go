@@ -143,50 +143,56 @@ func (a Attempt) DescribeSymptom() string {
 // ttlFix is the fix for a network that changes TTLs.
 const ttlFix = "use services.port=15009, rolling out both first if the value is target (see docs/network-policies.md#networks-that-change-the-ttl)"
 
-func (a Attempt) explainUnconfirmed() string {
+func (a Attempt) explainUnconfirmed() (reason, fix string) {
 	if !a.AcceptsMarker {
-		return "its ServiceEndpoint does not say that it accepts mutual TLS on the application's port: " +
+		return "its ServiceEndpoint does not say that it accepts mutual TLS on the application's port",
 			"upgrade its node, or look for the reason MeshPortInUse in its events"
 	}
-	return fmt.Sprintf("the network changes TTLs or has more than 31 hops, or the pod's own NAT rule redirects port %d: "+
-		"for such a rule, label the pod %s=false; for such a network, %s", a.Address.Port(), annotation.KeyServices, ttlFix)
+	return fmt.Sprintf("the network changes TTLs or has more than 31 hops, or the pod's own NAT rule redirects port %d", a.Address.Port()),
+		fmt.Sprintf("for such a rule, label the pod %s=false; for such a network, %s", annotation.KeyServices, ttlFix)
 }
 
-// SuggestFix returns the fix for a failed attempt.
+// SuggestFix returns the fix for a failed attempt, after its reason if that is known.
 func (a Attempt) SuggestFix() string {
+	reason, fix := a.Diagnose()
+	return strings.TrimPrefix(reason+": "+fix, ": ")
+}
+
+// Diagnose returns the likely reason for a failed attempt, or "" if it is unknown, and the fix.
+func (a Attempt) Diagnose() (reason, fix string) {
 	number, sources := a.Address.Port(), "all nodes"
 	if a.From != "" {
 		sources = a.From
 	}
 	switch d := cmp.Or(a.Diagnosis, &Diagnosis{}); {
 	case a.Peer != "":
-		return fmt.Sprintf("check that the ingress runs, and that the firewalls between the meshes allow TCP to %s from all nodes", a.Address)
+		return "", fmt.Sprintf("check that the ingress runs, and that the firewalls between the meshes allow TCP to %s from all nodes", a.Address)
 	case d.Gone:
-		return "the pod is terminating or was deleted: try again, and check the registrar on its node if this persists"
+		return "the pod is terminating or was deleted", "try again, and check the registrar on its node if this persists"
 	case a.Result == model.DialUnconfirmed:
 		return a.explainUnconfirmed()
 	case a.IsDenied():
 		causes := slices.Concat(describePolicies(d.Ingress, "ingress", number), describePolicies(d.Egress, "egress", number))
-		fix := fmt.Sprintf("%s: allow TCP port %d from %s", strings.Join(causes, "; "), number, sources)
+		fix = fmt.Sprintf("allow TCP port %d from %s", number, sources)
 		if !d.Ingress.Blocks() && !d.Egress.Blocks() { // the listed peers may include the caller
 			fix += ", there and in firewalls"
 		}
-		return fix
+		return strings.Join(causes, ", and "), fix
 	case a.MayBeDenied():
-		return fmt.Sprintf("a policy that the mesh does not interpret may deny it, such as %s: unless that is intended, %sallow TCP port %d from %s there and in firewalls, "+
-			"and check that the pod's node is up and runs Envoy", strings.Join(d.Plugins, " or "), a.suggestRule(), number, sources)
+		return "a policy that the mesh does not interpret may deny it, such as " + strings.Join(d.Plugins, " or "),
+			fmt.Sprintf("unless that is intended, %sallow TCP port %d from %s there and in firewalls, and check that the pod's node is up and runs Envoy", a.suggestRule(), number, sources)
 	case d.Error != "":
-		return fmt.Sprintf("allow TCP port %d from %s in NetworkPolicies, firewalls and security groups (%s)", number, sources, d.Error)
+		return "", fmt.Sprintf("allow TCP port %d from %s in NetworkPolicies, firewalls and security groups (%s)", number, sources, d.Error)
 	case a.Result == model.DialRefused && a.isMarked():
 		// Without the marker, the connection is plaintext, which an access rule or a closed port refuses.
-		return fmt.Sprintf("check that Envoy runs on the pod's node, and that no firewall rejects TCP port %d; "+
+		return "", fmt.Sprintf("check that Envoy runs on the pod's node, and that no firewall rejects TCP port %d; "+
 			"otherwise the network may change TTLs, in which case %s", number, ttlFix)
 	case a.Result == model.DialRefused:
-		return fmt.Sprintf("check that Envoy runs on the pod's node, and that no firewall rejects TCP port %d", number)
+		return "", fmt.Sprintf("check that Envoy runs on the pod's node, and that no firewall rejects TCP port %d", number)
 	case a.Result == model.DialNoRoute:
-		return fmt.Sprintf("check that the pod's node is up, that the network plugin has a route to %s, and that no firewall rejects TCP port %d", a.Address.Addr(), number)
+		return "", fmt.Sprintf("check that the pod's node is up, that the network plugin has a route to %s, and that no firewall rejects TCP port %d", a.Address.Addr(), number)
 	}
-	return fmt.Sprintf("allow TCP port %d from %s in firewalls, security groups and the network plugin's own policies, and check that the pod's node is up", number, sources)
+	return "", fmt.Sprintf("allow TCP port %d from %s in firewalls, security groups and the network plugin's own policies, and check that the pod's node is up", number, sources)
 }
 
 // suggestRule returns the step that must precede opening the port for mesh hostnames, or "" for another port.

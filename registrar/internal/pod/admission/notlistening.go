@@ -35,19 +35,19 @@ func (p NotListening) Problem() Problem {
 	value, set := p.Annotations[key]
 	switch {
 	case p.Standalone:
-		message = fmt.Sprintf("the pod advertises %s: %s; %sset %s to %s", annotation.Quote(PortList(p.Has)), what, listenHint, annotation.KeyPorts, onlyServedHint)
+		message = fmt.Sprintf("the pod advertises %s, but %s; %sset %s to %s", annotation.Quote(PortList(p.Has)), what, listenHint, annotation.KeyPorts, onlyServedHint)
 	case !p.asAnnotated():
-		message = fmt.Sprintf("the pod has the ports %s, which differ from its current annotations: %s; %sset %s to %s",
+		message = fmt.Sprintf("the pod has the ports %s, which differ from its current annotations, and %s; %sset %s to %s",
 			annotation.Quote(PortList(p.Has)), what, listenHint, annotation.KeyPorts, onlyServedHint)
 	case set:
 		message = (&annotation.Error{Key: key, Value: value, Problem: what, Remedy: listenHint + "list " + onlyServedHint}).Error()
 	default:
 		// The pod joined by label, so its owner may not know the annotation.
-		message = fmt.Sprintf("the pod has no port annotation, so it advertises %s: %s; %sset %s to %s",
+		message = fmt.Sprintf("the pod has no port annotation, so it advertises %s, but %s; %sset %s to %s",
 			annotation.Quote(PortList(p.Has)), what, listenHint, annotation.KeyPorts, onlyServedHint)
 	}
 	if p.Lost {
-		message += "; no other pod serves it anymore, so requests fail: add a readiness probe for each port to make rollouts wait"
+		message += "; no other pod serves it anymore, so requests fail (a readiness probe for each port makes rollouts wait)"
 	}
 	return Problem{Reason: ReasonNotListening, Message: message}
 }

@@ -30,10 +30,10 @@ func TestNotListening(t *testing.T) {
 			n.Annotations, n.Has, n.Ports = map[string]string{annotation.KeyPort: "8080"}, []port.Port{http}, []uint16{8080}
 		}), []string{`endpoint.aether.io/port="8080": nothing listens on port 8080`}},
 		{"by label", with(func(n *NotListening) { n.Annotations, n.Has, n.Ports = nil, []port.Port{http}, []uint16{8080} }), []string{
-			`the pod has no port annotation, so it advertises "8080": `, hint + "set endpoint.aether.io/ports to only ports",
+			`the pod has no port annotation, so it advertises "8080", but `, hint + "set endpoint.aether.io/ports to only ports",
 		}},
 		{"other ports than annotated", with(func(n *NotListening) { n.Annotations = map[string]string{annotation.KeyPorts: "bad"} }), []string{
-			`the pod has the ports "8080,9090=h2", which differ from its current annotations: `,
+			`the pod has the ports "8080,9090=h2", which differ from its current annotations, and `,
 		}},
 		{"no other pod serves it", with(func(n *NotListening) { n.Lost = true }), []string{"no other pod serves it anymore, so requests fail"}},
 		{"elsewhere", with(func(n *NotListening) { n.Listeners = "3000, 8080" }), []string{"no requests are sent there; the application listens on 3000, 8080; listen on"}},

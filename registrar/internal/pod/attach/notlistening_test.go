@@ -87,7 +87,7 @@ func TestNotListening(t *testing.T) {
 // after a minute.
 func TestNotListeningOfRollout(t *testing.T) {
 	t.Parallel()
-	const lost = notListening9090 + "; no other pod serves it anymore, so requests fail: add a readiness probe for each port to make rollouts wait"
+	const lost = notListening9090 + "; no other pod serves it anymore, so requests fail (a readiness probe for each port makes rollouts wait)"
 	for _, tt := range []struct {
 		name   string
 		others [][2]int // healthy and draining pods, for one second each
@@ -259,7 +259,7 @@ func TestNotListeningText(t *testing.T) {
 			"by no key",
 			map[string]string{annotation.KeyManaged: "true"},
 			"",
-			`the pod has no port annotation, so it advertises "8080": nothing listens on port 8080 at an address that the mesh uses, so no requests are sent there; ` +
+			`the pod has no port annotation, so it advertises "8080", but nothing listens on port 8080 at an address that the mesh uses, so no requests are sent there; ` +
 				`listen on the pod IP, 0.0.0.0 or ::, or set endpoint.aether.io/ports to only ports that the pod serves, or "none"`,
 		},
 	} {
@@ -282,7 +282,7 @@ func TestNotListeningText(t *testing.T) {
 // and names the annotation again once the edit is reverted. Editing another annotation does not change the message.
 func TestNotListeningOfFormerAnnotation(t *testing.T) {
 	t.Parallel()
-	const kept = `default/payments-1 NotListening: the pod has the ports "8080,9090=h2", which differ from its current annotations: ` +
+	const kept = `default/payments-1 NotListening: the pod has the ports "8080,9090=h2", which differ from its current annotations, and ` +
 		`nothing listens on port 9090 at an address that the mesh uses, so no requests are sent there; ` +
 		`listen on the pod IP, 0.0.0.0 or ::, or set endpoint.aether.io/ports to only ports that the pod serves, or "none"`
 	notListening := func(problems []string) []string {

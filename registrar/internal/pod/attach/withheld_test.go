@@ -45,7 +45,7 @@ func TestWithheldStandalone(t *testing.T) {
 	w, m := setupStandalone(t)
 	mustAdd(t, m, addRequest("c1", "payments-1", "10.1.0.2", multiPort()))
 	w.reportPorts(keyOf("c1"), listeningOn(8080))
-	if got, want := m.Status()[0].Withheld[9090], `the pod advertises "8080,9090=h2": nothing listens on port 9090`; !strings.HasPrefix(got, want) {
+	if got, want := m.Status()[0].Withheld[9090], `the pod advertises "8080,9090=h2", but nothing listens on port 9090`; !strings.HasPrefix(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -47,7 +47,7 @@ func TestQuickStart(t *testing.T) {
 		`"200 orders-[a-z0-9-]+:8081":1`,
 		`"503":1`,
 		`\npayments +8080 +http +2/2 +[0-9.]+ `, // the requests in the background may start late
-		`\n\w+: \d+ passed`,                     // a failed check would have stopped the script
+		`\n\d+ passed`,                          // a failed check would have stopped the script
 		`reaches .*payments`,
 		`7777(?s:.*)\nexit status 2\n`,
 	} {

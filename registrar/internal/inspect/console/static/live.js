@@ -5,7 +5,7 @@ const search = document.querySelector("input[type=search]");
 const isLive = document.body.hasAttribute("data-live");
 let latestRequest = 0, shownRequest = 0, latestInput = "hover";
 
-// Changes only what differs, so that scroll positions, tooltips and a click in progress survive.
+// Changes only what differs, so that scroll positions, open details, tooltips and a click in progress survive.
 function patchChildren(old, next) {
   const children = [...next.childNodes];
   while (old.childNodes.length > children.length) old.lastChild.remove();
@@ -15,7 +15,7 @@ function patchChildren(old, next) {
     else if (node.nodeName !== child.nodeName) node.replaceWith(child);
     else if (node.nodeType !== Node.ELEMENT_NODE) { if (node.data !== child.data) node.data = child.data; }
     else if (!node.isEqualNode(child)) {
-      for (const name of node.getAttributeNames()) if (!child.hasAttribute(name)) node.removeAttribute(name);
+      for (const name of node.getAttributeNames()) if (!child.hasAttribute(name) && name !== "open") node.removeAttribute(name);
       for (const { name, value } of child.attributes) if (node.getAttribute(name) !== value) node.setAttribute(name, value);
       patchChildren(node, child);
     }

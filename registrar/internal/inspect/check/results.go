@@ -16,20 +16,26 @@ const notChecked = "not checked"
 // reportProblems returns a result that passes unless one of the problems is not empty.
 func reportProblems(problems ...string) *Result { return new(NewResult("", problems...)) }
 
-// reportWarning returns a result with a warning, or nil if the text is empty.
-func reportWarning(text string) *Result {
-	if text == "" {
+// reportWarnings returns a result with a limited number of the warnings, or nil if there are none.
+func reportWarnings(findings ...Finding) *Result {
+	if len(findings) == 0 {
 		return nil
 	}
-	return new(NewWarning("", text))
+	return &Result{Warnings: limitLines(findings)}
 }
 
-// reportWarnings returns a result with a limited number of the warnings, or nil if there are none.
-func reportWarnings(texts []string) *Result {
-	if len(texts) == 0 {
-		return nil
+// describeUnchecked returns the warning of a check that lacks its facts.
+func describeUnchecked(reason string, err error) Finding {
+	return Finding{Cause: notChecked + reason, Detail: status.OneLine(err.Error())}
+}
+
+// add adds a problem, or else a warning.
+func (c *Result) add(isProblem bool, f Finding) {
+	if isProblem {
+		c.Problems = append(c.Problems, f)
+	} else {
+		c.Warnings = append(c.Warnings, f)
 	}
-	return &Result{Warnings: limitLines(texts)}
 }
 
 func (c *Result) addNoteOnce(n status.Note) {
@@ -43,11 +49,11 @@ func sortDistinct(texts []string) []string {
 }
 
 // limitLines replaces the lines after maxNotes with their number.
-func limitLines(lines []string) []string {
+func limitLines(lines []Finding) []Finding {
 	if len(lines) <= maxNotes {
 		return lines
 	}
-	return append(lines[:maxNotes:maxNotes], fmt.Sprintf("and %d more", len(lines)-maxNotes))
+	return append(lines[:maxNotes:maxNotes], Finding{Cause: fmt.Sprintf("and %d more", len(lines)-maxNotes)})
 }
 
 // limitNotes replaces the notes after maxNotes with their number.

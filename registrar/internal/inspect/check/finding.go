@@ -1,0 +1,73 @@
+package check
+
+import (
+	"cmp"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// Finding is a problem or a warning. Each part is printed on its own line, and has at most one colon or semicolon.
+type Finding struct {
+	Cause string `json:"cause"`
+	// Detail is the evidence for the cause, or another program's error.
+	Detail string `json:"detail,omitempty"`
+	Fix    string `json:"fix,omitempty"`
+}
+
+// String returns the finding as one message, which is how every release has it in JSON.
+func (f Finding) String() string {
+	return strings.Join(slices.DeleteFunc([]string{f.Cause, f.Detail, f.Fix}, func(part string) bool { return part == "" }), ": ")
+}
+
+var (
+	// separator matches a colon or semicolon between clauses, and the quotations and parentheses that can hide one.
+	separator = regexp.MustCompile("[:;] |`[^`]*`|\"(?:[^\"\\\\]|\\\\.)*\"|\\([^()]*\\)")
+	// advice matches the start of a clause that says what to do.
+	advice = regexp.MustCompile(`^(if|unless|to|first|for a|in \S+ write|add|allow|annotate|apply|bring|change|check|choose|configure|correct|create|declare|delete|` +
+		`give|install|kubectl|label|list|listen on|make|move|raise|recreate|remove|rename|renew|repair|repeat|replace|resolve|restart|restore|restrict|roll out|run|` +
+		`send|serve|set|spread|start|stop|try|undo|upgrade|use|wait|write) `)
+)
+
+// findSeparators returns the positions of the colons and semicolons that chain a text's clauses.
+func findSeparators(text string) (positions []int) {
+	for _, match := range separator.FindAllStringIndex(text, -1) {
+		if c := text[match[0]]; c == ':' || c == ';' {
+			positions = append(positions, match[0])
+		}
+	}
+	return positions
+}
+
+// divide finds the parts of a finding that is only a message, such as a pod's event, a note or a finding of an earlier release.
+func (f Finding) divide() Finding {
+	if f.Detail != "" || f.Fix != "" {
+		return f
+	}
+	text, positions := f.Cause, findSeparators(f.Cause)
+	if i := slices.IndexFunc(positions, func(p int) bool { return advice.MatchString(text[p+2:]) }); i >= 0 {
+		f.Cause, f.Fix, positions = text[:positions[i]], text[positions[i]+2:], positions[:i]
+	}
+	if len(positions) > 1 {
+		f.Cause, f.Detail = f.Cause[:positions[1]], f.Cause[positions[1]+2:]
+	}
+	return f
+}
+
+// wrapMessages returns a finding for each message that is not empty.
+func wrapMessages(texts ...string) (findings []Finding) {
+	for _, text := range texts {
+		if text != "" {
+			findings = append(findings, Finding{Cause: text})
+		}
+	}
+	return findings
+}
+
+// sortFindings returns the distinct findings in order. If another release reports the same message, it keeps the parts.
+func sortFindings(findings []Finding) []Finding {
+	sorted := slices.SortedFunc(slices.Values(findings), func(a, b Finding) int {
+		return cmp.Or(cmp.Compare(a.String(), b.String()), len(a.Cause)-len(b.Cause))
+	})
+	return slices.CompactFunc(sorted, func(a, b Finding) bool { return a.String() == b.String() })
+}

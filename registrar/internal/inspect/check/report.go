@@ -1,0 +1,132 @@
+package check
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+)
+
+// Report holds the results as the terminal and the console show them.
+type Report struct {
+	// Verdict is Summarize of the results, and Headline says what was observed.
+	Verdict  Health
+	Headline string
+	// Attention starts with the failures, followed by the warnings. Rest holds the other lines, which Counts counts.
+	Attention, Rest []Line
+	Counts          string
+}
+
+// Line is a finding, a note, or what a check without findings has found.
+type Line struct {
+	Finding
+
+	// Name is as in Result.
+	Name string
+	// Health is Unknown for a note, and for a check that had nothing to test.
+	Health Health
+	IsNote bool
+}
+
+// NewReport arranges the results for display.
+func NewReport(results []Result) Report {
+	r := Report{Verdict: Summarize(results)}
+	var failures, warnings, notes []Line
+	for _, c := range groupByNode(results) {
+		for _, f := range c.Problems {
+			failures = append(failures, Line{Finding: f.divide(), Name: c.Name, Health: Failing})
+		}
+		for _, f := range c.Warnings {
+			warnings = append(warnings, Line{Finding: f.divide(), Name: c.Name, Health: Warning})
+		}
+		if c.IsUntested() {
+			r.Rest = append(r.Rest, Line{Finding: Finding{Cause: c.Found}, Name: c.Name, Health: Unknown})
+		} else if c.Health() == Healthy {
+			r.Rest = append(r.Rest, Line{Finding: Finding{Cause: c.Found}, Name: c.Name, Health: Healthy})
+		}
+		list := &r.Rest
+		// A refused caller may be locked out by mistake, and the notes of failed calls can name their cause.
+		if c.Name == callersID || strings.HasSuffix(c.Name, callsID) && c.Health() != Healthy {
+			list = &notes
+		}
+		for _, n := range c.Notes {
+			*list = append(*list, Line{Finding: Finding{Cause: n.String()}.divide(), Name: c.Name, Health: Unknown, IsNote: true})
+		}
+	}
+	r.Attention = slices.Concat(failures, warnings, notes)
+	r.Headline, r.Counts = formatHeadline(r.Attention[:len(failures)+len(warnings)]), formatCounts(results, r.Rest)
+	return r
+}
+
+// maxHeadlineWords limits the first line, including the verdict.
+const maxHeadlineWords = 20
+
+// mainClause matches a cause's optional subject, such as "shop/web port 80", and the clause after it.
+var mainClause = regexp.MustCompile(`^(?:(\S+(?: \S+| port \d+)?): )?((?:"[^"]*"|.)*?)(?:[:;] |, (?:so|because|which|but|although) |$)`)
+
+// formatHeadline returns the main clause of the most severe finding, or else the name of its check.
+func formatHeadline(findings []Line) string {
+	if len(findings) == 0 {
+		return "no check found a problem"
+	}
+	first, more := findings[0], ""
+	if len(findings) > 1 {
+		more = ", and " + status.FormatCount(len(findings)-1, "more finding")
+	}
+	match := mainClause.FindStringSubmatch(status.OneLine(first.Cause))
+	text := fmt.Sprintf("%s (%s)%s", match[2], cmp.Or(match[1], first.Name), more)
+	if isClause := strings.Contains(match[2], " "); isClause && len(strings.Fields(text)) < maxHeadlineWords {
+		return text
+	}
+	return fmt.Sprintf("%s needs attention%s", cmp.Or(match[1], fmt.Sprintf("the check %q", first.Name)), more)
+}
+
+func formatCounts(results []Result, rest []Line) string {
+	untested := len(results) - len(slices.DeleteFunc(slices.Clone(results), Result.IsUntested))
+	text := fmt.Sprintf("%d passed", Count(results, Healthy)-untested)
+	if untested > 0 {
+		text += fmt.Sprintf(", %d not tested", untested)
+	}
+	if notes := slices.DeleteFunc(slices.Clone(rest), func(l Line) bool { return !l.IsNote }); len(notes) > 0 {
+		text += ", " + status.FormatCount(len(notes), "note")
+	}
+	return text
+}
+
+// Print writes the headline and what needs attention, and counts the rest. With isVerbose, it also writes the rest.
+func (r Report) Print(w io.Writer, isVerbose bool) error {
+	t := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
+	fmt.Fprintf(t, "%s: %s\n", r.Verdict, status.OneLine(r.Headline))
+	lines, hint := r.Attention, " (--verbose lists them)"
+	if isVerbose || len(r.Rest) == 0 {
+		lines, hint = slices.Concat(lines, r.Rest), ""
+	}
+	if len(lines) > 0 {
+		fmt.Fprintln(t)
+		for _, l := range lines {
+			l.print(t)
+		}
+		fmt.Fprintln(t)
+	}
+	fmt.Fprintln(t, r.Counts+hint)
+	return t.Flush()
+}
+
+func (l Line) print(w io.Writer) {
+	label := map[Health]string{Failing: "FAILED: ", Warning: "warning: ", Healthy: "ok "}[l.Health]
+	if l.IsNote {
+		label = "note: "
+	}
+	fmt.Fprintf(w, "%s\t%s\n", status.OneLine(l.Name), status.OneLine(label+l.Cause))
+	if l.Detail != "" {
+		fmt.Fprintf(w, "\t  detail: %s\n", status.OneLine(l.Detail))
+	}
+	if l.Fix != "" {
+		fmt.Fprintf(w, "\t  fix: %s\n", status.OneLine(l.Fix))
+	}
+}

@@ -1,0 +1,147 @@
+package check
+
+import (
+	"encoding/json"
+	"errors"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
+)
+
+// One output names a failing service, a route without a final rule and a locked-out caller, each with its fix, and nothing else.
+func TestAnswerFirst(t *testing.T) {
+	t.Parallel()
+	f := newFailingCalls(outcome.ServerError)
+	unmatched := f.Calls.Recent[0]
+	unmatched.Service, unmatched.Forwarded, unmatched.Failures = "shop/api", 60, map[outcome.Failure]uint64{outcome.NoMatchingRule: unmatched.Failed}
+	f.Calls.Recent = []traffic.Recent{f.Calls.Recent[0], unmatched}
+	f.Callers = newRefusal(parseRule(t, "80=ns/shop/sa/b"), f.Now)
+	f.Callers.Report.Services[0].Name = "db"
+	f.Chain = "the plugin is not chained: restart the registrar"
+	const want = `failing: the plugin is not chained (CNI chain), and 3 more findings
+
+CNI chain  FAILED: the plugin is not chained
+             fix: restart the registrar
+calls      warning: all recent calls from shop/a to shop/web port 80 failed: the application returned an error
+             fix: read the logs of the called pods, or run 'explain' for this call
+calls      warning: some recent calls from shop/a to shop/api port 80 failed: the request matches no rule of the port's routes
+             fix: unless the 404 is intended, add a final rule without matches to the route ('explain' lists the rules)
+callers    warning: shop/db port 80: recently refused ns/shop/sa/a, which the current access rule still refuses
+             detail: "80=ns/shop/sa/b" in inbound.aether.io/allow on the pod
+             fix: unless that is intended, correct the rule
+
+10 passed, 1 not tested (--verbose lists them)
+`
+	// The parts survive the way from a registrar to the kubectl plugin.
+	var results []Result
+	var out strings.Builder
+	raw, err := json.Marshal(f.Check())
+	if err := errors.Join(err, json.Unmarshal(raw, &results), NewReport(results).Print(&out, false)); err != nil {
+		t.Fatal(err)
+	}
+	if diff := cmp.Diff(want, strings.ReplaceAll(out.String(), "`", "'")); diff != "" || !cmp.Equal(results[len(results)-1].Warnings, checkCallers(f).Warnings) {
+		t.Errorf("got the results %s, -want +got:\n%s", raw, diff)
+	}
+}
+
+func TestHeadline(t *testing.T) {
+	t.Parallel()
+	for message, want := range map[string]string{
+		"shop/web port 80: recently refused a, which the rule still refuses": "recently refused a (shop/web port 80)",
+		`shop/web: it rejects "a; b" now: remove it`:                         `it rejects "a; b" now (shop/web)`,
+		`shop/web: key="x": it is no port; write a number`:                   "shop/web needs attention",
+		"all calls to a failed: no ready pod":                                "all calls to a failed (pods)",
+		strings.Repeat("word ", maxHeadlineWords):                            `the check "pods" needs attention`,
+	} {
+		if got := NewReport([]Result{NewResult("pods", message)}).Headline; got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+// Dividing a message loses nothing but the separators, and leaves at most one of them in the cause.
+func FuzzDivide(f *testing.F) {
+	f.Add(`shop/a: the pod cannot start: key="a: b": it is no port; write a number (see: docs)`)
+	f.Add("it rejects `a; b`: dial 10.0.0.1:80: connection refused")
+	f.Fuzz(func(t *testing.T, text string) {
+		got, strip := Finding{Cause: text}.divide(), strings.NewReplacer(":", "", ";", "", " ", "").Replace
+		if strip(got.String()) != strip(text) || len(findSeparators(got.Cause)) > 1 {
+			t.Errorf("got %#v", got)
+		}
+	})
+}
+
+// No line chains clauses if every check has a finding, even if the findings are from v0.4.0.
+func TestChainsOfAllChecks(t *testing.T) {
+	t.Parallel()
+	var released []Result
+	raw, err := os.ReadFile("testdata/v0.4.0/calling.json")
+	if err := errors.Join(err, json.Unmarshal(raw, &released)); err != nil {
+		t.Fatal(err)
+	}
+	printUnfolded(t, ClusterFacts{Nodes: []NodeReport{{Results: released}, {Results: newCallingNode().Check()}, {Results: newServingNode(t).Check()}}}.mergeResults()...)
+}
+
+// messageSources are the files whose messages reach `check`, relative to registrar/internal.
+var messageSources = []string{
+	"inspect/check/*.go", "inspect/collect/*.go", "inspect/status/*.go", "inspect/netpath/*.go", "inspect/gatewaycrd/*.go", "inspect/kubectl/*.go",
+	"inspect/lint/misplaced.go", "inspect/lint/stray.go", "app/cli/check_pre.go", "app/kubectlplugin/nodes.go", "app/daemon/*.go", "app/settings/*.go",
+	"installer/plan.go",
+	"pod/admission/*.go", "pod/problems/*.go", "pod/podnet/*.go", "pod/attach/*.go", "pod/usage/*.go", "pod/unreachable/*.go", "identity/rotation/status.go",
+	"mesh/routes/*.go", "mesh/routes/convert/*.go", "mesh/projection/*.go", "mesh/services/*.go", "mesh/portmode/*.go", "mesh/publisher/*budget/*.go",
+	"mesh/registry/kubernetes/*.go", "envoy/handover/*.go", "envoy/mirrorloss/*.go", "envoy/metrics/usage.go", "record/otlp/*.go",
+}
+
+// No message in the source chains clauses in the output, even after the name of its object.
+func TestChainsInSource(t *testing.T) {
+	t.Parallel()
+	for _, pattern := range messageSources {
+		paths, err := filepath.Glob("../../" + pattern)
+		if err != nil || len(paths) == 0 {
+			t.Fatalf("%s matches no file: %v", pattern, err)
+		}
+		for _, path := range paths {
+			if strings.HasSuffix(path, "_test.go") {
+				continue
+			}
+			file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.SkipObjectResolution)
+			if err != nil {
+				t.Fatal(err)
+			}
+			ast.Inspect(file, func(n ast.Node) bool {
+				text := joinLiterals(n)
+				if len(findSeparators(text)) > 0 {
+					f := Finding{Cause: "shop/web: " + text}.divide()
+					if len(findSeparators(f.Detail)) > 1 || len(findSeparators(f.Fix)) > 1 {
+						t.Errorf("%s: this message chains several clauses: %s", path, text)
+					}
+				}
+				return text == ""
+			})
+		}
+	}
+}
+
+// joinLiterals returns the text of a string literal or a concatenation, without its other operands.
+func joinLiterals(n ast.Node) string {
+	switch n := n.(type) {
+	case *ast.BasicLit:
+		text, _ := strconv.Unquote(n.Value) // a number has no text
+		return text
+	case *ast.BinaryExpr:
+		if n.Op == token.ADD {
+			return joinLiterals(n.X) + joinLiterals(n.Y)
+		}
+	}
+	return ""
+}
