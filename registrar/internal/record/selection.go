@@ -7,6 +7,8 @@ type Selection struct {
 	Node NodeSelection
 	// Pods has the shares for single pods, by Record.Attachment.
 	Pods map[string]Shares
+	// CountsByPod turns on Envoy's statistics by pod. It selects no record.
+	CountsByPod bool
 }
 
 // NodeSelection selects calls of all pods.

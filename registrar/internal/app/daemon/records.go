@@ -23,8 +23,9 @@ type records struct {
 	consumers []func(record.Record)
 
 	// mu guards the contents of the runtime layer. Envoy has only one such layer, so it also holds the pods' limits.
-	mu      sync.Mutex
-	watched map[string]record.Shares
+	mu       sync.Mutex
+	watched  map[string]record.Shares
+	counting podCounting
 	// limits is nil until the pods are restored. An earlier layer would remove the limits that Envoy has kept.
 	limits map[string]model.PodLimits
 }
@@ -53,10 +54,16 @@ func (r *records) setLimits(limits map[string]model.PodLimits) error {
 func (r *records) updateLayer(change func()) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if change(); r.limits == nil {
+	change()
+	return r.sendLayerLocked()
+}
+
+func (r *records) sendLayerLocked() error {
+	if r.limits == nil {
 		return nil
 	}
-	return r.runtime.Set(resource.AddPodLimits(resource.RecordsRuntime(record.Selection{Node: r.node, Pods: r.watched}), r.limits))
+	selection := record.Selection{Node: r.node, Pods: r.watched, CountsByPod: r.counting.isOn()}
+	return r.runtime.Set(resource.AddPodLimits(resource.RecordsRuntime(selection), r.limits))
 }
 
 func (r *records) receive(m *accesslogv3.StreamAccessLogsMessage) {

@@ -44,10 +44,14 @@ func newTopCommand(s process.Streams, c *kubectl.Cluster) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "top [[NAMESPACE/]SERVICE[:PORT]]", Short: "show the rate, failures and latency of calls", Long: topHelp, Args: cobra.MaximumNArgs(1),
 		Example: "  kubectl portolan top -n shop\n  kubectl portolan top shop/payments:9090\n  kubectl portolan top shop/payments --routes\n" +
-			"  kubectl portolan top -A --by service --sort p99\n  kubectl portolan top -A --by pod",
+			"  kubectl portolan top -A --by service --sort p99\n  kubectl portolan top shop/payments --by pod\n  kubectl portolan top -A --by pod",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !cmd.Flags().Changed("watch") {
 				o.watch = o.output == report.Text && findTerminal(s.Out) != nil
+			}
+			// Envoy may start to count by pod only now, and publishes the first latencies up to one interval later.
+			if o.query.By == top.ByPod && !o.watch && !cmd.Flags().Changed("interval") {
+				o.interval *= 2
 			}
 			if err := o.complete(cmd.Context(), c, args); err != nil {
 				return err

@@ -61,7 +61,7 @@ func TestTopRoutesNeedNewRegistrar(t *testing.T) {
 func TestTopArguments(t *testing.T) {
 	for args, want := range map[string]string{
 		"--by node":              `--by "node": use service, port, caller or pod`,
-		"--by pod --routes":      "omit the service and --routes",
+		"--by pod --routes":      "omit --routes",
 		"--sort size":            `--sort "size": use failed, refused,`,
 		"-o wide":                `invalid argument "wide" for "-o, --output" flag: use text, json or yaml`,
 		"-n a/b":                 `-n "a/b": specify a namespace name`,

@@ -37,7 +37,7 @@ func lookupHelp(name string) string {
 
 // rewriteMetrics copies Envoy's metrics. Call metrics get names and units that follow the Prometheus conventions,
 // and a label for each part of the call, and the metrics of failures are added. If inbound is not nil, it also receives
-// the counters of inbound calls, and the metric AccessRefused is not copied.
+// the counters of inbound calls, and neither the metric AccessRefused nor the statistics by pod are copied.
 func (h *Handler) rewriteMetrics(to io.Writer, from io.Reader, inbound InboundCounts) error {
 	out := bufio.NewWriter(to)
 	f := family{trustDomain: h.cfg.TrustDomain, inbound: inbound, failures: newFailures(h.cfg.ResolveAddress, &h.attributions)}
@@ -49,6 +49,9 @@ func (h *Handler) rewriteMetrics(to io.Writer, from io.Reader, inbound InboundCo
 		}
 		if header, ok := strings.CutPrefix(line, "# TYPE "); ok {
 			f.parseHeader(header)
+		}
+		if inbound != nil && strings.HasSuffix(f.shortName, resource.ByPod) {
+			return
 		}
 		if f.shortName == resource.RouteRequests || f.shortName == resource.RouteRetried || f.shortName == resource.RouteDuration {
 			routes.add(line, f.trustDomain)

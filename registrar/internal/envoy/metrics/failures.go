@@ -90,7 +90,7 @@ func newFailures(resolve AddressResolver, earlier *attributions) *failures {
 func isHeld(name string) bool {
 	return slices.Contains([]string{
 		requests, failedRequests, refusedRequests, resource.UnroutedRequests, resource.RouteRequests, resource.RouteRetried,
-		resource.ForwardedRequests, connections, refusedConnections,
+		resource.ForwardedRequests, connections, refusedConnections, resource.ReceivedByPod,
 	}, name)
 }
 
@@ -119,7 +119,7 @@ func (f *failures) add(name string, call resource.Call, rest string) {
 		if call.DestinationService != "" || !failure.IsRejection() { // the others are among the unrouted requests
 			f.storeFailed(failedRequests, s, failure)
 		}
-	case resource.RouteRequests:
+	case resource.RouteRequests, resource.ReceivedByPod:
 		s.labels += `,failure="` + string(s.classifyRequest()) + `"`
 		f.store(name, s)
 	case resource.RouteRetried:

@@ -63,6 +63,9 @@ func (c *Console) Collect(ctx context.Context, services bool) reading.Reading {
 		r.Problems = append(r.Problems, fmt.Sprintf("Envoy rejected %d resources: run registrar check for details", n))
 	}
 	var err error
+	if r.ByPodSince, err = c.src.CountByPod(); err != nil {
+		r.Problems = append(r.Problems, "cannot count requests by pod: "+err.Error())
+	}
 	if r.Counters, err = c.src.Counters.readTraffic(ctx); err != nil {
 		r.Problems = append(r.Problems, "cannot read Envoy's call counters: "+err.Error())
 	}

@@ -54,6 +54,8 @@ type Sources struct {
 	ListExcesses func() []model.Excess
 	// ListUsage returns what each pod asks of Envoy.
 	ListUsage func() []model.PodUsage
+	// CountByPod makes Envoy count requests by pod for some minutes, and returns reading.Reading.ByPodSince.
+	CountByPod func() (time.Time, error)
 	// PortMode returns the value of services.port that is in force, and PortRefusal why that is not the configured value.
 	PortMode    func() model.PortMode
 	PortRefusal func() string

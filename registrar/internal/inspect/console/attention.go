@@ -29,6 +29,7 @@ type attention struct {
 func (v *view) collectAttention() {
 	v.addAttention(slices.Concat(
 		v.listUnreadyPorts(),
+		v.listOutliers(),
 		v.listTroubledEdges(),
 		v.listHiddenFailures(),
 	))

@@ -64,7 +64,7 @@ type page struct {
 	Requests       list[*routeView]
 	Plaintext      list[status.PlaintextCount]
 	Service        *serviceView
-	Pods           list[reading.Pod]
+	Pods           list[podView]
 	PodProblems    map[string][]string
 	Nodes          list[reading.Reading]
 	Explanation    *explanation
@@ -150,7 +150,7 @@ func (p *page) fillService(v *view, s *serviceView) {
 	p.Problems = v.selectAttention(p.problemLimit, func(a attention) bool {
 		return slices.Contains(a.listServices(), s.Key) || slices.Contains(edges, a.Edge)
 	})
-	p.Ports, p.Pods = truncateList(p.rowLimit, s.Ports), truncateList(p.rowLimit, s.Pods)
+	p.Ports, p.Pods = truncateList(p.rowLimit, s.Ports), truncateList(p.rowLimit, v.listPods(s))
 	p.Requests = truncateList(p.rowLimit, s.Requests)
 	p.Callers, p.Calls = truncateList(p.rowLimit, selectFlows(s.Callers)), truncateList(p.rowLimit, selectFlows(s.Calls))
 	p.Refused, p.Plaintext = truncateList(min(p.rowLimit, maxTableRows), s.Refused), truncateList(p.rowLimit, s.Plaintext)

@@ -39,6 +39,7 @@ type view struct {
 	accounts map[string]string
 	// podProblems holds the pods' problems, by namespace/name.
 	podProblems map[string][]string
+	pods        *reading.PodStats
 	// refused starts with the most frequent refusals.
 	refused []refusalView
 	// plaintext starts with the ports that admitted the most connections from outside the mesh.
@@ -114,6 +115,7 @@ func buildView(m *reading.Mesh) *view {
 			v.accounts[u.Address.String()] = u.Service
 		}
 	}
+	v.pods = m.MeasurePods()
 	v.addServices(m.Services)
 	v.addAccess(v.nodes)
 	v.addUnmarkedPorts()

@@ -22,6 +22,8 @@ type Mesh struct {
 	RouteGaps map[string]string
 	// retried is like Routes, for the requests that took more than one attempt.
 	retried traffic.History
+	// pods is like History, for the requests by pod.
+	pods traffic.History
 	// Err is why no node could be queried in the last round, or nil.
 	Err error
 }
@@ -33,6 +35,7 @@ func (m *Mesh) Add(readings []Reading, err error) {
 		for _, r := range m.Nodes {
 			m.History.Add(r.Node, time.Time{}, traffic.Counters{})
 			m.addRoutes(Reading{Node: r.Node})
+			m.addPods(Reading{Node: r.Node})
 		}
 		return
 	}
@@ -53,6 +56,7 @@ func (m *Mesh) Add(readings []Reading, err error) {
 		if gap := m.addRoutes(r); gap != "" {
 			m.RouteGaps[r.Node] = gap
 		}
+		m.addPods(r)
 		r.Services, r.Counters = nil, traffic.Counters{}
 		r.Plaintext = datePlaintext(r, previous[r.Node], time.Now())
 		if last, ok := previous[r.Node]; ok && r.Time.IsZero() {
@@ -64,4 +68,5 @@ func (m *Mesh) Add(readings []Reading, err error) {
 	m.History.Retain(names)
 	m.Routes.Retain(names)
 	m.retried.Retain(names)
+	m.pods.Retain(names)
 }

@@ -33,6 +33,9 @@ type Reading struct {
 	Workloads []Workload `json:"workloads,omitempty"`
 	// Services lists all services of the mesh. It is nil if they were not requested.
 	Services []Service `json:"services,omitzero"`
+	// ByPodSince is the time since which Envoy has counted Counters.ByPod without a pause. It is omitted if the registrar or
+	// Envoy is too old to count by pod.
+	ByPodSince time.Time `json:"byPodSince,omitzero"`
 	traffic.Counters
 }
 

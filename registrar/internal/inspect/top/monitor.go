@@ -91,9 +91,11 @@ func (m *Monitor) listChoices(q Query, field func(traffic.Flow) string) []string
 // BuildReport returns the current rows for a query that Complete has accepted.
 func (m *Monitor) BuildReport(q Query, now time.Time) Report {
 	r := Report{Time: now, Rows: []Row{}, Missing: m.listMissing(q), query: q}
-	r.Overloads = m.listPods(func(u model.PodUsage) bool { return len(u.Exceeds) > 0 })
+	pods := m.mesh.MeasurePods()
+	r.Outliers = q.selectOutliers(pods.Outliers)
+	r.Overloads = m.listPods(pods, func(u model.PodUsage) bool { return len(u.Exceeds) > 0 })
 	if q.By == ByPod {
-		r.Pods = m.buildPodRows(q)
+		r.Pods = m.buildPodRows(q, pods)
 		return r
 	}
 	r.Rows, r.refusingPorts = append(r.Rows, m.buildRows(q)...), m.listRefusingPorts(q, now)
@@ -101,6 +103,8 @@ func (m *Monitor) BuildReport(q Query, now time.Time) Report {
 		q.outgoing = true
 		r.Outgoing = m.buildRows(q)
 	}
+	markOutliers(r.Rows, pods.Outliers, q)
+	markOutliers(r.Outgoing, pods.Outliers, q)
 	return r
 }
 

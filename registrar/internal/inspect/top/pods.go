@@ -2,26 +2,36 @@ package top
 
 import (
 	"cmp"
-	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-// PodRow is what a pod asks of its node's Envoy.
+// PodRow holds the requests that a pod serves, and what the pod asks of its node's Envoy.
 type PodRow struct {
 	Node string `json:"node"`
 	model.PodUsage
+	// These fields hide the fields of PodUsage, so that they can be unknown.
+	Outbound Number `json:"outboundConnections"`
+	Inbound  Number `json:"inboundConnections"`
+	Stalled  Number `json:"stalledConnections"`
+	// Ports has the pod's own HTTP and gRPC ports. Their Service is a service that leads to the port, if there is one.
+	Ports []Row `json:"ports,omitempty"`
 }
 
 // listPods returns the selected pods of the nodes that respond, starting with the busiest.
-func (m *Monitor) listPods(isSelected func(model.PodUsage) bool) (rows []PodRow) {
+func (m *Monitor) listPods(stats *reading.PodStats, isSelected func(model.PodUsage) bool) (rows []PodRow) {
 	for _, r := range m.mesh.Nodes {
 		for _, u := range r.Usage {
 			if isSelected(u) && !m.mesh.History.IsNodeSilent(r.Node) {
-				rows = append(rows, PodRow{r.Node, u})
+				row := newPodRow(stats, r.Node, u)
+				row.Outbound, row.Inbound, row.Stalled = newNumber(float64(u.Outbound)), newNumber(float64(u.Inbound)), newNumber(float64(u.Stalled))
+				rows = append(rows, row)
 			}
 		}
 	}
@@ -29,55 +39,102 @@ func (m *Monitor) listPods(isSelected func(model.PodUsage) bool) (rows []PodRow)
 	return rows
 }
 
-// buildPodRows returns the rows for ByPod.
-func (m *Monitor) buildPodRows(q Query) []PodRow {
-	rows := m.listPods(func(u model.PodUsage) bool { return q.Namespace == "" || u.Namespace == q.Namespace })
-	if q.Sort == "name" {
-		slices.SortStableFunc(rows, func(a, b PodRow) int { return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Pod, b.Pod)) })
+// newPodRow returns a row whose connections are unknown. It replaces the registrar's estimate of the pod's requests by their count.
+func newPodRow(stats *reading.PodStats, node string, u model.PodUsage) PodRow {
+	if rate, ok := stats.FindSent(u.Namespace + "/" + u.Pod); ok {
+		u.Requests = new(roundNumber(rate))
 	}
-	return rows
+	missing := Number{state: stateUnknown}
+	return PodRow{Node: node, PodUsage: u, Outbound: missing, Inbound: missing, Stalled: missing}
 }
 
-func (r Report) listPodColumns() []column[PodRow] {
-	out := []column[PodRow]{
-		{"NAMESPACE", false, func(r PodRow) string { return r.Namespace }},
-		{"POD", false, func(r PodRow) string { return shortenName(r.Pod) }},
-		{"NODE", false, func(r PodRow) string { return r.Node }},
-		{"REQUESTS/s", true, PodRow.formatRequests},
-		{"OUTBOUND", true, func(r PodRow) string { return strconv.Itoa(r.Outbound) }},
-		{"INBOUND", true, func(r PodRow) string { return strconv.Itoa(r.Inbound) }},
-		{"STALLED", true, func(r PodRow) string { return strconv.Itoa(r.Stalled) }},
-		{"EXCEEDS", false, PodRow.formatExceeded},
-	}
-	if r.query.Namespace != "" {
-		return out[1:]
+func (r PodRow) formatKey() string { return strings.TrimPrefix(r.Namespace+"/"+r.Pod, "/") }
+
+// servingPod is a pod of the selected services, with its rows by target port.
+type servingPod struct {
+	node  string
+	ports map[string]Row
+}
+
+// indexServingPods returns the pods of the selected service ports, by namespace/name.
+func (m *Monitor) indexServingPods(q Query, stats *reading.PodStats) map[string]servingPod {
+	out := map[string]servingPod{}
+	for _, s := range m.mesh.Services {
+		for _, pod := range s.Pods {
+			for _, p := range pod.Ports {
+				if !q.selects(traffic.Flow{Service: s.Key, Port: strconv.Itoa(int(p.Number))}) || pod.Plaintext && q.Service == "" {
+					continue
+				}
+				if out[pod.Name].ports == nil {
+					out[pod.Name] = servingPod{pod.Node, map[string]Row{}}
+				}
+				if received, ok := stats.FindReceived(&s, pod, p); ok {
+					row := buildPortRow(s.Key, received)
+					row.Plaintext = pod.Plaintext
+					out[pod.Name].ports[row.Port] = row
+				}
+			}
+		}
 	}
 	return out
 }
 
-func (r PodRow) formatRequests() string {
-	if r.Requests == nil {
-		return unknown
-	}
-	return newNumber(*r.Requests).format(1)
+func buildPortRow(service string, received traffic.Stats) Row {
+	var g group
+	g.addFlow(received)
+	row := g.buildRow(traffic.Flow{Service: service, Port: received.Port}, false)
+	row.Protocol, row.Refused = "", Number{} // a pod's counters have neither
+	return row
 }
 
-func (r PodRow) formatExceeded() string {
-	var names []string
-	for _, resource := range r.Exceeds {
-		names = append(names, string(resource))
+// buildPodRows returns the rows for ByPod.
+func (m *Monitor) buildPodRows(q Query, stats *reading.PodStats) []PodRow {
+	serving := m.indexServingPods(q, stats)
+	rows := m.listPods(stats, func(u model.PodUsage) bool {
+		return serving[u.Namespace+"/"+u.Pod].ports != nil || q.Service == "" && (q.Namespace == "" || u.Namespace == q.Namespace)
+	})
+	unlisted := maps.Clone(serving)
+	for _, r := range rows {
+		delete(unlisted, r.formatKey())
 	}
-	return strings.Join(names, ", ")
-}
-
-// formatOverloads returns a warning for the busiest pods that use too much of their node's Envoy.
-func (r Report) formatOverloads() (lines []string) {
-	for i, p := range r.Overloads {
-		if i == maxShownProblems {
-			return append(lines, "more pods exceed a share: top -A --by pod lists all pods")
+	for _, key := range slices.Sorted(maps.Keys(unlisted)) {
+		namespace, name := splitKey(key)
+		rows = append(rows, newPodRow(stats, unlisted[key].node, model.PodUsage{Namespace: namespace, Pod: name}))
+	}
+	for i, r := range rows {
+		ports := map[string]Row{}
+		for number, received := range stats.Received[r.formatKey()] {
+			if q.Service == "" { // includes the ports that are called only by pod IP
+				ports[number] = buildPortRow("", *received)
+			}
 		}
-		lines = append(lines, makePrintable(fmt.Sprintf("pod %s/%s on %s exceeds its share of %s, with %s requests/s and %d connections: run kubectl portolan check",
-			p.Namespace, p.Pod, p.Node, p.formatExceeded(), p.formatRequests(), p.Outbound+p.Inbound)))
+		maps.Copy(ports, serving[r.formatKey()].ports)
+		for _, number := range slices.SortedFunc(maps.Keys(ports), traffic.ComparePorts) {
+			rows[i].Ports = append(rows[i].Ports, ports[number])
+		}
 	}
-	return lines
+	markPodOutliers(rows, stats.Outliers)
+	sortPods(rows, q.Sort)
+	return rows
+}
+
+// sortPods orders the pods by their first port in that order. By default, pods without a problem keep their order.
+func sortPods(rows []PodRow, name string) {
+	order := lookupOrder(name)
+	switch name {
+	case "name":
+		slices.SortFunc(rows, func(a, b PodRow) int { return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Pod, b.Pod)) })
+		return
+	case "failed":
+		order = func(a, b Row) int {
+			return cmp.Or(cmp.Compare(b.Failed.value, a.Failed.value), cmp.Compare(len(b.SlowPods), len(a.SlowPods)))
+		}
+	}
+	findFirst := func(r PodRow) Row {
+		if len(r.Ports) == 0 {
+			return Row{}
+		}
+		return slices.MinFunc(r.Ports, order)
+	}
+	slices.SortStableFunc(rows, func(a, b PodRow) int { return order(findFirst(a), findFirst(b)) })
 }

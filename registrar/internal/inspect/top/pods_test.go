@@ -1,8 +1,13 @@
 package top
 
 import (
+	"encoding/json"
+	"strings"
 	"testing"
+	"time"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -16,12 +21,76 @@ func TestPods(t *testing.T) {
 	}
 	m := newMonitor(readShop(1), readings)
 	compareLines(t, `
-NAMESPACE  POD     NODE   REQUESTS/s  OUTBOUND  INBOUND  STALLED  EXCEEDS
-ops        load-1  node1      4200.0       512        0        1  cpu-time
-shop       web-1   node1           ?         0        3        0  -`, buildReport(t, m, Query{By: ByPod}).FormatTable())
-	compareLines(t, `
-POD    NODE   REQUESTS/s  OUTBOUND  INBOUND  STALLED  EXCEEDS
-web-1  node1           ?         0        3        0  -`, buildReport(t, m, Query{By: ByPod, Namespace: "shop"}).FormatTable())
+NAMESPACE  POD     NODE   PORT  CALLS/s  FAILED%  P95(ms)  SENT/s  OUTBOUND  INBOUND  NOTES
+ops        load-1  node1     -        -        -        -  4200.0       512        0  1 stalled; exceeds cpu-time
+shop       web-1   node1     -        -        -        -       ?         0        3  -`, buildReport(t, m, Query{By: ByPod}).FormatTable())
 	compareLines(t, "pod ops/load-1 on node1 exceeds its share of cpu-time, with 4200.0 requests/s and 512 connections: run kubectl portolan check",
 		buildReport(t, m, Query{Namespace: "shop"}).FormatWarnings())
+	const want = `[{"node":"node1","namespace":"shop","pod":"web-1","requestsPerSecond":null,"outboundConnections":0,"inboundConnections":3,"stalledConnections":0}]`
+	if got, err := json.Marshal(buildReport(t, m, Query{By: ByPod, Namespace: "shop"}).Pods); err != nil || string(got) != want {
+		t.Errorf("got %s, %v", got, err)
+	}
+}
+
+// readReplicas returns the nth readings of a Service with a healthy, a slow and a failing pod, a pod on a node with an older
+// registrar, and an endpoint outside the mesh. Only one of its two clients sends requests.
+func readReplicas(n uint64) []reading.Reading {
+	r := reading.Reading{Node: "node1", Time: time.Unix(int64(10*n), 0), ByPodSince: time.Unix(1, 0), Counters: traffic.Counters{Calls: []traffic.Call{}}}
+	s := reading.Service{Key: "shop/api", Ports: []reading.Port{{Number: 80, Protocol: "http", Pods: 5, Ready: 5}, {Number: 81, Protocol: "tcp", Pods: 5, Ready: 5}}}
+	for _, name := range []string{"api-1", "api-2", "api-3", "api-4", "api-5"} {
+		s.Pods = append(s.Pods, reading.Pod{Name: "shop/" + name, Node: "node1", Ports: []reading.PodPort{{Number: 80, Target: 8080}, {Number: 81, Target: 5432}}})
+	}
+	s.Pods[3].Node, s.Pods[4].Plaintext = "node2", true
+	for _, name := range []string{"api-1", "api-2", "api-3", "web-1", "web-2"} {
+		r.Workloads = append(r.Workloads, reading.Workload{Pod: "shop/" + name})
+		r.Usage = append(r.Usage, model.PodUsage{Namespace: "shop", Pod: name, Requests: new(9.0)})
+	}
+	serve := func(pod, port, result string, fast uint64) traffic.Call {
+		return traffic.Call{
+			Flow: traffic.Flow{Service: "shop/" + pod, Port: port, Protocol: "http"}, Results: map[string]uint64{result: 60 * n},
+			Durations: []traffic.Bucket{{Seconds: 0.01, Count: fast * n}, {Seconds: 0.9, Count: fast * n}, {Seconds: 1, Count: 60 * n}, {Seconds: 1, Count: 60 * n}},
+		}
+	}
+	r.Services, r.ByPod = []reading.Service{s}, []traffic.Call{
+		serve("api-1", "8080", "200", 60), serve("api-1", "9000", "200", 60), serve("api-2", "8080", "200", 0), serve("api-3", "8080", "503", 60),
+		{Flow: traffic.Flow{Caller: "shop/web-2"}, Results: map[string]uint64{"": 180 * n}},
+	}
+	return []reading.Reading{r, {Node: "node2", Time: r.Time, Workloads: []reading.Workload{{Pod: "shop/api-4"}}, Counters: traffic.Counters{Calls: []traffic.Call{}}}}
+}
+
+// Each pod has its own numbers, and every table of the service names its outliers.
+func TestReplicas(t *testing.T) {
+	t.Parallel()
+	m := newMonitor(readReplicas(1), readReplicas(2))
+	compareLines(t, `
+POD    NODE   PORT  CALLS/s  FAILED%  P50(ms)  P95(ms)  P99(ms)  NOTES
+api-3  node1  8080      6.0    100.0      5.0      9.5      9.9  the application returned an error (503)
+api-2  node1  8080      6.0      0.0    950.0    995.0    999.0  slow
+api-1  node1  8080      6.0      0.0      5.0      9.5      9.9  -
+api-4  node2  8080        ?        ?        ?        ?        ?  -
+api-5  node1  8080        ?        ?        ?        ?        ?  outside the mesh`, buildReport(t, m, Query{By: ByPod, Namespace: "shop", Service: "api"}).FormatTable())
+	compareLines(t, `
+POD    NODE   PORT  CALLS/s  FAILED%  P95(ms)  SENT/s  OUTBOUND  INBOUND  NOTES
+api-3  node1  8080      6.0    100.0      9.5     0.0         0        0  failing
+api-2  node1  8080      6.0      0.0    995.0     0.0         0        0  slow
+web-2  node1     -        -        -        -    18.0         0        0  -
+api-1  node1  8080      6.0      0.0      9.5     0.0         0        0  -
+api-1  node1  9000      6.0      0.0      9.5                             -
+web-1  node1     -        -        -        -     0.0         0        0  -
+api-4  node2  8080        ?        ?        ?       ?         ?        ?  -`, buildReport(t, m, Query{By: ByPod, Namespace: "shop"}).FormatTable())
+	if got := buildReport(t, m, Query{By: ByPod, Sort: "p99"}).Pods[0].Pod; got != "api-2" {
+		t.Errorf("the slowest pod is %s", got)
+	}
+	for _, by := range []string{ByService, ByPort, ByCaller} {
+		r := buildReport(t, m, Query{By: by})
+		if table := strings.Join(r.FormatTable(), "\n"); strings.Count(table, "failing pod: api-3; slow pod: api-2") != 1 {
+			t.Errorf("by %s:\n%s", by, table)
+		}
+		compareLines(t, `
+pod shop/api-3 is failing on port 8080: 100% of its requests fail, but 0% on the other pods of shop/api
+pod shop/api-2 is slow on port 8080: its p95 is 995 ms, but 10 ms on the other pods of shop/api`, r.FormatWarnings())
+	}
+	if got := buildReport(t, m, Query{Namespace: "shop", Service: "api", Port: "81"}).Outliers; len(got) > 0 {
+		t.Errorf("another port has the outliers %v", got)
+	}
 }

@@ -72,7 +72,7 @@ func (r Report) listColumns() []column[Row] {
 // FormatTable returns the header and a line for each row, or nothing if there are no rows. Outgoing calls get a second table.
 func (r Report) FormatTable() []string {
 	if r.query.By == ByPod {
-		return formatRows(r.listPodColumns(), r.Pods)
+		return formatRows(r.listPodColumns(), r.listPodLines())
 	}
 	lines := formatRows(r.listColumns(), r.Rows)
 	if len(r.Outgoing) == 0 {
@@ -109,15 +109,18 @@ func formatRows[R any](columns []column[R], rows []R) []string {
 	return lines
 }
 
-// FormatWarnings returns the lines that say what the table lacks, and which pods overload a node.
+// FormatWarnings returns the lines that say what the table lacks, and which pods are outliers or overload a node.
 func (r Report) FormatWarnings() []string {
-	return slices.Concat(r.formatGaps(), r.formatRefusedPlaintext(), r.formatOverloads())
+	return slices.Concat(r.formatGaps(), r.formatRefusedPlaintext(), r.formatOutliers(), r.formatOverloads())
 }
 
 // formatGaps returns the lines that say what the table lacks. Nodes with the same problem share a line.
 func (r Report) formatGaps() []string {
 	var lines []string
 	if len(r.Rows)+len(r.Outgoing)+len(r.Pods) == 0 && len(r.Missing) == 0 {
+		if r.query.By == ByPod && r.query.Service != "" {
+			return []string{r.query.Service + " has no pods in this mesh"}
+		}
 		if r.query.By == ByPod {
 			return []string{"no measured pods: a registrar measures its pods every 10 seconds, and -A lists all namespaces"}
 		}
@@ -212,7 +215,7 @@ func (r Row) formatCaller() string {
 }
 
 func (r Row) formatNotes() string {
-	var notes []string
+	notes := r.describeOutliers()
 	for _, kind := range []struct {
 		label   string
 		reasons []Reason

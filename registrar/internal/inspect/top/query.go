@@ -80,8 +80,8 @@ func (q *Query) Complete() error {
 		return fmt.Errorf("-n %q: specify a namespace name, such as shop", q.Namespace)
 	case !slices.Contains([]string{ByService, ByPort, ByCaller, ByPod}, q.By):
 		return fmt.Errorf("--by %q: use service, port, caller or pod", q.By)
-	case q.By == ByPod && (q.Service != "" || q.Routes):
-		return errors.New("--by pod lists all pods of a namespace: omit the service and --routes")
+	case q.By == ByPod && q.Routes:
+		return errors.New("--by pod has no rows by route: omit --routes")
 	case lookupOrder(q.Sort) == nil:
 		return fmt.Errorf("--sort %q: use failed, refused, rate, p50, p95, p99 or name", q.Sort)
 	}

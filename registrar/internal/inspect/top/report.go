@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"math"
 	"time"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 )
 
 // Report is the output of one refresh. Its JSON field names are stable.
@@ -17,6 +19,8 @@ type Report struct {
 	Pods []PodRow `json:"pods,omitempty"`
 	// Overloads lists the pods of all namespaces that use too much of their node's Envoy, because they may delay the selected calls.
 	Overloads []PodRow `json:"overloads,omitempty"`
+	// Outliers lists the pods of the selected services that are much slower, or fail much more often, than their replicas.
+	Outliers []reading.Outlier `json:"outliers,omitempty"`
 	// Missing lists the nodes whose pods' calls the rows lack.
 	Missing []MissingNode `json:"missingNodes"`
 
@@ -54,6 +58,9 @@ type Row struct {
 	// Down is set if a port has pods, but none is ready. The kernel then refuses raw TCP connections, and no metric counts
 	// them.
 	Down bool `json:"down,omitempty"`
+	// FailingPods and SlowPods name the row's outliers.
+	FailingPods []string `json:"failingPods,omitempty"`
+	SlowPods    []string `json:"slowPods,omitempty"`
 
 	Rate    Number `json:"callsPerSecond,omitzero"`
 	Failed  Number `json:"failedPercent,omitzero"`

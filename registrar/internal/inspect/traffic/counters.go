@@ -20,6 +20,8 @@ type Counters struct {
 	Forwarded []Forward `json:"forwarded,omitempty"`
 	// Routes is nil if Envoy did not respond, or if the registrar is too old to report them.
 	Routes *RouteCounters `json:"routes,omitempty"`
+	// ByPod has the requests that the node's pods have received, with the pod as Service, and sent, with the pod as Caller.
+	ByPod []Call `json:"byPod,omitempty"`
 }
 
 // Flow identifies a caller and the service port that it calls.

@@ -60,7 +60,10 @@ func parse(metrics io.Reader, include func(labels) bool) (Counters, error) {
 	each("portolan_connection_sent_bytes_total", func(c *Call, _ labels, m *dto.Metric) { c.SentBytes += readCounter(m) })
 	each("portolan_delayed_connections_total", func(c *Call, _ labels, m *dto.Metric) { c.Delayed += readCounter(m) })
 	each("portolan_request_duration_seconds", func(c *Call, _ labels, m *dto.Metric) { c.Durations = append(c.Durations, readBuckets(m)...) })
-	return Counters{Calls: sortCalls(calls), Refusals: listRefusals(families), Forwarded: listForwarded(families), Routes: parseRoutes(families)}, nil
+	return Counters{
+		Calls: sortCalls(calls), Refusals: listRefusals(families), Forwarded: listForwarded(families), Routes: parseRoutes(families),
+		ByPod: parsePods(families),
+	}, nil
 }
 
 func newCall(flow Flow) *Call {

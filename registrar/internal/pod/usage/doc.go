@@ -1,6 +1,6 @@
 // Package usage accounts for what each pod asks of the node's Envoy, and sets the pods' connection limits.
 //
-// Envoy has no statistics by pod. The kernel has them, because Envoy accepts a pod's connections inside the pod's network
+// Envoy counts no connections by pod. The kernel does, because Envoy accepts a pod's connections inside the pod's network
 // namespace. Every 10 seconds, a survey counts these sockets and divides the requests of each service among its pods.
 // While Envoy's heap is almost full, the guard counts them more often, and restricts the pods that hold the most.
 //

@@ -18,6 +18,7 @@ import (
 const (
 	accessMetadata    = "envoy.filters.http.rbac"
 	enforcedActionKey = "enforced_effective_policy_id"
+	enforcedResultKey = "enforced_engine_result"
 	dryRunActionKey   = "shadow_effective_policy_id"
 	dryRunResultKey   = "shadow_engine_result"
 )

@@ -204,7 +204,7 @@ func requestsFrom(call string, c caller) []*accesslogv3.AccessLog {
 	refused.Filter = ifAll(errorResponse(), ifExpression(isRefused+" && !"+isUnrouted))
 	logs := []*accesslogv3.AccessLog{restrictLog(requestStatistics(call), unlessUnrouted()), failed, refused, countUnrouted(call), requestLog(c)}
 	if c.podID != "" {
-		logs = append(logs, countRules(call), countForwarded(call), recordRequests(c.podID))
+		logs = append(logs, countRules(call), countForwarded(call), countSentByPod(c.pod), recordRequests(c.podID))
 	}
 	return logs
 }

@@ -1,6 +1,7 @@
 package resource_test
 
 import (
+	"strings"
 	"testing"
 
 	statsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/stats/v3"
@@ -55,7 +56,7 @@ func TestParseCall(t *testing.T) {
 }
 
 // The registrar finds each statistic's scope from its name and tags, so that it can tell when a table is full. Every scope
-// belongs to a namespace.
+// belongs to a namespace, except for the scopes of single pods.
 func TestFindSeriesScope(t *testing.T) {
 	t.Parallel()
 	tables := map[resource.SeriesTable]bool{}
@@ -68,7 +69,7 @@ func TestFindSeriesScope(t *testing.T) {
 				}
 				eachMessage(t, config, func(m proto.Message) {
 					stat, ok := m.(*statsv3.Config_Stat)
-					if !ok {
+					if !ok || strings.HasSuffix(stat.GetName(), resource.ByPod) {
 						return
 					}
 					tags := map[string]string{}

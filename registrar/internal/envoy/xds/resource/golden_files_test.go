@@ -187,9 +187,12 @@ func bindVariables(owner object) {
 	var visit func(field string, o object)
 	visit = func(field string, o object) {
 		switch {
+		case field == "stat" && strings.HasSuffix(o.text("name"), "_by_pod"):
+			bind("$pod_call", object{o.get("tags").Content[0]}.get("value_format"))
+			return
 		case field == "tags" && o.text("name") == "call":
 			bind("$call", o.get("value_format"))
-		case field == "stats_scope":
+		case field == "stats_scope" && !strings.HasPrefix(o.text("sharing_name"), "pod|"):
 			name := o.get("sharing_name")
 			table, key, _ := strings.Cut(name.Value, "|")
 			variable, value := "$namespace", newText(key)

@@ -19,7 +19,7 @@ import (
 type Pod struct {
 	// ID is the attachment ID, containerID-ifname. It is part of the name of each of the pod's resources.
 	ID string
-	// Name is the pod's namespace and name, for the log of its calls and for model.NameReplicas.
+	// Name is the pod's namespace and name, for the log and the statistics of its calls, and for model.NameReplicas.
 	Name string
 	// Netns is the path at which the pod's network namespace is mounted for Envoy.
 	// A path is never used again for another network namespace, because Envoy

@@ -84,6 +84,9 @@ func RecordsRuntime(s record.Selection) *runtimev3.Runtime {
 			setShare(key, 1)
 		}
 	}
+	if s.CountsByPod {
+		values[byPodKey] = structpb.NewNumberValue(million)
+	}
 	for id, shares := range s.Pods {
 		setShare(formatPodKey(allRecordsKey, id), shares.All)
 		setShare(formatPodKey(failedRecordsKey, id), shares.Failed)

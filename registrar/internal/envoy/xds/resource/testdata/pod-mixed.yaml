@@ -216,6 +216,7 @@ Listener/in|c1-eth0:
             dynamic_stats: true
             suppress_envoy_headers: true
         $call: destination|%DOWNSTREAM_PEER_URI_SAN%|h2://default/payments:9090
+        $pod_call: destination||http://:9090
   - {$ref: parts/filter-chains/in/unknown}
   filter_chain_matcher:
     matcher_tree:

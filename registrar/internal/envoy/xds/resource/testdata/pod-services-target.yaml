@@ -234,6 +234,9 @@ Listener/services-marked|c1-eth0:
           filter: {$ref: parts/log-filters/in_http/stdout}
           typed_config: {$ref: parts/loggers/in_http/stdout}
         - name: envoy.access_loggers.stats
+          filter: {$ref: parts/log-filters/in_http/received_by_pod}
+          typed_config: {$ref: parts/loggers/in_http/received_by_pod}
+        - name: envoy.access_loggers.stats
           filter: {$ref: parts/log-filters/in_http/access_refused}
           typed_config: {$ref: parts/loggers/in_tcp/access_refused}
         - name: envoy.access_loggers.stats
@@ -282,6 +285,7 @@ Listener/services-marked|c1-eth0:
         $call: destination|%DOWNSTREAM_PEER_URI_SAN%|http://default/payments:%FILTER_STATE(portolan.port:PLAIN)%
         $service: default/payments
         $source: '%DOWNSTREAM_PEER_URI_SAN%'
+        $pod_call: destination||http://:%FILTER_STATE(portolan.port:PLAIN)%
         strip_trailing_host_dot: null
   - $ref: parts/filter-chains/in/tcp
     filters:

@@ -232,6 +232,9 @@ Listener/out-http|c1-eth0:
                 - {name: call, value_format: 'source|shop/payments|%DYNAMIC_METADATA(portolan:routed)%'}
                 - {name: backend, value_format: '%METADATA(CLUSTER:portolan:called)%'}
               value_fixed: "1"
+        - name: envoy.access_loggers.stats
+          filter: {$ref: parts/log-filters/out_http/sent_by_pod}
+          typed_config: {$ref: parts/loggers/out_http/sent_by_pod}
         - name: envoy.access_loggers.http_grpc
           filter: {$ref: parts/log-filters/out_http/records}
           typed_config: {$ref: parts/loggers/in_http/records}

@@ -67,6 +67,7 @@ in/port|9090:
           dynamic_stats: true
           suppress_envoy_headers: true
       $call: destination|%DOWNSTREAM_PEER_URI_SAN%|h2://default/payments:9090
+      $pod_call: destination||http://:9090
   metadata: {filter_metadata: {portolan: {local: in|c1-eth0|default/payments|, port: "9090"}}}
   transport_socket: {$ref: parts/listener-tls/in}
   transport_socket_connect_timeout: 10s
@@ -491,6 +492,9 @@ in/http:
         filter: {$ref: parts/log-filters/in_http/stdout}
         typed_config: {$ref: parts/loggers/in_http/stdout}
       - name: envoy.access_loggers.stats
+        filter: {$ref: parts/log-filters/in_http/received_by_pod}
+        typed_config: {$ref: parts/loggers/in_http/received_by_pod}
+      - name: envoy.access_loggers.stats
         filter: {$ref: parts/log-filters/in_http/access_refused}
         typed_config:
           $ref: parts/loggers/in_http/access_refused
@@ -539,6 +543,7 @@ in/http:
       $call: destination|%DOWNSTREAM_PEER_URI_SAN%|http://default/payments:%FILTER_STATE(portolan.port:PLAIN)%
       $service: default/payments
       $source: '%DOWNSTREAM_PEER_URI_SAN%'
+      $pod_call: destination||http://:%FILTER_STATE(portolan.port:PLAIN)%
       strip_trailing_host_dot: null
   metadata: {filter_metadata: {portolan: {local: in|c1-eth0|default/payments|}}}
   transport_socket: {$ref: parts/listener-tls/in}

@@ -32,6 +32,23 @@ in_http/failed_requests:
             - {header_filter: {header: {name: content-type, string_match: {prefix: application/grpc}}}}
             - grpc_status_filter: {statuses: [UNKNOWN, DEADLINE_EXCEEDED, UNIMPLEMENTED, INTERNAL, UNAVAILABLE, DATA_LOSS]}
 ---
+in_http/received_by_pod:
+  and_filter:
+    filters:
+    - {log_type_filter: {types: [TcpPeriodic, DownstreamPeriodic], exclude: true}}
+    - and_filter:
+        filters:
+        - runtime_filter:
+            runtime_key: portolan.count_by_pod
+            percent_sampled: {denominator: MILLION}
+            use_independent_randomness: true
+        - metadata_filter:
+            matcher:
+              filter: envoy.filters.http.rbac
+              path: [{key: enforced_engine_result}]
+              value: {string_match: {exact: allowed}}
+            match_if_key_not_found: true
+---
 in_http/access_refused:
   and_filter:
     filters:
@@ -306,6 +323,12 @@ out_http/route_requests:
   metadata_filter:
     matcher: {filter: portolan, path: [{key: routed}], value: {string_match: {safe_regex: {regex: .+}}}}
     match_if_key_not_found: false
+---
+out_http/sent_by_pod:
+  runtime_filter:
+    runtime_key: portolan.count_by_pod
+    percent_sampled: {denominator: MILLION}
+    use_independent_randomness: true
 ---
 out_http/records:
   and_filter:

@@ -54,6 +54,29 @@ in_http/failed_requests:
       - {name: reason, value_format: '%RESP(x-portolan-reason):50%'}
     value_fixed: "1"
 ---
+in_http/received_by_pod:
+  '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+  stats_scope:
+    max_counters: 256
+    max_histograms: 32
+    enable_eviction: true
+    prefix: portolan
+    sharing_name: pod|
+  histograms:
+  - stat: {name: request_duration_by_pod, tags: [{name: call, value_format: $pod_call}]}
+    unit: Milliseconds
+    value_format: '%DURATION%'
+  counters:
+  - stat:
+      name: received_by_pod
+      tags:
+      - {name: call, value_format: $pod_call}
+      - {name: code, value_format: '%RESPONSE_CODE%'}
+      - {name: grpc_status, value_format: '%GRPC_STATUS_NUMBER%'}
+      - {name: flags, value_format: '%RESPONSE_FLAGS%'}
+      - {name: reason, value_format: '%RESP(x-portolan-reason):50%'}
+    value_fixed: "1"
+---
 in_http/access_refused:
   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
   stats_scope: {max_counters: 2000, enable_eviction: true, prefix: portolan, sharing_name: denied|$namespace}
@@ -552,6 +575,16 @@ out_http/forwarded_requests:
       - {name: call, value_format: 'source|default/payments|%DYNAMIC_METADATA(portolan:routed)%'}
       - {name: backend, value_format: '%METADATA(CLUSTER:portolan:called)%'}
     value_fixed: "1"
+---
+out_http/sent_by_pod:
+  '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+  stats_scope:
+    max_counters: 256
+    max_histograms: 32
+    enable_eviction: true
+    prefix: portolan
+    sharing_name: pod|
+  counters: [{stat: {name: sent_by_pod, tags: [{name: call, value_format: $pod_call}]}, value_fixed: "1"}]
 ---
 out_tcp/open_connections:
   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config

@@ -30,6 +30,9 @@ in_http:
       filter: {$ref: parts/log-filters/in_http/failed_requests}
       typed_config: {$ref: parts/loggers/in_http/failed_requests}
     - name: envoy.access_loggers.stats
+      filter: {$ref: parts/log-filters/in_http/received_by_pod}
+      typed_config: {$ref: parts/loggers/in_http/received_by_pod}
+    - name: envoy.access_loggers.stats
       filter: {$ref: parts/log-filters/in_http/access_refused}
       typed_config: {$ref: parts/loggers/in_http/access_refused}
     - name: envoy.access_loggers.stats
@@ -93,6 +96,7 @@ in_http:
     strip_trailing_host_dot: true
     $namespace: default
     $call: destination|%DOWNSTREAM_PEER_URI_SAN%|http://default/payments:8080
+    $pod_call: destination||http://:8080
 ---
 out_http:
   name: envoy.filters.network.http_connection_manager
@@ -165,6 +169,9 @@ out_http:
     - name: envoy.access_loggers.stats
       filter: {$ref: parts/log-filters/out_http/route_requests}
       typed_config: {$ref: parts/loggers/out_http/forwarded_requests}
+    - name: envoy.access_loggers.stats
+      filter: {$ref: parts/log-filters/out_http/sent_by_pod}
+      typed_config: {$ref: parts/loggers/out_http/sent_by_pod}
     - name: envoy.access_loggers.http_grpc
       filter: {$ref: parts/log-filters/out_http/records}
       typed_config: {$ref: parts/loggers/in_http/records}
@@ -200,6 +207,7 @@ out_http:
     $namespace: default
     $call: source|default/payments|%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%
     $source: spiffe://td.test/ns/default/sa/payments
+    $pod_call: source||
 ---
 out_tcp:
   name: envoy.filters.network.tcp_proxy

@@ -1,0 +1,76 @@
+package console
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
+)
+
+// podView is a pod of a service with the requests to each of its ports.
+type podView struct {
+	reading.Pod
+	Ports      []podPortView
+	hasOutlier bool
+}
+
+// podPortView is a port of a pod. Calls is nil for raw TCP, which is not counted by pod.
+type podPortView struct {
+	reading.PodPort
+	Calls   *traffic.Stats
+	Outlier *reading.Outlier
+}
+
+// listPods returns a service's pods. Outliers come first, so that a truncated table has them.
+func (v *view) listPods(s *serviceView) (out []podView) {
+	outliers := map[[2]string]*reading.Outlier{}
+	for _, o := range v.pods.Outliers {
+		if o.Service == s.Key {
+			outliers[[2]string{o.Pod, o.Port}] = &o
+		}
+	}
+	var others []podView
+	for _, pod := range s.Pods {
+		row := podView{Pod: pod}
+		for _, p := range pod.Ports {
+			port := podPortView{PodPort: p, Outlier: outliers[[2]string{pod.Name, formatPort(p.Number)}]}
+			if calls, ok := v.pods.FindReceived(&s.Service, pod, p); ok {
+				port.Calls = &calls
+			}
+			row.Ports, row.hasOutlier = append(row.Ports, port), row.hasOutlier || port.Outlier != nil
+		}
+		if row.hasOutlier {
+			out = append(out, row)
+		} else {
+			others = append(others, row)
+		}
+	}
+	return append(out, others...)
+}
+
+// listOutliers returns the pods that fail much more often, or are much slower, than their replicas. If several services lead
+// to a pod's port, it is listed once, and preferably under a service that is called.
+func (v *view) listOutliers() (out []attention) {
+	countCallers := func(o reading.Outlier) int { return min(v.services[o.Service].byPort[o.Port].Callers, 1) }
+	outliers := slices.Clone(v.pods.Outliers)
+	slices.SortStableFunc(outliers, func(a, b reading.Outlier) int { return cmp.Compare(countCallers(b), countCallers(a)) })
+	seen := map[*traffic.Stats]bool{}
+	for _, o := range outliers {
+		calls := v.pods.Received[o.Pod][o.TargetPort]
+		if seen[calls] {
+			continue
+		}
+		seen[calls] = true
+		a := attention{
+			State: slow, Badge: string(o.Kind) + " pod", Service: o.Service, Subject: o.Pod,
+			Cause:  o.Description + " of " + o.Service + ":" + o.Port,
+			Figure: formatSeconds(calls.P95()), Unit: "p95", Action: "Pods", URL: formatServiceURL(o.Service) + "#pods",
+		}
+		if o.Kind == reading.FailingPod {
+			a.State, a.Figure, a.Unit, a.Spark = failing, formatShare(calls.Failed()), "of "+formatRate(calls.Rate()), new(drawCalls(*calls))
+		}
+		out = append(out, a)
+	}
+	return out
+}

@@ -1,0 +1,50 @@
+package console
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
+)
+
+// readReplicas returns the nth reading of two Services with the same healthy, slow and failing pod. Only the second is called.
+func readReplicas(n uint64) reading.Reading {
+	r := reading.Reading{Node: "node1", Time: time.Unix(int64(10*n), 0), ByPodSince: time.Unix(1, 0)}
+	s := reading.Service{Key: "shop/all", Ports: []reading.Port{{Number: 80, Protocol: "http", Pods: 4, Ready: 4}, {Number: 81, Protocol: "tcp", Pods: 4, Ready: 4}}}
+	for _, name := range []string{"shop/api-1", "shop/api-2", "shop/api-3", "shop/api-4"} {
+		ports := []reading.PodPort{{Number: 80, Target: 8080, Health: "healthy"}, {Number: 81, Target: 5432, Health: "healthy"}}
+		s.Pods = append(s.Pods, reading.Pod{Name: name, Node: "node1", Address: "10.0.0.1", Ports: ports})
+	}
+	serve := func(pod, result string, fast uint64) {
+		r.Workloads = append(r.Workloads, reading.Workload{Pod: pod})
+		r.ByPod = append(r.ByPod, traffic.Call{
+			Flow: traffic.Flow{Service: pod, Port: "8080", Protocol: "http"}, Results: map[string]uint64{result: 60 * n},
+			Durations: []traffic.Bucket{{Seconds: 0.01, Count: fast * n}, {Seconds: 0.9, Count: fast * n}, {Seconds: 1, Count: 60 * n}, {Seconds: 1, Count: 60 * n}},
+		})
+	}
+	serve("shop/api-1", "200", 60)
+	serve("shop/api-2", "200", 0)
+	serve("shop/api-3", "503", 60)
+	r.PodProblems = map[string][]string{"shop/api-1": {"its annotation is misspelled"}}
+	r.Services = []reading.Service{s, s}
+	r.Services[1].Key = "shop/api"
+	r.Calls = []traffic.Call{{Flow: traffic.Flow{Caller: "shop/web", Service: "shop/api", Port: "80", Protocol: "http"}, Results: map[string]uint64{"200": 180 * n}}}
+	return r
+}
+
+// The overview names a slow and a failing pod once, and the service's page has each pod's numbers.
+func TestPodOutliers(t *testing.T) {
+	t.Parallel()
+	s := newTestServer(readReplicas(1), readReplicas(2))
+	text := checkText(t, s, "/", "failing pod shop/api-3 100% of its requests fail, but 0% on the other pods of shop/api:80",
+		"slow pod shop/api-2 its p95 is 995 ms, but 10 ms on the other pods of shop/api:80")
+	if strings.Count(text, "on the other pods") != 2 {
+		t.Errorf("a pod is listed twice:\n%s", text)
+	}
+	checkText(t, s, "/service?name=shop/all",
+		"p99 shop/api-2 node1 10.0.0.1 80 slow 6.0/s none 950 ms 999 ms 81 healthy - shop/api-3 node1 10.0.0.1 80 failing 6.0/s 100%",
+		"shop/api-1 node1 10.0.0.1 80 healthy 6.0/s none 5.0 ms 9.9 ms 81 healthy - its annotation is misspelled",
+		"shop/api-4 node1 10.0.0.1 80 healthy unknown unknown unknown unknown")
+}

@@ -1,0 +1,131 @@
+package reading
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
+)
+
+const (
+	// A request is slow if it takes slowFactor times the median of the replicas' p95, and minSlowdown seconds more.
+	slowFactor  = 3
+	minSlowdown = 0.05
+	// An outlier has at least minBadRequests slow or failed requests. Their share is shareFactor times the share of the other
+	// replicas, and exceeds it by minExcess and by minScore standard errors.
+	minBadRequests = 5
+	shareFactor    = 2
+	minExcess      = 0.05
+	minScore       = 4
+)
+
+// OutlierKind says how a pod differs from the other replicas.
+type OutlierKind string
+
+// The values of OutlierKind.
+const (
+	FailingPod OutlierKind = "failing"
+	SlowPod    OutlierKind = "slow"
+)
+
+// Outlier is a pod that fails much more often, or is much slower, than the other pods of a service's port. Its JSON field
+// names are stable.
+type Outlier struct {
+	// Service and Pod are namespace/name. TargetPort is the pod's own number for the service's Port.
+	Service    string      `json:"service"`
+	Port       string      `json:"port"`
+	Pod        string      `json:"pod"`
+	TargetPort string      `json:"targetPort"`
+	Kind       OutlierKind `json:"kind"`
+	// Description compares the pod with the other pods.
+	Description string `json:"description"`
+}
+
+// replica is a pod of a port that has had requests during the last window seconds.
+type replica struct {
+	*traffic.Stats
+	window float64
+}
+
+// findOutliers compares the pods of each of the service's ports.
+func (p *PodStats) findOutliers(s Service) (out []Outlier) {
+	byPort := map[uint16][]replica{}
+	for _, pod := range s.Pods {
+		for _, port := range pod.Ports {
+			if stats := p.Received[pod.Name][port.FormatOwn()]; stats != nil && stats.Rate() > 0 {
+				byPort[port.Number] = append(byPort[port.Number], replica{stats, p.window[pod.Name]})
+			}
+		}
+	}
+	for _, port := range s.Ports {
+		for _, o := range compareReplicas(byPort[port.Number]) {
+			o.Service, o.Port = s.Key, strconv.Itoa(int(port.Number))
+			out = append(out, o)
+		}
+	}
+	return out
+}
+
+// compareReplicas returns outliers without their service and its port. It reuses the slice.
+func compareReplicas(replicas []replica) (out []Outlier) {
+	countFailed := func(r replica) tally { return tally{r.Failed() * r.Rate() * r.window, r.Rate() * r.window} }
+	total := sumTallies(replicas, countFailed)
+	// A pod that fails is often fast, and would make the others look slow.
+	replicas = slices.DeleteFunc(replicas, func(r replica) bool {
+		own := countFailed(r)
+		if !own.standsOut(total) {
+			return r.P95() == 0
+		}
+		text := fmt.Sprintf("%.0f%% of its requests fail, but %.0f%% on the other pods", 100*own.share(), 100*total.subtract(own).share())
+		out = append(out, Outlier{Pod: r.Service, TargetPort: r.Port, Kind: FailingPod, Description: text})
+		return true
+	})
+	if len(replicas) < 2 {
+		return out
+	}
+	var latencies []float64
+	for _, r := range replicas {
+		latencies = append(latencies, r.P95())
+	}
+	slices.Sort(latencies)
+	typical := latencies[(len(latencies)-1)/2]
+	countSlow := func(r replica) tally {
+		return tally{r.CountSlower(max(slowFactor*typical, typical+minSlowdown)), r.CountSlower(0)}
+	}
+	total = sumTallies(replicas, countSlow)
+	for _, r := range replicas {
+		if countSlow(r).standsOut(total) {
+			text := fmt.Sprintf("its p95 is %.0f ms, but %.0f ms on the other pods", 1000*r.P95(), max(1000*typical, 1))
+			out = append(out, Outlier{Pod: r.Service, TargetPort: r.Port, Kind: SlowPod, Description: text})
+		}
+	}
+	return out
+}
+
+// tally counts the slow or the failed requests, and all requests.
+type tally struct{ bad, all float64 }
+
+func sumTallies(replicas []replica, count func(replica) tally) (sum tally) {
+	for _, r := range replicas {
+		t := count(r)
+		sum = tally{sum.bad + t.bad, sum.all + t.all}
+	}
+	return sum
+}
+
+func (t tally) share() float64 { return t.bad / t.all }
+
+func (t tally) subtract(o tally) tally { return tally{t.bad - o.bad, t.all - o.all} }
+
+// standsOut compares a pod with the rest of a total that includes it. The two-proportion z-test keeps a few unlucky
+// requests from naming a pod.
+func (t tally) standsOut(total tally) bool {
+	others := total.subtract(t)
+	if math.Round(t.bad) < minBadRequests || math.Round(others.all) < minBadRequests {
+		return false
+	}
+	standardError := math.Sqrt(total.share() * (1 - total.share()) * (1/t.all + 1/others.all))
+	return t.share() >= shareFactor*others.share() && t.share()-others.share() >= max(minExcess, minScore*standardError)
+}

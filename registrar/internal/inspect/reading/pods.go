@@ -1,0 +1,83 @@
+package reading
+
+import (
+	"cmp"
+	"strconv"
+	"strings"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
+)
+
+// addPods records a reading's requests by pod.
+func (m *Mesh) addPods(r Reading) {
+	var counters traffic.Counters
+	if r.Calls != nil && !r.ByPodSince.IsZero() {
+		counters.Calls = append([]traffic.Call{}, r.ByPod...)
+		m.pods.DropStaleNode(r.Node, r.ByPodSince) // Envoy did not count for a part of the interval
+	}
+	m.pods.Add(r.Node, r.Time, counters)
+}
+
+// PodStats holds the HTTP and gRPC requests of single pods. Its keys are namespace/name.
+type PodStats struct {
+	// Received is keyed by pod, and then by the pod's own port.
+	Received map[string]map[string]*traffic.Stats
+	// Outliers is in the order of the services and their ports.
+	Outliers []Outlier
+
+	sent map[string]float64
+	// window is the number of seconds that a pod's rates cover, or 0 if they are unknown.
+	window map[string]float64
+}
+
+// MeasurePods returns the current statistics of all pods.
+func (m *Mesh) MeasurePods() *PodStats {
+	out := &PodStats{Received: map[string]map[string]*traffic.Stats{}, sent: map[string]float64{}, window: map[string]float64{}}
+	for _, node := range m.Nodes {
+		seconds := m.pods.MeasureWindow(node.Node)
+		for _, w := range node.Workloads {
+			if !strings.HasSuffix(w.Pod, "/") { // without Kubernetes, pods may have no name, and then share their counters
+				out.window[w.Pod] = seconds
+			}
+		}
+	}
+	for _, s := range m.pods.Flows() {
+		if out.window[cmp.Or(s.Service, s.Caller)] == 0 {
+			continue
+		}
+		if s.Service == "" {
+			out.sent[s.Caller] = s.Rate()
+			continue
+		}
+		if out.Received[s.Service] == nil {
+			out.Received[s.Service] = map[string]*traffic.Stats{}
+		}
+		out.Received[s.Service][s.Port] = &s
+	}
+	for _, s := range m.Services {
+		out.Outliers = append(out.Outliers, out.findOutliers(s)...)
+	}
+	return out
+}
+
+// FindSent returns the rate of a pod's outbound requests, and false if it is unknown.
+func (p *PodStats) FindSent(pod string) (perSecond float64, ok bool) {
+	return p.sent[pod], p.window[pod] > 0
+}
+
+// FindReceived returns the requests to a port of a service's pod, and false if the port carries only raw TCP.
+func (p *PodStats) FindReceived(s *Service, pod Pod, port PodPort) (traffic.Stats, bool) {
+	if stats := p.Received[pod.Name][port.FormatOwn()]; stats != nil {
+		return *stats, true
+	}
+	for _, declared := range s.Ports {
+		if declared.Number == port.Number && declared.Protocol != "tcp" {
+			flow := traffic.Flow{Service: pod.Name, Port: port.FormatOwn()}
+			return traffic.Stats{Flow: flow, Measured: p.window[pod.Name] > 0 && !pod.Plaintext}, true
+		}
+	}
+	return traffic.Stats{}, false
+}
+
+// FormatOwn returns the number at which the pod itself serves the port.
+func (p PodPort) FormatOwn() string { return strconv.Itoa(int(cmp.Or(p.Target, p.Number))) }
