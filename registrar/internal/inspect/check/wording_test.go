@@ -85,3 +85,8 @@ func TestCallWarnings(t *testing.T) {
 	wantOutput(t, newFailingCalls(outcome.NoReadyPod), "^calls", failed+"no ready pod: the port has a ready pod now: repeat the call")
 	wantOutput(t, newFailingCalls(outcome.ServerError), "^calls", failed+"the application returned an error")
 }
+
+func TestOnePlaintextConnection(t *testing.T) {
+	t.Parallel()
+	wantOutput(t, NodeFacts{Plaintext: []status.PlaintextCount{{Service: "shop/web", Port: 80, Admitted: 1}}}, "^plaintext ok", "plaintext ok 1 connection from")
+}
