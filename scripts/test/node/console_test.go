@@ -32,7 +32,7 @@ func TestConsole(t *testing.T) {
 		`default/payments 8080 http 1/1 1 [0-9.]+/s none [0-9.]+ m?s [0-9.]+ m?s anyone`,
 		`default/client → default/payments:7777 (no such port|no pod serves this name and port)`,
 		`failing default/client → default/payments:9090 [a-z ;]*the client gave up before a response arrived`,
-		`Latency [0-9.]+ m?s p95 Slowest: default/payments:`,
+		`Latency, p95 [0-9.]+ m?s Slowest: default/payments:`,
 		`Checks: (healthy|warning|failing)`)
 	for _, port := range []string{"7777", "9090"} {
 		link := regexp.MustCompile(`<a class="edge [^"]*" href="/(explain[^"]*port=` + port + `[^"]*)"`).FindStringSubmatch(body)

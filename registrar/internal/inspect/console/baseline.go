@@ -53,6 +53,9 @@ func (b *baseline) update(s *traffic.Stats, now time.Time) bool {
 		}
 		return !b.slowSince.IsZero()
 	}
+	if len(b.samples) == 1 && calls >= minSampleCalls && s.P95() < b.usual { // the first sample may have had only new connections
+		b.samples[0], b.usual = s.P95(), s.P95()
+	}
 	if calls >= minSampleCalls && now.Sub(b.sampled) >= traffic.RateWindow {
 		b.samples = append(b.samples[max(0, len(b.samples)+1-maxSamples):], s.P95())
 		b.usual, b.sampled, b.calls = slices.Sorted(slices.Values(b.samples))[(len(b.samples)-1)/2], now, b.calls+calls

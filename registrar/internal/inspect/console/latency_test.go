@@ -65,7 +65,7 @@ func TestSlowPort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newTimeline("shop/web", "shop/api")
 		l.run(20*time.Second, latencies{0.003: 25})
-		checkText(t, l.Server, "/", "Latency 2.9 ms p95 Slowest: shop/api:80 2.9 ms")
+		checkText(t, l.Server, "/", "Latency, p95 2.9 ms Slowest: shop/api:80 2.9 ms")
 		l.run(15*time.Second, latencies{1: 25})
 		checkText(t, l.Server, "/", "1 needs attention", "slow shop/api:80 p95 rose from 2.9 ms to 9", "80 http slow")
 		if _, body := getPage(t, l.Server, "/"); !strings.Contains(body, `<a class="edge slow`) || !strings.Contains(body, `class="tile latency slow"`) {
@@ -130,6 +130,19 @@ func TestSlowTailIsNotLearned(t *testing.T) {
 			t.Errorf("the port was slow in %d rounds", alarms)
 		}
 		if l.run(time.Minute, latencies{1: 50}) == 0 {
+			t.Error("the port is not slow")
+		}
+	})
+}
+
+// Slow first requests, as on new connections, do not hide an incident that follows within the first minute.
+func TestSlowAfterColdStart(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l := newTimeline("shop/web", "shop/api")
+		l.run(2*pollInterval, latencies{0.003: 8, 0.5: 2})
+		l.run(20*time.Second, latencies{0.003: 25})
+		if l.run(time.Minute, latencies{1: 25}) == 0 {
 			t.Error("the port is not slow")
 		}
 	})

@@ -241,7 +241,7 @@ func TestRun(t *testing.T) {
 		defer cancel()
 		go s.Run(ctx)
 		synctest.Wait()
-		checkText(t, s, "/", "Checks: unknown running", "Calls unknown Failed unknown Latency unknown Refused unknown", "8080 http 3/3 3 unknown unknown unknown unknown")
+		checkText(t, s, "/", "Checks: unknown running", "Calls unknown Failed unknown Latency, p95 unknown Refused unknown", "8080 http 3/3 3 unknown unknown unknown unknown")
 		time.Sleep(firstPollDelay)
 		synctest.Wait()
 		checkText(t, s, "/", "Calls 0.9/s Failed none", "8080 http 3/3 3 0.3/s none")
