@@ -15,6 +15,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/scripts/harness/checktext"
 	"github.com/portolan-mesh/portolan/scripts/harness/controlplane"
+	"github.com/portolan-mesh/portolan/scripts/harness/explaintest"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
 	"github.com/portolan-mesh/portolan/scripts/harness/repo"
@@ -72,14 +73,14 @@ func (s *diagnosedShop) awaitCommand(t *testing.T, command string, status int, p
 // describeMismatch runs the command of awaitCommand once, and returns "" if its result is as expected.
 func (s *diagnosedShop) describeMismatch(t *testing.T, command string, status int, patterns ...string) string {
 	t.Helper()
-	args := append(checktext.AddVerbose(strings.Fields(command)), "--admin-socket=/run/portolan/admin.sock")
+	args := append(explaintest.AddVerbose(checktext.AddVerbose(strings.Fields(command))), "--admin-socket=/run/portolan/admin.sock")
 	out, err := exec.CommandContext(t.Context(), s.node.Binary("registrar"), args...).CombinedOutput()
 	got := 0
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 		got = exit.ExitCode()
 	}
 	for _, pattern := range patterns {
-		if got != status || !regexp.MustCompile(pattern).MatchString(strings.Join(strings.Fields(checktext.Unfold(string(out))), " ")) {
+		if got != status || !regexp.MustCompile(pattern).MatchString(strings.Join(strings.Fields(explaintest.CutOpening(t, checktext.Unfold(string(out)))), " ")) {
 			return fmt.Sprintf("%s: want exit status %d and %q, got %v:\n%s", command, status, pattern, err, out)
 		}
 	}

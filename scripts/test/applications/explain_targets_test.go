@@ -40,7 +40,7 @@ func TestExplainTargets(t *testing.T) {
 
 	addPayments("default", meshed)
 	s.awaitCommand(t, explain+"payments:8080", 0, "^payments is the short hostname of the mesh service default/payments: shop/orders-7d9f-x reaches")
-	s.awaitCommand(t, explain+"payments:9090", 2, "only 8080: if you mean this service, explain payments.default.aether.internal:9090 target ")
+	s.awaitCommand(t, explain+"payments:9090", 2, "only 8080: if you mean this service, explain payments.default.aether.internal:9090 passed target ")
 
 	payments := addPayments("shop", nil)
 	s.awaitCommand(t, explain+"payments:8080", 2, "^payments is interpreted as a mesh hostname: .* kubectl -n shop annotate pod payments-1 ")

@@ -14,6 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/portolan-mesh/portolan/scripts/harness/checktext"
+	"github.com/portolan-mesh/portolan/scripts/harness/explaintest"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
@@ -22,8 +23,8 @@ func (c *cluster) runPlugin(t *testing.T, args ...string) (string, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
-	out, err := c.portolanCommand(ctx, t, checktext.AddVerbose(args)...).Output()
-	return checktext.Unfold(string(out)), err
+	out, err := c.portolanCommand(ctx, t, explaintest.AddVerbose(checktext.AddVerbose(args))...).Output()
+	return explaintest.CutOpening(t, checktext.Unfold(string(out))), err
 }
 
 func (c *cluster) portolanCommand(ctx context.Context, t *testing.T, args ...string) *exec.Cmd {
@@ -53,7 +54,7 @@ func (c *cluster) installPlugin(t *testing.T) (plugin, pathVariable string) {
 	return plugin, "PATH=" + dir + ":" + os.Getenv("PATH")
 }
 
-// explainCall returns the first line of what `kubectl portolan explain` prints for a call. The error is nil if the
+// explainCall returns the verdict that `kubectl portolan explain` prints for a call. The error is nil if the
 // call works.
 func (c *cluster) explainCall(t *testing.T, caller *corev1.Pod, call string) (string, error) {
 	t.Helper()
@@ -66,15 +67,15 @@ func (c *cluster) explainCall(t *testing.T, caller *corev1.Pod, call string) (st
 type failureCase struct {
 	name, caller, call string
 	make               func(*testing.T)
-	// cause and fix are expected in the first line of `kubectl portolan explain`. fix is a pattern whose group
+	// cause and fix are expected in the verdict of `kubectl portolan explain`. fix is a pattern whose group
 	// captures what the user types.
 	cause, fix string
 	// follow applies the fix and returns the call that should then work.
 	follow func(t *testing.T, typed string) (call string)
 }
 
-// `kubectl portolan explain` names the cause of a failed call, even if it is on another node, and the fix in its first
-// line repairs the call.
+// `kubectl portolan explain` names the cause of a failed call, even if it is on another node, and the fix in its
+// verdict repairs the call.
 func TestExplain(t *testing.T) {
 	const namespace, bypassed = "explained", "kube-system"
 	const service, ports = "endpoint.aether.io/service", "endpoint.aether.io/ports"

@@ -13,7 +13,7 @@ func TestExplainBlockedIngress(t *testing.T) {
 	await := func(works bool, want string) {
 		t.Helper()
 		wait.For(t, func() string {
-			out, err := p.Consumer.Registrar(t.Context(), "explain", "--admin-socket=/run/portolan/admin.sock", "client", payments+":8080")
+			out, err := p.Consumer.Registrar(t.Context(), "explain", "--verbose", "--admin-socket=/run/portolan/admin.sock", "client", payments+":8080")
 			if (err == nil) != works || !strings.Contains(out, want) {
 				return "want " + want + ", got:\n" + out
 			}

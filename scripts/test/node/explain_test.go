@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/portolan-mesh/portolan/scripts/harness/explaintest"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
@@ -307,32 +308,41 @@ func TestLastFailures(t *testing.T) {
 	if err := errors.Join(os.WriteFile(filepath.Join(dir, "kubectl"), []byte(fakeKubectl), 0o700), os.Symlink(n.Binary("registrar"), plugin)); err != nil {
 		t.Fatal(err)
 	}
-	wait.Within(t, readyTimeout, func() string { // Envoy writes its log every few seconds
-		cmd := exec.CommandContext(t.Context(), plugin, "explain", "client", call)
-		cmd.Env = append(os.Environ(), "PATH="+dir+":"+os.Getenv("PATH"), "BIN="+filepath.Dir(n.Binary("registrar")), "LOG="+n.Envoy.LogPath)
-		out, _ := cmd.CombinedOutput() // it fails, as the call does
-		if !strings.HasPrefix(string(out), "no pod of default/payments advertises port 7777") || !strings.Contains(string(out), " UTC: GET /: 503, no such port\n") {
-			return string(out)
-		}
-		return ""
-	})
+	if got, err := client.Curl(t.Context(), "http://payments.aether.internal:8080/status/500"); !strings.HasPrefix(got.String(), "500") {
+		t.Fatalf("got %s (%v), want 500", got, err)
+	}
+	for target, want := range map[string]string{
+		call:                            `(?s)^no pod of default/payments advertises port 7777\n.* UTC: GET /: 503, no such port\n`,
+		"payments.aether.internal:8080": `^1 of 1 call failed: GET /status/500 returned 500 from payments-1\nnext: check the application`,
+	} {
+		wait.Within(t, readyTimeout, func() string { // Envoy writes its log every few seconds
+			cmd := exec.CommandContext(t.Context(), plugin, "explain", "client", target)
+			cmd.Env = append(os.Environ(), "PATH="+dir+":"+os.Getenv("PATH"), "BIN="+filepath.Dir(n.Binary("registrar")), "LOG="+n.Envoy.LogPath)
+			out, _ := cmd.CombinedOutput() // it fails, as the call does
+			if !regexp.MustCompile(want).Match(out) {
+				return string(out)
+			}
+			t.Logf("%s", out)
+			return ""
+		})
+	}
 }
 
-// explainCall returns the first line that `registrar explain` prints for a call, and whether the call works.
+// explainCall returns the verdict that `registrar explain` prints for a call, and whether the call works.
 func explainCall(t *testing.T, n *node.Node, pod, call string) (verdict string, works bool) {
 	t.Helper()
 	verdict, status := runExplain(t, n, pod, call)
 	return verdict, status == 0
 }
 
-// runExplain returns the first line and the exit status of `registrar explain`.
+// runExplain returns the verdict and the exit status of `registrar explain`.
 func runExplain(t *testing.T, n *node.Node, pod, call string) (verdict string, status int) {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), n.Binary("registrar"), "explain", "--admin-socket=/run/portolan/admin.sock", pod, call)
+	cmd := exec.CommandContext(t.Context(), n.Binary("registrar"), "explain", "--verbose", "--admin-socket=/run/portolan/admin.sock", pod, call)
 	var stderr strings.Builder
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
-	if verdict, _, _ = strings.Cut(string(out), "\n"); verdict == "" {
+	if verdict, _, _ = strings.Cut(explaintest.CutOpening(t, string(out)), "\n"); verdict == "" {
 		t.Fatalf("explain %s %s: %v, %s", pod, call, err, stderr.String())
 	}
 	return verdict, cmd.ProcessState.ExitCode()
@@ -341,7 +351,7 @@ func runExplain(t *testing.T, n *node.Node, pod, call string) (verdict string, s
 // repeatCall is in the verdict if the latest calls failed for a cause that is gone.
 const repeatCall = "repeat the call"
 
-// awaitVerdict waits until `registrar explain` has this exit status, and its first line matches the pattern. args
+// awaitVerdict waits until `registrar explain` has this exit status, and its verdict matches the pattern. args
 // is the caller and the target.
 func awaitVerdict(t *testing.T, n *node.Node, args string, status int, pattern string) {
 	t.Helper()

@@ -1,12 +1,10 @@
 package node
 
 import (
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"os"
-	"os/exec"
 	"regexp"
 	"strings"
 	"sync"
@@ -16,7 +14,6 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/port"
-	"github.com/portolan-mesh/portolan/scripts/harness/checktext"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
@@ -203,13 +200,9 @@ func awaitOutputs(t *testing.T, n *node.Node, wants ...output) {
 // describeOutput runs a command, and returns "" if it has the wanted output.
 func describeOutput(t *testing.T, n *node.Node, want output) string {
 	t.Helper()
-	out, err := exec.CommandContext(t.Context(), n.Binary("registrar"), append(checktext.AddVerbose(strings.Fields(want.command)), "--admin-socket=/run/portolan/admin.sock")...).CombinedOutput()
-	status := 0
-	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
-		status = exit.ExitCode()
-	}
-	if want.status != anyStatus && status != want.status || !regexp.MustCompile(want.pattern).MatchString(strings.Join(strings.Fields(checktext.Unfold(string(out))), " ")) {
-		return fmt.Sprintf("want %+v, got %v:\n%s\n", want, err, out)
+	out, status := runInspected(t, n, want.command)
+	if want.status != anyStatus && status != want.status || !regexp.MustCompile(want.pattern).MatchString(strings.Join(strings.Fields(out), " ")) {
+		return fmt.Sprintf("want %+v, got the exit status %d:\n%s\n", want, status, out)
 	}
 	return ""
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
 	"github.com/portolan-mesh/portolan/scripts/harness/checktext"
 	"github.com/portolan-mesh/portolan/scripts/harness/controlplane"
+	"github.com/portolan-mesh/portolan/scripts/harness/explaintest"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
@@ -81,8 +82,8 @@ func TestInspectRoutes(t *testing.T) {
 		status     int
 		verdict    string
 	}{
-		{web + "/good", "200", 0, "rule good .*HTTPRoute shop/web.*100%.*shop/v1:80.*mutual TLS.*succeeded"},
-		{"-X POST -H x-to:<b> " + web + "/good", "503", 2, "rule post .*shop/empty get 503"},
+		{web + "/good", "200", 0, `spec.rules\[\d\] of HTTPRoute shop/web.*100%.*shop/v1:80.*mutual TLS.*succeeded`},
+		{"-X POST -H x-to:<b> " + web + "/good", "503", 2, `spec.rules\[\d\] .*shop/empty get 503`},
 		{web + "/ghost", "500", 2, "gets 500: .*Service shop/ghost does not exist"},
 		{web + "/bare", "500", 2, "gets 500, .*add backendRefs"},
 		{web + "/closed", "403", 2, "shop/closed denies"},
@@ -112,7 +113,7 @@ func TestInspectRoutes(t *testing.T) {
 	nodetest.AwaitMetric(t, 1, "portolan_failed_requests_total", `failure="timeout"`, `destination_service="slow"`, `code="504"`)
 	assertParentFails(t, c.node, client, web, console)
 	nodetest.AwaitMetric(t, 1, "portolan_route_requests_total", `route="shop/web/slow"`, `failure="timeout"`, `destination_service="slow"`)
-	awaitInspected(t, c.node, "explain shop/client "+web+"/slow", 2, `shop/web/slow: \d+ failed \(the route's timeout expired`, "cannot read Envoy's log")
+	awaitInspected(t, c.node, "explain shop/client "+web+"/slow", 2, `shop/web spec.rules\[name=slow\]: \d+ failed \(the route's timeout expired`, "cannot read Envoy's log")
 	awaitPage(t, console+"service?name=shop/slow", `80 web spec.rules\[name=slow\]`)
 
 	// The server's node counts the request entry under the pod's name and port, to which the Service leads.
@@ -145,7 +146,18 @@ func assertParentFails(t *testing.T, n *node.Node, client *node.Pod, web, consol
 	_, err := client.Curl(t.Context(), web+"/other")
 	must(t, err)
 	watcher.awaitLine(t, `out client -> shop/web:80 GET /other 404`)
-	awaitInspected(t, n, "explain shop/client "+web+"/good", 0, `route errors +requests that reached no backend`, `shop/web/ghost: \d+ failed`)
+	awaitInspected(t, n, "explain shop/client "+web+"/good", 0, `route errors +requests that reached no backend`, `shop/web spec.rules\[name=ghost\]: \d+ failed`)
+	wait.Within(t, readyTimeout, func() string {
+		for range 5 { // more than have failed at any backend
+			_, err := client.Curl(t.Context(), web+"/other")
+			must(t, err)
+		}
+		got := nodetest.QueryRegistrar[struct{ Summary, Advice string }](t, n, "explain", "shop/client", "web.shop.svc:80")
+		if !strings.Contains(got.Summary, "calls failed: the request matches no rule") || !strings.HasPrefix(got.Advice, "add a rule without matches") {
+			return fmt.Sprint(got)
+		}
+		return ""
+	})
 }
 
 // assertOnlyBackendsFail asserts that check fails for nothing but recent calls, and blames no parent for its lack of pods.
@@ -200,7 +212,7 @@ func awaitInspected(t *testing.T, n *node.Node, args string, status int, pattern
 // runInspected returns the output and the exit status of a command of the registrar.
 func runInspected(t *testing.T, n *node.Node, args string) (out string, status int) {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), n.Binary("registrar"), append(checktext.AddVerbose(strings.Fields(args)), "--admin-socket=/run/portolan/admin.sock")...)
+	cmd := exec.CommandContext(t.Context(), n.Binary("registrar"), append(explaintest.AddVerbose(checktext.AddVerbose(strings.Fields(args))), "--admin-socket=/run/portolan/admin.sock")...)
 	text, _ := cmd.CombinedOutput() // the caller checks the exit status
-	return checktext.Unfold(string(text)), cmd.ProcessState.ExitCode()
+	return explaintest.CutOpening(t, checktext.Unfold(string(text))), cmd.ProcessState.ExitCode()
 }

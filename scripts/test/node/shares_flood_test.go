@@ -179,6 +179,7 @@ func exhaustConnections(t *testing.T, n neighbors) {
 	f.awaitCount(t, 6)
 	f.wantAllOpen(t)
 	awaitOverload(t, "pool", "connections")
+	awaitInspected(t, n.node, "explain "+ops+"/pool pool-server."+ops+".aether.internal:8080", 1, "is at its limit of 2 connections")
 }
 
 // The reading for top starts with the pod that sends the most requests, and has the connections of both sides. A flood

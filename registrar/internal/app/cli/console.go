@@ -67,8 +67,8 @@ func newNodeSource(socket, path string) console.Source {
 			return []reading.Reading{r}, err
 		},
 		Check: func(ctx context.Context) ([]check.Result, error) { return checkLocally(ctx, socket) },
-		Explain: func(ctx context.Context, pod, target string) (explain.Answer, error) {
-			doc, err := explainLocally(ctx, socket, pod, target, report.RequestOptions{})
+		Explain: func(ctx context.Context, pod, target string, request explain.Request) (explain.Answer, error) {
+			doc, err := explainLocally(ctx, socket, pod, target, request)
 			return doc.Answer, err
 		},
 	}

@@ -17,8 +17,7 @@ import (
 // NewExplainCommand returns `registrar explain`.
 func NewExplainCommand(s process.Streams) *cobra.Command {
 	var socket string
-	var output report.Format
-	var request report.RequestOptions
+	var options report.ExplainOptions
 	cmd := &cobra.Command{
 		Use:     report.ExplainUsage,
 		Short:   report.ExplainSummary,
@@ -26,26 +25,25 @@ func NewExplainCommand(s process.Streams) *cobra.Command {
 		Example: "  registrar explain checkout-7d9f payments:9090",
 		Args:    cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			request, err := options.ParseRequest(args[1])
+			if err != nil {
+				return err
+			}
 			doc, err := explainLocally(cmd.Context(), socket, args[0], args[1], request)
 			if err != nil {
 				return err
 			}
-			return doc.Print(s.Out, output)
+			return options.Print(s.Out, doc)
 		},
 	}
 	cmd.Flags().StringVar(&socket, "admin-socket", flags.DefaultAdminSocket, "the registrar's admin socket")
-	request.AddFlags(cmd)
-	output.AddFlag(cmd)
+	options.AddFlags(cmd)
 	return cmd
 }
 
 // explainLocally explains a call from a pod of this node with the facts of the node's registrar.
-func explainLocally(ctx context.Context, socket, pod, target string, options report.RequestOptions) (report.ExplainDoc, error) {
+func explainLocally(ctx context.Context, socket, pod, target string, request explain.Request) (report.ExplainDoc, error) {
 	ref, err := explain.ParseReference(target)
-	if err != nil {
-		return report.ExplainDoc{}, err
-	}
-	request, err := options.Parse(target)
 	if err != nil {
 		return report.ExplainDoc{}, err
 	}

@@ -36,13 +36,14 @@ func TestExplainCommand(t *testing.T) {
 		return registrar.Run(append([]string{"explain", "--admin-socket", r.cfg.AdminSocket}, args...)...)
 	}
 	code, out, errText := explainCall("default/checkout-1", "payments:8080")
-	first, _, _ := strings.Cut(out, "\n")
-	if code != report.ExitFailure || first != "payments is interpreted as a mesh hostname: on node1, "+r.publisher.Missing()+"; "+r.names.Missing() || errText != "registrar: the call fails\n" {
-		t.Errorf("exit status %d, %q, %q", code, first, errText)
+	first, missing := "the data plane on node1 is not ready", r.publisher.Missing()+"; "+r.names.Missing()
+	if code != report.ExitFailure || !strings.HasPrefix(out, first+"\nnext: "+missing+"\n") || errText != "registrar: the call fails\n" {
+		t.Errorf("exit status %d, %q, %q", code, out, errText)
 	}
 	code, out, _ = explainCall("-o", "json", "checkout-1", "payments:8080")
 	var doc report.ExplainDoc
-	if err := json.Unmarshal([]byte(out), &doc); err != nil || code != report.ExitFailure || doc.Verdict != first || doc.Facts.Caller.Pod != "default/checkout-1" {
+	if err := json.Unmarshal([]byte(out), &doc); err != nil || code != report.ExitFailure || doc.Summary != first ||
+		doc.Verdict != "payments is interpreted as a mesh hostname: on node1, "+missing || doc.Facts.Caller.Pod != "default/checkout-1" {
 		t.Errorf("exit status %d, %v, %s", code, err, out)
 	}
 	for _, tt := range []struct{ pod, call, want string }{

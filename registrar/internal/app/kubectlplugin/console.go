@@ -43,8 +43,8 @@ func newClusterSource(s process.Streams, c *kubectl.Cluster) console.Source {
 			return readCluster(ctx, c, round)
 		},
 		Check: func(ctx context.Context) ([]check.Result, error) { return checkCluster(ctx, c) },
-		Explain: func(ctx context.Context, pod, target string) (explain.Answer, error) {
-			doc, err := explainCall(ctx, s, c, explainArgs{caller: pod, target: target})
+		Explain: func(ctx context.Context, pod, target string, request explain.Request) (explain.Answer, error) {
+			doc, err := explainCall(ctx, s, c, explainArgs{caller: pod, target: target, request: request})
 			return doc.Answer, err
 		},
 	}

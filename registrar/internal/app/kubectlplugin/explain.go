@@ -17,8 +17,7 @@ import (
 
 func newExplainCommand(s process.Streams, c *kubectl.Cluster) *cobra.Command {
 	var namespace string
-	var output report.Format
-	var request report.RequestOptions
+	var options report.ExplainOptions
 	cmd := &cobra.Command{
 		Use: report.ExplainUsage, Short: report.ExplainSummary, Args: cobra.ExactArgs(2), ValidArgsFunction: completeFirstArgument(c, "pods"),
 		Long: "Follows a call from a pod, and prints the first problem on its path and how to fix it.\n\n" + report.ExplainHelp,
@@ -28,23 +27,26 @@ func newExplainCommand(s process.Streams, c *kubectl.Cluster) *cobra.Command {
 			if err := report.ValidateNamespace(namespace); err != nil {
 				return err
 			}
+			request, err := options.ParseRequest(args[1])
+			if err != nil {
+				return err
+			}
 			doc, err := explainCall(withProgress(cmd.Context(), s), s, c, explainArgs{namespace: namespace, caller: args[0], target: args[1], request: request})
 			if err != nil {
 				return err
 			}
-			return doc.Print(s.Out, output)
+			return options.Print(s.Out, doc)
 		},
 	}
 	cmd.Flags().StringVarP(&namespace, "namespace", "n", "", "namespace of the caller (default: the context's namespace)")
-	request.AddFlags(cmd)
-	output.AddFlag(cmd)
+	options.AddFlags(cmd)
 	return cmd
 }
 
 // explainArgs holds the command's arguments as the user wrote them.
 type explainArgs struct {
 	namespace, caller, target string
-	request                   report.RequestOptions
+	request                   explain.Request
 }
 
 // explainCall explains a call with the facts of all nodes that it involves. Facts that cannot be collected are reported
@@ -52,10 +54,6 @@ type explainArgs struct {
 func explainCall(ctx context.Context, s process.Streams, c *kubectl.Cluster, args explainArgs) (report.ExplainDoc, error) {
 	// Credentials are removed first, because the API server logs the arguments of kubectl exec.
 	ref, err := explain.ParseReference(args.target)
-	if err != nil {
-		return report.ExplainDoc{}, err
-	}
-	request, err := args.request.Parse(args.target)
 	if err != nil {
 		return report.ExplainDoc{}, err
 	}
@@ -67,7 +65,7 @@ func explainCall(ctx context.Context, s process.Streams, c *kubectl.Cluster, arg
 	if err != nil {
 		return report.ExplainDoc{}, err
 	}
-	doc.Facts.Call.Scheme, doc.Facts.Request = ref.Scheme, request
+	doc.Facts.Call.Scheme, doc.Facts.Request = ref.Scheme, args.request
 	for _, f := range explain.ListDestinations(&doc.Facts) {
 		a := doc.Answer
 		if doc.Facts.Routing != nil { // the registrar's answer is for GET / and for all backends

@@ -152,7 +152,7 @@ func TestExplain(t *testing.T) {
 	setenv("CALLER", "")
 	facts.Node = "node2"
 	setenv("SERVER", "port 9090 answers only HTTP/2")
-	const verdict = "no pod of shop/payments serves port 9090: shop/payments-1: port 9090 answers only HTTP/2"
+	const verdict = "no pod of shop/payments serves port 9090\nnext: shop/payments-1: port 9090 answers only HTTP/2"
 	for _, tt := range []struct {
 		pod       []string
 		code      int
@@ -167,7 +167,7 @@ func TestExplain(t *testing.T) {
 		args := append([]string{"--mesh-namespace=mesh", "explain"}, tt.pod...)
 		code, out, errText := withKubectl(t, twoNodes, append(args, "payments:9090")...)
 		const failure = "2026-01-02 03:04:05 UTC: 502, the application did not respond in the port's protocol"
-		if first, _, _ := strings.Cut(out, "\n"); code != tt.code || first != tt.out || errText != tt.want || strings.Contains(out, failure) != (out != "") {
+		if first, _, _ := strings.Cut(out, "\n\n"); code != tt.code || first != tt.out || errText != tt.want || strings.Contains(out, failure) != (out != "") {
 			t.Errorf("%v: exit status %d, %q, %q", tt.pod, code, out, errText)
 		}
 	}
@@ -287,7 +287,7 @@ func TestExplainSandboxedCaller(t *testing.T) {
 	t.Setenv("CALLER", string(doc))
 	script := strings.Replace(twoNodes, `echo "$CALLER" ;;`, `echo "$CALLER"; exit 1 ;;`, 1)
 	code, out, errText := withKubectl(t, script, "--mesh-namespace=mesh", "explain", "shop/checkout-1", "payments:9090")
-	if code != 1 || !strings.HasPrefix(out, "cannot confirm that shop/checkout-1 reaches") || !strings.Contains(errText, "runtime class gvisor") {
+	if code != 1 || !strings.HasPrefix(out, "the caller's runtime class gvisor") || !strings.Contains(errText, "runtime class gvisor") {
 		t.Errorf("exit status %d, %q, %q", code, out, errText)
 	}
 }

@@ -43,7 +43,7 @@ case "$*" in
 *exec*) echo '{}' ;;
 esac`
 	code, out, errText := withKubectl(t, fmt.Sprintf(script, doc), "explain", "checkout-1", "payments:9090/private", "--method=PUT", "--header=Cookie: private")
-	if code != report.ExitFailure || !strings.Contains(out, "MeshService shop/v2:9090 fail: the access rule of shop/v2-1 denies") {
+	if code != report.ExitFailure || !strings.Contains(out, "the access rule of shop/v2-1 denies") {
 		t.Errorf("exit status %d, %q:\n%s", code, errText, out)
 	}
 }

@@ -41,12 +41,12 @@ esac`
 		code        int
 		out, stderr string
 	}{
-		{`echo '{}'`, 0, "shop/checkout-1 reaches port 9090 of shop/payments; no recent call", ""},
+		{`echo '{}'`, 0, "shop/checkout-1 reaches shop/payments:9090; no recent call", ""},
 		{
 			`echo '{"attachments": [{"namespace": "shop", "pod": "payments-5", "access": {"rule": [{"port": 9090, "origin": {"key": "allow"}}]}}]}'; exit 2`, report.ExitFailure,
-			`calls fail at 1 of 5 pods: the access rule of shop/payments-5 denies ns/shop/sa/checkout on port 9090 because of "9090=none" in allow on the pod`, "the call fails",
+			"the access rule of shop/payments-5 denies ns/shop/sa/checkout on port 9090\nnext: to admit it", "the call fails",
 		},
-		{"echo away >&2; exit 1", 1, "cannot confirm that", "explained without the access rules of node5: registrar-5 does not respond: away\nkubectl portolan: the mesh cannot tell"},
+		{"echo away >&2; exit 1", 1, "only the registrar on node5 knows", "explained without the access rules of node5: registrar-5 does not respond: away\nkubectl portolan: the mesh cannot tell"},
 	} {
 		code, out, errText := withKubectl(t, fmt.Sprintf(script, doc, tt.node5), "explain", "checkout-1", "payments:9090")
 		if code != tt.code || !strings.HasPrefix(out, tt.out) || !strings.Contains(errText, tt.stderr) {

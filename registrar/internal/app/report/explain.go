@@ -26,34 +26,40 @@ const (
 	ExplainHelp    = `CALLER is POD, NAMESPACE/POD, or a workload: deploy/NAME, sts/NAME, ds/NAME, rs/NAME or job/NAME.
 TARGET is a URL, a hostname, an address, svc/NAME or pod/NAME, with an optional port number or port name.
 A short target such as payments means the Kubernetes Service in the caller's namespace, else the mesh service
-there, else the short hostname, else the pod. The first line shows which. Without a port, a mesh hostname means
+there, else the short hostname, else the pod. --verbose shows which. Without a port, a mesh hostname means
 its default port and other targets mean port 80. If the port has routes, the URL's path, --method and --header
 select the rule, and each of its backends is checked. They also select the entry of an access rule with paths.
 No request is sent.
 
+The first line says what was observed, and the second what to do next. The steps that need attention follow.
+
 Exit status: 0 when the call reaches a pod, 2 when it fails, 1 when that is not known.`
 )
 
-// RequestOptions are the flags of both explain commands that describe an HTTP request.
-type RequestOptions struct {
+// ExplainOptions are the flags of both explain commands.
+type ExplainOptions struct {
+	output  Format
+	verbose bool
 	method  string
 	headers []string
 }
 
-// AddFlags adds --method and --header.
-func (o *RequestOptions) AddFlags(cmd *cobra.Command) {
+// AddFlags adds the flags to a command.
+func (o *ExplainOptions) AddFlags(cmd *cobra.Command) {
+	o.output.AddFlag(cmd)
+	cmd.Flags().BoolVar(&o.verbose, "verbose", false, "also print the full reasoning, and the steps that passed")
 	cmd.Flags().StringVarP(&o.method, "method", "X", "", "the request's method, for routes and access rules with paths (default: GET)")
 	cmd.Flags().StringArrayVarP(&o.headers, "header", "H", nil, `a request header as "Name: value", for routes and access rules with paths; can be repeated`)
 }
 
-// Parse returns the request to a target.
-func (o RequestOptions) Parse(target string) (explain.Request, error) {
+// ParseRequest returns the request to a target.
+func (o ExplainOptions) ParseRequest(target string) (explain.Request, error) {
 	return explain.ParseRequest(target, o.method, o.headers)
 }
 
 // Print writes the explanation. Unless the call works, it returns an error that determines the exit status.
-func (d ExplainDoc) Print(w io.Writer, output Format) error {
-	err := output.Print(w, d, func(w io.Writer) error { return printExplanation(w, d.Answer) })
+func (o ExplainOptions) Print(w io.Writer, d ExplainDoc) error {
+	err := o.output.Print(w, d, func(w io.Writer) error { return printExplanation(w, d.Answer, o.verbose) })
 	switch {
 	case err != nil || d.Works:
 		return err
@@ -65,19 +71,26 @@ func (d ExplainDoc) Print(w io.Writer, output Format) error {
 	return process.ExitError{Status: ExitFailure, Err: errors.New("the call fails")}
 }
 
-// printExplanation writes the verdict and then the steps. The verdict is never wrapped, so that a command in it can be
-// copied.
-func printExplanation(w io.Writer, a explain.Answer) error {
+// printExplanation writes the observation, the advice and the steps. The advice and the verdict are never wrapped, so that
+// a command in them can be copied.
+func printExplanation(w io.Writer, a explain.Answer, verbose bool) error {
 	out := bufio.NewWriter(w)
-	fmt.Fprintln(out, status.OneLine(a.Verdict))
-	t := status.NewTable()
-	for _, step := range a.Steps {
-		text := step.Text
-		if step.Fault != "" && text == "" {
-			text = "the call fails here"
+	fmt.Fprintf(out, "%s\nnext: %s\n", status.OneLine(a.Summary), status.OneLine(a.Advice))
+	t, all := status.NewTable(), a.ListSteps()
+	shown := all.NotPassed()
+	if verbose {
+		fmt.Fprintf(out, "\n%s\n", status.OneLine(a.Verdict))
+		shown = all
+	}
+	for _, step := range shown {
+		if step.Backend != "" {
+			step.Name = "  " + step.Name
 		}
-		t.AddRow(step.Notes, step.Name, text)
+		t.AddRow(step.Notes, string(step.Result), step.Name, step.Text)
 	}
 	t.Print(out)
+	if passed := all.Passed(); !verbose && len(passed) > 0 {
+		fmt.Fprintf(out, "passed: %s (--verbose shows them)\n", passed.FormatNames())
+	}
 	return out.Flush()
 }

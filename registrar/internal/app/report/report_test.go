@@ -7,7 +7,6 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/app/process"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/check"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/console"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
 )
 
 // Each problem is printed on a single line, after the name of its check.
@@ -17,11 +16,6 @@ func TestCheckLines(t *testing.T) {
 	_ = CheckOptions{}.Print(&out, []check.Result{check.NewResult("Envoy", "it rejects a cluster: bad field\n\tat line 2"), check.NewResult("pods")})
 	if want := "failing: it rejects a cluster (Envoy)\n\nEnvoy  FAILED: it rejects a cluster: bad field at line 2\n\n1 passed (--verbose lists them)\n"; out.String() != want {
 		t.Errorf("got\n%swant\n%s", out.String(), want)
-	}
-	out.Reset()
-	_ = printExplanation(&out, explain.Answer{Verdict: "Envoy rejects: bad field\n\tat line 2"})
-	if !strings.HasPrefix(out.String(), "Envoy rejects: bad field at line 2\n") {
-		t.Errorf("the verdict is not on one line:\n%s", out.String())
 	}
 }
 

@@ -24,6 +24,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/attach"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/podnet"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/usage"
 )
 
 // Explain collects the facts about a call that `registrar explain` evaluates.
@@ -240,6 +241,11 @@ func (c *Explain) callerFacts(caller callerStatus) explain.Caller {
 	out.NoNames, out.ByDestination = !p.MeshDNS(), p.ByDestination
 	out.OwnName = c.src.DNS.OwnName(p).Name
 	out.ExcludePorts, out.ExcludeRanges = p.ExcludePorts, p.ExcludeRanges
+	if c.src.ListUsage != nil && slices.ContainsFunc(c.src.ListUsage(), func(u model.PodUsage) bool {
+		return u.Namespace == p.Namespace && u.Pod == p.Name && slices.Contains(u.Exceeds, usage.ResourceConnections)
+	}) {
+		out.ReachedLimit = p.ConnectionLimit()
+	}
 	if podnet.IsLoopbackDown(p.Netns) {
 		out.Fault = loopbackDownMessage
 	}

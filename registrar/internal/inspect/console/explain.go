@@ -28,10 +28,48 @@ type explanation struct {
 	// Problem is why there is no answer. Confirm is set instead if the user has to ask for it.
 	Problem string
 	Confirm bool
+	// Method, Path and Headers are the form's fields.
+	Method, Path, Headers string
+}
+
+// badge is a word on the result, and its CSS class.
+type badge struct{ Class, Text string }
+
+// Badge is never grey or green while calls fail, even if the chosen pod has not seen the failures.
+func (e *explanation) Badge() badge {
+	switch a := e.Answer; {
+	case !a.Works && !a.Unknown:
+		return badge{"failing", "fails"}
+	case a.SomeCallsFailed:
+		return badge{"failing", "calls fail"}
+	case a.Works && e.Edge.NeedsAttention(), e.Edge.State() <= refused:
+		return badge{"warning", "not every call"}
+	case a.Works:
+		return badge{"healthy", "reaches"}
+	}
+	return badge{"unknown", "unknown"}
+}
+
+// readForm returns the request that the user has described, which explain evaluates in this process.
+func (e *explanation) readForm(r *http.Request) (explain.Request, error) {
+	if err := r.ParseForm(); err != nil {
+		return explain.Request{}, err
+	}
+	e.Method, e.Path, e.Headers = strings.TrimSpace(r.PostForm.Get("method")), strings.TrimSpace(r.PostForm.Get("path")), r.PostForm.Get("headers")
+	if e.Path != "" && e.Path[0] != '/' {
+		return explain.Request{}, errors.New("the path must start with /")
+	}
+	var headers []string
+	for line := range strings.Lines(e.Headers) {
+		if line = strings.TrimSpace(line); line != "" {
+			headers = append(headers, line)
+		}
+	}
+	return explain.ParseRequest("host:80"+e.Path, e.Method, headers)
 }
 
 // explainEdge runs explain for the edge that the request names, and returns the HTTP status for the page. Because that
-// executes commands and opens connections, the arguments come from the view and never from the request.
+// executes commands and opens connections, the caller and the target come from the view and never from the request.
 func (s *Server) explainEdge(r *http.Request, v *view) (*explanation, int) {
 	e := v.edges[parseEdgeKey(r.URL.Query())]
 	if e == nil {
@@ -47,11 +85,19 @@ func (s *Server) explainEdge(r *http.Request, v *view) (*explanation, int) {
 	if out.Confirm = !isUserRequest(r); out.Confirm {
 		return out, http.StatusForbidden
 	}
+	request, err := out.readForm(r)
+	if err != nil {
+		out.Problem = "Cannot explain this request: " + err.Error() + "."
+		return out, http.StatusBadRequest
+	}
+	if out.Method+out.Path != "" || len(request.Headers) > 0 {
+		out.Command = "" // it would explain another request, or repeat credentials
+	}
 	ctx, cancel := context.WithTimeout(r.Context(), explainTimeout)
 	defer cancel()
 	if err = s.explaining.Acquire(ctx, 1); err == nil {
 		defer s.explaining.Release(1)
-		out.Answer, err = s.source.Explain(ctx, pod, target)
+		out.Answer, err = s.source.Explain(ctx, pod, target, request)
 	}
 	if out.Time = time.Now(); err != nil {
 		out.Problem = "The explanation failed: " + err.Error()
@@ -62,7 +108,7 @@ func (s *Server) explainEdge(r *http.Request, v *view) (*explanation, int) {
 // isUserRequest reports whether the user asked for a page, as opposed to another site or a browser that loads links in
 // advance. Clients other than browsers do not send these headers.
 func isUserRequest(r *http.Request) bool {
-	return r.Method == http.MethodGet && r.Header.Get("Sec-Purpose") == "" &&
+	return r.Method != http.MethodHead && r.Header.Get("Sec-Purpose") == "" &&
 		slices.Contains([]string{"", "none", "same-origin"}, r.Header.Get("Sec-Fetch-Site"))
 }
 

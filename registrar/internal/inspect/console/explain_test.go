@@ -3,7 +3,10 @@ package console
 import (
 	"context"
 	"errors"
+	"fmt"
+	"io"
 	"net/http"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -23,7 +26,7 @@ func TestExplain(t *testing.T) {
 		call, text string
 	}{
 		{api, "Sec-Fetch-Site", "same-origin", 200, "shop/web-1 api.shop.aether.internal:8080", "fails the verdict"},
-		{api, "Sec-Fetch-Site", "none", 200, "shop/web-1 api.shop.aether.internal:8080", "path fails here 0 of 1"},
+		{api, "Sec-Fetch-Site", "none", 200, "shop/web-1 api.shop.aether.internal:8080", "failed path 0 of 1"},
 		{"caller=shop/default&service=shop/cart&port=80", "", "", 200, "shop/web-1 cart.shop.svc:80", "registrar explain shop/web-1 cart.shop.svc:80"},
 		{"caller=shop/web&service=shop/cache&port=6379", "", "", 200, "shop/web-1 [fd00::7]:6379", ""},
 		{"caller=shop/web&service=tax@east&port=443", "", "", 200, "shop/web-1 tax.east.aether.internal:443", ""},
@@ -37,11 +40,11 @@ func TestExplain(t *testing.T) {
 		{api, "Sec-Purpose", "prefetch", 403, "", "Explain now"},
 	} {
 		s, call := newTestServer(shopReading(1), shopReading(2)), ""
-		s.source.Explain = func(_ context.Context, pod, target string) (explain.Answer, error) {
+		s.source.Explain = func(_ context.Context, pod, target string, _ explain.Request) (explain.Answer, error) {
 			if call = pod + " " + target; strings.HasPrefix(target, "typo") {
 				return explain.Answer{}, errors.New("no response")
 			}
-			return explain.Answer{Verdict: "the verdict", Steps: []explain.Step{{Name: "path", Text: "0 of 1", Fault: "the verdict"}}}, nil
+			return explain.Answer{Summary: "the verdict", Steps: []explain.Step{{Name: "path", Result: explain.StepFailed, Text: "0 of 1", Fault: "the verdict"}}}, nil
 		}
 		status, body := getPage(t, s, "/explain?"+tt.query, func(r *http.Request) { r.Header.Set(tt.header, tt.value) })
 		if status != tt.status || call != tt.call || !strings.Contains(pagetext.ExtractText(body), tt.text) || strings.Contains(body, "data-live") || strings.Contains(body, "http-equiv") {
@@ -54,9 +57,62 @@ func TestExplain(t *testing.T) {
 func TestExplainSuccess(t *testing.T) {
 	t.Parallel()
 	s := newTestServer(shopReading(1), shopReading(2))
-	s.source.Explain = func(context.Context, string, string) (explain.Answer, error) {
-		return explain.Answer{Works: true, Verdict: "the verdict"}, nil
+	s.source.Explain = func(context.Context, string, string, explain.Request) (explain.Answer, error) {
+		return explain.Answer{Works: true, Summary: "the verdict"}, nil
 	}
 	checkText(t, s, "/explain?caller=shop/web&service=shop/cache&port=6379", "reaches the verdict")
 	checkText(t, s, "/explain?caller=shop/web&service=shop/api&port=9090", "not every call the verdict", "gRPC Unavailable")
+}
+
+// The badge is not grey while calls fail, and the steps that passed are folded.
+func TestExplainOpensWithFailures(t *testing.T) {
+	t.Parallel()
+	s := newTestServer(shopReading(1), shopReading(2))
+	answer := explain.Answer{Unknown: true, Summary: "the summary", Advice: "the advice", Steps: explain.Steps{
+		{Name: "caller", Result: explain.StepPassed, Text: "folded"}, {Name: "rule", Result: explain.StepUnknown, Text: "shown"},
+	}}
+	s.source.Explain = func(context.Context, string, string, explain.Request) (explain.Answer, error) { return answer, nil }
+	const url = "/explain?caller=shop/web&service=shop/api&port=9090"
+	checkText(t, s, url, "not every call the summary")
+	answer.SomeCallsFailed = true
+	checkText(t, s, url, "calls fail the summary Next the advice unknown rule shown passed caller")
+	_, body := getPage(t, s, url, func(*http.Request) {})
+	if open, folded, _ := strings.Cut(body, "<details>"); strings.Contains(open, "folded") || !strings.Contains(folded, "folded") {
+		t.Errorf("the step that passed is not in the details:\n%s", body)
+	}
+}
+
+// Only the page's own form describes a request. Its text returns only in the form's fields, and as text.
+func TestExplainRequest(t *testing.T) {
+	t.Parallel()
+	const form = "method=post&path=/a%3Fsecret%22%3E%3Cb%3E&headers=X-A:+secret%3C/textarea%3E%3Cb%3E%0D%0A%0D%0Ax-b:2"
+	for _, tt := range []struct {
+		method, site, query, body string
+		status                    int
+		want                      string
+	}{
+		{"POST", "same-origin", "", form, 200, `api.shop.aether.internal:8080 {POST /a?secret"><b> map[x-a:[secret</textarea><b>] x-b:[2]]}`},
+		{"GET", "same-origin", "&" + form, "", 200, "api.shop.aether.internal:8080 {  map[]}"},
+		{"POST", "cross-site", "", form, 403, ""},
+		{"POST", "same-site", "", form, 403, ""},
+		{"POST", "same-origin", "", "path=.example.org/", 400, ""},
+		{"POST", "same-origin", "", "headers=secret", 400, ""},
+		{"POST", "same-origin", "", "method=a+b", 400, ""},
+		{"POST", "same-origin", "", "path=/" + strings.Repeat("a", http.DefaultMaxHeaderBytes), 400, ""},
+	} {
+		s, got := newTestServer(shopReading(1), shopReading(2)), ""
+		s.source.Explain = func(_ context.Context, _, target string, request explain.Request) (explain.Answer, error) {
+			got = fmt.Sprint(target, " ", request)
+			return explain.Answer{}, nil
+		}
+		status, body := getPage(t, s, "/explain?caller=shop/web&service=shop/api&port=8080"+tt.query, func(r *http.Request) {
+			r.Method, r.Body = tt.method, io.NopCloser(strings.NewReader(tt.body))
+			r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+			r.Header.Set("Sec-Fetch-Site", tt.site)
+		})
+		outside := regexp.MustCompile(`(?s)<form method="post".*</form>`).ReplaceAllString(body, "")
+		if status != tt.status || got != tt.want || strings.Contains(outside, "secret") || strings.Contains(body, `secret"`) || strings.Contains(body, "secret<") && status != 400 {
+			t.Errorf("%s %s %.80s: status %d, call %q:\n%s", tt.method, tt.site, tt.body, status, got, body)
+		}
+	}
 }

@@ -43,7 +43,7 @@ type Source struct {
 	// Check returns what the check command prints.
 	Check func(context.Context) ([]check.Result, error)
 	// Explain returns what the explain command prints. pod is namespace/name.
-	Explain func(ctx context.Context, pod, target string) (explain.Answer, error)
+	Explain func(ctx context.Context, pod, target string, request explain.Request) (explain.Answer, error)
 	// Command is what a user types before "check" or "explain".
 	Command string
 }
@@ -105,7 +105,9 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "invalid Host header: open the console at the URL that it printed", http.StatusForbidden)
 		return
 	}
-	if r.Method != http.MethodGet && r.Method != http.MethodHead {
+	if r.Method == http.MethodPost && r.URL.Path == "/explain" { // in a URL, headers would stay in the browser's history
+		r.Body = http.MaxBytesReader(w, r.Body, http.DefaultMaxHeaderBytes)
+	} else if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		w.Header().Set("Allow", "GET, HEAD")
 		http.Error(w, "the console is read-only", http.StatusMethodNotAllowed)
 		return

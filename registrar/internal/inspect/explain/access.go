@@ -38,18 +38,22 @@ func (t callTarget) checkAccess() []finding {
 	for _, text := range texts {
 		s.notes = append(s.notes, status.JoinNames(pods[text])+": "+text)
 	}
+	if slices.ContainsFunc(destinations, func(d endpoint) bool { return *d.rule != nil && (*d.rule).Invalid != "" }) {
+		s.result = warned
+	}
 	if len(doubts) > 0 {
 		s.text += fmt.Sprintf(", %d unknown", len(doubts))
 		s = s.doubt(doubts[0].cause, doubts[0].advice)
+		s.observation, s.hint = doubts[0].observation, doubts[0].hint
 	}
 	switch warnings := byResult[dryRunDenied]; {
 	case len(denials) > 0:
-		s.result, s.cause, s.advice = denied, denials[0].cause, denials[0].advice
+		s.result, s.observation, s.cause, s.advice = denied, denials[0].observation, denials[0].cause, denials[0].advice
 		if len(denials) < len(destinations) {
 			s.cause = fmt.Sprintf("calls fail at %d of %d pods: %s", len(denials), len(destinations), s.cause)
 		}
 	case len(warnings) > 0:
-		return []finding{s, {step: accessStep, result: dryRunDenied, cause: warnings[0].cause, advice: warnings[0].advice}}
+		return []finding{s, {step: accessStep, result: dryRunDenied, observation: warnings[0].observation, cause: warnings[0].cause, advice: warnings[0].advice}}
 	}
 	return []finding{s}
 }
@@ -66,19 +70,21 @@ func (t callTarget) judgeCall(d endpoint) finding {
 	switch {
 	case rule == nil:
 		return finding{text: "the access rule is unknown"}.doubt(
-			fmt.Sprintf("only the registrar on %s knows the access rule of %s (`kubectl portolan explain` queries that registrar)", cmp.Or(d.Node, "its node"), d.Pod), "")
+			fmt.Sprintf("only the registrar on %s knows the access rule of %s (`kubectl portolan explain` queries that registrar)", cmp.Or(d.Node, "its node"), d.Pod), "").
+			suggest(askAllNodes).observe("only the registrar on %s knows the access rule of %s", cmp.Or(d.Node, "its node"), d.Pod)
 	case rule.Problem != "":
-		return finding{text: rule.Problem}.doubt(d.Pod+": "+rule.Problem, "")
+		return finding{text: rule.Problem}.doubt(d.Pod+": "+rule.Problem, "").suggest("run `kubectl portolan check` for the state of that node").
+			observe("%s may enforce another access rule than it declares", d.Pod)
 	case rule.Refusal != "":
-		return finding{text: "refuses calls to its mesh hostnames", result: denied, cause: d.Pod + ": " + rule.Refusal}
+		return finding{text: "refuses calls to its mesh hostnames", result: denied, cause: d.Pod, advice: rule.Refusal}.observe("%s refuses calls to its mesh hostnames", d.Pod)
 	}
 	r, subject := t.judgeEntry(d, rule.Entry), "the access rule of "+d.Pod
 	if r.result == doubtful {
-		r.cause = subject + " " + r.cause
+		r.cause, r.observation = subject+" "+r.cause, subject+" "+r.observation
 		return r
 	}
 	if r.text += t.caller.describeMasquerading(d, rule.Entry); r.result == denied {
-		r.cause = subject + " denies " + r.cause
+		r.cause, r.observation = subject+" denies "+r.cause, subject+" denies "+r.observation
 		return r
 	}
 	if rule.DryRun == nil {
@@ -92,19 +98,22 @@ func (t callTarget) judgeCall(d endpoint) finding {
 	}
 	if tried.result == denied {
 		r.result, r.cause, r.advice = dryRunDenied, "the dry run of "+d.Pod+" would deny "+tried.cause, tried.advice
+		r = r.observe("the dry run of %s would deny %s", d.Pod, tried.observation)
 	}
 	return r
 }
 
-// judgeEntry returns what the entry of a rule or a dry run does with the call. The cause of a denial names what is
-// denied, and the cause of a doubt lacks its subject.
+// judgeEntry returns what the entry of a rule or a dry run does with the call. The cause and the observation of a
+// denial name what is denied, and for a doubt they lack their subject.
 func (t callTarget) judgeEntry(d endpoint, e access.Entry) finding {
 	call, entry := t.caller.describeCall(d), describeEntry(e)
 	call.Port = e.Port // the pod's node has already chosen the entry
 	switch {
 	case call.Caller == access.Caller{} && len(e.Callers.Ranges) > 0:
 		return finding{text: "depends on the source address under " + entry}.doubt(
-			"admits plaintext only from some addresses, and the call's source address is unknown: "+entry, "")
+			"admits plaintext only from some addresses, and the call's source address is unknown: "+entry, "").
+			suggest("compare the caller's address with that entry, or call through the mesh").
+			observe("admits plaintext only from some addresses")
 	case len(e.Requests) > 0:
 		return t.judgeRequest(d, e, call)
 	case access.Rule{e}.Decide(call).Result == access.Allowed:
@@ -137,7 +146,7 @@ func (t callTarget) describeDenial(d endpoint, cause string, suggest func(word s
 	return finding{
 		text: "denied by " + cause, result: denied, cause: fmt.Sprintf("%s on port %d because of %s", who, d.address.Port(), cause),
 		advice: cmp.Or(t.fixes.guess, "to admit it, "+suggest(word)+alternative),
-	}
+	}.observe("%s on port %d", who, d.address.Port())
 }
 
 // suggestCaller returns the edit that admits one more caller to one port, and leaves other ports and other services as

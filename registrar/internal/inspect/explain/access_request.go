@@ -19,12 +19,13 @@ func (t callTarget) judgeRequest(d endpoint, e access.Entry, call access.Call) f
 			text: "accepts only HTTP because of the paths in " + describeEntry(e), result: denied,
 			cause:  fmt.Sprintf("%s:// on port %d, because the paths in %s make it an HTTP port", t.scheme, e.Port, describeEntry(e)),
 			advice: "use plain HTTP, which the mesh encrypts, or remove the paths",
-		}
+		}.observe("%s:// on port %d", t.scheme, e.Port)
 	}
 	switch decision := (access.Rule{e}).Decide(call); {
 	case decision.Result == access.DependsOnRequest:
 		dependence := describeDependence(e, call)
-		return finding{text: "depends on the request: " + dependence}.doubt("admits only some requests: "+dependence+"; explain a URL with the path that the pod gets", "")
+		return finding{text: "depends on the request: " + dependence}.doubt("admits only some requests: "+dependence, "explain a URL with the path that the pod gets").
+			observe("admits only some requests from %s", t.caller.Pod)
 	case decision.Request != nil:
 		return t.judgeByEntry(d, decision, call)
 	case decision.Result == access.Allowed:
@@ -51,7 +52,7 @@ func (t callTarget) judgeByEntry(d endpoint, decision access.Decision, call acce
 	}
 	denial := t.describeDenial(d, entry, suggest)
 	denial.text, denial.cause = t.request.describe()+" is "+denial.text, t.request.describe()+" from "+denial.cause
-	return denial
+	return denial.observe("%s from %s", t.request.describe(), denial.observation)
 }
 
 // formatAddition returns the format string of the advice to add a caller to entries. "none" must be an entry's only caller.

@@ -62,6 +62,9 @@ func describeBalancing(f Facts, t callTarget) finding {
 	if len(starting) > 0 {
 		s.notes = append(s.notes, "in slow start: "+status.JoinNames(starting))
 	}
+	if len(b.Ejected)+len(b.Invalid) > 0 {
+		s.result = warned
+	}
 	s.text, s.notes = strings.Join(settings, ", "), append(s.notes, b.Invalid...)
 	return s
 }

@@ -28,9 +28,9 @@ func (f Facts) describeBypasses() finding {
 	switch {
 	case count > 0:
 		s.text = fmt.Sprintf("the caller still has %s from before both joined the mesh", status.FormatCount(count, "plaintext connection"))
-		s.cause, s.advice = s.text, found[0].SuggestFix()
+		s = s.warn(s.text, found[0].SuggestFix())
 	case len(f.Kube.Bypasses.Problems) > 0:
-		s.text = f.Kube.Bypasses.Problems[0]
+		s.text, s.result = f.Kube.Bypasses.Problems[0], warned
 	}
 	return s
 }

@@ -50,10 +50,11 @@ func (f Facts) checkEvidence(t callTarget) []finding {
 }
 
 func (t callTarget) judgeCalls(e Evidence) finding {
-	s := e.describe()
+	s := e.describe().observe("%s failed, but %s", e.formatShare(e.Failed), t.describeChange(e))
 	switch failure, lasting := t.findLastingFailure(e); {
 	case e.Delayed > 0:
-		return s.doubt(e.formatShare(e.Delayed)+" "+outcome.DelayDescription, "if the server sends first, "+t.fixes.declareTCP)
+		return s.doubt(e.formatShare(e.Delayed)+" "+outcome.DelayDescription, "if the server sends first, "+t.fixes.declareTCP).
+			observe("%s waited for a request on an HTTP port", e.formatShare(e.Delayed))
 	case e.Failed == 0:
 		return t.judgeSuccesses(e)
 	case e.Failed >= e.Calls && lasting > 0:
@@ -61,7 +62,7 @@ func (t callTarget) judgeCalls(e Evidence) finding {
 		s.result, s.namesTarget = callsFailed, t.namesService
 		return s
 	case e.Failed >= e.Calls && e.Change == "" && e.Failures[outcome.NoRequest] > 0:
-		return s.doubt(e.formatFailed(), "that is harmless if the client keeps idle HTTP connections; if it waits for the server to send first, "+t.fixes.declareTCP)
+		return s.doubt(e.formatFailed(), t.suggestFix(e, outcome.NoRequest))
 	case e.Failed >= e.Calls:
 		return s.doubt(e.formatFailed()+", but "+t.describeChange(e), repeatCall)
 	case failure.IsRejection(): // the other requests succeed, but the same request fails every time
@@ -69,23 +70,38 @@ func (t callTarget) judgeCalls(e Evidence) finding {
 	case lasting > e.Calls/2: // the few successes may have come before the failures, or after them
 		return s.doubt(e.formatFailed(), repeatCall)
 	}
-	return s.remark(e.formatFailed())
+	return s.warn(e.formatFailed(), "").observe("%s failed", e.formatShare(e.Failed)).suggest(t.suggestFix(e, e.findMostFrequent()))
+}
+
+// suggestFix returns the advice for calls that have failed although no step has.
+func (t callTarget) suggestFix(e Evidence, failure outcome.Failure) string {
+	switch {
+	case failure == outcome.NoMatchingRule && t.isRouted:
+		return addFinalRule
+	case failure == outcome.InvalidRoute && t.isRouted:
+		return "run `kubectl portolan check`, which names the rule and its fix"
+	case failure == outcome.NoRequest:
+		return "that is harmless if the client keeps idle HTTP connections; if it waits for the server to send first, " + t.fixes.declareTCP
+	case t.isLasting(e, failure):
+		return t.fixes.choose(failure)
+	}
+	return t.describeChange(e) + ", so " + repeatCall
 }
 
 // judgeSuccesses describes calls of which none has failed. A server that sends nothing is normal for one-way protocols
 // and port checks, but it is also the only sign of another mesh's access rule.
 func (t callTarget) judgeSuccesses(e Evidence) finding {
 	s, silent := e.describe(), e.formatCalls()+" closed without data from the server"
-	s.mention = ifWorks
+	s.mention, s.observation = ifWorks, silent
 	switch {
 	case e.Silent && t.peer != "":
 		return s.doubt(silent, "ask the operators of the mesh "+t.peer+" whether an access rule denies the caller")
 	case e.Silent:
 		return s.remark(silent + ", so this result is based on the configuration")
 	case e.RawTCP:
-		return s.remark(e.formatCalls() + " connected; the mesh cannot see errors inside raw TCP")
+		return s.remark(e.formatCalls()+" connected; the mesh cannot see errors inside raw TCP").observe("%s connected", e.formatCalls())
 	}
-	return s.remark(e.formatCalls() + " succeeded")
+	return s.remark(e.formatCalls()+" succeeded").observe("%s succeeded", e.formatCalls())
 }
 
 // judgeWithoutCalls says what a verdict rests on if no call was counted. The log may still have calls that the mesh
@@ -95,33 +111,38 @@ func (f Facts) judgeWithoutCalls(t callTarget) finding {
 	s, basis := finding{step: evidenceStep, mention: ifWorks}, "the configuration"
 	switch last := len(f.Failures) - 1; {
 	case f.Evidence.Problem != "":
-		return s.doubt("recent calls could not be read: "+f.Evidence.Problem, "")
+		return s.doubt("recent calls could not be read: "+f.Evidence.Problem, "").suggest(runAgain).observe("the recent calls to %s could not be read", t.label)
 	case f.Evidence.Refusal != "":
-		return s.doubt("earlier calls were refused ("+outcome.DescribeReason(f.Evidence.Refusal)+")"+unconfirmed, repeatCall)
+		return s.doubt("earlier calls were refused ("+outcome.DescribeReason(f.Evidence.Refusal)+")"+unconfirmed, repeatCall).
+			observe("earlier calls were refused%s", unconfirmed)
 	case last >= 0:
-		return s.doubt(fmt.Sprintf("the call last failed at %s (%s)%s", f.Failures[last].Time.Format(timeFormat), f.Failures[last].Result, unconfirmed), repeatCall)
+		return s.doubt(fmt.Sprintf("the call last failed at %s (%s)%s", f.Failures[last].Time.Format(timeFormat), f.Failures[last].Result, unconfirmed), repeatCall).
+			observe("an earlier call failed%s", unconfirmed)
 	case f.Path.IsOpen():
 		basis += " and a test connection"
 	}
 	if t.flows.onlyTCP {
 		basis += "; connections to a pod IP count only once they close"
 	}
-	return s.remark("no recent call was seen, so this result is based on " + basis)
+	return s.remark("no recent call was seen, so this result is based on " + basis).observe("no recent call was seen").
+		suggest("to confirm the result, make the call and run explain again")
 }
 
 // findLastingFailure returns the most frequent failure whose cause the other steps cannot see, and the number of all
 // such failures. The other steps have already found that the remaining causes are gone.
 func (t callTarget) findLastingFailure(e Evidence) (most outcome.Failure, count uint64) {
-	if e.Change != "" || t.direct {
-		return "", 0
-	}
 	for _, failure := range traffic.SortByCount(e.Failures) {
-		// A Kubernetes Service passes raw TCP, so NotHTTP belongs to the mesh service with the same name.
-		if failure.IsFromApplication() || failure.IsRejection() || failure == outcome.ProtocolError || failure == outcome.NotHTTP && t.fixes.notHTTP != "" {
+		if t.isLasting(e, failure) {
 			most, count = cmp.Or(most, failure), count+e.Failures[failure]
 		}
 	}
 	return most, count
+}
+
+func (t callTarget) isLasting(e Evidence, failure outcome.Failure) bool {
+	// A Kubernetes Service passes raw TCP, so NotHTTP belongs to the mesh service with the same name.
+	return e.Change == "" && !t.direct &&
+		(failure.IsFromApplication() || failure.IsRejection() || failure == outcome.ProtocolError || failure == outcome.NotHTTP && t.fixes.notHTTP != "")
 }
 
 // describeChange says why failed calls do not prove that the next call fails.
@@ -178,11 +199,16 @@ func (e Evidence) formatShare(n uint64) string {
 	return e.formatCalls()
 }
 
+// findMostFrequent returns "" if the kinds of the failures are not known.
+func (e Evidence) findMostFrequent() outcome.Failure {
+	return cmp.Or(traffic.SortByCount(e.Failures)...)
+}
+
 // formatFailed says how many calls failed, and the most frequent reason.
 func (e Evidence) formatFailed() string {
 	text := e.formatShare(e.Failed) + " failed"
-	if failures := traffic.SortByCount(e.Failures); len(failures) > 0 {
-		text += " (" + failures[0].Describe() + ")"
+	if failure := e.findMostFrequent(); failure != "" {
+		text += " (" + failure.Describe() + ")"
 	}
 	return text
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
@@ -22,32 +23,30 @@ type Answer struct {
 	DryRunDenied bool `json:"dryRunDenied,omitempty"`
 	// CallsFailed is set if no step has found a problem, but the latest calls have all failed.
 	CallsFailed bool `json:"callsFailed,omitempty"`
+	// SomeCallsFailed is set if any of the latest calls has failed, whatever the result is.
+	SomeCallsFailed bool `json:"someCallsFailed,omitempty"`
+	// Summary says in at most 20 words what was observed, and Advice says what to do next.
+	Summary string `json:"summary"`
+	Advice  string `json:"advice"`
 	// Transport is set for a call to a Kubernetes Service or a pod's address, unless the call fails.
 	Transport Transport `json:"transport,omitempty"`
 	// Verdict is one line. It says what a short target means, and then gives the call's destination and the evidence, or
 	// the first problem and its fix.
 	Verdict string `json:"verdict"`
 	// Steps are the stages of the call up to the first problem, followed by the recent failures.
-	Steps []Step `json:"steps"`
+	Steps Steps `json:"steps"`
 }
 
 func (a Answer) fails() bool { return !a.Works && !a.Unknown }
-
-// Step is one stage on a call's path.
-type Step struct {
-	Name string `json:"name"`
-	// Text is what was found, and Notes are its details.
-	Text  string   `json:"text,omitempty"`
-	Notes []string `json:"notes,omitempty"`
-	// Fault is why the call fails at this stage, and how to fix it. It is empty if the stage passes.
-	Fault string `json:"fault,omitempty"`
-}
 
 // Explain traces a call to its first problem, or to the pods that serve it.
 func Explain(f Facts) Answer {
 	var tr tracer
 	tr.traceCall(f)
-	return tr.conclude()
+	a := tr.conclude()
+	lead, isFailing := tr.summarize(f)
+	a.Summary, a.Advice, a.SomeCallsFailed = lead.observation, cmp.Or(lead.advice, lead.hint), isFailing
+	return a
 }
 
 func (f Facts) describeCaller() finding {
@@ -63,24 +62,45 @@ func (f Facts) checkCaller() finding {
 	switch {
 	case f.Caller.Unnamed:
 		text := f.Caller.Pod + " uses the mesh only for Kubernetes Services and pod IPs, and cannot call mesh hostnames"
+		s = s.observe("%s cannot call mesh hostnames", f.Caller.Pod)
 		if f.Caller.Services && !f.Call.Address.IsValid() && (f.Call.Foreign || f.Call.IsShort()) {
 			text = "no Kubernetes Service has the name " + f.Call.Label() + "; " + text
+			s = s.observe("no Kubernetes Service has the name %s, and %s", f.Call.Label(), s.observation)
 			s.namesTarget = f.Service == nil && f.Call.Reading != ReadAsPod
 		}
 		return s.fail(text, "call a Kubernetes Service, or "+f.suggestAnnotation(f.Caller.Pod, false, setting{annotation.KeyPorts, "none"}))
 	case f.Caller.Fault != "":
-		return s.fail(f.Caller.Pod+" cannot call the mesh: "+f.Caller.Fault, "")
+		return s.fail(f.Caller.Pod+" cannot call the mesh", f.Caller.Fault)
 	}
 	return s
+}
+
+// checkConnectionLimit doubts a call from a pod at its limit. Open connections still work, and each kind has its own count.
+func checkConnectionLimit(c Caller) finding {
+	if c.ReachedLimit == 0 {
+		return finding{}
+	}
+	return finding{step: "connections", mention: unlessFails}.doubt(
+		fmt.Sprintf("%s is at its limit of %s, so Envoy closes new ones", c.Pod, status.FormatCount(int(c.ReachedLimit), "connection")),
+		"make the pod close or reuse connections, or raise its "+annotation.KeyMaxConnections)
 }
 
 func (f Facts) checkDataPlane() finding {
 	s := finding{step: "data plane", text: "Envoy and mesh DNS are running"}
 	if len(f.Missing) > 0 {
-		s.text = strings.Join(f.Missing, "; ")
-		return s.fail("on "+f.Node+", "+s.text, "")
+		return failDataPlane(s.step, f)
 	}
 	return s
+}
+
+func failDataPlane(step string, f Facts) finding {
+	missing := strings.Join(f.Missing, "; ")
+	return finding{step: step, text: "the data plane is not ready"}.fail("on "+f.Node+", "+missing, "").suggest(missing).observe("the data plane on %s is not ready", f.Node)
+}
+
+func failCapture(c Caller) finding {
+	return finding{step: captureStep}.fail("traffic capture for "+c.Pod+" is incomplete: "+c.Capture, "").
+		suggest("run explain again in a minute, and recreate the pod if this persists").observe("traffic capture for %s is incomplete", c.Pod)
 }
 
 // checkName checks the DNS lookup.
@@ -89,13 +109,20 @@ func (f Facts) checkName() finding {
 	switch {
 	case f.Caller.NoNames && !f.Call.Address.IsValid():
 		return s.fail(f.Caller.Pod+" cannot resolve mesh hostnames, because it serves port 53 or lists it in "+annotation.KeyExcludePorts,
-			"remove port 53 from its annotations and recreate the pod")
+			"remove port 53 from its annotations and recreate the pod").observe("%s cannot resolve mesh hostnames", f.Caller.Pod)
 	case f.Service == nil:
-		return s.fail(f.explainUnknownName())
+		return failUnknownName(s, f)
 	case len(f.Service.Addresses) == 0:
 		return s.fail(f.Service.Name+" has no VIP, so its hostname does not resolve on "+f.Node, "run `registrar status` on that node for the cause and the fix")
 	}
 	s.text = fmt.Sprintf("%s resolves to %s (service %s)", f.Call.Host, joinValues(f.Service.Addresses), f.Service.Name)
+	return s
+}
+
+func failUnknownName(s finding, f Facts) finding {
+	if s = s.fail(f.explainUnknownName()); f.Call.Foreign {
+		return s.observe("%s is not a mesh hostname", f.Call.Host)
+	}
 	return s
 }
 
@@ -106,7 +133,7 @@ func (f Facts) explainUnknownName() (cause, advice string) {
 	}
 	for _, p := range f.Pods {
 		if why := f.explainExcluded(p); why != "" {
-			return fmt.Sprintf("%s: %s: %s", none, p.Name, why), ""
+			return none, p.Name + ": " + why
 		}
 	}
 	if len(f.Similar) > 0 {
@@ -131,25 +158,21 @@ func (f Facts) explainUnknownName() (cause, advice string) {
 // checkCapture checks the path from the application to Envoy's listener in the same pod.
 func (f Facts) checkCapture() finding {
 	s, dialed := finding{step: captureStep}, cmp.Or(f.Call.Port, httpPort)
-	const bypassed = " bypass the mesh, but the service's VIP is reachable only through the mesh"
+	exclude := func(key, value, target, entry string) finding {
+		bypass := "calls from " + f.Caller.Pod + " to " + target + " bypass the mesh"
+		return s.fail(fmt.Sprintf("%s=%q: %s, but the service's VIP is reachable only through the mesh", key, value, bypass),
+			"remove "+entry+" from the annotation and recreate the pod").observe("%s because of %s", bypass, key)
+	}
 	for _, r := range slices.Backward(f.Caller.ExcludeRanges) {
 		if slices.ContainsFunc(f.Service.Addresses, r.Contains) {
-			return s.fail((&annotation.Error{
-				Key: annotation.KeyExcludeRanges, Value: r.String(),
-				Problem: "calls from " + f.Caller.Pod + " to " + f.Service.Name + bypassed,
-				Remedy:  "remove this range from the annotation and recreate the pod",
-			}).Error(), "")
+			return exclude(annotation.KeyExcludeRanges, r.String(), f.Service.Name, "this range")
 		}
 	}
 	switch {
 	case slices.Contains(f.Caller.ExcludePorts, dialed):
-		return s.fail((&annotation.Error{
-			Key: annotation.KeyExcludePorts, Value: strings.ReplaceAll(joinValues(f.Caller.ExcludePorts), " ", ""),
-			Problem: fmt.Sprintf("calls from %s to port %d%s", f.Caller.Pod, dialed, bypassed),
-			Remedy:  fmt.Sprintf("remove %d from the annotation and recreate the pod", dialed),
-		}).Error(), "")
+		return exclude(annotation.KeyExcludePorts, strings.ReplaceAll(joinValues(f.Caller.ExcludePorts), " ", ""), fmt.Sprint("port ", dialed), fmt.Sprint(dialed))
 	case f.Caller.Capture != "":
-		return s.fail("traffic capture for "+f.Caller.Pod+" is incomplete: "+f.Caller.Capture, "")
+		return failCapture(f.Caller)
 	}
 	s.text = "the connection is redirected to Envoy"
 	if f.Caller.MayBeSandboxed() {
@@ -166,7 +189,7 @@ const httpPort = 80
 func (f Facts) checkRoute(t callTarget) finding {
 	s, service, r := finding{step: routeStep}, f.Service, f.Service.Route
 	if r == nil {
-		return s.fail(f.explainMissingPort())
+		return failMissingPort(s, f)
 	}
 	s.text = fmt.Sprintf("port %d (%s)", r.Port, r.Protocol)
 	if !t.isRouted { // otherwise the port's own cluster gets no requests
@@ -174,15 +197,28 @@ func (f Facts) checkRoute(t callTarget) finding {
 	}
 	switch {
 	case r.Protocol != tcp && lookupScheme(f.Call.Scheme).needsTCP:
-		return s.fail(f.Call.explainScheme(service.Name, r.Port), t.fixes.choose(outcome.NotHTTP))
+		return f.Call.failScheme(s, service.Name, r.Port, t.fixes.choose(outcome.NotHTTP))
 	case r.Protocol != tcp && f.Call.Address.IsValid() && !f.Caller.ByDestination:
 		s.text = ""
-		return s.fail(fmt.Sprintf("port %d of %s serves HTTP, and requests with an IP address in the Host header get 404", r.Port, service.Name), "call "+f.Call.Name())
+		return s.fail(fmt.Sprintf("port %d of %s serves HTTP, and requests with an IP address in the Host header get 404", r.Port, service.Name), "call "+f.Call.Name()).
+			observe("requests to the VIP of %s get 404", service.Name)
 	case f.Call.Port == 0 && r.Port != httpPort && service.servesTCP(httpPort):
 		return s.fail(fmt.Sprintf("%s serves raw TCP on port 80, so HTTP clients that omit the port reach port 80 instead of the default port %d", service.Name, r.Port),
-			fmt.Sprintf("call %s:%d", f.Call.Host, r.Port))
+			fmt.Sprintf("call %s:%d", f.Call.Host, r.Port)).observe("requests without a port reach the raw TCP port 80 of %s", service.Name)
 	}
 	return s
+}
+
+func failMissingPort(s finding, f Facts) finding {
+	switch s = s.fail(f.explainMissingPort()); {
+	case f.Service.servesTCP(f.Call.Port):
+		return s.observe("%s has no VIP left for the raw TCP port %d of %s", f.Node, f.Call.Port, f.Service.Name)
+	case f.Service.Peer != "":
+		return s
+	case f.Call.Port == 0:
+		return s.observe("the default port %d of %s serves raw TCP, and gets no HTTP requests", f.Service.Default, f.Service.Name)
+	}
+	return s.observe("no pod of %s advertises port %d", f.Service.Name, f.Call.Port)
 }
 
 // explainMissingPort says why the call maps to none of the service's ports.
@@ -206,7 +242,7 @@ func (f Facts) explainMissingPort() (cause, advice string) {
 	case f.isGuess():
 		return none, f.suggestFullName()
 	case i >= 0:
-		return fmt.Sprintf("%s: %s: %s", none, f.Pods[i].Name, f.Pods[i].Fault), ""
+		return none, f.Pods[i].Name + ": " + f.Pods[i].Fault
 	case member < 0:
 		return none, "annotate the service's pods with " + annotation.KeyPorts
 	case service.Unready:
@@ -219,9 +255,9 @@ func (f Facts) explainMissingPort() (cause, advice string) {
 	return none, fmt.Sprintf("call one of these ports, or, if the application serves port %d, %s", number, f.suggestPort(f.Pods[member], number))
 }
 
-// explainScheme says that the URL's scheme does not fit an HTTP port.
-func (c Call) explainScheme(owner string, number uint16) string {
-	return fmt.Sprintf("port %d of %s is declared as HTTP, and %s:// sends TLS or raw TCP", number, owner, c.Scheme)
+// failScheme says that the URL's scheme does not fit an HTTP port.
+func (c Call) failScheme(s finding, owner string, number uint16, advice string) finding {
+	return s.fail(fmt.Sprintf("port %d of %s is declared as HTTP, and %s:// sends TLS or raw TCP", number, owner, c.Scheme), advice)
 }
 
 // suggestPort returns instructions for adding a port to a pod's annotation. If the longer list would change the

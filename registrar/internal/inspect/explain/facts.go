@@ -128,6 +128,8 @@ type Caller struct {
 	ExcludeRanges []netip.Prefix `json:"excludeRanges,omitempty"`
 	// Capture is what is missing from the pod's capture rules, and how to fix it.
 	Capture string `json:"capture,omitempty"`
+	// ReachedLimit is the pod's connection limit if the pod has reached it.
+	ReachedLimit uint32 `json:"reachedLimit,omitempty"`
 	// ByDestination is true if requests are routed by destination address, regardless of their Host.
 	ByDestination bool `json:"byDestination,omitempty"`
 	// CertificateEnds is the certificate's expiry time. It is zero without a certificate.

@@ -21,6 +21,17 @@ type Failure struct {
 	Path   string `json:"path,omitempty"`
 	// Result is what the caller got, and why.
 	Result string `json:"result"`
+
+	// These fields are set only by the process that has read the log. status is as in "500", and server is invalid if the
+	// call reached no endpoint.
+	kind   outcome.Failure
+	status string
+	server netip.Addr
+}
+
+// formatRequest returns the method and the path as two words, or "" if they are not known.
+func (f Failure) formatRequest() string {
+	return strings.TrimSpace(f.Method + " " + strings.ReplaceAll(f.Path, " ", "%20"))
 }
 
 // maxFailures limits the failures in an explanation.
@@ -44,8 +55,10 @@ func (f *Facts) AddFailures(log string) {
 		}
 		// Healthy HTTP clients also leave spare connections unused.
 		if result := l.Describe(); result != "" && l.Reason != outcome.ReasonNoRequest {
+			server, _ := netip.ParseAddrPort(l.Server())
 			f.Failures = append(f.Failures, Failure{
 				Time: l.Time, Method: record.CleanText(l.Method, record.MaxMethod), Path: record.CleanPath(l.Path), Result: record.CleanText(result, record.MaxName),
+				kind: l.Classify(), status: record.CleanText(l.FormatStatus(), record.MaxName), server: server.Addr(),
 			})
 		}
 	}
@@ -98,11 +111,11 @@ func describeFailures(f Facts) (out []finding) {
 	if routes, ok := describeFailingRoutes(f); ok {
 		out = append(out, routes)
 	}
-	s := finding{step: "last failures"}
+	s := finding{step: "last failures", result: warned}
 	for _, failure := range f.Failures {
 		request := ""
 		if failure.Method != "" {
-			request = strings.TrimSpace(failure.Method+" "+failure.Path) + ": "
+			request = failure.formatRequest() + ": "
 		}
 		s.notes = append(s.notes, failure.Time.Format(timeFormat)+": "+request+failure.Result)
 	}

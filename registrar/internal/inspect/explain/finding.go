@@ -1,16 +1,23 @@
 package explain
 
+import "fmt"
+
 // finding is what one step has found out about a call. The zero value reports nothing.
 type finding struct {
 	step   string
 	result result
-	// text and notes form a row in Answer.Steps. A finding that has neither gets a row only if the call fails there.
+	// text and notes form a row in Answer.Steps. A finding that has neither gets a row only if it has a problem.
 	text  string
 	notes []string
-	// cause is what the finding adds to the verdict, and advice is what to do about it. Some facts contain their own fix,
-	// which is then part of cause.
+	// observation is the finding in at most 15 words, which leaves room for a count of failed calls in Answer.Summary. A
+	// problem may omit it if cause is that short.
+	observation string
+	// cause is what the finding adds to the verdict, and advice is what to do about it. A fact that arrives as one text with
+	// its own fix is advice.
 	cause, advice string
-	mention       mention
+	// hint takes the place of missing advice, except in the verdict, whose cause may end with a command to copy.
+	hint    string
+	mention mention
 	// namesTarget is set if cause already says what a short target means.
 	namesTarget bool
 }
@@ -37,6 +44,8 @@ type result int
 
 const (
 	passed result = iota
+	// warned passes a call, but needs attention.
+	warned
 	// dryRunDenied passes a call that only a dry run would deny.
 	dryRunDenied
 	// doubtful means that the facts do not prove that the call works.
@@ -49,6 +58,18 @@ const (
 	// callsFailed is a failure that only the latest calls show.
 	callsFailed
 )
+
+func (r result) toStep() StepResult {
+	switch {
+	case r >= failed:
+		return StepFailed
+	case r >= doubtful:
+		return StepUnknown
+	case r >= warned:
+		return StepWarning
+	}
+	return StepPassed
+}
 
 // mention says when and where the verdict includes a finding. The conditions refer to the earlier findings.
 type mention int
@@ -74,17 +95,35 @@ func (f finding) doubt(cause, advice string) finding {
 	return f
 }
 
+func (f finding) warn(cause, advice string) finding {
+	f.result, f.cause, f.advice = warned, cause, advice
+	return f
+}
+
+func (f finding) suggest(hint string) finding {
+	f.hint = hint
+	return f
+}
+
+func (f finding) observe(format string, args ...any) finding {
+	f.observation = fmt.Sprintf(format, args...)
+	return f
+}
+
 func (f finding) remark(cause string) finding {
 	f.cause = cause
 	return f
 }
 
-func (f finding) replaceVerdict(cause string) finding {
-	f.mention, f.cause = asReplacement, cause
+func (f finding) replaceVerdict(cause, advice string) finding {
+	f.mention, f.cause, f.advice = asReplacement, cause, advice
 	return f
 }
 
 func (f finding) fails() bool { return f.result >= failed }
+
+// isBlocked reports whether a step has found why the call fails.
+func (f finding) isBlocked() bool { return f.result == failed || f.result == denied }
 
 func (f finding) format() string {
 	if f.advice == "" {

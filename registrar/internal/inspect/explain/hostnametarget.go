@@ -35,6 +35,7 @@ func newHostnameTarget(f Facts) callTarget {
 		return t
 	}
 	t.description, t.peer, t.fixes = fmt.Sprintf("port %d of %s", f.Port(), s.Name), s.Peer, s.suggestFixes()
+	t.label = fmt.Sprintf("%s:%d", s.Name, f.Port())
 	t.log.service, t.log.onePod = s.ParentName()
 	t.log.addresses, t.direct = s.Addresses, t.log.onePod
 	if s.Route != nil {

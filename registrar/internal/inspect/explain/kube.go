@@ -57,9 +57,12 @@ func (f Facts) checkKubeTarget() finding {
 		namespace, _, _ := strings.Cut(service.Name, "/")
 		s = s.fail("there is no Kubernetes Service "+service.Name, "kubectl -n "+namespace+" get services")
 	case service.UnmatchedSelector != "" && !service.Routed:
-		s = s.fail("the Kubernetes Service "+service.Name+" has no endpoints, because "+status.DescribeUnmatched(service.Name, service.UnmatchedSelector), "")
+		cause, advice := status.ExplainUnmatched(service.Name, service.UnmatchedSelector)
+		s = s.fail("the Kubernetes Service "+service.Name+" has no endpoints, because "+cause, advice).
+			observe("the selector of the Kubernetes Service %s matches no running pod", service.Name)
 	case k.Direct && len(k.Endpoints) == 0:
-		s = s.fail(asked+" does not resolve, because the Kubernetes Service "+service.Name+" has no ready pod with that name", service.suggestListing())
+		s = s.fail(asked+" does not resolve, because the Kubernetes Service "+service.Name+" has no ready pod with that name", service.suggestListing()).
+			observe("%s does not resolve, because no ready pod has that name", asked)
 	case k.Direct:
 		s.text = fmt.Sprintf("%s resolves to the pod IPs of the Kubernetes Service %s", asked, service.Name)
 	default:
@@ -87,13 +90,13 @@ func (f Facts) checkKubePort() finding {
 	case service.Protocol != "":
 		s.text += " (" + service.Protocol + ")"
 		if service.Unmarked != nil {
-			s.notes = append(s.notes, service.Unmarked.FormatAdvice())
+			s.notes, s.result = append(s.notes, service.Unmarked.FormatAdvice()), warned
 		}
 	case len(service.Ports) == 0:
 		s = s.fail("the Kubernetes Service "+service.Name+" has no TCP port", fmt.Sprintf("add port %d to it", number))
 	default:
 		s = s.fail(fmt.Sprintf("the Kubernetes Service %s has no TCP port %d, only %s", service.Name, number, joinValues(service.Ports)),
-			"call one of these ports, or add the port to the Service")
+			"call one of these ports, or add the port to the Service").observe("the Kubernetes Service %s has no TCP port %d", service.Name, number)
 	}
 	if f.Call.Port == 0 {
 		s.notes = append(s.notes, "HTTP clients use port 80 by default")
@@ -108,7 +111,7 @@ func (k *Kube) lacksClusterIP() bool {
 // describeAlias returns the finding on a Service without a ClusterIP.
 func (s KubeService) describeAlias() finding {
 	return finding{step: targetStep, namesTarget: true}.doubt(fmt.Sprintf("the Kubernetes Service %s has no ClusterIP (%s)", s.Name, s.NotCarried),
-		"explain the name or address that it resolves to")
+		"explain the name or address that it resolves to").observe("the Kubernetes Service %s has no ClusterIP", s.Name)
 }
 
 // explainBypass returns why the call never reaches Envoy, or "" if it does.
@@ -163,7 +166,8 @@ func (t callTarget) describeBypass(reason string) finding {
 		way = "bypasses the mesh"
 	}
 	s := finding{step: captureStep, text: "the connection " + way, namesTarget: t.namesService}
-	return s.doubt(fmt.Sprintf("the call from %s to %s %s and does not use mutual TLS, because %s", t.caller.Pod, t.description, way, reason), "")
+	return s.doubt(fmt.Sprintf("the call from %s to %s %s and does not use mutual TLS, because %s", t.caller.Pod, t.description, way, reason), "").
+		suggest(changeUnlessIntended+reason).observe("the call to %s %s and does not use mutual TLS", t.label, way)
 }
 
 func (f Facts) checkKubeCapture() finding {
@@ -176,12 +180,13 @@ func (f Facts) checkKubeCapture() finding {
 	}
 	switch {
 	case len(f.Missing) > 0:
-		return s.fail("on "+f.Node+", "+strings.Join(f.Missing, "; "), "")
+		return failDataPlane(captureStep, f)
 	case f.Caller.Fault != "":
-		return s.fail(f.Caller.Pod+" cannot call the mesh: "+f.Caller.Fault, "")
+		return s.fail(f.Caller.Pod+" cannot call the mesh", f.Caller.Fault)
 	case f.Caller.Capture != "":
-		return s.fail("traffic capture for "+f.Caller.Pod+" is incomplete: "+f.Caller.Capture, "")
+		return failCapture(f.Caller)
 	case len(refused) > 0:
+		s.result = warned
 		s.text = "the mesh refuses new connections to " + status.JoinNames(refused) + " until a test connection gets a response"
 	default:
 		s.text = "the connection is redirected to Envoy"
@@ -202,10 +207,14 @@ func (f Facts) describeCarried(t callTarget) (transport Transport, reach, doubt 
 	case len(plain) < len(called):
 		transport, how = Mixed, fmt.Sprintf(", %d of %d endpoints in plaintext and the others with mutual TLS", len(plain), len(called))
 	}
+	reach = finding{step: endpointsStep, namesTarget: t.namesService}.observe("%s reaches %s%s", f.Caller.Pod, t.label, map[Transport]string{
+		MutualTLS: " with mutual TLS", Mixed: " partly in plaintext", Plaintext: " in plaintext",
+	}[transport])
 	if doubt = f.Kube.findDoubt(called, f.Caller); doubt.result == passed && len(plain) > 0 {
 		how += ": " + plain[0].describePlaintext()
+		reach.hint = changeUnlessIntended + plain[0].describePlaintext()
 	}
-	return transport, finding{step: endpointsStep, cause: f.Caller.Pod + " reaches " + t.description + how, namesTarget: t.namesService}, doubt
+	return transport, reach.remark(f.Caller.Pod + " reaches " + t.description + how), doubt
 }
 
 // findDoubt checks that the facts prove that a call to these endpoints works.
@@ -214,19 +223,22 @@ func (k *Kube) findDoubt(called []KubeEndpoint, caller Caller) finding {
 	unseen := slices.IndexFunc(called, func(e KubeEndpoint) bool { return !e.Plaintext && e.Listening == nil })
 	switch e, r := k.findRejection(caller); {
 	case k.Incomplete != "":
-		return s.doubt(k.Incomplete, "")
+		return s.doubt(k.Incomplete, "").suggest(runAgain).observe("the information on the endpoints is incomplete")
 	case slices.ContainsFunc(called, func(e KubeEndpoint) bool { return e.Unreachable }):
-		return s.doubt("a pod has not responded until now, and the mesh still refuses connections to it", "run explain again")
+		return s.doubt("a pod has not responded until now, and the mesh still refuses connections to it", runAgain)
 	case k.Domain != "" && k.Domain != cmp.Or(caller.ClusterDomain, defaultClusterDomain):
-		return s.doubt(fmt.Sprintf("the hostname resolves only if the cluster's domain is %q", k.Domain), "")
+		return s.doubt(fmt.Sprintf("the hostname resolves only if the cluster's domain is %q", k.Domain), "").
+			suggest("compare it with the search domains in the pod's /etc/resolv.conf")
 	case unseen >= 0 && called[unseen].OnDemand:
-		return s.doubt(fmt.Sprintf("nothing listens on port %d of %s now, which is normal only if the application opens it on demand", called[unseen].Target.Port(), called[unseen].Pod), "")
+		return s.doubt(fmt.Sprintf("nothing listens on port %d of %s now, which is normal only if the application opens it on demand", called[unseen].Target.Port(), called[unseen].Pod), "").
+			suggest(checkApplication).observe("nothing listens on the on-demand port %d of %s now", called[unseen].Target.Port(), called[unseen].Pod)
 	case unseen >= 0:
-		return s.doubt(fmt.Sprintf("only the registrar on %s knows whether %s listens on the port", called[unseen].Node, called[unseen].Pod), "")
+		return s.doubt(fmt.Sprintf("only the registrar on %s knows whether %s listens on the port", called[unseen].Node, called[unseen].Pod), "").suggest(askAllNodes)
 	case !slices.ContainsFunc(called, func(e KubeEndpoint) bool { return e.Listening != nil }):
-		return s.doubt(called[0].describePlaintext(), "")
+		return s.doubt(called[0].describePlaintext(), "").suggest("test the call from the pod, because the mesh cannot see whether the server listens").
+			observe("%s gets the call in plaintext", called[0].formatName())
 	case r.countFailed() > 0:
-		return s.doubt(e.describeRejection(r))
+		return e.describeRejection(s.doubt, r)
 	}
 	return s
 }

@@ -36,10 +36,14 @@ func (f Facts) checkKubeEndpoints(t callTarget) finding {
 	}
 	ejected = countAvoided(ejected, called)
 	s.text = fmt.Sprintf("%d of %d receive calls", called-closed-ejected, len(endpoints)) + formatEjected(ejected)
+	if slices.ContainsFunc(endpoints, func(e KubeEndpoint) bool { return e.Plaintext && e.Withheld == "" }) {
+		s.result = warned
+	}
 	switch number := f.Call.KubePort(); {
 	case called == 0:
 		s.namesTarget = t.namesService
-		return s.fail(k.explainNoEndpoint(t.description, endpoints))
+		return s.fail(k.explainNoEndpoint(t.description, endpoints)).observe("%s has no usable endpoint", t.label).
+			suggest("make a pod of the Service Ready, and let it listen on the target port")
 	case k.Direct && (slices.Contains(port.Reserved(), number) || number == port.ServicesMarked && k.PortMode.DialsTarget()):
 		return s.fail(fmt.Sprintf("port %d is reserved for the mesh, and other pods cannot call it", number), "move the application to another port")
 	case endpoints[0].refuses():
@@ -48,15 +52,15 @@ func (f Facts) checkKubeEndpoints(t callTarget) finding {
 			where = "calls fail at " + where
 		}
 		cause, advice := endpoints[0].describeClosed()
-		return s.fail(where+": "+cause, advice)
+		return s.fail(where+": "+cause, advice).observe("nothing listens on port %d at the address of %s", endpoints[0].Target.Port(), endpoints[0].formatName())
 	}
 	for _, e := range k.Endpoints {
 		if e.ServesHTTP && e.Withheld == "" && lookupScheme(t.scheme).needsTCP && !e.Access.hasRequests() { // the access step has the right fix
-			return s.fail(f.Call.explainScheme(e.Pod, e.Target.Port()), suggestTCP(e.Target.Port()))
+			return f.Call.failScheme(s, e.Pod, e.Target.Port(), suggestTCP(e.Target.Port()))
 		}
 	}
 	if e, r := k.findRejection(f.Caller); r.countFailed() > 0 && r.countFailed() >= r.Calls {
-		return s.fail(e.describeRejection(r))
+		return e.describeRejection(s.fail, r)
 	}
 	return s
 }
@@ -79,7 +83,8 @@ func (k *Kube) explainNoEndpoint(target string, endpoints []KubeEndpoint) (cause
 	case len(endpoints) > 0:
 		return fmt.Sprintf("%s, because no endpoint is usable: %s: %s", effect, endpoints[0].formatName(), endpoints[0].Withheld+endpoints[0].formatListeners()), ""
 	case k.Service.UnmatchedSelector != "":
-		return effect + ", because " + status.DescribeUnmatched(k.Service.Name, k.Service.UnmatchedSelector), ""
+		cause, advice = status.ExplainUnmatched(k.Service.Name, k.Service.UnmatchedSelector)
+		return effect + ", because " + cause, advice
 	}
 	return effect + ", because it has no endpoints", k.Service.suggestListing()
 }
@@ -94,13 +99,14 @@ func (k *Kube) findRejection(caller Caller) (KubeEndpoint, Rejection) {
 	return KubeEndpoint{}, Rejection{}
 }
 
-func (e KubeEndpoint) describeRejection(r Rejection) (cause, advice string) {
+func (e KubeEndpoint) describeRejection(judge func(cause, advice string) finding, r Rejection) finding {
 	failure, fix := outcome.NotHTTP, suggestTCP(e.Target.Port())
 	if r.Connect > r.NotHTTP {
 		failure, fix = outcome.UnsupportedRequest, suggestTCPAnnotation(e.Target.Port())
 	}
 	calls := Evidence{Calls: r.Calls, Failed: r.countFailed()}
-	return fmt.Sprintf("%s at port %d of %s, because %s", calls.formatFailed(), e.Target.Port(), e.Pod, failure.Describe()), fix
+	return judge(fmt.Sprintf("%s at port %d of %s, because %s", calls.formatFailed(), e.Target.Port(), e.Pod, failure.Describe()), fix).
+		observe("the HTTP port %d of %s has rejected TLS, raw TCP or CONNECT", e.Target.Port(), e.Pod)
 }
 
 // rank is higher the more an endpoint needs attention.

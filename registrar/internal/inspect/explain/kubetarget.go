@@ -32,7 +32,7 @@ func newKubeTarget(f Facts) callTarget {
 		callerOutside: !f.Caller.Services,
 		joinKeys:      append(listHostnameKeys(), annotation.KeyServices),
 	}
-	t.description, t.namesService = k.describePort(number)
+	t.description, t.label, t.namesService = k.describePort(number)
 	if f.Caller.Services && (len(k.Endpoints) > 0 || f.Routing != nil) { // a route's parent needs no endpoints
 		t.flows = k.selectFlows(number)
 	}
@@ -101,13 +101,13 @@ func (k *Kube) convertEndpoint(e *KubeEndpoint, caller string, bypassed bool) en
 	return out
 }
 
-func (k *Kube) describePort(number uint16) (text string, namesService bool) {
+func (k *Kube) describePort(number uint16) (text, label string, namesService bool) {
 	switch s := k.Service; {
 	case s == nil || s.Hostname != "" && s.Found && len(k.Endpoints) > 0:
-		return fmt.Sprintf("port %d of %s", number, k.Endpoints[0].formatName()), false
+		return fmt.Sprintf("port %d of %s", number, k.Endpoints[0].formatName()), fmt.Sprintf("%s:%d", k.Endpoints[0].formatName(), number), false
 	case k.Direct:
-		return fmt.Sprintf("port %d of the pods of the Kubernetes Service %s", number, s.Name), true
+		return fmt.Sprintf("port %d of the pods of the Kubernetes Service %s", number, s.Name), fmt.Sprintf("%s:%d", s.Name, number), true
 	default:
-		return fmt.Sprintf("port %d of the Kubernetes Service %s", number, s.Name), true
+		return fmt.Sprintf("port %d of the Kubernetes Service %s", number, s.Name), fmt.Sprintf("%s:%d", s.Name, number), true
 	}
 }

@@ -31,8 +31,8 @@ func (r *Routing) checkMirrors(rule *model.RouteRule, request Request) (found []
 		copied.Request, copied.Evidence = request, Evidence{}
 		tr.traceCall(copied)
 		if i := slices.IndexFunc(tr.findings, finding.fails); i >= 0 {
-			s := finding{step: mirrorStep, text: "copies do not reach " + name, notes: []string{tr.findings[i].format()}, mention: unlessFails}
-			found = append(found, s.remark("its copies do not reach the mirror "+name+": "+tr.findings[i].format()))
+			s := finding{step: mirrorStep, text: "copies do not reach " + name, mention: unlessFails}.observe("its copies do not reach the mirror %s", m.BackendRef)
+			found = append(found, s.warn("its copies do not reach the mirror "+name+": "+tr.findings[i].cause, tr.findings[i].advice))
 		}
 	}
 	return found

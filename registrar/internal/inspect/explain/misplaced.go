@@ -43,7 +43,7 @@ func (t callTarget) checkMisplaced(keys []Misplaced, failedStep string) finding 
 	if len(keys) == 0 {
 		return finding{}
 	}
-	s := finding{step: "pod template", text: "is missing annotations or labels that are set on the workload"}
+	s := finding{step: "pod template", result: warned, text: "is missing annotations or labels that are set on the workload"}
 	for _, m := range keys {
 		s.notes = append(s.notes, m.Problem)
 	}
@@ -52,11 +52,11 @@ func (t callTarget) checkMisplaced(keys []Misplaced, failedStep string) finding 
 	isHealthy := func(e endpoint) bool { return e.healthy }
 	switch {
 	case t.meshOptional && failedStep == "":
-		return s.remark(keys[max(ofCaller, 0)].Problem)
+		return s.warn(keys[max(ofCaller, 0)].Problem, "").suggest(keys[max(ofCaller, 0)].Problem).observe("a workload has a key that its pod template lacks")
 	case failedStep == callerStep && ofCaller >= 0:
-		return s.replaceVerdict(t.caller.Pod + " cannot call the mesh: " + keys[ofCaller].Problem)
+		return s.replaceVerdict(t.caller.Pod+" cannot call the mesh", keys[ofCaller].Problem)
 	case slices.Contains([]string{nameStep, routeStep, podsStep}, failedStep) && ofTarget >= 0 && !slices.ContainsFunc(t.endpoints, isHealthy):
-		return s.replaceVerdict("no pod serves " + t.fullName + ": " + keys[ofTarget].Problem)
+		return s.replaceVerdict("no pod serves "+t.fullName, keys[ofTarget].Problem)
 	}
 	return s
 }

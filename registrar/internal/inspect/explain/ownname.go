@@ -26,12 +26,14 @@ func (f Facts) checkOwnName() finding {
 	port := cmp.Or(f.Call.Port, httpPort)
 	s := finding{step: nameStep, text: f.Call.Host + " resolves to the caller's pod IP, so the connection bypasses the mesh"}
 	if f.Call.Port == 0 && f.Service != nil && f.Service.Default != httpPort {
-		return s.fail("a pod's calls to its own hostname bypass the mesh, so the default port does not apply", fmt.Sprintf("call %s:%d", f.Call.Host, f.Service.Default))
+		return s.fail("a pod's calls to its own hostname bypass the mesh, so the default port does not apply", fmt.Sprintf("call %s:%d", f.Call.Host, f.Service.Default)).
+			observe("the default port does not apply to a pod's calls to its own hostname")
 	}
 	for _, p := range f.Pods {
 		if p.Name == f.Caller.Pod && p.Health == model.Unhealthy.String() {
-			return s.fail(fmt.Sprintf("%s does not serve port %d: %s", p.Name, port, f.explainUnhealthy(p)), "")
+			return s.fail(fmt.Sprintf("%s does not serve port %d", p.Name, port), f.explainUnhealthy(p))
 		}
 	}
-	return s.remark(fmt.Sprintf("%s connects directly to its own port %d, bypassing the mesh", f.Caller.Pod, port))
+	s = s.observe("%s connects directly to its own port %d, bypassing the mesh", f.Caller.Pod, port)
+	return s.remark(s.observation)
 }

@@ -49,6 +49,7 @@ func (t callTarget) checkPath(report *netpath.Report, node string) finding {
 	if len(blocked) == 0 {
 		return s
 	}
+	s = s.observe("%s cannot connect to %d of %d endpoints of %s", from, len(blocked), len(attempts), t.label)
 	return s.fail(fmt.Sprintf("%s cannot connect to %d of %d %s: %s", from, len(blocked), len(attempts), endpoints, blocked[0].DescribeSymptom()),
 		blocked[0].SuggestFix()+t.describeLaterRefusal(blocked[0].Pod))
 }
@@ -85,10 +86,11 @@ func (t callTarget) reviewPath(report *netpath.Report, node string) finding {
 	}
 	for _, attempt := range report.Attempts {
 		if attempt.Result.IsFailure() {
-			return s.doubt(attempt.DescribeSymptom(), attempt.SuggestFix())
+			return s.doubt(attempt.DescribeSymptom(), attempt.SuggestFix()).observe("a test connection to an endpoint of %s failed", t.label)
 		}
 		if attempt.Result != model.DialConnected {
-			return s.doubt(fmt.Sprintf("the network path to %s could not be tested: %s", attempt.FormatTarget(), attempt.Error), "")
+			return s.doubt(fmt.Sprintf("the network path to %s could not be tested: %s", attempt.FormatTarget(), attempt.Error), "").
+				suggest(runAgain).observe("the network path to %s could not be tested", t.label)
 		}
 	}
 	return s

@@ -37,17 +37,18 @@ func (f Facts) checkPods(t callTarget) finding {
 	s.text = fmt.Sprintf("%d of %d receive requests for port %d", serving-ejected, len(f.Pods), r.Port) + formatEjected(ejected)
 	switch {
 	case serving > 0 && failing > 0:
-		return s.fail(fmt.Sprintf("some calls fail, because %d of %d pods of %s cannot serve port %d: %s: %s", failing, serving+failing, f.Service.Name, r.Port, closest, why), "")
+		return s.fail(fmt.Sprintf("some calls fail, because %d of %d pods of %s cannot serve port %d", failing, serving+failing, f.Service.Name, r.Port), closest+": "+why).
+			observe("%d of %d pods of %s cannot serve port %d", failing, serving+failing, f.Service.Name, r.Port)
 	case serving > 0:
 		return s
 	case t.peer != "":
 		return s.fail(fmt.Sprintf("the mesh %s currently has no ingress for %s", t.peer, t.description), "check the connection to that mesh with `registrar status`")
 	case closest == "":
-		return s.fail(fmt.Sprintf("%s no longer has any pods for port %d", f.Service.Name, r.Port), "")
+		return s.fail(fmt.Sprintf("%s no longer has any pods for port %d", f.Service.Name, r.Port), "").suggest("start a pod that advertises the port")
 	case len(f.Pods) > 1:
 		why += fmt.Sprintf(" (%d more below)", len(f.Pods)-1)
 	}
-	return s.fail(fmt.Sprintf("no pod of %s serves port %d: %s: %s", f.Service.Name, r.Port, closest, why), "")
+	return s.fail(fmt.Sprintf("no pod of %s serves port %d", f.Service.Name, r.Port), closest+": "+why)
 }
 
 func (p Pod) formatLocation() string {

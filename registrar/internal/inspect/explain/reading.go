@@ -79,7 +79,7 @@ func (f Facts) checkAmbiguity() finding {
 	case f.Call.Scheme != "" && f.Call.IsShort(): // a URL comes from an application's configuration, so it is no abbreviation
 		return s.doubt("in a URL, "+f.Call.Label()+" resolves only if the pod has a search domain for it", "write "+f.Call.Host)
 	case f.Service.Merged != "":
-		return s.doubt(f.Service.Merged, "")
+		return s.doubt(f.Service.Merged, "").suggest(f.Service.Merged).observe("unrelated workloads may form the service %s", f.Service.Name)
 	}
 	return s
 }

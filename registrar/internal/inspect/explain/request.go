@@ -33,7 +33,7 @@ func ParseRequest(target, method string, headers []string) (Request, error) {
 		return Request{}, err
 	}
 	if method != "" && !httpguts.ValidHeaderFieldName(method) {
-		return Request{}, fmt.Errorf("--method %q is not an HTTP method: write a word such as POST", method)
+		return Request{}, fmt.Errorf("the method %q is not valid: write a word such as POST", method)
 	}
 	r := Request{Method: strings.ToUpper(method), Headers: map[string][]string{}}
 	if r.Path, _, _ = strings.Cut(path, "#"); (r.Path != "" || ref.Scheme != "") && !strings.HasPrefix(r.Path, "/") {
@@ -42,7 +42,7 @@ func ParseRequest(target, method string, headers []string) (Request, error) {
 	for _, text := range headers {
 		name, value, ok := strings.Cut(text, ":")
 		if !ok || !httpguts.ValidHeaderFieldName(name) {
-			return Request{}, errors.New(`a --header is malformed: write a name, a colon and a value, as in "x-canary: true"`)
+			return Request{}, errors.New(`a header is malformed: write a name, a colon and a value, as in "x-canary: true"`)
 		}
 		name = strings.ToLower(name)
 		r.Headers[name] = append(r.Headers[name], strings.TrimSpace(value))
@@ -84,7 +84,7 @@ func (r Request) addTo(call access.Call) access.Call {
 // describe omits the query and the headers, which often hold credentials.
 func (r Request) describe() string {
 	path, _, _ := strings.Cut(r.Path, "?")
-	return cmp.Or(r.Method, http.MethodGet) + " " + status.Escape(cmp.Or(path, "/"))
+	return cmp.Or(r.Method, http.MethodGet) + " " + status.Escape(strings.ReplaceAll(cmp.Or(path, "/"), " ", "%20"))
 }
 
 // selectsPods reports whether the request's headers select some of the target's pods.
@@ -102,7 +102,8 @@ func (t callTarget) checkHeaders() finding {
 	s := finding{step: routeStep, mention: ifWorks}
 	switch _, hasHost := t.request.Headers["host"]; {
 	case t.selectsPods():
-		return s.doubt("the request selects pods, and explain does not check that one of them matches", "")
+		return s.doubt("the request selects pods, and explain does not check that one of them matches", "").
+			suggest("compare the header with the pods, or explain the call without it")
 	case hasHost && t.obeysHeaders && !t.caller.ByDestination:
 		return s.doubt("the Host header decides where the request goes", "explain that hostname instead")
 	}

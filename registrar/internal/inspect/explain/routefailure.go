@@ -90,7 +90,7 @@ func describeFailingRoutes(f Facts) (finding, bool) {
 		byFailure[r.Route][r.Failure] += r.Count
 		nodes[r.Node] = true
 	}
-	s := finding{step: "failing routes", text: "rules, gRPC methods and request entries that failed for this workload or its ServiceAccount in the last two hours, with totals from " +
+	s := finding{step: "failing routes", result: warned, text: "rules, gRPC methods and request entries that failed for this workload or its ServiceAccount in the last two hours, with totals from " +
 		strings.Join(slices.Sorted(maps.Keys(nodes)), ", ")}
 	routes := traffic.SortByCount(totals)
 	for _, route := range routes[:min(len(routes), maxFailingRoutes)] {
@@ -98,7 +98,7 @@ func describeFailingRoutes(f Facts) (finding, bool) {
 		for _, failure := range traffic.SortByCount(byFailure[route]) {
 			counts = append(counts, fmt.Sprintf("%d failed (%s)", byFailure[route][failure], failure.Describe()))
 		}
-		s.notes = append(s.notes, record.CleanText(route, record.MaxPath)+": "+strings.Join(counts, ", "))
+		s.notes = append(s.notes, record.CleanText(traffic.Flow{Route: route}.FormatRoute(), record.MaxPath)+": "+strings.Join(counts, ", "))
 	}
 	if rest := len(routes) - maxFailingRoutes; rest > 0 {
 		s.notes = append(s.notes, fmt.Sprintf("and %d more: see kubectl portolan top --routes", rest))
@@ -108,17 +108,28 @@ func describeFailingRoutes(f Facts) (finding, bool) {
 
 // describeRouteErrors mentions the caller's latest requests that the routes sent to no backend. They may differ from the
 // explained request, so they do not change its result.
-func describeRouteErrors(e Evidence) finding {
+func describeRouteErrors(t callTarget, e Evidence) finding {
 	s := finding{step: "route errors", mention: unlessFails}
-	var total uint64
-	for _, failure := range traffic.SortByCount(e.Failures) {
-		if n := e.Failures[failure]; failure.IsFromRoute() {
-			total, s.notes = total+n, append(s.notes, fmt.Sprintf("%d failed: %s", n, failure.Describe()))
-		}
-	}
-	if total == 0 {
+	if e.Failed == 0 {
 		return finding{}
 	}
+	s.notes = e.describe().notes
 	s.text = "requests that reached no backend (sampled at " + e.Time.Format(timeFormat) + " for the caller's service on its node)"
-	return s.remark(fmt.Sprintf("the port's routes failed %d of the latest requests", total))
+	return s.warn(fmt.Sprintf("the port's routes failed %d of the latest requests", e.Failed), "").suggest(t.suggestFix(e, e.findMostFrequent()))
+}
+
+// selectOwnFailures reduces the parent's latest calls to those that the routes sent to no backend, and still would.
+func selectOwnFailures(r *Routing, e Evidence) Evidence {
+	out := Evidence{Time: e.Time, Failures: map[outcome.Failure]uint64{}}
+	for failure, n := range e.Failures {
+		if failure.IsFromRoute() && (failure != outcome.NoMatchingRule || !slices.ContainsFunc(r.Scope.Rules, matchesEverything)) {
+			out.Calls, out.Failed, out.Failures[failure] = out.Calls+n, out.Failed+n, n
+		}
+	}
+	return out
+}
+
+func matchesEverything(r model.RoutedRule) bool {
+	m := r.Match
+	return m.Path.Type == model.MatchPrefix && m.Path.Value == "/" && m.Method == "" && len(m.Headers)+len(m.Query) == 0
 }

@@ -34,10 +34,10 @@ func TestFailingRoutes(t *testing.T) {
 	f.Learn(there)
 	explain.SetLogGap(&f, "the log is off")
 	steps := explain.Explain(f).Steps
-	want := []explain.Step{{
-		Name: "failing routes", Text: "rules, gRPC methods and request entries that failed for this workload or its ServiceAccount in the last two hours, with totals from node1, node2",
-		Notes: []string{"/shop.Payments/Refund: 8 failed (the application returned an error)", "default/canary/0: 3 failed (the application returned an error)"},
-	}, {Name: "last failures", Text: "the log is off"}}
+	want := explain.Steps{{
+		Name: "failing routes", Result: explain.StepWarning, Text: "rules, gRPC methods and request entries that failed for this workload or its ServiceAccount in the last two hours, with totals from node1, node2",
+		Notes: []string{"/shop.Payments/Refund: 8 failed (the application returned an error)", "default/canary spec.rules[0]: 3 failed (the application returned an error)"},
+	}, {Name: "last failures", Result: explain.StepWarning, Text: "the log is off"}}
 	if diff := cmp.Diff(want, steps[len(steps)-2:]); diff != "" {
 		t.Errorf("-want +got:\n%s", diff)
 	}

@@ -1,13 +1,14 @@
 package explain
 
 import (
-	"cmp"
 	"fmt"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/routes"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -41,12 +42,31 @@ func describeRefusedRoutes(refused []RefusedRoute) finding {
 	for _, r := range refused[:min(len(refused), maxListedRules)] {
 		s.notes = append(s.notes, status.Escape(r.Route+": "+r.Message))
 	}
-	return s.remark(status.Escape(refused[0].Route) + " is not accepted, and has no effect")
+	return s.warn(status.Escape(refused[0].Route)+" is not accepted, and has no effect", "").suggest("correct the route as its condition says")
 }
 
 // RoutingIgnored is Evidence.Problem for a port with routes. It keeps a kubectl plugin that ignores Facts.Routing from
 // confirming that the call reaches the port's own pods.
 const RoutingIgnored = "routes send this port's requests to backends, which an older kubectl plugin cannot explain"
+
+const addFinalRule = "add a rule without matches, which gets all other requests"
+
+// nameRule returns a text such as "spec.rules[1] of HTTPRoute shop/web".
+func nameRule(r model.RoutedRule) string {
+	rule := r.Rule.Name
+	if r.Index != nil {
+		rule = strconv.Itoa(*r.Index)
+	}
+	return traffic.FormatRule(rule) + " of " + r.Route.String()
+}
+
+// nameRoutes names the port's only route, or else all of them together.
+func nameRoutes(r *Routing) string {
+	if rules := r.Scope.Rules; len(rules) > 0 && !slices.ContainsFunc(rules, func(o model.RoutedRule) bool { return o.Route != rules[0].Route }) {
+		return rules[0].Route.String()
+	}
+	return "the port's routes"
+}
 
 // maxListedRules limits the rules that a step lists.
 const maxListedRules = 10
@@ -76,34 +96,16 @@ func (t callTarget) explainUnrouted() string {
 	return ""
 }
 
-// ListDestinations returns the facts whose endpoints get the request: those of the backends and mirrors of the rule that it
-// matches, or f itself if no route applies.
-func ListDestinations(f *Facts) (out []*Facts) {
-	if !newCallTarget(*f).isRouted {
-		return []*Facts{f}
-	}
-	rule, ok := routes.FindRule(f.Routing.Scope, f.Request.complete(f.Caller, f.Call))
-	if !ok {
-		return nil
-	}
-	for _, b := range slices.Concat(rule.Rule.Backends, ListMirrors(rule.Rule)) {
-		if facts := f.Routing.Backends[status.NameBackend(b)]; facts != nil && !slices.Contains(out, facts) {
-			out = append(out, facts)
-		}
-	}
-	return out
-}
-
 // traceRule finds the rule that the request matches, and traces each of its backends.
 func (tr *tracer) traceRule(f Facts, t callTarget) {
 	s, subject := finding{step: ruleStep, namesTarget: t.namesService}, fmt.Sprintf("%s from %s to %s", f.Request.describe(), f.Caller.Pod, t.description)
 	routed, ok := routes.FindRule(f.Routing.Scope, f.Request.complete(f.Caller, f.Call))
 	if !ok {
-		tr.add(describeUnmatched(f, s, subject))
+		tr.add(describeUnmatched(f, s, subject, t.description))
 		return
 	}
 	rule := status.DescribeRule(routed)
-	name := fmt.Sprintf("rule %s of %s", rule.Name, rule.Route)
+	name := nameRule(routed)
 	s.text, s.notes = fmt.Sprintf("%s matches %s (%s)", f.Request.describe(), name, rule.Match), slices.Concat(rule.Actions, listRuleNotes(f, routed))
 	failure := "gets 500"
 	if routed.Route.Kind == model.GRPCRoute {
@@ -111,20 +113,41 @@ func (tr *tracer) traceRule(f Facts, t callTarget) {
 	}
 	switch r := routed.Rule; {
 	case r.Problem != "":
-		tr.add(s.fail(fmt.Sprintf("%s %s from %s: %s", subject, failure, name, status.Escape(r.Problem)), ""))
+		tr.add(s.fail(fmt.Sprintf("%s %s from %s", subject, failure, name), status.Escape(r.Problem)).observe("a request that matches %s %s", name, failure))
 	case r.Redirect != nil:
-		tr.add(s.doubt(fmt.Sprintf("%s gets a redirect (%d %s) from %s", subject, r.Redirect.Status, http.StatusText(r.Redirect.Status), name), "explain the URL in its Location header"))
+		tr.add(s.doubt(fmt.Sprintf("%s gets a redirect (%d %s) from %s", subject, r.Redirect.Status, http.StatusText(r.Redirect.Status), name), "explain the URL in its Location header").
+			observe("a request that matches %s gets a redirect (%d)", name, r.Redirect.Status))
 	case len(r.Backends) == 0:
-		tr.add(s.fail(fmt.Sprintf("%s %s, because %s has no backend with a weight", subject, failure, name), "add backendRefs, or raise a weight"))
+		tr.add(s.fail(fmt.Sprintf("%s %s, because %s has no backend with a weight", subject, failure, name), "add backendRefs, or raise a weight").
+			observe("%s has no backend with a weight, so its requests fail", name))
 	default:
 		tr.add(s)
 		traces := make([]*tracer, len(rule.Backends))
 		for i, b := range rule.Backends {
 			traces[i] = f.Routing.traceBackend(b, f.Request.forward(r), failure)
 		}
-		tr.addBackends(t, subject+" matches "+name, rule.Backends, traces)
+		preface := finding{step: ruleStep, mention: asPreface, namesTarget: t.namesService, cause: subject + " matches " + name}
+		if f.Request.isEmpty() && len(f.Routing.Scope.Rules) > 1 {
+			preface.hint = "to check another rule, " + suggestRequest(f.Routing.Scope)
+		}
+		tr.addBackends(preface.observe("%s through %s", describeReach(f, r.Backends), name), rule.Backends, traces)
 		tr.add(f.Routing.checkMirrors(r, f.Request.forward(r))...)
 	}
+}
+
+// describeReach says where a request goes. It names the request only if the user did.
+func describeReach(f Facts, backends []model.RouteBackend) string {
+	subject := f.Request.describe()
+	if f.Request.isEmpty() {
+		subject = f.Caller.Pod
+	}
+	switch len(backends) {
+	case 1:
+		return fmt.Sprintf("%s reaches %s", subject, backends[0].BackendRef)
+	case 2:
+		return fmt.Sprintf("%s reaches %s and %s", subject, backends[0].BackendRef, backends[1].BackendRef)
+	}
+	return fmt.Sprintf("%s reaches %d backends", subject, len(backends))
 }
 
 func listRuleNotes(f Facts, matched model.RoutedRule) (notes []string) {
@@ -148,98 +171,16 @@ func suggestRequest(scope model.RouteScope) string {
 }
 
 // describeUnmatched completes the finding on a request that matches no rule.
-func describeUnmatched(f Facts, s finding, subject string) finding {
+func describeUnmatched(f Facts, s finding, subject, target string) finding {
 	for _, r := range f.Routing.Scope.Rules {
-		s.notes = append(s.notes, fmt.Sprintf("rule %s of %s: %s", r.Rule.Name, r.Route, status.DescribeMatch(r.Match)))
+		s.notes = append(s.notes, nameRule(r)+": "+status.DescribeMatch(r.Match))
 	}
 	s.text, s.notes = f.Request.describe()+" matches no rule", limitNotes(s.notes, maxListedRules)
-	cause := subject + " gets 404, because it matches no rule of the port's routes"
 	if f.Request.isEmpty() { // the application may never send GET /
-		return s.doubt(cause, suggestRequest(f.Routing.Scope))
+		s.text = "no rule matches every request"
+		return s.doubt("the result depends on the request, because "+s.text+" to "+target,
+			suggestRequest(f.Routing.Scope)+", or "+addFinalRule).observe("the result depends on the request: no rule of %s matches every request", nameRoutes(f.Routing))
 	}
-	return s.fail(cause, "correct the request, or add a rule")
-}
-
-// traceBackend traces one backend's share. failure says what a request gets if the backend is unresolved.
-func (r *Routing) traceBackend(b status.RouteBackend, request Request, failure string) *tracer {
-	tr, s := &tracer{}, finding{step: "backend", text: b.Name + " gets " + b.Share}
-	if lost := r.LostBalancing[b.Name]; lost != "" {
-		s.notes = []string{lost}
-	}
-	switch facts := r.Backends[b.Name]; {
-	case b.Problem != "":
-		tr.add(s.fail("the caller "+failure+": "+b.Problem, ""))
-	case facts == nil:
-		tr.add(s.doubt("it was not checked, because the port has too many backends", "explain a call to it"))
-	default:
-		backend := *facts
-		backend.Request = request
-		tr.add(s)
-		tr.traceCall(backend)
-	}
-	return tr
-}
-
-func checkBackendPods(f Facts, t callTarget) finding {
-	switch s, service := (finding{step: podsStep}), f.Service; {
-	case service == nil:
-		return s.fail(f.explainUnknownName())
-	case f.HasSelector && len(f.Pods) == 0:
-		return s.fail("its selector matches no pod of "+service.Name, "start such a pod, or correct the route's header")
-	case service.Route == nil:
-		return s.fail(f.explainMissingPort())
-	case service.Route.Protocol == tcp:
-		return s.fail(t.description+" is declared as raw TCP", "use an HTTP port as the backend")
-	}
-	return f.checkPods(t)
-}
-
-// addBackends adds the rows of all backends, and the findings of the backend that does worst.
-func (tr *tracer) addBackends(t callTarget, subject string, backends []status.RouteBackend, traces []*tracer) {
-	preface := finding{step: ruleStep, mention: asPreface, namesTarget: t.namesService}
-	var shares []string
-	worst, worstRank := 0, 0
-	for i, one := range traces {
-		a := one.conclude()
-		for _, s := range a.Steps {
-			isShared := s.Fault == "" && (s.Name == certificateStep || s.Name == envoyStep)
-			if !isShared || !slices.ContainsFunc(tr.steps, func(o Step) bool { return o.Name == s.Name }) {
-				tr.steps = append(tr.steps, s)
-			}
-		}
-		if rank := rankAnswer(a); rank > worstRank {
-			worst, worstRank = i, rank
-		}
-		if tr.transport = cmp.Or(tr.transport, a.Transport); a.Transport != "" && a.Transport != tr.transport {
-			tr.transport = Mixed
-		}
-		if a.DryRunDenied {
-			preface.result = dryRunDenied
-		}
-		shares = append(shares, backends[i].Share+" to "+backends[i].Name)
-	}
-	tr.findings = append(tr.findings, traces[worst].findings...)
-	if tr.findFailedStep() != "" {
-		tr.add(preface.remark(fmt.Sprintf("%s, and the %s that it sends to %s fail", subject, backends[worst].Share, backends[worst].Name)))
-		return
-	}
-	tr.add(preface.remark(subject + ", which sends " + status.JoinNames(shares)))
-	if len(traces) > 1 {
-		tr.add(finding{step: ruleStep, cause: "the other backends pass the same checks", mention: ifWorks})
-	}
-}
-
-// rankAnswer is higher the more an answer needs attention.
-func rankAnswer(a Answer) int {
-	switch {
-	case a.fails():
-		return 3
-	case a.Unknown:
-		return 2
-	case a.DryRunDenied || a.Transport == Plaintext || a.Transport == Mixed:
-		return 1
-	case slices.ContainsFunc(a.Steps, func(s Step) bool { return s.Name == evidenceStep && len(s.Notes) > 0 }): // some calls failed
-		return 1
-	}
-	return 0
+	return s.fail(subject+" gets 404, because it matches no rule of the port's routes", addFinalRule+", or correct the request").
+		observe("%s matches no rule of %s, and gets 404", f.Request.describe(), nameRoutes(f.Routing))
 }

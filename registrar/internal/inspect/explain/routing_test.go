@@ -45,7 +45,7 @@ func TestRoutedVerdicts(t *testing.T) {
 	t.Parallel()
 	const (
 		subject = "GET /api/x from shop/client to port 80 of the Kubernetes Service shop/web "
-		matches = subject + "matches rule 1 of HTTPRoute shop/web, "
+		matches = subject + "matches spec.rules[1] of HTTPRoute shop/web, "
 		fails   = "fails [] " + matches + "and the 10% that it sends to " + canary + " fail: "
 	)
 	rule := func(f *explain.Facts) *model.RouteRule { return f.Routing.Scope.Rules[1].Rule }
@@ -55,7 +55,7 @@ func TestRoutedVerdicts(t *testing.T) {
 			f.Request.Method, f.Request.Headers = "POST", map[string][]string{"x-canary": {"\u009b1"}}
 		}, "works [mtls] POST /api/x", `(POST, path prefix "/api", header x-canary "\u009b1")` + "\ntimes out after 1s"},
 		"no rule":    {func(f *explain.Facts) { f.Request.Path = "/apix\x1b" }, `fails [] GET /apix\x1b from`, "gets 404"},
-		"no request": {func(f *explain.Facts) { f.Request = explain.Request{} }, "unknown [] GET / from", "--method"},
+		"no request": {func(f *explain.Facts) { f.Request = explain.Request{} }, "unknown [] the result depends on the request", "--method"},
 		"redirect": {
 			func(f *explain.Facts) {
 				*rule(f) = model.RouteRule{Name: "1", Redirect: &model.RouteRedirect{Status: 302}}

@@ -23,7 +23,7 @@ func checkRuntime(runtimeClass string) finding {
 	}
 	return finding{step: callerStep, mention: ifWorks}.doubt(
 		"the pod uses the runtime class "+runtimeClass+", and if that runtime has its own network stack, as gVisor and Kata Containers do, the pod bypasses the mesh",
-		"remove its runtimeClassName, or use a Kubernetes Service")
+		"remove its runtimeClassName, or use a Kubernetes Service").observe("the caller's runtime class %s may bypass the mesh", runtimeClass)
 }
 
 // formatRuntimeClass returns the text that follows a pod's name and node.

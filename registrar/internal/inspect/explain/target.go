@@ -19,6 +19,8 @@ type callTarget struct {
 	scheme  string
 	// description is as in "port 80 of shop/web". It is empty for an unknown mesh hostname.
 	description string
+	// label is the same in one word, as in "shop/web:80".
+	label string
 	// meaning says what a short target means. namesService is true if description says that too.
 	meaning      string
 	namesService bool
@@ -86,7 +88,12 @@ type fixes struct {
 	guess string
 }
 
-const checkApplication = "check the application and its log"
+const (
+	checkApplication     = "check the application and its log"
+	runAgain             = "run explain again"
+	changeUnlessIntended = "unless that is intended, change this: "
+	askAllNodes          = "run `kubectl portolan explain`, which queries that registrar"
+)
 
 // newCallTarget accepts incomplete facts, because the collectors use the target to find out what is missing.
 func newCallTarget(f Facts) callTarget {

@@ -5,23 +5,20 @@ import "slices"
 // tracer runs the steps on a call's path in order, and collects their findings.
 type tracer struct {
 	// steps has the rows of all backends of a route, but findings has only the backend that does worst.
-	steps     []Step
+	steps     Steps
 	findings  []finding
 	transport Transport
+	// hasRule is set once the trace has reached the port's routes. otherLeads are the leads of the backends that only
+	// other rules use.
+	hasRule    bool
+	otherLeads []finding
 }
 
 // add records findings, and reports whether the call has passed all steps so far. A step that runs only in that case can
 // rely on the earlier steps.
 func (tr *tracer) add(findings ...finding) bool {
 	for _, f := range findings {
-		row := Step{Name: f.step, Text: f.text, Notes: f.notes}
-		if f.fails() {
-			row.Fault = f.format()
-		}
-		if row.Text != "" || len(row.Notes) > 0 || row.Fault != "" {
-			tr.steps = append(tr.steps, row)
-		}
-		tr.findings = append(tr.findings, f)
+		tr.steps, tr.findings = tr.steps.add(f), append(tr.findings, f)
 	}
 	return tr.findFailedStep() == ""
 }
@@ -50,6 +47,9 @@ func (tr *tracer) traceCall(f Facts) {
 	t.trace(tr, f, t)
 	if f.Routing != nil && !f.IsBackend && !t.isRouted {
 		tr.add(finding{step: ruleStep, text: "the port's routes do not apply, because " + t.explainUnrouted()})
+	}
+	if !f.IsBackend && !t.bypassesEnvoy {
+		tr.add(checkConnectionLimit(f.Caller))
 	}
 	tr.add(t.checkHeaders(), t.checkMisplaced(f.Misplaced, tr.findFailedStep()), t.describeMeaning(f.Call), describeRefusedRoutes(f.RefusedRoutes))
 }
@@ -80,7 +80,7 @@ func (tr *tracer) traceHostname(f Facts, t callTarget) {
 // tracePods continues from the step that has looked at the pods of a mesh hostname.
 func (tr *tracer) tracePods(f Facts, t callTarget, pods finding) {
 	if tr.add(pods) && tr.traceConnection(f, t) {
-		tr.add(finding{step: podsStep, cause: f.Caller.Pod + " reaches " + t.description})
+		tr.add(finding{step: podsStep, cause: f.Caller.Pod + " reaches " + t.description}.observe("%s reaches %s", f.Caller.Pod, t.label))
 		tr.reviewCall(f, t)
 	}
 }
@@ -93,7 +93,8 @@ func (tr *tracer) traceKube(f Facts, t callTarget) {
 		tr.traceEndpoints(f, t)
 	case !tr.add(f.describeKubeCaller(), f.checkKubeTarget()) || !tr.add(f.checkKubePort()):
 		if f.Kube.Incomplete != "" && !t.isRouted {
-			tr.add(finding{step: targetStep}.doubt("the information on "+f.Node+" may be incomplete: "+f.Kube.Incomplete, ""))
+			tr.add(finding{step: targetStep}.doubt("the information on "+f.Node+" may be incomplete: "+f.Kube.Incomplete, "").suggest(runAgain).
+				observe("the information on %s may be incomplete", f.Node))
 		}
 		return
 	case f.Kube.lacksClusterIP():
@@ -145,10 +146,13 @@ func (tr *tracer) reviewCall(f Facts, t callTarget) {
 
 // traceRoutes continues from the route table to the rule that the request matches, and from there to each backend.
 func (tr *tracer) traceRoutes(f Facts, t callTarget) {
+	tr.hasRule = true
 	tr.traceRule(f, t)
-	tr.add(describeRouteErrors(f.Evidence), checkRuntime(f.Caller.RuntimeClass), f.checkAmbiguity())
+	tr.traceOtherBackends(f)
+	tr.add(describeRouteErrors(t, selectOwnFailures(f.Routing, f.Evidence)), checkRuntime(f.Caller.RuntimeClass), f.checkAmbiguity())
 	if f.Routing.Problem != "" {
 		tr.transport = ""
-		tr.add(finding{step: ruleStep, result: outdated, cause: f.Routing.Problem})
+		tr.add(finding{step: ruleStep, result: outdated, cause: f.Routing.Problem, hint: "run `kubectl portolan check` for the state of the routes"}.
+			observe("Envoy on %s may not have the port's current routes", f.Node))
 	}
 }

@@ -118,8 +118,14 @@ func (s KubeService) ListExceptions() []Note {
 
 // DescribeUnmatched returns the problem of the Service namespace/name, which has a selector and no endpoints.
 func DescribeUnmatched(service, selector string) string {
+	cause, fix := ExplainUnmatched(service, selector)
+	return cause + ": " + fix
+}
+
+// ExplainUnmatched returns the two parts of DescribeUnmatched.
+func ExplainUnmatched(service, selector string) (cause, fix string) {
 	namespace, _, _ := strings.Cut(service, "/")
-	return fmt.Sprintf("its selector %s matches no running pod: start the pods, or compare their labels: kubectl -n %s get pods --show-labels", selector, namespace)
+	return "its selector " + selector + " matches no running pod", "start the pods, or compare their labels: kubectl -n " + namespace + " get pods --show-labels"
 }
 
 // DescribeLost returns the problem of the lost endpoints, of which there must be at least one.

@@ -47,7 +47,7 @@ func (e LogEntry) Describe() string {
 	if _, refused := lookupReason(e.Reason); failure == "" && !refused {
 		return ""
 	}
-	text := e.formatStatus(failure)
+	text := e.FormatStatus()
 	why := cmp.Or(DescribeReason(e.TLS), DescribeReason(e.Reason))
 	if why == "" && failure != ServerError {
 		why = failure.Describe()
@@ -56,20 +56,26 @@ func (e LogEntry) Describe() string {
 		text += ", " + why
 	}
 	if e.Upstream != "" {
-		// An endpoint behind a listener inside Envoy is logged as envoy://<listener>/<address>.
-		text += ", from " + e.Upstream[strings.LastIndex(e.Upstream, "/")+1:]
+		text += ", from " + e.Server()
 	}
 	return text
 }
 
-func (e LogEntry) formatStatus(failure Failure) string {
+// Server returns the address of the endpoint that got the call, or "".
+func (e LogEntry) Server() string {
+	// An endpoint behind a listener inside Envoy is logged as envoy://<listener>/<address>.
+	return e.Upstream[strings.LastIndex(e.Upstream, "/")+1:]
+}
+
+// FormatStatus returns what the caller got, such as "500" or "gRPC Unavailable".
+func (e LogEntry) FormatStatus() string {
 	switch {
 	case e.Code == nil:
 		return "connection failed"
 	case *e.Code == 0:
 		return "no status"
 	// Envoy makes up the gRPC status of a broken response.
-	case e.GRPC != "" && e.GRPC != "OK" && failure != BrokenResponse:
+	case e.GRPC != "" && e.GRPC != "OK" && e.Classify() != BrokenResponse:
 		return "gRPC " + e.GRPC
 	}
 	return strconv.Itoa(*e.Code)

@@ -58,8 +58,8 @@ func startBrowser(t *testing.T, read func(n int) reading.Reading) browser {
 			return []reading.Reading{read(n)}, nil
 		},
 		Check: func(context.Context) ([]check.Result, error) { return []check.Result{{Name: "Envoy"}}, nil },
-		Explain: func(_ context.Context, pod, target string) (explain.Answer, error) {
-			return explain.Answer{Verdict: pod + " cannot call " + target}, nil
+		Explain: func(_ context.Context, pod, target string, _ explain.Request) (explain.Answer, error) {
+			return explain.Answer{Summary: pod + " cannot call " + target}, nil
 		},
 	})
 	go pages.Run(t.Context())
@@ -332,7 +332,7 @@ func TestKeyboard(t *testing.T) {
 	if _, err := chromedp.RunResponse(b.ctx, chromedp.KeyEvent(kb.Enter)); err != nil {
 		t.Fatal(err)
 	}
-	if got := evaluate[string](b, `document.querySelector(".verdict").textContent`); !strings.HasSuffix(got, "a/caller-1 cannot call server.a.aether.internal:80") {
+	if got := evaluate[string](b, `document.querySelector(".verdict b").textContent`); !strings.HasSuffix(got, "a/caller-1 cannot call server.a.aether.internal:80") {
 		t.Errorf("the explanation is %q", got)
 	}
 }
@@ -405,4 +405,18 @@ func TestNamesAreText(t *testing.T) {
 	if got := evaluate[string](b, `document.querySelector("#requests td.prose").textContent`); got != name {
 		t.Errorf("the route is %q, want %q", got, name)
 	}
+}
+
+// A slash can be typed into the Explain page's form, and what the form sends stays out of the URL.
+func TestExplainForm(t *testing.T) {
+	t.Parallel()
+	b := startBrowser(t, func(n int) reading.Reading { return newReading(n, 1) })
+	b.openPage("/service?name=a/caller")
+	b.openPage(evaluate[string](b, `document.querySelector("a[href^='/explain']").getAttribute("href")`))
+	b.waitFor(`(document.querySelector("[name=path]").focus(), true)`)
+	b.pressKeys("/a/secret")
+	if _, err := chromedp.RunResponse(b.ctx, chromedp.KeyEvent(kb.Enter)); err != nil {
+		t.Fatal(err)
+	}
+	b.waitFor(`document.querySelector("[name=path]")?.defaultValue === "/a/secret" && !location.href.includes("secret")`)
 }

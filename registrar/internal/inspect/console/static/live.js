@@ -83,7 +83,7 @@ if (isLive) {
 }
 
 document.addEventListener("keydown", event => {
-  if (event.key !== "/" || event.target === search || event.ctrlKey || event.metaKey) return;
+  if (event.key !== "/" || event.target.matches("input, textarea") || event.ctrlKey || event.metaKey) return;
   event.preventDefault();
   search.focus();
 });

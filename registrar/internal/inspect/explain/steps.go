@@ -1,0 +1,113 @@
+package explain
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+)
+
+// Step is one stage on a call's path.
+type Step struct {
+	Name   string     `json:"name"`
+	Result StepResult `json:"result"`
+	// Backend is set for the steps on the way to one of a route's backends, and names it.
+	Backend string `json:"backend,omitempty"`
+	// Text is what was found, and Notes are its details.
+	Text  string   `json:"text,omitempty"`
+	Notes []string `json:"notes,omitempty"`
+	// Cause is why the step has not passed, and Advice is what to do about it.
+	Cause  string `json:"cause,omitempty"`
+	Advice string `json:"advice,omitempty"`
+	// Fault combines Cause and Advice if the call fails at this stage.
+	Fault string `json:"fault,omitempty"`
+}
+
+// StepResult says whether a call passes a step.
+type StepResult string
+
+// The results of a step.
+const (
+	StepPassed  StepResult = "passed"
+	StepWarning StepResult = "warning"
+	StepUnknown StepResult = "unknown"
+	StepFailed  StepResult = "failed"
+)
+
+// chooseWorse returns the result that needs more attention.
+func (r StepResult) chooseWorse(other StepResult) StepResult {
+	if order := []StepResult{StepPassed, StepWarning, StepUnknown, StepFailed}; slices.Index(order, other) > slices.Index(order, r) {
+		return other
+	}
+	return r
+}
+
+// Steps are the stages of a call, in order.
+type Steps []Step
+
+// add records a finding. A problem without a text belongs to the last step of its name, if that step has none yet.
+func (s Steps) add(f finding) Steps {
+	row := Step{Name: f.step, Result: f.result.toStep(), Text: f.text, Notes: f.notes}
+	if row.Result != StepPassed {
+		row.Cause, row.Advice = f.cause, cmp.Or(f.advice, f.hint)
+	}
+	if f.step == evidenceStep && len(f.notes) > 0 && f.result == doubtful { // these calls have failed, whatever the next one does
+		row.Result = StepFailed
+	}
+	if f.fails() {
+		row.Fault = f.format()
+	}
+	if row.Text != "" || len(row.Notes) > 0 || row.Fault != "" {
+		return append(s, row)
+	}
+	if row.Cause == "" || f.mention == asPreface {
+		return s
+	}
+	for i, earlier := range slices.Backward(s) {
+		if earlier.Name == row.Name && earlier.Backend == "" && earlier.Cause == "" {
+			s[i].Result, s[i].Cause, s[i].Advice = earlier.Result.chooseWorse(row.Result), row.Cause, row.Advice
+			return s
+		}
+	}
+	return append(s, row)
+}
+
+// FormatNames returns the names of the steps, without repeats.
+func (s Steps) FormatNames() string {
+	var names []string
+	for _, step := range s {
+		if !slices.Contains(names, step.Name) {
+			names = append(names, step.Name)
+		}
+	}
+	return strings.Join(names, ", ")
+}
+
+// ListSteps returns the steps for display. Their notes include the cause and the advice, unless the answer's first lines
+// have already given them.
+func (a Answer) ListSteps() (all Steps) {
+	for _, s := range a.Steps {
+		var added []string
+		isCounted := s.Name == evidenceStep && len(s.Notes) > 0
+		if !isCounted && s.Cause != s.Text && !slices.Contains(s.Notes, s.Cause) && !strings.Contains(a.Summary+a.Advice, s.Cause) {
+			added = append(added, s.Cause)
+		}
+		if !strings.HasPrefix(a.Advice, s.Advice) && !strings.Contains(s.Cause, s.Advice) {
+			added = append(added, s.Advice)
+		}
+		if s.Notes = slices.Concat(s.Notes, added); s.Text == "" && len(s.Notes) == 0 {
+			s.Text = s.Cause
+		}
+		all = append(all, s)
+	}
+	return all
+}
+
+// Passed returns the steps that have passed.
+func (s Steps) Passed() Steps {
+	return slices.DeleteFunc(slices.Clone(s), func(step Step) bool { return step.Result != StepPassed })
+}
+
+// NotPassed returns the steps that need attention.
+func (s Steps) NotPassed() Steps {
+	return slices.DeleteFunc(slices.Clone(s), func(step Step) bool { return step.Result == StepPassed })
+}

@@ -1,0 +1,166 @@
+package explain
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/routes"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
+)
+
+// sampleWindow is how much older than the newest sample another sample or a logged failure may be, and still count
+// among the same calls. It spans two periodic samples.
+const sampleWindow = time.Minute
+
+// chooseLead returns the finding whose observation and advice open the answer: the first with the worst result.
+func chooseLead(findings []finding) (lead finding) {
+	var success, hint string
+	for _, f := range findings {
+		switch {
+		case f.mention == asReplacement:
+			lead.cause, lead.observation, lead.advice = f.cause, f.observation, f.advice
+		case f.result == outdated:
+			return f
+		case f.mention == asPreface: // a route's backends share one observation
+			success, hint = f.observation, cmp.Or(f.hint, hint)
+		case f.result > lead.result && f.cause != "":
+			lead = f
+		case f.result == passed && f.observation != "":
+			success = strings.TrimPrefix(success+"; "+f.observation, "; ")
+			hint = cmp.Or(hint, f.hint)
+		}
+	}
+	switch lead.observation = cmp.Or(lead.observation, lead.cause); {
+	case lead.result == passed:
+		return finding{observation: success, hint: cmp.Or(hint, "nothing needs to change in the mesh")}
+	case lead.result < doubtful:
+		lead.observation = "the call works, but " + lead.observation
+	}
+	return lead
+}
+
+// sample is the latest calls to one port: the called port, or a backend of its routes.
+type sample struct {
+	Evidence
+	facts *Facts
+	// backend is the port's name in Routing.Backends. It is empty for the called port.
+	backend string
+}
+
+// listSamples returns the latest calls that concern the explained call. If the user has not described a request, those
+// are the calls to all backends, and the calls that the routes sent to none.
+func listSamples(f *Facts) (out []sample) {
+	if !newCallTarget(*f).isRouted {
+		return []sample{{Evidence: f.Evidence, facts: f}}
+	}
+	rules := f.Routing.Scope.Rules
+	if f.Request.isEmpty() {
+		out = append(out, sample{Evidence: selectOwnFailures(f.Routing, f.Evidence), facts: f})
+	} else if rule, ok := routes.FindRule(f.Routing.Scope, f.Request.complete(f.Caller, f.Call)); ok {
+		rules = append(rules[:0:0], rule)
+	} else {
+		return nil
+	}
+	seen := map[string]bool{} // the subsets of a port share its counters
+	for _, rule := range rules {
+		for _, b := range rule.Rule.Backends {
+			if name := status.NameBackend(b); f.Routing.Backends[name] != nil && !seen[b.String()] {
+				seen[b.String()], out = true, append(out, sample{f.Routing.Backends[name].Evidence, f.Routing.Backends[name], name})
+			}
+		}
+	}
+	return out
+}
+
+// sumSamples returns the totals of the newest samples, and the sample with the most failures.
+func sumSamples(samples []sample) (total Evidence, worst sample) {
+	for _, s := range samples {
+		if s.Calls > 0 && s.Time.After(total.Time) {
+			total.Time = s.Time
+		}
+	}
+	for _, s := range samples {
+		if s.Change != "" || total.Time.Sub(s.Time) > sampleWindow {
+			continue
+		}
+		total.Calls, total.Failed = total.Calls+s.Calls, total.Failed+s.Failed
+		if s.Failed > worst.Failed {
+			worst = s
+		}
+	}
+	return total, worst
+}
+
+// summarize returns the observation and the advice that open the answer, and whether recent calls have failed. Failures
+// that were observed come before anything that was only inferred, except for a problem of the request that the user
+// has described.
+func (tr *tracer) summarize(f Facts) (lead finding, isFailing bool) {
+	lead = chooseLead(tr.findings)
+	total, worst := sumSamples(listSamples(&f))
+	if total.Failed == 0 {
+		for _, backend := range tr.otherLeads {
+			if backend.isBlocked() && !lead.fails() {
+				lead = backend
+			}
+		}
+		return lead, false
+	}
+	if lead.isBlocked() && (!f.Request.isEmpty() || f.Call.Scheme != "") || lead.result == outdated {
+		return lead, true
+	}
+	if tr.hasRule { // lead is about one rule, which may get no calls
+		lead = finding{}
+		if worst.backend != "" {
+			lead = chooseLead(f.Routing.traceBackend(status.RouteBackend{Name: worst.backend}, Request{}, "").findings)
+		}
+	}
+	if !lead.isBlocked() {
+		lead = describeSample(worst)
+	}
+	lead.observation = fmt.Sprintf("%d of %s failed: %s", total.Failed, status.FormatCount(int(max(total.Calls, total.Failed)), "call"), lead.observation)
+	return lead, true
+}
+
+// describeSample describes the most frequent failure, with a request from the log if it has one.
+func describeSample(s sample) finding {
+	t, failure := newCallTarget(s.facts.withholdAdvice()), cmp.Or(s.findMostFrequent(), "the cause was not recorded")
+	out := finding{observation: failure.Describe(), advice: t.suggestFix(s.Evidence, failure)}
+	logged := findExample(s, failure)
+	if failure == outcome.NoMatchingRule && t.isRouted {
+		out.observation = cmp.Or(logged.formatRequest(), "the request") + " matches no rule of " + nameRoutes(s.facts.Routing) + ", and gets 404"
+		return out
+	}
+	i := slices.IndexFunc(t.endpoints, func(e endpoint) bool { return e.Pod != "" && e.address.Addr() == logged.server })
+	switch {
+	case logged.Method != "" && failure == outcome.ServerError && i >= 0 && t.peer == "":
+		namespace, pod, _ := strings.Cut(t.endpoints[i].Pod, "/")
+		out.observation = fmt.Sprintf("%s returned %s from %s", logged.formatRequest(), logged.status, pod)
+		if out.advice == checkApplication {
+			out.advice += fmt.Sprintf(": kubectl -n %s logs %s", namespace, pod)
+		}
+	case logged.Method != "" && failure == outcome.ServerError:
+		out.observation = fmt.Sprintf("%s returned %s from %s", logged.formatRequest(), logged.status, t.label)
+	case logged.Method != "":
+		out.observation += " (" + logged.formatRequest() + ")"
+	case s.backend != "":
+		out.observation += " (backend " + t.label + ")"
+	}
+	return out
+}
+
+// findExample returns the request that the log has most often with this failure, and the newest among equals.
+func findExample(s sample, failure outcome.Failure) (example Failure) {
+	counts := map[string]int{}
+	for _, f := range s.facts.Failures {
+		if f.kind == failure && s.Time.Sub(f.Time) <= sampleWindow {
+			if counts[f.formatRequest()]++; counts[f.formatRequest()] >= counts[example.formatRequest()] {
+				example = f
+			}
+		}
+	}
+	return example
+}
