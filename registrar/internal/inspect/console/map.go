@@ -55,6 +55,8 @@ type cardView struct {
 	Name            text
 	Notes           []noteView
 	Rows            []rowView
+	// Problem is the most urgent problem that the edges do not show.
+	Problem string
 	// Top is the index of the card to which this card is attached, or else its own index.
 	Top int
 	// Stack surrounds the card and its attached cards. It is empty if there are none.
@@ -162,6 +164,11 @@ func (v *view) drawMap(s selection, current string) *mapView {
 	keys, cards := slices.SortedFunc(maps.Keys(s.ports), v.compareCards(s.ports)), []graph.Card{}
 	for _, key := range keys {
 		c, top := v.describeCard(key, s.ports[key], len(keys) <= maxDetailedCards), v.findTopCard(key, s.ports)
+		if i := slices.IndexFunc(v.attention, func(a attention) bool {
+			return a.Edge == nil && a.Service == key.name && (a.State == failing || a.State == slow)
+		}); i >= 0 && !key.stray {
+			c.Class, c.Problem = v.attention[i].State.String(), v.attention[i].Cause
+		}
 		if key.name == current && !key.stray {
 			c.Class = "current"
 		}

@@ -148,7 +148,8 @@ func (p *page) fillService(v *view, s *serviceView) {
 		p.Totals = v.summarize(s.Callers)
 	}
 	p.Problems = v.selectAttention(p.problemLimit, func(a attention) bool {
-		return slices.Contains(a.listServices(), s.Key) || slices.Contains(edges, a.Edge)
+		return slices.Contains(a.listServices(), s.Key) || slices.Contains(edges, a.Edge) ||
+			slices.ContainsFunc(v.splits[s.Key], func(x split) bool { return x.backend == a.Service })
 	})
 	p.Ports, p.Pods = truncateList(p.rowLimit, s.Ports), truncateList(p.rowLimit, v.listPods(s))
 	p.Requests = truncateList(p.rowLimit, s.Requests)

@@ -115,3 +115,15 @@ func TestPageOfParent(t *testing.T) {
 		checkText(t, s, "/service?name="+name, "2.0/s · 95 ms from web", "2.0/s · 95 ms 100% failed", "v2 10% of pay:80", "failing shop/web → shop/v2:80")
 	}
 }
+
+// A backend is marked, and listed on its parent's page, even if retries hide its failures from its edges.
+func TestHiddenFailuresOnMap(t *testing.T) {
+	t.Parallel()
+	first, second := readCanary(1, 10), readCanary(2, 10)
+	second.Services[len(second.Services)-1].Routes[0].Rules[0].Backends = newRule("", newBackend("shop/cart", 1)).Backends
+	s := newTestServer(first, second)
+	checkText(t, s, "/service?name=shop/front", "cart 100% of front:80", "retried shop/cart:80")
+	if _, body := getPage(t, s, "/service?name=shop/front"); !regexp.MustCompile(`class="card failing"[^>]*><title>shop/cart: this backend fails`).MatchString(body) {
+		t.Errorf("the backend is not marked:\n%s", body)
+	}
+}
