@@ -9,8 +9,6 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
-
-	"github.com/portolan-mesh/portolan/scripts/harness/checktext"
 )
 
 // mixedReleases is a kubectl script for a cluster during an upgrade. Two nodes run v0.4.0. The node with v0.3.0 lacks the
@@ -33,7 +31,7 @@ case "$*" in
 esac`
 
 // The plugin merges the results of every release into the JSON that the plugin of v0.4.0 printed for them, in the same
-// order. It may add newer checks of the whole cluster, and reword its messages.
+// order. It may add newer checks of the whole cluster, and the field "findings".
 func TestCheckJSONOfRelease(t *testing.T) {
 	t.Parallel()
 	type object = map[string]any
@@ -44,10 +42,11 @@ func TestCheckJSONOfRelease(t *testing.T) {
 		t.Fatal(err, errText)
 	}
 	got = slices.DeleteFunc(got, func(result object) bool {
+		delete(result, "findings")
 		name, _ := result["name"].(string)
 		return !strings.HasPrefix(name, "node") && !slices.ContainsFunc(want, func(o object) bool { return o["name"] == name })
 	})
-	if diff := cmp.Diff(checktext.MaskMessages(want), checktext.MaskMessages(got)); diff != "" {
+	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("-want +got:\n%s", diff)
 	}
 }

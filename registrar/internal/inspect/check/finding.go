@@ -24,9 +24,10 @@ var (
 	// separator matches a colon or semicolon between clauses, and the quotations and parentheses that can hide one.
 	separator = regexp.MustCompile("[:;] |`[^`]*`|\"(?:[^\"\\\\]|\\\\.)*\"|\\([^()]*\\)")
 	// advice matches the start of a clause that says what to do.
-	advice = regexp.MustCompile(`^(if|unless|to|first|for a|in \S+ write|add|allow|annotate|apply|bring|change|check|choose|configure|correct|create|declare|delete|` +
-		`give|install|kubectl|label|list|listen on|make|move|raise|recreate|remove|rename|renew|repair|repeat|replace|resolve|restart|restore|restrict|roll out|run|` +
-		`send|serve|set|spread|start|stop|try|undo|upgrade|use|wait|write) `)
+	advice = regexp.MustCompile(`^(if|unless|to|first|for a|in \S+ write|allow|annotate|bring|call it,|change|check|choose|configure|correct|declare|finish|` +
+		`give|label|make|move|raise|recreate|renew|repair|repeat|replace|restart|restrict|roll out|set|spread|stop|try|undo|upgrade|use) `)
+	// operation is like advice, for the verbs with which errors also say what failed, as in "write tcp: broken pipe".
+	operation = regexp.MustCompile(`^(add|apply|bind|create|delete|install|kubectl|list|listen on|remove|rename|resolve|restore|run|send|serve|start|update|wait|write) `)
 )
 
 // findSeparators returns the positions of the colons and semicolons that chain a text's clauses.
@@ -45,8 +46,12 @@ func (f Finding) divide() Finding {
 		return f
 	}
 	text, positions := f.Cause, findSeparators(f.Cause)
-	if i := slices.IndexFunc(positions, func(p int) bool { return advice.MatchString(text[p+2:]) }); i >= 0 {
-		f.Cause, f.Fix, positions = text[:positions[i]], text[positions[i]+2:], positions[:i]
+	for i, p := range positions {
+		wrapsError := i+1 < len(positions) && text[positions[i+1]] == ':' && !strings.HasPrefix(text[positions[i+1]:], ": kubectl ")
+		if rest := text[p+2:]; advice.MatchString(rest) || operation.MatchString(rest) && !wrapsError {
+			f.Cause, f.Fix, positions = text[:p], rest, positions[:i]
+			break
+		}
 	}
 	if len(positions) > 1 {
 		f.Cause, f.Detail = f.Cause[:positions[1]], f.Cause[positions[1]+2:]
@@ -64,10 +69,17 @@ func wrapMessages(texts ...string) (findings []Finding) {
 	return findings
 }
 
-// sortFindings returns the distinct findings in order. If another release reports the same message, it keeps the parts.
+// sortFindings returns the distinct findings in order, and then the counts of limitLines. If another release reports the same
+// message, it keeps the parts.
 func sortFindings(findings []Finding) []Finding {
+	rank := func(f Finding) int {
+		if strings.HasPrefix(f.Cause, "and ") {
+			return 1
+		}
+		return 0
+	}
 	sorted := slices.SortedFunc(slices.Values(findings), func(a, b Finding) int {
-		return cmp.Or(cmp.Compare(a.String(), b.String()), len(a.Cause)-len(b.Cause))
+		return cmp.Or(rank(a)-rank(b), cmp.Compare(a.String(), b.String()), len(a.Cause)-len(b.Cause))
 	})
 	return slices.CompactFunc(sorted, func(a, b Finding) bool { return a.String() == b.String() })
 }

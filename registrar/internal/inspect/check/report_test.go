@@ -3,6 +3,7 @@ package check
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"go/ast"
 	"go/parser"
 	"go/token"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
@@ -144,4 +146,40 @@ func joinLiterals(n ast.Node) string {
 		}
 	}
 	return ""
+}
+
+// A fix is what the user should do, and never the operation in an error.
+func TestFixOfMessage(t *testing.T) {
+	t.Parallel()
+	for message, want := range map[string]string{
+		"the last export failed: write tcp 10.0.0.1:80: broken pipe":                      "",
+		"cannot query it: run kubectl: executable file not found":                         "",
+		"cannot query it: kubectl port-forward did not connect within 5s: check its node": "check its node",
+		"it is not watched: list the pods: forbidden; bind it to its ClusterRole":         "bind it to its ClusterRole",
+		"shop/web: it has an unknown protocol: update the registrar of this node":         "update the registrar of this node",
+		"shop/web: it is in the way: delete it: kubectl delete pod web":                   "delete it: kubectl delete pod web",
+		"shop/web: it is raw TCP: set appProtocol: http":                                  "set appProtocol: http",
+	} {
+		if got := NewReport([]Result{NewResult("pods", message)}).Attention[0].Fix; got != want {
+			t.Errorf("the fix of %q is %q, want %q", message, got, want)
+		}
+	}
+	rejected := describeRejectedRoutes([]status.RouteParent{{Rejection: "a: b"}})[0]
+	if rejected.Detail != "a: b" || rejected.Fix != "undo the last change to these routes" {
+		t.Errorf("got %#v", rejected)
+	}
+}
+
+// The count of omitted findings stays last when the nodes' findings are merged, so it is never the headline.
+func TestHeadlineOfManyFindings(t *testing.T) {
+	t.Parallel()
+	node := Result{Name: "services"}
+	for i := range maxNotes + 3 {
+		node.Warnings = append(node.Warnings, Finding{Cause: fmt.Sprintf("shop/web-%02d: it refuses calls", i)})
+	}
+	node.Warnings = limitLines(node.Warnings)
+	r := NewReport(ClusterFacts{Nodes: []NodeReport{{Results: []Result{node}}}}.mergeResults())
+	if !strings.HasPrefix(r.Headline, "it refuses calls (shop/web-00)") || r.Attention[maxNotes].Cause != "and 3 more" {
+		t.Errorf("the headline is %q, and the last line %v", r.Headline, r.Attention[maxNotes])
+	}
 }

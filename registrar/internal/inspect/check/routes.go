@@ -48,7 +48,8 @@ func mergeRoutes(results []Result, nodes int) Result {
 func describeRejectedRoutes(parents []status.RouteParent) (findings []Finding) {
 	for _, p := range parents {
 		if p.Rejection != "" {
-			findings = append(findings, Finding{Cause: p.DescribeRejection()})
+			cause, fix := p.ExplainRejection()
+			findings = append(findings, Finding{Cause: cause, Detail: p.Rejection, Fix: fix})
 		}
 	}
 	return limitLines(findings)

@@ -158,8 +158,13 @@ func Escape(text string) string {
 
 // DescribeRejection returns the problem of a parent whose Rejection is set.
 func (p RouteParent) DescribeRejection() string {
-	return fmt.Sprintf("Envoy has rejected the routes of %s %s, and uses their previous rules, if any: undo the last change to these routes: %s",
-		p.Kind, p.Service, p.Rejection)
+	cause, fix := p.ExplainRejection()
+	return cause + ": " + fix + ": " + p.Rejection
+}
+
+// ExplainRejection returns the parts of DescribeRejection, without Envoy's reason.
+func (p RouteParent) ExplainRejection() (cause, fix string) {
+	return fmt.Sprintf("Envoy has rejected the routes of %s %s, and uses their previous rules, if any", p.Kind, p.Service), "undo the last change to these routes"
 }
 
 // FormatPort returns the port's number, or "other".
