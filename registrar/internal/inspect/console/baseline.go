@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -15,8 +16,9 @@ const (
 	slowShare, outlierCalls = 0.1, 5
 	// recoveryFactor applies to the limit of a port that is slow, so that a latency near the limit does not flap.
 	recoveryFactor = 2.0 / 3
-	// A baseline keeps maxSamples, one for each traffic.RateWindow that had at least minSampleCalls.
-	maxSamples, minSampleCalls = 60, 10
+	// A baseline keeps maxSamples, one for each traffic.RateWindow that had at least minSampleCalls, of which at
+	// most the fraction maxSampleErrors failed or were refused.
+	maxSamples, minSampleCalls, maxSampleErrors = 60, 10, 0.5
 )
 
 // baseline is a port's usual latency. It learns no p95 above its limit, so that slowness never becomes usual.
@@ -41,7 +43,7 @@ func (b *baseline) findLimit() float64 {
 }
 
 // update judges the port's current requests, of which there must be some, and reports whether the port is slow.
-func (b *baseline) update(s *traffic.Stats, now time.Time) bool {
+func (b *baseline) update(s *portView, now time.Time) bool {
 	calls := s.CountSlower(0)
 	switch {
 	case len(b.samples) == 0:
@@ -53,18 +55,22 @@ func (b *baseline) update(s *traffic.Stats, now time.Time) bool {
 		}
 		return !b.slowSince.IsZero()
 	}
-	if len(b.samples) == 1 && calls >= minSampleCalls && s.P95() < b.usual { // the first sample may have had only new connections
+	// Errors are usually fast, so the latency of an outage would make the recovered port slow.
+	if calls < minSampleCalls || s.Failed()+s.RefusedRate/s.Rate() > maxSampleErrors {
+		return false
+	}
+	if len(b.samples) == 1 && s.P95() < b.usual { // the first sample may have had only new connections
 		b.samples[0], b.usual = s.P95(), s.P95()
 	}
-	if calls >= minSampleCalls && now.Sub(b.sampled) >= traffic.RateWindow {
+	if now.Sub(b.sampled) >= traffic.RateWindow {
 		b.samples = append(b.samples[max(0, len(b.samples)+1-maxSamples):], s.P95())
 		b.usual, b.sampled, b.calls = slices.Sorted(slices.Values(b.samples))[(len(b.samples)-1)/2], now, b.calls+calls
 	}
 	return false
 }
 
-// baselines holds a baseline for each port that has had requests. Its keys have only Service and Port.
-type baselines map[edgeKey]*baseline
+// baselines holds a baseline for each port, by portView.Target.
+type baselines map[string]*baseline
 
 // markSlow marks the view's slow ports and edges, and adds them to what needs attention. It returns the baselines of the
 // ports that still exist.
@@ -72,23 +78,15 @@ func (old baselines) markSlow(v *view) baselines {
 	kept := baselines{}
 	var slowPorts []*portView
 	for _, p := range v.filterPorts("", "", "") {
-		key := edgeKey{Service: p.Service, Port: p.Port}
-		if old[key] != nil {
-			kept[key] = old[key]
-		}
-		if p.P95() == 0 {
-			continue
-		}
-		if kept[key] == nil {
-			kept[key] = &baseline{}
-		}
-		if p.IsSlow = kept[key].update(&p.Stats, v.time); p.IsSlow {
+		b := cmp.Or(old[p.Target()], &baseline{})
+		kept[p.Target()] = b
+		if p.IsSlow = p.P95() > 0 && b.update(p, v.time); p.IsSlow {
 			slowPorts = append(slowPorts, p)
 		}
 	}
 	for _, e := range v.sortedEdges {
 		if p := v.findPort(e); p != nil && p.IsSlow {
-			e.IsSlow = e.Calls.P95() > kept[edgeKey{Service: p.Service, Port: p.Port}].findLimit()
+			e.IsSlow = e.Calls.P95() > kept[p.Target()].findLimit()
 		}
 	}
 	v.addAttention(v.listSlowPorts(slowPorts, kept))

@@ -6,7 +6,6 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
-	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
@@ -17,7 +16,7 @@ func (v *view) describeCause(e *edge) string {
 		return cause
 	}
 	s := v.services[e.Service]
-	if names := s.listOpenEndedRoutes(e); e.Calls.FailureRate(outcome.NoMatchingRule) > 0 && len(names) > 0 {
+	if names := s.listOpenEndedRoutes(e); len(names) > 0 {
 		cause += "; a final rule without matches is missing from " + status.JoinNames(names)
 	}
 	var routes []string
@@ -37,15 +36,17 @@ func (v *view) describeCause(e *edge) string {
 	return cause
 }
 
-// listOpenEndedRoutes returns the routes that apply to an edge, unless one of their rules matches every request.
+// listOpenEndedRoutes returns the routes whose rules an edge's requests do not match, unless one of them now matches every request.
 func (s *serviceView) listOpenEndedRoutes(e *edge) (names []string) {
-	anyRequest := status.DescribeMatch(model.RouteMatch{Path: model.TextMatch{Type: model.MatchPrefix, Value: "/"}})
+	if e.Calls.FailureRate(outcome.NoMatchingRule) == 0 {
+		return nil
+	}
 	for _, parent := range s.Routes {
 		// Only the first of these sets of rules that exists applies.
 		own := extractNamespace(e.Caller)
 		for _, scope := range [][2]string{{e.Port, own}, {"", own}, {e.Port, ""}, {"", ""}} {
 			rules := slices.DeleteFunc(slices.Clone(parent.Rules), func(r status.RouteRule) bool { return [2]string{formatPort(r.Port), r.Callers} != scope })
-			if slices.ContainsFunc(rules, func(r status.RouteRule) bool { return r.Match == anyRequest }) {
+			if slices.ContainsFunc(rules, func(r status.RouteRule) bool { return r.Match == status.AnyRequest }) {
 				break
 			}
 			for _, r := range rules {

@@ -228,14 +228,6 @@ func (e *edge) RefusedRate() float64 {
 // Rate returns the calls per second. The flows count some refusals, but not all.
 func (e *edge) Rate() float64 { return max(e.Calls.Rate(), e.RefusedRate()) }
 
-// Latency returns the 95th percentile of the requests' latency. It is empty without requests, as with raw TCP.
-func (e *edge) Latency() string {
-	if p95 := e.Calls.P95(); p95 > 0 {
-		return formatSeconds(p95)
-	}
-	return ""
-}
-
 // State returns the most important fact about the edge.
 func (e *edge) State() state {
 	switch {

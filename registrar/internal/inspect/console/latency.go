@@ -8,6 +8,9 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 )
 
+// maxChain limits the search for the cause of slowness, whose cost would otherwise grow with the square of the slow ports.
+const maxChain = 16
+
 // Target returns the port with its service.
 func (p *portView) Target() string { return p.Service + ":" + p.Port }
 
@@ -20,7 +23,7 @@ func (v *view) findPort(e *edge) *portView {
 }
 
 // findAwaited returns the port for which a port most likely waits, or nil. That is the slowest port that its pods call, among
-// those that have slowed down too. If the port is not known to have slowed down, those that take half of its time count.
+// those that have slowed down too. If the port is not known to have slowed down, those that take about as long as it count.
 func (v *view) findAwaited(p *portView) (awaited *portView) {
 	callers := map[string]bool{p.Service: true}
 	for _, pod := range v.services[p.Service].Pods { // a Kubernetes Service's pods may call under another name
@@ -31,7 +34,10 @@ func (v *view) findAwaited(p *portView) (awaited *portView) {
 			continue
 		}
 		for _, e := range v.services[name].Calls {
-			waits := e.IsSlow || !p.IsSlow && e.Calls.P95() >= max(p.P95()/2, slowIncrease)
+			waits := e.IsSlow
+			if p95 := e.Calls.P95(); !p.IsSlow {
+				waits = p95 >= max(p.P95()/2, slowIncrease) && p95 <= 2*p.P95()
+			}
 			if next := v.findPort(e); waits && next.Service != p.Service && (awaited == nil || next.P95() > awaited.P95()) {
 				awaited = next
 			}
@@ -41,16 +47,15 @@ func (v *view) findAwaited(p *portView) (awaited *portView) {
 }
 
 // findDeepest returns the last port in the chain for which a port waits. It returns nil if there is none, or if the chain
-// is a loop, which has no end to blame.
+// has no end to blame, as in a loop.
 func (v *view) findDeepest(p *portView) (deepest *portView) {
-	seen := map[*portView]bool{p: true}
-	for next := v.findAwaited(p); next != nil; next = v.findAwaited(next) {
-		if seen[next] {
-			return nil
+	for range maxChain {
+		if p = v.findAwaited(p); p == nil {
+			return deepest
 		}
-		deepest, seen[next] = next, true
+		deepest = p
 	}
-	return deepest
+	return nil
 }
 
 // listSlowPorts returns the rows of slow ports. Those that only wait for another slow port are last.
@@ -62,7 +67,7 @@ func (v *view) listSlowPorts(ports []*portView, usual baselines) []attention {
 	}
 	var causes, effects []attention
 	for _, p := range ports {
-		b := usual[edgeKey{Service: p.Service, Port: p.Port}]
+		b := usual[p.Target()]
 		a := attention{
 			State: slow, Badge: "slow", Service: p.Service, Subject: p.Target(), Figure: formatSeconds(p.P95()), Unit: "p95",
 			Cause:  fmt.Sprintf("p95 rose from %s to %s, %s", formatSeconds(b.usual), formatSeconds(p.P95()), formatAge(b.slowSince)),

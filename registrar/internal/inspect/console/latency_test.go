@@ -1,6 +1,7 @@
 package console
 
 import (
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
 // timeline feeds a console with the requests along a chain of services. It must run in a synctest bubble.
@@ -16,6 +18,8 @@ type timeline struct {
 	*Server
 	mesh  reading.Mesh
 	calls []traffic.Call
+	// result is the status of new requests.
+	result string
 }
 
 // latencies holds numbers of requests by their duration in seconds.
@@ -23,7 +27,7 @@ type latencies map[float64]uint64
 
 // newTimeline returns a timeline in which each service calls the next one.
 func newTimeline(chain ...string) *timeline {
-	l := &timeline{Server: NewServer(Source{})}
+	l := &timeline{Server: NewServer(Source{}), result: "200"}
 	for i, service := range chain[1:] {
 		c := traffic.Call{Flow: traffic.Flow{Caller: chain[i], Service: service, Port: "80", Protocol: "http"}, Results: map[string]uint64{"200": 0}}
 		for _, bound := range []float64{0.002, 0.003, 0.07, 0.085, 0.1, 0.15, 0.35, 0.5, 0.85, 1, 1.5, 60, 300, 300} {
@@ -42,9 +46,9 @@ func (l *timeline) run(period time.Duration, requests ...latencies) (alarms int)
 		l.calls = slices.Clone(l.calls)
 		for i := range l.calls {
 			c := &l.calls[i]
-			c.Results, c.Durations = map[string]uint64{"200": c.Results["200"]}, slices.Clone(c.Durations)
+			c.Results, c.Durations = maps.Clone(c.Results), slices.Clone(c.Durations)
 			for seconds, n := range requests[i%len(requests)] {
-				c.Results["200"] += n
+				c.Results[l.result] += n
 				for b := range c.Durations {
 					if seconds <= c.Durations[b].Seconds {
 						c.Durations[b].Count += n
@@ -52,7 +56,13 @@ func (l *timeline) run(period time.Duration, requests ...latencies) (alarms int)
 				}
 			}
 		}
-		l.mesh.Add([]reading.Reading{{Node: "node1", Time: time.Now(), Counters: traffic.Counters{Calls: l.calls}}}, nil)
+		counters := traffic.Counters{Calls: l.calls}
+		for _, c := range l.calls {
+			if n := c.Results["403"]; n > 0 {
+				counters.Refusals = append(counters.Refusals, traffic.Refusal{Caller: c.Caller, Service: c.Service, Port: c.Port, Reason: outcome.ReasonNotAllowed, Count: n})
+			}
+		}
+		l.mesh.Add([]reading.Reading{{Node: "node1", Time: time.Now(), Counters: counters}}, nil)
 		l.updateView(&l.mesh)
 		alarms += min(1, len(l.view.Load().attention))
 	}
@@ -83,7 +93,7 @@ func TestSlowPort(t *testing.T) {
 		if alarms := l.run(70*time.Minute, latencies{0.003: 25}); alarms > 0 {
 			t.Errorf("the port was slow in %d rounds after it recovered", alarms)
 		}
-		if n := len(l.baselines[edgeKey{Service: "shop/api", Port: "80"}].samples); n != maxSamples {
+		if n := len(l.baselines["shop/api:80"].samples); n != maxSamples {
 			t.Errorf("the baseline has %d samples", n)
 		}
 		l.calls = []traffic.Call{}
@@ -193,5 +203,38 @@ func TestSlowBehindService(t *testing.T) {
 		l.mesh.Nodes[0].Workloads = []reading.Workload{{Pod: "shop/front-1", ReportedName: "shop/front-v1"}}
 		l.updateView(&l.mesh)
 		checkText(t, l.Server, "/service?name=shop/front", "waits for shop/db:80")
+	})
+}
+
+// A console is often started during an outage. Its fast errors are not the port's usual latency.
+func TestOutageIsNotLearned(t *testing.T) {
+	t.Parallel()
+	for _, result := range []string{"503", "403"} {
+		synctest.Test(t, func(t *testing.T) {
+			l := newTimeline("shop/web", "shop/api")
+			l.result = result
+			l.run(5*time.Minute, latencies{0.002: 25})
+			l.result = "200"
+			l.run(2*time.Minute, latencies{0.35: 25})
+			if alarms := l.run(time.Minute, latencies{0.35: 25}); alarms > 0 {
+				t.Errorf("after the status %s, the port was slow in %d rounds", result, alarms)
+			}
+			if l.run(time.Minute, latencies{1.5: 25}) == 0 {
+				t.Errorf("after the status %s, the port has no baseline", result)
+			}
+		})
+	}
+}
+
+// A fast port does not wait for the slow calls that its pods make in the background.
+func TestFastPortWaitsForNothing(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l := newTimeline("shop/web", "shop/api", "shop/mail")
+		l.run(time.Minute, latencies{0.003: 25})
+		l.run(time.Minute, latencies{0.003: 25}, latencies{1: 25})
+		if text := checkText(t, l.Server, "/service?name=shop/api", "Slowest: shop/api:80 2.9 ms"); strings.Contains(text, "waits for") {
+			t.Error(text)
+		}
 	})
 }

@@ -287,7 +287,10 @@ func describeEdge(e *edge) edgeView {
 	addLine := func(s state, words string) {
 		out.Lines = append(out.Lines, labelLine{fitText(words, graph.LabelWidth-6, 10.5), (len(out.Lines) + 1) * graph.LineHeight, s})
 	}
-	numbers := strings.TrimSuffix(formatRate(e.Rate())+" · "+e.Latency(), " · ")
+	numbers := formatRate(e.Rate())
+	if p95 := e.Calls.P95(); p95 > 0 { // raw TCP has none
+		numbers += " · " + formatSeconds(p95)
+	}
 	switch {
 	case e.Bypassing > 0 && e.Admitted == 0 && e.Rate() == 0:
 		addLine(active, fmt.Sprint(e.Bypassing, " open"))

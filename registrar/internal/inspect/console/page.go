@@ -142,10 +142,10 @@ func (p *page) fillOverview(v *view) {
 }
 
 func (p *page) fillService(v *view, s *serviceView) {
-	edges := slices.Compact(slices.SortedFunc(slices.Values(slices.Concat(s.Callers, s.Calls, v.listRoutedEdges(s.Key))), compareEdges))
+	edges := v.addRoutedEdges(slices.Concat(s.Callers, s.Calls), v.listSiblings(s.Key))
 	p.Service, p.PodProblems, p.Map = s, v.podProblems, v.drawMap(selectForMap(edges), s.Key)
 	if len(s.Ports) > 0 {
-		p.Totals = v.summarize(s.Callers)
+		p.Totals = v.summarize(v.addRoutedEdges(s.Callers, v.listShares(s.Key)))
 	}
 	p.Problems = v.selectAttention(p.problemLimit, func(a attention) bool {
 		return slices.Contains(a.listServices(), s.Key) || slices.Contains(edges, a.Edge) ||

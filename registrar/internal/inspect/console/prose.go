@@ -12,13 +12,13 @@ type phrase struct {
 }
 
 // quotedCode does not match backticks within a word, such as a user's path.
-var quotedCode = regexp.MustCompile("\\B`[^`]+`\\B")
+var quotedCode = regexp.MustCompile("(^|[ (])`([^`]+)`\\B")
 
 // splitPhrases separates the quoted commands of a message from its other text.
 func splitPhrases(message string) (out []phrase) {
 	at := 0
-	for _, m := range quotedCode.FindAllStringIndex(message, -1) {
-		out, at = append(out, phrase{Text: message[at:m[0]]}, phrase{message[m[0]+1 : m[1]-1], true}), m[1]
+	for _, m := range quotedCode.FindAllStringSubmatchIndex(message, -1) {
+		out, at = append(out, phrase{Text: message[at:m[3]]}, phrase{message[m[4]:m[5]], true}), m[1]
 	}
 	return append(out, phrase{Text: message[at:]})
 }
@@ -28,5 +28,5 @@ func (p phrase) Words() []string { return strings.Split(p.Text, " ") }
 
 // formatTooltip puts commands in quotation marks, because a tooltip has no markup.
 func formatTooltip(message string) string {
-	return quotedCode.ReplaceAllStringFunc(message, func(code string) string { return "“" + code[1:len(code)-1] + "”" })
+	return quotedCode.ReplaceAllString(message, "${1}“${2}”")
 }

@@ -14,6 +14,7 @@ func TestProse(t *testing.T) {
 		"run `ca status`, or (`top`)": "run <code>ca status</code>, or (<code>top</code>)",
 		"`<b>` is <i>":                "<code>&lt;b&gt;</code> is &lt;i&gt;",
 		"one ` stays":                 "one ` stays",
+		"x=`id`&y stays":              "x=`id`&amp;y stays",
 		"a`b`c stays":                 "a`b`c stays",
 	} {
 		s := newTestServer(reading.Reading{Node: "node1", Problems: []string{message}})

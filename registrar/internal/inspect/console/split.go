@@ -65,22 +65,39 @@ func (v *view) listParents(key string) (out []string) {
 	return slices.Compact(out)
 }
 
-// listSiblings returns all splits of the parents that listParents returns.
+// listShares returns the splits of which a service is the parent.
+func (v *view) listShares(parent string) []split {
+	return slices.DeleteFunc(slices.Clone(v.splits[parent]), func(x split) bool { return x.parent != parent })
+}
+
+// listSiblings returns all splits of the parents that listParents returns. Many parents that share a backend, such as an error
+// page, have nothing else in common.
 func (v *view) listSiblings(key string) (out []split) {
-	for _, parent := range v.listParents(key) {
-		out = append(out, slices.DeleteFunc(slices.Clone(v.splits[parent]), func(x split) bool { return x.parent != parent })...)
+	parents := v.listParents(key)
+	if len(parents) > maxShares {
+		return v.listShares(key)
+	}
+	for _, parent := range parents {
+		out = append(out, v.listShares(parent)...)
 	}
 	return out
 }
 
-// listRoutedEdges returns the calls to a service's backends, or to its parents' other backends. The metrics count a routed
+// addRoutedEdges returns the given edges and the calls to the backends of the splits, sorted. The metrics count a routed
 // request only under its backend.
-func (v *view) listRoutedEdges(key string) []*edge {
+func (v *view) addRoutedEdges(edges []*edge, splits []split) []*edge {
+	edges = slices.Clone(edges)
 	ports := map[[2]string]bool{}
-	for _, x := range v.listSiblings(key) {
+	for _, x := range splits {
 		ports[[2]string{x.backend, x.port}] = true
 	}
-	return slices.DeleteFunc(slices.Clone(v.sortedEdges), func(e *edge) bool { return e.Stray || !ports[[2]string{e.Service, e.Port}] })
+	for _, e := range v.sortedEdges {
+		if !e.Stray && ports[[2]string{e.Service, e.Port}] {
+			edges = append(edges, e)
+		}
+	}
+	slices.SortFunc(edges, compareEdges)
+	return slices.Compact(edges)
 }
 
 // addRoutedCards adds the parents and backends of the called cards as far as they fit, because they may have no calls.

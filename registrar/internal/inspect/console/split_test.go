@@ -127,3 +127,42 @@ func TestHiddenFailuresOnMap(t *testing.T) {
 		t.Errorf("the backend is not marked:\n%s", body)
 	}
 }
+
+// The tiles of a parent include its backends, and count each routed request once. Those of a backend have only its own calls.
+func TestTilesOfParent(t *testing.T) {
+	t.Parallel()
+	s := newRoutedServer(map[string][]status.RouteRule{"shop/pay": {newRule("", newBackend("shop/v1", 9), newBackend("shop/v2", 1))}})
+	checkText(t, s, "/service?name=shop/pay", "Calls 4.0/s Failed 50% Latency, p95 95 ms")
+	checkText(t, s, "/service?name=shop/v1", "Calls 2.0/s Failed none")
+
+	read := func(n uint64) reading.Reading {
+		r := readCanary(n, 0)
+		r.Services[len(r.Services)-1].Routes[0].Rules[0].Backends = newRule("", newBackend("shop/v1", 1)).Backends
+		unmatched := r.Calls[len(r.Calls)-1]
+		routed := traffic.Call{Flow: unmatched.Flow, Results: map[string]uint64{"200": 10 * n}}
+		routed.Service = "shop/v1"
+		r.Calls, r.Refusals, r.Forwarded = []traffic.Call{unmatched, routed}, nil, []traffic.Forward{{Flow: unmatched.Flow, Count: 10 * n}}
+		return r
+	}
+	for _, path := range []string{"/", "/service?name=shop/front"} {
+		checkText(t, newTestServer(read(1), read(2)), path, "Calls 2.0/s Failed 50%")
+	}
+}
+
+// A backend that many routes share, such as an error page, does not fill the map with their parents.
+func TestSharedBackend(t *testing.T) {
+	t.Parallel()
+	read := func(n uint64) reading.Reading {
+		flow := traffic.Flow{Caller: "shop/web", Service: "shop/errors", Port: "80", Protocol: "http"}
+		r := reading.Reading{Node: "node1", Time: time.Unix(int64(10*n), 0)}
+		r.Calls = []traffic.Call{{Flow: flow, Results: map[string]uint64{"200": n}}}
+		for i := range 100 {
+			rules := []status.RouteRule{newRule("", newBackend("shop/errors", 1))}
+			r.Services = append(r.Services, reading.Service{Key: nameService(50 + i), Routes: []status.RouteParent{{Rules: rules}}})
+		}
+		return r
+	}
+	if _, body := getPage(t, newTestServer(read(1), read(2)), "/?namespace=shop"); strings.Count(body, `<a class="card `) != 2 {
+		t.Errorf("the map has %d cards", strings.Count(body, `<a class="card `))
+	}
+}

@@ -46,6 +46,7 @@ func (v *view) summarize(edges []*edge) *summary {
 			s.Slowest = p
 		}
 	}
+	s.Calls.DropForwarded()
 	if s.Slowest != nil {
 		s.Awaited = v.findDeepest(s.Slowest)
 	}

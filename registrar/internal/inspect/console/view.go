@@ -77,8 +77,8 @@ type portView struct {
 	CarriesHTTP bool
 	// IsSlow is set if the port is much slower than its baseline.
 	IsSlow bool
-	// Refuses is set if the mesh refuses calls to the port now.
-	Refuses bool
+	// RefusedRate sums edge.RefusedRate.
+	RefusedRate float64
 	// MayCall has the distinct lists of callers that the pods admit.
 	MayCall []callersView
 }
@@ -204,7 +204,7 @@ func (v *view) sortAll() {
 		s.Callers = append(s.Callers, e)
 		if p := s.byPort[e.Port]; p != nil && !e.IsOutside() {
 			p.Callers++
-			p.Refuses = p.Refuses || e.RefusedRate() > 0
+			p.RefusedRate += e.RefusedRate()
 		}
 	}
 	v.sortedServices = slices.SortedFunc(maps.Values(v.services), func(a, b *serviceView) int { return cmp.Compare(a.Key, b.Key) })

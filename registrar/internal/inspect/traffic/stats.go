@@ -118,6 +118,9 @@ func (s Stats) Failed() float64 {
 	return max(s.failedRate/(s.rate+s.forwardedRate), (s.failedRate-fromRoutes)/s.rate)
 }
 
+// DropForwarded corrects Failed in a sum that includes the backends of routes, and would count routed requests twice.
+func (s *Stats) DropForwarded() { s.forwardedRate = 0 }
+
 // HasRawTCP reports whether some of the calls are raw TCP connections, inside which errors cannot be seen.
 func (s Stats) HasRawTCP() bool { return s.hasRawTCP }
 
