@@ -27,7 +27,7 @@ func ListDestinations(f *Facts) []*Facts {
 func listOtherBackends(f *Facts) []sample {
 	matched := listMatchedBackends(f)
 	return slices.DeleteFunc(listSamples(f), func(s sample) bool {
-		return s.backend == "" || s.Failed == 0 && s.Refusal == "" || slices.Contains(matched, s.facts)
+		return s.backend == "" || s.Failed == 0 && s.Refusal == "" && !hasLoggedFailure(s) || slices.Contains(matched, s.facts)
 	})
 }
 

@@ -41,7 +41,13 @@ const maxFailures = 5
 func (f *Facts) AddFailures(log string) {
 	t := newCallTarget(*f)
 	if t.isRouted {
-		for _, backend := range ListDestinations(f) {
+		backends := listMatchedBackends(f)
+		for _, s := range listSamples(f) {
+			if s.backend != "" && !slices.Contains(backends, s.facts) {
+				backends = append(backends, s.facts)
+			}
+		}
+		for _, backend := range backends {
 			backend.AddFailures(log)
 		}
 	}

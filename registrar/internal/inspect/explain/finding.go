@@ -37,6 +37,7 @@ const (
 	pathStep        = "path"
 	accessStep      = "access"
 	evidenceStep    = "recent calls"
+	routeErrorsStep = "route errors"
 )
 
 // result says whether a call passes a step. The results from failed on are failures.

@@ -109,7 +109,7 @@ func describeFailingRoutes(f Facts) (finding, bool) {
 // describeRouteErrors mentions the caller's latest requests that the routes sent to no backend. They may differ from the
 // explained request, so they do not change its result.
 func describeRouteErrors(t callTarget, e Evidence) finding {
-	s := finding{step: "route errors", mention: unlessFails}
+	s := finding{step: routeErrorsStep, mention: unlessFails}
 	if e.Failed == 0 {
 		return finding{}
 	}

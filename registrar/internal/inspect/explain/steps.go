@@ -87,7 +87,7 @@ func (s Steps) FormatNames() string {
 func (a Answer) ListSteps() (all Steps) {
 	for _, s := range a.Steps {
 		var added []string
-		isCounted := s.Name == evidenceStep && len(s.Notes) > 0
+		isCounted := (s.Name == evidenceStep || s.Name == routeErrorsStep) && len(s.Notes) > 0
 		if !isCounted && s.Cause != s.Text && !slices.Contains(s.Notes, s.Cause) && !strings.Contains(a.Summary+a.Advice, s.Cause) {
 			added = append(added, s.Cause)
 		}

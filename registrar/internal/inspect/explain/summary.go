@@ -100,12 +100,16 @@ func sumSamples(samples []sample) (total Evidence, worst sample) {
 // has described.
 func (tr *tracer) summarize(f Facts) (lead finding, isFailing bool) {
 	lead = chooseLead(tr.findings)
-	total, worst := sumSamples(listSamples(&f))
+	samples := listSamples(&f)
+	total, worst := sumSamples(samples)
 	if total.Failed == 0 {
 		for _, backend := range tr.otherLeads {
 			if backend.isBlocked() && !lead.fails() {
 				lead = backend
 			}
+		}
+		if i := slices.IndexFunc(samples, hasLoggedFailure); i >= 0 && !lead.fails() && lead.result != outdated {
+			return describeLoggedFailure(samples[i]), true
 		}
 		return lead, false
 	}
@@ -123,6 +127,20 @@ func (tr *tracer) summarize(f Facts) (lead finding, isFailing bool) {
 	}
 	lead.observation = fmt.Sprintf("%d of %s failed: %s", total.Failed, status.FormatCount(int(max(total.Calls, total.Failed)), "call"), lead.observation)
 	return lead, true
+}
+
+// hasLoggedFailure reports whether the log has an application's failure that the sample has just missed. Each explain or
+// check starts a new sample, which may therefore have only one or two calls.
+func hasLoggedFailure(s sample) bool {
+	logged := s.facts.Failures
+	return len(logged) > 0 && s.Failed == 0 && logged[len(logged)-1].kind.IsFromApplication() && s.facts.Time.Sub(logged[len(logged)-1].Time) <= sampleWindow
+}
+
+func describeLoggedFailure(s sample) finding {
+	last := s.facts.Failures[len(s.facts.Failures)-1]
+	s.Evidence = Evidence{Time: last.Time, Failures: map[outcome.Failure]uint64{last.kind: 1}}
+	lead := describeSample(s)
+	return lead.observe("a call failed %s ago: %s", max(s.facts.Time.Sub(findExample(s, last.kind).Time), 0).Round(time.Second), lead.observation)
 }
 
 // describeSample describes the most frequent failure, with a request from the log if it has one.

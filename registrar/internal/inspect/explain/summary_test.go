@@ -63,6 +63,7 @@ func TestObservedFailuresLead(t *testing.T) {
 		{"failing path", edits{failPath, logPaths}, "14 of 42 calls failed: GET /api/500 returned 500 from canary-1", "kubectl -n shop logs canary-1"},
 		{"failing path, no log", edits{failPath}, "14 of 42 calls failed: the application returned an error (backend shop/canary:80)", "check the application"},
 		{"failing path of another rule", edits{failPath, addFinalRule, logPaths}, "14 of 42 calls failed: GET /api/500 returned 500 from canary-1", "logs"},
+		{"failing path, not in the sample", edits{addFinalRule, logPaths}, "a call failed 8s ago: GET /api/500 returned 500 from canary-1", "logs"},
 		{"no final rule", edits{missRule, logUnmatched}, "3 of 9 calls failed: GET /cart matches no rule of HTTPRoute shop/web, and gets 404", "add a rule without matches"},
 		{"final rule added", edits{missRule, addFinalRule}, "shop/client reaches Service shop/stable:80 through spec.rules[2] of HTTPRoute shop/web", "--method"},
 		{"locked out", edits{lockOut}, "the access rule of shop/canary-1 denies ns/default/sa/checkout on port 8080", "to admit it"},
@@ -77,7 +78,7 @@ func TestObservedFailuresLead(t *testing.T) {
 			edit(&f)
 		}
 		a := g.explain(tt.name, f)
-		if a.Summary != tt.summary || !strings.Contains(a.Advice, tt.advice) || a.SomeCallsFailed != strings.Contains(tt.summary, "calls failed") {
+		if a.Summary != tt.summary || !strings.Contains(a.Advice, tt.advice) || a.SomeCallsFailed != strings.Contains(tt.summary, " failed") {
 			t.Errorf("%s: got %q, %q and %t, want %q and %q", tt.name, a.Summary, a.Advice, a.SomeCallsFailed, tt.summary, tt.advice)
 		}
 		if hasFinalRule := len(f.Routing.Scope.Rules) > 2; a.Works != hasFinalRule || a.Unknown == hasFinalRule {
