@@ -165,7 +165,8 @@ func awaitOverload(t *testing.T, pod, resource string) {
 func exhaustConnections(t *testing.T, n neighbors) {
 	t.Helper()
 	client := n.addNamed(t, ops, servingPod("pool"))
-	f := startFlood(t, client, n.addNamed(t, ops, servingPod("pool-server")))
+	server := n.addNamed(t, ops, servingPod("pool-server"))
+	f := startFlood(t, client, server)
 	setLimit := func(value string) {
 		n.AnnotatePod(t, client, map[string]string{annotation.KeyMaxConnections: value})
 	}
@@ -179,7 +180,7 @@ func exhaustConnections(t *testing.T, n neighbors) {
 	f.awaitCount(t, 6)
 	f.wantAllOpen(t)
 	awaitOverload(t, "pool", "connections")
-	awaitInspected(t, n.node, "explain "+ops+"/pool pool-server."+ops+".aether.internal:8080", 1, "is at its limit of 2 connections")
+	awaitInspected(t, n.node, "explain "+ops+"/pool "+podAddress(server, floodPort), 1, "is at its limit of 2 connections")
 }
 
 // The reading for top starts with the pod that sends the most requests, and has the connections of both sides. A flood
