@@ -6,8 +6,10 @@ package graph
 const (
 	// CardWidth is the width of every card.
 	CardWidth = 164
-	// HeaderHeight is the height of a card's title, and NoteHeight is the height of each note below it.
-	HeaderHeight, NoteHeight = 32, 16
+	// HeaderHeight is the height of a card's title.
+	HeaderHeight = 32
+	// NoteHeight is the height of each note below the title.
+	NoteHeight = 16
 	// LabelWidth is the width of an edge's label, and LineHeight is the height of each line in it.
 	LabelWidth = 100
 	LineHeight = 13
