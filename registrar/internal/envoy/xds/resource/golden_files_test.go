@@ -91,6 +91,9 @@ func (f goldenFiles) extractLoggers(o object, owner string) {
 	for _, node := range o.get("access_log").Content {
 		logger := object{node}
 		key := path.Join(owner, nameLogger(logger), nameCondition(logger.get("filter")))
+		if strings.HasPrefix(logger.text("typed_config", "stats_scope", "sharing_name"), "pod_unreached|") {
+			key += "/unreached"
+		}
 		f.sharePart("parts/loggers", key, logger.get("typed_config"))
 		if filter := logger.get("filter"); filter.exists() {
 			f.sharePart("parts/log-filters", key, filter)
@@ -192,7 +195,7 @@ func bindVariables(owner object) {
 			return
 		case field == "tags" && o.text("name") == "call":
 			bind("$call", o.get("value_format"))
-		case field == "stats_scope" && !strings.HasPrefix(o.text("sharing_name"), "pod|"):
+		case field == "stats_scope" && !strings.HasPrefix(o.text("sharing_name"), "pod"):
 			name := o.get("sharing_name")
 			table, key, _ := strings.Cut(name.Value, "|")
 			variable, value := "$namespace", newText(key)

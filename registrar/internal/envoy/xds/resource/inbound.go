@@ -120,7 +120,7 @@ func toApplication(p Pod, pt port.Port, clients string, routes func(Pod, port.Po
 	hcm.EarlyHeaderMutationExtensions = replaceInboundHeaders(setHeader(serverNameHeader, "%REQUESTED_SERVER_NAME%"), describeRequest())
 	hcm.HttpFilters = []*hcmv3.HttpFilter{routerFilter(true)} // package protocolcheck reads the statuses
 	manager := scope.guardRequests(hcm, call,
-		restrictLog(requestStatistics(call), undeniedRequest()), failedRequests(call, reasonOfResponse), countReceivedByPod(p.Name, portText(pt.Number)))
+		restrictLog(requestStatistics(call), undeniedRequest()), failedRequests(call, reasonOfResponse), countAtDeclaredPort(p.Name, pt.Number))
 	return chain{clients: clients, metadata: metadata, filters: []*listenerv3.Filter{manager}, alpn: httpALPN()}
 }
 

@@ -4,9 +4,12 @@ import (
 	"bytes"
 	"fmt"
 	"maps"
+	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/metrics"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/wiretest"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/record"
 )
@@ -44,4 +47,27 @@ func TestWirePodStatistics(t *testing.T) {
 		}
 		return maps.Equal(got, want)
 	})
+}
+
+// A caller that invents ports uses none of the pod's few histograms. Requests that the application does not accept still count.
+func TestWirePodStatisticsOfInventedPorts(t *testing.T) {
+	t.Parallel()
+	m := newKubeMesh(t, false)
+	caller, server := m.addUnnamedPod("client", "client"), m.addUnnamedPod("web-1", "web")
+	server.ServeHTTP(t, ":8080", wiretest.Echo("web"))
+	m.applySelection(record.Selection{CountsByPod: true})
+	for i, number := range []uint16{9000, 8080} {
+		at := m.clusterIP(byte(i+1), httpPort)
+		m.setKubePort(at, "web", m.endpointAt(server, number))
+		m.sendRequest(caller.Client(m, at.String(), false), "web")
+	}
+	var page string
+	m.envoy.Eventually("both ports are counted", func() bool {
+		page = m.readCallMetrics()
+		return strings.Count(page, "portolan_received_by_pod_total{") >= 2
+	})
+	if !regexp.MustCompile(`received_by_pod_total{.*port="9000".*failure="application not reached"`).MatchString(page) ||
+		regexp.MustCompile(`duration_by_pod.*port="9000"`).MatchString(page) {
+		t.Errorf("port 9000 must have a failure, but no histogram:\n%s", strings.Join(regexp.MustCompile(`.*by_pod_(total|seconds_count).*`).FindAllString(page, -1), "\n"))
+	}
 }

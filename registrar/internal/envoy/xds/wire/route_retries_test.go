@@ -12,7 +12,7 @@ import (
 )
 
 // A retry stays with the backend that the weights chose, and counts under that backend and its rule. It succeeds only if the
-// caller gets neither a failure nor the status that was retried.
+// caller gets neither a failure nor the status that was retried. A header cannot claim retries.
 func TestWireRetriedRequests(t *testing.T) {
 	t.Parallel()
 	m := newKubeMesh(t, false)
@@ -33,10 +33,11 @@ func TestWireRetriedRequests(t *testing.T) {
 	m.setKubeBackend("canary", m.endpointAt(server, 8081))
 	client := caller.Client(m, m.clusterIP(1, httpPort).String(), false)
 
+	claimAttempts := func(r *http.Request) { r.Header.Set("X-Envoy-Attempt-Count", "3") }
 	var toCanary int64
 	for i := range 40 {
 		path := fmt.Sprint("/split/status-200/", i)
-		got := describeResult(m.sendRequest(client, "web", withTarget(path)))
+		got := describeResult(m.sendRequest(client, "web", withTarget(path), claimAttempts))
 		attempts := app.findCounter("first " + path).Load()
 		if got != "200" || attempts != 0 && attempts != 2 {
 			t.Errorf("%s: got %q after %d attempts at the canary, want 200 after none or both", path, got, attempts)

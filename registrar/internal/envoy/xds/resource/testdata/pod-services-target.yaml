@@ -234,8 +234,26 @@ Listener/services-marked|c1-eth0:
           filter: {$ref: parts/log-filters/in_http/stdout}
           typed_config: {$ref: parts/loggers/in_http/stdout}
         - name: envoy.access_loggers.stats
-          filter: {$ref: parts/log-filters/in_http/received_by_pod}
+          filter:
+            $ref: parts/log-filters/in_http/received_by_pod
+            and_filter:
+              filters:
+              - {log_type_filter: {types: [TcpPeriodic, DownstreamPeriodic], exclude: true}}
+              - and_filter:
+                  filters:
+                  - runtime_filter:
+                      runtime_key: portolan.count_by_pod
+                      percent_sampled: {denominator: MILLION}
+                      use_independent_randomness: true
+                  - extension_filter:
+                      name: envoy.access_loggers.extension_filters.cel
+                      typed_config:
+                        '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                        expression: has(upstream.local_address)
           typed_config: {$ref: parts/loggers/in_http/received_by_pod}
+        - name: envoy.access_loggers.stats
+          filter: {$ref: parts/log-filters/in_http/received_by_pod/unreached}
+          typed_config: {$ref: parts/loggers/in_http/received_by_pod/unreached}
         - name: envoy.access_loggers.stats
           filter: {$ref: parts/log-filters/in_http/access_refused}
           typed_config: {$ref: parts/loggers/in_tcp/access_refused}

@@ -537,6 +537,18 @@ in_http/stdout:
             percent_sampled: {numerator: 100}
             use_independent_randomness: true
 ---
+in_http/received_by_pod/unreached:
+  and_filter:
+    filters:
+    - {log_type_filter: {types: [TcpPeriodic, DownstreamPeriodic], exclude: true}}
+    - and_filter:
+        filters:
+        - runtime_filter:
+            runtime_key: portolan.count_by_pod
+            percent_sampled: {denominator: MILLION}
+            use_independent_randomness: true
+        - {response_flag_filter: {flags: [NC, NFCF, UF, UH, UO]}}
+---
 in_tcp/refused_connections:
   and_filter:
     filters:

@@ -709,6 +709,25 @@ in_http/stdout:
       upstream: '%UPSTREAM_HOST%'
     omit_empty_values: true
 ---
+in_http/received_by_pod/unreached:
+  '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+  stats_scope:
+    max_counters: 256
+    max_histograms: 32
+    enable_eviction: true
+    prefix: portolan
+    sharing_name: pod_unreached|
+  counters:
+  - stat:
+      name: received_by_pod
+      tags:
+      - {name: call, value_format: $pod_call}
+      - {name: code, value_format: '%RESPONSE_CODE%'}
+      - {name: grpc_status, value_format: '%GRPC_STATUS_NUMBER%'}
+      - {name: flags, value_format: '%RESPONSE_FLAGS%'}
+      - {name: reason, value_format: '%RESP(x-portolan-reason):50%'}
+    value_fixed: "1"
+---
 in_http/access_service_refusals:
   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
   stats_scope: {max_counters: 2000, enable_eviction: true, prefix: portolan, sharing_name: denied|$namespace}
