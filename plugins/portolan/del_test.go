@@ -21,6 +21,7 @@ import (
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
 	"github.com/portolan-mesh/portolan/api/cni/v1/cnitest"
 	"github.com/portolan-mesh/portolan/plugins/internal/nettest"
+	"github.com/portolan-mesh/portolan/plugins/portolan/internal/netconf"
 	"github.com/portolan-mesh/portolan/scripts/harness/netnstest"
 )
 
@@ -477,5 +478,19 @@ func TestXtablesLock(t *testing.T) {
 	}
 	if text, err := os.ReadFile(calls); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the plugin ran %q, %v", text, err)
+	}
+}
+
+// The registrar's marker is inside the pin directory if its flag ends with a slash. The configuration need not agree.
+func TestDelFindsMarkerOfEitherSpelling(t *testing.T) {
+	t.Parallel()
+	for _, spellings := range [][2]string{{"/", ""}, {"", "/"}} {
+		dir := filepath.Join(t.TempDir(), "netns")
+		if err := errors.Join(os.Mkdir(dir, 0o700), os.WriteFile(spool.MarkerPath(dir+spellings[0]), nil, 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		if !hasRegistrarRun(netconf.Config{NetnsDir: dir + spellings[1]}) {
+			t.Errorf("the marker is not found with the suffixes %q", spellings)
+		}
 	}
 }

@@ -43,8 +43,12 @@ func isAttached(conf netconf.Config, key *cniv1.Attachment) bool {
 
 // hasRegistrarRun reports whether a registrar has run since the node's boot and the last uninstallation, or may have.
 func hasRegistrarRun(conf netconf.Config) bool {
-	_, err := os.Lstat(spool.MarkerPath(conf.NetnsDir))
-	return !errors.Is(err, fs.ErrNotExist)
+	// The marker's path depends on whether the registrar's flag ends with a slash.
+	dir := filepath.Clean(conf.NetnsDir)
+	return slices.ContainsFunc([]string{dir, dir + "/"}, func(spelling string) bool {
+		_, err := os.Lstat(spool.MarkerPath(spelling))
+		return !errors.Is(err, fs.ErrNotExist)
+	})
 }
 
 // sharesNetns reports whether another interface of the pod is attached. The capture applies to the whole network
