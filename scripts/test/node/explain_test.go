@@ -284,6 +284,7 @@ func TestExplain(t *testing.T) {
 // $LOG.
 const fakeKubectl = `#!/bin/sh
 case "$*" in
+"get nodes"*) echo 'portolan-node True' ;;
 "get pod "*) printf 'default/client portolan-node' ;;
 *name=portolan-registrar*) echo 'portolan-node registrar-a' ;;
 *name=portolan-dataplane*) echo pod/dataplane-a ;;
@@ -292,6 +293,20 @@ logs*) cat "$LOG" ;;
 */apis/*) echo '{"items": []}' ;;
 esac
 `
+
+// installPlugin returns a function that runs the kubectl plugin against the node, and returns its output even if it fails.
+func installPlugin(t *testing.T, n *node.Node) func(args ...string) []byte {
+	t.Helper()
+	dir := scratchDir(t)
+	plugin := filepath.Join(dir, "kubectl-portolan")
+	must(t, errors.Join(os.WriteFile(filepath.Join(dir, "kubectl"), []byte(fakeKubectl), 0o700), os.Symlink(n.Binary("registrar"), plugin)))
+	return func(args ...string) []byte {
+		cmd := exec.CommandContext(t.Context(), plugin, args...)
+		cmd.Env = append(os.Environ(), "KUBECONFIG="+os.DevNull, "PATH="+dir+":"+os.Getenv("PATH"), "BIN="+filepath.Dir(n.Binary("registrar")), "LOG="+n.Envoy.LogPath)
+		out, _ := cmd.CombinedOutput()
+		return out
+	}
+}
 
 // The kubectl plugin shows a call's most recent failures from Envoy's log.
 func TestLastFailures(t *testing.T) {
@@ -303,11 +318,7 @@ func TestLastFailures(t *testing.T) {
 	if got := callService(t, client, call); got != "503" {
 		t.Fatalf("%s answers %s", call, got)
 	}
-	dir := scratchDir(t)
-	plugin := filepath.Join(dir, "kubectl-portolan")
-	if err := errors.Join(os.WriteFile(filepath.Join(dir, "kubectl"), []byte(fakeKubectl), 0o700), os.Symlink(n.Binary("registrar"), plugin)); err != nil {
-		t.Fatal(err)
-	}
+	runPlugin := installPlugin(t, n)
 	if got, err := client.Curl(t.Context(), "http://payments.aether.internal:8080/status/500"); !strings.HasPrefix(got.String(), "500") {
 		t.Fatalf("got %s (%v), want 500", got, err)
 	}
@@ -316,9 +327,7 @@ func TestLastFailures(t *testing.T) {
 		"payments.aether.internal:8080": `^1 of 1 call failed: GET /status/500 returned 500 from payments-1\nnext: check the application`,
 	} {
 		wait.Within(t, readyTimeout, func() string { // Envoy writes its log every few seconds
-			cmd := exec.CommandContext(t.Context(), plugin, "explain", "client", target)
-			cmd.Env = append(os.Environ(), "PATH="+dir+":"+os.Getenv("PATH"), "BIN="+filepath.Dir(n.Binary("registrar")), "LOG="+n.Envoy.LogPath)
-			out, _ := cmd.CombinedOutput() // it fails, as the call does
+			out := runPlugin("explain", "client", target)
 			if !regexp.MustCompile(want).Match(out) {
 				return string(out)
 			}

@@ -2,22 +2,27 @@ package node
 
 import (
 	"fmt"
-	"maps"
 	"net/http"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
 	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
-// A Service has a healthy, a slow and a failing pod. The node counts each pod's requests for top and the console, but not
-// for Prometheus, and drops the statistics of a deleted pod.
+// A Service has a healthy, a slow and a failing pod, whose failures a route retries. The node counts each pod's requests for top
+// and the console, but not for Prometheus, and drops the statistics of a deleted pod.
 func TestReplicas(t *testing.T) {
-	c := startServicesCluster(t)
+	c := startControlPlane(t)
+	c.Server.InstallGatewayAPI(t, apiservertest.Experimental) // the standard HTTPRoute has no retry
+	c.CreateNamespace(t, shop, annotation.KeyServices)
+	c.startNode(t)
 	addReplica := func(name string, delay time.Duration, status int) *node.Pod {
 		p := c.add(t, name)
 		server := &http.Server{ReadHeaderTimeout: readyTimeout, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -31,28 +36,27 @@ func TestReplicas(t *testing.T) {
 	healthy, slow := addReplica("web-1", 0, http.StatusOK), addReplica("web-2", time.Second, http.StatusOK)
 	failing, client := addReplica("web-3", 0, http.StatusInternalServerError), c.addBuyer(t)
 	s := c.addService(t, "web", healthy, slow, failing)
+	c.Server.Apply(t, `{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: web, namespace: shop}, spec: {
+		parentRefs: [{group: "", kind: Service, name: web}], rules: [{retry: {codes: [500], attempts: 1}, backendRefs: [{name: web, port: 80}]}]}}`)
 	load.Get(t, client, "-c", "16", "-rate", "24", "http://"+s.Address(80)+"/")
+	url, runPlugin := startConsole(t, c.node), installPlugin(t, c.node)
 
-	type call struct {
-		Caller, Service, Port string
-		Failures              map[string]int
+	for args, pattern := range map[string]string{
+		"--by=pod": `(?s)\nweb-3 +\S+ +8080 +[0-9.]+ +100\.0 .*\nclient +\S+( +-){4} +[1-9].*\nweb-1 +\S+ +8080 +[0-9.]+ +0\.0 `,
+		"--routes": `\nweb +80 +web spec.rules\[0\] +[0-9.]+ +[0-9.]+ +[1-9][0-9.]+ +[1-9][0-9.]+ .*retries hide failures of web`,
+	} {
+		wait.Within(t, readyTimeout, func() string {
+			if out := runPlugin("top", "-n", shop, "--interval=1s", args); !regexp.MustCompile(pattern).Match(out) {
+				return fmt.Sprintf("top %s:\n%s", args, out)
+			}
+			return ""
+		})
 	}
-	wait.Within(t, readyTimeout, func() string {
-		got := map[string]bool{}
-		for _, call := range nodetest.QueryRegistrar[struct{ ByPod []call }](t, c.node, "console", "--node").ByPod {
-			got[call.Caller+">"+call.Service+":"+call.Port] = call.Failures["server error"] > 0
-		}
-		if !maps.Equal(got, map[string]bool{"shop/client>:": false, ">shop/web-1:8080": false, ">shop/web-2:8080": false, ">shop/web-3:8080": true}) {
-			return fmt.Sprint("the flows and whether they fail: ", got)
-		}
-		return ""
-	})
 	nodetest.AwaitMetric(t, 1, "portolan_requests_total")
 	if page := scrapeMetrics(t, "http://"+strings.TrimPrefix(nodetest.MetricsFlag, "--metrics-address=")+"/metrics"); strings.Contains(page, "_by_pod") {
 		t.Errorf("Prometheus gets statistics by pod:\n%s", page)
 	}
 	if !testing.Short() { // Envoy publishes latencies every 5 seconds
-		url := startConsole(t, c.node)
 		awaitPage(t, url, `failing pod shop/web-3 100% of its requests fail`, `slow pod shop/web-2 its p95 is \d{3,4} ms`)
 		awaitPage(t, url+"service?name=shop/web", `shop/web-1 \S* ?\S+ 80 healthy [0-9.]+/s none [0-9.]+ ms`)
 	}

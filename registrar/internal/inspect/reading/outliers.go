@@ -43,24 +43,19 @@ type Outlier struct {
 	Description string `json:"description"`
 }
 
-// replica is a pod of a port that has had requests during the last window seconds.
-type replica struct {
-	*traffic.Stats
-	window float64
-}
-
 // findOutliers compares the pods of each of the service's ports.
 func (p *PodStats) findOutliers(s Service) (out []Outlier) {
-	byPort := map[uint16][]replica{}
+	byPort := map[uint16][]*traffic.Stats{}
 	for _, pod := range s.Pods {
 		for _, port := range pod.Ports {
 			if stats := p.Received[pod.Name][port.FormatOwn()]; stats != nil && stats.Rate() > 0 {
-				byPort[port.Number] = append(byPort[port.Number], replica{stats, p.window[pod.Name]})
+				byPort[port.Number] = append(byPort[port.Number], stats)
 			}
 		}
 	}
 	for _, port := range s.Ports {
-		for _, o := range compareReplicas(byPort[port.Number]) {
+		// The pods are sorted by name, and a pod has two records while it is replaced under the same name.
+		for _, o := range compareReplicas(slices.Compact(byPort[port.Number])) {
 			o.Service, o.Port = s.Key, strconv.Itoa(int(port.Number))
 			out = append(out, o)
 		}
@@ -69,11 +64,11 @@ func (p *PodStats) findOutliers(s Service) (out []Outlier) {
 }
 
 // compareReplicas returns outliers without their service and its port. It reuses the slice.
-func compareReplicas(replicas []replica) (out []Outlier) {
-	countFailed := func(r replica) tally { return tally{r.Failed() * r.Rate() * r.window, r.Rate() * r.window} }
+func compareReplicas(replicas []*traffic.Stats) (out []Outlier) {
+	countFailed := func(r *traffic.Stats) tally { return tally{r.Failed() * float64(r.Recent), float64(r.Recent)} }
 	total := sumTallies(replicas, countFailed)
 	// A pod that fails is often fast, and would make the others look slow.
-	replicas = slices.DeleteFunc(replicas, func(r replica) bool {
+	replicas = slices.DeleteFunc(replicas, func(r *traffic.Stats) bool {
 		own := countFailed(r)
 		if !own.standsOut(total) {
 			return r.P95() == 0
@@ -91,7 +86,7 @@ func compareReplicas(replicas []replica) (out []Outlier) {
 	}
 	slices.Sort(latencies)
 	typical := latencies[(len(latencies)-1)/2]
-	countSlow := func(r replica) tally {
+	countSlow := func(r *traffic.Stats) tally {
 		return tally{r.CountSlower(max(slowFactor*typical, typical+minSlowdown)), r.CountSlower(0)}
 	}
 	total = sumTallies(replicas, countSlow)
@@ -107,7 +102,7 @@ func compareReplicas(replicas []replica) (out []Outlier) {
 // tally counts the slow or the failed requests, and all requests.
 type tally struct{ bad, all float64 }
 
-func sumTallies(replicas []replica, count func(replica) tally) (sum tally) {
+func sumTallies(replicas []*traffic.Stats, count func(*traffic.Stats) tally) (sum tally) {
 	for _, r := range replicas {
 		t := count(r)
 		sum = tally{sum.bad + t.bad, sum.all + t.all}

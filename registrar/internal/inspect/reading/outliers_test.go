@@ -110,3 +110,16 @@ func TestUnknownPodRates(t *testing.T) {
 		}
 	}
 }
+
+// A pod that has two records, such as a StatefulSet's pod and its successor, is not compared with itself.
+func TestOutlierWithTwoRecords(t *testing.T) {
+	t.Parallel()
+	var m Mesh
+	for _, r := range []Reading{readPods(10, served{}, served{}), readPods(20, served{fast: 60}, served{slow: 60})} {
+		r.Services[0].Pods = append(r.Services[0].Pods, r.Services[0].Pods[1])
+		m.Add([]Reading{r}, nil)
+	}
+	if got := m.MeasurePods().Outliers; len(got) != 1 {
+		t.Errorf("got the outliers %v, want shop/web-1", got)
+	}
+}

@@ -26,23 +26,23 @@ type PodStats struct {
 	Outliers []Outlier
 
 	sent map[string]float64
-	// window is the number of seconds that a pod's rates cover, or 0 if they are unknown.
-	window map[string]float64
+	// isMeasured has the pods whose rates are known.
+	isMeasured map[string]bool
 }
 
 // MeasurePods returns the current statistics of all pods.
 func (m *Mesh) MeasurePods() *PodStats {
-	out := &PodStats{Received: map[string]map[string]*traffic.Stats{}, sent: map[string]float64{}, window: map[string]float64{}}
+	out := &PodStats{Received: map[string]map[string]*traffic.Stats{}, sent: map[string]float64{}, isMeasured: map[string]bool{}}
 	for _, node := range m.Nodes {
-		seconds := m.pods.MeasureWindow(node.Node)
 		for _, w := range node.Workloads {
-			if !strings.HasSuffix(w.Pod, "/") { // without Kubernetes, pods may have no name, and then share their counters
-				out.window[w.Pod] = seconds
+			// Without Kubernetes, pods may have no name, and then share their counters.
+			if m.pods.IsNodeMeasured(node.Node) && !strings.HasSuffix(w.Pod, "/") {
+				out.isMeasured[w.Pod] = true
 			}
 		}
 	}
 	for _, s := range m.pods.Flows() {
-		if out.window[cmp.Or(s.Service, s.Caller)] == 0 {
+		if !out.isMeasured[cmp.Or(s.Service, s.Caller)] {
 			continue
 		}
 		if s.Service == "" {
@@ -62,7 +62,7 @@ func (m *Mesh) MeasurePods() *PodStats {
 
 // FindSent returns the rate of a pod's outbound requests, and false if it is unknown.
 func (p *PodStats) FindSent(pod string) (perSecond float64, ok bool) {
-	return p.sent[pod], p.window[pod] > 0
+	return p.sent[pod], p.isMeasured[pod]
 }
 
 // FindReceived returns the requests to a port of a service's pod, and false if the port carries only raw TCP.
@@ -73,7 +73,7 @@ func (p *PodStats) FindReceived(s *Service, pod Pod, port PodPort) (traffic.Stat
 	for _, declared := range s.Ports {
 		if declared.Number == port.Number && declared.Protocol != "tcp" {
 			flow := traffic.Flow{Service: pod.Name, Port: port.FormatOwn()}
-			return traffic.Stats{Flow: flow, Measured: p.window[pod.Name] > 0 && !pod.Plaintext}, true
+			return traffic.Stats{Flow: flow, Measured: p.isMeasured[pod.Name] && !pod.Plaintext}, true
 		}
 	}
 	return traffic.Stats{}, false

@@ -24,8 +24,8 @@ type RouteStats struct {
 type Retries struct {
 	// Each of these rates is a part of the previous one.
 	requests, retried, recovered float64
-	// total counts the retried requests since Envoy started counting.
-	total uint64
+	// count is the number of retried requests behind the rates.
+	count uint64
 	// incomplete is set if a node counts the requests, but not their retries.
 	incomplete bool
 }
@@ -41,7 +41,7 @@ func (m *Mesh) ListRoutes() (out []RouteStats) {
 		route := RouteStats{Stats: s}
 		if r := retried[s.Flow]; !s.Inbound && s.Route != traffic.NoRule {
 			route.Retries = Retries{
-				requests: max(s.Rate(), r.Rate()), retried: r.Rate(), recovered: r.Rate() * (1 - r.Failed()), total: r.Total,
+				requests: max(s.Rate(), r.Rate()), retried: r.Rate(), recovered: r.Rate() * (1 - r.Failed()), count: r.Recent,
 				incomplete: !s.Measured || slices.ContainsFunc(s.Nodes, lacksRetries),
 			}
 		}
@@ -52,7 +52,7 @@ func (m *Mesh) ListRoutes() (out []RouteStats) {
 
 // Add adds the retries of another flow.
 func (r *Retries) Add(o Retries) {
-	*r = Retries{r.requests + o.requests, r.retried + o.retried, r.recovered + o.recovered, r.total + o.total, r.incomplete || o.incomplete}
+	*r = Retries{r.requests + o.requests, r.retried + o.retried, r.recovered + o.recovered, r.count + o.count, r.incomplete || o.incomplete}
 }
 
 // HasRequests reports whether a rule has requests that could be retried.
@@ -69,7 +69,7 @@ func (r Retries) Recovered() float64 { return divide(r.recovered, r.retried) }
 
 // HideFailures reports whether the backend fails often without its callers noticing.
 func (r Retries) HideFailures() bool {
-	return r.recovered >= max(minHiddenRate, minHiddenShare*r.requests) && r.total >= minRetried
+	return r.recovered >= max(minHiddenRate, minHiddenShare*r.requests) && r.count >= minRetried
 }
 
 func divide(part, whole float64) float64 {

@@ -46,6 +46,8 @@ func (m *Monitor) listMissing(q Query) []MissingNode {
 			missing = append(missing, MissingNode{r.Node, problem})
 		case q.Routes && m.mesh.RouteGaps[r.Node] != "":
 			missing = append(missing, MissingNode{r.Node, m.mesh.RouteGaps[r.Node]})
+		case q.By == ByPod && r.ByPodSince.IsZero():
+			missing = append(missing, MissingNode{r.Node, "the registrar or Envoy is too old to count requests by pod: upgrade both"})
 		case !m.mesh.History.IsNodeMeasured(r.Node):
 			missing = append(missing, MissingNode{r.Node, "rates need a second reading"})
 		}
@@ -103,8 +105,6 @@ func (m *Monitor) BuildReport(q Query, now time.Time) Report {
 		q.outgoing = true
 		r.Outgoing = m.buildRows(q)
 	}
-	markOutliers(r.Rows, pods.Outliers, q)
-	markOutliers(r.Outgoing, pods.Outliers, q)
 	return r
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
 // PodRow holds the requests that a pod serves, and what the pod asks of its node's Envoy.
@@ -93,27 +94,42 @@ func (m *Monitor) buildPodRows(q Query, stats *reading.PodStats) []PodRow {
 	rows := m.listPods(stats, func(u model.PodUsage) bool {
 		return serving[u.Namespace+"/"+u.Pod].ports != nil || q.Service == "" && (q.Namespace == "" || u.Namespace == q.Namespace)
 	})
+	// The registrar surveys a new pod only after some seconds, and an endpoint outside the mesh never.
 	unlisted := maps.Clone(serving)
+	for _, node := range m.mesh.Nodes {
+		for _, w := range node.Workloads {
+			if q.Service == "" && q.selects(traffic.Flow{Service: w.Pod}) {
+				unlisted[w.Pod] = servingPod{node: node.Node}
+			}
+		}
+	}
 	for _, r := range rows {
 		delete(unlisted, r.formatKey())
 	}
-	for _, key := range slices.Sorted(maps.Keys(unlisted)) {
+	for key, pod := range unlisted {
 		namespace, name := splitKey(key)
-		rows = append(rows, newPodRow(stats, unlisted[key].node, model.PodUsage{Namespace: namespace, Pod: name}))
+		rows = append(rows, newPodRow(stats, pod.node, model.PodUsage{Namespace: namespace, Pod: name}))
+	}
+	slices.SortStableFunc(rows, func(a, b PodRow) int { return a.Compare(b.PodUsage) })
+	outliers := map[[2]string]reading.OutlierKind{}
+	for _, o := range stats.Outliers {
+		outliers[[2]string{o.Pod, o.TargetPort}] = o.Kind
 	}
 	for i, r := range rows {
 		ports := map[string]Row{}
 		for number, received := range stats.Received[r.formatKey()] {
-			if q.Service == "" { // includes the ports that are called only by pod IP
+			// These include the ports that are called only by pod IP, but not those that a caller has invented.
+			if q.Service == "" && received.Rate() > received.FailureRate(outcome.ApplicationNotReached) {
 				ports[number] = buildPortRow("", *received)
 			}
 		}
 		maps.Copy(ports, serving[r.formatKey()].ports)
 		for _, number := range slices.SortedFunc(maps.Keys(ports), traffic.ComparePorts) {
-			rows[i].Ports = append(rows[i].Ports, ports[number])
+			port := ports[number]
+			port.outlier = outliers[[2]string{r.formatKey(), number}]
+			rows[i].Ports = append(rows[i].Ports, port)
 		}
 	}
-	markPodOutliers(rows, stats.Outliers)
 	sortPods(rows, q.Sort)
 	return rows
 }
@@ -127,7 +143,7 @@ func sortPods(rows []PodRow, name string) {
 		return
 	case "failed":
 		order = func(a, b Row) int {
-			return cmp.Or(cmp.Compare(b.Failed.value, a.Failed.value), cmp.Compare(len(b.SlowPods), len(a.SlowPods)))
+			return cmp.Or(cmp.Compare(b.Failed.value, a.Failed.value), cmp.Compare(b.outlier, a.outlier))
 		}
 	}
 	findFirst := func(r PodRow) Row {

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 )
 
 // podLine is a line of the table for ByPod: one of a pod's ports, or a pod without any.
@@ -68,10 +70,10 @@ func (l podLine) formatNotes(hasReasons bool) string {
 		notes = append(notes, "outside the mesh")
 	case hasReasons && len(l.port.Failures) > 0:
 		notes = append(notes, l.port.Failures[0].Description)
-	case len(l.port.FailingPods) > 0:
+	case l.port.outlier == reading.FailingPod:
 		notes = append(notes, "failing")
 	}
-	if len(l.port.SlowPods) > 0 {
+	if l.port.outlier == reading.SlowPod {
 		notes = append(notes, "slow")
 	}
 	if l.isFirst && l.pod.Stalled.value > 0 {

@@ -2,13 +2,13 @@ package top
 
 import (
 	"encoding/json"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
 // The table of pods starts with the busiest, and every table names a pod that overloads a node.
@@ -33,7 +33,7 @@ shop       web-1   node1     -        -        -        -       ?         0     
 }
 
 // readReplicas returns the nth readings of a Service with a healthy, a slow and a failing pod, a pod on a node with an older
-// registrar, and an endpoint outside the mesh. Only one of its two clients sends requests.
+// registrar, and an endpoint outside the mesh. Only one of its two clients sends requests. Port 1 is only scanned.
 func readReplicas(n uint64) []reading.Reading {
 	r := reading.Reading{Node: "node1", Time: time.Unix(int64(10*n), 0), ByPodSince: time.Unix(1, 0), Counters: traffic.Counters{Calls: []traffic.Call{}}}
 	s := reading.Service{Key: "shop/api", Ports: []reading.Port{{Number: 80, Protocol: "http", Pods: 5, Ready: 5}, {Number: 81, Protocol: "tcp", Pods: 5, Ready: 5}}}
@@ -45,6 +45,7 @@ func readReplicas(n uint64) []reading.Reading {
 		r.Workloads = append(r.Workloads, reading.Workload{Pod: "shop/" + name})
 		r.Usage = append(r.Usage, model.PodUsage{Namespace: "shop", Pod: name, Requests: new(9.0)})
 	}
+	r.Usage = r.Usage[:4] // web-2 is too new for the survey
 	serve := func(pod, port, result string, fast uint64) traffic.Call {
 		return traffic.Call{
 			Flow: traffic.Flow{Service: "shop/" + pod, Port: port, Protocol: "http"}, Results: map[string]uint64{result: 60 * n},
@@ -53,6 +54,7 @@ func readReplicas(n uint64) []reading.Reading {
 	}
 	r.Services, r.ByPod = []reading.Service{s}, []traffic.Call{
 		serve("api-1", "8080", "200", 60), serve("api-1", "9000", "200", 60), serve("api-2", "8080", "200", 0), serve("api-3", "8080", "503", 60),
+		{Flow: traffic.Flow{Service: "shop/api-1", Port: "1"}, Results: map[string]uint64{"503": n}, Failures: failures{outcome.ApplicationNotReached: n}},
 		{Flow: traffic.Flow{Caller: "shop/web-2"}, Results: map[string]uint64{"": 180 * n}},
 	}
 	return []reading.Reading{r, {Node: "node2", Time: r.Time, Workloads: []reading.Workload{{Pod: "shop/api-4"}}, Counters: traffic.Counters{Calls: []traffic.Call{}}}}
@@ -73,23 +75,21 @@ api-5  node1  8080        ?        ?        ?        ?        ?  outside the mes
 POD    NODE   PORT  CALLS/s  FAILED%  P95(ms)  SENT/s  OUTBOUND  INBOUND  NOTES
 api-3  node1  8080      6.0    100.0      9.5     0.0         0        0  failing
 api-2  node1  8080      6.0      0.0    995.0     0.0         0        0  slow
-web-2  node1     -        -        -        -    18.0         0        0  -
+web-2  node1     -        -        -        -    18.0         ?        ?  -
 api-1  node1  8080      6.0      0.0      9.5     0.0         0        0  -
 api-1  node1  9000      6.0      0.0      9.5                             -
-web-1  node1     -        -        -        -     0.0         0        0  -
-api-4  node2  8080        ?        ?        ?       ?         ?        ?  -`, buildReport(t, m, Query{By: ByPod, Namespace: "shop"}).FormatTable())
+api-4  node2  8080        ?        ?        ?       ?         ?        ?  -
+web-1  node1     -        -        -        -     0.0         0        0  -`, buildReport(t, m, Query{By: ByPod, Namespace: "shop"}).FormatTable())
 	if got := buildReport(t, m, Query{By: ByPod, Sort: "p99"}).Pods[0].Pod; got != "api-2" {
 		t.Errorf("the slowest pod is %s", got)
 	}
 	for _, by := range []string{ByService, ByPort, ByCaller} {
-		r := buildReport(t, m, Query{By: by})
-		if table := strings.Join(r.FormatTable(), "\n"); strings.Count(table, "failing pod: api-3; slow pod: api-2") != 1 {
-			t.Errorf("by %s:\n%s", by, table)
-		}
 		compareLines(t, `
 pod shop/api-3 is failing on port 8080: 100% of its requests fail, but 0% on the other pods of shop/api
-pod shop/api-2 is slow on port 8080: its p95 is 995 ms, but 10 ms on the other pods of shop/api`, r.FormatWarnings())
+pod shop/api-2 is slow on port 8080: its p95 is 995 ms, but 10 ms on the other pods of shop/api`, buildReport(t, m, Query{By: by}).FormatWarnings())
 	}
+	compareLines(t, "calls from node2 are unknown: the registrar or Envoy is too old to count requests by pod: upgrade both",
+		buildReport(t, m, Query{By: ByPod}).formatGaps())
 	if got := buildReport(t, m, Query{Namespace: "shop", Service: "api", Port: "81"}).Outliers; len(got) > 0 {
 		t.Errorf("another port has the outliers %v", got)
 	}

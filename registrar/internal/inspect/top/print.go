@@ -122,7 +122,7 @@ func (r Report) formatGaps() []string {
 			return []string{r.query.Service + " has no pods in this mesh"}
 		}
 		if r.query.By == ByPod {
-			return []string{"no measured pods: a registrar measures its pods every 10 seconds, and -A lists all namespaces"}
+			return []string{"no pods in the mesh: -A lists all namespaces"}
 		}
 		if r.query.Routes {
 			return []string{"no requests with a route's rule, a gRPC method or a request entry: for other requests, run kubectl portolan tap"}
@@ -215,7 +215,7 @@ func (r Row) formatCaller() string {
 }
 
 func (r Row) formatNotes() string {
-	notes := r.describeOutliers()
+	var notes []string
 	for _, kind := range []struct {
 		label   string
 		reasons []Reason

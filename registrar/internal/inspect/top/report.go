@@ -58,9 +58,6 @@ type Row struct {
 	// Down is set if a port has pods, but none is ready. The kernel then refuses raw TCP connections, and no metric counts
 	// them.
 	Down bool `json:"down,omitempty"`
-	// FailingPods and SlowPods name the row's outliers.
-	FailingPods []string `json:"failingPods,omitempty"`
-	SlowPods    []string `json:"slowPods,omitempty"`
 
 	Rate    Number `json:"callsPerSecond,omitzero"`
 	Failed  Number `json:"failedPercent,omitzero"`
@@ -79,6 +76,9 @@ type Row struct {
 	// Failures and Refusals start with the most frequent reason.
 	Failures []Reason `json:"failures,omitempty"`
 	Refusals []Reason `json:"refusals,omitempty"`
+
+	// outlier is set only for the port of a pod.
+	outlier reading.OutlierKind
 }
 
 // PodCount counts the pods that advertise a port, and the pods that get its calls.

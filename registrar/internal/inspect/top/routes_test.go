@@ -3,6 +3,7 @@ package top
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
@@ -111,6 +112,20 @@ b/v1       80  shop/canary spec.rules[0]     40.0      0.0       2.0       100.0
 	for _, line := range buildReport(t, m, Query{Namespace: "shop"}).FormatTable() {
 		if strings.HasSuffix(line, "retries hide failures (see --routes)") != strings.HasPrefix(line, "v2 ") {
 			t.Errorf("only v2 must have the hint: %s", line)
+		}
+	}
+}
+
+// One retry during a short measurement hides no failures, however many retries Envoy counted earlier.
+func TestEarlierRetries(t *testing.T) {
+	t.Parallel()
+	before, after := readCanary(1), readCanary(1)
+	after[0].Time = after[0].Time.Add(5 * time.Second)
+	after[0].Routes.Calls[1].Results["200"] += 10
+	after[0].Routes.Retried[1].Results["200"]++
+	for _, row := range buildReport(t, newMonitor(before, after), Query{Routes: true}).Rows {
+		if row.HiddenFailures {
+			t.Errorf("retries hide failures of %s", row.Service)
 		}
 	}
 }

@@ -29,7 +29,7 @@ func parse(metrics io.Reader, include func(labels) bool) (Counters, error) {
 	if err != nil {
 		return Counters{}, err
 	}
-	calls := map[Flow]*Call{}
+	calls := callSet{}
 	each := func(name string, add func(*Call, labels, *dto.Metric)) {
 		for _, metric := range families[name].GetMetric() {
 			l := labelsOf(metric)
@@ -38,12 +38,9 @@ func parse(metrics io.Reader, include func(labels) bool) (Counters, error) {
 			if !counted || flow.Service == "" { // calls to unknown names are counted as refusals
 				continue
 			}
-			call := calls[flow]
-			if call == nil {
-				call = newCall(flow)
-				calls[flow], call.Partial = call, true
-			}
-			call.Partial = call.Partial && !include(l)
+			isNew := calls[flow] == nil
+			call := calls.ensure(flow)
+			call.Partial = (isNew || call.Partial) && !include(l)
 			add(call, l, metric)
 		}
 	}
@@ -66,12 +63,26 @@ func parse(metrics io.Reader, include func(labels) bool) (Counters, error) {
 	}, nil
 }
 
-func newCall(flow Flow) *Call {
-	return &Call{Flow: flow, Results: map[string]uint64{}, Failures: map[outcome.Failure]uint64{}}
+// callSet collects the series of each flow.
+type callSet map[Flow]*Call
+
+func (s callSet) ensure(flow Flow) *Call {
+	if s[flow] == nil {
+		s[flow] = &Call{Flow: flow, Results: map[string]uint64{}, Failures: map[outcome.Failure]uint64{}}
+	}
+	return s[flow]
+}
+
+// addRequests adds a series that has both the result and the failure as labels.
+func (c *Call) addRequests(l labels, n uint64) {
+	c.Results[l.formatResult()] += n
+	if failure := outcome.Failure(l["failure"]); failure != "" {
+		c.Failures[failure] += n
+	}
 }
 
 // sortCalls never returns nil, which would mean that Envoy did not respond.
-func sortCalls(calls map[Flow]*Call) []Call {
+func sortCalls(calls callSet) []Call {
 	out := make([]Call, 0, len(calls))
 	for _, call := range calls {
 		out = append(out, *call)

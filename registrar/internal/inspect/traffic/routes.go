@@ -29,22 +29,16 @@ type RouteCounters struct {
 }
 
 func parseRoutes(families map[string]*dto.MetricFamily) *RouteCounters {
-	out, calls, retried := new(RouteCounters), map[Flow]*Call{}, map[Flow]*Call{}
-	ensureCall := func(calls map[Flow]*Call, l labels) *Call {
+	out, calls, retried := new(RouteCounters), callSet{}, callSet{}
+	ensureCall := func(calls callSet, l labels) *Call {
 		flow := l.toFlow()
 		flow.Route, flow.Inbound = record.CleanText(l["route"], record.MaxPath), l["reporter"] == "destination"
-		if calls[flow] == nil {
-			calls[flow] = newCall(flow)
-		}
-		return calls[flow]
+		return calls.ensure(flow)
 	}
 	for _, m := range families["portolan_route_requests_total"].GetMetric() {
 		l, n := labelsOf(m), readCounter(m)
 		c := ensureCall(calls, l)
-		c.Results[l.formatResult()] += n
-		if failure := outcome.Failure(l["failure"]); failure != "" {
-			c.Failures[failure] += n
-		} else if l["reason"] != "" {
+		if c.addRequests(l, n); l["failure"] == "" && l["reason"] != "" {
 			out.Refusals = append(out.Refusals, Refusal{
 				Caller: c.Caller, Service: c.Service, Port: c.Port, Route: c.Route, Inbound: c.Inbound, Reason: l["reason"], Count: n,
 			})

@@ -12,6 +12,8 @@ type Stats struct {
 	Flow
 	// Total is the number of calls since Envoy started counting.
 	Total uint64
+	// Recent is the number of calls behind the rates.
+	Recent uint64
 	// Open is the number of open connections.
 	Open int
 	// Nodes are the nodes that count the flow, sorted.
@@ -52,7 +54,7 @@ func (p *Point) add(o Point) {
 
 func (s *Stats) setRates(d delta, seconds float64) {
 	s.rate, s.failedRate = float64(d.calls)/seconds, float64(d.failed)/seconds
-	s.forwardedRate = float64(d.forwarded) / seconds
+	s.Recent, s.forwardedRate = d.calls, float64(d.forwarded)/seconds
 	if s.rate > 0 || s.Open > 0 {
 		s.hasRawTCP, s.hasHTTP = s.IsRawTCP(), !s.IsRawTCP()
 	}
@@ -72,6 +74,7 @@ func (s *Stats) setRates(d delta, seconds float64) {
 // copy shares memory with its original.
 func (s *Stats) Add(o Stats) {
 	s.Total += o.Total
+	s.Recent += o.Recent
 	s.Open += o.Open
 	s.timed += o.timed
 	s.HadPlaintext = s.HadPlaintext || o.HadPlaintext
