@@ -34,6 +34,11 @@ func (f Failure) formatRequest() string {
 	return strings.TrimSpace(f.Method + " " + strings.ReplaceAll(f.Path, " ", "%20"))
 }
 
+// isRepeatedElsewhere reports whether another endpoint failed the same request in the same way, at about the same time.
+func (f Failure) isRepeatedElsewhere(other Failure) bool {
+	return other.server != f.server && other.status == f.status && other.formatRequest() == f.formatRequest() && f.Time.Sub(other.Time) <= sampleWindow
+}
+
 // maxFailures limits the failures in an explanation.
 const maxFailures = 5
 

@@ -36,7 +36,7 @@ func chooseLead(findings []finding) (lead finding) {
 	}
 	switch lead.observation = cmp.Or(lead.observation, lead.cause); {
 	case lead.result == passed:
-		return finding{observation: success, hint: cmp.Or(hint, "nothing needs to change in the mesh")}
+		return finding{observation: success, hint: cmp.Or(hint, "nothing needs to change in the mesh; if calls are slow, see `top --by pod` or the console")}
 	case lead.result < doubtful:
 		lead.observation = "the call works, but " + lead.observation
 	}
@@ -129,11 +129,18 @@ func (tr *tracer) summarize(f Facts) (lead finding, isFailing bool) {
 	return lead, true
 }
 
-// hasLoggedFailure reports whether the log has an application's failure that the sample has just missed. Each explain or
-// check starts a new sample, which may therefore have only one or two calls.
+// hasLoggedFailure reports whether the log has a failure that the sample has just missed: an application's, or the 404 of
+// routes that still have no final rule. Each explain or check starts a new sample, which may therefore have only one or
+// two calls.
 func hasLoggedFailure(s sample) bool {
 	logged := s.facts.Failures
-	return len(logged) > 0 && s.Failed == 0 && logged[len(logged)-1].kind.IsFromApplication() && s.facts.Time.Sub(logged[len(logged)-1].Time) <= sampleWindow
+	if len(logged) == 0 || s.Failed > 0 || s.facts.Time.Sub(logged[len(logged)-1].Time) > sampleWindow {
+		return false
+	}
+	if kind := logged[len(logged)-1].kind; kind != outcome.NoMatchingRule {
+		return kind.IsFromApplication()
+	}
+	return newCallTarget(*s.facts).isRouted && !slices.ContainsFunc(s.facts.Routing.Scope.Rules, matchesEverything)
 }
 
 func describeLoggedFailure(s sample) finding {
@@ -156,7 +163,11 @@ func describeSample(s sample) finding {
 	switch {
 	case logged.Method != "" && failure == outcome.ServerError && i >= 0 && t.peer == "":
 		namespace, pod, _ := strings.Cut(t.endpoints[i].Pod, "/")
-		out.observation = fmt.Sprintf("%s returned %s from %s", logged.formatRequest(), logged.status, pod)
+		source := pod
+		if slices.ContainsFunc(s.facts.Failures, logged.isRepeatedElsewhere) { // one pod's name would suggest a broken replica
+			source = "several pods of " + t.label
+		}
+		out.observation = fmt.Sprintf("%s returned %s from %s", logged.formatRequest(), logged.status, source)
 		if out.advice == checkApplication {
 			out.advice += fmt.Sprintf(": kubectl -n %s logs %s", namespace, pod)
 		}

@@ -41,6 +41,9 @@ func TestObservedFailuresLead(t *testing.T) {
 		}
 		f.AddFailures(line(time.Hour, "/api/old") + line(time.Hour, "/api/old") + line(9*time.Second, "/api/500") + line(8*time.Second, "/api/500") + line(0, "/api/rare"))
 	}
+	logTwoPods := func(f *explain.Facts) {
+		f.AddFailures(formatLogLine(f.Time, "canary", "/api/500", `"code":500,"upstream":"10.1.0.2:8080"`) + formatLogLine(f.Time, "canary", "/api/500", serverError))
+	}
 	logUnmatched := func(f *explain.Facts) {
 		f.AddFailures(formatLogLine(f.Time, "web", "/cart", `"code":404,"reason":"no route matches"`))
 	}
@@ -65,7 +68,9 @@ func TestObservedFailuresLead(t *testing.T) {
 		{"failing path of another rule", edits{failPath, addFinalRule, logPaths}, "14 of 42 calls failed: GET /api/500 returned 500 from canary-1", "logs"},
 		{"failing path, not in the sample", edits{addFinalRule, logPaths}, "a call failed 8s ago: GET /api/500 returned 500 from canary-1", "logs"},
 		{"no final rule", edits{missRule, logUnmatched}, "3 of 9 calls failed: GET /cart matches no rule of HTTPRoute shop/web, and gets 404", "add a rule without matches"},
-		{"final rule added", edits{missRule, addFinalRule}, "shop/client reaches Service shop/stable:80 through spec.rules[2] of HTTPRoute shop/web", "--method"},
+		{"no final rule, not in the sample", edits{logUnmatched}, "a call failed 0s ago: GET /cart matches no rule of HTTPRoute shop/web, and gets 404", "add a rule without matches"},
+		{"failing path on two pods", edits{failPath, logTwoPods}, "14 of 42 calls failed: GET /api/500 returned 500 from several pods of shop/canary:80", "logs"},
+		{"final rule added", edits{missRule, logUnmatched, addFinalRule}, "shop/client reaches Service shop/stable:80 through spec.rules[2] of HTTPRoute shop/web", "--method"},
 		{"locked out", edits{lockOut}, "the access rule of shop/canary-1 denies ns/default/sa/checkout on port 8080", "to admit it"},
 		{"old failures", edits{failPath, func(f *explain.Facts) {
 			f.Routing.Backends[canary].Evidence.Time = f.Time.Add(-time.Hour)
