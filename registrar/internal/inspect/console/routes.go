@@ -69,7 +69,7 @@ func (v *view) listHiddenFailures() (out []attention) {
 				out = append(out, attention{
 					State: failing, Badge: "retried", Service: s.Key, Subject: s.Key + ":" + r.Port,
 					Cause:  "this backend fails, but retries of " + r.FormatRoute() + " hide " + formatShare(r.Retries.Recovered()) + " of the failures",
-					Figure: formatShare(r.Retries.Share()), Unit: "of " + formatRate(r.Rate()), Action: "Requests", URL: formatServiceURL(s.Key) + "#requests",
+					Figure: formatShare(r.Retries.Share()), Unit: "retried", Action: "Requests", URL: formatServiceURL(s.Key) + "#requests",
 				})
 			}
 		}

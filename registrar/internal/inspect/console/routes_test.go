@@ -73,7 +73,7 @@ func TestRetries(t *testing.T) {
 	t.Parallel()
 	s := newTestServer(readCanary(1, 10), readCanary(2, 10))
 	const row = "canary spec.rules[0] 2.0/s none 50% (100% then succeeded)"
-	checkText(t, s, "/", "retried shop/cart:80 this backend fails, but retries of canary spec.rules[0] hide 100% of the failures", "50% of 2.0/s")
+	checkText(t, s, "/", "retried shop/cart:80 this backend fails, but retries of canary spec.rules[0] hide 100% of the failures", "50% retried")
 	checkText(t, s, "/service?name=shop/cart", "80 "+row)
 	checkText(t, s, "/service?name=shop/front", "80 (no matching rule) These requests get 404. Add a final rule without matches. 1.0/s 100%",
 		row+" shop/api : 8080 canary spec.rules[0] 2.0/s none none")

@@ -177,9 +177,9 @@ func describeUnmatched(f Facts, s finding, subject, target string) finding {
 	}
 	s.text, s.notes = f.Request.describe()+" matches no rule", limitNotes(s.notes, maxListedRules)
 	if f.Request.isEmpty() { // the application may never send GET /
-		s.text = "no rule matches every request"
-		return s.doubt("the result depends on the request, because "+s.text+" to "+target,
-			suggestRequest(f.Routing.Scope)+", or "+addFinalRule).observe("the result depends on the request: no rule of %s matches every request", nameRoutes(f.Routing))
+		s.text = "only some requests match a rule"
+		return s.doubt("the result depends on the request, because the routes of "+target+" have no final rule",
+			suggestRequest(f.Routing.Scope)+", or "+addFinalRule).observe("the result depends on the request: the rules of %s match only some requests", nameRoutes(f.Routing))
 	}
 	return s.fail(subject+" gets 404, because it matches no rule of the port's routes", addFinalRule+", or correct the request").
 		observe("%s matches no rule of %s, and gets 404", f.Request.describe(), nameRoutes(f.Routing))

@@ -74,7 +74,7 @@ func TestObservedFailuresLead(t *testing.T) {
 		{"locked out", edits{lockOut}, "the access rule of shop/canary-1 denies ns/default/sa/checkout on port 8080", "to admit it"},
 		{"old failures", edits{failPath, func(f *explain.Facts) {
 			f.Routing.Backends[canary].Evidence.Time = f.Time.Add(-time.Hour)
-		}}, "the result depends on the request: no rule of HTTPRoute shop/web matches every request", "add a rule without matches"},
+		}}, "the result depends on the request: the rules of HTTPRoute shop/web match only some requests", "add a rule without matches"},
 	} {
 		f := newServiceFacts(t, "web:80")
 		addRoutes(t, &f)
