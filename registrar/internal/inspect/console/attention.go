@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 )
@@ -82,6 +83,14 @@ func (v *view) listTroubledEdges() (out []attention) {
 		out = append(out, a)
 	}
 	return out
+}
+
+// describe returns the row's cause for a service's card, and names the subject if it is one of the service's pods.
+func (a attention) describe(service string) string {
+	if strings.HasPrefix(a.Subject, service+":") {
+		return a.Cause
+	}
+	return "pod " + a.Subject + ", " + a.Cause
 }
 
 // listServices returns the services on whose pages the row appears.

@@ -48,3 +48,12 @@ func TestPodOutliers(t *testing.T) {
 		"shop/api-1 node1 10.0.0.1 80 healthy 6.0/s none 5.0 ms 9.9 ms 81 healthy - its annotation is misspelled",
 		"shop/api-4 node1 10.0.0.1 80 healthy unknown unknown unknown unknown")
 }
+
+// A card's tooltip does not attribute one pod's failures to the service.
+func TestCardNamesOutlier(t *testing.T) {
+	t.Parallel()
+	row := attention{Subject: "shop/api-3", Cause: "it fails"}
+	if got, want := row.describe("shop/api"), "pod shop/api-3, it fails"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

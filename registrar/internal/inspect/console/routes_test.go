@@ -1,6 +1,7 @@
 package console
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
@@ -91,4 +92,14 @@ func TestFewOrUnknownRetries(t *testing.T) {
 	old := readCanary(2, 0)
 	old.Routes.Retried = nil
 	checkText(t, newTestServer(readCanary(1, 0), old), "/service?name=shop/cart", "canary spec.rules[0] 2.0/s none unknown")
+}
+
+// The page stops asking for a final rule once all requests match one.
+func TestNoLongerUnmatched(t *testing.T) {
+	t.Parallel()
+	before, after := readCanary(1, 0), readCanary(2, 0)
+	after.Calls = before.Calls
+	if text := checkText(t, newTestServer(before, after), "/service?name=shop/front"); strings.Contains(text, "final rule") {
+		t.Errorf("the page asks for a final rule:\n%s", text)
+	}
 }

@@ -38,8 +38,8 @@ func (t callTarget) checkAccess() []finding {
 	for _, text := range texts {
 		s.notes = append(s.notes, status.JoinNames(pods[text])+": "+text)
 	}
-	if slices.ContainsFunc(destinations, func(d endpoint) bool { return *d.rule != nil && (*d.rule).Invalid != "" }) {
-		s.result = warned
+	if i := slices.IndexFunc(destinations, func(d endpoint) bool { return *d.rule != nil && (*d.rule).Invalid != "" }); i >= 0 {
+		s = s.warn("the access annotations of "+destinations[i].Pod+" are invalid", "").suggest("correct them; `kubectl portolan check` shows the mistake and the fix")
 	}
 	if len(doubts) > 0 {
 		s.text += fmt.Sprintf(", %d unknown", len(doubts))
@@ -173,6 +173,9 @@ func (d endpoint) suggestCaller(e access.Entry, word string) string {
 		return fmt.Sprintf("change that entry to %q", entry)
 	case len(entry) > maxEntryLength:
 		return fmt.Sprintf("add an entry for port %d with the same callers and %s to %s", number, word, where)
+	}
+	if !where.OnNamespace && !d.byHostname && d.transport != Plaintext { // otherwise the entry is invalid
+		return fmt.Sprintf("add the entry %q to %s, which must declare that containerPort", entry, where)
 	}
 	return fmt.Sprintf("add the entry %q to %s", entry, where)
 }

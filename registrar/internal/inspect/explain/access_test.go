@@ -158,6 +158,19 @@ func TestInvalidRuleIsMentioned(t *testing.T) {
 	if last := answer.Steps[len(answer.Steps)-1]; !answer.Works || !slices.Contains(last.Notes, want) {
 		t.Errorf("got %+v, want a working call with the note %q", answer, want)
 	}
+	if want := "the call works, but the access annotations of default/payments-2 are invalid"; answer.Summary != want {
+		t.Errorf("the answer opens with %q, want %q", answer.Summary, want)
+	}
+}
+
+// A pod's own rule may name only the ports that the pod declares.
+func TestAdviceNeedsContainerPort(t *testing.T) {
+	t.Parallel()
+	f := newServiceFacts(t, "web:80")
+	setRules(&f, resolveRule(t, annotations{annotation.KeyAllow: "*=none"}, nil))
+	if a := newGolden(t).explain("wildcard", f); !strings.HasSuffix(a.Advice, "on the pod, which must declare that containerPort") {
+		t.Errorf("got the advice %q", a.Advice)
+	}
 }
 
 // A plaintext call is judged by its source address and the pod's own port.

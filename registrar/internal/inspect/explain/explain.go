@@ -252,7 +252,7 @@ func (f Facts) explainMissingPort() (cause, advice string) {
 		return fmt.Sprintf("port 80 is not the default port of %s: clients that include :80 in the Host header, such as Go and gRPC clients, get 503, and clients that omit it reach port %d", service.Name, service.Default),
 			"call " + defaultPort + ", or, if the application serves port 80, " + f.suggestAnnotation(f.Pods[member].Name, false, setting{annotation.KeyPort, "80"})
 	}
-	return none, fmt.Sprintf("call one of these ports, or, if the application serves port %d, %s", number, f.suggestPort(f.Pods[member], number))
+	return none, fmt.Sprintf("call one of the service's ports, or, if the application serves port %d, %s", number, f.suggestPort(f.Pods[member], number))
 }
 
 // failScheme says that the URL's scheme does not fit an HTTP port.

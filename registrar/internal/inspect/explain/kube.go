@@ -96,7 +96,7 @@ func (f Facts) checkKubePort() finding {
 		s = s.fail("the Kubernetes Service "+service.Name+" has no TCP port", fmt.Sprintf("add port %d to it", number))
 	default:
 		s = s.fail(fmt.Sprintf("the Kubernetes Service %s has no TCP port %d, only %s", service.Name, number, joinValues(service.Ports)),
-			"call one of these ports, or add the port to the Service").observe("the Kubernetes Service %s has no TCP port %d", service.Name, number)
+			"call one of its ports, or add the port to the Service").observe("the Kubernetes Service %s has no TCP port %d", service.Name, number)
 	}
 	if f.Call.Port == 0 {
 		s.notes = append(s.notes, "HTTP clients use port 80 by default")

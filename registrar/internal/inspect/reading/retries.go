@@ -38,6 +38,9 @@ func (m *Mesh) ListRoutes() (out []RouteStats) {
 	}
 	lacksRetries := func(node string) bool { return m.Routes.IsNodeMeasured(node) && !m.retried.IsNodeMeasured(node) }
 	for _, s := range m.Routes.Flows() {
+		if s.Route == traffic.NoRule && s.Measured && s.Rate() == 0 {
+			continue // its row asks for a final rule, which the routes may have by now
+		}
 		route := RouteStats{Stats: s}
 		if r := retried[s.Flow]; !s.Inbound && s.Route != traffic.NoRule {
 			route.Retries = Retries{

@@ -44,7 +44,7 @@ func UpdateAccess(pod model.Pod, w model.Workload) (model.PodAccess, []Problem) 
 		kept.DryRun, kept.Isolated = nil, isolated
 		effect := "the pod keeps its last valid access rule"
 		if !kept.Unknown && !kept.Rule.Restricts() {
-			effect = "the pod still accepts every caller"
+			effect = "the pod still accepts every caller because its access rule is invalid"
 		}
 		return kept, []Problem{{ReasonInvalidAccess, effect + ", and gets no new ports: " + err.Error()}}
 	}
