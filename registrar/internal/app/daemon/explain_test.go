@@ -128,7 +128,7 @@ func TestExplainFacts(t *testing.T) {
 		{"payments.default:8080", true, "reaches port 8080 of"},
 		{"payments:9090", true, "reaches port 9090 of"},
 		{"payments:5432", true, "reaches port 5432 of"},
-		{"payments:7777", false, `no pod of default/payments advertises port 7777, only 5432=tcp,8080,9090=h2: call one of these`},
+		{"payments:7777", false, `no pod of default/payments advertises port 7777, only 5432=tcp,8080,9090=h2: call one of the service's ports`},
 		{"payments:80", false, "port 80 is not the default port of default/payments"},
 		{"stock", false, "no pod of default/stock serves port 8080: default/stock-1: it is not Ready, or nothing listens"},
 		{"ending", false, "default/ending-1: it is terminating"},
