@@ -46,7 +46,7 @@ func (v *view) addAttention(rows []attention) {
 // listUnreadyPorts returns the ports that have no ready pod. The kernel refuses raw TCP connections to them before Envoy
 // can count a failure.
 func (v *view) listUnreadyPorts() (out []attention) {
-	for _, p := range v.filterPorts("", "", "") {
+	for _, p := range v.listPorts() {
 		if !p.Unlisted && !p.Routed && p.Ready == 0 && p.Pods > 0 {
 			out = append(out, attention{
 				State: failing, Badge: "down", Service: p.Service, Subject: p.Target(), Cause: "no ready pod",

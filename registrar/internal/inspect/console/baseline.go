@@ -77,7 +77,7 @@ type baselines map[string]*baseline
 func (old baselines) markSlow(v *view) baselines {
 	kept := baselines{}
 	var slowPorts []*portView
-	for _, p := range v.filterPorts("", "", "") {
+	for _, p := range v.listPorts() {
 		b := cmp.Or(old[p.Target()], &baseline{})
 		kept[p.Target()] = b
 		if p.IsSlow = p.P95() > 0 && b.update(p, v.time); p.IsSlow {

@@ -99,7 +99,7 @@ func buildView(m *reading.Mesh) *view {
 	v := &view{
 		services: map[string]*serviceView{}, byName: map[string]*serviceView{}, edges: map[edgeKey]*edge{},
 		accounts: map[string]string{}, podProblems: map[string][]string{}, measured: m.History.Measured(), time: time.Now(),
-		callerNames: map[string]string{},
+		callerNames: m.IndexReportedNames(),
 	}
 	if m.Err != nil {
 		v.problem = m.Err.Error()
@@ -108,9 +108,6 @@ func buildView(m *reading.Mesh) *view {
 	for _, r := range v.nodes {
 		v.incomplete = v.incomplete || !m.History.IsNodeMeasured(r.Node)
 		maps.Copy(v.podProblems, r.PodProblems)
-		for _, w := range r.Workloads {
-			v.callerNames[w.Pod] = w.ReportedName
-		}
 		for _, u := range r.Unreachable {
 			v.accounts[u.Address.String()] = u.Service
 		}
@@ -211,6 +208,14 @@ func (v *view) sortAll() {
 	for _, s := range v.sortedServices {
 		slices.SortFunc(s.Ports, func(a, b *portView) int { return traffic.ComparePorts(a.Port, b.Port) })
 	}
+}
+
+// listPorts returns the ports of all services, in the order of their names.
+func (v *view) listPorts() (out []*portView) {
+	for _, s := range v.sortedServices {
+		out = append(out, s.Ports...)
+	}
+	return out
 }
 
 // filterPorts returns the ports of the services whose name or address contains the text, sorted by order. An empty

@@ -122,14 +122,17 @@ func describeRouteErrors(t callTarget, e Evidence) finding {
 func selectOwnFailures(r *Routing, e Evidence) Evidence {
 	out := Evidence{Time: e.Time, Failures: map[outcome.Failure]uint64{}}
 	for failure, n := range e.Failures {
-		if failure.IsFromRoute() && (failure != outcome.NoMatchingRule || !slices.ContainsFunc(r.Scope.Rules, matchesEverything)) {
+		if failure.IsFromRoute() && (failure != outcome.NoMatchingRule || !hasFinalRule(r.Scope.Rules)) {
 			out.Calls, out.Failed, out.Failures[failure] = out.Calls+n, out.Failed+n, n
 		}
 	}
 	return out
 }
 
-func matchesEverything(r model.RoutedRule) bool {
-	m := r.Match
-	return m.Path.Type == model.MatchPrefix && m.Path.Value == "/" && m.Method == "" && len(m.Headers)+len(m.Query) == 0
+// hasFinalRule reports whether one of the rules matches every request.
+func hasFinalRule(rules []model.RoutedRule) bool {
+	return slices.ContainsFunc(rules, func(r model.RoutedRule) bool {
+		m := r.Match
+		return m.Path.Type == model.MatchPrefix && m.Path.Value == "/" && m.Method == "" && len(m.Headers)+len(m.Query) == 0
+	})
 }

@@ -140,7 +140,7 @@ func hasLoggedFailure(s sample) bool {
 	if kind := logged[len(logged)-1].kind; kind != outcome.NoMatchingRule {
 		return kind.IsFromApplication()
 	}
-	return newCallTarget(*s.facts).isRouted && !slices.ContainsFunc(s.facts.Routing.Scope.Rules, matchesEverything)
+	return newCallTarget(*s.facts).isRouted && !hasFinalRule(s.facts.Routing.Scope.Rules)
 }
 
 func describeLoggedFailure(s sample) finding {

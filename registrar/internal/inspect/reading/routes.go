@@ -30,14 +30,20 @@ func (m *Mesh) addRoutes(r Reading) (gap string) {
 // and port, which the user may not know. Keys and values have only Service and Port.
 type Fronts map[traffic.Flow][]traffic.Flow
 
-// IndexFronts returns the Fronts of all pods.
-func (m *Mesh) IndexFronts() Fronts {
-	names, out := map[string]string{}, Fronts{}
+// IndexReportedNames returns the Workload.ReportedName of each pod, by namespace/name.
+func (m *Mesh) IndexReportedNames() map[string]string {
+	names := map[string]string{}
 	for _, node := range m.Nodes {
 		for _, w := range node.Workloads {
 			names[w.Pod] = w.ReportedName
 		}
 	}
+	return names
+}
+
+// IndexFronts returns the Fronts of all pods.
+func (m *Mesh) IndexFronts() Fronts {
+	names, out := m.IndexReportedNames(), Fronts{}
 	for _, s := range m.Services {
 		for _, pod := range s.Pods {
 			for _, p := range pod.Ports {
