@@ -65,7 +65,7 @@ UPGRADE_TESTS     := ./scripts/test/upgrade
 FEDERATION_TESTS  := ./scripts/test/federation
 KUBERNETES_TESTS  := ./registrar/deploy ./scripts/harness/apiservertest \
 	$(addprefix ./registrar/internal/,kube/startuptaint identity/kubernetes identity/spire installer/daemonset pod/source mesh/registry/kubernetes mesh/services/source) \
-	$(addprefix ./registrar/internal/,app/controller inspect/gatewaycrd kube/gatewayapi mesh/routes/status)
+	$(addprefix ./registrar/internal/,app/controller inspect/gatewaycrd kube/gatewayapi kube/pluginpolicy mesh/routes/status)
 LAB_TESTS         := ./scripts/test/cluster
 CLUSTER_TESTS     := ./scripts/test/multicluster
 QUICKSTART_TESTS  := ./scripts/test/cluster/quickstart

@@ -1,6 +1,7 @@
 package workflows
 
 import (
+	"io/fs"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -89,6 +90,26 @@ func TestSelectedTestsExist(t *testing.T) {
 				t.Errorf("the Makefile selects Test%s, but scripts/test/%s has no such test", name, dir)
 			}
 		}
+	}
+}
+
+// The registrar's packages whose tests start an API server are in their own tier. In the first tier they would pass in
+// .ci/run, which builds the API server earlier, but `make test` would fail in a fresh clone.
+func TestAPIServerTestsAreListed(t *testing.T) {
+	t.Parallel()
+	listed := findAll(`([a-z/]+)`, strings.Join(findAll(`(?m)^KUBERNETES_TESTS *:=((?:.*\\\n)*.*)`, readText(t, repo.Path("Makefile"))), " "))
+	root := repo.Path("registrar/internal")
+	err := filepath.WalkDir(root, func(path string, _ fs.DirEntry, err error) error {
+		if err != nil || !strings.HasSuffix(path, "_test.go") || !strings.Contains(readText(t, path), "apiservertest.Start") {
+			return err
+		}
+		if dir := strings.TrimPrefix(filepath.Dir(path), root+"/"); !slices.Contains(listed, dir) {
+			t.Errorf("add %s to KUBERNETES_TESTS in the Makefile", dir)
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
 }
 
