@@ -45,7 +45,7 @@ linters:
     - wastedassign
 
   settings:
-    # One list per arrow of the layer map in docs/architecture.md.
+    # One list per arrow of the layer map in docs/contributing/architecture.md.
     depguard:
       rules:
         plugin:

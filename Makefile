@@ -55,7 +55,7 @@ PACK    := $(GO) run ./scripts/lab/pack
 # For make bench and bench-kubernetes: measure only these rows, separated by commas.
 ROWS    ?=
 
-# The tiers of tests, by directory; docs/development.md describes them. A directory that is not listed
+# The tiers of tests, by directory; docs/contributing/development.md describes them. A directory that is not listed
 # belongs to the first tier, make test.
 ENVOY_TESTS       := $(addprefix ./registrar/internal/,mesh/publisher envoy/xds/server envoy/xds/wire) ./scripts/harness/node
 NODE_TESTS        := ./scripts/test/node
@@ -303,7 +303,7 @@ e2e-telemetry: root lab-build $(BIN)/gotestsum ## export logs and spans to the O
 	GOTESTSUM_FORMAT=standard-verbose $(GOTEST) $@ $(LAB_TESTS) -run '^TestTelemetry$$'
 
 .PHONY: e2e-ingress
-e2e-ingress: root lab-build $(BIN)/gotestsum $(BIN)/applications ## run the commands of docs/ingress.md with Traefik and nginx, in a separate lab (needs micromamba)
+e2e-ingress: root lab-build $(BIN)/gotestsum $(BIN)/applications ## run the commands of docs/guides/ingress.md with Traefik and nginx, in a separate lab (needs micromamba)
 	@scripts/lab/build.sh traefik
 	GOTESTSUM_FORMAT=standard-verbose $(GOTEST) $@ $(LAB_TESTS) -run '^TestIngress$$'
 
@@ -325,7 +325,7 @@ soak: root build run-tools ## change a node at random under traffic for MINUTES 
 	@$(BIN)/soak -bin $(BIN) -envoy $(ENVOY) -duration $(MINUTES)m $(if $(SEED),-seed $(SEED)) $(if $(ROUND),-round $(ROUND)) $(if $(BREAK),-break $(BREAK))
 
 .PHONY: test-quickstart
-test-quickstart: root lab-build $(BIN)/gotestsum ## run the commands of docs/quickstart.md in a separate lab
+test-quickstart: root lab-build $(BIN)/gotestsum ## run the commands of docs/start/quickstart.md in a separate lab
 	$(GOTEST) quickstart $(QUICKSTART_TESTS)
 
 # What the tests of the chart in the lab run.

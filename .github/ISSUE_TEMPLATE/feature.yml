@@ -18,4 +18,4 @@ body:
   id: alternatives
   attributes:
     label: Alternatives
-    description: List the workarounds that you tried. If `docs/decisions.md` rejects the idea, explain what is different in your case.
+    description: List the workarounds that you tried. If `docs/contributing/decisions.md` rejects the idea, explain what is different in your case.

@@ -1,4 +1,4 @@
-# Runs one make target as root on Debian 12, as docs/development.md requires. The other workflows call this one.
+# Runs one make target as root on Debian 12, as docs/contributing/development.md requires. The other workflows call this one.
 name: make
 
 on:

@@ -1,4 +1,4 @@
-# Builds a tag's files and attaches them to a draft release, which a maintainer publishes. See docs/releasing.md.
+# Builds a tag's files and attaches them to a draft release, which a maintainer publishes. See docs/contributing/releasing.md.
 name: Release
 
 on:

@@ -265,7 +265,7 @@ func listValues(t *testing.T, text, prefix string) []string {
 // Each values file in the docs is valid, and changes the objects.
 func TestValuesOfPages(t *testing.T) {
 	t.Parallel()
-	pages, err := filepath.Glob(repo.Path("docs/*.md"))
+	pages, err := filepath.Glob(repo.Path("docs/*/*.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

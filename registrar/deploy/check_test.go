@@ -131,7 +131,7 @@ func TestCheckCapacity(t *testing.T) {
 	containers := func(name, requests string) []corev1.Container {
 		return []corev1.Container{{Name: name, Image: "app", Resources: corev1.ResourceRequirements{Requests: parseResources(requests)}}}
 	}
-	// Each node has 1 core and 1 GiB. Two data plane pods take 240m and 384Mi, as docs/upgrade.md says.
+	// Each node has 1 core and 1 GiB. Two data plane pods take 240m and 384Mi, as docs/operate/upgrade.md says.
 	fits, small := containers("app", "cpu=760m memory=640Mi"), containers("init", "cpu=1m")
 	sidecar := containers("sidecar", "cpu=1m")
 	sidecar[0].RestartPolicy = new(corev1.ContainerRestartPolicyAlways)

@@ -75,8 +75,8 @@ spec:
         # our tests do that check instead.
         args: [-c, /etc/envoy-portolan/envoy.yaml, --disable-hot-restart, --drain-time-s, "30", --drain-strategy, immediate, --ignore-unknown-dynamic-fields, --log-level, warning]
         resources:
-          # Memory grows with the node's pods and the ports that they call (docs/scale.md), and CPU time with the traffic
-          # (docs/capacity.md). On busy nodes, request as much CPU as Envoy uses, because under
+          # Memory grows with the node's pods and the ports that they call (docs/reference/scale.md), and CPU time with the traffic
+          # (docs/reference/capacity.md). On busy nodes, request as much CPU as Envoy uses, because under
           # contention the kernel divides CPU in proportion to requests.
           requests: {cpu: 100m, memory: 128Mi}
           # Sets the number of workers: Envoy starts one for each core of this limit, and at

@@ -39,7 +39,7 @@ func TestMain(m *testing.M) {
 // installation is an API server with the unmodified manifests, which its parallel tests must not change.
 type installation struct{ server *apiservertest.Server }
 
-// The command in docs/kustomize.md installs the unmodified manifests, whose permissions and admission policies then work.
+// The command in docs/guides/kustomize.md installs the unmodified manifests, whose permissions and admission policies then work.
 func TestInstallation(t *testing.T) {
 	t.Parallel()
 	server := apiservertest.Start(t)
@@ -121,7 +121,7 @@ func TestMonitoring(t *testing.T) {
 	}
 }
 
-// Grafana's chart finds the dashboards with the component's values, or after the patch in docs/kustomize.md has moved
+// Grafana's chart finds the dashboards with the component's values, or after the patch in docs/guides/kustomize.md has moved
 // them to Grafana's namespace.
 func TestGrafanaFindsDashboards(t *testing.T) {
 	t.Parallel()
@@ -142,7 +142,7 @@ func TestGrafanaFindsDashboards(t *testing.T) {
 		t.Errorf("the sidecar does not search %s: %+v", namespace, sidecar)
 	}
 	dir := writeOverlay(t, "monitoring")
-	_, patch, _ := strings.Cut(readText(t, repo.Path("docs/kustomize.md")), "```yaml\npatches:\n")
+	_, patch, _ := strings.Cut(readText(t, repo.Path("docs/guides/kustomize.md")), "```yaml\npatches:\n")
 	patch, _, _ = strings.Cut(patch, "```")
 	addText(t, dir, "patches:\n"+patch)
 	want := "\n    " + sidecar.Label + ": \"1\"\n  name: portolan-dashboards\n  namespace: grafana\n"
@@ -308,7 +308,7 @@ func writeOverlay(t *testing.T, components ...string) string {
 // that is not installed.
 func wantRestarts(t *testing.T, server *apiservertest.Server, installedIn string) {
 	t.Helper()
-	for _, name := range []string{"kustomize.md", "upgrade.md"} {
+	for _, name := range []string{"guides/kustomize.md", "operate/upgrade.md"} {
 		script, err := page.Script(filepath.Join(repo.Path("docs"), name), "")
 		if err != nil {
 			t.Fatal(err)

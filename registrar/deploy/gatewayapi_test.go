@@ -13,7 +13,7 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
-// The commands of docs/routes.md install exactly the CRDs that the mesh reads, from either channel. The experimental CRDs
+// The commands of docs/reference/routes.md install exactly the CRDs that the mesh reads, from either channel. The experimental CRDs
 // replace the standard CRDs and keep the routes, even after an installation that had Gateway API's policy against that.
 func TestGatewayCRDsOfPage(t *testing.T) {
 	t.Parallel()
@@ -44,11 +44,11 @@ func TestGatewayCRDsOfPage(t *testing.T) {
 	u.run(t, "kubectl get httproute kept")
 }
 
-// readCRDScript returns the commands of a section of docs/routes.md. It replaces the URL of the release that go.mod requires with
+// readCRDScript returns the commands of a section of docs/reference/routes.md. It replaces the URL of the release that go.mod requires with
 // the module's directory, which has the same files.
 func readCRDScript(t *testing.T, heading string) string {
 	t.Helper()
-	script, err := page.Script(repo.Path("docs/routes.md"), heading)
+	script, err := page.Script(repo.Path("docs/reference/routes.md"), heading)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-# The base of an overlay that names your image; see docs/kustomize.md. For an image that is imported on
+# The base of an overlay that names your image; see docs/guides/kustomize.md. For an image that is imported on
 # the nodes, apply registrar/deploy-imported.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
@@ -29,9 +29,9 @@ configMapGenerator:
   - vipRange6=fd70:6f72:746f::/64
   - bypassNamespaces=kube-system,portolan-system
   # The port for mutual TLS to Kubernetes Services: target, both or 15009. If empty, a running mesh keeps its value, and a
-  # new one uses target. Read docs/network-policies.md before you change it.
+  # new one uses target. Read docs/reference/network-policies.md before you change it.
   - servicesPort=
-  # What happens when a namespace exceeds its share: warn or enforce. See docs/shares.md.
+  # What happens when a namespace exceeds its share: warn or enforce. See docs/reference/shares.md.
   - shares=warn
   - svidLifetime=24h
   - logLevel=info

@@ -21,7 +21,7 @@ import (
 func TestPatchesOfPages(t *testing.T) {
 	t.Parallel()
 	stock := renderWorkloads(t, ".")
-	for _, name := range []string{"kustomize.md"} {
+	for _, name := range []string{"guides/kustomize.md"} {
 		page, err := os.ReadFile(filepath.Join(repo.Path("docs"), name))
 		if err != nil {
 			t.Fatal(err)

@@ -86,7 +86,7 @@ spec:
           httpGet: {host: 127.0.0.1, port: 15070, path: /readyz}
           periodSeconds: 2
         resources:
-          # Memory grows with the cluster's endpoints. docs/scale.md says when to raise the request.
+          # Memory grows with the cluster's endpoints. docs/reference/scale.md says when to raise the request.
           requests: {cpu: 100m, memory: 192Mi}
         securityContext:
           # It enters pods' network namespaces and removes the plugin's pins on the node,

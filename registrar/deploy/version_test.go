@@ -23,8 +23,8 @@ func TestOldestVersion(t *testing.T) {
 	promised := found[1]
 	for file, want := range map[string]string{
 		"README.md":         "Kubernetes " + promised + " or later",
-		"docs/install.md":   "Kubernetes " + promised + " or later",
-		"docs/platforms.md": "| Kubernetes | " + promised + " |",
+		"docs/guides/install.md":   "Kubernetes " + promised + " or later",
+		"docs/reference/platforms.md": "| Kubernetes | " + promised + " |",
 	} {
 		if !strings.Contains(readText(t, repo.Path(file)), want) {
 			t.Errorf("%s lacks %q, which the chart requires", file, want)

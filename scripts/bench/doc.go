@@ -1,6 +1,6 @@
 // Command bench measures the costs of the mesh on this machine. Each row of its table compares two alternatives, which
 // it measures in turns in the same run, so that other load on the machine affects both equally. `make bench` runs it;
-// docs/benchmarks.md summarizes the results and their limits.
+// docs/reference/performance.md summarizes the results and their limits.
 //
 // A row has the result (ok or MISS), the figure, the alternative and the target. The exit status is 1 only if a row
 // could not be measured, not for a MISS.

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the release artifacts of the checked-out commit into bin/release. docs/releasing.md lists them. Run it with
+# Builds the release artifacts of the checked-out commit into bin/release. docs/contributing/releasing.md lists them. Run it with
 # make release, which builds the tools.
 # environment: RELEASE_URL (where the files will be downloadable), IMAGE_REPOSITORY (where the image will be pushed)
 set -euo pipefail

@@ -35,7 +35,7 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/repo"
 )
 
-// envoyDefaults holds the resources of one kind of call, whose values docs/defaults.md describes.
+// envoyDefaults holds the resources of one kind of call, whose values docs/reference/defaults.md describes.
 type envoyDefaults struct {
 	t               *testing.T
 	service, app    *clusterv3.Cluster
@@ -395,10 +395,10 @@ func listBalancingRows(t *testing.T) [][2]string {
 	}
 }
 
-// docs/defaults.md has exactly the values that the code sets, in this order. A row gives two values if mesh hostnames
+// docs/reference/defaults.md has exactly the values that the code sets, in this order. A row gives two values if mesh hostnames
 // and Kubernetes Services differ.
 func TestDefaultsPage(t *testing.T) {
-	page, err := os.ReadFile(repo.Path("docs/defaults.md"))
+	page, err := os.ReadFile(repo.Path("docs/reference/defaults.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

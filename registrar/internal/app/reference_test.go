@@ -25,7 +25,7 @@ const referenceIntro = `<!-- Do not edit: ` + "`make generate`" + ` writes this 
 # Commands
 
 This page lists the commands and flags of the kubectl plugin and of the registrar. Every command prints its help with ` + "`-h` or `--help`" + `.
-[The kubectl plugin](../cli.md) shows how to use them.
+[The kubectl plugin](cli.md) shows how to use them.
 
 | Command | Description |
 |---|---|

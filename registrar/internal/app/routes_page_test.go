@@ -18,10 +18,10 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/repo"
 )
 
-// The table of limits in docs/routes.md has the values that the code uses.
+// The table of limits in docs/reference/routes.md has the values that the code uses.
 func TestRoutesPageLimits(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile(repo.Path("docs/routes.md"))
+	page, err := os.ReadFile(repo.Path("docs/reference/routes.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -37,10 +37,10 @@ func TestRoutesPageLimits(t *testing.T) {
 	}
 }
 
-// The table in docs/shares.md has the shares of routes that the code uses.
+// The table in docs/reference/shares.md has the shares of routes that the code uses.
 func TestSharesPageRoutes(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile(repo.Path("docs/shares.md"))
+	page, err := os.ReadFile(repo.Path("docs/reference/shares.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

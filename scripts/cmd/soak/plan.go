@@ -44,7 +44,7 @@ type service struct {
 }
 
 // listServices returns the services. The default port of payments changes, so all its pods serve both ports
-// (docs/port-rollout.md). Port 9090 of orders is added and removed. Every pod has the tcp port.
+// (docs/guides/port-rollout.md). Port 9090 of orders is added and removed. Every pod has the tcp port.
 func listServices() []service {
 	all, without := []uint16{5432, 8080, 9090}, []uint16{5432, 8080}
 	return []service{

@@ -48,23 +48,23 @@ func TestWithoutRegistry(t *testing.T) {
 		`+awaitRollout)
 	u.callPorts(t)
 	u.deleteApplications(t)
-	u.run(t, readScript(t, "docs/upgrade.md", "### Remove the mesh"))
+	u.run(t, readScript(t, "docs/operate/upgrade.md", "### Remove the mesh"))
 	u.wantCleanNodes(t)
 }
 
 // README's commands install the mesh, and the first call and the quick start's commands work. An upgrade that changes a
 // setting replaces every pod of the mesh without a failed request. Neither does a request fail when a service is locked
-// down and the mesh is uninstalled, which leaves only what docs/upgrade.md lists.
+// down and the mesh is uninstalled, which leaves only what docs/operate/upgrade.md lists.
 func TestLifecycle(t *testing.T) {
 	u := newUser(t)
 	before := u.listClusterObjects(t)
 	chart := u.installChart(t)
 	u.wantOneVersion(t)
-	u.run(t, readScript(t, "docs/install.md", "### Make a first call"), `\nweb\n`)
-	u.run(t, readScript(t, "docs/quickstart.md", "## Add an existing application"), "/ns/shop/sa/checkout", `shop/stock +\S+ +yes`)
+	u.run(t, readScript(t, "docs/guides/install.md", "### Make a first call"), `\nweb\n`)
+	u.run(t, readScript(t, "docs/start/quickstart.md", "## Add an existing application"), "/ns/shop/sa/checkout", `shop/stock +\S+ +yes`)
 	u.callPorts(t)
 	u.run(t, "kubectl portolan check --strict", `\d+ passed`)
-	u.run(t, readScript(t, "docs/quickstart.md", "## Send a request to each port", "## Look at the mesh"),
+	u.run(t, readScript(t, "docs/start/quickstart.md", "## Send a request to each port", "## Look at the mesh"),
 		`\npayments +8080 +http +2/2 +[0-9.]+ `, `\d+ passed`, "reaches .*payments", "7777", `\nexit status 2\n`)
 
 	old := strings.Fields(u.run(t, listMeshPods))
@@ -111,7 +111,7 @@ func TestMoveFromKustomize(t *testing.T) {
 	u.run(t, `skopeo copy --all --preserve-digests oci-archive:bin/release/image.tar docker://registry.example.org/portolan:v2
 		echo 'image: {repository: "registry.example.org/portolan", tag: v2}' > values.yaml
 		cp bin/release/portolan-*.tgz .
-		`+readScript(t, "docs/kustomize.md", "## Move to Helm")+awaitRollout)
+		`+readScript(t, "docs/guides/kustomize.md", "## Move to Helm")+awaitRollout)
 	requests.Stop(t, fromPayments())
 	u.wantOneVersion(t)
 	u.callPorts(t)
@@ -119,7 +119,7 @@ func TestMoveFromKustomize(t *testing.T) {
 		t.Error("the CA has changed")
 	}
 	u.deleteApplications(t)
-	u.run(t, readScript(t, "docs/upgrade.md", "### Remove the mesh"))
+	u.run(t, readScript(t, "docs/operate/upgrade.md", "### Remove the mesh"))
 	u.wantCleanNodes(t)
 	if d := cmp.Diff(before, u.listClusterObjects(t)); d != "" {
 		t.Errorf("cluster-wide objects (-before +after):\n%s", d)
@@ -130,7 +130,7 @@ func TestMoveFromKustomize(t *testing.T) {
 func (u user) installChart(t *testing.T) string {
 	t.Helper()
 	if os.Getenv("RELEASE") != "" {
-		u.run(t, readScript(t, "docs/install.md", "### From release artifacts")+awaitRollout, "STATUS: deployed")
+		u.run(t, readScript(t, "docs/guides/install.md", "### From release artifacts")+awaitRollout, "STATUS: deployed")
 		return "bin/release/portolan-*.tgz"
 	}
 	u.run(t, readScript(t, "README.md", "## Install it"), "pushed ", "STATUS: deployed", `\d+ passed`)
@@ -141,7 +141,7 @@ func (u user) installChart(t *testing.T) string {
 // callPorts starts the quick start's annotated services, and calls each port.
 func (u user) callPorts(t *testing.T) {
 	t.Helper()
-	u.run(t, readScript(t, "docs/quickstart.md", "## Declare the ports of two services", "## Send a request to each port"),
+	u.run(t, readScript(t, "docs/start/quickstart.md", "## Declare the ports of two services", "## Send a request to each port"),
 		`"200 payments-[a-z0-9-]+:8080": ?1`, `"port": ?9090`, `"echo": ?"hello"`, `"200 orders-[a-z0-9-]+:8081": ?1`, `"503": ?1`)
 }
 

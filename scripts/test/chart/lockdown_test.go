@@ -22,7 +22,7 @@ func (u user) lockDownAndUninstall(t *testing.T) {
 
 	// The registrars learn of the dry run after kubectl annotate has returned.
 	const listCallers = "kubectl portolan access -n shop payments"
-	protect := strings.Replace(readScript(t, "docs/access.md", "## Protect a running service"), "\n"+listCallers,
+	protect := strings.Replace(readScript(t, "docs/reference/access-rules.md", "## Protect a running service"), "\n"+listCallers,
 		"\nuntil "+listCallers+" | grep -cE 'sa/checkout +would be refused'; do sleep 1; done\n"+listCallers, 1)
 	u.run(t, protect, `sa/checkout +would be refused`, `sa/reports +allowed`)
 	u.run(t, "until "+callAsCheckout+` | grep '"403"'; do sleep 1; done`)
@@ -37,11 +37,11 @@ func (u user) lockDownAndUninstall(t *testing.T) {
 	u.run(t, `kubectl -n shop patch deployment payments -p '{"spec": {"template": {"metadata": {"annotations": {"inbound.aether.io/strict": null}}}}}'
 		kubectl -n shop rollout status --timeout=2m deployment/payments`)
 	// The pod checkout has no controller, so it stays. Its connections are all closed.
-	u.run(t, readScript(t, "docs/upgrade.md", "### Take the applications out of the mesh"))
+	u.run(t, readScript(t, "docs/operate/upgrade.md", "### Take the applications out of the mesh"))
 	meshClients.Stop(t, fromPayments())
 	u.run(t, "while kubectl -n shop get pods | grep -E 'Terminating|Completed'; do sleep 1; done")
 	plainClients := u.followClients(t)
-	uninstall, _, _ := strings.Cut(readScript(t, "docs/upgrade.md", "### Remove the mesh"), "\n")
+	uninstall, _, _ := strings.Cut(readScript(t, "docs/operate/upgrade.md", "### Remove the mesh"), "\n")
 	u.run(t, uninstall+" --wait")
 	// The hook has waited for the registrars, so the nodes are clean by now.
 	u.wantCleanNodes(t)

@@ -10,12 +10,12 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
-// useCertManager lets cert-manager issue the Certificate of docs/certificates.md from the company's CA, moves the mesh to
+// useCertManager lets cert-manager issue the Certificate of docs/reference/certificates.md from the company's CA, moves the mesh to
 // it, and has it renewed. The signer must already read the Secret, and must use another root.
 func (c *cluster) useCertManager(t *testing.T, company *pkitest.CA) {
 	t.Helper()
 	const certificate, subject = "certificate/portolan-issuer", "CN=Portolan mesh CA"
-	page, err := os.ReadFile(filepath.Join(c.lab.Root, "docs/certificates.md"))
+	page, err := os.ReadFile(filepath.Join(c.lab.Root, "docs/reference/certificates.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -26,7 +26,7 @@ import (
 // outsideHost is the hostname that outside clients use.
 const outsideHost = "shop.example.org"
 
-// The commands of docs/ingress.md take Traefik from plaintext through pod IPs to the ClusterIP, and check names the missing
+// The commands of docs/guides/ingress.md take Traefik from plaintext through pod IPs to the ClusterIP, and check names the missing
 // step each time. Requests from outside the cluster then reach a strict backend through Traefik and nginx, with the proxy's
 // identity, the route's weights and metrics. A hostNetwork controller gets none of that until it uses hostPort.
 func TestIngress(t *testing.T) {
@@ -108,7 +108,7 @@ func startIngressScenario(t *testing.T) *ingressScenario {
 
 func (s *ingressScenario) runSection(t *testing.T, heading string) {
 	t.Helper()
-	script, err := page.Script(repo.Path("docs/ingress.md"), heading)
+	script, err := page.Script(repo.Path("docs/guides/ingress.md"), heading)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -22,7 +22,7 @@ var (
 
 const (
 	// staleWindow is how long callers may still see the old state after a change: the pause that
-	// docs/port-rollout.md recommends, plus the same again for a busy machine. A terminating pod
+	// docs/guides/port-rollout.md recommends, plus the same again for a busy machine. A terminating pod
 	// still responds in this window, because it stops only after the pause.
 	staleWindow = 2 * time.Second
 	// rolloutInterval is the time between two rollouts, in which only one release runs.
@@ -51,7 +51,7 @@ func checkRollout(t *testing.T, o rolloutOptions, report *expect.Report) {
 	t.Logf("\n%s", report)
 	allowed := 0
 	if o.preStop == 0 {
-		// Without a pause a few calls fail, as docs/port-rollout.md says.
+		// Without a pause a few calls fail, as docs/guides/port-rollout.md says.
 		allowed = report.Total().Calls / 100
 	}
 	expect.Record(t, report.ErrAllowing(allowed))

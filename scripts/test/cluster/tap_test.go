@@ -16,7 +16,7 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
-// tapUser is the Role of docs/requests.md for the ServiceAccount developer. In the namespace tap-ops, that account can
+// tapUser is the Role of docs/reference/tap.md for the ServiceAccount developer. In the namespace tap-ops, that account can
 // read pods, but not forward ports.
 const tapUser = `
 apiVersion: v1

@@ -15,7 +15,7 @@ import (
 
 // Raw TCP between two meshes ends as a direct connection does, at every size and over a link with a delay. If an Envoy
 // is stopped, as at the end of a replacement, the application on its node gets a reset, while the other application gets
-// EOF, as docs/protocols.md says.
+// EOF, as docs/reference/protocols.md says.
 func TestStreamEnds(t *testing.T) {
 	p := startMeshPair(t)
 	spec := newServerSpec("payments-1", "payments")

@@ -16,7 +16,7 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/lab"
 )
 
-// moveToCompanyCA follows docs/certificates.md for a mesh with a peer, whose FederationPeer has the given spec. Calls
+// moveToCompanyCA follows docs/reference/certificates.md for a mesh with a peer, whose FederationPeer has the given spec. Calls
 // work in every step. Afterward, a new session works without the old root.
 func (c cluster) moveToCompanyCA(t *testing.T, peer cluster, spec v1alpha1.FederationPeerSpec) {
 	t.Helper()

@@ -1,4 +1,4 @@
 // Package multicluster tests the federation of two real Kubernetes clusters (scripts/lab) of one node each. Both use
-// the stock manifests, installed as docs/federation.md describes, and their pod and service addresses overlap. `make
+// the stock manifests, installed as docs/guides/federation.md describes, and their pod and service addresses overlap. `make
 // test-clusters` runs the tests.
 package multicluster

@@ -202,7 +202,7 @@ func TestRegistrarRestart(t *testing.T) {
 
 // A pod's first request needs no registrar if Envoy has the cluster, for example that of a
 // declared upstream: ADD returns only after Envoy has received the pod's own client
-// certificate (docs/decisions.md).
+// certificate (docs/contributing/decisions.md).
 func TestFirstRequestWithoutRegistrar(t *testing.T) {
 	n := startNode(t, node.Options{})
 	addPod(t, n, multiPort("payments-1"))

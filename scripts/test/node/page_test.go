@@ -9,10 +9,10 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/repo"
 )
 
-// The unchanged commands of docs/single-machine.md install the
+// The unchanged commands of docs/guides/single-machine.md install the
 // mesh, call a service by name and port, and uninstall everything.
 func TestInstallOnOneMachine(t *testing.T) {
-	script, err := page.JoinScripts(repo.Path("docs/single-machine.md"),
+	script, err := page.JoinScripts(repo.Path("docs/guides/single-machine.md"),
 		"## Set up a pod network", "## Start the mesh", "## Create two pods", "## Replace Envoy without downtime", "## Clean up")
 	if err != nil {
 		t.Fatal(err)

@@ -21,7 +21,7 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
-// Each YAML example in docs/routes.md has the effect that the page describes. They are applied in the page's order.
+// Each YAML example in docs/reference/routes.md has the effect that the page describes. They are applied in the page's order.
 func TestRoutesGuide(t *testing.T) {
 	steps := []struct {
 		heading string
@@ -60,7 +60,7 @@ func TestRoutesGuide(t *testing.T) {
 
 func readGuide(t *testing.T) string {
 	t.Helper()
-	text, err := os.ReadFile(repo.Path("docs/routes.md"))
+	text, err := os.ReadFile(repo.Path("docs/reference/routes.md"))
 	must(t, err)
 	return string(text)
 }

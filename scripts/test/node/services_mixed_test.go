@@ -101,7 +101,7 @@ func dialEndpoint(t *testing.T, from *node.Pod, address string, to *node.Pod) (c
 // checkTransfer checks that a client gets all of its bytes back, even if it closes its side before they have returned.
 func (s mixedScene) checkTransfer(t *testing.T) {
 	t.Helper()
-	// The first size is far more than the buffers hold. Over IPv6, a stream this long can lose its EOF (docs/protocols.md).
+	// The first size is far more than the buffers hold. Over IPv6, a stream this long can lose its EOF (docs/reference/protocols.md).
 	for i, size := range []int{16 << 20, 2 << 20} {
 		address, sent := s.service.Addresses(81)[i], make([]byte, size)
 		_, _ = rand.NewChaCha8([32]byte{}).Read(sent)

@@ -92,7 +92,7 @@ func TestChangedSettingsAreRefused(t *testing.T) {
 	})
 	awaitRecorded(oldRange)
 
-	// The steps of docs/settings.md.
+	// The steps of docs/reference/settings.md.
 	restartRegistrar(allow)
 	c.Kubectl(t, "delete", "secret/portolan-ca")
 	restartSigner("--trust-domain=b.example", "--vip-range="+newRange, allow)

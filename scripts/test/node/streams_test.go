@@ -109,7 +109,7 @@ func TestStreamSizes(t *testing.T) {
 		compare(string(path), s.findAddress(path, 5432), 4<<20)
 	}
 	compare("Service with a plaintext endpoint", mixed.Addresses(81)[0], 4<<20)
-	compare("IPv6 Service with a plaintext endpoint", mixed.Addresses(81)[1], 2<<20) // docs/protocols.md has the limit
+	compare("IPv6 Service with a plaintext endpoint", mixed.Addresses(81)[1], 2<<20) // docs/reference/protocols.md has the limit
 }
 
 // An upload to a Service that also has a plaintext endpoint ends even if its reader has filled every buffer.
@@ -220,7 +220,7 @@ func TestCutStreams(t *testing.T) {
 		}
 		must(t, c.node.Envoy.Kill())
 		wantResets(t, pairs)
-		// docs/protocols.md lists this exception.
+		// docs/reference/protocols.md lists this exception.
 		if got := streamtest.Read(halfClosed.Client); got.End != streamtest.EOF {
 			t.Errorf("a client that had half-closed got %v: if that is a reset, update the docs", got)
 		}
@@ -246,7 +246,7 @@ func (c *cluster) connectAndLeave(t *testing.T) streamtest.Pair {
 	return p
 }
 
-// checkKilledClient checks what docs/protocols.md says about a client whose kernel resets its connection: the server gets
+// checkKilledClient checks what docs/reference/protocols.md says about a client whose kernel resets its connection: the server gets
 // the data, and then EOF.
 func (s streamScene) checkKilledClient(t *testing.T) {
 	t.Helper()

@@ -17,7 +17,7 @@ const crdsIntroduction = `<!-- make generate writes this page from the Go types 
 
 # Custom resources
 
-You write only FederationPeers; see [Federation](../federation.md). The mesh writes the other resources.
+You write only FederationPeers; see [Federation](../guides/federation.md). The mesh writes the other resources.
 `
 
 type crd struct {

@@ -15,7 +15,7 @@ import (
 func TestLinks(t *testing.T) {
 	t.Parallel()
 	link := regexp.MustCompile(`\]\(([^):#]*)(?:#([^)]*))?\)`)
-	for _, pattern := range []string{"README.md", "docs/*.md", "docs/reference/*.md", ".github/*.md", "scripts/lab/*.md", "testdata/releases/*.md"} {
+	for _, pattern := range []string{"README.md", "docs/*/*.md", ".github/*.md", "scripts/lab/*.md", "testdata/releases/*.md"} {
 		pages, err := filepath.Glob(repo.Path(pattern))
 		if err != nil || len(pages) == 0 {
 			t.Fatalf("no page matches %s: %v", pattern, err)

@@ -13,7 +13,7 @@ const valuesIntroduction = `<!-- make generate writes this page from registrar/d
 
 # Chart values
 
-These are the values of the Helm chart. [Settings](../settings.md) shows how to change them. Helm rejects unknown values.
+These are the values of the Helm chart. [Settings](settings.md) shows how to change them. Helm rejects unknown values.
 
 | Value | Default | Description |
 |---|---|---|

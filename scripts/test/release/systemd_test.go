@@ -47,11 +47,11 @@ ln -s "$RELEASE" "$ROOT"/bin/{cni,envoy} bin/
 make() { :; }
 `
 
-// With the commands of docs/single-machine.md, systemd runs the mesh from the archive. A call by port works, also after
+// With the commands of docs/guides/single-machine.md, systemd runs the mesh from the archive. A call by port works, also after
 // the registrar has crashed, and Envoy's access log reaches the journal.
 func TestSystemdUnits(t *testing.T) {
 	t.Parallel()
-	commands, err := page.JoinScripts(repo.Path("docs/single-machine.md"), "## Set up a pod network", "## Run the mesh with systemd", "## Create two pods")
+	commands, err := page.JoinScripts(repo.Path("docs/guides/single-machine.md"), "## Set up a pod network", "## Run the mesh with systemd", "## Create two pods")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -71,9 +71,9 @@ func TestListenersOfLatestRelease(t *testing.T) {
 		t.Errorf("these fields do not differ from %s. Remove their lines from %s:\n%s", version, changedListeners, strings.Join(stale, "\n"))
 	}
 	heading := "## Upgrading from " + version
-	_, notes, _ := strings.Cut(readFile(t, repo.Path("docs/release-notes.md")), heading+"\n")
+	_, notes, _ := strings.Cut(readFile(t, repo.Path("docs/releases/unreleased.md")), heading+"\n")
 	if notes, _, _ = strings.Cut(notes, "\n## "); len(changes) > 0 && !strings.Contains(notes, announcement) {
-		t.Errorf("the listeners differ from %s. In docs/release-notes.md, write %q under %q", version, announcement, heading)
+		t.Errorf("the listeners differ from %s. In docs/releases/unreleased.md, write %q under %q", version, announcement, heading)
 	}
 }
 
@@ -174,13 +174,13 @@ func listDifferences(before, after any, field string) (fields []string) {
 	return fields
 }
 
-// findVersion returns the version under which docs/upgrade.md lists a release's commit.
+// findVersion returns the version under which docs/operate/upgrade.md lists a release's commit.
 func findVersion(t *testing.T, release string) string {
 	t.Helper()
 	commit := readFile(t, repo.Path("testdata/releases/"+release+"/commit"))[:7]
-	row := regexp.MustCompile(`\| (v[\d.]+) \| ` + commit).FindStringSubmatch(readFile(t, repo.Path("docs/upgrade.md")))
+	row := regexp.MustCompile(`\| (v[\d.]+) \| ` + commit).FindStringSubmatch(readFile(t, repo.Path("docs/operate/upgrade.md")))
 	if row == nil {
-		t.Fatalf("the table in docs/upgrade.md has no release with the commit %s", commit)
+		t.Fatalf("the table in docs/operate/upgrade.md has no release with the commit %s", commit)
 	}
 	return row[1]
 }

@@ -157,7 +157,7 @@ func (c *cluster) startLoads(t *testing.T, when string) load.Group {
 	}
 }
 
-// wantDuringMoveTo requires a response from payments to every request, except for the statuses that docs/release-notes.md
+// wantDuringMoveTo requires a response from payments to every request, except for the statuses that docs/releases/unreleased.md
 // lists for a rollback to the release. How long these last depends on the machine, so checkUpgrade requires only that
 // they stop.
 func wantDuringMoveTo(release string) load.Want {
@@ -245,7 +245,7 @@ func TestUpgradeFromLatest(t *testing.T) {
 	})
 }
 
-// checkUpgrade upgrades a node and rolls it back under load, in the order of docs/upgrade.md. No
+// checkUpgrade upgrades a node and rolls it back under load, in the order of docs/operate/upgrade.md. No
 // request may fail while the registrar is upgraded, and every port is served after each step. An access rule
 // holds throughout.
 func checkUpgrade(t *testing.T, release string) {

@@ -1,5 +1,5 @@
 # Federates the cluster with other meshes: FederationPeers configure it, and the Deployment portolan-federation runs
-# the sessions. docs/federation.md shows how. In an overlay:
+# the sessions. docs/guides/federation.md shows how. In an overlay:
 #
 #   components: [portolan/registrar/deploy/components/federation]
 #

@@ -65,7 +65,7 @@ spec:
         livenessProbe:
           httpGet: {port: 15073, path: /healthz}
         resources:
-          # This covers 1,000 services of other meshes (docs/benchmarks.md).
+          # This covers 1,000 services of other meshes (docs/reference/performance.md).
           requests: {cpu: 10m, memory: 128Mi}
         securityContext:
           allowPrivilegeEscalation: false

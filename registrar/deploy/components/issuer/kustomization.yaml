@@ -1,5 +1,5 @@
 # Lets the signer use your own CA from the kubernetes.io/tls Secret portolan-issuer, and trust the additional roots in
-# the ConfigMap portolan-extra-roots, which you must create, although it may be empty. docs/certificates.md describes
+# the ConfigMap portolan-extra-roots, which you must create, although it may be empty. docs/reference/certificates.md describes
 # how to move a running mesh to this CA. In an overlay:
 #
 #   components: [portolan/registrar/deploy/components/issuer]

@@ -1,7 +1,7 @@
 # Gets certificates from each node's SPIRE agent, through its Delegated Identity API, and
 # removes portolan-signer. The agent's admin_socket_path must be
 # /run/spire/admin/admin.sock; for another path, patch the flag and the volume spire-admin
-# too. docs/spire.md describes how to configure SPIRE. In an overlay:
+# too. docs/guides/spire.md describes how to configure SPIRE. In an overlay:
 #
 #   components: [portolan/registrar/deploy/components/spire]
 apiVersion: kustomize.config.k8s.io/v1alpha1

@@ -24,7 +24,7 @@ func checkCertificates(f NodeFacts) *Result {
 		if h.Alert != "" {
 			out.Problems = append(out.Problems, Finding{
 				Cause: fmt.Sprintf("Envoy rejects the certificates from %q with the TLS alert %q, so new connections fail", h.Issuer, h.Alert),
-				Fix:   "replace that CA with one that meets the requirements in docs/certificates.md#refused-secrets",
+				Fix:   "replace that CA with one that meets the requirements in docs/reference/certificates.md#refused-secrets",
 			})
 		}
 	}

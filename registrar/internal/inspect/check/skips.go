@@ -90,7 +90,7 @@ func describeSkips(skips []RouteSkip, unread []string) Result {
 		if first, text := groups[key][0], describeSkippingCaller(groups[key]); IsIngressController(first.Caller) {
 			out.Warnings = append(out.Warnings, Finding{Cause: text, Fix: first.suggestFix()})
 		} else {
-			out.Notes = append(out.Notes, status.Note{Text: text + "; this needs no action unless it is a proxy (see docs/ingress.md)"})
+			out.Notes = append(out.Notes, status.Note{Text: text + "; this needs no action unless it is a proxy (see docs/guides/ingress.md)"})
 		}
 	}
 	if len(unread) > 0 {
@@ -121,7 +121,7 @@ func joinDistinct(names []string) string { return status.JoinNames(sortDistinct(
 
 func (s RouteSkip) suggestFix() string {
 	if s.isHostNetwork {
-		return "if they are that pod's calls, replace hostNetwork with hostPort or a Service (see docs/ingress.md#hostnetwork-controllers)"
+		return "if they are that pod's calls, replace hostNetwork with hostPort or a Service (see docs/guides/ingress.md#hostnetwork-controllers)"
 	}
 	fix := "make it call the ClusterIP"
 	switch {
@@ -131,13 +131,13 @@ func (s RouteSkip) suggestFix() string {
 		fix += " with the Ingress annotation nginx.ingress.kubernetes.io/service-upstream=true"
 	}
 	if !s.Address.IsValid() {
-		return fix + " (see docs/ingress.md#call-the-clusterip)"
+		return fix + " (see docs/guides/ingress.md#call-the-clusterip)"
 	}
 	fix = "add it to the mesh with the label " + annotation.KeyServices + "=true, and " + fix
 	if strings.HasPrefix(s.Caller, "kube-system/") {
 		fix = "by default, pods in kube-system cannot join the mesh, so move it to its own namespace, " + fix
 	}
-	return fix + " (see docs/ingress.md#add-the-controller-to-the-mesh)"
+	return fix + " (see docs/guides/ingress.md#add-the-controller-to-the-mesh)"
 }
 
 // IsIngressController guesses from a namespace/name whether a caller is an ingress controller. Its connections cannot tell:

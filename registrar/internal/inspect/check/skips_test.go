@@ -44,15 +44,15 @@ func TestSkips(t *testing.T) {
 		address("10.1.0.2"): {{Name: "edge/kong-x", Created: seen.Add(time.Second)}},
 	}), merged.Uncounted)
 	named.Name = "skipped routes"
-	const clusterIP, noAction = " (see docs/ingress.md#call-the-clusterip)", "; this needs no action unless it is a proxy (see docs/ingress.md)"
+	const clusterIP, noAction = " (see docs/guides/ingress.md#call-the-clusterip)", "; this needs no action unless it is a proxy (see docs/guides/ingress.md)"
 	want := []string{
 		`warning: the check "skipped routes" needs attention, and 2 more findings`, "",
 		"warning: plaintext calls from 10.0.0.1, the address of the hostNetwork pod edge/haproxy-x, skip the route of " + web +
-			": if they are that pod's calls, replace hostNetwork with hostPort or a Service (see docs/ingress.md#hostnetwork-controllers)",
+			": if they are that pod's calls, replace hostNetwork with hostPort or a Service (see docs/guides/ingress.md#hostnetwork-controllers)",
 		"warning: calls from edge/traefik to pod IPs skip the route of " + api + " and " + web +
 			": make it call the ClusterIP with the Service annotation traefik.ingress.kubernetes.io/service.nativelb=true, if it uses an Ingress" + clusterIP,
 		"warning: plaintext calls from ingress-nginx/controller-x skip the route of " + web + ": add it to the mesh with the label aether.io/services=true, " +
-			"and make it call the ClusterIP with the Ingress annotation nginx.ingress.kubernetes.io/service-upstream=true (see docs/ingress.md#add-the-controller-to-the-mesh)",
+			"and make it call the ClusterIP with the Ingress annotation nginx.ingress.kubernetes.io/service-upstream=true (see docs/guides/ingress.md#add-the-controller-to-the-mesh)",
 		"note: plaintext calls from 10.0.0.2 and 10.1.0.2 skip the route of " + web + noAction,
 		"note: calls from ingress/prometheus to pod IPs skip the route of " + web + noAction,
 		"note: the connections of shop/web-1 could not be inspected",

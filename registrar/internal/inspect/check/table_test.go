@@ -30,10 +30,10 @@ func TestTable(t *testing.T) {
 	}
 }
 
-// The first column of the table in docs/cli.md names each check once, and nothing else.
+// The first column of the table in docs/reference/cli.md names each check once, and nothing else.
 func TestDocsListChecks(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../../../docs/cli.md")
+	page, err := os.ReadFile("../../../../docs/reference/cli.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,7 +47,7 @@ func TestDocsListChecks(t *testing.T) {
 		documented = append(documented, strings.Split(row[1], "`, `")...)
 	}
 	if diff := cmp.Diff(slices.Sorted(slices.Values(ids)), slices.Sorted(slices.Values(documented))); diff != "" {
-		t.Errorf("-table.go +docs/cli.md:\n%s", diff)
+		t.Errorf("-table.go +docs/reference/cli.md:\n%s", diff)
 	}
 }
 

@@ -169,7 +169,7 @@ func TestOwnManifests(t *testing.T) {
 // ports that the examples use.
 func TestDocumentedExamples(t *testing.T) {
 	t.Parallel()
-	pages, err := filepath.Glob(repo.Path("docs/*.md"))
+	pages, err := filepath.Glob(repo.Path("docs/*/*.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-# The callers of docs/access.md. They keep their connections open, and print their results when they terminate.
+# The callers of docs/reference/access-rules.md. They keep their connections open, and print their results when they terminate.
 apiVersion: v1
 kind: ServiceAccount
 metadata: {name: reports, namespace: shop}

@@ -1,4 +1,4 @@
-# The server of docs/access.md.
+# The server of docs/reference/access-rules.md.
 apiVersion: v1
 kind: Service
 metadata: {name: payments, namespace: shop}

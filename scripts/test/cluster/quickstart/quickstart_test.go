@@ -1,4 +1,4 @@
-// Package quickstart tests the commands of docs/quickstart.md, unchanged, in a separate lab.
+// Package quickstart tests the commands of docs/start/quickstart.md, unchanged, in a separate lab.
 package quickstart
 
 import (
@@ -74,7 +74,7 @@ func newCommand(ctx context.Context, program string, args ...string) *exec.Cmd {
 // presses Ctrl-C.
 func runPage(t *testing.T, browse func(address string)) string {
 	t.Helper()
-	script, err := page.Script(repo.Path("docs/quickstart.md"), "")
+	script, err := page.Script(repo.Path("docs/start/quickstart.md"), "")
 	if err != nil {
 		t.Fatal(err)
 	}

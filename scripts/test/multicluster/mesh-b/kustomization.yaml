@@ -1,4 +1,4 @@
-# One cluster's mesh as docs/federation.md describes it, with the lab's images.
+# One cluster's mesh as docs/guides/federation.md describes it, with the lab's images.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [../../../../registrar/deploy]

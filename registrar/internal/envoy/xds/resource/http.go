@@ -50,7 +50,7 @@ const (
 	// with unread data resets the connection, and the other Envoy would then report an early response,
 	// such as a 413, as a 503. The delay must be short, because only the close tells the other Envoy
 	// that an upgraded connection has closed or that a response is incomplete. Envoy uses the same
-	// value as a timeout for flushing; docs/protocols.md lists the consequence.
+	// value as a timeout for flushing; docs/reference/protocols.md lists the consequence.
 	closeDelay = time.Second
 	// routerName is the last filter of every HTTP chain.
 	routerName = "envoy.filters.http.router"

@@ -149,7 +149,7 @@ func TestWireRoll(t *testing.T) {
 		draining.Draining = true
 		publish(draining, staying.asEndpoint())
 		// An application that shuts down while a request is in flight to it causes a 503; see
-		// docs/decisions.md. Requests that begin from now on do not go there.
+		// docs/contributing/decisions.md. Requests that begin from now on do not go there.
 		for _, answered := range callers {
 			before := answered.Load()
 			wiretest.Eventually(t, "the last request to "+going.spec.ID+" is answered", func() bool { return answered.Load() > before || t.Failed() })

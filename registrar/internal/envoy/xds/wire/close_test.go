@@ -64,7 +64,7 @@ func TestWireTCPCloseWithUnreadData(t *testing.T) {
 }
 
 // Envoy loses a half-close if its TLS socket is full, which two plain Envoys show too. If this test fails, Envoy may have
-// fixed that: remove the fixed send buffer, and the limit from README and docs/protocols.md.
+// fixed that: remove the fixed send buffer, and the limit from README and docs/reference/protocols.md.
 func TestEnvoyLosesClose(t *testing.T) {
 	t.Parallel()
 	out, _ := wiretest.NewLab(t).Node.Run(t.Context(), "python3", repo.Path("testdata/envoy-lost-close/reproduce.py"), wiretest.Binary(t))

@@ -58,7 +58,7 @@ func (d difference) isEarly(a action) bool {
 	return at >= 0 && (drained < 0 || at < drained)
 }
 
-// documentedDifferences has the rows of the table in docs/protocols.md, by their first column.
+// documentedDifferences has the rows of the table in docs/reference/protocols.md, by their first column.
 var documentedDifferences = map[string]func(difference) bool{
 	"One side resets a `tcp` or upgraded connection, or closes it with unread data": func(d difference) bool {
 		return !d.kind.isHTTP() && d.hasAction(d.reader().other(), doDie, doReset) && d.meshed.bytes == d.direct.bytes
@@ -169,10 +169,10 @@ func (d difference) isDocumented(t *testing.T) bool {
 	return false
 }
 
-// The differential test has exactly the exceptions that docs/protocols.md lists.
+// The differential test has exactly the exceptions that docs/reference/protocols.md lists.
 func TestDifferencesAreDocumented(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile(repo.Path("docs/protocols.md"))
+	page, err := os.ReadFile(repo.Path("docs/reference/protocols.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -96,7 +96,7 @@ func TestWireRejectedRequests(t *testing.T) {
 	m.awaitReports("source", want)
 }
 
-// Applications see the changes to requests and connections that docs/protocols.md lists.
+// Applications see the changes to requests and connections that docs/reference/protocols.md lists.
 func TestWireChangedRequests(t *testing.T) {
 	t.Parallel()
 	m := newKubeMesh(t, false)
