@@ -12,11 +12,11 @@ import (
 // The benchmarks page lists exactly the rows of this program, with their purposes.
 func TestPageListsRows(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile(repo.Path("docs/reference/performance.md"))
+	page, err := os.ReadFile(repo.Path("docs/contributing/benchmarks.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	if table := measure.FormatPurposes("bench", allRows()); !strings.Contains(string(page), "\n"+table+"\n") {
-		t.Errorf("docs/reference/performance.md must have this table:\n%s", table)
+		t.Errorf("docs/contributing/benchmarks.md must have this table:\n%s", table)
 	}
 }

@@ -4,7 +4,7 @@
 #
 # The dashboards are in a ConfigMap with the label that Grafana's Helm chart looks for. By default, the
 # chart does not search this namespace, so pass it grafana-values.yaml. If your Prometheus selects
-# rules by a label, add it to the PrometheusRule in the overlay. See docs/reference/traffic-metrics.md.
+# rules by a label, add it to the PrometheusRule in the overlay. See docs/reference/alerts.md.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources:

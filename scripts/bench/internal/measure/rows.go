@@ -23,7 +23,7 @@ type Row[R any] struct {
 	Measure func(context.Context, R) ([]Figure, error)
 }
 
-// FormatPurposes returns the Markdown table of the rows that a make target measures, as docs/reference/performance.md has it.
+// FormatPurposes returns the Markdown table of the rows that a make target measures, as docs/contributing/benchmarks.md has it.
 func FormatPurposes[R any](target string, rows []Row[R]) string {
 	var table strings.Builder
 	fmt.Fprintf(&table, "| Row of `make %s` | Purpose |\n|---|---|\n", target)
