@@ -30,24 +30,22 @@ func TestTable(t *testing.T) {
 	}
 }
 
-// The first column of the table in docs/reference/cli.md names each check once, and nothing else.
+// The third-level headings of docs/reference/checks.md name each check once, and nothing else.
 func TestDocsListChecks(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../../../docs/reference/cli.md")
+	page, err := os.ReadFile("../../../../docs/reference/checks.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, rows, _ := strings.Cut(string(page), "| Check | Fails if | Warns if |\n")
-	rows, _, _ = strings.Cut(rows, "\n\n")
 	var ids, documented []string
 	for _, d := range table {
 		ids = append(ids, d.id)
 	}
-	for _, row := range regexp.MustCompile("(?m)^\\| `([^|]+)` \\|").FindAllStringSubmatch(rows, -1) {
-		documented = append(documented, strings.Split(row[1], "`, `")...)
+	for _, heading := range regexp.MustCompile(`(?m)^### (.*)$`).FindAllStringSubmatch(string(page), -1) {
+		documented = append(documented, strings.Trim(heading[1], "`"))
 	}
 	if diff := cmp.Diff(slices.Sorted(slices.Values(ids)), slices.Sorted(slices.Values(documented))); diff != "" {
-		t.Errorf("-table.go +docs/reference/cli.md:\n%s", diff)
+		t.Errorf("-table.go +docs/reference/checks.md:\n%s", diff)
 	}
 }
 

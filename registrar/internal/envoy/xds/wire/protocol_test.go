@@ -81,7 +81,7 @@ func TestWireProtocols(t *testing.T) {
 }
 
 // An application that does not speak its port's protocol causes a 502 with a text
-// that says so, whichever side sends first, as described in docs/operate/troubleshooting.md.
+// that says so, whichever side sends first, as described in docs/reference/errors.md.
 func TestWireOtherProtocol(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t)
