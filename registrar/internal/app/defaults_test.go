@@ -415,7 +415,7 @@ func TestDefaultsPage(t *testing.T) {
 	want := newHostnameDefaults(t).listRows()
 	for i, row := range newServiceDefaults(t).listRows() {
 		if row != want[i] {
-			want[i][1] = fmt.Sprintf("Mesh hostnames: %s. Services: %s.", want[i][1], row[1])
+			want[i][1] = fmt.Sprintf("Services: %s. Mesh hostnames: %s.", row[1], want[i][1])
 		}
 	}
 	want = append(want, listBalancingRows(t)...)
