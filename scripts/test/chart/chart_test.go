@@ -64,7 +64,7 @@ func TestLifecycle(t *testing.T) {
 	u.run(t, readScript(t, "docs/start/quickstart.md", "## Add an existing application"), "/ns/shop/sa/checkout", `shop/stock +\S+ +yes`)
 	u.callPorts(t)
 	u.run(t, "kubectl portolan check --strict", `\d+ passed`)
-	u.run(t, readScript(t, "docs/start/quickstart.md", "## Send a request to each port", "## Look at the mesh"),
+	u.run(t, readScript(t, "docs/guides/mesh-hostnames.md", "## Send a request to each port", "## Look at the mesh"),
 		`\npayments +8080 +http +2/2 +[0-9.]+ `, `\d+ passed`, "reaches .*payments", "7777", `\nexit status 2\n`)
 
 	old := strings.Fields(u.run(t, listMeshPods))
@@ -138,10 +138,10 @@ func (u user) installChart(t *testing.T) string {
 	return "registrar/deploy/chart"
 }
 
-// callPorts starts the quick start's annotated services, and calls each port.
+// callPorts starts the annotated services of docs/guides/mesh-hostnames.md, and calls each port.
 func (u user) callPorts(t *testing.T) {
 	t.Helper()
-	u.run(t, readScript(t, "docs/start/quickstart.md", "## Declare the ports of two services", "## Send a request to each port"),
+	u.run(t, readScript(t, "docs/guides/mesh-hostnames.md", "## Declare the ports of two services", "## Send a request to each port"),
 		`"200 payments-[a-z0-9-]+:8080": ?1`, `"port": ?9090`, `"echo": ?"hello"`, `"200 orders-[a-z0-9-]+:8081": ?1`, `"503": ?1`)
 }
 

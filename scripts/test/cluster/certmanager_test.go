@@ -10,17 +10,17 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
-// useCertManager lets cert-manager issue the Certificate of docs/reference/certificates.md from the company's CA, moves the mesh to
+// useCertManager lets cert-manager issue the Certificate of docs/guides/own-ca.md from the company's CA, moves the mesh to
 // it, and has it renewed. The signer must already read the Secret, and must use another root.
 func (c *cluster) useCertManager(t *testing.T, company *pkitest.CA) {
 	t.Helper()
 	const certificate, subject = "certificate/portolan-issuer", "CN=Portolan mesh CA"
-	page, err := os.ReadFile(filepath.Join(c.lab.Root, "docs/reference/certificates.md"))
+	page, err := os.ReadFile(filepath.Join(c.lab.Root, "docs/guides/own-ca.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, example, _ := strings.Cut(string(page), "With cert-manager, apply a Certificate for your issuer:\n\n   ```yaml\n")
-	example, _, _ = strings.Cut(example, "   ```")
+	_, example, _ := strings.Cut(string(page), "With cert-manager, apply a Certificate for your issuer:\n\n```yaml\n")
+	example, _, _ = strings.Cut(example, "```")
 
 	c.startOperator(t, "certmanager")
 	c.kubectl(t, "-n", meshNamespace, "delete", "secret/portolan-issuer")

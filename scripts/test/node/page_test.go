@@ -13,7 +13,7 @@ import (
 // mesh, call a service by name and port, and uninstall everything.
 func TestInstallOnOneMachine(t *testing.T) {
 	script, err := page.JoinScripts(repo.Path("docs/guides/single-machine.md"),
-		"## Set up a pod network", "## Start the mesh", "## Create two pods", "## Replace Envoy without downtime", "## Clean up")
+		"## Set up a pod network", "## Start the mesh", "## Create two pods", "## Replace Envoy without downtime", "## Undo")
 	if err != nil {
 		t.Fatal(err)
 	}
