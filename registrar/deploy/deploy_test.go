@@ -121,7 +121,7 @@ func TestMonitoring(t *testing.T) {
 	}
 }
 
-// Grafana's chart finds the dashboards with the component's values, or after the patch in docs/guides/kustomize.md has moved
+// Grafana's chart finds the dashboards with the component's values, or after the patch in docs/reference/kustomize.md has moved
 // them to Grafana's namespace.
 func TestGrafanaFindsDashboards(t *testing.T) {
 	t.Parallel()
@@ -142,7 +142,7 @@ func TestGrafanaFindsDashboards(t *testing.T) {
 		t.Errorf("the sidecar does not search %s: %+v", namespace, sidecar)
 	}
 	dir := writeOverlay(t, "monitoring")
-	_, patch, _ := strings.Cut(readText(t, repo.Path("docs/guides/kustomize.md")), "```yaml\npatches:\n")
+	_, patch, _ := strings.Cut(readText(t, repo.Path("docs/reference/kustomize.md")), "```yaml\npatches:\n")
 	patch, _, _ = strings.Cut(patch, "```")
 	addText(t, dir, "patches:\n"+patch)
 	want := "\n    " + sidecar.Label + ": \"1\"\n  name: portolan-dashboards\n  namespace: grafana\n"
@@ -315,7 +315,7 @@ func wantRestarts(t *testing.T, server *apiservertest.Server, installedIn string
 		}
 		found := false
 		for line := range strings.Lines(strings.ReplaceAll(script, "\\\n", "")) {
-			if strings.Contains(line, " rollout restart ") && !strings.Contains(line, `-n "$ns"`) { // that command restarts applications
+			if strings.Contains(line, " rollout restart ") {
 				found = true
 				list := strings.NewReplacer(" rollout restart ", " get -o name ", namespace, installedIn).Replace(line)
 				if out := kubectl(t, server, list); !strings.Contains(out, "daemonset.apps/portolan-registrar\n") {

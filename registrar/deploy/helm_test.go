@@ -134,11 +134,11 @@ func TestHelmUpgradeComparesSettings(t *testing.T) {
 	u.wantError(t, upgrade+paths+",platform=", `criSocketDir from "/run"`)
 }
 
-// The commands of docs/guides/kustomize.md move an installation of each release to the chart. Forgotten values are refused.
+// The commands of docs/reference/kustomize.md move an installation of each release to the chart. Forgotten values are refused.
 // Afterward nothing of the overlay is left in the workloads, and Helm can change every field.
 func TestMoveFromKustomize(t *testing.T) {
 	t.Parallel()
-	move, err := page.Script(repo.Path("docs/guides/kustomize.md"), "## Move to Helm")
+	move, err := page.Script(repo.Path("docs/reference/kustomize.md"), "## Move to Helm")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -3,6 +3,7 @@ package deploy_test
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -10,6 +11,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"sigs.k8s.io/yaml"
 
 	"github.com/portolan-mesh/portolan/scripts/harness/repo"
@@ -21,7 +23,7 @@ import (
 func TestPatchesOfPages(t *testing.T) {
 	t.Parallel()
 	stock := renderWorkloads(t, ".")
-	for _, name := range []string{"guides/kustomize.md"} {
+	for _, name := range []string{"reference/kustomize.md"} {
 		page, err := os.ReadFile(filepath.Join(repo.Path("docs"), name))
 		if err != nil {
 			t.Fatal(err)
@@ -50,6 +52,58 @@ func TestPatchesOfPages(t *testing.T) {
 			}
 		}
 	}
+}
+
+// The examples for Argo CD and Flux name the chart's directory and the mesh's namespace. Their values render a mesh with
+// the user's image that enforces the shares, which helm template does not do by default.
+func TestGitOpsExamples(t *testing.T) {
+	t.Parallel()
+	var manifests []string
+	for _, block := range regexp.MustCompile("(?ms)^```yaml\n(.*?)^```").FindAllStringSubmatch(readText(t, repo.Path("docs/guides/gitops.md")), -1) {
+		manifests = append(manifests, block[1])
+	}
+	examples := parseObjects(t, strings.Join(manifests, "---\n"))
+	for _, tt := range []struct{ object, chart, namespace, values string }{
+		{"Application/portolan", "spec.source.path", "spec.destination.namespace", "spec.source.helm.valuesObject"},
+		{"HelmRelease/portolan", "spec.chart.spec.chart", "spec.targetNamespace", "spec.values"},
+	} {
+		t.Run(tt.object, func(t *testing.T) {
+			t.Parallel()
+			example := examples[tt.object]
+			chart := filepath.Join(repo.Path(readField[string](t, example, tt.chart)), "Chart.yaml")
+			if readText(t, chart) != readText(t, "chart/Chart.yaml") {
+				t.Errorf("%s is another chart", chart)
+			}
+			if got := readField[string](t, example, tt.namespace); got != namespace {
+				t.Errorf("%s is %q, want %q", tt.namespace, got, namespace)
+			}
+			values, err := yaml.Marshal(readField[map[string]any](t, example, tt.values))
+			if err != nil {
+				t.Fatal(err)
+			}
+			objects := parseObjects(t, renderChart(t, []string{string(values)}))
+			if got := readField[string](t, objects["ConfigMap/portolan"], "data.shares"); got != "enforce" {
+				t.Errorf("shares is %q, want enforce", got)
+			}
+			if want := "registry.example.org/portolan:v1"; !strings.Contains(formatJSON(t, objects["DaemonSet/portolan-registrar"]), want) {
+				t.Errorf("the registrar does not use the image %s", want)
+			}
+		})
+	}
+}
+
+// readField returns the field of an object at a path with dots.
+func readField[T any](t *testing.T, o *unstructured.Unstructured, path string) T {
+	t.Helper()
+	if o == nil {
+		t.Fatalf("the object with the field %s is missing", path)
+	}
+	field, _, err := unstructured.NestedFieldNoCopy(o.Object, strings.Split(path, ".")...)
+	value, ok := field.(T)
+	if !ok {
+		t.Fatalf("%s of %s is %v (error: %v), want a %T", path, o.GetKind(), field, err, value)
+	}
+	return value
 }
 
 // renderWorkloads returns the pods of the DaemonSets and Deployments that kubectl renders, by name.

@@ -22,8 +22,8 @@ func TestOldestVersion(t *testing.T) {
 	}
 	promised := found[1]
 	for file, want := range map[string]string{
-		"README.md":         "Kubernetes " + promised + " or later",
-		"docs/guides/install.md":   "Kubernetes " + promised + " or later",
+		"README.md":                   "Kubernetes " + promised + " or later",
+		"docs/guides/install.md":      "Kubernetes " + promised + " or later",
 		"docs/reference/platforms.md": "| Kubernetes | " + promised + " |",
 	} {
 		if !strings.Contains(readText(t, repo.Path(file)), want) {

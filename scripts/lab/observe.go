@@ -127,7 +127,7 @@ func (l Lab) Process(node int, args ...string) (int, error) {
 	return 0, fmt.Errorf("node%d runs no %s", node, strings.Join(args, " "))
 }
 
-// ListLeftovers lists what an uninstalled mesh has left on a node, apart from what docs/operate/upgrade.md allows.
+// ListLeftovers lists what an uninstalled mesh has left on a node, apart from what docs/reference/installation.md allows.
 func (l Lab) ListLeftovers(ctx context.Context, node int) (string, error) {
 	const script = `grep -ls portolan /etc/cni/net.d/* /etc/cni/net.d/.[!.]*
 grep ' /run/portolan' /proc/self/mountinfo

@@ -17,7 +17,7 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(sandbox.Run(m.Run)) }
 
-// A program for the first release compiles after the migration command of docs/releases/unreleased.md. It
+// A program for the first release compiles after the migration command of docs/releases/v0.2.0.md. It
 // prints what it prints with that release, and its connections arrive at the Port constants.
 func TestMigratedProgram(t *testing.T) {
 	t.Parallel()
@@ -45,13 +45,13 @@ removed: true
 // buildMigrated applies the documented migration to a copy of source, and returns the binary.
 func buildMigrated(t *testing.T, source string) string {
 	t.Helper()
-	page, err := os.ReadFile(repo.Path("docs/releases/unreleased.md"))
+	page, err := os.ReadFile(repo.Path("docs/releases/v0.2.0.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	migration := regexp.MustCompile(`(?m)^.*sed .*plugins/capture/v1.*$`).Find(page)
 	if migration == nil {
-		t.Fatal("docs/releases/unreleased.md has no migration to plugins/capture/v1")
+		t.Fatal("docs/releases/v0.2.0.md has no migration to plugins/capture/v1")
 	}
 	dir := t.TempDir()
 	if err := os.CopyFS(dir, os.DirFS(filepath.Dir(source))); err != nil {

@@ -70,8 +70,11 @@ func TestListenersOfLatestRelease(t *testing.T) {
 	if stale := slices.DeleteFunc(listed, func(line string) bool { return changes[line] }); len(stale) > 0 {
 		t.Errorf("these fields do not differ from %s. Remove their lines from %s:\n%s", version, changedListeners, strings.Join(stale, "\n"))
 	}
-	heading := "## Upgrading from " + version
-	_, notes, _ := strings.Cut(readFile(t, repo.Path("docs/releases/unreleased.md")), heading+"\n")
+	const heading = "## Disruptions"
+	intro, notes, _ := strings.Cut(readFile(t, repo.Path("docs/releases/unreleased.md")), heading+"\n")
+	if want := "changes since " + version; !strings.Contains(intro, want) {
+		t.Errorf("docs/releases/unreleased.md does not begin with the %q. Move the notes of the latest release to their own page", want)
+	}
 	if notes, _, _ = strings.Cut(notes, "\n## "); len(changes) > 0 && !strings.Contains(notes, announcement) {
 		t.Errorf("the listeners differ from %s. In docs/releases/unreleased.md, write %q under %q", version, announcement, heading)
 	}

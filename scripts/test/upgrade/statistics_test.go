@@ -13,7 +13,7 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/repo"
 )
 
-// docs/releases/unreleased.md lists exactly those Envoy statistics that the first release has after some calls
+// docs/releases/v0.2.0.md lists exactly those Envoy statistics that the first release has after some calls
 // and that the current code does not have after the same calls.
 func TestRemovedStatistics(t *testing.T) {
 	patterns := readRemovedStatistics(t)
@@ -72,7 +72,7 @@ func listStatistics(t *testing.T, c *cluster) []string {
 // readRemovedStatistics returns a pattern for each prefix and name in the page's table.
 func readRemovedStatistics(t *testing.T) []string {
 	t.Helper()
-	page, err := os.ReadFile(repo.Path("docs/releases/unreleased.md"))
+	page, err := os.ReadFile(repo.Path("docs/releases/v0.2.0.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -157,8 +157,8 @@ func (c *cluster) startLoads(t *testing.T, when string) load.Group {
 	}
 }
 
-// wantDuringMoveTo requires a response from payments to every request, except for the statuses that docs/releases/unreleased.md
-// lists for a rollback to the release. How long these last depends on the machine, so checkUpgrade requires only that
+// wantDuringMoveTo requires a response from payments to every request, except for the statuses that the pages in docs/releases
+// list for a rollback to the release. How long these last depends on the machine, so checkUpgrade requires only that
 // they stop.
 func wantDuringMoveTo(release string) load.Want {
 	want := load.Want{From: []string{"payments-*"}, Failures: map[string]int{}}

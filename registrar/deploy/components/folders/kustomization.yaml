@@ -1,5 +1,5 @@
 # Mounts the directories named in the settings, for nodes whose container runtime does not use the defaults.
-# docs/guides/kustomize.md lists them. The distribution components include this component, so it may be applied several
+# docs/reference/kustomize.md lists them. The distribution components include this component, so it may be applied several
 # times.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
