@@ -1,10 +1,14 @@
 package chart
 
 import (
+	"os"
+	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/portolan-mesh/portolan/scripts/harness/load"
+	"github.com/portolan-mesh/portolan/scripts/harness/repo"
 )
 
 // lockDownAndUninstall protects a service of the labeled namespace shop and uninstalls the mesh, both with the documented
@@ -17,14 +21,21 @@ func (u user) lockDownAndUninstall(t *testing.T) {
 		until `+callAsCheckout+` | grep sa/checkout; do sleep 1; done
 		kubectl apply -f "$ROOT/scripts/test/chart/testdata/clients.yaml"
 		kubectl -n shop rollout status --timeout=2m deployment -l role=load
-		until kubectl portolan access -n shop payments | grep sa/reports; do sleep 1; done`)
+		until kubectl portolan access -n shop payments | grep -c sa/web | grep -x 2; do sleep 1; done`)
 	meshClients := u.followClients(t)
 
-	// The registrars learn of the dry run after kubectl annotate has returned.
+	// The pod checkout stands in for the guide's client, which the rule omits.
+	const guide = "docs/guides/restrict-callers.md"
+	u.saveFiles(t, guide)
+	u.run(t, readScript(t, guide, "## See who calls", "## Get a proposal"),
+		"key: allow.inbound.aether.io/payments is not set", "kind: Namespace", "8080=ns/shop/sa/checkout ns/shop/sa/web;", "9090=ns/shop/sa/web;")
+	// The registrars learn of the dry run after kubectl patch has returned.
 	const listCallers = "kubectl portolan access -n shop payments"
-	protect := strings.Replace(readScript(t, "docs/reference/access-rules.md", "## Protect a running service"), "\n"+listCallers,
+	protect := strings.Replace(readScript(t, guide, "## Try the rule", "## Enforce the rule", "## Deny by default"), "\n"+listCallers,
 		"\nuntil "+listCallers+" | grep -cE 'sa/checkout +would be refused'; do sleep 1; done\n"+listCallers, 1)
-	u.run(t, protect, `sa/checkout +would be refused`, `sa/reports +allowed`)
+	u.run(t, protect, `sa/checkout +would be refused`, `sa/web +allowed`)
+	// This namespace lacks the guide's other services, so their keys would fail kubectl portolan check.
+	u.run(t, "kubectl annotate namespace shop allow.inbound.aether.io/{web,cache}-")
 	u.run(t, "until "+callAsCheckout+` | grep '"403"'; do sleep 1; done`)
 	// Envoy counts a refusal after it has sent the response.
 	u.run(t, `kubectl annotate namespace shop allow.inbound.aether.io/stock=8080=ns/shop/sa/check-out
@@ -37,11 +48,11 @@ func (u user) lockDownAndUninstall(t *testing.T) {
 	u.run(t, `kubectl -n shop patch deployment payments -p '{"spec": {"template": {"metadata": {"annotations": {"inbound.aether.io/strict": null}}}}}'
 		kubectl -n shop rollout status --timeout=2m deployment/payments`)
 	// The pod checkout has no controller, so it stays. Its connections are all closed.
-	u.run(t, readScript(t, "docs/operate/upgrade.md", "### Take the applications out of the mesh"))
+	u.run(t, readScript(t, "docs/operate/uninstall.md", "## Take the applications out of the mesh"))
 	meshClients.Stop(t, fromPayments())
 	u.run(t, "while kubectl -n shop get pods | grep -E 'Terminating|Completed'; do sleep 1; done")
 	plainClients := u.followClients(t)
-	uninstall, _, _ := strings.Cut(readScript(t, "docs/operate/upgrade.md", "### Remove the mesh"), "\n")
+	uninstall, _, _ := strings.Cut(readScript(t, "docs/operate/uninstall.md", "## Remove the mesh"), "\n")
 	u.run(t, uninstall+" --wait")
 	// The hook has waited for the registrars, so the nodes are clean by now.
 	u.wantCleanNodes(t)
@@ -49,6 +60,20 @@ func (u user) lockDownAndUninstall(t *testing.T) {
 		kubectl -n shop delete pods -l role=load --grace-period=3 --wait=false`)
 	plainClients.Stop(t, fromPayments())
 	u.run(t, "kubectl -n shop delete deployment,service payments")
+}
+
+// saveFiles saves each YAML block of a page whose first line is a comment with a file name.
+func (u user) saveFiles(t *testing.T, file string) {
+	t.Helper()
+	text, err := os.ReadFile(repo.Path(file))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, block := range regexp.MustCompile("(?ms)^```yaml\n# ([a-z-]+\\.yaml)\n(.*?)^```").FindAllSubmatch(text, -1) {
+		if err := os.WriteFile(filepath.Join(u.dir, string(block[1])), block[2], 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
 }
 
 // followClients follows the logs of the current pods of testdata/clients.yaml. Stopping the result waits until these pods

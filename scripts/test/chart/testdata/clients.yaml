@@ -1,18 +1,18 @@
-# The callers of docs/reference/access-rules.md. They keep their connections open, and print their results when they terminate.
+# The callers of docs/guides/restrict-callers.md. They keep their connections open, and print their results when they terminate.
 apiVersion: v1
 kind: ServiceAccount
-metadata: {name: reports, namespace: shop}
+metadata: {name: web, namespace: shop}
 ---
 apiVersion: apps/v1
 kind: Deployment
-metadata: {name: reports, namespace: shop, labels: {role: load}}
+metadata: {name: web, namespace: shop, labels: {role: load}}
 spec:
-  selector: {matchLabels: {app: reports, role: load}}
+  selector: {matchLabels: {app: web, role: load}}
   template:
     metadata:
-      labels: {app: reports, role: load}
+      labels: {app: web, role: load}
     spec:
-      serviceAccountName: reports
+      serviceAccountName: web
       containers:
       - name: load
         image: portolan/podserver:lab
@@ -23,14 +23,14 @@ spec:
 ---
 apiVersion: apps/v1
 kind: Deployment
-metadata: {name: checkout, namespace: shop, labels: {role: load}}
+metadata: {name: web-grpc, namespace: shop, labels: {role: load}}
 spec:
-  selector: {matchLabels: {app: checkout, role: load}}
+  selector: {matchLabels: {app: web-grpc, role: load}}
   template:
     metadata:
-      labels: {app: checkout, role: load}
+      labels: {app: web-grpc, role: load}
     spec:
-      serviceAccountName: checkout
+      serviceAccountName: web
       containers:
       - name: load
         image: portolan/podserver:lab

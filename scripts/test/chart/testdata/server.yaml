@@ -1,4 +1,4 @@
-# The server of docs/reference/access-rules.md.
+# The server of docs/guides/restrict-callers.md.
 apiVersion: v1
 kind: Service
 metadata: {name: payments, namespace: shop}
