@@ -86,10 +86,14 @@ func (s accessScene) checkRenamedPods(t *testing.T) {
 	s.LabelNamespace(t, namespace, annotation.KeyManaged, "true")
 	add("managed", "payments", nil)
 
+	awaitAccessText(t, s.node, `renamed/payments-sa, .*\n  key: `+key+` applies, because .*\n`+
+		`    1\. payments-sa \(ServiceAccount\): no key\n    2\. payments \(app label\): its key applies, but `)
+
 	// A key for the new name does replace the rule, so the pod gets an event.
 	const accountKey = annotation.KeyAllowPrefix + "payments-sa"
 	s.AnnotateNamespace(t, namespace, map[string]string{accountKey: "*=mesh"})
 	s.awaitEvent(t, named, accountKey+" applies to it instead of "+key)
+	awaitAccessText(t, s.node, `1\. payments-sa \(ServiceAccount\): its key applies\n    2\. payments \(app label\): its key is ignored\n`)
 	s.Kubectl(t, "annotate", "namespace", namespace, accountKey+"-")
 }
 

@@ -20,7 +20,7 @@ func newAccessCommand(s process.Streams, c *kubectl.Cluster) *cobra.Command {
 	var o report.AccessOptions
 	cmd := &cobra.Command{
 		Use: "access [SERVICE]", Short: report.AccessSummary, Long: report.AccessHelp, Args: cobra.MaximumNArgs(1),
-		Example: "  kubectl portolan access -n shop\n  kubectl portolan access -n shop payments --propose",
+		Example: "  kubectl portolan access -n shop\n  kubectl portolan access -n shop payments --propose\n  kubectl portolan access -n shop --propose -o manifest",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := o.Complete(args); err != nil {
 				return err

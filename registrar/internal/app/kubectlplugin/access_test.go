@@ -68,6 +68,9 @@ func TestAccess(t *testing.T) {
 		{"payments --propose -o json", "", 0, `"value": "8080=ns/shop/sa/a 10.1.0.7/32; *=none"`},
 		{"payments --propose", older, 2, "# incomplete: node3: registrar-c does not respond: unknown command \"access\"\n# kubectl " + annotate},
 		{"payments --propose", incomplete, 2, "# incomplete: node3: no Envoy\n# kubectl " + annotate},
+		{"payments --propose -o manifest", "", 0, "\n    allow.inbound.aether.io/payments: >-\n      8080=ns/shop/sa/a 10.1.0.7/32;\n      *=none\n"},
+		{"payments --propose -o manifest", incomplete, 2, "# incomplete: node3: no Envoy\n    # allow.inbound.aether.io/payments: >-\n"},
+		{"payments -o manifest", "", 1, "add --propose"},
 		{"payments", incomplete, 2, "\nincomplete: node3: no Envoy\n"},
 		{"paymnets", "", 1, `no pod in the mesh belongs to the service "paymnets" in the namespace shop; choose among payments and web`},
 		{"paymnets", incomplete, 1, "the result is incomplete: node3: no Envoy"},
@@ -75,7 +78,7 @@ func TestAccess(t *testing.T) {
 		{"payments --since 1m", "", 0, "warning: --since keeps the callers whose calls have no known time"},
 		{"--since -1m", "", 1, "write a positive duration"},
 		{"-n Shop", "", 1, `-n "Shop": write the name of a namespace`},
-		{"-o xml", "", 1, "use text, json or yaml"},
+		{"-o xml", "", 1, "use text, json or yaml, or manifest with --propose"},
 	} {
 		code, out, errText := withKubectl(t, buildAccessCluster(t, tt.third), append([]string{"access"}, strings.Fields(tt.args)...)...)
 		if code != tt.code || !strings.Contains(out+errText, tt.want) || strings.HasPrefix(tt.args, "payments") && strings.Contains(out, "web") {

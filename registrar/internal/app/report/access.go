@@ -23,7 +23,7 @@ const (
 		"hour: allowed, refused, or refused only by the dry run. A connection or stream through the mesh appears when\n" +
 		"it closes, or after it has been open for 10 seconds. With --propose it prints the command for a rule that\n" +
 		"admits exactly the callers that were allowed, and the commands for the backends and mirrors of the service's\n" +
-		"routes. It changes nothing.\n\n" +
+		"routes. With --propose -o manifest it prints those rules as Namespace YAML. It changes nothing.\n\n" +
 		"Exit status: 0 on success, 2 when callers are known to be missing from the output, 1 on other errors."
 )
 
@@ -34,8 +34,29 @@ type AccessOptions struct {
 	AllNamespaces bool
 	since         time.Duration
 	service       string
-	output        Format
+	output        accessFormat
 	propose       bool
+}
+
+// accessFormat is the value of -o, which has one more format than in other commands.
+type accessFormat struct{ Format }
+
+// manifest prints proposals as Namespace objects.
+const manifest Format = "manifest"
+
+func (f *accessFormat) addFlag(cmd *cobra.Command) {
+	f.Format = Text
+	addOutputFlag(cmd, f, "output format: text, json, yaml or, with --propose, manifest", append(listFormats(), string(manifest)))
+}
+
+// Set implements pflag.Value.
+func (f *accessFormat) Set(value string) error {
+	if Format(value) == manifest {
+		f.Format = manifest
+	} else if err := f.Format.Set(value); err != nil {
+		return fmt.Errorf("%w, or manifest with --propose", err)
+	}
+	return nil
 }
 
 // AddFlags adds the flags. defaultNamespace describes what the command does without -n.
@@ -43,7 +64,7 @@ func (o *AccessOptions) AddFlags(cmd *cobra.Command, defaultNamespace string) {
 	cmd.Flags().StringVarP(&o.Namespace, "namespace", "n", "", "namespace of the called pods (default: "+defaultNamespace+")")
 	cmd.Flags().BoolVarP(&o.AllNamespaces, "all-namespaces", "A", false, "show the called pods of all namespaces")
 	cmd.Flags().DurationVar(&o.since, "since", 0, "omit the callers that were last seen longer ago, such as 10m; the counts still include earlier calls")
-	o.output.AddFlag(cmd)
+	o.output.addFlag(cmd)
 	cmd.Flags().BoolVar(&o.propose, "propose", false, "print the command for a rule that admits exactly the callers that were allowed")
 }
 
@@ -54,6 +75,9 @@ func (o *AccessOptions) Complete(args []string) error {
 	}
 	if o.since < 0 {
 		return fmt.Errorf("--since %s: write a positive duration, such as 10m", o.since)
+	}
+	if o.output.Format == manifest && !o.propose {
+		return errors.New("-o manifest prints proposed rules: add --propose")
 	}
 	if o.AllNamespaces { // as in kubectl, -A overrides -n
 		o.Namespace = ""
@@ -90,7 +114,11 @@ func (o *AccessOptions) Print(w io.Writer, report audit.Report, kubectlFlags []s
 	if o.propose {
 		proposals := report.SelectProposals(report.Propose(time.Now(), kubectlFlags...), o.buildSelection())
 		isComplete = !slices.ContainsFunc(proposals, func(p audit.Proposal) bool { return len(p.Problems) > 0 })
-		err = o.output.Print(w, proposals, func(w io.Writer) error { return audit.PrintProposals(w, proposals) })
+		printText := audit.PrintProposals
+		if o.output.Format == manifest {
+			printText = audit.PrintManifests
+		}
+		err = o.output.Print(w, proposals, func(w io.Writer) error { return printText(w, proposals) })
 	} else {
 		err = o.output.Print(w, report, report.Print)
 	}

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
@@ -27,9 +28,13 @@ const (
 // AddFlag adds -o to a command, with the default Text.
 func (f *Format) AddFlag(cmd *cobra.Command) {
 	*f = Text
-	cmd.Flags().VarP(f, "output", "o", "output format: text, json or yaml")
+	addOutputFlag(cmd, f, "output format: text, json or yaml", listFormats())
+}
+
+func addOutputFlag(cmd *cobra.Command, value pflag.Value, usage string, formats []string) {
+	cmd.Flags().VarP(value, "output", "o", usage)
 	// This fails only for a flag that is missing or already has a completion.
-	_ = cmd.RegisterFlagCompletionFunc("output", cobra.FixedCompletions(listFormats(), cobra.ShellCompDirectiveNoFileComp))
+	_ = cmd.RegisterFlagCompletionFunc("output", cobra.FixedCompletions(formats, cobra.ShellCompDirectiveNoFileComp))
 }
 
 func listFormats() []string { return []string{string(Text), string(JSON), string(YAML)} }

@@ -50,6 +50,11 @@ func mergeServices(parts []Service, trustDomain string) []Service {
 				s.Rules = append(s.Rules, r)
 			}
 		}
+		for _, c := range part.Keys {
+			if !slices.ContainsFunc(s.Keys, c.Equal) {
+				s.Keys = append(s.Keys, c)
+			}
+		}
 	})
 	for i, s := range services {
 		services[i].Ports = mergePorts(s.Ports, s.Rules, trustDomain)

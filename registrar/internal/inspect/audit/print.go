@@ -31,6 +31,11 @@ func (r Report) Print(w io.Writer) error {
 
 func (s Service) print(w io.Writer, trustDomain string, now time.Time) {
 	fmt.Fprintf(w, "%s, calls since %s\n", s, formatTime(s.Since))
+	title := "key"
+	for _, c := range s.Keys {
+		c.print(w, title)
+		title = "key of other pods"
+	}
 	except := ""
 	if s.HostnameRefusal != "" {
 		except = ", except by hostname"

@@ -1,9 +1,7 @@
 package audit
 
 import (
-	"bufio"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 	"time"
@@ -217,36 +215,4 @@ func joinForShell(words []string) string {
 		}
 	}
 	return strings.Join(quoted, " ")
-}
-
-// PrintProposals writes the proposals as a shell script. The command of a proposal with problems is commented out.
-func PrintProposals(w io.Writer, proposals []Proposal) error {
-	out := bufio.NewWriter(w)
-	for _, p := range proposals {
-		summary := "admits the callers that were allowed since "
-		switch {
-		case p.Command == "" && len(p.Problems) == 0:
-			summary = "no rule, because no caller was allowed since "
-		case p.Command == "":
-			summary = "no rule for the calls since "
-		}
-		printNotes(out, "# ", []string{p.Namespace + "/" + p.Service + ": " + summary + formatTime(p.Since) + "."})
-		if len(p.Parents) > 0 {
-			printNotes(out, "# ", []string{"Routes lead here from " + status.JoinNames(p.Parents) + ", so the rule follows that proposal."})
-		}
-		printNotes(out, "# warning: ", p.Warnings)
-		printNotes(out, "# incomplete: ", p.Problems)
-		switch {
-		case p.Command == "":
-		case len(p.Problems) > 0:
-			printNotes(out, "# ", []string{p.Command})
-		default:
-			fmt.Fprintln(out, p.Command)
-		}
-		fmt.Fprintln(out)
-	}
-	if slices.ContainsFunc(proposals, func(p Proposal) bool { return p.Command != "" }) {
-		fmt.Fprintf(out, "# To try a rule first, replace %q with %q in its key.\n", "allow.", "dry-run.")
-	}
-	return out.Flush()
 }

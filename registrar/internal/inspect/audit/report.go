@@ -58,6 +58,8 @@ type Service struct {
 	NewestPod time.Time `json:"newestPod,omitzero"`
 	// Rules are the distinct rules of the pods. There are none if the pods are gone, or if their rules are unknown.
 	Rules []Rules `json:"rules,omitempty"`
+	// Keys are the distinct choices of the pods. There are none without Kubernetes, and from a registrar of v0.4.0 or earlier.
+	Keys []KeyChoice `json:"keys,omitempty"`
 	// HostnameRefusal is why a pod refuses all calls to its mesh hostnames, whatever the entries and verdicts say.
 	HostnameRefusal string `json:"hostnameRefusal,omitempty"`
 	// Ports are the ports that a pod declares, that a rule names, or that were called, in ascending order.

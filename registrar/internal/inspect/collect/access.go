@@ -37,6 +37,7 @@ func (c *Access) Collect(ctx context.Context, namespace string) audit.Report {
 		facts.Pods[i].HostnameRefusal = c.src.describeHostnameRefusal(p.Pod)
 	}
 	c.addUncarried(facts.Pods)
+	c.addKeyChoices(facts.Pods)
 	report := facts.BuildReport(namespace)
 	report.DefaultUsers, report.Routes = c.listDefaultUsers(), c.src.listRoutedPorts(namespace)
 	if err != nil {
@@ -49,6 +50,19 @@ func (c *Access) Collect(ctx context.Context, namespace string) audit.Report {
 		report.Problems = append(report.Problems, "the registrar has just started, so some open connections may be missing; try again in 30 seconds")
 	}
 	return report
+}
+
+// addKeyChoices sets Keys for the pods whose objects are known.
+func (c *Access) addKeyChoices(pods []auditcollect.Pod) {
+	if c.src.Cluster == nil {
+		return
+	}
+	workloads, _ := c.src.Cluster.Source.Pods()
+	for i, p := range pods {
+		if j := slices.IndexFunc(workloads, func(w model.Workload) bool { return w.ObjectUID == p.UID }); j >= 0 {
+			pods[i].Keys = auditcollect.ExplainKeys(admission.DescribeAccess(p.Pod, workloads[j]), workloads[j])
+		}
+	}
 }
 
 // listRuleProblems describes the access rules that are invalid or not in force, in a namespace or in all namespaces. The

@@ -56,6 +56,8 @@ type Pod struct {
 	Connected []inbound.Client
 	// HostnameRefusal is as in status.Access.
 	HostnameRefusal string
+	// Keys is the result of ExplainKeys, or zero if the pod's object is not known.
+	Keys audit.KeyChoice
 	// Uncarried holds the values of audit.Port.Uncarried.
 	Uncarried map[uint16][]string
 	// Err is why Traffic or Connected could not be read.
@@ -152,6 +154,9 @@ func (f Facts) describePod(p Pod) audit.Service {
 	s := audit.Service{Namespace: key.Namespace, Name: key.Name, Since: f.Since, NewestPod: p.Since, HostnameRefusal: p.HostnameRefusal}
 	if !p.Access.Unknown {
 		s.Rules = []audit.Rules{{Rule: p.Access.Rule, DryRun: p.Access.DryRun}}
+	}
+	if len(p.Keys.Names) > 0 {
+		s.Keys = []audit.KeyChoice{p.Keys}
 	}
 	raw := listRawPorts(p.Pod)
 	for _, number := range listKnownPorts(p.Pod) {

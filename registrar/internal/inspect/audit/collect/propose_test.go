@@ -65,6 +65,7 @@ func TestPropose(t *testing.T) {
 kubectl annotate namespace shop --overwrite '` + key + `'
 
 # To try a rule first, replace "allow." with "dry-run." in its key.
+# To print the rules as Namespace YAML, add -o manifest.
 `
 	if diff := cmp.Diff(want, formatScript(t, r.Propose(noon()))); diff != "" {
 		t.Error(diff)
