@@ -38,6 +38,7 @@ func TestCheckJSONOfRelease(t *testing.T) {
 	var got, want []object
 	_, out, errText := withKubectl(t, mixedReleases, "check", "-o", "json")
 	released, err := os.ReadFile("../../inspect/check/testdata/v0.4.0/cluster.json")
+	out = strings.ReplaceAll(out, "docs/guides/ingress.md", "docs/ingress.md") // the page has moved
 	if err := errors.Join(err, json.Unmarshal([]byte(out), &got), json.Unmarshal(released, &want)); err != nil {
 		t.Fatal(err, errText)
 	}

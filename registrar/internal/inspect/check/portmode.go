@@ -12,7 +12,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
 )
 
-const portModeDocs = "docs/reference/network-policies.md#move-to-the-target-port"
+const portModeDocs = "docs/reference/port-15009.md#move-to-the-target-port"
 
 // checkPortMode reports the next value of services.port, unless the node has the last value and no problem. Every value is
 // supported, so the obstacles to a move are only notes.

@@ -47,6 +47,8 @@ func TestNodeJSONOfRelease(t *testing.T) {
 var rewordings = strings.NewReplacer(
 	"shop/web port 80: all recent calls from shop/a failed: no connection to the pod; ", "all recent calls from shop/a to shop/web port 80 failed: no connection to the pod: ",
 	"1 connections", "1 connection",
+	"docs/ingress.md", "docs/guides/ingress.md",
+	"docs/network-policies.md#move", "docs/reference/port-15009.md#move",
 	"claim 1 addresses", "claim 1 IP",
 	"); no target port", "), and no target port",
 	`["it cannot reset sockets; it cannot migrate connections"]`, `["it cannot reset sockets", "it cannot migrate connections"]`,

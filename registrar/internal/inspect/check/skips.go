@@ -121,7 +121,7 @@ func joinDistinct(names []string) string { return status.JoinNames(sortDistinct(
 
 func (s RouteSkip) suggestFix() string {
 	if s.isHostNetwork {
-		return "if they are that pod's calls, replace hostNetwork with hostPort or a Service (see docs/guides/ingress.md#hostnetwork-controllers)"
+		return "if they are that pod's calls, replace hostNetwork with hostPort or a Service (see docs/reference/ingress.md#hostnetwork-controllers)"
 	}
 	fix := "make it call the ClusterIP"
 	switch {

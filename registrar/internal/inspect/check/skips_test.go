@@ -48,7 +48,7 @@ func TestSkips(t *testing.T) {
 	want := []string{
 		`warning: the check "skipped routes" needs attention, and 2 more findings`, "",
 		"warning: plaintext calls from 10.0.0.1, the address of the hostNetwork pod edge/haproxy-x, skip the route of " + web +
-			": if they are that pod's calls, replace hostNetwork with hostPort or a Service (see docs/guides/ingress.md#hostnetwork-controllers)",
+			": if they are that pod's calls, replace hostNetwork with hostPort or a Service (see docs/reference/ingress.md#hostnetwork-controllers)",
 		"warning: calls from edge/traefik to pod IPs skip the route of " + api + " and " + web +
 			": make it call the ClusterIP with the Service annotation traefik.ingress.kubernetes.io/service.nativelb=true, if it uses an Ingress" + clusterIP,
 		"warning: plaintext calls from ingress-nginx/controller-x skip the route of " + web + ": add it to the mesh with the label aether.io/services=true, " +

@@ -11,7 +11,7 @@ import (
 )
 
 // portModeDocs is the page that explains how to change services.port.
-const portModeDocs = "docs/reference/network-policies.md"
+const portModeDocs = "docs/reference/port-15009.md"
 
 // describeBlockingRule explains a model.WorkloadServices.BlockingRule. alternative is appended to the fix.
 func describeBlockingRule(rule, alternative string) string {

@@ -43,7 +43,7 @@ func TestStayOutOfServices(t *testing.T) {
 		"policy": {
 			func(w *pod) { w.Services.BlockingRule = "egress rule 2 of NetworkPolicy db" }, StayOut,
 			out + "egress rule 2 of NetworkPolicy db lists TCP ports but not 15009, which the mesh needs until services.port is target: move to that " +
-				"value (see docs/reference/network-policies.md), or allow port 15009 for the rule's peers, which opens all ports to them, or label the pod aether.io/services=false",
+				"value (see docs/reference/port-15009.md), or allow port 15009 for the rule's peers, which opens all ports to them, or label the pod aether.io/services=false",
 		},
 		"policies pending": {func(w *pod) { w.Isolation.Pending = true }, Undecided, ""},
 		"policies forbidden": {
