@@ -2,6 +2,7 @@ package deploy_test
 
 import (
 	"fmt"
+	"os/exec"
 	"slices"
 	"strings"
 	"testing"
@@ -42,6 +43,24 @@ func TestGatewayCRDsOfPage(t *testing.T) {
 	wantGatewayCRDs(t, u, apiservertest.Experimental)
 	awaitOutput(t, u, applyRetry, "retry created")
 	u.run(t, "kubectl get httproute kept")
+}
+
+// The commands of docs/guides/canary.md install the experimental CRDs from a clone, so that the next guide's retries work.
+func TestGatewayCRDsOfGuide(t *testing.T) {
+	t.Parallel()
+	u := newHelmUser(t)
+	script, err := page.Script(repo.Path("docs/guides/canary.md"), "## Install the CRDs")
+	if err != nil {
+		t.Fatal(err)
+	}
+	// The user has an empty home directory, and must not download anything.
+	modules, err := exec.CommandContext(t.Context(), "go", "env", "GOMODCACHE").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	u.dir, u.env = repo.Path("."), append(u.env, "GOMODCACHE="+strings.TrimSpace(string(modules)), "GOPROXY=off")
+	u.run(t, script)
+	wantGatewayCRDs(t, u, apiservertest.Experimental)
 }
 
 // readCRDScript returns the commands of a section of docs/reference/routes.md. It replaces the URL of the release that go.mod requires with

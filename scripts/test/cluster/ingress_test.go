@@ -26,6 +26,9 @@ import (
 // outsideHost is the hostname that outside clients use.
 const outsideHost = "shop.example.org"
 
+// The pages whose commands TestIngress runs.
+const ingressGuide, ingressReference = "docs/guides/ingress.md", "docs/reference/ingress.md"
+
 // The commands of docs/guides/ingress.md take Traefik from plaintext through pod IPs to the ClusterIP, and check names the missing
 // step each time. Requests from outside the cluster then reach a strict backend through Traefik and nginx, with the proxy's
 // identity, the route's weights and metrics. A hostNetwork controller gets none of that until it uses hostPort.
@@ -35,18 +38,18 @@ func TestIngress(t *testing.T) {
 	edge := s.newEntrance("http", 8000, "traefik")
 	const skipped = `skip the route of shop/web:80 \(HTTPRoute shop/web\): `
 
-	s.runSection(t, "## Split outside traffic")
+	s.runSection(t, ingressGuide, "## Split outside traffic")
 	s.awaitRouteAccepted(t, "shop", "httproutes", "web")
 	traefik.awaitStatus(t, "/", http.StatusOK)
 	s.awaitPlugin(t, 0, []string{"check"}, `warning: plaintext calls from ingress/traefik-\S+ `+skipped+"add it to the mesh")
 
-	s.runSection(t, "## Add the controller to the mesh")
+	s.runSection(t, ingressGuide, "## Add the controller to the mesh")
 	traefikPod := s.awaitPods(t, "ingress", "app=traefik", 1)[0]
 	traefik.awaitStatus(t, "/", http.StatusOK)
 	traefik.wantCanaryShare(t, 0)
 	s.awaitPlugin(t, 0, []string{"check"}, "warning: calls from ingress/traefik to pod IPs "+skipped+".*nativelb=true")
 
-	s.runSection(t, "## Call the ClusterIP")
+	s.runSection(t, ingressGuide, "## Call the ClusterIP")
 	traefik.awaitIdentity(t)
 
 	s.apply(t, "ingress", s.renderTraefik(t, "DaemonSet", "traefik-edge", true))
@@ -54,10 +57,10 @@ func TestIngress(t *testing.T) {
 	edge.wantCanaryShare(t, 0)
 	s.awaitPlugin(t, 0, []string{"check"}, `warning: plaintext calls from \S+, the address of the hostNetwork pod ingress/traefik-edge-\S+, `+skipped+".*hostPort")
 
-	s.runSection(t, "## Use plain nginx")
+	s.runSection(t, ingressGuide, "## Admit only the controller")
+	s.runSection(t, ingressReference, "## Use plain nginx")
 	s.apply(t, "ingress", s.renderNginx())
 	nginxPod := s.awaitPods(t, "ingress", "app=nginx", 1)[0]
-	s.runSection(t, "## Admit only the controller")
 	awaitRefused(t, plainCall{s.clientOutside(), s.stable.Status.PodIP + ":8080"})
 	awaitRefused(t, plainCall{s.clientOutside(), s.stable.Status.PodIP + ":9090"}) // only strict closes this port
 	edge.awaitStatus(t, "/", http.StatusBadGateway)
@@ -66,15 +69,18 @@ func TestIngress(t *testing.T) {
 	nginx.checkRequests(t, &nginxPod)
 	s.wantGRPC(t, traefik)
 	s.wantGRPC(t, s.newEntrance("http", 30090, "nginx"))
-	s.runSection(t, "## See the requests")
+	s.runSection(t, ingressGuide, "## See the requests")
 	s.awaitRequestMetrics(t)
 
-	s.runSection(t, "## hostNetwork controllers")
+	s.runSection(t, ingressReference, "## hostNetwork controllers")
 	edge.checkRequests(t, &s.awaitPods(t, "ingress", "app=traefik-edge", 1)[0])
 	s.awaitNoSkips(t)
 
 	s.kubectl(t, "annotate", "namespace", "ingress", "--overwrite", "allow.inbound.aether.io/traefik=*=mesh")
 	awaitRefused(t, plainCall{s.clientOutside(), traefik.address})
+
+	s.runSection(t, ingressGuide, "## Undo")
+	traefik.awaitStatus(t, "/admin", http.StatusOK)
 }
 
 // ingressScenario has the application on node2 and the proxies on node1.
@@ -106,9 +112,9 @@ func startIngressScenario(t *testing.T) *ingressScenario {
 	return s
 }
 
-func (s *ingressScenario) runSection(t *testing.T, heading string) {
+func (s *ingressScenario) runSection(t *testing.T, path, heading string) {
 	t.Helper()
-	script, err := page.Script(repo.Path("docs/guides/ingress.md"), heading)
+	script, err := page.Script(repo.Path(path), heading)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -21,24 +21,30 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
-// Each YAML example in docs/reference/routes.md has the effect that the page describes. They are applied in the page's order.
+// guidePages are the pages with examples of routes, below docs.
+var guidePages = []string{"guides/canary.md", "concepts/routes.md", "guides/timeouts-and-retries.md", "reference/routes.md"}
+
+// Each YAML example in guidePages has the effect that its page describes. They are applied in the pages' order.
 func TestRoutesGuide(t *testing.T) {
 	steps := []struct {
 		heading string
 		check   func(*guideCluster, *testing.T)
 	}{
-		{"Run a canary", (*guideCluster).checkCanary},
-		{"Match a header", (*guideCluster).checkHeader},
-		{"Match a gRPC method", (*guideCluster).checkMethod},
+		{"Split the requests", (*guideCluster).checkCanary},
+		{"Send testers to the new version", (*guideCluster).checkHeader},
+		{"Promote the new version", (*guideCluster).checkPromoted},
+		{"Which rule wins", (*guideCluster).checkPrecedence},
 		{"Set a timeout", (*guideCluster).checkTimeout},
 		{"Retry requests", (*guideCluster).checkRetry},
+		{"Combine them with a canary", (*guideCluster).checkCombined},
+		{"Match a gRPC method", (*guideCluster).checkMethod},
 		{"Mirror requests", (*guideCluster).checkMirror},
-		{"Route a mesh hostname", (*guideCluster).checkHostname},
 		{"Route across namespaces", (*guideCluster).checkOtherNamespace},
 		{"Use a backend in another namespace", (*guideCluster).checkWithoutGrant},
 		{"Use a backend in another namespace", (*guideCluster).checkWithGrant},
+		{"Route a mesh hostname", (*guideCluster).checkHostname},
 	}
-	examples := parseGuideExamples(readGuide(t))
+	examples := parseGuideExamples(readGuides(t))
 	var found, checked []string
 	for _, e := range examples {
 		found = append(found, e.heading)
@@ -47,7 +53,7 @@ func TestRoutesGuide(t *testing.T) {
 		checked = append(checked, s.heading)
 	}
 	if !slices.Equal(found, checked) {
-		t.Fatalf("the page has examples under %q, but the test checks %q", found, checked)
+		t.Fatalf("the pages have examples under %q, but the test checks %q", found, checked)
 	}
 	g := startGuideCluster(t)
 	for i, s := range steps {
@@ -58,17 +64,22 @@ func TestRoutesGuide(t *testing.T) {
 	}
 }
 
-func readGuide(t *testing.T) string {
+// readGuides returns the text of all guidePages.
+func readGuides(t *testing.T) string {
 	t.Helper()
-	text, err := os.ReadFile(repo.Path("docs/reference/routes.md"))
-	must(t, err)
-	return string(text)
+	var all strings.Builder
+	for _, name := range guidePages {
+		text, err := os.ReadFile(repo.Path("docs/" + name))
+		must(t, err)
+		all.Write(text)
+	}
+	return all.String()
 }
 
-// guideExample is a YAML block of the guide, and the heading above it.
+// guideExample is a YAML block of a page, and the heading above it.
 type guideExample struct{ heading, manifest string }
 
-// parseGuideExamples returns the page's YAML blocks. A block of rules replaces the rules of the first example.
+// parseGuideExamples returns the text's YAML blocks. A block of rules replaces the rules of the first example.
 func parseGuideExamples(text string) (examples []guideExample) {
 	var heading string
 	for _, m := range regexp.MustCompile("(?m)^#+ (.*)$|^ *```ya?ml\n((?s:.*?))^ *```$").FindAllStringSubmatch(text, -1) {
@@ -207,6 +218,11 @@ func (c guideCall) withHeader(name, value string) guideCall {
 	return c
 }
 
+func (c guideCall) withMethod(method string) guideCall {
+	c.method = method
+	return c
+}
+
 // send returns the response's status, followed by the pod's name or the mesh's reason.
 func (c guideCall) send(t *testing.T) string {
 	t.Helper()
@@ -253,10 +269,10 @@ func (c guideCall) await(t *testing.T, want string) {
 	})
 }
 
-// awaitCanary waits until requests reach the pods NAME-v1 and NAME-v2, and checks that NAME-v2 then gets a tenth of them.
-func (c guideCall) awaitCanary(t *testing.T, name string) {
+// awaitCanary waits until requests reach both pods, and checks that canaryPod then gets a tenth of them.
+func (c guideCall) awaitCanary(t *testing.T, stablePod, canaryPod string) {
 	t.Helper()
-	stable, canary := "200 "+name+"-v1", "200 "+name+"-v2"
+	stable, canary := "200 "+stablePod, "200 "+canaryPod
 	wait.Within(t, readyTimeout, func() string {
 		if got := c.count(t, 30); got[stable] == 0 || got[canary] == 0 {
 			return fmt.Sprintf("%s %s: %v, want %q and %q", c.method, c.path, got, stable, canary)
@@ -273,14 +289,28 @@ func (g *guideCluster) callGRPC(method string) guideCall {
 
 func (g *guideCluster) checkCanary(t *testing.T) {
 	t.Helper()
-	g.call(g.fromShop, "/").awaitCanary(t, "payments")
+	g.call(g.fromShop, "/").awaitCanary(t, "payments", "payments-v2")
 	g.callGRPC("Refund").await(t, "200 payments")
 }
 
 func (g *guideCluster) checkHeader(t *testing.T) {
 	t.Helper()
 	g.call(g.fromShop, "/").withHeader("X-Canary", "true").await(t, "200 payments-v2")
-	g.call(g.fromShop, "/").await(t, "200 payments-v1")
+	g.call(g.fromShop, "/").awaitCanary(t, "payments", "payments-v2")
+}
+
+func (g *guideCluster) checkPromoted(t *testing.T) {
+	t.Helper()
+	g.call(g.fromShop, "/").await(t, "200 payments-v2")
+}
+
+// checkPrecedence checks that a match on the method outranks a match on a header.
+func (g *guideCluster) checkPrecedence(t *testing.T) {
+	t.Helper()
+	tester := g.call(g.fromShop, "/").withHeader("X-Canary", "true")
+	tester.await(t, "200 payments-v1")
+	tester.withMethod(http.MethodPost).await(t, "200 payments-v2")
+	g.call(g.fromShop, "/").withMethod(http.MethodPost).await(t, "200 payments-v1")
 }
 
 func (g *guideCluster) checkMethod(t *testing.T) {
@@ -308,12 +338,41 @@ func (g *guideCluster) checkRetry(t *testing.T) {
 		{http.MethodGet, "/fail-3", "503 ", 3},
 		{http.MethodPost, "/fail-1", "503 ", 1},
 		{http.MethodGet, "/hang", "504 ", 3},
+		{http.MethodPost, "/hang", "504 ", 1},
 	} {
-		c := g.call(g.fromShop, g.newPath(test.prefix))
-		c.method = test.method
+		c := g.call(g.fromShop, g.newPath(test.prefix)).withMethod(test.method)
 		got := c.send(t)
 		if deliveries := g.countDeliveries("payments", c.path); !strings.HasPrefix(got, test.status) || deliveries != test.deliveries {
 			t.Errorf("%q after %d deliveries, want %+v", got, deliveries, test)
+		}
+	}
+}
+
+// checkCombined checks that the header, the weights, the timeouts and the retries do not cancel each other.
+func (g *guideCluster) checkCombined(t *testing.T) {
+	t.Helper()
+	for _, method := range []string{http.MethodGet, http.MethodPost} {
+		c := g.call(g.fromShop, "/").withMethod(method)
+		c.withHeader("X-Canary", "true").await(t, "200 payments-v2")
+		c.awaitCanary(t, "payments", "payments-v2")
+	}
+	for _, header := range []string{"X-Canary", ""} {
+		for _, test := range []struct {
+			method, prefix, status string
+			deliveries             int
+		}{
+			{http.MethodGet, "/fail-2", "200 ", 3},
+			{http.MethodPost, "/fail-1", "503 ", 1},
+			{http.MethodGet, "/hang", "504 ", 3},
+			{http.MethodPost, "/hang", "504 ", 1},
+		} {
+			c := g.call(g.fromShop, g.newPath(test.prefix)).withMethod(test.method).withHeader(header, "true")
+			got := c.send(t)
+			v1, v2 := g.countDeliveries("payments", c.path), g.countDeliveries("payments-v2", c.path)
+			// All attempts go to the same backend, which is payments-v2 for a request with the header.
+			if !strings.HasPrefix(got, test.status) || v1+v2 != test.deliveries || v1 > 0 && (v2 > 0 || header != "") {
+				t.Errorf("header %q: %q after %d deliveries to v1 and %d to v2, want %+v", header, got, v1, v2, test)
+			}
 		}
 	}
 }
@@ -349,8 +408,8 @@ func (g *guideCluster) checkHostname(t *testing.T) {
 		return ""
 	})
 	withPort := guideCall{client: g.fromShop, method: http.MethodGet, address: vip + ":8080", host: hostname + ":8080", path: "/"}
-	withPort.awaitCanary(t, "orders")
-	guideCall{client: g.fromShop, method: http.MethodGet, address: vip + ":80", host: hostname, path: "/"}.awaitCanary(t, "orders")
+	withPort.awaitCanary(t, "orders-v1", "orders-v2")
+	guideCall{client: g.fromShop, method: http.MethodGet, address: vip + ":80", host: hostname, path: "/"}.awaitCanary(t, "orders-v1", "orders-v2")
 	withPort.withHeader("X-Aether-Subset-Version", "v2").await(t, "200 orders-v2")
 }
 
