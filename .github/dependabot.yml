@@ -30,6 +30,7 @@ updates:
   - {dependency-type: all, dependency-name: github.com/open-telemetry/opentelemetry-collector-contrib/connector/servicegraphconnector}
   - {dependency-type: all, dependency-name: github.com/rhysd/actionlint}
   - {dependency-type: all, dependency-name: github.com/spiffe/spire}
+  - {dependency-type: all, dependency-name: github.com/stefanprodan/podinfo}
   - {dependency-type: all, dependency-name: go.opentelemetry.io/collector/receiver/otlpreceiver}
   - {dependency-type: all, dependency-name: golang.org/x/exp}
   - {dependency-type: all, dependency-name: golang.org/x/vuln}

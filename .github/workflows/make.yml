@@ -74,7 +74,7 @@ jobs:
           lab-${{ inputs.step }}-${{ steps.go.outputs.go-version }}-${{ hashFiles('scripts/lab/build.sh', 'scripts/lab/*/go.*',
           'scripts/lab/hyperkube/*.go', 'scripts/lab/coredns/*.go', 'scripts/lab/flannel/*.go', 'scripts/lab/networks/xtables.sh',
           'scripts/lab/kube-network-policies/*', 'scripts/tools/spire/go.*', 'scripts/tools/conformance/*', 'scripts/tools/echo/*',
-          'scripts/tools/flagger/*', 'scripts/tools/certmanager/*', 'scripts/tools/otlpreceiver/*') }}
+          'scripts/tools/flagger/*', 'scripts/tools/certmanager/*', 'scripts/tools/otlpreceiver/*', 'scripts/tools/podinfo/*') }}
 
     - name: make ${{ inputs.step }}
       env:

@@ -2,7 +2,7 @@
 # Builds the lab's programs and its two images into bin/lab. Each upstream program has its own module with
 # pinned versions. All checkouts share a cache of the results; their names depend on the module's files, the
 # compiler and its flags. The lab does not need the programs from spire on, which only tests use.
-# usage: build.sh [hyperkube|containerd|coredns|flannel|kube-network-policies|xtables|spire|conformance|echo|flagger|certmanager|otlpreceiver|traefik|hyperkube-oldest]...
+# usage: build.sh [hyperkube|containerd|coredns|flannel|kube-network-policies|xtables|spire|conformance|echo|flagger|certmanager|otlpreceiver|podinfo|traefik|hyperkube-oldest]...
 # environment: KUBERNETES (source, or packages for conda-forge's older release; the default is packages if micromamba is
 # installed on an amd64 machine, unless LONG is set), LAB_NETWORK (adds the programs of flannel or ptp)
 set -euo pipefail
@@ -17,7 +17,7 @@ traefik_version=3.7.1
 
 home() { # PROGRAM: prints its module directory
   case $1 in
-    spire | conformance | echo | flagger | certmanager | otlpreceiver) echo "$root/scripts/tools/$1" ;;
+    spire | conformance | echo | flagger | certmanager | otlpreceiver | podinfo) echo "$root/scripts/tools/$1" ;;
     hyperkube-oldest) echo "$here/hyperkube" ;; # for its etcd
     *) echo "$here/$1" ;;
   esac
@@ -41,7 +41,7 @@ ldflags() { # PROGRAM: flags that set its reported version, as upstream releases
   esac
 }
 target() { # PROGRAM: the packages to install
-  case $1 in containerd | spire | echo | flagger) echo tool ;; kube-network-policies) echo . tool ;; *) echo . ;; esac
+  case $1 in containerd | spire | echo | flagger | podinfo) echo tool ;; kube-network-policies) echo . tool ;; *) echo . ;; esac
 }
 key() { # PROGRAM FLAG...: a hash of everything that the result depends on
   local program=$1

@@ -25,6 +25,7 @@ package() {
     qemu-system-x86_64) echo qemu-system-x86 ;;
     qemu-*) echo qemu-user ;;
     pgrep | sysctl) echo procps ;;
+    redis-check-rdb) echo redis-tools ;;
     systemctl) echo systemd ;;
     *) echo "$1" ;; # curl, git, openssl, mount, runc
   esac

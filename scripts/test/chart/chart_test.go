@@ -21,6 +21,7 @@ const (
 	// awaitRollout returns when all of the mesh's old pods have been replaced.
 	awaitRollout = "kubectl -n portolan-system rollout status --timeout=5m daemonset,deployment\n"
 	listMeshPods = "kubectl -n portolan-system get pods -o name"
+	shopManifest = `"$ROOT/scripts/test/chart/testdata/shop.yaml"`
 )
 
 // install.yaml installs the mesh from the image, when each node has imported it. This test must run first: a kubelet
@@ -48,20 +49,21 @@ func TestWithoutRegistry(t *testing.T) {
 		`+awaitRollout)
 	u.callPorts(t)
 	u.deleteApplications(t)
-	u.run(t, readScript(t, "docs/operate/upgrade.md", "### Remove the mesh"))
+	u.run(t, readScript(t, "docs/operate/uninstall.md", "## Remove the mesh"))
 	u.wantCleanNodes(t)
 }
 
-// README's commands install the mesh, and the first call and the quick start's commands work. An upgrade that changes a
+// README's commands install the mesh, and the first call, the label and mesh hostnames work. An upgrade that changes a
 // setting replaces every pod of the mesh without a failed request. Neither does a request fail when a service is locked
-// down and the mesh is uninstalled, which leaves only what docs/operate/upgrade.md lists.
+// down and the mesh is uninstalled, which leaves only what docs/reference/installation.md lists.
 func TestLifecycle(t *testing.T) {
 	u := newUser(t)
 	before := u.listClusterObjects(t)
 	chart := u.installChart(t)
 	u.wantOneVersion(t)
-	u.run(t, readScript(t, "docs/guides/install.md", "### Make a first call"), `\nweb\n`)
-	u.run(t, readScript(t, "docs/start/quickstart.md", "## Add an existing application"), "/ns/shop/sa/checkout", `shop/stock +\S+ +yes`)
+	u.run(t, "kubectl apply -f "+shopManifest) // its pods start during the first call
+	u.run(t, readScript(t, "docs/guides/install.md", "## Make a first call"), `\nweb\n`, "with mutual TLS")
+	u.labelShop(t)
 	u.callPorts(t)
 	u.run(t, "kubectl portolan check --strict", `\d+ passed`)
 	u.run(t, readScript(t, "docs/guides/mesh-hostnames.md", "## Send a request to each port", "## Look at the mesh"),
@@ -111,7 +113,7 @@ func TestMoveFromKustomize(t *testing.T) {
 	u.run(t, `skopeo copy --all --preserve-digests oci-archive:bin/release/image.tar docker://registry.example.org/portolan:v2
 		echo 'image: {repository: "registry.example.org/portolan", tag: v2}' > values.yaml
 		cp bin/release/portolan-*.tgz .
-		`+readScript(t, "docs/guides/kustomize.md", "## Move to Helm")+awaitRollout)
+		`+readScript(t, "docs/reference/kustomize.md", "## Move to Helm")+awaitRollout)
 	requests.Stop(t, fromPayments())
 	u.wantOneVersion(t)
 	u.callPorts(t)
@@ -119,7 +121,7 @@ func TestMoveFromKustomize(t *testing.T) {
 		t.Error("the CA has changed")
 	}
 	u.deleteApplications(t)
-	u.run(t, readScript(t, "docs/operate/upgrade.md", "### Remove the mesh"))
+	u.run(t, readScript(t, "docs/operate/uninstall.md", "## Remove the mesh"))
 	u.wantCleanNodes(t)
 	if d := cmp.Diff(before, u.listClusterObjects(t)); d != "" {
 		t.Errorf("cluster-wide objects (-before +after):\n%s", d)
@@ -130,12 +132,22 @@ func TestMoveFromKustomize(t *testing.T) {
 func (u user) installChart(t *testing.T) string {
 	t.Helper()
 	if os.Getenv("RELEASE") != "" {
-		u.run(t, readScript(t, "docs/guides/install.md", "### From release artifacts")+awaitRollout, "STATUS: deployed")
+		u.run(t, readScript(t, "docs/reference/installation.md", "## Install from release artifacts")+awaitRollout, "STATUS: deployed")
 		return "bin/release/portolan-*.tgz"
 	}
 	u.run(t, readScript(t, "README.md", "## Install it"), "pushed ", "STATUS: deployed", `\d+ passed`)
 	u.run(t, "ln -s ../bin/kubectl-portolan tools/") // README's PATH lasts only for its script
 	return "registrar/deploy/chart"
+}
+
+// labelShop adds the running pods of testdata/shop.yaml to the mesh, after which the server sees the client's identity.
+func (u user) labelShop(t *testing.T) {
+	t.Helper()
+	u.run(t, `kubectl -n shop rollout status --timeout=1m deployment/stock
+		kubectl -n shop wait --for=condition=Ready --timeout=1m pod/checkout
+		kubectl label namespace shop aether.io/services=true
+		until kubectl -n shop exec checkout -- /usr/local/bin/podserver get http://stock/ | grep sa/checkout; do sleep 1; done
+		kubectl portolan status node1`, "/ns/shop/sa/checkout", `shop/stock +\S+ +yes`)
 }
 
 // callPorts starts the annotated services of docs/guides/mesh-hostnames.md, and calls each port.
@@ -183,7 +195,7 @@ func (u user) wantCleanNodes(t *testing.T) {
 
 func (u user) deleteApplications(t *testing.T) {
 	t.Helper()
-	u.run(t, `kubectl delete --ignore-not-found --wait=false -f testdata/shop -f testdata/pods
+	u.run(t, `kubectl delete --ignore-not-found --wait=false -f `+shopManifest+` -f testdata/pods
 		kubectl delete pods --all --now
 		kubectl -n shop delete pods --all --now`)
 }

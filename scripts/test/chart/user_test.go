@@ -92,7 +92,7 @@ func newUser(t *testing.T) user {
 		tar -x -C tools -f bin/release/kubectl-portolan_*_linux_` + runtime.GOARCH + `.tar.gz`
 	}
 	u.run(t, `mkdir -p bin/release tools testdata
-		cp -r "$ROOT"/testdata/{pods,shop} testdata/
+		cp -r "$ROOT"/testdata/pods testdata/
 		ln -s "$ROOT/bin/helm" tools/
 		printf '#!/bin/sh\nexec "%s/bin/lab/hyperkube" kubectl "$@"\n' "$ROOT" > tools/kubectl
 		chmod +x tools/kubectl

@@ -1,4 +1,4 @@
-# An ordinary application. Nothing in this file refers to Portolan.
+# An application that is running before its namespace gets the label. Nothing in this file refers to Portolan.
 apiVersion: v1
 kind: Namespace
 metadata: {name: shop}
