@@ -29,7 +29,7 @@ configMapGenerator:
   - vipRange6=fd70:6f72:746f::/64
   - bypassNamespaces=kube-system,portolan-system
   # The port for mutual TLS to Kubernetes Services: target, both or 15009. If empty, a running mesh keeps its value, and a
-  # new one uses target. Read docs/reference/network-policies.md before you change it.
+  # new one uses target. Read docs/reference/port-15009.md before you change it.
   - servicesPort=
   # What happens when a namespace exceeds its share: warn or enforce. See docs/reference/shares.md.
   - shares=warn

@@ -68,29 +68,29 @@ func renderCRDs(t *testing.T) string {
 			}
 			fmt.Fprintf(&page, "\n\n%s\n\n| Field | Type | Constraints | Description |\n|---|---|---|---|\n", root.Description)
 			maps.DeleteFunc(root.Properties, func(name string, _ schema) bool { return name != "spec" && name != "status" })
-			page.WriteString(root.renderFields(""))
+			var fields table
+			root.addFields(&fields, "")
+			page.WriteString(fields.String())
 		}
 	}
 	return page.String()
 }
 
-// renderFields returns a row for each field of an object, and for each field nested in it.
-func (s schema) renderFields(prefix string) string {
-	var rows strings.Builder
+// addFields adds a row for each field of an object, and for each field nested in it.
+func (s schema) addFields(to *table, prefix string) {
 	for _, name := range slices.Sorted(maps.Keys(s.Properties)) {
 		field := s.Properties[name]
 		constraints := field.listConstraints()
 		if slices.Contains(s.Required, name) {
 			constraints = slices.Insert(constraints, 0, "required")
 		}
-		rows.WriteString(formatRow("`"+prefix+name+"`", field.describeType(), strings.Join(constraints, "; "), field.Description))
+		to.addRow("`"+prefix+name+"`", field.describeType(), strings.Join(constraints, "; "), field.Description)
 		if field.Items != nil {
-			rows.WriteString(field.Items.renderFields(prefix + name + "[]."))
+			field.Items.addFields(to, prefix+name+"[].")
 		} else {
-			rows.WriteString(field.renderFields(prefix + name + "."))
+			field.addFields(to, prefix+name+".")
 		}
 	}
-	return rows.String()
 }
 
 func (s schema) describeType() string {

@@ -38,15 +38,30 @@ func readText(t *testing.T, path string) string {
 	return string(text)
 }
 
-// formatRow returns a row of a Markdown table. Outside of code spans, the cells contain no markup.
-func formatRow(cells ...string) string {
+// maxCellWords is the limit that scripts/test/manual sets for every table.
+const maxCellWords = 30
+
+// table holds the rows of a Markdown table, and the descriptions that are too long for a cell.
+type table struct{ rows, notes []string }
+
+// addRow adds a row that starts with a name and ends with its description. Outside of code spans, the cells contain no markup.
+func (t *table) addRow(cells ...string) {
 	escape := strings.NewReplacer("<", "&lt;", "*", `\*`, "[", `\[`)
 	for i, cell := range cells {
 		parts := strings.Split(strings.Join(strings.Fields(cell), " "), "`")
 		for j := 0; j < len(parts); j += 2 {
 			parts[j] = escape.Replace(parts[j])
 		}
-		cells[i] = strings.ReplaceAll(strings.Join(parts, "`"), "|", `\|`)
+		cells[i] = strings.Join(parts, "`")
 	}
-	return "| " + strings.Join(cells, " | ") + " |\n"
+	if description := &cells[len(cells)-1]; len(strings.Fields(*description)) > maxCellWords {
+		t.notes = append(t.notes, "\n"+cells[0]+": "+*description+"\n")
+		*description = "See below the table."
+	}
+	for i, cell := range cells {
+		cells[i] = strings.ReplaceAll(cell, "|", `\|`)
+	}
+	t.rows = append(t.rows, "| "+strings.Join(cells, " | ")+" |\n")
 }
+
+func (t *table) String() string { return strings.Join(t.rows, "") + strings.Join(t.notes, "") }

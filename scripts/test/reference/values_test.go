@@ -26,18 +26,19 @@ func renderValues(t *testing.T) string {
 	if err := yaml.Unmarshal([]byte(readText(t, repo.Path("registrar/deploy/chart/values.yaml"))), &document); err != nil {
 		t.Fatal(err)
 	}
-	return valuesIntroduction + renderValueRows(t, "", document.Content[0])
+	var values table
+	addValues(t, &values, "", document.Content[0])
+	return valuesIntroduction + values.String()
 }
 
-// renderValueRows returns a row for each value in a mapping. A nested mapping in flow style is one value.
-func renderValueRows(t *testing.T, prefix string, mapping *yaml.Node) string {
+// addValues adds a row for each value in a mapping. A nested mapping in flow style is one value.
+func addValues(t *testing.T, to *table, prefix string, mapping *yaml.Node) {
 	t.Helper()
-	var rows strings.Builder
 	for i := 0; i < len(mapping.Content); i += 2 {
 		key, value := mapping.Content[i], mapping.Content[i+1]
 		name := prefix + key.Value
 		if value.Kind == yaml.MappingNode && value.Style != yaml.FlowStyle {
-			rows.WriteString(renderValueRows(t, name+".", value))
+			addValues(t, to, name+".", value)
 			continue
 		}
 		if key.HeadComment == "" {
@@ -47,7 +48,6 @@ func renderValueRows(t *testing.T, prefix string, mapping *yaml.Node) string {
 		if err != nil {
 			t.Fatal(err)
 		}
-		rows.WriteString(formatRow("`"+name+"`", "`"+strings.TrimSpace(string(text))+"`", strings.ReplaceAll(key.HeadComment, "# ", "")))
+		to.addRow("`"+name+"`", "`"+strings.TrimSpace(string(text))+"`", strings.ReplaceAll(key.HeadComment, "# ", ""))
 	}
-	return rows.String()
 }
