@@ -72,8 +72,9 @@ QUICKSTART_TESTS  := ./scripts/test/cluster/quickstart
 CHART_TESTS       := ./scripts/test/chart
 RELEASE_TESTS     := ./scripts/test/release
 KERNEL_TESTS      := ./scripts/test/kernels
+MANUAL_TESTS      := ./scripts/test/manual
 PACKAGE_TESTS      = $(filter-out $(ENVOY_TESTS) $(NODE_TESTS) $(APPLICATION_TESTS) $(BROWSER_TESTS) $(UPGRADE_TESTS) $(FEDERATION_TESTS) \
-	$(KUBERNETES_TESTS) $(LAB_TESTS) $(CLUSTER_TESTS) $(QUICKSTART_TESTS) $(CHART_TESTS) $(RELEASE_TESTS) $(KERNEL_TESTS), \
+	$(KUBERNETES_TESTS) $(LAB_TESTS) $(CLUSTER_TESTS) $(QUICKSTART_TESTS) $(CHART_TESTS) $(RELEASE_TESTS) $(KERNEL_TESTS) $(MANUAL_TESTS), \
 	$(patsubst $(shell go list -m)/%,./%,$(shell go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./...)))
 # The variables below name tests without the prefix Test. scripts/test/workflows checks that the tests exist.
 match-tests = '^Test($(1))$$'
@@ -325,8 +326,14 @@ soak: root build run-tools ## change a node at random under traffic for MINUTES 
 	@$(BIN)/soak -bin $(BIN) -envoy $(ENVOY) -duration $(MINUTES)m $(if $(SEED),-seed $(SEED)) $(if $(ROUND),-round $(ROUND)) $(if $(BREAK),-break $(BREAK))
 
 .PHONY: test-quickstart
-test-quickstart: root lab-build $(BIN)/gotestsum ## run the commands of docs/start/quickstart.md in a separate lab
+test-quickstart: root lab-build $(BIN)/gotestsum ## run the commands of the quick start and the tutorial in a separate lab
 	$(GOTEST) quickstart $(QUICKSTART_TESTS)
+
+.PHONY: screenshots-tutorial
+screenshots-tutorial: root lab-build ## make the tutorial's pictures in docs/images, and print the output of its commands
+	@scripts/tools/packages.sh chromium pngquant fonts-inter
+	go test -count=1 -vet=off -v -timeout=1h $(QUICKSTART_TESTS) -screenshots
+	pngquant --force --strip --nofs --ext .png docs/images/tutorial-*.png
 
 # What the tests of the chart in the lab run.
 .PHONY: chart-test-programs
@@ -397,6 +404,12 @@ lab-images: root lab-is-up build run-tools ## load images of the mesh's programs
 	@scripts/lab/lab.sh load portolan/envoy:lab $(ENVOY)
 	@scripts/lab/lab.sh load portolan/podserver:lab $(BIN)/podserver
 
+.PHONY: lab-tutorial-images
+lab-tutorial-images: root lab-is-up ## load stand-ins for the tutorial's public images on the nodes: podinfo, Redis and BusyBox
+	@scripts/tools/packages.sh busybox curl redis-check-rdb
+	@scripts/lab/build.sh podinfo
+	@scripts/lab/tutorial-images.sh
+
 .PHONY: lab-is-up
 lab-is-up: # fail before the build if no lab runs
 	@scripts/lab/lab.sh size > /dev/null
@@ -427,14 +440,18 @@ bench-kubernetes: root lab-build $(BIN)/fortio ## measure what the mesh costs on
 	@$(BIN)/bench-kubernetes $(if $(ROWS),-rows $(ROWS))
 
 .PHONY: lint
-lint: $(BIN)/golangci-lint $(BIN)/buf $(BIN)/actionlint $(BIN)/helm compatible ## check style, layers, proto files, workflows, the chart and compatibility
+lint: $(BIN)/golangci-lint $(BIN)/buf $(BIN)/actionlint $(BIN)/helm compatible lint-docs ## check style, layers, proto files, workflows, the chart, the manual and compatibility
 	scripts/tools/codes.sh
-	scripts/tools/words.sh
 	$(BIN)/golangci-lint config verify
 	GOGC=200 $(BIN)/golangci-lint run ./...
 	cd api && $(BIN)/buf lint
 	$(BIN)/actionlint -shellcheck= -pyflakes=
 	$(BIN)/helm lint --strict --quiet $(CHART)
+
+.PHONY: lint-docs
+lint-docs: ## check the manual's wording, links, word budgets and the shape of its pages
+	scripts/tools/words.sh
+	go test -count=1 -vet=off $(MANUAL_TESTS)
 
 .PHONY: vulncheck
 vulncheck: $(BIN)/govulncheck ## check the released programs for known vulnerabilities (needs the internet)
