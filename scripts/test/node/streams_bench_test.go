@@ -11,7 +11,7 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/streamtest"
 )
 
-// BenchmarkLostEnds counts the long uploads whose end Envoy loses, for docs/reference/protocols.md. Run it with -benchtime 1000x.
+// BenchmarkLostEnds counts the long uploads whose end Envoy loses, for docs/reference/performance.md. Run it with -benchtime 1000x.
 func BenchmarkLostEnds(b *testing.B) {
 	c := startAccessCluster(b, shop)
 	s := c.addStreamScene(b, "lost")
