@@ -225,7 +225,7 @@ func (s accessScene) checkKeysAsLabels(t *testing.T) {
 // checkPortScan checks that `access` says which lists of refused callers a port scan has filled.
 func (s accessScene) checkPortScan(t *testing.T) {
 	t.Helper()
-	// The limits in docs/reference/shares.md.
+	// The limits in docs/reference/shares.md and docs/reference/traffic-metrics.md.
 	const maxMeshRefusals, maxPlaintextRefusals = 256, 192
 	target := s.addPlain(t, shop, "payments", func(p *corev1.Pod) {
 		p.Spec.ServiceAccountName, p.Annotations = "payments", map[string]string{annotation.KeyAllow: "*=none"}
