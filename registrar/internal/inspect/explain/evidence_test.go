@@ -8,6 +8,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
@@ -104,5 +105,19 @@ func TestFlatNameOfAnotherNamespace(t *testing.T) {
 			strings.Contains(got, "annotate") || strings.Contains(got, "write ") || strings.Contains(got, "to admit") {
 			t.Errorf("%s: %s", name, got)
 		}
+	}
+}
+
+// The advice for a call that works does not contradict a warning among its steps.
+func TestAdviceWithWarning(t *testing.T) {
+	t.Parallel()
+	f := newServiceFacts(t, "web")
+	withCalls(2, 0, "")(&f)
+	if got := explain.Explain(f).Advice; !strings.HasPrefix(got, "nothing needs to change") {
+		t.Errorf("without a warning: %q", got)
+	}
+	f.Kube.Service.Unmarked = &status.UnmarkedPort{Service: "shop/web", Port: 80}
+	if got := explain.Explain(f).Advice; got != "the call works, but review the warning in the step `port`" {
+		t.Errorf("with a warning: %q", got)
 	}
 }

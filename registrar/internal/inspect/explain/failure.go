@@ -122,7 +122,7 @@ func describeFailures(f Facts) (out []finding) {
 	if routes, ok := describeFailingRoutes(f); ok {
 		out = append(out, routes)
 	}
-	s := finding{step: "last failures", result: warned}
+	s := finding{step: lastFailuresStep, result: warned}
 	for _, failure := range f.Failures {
 		request := ""
 		if failure.Method != "" {

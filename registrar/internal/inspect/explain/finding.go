@@ -38,6 +38,9 @@ const (
 	accessStep      = "access"
 	evidenceStep    = "recent calls"
 	routeErrorsStep = "route errors"
+
+	lastFailuresStep  = "last failures"
+	failingRoutesStep = "failing routes"
 )
 
 // result says whether a call passes a step. The results from failed on are failures.

@@ -90,7 +90,7 @@ func describeFailingRoutes(f Facts) (finding, bool) {
 		byFailure[r.Route][r.Failure] += r.Count
 		nodes[r.Node] = true
 	}
-	s := finding{step: "failing routes", result: warned, text: "rules, gRPC methods and request entries that failed for this workload or its ServiceAccount in the last two hours, with totals from " +
+	s := finding{step: failingRoutesStep, result: warned, text: "rules, gRPC methods and request entries that failed for this workload or its ServiceAccount in the last two hours, with totals from " +
 		strings.Join(slices.Sorted(maps.Keys(nodes)), ", ")}
 	routes := traffic.SortByCount(totals)
 	for _, route := range routes[:min(len(routes), maxFailingRoutes)] {

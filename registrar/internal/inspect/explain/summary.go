@@ -18,7 +18,7 @@ const sampleWindow = time.Minute
 
 // chooseLead returns the finding whose observation and advice open the answer: the first with the worst result.
 func chooseLead(findings []finding) (lead finding) {
-	var success, hint string
+	var success, hint, warning string
 	for _, f := range findings {
 		switch {
 		case f.mention == asReplacement:
@@ -32,11 +32,13 @@ func chooseLead(findings []finding) (lead finding) {
 		case f.result == passed && f.observation != "":
 			success = strings.TrimPrefix(success+"; "+f.observation, "; ")
 			hint = cmp.Or(hint, f.hint)
+		case f.result == warned && f.step != lastFailuresStep && f.step != failingRoutesStep: // those failures are over
+			warning = cmp.Or(warning, "the call works, but review the warning in the step `"+f.step+"`")
 		}
 	}
 	switch lead.observation = cmp.Or(lead.observation, lead.cause); {
 	case lead.result == passed:
-		return finding{observation: success, hint: cmp.Or(hint, "nothing needs to change in the mesh; if calls are slow, see `top --by pod` or the console")}
+		return finding{observation: success, hint: cmp.Or(hint, warning, "nothing needs to change in the mesh; if calls are slow, see `top --by pod` or the console")}
 	case lead.result < doubtful:
 		lead.observation = "the call works, but " + lead.observation
 	}
