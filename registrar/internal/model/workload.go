@@ -61,6 +61,8 @@ type Workload struct {
 	// AppNames are the values of the pod's labels app.kubernetes.io/name and app, in that order. For a pod that Flagger
 	// has copied, they end with the original's value.
 	AppNames []string
+	// HasNameLabel is set if the first of AppNames is the value of app.kubernetes.io/name.
+	HasNameLabel bool
 	// Annotations are the pod's current annotations with the mesh's prefixes, plus its strict label and the
 	// annotations inherited from its namespace.
 	Annotations map[string]string

@@ -140,7 +140,8 @@ func podOf(p *corev1.Pod) pod {
 	*w = model.Workload{
 		Namespace: p.Namespace, Name: p.Name, UID: string(p.UID), ObjectUID: string(p.UID),
 		Account: cmp.Or(p.Spec.ServiceAccountName, model.DefaultAccount), HostNetwork: p.Spec.HostNetwork, AppNames: listAppNames(p),
-		ResolvConf: resolvConf(p.Spec), Running: p.Status.Phase == corev1.PodRunning, Ready: condition, Ending: endingOf(p),
+		HasNameLabel: p.Labels[nameLabel] != "",
+		ResolvConf:   resolvConf(p.Spec), Running: p.Status.Phase == corev1.PodRunning, Ready: condition, Ending: endingOf(p),
 		NetAdmin: findNetAdmin(p.Spec), Owner: nameOwner(p),
 	}
 	if p.Spec.RuntimeClassName != nil {
@@ -160,11 +161,13 @@ func podOf(p *corev1.Pod) pod {
 	return out
 }
 
+const nameLabel = "app.kubernetes.io/name"
+
 // listAppNames returns the value of model.Workload.AppNames.
 func listAppNames(p *corev1.Pod) []string {
 	var names, originals []string
 	_, isCopy := p.Annotations[flaggerAnnotation]
-	for _, key := range []string{"app.kubernetes.io/name", "app"} {
+	for _, key := range []string{nameLabel, "app"} {
 		if name := p.Labels[key]; name != "" {
 			names = append(names, name)
 		}

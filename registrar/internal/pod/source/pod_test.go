@@ -52,8 +52,9 @@ func TestAppNames(t *testing.T) {
 		{map[string]string{"app": "web-primary", "app.kubernetes.io/name": "shop"}, copied, []string{"shop", "web-primary", "web"}},
 	} {
 		p := trimPod(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Labels: tt.labels, Annotations: tt.annotations}})
-		if got := podOf(p).workload.AppNames; !slices.Equal(got, tt.want) {
-			t.Errorf("%v: got %q, want %q", tt.labels, got, tt.want)
+		_, hasNameLabel := tt.labels["app.kubernetes.io/name"]
+		if w := podOf(p).workload; !slices.Equal(w.AppNames, tt.want) || w.HasNameLabel != hasNameLabel {
+			t.Errorf("%v: got %q and %t, want %q", tt.labels, w.AppNames, w.HasNameLabel, tt.want)
 		}
 	}
 }

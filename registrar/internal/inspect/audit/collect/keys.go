@@ -40,6 +40,8 @@ func findNameSource(name string, w model.Workload) string {
 	switch {
 	case matches(w.Annotations[annotation.KeyService]):
 		return "annotation " + annotation.KeyService
+	case w.HasNameLabel && matches(w.AppNames[0]):
+		return "label app.kubernetes.io/name"
 	case slices.ContainsFunc(w.AppNames, matches):
 		return "app label"
 	case matches(w.Account):

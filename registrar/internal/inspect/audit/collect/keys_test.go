@@ -11,8 +11,8 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-// newKeyedPod returns a pod with the annotation "hosted", the app label "pay.ments" and the ServiceAccount "account". Its
-// namespace has a key for each of keys.
+// newKeyedPod returns a pod with the annotation "hosted", the labels app.kubernetes.io/name=chart and app=pay.ments, and the
+// ServiceAccount "account". Its namespace has a key for each of keys.
 func newKeyedPod(t *testing.T, names, aliases, keys string) Pod {
 	t.Helper()
 	source := annotation.AccessSource{Names: strings.Fields(names), Aliases: strings.Fields(aliases), Namespace: map[string]string{}}
@@ -21,7 +21,8 @@ func newKeyedPod(t *testing.T, names, aliases, keys string) Pod {
 	}
 	p := newPod(t, names+aliases, "", "")
 	p.Keys = ExplainKeys(source, model.Workload{
-		Annotations: map[string]string{annotation.KeyService: "hosted"}, AppNames: []string{"pay.ments"}, Account: "account",
+		Annotations: map[string]string{annotation.KeyService: "hosted"}, Account: "account",
+		AppNames: []string{"chart", "pay.ments"}, HasNameLabel: true,
 	})
 	return p
 }
@@ -47,6 +48,9 @@ func TestKeyChoice(t *testing.T) {
 `},
 		{"the first name", "hosted", "pay-ments account", "hosted", `
   key: allow.inbound.aether.io/hosted applies (the name is from the pods' annotation endpoint.aether.io/service)
+`},
+		{"the recommended label", "chart", "pay-ments", "chart", `
+  key: allow.inbound.aether.io/chart applies (the name is from the pods' label app.kubernetes.io/name)
 `},
 		{"a changed label", "old", "", "old", `
   key: allow.inbound.aether.io/old applies (the name is from the pods' former label or annotation)
