@@ -48,6 +48,7 @@ func (r reader) followTutorial(t *testing.T) {
 	pauseForPictures(t, 4*time.Minute)
 
 	r.findSlowService(t, tutorial)
+	awaitConsole(t, address, `Slowest:.*shop/payments-v2:8080`)
 	pauseForPictures(t, time.Minute)
 	takePicture(t, address, "tutorial-slow")
 	r.runSection(t, tutorial, "## Roll the canary back")
@@ -67,9 +68,10 @@ func (r reader) followTutorial(t *testing.T) {
 	}
 }
 
-// awaitConsole waits until the console's overview, read from outside the lab, contains the text.
-func awaitConsole(t *testing.T, address, text string) {
+// awaitConsole waits until the console's overview, read from outside the lab, matches the pattern.
+func awaitConsole(t *testing.T, address, pattern string) {
 	t.Helper()
+	want := regexp.MustCompile(pattern)
 	wait.Within(t, time.Minute, func() string {
 		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, address, nil)
 		if err != nil {
@@ -80,7 +82,7 @@ func awaitConsole(t *testing.T, address, text string) {
 			return err.Error()
 		}
 		defer func() { _ = resp.Body.Close() }()
-		if body, err := io.ReadAll(resp.Body); err != nil || resp.StatusCode != http.StatusOK || !strings.Contains(string(body), text) {
+		if body, err := io.ReadAll(resp.Body); err != nil || resp.StatusCode != http.StatusOK || !want.Match(body) {
 			return fmt.Sprintf("%s, %v:\n%s", resp.Status, err, body)
 		}
 		return ""
