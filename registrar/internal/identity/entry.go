@@ -14,6 +14,8 @@ type entry struct {
 
 	// pushed is true if the source is a Pusher.
 	pushed bool
+	// created is when the first user asked for a certificate.
+	created time.Time
 
 	// Guarded by Manager.mu.
 	users int

@@ -222,7 +222,7 @@ func (m *Manager) addUser(id model.Identity) (e *entry, again bool) {
 		}
 	}
 	if !ok {
-		e = &entry{id: id, issuing: make(chan struct{}, 1), pushed: m.pusher != nil}
+		e = &entry{id: id, issuing: make(chan struct{}, 1), pushed: m.pusher != nil, created: m.cfg.Clock()}
 		m.entries[id] = e
 		if e.pushed {
 			m.pusher.Follow(id)

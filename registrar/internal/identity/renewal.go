@@ -27,6 +27,8 @@ const (
 	// After this many consecutive failures the signer counts as unavailable. It is then asked for one
 	// identity at a time, with backoff, until it responds.
 	maxFailuresInRow = 8
+	// firstSVIDTimeout is how long a starting pod's first SVID may take before it counts as late.
+	firstSVIDTimeout = 3 * time.Second
 )
 
 // renewLoop renews due SVIDs until ctx is canceled.
@@ -279,8 +281,8 @@ func (m *Manager) Expiry(id model.Identity) time.Time {
 	return time.Time{}
 }
 
-// Late returns the sorted SPIFFE IDs in use on this node that have no certificate, or whose renewal is
-// overdue because less than a quarter of the lifetime is left.
+// Late returns the sorted SPIFFE IDs in use on this node whose first certificate is overdue, or whose
+// renewal is overdue because less than a quarter of the lifetime is left.
 func (m *Manager) Late() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -288,6 +290,9 @@ func (m *Manager) Late() []string {
 	var out []string
 	for id, e := range m.entries {
 		due := e.svid.NotAfter.Add(-e.svid.NotAfter.Sub(e.svid.notBefore) / 4)
+		if !e.hasSVID() {
+			due = e.created.Add(firstSVIDTimeout)
+		}
 		if !e.isLingering() && !now.Before(due) {
 			out = append(out, id.SPIFFE())
 		}

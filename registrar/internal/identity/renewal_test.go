@@ -60,6 +60,33 @@ func TestRenewAtHalfLife(t *testing.T) {
 	})
 }
 
+// The first certificate of a starting pod is not late while the signer takes its usual time.
+func TestLateFirstCertificate(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		r, gate := startRig(t, dir, newSigner(t, dir), nil), make(chan struct{})
+		r.signer.set(func(f *fakeSigner) { f.gate = gate })
+		result := make(chan error)
+		go func() {
+			_, err := r.Ensure(t.Context(), testIdentity("checkout"))
+			result <- err
+		}()
+		time.Sleep(time.Second)
+		if late := r.Late(); len(late) > 0 {
+			t.Errorf("late after a second: %v", late)
+		}
+		time.Sleep(3 * time.Second)
+		if late := r.Late(); len(late) != 1 {
+			t.Errorf("late after four seconds: %v", late)
+		}
+		close(gate)
+		if err := <-result; err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 // A certificate is late when three quarters of its lifetime are over without a renewal.
 func TestLate(t *testing.T) {
 	t.Parallel()
