@@ -86,14 +86,15 @@ func (s accessScene) checkRenamedPods(t *testing.T) {
 	s.LabelNamespace(t, namespace, annotation.KeyManaged, "true")
 	add("managed", "payments", nil)
 
-	awaitAccessText(t, s.node, `renamed/payments-sa, .*\n  key: `+key+` applies, because .*\n`+
-		`    1\. payments-sa \(ServiceAccount\): no key\n    2\. payments \(app label\): its key applies, but `)
+	const report = "access -n " + namespace + " payments-sa"
+	awaitRegistrarOutput(t, s.node, report, 0, "key: "+key+" applies, because ",
+		`1\. payments-sa \(ServiceAccount\): no key\s+2\. payments \(app label\): its key applies, but `)
 
 	// A key for the new name does replace the rule, so the pod gets an event.
 	const accountKey = annotation.KeyAllowPrefix + "payments-sa"
 	s.AnnotateNamespace(t, namespace, map[string]string{accountKey: "*=mesh"})
 	s.awaitEvent(t, named, accountKey+" applies to it instead of "+key)
-	awaitAccessText(t, s.node, `1\. payments-sa \(ServiceAccount\): its key applies\n    2\. payments \(app label\): its key is ignored\n`)
+	awaitRegistrarOutput(t, s.node, report, 0, `1\. payments-sa \(ServiceAccount\): its key applies\s+2\. payments \(app label\): its key is ignored`)
 	s.Kubectl(t, "annotate", "namespace", namespace, accountKey+"-")
 }
 
@@ -110,6 +111,13 @@ func (s accessScene) checkUnusedKey(t *testing.T) {
 	nodetest.AwaitMetric(t, 1, metric, `destination_namespace="unused"`, `key="`+key+`"`)
 	s.addPlain(t, namespace, "ledger", func(p *corev1.Pod) { p.Spec.ServiceAccountName, p.Labels = "ledger", map[string]string{"app": "books"} })
 	wait.Until(t, "no key is unused", func() bool { return nodetest.SumMetric(t, metric) == 0 })
+
+	// A pod that opts out escapes the rule, so check names its label, until the exception is confirmed.
+	const cause = "it has aether.io/services=false; remove that key"
+	escaped := s.addPlain(t, namespace, "escaped", func(p *corev1.Pod) { p.Labels = map[string]string{"app": "ledger", annotation.KeyServices: "false"} })
+	s.awaitProblem(t, cause)
+	s.PatchPod(t, escaped, `{"metadata": {"annotations": {"aether.io/managed": "false"}}}`)
+	wait.Until(t, "check accepts the exception", func() bool { return !strings.Contains(nodetest.ListProblems(t, s.node), "unused/escaped") })
 }
 
 // ownPacketRules hide port 5432, and send the clients of port 8080 to a sidecar on port 4180.

@@ -80,6 +80,9 @@ func formatHeadline(findings []Line) string {
 	}
 	match := mainClause.FindStringSubmatch(status.OneLine(first.Cause))
 	text := fmt.Sprintf("%s (%s)%s", match[2], cmp.Or(match[1], first.Name), more)
+	if match[1] == "" && len(strings.Fields(text)) >= maxHeadlineWords { // the clause says more than the check's name
+		text = match[2] + more
+	}
 	if isClause := strings.Contains(match[2], " "); isClause && len(strings.Fields(text)) < maxHeadlineWords {
 		return text
 	}

@@ -63,6 +63,7 @@ func TestHeadline(t *testing.T) {
 		`shop/web: it rejects "a; b" now: remove it`:                         `it rejects "a; b" now (shop/web)`,
 		`shop/web: key="x": it is no port; write a number`:                   "shop/web needs attention",
 		"all calls to a failed: no ready pod":                                "all calls to a failed (pods)",
+		strings.Repeat("word ", maxHeadlineWords-2) + "last":                 strings.Repeat("word ", maxHeadlineWords-2) + "last",
 		strings.Repeat("word ", maxHeadlineWords):                            `the check "pods" needs attention`,
 	} {
 		if got := NewReport([]Result{NewResult("pods", message)}).Headline; got != want {

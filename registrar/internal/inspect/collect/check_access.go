@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/api/annotation"
@@ -109,10 +110,14 @@ func (c *Check) collectNamespaceFacts() check.NamespaceFacts {
 	return f
 }
 
-// explainOutside returns why a pod is not in the mesh. A pod that opts in for Services needs no port annotation, which
-// WhyOutside would suggest, so its last reported problem takes precedence.
+// explainOutside returns why a pod is not in the mesh. A pod that opts in or out for Services needs no port annotation,
+// which WhyOutside would suggest, so its opt-out or its last reported problem takes precedence.
 func (c *Check) explainOutside(w model.Workload, unmeshed []attach.UnmeshedPod) string {
-	why, _ := c.src.Pods.WhyOutside(w, "<ports>")
+	const placeholder = "<ports>"
+	why, _ := c.src.Pods.WhyOutside(w, placeholder)
+	if w.Services.OptOut == annotation.KeyServices && strings.HasSuffix(why, placeholder) {
+		return "it has " + annotation.KeyServices + "=false; remove that key, or confirm the exception with " + annotation.KeyManaged + "=false"
+	}
 	if !w.Services.Asks {
 		return why
 	}
