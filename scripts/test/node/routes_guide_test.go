@@ -89,6 +89,9 @@ func parseGuideExamples(text string) (examples []guideExample) {
 		case strings.HasPrefix(block, "rules:") && len(examples) > 0:
 			head, _, _ := strings.Cut(examples[0].manifest, "rules:")
 			examples = append(examples, guideExample{heading, head + strings.ReplaceAll(block, "\n", "\n  ")})
+		case strings.HasPrefix(block, "  rules:") && len(examples) > 0: // indented, so that a reader can paste it
+			head, _, _ := strings.Cut(examples[0].manifest, "  rules:")
+			examples = append(examples, guideExample{heading, head + block})
 		default:
 			examples = append(examples, guideExample{heading, block})
 		}
@@ -308,9 +311,9 @@ func (g *guideCluster) checkPromoted(t *testing.T) {
 func (g *guideCluster) checkPrecedence(t *testing.T) {
 	t.Helper()
 	tester := g.call(g.fromShop, "/").withHeader("X-Canary", "true")
-	tester.await(t, "200 payments-v1")
+	tester.await(t, "200 payments")
 	tester.withMethod(http.MethodPost).await(t, "200 payments-v2")
-	g.call(g.fromShop, "/").withMethod(http.MethodPost).await(t, "200 payments-v1")
+	g.call(g.fromShop, "/").withMethod(http.MethodPost).await(t, "200 payments")
 }
 
 func (g *guideCluster) checkMethod(t *testing.T) {
@@ -321,7 +324,8 @@ func (g *guideCluster) checkMethod(t *testing.T) {
 
 func (g *guideCluster) checkTimeout(t *testing.T) {
 	t.Helper()
-	g.call(g.fromShop, "/").await(t, "200 payments")
+	// The previous route sends only this request elsewhere.
+	g.call(g.fromShop, "/").withMethod(http.MethodPost).withHeader("X-Canary", "true").await(t, "200 payments")
 	if got := g.call(g.fromShop, "/hang").send(t); !strings.HasPrefix(got, "504 ") {
 		t.Errorf("a request without a response: %q, want 504", got)
 	}
@@ -379,6 +383,7 @@ func (g *guideCluster) checkCombined(t *testing.T) {
 
 func (g *guideCluster) checkMirror(t *testing.T) {
 	t.Helper()
+	g.call(g.fromShop, "/").await(t, "200 payments-v1") // the previous route sends requests to payments-v2 too
 	first := g.call(g.fromShop, g.newPath("/mirrored"))
 	wait.Until(t, "the first copy", func() bool {
 		first.send(t)
