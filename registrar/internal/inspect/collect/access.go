@@ -59,8 +59,8 @@ func (c *Access) addKeyChoices(pods []auditcollect.Pod) {
 	}
 	workloads, _ := c.src.Cluster.Source.Pods()
 	for i, p := range pods {
-		if j := slices.IndexFunc(workloads, func(w model.Workload) bool { return w.ObjectUID == p.UID }); j >= 0 {
-			pods[i].Keys = auditcollect.ExplainKeys(admission.DescribeAccess(p.Pod, workloads[j]), workloads[j])
+		if w, ok := findWorkload(workloads, p.Pod); ok {
+			pods[i].Keys = auditcollect.ExplainKeys(admission.DescribeAccess(p.Pod, w), w)
 		}
 	}
 }

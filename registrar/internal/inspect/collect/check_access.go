@@ -79,10 +79,7 @@ func (c *Check) collectNamespaceFacts() check.NamespaceFacts {
 		f.Keys[name], f.Misplaced[name] = keys.Access, keys.Misplaced
 	}
 	for _, p := range c.src.Pods.Pods() {
-		var w model.Workload
-		if i := slices.IndexFunc(workloads, func(w model.Workload) bool { return w.ObjectUID == p.UID }); i >= 0 {
-			w = workloads[i]
-		}
+		w, _ := findWorkload(workloads, p)
 		source := admission.DescribeAccess(p, w)
 		// An unmodified application often has no containerPorts, and the target ports of headless Services are not known.
 		ports := slices.Concat(source.Ports, c.src.Kube.TargetPorts(p.Addresses))

@@ -185,11 +185,16 @@ func (s *Sources) describeHostnameRefusal(p model.Pod) string {
 	if !p.Access.Isolated || s.Cluster == nil || len(p.Ports) == 0 || p.Access.Unknown || !p.Access.RefusesHostnames(s.PortMode()) {
 		return ""
 	}
-	var w model.Workload
 	workloads, _ := s.Cluster.Source.Pods()
-	if i := slices.IndexFunc(workloads, func(w model.Workload) bool { return w.ObjectUID == p.UID }); i >= 0 {
-		w = workloads[i]
-	}
+	w, _ := findWorkload(workloads, p)
 	return cmp.Or(admission.DescribeIsolation(p, w, model.PortModeTarget),
 		"the pod refuses calls to its mesh hostnames until its registrar has read its NetworkPolicies: try again")
+}
+
+// findWorkload returns the Kubernetes object of an attached pod.
+func findWorkload(workloads []model.Workload, p model.Pod) (model.Workload, bool) {
+	if i := slices.IndexFunc(workloads, func(w model.Workload) bool { return w.ObjectUID == p.UID }); i >= 0 {
+		return workloads[i], true
+	}
+	return model.Workload{}, false
 }
