@@ -86,9 +86,6 @@ func parseGuideExamples(text string) (examples []guideExample) {
 		switch block := m[2]; {
 		case m[1] != "":
 			heading = m[1]
-		case strings.HasPrefix(block, "rules:") && len(examples) > 0:
-			head, _, _ := strings.Cut(examples[0].manifest, "rules:")
-			examples = append(examples, guideExample{heading, head + strings.ReplaceAll(block, "\n", "\n  ")})
 		case strings.HasPrefix(block, "  rules:") && len(examples) > 0: // indented, so that a reader can paste it
 			head, _, _ := strings.Cut(examples[0].manifest, "  rules:")
 			examples = append(examples, guideExample{heading, head + block})
