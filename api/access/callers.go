@@ -50,6 +50,9 @@ func (i Identity) Expand(trustDomain string) (id string, isPrefix bool) {
 	return strings.CutSuffix(id, wildcard)
 }
 
+// IsValid reports whether a rule accepts the pattern.
+func (i Identity) IsValid() bool { return validateIdentity(string(i)) == nil }
+
 func (i Identity) matches(id, trustDomain string) bool {
 	want, isPrefix := i.Expand(trustDomain)
 	return id == want || isPrefix && strings.HasPrefix(id, want)

@@ -31,7 +31,7 @@ func HasRule(annotations map[string]string, onNamespace bool) bool {
 	return false
 }
 
-// AccessSource is everything that determines a pod's access rule.
+// AccessSource is everything that determines a pod's access rule and its rate limits.
 type AccessSource struct {
 	// Pod and Namespace are the annotations of the pod and of its Namespace.
 	Pod, Namespace map[string]string
@@ -48,16 +48,20 @@ type AccessSource struct {
 
 // Selects reports whether a key of the Namespace applies to the pod. Only a key for one service may not.
 func (s AccessSource) Selects(key string) bool {
+	if name, ok := CutRateLimitKey(key); ok {
+		return slices.Contains(s.selectNames(KeyRateLimitPrefix), name)
+	}
 	name, isForService := CutServiceKey(key)
-	return !isForService || slices.Contains(s.selectNames(strings.HasPrefix(key, KeyDryRunPrefix)), name)
+	return !isForService || slices.Contains(s.selectNames(KeyAllowPrefix, strings.TrimSuffix(key, name)), name)
 }
 
-// selectNames returns the names whose keys make up the pod's rule, or its dry run.
-func (s AccessSource) selectNames(dryRun bool) []string {
+// selectNames returns the names for which the Namespace's keys with these prefixes apply to the pod.
+func (s AccessSource) selectNames(prefixes ...string) []string {
 	hasKey := func(name string) bool {
-		_, allows := s.Namespace[KeyAllowPrefix+name]
-		_, tries := s.Namespace[KeyDryRunPrefix+name]
-		return allows || tries && dryRun
+		return slices.ContainsFunc(prefixes, func(prefix string) bool {
+			_, ok := s.Namespace[prefix+name]
+			return ok
+		})
 	}
 	if i := slices.IndexFunc(s.Aliases, hasKey); i >= 0 && !slices.ContainsFunc(s.Names, hasKey) {
 		return s.Aliases[i : i+1]
@@ -116,7 +120,7 @@ func ResolveAccess(s AccessSource) (Access, error) {
 		}
 		rules, dryRuns = append(rules, rule), append(dryRuns, dryRun)
 	}
-	enforced, tried := s.selectNames(false), s.selectNames(true)
+	enforced, tried := s.selectNames(KeyAllowPrefix), s.selectNames(KeyAllowPrefix, KeyDryRunPrefix)
 	for _, name := range tried {
 		read(namespace, KeyAllowPrefix+name, KeyDryRunPrefix+name)
 	}
@@ -265,10 +269,10 @@ func (r *accessReader) rejectUnknownKeys() (unknown []string) {
 
 // SuggestAccessKey returns the fix for an access key that is unknown on its object.
 func SuggestAccessKey(unknown string) string {
-	if _, ok := CutServiceKey(unknown); ok {
+	if IsForOneService(unknown) {
 		return "move it to the namespace"
 	}
-	for _, prefix := range []string{KeyAllowPrefix, KeyDryRunPrefix} {
+	for _, prefix := range []string{KeyAllowPrefix, KeyDryRunPrefix, KeyRateLimitPrefix} {
 		// An app label or a ServiceAccount can contain characters that a pod's names cannot.
 		if name, ok := strings.CutPrefix(unknown, prefix); ok && authority.ToLabel(name) != "" {
 			return "write " + prefix + authority.ToLabel(name)

@@ -31,6 +31,13 @@ const (
 	// KeyEjectAfter, on a pod or a Service, is the number of consecutive failed requests after which a node stops calling a
 	// pod on each port for a while.
 	KeyEjectAfter = "endpoint.aether.io/eject-after"
+	// KeyRateLimit limits the requests per second to a pod's ports. See RateLimit.
+	KeyRateLimit = "endpoint.aether.io/rate-limit"
+	// KeyRateLimitPrefix, followed by a service's name, is a namespace's KeyRateLimit for the pods of that service. It is not
+	// under inbound.aether.io, where a key that an earlier release does not know keeps pods from starting.
+	KeyRateLimitPrefix = "rate-limit.endpoint.aether.io/"
+	// KeyFault delays or aborts requests to a pod's ports until a given time. See Fault.
+	KeyFault = "endpoint.aether.io/fault"
 	// KeyExportTo lists the other meshes that may call the service, by their local peer names, or is "none".
 	// On a namespace, it applies to all pods of the namespace.
 	KeyExportTo = "endpoint.aether.io/export-to"
@@ -69,7 +76,7 @@ const (
 // ownDomain is the domain of all our keys.
 const ownDomain = "aether.io"
 
-// ownKeys returns all keys of a pod except the subset keys and the balancing keys.
+// ownKeys returns all keys of a pod except the subset keys and the lenientKeys.
 func ownKeys() []string {
 	return []string{
 		KeyManaged, KeyServices, KeyPort, KeyPorts, KeyOnDemandPorts, KeyService, KeyWeight, KeyExportTo, KeyUpstreams, KeyHostRouting,
@@ -77,9 +84,12 @@ func ownKeys() []string {
 	}
 }
 
+// lenientKeys returns the keys that Parse does not read, because an invalid entry must not keep a pod from starting.
+func lenientKeys() []string { return append(balancingKeys(), KeyRateLimit, KeyFault) }
+
 // isKnownKey reports whether key has a meaning on a pod.
 func isKnownKey(key string) bool {
-	return slices.Contains(ownKeys(), key) || IsBalancingKey(key) || strings.HasPrefix(key, KeyMetadataPrefix)
+	return slices.Contains(ownKeys(), key) || slices.Contains(lenientKeys(), key) || strings.HasPrefix(key, KeyMetadataPrefix)
 }
 
 // maxEditDistance is the largest edit distance at which an unknown key counts as a typo of a known key.
@@ -88,7 +98,7 @@ const maxEditDistance = 2
 // Meant returns the known key of which an unknown key is probably a typo, or "" if no key is similar.
 func Meant(key string) string {
 	best, least := "", maxEditDistance+1
-	for _, k := range slices.Concat(ownKeys(), balancingKeys(), []string{KeyHTTPPorts}) {
+	for _, k := range slices.Concat(ownKeys(), lenientKeys(), []string{KeyHTTPPorts}) {
 		if n := editDistance(strings.ToLower(key), k); n < least {
 			best, least = k, n
 		}

@@ -13,8 +13,14 @@ func IsPodKey(key string) bool { return isKnownKey(key) }
 
 // IsNamespaceKey reports whether the mesh reads key as an annotation of a Namespace.
 func IsNamespaceKey(key string) bool {
-	_, isForService := CutServiceKey(key)
-	return isForService || slices.Contains([]string{KeyExportTo, KeyHTTPPorts, KeyAllow, KeyStrict, KeyDryRun}, key)
+	return IsForOneService(key) || slices.Contains([]string{KeyExportTo, KeyHTTPPorts, KeyAllow, KeyStrict, KeyDryRun}, key)
+}
+
+// IsForOneService reports whether key is a Namespace's access rule, dry run or rate limit for the pods of one service.
+func IsForOneService(key string) bool {
+	_, isRule := CutServiceKey(key)
+	_, isRateLimit := CutRateLimitKey(key)
+	return isRule || isRateLimit
 }
 
 // MergeStrictLabel returns an object's annotations, with its label KeyStrict in place of an annotation that is absent or

@@ -1,0 +1,179 @@
+package annotation
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/portolan-mesh/portolan/api/access"
+	"github.com/portolan-mesh/portolan/api/authority"
+)
+
+// MaxRate is the highest rate limit, in requests per second.
+const MaxRate = 1_000_000
+
+// The values of RateLimit.Caller that are not identities.
+const (
+	// AllCallers limits the requests of all callers together.
+	AllCallers access.Identity = ""
+	// EachCaller limits every identity that has no entry of its own.
+	EachCaller access.Identity = "each"
+)
+
+const wordDryRun = "dry-run"
+
+// RateLimit is one entry of KeyRateLimit, such as "8080 each=50".
+type RateLimit struct {
+	Port uint16 `json:"port"`
+	// Caller is AllCallers, EachCaller, or one identity without a wildcard.
+	Caller access.Identity `json:"caller,omitempty"`
+	// Rate is the number of requests per second for one pod, and also the size of a burst.
+	Rate   uint32        `json:"rate"`
+	DryRun bool          `json:"dryRun,omitempty"`
+	Origin access.Origin `json:"origin,omitzero"`
+}
+
+// String returns the entry as it is written in the annotation.
+func (l RateLimit) String() string {
+	text := strings.TrimSpace(fmt.Sprint(l.Port, " ", l.Caller)) + fmt.Sprint("=", l.Rate)
+	if l.DryRun {
+		text += " " + wordDryRun
+	}
+	return text
+}
+
+func (l RateLimit) compare(other RateLimit) int {
+	return cmp.Or(cmp.Compare(l.Port, other.Port), cmp.Compare(l.Caller, other.Caller), cmp.Compare(strconv.FormatBool(l.DryRun), strconv.FormatBool(other.DryRun)))
+}
+
+// RateLimits are the entries of one annotation or one pod, sorted by port and caller.
+type RateLimits []RateLimit
+
+// String returns the entries as they are written in the annotation.
+func (ls RateLimits) String() string { return joinEntries(ls) }
+
+// Enforced returns the entries by which a port refuses requests.
+func (ls RateLimits) Enforced(port uint16) RateLimits {
+	return ls.filter(func(l RateLimit) bool { return l.Port == port && !l.DryRun })
+}
+
+// Tried returns the entries that a port's dry run evaluates. These are its dry-run entries, followed by the enforced
+// entries that they do not replace. The result is empty if the port has no dry run.
+func (ls RateLimits) Tried(port uint16) RateLimits {
+	tried := ls.filter(func(l RateLimit) bool { return l.Port == port && l.DryRun })
+	if len(tried) == 0 {
+		return nil
+	}
+	return append(tried, ls.Enforced(port).filter(func(l RateLimit) bool { return tried.Find(l.Caller) == nil })...)
+}
+
+// Find returns the first entry with this value of Caller, or nil.
+func (ls RateLimits) Find(caller access.Identity) *RateLimit {
+	if i := slices.IndexFunc(ls, func(l RateLimit) bool { return l.Caller == caller }); i >= 0 {
+		return &ls[i]
+	}
+	return nil
+}
+
+// ForCaller returns which of a port's Enforced or Tried entries apply to a SPIFFE ID: its own entry or else the entry for
+// EachCaller, and then the total. trustDomain is this mesh's trust domain.
+func (ls RateLimits) ForCaller(id, trustDomain string) RateLimits {
+	own := ls.filter(func(l RateLimit) bool {
+		expanded, _ := l.Caller.Expand(trustDomain)
+		return l.HasIdentity() && expanded == id
+	})
+	own = append(own, ls.filter(func(l RateLimit) bool { return l.Caller == EachCaller })...)
+	return append(own[:min(len(own), 1)], ls.filter(func(l RateLimit) bool { return l.Caller == AllCallers })...)
+}
+
+// HasIdentity reports whether the entry names one caller.
+func (l RateLimit) HasIdentity() bool { return l.Caller != AllCallers && l.Caller != EachCaller }
+
+func (ls RateLimits) filter(keep func(RateLimit) bool) (kept RateLimits) {
+	for _, l := range ls {
+		if keep(l) {
+			kept = append(kept, l)
+		}
+	}
+	return kept
+}
+
+// CutRateLimitKey returns the service that a Namespace's key for rate limits applies to. ok is false for every other key.
+func CutRateLimitKey(key string) (service string, ok bool) {
+	if service, ok = strings.CutPrefix(key, KeyRateLimitPrefix); !ok || !authority.ValidLabel(service) {
+		return "", false
+	}
+	return service, true
+}
+
+// ResolveRateLimits returns a pod's valid rate limits, and the errors of the entries that it ignores. tcpPorts are the
+// ports that the pod declares as raw TCP.
+//
+// The Namespace's key for the pod's service takes precedence over the pod's key for each port. Its dry-run entries alone
+// leave the pod's enforced entries in force.
+func ResolveRateLimits(s AccessSource, tcpPorts []uint16) (valid RateLimits, invalid Errors) {
+	read := func(annotations map[string]string, origin access.Origin) {
+		value, ok := annotations[origin.Key]
+		if !ok {
+			return
+		}
+		limits, errs := ParseRateLimits(value, origin, tcpPorts)
+		invalid = append(invalid, errs...)
+		valid = append(valid, limits.filter(func(l RateLimit) bool {
+			return len(valid.Enforced(l.Port)) == 0 && (!l.DryRun || len(valid.Tried(l.Port)) == 0)
+		})...)
+	}
+	for _, name := range s.selectNames(KeyRateLimitPrefix) {
+		read(s.Namespace, access.Origin{Key: KeyRateLimitPrefix + name, OnNamespace: true})
+	}
+	read(s.Pod, access.Origin{Key: KeyRateLimit})
+	slices.SortFunc(valid, RateLimit.compare)
+	return valid, invalid[:min(len(invalid), maxErrors)]
+}
+
+// ParseRateLimits reads the value of one key. It returns the valid entries even if others are invalid.
+func ParseRateLimits(value string, origin access.Origin, tcpPorts []uint16) (valid RateLimits, invalid Errors) {
+	invalid = parseEntries(origin.Key, value, func(text string) *access.SyntaxError {
+		l, err := parseRateLimit(text, tcpPorts)
+		switch {
+		case err != nil:
+			return err
+		case slices.ContainsFunc(valid, func(other RateLimit) bool { return l.compare(other) == 0 }):
+			return &access.SyntaxError{Text: text, Problem: "repeats an entry", Fix: "list each port and caller once"}
+		}
+		l.Origin = origin
+		valid = append(valid, l)
+		return nil
+	})
+	slices.SortFunc(valid, RateLimit.compare)
+	return valid, invalid
+}
+
+func parseRateLimit(text string, tcpPorts []uint16) (l RateLimit, err *access.SyntaxError) {
+	left, right, _ := strings.Cut(text, "=")
+	target, setting := splitBlanks(left), splitBlanks(right)
+	if l.DryRun = len(setting) == 2 && lowerASCII(setting[1]) == wordDryRun; l.DryRun {
+		setting = setting[:1]
+	}
+	if len(target) == 0 || len(target) > 2 || len(setting) != 1 {
+		return l, &access.SyntaxError{Text: text, Problem: "not an entry", Fix: `write "80=500; 80 each=50 dry-run"`}
+	}
+	if l.Port, err = parseHTTPPort(target[0], tcpPorts); err != nil {
+		return l, err
+	}
+	if l.Rate = parseInRange(setting[0], 1, MaxRate); l.Rate == 0 {
+		return l, &access.SyntaxError{Text: text, Problem: "invalid rate", Fix: fmt.Sprintf("write 1-%d requests per second", MaxRate)}
+	}
+	switch {
+	case len(target) == 1:
+	case lowerASCII(target[1]) == string(EachCaller):
+		l.Caller = EachCaller
+	case !access.Identity(target[1]).IsValid() || strings.HasSuffix(target[1], "*"):
+		return l, &access.SyntaxError{Text: target[1], Problem: "not one caller", Fix: `write ns/<namespace>/sa/<name> or "each"`}
+	default:
+		l.Caller = access.Identity(target[1])
+	}
+	return l, nil
+}
