@@ -4,10 +4,11 @@ import (
 	"slices"
 
 	"github.com/portolan-mesh/portolan/api/access"
+	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/port"
 )
 
-// PodAccess says who may call a local pod's ports. The zero value admits anyone, which is also the meaning of a record
+// PodAccess says who may call a local pod's ports, and how often. The zero value admits anyone, which is also the meaning of a record
 // from a version without access rules.
 type PodAccess struct {
 	// Rule is the last valid rule.
@@ -22,6 +23,10 @@ type PodAccess struct {
 	Unknown bool `json:",omitempty"`
 	// Isolated is set if the pod has a mesh hostname and a NetworkPolicy restricts its ingress, or if that is not known yet.
 	Isolated bool `json:",omitempty"`
+	// Limits and Faults are the valid entries of the pod's rate limits and injected faults. Faults includes expired entries,
+	// because Envoy ends a fault by itself.
+	Limits annotation.RateLimits `json:",omitempty"`
+	Faults annotation.Faults     `json:",omitempty"`
 }
 
 // RefusesHostnames reports whether the pod refuses all calls to its mesh hostnames. They come from nodes, so they could
@@ -31,8 +36,8 @@ func (a PodAccess) RefusesHostnames(mode PortMode) bool {
 }
 
 // ListHTTPPorts returns the ports on which the pod takes every connection to a Service or to its address for HTTP. These are
-// the ports that its annotation lists as HTTP, and the ports with request entries that it does not list as tcp. A dry run
-// adds none, because TLS on such a port would fail.
+// the ports that its annotation lists as HTTP, the ports with request entries that it does not list as tcp, and the ports
+// with a rate limit. A dry run or a fault adds none, because TLS on such a port would fail.
 func (p Pod) ListHTTPPorts() []uint16 {
 	var listed []port.Port
 	if p.Services.PortsListed {
@@ -47,6 +52,11 @@ func (p Pod) ListHTTPPorts() []uint16 {
 	for _, e := range p.Access.Rule {
 		if len(e.Requests) > 0 && !slices.ContainsFunc(listed, func(pt port.Port) bool { return pt.Number == e.Port }) {
 			out = append(out, e.Port)
+		}
+	}
+	for _, l := range p.Access.Limits {
+		if !l.DryRun && !slices.Contains(out, l.Port) {
+			out = append(out, l.Port)
 		}
 	}
 	return out

@@ -113,7 +113,7 @@ type Workload struct {
 // NamespaceKeys are the keys of a Namespace that can be wrong without any pod showing it. They are shared and must not
 // be modified.
 type NamespaceKeys struct {
-	// Access holds the annotations for which annotation.IsAccessKey is true, and the strict label.
+	// Access holds the annotations for which annotation.IsAccessKey is true, the keys for rate limits, and the strict label.
 	Access map[string]string
 	// Misplaced is the result of annotation.FindMisplaced.
 	Misplaced annotation.Errors

@@ -30,7 +30,7 @@ func (d *daemon) newCollectors() collect.Collectors {
 	}
 	src.ListBypasses, src.ListRefusals = d.newBypassFinder().List, d.refusals.list
 	src.CheckKernel, src.ListExcesses = d.checkKernel, d.shares.listExcesses
-	src.ListUsage = d.usage.ListUsage
+	src.ListUsage, src.ExplainRefusedLimits = d.usage.ListUsage, d.ruleBudget.ExplainRefusedLimits
 	src.CountByPod = func() (time.Time, error) { return d.records.countByPod(d.cache.AcceptingNodes()) }
 	src.PortMode, src.PortRefusal, src.CheckRelays = d.portMode.Current, d.checkPortMode, d.checkRelays
 	src.TelemetryProblem = func() string { return d.records.describeExportProblem(d.cache.AcceptingNodes()) }

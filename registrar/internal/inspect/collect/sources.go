@@ -52,6 +52,8 @@ type Sources struct {
 	ListRefusals func() []unreachable.Refusal
 	// ListExcesses returns the namespaces that exceed their share of a resource.
 	ListExcesses func() []model.Excess
+	// ExplainRefusedLimits returns why Envoy does not apply a pod's rate limits and faults, or "".
+	ExplainRefusedLimits func(model.AttachmentKey) string
 	// ListUsage returns what each pod asks of Envoy.
 	ListUsage func() []model.PodUsage
 	// CountByPod makes Envoy count requests by pod for some minutes, and returns reading.Reading.ByPodSince.

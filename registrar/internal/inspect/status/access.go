@@ -1,6 +1,9 @@
 package status
 
-import "github.com/portolan-mesh/portolan/api/access"
+import (
+	"github.com/portolan-mesh/portolan/api/access"
+	"github.com/portolan-mesh/portolan/api/annotation"
+)
 
 // ReasonInvalidAccess is the Reason of a pod's Problem if its access rule or its dry run is invalid.
 const ReasonInvalidAccess = "InvalidAccessRule"
@@ -16,6 +19,11 @@ type Access struct {
 	HostnameRefusal string `json:"hostnameRefusal,omitempty"`
 	// Problem is why the node may enforce a different rule, and the fix.
 	Problem string `json:"problem,omitempty"`
+	// Limits and Faults are the valid entries of the pod's rate limits and injected faults. Faults includes expired entries.
+	Limits annotation.RateLimits `json:"rateLimits,omitempty"`
+	Faults annotation.Faults     `json:"faults,omitempty"`
+	// LimitsProblem is why they have no effect, and the fix.
+	LimitsProblem string `json:"rateLimitsProblem,omitempty"`
 }
 
 // formatNotes returns the lines that the status prints below a pod.
@@ -27,8 +35,16 @@ func (a Access) formatNotes() []string {
 	if len(a.DryRun) > 0 {
 		out = append(out, "dry run: "+a.DryRun.String())
 	}
-	if a.Problem != "" {
-		out = append(out, a.Problem)
+	if len(a.Limits) > 0 {
+		out = append(out, "rate limits: "+a.Limits.String())
+	}
+	if len(a.Faults) > 0 {
+		out = append(out, "faults: "+a.Faults.String())
+	}
+	for _, problem := range []string{a.Problem, a.LimitsProblem} {
+		if problem != "" {
+			out = append(out, problem)
+		}
 	}
 	return out
 }

@@ -38,17 +38,18 @@ func isRestricted(w model.Workload) bool {
 // valid rule, but not its dry run, which would describe outdated annotations.
 func UpdateAccess(pod model.Pod, w model.Workload) (model.PodAccess, []Problem) {
 	isolated := decideIsolated(pod, w, pod.Access.Isolated)
+	limits, faults, _ := ResolveLimits(pod, w) // Edits reports the errors
 	resolved, err := ResolveAccess(pod, w)
 	if err != nil {
 		kept := pod.Access
-		kept.DryRun, kept.Isolated = nil, isolated
+		kept.DryRun, kept.Isolated, kept.Limits, kept.Faults = nil, isolated, limits, faults
 		effect := "the pod keeps its last valid access rule"
 		if !kept.Unknown && !kept.Rule.Restricts() {
 			effect = "the pod still accepts every caller because its access rule is invalid"
 		}
 		return kept, []Problem{{ReasonInvalidAccess, effect + ", and gets no new ports: " + err.Error()}}
 	}
-	return model.PodAccess{Rule: resolved.Rule, DryRun: resolved.DryRun, Token: pod.Access.Token, Isolated: isolated}, checkDryRun(resolved)
+	return model.PodAccess{Rule: resolved.Rule, DryRun: resolved.DryRun, Token: pod.Access.Token, Isolated: isolated, Limits: limits, Faults: faults}, checkDryRun(resolved)
 }
 
 func checkDryRun(resolved annotation.Access) []Problem {
@@ -68,6 +69,7 @@ func (r Rules) addAccess(d Decision, w model.Workload) (Decision, error) {
 	}
 	resolved, err := ResolveAccess(d.Pod, w)
 	d.Pod.Access = model.PodAccess{Rule: resolved.Rule, DryRun: resolved.DryRun, Unknown: err != nil, Isolated: decideIsolated(d.Pod, w, true)}
+	d.Pod.Access.Limits, d.Pod.Access.Faults, _ = ResolveLimits(d.Pod, w) // Edits reports the errors
 	d.Meshed, d.AccessProblems = err == nil, checkDryRun(resolved)
 	return d, err
 }

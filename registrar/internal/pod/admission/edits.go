@@ -25,7 +25,7 @@ func staysInMesh(why string) Problem {
 }
 
 // Edits returns the problems of a running pod's current annotations: invalid values, and edits that apply only after
-// the pod is recreated. Changed ports, exports, balancing keys and connection limits apply immediately; see Ports, ExportTo
+// the pod is recreated. Changed ports, exports, balancing keys, faults and limits apply immediately; see Ports, ExportTo
 // and MaxConnections.
 func (r Rules) Edits(given model.Pod, w model.Workload) []Problem {
 	verdict, wrong := r.DecideRunning(given, w)
@@ -36,7 +36,7 @@ func (r Rules) Edits(given model.Pod, w model.Workload) []Problem {
 	if filtered := r.checkOnlyFiltered(given, w); filtered != nil {
 		return slices.Concat(filtered, checkMisplaced(w), UnknownKeys(cfg.Unknown))
 	}
-	wrong = slices.Concat(wrong, checkMisplaced(w), r.checkPolicies(given, w), checkBalancing(w))
+	wrong = slices.Concat(wrong, checkMisplaced(w), r.checkPolicies(given, w), checkBalancing(w), checkLimits(given, w))
 	if given.Unnamed {
 		return slices.Concat(wrong, r.findUnnamedEdits(given, w, cfg, err), UnknownKeys(cfg.Unknown))
 	}

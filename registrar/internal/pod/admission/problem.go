@@ -28,6 +28,8 @@ const (
 	ReasonRuleRefused = "AccessRuleRefused"
 	// ReasonDryRunRefused is for a dry run that exceeds that share.
 	ReasonDryRunRefused = "DryRunRefused"
+	// ReasonLimitsRefused is for rate limits that exceed that share.
+	ReasonLimitsRefused = "RateLimitRefused"
 	// ReasonPolicyBlocks is for a pod that uses the mesh for Kubernetes Services although a NetworkPolicy blocks that.
 	ReasonPolicyBlocks = "BlockedByNetworkPolicy"
 	// ReasonIsolated is for a pod with a mesh hostname, an ingress policy and no access rule.
@@ -65,7 +67,7 @@ func UnknownKeys(keys []string) []Problem {
 	return []Problem{{ReasonUnknown, unknownKeys(keys)}}
 }
 
-// IgnoredEntries returns the problems for the errors of annotation.ParseBalancing and model.KubeService.ListInvalid.
+// IgnoredEntries returns the problems for the errors of annotation.ParseBalancing, ResolveLimits and model.KubeService.ListInvalid.
 func IgnoredEntries(invalid annotation.Errors) (found []Problem) {
 	for _, err := range invalid {
 		subject := "an entry of "
@@ -96,7 +98,7 @@ func checkMisplaced(w model.Workload) (found []Problem) {
 	errs := slices.Clone(w.Misplaced)
 	for _, key := range slices.Sorted(maps.Keys(w.Annotations)) {
 		// Kustomize's common annotations put the key on the namespace and on its pods.
-		if _, isForService := annotation.CutServiceKey(key); isForService && w.NamespaceAccess[key] != w.Annotations[key] && len(errs) < maxPending {
+		if annotation.IsForOneService(key) && w.NamespaceAccess[key] != w.Annotations[key] && len(errs) < maxPending {
 			errs = append(errs, &annotation.Error{Key: key, Value: w.Annotations[key], Problem: "it has no effect on a pod", Remedy: "annotate the namespace"})
 		}
 	}

@@ -13,7 +13,7 @@ func TestSurface(t *testing.T) {
 		ReasonInvalid, ReasonPending, ReasonUnknown, ReasonUnmeshed, ReasonNotListening, ReasonProtocol,
 		ReasonInvalidAccess, ReasonNotEnforced, ReasonPolicyBlocks, ReasonTargetClosed, ReasonMerged,
 		ReasonIsolated, ReasonEgressBypassed, ReasonPortsOpened, ReasonPortTaken, ReasonMisplaced, ReasonUnusedKey, ReasonOverriddenKey,
-		ReasonUndeclaredPort, ReasonRuleRefused, ReasonDryRunRefused, ReasonIngressBypassed,
+		ReasonUndeclaredPort, ReasonRuleRefused, ReasonDryRunRefused, ReasonLimitsRefused, ReasonIngressBypassed,
 	}
 	if err := testdata.CheckSurface("reason", func(name string) bool { return slices.Contains(reasons, name) }); err != nil {
 		t.Error(err)

@@ -32,7 +32,7 @@ type accessState struct {
 	failure error
 }
 
-// updateAccess resolves the pod's access rule again. The caller holds table.mu.
+// updateAccess resolves the pod's access rule, rate limits and faults again. The caller holds table.mu.
 func (a *attachment) updateAccess(w model.Workload) {
 	if w.Ending == model.Finished {
 		return // the workload of a deleted pod lacks its annotations or its namespace's
@@ -45,6 +45,8 @@ func (a *attachment) updateAccess(w model.Workload) {
 	a.pod.Access, a.access.invalid = admission.UpdateAccess(a.pod, w)
 	if now := a.pod.Access; now.Unknown != old.Unknown || now.Isolated != old.Isolated || !now.Rule.Equal(old.Rule) || !now.DryRun.Equal(old.DryRun) {
 		a.access.unsaved, a.access.unpublished, a.access.unapplied = true, true, true
+	} else if !slices.Equal(now.Limits, old.Limits) || now.Faults.String() != old.Faults.String() {
+		a.access.unsaved, a.access.unpublished = true, true
 	}
 }
 
@@ -237,5 +239,5 @@ func (e *enforcer) report(key model.AttachmentKey) {
 	if why := e.mesh.AccessProblem(key); why != "" {
 		found = append(found, admission.Problem{Reason: admission.ReasonNotEnforced, Message: why})
 	}
-	e.problems.Report(*w, problems.Access, append(found, listDryRunProblems(e.budget, key)...)...)
+	e.problems.Report(*w, problems.Access, append(found, listBudgetProblems(e.budget, key)...)...)
 }

@@ -13,6 +13,8 @@ type RuleBudget interface {
 	ExplainRefusedRule(pod model.Pod) string
 	// ExplainRefusedDryRun returns why Envoy does not try the pod's dry run, or "".
 	ExplainRefusedDryRun(key model.AttachmentKey) string
+	// ExplainRefusedLimits returns why Envoy does not apply the pod's rate limits and faults, or "".
+	ExplainRefusedLimits(key model.AttachmentKey) string
 }
 
 // checkRuleBudget returns an error if Envoy has no room for the rule of a pod that has not started yet. The pod would
@@ -28,10 +30,13 @@ func checkRuleBudget(budget RuleBudget, d admission.Decision) error {
 	return nil
 }
 
-// listDryRunProblems returns the problem of a pod whose dry run does not fit.
-func listDryRunProblems(budget RuleBudget, key model.AttachmentKey) []admission.Problem {
+// listBudgetProblems returns the problem of a pod whose rate limits or dry run do not fit.
+func listBudgetProblems(budget RuleBudget, key model.AttachmentKey) []admission.Problem {
 	if budget == nil {
 		return nil
+	}
+	if why := budget.ExplainRefusedLimits(key); why != "" {
+		return []admission.Problem{{Reason: admission.ReasonLimitsRefused, Message: why}}
 	}
 	if why := budget.ExplainRefusedDryRun(key); why != "" {
 		return []admission.Problem{{Reason: admission.ReasonDryRunRefused, Message: why}}

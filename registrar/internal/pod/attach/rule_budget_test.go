@@ -9,8 +9,8 @@ import (
 
 // fakeBudget has room for a rule until it has been asked room times.
 type fakeBudget struct {
-	room   int
-	dryRun string
+	room           int
+	dryRun, limits string
 }
 
 func (b *fakeBudget) ExplainRefusedRule(model.Pod) string {
@@ -21,6 +21,8 @@ func (b *fakeBudget) ExplainRefusedRule(model.Pod) string {
 }
 
 func (b *fakeBudget) ExplainRefusedDryRun(model.AttachmentKey) string { return b.dryRun }
+
+func (b *fakeBudget) ExplainRefusedLimits(model.AttachmentKey) string { return b.limits }
 
 // A pod does not start if its rule does not fit, even if it loses its room during the ADD. A repeated ADD of a running pod
 // succeeds regardless.
@@ -53,5 +55,14 @@ func TestRefusedDryRun(t *testing.T) {
 		n.add(newWorkload(withRule(onlyA)))
 		n.expectReports("DryRunRefused: too large")
 		n.expectAccessProblems(0)
+	})
+}
+
+// The pod starts although its rate limits are refused, and its owner learns of that.
+func TestRefusedLimits(t *testing.T) {
+	runOnNode(t, func(n *servicesNode) {
+		n.m.enforcer.budget = &fakeBudget{limits: "too large"}
+		n.add(newWorkload(withRule(onlyA)))
+		n.expectReports("RateLimitRefused: too large")
 	})
 }

@@ -1,6 +1,7 @@
 package keycheck
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -41,8 +42,9 @@ func (n namespace) check(listPods func() ([]model.Workload, error)) (found []fin
 	}
 	doubtful := slices.DeleteFunc(slices.Sorted(maps.Keys(n.keys.Access)), func(key string) bool {
 		service, isForService := annotation.CutServiceKey(key)
-		return slices.Contains(unknown, key) || !annotation.HasRule(map[string]string{key: n.keys.Access[key]}, true) ||
-			slices.ContainsFunc(n.records, func(r model.Endpoint) bool { return !isForService || r.Service.Name == service })
+		limited, isRateLimit := annotation.CutRateLimitKey(key)
+		return slices.Contains(unknown, key) || !isRateLimit && !annotation.HasRule(map[string]string{key: n.keys.Access[key]}, true) ||
+			slices.ContainsFunc(n.records, func(r model.Endpoint) bool { return !isForService && !isRateLimit || r.Service.Name == cmp.Or(service, limited) })
 	})
 	if len(doubtful) == 0 {
 		return found, nil
@@ -55,12 +57,12 @@ func (n namespace) check(listPods func() ([]model.Workload, error)) (found []fin
 	members := n.listMembers(pods)
 	for _, key := range doubtful {
 		fix := fmt.Sprintf("use a name from `kubectl portolan access -n %s`, or remove the key", n.name)
-		switch _, isForService := annotation.CutServiceKey(key); {
+		switch {
 		case slices.ContainsFunc(members, func(s annotation.AccessSource) bool { return s.Selects(key) }):
 			continue
 		case len(pods) > 0 && len(members) == 0:
 			fix = "none of the namespace's pods is in the mesh; run `kubectl portolan check` for the reason"
-		case !isForService: // a default for future pods
+		case !annotation.IsForOneService(key): // a default for future pods
 			continue
 		}
 		found = append(found, finding{admission.Problem{Reason: admission.ReasonUnusedKey, Message: key + " matches no pod in the mesh: " + fix}, key})

@@ -47,6 +47,11 @@ func (s *Source) applyNamespace(p pod) (w model.Workload, ok bool) {
 	return w, ok
 }
 
+// isInboundKey reports whether a Namespace's key belongs in model.NamespaceKeys.Access.
+func isInboundKey(key string) bool {
+	return annotation.IsAccessKey(key) || annotation.IsForOneService(key)
+}
+
 func asksForHostname(w model.Workload) bool {
 	return annotation.OptIn(w.Annotations) == annotation.Joined || w.OptIn == annotation.Joined
 }
@@ -62,7 +67,7 @@ func (s *Source) onNamespace(obj any) {
 		}
 		httpPorts, hasHTTPPorts := o.Annotations[annotation.KeyHTTPPorts]
 		s.setNamespace(o.Name, next, model.NamespaceKeys{
-			Access:    annotation.MergeStrictLabel(filterKeys(o.Annotations, annotation.IsAccessKey), o.Labels),
+			Access:    annotation.MergeStrictLabel(filterKeys(o.Annotations, isInboundKey), o.Labels),
 			Misplaced: annotation.FindMisplaced(o.Labels, o.Annotations, true),
 			HTTPPorts: httpPorts, HasHTTPPorts: hasHTTPPorts,
 		})

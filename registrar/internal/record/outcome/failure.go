@@ -52,6 +52,8 @@ const (
 	InvalidRoute Failure = "invalid route"
 	// NoMatchingRule means that the port has routes, and the request matched none of their rules.
 	NoMatchingRule Failure = "no matching rule"
+	// InjectedFault means that the server's Envoy aborted the request, because the pod has a fault annotation.
+	InjectedFault Failure = "injected fault"
 )
 
 // Describe returns a short phrase. The value of a newer release is returned unchanged.
@@ -91,6 +93,8 @@ func (f Failure) Describe() string {
 		return "the route has a missing or unresolved backend, or an unsupported filter"
 	case NoMatchingRule:
 		return "the request matches no rule of the port's routes"
+	case InjectedFault:
+		return "an injected fault aborted the request"
 	}
 	return string(f)
 }
@@ -137,7 +141,7 @@ type Request struct {
 }
 
 // Classify returns the way in which the request failed, or "" if it succeeded, got the application's 4xx status, or
-// was refused because of its name or its caller.
+// was refused because of its name, its caller or a rate limit.
 func (r Request) Classify() Failure {
 	if reason, ok := lookupReason(r.Reason); ok {
 		return reason.failure

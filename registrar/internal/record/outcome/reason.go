@@ -43,6 +43,10 @@ const (
 	ReasonNoBackend = "route has no such backend"
 	// ReasonUnknownFilter is for a rule with a filter that the mesh does not implement.
 	ReasonUnknownFilter = "route has an unsupported filter"
+	// ReasonRateLimited is for a request beyond a port's rate limit. It counts as refused, but not as failed.
+	ReasonRateLimited = "rate limited"
+	// ReasonInjectedFault is for a request that a pod's fault annotation aborted. It counts as failed, but not as refused.
+	ReasonInjectedFault = "injected fault"
 	// ReasonNotHTTP is for a connection to an HTTP port whose first bytes are not HTTP.
 	ReasonNotHTTP = "not http"
 	// ReasonNoRequest is for a connection to an HTTP port on which the client waited without sending a request. It may
@@ -70,6 +74,10 @@ func lookupReason(reason string) (meaning, bool) {
 		return meaning{InvalidRoute, "the route has an unsupported filter"}, true
 	case ReasonNotAllowed:
 		return meaning{text: "not allowed by the access rule"}, true
+	case ReasonRateLimited:
+		return meaning{text: "over the port's rate limit"}, true
+	case ReasonInjectedFault:
+		return describeAs(InjectedFault), true
 	case ReasonUnknownSubset:
 		return meaning{text: "the request selects pods of an unknown service"}, true
 	case ReasonUnlistedUpgrade:

@@ -14,7 +14,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/port"
 )
 
-// AccessFilters builds the filters that enforce a pod's access rule in the filter chains that lead to its application:
+// AccessFilters builds the filters that apply a pod's access rule, rate limits and faults in the filter chains that lead to its application:
 // the chains of Inbound if the pod has ports, and of ServiceListeners if it has a ServicesName. Those builders must
 // have accepted the pod.
 //
@@ -33,9 +33,11 @@ func AccessFilters(p Pod, rule access.Rule) []*corev3.TypedExtensionConfig {
 	if p.ServicesName != "" {
 		scopes = append(scopes, p.anyPortScope(port.HTTP), p.anyPortScope(port.TCP))
 	}
-	out := make([]*corev3.TypedExtensionConfig, len(scopes))
-	for i, s := range scopes {
-		out[i] = s.buildFilter(p.chooseRule(s, rule), p.DryRun, p.Identity.TrustDomain)
+	var out []*corev3.TypedExtensionConfig
+	for _, s := range scopes {
+		if out = append(out, s.buildFilter(p, rule)); !s.isTCP {
+			out = append(out, s.limitScope().buildFilter(p, rule))
+		}
 	}
 	return out
 }
@@ -47,7 +49,7 @@ func AccessFilter(p Pod, rule access.Rule, name string) (*corev3.TypedExtensionC
 	if !ok || s.pod != p.ID {
 		return nil, false
 	}
-	return s.buildFilter(p.chooseRule(s, rule), p.DryRun, p.Identity.TrustDomain), true
+	return s.buildFilter(p, rule), true
 }
 
 // chooseRule returns the rule for one of the pod's filters.
@@ -73,12 +75,18 @@ type accessScope struct {
 	// clients is the trust domain of the chain's clients.
 	clients string
 	isTCP   bool
+	// isLimit is set for the second filter of an HTTP chain, which applies the rate limits and faults.
+	isLimit bool
 	// isTranslated is set for the chains of port 15007. It is not part of the name, because they share the filters of
 	// port 15009.
 	isTranslated bool
 }
 
-const anyPort = 0
+const (
+	anyPort = 0
+	// limitClass ends the name of a filter for rate limits and faults. Releases without that filter ignore such a name.
+	limitClass = "limit"
+)
 
 func (p Pod) portScope(pt port.Port, clients string) accessScope {
 	return accessScope{pod: p.ID, port: pt.Number, clients: clients, isTCP: pt.Protocol.Class() == port.ClassTCP}
@@ -94,6 +102,8 @@ func (s accessScope) filterName() string {
 	class := chainHTTP
 	if s.isTCP {
 		class = chainTCP
+	} else if s.isLimit {
+		class = limitClass
 	}
 	return strings.Join([]string{"access", s.pod, portText(s.port), s.clients, class}, "|")
 }
@@ -105,20 +115,22 @@ func parseAccessScope(name string) (accessScope, bool) {
 		return accessScope{}, false
 	}
 	number, err := strconv.ParseUint(parts[2], 10, 16)
-	s := accessScope{pod: parts[1], port: uint16(number), clients: parts[3], isTCP: parts[4] == chainTCP}
+	s := accessScope{pod: parts[1], port: uint16(number), clients: parts[3], isTCP: parts[4] == chainTCP, isLimit: parts[4] == limitClass}
 	if err != nil || s.filterName() != name {
 		return accessScope{}, false
 	}
 	return s, true
 }
 
-// buildFilter returns the filter for the rule. own is this mesh's trust domain.
-func (s accessScope) buildFilter(rule, dryRun access.Rule, own string) *corev3.TypedExtensionConfig {
-	return packExtension(s.filterName(), s.buildConfig(rule, dryRun, own))
+func (s accessScope) buildFilter(p Pod, rule access.Rule) *corev3.TypedExtensionConfig {
+	if s.isLimit {
+		return packExtension(s.filterName(), s.buildLimitConfig(p))
+	}
+	return packExtension(s.filterName(), s.buildConfig(p.chooseRule(s, rule), p.DryRun, p.Identity.TrustDomain))
 }
 
-// buildConfig returns the content of that filter. Raw TCP has no requests, so it admits only the callers that all of a
-// port's entries admit.
+// buildConfig returns the content of the filter for a rule. own is this mesh's trust domain. Raw TCP has no requests, so it
+// admits only the callers that all of a port's entries admit.
 func (s accessScope) buildConfig(rule, dryRun access.Rule, own string) proto.Message {
 	switch {
 	case !s.isTCP:

@@ -1,6 +1,8 @@
 package resource
 
 import (
+	"slices"
+
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
@@ -15,30 +17,32 @@ import (
 )
 
 // guardRequests returns the connection manager as a filter, and makes it check each request with the scope's access
-// filter. logs get each request once, and must exclude the denied ones. call is the tag's format string.
+// filter. The rate limits follow it, so that denied requests take no tokens. logs get each request once, and must exclude the denied ones. call is the tag's format string.
 func (s accessScope) guardRequests(hcm *hcmv3.HttpConnectionManager, call string, logs ...*accesslogv3.AccessLog) *listenerv3.Filter {
 	filter := &hcmv3.HttpFilter{
 		Name:       s.filterName(),
 		ConfigType: &hcmv3.HttpFilter_ConfigDiscovery{ConfigDiscovery: accessSource(&httprbacv3.RBAC{})},
 	}
-	hcm.HttpFilters = append([]*hcmv3.HttpFilter{filter}, hcm.GetHttpFilters()...)
+	hcm.HttpFilters = append([]*hcmv3.HttpFilter{filter, s.buildLimitReference()}, hcm.GetHttpFilters()...)
 	s.exemptMisdirected(hcm.GetRouteConfig())
 	// Only Envoy's own responses are mapped, so an application's 403 stays as it is.
-	hcm.LocalReplyConfig.Mappers = append([]*hcmv3.ResponseMapper{buildReasonMapper(deniedRequest(), notAllowed)}, hcm.GetLocalReplyConfig().GetMappers()...)
+	hcm.LocalReplyConfig.Mappers = slices.Concat([]*hcmv3.ResponseMapper{buildReasonMapper(deniedRequest(), notAllowed)}, buildLimitMappers(), hcm.GetLocalReplyConfig().GetMappers())
 	hcm.AccessLogOptions = &hcmv3.HttpConnectionManager_HcmAccessLogOptions{AccessLogFlushInterval: wrapDuration(reportInterval)}
 	logs = append(logs, s.countDenied(call, deniedRequest())...)
-	logs = append(logs, countDryRun(call), countMethods(call), countEntries(call), recordRequests(s.pod))
+	logs = append(logs, countDryRun(call), countMethods(call), countEntries(call), countLimited(call), recordRequests(s.pod))
 	hcm.AccessLog = s.addReports(logs)
 	return networkFilter(hcmName, packAny(hcm))
 }
 
-// exemptMisdirected turns the filter off for the 421 routes. A caller with an outdated endpoint did not mean this pod,
-// and would not try another pod after a 403.
+// exemptMisdirected turns both filters off for the 421 routes. A caller with an outdated endpoint did not mean this pod,
+// and would not try another pod after a 403 or a 429.
 func (s accessScope) exemptMisdirected(routes *routev3.RouteConfiguration) {
 	for _, host := range routes.GetVirtualHosts() {
 		for _, r := range host.GetRoutes() {
 			if r.GetDirectResponse().GetStatus() == statusMisdirected {
-				r.TypedPerFilterConfig = map[string]*anypb.Any{s.filterName(): packAny(&httprbacv3.RBACPerRoute{})}
+				r.TypedPerFilterConfig = map[string]*anypb.Any{
+					s.filterName(): packAny(&httprbacv3.RBACPerRoute{}), s.limitScope().filterName(): packAny(&routev3.FilterConfig{Disabled: true}),
+				}
 			}
 		}
 	}

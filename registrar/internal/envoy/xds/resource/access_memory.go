@@ -6,6 +6,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/portolan-mesh/portolan/api/access"
+	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/port"
 )
 
@@ -87,6 +88,38 @@ func estimatePredicates(predicates ...*predicate) (total int) {
 		}
 		total += estimatePredicates(p.GetNotMatcher()) + estimatePredicates(p.GetAndMatcher().GetPredicate()...) +
 			estimatePredicates(p.GetOrMatcher().GetPredicate()...)
+	}
+	return total
+}
+
+// The bytes of Envoy's heap for the parts of a filter for rate limits and faults. TestWireLimitMemory compares them with a real Envoy.
+const (
+	heapPerLimitByte = 12
+	// heapPerFault is for the expression that ends a fault.
+	heapPerFault = 4 << 10
+	// HeapPerLimitedCaller is for one bucket of an entry for each caller, with a SPIFFE ID of up to 150 bytes.
+	HeapPerLimitedCaller = 768
+)
+
+// EstimateLimitMemory is like EstimateAccessMemory, for the pod's rate limits and faults. It assumes that every entry for
+// each caller tracks MaxLimitedCallers.
+func EstimateLimitMemory(p Pod) (total int) {
+	for s, chains := range p.countGuardedChains() {
+		if s.isTCP {
+			continue
+		}
+		bytes := proto.Size(s.buildLimitConfig(p)) * heapPerLimitByte
+		for _, number := range s.listLimitedPorts(p) {
+			for _, entries := range []annotation.RateLimits{p.Limits.Enforced(number), p.Limits.Tried(number)} {
+				if entries.Find(annotation.EachCaller) != nil {
+					bytes += MaxLimitedCallers * HeapPerLimitedCaller
+				}
+			}
+			if p.Faults.Find(number) != nil {
+				bytes += heapPerFault
+			}
+		}
+		total += chains * bytes
 	}
 	return total
 }

@@ -53,7 +53,7 @@ func TestAccessFiltersMatchChains(t *testing.T) {
 	for _, f := range filters {
 		built[f.GetName()] = f.GetTypedConfig().GetTypeUrl()
 	}
-	if len(filters) != 7 || !maps.Equal(built, referenced) {
+	if len(filters) != 11 || !maps.Equal(built, referenced) {
 		t.Errorf("built %d filters:\n%v\nthe chains refer to:\n%v", len(filters), built, referenced)
 	}
 }

@@ -50,7 +50,7 @@ func failedRequests(call, reason string) *accesslogv3.AccessLog {
 		buildCounter("failed_requests", buildCallTags(call, buildOutcomeTags(reason)...)),
 	}})
 	l.Filter = ifAny(
-		ifStatusAtLeast(500), ifStatusIs(0), repliesFor(append(outcome.BrokenFlags(), "DPE", "NR")...),
+		ifStatusAtLeast(500), ifStatusIs(0), repliesFor(append(outcome.BrokenFlags(), "DPE", "NR", flagAborted)...),
 		ifAll(isGRPC(), grpcStatus(false, outcome.FailedStatuses()...)),
 	)
 	return l

@@ -15,8 +15,9 @@ const UnroutedRequests = "refused_unrouted_requests"
 // CEL conditions. None of them may fail to evaluate, because Envoy would then treat its negation as false too.
 const (
 	hasReason = "'" + ReasonHeader + "' in response.headers"
-	// isRefused is true if the mesh created the response for a reason other than a timeout.
-	isRefused = "(" + hasReason + " && response.headers['" + ReasonHeader + "'] != '" + outcome.ReasonTimeout + "')"
+	// isRefused is true if the mesh created the response for a reason other than a timeout or an injected fault.
+	isRefused  = "(" + hasReason + " && !(response.headers['" + ReasonHeader + "'] in ['" + outcome.ReasonTimeout + "', '" + outcome.ReasonInjectedFault + "']))"
+	isInjected = "(" + hasReason + " && response.headers['" + ReasonHeader + "'] == '" + outcome.ReasonInjectedFault + "')"
 	// hasInvalidHeaders is true if Envoy reset an HTTP/2 stream because of its headers, which leaves no response.
 	hasInvalidHeaders = "!has(request.method) && has(response.code_details) && response.code_details.startsWith('http2.')"
 	// isUnrouted is true for the UnroutedRequests.

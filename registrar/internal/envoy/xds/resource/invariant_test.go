@@ -307,7 +307,7 @@ func TestSourcesAreIdentical(t *testing.T) {
 					isPatient[m.GetConfigSource()] = true
 				case *corev3.ExtensionConfigSource:
 					isPatient[m.GetConfigSource()] = true
-					if m.GetDefaultConfig() != nil {
+					if m.GetDefaultConfig() != nil && !strings.HasSuffix(m.GetTypeUrls()[0], ".Composite") { // without rate limits, requests pass
 						t.Errorf("%s: an access filter has a default", s.Name)
 					}
 				case *ondemandv3.OnDemandCds:

@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/portolan-mesh/portolan/api/access"
+	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/authority"
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -59,7 +60,7 @@ type Pod struct {
 	UID string
 	// ServicesName is the pod's name in the metrics of ServiceListeners, a DNS label.
 	ServicesName string
-	// ListedHTTP are the ports that the pod's annotation lists as HTTP, or that have request entries. ServiceListeners
+	// ListedHTTP are the ports that the pod's annotation lists as HTTP, or that have request entries or a rate limit. ServiceListeners
 	// treat every connection to them as HTTP, so that no caller can forge x-forwarded-client-cert by asking for raw TCP.
 	ListedHTTP []uint16
 	// Marked and OnlyMarked select the inbound listeners for Services, as in model.PodServices.
@@ -68,6 +69,9 @@ type Pod struct {
 	RefusesHostnames bool
 	// DryRun is the rule that the access filters only try. They ignore its ports without request entries.
 	DryRun access.Rule
+	// Limits and Faults are the pod's rate limits and injected faults.
+	Limits annotation.RateLimits
+	Faults annotation.Faults
 }
 
 // validate returns an error for parameters that would produce an incorrect or unsafe listener.

@@ -39,7 +39,7 @@ func countAtDeclaredPort(pod string, number uint16) *accesslogv3.AccessLog {
 func countAtAnyPort(pod string) []*accesslogv3.AccessLog {
 	reached, unreached := buildReceivedStatistics(pod, selectedPort), buildReceivedStatistics(pod, selectedPort)
 	unreached.Histograms = nil
-	return []*accesslogv3.AccessLog{countByPod("pod|"+pod, reached, ifConnected()), countByPod("pod_unreached|"+pod, unreached, unreachedRequest())}
+	return []*accesslogv3.AccessLog{countByPod("pod|"+pod, reached, ifAny(stoppedByLimits(), ifConnected())), countByPod("pod_unreached|"+pod, unreached, unreachedRequest())}
 }
 
 // buildReceivedStatistics returns ReceivedByPod and its histogram. number is the format string for the port.

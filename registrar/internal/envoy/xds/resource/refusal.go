@@ -38,6 +38,8 @@ const (
 	noRegistrar     reason = outcome.ReasonNoRegistrar
 	otherIdentity   reason = outcome.ReasonOtherIdentity
 	notAllowed      reason = outcome.ReasonNotAllowed
+	rateLimited     reason = outcome.ReasonRateLimited
+	injectedFault   reason = outcome.ReasonInjectedFault
 	unreachedPod    reason = outcome.ReasonUnreachedPod
 	unreachedApp    reason = outcome.ReasonUnreachedApp
 	noResponse      reason = outcome.ReasonClosedEarly
@@ -72,6 +74,8 @@ func (r reason) bodyText() string {
 		noBackend:       "portolan: the route has no usable backend for this request; read the route's status\n",
 		unknownFilter:   "portolan: the route has a filter that the mesh does not support; read the route's status\n",
 		notAllowed:      "portolan: the access rule of this port does not allow " + ownCaller + " to send " + formatRequestLine() + "\n",
+		rateLimited:     "portolan: the request exceeds the rate limit of this port\n",
+		injectedFault:   "portolan: an injected fault aborted the request\n",
 		noMatchingPod:   storedByScript("subset") + ": no ready pod matches\n",
 		noSubset:        storedByScript("subset") + ": Envoy has no cluster for these pods: too many different ones were selected on this node, or its registrar does not answer; read its log\n",
 		noRegistrar:     "%REQ(:AUTHORITY)%: Envoy has no cluster for this name, and this node's registrar does not answer: check that it runs, and read its log\n",

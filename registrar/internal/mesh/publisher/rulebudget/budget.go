@@ -1,7 +1,7 @@
-// Package rulebudget divides Envoy's memory for access rules among the namespaces of a node's pods.
+// Package rulebudget divides Envoy's memory for access rules and rate limits among the namespaces of a node's pods.
 //
-// The result depends only on the current pods. Enforced rules are admitted first, and dry runs get what is left, so a dry
-// run never displaces an enforced rule. A namespace's share goes to its oldest pods, and the total to the namespaces that use the least.
+// The result depends only on the current pods. Enforced rules are admitted first, then rate limits, and dry runs get what is left, so
+// nothing else displaces an enforced rule. A namespace's share goes to its oldest pods, and the total to the namespaces that use the least.
 package rulebudget
 
 import (
@@ -42,7 +42,7 @@ func New(mode model.ShareMode) *Budget {
 	return &Budget{mode: mode, claims: map[model.AttachmentKey]Claim{}}
 }
 
-// Set adds or replaces a pod's claim. It returns the other pods that lose or regain their rule or their dry run.
+// Set adds or replaces a pod's claim. It returns the other pods that lose or regain a part of their claim.
 func (b *Budget) Set(c Claim) (changed []model.AttachmentKey) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -99,7 +99,19 @@ func (b *Budget) ExplainRefusedDryRun(key model.AttachmentKey) string {
 	return ""
 }
 
-// ListExcesses returns an excess for each pod whose rule or dry run does not fit.
+// ExplainRefusedLimits returns why Envoy does not apply a pod's rate limits and faults, and the fix. It returns "" if the pod
+// has none, or if they fit.
+func (b *Budget) ExplainRefusedLimits(key model.AttachmentKey) string {
+	r := b.Find(key)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if r.Part == Limits || r.Part == Rule && b.claims[key].Limits > 0 {
+		return "the pod's rate limits, faults and dry runs have no effect, because " + r.String()
+	}
+	return ""
+}
+
+// ListExcesses returns an excess for each pod whose claim does not fit.
 func (b *Budget) ListExcesses() (out []model.Excess) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -108,7 +120,7 @@ func (b *Budget) ListExcesses() (out []model.Excess) {
 		switch {
 		case !b.mode.IsEnforced():
 			effect = model.ShareWarned
-		case r.Part == DryRun:
+		case r.Part != Rule:
 			effect = model.ShareDropped
 		}
 		out = append(out, model.Excess{Namespace: c.Namespace, Resource: Resource, Effect: effect, Message: "pod " + c.Pod + ": " + r.String()})
@@ -122,7 +134,7 @@ func divide(claims map[model.AttachmentKey]Claim) map[model.AttachmentKey]Refusa
 	ordered := slices.SortedFunc(maps.Values(claims), func(a, b Claim) int { return cmp.Or(a.Since.Compare(b.Since), a.Key.Compare(b.Key)) })
 	refusals := map[model.AttachmentKey]Refusal{}
 	var usage fairshare.Usage
-	for _, part := range []Part{Rule, DryRun} {
+	for _, part := range []Part{Rule, Limits, DryRun} {
 		var keys []model.AttachmentKey
 		var amounts []fairshare.Claim
 		for _, c := range ordered {

@@ -11,27 +11,27 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-// newClaims returns claims in order of age. Each is written as "namespace rule dryRun", in MiB.
+// newClaims returns claims in order of age. Each is written as "namespace rule dryRun [limits]", in MiB.
 func newClaims(t *testing.T, texts ...string) []Claim {
 	t.Helper()
 	claims := make([]Claim, len(texts))
 	for i, text := range texts {
 		c := Claim{Key: model.AttachmentKey{ContainerID: fmt.Sprint(1000 - i)}, Pod: fmt.Sprint("p", i), Since: time.Unix(int64(i), 0)}
-		var rule, dryRun float64
-		if _, err := fmt.Sscan(text, &c.Namespace, &rule, &dryRun); err != nil {
+		var rule, dryRun, limits float64
+		if _, err := fmt.Sscan(text+" 0", &c.Namespace, &rule, &dryRun, &limits); err != nil {
 			t.Fatal(err)
 		}
-		c.Rule, c.DryRun = int(rule*(1<<20)), int(dryRun*(1<<20))
+		c.Rule, c.DryRun, c.Limits = int(rule*(1<<20)), int(dryRun*(1<<20)), int(limits*(1<<20))
 		claims[i] = c
 	}
 	return claims
 }
 
-// formatParts has a character for each claim: "." if it fits, "d" if it loses its dry run, and "R" if it loses its rule.
+// formatParts has a character for each claim: "." if it fits, "d" if it loses its dry run, "L" if it loses its limits, and "R" if it loses its rule.
 func formatParts(b *Budget, claims []Claim) string {
 	var out []byte
 	for _, c := range claims {
-		out = append(out, ".dR"[b.Find(c.Key).Part])
+		out = append(out, ".dRL"[b.Find(c.Key).Part])
 	}
 	return string(out)
 }
@@ -48,6 +48,8 @@ func TestDivide(t *testing.T) {
 		{"a refused rule takes nothing", []string{"ops 49 1", "ops 40 0", "ops 9 0", "ops 8 0"}, "R.R."},
 		{"a newer rule comes before a dry run", []string{"ops 10 10", "ops 10 10", "ops 10 10"}, ".dd"},
 		{"small rules always fit", []string{"ops 48 0", "ops 0.1 0.1", "ops 0.25 0.1", "ops 0.3 0"}, "..dR"},
+		{"limits come after newer rules and before dry runs", []string{"ops 0 10 20", "ops 0 0 20", "ops 20 0", "shop 0 0 48"}, "dL.."},
+		{"small limits always fit", []string{"ops 48 0", "ops 0 0 0.25", "ops 0 0 0.3"}, "..L"},
 		{"three namespaces starve nobody", []string{"a 48 9", "a 48 0", "b 48 0", "b 48 0", "c 48 0", "c 48 0", "shop 48 0"}, "dR.R.R."},
 		{"the largest namespace gives way", []string{"a 47 0", "b 24 0", "b 24 0", "c 47 0", "d 47 0", "shop 6 0"}, "..R..."},
 		{"dry runs starve no other namespace", []string{"a 0 48", "b 0 48", "c 0 48", "d 0 48", "e 48 0"}, "...d."},

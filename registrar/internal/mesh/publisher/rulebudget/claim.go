@@ -17,30 +17,35 @@ type Claim struct {
 	Since time.Time
 	// Rule is the number of bytes for the enforced rule, and DryRun is what the dry run adds.
 	Rule, DryRun int
+	// Limits is the number of bytes for the rate limits, their dry runs, and the faults.
+	Limits int
 }
 
 // EstimateClaim returns the claim of a pod whose ports other meshes can call through these exports.
 func EstimateClaim(pod model.Pod, exports []resource.Export) Claim {
 	c := Claim{Key: pod.Key, Namespace: pod.Namespace, Pod: pod.Name, Since: pod.Since}
-	chains := resource.Pod{Identity: pod.Identity, Ports: pod.Ports, Exports: exports}
+	chains := resource.Pod{Identity: pod.Identity, Ports: pod.Ports, Exports: exports, Limits: pod.Access.Limits, Faults: pod.Access.Faults}
 	if s := pod.Services; s.HasListeners() {
 		chains.ServicesName, chains.Marked, chains.OnlyMarked = s.Name, s.Marked, s.OnlyMarked
 	}
 	c.Rule = resource.EstimateAccessMemory(chains, pod.Access.Rule)
+	c.Limits = resource.EstimateLimitMemory(chains)
 	if chains.DryRun = pod.Access.DryRun; len(chains.DryRun) > 0 {
 		c.DryRun = resource.EstimateAccessMemory(chains, pod.Access.Rule) - c.Rule
 	}
 	return c
 }
 
-func (c Claim) isCounted() bool { return c.Rule+c.DryRun > Allowance }
+func (c Claim) isCounted() bool { return c.Rule+c.DryRun > Allowance || c.Limits > Allowance }
 
 // countBytes returns what a part of the claim takes from the budget.
 func (c Claim) countBytes(part Part) int {
 	switch {
 	case part == DryRun:
 		return c.DryRun
-	case c.Rule > Allowance:
+	case part == Limits && c.Limits > Allowance:
+		return c.Limits
+	case part == Rule && c.Rule > Allowance:
 		return c.Rule
 	}
 	return 0
@@ -53,6 +58,9 @@ func (c Claim) countBytes(part Part) int {
 func (r Refusal) ApplyTo(p resource.Pod, rule access.Rule) (resource.Pod, access.Rule) {
 	if r.Part != Nothing {
 		p.DryRun = nil
+	}
+	if r.Part == Limits || r.Part == Rule {
+		p.Limits, p.Faults = nil, nil
 	}
 	if r.Part != Rule {
 		return p, rule

@@ -5,11 +5,12 @@ import "fmt"
 // Part is the part of a claim that is refused.
 type Part uint8
 
-// The parts. A pod whose rule is refused loses its dry run too.
+// The parts. A pod whose rule is refused loses its limits too, and a pod that loses either loses its dry run.
 const (
 	Nothing Part = iota
 	DryRun
 	Rule
+	Limits
 )
 
 // Refusal says which part of a claim does not fit. The zero value refuses nothing.
@@ -27,12 +28,18 @@ func (r Refusal) String() string {
 		subject, others = "dry run", "the enforced rules and older dry runs"
 	}
 	limit, fix := fmt.Sprintf("the namespace's share of %d MiB on this node", Share>>20), "use fewer or shorter paths, or list fewer callers"
+	sharedFix := "use fewer or shorter paths, list fewer callers, or spread the pods over more nodes"
+	if r.Part == Limits {
+		subject, others = "set of rate limits", "the access rules and the rate limits of older pods"
+		fix = `use "each" on fewer ports`
+		sharedFix = fix + ", or spread the pods over more nodes"
+	}
 	if r.isNodeFull {
 		others = "the namespaces that use less"
 		limit = fmt.Sprintf("the total of %d MiB for all namespaces on this node", Total>>20)
 	}
 	if r.bytes <= Share {
-		limit, fix = limit+" together with "+others, "use fewer or shorter paths, list fewer callers, or spread the pods over more nodes"
+		limit, fix = limit+" together with "+others, sharedFix
 	}
 	return fmt.Sprintf("the %s needs about %.1f MiB of Envoy's memory, which exceeds %s: %s", subject, float64(r.bytes)/(1<<20), limit, fix)
 }

@@ -41,7 +41,11 @@ TypedExtensionConfig/access|c1-eth0|8080|td.test|http:
               name: DENY
               typed_config: {'@type': type.googleapis.com/envoy.config.rbac.v3.Action, name: DENY, action: DENY}
 ---
+TypedExtensionConfig/access|c1-eth0|8080|td.test|limit: {$ref: pod-single/TypedExtensionConfig/access|c1-eth0|8080|td.test|limit}
+---
 TypedExtensionConfig/access|c1-eth0|9090|td.test|http: {$ref: pod-single-h2/TypedExtensionConfig/access|c1-eth0|9090|td.test|http}
+---
+TypedExtensionConfig/access|c1-eth0|9090|td.test|limit: {$ref: pod-single-h2/TypedExtensionConfig/access|c1-eth0|9090|td.test|limit}
 ---
 TypedExtensionConfig/access|c1-eth0|5432|td.mesh-b|tcp:
   name: access|c1-eth0|5432|td.mesh-b|tcp
@@ -77,6 +81,10 @@ TypedExtensionConfig/access|c1-eth0|8080|td.mesh-b|http:
             action:
               name: DENY
               typed_config: {'@type': type.googleapis.com/envoy.config.rbac.v3.Action, name: DENY, action: DENY}
+---
+TypedExtensionConfig/access|c1-eth0|8080|td.mesh-b|limit:
+  name: access|c1-eth0|8080|td.mesh-b|limit
+  typed_config: {'@type': type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite}
 ---
 TypedExtensionConfig/access|c1-eth0|0|td.test|http:
   name: access|c1-eth0|0|td.test|http
@@ -147,6 +155,10 @@ TypedExtensionConfig/access|c1-eth0|0|td.test|http:
             action:
               name: DENY
               typed_config: {'@type': type.googleapis.com/envoy.config.rbac.v3.Action, name: DENY, action: DENY}
+---
+TypedExtensionConfig/access|c1-eth0|0|td.test|limit:
+  name: access|c1-eth0|0|td.test|limit
+  typed_config: {'@type': type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite}
 ---
 TypedExtensionConfig/access|c1-eth0|0|td.test|tcp:
   name: access|c1-eth0|0|td.test|tcp

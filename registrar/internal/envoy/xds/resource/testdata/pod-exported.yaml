@@ -75,6 +75,7 @@ Listener/in|c1-eth0:
                 body: {inline_string: "portolan: this request is for another port or another service\n"}
               typed_per_filter_config:
                 access|c1-eth0|8080|td.test|http: {'@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute}
+                access|c1-eth0|8080|td.test|limit: {'@type': type.googleapis.com/envoy.config.route.v3.FilterConfig, disabled: true}
               response_headers_to_add:
               - header: {key: x-portolan-reason, value: wrong port or service}
                 append_action: OVERWRITE_IF_EXISTS_OR_ADD
@@ -92,6 +93,7 @@ Listener/in|c1-eth0:
                 body: {inline_string: "portolan: this request is for another port or another service\n"}
               typed_per_filter_config:
                 access|c1-eth0|8080|td.test|http: {'@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute}
+                access|c1-eth0|8080|td.test|limit: {'@type': type.googleapis.com/envoy.config.route.v3.FilterConfig, disabled: true}
               response_headers_to_add:
               - header: {key: x-portolan-reason, value: wrong port or service}
                 append_action: OVERWRITE_IF_EXISTS_OR_ADD
@@ -169,6 +171,7 @@ Listener/in|c1-eth0:
                 body: {inline_string: "portolan: this request is for another port or another service\n"}
               typed_per_filter_config:
                 access|c1-eth0|9090|td.test|http: {'@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute}
+                access|c1-eth0|9090|td.test|limit: {'@type': type.googleapis.com/envoy.config.route.v3.FilterConfig, disabled: true}
               response_headers_to_add:
               - header: {key: x-portolan-reason, value: wrong port or service}
                 append_action: OVERWRITE_IF_EXISTS_OR_ADD
@@ -186,6 +189,7 @@ Listener/in|c1-eth0:
                 body: {inline_string: "portolan: this request is for another port or another service\n"}
               typed_per_filter_config:
                 access|c1-eth0|9090|td.test|http: {'@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute}
+                access|c1-eth0|9090|td.test|limit: {'@type': type.googleapis.com/envoy.config.route.v3.FilterConfig, disabled: true}
               response_headers_to_add:
               - header: {key: x-portolan-reason, value: wrong port or service}
                 append_action: OVERWRITE_IF_EXISTS_OR_ADD
@@ -210,6 +214,11 @@ Listener/in|c1-eth0:
           config_discovery:
             config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
             type_urls: [type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC]
+        - name: access|c1-eth0|9090|td.test|limit
+          config_discovery:
+            config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
+            default_config: {'@type': type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite}
+            type_urls: [type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite]
         - name: envoy.filters.http.router
           typed_config:
             '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router

@@ -63,6 +63,7 @@ Listener/in|c1-eth0:
                 body: {inline_string: "portolan: this request is for another port or another service\n"}
               typed_per_filter_config:
                 access|c1-eth0|8080|td.test|http: {'@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute}
+                access|c1-eth0|8080|td.test|limit: {'@type': type.googleapis.com/envoy.config.route.v3.FilterConfig, disabled: true}
               response_headers_to_add:
               - header: {key: x-portolan-reason, value: wrong port or service}
                 append_action: OVERWRITE_IF_EXISTS_OR_ADD
@@ -80,6 +81,7 @@ Listener/in|c1-eth0:
                 body: {inline_string: "portolan: this request is for another port or another service\n"}
               typed_per_filter_config:
                 access|c1-eth0|8080|td.test|http: {'@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute}
+                access|c1-eth0|8080|td.test|limit: {'@type': type.googleapis.com/envoy.config.route.v3.FilterConfig, disabled: true}
               response_headers_to_add:
               - header: {key: x-portolan-reason, value: wrong port or service}
                 append_action: OVERWRITE_IF_EXISTS_OR_ADD
@@ -157,6 +159,7 @@ Listener/in|c1-eth0:
                 body: {inline_string: "portolan: this request is for another port or another service\n"}
               typed_per_filter_config:
                 access|c1-eth0|9090|td.test|http: {'@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute}
+                access|c1-eth0|9090|td.test|limit: {'@type': type.googleapis.com/envoy.config.route.v3.FilterConfig, disabled: true}
               response_headers_to_add:
               - header: {key: x-portolan-reason, value: wrong port or service}
                 append_action: OVERWRITE_IF_EXISTS_OR_ADD
@@ -174,6 +177,7 @@ Listener/in|c1-eth0:
                 body: {inline_string: "portolan: this request is for another port or another service\n"}
               typed_per_filter_config:
                 access|c1-eth0|9090|td.test|http: {'@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute}
+                access|c1-eth0|9090|td.test|limit: {'@type': type.googleapis.com/envoy.config.route.v3.FilterConfig, disabled: true}
               response_headers_to_add:
               - header: {key: x-portolan-reason, value: wrong port or service}
                 append_action: OVERWRITE_IF_EXISTS_OR_ADD
@@ -198,6 +202,11 @@ Listener/in|c1-eth0:
           config_discovery:
             config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
             type_urls: [type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC]
+        - name: access|c1-eth0|9090|td.test|limit
+          config_discovery:
+            config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
+            default_config: {'@type': type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite}
+            type_urls: [type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite]
         - name: envoy.filters.http.router
           typed_config:
             '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
@@ -278,4 +287,8 @@ Listener/out-tcp|c1-eth0: {$ref: pod-single/Listener/out-tcp|c1-eth0}
 ---
 TypedExtensionConfig/access|c1-eth0|8080|td.test|http: {$ref: pod-single/TypedExtensionConfig/access|c1-eth0|8080|td.test|http}
 ---
+TypedExtensionConfig/access|c1-eth0|8080|td.test|limit: {$ref: pod-single/TypedExtensionConfig/access|c1-eth0|8080|td.test|limit}
+---
 TypedExtensionConfig/access|c1-eth0|9090|td.test|http: {$ref: pod-single-h2/TypedExtensionConfig/access|c1-eth0|9090|td.test|http}
+---
+TypedExtensionConfig/access|c1-eth0|9090|td.test|limit: {$ref: pod-single-h2/TypedExtensionConfig/access|c1-eth0|9090|td.test|limit}

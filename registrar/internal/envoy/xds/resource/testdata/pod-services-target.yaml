@@ -169,6 +169,11 @@ Listener/services-marked|c1-eth0:
           config_discovery:
             config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
             type_urls: [type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC]
+        - name: access|c1-eth0|0|td.test|limit
+          config_discovery:
+            config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
+            default_config: {'@type': type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite}
+            type_urls: [type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite]
         - name: envoy.filters.http.router
           typed_config:
             '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
@@ -195,6 +200,7 @@ Listener/services-marked|c1-eth0:
                   - or_filter:
                       filters:
                       - {grpc_status_filter: {statuses: [UNAVAILABLE], exclude: true}}
+                      - {response_flag_filter: {flags: [RL, FI, DI]}}
                       - extension_filter:
                           name: envoy.access_loggers.extension_filters.cel
                           typed_config:
@@ -213,7 +219,7 @@ Listener/services-marked|c1-eth0:
                       filters:
                       - status_code_filter: {comparison: {op: GE, value: {default_value: 500, runtime_key: portolan.status}}}
                       - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
-                      - {response_flag_filter: {flags: [LR, UC, UPE, UR, UT, DPE, NR]}}
+                      - {response_flag_filter: {flags: [LR, UC, UPE, UR, UT, DPE, NR, FI]}}
                       - and_filter:
                           filters:
                           - {header_filter: {header: {name: content-type, string_match: {prefix: application/grpc}}}}
@@ -221,6 +227,7 @@ Listener/services-marked|c1-eth0:
                   - or_filter:
                       filters:
                       - {grpc_status_filter: {statuses: [UNAVAILABLE], exclude: true}}
+                      - {response_flag_filter: {flags: [RL, FI, DI]}}
                       - extension_filter:
                           name: envoy.access_loggers.extension_filters.cel
                           typed_config:
@@ -245,11 +252,14 @@ Listener/services-marked|c1-eth0:
                       runtime_key: portolan.count_by_pod
                       percent_sampled: {denominator: MILLION}
                       use_independent_randomness: true
-                  - extension_filter:
-                      name: envoy.access_loggers.extension_filters.cel
-                      typed_config:
-                        '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
-                        expression: has(upstream.local_address)
+                  - or_filter:
+                      filters:
+                      - {response_flag_filter: {flags: [RL, FI, DI]}}
+                      - extension_filter:
+                          name: envoy.access_loggers.extension_filters.cel
+                          typed_config:
+                            '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                            expression: has(upstream.local_address)
           typed_config: {$ref: parts/loggers/in_http/received_by_pod}
         - name: envoy.access_loggers.stats
           filter: {$ref: parts/log-filters/in_http/received_by_pod/unreached}
@@ -269,6 +279,9 @@ Listener/services-marked|c1-eth0:
         - name: envoy.access_loggers.stats
           filter: {$ref: parts/log-filters/in_http/route_requests/request entry}
           typed_config: {$ref: parts/loggers/in_http/route_requests/request entry}
+        - name: envoy.access_loggers.stats
+          filter: {$ref: parts/log-filters/in_http/rate_limited_requests}
+          typed_config: {$ref: parts/loggers/in_http/rate_limited_requests}
         - name: envoy.access_loggers.http_grpc
           filter: {$ref: parts/log-filters/in_http/records}
           typed_config: {$ref: parts/loggers/in_http/records}

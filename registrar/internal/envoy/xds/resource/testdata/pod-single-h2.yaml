@@ -67,3 +67,7 @@ Listener/out-tcp|c1-eth0: {$ref: pod-single/Listener/out-tcp|c1-eth0}
 TypedExtensionConfig/access|c1-eth0|9090|td.test|http:
   name: access|c1-eth0|9090|td.test|http
   typed_config: {'@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC}
+---
+TypedExtensionConfig/access|c1-eth0|9090|td.test|limit:
+  name: access|c1-eth0|9090|td.test|limit
+  typed_config: {'@type': type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite}

@@ -11,3 +11,5 @@ Listener/out-http|c1-eth0: {$ref: pod-single/Listener/out-http|c1-eth0, addition
 Listener/out-tcp|c1-eth0: {$ref: pod-single/Listener/out-tcp|c1-eth0, additional_addresses: null}
 ---
 TypedExtensionConfig/access|c1-eth0|8080|td.test|http: {$ref: pod-single/TypedExtensionConfig/access|c1-eth0|8080|td.test|http}
+---
+TypedExtensionConfig/access|c1-eth0|8080|td.test|limit: {$ref: pod-single/TypedExtensionConfig/access|c1-eth0|8080|td.test|limit}

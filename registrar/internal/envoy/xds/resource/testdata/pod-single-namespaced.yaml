@@ -55,6 +55,7 @@ Listener/in|c1-eth0:
                 body: {inline_string: "portolan: this request is for another port or another service\n"}
               typed_per_filter_config:
                 access|c1-eth0|8080|td.test|http: {'@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute}
+                access|c1-eth0|8080|td.test|limit: {'@type': type.googleapis.com/envoy.config.route.v3.FilterConfig, disabled: true}
               response_headers_to_add:
               - header: {key: x-portolan-reason, value: wrong port or service}
                 append_action: OVERWRITE_IF_EXISTS_OR_ADD
@@ -75,6 +76,7 @@ Listener/in|c1-eth0:
                 body: {inline_string: "portolan: this request is for another port or another service\n"}
               typed_per_filter_config:
                 access|c1-eth0|8080|td.test|http: {'@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute}
+                access|c1-eth0|8080|td.test|limit: {'@type': type.googleapis.com/envoy.config.route.v3.FilterConfig, disabled: true}
               response_headers_to_add:
               - header: {key: x-portolan-reason, value: wrong port or service}
                 append_action: OVERWRITE_IF_EXISTS_OR_ADD
@@ -92,6 +94,7 @@ Listener/in|c1-eth0:
                 body: {inline_string: "portolan: this request is for another port or another service\n"}
               typed_per_filter_config:
                 access|c1-eth0|8080|td.test|http: {'@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute}
+                access|c1-eth0|8080|td.test|limit: {'@type': type.googleapis.com/envoy.config.route.v3.FilterConfig, disabled: true}
               response_headers_to_add:
               - header: {key: x-portolan-reason, value: wrong port or service}
                 append_action: OVERWRITE_IF_EXISTS_OR_ADD
@@ -138,6 +141,7 @@ Listener/in|c1-eth0:
                 body: {inline_string: "portolan: this request is for another port or another service\n"}
               typed_per_filter_config:
                 access|c1-eth0|8080|td.test|http: {'@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute}
+                access|c1-eth0|8080|td.test|limit: {'@type': type.googleapis.com/envoy.config.route.v3.FilterConfig, disabled: true}
               response_headers_to_add:
               - header: {key: x-portolan-reason, value: wrong port or service}
                 append_action: OVERWRITE_IF_EXISTS_OR_ADD
@@ -278,3 +282,5 @@ Listener/out-tcp|c1-eth0:
     metadata: {filter_metadata: {portolan: {local: out|c1-eth0|shop/payments|}}}
 ---
 TypedExtensionConfig/access|c1-eth0|8080|td.test|http: {$ref: pod-single/TypedExtensionConfig/access|c1-eth0|8080|td.test|http}
+---
+TypedExtensionConfig/access|c1-eth0|8080|td.test|limit: {$ref: pod-single/TypedExtensionConfig/access|c1-eth0|8080|td.test|limit}

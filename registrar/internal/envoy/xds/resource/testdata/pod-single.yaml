@@ -151,3 +151,7 @@ Listener/out-tcp|c1-eth0:
 TypedExtensionConfig/access|c1-eth0|8080|td.test|http:
   name: access|c1-eth0|8080|td.test|http
   typed_config: {'@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC}
+---
+TypedExtensionConfig/access|c1-eth0|8080|td.test|limit:
+  name: access|c1-eth0|8080|td.test|limit
+  typed_config: {'@type': type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite}

@@ -61,6 +61,11 @@ in/port|9090:
         config_discovery:
           config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
           type_urls: [type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC]
+      - name: access|c1-eth0|9090|td.test|limit
+        config_discovery:
+          config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
+          default_config: {'@type': type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite}
+          type_urls: [type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite]
       - name: envoy.filters.http.router
         typed_config:
           '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
@@ -270,6 +275,7 @@ in/export|8080.payments.default.mesh-b.aether.internal:
               body: {inline_string: "portolan: this request is for another port or another service\n"}
             typed_per_filter_config:
               access|c1-eth0|8080|td.mesh-b|http: {'@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute}
+              access|c1-eth0|8080|td.mesh-b|limit: {'@type': type.googleapis.com/envoy.config.route.v3.FilterConfig, disabled: true}
             response_headers_to_add:
             - header: {key: x-portolan-reason, value: wrong port or service}
               append_action: OVERWRITE_IF_EXISTS_OR_ADD
@@ -282,6 +288,7 @@ in/export|8080.payments.default.mesh-b.aether.internal:
               body: {inline_string: "portolan: this request is for another port or another service\n"}
             typed_per_filter_config:
               access|c1-eth0|8080|td.mesh-b|http: {'@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute}
+              access|c1-eth0|8080|td.mesh-b|limit: {'@type': type.googleapis.com/envoy.config.route.v3.FilterConfig, disabled: true}
             response_headers_to_add:
             - header: {key: x-portolan-reason, value: wrong port or service}
               append_action: OVERWRITE_IF_EXISTS_OR_ADD
@@ -306,6 +313,11 @@ in/export|8080.payments.default.mesh-b.aether.internal:
         config_discovery:
           config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
           type_urls: [type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC]
+      - name: access|c1-eth0|8080|td.mesh-b|limit
+        config_discovery:
+          config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
+          default_config: {'@type': type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite}
+          type_urls: [type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite]
       - name: envoy.filters.http.router
         typed_config:
           '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
@@ -427,6 +439,11 @@ in/http:
         config_discovery:
           config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
           type_urls: [type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC]
+      - name: access|c1-eth0|0|td.test|limit
+        config_discovery:
+          config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
+          default_config: {'@type': type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite}
+          type_urls: [type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite]
       - name: envoy.filters.http.router
         typed_config:
           '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
@@ -453,6 +470,7 @@ in/http:
                 - or_filter:
                     filters:
                     - {grpc_status_filter: {statuses: [UNAVAILABLE], exclude: true}}
+                    - {response_flag_filter: {flags: [RL, FI, DI]}}
                     - extension_filter:
                         name: envoy.access_loggers.extension_filters.cel
                         typed_config:
@@ -471,7 +489,7 @@ in/http:
                     filters:
                     - status_code_filter: {comparison: {op: GE, value: {default_value: 500, runtime_key: portolan.status}}}
                     - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
-                    - {response_flag_filter: {flags: [LR, UC, UPE, UR, UT, DPE, NR]}}
+                    - {response_flag_filter: {flags: [LR, UC, UPE, UR, UT, DPE, NR, FI]}}
                     - and_filter:
                         filters:
                         - {header_filter: {header: {name: content-type, string_match: {prefix: application/grpc}}}}
@@ -479,6 +497,7 @@ in/http:
                 - or_filter:
                     filters:
                     - {grpc_status_filter: {statuses: [UNAVAILABLE], exclude: true}}
+                    - {response_flag_filter: {flags: [RL, FI, DI]}}
                     - extension_filter:
                         name: envoy.access_loggers.extension_filters.cel
                         typed_config:
@@ -503,11 +522,14 @@ in/http:
                     runtime_key: portolan.count_by_pod
                     percent_sampled: {denominator: MILLION}
                     use_independent_randomness: true
-                - extension_filter:
-                    name: envoy.access_loggers.extension_filters.cel
-                    typed_config:
-                      '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
-                      expression: has(upstream.local_address)
+                - or_filter:
+                    filters:
+                    - {response_flag_filter: {flags: [RL, FI, DI]}}
+                    - extension_filter:
+                        name: envoy.access_loggers.extension_filters.cel
+                        typed_config:
+                          '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                          expression: has(upstream.local_address)
         typed_config: {$ref: parts/loggers/in_http/received_by_pod}
       - name: envoy.access_loggers.stats
         filter: {$ref: parts/log-filters/in_http/received_by_pod/unreached}
@@ -534,6 +556,9 @@ in/http:
       - name: envoy.access_loggers.stats
         filter: {$ref: parts/log-filters/in_http/route_requests/request entry}
         typed_config: {$ref: parts/loggers/in_http/route_requests/request entry}
+      - name: envoy.access_loggers.stats
+        filter: {$ref: parts/log-filters/in_http/rate_limited_requests}
+        typed_config: {$ref: parts/loggers/in_http/rate_limited_requests}
       - name: envoy.access_loggers.http_grpc
         filter: {$ref: parts/log-filters/in_http/records}
         typed_config: {$ref: parts/loggers/in_http/records}

@@ -15,6 +15,16 @@ in_http:
           portolan: the access rule of this port does not allow %DOWNSTREAM_PEER_URI_SAN% to send %REQ(:METHOD):32% %PATH(NQ:PATH):512%
     headers_to_add:
     - {header: {key: x-portolan-reason, value: not allowed}, append_action: OVERWRITE_IF_EXISTS_OR_ADD}
+  - filter: {response_flag_filter: {flags: [FI]}}
+    body_format_override: {text_format_source: {inline_string: "portolan: an injected fault aborted the request\n"}}
+    headers_to_add:
+    - header: {key: x-portolan-reason, value: injected fault}
+      append_action: OVERWRITE_IF_EXISTS_OR_ADD
+  - filter: {status_code_filter: {comparison: {value: {default_value: 429, runtime_key: portolan.status}}}}
+    body_format_override: {text_format_source: {inline_string: "portolan: the request exceeds the rate limit of this port\n"}}
+    headers_to_add:
+    - {header: {key: x-portolan-reason, value: rate limited}, append_action: OVERWRITE_IF_EXISTS_OR_ADD}
+    - {header: {key: retry-after, value: "1"}, append_action: OVERWRITE_IF_EXISTS_OR_ADD}
   - filter:
       and_filter:
         filters:

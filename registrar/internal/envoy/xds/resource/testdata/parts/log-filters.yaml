@@ -26,7 +26,7 @@ in_http/failed_requests:
         filters:
         - status_code_filter: {comparison: {op: GE, value: {default_value: 500, runtime_key: portolan.status}}}
         - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
-        - {response_flag_filter: {flags: [LR, UC, UPE, UR, UT, DPE, NR]}}
+        - {response_flag_filter: {flags: [LR, UC, UPE, UR, UT, DPE, NR, FI]}}
         - and_filter:
             filters:
             - {header_filter: {header: {name: content-type, string_match: {prefix: application/grpc}}}}
@@ -99,6 +99,17 @@ in_http/route_requests/request entry:
           path: [{key: enforced_effective_policy_id}]
           value: {string_match: {contains: /}}
         match_if_key_not_found: false
+---
+in_http/rate_limited_requests:
+  and_filter:
+    filters:
+    - {log_type_filter: {types: [TcpPeriodic, DownstreamPeriodic], exclude: true}}
+    - or_filter:
+        filters:
+        - {response_flag_filter: {flags: [RL]}}
+        - metadata_filter:
+            matcher: {filter: portolan, path: [{key: over_dry_run}], value: {string_match: {exact: "true"}}}
+            match_if_key_not_found: false
 ---
 in_http/records:
   and_filter:
@@ -222,7 +233,7 @@ out_http/failed_requests:
         filters:
         - status_code_filter: {comparison: {op: GE, value: {default_value: 500, runtime_key: portolan.status}}}
         - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
-        - {response_flag_filter: {flags: [LR, UC, UPE, UR, UT, DPE, NR]}}
+        - {response_flag_filter: {flags: [LR, UC, UPE, UR, UT, DPE, NR, FI]}}
         - and_filter:
             filters:
             - {header_filter: {header: {name: content-type, string_match: {prefix: application/grpc}}}}
@@ -234,6 +245,20 @@ out_http/failed_requests:
         - metadata_filter:
             matcher: {filter: portolan, path: [{key: routed}], value: {string_match: {safe_regex: {regex: .+}}}}
             match_if_key_not_found: false
+    - and_filter:
+        filters:
+        - or_filter:
+            filters:
+            - status_code_filter: {comparison: {op: GE, value: {default_value: 400, runtime_key: portolan.status}}}
+            - and_filter:
+                filters:
+                - {header_filter: {header: {name: content-type, string_match: {prefix: application/grpc}}}}
+                - {grpc_status_filter: {statuses: [OK], exclude: true}}
+        - extension_filter:
+            name: envoy.access_loggers.extension_filters.cel
+            typed_config:
+              '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+              expression: ('x-portolan-reason' in response.headers && response.headers['x-portolan-reason'] == 'injected fault')
 ---
 out_http/refused_requests:
   and_filter:
@@ -249,7 +274,7 @@ out_http/refused_requests:
         name: envoy.access_loggers.extension_filters.cel
         typed_config:
           '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
-          expression: '(''x-portolan-reason'' in response.headers && response.headers[''x-portolan-reason''] != ''route timeout'') && !(!has(xds.cluster_name) && (''x-portolan-reason'' in response.headers ? response.headers[''x-portolan-reason''].startsWith(''protocol:'') : !has(request.method) && has(response.code_details) && response.code_details.startsWith(''http2.'')))'
+          expression: '(''x-portolan-reason'' in response.headers && !(response.headers[''x-portolan-reason''] in [''route timeout'', ''injected fault''])) && !(!has(xds.cluster_name) && (''x-portolan-reason'' in response.headers ? response.headers[''x-portolan-reason''].startsWith(''protocol:'') : !has(request.method) && has(response.code_details) && response.code_details.startsWith(''http2.'')))'
 ---
 out_http/refused_unrouted_requests:
   and_filter:

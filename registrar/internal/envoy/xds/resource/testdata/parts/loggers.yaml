@@ -259,6 +259,23 @@ in_http/route_requests/request entry:
       - {name: reason, value_format: '%RESP(x-portolan-reason):50%'}
     value_fixed: "1"
 ---
+in_http/rate_limited_requests:
+  '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+  stats_scope:
+    max_counters: 20000
+    max_histograms: 4000
+    enable_eviction: true
+    prefix: portolan
+    sharing_name: calls|$namespace
+  counters:
+  - stat:
+      name: rate_limited_requests
+      tags:
+      - {name: call, value_format: $call}
+      - {name: flags, value_format: '%RESPONSE_FLAGS%'}
+      - {name: dry_run, value_format: '%DYNAMIC_METADATA(portolan:over_dry_run)%'}
+    value_fixed: "1"
+---
 in_http/records:
   '@type': type.googleapis.com/envoy.extensions.access_loggers.grpc.v3.HttpGrpcAccessLogConfig
   common_config:

@@ -9,6 +9,11 @@ in_http:
       config_discovery:
         config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
         type_urls: [type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC]
+    - name: access|c1-eth0|8080|td.test|limit
+      config_discovery:
+        config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
+        default_config: {'@type': type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite}
+        type_urls: [type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite]
     - name: envoy.filters.http.router
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
@@ -44,6 +49,9 @@ in_http:
     - name: envoy.access_loggers.stats
       filter: {$ref: parts/log-filters/in_http/route_requests/request entry}
       typed_config: {$ref: parts/loggers/in_http/route_requests/request entry}
+    - name: envoy.access_loggers.stats
+      filter: {$ref: parts/log-filters/in_http/rate_limited_requests}
+      typed_config: {$ref: parts/loggers/in_http/rate_limited_requests}
     - name: envoy.access_loggers.http_grpc
       filter: {$ref: parts/log-filters/in_http/records}
       typed_config: {$ref: parts/loggers/in_http/records}

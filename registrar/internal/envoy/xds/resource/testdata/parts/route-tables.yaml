@@ -50,6 +50,7 @@ port|8080:
         body: {inline_string: "portolan: this request is for another port or another service\n"}
       typed_per_filter_config:
         access|c1-eth0|8080|td.test|http: {'@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute}
+        access|c1-eth0|8080|td.test|limit: {'@type': type.googleapis.com/envoy.config.route.v3.FilterConfig, disabled: true}
       response_headers_to_add:
       - header: {key: x-portolan-reason, value: wrong port or service}
         append_action: OVERWRITE_IF_EXISTS_OR_ADD
@@ -70,6 +71,7 @@ port|8080:
         body: {inline_string: "portolan: this request is for another port or another service\n"}
       typed_per_filter_config:
         access|c1-eth0|8080|td.test|http: {'@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute}
+        access|c1-eth0|8080|td.test|limit: {'@type': type.googleapis.com/envoy.config.route.v3.FilterConfig, disabled: true}
       response_headers_to_add:
       - header: {key: x-portolan-reason, value: wrong port or service}
         append_action: OVERWRITE_IF_EXISTS_OR_ADD
@@ -87,6 +89,7 @@ port|8080:
         body: {inline_string: "portolan: this request is for another port or another service\n"}
       typed_per_filter_config:
         access|c1-eth0|8080|td.test|http: {'@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute}
+        access|c1-eth0|8080|td.test|limit: {'@type': type.googleapis.com/envoy.config.route.v3.FilterConfig, disabled: true}
       response_headers_to_add:
       - header: {key: x-portolan-reason, value: wrong port or service}
         append_action: OVERWRITE_IF_EXISTS_OR_ADD
@@ -133,6 +136,7 @@ port|8080:
         body: {inline_string: "portolan: this request is for another port or another service\n"}
       typed_per_filter_config:
         access|c1-eth0|8080|td.test|http: {'@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute}
+        access|c1-eth0|8080|td.test|limit: {'@type': type.googleapis.com/envoy.config.route.v3.FilterConfig, disabled: true}
       response_headers_to_add:
       - header: {key: x-portolan-reason, value: wrong port or service}
         append_action: OVERWRITE_IF_EXISTS_OR_ADD
@@ -174,6 +178,7 @@ port|9090:
         body: {inline_string: "portolan: this request is for another port or another service\n"}
       typed_per_filter_config:
         access|c1-eth0|9090|td.test|http: {'@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute}
+        access|c1-eth0|9090|td.test|limit: {'@type': type.googleapis.com/envoy.config.route.v3.FilterConfig, disabled: true}
       response_headers_to_add:
       - header: {key: x-portolan-reason, value: wrong port or service}
         append_action: OVERWRITE_IF_EXISTS_OR_ADD
@@ -194,6 +199,7 @@ port|9090:
         body: {inline_string: "portolan: this request is for another port or another service\n"}
       typed_per_filter_config:
         access|c1-eth0|9090|td.test|http: {'@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute}
+        access|c1-eth0|9090|td.test|limit: {'@type': type.googleapis.com/envoy.config.route.v3.FilterConfig, disabled: true}
       response_headers_to_add:
       - header: {key: x-portolan-reason, value: wrong port or service}
         append_action: OVERWRITE_IF_EXISTS_OR_ADD
@@ -211,6 +217,7 @@ port|9090:
         body: {inline_string: "portolan: this request is for another port or another service\n"}
       typed_per_filter_config:
         access|c1-eth0|9090|td.test|http: {'@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute}
+        access|c1-eth0|9090|td.test|limit: {'@type': type.googleapis.com/envoy.config.route.v3.FilterConfig, disabled: true}
       response_headers_to_add:
       - header: {key: x-portolan-reason, value: wrong port or service}
         append_action: OVERWRITE_IF_EXISTS_OR_ADD
@@ -241,6 +248,7 @@ port|9090:
         body: {inline_string: "portolan: this request is for another port or another service\n"}
       typed_per_filter_config:
         access|c1-eth0|9090|td.test|http: {'@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute}
+        access|c1-eth0|9090|td.test|limit: {'@type': type.googleapis.com/envoy.config.route.v3.FilterConfig, disabled: true}
       response_headers_to_add:
       - header: {key: x-portolan-reason, value: wrong port or service}
         append_action: OVERWRITE_IF_EXISTS_OR_ADD
