@@ -119,7 +119,7 @@ func estimateAction(rule model.RouteRule) int {
 		}
 	}
 	if rule.Retry != nil {
-		size += retryBytes + len(rule.Retry.Codes)*conditionBytes
+		size += retryBytes + len(rule.Retry.Codes)*2*conditionBytes // from the application, and from a fault
 	}
 	if r := rule.Redirect; r != nil {
 		size += estimateHeaders(r.Response) + estimatePath(r.Path) + textCopies*len(r.Host)

@@ -10,6 +10,7 @@ import (
 	commonfaultv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/common/fault/v3"
 	compositev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/composite/v3"
 	faultv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/fault/v3"
+	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
 )
@@ -40,9 +41,30 @@ func (s accessScope) buildFault(f annotation.Fault, own string) []*corev3.TypedE
 		}
 		applies = allOf(valueMatches(uriInput(), caller), applies)
 	}
-	// The fault filter's own percentages would select different requests for the delay and for the abort.
-	inject := runFilters(&compositev3.ExecuteFilterAction{TypedConfig: packExtension("inject", config), SamplePercent: buildPercent(f.Percent)})
+	inject := runFault(config, f.Percent)
+	// Envoy's own translation turns 429 and 504 into Unavailable, and 500 into Unknown, which a retry rule for that status would miss.
+	if status, ok := findGRPCStatus(f.Abort); ok {
+		config.Abort.ErrorType = &faultv3.FaultAbort_GrpcStatus{GrpcStatus: uint32(status)}
+		byType := matchIf(matchGRPCRequests(), runFault(config, f.Percent))
+		byType.OnNoMatch, inject = inject, useMatcher(byType)
+	}
 	return []*corev3.TypedExtensionConfig{packExtension("fault", &compositev3.Composite{Matcher: matchIf(applies, inject)})}
+}
+
+// runFault applies the filter to a percentage of the requests. The filter's own percentages would select different requests for
+// the delay and for the abort.
+func runFault(config *faultv3.HTTPFault, percent uint32) *xdsmatcherv3.Matcher_OnMatch {
+	return runFilters(&compositev3.ExecuteFilterAction{TypedConfig: packExtension("inject", config), SamplePercent: buildPercent(percent)})
+}
+
+// matchGRPCRequests matches the content types for which Envoy sends a gRPC response. With others, such as gRPC-Web's, an abort with
+// a gRPC status would be a plain 200.
+func matchGRPCRequests() *predicate {
+	input := matchExtension(contentTypeHeader, &matcherv3.HttpRequestHeaderMatchInput{HeaderName: contentTypeHeader})
+	return anyOf(
+		valueMatches(input, &xdsmatcherv3.StringMatcher{MatchPattern: &xdsmatcherv3.StringMatcher_Exact{Exact: grpcContentType}}),
+		valueMatches(input, &xdsmatcherv3.StringMatcher{MatchPattern: &xdsmatcherv3.StringMatcher_Prefix{Prefix: grpcContentType + "+"}}),
+	)
 }
 
 // matchRequestsBefore returns the predicate request.time < timestamp(end), with which Envoy ends a fault without the

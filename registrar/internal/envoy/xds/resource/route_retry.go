@@ -63,20 +63,32 @@ func buildIdempotentPolicy(rule *model.RouteRule) *routev3.RetryPolicy {
 	return policy
 }
 
-// buildStatusPolicy also retries the rule's statuses, but only if the application has sent them.
-func buildStatusPolicy(rule *model.RouteRule) *routev3.RetryPolicy {
-	grpcStatuses := map[uint32]codes.Code{
+// findGRPCStatus returns the gRPC status that an HTTP status stands for in a retry rule or a fault.
+func findGRPCStatus(code uint32) (codes.Code, bool) {
+	status, ok := map[uint32]codes.Code{
 		http.StatusTooManyRequests: codes.ResourceExhausted, http.StatusInternalServerError: codes.Internal,
 		http.StatusServiceUnavailable: codes.Unavailable, http.StatusGatewayTimeout: codes.DeadlineExceeded,
-	}
+	}[code]
+	return status, ok
+}
+
+// buildStatusPolicy also retries the rule's statuses, but only if the application has sent them, or if a fault or a rate limit
+// has responded in its place.
+func buildStatusPolicy(rule *model.RouteRule) *routev3.RetryPolicy {
 	policy := buildAttemptPolicy(rule)
 	retryOn := func(outcome string) {
 		policy.RetriableHeaders = append(policy.GetRetriableHeaders(), matchHeader(outcomeHeader, model.TextMatch{Value: outcome}))
 	}
 	for _, code := range rule.Retry.Codes {
-		retryOn(fmt.Sprintf("%d||", code))
-		if status, ok := grpcStatuses[code]; ok {
-			retryOn(fmt.Sprintf("%d|%d|", http.StatusOK, status))
+		reasons := []reason{"", injectedFault}
+		if code == http.StatusTooManyRequests {
+			reasons = append(reasons, rateLimited)
+		}
+		for _, r := range reasons {
+			retryOn(fmt.Sprintf("%d||%s", code, r))
+			if status, ok := findGRPCStatus(code); ok {
+				retryOn(fmt.Sprintf("%d|%d|%s", http.StatusOK, status, r))
+			}
 		}
 	}
 	return policy

@@ -1,17 +1,24 @@
 package wire_test
 
 import (
+	"bytes"
 	"net/http"
+	"slices"
 	"testing"
 	"time"
 
+	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resourcetest"
 )
 
-// Measures what the support for access rules costs a request to a pod that has no rule. Each variant removes parts
-// of it from the server's listener, and is reported as a ratio of Envoy's CPU time to the unchanged listener's.
+// Measures what the support for access rules and rate limits costs a request to a pod that has neither. Each variant removes
+// parts of it from the server's listener or adds a limit, and is reported as a ratio of Envoy's CPU time to the unchanged listener's.
 //
 // The variants share one Envoy and alternate every few requests, so that other load affects them equally. The
 // variant "unchanged" shows the remaining noise.
@@ -23,24 +30,34 @@ func BenchmarkWireWithoutRule(b *testing.B) {
 		h.AccessLog = h.GetAccessLog()[:1]
 		h.AccessLog[0].Filter = nil
 	}
+	removeLimits := func(h *hcmv3.HttpConnectionManager) {
+		h.HttpFilters = slices.Delete(h.GetHttpFilters(), 1, 2)
+		h.AccessLog = slices.DeleteFunc(h.GetAccessLog(), func(l *accesslogv3.AccessLog) bool {
+			return bytes.Contains(l.GetTypedConfig().GetValue(), []byte(resource.LimitedRequests))
+		})
+	}
 	type edits []func(*hcmv3.HttpConnectionManager)
 	variants := []struct {
 		name   string
 		edits  edits
 		client *http.Client
 		cpu    time.Duration
+		limits annotation.RateLimits
 	}{
 		{name: "baseline"},
 		{name: "unchanged"},
 		{name: "no-filter", edits: edits{removeFilter}},
 		{name: "no-reports", edits: edits{removeTimer, removeLogs}},
 		{name: "neither", edits: edits{removeFilter, removeTimer, removeLogs}},
+		{name: "no-limit-support", edits: edits{removeLimits}},
+		{name: "with-limit", limits: annotation.RateLimits{{Port: 8080, Rate: annotation.MaxRate}, {Port: 8080, Caller: annotation.EachCaller, Rate: annotation.MaxRate}}},
 	}
 	m := newMesh(b, "--concurrency", "1")
 	for i, v := range variants {
 		m.edit = func(r proto.Message) { editInboundManagers(b, r, v.edits) }
 		pod := m.addPod(v.name+"-1", v.name, "8080")
-		m.edit = nil
+		m.edit, pod.spec.Limits = nil, v.limits
+		m.xds.Set(resourcetest.BuildAccessFilters(b, pod.spec)...)
 		pod.ServeHTTP(b, "0.0.0.0:8080", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("ok")) }))
 		m.setService(service{name: v.name, ports: "8080"})
 		m.setEndpoints(v.name+"."+domain, pod)

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc/codes"
+
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
@@ -229,6 +231,24 @@ func TestWireFaultSelectsRequests(t *testing.T) {
 	// The chance that either count is below 50 is less than one in 10^12.
 	if got[aborted] < 50 || got["8080"] < 50 || count("delays_injected") != int64(got[aborted]) || count("aborts_injected")-before != int64(got[aborted]) {
 		t.Errorf("got %v, and Envoy counted %v", got, m.envoy.Stats("fault"))
+	}
+}
+
+// A gRPC call gets the status that a retry rule for the fault's HTTP status matches. Other content types get that HTTP status.
+func TestWireFaultStatusOfGRPC(t *testing.T) {
+	t.Parallel()
+	m := newPathMesh(t)
+	c := m.newCaller(cliPath)
+	for status, want := range map[int]codes.Code{429: codes.ResourceExhausted, 500: codes.Internal, 503: codes.Unavailable, 504: codes.DeadlineExceeded, 403: codes.PermissionDenied} {
+		m.setLimits("", fmt.Sprint("8080 from=mesh abort=", status, farFuture))
+		for contentType, want := range map[string]string{
+			"application/grpc": fmt.Sprintf("200 %d", want), "application/grpc+proto": fmt.Sprintf("200 %d", want), "application/grpc-web": fmt.Sprint(status, " "),
+		} {
+			got := m.sendRequest(c, guardedName, func(r *http.Request) { r.Header.Set("Content-Type", contentType) })
+			if fmt.Sprint(got.status, " ", got.header.Get("Grpc-Status")) != want || got.header.Get(resource.ReasonHeader) != outcome.ReasonInjectedFault {
+				t.Errorf("abort=%d, %s: got %d %v, want %s", status, contentType, got.status, got.header, want)
+			}
+		}
 	}
 }
 
