@@ -85,6 +85,7 @@ func (m installation) testKeyPolicy(t *testing.T) {
 	p := newKeyPolicy(server)
 	const app, ports, portsLabel = "labels: {app: x}", "annotations: {endpoint.aether.io/ports: '80'}", "labels: {app: x, endpoint.aether.io/ports: '80'}"
 	const services, rule = "{aether.io/services: 'true'}", "annotations: {allow.inbound.aether.io/db: '*=none'}"
+	const limit = "annotations: {rate-limit.endpoint.aether.io/db: '80=5'}"
 	const owned = "ownerReferences: [{apiVersion: example.org/v1, kind: Owner, name: x, uid: x}]"
 	kubectl(t, server, "kubectl create serviceaccount default")
 	wait.Until(t, "the policies are in force", func() bool {
@@ -99,6 +100,10 @@ func (m installation) testKeyPolicy(t *testing.T) {
 		{"Namespace", "labels: {inbound.aether.io/strict: 'on'}", "", `inbound.aether.io/strict=on is neither "true" nor "false"`},
 		{"Namespace", "annotations: " + services, "", "warning: aether.io/managed and aether.io/services have no effect as annotations of a Namespace"},
 		{"Namespace", rule, "", ""},
+		{"Namespace", limit, "", ""},
+		{"Pod", limit, "", "rate-limit.endpoint.aether.io/db has no effect on a pod; annotate the Namespace"},
+		{"Deployment", limit, app, "rate-limit.endpoint.aether.io/db has no effect on a Deployment; move it to the Namespace"},
+		{"Service", limit, "", "warning: rate-limit.endpoint.aether.io/db has no effect on a Service; set it on the Namespace"},
 		{"Namespace", ports, "", "warning: endpoint.aether.io/ports has no effect on a Namespace; set it on the pod template"},
 		{"Service", "annotations: {inbound.aether.io/allow: '*=none'}", "", "warning: inbound.aether.io/allow has no effect on a Service"},
 		{"Service", app, "", ""},

@@ -54,14 +54,14 @@ spec:
       v.annotations.filter(key, variables.kind == 'Namespace' && oldObject != null && key in variables.switches &&
       !(v == variables.versions[0] && key in v.labels && v.labels[key] == v.annotations[key])).map(key,
       key + ' has no effect as an annotation of a Namespace; make it a label') +
-      v.annotations.filter(key, variables.kind != 'Namespace' && key.matches(r'^(allow|dry-run)\.inbound\.aether\.io/') &&
+      v.annotations.filter(key, variables.kind != 'Namespace' && key.matches(r'^((allow|dry-run)\.inbound|rate-limit\.endpoint)\.aether\.io/') &&
       !variables.onNamespace.exists(keys, key in keys && keys[key] == v.annotations[key])).map(key,
       key + ' has no effect on a pod; annotate the Namespace') +
       (v.ownLabels.map(key, key) + v.ownAnnotations.map(key, key)).filter(key, key.matches(variables.meshKey) &&
       !(key in v.labels) && !(key in v.annotations) && !variables.onNamespace.exists(keys, key in keys &&
       keys[key] == (key in v.ownLabels ? v.ownLabels : v.ownAnnotations)[key])).map(key,
       key + ' has no effect on a ' + variables.kind + '; move it to ' +
-      (key.matches(r'\.inbound\.|/http-ports$') ? 'the Namespace' : 'the pod template')))
+      (key.matches(r'\.inbound\.|^rate-limit\.|/http-ports$') ? 'the Namespace' : 'the pod template')))
   - name: added
     expression: variables.mistakes[0].filter(mistake, oldObject == null || !(mistake in variables.mistakes[1]))
   validations:
@@ -109,7 +109,7 @@ spec:
     messageExpression: >-
       string(variables.added[0]) + ' has no effect on a ' + request.kind.kind +
       (request.kind.kind == 'Service' && variables.added[0] == 'aether.io/services' ? ', except as a label with the value false' : '') + '; set it on the ' +
-      (variables.added[0] == 'config.aether.io/http-ports' ? 'Namespace' :
+      (variables.added[0].matches(r'^rate-limit\.|/http-ports$') ? 'Namespace' :
       variables.isNamespace ? 'pod template' : 'pod template or the Namespace')
   - expression: >-
       !variables.isNamespace || oldObject != null || !variables.keys[0].exists(key, key in ['aether.io/managed', 'aether.io/services'] &&
