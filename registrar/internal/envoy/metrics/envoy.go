@@ -30,6 +30,7 @@ func lookupHelp(name string) string {
 		resource.RouteRetried:       "Requests of a route rule that have ended after more than one attempt",
 		resource.RouteDuration:      "Time of requests, by route rule, gRPC method or request entry",
 		resource.ForwardedRequests:  "Requests that a port's routes have sent to another port, which counts their results",
+		resource.LimitedRequests:    "Requests that exceeded a port's rate limit, or its dry run",
 		"refused_requests":          "Requests that the mesh refused",
 		"refused_connections":       "Raw TCP connections that reached no application, and clients without a valid certificate",
 	}[name]
@@ -37,7 +38,7 @@ func lookupHelp(name string) string {
 
 // rewriteMetrics copies Envoy's metrics. Call metrics get names and units that follow the Prometheus conventions,
 // and a label for each part of the call, and the metrics of failures are added. If inbound is not nil, it also receives
-// the counters of inbound calls, and neither the metric AccessRefused nor the statistics by pod are copied.
+// the counters of inbound calls, and neither the metric AccessRefused nor the statistics for only the commands are copied.
 func (h *Handler) rewriteMetrics(to io.Writer, from io.Reader, inbound InboundCounts) error {
 	out := bufio.NewWriter(to)
 	f := family{trustDomain: h.cfg.TrustDomain, inbound: inbound, failures: newFailures(h.cfg.ResolveAddress, &h.attributions)}
@@ -50,7 +51,7 @@ func (h *Handler) rewriteMetrics(to io.Writer, from io.Reader, inbound InboundCo
 		if header, ok := strings.CutPrefix(line, "# TYPE "); ok {
 			f.parseHeader(header)
 		}
-		if inbound != nil && strings.HasSuffix(f.shortName, resource.ByPod) {
+		if inbound != nil && (strings.HasSuffix(f.shortName, resource.ByPod) || f.shortName == resource.StoppedInTCP) {
 			return
 		}
 		if f.shortName == resource.RouteRequests || f.shortName == resource.RouteRetried || f.shortName == resource.RouteDuration {

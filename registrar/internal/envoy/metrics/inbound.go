@@ -16,6 +16,8 @@ const AccessRefused = "portolan_access_refused_total"
 type InboundCount struct {
 	// Passed counts those that the access rule admitted, and Refused counts the others.
 	Passed, Refused uint64
+	// Limited counts those among Passed that a rate limit refused, and WouldBeLimited those that its dry run would refuse.
+	Limited, WouldBeLimited uint64
 	// ByService counts those among Refused that were for a Service or a pod IP. A call without a port has only this
 	// count, for all ports, including those that Envoy had no room for.
 	ByService uint64
@@ -36,13 +38,15 @@ const dryRunRequests = resource.CallStatistics + "_" + resource.DryRunRequests +
 // serviceRefusals is not on the page either. AccessRefused has what it adds.
 const serviceRefusals = resource.CallStatistics + "_" + resource.ServiceRefusals + "_total"
 
+const limitedRequests = resource.CallStatistics + "_" + resource.LimitedRequests + "_total"
+
 // InboundCounts holds Envoy's counters of the calls to this node's pods.
 type InboundCounts map[resource.Call]InboundCount
 
 // ReadInbound returns Envoy's counters of the calls to this node's pods.
 func (h *Handler) ReadInbound(ctx context.Context) (InboundCounts, error) {
 	counts := InboundCounts{}
-	if err := h.copyEnvoy(ctx, io.Discard, allCallStatistics+`(requests|connections|access_\w+)\.`, counts); err != nil {
+	if err := h.copyEnvoy(ctx, io.Discard, allCallStatistics+`(requests|connections|rate_limited_requests|access_\w+)\.`, counts); err != nil {
 		return nil, err
 	}
 	return counts, nil
@@ -66,6 +70,10 @@ func (c InboundCounts) add(metric string, call resource.Call, rest string) {
 		}
 	case metric == serviceRefusals:
 		count.ByService += n
+	case metric == limitedRequests && strings.Contains(rest, ","+resource.LimitedDryRunTag+`="true"`):
+		count.WouldBeLimited += n
+	case metric == limitedRequests:
+		count.Limited += n
 	case metric == dryRunRequests:
 		_, entry, _ := strings.Cut(rest, ","+resource.DryRunEntryTag+`="`)
 		entry, _ = cutValue(entry)

@@ -16,11 +16,11 @@ import (
 // Parse reads the call metrics in the Prometheus text format.
 func Parse(metrics io.Reader) (Counters, error) { return parse(metrics, labels.shouldCount) }
 
-// ParseInbound is like Parse, but returns the calls that the node's pods have received, and no refusals. A caller is
-// namespace/ServiceAccount.
+// ParseInbound is like Parse, but returns the calls that the node's pods have received, and no refusals other than those
+// of rate limits. A caller is namespace/ServiceAccount.
 func ParseInbound(metrics io.Reader) (Counters, error) {
 	c, err := parse(metrics, func(l labels) bool { return l["reporter"] == "destination" })
-	return Counters{Calls: c.Calls}, err
+	return Counters{Calls: c.Calls, Limited: c.Limited, Refusals: listLimitRefusals(c.Limited, func(Flow) bool { return true })}, err
 }
 
 func parse(metrics io.Reader, include func(labels) bool) (Counters, error) {
@@ -57,9 +57,11 @@ func parse(metrics io.Reader, include func(labels) bool) (Counters, error) {
 	each("portolan_connection_sent_bytes_total", func(c *Call, _ labels, m *dto.Metric) { c.SentBytes += readCounter(m) })
 	each("portolan_delayed_connections_total", func(c *Call, _ labels, m *dto.Metric) { c.Delayed += readCounter(m) })
 	each("portolan_request_duration_seconds", func(c *Call, _ labels, m *dto.Metric) { c.Durations = append(c.Durations, readBuckets(m)...) })
+	limited := parseLimited(families)
+	refusals := slices.Concat(listLimitRefusals(limited, Flow.isFromOtherMesh), addStoppedInTCP(calls, families, include))
 	return Counters{
-		Calls: sortCalls(calls), Refusals: listRefusals(families), Forwarded: listForwarded(families), Routes: parseRoutes(families),
-		ByPod: parsePods(families),
+		Calls: sortCalls(calls), Refusals: append(listRefusals(families), refusals...), Forwarded: listForwarded(families), Routes: parseRoutes(families),
+		ByPod: parsePods(families), Limited: limited,
 	}, nil
 }
 
@@ -121,10 +123,7 @@ func listRefusals(families map[string]*dto.MetricFamily) []Refusal {
 	for _, metric := range families["portolan_access_refused_total"].GetMetric() {
 		l := labelsOf(metric)
 		if flow := l.toFlow(); l.shouldCount() || flow.Protocol == "tcp" {
-			out = append(out, Refusal{
-				Caller: flow.Caller, Dialed: flow.Service + ":" + flow.Port, Reason: outcome.ReasonNotAllowed, Count: readCounter(metric),
-				Service: flow.Service, Port: flow.Port,
-			})
+			out = append(out, flow.buildRefusal(outcome.ReasonNotAllowed, readCounter(metric)))
 		}
 	}
 	return out

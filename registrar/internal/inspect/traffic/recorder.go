@@ -31,8 +31,10 @@ type Recent struct {
 	Calls    uint64                     `json:"calls"`
 	Failed   uint64                     `json:"failed"`
 	Failures map[outcome.Failure]uint64 `json:"failures,omitempty"`
-	// Denied counts the omitted requests for which outcome.IsDenial is true. Calls is 0 only if there are some.
-	Denied uint64 `json:"denied,omitempty"`
+	// Denied counts the omitted requests for which outcome.IsDenial is true, and Limited those that a rate limit refused.
+	// Calls is 0 only if there are some.
+	Denied  uint64 `json:"denied,omitempty"`
+	Limited uint64 `json:"limited,omitempty"`
 	// Forwarded counts the requests that the port's routes sent to other ports. They are not among Calls either.
 	Forwarded uint64 `json:"forwarded,omitempty"`
 	// Silent is set if the calls are raw TCP connections that all closed without data from the server. The caller's node
@@ -109,6 +111,7 @@ func (r *Recorder) addSample(now time.Time, c Counters) {
 	calls, refusals := indexCalls(c), indexRefusals(c.Refusals)
 	rejected := r.sumNewRefusals(refusals, func(key Refusal) bool { return !key.Failed })
 	denials := r.sumNewRefusals(refusals, func(key Refusal) bool { return outcome.IsDenial(key.Reason) })
+	limits := r.sumNewRefusals(refusals, func(key Refusal) bool { return key.Reason == outcome.ReasonRateLimited })
 	badCertificates := r.sumNewRefusals(refusals, func(key Refusal) bool { return key.Reason == outcome.ReasonOtherIdentity })
 	for flow, call := range calls {
 		d := subtractCall(call, r.calls[flow])
@@ -122,9 +125,10 @@ func (r *Recorder) addSample(now time.Time, c Counters) {
 		if flow.Plaintext { // only the mesh rejects calls
 			refused = 0
 		}
-		var denied uint64
+		var denied, limited uint64
 		if !flow.IsRawTCP() && !flow.Plaintext {
 			denied = min(denials[anyProtocol], d.calls-d.failed)
+			limited = min(limits[anyProtocol], d.calls-d.failed-denied)
 		}
 		delayed := subtractCounter(call.Delayed, r.calls[flow].Delayed)
 		if delayed > 0 && hasHTTPResponses(c.Calls, flow) {
@@ -134,10 +138,10 @@ func (r *Recorder) addSample(now time.Time, c Counters) {
 		count := d.failed + max(uint64(max(passed-int64(refused), 0)), delayed)
 		silent := isSilent(call, r.calls[flow])
 		switch last, known := r.recent[flow]; {
-		case count+denied > 0:
+		case count+denied+limited > 0:
 			r.recent[flow] = Recent{
 				Flow: flow, Time: now, Calls: count, Failed: d.failed, Failures: d.failures, Silent: silent, Delayed: delayed,
-				Denied: denied, Forwarded: d.forwarded,
+				Denied: denied, Limited: limited, Forwarded: d.forwarded,
 				Undated: r.calls == nil, Partial: call.Partial, BadCertificate: badCertificates[anyProtocol] > 0,
 			}
 		case last.Silent && !silent: // Envoy counts a connection's bytes a moment after the connection

@@ -22,6 +22,10 @@ func TestRecorder(t *testing.T) {
 		c.Refusals = []Refusal{{Caller: "shop/a", Service: "shop/b", Port: "80", Reason: outcome.ReasonNotAllowed, Count: n}}
 		return c
 	}
+	withLimit := func(c Counters, n uint64) Counters {
+		c.Refusals = []Refusal{newFlow().buildRefusal(outcome.ReasonRateLimited, n)}
+		return c
+	}
 	closed := func(connections, sentBytes uint64) Counters {
 		c := newCounters(results{"-": connections}, failures{})
 		c.Calls[0].Protocol, c.Calls[0].SentBytes = "tcp", sentBytes
@@ -52,6 +56,7 @@ func TestRecorder(t *testing.T) {
 		},
 		"recovered": {[]Counters{newCounters(results{"503": 2}, unreached), newCounters(results{"200": 1, "503": 2}, unreached)}, []Recent{{Calls: 1}}},
 		"refused":   {[]Counters{newCounters(results{"200": 3}, failures{}), withRefusal(newCounters(results{"200": 3, "403": 2}, failures{}), 2)}, []Recent{{Denied: 2}}},
+		"limited":   {[]Counters{newCounters(results{"200": 3}, failures{}), withLimit(newCounters(results{"200": 4, "429": 2}, failures{}), 2)}, []Recent{{Calls: 1, Limited: 2}}},
 		"open":      {[]Counters{newCounters(results{"UF": 2}, unreached), withOpen(newCounters(results{"UF": 2}, unreached), 1)}, []Recent{{Calls: 1}}},
 		"first 404 of a route": {
 			[]Counters{withForwarded(Counters{}, 1000), withForwarded(newCounters(results{"404": 2}, unmatched), 1001)},

@@ -124,10 +124,11 @@ func ClassifyReason(reason string) Failure {
 	return known.failure
 }
 
-// IsDenial reports whether the mesh refused a call for a reason that is no failure, such as an access rule.
+// IsDenial reports whether the mesh refused a call for a reason that is no failure, such as an access rule. A rate
+// limit is no denial, because it admits the caller.
 func IsDenial(reason string) bool {
 	known, ok := lookupReason(reason)
-	return ok && known.failure == "" && reason != ReasonNoRequest
+	return ok && known.failure == "" && reason != ReasonNoRequest && reason != ReasonRateLimited
 }
 
 func describeAs(f Failure) meaning { return meaning{f, f.Describe()} }

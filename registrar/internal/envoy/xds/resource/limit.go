@@ -23,12 +23,13 @@ import (
 )
 
 const (
-	// LimitedRequests is the counter of the requests that exceeded a port's rate limit or its dry run. Besides CallTag it
-	// has the tags that ParseLimitedTags reads.
-	LimitedRequests = "rate_limited_requests"
-	// LimitedFlagsTag and LimitedDryRunTag are the names of those tags.
-	LimitedFlagsTag  = "flags"
+	// LimitedRequests is the counter of the requests that exceeded a port's rate limit or its dry run. LimitedDryRunTag is
+	// "false" for the limit and "true" for the dry run, and a request that exceeds both counts in both series.
+	LimitedRequests  = "rate_limited_requests"
 	LimitedDryRunTag = "dry_run"
+	// StoppedInTCP is the counter of the limited and aborted requests that the caller's node misses, because it carries
+	// them in a raw TCP connection.
+	StoppedInTCP = "stopped_in_tcp_requests"
 
 	// MaxLimitedCallers is how many callers an entry for each caller tracks in one chain. Beyond that, Envoy forgets the least
 	// recent caller, which then gets a full bucket.
@@ -45,12 +46,6 @@ const (
 	flagAborted = "FI"
 	flagDelayed = "DI"
 )
-
-// ParseLimitedTags reports whether the LimitedRequests with these tags were refused, and whether the dry run would refuse them.
-// Both can be true.
-func ParseLimitedTags(flags, dryRun string) (isRefused, isOverDryRun bool) {
-	return flags == flagLimited, dryRun == "true"
-}
 
 // limitScope returns the scope of the filter that applies rate limits and faults to the same requests.
 func (s accessScope) limitScope() accessScope {
@@ -191,8 +186,25 @@ func stoppedByLimits() *accesslogv3.AccessLogFilter {
 
 // countLimited counts the LimitedRequests. call is the tag's format string.
 func countLimited(call string) *accesslogv3.AccessLog {
-	l := statsLogger(CallSeries.buildScope(call), &statsv3.Config{Counters: []*statsv3.Config_Counter{buildCounter(LimitedRequests, buildCallTags(call,
-		buildTag(LimitedFlagsTag, "%RESPONSE_FLAGS%"), buildTag(LimitedDryRunTag, "%DYNAMIC_METADATA("+ownMetadata+":"+overDryRunKey+")%")))}})
+	countIf := func(format, part, dryRun string) *statsv3.Config_Counter {
+		return buildCounter(LimitedRequests, []*statsv3.Config_Tag{
+			buildConditionTag(format, tagContains(part)), buildTag(CallTag, call), buildTag(LimitedDryRunTag, dryRun),
+		})
+	}
+	l := statsLogger(CallSeries.buildScope(call), &statsv3.Config{Counters: []*statsv3.Config_Counter{
+		countIf("%RESPONSE_FLAGS%", flagLimited, "false"),
+		countIf("%DYNAMIC_METADATA("+ownMetadata+":"+overDryRunKey+")%", "true", "true"),
+	}})
 	l.Filter = ifAny(repliesFor(flagLimited), ifMetadata(ownMetadata, overDryRunKey, &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: "true"}}))
+	return l
+}
+
+// countStoppedInTCP counts the StoppedInTCP of ServiceListeners. The SNI says whether the caller's Envoy has parsed HTTP.
+func countStoppedInTCP(call string) *accesslogv3.AccessLog {
+	isInTCP := buildConditionTag("%REQUESTED_SERVER_NAME%", negatePredicate(tagContains("."+httpLabel+".")))
+	l := statsLogger(CallSeries.buildScope(call), &statsv3.Config{Counters: []*statsv3.Config_Counter{
+		buildCounter(StoppedInTCP, append([]*statsv3.Config_Tag{isInTCP}, buildCallTags(call, buildOutcomeTags(reasonOfResponse)...)...)),
+	}})
+	l.Filter = repliesFor(flagLimited, flagAborted)
 	return l
 }

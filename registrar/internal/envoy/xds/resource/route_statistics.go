@@ -47,8 +47,7 @@ const (
 // the same cluster, so the call names the backend whose attempt failed. call is the tag's format string.
 func countRules(call string) *accesslogv3.AccessLog {
 	const name = "%ROUTE_NAME%"
-	isRule := &xdsmatcherv3.StringMatcher{MatchPattern: &xdsmatcherv3.StringMatcher_Contains{Contains: routeMark}}
-	config := buildRouteStatistics(call, name, buildConditionTag(name, valueMatches(tagInput(), isRule)))
+	config := buildRouteStatistics(call, name, buildConditionTag(name, tagContains(routeMark)))
 	isRetried := buildConditionTag("%UPSTREAM_REQUEST_ATTEMPT_COUNT%", matchRegex(tagInput(), `[2-9]|\d\d+`))
 	tags := append([]*statsv3.Config_Tag{isRetried}, config.GetCounters()[0].GetStat().GetTags()...)
 	config.Counters = append(config.GetCounters(), buildCounter(RouteRetried, tags))
@@ -146,6 +145,10 @@ func buildConditionTag(format string, condition *predicate) *statsv3.Config_Tag 
 	tag.Rules = matchFirst(&fieldMatcher{Predicate: condition, OnMatch: transform(&transformv3.TransformStat{DropTag: &transformv3.TransformStat_DropTag{}})})
 	tag.Rules.OnNoMatch = transform(&transformv3.TransformStat{DropStat: &transformv3.TransformStat_DropStat{}})
 	return tag
+}
+
+func tagContains(text string) *predicate {
+	return valueMatches(tagInput(), &xdsmatcherv3.StringMatcher{MatchPattern: &xdsmatcherv3.StringMatcher_Contains{Contains: text}})
 }
 
 func tagInput() *xdscorev3.TypedExtensionConfig {

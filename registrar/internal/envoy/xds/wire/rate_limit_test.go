@@ -72,8 +72,7 @@ func (m accessMesh) sendUntilLimited(c *http.Client) (passed int, refusal result
 // sumLimited returns how many of a caller's requests Envoy counted as refused, and as over the dry run.
 func (m accessMesh) sumLimited(caller string) (refused, overDryRun int64) {
 	for name, n := range m.envoy.Stats(`^portolan\.` + resource.LimitedRequests) {
-		tags := strings.Split(name, ".") // ends with flags.<value>.dry_run.<value>
-		isRefused, isOver := resource.ParseLimitedTags(tags[len(tags)-3], tags[len(tags)-1])
+		isRefused, isOver := strings.HasSuffix(name, ".dry_run.false"), strings.HasSuffix(name, ".dry_run.true")
 		if isRefused && strings.Contains(name, caller) {
 			refused += n
 		}

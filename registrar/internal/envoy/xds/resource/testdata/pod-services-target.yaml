@@ -241,6 +241,9 @@ Listener/services-marked|c1-eth0:
           filter: {$ref: parts/log-filters/in_http/stdout}
           typed_config: {$ref: parts/loggers/in_http/stdout}
         - name: envoy.access_loggers.stats
+          filter: {$ref: parts/log-filters/in_http/stopped_in_tcp_requests}
+          typed_config: {$ref: parts/loggers/in_http/stopped_in_tcp_requests}
+        - name: envoy.access_loggers.stats
           filter:
             $ref: parts/log-filters/in_http/received_by_pod
             and_filter:

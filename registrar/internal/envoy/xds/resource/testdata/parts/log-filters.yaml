@@ -562,6 +562,12 @@ in_http/stdout:
             percent_sampled: {numerator: 100}
             use_independent_randomness: true
 ---
+in_http/stopped_in_tcp_requests:
+  and_filter:
+    filters:
+    - {log_type_filter: {types: [TcpPeriodic, DownstreamPeriodic], exclude: true}}
+    - {response_flag_filter: {flags: [RL, FI]}}
+---
 in_http/received_by_pod/unreached:
   and_filter:
     filters:

@@ -271,9 +271,60 @@ in_http/rate_limited_requests:
   - stat:
       name: rate_limited_requests
       tags:
+      - name: condition
+        value_format: '%RESPONSE_FLAGS%'
+        rules:
+          matcher_list:
+            matchers:
+            - predicate:
+                single_predicate:
+                  input:
+                    name: tag
+                    typed_config: {'@type': type.googleapis.com/envoy.extensions.matching.common_inputs.stats.v3.StatTagValueInput}
+                  value_match: {contains: RL}
+              on_match:
+                action:
+                  name: transform
+                  typed_config:
+                    '@type': type.googleapis.com/envoy.extensions.matching.actions.transform_stat.v3.TransformStat
+                    drop_tag: {}
+          on_no_match:
+            action:
+              name: transform
+              typed_config:
+                '@type': type.googleapis.com/envoy.extensions.matching.actions.transform_stat.v3.TransformStat
+                drop_stat: {}
       - {name: call, value_format: $call}
-      - {name: flags, value_format: '%RESPONSE_FLAGS%'}
-      - {name: dry_run, value_format: '%DYNAMIC_METADATA(portolan:over_dry_run)%'}
+      - {name: dry_run, value_format: "false"}
+    value_fixed: "1"
+  - stat:
+      name: rate_limited_requests
+      tags:
+      - name: condition
+        value_format: '%DYNAMIC_METADATA(portolan:over_dry_run)%'
+        rules:
+          matcher_list:
+            matchers:
+            - predicate:
+                single_predicate:
+                  input:
+                    name: tag
+                    typed_config: {'@type': type.googleapis.com/envoy.extensions.matching.common_inputs.stats.v3.StatTagValueInput}
+                  value_match: {contains: "true"}
+              on_match:
+                action:
+                  name: transform
+                  typed_config:
+                    '@type': type.googleapis.com/envoy.extensions.matching.actions.transform_stat.v3.TransformStat
+                    drop_tag: {}
+          on_no_match:
+            action:
+              name: transform
+              typed_config:
+                '@type': type.googleapis.com/envoy.extensions.matching.actions.transform_stat.v3.TransformStat
+                drop_stat: {}
+      - {name: call, value_format: $call}
+      - {name: dry_run, value_format: "true"}
     value_fixed: "1"
 ---
 in_http/records:
@@ -725,6 +776,49 @@ in_http/stdout:
       tls_failure: '%UPSTREAM_TRANSPORT_FAILURE_REASON%'
       upstream: '%UPSTREAM_HOST%'
     omit_empty_values: true
+---
+in_http/stopped_in_tcp_requests:
+  '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+  stats_scope:
+    max_counters: 20000
+    max_histograms: 4000
+    enable_eviction: true
+    prefix: portolan
+    sharing_name: calls|$namespace
+  counters:
+  - stat:
+      name: stopped_in_tcp_requests
+      tags:
+      - name: condition
+        value_format: '%REQUESTED_SERVER_NAME%'
+        rules:
+          matcher_list:
+            matchers:
+            - predicate:
+                not_matcher:
+                  single_predicate:
+                    input:
+                      name: tag
+                      typed_config: {'@type': type.googleapis.com/envoy.extensions.matching.common_inputs.stats.v3.StatTagValueInput}
+                    value_match: {contains: .http.}
+              on_match:
+                action:
+                  name: transform
+                  typed_config:
+                    '@type': type.googleapis.com/envoy.extensions.matching.actions.transform_stat.v3.TransformStat
+                    drop_tag: {}
+          on_no_match:
+            action:
+              name: transform
+              typed_config:
+                '@type': type.googleapis.com/envoy.extensions.matching.actions.transform_stat.v3.TransformStat
+                drop_stat: {}
+      - {name: call, value_format: $call}
+      - {name: code, value_format: '%RESPONSE_CODE%'}
+      - {name: grpc_status, value_format: '%GRPC_STATUS_NUMBER%'}
+      - {name: flags, value_format: '%RESPONSE_FLAGS%'}
+      - {name: reason, value_format: '%RESP(x-portolan-reason):50%'}
+    value_fixed: "1"
 ---
 in_http/received_by_pod/unreached:
   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
