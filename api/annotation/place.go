@@ -3,6 +3,9 @@ package annotation
 import (
 	"maps"
 	"slices"
+	"strings"
+
+	"github.com/portolan-mesh/portolan/api/authority"
 )
 
 // IsLabelKey reports whether the mesh reads key as a label of a pod or a Namespace.
@@ -23,6 +26,17 @@ func IsForOneService(key string) bool {
 	return isRule || isRateLimit
 }
 
+// MeantRateLimitKey returns the Namespace's key for rate limits that key misspells, or "".
+func MeantRateLimitKey(key string) string {
+	domain, name, _ := strings.Cut(lowerASCII(key), "/")
+	first, _, _ := strings.Cut(domain, ".")
+	isSimilar := editDistance(domain+"/", KeyRateLimitPrefix) <= maxEditDistance || Own(key) && editDistance(first, "rate-limit") <= maxEditDistance
+	if meant := KeyRateLimitPrefix + authority.ToLabel(name); isSimilar && meant != key && IsForOneService(meant) {
+		return meant
+	}
+	return ""
+}
+
 // MergeStrictLabel returns an object's annotations, with its label KeyStrict in place of an annotation that is absent or
 // "false". It does not modify its arguments.
 func MergeStrictLabel(annotations, labels map[string]string) map[string]string {
@@ -37,8 +51,8 @@ func MergeStrictLabel(annotations, labels map[string]string) map[string]string {
 }
 
 // FindMisplaced returns an error for each key of a pod or a Namespace that is a label but must be an annotation, or the
-// reverse, for each label that is a misspelled key, and for a misspelled KeyHTTPPorts. A key that is in both places with
-// the same value is in order, because a selector may need the label.
+// reverse, for each label that is a misspelled key, and for a Namespace's misspelled KeyHTTPPorts or rate limit. A key that
+// is in both places with the same value is in order, because a selector may need the label.
 func FindMisplaced(labels, annotations map[string]string, onNamespace bool) (found Errors) {
 	isRead := IsPodKey
 	if onNamespace {
@@ -55,7 +69,7 @@ func FindMisplaced(labels, annotations map[string]string, onNamespace bool) (fou
 			e.Remedy = "annotate the pod templates"
 		case IsNamespaceKey(key):
 			e.Remedy = "annotate the namespace"
-		case IsAccessKey(key) || Meant(key) != "":
+		case IsAccessKey(key) || Meant(key) != "" || MeantRateLimitKey(key) != "":
 			e.Problem, e.Remedy = "unknown label", SuggestAccessKey(key)
 		default:
 			continue
@@ -70,6 +84,10 @@ func FindMisplaced(labels, annotations map[string]string, onNamespace bool) (fou
 	for _, key := range slices.Sorted(maps.Keys(annotations)) {
 		if onNamespace && key != KeyHTTPPorts && Meant(key) == KeyHTTPPorts {
 			found = append(found, &Error{Key: key, Value: annotations[key], Problem: "unknown annotation", Remedy: "write " + KeyHTTPPorts})
+		}
+		// ParseNamespaceAccess reports the unknown access keys.
+		if onNamespace && !IsAccessKey(key) && MeantRateLimitKey(key) != "" {
+			found = append(found, &Error{Key: key, Value: annotations[key], Problem: "unknown annotation", Remedy: SuggestAccessKey(key)})
 		}
 	}
 	return found[:min(len(found), maxErrors)]

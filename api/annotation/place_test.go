@@ -35,6 +35,11 @@ func TestFindMisplaced(t *testing.T) {
 		{keys{"aether.io/service": "true"}, nil, true, "unknown label; write aether.io/services"},
 		{keys{"inbound.aether.io/mode": "on"}, nil, false, "unknown label; remove it"},
 		{nil, keys{KeyServices: "true"}, true, "make it a label"},
+		{nil, keys{"ratelimit.endpoint.aether.io/db": "80=1"}, true, "unknown annotation; write rate-limit.endpoint.aether.io/db"},
+		{nil, keys{"rate-limits.aether.io/db": "80=1"}, true, "write rate-limit.endpoint.aether.io/db"},
+		{nil, keys{KeyRateLimitPrefix + "My_DB": "80=1"}, true, "write rate-limit.endpoint.aether.io/my-db"},
+		{keys{"ratelimit.endpoint.aether.io/db": "80"}, nil, true, "unknown label; write rate-limit.endpoint.aether.io/db"},
+		{nil, keys{KeyRateLimitPrefix + "db": "80=1", "rate-limit.example.com/db": "1"}, true, ""},
 		{keys{"aether.io/team-of-this-pod": "a", "app": "b"}, keys{KeyServices: "true"}, false, ""},
 	} {
 		if got := FindMisplaced(tt.labels, tt.annotations, tt.onNamespace).Error(); !strings.Contains(got, tt.want) || tt.want == "" && got != "" {

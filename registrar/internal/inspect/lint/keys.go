@@ -1,6 +1,7 @@
 package lint
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -28,7 +29,7 @@ func suggestKey(key string) string {
 	if len(key) > maxKeyBytes || !strings.Contains(lower, "aet") && !strings.Contains(lower, "er.io") {
 		return ""
 	}
-	if meant := annotation.Meant(key); meant != "" || !annotation.Own(key) {
+	if meant := cmp.Or(annotation.Meant(key), annotation.MeantRateLimitKey(key)); meant != "" || !annotation.Own(key) {
 		return meant
 	}
 	domain, name, _ := strings.Cut(lower, "/")

@@ -139,6 +139,7 @@ func (l *Linter) Finish() Report {
 	l.checkMerged()
 	l.checkStrays()
 	l.checkRulePorts()
+	l.checkNamespaceLimits()
 	l.checkRoutes()
 	r.Findings = append([]Finding{}, l.findings...)
 	slices.SortStableFunc(r.Findings, func(a, b Finding) int {

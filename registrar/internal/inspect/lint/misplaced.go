@@ -106,6 +106,8 @@ func judgeMisplaced(k placedKey, path string, template Metadata) (Severity, stri
 	switch {
 	case ok && text == k.value.text:
 		return "", ""
+	case key == annotation.KeyFault:
+		return severity, problem + ": " + useFaultCommand
 	case ok:
 		return Warning, fmt.Sprintf("%s, and they have the value %s: remove it, or change the pod template", problem, annotation.Quote(text))
 	case key == annotation.KeyManaged && annotation.OptIn(template.Annotations) == annotation.OptIn(map[string]string{key: k.value.text}):

@@ -55,18 +55,10 @@ func (l *Linter) checkRulePorts() {
 
 // listSelectedPorts returns the known ports of the pods that a Namespace's key selects, and the ports of their Services.
 func (l *Linter) listSelectedPorts(n annotated, key string) (served []uint16, forwards []forward) {
-	// Manifests without a namespace are usually applied to the only Namespace among them.
-	isInside := func(r Ref) bool { return r.Namespace == n.ref.Name || r.Namespace == "" && len(l.namespaces) == 1 }
-	for _, p := range l.pods {
-		w, labels := p.workload, p.template.get("metadata", "labels").toMap()
-		w.NamespaceAccess, w.AppNames = n.annotations.values, []string{labels["app.kubernetes.io/name"], labels["app"]}
-		source := admission.DescribeAccess(admission.PredictPod(w), w)
-		if !isInside(p.ref) || !source.Selects(key) {
-			continue
-		}
-		served = append(served, source.Ports...)
+	for _, p := range l.listSelectedPods(n, key) {
+		served = append(served, admission.DescribeAccess(admission.PredictPod(p.workload), p.workload).Ports...)
 		for _, s := range l.rulePorts.services {
-			if isInside(s.ref) && s.selects(labels) {
+			if l.isInside(n, s.ref) && s.selects(p.template.get("metadata", "labels").toMap()) {
 				forwards = append(forwards, s.listForwards(p.template)...)
 			}
 		}
@@ -75,6 +67,23 @@ func (l *Linter) listSelectedPorts(n annotated, key string) (served []uint16, fo
 		served = append(served, f.target)
 	}
 	return served, forwards
+}
+
+// listSelectedPods returns copies of the pods that a Namespace's key selects, with the Namespace's keys.
+func (l *Linter) listSelectedPods(n annotated, key string) (selected []pod) {
+	for _, original := range l.pods {
+		p, labels := *original, original.template.get("metadata", "labels").toMap()
+		p.workload.NamespaceAccess, p.workload.AppNames = n.annotations.values, []string{labels["app.kubernetes.io/name"], labels["app"]}
+		if l.isInside(n, p.ref) && admission.DescribeAccess(admission.PredictPod(p.workload), p.workload).Selects(key) {
+			selected = append(selected, p)
+		}
+	}
+	return selected
+}
+
+// isInside assumes that manifests without a namespace are applied to the only Namespace among them.
+func (l *Linter) isInside(n annotated, r Ref) bool {
+	return r.Namespace == n.ref.Name || r.Namespace == "" && len(l.namespaces) == 1
 }
 
 func (s serviceSpec) selects(labels map[string]string) bool {

@@ -44,6 +44,10 @@ func judgeStray(kind, key string) (Severity, string) {
 		fix = `label the Namespace or the pod template instead; a Service can only opt out, with the value "false" in a label`
 	case isSwitchKey(key):
 		fix = "label the Namespace or the pod template instead"
+	case key == annotation.KeyRateLimit:
+		fix += ", or annotate the Namespace with " + annotation.KeyRateLimitPrefix + "NAME"
+	case key == annotation.KeyFault:
+		fix = useFaultCommand
 	case annotation.IsBalancingKey(key):
 		fix = "make it an annotation of a Service or a pod template"
 	}

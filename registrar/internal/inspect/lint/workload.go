@@ -131,8 +131,9 @@ func (l *Linter) addPod(o object, t template) {
 	p.invalid = slices.ContainsFunc(l.findings[before:], func(f Finding) bool { return f.Severity == Error })
 	_, ignored := annotation.ParseBalancing(p.annotations.values) // the pod joins the mesh despite them
 	l.addErrors(o, p.annotations, ignored)
+	l.checkPodLimits(p)
 	if !p.invalid && len(t.get("spec", "containers").listItems()) > 0 { // a patch may lack the containers
-		for _, e := range admission.FindUndeclaredEntries(p.workload) {
+		for _, e := range slices.Concat(admission.FindUndeclaredEntries(p.workload), admission.FindUndeclaredLimits(admission.PredictPod(p.workload), p.workload)) {
 			l.add(o, p.annotations.lines[e.Key], Warning, e.Error())
 		}
 	}
@@ -142,6 +143,9 @@ func (l *Linter) addPod(o object, t template) {
 func suggestPodKey(key string) string {
 	if strings.HasPrefix(key, annotation.KeyDryRunPrefix) {
 		return annotation.KeyDryRun
+	}
+	if strings.HasPrefix(key, annotation.KeyRateLimitPrefix) {
+		return annotation.KeyRateLimit
 	}
 	return annotation.KeyAllow
 }

@@ -18,15 +18,19 @@ func FindUndeclaredEntries(w model.Workload) (found annotation.Errors) {
 		declared := DescribeAccess(PredictPod(w), w).Ports
 		for _, number := range slices.Sorted(maps.Keys(entries)) {
 			if number != 0 && !slices.Contains(declared, number) {
-				found = append(found, &annotation.Error{
-					Key: key, Value: selected[key], Problem: fmt.Sprintf("the pod does not declare port %d", number),
-					Remedy: "write the port on which the pod listens, not its Service's, or add the containerPort",
-				})
+				found = append(found, newUndeclaredError(key, selected[key], number))
 				break
 			}
 		}
 	}
 	return found
+}
+
+func newUndeclaredError(key, value string, number uint16) *annotation.Error {
+	return &annotation.Error{
+		Key: key, Value: value, Problem: fmt.Sprintf("the pod does not declare port %d", number),
+		Remedy: "write the port on which the pod listens, not its Service's, or add the containerPort",
+	}
 }
 
 func checkBalancing(w model.Workload) []Problem {

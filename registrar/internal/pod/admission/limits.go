@@ -1,8 +1,10 @@
 package admission
 
 import (
+	"fmt"
 	"slices"
 
+	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -23,5 +25,37 @@ func ResolveLimits(pod model.Pod, w model.Workload) (annotation.RateLimits, anno
 
 func checkLimits(pod model.Pod, w model.Workload) []Problem {
 	_, _, invalid := ResolveLimits(pod, w)
-	return IgnoredEntries(invalid)
+	found := IgnoredEntries(invalid)
+	for _, err := range FindUndeclaredLimits(pod, w) {
+		found = append(found, Problem{ReasonUndeclaredPort, err.Error()})
+	}
+	return found
+}
+
+// FindUndeclaredLimits is like FindUndeclaredEntries, for the pod's own rate limits. A Namespace's key may have entries for
+// the ports of other pods.
+func FindUndeclaredLimits(pod model.Pod, w model.Workload) annotation.Errors {
+	value, ok := w.Annotations[annotation.KeyRateLimit]
+	if !ok {
+		return nil
+	}
+	limits, _ := annotation.ParseRateLimits(value, access.Origin{}, nil)
+	declared := DescribeAccess(pod, w).Ports
+	for _, l := range limits {
+		if !slices.Contains(declared, l.Port) {
+			return annotation.Errors{newUndeclaredError(annotation.KeyRateLimit, value, l.Port)}
+		}
+	}
+	return nil
+}
+
+// WarnOfLimit returns the probable mistake in a rate limit with its fix, or "". isListed says whether the pod
+// declares the port's protocol.
+func WarnOfLimit(l annotation.RateLimit, isListed bool) string {
+	usual := lookupUsualProtocol(l.Port)
+	if l.DryRun || isListed || usual == "" {
+		return ""
+	}
+	return fmt.Sprintf("port %d usually carries %s, which fails on a port with a rate limit: remove the limit, or list the port in %s if it serves plain HTTP",
+		l.Port, usual, annotation.KeyPorts)
 }

@@ -29,7 +29,8 @@ func (s *Source) applyNamespace(p pod) (w model.Workload, ok bool) {
 	w = admission.ResolveOptIn(p.workload, p.switches, namespace.switches, p.services.containerPorts)
 	s.policies.applyTo(&w, p.services.labels)
 	w.NamespaceAccess = s.namespaceKeys[w.Namespace].Access
-	if w.NamespaceAccess != nil || filterKeys(w.Annotations, annotation.IsAccessKey) != nil || annotation.SelectBalancing(w.Annotations) != nil {
+	_, isLimited := w.Annotations[annotation.KeyRateLimit]
+	if isLimited || w.NamespaceAccess != nil || filterKeys(w.Annotations, annotation.IsAccessKey) != nil || annotation.SelectBalancing(w.Annotations) != nil {
 		w.ContainerPorts = p.services.containerPorts
 	}
 	// A pod outside the mesh must not inherit export-to, or it would be reported for having a mesh annotation.
