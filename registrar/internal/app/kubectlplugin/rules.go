@@ -16,7 +16,7 @@ import (
 // a different rule makes calls fail.
 func queryRules(ctx context.Context, s process.Streams, c *kubectl.Cluster, f *explain.Facts) {
 	unknown := f.ListUnknownRules()
-	if a := explain.Explain(*f); len(unknown) == 0 || !a.Unknown && !a.Denied && !a.CallsFailed { // the call may fail before it meets a rule
+	if a := explain.Explain(*f); len(unknown) == 0 || !a.Unknown && !a.Denied && !a.CallsFailed && !f.HasLimits() { // the call may fail before it meets a rule
 		return
 	}
 	registrars, err := c.Registrars(ctx)

@@ -20,7 +20,8 @@ import (
 )
 
 // addRules adds the access rules of the called pods on this node. Only its own node knows the rule that a pod has in
-// force, so for another node's pod the API can only show that it has none, and whether it then refuses its hostnames.
+// force, so for another node's pod the API can only show that it has none, whether it then refuses its hostnames, and which
+// rate limits and faults it asks for.
 func (c *Explain) addRules(ctx context.Context, f *explain.Facts, local []attach.Status, records []model.Endpoint) {
 	attachments := make([]status.Attachment, len(local))
 	for i, a := range local {
@@ -42,10 +43,13 @@ func (c *Explain) addRules(ctx context.Context, f *explain.Facts, local []attach
 			if !ok {
 				continue
 			}
-			if f.Kube != nil {
-				f.SetRule(pod, status.Access{})
-			} else if refusal, known := predictHostnameRefusal(w, records); known {
-				f.SetRule(pod, status.Access{HostnameRefusal: refusal})
+			var a status.Access
+			a.Limits, a.Faults, _ = admission.ResolveLimits(admission.PredictPod(w), w) // the pod's node reports the errors
+			if f.Kube == nil {
+				a.HostnameRefusal, ok = predictHostnameRefusal(w, records)
+			}
+			if ok {
+				f.SetRule(pod, a)
 			}
 		}
 	}
@@ -83,7 +87,7 @@ func (c *Explain) listRemoteWithoutKeys(ctx context.Context, namespace string) m
 	}
 	out := map[explain.Target]model.Workload{}
 	for _, p := range pods {
-		if len(p.NamespaceAccess) == 0 && !slices.ContainsFunc(slices.Collect(maps.Keys(p.Annotations)), annotation.IsAccessKey) {
+		if keys := slices.AppendSeq(slices.Collect(maps.Keys(p.Annotations)), maps.Keys(p.NamespaceAccess)); !slices.ContainsFunc(keys, annotation.IsAccessKey) {
 			out[explain.Target{Pod: p.Ref(), Node: p.Node}] = p.Workload
 		}
 	}

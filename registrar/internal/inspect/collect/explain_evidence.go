@@ -34,9 +34,9 @@ func (c *Explain) addEvidence(ctx context.Context, f *explain.Facts, caller mode
 	} else if f.Routing != nil {
 		want.Protocol = "" // the routes' own responses count as HTTP on every port
 	}
-	f.Evidence = sumLatest(slices.DeleteFunc(recent, func(r traffic.Recent) bool { return r.Calls == 0 }), want.Protocol)
+	f.Evidence = sumLatest(slices.DeleteFunc(recent, func(r traffic.Recent) bool { return r.Calls+r.Limited == 0 }), want.Protocol)
 	switch e := &f.Evidence; {
-	case e.Calls == 0:
+	case e.Calls+e.Limited == 0:
 		e.Refusal = c.findRefusal(ctx, want.Flow)
 	case e.Failed == 0 || e.Change != "":
 	case areCalledPodsNewer(f, records, e.Time):
@@ -92,7 +92,8 @@ func (c *Explain) findRefusal(ctx context.Context, flow traffic.Flow) string {
 	return ""
 }
 
-// addRejections adds the callers that have sent TLS, raw TCP or CONNECT to an HTTP port of this node's endpoints.
+// addRejections adds the callers that have sent TLS, raw TCP or CONNECT to an HTTP port of this node's endpoints,
+// or have exceeded its rate limit.
 func (c *Explain) addRejections(ctx context.Context, f *explain.Facts, local []attach.Status) {
 	isAffected := func(e explain.KubeEndpoint) bool { return e.ServesHTTP && e.Node == f.Node }
 	if !c.canReadCalls(f) || !slices.ContainsFunc(f.Kube.Endpoints, isAffected) {
@@ -103,7 +104,7 @@ func (c *Explain) addRejections(ctx context.Context, f *explain.Facts, local []a
 		f.Kube.Incomplete = cmp.Or(f.Kube.Incomplete, "cannot read the inbound call counters of its pods: "+err.Error())
 	}
 	recent = slices.DeleteFunc(recent, func(r traffic.Recent) bool {
-		return r.Failures[outcome.NotHTTP]+r.Failures[outcome.UnsupportedRequest] == 0
+		return r.Failures[outcome.NotHTTP]+r.Failures[outcome.UnsupportedRequest]+r.Limited == 0
 	})
 	names := map[string]string{}
 	for _, a := range local {
@@ -114,7 +115,7 @@ func (c *Explain) addRejections(ctx context.Context, f *explain.Facts, local []a
 		for _, r := range recent {
 			if isAffected(*e) && r.Service == names[e.Pod] && r.Port == strconv.Itoa(int(e.Target.Port())) {
 				e.Rejections = append(e.Rejections, explain.Rejection{
-					Account: r.Caller, Calls: r.Calls, NotHTTP: r.Failures[outcome.NotHTTP], Connect: r.Failures[outcome.UnsupportedRequest],
+					Account: r.Caller, Calls: r.Calls, NotHTTP: r.Failures[outcome.NotHTTP], Connect: r.Failures[outcome.UnsupportedRequest], Limited: r.Limited,
 				})
 			}
 		}
@@ -139,7 +140,7 @@ func sumLatest(flows []traffic.Recent, protocol string) explain.Evidence {
 	e.Silent = slices.ContainsFunc(flows, func(r traffic.Recent) bool { return r.Silent })
 	for _, r := range flows {
 		e.Calls, e.Failed, e.Delayed = e.Calls+r.Calls, e.Failed+r.Failed, e.Delayed+r.Delayed
-		e.Undated = e.Undated || r.Undated
+		e.Limited, e.Undated = e.Limited+r.Limited, e.Undated || r.Undated
 		e.Silent = e.Silent && (r.Silent || r.Failed >= r.Calls)
 		e.RawTCP = e.RawTCP || r.IsRawTCP() && r.Failed < r.Calls
 		for failure, n := range r.Failures {
@@ -150,7 +151,7 @@ func sumLatest(flows []traffic.Recent, protocol string) explain.Evidence {
 	if protocol != "" && e.Delayed > 0 {
 		e.Calls, e.Delayed = e.Calls-e.Delayed, 0
 	}
-	if e.Calls == 0 || e.Change != "" && e.Failed == 0 { // successes in another protocol prove nothing
+	if e.Calls+e.Limited == 0 || e.Change != "" && e.Failed == 0 { // successes in another protocol prove nothing
 		return explain.Evidence{}
 	}
 	return e

@@ -7,7 +7,6 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/api/annotation"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 )
 
 // maxEntryLength limits the text of an entry, which can have hundreds of callers.
@@ -21,23 +20,18 @@ func (t callTarget) checkAccess() []finding {
 		return nil
 	}
 	byResult := map[result][]finding{}
-	pods := map[string][]string{} // by text
-	var texts []string
+	var notes podNotes
 	for _, d := range destinations {
 		r := t.judgeCall(d)
 		if rule := *d.rule; rule != nil && rule.Invalid != "" {
 			r.text += "; " + rule.Invalid
 		}
-		if pods[r.text] == nil {
-			texts = append(texts, r.text)
-		}
-		pods[r.text], byResult[r.result] = append(pods[r.text], d.Pod), append(byResult[r.result], r)
+		notes.add(d.Pod, r.text)
+		byResult[r.result] = append(byResult[r.result], r)
 	}
 	denials, doubts := byResult[denied], byResult[doubtful]
 	s := finding{step: accessStep, text: fmt.Sprintf("%d of %d pods admit the caller", len(destinations)-len(denials)-len(doubts), len(destinations))}
-	for _, text := range texts {
-		s.notes = append(s.notes, status.JoinNames(pods[text])+": "+text)
-	}
+	s.notes = notes.format()
 	if i := slices.IndexFunc(destinations, func(d endpoint) bool { return *d.rule != nil && (*d.rule).Invalid != "" }); i >= 0 {
 		s = s.warn("the access annotations of "+destinations[i].Pod+" are invalid", "").suggest("correct them; `kubectl portolan check` shows the mistake and the fix")
 	}

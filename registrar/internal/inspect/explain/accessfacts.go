@@ -24,6 +24,8 @@ type PortAccess struct {
 	Service string `json:"service,omitempty"`
 	// Invalid describes a mistake in the pod's current access annotations, which are then not in force.
 	Invalid string `json:"invalid,omitempty"`
+	// Limits is nil if the port has neither a rate limit nor a fault.
+	Limits *PortLimits `json:"limits,omitempty"`
 }
 
 // hasRequests reports whether the rule is known to have request entries for the port.
@@ -61,22 +63,25 @@ func (f Facts) ListCalledPods() []Target {
 	return out
 }
 
-// ListUnknownRules returns the pods that get the call, and whose access rule is not known yet.
+// ListUnknownRules returns the pods that get the call, and whose access rule is not known yet, or whose limits are only predicted.
 func (f Facts) ListUnknownRules() []Target {
 	var out []Target
 	for _, d := range newCallTarget(f).listDestinations() {
-		if *d.rule == nil {
+		if *d.rule == nil || (*d.rule).getLimits().IsPredicted {
 			out = append(out, d.Target)
 		}
 	}
 	return out
 }
 
-// SetRule records the access rule of a pod that gets the call.
+// SetRule records what the annotations of another node's pod say about the call.
 func (f *Facts) SetRule(pod Target, a status.Access) {
 	for _, d := range newCallTarget(*f).listDestinations() {
 		if d.Target == pod {
 			d.setRule(f.Caller.describeCall(d), status.Attachment{Access: a})
+			if limits := (*d.rule).Limits; limits != nil {
+				limits.IsPredicted = true
+			}
 		}
 	}
 }
@@ -100,7 +105,7 @@ func (f *Facts) LearnRules(node string, attachments []status.Attachment) {
 
 func (d endpoint) setRule(call access.Call, pod status.Attachment) {
 	a := pod.Access
-	rule := &PortAccess{Entry: a.Rule.Decide(call).Entry, Problem: a.Problem, Service: a.Service}
+	rule := &PortAccess{Entry: a.Rule.Decide(call).Entry, Problem: a.Problem, Service: a.Service, Limits: selectLimits(a, call.Port)}
 	rule.IsTCP = pod.FindProtocol(call.Port) == tcp
 	if i := slices.IndexFunc(pod.Problems, func(p status.Problem) bool { return p.Reason == status.ReasonInvalidAccess }); i >= 0 {
 		rule.Invalid = pod.Problems[i].Message

@@ -27,7 +27,7 @@ func ListDestinations(f *Facts) []*Facts {
 func listOtherBackends(f *Facts) []sample {
 	matched := listMatchedBackends(f)
 	return slices.DeleteFunc(listSamples(f), func(s sample) bool {
-		return s.backend == "" || s.Failed == 0 && s.Refusal == "" && !hasLoggedFailure(s) || slices.Contains(matched, s.facts)
+		return s.backend == "" || s.Failed+s.Limited == 0 && s.Refusal == "" && !hasLoggedFailure(s) || slices.Contains(matched, s.facts)
 	})
 }
 
@@ -143,6 +143,8 @@ func rankAnswer(a Answer) int {
 	case a.DryRunDenied || a.Transport == Plaintext || a.Transport == Mixed:
 		return 1
 	case slices.ContainsFunc(a.Steps, func(s Step) bool { return s.Name == evidenceStep && len(s.Notes) > 0 }): // some calls failed
+		return 1
+	case slices.ContainsFunc(a.Steps.NotPassed(), func(s Step) bool { return s.Name == limitStep || s.Name == faultStep }):
 		return 1
 	}
 	return 0

@@ -17,6 +17,8 @@ type Evidence struct {
 	Time   time.Time `json:"time,omitzero"`
 	Calls  uint64    `json:"calls"`
 	Failed uint64    `json:"failed"`
+	// Limited counts the requests over a rate limit, which are not among Calls.
+	Limited uint64 `json:"limited,omitempty"`
 	// Failures counts the failed calls by kind.
 	Failures map[outcome.Failure]uint64 `json:"failures,omitempty"`
 	// RawTCP is set if any of the calls that did not fail is a raw TCP connection, inside which errors cannot be seen.
@@ -42,6 +44,9 @@ func (f Facts) checkEvidence(t callTarget) []finding {
 	if f.Evidence.Calls > 0 {
 		return []finding{t.judgeCalls(f.Evidence)}
 	}
+	if f.Evidence.Limited > 0 { // checkLimits has reported them
+		return nil
+	}
 	var peer finding
 	if t.peer != "" { // this is no doubt, because scripts rely on the exit status and no command could ever learn more
 		peer = finding{step: accessStep, cause: fmt.Sprintf("only the mesh %s knows whether its access rules admit %s", t.peer, f.Caller.SPIFFE)}
@@ -58,7 +63,7 @@ func (t callTarget) judgeCalls(e Evidence) finding {
 	case e.Failed == 0:
 		return t.judgeSuccesses(e)
 	case e.Failed >= e.Calls && lasting > 0:
-		s = s.fail(fmt.Sprintf("%s from %s to %s failed, because %s", e.formatCalls(), t.caller.Pod, t.description, failure.Describe()), t.fixes.choose(failure))
+		s = s.fail(fmt.Sprintf("%s from %s to %s failed, because %s", e.formatCalls(), t.caller.Pod, t.description, failure.Describe()), t.suggestFix(e, failure))
 		s.result, s.namesTarget = callsFailed, t.namesService
 		return s
 	case e.Failed >= e.Calls && e.Change == "" && e.Failures[outcome.NoRequest] > 0:
@@ -75,7 +80,9 @@ func (t callTarget) judgeCalls(e Evidence) finding {
 
 // suggestFix returns the advice for calls that have failed although no step has.
 func (t callTarget) suggestFix(e Evidence, failure outcome.Failure) string {
-	switch {
+	switch fix := t.blameFault(failure); {
+	case fix != "":
+		return fix
 	case failure == outcome.NoMatchingRule && t.isRouted:
 		return addFinalRule
 	case failure == outcome.InvalidRoute && t.isRouted:
@@ -142,7 +149,8 @@ func (t callTarget) findLastingFailure(e Evidence) (most outcome.Failure, count 
 func (t callTarget) isLasting(e Evidence, failure outcome.Failure) bool {
 	// A Kubernetes Service passes raw TCP, so NotHTTP belongs to the mesh service with the same name.
 	return e.Change == "" && !t.direct &&
-		(failure.IsFromApplication() || failure.IsRejection() || failure == outcome.ProtocolError || failure == outcome.NotHTTP && t.fixes.notHTTP != "")
+		(failure == outcome.InjectedFault && t.blameFault(failure) != "" ||
+			failure.IsFromApplication() || failure.IsRejection() || failure == outcome.ProtocolError || failure == outcome.NotHTTP && t.fixes.notHTTP != "")
 }
 
 // describeChange says why failed calls do not prove that the next call fails.
@@ -152,6 +160,8 @@ func (t callTarget) describeChange(e Evidence) string {
 		return e.Change
 	case t.direct:
 		return "the count includes calls to other pods"
+	case e.findMostFrequent() == outcome.InjectedFault:
+		return "no pod aborts the caller's requests now"
 	}
 	return "no current cause was found"
 }
@@ -185,10 +195,14 @@ func suggestTCP(number uint16) string {
 }
 
 func (e Evidence) formatCalls() string {
-	if e.Calls == 1 {
-		return "the last call"
+	noun := "call"
+	if e.Limited > 0 {
+		noun = "admitted call"
 	}
-	return fmt.Sprintf("the last %d calls", e.Calls)
+	if e.Calls == 1 {
+		return "the last " + noun
+	}
+	return fmt.Sprintf("the last %d %ss", e.Calls, noun)
 }
 
 // formatShare names n of the calls.

@@ -55,7 +55,7 @@ func (f Facts) checkKubeEndpoints(t callTarget) finding {
 		return s.fail(where+": "+cause, advice).observe("nothing listens on port %d at the address of %s", endpoints[0].Target.Port(), endpoints[0].formatName())
 	}
 	for _, e := range k.Endpoints {
-		if e.ServesHTTP && e.Withheld == "" && lookupScheme(t.scheme).needsTCP && !e.Access.hasRequests() { // the access step has the right fix
+		if e.ServesHTTP && e.Withheld == "" && lookupScheme(t.scheme).needsTCP && !e.Access.hasRequests() && !e.Access.isLimited() { // a later step has the right fix
 			return f.Call.failScheme(s, e.Pod, e.Target.Port(), suggestTCP(e.Target.Port()))
 		}
 	}
@@ -92,7 +92,7 @@ func (k *Kube) explainNoEndpoint(target string, endpoints []KubeEndpoint) (cause
 // findRejection returns the first endpoint that has rejected calls from the caller's account.
 func (k *Kube) findRejection(caller Caller) (KubeEndpoint, Rejection) {
 	for _, e := range k.Endpoints {
-		if i := slices.IndexFunc(e.Rejections, func(r Rejection) bool { return r.Account == FormatAccount(caller.SPIFFE) }); i >= 0 && e.Withheld == "" {
+		if i := slices.IndexFunc(e.Rejections, func(r Rejection) bool { return r.Account == FormatAccount(caller.SPIFFE) && r.countFailed() > 0 }); i >= 0 && e.Withheld == "" {
 			return e, e.Rejections[i]
 		}
 	}
@@ -103,6 +103,9 @@ func (e KubeEndpoint) describeRejection(judge func(cause, advice string) finding
 	failure, fix := outcome.NotHTTP, suggestTCP(e.Target.Port())
 	if r.Connect > r.NotHTTP {
 		failure, fix = outcome.UnsupportedRequest, suggestTCPAnnotation(e.Target.Port())
+	}
+	if e.Access.isLimited() {
+		fix = removeLimit
 	}
 	calls := Evidence{Calls: r.Calls, Failed: r.countFailed()}
 	return judge(fmt.Sprintf("%s at port %d of %s, because %s", calls.formatFailed(), e.Target.Port(), e.Pod, failure.Describe()), fix).

@@ -80,10 +80,10 @@ type KubeEndpoint struct {
 	// Listeners describes the ports on which the pod does listen, if Target is closed. Only the pod's own node knows them.
 	Listeners string `json:"listeners,omitempty"`
 	// ServesHTTP is true if the pod's ports annotation lists the port as HTTP, so that its Envoy rejects anything else. The
-	// pod's own node also sets it for a port with request entries.
+	// pod's own node also sets it for a port with request entries or a rate limit.
 	ServesHTTP bool `json:"servesHTTP,omitempty"`
-	// Rejections are the callers whose latest calls to the port included TLS, raw TCP or CONNECT. Only the pod's own node knows
-	// them, because the caller's node sees an ordinary connection.
+	// Rejections are the callers whose latest calls to the port included TLS, raw TCP or CONNECT, or exceeded a rate limit.
+	// Only the pod's own node knows them, because the caller's node sees an ordinary connection.
 	Rejections []Rejection `json:"rejections,omitempty"`
 	// Access is nil if the endpoint gets no calls, or if its access rule is not known.
 	Access *PortAccess `json:"access,omitempty"`
@@ -96,6 +96,8 @@ type Rejection struct {
 	Calls   uint64 `json:"calls"`
 	NotHTTP uint64 `json:"notHTTP"`
 	Connect uint64 `json:"connect,omitempty"`
+	// Limited counts the requests over a rate limit, which are not among Calls.
+	Limited uint64 `json:"limited,omitempty"`
 }
 
 func (r Rejection) countFailed() uint64 { return r.NotHTTP + r.Connect }

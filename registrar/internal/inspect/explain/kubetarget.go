@@ -2,6 +2,7 @@ package explain
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
@@ -47,6 +48,10 @@ func newKubeTarget(f Facts) callTarget {
 	}
 	for i := range k.Endpoints {
 		e := k.convertEndpoint(&k.Endpoints[i], f.Caller.Pod, t.bypassesEnvoy)
+		isLimited := func(r Rejection) bool { return r.Limited > 0 && r.Account == FormatAccount(f.Caller.SPIFFE) }
+		if n := slices.IndexFunc(k.Endpoints[i].Rejections, isLimited); n >= 0 && e.isTunneled && e.transport == MutualTLS {
+			e.inbound = k.Endpoints[i].Rejections[n]
+		}
 		if f.Caller.Services {
 			e.obstacle = k.findObstacle(k.Endpoints[i])
 		}
@@ -87,7 +92,9 @@ func (k *Kube) convertEndpoint(e *KubeEndpoint, caller string, bypassed bool) en
 		healthy:     selected && !e.IsClosed(),
 		mayBeClosed: e.lacksListeners(),
 		mayLackKey:  e.Plaintext && e.Pod != "",
-		needsQuery:  e.lacksListeners() || selected && (e.Listening == nil || e.ServesHTTP || e.Access.hasRequests()),
+		needsQuery:  e.lacksListeners() || selected && (e.Listening == nil || e.ServesHTTP || e.Access.hasRequests() || e.Access.isLimited()),
+		isTunneled:  k.Direct || k.Service.Protocol == tcp,
+		servesHTTP:  e.ServesHTTP,
 	}
 	if !bypassed && !e.Plaintext {
 		out.transport = MutualTLS

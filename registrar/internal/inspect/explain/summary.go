@@ -156,6 +156,9 @@ func describeLoggedFailure(s sample) finding {
 func describeSample(s sample) finding {
 	t, failure := newCallTarget(s.facts.withholdAdvice()), cmp.Or(s.findMostFrequent(), "the cause was not recorded")
 	out := finding{observation: failure.Describe(), advice: t.suggestFix(s.Evidence, failure)}
+	if failure != outcome.InjectedFault && t.blameFault(failure) != "" {
+		out.observation = "an injected delay outlasts the timeout"
+	}
 	logged := findExample(s, failure)
 	if failure == outcome.NoMatchingRule && t.isRouted {
 		out.observation = cmp.Or(logged.formatRequest(), "the request") + " matches no rule of " + nameRoutes(s.facts.Routing) + ", and gets 404"

@@ -3,6 +3,7 @@ package explain
 import (
 	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/netpath"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -14,6 +15,7 @@ type callTarget struct {
 	// trace runs the steps for this kind of target.
 	trace  func(*tracer, Facts, callTarget)
 	caller Caller
+	now    time.Time
 	// request and scheme are what the user has said about the call. Access rules with paths need them.
 	request Request
 	scheme  string
@@ -72,6 +74,10 @@ type endpoint struct {
 	needsQuery bool
 	// byHostname is true if the call is for a mesh hostname.
 	byHostname bool
+	// isTunneled is true if the caller's Envoy passes the call on as raw TCP. servesHTTP is KubeEndpoint.ServesHTTP.
+	isTunneled, servesHTTP bool
+	// inbound holds the caller's latest calls if the pod's node has limited some.
+	inbound Rejection
 	// rule points to the endpoint's Access in the Facts. It is nil if no access rule of this mesh applies.
 	rule **PortAccess
 }
@@ -102,7 +108,7 @@ func newCallTarget(f Facts) callTarget {
 		convert = newKubeTarget
 	}
 	t := convert(f)
-	t.request, t.scheme = f.Request, f.Call.Scheme
+	t.request, t.scheme, t.now = f.Request, f.Call.Scheme, f.Time
 	t.isRouted = f.Routing != nil && t.explainUnrouted() == ""
 	return t
 }

@@ -103,7 +103,9 @@ func (tr *tracer) traceKube(f Facts, t callTarget) {
 	case t.bypassesEnvoy:
 		tr.transport = Plaintext
 		tr.add(t.describeBypass(f.Kube.explainBypass(f.Caller, f.Call)))
-		tr.add(t.checkAccess()...)
+		if tr.add(t.checkAccess()...) {
+			tr.add(append(t.checkLimits(Evidence{}), t.checkFaults())...)
+		}
 		return
 	case !tr.add(f.checkKubeCapture()):
 		if t.isRouted {
@@ -139,7 +141,7 @@ func (tr *tracer) traceConnection(f Facts, t callTarget) bool {
 // reviewCall adds the evidence about a call that the mesh carries to its endpoints.
 func (tr *tracer) reviewCall(f Facts, t callTarget) {
 	tr.add(checkRuntime(f.Caller.RuntimeClass), f.checkAmbiguity(), t.reviewPath(f.Path, f.Node))
-	if tr.add(t.checkAccess()...) {
+	if tr.add(t.checkAccess()...) && tr.add(t.checkLimits(f.Evidence)...) && tr.add(t.checkFaults()) {
 		tr.add(f.checkEvidence(t)...)
 	}
 }

@@ -1,0 +1,98 @@
+package explain
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"github.com/portolan-mesh/portolan/api/access"
+	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
+)
+
+const faultStep = "fault"
+
+// FormatClearCommand returns the command that ends a workload's faults.
+func FormatClearCommand(namespace string, w Workload) string {
+	return fmt.Sprintf("kubectl portolan fault -n %s %s --clear", namespace, w)
+}
+
+// findFault returns a pod's active fault if it selects the caller, or nil.
+func (t callTarget) findFault(d endpoint) *annotation.Fault {
+	f := (*d.rule).getLimits().Fault
+	if f == nil || !f.IsActive(t.now) || f.From != annotation.FromMesh && !f.Callers().Allows(access.Caller{ID: t.caller.SPIFFE}, t.caller.trustDomain()) {
+		return nil
+	}
+	return f
+}
+
+// checkFaults names the faults that the call gets. It fails if a pod aborts every request, as it does if one pod denies the call.
+func (t callTarget) checkFaults() finding {
+	s, notes, count := finding{step: faultStep}, podNotes{}, 0
+	destinations := t.listDestinations()
+	for _, d := range destinations {
+		f := t.findFault(d)
+		if f == nil {
+			continue
+		}
+		count++
+		notes.add(d.Pod, quoteEntry(f.String(), access.Origin{Key: annotation.KeyFault}))
+		effect := describeEffect(*f)
+		cause := fmt.Sprintf("an injected fault at %s %s until %s", d.Pod, effect, f.Until.Format(timeFormat))
+		switch miss, fix := t.explainMiss(d); {
+		case s.fails() || s.advice != "" && (miss != "" || f.Abort == 0 || f.Percent < 100): // an earlier pod's finding says as much
+		case miss != "":
+			s = s.warn("the injected fault at "+d.Pod+" misses the call, because "+miss, "").suggest(fix).observe("an injected fault misses it, because %s", miss)
+		case f.Abort > 0 && f.Percent == 100:
+			s = s.fail(cause, t.suggestClearing(d, *f)).observe("an injected fault %s", effect)
+		default:
+			s = s.warn(cause, t.suggestClearing(d, *f)).observe("an injected fault %s", effect)
+		}
+	}
+	if s.notes = notes.format(); count > 0 {
+		s.text = fmt.Sprintf("%d of %d pods have a fault for the caller", count, len(destinations))
+	}
+	if s.advice != "" && count < len(destinations) {
+		s.observation += fmt.Sprintf(" at %d of %d pods", count, len(destinations))
+	}
+	return s
+}
+
+func describeEffect(f annotation.Fault) string {
+	share := fmt.Sprintf("%d%% of requests", f.Percent)
+	if f.Percent == 100 {
+		share = "every request"
+	}
+	switch {
+	case f.Abort == 0:
+		return fmt.Sprintf("delays %s by %s", share, f.Delay)
+	case f.Delay == 0:
+		return fmt.Sprintf("aborts %s with %d", share, f.Abort)
+	}
+	return fmt.Sprintf("aborts %s with %d after %s", share, f.Abort, f.Delay)
+}
+
+func (t callTarget) suggestClearing(d endpoint, f annotation.Fault) string {
+	namespace, name, _ := strings.Cut(d.Pod, "/")
+	return cmp.Or(t.fixes.guess, fmt.Sprintf("wait until %s, or end the fault: %s", f.Until.Format(timeFormat), FormatClearCommand(namespace, Workload{KindPod, name})))
+}
+
+// blameFault returns the fix for a failure that a fault causes now, or "".
+func (t callTarget) blameFault(failure outcome.Failure) string {
+	isAbort, isSlow := failure == outcome.InjectedFault, failure == outcome.Timeout || failure == outcome.NoResponse
+	for _, d := range t.listDestinations() {
+		if miss, _ := t.explainMiss(d); miss != "" {
+			continue
+		}
+		if f := t.findFault(d); f != nil && (isAbort && f.Abort > 0 || isSlow && f.Delay > 0) {
+			return t.suggestClearing(d, *f)
+		}
+	}
+	switch {
+	case isAbort && t.peer != "":
+		return "ask the operators of the mesh " + t.peer + " when the fault ends"
+	case isAbort && t.hasUnknownRule():
+		return askAllNodes
+	}
+	return ""
+}
