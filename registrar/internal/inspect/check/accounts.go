@@ -8,12 +8,13 @@ import (
 	"strings"
 
 	"github.com/portolan-mesh/portolan/api/access"
+	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/audit"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/kubectl"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 )
 
-// AccountUse lists the ServiceAccounts of this mesh that one entry of a service's rule or dry run names.
+// AccountUse lists the ServiceAccounts of this mesh that one entry of a service's rule, dry run, rate limit or fault names.
 type AccountUse struct {
 	Service string        `json:"service"`
 	Origin  access.Origin `json:"origin"`
@@ -70,9 +71,13 @@ func verifyAccounts(ctx context.Context, cluster *kubectl.Cluster, c Result) Res
 	}
 	refused := map[string][]string{} // by finding
 	for _, use := range uses {
+		verb := "names"
+		if annotation.IsAccessKey(use.Origin.Key) {
+			verb = "admits"
+		}
 		for _, account := range use.Accounts {
 			if !exists[account] {
-				text := fmt.Sprintf("%s: %s admits %s, but no such ServiceAccount exists", use.Service, use.Origin, account)
+				text := fmt.Sprintf("%s: %s %s %s, but no such ServiceAccount exists", use.Service, use.Origin, verb, account)
 				refused[text] = append(refused[text], use.Refused...)
 			}
 		}

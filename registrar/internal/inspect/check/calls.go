@@ -79,7 +79,7 @@ func checkCalls(f NodeFacts) *Result {
 	var findings []callFinding
 	callers := map[callFinding][]string{}
 	for _, r := range f.Calls.Recent {
-		for _, judgeFlow := range []func(traffic.Recent) (callFinding, bool){judge.judgeFailures, judge.judgeDenials, judge.judgeDelay} {
+		for _, judgeFlow := range []func(traffic.Recent) (callFinding, bool){judge.judgeFailures, judge.judgeDenials, judge.judgeLimited, judge.judgeDelay} {
 			finding, ok := judgeFlow(r)
 			if !ok {
 				continue
@@ -194,6 +194,8 @@ func suggestFix(failure outcome.Failure) string {
 	switch {
 	case failure == outcome.NoMatchingRule:
 		return "unless the 404 is intended, add a final rule without matches to the route (`explain` lists the rules)"
+	case failure == outcome.InjectedFault:
+		return "wait for the fault to end, or clear it (`explain` prints the command)"
 	case failure.IsFromApplication():
 		return "read the logs of the called pods, or run `explain` for this call"
 	}
@@ -232,6 +234,7 @@ func (j callJudge) judgeFailures(r traffic.Recent) (finding callFinding, ok bool
 	case r.Undated:
 		finding.outlook = outlook{undatedDetail, repeatFix}
 	case failure == outcome.NoMatchingRule: // routes can be meant to keep requests out
+	case failure == outcome.InjectedFault: // someone has asked for these failures
 	case !r.Partial && !failure.IsFromApplication() && age <= callFailureTimeout && j.succeeded[[2]string{r.Service, r.Port}].Before(r.Time):
 		finding.health, finding.outlook = j.retests[r.Flow].judge(finding.fix)
 	}

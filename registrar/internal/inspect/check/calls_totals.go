@@ -47,6 +47,18 @@ func (p portFlows) addCallerTotals(r traffic.Recent) traffic.Recent {
 	return r
 }
 
+// judgeLimited is like judgeDenials, for the requests over a rate limit. A few of them get a note.
+func (j callJudge) judgeLimited(r traffic.Recent) (finding callFinding, ok bool) {
+	finding = callFinding{Healthy, r.Service, r.Port, "some recent", "were rate limited", outlook{}}
+	if r.Limited > r.Calls {
+		finding.health, finding.amount, finding.fix = Warning, "most of the recent", "unless that is intended, slow the caller down, or raise the limit (`explain` names it)"
+	}
+	if r.Undated {
+		finding.outlook = outlook{undatedDetail, repeatFix}
+	}
+	return finding, r.Limited > 0 && j.now.Sub(r.Time) <= callWarningTimeout && j.localCallers[r.Caller]
+}
+
 // judgeDenials warns if the mesh denies a flow's requests, and most of the node's calls to the port do not get through.
 // Denials are a rule's purpose, so they never fail the check.
 func (j callJudge) judgeDenials(r traffic.Recent) (finding callFinding, ok bool) {

@@ -13,7 +13,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
 )
 
-// NamespaceFacts holds the Namespaces' access keys, and the pods of one node.
+// NamespaceFacts holds the Namespaces' access keys and rate limits, and the pods of one node.
 type NamespaceFacts struct {
 	// Keys holds the access annotations of each Namespace that has any, or has a key in Misplaced.
 	Keys      map[string]map[string]string
@@ -69,8 +69,9 @@ func checkNamespaceRules(node NodeFacts) *Result {
 			}
 		}
 		for _, key := range slices.Sorted(maps.Keys(parsed.Rules)) {
-			out.Keys = append(out.Keys, f.matchKey(namespace, key, parsed.Rules[key]))
+			out.Keys = append(out.Keys, f.matchKey(namespace, key, listRestrictedPorts(parsed.Rules[key])))
 		}
+		f.matchLimits(namespace, out)
 	}
 	for _, p := range f.Pods {
 		keys := f.Keys[p.Namespace]
@@ -111,18 +112,45 @@ func (p NamespacePod) checkNames(keys map[string]string, out *Result) {
 	}
 }
 
-func (f NamespaceFacts) matchKey(namespace, key string, rule access.Rule) KeyUse {
-	use := KeyUse{Namespace: namespace, Key: key}
+func listRestrictedPorts(rule access.Rule) (ports []uint16) {
 	for _, e := range rule {
 		// As in a pod's own rule, an entry with plaintext callers may open a port that is not declared.
 		if e.Port != access.OtherPorts && (len(e.Requests) > 0 || !e.Callers.AllowsSomePlaintext()) {
-			use.Undeclared = append(use.Undeclared, e.Port)
+			ports = append(ports, e.Port)
 		}
 	}
+	return ports
+}
+
+// matchLimits adds the uses of a Namespace's rate limits, and the pods that they would select if those were in the mesh. The
+// check of pods reports invalid entries.
+func (f NamespaceFacts) matchLimits(namespace string, out *Result) {
+	keys := f.Keys[namespace]
+	for _, key := range slices.Sorted(maps.Keys(keys)) {
+		if _, ok := annotation.CutRateLimitKey(key); !ok {
+			continue
+		}
+		limits, _ := annotation.ParseRateLimits(keys[key], access.Origin{}, nil)
+		var ports []uint16
+		for _, l := range limits {
+			ports = append(ports, l.Port)
+		}
+		out.Keys = append(out.Keys, f.matchKey(namespace, key, slices.Compact(ports)))
+		for _, p := range f.Pods {
+			if p.Namespace == namespace && p.Outside != "" && !p.OptedOut && p.toAccessSource(keys).Selects(key) {
+				out.Warnings = append(out.Warnings, Finding{Cause: fmt.Sprintf("%s/%s is not in the mesh, so %s does not limit it: %s", namespace, p.Name, key, p.Outside)})
+			}
+		}
+	}
+}
+
+// matchKey returns the use of a key with entries for these ports.
+func (f NamespaceFacts) matchKey(namespace, key string, ports []uint16) KeyUse {
+	use := KeyUse{Namespace: namespace, Key: key, Undeclared: ports}
 	for _, p := range f.Pods {
 		if p.Namespace == namespace && p.Outside == "" && p.toAccessSource(f.Keys[namespace]).Selects(key) {
 			use.Pods++
-			if _, isForService := annotation.CutServiceKey(key); isForService && !slices.Contains(use.Names, p.Names[0]) {
+			if annotation.IsForOneService(key) && !slices.Contains(use.Names, p.Names[0]) {
 				use.Names = append(use.Names, p.Names[0])
 			}
 			use.Undeclared = slices.DeleteFunc(use.Undeclared, func(port uint16) bool { return p.MayServeOthers || slices.Contains(p.Ports, port) })
@@ -151,8 +179,9 @@ func mergeNamespaceRules(results []Result, nodes int) Result {
 			continue
 		case len(uses[name]) < nodes:
 			out.Notes = append(out.Notes, status.Note{Text: fmt.Sprintf("on the %d of %d nodes that report it, %s %s", len(uses[name]), nodes, name, mismatch)})
-		default:
-			out.Problems = append(out.Problems, Finding{Cause: name + " " + mismatch, Fix: fix})
+		default: // a limit on the wrong port leaves no port open
+			hasPods := slices.ContainsFunc(uses[name], func(use KeyUse) bool { return use.Pods > 0 })
+			out.add(!hasPods || annotation.IsAccessKey(uses[name][0].Key), Finding{Cause: name + " " + mismatch, Fix: fix})
 		}
 	}
 	out.Problems, out.Notes = sortFindings(out.Problems), limitNotes(out.Notes)
@@ -181,9 +210,8 @@ func describeMismatch(uses []KeyUse) (problem, fix string) {
 		pods += use.Pods
 		undeclared = slices.DeleteFunc(undeclared, func(port uint16) bool { return !slices.Contains(use.Undeclared, port) })
 	}
-	_, isForService := annotation.CutServiceKey(uses[0].Key)
 	switch {
-	case pods == 0 && isForService:
+	case pods == 0 && annotation.IsForOneService(uses[0].Key):
 		return "matches no pod in the mesh", fmt.Sprintf("use a service name from `kubectl portolan access -n %s`, or remove the key", uses[0].Namespace)
 	case pods > 0 && len(undeclared) > 0:
 		return fmt.Sprintf("has an entry for port %d, which none of its pods declares or listens on", undeclared[0]),

@@ -56,6 +56,7 @@ type NodeFacts struct {
 	Protocols  ProtocolFacts
 	Calls      CallFacts
 	Skips      SkipFacts
+	Limits     LimitFacts
 }
 
 // Check evaluates all checks of the node. It is a pure function of the facts.

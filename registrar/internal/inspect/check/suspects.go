@@ -33,7 +33,7 @@ func (f CallFacts) listSuspects(r traffic.Recent) (suspects []string) {
 	namespace, _, _ := strings.Cut(r.Service, "/")
 	failure := findMainFailure(r.Failures)
 	// A refusal on the called port never looks like the response of a route or of the application.
-	mayBeRefused := !failure.IsFromRoute() && failure != outcome.ServerError
+	mayBeRefused := !failure.IsFromRoute() && failure != outcome.ServerError && failure != outcome.InjectedFault
 	pods := f.Called[r.Flow]
 	if mayBeRefused {
 		suspects = append(suspects, namePodPort(namespace, access.OtherPorts))

@@ -60,6 +60,8 @@ var table = []definition{ //nolint:gochecknoglobals // a constant, which Go cann
 	{id: "policies", onNode: checkPolicies, merge: mergeFindings},
 	{id: callersID, onNode: checkCallers, merge: mergeCallers, verify: verifyAccounts, position: 6},
 	{id: "namespace rules", onNode: checkNamespaceRules, merge: mergeNamespaceRules, position: 7},
+	{id: "rate limits", onNode: checkLimits, merge: mergeCallers, verify: verifyAccounts},
+	{id: "faults", onNode: checkFaults, merge: mergeCallers, verify: verifyAccounts},
 	{id: "Kubernetes Services", onNode: checkKubeServices, merge: mergeKubeServices, verify: verifySelectors, position: 2},
 	{id: "routes", onNode: checkRoutes, merge: mergeRoutes, position: 3},
 	{id: "skipped routes", onNode: checkSkips, merge: mergeSkips, verify: nameSkippingPods, position: 4},

@@ -44,6 +44,7 @@ func (c *Check) Collect(ctx context.Context) check.NodeFacts {
 	inbound := c.access.collectWithConnections("")
 	facts.Plaintext, facts.Uncounted = c.access.countPlaintext(slices.DeleteFunc(slices.Clone(inbound.Pods), expectsOnlyPlaintext))
 	facts.Callers = c.access.collectCallerFacts(ctx, inbound)
+	facts.Limits = c.access.collectLimitFacts(ctx, inbound)
 	facts.Skips = c.collectSkipFacts(ctx, inbound)
 	facts.Claims = FindClaims(facts.Records, c.src.Kube.LookupAddress)
 	facts.Calls.Called = indexCalledPods(facts.Calls.Recent, c.src.Kube.Service, facts.Records)

@@ -35,6 +35,7 @@ type OpenCaller struct {
 	Port    uint16
 	ID      string
 	// IsRawTCP and DryRun are set only if the port's dry run has request entries. DryRun is its result for an open request.
+	// IsRawTCP is also set if the port has a rate limit or a fault.
 	IsRawTCP bool
 	DryRun   metrics.DryRunResult
 }

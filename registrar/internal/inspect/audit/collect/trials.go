@@ -66,6 +66,7 @@ func tryOpenCall(pod model.Pod, call model.OpenCall) OpenCaller {
 	})
 	switch {
 	case len(d.Entry.Requests) == 0:
+		out.IsRawTCP = call.Method+call.Path == "" && needsRequests(pod, call.Port)
 	case call.Path == "":
 		out.IsRawTCP = true
 	default:

@@ -1,0 +1,114 @@
+package check
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/portolan-mesh/portolan/api/access"
+	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
+)
+
+// RecentCallsTimeout is how long a closed connection stays in LimitedPod.RawTCP.
+const RecentCallsTimeout = callWarningTimeout
+
+// LimitFacts holds the pods of a node whose Envoy applies a rate limit or a fault.
+type LimitFacts struct {
+	TrustDomain string
+	Pods        []LimitedPod
+}
+
+// LimitedPod is a pod with a rate limit or a fault, which may have expired.
+type LimitedPod struct {
+	model.Pod
+
+	// Owner is as in model.Workload.
+	Owner string
+	// RawTCP has the callers that have recently sent raw TCP, by port.
+	RawTCP map[uint16][]string
+}
+
+// formatService names the pod's service, so that its pods share their findings.
+func (p LimitedPod) formatService() string { return p.Namespace + "/" + p.ReportedName() }
+
+// checkLimits warns of the ways around a rate limit, and of entries that are probably mistakes. The check of pods reports
+// invalid entries.
+func checkLimits(f NodeFacts) *Result {
+	var out Result
+	hasLimits := false
+	for _, p := range f.Limits.Pods {
+		for _, l := range p.Access.Limits {
+			hasLimits = true
+			isListed := slices.ContainsFunc(p.Ports, func(pt port.Port) bool { return pt.Number == l.Port })
+			if text := admission.WarnOfLimit(l, isListed); text != "" {
+				out.Warnings = append(out.Warnings, Finding{Cause: fmt.Sprintf("%s: in %s, %s", p.formatService(), l.Origin, text)})
+			}
+			if !l.DryRun && p.Access.Rule.Find(l.Port).Callers.AllowsSomePlaintext() {
+				out.Warnings = append(out.Warnings, Finding{
+					Cause: fmt.Sprintf("%s port %d admits plaintext, which bypasses its rate limit", p.formatService(), l.Port),
+					Fix:   fmt.Sprintf("unless that is intended, admit only callers in the mesh, as with \"%d=mesh\" in %s", l.Port, annotation.KeyAllowPrefix+p.ReportedName()),
+				})
+			}
+			p.checkRawTCP(l.Port, "rate limit", &out)
+			p.addAccount(l.Caller, l.Origin, f.Limits.TrustDomain, &out)
+		}
+	}
+	if !hasLimits {
+		return nil
+	}
+	return new(mergeCallers([]Result{out}, 1))
+}
+
+// checkFaults warns of each workload's active faults.
+func checkFaults(f NodeFacts) *Result {
+	var out Result
+	for _, p := range f.Limits.Pods {
+		for _, fault := range p.Access.Faults {
+			if !fault.IsActive(f.Now) {
+				continue
+			}
+			name, fix := p.formatService(), "remove "+annotation.KeyFault+" from its pods"
+			if w, ok := explain.ParseWorkload(strings.Replace(p.Owner, " ", "/", 1)); ok {
+				name, fix = p.Namespace+"/"+w.Name, "run `"+explain.FormatClearCommand(p.Namespace, w)+"`"
+			} else if p.Owner != "" {
+				fix = "run `kubectl portolan fault -n " + p.Namespace + " -l SELECTOR --clear`"
+			}
+			out.Warnings = append(out.Warnings, Finding{
+				Cause: fmt.Sprintf("%s port %d has an injected fault", name, fault.Port), Detail: fault.String(), Fix: "to end it now, " + fix,
+			})
+			p.checkRawTCP(fault.Port, "fault", &out)
+			p.addAccount(fault.From, access.Origin{Key: annotation.KeyFault}, f.Limits.TrustDomain, &out)
+		}
+	}
+	if len(out.Warnings) == 0 {
+		return nil
+	}
+	return new(mergeCallers([]Result{out}, 1))
+}
+
+// checkRawTCP warns of the callers that a port's rate limit or fault misses.
+func (p LimitedPod) checkRawTCP(number uint16, subject string, out *Result) {
+	fix := fmt.Sprintf("if the port serves plain HTTP, set appProtocol on the Service's port, or list the port in %s", annotation.KeyPorts)
+	if slices.Contains(p.ListHTTPPorts(), number) {
+		fix = "restart these callers, whose connections are older than the port's HTTP protocol"
+	} else if subject != "fault" {
+		subject += "'s dry run"
+	}
+	if callers := sortDistinct(p.RawTCP[number]); len(callers) > 0 {
+		out.Warnings = append(out.Warnings, Finding{
+			Cause: fmt.Sprintf("%s port %d gets raw TCP from %s, which its %s misses", p.formatService(), number, status.Escape(status.JoinNames(callers)), subject), Fix: fix,
+		})
+	}
+}
+
+// addAccount asks verifyAccounts whether an entry's caller exists, if it is a ServiceAccount of this mesh.
+func (p LimitedPod) addAccount(caller access.Identity, origin access.Origin, trustDomain string, out *Result) {
+	if accounts := listAccounts(access.Entry{Callers: access.Callers{Identities: []access.Identity{caller}}}, trustDomain); len(accounts) > 0 {
+		out.Accounts = append(out.Accounts, AccountUse{Service: p.formatService(), Origin: origin, Accounts: accounts})
+	}
+}

@@ -1,0 +1,88 @@
+package check
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/portolan-mesh/portolan/api/access"
+	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
+)
+
+// newLimitedNode returns a node with two pods of one Deployment, which have these annotations.
+func newLimitedNode(limits, faults string, edit func(*LimitedPod)) NodeFacts {
+	p := LimitedPod{Pod: model.Pod{Namespace: "shop", Name: "web-1", Service: model.ServiceKey{Name: "web"}}, Owner: "Deployment web"}
+	p.Access.Limits, _ = annotation.ParseRateLimits(limits, access.Origin{Key: annotation.KeyRateLimit}, nil)
+	p.Access.Faults, _ = annotation.ParseFaults(map[string]string{annotation.KeyFault: faults}, nil)
+	edit(&p)
+	second := p
+	second.Name = "web-2"
+	return NodeFacts{Now: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC), Limits: LimitFacts{TrustDomain: "td", Pods: []LimitedPod{p, second}}}
+}
+
+func admitOnlyMesh(p *LimitedPod) {
+	p.Access.Rule = access.Rule{{Port: access.OtherPorts, Callers: access.Callers{Mesh: true}}}
+}
+
+// A service gets one warning for each way around its limits, and for each probable mistake.
+func TestRateLimitWarnings(t *testing.T) {
+	t.Parallel()
+	const check, warning = "^rate limits", "rate limits warning: shop/web"
+	wantOutput(t, newLimitedNode("80=9; 80 each=5; 81=1 dry-run", "", func(*LimitedPod) {}), check, warning+" port 80 admits plaintext, which bypasses its rate limit")
+	wantOutput(t, newLimitedNode("80=9; 443=1 dry-run", "", admitOnlyMesh), check, "rate limits ok")
+	wantOutput(t, newLimitedNode("5432=9", "", admitOnlyMesh), check, warning+": in endpoint.aether.io/rate-limit on the pod, port 5432 usually carries PostgreSQL")
+	wantOutput(t, newLimitedNode("80=9 dry-run", "", func(p *LimitedPod) { p.RawTCP = map[uint16][]string{80: {"ns/a/sa/b", "ns/a/sa/b"}} }), check,
+		warning+" port 80 gets raw TCP from ns/a/sa/b, which its rate limit's dry run misses")
+	uses := runCheck(t, newLimitedNode("80=9; 80 each=5; 80 ns/shop/sa/wbe=1; 80 spiffe://other/x=1", "", admitOnlyMesh), "rate limits").Accounts
+	if len(uses) == 0 || slices.ContainsFunc(uses, func(use AccountUse) bool { return !slices.Equal(use.Accounts, []string{"ns/shop/sa/wbe"}) }) {
+		t.Errorf("got the accounts %v", uses)
+	}
+}
+
+// An active fault gets one warning for all pods on all nodes, and an expired fault gets no line.
+func TestFaultWarnings(t *testing.T) {
+	t.Parallel()
+	const active = "80 from=mesh abort=503 percent=100 until=2026-01-01T00:00:01Z"
+	node := NodeReport{Results: []Result{runCheck(t, newLimitedNode("", active, admitOnlyMesh), "faults")}}
+	const want = "shop/web port 80 has an injected fault: " + active + ": to end it now, run `kubectl portolan fault -n shop deploy/web --clear`"
+	if got := (ClusterFacts{Nodes: []NodeReport{node, node}}).mergeResults(); len(got) != 1 || !slices.Equal(listMessages(got[0].Warnings), []string{want}) {
+		t.Errorf("got %+v", got)
+	}
+	sendRaw := func(p *LimitedPod) { p.RawTCP = map[uint16][]string{80: {"ns/a/sa/b"}} }
+	wantOutput(t, newLimitedNode("", active, sendRaw), "which its fault misses", "faults warning: shop/web port 80 gets raw TCP from ns/a/sa/b")
+	wantOutput(t, newLimitedNode("", strings.Replace(active, ":01Z", ":00Z", 1), sendRaw), "^(faults|rate limits)")
+}
+
+// Aborted and limited calls never fail the check, and are not blamed on an access rule.
+func TestDeliberateFailures(t *testing.T) {
+	t.Parallel()
+	f := newFailingCalls(outcome.InjectedFault)
+	wantOutput(t, f, "^calls", "calls warning: all recent calls from shop/a to shop/web port 80 failed: an injected fault aborted the request: wait for the fault")
+	if suspects := runCheck(t, f, callsID).Suspects; len(suspects) > 0 {
+		t.Errorf("got the suspects %v", suspects)
+	}
+	r := &f.Calls.Recent[0]
+	r.Failed, r.Failures, r.Limited = 0, nil, 21
+	wantOutput(t, f, "^calls", "calls warning: most of the recent calls from shop/a to shop/web port 80 were rate limited")
+	r.Limited = 20
+	wantLines(t, runCheck(t, f, callsID), nil, []string{"some recent calls from shop/a to shop/web port 80 were rate limited"})
+}
+
+// A Namespace's rate limit fails if it selects no pod, and only warns of a port or a pod that it misses.
+func TestRateLimitKeys(t *testing.T) {
+	t.Parallel()
+	keys := map[string]string{annotation.KeyRateLimitPrefix + "web": "80=1; 8080=1", annotation.KeyRateLimitPrefix + "wbe": "80=1"}
+	r := mergeNamespaceRules([]Result{runCheck(t, NodeFacts{Namespaces: NamespaceFacts{Keys: map[string]map[string]string{"shop": keys}, Pods: []NamespacePod{
+		{Namespace: "shop", Names: []string{"web"}, Ports: []uint16{8080}},
+		{Namespace: "shop", Name: "web-2", Names: []string{"web"}, Outside: "why"},
+		{Namespace: "shop", Name: "db-1", Names: []string{"db"}, Outside: "why"},
+	}}}, "namespace rules")}, 1)
+	wantLines(t, r, []string{"shop: rate-limit.endpoint.aether.io/wbe matches no pod"}, nil)
+	want := []string{"shop/web-2 is not in the mesh, so rate-limit.endpoint.aether.io/web does not limit it", "shop: rate-limit.endpoint.aether.io/web has an entry for port 80,"}
+	if !slices.EqualFunc(listMessages(r.Warnings), want, strings.HasPrefix) {
+		t.Errorf("got the warnings %q", r.Warnings)
+	}
+}
