@@ -396,7 +396,7 @@ func TestEnvoyRejectsFilter(t *testing.T) {
 	}
 	n.pod.Ports = n.pod.Ports[1:]
 	n.AddPod(n.pod)
-	awaitFilters(len(lp.filters) / 2)
+	awaitFilters(len(lp.filters) - 2) // the raw TCP port had one for this mesh and one for the peer
 	n.RemovePod(n.pod.Key)
 	awaitFilters(0)
 }
