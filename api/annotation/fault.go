@@ -101,7 +101,7 @@ func parseFault(text string, tcpPorts []uint16) (f Fault, err *access.SyntaxErro
 		if name = lowerASCII(name); slices.Contains(seen, name) {
 			return f, &access.SyntaxError{Text: word, Problem: "repeats a setting", Fix: "write each setting once"}
 		}
-		if fix := f.set(name, value); fix != "" {
+		if fix := f.Set(name, value); fix != "" {
 			return f, &access.SyntaxError{Text: word, Problem: "invalid", Fix: fix}
 		}
 		seen = append(seen, name)
@@ -117,8 +117,8 @@ func parseFault(text string, tcpPorts []uint16) (f Fault, err *access.SyntaxErro
 	return f, nil
 }
 
-// set stores one setting. If it is invalid, fix is not empty.
-func (f *Fault) set(name, value string) (fix string) {
+// Set stores one setting of an entry, such as "abort" with the value "503". If it is invalid, fix is not empty.
+func (f *Fault) Set(name, value string) (fix string) {
 	var err error
 	switch name {
 	case "from":

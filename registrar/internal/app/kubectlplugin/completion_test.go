@@ -33,6 +33,8 @@ esac`)
 		"--context dev status --kubeconfig k ": "node1 node2 :4",
 		"explain ":                             "web-1 :4",
 		"explain -n shop pay":                  "payments-1 :4",
+		"fault -n shop pay":                    "payments-1 :4",
+		"fault --from ":                        "mesh :4",
 		"explain web-1 ":                       ":4",
 		"explain --context unreachable ":       ":4",
 		"check ":                               ":4",

@@ -59,7 +59,7 @@ func NewCommand(s process.Streams, program string) *cobra.Command {
 		Use:   pluginName,
 		Short: "inspect and troubleshoot the Portolan mesh of a cluster",
 		Long: "Inspects the mesh by running the registrar's commands on the cluster's nodes. It needs kubectl in PATH, and\n" +
-			"permission to list and execute commands in the pods of the mesh's namespace. tap needs permissions only in the tapped pods' namespace.",
+			"permission to list and execute commands in the pods of the mesh's namespace. tap and fault need permissions only in their pods' namespace.",
 		Annotations:  map[string]string{cobra.CommandDisplayNameAnnotation: "kubectl portolan"},
 		SilenceUsage: true, SilenceErrors: true, Version: version.Get(), // without Args, cobra suggests a command for a typo
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -74,7 +74,7 @@ func NewCommand(s process.Streams, program string) *cobra.Command {
 	root.AddCommand(
 		newExplainCommand(s, c), newStatusCommand(s, c), newCheckCommand(s, c), newConsoleCommand(s, c),
 		newAccessCommand(s, c), newVersionCommand(s, c), newTopCommand(s, c),
-		newLintCommand(s), newReconnectCommand(s, c), newTapCommand(s, c), newCACommand(s, c),
+		newLintCommand(s), newReconnectCommand(s, c), newTapCommand(s, c), newCACommand(s, c), newFaultCommand(s, c),
 	)
 	for _, cmd := range root.Commands() {
 		cmd.Args = withUsage(cmd.Args)

@@ -44,6 +44,8 @@ var (
 	errPortTaken = errors.New("the pod's application uses port 15006, which tap needs: move it to another port, or run `registrar tap` on the pod's node")
 )
 
+func describeTap() podCommand { return podCommand{"tap", "create on pods/portforward"} }
+
 func newTapCommand(s process.Streams, c *kubectl.Cluster) *cobra.Command {
 	var o report.TapOptions
 	var selector string
@@ -62,7 +64,11 @@ func newTapCommand(s process.Streams, c *kubectl.Cluster) *cobra.Command {
 			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGHUP, syscall.SIGQUIT)
 			defer stop()
 			signal.Ignore(syscall.SIGPIPE)
-			pods, err := findTapPods(ctx, c, o.Namespace, args, selector)
+			selection, err := describeTap().selectPods(ctx, c, o.Namespace, args, selector)
+			if err != nil {
+				return err
+			}
+			pods, err := selection.listRunning()
 			if err != nil {
 				return err
 			}
@@ -116,7 +122,7 @@ func (t podTapper) watchPod(ctx context.Context, name tap.Pod, handle func(tap.E
 func (t podTapper) watchOnce(ctx context.Context, pod tap.Pod, handle func(tap.Event) error) error {
 	forward, err := t.cluster.ForwardPort(ctx, pod.Namespace, pod.Name, port.Tap)
 	if err != nil {
-		if denied := explainForbidden(err, pod.Namespace); denied != nil {
+		if denied := describeTap().explainForbidden(err, pod.Namespace); denied != nil {
 			return report.Abort(denied)
 		}
 		return err

@@ -37,9 +37,14 @@ func (e *Engine) chooseProtocol(key model.ServiceKey, p model.ServicePort) (prot
 
 // findDeclared returns the protocol that a Service port or its namespace declares, or port.Unknown.
 func (e *Engine) findDeclared(key model.ServiceKey, p model.ServicePort) port.Protocol {
+	return FindDeclared(key.Name, p, e.httpPorts[key.Namespace])
+}
+
+// FindDeclared returns the protocol that a Service's port declares, port.HTTP if only httpPorts selects it, or port.Unknown.
+func FindDeclared(service string, p model.ServicePort, httpPorts []annotation.PortSelector) port.Protocol {
 	protocol := parseProtocol(p)
-	isSelected := func(s annotation.PortSelector) bool { return s.Matches(key.Name, p.Name, p.Number) }
-	if protocol == port.Unknown && slices.ContainsFunc(e.httpPorts[key.Namespace], isSelected) {
+	isSelected := func(s annotation.PortSelector) bool { return s.Matches(service, p.Name, p.Number) }
+	if protocol == port.Unknown && slices.ContainsFunc(httpPorts, isSelected) {
 		return port.HTTP
 	}
 	return protocol

@@ -18,41 +18,62 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/kubectl"
 )
 
-// findTapPods returns the running pods that the argument or the selector names. It reads only their namespace.
-func findTapPods(ctx context.Context, c *kubectl.Cluster, namespace string, args []string, selector string) (pods []corev1.Pod, err error) {
+// podCommand is a command that needs permissions only in the namespace of the pods that it acts on.
+type podCommand struct {
+	name string
+	// permission is what the command needs besides reading the pods and their workload.
+	permission string
+}
+
+// podSelection is the result of a command's argument or label selector.
+type podSelection struct {
+	podFinder
+	// target is KIND/NAME, or the label selector.
+	target string
+	pods   []corev1.Pod
+}
+
+// selectPods returns the pods that the argument or the selector names. It reads only their namespace.
+func (p podCommand) selectPods(ctx context.Context, c *kubectl.Cluster, namespace string, args []string, selector string) (s podSelection, err error) {
 	if (len(args) == 0) == (selector == "") {
-		return nil, errors.New("select the pods with either an argument such as deploy/payments, or -l SELECTOR")
+		return s, errors.New("select the pods with either an argument such as deploy/payments, or -l SELECTOR")
 	}
 	var target explain.Workload
 	if len(args) > 0 {
-		if target, err = parseTapTarget(args[0]); err != nil {
-			return nil, err
+		if target, err = p.parseTarget(args[0]); err != nil {
+			return s, err
 		}
 		selector = target.String()
 	}
 	if namespace == "" {
 		if namespace, err = c.CurrentNamespace(ctx); err != nil {
-			return nil, err
+			return s, err
 		}
 	}
-	if pods, err = (podFinder{c, namespace}).listPods(ctx, target, selector); err != nil {
-		return nil, cmp.Or(explainForbidden(err, namespace), fmt.Errorf("namespace %s: %w", namespace, err))
+	s = podSelection{podFinder: podFinder{c, namespace}, target: selector}
+	if s.pods, err = s.listPods(ctx, target, selector); err != nil {
+		return s, cmp.Or(p.explainForbidden(err, namespace), fmt.Errorf("namespace %s: %w", namespace, err))
 	}
-	pods = slices.DeleteFunc(pods, func(p corev1.Pod) bool { return p.Status.Phase != corev1.PodRunning })
+	return s, nil
+}
+
+// listRunning returns the running pods, or an error if there are none.
+func (s podSelection) listRunning() ([]corev1.Pod, error) {
+	pods := slices.DeleteFunc(slices.Clone(s.pods), func(p corev1.Pod) bool { return p.Status.Phase != corev1.PodRunning })
 	if len(pods) == 0 {
-		return nil, fmt.Errorf("found no running pod for %s: see kubectl -n %s get pods", selector, namespace)
+		return nil, fmt.Errorf("found no running pod for %s: see kubectl -n %s get pods", s.target, s.namespace)
 	}
 	return pods, nil
 }
 
-func parseTapTarget(text string) (explain.Workload, error) {
+func (p podCommand) parseTarget(text string) (explain.Workload, error) {
 	full := text
 	if !strings.Contains(text, "/") {
 		full = "pod/" + text
 	}
 	w, _ := explain.ParseWorkload(full) // it parses a Service too, although that is no workload
 	if w.Kind != explain.KindPod && w.Kind != explain.KindService && !w.CanRestart() || explain.ValidateCaller(full) != nil {
-		return w, fmt.Errorf("cannot tap %.80q: write POD, deploy/NAME, sts/NAME, ds/NAME or svc/NAME, and pass the namespace with -n", text)
+		return w, fmt.Errorf("cannot select %.80q: write POD, deploy/NAME, sts/NAME, ds/NAME or svc/NAME, and pass the namespace with -n", text)
 	}
 	return w, nil
 }
@@ -114,11 +135,11 @@ func getObject[T any](ctx context.Context, f podFinder, args ...string) (object 
 var forbiddenMessage = regexp.MustCompile(`cannot (\w+) resource \\?"([\w/]+)\\?"`)
 
 // explainForbidden returns an error that names the missing permission, or nil if err has another cause.
-func explainForbidden(err error, namespace string) error {
+func (p podCommand) explainForbidden(err error, namespace string) error {
 	match := forbiddenMessage.FindStringSubmatch(err.Error())
 	if match == nil {
 		return nil
 	}
-	return fmt.Errorf("you lack permission to %s %s in the namespace %s: tap needs a Role there that allows get and list on pods, "+
-		"create on pods/portforward, and get on the workload or Service that you name", match[1], match[2], namespace)
+	return fmt.Errorf("you lack permission to %s %s in the namespace %s: %s needs a Role there that allows get and list on pods, "+
+		"%s, and get on the workload or Service that you name", match[1], match[2], namespace, p.name, p.permission)
 }
