@@ -55,7 +55,7 @@ func TestTap(t *testing.T) {
 		renderService("payments", "payments", "ports: [{name: http, port: 80, targetPort: 8080}, {name: grpc, port: 9090}]")+
 		renderPod("web", "web", "node2", plain)+
 		strings.Replace(renderPod("outsider", "outsider", "node1", plain), "labels: {", `labels: {aether.io/services: "false", `, 1))
-	user := c.newTapUser(t, shop)
+	user := c.newLimitedUser(t, shop)
 	servers := c.awaitPods(t, shop, "app=payments", nodes)
 	c.awaitPods(t, shop, "app=outsider", 1)
 	c.awaitPods(t, ops, "app=cli", 1)
@@ -126,7 +126,7 @@ type limitedUser struct {
 	kubeconfig string
 }
 
-func (c *cluster) newTapUser(t *testing.T, namespace string) limitedUser {
+func (c *cluster) newLimitedUser(t *testing.T, namespace string) limitedUser {
 	t.Helper()
 	config, err := clientcmd.LoadFromFile(filepath.Join(c.lab.Dir, "kubeconfig"))
 	if err == nil {
