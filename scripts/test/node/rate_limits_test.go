@@ -61,8 +61,11 @@ func TestLimitsAndFaults(t *testing.T) {
 		t.Run("abort with retries", s.checkAbort)
 		t.Run("gRPC with retries", s.checkRetriedGRPC)
 		t.Run("delay with timeout", s.checkDelay)
+		t.Run("explained limit", s.checkExplainedLimit)
+		t.Run("explained fault", s.checkExplainedFault)
 	})
 	wantNothingRejected(t, c.node)
+	t.Run("explained remote limit", s.checkRemoteLimit)
 	t.Run("without registrar", s.checkWithoutRegistrar)
 }
 

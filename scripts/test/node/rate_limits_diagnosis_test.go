@@ -1,0 +1,62 @@
+package node
+
+import (
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/portolan-mesh/portolan/api/annotation"
+	endpointv1alpha1 "github.com/portolan-mesh/portolan/api/endpoint/v1alpha1"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
+)
+
+// awaitAfter sends requests until a command reports them. Each command starts a new sample of the latest calls.
+func (s limitScene) awaitAfter(t *testing.T, send sender, want output) {
+	t.Helper()
+	wait.Within(t, readyTimeout, func() string {
+		send.count(20)
+		return describeOutput(t, s.node, want)
+	})
+}
+
+// checkExplainedLimit checks that explain and check report limited calls, including those that only the server's node sees.
+func (s limitScene) checkExplainedLimit(t *testing.T) {
+	t.Parallel()
+	server := s.addLimited(t, "explained", nil)
+	s.setLimit(t, server, "8080 each=1; 80=5")
+	const exceeded = `calls exceeded a rate limit, and got 429: send fewer requests, or raise "8080 each=1" in rate-limit.endpoint.aether.io/explained on the namespace`
+	web, direct := server.openFrom(t, s.web), httpCall{from: s.cli, address: podAddress(server.Pod, 8080)}.dialEach(t)
+	s.awaitAfter(t, web, output{"explain shop/web explained.shop.svc:80", 0, exceeded})
+	s.awaitAfter(t, direct, output{"explain shop/cli " + podAddress(server.Pod, 8080), 0, exceeded})
+	s.awaitAfter(t, web, output{"check", anyStatus, "calls from shop/web to shop/explained port 80 were rate limited.* shop/explained port 8080 admits plaintext"})
+	awaitInspected(t, s.node, "explain shop/web https://"+podAddress(server.Pod, 8080), 2, "makes port 8080 an HTTP port")
+}
+
+// checkExplainedFault checks that explain and check report a fault, and the raw TCP that it misses.
+func (s limitScene) checkExplainedFault(t *testing.T) {
+	t.Parallel()
+	server := s.addLimited(t, "faulty", nil)
+	s.setFault(t, server, "abort=503 percent=50", time.Now().Add(time.Hour))
+	web := server.openFrom(t, s.web)
+	s.awaitAfter(t, web, output{"explain shop/web faulty.shop.svc:80", 0, "fault -n shop pod/faulty --clear.* failed: an injected fault aborted the request"})
+	awaitInspected(t, s.node, "explain shop/web "+podAddress(server.Pod, 8080), 0, "misses the call, because the call is raw TCP")
+	s.awaitAfter(t, httpCall{from: s.web, address: podAddress(server.Pod, 8080)}.dialEach(t),
+		output{"check", anyStatus, "shop/faulty port 8080 gets raw TCP from ns/shop/sa/web.* shop/faulty port 8080 has an injected fault"})
+}
+
+// checkRemoteLimit checks that explain reads the limits of another node's pod from the API, and does not take them for an
+// unknown access rule.
+func (s limitScene) checkRemoteLimit(t *testing.T) {
+	spec := servingPod("far")
+	spec.Namespace, spec.Annotations = shop, map[string]string{annotation.KeyRateLimit: "8080=77"}
+	far := s.CreatePod(t, spec, func(p *corev1.Pod) { p.Spec.NodeName = "node2" })
+	standIn := s.addOutsider(t, "stand-in")
+	s.createRemoteRecord(t, s.web, standIn, true, func(r *endpointv1alpha1.ServiceEndpoint) {
+		r.Spec.PodName, r.OwnerReferences[0].Name = far.Name, far.Name
+	})
+	defer s.Kubectl(t, "delete", "serviceendpoint", "-n", shop, "stand-in")
+	wait.Within(t, readyTimeout, func() string {
+		return describeOutput(t, s.node, output{"explain -o json shop/web " + podAddress(standIn, 8080), anyStatus, `"rate": ?77`})
+	})
+}
