@@ -20,7 +20,7 @@ const (
 	MaxEjectAfter = 1000
 )
 
-// Algorithm is a value of KeyLoadBalancing.
+// Algorithm is a value of KeyLoadBalancing: one of the constants, or a sticky value that has a SessionKey.
 type Algorithm string
 
 // The algorithms.
@@ -40,10 +40,21 @@ type Balancing struct {
 	algorithm  Algorithm
 	slowStart  time.Duration
 	ejectAfter int32
+	// sticky overrides algorithm, which remains for mesh hostnames.
+	sticky Algorithm
 }
 
 // Algorithm returns the load balancing algorithm.
-func (b Balancing) Algorithm() Algorithm { return cmp.Or(b.algorithm, RoundRobin) }
+func (b Balancing) Algorithm() Algorithm { return cmp.Or(b.sticky, b.algorithm, RoundRobin) }
+
+// IsSticky reports whether the algorithm has a SessionKey.
+func (b Balancing) IsSticky() bool { return b.sticky != "" }
+
+// WithoutStickiness returns the settings that apply where sticky sessions do not, as on a mesh hostname.
+func (b Balancing) WithoutStickiness() Balancing {
+	b.sticky = ""
+	return b
+}
 
 // SlowStart returns how long after becoming Ready a pod gets its full share, or 0.
 func (b Balancing) SlowStart() time.Duration { return max(b.slowStart, 0) }
@@ -64,13 +75,17 @@ func (b Balancing) NeedsHTTP() bool { return b.Algorithm() != RoundRobin || b.Ej
 
 // Or returns b, with the settings that it lacks taken from fallback.
 func (b Balancing) Or(fallback Balancing) Balancing {
-	return Balancing{cmp.Or(b.algorithm, fallback.algorithm), cmp.Or(b.slowStart, fallback.slowStart), cmp.Or(b.ejectAfter, fallback.ejectAfter)}
+	if b.algorithm == "" {
+		b.sticky = cmp.Or(b.sticky, fallback.sticky)
+	}
+	return Balancing{cmp.Or(b.algorithm, fallback.algorithm), cmp.Or(b.slowStart, fallback.slowStart), cmp.Or(b.ejectAfter, fallback.ejectAfter), b.sticky}
 }
 
 // Merge combines the settings of two pods of a port, in any order. A pod without a setting leaves it to the other pod.
-// Otherwise round robin wins, and so do the later ejection and the longer slow start.
+// Otherwise a sticky value wins, because a pod may depend on it, and then round robin. So do the later ejection and the longer
+// slow start.
 func (b Balancing) Merge(other Balancing) Balancing {
-	return Balancing{max(b.algorithm, other.algorithm), max(b.slowStart, other.slowStart), max(b.ejectAfter, other.ejectAfter)}
+	return Balancing{max(b.algorithm, other.algorithm), max(b.slowStart, other.slowStart), max(b.ejectAfter, other.ejectAfter), max(b.sticky, other.sticky)}
 }
 
 // PortBalancing holds the settings of a pod or a Service by port. The key 0 stands for all other ports.
@@ -78,6 +93,16 @@ type PortBalancing map[uint16]Balancing
 
 // Find returns the settings of a port.
 func (m PortBalancing) Find(number uint16) Balancing { return m[number].Or(m[0]) }
+
+// IsSticky reports whether any port is sticky.
+func (m PortBalancing) IsSticky() bool {
+	for _, b := range m {
+		if b.IsSticky() {
+			return true
+		}
+	}
+	return false
+}
 
 func balancingKeys() []string { return []string{KeyLoadBalancing, KeySlowStart, KeyEjectAfter} }
 
@@ -138,7 +163,7 @@ func (p *parser) parseBalancingKey(key string) PortBalancing {
 	}
 	entries := PortBalancing{}
 	for _, element := range p.splitList(key, "remove the key") {
-		number, value, ok := cutPort(lowerASCII(element))
+		number, value, ok := cutPort(element)
 		setting, fix := parseSetting(key, value)
 		_, isRepeated := entries[number]
 		switch quoted := quoteTruncated(element, maxEntryText); {
@@ -170,11 +195,10 @@ func cutPort(entry string) (number uint16, value string, ok bool) {
 
 // parseSetting reads the value of one entry. If it is invalid, fix is not empty.
 func parseSetting(key, value string) (b Balancing, fix string) {
-	switch {
-	case key == KeyLoadBalancing:
-		if b.algorithm = Algorithm(value); b.algorithm != RoundRobin && b.algorithm != LeastRequest {
-			fix = `write "least-request" or "round-robin"`
-		}
+	if key == KeyLoadBalancing {
+		return parseAlgorithm(value) // a cookie's name keeps its case
+	}
+	switch value = lowerASCII(value); {
 	case key == KeySlowStart && value == "off":
 		b.slowStart = slowStartOff
 	case key == KeySlowStart:

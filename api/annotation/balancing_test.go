@@ -52,8 +52,8 @@ func TestParseBalancing(t *testing.T) {
 // Among pods, a setting wins over its absence, and the more cautious value over the other.
 func TestMergeBalancing(t *testing.T) {
 	t.Parallel()
-	eager, off := Balancing{LeastRequest, time.Second, 3}, Balancing{RoundRobin, slowStartOff, ejectionOff}
-	for other, want := range map[Balancing]string{{}: "least-request 1s 3", off: "round-robin 1s 0", {"", time.Minute, 5}: "least-request 1m0s 5"} {
+	eager, off := Balancing{LeastRequest, time.Second, 3, ""}, Balancing{RoundRobin, slowStartOff, ejectionOff, ""}
+	for other, want := range map[Balancing]string{{}: "least-request 1s 3", off: "round-robin 1s 0", {"", time.Minute, 5, ""}: "least-request 1m0s 5"} {
 		if got := eager.Merge(other); describeBalancing(got) != want || got != other.Merge(eager) {
 			t.Errorf("with %+v: got %+v, want %s in either order", other, got, want)
 		}
@@ -61,13 +61,17 @@ func TestMergeBalancing(t *testing.T) {
 }
 
 func FuzzParseBalancing(f *testing.F) {
-	for _, seed := range []string{"5", "80=30s,*=off", "least-request", "=,\xff", strings.Repeat("\x00", 200)} {
+	for _, seed := range []string{"5", "80=30s,*=off", "least-request", "80=header:X-User,cookie:Route:1h", "=,\xff", strings.Repeat("\x00", 200)} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, value string) {
 		valid, invalid := ParseBalancing(map[string]string{KeyLoadBalancing: value, KeySlowStart: value, KeyEjectAfter: value})
 		for _, b := range valid {
-			if b.SlowStart() > MaxSlowStart || b.EjectAfter() > MaxEjectAfter || b.Algorithm() != RoundRobin && b.Algorithm() != LeastRequest {
+			key, isSticky := b.Algorithm().SessionKey()
+			if again, _ := parseAlgorithm(string(b.Algorithm())); again.Algorithm() != b.Algorithm() || isSticky != b.IsSticky() {
+				t.Errorf("%+v is read again as %+v", b, again)
+			}
+			if b.SlowStart() > MaxSlowStart || b.EjectAfter() > MaxEjectAfter || isSticky && !isToken(strings.TrimPrefix(key.Header, ":")+key.Cookie) {
 				t.Errorf("accepted %+v", b)
 			}
 		}

@@ -7,6 +7,7 @@ import (
 	resourcev3 "github.com/envoyproxy/go-control-plane/pkg/resource/v3"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/xdstest"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
@@ -52,4 +53,23 @@ func TestClusterShare(t *testing.T) {
 	must(t, f.odcds.Unsubscribe(resourcev3.ClusterType, payCluster))
 	f.waitForDestination("10.96.0.1:80", model.ToServiceTCP)
 	wait.Until(t, "the end of the excess", func() bool { return len(f.kube.ListExcesses()) == 0 })
+}
+
+// A sticky port's table counts toward the share.
+func TestClusterShareOfStickyPort(t *testing.T) {
+	t.Parallel()
+	f := startShop(t, newKubeStore(t))
+	heap := structpb.NewNumberValue(float64(2 * resource.EstimateKubeCluster(2))) // the cluster fits without a table
+	var err error
+	f.odcds, err = f.conn.Clusters(t.Context(), xdstest.Options{Node: &corev3.Node{
+		Id: "node1", UserAgentName: "envoy", Metadata: &structpb.Struct{Fields: map[string]*structpb.Value{"portolan.max_heap": heap}},
+	}})
+	must(t, err)
+	f.subscribe(payCluster)
+	s := newKubeService("pay", "10.96.0.1")
+	for _, value := range []string{"round-robin", "header:x-user", "least-request"} {
+		s.Balancing = map[string]string{annotation.KeyLoadBalancing: value}
+		f.deliver(services.Batch{Services: []model.KubeService{s}})
+		f.waitForCluster(payCluster, value == "header:x-user")
+	}
 }

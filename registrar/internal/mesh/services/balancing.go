@@ -52,6 +52,40 @@ func findSlowStart(window time.Duration, r *record, ep *model.SliceEndpoint) mod
 	return model.SlowStart{Ready: cmp.Or(published, seen, started), Window: window}
 }
 
+// findStickiness describes the sticky value of a port whose Balancing has not been overridden.
+func findStickiness(s *model.KubeService, p PortView) model.Stickiness {
+	out := model.NewStickiness(p.Balancing)
+	switch {
+	case out.Key == "":
+	case s.ClientIPAffinity:
+		out.Limit = model.StickyOverridden
+	case len(s.ClusterIPs) == 0:
+		out.Limit = model.StickyHeadless
+	case s.LocalTraffic, slices.ContainsFunc(p.Endpoints, func(e EndpointView) bool { return e.Ready && !e.Selected }):
+		out.Limit = model.StickyLocal
+	}
+	return out
+}
+
+// HasStickyPort reports whether a Service or one of its pods asks for sticky sessions on any port.
+func (e *Engine) HasStickyPort(key model.ServiceKey) bool {
+	s := e.services[key]
+	if s == nil || s.ClientIPAffinity {
+		return false
+	}
+	if byPort, _ := s.ParseBalancing(); byPort.IsSticky() {
+		return true
+	}
+	for _, slice := range e.slicesOf[key] {
+		for _, ep := range slice.Endpoints {
+			if r := e.addresses[ep.Address].findRecord(ep.Pod); r != nil && r.balancing.IsSticky() {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // ListAnnotated returns the Services in labeled namespaces that have balancing annotations or their own label, in any order.
 func (e *Engine) ListAnnotated() (out []model.KubeService) {
 	for key, s := range e.services {

@@ -75,3 +75,30 @@ func TestSlowStartBeginning(t *testing.T) {
 	step(700, false, []model.SliceEndpoint{late}, 499)
 	step(9000, true, []model.SliceEndpoint{old, late}, 50, 499) // after an outage
 }
+
+// A port is sticky through its Service or a pod. The view says what limits that, and session affinity takes precedence.
+func TestStickiness(t *testing.T) {
+	t.Parallel()
+	e, s, r := newEngine(), newService("pay", clusterIP), newRecord("a", "10.1.0.1", "true")
+	setSlices(e, newSlice("pay-1", newEndpoint("a", "10.1.0.1")))
+	check := func(want model.Stickiness) {
+		t.Helper()
+		e.SetRecord(r)
+		setServices(e, s)
+		v, _ := e.View(s.Key)
+		if p := v.Ports[0]; p.Sticky != want || p.Balancing.IsSticky() != want.Applies() || e.HasStickyPort(s.Key) != want.Applies() {
+			t.Errorf("got %+v and %+v, want %+v", p.Sticky, p.Balancing, want)
+		}
+	}
+	check(model.Stickiness{})
+	r.Metadata[annotation.KeyLoadBalancing] = "8080=header:x-user"
+	check(model.Stickiness{Key: "header x-user"})
+	s.Balancing = map[string]string{annotation.KeyLoadBalancing: "80=cookie:Session"}
+	check(model.Stickiness{Key: "cookie Session"})
+	near, far := newEndpoint("a", "10.1.0.1"), newEndpoint("b", "10.1.0.2")
+	near.Hints, far.Hints = &model.TopologyHints{Nodes: []string{e.node}}, &model.TopologyHints{Nodes: []string{"far"}}
+	setSlices(e, newSlice("pay-1", near, far))
+	check(model.Stickiness{Key: "cookie Session", Limit: model.StickyLocal})
+	s.ClientIPAffinity = true
+	check(model.Stickiness{Key: "cookie Session", Limit: model.StickyOverridden})
+}

@@ -96,6 +96,7 @@ func (e *Engine) resolvePort(s *model.KubeService, p model.ServicePort) PortView
 		}
 	}
 	out.Balancing = ofService.Or(ofPods)
+	out.Sticky = findStickiness(s, out)
 	if s.ClientIPAffinity { // kube-proxy selects the pod
 		out.Balancing = annotation.Balancing{}
 		for i := range out.Endpoints {

@@ -103,6 +103,9 @@ type PortView struct {
 	Routed bool
 	// Balancing holds the Service's settings, and those of its pods where it has none.
 	Balancing annotation.Balancing
+	// Sticky describes the sticky value that the annotations ask for, even if it has no effect. Its limit ignores the protocol,
+	// because routes call any port with HTTP.
+	Sticky model.Stickiness
 	// Endpoints has the endpoints of all ClusterIPs, ordered by target.
 	Endpoints []EndpointView
 }

@@ -21,9 +21,9 @@ const (
 	// leastRequestChoices is the number of random hosts that least request compares. Envoy draws them with replacement, so
 	// with its default of 2, the slowest of four pods would still get more than 1 in 16 requests.
 	leastRequestChoices = 5
-	// leastRequestPicks replaces hostPicks. A host that refuses connections has no active requests, and wins 31 of 32 picks
-	// against one other host.
-	leastRequestPicks = 200
+	// biasedPicks replaces hostPicks for least request and sticky ports. With least request, a host that refuses connections
+	// has no active requests, and wins 31 of 32 picks against one other host.
+	biasedPicks = 200
 	// backendChoices replaces leastRequestChoices for a route's backend, whose retries get only the route's hostPicks.
 	backendChoices = 2
 
@@ -49,6 +49,9 @@ func (b balancer) apply(c *clusterv3.Cluster, options *clientOptions) {
 	if b.Algorithm() == annotation.LeastRequest {
 		b.useLeastRequest(c, options)
 	}
+	if key, ok := b.Algorithm().SessionKey(); ok {
+		useSessionKey(key, c, options)
+	}
 	if b.EjectAfter() > 0 {
 		b.ejectFailingHosts(c, options)
 	}
@@ -61,7 +64,7 @@ func (b balancer) useLeastRequest(c *clusterv3.Cluster, options *clientOptions) 
 		config.ActiveRequestBias = &corev3.RuntimeDouble{DefaultValue: 0, RuntimeKey: "portolan.active_request_bias"}
 		config.ChoiceCount = wrapUint32(backendChoices)
 	} else {
-		options.retry.HostSelectionRetryMaxAttempts = leastRequestPicks
+		options.retry.HostSelectionRetryMaxAttempts = biasedPicks
 	}
 	c.LbPolicy = clusterv3.Cluster_LEAST_REQUEST
 	c.LbConfig = &clusterv3.Cluster_LeastRequestLbConfig_{LeastRequestLbConfig: config}

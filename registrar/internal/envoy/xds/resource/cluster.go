@@ -75,7 +75,7 @@ type ServiceCluster struct {
 	Recheck bool
 	// Backend is set for a cluster that only routes use.
 	Backend bool
-	// Balancing applies only to an HTTP port.
+	// Balancing applies only to an HTTP port, and without its stickiness.
 	Balancing annotation.Balancing
 }
 
@@ -145,7 +145,7 @@ func meshCluster(name string, c ServiceCluster) *clusterv3.Cluster {
 		out.AltStatName = statName(c.StatName)
 	}
 	if c.Protocol.Class() == port.ClassHTTP {
-		balancer{c.Balancing, c.Service, c.Port, c.Backend}.apply(out, &options)
+		balancer{c.Balancing.WithoutStickiness(), c.Service, c.Port, c.Backend}.apply(out, &options)
 	}
 	out.TypedExtensionProtocolOptions = options.packOptions()
 	return out

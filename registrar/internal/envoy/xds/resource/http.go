@@ -205,6 +205,7 @@ type clientOptions struct {
 	maxAge      time.Duration // 0: no limit
 	requests    uint32        // per connection; 0: no limit
 	retry       *routev3.RetryPolicy
+	hash        []*routev3.RouteAction_HashPolicy
 	// filters replace the default, which has only the codec.
 	filters []*hcmv3.HttpFilter
 	// failures selects the responses that count toward an ejection.
@@ -236,6 +237,7 @@ func (o clientOptions) packOptions() map[string]*anypb.Any {
 		common.MaxRequestsPerConnection = wrapUint32(o.requests)
 	}
 	options := &upstreamhttpv3.HttpProtocolOptions{CommonHttpProtocolOptions: common, RetryPolicy: o.retry, OutlierDetection: o.failures, HttpFilters: o.filters}
+	options.HashPolicy = o.hash
 	if o.protocol == port.H2 {
 		options.UpstreamProtocolOptions = &upstreamhttpv3.HttpProtocolOptions_ExplicitHttpConfig_{
 			ExplicitHttpConfig: &upstreamhttpv3.HttpProtocolOptions_ExplicitHttpConfig{

@@ -13,12 +13,20 @@ import (
 
 // claimMemory updates the claims of these clusters, and returns all clusters that are now refused or no longer refused.
 func (c *clusterTable) claimMemory(names []string) (changed []string) {
+	sizes := map[model.ServiceKey]int{} // a Service can have thousands of ports, and HasStickyPort looks at each endpoint
 	for _, name := range names {
-		if key, endpoints, ok := c.measureCluster(name); ok && c.isWanted(cache.Key{Kind: cache.OnDemandCluster, Name: name}) {
-			c.budget.Set(name, key, resource.EstimateKubeCluster(endpoints))
-		} else {
+		key, endpoints, ok := c.measureCluster(name)
+		if !ok || !c.isWanted(cache.Key{Kind: cache.OnDemandCluster, Name: name}) {
 			c.removeClaim(name)
+			continue
 		}
+		if sizes[key] == 0 {
+			sizes[key] = resource.EstimateKubeCluster(endpoints)
+			if c.engine.HasStickyPort(key) { // the budget has one size for all clusters of a Service
+				sizes[key] += resource.EstimateStickyTable(endpoints)
+			}
+		}
+		c.budget.Set(name, key, sizes[key])
 	}
 	changed = c.budget.Divide(c.chooseTotal())
 	c.redirected = append(c.redirected, changed...)
