@@ -59,6 +59,7 @@ func TestBalancing(t *testing.T) {
 	t.Run("changes", s.checkChanges)
 	t.Run("ejection", s.checkEjection)
 	t.Run("slow start", s.checkSlowStart)
+	t.Run("sticky sessions", s.checkStickySessions)
 	t.Run("policy changes", s.checkPolicyChanges)
 	wantNothingRejected(t, c.node)
 }

@@ -122,6 +122,7 @@ func TestServiceRoutes(t *testing.T) {
 		t.Run("mirror", s.checkMirror)
 		t.Run("hanging mirror", s.checkHangingMirror)
 		t.Run("gRPC mirror", s.checkGRPCMirror)
+		t.Run("sticky backend", s.checkStickyBackend)
 	})
 	t.Run("denied mirror", s.checkDeniedMirror) // check would test the mirrors of the parallel cases too
 

@@ -63,8 +63,11 @@ func (c *Result) addBalancingFindings(s status.KubeService) {
 	for _, p := range s.Ports {
 		if p.NeedsHTTP {
 			c.Warnings = append(c.Warnings, Finding{
-				Cause: fmt.Sprintf("%s: port %d declares no protocol, so least-request and ejection do not apply to it", s.Service, p.Port), Fix: "set its appProtocol to http or tcp",
+				Cause: fmt.Sprintf("%s: port %d declares no protocol, so least-request, stickiness and ejection do not apply to it", s.Service, p.Port), Fix: "set its appProtocol to http or tcp",
 			})
+		}
+		if cause, fix := p.Sticky.DescribeLimit(); cause != "" {
+			c.Warnings = append(c.Warnings, Finding{Cause: fmt.Sprintf("%s: port %d: %s", s.Service, p.Port, cause), Fix: fix})
 		}
 	}
 }

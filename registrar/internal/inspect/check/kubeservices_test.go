@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
 func newCarriedService(name string, plaintext ...status.PlaintextEndpoint) status.KubeService {
@@ -53,5 +54,19 @@ func TestKubeServiceNotesAreLimited(t *testing.T) {
 	notes := checkKubeServices(NodeFacts{Status: status.Document{KubeServices: services}}).Notes
 	if len(notes) != 49 || notes[5].Text != "shop/s0: 95 more endpoints get plaintext calls" || !strings.HasPrefix(notes[48].Text, "992 more Services") {
 		t.Errorf("got %d notes: %v", len(notes), notes)
+	}
+}
+
+// A sticky value is a warning only if something limits it.
+func TestStickyLimits(t *testing.T) {
+	t.Parallel()
+	s := newCarriedService("shop/web")
+	s.Ports = []status.KubeServicePort{
+		{Port: 80, Sticky: model.Stickiness{Key: "header x-user"}}, {Port: 81, Sticky: model.Stickiness{Key: "cookie a", Limit: model.StickyOverridden}},
+	}
+	got := checkKubeServices(NodeFacts{Status: status.Document{KubeServices: []status.KubeService{s}}})
+	want := []Finding{{Cause: "shop/web: port 81: stickiness by cookie a has no effect, because sessionAffinity: ClientIP selects the pod", Fix: "remove one of the two"}}
+	if diff := cmp.Diff(want, got.Warnings); diff != "" || len(got.Problems) > 0 {
+		t.Errorf("got the problems %v, and -want +got:\n%s", got.Problems, diff)
 	}
 }

@@ -3,6 +3,7 @@ package collect
 import (
 	"slices"
 
+	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
@@ -38,10 +39,17 @@ func mergeKubeService(s *reading.Service, v services.View) {
 		pods[pod.Name] = i
 	}
 	for _, p := range v.Ports {
-		if !v.Carried() && !p.Routed || slices.ContainsFunc(s.Ports, func(o reading.Port) bool { return o.Number == p.Number }) {
+		if !v.Carried() && !p.Routed {
 			continue
 		}
 		counts := reading.Port{Number: p.Number, Protocol: p.Protocol.String()}
+		if p.Sticky.Applies() && p.Protocol.Class() == port.ClassHTTP {
+			counts.StickyBy = p.Sticky.Key
+		}
+		if i := slices.IndexFunc(s.Ports, func(o reading.Port) bool { return o.Number == p.Number }); i >= 0 {
+			s.Ports[i].StickyBy = counts.StickyBy // the mesh hostname has the same port
+			continue
+		}
 		for _, e := range listPrimaryEndpoints(v, p) {
 			counts.Pods++
 			health := model.Unhealthy

@@ -19,6 +19,7 @@ import (
 // balancedPort is the called port with the endpoints that get the call.
 type balancedPort struct {
 	settings annotation.Balancing
+	sticky   model.Stickiness
 	invalid  annotation.Errors
 	rawTCP   bool
 	// cluster names the Envoy cluster that carries the call.
@@ -36,12 +37,15 @@ type balancedEndpoint struct {
 // and is empty for other calls.
 func (c *Explain) addBalancing(ctx context.Context, call kubeCall, backend string) {
 	f, p := call.f, call.findBalancedPort()
-	if p.settings == (annotation.Balancing{}) && len(p.invalid) == 0 {
+	if p.settings == (annotation.Balancing{}) && len(p.invalid) == 0 && p.sticky.Key == "" {
 		return
 	}
 	out := &explain.Balancing{
 		Algorithm: p.settings.Algorithm(), SlowStart: p.settings.SlowStart(), EjectAfter: p.settings.EjectAfter(), RawTCP: p.rawTCP && backend == "",
-		Invalid: describeIgnored(p.invalid),
+		Invalid: describeIgnored(p.invalid), Sticky: p.sticky,
+	}
+	if out.RawTCP && out.Sticky.Applies() {
+		out.Sticky.Limit = model.StickyRawTCP
 	}
 	var ejected []netip.Addr
 	if out.EjectAfter > 0 && !out.RawTCP {
@@ -53,7 +57,7 @@ func (c *Explain) addBalancing(ctx context.Context, call kubeCall, backend strin
 		if slices.Contains(ejected, e.address) {
 			out.Ejected = append(out.Ejected, e.name)
 		}
-		if step, next := e.start.FindStep(f.Time); !next.IsZero() {
+		if step, next := e.start.FindStep(f.Time); !next.IsZero() && !out.Sticky.Applies() {
 			out.Starting = append(out.Starting, explain.StartingPod{Name: e.name, Percent: 100 * step / model.SlowStartSteps})
 		}
 	}
@@ -88,7 +92,7 @@ func describeServicePort(v services.View, number uint16, isIPv4 bool) balancedPo
 	}
 	p, clusterIP := v.Ports[i], v.ClusterIPs[n]
 	out := balancedPort{
-		settings: p.Balancing, invalid: v.Invalid, rawTCP: p.Protocol.Class() != port.ClassHTTP,
+		settings: p.Balancing, sticky: p.Sticky, invalid: v.Invalid, rawTCP: p.Protocol.Class() != port.ClassHTTP,
 		cluster: resource.KubeClusterName(port.ClassHTTP, netip.AddrPortFrom(clusterIP, number)),
 	}
 	for _, e := range p.Endpoints {
@@ -102,7 +106,11 @@ func describeServicePort(v services.View, number uint16, isIPv4 bool) balancedPo
 func (c kubeCall) describeHostnamePort(service model.ServiceKey) balancedPort {
 	f := c.f
 	to, _ := c.src.Mesh.Route(service, f.Call.Port)
-	out := balancedPort{settings: to.Balancing, rawTCP: to.Protocol.Class() != port.ClassHTTP, cluster: to.Name}
+	out := balancedPort{settings: to.Balancing.WithoutStickiness(), rawTCP: to.Protocol.Class() != port.ClassHTTP, cluster: to.Name}
+	if to.Balancing.IsSticky() {
+		out.sticky = model.NewStickiness(to.Balancing)
+		out.sticky.Limit = model.StickyHostname
+	}
 	if f.Caller.ByDestination && len(f.Service.Addresses) > 0 {
 		dialed := cmp.Or(f.Call.Address, c.chooseAddresses(f.Service.Addresses)[0])
 		out.cluster = model.HTTPDestination + netip.AddrPortFrom(dialed, f.Call.KubePort()).String()

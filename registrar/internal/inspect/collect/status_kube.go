@@ -71,7 +71,7 @@ func convertKubeService(v services.View, causes map[string]string) status.KubeSe
 	plaintext := map[string]status.PlaintextEndpoint{}
 	for _, p := range v.Ports {
 		counts := status.KubeServicePort{Name: p.Name, Port: p.Number, Protocol: p.Protocol.String(), Routed: p.Routed}
-		counts.NeedsHTTP = p.Unmarked && p.Balancing.NeedsHTTP()
+		counts.NeedsHTTP, counts.Sticky = p.Unmarked && p.Balancing.NeedsHTTP(), p.Sticky
 		for _, e := range listPrimaryEndpoints(v, p) {
 			counts.Endpoints++
 			switch {

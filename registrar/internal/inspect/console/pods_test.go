@@ -57,3 +57,11 @@ func TestCardNamesOutlier(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+// A service's page explains the uneven load of a sticky port.
+func TestStickyPort(t *testing.T) {
+	t.Parallel()
+	second := readReplicas(2)
+	second.Services[0].Ports[0].StickyBy = "cookie Route"
+	checkText(t, newTestServer(readReplicas(1), second), "/service?name=shop/all", "Port 80 is sticky by cookie Route. Each value keeps its pod, so uneven load is expected.")
+}

@@ -1,10 +1,13 @@
 package explain_test
 
 import (
+	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
 // Ejected pods receive no calls, unless no other pod remains.
@@ -23,6 +26,28 @@ func TestEjectedPods(t *testing.T) {
 	} {
 		tt.facts.Balancing = &explain.Balancing{Algorithm: "round-robin", EjectAfter: 3, Ejected: tt.ejected}
 		if got := summarize(g.explain(strings.Join(tt.ejected, ", "), tt.facts)); !strings.Contains(got, tt.want) {
+			t.Errorf("want %q, got\n%s", tt.want, got)
+		}
+	}
+}
+
+// A sticky port explains its uneven load, and a sticky value with a limit is a warning.
+func TestStickyPorts(t *testing.T) {
+	t.Parallel()
+	g := newGolden(t)
+	const user = "header x-user"
+	for _, tt := range []struct {
+		balancing explain.Balancing
+		want      string
+	}{
+		{explain.Balancing{Algorithm: "header:x-user", Sticky: model.Stickiness{Key: user}, SlowStart: time.Minute}, "sticky by header x-user\n"},
+		{explain.Balancing{Algorithm: "cookie:route:1h", Sticky: model.Stickiness{Key: "cookie route", Limit: model.StickyLocal}}, "sticky by cookie route\n"},
+		{explain.Balancing{Algorithm: "header:x-user", Sticky: model.Stickiness{Key: user, Limit: model.StickyRawTCP}, RawTCP: true, SlowStart: time.Minute}, "round-robin, slow start"},
+		{explain.Balancing{Algorithm: "round-robin", Sticky: model.Stickiness{Key: user, Limit: model.StickyOverridden}}, "sessionAffinity: ClientIP selects the pod"},
+	} {
+		facts := newServiceFacts(t, "web:80")
+		facts.Balancing = &tt.balancing
+		if got := summarize(g.explain(fmt.Sprint(tt.balancing.Sticky), facts)); !strings.Contains(got, tt.want) {
 			t.Errorf("want %q, got\n%s", tt.want, got)
 		}
 	}

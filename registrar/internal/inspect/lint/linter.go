@@ -24,6 +24,7 @@ type Linter struct {
 	namespaces map[string]admission.Switches
 	// strays are the keys on objects that have no pods. They are harmless if a pod has them too.
 	strays    []stray
+	sticky    []stickyService
 	routing   routeManifests
 	rulePorts rulePorts
 }
@@ -141,6 +142,7 @@ func (l *Linter) Finish() Report {
 	l.checkRulePorts()
 	l.checkNamespaceLimits()
 	l.checkRoutes()
+	l.checkStickyServices()
 	r.Findings = append([]Finding{}, l.findings...)
 	slices.SortStableFunc(r.Findings, func(a, b Finding) int {
 		return cmp.Or(cmp.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line), cmp.Compare(a.Message, b.Message))

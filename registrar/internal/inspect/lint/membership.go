@@ -45,6 +45,11 @@ func (l *Linter) checkMembership(p *pod) (meshed bool) {
 	for _, problem := range problems {
 		l.add(p.object, line, Warning, problem.Message+doubt)
 	}
+	if decision.Meshed && (isKnown || w.Services.Own) { // otherwise its Namespace may have the label for Services
+		for _, problem := range admission.CheckStickiness(w, decision.Services) {
+			l.add(p.object, p.annotations.lines[annotation.KeyLoadBalancing], Warning, problem.Message)
+		}
+	}
 	p.serves = len(decision.Pod.Ports) > 0
 	l.checkContainerPorts(p, decision.Pod.Ports)
 	return decision.Meshed

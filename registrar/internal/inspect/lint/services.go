@@ -55,7 +55,10 @@ func (l *Linter) checkBalancing(o object, v *value, s model.KubeService) {
 			l.addKey(o, &set, f)
 		}
 	}
-	_, invalid := annotation.ParseBalancing(set.values)
+	byPort, invalid := annotation.ParseBalancing(set.values)
+	if byPort.IsSticky() {
+		l.sticky = append(l.sticky, stickyService{o, set.lines[annotation.KeyLoadBalancing], s.Key, byPort, findStickyLimit(v)})
+	}
 	if s.Balancing = set.values; len(s.Ports) > 0 { // a patch may lack the ports
 		_, invalid = s.ParseBalancing()
 	}

@@ -1,6 +1,7 @@
 package reading
 
 import (
+	"slices"
 	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
@@ -69,6 +70,14 @@ type Service struct {
 	Routes []status.RouteParent `json:"routes,omitempty"`
 }
 
+// FindStickyKey returns the StickyBy of one of the service's ports.
+func (s Service) FindStickyKey(number uint16) string {
+	if i := slices.IndexFunc(s.Ports, func(p Port) bool { return p.Number == number }); i >= 0 {
+		return s.Ports[i].StickyBy
+	}
+	return ""
+}
+
 // Port is a port of a service. Pods counts the pods that advertise it, and Ready counts the pods that get requests.
 type Port struct {
 	Number   uint16 `json:"port"`
@@ -77,6 +86,8 @@ type Port struct {
 	Ready    int    `json:"ready"`
 	// Routed is set if routes decide where all requests go, so that the port itself needs no pods.
 	Routed bool `json:"routed,omitempty"`
+	// StickyBy is the header or cookie that selects the pod, as in model.Stickiness.Key.
+	StickyBy string `json:"stickyBy,omitempty"`
 }
 
 // IsDown reports whether the port depends on pods, of which none is ready.

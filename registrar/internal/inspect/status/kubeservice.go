@@ -7,6 +7,8 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
 // KubeService is a Kubernetes Service.
@@ -54,6 +56,8 @@ type KubeServicePort struct {
 	Routed bool `json:"routed,omitempty"`
 	// NeedsHTTP is set if the port declares no protocol, although it has balancing settings that apply only to HTTP.
 	NeedsHTTP bool `json:"needsHTTP,omitempty"`
+	// Sticky is set if the annotations ask for sticky sessions.
+	Sticky model.Stickiness `json:"sticky,omitzero"`
 }
 
 // PlaintextEndpoint is an endpoint of a Kubernetes Service that does not use the mesh.

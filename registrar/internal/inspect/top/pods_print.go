@@ -76,6 +76,9 @@ func (l podLine) formatNotes(hasReasons bool) string {
 	if l.port.outlier == reading.SlowPod {
 		notes = append(notes, "slow")
 	}
+	if l.port.StickyBy != "" {
+		notes = append(notes, "sticky by "+makePrintable(l.port.StickyBy))
+	}
 	if l.isFirst && l.pod.Stalled.value > 0 {
 		notes = append(notes, l.pod.Stalled.format(0)+" stalled")
 	}

@@ -94,3 +94,14 @@ pod shop/api-2 is slow on port 8080: its p95 is 995 ms, but 10 ms on the other p
 		t.Errorf("another port has the outliers %v", got)
 	}
 }
+
+// The pods of a sticky port name its key, which explains their uneven load.
+func TestStickyReplicas(t *testing.T) {
+	t.Parallel()
+	second := readReplicas(2)
+	second[0].Services[0].Ports[0].StickyBy = "header x-user"
+	report := buildReport(t, newMonitor(readReplicas(1), second), Query{By: ByPod, Namespace: "shop", Service: "api"})
+	compareLines(t, `
+api-2  node1  8080      6.0      0.0    950.0    995.0    999.0  slow; sticky by header x-user
+api-1  node1  8080      6.0      0.0      5.0      9.5      9.9  sticky by header x-user`, report.FormatTable()[2:4])
+}

@@ -77,6 +77,8 @@ type Row struct {
 	Failures []Reason `json:"failures,omitempty"`
 	Refusals []Reason `json:"refusals,omitempty"`
 
+	// StickyBy is the header or cookie that selects the pod. It is set only for the port of a pod.
+	StickyBy string `json:"stickyBy,omitempty"`
 	// outlier is set only for the port of a pod.
 	outlier reading.OutlierKind
 }

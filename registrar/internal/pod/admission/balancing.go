@@ -33,9 +33,22 @@ func newUndeclaredError(key, value string, number uint16) *annotation.Error {
 	}
 }
 
-func checkBalancing(w model.Workload) []Problem {
+// CheckStickiness returns a problem if a pod asks for sticky sessions, but the mesh reaches it only by its mesh hostname.
+func CheckStickiness(w model.Workload, verdict Verdict) []Problem {
+	byPort, _ := annotation.ParseBalancing(w.Annotations)
+	for _, number := range slices.Sorted(maps.Keys(byPort)) {
+		if sticky := model.NewStickiness(byPort[number]); sticky.Key != "" && verdict == StayOut {
+			sticky.Limit = model.StickyHostname
+			cause, fix := sticky.DescribeLimit()
+			return []Problem{{ReasonIneffective, cause + ": " + fix}}
+		}
+	}
+	return nil
+}
+
+func checkBalancing(w model.Workload, verdict Verdict) []Problem {
 	_, invalid := annotation.ParseBalancing(w.Annotations)
-	found := IgnoredEntries(invalid)
+	found := append(IgnoredEntries(invalid), CheckStickiness(w, verdict)...)
 	for _, err := range FindUndeclaredEntries(w) {
 		found = append(found, Problem{ReasonUndeclaredPort, err.Error()})
 	}

@@ -36,7 +36,7 @@ func (r Rules) Edits(given model.Pod, w model.Workload) []Problem {
 	if filtered := r.checkOnlyFiltered(given, w); filtered != nil {
 		return slices.Concat(filtered, checkMisplaced(w), UnknownKeys(cfg.Unknown))
 	}
-	wrong = slices.Concat(wrong, checkMisplaced(w), r.checkPolicies(given, w), checkBalancing(w), checkLimits(given, w))
+	wrong = slices.Concat(wrong, checkMisplaced(w), r.checkPolicies(given, w), checkBalancing(w, verdict), checkLimits(given, w))
 	if given.Unnamed {
 		return slices.Concat(wrong, r.findUnnamedEdits(given, w, cfg, err), UnknownKeys(cfg.Unknown))
 	}

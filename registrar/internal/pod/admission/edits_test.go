@@ -34,6 +34,8 @@ func TestEdits(t *testing.T) {
 		{"no ports any more", map[string]string{annotation.KeyPorts: ""}, nil, []string{"PendingAnnotation: the running pod stays in the mesh and keeps its ports: no port annotation and no aether.io/managed" + recreated}},
 		{"a mistake", map[string]string{annotation.KeyPorts: "8080,99999"}, nil, []string{`InvalidAnnotation: the pod keeps its current ports: `}},
 		{"a declared port's balancing", map[string]string{annotation.KeyEjectAfter: "3,9090=5"}, ports, nil},
+		{"sticky without Services", map[string]string{annotation.KeyLoadBalancing: "header:x-user"}, ports, []string{"IneffectiveAnnotation: stickiness by header x-user has no effect on a mesh hostname: " +
+			"call a Kubernetes Service, in a namespace with the label aether.io/services=true"}},
 		{"a Service's port", map[string]string{annotation.KeyEjectAfter: "80=5"}, ports, []string{`UndeclaredPort: endpoint.aether.io/eject-after="80=5": the pod does not declare port 80; ` +
 			"write the port on which the pod listens, not its Service's, or add the containerPort"}},
 		{"a slip", map[string]string{"endpoint.aether.io/prots": "1"}, ports, []string{"UnknownAnnotation: the mesh ignores the unknown annotation endpoint.aether.io/prots: write endpoint.aether.io/ports"}},

@@ -52,6 +52,8 @@ const (
 	ReasonOverriddenKey = "AccessRuleOverridden"
 	// ReasonUndeclaredPort is for a pod whose balancing annotation names a port that it does not declare.
 	ReasonUndeclaredPort = "UndeclaredPort"
+	// ReasonIneffective is for a pod that asks for sticky sessions, but does not use the mesh for Kubernetes Services.
+	ReasonIneffective = "IneffectiveAnnotation"
 	// ReasonMerged is for a pod that shares its service with an unrelated workload.
 	ReasonMerged = "MergedWorkloads"
 )
