@@ -19,7 +19,7 @@ func (r *Report) KeepSince(cutoff time.Time) {
 			return
 		}
 		if s.LastPassed.Before(cutoff) {
-			s.Passed, s.LastPassed = 0, time.Time{}
+			s.Passed, s.Limited, s.WouldBeLimited, s.LastPassed = 0, 0, 0, time.Time{}
 		}
 		if s.LastRefused.Before(cutoff) {
 			s.Refused, s.LastRefused = 0, time.Time{}

@@ -75,6 +75,11 @@ func mergePorts(parts []Port, rules []Rules, trustDomain string) []Port {
 	ports := combineEqual(parts, func(a, b Port) int { return cmp.Compare(a.Number, b.Number) }, func(p *Port, part Port) {
 		p.Number, p.IsTCP, p.Callers = part.Number, p.IsTCP || part.IsTCP, append(p.Callers, part.Callers...)
 		p.Plaintext, p.Incomplete = p.Plaintext+part.Plaintext, p.Incomplete || part.Incomplete
+		for _, l := range part.RateLimits {
+			if !slices.Contains(p.RateLimits, l) {
+				p.RateLimits = append(p.RateLimits, l)
+			}
+		}
 		if len(part.Uncarried) > 0 {
 			p.Uncarried = sortDistinct(append(p.Uncarried, part.Uncarried...))
 		}
@@ -86,6 +91,7 @@ func mergePorts(parts []Port, rules []Rules, trustDomain string) []Port {
 			s.Caller, s.Pod, s.Open = part.Caller, cmp.Or(s.Pod, part.Pod), s.Open || part.Open
 			s.PodJoined = pickLater(s.PodJoined, part.PodJoined)
 			s.Passed, s.Refused = s.Passed+part.Passed, s.Refused+part.Refused
+			s.Limited, s.WouldBeLimited = s.Limited+part.Limited, s.WouldBeLimited+part.WouldBeLimited
 			s.LastPassed, s.LastRefused = pickLater(s.LastPassed, part.LastPassed), pickLater(s.LastRefused, part.LastRefused)
 			s.Undated = s.Undated || part.Undated || part.Passed > 0 && part.LastPassed.IsZero() || part.Refused > 0 && part.LastRefused.IsZero()
 			s.Captured, s.PlaintextFrom = s.Captured || part.Captured, append(s.PlaintextFrom, part.PlaintextFrom...)

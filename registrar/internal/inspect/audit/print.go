@@ -43,6 +43,9 @@ func (s Service) print(w io.Writer, trustDomain string, now time.Time) {
 	}
 	for _, p := range s.Ports {
 		printEntries(w, fmt.Sprintf("port %d", p.Number), except, p.Entries, p.DryRun)
+		for _, l := range p.RateLimits {
+			fmt.Fprintf(w, "    rate limit: %s (%s)\n", l, l.Origin)
+		}
 		p.printCallers(w, except, trustDomain, now)
 	}
 	entries, dryRun := findEntries(s.Rules, access.OtherPorts)
@@ -127,6 +130,12 @@ func (s Seen) formatCounts(now time.Time) string {
 	var parts []string
 	if s.Passed > 0 {
 		parts = append(parts, fmt.Sprintf("%d passed", s.Passed))
+	}
+	if s.Limited > 0 {
+		parts = append(parts, fmt.Sprintf("%d of them limited", s.Limited))
+	}
+	if s.WouldBeLimited > 0 {
+		parts = append(parts, fmt.Sprintf("%d would be limited", s.WouldBeLimited))
 	}
 	if s.Refused > 0 {
 		parts = append(parts, fmt.Sprintf("%d refused", s.Refused))

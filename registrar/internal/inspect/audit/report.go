@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/api/access"
+	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/routeaccess"
 )
 
@@ -93,6 +94,8 @@ type Port struct {
 	// Entries are the distinct entries that decide the port in Service.Rules, and DryRun are those of the dry runs.
 	Entries []access.Entry `json:"entries,omitempty"`
 	DryRun  []access.Entry `json:"dryRun,omitempty"`
+	// RateLimits are the distinct entries of the pods' rate limits, including dry runs.
+	RateLimits annotation.RateLimits `json:"rateLimits,omitempty"`
 	// IsTCP is set if a pod declares the port as tcp although it has request entries, which the mesh then cannot apply.
 	IsTCP bool `json:"isTCP,omitempty"`
 	// Callers has the identities in order, and then the addresses of plaintext clients.
@@ -120,6 +123,10 @@ type Seen struct {
 	// Passed and Refused count requests and connections, under the rules that were in force at the time.
 	Passed  uint64 `json:"passed"`
 	Refused uint64 `json:"refused"`
+	// Limited counts the requests among Passed that a rate limit then refused, and WouldBeLimited those that exceeded the
+	// limit's dry run. A request can be in both. Neither affects the Verdict.
+	Limited        uint64 `json:"limited,omitempty"`
+	WouldBeLimited uint64 `json:"wouldBeLimited,omitempty"`
 	// LastPassed and LastRefused are the latest known times of these calls. Undated is set if there may be later calls.
 	LastPassed  time.Time `json:"lastPassed,omitzero"`
 	LastRefused time.Time `json:"lastRefused,omitzero"`

@@ -68,7 +68,7 @@ func (c *Access) addKeyChoices(pods []auditcollect.Pod) {
 // listRuleProblems describes the access rules that are invalid or not in force, in a namespace or in all namespaces. The
 // report's entries would otherwise pass for the rule that the user has written.
 func (c *Access) listRuleProblems(namespace string) []string {
-	reasons := []string{admission.ReasonInvalidAccess, admission.ReasonNotEnforced, admission.ReasonDryRunRefused}
+	reasons := []string{admission.ReasonInvalidAccess, admission.ReasonNotEnforced, admission.ReasonDryRunRefused, admission.ReasonLimitsRefused}
 	pods := map[string][]string{} // by message, because a Namespace's key affects many pods
 	add := func(podNamespace, name string, problems []admission.Problem) {
 		for _, p := range problems {

@@ -64,7 +64,9 @@ func (v *view) addAccess(readings []reading.Reading) {
 	for _, s := range v.services {
 		for _, pod := range s.Pods {
 			for _, port := range pod.Ports {
-				s.addCallers(port.Number, describeCallers(byNode[pod.Node], pod, cmp.Or(port.Target, port.Number)))
+				own := cmp.Or(port.Target, port.Number)
+				s.addCallers(port.Number, describeCallers(byNode[pod.Node], pod, own))
+				s.addLimits(port.Number, describeLimits(byNode[pod.Node], pod, own))
 			}
 		}
 	}

@@ -33,6 +33,12 @@ func (v *view) describeCause(e *edge) string {
 	if (e.Rejected > 0 || slices.ContainsFunc(e.Refusals, isDenied)) && len(p.MayCall) == 1 && p.MayCall[0].IsRestricted() {
 		cause += "; the port admits " + strings.Join(p.MayCall[0].ListEntries(nil), "; ")
 	}
+	isLimited := func(r traffic.RefusalStats) bool { return r.Reason == outcome.ReasonRateLimited && r.PerSecond > 0 }
+	for _, l := range p.Limits {
+		if l.Kind == kindLimit && slices.ContainsFunc(e.Refusals, isLimited) {
+			cause += "; the limit is " + l.Entries
+		}
+	}
 	return cause
 }
 

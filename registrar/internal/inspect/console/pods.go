@@ -20,6 +20,8 @@ type podPortView struct {
 	reading.PodPort
 	Calls   *traffic.Stats
 	Outlier *reading.Outlier
+	// IsLimited is set if a rate limit refuses some of the Calls.
+	IsLimited bool
 }
 
 // listPods returns a service's pods. Outliers come first, so that a truncated table has them.
@@ -36,7 +38,7 @@ func (v *view) listPods(s *serviceView) (out []podView) {
 		for _, p := range pod.Ports {
 			port := podPortView{PodPort: p, Outlier: outliers[[2]string{pod.Name, formatPort(p.Number)}]}
 			if calls, ok := v.pods.FindReceived(&s.Service, pod, p); ok {
-				port.Calls = &calls
+				port.Calls, port.IsLimited = &calls, v.pods.FindLimited(calls) > 0
 			}
 			row.Ports, row.hasOutlier = append(row.Ports, port), row.hasOutlier || port.Outlier != nil
 		}

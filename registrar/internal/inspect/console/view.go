@@ -81,6 +81,8 @@ type portView struct {
 	RefusedRate float64
 	// MayCall has the distinct lists of callers that the pods admit.
 	MayCall []callersView
+	// Limits has the distinct rate limits and active faults of the pods.
+	Limits []limitView
 }
 
 // Readiness returns the style for the port's count of ready pods.

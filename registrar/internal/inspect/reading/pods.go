@@ -12,7 +12,7 @@ import (
 func (m *Mesh) addPods(r Reading) {
 	var counters traffic.Counters
 	if r.Calls != nil && !r.ByPodSince.IsZero() {
-		counters.Calls = append([]traffic.Call{}, r.ByPod...)
+		counters.Calls, counters.Refusals = append([]traffic.Call{}, r.ByPod...), r.LimitedByPod
 		m.pods.DropStaleNode(r.Node, r.ByPodSince) // Envoy did not count for a part of the interval
 	}
 	m.pods.Add(r.Node, r.Time, counters)
@@ -26,6 +26,8 @@ type PodStats struct {
 	Outliers []Outlier
 
 	sent map[string]float64
+	// limited is keyed by pod and port.
+	limited map[[2]string]float64
 	// isMeasured has the pods whose rates are known.
 	isMeasured map[string]bool
 }
@@ -54,6 +56,12 @@ func (m *Mesh) MeasurePods() *PodStats {
 		}
 		out.Received[s.Service][s.Port] = &s
 	}
+	out.limited = map[[2]string]float64{}
+	for _, r := range m.pods.Refusals() {
+		if out.isMeasured[r.Service] {
+			out.limited[[2]string{r.Service, r.Port}] = r.PerSecond
+		}
+	}
 	for _, s := range m.Services {
 		out.Outliers = append(out.Outliers, out.findOutliers(s)...)
 	}
@@ -63,6 +71,11 @@ func (m *Mesh) MeasurePods() *PodStats {
 // FindSent returns the rate of a pod's outbound requests, and false if it is unknown.
 func (p *PodStats) FindSent(pod string) (perSecond float64, ok bool) {
 	return p.sent[pod], p.isMeasured[pod]
+}
+
+// FindLimited returns the part of the rate of a result of FindReceived that a rate limit refuses.
+func (p *PodStats) FindLimited(received traffic.Stats) (perSecond float64) {
+	return p.limited[[2]string{received.Service, received.Port}]
 }
 
 // FindReceived returns the requests to a port of a service's pod, and false if the port carries only raw TCP.

@@ -70,7 +70,7 @@ func (m *Monitor) indexServingPods(q Query, stats *reading.PodStats) map[string]
 					out[pod.Name] = servingPod{pod.Node, map[string]Row{}}
 				}
 				if received, ok := stats.FindReceived(&s, pod, p); ok {
-					row := buildPortRow(s.Key, received)
+					row := buildPortRow(s.Key, received, stats)
 					row.Plaintext = pod.Plaintext
 					row.StickyBy = cmp.Or(s.FindStickyKey(p.Number), out[pod.Name].ports[row.Port].StickyBy) // several services can lead to the port
 					out[pod.Name].ports[row.Port] = row
@@ -81,11 +81,17 @@ func (m *Monitor) indexServingPods(q Query, stats *reading.PodStats) map[string]
 	return out
 }
 
-func buildPortRow(service string, received traffic.Stats) Row {
+func buildPortRow(service string, received traffic.Stats, stats *reading.PodStats) Row {
 	var g group
 	g.addFlow(received)
+	if rate := stats.FindLimited(received); rate > 0 {
+		g.refusals = map[string]float64{outcome.ReasonRateLimited: rate}
+	}
 	row := g.buildRow(traffic.Flow{Service: service, Port: received.Port}, false)
-	row.Protocol, row.Refused = "", Number{} // a pod's counters have neither
+	// A pod's counters have no protocol, and lack the requests that an access rule denies.
+	if row.Protocol = ""; len(row.Refusals) == 0 {
+		row.Refused = Number{}
+	}
 	return row
 }
 
@@ -121,7 +127,7 @@ func (m *Monitor) buildPodRows(q Query, stats *reading.PodStats) []PodRow {
 		for number, received := range stats.Received[r.formatKey()] {
 			// These include the ports that are called only by pod IP, but not those that a caller has invented.
 			if q.Service == "" && received.Rate() > received.FailureRate(outcome.ApplicationNotReached) {
-				ports[number] = buildPortRow("", *received)
+				ports[number] = buildPortRow("", *received, stats)
 			}
 		}
 		maps.Copy(ports, serving[r.formatKey()].ports)

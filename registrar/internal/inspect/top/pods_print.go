@@ -73,6 +73,9 @@ func (l podLine) formatNotes(hasReasons bool) string {
 	case l.port.outlier == reading.FailingPod:
 		notes = append(notes, "failing")
 	}
+	for _, r := range l.port.Refusals {
+		notes = append(notes, l.port.Refused.format(1)+"/s refused: "+r.Description)
+	}
 	if l.port.outlier == reading.SlowPod {
 		notes = append(notes, "slow")
 	}

@@ -24,6 +24,8 @@ type Counters struct {
 	Routes *RouteCounters `json:"routes,omitempty"`
 	// ByPod has the requests that the node's pods have received, with the pod as Service, and sent, with the pod as Caller.
 	ByPod []Call `json:"byPod,omitempty"`
+	// LimitedByPod has the received requests among ByPod that a rate limit refused.
+	LimitedByPod []Refusal `json:"limitedByPod,omitempty"`
 }
 
 // Flow identifies a caller and the service port that it calls.

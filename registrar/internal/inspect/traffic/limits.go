@@ -55,6 +55,16 @@ func addStoppedInTCP(calls callSet, families map[string]*dto.MetricFamily, isCou
 	return out
 }
 
+// listLimitedByPod returns Counters.LimitedByPod.
+func listLimitedByPod(families map[string]*dto.MetricFamily) (out []Refusal) {
+	for _, m := range families["portolan_received_by_pod_total"].GetMetric() {
+		if l := labelsOf(m); l["reason"] == outcome.ReasonRateLimited {
+			out = append(out, l.toFlow().buildRefusal(outcome.ReasonRateLimited, readCounter(m)))
+		}
+	}
+	return out
+}
+
 // buildRefusal returns a refusal that a server's node has counted. That node does not know the dialed name.
 func (f Flow) buildRefusal(reason string, count uint64) Refusal {
 	return Refusal{Caller: f.Caller, Dialed: f.Service + ":" + f.Port, Reason: reason, Count: count, Service: f.Service, Port: f.Port}

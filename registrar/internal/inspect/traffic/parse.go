@@ -61,7 +61,7 @@ func parse(metrics io.Reader, include func(labels) bool) (Counters, error) {
 	refusals := slices.Concat(listLimitRefusals(limited, Flow.isFromOtherMesh), addStoppedInTCP(calls, families, include))
 	return Counters{
 		Calls: sortCalls(calls), Refusals: append(listRefusals(families), refusals...), Forwarded: listForwarded(families), Routes: parseRoutes(families),
-		ByPod: parsePods(families), Limited: limited,
+		ByPod: parsePods(families), LimitedByPod: listLimitedByPod(families), Limited: limited,
 	}, nil
 }
 

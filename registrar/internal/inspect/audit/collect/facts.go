@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/api/access"
+	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/plugins/inbound"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/metrics"
@@ -162,6 +163,9 @@ func (f Facts) describePod(p Pod) audit.Service {
 	for _, number := range listKnownPorts(p.Pod) {
 		s.Ports = append(s.Ports, audit.Port{Number: number, IsTCP: slices.Contains(raw, number)})
 	}
+	for _, l := range p.Access.Limits {
+		s.Ports = append(s.Ports, audit.Port{Number: l.Port, RateLimits: annotation.RateLimits{l}})
+	}
 	for number, texts := range p.Uncarried {
 		s.Ports = append(s.Ports, audit.Port{Number: number, Uncarried: texts})
 	}
@@ -253,6 +257,7 @@ func (f Facts) listCompletedCalls(trials trialNames) []observation {
 		}
 		last := f.LastCalls[call]
 		seen := audit.Seen{Caller: access.Caller{ID: id}, Passed: count.Passed, Refused: count.Refused, LastPassed: last.Passed, LastRefused: last.Refused}
+		seen.Limited, seen.WouldBeLimited = count.Limited, count.WouldBeLimited
 		for _, key := range keys {
 			all = append(all, trials.addTrials(observation{key, number, call.Protocol, seen}, call.Protocol == port.TCP.String(), count.DryRun))
 		}
