@@ -59,7 +59,8 @@ func startMonitoredMesh(t *testing.T) *monitoredMesh {
 	m.node = startNode(t, node.Options{RegistrarFlags: append(m.NodeFlags(t), nodetest.MetricsFlag, "--federation="+federation)})
 	m.client = m.addMeshPod(t, "shop/client", "none", nil)
 	m.payments = m.addMeshPod(t, "shop/payments", "8080,8081,8082,8083,5433=tcp",
-		map[string]string{annotation.KeyAllow: "5433=none; 8080=anyone; 8080 /status=anyone", annotation.KeyDryRun: "8081=none"}, "http:8080", "http:8081", "tcp:5433")
+		map[string]string{annotation.KeyAllow: "5433=none; 8080=anyone; 8080 /status=anyone", annotation.KeyDryRun: "8081=none", annotation.KeyRateLimit: "8080=1 dry-run"},
+		"http:8080", "http:8081", "tcp:5433")
 	m.hanging, m.breaking = listenIn(t, m.payments, 8082), listenIn(t, m.payments, 8083)
 	m.namesake = m.addMeshPod(t, "default/payments", "8080,5432=tcp", nil, "http:8080", "tcp:5432")
 	m.addMeshPod(t, "data/db", "5432=tcp", nil, "tcp:5432")

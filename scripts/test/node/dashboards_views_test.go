@@ -105,6 +105,7 @@ func buildPaymentsView() dashboardView {
 			},
 			"Refused by access rules":         {wantExactly("mesh shop/client to 5433", 1)},
 			"Would be refused by the dry run": {wantExactly("mesh shop/client to 8081", 2)},
+			"Requests over a rate limit":      {wantBetween("shop/client to 8080, dry run: true", 1, 8)},
 			"Plaintext connections":           {wantExactly("8080", 1)},
 		},
 	}

@@ -58,6 +58,8 @@ func TestLimitsAndFaults(t *testing.T) {
 		t.Run("denied caller", s.checkDeniedCaller)
 		t.Run("WebSocket", s.checkLimitedWebSocket)
 		t.Run("invalid entry", s.checkInvalidLimit)
+		t.Run("watched limit", s.checkWatchedLimit)
+		t.Run("watched fault", s.checkWatchedFault)
 		t.Run("abort with retries", s.checkAbort)
 		t.Run("gRPC with retries", s.checkRetriedGRPC)
 		t.Run("delay with timeout", s.checkDelay)
@@ -225,7 +227,13 @@ func (s limitScene) checkLimitDryRun(t *testing.T) {
 	})
 }
 
-func (s limitScene) describeMissingExcess(*testing.T) string { return "" }
+func (s limitScene) describeMissingExcess(t *testing.T) string {
+	t.Helper()
+	if out, _ := runInspected(t, s.node, "access -n shop tried"); !regexp.MustCompile(`ns/shop/sa/web +allowed +\d+ passed, \d+ would be limited`).MatchString(out) {
+		return out
+	}
+	return ""
+}
 
 // checkDeniedCaller checks that the requests which the access rule denies take nothing from the total.
 func (s limitScene) checkDeniedCaller(t *testing.T) {

@@ -290,6 +290,23 @@ tests:
         summary: "The mesh refuses calls from shop/a: no such name or port."
         description: The label `dialled` of portolan_refused_requests_total and portolan_refused_connections_total contains the hostnames that it calls.
 
+- name: a rate limit is neither a failure nor an access rule
+  interval: 1m
+  input_series:
+  - {series: 'portolan_requests_total{reporter="source", source_service="a", destination_namespace="shop", destination_service="b", port="80", code="429"}', values: '0+90x20'}
+  - {series: 'portolan_refused_requests_total{reporter="source", source_namespace="shop", source_service="a", destination_namespace="shop", destination_service="b", port="80", reason="rate limited"}', values: '0+90x20'}
+  - {series: 'portolan_rate_limited_requests_total{reporter="destination", source_service="a", destination_namespace="shop", destination_service="b", port="80", dry_run="false"}', values: '0+90x20'}
+  alert_rule_test:
+  - {eval_time: 20m, alertname: PortolanRequestsFail}
+  - {eval_time: 20m, alertname: PortolanAccessRefused}
+  - eval_time: 20m
+    alertname: PortolanCallsRefused
+    exp_alerts:
+    - exp_labels: {severity: info, source_namespace: shop, source_service: a, reason: rate limited}
+      exp_annotations:
+        summary: "The mesh refuses calls from shop/a: rate limited."
+        description: The label `dialled` of portolan_refused_requests_total and portolan_refused_connections_total contains the hostnames that it calls.
+
 - name: plaintext calls
   interval: 1m
   input_series:

@@ -110,6 +110,10 @@ func TestWireLimitsApplyOnEveryWay(t *testing.T) {
 		}
 	}
 	checkOtherPort()
+	m.envoy.Eventually("the server counts the peer's refusals", func() bool {
+		refused, _ := m.sumLimited(peerID(cliPath)[len("spiffe://"):])
+		return refused > 0
+	})
 	// The mesh has its own reasons for some of these statuses.
 	for _, status := range []int{400, 403, 429, 503} {
 		m.setLimits("", fmt.Sprint("8080 from=mesh abort=", status, farFuture))

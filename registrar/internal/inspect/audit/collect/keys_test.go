@@ -16,6 +16,9 @@ import (
 func newKeyedPod(t *testing.T, names, aliases, keys string) Pod {
 	t.Helper()
 	source := annotation.AccessSource{Names: strings.Fields(names), Aliases: strings.Fields(aliases), Namespace: map[string]string{}}
+	for name := range strings.FieldsSeq(names + " " + aliases) { // these are no access keys
+		source.Namespace[annotation.KeyRateLimitPrefix+name] = "8080=5"
+	}
 	for name := range strings.FieldsSeq(keys) {
 		source.Namespace[annotation.KeyAllowPrefix+name] = "*=mesh"
 	}

@@ -1,0 +1,52 @@
+package collect
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/metrics"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/audit"
+)
+
+// The report has each entry of a port's rate limits once, and adds up the nodes' excess, which an older node lacks. A caller whose
+// requests were all limited is still allowed, and the proposal is the same as without limits.
+func TestRateLimits(t *testing.T) {
+	t.Parallel()
+	web := buildCall(payments(), "8080", "http")
+	web.SourceNamespace, web.SourceService = "shop", "web"
+	buildReport := func(limits string, count metrics.InboundCount) audit.Report {
+		p := newPod(t, "payments-1", "", "")
+		p.Access.Limits, _ = annotation.ResolveRateLimits(annotation.AccessSource{Pod: map[string]string{annotation.KeyRateLimit: limits}}, nil)
+		f := newFacts("node", p)
+		f.Calls[web], f.LastCalls = count, map[resource.Call]LastCall{web: {Passed: noon()}}
+		return f.BuildReport("")
+	}
+	limited := buildReport("8080=5; 8080 each=1 dry-run; 9090=7", metrics.InboundCount{Passed: 4, Limited: 4, WouldBeLimited: 3})
+	older := buildReport("", metrics.InboundCount{Passed: 2})
+	merged := audit.Merge(limited, older, limited)
+	var text strings.Builder
+	if err := merged.Print(&text); err != nil {
+		t.Fatal(err)
+	}
+	const want = `
+    rate limit: 8080=5 (endpoint.aether.io/rate-limit on the pod)
+    rate limit: 8080 each=1 dry-run (endpoint.aether.io/rate-limit on the pod)
+    ns/shop/sa/web  allowed  10 passed, 8 of them limited, 6 would be limited, last seen <2m ago
+  port 9090`
+	if !strings.Contains(text.String(), want) {
+		t.Errorf("got\n%s", text.String())
+	}
+	if diff := cmp.Diff(older.Propose(noon()), limited.Propose(noon())); diff != "" {
+		t.Error(diff)
+	}
+	merged.Services[0].Ports[0].Callers[0].Open = true
+	merged.KeepSince(noon().Add(time.Minute))
+	if got := merged.Services[0].Ports[0].Callers[0]; got.Limited+got.WouldBeLimited > 0 {
+		t.Errorf("after the cutoff, the caller has %+v", got)
+	}
+}

@@ -1,0 +1,39 @@
+package console
+
+import (
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+)
+
+// A port has the distinct limits of its target port on all pods. It omits expired faults, and limits that have no effect.
+func TestLimits(t *testing.T) {
+	t.Parallel()
+	now := time.Date(2026, 1, 2, 12, 0, 0, 0, time.UTC)
+	limits := annotation.RateLimits{{Port: 80, Rate: 1}, {Port: 8080, Rate: 5}, {Port: 8080, Caller: annotation.EachCaller, Rate: 2, DryRun: true}}
+	abortUntil := func(until time.Time) annotation.Faults {
+		return annotation.Faults{{Port: 8080, From: annotation.FromMesh, Abort: 503, Percent: 20, Until: until}}
+	}
+	r := reading.Reading{Node: "node1", Time: now, Access: map[string]status.Access{
+		"shop/web-1": {Limits: limits, Faults: abortUntil(now)},
+		"shop/web-2": {Limits: limits, Faults: abortUntil(now.Add(time.Second))},
+		"shop/web-3": {Limits: annotation.RateLimits{{Port: 8080, Rate: 9}}, LimitsProblem: "no memory"},
+	}}
+	r.Services = []reading.Service{{Key: "shop/web", Ports: []reading.Port{{Number: 80}}}}
+	for pod := range r.Access {
+		r.Services[0].Pods = append(r.Services[0].Pods, reading.Pod{Name: pod, Node: r.Node, Ports: []reading.PodPort{{Number: 80, Target: 8080}}})
+	}
+	s := newTestServer(r)
+	const fault = "8080 from=mesh abort=503 percent=20 until=2026-01-02T12:00:01Z"
+	want := []limitView{{kindLimit, "8080=5"}, {kindDryRun, "8080 each=2 dry-run"}, {kindFault, fault}}
+	if diff := cmp.Diff(want, s.view.Load().services["shop/web"].Ports[0].Limits); diff != "" {
+		t.Error(diff)
+	}
+	checkText(t, s, "/", "anyone rate limit rate limit dry run injected fault")
+	checkText(t, s, "/service?name=shop/web", "rate limit 8080=5", "injected fault "+fault)
+}
