@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
 // AccessRefused is the metric of the calls that an access rule refused.
@@ -46,7 +47,7 @@ type InboundCounts map[resource.Call]InboundCount
 // ReadInbound returns Envoy's counters of the calls to this node's pods.
 func (h *Handler) ReadInbound(ctx context.Context) (InboundCounts, error) {
 	counts := InboundCounts{}
-	if err := h.copyEnvoy(ctx, io.Discard, allCallStatistics+`(requests|connections|rate_limited_requests|access_\w+)\.`, counts); err != nil {
+	if err := h.copyEnvoy(ctx, io.Discard, allCallStatistics+`(requests|failed_requests|connections|rate_limited_requests|access_\w+)\.`, counts); err != nil {
 		return nil, err
 	}
 	return counts, nil
@@ -83,6 +84,9 @@ func (c InboundCounts) add(metric string, call resource.Call, rest string) {
 		count.DryRun[DryRunResult{entry, strings.Contains(rest, ","+resource.DryRunResultTag+`="`+resource.DryRunAllowed+`"`)}] += n
 	// A request that gets 421 was meant for another service, and is not checked against this pod's rule.
 	case metric == "portolan_requests_total" && !strings.Contains(rest, `,code="421"`), metric == "portolan_connections_total":
+		count.Passed += n
+	// An injected fault can have that status too, but follows the rule.
+	case metric == "portolan_failed_requests_total" && strings.Contains(rest, `,code="421"`) && strings.Contains(rest, `,reason="`+outcome.ReasonInjectedFault+`"`):
 		count.Passed += n
 	default:
 		return

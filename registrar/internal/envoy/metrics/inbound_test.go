@@ -3,10 +3,12 @@ package metrics
 import (
 	"io"
 	"log/slog"
+	"maps"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -79,6 +81,35 @@ func TestInboundCounts(t *testing.T) {
 	envoy.Close()
 	if _, page := scrapePage(t, New(cfg), http.MethodGet, "/metrics"); <-passed != nil || !strings.Contains(page, AccessRefused) {
 		t.Errorf("without Envoy, the page is\n%s", page)
+	}
+}
+
+// Limited and aborted requests have passed the access rule. The page has the limited requests as a metric of calls, and lacks
+// the counter that only the commands need.
+func TestLimitedCounts(t *testing.T) {
+	t.Parallel()
+	const call = `{call="destination|spiffe://td/ns/shop/sa/a|http://shop/payments:8080",`
+	counts := InboundCounts{}
+	var page strings.Builder
+	err := New(Config{TrustDomain: "td"}).rewriteMetrics(&page, strings.NewReader(`# TYPE envoy_portolan_failed_requests counter
+envoy_portolan_failed_requests`+call+`code="421",flags="FI",reason="injected fault"} 1
+# TYPE envoy_portolan_rate_limited_requests counter
+envoy_portolan_rate_limited_requests`+call+`dry_run="false"} 4
+envoy_portolan_rate_limited_requests`+call+`dry_run="true"} 3
+# TYPE envoy_portolan_requests counter
+envoy_portolan_requests`+call+`code="421"} 1
+envoy_portolan_requests`+call+`code="429"} 4
+# TYPE envoy_portolan_stopped_in_tcp_requests counter
+envoy_portolan_stopped_in_tcp_requests`+call+`code="429",flags="RL",reason="rate limited"} 4
+`), counts)
+	want := []InboundCount{{Passed: 5, Limited: 4, WouldBeLimited: 3}}
+	if got := slices.Collect(maps.Values(counts)); err != nil || !cmp.Equal(want, got) {
+		t.Errorf("got %v, %v", got, err)
+	}
+	const series = `portolan_rate_limited_requests_total{reporter="destination",source_namespace="shop",source_service="a",` +
+		`destination_namespace="shop",destination_service="payments",port="8080",protocol="http",dry_run="true"} 3`
+	if !strings.Contains(page.String(), series) || strings.Contains(page.String(), "stopped") {
+		t.Errorf("the page is\n%s", page.String())
 	}
 }
 

@@ -23,9 +23,9 @@ import (
 )
 
 const (
-	// LimitedRequests is the counter of the requests that exceeded a port's rate limit or its dry run. LimitedDryRunTag is
-	// "false" for the limit and "true" for the dry run, and a request that exceeds both counts in both series.
-	LimitedRequests  = "rate_limited_requests"
+	// LimitedRequests is the counter of the requests that exceeded a port's rate limit or its dry run.
+	LimitedRequests = "rate_limited_requests"
+	// LimitedDryRunTag is "false" for the limit and "true" for the dry run. A request that exceeds both counts in both series.
 	LimitedDryRunTag = "dry_run"
 	// StoppedInTCP is the counter of the limited and aborted requests that the caller's node misses, because it carries
 	// them in a raw TCP connection.
