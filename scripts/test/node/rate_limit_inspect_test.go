@@ -115,8 +115,8 @@ func (s limitScene) checkWatchedLimit(t *testing.T) {
 func (s limitScene) checkWatchedFault(t *testing.T) {
 	t.Parallel()
 	const reason = "an injected fault aborted the request"
-	server := s.addLimited(t, "faulty", map[string]string{annotation.KeyPorts: "8080,9090=h2"})
-	callers, tap := s.listWatchedCallers(t, server), startTap(t, s.node, "faulty")
+	server := s.addLimited(t, "broken", map[string]string{annotation.KeyPorts: "8080,9090=h2"})
+	callers, tap := s.listWatchedCallers(t, server), startTap(t, s.node, "broken")
 	top := topReader{installPlugin(t, s.node), callers}
 	var rows []string
 	for _, c := range callers {
@@ -129,12 +129,12 @@ func (s limitScene) checkWatchedFault(t *testing.T) {
 	for _, status := range []int{400, 403, 429, 599} {
 		setFaults(status)
 		callers[0].send.awaitFirst(t, fmt.Sprint(status, " injected fault"))
-		if out := top.await(t, "faulty --by=caller", rows...); strings.Contains(out, "refused:") || strings.Contains(out, "returned an error") {
+		if out := top.await(t, "broken --by=caller", rows...); strings.Contains(out, "refused:") || strings.Contains(out, "returned an error") {
 			t.Errorf("top blames something else for %d:\n%s", status, out)
 		}
 	}
-	top.await(t, "faulty --by=pod", `8080 [^\n]* 100\.0 [^\n]*`+reason, `9090 [^\n]* 100\.0 [^\n]*`+reason)
+	top.await(t, "broken --by=pod", `8080 [^\n]* 100\.0 [^\n]*`+reason, `9090 [^\n]* 100\.0 [^\n]*`+reason)
 	tap.awaitLine(t, `in shop/cli -> \S+:8080 POST / 403 injected fault`)
-	awaitInspected(t, s.node, "access -n shop faulty", 0, `ns/shop/sa/cron +allowed +\d+ passed(, last seen[^\n]*|, connected)?\n`)
-	awaitPage(t, startConsole(t, s.node)+"service?name=shop/faulty", `injected fault 8080 from=mesh abort=599 percent=100 until=`)
+	awaitInspected(t, s.node, "access -n shop broken", 0, `ns/shop/sa/cron +allowed +\d+ passed(, last seen[^\n]*|, connected)?\n`)
+	awaitPage(t, startConsole(t, s.node)+"service?name=shop/broken", `injected fault 8080 from=mesh abort=599 percent=100 until=`)
 }
