@@ -101,8 +101,10 @@ func TestParseFaults(t *testing.T) {
 		value, want string
 		errors      []string
 	}{
-		{"90 until=2020-01-01T02:00:00.5+02:00 DELAY=1500ms from=ns/a/sa/*; 80 from=mesh abort=400 percent=1" + someEnd,
-			"80 from=mesh abort=400 percent=1" + someEnd + "; 90 from=ns/a/sa/* delay=1.5s percent=100 until=2020-01-01T00:00:00Z", nil},
+		{
+			"90 until=2020-01-01T02:00:00.5+02:00 DELAY=1500ms from=ns/a/sa/*; 80 from=mesh abort=400 percent=1" + someEnd,
+			"80 from=mesh abort=400 percent=1" + someEnd + "; 90 from=ns/a/sa/* delay=1.5s percent=100 until=2020-01-01T00:00:00Z", nil,
+		},
 		{valid + someEnd + ";" + valid + someEnd, valid + " percent=100" + someEnd, []string{"repeats a port"}},
 		{valid, "", []string{"no until=; use `kubectl portolan fault`"}},
 		{"80 abort=503" + someEnd + "; 80 from=mesh" + someEnd, "", []string{"no callers", "no effect"}},

@@ -18,7 +18,7 @@ const MaxRate = 1_000_000
 const (
 	// AllCallers limits the requests of all callers together.
 	AllCallers access.Identity = ""
-	// EachCaller limits every identity that has no entry of its own.
+	// EachCaller limits every identity that no entry names.
 	EachCaller access.Identity = "each"
 )
 

@@ -44,7 +44,9 @@ func (n namespace) check(listPods func() ([]model.Workload, error)) (found []fin
 		service, isForService := annotation.CutServiceKey(key)
 		limited, isRateLimit := annotation.CutRateLimitKey(key)
 		return slices.Contains(unknown, key) || !isRateLimit && !annotation.HasRule(map[string]string{key: n.keys.Access[key]}, true) ||
-			slices.ContainsFunc(n.records, func(r model.Endpoint) bool { return !isForService && !isRateLimit || r.Service.Name == cmp.Or(service, limited) })
+			slices.ContainsFunc(n.records, func(r model.Endpoint) bool {
+				return !isForService && !isRateLimit || r.Service.Name == cmp.Or(service, limited)
+			})
 	})
 	if len(doubtful) == 0 {
 		return found, nil

@@ -19,7 +19,7 @@ const ownPrefix = "x-portolan-"
 func TestOwnHeadersAreRemoved(t *testing.T) {
 	t.Parallel()
 	standard := []string{"x-forwarded-for", "grpc-status", "retry-after", "x-version"} // an example route sets x-version
-	exempt := []string{"in_unknown", "mirror"}                          // one forwards nothing, and only Envoy calls the other
+	exempt := []string{"in_unknown", "mirror"}                                         // one forwards nothing, and only Envoy calls the other
 	for _, shape := range resourcetest.BuildShapes(t) {
 		for _, r := range shape.Resources {
 			eachMessage(t, r, func(m proto.Message) {

@@ -218,7 +218,7 @@ func TestWireFaultSelectsRequests(t *testing.T) {
 	cli, longer, elsewhere := m.newCaller(cliPath), m.newCaller(cliPath+"2"), m.newCaller("ns/ops2/sa/cli")
 	for fault, want := range map[string][3]string{
 		"from=" + cliPath + farFuture:          {aborted, "8080", "8080"},
-		"from=ns/ops/sa/*" + farFuture:     {aborted, aborted, "8080"},
+		"from=ns/ops/sa/*" + farFuture:         {aborted, aborted, "8080"},
 		"from=" + peerID(cliPath) + farFuture:  {"8080", "8080", "8080"},
 		"from=mesh until=2020-01-01T00:00:00Z": {"8080", "8080", "8080"},
 	} {
