@@ -94,7 +94,7 @@ func (b *Budget) ExplainRefusedRule(pod model.Pod) string {
 // ExplainRefusedDryRun returns why Envoy has the pod's rule but not its dry run, and the fix. Otherwise it returns "".
 func (b *Budget) ExplainRefusedDryRun(key model.AttachmentKey) string {
 	if r := b.Find(key); r.Part == DryRun {
-		return "the pod's requests are not counted for the paths of its dry run, because " + r.String()
+		return "the pod's requests are not counted for the paths and rate limits of its dry runs, because " + r.String()
 	}
 	return ""
 }

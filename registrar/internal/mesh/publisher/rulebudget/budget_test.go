@@ -8,6 +8,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/portolan-mesh/portolan/api/access"
+	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -63,6 +67,27 @@ func TestDivide(t *testing.T) {
 			if got := formatParts(b, claims); got != c.want {
 				t.Errorf("%s, seed %d: got %s, want %s", c.name, seed, got, c.want)
 			}
+		}
+	}
+}
+
+// Rate limits that do not fit are removed from the pod's filters. A dry run that does not fit leaves the enforced limit in force.
+func TestRefusedLimits(t *testing.T) {
+	t.Parallel()
+	b := New(model.SharesEnforce)
+	b.Set(Claim{Key: model.AttachmentKey{ContainerID: "older"}, Rule: Share - 1<<20}) // leaves room for one entry with each
+	for value, want := range map[string]string{
+		"8080 each=5":                      "8080 each=5",
+		"8080 each=5; 9090 each=5":         "",
+		"8080 each=5; 8080 each=2 dry-run": "8080 each=5",
+	} {
+		pod := model.Pod{Since: time.Unix(1, 0), Ports: []port.Port{{Number: 8080, Protocol: port.HTTP}, {Number: 9090, Protocol: port.HTTP}}}
+		pod.Access.Limits, _ = annotation.ParseRateLimits(value, access.Origin{}, nil)
+		b.Set(EstimateClaim(pod, nil))
+		got, _ := b.Find(pod.Key).ApplyTo(resource.Pod{Limits: pod.Access.Limits}, nil)
+		why := b.ExplainRefusedLimits(pod.Key) + b.ExplainRefusedDryRun(pod.Key)
+		if got.Limits.String() != want || (why == "") != (want == value) || pod.Access.Limits.String() != value {
+			t.Errorf("%s: got %q and the explanation %q, want %q", value, got.Limits, why, want)
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/api/access"
+	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -15,9 +16,9 @@ type Claim struct {
 	Namespace, Pod string
 	// Since is stored with the attachment, so a restart keeps the order.
 	Since time.Time
-	// Rule is the number of bytes for the enforced rule, and DryRun is what the dry run adds.
+	// Rule is the number of bytes for the enforced rule, and DryRun is what the dry runs of the rule and of the rate limits add.
 	Rule, DryRun int
-	// Limits is the number of bytes for the rate limits, their dry runs, and the faults.
+	// Limits is the number of bytes for the enforced rate limits and the faults.
 	Limits int
 }
 
@@ -29,11 +30,17 @@ func EstimateClaim(pod model.Pod, exports []resource.Export) Claim {
 		chains.ServicesName, chains.Marked, chains.OnlyMarked = s.Name, s.Marked, s.OnlyMarked
 	}
 	c.Rule = resource.EstimateAccessMemory(chains, pod.Access.Rule)
-	c.Limits = resource.EstimateLimitMemory(chains)
+	c.Limits = resource.EstimateLimitMemory(removeDryRuns(chains))
+	c.DryRun = resource.EstimateLimitMemory(chains) - c.Limits
 	if chains.DryRun = pod.Access.DryRun; len(chains.DryRun) > 0 {
-		c.DryRun = resource.EstimateAccessMemory(chains, pod.Access.Rule) - c.Rule
+		c.DryRun += resource.EstimateAccessMemory(chains, pod.Access.Rule) - c.Rule
 	}
 	return c
+}
+
+func removeDryRuns(p resource.Pod) resource.Pod {
+	p.DryRun, p.Limits = nil, slices.DeleteFunc(slices.Clone(p.Limits), func(l annotation.RateLimit) bool { return l.DryRun })
+	return p
 }
 
 func (c Claim) isCounted() bool { return c.Rule+c.DryRun > Allowance || c.Limits > Allowance }
@@ -57,7 +64,7 @@ func (c Claim) countBytes(part Part) int {
 // previous rule would not fail closed, because the new rule may refuse more.
 func (r Refusal) ApplyTo(p resource.Pod, rule access.Rule) (resource.Pod, access.Rule) {
 	if r.Part != Nothing {
-		p.DryRun = nil
+		p = removeDryRuns(p)
 	}
 	if r.Part == Limits || r.Part == Rule {
 		p.Limits, p.Faults = nil, nil
