@@ -69,8 +69,11 @@ func (r Rules) addAccess(d Decision, w model.Workload) (Decision, error) {
 	}
 	resolved, err := ResolveAccess(d.Pod, w)
 	d.Pod.Access = model.PodAccess{Rule: resolved.Rule, DryRun: resolved.DryRun, Unknown: err != nil, Isolated: decideIsolated(d.Pod, w, true)}
-	d.Pod.Access.Limits, d.Pod.Access.Faults, _ = ResolveLimits(d.Pod, w) // Edits reports the errors
 	d.Meshed, d.AccessProblems = err == nil, checkDryRun(resolved)
+	d.Pod.Access.Limits, d.Pod.Access.Faults, _ = ResolveLimits(d.Pod, w)
+	if d.Workload == nil { // otherwise Edits reports them
+		d.AccessProblems = append(d.AccessProblems, checkLimits(d.Pod, w)...)
+	}
 	return d, err
 }
 

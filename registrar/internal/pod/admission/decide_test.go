@@ -94,6 +94,18 @@ func TestWithoutWorkload(t *testing.T) {
 	}
 }
 
+// Without Kubernetes, nothing calls Edits, so the decision itself reports the invalid entries of rate limits and faults.
+func TestInvalidLimitWithoutWorkload(t *testing.T) {
+	t.Parallel()
+	annotations := map[string]string{annotation.KeyPorts: "8080,9090", annotation.KeyRateLimit: "8080=0; 9090=5"}
+	for want, w := range []*model.Workload{new(newWorkload(annotations)), nil} {
+		d, err := rules.Decide(newRequest(annotations), w, now)
+		if err != nil || d.Pod.Access.Limits.String() != "9090=5" || len(d.AccessProblems) != want {
+			t.Errorf("got the limits %q and the problems %v (%v), want %d problems", d.Pod.Access.Limits, d.AccessProblems, err, want)
+		}
+	}
+}
+
 // Account, opt-in and ports come from the API object.
 func TestDecideInACluster(t *testing.T) {
 	t.Parallel()
