@@ -27,8 +27,8 @@ func (s limitScene) checkAbort(t *testing.T) {
 	web := call.with("/retried").open(t)
 	s.setFault(t, server, "abort=503 percent=50", time.Now().Add(time.Hour))
 	web.awaitLimited(t, resultAborted)
-	// One of 16 requests fails, which is 50 of 800. With one retry more or fewer, it would be 25 or 100. A correct result is
-	// outside these bounds less than once in a million runs.
+	// One of 16 requests fails, which is 50 of 800. With one retry fewer, it would be 100. A correct result is outside these
+	// bounds less than once in a million runs.
 	if got := web.count(800); got[resultAborted] < 18 || got[resultAborted] > 88 || got[resultAborted]+got[server.passed] != 800 {
 		t.Errorf("got %v, want about 94%% successes", got)
 	}

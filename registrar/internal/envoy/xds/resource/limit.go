@@ -178,10 +178,10 @@ func buildLimitMappers() []*hcmv3.ResponseMapper {
 	return []*hcmv3.ResponseMapper{buildReasonMapper(repliesFor(flagAborted), injectedFault), limited}
 }
 
-// stoppedByLimits selects the requests that may have reached no application because of a rate limit or a fault. They are
-// counted like requests that did, because a caller cannot invent their ports.
+// stoppedByLimits selects the limited and aborted requests, and the delayed requests that ended without a response. They are
+// counted like requests that reached the application, because a caller cannot invent their ports.
 func stoppedByLimits() *accesslogv3.AccessLogFilter {
-	return repliesFor(flagLimited, flagAborted, flagDelayed)
+	return ifAny(repliesFor(flagLimited, flagAborted), ifAll(repliesFor(flagDelayed), ifStatusIs(0)))
 }
 
 // countLimited counts the LimitedRequests. call is the tag's format string.

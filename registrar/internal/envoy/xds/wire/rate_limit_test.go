@@ -1,6 +1,7 @@
 package wire_test
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"strings"
@@ -234,6 +235,35 @@ func TestWireFaultSelectsRequests(t *testing.T) {
 	// The chance that either count is below 50 is less than one in 10^12.
 	if got[aborted] < 50 || got["8080"] < 50 || count("delays_injected") != int64(got[aborted]) || count("aborts_injected")-before != int64(got[aborted]) {
 		t.Errorf("got %v, and Envoy counted %v", got, m.envoy.Stats("fault"))
+	}
+}
+
+// The server counts a request that its caller gives up during a delay. A delayed request to a closed port counts only as
+// refused, as it does without the delay.
+func TestWireDelayedRequestsCountOnce(t *testing.T) {
+	t.Parallel()
+	m := newPathMesh(t)
+	sum := func(name string) (total int64) {
+		for _, n := range m.envoy.Stats(`^portolan\.` + name + `\.`) {
+			total += n
+		}
+		return total
+	}
+	m.setLimits("", "8080 from=mesh delay=5m"+farFuture)
+	for i, h2 := range []bool{false, true} {
+		c := m.newTLSClient(ownID(cliPath), m.portOf(m.server, 15009), "8080.http."+m.server.spec.UID, h2)
+		ctx, cancel := context.WithCancel(t.Context())
+		go func() { _, _ = tryRequest(c, guardedName, func(r *http.Request) { *r = *r.WithContext(ctx) }) }()
+		m.envoy.Eventually("the request is delayed", func() bool { return m.envoy.Stat("http.in_http.fault.active_faults") == 1 })
+		cancel()
+		m.envoy.Eventually("the request is counted", func() bool { return sum("requests") == int64(i+1) })
+		m.envoy.Eventually("the delay has ended", func() bool { return m.envoy.Stat("http.in_http.fault.active_faults") == 0 })
+	}
+	m.setLimits("", "8080 from=mesh delay=1ms"+farFuture)
+	m.sendRequest(m.newCaller(cliPath), guardedName)
+	m.envoy.Eventually("the refusal is counted", func() bool { return sum("refused_requests") == 1 })
+	if got := sum("requests"); got != 2 {
+		t.Errorf("%d requests are counted, want only the 2 that were given up", got)
 	}
 }
 

@@ -200,7 +200,13 @@ Listener/services-marked|c1-eth0:
                   - or_filter:
                       filters:
                       - {grpc_status_filter: {statuses: [UNAVAILABLE], exclude: true}}
-                      - {response_flag_filter: {flags: [RL, FI, DI]}}
+                      - or_filter:
+                          filters:
+                          - {response_flag_filter: {flags: [RL, FI]}}
+                          - and_filter:
+                              filters:
+                              - {response_flag_filter: {flags: [DI]}}
+                              - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
                       - extension_filter:
                           name: envoy.access_loggers.extension_filters.cel
                           typed_config:
@@ -227,7 +233,13 @@ Listener/services-marked|c1-eth0:
                   - or_filter:
                       filters:
                       - {grpc_status_filter: {statuses: [UNAVAILABLE], exclude: true}}
-                      - {response_flag_filter: {flags: [RL, FI, DI]}}
+                      - or_filter:
+                          filters:
+                          - {response_flag_filter: {flags: [RL, FI]}}
+                          - and_filter:
+                              filters:
+                              - {response_flag_filter: {flags: [DI]}}
+                              - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
                       - extension_filter:
                           name: envoy.access_loggers.extension_filters.cel
                           typed_config:
@@ -257,7 +269,13 @@ Listener/services-marked|c1-eth0:
                       use_independent_randomness: true
                   - or_filter:
                       filters:
-                      - {response_flag_filter: {flags: [RL, FI, DI]}}
+                      - or_filter:
+                          filters:
+                          - {response_flag_filter: {flags: [RL, FI]}}
+                          - and_filter:
+                              filters:
+                              - {response_flag_filter: {flags: [DI]}}
+                              - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
                       - extension_filter:
                           name: envoy.access_loggers.extension_filters.cel
                           typed_config:

@@ -470,7 +470,13 @@ in/http:
                 - or_filter:
                     filters:
                     - {grpc_status_filter: {statuses: [UNAVAILABLE], exclude: true}}
-                    - {response_flag_filter: {flags: [RL, FI, DI]}}
+                    - or_filter:
+                        filters:
+                        - {response_flag_filter: {flags: [RL, FI]}}
+                        - and_filter:
+                            filters:
+                            - {response_flag_filter: {flags: [DI]}}
+                            - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
                     - extension_filter:
                         name: envoy.access_loggers.extension_filters.cel
                         typed_config:
@@ -497,7 +503,13 @@ in/http:
                 - or_filter:
                     filters:
                     - {grpc_status_filter: {statuses: [UNAVAILABLE], exclude: true}}
-                    - {response_flag_filter: {flags: [RL, FI, DI]}}
+                    - or_filter:
+                        filters:
+                        - {response_flag_filter: {flags: [RL, FI]}}
+                        - and_filter:
+                            filters:
+                            - {response_flag_filter: {flags: [DI]}}
+                            - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
                     - extension_filter:
                         name: envoy.access_loggers.extension_filters.cel
                         typed_config:
@@ -527,7 +539,13 @@ in/http:
                     use_independent_randomness: true
                 - or_filter:
                     filters:
-                    - {response_flag_filter: {flags: [RL, FI, DI]}}
+                    - or_filter:
+                        filters:
+                        - {response_flag_filter: {flags: [RL, FI]}}
+                        - and_filter:
+                            filters:
+                            - {response_flag_filter: {flags: [DI]}}
+                            - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
                     - extension_filter:
                         name: envoy.access_loggers.extension_filters.cel
                         typed_config:
