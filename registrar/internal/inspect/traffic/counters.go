@@ -18,8 +18,6 @@ type Counters struct {
 	Refusals []Refusal `json:"refusals"`
 	// Forwarded is apart from Calls, so that earlier releases do not show a parent without its own calls as idle.
 	Forwarded []Forward `json:"forwarded,omitempty"`
-	// Limited has the requests to the node's pods that exceeded a rate limit or its dry run, sorted by flow.
-	Limited []Limited `json:"-"`
 	// Routes is nil if Envoy did not respond, or if the registrar is too old to report them.
 	Routes *RouteCounters `json:"routes,omitempty"`
 	// ByPod has the requests that the node's pods have received, with the pod as Service, and sent, with the pod as Caller.
@@ -69,14 +67,6 @@ type Call struct {
 type Forward struct {
 	Flow
 	Count uint64 `json:"count"`
-}
-
-// Limited counts a caller's requests over a port's rate limit, at the server's node. The flow has the caller's ServiceAccount,
-// and the pod's own name and port.
-type Limited struct {
-	Flow
-	// Refused counts those that got a 429, and OverDryRun those that the dry run would refuse. A request can be in both.
-	Refused, OverDryRun uint64
 }
 
 // Bucket is the number of requests that took at most this number of seconds.

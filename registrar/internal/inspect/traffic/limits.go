@@ -1,37 +1,16 @@
 package traffic
 
 import (
-	"slices"
-	"strings"
-
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
-// parseLimited returns Counters.Limited.
-func parseLimited(families map[string]*dto.MetricFamily) (out []Limited) {
+// listLimitRefusals returns the selected requests that the rate limits of the node's pods have refused.
+func listLimitRefusals(families map[string]*dto.MetricFamily, include func(labels) bool) (out []Refusal) {
 	for _, m := range families["portolan_rate_limited_requests_total"].GetMetric() {
-		l := labelsOf(m)
-		flow := l.toFlow()
-		i, found := slices.BinarySearchFunc(out, flow, Limited.Compare)
-		if !found {
-			out = slices.Insert(out, i, Limited{Flow: flow})
-		}
-		if l["dry_run"] == "true" {
-			out[i].OverDryRun += readCounter(m)
-		} else {
-			out[i].Refused += readCounter(m)
-		}
-	}
-	return out
-}
-
-// listLimitRefusals returns the refusals of the selected flows.
-func listLimitRefusals(limited []Limited, selects func(Flow) bool) (out []Refusal) {
-	for _, l := range limited {
-		if l.Refused > 0 && selects(l.Flow) {
-			out = append(out, l.buildRefusal(outcome.ReasonRateLimited, l.Refused))
+		if l := labelsOf(m); l["dry_run"] != "true" && include(l) {
+			out = append(out, l.toFlow().buildRefusal(outcome.ReasonRateLimited, readCounter(m)))
 		}
 	}
 	return out
@@ -69,5 +48,3 @@ func listLimitedByPod(families map[string]*dto.MetricFamily) (out []Refusal) {
 func (f Flow) buildRefusal(reason string, count uint64) Refusal {
 	return Refusal{Caller: f.Caller, Dialed: f.Service + ":" + f.Port, Reason: reason, Count: count, Service: f.Service, Port: f.Port}
 }
-
-func (f Flow) isFromOtherMesh() bool { return strings.HasPrefix(f.Caller, "spiffe://") }

@@ -38,13 +38,12 @@ portolan_stopped_in_tcp_requests_total{` + peer + to + `,code="429",reason="rate
 	want := Counters{
 		Calls:    []Call{{Flow: web, Results: results{"429": 1}, Failures: failures{outcome.InjectedFault: 1}, Partial: true}},
 		Refusals: []Refusal{refuse(web, "payments", 4), refuse(foreign, "shop/payments:80", 3), refuse(web, "shop/payments:80", 2)},
-		Limited:  []Limited{{Flow: web, Refused: 6, OverDryRun: 9}, {Flow: foreign, Refused: 3}},
 		Routes:   &RouteCounters{Calls: []Call{}, Retried: []Call{}},
 	}
 	if got, err := Parse(strings.NewReader(page)); err != nil || !cmp.Equal(want, got) {
 		t.Error(err, cmp.Diff(want, got))
 	}
-	want = Counters{Calls: []Call{}, Limited: want.Limited, Refusals: []Refusal{refuse(web, "shop/payments:80", 6), refuse(foreign, "shop/payments:80", 3)}}
+	want = Counters{Calls: []Call{}, Refusals: []Refusal{refuse(foreign, "shop/payments:80", 3), refuse(web, "shop/payments:80", 6)}}
 	if got, err := ParseInbound(strings.NewReader(page)); err != nil || !cmp.Equal(want, got) {
 		t.Error(err, cmp.Diff(want, got))
 	}

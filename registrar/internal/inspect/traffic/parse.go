@@ -14,21 +14,31 @@ import (
 )
 
 // Parse reads the call metrics in the Prometheus text format.
-func Parse(metrics io.Reader) (Counters, error) { return parse(metrics, labels.shouldCount) }
+func Parse(metrics io.Reader) (Counters, error) {
+	families, err := readFamilies(metrics)
+	if err != nil {
+		return Counters{}, err
+	}
+	return buildCounters(families, labels.shouldCount), nil
+}
 
 // ParseInbound is like Parse, but returns the calls that the node's pods have received, and no refusals other than those
 // of rate limits. A caller is namespace/ServiceAccount.
 func ParseInbound(metrics io.Reader) (Counters, error) {
-	c, err := parse(metrics, func(l labels) bool { return l["reporter"] == "destination" })
-	return Counters{Calls: c.Calls, Limited: c.Limited, Refusals: listLimitRefusals(c.Limited, func(Flow) bool { return true })}, err
-}
-
-func parse(metrics io.Reader, include func(labels) bool) (Counters, error) {
-	parser := expfmt.NewTextParser(model.UTF8Validation)
-	families, err := parser.TextToMetricFamilies(metrics)
+	families, err := readFamilies(metrics)
 	if err != nil {
 		return Counters{}, err
 	}
+	isInbound := func(l labels) bool { return l["reporter"] == "destination" }
+	return Counters{Calls: buildCounters(families, isInbound).Calls, Refusals: listLimitRefusals(families, isInbound)}, nil
+}
+
+func readFamilies(metrics io.Reader) (map[string]*dto.MetricFamily, error) {
+	parser := expfmt.NewTextParser(model.UTF8Validation)
+	return parser.TextToMetricFamilies(metrics)
+}
+
+func buildCounters(families map[string]*dto.MetricFamily, include func(labels) bool) Counters {
 	calls := callSet{}
 	each := func(name string, add func(*Call, labels, *dto.Metric)) {
 		for _, metric := range families[name].GetMetric() {
@@ -57,12 +67,11 @@ func parse(metrics io.Reader, include func(labels) bool) (Counters, error) {
 	each("portolan_connection_sent_bytes_total", func(c *Call, _ labels, m *dto.Metric) { c.SentBytes += readCounter(m) })
 	each("portolan_delayed_connections_total", func(c *Call, _ labels, m *dto.Metric) { c.Delayed += readCounter(m) })
 	each("portolan_request_duration_seconds", func(c *Call, _ labels, m *dto.Metric) { c.Durations = append(c.Durations, readBuckets(m)...) })
-	limited := parseLimited(families)
-	refusals := slices.Concat(listLimitRefusals(limited, Flow.isFromOtherMesh), addStoppedInTCP(calls, families, include))
+	refusals := slices.Concat(listLimitRefusals(families, include), addStoppedInTCP(calls, families, include))
 	return Counters{
 		Calls: sortCalls(calls), Refusals: append(listRefusals(families), refusals...), Forwarded: listForwarded(families), Routes: parseRoutes(families),
-		ByPod: parsePods(families), LimitedByPod: listLimitedByPod(families), Limited: limited,
-	}, nil
+		ByPod: parsePods(families), LimitedByPod: listLimitedByPod(families),
+	}
 }
 
 // callSet collects the series of each flow.
