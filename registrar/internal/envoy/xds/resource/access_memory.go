@@ -98,7 +98,7 @@ const (
 	// heapPerFault is for the expression that ends a fault.
 	heapPerFault = 4 << 10
 	// HeapPerLimitedCaller is for one bucket of an entry for each caller, with a SPIFFE ID of up to 150 bytes.
-	HeapPerLimitedCaller = 768
+	HeapPerLimitedCaller = 1024
 )
 
 // EstimateLimitMemory is like EstimateAccessMemory, for the pod's rate limits and faults. It assumes that every entry for

@@ -253,7 +253,8 @@ func TestWireDelayedRequestsCountOnce(t *testing.T) {
 	for i, h2 := range []bool{false, true} {
 		c := m.newTLSClient(ownID(cliPath), m.portOf(m.server, 15009), "8080.http."+m.server.spec.UID, h2)
 		ctx, cancel := context.WithCancel(t.Context())
-		go func() { _, _ = tryRequest(c, guardedName, func(r *http.Request) { *r = *r.WithContext(ctx) }) }()
+		cancelable := func(r *http.Request) { *r = *r.WithContext(ctx) }
+		go func() { _, _ = tryRequest(c, guardedName, cancelable) }()
 		m.envoy.Eventually("the request is delayed", func() bool { return m.envoy.Stat("http.in_http.fault.active_faults") == 1 })
 		cancel()
 		m.envoy.Eventually("the request is counted", func() bool { return sum("requests") == int64(i+1) })
@@ -305,7 +306,7 @@ func TestWireLimitMemory(t *testing.T) {
 			t.Errorf("%s: the estimate must be between 1 and 5 times the heap", c.name)
 		}
 	}
-	const n = 200
+	const n = 600
 	m.setLimits("8080 each=1000", "")
 	for i := range n {
 		c := m.newCaller(fmt.Sprintf("ns/%s/sa/%s%d", strings.Repeat("n", 30), strings.Repeat("a", 30), i))
@@ -314,6 +315,7 @@ func TestWireLimitMemory(t *testing.T) {
 	}
 	m.envoy.Eventually("the connections are closed", func() bool { return m.envoy.Stat("http.in_http.downstream_cx_active") == 0 })
 	// Removing the entry frees the buckets, but not the callers' statistics.
+	m.setRule() // Envoy frees a connection a moment after it has left the gauge
 	with := m.readHeap()
 	m.setLimits("8080=1000", "")
 	perCaller := (with - m.readHeap()) / n

@@ -75,7 +75,7 @@ func TestDivide(t *testing.T) {
 func TestRefusedLimits(t *testing.T) {
 	t.Parallel()
 	b := New(model.SharesEnforce)
-	b.Set(Claim{Key: model.AttachmentKey{ContainerID: "older"}, Rule: Share - 1<<20}) // leaves room for one entry with each
+	b.Set(Claim{Key: model.AttachmentKey{ContainerID: "older"}, Rule: Share - 3<<19}) // leaves room for one entry with each
 	for value, want := range map[string]string{
 		"8080 each=5":                      "8080 each=5",
 		"8080 each=5; 9090 each=5":         "",

@@ -24,17 +24,17 @@ type Refusal struct {
 // String returns the cause and the fix. It omits what other pods use, because each new text becomes another event.
 func (r Refusal) String() string {
 	subject, others := "access rule", "the rules of older pods"
-	if r.Part == DryRun {
-		subject, others = "dry run", "the enforced rules and limits, and older dry runs"
-	}
 	limit, fix := fmt.Sprintf("the namespace's share of %d MiB on this node", Share>>20), "use fewer or shorter paths, or list fewer callers"
 	sharedFix := "use fewer or shorter paths, list fewer callers, or spread the pods over more nodes"
 	if r.Part == Limits {
 		subject, others = "set of rate limits", "the access rules and the rate limits of older pods"
 		fix = `use "each" on fewer ports`
 		sharedFix = fix + ", or spread the pods over more nodes"
-	} else if r.Part == DryRun {
-		fix, sharedFix = "try fewer paths, callers or rate limits", "try fewer paths, callers or rate limits, or spread the pods over more nodes"
+	}
+	if r.Part == DryRun {
+		subject, others = "dry run", "the enforced rules and limits, and older dry runs"
+		fix = "try fewer paths, callers or rate limits"
+		sharedFix = fix + ", or spread the pods over more nodes"
 	}
 	if r.isNodeFull {
 		others = "the namespaces that use less"
