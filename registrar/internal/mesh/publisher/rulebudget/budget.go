@@ -105,7 +105,7 @@ func (b *Budget) ExplainRefusedLimits(key model.AttachmentKey) string {
 	r := b.Find(key)
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if r.Part == Limits || r.Part == Rule && b.claims[key].Limits > 0 {
+	if r.Part == Limits || r.Part == Rule && b.claims[key].Limits > Allowance {
 		return "the pod's rate limits, faults and dry runs have no effect, because " + r.String()
 	}
 	return ""

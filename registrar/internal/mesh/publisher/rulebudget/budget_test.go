@@ -92,6 +92,18 @@ func TestRefusedLimits(t *testing.T) {
 	}
 }
 
+// A pod whose rule is refused keeps the limits that need no share.
+func TestSmallLimitsOutliveRefusedRule(t *testing.T) {
+	t.Parallel()
+	for value, want := range map[string]string{"8080=5": "8080=5", "8080 each=5": ""} {
+		p := resource.Pod{Ports: []port.Port{{Number: 8080, Protocol: port.HTTP}}}
+		p.Limits, _ = annotation.ParseRateLimits(value, access.Origin{}, nil)
+		if got, _ := (Refusal{Part: Rule}).ApplyTo(p, nil); got.Limits.String() != want {
+			t.Errorf("%s: got %q, want %q", value, got.Limits, want)
+		}
+	}
+}
+
 // Both modes report the same pods until the cause is removed, and only enforce refuses them.
 func TestModes(t *testing.T) {
 	t.Parallel()

@@ -5,7 +5,7 @@ import "fmt"
 // Part is the part of a claim that is refused.
 type Part uint8
 
-// The parts. A pod whose rule is refused loses its limits too, and a pod that loses either loses its dry run.
+// The parts. A pod whose rule is refused loses limits beyond the Allowance too, and a pod that loses either loses its dry run.
 const (
 	Nothing Part = iota
 	DryRun
