@@ -47,6 +47,7 @@ func checkLimits(f NodeFacts) *Result {
 			isListed := slices.ContainsFunc(p.Ports, func(pt port.Port) bool { return pt.Number == l.Port })
 			if text := admission.WarnOfLimit(l, isListed); text != "" {
 				out.Warnings = append(out.Warnings, Finding{Cause: fmt.Sprintf("%s: in %s, %s", p.formatService(), l.Origin, text)})
+				continue // the fixes of the other warnings would keep the limit
 			}
 			if !l.DryRun && p.Access.Rule.Find(l.Port).Callers.AllowsSomePlaintext() {
 				out.Warnings = append(out.Warnings, Finding{
@@ -95,9 +96,12 @@ func checkFaults(f NodeFacts) *Result {
 func (p LimitedPod) checkRawTCP(number uint16, subject string, out *Result) {
 	fix := fmt.Sprintf("if the port serves plain HTTP, set appProtocol on the Service's port, or list the port in %s", annotation.KeyPorts)
 	if slices.Contains(p.ListHTTPPorts(), number) {
-		fix = "restart these callers, whose connections are older than the port's HTTP protocol"
+		fix = "if they send plain HTTP, restart them, because their connections predate the port's protocol; otherwise their next connection fails, so remove the rate limit"
+		if len(p.Access.Limits.Enforced(number)) == 0 {
+			fix = "restart these callers, whose connections are older than the port's HTTP protocol"
+		}
 	} else if subject != "fault" {
-		subject += "'s dry run"
+		subject, fix = subject+"'s dry run", fix+"; otherwise do not enforce the limit, or these calls fail"
 	}
 	if callers := sortDistinct(p.RawTCP[number]); len(callers) > 0 {
 		out.Warnings = append(out.Warnings, Finding{

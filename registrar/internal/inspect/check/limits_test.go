@@ -32,7 +32,11 @@ func TestRateLimitWarnings(t *testing.T) {
 	t.Parallel()
 	const check, warning = "^rate limits", "rate limits warning: shop/web"
 	wantOutput(t, newLimitedNode("80=9; 80 each=5; 81=1 dry-run", "", func(*LimitedPod) {}), check, warning+" port 80 admits plaintext, which bypasses its rate limit")
-	wantOutput(t, newLimitedNode("80=9; 443=1 dry-run", "", admitOnlyMesh), check, "rate limits ok")
+	wantOutput(t, newLimitedNode("80=9; 81=1 dry-run", "", admitOnlyMesh), check, "rate limits ok")
+	for _, limit := range []string{"6379=9", "6379=9 dry-run"} {
+		wantOutput(t, newLimitedNode(limit, "", func(p *LimitedPod) { p.RawTCP = map[uint16][]string{6379: {"ns/a/sa/b"}} }), check,
+			warning+": in endpoint.aether.io/rate-limit on the pod, port 6379 usually carries Redis")
+	}
 	wantOutput(t, newLimitedNode("5432=9", "", admitOnlyMesh), check, warning+": in endpoint.aether.io/rate-limit on the pod, port 5432 usually carries PostgreSQL")
 	wantOutput(t, newLimitedNode("80=9 dry-run", "", func(p *LimitedPod) { p.RawTCP = map[uint16][]string{80: {"ns/a/sa/b", "ns/a/sa/b"}} }), check,
 		warning+" port 80 gets raw TCP from ns/a/sa/b, which its rate limit's dry run misses")

@@ -3,6 +3,7 @@ package explain
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -44,7 +45,7 @@ func (f Facts) checkEvidence(t callTarget) []finding {
 	if f.Evidence.Calls > 0 {
 		return []finding{t.judgeCalls(f.Evidence)}
 	}
-	if f.Evidence.Limited > 0 { // checkLimits has reported them
+	if f.Evidence.Limited > 0 || slices.ContainsFunc(t.endpoints, func(e endpoint) bool { return e.inbound.Limited > 0 }) { // checkLimits has reported them
 		return nil
 	}
 	var peer finding
@@ -72,7 +73,7 @@ func (t callTarget) judgeCalls(e Evidence) finding {
 		return s.doubt(e.formatFailed()+", but "+t.describeChange(e), repeatCall)
 	case failure.IsRejection(): // the other requests succeed, but the same request fails every time
 		return s.doubt(e.formatFailed(), t.fixes.choose(failure))
-	case lasting > e.Calls/2: // the few successes may have come before the failures, or after them
+	case lasting > e.Calls/2 && failure != outcome.InjectedFault: // the few successes may have come before the failures, or after them
 		return s.doubt(e.formatFailed(), repeatCall)
 	}
 	return s.warn(e.formatFailed(), "").observe("%s failed", e.formatShare(e.Failed)).suggest(t.suggestFix(e, e.findMostFrequent()))

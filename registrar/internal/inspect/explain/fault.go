@@ -3,6 +3,7 @@ package explain
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/portolan-mesh/portolan/api/access"
@@ -72,9 +73,17 @@ func describeEffect(f annotation.Fault) string {
 	return fmt.Sprintf("aborts %s with %d after %s", share, f.Abort, f.Delay)
 }
 
+// suggestClearing returns a command that ends the fault on all pods that get the call.
 func (t callTarget) suggestClearing(d endpoint, f annotation.Fault) string {
 	namespace, name, _ := strings.Cut(d.Pod, "/")
-	return cmp.Or(t.fixes.guess, fmt.Sprintf("wait until %s, or end the fault: %s", f.Until.Format(timeFormat), FormatClearCommand(namespace, Workload{KindPod, name})))
+	command := FormatClearCommand(namespace, Workload{KindPod, name})
+	if slices.ContainsFunc(t.listDestinations(), func(other endpoint) bool { return other.Pod != d.Pod && t.findFault(other) != nil }) {
+		command = "`kubectl portolan check` prints the command for each workload"
+		if _, service, ok := strings.Cut(t.log.service, "/"); ok && !d.byHostname {
+			command = fmt.Sprintf("kubectl portolan fault -n %s svc/%s --port %d --clear", namespace, service, f.Port)
+		}
+	}
+	return cmp.Or(t.fixes.guess, fmt.Sprintf("wait until %s, or end the fault: %s", f.Until.Format(timeFormat), command))
 }
 
 // blameFault returns the fix for a failure that a fault causes now, or "".

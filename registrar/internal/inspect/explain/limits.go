@@ -3,9 +3,11 @@ package explain
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
 )
 
 const limitStep = "rate limit"
@@ -56,7 +58,10 @@ func (t callTarget) explainMiss(d endpoint) (cause, advice string) {
 		return "the node has no room for it", a.getLimits().Problem
 	case d.transport == Plaintext:
 		return "the call is plaintext", "call through the mesh"
-	case !d.servesHTTP && !a.hasRequests() && !a.isLimited() && (d.isTunneled || lookupScheme(t.scheme).needsTCP):
+	case d.servesHTTP || a.hasRequests() || a.isLimited():
+	case d.isTunneled && t.direct:
+		return "the call is raw TCP", "if the port serves plain HTTP, list it in " + annotation.KeyPorts
+	case d.isTunneled || lookupScheme(t.scheme).needsTCP:
 		return "the call is raw TCP", "if the port serves plain HTTP, set appProtocol on the Service's port, or list the port in " + annotation.KeyPorts
 	}
 	return "", ""
@@ -76,6 +81,9 @@ func (t callTarget) checkLimits(e Evidence) []finding {
 		case len(all.Enforced) > 0 && d.transport != Plaintext && lookupScheme(t.scheme).needsTCP:
 			return []finding{s.fail(fmt.Sprintf("%s:// fails at %s, because %s makes port %d an HTTP port", t.scheme, d.Pod, describeLimits(all.Enforced[:1]), d.address.Port()),
 				removeLimit).observe("a rate limit makes port %d of %s an HTTP port, so %s:// fails", d.address.Port(), d.Pod, t.scheme)}
+		case len(all.Enforced) > 0 && d.transport != Plaintext && d.isTunneled && admission.WarnOfLimit(all.Enforced[0], false) != "":
+			cause, fix, _ := strings.Cut(admission.WarnOfLimit(all.Enforced[0], false), ": ")
+			s = s.doubt(d.Pod+" has "+describeLimits(all.Enforced[:1])+", but "+cause, fix).observe("%s", cause)
 		case len(enforced) > 0 && miss != "":
 			s = s.warn("the rate limit of "+d.Pod+" does not apply, because "+miss, "").suggest(fix).observe("the rate limit does not apply, because %s", miss)
 		case len(tried) > 0 && miss != "":

@@ -1,6 +1,7 @@
 package explain_test
 
 import (
+	"net/netip"
 	"strings"
 	"testing"
 
@@ -57,6 +58,14 @@ func TestRateLimits(t *testing.T) {
 		"limited at a pod IP": {withLimits(t, "8080=5", "", callAddress, func(f *explain.Facts) {
 			f.Kube.Endpoints[0].Rejections = []explain.Rejection{{Account: "default/checkout", Calls: 5, Limited: 4}}
 		}), "works", "4 of the last 9 calls exceeded"},
+		"refused before": {withLimits(t, "8080=5", "", callAddress, func(f *explain.Facts) {
+			f.Evidence = explain.Evidence{Refusal: outcome.ReasonRateLimited}
+			f.Kube.Endpoints[0].Rejections = []explain.Rejection{{Account: "default/checkout", Calls: 1, Limited: 8}}
+		}), "works", "8 of the last 9 calls exceeded"},
+		"Redis": {withLimits(t, "6379=5", "", callAddress, func(f *explain.Facts) {
+			f.Kube.Endpoints[0].Target = netip.AddrPortFrom(f.Kube.Endpoints[0].Target.Addr(), 6379)
+			withLimits(t, "6379=5", "")(f)
+		}), "unknown", "usually carries Redis, which fails under an enforced rate limit: remove the limit"},
 		"TLS at a pod IP": {withLimits(t, "8080=5", "", callAddress, func(f *explain.Facts) {
 			f.Kube.Endpoints[0].Rejections = []explain.Rejection{{Account: "default/checkout", Calls: 5, NotHTTP: 5}}
 		}), "fails", "or remove the port's rate limit"},
@@ -70,12 +79,13 @@ func TestRateLimits(t *testing.T) {
 // A fault that selects the caller is named with the command that clears it, and is blamed for the failures that it causes.
 func TestFaults(t *testing.T) {
 	t.Parallel()
-	const command = "kubectl portolan fault -n shop pod/web-1 --clear"
+	const command = "kubectl portolan fault -n shop svc/web --port 8080 --clear"
 	runKubeCases(t, keepFacts, map[string]kubeCase{
 		"every request": {withLimits(t, "", "8080 from=mesh abort=503"+until), "fails", "aborts every request with 503 until 2026-01-02 03:05:05 UTC"},
 		"one pod": {withLimits(t, "", "8080 from=ns/default/sa/* delay=2s abort=503 percent=20"+until, func(f *explain.Facts) {
 			f.Kube.Endpoints[1].Access, f.Kube.Endpoints[2].Access = newOpenPort(), newOpenPort()
-		}), "works", command},
+		}), "works", "kubectl portolan fault -n shop pod/web-1 --clear"},
+		"most aborted":    {withLimits(t, "", "8080 from=mesh abort=503 percent=60"+until, withLatest(50, 0, outcome.InjectedFault, 30)), "works", command},
 		"some aborted":    {withLimits(t, "", "8080 from=mesh abort=503 percent=20"+until, withLatest(50, 0, outcome.InjectedFault, 10)), "works", command},
 		"all aborted":     {withLimits(t, "", "8080 from=mesh abort=503 percent=99"+until, withLatest(5, 0, outcome.InjectedFault, 5)), "fails", command},
 		"timeouts":        {withLimits(t, "", "8080 from=mesh delay=2s"+until, withLatest(5, 0, outcome.Timeout, 5)), "fails", command},
@@ -103,7 +113,7 @@ func TestPredictedFault(t *testing.T) {
 	t.Parallel()
 	f := newWorkingFacts(t, "payments:9090")
 	withLimits(t, "", "9090 from=mesh abort=503"+until)(&f)
-	if a := explain.Explain(f); !strings.Contains(a.Advice, "--clear") || len(f.ListUnknownRules()) != 2 || !f.HasLimits() {
+	if a := explain.Explain(f); !strings.Contains(a.Advice, "end the fault") || len(f.ListUnknownRules()) != 2 || !f.HasLimits() {
 		t.Errorf("got %+v, and queries for %v", a, f.ListUnknownRules())
 	}
 	f.LearnRules("node1", nil)

@@ -110,7 +110,9 @@ func (tr *tracer) summarize(f Facts) (lead finding, isFailing bool) {
 				lead = backend
 			}
 		}
-		if i := slices.IndexFunc(samples, hasLoggedFailure); i >= 0 && !lead.fails() && lead.result != outdated {
+		// The limited calls are in the latest sample, and the logged failure is older.
+		isLimited := slices.ContainsFunc(samples, func(s sample) bool { return s.Limited > 0 })
+		if i := slices.IndexFunc(samples, hasLoggedFailure); i >= 0 && !lead.fails() && lead.result != outdated && !isLimited {
 			return describeLoggedFailure(samples[i]), true
 		}
 		return lead, false

@@ -53,9 +53,9 @@ func FindUndeclaredLimits(pod model.Pod, w model.Workload) annotation.Errors {
 // declares the port's protocol.
 func WarnOfLimit(l annotation.RateLimit, isListed bool) string {
 	usual := lookupUsualProtocol(l.Port)
-	if l.DryRun || isListed || usual == "" {
+	if isListed || usual == "" {
 		return ""
 	}
-	return fmt.Sprintf("port %d usually carries %s, which fails on a port with a rate limit: remove the limit, or list the port in %s if it serves plain HTTP",
+	return fmt.Sprintf("port %d usually carries %s, which fails under an enforced rate limit: remove the limit, or list the port in %s if it serves plain HTTP",
 		l.Port, usual, annotation.KeyPorts)
 }

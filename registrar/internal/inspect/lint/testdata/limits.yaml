@@ -5,7 +5,7 @@ metadata:
   annotations:
     rate-limit.endpoint.aether.io/web: 80=5; 80 each=1; 8080=9; 81=1 # warning: write port 8080, to which the Service web forwards it | warning: port 81, which none
     rate-limit.endpoint.aether.io/db: 5432=5; 8443=5; 9090=0 # error: port 5432, which StatefulSet shop/db declares as tcp | error: "9090=0": invalid rate
-    rate-limit.endpoint.aether.io/absent: 443=5; 443 each=2; 6379=1 dry-run # warning: port 443 usually carries TLS
+    rate-limit.endpoint.aether.io/absent: 443=5; 443 each=2; 6379=1 dry-run # warning: port 443 usually carries TLS | warning: port 6379 usually carries Redis
     ratelimit.endpoint.aether.io/web: 8080=5 # error: write rate-limit.endpoint.aether.io/web
     rate-limit.inbound.aether.io/web: 8080=5 # error: write rate-limit.endpoint.aether.io/web
     endpoint.aether.io/rate-limit: 8080=77 # error: or annotate the Namespace with rate-limit.endpoint.aether.io/NAME
