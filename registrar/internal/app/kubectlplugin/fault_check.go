@@ -80,8 +80,10 @@ func (c *faultChecker) checkPod(p *corev1.Pod) error {
 	}
 	switch {
 	case isTarget || listed >= 0 && hasHostname:
+	case hint != "" && !slices.Contains(w.ContainerPorts, c.Port):
+		return fmt.Errorf("invalid --port %d: %s", c.Port, hint)
 	case hint != "":
-		c.warn("%s", hint)
+		c.warn("the fault may have no effect, because %s", hint)
 	case !slices.Contains(w.ContainerPorts, c.Port):
 		c.warn("the pod does not declare port %d, so the fault may have no effect: its container ports are %v", c.Port, w.ContainerPorts)
 	case c.hasServices && !isAlwaysHTTP:
@@ -90,8 +92,8 @@ func (c *faultChecker) checkPod(p *corev1.Pod) error {
 	return nil
 }
 
-// checkServices checks the Service ports that lead to the fault's port, and reports whether there are any. hint is the
-// warning for a Service that has the fault's port number, but leads to another port.
+// checkServices checks the Service ports that lead to the fault's port, and reports whether there are any. hint
+// describes a Service that has the fault's port number, but leads to another port.
 func (c *faultChecker) checkServices(p *corev1.Pod, portNames map[string]int32, own annotation.Balancing, isAlwaysHTTP bool) (isTarget bool, hint string) {
 	marked, _ := annotation.ParseHTTPPorts(c.namespace.Annotations[annotation.KeyHTTPPorts])
 	for _, s := range c.services {
@@ -116,7 +118,7 @@ func (c *faultChecker) checkServices(p *corev1.Pod, portNames map[string]int32, 
 				}
 				c.checkEjection(balancing.Find(number).Or(own))
 			case number == c.Port:
-				hint = fmt.Sprintf("%d is the port of the Service %s, so the fault may have no effect: clear it, and pass the pod's port, --port %d", number, s.Name, target)
+				hint = fmt.Sprintf("%d is the port of the Service %s: pass the pod's port, --port %d", number, s.Name, target)
 			}
 		}
 	}

@@ -192,6 +192,7 @@ func TestFaultErrors(t *testing.T) {
 		{args: "deploy/ --clear", want: `cannot select "deploy/"`},
 		{abortWeb, "found no running pod for deploy/payments", faultCluster{pods: renderFaultPod("payments-v2-a", "")}},
 		{abortWeb, "already has 64 faults", faultCluster{pods: renderFaultPod("payments-a", renderFaultKey(strings.Join(full, ";")))}},
+		{abortWeb + " --port 80", "invalid --port 80: 80 is the port of the Service payments: pass the pod's port, --port 8080", faultCluster{}},
 		{abortWeb, "invalid --port 8080: pod payments-b declares it as tcp", faultCluster{
 			pods: renderFaultPod("payments-a", "") + "," + renderFaultPod("payments-b", `"endpoint.aether.io/ports":"8080=tcp"`),
 		}},
@@ -226,7 +227,6 @@ func TestFaultWarnings(t *testing.T) {
 		{"", "cannot read the namespace", faultCluster{cases: `"get namespace/"*) ` + readDenied + " ;;"}},
 		{"", "cannot list the Services", faultCluster{cases: `"get services "*) ` + readDenied + " ;;"}},
 		{"", "this replaces the fault \"8080 from=mesh delay=1s", faultCluster{pods: pod(renderFaultKey(strings.Replace(activeFault, "9090", "8080", 1)))}},
-		{" --port 80", "80 is the port of the Service payments, so the fault may have no effect: clear it, and pass the pod's port, --port 8080", faultCluster{}},
 		{" --port 81", "does not declare port 81", faultCluster{pods: pod("") + "," + renderFaultPod("payments-b", "")}},
 		{" --port 9100", "calls to a pod IP are raw TCP", faultCluster{}},
 		{"", "raw TCP and get no fault, unless a route names", faultCluster{services: unmarked}},
