@@ -64,6 +64,19 @@ func (s limitScene) checkRetriedGRPC(t *testing.T) {
 	}
 }
 
+// checkEjectingAbort checks that aborts count toward eject-after.
+func (s limitScene) checkEjectingAbort(t *testing.T) {
+	t.Parallel()
+	first, second := s.addLimited(t, "ejected", nil), s.addLimited(t, "remaining", nil)
+	first.service.SetEndpoints(t, first.Pod, second.Pod)
+	first.service.Annotate(t, map[string]string{annotation.KeyEjectAfter: "5"})
+	web := first.openFrom(t, s.web)
+	web.await(t, first.passed, second.passed)
+	s.setFault(t, first, "abort=503", time.Now().Add(time.Hour))
+	wait.Until(t, "only the other pod gets requests", func() bool { return web.count(callsPerPod)[second.passed] == callsPerPod })
+	nodetest.AwaitMetric(t, 1, "portolan_ejections_total", `destination_service="ejected"`)
+}
+
 // checkDelay checks that a route's timeout reacts to a delay.
 func (s limitScene) checkDelay(t *testing.T) {
 	t.Parallel()

@@ -1,15 +1,18 @@
 package node
 
 import (
+	"encoding/json"
 	"fmt"
 	"maps"
 	"regexp"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
@@ -21,9 +24,6 @@ import (
 )
 
 const resultLimited = "429 rate limited"
-
-// drainingPattern matches a gauge of draining listeners or filter chains that is not zero.
-var drainingPattern = regexp.MustCompile(`draining: [1-9]`)
 
 // limitScene is a node with four callers in shop. Each has the ServiceAccount of its name.
 type limitScene struct {
@@ -61,6 +61,7 @@ func TestLimitsAndFaults(t *testing.T) {
 		t.Run("watched limit", s.checkWatchedLimit)
 		t.Run("watched fault", s.checkWatchedFault)
 		t.Run("abort with retries", s.checkAbort)
+		t.Run("abort with ejection", s.checkEjectingAbort)
 		t.Run("gRPC with retries", s.checkRetriedGRPC)
 		t.Run("delay with timeout", s.checkDelay)
 		t.Run("explained limit", s.checkExplainedLimit)
@@ -258,6 +259,7 @@ func (s limitScene) checkLimitedWebSocket(t *testing.T) {
 	server := s.addLimited(t, "socket", nil)
 	web := server.openFrom(t, s.web)
 	sockets := []*heldStream{holdWebSocket(t, s.web, server.service.Address(80), "socket"), holdWebSocket(t, s.web, podAddress(server.Pod, 8080), "socket")}
+	chains := dumpChains(t, s.node, server.Pod)
 	s.setLimit(t, server, "8080 each=1")
 	web.awaitLimited(t, resultLimited)
 	wantAlive(t, sockets...)
@@ -269,9 +271,35 @@ func (s limitScene) checkLimitedWebSocket(t *testing.T) {
 	s.setLimit(t, server, "")
 	cli.await(t, server.passed)
 	wantAlive(t, sockets...)
-	if stats, err := s.node.EnvoyAdmin(t.Context(), "/stats?filter=^listener_manager.total_(filter_chains|listeners)_draining$&usedonly"); err != nil || drainingPattern.MatchString(stats) {
-		t.Errorf("Envoy will close connections: %s (%v)", stats, err)
+	// A replaced chain would close its connections only after its drain time.
+	if now := dumpChains(t, s.node, server.Pod); now != chains {
+		t.Errorf("the pod's filter chains have changed:\n%s", cmp.Diff(chains, now))
 	}
+}
+
+// dumpChains returns the filter chains of all listeners in a pod.
+func dumpChains(t *testing.T, n *node.Node, p *node.Pod) string {
+	t.Helper()
+	text, err := n.EnvoyAdmin(t.Context(), "/config_dump?resource=dynamic_listeners&mask=active_state.listener&name_regex=.*"+p.ContainerID+".*")
+	must(t, err)
+	var dump struct {
+		Configs []struct {
+			State struct {
+				Listener struct {
+					Chains json.RawMessage `json:"filter_chains"`
+				}
+			} `json:"active_state"`
+		}
+	}
+	must(t, json.Unmarshal([]byte(text), &dump))
+	var chains []string
+	for _, c := range dump.Configs {
+		chains = append(chains, string(c.State.Listener.Chains))
+	}
+	if slices.Sort(chains); !slices.ContainsFunc(chains, func(c string) bool { return strings.Contains(c, "|limit") }) {
+		t.Fatalf("no chain has the filter for rate limits:\n%s", text)
+	}
+	return strings.Join(chains, "\n")
 }
 
 // checkInvalidLimit checks that a pod starts with invalid entries, which are reported, and that its other entries apply.
