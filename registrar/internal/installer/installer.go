@@ -224,6 +224,10 @@ func (i *Installer) placeBinary() error {
 	if i.binary[0] != nil && sameFile(i.cfg.Source, i.binary[0]) && sameFile(i.binaryPath(), i.binary[1]) {
 		return nil
 	}
+	// File info from after the comparison could describe a later change, which would then never be repaired.
+	source, errS := os.Stat(i.cfg.Source)
+	target, errT := os.Lstat(i.binaryPath())
+	i.binary = [2]fs.FileInfo{}
 	copied, err := copyBinary(i.cfg.Source, i.binaryPath())
 	if err != nil {
 		return fmt.Errorf("install %s: %w", i.binaryPath(), err)
@@ -231,13 +235,9 @@ func (i *Installer) placeBinary() error {
 	if copied {
 		i.metrics.copies.Inc()
 		i.log.Info("plugin installed", "path", i.binaryPath())
+	} else if errS == nil && errT == nil {
+		i.binary = [2]fs.FileInfo{source, target}
 	}
-	source, errS := os.Stat(i.cfg.Source)
-	target, errT := os.Lstat(i.binaryPath())
-	if err := errors.Join(errS, errT); err != nil {
-		return err
-	}
-	i.binary = [2]fs.FileInfo{source, target}
 	return nil
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -337,6 +338,34 @@ func TestBinaryIsRestored(t *testing.T) {
 	names, err := filepath.Glob(filepath.Join(n.cfg.BinDir, "*"))
 	if err != nil || len(names) != others+2 || readFile(t, filepath.Join(n.cfg.BinDir, "loopback")) != "other" {
 		t.Errorf("binaries %v, %v", names, err)
+	}
+}
+
+// onLog is a log's output that calls a function with each line.
+type onLog func(line string)
+
+func (f onLog) Write(p []byte) (int, error) {
+	f(string(p))
+	return len(p), nil
+}
+
+// A binary that another process changes immediately after its installation is restored too.
+func TestBinaryChangedAfterCopy(t *testing.T) {
+	t.Parallel()
+	n := newTestNode(t)
+	n.writeConf("10-flannel.conflist", flannel)
+	target, isChanged := filepath.Join(n.cfg.BinDir, "portolan"), false
+	i := n.newInstaller(func(c *Config) {
+		c.Log = slog.New(slog.NewTextHandler(onLog(func(line string) {
+			if !isChanged && strings.Contains(line, "plugin installed") {
+				isChanged = os.Chmod(target, 0o600) == nil
+			}
+		}), nil))
+	})
+	i.Install(t.Context())
+	i.Install(t.Context())
+	if info, err := os.Stat(target); !isChanged || err != nil || info.Mode() != 0o755 {
+		t.Errorf("changed: %t, and then %v (%v)", isChanged, info, err)
 	}
 }
 
