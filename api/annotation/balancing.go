@@ -106,7 +106,7 @@ func (m PortBalancing) IsSticky() bool {
 
 func balancingKeys() []string { return []string{KeyLoadBalancing, KeySlowStart, KeyEjectAfter} }
 
-// IsBalancingKey reports whether ParseBalancing reads key. The mesh reads no other annotations of a Service.
+// IsBalancingKey reports whether ParseBalancing reads key.
 func IsBalancingKey(key string) bool { return slices.Contains(balancingKeys(), key) }
 
 // SelectBalancing returns the annotations that ParseBalancing reads, or nil if there are none.

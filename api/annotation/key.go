@@ -31,6 +31,8 @@ const (
 	// KeyEjectAfter, on a pod or a Service, is the number of consecutive failed requests after which a node stops calling a
 	// pod on each port for a while.
 	KeyEjectAfter = "endpoint.aether.io/eject-after"
+	// KeyFailover, on a Service, names the other mesh that gets each port's calls while it has no ready pod. See Failover.
+	KeyFailover = "endpoint.aether.io/failover"
 	// KeyRateLimit limits the requests per second to a pod's ports. See RateLimit.
 	KeyRateLimit = "endpoint.aether.io/rate-limit"
 	// KeyRateLimitPrefix, followed by a service's name, is a namespace's KeyRateLimit for the pods of that service. It is not
@@ -98,7 +100,7 @@ const maxEditDistance = 2
 // Meant returns the known key of which an unknown key is probably a typo, or "" if no key is similar.
 func Meant(key string) string {
 	best, least := "", maxEditDistance+1
-	for _, k := range slices.Concat(ownKeys(), lenientKeys(), []string{KeyHTTPPorts}) {
+	for _, k := range slices.Concat(ownKeys(), lenientKeys(), []string{KeyHTTPPorts, KeyFailover}) {
 		if n := editDistance(strings.ToLower(key), k); n < least {
 			best, least = k, n
 		}

@@ -68,6 +68,8 @@ func (p Peer) compareCallers(field string, o Peer) error {
 // validateCleartext refuses a cleartext export that anyone could call.
 func (e Export) validateCleartext(field string, p Peer) error {
 	switch {
+	case e.Cleartext && e.IsKubernetes():
+		return limit.Errorf(field+".cleartext", "%s is a Kubernetes Service, which peers can call only with TLS; remove the field", e.Service)
 	case !e.Cleartext && e.CleartextPort != 0:
 		return limit.Errorf(field+".cleartextPort", "%d is for calls without TLS, which this export does not allow; remove it, or set cleartext: true", e.CleartextPort)
 	case e.Cleartext && len(p.Callers) == 0:

@@ -62,7 +62,7 @@ type Session struct {
 
 // Export is a service that a peer may call.
 type Export struct {
-	// Service is service.namespace.
+	// Service is service.namespace for a mesh hostname, or service.namespace.svc for a Kubernetes Service.
 	Service string `json:"service"`
 	// Ports are the exported ports. Nil means all ports; any other empty list is invalid.
 	Ports []uint16 `json:"ports,omitzero"`

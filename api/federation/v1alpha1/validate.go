@@ -205,7 +205,7 @@ func (c Config) validateExports(field string, p Peer) error {
 	for i, e := range p.Exports {
 		field := fmt.Sprintf("%s.exports[%d]", field, i)
 		if _, _, ok := e.Key(); !ok {
-			return limit.Errorf(field+".service", "%q is not service.namespace; write both, such as payments.shop", e.Service)
+			return limit.Errorf(field+".service", "%q is not service.namespace; write both, such as payments.shop, or payments.shop.svc for a Kubernetes Service", e.Service)
 		}
 		if err := cmp.Or(checkNotEmpty(field+".ports", e.Ports, fixPorts), checkNotEmpty(field+".ingress", e.Ingress, fixIngress)); err != nil {
 			return err
@@ -237,7 +237,18 @@ func (c Config) validateExports(field string, p Peer) error {
 // Key returns the two parts of the service's name.
 func (e Export) Key() (service, namespace string, ok bool) {
 	service, namespace, _ = strings.Cut(e.Service, ".")
+	namespace = strings.TrimSuffix(namespace, KubernetesSuffix)
 	return service, namespace, authority.ValidLabel(service) && authority.ValidLabel(namespace)
+}
+
+// KubernetesSuffix follows service.namespace in the name of a Kubernetes Service.
+const KubernetesSuffix = ".svc"
+
+// IsKubernetes reports whether the export names a Kubernetes Service rather than a mesh hostname. payments.svc is a mesh
+// hostname in the namespace svc.
+func (e Export) IsKubernetes() bool {
+	_, namespace, _ := strings.Cut(e.Service, ".")
+	return strings.HasSuffix(namespace, KubernetesSuffix)
 }
 
 // overlaps reports whether both export a port of the same service.

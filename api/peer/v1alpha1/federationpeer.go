@@ -155,9 +155,9 @@ type Session struct {
 // +kubebuilder:validation:XValidation:rule="!has(self.cleartextPort) || has(self.cleartext) && self.cleartext && has(self.ports) && self.ports.size() == 1",message="cleartextPort needs cleartext: true and exactly one port in ports"
 // +kubebuilder:validation:XValidation:rule="size(dyn(self)) == 1 + (has(self.ports) ? 1 : 0) + (has(self.ingress) ? 1 : 0) + (has(self.cleartext) ? 1 : 0) + (has(self.cleartextPort) ? 1 : 0)",message="ports, ingress, cleartext or cleartextPort has no value; write one, such as ports: [8080], or remove the field; an entry without ports exports all ports"
 type Export struct {
-	// Service is service.namespace.
-	// +kubebuilder:validation:MaxLength=127
-	// +kubebuilder:validation:Pattern=`^[a-z0-9]([-a-z0-9]*[a-z0-9])?\.[a-z0-9]([-a-z0-9]*[a-z0-9])?$`
+	// Service is service.namespace for a mesh hostname, or service.namespace.svc for a Kubernetes Service.
+	// +kubebuilder:validation:MaxLength=131
+	// +kubebuilder:validation:Pattern=`^[a-z0-9]([-a-z0-9]*[a-z0-9])?\.[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.svc)?$`
 	Service string `json:"service"`
 	// Ports are the exported ports. Omit the field to export all ports.
 	// +kubebuilder:validation:MinItems=1

@@ -56,6 +56,9 @@ func (a *Annotated) restoreExports(services map[string][]string, now time.Time) 
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for text, peers := range services {
+		if (federationv1alpha1.Export{Service: text}).IsKubernetes() {
+			continue // a peer's status lists it too, but only an entry in exports can export it
+		}
 		name, namespace, _ := strings.Cut(text, ".")
 		if key := (model.ServiceKey{Namespace: namespace, Name: name}); a.services[key] == nil {
 			a.services[key] = &annotatedService{peers: map[string]int{strings.Join(peers, ","): 1}, idle: now}

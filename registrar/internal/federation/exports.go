@@ -153,7 +153,7 @@ func (x *exports) updateServices(services []projection.Served) {
 				delete(o.awaited, s.Key)
 			}
 		}
-		if len(s.Ports) == 0 && !s.Uncertain {
+		if len(s.Ports) == 0 && !s.Uncertain && s.Problem == "" {
 			delete(x.services, s.Key)
 		}
 	}
@@ -171,7 +171,7 @@ func (x *exports) postponeOffer(s projection.Served) {
 		if len(exportsOf(o.exports, s.Key)) == 0 {
 			x.updateOffer(p, s) // withdraws it
 		} else if _, ok := o.awaited[s.Key]; ok {
-			o.catalog.Keep(s.Key.Name + "." + s.Key.Namespace)
+			o.catalog.Keep(s.Key.ExportName())
 			delete(o.awaited, s.Key)
 		}
 	}
@@ -180,7 +180,7 @@ func (x *exports) postponeOffer(s projection.Served) {
 // updateOffer sets or withdraws a service for one peer.
 func (x *exports) updateOffer(p federationv1alpha1.Peer, s projection.Served) {
 	o := x.offers[p.Name]
-	name := s.Key.Name + "." + s.Key.Namespace
+	name := s.Key.ExportName()
 	delete(o.problems, name)
 	service, err := owner.Offer(x.ownerMesh(x.config), p, s)
 	var object []byte
@@ -215,6 +215,9 @@ func (x *exports) explainUnserved(e model.Export) string {
 	if reason := x.unready[e.Service]; reason != "" {
 		return "waiting for the ingress to accept connections: " + reason
 	}
+	if e.Service.Kube {
+		return explainKubeService(e, x.services[e.Service])
+	}
 	served := x.services[e.Service].Ports
 	if len(served) == 0 {
 		return "no pod in the mesh serves it; check its name and the pods"
@@ -227,6 +230,27 @@ func (x *exports) explainUnserved(e model.Export) string {
 	for _, p := range served {
 		if text := owner.Unreachable(e, p); text != "" {
 			return text
+		}
+	}
+	return ""
+}
+
+// explainKubeService is explainUnserved for a Kubernetes Service.
+func explainKubeService(e model.Export, s projection.Served) string {
+	switch {
+	case s.Problem != "":
+		return s.Problem
+	case len(s.Ports) == 0:
+		return "waiting for the list of Services"
+	}
+	for _, number := range e.Ports {
+		if !slices.ContainsFunc(s.Ports, func(p port.Port) bool { return p.Number == number }) {
+			return fmt.Sprintf("the Service has no TCP port %d; list its ports, not their targetPort", number)
+		}
+	}
+	for _, p := range s.Ports {
+		if e.Has(p.Number) && !slices.Contains(s.Ready, p.Number) {
+			return fmt.Sprintf("no ready pod in the mesh serves port %d, so the peer cannot call it", p.Number)
 		}
 	}
 	return ""
@@ -248,7 +272,7 @@ func (x *exports) listOffers(peer string) (services []*hamlettypes.FederatedServ
 		problems = append(problems, Problem{Service: name, Text: text})
 	}
 	for _, e := range o.exports {
-		name := e.Service.Name + "." + e.Service.Namespace
+		name := e.Service.ExportName()
 		if text := x.explainUnserved(e); text != "" && o.problems[name] == "" {
 			problems = append(problems, Problem{Service: name, Text: text})
 		}

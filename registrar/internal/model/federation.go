@@ -70,13 +70,26 @@ func (c *Cleartext) IngressPort(p port.Protocol) uint16 {
 // ExportServerName is the SNI that selects an exported port at the ingress and at the pod.
 // It contains the peer, so that it leads to the filter chain that trusts this peer's roots.
 func (k ServiceKey) ExportServerName(number uint16, peer, meshDomain string) string {
-	return strconv.Itoa(int(number)) + "." + k.Name + "." + k.Namespace + "." + peer + "." + meshDomain
+	return strconv.Itoa(int(number)) + "." + k.ExportName() + "." + peer + "." + meshDomain
+}
+
+// kubeSuffix is federationv1alpha1.KubernetesSuffix.
+const kubeSuffix = ".svc"
+
+// ExportName returns the service's name in exports and offers, such as payments.shop or payments.shop.svc.
+func (k ServiceKey) ExportName() string {
+	if k.Kube {
+		return k.Name + "." + k.Namespace + kubeSuffix
+	}
+	return k.Name + "." + k.Namespace
 }
 
 // Import is one hostname of another mesh's service, with the ports that are reachable under it.
 type Import struct {
 	// Service holds the peer, and the hostname as its Name.
 	Service ServiceKey
+	// KubeService is the peer's Kubernetes Service that has this hostname, or zero. It has only a namespace and a name.
+	KubeService ServiceKey
 	// TrustDomain of the peer.
 	TrustDomain string
 	// SANs are the identities that an endpoint may present, sorted: SPIFFE IDs or DNS names.
@@ -97,6 +110,8 @@ type ImportPort struct {
 	Host string
 	// Endpoints are the ingress addresses of the owner that lead to the port, sorted.
 	Endpoints []netip.AddrPort
+	// Ready is set if the owner says that a ready pod serves the port.
+	Ready bool
 }
 
 // ExportedState is the prefix of an exported service's state in the status of a peer.

@@ -1,6 +1,7 @@
 package model
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
@@ -50,5 +51,6 @@ func (s *KubeService) ParseOptOut() (out bool, invalid annotation.Errors) {
 func (s *KubeService) ListInvalid() annotation.Errors {
 	_, ofLabel := s.ParseOptOut()
 	_, ofBalancing := s.ParseBalancing()
-	return append(ofLabel, ofBalancing...)
+	_, ofFailover := s.ParseFailover()
+	return slices.Concat(ofLabel, ofBalancing, ofFailover)
 }

@@ -29,6 +29,8 @@ type KubeService struct {
 	NetworkKey string `json:",omitempty"`
 	// Balancing is the result of annotation.SelectBalancing.
 	Balancing map[string]string `json:",omitempty"`
+	// Failover is the value of annotation.KeyFailover, or nil.
+	Failover *string `json:",omitempty"`
 	// Identities are the sorted SPIFFE IDs that the Service's endpoints have had. They do not come from the API
 	// object; the registrar collects them.
 	Identities []string `json:",omitempty"`

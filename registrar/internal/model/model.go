@@ -47,12 +47,17 @@ type ServiceKey struct {
 	// Peer is the mesh that an imported service comes from. Name is then a hostname and Namespace is empty. Peer is
 	// empty for services in this mesh.
 	Peer string `json:",omitempty"`
+	// Kube is set in the key of an exported Kubernetes Service, which can have the same name as an exported mesh hostname.
+	Kube bool `json:",omitempty"`
 }
 
-// String returns namespace/name, or name@peer of an imported service.
+// String returns namespace/name, name@peer of an imported service, or namespace/name.svc if Kube is set.
 func (k ServiceKey) String() string {
 	if k.Peer != "" {
 		return k.Name + "@" + k.Peer
+	}
+	if k.Kube {
+		return k.Namespace + "/" + k.Name + kubeSuffix
 	}
 	return k.Namespace + "/" + k.Name
 }
@@ -89,7 +94,7 @@ func (k ServiceKey) ServerName(p port.Port) string {
 // application dialed, not by their authority. The address follows it.
 const HTTPDestination = "http://"
 
-// Compare orders keys by namespace, then name, then peer.
+// Compare orders keys by namespace, then name, then Kube, then peer.
 func (k ServiceKey) Compare(o ServiceKey) int {
 	switch {
 	case k.Namespace < o.Namespace:
@@ -98,8 +103,10 @@ func (k ServiceKey) Compare(o ServiceKey) int {
 		return 1
 	case k.Name < o.Name:
 		return -1
-	case k.Name > o.Name:
+	case k.Name > o.Name, k.Kube && !o.Kube:
 		return 1
+	case o.Kube && !k.Kube:
+		return -1
 	}
 	return strings.Compare(k.Peer, o.Peer)
 }

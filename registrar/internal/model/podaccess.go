@@ -21,7 +21,7 @@ type PodAccess struct {
 	// Unknown is set if the rule could not be determined, because the pod's record was lost and its current
 	// annotations are invalid. Envoy and the packet filter then keep the rule that they have.
 	Unknown bool `json:",omitempty"`
-	// Isolated is set if the pod has a mesh hostname and a NetworkPolicy restricts its ingress, or if that is not known yet.
+	// Isolated is set if a NetworkPolicy restricts the pod's ingress, or if that is not known yet.
 	Isolated bool `json:",omitempty"`
 	// Limits and Faults are the valid entries of the pod's rate limits and injected faults. Faults includes expired entries,
 	// because Envoy ends a fault by itself.
@@ -32,8 +32,11 @@ type PodAccess struct {
 // RefusesHostnames reports whether the pod refuses all calls to its mesh hostnames. They come from nodes, so they could
 // bypass its NetworkPolicies, and it has no rule that decides them instead.
 func (a PodAccess) RefusesHostnames(mode PortMode) bool {
-	return a.Isolated && len(a.Rule) == 0 && mode == PortModeTarget
+	return a.RefusesPeers() && mode == PortModeTarget
 }
+
+// RefusesPeers is like RefusesHostnames, for the calls of other meshes to the pod's exported Services, in every mode.
+func (a PodAccess) RefusesPeers() bool { return a.Isolated && len(a.Rule) == 0 }
 
 // ListHTTPPorts returns the ports on which the pod takes every connection to a Service or to its address for HTTP. These are
 // the ports that its annotation lists as HTTP, the ports with request entries that it does not list as tcp, and the ports

@@ -13,6 +13,9 @@ const (
 	// Portolan extensions.
 	MetadataApplication = "APP_PROTOCOL"
 	MetadataDefault     = "DEFAULT"
+	// MetadataReady is "true" while a ready pod serves the port of a Kubernetes Service, and otherwise "false". It is a
+	// Portolan extension.
+	MetadataReady = "READY"
 )
 
 // Values of Instance.protocol.

@@ -98,7 +98,7 @@ spec:
     expression: >-
       variables.keys[0].filter(key, !(key in variables.keys[1]) &&
       !(request.kind.kind == 'Service' && key in object.metadata.?annotations.orValue({}) &&
-      key.matches(r'^endpoint\.aether\.io/(load-balancing|slow-start|eject-after)$')) &&
+      key.matches(r'^endpoint\.aether\.io/(load-balancing|slow-start|eject-after|failover)$')) &&
       !(request.kind.kind == 'Service' && key == 'aether.io/services' && object.metadata.?labels[?key].orValue('').lowerAscii() == 'false') &&
       (variables.isNamespace ?
       key.matches(r'^((metadata\.)?endpoint|config|capture)\.aether\.io/') &&

@@ -13,6 +13,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/federation"
 	"github.com/portolan-mesh/portolan/registrar/internal/federation/kubernetes"
 	kubeclient "github.com/portolan-mesh/portolan/registrar/internal/kube/client"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/exportedpods"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -53,6 +54,7 @@ type meshFederation struct {
 	relay     *kubernetes.Relay // nil with a file
 	sessions  *federator.Certifier
 	annotated *federation.Annotated
+	pods      *exportedpods.Set
 }
 
 // ingressIdentity returns the identity with which this node's ingress calls pods on behalf of cleartext callers.
@@ -95,7 +97,7 @@ func (d *daemon) initFederation() error {
 	if err != nil {
 		return err
 	}
-	d.federation = &meshFederation{Federation: f, sessions: sessions, annotated: cfg.Annotated}
+	d.federation = &meshFederation{Federation: f, sessions: sessions, annotated: cfg.Annotated, pods: exportedpods.New()}
 	if !cfg.Relayed {
 		d.federation.file = federation.NewFile(d.cfg.Federation.File, f)
 		return d.metrics.Register(f.Collector())

@@ -3,6 +3,8 @@ package daemon
 import (
 	"context"
 	"errors"
+	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/podnet"
@@ -27,8 +29,11 @@ func (d *daemon) monitorConnections(ctx context.Context) {
 			return
 		case <-ticker.C:
 		}
-		peers, err := monitor.ResetUnreachable(time.Now(), d.publisher.ImportedEndpoints()...)
-		podPeers, podErr := inPods.ResetUnreachable(time.Now(), d.pods.Pods())
+		ingresses := d.publisher.ImportedEndpoints()
+		slices.SortFunc(ingresses, netip.AddrPort.Compare)
+		ingresses = slices.Compact(ingresses)
+		peers, err := monitor.ResetUnreachable(time.Now(), ingresses...)
+		podPeers, podErr := inPods.ResetUnreachable(time.Now(), d.pods.Pods(), ingresses...)
 		peers, err = append(peers, podPeers...), errors.Join(err, podErr)
 		if len(peers) > 0 {
 			log.Warn("reset connections to unreachable peers", "count", len(peers), "first", peers[0].String())

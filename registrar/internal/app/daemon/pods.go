@@ -52,6 +52,9 @@ func (d *daemon) initPods() error {
 		d.protocols = protocolcheck.NewReader(d.cfg.Cluster.EnvoyAdmin)
 		cfg.Answers = d.protocols
 	}
+	if d.federation != nil {
+		cfg.Exported = d.federation.pods
+	}
 	d.cluster.configureAttach(&cfg)
 	d.pods, err = attach.New(cfg)
 	if err != nil {

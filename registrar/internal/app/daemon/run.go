@@ -223,7 +223,7 @@ func (d *daemon) initPublisher() error {
 		RetireDelay:  resource.RetryWindow, Shares: d.cfg.Shares,
 	}
 	if d.federation != nil { // a nil pointer in an interface would not be nil
-		cfg.Exports = d.federation
+		cfg.Exports, cfg.ExportedPods = d.federation, d.federation.pods
 	}
 	d.ruleBudget = rulebudget.New(d.cfg.Shares)
 	cfg.RuleBudget = d.ruleBudget

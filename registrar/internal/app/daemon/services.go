@@ -45,6 +45,7 @@ func (d *daemon) buildServiceMetrics() []prometheus.Collector {
 			}
 			return float64(len(collect.FindClaims(d.backend.Snapshot(), d.publisher.Kube().LookupAddress)))
 		}),
+		newFailoverCollector(d.publisher.Kube().ListFailovers),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "portolan_destination_write_failures_total", Help: "Failed writes of the kernel's destination map."},
 			func() float64 { return float64(stats().FailedWrites) }),
 	}

@@ -158,6 +158,7 @@ func (c *config) run(ctx context.Context, s process.Streams) error {
 	g.Go(func() error { return p.identities.Run(ctx) })
 	g.Go(func() error { p.peers.Run(ctx); return nil })
 	g.Go(func() error { p.services.Run(ctx); return nil })
+	g.Go(func() error { p.exporter.WatchServices(ctx, p.client); return nil })
 	g.Go(func() error {
 		return process.IgnoreCanceled(p.registry.Watch(ctx, func(e registry.Event) {
 			ForwardEvent(p.annotated, e)

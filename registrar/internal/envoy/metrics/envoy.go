@@ -167,7 +167,7 @@ func cutValue(s string) (value, rest string) {
 }
 
 // formatLabels returns the labels of a call. The call's fields are already escaped. Only plaintext calls have the
-// label mtls, so that the series of all other calls keep their identity.
+// label mtls, and only failed-over calls the label peer, so that the series of all other calls keep their identity.
 func formatLabels(c resource.Call) string {
 	labels := `reporter="` + c.Reporter +
 		`",source_namespace="` + c.SourceNamespace + `",source_service="` + c.SourceService +
@@ -175,6 +175,9 @@ func formatLabels(c resource.Call) string {
 		`",port="` + c.Port + `",protocol="` + c.Protocol + `"`
 	if c.Plaintext {
 		labels += `,mtls="false"`
+	}
+	if c.Peer != "" {
+		labels += `,peer="` + c.Peer + `"`
 	}
 	return labels
 }

@@ -66,6 +66,7 @@ func Import(own Mesh, peer federationv1alpha1.Peer, s *hamlettypes.FederatedServ
 	}
 	template := model.Import{Service: model.ServiceKey{Peer: peer.Name, Name: name}, TrustDomain: peer.TrustDomain, SANs: sans}
 	out := []model.Import{i.buildParent(template, instances)}
+	out[0].KubeService = parseKubeService(s.GetName())
 	for _, n := range instances {
 		one := template
 		one.Service.Name = n.label + "." + name
@@ -77,6 +78,15 @@ func Import(own Mesh, peer federationv1alpha1.Peer, s *hamlettypes.FederatedServ
 		out = append(out, one)
 	}
 	return Result{Imports: out, Notes: i.notes, Hostnames: listHostnames(endpoints)}, nil
+}
+
+// parseKubeService returns the Kubernetes Service that an offer's name stands for, or the zero value.
+func parseKubeService(name string) model.ServiceKey {
+	e := federationv1alpha1.Export{Service: name}
+	if service, namespace, ok := e.Key(); ok && e.IsKubernetes() {
+		return model.ServiceKey{Namespace: namespace, Name: service}
+	}
+	return model.ServiceKey{}
 }
 
 func (i *importer) addNote(format string, args ...any) {

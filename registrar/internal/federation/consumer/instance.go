@@ -98,7 +98,7 @@ func (i *importer) parseInstance(field, fqdn string, in *hamlettypes.Instance, e
 	if !ok {
 		i.addNote("instance %s selects %q, which no endpoint has: all endpoints lead to it", out.label, in.GetEndpointSelector())
 	}
-	out.port.Endpoints = addrPorts(matched)
+	out.port.Endpoints, out.port.Ready = addrPorts(matched), strings.EqualFold(data[hamlettypes.MetadataReady], "true")
 	if out.port.Number, err = portNumber(field, data[hamlettypes.MetadataPort], p, matched); err != nil {
 		return instance{}, err
 	}
@@ -170,7 +170,8 @@ func readMetadata(field string, in map[string]string) (map[string]string, error)
 	for key, value := range in {
 		known := strings.ToUpper(key)
 		switch known {
-		case hamlettypes.MetadataSNI, hamlettypes.MetadataHostname, hamlettypes.MetadataPort, hamlettypes.MetadataApplication, hamlettypes.MetadataDefault:
+		case hamlettypes.MetadataSNI, hamlettypes.MetadataHostname, hamlettypes.MetadataPort, hamlettypes.MetadataApplication, hamlettypes.MetadataDefault,
+			hamlettypes.MetadataReady:
 		default:
 			continue
 		}

@@ -8,6 +8,8 @@ import (
 	"sync"
 	"time"
 
+	clientgo "k8s.io/client-go/kubernetes"
+
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/projection"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/registry"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -30,7 +32,8 @@ const (
 // in the federator, but does not configure Envoy. It follows the registry even while another replica is the
 // leader, so that a service without pods is still known after a failover. It is safe for concurrent use.
 type Exporter struct {
-	log *slog.Logger
+	log  *slog.Logger
+	kube *kubeExporter
 
 	mu     sync.Mutex
 	engine *projection.Engine
@@ -51,7 +54,7 @@ type Exporter struct {
 // NewExporter returns an Exporter that takes ownership of an empty engine.
 func NewExporter(engine *projection.Engine, log *slog.Logger) *Exporter {
 	return &Exporter{
-		log: log, engine: engine, exported: map[model.ServiceKey][]model.Export{}, changed: map[model.ServiceKey]struct{}{}, kick: make(chan struct{}, 1),
+		log: log, kube: newKubeExporter(), engine: engine, exported: map[model.ServiceKey][]model.Export{}, changed: map[model.ServiceKey]struct{}{}, kick: make(chan struct{}, 1),
 		uncertain: map[model.ServiceKey]struct{}{},
 	}
 }
@@ -60,6 +63,7 @@ func NewExporter(engine *projection.Engine, log *slog.Logger) *Exporter {
 func (x *Exporter) SetExports(exports []model.Export) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
+	x.kube.setExports(exports)
 	for key := range x.exported {
 		x.changed[key] = struct{}{}
 	}
@@ -79,6 +83,7 @@ func (*Exporter) SetImports([]model.ServiceKey, []model.Import) {}
 
 // OnRegistry handles a registry event.
 func (x *Exporter) OnRegistry(e registry.Event) {
+	x.kube.onRegistry(e)
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	now := time.Now()
@@ -97,6 +102,14 @@ func (x *Exporter) OnRegistry(e registry.Event) {
 		trySignal(x.kick)
 	}
 	x.collectChanges()
+}
+
+// WatchServices follows the exported Kubernetes Services until ctx is canceled. Call it once, for the life of the process.
+func (x *Exporter) WatchServices(ctx context.Context, client clientgo.Interface) {
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	watching.Go(func() { x.kube.watch(ctx, client, x.log) })
+	x.kube.collectChanges(ctx, func() { trySignal(x.kick) })
 }
 
 // withinRetention reports whether a service may be unknown only because this process started after the
@@ -178,8 +191,14 @@ func (x *Exporter) takeChanged() []projection.Served {
 	if !x.set || !x.synced {
 		return nil
 	}
-	var out []projection.Served
+	out := x.kube.takeChanged()
+	for i, s := range out {
+		out[i].Exports = x.exported[s.Key]
+	}
 	for _, key := range slices.SortedFunc(maps.Keys(x.changed), model.ServiceKey.Compare) {
+		if key.Kube {
+			continue
+		}
 		s := x.engine.Served(key)
 		s.Exports = x.exported[key]
 		if s.Uncertain = len(s.Exports) > 0 && len(s.Ports) == 0 && x.withinRetention(); s.Uncertain {

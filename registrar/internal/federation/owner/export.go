@@ -43,7 +43,7 @@ func Exports(mesh Mesh, peer federationv1alpha1.Peer) []model.Export {
 
 func keyOf(e federationv1alpha1.Export) model.ServiceKey {
 	name, namespace, _ := e.Key()
-	return model.ServiceKey{Namespace: namespace, Name: name}
+	return model.ServiceKey{Namespace: namespace, Name: name, Kube: e.IsKubernetes()}
 }
 
 func coversPort(e federationv1alpha1.Export, key model.ServiceKey, number uint16) bool {

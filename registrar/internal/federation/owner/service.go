@@ -36,7 +36,10 @@ var ErrNothingExported = errors.New("no port of the service is exported")
 
 // Offer returns the service as it is sent to the peer. Its name is the resource ID.
 func Offer(mesh Mesh, peer federationv1alpha1.Peer, s projection.Served) (*hamlettypes.FederatedService, error) {
-	out := &hamlettypes.FederatedService{Name: s.Key.Name + "." + s.Key.Namespace, Fqdn: hostName(s.Key, mesh.Domain)}
+	if s.Key.Kube {
+		s.Default = chooseDefault(peer, s)
+	}
+	out := &hamlettypes.FederatedService{Name: s.Key.ExportName(), Fqdn: hostName(s.Key, mesh.Domain)}
 	sans := slices.Compact(slices.Sorted(slices.Values(s.Identities)))
 	if len(sans) == 0 {
 		return nil, ErrNothingExported
@@ -72,7 +75,19 @@ func Offer(mesh Mesh, peer federationv1alpha1.Peer, s projection.Served) (*hamle
 }
 
 func hostName(key model.ServiceKey, domain string) string {
-	return key.Name + "." + key.Namespace + "." + domain
+	return key.ExportName() + "." + domain
+}
+
+// chooseDefault returns the default port of a Kubernetes Service, which has none itself. It is port 80 if that is exported,
+// because a consumer gives no other instance that port for HTTP, and otherwise the lowest exported port.
+func chooseDefault(peer federationv1alpha1.Peer, s projection.Served) (number uint16) {
+	for _, p := range s.Ports {
+		isExported := slices.ContainsFunc(peer.Exports, func(e federationv1alpha1.Export) bool { return coversPort(e, s.Key, p.Number) })
+		if isExported && (number == 0 || p.Number == 80) {
+			number = p.Number
+		}
+	}
+	return number
 }
 
 // markDefault marks the instance of the default port. If that port is not exported, it marks every instance as
@@ -141,6 +156,9 @@ func tlsInstance(mesh Mesh, peer federationv1alpha1.Peer, s projection.Served, p
 		hamlettypes.MetadataSNI:         sni,
 		hamlettypes.MetadataPort:        strconv.Itoa(int(p.Number)),
 		hamlettypes.MetadataApplication: applicationProtocol(p.Protocol),
+	}
+	if s.Key.Kube {
+		metadata[hamlettypes.MetadataReady] = strconv.FormatBool(slices.Contains(s.Ready, p.Number))
 	}
 	return &hamlettypes.Instance{
 		Id: "p" + strconv.Itoa(int(p.Number)), Protocol: hamlettypes.ProtocolMTLS, Metadata: metadata, EndpointSelector: []string{everyIngress},

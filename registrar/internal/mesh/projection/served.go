@@ -17,6 +17,9 @@ type Served struct {
 	Ports []port.Port
 	// Identities are the SPIFFE IDs of the pods, sorted.
 	Identities []string
+	// Ready are the ports of a Kubernetes Service that a ready pod serves, and Problem is why nothing of it can be offered.
+	Ready   []uint16
+	Problem string
 	// Uncertain is set if the service is unknown only because this process started after its last pod was removed.
 	// Other processes may still know it.
 	Uncertain bool

@@ -3,6 +3,7 @@ package publisher
 import (
 	"log/slog"
 	"net/netip"
+	"reflect"
 	"slices"
 
 	"github.com/portolan-mesh/portolan/api/port"
@@ -11,6 +12,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/kick"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/projection"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/batch"
+	kubeexport "github.com/portolan-mesh/portolan/registrar/internal/mesh/services/export"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -32,6 +34,8 @@ type exportTable struct {
 	set, certified bool
 	// byService are the exports in effect.
 	byService map[model.ServiceKey][]model.Export
+	// kube holds the state of the exported Kubernetes Services. The engine has the other services.
+	kube map[model.ServiceKey]kubeexport.Service
 	// ports holds the exported ports by cluster name, and names holds those cluster names by service.
 	ports map[string]exportedPort
 	names map[model.ServiceKey][]string
@@ -62,8 +66,28 @@ func newExportTable(cfg Config, a *assignments) *exportTable {
 		engine: cfg.Engine, cache: cfg.Cache, log: cfg.Log, assignments: a,
 		domain: cfg.Domain, trustDomain: cfg.TrustDomain, addresses: cfg.Ingress, identity: cfg.IngressIdentity,
 		byService: map[model.ServiceKey][]model.Export{}, ports: map[string]exportedPort{}, names: map[model.ServiceKey][]string{},
-		changed: map[model.ServiceKey]pendingOffer{}, kick: kick.New(),
+		kube: map[model.ServiceKey]kubeexport.Service{}, changed: map[model.ServiceKey]pendingOffer{}, kick: kick.New(),
 	}
+}
+
+// setKubeService stores the state of a Kubernetes Service, and reports whether more than its pods have changed.
+func (t *exportTable) setKubeService(s kubeexport.Service) bool {
+	key := s.Served.Key
+	former := t.lookupServed(key)
+	if t.kube[key] = s; len(t.byService[key]) == 0 {
+		delete(t.kube, key)
+	}
+	return !reflect.DeepEqual(former, s.Served)
+}
+
+// lookupServed returns what the pods of an exported service serve.
+func (t *exportTable) lookupServed(key model.ServiceKey) projection.Served {
+	if !key.Kube {
+		return t.engine.Served(key)
+	}
+	s := t.kube[key].Served
+	s.Key = key
+	return s
 }
 
 // export is a port with the peer that may call it.
@@ -97,7 +121,7 @@ func (t *exportTable) tlsExports(key model.ServiceKey, ports []port.Port) []expo
 func (t *exportTable) renewService(b *batch.Batch, key model.ServiceKey) {
 	former := t.names[key]
 	delete(t.names, key)
-	served := t.engine.Served(key).Ports
+	served := t.lookupServed(key).Ports
 	ports := t.cleartextPorts(key, served)
 	t.stale = t.stale || len(ports) > 0 // their callers or the default port may have changed
 	for _, e := range t.tlsExports(key, served) {
@@ -169,7 +193,13 @@ func (t *exportTable) renewEndpoints(b *batch.Batch, name string) {
 // setEndpoints adds the load assignment of an exported port to the batch.
 func (t *exportTable) setEndpoints(b *batch.Batch, name string) {
 	e := t.ports[name]
-	t.assignments.set(b, projection.Cluster{EDSName: name, Endpoints: t.engine.Endpoints(e.service, e.port.Number)})
+	c := projection.Cluster{EDSName: name}
+	if e.service.Kube {
+		c.Endpoints = t.kube[e.service].ListReady(e.port.Number)
+	} else {
+		c.Endpoints = t.engine.Endpoints(e.service, e.port.Number)
+	}
+	t.assignments.set(b, c)
 }
 
 // podExports returns the ports of a pod that peers may call.
@@ -180,6 +210,34 @@ func (t *exportTable) podExports(pod model.Pod) []resource.Export {
 			Port: e.port.Number, Peer: e.peer.Name, TrustDomain: e.peer.TrustDomain,
 			Healthy: t.engine.Healthy(pod.Key.String(), e.port.Number),
 		})
+	}
+	var keys []model.ServiceKey
+	for key := range t.kube {
+		if key.Namespace == pod.Namespace {
+			keys = append(keys, key)
+		}
+	}
+	slices.SortFunc(keys, model.ServiceKey.Compare)
+	for _, key := range keys {
+		out = append(out, t.listKubeExports(pod, key)...)
+	}
+	return out
+}
+
+// listKubeExports returns the ports of a pod that peers may call through a Kubernetes Service.
+func (t *exportTable) listKubeExports(pod model.Pod, key model.ServiceKey) (out []resource.Export) {
+	s := t.kube[key]
+	ports := slices.DeleteFunc(slices.Clone(s.Served.Ports), func(pt port.Port) bool {
+		_, isListed := s.FindEndpoint(pod, pt.Number)
+		return !isListed
+	})
+	for _, e := range t.tlsExports(key, ports) {
+		ep, _ := s.FindEndpoint(pod, e.port.Number)
+		chain := resource.KubeExport{Service: key, Port: e.port.Number, Protocol: port.TCP}
+		if e.port.Protocol.Class() == port.ClassHTTP || slices.Contains(pod.ListHTTPPorts(), ep.Target) {
+			chain.Protocol = port.HTTP
+		}
+		out = append(out, resource.Export{Port: ep.Target, Kube: chain, Peer: e.peer.Name, TrustDomain: e.peer.TrustDomain, Healthy: ep.Open})
 	}
 	return out
 }

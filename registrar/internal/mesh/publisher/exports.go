@@ -19,11 +19,34 @@ func (p *Publisher) SetExports(exports []model.Export) {
 	for _, e := range exports {
 		t.byService[e.Service] = append(t.byService[e.Service], e)
 	}
+	p.kube.SetExports(exports)
+	p.applyExports(slices.DeleteFunc(serviceKeys(former, t.byService), func(key model.ServiceKey) bool {
+		return slices.EqualFunc(former[key], t.byService[key], model.Export.Equal)
+	}))
+}
+
+// applyExports applies the changes of the exported Kubernetes Services, and renews the services whose exports have
+// changed. The caller holds mu.
+func (p *Publisher) applyExports(renewed []model.ServiceKey) {
 	b := batch.New(p.log)
-	for _, key := range serviceKeys(former, t.byService) {
-		if !slices.EqualFunc(former[key], t.byService[key], model.Export.Equal) {
-			p.renewExports(b, key)
+	var moved []model.ServiceKey
+	for _, s := range p.kube.TakeExported() {
+		if key := s.Served.Key; p.exports.setKubeService(s) {
+			renewed = append(renewed, key)
+		} else {
+			moved = append(moved, key)
 		}
+	}
+	slices.SortFunc(renewed, model.ServiceKey.Compare)
+	for _, key := range slices.Compact(renewed) {
+		p.exports.renewService(b, key)
+		p.pods.renewExportChains(b, key)
+	}
+	for _, key := range moved {
+		for _, name := range p.exports.names[key] {
+			p.exports.renewEndpoints(b, name)
+		}
+		p.pods.renewExportChains(b, key)
 	}
 	p.exports.setIngress(b)
 	b.ApplyTo(p.cache)
@@ -43,20 +66,13 @@ func (p *Publisher) applyToExports(b *batch.Batch, key model.ServiceKey, pc *pen
 	case len(p.exports.byService[key]) == 0:
 		return
 	case pc.shape || pc.clusters || pc.gone:
-		p.renewExports(b, key)
-		return
-	}
-	for _, name := range p.exports.names[key] {
-		if _, ok := pc.ports[p.exports.ports[name].port.Number]; ok {
-			p.exports.renewEndpoints(b, name)
+		p.exports.renewService(b, key)
+	default:
+		for _, name := range p.exports.names[key] {
+			if _, ok := pc.ports[p.exports.ports[name].port.Number]; ok {
+				p.exports.renewEndpoints(b, name)
+			}
 		}
 	}
-	p.pods.renewExportChains(b, key)
-}
-
-// renewExports adds the ingress clusters and the local pods' listeners to the batch, after a service's ports or
-// exports have changed.
-func (p *Publisher) renewExports(b *batch.Batch, key model.ServiceKey) {
-	p.exports.renewService(b, key)
 	p.pods.renewExportChains(b, key)
 }

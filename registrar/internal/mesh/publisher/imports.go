@@ -17,6 +17,7 @@ func (p *Publisher) SetImports(gone []model.ServiceKey, now []model.Import) {
 	for _, key := range gone {
 		p.engine.RemoveImport(key, at)
 	}
+	var known []model.Import
 	for _, imp := range now {
 		if !slices.ContainsFunc(p.exports.peers, func(peer model.Peer) bool {
 			return peer.Name == imp.Service.Peer && peer.TrustDomain == imp.TrustDomain
@@ -25,11 +26,13 @@ func (p *Publisher) SetImports(gone []model.ServiceKey, now []model.Import) {
 				"service", imp.Service.String(), "trust_domain", imp.TrustDomain)
 			continue
 		}
+		known = append(known, imp)
 		if err := p.engine.SetImport(imp, at); err != nil {
 			p.log.Error("ignoring an invalid imported service", "error", err)
 		}
 	}
 	p.flushChanges()
+	p.kube.SetImports(gone, known)
 }
 
 // ImportedEndpoints returns the addresses of other meshes' ingresses, in any order and with duplicates.

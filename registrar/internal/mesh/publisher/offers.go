@@ -1,6 +1,7 @@
 package publisher
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -101,7 +102,7 @@ func (p *Publisher) takeOffers(workers error) []projection.Served {
 		if p.pending[key] != nil {
 			continue // the engine is ahead of the cache until the catalog is saved
 		}
-		s, offer := p.engine.Served(key), t.changed[key]
+		s, offer := t.lookupServed(key), t.changed[key]
 		for _, e := range t.byService[key] {
 			if slices.ContainsFunc(p.exports.peers, e.IsTo) {
 				s.Exports = append(s.Exports, e)
@@ -149,7 +150,7 @@ func (p *Publisher) checkIngress(key model.ServiceKey, workers error) error {
 	}
 	for _, lp := range p.pods.byKey {
 		// The ingress connects only to healthy pods, so a broken pod must not block the service.
-		if lp.pod.Service == key && slices.ContainsFunc(lp.exports, func(e resource.Export) bool { return e.Healthy }) {
+		if slices.ContainsFunc(lp.exports, func(e resource.Export) bool { return e.Healthy && cmp.Or(e.Kube.Service, lp.pod.Service) == key }) {
 			path.addPod(lp)
 		}
 	}

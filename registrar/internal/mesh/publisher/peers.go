@@ -36,9 +36,11 @@ func (p *Publisher) SetPeers(peers []model.Peer) {
 	}
 	p.exports.peers = peers
 	for _, key := range serviceKeys(p.exports.byService, nil) {
-		p.renewExports(b, key)
+		p.exports.renewService(b, key)
+		p.pods.renewExportChains(b, key)
 	}
 	p.exports.setIngress(b)
 	p.wakeExports()
 	b.ApplyTo(p.cache)
+	p.kube.SetPeers(peers)
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/batch"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/exportedpods"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/rulebudget"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -26,6 +27,7 @@ type podTable struct {
 	log   *slog.Logger
 	// exports is only read. It determines the filter chains for other meshes.
 	exports             *exportTable
+	exported            *exportedpods.Set
 	domain, trustDomain string
 	flatNamespaces      []string
 	vipRanges           []netip.Prefix
@@ -61,7 +63,7 @@ type localPod struct {
 
 func newPodTable(cfg Config, exports *exportTable) *podTable {
 	return &podTable{
-		cache: cfg.Cache, log: cfg.Log, exports: exports,
+		cache: cfg.Cache, log: cfg.Log, exports: exports, exported: cfg.ExportedPods,
 		domain: cfg.Domain, trustDomain: cfg.TrustDomain, flatNamespaces: cfg.FlatNamespaces, vipRanges: cfg.VIPRanges,
 		byKey: map[model.AttachmentKey]localPod{}, byNetns: map[string]model.AttachmentKey{},
 		rules: cmp.Or(cfg.RuleBudget, rulebudget.New(model.SharesWarn)),
@@ -105,6 +107,7 @@ func (t *podTable) add(pod model.Pod) *batch.Batch {
 func (t *podTable) remove(key model.AttachmentKey) {
 	lp := t.byKey[key]
 	delete(t.byKey, key)
+	t.exported.Remove(key)
 	delete(t.byNetns, lp.pod.Netns)
 	b := batch.New(t.log)
 	b.Delete(lp.listeners...)
@@ -159,11 +162,8 @@ func (t *podTable) setMode(mode model.PortMode) {
 
 // buildListeners adds the pod's listeners to the batch.
 func (t *podTable) buildListeners(b *batch.Batch, lp *localPod, rp resource.Pod) error {
-	if len(rp.Ports) > 0 {
-		if err := t.setInbound(b, lp, rp); err != nil {
-			return err
-		}
-		lp.listeners = append(lp.listeners, cache.Key{Kind: cache.Listener, Name: resource.InboundListener(rp.ID)})
+	if err := t.setInbound(b, lp, rp); err != nil {
+		return err
 	}
 	var listeners []*listenerv3.Listener
 	if !lp.pod.Unnamed {
@@ -192,14 +192,26 @@ func (t *podTable) buildListeners(b *batch.Batch, lp *localPod, rp resource.Pod)
 	return nil
 }
 
-// setInbound adds the pod's inbound listener to the batch.
+// setInbound adds the pod's inbound listener to the batch, or its removal if the pod has neither ports nor exports.
 func (t *podTable) setInbound(b *batch.Batch, lp *localPod, rp resource.Pod) error {
+	key := cache.Key{Kind: cache.Listener, Name: resource.InboundListener(rp.ID)}
+	others := slices.DeleteFunc(slices.Clone(lp.listeners), func(k cache.Key) bool { return k == key })
+	if len(rp.Ports)+len(rp.Exports) == 0 {
+		if len(others) < len(lp.listeners) {
+			b.Delete(key)
+		}
+		lp.listeners, lp.exports, lp.peers = others, nil, nil
+		return nil
+	}
 	l, err := resource.Inbound(rp)
 	if err != nil {
 		return err
 	}
 	setPodListener(b, lp.pod, l)
-	lp.exports, lp.peers = rp.Exports, rp.PeerDomains()
+	if slices.ContainsFunc(rp.Exports, resource.Export.IsKube) {
+		t.exported.Add(lp.pod.Key)
+	}
+	lp.listeners, lp.exports, lp.peers = append(others, key), rp.Exports, rp.PeerDomains()
 	return nil
 }
 
@@ -207,7 +219,8 @@ func (t *podTable) setInbound(b *batch.Batch, lp *localPod, rp resource.Pod) err
 // health of an exported port changed.
 func (t *podTable) renewExportChains(b *batch.Batch, key model.ServiceKey) {
 	for id, lp := range t.byKey {
-		if lp.pod.Service != key || lp.failed != nil || slices.Equal(lp.exports, t.exports.podExports(lp.pod)) {
+		mayBelong := lp.pod.Service == key || key.Kube && lp.pod.Namespace == key.Namespace
+		if !mayBelong || lp.failed != nil || slices.Equal(lp.exports, t.exports.podExports(lp.pod)) {
 			continue
 		}
 		rp := t.resourcePod(lp.pod)
@@ -238,7 +251,7 @@ func (t *podTable) resourcePod(pod model.Pod) resource.Pod {
 		Addresses: pod.Own(), Exports: t.exports.podExports(pod),
 		UID: pod.RecordUID(), ServicesName: pod.Services.Name, Marked: pod.Services.Marked, OnlyMarked: pod.Services.OnlyMarked,
 		RefusesHostnames: pod.Access.RefusesHostnames(t.mode), DryRun: pod.Access.DryRun, ListedHTTP: pod.ListHTTPPorts(),
-		Limits: pod.Access.Limits, Faults: pod.Access.Faults,
+		RefusesPeers: pod.Access.RefusesPeers(), Limits: pod.Access.Limits, Faults: pod.Access.Faults,
 	}
 	if pod.Unnamed {
 		rp.OwnNames = nil

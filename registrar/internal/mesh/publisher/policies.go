@@ -87,8 +87,9 @@ func (p Policies) checkClusters() error {
 	// load assignment only when the new version is active.
 	for _, name := range p.cache.Demanded(cache.Endpoints) {
 		cluster := cache.FindCluster(name)
-		dials15009 := name == cache.AssignmentNames(cluster)[resource.Dial15009]
-		if resource.IsKubeCluster(name) && dials15009 == p.pods.mode.DialsTarget() {
+		names := cache.AssignmentNames(cluster)
+		dials15009 := name == names[resource.Dial15009]
+		if resource.IsKubeCluster(name) && name != names[resource.DialPeer] && dials15009 == p.pods.mode.DialsTarget() {
 			return fmt.Errorf("cluster %s still dials the previous port", cluster)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/kick"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/projection"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/batch"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/exportedpods"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/kube"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/routetable"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/rulebudget"
@@ -39,6 +40,8 @@ type Config struct {
 	Self model.Locality
 	// Exports may be nil if nothing is exported.
 	Exports Exports
+	// ExportedPods is told about the pods of exported Kubernetes Services. It may be nil.
+	ExportedPods *exportedpods.Set
 	// CheckWorkers returns an error until Envoy's workers accept connections. If it is nil, they are
 	// assumed to.
 	CheckWorkers func(ctx context.Context) error
@@ -104,6 +107,8 @@ type Publisher struct {
 	oldest func() (time.Time, bool)
 	// kickSave and kickNames wake runBackground for work that must not be done under mu.
 	kickSave, kickNames kick.Signal
+	// kickKube wakes Run when an exported Kubernetes Service has changed.
+	kickKube kick.Signal
 }
 
 // withdrawal is a caller that waits until an endpoint is removed from its service.
@@ -115,7 +120,10 @@ type withdrawal struct {
 // New returns a Publisher for an engine that has loaded the saved services and
 // a cache that does not respond yet.
 func New(cfg Config) (*Publisher, error) {
-	forServices, err := kube.New(kube.Config{Options: cfg.Kube, Cache: cfg.Cache, Log: cfg.Log, TrustDomain: cfg.TrustDomain, Zone: cfg.Self.Zone, Shares: cfg.Shares})
+	kickKube := kick.New()
+	forServices, err := kube.New(kube.Config{
+		Options: cfg.Kube, Cache: cfg.Cache, Log: cfg.Log, TrustDomain: cfg.TrustDomain, Zone: cfg.Self.Zone, Shares: cfg.Shares, KickExports: kickKube,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -127,6 +135,7 @@ func New(cfg Config) (*Publisher, error) {
 		withdrawn: map[string][]withdrawal{},
 		kickSave:  kick.New(),
 		kickNames: kick.New(),
+		kickKube:  kickKube,
 		dns:       newNameTable(),
 		mirrors:   &mirrors{cache: cfg.Cache, log: cfg.Log, routes: map[model.RouteKey]struct{}{}},
 		ports:     newPorts(cfg.PortMap, cfg.Log, cfg.Now),
@@ -181,6 +190,7 @@ func (p *Publisher) OnRegistry(ev registry.Event) {
 	case registry.Complete:
 		p.synced = true
 		p.engine.Synced()
+		p.applyExports(nil) // the pods must be restored with their exports
 		p.notifyWaiters()
 		p.wakeBackground()
 	}
@@ -212,6 +222,10 @@ func (p *Publisher) Run(ctx context.Context) error {
 			return nil
 		case <-p.cache.DemandReady():
 			p.onDemand(p.cache.TakeDemand())
+		case <-p.kickKube:
+			p.mu.Lock()
+			p.applyExports(nil)
+			p.mu.Unlock()
 		case <-expiry.C:
 			expiry.Reset(p.expireServices())
 		}

@@ -86,10 +86,10 @@ func (e *Engine) HasStickyPort(key model.ServiceKey) bool {
 	return false
 }
 
-// ListAnnotated returns the Services in labeled namespaces that have balancing annotations or their own label, in any order.
+// ListAnnotated returns the Services in labeled namespaces that have annotations of the mesh or their own label, in any order.
 func (e *Engine) ListAnnotated() (out []model.KubeService) {
 	for key, s := range e.services {
-		if (len(s.Balancing) > 0 || s.ServicesLabel != nil) && e.isLabeled(key.Namespace) {
+		if (len(s.Balancing) > 0 || s.Failover != nil || s.ServicesLabel != nil) && e.isLabeled(key.Namespace) {
 			out = append(out, *s)
 		}
 	}

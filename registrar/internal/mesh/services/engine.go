@@ -50,13 +50,16 @@ type Engine struct {
 
 	services map[model.ServiceKey]*model.KubeService
 	slices   map[model.SliceKey]*model.EndpointSlice
-	// slicesOf holds each Service's slices, ordered by name. A slice can arrive before its Service.
-	slicesOf map[model.ServiceKey][]*model.EndpointSlice
+	// slicesOf holds each Service's slices. A slice can arrive before its Service.
+	slicesOf map[model.ServiceKey]sliceList
 	// records holds only the records with model.ServicesKey, by UID.
 	records   map[string]*record
 	addresses map[netip.Addr]*address
 	// routed holds the arguments of SetRouted.
 	routed map[model.ServiceKey][]uint16
+	// failingOver are the Services with annotation.KeyFailover.
+	failingOver map[model.ServiceKey]struct{}
+	offers      peerOffers
 
 	// dirty and formerPorts collect the work for TakeChanges, and changedSpecs for TakeChangedSpecs.
 	dirty        map[netip.Addr]struct{}
@@ -75,10 +78,12 @@ func New(node, zone string) *Engine {
 		node: node, zone: zone,
 		services:        map[model.ServiceKey]*model.KubeService{},
 		slices:          map[model.SliceKey]*model.EndpointSlice{},
-		slicesOf:        map[model.ServiceKey][]*model.EndpointSlice{},
+		slicesOf:        map[model.ServiceKey]sliceList{},
 		records:         map[string]*record{},
 		addresses:       map[netip.Addr]*address{},
 		routed:          map[model.ServiceKey][]uint16{},
+		failingOver:     map[model.ServiceKey]struct{}{},
+		offers:          newPeerOffers(),
 		changedSpecs:    map[model.ServiceKey]struct{}{},
 		dirty:           map[netip.Addr]struct{}{},
 		unsavedServices: map[model.ServiceKey]struct{}{},
@@ -174,6 +179,9 @@ func (e *Engine) setService(s *model.KubeService) {
 	}
 	e.deleteService(s.Key)
 	e.services[s.Key] = s
+	if s.Failover != nil {
+		e.failingOver[s.Key] = struct{}{}
+	}
 	e.unsavedServices[s.Key] = struct{}{}
 	for _, ip := range s.ClusterIPs {
 		a := e.ensureAddress(ip)
@@ -199,6 +207,7 @@ func (e *Engine) deleteService(key model.ServiceKey) {
 		e.formerPorts = appendPorts(e.formerPorts, ip, s)
 	}
 	delete(e.services, key)
+	delete(e.failingOver, key)
 	e.unsavedServices[key] = struct{}{}
 }
 

@@ -20,6 +20,8 @@ type Backends struct {
 	Identities []string
 	// Affinity is as in View.
 	Affinity *Affinity
+	// Failover is as in PortView. While it is active, there are no Endpoints.
+	Failover *Failover
 	// Endpoints are the endpoints that get calls, one per target, ordered by target.
 	Endpoints []EndpointView
 }
@@ -66,7 +68,10 @@ func (e *Engine) listBackends(s *model.KubeService, at netip.AddrPort) (b Backen
 	endpoints := slices.DeleteFunc(view.Endpoints, func(ep EndpointView) bool { return !ep.GetsCallsTo(at.Addr()) })
 	// Two slices list the same endpoint while Kubernetes moves it.
 	endpoints = slices.CompactFunc(endpoints, func(x, y EndpointView) bool { return x.Target == y.Target })
-	return Backends{Service: s.Key, At: at, Protocol: view.Protocol, Balancing: view.Balancing, Identities: s.Identities, Endpoints: endpoints, Affinity: e.findAffinity(s)}, true
+	return Backends{
+		Service: s.Key, At: at, Protocol: view.Protocol, Balancing: view.Balancing, Identities: s.Identities, Endpoints: endpoints,
+		Affinity: e.findAffinity(s), Failover: view.Failover,
+	}, true
 }
 
 // resolvePort joins a Service port with the Service's slices and the records.
@@ -76,7 +81,7 @@ func (e *Engine) resolvePort(s *model.KubeService, p model.ServicePort) PortView
 	byPort, _ := s.ParseBalancing()
 	ofService, ofPods := byPort.Find(p.Number), annotation.Balancing{}
 	for _, ip := range s.ClusterIPs {
-		candidates := e.listCandidates(s.Key, p.Name, ip)
+		candidates := e.slicesOf[s.Key].listCandidates(p.Name, ip)
 		isSelected := e.chooseFilter(s, candidates)
 		for _, c := range candidates {
 			a := e.addresses[c.Address]
@@ -103,28 +108,11 @@ func (e *Engine) resolvePort(s *model.KubeService, p model.ServicePort) PortView
 			out.Endpoints[i].SlowStart = model.SlowStart{}
 		}
 	}
+	if e.isLabeled(s.Key.Namespace) {
+		out.applyFailover(e.offers.findFailover(s, p.Number))
+	}
 	out.Routed = out.Protocol.Class() == port.ClassHTTP && slices.Contains(e.routed[s.Key], p.Number)
 	slices.SortStableFunc(out.Endpoints, func(x, y EndpointView) int { return x.Target.Compare(y.Target) })
-	return out
-}
-
-// candidate is an endpoint with its target port for one Service port.
-type candidate struct {
-	*model.SliceEndpoint
-	port uint16
-}
-
-// listCandidates returns the endpoints of a Service port that are in the family of clusterIP.
-func (e *Engine) listCandidates(key model.ServiceKey, portName string, clusterIP netip.Addr) []candidate {
-	var out []candidate
-	for _, s := range e.slicesOf[key] {
-		p := slices.IndexFunc(s.Ports, func(p model.ServicePort) bool { return p.Name == portName })
-		for i := range s.Endpoints {
-			if ep := &s.Endpoints[i]; p >= 0 && ep.Address.Is4() == clusterIP.Is4() {
-				out = append(out, candidate{SliceEndpoint: ep, port: s.Ports[p].Number})
-			}
-		}
-	}
 	return out
 }
 

@@ -80,7 +80,9 @@ type View struct {
 	Affinity *Affinity
 	// NetworkKey is the annotation behind the reasons Global and Idled.
 	NetworkKey string
-	// Invalid are the ignored values of the Service's label and balancing annotations.
+	// Identities are the sorted SPIFFE IDs that the Service's endpoints have had.
+	Identities []string
+	// Invalid are the ignored values of the Service's label and annotations.
 	Invalid annotation.Errors
 	// Ports are the TCP ports.
 	Ports []PortView
@@ -106,6 +108,8 @@ type PortView struct {
 	// Sticky describes the sticky value that the annotations ask for, even if it has no effect. Its limit ignores the protocol,
 	// because routes call any port with HTTP.
 	Sticky model.Stickiness
+	// Failover is nil unless the port has a valid entry in annotation.KeyFailover.
+	Failover *Failover
 	// Endpoints has the endpoints of all ClusterIPs, ordered by target.
 	Endpoints []EndpointView
 }
@@ -123,7 +127,7 @@ type EndpointView struct {
 	State  EndpointState
 	// Ready is the endpoint's condition in the slice.
 	Ready bool
-	// Selected is set if kube-proxy on this node would use the endpoint.
+	// Selected is set if kube-proxy on this node would use the endpoint, unless it is terminating and the port has failed over.
 	Selected bool
 	// MayBeClosed is set if the state MutualTLS does not prove that the pod listens on the target port.
 	MayBeClosed bool
@@ -182,12 +186,13 @@ func (e *Engine) summarizeService(s *model.KubeService) View {
 	return View{
 		Key: s.Key, ClusterIPs: s.ClusterIPs, ExternalName: s.ExternalName, HasSelector: s.HasSelector, Selector: s.Selector,
 		Labeled: e.isLabeled(s.Key.Namespace), Reason: e.findReason(s), NetworkKey: s.NetworkKey, Invalid: s.ListInvalid(), Affinity: e.findAffinity(s),
+		Identities: s.Identities,
 	}
 }
 
 func (e *Engine) describeService(s *model.KubeService) View {
 	v := e.summarizeService(s)
-	if len(s.ClusterIPs) > 0 && !e.hasEndpoints(s) && !findUnusable(s).isLeftToNetwork() {
+	if len(s.ClusterIPs) > 0 && !e.slicesOf[s.Key].hasEndpoints() && !findUnusable(s).isLeftToNetwork() {
 		v.UnmatchedSelector = s.Selector
 	}
 	for _, p := range s.Ports {
@@ -203,7 +208,7 @@ func (e *Engine) findReason(s *model.KubeService) Reason {
 		return NotLabeled
 	case reason != "":
 		return reason
-	case !e.expectsMeshPods(s):
+	case !expectsMeshPods(s, e.slicesOf[s.Key]):
 		return NoMeshEndpoints
 	case e.findAffinity(s).IsPlaintext():
 		return SessionAffinity
@@ -211,15 +216,9 @@ func (e *Engine) findReason(s *model.KubeService) Reason {
 	return ""
 }
 
-func (e *Engine) expectsMeshPods(s *model.KubeService) bool {
-	for _, slice := range e.slicesOf[s.Key] {
-		// A pod whose record is lost counts too. Otherwise kube-proxy would send it plaintext.
-		if slices.ContainsFunc(slice.Endpoints, func(ep model.SliceEndpoint) bool { return ep.Meshed }) {
-			return true
-		}
-	}
-	// A Service without pods is carried, so that the first connection to its first pod has mutual TLS.
-	return s.HasSelector && !e.hasEndpoints(s)
+// expectsMeshPods includes a Service without pods, so that the first connection to its first pod has mutual TLS.
+func expectsMeshPods(s *model.KubeService, l sliceList) bool {
+	return l.hasMeshPods() || s.HasSelector && !l.hasEndpoints() || hasFailover(s)
 }
 
 // findUnusable returns Spec.Unusable.
@@ -241,13 +240,4 @@ func findUnusable(s *model.KubeService) Reason {
 		return Global
 	}
 	return ""
-}
-
-func (e *Engine) hasEndpoints(s *model.KubeService) bool {
-	for _, slice := range e.slicesOf[s.Key] {
-		if len(slice.Endpoints) > 0 {
-			return true
-		}
-	}
-	return false
 }

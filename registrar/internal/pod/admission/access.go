@@ -37,7 +37,7 @@ func isRestricted(w model.Workload) bool {
 // UpdateAccess returns a running pod's access after a change of w, and the problems of its rule. The pod keeps its last
 // valid rule, but not its dry run, which would describe outdated annotations.
 func UpdateAccess(pod model.Pod, w model.Workload) (model.PodAccess, []Problem) {
-	isolated := decideIsolated(pod, w, pod.Access.Isolated)
+	isolated := decideIsolated(w, pod.Access.Isolated)
 	limits, faults, _ := ResolveLimits(pod, w) // Edits reports the errors
 	resolved, err := ResolveAccess(pod, w)
 	if err != nil {
@@ -68,7 +68,7 @@ func (r Rules) addAccess(d Decision, w model.Workload) (Decision, error) {
 		return d, nil
 	}
 	resolved, err := ResolveAccess(d.Pod, w)
-	d.Pod.Access = model.PodAccess{Rule: resolved.Rule, DryRun: resolved.DryRun, Unknown: err != nil, Isolated: decideIsolated(d.Pod, w, true)}
+	d.Pod.Access = model.PodAccess{Rule: resolved.Rule, DryRun: resolved.DryRun, Unknown: err != nil, Isolated: decideIsolated(w, true)}
 	d.Meshed, d.AccessProblems = err == nil, checkDryRun(resolved)
 	d.Pod.Access.Limits, d.Pod.Access.Faults, _ = ResolveLimits(d.Pod, w)
 	if d.Workload == nil { // otherwise Edits reports them

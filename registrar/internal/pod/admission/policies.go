@@ -25,8 +25,8 @@ func describeUnlisted(i model.Isolation) string {
 }
 
 // decideIsolated returns the value of model.PodAccess.Isolated. former applies while the policies are unknown.
-func decideIsolated(pod model.Pod, w model.Workload, former bool) bool {
-	return !pod.Unnamed && (w.Isolation.Ingress != "" || w.Isolation.Pending && former)
+func decideIsolated(w model.Workload, former bool) bool {
+	return w.Isolation.Ingress != "" || w.Isolation.Pending && former
 }
 
 // checkPolicies returns a problem for each way in which the mesh changes what a running pod's NetworkPolicies mean.

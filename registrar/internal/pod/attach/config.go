@@ -12,6 +12,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/cni/labeled"
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
 	"github.com/portolan-mesh/portolan/plugins/capture"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/exportedpods"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/problems"
 )
@@ -225,8 +226,9 @@ type Config struct {
 	Registry   Registry
 	Identities Identities
 	Names      Names
-	Tap        Tap     // may be nil
-	Outside    Outside // may be nil
+	Tap        Tap               // may be nil
+	Outside    Outside           // may be nil
+	Exported   *exportedpods.Set // may be nil
 	Readiness  Readiness
 
 	Rules       Rules

@@ -74,6 +74,7 @@ func (m *Manager) Run(ctx context.Context) error {
 		wg.Go(func() { m.problems.WatchProtocols(ctx, m.table.snapshotPods, m.cfg.Answers) })
 	}
 	wg.Go(func() { m.listeners.watchHops(ctx) })
+	wg.Go(func() { m.enforcer.followExported(ctx) })
 	defer wg.Wait()
 	m.enforcer.sweep(ctx, m.strays.stateLost)
 	for {

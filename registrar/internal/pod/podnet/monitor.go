@@ -36,7 +36,7 @@ type PodMonitor struct {
 }
 
 // ResetUnreachable is like connection.Monitor.ResetUnreachable for all of these pods. It forgets other pods.
-func (m *PodMonitor) ResetUnreachable(now time.Time, pods []model.Pod) ([]netip.AddrPort, error) {
+func (m *PodMonitor) ResetUnreachable(now time.Time, pods []model.Pod, others ...netip.AddrPort) ([]netip.AddrPort, error) {
 	previous := m.byNetns
 	m.byNetns = make(map[string]*connection.Monitor)
 	var peers []netip.AddrPort
@@ -53,7 +53,7 @@ func (m *PodMonitor) ResetUnreachable(now time.Time, pods []model.Pod) ([]netip.
 			}
 		}
 		m.byNetns[pod.Netns] = monitor
-		reset, err := monitor.ResetUnreachable(now)
+		reset, err := monitor.ResetUnreachable(now, others...)
 		peers = append(peers, reset...)
 		if !errors.Is(err, fs.ErrNotExist) {
 			errs = append(errs, err)

@@ -55,6 +55,9 @@ func listPorts(p model.Pod) (outbound, inbound []uint16) {
 	if !p.Services.HasListeners() {
 		return outbound, inbound
 	}
+	if p.Unnamed { // for exported Services
+		inbound = append(inbound, port.MeshInbound)
+	}
 	if p.Services.Marked {
 		inbound = append(inbound, port.ServicesMarked)
 	}

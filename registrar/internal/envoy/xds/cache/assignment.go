@@ -6,8 +6,8 @@ import "strings"
 //
 // Envoy gives a load assignment to both the active and the warming version of a cluster. If a new version needs endpoints
 // that the old version cannot use, it must therefore refer to another name.
-func AssignmentNames(cluster string) [4]string {
-	return [...]string{cluster, cluster + "|variant1", cluster + "|variant2", cluster + "|variant3"}
+func AssignmentNames(cluster string) [5]string {
+	return [...]string{cluster, cluster + "|variant1", cluster + "|variant2", cluster + "|variant3", cluster + "|variant4"}
 }
 
 // FindCluster is the reverse of AssignmentNames.

@@ -15,7 +15,7 @@ import (
 )
 
 // AccessFilters builds the filters that apply a pod's access rule, rate limits and faults in the filter chains that lead to its application:
-// the chains of Inbound if the pod has ports, and of ServiceListeners if it has a ServicesName. Those builders must
+// the chains of Inbound if the pod has ports or exports, and of ServiceListeners if it has a ServicesName. Those builders must
 // have accepted the pod.
 //
 // The chains refer to the filters by name (ECDS), even if the rule is empty. A rule inside a chain would make Envoy
@@ -26,7 +26,7 @@ func AccessFilters(p Pod, rule access.Rule) []*corev3.TypedExtensionConfig {
 		scopes = append(scopes, p.portScope(pt, p.Identity.TrustDomain))
 	}
 	for _, e := range p.openExports() {
-		if s := p.portScope(p.findPort(e.Port), e.TrustDomain); !slices.Contains(scopes, s) {
+		if s := p.exportScope(e); !slices.Contains(scopes, s) {
 			scopes = append(scopes, s)
 		}
 	}
@@ -54,7 +54,7 @@ func AccessFilter(p Pod, rule access.Rule, name string) (*corev3.TypedExtensionC
 
 // chooseRule returns the rule for one of the pod's filters.
 func (p Pod) chooseRule(s accessScope, rule access.Rule) access.Rule {
-	if p.RefusesHostnames && s.port != anyPort {
+	if p.RefusesHostnames && s.port != anyPort || p.RefusesPeers && s.port == anyPort && p.isForPeer(s) {
 		return access.Rule{{Port: access.OtherPorts}}
 	}
 	return rule
@@ -70,7 +70,7 @@ func ParseAccessFilter(name string) (podID string, ok bool) {
 type accessScope struct {
 	pod string
 	// port is anyPort for the chains of ServiceListeners. There the caller chooses the chain, so both chains enforce the
-	// rule for every port.
+	// rule for every port. The chains of exported Kubernetes Services have it too.
 	port uint16
 	// clients is the trust domain of the chain's clients.
 	clients string
@@ -136,7 +136,7 @@ func (s accessScope) buildConfig(rule, dryRun access.Rule, own string) proto.Mes
 	case !s.isTCP:
 		return &httprbacv3.RBAC{Matcher: s.buildRuleMatcher(rule, own), ShadowMatcher: s.buildDryRunMatcher(dryRun, own)}
 	case s.port == anyPort:
-		return buildAnyPortSelector(selectRule(rule, own))
+		return buildAnyPortSelector(selectRule(rule, own, s.clients))
 	default:
 		return buildPortSelector(selectCallers(rule.Find(s.port).Callers, own, s.clients), AppClusterName(s.pod, s.port))
 	}
@@ -170,7 +170,7 @@ func selectCallers(c access.Callers, own, clients string) allowedCallers {
 	return out
 }
 
-// allowedByPort is a rule for the callers of this mesh.
+// allowedByPort is a rule for the callers of one trust domain.
 type allowedByPort struct {
 	// ports are the ports with an entry, in ascending order, and callers has their callers.
 	ports   []uint16
@@ -179,12 +179,12 @@ type allowedByPort struct {
 	others allowedCallers
 }
 
-func selectRule(rule access.Rule, own string) allowedByPort {
-	out := allowedByPort{callers: map[uint16]allowedCallers{}, others: selectCallers(rule.Find(access.OtherPorts).Callers, own, own)}
+func selectRule(rule access.Rule, own, clients string) allowedByPort {
+	out := allowedByPort{callers: map[uint16]allowedCallers{}, others: selectCallers(rule.Find(access.OtherPorts).Callers, own, clients)}
 	for _, e := range rule {
 		if e.Port != access.OtherPorts {
 			out.ports = append(out.ports, e.Port)
-			out.callers[e.Port] = selectCallers(e.Callers, own, own)
+			out.callers[e.Port] = selectCallers(e.Callers, own, clients)
 		}
 	}
 	return out

@@ -40,11 +40,9 @@ func (p Pod) countGuardedChains() map[accessScope]int {
 	chains := map[accessScope]int{}
 	for _, pt := range p.Ports {
 		chains[p.portScope(pt, p.Identity.TrustDomain)]++
-		for _, e := range p.Exports {
-			if e.Port == pt.Number {
-				chains[p.portScope(pt, e.TrustDomain)]++
-			}
-		}
+	}
+	for _, e := range p.Exports {
+		chains[p.exportScope(e)]++
 	}
 	for _, hasListener := range []bool{p.Marked, !p.OnlyMarked} {
 		if hasListener && p.ServicesName != "" {

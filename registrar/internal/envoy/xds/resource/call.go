@@ -22,6 +22,8 @@ type Call struct {
 	DestinationNamespace, DestinationService, Port, Protocol string
 	// Plaintext is set if the call went to an endpoint of a Kubernetes Service that is outside the mesh.
 	Plaintext bool
+	// Peer is the other mesh that got the call, if the Service's port had failed over.
+	Peer string
 }
 
 // The sides of a call.
@@ -43,6 +45,8 @@ const (
 	tagSuffixKey = "tag"
 	// plaintextSuffix is that value for an endpoint that is called without TLS.
 	plaintextSuffix = "|plaintext"
+	// peerSuffix, followed by the peer's name, is that value for the ingress of another mesh.
+	peerSuffix = "|peer="
 )
 
 // calledPort is the format string for the port under which the source counts a call. A request that a route sends to no
@@ -55,7 +59,7 @@ func fromService(service model.ServiceKey) string {
 	return atSource + "|" + escapeFormat(service.String()) + "|" + calledPort
 }
 
-// fromServiceToEndpoint is like fromService, for clusters that may have plaintext endpoints.
+// fromServiceToEndpoint is like fromService, for clusters that may have plaintext endpoints, or fail over.
 func fromServiceToEndpoint(service model.ServiceKey) string {
 	return fromService(service) + "%METADATA(UPSTREAM_HOST:" + ownMetadata + ":" + tagSuffixKey + ")%"
 }
@@ -79,9 +83,9 @@ func toPort(caller string, service model.ServiceKey, pt port.Port) string {
 	return atDestination + "|" + caller + "|" + escapeFormat(portURL(service, pt))
 }
 
-// toSelectedPort is like toPort, for the port that a call to ServiceListeners is for.
-func toSelectedPort(service model.ServiceKey, protocol port.Protocol) string {
-	return atDestination + "|" + ownCaller + "|" + selectedPortURL(service, protocol)
+// toSelectedPort is like toPort, for the port that a call to a Kubernetes Service or a pod's address is for.
+func toSelectedPort(caller string, service model.ServiceKey, protocol port.Protocol) string {
+	return atDestination + "|" + caller + "|" + selectedPortURL(service, protocol)
 }
 
 // selectedPortURL returns the format string for portURL of that port.
@@ -102,11 +106,15 @@ func portURL(service model.ServiceKey, pt port.Port) string {
 // ParseCall parses a call tag, and returns false if it is malformed. trustDomain is this mesh's trust domain.
 func ParseCall(tag, trustDomain string) (Call, bool) {
 	tag, plaintext := strings.CutSuffix(tag, plaintextSuffix)
+	peer := ""
+	if strings.HasPrefix(tag, atSource+"|") { // the destination's tag contains the caller's certificate
+		tag, peer, _ = strings.Cut(tag, peerSuffix)
+	}
 	parts := strings.Split(tag, "|")
 	if len(parts) != 3 {
 		return Call{}, false
 	}
-	c := Call{Reporter: parts[0], Plaintext: plaintext}
+	c := Call{Reporter: parts[0], Plaintext: plaintext, Peer: peer}
 	c.SourceNamespace, c.SourceService = parseParty(parts[1], trustDomain)
 	protocol, called, ok := strings.Cut(parts[2], "://")
 	if !ok {

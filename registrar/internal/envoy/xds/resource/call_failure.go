@@ -86,9 +86,9 @@ func reportUnrouted(service model.ServiceKey, c caller, filter *accesslogv3.Acce
 
 // logInvalidRequests logs TLS and raw TCP that arrive at ServiceListeners for a port that the pod lists as HTTP. The caller's
 // Envoy cannot log them, because it sees a raw TCP connection on which the server responds.
-func logInvalidRequests(p Pod) *accesslogv3.AccessLog {
+func logInvalidRequests(p Pod, source string) *accesslogv3.AccessLog {
 	return callLog(caller{}, unlessLogOff(ifAll(repliesFor("DPE"), ifStatusIs(400))), map[string]string{
-		"source": ownCaller, "called": selectedPortURL(p.servicesKey(), port.HTTP),
+		"source": source, "called": selectedPortURL(p.servicesKey(), port.HTTP),
 		"code": "%RESPONSE_CODE%", "reason": outcome.ReasonNotHTTP, "detail": "%RESPONSE_CODE_DETAILS%",
 	})
 }

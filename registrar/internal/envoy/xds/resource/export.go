@@ -15,12 +15,16 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/authority"
 	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/record"
 )
 
 // Export is a port of a pod that another mesh may call.
 type Export struct {
-	// Port is one of the pod's ports.
+	// Port is one of the pod's ports, or the target port of a Kubernetes Service.
 	Port uint16
+	// Kube is zero for the export of a mesh hostname.
+	Kube KubeExport
 	// Peer is this mesh's name for the other mesh, a DNS label.
 	Peer string
 	// TrustDomain is the peer's trust domain, whose bundle verifies the callers.
@@ -29,12 +33,27 @@ type Export struct {
 	Healthy bool
 }
 
+// KubeExport is the exported port of a Kubernetes Service. Its chain works like those of ServiceListeners, which the pod must
+// have too, but leads to a single port. The application sees its own address as the client's.
+type KubeExport struct {
+	// Service has Kube set, and Port is the Service's port.
+	Service model.ServiceKey
+	Port    uint16
+	// Protocol is the chain's.
+	Protocol port.Protocol
+}
+
+// IsKube reports whether the export belongs to a Kubernetes Service.
+func (e Export) IsKube() bool { return e.Kube != KubeExport{} }
+
 func (p Pod) validateExports() error {
 	seen := make(map[string]bool, len(p.Exports))
 	for _, e := range p.Exports {
 		name := p.exportServerName(e)
 		switch {
-		case !slices.ContainsFunc(p.Ports, func(pt port.Port) bool { return pt.Number == e.Port }):
+		case e.IsKube() && (p.ServicesName == "" || len(p.Addresses) == 0):
+			return fmt.Errorf("pod %s: it lacks the listeners for Services, which the export of %s needs", p.ID, e.Kube.Service)
+		case !e.IsKube() && !slices.ContainsFunc(p.Ports, func(pt port.Port) bool { return pt.Number == e.Port }):
 			return fmt.Errorf("pod %s: exported port %d is not among its ports", p.ID, e.Port)
 		case e.TrustDomain == "" || strings.ContainsAny(e.TrustDomain, "/|% ") || e.TrustDomain == p.Identity.TrustDomain:
 			return fmt.Errorf("pod %s: trust domain %q of peer %s is empty, malformed or the pod's own", p.ID, e.TrustDomain, e.Peer)
@@ -50,7 +69,29 @@ func (p Pod) validateExports() error {
 }
 
 func (p Pod) exportServerName(e Export) string {
+	if e.IsKube() {
+		return e.Kube.Service.ExportServerName(e.Kube.Port, e.Peer, p.Domain)
+	}
 	return p.Service.ExportServerName(e.Port, e.Peer, p.Domain)
+}
+
+// exportScope returns the scope of the access filter in an export's chain.
+func (p Pod) exportScope(e Export) accessScope {
+	if e.IsKube() {
+		return p.portScope(port.Port{Number: anyPort, Protocol: e.Kube.Protocol}, e.TrustDomain)
+	}
+	return p.portScope(p.findPort(e.Port), e.TrustDomain)
+}
+
+// isForPeer reports whether the scope's callers belong to another mesh.
+func (p Pod) isForPeer(s accessScope) bool { return s.clients != p.Identity.TrustDomain }
+
+// formatCaller returns the format string for the SPIFFE ID of the scope's callers.
+func (p Pod) formatCaller(s accessScope) string {
+	if p.isForPeer(s) {
+		return peerCaller
+	}
+	return ownCaller
 }
 
 // openExports returns the exports that have a filter chain, sorted by port and peer.
@@ -61,12 +102,12 @@ func (p Pod) exportServerName(e Export) string {
 func (p Pod) openExports() []Export {
 	var out []Export
 	for _, e := range p.Exports {
-		if e.Healthy || p.findPort(e.Port).Protocol.Class() == port.ClassTCP {
+		if e.Healthy || p.exportScope(e).isTCP {
 			out = append(out, e)
 		}
 	}
 	slices.SortFunc(out, func(a, b Export) int {
-		return cmp.Or(cmp.Compare(a.Port, b.Port), strings.Compare(a.Peer, b.Peer))
+		return cmp.Or(cmp.Compare(a.Port, b.Port), strings.Compare(a.Peer, b.Peer), a.Kube.Service.Compare(b.Kube.Service), cmp.Compare(a.Kube.Port, b.Kube.Port))
 	})
 	return out
 }
@@ -92,12 +133,32 @@ func (p Pod) PeerDomains() []string {
 func exportChains(p Pod) []*listenerv3.FilterChain {
 	var out []*listenerv3.FilterChain
 	for _, e := range p.openExports() {
-		c := toApplication(p, p.findPort(e.Port), e.TrustDomain, exportRoutes, peerCaller)
+		var c chain
+		if e.IsKube() {
+			c = toAnyPort(p, "", p.exportScope(e), portText(e.Port), localHost+portText(e.Port))
+			c.metadata = buildMetadata(map[string]string{localKey: formatLocal(record.Inbound, p, p.servicesKey())})
+		} else {
+			c = toApplication(p, p.findPort(e.Port), e.TrustDomain, exportRoutes, peerCaller)
+		}
 		c.name = ExportName(p.exportServerName(e))
 		c.filters = slices.Insert(c.filters, 0, oneIdentity(e.TrustDomain))
 		out = append(out, mtlsChain(p, c))
 	}
 	return out
+}
+
+// addOnlyExports completes the inbound listener of a pod without a mesh hostname. An export without a chain selects a chain
+// without filters, which closes the connection. That chain also lets the listener exist while no export is open.
+func addOnlyExports(l *listenerv3.Listener, p Pod) {
+	const closed = "closed"
+	byName := map[string]*xdsmatcherv3.Matcher_OnMatch{}
+	for _, e := range p.Exports {
+		byName[p.exportServerName(e)] = useChain(closed)
+	}
+	for _, e := range p.openExports() {
+		byName[p.exportServerName(e)] = useChain(ExportName(p.exportServerName(e)))
+	}
+	l.FilterChains, l.FilterChainMatcher = append(exportChains(p), &listenerv3.FilterChain{Name: closed}), exactServerName(byName)
 }
 
 // oneIdentity closes the connection unless the client certificate's only URI is a SPIFFE ID in the peer's trust

@@ -33,7 +33,7 @@ const (
 func httpALPN() []string { return []string{"h2", "http/1.1"} }
 
 // Inbound builds the pod's inbound listener, which serves mTLS on port 15008 of every pod address and has one
-// filter chain per served port, selected by SNI. It returns an error for a pod without ports.
+// filter chain per served port, selected by SNI. It returns an error for a pod without ports and exports.
 //
 // A pod with one HTTP port has one chain, which accepts any SNI from an HTTP client and rejects wrong SNIs in
 // its routes. For every other pod, a served SNI selects that port's chain, no SNI selects the default port's
@@ -49,10 +49,14 @@ func Inbound(p Pod) (*listenerv3.Listener, error) {
 	if err := p.validate(); err != nil {
 		return nil, err
 	}
-	if len(p.Ports) == 0 {
+	if len(p.Ports)+len(p.Exports) == 0 {
 		return nil, fmt.Errorf("pod %s serves no port: it has no inbound listener", p.ID)
 	}
 	l := buildInboundListener(p, InboundListener(p.ID), InboundPort, p.Service)
+	if len(p.Ports) == 0 {
+		addOnlyExports(l, p)
+		return describeChains(l, p, p.Service), nil
+	}
 	for _, pt := range p.sortedPorts() {
 		l.FilterChains = append(l.FilterChains, portChain(p, pt))
 	}

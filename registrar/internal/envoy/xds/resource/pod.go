@@ -65,8 +65,9 @@ type Pod struct {
 	ListedHTTP []uint16
 	// Marked and OnlyMarked select the inbound listeners for Services, as in model.PodServices.
 	Marked, OnlyMarked bool
-	// RefusesHostnames makes the access filters refuse all calls to the pod's mesh hostnames.
-	RefusesHostnames bool
+	// RefusesHostnames makes the access filters refuse all calls to the pod's mesh hostnames, and RefusesPeers all calls to
+	// its exported Kubernetes Services.
+	RefusesHostnames, RefusesPeers bool
 	// DryRun is the rule that the access filters only try. They ignore its ports without request entries.
 	DryRun access.Rule
 	// Limits and Faults are the pod's rate limits and injected faults.
@@ -101,7 +102,7 @@ func (p Pod) validateAttachment() error {
 
 func (p Pod) validatePorts() error {
 	if len(p.Ports) == 0 {
-		return nil
+		return p.validateExports()
 	}
 	if err := authority.ValidateDomain(p.Domain); err != nil {
 		return fmt.Errorf("pod %s: %w", p.ID, err)

@@ -160,18 +160,20 @@ func ifShare(key string) *accesslogv3.AccessLogFilter {
 	return f
 }
 
-// describeChains adds the metadata by which the records of a listener's calls name the pod, and returns the listener.
+// describeChains adds the metadata by which the records of a listener's calls name the pod, and returns the listener. It skips
+// the chains that have it.
 func describeChains(l *listenerv3.Listener, p Pod, service model.ServiceKey) *listenerv3.Listener {
 	direction := record.Outbound
 	if l.GetTrafficDirection() == corev3.TrafficDirection_INBOUND {
 		direction = record.Inbound
 	}
-	local := strings.ToValidUTF8(strings.Join([]string{string(direction), p.ID, service.String(), p.Name}, "|"), "?")
 	describe := func(c *listenerv3.FilterChain) {
 		if c.GetMetadata() == nil {
 			c.Metadata = buildMetadata(nil)
 		}
-		c.GetMetadata().GetFilterMetadata()[ownMetadata].Fields[localKey] = structpb.NewStringValue(local)
+		if fields := c.GetMetadata().GetFilterMetadata()[ownMetadata].GetFields(); fields[localKey] == nil {
+			fields[localKey] = structpb.NewStringValue(formatLocal(direction, p, service))
+		}
 	}
 	for _, c := range l.GetFilterChains() {
 		describe(c)
@@ -180,4 +182,9 @@ func describeChains(l *listenerv3.Listener, p Pod, service model.ServiceKey) *li
 		describe(c)
 	}
 	return l
+}
+
+// formatLocal returns the value of localKey.
+func formatLocal(direction record.Direction, p Pod, service model.ServiceKey) string {
+	return strings.ToValidUTF8(strings.Join([]string{string(direction), p.ID, service.String(), p.Name}, "|"), "?")
 }

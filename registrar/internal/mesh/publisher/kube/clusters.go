@@ -91,6 +91,9 @@ func (c *clusterTable) listPooled() (out []model.PooledCluster) {
 		for _, ep := range endpoints {
 			pooled.Pods, pooled.Targets = append(pooled.Pods, ep.Pod), append(pooled.Targets, ep.Target)
 		}
+		if p.Peer != nil { // the callers' egress policies apply
+			pooled.Targets = p.Peer.Ingress
+		}
 		out = append(out, pooled)
 	}
 	return out
@@ -258,6 +261,8 @@ func (c *clusterTable) setAssignments(b *batch.Batch, p resource.KubePort, keys 
 	for i, key := range keys {
 		_, cached := c.cached[key]
 		switch dialing := resource.Dialing(i); {
+		case cached && dialing != current && (dialing == resource.DialPeer || current == resource.DialPeer):
+			// It has lost its endpoints, and requests would fail until Envoy has replaced the cluster.
 		case dialing == resource.DialMarked && current != dialing && (current != resource.Dial15009 || p.Affinity != nil) && cached:
 			// An update could leave it without endpoints. A pod that has just left the mesh still accepts mutual TLS.
 		case dialing == current || c.isWanted(key):
@@ -295,6 +300,9 @@ func (c *clusterTable) lookupPort(name string) (resource.KubePort, []services.En
 	p.Balancing = backends.Balancing
 	if a := backends.Affinity; a != nil {
 		p.Affinity = &resource.KubeAffinity{Replicas: a.Replicas, Plaintext: a.IsPlaintext()}
+	}
+	if f := backends.Failover; f.IsActive() {
+		p.Peer = &resource.KubePeer{Name: f.Peer, TrustDomain: f.TrustDomain, Identities: f.Identities, SNI: f.Port.SNI, Ingress: f.Port.Endpoints}
 	}
 	return p, backends.Endpoints, ok
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/registry"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/routes"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services/export"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -33,6 +34,8 @@ type Config struct {
 	// Zone is this node's zone at startup.
 	Zone   string
 	Shares model.ShareMode
+	// KickExports is signaled when TakeExported may have a result. It may be nil.
+	KickExports kick.Signal
 }
 
 // Options are the parameters that are not shared with the publisher of mesh hostnames.
@@ -72,6 +75,7 @@ type Publisher struct {
 	engine   *services.Engine
 	clusters clusterTable
 	router   router
+	exports  *export.Table
 	// pods are the local pods with the listeners for Services.
 	pods map[model.AttachmentKey]struct{}
 	// labeled are the sorted labeled namespaces, from the snapshot until labeledKnown is set.
@@ -98,6 +102,7 @@ func New(cfg Config) (*Publisher, error) {
 		pods:         map[model.AttachmentKey]struct{}{},
 		destinations: destinationState{changed: make(chan struct{})},
 	}
+	p.exports = export.NewTable(p.engine)
 	p.clusters = clusterTable{
 		engine: p.engine, cache: cfg.Cache, log: cfg.Log, trustDomain: cfg.TrustDomain, lacksIPv6: cfg.LacksIPv6, cached: map[cache.Key]struct{}{},
 		budget: clusterbudget.New(cfg.Shares),
@@ -156,8 +161,12 @@ func (p *Publisher) publishChanges() {
 		p.router.publish(false)
 		return // the engine collects the changes
 	}
-	p.router.compile()
+	specs := p.engine.TakeChangedSpecs()
+	p.router.compile(specs)
 	changes, complete := p.engine.TakeChanges(), p.isComplete()
+	if p.exports.Mark(specs, changes.Ports) {
+		p.cfg.KickExports.Send()
+	}
 	if changes.Endpoints >= pacedEndpoints && !p.pacing {
 		p.pacing = true
 		time.AfterFunc(pacingInterval, func() { p.update(func() { p.pacing = false }) })
@@ -283,6 +292,7 @@ func (p *Publisher) SetNamespaces(labeled []string, httpPorts map[string]string)
 		p.httpPorts = httpPorts
 		p.engine.SetLabeled(labeled)
 		p.engine.SetHTTPPorts(httpPorts)
+		p.exports.MarkAll()
 		p.kickWatch.Send()
 	})
 }

@@ -22,9 +22,9 @@ type router struct {
 	published bool
 }
 
-// compile passes the changed routes to the engine and to the table.
-func (r *router) compile() {
-	for _, key := range r.engine.TakeChangedSpecs() {
+// compile passes the changed routes to the engine and to the table. specs is the result of the engine's TakeChangedSpecs.
+func (r *router) compile(specs []model.ServiceKey) {
+	for _, key := range specs {
 		r.set.MarkService(key)
 	}
 	for _, parent := range r.set.TakeChanged(r.engine.LookupSpec) {

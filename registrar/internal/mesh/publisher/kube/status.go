@@ -22,7 +22,7 @@ func (p *Publisher) Services() []services.View {
 	return p.engine.Views()
 }
 
-// ListAnnotated returns the Services in labeled namespaces that have balancing annotations or their own label, in any order.
+// ListAnnotated is as in services.Engine.
 func (p *Publisher) ListAnnotated() []model.KubeService {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -9,7 +9,6 @@ import (
 	"sync"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
@@ -18,8 +17,6 @@ import (
 	"k8s.io/client-go/util/workqueue"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
-	"github.com/portolan-mesh/portolan/api/annotation"
-	kubewatch "github.com/portolan-mesh/portolan/registrar/internal/kube/watch"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
 	servicesource "github.com/portolan-mesh/portolan/registrar/internal/mesh/services/source"
 )
@@ -95,28 +92,12 @@ func (w *Writer) watchServices(ctx context.Context, t *term) {
 }
 
 func (w *Writer) newNamespaceInformer(t *term) cache.Controller {
-	apply := func(object any, deleted bool) {
-		if last, ok := object.(cache.DeletedFinalStateUnknown); ok {
-			object = last.Obj
-		}
-		if n, ok := object.(*corev1.Namespace); ok {
-			value, _ := annotation.ParseServices(n.Labels[annotation.KeyServices]) // like a registrar, ignore an invalid value
-			w.mu.Lock()
-			defer w.mu.Unlock()
-			t.setNamespace(n.Name, value == annotation.Joined && !deleted, n.Annotations[annotation.KeyHTTPPorts])
-			t.enqueue()
-		}
-	}
-	_, informer := cache.NewInformerWithOptions(cache.InformerOptions{
-		ListerWatcher: kubewatch.Resource(w.client.CoreV1().RESTClient(), "namespaces", metav1.NamespaceAll),
-		ObjectType:    &corev1.Namespace{},
-		Handler: cache.ResourceEventHandlerFuncs{
-			AddFunc:    func(object any) { apply(object, false) },
-			UpdateFunc: func(_, object any) { apply(object, false) },
-			DeleteFunc: func(object any) { apply(object, true) },
-		},
+	return servicesource.NewNamespaceInformer(w.client, func(name string, labeled bool, httpPorts string) {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		t.setNamespace(name, labeled, httpPorts)
+		t.enqueue()
 	})
-	return informer
 }
 
 func (w *Writer) runWorker(ctx context.Context, t *term) {

@@ -33,6 +33,9 @@ func convertService(s *corev1.Service) model.KubeService {
 	if value, ok := s.Labels[annotation.KeyServices]; ok {
 		out.ServicesLabel = &value
 	}
+	if value, ok := s.Annotations[annotation.KeyFailover]; ok {
+		out.Failover = &value
+	}
 	if s.Spec.Type == corev1.ServiceTypeExternalName {
 		out.ExternalName = s.Spec.ExternalName
 	}

@@ -1,4 +1,4 @@
-# The federation process is exposed to other meshes, so its account has few permissions. It reads this mesh's endpoints
+# The federation process is exposed to other meshes, so its account has few permissions. It reads this mesh's endpoints and Services,
 # and writes what the peers offer. It reads no Secret and writes no ServiceEndpoint. The signer issues it only the
 # session certificate.
 apiVersion: v1
@@ -14,6 +14,13 @@ metadata:
 rules:
 - apiGroups: [endpoint.aether.io]
   resources: [serviceendpoints]
+  verbs: [list, watch]
+# It watches these only if a Kubernetes Service is exported.
+- apiGroups: [""]
+  resources: [namespaces, services]
+  verbs: [list, watch]
+- apiGroups: [discovery.k8s.io]
+  resources: [endpointslices]
   verbs: [list, watch]
 - apiGroups: [certificates.k8s.io]
   resources: [certificatesigningrequests] # only its own requests (requestpolicy.yaml)

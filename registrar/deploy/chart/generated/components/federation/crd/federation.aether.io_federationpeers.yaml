@@ -173,9 +173,10 @@ spec:
                       type: array
                       x-kubernetes-list-type: set
                     service:
-                      description: Service is service.namespace.
-                      maxLength: 127
-                      pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?\.[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                      description: Service is service.namespace for a mesh hostname,
+                        or service.namespace.svc for a Kubernetes Service.
+                      maxLength: 131
+                      pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?\.[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.svc)?$
                       type: string
                   required:
                   - service

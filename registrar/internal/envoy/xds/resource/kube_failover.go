@@ -1,0 +1,62 @@
+package resource
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
+
+	"github.com/portolan-mesh/portolan/api/port"
+)
+
+// KubePeer holds the parameters of the other mesh to which a Service's port has failed over.
+type KubePeer struct {
+	// Name is this mesh's name for the peer, a DNS label.
+	Name string
+	// TrustDomain, Identities and SNI are as in an imported ServiceCluster. None may be empty.
+	TrustDomain string
+	Identities  []string
+	SNI         string
+	// Ingress are the peer's addresses.
+	Ingress []netip.AddrPort
+}
+
+// dialPeer makes a KubeCluster call the peer's ingress, always with TLS. It dials from the caller's pod without the marker, so
+// the pod's egress policies apply. The balancing annotations do not, because the hosts are not pods.
+func (p KubePort) dialPeer(c *clusterv3.Cluster, options *clientOptions) error {
+	peer := ServiceCluster{Name: "peer " + p.Peer.Name, Protocol: options.protocol, Imported: true, TrustDomain: p.Peer.TrustDomain, Identities: p.Peer.Identities, SNI: p.Peer.SNI}
+	if peer.SNI == "" {
+		return fmt.Errorf("cluster %s: peer %s offers the port without TLS", c.GetName(), p.Peer.Name)
+	}
+	if err := peer.validate(); err != nil {
+		return err
+	}
+	c.TransportSocket = clientTLS(peer)
+	options.requests, options.maxAge = importedRequests, min(options.maxAge, maxImportedAge)
+	sockets := []*corev3.SocketOption{buildMarkOption(), buildHopOption(p.Class)}
+	if p.Class == port.ClassTCP {
+		sockets = append(sockets, buildPacingOption())
+	}
+	c.UpstreamBindConfig = buildPodBinding(sockets...)
+	return nil
+}
+
+// buildIngressHosts returns the endpoints for DialPeer. It prefers the family of the ClusterIP, which the caller's pod has.
+func (p KubePort) buildIngressHosts() []*endpointv3.LocalityLbEndpoints {
+	if p.Peer == nil || len(p.Peer.Ingress) == 0 {
+		return nil
+	}
+	isOwnFamily := func(a netip.AddrPort) bool { return a.Addr().Is4() == p.At.Addr().Unmap().Is4() }
+	group, hasOwnFamily := new(endpointv3.LocalityLbEndpoints), slices.ContainsFunc(p.Peer.Ingress, isOwnFamily)
+	for _, address := range p.Peer.Ingress {
+		if isOwnFamily(address) || !hasOwnFamily {
+			host := lbEndpoint(Endpoint{Addr: address, Weight: 1})
+			host.Metadata = buildMetadata(map[string]string{tagSuffixKey: peerSuffix + p.Peer.Name})
+			group.LbEndpoints = append(group.LbEndpoints, host)
+		}
+	}
+	return []*endpointv3.LocalityLbEndpoints{group}
+}
