@@ -69,7 +69,7 @@ type OutsideCalls struct {
 	Unanswered uint64 `json:"unanswered"`
 	// Open is the number of established TCP connections, including those that are older than the counts.
 	Open uint64 `json:"open"`
-	// LastSeen is the time of the latest attempt. It is zero if Opened is 0.
+	// LastSeen is the time of the latest attempt. It is zero if none was seen.
 	LastSeen time.Time `json:"lastSeen,omitzero"`
 	// LastUnanswered is about the time of the latest unanswered attempt. It is zero if Unanswered is 0.
 	LastUnanswered time.Time `json:"lastUnanswered,omitzero"`

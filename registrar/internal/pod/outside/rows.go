@@ -101,7 +101,7 @@ func (rs *rows) ensureLocked(key model.OutsideKey) model.OutsideKey {
 		return key
 	}
 	other := toOther(key)
-	if key != other && rs.byCaller[other] >= maxRowsPerCaller && (key.Kind == model.OutsideAddress || !rs.foldAddressLocked(other)) {
+	if key != other && rs.byCaller[other] >= maxRowsPerCaller && (key.Kind == model.OutsideAddress || !rs.dropAddressLocked(other)) {
 		return rs.ensureLocked(other)
 	}
 	if len(rs.byKey) >= maxRows {
@@ -123,18 +123,17 @@ func (rs *rows) ensureLocked(key model.OutsideKey) model.OutsideKey {
 	return key
 }
 
-// foldAddressLocked moves the counts of a caller's least recently used address to its row other, and reports whether it had an
-// address. Otherwise yesterday's addresses would hide a host that is blocked now.
-func (rs *rows) foldAddressLocked(other model.OutsideKey) bool {
-	key, folded := rs.findOldestLocked(func(k model.OutsideKey) bool { return k.Kind == model.OutsideAddress && toOther(k) == other })
-	if folded == nil {
+// dropAddressLocked removes a caller's least recently used address, and reports whether it had one. Otherwise yesterday's addresses
+// would hide a host that is blocked now. The row other marks the loss, but gains no calls, because they would look like new ones.
+func (rs *rows) dropAddressLocked(other model.OutsideKey) bool {
+	key, dropped := rs.findOldestLocked(func(k model.OutsideKey) bool { return k.Kind == model.OutsideAddress && toOther(k) == other })
+	if dropped == nil {
 		return false
 	}
 	rs.removeLocked(key)
 	r := rs.byKey[rs.ensureLocked(other)]
-	r.opened += folded.opened // but not in the metrics, which have counted these calls
-	r.pod = cmp.Or(r.pod, folded.pod)
-	rs.touchLocked(r, folded.lastSeen)
+	r.pod = cmp.Or(r.pod, dropped.pod)
+	rs.touchLocked(r, dropped.lastSeen)
 	return true
 }
 

@@ -118,7 +118,7 @@ func TestListCalls(t *testing.T) {
 	}
 }
 
-// Old rows of addresses do not hide a host that is blocked now. Their counts move to the row other.
+// Old rows of addresses do not hide a host that is blocked now. The row other gains no old calls, which would look like a rate.
 func TestHostReplacesAddress(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -134,11 +134,16 @@ func TestHostReplacesAddress(t *testing.T) {
 		}
 		rs.add([]increment{{target: target{key: blocked}, opened: 12, lastSeen: time.Now()}})
 		got, other := rs.copyRows(""), toOther(blocked)
-		if len(got) != maxRowsPerCaller+1 || got[blocked] == nil || got[address(0)] != nil || got[other].opened != 2 {
+		if len(got) != maxRowsPerCaller+1 || got[blocked] == nil || got[address(0)] != nil || got[other].opened != 1 {
 			t.Errorf("%d rows: the host has %+v, the oldest address %+v, and other %+v", len(got), got[blocked], got[address(0)], got[other])
 		}
 		if total := rs.copySeries()[rs.series.buildLabels(other)]; total.opened != 1 {
 			t.Errorf("the series of other has %d calls, want 1", total.opened)
+		}
+		rs.removeLocked(other)
+		addCall(rs, buildKey("shop", "web", "next.test"))
+		if r := rs.copyRows("")[other]; r == nil || r.opened != 0 {
+			t.Errorf("other has %+v, want a row without calls that marks the list as incomplete", r)
 		}
 	})
 }
