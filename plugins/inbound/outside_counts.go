@@ -41,8 +41,8 @@ type OutsideTraffic struct {
 // ReadOutside returns the counts of OutsideTable in the namespace at path. If the namespace no longer exists, the error wraps
 // fs.ErrNotExist.
 //
-// Open and Connecting have the servers for which selects returns true. Listing them takes milliseconds, and a nil selects
-// omits them.
+// Open has only the servers for which selects returns true, but Connecting has all. Listing them takes milliseconds, and a nil
+// selects omits both.
 func ReadOutside(path string, selects func(server netip.AddrPort) bool) (OutsideTraffic, error) {
 	var traffic OutsideTraffic
 	c, err := dialPod(path)
