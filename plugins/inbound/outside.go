@@ -63,12 +63,12 @@ func EnsureOutside(path string) (created bool, err error) {
 // ensureOutside closes c.
 func ensureOutside(c conn) (created bool, err error) {
 	t := buildOutsideTable()
-	intact, err := t.verify(c)
-	state := stateMissing
-	if !intact && err == nil {
-		state, err = t.readState(c)
+	state, err := t.readState(c)
+	intact := false
+	if state == stateReusable {
+		intact, err = t.verifyRules(c)
 	}
-	if state == stateMissing {
+	if state == stateMissing || intact || err != nil {
 		defer func() { _ = c.CloseLasting() }() // nothing is deleted, so closing does not wait
 	} else {
 		defer nft.CloseLate(c.Conn)

@@ -179,6 +179,10 @@ func (t table) verify(c conn) (bool, error) {
 	if state, err := t.readState(c); err != nil || state != stateReusable {
 		return false, err
 	}
+	return t.verifyRules(c)
+}
+
+func (t table) verifyRules(c conn) (bool, error) {
 	for _, ch := range t.chains {
 		rules, err := t.listRules(c, ch.name)
 		if err != nil || len(rules) != len(ch.rules) {
