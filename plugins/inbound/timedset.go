@@ -1,7 +1,6 @@
 package inbound
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"time"
@@ -9,6 +8,8 @@ import (
 	"github.com/google/nftables"
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/portolan-mesh/portolan/plugins/internal/nft"
 )
 
 // createWithSets creates the table, and in it dynamic sets whose elements expire. It encodes the transaction itself, because
@@ -16,20 +17,11 @@ import (
 func (t table) createWithSets(c conn, sets []nftables.Set, collectInterval time.Duration) error {
 	var errs []error
 	create := func(kind netlink.HeaderType, encode func(*netlink.AttributeEncoder)) netlink.Message {
-		e := netlink.NewAttributeEncoder()
-		e.ByteOrder = binary.BigEndian
-		encode(e)
-		attributes, err := e.Encode()
+		message, err := nft.BuildMessage(kind, netlink.Acknowledge|netlink.Create, encode)
 		errs = append(errs, err)
-		return netlink.Message{
-			Header: netlink.Header{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | kind, Flags: netlink.Request | netlink.Acknowledge | netlink.Create},
-			Data:   append([]byte{unix.NFPROTO_INET, unix.NFNETLINK_V0, 0, 0}, attributes...),
-		}
+		return message
 	}
-	batch := []netlink.Message{
-		newBatchMessage(unix.NFNL_MSG_BATCH_BEGIN),
-		create(unix.NFT_MSG_NEWTABLE, func(e *netlink.AttributeEncoder) { e.String(unix.NFTA_TABLE_NAME, t.name) }),
-	}
+	batch := []netlink.Message{create(unix.NFT_MSG_NEWTABLE, func(e *netlink.AttributeEncoder) { e.String(unix.NFTA_TABLE_NAME, t.name) })}
 	for i, set := range sets {
 		batch = append(batch, create(unix.NFT_MSG_NEWSET, func(e *netlink.AttributeEncoder) {
 			e.String(unix.NFTA_SET_TABLE, t.name)
@@ -48,9 +40,9 @@ func (t table) createWithSets(c conn, sets []nftables.Set, collectInterval time.
 	}
 	err := errors.Join(errs...)
 	if err == nil {
-		_, err = c.socket.SendMessages(append(batch, newBatchMessage(unix.NFNL_MSG_BATCH_END)))
+		_, err = c.socket.SendMessages(nft.BuildBatch(batch...))
 	}
-	for i := 1; i < len(batch) && err == nil; i++ { // the kernel acknowledges each message inside the batch
+	for i := 0; i < len(batch) && err == nil; i++ { // the kernel acknowledges each message inside the batch
 		_, err = c.socket.Receive()
 	}
 	if errors.Is(err, unix.ENOENT) {
@@ -60,11 +52,4 @@ func (t table) createWithSets(c conn, sets []nftables.Set, collectInterval time.
 		return fmt.Errorf("create the sets of table inet %s: %w", t.name, err)
 	}
 	return nil
-}
-
-func newBatchMessage(kind netlink.HeaderType) netlink.Message {
-	return netlink.Message{
-		Header: netlink.Header{Type: kind, Flags: netlink.Request},
-		Data:   []byte{unix.AF_UNSPEC, unix.NFNETLINK_V0, 0, unix.NFNL_SUBSYS_NFTABLES},
-	}
 }

@@ -1,12 +1,14 @@
 package nft
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"time"
 
 	"github.com/google/nftables"
 	"github.com/mdlayher/netlink"
+	"golang.org/x/sys/unix"
 )
 
 const (
@@ -30,4 +32,24 @@ func Dial() (*nftables.Conn, *netlink.Conn, error) {
 		return nil, nil, fmt.Errorf("open nftables: %w", err)
 	}
 	return conn, socket, nil
+}
+
+// BuildMessage returns a request about the family inet, for the socket that Dial returns.
+func BuildMessage(kind netlink.HeaderType, flags netlink.HeaderFlags, encode func(*netlink.AttributeEncoder)) (netlink.Message, error) {
+	encoder := netlink.NewAttributeEncoder()
+	encoder.ByteOrder = binary.BigEndian
+	encode(encoder)
+	attributes, err := encoder.Encode()
+	return netlink.Message{
+		Header: netlink.Header{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | kind, Flags: netlink.Request | flags},
+		Data:   append([]byte{unix.NFPROTO_INET, unix.NFNETLINK_V0, 0, 0}, attributes...),
+	}, err
+}
+
+// BuildBatch returns the messages as one transaction.
+func BuildBatch(messages ...netlink.Message) []netlink.Message {
+	data := []byte{unix.NFPROTO_UNSPEC, unix.NFNETLINK_V0, 0, unix.NFNL_SUBSYS_NFTABLES}
+	begin := netlink.Message{Header: netlink.Header{Type: unix.NFNL_MSG_BATCH_BEGIN, Flags: netlink.Request}, Data: data}
+	end := netlink.Message{Header: netlink.Header{Type: unix.NFNL_MSG_BATCH_END, Flags: netlink.Request}, Data: data}
+	return append(append([]netlink.Message{begin}, messages...), end)
 }
