@@ -15,7 +15,6 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/app/report"
 	"github.com/portolan-mesh/portolan/registrar/internal/identity/rotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/kubectl"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 )
 
 const (
@@ -92,7 +91,7 @@ func (c clusterCA) queryNode(ctx context.Context, node kubectl.Node) rotation.No
 	if err == nil && json.Unmarshal([]byte(out), &r) == nil && len(r.Nodes) == 1 {
 		return r.Nodes[0]
 	}
-	if text := status.ErrorText(err); strings.Contains(text, "unknown command") || strings.Contains(text, "unknown shorthand flag") {
+	if isUnknownCommand(err) {
 		return rotation.Node{Problem: node.Registrar + " is from an earlier release, which cannot report its certificates: finish the upgrade"}
 	}
 	return rotation.Node{Problem: describeSilence(node, err)}

@@ -37,3 +37,8 @@ func describeSilence(node kubectl.Node, err error) string {
 	}
 	return fmt.Sprintf("%s does not respond: %v", node.Registrar, err)
 }
+
+// isUnknownCommand reports whether a query failed because the registrar is older than the command.
+func isUnknownCommand(err error) bool {
+	return err != nil && (strings.Contains(err.Error(), "unknown command") || strings.Contains(err.Error(), "unknown shorthand flag"))
+}

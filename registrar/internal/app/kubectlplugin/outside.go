@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -55,7 +54,7 @@ func readClusterOutside(ctx context.Context, c *kubectl.Cluster, namespace strin
 				r.Node = node.Name
 				return r
 			}
-			if problem = describeSilence(node, err); strings.Contains(problem, "unknown command") || strings.Contains(problem, "unknown shorthand flag") {
+			if problem = describeSilence(node, err); isUnknownCommand(err) {
 				problem = "the registrar is too old to count outside calls: upgrade the mesh"
 			}
 		}
