@@ -102,10 +102,7 @@ func (b *Budget) ExplainRefusedDryRun(key model.AttachmentKey) string {
 // ExplainRefusedLimits returns why Envoy does not apply a pod's rate limits and faults, and the fix. It returns "" if the pod
 // has none, or if they fit.
 func (b *Budget) ExplainRefusedLimits(key model.AttachmentKey) string {
-	r := b.Find(key)
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if r.Part == Limits || r.Part == Rule && b.claims[key].Limits > Allowance {
+	if r := b.Find(key); r.dropsLimits {
 		return "the pod's rate limits, faults and dry runs have no effect, because " + r.String()
 	}
 	return ""
@@ -144,7 +141,8 @@ func divide(claims map[model.AttachmentKey]Claim) map[model.AttachmentKey]Refusa
 		}
 		for i, verdict := range usage.Admit(amounts, Share, Total) {
 			if verdict != fairshare.Fits {
-				refusals[keys[i]] = Refusal{Part: part, bytes: amounts[i].Amount, isNodeFull: verdict == fairshare.OverTotal}
+				dropsLimits := part != DryRun && claims[keys[i]].countBytes(Limits) > 0
+				refusals[keys[i]] = Refusal{Part: part, dropsLimits: dropsLimits, bytes: amounts[i].Amount, isNodeFull: verdict == fairshare.OverTotal}
 			}
 		}
 	}

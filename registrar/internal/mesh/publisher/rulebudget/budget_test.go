@@ -98,7 +98,9 @@ func TestSmallLimitsOutliveRefusedRule(t *testing.T) {
 	for value, want := range map[string]string{"8080=5": "8080=5", "8080 each=5": ""} {
 		p := resource.Pod{Ports: []port.Port{{Number: 8080, Protocol: port.HTTP}}}
 		p.Limits, _ = annotation.ParseRateLimits(value, access.Origin{}, nil)
-		if got, _ := (Refusal{Part: Rule}).ApplyTo(p, nil); got.Limits.String() != want {
+		b := New(model.SharesEnforce)
+		b.Set(Claim{Rule: Share + 1, Limits: resource.EstimateLimitMemory(p)})
+		if got, _ := b.Find(model.AttachmentKey{}).ApplyTo(p, nil); got.Limits.String() != want {
 			t.Errorf("%s: got %q, want %q", value, got.Limits, want)
 		}
 	}

@@ -66,7 +66,7 @@ func (r Refusal) ApplyTo(p resource.Pod, rule access.Rule) (resource.Pod, access
 	if r.Part != Nothing {
 		p = removeDryRuns(p)
 	}
-	if r.Part == Limits || r.Part == Rule && resource.EstimateLimitMemory(p) > Allowance {
+	if r.dropsLimits {
 		p.Limits, p.Faults = nil, nil
 	}
 	if r.Part != Rule {

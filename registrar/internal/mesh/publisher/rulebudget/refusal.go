@@ -19,6 +19,8 @@ type Refusal struct {
 	bytes int
 	// isNodeFull is set if the part fits into the namespace's share, but not into the total.
 	isNodeFull bool
+	// dropsLimits is set if the pod loses its rate limits and faults.
+	dropsLimits bool
 }
 
 // String returns the cause and the fix. It omits what other pods use, because each new text becomes another event.
