@@ -110,6 +110,10 @@ func listNodeSeries(t *testing.T) map[string]bool {
 		series[excessMetric+label] = true
 	}
 	series[overloadMetric] = true
+	// These exist only for a Service with a failover. The tests of two meshes check them.
+	for _, label := range []string{"", "{destination_namespace}", "{destination_service}", "{port}", "{peer}", "{has_selector}"} {
+		series["portolan_failed_over_ports"+label] = true
+	}
 	// Some metrics exist only with other flags. An earlier release's list has them, and other tests compare it with the code.
 	must(t, testdata.CheckSurface("metric registrar run", func(name string) bool { series[name] = true; return true }))
 	return series

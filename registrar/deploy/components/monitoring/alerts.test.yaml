@@ -546,6 +546,30 @@ tests:
         summary: bad keeps dropping logs for the OpenTelemetry collector.
         description: Calls are not affected. Run `registrar status` for the reason.
 
+# One alert covers all nodes. An unused or brief failover and an import fire none, and the peer's calls fire no other alert.
+- name: failover
+  interval: 1m
+  input_series:
+  - {series: 'portolan_failed_over_ports{instance="a", destination_namespace="shop", destination_service="payments", port="80", peer="mesh-a", has_selector="true"}', values: '1x20'}
+  - {series: 'portolan_failed_over_ports{instance="b", destination_namespace="shop", destination_service="payments", port="80", peer="mesh-a", has_selector="true"}', values: '1x20'}
+  - {series: 'portolan_failed_over_ports{instance="c", destination_namespace="shop", destination_service="payments", port="80", peer="mesh-a", has_selector="true"}', values: '0x20'}
+  - {series: 'portolan_failed_over_ports{instance="a", destination_namespace="shop", destination_service="payments", port="5432", peer="mesh-a", has_selector="true"}', values: '0x20'}
+  - {series: 'portolan_failed_over_ports{instance="a", destination_namespace="shop", destination_service="brief", port="80", peer="mesh-a", has_selector="true"}', values: '0x13 1x1 0x5'}
+  - {series: 'portolan_failed_over_ports{instance="a", destination_namespace="shop", destination_service="payments-a", port="80", peer="mesh-a", has_selector="false"}', values: '1x20'}
+  - {series: 'portolan_requests_total{reporter="source", source_service="web", destination_namespace="shop", destination_service="payments", port="80", instance="a", code="200", peer="mesh-a"}', values: '0+100x20'}
+  - {series: 'portolan_requests_total{reporter="source", source_service="web", destination_namespace="shop", destination_service="payments", port="80", instance="a", code="503"}', values: '0+1x20'}
+  - {series: 'portolan_failed_requests_total{reporter="source", source_service="web", destination_namespace="shop", destination_service="payments", port="80", instance="a", code="503", failure="no ready pod"}', values: '0+1x20'}
+  alert_rule_test:
+  - eval_time: 15m
+    alertname: PortolanPortFailedOver
+    exp_alerts:
+    - exp_labels: {severity: warning, destination_namespace: shop, destination_service: payments, port: "80", peer: mesh-a}
+      exp_annotations:
+        summary: Calls to port 80 of shop/payments go to the peer mesh-a.
+        description: "They return when a pod is ready and listens on the port: kubectl -n shop describe service payments"
+  - {eval_time: 15m, alertname: PortolanRequestsFail}
+  - {eval_time: 15m, alertname: PortolanCallsInPlaintext}
+
 - name: shares
   interval: 1m
   input_series:

@@ -195,6 +195,14 @@ spec:
       annotations:
         summary: Changes to {{ $labels.peer }}'s services are not reaching {{ $labels.instance }}.
         description: Calls continue with the last known services. Run `registrar status` for the reason.
+    - alert: PortolanPortFailedOver
+      # Every node reports the port, so the rule fires once for the cluster. A Service without a selector always uses its peer.
+      expr: max by (destination_namespace, destination_service, port, peer) (portolan_failed_over_ports{has_selector="true"}) == 1
+      for: 2m
+      labels: {severity: warning}
+      annotations:
+        summary: Calls to port {{ $labels.port }} of {{ $labels.destination_namespace }}/{{ $labels.destination_service }} go to the peer {{ $labels.peer }}.
+        description: "They return when a pod is ready and listens on the port: kubectl -n {{ $labels.destination_namespace }} describe service {{ $labels.destination_service }}"
     - alert: PortolanTelemetryDropped
       # The rule waits longer than its rate window, so that a restart of the collector does not fire it.
       expr: sum by (instance, signal) (increase(portolan_telemetry_dropped_total[5m])) > 0
