@@ -106,7 +106,7 @@ func (f *failures) add(name string, call resource.Call, rest string) {
 	switch name {
 	case requests:
 		f.store(name, s)
-		call.Plaintext = false
+		call.Plaintext, call.Peer = false, ""
 		f.requested[call] = true
 	case refusedRequests:
 		f.store(name, s)

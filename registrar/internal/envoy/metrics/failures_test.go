@@ -67,6 +67,20 @@ func TestFailures(t *testing.T) {
 	}
 }
 
+// The failures of calls to another mesh keep the label peer, and a spare connection is no failure during a failover either.
+func TestFailuresAtPeer(t *testing.T) {
+	t.Parallel()
+	var page strings.Builder
+	from := strings.NewReader(strings.ReplaceAll(envoyFailures, "|plaintext", "|peer=mesh-a"))
+	if err := New(Config{ResolveAddress: resolveAnyAddress}).rewriteMetrics(&page, from, nil); err != nil {
+		t.Fatal(err)
+	}
+	got := page.String()
+	if !strings.Contains(got, `protocol="tcp",peer="mesh-a",failure="pod not reached",code="UF,URX"} 2`) || strings.Contains(got, "no request") || strings.Contains(got, "mtls") {
+		t.Errorf("got:\n%s", got)
+	}
+}
+
 // Connections stay with the service that had the address when Envoy counted them.
 func TestUnroutedConnectionsAreNotCountedAgain(t *testing.T) {
 	t.Parallel()

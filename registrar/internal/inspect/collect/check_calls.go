@@ -35,7 +35,7 @@ func indexCalledPods(recent []traffic.Recent, lookup func(model.ServiceKey) (ser
 	called := map[traffic.Flow][]check.CalledPod{}
 	for _, r := range recent {
 		number, err := port.ParseNumber(r.Port)
-		if err != nil || r.Failed == 0 {
+		if err != nil || r.Failed == 0 || r.Peer != "" {
 			continue
 		}
 		add := func(id string, target uint16) {
@@ -80,8 +80,8 @@ func (c *Check) retestCalls(ctx context.Context, flows []traffic.Flow, records [
 			namespace, _, _ := strings.Cut(name, "/")
 			retests[i].HadPolicies = retests[i].HadPolicies || c.src.Cluster.Source.HadPolicies(namespace)
 		}
-		// A test of a plaintext endpoint would reach the application.
-		if i < maxRetestedFlows && !flow.Plaintext && c.src.Mesh.Missing() == "" {
+		// A test of a plaintext endpoint would reach the application, and a peer's calls reach no local pod.
+		if i < maxRetestedFlows && !flow.Plaintext && flow.Peer == "" && c.src.Mesh.Missing() == "" {
 			attempts := c.listRetests(flow, sources, records)
 			running.Go(func() {
 				retests[i].Attempts = c.runAttempts(ctx, attempts, sources, func(ep model.Endpoint) bool { return !isDraining(ep) })

@@ -46,8 +46,12 @@ func mergeKubeService(s *reading.Service, v services.View) {
 		if p.Sticky.Applies() && p.Protocol.Class() == port.ClassHTTP {
 			counts.StickyBy = p.Sticky.Key
 		}
+		if f := p.Failover; f != nil && f.Active {
+			counts.Peer, counts.Imported = f.Peer, !v.HasSelector
+		}
 		if i := slices.IndexFunc(s.Ports, func(o reading.Port) bool { return o.Number == p.Number }); i >= 0 {
-			s.Ports[i].StickyBy = counts.StickyBy // the mesh hostname has the same port
+			shared := &s.Ports[i] // the mesh hostname has the same port
+			shared.StickyBy, shared.Peer, shared.Imported = counts.StickyBy, counts.Peer, counts.Imported
 			continue
 		}
 		for _, e := range listPrimaryEndpoints(v, p) {

@@ -6,7 +6,30 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
 )
+
+// A port names its peer only while it has failed over, even if a mesh hostname has the same port.
+func TestConsoleFailover(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		isActive, hasSelector bool
+		want                  reading.Port
+	}{
+		"unused":      {false, true, reading.Port{}},
+		"failed over": {true, true, reading.Port{Peer: "mesh-a"}},
+		"imported":    {true, false, reading.Port{Peer: "mesh-a", Imported: true}},
+	} {
+		v := newServiceView()
+		v.HasSelector, v.Ports[0].Failover = tt.hasSelector, &services.Failover{Peer: "mesh-a", Active: tt.isActive}
+		tt.want.Number, tt.want.Protocol = 80, "http"
+		for _, hostnames := range [][]reading.Service{nil, {{Key: "shop/web", Ports: []reading.Port{{Number: 80, Protocol: "http"}}}}} {
+			if diff := cmp.Diff([]reading.Port{tt.want}, appendKubeServices(hostnames, []services.View{v})[0].Ports); diff != "" {
+				t.Errorf("%s (-want +got):\n%s", name, diff)
+			}
+		}
+	}
+}
 
 // A workload has every name under which the metrics can report its pod.
 func TestConsoleWorkload(t *testing.T) {

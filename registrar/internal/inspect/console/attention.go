@@ -43,16 +43,22 @@ func (v *view) addAttention(rows []attention) {
 	slices.SortStableFunc(v.attention, func(a, b attention) int { return cmp.Compare(a.State, b.State) })
 }
 
-// listUnreadyPorts returns the ports that have no ready pod. The kernel refuses raw TCP connections to them before Envoy
-// can count a failure.
+// listUnreadyPorts returns the ports that have no ready pod. Unless they have failed over, the kernel refuses raw TCP
+// connections to them before Envoy can count a failure.
 func (v *view) listUnreadyPorts() (out []attention) {
 	for _, p := range v.listPorts() {
-		if !p.Unlisted && !p.Routed && p.Ready == 0 && p.Pods > 0 {
-			out = append(out, attention{
-				State: failing, Badge: "down", Service: p.Service, Subject: p.Target(), Cause: "no ready pod",
-				Figure: "0", Unit: "of " + status.FormatCount(p.Pods, "pod"), Action: "Pods", URL: formatServiceURL(p.Service) + "#pods",
-			})
+		a := attention{State: failing, Badge: "down", Cause: "no ready pod"}
+		switch {
+		case p.FailedOverTo != "" && !p.Imported:
+			a = attention{State: warning, Badge: "failover", Cause: "its calls go to the peer " + p.FailedOverTo}
+		case p.Unlisted || p.Routed || p.Imported || p.Ready > 0 || p.Pods == 0:
+			continue
 		}
+		a.Service, a.Subject, a.Figure, a.Unit = p.Service, p.Target(), fmt.Sprint(p.Ready), "of "+status.FormatCount(p.Pods, "pod")
+		if p.Pods > 0 {
+			a.Action, a.URL = "Pods", formatServiceURL(p.Service)+"#pods"
+		}
+		out = append(out, a)
 	}
 	return out
 }

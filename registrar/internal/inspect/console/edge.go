@@ -64,6 +64,8 @@ const (
 	failing state = iota
 	refused
 	slow
+	// warning is only for rows of "Needs attention".
+	warning
 	plaintext
 	active
 	idle
@@ -72,7 +74,7 @@ const (
 
 // String returns the state's name, which is also its CSS class.
 func (s state) String() string {
-	return [...]string{"failing", "refused", "slow", "plaintext", "active", "idle", unknown}[s]
+	return [...]string{"failing", "refused", "slow", "warning", "plaintext", "active", "idle", unknown}[s]
 }
 
 func compareEdges(a, b *edge) int {

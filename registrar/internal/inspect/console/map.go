@@ -187,6 +187,7 @@ func (v *view) drawMap(s selection, current string) *mapView {
 			c.Name = fitText(key.name, graph.CardWidth-22, 13)
 		}
 		c.Top, c.Notes = slices.Index(keys, top), v.describeShares(key, s.ports)
+		v.noteFailovers(&c, key)
 		m.Cards, cards = append(m.Cards, c), append(cards, graph.Card{Group: key.group, Notes: len(c.Notes), Rows: len(c.Rows), IsAttached: top != key})
 	}
 	var edges []graph.Edge
@@ -270,6 +271,19 @@ func (v *view) describeCard(key cardKey, called []string, detailed bool) cardVie
 		c.Rows = append(c.Rows, rowView{Port: "…", Detail: status.FormatCount(more, "more port")})
 	}
 	return c
+}
+
+// noteFailovers adds a note for each of the card's ports that has failed over. A row has no room for the peer's name.
+func (v *view) noteFailovers(c *cardView, key cardKey) {
+	s := v.services[key.name]
+	if s == nil || key.stray {
+		return
+	}
+	for _, row := range c.Rows {
+		if p := s.byPort[row.Port]; p != nil && p.FailedOverTo != "" {
+			c.Notes = appendNote(c.Notes, p.Readiness(), "port "+p.Port+" to "+p.FailedOverTo, "Port "+p.Port+" has failed over to the peer "+p.FailedOverTo)
+		}
+	}
 }
 
 func (s *serviceView) describeRow(port string) rowView {

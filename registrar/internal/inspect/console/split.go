@@ -29,6 +29,10 @@ type noteView struct {
 	Class, Title string
 }
 
+func appendNote(notes []noteView, class, words, title string) []noteView {
+	return append(notes, noteView{fitText(words, graph.CardWidth-20, 11), graph.HeaderHeight + len(notes)*graph.NoteHeight + 7, class, title})
+}
+
 // backendName matches the result of status.NameBackend, which is all that the registrars report of a backend.
 var backendName = regexp.MustCompile(`(\S+):(\d+)(?: \((.*)\))?$`)
 
@@ -141,9 +145,7 @@ func (v *view) compareCards(cards map[cardKey][]string) func(a, b cardKey) int {
 
 // describeShares returns the shares that a card gets, and the shares that it sends to backends that are not under it.
 func (v *view) describeShares(key cardKey, cards map[cardKey][]string) (notes []noteView) {
-	addNote := func(class, words, title string) {
-		notes = append(notes, noteView{fitText(words, graph.CardWidth-20, 11), graph.HeaderHeight + len(notes)*graph.NoteHeight + 7, class, title})
-	}
+	addNote := func(class, words, title string) { notes = appendNote(notes, class, words, title) }
 	shorten := func(name string) string { return strings.TrimPrefix(name, key.group+"/") }
 	shown := truncateList(maxShares, slices.DeleteFunc(slices.Clone(v.splits[key.name]), func(x split) bool {
 		_, isShown := cards[newCardKey(x.backend, false)]

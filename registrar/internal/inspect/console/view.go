@@ -71,8 +71,9 @@ type portView struct {
 	Callers     int
 	// Unlisted is set if the port is known only from its calls, as with calls to a pod's address.
 	Unlisted bool
-	// Routed is as in reading.Port.
-	Routed bool
+	// Routed and Imported are as in reading.Port, and FailedOverTo is its Peer.
+	Routed, Imported bool
+	FailedOverTo     string
 	// CarriesHTTP is set if the port is in serviceView.Unmarked.
 	CarriesHTTP bool
 	// IsSlow is set if the port is much slower than its baseline.
@@ -88,9 +89,9 @@ type portView struct {
 // Readiness returns the style for the port's count of ready pods.
 func (p *portView) Readiness() string {
 	switch {
-	case p.Unlisted || p.Routed && p.Ready == 0 || p.Ready > 0 && p.Ready == p.Pods:
+	case p.Unlisted || p.Imported || p.Routed && p.Ready == 0 || p.Ready > 0 && p.Ready == p.Pods:
 		return ""
-	case p.Ready == 0:
+	case p.Ready == 0 && p.FailedOverTo == "":
 		return "failing"
 	}
 	return "warning"
@@ -119,11 +120,12 @@ func buildView(m *reading.Mesh) *view {
 	v.addAccess(v.nodes)
 	v.addUnmarkedPorts()
 	unreachable := m.IndexUnreachable()
-	for _, flow := range m.History.Flows() {
+	flows, refusals := m.ListCalls()
+	for _, flow := range flows {
 		flow.Uncounted = unreachable.Affects(flow.Flow)
 		v.addFlow(flow)
 	}
-	for _, r := range m.History.Refusals() {
+	for _, r := range refusals {
 		v.addRefusal(r)
 	}
 	for _, r := range v.nodes {
@@ -146,7 +148,7 @@ func (v *view) addServices(services []reading.Service) {
 		for _, p := range s.Ports {
 			port := out.addPort(formatPort(p.Number), p.Protocol)
 			port.Default, port.Pods, port.Ready, port.Measured = p.Number == s.Default, p.Pods, p.Ready, v.measured
-			port.Incomplete, port.Routed = v.incomplete, p.Routed
+			port.Incomplete, port.Routed, port.Imported, port.FailedOverTo = v.incomplete, p.Routed, p.Imported, p.Peer
 		}
 		for _, pod := range s.Pods {
 			v.byName[pod.Address] = out

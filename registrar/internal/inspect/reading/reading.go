@@ -88,10 +88,14 @@ type Port struct {
 	Routed bool `json:"routed,omitempty"`
 	// StickyBy is the header or cookie that selects the pod, as in model.Stickiness.Key.
 	StickyBy string `json:"stickyBy,omitempty"`
+	// Peer is the other mesh that gets the calls while the port has failed over. Imported is set if that is the normal state,
+	// because the Service has no selector.
+	Peer     string `json:"peer,omitempty"`
+	Imported bool   `json:"imported,omitempty"`
 }
 
 // IsDown reports whether the port depends on pods, of which none is ready.
-func (p Port) IsDown() bool { return p.Pods > 0 && p.Ready == 0 && !p.Routed }
+func (p Port) IsDown() bool { return p.Pods > 0 && p.Ready == 0 && !p.Routed && p.Peer == "" }
 
 // Pod is a pod of a service. Its name is namespace/name.
 type Pod struct {

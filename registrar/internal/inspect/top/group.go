@@ -25,6 +25,8 @@ type group struct {
 	pods      *PodCount
 	plaintext bool
 	isDown    bool
+	// peers are the other meshes to which the row's ports have failed over.
+	peers []string
 	// bypassing counts the open connections that Envoy does not see.
 	bypassing int
 	// hasUnreachable is set if the kernel refuses some of the row's connections.
@@ -61,10 +63,10 @@ func (q *Query) buildKey(f traffic.Flow) traffic.Flow {
 	return key
 }
 
-func (g *group) addProtocol(protocol string) {
-	if i, found := slices.BinarySearch(g.protocols, protocol); !found && protocol != "" {
-		g.protocols = slices.Insert(g.protocols, i, protocol)
-	}
+func (g *group) addProtocol(protocol string) { g.protocols = traffic.AddNames(g.protocols, protocol) }
+
+func (g *group) addPortState(p reading.Port) {
+	g.isDown, g.peers = g.isDown || p.IsDown(), traffic.AddNames(g.peers, p.Peer)
 }
 
 func (g *group) addFlow(s traffic.Stats) {
@@ -88,7 +90,7 @@ func (g *group) addRefusal(r traffic.RefusalStats) {
 func (g *group) buildRow(key traffic.Flow, anyMeasured bool) Row {
 	row := Row{Port: key.Port, Route: key.Route, Caller: key.Caller, Protocol: strings.Join(g.protocols, ","), Pods: g.pods, Plaintext: g.plaintext, Down: g.isDown, Bypassing: g.bypassing}
 	row.Namespace, row.Service = splitKey(key.Service)
-	row.Unreachable = g.hasUnreachable
+	row.Unreachable, row.FailedOverTo, row.CalledPeers = g.hasUnreachable, g.peers, g.stats.Peers
 	hasConnections := slices.Contains(g.protocols, "tcp")
 	if !g.measured && (g.counted || !anyMeasured) {
 		unknown := Number{state: stateUnknown}

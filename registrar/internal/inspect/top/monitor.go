@@ -139,13 +139,14 @@ func (m *Monitor) buildRows(q Query) (rows []Row) {
 // groupCalls returns what the query selects, by the fields of a flow that identify a row.
 func (m *Monitor) groupCalls(q Query) groups {
 	all, unreachable := groups{}, m.mesh.IndexUnreachable()
-	for _, s := range m.mesh.History.Flows() {
+	flows, refusals := m.mesh.ListCalls()
+	for _, s := range flows {
 		if g := all.ensure(q, s.Flow); g != nil {
 			g.addFlow(s)
 			g.hasUnreachable = g.hasUnreachable || unreachable.Affects(s.Flow)
 		}
 	}
-	for _, r := range m.mesh.History.Refusals() {
+	for _, r := range refusals {
 		// A failure is already in its flow's statistics. Old refusals would fill the table with every misspelled name.
 		if r.Failed || r.Measured && r.PerSecond == 0 {
 			continue
@@ -166,7 +167,7 @@ func (m *Monitor) groupCalls(q Query) groups {
 	return all
 }
 
-// addPorts adds the declared ports, so that idle ports have a row too, and marks the ports that have no ready pod.
+// addPorts adds the declared ports, so that idle ports have a row too, and marks the ports that have no ready pod or have failed over.
 func (m *Monitor) addPorts(q Query, all groups) {
 	callers := map[traffic.Flow][]*group{}
 	for key, g := range all {
@@ -178,7 +179,7 @@ func (m *Monitor) addPorts(q Query, all groups) {
 			flow := traffic.Flow{Service: s.Key, Port: strconv.Itoa(int(p.Number))}
 			if q.By == ByCaller && callers[flow] != nil {
 				for _, g := range callers[flow] {
-					g.isDown = p.IsDown()
+					g.addPortState(p)
 				}
 				continue
 			}
@@ -188,7 +189,7 @@ func (m *Monitor) addPorts(q Query, all groups) {
 			}
 			if g != nil {
 				g.addProtocol(p.Protocol)
-				g.isDown = g.isDown || p.IsDown()
+				g.addPortState(p)
 				if q.By == ByPort {
 					g.pods = &PodCount{Ready: p.Ready, Total: p.Pods}
 				}

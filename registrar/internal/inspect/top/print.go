@@ -243,6 +243,12 @@ func (r Row) formatNotes() string {
 	if r.Down && !slices.ContainsFunc(r.Failures, func(f Reason) bool { return f.Reason == string(outcome.NoReadyPod) }) {
 		notes = append(notes, outcome.NoReadyPod.Describe())
 	}
+	if len(r.FailedOverTo) > 0 {
+		notes = append(notes, "failed over to "+status.JoinNames(r.FailedOverTo))
+	}
+	if others := slices.DeleteFunc(slices.Clone(r.CalledPeers), func(p string) bool { return slices.Contains(r.FailedOverTo, p) }); len(others) > 0 {
+		notes = append(notes, "includes calls to "+status.JoinNames(others))
+	}
 	if r.Bypassing > 0 {
 		notes = append(notes, "not measured: "+status.FormatCount(r.Bypassing, "plaintext connection")+" from before the label (see check)")
 	}

@@ -62,6 +62,10 @@ type Row struct {
 	// Down is set if a port has pods, but none is ready. The kernel then refuses raw TCP connections, and no metric counts
 	// them.
 	Down bool `json:"down,omitempty"`
+	// FailedOverTo lists the other meshes that get the new calls of the row's ports. CalledPeers lists those that have some
+	// of the row's calls or open connections, which can outlast a failover.
+	FailedOverTo []string `json:"failedOverTo,omitempty"`
+	CalledPeers  []string `json:"calledPeers,omitempty"`
 
 	Rate    Number `json:"callsPerSecond,omitzero"`
 	Failed  Number `json:"failedPercent,omitzero"`

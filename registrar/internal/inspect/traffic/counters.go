@@ -35,6 +35,8 @@ type Flow struct {
 	Protocol string `json:"protocol"`
 	// Plaintext is set for calls to the endpoints of a Kubernetes Service that do not use the mesh.
 	Plaintext bool `json:"plaintext,omitempty"`
+	// Peer is the other mesh that got the calls, because the port had failed over.
+	Peer string `json:"peer,omitempty"`
 	// Route and Inbound are set only in RouteCounters. Inbound means that the server's node has counted the flow, so that
 	// Caller is a ServiceAccount, and Service and Port are the pod's own name and port.
 	Route   string `json:"route,omitempty"`
@@ -105,10 +107,11 @@ func (r Refusal) SplitDialed() (host, port string) {
 	return host, port
 }
 
-// Compare orders flows by service, port number, route, caller and protocol, and plaintext after mutual TLS.
+// Compare orders flows by service, port number, route, caller and protocol, and plaintext after mutual TLS. Local calls
+// follow the calls to a peer, because a release that does not know Peer keeps only the last of the two.
 func (f Flow) Compare(o Flow) int {
 	return cmp.Or(cmp.Compare(f.Service, o.Service), ComparePorts(f.Port, o.Port), cmp.Compare(f.Route, o.Route), cmp.Compare(f.Caller, o.Caller),
-		cmp.Compare(f.Protocol, o.Protocol), cmp.Compare(strconv.FormatBool(f.Plaintext), strconv.FormatBool(o.Plaintext)))
+		cmp.Compare(f.Protocol, o.Protocol), cmp.Compare(strconv.FormatBool(f.Plaintext), strconv.FormatBool(o.Plaintext)), cmp.Compare(o.Peer, f.Peer))
 }
 
 // ComparePorts compares two port strings numerically.

@@ -153,15 +153,18 @@ func (l labels) toFlow() Flow {
 	return Flow{
 		Caller:  joinName(l["source_namespace"], l["source_service"]),
 		Service: joinName(l["destination_namespace"], l["destination_service"]), Port: l["port"], Protocol: l["protocol"],
-		Plaintext: l["mtls"] == "false",
+		Plaintext: l["mtls"] == "false", Peer: l["peer"],
 	}
 }
 
 // shouldCount reports whether to include a metric. Both ends report each call, so only the source is counted, unless
 // the caller is in another mesh.
 func (l labels) shouldCount() bool {
-	return l["reporter"] == "source" || l["source_namespace"] == "" && strings.HasPrefix(l["source_service"], "spiffe://")
+	return l["reporter"] == "source" || l["source_namespace"] == "" && IsInOtherMesh(l["source_service"])
 }
+
+// IsInOtherMesh reports whether a flow's caller belongs to another mesh.
+func IsInOtherMesh(caller string) bool { return strings.HasPrefix(caller, "spiffe://") }
 
 // formatResult returns the status of a request, the reason of a request that was rejected without a route, or Envoy's
 // flags for a connection.

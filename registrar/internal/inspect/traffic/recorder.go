@@ -156,6 +156,23 @@ func (r *Recorder) addSample(now time.Time, c Counters) {
 		}
 	}
 	r.calls, r.refusals = calls, refusals
+	r.dropMovedFlows(now)
+}
+
+// dropMovedFlows forgets the flows whose calls have moved to or from a peer. Their last failures would look current.
+func (r *Recorder) dropMovedFlows(now time.Time) {
+	current := map[Flow]string{}
+	for flow, recent := range r.recent {
+		if recent.Time.Equal(now) {
+			flow.Peer, flow.Plaintext = "", false
+			current[flow] = recent.Peer
+		}
+	}
+	maps.DeleteFunc(r.recent, func(flow Flow, recent Recent) bool {
+		flow.Peer, flow.Plaintext = "", false
+		peer, ok := current[flow]
+		return ok && peer != recent.Peer && !recent.Time.Equal(now) && r.calls[recent.Flow].Open == 0
+	})
 }
 
 // sumNewRefusals counts the selected refusals since the last sample, by flow without its protocol.

@@ -28,6 +28,8 @@ type Stats struct {
 	// open connection, by the local clock. It is zero if that was before the first sample.
 	HadPlaintext  bool
 	LastPlaintext time.Time
+	// Peers are the other meshes that have some of the recent calls or open connections, sorted.
+	Peers []string
 
 	// hasRawTCP and hasHTTP say which kinds of flows have calls or open connections.
 	hasRawTCP, hasHTTP bool
@@ -57,6 +59,7 @@ func (s *Stats) setRates(d delta, seconds float64) {
 	s.Recent, s.forwardedRate = d.calls, float64(d.forwarded)/seconds
 	if s.rate > 0 || s.Open > 0 {
 		s.hasRawTCP, s.hasHTTP = s.IsRawTCP(), !s.IsRawTCP()
+		s.Peers = AddNames(nil, s.Peer)
 	}
 	for failure, n := range d.failures {
 		s.failures = addCount(s.failures, failure, float64(n)/seconds)
@@ -82,11 +85,7 @@ func (s *Stats) Add(o Stats) {
 		s.LastPlaintext = o.LastPlaintext
 	}
 	s.Measured, s.Incomplete, s.Uncounted = s.Measured || o.Measured, s.Incomplete || o.Incomplete, s.Uncounted || o.Uncounted
-	for _, node := range o.Nodes {
-		if i, found := slices.BinarySearch(s.Nodes, node); !found {
-			s.Nodes = slices.Insert(s.Nodes, i, node)
-		}
-	}
+	s.Nodes, s.Peers = AddNames(s.Nodes, o.Nodes...), AddNames(s.Peers, o.Peers...)
 	s.hasRawTCP, s.hasHTTP = s.hasRawTCP || o.hasRawTCP, s.hasHTTP || o.hasHTTP
 	s.rate += o.rate
 	s.failedRate += o.failedRate
@@ -101,6 +100,16 @@ func (s *Stats) Add(o Stats) {
 		s.series[i].add(p)
 	}
 	s.durations = addHistograms(s.durations, o.durations)
+}
+
+// AddNames adds names to a sorted list, unless they are empty or in the list.
+func AddNames(sorted []string, names ...string) []string {
+	for _, name := range names {
+		if i, found := slices.BinarySearch(sorted, name); !found && name != "" {
+			sorted = slices.Insert(sorted, i, name)
+		}
+	}
+	return sorted
 }
 
 // Rate returns the completed requests and closed connections per second.
