@@ -45,8 +45,8 @@ type ControlPlane struct {
 }
 
 // Start applies the kustomization in the directory manifests, and starts the signer from the
-// binary registrar.
-func Start(tb testing.TB, registrar, manifests string) *ControlPlane {
+// binary registrar, with additional flags.
+func Start(tb testing.TB, registrar, manifests string, signerFlags ...string) *ControlPlane {
 	tb.Helper()
 	c := &ControlPlane{
 		Server:    apiservertest.Start(tb, "--service-cluster-ip-range="+serviceRanges),
@@ -56,7 +56,7 @@ func Start(tb testing.TB, registrar, manifests string) *ControlPlane {
 	c.admin = apiservertest.WriteKubeconfig(tb, c.Server.Admin(), meshNamespace)
 	c.Kubectl(tb, "apply", "--server-side", skipValidation, "-k", manifests)
 	c.Kubectl(tb, "wait", "--for=condition=Established", "crd", "--all")
-	c.StartSigner(tb, registrar)
+	c.StartSigner(tb, registrar, signerFlags...)
 	return c
 }
 

@@ -63,6 +63,23 @@ func (s *Service) Addresses(port uint16) []string {
 // that has been deleted gives an outdated endpoint.
 func (s *Service) SetEndpoints(tb testing.TB, pods ...*node.Pod) {
 	tb.Helper()
+	endpoints := make([]Endpoint, len(pods))
+	for i, p := range pods {
+		endpoints[i] = Endpoint{Spec: p.Spec, IPs: p.IPs()}
+	}
+	s.ListEndpoints(tb, endpoints...)
+}
+
+// Endpoint is a pod in an EndpointSlice. A terminating pod is still serving.
+type Endpoint struct {
+	Spec                 node.PodSpec
+	IPs                  []netip.Addr
+	Unready, Terminating bool
+}
+
+// ListEndpoints is like SetEndpoints, for pods in any state.
+func (s *Service) ListEndpoints(tb testing.TB, pods ...Endpoint) {
+	tb.Helper()
 	client := s.plane.Client.DiscoveryV1().EndpointSlices(s.Object.Namespace)
 	for _, family := range s.Object.Spec.IPFamilies {
 		slice := s.buildSlice(family, pods)
@@ -76,7 +93,7 @@ func (s *Service) SetEndpoints(tb testing.TB, pods ...*node.Pod) {
 	}
 }
 
-func (s *Service) buildSlice(family corev1.IPFamily, pods []*node.Pod) *discoveryv1.EndpointSlice {
+func (s *Service) buildSlice(family corev1.IPFamily, pods []Endpoint) *discoveryv1.EndpointSlice {
 	slice := &discoveryv1.EndpointSlice{
 		ObjectMeta: metav1.ObjectMeta{
 			Name:   s.Object.Name + "-" + strings.ToLower(string(family)),
@@ -88,13 +105,13 @@ func (s *Service) buildSlice(family corev1.IPFamily, pods []*node.Pod) *discover
 		slice.Ports = append(slice.Ports, discoveryv1.EndpointPort{Name: &p.Name, Protocol: &p.Protocol, Port: &p.TargetPort.IntVal, AppProtocol: p.AppProtocol})
 	}
 	for _, p := range pods {
-		for _, ip := range p.IPs() {
+		for _, ip := range p.IPs {
 			if ip.Is4() != (family == corev1.IPv4Protocol) {
 				continue
 			}
 			slice.Endpoints = append(slice.Endpoints, discoveryv1.Endpoint{
 				Addresses:  []string{ip.String()},
-				Conditions: discoveryv1.EndpointConditions{Ready: new(true), Serving: new(true), Terminating: new(false)},
+				Conditions: discoveryv1.EndpointConditions{Ready: new(!p.Unready && !p.Terminating), Serving: new(!p.Unready), Terminating: &p.Terminating},
 				NodeName:   new(sandbox.Hostname),
 				TargetRef:  &corev1.ObjectReference{Kind: "Pod", Namespace: p.Spec.Namespace, Name: p.Spec.Name, UID: types.UID(p.Spec.UID)},
 			})

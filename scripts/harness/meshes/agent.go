@@ -87,8 +87,9 @@ func (a *Agent) Start(options node.Options, _ *None) error {
 
 // Added is a new pod.
 type Added struct {
-	// IP is its first address.
-	IP netip.Addr
+	// IP is the first of IPs.
+	IP  netip.Addr
+	IPs []netip.Addr
 	// PID is a process in the pod's namespaces; the ID is valid in the sandbox.
 	PID int
 }
@@ -98,7 +99,7 @@ func (a *Agent) AddPod(spec node.PodSpec, added *Added) error {
 	return runWithTimeout(func(ctx context.Context) error {
 		p, err := a.node.AddPod(ctx, spec)
 		if err == nil {
-			*added = Added{IP: p.IP(), PID: p.PID()}
+			*added = Added{IP: p.IP(), IPs: p.IPs(), PID: p.PID()}
 		}
 		return err
 	})
@@ -115,6 +116,23 @@ func (a *Agent) DeletePod(name string, _ *None) error {
 		}
 		return fmt.Errorf("delete pod %s: there is none with this name", name)
 	})
+}
+
+// Container is the argument of StopContainer.
+type Container struct {
+	Pod string
+	// Index is the position in the pod's Servers.
+	Index int
+}
+
+// StopContainer stops one of a pod's servers.
+func (a *Agent) StopContainer(c Container, _ *None) error {
+	for _, p := range a.node.Pods() {
+		if p.Spec.Name == c.Pod {
+			return runWithTimeout(p.Servers()[c.Index].Stop)
+		}
+	}
+	return fmt.Errorf("stop a container of pod %s: there is none with this name", c.Pod)
 }
 
 // Healthy is the argument of WaitHealthy.

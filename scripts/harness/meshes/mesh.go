@@ -43,13 +43,22 @@ type Mesh struct {
 
 // Start starts a mesh and returns when its node can add pods. The options need no LogDir.
 func Start(ctx context.Context, domain string, options node.Options) (*Mesh, error) {
+	return StartPrepared(ctx, domain, options, func(*Mesh) error { return nil })
+}
+
+// StartPrepared is like Start, but calls prepare when the node's namespaces exist and its processes have not started.
+func StartPrepared(ctx context.Context, domain string, options node.Options, prepare func(*Mesh) error) (*Mesh, error) {
 	m := &Mesh{Domain: domain, bin: options.Bin}
 	if err := m.startAgent(ctx); err != nil {
 		return nil, fmt.Errorf("start %s: %w", domain, err)
 	}
 	options.LogDir = LogDir
 	options.RegistrarFlags = append([]string{"--mesh-domain", domain}, options.RegistrarFlags...)
-	if err := m.callAgent(ctx, "Start", options, &None{}); err != nil {
+	err := prepare(m)
+	if err == nil {
+		err = m.callAgent(ctx, "Start", options, &None{})
+	}
+	if err != nil {
 		return nil, errors.Join(fmt.Errorf("start %s: %w", domain, err), m.Close(context.WithoutCancel(ctx)))
 	}
 	return m, nil
@@ -222,4 +231,9 @@ func (p *Pod) PodserverCommand(ctx context.Context, args ...string) *exec.Cmd {
 // Delete deletes the pod.
 func (p *Pod) Delete(ctx context.Context) error {
 	return p.mesh.callAgent(ctx, "DeletePod", p.name, &None{})
+}
+
+// StopContainer stops the server at this position in the pod's Servers.
+func (p *Pod) StopContainer(ctx context.Context, index int) error {
+	return p.mesh.callAgent(ctx, "StopContainer", Container{Pod: p.name, Index: index}, &None{})
 }
