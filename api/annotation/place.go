@@ -69,6 +69,8 @@ func FindMisplaced(labels, annotations map[string]string, onNamespace bool) (fou
 			e.Remedy = "annotate the pod templates"
 		case IsNamespaceKey(key):
 			e.Remedy = "annotate the namespace"
+		case key == KeyFailover:
+			e.Remedy = "annotate the Service"
 		case IsAccessKey(key) || Meant(key) != "" || MeantRateLimitKey(key) != "":
 			e.Problem, e.Remedy = "unknown label", SuggestAccessKey(key)
 		default:

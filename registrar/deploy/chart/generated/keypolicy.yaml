@@ -48,7 +48,7 @@ spec:
       variables.versions.map(v,
       v.labels.filter(key, key.matches(variables.meshKey) && !(key in variables.switches) && key != variables.strict &&
       !(key in v.annotations && v.annotations[key] == v.labels[key])).map(key,
-      key + ' has no effect as a label; make it an annotation') +
+      key + ' has no effect as a label; make it an annotation' + (key.endsWith('/failover') ? ' of the Service' : '')) +
       v.labels.filter(key, key == variables.strict && !(v.labels[key].lowerAscii() in ['true', 'false'])).map(key,
       key + '=' + v.labels[key] + ' is neither "true" nor "false"; write "true" to refuse plaintext') +
       v.annotations.filter(key, variables.kind == 'Namespace' && oldObject != null && key in variables.switches &&
@@ -61,7 +61,7 @@ spec:
       !(key in v.labels) && !(key in v.annotations) && !variables.onNamespace.exists(keys, key in keys &&
       keys[key] == (key in v.ownLabels ? v.ownLabels : v.ownAnnotations)[key])).map(key,
       key + ' has no effect on a ' + variables.kind + '; move it to ' +
-      (key.matches(r'\.inbound\.|^rate-limit\.|/http-ports$') ? 'the Namespace' : 'the pod template')))
+      (key.matches(r'\.inbound\.|^rate-limit\.|/http-ports$') ? 'the Namespace' : key.endsWith('/failover') ? 'the Service' : 'the pod template')))
   - name: added
     expression: variables.mistakes[0].filter(mistake, oldObject == null || !(mistake in variables.mistakes[1]))
   validations:
@@ -110,6 +110,7 @@ spec:
       string(variables.added[0]) + ' has no effect on a ' + request.kind.kind +
       (request.kind.kind == 'Service' && variables.added[0] == 'aether.io/services' ? ', except as a label with the value false' : '') + '; set it on the ' +
       (variables.added[0].matches(r'^rate-limit\.|/http-ports$') ? 'Namespace' :
+      variables.added[0].endsWith('/failover') ? 'Service, as an annotation' :
       variables.isNamespace ? 'pod template' : 'pod template or the Namespace')
   - expression: >-
       !variables.isNamespace || oldObject != null || !variables.keys[0].exists(key, key in ['aether.io/managed', 'aether.io/services'] &&

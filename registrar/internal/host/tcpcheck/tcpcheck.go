@@ -36,12 +36,21 @@ const (
 // It reports a failure only if that lasts for dialTimeout, which also gives the record of a deleted pod time to
 // disappear. The error is set exactly if the result is model.DialUnknown.
 func Connect(ctx context.Context, netns string, to netip.AddrPort) (model.DialResult, error) {
+	return connect(ctx, netns, to, chooseMark(netns, to))
+}
+
+// ConnectToIngress is like Connect, from a pod to another mesh's ingress. Like Envoy, it dials without the marker.
+func ConnectToIngress(ctx context.Context, netns string, to netip.AddrPort) (model.DialResult, error) {
+	return connect(ctx, netns, to, capture.Mark)
+}
+
+func connect(ctx context.Context, netns string, to netip.AddrPort, mark uint32) (model.DialResult, error) {
 	errLasting := errors.New("the failure lasts")
 	ctx, cancel := context.WithTimeoutCause(ctx, dialTimeout, errLasting)
 	defer cancel()
 	failure := model.DialTimedOut
 	for ctx.Err() == nil {
-		result, err := ConnectOnce(ctx, netns, to)
+		result, err := connectOnce(ctx, netns, to, mark)
 		if !result.IsFailure() {
 			return result, err
 		}
@@ -63,12 +72,16 @@ func Connect(ctx context.Context, netns string, to netip.AddrPort) (model.DialRe
 
 // ConnectOnce is like Connect, but makes one attempt, which times out when ctx is done.
 func ConnectOnce(ctx context.Context, netns string, to netip.AddrPort) (model.DialResult, error) {
-	conn, address, err := prepareSocket(netns, to)
+	return connectOnce(ctx, netns, to, chooseMark(netns, to))
+}
+
+func connectOnce(ctx context.Context, netns string, to netip.AddrPort, mark uint32) (model.DialResult, error) {
+	conn, address, err := prepareSocket(netns, to, mark)
 	if err != nil {
 		return model.DialUnknown, err
 	}
 	defer func() { _ = conn.Close() }() // nothing was written
-	isMarked := needsMarker(netns, to)
+	isMarked := mark == capture.TestTLSMark
 	if _, err = conn.Connect(ctx, address); err == nil && isMarked {
 		err = awaitClose(conn)
 	}
@@ -90,7 +103,7 @@ func ConnectOnce(ctx context.Context, netns string, to netip.AddrPort) (model.Di
 }
 
 // prepareSocket returns a socket for a connection to an address, and the address in the kernel's form.
-func prepareSocket(netns string, to netip.AddrPort) (*socket.Conn, unix.Sockaddr, error) {
+func prepareSocket(netns string, to netip.AddrPort, mark uint32) (*socket.Conn, unix.Sockaddr, error) {
 	ip := to.Addr().Unmap()
 	family, address := unix.AF_INET6, unix.Sockaddr(&unix.SockaddrInet6{Addr: ip.As16(), Port: int(to.Port())})
 	if ip.Is4() {
@@ -100,24 +113,32 @@ func prepareSocket(netns string, to netip.AddrPort) (*socket.Conn, unix.Sockaddr
 	if err != nil {
 		return nil, nil, fmt.Errorf("open a socket: %w", err)
 	}
-	if needsMarker(netns, to) {
-		if err := setMarker(conn, ip); err != nil {
+	if mark != 0 {
+		if err := setMark(conn, ip, mark); err != nil {
 			return nil, nil, errors.Join(fmt.Errorf("mark a socket: %w", err), conn.Close())
 		}
 	}
 	return conn, address, nil
 }
 
-func needsMarker(netns string, to netip.AddrPort) bool {
-	return netns != "" && to.Port() != port.MeshInbound && to.Port() != port.ServicesInbound
+// chooseMark returns the socket mark for a connection to a pod, or 0 if it needs no marker.
+func chooseMark(netns string, to netip.AddrPort) uint32 {
+	if netns == "" || to.Port() == port.MeshInbound || to.Port() == port.ServicesInbound {
+		return 0
+	}
+	return capture.TestTLSMark
 }
 
-func setMarker(conn *socket.Conn, to netip.Addr) error {
+// setMark also sets the marker, if the mark needs it.
+func setMark(conn *socket.Conn, to netip.Addr, mark uint32) error {
+	if err := conn.SetsockoptInt(unix.SOL_SOCKET, unix.SO_MARK, int(mark)); err != nil || mark != capture.TestTLSMark {
+		return err
+	}
 	level, option := unix.IPPROTO_IPV6, unix.IPV6_UNICAST_HOPS
 	if to.Is4() {
 		level, option = unix.IPPROTO_IP, unix.IP_TTL
 	}
-	return errors.Join(conn.SetsockoptInt(level, option, capture.MarkerTTL), conn.SetsockoptInt(unix.SOL_SOCKET, unix.SO_MARK, int(capture.TestTLSMark)))
+	return conn.SetsockoptInt(level, option, capture.MarkerTTL)
 }
 
 // awaitClose closes the sending side, and returns an error if the connection is reset instead of closed.
@@ -134,7 +155,7 @@ func awaitClose(conn *socket.Conn) error {
 // openSocket returns a socket that never gets a probe token. Unlike a net.Dialer, it occupies no thread in the pod's
 // namespace while it connects.
 //
-// In a pod, the socket lacks Envoy's mark, so that a failed test does not make the mesh refuse the pod's connections. The
+// For a connection between pods, the socket lacks Envoy's mark, so that a failed test does not make the mesh refuse the pod's connections. The
 // capture ignores connections to a pod's inbound ports anyway.
 func openSocket(netns string, family int) (*socket.Conn, error) {
 	if netns != "" {

@@ -155,7 +155,7 @@ func (f NodeFacts) newCallJudge() callJudge {
 	}
 	for _, s := range f.Status.KubeServices {
 		for _, p := range s.Ports {
-			j.ports[s.Service] = append(j.ports[s.Service], portState{fmt.Sprint(p.Port), p.Protocol, p.MutualTLS+p.Plaintext > 0})
+			j.ports[s.Service] = append(j.ports[s.Service], portState{fmt.Sprint(p.Port), p.Protocol, p.MutualTLS+p.Plaintext > 0 || p.Failover.IsActive()})
 		}
 	}
 	j.succeededBy, j.retests, j.flows = map[traffic.Flow]time.Time{}, f.Calls.Retests, groupByPort(f.Calls.Recent)

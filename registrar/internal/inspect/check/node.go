@@ -32,6 +32,8 @@ type NodeFacts struct {
 	MirrorsOff bool
 	Mirrors    []MirrorTest
 	Policies   PolicyFacts
+	Ingresses  []IngressTest
+	Exported   []ExportedPort
 	// RouteAccess describes the access rules of the node's pods behind routed ports.
 	RouteAccess []RouteAccess
 	// Expiring lists the identities whose certificate is missing or about to expire.

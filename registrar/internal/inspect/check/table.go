@@ -66,6 +66,8 @@ var table = []definition{ //nolint:gochecknoglobals // a constant, which Go cann
 	{id: "routes", onNode: checkRoutes, merge: mergeRoutes, position: 3},
 	{id: "skipped routes", onNode: checkSkips, merge: mergeSkips, verify: nameSkippingPods, position: 4},
 	{id: "mirrors", onNode: checkMirrors},
+	{id: "failover", onNode: checkFailovers, merge: mergeFindings},
+	{id: "exports", onNode: checkExports, merge: mergeFindings},
 	{id: "shares", onNode: checkShares, merge: mergeFindings},
 	{id: "protocols", onNode: checkProtocols, merge: mergeProtocols, position: 5},
 	{id: "socket load balancing", onNode: checkSocketLB},

@@ -39,6 +39,7 @@ func (c *Check) Collect(ctx context.Context) check.NodeFacts {
 	running.Go(func() { facts.Mirrors = c.testMirrors(ctx, facts.Calls.Recent, facts.Records) })
 	running.Go(func() { facts.CA = c.readCA(ctx) })
 	running.Go(func() { facts.Handshakes = c.testCertificates(ctx) })
+	running.Go(func() { facts.Ingresses = c.testIngresses(ctx, facts.Status.KubeServices, facts.Calls.Recent) })
 	facts.Paths = c.testPaths(ctx)
 	running.Wait()
 	inbound := c.access.collectWithConnections("")
@@ -50,7 +51,7 @@ func (c *Check) Collect(ctx context.Context) check.NodeFacts {
 	facts.Calls.Called = indexCalledPods(facts.Calls.Recent, c.src.Kube.Service, facts.Records)
 	facts.RouteAccess = newRouteJudge(c.src.Kube.Service, facts.Records).listAccess(c.src.Routes.List(), c.src.Pods.Pods())
 	facts.Protocols = c.collectProtocolFacts()
-	facts.Policies = c.collectPolicyFacts()
+	facts.Policies, facts.Exported = c.collectPolicyFacts(), c.listExportedPorts()
 	facts.SocketLB = testSocketLB(ctx, facts.Status.KubeServices)
 	return facts
 }

@@ -109,9 +109,7 @@ func (c *Check) listRetests(flow traffic.Flow, sources []model.Pod, records []mo
 			byName = append(byName, netpath.Attempt{Pod: podName(ep), Node: ep.Node, Address: netip.AddrPortFrom(ep.Addresses[0], port.MeshInbound)})
 		}
 	}
-	isCaller := func(p model.Pod) bool {
-		return flow.Caller == p.Namespace+"/"+p.Service.Name || flow.Caller == p.Namespace+"/"+p.Services.Name
-	}
+	isCaller := func(p model.Pod) bool { return isCallerOf(p, flow) }
 	if !slices.ContainsFunc(c.src.Pods.Pods(), func(p model.Pod) bool { return isCaller(p) && !p.Unnamed }) {
 		byName = nil
 	}
@@ -119,7 +117,9 @@ func (c *Check) listRetests(flow traffic.Flow, sources []model.Pod, records []mo
 		from := sources[i]
 		for _, a := range c.listServiceTargets(flow, number, records) {
 			if slices.ContainsFunc(from.Own(), func(own netip.Addr) bool { return own.Is4() == a.Address.Addr().Is4() }) {
-				a.From, a.Address = from.Namespace+"/"+from.Name, netpath.ChooseAddress(c.src.PortMode(), a.Address)
+				if a.From = from.Namespace + "/" + from.Name; a.Peer == "" {
+					a.Address = netpath.ChooseAddress(c.src.PortMode(), a.Address)
+				}
 				byService = append(byService, a)
 			}
 		}
@@ -128,10 +128,14 @@ func (c *Check) listRetests(flow traffic.Flow, sources []model.Pod, records []mo
 }
 
 // listServiceTargets returns the pods and target ports that get a flow's mutual TLS, if it is for a Service or for pod IPs.
+// After a failover, it returns the peer's ingresses.
 func (c *Check) listServiceTargets(flow traffic.Flow, number uint16, records []model.Endpoint) (targets []netpath.Attempt) {
 	namespace, name, _ := strings.Cut(flow.Service, "/")
 	view, _ := c.src.Kube.Service(model.ServiceKey{Namespace: namespace, Name: name})
 	for _, p := range view.Ports {
+		if p.Number == number && p.Failover.IsActive() {
+			return netpath.ListIngressAttempts("", convertFailover(view, p, view.ClusterIPs[0]))
+		}
 		for _, e := range p.Endpoints {
 			if p.Number == number && e.Selected && e.State == services.MutualTLS {
 				targets = append(targets, netpath.Attempt{Pod: formatPodRef(e.Pod), Node: e.Node, Address: e.Target})

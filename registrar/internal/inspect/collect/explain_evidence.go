@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"sync"
 	"time"
 
 	nodemetrics "github.com/portolan-mesh/portolan/registrar/internal/envoy/metrics"
@@ -177,8 +178,17 @@ func (c *Explain) addPath(ctx context.Context, f *explain.Facts, caller model.Po
 		return
 	}
 	targets := f.ListPathTargets()
-	attempts := netpath.Sample(targets, maxPathAttempts)
-	connectAll(ctx, attempts, map[string]string{f.Caller.Pod: caller.Netns})
+	attempts, namespaces := netpath.Sample(targets, maxPathAttempts), map[string]string{f.Caller.Pod: caller.Netns}
+	var standby sync.WaitGroup
+	defer standby.Wait()
+	if ingresses := netpath.Sample(f.ListStandbyTargets(), maxPathAttempts); len(ingresses) > 0 {
+		f.Kube.StandbyPath = ingresses
+		standby.Go(func() {
+			connectAll(ctx, ingresses, namespaces)
+			c.paths.diagnoseFailures(ctx, ingresses)
+		})
+	}
+	connectAll(ctx, attempts, namespaces)
 	// A terminating pod still gets the calls to its own name or address.
 	byPod := f.IsDirect()
 	f.Path.Total, f.Path.Attempts = len(targets), c.paths.dropDeparted(attempts, func(ep model.Endpoint) bool { return byPod || !isDraining(ep) })

@@ -145,6 +145,7 @@ func (c kubeCall) describeService(v services.View) *explain.Kube {
 			k.Service.Unmarked = c.src.findHTTPPort(v.Key, p.Number)
 		}
 		dialed := cmp.Or(c.f.Call.Address, c.chooseAddresses(v.ClusterIPs)[0])
+		k.Service.Failover = convertFailover(v, p, dialed)
 		for _, e := range p.Endpoints {
 			if e.Target.Addr().Is4() == dialed.Is4() {
 				converted := convertKubeEndpoint(e)
@@ -207,7 +208,7 @@ func listKubeResources(pod model.Pod, f explain.Facts) []string {
 			names = append(names, variants[:]...)
 		}
 	}
-	if f.Kube.PortMode.DialsTarget() && slices.ContainsFunc(f.Kube.Endpoints, func(e explain.KubeEndpoint) bool { return e.Plaintext }) {
+	if f.Kube.PortMode.DialsTarget() && !f.GetFailover().IsActive() && slices.ContainsFunc(f.Kube.Endpoints, func(e explain.KubeEndpoint) bool { return e.Plaintext }) {
 		relays, _ := resource.Relays() // each listener has its cluster's name
 		for _, relay := range relays {
 			names = append(names, relay.GetName())

@@ -35,7 +35,11 @@ func connectAll(ctx context.Context, attempts []netpath.Attempt, namespaces map[
 	var running sync.WaitGroup
 	for i, a := range attempts {
 		running.Go(func() {
-			result, err := tcpcheck.Connect(ctx, namespaces[a.From], a.Address)
+			connect := tcpcheck.Connect
+			if a.Peer != "" && a.From != "" {
+				connect = tcpcheck.ConnectToIngress
+			}
+			result, err := connect(ctx, namespaces[a.From], a.Address)
 			attempts[i].Result, attempts[i].Error = result, status.ErrorText(err)
 		})
 	}
@@ -75,6 +79,9 @@ func (p pathDiagnoser) diagnoseFailures(ctx context.Context, attempts []netpath.
 		attempts[i].AcceptsMarker = a.Result == model.DialUnconfirmed && slices.ContainsFunc(records(), func(ep model.Endpoint) bool {
 			return slices.Contains(ep.Addresses, a.Address.Addr()) && podName(ep) == a.Pod && acceptsMarker(ep)
 		})
+		if p.cluster != nil && a.Result.IsFailure() && a.Peer != "" && a.From != "" {
+			attempts[i].Diagnosis = p.diagnoseEgress(a.From)
+		}
 		if p.cluster != nil && a.Result.IsFailure() && a.Pod != "" && started < maxDiagnoses {
 			started++
 			running.Go(func() { attempts[i].Diagnosis = p.diagnoseFailure(ctx, a) })

@@ -168,7 +168,7 @@ func (j routeJudge) judgeBackend(b model.RouteBackend) (problem string, isPlaint
 	}
 	v, _ := j.lookup(b.Target.Service)
 	p, ok := findPort(v, b.Port)
-	if !ok { // it has changed since the routes were compiled
+	if !ok || p.Failover.IsActive() { // it has changed since the routes were compiled, or a peer serves it
 		return "", false
 	}
 	ready := slices.DeleteFunc(slices.Clone(p.Endpoints), func(e services.EndpointView) bool {

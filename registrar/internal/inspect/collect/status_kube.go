@@ -72,6 +72,9 @@ func convertKubeService(v services.View, causes map[string]string) status.KubeSe
 	for _, p := range v.Ports {
 		counts := status.KubeServicePort{Name: p.Name, Port: p.Number, Protocol: p.Protocol.String(), Routed: p.Routed}
 		counts.NeedsHTTP, counts.Sticky = p.Unmarked && p.Balancing.NeedsHTTP(), p.Sticky
+		if p.Failover != nil {
+			counts.Failover = convertFailover(v, p, v.ClusterIPs[0])
+		}
 		for _, e := range listPrimaryEndpoints(v, p) {
 			counts.Endpoints++
 			switch {
@@ -89,6 +92,9 @@ func convertKubeService(v services.View, causes map[string]string) status.KubeSe
 			}
 		}
 		out.Ports = append(out.Ports, counts)
+	}
+	if len(v.Ports) > 0 && !slices.ContainsFunc(v.Ports, func(p services.PortView) bool { return !p.Failover.IsActive() }) {
+		out.UnmatchedSelector = "" // no connection is refused
 	}
 	out.Lost = slices.Compact(slices.Sorted(slices.Values(out.Lost)))
 	for _, name := range slices.Sorted(maps.Keys(plaintext)) {

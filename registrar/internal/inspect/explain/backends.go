@@ -144,7 +144,7 @@ func rankAnswer(a Answer) int {
 		return 1
 	case slices.ContainsFunc(a.Steps, func(s Step) bool { return s.Name == evidenceStep && len(s.Notes) > 0 }): // some calls failed
 		return 1
-	case slices.ContainsFunc(a.Steps.NotPassed(), func(s Step) bool { return s.Name == limitStep || s.Name == faultStep }):
+	case slices.ContainsFunc(a.Steps.NotPassed(), func(s Step) bool { return s.Name == limitStep || s.Name == faultStep || s.Name == failoverStep }):
 		return 1
 	}
 	return 0

@@ -56,7 +56,7 @@ func (f Facts) checkKubeTarget() finding {
 	case !service.Found:
 		namespace, _, _ := strings.Cut(service.Name, "/")
 		s = s.fail("there is no Kubernetes Service "+service.Name, "kubectl -n "+namespace+" get services")
-	case service.UnmatchedSelector != "" && !service.Routed:
+	case service.UnmatchedSelector != "" && !service.Routed && service.Failover == nil:
 		cause, advice := status.ExplainUnmatched(service.Name, service.UnmatchedSelector)
 		s = s.fail("the Kubernetes Service "+service.Name+" has no endpoints, because "+cause, advice).
 			observe("the selector of the Kubernetes Service %s matches no running pod", service.Name)
@@ -217,18 +217,29 @@ func (f Facts) describeCarried(t callTarget) (transport Transport, reach, doubt 
 	return transport, reach.remark(f.Caller.Pod + " reaches " + t.description + how), doubt
 }
 
+// doubtFacts returns the doubts that do not depend on the endpoints.
+func (k *Kube) doubtFacts(caller Caller) finding {
+	s := finding{step: endpointsStep}
+	switch {
+	case k.Incomplete != "":
+		return s.doubt(k.Incomplete, "").suggest(runAgain).observe("the information on the endpoints is incomplete")
+	case k.Domain != "" && k.Domain != cmp.Or(caller.ClusterDomain, defaultClusterDomain):
+		return s.doubt(fmt.Sprintf("the hostname resolves only if the cluster's domain is %q", k.Domain), "").
+			suggest("compare it with the search domains in the pod's /etc/resolv.conf")
+	}
+	return s
+}
+
 // findDoubt checks that the facts prove that a call to these endpoints works.
 func (k *Kube) findDoubt(called []KubeEndpoint, caller Caller) finding {
 	s := finding{step: endpointsStep}
 	unseen := slices.IndexFunc(called, func(e KubeEndpoint) bool { return !e.Plaintext && e.Listening == nil })
-	switch e, r := k.findRejection(caller); {
-	case k.Incomplete != "":
-		return s.doubt(k.Incomplete, "").suggest(runAgain).observe("the information on the endpoints is incomplete")
+	e, r := k.findRejection(caller)
+	switch general := k.doubtFacts(caller); {
+	case general.result != passed:
+		return general
 	case slices.ContainsFunc(called, func(e KubeEndpoint) bool { return e.Unreachable }):
 		return s.doubt("a pod has not responded until now, and the mesh still refuses connections to it", runAgain)
-	case k.Domain != "" && k.Domain != cmp.Or(caller.ClusterDomain, defaultClusterDomain):
-		return s.doubt(fmt.Sprintf("the hostname resolves only if the cluster's domain is %q", k.Domain), "").
-			suggest("compare it with the search domains in the pod's /etc/resolv.conf")
 	case unseen >= 0 && called[unseen].OnDemand:
 		return s.doubt(fmt.Sprintf("nothing listens on port %d of %s now, which is normal only if the application opens it on demand", called[unseen].Target.Port(), called[unseen].Pod), "").
 			suggest(checkApplication).observe("nothing listens on the on-demand port %d of %s now", called[unseen].Target.Port(), called[unseen].Pod)

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/netpath"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -19,6 +20,8 @@ type Kube struct {
 	Direct bool `json:"direct,omitempty"`
 	// Endpoints are the endpoints of the Service's port, or the addresses to which the client may connect directly.
 	Endpoints []KubeEndpoint `json:"endpoints,omitempty"`
+	// StandbyPath holds the test connections to the ingresses of a failover that is not in use.
+	StandbyPath []netpath.Attempt `json:"standbyPath,omitempty"`
 	// PortMode is the value of services.port on the caller's node. Registrars up to v0.3.0 omit it.
 	PortMode model.PortMode `json:"portMode,omitempty"`
 	// Domain is the cluster domain in the called name, if it has one.
@@ -51,6 +54,8 @@ type KubeService struct {
 	NotCarried string `json:"notCarried,omitempty"`
 	// Routed is set if the called port has routes, or is called as a route's backend. The mesh then carries it even without endpoints.
 	Routed bool `json:"routed,omitempty"`
+	// Failover is nil unless the called port has one.
+	Failover *status.Failover `json:"failover,omitempty"`
 }
 
 // KubeEndpoint is an address and port to which a call can lead.

@@ -36,7 +36,7 @@ type callTarget struct {
 	obeysHeaders bool
 	// fullName is the target in a form that means the same on every node and in every namespace.
 	fullName string
-	// peer is the mesh that exports the service. It is empty for a target in this mesh.
+	// peer is the mesh that exports the service, or to which the port has failed over. It is empty for a target in this mesh.
 	peer      string
 	endpoints []endpoint
 	log       logFilter
@@ -110,6 +110,9 @@ func newCallTarget(f Facts) callTarget {
 	t := convert(f)
 	t.request, t.scheme, t.now = f.Request, f.Call.Scheme, f.Time
 	t.isRouted = f.Routing != nil && t.explainUnrouted() == ""
+	if failover := f.GetFailover(); failover.IsActive() && !t.bypassesEnvoy && !t.isRouted { // routes decide first
+		t.failOver(failover)
+	}
 	return t
 }
 

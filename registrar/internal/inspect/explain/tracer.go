@@ -107,7 +107,7 @@ func (tr *tracer) traceKube(f Facts, t callTarget) {
 	case t.bypassesEnvoy:
 		tr.transport = Plaintext
 		tr.add(t.describeBypass(f.Kube.explainBypass(f.Caller, f.Call)))
-		if tr.add(t.checkAccess()...) {
+		if tr.add(f.checkBypassedFailover(t)) && tr.add(t.checkAccess()...) {
 			tr.add(append(t.checkLimits(Evidence{}), t.checkFaults())...)
 		}
 		return
@@ -129,11 +129,14 @@ func (tr *tracer) traceKube(f Facts, t callTarget) {
 
 // traceEndpoints continues from the caller's Envoy to the endpoints of a Kubernetes Service, or to a pod IP.
 func (tr *tracer) traceEndpoints(f Facts, t callTarget) {
-	if tr.add(f.checkKubeEndpoints(t)) && tr.traceConnection(f, t) {
+	if t.peer != "" {
+		tr.traceFailover(f, t)
+	} else if tr.add(f.checkKubeEndpoints(t)) && tr.traceConnection(f, t) {
 		transport, reach, doubt := f.describeCarried(t)
 		tr.transport = transport
 		tr.add(reach, doubt)
 		tr.reviewCall(f, t)
+		tr.add(f.checkStandby())
 	}
 }
 

@@ -11,6 +11,8 @@ import (
 	"github.com/portolan-mesh/portolan/api/annotation"
 )
 
+const moveToService = "move it to the Service's annotations"
+
 // maxKeyBytes is the longest key that Kubernetes accepts: a prefix, a slash and a name.
 const maxKeyBytes = 253 + 1 + 63
 
@@ -51,6 +53,11 @@ func suggestKey(key string) string {
 func (l *Linter) checkUnknownKey(o object, f field) {
 	severity, fix := Warning, "check its spelling"
 	switch meant := suggestKey(f.key); {
+	case f.key == annotation.KeyFailover:
+		l.add(o, f.line, Error, f.key+" has no effect here: "+moveToService)
+		return
+	case meant == annotation.KeyFailover && o.ref.Kind != "Service":
+		severity, fix = Error, "annotate the Service with "+meant
 	case meant != "":
 		fix = "write " + meant
 		if annotation.Own(f.key) || !isSwitchKey(meant) { // other.io/managed is as close to a key as a typo is

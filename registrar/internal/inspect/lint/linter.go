@@ -81,6 +81,7 @@ func (l *Linter) addObject(file string, v *value, listedKind string) {
 	if kind == "Service" {
 		s := l.routing.addService(o.ref, v)
 		l.checkBalancing(o, v, s)
+		l.checkFailover(o, v, s)
 		l.checkOptOut(o, v, s)
 		l.rulePorts.services = append(l.rulePorts.services, serviceSpec{o.ref, v.get("spec")})
 	} else if strings.HasPrefix(v.getText("apiVersion"), gatewayGroup) {

@@ -96,6 +96,9 @@ func judgeMisplaced(k placedKey, path string, template Metadata) (Severity, stri
 	if path == "" {
 		problem = fmt.Sprintf("%s has no effect in %s", formatKey(k.key), k.describePlace())
 	}
+	if key == annotation.KeyFailover {
+		return Error, fmt.Sprintf("%s has no effect in %s: annotate the Service with %s", formatKey(k.key), k.describePlace(), key)
+	}
 	if annotation.IsNamespaceKey(key) && !annotation.IsPodKey(key) {
 		return Error, problem + ": move it to the Namespace's annotations"
 	}

@@ -34,6 +34,7 @@ func (m *serviceManifests) addService(ref Ref, v *value) model.KubeService {
 	for _, f := range v.get("metadata", "annotations").listFields() {
 		annotations[f.key] = f.value.text
 	}
+	s.ClientIPAffinity, s.LocalTraffic = spec.getText("sessionAffinity") == "ClientIP", spec.getText("internalTrafficPolicy") == "Local"
 	s.NetworkKey = model.FindNetworkKey(annotations)
 	if spec.getText("clusterIP") != "None" {
 		s.ClusterIPs = []netip.Addr{netip.IPv4Unspecified()} // the API server assigns the real address
@@ -65,6 +66,28 @@ func (l *Linter) checkBalancing(o object, v *value, s model.KubeService) {
 	l.addErrors(o, set, invalid)
 }
 
+// checkFailover validates the failover annotation of a Service.
+func (l *Linter) checkFailover(o object, v *value, s model.KubeService) {
+	set := keySet{values: map[string]string{}, lines: map[string]int{}}
+	for _, f := range v.get("metadata", "annotations").listFields() {
+		if f.key == annotation.KeyFailover {
+			l.addKey(o, &set, f)
+		}
+	}
+	text, ok := set.values[annotation.KeyFailover]
+	if !ok {
+		return
+	}
+	if s.Failover = &text; s.ExternalName != "" {
+		s.ClusterIPs = nil
+	}
+	_, invalid := s.ParseFailover()
+	if v.get("spec", "ports") == nil && len(s.ClusterIPs) > 0 { // a patch may lack the ports
+		_, invalid = annotation.ParseFailover(text, func(uint16) bool { return true })
+	}
+	l.addErrors(o, set, invalid)
+}
+
 // checkOptOut validates the label by which a Service opts out.
 func (l *Linter) checkOptOut(o object, v *value, s model.KubeService) {
 	set := keySet{values: map[string]string{}, lines: map[string]int{}}
@@ -87,7 +110,7 @@ func isServiceLabel(key, text string) bool {
 
 // isServiceKey reports whether the mesh reads a key at its place in a Service.
 func isServiceKey(k placedKey) bool {
-	return k.path == "metadata.annotations" && annotation.IsBalancingKey(k.key) || k.path == "metadata.labels" && isServiceLabel(k.key, k.value.text)
+	return k.path == "metadata.annotations" && annotation.IsServiceKey(k.key) || k.path == "metadata.labels" && isServiceLabel(k.key, k.value.text)
 }
 
 func (m *serviceManifests) setHTTPPorts(namespace, text string) {

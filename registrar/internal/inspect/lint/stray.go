@@ -38,6 +38,8 @@ func (l *Linter) checkStrays() {
 func judgeStray(kind, key string) (Severity, string) {
 	severity, fix := Error, "move it to the pod template"
 	switch {
+	case key == annotation.KeyFailover:
+		fix = moveToService
 	case !annotation.IsPodKey(key):
 		fix = "move it to the Namespace's annotations"
 	case kind == "Service" && key == annotation.KeyServices:
@@ -63,7 +65,7 @@ func FindStrays(ref Ref, own Metadata, others []Metadata) (found []Finding) {
 	keys := map[string]string{}
 	maps.Copy(keys, own.Annotations)
 	if ref.Kind == "Service" { // the registrars validate them
-		maps.DeleteFunc(keys, func(key, _ string) bool { return annotation.IsBalancingKey(key) })
+		maps.DeleteFunc(keys, func(key, _ string) bool { return annotation.IsServiceKey(key) })
 	}
 	if ref.Kind == "Namespace" { // the registrars report the rest
 		maps.DeleteFunc(keys, func(key, _ string) bool { return annotation.IsNamespaceKey(key) || isSwitchKey(key) })
@@ -76,7 +78,7 @@ func FindStrays(ref Ref, own Metadata, others []Metadata) (found []Finding) {
 	}
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
 		hasKey := func(m Metadata) bool { text, ok := m.lookup(key); return ok && text == keys[key] }
-		if (annotation.IsPodKey(key) || annotation.IsNamespaceKey(key)) && !slices.ContainsFunc(others, hasKey) {
+		if (annotation.IsPodKey(key) || annotation.IsNamespaceKey(key) || key == annotation.KeyFailover) && !slices.ContainsFunc(others, hasKey) {
 			severity, message := judgeStray(ref.Kind, key)
 			found = append(found, Finding{Severity: severity, Object: ref, Message: message})
 		}

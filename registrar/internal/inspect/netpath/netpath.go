@@ -66,6 +66,15 @@ func ListFailures(attempts []Attempt) []Attempt {
 	return slices.DeleteFunc(slices.Clone(attempts), func(a Attempt) bool { return !a.Result.IsFailure() })
 }
 
+// ListIngressAttempts returns the connections from a pod to the ingresses of a failover, without results.
+func ListIngressAttempts(from string, f *status.Failover) []Attempt {
+	attempts := make([]Attempt, len(f.Ingress))
+	for i, address := range f.Ingress {
+		attempts[i] = Attempt{From: from, Peer: f.Peer, Address: address}
+	}
+	return attempts
+}
+
 // ChooseAddress returns the address that Envoy dials for mutual TLS to a Service's endpoint or a pod IP.
 func ChooseAddress(mode model.PortMode, target netip.AddrPort) netip.AddrPort {
 	if mode.DialsTarget() {
@@ -165,8 +174,11 @@ func (a Attempt) Diagnose() (reason, fix string) {
 		sources = a.From
 	}
 	switch d := cmp.Or(a.Diagnosis, &Diagnosis{}); {
+	case a.Peer != "" && (a.IsDenied() || a.MayBeDenied()):
+		return fmt.Sprintf("the policy %s may restrict the pod's egress", status.JoinNames(slices.Concat(d.Egress.Limiting, d.Plugins))),
+			fmt.Sprintf("allow TCP to %s from %s there and in the firewalls between the meshes", a.Address, sources)
 	case a.Peer != "":
-		return "", fmt.Sprintf("check that the ingress runs, and that the firewalls between the meshes allow TCP to %s from all nodes", a.Address)
+		return "", fmt.Sprintf("check that the ingress runs, and that the firewalls between the meshes allow TCP to %s from %s", a.Address, sources)
 	case d.Gone:
 		return "the pod is terminating or was deleted", "try again, and check the registrar on its node if this persists"
 	case a.Result == model.DialUnconfirmed:

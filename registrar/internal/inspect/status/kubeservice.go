@@ -58,6 +58,8 @@ type KubeServicePort struct {
 	NeedsHTTP bool `json:"needsHTTP,omitempty"`
 	// Sticky is set if the annotations ask for sticky sessions.
 	Sticky model.Stickiness `json:"sticky,omitzero"`
+	// Failover is nil unless the port has a valid entry in the Service's annotation.
+	Failover *Failover `json:"failover,omitempty"`
 }
 
 // PlaintextEndpoint is an endpoint of a Kubernetes Service that does not use the mesh.
@@ -159,6 +161,13 @@ func (doc Document) printKubeServices(w io.Writer) {
 			}
 			if p.Routed {
 				text += " routed"
+			}
+			if f := p.Failover; f != nil {
+				text += fmt.Sprintf(" (%s %s)", f.Peer, f.FormatState())
+			}
+			if f := p.Failover; f != nil && !f.IsUsable() {
+				cause, fix := f.DescribeUnusable(p.Port)
+				notes = append(notes, cause+": "+fix)
 			}
 			ports = append(ports, text)
 		}

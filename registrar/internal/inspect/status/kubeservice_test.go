@@ -16,6 +16,10 @@ func TestPrintKubeServices(t *testing.T) {
 		KubeServices: []KubeService{
 			{Service: "shop/db", Reason: "it is headless", Ports: ports},
 			{Service: "shop/web", ClusterIPs: address, Carried: true, Ports: ports, Plaintext: []PlaintextEndpoint{{Name: "shop/web-3"}}},
+			{Service: "shop/pay", ClusterIPs: address, Carried: true, Ports: []KubeServicePort{
+				{Port: 80, Protocol: "http", Failover: &Failover{Peer: "mesh-a", Active: true}},
+				{Port: 81, Protocol: "tcp", Failover: &Failover{Peer: "mesh-x", Obstacle: UnknownPeer}},
+			}},
 		},
 		Attachments: []Attachment{
 			{Namespace: "shop", Pod: "web-1", Addresses: address, State: "attached", Unnamed: true, KubeServices: "on"},
@@ -30,6 +34,7 @@ func TestPrintKubeServices(t *testing.T) {
 		"Kubernetes Services: the watch fails",
 		"shop/db - no 80=http not carried by the mesh: it is headless",
 		"shop/web 10.0.0.5 yes 80=http 2+1/4 shop/web-3 does not use the mesh",
+		"80=http 0+0/0 (mesh-a in use), 81=tcp 0+0/0 (mesh-x unusable) port 81 cannot fail over to mesh-x, because no peer has that name",
 		"STATE KUBERNETES SERVICES LISTENING shop/web-1 - 10.0.0.5 attached on ops/a-1 ops/a 10.0.0.5 attached off",
 	} {
 		if !strings.Contains(OneLine(out.String()), want) {

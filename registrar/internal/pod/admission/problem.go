@@ -87,6 +87,9 @@ func unknownKeys(keys []string) string {
 	if len(keys) == 1 && annotation.Meant(keys[0]) == annotation.KeyHTTPPorts {
 		return "the mesh ignores " + keys[0] + " on a pod: annotate the namespace with " + annotation.KeyHTTPPorts
 	}
+	if len(keys) == 1 && annotation.Meant(keys[0]) == annotation.KeyFailover {
+		return "the mesh ignores " + keys[0] + " on a pod: annotate the Service with " + annotation.KeyFailover
+	}
 	if meant := annotation.Meant(keys[0]); len(keys) == 1 && meant != "" {
 		return "the mesh ignores the unknown annotation " + keys[0] + ": write " + meant
 	}

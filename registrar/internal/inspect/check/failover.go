@@ -1,0 +1,147 @@
+package check
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/portolan-mesh/portolan/api/access"
+	"github.com/portolan-mesh/portolan/api/annotation"
+	federationv1alpha1 "github.com/portolan-mesh/portolan/api/federation/v1alpha1"
+	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/netpath"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+)
+
+// IngressTest is a test connection from a local pod to the ingress of a peer to which a port can fail over.
+type IngressTest struct {
+	netpath.Attempt
+	// Called is a Service with that failover which the pod's workload has called recently, or "".
+	Called string
+	// Policy names a NetworkPolicy that restricts the pod's egress, or is empty.
+	Policy string
+}
+
+// checkFailovers reports the failovers that are in use or would not work. Only mistakes that nothing in the other mesh can
+// resolve safely fail the check. The check of Kubernetes Services reports invalid entries.
+func checkFailovers(f NodeFacts) *Result {
+	out, total := &Result{}, 0
+	for _, s := range f.Status.KubeServices {
+		for _, p := range s.Ports {
+			switch failover := p.Failover; {
+			case failover == nil:
+				continue
+			case !failover.IsUsable():
+				cause, fix := failover.DescribeUnusable(p.Port)
+				out.add(failover.Obstacle == status.UnknownPeer || failover.Obstacle == status.WithoutTLS, Finding{Cause: s.Service + ": " + cause, Fix: fix})
+			case failover.Active && !failover.IsImport:
+				out.add(false, Finding{
+					Cause: fmt.Sprintf("%s: port %d has failed over to %s, because it has no ready pod here", s.Service, p.Port, failover.Peer),
+					Fix:   "run `explain` for the state of its pods",
+				})
+			}
+			total++
+		}
+	}
+	if total == 0 {
+		return nil
+	}
+	for _, test := range f.Ingresses {
+		out.addIngressTest(test)
+	}
+	out.Problems, out.Warnings, out.Notes = limitLines(out.Problems), limitLines(sortFindings(out.Warnings)), limitNotes(out.Notes)
+	return out
+}
+
+// addIngressTest warns only of known callers, because a policy may cut off any other pod deliberately.
+func (c *Result) addIngressTest(test IngressTest) {
+	switch reason, fix := test.Diagnose(); {
+	case test.Result.IsFailure() && test.Called != "":
+		c.add(false, Finding{Cause: fmt.Sprintf("%s cannot fail over for %s, because %s", test.Called, test.From, test.DescribeSymptom()), Detail: reason, Fix: fix})
+	case test.Result.IsFailure():
+		c.addNoteOnce(status.Note{Text: fmt.Sprintf("%s has made no recent call that can fail over, and cannot connect to %s", test.From, test.FormatTarget()), Cause: reason})
+	case test.Result != model.DialConnected:
+		c.add(false, Finding{Cause: fmt.Sprintf("%s from %s to %s", notChecked, test.From, test.FormatTarget()), Detail: test.Error})
+	case test.Policy != "":
+		c.addNoteOnce(status.Note{Text: fmt.Sprintf("NetworkPolicy %s restricts the egress of %s, but a test connection to %s passed", test.Policy, test.From, test.FormatTarget())})
+	}
+}
+
+// ExportedPort is a local pod's target port behind an exported Kubernetes Service.
+type ExportedPort struct {
+	Export model.Export
+	// Workload is the namespace/name under which the pod is counted. TrustDomain is this mesh's.
+	Workload, TrustDomain string
+	Target                uint16
+	Access                model.PodAccess
+	// Policy names a NetworkPolicy that restricts the pod's ingress, or is empty.
+	Policy string
+}
+
+// checkExports warns of exported Kubernetes Services that a peer cannot call.
+func checkExports(f NodeFacts) *Result {
+	out, total := &Result{}, len(f.Exported)
+	var peers []status.Peer
+	if f.Status.Federation != nil {
+		peers = f.Status.Federation.Peers
+	}
+	for _, p := range peers {
+		for _, o := range p.Offers {
+			if !(federationv1alpha1.Export{Service: o.Service}).IsKubernetes() {
+				continue
+			}
+			total++
+			for _, text := range o.Problems {
+				detail, fix, _ := strings.Cut(text, "; ")
+				out.add(false, Finding{Cause: fmt.Sprintf("the export of %s to %s has a problem", o.Service, p.Name), Detail: detail, Fix: fix})
+			}
+		}
+	}
+	if total == 0 {
+		return nil
+	}
+	for _, e := range f.Exported {
+		out.addExportedPort(e)
+	}
+	out.Warnings, out.Notes = limitLines(sortFindings(out.Warnings)), limitNotes(out.Notes)
+	return out
+}
+
+func (c *Result) addExportedPort(e ExportedPort) {
+	name, allowNodes := e.Export.Service.ExportName(), fmt.Sprintf("allow TCP port %d from the nodes", port.MeshInbound)
+	entry, example := e.Access.Rule.Find(e.Target), "spiffe://"+e.Export.TrustDomain+"/ns/NAMESPACE/sa/ACCOUNT"
+	switch {
+	case e.Policy != "" && e.Access.RefusesPeers():
+		c.add(false, Finding{
+			Cause:  fmt.Sprintf("%s: the pods of %s refuse the calls of %s", name, e.Workload, e.Export.Peer),
+			Detail: "they come from nodes and would bypass NetworkPolicy " + e.Policy,
+			Fix:    fmt.Sprintf("give the pods an access rule, such as %s='%d=mesh', and %s in the policy", annotation.KeyAllow, e.Target, allowNodes),
+		})
+		return
+	case e.Policy != "":
+		c.addNoteOnce(status.Note{Text: fmt.Sprintf("%s: NetworkPolicy %s must %s to the pods of %s", name, e.Policy, allowNodes, e.Workload)})
+	}
+	if e.admitsPeer(entry) {
+		return
+	}
+	finding := Finding{Cause: fmt.Sprintf("%s: the access rule of %s admits no identity of %s to port %d", name, e.Workload, e.Export.Peer, e.Target)}
+	if i := slices.IndexFunc(entry.Callers.Identities, func(id access.Identity) bool { return strings.HasPrefix(string(id), "ns/") }); i >= 0 {
+		local := entry.Callers.Identities[i]
+		finding.Detail = string(local) + " means this mesh only"
+		example = "spiffe://" + e.Export.TrustDomain + "/" + string(local)
+	}
+	finding.Fix = fmt.Sprintf("add %s to the port's entry in %s", example, entry.Origin)
+	c.add(false, finding)
+}
+
+// admitsPeer reports whether some identity of the peer may send some request.
+func (e ExportedPort) admitsPeer(entry access.Entry) bool {
+	isOfPeer := func(i access.Identity) bool {
+		id, _ := i.Expand(e.TrustDomain)
+		return strings.HasPrefix(id, "spiffe://"+e.Export.TrustDomain+"/")
+	}
+	return slices.ContainsFunc(entry.ListRequests(), func(r access.RequestEntry) bool {
+		return r.Callers.AllowsEveryIdentity() || slices.ContainsFunc(r.Callers.Identities, isOfPeer)
+	})
+}

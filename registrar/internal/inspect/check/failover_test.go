@@ -1,0 +1,98 @@
+package check
+
+import (
+	"net/netip"
+	"testing"
+
+	"github.com/portolan-mesh/portolan/api/access"
+	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/netpath"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+)
+
+func newFailoverFacts(f status.Failover) NodeFacts {
+	f.Peer, f.Service = "mesh-a", "shop/payments"
+	return NodeFacts{Status: status.Document{KubeServices: []status.KubeService{
+		{Service: "shop/payments", Carried: true, Ports: []status.KubeServicePort{{Port: 80}, {Port: 5432, Failover: &f}}},
+	}}}
+}
+
+// An unknown peer and an offer without TLS fail the check. The other obstacles and a failover in use are warnings, and an import is neither.
+func TestFailovers(t *testing.T) {
+	t.Parallel()
+	const unusable = "shop/payments: port 5432 cannot fail over to mesh-a, because "
+	wantOutput(t, NodeFacts{}, "^(failover|exports)")
+	for _, tt := range []struct {
+		failover status.Failover
+		want     string
+	}{
+		{status.Failover{}, "ok"},
+		{status.Failover{Active: true, IsImport: true}, "ok"},
+		{status.Failover{Active: true}, "warning: shop/payments: port 5432 has failed over to mesh-a"},
+		{status.Failover{Obstacle: status.UnknownPeer}, "FAILED: " + unusable + "no peer has that name"},
+		{status.Failover{Obstacle: status.WithoutTLS}, "FAILED: " + unusable + "mesh-a offers port 5432 of payments.shop.svc only without TLS"},
+		{status.Failover{Obstacle: status.NotOffered}, "warning: " + unusable + "mesh-a does not offer port 5432 of payments.shop.svc"},
+		{status.Failover{Obstacle: status.NoIngress}, "warning: " + unusable + "the hostname of its ingress has no address"},
+		{status.Failover{Obstacle: status.PeerNotReady}, "warning: " + unusable + "port 5432 of payments.shop.svc has no ready pod in mesh-a"},
+	} {
+		wantOutput(t, newFailoverFacts(tt.failover), "^failover", "failover "+tt.want)
+	}
+}
+
+// A caller that cannot connect to the ingress gets a warning. Any other pod with an egress policy gets a note.
+func TestIngressTests(t *testing.T) {
+	t.Parallel()
+	blocked := netpath.Attempt{
+		From: "shop/web-1", Peer: "mesh-a", Address: netip.MustParseAddrPort("192.0.2.1:15443"), Result: model.DialTimedOut,
+		Diagnosis: &netpath.Diagnosis{Egress: model.PolicyEffect{Limiting: []string{"internal"}}},
+	}
+	f, open := newFailoverFacts(status.Failover{}), blocked
+	open.Result, open.Diagnosis = model.DialConnected, nil
+	f.Ingresses = []IngressTest{{Attempt: blocked, Called: "shop/payments", Policy: "internal"}}
+	wantOutput(t, f, "^failover", "failover warning: shop/payments cannot fail over for shop/web-1, because the connection to the ingress of mesh-a timed out: "+
+		"the policy internal may restrict the pod's egress: allow TCP to 192.0.2.1:15443 from shop/web-1")
+	f.Ingresses = []IngressTest{{Attempt: blocked, Policy: "internal"}, {Attempt: open, Called: "shop/payments", Policy: "internal"}, {Attempt: open, Called: "shop/payments"}}
+	wantOutput(t, f, "^failover", "failover ok", "failover note: shop/web-1 has made no recent call", "failover note: NetworkPolicy internal restricts the egress of shop/web-1")
+}
+
+// The exporting mesh warns unless the target port's entry admits some identity of the peer.
+func TestExportedPorts(t *testing.T) {
+	t.Parallel()
+	const refused = "exports warning: payments.shop.svc: the access rule of shop/payments admits no identity of mesh-b to port 8080: "
+	for _, tt := range []struct {
+		rule, policy string
+		want         []string
+	}{
+		{"", "", []string{"exports ok"}},
+		{"80=none", "", []string{"exports ok"}},
+		{"8080=mesh", "", []string{"exports ok"}},
+		{"8080=spiffe://b.example/ns/shop/*", "", []string{"exports ok"}},
+		{"8080=none; 8080 GET /x=spiffe://b.example/ns/shop/sa/web", "", []string{"exports ok"}},
+		{"8080=ns/shop/sa/web", "", []string{refused + "ns/shop/sa/web means this mesh only: add spiffe://b.example/ns/shop/sa/web to the port's entry"}},
+		{"*=spiffe://b.example.org/ns/shop/sa/web 10.0.0.0/8", "", []string{refused + "add spiffe://b.example/ns/NAMESPACE/sa/ACCOUNT"}},
+		{"", "lock", []string{"exports warning: payments.shop.svc: the pods of shop/payments refuse the calls of mesh-b"}},
+		{"8080=mesh", "lock", []string{"exports ok", "exports note: payments.shop.svc: NetworkPolicy lock must allow TCP port 15008 from the nodes"}},
+	} {
+		e := ExportedPort{
+			Export:   model.Export{Peer: "mesh-b", TrustDomain: "b.example", Service: model.ServiceKey{Namespace: "shop", Name: "payments", Kube: true}},
+			Workload: "shop/payments", TrustDomain: "a.example", Target: 8080, Policy: tt.policy, Access: model.PodAccess{Isolated: tt.policy != ""},
+		}
+		if tt.rule != "" {
+			var err error
+			if e.Access.Rule, err = access.Parse(tt.rule, access.Origin{Key: annotation.KeyAllow}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		wantOutput(t, NodeFacts{Exported: []ExportedPort{e, e}}, "^exports", tt.want...)
+	}
+}
+
+// The check repeats the problems of exported Kubernetes Services, and not those of mesh hostnames.
+func TestExportProblems(t *testing.T) {
+	t.Parallel()
+	problems := []string{"the namespace shop has no Service payments; check the name"}
+	peer := status.Peer{Name: "mesh-b", Offers: []status.Offer{{Service: "payments.shop", Problems: problems}, {Service: "payments.shop.svc", Problems: problems}}}
+	wantOutput(t, NodeFacts{Status: status.Document{Federation: &status.Federation{Peers: []status.Peer{peer}}}}, "^exports",
+		"exports warning: the export of payments.shop.svc to mesh-b has a problem: the namespace shop has no Service payments: check the name")
+}

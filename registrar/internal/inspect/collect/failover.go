@@ -1,0 +1,138 @@
+package collect
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/check"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/netpath"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+)
+
+// convertFailover returns nil for a port without a failover. Like Envoy, it prefers the ingresses in the family of the ClusterIP.
+func convertFailover(v services.View, p services.PortView, clusterIP netip.Addr) *status.Failover {
+	f := p.Failover
+	if f == nil {
+		return nil
+	}
+	return &status.Failover{
+		Peer: f.Peer, Service: f.Service.String(), Active: f.Active, IsImport: !v.HasSelector, Obstacle: status.Obstacle(f.Obstacle),
+		Ingress: preferFamily(f.Port.Endpoints, clusterIP),
+	}
+}
+
+func preferFamily(addresses []netip.AddrPort, like netip.Addr) []netip.AddrPort {
+	if same := slices.DeleteFunc(slices.Clone(addresses), func(a netip.AddrPort) bool { return a.Addr().Is4() != like.Is4() }); len(same) > 0 {
+		return same
+	}
+	return addresses
+}
+
+// testIngresses connects to the ingresses of the usable failovers, from one pod of each workload that has called such a
+// port recently, or that has an egress policy.
+func (c *Check) testIngresses(ctx context.Context, all []status.KubeService, recent []traffic.Recent) []check.IngressTest {
+	if c.src.Cluster == nil || c.src.Mesh.Missing() != "" {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, pathCheckTimeout)
+	defer cancel()
+	sources := c.listPathSources()
+	workloads, _ := c.src.Cluster.Source.Pods()
+	planned := planIngressTests(all, recent, sources, workloads)
+	attempts := make([]netpath.Attempt, len(planned))
+	for i, test := range planned {
+		attempts[i] = test.Attempt
+	}
+	var out []check.IngressTest
+	for _, a := range c.runAttempts(ctx, attempts, sources, servesServices) {
+		test := planned[slices.IndexFunc(planned, func(p check.IngressTest) bool { return p.From == a.From && p.Address == a.Address })]
+		test.Attempt = a
+		out = append(out, test)
+	}
+	return out
+}
+
+// planIngressTests returns a limited number of tests without their results. The known callers come first.
+func planIngressTests(all []status.KubeService, recent []traffic.Recent, sources []model.Pod, workloads []model.Workload) []check.IngressTest {
+	var callers, others []check.IngressTest
+	seen := map[[2]string]bool{}
+	for _, s := range all {
+		for _, p := range s.Ports {
+			if !p.Failover.IsUsable() {
+				continue
+			}
+			for _, pod := range sources {
+				w, _ := findWorkload(workloads, pod)
+				test := check.IngressTest{Policy: w.Isolation.Egress}
+				if slices.ContainsFunc(recent, func(r traffic.Recent) bool { return r.Service == s.Service && isCallerOf(pod, r.Flow) }) {
+					test.Called = s.Service
+				}
+				for _, test.Attempt = range netpath.ListIngressAttempts(pod.Namespace+"/"+pod.Name, p.Failover) {
+					key := [2]string{pod.Namespace + "/" + pod.ReportedName() + " " + test.Policy, test.Address.String()}
+					switch wasCaller, isPlanned := seen[key]; {
+					case test.Called != "" && !wasCaller:
+						callers, seen[key] = append(callers, test), true
+					case test.Policy != "" && !isPlanned:
+						others, seen[key] = append(others, test), false
+					}
+				}
+			}
+		}
+	}
+	tests := append(callers, slices.DeleteFunc(others, func(o check.IngressTest) bool {
+		return slices.ContainsFunc(callers, func(c check.IngressTest) bool { return c.Attempt == o.Attempt })
+	})...)
+	return tests[:min(len(tests), maxCheckedPods)]
+}
+
+func isCallerOf(p model.Pod, flow traffic.Flow) bool {
+	return flow.Caller == p.Namespace+"/"+p.Service.Name || flow.Caller == p.Namespace+"/"+p.Services.Name
+}
+
+// diagnoseEgress returns the policies that may keep a local pod from reaching an address outside the cluster.
+func (p pathDiagnoser) diagnoseEgress(pod string) *netpath.Diagnosis {
+	d := &netpath.Diagnosis{}
+	workloads, _ := p.cluster.Source.Pods()
+	if i := slices.IndexFunc(workloads, func(w model.Workload) bool { return w.Ref() == pod }); i >= 0 {
+		if name := workloads[i].Isolation.Egress; name != "" {
+			d.Egress.Limiting = []string{name}
+		}
+		if name := workloads[i].Isolation.Plugin; name != "" {
+			d.Plugins = []string{name}
+		}
+	}
+	return d
+}
+
+// listExportedPorts returns the target ports of this node's pods that peers call through a Kubernetes Service.
+func (c *Check) listExportedPorts() (out []check.ExportedPort) {
+	if c.src.Cluster == nil || c.src.Federation == nil {
+		return nil
+	}
+	workloads, _ := c.src.Cluster.Source.Pods()
+	local := map[model.PodRef]model.Pod{}
+	for _, p := range c.src.Pods.Pods() {
+		local[model.PodRef{Namespace: p.Namespace, Name: p.Name}] = p
+	}
+	for _, peer := range c.src.Federation.Status().Peers {
+		for _, export := range peer.KubeExports {
+			v, _ := c.src.Kube.Service(model.ServiceKey{Namespace: export.Service.Namespace, Name: export.Service.Name})
+			for _, p := range v.Ports {
+				for _, e := range p.Endpoints {
+					if pod, ok := local[e.Pod]; ok && export.Has(p.Number) && pod.Namespace == v.Key.Namespace && e.State != services.Plaintext && !pod.Access.Unknown {
+						w, _ := findWorkload(workloads, pod)
+						out = append(out, check.ExportedPort{
+							Export: export, Workload: pod.Namespace + "/" + pod.ReportedName(), TrustDomain: pod.Identity.TrustDomain,
+							Target: e.Target.Port(), Access: pod.Access, Policy: w.Isolation.Ingress,
+						})
+					}
+				}
+			}
+		}
+	}
+	return out
+}
