@@ -30,6 +30,7 @@ func TestFindMisplaced(t *testing.T) {
 		want                string
 	}{
 		{keys{KeyPorts: "80"}, keys{KeyPorts: "81"}, false, `endpoint.aether.io/ports="80": it has no effect as a label; make it an annotation`},
+		{keys{KeyFailover: "mesh-a"}, nil, true, "it has no effect as a label; annotate the Service"},
 		{keys{KeyPorts: "80"}, nil, true, "annotate the pod templates"},
 		{keys{KeyAllowPrefix + "db": "none"}, nil, false, "annotate the namespace"},
 		{keys{"aether.io/service": "true"}, nil, true, "unknown label; write aether.io/services"},

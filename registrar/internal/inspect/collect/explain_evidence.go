@@ -29,7 +29,7 @@ func (c *Explain) addEvidence(ctx context.Context, f *explain.Facts, caller mode
 		f.Evidence.Problem = err.Error()
 		return
 	}
-	recent = slices.DeleteFunc(recent, func(r traffic.Recent) bool { return !want.Matches(r.Flow) })
+	recent = slices.DeleteFunc(recent, func(r traffic.Recent) bool { return !want.Matches(r.Flow) || isFromOtherSide(r, want.Peer) })
 	if f.IsBackend {
 		omitRouteFailures(recent)
 	} else if f.Routing != nil {
@@ -45,6 +45,12 @@ func (c *Explain) addEvidence(ctx context.Context, f *explain.Facts, caller mode
 	case caller.Since.After(e.Time) && e.Failures[outcome.NotHTTP] > 0:
 		e.Change = "the caller started later"
 	}
+}
+
+// isFromOtherSide reports whether calls went elsewhere than the next call would, because the port has failed over or returned.
+// peer is empty for local pods. A failure before Envoy has chosen an ingress has no peer.
+func isFromOtherSide(r traffic.Recent, peer string) bool {
+	return r.Peer != peer && (r.Peer != "" || r.Failed == 0)
 }
 
 // omitRouteFailures leaves only the requests that went to the port's pods, for a parent that is its own backend.

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -19,6 +20,21 @@ func TestObstacleNames(t *testing.T) {
 	} {
 		if status.Obstacle(from) != want {
 			t.Errorf("%s is not %s", from, want)
+		}
+	}
+}
+
+// Successful local calls prove nothing about the peer, and the peer's calls prove nothing about local pods.
+func TestEvidenceFollowsFailover(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		counted, current string
+		failed           uint64
+		want             bool
+	}{{"", "", 0, false}, {"a", "a", 0, false}, {"", "a", 0, true}, {"", "a", 1, false}, {"a", "", 1, true}} {
+		r := traffic.Recent{Flow: traffic.Flow{Peer: tt.counted}}
+		if r.Failed = tt.failed; isFromOtherSide(r, tt.current) != tt.want {
+			t.Errorf("wrong result for %+v", tt)
 		}
 	}
 }

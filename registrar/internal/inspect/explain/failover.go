@@ -27,7 +27,7 @@ func (f Facts) ListStandbyTargets() []netpath.Attempt {
 
 // failOver makes the peer's ingresses the endpoints that get the call.
 func (t *callTarget) failOver(f *status.Failover) {
-	t.peer = f.Peer
+	t.peer, t.flows.Peer = f.Peer, f.Peer
 	t.fixes.application = "ask the operators of the mesh " + f.Peer
 	t.fixes.protocol = t.fixes.application + "; if the port needs raw TCP, " + t.fixes.declareTCP + " in both meshes"
 	for _, a := range netpath.ListIngressAttempts(t.caller.Pod, f) {
