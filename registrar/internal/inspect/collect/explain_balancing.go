@@ -92,7 +92,7 @@ func describeServicePort(v services.View, number uint16, isIPv4 bool) balancedPo
 	}
 	p, clusterIP := v.Ports[i], v.ClusterIPs[n]
 	out := balancedPort{
-		settings: p.Balancing, sticky: p.Sticky, invalid: v.Invalid, rawTCP: p.Protocol.Class() != port.ClassHTTP,
+		settings: p.Balancing, sticky: p.Sticky, invalid: selectInvalid(v, false), rawTCP: p.Protocol.Class() != port.ClassHTTP,
 		cluster: resource.KubeClusterName(port.ClassHTTP, netip.AddrPortFrom(clusterIP, number)),
 	}
 	for _, e := range p.Endpoints {

@@ -132,6 +132,7 @@ func (c kubeCall) describeName(ctx context.Context, name explain.KubeName, v ser
 func (c kubeCall) describeService(v services.View) *explain.Kube {
 	k := &explain.Kube{Service: &explain.KubeService{Name: v.Key.String(), Found: true, ClusterIPs: v.ClusterIPs, NotCarried: explainNotCarried(v)}}
 	k.Service.UnmatchedSelector, k.Service.Affinity = v.UnmatchedSelector, v.Affinity != nil
+	k.Service.InvalidFailover = describeIgnored(selectInvalid(v, true))
 	for _, p := range v.Ports {
 		k.Service.Ports = append(k.Service.Ports, p.Number)
 		if p.Number != c.f.Call.KubePort() || len(v.ClusterIPs) == 0 {

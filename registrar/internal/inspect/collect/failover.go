@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/check"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/netpath"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
@@ -23,6 +24,11 @@ func convertFailover(v services.View, p services.PortView, clusterIP netip.Addr)
 		Peer: f.Peer, Service: f.Service.String(), Active: f.Active, IsImport: !v.HasSelector, Obstacle: status.Obstacle(f.Obstacle),
 		Ingress: preferFamily(f.Port.Endpoints, clusterIP),
 	}
+}
+
+// selectInvalid returns the errors of a Service's failover annotation, or all its other errors.
+func selectInvalid(v services.View, isFailover bool) annotation.Errors {
+	return slices.DeleteFunc(slices.Clone(v.Invalid), func(e *annotation.Error) bool { return (e.Key == annotation.KeyFailover) != isFailover })
 }
 
 func preferFamily(addresses []netip.AddrPort, like netip.Addr) []netip.AddrPort {
@@ -114,16 +120,16 @@ func (c *Check) listExportedPorts() (out []check.ExportedPort) {
 		return nil
 	}
 	workloads, _ := c.src.Cluster.Source.Pods()
-	local := map[model.PodRef]model.Pod{}
+	local := map[string]model.Pod{}
 	for _, p := range c.src.Pods.Pods() {
-		local[model.PodRef{Namespace: p.Namespace, Name: p.Name}] = p
+		local[p.Namespace+"/"+p.Name] = p
 	}
 	for _, peer := range c.src.Federation.Status().Peers {
 		for _, export := range peer.KubeExports {
 			v, _ := c.src.Kube.Service(model.ServiceKey{Namespace: export.Service.Namespace, Name: export.Service.Name})
 			for _, p := range v.Ports {
 				for _, e := range p.Endpoints {
-					if pod, ok := local[e.Pod]; ok && export.Has(p.Number) && pod.Namespace == v.Key.Namespace && e.State != services.Plaintext && !pod.Access.Unknown {
+					if pod, ok := local[formatPodRef(e.Pod)]; ok && export.Has(p.Number) && pod.Namespace == v.Key.Namespace && e.State != services.Plaintext && !pod.Access.Unknown {
 						w, _ := findWorkload(workloads, pod)
 						out = append(out, check.ExportedPort{
 							Export: export, Workload: pod.Namespace + "/" + pod.ReportedName(), TrustDomain: pod.Identity.TrustDomain,

@@ -65,6 +65,14 @@ func (f Facts) describeFailover() finding {
 	return finding{step: failoverStep, text: fmt.Sprintf("%s in the mesh %s, %s", failover.Service, failover.Peer, failover.FormatState())}
 }
 
+// describeInvalidFailover warns of ignored entries, which may have been meant for the called port.
+func (f Facts) describeInvalidFailover() finding {
+	if f.Kube == nil || f.Kube.Service == nil || len(f.Kube.Service.InvalidFailover) == 0 {
+		return finding{}
+	}
+	return finding{step: failoverStep, result: warned, text: "the annotation is invalid", notes: f.Kube.Service.InvalidFailover}
+}
+
 // checkStandby warns if a failover that is not in use would not work for the caller.
 func (f Facts) checkStandby() finding {
 	failover := f.GetFailover()

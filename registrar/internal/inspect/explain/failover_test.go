@@ -38,6 +38,10 @@ func TestStandbyFailover(t *testing.T) {
 	cases := map[string]kubeCase{
 		"usable":  {dial(model.DialConnected), works + withoutCalls, "failover: shop/web in the mesh mesh-a, on standby\nshop/client to the ingress of mesh-a, 192.0.2.1:15443: connected"},
 		"blocked": {dial(model.DialTimedOut), works, "the policy internal-only may restrict the pod's egress: allow TCP to 192.0.2.1:15443 from shop/client"},
+		"invalid entry": {func(f *explain.Facts) {
+			removePods(f)
+			f.Kube.Service.Failover, f.Kube.Service.InvalidFailover = nil, []string{"the mesh ignores an entry"}
+		}, "fails []", "failover: the annotation is invalid\nthe mesh ignores an entry"},
 		"no pod in either mesh": {func(f *explain.Facts) {
 			removePods(f)
 			f.GetFailover().Obstacle = status.PeerNotReady

@@ -56,6 +56,8 @@ type KubeService struct {
 	Routed bool `json:"routed,omitempty"`
 	// Failover is nil unless the called port has one.
 	Failover *status.Failover `json:"failover,omitempty"`
+	// InvalidFailover describes the ignored entries of the Service's failover annotation.
+	InvalidFailover []string `json:"invalidFailover,omitempty"`
 }
 
 // KubeEndpoint is an address and port to which a call can lead.

@@ -51,7 +51,7 @@ func (tr *tracer) traceCall(f Facts) {
 	if !f.IsBackend && !t.bypassesEnvoy {
 		tr.add(checkConnectionLimit(f.Caller))
 	}
-	tr.add(t.checkHeaders(), t.checkMisplaced(f.Misplaced, tr.findFailedStep()), t.describeMeaning(f.Call), describeRefusedRoutes(f.RefusedRoutes))
+	tr.add(f.describeInvalidFailover(), t.checkHeaders(), t.checkMisplaced(f.Misplaced, tr.findFailedStep()), t.describeMeaning(f.Call), describeRefusedRoutes(f.RefusedRoutes))
 }
 
 // traceHostname traces a call to a mesh hostname or a VIP.
