@@ -116,7 +116,7 @@ func (c *Result) addExportedPort(e ExportedPort) {
 		c.add(false, Finding{
 			Cause:  fmt.Sprintf("%s: the pods of %s refuse the calls of %s", name, e.Workload, e.Export.Peer),
 			Detail: "they come from nodes and would bypass NetworkPolicy " + e.Policy,
-			Fix:    fmt.Sprintf("give the pods an access rule, such as %s='%d=mesh', and %s in the policy", annotation.KeyAllow, e.Target, allowNodes),
+			Fix:    fmt.Sprintf("give the pods an access rule, such as %s='*=anyone', and %s in the policy", annotation.KeyAllow, allowNodes),
 		})
 		return
 	case e.Policy != "":
