@@ -82,7 +82,7 @@ match-tests = '^Test($(1))$$'
 NODE_SMOKE := Authorities|PodWithoutThePort|RawTCP|InboundSNI|Identity|DNS|PortIsAddedAndRemoved|CheckStatusGC|PodAddress
 # Without LONG, three tiers run only these tests. make test-extended runs all of them.
 UPGRADE_SHORT     := UpgradeFromLatest|ListenersOfLatestRelease
-FEDERATION_SHORT  := FirstCall|AccessFromOtherMesh
+FEDERATION_SHORT  := FirstCall|AccessFromOtherMesh|Failover
 APPLICATION_SHORT := PathSpellings
 select-short = $(if $(LONG),,-run $(call match-tests,$(1)))
 # The groups of the lab's tests. e2e-features, which is part of .ci/run, has the policies and all tests without a group.
@@ -221,7 +221,9 @@ test-applications: test-programs $(BIN)/applications ## test access rules with r
 	$(GOTEST) applications $(APPLICATION_TESTS) $(if $(LONG),$(BROWSER_TESTS)) $(call select-short,$(APPLICATION_SHORT))
 
 .PHONY: test-federation
-test-federation: test-programs ## test calls and access rules between two meshes; LONG=1 adds outages, rollouts and CA rotation
+test-federation: test-programs ## test calls, access rules and failover between two meshes; LONG=1 adds outages, rollouts and CA rotation
+	@scripts/tools/packages.sh nft
+	@scripts/lab/build.sh hyperkube
 	$(GOTEST) federation $(FEDERATION_TESTS) $(call select-short,$(FEDERATION_SHORT))
 
 .PHONY: test-upgrade

@@ -146,3 +146,14 @@ func (m *mesh) awaitExports(t *testing.T, count int) {
 		}
 	}
 }
+
+// A federation process that takes over must not turn the exports of Kubernetes Services in the peers' status into exports by
+// annotation. They would include all ports, and outlast their entries.
+func TestKubeServiceIsNotRestoredAsAnnotated(t *testing.T) {
+	t.Parallel()
+	a := NewAnnotated()
+	a.Restore(map[string][]string{"payments.shop.svc": {"b"}, "payments.svc": {"b"}})
+	if got, _ := a.listExports(); fmt.Sprint(got) != "map[payments.svc:[b]]" {
+		t.Errorf("got %v, want only the mesh hostname in the namespace svc", got)
+	}
+}

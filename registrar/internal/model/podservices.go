@@ -41,6 +41,9 @@ type PodServices struct {
 	// AcceptsAffinity allows AffinityKey in the pod's record. A pod from an earlier release gets it once Envoy has confirmed
 	// its new listeners.
 	AcceptsAffinity bool `json:",omitempty"`
+	// Exported is set once the pod has been an endpoint of an exported Service. Its packet filter then exempts port.MeshInbound,
+	// which the application could use in other pods. It stays set, because the peers' connections must drain.
+	Exported bool `json:",omitempty"`
 }
 
 // ListInboundPorts returns the ports of the pod's inbound listeners for Kubernetes Services, in ascending order.

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -158,7 +159,9 @@ func (c *Cluster) AddPod(tb testing.TB, account string, spec node.PodSpec) *Pod 
 	if spec.Namespace == "" {
 		spec.Namespace = Namespace
 	}
-	spec = c.CreatePod(tb, spec, func(p *corev1.Pod) { p.Spec.ServiceAccountName = account })
+	spec = c.CreatePod(tb, spec, func(p *corev1.Pod) {
+		p.Spec.ServiceAccountName, p.Spec.Containers[0].Ports = account, listContainerPorts(tb, spec)
+	})
 	added, err := c.Mesh.AddPod(tb.Context(), spec)
 	must(tb, err)
 	c.SetReady(tb, &node.Pod{Spec: spec})
@@ -171,6 +174,20 @@ func (c *Cluster) AddPod(tb testing.TB, account string, spec node.PodSpec) *Pod 
 		return ""
 	})
 	return &Pod{Pod: added, Endpoint: controlplane.Endpoint{Spec: spec, IPs: added.IPs}}
+}
+
+// listContainerPorts returns the ports of a pod's servers, such as 8080 for "http:8080,delay=1s".
+func listContainerPorts(tb testing.TB, spec node.PodSpec) (ports []corev1.ContainerPort) {
+	tb.Helper()
+	for _, server := range spec.Servers {
+		for _, listen := range server.Listen {
+			var p corev1.ContainerPort
+			_, err := fmt.Sscanf(listen[strings.IndexByte(listen, ':')+1:], "%d", &p.ContainerPort)
+			must(tb, err)
+			ports = append(ports, p)
+		}
+	}
+	return ports
 }
 
 // RemovePod stops a pod, and then deletes its object.

@@ -54,7 +54,7 @@ type meshFederation struct {
 	relay     *kubernetes.Relay // nil with a file
 	sessions  *federator.Certifier
 	annotated *federation.Annotated
-	pods      *exportedpods.Set
+	pods      *exportedpods.Queue
 }
 
 // ingressIdentity returns the identity with which this node's ingress calls pods on behalf of cleartext callers.

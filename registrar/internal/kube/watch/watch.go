@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/url"
+	"reflect"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -65,7 +66,7 @@ func WithRetry(requests *cache.ListWatch, observe Observer) *cache.ListWatch {
 		WatchFuncWithContext: func(ctx context.Context, o metav1.ListOptions) (apiwatch.Interface, error) {
 			var last error
 			for delay := minRetryDelay; ; delay = min(2*delay, MaxRetryDelay) {
-				w, err := requests.WatchWithContext(ctx, o)
+				w, err := openWatch(ctx, requests, o)
 				if needsDifferentRequest(err) {
 					return w, err
 				}
@@ -83,6 +84,16 @@ func WithRetry(requests *cache.ListWatch, observe Observer) *cache.ListWatch {
 			}
 		},
 	}
+}
+
+// openWatch fails if the connection was closed without a response, as by a load balancer that has no API server left. The
+// client returns an empty watch instead of an error in that case, so the outage would never be noticed.
+func openWatch(ctx context.Context, requests *cache.ListWatch, o metav1.ListOptions) (apiwatch.Interface, error) {
+	w, err := requests.WatchWithContext(ctx, o)
+	if err == nil && reflect.TypeOf(w) == reflect.TypeOf(apiwatch.NewEmptyWatch()) {
+		return nil, errors.New("the connection to the API server was closed or timed out before a response")
+	}
+	return w, err
 }
 
 func isSameKind(a, b error) bool {
@@ -104,7 +115,7 @@ func NewReflector(name string, requests *cache.ListWatch, example runtime.Object
 			return list, err
 		},
 		WatchFuncWithContext: func(ctx context.Context, o metav1.ListOptions) (apiwatch.Interface, error) {
-			w, err := requests.WatchWithContext(ctx, o)
+			w, err := openWatch(ctx, requests, o)
 			report(ctx, err)
 			return w, err
 		},

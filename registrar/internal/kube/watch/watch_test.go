@@ -3,6 +3,8 @@ package watch
 import (
 	"context"
 	"errors"
+	"net/http"
+	"net/http/httptest"
 	"slices"
 	"syscall"
 	"testing"
@@ -12,6 +14,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	apiwatch "k8s.io/apimachinery/pkg/watch"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/cache"
 )
 
@@ -42,5 +46,26 @@ func TestWithRetry(t *testing.T) {
 				t.Errorf("%v: returned %v and observed %v; want %v and %v", tt.responses, err, observed, tt.returned, tt.observed)
 			}
 		})
+	}
+}
+
+// A load balancer that closes each connection is an outage, although the client reports only an empty watch.
+func TestClosedConnectionIsFailure(t *testing.T) {
+	t.Parallel()
+	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
+	t.Cleanup(server.Close)
+	client := kubernetes.NewForConfigOrDie(&rest.Config{Host: server.URL}).CoreV1().RESTClient()
+	requests := &cache.ListWatch{WatchFuncWithContext: func(ctx context.Context, _ metav1.ListOptions) (apiwatch.Interface, error) {
+		return client.Get().Resource("services").MaxRetries(0).Watch(ctx)
+	}}
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	var observed error
+	w, _ := WithRetry(requests, func(_ context.Context, err error) {
+		observed = err
+		cancel()
+	}).WatchWithContext(ctx, metav1.ListOptions{})
+	if w.Stop(); observed == nil {
+		t.Error("the observer was told that the watch works")
 	}
 }

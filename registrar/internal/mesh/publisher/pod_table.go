@@ -27,7 +27,7 @@ type podTable struct {
 	log   *slog.Logger
 	// exports is only read. It determines the filter chains for other meshes.
 	exports             *exportTable
-	exported            *exportedpods.Set
+	exported            *exportedpods.Queue
 	domain, trustDomain string
 	flatNamespaces      []string
 	vipRanges           []netip.Prefix
@@ -107,7 +107,6 @@ func (t *podTable) add(pod model.Pod) *batch.Batch {
 func (t *podTable) remove(key model.AttachmentKey) {
 	lp := t.byKey[key]
 	delete(t.byKey, key)
-	t.exported.Remove(key)
 	delete(t.byNetns, lp.pod.Netns)
 	b := batch.New(t.log)
 	b.Delete(lp.listeners...)
@@ -208,7 +207,7 @@ func (t *podTable) setInbound(b *batch.Batch, lp *localPod, rp resource.Pod) err
 		return err
 	}
 	setPodListener(b, lp.pod, l)
-	if slices.ContainsFunc(rp.Exports, resource.Export.IsKube) {
+	if !lp.pod.Services.Exported && slices.ContainsFunc(rp.Exports, resource.Export.IsKube) {
 		t.exported.Add(lp.pod.Key)
 	}
 	lp.listeners, lp.exports, lp.peers = append(others, key), rp.Exports, rp.PeerDomains()

@@ -41,7 +41,7 @@ type Config struct {
 	// Exports may be nil if nothing is exported.
 	Exports Exports
 	// ExportedPods is told about the pods of exported Kubernetes Services. It may be nil.
-	ExportedPods *exportedpods.Set
+	ExportedPods *exportedpods.Queue
 	// CheckWorkers returns an error until Envoy's workers accept connections. If it is nil, they are
 	// assumed to.
 	CheckWorkers func(ctx context.Context) error

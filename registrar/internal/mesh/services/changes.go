@@ -96,7 +96,7 @@ func (e *Engine) listServiceEntries(ip netip.Addr, s *model.KubeService) []entry
 			destination = model.ToServiceHTTP
 		case !carried:
 			continue
-		case !view.Failover.IsActive() && !slices.ContainsFunc(view.Endpoints, func(ep EndpointView) bool { return ep.GetsCallsTo(ip) }):
+		case !view.Failover.IsActiveAt(ip) && !slices.ContainsFunc(view.Endpoints, func(ep EndpointView) bool { return ep.GetsCallsTo(ip) }):
 			destination = model.Refused
 		case view.Protocol.Class() == port.ClassHTTP:
 			destination = model.ToServiceHTTP

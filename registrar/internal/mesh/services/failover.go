@@ -2,6 +2,7 @@ package services
 
 import (
 	"maps"
+	"net/netip"
 	"slices"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
@@ -15,8 +16,9 @@ type Failover struct {
 	Service model.ServiceKey
 	// Obstacle is why the peer cannot take the calls. It is empty if it can.
 	Obstacle FailoverObstacle
-	// Active is set while the peer gets this node's calls.
-	Active bool
+	// Active is set while the peer gets this node's calls, and ClusterIPs are the addresses whose calls it gets.
+	Active     bool
+	ClusterIPs []netip.Addr
 	// TrustDomain, Identities and Port come from the peer's offer, if it has the port. The caller must not modify them.
 	TrustDomain string
 	Identities  []string
@@ -42,6 +44,11 @@ const (
 
 // IsActive reports whether the peer gets the port's calls. f may be nil.
 func (f *Failover) IsActive() bool { return f != nil && f.Active }
+
+// IsActiveAt reports whether the peer gets the calls to one of the Service's ClusterIPs. f may be nil.
+func (f *Failover) IsActiveAt(clusterIP netip.Addr) bool {
+	return f != nil && slices.Contains(f.ClusterIPs, clusterIP)
+}
 
 // peerOffers holds the Kubernetes Services that other meshes offer.
 type peerOffers struct {
@@ -139,16 +146,26 @@ func (o peerOffers) findObstacle(f *Failover) FailoverObstacle {
 	return ""
 }
 
-// applyFailover sets the port's failover, which may be nil, and activates it unless a ready endpoint gets calls. One IP family
-// is enough, because a client that is refused tries the other. An active peer takes the place of the terminating pods.
-func (p *PortView) applyFailover(f *Failover) {
-	p.Failover = f
-	if f == nil || f.Obstacle != "" || slices.ContainsFunc(p.Endpoints, func(ep EndpointView) bool { return ep.Ready && ep.GetsCallsTo(ep.Target.Addr()) }) {
+// applyFailover sets the port's failover, which may be nil, and activates it for each ClusterIP whose calls no ready endpoint
+// gets. The peer then takes the place of the terminating pods. Each IP family decides for itself, because Kubernetes changes
+// their EndpointSlices one after the other. However, an application that listens in only one family has not failed.
+func (p *PortView) applyFailover(f *Failover, clusterIPs []netip.Addr) {
+	if p.Failover = f; f == nil || f.Obstacle != "" {
 		return
 	}
-	f.Active = true
-	for i, ep := range p.Endpoints {
-		p.Endpoints[i].Selected = ep.Selected && ep.Ready
+	isServing := func(ep EndpointView) bool { return ep.Ready && ep.GetsCallsTo(ep.Target.Addr()) }
+	servesAny := slices.ContainsFunc(p.Endpoints, isServing)
+	for _, ip := range clusterIPs {
+		isOfFamily := func(ep EndpointView) bool { return ep.Target.Addr().Is4() == ip.Is4() }
+		if slices.ContainsFunc(p.Endpoints, func(ep EndpointView) bool {
+			return isOfFamily(ep) && (isServing(ep) || servesAny && ep.Ready && ep.State == PortClosed)
+		}) {
+			continue
+		}
+		f.Active, f.ClusterIPs = true, append(f.ClusterIPs, ip)
+		for i, ep := range p.Endpoints {
+			p.Endpoints[i].Selected = ep.Selected && (ep.Ready || !isOfFamily(ep))
+		}
 	}
 }
 

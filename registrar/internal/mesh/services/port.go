@@ -20,7 +20,7 @@ type Backends struct {
 	Identities []string
 	// Affinity is as in View.
 	Affinity *Affinity
-	// Failover is as in PortView. While it is active, there are no Endpoints.
+	// Failover is as in PortView. While it is active at this ClusterIP, there are no Endpoints.
 	Failover *Failover
 	// Endpoints are the endpoints that get calls, one per target, ordered by target.
 	Endpoints []EndpointView
@@ -109,7 +109,7 @@ func (e *Engine) resolvePort(s *model.KubeService, p model.ServicePort) PortView
 		}
 	}
 	if e.isLabeled(s.Key.Namespace) {
-		out.applyFailover(e.offers.findFailover(s, p.Number))
+		out.applyFailover(e.offers.findFailover(s, p.Number), s.ClusterIPs)
 	}
 	out.Routed = out.Protocol.Class() == port.ClassHTTP && slices.Contains(e.routed[s.Key], p.Number)
 	slices.SortStableFunc(out.Endpoints, func(x, y EndpointView) int { return x.Target.Compare(y.Target) })

@@ -226,9 +226,9 @@ type Config struct {
 	Registry   Registry
 	Identities Identities
 	Names      Names
-	Tap        Tap               // may be nil
-	Outside    Outside           // may be nil
-	Exported   *exportedpods.Set // may be nil
+	Tap        Tap                 // may be nil
+	Outside    Outside             // may be nil
+	Exported   *exportedpods.Queue // may be nil
 	Readiness  Readiness
 
 	Rules       Rules

@@ -123,12 +123,14 @@ func (e *enforcer) start(ctx context.Context, key model.AttachmentKey) {
 	}
 }
 
-// followExported opens port 15008 in the filter of each pod that becomes an endpoint of an exported Service, until ctx is canceled.
-func (e *enforcer) followExported(ctx context.Context) {
-	e.filters.exported.Follow(ctx, func(key model.AttachmentKey) {
-		e.table.update(key, func(a *attachment) { a.access.unapplied = true })
-		e.start(ctx, key)
+// markExported opens port 15008 in the filter of a pod that has become an endpoint of an exported Service.
+func (e *enforcer) markExported(ctx context.Context, key model.AttachmentKey) {
+	e.table.update(key, func(a *attachment) {
+		if !a.pod.Services.Exported {
+			a.pod.Services.Exported, a.access.unsaved, a.access.unapplied = true, true, true
+		}
 	})
+	e.start(ctx, key)
 }
 
 func (e *enforcer) hasSteps(key model.AttachmentKey) (has bool) {

@@ -39,7 +39,7 @@ func newParts(cfg Config, pods *table, tracker *problems.Tracker, stopping <-cha
 	}
 	p.prerequisites = &prerequisites{probe: cfg.Probe, mesh: cfg.Mesh, names: cfg.Names}
 	p.files = &pluginFiles{netnsDir: cfg.NetnsDir, spoolDir: cfg.SpoolDir, table: pods, pins: cfg.Pins, log: cfg.Log, now: cfg.Now}
-	p.filters = &filterWriter{table: pods, kernel: cfg.Filters, exported: cfg.Exported, log: cfg.Log, written: inbound.Tokens{}}
+	p.filters = &filterWriter{table: pods, kernel: cfg.Filters, log: cfg.Log, written: inbound.Tokens{}}
 	p.markers = &markerWriter{table: pods, rules: cfg.Rules, mode: p.admitter.rules.Mode}
 	p.captures = &captureWriter{table: pods, keys: p.keys, markers: p.markers, mesh: cfg.Mesh, rules: cfg.Rules, log: cfg.Log, stopping: stopping}
 	p.endpoints = &endpointWriter{

@@ -74,7 +74,9 @@ func (m *Manager) Run(ctx context.Context) error {
 		wg.Go(func() { m.problems.WatchProtocols(ctx, m.table.snapshotPods, m.cfg.Answers) })
 	}
 	wg.Go(func() { m.listeners.watchHops(ctx) })
-	wg.Go(func() { m.enforcer.followExported(ctx) })
+	wg.Go(func() {
+		m.cfg.Exported.Follow(ctx, func(key model.AttachmentKey) { m.enforcer.markExported(ctx, key) })
+	})
 	defer wg.Wait()
 	m.enforcer.sweep(ctx, m.strays.stateLost)
 	for {

@@ -55,7 +55,7 @@ func listPorts(p model.Pod) (outbound, inbound []uint16) {
 	if !p.Services.HasListeners() {
 		return outbound, inbound
 	}
-	if p.Unnamed { // for exported Services
+	if p.Unnamed && p.Services.Exported {
 		inbound = append(inbound, port.MeshInbound)
 	}
 	if p.Services.Marked {

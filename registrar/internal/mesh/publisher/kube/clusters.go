@@ -301,7 +301,7 @@ func (c *clusterTable) lookupPort(name string) (resource.KubePort, []services.En
 	if a := backends.Affinity; a != nil {
 		p.Affinity = &resource.KubeAffinity{Replicas: a.Replicas, Plaintext: a.IsPlaintext()}
 	}
-	if f := backends.Failover; f.IsActive() {
+	if f := backends.Failover; f.IsActiveAt(backends.At.Addr()) {
 		p.Peer = &resource.KubePeer{Name: f.Peer, TrustDomain: f.TrustDomain, Identities: f.Identities, SNI: f.Port.SNI, Ingress: f.Port.Endpoints}
 	}
 	return p, backends.Endpoints, ok
