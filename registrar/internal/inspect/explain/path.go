@@ -50,6 +50,9 @@ func (t callTarget) checkPath(report *netpath.Report, node string) finding {
 		return s
 	}
 	s = s.observe("%s cannot connect to %d of %d endpoints of %s", from, len(blocked), len(attempts), t.label)
+	if t.peer != "" && t.meshOptional {
+		s = s.observe("%s cannot connect to %s, which serves %s", from, blocked[0].FormatTarget(), t.label)
+	}
 	return s.fail(fmt.Sprintf("%s cannot connect to %d of %d %s: %s", from, len(blocked), len(attempts), endpoints, blocked[0].DescribeSymptom()),
 		blocked[0].SuggestFix()+t.describeLaterRefusal(blocked[0].Pod))
 }
