@@ -80,8 +80,8 @@ func (c *Check) retestCalls(ctx context.Context, flows []traffic.Flow, records [
 			namespace, _, _ := strings.Cut(name, "/")
 			retests[i].HadPolicies = retests[i].HadPolicies || c.src.Cluster.Source.HadPolicies(namespace)
 		}
-		// A test of a plaintext endpoint would reach the application, and a peer's calls reach no local pod.
-		if i < maxRetestedFlows && !flow.Plaintext && flow.Peer == "" && c.src.Mesh.Missing() == "" {
+		// A test of a plaintext endpoint would reach the application.
+		if i < maxRetestedFlows && !flow.Plaintext && c.src.Mesh.Missing() == "" {
 			attempts := c.listRetests(flow, sources, records)
 			running.Go(func() {
 				retests[i].Attempts = c.runAttempts(ctx, attempts, sources, func(ep model.Endpoint) bool { return !isDraining(ep) })
@@ -110,7 +110,7 @@ func (c *Check) listRetests(flow traffic.Flow, sources []model.Pod, records []mo
 		}
 	}
 	isCaller := func(p model.Pod) bool { return isCallerOf(p, flow) }
-	if !slices.ContainsFunc(c.src.Pods.Pods(), func(p model.Pod) bool { return isCaller(p) && !p.Unnamed }) {
+	if flow.Peer != "" || !slices.ContainsFunc(c.src.Pods.Pods(), func(p model.Pod) bool { return isCaller(p) && !p.Unnamed }) {
 		byName = nil
 	}
 	if i := slices.IndexFunc(sources, isCaller); i >= 0 {
@@ -128,21 +128,21 @@ func (c *Check) listRetests(flow traffic.Flow, sources []model.Pod, records []mo
 }
 
 // listServiceTargets returns the pods and target ports that get a flow's mutual TLS, if it is for a Service or for pod IPs.
-// After a failover, it returns the peer's ingresses.
+// For calls to a peer, it returns the peer's ingresses.
 func (c *Check) listServiceTargets(flow traffic.Flow, number uint16, records []model.Endpoint) (targets []netpath.Attempt) {
 	namespace, name, _ := strings.Cut(flow.Service, "/")
 	view, _ := c.src.Kube.Service(model.ServiceKey{Namespace: namespace, Name: name})
 	for _, p := range view.Ports {
-		if p.Number == number && p.Failover.IsActive() {
+		if p.Number == number && flow.Peer != "" && p.Failover != nil {
 			return netpath.ListIngressAttempts("", convertFailover(view, p, view.ClusterIPs[0]))
 		}
 		for _, e := range p.Endpoints {
-			if p.Number == number && e.Selected && e.State == services.MutualTLS {
+			if p.Number == number && flow.Peer == "" && e.Selected && e.State == services.MutualTLS {
 				targets = append(targets, netpath.Attempt{Pod: formatPodRef(e.Pod), Node: e.Node, Address: e.Target})
 			}
 		}
 	}
-	if len(targets) > 0 || !flow.IsRawTCP() {
+	if len(targets) > 0 || flow.Peer != "" || !flow.IsRawTCP() {
 		return targets
 	}
 	for _, ep := range records {
