@@ -70,6 +70,9 @@ func (j callJudge) judgeDenials(r traffic.Recent) (finding callFinding, ok bool)
 		lost, served = lost+o.Denied+o.Failed, served+o.Calls-o.Failed
 	}
 	finding = callFinding{Warning, r.Service, r.Port, "most of the recent", "were refused", outlook{fix: "unless that is intended, admit the caller in the access rule (`explain` names the rule)"}}
+	if r.Peer != "" {
+		finding.fix = "unless that is intended, admit the caller's spiffe:// identity in " + r.Peer + ", to which the port has failed over"
+	}
 	if r.Undated {
 		finding.outlook = outlook{undatedDetail, repeatFix}
 	}

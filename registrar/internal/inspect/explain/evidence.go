@@ -121,7 +121,11 @@ func (f Facts) judgeWithoutCalls(t callTarget) finding {
 	case f.Evidence.Problem != "":
 		return s.doubt("recent calls could not be read: "+f.Evidence.Problem, "").suggest(runAgain).observe("the recent calls to %s could not be read", t.label)
 	case f.Evidence.Refusal != "":
-		return s.doubt("earlier calls were refused ("+outcome.DescribeReason(f.Evidence.Refusal)+")"+unconfirmed, repeatCall).
+		advice := repeatCall
+		if t.flows.Peer != "" {
+			advice = fmt.Sprintf("make sure that the access rule in %s admits %s, and then %s", t.peer, f.Caller.SPIFFE, repeatCall)
+		}
+		return s.doubt("earlier calls were refused ("+outcome.DescribeReason(f.Evidence.Refusal)+")"+unconfirmed, advice).
 			observe("earlier calls were refused%s", unconfirmed)
 	case last >= 0:
 		return s.doubt(fmt.Sprintf("the call last failed at %s (%s)%s", f.Failures[last].Time.Format(timeFormat), f.Failures[last].Result, unconfirmed), repeatCall).
