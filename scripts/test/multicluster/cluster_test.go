@@ -28,20 +28,48 @@ type cluster struct {
 	name string
 }
 
-// startCluster starts a cluster with the manifests in the directory of the same name. The cluster is stopped when the
-// test ends, after a state dump if the test has failed.
-func startCluster(t *testing.T, name, net string) cluster {
+// startClusters starts mesh-a and mesh-b, and connects their nodes. With keep, it uses clusters that already run, and leaves
+// them running.
+func startClusters(t *testing.T, keep bool) (a, b cluster) {
 	t.Helper()
-	root := repo.Path(".")
-	c := cluster{name: name, Lab: lab.Lab{
-		Dir: "/tmp/portolan-" + name, Root: root, Nodes: 1, Log: os.Stdout, Net: net, Manifests: "scripts/test/multicluster/" + name,
+	a, b = newCluster("mesh-a", "10.200.0"), newCluster("mesh-b", "10.210.0")
+	if keep && a.isRunning() && b.isRunning() {
+		return a, b
+	}
+	a.start(t, keep)
+	b.start(t, keep)
+	if err := a.Run(t.Context(), a.Script(), "join", b.Dir); err != nil {
+		t.Fatal(err)
+	}
+	a.kubectl(t, "", "-n", lab.MeshNamespace, "expose", "deployment", "portolan-federation", "--type=NodePort", "--port=15444")
+	return a, b
+}
+
+// newCluster returns the cluster with the manifests in the directory of the same name.
+func newCluster(name, net string) cluster {
+	return cluster{name: name, Lab: lab.Lab{
+		Dir: "/tmp/portolan-" + name, Root: repo.Path("."), Nodes: 1, Log: os.Stdout, Net: net, Manifests: "scripts/test/multicluster/" + name,
 	}}
-	if _, err := os.Stat(filepath.Join(c.Dir, "pid")); err == nil {
+}
+
+func (c cluster) isRunning() bool {
+	_, err := os.Stat(filepath.Join(c.Dir, "pid"))
+	return err == nil
+}
+
+// start starts the cluster. Unless keep is set, the cluster is stopped when the test ends, after a state dump if the test
+// has failed.
+func (c cluster) start(t *testing.T, keep bool) {
+	t.Helper()
+	if c.isRunning() {
 		t.Fatalf("a lab runs in %s: stop it (LAB=%[1]s scripts/lab/lab.sh down)", c.Dir)
 	}
 	t.Cleanup(func() {
+		if keep {
+			return
+		}
 		if t.Failed() {
-			c.Dump(t.Context(), "clusters", name)
+			c.Dump(t.Context(), "clusters", c.name)
 		}
 		if err := c.Down(t.Context()); err != nil {
 			t.Error(err)
@@ -50,11 +78,19 @@ func startCluster(t *testing.T, name, net string) cluster {
 	if err := c.Up(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+	if err := c.InstallGatewayAPI(t.Context()); err != nil {
+		t.Fatal(err)
+	}
 	if err := c.Install(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	c.kubectl(t, "", "-n", lab.MeshNamespace, "rollout", "status", "--timeout=120s", "deployment/portolan-federation")
-	return c
+}
+
+// readSessionAddress returns the address at which mesh-a accepts sessions.
+func (c cluster) readSessionAddress(t *testing.T) string {
+	t.Helper()
+	return c.nodeAddress() + ":" + c.kubectl(t, "", "-n", lab.MeshNamespace, "get", "service", "portolan-federation", "-o", "jsonpath={.spec.ports[0].nodePort}")
 }
 
 // nodeAddress returns the address of the cluster's node.
@@ -108,7 +144,7 @@ func (c cluster) applyPeer(t *testing.T, name string, spec v1alpha1.FederationPe
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.kubectl(t, string(object), "apply", "--server-side", "-f", "-")
+	c.kubectl(t, string(object), "apply", "--server-side", "--force-conflicts", "-f", "-")
 }
 
 // runPodserver runs a podserver command in the cluster's client, and decodes its output into the value into.

@@ -132,19 +132,15 @@ func (c cluster) callByPort(t *testing.T, to cluster) {
 // Two clusters call each other's HTTP, gRPC and PostgreSQL ports, although their pod and service addresses overlap.
 // The calls continue through each outage that the test causes.
 func TestTwoClusters(t *testing.T) {
-	a, b := startCluster(t, "mesh-a", "10.200.0"), startCluster(t, "mesh-b", "10.210.0")
-	if err := a.Run(t.Context(), a.Script(), "join", b.Dir); err != nil {
-		t.Fatal(err)
-	}
+	a, b := startClusters(t, false)
 	a.deployPods(t)
 	b.deployPods(t)
 
 	// One cluster exports through its FederationPeer, and the other through a pod annotation.
-	a.kubectl(t, "", "-n", lab.MeshNamespace, "expose", "deployment", "portolan-federation", "--type=NodePort", "--port=15444")
-	port := a.kubectl(t, "", "-n", lab.MeshNamespace, "get", "service", "portolan-federation", "-o", "jsonpath={.spec.ports[0].nodePort}")
+	sessions := a.readSessionAddress(t)
 	a.peerWith(t, b, v1alpha1.FederationPeerSpec{Session: &v1alpha1.Session{}, Exports: []v1alpha1.Export{{Service: "payments.shop"}}})
 	dialA := v1alpha1.FederationPeerSpec{
-		Session: &v1alpha1.Session{Address: v1alpha1.Text(a.nodeAddress() + ":" + port)}, ExportNamespaces: []v1alpha1.NamespaceName{"shop"},
+		Session: &v1alpha1.Session{Address: v1alpha1.Text(sessions)}, ExportNamespaces: []v1alpha1.NamespaceName{"shop"},
 	}
 	b.peerWith(t, a, dialA)
 	a.callByPort(t, b)
@@ -162,7 +158,7 @@ func TestTwoClusters(t *testing.T) {
 			b.awaitSynced(t, a, time.Now())
 		})
 	})
-	t.Run("one of them and a machine", func(t *testing.T) { a.federateWithMachine(t, a.nodeAddress()+":"+port) })
+	t.Run("one of them and a machine", func(t *testing.T) { a.federateWithMachine(t, sessions) })
 	t.Run("a registrar that knows no other meshes has its turn", func(t *testing.T) {
 		before := b.listImports(t)
 		b.installRegistrar(t, "1")

@@ -19,11 +19,11 @@ func TestMain(m *testing.M) { os.Exit(meshes.Host(m.Run)) }
 // machineAddress is the address of the mesh without Kubernetes.
 const machineAddress = "10.220.0.1"
 
-// startMachine starts a mesh on one machine without Kubernetes, which the cluster's node reaches.
-func (c cluster) startMachine(t *testing.T, domain string) *meshes.Mesh {
+// startMachine starts a mesh on one machine without Kubernetes, which the cluster's node reaches. bin holds its binaries.
+func (c cluster) startMachine(t *testing.T, domain, bin string) *meshes.Mesh {
 	t.Helper()
 	m, err := meshes.Start(t.Context(), domain, node.Options{
-		Bin: filepath.Join(c.Root, "bin"), RegistrarFlags: []string{"--federation", meshes.FederationFile},
+		Bin: bin, RegistrarFlags: []string{"--federation", meshes.FederationFile},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -59,7 +59,7 @@ func (c cluster) startMachine(t *testing.T, domain string) *meshes.Mesh {
 // sessions at this address.
 func (c cluster) federateWithMachine(t *testing.T, sessions string) {
 	t.Helper()
-	m := c.startMachine(t, "mesh-c.example")
+	m := c.startMachine(t, "mesh-c.example", filepath.Join(c.Root, "bin"))
 	payments, err := m.AddPod(t.Context(), node.PodSpec{
 		Name: "mesh-c", Namespace: "shop", Servers: []node.Server{{Listen: []string{"http:8080", "h2:9090"}}},
 		Annotations: map[string]string{"endpoint.aether.io/service": "payments", "endpoint.aether.io/ports": "8080,9090=h2"},
