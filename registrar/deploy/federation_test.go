@@ -2,6 +2,7 @@ package deploy_test
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/netip"
@@ -428,7 +429,18 @@ func (c *federatedCluster) wantRights(t *testing.T) {
 		return dynamic.NewForConfigOrDie(config).Resource(endpointv1alpha1.GroupVersion().WithResource(endpointv1alpha1.Resource)).Namespace("shop").
 			DeleteCollection(t.Context(), metav1.DeleteOptions{}, metav1.ListOptions{})
 	}
+	core := clientgo.NewForConfigOrDie(sessions)
+	_, namespacesErr := core.CoreV1().Namespaces().List(t.Context(), metav1.ListOptions{})
+	_, servicesErr := core.CoreV1().Services("").List(t.Context(), metav1.ListOptions{})
+	_, slicesErr := core.DiscoveryV1().EndpointSlices("").List(t.Context(), metav1.ListOptions{})
+	if err := errors.Join(namespacesErr, servicesErr, slicesErr); err != nil {
+		t.Errorf("the sessions read what exports of Kubernetes Services need: %v", err)
+	}
+	_, podsErr := core.CoreV1().Pods("").List(t.Context(), metav1.ListOptions{})
 	for what, err := range map[string]error{
+		"the sessions read pods":            podsErr,
+		"the sessions delete a Service":     core.CoreV1().Services("shop").Delete(t.Context(), "payments", metav1.DeleteOptions{}),
+		"the sessions delete a slice":       core.DiscoveryV1().EndpointSlices("shop").Delete(t.Context(), "payments", metav1.DeleteOptions{}),
 		"the sessions read the roots' keys": secret(sessions), "the sessions delete endpoints": endpoint(sessions),
 		"a registrar writes an import": create(c.node1), "an administrator writes an import": create(c.Admin()),
 	} {

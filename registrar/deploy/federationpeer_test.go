@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/yaml"
 
+	federationv1alpha1 "github.com/portolan-mesh/portolan/api/federation/v1alpha1"
 	"github.com/portolan-mesh/portolan/api/peer/v1alpha1"
 	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
 	"github.com/portolan-mesh/portolan/scripts/harness/programtest"
@@ -83,6 +84,29 @@ func TestPeerEmptyValues(t *testing.T) {
 			if (err == nil) != (refusal == "") || err != nil && (!apierrors.IsInvalid(err) || !strings.Contains(err.Error(), refusal)) {
 				t.Errorf("%s %q: %v; want %q", verb, fields, err, refusal)
 			}
+		}
+	}
+}
+
+// The API server accepts the suffix of a Kubernetes Service, also after the longest names, and no other third label.
+func TestPeerExportNames(t *testing.T) {
+	t.Parallel()
+	c := newFederatedCluster(t, apiservertest.Start(t))
+	wait.For(t, func() string {
+		return describeMismatch("applying a valid peer", fmt.Sprint(c.applyPeer(t, "session: {}", metav1.DryRunAll)), "<nil>")
+	})
+	longest := strings.Repeat("a", 63) + "." + strings.Repeat("b", 63)
+	for name, isValid := range map[string]bool{
+		"payments.shop": true, "payments.shop.svc": true, "payments.svc": true, "payments.svc.svc": true, longest + ".svc": true,
+		"payments": false, "payments..svc": false, "payments.shop.SVC": false, "payments.shop.pod": false, "payments.shop.svc.svc": false,
+		"payments.shop.svc.cluster.local": false, "a" + longest + ".svc": false,
+	} {
+		err := c.applyPeer(t, "session: {}, exports: [{service: "+name+"}]", metav1.DryRunAll)
+		if (err == nil) != isValid || err != nil && !strings.Contains(err.Error(), "spec.exports[0].service") {
+			t.Errorf("%s: got %v, want valid: %t", name, err, isValid)
+		}
+		if _, _, ok := (federationv1alpha1.Export{Service: name}).Key(); ok != isValid {
+			t.Errorf("%s: Key reports %t, unlike the CRD", name, ok)
 		}
 	}
 }
