@@ -114,7 +114,7 @@ func (m installation) testKeyPolicy(t *testing.T) {
 		{"Service", "labels: {endpoint.aether.io/eject-after: '5'}", "", "warning: endpoint.aether.io/eject-after has no effect on a Service"},
 		{"Service", "annotations: {endpoint.aether.io/failover: mesh-a}", "", ""},
 		{"Namespace", "annotations: {endpoint.aether.io/failover: mesh-a}", "", "warning: endpoint.aether.io/failover has no effect on a Namespace; set it on the Service"},
-		{"Deployment", "annotations: {endpoint.aether.io/failover: mesh-a}", "", "endpoint.aether.io/failover has no effect on a Deployment; move it to the Service"},
+		{"Deployment", "annotations: {endpoint.aether.io/failover: mesh-a}", app, "endpoint.aether.io/failover has no effect on a Deployment; move it to the Service"},
 		{"Namespace", "annotations: {config.aether.io/http-ports: web}", "", ""},
 		{"Service", "annotations: {config.aether.io/http-ports: web}", "", "warning: config.aether.io/http-ports has no effect on a Service; set it on the Namespace"},
 		{"Deployment", ports + ", " + app, app, ""},

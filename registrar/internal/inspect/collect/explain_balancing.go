@@ -37,7 +37,7 @@ type balancedEndpoint struct {
 // and is empty for other calls.
 func (c *Explain) addBalancing(ctx context.Context, call kubeCall, backend string) {
 	f, p := call.f, call.findBalancedPort()
-	if f.GetFailover().IsActive() || p.settings == (annotation.Balancing{}) && len(p.invalid) == 0 && p.sticky.Key == "" {
+	if explain.GetFailover(*f).IsActive() || p.settings == (annotation.Balancing{}) && len(p.invalid) == 0 && p.sticky.Key == "" {
 		return
 	}
 	out := &explain.Balancing{

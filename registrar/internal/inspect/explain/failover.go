@@ -10,7 +10,7 @@ import (
 const failoverStep = "failover"
 
 // GetFailover returns the failover of the called port, or nil.
-func (f Facts) GetFailover() *status.Failover {
+func GetFailover(f Facts) *status.Failover {
 	if f.Kube == nil || f.Kube.Service == nil {
 		return nil
 	}
@@ -18,8 +18,8 @@ func (f Facts) GetFailover() *status.Failover {
 }
 
 // ListStandbyTargets returns the connections that Envoy would open after a failover, without results.
-func (f Facts) ListStandbyTargets() []netpath.Attempt {
-	if failover := f.GetFailover(); failover.IsUsable() && !failover.Active && !newCallTarget(f).bypassesEnvoy {
+func ListStandbyTargets(f Facts) []netpath.Attempt {
+	if failover := GetFailover(f); failover.IsUsable() && !failover.Active && !newCallTarget(f).bypassesEnvoy {
 		return netpath.ListIngressAttempts(f.Caller.Pod, failover)
 	}
 	return nil
@@ -37,8 +37,8 @@ func (t *callTarget) failOver(f *status.Failover) {
 
 // traceFailover continues from the caller's Envoy to the ingress of the peer that gets the port's calls.
 func (tr *tracer) traceFailover(f Facts, t callTarget) {
-	failover := f.GetFailover()
-	s, reach := f.describeFailover(), finding{step: failoverStep, namesTarget: true}
+	failover := GetFailover(f)
+	s, reach := describeFailover(f), finding{step: failoverStep, namesTarget: true}
 	reach = reach.remark(fmt.Sprintf("%s reaches %s with mutual TLS, at %s in the mesh %s", f.Caller.Pod, t.description, failover.Service, t.peer)).
 		observe("%s reaches %s in the mesh %s", f.Caller.Pod, t.label, t.peer)
 	if !failover.IsImport {
@@ -60,13 +60,13 @@ func (tr *tracer) traceFailover(f Facts, t callTarget) {
 	}
 }
 
-func (f Facts) describeFailover() finding {
-	failover := f.GetFailover()
+func describeFailover(f Facts) finding {
+	failover := GetFailover(f)
 	return finding{step: failoverStep, text: fmt.Sprintf("%s in the mesh %s, %s", failover.Service, failover.Peer, failover.FormatState())}
 }
 
 // describeInvalidFailover warns of ignored entries, which may have been meant for the called port.
-func (f Facts) describeInvalidFailover() finding {
+func describeInvalidFailover(f Facts) finding {
 	if f.Kube == nil || f.Kube.Service == nil || len(f.Kube.Service.InvalidFailover) == 0 {
 		return finding{}
 	}
@@ -74,12 +74,12 @@ func (f Facts) describeInvalidFailover() finding {
 }
 
 // checkStandby warns if a failover that is not in use would not work for the caller.
-func (f Facts) checkStandby() finding {
-	failover := f.GetFailover()
+func checkStandby(f Facts) finding {
+	failover := GetFailover(f)
 	if failover == nil {
 		return finding{}
 	}
-	s := f.describeFailover()
+	s := describeFailover(f)
 	s.mention = unlessFails
 	if !failover.IsUsable() {
 		return s.warn(failover.DescribeUnusable(f.Call.KubePort())).observe("its failover to %s is unusable", failover.Peer)
@@ -96,8 +96,8 @@ func (f Facts) checkStandby() finding {
 }
 
 // blameFailover adds to the failure of a port without usable endpoints why the peer does not take the call either.
-func (f Facts) blameFailover(s finding, t callTarget) finding {
-	failover := f.GetFailover()
+func blameFailover(f Facts, s finding, t callTarget) finding {
+	failover := GetFailover(f)
 	if failover == nil || failover.IsUsable() {
 		return s
 	}
@@ -109,12 +109,12 @@ func (f Facts) blameFailover(s finding, t callTarget) finding {
 }
 
 // checkBypassedFailover reports that only the calls through the mesh fail over.
-func (f Facts) checkBypassedFailover(t callTarget) finding {
-	failover := f.GetFailover()
+func checkBypassedFailover(f Facts, t callTarget) finding {
+	failover := GetFailover(f)
 	if failover == nil {
 		return finding{}
 	}
-	s := f.describeFailover()
+	s := describeFailover(f)
 	if s.notes = []string{"calls that bypass the mesh do not fail over"}; !failover.Active || len(f.Kube.Endpoints) > 0 {
 		return s
 	}

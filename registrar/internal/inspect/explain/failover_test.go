@@ -33,7 +33,7 @@ func TestStandbyFailover(t *testing.T) {
 	t.Parallel()
 	const works = "works [mtls] shop/client reaches port 80 of the Kubernetes Service shop/web with mutual TLS"
 	dial := func(result model.DialResult) func(*explain.Facts) {
-		return func(f *explain.Facts) { f.Kube.StandbyPath = setResults(f.ListStandbyTargets(), result) }
+		return func(f *explain.Facts) { f.Kube.StandbyPath = setResults(explain.ListStandbyTargets(*f), result) }
 	}
 	cases := map[string]kubeCase{
 		"usable":  {dial(model.DialConnected), works + withoutCalls, "failover: shop/web in the mesh mesh-a, on standby\nshop/client to the ingress of mesh-a, 192.0.2.1:15443: connected"},
@@ -44,14 +44,14 @@ func TestStandbyFailover(t *testing.T) {
 		}, "fails []", "failover: the annotation is invalid\nthe mesh ignores an entry"},
 		"no pod in either mesh": {func(f *explain.Facts) {
 			removePods(f)
-			f.GetFailover().Obstacle = status.PeerNotReady
+			f.Kube.Service.Failover.Obstacle = status.PeerNotReady
 		}, "fails [] connections to port 80 of the Kubernetes Service shop/web are refused, because its selector", "port 80 of web.shop.svc has no ready pod in mesh-a"},
 		"import that is not offered": {func(f *explain.Facts) {
-			f.Kube.Endpoints, f.GetFailover().IsImport, f.GetFailover().Obstacle = nil, true, status.NotOffered
+			f.Kube.Endpoints, f.Kube.Service.Failover.IsImport, f.Kube.Service.Failover.Obstacle = nil, true, status.NotOffered
 		}, "fails []", "mesh-a does not offer port 80 of web.shop.svc: add port 80 of web.shop.svc to the exports"},
 	}
 	for _, obstacle := range []status.Obstacle{status.UnknownPeer, status.NotOffered, status.WithoutTLS, status.NoIngress, status.PeerNotReady} {
-		cases[string(obstacle)] = kubeCase{func(f *explain.Facts) { f.GetFailover().Obstacle = obstacle }, works, "port 80 cannot fail over to mesh-a, because "}
+		cases[string(obstacle)] = kubeCase{func(f *explain.Facts) { f.Kube.Service.Failover.Obstacle = obstacle }, works, "port 80 cannot fail over to mesh-a, because "}
 	}
 	runKubeCases(t, addFailover, cases)
 }
@@ -66,7 +66,7 @@ func TestActiveFailover(t *testing.T) {
 	runKubeCases(t, func(f *explain.Facts) {
 		addFailover(f)
 		removePods(f)
-		f.GetFailover().Active = true
+		f.Kube.Service.Failover.Active = true
 		dial(f, model.DialConnected)
 	}, map[string]kubeCase{
 		"scaled to zero": {keepFacts, works + ", because it has no ready pod here; only the mesh mesh-a knows", "path: shop/client connects to 1 of 1 ingresses"},
@@ -74,7 +74,7 @@ func TestActiveFailover(t *testing.T) {
 			f.Kube.Service.UnmatchedSelector = ""
 			f.Kube.Endpoints = []explain.KubeEndpoint{{Pod: "shop/web-1", Target: netip.MustParseAddrPort("10.1.0.1:8080"), Withheld: "it is not Ready"}}
 		}, works, "shop/web-1 10.1.0.1: receives no calls: it is not Ready"},
-		"import":  {func(f *explain.Facts) { f.GetFailover().IsImport, f.Kube.Service.UnmatchedSelector = true, "" }, works + "; only", "in use"},
+		"import":  {func(f *explain.Facts) { f.Kube.Service.Failover.IsImport, f.Kube.Service.UnmatchedSelector = true, "" }, works + "; only", "in use"},
 		"backend": {func(f *explain.Facts) { f.IsBackend, f.Kube.Service.Routed = true, true }, works, ""},
 		"blocked": {func(f *explain.Facts) { dial(f, model.DialTimedOut) }, "fails [] shop/client cannot connect to 1 of 1 ingresses", "internal-only"},
 		"caller outside": {

@@ -51,7 +51,7 @@ func (tr *tracer) traceCall(f Facts) {
 	if !f.IsBackend && !t.bypassesEnvoy {
 		tr.add(checkConnectionLimit(f.Caller))
 	}
-	tr.add(f.describeInvalidFailover(), t.checkHeaders(), t.checkMisplaced(f.Misplaced, tr.findFailedStep()), t.describeMeaning(f.Call), describeRefusedRoutes(f.RefusedRoutes))
+	tr.add(describeInvalidFailover(f), t.checkHeaders(), t.checkMisplaced(f.Misplaced, tr.findFailedStep()), t.describeMeaning(f.Call), describeRefusedRoutes(f.RefusedRoutes))
 }
 
 // traceHostname traces a call to a mesh hostname or a VIP.
@@ -107,7 +107,7 @@ func (tr *tracer) traceKube(f Facts, t callTarget) {
 	case t.bypassesEnvoy:
 		tr.transport = Plaintext
 		tr.add(t.describeBypass(f.Kube.explainBypass(f.Caller, f.Call)))
-		if tr.add(f.checkBypassedFailover(t)) && tr.add(t.checkAccess()...) {
+		if tr.add(checkBypassedFailover(f, t)) && tr.add(t.checkAccess()...) {
 			tr.add(append(t.checkLimits(Evidence{}), t.checkFaults())...)
 		}
 		return
@@ -136,7 +136,7 @@ func (tr *tracer) traceEndpoints(f Facts, t callTarget) {
 		tr.transport = transport
 		tr.add(reach, doubt)
 		tr.reviewCall(f, t)
-		tr.add(f.checkStandby())
+		tr.add(checkStandby(f))
 	}
 }
 
