@@ -19,8 +19,8 @@ const (
 	weightChanges = 20
 	// memoryRestarts is the number of samples of the registrar's memory, which depends on when the last collection ran.
 	memoryRestarts = 3
-	// weightPollInterval leaves the CPU to the processes that apply a change.
-	weightPollInterval = 2 * time.Millisecond
+	// pollInterval leaves the CPU to the processes that apply a change.
+	pollInterval = 2 * time.Millisecond
 
 	// The aims.
 	maxRoutedCost  = 1.05
@@ -181,7 +181,7 @@ func (n *routedNode) moveRequests(tb testing.TB) (delays []time.Duration) {
 			if time.Since(begin) > closeTimeout {
 				tb.Fatalf("with the weight %d, requests still get %d instead of %d", step.weight, status, step.status)
 			}
-			time.Sleep(weightPollInterval)
+			time.Sleep(pollInterval)
 		}
 		delays = append(delays, time.Since(begin))
 	}
