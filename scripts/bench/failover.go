@@ -123,7 +123,7 @@ func awaitResponseOf(tb testing.TB, p *requestPath, pod string) {
 	tb.Fatalf("the pod %s got no request", pod)
 }
 
-// findEnvoy returns the process ID of the Envoy in a node's network namespace. The node has a PID namespace of its own, so it
+// findEnvoy returns the process ID of the Envoy in a node's network namespace. The node has a separate PID namespace, so it
 // reports another ID.
 func findEnvoy(tb testing.TB, netns string) int {
 	tb.Helper()

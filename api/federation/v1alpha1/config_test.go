@@ -192,6 +192,8 @@ func TestValidateRefuses(t *testing.T) {
 		{"callers on loopback", func(_ *Config, p *Peer) { p.Callers = []string{"127.0.0.1"} }, `peers[0].callers[0]: "127.0.0.1" is a loopback address; write an address that the peer has`},
 		{"cleartext for everybody", func(_ *Config, p *Peer) { p.Exports[0].Cleartext = true }, `peers[0].exports[0].cleartext: callers are not authenticated without TLS, so anyone could call payments.shop; list the source addresses of mesh-b in the peer's field callers, such as 198.51.100.0/24`},
 		{"port for cleartext of an export with TLS", func(_ *Config, p *Peer) { p.Exports[0].Ports, p.Exports[0].CleartextPort = []uint16{5432}, 15432 }, `peers[0].exports[0].cleartextPort: 15432 is for calls without TLS, which this export does not allow; remove it, or set cleartext: true`},
+		{"cleartext export of a Kubernetes Service", withCleartextExports(Export{Service: "db.shop.svc"}), `peers[0].exports[0].cleartext: db.shop.svc is a Kubernetes Service, which peers can call only with TLS; remove the field`},
+		{"export with the cluster's domain", func(_ *Config, p *Peer) { p.Exports[0].Service = "db.shop.svc.cluster.local" }, `peers[0].exports[0].service: "db.shop.svc.cluster.local" is not service.namespace; write both, such as payments.shop, or payments.shop.svc for`},
 		{"port for cleartext of all ports", withCleartextExports(Export{Service: "db.shop", CleartextPort: 15432}), `peers[0].exports[0].cleartextPort: 15432 can lead to one port of db.shop only; list this one in ports, and the others in another entry`},
 		{"port for cleartext of two ports", withCleartextExports(Export{Service: "db.shop", Ports: []uint16{5432, 5433}, CleartextPort: 15432}), `peers[0].exports[0].cleartextPort: 15432 can lead to one port of db.shop only`},
 		{"port for cleartext of two services", withCleartextExports(Export{Service: "db.shop", Ports: []uint16{5432}, CleartextPort: 15432}, Export{Service: "cache.shop", Ports: []uint16{5432}, CleartextPort: 15432}), `peers[0].exports[1].cleartextPort: port 15432 is for port 5432 of db.shop; write a free port`},
@@ -306,4 +308,14 @@ func FuzzConfig(f *testing.F) {
 			}
 		}
 	})
+}
+
+// The suffix .svc names a Kubernetes Service only after a namespace, because svc is a valid namespace too.
+func TestExportIsKubernetes(t *testing.T) {
+	t.Parallel()
+	for service, want := range map[string]bool{"payments.shop": false, "payments.svc": false, "payments.shop.svc": true, "svc.svc.svc": true} {
+		if got := (Export{Service: service}).IsKubernetes(); got != want {
+			t.Errorf("%s: got %t", service, got)
+		}
+	}
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
-// An exported Kubernetes Service leads only to the ready mesh pods of its own namespace, under their rules. The subtests share
+// An exported Kubernetes Service leads only to the ready mesh pods in the same namespace, under their rules. The subtests share
 // the clusters.
 func TestServiceExport(t *testing.T) {
 	w := startFailoverWorld(t)

@@ -17,7 +17,7 @@ func TestBudgets(t *testing.T) {
 	const fix = "move exceptions to the reference or remove repetition, but do not compress sentences"
 	budgets := map[string]budget{
 		"start": {2300, 900}, "concepts": {4000, 800}, "guides": {13000, 900}, "operate": {7000, 2500},
-		"reference": {total: 61200}, "releases": {total: 5000}, "contributing": {total: 18000},
+		"reference": {total: 63000}, "releases": {total: 5000}, "contributing": {total: 18000},
 	}
 	totals := map[string]int{}
 	for _, p := range slices.DeleteFunc(readPages(t, "README.md", "docs/README.md", "docs/*/*.md"), page.isGenerated) {

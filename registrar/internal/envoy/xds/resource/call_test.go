@@ -33,6 +33,10 @@ func TestParseCall(t *testing.T) {
 			Reporter: "destination", SourceService: "spiffe://td.mesh-b/ns/shop/sa/checkout",
 			DestinationNamespace: "default", DestinationService: "payments", Port: "8080", Protocol: "http",
 		},
+		"source|shop/checkout|tcp://shop/db:5432|peer=mesh-a": {
+			Reporter: "source", SourceNamespace: "shop", SourceService: "checkout",
+			DestinationNamespace: "shop", DestinationService: "db", Port: "5432", Protocol: "tcp", Peer: "mesh-a",
+		},
 		"source|shop/checkout|tcp://shop/db:5432|plaintext": {
 			Reporter: "source", SourceNamespace: "shop", SourceService: "checkout",
 			DestinationNamespace: "shop", DestinationService: "db", Port: "5432", Protocol: "tcp", Plaintext: true,

@@ -246,7 +246,7 @@ func TestTLSContexts(t *testing.T) {
 				switch m := m.(type) {
 				case *tlsv3.UpstreamTlsContext:
 					clients++
-					byEndpoint, byConnection := strings.HasPrefix(s.Name, "service-ports"), strings.HasPrefix(s.Name, "pod-services")
+					byEndpoint, byConnection := strings.HasPrefix(s.Name, "service-ports") && s.Name != "service-ports-failover", strings.HasPrefix(s.Name, "pod-services")
 					if (m.GetSni() == "") != (byEndpoint || byConnection) || m.GetAutoHostSni() != byEndpoint || m.GetAutoSniSanValidation() {
 						t.Errorf("%s: the SNI is not explicit: %v", s.Name, m)
 					}
@@ -283,7 +283,7 @@ func TestTLSContexts(t *testing.T) {
 			})
 		}
 	}
-	if clients != 16 || servers == 0 {
+	if clients != 19 || servers == 0 {
 		t.Errorf("%d client and %d server contexts: the test is wrong", clients, servers)
 	}
 }
@@ -360,7 +360,7 @@ func TestSourcesAreIdentical(t *testing.T) {
 			})
 		}
 	}
-	if selectors != 16 || holders != 1 {
+	if selectors != 19 || holders != 1 {
 		t.Errorf("%d selectors, %d of them prefetch a certificate", selectors, holders)
 	}
 }

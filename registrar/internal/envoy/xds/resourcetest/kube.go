@@ -74,6 +74,39 @@ func buildKubePorts(tb testing.TB, ports ...resource.KubePort) []proto.Message {
 	return out
 }
 
+// buildFailedOverPorts returns KubePorts after they have failed over to another mesh.
+func buildFailedOverPorts(tb testing.TB) []proto.Message {
+	tb.Helper()
+	ports := KubePorts()
+	for i := range ports {
+		ports[i].Peer = &resource.KubePeer{
+			Name: "mesh-b", TrustDomain: PeerDomain, Identities: []string{"spiffe://" + PeerDomain + "/ns/default/sa/payments"}, SNI: "sni.example",
+			Ingress: []netip.AddrPort{netip.MustParseAddrPort("203.0.113.10:15443")},
+		}
+	}
+	return buildKubePorts(tb, ports...)
+}
+
+// buildExportedPod returns the listener that a pod without a mesh hostname gets when its Service is exported. The HTTP port
+// 81 is not healthy.
+func buildExportedPod(tb testing.TB) proto.Message {
+	tb.Helper()
+	pod, service := NewUnnamedPod("c1-eth0", "payments", 8080), model.ServiceKey{Namespace: "default", Name: "payments", Kube: true}
+	pod.Service, pod.Domain, pod.VIPRanges = model.ServiceKey{Namespace: "default", Name: "payments"}, Domain, VIPRanges()
+	for target, exported := range map[uint16]resource.KubeExport{
+		8080: {Service: service, Port: 80, Protocol: port.HTTP},
+		8081: {Service: service, Port: 81, Protocol: port.HTTP},
+		5432: {Service: service, Port: 5432, Protocol: port.TCP},
+	} {
+		pod.Exports = append(pod.Exports, resource.Export{Port: target, Kube: exported, Peer: "mesh-b", TrustDomain: PeerDomain, Healthy: target != 8081})
+	}
+	l, err := resource.Inbound(pod)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	return l
+}
+
 // buildTargetPod returns what differs for a new pod if services.port is target: its inbound listener, the cluster for pod
 // IPs, and the relays.
 func buildTargetPod(tb testing.TB) []proto.Message {

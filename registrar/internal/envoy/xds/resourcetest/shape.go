@@ -57,6 +57,8 @@ func BuildShapes(tb testing.TB) []Shape {
 		{"pod-services", append(BuildSharedResources(), BuildServiceListeners(tb, NewUnnamedPod("c1-eth0", "payments", 8080))...)},
 		{"access", buildAccessShape(tb, exported)},
 		{"service-ports", buildKubePorts(tb, KubePorts()...)},
+		{"pod-services-exported", append(BuildSharedResources(), buildExportedPod(tb))},
+		{"service-ports-failover", buildFailedOverPorts(tb)},
 		{"pod-services-target", buildTargetPod(tb)},
 		{"service-ports-target", buildTargetPorts(tb)},
 		{"certificate", []proto.Message{resource.CertificateCluster(v4only.Identity, []byte("chain"))}},

@@ -2,6 +2,9 @@
 // ingress and their pods' filter chains from the result, and the federation process builds its offers, so all of them agree.
 //
 // It uses only this mesh's pods, whatever the Service's own failover, so two meshes cannot form a loop.
+//
+// The ingress reaches the pods at port 15008. Rejected: dialing the target port, where a stale endpoint would pass a peer's
+// bytes to a plaintext application. Also rejected: ServiceExport, which needs CRDs, a DNS change and new client URLs.
 package export
 
 import (

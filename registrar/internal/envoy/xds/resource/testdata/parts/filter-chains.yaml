@@ -673,6 +673,342 @@ in/tcp:
   transport_socket_connect_timeout: 10s
   name: tcp
 ---
+in/export|5432.payments.default.svc.mesh-b.aether.internal:
+  filters:
+  - name: envoy.filters.network.rbac
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+      matcher:
+        matcher_list:
+          matchers:
+          - predicate:
+              single_predicate:
+                input:
+                  name: uri_san
+                  typed_config: {'@type': type.googleapis.com/envoy.extensions.matching.common_inputs.ssl.v3.UriSanInput}
+                value_match: {safe_regex: {google_re2: {}, regex: 'spiffe://td\.mesh-b/[A-Za-z0-9._/-]+'}}
+            on_match:
+              action:
+                name: one identity
+                typed_config: {'@type': type.googleapis.com/envoy.config.rbac.v3.Action, name: one identity}
+      stat_prefix: in_peer_
+  - name: envoy.filters.network.set_filter_state
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
+      on_new_connection:
+      - object_key: envoy.network.upstream_bind_override.network_namespace
+        factory_key: envoy.hashable_string
+        format_string: {text_format_source: {inline_string: /run/portolan/netns/c1-eth0}}
+        shared_with_upstream: ONCE
+      - object_key: portolan.port
+        factory_key: envoy.string
+        format_string: {text_format_source: {inline_string: "5432"}}
+      - object_key: envoy.network.transport_socket.original_dst_address
+        format_string: {text_format_source: {inline_string: '%CEL(re.extract(destination.address, ''^.*:'', ''\\0''))%5432'}}
+  - name: access|c1-eth0|0|td.mesh-b|tcp
+    config_discovery:
+      config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
+      type_urls: [type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config]
+  - $ref: parts/proxies/in_tcp
+    typed_config:
+      access_log:
+      - name: envoy.access_loggers.stats
+        filter:
+          $ref: parts/log-filters/in_tcp/connections
+          and_filter:
+            filters:
+            - {log_type_filter: {types: [TcpPeriodic, DownstreamPeriodic], exclude: true}}
+            - extension_filter:
+                name: envoy.access_loggers.extension_filters.cel
+                typed_config:
+                  '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                  expression: has(upstream.local_address)
+        typed_config: {$ref: parts/loggers/out_tcp/connections}
+      - name: envoy.access_loggers.stats
+        filter: {$ref: parts/log-filters/in_tcp/refused_connections}
+        typed_config: {$ref: parts/loggers/in_tcp/refused_connections}
+      - name: envoy.access_loggers.stats
+        filter: {$ref: parts/log-filters/in_tcp/access_refused}
+        typed_config: {$ref: parts/loggers/in_tcp/access_refused}
+      - name: envoy.access_loggers.stats
+        filter: {$ref: parts/log-filters/in_tcp/access_refused}
+        typed_config:
+          $ref: parts/loggers/in_tcp/access_service_refusals
+          counters:
+          - stat:
+              name: access_service_refusals
+              tags:
+              - name: call
+                value_format: 'destination|%CEL(connection.uri_san_peer_certificate):588%|tcp://default/payments:'
+            value_fixed: "1"
+      - name: envoy.access_loggers.tcp_grpc
+        filter: {$ref: parts/log-filters/in_tcp/records}
+        typed_config: {$ref: parts/loggers/out_tcp/records}
+      - name: envoy.access_loggers.tcp_grpc
+        filter: {$ref: parts/log-filters/in_http/open calls}
+        typed_config: {$ref: parts/loggers/in_tcp/open calls}
+      $call: destination|%CEL(connection.uri_san_peer_certificate):588%|tcp://default/payments:%FILTER_STATE(portolan.port:PLAIN)%
+      $service: default/payments
+  metadata: {filter_metadata: {portolan: {local: in|c1-eth0|default/payments|}}}
+  transport_socket:
+    $ref: parts/listener-tls/in
+    typed_config:
+      common_tls_context:
+        combined_validation_context:
+          default_validation_context: {match_typed_subject_alt_names: [{san_type: URI, matcher: {prefix: 'spiffe://td.mesh-b/'}}]}
+          validation_context_sds_secret_config: {name: 'spiffe://td.mesh-b'}
+        alpn_protocols: null
+  transport_socket_connect_timeout: 10s
+  name: export|5432.payments.default.svc.mesh-b.aether.internal
+---
+in/export|80.payments.default.svc.mesh-b.aether.internal:
+  filters:
+  - name: envoy.filters.network.rbac
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+      matcher:
+        matcher_list:
+          matchers:
+          - predicate:
+              single_predicate:
+                input:
+                  name: uri_san
+                  typed_config: {'@type': type.googleapis.com/envoy.extensions.matching.common_inputs.ssl.v3.UriSanInput}
+                value_match: {safe_regex: {google_re2: {}, regex: 'spiffe://td\.mesh-b/[A-Za-z0-9._/-]+'}}
+            on_match:
+              action:
+                name: one identity
+                typed_config: {'@type': type.googleapis.com/envoy.config.rbac.v3.Action, name: one identity}
+      stat_prefix: in_peer_
+  - name: envoy.filters.network.set_filter_state
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
+      on_new_connection:
+      - object_key: envoy.network.upstream_bind_override.network_namespace
+        factory_key: envoy.hashable_string
+        format_string: {text_format_source: {inline_string: /run/portolan/netns/c1-eth0}}
+        shared_with_upstream: ONCE
+      - object_key: portolan.port
+        factory_key: envoy.string
+        format_string: {text_format_source: {inline_string: "8080"}}
+      - object_key: envoy.network.transport_socket.original_dst_address
+        format_string: {text_format_source: {inline_string: '%CEL(re.extract(destination.address, ''^.*:'', ''\\0''))%8080'}}
+  - $ref: parts/proxies/in_http
+    typed_config:
+      route_config:
+        $ref: parts/route-tables/http
+        virtual_hosts:
+        - name: any
+          domains: ['*']
+          routes:
+          - match:
+              prefix: /
+              headers:
+              - {name: upgrade, present_match: true}
+              - {name: content-length, range_match: {start: "1", end: "9223372036854775807"}}
+            direct_response:
+              status: 501
+              body: {inline_string: "portolan: a request with an Upgrade and a body passes only to a tcp port\n"}
+            response_headers_to_add:
+            - header: {key: x-portolan-reason, value: 'protocol: upgrade with a body'}
+              append_action: OVERWRITE_IF_EXISTS_OR_ADD
+          - match: {prefix: /, headers: [{name: ':authority', string_match: {exact: absent.invalid}}]}
+            route:
+              cluster: applications|http
+              host_rewrite: '%FILTER_STATE(envoy.network.transport_socket.original_dst_address:PLAIN)%'
+              timeout: 0s
+            request_headers_to_remove: [x-portolan-sni, x-portolan-request]
+            response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
+          - match: {prefix: /}
+            route: {cluster: applications|http, timeout: 0s}
+            request_headers_to_remove: [x-portolan-sni, x-portolan-request]
+            response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
+      http_filters:
+      - name: access|c1-eth0|0|td.mesh-b|http
+        config_discovery:
+          config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
+          type_urls: [type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC]
+      - name: access|c1-eth0|0|td.mesh-b|limit
+        config_discovery:
+          config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
+          default_config: {'@type': type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite}
+          type_urls: [type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite]
+      - name: envoy.filters.http.router
+        typed_config:
+          '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
+          dynamic_stats: false
+          suppress_envoy_headers: true
+      http_protocol_options: {$ref: parts/http-options/out_http/http_protocol_options}
+      access_log:
+      - name: envoy.access_loggers.stats
+        filter:
+          $ref: parts/log-filters/in_http/requests
+          and_filter:
+            filters:
+            - {log_type_filter: {types: [TcpPeriodic, DownstreamPeriodic], exclude: true}}
+            - and_filter:
+                filters:
+                - or_filter:
+                    filters:
+                    - {grpc_status_filter: {statuses: [PERMISSION_DENIED], exclude: true}}
+                    - extension_filter:
+                        name: envoy.access_loggers.extension_filters.cel
+                        typed_config:
+                          '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                          expression: '!response.code_details.startsWith(''rbac_access_denied'')'
+                - or_filter:
+                    filters:
+                    - {grpc_status_filter: {statuses: [UNAVAILABLE], exclude: true}}
+                    - or_filter:
+                        filters:
+                        - {response_flag_filter: {flags: [RL, FI]}}
+                        - and_filter:
+                            filters:
+                            - {response_flag_filter: {flags: [DI]}}
+                            - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
+                    - extension_filter:
+                        name: envoy.access_loggers.extension_filters.cel
+                        typed_config:
+                          '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                          expression: has(upstream.local_address)
+        typed_config: {$ref: parts/loggers/in_http/requests}
+      - name: envoy.access_loggers.stats
+        filter:
+          $ref: parts/log-filters/in_http/failed_requests
+          and_filter:
+            filters:
+            - {log_type_filter: {types: [TcpPeriodic, DownstreamPeriodic], exclude: true}}
+            - and_filter:
+                filters:
+                - or_filter:
+                    filters:
+                    - status_code_filter: {comparison: {op: GE, value: {default_value: 500, runtime_key: portolan.status}}}
+                    - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
+                    - {response_flag_filter: {flags: [LR, UC, UPE, UR, UT, DPE, NR, FI]}}
+                    - and_filter:
+                        filters:
+                        - {header_filter: {header: {name: content-type, string_match: {prefix: application/grpc}}}}
+                        - grpc_status_filter: {statuses: [UNKNOWN, DEADLINE_EXCEEDED, UNIMPLEMENTED, INTERNAL, UNAVAILABLE, DATA_LOSS]}
+                - or_filter:
+                    filters:
+                    - {grpc_status_filter: {statuses: [UNAVAILABLE], exclude: true}}
+                    - or_filter:
+                        filters:
+                        - {response_flag_filter: {flags: [RL, FI]}}
+                        - and_filter:
+                            filters:
+                            - {response_flag_filter: {flags: [DI]}}
+                            - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
+                    - extension_filter:
+                        name: envoy.access_loggers.extension_filters.cel
+                        typed_config:
+                          '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                          expression: has(upstream.local_address)
+        typed_config: {$ref: parts/loggers/in_http/failed_requests}
+      - name: envoy.access_loggers.stats
+        filter: {$ref: parts/log-filters/in_http/refused_requests}
+        typed_config: {$ref: parts/loggers/in_http/refused_requests}
+      - name: envoy.access_loggers.stdout
+        filter: {$ref: parts/log-filters/in_http/stdout}
+        typed_config: {$ref: parts/loggers/in_http/stdout}
+      - name: envoy.access_loggers.stats
+        filter:
+          $ref: parts/log-filters/in_http/received_by_pod
+          and_filter:
+            filters:
+            - {log_type_filter: {types: [TcpPeriodic, DownstreamPeriodic], exclude: true}}
+            - and_filter:
+                filters:
+                - runtime_filter:
+                    runtime_key: portolan.count_by_pod
+                    percent_sampled: {denominator: MILLION}
+                    use_independent_randomness: true
+                - or_filter:
+                    filters:
+                    - or_filter:
+                        filters:
+                        - {response_flag_filter: {flags: [RL, FI]}}
+                        - and_filter:
+                            filters:
+                            - {response_flag_filter: {flags: [DI]}}
+                            - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
+                    - extension_filter:
+                        name: envoy.access_loggers.extension_filters.cel
+                        typed_config:
+                          '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                          expression: has(upstream.local_address)
+        typed_config: {$ref: parts/loggers/in_http/received_by_pod}
+      - name: envoy.access_loggers.stats
+        filter: {$ref: parts/log-filters/in_http/received_by_pod/unreached}
+        typed_config: {$ref: parts/loggers/in_http/received_by_pod/unreached}
+      - name: envoy.access_loggers.stats
+        filter: {$ref: parts/log-filters/in_http/access_refused}
+        typed_config: {$ref: parts/loggers/in_tcp/access_refused}
+      - name: envoy.access_loggers.stats
+        filter: {$ref: parts/log-filters/in_http/access_refused}
+        typed_config:
+          $ref: parts/loggers/in_http/access_service_refusals
+          counters:
+          - stat:
+              name: access_service_refusals
+              tags:
+              - name: call
+                value_format: 'destination|%CEL(connection.uri_san_peer_certificate):588%|http://default/payments:'
+            value_fixed: "1"
+      - name: envoy.access_loggers.stats
+        filter: {$ref: parts/log-filters/in_http/access_dry_run_requests}
+        typed_config: {$ref: parts/loggers/in_http/access_dry_run_requests}
+      - name: envoy.access_loggers.stats
+        filter: {$ref: parts/log-filters/in_http/route_requests}
+        typed_config: {$ref: parts/loggers/in_http/route_requests}
+      - name: envoy.access_loggers.stats
+        filter: {$ref: parts/log-filters/in_http/route_requests/request entry}
+        typed_config: {$ref: parts/loggers/in_http/route_requests/request entry}
+      - name: envoy.access_loggers.stats
+        filter: {$ref: parts/log-filters/in_http/rate_limited_requests}
+        typed_config: {$ref: parts/loggers/in_http/rate_limited_requests}
+      - name: envoy.access_loggers.http_grpc
+        filter: {$ref: parts/log-filters/in_http/records}
+        typed_config: {$ref: parts/loggers/in_http/records}
+      - name: envoy.access_loggers.http_grpc
+        filter: {$ref: parts/log-filters/in_http/open calls}
+        typed_config: {$ref: parts/loggers/in_http/open calls}
+      early_header_mutation_extensions:
+      - name: envoy.http.early_header_mutation.header_mutation
+        typed_config:
+          '@type': type.googleapis.com/envoy.extensions.http.early_header_mutation.header_mutation.v3.HeaderMutation
+          mutations:
+          - {remove_on_match: {key_matcher: {prefix: x-portolan-}}}
+          - {remove: x-forwarded-client_cert}
+          - {remove: x-forwarded_client-cert}
+          - {remove: x-forwarded_client_cert}
+          - {remove: x_forwarded-client-cert}
+          - {remove: x_forwarded-client_cert}
+          - {remove: x_forwarded_client-cert}
+          - {remove: x_forwarded_client_cert}
+          - append:
+              header:
+                key: x-portolan-request
+                value: '%PROTOCOL%|%REQ(:METHOD)%|%REQ(CONTENT-LENGTH)%%REQ(TRANSFER-ENCODING)%%REQ(UPGRADE)%'
+              append_action: OVERWRITE_IF_EXISTS_OR_ADD
+      $call: destination|%CEL(connection.uri_san_peer_certificate):588%|http://default/payments:%FILTER_STATE(portolan.port:PLAIN)%
+      $service: default/payments
+      $source: '%CEL(connection.uri_san_peer_certificate):588%'
+      $pod_call: destination||http://:%FILTER_STATE(portolan.port:PLAIN)%
+      strip_trailing_host_dot: null
+  metadata: {filter_metadata: {portolan: {local: in|c1-eth0|default/payments|}}}
+  transport_socket:
+    $ref: parts/listener-tls/in
+    typed_config:
+      common_tls_context:
+        combined_validation_context:
+          default_validation_context: {match_typed_subject_alt_names: [{san_type: URI, matcher: {prefix: 'spiffe://td.mesh-b/'}}]}
+          validation_context_sds_secret_config: {name: 'spiffe://td.mesh-b'}
+  transport_socket_connect_timeout: 10s
+  name: export|80.payments.default.svc.mesh-b.aether.internal
+---
+in/closed: {metadata: {filter_metadata: {portolan: {local: in|c1-eth0|default/payments|}}}, name: closed}
+---
 relay:
   filters:
   - name: envoy.filters.network.set_filter_state
