@@ -1,6 +1,7 @@
 package kubernetes
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"maps"
@@ -9,9 +10,11 @@ import (
 	"sync"
 	"time"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	clientgo "k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
 
+	kubewatch "github.com/portolan-mesh/portolan/registrar/internal/kube/watch"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/kick"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/projection"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/registry"
@@ -24,6 +27,9 @@ import (
 
 // collectInterval is the minimum time between two evaluations, each of which looks at all endpoints of a changed Service.
 const collectInterval = 100 * time.Millisecond
+
+// clusterRole allows the federation process to read Services, EndpointSlices and namespaces.
+const clusterRole = "portolan-federation"
 
 // kubeExporter is the part of an Exporter that follows Kubernetes Services. It starts watching them with the first such
 // export, so a mesh without one needs neither the memory nor the permissions. It is safe for concurrent use.
@@ -40,6 +46,8 @@ type kubeExporter struct {
 	labelsChanged bool
 	// These fields are set once the first complete list has arrived.
 	hasServices, hasSlices, hasNamespaces, hasRecords bool
+	// namespaceFailure is why the first list of namespaces has not arrived.
+	namespaceFailure error
 	// reported holds the last results of takeChanged, which omits the changes of pods that do not affect an offer.
 	reported map[model.ServiceKey]projection.Served
 }
@@ -91,17 +99,32 @@ func (k *kubeExporter) watch(ctx context.Context, client clientgo.Interface, log
 		return
 	case <-k.needed:
 	}
-	source := servicesource.New(servicesource.Config{Client: client, ClusterRole: "portolan-federation", Log: log})
+	source := servicesource.New(servicesource.Config{Client: client, ClusterRole: clusterRole, Log: log})
 	k.update(func() { k.source = source })
 	namespaces := servicesource.NewNamespaceInformer(client, k.setNamespace)
 	var watches sync.WaitGroup
 	defer watches.Wait()
 	watches.Go(func() { namespaces.RunWithContext(ctx) })
 	watches.Go(func() { source.Run(ctx, k.applyBatch) })
-	if cache.WaitForCacheSync(ctx.Done(), namespaces.HasSynced) {
-		k.update(func() { k.hasNamespaces = true })
+	watches.Go(func() {
+		if cache.WaitForCacheSync(ctx.Done(), namespaces.HasSynced) {
+			k.update(func() { k.hasNamespaces = true })
+		}
+	})
+	// A list that fails causes no input, and an informer hides its error. Look for both until all lists have arrived.
+	for isListed := false; !isListed && sleep.For(ctx, pollInterval); {
+		var err error
+		if !namespaces.HasSynced() {
+			_, err = client.CoreV1().Namespaces().List(ctx, metav1.ListOptions{Limit: 1})
+		}
+		k.update(func() {
+			k.namespaceFailure, isListed = kubewatch.DescribeFailure("namespaces", clusterRole, err), k.hasLists()
+		})
 	}
 }
+
+// hasLists reports whether the first list of each resource has arrived. The caller holds mu.
+func (k *kubeExporter) hasLists() bool { return k.hasServices && k.hasSlices && k.hasNamespaces }
 
 func (k *kubeExporter) applyBatch(b services.Batch) {
 	k.update(func() {
@@ -152,11 +175,11 @@ func (k *kubeExporter) takeChanged() (out []projection.Served) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	var failure error
-	if !k.hasServices || !k.hasSlices || !k.hasNamespaces || !k.hasRecords {
+	if !k.hasLists() || !k.hasRecords {
 		if k.source == nil {
 			return nil
 		}
-		if failure = k.source.Health(); failure == nil {
+		if failure = cmp.Or(k.source.Health(), k.namespaceFailure); failure == nil {
 			return nil
 		}
 		defer k.table.MarkAll()

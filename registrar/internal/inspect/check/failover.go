@@ -111,6 +111,7 @@ func checkExports(f NodeFacts) *Result {
 func (c *Result) addExportedPort(e ExportedPort) {
 	name, allowNodes := e.Export.Service.ExportName(), fmt.Sprintf("allow TCP port %d from the nodes", port.MeshInbound)
 	entry, example := e.Access.Rule.Find(e.Target), "spiffe://"+e.Export.TrustDomain+"/ns/NAMESPACE/sa/ACCOUNT"
+	decides := func(o access.Entry) bool { return o.Port == e.Target || o.Port == access.OtherPorts }
 	switch {
 	case e.Policy != "" && e.Access.RefusesPeers():
 		c.add(false, Finding{
@@ -119,6 +120,12 @@ func (c *Result) addExportedPort(e ExportedPort) {
 			Fix:    fmt.Sprintf("give the pods an access rule, such as %s='*=anyone', and %s in the policy", annotation.KeyAllow, allowNodes),
 		})
 		return
+	case e.Policy != "" && !slices.ContainsFunc(e.Access.Rule, decides):
+		c.add(false, Finding{
+			Cause:  fmt.Sprintf("%s: every identity of %s can reach port %d of %s", name, e.Export.Peer, e.Target, e.Workload),
+			Detail: "the calls come from nodes, so NetworkPolicy " + e.Policy + " cannot select them, and the access rule omits the port",
+			Fix:    fmt.Sprintf("add an entry for port %d to the rule, and %s in the policy", e.Target, allowNodes),
+		})
 	case e.Policy != "":
 		c.addNoteOnce(status.Note{Text: fmt.Sprintf("%s: NetworkPolicy %s must %s to the pods of %s", name, e.Policy, allowNodes, e.Workload)})
 	}

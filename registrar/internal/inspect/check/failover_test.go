@@ -72,6 +72,7 @@ func TestExportedPorts(t *testing.T) {
 		{"8080=ns/shop/sa/web", "", []string{refused + "ns/shop/sa/web means this mesh only: add spiffe://b.example/ns/shop/sa/web to the port's entry"}},
 		{"*=spiffe://b.example.org/ns/shop/sa/web 10.0.0.0/8", "", []string{refused + "add spiffe://b.example/ns/NAMESPACE/sa/ACCOUNT"}},
 		{"", "lock", []string{"exports warning: payments.shop.svc: the pods of shop/payments refuse the calls of mesh-b"}},
+		{"9090=mesh", "lock", []string{"exports warning: payments.shop.svc: every identity of mesh-b can reach port 8080 of shop/payments"}},
 		{"8080=mesh", "lock", []string{"exports ok", "exports note: payments.shop.svc: NetworkPolicy lock must allow TCP port 15008 from the nodes"}},
 	} {
 		e := ExportedPort{

@@ -213,7 +213,7 @@ func (t *exportTable) podExports(pod model.Pod) []resource.Export {
 	}
 	var keys []model.ServiceKey
 	for key := range t.kube {
-		if key.Namespace == pod.Namespace {
+		if t.listsPod(key, pod) {
 			keys = append(keys, key)
 		}
 	}
@@ -222,6 +222,12 @@ func (t *exportTable) podExports(pod model.Pod) []resource.Export {
 		out = append(out, t.listKubeExports(pod, key)...)
 	}
 	return out
+}
+
+// listsPod reports whether an exported Kubernetes Service has an endpoint with one of the pod's addresses.
+func (t *exportTable) listsPod(key model.ServiceKey, pod model.Pod) bool {
+	return key.Kube && key.Namespace == pod.Namespace &&
+		slices.ContainsFunc(pod.Addresses, func(a netip.Addr) bool { return len(t.kube[key].Endpoints[a]) > 0 })
 }
 
 // listKubeExports returns the ports of a pod that peers may call through a Kubernetes Service.

@@ -2,6 +2,7 @@ package publisher
 
 import (
 	"net/netip"
+	"slices"
 	"testing"
 
 	resourcev3 "github.com/envoyproxy/go-control-plane/pkg/resource/v3"
@@ -9,6 +10,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/xdstest"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -44,4 +46,20 @@ func TestFailoverKeepsFormerAssignment(t *testing.T) {
 		t.Error("the cluster of an unused failover differs from the cluster without one")
 	}
 	f.waitForHosts(toPeer, "203.0.113.10")
+}
+
+// A registrar that has restarted does not empty the load assignment of a failed-over cluster that Envoy still has.
+func TestRestartKeepsAssignmentOfPeer(t *testing.T) {
+	t.Parallel()
+	f, toPeer := startShop(t, newKubeStore(t)), cache.AssignmentNames(payCluster)[resource.DialPeer]
+	must(t, f.ads.Subscribe(resourcev3.EndpointType, toPeer))
+	f.subscribe(payCluster)
+	f.waitForHosts(payCluster, "10.1.0.1")
+	f.deliver(changeSlice("pay", "10.1.0.2"))
+	waitFor(t, f.ads, resourcev3.EndpointType, "the next endpoint", func(st *xdstest.State) bool {
+		if hasResource(toPeer)(st) {
+			t.Error("Envoy got a load assignment without the peer's ingress")
+		}
+		return slices.Equal(endpointHosts(st, payCluster), []string{"10.1.0.2"})
+	})
 }

@@ -217,8 +217,9 @@ func (t *podTable) setInbound(b *batch.Batch, lp *localPod, rp resource.Pod) err
 // renewExportChains adds the inbound listeners of a service's local pods to the batch if their exports or the
 // health of an exported port changed.
 func (t *podTable) renewExportChains(b *batch.Batch, key model.ServiceKey) {
+	isOfService := func(e resource.Export) bool { return e.IsKube() && e.Kube.Service == key }
 	for id, lp := range t.byKey {
-		mayBelong := lp.pod.Service == key || key.Kube && lp.pod.Namespace == key.Namespace
+		mayBelong := lp.pod.Service == key || t.exports.listsPod(key, lp.pod) || slices.ContainsFunc(lp.exports, isOfService)
 		if !mayBelong || lp.failed != nil || slices.Equal(lp.exports, t.exports.podExports(lp.pod)) {
 			continue
 		}

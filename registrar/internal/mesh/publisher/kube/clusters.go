@@ -261,8 +261,9 @@ func (c *clusterTable) setAssignments(b *batch.Batch, p resource.KubePort, keys 
 	for i, key := range keys {
 		_, cached := c.cached[key]
 		switch dialing := resource.Dialing(i); {
-		case cached && dialing != current && (dialing == resource.DialPeer || current == resource.DialPeer):
-			// It has lost its endpoints, and requests would fail until Envoy has replaced the cluster.
+		case dialing != current && (dialing == resource.DialPeer || current == resource.DialPeer):
+			// It has lost its endpoints, and requests would fail until Envoy has replaced the cluster. After a restart of
+			// the registrar it is not cached, and Envoy keeps the version that it has.
 		case dialing == resource.DialMarked && current != dialing && (current != resource.Dial15009 || p.Affinity != nil) && cached:
 			// An update could leave it without endpoints. A pod that has just left the mesh still accepts mutual TLS.
 		case dialing == current || c.isWanted(key):
