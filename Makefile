@@ -436,7 +436,7 @@ bench bench-kubernetes: export KUBERNETES ?= source
 
 .PHONY: bench
 bench: root build run-tools $(BIN)/fortio ## measure what the mesh costs (ROWS=add,first for some rows)
-	@scripts/tools/packages.sh haproxy
+	@scripts/tools/packages.sh haproxy nft
 	@scripts/lab/build.sh hyperkube
 	@$(STATIC) -o $(BIN)/ ./scripts/cmd/podserver ./scripts/bench
 	@$(BIN)/bench -bin $(BIN) -envoy $(ENVOY) $(if $(ROWS),-rows $(ROWS))

@@ -2,6 +2,8 @@ package main
 
 import (
 	"bytes"
+	"context"
+	"errors"
 	"io"
 	"net/http"
 	"os"
@@ -19,6 +21,7 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/clusterpair"
 	"github.com/portolan-mesh/portolan/scripts/harness/controlplane"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
+	"github.com/portolan-mesh/portolan/scripts/harness/script"
 )
 
 const (
@@ -31,9 +34,23 @@ const (
 	maxUnusedFailoverCost = 1.02
 )
 
-// measureFailover compares a switch to the peer with a switch to another local pod, and a Service whose failover is unused
+// measureFailover runs compareFailover with its files outside logDir, because each mesh has its own /run.
+func measureFailover(ctx context.Context, r *rig) (figures []measure.Figure, err error) {
+	dir, err := os.MkdirTemp("", "portolan-bench-")
+	if err != nil {
+		return nil, err
+	}
+	err = script.Run(ctx, dir, func(tb testing.TB) error { //nolint:contextcheck // the harness takes the context from tb
+		tb.Helper()
+		figures = compareFailover(tb, r)
+		return nil
+	})
+	return figures, errors.Join(err, os.RemoveAll(dir))
+}
+
+// compareFailover compares a switch to the peer with a switch to another local pod, and a Service whose failover is unused
 // with a Service that has none.
-func measureFailover(tb testing.TB, r *rig) []measure.Figure {
+func compareFailover(tb testing.TB, r *rig) []measure.Figure {
 	tb.Helper()
 	must(tb, r.stopNode(tb.Context()))
 	options := r.nodeOptions()

@@ -42,7 +42,7 @@ func allRows() []measure.Row[*rig] {
 		{Name: "outside", Measure: scripted(measureOutsideCalls), Purpose: "How much the counting of outside calls slows ADD and connections"},
 		{Name: "outside-idle", Measure: scripted(measureOutsideIdle), Purpose: "What the counting of outside calls costs a full, idle node"},
 		{Name: "federation", Measure: callToOtherMesh, Purpose: "How much latency a call to another mesh adds"},
-		{Name: "failover", Measure: scripted(measureFailover), Purpose: "How soon a port fails over, and what an unused failover costs"},
+		{Name: "failover", Measure: measureFailover, Purpose: "How soon a port fails over, and what an unused failover costs"},
 	}
 }
 

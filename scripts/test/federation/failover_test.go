@@ -23,6 +23,7 @@ const callsPerStep = 60
 // start takes longer than they do. The last one stops an API server.
 func TestFailover(t *testing.T) {
 	w := startFailoverWorld(t)
+	w.B.Server.InstallGatewayAPI(t, apiservertest.Standard) // early, because the registrar takes some seconds to notice
 	t.Run("scale to zero and back", w.checkScaling)
 	t.Run("one port", w.checkOnePort)
 	t.Run("no pod on either side", w.checkNoLoop)
@@ -157,7 +158,6 @@ func (w failoverWorld) checkUnexportedPort(t *testing.T) {
 // checkWeightedRoute checks that a route can send a share of the requests to a Service without a selector, and that exactly
 // these requests have the label peer.
 func (w failoverWorld) checkWeightedRoute(t *testing.T) {
-	w.B.Server.InstallGatewayAPI(t, apiservertest.Standard)
 	_, b := w.deployBoth(t, "split")
 	createImport(t, w.B, "split-remote", "mesh-a/split")
 	ingress := countIngressConnections(t, w.A)

@@ -16,7 +16,10 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	os.Exit(shard.Run(meshes.Inside(m.Run), shard.Order{First: []string{"TestFailover", "TestServiceExport", "TestIngressHandover", "TestLinkCut", "TestInstances"}, Alone: []string{"TestRollout"}}))
+	os.Exit(shard.Run(meshes.Inside(m.Run), shard.Order{
+		First: []string{"TestFailover", "TestServiceExport", "TestFailoverDiagnostics", "TestIngressHandover", "TestLinkCut", "TestInstances"},
+		Alone: []string{"TestRollout"},
+	}))
 }
 
 // startMeshes starts one mesh per domain for the duration of the test.
