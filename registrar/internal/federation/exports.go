@@ -220,7 +220,7 @@ func (x *exports) explainUnserved(e model.Export) string {
 	}
 	served := x.services[e.Service].Ports
 	if len(served) == 0 {
-		return "no pod in the mesh serves it; check its name and the pods"
+		return "no pod in the mesh serves it; check its name and the pods, or add " + federationv1alpha1.KubernetesSuffix + " for a Kubernetes Service"
 	}
 	for _, number := range e.Ports {
 		if !slices.ContainsFunc(served, func(p port.Port) bool { return p.Number == number }) {

@@ -57,16 +57,17 @@ func (w failoverWorld) checkExportProblems(t *testing.T) {
 	outsider.Spec.Name, outsider.Spec.UID = "gone", "" // its address belongs to another pod
 	w.A.CreateService(t, clusterpair.Namespace, "borrowed", corev1.ServiceSpec{Ports: listDeploymentPorts()}).ListEndpoints(t, foreign.Endpoint, outsider)
 	deploy(t, w.A, "target", nil)
+	w.A.CreateService(t, clusterpair.Namespace, "typo", corev1.ServiceSpec{Ports: listDeploymentPorts()})
 	want := map[string]string{
 		"missing.shop.svc": "has no Service missing", "unlabeled.plain.svc": "does not have the label", "headless.shop.svc": "headless",
 		"borrowed.shop.svc": "no ready pod in the mesh serves port 80",
 	}
-	exports := []federationv1alpha1.Export{{Service: "target.shop.svc", Ports: []uint16{80, 8080}}}
+	exports := []federationv1alpha1.Export{{Service: "target.shop.svc", Ports: []uint16{80, 8080}}, {Service: "typo.shop.svc", Ports: []uint16{81}}}
 	for service := range want {
 		exports = append(exports, federationv1alpha1.Export{Service: service})
 	}
 	w.A.Export(t, exports...)
-	want["target.shop.svc"] = "no TCP port 8080"
+	want["target.shop.svc"], want["typo.shop.svc"] = "no TCP port 8080", "no TCP port 81"
 	for service, text := range want {
 		awaitProblem(t, w.A, service, text)
 	}

@@ -94,7 +94,7 @@ func checkExports(f NodeFacts) *Result {
 			total++
 			for _, text := range o.Problems {
 				detail, fix, _ := strings.Cut(text, "; ")
-				out.add(false, Finding{Cause: fmt.Sprintf("the export of %s to %s has a problem", o.Service, p.Name), Detail: detail, Fix: fix})
+				out.add(false, Finding{Cause: fmt.Sprintf("the export of %s to %s has a problem: %s", o.Service, p.Name, detail), Fix: fix})
 			}
 		}
 	}

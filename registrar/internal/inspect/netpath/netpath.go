@@ -178,7 +178,7 @@ func (a Attempt) Diagnose() (reason, fix string) {
 		return fmt.Sprintf("the policy %s may restrict the pod's egress", status.JoinNames(slices.Concat(d.Egress.Limiting, d.Plugins))),
 			fmt.Sprintf("allow TCP to %s from %s there and in the firewalls between the meshes", a.Address, sources)
 	case a.Peer != "":
-		return "", fmt.Sprintf("check that the ingress runs, and that the firewalls between the meshes allow TCP to %s from %s", a.Address, sources)
+		return "", fmt.Sprintf("check that the peer still exports to this mesh, that its ingress runs, and that the firewalls between the meshes allow TCP to %s from %s", a.Address, sources)
 	case d.Gone:
 		return "the pod is terminating or was deleted", "try again, and check the registrar on its node if this persists"
 	case a.Result == model.DialUnconfirmed:

@@ -61,7 +61,8 @@ func (f *Failover) ExplainObstacle(number uint16) (cause, fix string) {
 		return "no peer has that name", "correct " + annotation.KeyFailover + ", or create the FederationPeer " + f.Peer
 	case NotOffered:
 		return f.Peer + " does not offer " + export,
-			fmt.Sprintf("add %s to the exports in %s, or write %d=off in %s; `status` shows the session and refused imports", export, f.Peer, number, annotation.KeyFailover)
+			fmt.Sprintf("add %s to the exports in %s, or write %d=off in %s; if it is exported, read the FederationPeer's status in both meshes",
+				export, f.Peer, number, annotation.KeyFailover)
 	case WithoutTLS:
 		return f.Peer + " offers " + export + " only without TLS", "make " + f.Peer + " export " + export + " with TLS"
 	case NoIngress:

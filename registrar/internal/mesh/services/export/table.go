@@ -119,7 +119,7 @@ func (t *Table) describeService(key model.ServiceKey) Service {
 	}
 	spec := t.engine.LookupSpec(local)
 	spec.Ports = slices.DeleteFunc(spec.Ports, func(p services.PortSpec) bool { return !isExported(p.Number) })
-	if out.Served.Problem = findProblem(key, spec); out.Served.Problem != "" {
+	if out.Served.Problem = findProblem(key, spec, t.exports[key][0].Ports); out.Served.Problem != "" {
 		return out
 	}
 	view, _ := t.engine.View(local)
@@ -136,8 +136,9 @@ func (t *Table) describeService(key model.ServiceKey) Service {
 	return out
 }
 
-// findProblem returns why nothing of a Service can be offered, or "". spec has only the exported ports.
-func findProblem(key model.ServiceKey, spec services.Spec) string {
+// findProblem returns why nothing of a Service can be offered, or "". spec has only the exported ports, and listed are the
+// ports of one export.
+func findProblem(key model.ServiceKey, spec services.Spec, listed []uint16) string {
 	switch {
 	case !spec.Labeled:
 		return fmt.Sprintf("the namespace %s does not have the label %s=true; add it, or check the name", key.Namespace, annotation.KeyServices)
@@ -145,8 +146,10 @@ func findProblem(key model.ServiceKey, spec services.Spec) string {
 		return fmt.Sprintf("the namespace %s has no Service %s; check the name", key.Namespace, key.Name)
 	case len(spec.ClusterIPs) == 0:
 		return "the Service is headless or an ExternalName; export a Service with a ClusterIP"
+	case len(spec.Ports) == 0 && len(listed) > 0:
+		return fmt.Sprintf("the Service has no TCP port %d; list its ports, not their targetPort", listed[0])
 	case len(spec.Ports) == 0:
-		return "the Service has no such TCP port; list its ports, not their targetPort"
+		return "the Service has no TCP port; export a Service that has one"
 	case spec.Unusable != "":
 		return fmt.Sprintf("the Service is left to the network (%s); export a Service that the mesh carries", spec.Unusable)
 	case len(spec.Ports) > MaxPorts:
