@@ -90,7 +90,8 @@ func TestBlockOpenSocket(t *testing.T) {
 			r := newRig(t)
 			r.apply("")
 			runNft(t, r.pod, "add table inet app", "add chain inet app in { type filter hook input priority 0; }", "add rule inet app in iif lo tcp flags syn drop")
-			from := caller{in: r.client, from: at(f.client, 5000)}
+			// A process that another test starts holds a copy of the closed socket until it calls exec, and so keeps its port.
+			from := caller{in: r.client, from: at(f.client, 5000), setUp: setOption(unix.SOL_SOCKET, unix.SO_REUSEADDR, 1)}
 			client, server, l := openPair(t, from, caller{in: r.pod}, at(f.pod, 8080))
 			otherClient, otherServer, _ := openPair(t, caller{in: r.client}, caller{in: r.pod}, at(f.pod, 9090))
 			r.revokeWithoutDestroy("*=none", 2)
