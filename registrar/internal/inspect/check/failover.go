@@ -7,7 +7,6 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/api/annotation"
-	federationv1alpha1 "github.com/portolan-mesh/portolan/api/federation/v1alpha1"
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/netpath"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
@@ -88,7 +87,7 @@ func checkExports(f NodeFacts) *Result {
 	}
 	for _, p := range peers {
 		for _, o := range p.Offers {
-			if !(federationv1alpha1.Export{Service: o.Service}).IsKubernetes() {
+			if strings.Count(o.Service, ".") < 2 { // a mesh hostname's export is service.namespace, without .svc
 				continue
 			}
 			total++
