@@ -69,7 +69,7 @@ func parseFailoverTarget(text string) (f Failover, fix string) {
 	case !authority.ValidLabel(peer):
 		return Failover{}, `write the name of a FederationPeer, as in "mesh-a" or "80=mesh-a", or "off"`
 	case hasService && !authority.ValidLabel(service):
-		return Failover{}, fmt.Sprintf(`write only the name of a Service in the same namespace, as in "%s/payments"`, peer)
+		return Failover{}, `write only the name of a Service in the same namespace, as in "mesh-a/payments"`
 	}
 	return Failover{Peer: peer, Service: service}, ""
 }

@@ -45,6 +45,10 @@ func FuzzParseFailover(f *testing.F) {
 	for _, seed := range []string{"mesh-a", "80=mesh-a/payments,*=off", "a/b/c", "=,/\xff", strings.Repeat("\x00", 200)} {
 		f.Add(seed)
 	}
+	// Each error for an entry, with the longest valid name of a peer.
+	for _, entry := range []string{"PEER/A", "PEER.a", "http=PEER", "65535=PEER", "PEER,PEER"} {
+		f.Add(strings.ReplaceAll(entry, "PEER", strings.Repeat("a", 63)))
+	}
 	f.Fuzz(func(t *testing.T, value string) {
 		valid, invalid := ParseFailover(value, hasWebPorts)
 		for number, entry := range valid {
