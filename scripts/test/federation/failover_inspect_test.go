@@ -22,7 +22,7 @@ func TestFailoverDiagnostics(t *testing.T) {
 	w.B.Server.InstallGatewayAPI(t, apiservertest.Standard) // early, because the registrar takes some seconds to notice
 	w.a, w.b = w.deployBoth(t, "payments", 80)
 	_ = t.Run("port that is not exported", w.checkUnexported) && t.Run("invalid values", w.checkInvalid) && t.Run("access rule", w.checkRule) &&
-		t.Run("egress policy", w.checkEgress) && t.Run("in use", w.checkInUse)
+		t.Run("egress policy", w.checkEgress) && t.Run("in use", w.checkInUse) && t.Run("namespace without the label", w.checkUnlabeled)
 }
 
 type diagnosedWorld struct {
@@ -69,6 +69,8 @@ func (w diagnosedWorld) checkInvalid(t *testing.T) {
 		awaitReport(t, w.B, "check", false, want)
 		awaitReport(t, w.B, "explain --verbose web payments:80", true, want)
 	}
+	w.b.Annotate(t, map[string]string{annotation.KeyFailover: "mesh-y"})
+	awaitReport(t, w.B, "check", false, "shop/payments cannot fail over to mesh-y", "this mesh federates with mesh-a")
 	w.b.Annotate(t, map[string]string{annotation.KeyFailover: "mesh-a"})
 	awaitReport(t, w.B, "check --verbose", true, "failover ok")
 }
@@ -124,4 +126,14 @@ func (w diagnosedWorld) checkInUse(t *testing.T) {
 	w.a.ListEndpoints(t)
 	awaitReport(t, w.B, "check", true, "shop/remote: port 80 cannot fail over to mesh-a, because port 80 of payments.shop.svc has no ready pod in mesh-a")
 	awaitReport(t, w.B, "explain web remote:80", false, "shop/remote:80 has no usable endpoint, and cannot fail over to mesh-a")
+}
+
+func (w diagnosedWorld) checkUnlabeled(t *testing.T) {
+	const warning = "billing/ledger cannot fail over, because its namespace does not have the label"
+	w.B.Apply(t, `{apiVersion: v1, kind: Namespace, metadata: {name: billing}}`)
+	w.B.Apply(t, `{apiVersion: v1, kind: Service, metadata: {name: ledger, namespace: billing, annotations: {`+annotation.KeyFailover+`: mesh-a}},
+spec: {ports: [{port: 80}]}}`)
+	awaitReport(t, w.B, "check", true, warning)
+	w.B.Apply(t, `{apiVersion: v1, kind: Namespace, metadata: {name: billing, labels: {`+annotation.KeyServices+`: "true"}}}`)
+	awaitReport(t, w.B, "check", true, "!"+warning, "mesh-a does not offer port 80 of ledger.billing.svc")
 }

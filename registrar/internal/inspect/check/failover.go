@@ -25,15 +25,24 @@ type IngressTest struct {
 // checkFailovers reports the failovers that are in use or would not work. Only mistakes that nothing in the other mesh can
 // resolve safely fail the check. The check of Kubernetes Services reports invalid entries.
 func checkFailovers(f NodeFacts) *Result {
-	out, total := &Result{}, 0
+	out, total := &Result{}, len(f.UnlabeledFailovers)
+	for _, key := range f.UnlabeledFailovers {
+		out.add(false, Finding{
+			Cause: fmt.Sprintf("%s cannot fail over, because its namespace does not have the label %s=true", key, annotation.KeyServices),
+			Fix:   "label the namespace, or remove " + annotation.KeyFailover + " from the Service",
+		})
+	}
 	for _, s := range f.Status.KubeServices {
 		for _, p := range s.Ports {
 			switch failover := p.Failover; {
 			case failover == nil:
 				continue
+			case failover.Obstacle == status.UnknownPeer: // the same finding for all ports, which sortFindings keeps once
+				cause, fix := failover.ExplainObstacle(p.Port)
+				out.add(true, Finding{Cause: fmt.Sprintf("%s cannot fail over to %s, because %s", s.Service, failover.Peer, cause), Detail: describePeers(f.Status.Federation), Fix: fix})
 			case !failover.IsUsable():
 				cause, fix := failover.DescribeUnusable(p.Port)
-				out.add(failover.Obstacle == status.UnknownPeer || failover.Obstacle == status.WithoutTLS, Finding{Cause: s.Service + ": " + cause, Fix: fix})
+				out.add(failover.Obstacle == status.WithoutTLS, Finding{Cause: s.Service + ": " + cause, Fix: fix})
 			case failover.Active && !failover.IsImport:
 				out.add(false, Finding{
 					Cause: fmt.Sprintf("%s: port %d has failed over to %s, because it has no ready pod here", s.Service, p.Port, failover.Peer),
@@ -49,8 +58,21 @@ func checkFailovers(f NodeFacts) *Result {
 	for _, test := range f.Ingresses {
 		out.addIngressTest(test)
 	}
-	out.Problems, out.Warnings, out.Notes = limitLines(out.Problems), limitLines(sortFindings(out.Warnings)), limitNotes(out.Notes)
+	out.Problems, out.Warnings, out.Notes = limitLines(sortFindings(out.Problems)), limitLines(sortFindings(out.Warnings)), limitNotes(out.Notes)
 	return out
+}
+
+// describePeers names the peers that a failover can use. federation may be nil.
+func describePeers(federation *status.Federation) string {
+	if federation == nil || len(federation.Peers) == 0 {
+		return "this mesh has no peers"
+	}
+	var names []string
+	for _, p := range federation.Peers {
+		names = append(names, p.Name)
+	}
+	slices.Sort(names)
+	return "this mesh federates with " + strings.Join(names, ", ")
 }
 
 // addIngressTest warns only of known callers, because a policy may cut off any other pod deliberately.

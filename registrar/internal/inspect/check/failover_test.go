@@ -1,11 +1,14 @@
 package check
 
 import (
+	"maps"
 	"net/netip"
+	"strings"
 	"testing"
 
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/kubectl"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/netpath"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -18,7 +21,7 @@ func newFailoverFacts(f status.Failover) NodeFacts {
 	}}}
 }
 
-// An unknown peer and an offer without TLS fail the check. The other obstacles and a failover in use are warnings, and an import is neither.
+// An offer without TLS fails the check. The other obstacles and a failover in use are warnings, and an import is neither.
 func TestFailovers(t *testing.T) {
 	t.Parallel()
 	const unusable = "shop/payments: port 5432 cannot fail over to mesh-a, because "
@@ -30,13 +33,48 @@ func TestFailovers(t *testing.T) {
 		{status.Failover{}, "ok"},
 		{status.Failover{Active: true, IsImport: true}, "ok"},
 		{status.Failover{Active: true}, "warning: shop/payments: port 5432 has failed over to mesh-a"},
-		{status.Failover{Obstacle: status.UnknownPeer}, "FAILED: " + unusable + "no peer has that name"},
 		{status.Failover{Obstacle: status.WithoutTLS}, "FAILED: " + unusable + "mesh-a offers port 5432 of payments.shop.svc only without TLS"},
 		{status.Failover{Obstacle: status.NotOffered}, "warning: " + unusable + "mesh-a does not offer port 5432 of payments.shop.svc"},
 		{status.Failover{Obstacle: status.NoIngress}, "warning: " + unusable + "the hostname of its ingress has no address"},
 		{status.Failover{Obstacle: status.PeerNotReady}, "warning: " + unusable + "port 5432 of payments.shop.svc has no ready pod in mesh-a"},
 	} {
 		wantOutput(t, newFailoverFacts(tt.failover), "^failover", "failover "+tt.want)
+	}
+}
+
+// An unknown peer fails the check once for all ports of a Service, and the finding names the peers that exist.
+func TestUnknownFailoverPeer(t *testing.T) {
+	t.Parallel()
+	const unknown = "failover FAILED: shop/payments cannot fail over to mesh-a, because no peer has that name: "
+	f := newFailoverFacts(status.Failover{Obstacle: status.UnknownPeer})
+	ports := f.Status.KubeServices[0].Ports
+	ports[0].Failover = ports[1].Failover
+	wantOutput(t, f, "^failover", unknown+"this mesh has no peers: correct "+annotation.KeyFailover)
+	f.Status.Federation = &status.Federation{Peers: []status.Peer{{Name: "west"}, {Name: "east"}}}
+	wantOutput(t, f, "^failover", unknown+"this mesh federates with east, west: correct "+annotation.KeyFailover)
+}
+
+// The annotation has no effect in a namespace without the label, which would otherwise go unnoticed until an outage.
+func TestUnlabeledFailover(t *testing.T) {
+	t.Parallel()
+	wantOutput(t, NodeFacts{UnlabeledFailovers: []model.ServiceKey{{Namespace: "billing", Name: "ledger"}}}, "^failover",
+		"failover warning: billing/ledger cannot fail over, because its namespace does not have the label aether.io/services=true: label the namespace")
+}
+
+// All nodes report the same state of a failover or an export, which the kubectl plugin prints once.
+func TestMergeFailovers(t *testing.T) {
+	t.Parallel()
+	f := newFailoverFacts(status.Failover{Obstacle: status.UnknownPeer})
+	f.Status.Federation = &status.Federation{Peers: []status.Peer{{Name: "mesh-b", Offers: []status.Offer{{Service: "ledger.shop.svc", Problems: []string{"no ready pod"}}}}}}
+	cluster := ClusterFacts{Nodes: []NodeReport{{Node: kubectl.Node{Name: "node1"}, Results: f.Check()}, {Node: kubectl.Node{Name: "node2"}, Results: f.Check()}}}
+	got := map[string]int{}
+	for _, r := range cluster.mergeResults() {
+		if strings.HasSuffix(r.Name, "failover") || strings.HasSuffix(r.Name, "exports") {
+			got[r.Name] += len(r.Problems) + len(r.Warnings)
+		}
+	}
+	if want := map[string]int{"failover": 1, "exports": 1}; !maps.Equal(got, want) {
+		t.Errorf("got these numbers of findings: %v, want %v", got, want)
 	}
 }
 

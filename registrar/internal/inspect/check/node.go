@@ -34,6 +34,8 @@ type NodeFacts struct {
 	Policies   PolicyFacts
 	Ingresses  []IngressTest
 	Exported   []ExportedPort
+	// UnlabeledFailovers are the Services whose failover annotation has no effect, because their namespace is not labeled.
+	UnlabeledFailovers []model.ServiceKey
 	// RouteAccess describes the access rules of the node's pods behind routed ports.
 	RouteAccess []RouteAccess
 	// Expiring lists the identities whose certificate is missing or about to expire.

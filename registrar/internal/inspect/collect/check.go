@@ -52,6 +52,7 @@ func (c *Check) Collect(ctx context.Context) check.NodeFacts {
 	facts.RouteAccess = newRouteJudge(c.src.Kube.Service, facts.Records).listAccess(c.src.Routes.List(), c.src.Pods.Pods())
 	facts.Protocols = c.collectProtocolFacts()
 	facts.Policies, facts.Exported = c.collectPolicyFacts(), c.listExportedPorts()
+	facts.UnlabeledFailovers = selectUnlabeled(c.src.Kube.ListFailovers())
 	facts.SocketLB = testSocketLB(ctx, facts.Status.KubeServices)
 	return facts
 }

@@ -38,6 +38,16 @@ func preferFamily(addresses []netip.AddrPort, like netip.Addr) []netip.AddrPort 
 	return addresses
 }
 
+// selectUnlabeled returns the Services whose namespace is not labeled. The status omits them.
+func selectUnlabeled(views []services.View) (keys []model.ServiceKey) {
+	for _, v := range views {
+		if !v.Labeled {
+			keys = append(keys, v.Key)
+		}
+	}
+	return keys
+}
+
 // testIngresses connects to the ingresses of the usable failovers, from one pod of each workload that has called such a
 // port recently, or that has an egress policy.
 func (c *Check) testIngresses(ctx context.Context, all []status.KubeService, recent []traffic.Recent) []check.IngressTest {
