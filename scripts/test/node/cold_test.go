@@ -137,9 +137,16 @@ func TestDefaultPortChange(t *testing.T) {
 	}
 }
 
-// A request for a port is still retried on another pod if that port becomes the default during its first attempt. Envoy
+// A request for a port is still retried on another pod if the default port changes during its first attempt. Envoy
 // looks the request's cluster up again for the retry.
 func TestRetryDuringDefaultPortChange(t *testing.T) {
+	t.Run("new default", func(t *testing.T) { checkRetryDuringChange(t, "8080") })
+	t.Run("old default", func(t *testing.T) { checkRetryDuringChange(t, "9090") })
+}
+
+// checkRetryDuringChange calls a port while the default port changes from 9090 to 8080.
+func checkRetryDuringChange(t *testing.T, called string) {
+	t.Helper()
 	n := startNode(t, node.Options{})
 	var pods []*node.Pod
 	for i, primary := range []string{"8080", "9090", "9090"} {
@@ -158,13 +165,13 @@ func TestRetryDuringDefaultPortChange(t *testing.T) {
 	})
 	inPod(t, pods[1], "nft", "add table inet silent; add chain inet silent in { type filter hook prerouting priority -400; }; "+
 		"add rule inet silent in tcp dport 15008 tcp flags syn counter drop")
-	requests := load.Get(t, client, "-rate", "50", "-c", "4", "http://"+bare+":8080/")
+	requests := load.Get(t, client, "-rate", "50", "-c", "4", "http://"+bare+":"+called+"/")
 	wait.Until(t, "a request waits for the silent pod", func() bool {
 		rules, err := pods[1].Exec(t.Context(), "nft", "list", "table", "inet", "silent")
 		return err == nil && !strings.Contains(rules, "packets 0 ")
 	})
 	must(t, pods[2].Del(t.Context())) // one pod declares each port, so the lower number wins
-	requests.Stop(t, load.Want{})
+	requests.Stop(t, load.Want{From: []string{"*:" + called}})
 }
 
 const (

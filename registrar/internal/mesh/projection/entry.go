@@ -162,7 +162,7 @@ func (e *Engine) loadEntry(n Entry) error {
 		e.changes.ensure(s.key).Entry = true
 	}
 	s.token = e.steps.nextToken()
-	s.refuseBare = s.step == Splitting && s.desiredBarePort().Number == 0
+	s.next = s.desiredBarePort()
 	if err := e.index.loadFlat(s, n); err != nil {
 		return err
 	}

@@ -247,6 +247,7 @@ func (w *world) noteCommitted() {
 				w.portless[s] = map[string]bool{}
 			}
 			w.portless[s][strconv.Itoa(int(v.Committed))] = true
+			w.portless[s][strconv.Itoa(int(v.Default))] = true
 		}
 	}
 }

@@ -145,6 +145,8 @@ type lookupResult struct {
 	def     definition
 	// former is set if the name is an HTTP destination whose service is gone or leaving.
 	former bool
+	// isPortless is set if the name is a hostname without a port.
+	isPortless bool
 }
 
 // lookupName resolves a cluster name. Names are compared in lowercase, but the definition keeps the name as Envoy
@@ -174,6 +176,17 @@ func (x *serviceIndex) lookupName(name string) lookupResult {
 	return x.findImported(name)
 }
 
+// lookupTarget is like lookupName, for the part of a subset's or a backend's name that names the port. Only requests without a
+// port use such a cluster of a portless name, so it follows a new default port before the bare cluster does.
+func (x *serviceIndex) lookupTarget(name string) lookupResult {
+	f := x.lookupName(name)
+	if f.isPortless {
+		p := f.service.portlessPort()
+		f.def.port, f.def.protocol = p.Number, p.Protocol
+	}
+	return f
+}
+
 // findPort implements lookupName for a parsed name. host is in lowercase, number is 0 if the name has no port, and
 // s is the service that owns the host, or nil.
 func findPort(name, host string, number uint16, s *service) lookupResult {
@@ -187,6 +200,7 @@ func findPort(name, host string, number uint16, s *service) lookupResult {
 	}
 	f.def = definition{name: name, bare: f.base, port: number}
 	if number == 0 {
+		f.isPortless = true
 		f.def.port = s.bare.Number
 		f.def.protocol = s.bare.Protocol
 	} else if p, ok := s.portProtocol(number); ok {
@@ -238,7 +252,7 @@ func (x *serviceIndex) findHTTPDestination(name, address string) lookupResult {
 	}
 	p := port.Port{Number: dest.Port()}
 	if p.Number == defaultHTTPPort {
-		p = f.service.bare
+		p = f.service.portlessPort()
 	} else if protocol, ok := f.service.portProtocol(p.Number); ok {
 		p.Protocol = protocol
 	}

@@ -30,7 +30,7 @@ func NameBackend(domain string, ref model.BackendRef, selected map[string]string
 // findBackend implements lookupName for a route's backend. The result is an alias whose port does not depend on the current
 // step. Its SNI contains the service, because the request's authority names the route's parent.
 func (x *serviceIndex) findBackend(name, target string) lookupResult {
-	f := x.lookupName(target)
+	f := x.lookupTarget(target)
 	if f.match == foreign {
 		return f
 	}
@@ -98,9 +98,10 @@ func (s *service) isDefaultUnknown() bool {
 
 // Routing holds what is needed to add routes to a service's virtual hosts in its current step.
 type Routing struct {
-	name      string
-	committed uint16
-	isSplit   bool
+	name string
+	// portless is the port that requests without a port reach, or 0.
+	portless uint16
+	isSplit  bool
 	// vips are invalid if the service shares its addresses.
 	vips [2]netip.Addr
 }
@@ -113,7 +114,7 @@ func (e *Engine) Routing(key model.ServiceKey) Routing {
 		return Routing{}
 	}
 	v4, v6 := e.index.vips.addrsOf(key)
-	return Routing{name: s.routedName(), committed: s.bare.Number, isSplit: s.isSplit(), vips: [...]netip.Addr{v4, v6}}
+	return Routing{name: s.routedName(), portless: s.portlessPort().Number, isSplit: s.isSplit(), vips: [...]netip.Addr{v4, v6}}
 }
 
 // RoutedHost replaces a virtual host of a service that has routes on any of its ports.
@@ -126,12 +127,9 @@ type RoutedHost struct {
 }
 
 // ReplaceHost returns the replacement of a virtual host. ByName is only valid if the host has a cluster.
-//
-// While the default port changes, Envoy may have either port behind the bare cluster. A request without a port could then
-// reach the pods of a port with routes. It therefore uses the explicit port's cluster during these steps.
 func (r Routing) ReplaceHost(h VirtualHost) RoutedHost {
-	out, isBare := RoutedHost{Port: r.committed, ByName: h}, h.Name == r.name
-	if h.Cluster == "" && (!isBare || r.committed == 0) {
+	out, isBare := RoutedHost{Port: r.portless, ByName: h}, h.Name == r.name
+	if h.Cluster == "" && (!isBare || r.portless == 0) {
 		return out // its addresses lead to no cluster either
 	}
 	if !isBare {
@@ -142,9 +140,8 @@ func (r Routing) ReplaceHost(h VirtualHost) RoutedHost {
 	if isBare {
 		dialed = append(dialed, defaultHTTPPort)
 	}
-	if isBare && r.isSplit {
-		out.ByName.Cluster += ":" + portText(out.Port)
-	} else if out.Port != defaultHTTPPort {
+	// While split, the default port has its own virtual host.
+	if (!isBare || !r.isSplit) && out.Port != defaultHTTPPort {
 		dialed = append(dialed, out.Port)
 	}
 	if !r.vips[0].IsValid() {

@@ -111,7 +111,7 @@ func TestRoutedHostsAvoidChangingCluster(t *testing.T) {
 		advanceStep(t, e, "shop/pay")
 	}
 	checkEqual(t, "requests without a port", got, []string{
-		"splitting 8080 aether.internal:8080 http://VIP:8080", "moving 9090 aether.internal:9090 http://VIP:9090", "joining 9090 aether.internal http://VIP:9090",
+		"splitting 9090 aether.internal:9090 http://VIP:9090", "moving 9090 aether.internal:9090 http://VIP:9090", "joining 9090 aether.internal http://VIP:9090",
 	})
 }
 

@@ -79,7 +79,7 @@ func escapeTerm(text string) string {
 // port does not depend on the current step, because no other name's route refers to it. whole is the name without
 // the selector.
 func (x *serviceIndex) findSubset(name, whole, text string) lookupResult {
-	f := x.lookupName(whole)
+	f := x.lookupTarget(whole)
 	if _, err := url.ParseQuery(text); err != nil || text == "" || f.match == foreign {
 		return lookupResult{match: foreign}
 	}

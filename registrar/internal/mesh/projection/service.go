@@ -48,10 +48,10 @@ type service struct {
 	bare port.Port
 	// flat is set if the clusters use the flat name.
 	flat bool
-	// refuseBare is set if, while Splitting, requests to the bare name are refused instead of routed to bare.
-	refuseBare bool
-	step       Step
-	token      uint64
+	// next is the port that Splitting leads to. If its number is 0, requests to the bare name are refused in that step.
+	next  port.Port
+	step  Step
+	token uint64
 	// retired are cluster names that Envoy must not keep, sorted.
 	retired []string
 	// idleSince is when the last endpoint was removed; zero while there is one.
@@ -83,6 +83,15 @@ func (s *service) desiredBarePort() port.Port {
 		return port.Port{}
 	}
 	return s.def
+}
+
+// portlessPort returns the port that requests without a port reach. While Splitting, that is already the new default
+// port, although the bare cluster still has the old one.
+func (s *service) portlessPort() port.Port {
+	if s.step == Splitting && s.next.Number != 0 {
+		return s.next
+	}
+	return s.bare
 }
 
 // portProtocol returns the decided protocol of an advertised port.

@@ -11,13 +11,16 @@ import (
 // Step is the current step of a change that Envoy has to apply in order. A View shows the virtual hosts and
 // clusters of one step. F is the bare name, d the port of cluster F (View.Committed), p any HTTP port.
 //
-// A change of the default port; if the new one is a tcp port, "-> F" becomes "refused":
+// A change of the default port to n; if that is a tcp port, [F] is refused from Splitting on:
 //
 //	Settled   [F, F:d] -> F      [F:p] -> F:p            nothing awaited
-//	Splitting [F] -> F           [F:p] -> F:p, also d    the route table
-//	Moving    as Splitting, cluster F is the new d's     cluster F, its load assignment;
+//	Splitting [F] -> F:n         [F:p] -> F:p, also d    the route table
+//	Moving    as Splitting, cluster F has port n         cluster F, its load assignment;
 //	                                                     likewise for the other spelling
-//	Joining   as Settled, with the new d                 the route table
+//	Joining   as Settled, with n as d                    the route table
+//
+// No route leads to cluster F while Splitting and Moving. The caller can therefore wait for the retries of requests
+// for F:d, which still use that cluster, without delaying the new default port.
 //
 // If the default port changes again during the change, the service goes back to a step that splits, so F:p never
 // leads to a cluster whose port is about to change.
@@ -41,7 +44,7 @@ type Step uint8
 const (
 	// Settled means that no change is in progress.
 	Settled Step = iota
-	// Splitting routes explicit ports to separate clusters instead of cluster F.
+	// Splitting routes all requests to the clusters of explicit ports instead of cluster F.
 	Splitting
 	// Moving changes cluster F to its new port.
 	Moving
@@ -138,14 +141,14 @@ type stepMachine struct {
 	lastToken uint64
 }
 
-// advanceSplit continues after Splitting, when no explicit port is routed to the bare cluster.
+// advanceSplit continues after Splitting, when no request is routed to the bare cluster.
 func (m *stepMachine) advanceSplit(s *service) {
 	want := s.desiredBarePort()
 	switch want.Number {
 	case s.bare.Number:
 		m.beginStep(s, Joining) // the default port changed back meanwhile
 	case 0:
-		s.bare = port.Port{} // with refuseBare, portless requests are not routed to it either
+		s.bare = port.Port{}
 		m.finishChange(s)
 	default:
 		s.bare = want
@@ -174,7 +177,7 @@ func (m *stepMachine) stepDefault(s *service) {
 			m.beginSplitting(s, want)
 		}
 	case Splitting:
-		if s.refuseBare != (want.Number == 0) {
+		if s.next != want {
 			m.beginSplitting(s, want) // the virtual hosts differ: await them again
 		}
 	case Moving:
@@ -194,7 +197,7 @@ func (m *stepMachine) stepDefault(s *service) {
 
 // beginSplitting starts Splitting toward want.
 func (m *stepMachine) beginSplitting(s *service, want port.Port) {
-	s.refuseBare = want.Number == 0
+	s.next = want
 	// The default port's explicit spellings get separate clusters again.
 	suffix := ":" + portText(s.bare.Number)
 	s.retired = slices.DeleteFunc(s.retired, func(name string) bool { return strings.HasSuffix(name, suffix) })
@@ -221,6 +224,7 @@ func (m *stepMachine) beginStep(s *service, step Step) {
 	m.index.unretireClusters(s)
 	if s.bare.Number != 0 {
 		s.touched.add(s.bare.Number)
+		s.touched.add(s.portlessPort().Number)
 	}
 	c := m.changes.ensure(s.key)
 	c.Shape, c.Clusters, c.Entry = true, true, true

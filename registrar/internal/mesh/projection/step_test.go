@@ -21,7 +21,7 @@ func TestDefaultChange(t *testing.T) {
 	const svc, f = "default/s", "s.aether.internal"
 	e := changeDefault(t)
 	split := []string{
-		"s s.default -> s", "s:8080 s.default:8080 -> s:8080", "s:9090 s.default:9090 -> s:9090", "s:* s.default:* -> refuse",
+		"s s.default -> s:9090", "s:8080 s.default:8080 -> s:8080", "s:9090 s.default:9090 -> s:9090", "s:* s.default:* -> refuse",
 	}
 	for _, want := range []struct {
 		step            Step
@@ -96,6 +96,36 @@ func TestDefaultChange(t *testing.T) {
 	v := mustView(t, e, svc)
 	checkEqual(t, "back", formatClusters(v), []string{"s 8080 http: a b c", "s:9090 9090 http: a b c"})
 	checkEqual(t, "retired", v.Retired, []string{f + ":8080", "s.default.aether.internal:8080"})
+}
+
+// While Splitting, cluster F keeps the old port for retries. Every other way to call without a port has the new one, even if
+// the default port changes again.
+func TestSplittingDoesNotDelayDefault(t *testing.T) {
+	t.Parallel()
+	const svc, f = "default/s", "s.aether.internal"
+	e := newEngine(t, testConfig(), newPod("a", svc, "10.0.0.1", "7000+ 8080*+ 9090+"))
+	names := []string{f + "?pod=a", backendPrefix + f, "http://" + mustView(t, e, svc).VIP4.String() + ":80"}
+	for _, name := range names {
+		checkEqual(t, name+" at first", e.Resolve(name).Cluster.ID.Port, 8080)
+	}
+	for _, next := range []struct {
+		ports string
+		want  uint16
+	}{{"7000+ 8080+ 9090*+", 9090}, {"7000*+ 8080+ 9090+", 7000}, {"7000+ 8080*+ 9090+", 8080}} {
+		e.TakeDirty()
+		upsertPods(t, e, newPod("a", svc, "10.0.0.1", next.ports))
+		if changes := e.TakeDirty(); len(changes) != 1 || !changes[0].Clusters || !slices.Contains(changes[0].Ports, next.want) {
+			t.Errorf("default port %d: changes %+v", next.want, changes)
+		}
+		v := mustView(t, e, svc)
+		checkEqual(t, "step", v.Step, Splitting)
+		checkEqual(t, "cluster F", e.Resolve(f).Cluster.ID.Port, 8080)
+		routed, _ := v.Route(0)
+		checkEqual(t, "the hostname", routed.Name, f+":"+portText(next.want))
+		for _, name := range names {
+			checkEqual(t, name, e.Resolve(name).Cluster.ID.Port, next.want)
+		}
+	}
 }
 
 // The steps also work without an Envoy: the publisher advances immediately, and the result is the same as for a new
@@ -202,7 +232,7 @@ func TestDefaultBecomesTCPAndBack(t *testing.T) {
 	upsertPods(t, e, newPod("a", svc, "10.0.0.1", "5432=tcp+ 8080*+"))
 	v = mustView(t, e, svc)
 	checkEqual(t, "step", v.Step, Moving)
-	checkEqual(t, "hosts", formatHosts(v), []string{"s s.default -> s", "s:8080 s.default:8080 -> s:8080", "s:* s.default:* -> refuse"})
+	checkEqual(t, "hosts", formatHosts(v), []string{"s s.default -> s:8080", "s:8080 s.default:8080 -> s:8080", "s:* s.default:* -> refuse"})
 	advanceAll(e)
 	checkEqual(t, "back", formatClusters(mustView(t, e, svc))[0], "s 8080 http: a")
 	checkEqual(t, "retired", mustView(t, e, svc).Retired, []string{"s.aether.internal:8080", "s.default.aether.internal:8080"})
@@ -216,7 +246,7 @@ func TestDefaultPortVanishes(t *testing.T) {
 	e := newEngine(t, testConfig(), newPod("a", svc, "10.0.0.1", "8080=h2*+"))
 	upsertPods(t, e, newPod("a", svc, "10.0.0.1", "9090*+"))
 	v := mustView(t, e, svc)
-	checkEqual(t, "hosts", formatHosts(v), []string{"s s.default -> s", "s:9090 s.default:9090 -> s:9090", "s:* s.default:* -> refuse"})
+	checkEqual(t, "hosts", formatHosts(v), []string{"s s.default -> s:9090", "s:9090 s.default:9090 -> s:9090", "s:* s.default:* -> refuse"})
 	checkEqual(t, "clusters", formatClusters(v), []string{"s 8080 h2:", "s:9090 9090 http: a"})
 	advanceAll(e)
 	v = mustView(t, e, svc)

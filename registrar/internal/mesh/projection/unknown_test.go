@@ -143,7 +143,7 @@ func TestHTTPDestinations(t *testing.T) {
 		c, _ := e.Cluster(address + ":80")
 		return c.SNI
 	}
-	checkEqual(t, "port 80 before the change", sni(), "http.8080.s.default")
+	checkEqual(t, "port 80 during the change", sni(), "http.9090.s.default")
 	advanceAll(e)
 	checkEqual(t, "port 80 after the change", sni(), "http.9090.s.default")
 }
@@ -153,7 +153,7 @@ func TestFindHTTPPort(t *testing.T) {
 	t.Parallel()
 	e := changeDefault(t)
 	vip := mustView(t, e, "default/s").VIP4
-	for dialed, want := range map[uint16]uint16{9090: 9090, 80: 8080, 443: 0} {
+	for dialed, want := range map[uint16]uint16{9090: 9090, 80: 9090, 443: 0} {
 		key, found, ok := e.FindHTTPPort(netip.AddrPortFrom(vip, dialed))
 		if found.Number != want || ok != (want != 0) || ok && key.String() != "default/s" {
 			t.Errorf("port %d: got %v, %v, %t, want port %d", dialed, key, found, ok, want)
@@ -420,10 +420,9 @@ func TestUpstreamClusters(t *testing.T) {
 	} {
 		checkEqual(t, tt.ref+" from "+tt.from, e.UpstreamClusters(tt.ref, tt.from), tt.want)
 	}
-	// During a change of the default port, clusters that exist only for that change
-	// are not returned.
+	// During a change of the default port, requests also use the cluster of its explicit name.
 	upsertPods(t, e, newPod("a", "default/payments", "10.0.0.1", "5432=tcp+ 8080+ 9090*+"))
-	checkEqual(t, "splitting", e.UpstreamClusters("payments", "shop"), []string{"payments.aether.internal", "payments.aether.internal:9090"})
+	checkEqual(t, "splitting", e.UpstreamClusters("payments", "shop"), []string{"payments.aether.internal", "payments.aether.internal:8080", "payments.aether.internal:9090"})
 	advanceAll(e)
 	checkEqual(t, "changed", e.UpstreamClusters("payments", "shop"), []string{"payments.aether.internal", "payments.aether.internal:8080"})
 }

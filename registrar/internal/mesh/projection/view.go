@@ -180,11 +180,12 @@ func (s *service) virtualHosts() []VirtualHost {
 	}
 	bare := VirtualHost{Name: name}
 	bare.Domains = append(bare.Domains, names...)
-	if s.bare.Number != 0 && (s.step != Splitting || !s.refuseBare) {
-		bare.Cluster = name
-	}
-	if s.bare.Number != 0 && !s.isSplit() {
-		bare.Domains = withDefault(names, portText(s.bare.Number))
+	switch number := s.portlessPort().Number; {
+	case number == 0, s.step == Splitting && s.next.Number == 0:
+	case !s.isSplit():
+		bare.Cluster, bare.Domains = name, withDefault(names, portText(number))
+	case s.servesPort(number, port.ClassHTTP):
+		bare.Cluster = name + ":" + portText(number)
 	}
 	out := []VirtualHost{bare}
 	for _, p := range s.ports {
@@ -345,12 +346,8 @@ func (e *Engine) UpstreamClusters(ref, fromNamespace string) []string {
 		return nil
 	}
 	var out []string
-	name := s.routedName()
-	for _, d := range s.clustersOf(name) {
-		// The port of the bare cluster has a separate cluster only during a change.
-		if d.name == name || d.port != s.bare.Number {
-			out = append(out, d.name)
-		}
+	for _, d := range s.clustersOf(s.routedName()) {
+		out = append(out, d.name)
 	}
 	return out
 }

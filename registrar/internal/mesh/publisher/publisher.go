@@ -59,7 +59,7 @@ type Config struct {
 	Series *series.Holder
 	// XDSSocket is named in messages when no Envoy is connected.
 	XDSSocket string
-	// RetireDelay is how long a port keeps its own cluster after it has become the default port, for the retries of
+	// RetireDelay is how long a change of the default port keeps a cluster that routes no longer use, for the retries of
 	// requests that were routed to that cluster.
 	RetireDelay time.Duration
 	// Shares says whether what exceeds a namespace's share is refused.

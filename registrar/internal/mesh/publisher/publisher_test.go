@@ -670,7 +670,7 @@ func TestDefaultPortChange(t *testing.T) {
 	f.upsertPod("b", "10.1.0.3", 9090, "8080 9090")
 	waitFor(t, ads, resourcev3.RouteType, "step 1", func(st *xdstest.State) bool {
 		r := getRoutes(st)
-		return r[bare] == bare && r[bare+":8080"] == bare+":8080" && r[bare+":9090"] == bare+":9090"
+		return r[bare] == bare+":9090" && r[bare+":8080"] == bare+":8080" && r[bare+":9090"] == bare+":9090"
 	})
 	must(t, odcds.Subscribe(resourcev3.ClusterType, bare+":8080", bare+":9090"))
 	waitFor(t, odcds, resourcev3.ClusterType, "both explicit clusters", func(st *xdstest.State) bool {

@@ -43,9 +43,9 @@ func (p *Publisher) awaitStep(key model.ServiceKey) {
 		return
 	}
 	step := &awaitedStep{token: view.Token, since: p.cfg.Now()}
-	if view.Step == projection.Joining {
-		// The next step removes a cluster. Envoy looks a request's cluster up again for each retry, and responds with
-		// "no healthy upstream" if it is gone.
+	if view.Step == projection.Splitting || view.Step == projection.Joining {
+		// The next step removes a cluster or changes its port. Envoy looks a request's cluster up again for each retry, which
+		// would then find no cluster, or be refused by the other port.
 		step.delay = p.cfg.RetireDelay
 	}
 	p.registerStep(key, step, p.awaitKeys(view.Await))
