@@ -2,6 +2,7 @@ package kube
 
 import (
 	"log/slog"
+	"maps"
 	"net/netip"
 	"slices"
 
@@ -192,17 +193,22 @@ func isKubeKey(key cache.Key) bool {
 
 // renew applies the current state of the clusters and load assignments that a client needs, as one batch.
 func (c *clusterTable) renew(names []string) {
-	for i, name := range names {
-		names[i] = cache.FindCluster(name)
+	// A client can subscribe at any time. Each cluster is therefore checked only once, or it could be sent without a claim on memory.
+	// A later subscription is handled with the next demand.
+	withCluster := map[string]bool{}
+	note := func(name string) { withCluster[name] = c.isWanted(cache.Key{Kind: cache.OnDemandCluster, Name: name}) }
+	for _, name := range names {
+		note(cache.FindCluster(name))
 	}
-	slices.Sort(names)
-	if names = append(names, c.claimMemory(names)...); len(names) == 0 {
+	for _, name := range c.claimMemory(withCluster) { // these have a claim
+		note(name)
+	}
+	if len(withCluster) == 0 {
 		return
 	}
-	slices.Sort(names)
 	b := batch.New(c.log)
-	for _, name := range slices.Compact(names) {
-		c.renewName(b, name)
+	for _, name := range slices.Sorted(maps.Keys(withCluster)) {
+		c.renewName(b, name, withCluster[name])
 	}
 	b.ApplyTo(c.cache)
 	// This is a second batch, because a set takes precedence over a removal in the same batch.
@@ -215,12 +221,11 @@ func (c *clusterTable) renew(names []string) {
 	}
 }
 
-func (c *clusterTable) renewName(b *batch.Batch, name string) {
+func (c *clusterTable) renewName(b *batch.Batch, name string, withCluster bool) {
 	cluster, assignments := cache.Key{Kind: cache.OnDemandCluster, Name: name}, listAssignmentKeys(name)
 	if !c.isNeeded(name) {
 		return
 	}
-	withCluster := c.isWanted(cluster)
 	if c.budget.IsRefused(name) {
 		c.remove(b, assignments...)
 		c.refuseCluster(b, cluster)

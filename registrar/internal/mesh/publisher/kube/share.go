@@ -1,8 +1,10 @@
 package kube
 
 import (
+	"maps"
 	"math"
 	"net/netip"
+	"slices"
 
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
@@ -11,12 +13,12 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-// claimMemory updates the claims of these clusters, and returns all clusters that are now refused or no longer refused.
-func (c *clusterTable) claimMemory(names []string) (changed []string) {
+// claimMemory updates the claims of the clusters in isWanted, and returns all clusters that are now refused or no longer refused.
+func (c *clusterTable) claimMemory(isWanted map[string]bool) (changed []string) {
 	sizes := map[model.ServiceKey]int{} // a Service can have thousands of ports, and HasStickyPort looks at each endpoint
-	for _, name := range names {
+	for _, name := range slices.Sorted(maps.Keys(isWanted)) {
 		key, endpoints, ok := c.measureCluster(name)
-		if !ok || !c.isWanted(cache.Key{Kind: cache.OnDemandCluster, Name: name}) {
+		if !ok || !isWanted[name] {
 			c.removeClaim(name)
 			continue
 		}
