@@ -38,8 +38,8 @@ type OutsideTraffic struct {
 	Open, Connecting map[Destination]int
 }
 
-// ReadOutside returns the counts of OutsideTable in the namespace at path. If the namespace no longer exists, the error wraps
-// fs.ErrNotExist.
+// ReadOutside returns the counts of OutsideTable in the namespace at path. It fails until EnsureOutside has programmed the whole
+// table. If the namespace no longer exists, the error wraps fs.ErrNotExist.
 //
 // Open has only the servers for which selects returns true, but Connecting has all. Listing them takes milliseconds, and a nil
 // selects omits both.
@@ -71,8 +71,16 @@ func readOutside(c conn, path string, selects func(netip.AddrPort) bool) (t Outs
 		return t, err
 	}
 	counters, err := table{name: OutsideTable}.readCounters(c)
-	t.Overflow = counters[counterOverflow]
-	return t, err
+	if err != nil {
+		return t, err
+	}
+	// The counter is created together with the rules, after the sets. Without it, the table counts nothing.
+	overflow, ok := counters[counterOverflow]
+	if !ok {
+		return t, fmt.Errorf("read counter %s: %w", counterOverflow, errNoObject)
+	}
+	t.Overflow = overflow
+	return t, nil
 }
 
 func readDestinations(c conn, kind string) (map[Destination]Counter, error) {

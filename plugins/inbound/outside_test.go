@@ -214,6 +214,23 @@ func TestOutsideOverflow(t *testing.T) {
 	}
 }
 
+// EnsureOutside creates the sets before the rest of the table. In between, the table misses every connection, so a reading must fail.
+func TestOutsideWithOnlySets(t *testing.T) {
+	t.Parallel()
+	r := newOutsideRig(t)
+	commands := []string{"flush table inet portolan_outside", "delete counter inet portolan_outside overflow"}
+	for _, chain := range []string{"postrouting", "input", "new", "count", "answered"} {
+		commands = append(commands, "delete chain inet portolan_outside "+chain)
+	}
+	r.pod.Exec(t, "nft", strings.Join(commands, "; "))
+	if _, err := inbound.ReadOutside(r.pod.Path, nil); err == nil || errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("got %v, want an error that does not mean a deleted pod", err)
+	}
+	r.ensureOutside(true)
+	caller{in: r.pod}.isAdmitted(t, at(ipv4.client, 443))
+	r.checkOutside(map[inbound.Destination]string{toTCP(ipv4.client, 443): "1/1"})
+}
+
 // An intact table keeps its counts, a damaged one is replaced, and both ways of removing it work.
 func TestOutsideRepair(t *testing.T) {
 	t.Parallel()
