@@ -27,8 +27,8 @@ func NameBackend(domain string, ref model.BackendRef, selected map[string]string
 	return name
 }
 
-// findBackend implements lookupName for a route's backend. The result is an alias whose port does not depend on the current
-// step. Its SNI contains the service, because the request's authority names the route's parent.
+// findBackend implements lookupName for a route's backend. The result is an alias. Its SNI contains the service, because
+// the request's authority names the route's parent.
 func (x *serviceIndex) findBackend(name, target string) lookupResult {
 	f := x.lookupTarget(target)
 	if f.match == foreign {
