@@ -111,13 +111,16 @@ func (w diagnosedWorld) checkInUse(t *testing.T) {
 
 	remote := createImport(t, w.B, "remote", "mesh-a/payments")
 	w.B.ApplyRoute(t, controlplane.Route{Namespace: clusterpair.Namespace, Name: "split", Parent: controlplane.ServiceRef("payments", 80)},
-		controlplane.Backends(controlplane.ServiceRef("payments", 80, "weight: 90"), controlplane.ServiceRef("remote", 80, "weight: 10")))
+		controlplane.Backends(controlplane.ServiceRef("payments", 80, "weight: 90"), controlplane.ServiceRef("remote", 80, "weight: 10")),
+		"matches: [{headers: [{name: x-backend, value: payments}]}], "+controlplane.Backends(controlplane.ServiceRef("payments", 80)))
 	awaitReport(t, w.B, "explain web remote:80", true, "shop/web reaches shop/remote:80 in the mesh mesh-a")
 	awaitReport(t, w.B, "explain --verbose web payments:80", true, "10% to ", "connects to 1 of 1 ingresses")
 	awaitReport(t, w.B, "check --verbose", true, "shop/payments: port 80 has failed over to mesh-a", "Kubernetes Services ok", "routes ok", "!shop/remote: port")
 
 	w.A.AnnotatePod(t, &node.Pod{Spec: w.a.pod.Endpoint.Spec}, map[string]string{annotation.KeyAllow: "*=ns/shop/sa/web"})
-	awaitHTTP(t, w.web, w.b.Address(80), "403 not allowed") // the rule is in force before the new caller's first request
+	// Wait until the rule is in force, before the new caller's first request. The header avoids the split, which could make web a
+	// refused caller of remote too.
+	awaitHTTP(t, w.web, w.b.Address(80), "403 not allowed", "--header", "x-backend: payments")
 	refused := w.B.AddPod(t, "cron", node.PodSpec{Name: "refused"})
 	awaitHTTP(t, refused, remote.Address(80), "403 not allowed")
 	awaitReport(t, w.B, "explain refused remote:80", false, "earlier calls were refused", "the access rule in mesh-a admits spiffe://mesh-b.example/ns/shop/sa/cron")
