@@ -134,9 +134,11 @@ func (w diagnosedWorld) checkInUse(t *testing.T) {
 func (w diagnosedWorld) checkUnlabeled(t *testing.T) {
 	const warning = "billing/ledger cannot fail over, because its namespace does not have the label"
 	w.B.Apply(t, `{apiVersion: v1, kind: Namespace, metadata: {name: billing}}`)
+	w.B.Apply(t, `{apiVersion: v1, kind: Service, metadata: {name: local, namespace: billing, annotations: {`+annotation.KeyFailover+`: "off"}},
+spec: {ports: [{port: 80}]}}`)
 	w.B.Apply(t, `{apiVersion: v1, kind: Service, metadata: {name: ledger, namespace: billing, annotations: {`+annotation.KeyFailover+`: mesh-a}},
 spec: {ports: [{port: 80}]}}`)
-	awaitReport(t, w.B, "check", true, warning)
+	awaitReport(t, w.B, "check", true, warning, "!billing/local cannot")
 	w.B.Apply(t, `{apiVersion: v1, kind: Namespace, metadata: {name: billing, labels: {`+annotation.KeyServices+`: "true"}}}`)
 	awaitReport(t, w.B, "check", true, "!"+warning, "mesh-a does not offer port 80 of ledger.billing.svc")
 }

@@ -126,7 +126,7 @@ type KubeServices interface {
 	AwaitDestinations(ctx context.Context) error
 	Problem() string
 	Services() []services.View
-	// ListFailovers returns the Services that have the failover annotation, in any namespace.
+	// ListFailovers returns the Services that have a valid failover, in any namespace.
 	ListFailovers() []services.View
 	Service(key model.ServiceKey) (services.View, bool)
 	LookupAddress(address netip.Addr) (services.AddressView, bool)

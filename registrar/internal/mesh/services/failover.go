@@ -175,10 +175,12 @@ func hasFailover(s *model.KubeService) bool {
 	return len(byPort) > 0 && slices.ContainsFunc(s.Ports, func(p model.ServicePort) bool { return byPort.Find(p.Number) != annotation.Failover{} })
 }
 
-// ListFailovers describes the Services that have annotation.KeyFailover, in key order.
+// ListFailovers describes the Services that have a valid entry in annotation.KeyFailover, in key order.
 func (e *Engine) ListFailovers() (out []View) {
 	for _, key := range slices.SortedFunc(maps.Keys(e.failingOver), model.ServiceKey.Compare) {
-		out = append(out, e.describeService(e.services[key]))
+		if s := e.services[key]; hasFailover(s) {
+			out = append(out, e.describeService(s))
+		}
 	}
 	return out
 }
