@@ -163,15 +163,49 @@ func checkRetryDuringChange(t *testing.T, called string) {
 		}
 		return ""
 	})
-	inPod(t, pods[1], "nft", "add table inet silent; add chain inet silent in { type filter hook prerouting priority -400; }; "+
-		"add rule inet silent in tcp dport 15008 tcp flags syn counter drop")
+	awaitAttempt := dropMeshConnections(t, pods[1])
 	requests := load.Get(t, client, "-rate", "50", "-c", "4", "http://"+bare+":"+called+"/")
-	wait.Until(t, "a request waits for the silent pod", func() bool {
-		rules, err := pods[1].Exec(t.Context(), "nft", "list", "table", "inet", "silent")
-		return err == nil && !strings.Contains(rules, "packets 0 ")
-	})
+	awaitAttempt()
 	must(t, pods[2].Del(t.Context())) // one pod declares each port, so the lower number wins
 	requests.Stop(t, load.Want{From: []string{"*:" + called}})
+}
+
+// If the last pod with the old default port is deleted, a waiting request without a port is retried on the new default port.
+func TestRetryAfterDefaultPortVanishes(t *testing.T) {
+	n := startNode(t, node.Options{})
+	var pods []*node.Pod
+	for i, number := range []uint16{8080, 9090} { // the lower number is the default from the start
+		text := fmt.Sprint(number)
+		spec := paymentsPod(fmt.Sprint("payments-", i), text, "http:"+text)
+		spec.Annotations["endpoint.aether.io/port"] = text
+		pods = append(pods, addPod(t, n, spec))
+		waitHealthy(t, n, number, 1)
+	}
+	client := addClient(t, n, "client")
+	awaitAttempt := dropMeshConnections(t, pods[0])
+	var request sync.WaitGroup
+	defer request.Wait()
+	request.Go(func() {
+		if got, err := client.Curl(t.Context(), "http://payments.aether.internal/"); err != nil || !strings.HasSuffix(got.String(), ":9090") {
+			t.Errorf("%s (%v), want port 9090", got, err)
+		}
+	})
+	awaitAttempt()
+	must(t, pods[0].Del(t.Context()))
+}
+
+// dropMeshConnections makes a pod ignore new connections to its mesh port. The result waits until one has been attempted.
+func dropMeshConnections(t *testing.T, pod *node.Pod) (awaitAttempt func()) {
+	t.Helper()
+	inPod(t, pod, "nft", "add table inet silent; add chain inet silent in { type filter hook prerouting priority -400; }; "+
+		"add rule inet silent in tcp dport 15008 tcp flags syn counter drop")
+	return func() {
+		t.Helper()
+		wait.Until(t, "a request waits for the silent pod", func() bool {
+			rules, err := pod.Exec(t.Context(), "nft", "list", "table", "inet", "silent")
+			return err == nil && !strings.Contains(rules, "packets 0 ")
+		})
+	}
 }
 
 const (

@@ -75,8 +75,8 @@ func escapeTerm(text string) string {
 	return string(out)
 }
 
-// findSubset implements lookupName for a subset of the pods behind another name. The result is always an alias,
-// because no other name's route refers to it. whole is the name without the selector.
+// findSubset implements lookupName for a subset of the pods behind another name. The result is always an alias.
+// whole is the name without the selector.
 func (x *serviceIndex) findSubset(name, whole, text string) lookupResult {
 	f := x.lookupTarget(whole)
 	if _, err := url.ParseQuery(text); err != nil || text == "" || f.match == foreign {

@@ -16,7 +16,7 @@ type View struct {
 	// Service is the key of the service.
 	Service model.ServiceKey
 	// Name is the service's bare name F: the name of the cluster to which portless
-	// requests are routed.
+	// requests are routed, except while Splitting and Moving.
 	Name string
 	// Spellings are the names that DNS resolves to the service. Name is first, unless
 	// the flat name is moving from or to another service. Empty while Leaving.
@@ -133,7 +133,7 @@ func (e *Engine) ReadyTCPPorts(key model.ServiceKey) []uint16 {
 	}
 	var out []uint16
 	for _, p := range s.ports {
-		if p.Protocol.Class() == port.ClassTCP && s.isPortReady(p.Number) {
+		if p.Protocol.Class() == port.ClassTCP && s.isPortReady(p.Number, port.ClassTCP) {
 			out = append(out, p.Number)
 		}
 	}

@@ -103,7 +103,7 @@ func (p *Publisher) applyPending() {
 // that they are part of.
 func (p *Publisher) applyServices(ready []model.ServiceKey) {
 	b := batch.New(p.log)
-	var stepping []model.ServiceKey
+	var stepping, delayed []model.ServiceKey
 	urgent := false
 	var waiters []chan struct{}
 	for _, key := range ready {
@@ -118,6 +118,8 @@ func (p *Publisher) applyServices(ready []model.ServiceKey) {
 			p.applyShape(b, key, shape)
 			stepping = append(stepping, key)
 			urgent = urgent || len(shape.Await) > 0
+		} else if step := p.awaited[key]; step != nil && step.servesRetries {
+			delayed = append(delayed, key) // a change of a pod's health can end the delay
 		}
 	}
 	if len(stepping) > 0 {
@@ -127,7 +129,7 @@ func (p *Publisher) applyServices(ready []model.ServiceKey) {
 	p.exports.setIngress(b)
 	b.ApplyTo(p.cache)
 	p.routes.Update(urgent)
-	for _, key := range stepping {
+	for _, key := range slices.Concat(stepping, delayed) {
 		p.awaitStep(key)
 	}
 	for _, ch := range waiters {

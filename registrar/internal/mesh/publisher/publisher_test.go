@@ -700,6 +700,25 @@ func TestDefaultPortChange(t *testing.T) {
 	}
 }
 
+// The old default port's cluster waits for retries only while it has a healthy pod for them.
+func TestRetireDelayEndsWithLastPod(t *testing.T) {
+	t.Parallel()
+	for name, ports := range map[string]string{"port removed": "9090", "port unhealthy": "-8080 9090"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f := startFixture(t, func(cfg *Config) { cfg.RetireDelay = time.Hour })
+			ads, _ := f.connectEnvoy(t, nil)
+			const bare = "payments.aether.internal"
+			f.upsertPod("a", "10.1.0.2", 8080, "8080 9090")
+			waitFor(t, ads, resourcev3.RouteType, "the table", func(st *xdstest.State) bool { return getRoutes(st)[bare+":8080"] == bare })
+			f.upsertPod("a", "10.1.0.2", 9090, "8080 9090")
+			waitFor(t, ads, resourcev3.RouteType, "the split", func(st *xdstest.State) bool { return getRoutes(st)[bare] == bare+":9090" })
+			f.upsertPod("a", "10.1.0.2", 9090, ports)
+			waitFor(t, ads, resourcev3.RouteType, "the moved cluster", func(st *xdstest.State) bool { return getRoutes(st)[bare+":9090"] == bare })
+		})
+	}
+}
+
 // A service expires and appears again before Envoy has received the removal of its upstream clusters, which no pod
 // declares any more. Its steps must await the removals even though the cache has no such clusters, or only their
 // endpoints, because until then Envoy has clusters with the previous ports.

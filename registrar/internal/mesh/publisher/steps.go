@@ -24,16 +24,20 @@ type awaitedStep struct {
 	token  uint64
 	since  time.Time
 	cancel func()
-	// delay is how long the step lasts after its acknowledgements.
-	delay time.Duration
+	// servesRetries is set if the step lasts for Config.RetireDelay after its acknowledgements.
+	servesRetries bool
+	// isDelayed is set once that delay has begun.
+	isDelayed bool
 }
 
 // awaitStep waits for the acknowledgements that the service's current step needs, if any, and then takes the next
 // step. The caller holds mu.
 func (p *Publisher) awaitStep(key model.ServiceKey) {
 	view, _ := p.engine.Shape(key)
+	servesRetries := p.engine.ServesRetries(key)
 	if a := p.awaited[key]; a != nil {
-		if a.token == view.Token && len(view.Await) > 0 {
+		endsDelay := a.servesRetries && !servesRetries
+		if a.token == view.Token && len(view.Await) > 0 && !endsDelay {
 			return
 		}
 		a.cancel()
@@ -42,12 +46,7 @@ func (p *Publisher) awaitStep(key model.ServiceKey) {
 	if len(view.Await) == 0 {
 		return
 	}
-	step := &awaitedStep{token: view.Token, since: p.cfg.Now()}
-	if view.Step == projection.Splitting || view.Step == projection.Joining {
-		// The next step removes a cluster or changes its port. Envoy looks a request's cluster up again for each retry, which
-		// would then find no cluster, or be refused by the other port.
-		step.delay = p.cfg.RetireDelay
-	}
+	step := &awaitedStep{token: view.Token, since: p.cfg.Now(), servesRetries: servesRetries}
 	p.registerStep(key, step, p.awaitKeys(view.Await))
 }
 
@@ -101,9 +100,9 @@ func (p *Publisher) onStep(key model.ServiceKey, step *awaitedStep, keys []cache
 		p.retryLater(key, step, stepRetryDelay, keys)
 	case r.Disconnected && p.cfg.Now().Sub(step.since) < stepReconnectTimeout:
 		p.retryLater(key, step, stepPollInterval, nil)
-	case step.delay > 0:
-		p.retryLater(key, step, step.delay, nil)
-		step.delay = 0
+	case step.servesRetries && !step.isDelayed && p.cfg.RetireDelay > 0:
+		p.retryLater(key, step, p.cfg.RetireDelay, nil)
+		step.isDelayed = true
 	default:
 		delete(p.awaited, key)
 		if p.engine.Advance(key, step.token) {
