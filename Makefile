@@ -371,7 +371,7 @@ test-extended: root ## run the end-to-end tests that are too slow for .ci/run; i
 .PHONY: test-integrations
 test-integrations: root ## run the tests with other projects' programs, two clusters, other kernels and Kubernetes versions, and the release artifacts
 	@LONG=1 scripts/tools/steps.sh ci-programs lab-check test-quickstart test-clusters e2e-certificates e2e-flagger e2e-ingress e2e-telemetry \
-		'test-kubernetes; test-kubernetes-oldest; test-release & nice test-kernels'
+		'test-kubernetes; test-kubernetes-oldest; test-release & test-kernels'
 
 .PHONY: test-random
 test-random: root ## run the package and node tests with full counts, random policies, fuzzing, the simulation and the soak tests

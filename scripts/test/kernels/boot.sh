@@ -59,7 +59,8 @@ parameters=(console=ttyS0 quiet panic=-1 no_timer_check tsc=reliable)
 # These features are expensive to emulate.
 parameters+=(mitigations=off norandmaps init_on_alloc=0 transparent_hugepage=never cryptomgr.notests)
 # With -icount, the guest's clock advances by a nanosecond for each instruction. Timeouts therefore expire as on a
-# real machine, however slow the emulation is and however busy this machine is.
+# real machine, however slow the emulation is. While the guest waits for a shared file, such as a module, its clock follows
+# real time. QEMU must therefore not run with a low CPU priority.
 setpriv --pdeathsig KILL qemu-system-x86_64 -accel tcg -icount shift=0,sleep=on -cpu Westmere -smp 1 -m 3072 \
   -nodefaults -nic none -display none -no-reboot -serial "file:$work/console" "${virtfs[@]}" \
   -kernel "$kernel/vmlinuz" -initrd "$work/initramfs.cpio" \
