@@ -109,13 +109,13 @@ func (s *service) servesPort(number uint16, class port.Class) bool {
 	return ok && p.Class() == class
 }
 
-// isPortReady reports whether a pod is healthy on a port of this wire class.
-func (s *service) isPortReady(number uint16, class port.Class) bool {
+// isPortReady reports whether a pod is healthy on a tcp port.
+func (s *service) isPortReady(number uint16) bool {
 	if p, ok := portOf(s.imported, number); ok {
 		return len(p.Endpoints) > 0
 	}
 	for _, p := range s.profiles {
-		if health, ok := p.endpointHealth(number, class); ok && health == model.Healthy {
+		if health, ok := p.endpointHealth(number, port.ClassTCP); ok && health == model.Healthy {
 			return true
 		}
 	}

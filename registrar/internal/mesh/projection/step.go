@@ -134,18 +134,6 @@ func (e *Engine) Advance(key model.ServiceKey, token uint64) bool {
 	return true
 }
 
-// ServesRetries reports whether the service's next step removes or changes a cluster that the retries of earlier requests
-// still need. Envoy looks a request's cluster up again for each retry. The result can change with a pod's health.
-func (e *Engine) ServesRetries(key model.ServiceKey) bool {
-	e.settleServices()
-	s := e.index.services[key]
-	if s == nil || !s.known {
-		return false
-	}
-	// If the old default port has no healthy pod, only a request without a port can succeed, and it needs the new port.
-	return s.step == Joining || s.step == Splitting && s.isPortReady(s.bare.Number, port.ClassHTTP)
-}
-
 // stepMachine moves services from one Step to the next. It gives each step a token and reports the step as a Change.
 type stepMachine struct {
 	index     *serviceIndex

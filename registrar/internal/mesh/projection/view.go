@@ -133,11 +133,20 @@ func (e *Engine) ReadyTCPPorts(key model.ServiceKey) []uint16 {
 	}
 	var out []uint16
 	for _, p := range s.ports {
-		if p.Protocol.Class() == port.ClassTCP && s.isPortReady(p.Number, port.ClassTCP) {
+		if p.Protocol.Class() == port.ClassTCP && s.isPortReady(p.Number) {
 			out = append(out, p.Number)
 		}
 	}
 	return out
+}
+
+// ServesRetries reports whether the next step removes or changes a cluster that the retries of earlier requests still need.
+// Envoy looks a request's cluster up again for each retry. The result can change with a pod's health.
+func (v View) ServesRetries() bool {
+	// If the old default port has no healthy pod, only a request without a port can succeed, and it needs the new port.
+	return v.Step == Joining || v.Step == Splitting && slices.ContainsFunc(v.Ports, func(p PortView) bool {
+		return p.Number == v.Committed && p.Protocol.Class() == port.ClassHTTP && p.Healthy > 0
+	})
 }
 
 // Route returns the cluster that traffic to a port is routed to. Port 0 means a request without a port. ok is false

@@ -34,9 +34,8 @@ type awaitedStep struct {
 // step. The caller holds mu.
 func (p *Publisher) awaitStep(key model.ServiceKey) {
 	view, _ := p.engine.Shape(key)
-	servesRetries := p.engine.ServesRetries(key)
 	if a := p.awaited[key]; a != nil {
-		endsDelay := a.servesRetries && !servesRetries
+		endsDelay := a.servesRetries && !view.ServesRetries()
 		if a.token == view.Token && len(view.Await) > 0 && !endsDelay {
 			return
 		}
@@ -46,7 +45,7 @@ func (p *Publisher) awaitStep(key model.ServiceKey) {
 	if len(view.Await) == 0 {
 		return
 	}
-	step := &awaitedStep{token: view.Token, since: p.cfg.Now(), servesRetries: servesRetries}
+	step := &awaitedStep{token: view.Token, since: p.cfg.Now(), servesRetries: view.ServesRetries()}
 	p.registerStep(key, step, p.awaitKeys(view.Await))
 }
 
