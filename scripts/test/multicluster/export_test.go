@@ -10,13 +10,15 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/lab"
 )
 
-// checkExportWaitsForNode exports port 9090 of payments while the node's registrar is stopped. The peer
+// checkExportWaitsForNode exports the withdrawn port 9090 of payments again while the node's registrar is stopped. The peer
 // learns of the port only after the node has opened it.
 func (c cluster) checkExportWaitsForNode(t *testing.T, peer cluster) {
 	t.Helper()
 	listPorts := func() string {
 		return peer.kubectl(t, "", "-n", lab.MeshNamespace, "get", "importedservice", c.name+".payments.shop", "-o", "jsonpath={.spec.ports}")
 	}
+	// The ingress closes the port before the peer learns of the withdrawal, so a failed call does not show that it has.
+	wait.Until(t, "the peer's import lacks the withdrawn port", func() bool { return !strings.Contains(listPorts(), "9090") })
 	pid, err := findProcess(func(args string) bool {
 		return strings.HasPrefix(args, "/usr/local/bin/registrar run ") && strings.Contains(args, " --mesh-domain="+c.name+".example ")
 	})
