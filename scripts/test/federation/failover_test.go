@@ -268,6 +268,8 @@ func (w failoverWorld) checkOutage(t *testing.T) {
 	wantOpen := openTCP(t, w.web, b.Address(5432), "outage-a")
 	calls := load.Call(t, w.web, "http://"+b.Address(80)+"?rate=30", "post://"+b.Address(80)+"?rate=10&fresh=true", "tcp://"+b.Address(5432)+"?rate=10")
 	w.A.Federator.Kill(t)
+	wait.Until(t, "mesh-b has noticed the closed session", func() bool { return w.B.ReadPeerStatus(t).Session != "synced" })
+	calls.AwaitCalls(t, callsPerStep/2)
 	w.B.Server.Stop(t)
 	for _, step := range []func() error{
 		func() error { return w.B.Mesh.StopRegistrar(t.Context()) }, func() error { return w.B.Mesh.StartRegistrar(t.Context()) },
