@@ -230,6 +230,28 @@ func TestImportDefaultPortWithdrawn(t *testing.T) {
 	checkEqual(t, "steps", got, []string{"splitting tombstone ", "moving real 9090." + name, "joining real 9090." + name, "settled real 9090." + name})
 }
 
+// A peer accepts any port in the Host header. The retry of a request for the withdrawn default port would therefore be
+// served by the new default port, if the hostname's cluster changed before the retries have ended.
+func TestWithdrawnImportedPortAwaitsRetries(t *testing.T) {
+	t.Parallel()
+	for name, next := range map[string]*model.Import{
+		"port withdrawn":  newImport(payments, "9090*", ingress),
+		"port is now tcp": newImport(payments, "8080=tcp 9090*", ingress),
+		"no ingress":      newImport(payments, "8080 9090*"),
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			e := newEngine(t, testConfig())
+			setImport(t, e, payments, newImport(payments, "8080* 9090", ingress))
+			e.TakeDirty()
+			setImport(t, e, payments, next)
+			if v, _ := e.Shape(importKey(payments)); v.Step != Splitting || !v.ServesRetries() {
+				t.Errorf("got step %s with ServesRetries %t, want a split that waits for retries", v.Step, v.ServesRetries())
+			}
+		})
+	}
+}
+
 // A restarted registrar has the same address and names before it hears from the other mesh, and refuses requests
 // until then.
 func TestImportSurvivesRestart(t *testing.T) {

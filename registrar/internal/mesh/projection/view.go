@@ -143,8 +143,15 @@ func (e *Engine) ReadyTCPPorts(key model.ServiceKey) []uint16 {
 // ServesRetries reports whether the next step removes or changes a cluster that the retries of earlier requests still need.
 // Envoy looks a request's cluster up again for each retry. The result can change with a pod's health.
 func (v View) ServesRetries() bool {
+	if v.Step != Splitting {
+		return v.Step == Joining
+	}
+	// A local pod rejects a request for another port. A peer does not, so its new default port would serve the old port's retries.
+	if v.Service.Peer != "" {
+		return true
+	}
 	// If the old default port has no healthy pod, only a request without a port can succeed, and it needs the new port.
-	return v.Step == Joining || v.Step == Splitting && slices.ContainsFunc(v.Ports, func(p PortView) bool {
+	return slices.ContainsFunc(v.Ports, func(p PortView) bool {
 		return p.Number == v.Committed && p.Protocol.Class() == port.ClassHTTP && p.Healthy > 0
 	})
 }
