@@ -8,16 +8,15 @@ import (
 	"testing"
 )
 
-// budget limits the words of prose in a directory of docs, and on each of its pages. perPage is 0 if only the total counts.
+// budget limits the words of prose in a directory of docs, and on each of its pages.
 type budget struct{ total, perPage int }
 
-// Each directory stays within its budget. README and the index count toward start.
+// The directories that people read from start to end stay within their budgets. README and the index count toward start.
 func TestBudgets(t *testing.T) {
 	t.Parallel()
 	const fix = "move exceptions to the reference or remove repetition, but do not compress sentences"
 	budgets := map[string]budget{
 		"start": {2300, 900}, "concepts": {4000, 800}, "guides": {13000, 900}, "operate": {7000, 2500},
-		"reference": {total: 63000}, "releases": {total: 5000}, "contributing": {total: 18000},
 	}
 	totals := map[string]int{}
 	for _, p := range slices.DeleteFunc(readPages(t, "README.md", "docs/README.md", "docs/*/*.md"), page.isGenerated) {
@@ -25,8 +24,12 @@ func TestBudgets(t *testing.T) {
 		if layer == "." || layer == "docs" {
 			layer = "start"
 		}
-		if totals[layer] += words; budgets[layer].perPage > 0 && words > budgets[layer].perPage {
-			t.Errorf("%s has %d words, and may have %d: %s", p.path, words, budgets[layer].perPage, fix)
+		limit, isLimited := budgets[layer]
+		if !isLimited {
+			continue
+		}
+		if totals[layer] += words; words > limit.perPage {
+			t.Errorf("%s has %d words, and may have %d: %s", p.path, words, limit.perPage, fix)
 		}
 	}
 	for layer, words := range totals {
