@@ -17,13 +17,10 @@ import (
 const (
 	flooding         = "ops"
 	floodConnections = "512"
-	// delayedSeries exists while the flood's requests are delayed.
-	delayedSeries = `portolan_share_exceeded{effect="delayed",owner_namespace="ops",resource="cpu-time"}`
-	// floodPhase is how long the delayed flood is measured, and also limits the wait for the delay.
-	floodPhase = 90 * time.Second
+	// floodPhase is how long the flood is measured.
+	floodPhase = 20 * time.Second
 	// neighborInterval is the pause between the neighbor's requests.
 	neighborInterval = 20 * time.Millisecond
-	maxNeighborTime  = 50 * time.Millisecond
 )
 
 // floodBench has a client and a server in each of two namespaces.
@@ -40,32 +37,25 @@ type floodSample struct {
 	// latencies are the neighbor's, and rate is the flood's requests per second.
 	latencies []time.Duration
 	rate      float64
-	took      time.Duration
 }
 
-// measureFlood compares a neighbor's latency before and after the registrar has started to delay a flood.
+// measureFlood compares a neighbor's latency with and without a flood.
 func measureFlood(tb testing.TB, r *rig) []measure.Figure {
 	tb.Helper()
 	b := &floodBench{cluster: startControlPlane(tb, r), tb: tb}
 	b.CreateNamespace(tb, labeled, annotation.KeyServices)
 	b.CreateNamespace(tb, flooding, annotation.KeyServices)
-	b.startNode(tb, r, 2, "--shares=enforce")
+	b.startNode(tb, r, 2)
 	client, url := b.addCaller(labeled)
 	b.neighbor, b.neighborURL = newCaller(client.Netns, true), url
 	flooder, target := b.addCaller(flooding)
-	idle := b.sample(2*time.Second, func() bool { return false })
+	idle := b.sample(2 * time.Second)
 	flood := load.Get(tb, flooder, "-c", floodConnections, target)
-	before := b.sample(floodPhase, func() bool {
-		value, err := b.node.Metric(tb.Context(), delayedSeries)
-		must(tb, err)
-		return value != ""
-	})
-	after := b.sample(floodPhase, func() bool { return false })
+	flooded := b.sample(floodPhase)
 	flood.Stop(tb, load.Want{})
 	return []measure.Figure{{
-		OK: measure.P50(after.latencies) <= maxNeighborTime, What: "a neighbor's latency while a pod floods over " + floodConnections + " connections",
-		Measured: after.describe(), Aim: "median <= " + measure.Millis(maxNeighborTime),
-		Compared: fmt.Sprintf("the %.0f s until the flood is delayed (%s), and no flood (%s)", before.took.Seconds(), before.describe(), idle.describe()),
+		OK: true, What: "a neighbor's latency while a pod floods over " + floodConnections + " connections",
+		Measured: flooded.describe(), Compared: "no flood (" + idle.describe() + ")", Aim: "none",
 	}}
 }
 
@@ -79,18 +69,15 @@ func (b *floodBench) addCaller(namespace string) (client *node.Pod, url string) 
 	return client, url
 }
 
-// sample sends the neighbor's requests for the duration, or until isDone returns true. It calls isDone once a second.
-func (b *floodBench) sample(limit time.Duration, isDone func() bool) (s floodSample) {
+// sample sends the neighbor's requests for the duration.
+func (b *floodBench) sample(limit time.Duration) (s floodSample) {
 	start, sent := time.Now(), b.countRequests()
-	for time.Since(start) < limit && !isDone() {
-		for second := time.Now(); time.Since(second) < time.Second; time.Sleep(neighborInterval) {
-			took, err := b.neighbor.getOK(b.tb.Context(), b.neighborURL)
-			must(b.tb, err)
-			s.latencies = append(s.latencies, took)
-		}
+	for ; time.Since(start) < limit; time.Sleep(neighborInterval) {
+		took, err := b.neighbor.getOK(b.tb.Context(), b.neighborURL)
+		must(b.tb, err)
+		s.latencies = append(s.latencies, took)
 	}
-	s.took = time.Since(start)
-	s.rate = float64(b.countRequests()-sent-len(s.latencies)) / s.took.Seconds()
+	s.rate = float64(b.countRequests()-sent-len(s.latencies)) / time.Since(start).Seconds()
 	return s
 }
 

@@ -41,8 +41,6 @@ const (
 	ShareRefused ShareEffect = "refused"
 	// ShareDropped means that calls work, but their copies, records or details are lost.
 	ShareDropped ShareEffect = "dropped"
-	// ShareDelayed means that requests of the namespace succeed, but wait first.
-	ShareDelayed ShareEffect = "delayed"
 	// ShareWarned means that nothing is refused or lost, so the excess can still harm other namespaces.
 	ShareWarned ShareEffect = "warned"
 )

@@ -1,9 +1,6 @@
 package model
 
-import (
-	"cmp"
-	"time"
-)
+import "cmp"
 
 // DefaultMaxConnections is how many connections each outbound listener of a pod keeps open, unless an annotation says
 // otherwise. It leaves most of the node's limit to the other pods.
@@ -44,12 +41,4 @@ func (u PodUsage) RequestsOrZero() float64 {
 // Heap is the memory that an Envoy has allocated, and the size at which it closes all new connections, in bytes.
 type Heap struct {
 	Used, Limit uint64
-}
-
-// PodLimits restricts a pod's outbound calls.
-type PodLimits struct {
-	// Connections is the limit for each of the pod's listeners.
-	Connections uint32
-	// Delay is how long each HTTP request waits in Envoy.
-	Delay time.Duration
 }

@@ -7,7 +7,6 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/rtds"
-	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/record"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/otlp"
 )
@@ -27,7 +26,7 @@ type records struct {
 	watched  map[string]record.Shares
 	counting podCounting
 	// limits is nil until the pods are restored. An earlier layer would remove the limits that Envoy has kept.
-	limits map[string]model.PodLimits
+	limits map[string]uint32
 }
 
 func newRecords(d *daemon) (*records, error) {
@@ -46,8 +45,8 @@ func (r *records) selectPods(pods map[string]record.Shares) error {
 	return r.updateLayer(func() { r.watched = pods })
 }
 
-// setLimits replaces the pods' limits.
-func (r *records) setLimits(limits map[string]model.PodLimits) error {
+// setLimits replaces the pods' connection limits.
+func (r *records) setLimits(limits map[string]uint32) error {
 	return r.updateLayer(func() { r.limits = limits })
 }
 
@@ -63,7 +62,7 @@ func (r *records) sendLayerLocked() error {
 		return nil
 	}
 	selection := record.Selection{Node: r.node, Pods: r.watched, CountsByPod: r.counting.isOn()}
-	return r.runtime.Set(resource.AddPodLimits(resource.RecordsRuntime(selection), r.limits))
+	return r.runtime.Set(resource.AddConnectionLimits(resource.RecordsRuntime(selection), r.limits))
 }
 
 func (r *records) receive(m *accesslogv3.StreamAccessLogsMessage) {

@@ -29,7 +29,7 @@ type conditionCollector struct {
 
 // newExcessCollector returns a collector with a series for each namespace, resource and effect that has an excess.
 func newExcessCollector(list func() []model.Excess) conditionCollector {
-	const help = "1 while a namespace exceeds its share of a resource. The effect is refused, dropped, delayed or warned."
+	const help = "1 while a namespace exceeds its share of a resource. The effect is refused, dropped or warned."
 	// Prometheus adds its own label namespace, which names the registrar's namespace.
 	desc := prometheus.NewDesc("portolan_share_exceeded", help, []string{"owner_namespace", "resource", "effect"}, nil)
 	return conditionCollector{desc, func() (series [][3]string) {

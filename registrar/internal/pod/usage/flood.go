@@ -2,6 +2,7 @@ package usage
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
@@ -14,7 +15,7 @@ const (
 	floodConnections = 64
 	// busyRate is the requests per second and worker, in both directions, from which Envoy counts as busy. It is about half of
 	// what a worker can handle. From minFloodRate, a queue of minFloodQueue requests shows it too. Below that rate, a queue means that
-	// other processes take Envoy's CPU time, and a delay would not shorten it.
+	// other processes take Envoy's CPU time.
 	busyRate      = 2000
 	minFloodRate  = 500
 	minFloodQueue = 8
@@ -31,12 +32,9 @@ type flood struct {
 	busiest           podSockets
 	busiestRequests   float64
 	// pods are those that send at least half of the namespace's average. hasUnread is set if one of them had a request that Envoy had
-	// not read, and queue is the usual number of such requests.
+	// not read.
 	pods      []model.Pod
 	hasUnread bool
-	queue     int
-	// hasNeighbors is set if another namespace has a pod on the node.
-	hasNeighbors bool
 }
 
 // findFlood returns the namespace that sends most of the node's requests if it uses many connections, or nil. requests holds the
@@ -47,7 +45,7 @@ func findFlood(census []podSockets, requests []float64, r rates) *flood {
 		byNamespace[p.pod.Namespace] = append(byNamespace[p.pod.Namespace], i)
 	}
 	for namespace, pods := range byNamespace {
-		f, connections := flood{namespace: namespace, hasNeighbors: len(byNamespace) > 1}, 0
+		f, connections := flood{namespace: namespace}, 0
 		for _, i := range pods {
 			if f.requests, connections = f.requests+requests[i], connections+census[i].http; requests[i] > f.busiestRequests {
 				f.busiest, f.busiestRequests = census[i], requests[i]
@@ -65,6 +63,24 @@ func findFlood(census []podSockets, requests []float64, r rates) *flood {
 		return &f
 	}
 	return nil
+}
+
+// isBusy reports whether the flood loads Envoy enough to matter. The rate alone would miss a flood on a slow or shared CPU.
+func (c *Config) isBusy(ctx context.Context, f *flood, r rates) bool {
+	if r.sent+r.received < minFloodRate {
+		return false
+	}
+	workers, err := c.Envoy.CountWorkers(ctx)
+	rate := (r.sent + r.received) / float64(max(workers, 1))
+	return err == nil && (rate >= busyRate || rate >= minFloodRate && f.hasUnread && c.measureQueue(ctx, f.pods) >= minFloodQueue)
+}
+
+// buildFinding only warns. A busy ingress controller looks like a flood, and its clients do not slow down if it is restricted.
+func (f *flood) buildFinding() Finding {
+	return Finding{f.busiest.pod.Name, model.Excess{Namespace: f.namespace, Resource: ResourceCPU, Effect: model.ShareWarned, Message: fmt.Sprintf(
+		"pod %s sends about %.0f requests per second over %d connections, and its namespace sends %.0f%% of a busy Envoy's requests, "+
+			"which can slow down other pods: give the pod fewer connections, spread the load over more nodes, or raise Envoy's CPU limit",
+		f.busiest.pod.Name, f.busiestRequests, f.busiest.http, f.percent)}}
 }
 
 // measureQueue returns the median number of the pods' requests that Envoy has not read yet.

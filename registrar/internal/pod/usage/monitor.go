@@ -45,8 +45,8 @@ type Config struct {
 	// ListAccepted and Reset are [connection.ListAccepted] and [connection.ResetAll].
 	ListAccepted func(netns string, ports []uint16) ([]connection.Accepted, error)
 	Reset        func(netns string, connections []connection.Open) (int, error)
-	// SetLimits replaces the outbound limits of all pods, by attachment ID. It must not block.
-	SetLimits func(map[string]model.PodLimits) error
+	// SetLimits replaces the outbound connection limits of all pods, by attachment ID. It must not block.
+	SetLimits func(map[string]uint32) error
 }
 
 // Finding is an excess with the pod that contributes the most.
@@ -65,10 +65,9 @@ type Monitor struct {
 	// mu guards the fields below, and orders the calls of SetLimits.
 	mu sync.Mutex
 	// limits is the last argument of SetLimits. It is nil before Start.
-	limits map[string]model.PodLimits
-	// refused and delays are keyed by container ID.
+	limits map[string]uint32
+	// refused is keyed by container ID.
 	refused          map[string]bool
-	delays           map[string]time.Duration
 	usage            []model.PodUsage
 	ofHeap, ofSurvey []Finding
 }
@@ -94,13 +93,13 @@ func (m *Monitor) Run(ctx context.Context) {
 	var surveys sync.WaitGroup
 	defer surveys.Wait()
 	surveys.Go(func() {
-		s := surveyor{cfg: &m.cfg, throttle: throttle{cfg: &m.cfg, byNamespace: map[string]*delay{}}}
+		s := surveyor{cfg: &m.cfg}
 		for sleep.For(ctx, surveyInterval) {
 			usage, findings := s.survey(ctx, time.Now())
 			m.mu.Lock()
-			m.usage, m.ofSurvey, m.delays = usage, findings, s.throttle.listDelays()
+			m.usage, m.ofSurvey = usage, findings
 			m.mu.Unlock()
-			m.UpdateLimits() // also forgets the deleted pods
+			m.UpdateLimits() // forgets the deleted pods
 		}
 	})
 	for interval := minHeapInterval; sleep.For(ctx, interval); {
@@ -145,20 +144,20 @@ func (m *Monitor) UpdateLimits() {
 }
 
 func (m *Monitor) setLimitsLocked() {
-	limits := map[string]model.PodLimits{}
+	limits := map[string]uint32{}
 	for _, p := range m.cfg.ListPods() {
 		limit := p.ConnectionLimit()
 		if m.refused[p.Key.ContainerID] {
 			limit = min(limit, refusedLimit)
 		}
-		limits[p.Key.String()] = model.PodLimits{Connections: limit, Delay: m.delays[p.Key.ContainerID]}
+		limits[p.Key.String()] = limit
 	}
 	if m.limits != nil && maps.Equal(limits, m.limits) {
 		return
 	}
 	m.limits = limits
 	if err := m.cfg.SetLimits(limits); err != nil {
-		m.cfg.Log.Error("cannot set the pods' limits", "error", err)
+		m.cfg.Log.Error("cannot set the pods' connection limits", "error", err)
 	}
 }
 

@@ -35,17 +35,17 @@ type testNode struct {
 	// sent holds the counters at the time counted, from which they grow at the rates.
 	rates, sent map[model.ServiceKey]uint64
 	counted     time.Time
-	surveys     int
+	workers     int
 	percent     uint64
 	heapErr     error
-	limits      map[string]model.PodLimits
+	limits      map[string]uint32
 	reset       map[string]int
 }
 
 func runOnNode(t *testing.T, mode model.ShareMode, test func(*testNode)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		n := &testNode{t: t, sockets: map[string][]connection.Accepted{}, reset: map[string]int{}}
+		n := &testNode{t: t, workers: 2, sockets: map[string][]connection.Accepted{}, reset: map[string]int{}}
 		n.rates, n.sent, n.counted = map[model.ServiceKey]uint64{}, map[model.ServiceKey]uint64{}, time.Now()
 		n.Monitor = New(Config{
 			Log: slog.New(slog.DiscardHandler), Shares: mode, Envoy: n,
@@ -64,7 +64,7 @@ func runOnNode(t *testing.T, mode model.ShareMode, test func(*testNode)) {
 				})
 				return len(selected), nil
 			},
-			SetLimits: func(limits map[string]model.PodLimits) error { n.edit(func() { n.limits = limits }); return nil },
+			SetLimits: func(limits map[string]uint32) error { n.edit(func() { n.limits = limits }); return nil },
 		})
 		if n.UpdateLimits(); n.limits != nil {
 			t.Error("limits were set before the pods were complete")
@@ -89,7 +89,7 @@ func (n *testNode) ReadHeap(context.Context) (heap model.Heap, err error) {
 func (n *testNode) ReadRequests(context.Context) (sent map[model.ServiceKey]uint64, received uint64, _ error) {
 	n.edit(func() {
 		n.countRequestsLocked()
-		sent, n.surveys = maps.Clone(n.sent), n.surveys+1
+		sent = maps.Clone(n.sent)
 	})
 	return sent, 0, nil
 }
@@ -101,17 +101,10 @@ func (n *testNode) countRequestsLocked() {
 	n.counted = time.Now()
 }
 
-func (n *testNode) setRateLocked(key model.ServiceKey, rate uint64) {
-	n.countRequestsLocked()
-	n.rates[key] = rate
+func (n *testNode) CountWorkers(context.Context) (count int, _ error) {
+	n.edit(func() { count = n.workers })
+	return count, nil
 }
-
-func (n *testNode) countSurveys() (count int) {
-	n.edit(func() { count = n.surveys })
-	return count
-}
-
-func (*testNode) CountWorkers(context.Context) (int, error) { return 2, nil }
 
 // addPod adds the pod namespace/service-suffix, and returns its address.
 func (n *testNode) addPod(name string, limit uint32, sockets ...[]connection.Accepted) netip.Addr {
@@ -154,7 +147,7 @@ func (n *testNode) want(want ...string) {
 	var got []string
 	n.edit(func() {
 		for _, p := range n.pods {
-			if n.limits[p.Key.String()].Connections != p.ConnectionLimit() {
+			if n.limits[p.Key.String()] != p.ConnectionLimit() {
 				got = append(got, "outbound "+p.Netns)
 			}
 			if count := n.reset[p.Netns]; count > 0 {
@@ -329,41 +322,6 @@ func TestResetAndWarn(t *testing.T) {
 			n.addPod("shop/web", 0, buildStalled(100))
 			n.setHeap(85, time.Minute)
 			n.want(want...)
-		})
-	}
-}
-
-// Only a pod with many connections that dominates a busy Envoy is reported as a flood.
-func TestFlood(t *testing.T) {
-	t.Parallel()
-	for name, tt := range map[string]struct {
-		connections int
-		ops, shop   uint64
-		want        []string
-	}{
-		"flood":           {512, 4000, 100, []string{"warned cpu-time ops/load-1"}},
-		"quiet Envoy":     {512, 3000, 100, nil},
-		"few connections": {16, 4000, 100, nil},
-		"minority":        {512, 2000, 3000, nil},
-	} {
-		t.Run(name, func(t *testing.T) {
-			runOnNode(t, model.SharesWarn, func(n *testNode) {
-				n.addPod("ops/load-0", 0)
-				n.addPod("ops/load-1", 0, buildHTTP(tt.connections))
-				n.addPod("shop/web", 0, buildHTTP(2))
-				n.edit(func() { n.rates[n.pods[0].Service], n.rates[n.pods[2].Service] = tt.ops, tt.shop })
-				n.setHeap(10, surveyInterval)
-				if got := n.ListUsage()[0]; got.Pod != "load-1" || got.Requests != nil {
-					n.t.Errorf("after one survey, the busiest pod is %+v", got)
-				}
-				n.setHeap(10, surveyInterval)
-				n.want(tt.want...)
-				got := n.ListUsage()
-				load := got[slices.IndexFunc(got, func(u model.PodUsage) bool { return u.Pod == "load-1" })]
-				if *load.Requests != float64(tt.ops) || load.Outbound != tt.connections || len(load.Exceeds) != len(tt.want) || got[2].Pod != "load-0" {
-					n.t.Errorf("the usage is %+v", got)
-				}
-			})
 		})
 	}
 }

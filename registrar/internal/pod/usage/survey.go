@@ -19,8 +19,7 @@ const (
 
 // surveyor measures the usage of all pods. It is not safe for concurrent use.
 type surveyor struct {
-	cfg      *Config
-	throttle throttle
+	cfg *Config
 	// sent and received are Envoy's counters at the time read. sent is nil if they are unknown.
 	sent     map[model.ServiceKey]uint64
 	received uint64
@@ -55,13 +54,11 @@ func (s *surveyor) survey(ctx context.Context, now time.Time) ([]model.PodUsage,
 			}})
 		}
 	}
-	f := findFlood(census, requests, r)
-	if f != nil && !s.confirmFlood(ctx, f, r) {
-		f = nil
+	if f := findFlood(census, requests, r); f != nil && s.cfg.isBusy(ctx, f, r) {
+		findings = append(findings, f.buildFinding())
 	}
-	s.throttle.update(f)
 	slices.SortFunc(usage, model.PodUsage.Compare)
-	return usage, append(findings, s.throttle.listFindings(f)...)
+	return usage, findings
 }
 
 // measureRates returns the rates since its previous call. A counter that has fallen belongs to another Envoy.
@@ -83,24 +80,6 @@ func (s *surveyor) measureRates(ctx context.Context, now time.Time) (r rates) {
 	}
 	s.sent, s.received, s.read = sent, received, now
 	return r
-}
-
-// confirmFlood reports whether the flood loads Envoy enough to matter, and measures its queue. The rate alone would miss a flood
-// on a slow or shared CPU.
-func (s *surveyor) confirmFlood(ctx context.Context, f *flood, r rates) bool {
-	if r.sent+r.received < minFloodRate {
-		return false
-	}
-	workers, err := s.cfg.Envoy.CountWorkers(ctx)
-	rate := (r.sent + r.received) / float64(max(workers, 1))
-	if err != nil || rate < minFloodRate {
-		return false
-	}
-	isDelayed := s.throttle.byNamespace[f.namespace] != nil
-	if f.hasUnread || isDelayed {
-		f.queue = s.cfg.measureQueue(ctx, f.pods)
-	}
-	return rate >= busyRate || f.queue >= minFloodQueue || isDelayed
 }
 
 // divideRequests returns the rate of each pod. Pods with the same name share its requests in proportion to their HTTP

@@ -31,7 +31,7 @@ const minSilence = time.Second
 // refused. A failed gRPC call still has HTTP status 200.
 func failedRequest() *accesslogv3.AccessLogFilter {
 	// Envoy reports Unknown for a stream without a final status, and sets a flag if the client canceled it.
-	unknown := ifAll(grpcStatus(false, codes.Unknown), ifExpression(hasNoErrorFlag))
+	unknown := ifAll(grpcStatus(false, codes.Unknown), ifExpression("response.flags == 0"))
 	others := slices.DeleteFunc(outcome.FailedStatuses(), func(c codes.Code) bool { return c == codes.Unknown })
 	return ifAny(
 		ifStatusAtLeast(500), ifStatusIs(0),

@@ -61,7 +61,7 @@ func OutboundHTTP(p Pod) (*listenerv3.Listener, error) {
 	if p.ByDestination {
 		routes = DestinationRoutesName
 	}
-	hcm := buildOutboundManager(p, routes, model.HTTPDestination)
+	hcm := buildOutboundManager(routes, model.HTTPDestination)
 	hcm.HttpFilters = append([]*hcmv3.HttpFilter{subsetFilter()}, hcm.GetHttpFilters()...)
 	hcm.AccessLog = requestsFrom(fromService(p.Service), p.asCaller())
 	l := buildHTTPListener(p, OutboundHTTPListener(p.ID), OutboundHTTPPort, identityFilter(p.Identity), networkFilter(hcmName, packAny(hcm)))
@@ -71,11 +71,9 @@ func OutboundHTTP(p Pod) (*listenerv3.Listener, error) {
 
 // buildOutboundManager returns the connection manager for a pod's captured requests. It sets destinationHeader to
 // the prefix followed by the address that the application dialed.
-func buildOutboundManager(p Pod, routes, prefix string) *hcmv3.HttpConnectionManager {
+func buildOutboundManager(routes, prefix string) *hcmv3.HttpConnectionManager {
 	hcm := onDemandManager(outboundHTTPStats, routes)
 	hcm.HttpFilters = append([]*hcmv3.HttpFilter{buildRoutedMarker()}, hcm.GetHttpFilters()...)
-	// It follows the on_demand filter, which runs the earlier filters again.
-	hcm.HttpFilters = slices.Insert(hcm.GetHttpFilters(), len(hcm.GetHttpFilters())-1, buildThrottle(p.ID))
 	hcm.EarlyHeaderMutationExtensions = replaceOwnHeaders(setHeader(destinationHeader, prefix+dialedAddress))
 	hcm.HttpProtocolOptions.DefaultHostForHttp_10 = absentHost
 	return hcm
@@ -185,7 +183,7 @@ func buildOutboundListener(p Pod, name string, number uint32) *listenerv3.Listen
 }
 
 // buildCountedChain returns a chain that counts its open connections, and passes them to the filters. The pod's limit is
-// not in the chain, because Envoy would close the connections when it changes; see AddPodLimits.
+// not in the chain, because Envoy would close the connections when it changes; see AddConnectionLimits.
 func buildCountedChain(name, statPrefix string, filters []*listenerv3.Filter) *listenerv3.FilterChain {
 	limit := networkFilter(connectionLimit, packAny(&connectionlimitv3.ConnectionLimit{
 		StatPrefix:     statPrefix,

@@ -6,14 +6,13 @@ import (
 	"testing"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
-	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/record"
 )
 
 // applyLimits returns when Envoy has the limits of this pod, and of no other.
-func (m *mesh) applyLimits(p *meshPod, limits model.PodLimits) {
+func (m *mesh) applyLimits(p *meshPod, limit uint32) {
 	m.Helper()
-	layer := resource.AddPodLimits(resource.RecordsRuntime(record.Selection{}), map[string]model.PodLimits{p.spec.ID: limits})
+	layer := resource.AddConnectionLimits(resource.RecordsRuntime(record.Selection{}), map[string]uint32{p.spec.ID: limit})
 	if err := errors.Join(m.xds.Runtime.Set(layer), m.xds.Runtime.AwaitApplied(m.Context())); err != nil {
 		m.Fatal(err)
 	}
@@ -35,7 +34,7 @@ func TestWirePodConnectionLimit(t *testing.T) {
 	t.Parallel()
 	const limit, excess = 10, 5
 	m, client, _ := newDatabaseMesh(t, serveEcho)
-	m.applyLimits(client, model.PodLimits{Connections: limit})
+	m.applyLimits(client, limit)
 	m.addWeb()
 	neighbor := m.addPod("neighbor", "neighbor", "")
 	for _, tt := range []struct {
@@ -67,13 +66,13 @@ func TestWireChangedConnectionLimit(t *testing.T) {
 	t.Parallel()
 	m, client, _ := newDatabaseMesh(t, serveEcho)
 	open := client.openInTurn(t, databaseAddress, 3, echoByte)
-	m.applyLimits(client, model.PodLimits{Connections: 2})
+	m.applyLimits(client, 2)
 	m.envoy.Eventually("new connections are refused", func() bool { return len(client.openInTurn(t, databaseAddress, 1, echoByte)) == 0 })
 	for _, c := range open {
 		if err := echoByte(c); err != nil {
 			t.Errorf("an established connection: %v", err)
 		}
 	}
-	m.applyLimits(client, model.PodLimits{Connections: 4})
+	m.applyLimits(client, 4)
 	m.envoy.Eventually("new connections are admitted", func() bool { return len(client.openInTurn(t, databaseAddress, 1, echoByte)) == 1 })
 }

@@ -12,7 +12,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/prometheus/common/expfmt"
@@ -20,7 +19,6 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resourcetest"
-	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
@@ -247,7 +245,6 @@ func TestWireFailedRequests(t *testing.T) {
 			m.setEndpoints("payments.aether.internal:"+number, pod)
 		}
 		m.xds.Sync()
-		m.applyLimits(client, model.PodLimits{Connections: 1000, Delay: time.Millisecond}) // its response flag must not change any result
 		for _, c := range calls {
 			c.play(t, pod, c.number, client.Client(t, outboundHTTP, c.h2c), fmt.Sprint("payments.aether.internal:", c.number))
 		}

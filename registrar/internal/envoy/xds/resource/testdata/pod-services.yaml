@@ -222,12 +222,6 @@ Listener/services-http|c1-eth0:
                   set_node_on_first_message_only: true
                 resource_api_version: V3
               timeout: 15s
-        - name: portolan.throttle
-          typed_config:
-            '@type': type.googleapis.com/envoy.extensions.filters.http.fault.v3.HTTPFault
-            delay: {fixed_delay: 0.000000001s, percentage: {numerator: 100}}
-            delay_duration_runtime: portolan.delay_ms.c1-eth0
-            disable_downstream_cluster_stats: true
         - name: envoy.filters.http.router
           typed_config:
             '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router

@@ -324,7 +324,7 @@ out_http/stdout:
                                 name: envoy.access_loggers.extension_filters.cel
                                 typed_config:
                                   '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
-                                  expression: response.flags == 0 || response.flags == 512
+                                  expression: response.flags == 0
             - and_filter:
                 filters:
                 - or_filter:
