@@ -113,6 +113,9 @@ spec:
         # Until the old pod has terminated, the old mesh DNS responds to this probe.
         livenessProbe:
           httpGet: {host: 127.0.0.1, port: 15071, path: /healthz}
+          # A slow process is not restarted, because that would add load to a node that is short of CPU.
+          timeoutSeconds: 10
+          failureThreshold: 6
         resources:
           # Memory does not grow with the number of endpoints (make bench-kubernetes ROWS=many).
           requests: {cpu: 20m, memory: 64Mi}

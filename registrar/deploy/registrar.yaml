@@ -86,9 +86,13 @@ spec:
         - {name: metrics, containerPort: 15073}
         livenessProbe:
           httpGet: {host: 127.0.0.1, port: 15070, path: /healthz}
+          # A slow process is not restarted, because that would add load to a node that is short of CPU.
+          timeoutSeconds: 10
+          failureThreshold: 6
         readinessProbe:
           httpGet: {host: 127.0.0.1, port: 15070, path: /readyz}
           periodSeconds: 2
+          timeoutSeconds: 5
         resources:
           # Memory grows with the cluster's endpoints. docs/reference/scale.md says when to raise the request.
           requests: {cpu: 100m, memory: 192Mi}

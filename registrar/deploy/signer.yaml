@@ -64,6 +64,9 @@ spec:
         - {name: LOG_LEVEL, valueFrom: {configMapKeyRef: {name: portolan, key: logLevel}}}
         livenessProbe:
           httpGet: {host: 127.0.0.1, port: 15072, path: /healthz}
+          # A slow process is not restarted, because that would add load to a node that is short of CPU.
+          timeoutSeconds: 10
+          failureThreshold: 6
         resources:
           # Memory does not grow with the number of endpoints (make bench-kubernetes ROWS=many).
           requests: {cpu: 10m, memory: 64Mi}

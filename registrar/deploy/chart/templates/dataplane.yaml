@@ -85,6 +85,8 @@ kind: DaemonSet
             exec: {command: [/usr/local/bin/registrar, envoy, drain{{ with $v.dataplane.idleTime }}, --idle-time={{ . }}{{ end }}]}
         livenessProbe:
           httpGet: {host: 127.0.0.1, port: 15071, path: /healthz}
+          timeoutSeconds: 10
+          failureThreshold: 6
         resources: {{ toJson $v.dns.resources }}
         securityContext:
           runAsUser: 0

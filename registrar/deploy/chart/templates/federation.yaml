@@ -49,6 +49,8 @@ kind: Deployment
         - {name: metrics, containerPort: 15073}
         livenessProbe:
           httpGet: {port: 15073, path: /healthz}
+          timeoutSeconds: 10
+          failureThreshold: 6
         resources: {{ toJson $v.federation.resources }}
         {{- include "portolan.unprivileged" false | nindent 8 }}
         volumeMounts:

@@ -84,9 +84,12 @@ kind: DaemonSet
         {{- end }}
         livenessProbe:
           httpGet: {host: 127.0.0.1, port: 15070, path: /healthz}
+          timeoutSeconds: 10
+          failureThreshold: 6
         readinessProbe:
           httpGet: {host: 127.0.0.1, port: 15070, path: /readyz}
           periodSeconds: 2
+          timeoutSeconds: 5
         {{- $resources := $v.registrar.resources | default dict | deepCopy }}
         {{- /* The default request could exceed a limit. Kubernetes then uses the limit as the request. */}}
         {{- if not ($resources.limits).memory }}

@@ -55,6 +55,8 @@ kind: Deployment
         {{- end }}
         livenessProbe:
           httpGet: {host: 127.0.0.1, port: 15072, path: /healthz}
+          timeoutSeconds: 10
+          failureThreshold: 6
         resources: {{ toJson $v.signer.resources }}
         {{- include "portolan.unprivileged" (eq $v.platform "openshift") | nindent 8 }}
 {{- if or $v.signer.issuerSecret $v.signer.extraRootsConfigMap }}

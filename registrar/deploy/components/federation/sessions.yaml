@@ -64,6 +64,9 @@ spec:
         - {name: metrics, containerPort: 15073}
         livenessProbe:
           httpGet: {port: 15073, path: /healthz}
+          # A slow process is not restarted, because that would add load to a node that is short of CPU.
+          timeoutSeconds: 10
+          failureThreshold: 6
         resources:
           # This covers 1,000 services of other meshes (docs/reference/performance.md).
           requests: {cpu: 10m, memory: 128Mi}
