@@ -8,6 +8,9 @@ import (
 const (
 	// PolicyChangeTimeout is how long a change counts as recent. Network plugins usually apply a policy within a few seconds.
 	PolicyChangeTimeout = 30 * time.Second
+	// MaxPolicyLookupDelay limits the random delay before a node lists the pods of a changed policy. All nodes see the change at
+	// the same moment.
+	MaxPolicyLookupDelay = 4 * time.Second
 	// MissedChangeTimeout is the age up to which a policy or a label may have been written while no registrar ran.
 	MissedChangeTimeout = 10 * time.Minute
 )

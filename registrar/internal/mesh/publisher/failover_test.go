@@ -15,15 +15,9 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-// A port's cluster is the same while its failover is unused. During a switch in either direction, the load assignment of the
-// cluster that Envoy still uses keeps its endpoints.
-func TestFailoverKeepsFormerAssignment(t *testing.T) {
-	t.Parallel()
-	f := startShop(t, newKubeStore(t))
-	f.subscribe(payCluster)
-	normal := f.awaitOtherCluster(payCluster, "")
-	f.waitForHosts(payCluster, "10.1.0.1")
-
+// failOver removes the pods of pay, so that its port fails over to a peer whose ingress is 203.0.113.10:15443.
+func (f *kubeFixture) failOver() {
+	f.t.Helper()
 	f.SetPeers([]model.Peer{{Name: "mesh-a", TrustDomain: "mesh-a.example", Roots: []byte("roots")}})
 	f.SetImports(nil, []model.Import{{
 		Service: model.ServiceKey{Peer: "mesh-a", Name: "pay.shop.svc.mesh-a.example"}, KubeService: model.ServiceKey{Namespace: "shop", Name: "pay"},
@@ -36,6 +30,18 @@ func TestFailoverKeepsFormerAssignment(t *testing.T) {
 	pay.Failover = new("mesh-a")
 	f.deliver(services.Batch{Services: []model.KubeService{pay}})
 	f.deliver(changeSlice("pay"))
+}
+
+// A port's cluster is the same while its failover is unused. During a switch in either direction, the load assignment of the
+// cluster that Envoy still uses keeps its endpoints.
+func TestFailoverKeepsFormerAssignment(t *testing.T) {
+	t.Parallel()
+	f := startShop(t, newKubeStore(t))
+	f.subscribe(payCluster)
+	normal := f.awaitOtherCluster(payCluster, "")
+	f.waitForHosts(payCluster, "10.1.0.1")
+
+	f.failOver()
 	remote, toPeer := f.awaitOtherCluster(payCluster, normal), cache.AssignmentNames(payCluster)[resource.DialPeer]
 	must(t, f.ads.Subscribe(resourcev3.EndpointType, toPeer))
 	f.waitForHosts(toPeer, "203.0.113.10")

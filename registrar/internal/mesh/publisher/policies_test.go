@@ -4,8 +4,12 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"time"
 
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	upstreamhttpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/upstreams/http/v3"
 	resourcev3 "github.com/envoyproxy/go-control-plane/pkg/resource/v3"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
@@ -71,4 +75,31 @@ func TestRecheckRenewsClusters(t *testing.T) {
 	if got := f.awaitOtherCluster(payHTTP, short); got != normal {
 		t.Error("the cluster is not as before")
 	}
+}
+
+// A failed-over port is described with the peer's ingress, to which its callers' egress policies apply. While it is chosen, its
+// connections are replaced as often as any others, instead of once a minute.
+func TestRecheckOfFailedOverPort(t *testing.T) {
+	t.Parallel()
+	f := startShop(t, newKubeStore(t))
+	f.subscribe(payHTTP)
+	awaitMaxAge := func(want time.Duration) {
+		t.Helper()
+		waitFor(t, f.odcds, resourcev3.ClusterType, fmt.Sprint("connections that last ", want), func(st *xdstest.State) bool {
+			var cluster clusterv3.Cluster
+			var options upstreamhttpv3.HttpProtocolOptions
+			return st.Resources[payHTTP].Body.UnmarshalTo(&cluster) == nil &&
+				cluster.GetTypedExtensionProtocolOptions()[string(proto.MessageName(&options))].UnmarshalTo(&options) == nil &&
+				options.GetCommonHttpProtocolOptions().GetMaxConnectionDuration().AsDuration() == want
+		})
+	}
+	f.failOver()
+	awaitMaxAge(time.Minute)
+	NewPolicies(f.Publisher).Recheck(func(clusters []model.PooledCluster) map[string]bool {
+		if got, want := fmt.Sprint(clusters), "[{"+payHTTP+" shop [] [203.0.113.10:15443]}]"; got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+		return map[string]bool{payHTTP: true}
+	})
+	awaitMaxAge(5 * time.Second)
 }

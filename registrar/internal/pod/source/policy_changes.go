@@ -1,8 +1,10 @@
 package source
 
 import (
+	"cmp"
 	"context"
 	"maps"
+	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -37,6 +39,8 @@ type changedSelectors struct {
 type changedSelector struct {
 	selector labels.Selector
 	until    time.Time
+	// lookupAt is the earliest time of the first lookup after the change. It is zero once that time has come.
+	lookupAt time.Time
 	// selects holds the result for each server that was looked up.
 	selects map[model.PodRef]bool
 }
@@ -90,12 +94,12 @@ func (c *changedSelectors) add(selector labels.Selector) {
 	if c.byText[selector.String()] == nil && len(c.byText) >= maxSelectors {
 		selector = labels.Everything()
 	}
-	next := &changedSelector{selector: selector, until: time.Now().Add(model.PolicyChangeTimeout), selects: map[model.PodRef]bool{}}
-	if former := c.byText[selector.String()]; former != nil {
-		maps.Copy(next.selects, former.selects)
-		maps.DeleteFunc(next.selects, func(_ model.PodRef, isSelected bool) bool { return !isSelected })
-	}
-	c.byText[selector.String()] = next
+	changed := cmp.Or(c.byText[selector.String()], &changedSelector{selector: selector})
+	changed.until = time.Now().Add(model.PolicyChangeTimeout)
+	// A pending lookup keeps its time, because a series of changes could otherwise postpone it indefinitely.
+	changed.lookupAt = cmp.Or(changed.lookupAt, time.Now().Add(rand.N(model.MaxPolicyLookupDelay))) //nolint:gosec // G404: jitter needs no secure randomness
+	maps.DeleteFunc(changed.selects, func(_ model.PodRef, isSelected bool) bool { return !isSelected })
+	c.byText[selector.String()] = changed
 }
 
 // list returns the selectors. c may be nil.
@@ -132,8 +136,8 @@ func (s *Source) ListPolicyChanges() model.PolicyChanges {
 }
 
 // FindChangedServers returns which of a namespace's pods, on any node, may have begun to deny callers. The watches lack the
-// labels of other nodes' pods, so it asks the API server about pods that it has not seen since the change. If that fails, they
-// count as changed.
+// labels of other nodes' pods, so it asks the API server about pods that it has not seen since the change. They count as unchanged
+// during the delay before that request, and as changed if it fails.
 func (s *Source) FindChangedServers(ctx context.Context, namespace string, pods []model.PodRef) map[model.PodRef]bool {
 	s.mu.Lock()
 	changes := s.policies.changes.ingress[namespace]
@@ -162,6 +166,11 @@ func (s *Source) FindChangedServers(ctx context.Context, namespace string, pods 
 // lookupServers sets changed.selects to the results for these pods, which are in one namespace.
 func (s *Source) lookupServers(ctx context.Context, changes *changedSelectors, changed *changedSelector, pods []model.PodRef) {
 	s.mu.Lock()
+	if time.Now().Before(changed.lookupAt) {
+		s.mu.Unlock()
+		return
+	}
+	changed.lookupAt = time.Time{}
 	hasNew := slices.ContainsFunc(pods, func(p model.PodRef) bool { _, isKnown := changed.selects[p]; return !isKnown })
 	mayAsk := hasNew && changes.lookups < maxLookups
 	if mayAsk {
@@ -177,12 +186,16 @@ func (s *Source) lookupServers(ctx context.Context, changes *changedSelectors, c
 	next := make(map[model.PodRef]bool, len(pods))
 	for _, p := range pods {
 		was, isKnown := changed.selects[p]
-		next[p] = was || selected[p.Name] || !isKnown && selected == nil
+		// If the policy has changed again during the request, the pods that were not selected stay unknown.
+		if isSelected := was || selected[p.Name] || !isKnown && selected == nil; isSelected || changed.lookupAt.IsZero() {
+			next[p] = isSelected
+		}
 	}
 	changed.selects = next
 }
 
-// fetchSelected returns the names of the pods that a selector selects, or nil if they are unknown.
+// fetchSelected returns the names of the pods that a selector selects, or nil if they are unknown. The list has no resource version,
+// because a stale list could omit a pod that already denies its callers.
 func (s *Source) fetchSelected(ctx context.Context, namespace string, selector labels.Selector) map[string]bool {
 	pods := s.cfg.Namespaces.Resource(corev1.SchemeGroupVersion.WithResource("pods")).Namespace(namespace)
 	list, err := pods.List(ctx, metav1.ListOptions{LabelSelector: selector.String()})

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -53,8 +54,16 @@ func (s changingSource) set(spec string, isChange bool) {
 	s.setPolicy("shop", readPolicy(parsePolicies(s.t, "["+spec+"]")[0]), isChange)
 }
 
+// ingressPolicy and egressPolicy deny everything to the pods with a label.
+const (
+	ingressPolicy = "{policyTypes: [Ingress], podSelector: {matchLabels: {app: %s}}}"
+	egressPolicy  = "{policyTypes: [Egress], podSelector: {matchLabels: {app: %s}}}"
+)
+
+// setIngress changes the policy, and waits in fake time until its pods may be looked up.
 func (s changingSource) setIngress(app string) {
-	s.set("{policyTypes: [Ingress], podSelector: {matchLabels: {app: "+app+"}}}", true)
+	s.set(fmt.Sprintf(ingressPolicy, app), true)
+	time.Sleep(model.MaxPolicyLookupDelay)
 }
 
 // wantServers checks which of the pods, with one letter each, count as changed, and the number of API requests so far.
@@ -92,15 +101,15 @@ func TestPolicyChanges(t *testing.T) {
 		label := func(name, app string) {
 			s.onPod(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name, Labels: map[string]string{"app": app}}})
 		}
-		const none, egress = "{[] []}", "{policyTypes: [Egress], podSelector: {matchLabels: {app: %s}}}"
+		const none = "{[] []}"
 		label("w", "a")
 		label("w", "b")
-		s.set(fmt.Sprintf(egress, "other"), true)
+		s.set(fmt.Sprintf(egressPolicy, "other"), true)
 		expect(0, none)
 		label("new", "other")
 		expect(0, "{[] [{shop new }]}")
 		expect(model.PolicyChangeTimeout, none)
-		s.set(fmt.Sprintf(egress, "nothing"), true) // the previous version counts too
+		s.set(fmt.Sprintf(egressPolicy, "nothing"), true) // the previous version counts too
 		expect(0, "{[] [{shop new }]}")
 		expect(model.PolicyChangeTimeout, none)
 		label("w", "c")
@@ -136,29 +145,49 @@ func TestChangedServers(t *testing.T) {
 	})
 }
 
+// A change during a lookup keeps the pods that it finds, and causes another lookup for the others.
+func TestChangeDuringLookup(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newChangingSource(t)
+		s.setIngress("a")
+		change := sync.OnceFunc(func() { s.set(fmt.Sprintf(ingressPolicy, "a"), true) })
+		s.api.PrependReactor("list", "pods", func(clienttesting.Action) (bool, runtime.Object, error) {
+			change()
+			return false, nil, nil
+		})
+		s.wantServers("ab", "a", 1)
+		s.wantServers("ab", "a", 1)
+		time.Sleep(model.MaxPolicyLookupDelay) // fake time
+		s.wantServers("ab", "a", 2)
+	})
+}
+
 // All pods count as changed if the API server fails, or if a namespace's policies keep changing. They then cost no requests.
 func TestChangedServersInDoubt(t *testing.T) {
 	t.Parallel()
-	s := newChangingSource(t)
-	s.api.PrependReactor("list", "pods", func(clienttesting.Action) (bool, runtime.Object, error) { return true, nil, errors.New("down") })
-	s.setIngress("nothing")
-	s.wantServers("ab", "ab", 1)
-	s.wantServers("ab", "ab", 1)
-
-	s = newChangingSource(t)
-	for i := range maxLookups {
+	synctest.Test(t, func(t *testing.T) {
+		s := newChangingSource(t)
+		s.api.PrependReactor("list", "pods", func(clienttesting.Action) (bool, runtime.Object, error) { return true, nil, errors.New("down") })
 		s.setIngress("nothing")
-		s.wantServers("ab", "", i+1)
-	}
-	s.setIngress("nothing")
-	s.wantServers("ab", "ab", maxLookups)
+		s.wantServers("ab", "ab", 1)
+		s.wantServers("ab", "ab", 1)
 
-	s = newChangingSource(t)
-	for i := range 100 {
-		s.setIngress(fmt.Sprint("app", i))
-	}
-	s.wantServers("ab", "ab", 0)
-	if kept := len(s.policies.changes.ingress["shop"].byText); kept > maxSelectors+1 {
-		t.Errorf("%d selectors are stored", kept)
-	}
+		s = newChangingSource(t)
+		for i := range maxLookups {
+			s.setIngress("nothing")
+			s.wantServers("ab", "", i+1)
+		}
+		s.setIngress("nothing")
+		s.wantServers("ab", "ab", maxLookups)
+
+		s = newChangingSource(t)
+		for i := range 100 {
+			s.set(fmt.Sprintf(ingressPolicy, fmt.Sprint("app", i)), true)
+		}
+		s.wantServers("ab", "ab", 0)
+		if kept := len(s.policies.changes.ingress["shop"].byText); kept > maxSelectors+1 {
+			t.Errorf("%d selectors are stored", kept)
+		}
+	})
 }

@@ -14,14 +14,14 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
-	"github.com/portolan-mesh/portolan/registrar/internal/sleep"
 )
 
 const (
 	// roundInterval is the time between two choices. One choice is not enough, because connections are opened until the network
 	// plugin applies the change.
 	roundInterval = 2 * time.Second
-	// lookupTimeout limits the API requests of a round. With roundInterval, it lets a change apply within 10 seconds.
+	// lookupTimeout limits the API requests of a round. It counts from when the round was due, so that slow rounds do not add up.
+	// With roundInterval and model.MaxPolicyLookupDelay, it lets a change apply within 10 seconds.
 	lookupTimeout = 3 * time.Second
 )
 
@@ -47,14 +47,20 @@ type Config struct {
 
 // Run follows the changes until ctx is canceled.
 func Run(ctx context.Context, cfg Config) {
-	c := chooser{Config: cfg}
-	for wasEmpty := true; sleep.For(ctx, roundInterval); {
+	c, rounds := chooser{Config: cfg}, time.Tick(roundInterval)
+	for wasEmpty := true; ; {
+		var due time.Time
+		select {
+		case <-ctx.Done():
+			return
+		case due = <-rounds:
+		}
 		changes, relabeled := cfg.Source.ListPolicyChanges(), cfg.Relabels.listRecent()
 		isEmpty := changes.IsEmpty() && len(relabeled) == 0
 		if !isEmpty || !wasEmpty {
 			cfg.Apply(func(clusters []model.PooledCluster) map[string]bool {
 				chosen := c.chooseByClients(changes.Clients, clusters)
-				maps.Copy(chosen, c.chooseByServers(ctx, changes.Servers, clusters))
+				maps.Copy(chosen, c.chooseByServers(ctx, due.Add(lookupTimeout), changes.Servers, clusters))
 				maps.Copy(chosen, chooseByLabels(relabeled, clusters))
 				return chosen
 			})
@@ -72,8 +78,8 @@ type chooser struct {
 }
 
 // chooseByServers returns the clusters with an endpoint that may have begun to deny callers.
-func (c *chooser) chooseByServers(ctx context.Context, namespaces []string, clusters []model.PooledCluster) map[string]bool {
-	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+func (c *chooser) chooseByServers(ctx context.Context, deadline time.Time, namespaces []string, clusters []model.PooledCluster) map[string]bool {
+	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	byNamespace := map[string][]model.PooledCluster{}
 	for _, cluster := range clusters {

@@ -103,7 +103,7 @@ func TestSlowLookup(t *testing.T) {
 			clusters = append(clusters, model.PooledCluster{Name: namespace, Namespace: namespace, Pods: []model.PodRef{{Namespace: namespace, Name: "web"}}})
 		}
 		c := chooser{Config: Config{Source: slowSource{}}}
-		if got := c.chooseByServers(t.Context(), namespaces, clusters); !got["ops"] || got["shop"] {
+		if got := c.chooseByServers(t.Context(), time.Now().Add(lookupTimeout), namespaces, clusters); !got["ops"] || got["shop"] {
 			t.Errorf("got %v, want only ops", got)
 		}
 	})
