@@ -286,6 +286,42 @@ func TestWireFaultStatusOfGRPC(t *testing.T) {
 	}
 }
 
+// A fault's percentage also applies to gRPC calls, which have their own filter.
+func TestWireFaultPercentOfGRPC(t *testing.T) {
+	t.Parallel()
+	m := newPathMesh(t)
+	m.serveEchoes(8080)
+	c := m.newCaller(cliPath)
+	m.setLimits("", "8080 from=mesh abort=503 percent=50"+farFuture)
+	got := countResults(200, func() string {
+		r := m.sendRequest(c, guardedName, func(r *http.Request) { r.Header.Set("Content-Type", "application/grpc") })
+		return fmt.Sprint(r.status, " ", r.header.Get("Grpc-Status"))
+	})
+	// The chance that either count is below 50 is less than one in 10^12.
+	if aborted := fmt.Sprintf("200 %d", codes.Unavailable); got[aborted] < 50 || got["200 "] < 50 {
+		t.Errorf("got %v, want about half of the calls aborted", got)
+	}
+}
+
+// The rate limit comes before the fault, so it also bounds the requests that a fault aborts or delays.
+func TestWireLimitPrecedesFault(t *testing.T) {
+	t.Parallel()
+	m := newPathMesh(t)
+	c := m.newCaller(cliPath)
+	m.setLimits("8080=1", "8080 from=mesh delay=1ms abort=503"+farFuture)
+	var aborted int64
+	m.envoy.Eventually("a request is limited", func() bool {
+		got := describeCall(c, guardedName)
+		if got == "503 "+outcome.ReasonInjectedFault {
+			aborted++
+		}
+		return got == limited
+	})
+	if delayed := m.envoy.Stat("http.in_http.fault.delays_injected"); aborted == 0 || delayed != aborted {
+		t.Errorf("%d requests were aborted and %d delayed, want the fault for exactly those within the limit", aborted, delayed)
+	}
+}
+
 // Envoy's heap grows by at most the estimate, even when every entry for each caller tracks as many callers as it can.
 func TestWireLimitMemory(t *testing.T) {
 	t.Parallel()
