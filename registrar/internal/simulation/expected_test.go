@@ -20,14 +20,8 @@ const (
 // flatNamespaces is the configuration of the tests: default has precedence over shop.
 func flatNamespaces() []string { return []string{flatNamespace, "shop"} }
 
-// member is one endpoint of a set.
-type member struct {
-	weight   uint32
-	draining bool
-}
-
-// set is the endpoints that serve one port of one service, by address.
-type set map[netip.Addr]member
+// set holds the weights of the endpoints that serve one port of one service, by address.
+type set map[netip.Addr]uint32
 
 // expected computes from the records of a mesh which endpoints an authority may reach.
 type expected struct{ records map[string]model.Endpoint }
@@ -115,16 +109,15 @@ func classOf(eps []model.Endpoint, number uint16) port.Class {
 	return port.ClassNone
 }
 
-// servingAddresses returns the endpoints that list a port in the chosen wire class and are healthy or
-// draining.
+// servingAddresses returns the endpoints that list a port in the chosen wire class and are healthy.
 func servingAddresses(eps []model.Endpoint, number uint16, class port.Class) set {
 	out := set{}
 	if classOf(eps, number) != class {
 		return out
 	}
 	for _, ep := range filterByPort(eps, number) {
-		if s := portStatus(ep, number); s.Protocol.Class() == class && s.Health != model.Unhealthy {
-			out[ep.Addresses[0]] = member{weight: ep.Weight, draining: s.Health == model.Draining}
+		if s := portStatus(ep, number); s.Protocol.Class() == class && s.Health == model.Healthy {
+			out[ep.Addresses[0]] = ep.Weight
 		}
 	}
 	return out

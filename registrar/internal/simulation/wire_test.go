@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
-	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
 	ondemandsecretv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/cert_selectors/on_demand_secret/v3"
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
@@ -83,9 +82,7 @@ func readAssignment(body *anypb.Any) (string, set, error) {
 			if _, twice := out[addr]; twice || socket.GetPortValue() != 15008 {
 				return "", nil, fmt.Errorf("%s has %s:%d, twice: %t", msg.GetClusterName(), addr, socket.GetPortValue(), twice)
 			}
-			out[addr] = member{
-				weight: ep.GetLoadBalancingWeight().GetValue(), draining: ep.GetHealthStatus() == corev3.HealthStatus_DRAINING,
-			}
+			out[addr] = ep.GetLoadBalancingWeight().GetValue()
 		}
 	}
 	return msg.GetClusterName(), out, nil

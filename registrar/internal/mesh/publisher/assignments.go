@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"net/netip"
 
-	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/projection"
@@ -23,13 +22,15 @@ type assignments struct {
 // set adds the cluster's load assignment to the batch.
 func (a *assignments) set(b *batch.Batch, c projection.Cluster) {
 	la := resource.LoadAssignment{Name: c.EDSName, Self: a.self, Endpoints: make([]resource.Endpoint, 0, len(c.Endpoints))}
-	la.Ejects = c.Balancing.EjectAfter() > 0 && c.Protocol.Class() == port.ClassHTTP
-	starts := make([]model.SlowStart, len(c.Endpoints))
-	for i, ep := range c.Endpoints {
-		starts[i] = ep.SlowStart
+	starts := make([]model.SlowStart, 0, len(c.Endpoints))
+	for _, ep := range c.Endpoints {
+		if ep.Health == model.Draining {
+			continue // Envoy completes the open calls of a removed endpoint
+		}
+		starts = append(starts, ep.SlowStart)
 		la.Endpoints = append(la.Endpoints, resource.Endpoint{
 			Addr:   netip.AddrPortFrom(ep.Addr, cmp.Or(ep.Port, resource.InboundPort)),
-			Weight: ep.Weight, Locality: ep.Locality, Draining: ep.Health == model.Draining,
+			Weight: ep.Weight, Locality: ep.Locality,
 		})
 	}
 	for i, factor := range a.slowStart.Weigh(c.EDSName, starts) {

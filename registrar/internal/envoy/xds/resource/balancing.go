@@ -78,9 +78,6 @@ func (b balancer) ejectFailingHosts(c *clusterv3.Cluster, options *clientOptions
 	detection.Consecutive_5Xx, detection.EnforcingConsecutive_5Xx = wrapUint32(b.EjectAfter()), wrapUint32(100)
 	detection.BaseEjectionTime, detection.MaxEjectionTime = wrapDuration(firstEjectionTime), wrapDuration(maxEjectionTime)
 	c.OutlierDetection, options.failures = detection, matchFailures()
-	// Envoy checks the ejected share only when it ejects a host. If the other hosts then leave, this makes it use the ejected
-	// hosts. It would use draining hosts too, so the load assignment must omit them.
-	c.CommonLbConfig.HealthyPanicThreshold = &typev3.Percent{Value: 1}
 	c.CommonLbConfig.UpdateMergeWindow = wrapDuration(0) // by default, an ejection can take a second to reach the workers
 	service := b.service.Whole()
 	c.AltStatName = EjectionStatistics + statName(service.Namespace+"|"+service.Name) + "|" + portText(b.port)

@@ -174,9 +174,9 @@ func buildEDSCluster(name string) *clusterv3.Cluster {
 	out := buildBaseCluster(name)
 	out.ClusterDiscoveryType = &clusterv3.Cluster_Type{Type: clusterv3.Cluster_EDS}
 	out.EdsClusterConfig = &clusterv3.Cluster_EdsClusterConfig{EdsConfig: longTimeoutSource(), ServiceName: name}
-	// Never send to a draining endpoint because too few others are left. Without
-	// any other endpoint the response is a 503.
-	out.CommonLbConfig = &clusterv3.Cluster_CommonLbConfig{HealthyPanicThreshold: &typev3.Percent{Value: 0}}
+	// Envoy checks the ejected share only when it ejects a host. If the other hosts then leave, this makes it use the ejected
+	// hosts. It would use draining hosts too, so load assignments omit them.
+	out.CommonLbConfig = &clusterv3.Cluster_CommonLbConfig{HealthyPanicThreshold: &typev3.Percent{Value: 1}}
 	out.OutlierDetection = outlierDetection()
 	return out
 }
@@ -218,8 +218,8 @@ func circuitBreakers() *clusterv3.CircuitBreakers {
 }
 
 // outlierDetection ejects an unreachable host (a failed node, or an address that now belongs to another
-// identity) for a few seconds at a time, until the registry removes it. Only connection failures count, not an
-// application's responses. At most half of the hosts are ejected.
+// identity) for a few seconds at a time, until the registry removes it. Envoy counts resets and a route's
+// timeouts as connection failures too, but not an application's responses. At most half of the hosts are ejected.
 func outlierDetection() *clusterv3.OutlierDetection {
 	return &clusterv3.OutlierDetection{
 		SplitExternalLocalOriginErrors:         true,

@@ -19,9 +19,6 @@ type LoadAssignment struct {
 	Endpoints []Endpoint
 	// Self is the locality of the node whose Envoy gets the load assignment.
 	Self model.Locality
-	// Ejects is set if the cluster ejects failing pods. Draining endpoints are then omitted, because Envoy would count them as
-	// pods that remain. It completes the open requests of a removed endpoint too.
-	Ejects bool
 }
 
 // Endpoint is one pod that serves the port.
@@ -32,18 +29,16 @@ type Endpoint struct {
 	Weight uint32
 	// Locality is the pod's locality.
 	Locality model.Locality
-	// Draining endpoints finish their open requests and receive no new ones.
-	Draining bool
 }
 
 // Endpoints builds the load assignment: a group per locality, with priorities by distance (same zone, same
 // region, elsewhere) and without a gap. Endpoints without a locality are one group.
 //
 // Each address occurs once. Two pods share an address if a new pod got it before the old pod's record was
-// removed. The endpoint that is not draining then wins.
+// removed.
 func Endpoints(a LoadAssignment) *endpointv3.ClusterLoadAssignment {
 	out := &endpointv3.ClusterLoadAssignment{ClusterName: a.Name}
-	sorted := slices.DeleteFunc(uniqueEndpoints(a.Endpoints), func(e Endpoint) bool { return e.Draining && a.Ejects })
+	sorted := uniqueEndpoints(a.Endpoints)
 	slices.SortStableFunc(sorted, func(x, y Endpoint) int {
 		return cmp.Or(
 			cmp.Compare(rankLocality(a.Self, x.Locality), rankLocality(a.Self, y.Locality)),
@@ -80,7 +75,6 @@ func uniqueEndpoints(in []Endpoint) []Endpoint {
 	slices.SortFunc(out, func(x, y Endpoint) int {
 		return cmp.Or(
 			x.Addr.Compare(y.Addr),
-			compareBool(x.Draining, y.Draining),
 			cmp.Compare(y.Weight, x.Weight),
 			cmp.Compare(x.Locality.Region, y.Locality.Region),
 			cmp.Compare(x.Locality.Zone, y.Locality.Zone),
@@ -104,15 +98,11 @@ func rankLocality(self, other model.Locality) int {
 }
 
 func lbEndpoint(e Endpoint) *endpointv3.LbEndpoint {
-	health := corev3.HealthStatus_HEALTHY
-	if e.Draining {
-		health = corev3.HealthStatus_DRAINING
-	}
 	return &endpointv3.LbEndpoint{
 		HostIdentifier: &endpointv3.LbEndpoint_Endpoint{Endpoint: &endpointv3.Endpoint{
 			Address: wrapAddress(socketAddress(e.Addr.Addr().String(), uint32(e.Addr.Port()))),
 		}},
-		HealthStatus:        health,
+		HealthStatus:        corev3.HealthStatus_HEALTHY,
 		LoadBalancingWeight: wrapUint32(e.Weight),
 	}
 }

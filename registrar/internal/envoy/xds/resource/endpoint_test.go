@@ -12,7 +12,7 @@ import (
 )
 
 // In a load assignment nearer localities come first, priorities have no gap, and each
-// address occurs once. Weights and draining are as given, and the list may be empty.
+// address occurs once. Weights are as given, and the list may be empty.
 func TestEndpoints(t *testing.T) {
 	t.Parallel()
 	for _, tt := range resourcetest.LoadAssignmentCases() {
@@ -48,9 +48,6 @@ func describeAssignment(a *endpointv3.ClusterLoadAssignment) string {
 			}
 			if w := e.GetLoadBalancingWeight().GetValue(); w != 1 {
 				host += fmt.Sprint("*", w)
-			}
-			if e.GetHealthStatus().String() == "DRAINING" {
-				host += " draining"
 			}
 			hosts = append(hosts, host)
 		}

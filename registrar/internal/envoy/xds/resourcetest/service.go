@@ -66,16 +66,15 @@ func LoadAssignmentCases() []LoadAssignmentCase {
 		near  = model.Locality{Region: "r1", Zone: "b"}
 		away  = model.Locality{Region: "r2", Zone: "a"}
 		heavy = at("10.0.0.9", none)
-		drain = at("10.0.0.3", none)
 	)
-	heavy.Weight, drain.Draining = 7, true
+	heavy.Weight = 7
 	reused, mapped := at("10.0.0.1", self), at("10.0.0.1", self)
-	reused.Draining, reused.Weight = true, 9
+	reused.Weight = 9
 	mapped.Addr = netip.MustParseAddrPort("[::ffff:10.0.0.1]:15008")
 	name := "payments." + Domain
 	return []LoadAssignmentCase{
 		{"no endpoint", resource.LoadAssignment{Name: name}, ""},
-		{"no locality", resource.LoadAssignment{Name: name, Endpoints: []resource.Endpoint{heavy, at("10.0.0.10", none), at("fd00::1", none), drain}}, "0: 10.0.0.3 draining, 10.0.0.9*7, 10.0.0.10, [fd00::1]"},
+		{"no locality", resource.LoadAssignment{Name: name, Endpoints: []resource.Endpoint{heavy, at("10.0.0.10", none), at("fd00::1", none)}}, "0: 10.0.0.9*7, 10.0.0.10, [fd00::1]"},
 		{"all near", resource.LoadAssignment{Name: name, Self: self, Endpoints: []resource.Endpoint{at("10.0.0.2", self), at("10.0.0.1", self)}}, "0 r1/a: 10.0.0.1, 10.0.0.2"},
 		{
 			"three distances",
@@ -86,7 +85,7 @@ func LoadAssignmentCases() []LoadAssignmentCase {
 		{"only far", resource.LoadAssignment{Name: name, Self: self, Endpoints: []resource.Endpoint{at("10.0.0.1", away)}}, "0 r2/a: 10.0.0.1"},
 		{"node without locality", resource.LoadAssignment{Name: name, Endpoints: []resource.Endpoint{at("10.0.0.1", away), at("10.0.0.3", self)}}, "0 r1/a: 10.0.0.3; 0 r2/a: 10.0.0.1"},
 		{"same region, no zones", resource.LoadAssignment{Name: name, Self: model.Locality{Region: "r1"}, Endpoints: []resource.Endpoint{at("10.0.0.1", model.Locality{Region: "r1"}), at("10.0.0.2", away)}}, "0 r1/: 10.0.0.1; 1 r2/a: 10.0.0.2"},
-		{"reused address", resource.LoadAssignment{Name: name, Self: self, Endpoints: []resource.Endpoint{reused, mapped, at("10.0.0.2", self)}}, "0 r1/a: 10.0.0.1, 10.0.0.2"},
+		{"reused address", resource.LoadAssignment{Name: name, Self: self, Endpoints: []resource.Endpoint{reused, mapped, at("10.0.0.2", self)}}, "0 r1/a: 10.0.0.1*9, 10.0.0.2"},
 		{"weight 0", resource.LoadAssignment{Name: name, Endpoints: []resource.Endpoint{{Addr: netip.MustParseAddrPort("10.0.0.1:15008")}}}, "0: 10.0.0.1"},
 	}
 }

@@ -57,8 +57,8 @@ func (p *meshPod) asEndpoint() resource.Endpoint {
 	return resource.Endpoint{Addr: netip.AddrPortFrom(p.Addr, resource.InboundPort), Weight: 1}
 }
 
-// A draining endpoint gets no new requests, however few others there are. If all are
-// draining, requests get a 503. Open requests continue.
+// Draining endpoints leave the load assignment, and get no new requests. If none is left, requests get a 503. Open requests
+// continue.
 func TestWireDraining(t *testing.T) {
 	t.Parallel()
 	m, client, pods := newReplicaMesh(t, 5)
@@ -71,15 +71,8 @@ func TestWireDraining(t *testing.T) {
 	for range 10 {
 		streams = append(streams, m.openTick(client, "payments.aether.internal"))
 	}
-	for i := range 4 {
-		endpoints[i].Draining = true
-	}
-	if got := m.assignAndCount(client, 50, endpoints...); !maps.Equal(got, map[string]int{"p4": 50}) {
+	if got := m.assignAndCount(client, 50, endpoints[4]); !maps.Equal(got, map[string]int{"p4": 50}) {
 		t.Errorf("one of five healthy: got %v", got)
-	}
-	endpoints[4].Draining = true
-	if got := m.assignAndCount(client, 10, endpoints...); !maps.Equal(got, map[string]int{"503": 10}) {
-		t.Errorf("all drain: got %v", got)
 	}
 	if got := m.assignAndCount(client, 10); !maps.Equal(got, map[string]int{"503": 10}) {
 		t.Errorf("none: got %v", got)
@@ -145,9 +138,7 @@ func TestWireRoll(t *testing.T) {
 	for round := range 6 {
 		i := round % 2
 		going, staying := pods[i], pods[1-i]
-		draining := going.asEndpoint()
-		draining.Draining = true
-		publish(draining, staying.asEndpoint())
+		publish(staying.asEndpoint())
 		// An application that shuts down while a request is in flight to it causes a 503; see
 		// docs/contributing/decisions.md. Requests that begin from now on do not go there.
 		for _, answered := range callers {
@@ -159,7 +150,6 @@ func TestWireRoll(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		publish(staying.asEndpoint())
 		m.xds.Remove(wiretest.TypeListener, resource.InboundListener(going.spec.ID))
 		m.xds.Sync()
 		m.setPod(going)
@@ -191,10 +181,6 @@ func TestWireLocality(t *testing.T) {
 		if got := m.assignAndCount(client, 20, step.endpoints...); !maps.Equal(got, map[string]int{step.want: 20}) {
 			t.Errorf("got %v, want all from %s", got, step.want)
 		}
-	}
-	zone.Draining = true
-	if got := m.assignAndCount(client, 20, away, zone, region); !maps.Equal(got, map[string]int{"p1": 20}) {
-		t.Errorf("the near one is draining: got %v", got)
 	}
 	heavy, light := pods[0].asEndpoint(), pods[3].asEndpoint()
 	heavy.Weight = 3

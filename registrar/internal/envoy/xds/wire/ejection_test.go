@@ -149,9 +149,7 @@ func TestWireEjection(t *testing.T) {
 	}
 
 	m.setKubePort(web, "payments", kube[0])
-	draining := pods[1].asEndpoint()
-	draining.Draining = true
-	m.xds.Set(resource.Endpoints(resource.LoadAssignment{Name: hostname, Ejects: true, Endpoints: []resource.Endpoint{pods[0].asEndpoint(), draining}}))
+	m.setEndpoints(hostname, pods[0])
 	for cluster, c := range clients {
 		call := func() string { return describeCall(c, hostname) }
 		m.envoy.Eventually("the last pod gets a request", func() bool { return call() == "500 " })
@@ -286,6 +284,41 @@ func TestWireEjectionCallerMistakes(t *testing.T) {
 		if !tt.counts && m.countEjections("overflow") > before {
 			t.Errorf("%s: counted the response %d %v", tt.name, got.status, got.header)
 		}
+	}
+}
+
+// Without eject-after, a series of timeouts ejects a healthy pod of a mesh hostname. No other request fails, even if the
+// remaining pod then terminates.
+func TestWireEjectedPodIsLastResort(t *testing.T) {
+	t.Parallel()
+	m := routedMesh{mesh: newMesh(t)}
+	m.client = m.addPod("client", "client", "").newHTTP1Client(t)
+	slow, leaving := m.addPod("slow", "v1", "8080"), m.addPod("leaving", "v1", "8080")
+	slow.ServeHTTP(t, ":8080", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/hurried" {
+			<-r.Context().Done()
+			return
+		}
+		wiretest.Echo("slow").ServeHTTP(w, r)
+	}))
+	leaving.ServeHTTP(t, ":8080", wiretest.Echo("leaving"))
+	m.setBackend(slow, leaving)
+	m.setRules(8080, model.HTTPRoute, "{matches: [{path: {value: /hurried}}], timeouts: {request: 500ms}, "+toV1+"}, {"+toV1+"}")
+	call := func() string { return describeCall(m.client, routedName) }
+	m.envoy.Eventually("only the other pod gets requests", func() bool {
+		runConcurrently(20, func() { _, _ = tryRequest(m.client, routedName, withTarget("/hurried")) })
+		got := countResults(20, call)
+		if got["slow"]+got["leaving"] != 20 {
+			t.Fatalf("next to the timeouts, other requests got %v", got)
+		}
+		return got["slow"] == 0
+	})
+
+	m.setEndpoints("v1", slow)
+	var got string
+	m.envoy.Eventually("the terminating pod gets no requests", func() bool { got = call(); return got != "leaving" })
+	if got != "slow" {
+		t.Errorf("got %q, want a response of the ejected pod", got)
 	}
 }
 

@@ -47,7 +47,7 @@ Cluster/payments.aether.internal:
     enforcing_local_origin_success_rate: 0
     max_ejection_time: 30s
   upstream_bind_config: {socket_options: [{description: IP_FREEBIND, name: "15", int_value: "1"}]}
-  common_lb_config: {healthy_panic_threshold: {}}
+  common_lb_config: {healthy_panic_threshold: {value: 1}}
   transport_socket:
     name: envoy.transport_sockets.tls
     typed_config:
@@ -120,7 +120,7 @@ Cluster/payments.aether.internal:9090:
     enforcing_local_origin_success_rate: 0
     max_ejection_time: 30s
   upstream_bind_config: {socket_options: [{description: IP_FREEBIND, name: "15", int_value: "1"}]}
-  common_lb_config: {healthy_panic_threshold: {}}
+  common_lb_config: {healthy_panic_threshold: {value: 1}}
   transport_socket:
     name: envoy.transport_sockets.tls
     typed_config:
@@ -176,7 +176,7 @@ Cluster/198.18.0.10:5432:
     enforcing_local_origin_success_rate: 0
     max_ejection_time: 30s
   upstream_bind_config: {socket_options: [{description: SO_SNDBUF, level: "1", name: "7", int_value: "2097152"}]}
-  common_lb_config: {healthy_panic_threshold: {}}
+  common_lb_config: {healthy_panic_threshold: {value: 1}}
   transport_socket:
     name: envoy.transport_sockets.tls
     typed_config:
@@ -251,7 +251,7 @@ Cluster/http://198.18.0.10:8080:
     enforcing_local_origin_success_rate: 0
     max_ejection_time: 30s
   upstream_bind_config: {socket_options: [{description: IP_FREEBIND, name: "15", int_value: "1"}]}
-  common_lb_config: {healthy_panic_threshold: {}}
+  common_lb_config: {healthy_panic_threshold: {value: 1}}
   transport_socket:
     name: envoy.transport_sockets.tls
     typed_config:

@@ -4,9 +4,6 @@ ClusterLoadAssignment/payments.aether.internal:
   $ref: endpoints/ClusterLoadAssignment/payments.aether.internal
   endpoints:
   - lb_endpoints:
-    - endpoint: {address: {socket_address: {address: 10.0.0.3, port_value: 15008}}}
-      health_status: DRAINING
-      load_balancing_weight: 1
     - endpoint: {address: {socket_address: {address: 10.0.0.9, port_value: 15008}}}
       health_status: HEALTHY
       load_balancing_weight: 7
@@ -115,7 +112,7 @@ ClusterLoadAssignment/payments.aether.internal:
     lb_endpoints:
     - endpoint: {address: {socket_address: {address: 10.0.0.1, port_value: 15008}}}
       health_status: HEALTHY
-      load_balancing_weight: 1
+      load_balancing_weight: 9
     - endpoint: {address: {socket_address: {address: 10.0.0.2, port_value: 15008}}}
       health_status: HEALTHY
       load_balancing_weight: 1

@@ -53,7 +53,7 @@ Cluster/payments.shop.mesh-a.example:
     socket_options:
     - {description: IP_FREEBIND, name: "15", int_value: "1"}
     - {description: SO_PRIORITY, level: "1", name: "12", int_value: "4"}
-  common_lb_config: {healthy_panic_threshold: {}}
+  common_lb_config: {healthy_panic_threshold: {value: 1}}
   transport_socket:
     name: envoy.transport_sockets.tls
     typed_config:
@@ -114,7 +114,7 @@ Cluster/198.18.0.20:5432:
     - {description: SO_SNDBUF, level: "1", name: "7", int_value: "2097152"}
     - {description: SO_PRIORITY, level: "1", name: "12", int_value: "4"}
     - {description: SO_MAX_PACING_RATE, level: "1", name: "47", int_value: "2147483647"}
-  common_lb_config: {healthy_panic_threshold: {}}
+  common_lb_config: {healthy_panic_threshold: {value: 1}}
   transport_socket:
     name: envoy.transport_sockets.tls
     typed_config:
@@ -194,7 +194,7 @@ Cluster/ratings.mesh-a.example:
     socket_options:
     - {description: IP_FREEBIND, name: "15", int_value: "1"}
     - {description: SO_PRIORITY, level: "1", name: "12", int_value: "4"}
-  common_lb_config: {healthy_panic_threshold: {}}
+  common_lb_config: {healthy_panic_threshold: {value: 1}}
   transport_socket:
     name: envoy.transport_sockets.tls
     typed_config:
@@ -278,7 +278,7 @@ Cluster/docs.mesh-a.example:
     socket_options:
     - {description: IP_FREEBIND, name: "15", int_value: "1"}
     - {description: SO_PRIORITY, level: "1", name: "12", int_value: "4"}
-  common_lb_config: {healthy_panic_threshold: {}}
+  common_lb_config: {healthy_panic_threshold: {value: 1}}
   metadata:
     filter_metadata: {portolan: {called: 'http://payments.shop.mesh-a.example@mesh-a:8080', unavailable: no ready pod}}
   upstream_connection_options: {tcp_keepalive: {keepalive_probes: 3, keepalive_time: 30, keepalive_interval: 5}}

@@ -47,7 +47,7 @@ Cluster/export|http.8080.payments.default:
     enforcing_local_origin_success_rate: 0
     max_ejection_time: 30s
   upstream_bind_config: {socket_options: [{description: IP_FREEBIND, name: "15", int_value: "1"}]}
-  common_lb_config: {healthy_panic_threshold: {}}
+  common_lb_config: {healthy_panic_threshold: {value: 1}}
   transport_socket:
     name: envoy.transport_sockets.tls
     typed_config:
@@ -101,7 +101,7 @@ Cluster/export|5432.payments.default:
     enforcing_local_origin_success_rate: 0
     max_ejection_time: 30s
   upstream_bind_config: {socket_options: [{description: SO_SNDBUF, level: "1", name: "7", int_value: "2097152"}]}
-  common_lb_config: {healthy_panic_threshold: {}}
+  common_lb_config: {healthy_panic_threshold: {value: 1}}
   transport_socket:
     name: envoy.transport_sockets.tls
     typed_config:

@@ -55,7 +55,7 @@ Cluster/export|8080.payments.default.mesh-b.aether.internal:
     enforcing_consecutive_local_origin_failure: 100
     enforcing_local_origin_success_rate: 0
     max_ejection_time: 30s
-  common_lb_config: {healthy_panic_threshold: {}}
+  common_lb_config: {healthy_panic_threshold: {value: 1}}
   upstream_connection_options: {tcp_keepalive: {keepalive_probes: 3, keepalive_time: 30, keepalive_interval: 5}}
 ---
 Cluster/export|5432.payments.default.mesh-c.aether.internal:
@@ -85,5 +85,5 @@ Cluster/export|5432.payments.default.mesh-c.aether.internal:
     enforcing_consecutive_local_origin_failure: 100
     enforcing_local_origin_success_rate: 0
     max_ejection_time: 30s
-  common_lb_config: {healthy_panic_threshold: {}}
+  common_lb_config: {healthy_panic_threshold: {value: 1}}
   upstream_connection_options: {tcp_keepalive: {keepalive_probes: 3, keepalive_time: 30, keepalive_interval: 5}}

@@ -105,7 +105,7 @@ Cluster/service|tcp|10.96.0.10:80:
       name: envoy.upstream.local_address_selector.filter_state_override
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.local_address_selectors.filter_state_override.v3.Config
-  common_lb_config: {healthy_panic_threshold: {}}
+  common_lb_config: {healthy_panic_threshold: {value: 1}}
   transport_socket:
     name: envoy.transport_sockets.tls
     typed_config:
