@@ -37,9 +37,9 @@ import (
 
 // envoyDefaults holds the resources of one kind of call, whose values docs/reference/defaults.md describes.
 type envoyDefaults struct {
-	t               *testing.T
-	service, app    *clusterv3.Cluster
-	outHTTP, outTCP *listenerv3.Listener
+	t                    *testing.T
+	service, app, tcpApp *clusterv3.Cluster
+	outHTTP, outTCP      *listenerv3.Listener
 	// tables holds the route tables of the client's Envoy.
 	tables []*routev3.RouteConfiguration
 	// managers holds the filters of both HTTP hops, and proxies holds the filters of both TCP hops.
@@ -66,6 +66,7 @@ func newHostnameDefaults(t *testing.T) *envoyDefaults {
 		Name: "payments.shop.aether.internal", SNI: "8080", Protocol: port.HTTP, Identities: []string{pod.Identity.SPIFFE()}, TrustDomain: "td",
 	})).(*clusterv3.Cluster)
 	d.app = requireBuilt(t)(resource.AppCluster(pod, pod.Ports[0])).(*clusterv3.Cluster)
+	d.tcpApp = requireBuilt(t)(resource.AppCluster(pod, pod.Ports[1])).(*clusterv3.Cluster)
 	d.outHTTP = requireBuilt(t)(resource.OutboundHTTP(pod)).(*listenerv3.Listener)
 	d.outTCP = requireBuilt(t)(resource.OutboundTCP(pod)).(*listenerv3.Listener)
 	host := resource.NewVirtualHost(resource.VirtualHost{Name: "h", Domains: []string{"h"}, Cluster: "h"})
@@ -80,8 +81,9 @@ func newHostnameDefaults(t *testing.T) *envoyDefaults {
 func newServiceDefaults(t *testing.T) *envoyDefaults {
 	t.Helper()
 	listeners := buildServiceListeners(t)
+	shared := resource.SharedServiceClusters("td", model.PortMode15009)
 	d := &envoyDefaults{
-		t: t, service: buildServiceCluster(t), app: resource.SharedServiceClusters("td", model.PortMode15009)[1],
+		t: t, service: buildServiceCluster(t), app: shared[1], tcpApp: shared[2],
 		outHTTP: listeners[0], outTCP: listeners[1], tables: []*routev3.RouteConfiguration{resource.ServiceRoutes()},
 	}
 	d.managers, d.proxies = listProxyFilters(t, listeners...)
@@ -325,7 +327,8 @@ func (d *envoyDefaults) listRows() [][2]string {
 		{"Connection attempts for raw TCP", fmt.Sprint(d.proxies[0].GetMaxConnectAttempts().GetValue())},
 		{"Connection attempts for a call to a pod IP", fmt.Sprint(max(1, toPodIP[0].GetMaxConnectAttempts().GetValue()))}, // 1 is Envoy's default
 
-		{"Connect timeout to a pod or application, per attempt", requireSame(t, clusters, func(c *clusterv3.Cluster) string { return formatProtoDuration(c.GetConnectTimeout()) })},
+		{"Connect timeout to a pod or an HTTP application, per attempt", requireSame(t, clusters, func(c *clusterv3.Cluster) string { return formatProtoDuration(c.GetConnectTimeout()) })},
+		{"Connect timeout to an application for raw TCP", formatProtoDuration(d.tcpApp.GetConnectTimeout())},
 		{"Consecutive connection failures before a node ejects a pod from load balancing", d.formatEjection(fmt.Sprint(outlier.GetConsecutiveLocalOriginFailure().GetValue()))},
 		{"Ejection time", d.formatEjection(fmt.Sprintf("%s, longer each time, up to %s", formatProtoDuration(outlier.GetBaseEjectionTime()), formatProtoDuration(outlier.GetMaxEjectionTime())))},
 		{"Delay before an unreachable node's endpoints are removed (`registrar controller --after`)", readFlagDuration(t, "controller --after")},

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"time"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -12,6 +13,10 @@ import (
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
+
+// acceptTimeout is how long raw TCP waits for an application whose accept queue is full, about as long as Linux lets a direct
+// client wait. Unlike a request, the connection cannot move to another pod by then.
+const acceptTimeout = 2 * time.Minute
 
 // AppCluster builds the cluster for one application port. It dials inside the pod's network namespace and
 // reaches the same socket as a client that dials the pod without the mesh.
@@ -41,6 +46,9 @@ func AppCluster(p Pod, pt port.Port) (*clusterv3.Cluster, error) {
 // buildApplicationCluster returns a cluster for the hop to a local application, without its addresses.
 func buildApplicationCluster(name string, protocol port.Protocol) *clusterv3.Cluster {
 	out := buildBaseCluster(name)
+	if protocol.Class() == port.ClassTCP {
+		out.ConnectTimeout = wrapDuration(acceptTimeout)
+	}
 	out.TypedExtensionProtocolOptions = clientOptions{protocol: protocol, idleTimeout: appIdleTimeout, application: true}.packOptions()
 	out.PerConnectionBufferLimitBytes = chooseBufferLimit(protocol)
 	// Some applications bind a login to the connection (NTLM, Negotiate). An inbound connection has one

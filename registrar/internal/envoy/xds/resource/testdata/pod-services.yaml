@@ -117,7 +117,7 @@ Cluster/applications|tcp:
   name: applications|tcp
   alt_stat_name: applications|tcp
   type: ORIGINAL_DST
-  connect_timeout: 3s
+  connect_timeout: 120s
   per_connection_buffer_limit_bytes: 131072
   lb_policy: CLUSTER_PROVIDED
   circuit_breakers:

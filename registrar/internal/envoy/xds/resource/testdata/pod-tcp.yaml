@@ -2,7 +2,7 @@ Cluster/app|c1-eth0|5432:
   name: app|c1-eth0|5432
   alt_stat_name: app|c1-eth0|5432
   type: STATIC
-  connect_timeout: 3s
+  connect_timeout: 120s
   per_connection_buffer_limit_bytes: 131072
   load_assignment:
     cluster_name: app|c1-eth0|5432
