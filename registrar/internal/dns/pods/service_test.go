@@ -23,6 +23,41 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/dns/table"
 )
 
+// With the default limits, a pod's 200 concurrent lookups all wait for a slow resolver, and none is refused.
+func TestBurstOfSlowLookups(t *testing.T) {
+	const lookups = 200
+	w, ns := newFixture(t, nil), dnstest.NewNamespace(t)
+	resolver := dnstest.NewResolver(t, nil, "127.0.0.1:0")
+	held, release := context.WithCancel(t.Context())
+	defer release()
+	resolver.Handle(func(rw dns.ResponseWriter, q *dns.Msg) {
+		<-held.Done()
+		dnstest.Answer(rw, q)
+	})
+	w.setPods(t, table.Pod{Key: attachmentKey("crawler"), Netns: ns.Path, Upstreams: []netip.AddrPort{resolver.Addr}})
+	var clients sync.WaitGroup
+	for i := range lookups {
+		conn, err := ns.Dial(t, "udp4", addr4)
+		if err != nil {
+			t.Fatal(err)
+		}
+		clients.Go(func() {
+			m, err := dnstest.Exchange(t, conn, dnstest.Question(fmt.Sprintf("host-%d.example", i), dns.TypeA), dnstest.WaitTimeout)
+			if err != nil || len(m.Answer) != 1 {
+				t.Errorf("lookup %d: %v, %v", i, m, err)
+			}
+		})
+	}
+	dnstest.Eventually(t, func() string {
+		if n := w.limiter.InFlight(); n < lookups && !t.Failed() {
+			return fmt.Sprintf("%d lookups wait", n)
+		}
+		return ""
+	})
+	release()
+	clients.Wait()
+}
+
 // One pod floods UDP and TCP with queries that the resolver never answers. The pod's mesh names still
 // resolve, other pods are not affected, memory is bounded, and excess queries are refused immediately.
 func TestFlood(t *testing.T) {

@@ -122,6 +122,48 @@ func TestRefusalIsRemoved(t *testing.T) {
 	}
 }
 
+// lossyNetwork has a stalled connection in every round, and only every third probe gets a response.
+type lossyNetwork struct {
+	fakeNetwork
+	probes int
+}
+
+func (n *lossyNetwork) ListStalled() ([]netip.AddrPort, error) {
+	n.stalled = 1
+	return n.fakeNetwork.ListStalled()
+}
+
+func (n *lossyNetwork) Probe(context.Context, netip.AddrPort) model.DialResult {
+	if n.probes++; n.probes%3 == 0 {
+		return model.DialConnected
+	}
+	return model.DialTimedOut
+}
+
+// A network that loses two of three SYNs gets no address refused.
+func TestLossyPathIsNotRefused(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		network := &lossyNetwork{fakeNetwork: fakeNetwork{node: new(fakeNode)}}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		Run(ctx, Config{
+			Log: slog.New(slog.DiscardHandler), Losses: new(fairshare.Losses),
+			NewNetwork: func(string) Network { return network },
+			FindOwner:  func(netip.Addr) (model.PodRef, bool) { return model.PodRef{UID: "server"}, true },
+			ListPods:   func() []model.Pod { return []model.Pod{{Services: model.PodServices{State: model.ServicesOn}}} },
+			Report: func(refusals []Refusal) {
+				if len(refusals) > 0 {
+					t.Errorf("%s is refused after %d probes", refusals[0].Address, network.probes)
+				}
+			},
+		})
+		if network.probes < 2*minFailures {
+			t.Errorf("only %d probes were sent", network.probes)
+		}
+	})
+}
+
 // A refusal covers the port that does not respond. Port 15009 leads to all ports, so its refusal covers them too.
 func TestRefusedPorts(t *testing.T) {
 	t.Parallel()
