@@ -123,3 +123,17 @@ func TestIndex(t *testing.T) {
 		}
 	}
 }
+
+// Every test that the manual names exists, so that a page cannot cite a deleted test as evidence.
+func TestNamedTests(t *testing.T) {
+	t.Parallel()
+	declared := strings.Split(runGit(t, "grep", "--untracked", "-hoE", `^func Test\w+`, "--", "*_test.go"), "\n")
+	name := regexp.MustCompile("`(Test[A-Z]\\w*)[`/]")
+	for _, p := range readPages(t, "docs/contributing/*.md", "docs/reference/*.md") {
+		for _, match := range name.FindAllStringSubmatch(p.extractProse(), -1) {
+			if !slices.Contains(declared, "func "+match[1]) {
+				t.Errorf("%s names %s, which does not exist", p.path, match[1])
+			}
+		}
+	}
+}

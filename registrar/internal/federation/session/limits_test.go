@@ -185,7 +185,7 @@ func TestRetriesAreForgotten(t *testing.T) {
 }
 
 // A connection without a stream is closed, so that a peer cannot accumulate connections.
-func TestIdleConnection(t *testing.T) {
+func TestIdleSessionConnection(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		_, connect := startWithRawPeer(t)

@@ -10,7 +10,7 @@ import (
 )
 
 // Only a refusal fails the check, and one namespace's excesses do not hide another's.
-func TestShares(t *testing.T) {
+func TestSharesCheck(t *testing.T) {
 	t.Parallel()
 	var f NodeFacts
 	if got := checkShares(f); got != nil {

@@ -21,7 +21,7 @@ func newNode(name string, status corev1.ConditionStatus, since time.Time) *corev
 // A node's endpoints are removed once per failure, after the timeout. They are kept while most kubelets do not
 // report, and for another timeout after that, because kubelets do not all recover together after an outage. They
 // are also kept if the node's own kubelet reports.
-func TestFailures(t *testing.T) {
+func TestFailuresAreConfirmed(t *testing.T) {
 	t.Parallel()
 	start := time.Date(2026, time.March, 1, 12, 0, 0, 0, time.UTC)
 	const up, silent, broken = corev1.ConditionTrue, corev1.ConditionUnknown, corev1.ConditionFalse

@@ -69,7 +69,7 @@ func TestLoopbackAlone(t *testing.T) {
 
 // loopbackDelay starts when the pod is Ready. An authenticating proxy may start that late, or arbitrarily late if a
 // readiness probe checks it. Once the proxy has been seen, it is never bypassed.
-func TestGuard(t *testing.T) {
+func TestGuardIsNotBypassed(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name         string
