@@ -9,7 +9,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The limits with which the CNI plugin waits for a Delivery. The kubelet allows the runtime two minutes to stop a pod.
+// LastDataTimeout is how long the CNI plugin waits for a Delivery.
+const LastDataTimeout = 20 * time.Second
+
+// The limits of the CNI plugin of v0.5.0.
+//
+// Deprecated: Use LastDataTimeout for both.
 const (
 	DeliveryTimeout      = 30 * time.Second
 	DeliveryStallTimeout = 10 * time.Second
@@ -20,6 +25,8 @@ const (
 	deliveryInterval = 25 * time.Millisecond
 	// settleDelay is how long the kernel's queues must stay empty, because the proxy's own buffers are not visible.
 	settleDelay = 250 * time.Millisecond
+	// maxEndSize is the size of a TLS alert and a FIN, which end a stream. An alert behind a byte of data is larger.
+	maxEndSize = 24 + 1
 )
 
 // Delivery selects the data that an application has written, and that a proxy has not yet passed out of the
@@ -35,7 +42,8 @@ type Delivery struct {
 	Marks []uint32
 	// Addresses are the pod's addresses. If it is not empty, connections from and to other addresses are ignored.
 	Addresses []netip.Addr
-	// Timeout limits the whole wait, and StallTimeout the time for which no data moves.
+	// Timeout limits the whole wait, and StallTimeout the time for which no data leaves the namespace. The buffers of a
+	// slow reader can hide its progress for minutes, so a shorter StallTimeout also gives up on such readers.
 	Timeout, StallTimeout time.Duration
 	// BeforeWait is optional. It is called once if there is data to wait for.
 	BeforeWait func()
@@ -43,14 +51,15 @@ type Delivery struct {
 
 // Finish waits until the data has left, unless no connection in the namespace is closing. After a timeout, it resets the
 // connections to other pods that still have data, so that their receivers do not mistake a truncated stream for a complete one,
-// and returns their peers. A namespace that no longer exists has no data.
+// and returns their peers. If an unreachable peer lacks only the end of its stream, Finish resets that connection without
+// waiting. A namespace that no longer exists has no data.
 //
 // It has the same requirements as Inbound.Reset.
 func (dl Delivery) Finish() (cut []netip.AddrPort, err error) {
 	return resetConnections(dl.Path, dl.awaitEmpty)
 }
 
-// awaitEmpty returns the senders that still have data after a timeout.
+// awaitEmpty returns the senders that are left when the wait is over.
 func (dl Delivery) awaitEmpty(d diag) ([]socket, error) {
 	begin := time.Now()
 	var last backlog
@@ -66,10 +75,9 @@ func (dl Delivery) awaitEmpty(d diag) ([]socket, error) {
 		if now.bytes != last.bytes {
 			changed = time.Now()
 		}
-		switch unchanged := time.Since(changed); {
-		case now.bytes == 0 && (!now.isClosing || unchanged >= settleDelay):
-			return nil, nil
-		case unchanged >= dl.StallTimeout || time.Since(begin) >= dl.Timeout:
+		unchanged := time.Since(changed)
+		isEmpty := now.bytes == 0 && (!now.isClosing || unchanged >= settleDelay)
+		if isEmpty || unchanged >= dl.StallTimeout || time.Since(begin) >= dl.Timeout {
 			return now.senders, nil
 		}
 		last = now
@@ -82,7 +90,7 @@ type backlog struct {
 	isClosing bool
 	// bytes is the data in the proxy's sockets, and in those that the application has closed.
 	bytes uint64
-	// senders are the sockets that have data for another pod.
+	// senders are the sockets that have data or the end of a stream for another pod.
 	senders []socket
 }
 
@@ -102,7 +110,11 @@ func (dl Delivery) readBacklog(d diag) (b backlog, err error) {
 		case s.Local.Addr().IsLoopback() && slices.Contains(dl.CapturePorts, number) && isOwn(s.Remote):
 			b.bytes += uint64(s.Unread)
 		case s.Unacknowledged > 0 && isOwn(s.Local) && (slices.Contains(dl.InboundPorts, number) || s.hasMark(dl.Marks...)):
-			b.bytes, b.senders = b.bytes+uint64(s.Unacknowledged), append(b.senders, s)
+			b.senders = append(b.senders, s)
+			// The end of a stream is not worth waiting for if the peer has ignored two retransmissions.
+			if s.Unacknowledged > maxEndSize || s.Retransmits < 2 {
+				b.bytes += uint64(s.Unacknowledged)
+			}
 		case isClosing && s.State != unix.BPF_TCP_CLOSE_WAIT && peers[s.Local] && s.hasMark(0):
 			// The application's data for the proxy. After a lost packet, it waits for a timer while the proxy has none.
 			b.bytes += uint64(s.Unacknowledged)

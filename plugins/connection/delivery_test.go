@@ -7,11 +7,13 @@ import (
 	"os"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/portolan-mesh/portolan/plugins/connection"
 	"github.com/portolan-mesh/portolan/scripts/harness/netnstest"
 	"github.com/portolan-mesh/portolan/scripts/harness/streamtest"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 // backedUp is a connection at the port 15008, whose client reads nothing while the proxy's end has data for it.
@@ -91,4 +93,70 @@ func TestDeliveryWithoutNamespace(t *testing.T) {
 	if cut := finish(t, connection.Delivery{Path: t.TempDir() + "/gone"}); cut != nil {
 		t.Errorf("%v were cut", cut)
 	}
+}
+
+// If the peer is unreachable, Finish waits for a single byte of data, but not for the end of the stream alone.
+func TestDeliveryOfLastBytes(t *testing.T) {
+	t.Parallel()
+	const alert, record = 24, 23
+	for name, tt := range map[string]struct {
+		size  int
+		waits bool
+	}{
+		"FIN":            {0, false},
+		"alert":          {alert, false},
+		"data and alert": {record + alert, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			pod := netnstest.New(t)
+			_, proxy := connectInPod(t, pod, "tcp", "127.0.0.1:15008", "127.0.0.1:15008")
+			pod.Exec(t, "nft", dropAll)
+			_, err := proxy.Write(make([]byte, tt.size))
+			if err := errors.Join(err, proxy.(*net.TCPConn).CloseWrite()); err != nil {
+				t.Fatal(err)
+			}
+			wait.Output(t, time.Minute, func() string { return pod.Exec(t, "ss", "-Htno", "sport", "15008") }, `timer:\(on,.*,[2-9]\)`)
+			waited := false
+			cut := finish(t, connection.Delivery{Path: pod.Path, Timeout: moment, StallTimeout: moment, BeforeWait: func() { waited = true }})
+			if waited != tt.waits || len(cut) != 1 {
+				t.Errorf("waited: %t, and %v were cut", waited, cut)
+			}
+		})
+	}
+}
+
+// Finish waits for the end of a stream whose packets are lost twice.
+func TestDeliveryOfLostEnd(t *testing.T) {
+	t.Parallel()
+	pod := netnstest.New(t)
+	client, proxy := connectInPod(t, pod, "tcp", "127.0.0.1:15008", "127.0.0.1:15008")
+	pod.Exec(t, "nft", "add table inet lossy; add chain inet lossy in { type filter hook input priority 0; }; "+
+		"add rule inet lossy in tcp sport 15008 numgen inc mod 1000 < 2 drop")
+	_ = proxy.(*net.TCPConn).CloseWrite()
+	cut := finish(t, connection.Delivery{Path: pod.Path, Timeout: time.Minute, StallTimeout: time.Minute})
+	pod.Exec(t, "nft", dropAll)
+	if got := streamtest.Read(client); len(cut) > 0 || got.End != streamtest.EOF {
+		t.Errorf("the client got %v, and %v were cut", got, cut)
+	}
+}
+
+// StallTimeout does not expire while data leaves. The sockets are real, and the clock is the bubble's.
+func TestDeliveryCountsProgress(t *testing.T) {
+	t.Parallel()
+	pod := netnstest.New(t)
+	b := backUp(t, pod, "127.0.0.1:15008")
+	_ = b.proxy.CloseWrite()
+	synctest.Test(t, func(t *testing.T) {
+		read := make(chan streamtest.Result)
+		go func() {
+			got := streamtest.Read(streamtest.Throttle(b.client, b.written/10))
+			_ = b.client.CloseWrite() // otherwise the kernel delays the last acknowledgment, on its own clock
+			read <- got
+		}()
+		cut := finish(t, connection.Delivery{Path: pod.Path, Timeout: time.Minute, StallTimeout: 4 * time.Second})
+		if got := <-read; len(cut) > 0 || got != (streamtest.Result{Bytes: b.written, End: streamtest.EOF}) {
+			t.Errorf("the client got %v of %d bytes, and %v were cut", got, b.written, cut)
+		}
+	})
 }

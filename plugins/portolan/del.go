@@ -21,6 +21,11 @@ import (
 const maxDelTimeout = 5 * time.Second
 
 const (
+	// wholeDelTimeout limits all of DEL. containerd can queue the kubelet's Status calls behind a DEL, and the kubelet
+	// marks the node NotReady after 30 seconds without a response.
+	wholeDelTimeout = 25 * time.Second
+	// cleanUpReserve is the part of that time that is reserved for cleanUp, which waits up to a second for callers.
+	cleanUpReserve = 2 * time.Second
 	// restartTimeout is how long DEL waits for an unavailable registrar while the pod has callers. It is longer
 	// than a registrar takes to restart.
 	restartTimeout = 3 * time.Second
@@ -35,6 +40,7 @@ const (
 // DEL needs neither prevResult nor CNI_NETNS nor a valid configuration.
 func (p *plugin) del(args *skel.CmdArgs) error {
 	p.settled = true
+	deadline := p.now().Add(wholeDelTimeout - cleanUpReserve)
 	log := p.log.With("container", args.ContainerID, "interface", args.IfName)
 	conf, err := netconf.Parse(args.StdinData)
 	if err != nil {
@@ -52,7 +58,7 @@ func (p *plugin) del(args *skel.CmdArgs) error {
 	d := &detaching{plugin: p, log: log, conf: conf, base: base, request: &cniv1.DelRequest{Attachment: key, Network: conf.Name}}
 	d.netns, d.adopted = callersNetns(args, conf, base)
 	d.deliverData()
-	response, delErr := d.unregisterPod()
+	response, delErr := d.unregisterPod(deadline)
 	if delErr != nil && !hasRegistrarRun(conf) {
 		// Runtimes call the plugin for every pod that was added with it, even after an uninstallation. No registrar
 		// would remove a note or the pin.
@@ -145,13 +151,14 @@ func (d *detaching) deliverData() {
 // Only a registrar can make callers disconnect after their last response; the plugin can only reset them. So while
 // the pod has callers, unregisterPod waits for a registrar that is being replaced. The pod continues to serve
 // meanwhile.
-func (d *detaching) unregisterPod() (*cniv1.DelResponse, error) {
+func (d *detaching) unregisterPod(deadline time.Time) (*cniv1.DelResponse, error) {
 	registrar, err := client.New(d.conf.Socket)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = registrar.Close() }()
-	ctx, cancel := context.WithTimeout(context.Background(), min(d.conf.Timeout, maxDelTimeout)-undoReserve)
+	timeout := min(d.conf.Timeout, maxDelTimeout) - undoReserve
+	ctx, cancel := context.WithTimeout(context.Background(), min(timeout, deadline.Sub(d.plugin.now())))
 	defer cancel()
 	response, err := registrar.Del(ctx, d.request)
 	if !isUnavailable(err) || !d.hasCallers() {

@@ -370,8 +370,7 @@ func (d *envoyDefaults) listRows() [][2]string {
 		},
 
 		{"Drain time for requests to a deleted pod (`registrar run --drain-wait`)", readFlagDuration(t, "run --drain-wait")},
-		{"Wait for the data that a deleted pod has written", fmt.Sprintf("%s, or %s without progress",
-			formatDuration(connection.DeliveryTimeout), formatDuration(connection.DeliveryStallTimeout))},
+		{"Wait for the data that a deleted pod has written", formatDuration(connection.LastDataTimeout)},
 		{"Drain time for connections on a changed listener (Envoy's `--drain-time-s`)", readManifestDuration(t, `--drain-time-s, "`)},
 		{"Drain time for idle connections when Envoy is replaced (`registrar envoy drain --idle-time`)", readFlagDuration(t, "envoy drain --idle-time")},
 		{"Drain time for requests, streams and raw TCP when Envoy is replaced (`terminationGracePeriodSeconds`)", readManifestDuration(t, "terminationGracePeriodSeconds: ")},
