@@ -59,18 +59,18 @@ func (w *endpointWriter) publish(ctx context.Context, key model.AttachmentKey) {
 
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), publishTimeout)
 	defer cancel()
-	if err := w.registry.Publish(ctx, ep); err != nil && !w.hasNewerGeneration(key, ep.Generation) {
+	if err := w.registry.Publish(ctx, ep); err != nil && !w.isSuperseded(key, ep.Generation) {
 		w.log.Error("cannot publish endpoint", "uid", ep.UID, "generation", ep.Generation, "error", err)
 	}
 }
 
-// hasNewerGeneration reports whether a newer record of the pod has been built. If that record arrives first, the
-// registry correctly rejects this generation.
-func (w *endpointWriter) hasNewerGeneration(key model.AttachmentKey, generation uint64) bool {
+// isSuperseded reports whether a newer record of the pod has been built, or its record was withdrawn. If that change
+// arrives first, the registry correctly rejects this generation.
+func (w *endpointWriter) isSuperseded(key model.AttachmentKey, generation uint64) bool {
 	w.table.mu.Lock()
 	defer w.table.mu.Unlock()
 	a, ok := w.table.pods[key]
-	return ok && a.generation > generation
+	return !ok || a.generation != generation
 }
 
 // setLocality implements Manager.SetLocality.

@@ -299,6 +299,35 @@ func TestOvertakenRecord(t *testing.T) {
 	}
 }
 
+// A record that DEL overtakes on its way to the registry is rejected too, and is not logged.
+func TestRecordOvertakenByDel(t *testing.T) {
+	t.Parallel()
+	w, _, m := setupServingPod(t, 8080, 9090)
+	var log bytes.Buffer
+	records := tableRegistry{registry.NewTable()}
+	m.endpoints.log = slog.New(slog.NewTextHandler(&log, nil))
+	m.endpoints.registry = delayedRegistry{records, func() {
+		if _, err := m.Del(t.Context(), keyOf("c1")); err != nil {
+			t.Error(err)
+		}
+	}}
+	m.SetLocality(t.Context(), model.Locality{Region: "eu", Zone: "north"})
+	if len(m.Pods()) > 0 || records.Len() > 0 || log.Len() > 0 {
+		t.Errorf("%d pods and %d records are left after %v, and the log says:\n%s", len(m.Pods()), records.Len(), w.listEvents(), &log)
+	}
+}
+
+// delayedRegistry calls a function before it accepts a record.
+type delayedRegistry struct {
+	tableRegistry
+	beforePublish func()
+}
+
+func (r delayedRegistry) Publish(ctx context.Context, ep model.Endpoint) error {
+	r.beforePublish()
+	return r.tableRegistry.Publish(ctx, ep)
+}
+
 // tableRegistry is a registry that refuses a record that is not newer than the withdrawal.
 type tableRegistry struct{ *registry.Table }
 
