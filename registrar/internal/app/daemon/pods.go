@@ -64,7 +64,8 @@ func (d *daemon) initPods() error {
 	d.shares = append(d.shares, d.ruleBudget.ListExcesses, func() []model.Excess { return listWaitingRules(d.pods.UnmeshedPods()) })
 	d.publisher.Ports().SyncPods(d.pods.SyncTCPPorts)
 	d.handover = handover.New(handover.Config{
-		Envoys: d.cache, Pods: d.pods.Registered, Link: flags.DefaultEnvoyAdmin, Log: d.componentLogger("handover"),
+		Envoys: d.cache, Pods: d.pods.Registered, Link: flags.DefaultEnvoyAdmin, MigrationDir: podnet.MigrationDir(d.cfg.NetnsDir),
+		Log: d.componentLogger("handover"),
 	})
 	return nil
 }

@@ -17,7 +17,7 @@ const socketReplacementDelay = 5 * time.Second
 
 // ExpectNewSockets makes the kernel migrate handshakes in every pod. Call it before Envoy gets its first listeners, and
 // before the process exits, because the next registrar can be an older version that does not call it.
-func (m *Manager) ExpectNewSockets() { m.setMigration(m.cfg.Pods(), true) }
+func (m *Manager) ExpectNewSockets() { m.setMigration(enableMigration) }
 
 // AwaitNewSockets reverses ExpectNewSockets once the Envoys have applied their configuration, unless ctx is canceled first.
 func (m *Manager) AwaitNewSockets(ctx context.Context) {
@@ -34,5 +34,5 @@ func (m *Manager) AwaitNewSockets(ctx context.Context) {
 	}
 	m.closing.Lock()
 	defer m.closing.Unlock()
-	m.setMigration(m.cfg.Pods(), false)
+	m.resetMigration()
 }

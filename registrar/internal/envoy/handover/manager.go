@@ -9,7 +9,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
 	"os"
 	"slices"
@@ -35,7 +34,9 @@ type Config struct {
 	// Link is the path of a symbolic link to the newest Envoy's admin socket, unless that socket is at this path
 	// itself.
 	Link string
-	Log  *slog.Logger
+	// MigrationDir holds an empty file for each pod in which a registrar has turned migration on.
+	MigrationDir string
+	Log          *slog.Logger
 }
 
 // Manager decides when an Envoy may exit. It is safe for concurrent use.
@@ -168,20 +169,10 @@ func (m *Manager) stopListening(ctx context.Context, path string) error {
 	if err := CheckMigration(os.DirFS("/")); err != nil {
 		m.cfg.Log.Warn("new connections may be reset while Envoy is replaced", "error", err)
 	}
-	pods := m.cfg.Pods()
-	m.setMigration(pods, true)
-	defer m.setMigration(pods, false)
+	m.setMigration(enableMigration)
+	defer m.resetMigration()
 	m.cfg.Log.Info("draining Envoy because its successor serves every pod", "envoy", path)
 	return stopListening(ctx, admin.Socket(path))
-}
-
-func (m *Manager) setMigration(pods []model.Pod, on bool) {
-	for _, p := range pods {
-		// A pod that has terminated in the meantime has no callers.
-		if err := setMigration(p.Netns, on); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			m.cfg.Log.Warn("cannot set a pod's sysctl tcp_migrate_req", "attachment", p.Key.String(), "on", on, "error", err)
-		}
-	}
 }
 
 // Status returns the progress of the drains of connected Envoys, by the path of the admin

@@ -199,7 +199,9 @@ func awaitClosed(t *testing.T, c net.Conn) {
 }
 
 func (n *ruleNode) newHandover() *handover.Manager {
-	return handover.New(handover.Config{Envoys: n.cache, Pods: func() []model.Pod { return []model.Pod{n.pod} }, Log: n.Publisher.log})
+	return handover.New(handover.Config{
+		Envoys: n.cache, Pods: func() []model.Pod { return []model.Pod{n.pod} }, MigrationDir: n.t.TempDir(), Log: n.Publisher.log,
+	})
 }
 
 func (n *ruleNode) countSentFilters() uint64 {

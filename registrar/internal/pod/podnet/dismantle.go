@@ -13,12 +13,16 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/attach"
 )
 
+// MigrationDir returns the directory for handover.Config.MigrationDir, which is next to the pin directory.
+func MigrationDir(netnsDir string) string { return filepath.Clean(netnsDir) + ".migration" }
+
 // Dismantle permanently removes the mesh from a node (see attach.Manager.Dismantle). It keeps the services' names and
 // addresses for a later installation. It also keeps a single machine's CA, which others may trust.
 func Dismantle(pods *attach.Manager, netnsDir, stateDir string) error {
 	return errors.Join(
 		pods.Dismantle(),
 		removePins(netnsDir),
+		os.RemoveAll(MigrationDir(netnsDir)),
 		os.RemoveAll(protected.Path(stateDir)),
 		os.RemoveAll(labeled.Path(stateDir)),
 		destinations.Remove(destinations.Dir(netnsDir)),
