@@ -1,8 +1,8 @@
 package node
 
 import (
-	"bufio"
 	"encoding/json"
+	"fmt"
 	"io"
 	"net"
 	"net/netip"
@@ -14,15 +14,19 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
 	"github.com/portolan-mesh/portolan/scripts/harness/controlplane"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
-// HTTP ports pass any method, and the tools report the calls that such a port rejects or delays.
+// HTTP ports pass any method and keep spare connections, and the tools report the calls that such a port rejects or holds.
 func TestUnusualCallsToHTTPPorts(t *testing.T) {
-	c := startServicesCluster(t)
+	c := startControlPlane(t)
+	c.Server.InstallGatewayAPI(t, apiservertest.Standard)
+	c.CreateNamespace(t, shop, annotation.KeyServices)
+	c.startNode(t)
 	addNamed := func(name, ports string, listen ...string) *node.Pod {
 		spec := servingPod(name, listen...)
 		spec.Annotations = map[string]string{annotation.KeyService: name, annotation.KeyPorts: ports}
@@ -38,7 +42,15 @@ func TestUnusualCallsToHTTPPorts(t *testing.T) {
 	awaitVerdict(t, c.node, "shop/client "+hostname, 0, "reaches")
 	awaitVerdict(t, c.node, "shop/client "+db.Address(80), 0, "reaches")
 	podAddress := netip.AddrPortFrom(server.IP(), 8080).String()
-	waiting := dialAndWrite(t, client, db.Address(80), "") // the other subtests run during its delay
+	// These connections stay silent while the other subtests run, for as long as a client's pause between bursts of requests.
+	old := addNamed("old", "8080", "http:8080")
+	canary := c.addService(t, "canary", old)
+	c.ApplyRoute(t, controlplane.Route{Namespace: shop, Name: "canary", Parent: controlplane.ServiceRef("canary", 80)},
+		controlplane.Backends(controlplane.ServiceRef("web", 80)))
+	routed := httpCall{from: client, address: canary.Address(80), path: "/"}
+	wait.Until(t, "the route applies", func() bool { return routed.dialEach(t)() == "vault:8080" })
+	spare, unused := routed.openOnce(t), dialAndWrite(t, client, routed.address, "")
+	waiting, pause := dialAndWrite(t, client, db.Address(80), ""), time.NewTimer(18*time.Second)
 
 	t.Run("custom method", func(t *testing.T) {
 		for _, address := range []string{web.Address(80), hostname, podAddress} {
@@ -71,17 +83,40 @@ func TestUnusualCallsToHTTPPorts(t *testing.T) {
 		nodetest.AwaitMetric(t, 1, "portolan_failed_requests_total", `reporter="source"`, `destination_service="web"`, `port="80"`, `code="404"`)
 		awaitPage(t, console, "→ shop/web:80 [^→]*"+rejected)
 	})
-	t.Run("server sends first", func(t *testing.T) {
-		_ = waiting.SetDeadline(time.Now().Add(readyTimeout))
-		_, err := bufio.NewReader(waiting).ReadString('\n')
+	<-pause.C
+	t.Run("spare connections", func(t *testing.T) {
+		if got := spare(); got != "vault:8080" {
+			t.Errorf("the first request of a spare connection got %q, want the route's backend", got)
+		}
+		must(t, unused.(*net.TCPConn).CloseWrite())
+		must(t, unused.SetDeadline(time.Now().Add(readyTimeout)))
+		_, err := io.ReadAll(unused)
 		must(t, err)
-		const delayed = "waited 15 seconds, .* set appProtocol: tcp on the Service's port"
-		awaitVerdict(t, c.node, "shop/client "+db.Address(80), 1, "the last call "+delayed)
-		awaitFinding(t, c.node, "recent calls from \\S+ to shop/db port 80 "+delayed)
+	})
+	t.Run("server sends first", func(t *testing.T) {
+		must(t, waiting.Close())
+		const delayed = "never reached the server, .* set appProtocol: tcp on the Service's port"
+		awaitVerdict(t, c.node, "shop/client "+db.Address(80), 2, "the last call "+delayed)
+		awaitFinding(t, c.node, "FAILED: recent calls from \\S+ to shop/db port 80 "+delayed)
+		nodetest.AwaitMetric(t, 1, "portolan_delayed_connections_total", `destination_service="db"`)
+		// Envoy counted the unused spare connection earlier.
+		for _, name := range []string{"delayed", "failed", "refused"} {
+			if n := nodetest.SumMetric(t, "portolan_"+name+"_connections_total", `destination_service="canary"`); n != 0 {
+				t.Errorf("%v spare connections count as %s", n, name)
+			}
+		}
 
-		_, err = dialAndWrite(t, client, db.Address(80), "\x00not HTTP\n").Read(make([]byte, 1))
+		_, err := dialAndWrite(t, client, db.Address(80), "\x00not HTTP\n").Read(make([]byte, 1))
 		must(t, err)
 		awaitVerdict(t, c.node, "shop/client "+db.Address(80), 0, "the last call connected")
+
+		db.Patch(t, `{"spec": {"ports": [{"name": "http", "port": 80, "targetPort": 5432, "appProtocol": "tcp"}]}}`)
+		wait.Within(t, readyTimeout, func() string {
+			if got, err := client.TCP(t.Context(), "-timeout", "1s", db.Address(80)); err != nil || got.Banner == "" {
+				return fmt.Sprintf("with appProtocol: tcp, got %+v, %v", got, err)
+			}
+			return ""
+		})
 	})
 }
 

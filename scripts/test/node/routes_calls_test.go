@@ -128,8 +128,7 @@ func (c httpCall) withoutHost(t *testing.T) sender {
 	}
 }
 
-// openGRPC returns a sender of gRPC calls over one connection. A failure's result is its status code. Use it
-// immediately, because a connection to a Service that stays silent becomes raw TCP.
+// openGRPC returns a sender of gRPC calls over one connection. A failure's result is its status code.
 func (c httpCall) openGRPC(t *testing.T) sender {
 	t.Helper()
 	conn, err := newGRPCClient(dialFrom(t, c.from, c.address), cmp.Or(c.host, c.address))

@@ -14,7 +14,7 @@ func (h *Handler) WriteCalls(ctx context.Context, w io.Writer) error {
 
 // WriteCallCounts writes only the metrics that count calls, and the bytes that raw TCP servers have sent.
 func (h *Handler) WriteCallCounts(ctx context.Context, w io.Writer) error {
-	return h.copyEnvoy(ctx, w, "^"+resource.CallStatistics+`\.(requests|connections|connection_sent_bytes|open_connections|delayed_|failed_|forwarded_|refused_|rate_limited_|stopped_|access_refused)`, nil)
+	return h.copyEnvoy(ctx, w, "^"+resource.CallStatistics+`\.(requests|connections|connection_sent_bytes|open_connections|failed_|forwarded_|refused_|rate_limited_|stopped_|access_refused)`, nil)
 }
 
 // WriteRouteCounts writes only the counter of requests by route.

@@ -21,7 +21,7 @@ func lookupHelp(name string) string {
 		"request_bytes":             "Bytes of the bodies of requests",
 		"response_bytes":            "Bytes of the bodies of responses",
 		"connections":               "Raw TCP connections that have ended",
-		"delayed_connections":       "Connections that an HTTP port passed on as raw TCP only after waiting for a request",
+		"delayed_connections":       "Connections that waited without a request on an HTTP port that has had no requests",
 		"open_connections":          "Raw TCP connections that are open",
 		"connection_duration":       "Time of raw TCP connections",
 		"connection_received_bytes": "Bytes from the callers of raw TCP connections that have ended",

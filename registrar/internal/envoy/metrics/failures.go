@@ -3,6 +3,7 @@ package metrics
 import (
 	"bufio"
 	"maps"
+	"net/http"
 	"net/netip"
 	"slices"
 	"strconv"
@@ -22,6 +23,8 @@ const (
 	connections        = "connections"
 	failedConnections  = "failed_connections"
 	refusedConnections = "refused_connections"
+	// delayedConnections is only written. The listeners of v0.5.0 had such a counter, which included spare connections.
+	delayedConnections = "delayed_connections"
 )
 
 // AddressResolver returns the HTTP port of a service that is reached at an address, or false if there is none.
@@ -59,11 +62,16 @@ func (s sample) findLabel(name string) string {
 
 func (s sample) isAtDestination() bool { return s.call.Reporter == "destination" }
 
+// findCode returns the HTTP status, or 0 if no response started.
+func (s sample) findCode() int {
+	code, _ := strconv.Atoi(s.findLabel("code"))
+	return code
+}
+
 // classifyRequest returns the way in which the sample's requests failed, or "".
 func (s sample) classifyRequest() outcome.Failure {
-	code, _ := strconv.Atoi(s.findLabel("code")) // empty means that no response started
 	return outcome.Request{
-		Code: code, GRPCStatus: s.findLabel("grpc_status"), Flags: s.findLabel("flags"), Reason: s.findLabel("reason"), AtDestination: s.isAtDestination(),
+		Code: s.findCode(), GRPCStatus: s.findLabel("grpc_status"), Flags: s.findLabel("flags"), Reason: s.findLabel("reason"), AtDestination: s.isAtDestination(),
 	}.Classify()
 }
 
@@ -77,20 +85,22 @@ type failures struct {
 	earlier *attributions
 	// series has the values of the held counters, by name and labels.
 	series map[string]map[string]uint64
-	// requested has the calls with at least one request, and unrouted has the calls that Envoy counts by address.
-	requested map[resource.Call]bool
-	unrouted  []unrouted
+	// speaksHTTP has the calls with at least one request. If a port has responded in HTTP, it also has the call without
+	// its source.
+	speaksHTTP map[resource.Call]bool
+	// unrouted has the calls that Envoy counts by address.
+	unrouted []unrouted
 }
 
 func newFailures(resolve AddressResolver, earlier *attributions) *failures {
-	return &failures{resolve: resolve, earlier: earlier, series: map[string]map[string]uint64{}, requested: map[resource.Call]bool{}}
+	return &failures{resolve: resolve, earlier: earlier, series: map[string]map[string]uint64{}, speaksHTTP: map[resource.Call]bool{}}
 }
 
 // isHeld reports whether failures writes the counter.
 func isHeld(name string) bool {
 	return slices.Contains([]string{
 		requests, failedRequests, refusedRequests, resource.UnroutedRequests, resource.RouteRequests, resource.RouteRetried,
-		resource.ForwardedRequests, connections, refusedConnections, resource.ReceivedByPod,
+		resource.ForwardedRequests, connections, refusedConnections, delayedConnections, resource.ReceivedByPod,
 	}, name)
 }
 
@@ -106,8 +116,8 @@ func (f *failures) add(name string, call resource.Call, rest string) {
 	switch name {
 	case requests:
 		f.store(name, s)
-		call.Plaintext, call.Peer = false, ""
-		f.requested[call] = true
+		// Envoy itself responds with a 5xx status for a server that does not speak HTTP.
+		f.markHTTP(call, s.findCode() > 0 && s.findCode() < http.StatusInternalServerError)
 	case refusedRequests:
 		f.store(name, s)
 	case resource.UnroutedRequests:
@@ -129,12 +139,27 @@ func (f *failures) add(name string, call resource.Call, rest string) {
 		f.store(name, s)
 	case resource.ForwardedRequests:
 		f.addForwarded(s)
+		f.markHTTP(call, true)
 	case connections:
 		f.store(connections, s)
 		f.storeFailed(failedConnections, s, outcome.ClassifyConnection(s.findLabel("code"), s.isAtDestination()))
 	case refusedConnections:
 		f.addRefused(s)
 	}
+}
+
+// markHTTP notes that a caller sends requests to a port, and whether the port is known to serve them.
+func (f *failures) markHTTP(call resource.Call, isServed bool) {
+	call.Plaintext, call.Peer = false, ""
+	f.speaksHTTP[call] = true
+	if isServed {
+		f.speaksHTTP[omitSource(call)] = true
+	}
+}
+
+func omitSource(call resource.Call) resource.Call {
+	call.SourceNamespace, call.SourceService = "", ""
+	return call
 }
 
 // addForwarded keeps the requests that went to another port. The parent already has the others among its own requests.
@@ -166,14 +191,15 @@ func (f *failures) findTarget(s sample) resource.Call {
 		return s.call
 	}
 	target := s.call.WithDestination(service, pt)
-	// A caller that also sends requests speaks HTTP, and has only left a spare connection unused.
-	if s.findLabel("reason") == outcome.ReasonNoRequest && f.requested[target] {
+	// If either side speaks HTTP, the client did not wait for a greeting. It has only left a spare connection unused.
+	if s.findLabel("reason") == outcome.ReasonNoRequest && (f.speaksHTTP[target] || f.speaksHTTP[omitSource(target)]) {
 		return resource.Call{}
 	}
 	return target
 }
 
-// storeUnrouted stores the unrouted calls as refused. Those to an HTTP port also count as failed calls of that port.
+// storeUnrouted stores the unrouted calls as refused. Those to an HTTP port also count as failed calls of that port,
+// except silent connections, which count as delayed.
 func (f *failures) storeUnrouted() {
 	for i, u := range f.unrouted {
 		f.unrouted[i].target = f.findTarget(u.sample)
@@ -188,15 +214,15 @@ func (f *failures) storeUnrouted() {
 			continue
 		}
 		f.store(refusedConnections, sample{u.target, u.labels, u.value})
-		if u.target == u.call {
-			continue
+		switch {
+		case u.target == u.call:
+		case u.findLabel("reason") == outcome.ReasonNoRequest:
+			f.store(delayedConnections, sample{u.target, "", u.value})
+		default:
+			s := sample{u.target, `,code="NR"`, u.value}
+			f.store(connections, s)
+			f.storeFailed(failedConnections, s, outcome.NotHTTP)
 		}
-		failure, s := outcome.NotHTTP, sample{u.target, `,code="NR"`, u.value}
-		if u.findLabel("reason") == outcome.ReasonNoRequest {
-			failure = outcome.NoRequest
-		}
-		f.store(connections, s)
-		f.storeFailed(failedConnections, s, failure)
 	}
 }
 

@@ -1,13 +1,16 @@
 package metrics
 
 import (
+	"fmt"
 	"net/netip"
+	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -81,6 +84,34 @@ func TestFailuresAtPeer(t *testing.T) {
 	}
 }
 
+// A silent connection never counts as failed. It counts as delayed unless its client or its port is known to speak HTTP.
+func TestSilentConnections(t *testing.T) {
+	t.Parallel()
+	const silent = "# TYPE envoy_portolan_refused_connections counter\n" +
+		`envoy_portolan_refused_connections{call="source|a/b|",dialled="198.18.0.1:80",reason="no request"} 7` + "\n"
+	for name, tt := range map[string]struct {
+		counter, labels string
+		isDelayed       bool
+	}{
+		"own request":              {"requests", `call="source|a/b|http://c/d:80",code="503"`, false},
+		"routed request":           {"forwarded_requests", `call="source|a/b|http://c/d:80",` + resource.BackendTag + `="http://c/v2:80"`, false},
+		"another client's success": {"requests", `call="source|a/e|http://c/d:80",code="404"`, false},
+		"another client's failure": {"requests", `call="source|a/e|http://c/d:80",code="502"`, true},
+		"another port":             {"requests", `call="source|a/b|http://c/d:81",code="200"`, true},
+		"listener of v0.5.0":       {"delayed_connections", `call="source|a/b|tcp://c/d:80"`, true},
+	} {
+		var page strings.Builder
+		from := fmt.Sprintf("# TYPE envoy_portolan_%s counter\nenvoy_portolan_%[1]s{%s} 1\n%s", tt.counter, tt.labels, silent)
+		if err := New(Config{ResolveAddress: resolveAnyAddress}).rewriteMetrics(&page, strings.NewReader(from), nil); err != nil {
+			t.Fatal(err)
+		}
+		delayed := regexp.MustCompile(`(?m)^portolan_delayed_connections_total\{.*\} (\d+)$`).FindAllStringSubmatch(page.String(), -1)
+		if isDelayed := len(delayed) == 1 && delayed[0][1] == "7"; isDelayed != tt.isDelayed || strings.Contains(page.String(), "failed_connections") {
+			t.Errorf("%s: got:\n%s", name, &page)
+		}
+	}
+}
+
 // Connections stay with the service that had the address when Envoy counted them.
 func TestUnroutedConnectionsAreNotCountedAgain(t *testing.T) {
 	t.Parallel()
@@ -103,9 +134,9 @@ func TestUnroutedConnectionsAreNotCountedAgain(t *testing.T) {
 		if err := h.rewriteMetrics(&page, strings.NewReader(from), nil); err != nil {
 			t.Fatal(err)
 		}
-		_, rest, _ := strings.Cut(page.String(), `failure="no request",code="NR"} `)
+		_, rest, _ := strings.Cut(page.String(), `reason="no request"} `)
 		if got, _, _ := strings.Cut(rest, "\n"); got != step.want || step.want == "" && strings.Contains(page.String(), "{") {
-			t.Errorf("%s: want %q failures:\n%s", step.name, step.want, &page)
+			t.Errorf("%s: want %q connections:\n%s", step.name, step.want, &page)
 		}
 	}
 }

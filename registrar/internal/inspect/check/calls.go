@@ -53,6 +53,8 @@ type outlook struct{ detail, fix string }
 type portState struct {
 	number, protocol string
 	isReady          bool
+	// declareTCP says how to declare the port as raw TCP.
+	declareTCP string
 }
 
 // callJudge decides how serious failed calls are now.
@@ -111,7 +113,7 @@ func checkCalls(f NodeFacts) *Result {
 func (f NodeFacts) summarizeCalls(hasNotes bool) string {
 	var hasRequests, hasConnections, hasSilent bool
 	for _, r := range f.Calls.Recent {
-		if r.Failed >= r.Calls || f.Now.Sub(r.Time) > callWarningTimeout {
+		if !r.HasSuccess() || f.Now.Sub(r.Time) > callWarningTimeout {
 			continue
 		}
 		switch {
@@ -149,18 +151,20 @@ func (f NodeFacts) newCallJudge() callJudge {
 		j.ports[s.Service] = []portState{}
 		for _, p := range s.Ports {
 			if p.Advertised > 0 {
-				j.ports[s.Service] = append(j.ports[s.Service], portState{fmt.Sprint(p.Port), p.Protocol, p.Healthy > 0})
+				declareTCP := fmt.Sprintf("write %d=tcp in its %s", p.Port, annotation.KeyPorts)
+				j.ports[s.Service] = append(j.ports[s.Service], portState{fmt.Sprint(p.Port), p.Protocol, p.Healthy > 0, declareTCP})
 			}
 		}
 	}
 	for _, s := range f.Status.KubeServices {
 		for _, p := range s.Ports {
-			j.ports[s.Service] = append(j.ports[s.Service], portState{fmt.Sprint(p.Port), p.Protocol, p.MutualTLS+p.Plaintext > 0 || p.Failover.IsActive()})
+			isReady := p.MutualTLS+p.Plaintext > 0 || p.Failover.IsActive()
+			j.ports[s.Service] = append(j.ports[s.Service], portState{fmt.Sprint(p.Port), p.Protocol, isReady, "set appProtocol: tcp on the Service's port"})
 		}
 	}
 	j.succeededBy, j.retests, j.flows = map[traffic.Flow]time.Time{}, f.Calls.Retests, groupByPort(f.Calls.Recent)
 	for _, r := range f.Calls.Recent {
-		if r.Failed >= r.Calls {
+		if !r.HasSuccess() {
 			continue
 		}
 		j.succeededBy[r.Flow] = r.Time
@@ -171,15 +175,19 @@ func (f NodeFacts) newCallJudge() callJudge {
 	return j
 }
 
-// judgeDelay returns the finding for a flow's delayed connections, unless the caller or the HTTP port is gone.
+// judgeDelay returns the finding for a flow's delayed connections, unless the caller or the HTTP port is gone. It fails for
+// longer than callFailureTimeout, because a client without a timeout is counted only when Envoy closes its connection.
 func (j callJudge) judgeDelay(r traffic.Recent) (finding callFinding, ok bool) {
-	isHTTP := func(p portState) bool { return p.number == r.Port && p.protocol != port.TCP.String() }
-	if r.Delayed == 0 || !j.localCallers[r.Caller] || !slices.ContainsFunc(j.ports[r.Service], isHTTP) {
+	i := slices.IndexFunc(j.ports[r.Service], func(p portState) bool { return p.number == r.Port && p.protocol != port.TCP.String() })
+	if r.Delayed == 0 || !j.localCallers[r.Caller] || i < 0 {
 		return callFinding{}, false
 	}
-	finding = callFinding{Warning, r.Service, r.Port, "recent", outcome.DelayDescription, outlook{fix: "if the server sends first, set appProtocol: tcp on the Service's port"}}
-	if j.now.Sub(r.Time) > callWarningTimeout {
+	finding = callFinding{Failing, r.Service, r.Port, "recent", outcome.DelayDescription, outlook{fix: "if the server sends first, " + j.ports[r.Service][i].declareTCP}}
+	switch {
+	case j.now.Sub(r.Time) > callWarningTimeout:
 		finding.health, finding.amount = Healthy, "earlier"
+	case r.Undated:
+		finding.health, finding.detail = Warning, undatedDetail
 	}
 	return finding, true
 }
@@ -273,8 +281,6 @@ func (j callJudge) describeExcuse(r traffic.Recent, failure outcome.Failure) out
 		return outlook{"the service has no pods in the mesh now", "start its pods, or stop the calls"}
 	case len(ports) == 0 && isUnserved: // the port may have been removed deliberately
 		return outlook{fix: "correct the client, or add the port to " + annotation.KeyPorts}
-	case failure == outcome.NoRequest:
-		return outlook{"this is harmless if the client keeps idle HTTP connections", "if it waits for the server to send first, declare the port as tcp"}
 	case len(ports) == 0:
 		return outlook{}
 	case isUnserved && !slices.ContainsFunc(ports, func(p portState) bool { return !p.isReady }):

@@ -70,7 +70,6 @@ func TestCalls(t *testing.T) {
 	}{
 		"network":           {outcome.PodNotReached, unchanged, Failing, "FAILED: " + all + outcome.PodNotReached.Describe() + ": run `explain`"},
 		"configuration":     {outcome.NotHTTP, unchanged, Failing, all},
-		"idle connections":  {outcome.NoRequest, unchanged, Warning, "harmless if the client keeps idle HTTP connections"},
 		"application":       {outcome.NoResponse, unchanged, Warning, "warning: " + all},
 		"two callers":       {outcome.PodNotReached, addCaller(20, 0), Failing, "from shop/a and shop/b to"},
 		"another succeeds":  {outcome.PodNotReached, addCaller(0, 0), Warning, all},
@@ -153,14 +152,27 @@ func TestCallsAreLimited(t *testing.T) {
 	}
 }
 
-// Delayed connections are a warning until the port is declared as tcp.
+// Delayed connections fail the check and name the fix, until the port is declared as tcp.
 func TestDelayedCalls(t *testing.T) {
 	t.Parallel()
-	for protocol, want := range map[string]Health{"http": Warning, "tcp": Healthy} {
+	for name, tt := range map[string]struct {
+		protocol  string
+		age       time.Duration
+		isUndated bool
+		want      Health
+		text      string
+	}{
+		"recent":    {"http", 3 * time.Minute, false, Failing, "if the server sends first, write 80=tcp in its endpoint.aether.io/ports"},
+		"undated":   {"http", 0, true, Warning, undatedDetail},
+		"old":       {"http", 6 * time.Minute, false, Healthy, "earlier calls"},
+		"corrected": {"tcp", 0, false, Healthy, "no recent calls"},
+	} {
 		f := newFailingCalls("")
-		f.Calls.Recent[0].Failed, f.Calls.Recent[0].Delayed, f.Status.Services[0].Ports[0].Protocol = 0, 1, protocol
-		if got := checkCalls(f); got.Health() != want {
-			t.Errorf("%s: got %+v", protocol, got)
+		r := &f.Calls.Recent[0]
+		r.Failed, r.Delayed, r.Undated = 0, r.Calls, tt.isUndated
+		f.Now, f.Status.Services[0].Ports[0].Protocol = f.Now.Add(tt.age), tt.protocol
+		if got := checkCalls(f); got.Health() != tt.want || !strings.Contains(fmt.Sprint(got), tt.text) {
+			t.Errorf("%s: got %+v", name, got)
 		}
 	}
 }

@@ -50,7 +50,7 @@ func (c *Explain) addEvidence(ctx context.Context, f *explain.Facts, caller mode
 // isFromOtherSide reports whether calls went elsewhere than the next call would, because the port has failed over or returned.
 // peer is empty for local pods. A failure before Envoy has chosen an ingress has no peer.
 func isFromOtherSide(r traffic.Recent, peer string) bool {
-	return r.Peer != peer && (r.Peer != "" || r.Failed == 0)
+	return r.Peer != peer && (r.Peer != "" || r.Failed+r.Delayed == 0)
 }
 
 // omitRouteFailures leaves only the requests that went to the port's pods, for a parent that is its own backend.
@@ -153,10 +153,6 @@ func sumLatest(flows []traffic.Recent, protocol string) explain.Evidence {
 		for failure, n := range r.Failures {
 			e.Failures[failure] += n
 		}
-	}
-	// Only a Service's HTTP port, which has no fixed protocol, delays calls. Otherwise they predate the fix.
-	if protocol != "" && e.Delayed > 0 {
-		e.Calls, e.Delayed = e.Calls-e.Delayed, 0
 	}
 	if e.Calls+e.Limited == 0 || e.Change != "" && e.Failed == 0 { // successes in another protocol prove nothing
 		return explain.Evidence{}

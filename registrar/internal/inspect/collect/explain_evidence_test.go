@@ -48,8 +48,8 @@ func TestCalledPodsNewer(t *testing.T) {
 // Delayed connections are no evidence once the port is declared as tcp.
 func TestDelayBeforeFix(t *testing.T) {
 	t.Parallel()
-	for protocol, want := range map[string]uint64{"": 2, "tcp": 0} {
-		if got := sumLatest([]traffic.Recent{{Flow: traffic.Flow{Protocol: "tcp"}, Calls: 2, Delayed: 2}}, protocol); got.Calls != want || got.Delayed != want {
+	for protocol, want := range map[string]uint64{"": 2, "http": 2, "tcp": 0} {
+		if got := sumLatest([]traffic.Recent{{Flow: traffic.Flow{Protocol: "http"}, Calls: 2, Delayed: 2}}, protocol); got.Calls != want || got.Delayed != want {
 			t.Errorf("protocol %q: got %+v", protocol, got)
 		}
 	}

@@ -26,7 +26,7 @@ type Evidence struct {
 	RawTCP bool `json:"rawTCP,omitempty"`
 	// Silent is set if the calls that did not fail are raw TCP connections that closed without data from the server.
 	Silent bool `json:"silent,omitempty"`
-	// Delayed counts the connections that an HTTP port held while it waited for a request. They did not fail.
+	// Delayed counts the connections that closed while an HTTP port waited for their first request. They are not among Failed.
 	Delayed uint64 `json:"delayed,omitempty"`
 	// Undated is set if the calls may be much older than Time, because Envoy counted them before the registrar's first sample.
 	Undated bool `json:"undated,omitempty"`
@@ -59,16 +59,15 @@ func (t callTarget) judgeCalls(e Evidence) finding {
 	s := e.describe().observe("%s failed, but %s", e.formatShare(e.Failed), t.describeChange(e))
 	switch failure, lasting := t.findLastingFailure(e); {
 	case e.Delayed > 0:
-		return s.doubt(e.formatShare(e.Delayed)+" "+outcome.DelayDescription, "if the server sends first, "+t.fixes.declareTCP).
-			observe("%s waited for a request on an HTTP port", e.formatShare(e.Delayed))
+		s = s.fail(e.formatShare(e.Delayed)+" "+outcome.DelayDescription, "if the server sends first, "+t.fixes.declareTCP)
+		s.result = callsFailed
+		return s.observe("%s sent no request to an HTTP port", e.formatShare(e.Delayed))
 	case e.Failed == 0:
 		return t.judgeSuccesses(e)
 	case e.Failed >= e.Calls && lasting > 0:
 		s = s.fail(fmt.Sprintf("%s from %s to %s failed, because %s", e.formatCalls(), t.caller.Pod, t.description, failure.Describe()), t.suggestFix(e, failure))
 		s.result, s.namesTarget = callsFailed, t.namesService
 		return s
-	case e.Failed >= e.Calls && e.Change == "" && e.Failures[outcome.NoRequest] > 0:
-		return s.doubt(e.formatFailed(), t.suggestFix(e, outcome.NoRequest))
 	case e.Failed >= e.Calls:
 		return s.doubt(e.formatFailed()+", but "+t.describeChange(e), repeatCall)
 	case failure.IsRejection(): // the other requests succeed, but the same request fails every time
@@ -88,8 +87,6 @@ func (t callTarget) suggestFix(e Evidence, failure outcome.Failure) string {
 		return addFinalRule
 	case failure == outcome.InvalidRoute && t.isRouted:
 		return "run `kubectl portolan check`, which names the rule and its fix"
-	case failure == outcome.NoRequest:
-		return "that is harmless if the client keeps idle HTTP connections; if it waits for the server to send first, " + t.fixes.declareTCP
 	case t.isLasting(e, failure):
 		return t.fixes.choose(failure)
 	}
@@ -235,19 +232,17 @@ func (e Evidence) formatFailed() string {
 func (e Evidence) describe() finding {
 	result := "succeeded"
 	switch {
-	case e.Delayed > 0:
-		result = fmt.Sprintf("connected, %d of them after a delay", e.Delayed)
 	case e.Silent:
 		result = "connected but received no data"
 	case e.RawTCP:
 		result = "connected"
 	}
 	s := finding{step: evidenceStep, text: fmt.Sprintf("%d of %d %s (sampled at %s for the caller's service on its node)",
-		e.Calls-min(e.Failed, e.Calls), e.Calls, result, e.Time.Format(timeFormat))}
+		e.Calls-min(e.Failed+e.Delayed, e.Calls), e.Calls, result, e.Time.Format(timeFormat))}
 	for _, failure := range traffic.SortByCount(e.Failures) {
 		s.notes = append(s.notes, fmt.Sprintf("%d failed: %s", e.Failures[failure], failure.Describe()))
 	}
-	if e.Undated && e.Failed > 0 {
+	if e.Undated && e.Failed+e.Delayed > 0 {
 		s.notes = append(s.notes, "these calls may predate the registrar's start")
 	}
 	return s

@@ -42,7 +42,7 @@ func TestEvidence(t *testing.T) {
 		"undated":          {withCalls(4, 1, outcome.NoReadyPod, func(f *explain.Facts) { f.Evidence.Undated = true }), "works []", "may predate the registrar's start"},
 		"hangs":            {withCalls(4, 4, outcome.NoResponse), failed + "the client gave up before a response arrived: check the application", ""},
 		"not HTTP":         {withCalls(4, 4, outcome.NotHTTP), failed + "the client uses TLS", "write 9090=tcp"},
-		"no request":       {withCalls(4, 4, outcome.NoRequest), unknown, "write 9090=tcp"},
+		"no request":       {withCalls(4, 0, "", func(f *explain.Facts) { f.Evidence.Delayed = 4 }), "fails [] the last 4 calls never reached the server", "write 9090=tcp"},
 		"some rejected":    {withCalls(4, 1, outcome.InvalidRequest), unknown + "1 of the last 4 calls failed (the mesh rejected", "correct the client, or write 9090=tcp"},
 		"lacks h2":         {withCalls(4, 4, outcome.ConnectionClosed, func(f *explain.Facts) { f.Service.Route.Protocol = "http" }), failed, "write 9090=h2"},
 		"rule not known":   {withCalls(4, 4, outcome.ServerError, func(f *explain.Facts) { f.Pods[1].Access = nil }), failed, ""},

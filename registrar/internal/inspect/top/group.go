@@ -75,7 +75,7 @@ func (g *group) addFlow(s traffic.Stats) {
 	g.counted, g.measured = true, g.measured || s.Measured
 	g.plaintext = g.plaintext || s.Plaintext && (s.Rate() > 0 || s.Open > 0)
 	if !s.IsRawTCP() {
-		g.requestRate += s.Rate() - s.FailureRate(outcome.NotHTTP) - s.FailureRate(outcome.NoRequest)
+		g.requestRate += s.Rate() - s.FailureRate(outcome.NotHTTP)
 	}
 }
 

@@ -56,7 +56,7 @@ type Call struct {
 	Open int `json:"open,omitempty"`
 	// SentBytes is what the server has sent on the closed connections. Only the node's own Recorder needs it.
 	SentBytes uint64 `json:"-"`
-	// Delayed counts the raw TCP connections that an HTTP port held while it waited for a request. Only the node's own
+	// Delayed counts the connections that closed while an HTTP port waited for their first request. Only the node's own
 	// Recorder needs it.
 	Delayed uint64 `json:"-"`
 	// Partial is set if this node counts only the flow's failures, and the caller's node counts its other calls.

@@ -3,9 +3,7 @@ package traffic
 import (
 	"context"
 	"maps"
-	"net/http"
 	"slices"
-	"strconv"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -27,7 +25,7 @@ type Recent struct {
 	// Time is the end of the interval.
 	Time time.Time `json:"time"`
 	// Calls counts completed requests and new connections. It omits the calls that the mesh refused without a failure, so
-	// the calls that did not fail reached the application or got a redirect, unless Silent is set.
+	// the calls that did not fail reached the application or got a redirect, unless Silent or Delayed is set.
 	Calls    uint64                     `json:"calls"`
 	Failed   uint64                     `json:"failed"`
 	Failures map[outcome.Failure]uint64 `json:"failures,omitempty"`
@@ -40,8 +38,8 @@ type Recent struct {
 	// Silent is set if the calls are raw TCP connections that all closed without data from the server. The caller's node
 	// sees nothing else when an access rule denies a connection or the application does not accept it.
 	Silent bool `json:"silent,omitempty"`
-	// Delayed counts the connections among Calls that an HTTP port held while it waited for a request. It is 0 if the
-	// caller also gets HTTP responses from the port, because HTTP clients leave spare connections unused.
+	// Delayed counts the connections among Calls that closed while an HTTP port waited for their first request. It omits
+	// the spare connections of HTTP clients.
 	Delayed uint64 `json:"delayed,omitempty"`
 	// BadCertificate is set if a certificate was rejected in any of the failed calls. Envoy counts that only for HTTP.
 	BadCertificate bool `json:"badCertificate,omitempty"`
@@ -50,6 +48,9 @@ type Recent struct {
 	// Partial is Call.Partial.
 	Partial bool `json:"partial,omitempty"`
 }
+
+// HasSuccess reports whether any of the calls has neither failed nor waited in vain.
+func (r Recent) HasSuccess() bool { return r.Failed+r.Delayed < r.Calls }
 
 // CountRouteFailures returns the number of requests to which the port's routes responded with an error.
 func (r Recent) CountRouteFailures() (count uint64) {
@@ -109,7 +110,7 @@ func (r *Recorder) List(ctx context.Context) ([]Recent, error) {
 func (r *Recorder) addSample(now time.Time, c Counters) {
 	maps.DeleteFunc(r.recent, func(_ Flow, recent Recent) bool { return now.Sub(recent.Time) >= recentTimeout })
 	calls, refusals := indexCalls(c), indexRefusals(c.Refusals)
-	rejected := r.sumNewRefusals(refusals, func(key Refusal) bool { return !key.Failed })
+	rejected := r.sumNewRefusals(refusals, func(key Refusal) bool { return !key.Failed && key.Reason != outcome.ReasonNoRequest })
 	denials := r.sumNewRefusals(refusals, func(key Refusal) bool { return outcome.IsDenial(key.Reason) })
 	limits := r.sumNewRefusals(refusals, func(key Refusal) bool { return key.Reason == outcome.ReasonRateLimited })
 	badCertificates := r.sumNewRefusals(refusals, func(key Refusal) bool { return key.Reason == outcome.ReasonOtherIdentity })
@@ -131,11 +132,7 @@ func (r *Recorder) addSample(now time.Time, c Counters) {
 			limited = min(limits[anyProtocol], d.calls-d.failed-denied)
 		}
 		delayed := subtractCounter(call.Delayed, r.calls[flow].Delayed)
-		if delayed > 0 && hasHTTPResponses(c.Calls, flow) {
-			delayed = 0
-		}
-		// Envoy counts the delay a moment after the connection, so a sample may have only the delay.
-		count := d.failed + max(uint64(max(passed-int64(refused), 0)), delayed)
+		count := d.failed + delayed + uint64(max(passed-int64(refused), 0))
 		silent := isSilent(call, r.calls[flow])
 		switch last, known := r.recent[flow]; {
 		case count+denied+limited > 0:
@@ -189,20 +186,4 @@ func (r *Recorder) sumNewRefusals(refusals map[Refusal]uint64, selects func(Refu
 // isSilent reports whether a raw TCP flow has gained neither data from the server nor an open connection.
 func isSilent(now, before Call) bool {
 	return now.Protocol == port.TCP.String() && now.Open <= before.Open && subtractCounter(now.SentBytes, before.SentBytes) == 0
-}
-
-// hasHTTPResponses reports whether the flow's caller has had a response from the same port. A 5xx status proves nothing,
-// because Envoy sends it for a server that does not speak HTTP.
-func hasHTTPResponses(calls []Call, flow Flow) bool {
-	for _, c := range calls {
-		if c.Caller != flow.Caller || c.Service != flow.Service || c.Port != flow.Port {
-			continue
-		}
-		for result := range c.Results {
-			if code, err := strconv.Atoi(result); err == nil && code > 0 && code < http.StatusInternalServerError {
-				return true
-			}
-		}
-	}
-	return false
 }

@@ -31,9 +31,9 @@ func TestRecorder(t *testing.T) {
 		c.Calls[0].Protocol, c.Calls[0].SentBytes = "tcp", sentBytes
 		return c
 	}
-	withDelay := func(c Counters, n uint64, status string) Counters {
-		c.Calls[0].Delayed = n
-		c.Calls = append(c.Calls, Call{Flow: newFlow(), Results: results{status: 0}})
+	withDelay := func(n uint64) Counters {
+		c := newCounters(results{}, failures{})
+		c.Calls[0].Delayed, c.Refusals = n, []Refusal{newFlow().buildRefusal(outcome.ReasonNoRequest, n)}
 		return c
 	}
 	withForwarded := func(c Counters, n uint64) Counters { c.Forwarded = []Forward{{newFlow(), n}}; return c }
@@ -47,9 +47,7 @@ func TestRecorder(t *testing.T) {
 		"server is silent": {[]Counters{closed(1, 4), closed(3, 4), closed(3, 4)}, []Recent{{Calls: 2, Silent: true}}},
 		"bytes are late":   {[]Counters{closed(1, 4), closed(2, 4), closed(2, 8)}, []Recent{{Calls: 1}}},
 		"silent but open":  {[]Counters{closed(1, 4), withOpen(closed(1, 4), 1)}, []Recent{{Calls: 1}}},
-		"delayed":          {[]Counters{closed(1, 4), withDelay(closed(3, 8), 1, "502")}, []Recent{{Calls: 2, Delayed: 1}}},
-		"delay is late":    {[]Counters{closed(1, 4), withDelay(closed(1, 8), 1, "502")}, []Recent{{Calls: 1, Delayed: 1}}},
-		"spare connection": {[]Counters{closed(1, 4), withDelay(closed(2, 8), 1, "200")}, []Recent{{Calls: 1}}},
+		"delayed":          {[]Counters{withDelay(1), withDelay(3), withDelay(3)}, []Recent{{Calls: 2, Delayed: 2}}},
 		"failed last": {
 			[]Counters{newCounters(results{"200": 3}, failures{}), newCounters(results{"200": 3, "503": 2}, unreached), newCounters(results{"200": 3, "503": 2}, unreached)},
 			[]Recent{{Calls: 2, Failed: 2, Failures: unreached}},

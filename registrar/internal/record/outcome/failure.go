@@ -37,9 +37,6 @@ const (
 	UnsupportedRequest Failure = "unsupported request"
 	// NotHTTP is TLS or raw TCP on an HTTP port.
 	NotHTTP Failure = "not http"
-	// NoRequest means that a client which sends no requests to an HTTP port waited on a connection to it. The client may
-	// expect the server to send first, or only keep idle connections, so this alone proves no fault.
-	NoRequest Failure = "no request"
 	// ApplicationNotReached means that the pod was reached, but its application did not accept the connection.
 	ApplicationNotReached Failure = "application not reached"
 	// PodNotReached means that no connection to the pod, including its TLS handshake, succeeded.
@@ -79,8 +76,6 @@ func (f Failure) Describe() string {
 		return "the mesh rejected CONNECT or an unsupported upgrade"
 	case NotHTTP:
 		return "the client uses TLS or raw TCP on an HTTP port"
-	case NoRequest:
-		return "the client connected to an HTTP port and sent no request"
 	case ApplicationNotReached:
 		return "the application did not accept the connection"
 	case PodNotReached:

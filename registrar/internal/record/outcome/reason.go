@@ -89,7 +89,7 @@ func lookupReason(reason string) (meaning, bool) {
 	case ReasonLargeHeaders:
 		return meaning{InvalidRequest, "the request's headers exceed the mesh's limits"}, true
 	case ReasonNoRequest:
-		return meaning{text: NoRequest.Describe()}, true
+		return meaning{text: "the client connected to an HTTP port and sent no request"}, true
 	case ReasonUnservedPort, ReasonTooManyNames, ReasonAbsentCluster, ReasonWithdrawnPort, ReasonNoSubset:
 		return meaning{failure: NoRoute}, true
 	case ReasonNoRegistrar:
@@ -203,5 +203,5 @@ func describeTransportError(reason string) string {
 	return ""
 }
 
-// DelayDescription says what happens to a connection to a Service's HTTP port on which the client sends no request.
-const DelayDescription = "waited 15 seconds, because the port is declared as HTTP and the client sent no request"
+// DelayDescription says what happens to the connections of a client that expects the server of an HTTP port to send first.
+const DelayDescription = "never reached the server, because the port is declared as HTTP and the client sent no request"

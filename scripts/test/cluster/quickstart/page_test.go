@@ -71,12 +71,7 @@ func (d *document) isAt(heading string) bool {
 var varyingPattern = regexp.MustCompile(`-[b-df-hj-np-tv-z2-9]{6,10}-[b-df-hj-np-tv-z2-9]{5}\b|<?\b\d[\d.:]*`)
 
 func normalizeLine(line string) string {
-	words := strings.Fields(varyingPattern.ReplaceAllString(line, "#"))
-	// If an HTTP client leaves a spare connection unused, the mesh counts it as raw TCP. That changes two of top's cells.
-	if i := slices.Index(words, "http,tcp"); i >= 0 {
-		words[i], words[len(words)-2] = "http", "-"
-	}
-	return strings.Join(words, " ")
+	return strings.Join(strings.Fields(varyingPattern.ReplaceAllString(line, "#")), " ")
 }
 
 // listMissingLines returns the lines of the sample that are not in the output. It ignores their order, because tables

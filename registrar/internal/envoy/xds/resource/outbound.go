@@ -20,9 +20,9 @@ import (
 )
 
 const (
-	// sniffTimeout is how long a connection to port 15001 may stay silent before it is closed. It is long
-	// because some HTTP clients connect well before their first request.
-	sniffTimeout = 15 * time.Second
+	// sniffTimeout is how long a connection to an HTTP port may stay silent before it is closed. HTTP clients keep spare
+	// connections in their pools, and should close them first. Go's client does so after 90 seconds.
+	sniffTimeout = 3 * time.Minute
 	// tcpAttempts limits how many endpoints a TCP connection tries. None of the client's bytes are sent before
 	// an endpoint accepts the handshake. The proxy cannot exclude endpoints that it has tried, and with many
 	// concurrent connections the balancer may select a stale endpoint repeatedly. With one of two endpoints

@@ -73,7 +73,7 @@ func FindSeriesScope(name, call string, hasServiceTag bool) (SeriesScope, bool) 
 	var table SeriesTable
 	switch name {
 	case "requests", "request_bytes", "response_bytes", "failed_requests", "request_duration", ForwardedRequests, LimitedRequests, StoppedInTCP,
-		"connections", "delayed_connections", "connection_received_bytes", "connection_sent_bytes", "connection_duration":
+		"connections", "connection_received_bytes", "connection_sent_bytes", "connection_duration":
 		table = CallSeries
 	case "open_connections":
 		table = OpenSeries

@@ -76,3 +76,18 @@ func TestWireChangedConnectionLimit(t *testing.T) {
 	m.applyLimits(client, 4)
 	m.envoy.Eventually("new connections are admitted", func() bool { return len(client.openInTurn(t, databaseAddress, 1, echoByte)) == 1 })
 }
+
+// Connections that have sent nothing count toward the pod's limit, so their number is bounded.
+func TestWireSilentConnectionLimit(t *testing.T) {
+	t.Parallel()
+	const limit = 3
+	m := newKubeMesh(t, false)
+	client, address := m.addUnnamedPod("client", "client"), m.clusterIP(1, httpPort).String()
+	m.applyLimits(client, model.PodLimits{Connections: limit})
+	for i := range limit {
+		client.dialAndSend(t, address, "")
+		m.envoy.Eventually("Envoy waits for a request", func() bool { return m.envoy.Stat("listener.out_http.downstream_pre_cx_active") == int64(i+1) })
+	}
+	client.openInTurn(t, address, 1, requestRoot)
+	m.envoy.Eventually("the next connection is refused", func() bool { return m.envoy.Stat("listener.out_http.downstream_cx_overflow") == 1 })
+}

@@ -244,8 +244,8 @@ func TestWireServiceGRPC(t *testing.T) {
 	})
 }
 
-// A port that is only named http still works: TLS passes as raw TCP, and so does a connection whose client waits for
-// the server until Envoy stops waiting for its first bytes.
+// On a port that is only named http, the first bytes decide: TLS passes as raw TCP, and a connection without any is closed
+// before it reaches the server.
 func TestWireServiceNotHTTP(t *testing.T) {
 	t.Parallel()
 	forEachFamily(t, func(m kubeMesh) {
@@ -276,8 +276,8 @@ func TestWireServiceNotHTTP(t *testing.T) {
 			r.(*listenerv3.Listener).ListenerFiltersTimeout = durationpb.New(100 * time.Millisecond)
 		}
 		silent := m.addUnnamedPod("silent", "client")
-		if got, want := m.readGreeting(silent, db.String()), m.greetingFor(silent, "db"); got != want {
-			m.Errorf("a silent client: got %q, want %q", got, want)
+		if got, err := io.ReadAll(silent.dialAndSend(m, db.String(), "")); len(got) > 0 || err != nil {
+			m.Errorf("a silent client: got %q, %v, want the connection closed", got, err)
 		}
 	})
 }

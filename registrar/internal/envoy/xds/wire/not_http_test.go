@@ -57,7 +57,7 @@ func TestWireNotHTTP(t *testing.T) {
 	notHTTP, noFailure := []outcome.Failure{outcome.NotHTTP}, []outcome.Failure{""}
 	m.awaitReports("source", map[string]report{
 		"8443": failedOnce(outcome.NotHTTP), "6379": failedOnce(outcome.NotHTTP), "443": {Logged: notHTTP},
-		"3306": {Calls: 1, Counted: []outcome.Failure{outcome.NoRequest}, Logged: noFailure}, "8080": {Calls: 1, Logged: noFailure},
+		"3306": {Logged: noFailure}, "8080": {Calls: 1, Logged: noFailure},
 	})
 	const from = `refused_connections_total{reporter="source",source_namespace="default",source_service="client",`
 	m.awaitCallMetrics(
@@ -99,18 +99,19 @@ func (p *meshPod) sendUntilClosed(tb testing.TB, address, text string) {
 	_ = c.Close()
 }
 
-// A client that gives up on a Service's HTTP port while it waits for a greeting is counted and logged.
+// A client that gives up on a Service's HTTP port while it waits for a greeting is counted and logged, but not as failed.
 func TestWireServiceNoRequest(t *testing.T) {
 	t.Parallel()
 	m := newKubeMesh(t, false, "--file-flush-interval-msec", "50")
 	m.resolveAddress = func(at netip.AddrPort) (model.ServiceKey, port.Port, bool) {
 		return model.ServiceKey{Namespace: "default", Name: "web"}, port.Port{Number: at.Port(), Protocol: port.HTTP}, true
 	}
-	m.edit = func(r proto.Message) { r.(*listenerv3.Listener).ListenerFiltersTimeout = durationpb.New(waitTimeout) }
 	c := m.addUnnamedPod("client", "client").dialAndSend(t, m.clusterIP(1, httpPort).String(), "")
 	m.envoy.Eventually("Envoy waits for the request", func() bool { return m.envoy.Stat("listener.out_http.downstream_pre_cx_active") == 1 })
 	_ = c.SetReadDeadline(time.Now().Add(1200 * time.Millisecond))
 	_, _ = io.ReadAll(c)
 	_ = c.Close()
-	m.awaitReports("source", map[string]report{"80": {1, []outcome.Failure{outcome.NoRequest}, []outcome.Failure{""}}})
+	m.awaitReports("source", map[string]report{"80": {Logged: []outcome.Failure{""}}})
+	m.awaitCallMetrics(`delayed_connections_total{reporter="source",source_namespace="default",source_service="client",` +
+		`destination_namespace="default",destination_service="web",port="80",protocol="http"} 1`)
 }

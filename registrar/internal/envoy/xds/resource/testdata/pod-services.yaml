@@ -261,13 +261,6 @@ Listener/services-http|c1-eth0:
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
         on_new_connection:
-        - object_key: portolan.wait
-          factory_key: envoy.string
-          format_string: {text_format_source: {inline_string: '%DURATION%'}}
-    - name: envoy.filters.network.set_filter_state
-      typed_config:
-        '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
-        on_new_connection:
         - object_key: envoy.tls.certificate_mappers.on_demand_secret
           factory_key: envoy.hashable_string
           format_string: {text_format_source: {inline_string: 'spiffe://td.test/ns/default/sa/payments'}}
@@ -280,25 +273,6 @@ Listener/services-http|c1-eth0:
           format_string: {text_format_source: {inline_string: service|tcp|%DOWNSTREAM_LOCAL_ADDRESS%}}
     - $ref: parts/proxies/out_tcp
       typed_config:
-        access_log:
-        - name: envoy.access_loggers.stats
-          filter: {$ref: parts/log-filters/out_tcp/open_connections}
-          typed_config: {$ref: parts/loggers/out_tcp/open_connections}
-        - name: envoy.access_loggers.stats
-          filter: {$ref: parts/log-filters/out_tcp/connections}
-          typed_config: {$ref: parts/loggers/out_tcp/connections}
-        - name: envoy.access_loggers.stats
-          filter: {$ref: parts/log-filters/out_tcp/refused_connections}
-          typed_config: {$ref: parts/loggers/out_tcp/refused_connections}
-        - name: envoy.access_loggers.stdout
-          filter: {$ref: parts/log-filters/out_tcp/stdout}
-          typed_config: {$ref: parts/loggers/out_tcp/stdout}
-        - name: envoy.access_loggers.tcp_grpc
-          filter: {$ref: parts/log-filters/out_tcp/records}
-          typed_config: {$ref: parts/loggers/out_tcp/records}
-        - name: envoy.access_loggers.stats
-          filter: {$ref: parts/log-filters/out_tcp/delayed_connections}
-          typed_config: {$ref: parts/loggers/out_tcp/delayed_connections}
         $call: source|default/payments|%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%%METADATA(UPSTREAM_HOST:portolan:tag)%
     metadata: {filter_metadata: {portolan: {local: out|c1-eth0|default/payments|}}}
     name: tcp
@@ -307,8 +281,7 @@ Listener/services-http|c1-eth0:
     typed_config: {'@type': type.googleapis.com/envoy.extensions.filters.listener.original_dst.v3.OriginalDst}
   - name: envoy.filters.listener.http_inspector
     typed_config: {'@type': type.googleapis.com/envoy.extensions.filters.listener.http_inspector.v3.HttpInspector}
-  listener_filters_timeout: 15s
-  continue_on_listener_filters_timeout: true
+  listener_filters_timeout: 180s
   freebind: true
   traffic_direction: OUTBOUND
   access_log:

@@ -109,7 +109,7 @@ Listener/out-http|c1-eth0:
     typed_config: {'@type': type.googleapis.com/envoy.extensions.filters.listener.original_dst.v3.OriginalDst}
   - name: envoy.filters.listener.http_inspector
     typed_config: {'@type': type.googleapis.com/envoy.extensions.filters.listener.http_inspector.v3.HttpInspector}
-  listener_filters_timeout: 15s
+  listener_filters_timeout: 180s
   freebind: true
   traffic_direction: OUTBOUND
   access_log:

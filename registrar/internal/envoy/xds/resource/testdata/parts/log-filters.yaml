@@ -531,16 +531,6 @@ in_tcp/records:
                         percent_sampled: {denominator: MILLION}
                         use_independent_randomness: true
 ---
-out_tcp/delayed_connections:
-  and_filter:
-    filters:
-    - {log_type_filter: {types: [TcpUpstreamConnected]}}
-    - extension_filter:
-        name: envoy.access_loggers.extension_filters.cel
-        typed_config:
-          '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
-          expression: size(filter_state['portolan.wait']) >= 5 && filter_state['portolan.wait'] >= b'14500'
----
 in_http/refused_requests:
   and_filter:
     filters:

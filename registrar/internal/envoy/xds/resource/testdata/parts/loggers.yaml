@@ -739,16 +739,6 @@ in_tcp/open calls:
     buffer_flush_interval: 0.250s
     custom_tags: [{tag: application, value: '%UPSTREAM_REMOTE_ADDRESS%'}, {tag: time, value: '%EMIT_TIME%'}]
 ---
-out_tcp/delayed_connections:
-  '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
-  stats_scope:
-    max_counters: 20000
-    max_histograms: 4000
-    enable_eviction: true
-    prefix: portolan
-    sharing_name: calls|$namespace
-  counters: [{stat: {name: delayed_connections, tags: [{name: call, value_format: $call}]}, value_fixed: "1"}]
----
 in_http/refused_requests:
   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
   stats_scope: {max_counters: 256, enable_eviction: true, prefix: portolan, sharing_name: unreached|$service}
