@@ -10,7 +10,8 @@ import (
 func TestSurface(t *testing.T) {
 	err := testdata.CheckSurface("annotation", func(key string) bool {
 		_, isServiceKey := CutServiceKey(key + "payments")
-		return isKnownKey(key) || isServiceKey || key == KeyHTTPPorts
+		_, isLimitKey := CutRateLimitKey(key + "payments")
+		return isKnownKey(key) || isServiceKey || isLimitKey || key == KeyHTTPPorts || key == KeyFailover
 	})
 	if err != nil {
 		t.Error(err)

@@ -55,7 +55,7 @@ func (k *controlPlane) awaitRoots(t *testing.T) string {
 	return k.Kubectl(t, "get", "configmap/portolan-roots", "-o", `jsonpath={.data.roots\.pem}`)
 }
 
-func (k *controlPlane) applyPeer(t *testing.T, name, trustDomain, roots string) {
+func (k *controlPlane) applyPeer(t *testing.T, name, trustDomain, roots, moreExports string) {
 	t.Helper()
 	k.Apply(t, fmt.Sprintf(`
 apiVersion: federation.aether.io/v1alpha1
@@ -67,8 +67,8 @@ spec:
   session: {}
   addresses: [203.0.113.20]
   exportNamespaces: [default]
-  exports: [{service: payments.default, ports: [8080, 9090]}]
-`, name, trustDomain, roots))
+  exports: [{service: payments.default, ports: [8080, 9090]}, %s]
+`, name, trustDomain, roots, moreExports))
 }
 
 // dumpObjects returns the objects that `kubectl get` lists, as YAML documents.

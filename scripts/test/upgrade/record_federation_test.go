@@ -10,6 +10,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -69,14 +70,14 @@ func (r recording) recordFederation(t *testing.T) {
 
 	machine := r.startMachine(t, k.awaitRoots(t))
 	roots := runCommand(t, "/", k.registrar, "federation", "roots", "--admin-socket=/run/portolan/admin.sock")
-	k.applyPeer(t, "mesh-b", "mesh-b.example", roots)
-	k.applyPeer(t, "mesh-c", "mesh-c.example", roots)
+	k.applyPeer(t, "mesh-b", "mesh-b.example", roots, "")
+	k.applyPeer(t, "mesh-c", "mesh-c.example", roots, "{service: web.default.svc}")
 	k.awaitPeer(t, "mesh-b", "{.status.session} {.status.imported} {.status.services[*].state}",
 		"synced 2 exported, accepted exported, accepted imported as ledger.shop.mesh-b.example imported as stock.shop.mesh-b.example")
 	awaitStatus(t, k.registrar, filepath.Join(secondNodeDir, "admin-socket"), map[string]int{"mesh-b": 2, "mesh-c": 0})
 	// A refused update makes the release store the last good version in status.inForce.
 	k.awaitPeer(t, "mesh-c", "{.status.session}", "connecting")
-	k.applyPeer(t, "mesh-c", "aether.internal", roots)
+	k.applyPeer(t, "mesh-c", "aether.internal", roots, "{service: web.default.svc}")
 	k.awaitPeer(t, "mesh-c", `{.status.conditions[?(@.type=="Accepted")].status}`, "False")
 
 	writeFile(t, filepath.Join(r.dir, "machine/status.json"), awaitStatus(t, k.registrar, "/run/portolan/admin.sock", map[string]int{"cluster": 2, "legacy": 1}))
@@ -108,6 +109,8 @@ func (r recording) publishPods(t *testing.T, k *controlPlane) {
 		"allow.inbound.aether.io/payments":   "*=ns/default/sa/shop; 5432=10.0.0.0/8",
 		"dry-run.inbound.aether.io/payments": "*=none",
 		"config.aether.io/http-ports":        "web:81",
+
+		"rate-limit.endpoint.aether.io/payments": "8080=100; 9090 each=2 dry-run",
 	})
 	k.Server.InstallGatewayAPI(t, apiservertest.Standard)
 	// The value both is the default neither of an upgrade nor of an installation.
@@ -116,7 +119,10 @@ func (r recording) publishPods(t *testing.T, k *controlPlane) {
 		newServingPod("default", "payments-1", map[string]string{
 			"endpoint.aether.io/load-balancing": "9090=least-request", "endpoint.aether.io/slow-start": "30s", "endpoint.aether.io/eject-after": "8080=5",
 		}),
-		newServingPod("default", "payments-2", map[string]string{"endpoint.aether.io/weight": "3", "metadata.endpoint.aether.io/version": "v2"}),
+		newServingPod("default", "payments-2", map[string]string{
+			"endpoint.aether.io/weight": "3", "metadata.endpoint.aether.io/version": "v2",
+			"endpoint.aether.io/fault": "8080 from=ns/default/sa/shop delay=2s abort=503 percent=20 until=" + time.Now().Add(time.Hour).UTC().Format(time.RFC3339),
+		}),
 		newServingPod("default", "orders-1", map[string]string{"endpoint.aether.io/export-to": "mesh-b"}),
 	} {
 		k.SetReady(t, k.AddPod(t, n, spec, ""))
@@ -155,7 +161,7 @@ func (r recording) publishPods(t *testing.T, k *controlPlane) {
 	}
 }
 
-// createRoutedServices creates a Service with a load balancing annotation, a Service without endpoints, and a route each for
+// createRoutedServices creates a Service with sticky sessions and a failover, a Service without endpoints, and a route each for
 // a Service and for a mesh hostname. One backend needs a ReferenceGrant.
 func (k *controlPlane) createRoutedServices(t *testing.T, web *node.Pod) {
 	t.Helper()
@@ -163,7 +169,7 @@ func (k *controlPlane) createRoutedServices(t *testing.T, web *node.Pod) {
 	s := k.CreateService(t, "default", "web", corev1.ServiceSpec{Ports: []corev1.ServicePort{
 		http, controlplane.Port("annotated", 81, 8080), controlplane.Port("raw", 82, 8080),
 	}})
-	s.Annotate(t, map[string]string{"endpoint.aether.io/load-balancing": "least-request"})
+	s.Annotate(t, map[string]string{"endpoint.aether.io/load-balancing": "80=cookie:route:8h, least-request", "endpoint.aether.io/failover": "mesh-b"})
 	s.SetEndpoints(t, web)
 	k.CreateNamespace(t, "staging", "aether.io/services")
 	k.CreateService(t, "staging", "web", corev1.ServiceSpec{Ports: []corev1.ServicePort{http}}).SetEndpoints(t)

@@ -14,6 +14,7 @@ func TestSurface(t *testing.T) {
 		ReasonInvalidAccess, ReasonNotEnforced, ReasonPolicyBlocks, ReasonTargetClosed, ReasonMerged,
 		ReasonIsolated, ReasonEgressBypassed, ReasonPortsOpened, ReasonPortTaken, ReasonMisplaced, ReasonUnusedKey, ReasonOverriddenKey,
 		ReasonUndeclaredPort, ReasonRuleRefused, ReasonDryRunRefused, ReasonLimitsRefused, ReasonIngressBypassed,
+		ReasonIneffective, ReasonUncounted,
 	}
 	if err := testdata.CheckSurface("reason", func(name string) bool { return slices.Contains(reasons, name) }); err != nil {
 		t.Error(err)
