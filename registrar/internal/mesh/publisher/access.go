@@ -40,7 +40,7 @@ func (p *Publisher) AccessProblem(key model.AttachmentKey) string {
 		return fmt.Sprintf("Envoy keeps the pod's previous access rule because it rejected %s (%s): "+
 			"run the Envoy version of this release, or simplify the rule", r.Key, r.Reason)
 	}
-	if r := p.pods.rules.Find(key); r.Part == rulebudget.Rule {
+	if r := p.pods.rules.Find(key, resource.OwnMesh); r.Part == rulebudget.Rule {
 		return "the pod may refuse callers that its rule admits, because " + r.String()
 	}
 	isOlder := func(node *corev3.Node) bool { return !resource.SupportsAccess(node) }

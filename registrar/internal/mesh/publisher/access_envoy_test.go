@@ -46,7 +46,9 @@ type ruleNode struct {
 	// health is the ports of the pod's record at the next start of the registrar.
 	health string
 	budget *rulebudget.Budget
-	stop   func()
+	// maxHeap is the heap limit of the next Envoy.
+	maxHeap uint64
+	stop    func()
 }
 
 func newRuleNode(t *testing.T, rule string) *ruleNode {
@@ -87,7 +89,7 @@ func (n *ruleNode) restartRegistrar(a model.PodAccess) {
 func (n *ruleNode) startEnvoy(name, drainSeconds string) *wiretest.Envoy {
 	n.t.Helper()
 	admin := n.dir + "/" + name + ".sock" // the fixture's cache takes the node ID for this path
-	bootstrap, err := resource.Bootstrap(resource.BootstrapParams{NodeID: admin, Cluster: domain, XDSSocket: n.dir + "/xds.sock", AdminSocket: admin})
+	bootstrap, err := resource.Bootstrap(resource.BootstrapParams{NodeID: admin, Cluster: domain, XDSSocket: n.dir + "/xds.sock", AdminSocket: admin, MaxHeap: n.maxHeap})
 	must(n.t, err)
 	e := n.lab.StartEnvoy(wiretest.EnvoyConfig{Bootstrap: bootstrap, AdminSocket: admin, Args: []string{"--concurrency", "1", "--drain-time-s", drainSeconds}})
 	e.AwaitWorkers()

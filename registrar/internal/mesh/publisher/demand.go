@@ -5,12 +5,13 @@ import (
 	"slices"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/batch"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
 // onDemand responds to requests for names that are not in the cache, because one pending name would delay all
-// others. It also updates whether an Envoy is connected.
+// others. It also updates whether an Envoy is connected, and its heap limit.
 func (p *Publisher) onDemand(d cache.Demand) {
 	d = p.kube.OnDemand(d)
 	p.mu.Lock()
@@ -31,6 +32,9 @@ func (p *Publisher) onDemand(d cache.Demand) {
 			b.Absent = append(b.Absent, key)
 		case cache.Extension: // never absent: see renewAccessFilters
 		}
+	}
+	if nodes := p.cache.ListNodes(); len(nodes) > 0 { // otherwise the previous limit stays
+		p.pods.rebuildAccessFilters(b, p.pods.rules.SetHeapLimit(resource.LargestHeapLimit(nodes)))
 	}
 	p.pods.renewAccessFilters(b, d)
 	b.ApplyTo(p.cache)

@@ -26,11 +26,11 @@ func setPodListener(b *batch.Batch, pod model.Pod, l *listenerv3.Listener) {
 // setAccessFilters is like putAccessFilters, for a pod whose rule or chains may have changed. It also adds
 // the filters of the pods that lose or regain their room in the budget.
 func (t *podTable) setAccessFilters(b *batch.Batch, lp *localPod, rp resource.Pod) {
-	claim := rulebudget.Claim{Key: lp.pod.Key}
+	var claims []rulebudget.Claim
 	if lp.hasKnownFilters() {
-		claim = rulebudget.EstimateClaim(lp.pod, rp.Exports)
+		claims = rulebudget.EstimateClaims(lp.pod, rp.Exports)
 	}
-	t.rebuildAccessFilters(b, t.rules.Set(claim))
+	t.rebuildAccessFilters(b, t.rules.Set(lp.pod.Key, claims...))
 	t.putAccessFilters(b, lp, rp)
 }
 
@@ -48,14 +48,13 @@ func (t *podTable) rebuildAccessFilters(b *batch.Batch, keys []model.AttachmentK
 func (t *podTable) putAccessFilters(b *batch.Batch, lp *localPod, rp resource.Pod) {
 	former := lp.filters
 	lp.filters = nil
-	if !lp.hasKnownFilters() {
+	if !lp.hasKnownFilters() || t.rules.IsUndecided(lp.pod.Key) {
 		b.Evict = append(b.Evict, former...)
 		return
 	}
-	rp, rule := t.rules.Find(lp.pod.Key).ApplyTo(rp, lp.pod.Access.Rule)
-	for _, f := range resource.AccessFilters(rp, rule) {
-		b.Put(cache.Extension, f.GetName(), f)
-		lp.filters = append(lp.filters, cache.Key{Kind: cache.Extension, Name: f.GetName()})
+	names := resource.ListAccessFilters(rp)
+	for _, name := range names {
+		lp.filters = append(lp.filters, cache.Key{Kind: cache.Extension, Name: name})
 	}
 	for _, key := range former {
 		if !slices.Contains(lp.filters, key) {
@@ -63,11 +62,24 @@ func (t *podTable) putAccessFilters(b *batch.Batch, lp *localPod, rp resource.Po
 		}
 	}
 	for _, name := range t.cache.Demanded(cache.Extension) {
-		if id, _ := resource.ParseAccessFilter(name); id != rp.ID || lp.hasFilter(name) {
-			continue
+		if id, _ := resource.ParseAccessFilter(name); id == rp.ID && !lp.hasFilter(name) {
+			names = append(names, name)
 		}
-		if f, ok := resource.AccessFilter(rp, rule, name); ok {
-			b.Put(cache.Extension, name, f)
+	}
+	t.buildAccessFilters(b, lp.pod, rp, names...)
+}
+
+// buildAccessFilters adds the pod's filters with these names to the batch, without the parts that the budget refuses.
+func (t *podTable) buildAccessFilters(b *batch.Batch, pod model.Pod, rp resource.Pod, names ...string) {
+	for _, a := range []resource.Audience{resource.OwnMesh, resource.Peers} {
+		admitted, rule := t.rules.Find(pod.Key, a).ApplyTo(rp, pod.Access.Rule)
+		for _, name := range names {
+			if resource.FindAudience(rp, name) != a {
+				continue
+			}
+			if f, ok := resource.AccessFilter(admitted, rule, name); ok {
+				b.Put(cache.Extension, name, f)
+			}
 		}
 	}
 }
@@ -86,10 +98,7 @@ func (t *podTable) renewAccessFilters(b *batch.Batch, d cache.Demand) {
 		if !ok || lp.pod.Access.Unknown || lp.hasFilter(key.Name) {
 			continue
 		}
-		rp, rule := t.rules.Find(lp.pod.Key).ApplyTo(t.resourcePod(lp.pod), lp.pod.Access.Rule)
-		if f, ok := resource.AccessFilter(rp, rule, key.Name); ok {
-			b.Put(cache.Extension, key.Name, f)
-		}
+		t.buildAccessFilters(b, lp.pod, t.resourcePod(lp.pod), key.Name)
 		b.Evict = append(b.Evict, key) // if the client has unsubscribed meanwhile
 	}
 	for _, key := range d.Dropped {

@@ -49,7 +49,8 @@ type localPod struct {
 	pod       model.Pod
 	listeners []cache.Key
 	clusters  []cache.Key
-	// filters are the access filters of the listeners' chains. There are none while the rule is unknown.
+	// filters are the access filters of the listeners' chains. There are none while the rule or its room in the
+	// budget is unknown.
 	filters []cache.Key
 	// shared are clusters that the pod needs but does not own.
 	shared []cache.Key

@@ -14,13 +14,13 @@ import (
 	"github.com/portolan-mesh/portolan/api/port"
 )
 
-// AccessFilters builds the filters that apply a pod's access rule, rate limits and faults in the filter chains that lead to its application:
+// ListAccessFilters names the filters that apply a pod's access rule, rate limits and faults in the filter chains that lead to its application:
 // the chains of Inbound if the pod has ports or exports, and of ServiceListeners if it has a ServicesName. Those builders must
 // have accepted the pod.
 //
 // The chains refer to the filters by name (ECDS), even if the rule is empty. A rule inside a chain would make Envoy
 // close the connections of allowed callers whenever the rule changes.
-func AccessFilters(p Pod, rule access.Rule) []*corev3.TypedExtensionConfig {
+func ListAccessFilters(p Pod) (names []string) {
 	var scopes []accessScope
 	for _, pt := range p.sortedPorts() {
 		scopes = append(scopes, p.portScope(pt, p.Identity.TrustDomain))
@@ -33,13 +33,29 @@ func AccessFilters(p Pod, rule access.Rule) []*corev3.TypedExtensionConfig {
 	if p.ServicesName != "" {
 		scopes = append(scopes, p.anyPortScope(port.HTTP), p.anyPortScope(port.TCP))
 	}
-	var out []*corev3.TypedExtensionConfig
 	for _, s := range scopes {
-		if out = append(out, s.buildFilter(p, rule)); !s.isTCP {
-			out = append(out, s.limitScope().buildFilter(p, rule))
+		if names = append(names, s.filterName()); !s.isTCP {
+			names = append(names, s.limitScope().filterName())
 		}
 	}
-	return out
+	return names
+}
+
+// Audience says whose calls a filter decides.
+type Audience uint8
+
+// The audiences.
+const (
+	OwnMesh Audience = iota
+	Peers
+)
+
+// FindAudience returns the audience of one of the pod's access filters.
+func FindAudience(p Pod, name string) Audience {
+	if s, _ := parseAccessScope(name); p.isForPeer(s) {
+		return Peers
+	}
+	return OwnMesh
 }
 
 // AccessFilter builds the pod's access filter with this name, even if the pod no longer has the port or the export: a
@@ -54,7 +70,7 @@ func AccessFilter(p Pod, rule access.Rule, name string) (*corev3.TypedExtensionC
 
 // chooseRule returns the rule for one of the pod's filters.
 func (p Pod) chooseRule(s accessScope, rule access.Rule) access.Rule {
-	if p.RefusesHostnames && s.port != anyPort || p.RefusesPeers && s.port == anyPort && p.isForPeer(s) {
+	if p.RefusesHostnames && !s.isKube() || p.RefusesPeers && s.isKube() && p.isForPeer(s) {
 		return access.Rule{{Port: access.OtherPorts}}
 	}
 	return rule
@@ -70,8 +86,10 @@ func ParseAccessFilter(name string) (podID string, ok bool) {
 type accessScope struct {
 	pod string
 	// port is anyPort for the chains of ServiceListeners. There the caller chooses the chain, so both chains enforce the
-	// rule for every port. The chains of exported Kubernetes Services have it too.
+	// rule for every port. The chains that v0.5.0 built for exported Kubernetes Services have it too.
 	port uint16
+	// isTarget is set if port is the target port of an exported Kubernetes Service.
+	isTarget bool
 	// clients is the trust domain of the chain's clients.
 	clients string
 	isTCP   bool
@@ -86,7 +104,12 @@ const (
 	anyPort = 0
 	// limitClass ends the name of a filter for rate limits and faults. Releases without that filter ignore such a name.
 	limitClass = "limit"
+	// targetSuffix follows the port in the name of a filter with isTarget. Releases without it ignore such a name too.
+	targetSuffix = ".svc"
 )
+
+// isKube reports whether the scope's calls are for a Kubernetes Service or a pod IP, and not for a mesh hostname.
+func (s accessScope) isKube() bool { return s.port == anyPort || s.isTarget }
 
 func (p Pod) portScope(pt port.Port, clients string) accessScope {
 	return accessScope{pod: p.ID, port: pt.Number, clients: clients, isTCP: pt.Protocol.Class() == port.ClassTCP}
@@ -105,7 +128,11 @@ func (s accessScope) filterName() string {
 	} else if s.isLimit {
 		class = limitClass
 	}
-	return strings.Join([]string{"access", s.pod, portText(s.port), s.clients, class}, "|")
+	number := portText(s.port)
+	if s.isTarget {
+		number += targetSuffix
+	}
+	return strings.Join([]string{"access", s.pod, number, s.clients, class}, "|")
 }
 
 // parseAccessScope is the reverse of filterName. It accepts no other spelling.
@@ -114,8 +141,9 @@ func parseAccessScope(name string) (accessScope, bool) {
 	if len(parts) != 5 || slices.Contains(parts, "") || !utf8.ValidString(name) {
 		return accessScope{}, false
 	}
-	number, err := strconv.ParseUint(parts[2], 10, 16)
-	s := accessScope{pod: parts[1], port: uint16(number), clients: parts[3], isTCP: parts[4] == chainTCP, isLimit: parts[4] == limitClass}
+	digits, isTarget := strings.CutSuffix(parts[2], targetSuffix)
+	number, err := strconv.ParseUint(digits, 10, 16)
+	s := accessScope{pod: parts[1], port: uint16(number), isTarget: isTarget, clients: parts[3], isTCP: parts[4] == chainTCP, isLimit: parts[4] == limitClass}
 	if err != nil || s.filterName() != name {
 		return accessScope{}, false
 	}
@@ -137,6 +165,8 @@ func (s accessScope) buildConfig(rule, dryRun access.Rule, own string) proto.Mes
 		return &httprbacv3.RBAC{Matcher: s.buildRuleMatcher(rule, own), ShadowMatcher: s.buildDryRunMatcher(dryRun, own)}
 	case s.port == anyPort:
 		return buildAnyPortSelector(selectRule(rule, own, s.clients))
+	case s.isTarget:
+		return buildPortSelector(selectCallers(rule.Find(s.port).Callers, own, s.clients), tcpApplications)
 	default:
 		return buildPortSelector(selectCallers(rule.Find(s.port).Callers, own, s.clients), AppClusterName(s.pod, s.port))
 	}

@@ -21,14 +21,14 @@ const (
 	heapPerRegexByte = 56
 )
 
-// EstimateAccessMemory returns the bytes of Envoy's heap that the rule and the pod's dry run add to its AccessFilters.
+// EstimateAccessMemory returns the bytes of Envoy's heap that the rule and the pod's dry run add to the audience's filters.
 // Envoy compiles a filter again for each chain that names it, so equal filters of different chains or pods share nothing.
-func EstimateAccessMemory(p Pod, rule access.Rule) int {
+func EstimateAccessMemory(p Pod, rule access.Rule, a Audience) int {
 	if len(rule)+len(p.DryRun) == 0 {
 		return 0
 	}
 	total, own := 0, p.Identity.TrustDomain
-	for s, chains := range p.countGuardedChains() {
+	for s, chains := range p.countGuardedChains(a) {
 		total += chains * max(0, estimateFilter(s.buildConfig(rule, p.DryRun, own))-estimateFilter(s.buildConfig(nil, nil, own)))
 	}
 	return total
@@ -36,13 +36,16 @@ func EstimateAccessMemory(p Pod, rule access.Rule) int {
 
 // countGuardedChains returns how many chains use each filter. It includes the exports of unhealthy ports, which have
 // no chain, so that the estimate does not change with the pod's health.
-func (p Pod) countGuardedChains() map[accessScope]int {
+func (p Pod) countGuardedChains(a Audience) map[accessScope]int {
 	chains := map[accessScope]int{}
+	if a == Peers {
+		for _, g := range p.groupExports(p.Exports) {
+			chains[p.exportScope(g.Export)]++
+		}
+		return chains
+	}
 	for _, pt := range p.Ports {
 		chains[p.portScope(pt, p.Identity.TrustDomain)]++
-	}
-	for _, e := range p.Exports {
-		chains[p.exportScope(e)]++
 	}
 	for _, hasListener := range []bool{p.Marked, !p.OnlyMarked} {
 		if hasListener && p.ServicesName != "" {
@@ -101,8 +104,8 @@ const (
 
 // EstimateLimitMemory is like EstimateAccessMemory, for the pod's rate limits and faults. It assumes that every entry for
 // each caller tracks MaxLimitedCallers.
-func EstimateLimitMemory(p Pod) (total int) {
-	for s, chains := range p.countGuardedChains() {
+func EstimateLimitMemory(p Pod, a Audience) (total int) {
+	for s, chains := range p.countGuardedChains(a) {
 		if s.isTCP {
 			continue
 		}

@@ -12,6 +12,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/portolan-mesh/portolan/api/access"
+	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resourcetest"
 )
@@ -26,11 +28,12 @@ func newGuardedPod(tb testing.TB) resource.Pod {
 		{Port: 9090, Peer: "mesh-b", TrustDomain: resourcetest.PeerDomain},
 		{Port: 5432, Peer: "mesh-b", TrustDomain: resourcetest.PeerDomain},
 		{Port: 5432, Peer: "mesh-b2", TrustDomain: resourcetest.PeerDomain},
+		resourcetest.NewKubeExport(80, 8080, port.HTTP), resourcetest.NewKubeExport(81, 8080, port.HTTP), resourcetest.NewKubeExport(5432, 5432, port.TCP),
 	}
 	return p
 }
 
-// AccessFilters builds each filter that the pod's chains refer to exactly once, with the type that they expect.
+// ListAccessFilters names each filter that the pod's chains refer to exactly once, with the type that they expect.
 func TestAccessFiltersMatchChains(t *testing.T) {
 	t.Parallel()
 	p := newGuardedPod(t)
@@ -49,11 +52,12 @@ func TestAccessFiltersMatchChains(t *testing.T) {
 			}
 		})
 	}
-	filters := resource.AccessFilters(p, resourcetest.ParseRule(t, "8080=ns/shop/sa/a; *=none"))
-	for _, f := range filters {
+	filters := resource.ListAccessFilters(p)
+	for _, name := range filters {
+		f, _ := resource.AccessFilter(p, resourcetest.ParseRule(t, "8080=ns/shop/sa/a; *=none"), name)
 		built[f.GetName()] = f.GetTypedConfig().GetTypeUrl()
 	}
-	if len(filters) != 11 || !maps.Equal(built, referenced) {
+	if len(filters) != 14 || !maps.Equal(built, referenced) {
 		t.Errorf("built %d filters:\n%v\nthe chains refer to:\n%v", len(filters), built, referenced)
 	}
 }
@@ -63,13 +67,28 @@ func TestAccessFilterByName(t *testing.T) {
 	t.Parallel()
 	rule := resourcetest.ParseRule(t, "8080=ns/shop/sa/a; 5432=spiffe://"+resourcetest.PeerDomain+"/*; *=none")
 	bare, other := resourcetest.NewPod(t, "c1-eth0", "payments", "payments", ""), resourcetest.NewPod(t, "c2-eth0", "payments", "payments", "8080")
-	for _, want := range resource.AccessFilters(newGuardedPod(t), rule) {
+	for _, name := range resource.ListAccessFilters(newGuardedPod(t)) {
+		want, _ := resource.AccessFilter(newGuardedPod(t), rule, name)
 		if got, ok := resource.AccessFilter(bare, rule, want.GetName()); !ok || !proto.Equal(got, want) {
 			t.Errorf("%s: got %v", want.GetName(), got)
 		}
 		if _, ok := resource.AccessFilter(other, rule, want.GetName()); ok {
 			t.Errorf("%s was built for another pod", want.GetName())
 		}
+	}
+}
+
+// The filters of an exported Service's chain hold nothing about the pod's other ports.
+func TestExportFiltersHoldOnlyTarget(t *testing.T) {
+	t.Parallel()
+	p := resourcetest.NewPod(t, "c1-eth0", "payments", "payments", "")
+	p.Exports = []resource.Export{resourcetest.NewKubeExport(80, 8080, port.HTTP), resourcetest.NewKubeExport(5432, 5432, port.TCP)}
+	const peer = "spiffe://" + resourcetest.PeerDomain + "/ns/shop/sa/a"
+	const rule, others = "5432=" + peer + "; 8080=mesh; 8080 /admin=" + peer, "9090=" + peer + "; 9090 /admin=none"
+	want := marshalMessages(t, resourcetest.BuildAccessFilters(t, p, rule)...)
+	p.DryRun, p.Limits = resourcetest.ParseRule(t, others), annotation.RateLimits{{Port: 9090, Caller: annotation.AllCallers, Rate: 1}}
+	if marshalMessages(t, resourcetest.BuildAccessFilters(t, p, rule+"; "+others)...) != want {
+		t.Error("the entries of port 9090 change the filters")
 	}
 }
 
@@ -107,6 +126,7 @@ func FuzzParseAccessFilter(f *testing.F) {
 	for _, name := range []string{
 		"access|c1-eth0|8080|td.test|http", "access|c1-eth0|0|td.test|tcp", "access|c1-eth0|08080|td.test|http", "access|c1-eth0|65536|td.test|tcp",
 		"access|c1-eth0|80||tcp", "access|c1-eth0|80|td.test|udp", "access|\xff|80|td.test|tcp", "app|c1-eth0|8080", "",
+		"access|c1-eth0|8080.svc|td.test|limit", "access|c1-eth0|.svc|td.test|tcp",
 	} {
 		f.Add(name)
 	}

@@ -104,7 +104,7 @@ func (s accessScope) countDenied(call string, isDenied *accesslogv3.AccessLogFil
 	count := func(table SeriesTable, name string, tags []*statsv3.Config_Tag) *accesslogv3.AccessLog {
 		return restrictLog(statsLogger(table.buildScope(call), &statsv3.Config{Counters: []*statsv3.Config_Counter{buildCounter(name, tags)}}), isDenied)
 	}
-	if s.port != anyPort {
+	if !s.isKube() {
 		return []*accesslogv3.AccessLog{count(DeniedSeries, "access_refused", buildCallTags(call))}
 	}
 	return []*accesslogv3.AccessLog{

@@ -24,9 +24,7 @@ func chainMatcher(p Pod) *xdsmatcherv3.Matcher {
 			served[name] = useChain(chainName(pt.Number))
 		}
 	}
-	for _, e := range p.openExports() {
-		served[p.exportServerName(e)] = useChain(ExportName(p.exportServerName(e)))
-	}
+	selectExportChains(served, p)
 	out := exactServerName(served)
 	out.OnNoMatch = useMatcher(buildUnservedMatcher(p))
 	return out

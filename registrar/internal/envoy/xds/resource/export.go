@@ -78,7 +78,9 @@ func (p Pod) exportServerName(e Export) string {
 // exportScope returns the scope of the access filter in an export's chain.
 func (p Pod) exportScope(e Export) accessScope {
 	if e.IsKube() {
-		return p.portScope(port.Port{Number: anyPort, Protocol: e.Kube.Protocol}, e.TrustDomain)
+		s := p.portScope(port.Port{Number: e.Port, Protocol: e.Kube.Protocol}, e.TrustDomain)
+		s.isTarget = true
+		return s
 	}
 	return p.portScope(p.findPort(e.Port), e.TrustDomain)
 }
@@ -128,23 +130,61 @@ func (p Pod) PeerDomains() []string {
 	return slices.Compact(out)
 }
 
-// exportChains returns a filter chain for each exported port and peer. It accepts only clients
-// with a certificate that the peer's roots have signed.
+// exportGroup holds the exports that use one filter chain.
+type exportGroup struct {
+	// Export is the first of them, and serverNames has the SNI of each.
+	Export
+
+	serverNames []string
+}
+
+func (g exportGroup) chainName() string { return ExportName(g.serverNames[0]) }
+
+// groupExports returns the groups in the order of exports. Each chain has its own rate limiter, so a peer's HTTP calls to
+// one target port share a chain, whichever Service and port they are for. Raw TCP has no limits, and keeps a chain for
+// each export, so that a change of one export closes no connection of another.
+func (p Pod) groupExports(exports []Export) (groups []exportGroup) {
+	for _, e := range exports {
+		scope := p.exportScope(e)
+		i := slices.IndexFunc(groups, func(g exportGroup) bool { return !scope.isTCP && g.Peer == e.Peer && p.exportScope(g.Export) == scope })
+		if i < 0 {
+			i, groups = len(groups), append(groups, exportGroup{Export: e})
+		}
+		groups[i].serverNames = append(groups[i].serverNames, p.exportServerName(e))
+	}
+	return groups
+}
+
+// exportChains returns a filter chain for each group of open exports. It accepts only clients with a certificate that
+// the peer's roots have signed.
 func exportChains(p Pod) []*listenerv3.FilterChain {
 	var out []*listenerv3.FilterChain
-	for _, e := range p.openExports() {
+	for _, g := range p.groupExports(p.openExports()) {
 		var c chain
-		if e.IsKube() {
-			c = toAnyPort(p, "", p.exportScope(e), portText(e.Port), localHost+portText(e.Port))
-			c.metadata = buildMetadata(map[string]string{localKey: formatLocal(record.Inbound, p, p.servicesKey())})
+		if g.IsKube() {
+			c = toAnyPort(p, "", p.exportScope(g.Export), portText(g.Port), localHost+portText(g.Port))
+			// The list makes Envoy drain the chain when an export leaves the group. The export's pooled connections would
+			// otherwise keep calling a pod or a target port that its Service no longer has.
+			c.metadata = buildMetadata(map[string]string{
+				localKey: formatLocal(record.Inbound, p, p.servicesKey()), "server_names": strings.Join(g.serverNames, " "),
+			})
 		} else {
-			c = toApplication(p, p.findPort(e.Port), e.TrustDomain, exportRoutes, peerCaller)
+			c = toApplication(p, p.findPort(g.Port), g.TrustDomain, exportRoutes, peerCaller)
 		}
-		c.name = ExportName(p.exportServerName(e))
-		c.filters = slices.Insert(c.filters, 0, oneIdentity(e.TrustDomain))
+		c.name = g.chainName()
+		c.filters = slices.Insert(c.filters, 0, oneIdentity(g.TrustDomain))
 		out = append(out, mtlsChain(p, c))
 	}
 	return out
+}
+
+// selectExportChains adds the chain of each open export to byName, under its SNI.
+func selectExportChains(byName map[string]*xdsmatcherv3.Matcher_OnMatch, p Pod) {
+	for _, g := range p.groupExports(p.openExports()) {
+		for _, name := range g.serverNames {
+			byName[name] = useChain(g.chainName())
+		}
+	}
 }
 
 // addOnlyExports completes the inbound listener of a pod without a mesh hostname. An export without a chain selects a chain
@@ -155,9 +195,7 @@ func addOnlyExports(l *listenerv3.Listener, p Pod) {
 	for _, e := range p.Exports {
 		byName[p.exportServerName(e)] = useChain(closed)
 	}
-	for _, e := range p.openExports() {
-		byName[p.exportServerName(e)] = useChain(ExportName(p.exportServerName(e)))
-	}
+	selectExportChains(byName, p)
 	l.FilterChains, l.FilterChainMatcher = append(exportChains(p), &listenerv3.FilterChain{Name: closed}), exactServerName(byName)
 }
 

@@ -87,19 +87,22 @@ func buildFailedOverPorts(tb testing.TB) []proto.Message {
 	return buildKubePorts(tb, ports...)
 }
 
+// NewKubeExport returns the healthy export of a port of the Service default/payments to mesh-b.
+func NewKubeExport(number, target uint16, protocol port.Protocol) resource.Export {
+	return resource.Export{
+		Port: target, Peer: "mesh-b", TrustDomain: PeerDomain, Healthy: true,
+		Kube: resource.KubeExport{Service: model.ServiceKey{Namespace: "default", Name: "payments", Kube: true}, Port: number, Protocol: protocol},
+	}
+}
+
 // buildExportedPod returns the listener that a pod without a mesh hostname gets when its Service is exported. The HTTP port
-// 81 is not healthy.
+// 81 is not healthy, and port 82 has the same target as port 80.
 func buildExportedPod(tb testing.TB) proto.Message {
 	tb.Helper()
-	pod, service := NewUnnamedPod("c1-eth0", "payments", 8080), model.ServiceKey{Namespace: "default", Name: "payments", Kube: true}
+	pod, unhealthy := NewUnnamedPod("c1-eth0", "payments", 8080), NewKubeExport(81, 8081, port.HTTP)
 	pod.Service, pod.Domain, pod.VIPRanges = model.ServiceKey{Namespace: "default", Name: "payments"}, Domain, VIPRanges()
-	for target, exported := range map[uint16]resource.KubeExport{
-		8080: {Service: service, Port: 80, Protocol: port.HTTP},
-		8081: {Service: service, Port: 81, Protocol: port.HTTP},
-		5432: {Service: service, Port: 5432, Protocol: port.TCP},
-	} {
-		pod.Exports = append(pod.Exports, resource.Export{Port: target, Kube: exported, Peer: "mesh-b", TrustDomain: PeerDomain, Healthy: target != 8081})
-	}
+	unhealthy.Healthy = false
+	pod.Exports = []resource.Export{NewKubeExport(82, 8080, port.HTTP), unhealthy, NewKubeExport(80, 8080, port.HTTP), NewKubeExport(5432, 5432, port.TCP)}
 	l, err := resource.Inbound(pod)
 	if err != nil {
 		tb.Fatal(err)

@@ -101,7 +101,12 @@ func ParseRule(tb testing.TB, values ...string) access.Rule {
 func BuildAccessFilters(tb testing.TB, p resource.Pod, rules ...string) []proto.Message {
 	tb.Helper()
 	var out []proto.Message
-	for _, f := range resource.AccessFilters(p, ParseRule(tb, rules...)) {
+	rule := ParseRule(tb, rules...)
+	for _, name := range resource.ListAccessFilters(p) {
+		f, ok := resource.AccessFilter(p, rule, name)
+		if !ok {
+			tb.Fatalf("the filter %s cannot be built", name)
+		}
 		out = append(out, f)
 	}
 	return out

@@ -61,7 +61,8 @@ func TestWireAccessMemory(t *testing.T) {
 		rule := resourcetest.ParseRule(t, formatPathRule(c.rule))
 		m.setRule(formatPathRule(c.rule))
 		callEntries(access.Merge(m.server.spec.DryRun, rule))
-		got, estimate := m.readHeap()-before, resource.EstimateAccessMemory(m.server.spec, rule)
+		estimate := resource.EstimateAccessMemory(m.server.spec, rule, resource.OwnMesh) + resource.EstimateAccessMemory(m.server.spec, rule, resource.Peers)
+		got := m.readHeap() - before
 		t.Logf("%s: %d KiB, estimated %d KiB", c.name, got>>10, estimate>>10)
 		if got > estimate || float64(estimate) > float64(got)*c.maxRatio {
 			t.Errorf("%s: the estimate must be between 1 and %g times the heap", c.name, c.maxRatio)

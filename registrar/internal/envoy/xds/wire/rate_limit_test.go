@@ -336,7 +336,8 @@ func TestWireLimitMemory(t *testing.T) {
 		m.setLimits("", "")
 		before := m.readHeap()
 		m.setLimits(c.limits, c.faults)
-		got, estimate := m.readHeap()-before, resource.EstimateLimitMemory(m.server.spec)
+		estimate := resource.EstimateLimitMemory(m.server.spec, resource.OwnMesh) + resource.EstimateLimitMemory(m.server.spec, resource.Peers)
+		got := m.readHeap() - before
 		t.Logf("%s: %d KiB, estimated %d KiB", c.name, got>>10, estimate>>10)
 		if got > estimate || estimate > 5*got {
 			t.Errorf("%s: the estimate must be between 1 and 5 times the heap", c.name)

@@ -55,14 +55,11 @@ func (c *clusterTable) measureCluster(name string) (key model.ServiceKey, endpoi
 	return b.Service, endpoints, ok
 }
 
-// chooseTotal returns the memory for all clusters, which is half of the heap limit. While one Envoy replaces another, the larger
-// limit counts, so that raising it helps immediately. While none is connected, the previous limit stays.
+// chooseTotal returns the memory for all clusters, which is half of the heap limit. While no Envoy is connected, the previous
+// limit stays.
 func (c *clusterTable) chooseTotal() int {
 	if nodes := c.cache.ListNodes(); len(nodes) > 0 {
-		c.heapLimit = 0
-		for _, node := range nodes {
-			c.heapLimit = max(c.heapLimit, resource.HeapLimit(node))
-		}
+		c.heapLimit = resource.LargestHeapLimit(nodes)
 	}
 	if c.heapLimit == 0 {
 		return math.MaxInt

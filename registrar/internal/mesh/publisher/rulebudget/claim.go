@@ -10,9 +10,14 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-// Claim is the memory that one pod needs.
+type claimKey struct {
+	pod      model.AttachmentKey
+	audience resource.Audience
+}
+
+// Claim is the memory that a pod's filters for one audience need.
 type Claim struct {
-	Key            model.AttachmentKey
+	Audience       resource.Audience
 	Namespace, Pod string
 	// Since is stored with the attachment, so a restart keeps the order.
 	Since time.Time
@@ -22,20 +27,25 @@ type Claim struct {
 	Limits int
 }
 
-// EstimateClaim returns the claim of a pod whose ports other meshes can call through these exports.
-func EstimateClaim(pod model.Pod, exports []resource.Export) Claim {
-	c := Claim{Key: pod.Key, Namespace: pod.Namespace, Pod: pod.Name, Since: pod.Since}
-	chains := resource.Pod{Identity: pod.Identity, Ports: pod.Ports, Exports: exports, Limits: pod.Access.Limits, Faults: pod.Access.Faults}
+// EstimateClaims returns the claims of a pod whose ports other meshes can call through these exports, indexed by audience.
+func EstimateClaims(pod model.Pod, exports []resource.Export) (claims []Claim) {
+	chains := resource.Pod{
+		Identity: pod.Identity, Ports: pod.Ports, Exports: exports, DryRun: pod.Access.DryRun, Limits: pod.Access.Limits, Faults: pod.Access.Faults,
+	}
 	if s := pod.Services; s.HasListeners() {
 		chains.ServicesName, chains.Marked, chains.OnlyMarked = s.Name, s.Marked, s.OnlyMarked
 	}
-	c.Rule = resource.EstimateAccessMemory(chains, pod.Access.Rule)
-	c.Limits = resource.EstimateLimitMemory(removeDryRuns(chains))
-	c.DryRun = resource.EstimateLimitMemory(chains) - c.Limits
-	if chains.DryRun = pod.Access.DryRun; len(chains.DryRun) > 0 {
-		c.DryRun += resource.EstimateAccessMemory(chains, pod.Access.Rule) - c.Rule
+	enforced := removeDryRuns(chains)
+	for _, a := range []resource.Audience{resource.OwnMesh, resource.Peers} {
+		c := Claim{Audience: a, Namespace: pod.Namespace, Pod: pod.Name, Since: pod.Since}
+		c.Rule, c.Limits = resource.EstimateAccessMemory(enforced, pod.Access.Rule, a), resource.EstimateLimitMemory(enforced, a)
+		c.DryRun = resource.EstimateLimitMemory(chains, a) - c.Limits
+		if len(chains.DryRun) > 0 {
+			c.DryRun += resource.EstimateAccessMemory(chains, pod.Access.Rule, a) - c.Rule
+		}
+		claims = append(claims, c)
 	}
-	return c
+	return claims
 }
 
 func removeDryRuns(p resource.Pod) resource.Pod {
@@ -58,7 +68,7 @@ func (c Claim) countBytes(part Part) int {
 	return 0
 }
 
-// ApplyTo returns the parameters and the rule for a pod's access filters, without the refused part.
+// ApplyTo returns the parameters and the rule for the access filters of the claim, without the refused part.
 //
 // A refused rule is replaced by a small rule that admits only calls that the refused rule admits too. Keeping the pod's
 // previous rule would not fail closed, because the new rule may refuse more.
@@ -76,7 +86,7 @@ func (r Refusal) ApplyTo(p resource.Pod, rule access.Rule) (resource.Pod, access
 	for i := range rule {
 		rule[i].Requests = nil // leaves the callers that all of the port's entries admit
 	}
-	if resource.EstimateAccessMemory(p, rule) > Allowance {
+	if resource.EstimateAccessMemory(p, rule, r.audience) > Allowance {
 		for i := range rule {
 			rule[i].Callers.Identities = nil
 		}

@@ -1,11 +1,15 @@
 package rulebudget
 
-import "fmt"
+import (
+	"fmt"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+)
 
 // Part is the part of a claim that is refused.
 type Part uint8
 
-// The parts. A pod whose rule is refused loses limits beyond the Allowance too, and a pod that loses either loses its dry run.
+// The parts. A claim whose rule is refused loses limits beyond the Allowance too, and a claim that loses either loses its dry run.
 const (
 	Nothing Part = iota
 	DryRun
@@ -15,8 +19,10 @@ const (
 
 // Refusal says which part of a claim does not fit. The zero value refuses nothing.
 type Refusal struct {
-	Part  Part
-	bytes int
+	Part     Part
+	audience resource.Audience
+	// bytes is what the part needs, and share is the namespace's limit.
+	bytes, share int
 	// isNodeFull is set if the part fits into the namespace's share, but not into the total.
 	isNodeFull bool
 	// dropsLimits is set if the pod loses its rate limits and faults.
@@ -26,7 +32,7 @@ type Refusal struct {
 // String returns the cause and the fix. It omits what other pods use, because each new text becomes another event.
 func (r Refusal) String() string {
 	subject, others := "access rule", "the rules of older pods"
-	limit, fix := fmt.Sprintf("the namespace's share of %d MiB on this node", Share>>20), "use fewer or shorter paths, or list fewer callers"
+	limit, fix := fmt.Sprintf("the namespace's share of %d MiB on this node", r.share>>20), "use fewer or shorter paths, or list fewer callers"
 	sharedFix := "use fewer or shorter paths, list fewer callers, or spread the pods over more nodes"
 	if r.Part == Limits {
 		subject, others = "set of rate limits", "the access rules and the rate limits of older pods"
@@ -38,11 +44,15 @@ func (r Refusal) String() string {
 		fix = "try fewer paths, callers or rate limits"
 		sharedFix = fix + ", or spread the pods over more nodes"
 	}
+	if r.audience == resource.Peers {
+		subject, others = subject+" for the calls of other meshes", "the other rules and limits"
+		fix, sharedFix = "export fewer ports, "+fix, "export fewer ports, "+sharedFix
+	}
 	if r.isNodeFull {
 		others = "the namespaces that use less"
-		limit = fmt.Sprintf("the total of %d MiB for all namespaces on this node", Total>>20)
+		limit = fmt.Sprintf("the total of %d MiB for all namespaces on this node", r.share*sharesPerTotal>>20)
 	}
-	if r.bytes <= Share {
+	if r.bytes <= r.share {
 		limit, fix = limit+" together with "+others, sharedFix
 	}
 	return fmt.Sprintf("the %s needs about %.1f MiB of Envoy's memory, which exceeds %s: %s", subject, float64(r.bytes)/(1<<20), limit, fix)

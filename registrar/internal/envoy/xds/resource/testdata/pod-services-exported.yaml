@@ -35,4 +35,10 @@ Listener/in|c1-eth0:
             action:
               name: closed
               typed_config: {'@type': type.googleapis.com/google.protobuf.StringValue, value: closed}
+          82.payments.default.svc.mesh-b.aether.internal:
+            action:
+              name: export|80.payments.default.svc.mesh-b.aether.internal
+              typed_config:
+                '@type': type.googleapis.com/google.protobuf.StringValue
+                value: export|80.payments.default.svc.mesh-b.aether.internal
     matcher_list: null

@@ -705,7 +705,7 @@ in/export|5432.payments.default.svc.mesh-b.aether.internal:
         format_string: {text_format_source: {inline_string: "5432"}}
       - object_key: envoy.network.transport_socket.original_dst_address
         format_string: {text_format_source: {inline_string: '%CEL(re.extract(destination.address, ''^.*:'', ''\\0''))%5432'}}
-  - name: access|c1-eth0|0|td.mesh-b|tcp
+  - name: access|c1-eth0|5432.svc|td.mesh-b|tcp
     config_discovery:
       config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
       type_urls: [type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config]
@@ -749,7 +749,11 @@ in/export|5432.payments.default.svc.mesh-b.aether.internal:
         typed_config: {$ref: parts/loggers/in_tcp/open calls}
       $call: destination|%CEL(connection.uri_san_peer_certificate):588%|tcp://default/payments:%FILTER_STATE(portolan.port:PLAIN)%
       $service: default/payments
-  metadata: {filter_metadata: {portolan: {local: in|c1-eth0|default/payments|}}}
+  metadata:
+    filter_metadata:
+      portolan:
+        local: in|c1-eth0|default/payments|
+        server_names: 5432.payments.default.svc.mesh-b.aether.internal
   transport_socket:
     $ref: parts/listener-tls/in
     typed_config:
@@ -824,11 +828,11 @@ in/export|80.payments.default.svc.mesh-b.aether.internal:
             request_headers_to_remove: [x-portolan-sni, x-portolan-request]
             response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
       http_filters:
-      - name: access|c1-eth0|0|td.mesh-b|http
+      - name: access|c1-eth0|8080.svc|td.mesh-b|http
         config_discovery:
           config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
           type_urls: [type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC]
-      - name: access|c1-eth0|0|td.mesh-b|limit
+      - name: access|c1-eth0|8080.svc|td.mesh-b|limit
         config_discovery:
           config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
           default_config: {'@type': type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite}
@@ -996,7 +1000,11 @@ in/export|80.payments.default.svc.mesh-b.aether.internal:
       $source: '%CEL(connection.uri_san_peer_certificate):588%'
       $pod_call: destination||http://:%FILTER_STATE(portolan.port:PLAIN)%
       strip_trailing_host_dot: null
-  metadata: {filter_metadata: {portolan: {local: in|c1-eth0|default/payments|}}}
+  metadata:
+    filter_metadata:
+      portolan:
+        local: in|c1-eth0|default/payments|
+        server_names: 80.payments.default.svc.mesh-b.aether.internal 82.payments.default.svc.mesh-b.aether.internal
   transport_socket:
     $ref: parts/listener-tls/in
     typed_config:
