@@ -25,6 +25,8 @@ func TestFailoverDiagnostics(t *testing.T) {
 		t.Run("egress policy", w.checkEgress) && t.Run("in use", w.checkInUse) && t.Run("namespace without the label", w.checkUnlabeled)
 }
 
+const peerRules = "this mesh's access rule and rate limits do not apply to calls that fail over"
+
 type diagnosedWorld struct {
 	failoverWorld
 
@@ -54,10 +56,10 @@ func (w diagnosedWorld) checkUnexported(t *testing.T) {
 	const obstacle = "port 5432 cannot fail over to mesh-a, because mesh-a does not offer port 5432 of payments.shop.svc"
 	awaitReport(t, w.B, "check", true, "failover warning: shop/payments: "+obstacle, "!port 80 cannot")
 	awaitReport(t, w.B, "explain web payments:5432", true, "the call works, but its failover to mesh-a is unusable", obstacle)
-	awaitReport(t, w.B, "explain --verbose web payments:80", true, "in the mesh mesh-a, on standby", w.A.Ingress()+": connected")
+	awaitReport(t, w.B, "explain --verbose web payments:80", true, "in the mesh mesh-a, on standby", w.A.Ingress()+": connected", peerRules)
 	awaitReport(t, w.B, "status", true, "(mesh-a on standby)", "(mesh-a unusable)")
 	w.A.Export(t, federationv1alpha1.Export{Service: "payments.shop.svc"}, federationv1alpha1.Export{Service: "missing.shop.svc"})
-	awaitReport(t, w.A, "check", true, "exports warning: the export of missing.shop.svc to mesh-b has a problem: the namespace shop has no Service missing", "!of payments.shop.svc")
+	awaitReport(t, w.A, "check", true, "exports warning: the export of missing.shop.svc to mesh-b has a problem: the namespace shop has no Service missing", "!the export of payments.shop.svc")
 	w.A.Export(t, federationv1alpha1.Export{Service: "payments.shop.svc"})
 }
 
@@ -72,10 +74,11 @@ func (w diagnosedWorld) checkInvalid(t *testing.T) {
 	w.b.Annotate(t, map[string]string{annotation.KeyFailover: "mesh-y"})
 	awaitReport(t, w.B, "check", false, "shop/payments cannot fail over to mesh-y", "this mesh federates with mesh-a")
 	w.b.Annotate(t, map[string]string{annotation.KeyFailover: "mesh-a"})
-	awaitReport(t, w.B, "check --verbose", true, "failover ok")
+	awaitReport(t, w.B, "check --verbose", true, "failover ok", "shop/payments: "+peerRules)
 }
 
 func (w diagnosedWorld) checkRule(t *testing.T) {
+	awaitReport(t, w.A, "check", true, "every identity of mesh-b can call the pods of shop/payments", "which have no access rule")
 	w.A.Apply(t, `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: lock, namespace: shop}, spec: {podSelector: {}, policyTypes: [Ingress]}}`)
 	awaitReport(t, w.A, "check", true, "refuse the calls of mesh-b", "NetworkPolicy lock", "allow TCP port 15008 from the nodes")
 	pod := &node.Pod{Spec: w.a.pod.Endpoint.Spec}

@@ -37,6 +37,7 @@ func followFailoverGuide(t *testing.T, a, b cluster) {
 	g := guideShell{cluster: b, dir: t.TempDir()}
 	b.awaitTutorialCall(t, b)
 
+	g.follow(t, "## Set the peer's access rule")
 	g.follow(t, "## Export the Service")
 	g.follow(t, "## Name the peer")
 	b.awaitImport(t, "mesh-a.payments.shop.svc")
@@ -46,6 +47,9 @@ func followFailoverGuide(t *testing.T, a, b cluster) {
 	g.follow(t, "## Stop the local pods")
 	b.wantTutorialCall(t, a)
 	g.await(t, "## See where the calls go")
+	if out, _ := a.tryKubectl(t.Context(), "", "portolan", "check", "--verbose"); !regexp.MustCompile(`(?m)^exports +ok`).MatchString(out) {
+		t.Errorf("mesh-a's check does not accept the export:\n%s", out)
+	}
 	headers := b.kubectl(t, "", "-n", "shop", "exec", "deploy/web", "--", "curl", "-sS", "http://payments:8080/headers")
 	if !strings.Contains(headers, "URI=spiffe://mesh-b.example/ns/shop/sa/web") {
 		t.Errorf("mesh-a's pod does not see the caller's identity: %s", headers)

@@ -44,10 +44,10 @@ func checkFailovers(f NodeFacts) *Result {
 				cause, fix := failover.DescribeUnusable(p.Port)
 				out.add(failover.Obstacle == status.WithoutTLS, Finding{Cause: s.Service + ": " + cause, Fix: fix})
 			case failover.Active && !failover.IsImport:
-				out.add(false, Finding{
-					Cause: fmt.Sprintf("%s: port %d has failed over to %s, because it has no ready pod here", s.Service, p.Port, failover.Peer),
-					Fix:   "run `explain` for the state of its pods",
-				})
+				out.add(false, describeActiveFailover(s, p))
+			}
+			if p.Failover.IsUsable() && !p.Failover.IsImport {
+				out.addNoteOnce(status.Note{Text: s.Service + ": " + p.Failover.DescribePeerRules()})
 			}
 			total++
 		}
@@ -60,6 +60,14 @@ func checkFailovers(f NodeFacts) *Result {
 	}
 	out.Problems, out.Warnings, out.Notes = limitLines(sortFindings(out.Problems)), limitLines(sortFindings(out.Warnings)), limitNotes(out.Notes)
 	return out
+}
+
+func describeActiveFailover(s status.KubeService, p status.KubeServicePort) Finding {
+	cause, fix := "it has no ready pod here", "run `explain` for the state of its pods"
+	if len(s.Lost) > 0 {
+		cause, fix = "the ServiceEndpoints of its ready pods are missing", "check the registrars on the nodes of "+status.JoinNames(s.Lost)
+	}
+	return Finding{Cause: fmt.Sprintf("%s: port %d has failed over to %s, because %s", s.Service, p.Port, p.Failover.Peer, cause), Fix: fix}
 }
 
 // describePeers names the peers that a failover can use. federation may be nil.
@@ -100,7 +108,7 @@ type ExportedPort struct {
 	Policy string
 }
 
-// checkExports warns of exported Kubernetes Services that a peer cannot call.
+// checkExports warns of exported Kubernetes Services that a peer cannot call, or can call without any rule.
 func checkExports(f NodeFacts) *Result {
 	out, total := &Result{}, len(f.Exported)
 	var peers []status.Peer
@@ -149,6 +157,12 @@ func (c *Result) addExportedPort(e ExportedPort) {
 		})
 	case e.Policy != "":
 		c.addNoteOnce(status.Note{Text: fmt.Sprintf("%s: NetworkPolicy %s must %s to the pods of %s", name, e.Policy, allowNodes, e.Workload)})
+	case !slices.ContainsFunc(e.Access.Rule, func(o access.Entry) bool { return o.Origin.Key != annotation.KeyStrict }): // strict admits every peer
+		c.add(false, Finding{
+			Cause:  fmt.Sprintf("%s: every identity of %s can call the pods of %s, which have no access rule", name, e.Export.Peer, e.Workload),
+			Detail: "the rule of a Service in " + e.Export.Peer + " does not apply to calls that fail over",
+			Fix:    fmt.Sprintf("give the pods a rule that lists callers such as %s, or %s='*=anyone' to admit all", example, annotation.KeyAllow),
+		})
 	}
 	if e.admitsPeer(entry) {
 		return

@@ -14,6 +14,8 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
+const peerRules = "failover note: shop/payments: this mesh's access rule and rate limits do not apply to calls that fail over, so set them in mesh-a too"
+
 func newFailoverFacts(f status.Failover) NodeFacts {
 	f.Peer, f.Service = "mesh-a", "shop/payments"
 	return NodeFacts{Status: status.Document{KubeServices: []status.KubeService{
@@ -21,7 +23,7 @@ func newFailoverFacts(f status.Failover) NodeFacts {
 	}}}
 }
 
-// An offer without TLS fails the check. The other obstacles and a failover in use are warnings, and an import is neither.
+// An offer without TLS fails the check. The other obstacles are warnings, and an import is neither.
 func TestFailovers(t *testing.T) {
 	t.Parallel()
 	const unusable = "shop/payments: port 5432 cannot fail over to mesh-a, because "
@@ -30,9 +32,7 @@ func TestFailovers(t *testing.T) {
 		failover status.Failover
 		want     string
 	}{
-		{status.Failover{}, "ok"},
 		{status.Failover{Active: true, IsImport: true}, "ok"},
-		{status.Failover{Active: true}, "warning: shop/payments: port 5432 has failed over to mesh-a"},
 		{status.Failover{Obstacle: status.WithoutTLS}, "FAILED: " + unusable + "mesh-a offers port 5432 of payments.shop.svc only without TLS"},
 		{status.Failover{Obstacle: status.NotOffered}, "warning: " + unusable + "mesh-a does not offer port 5432 of payments.shop.svc"},
 		{status.Failover{Obstacle: status.NoIngress}, "warning: " + unusable + "the hostname of its ingress has no address"},
@@ -40,6 +40,17 @@ func TestFailovers(t *testing.T) {
 	} {
 		wantOutput(t, newFailoverFacts(tt.failover), "^failover", "failover "+tt.want)
 	}
+}
+
+// A usable failover gets a note about the peer's rules. One that is in use gets a warning with its cause too.
+func TestUsableFailovers(t *testing.T) {
+	t.Parallel()
+	const active = "failover warning: shop/payments: port 5432 has failed over to mesh-a, because "
+	wantOutput(t, newFailoverFacts(status.Failover{}), "^failover", "failover ok", peerRules)
+	f := newFailoverFacts(status.Failover{Active: true})
+	wantOutput(t, f, "^failover", active+"it has no ready pod here", peerRules)
+	f.Status.KubeServices[0].Lost = []string{"shop/payments-1"}
+	wantOutput(t, f, "^failover", active+"the ServiceEndpoints of its ready pods are missing: check the registrars on the nodes of shop/payments-1", peerRules)
 }
 
 // An unknown peer fails the check once for all ports of a Service, and the finding names the peers that exist.
@@ -89,20 +100,23 @@ func TestIngressTests(t *testing.T) {
 	open.Result, open.Diagnosis = model.DialConnected, nil
 	f.Ingresses = []IngressTest{{Attempt: blocked, Called: "shop/payments", Policy: "internal"}}
 	wantOutput(t, f, "^failover", "failover warning: shop/payments cannot fail over for shop/web-1, because the connection to the ingress of mesh-a timed out: "+
-		"the policy internal may restrict the pod's egress: allow TCP to 192.0.2.1:15443 from shop/web-1")
+		"the policy internal may restrict the pod's egress: allow TCP to 192.0.2.1:15443 from shop/web-1", peerRules)
 	f.Ingresses = []IngressTest{{Attempt: blocked, Policy: "internal"}, {Attempt: open, Called: "shop/payments", Policy: "internal"}, {Attempt: open, Called: "shop/payments"}}
-	wantOutput(t, f, "^failover", "failover ok", "failover note: shop/web-1 has made no recent call", "failover note: NetworkPolicy internal restricts the egress of shop/web-1")
+	wantOutput(t, f, "^failover", "failover ok", peerRules, "failover note: shop/web-1 has made no recent call", "failover note: NetworkPolicy internal restricts the egress of shop/web-1")
 }
 
-// The exporting mesh warns unless the target port's entry admits some identity of the peer.
+// The exporting mesh warns unless the pods have a rule whose entry for the target port admits some identity of the peer.
 func TestExportedPorts(t *testing.T) {
 	t.Parallel()
 	const refused = "exports warning: payments.shop.svc: the access rule of shop/payments admits no identity of mesh-b to port 8080: "
+	const open = "exports warning: payments.shop.svc: every identity of mesh-b can call the pods of shop/payments, which have no access rule"
 	for _, tt := range []struct {
 		rule, policy string
 		want         []string
 	}{
-		{"", "", []string{"exports ok"}},
+		{"", "", []string{open}},
+		{"strict", "", []string{open}},
+		{"*=anyone", "", []string{"exports ok"}},
 		{"80=none", "", []string{"exports ok"}},
 		{"8080=mesh", "", []string{"exports ok"}},
 		{"8080=spiffe://b.example/ns/shop/*", "", []string{"exports ok"}},
@@ -117,7 +131,9 @@ func TestExportedPorts(t *testing.T) {
 			Export:   model.Export{Peer: "mesh-b", TrustDomain: "b.example", Service: model.ServiceKey{Namespace: "shop", Name: "payments", Kube: true}},
 			Workload: "shop/payments", TrustDomain: "a.example", Target: 8080, Policy: tt.policy, Access: model.PodAccess{Isolated: tt.policy != ""},
 		}
-		if tt.rule != "" {
+		if tt.rule == "strict" {
+			e.Access.Rule = access.Rule{{Port: access.OtherPorts, Callers: access.Callers{Mesh: true}, Origin: access.Origin{Key: annotation.KeyStrict}}}
+		} else if tt.rule != "" {
 			var err error
 			if e.Access.Rule, err = access.Parse(tt.rule, access.Origin{Key: annotation.KeyAllow}); err != nil {
 				t.Fatal(err)

@@ -184,7 +184,7 @@ func convertKubeEndpoint(e services.EndpointView) explain.KubeEndpoint {
 		out.Listening = new(false)
 		out.Withheld = fmt.Sprintf("nothing listens on port %d at its address: check the Service's targetPort and the application", e.Target.Port())
 	case e.State == services.RecordLost:
-		out.Withheld = "its ServiceEndpoint is missing: if the pod still runs, check the registrar on its node"
+		out.Withheld, out.Lost = "its ServiceEndpoint is missing: if the pod still runs, check the registrar on its node", e.Ready
 	case e.State == services.AddressTaken:
 		out.Withheld = "another pod has the same IP address: delete the pod that is no longer running"
 	case e.State == services.MutualTLS && !e.MayBeClosed:

@@ -2,6 +2,7 @@ package explain
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/netpath"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
@@ -42,9 +43,11 @@ func (tr *tracer) traceFailover(f Facts, t callTarget) {
 	reach = reach.remark(fmt.Sprintf("%s reaches %s with mutual TLS, at %s in the mesh %s", f.Caller.Pod, t.description, failover.Service, t.peer)).
 		observe("%s reaches %s in the mesh %s", f.Caller.Pod, t.label, t.peer)
 	if !failover.IsImport {
-		reach.cause += ", because it has no ready pod here"
-		reach.hint = "to keep the calls in this mesh, make a pod of the Service Ready, and let it listen on the target port"
-		s.result = warned
+		cause, fix := "it has no ready pod here", "make a pod of the Service Ready, and let it listen on the target port"
+		if slices.ContainsFunc(f.Kube.Endpoints, func(e KubeEndpoint) bool { return e.Lost }) {
+			cause, fix = "the ServiceEndpoints of its ready pods are missing", "check the registrars on the nodes of the Service's pods"
+		}
+		reach.cause, reach.hint, s.result = reach.cause+", because "+cause, "to keep the calls in this mesh, "+fix, warned
 	}
 	if selector := f.Kube.Service.UnmatchedSelector; selector != "" {
 		s.notes = append(s.notes, status.DescribeUnmatched(f.Kube.Service.Name, selector))
@@ -52,7 +55,7 @@ func (tr *tracer) traceFailover(f Facts, t callTarget) {
 	for _, e := range f.Kube.Endpoints {
 		s.notes = append(s.notes, e.formatLocation()+": "+e.describe())
 	}
-	s.notes = limitNotes(s.notes, maxListedEndpoints)
+	s.notes = append(limitNotes(s.notes, maxListedEndpoints), notePeerRules(failover)...)
 	if tr.add(s) && tr.traceConnection(f, t) {
 		tr.transport = MutualTLS
 		tr.add(reach, f.Kube.doubtFacts(f.Caller))
@@ -63,6 +66,14 @@ func (tr *tracer) traceFailover(f Facts, t callTarget) {
 func describeFailover(f Facts) finding {
 	failover := GetFailover(f)
 	return finding{step: failoverStep, text: fmt.Sprintf("%s in the mesh %s, %s", failover.Service, failover.Peer, failover.FormatState())}
+}
+
+// notePeerRules returns nothing for an import, which has no local pods and therefore no local rule.
+func notePeerRules(f *status.Failover) []string {
+	if f.IsImport {
+		return nil
+	}
+	return []string{f.DescribePeerRules()}
 }
 
 // describeInvalidFailover warns of ignored entries, which may have been meant for the called port.
@@ -87,7 +98,7 @@ func checkStandby(f Facts) finding {
 	for _, a := range f.Kube.StandbyPath {
 		s.notes = append(s.notes, f.Caller.Pod+" to "+a.DescribeResult())
 	}
-	s.notes = limitNotes(s.notes, maxListedEndpoints)
+	s.notes = append(limitNotes(s.notes, maxListedEndpoints), notePeerRules(failover)...)
 	if blocked := netpath.ListFailures(f.Kube.StandbyPath); len(blocked) > 0 {
 		return s.warn("after a failover, calls would fail, because "+blocked[0].DescribeSymptom(), blocked[0].SuggestFix()).
 			observe("%s cannot connect to its failover %s", f.Caller.Pod, failover.Peer)

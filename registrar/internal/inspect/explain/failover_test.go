@@ -10,6 +10,8 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
+const peerRules = "this mesh's access rule and rate limits do not apply to calls that fail over, so set them in mesh-a too"
+
 func addFailover(f *explain.Facts) {
 	f.Kube.Service.Failover = &status.Failover{Peer: "mesh-a", Service: "shop/web", Ingress: []netip.AddrPort{netip.MustParseAddrPort("192.0.2.1:15443")}}
 }
@@ -37,6 +39,7 @@ func TestStandbyFailover(t *testing.T) {
 	}
 	cases := map[string]kubeCase{
 		"usable":  {dial(model.DialConnected), works + withoutCalls, "failover: shop/web in the mesh mesh-a, on standby\nshop/client to the ingress of mesh-a, 192.0.2.1:15443: connected"},
+		"rules":   {keepFacts, works, peerRules},
 		"blocked": {dial(model.DialTimedOut), works, "the policy internal-only may restrict the pod's egress: allow TCP to 192.0.2.1:15443 from shop/client"},
 		"invalid entry": {func(f *explain.Facts) {
 			removePods(f)
@@ -74,6 +77,10 @@ func TestActiveFailover(t *testing.T) {
 			f.Kube.Service.UnmatchedSelector = ""
 			f.Kube.Endpoints = []explain.KubeEndpoint{{Pod: "shop/web-1", Target: netip.MustParseAddrPort("10.1.0.1:8080"), Withheld: "it is not Ready"}}
 		}, works, "shop/web-1 10.1.0.1: receives no calls: it is not Ready"},
+		"records lost": {func(f *explain.Facts) {
+			f.Kube.Service.UnmatchedSelector = ""
+			f.Kube.Endpoints = []explain.KubeEndpoint{{Pod: "shop/web-1", Target: netip.MustParseAddrPort("10.1.0.1:8080"), Withheld: "its ServiceEndpoint is missing", Lost: true}}
+		}, works + ", because the ServiceEndpoints of its ready pods are missing", peerRules},
 		"import":  {func(f *explain.Facts) { f.Kube.Service.Failover.IsImport, f.Kube.Service.UnmatchedSelector = true, "" }, works + "; only", "in use"},
 		"backend": {func(f *explain.Facts) { f.IsBackend, f.Kube.Service.Routed = true, true }, works, ""},
 		"blocked": {func(f *explain.Facts) { dial(f, model.DialTimedOut) }, "fails [] shop/client cannot connect to 1 of 1 ingresses", "internal-only"},

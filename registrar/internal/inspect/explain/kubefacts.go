@@ -74,6 +74,8 @@ type KubeEndpoint struct {
 	Obstacle string `json:"obstacle,omitempty"`
 	// Withheld is why the endpoint of a Service gets no calls from the caller's node.
 	Withheld string `json:"withheld,omitempty"`
+	// Lost is true if the endpoint is ready, and Withheld only because its ServiceEndpoint is missing.
+	Lost bool `json:"lost,omitempty"`
 	// Unreachable is true if the mesh refuses the caller's new connections to the pod IP, because it does not respond.
 	Unreachable bool `json:"unreachable,omitempty"`
 	// OnlyPortRefused is true if that refusal does not cover the pod's other ports.

@@ -52,6 +52,11 @@ func (f *Failover) FormatState() string {
 	return "unusable"
 }
 
+// DescribePeerRules says whose access rule decides the calls that fail over.
+func (f *Failover) DescribePeerRules() string {
+	return "this mesh's access rule and rate limits do not apply to calls that fail over, so set them in " + f.Peer + " too"
+}
+
 // ExplainObstacle returns why the peer cannot take a port's calls, and the fix.
 func (f *Failover) ExplainObstacle(number uint16) (cause, fix string) {
 	namespace, name, _ := strings.Cut(f.Service, "/")
