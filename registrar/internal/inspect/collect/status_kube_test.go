@@ -84,10 +84,11 @@ func TestExplainWithheldEndpoints(t *testing.T) {
 		"not Ready":             {State: services.MutualTLS},
 		"internalTrafficPolicy": {State: services.MutualTLS, Ready: true},
 		"nothing listens":       {State: services.PortClosed, Selected: true},
-		"is missing":            {State: services.RecordLost, Selected: true},
+		"is missing":            {State: services.RecordLost, Selected: true, Ready: true},
 		"another pod":           {State: services.AddressTaken, Selected: true},
 	} {
-		if got := convertKubeEndpoint(e); !strings.Contains(got.Withheld, want) || got.IsClosed() != (e.State == services.PortClosed) {
+		got := convertKubeEndpoint(e)
+		if !strings.Contains(got.Withheld, want) || got.IsClosed() != (e.State == services.PortClosed) || got.Lost != (e.State == services.RecordLost) {
 			t.Errorf("got %+v, want %q", got, want)
 		}
 	}

@@ -108,6 +108,22 @@ func TestFailoverFollowsReadiness(t *testing.T) {
 	}
 }
 
+// A ready pod gets no calls while its record is lost, so the peer gets them.
+func TestLostRecordFailsOver(t *testing.T) {
+	t.Parallel()
+	e, record := newFailoverEngine("mesh-a", clusterIP), newRecord("a", "10.1.0.1", "true")
+	e.SetImports(nil, []model.Import{newOffer("pay")})
+	e.SetRecord(record)
+	setSlices(e, newSlice("pay-1", newEndpoint("a", "10.1.0.1")))
+	e.DeleteRecord(record.UID)
+	if v, _ := e.View(serviceKey("pay")); !v.Carried() || !v.Ports[0].Failover.IsActive() || v.Ports[0].Endpoints[0].State != RecordLost {
+		t.Errorf("without the record, got %+v", v)
+	}
+	if e.SetRecord(record); findPayFailover(e).IsActive() {
+		t.Error("the port stays failed over with the record")
+	}
+}
+
 // The key is ignored and reported on a Service whose calls must not, or cannot, go to another mesh.
 func TestServiceCannotFailOver(t *testing.T) {
 	t.Parallel()
