@@ -119,6 +119,8 @@ endif
 # The seeded runs of TestSimulation are too slow with the race detector. The other tests of its package use it.
 SIMULATION   := ./registrar/internal/simulation
 GOTEST       := scripts/tools/gotest.sh
+# Stops a package of the first tier that hangs without a deadline, for example on a channel.
+FIRST_TIMEOUT := $(if $(LONG),,-timeout=10m)
 # In a recipe that continues after a failure: keeps the exit code if only one command fails, because 3 means void.
 keep-status  := status=$$((status ? 1 : $$?))
 RELEASES     := $(patsubst testdata/%/commit,$(BIN)/%,$(wildcard testdata/releases/*/commit))
@@ -188,15 +190,15 @@ screenshots: root build run-tools ## make the pictures of the console in docs/im
 # What the tests on a node run, besides Envoy and the reference CNI plugins.
 .PHONY: test-programs
 test-programs: root build run-tools $(BIN)/gotestsum
-	@scripts/tools/packages.sh openssl nft gcc musl-gcc
+	@scripts/tools/packages.sh openssl nft gcc musl-gcc sysctl
 	$(STATIC) -o $(BIN)/ ./scripts/cmd/podserver
 
 .PHONY: test
 test: test-programs ## run the first tier of tests: packages, network namespaces, and one node with a real Envoy
 	@status=0; \
-	$(GOTEST) packages $(filter $(WITHOUT_RACE) $(SIMULATION),$(PACKAGE_TESTS)) || $(keep-status); \
-	$(GOTEST) packages-race -race -p=3 $(filter-out $(WITHOUT_RACE),$(PACKAGE_TESTS)) -skip '^TestSimulation$$' || $(keep-status); \
-	$(GOTEST) smoke $(NODE_TESTS) -run $(call match-tests,$(NODE_SMOKE)) || $(keep-status); \
+	$(GOTEST) packages $(FIRST_TIMEOUT) $(filter $(WITHOUT_RACE) $(SIMULATION),$(PACKAGE_TESTS)) || $(keep-status); \
+	$(GOTEST) packages-race $(FIRST_TIMEOUT) -race -p=3 $(filter-out $(WITHOUT_RACE),$(PACKAGE_TESTS)) -skip '^TestSimulation$$' || $(keep-status); \
+	$(GOTEST) smoke $(FIRST_TIMEOUT) $(NODE_TESTS) -run $(call match-tests,$(NODE_SMOKE)) || $(keep-status); \
 	exit $$status
 
 .PHONY: test-node
