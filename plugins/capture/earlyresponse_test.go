@@ -17,6 +17,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/plugins/capture"
 	"github.com/portolan-mesh/portolan/plugins/internal/nettest"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 // dialAndReset connects with a priority, and sends the request. The server resets the connection. The result is the
@@ -36,7 +37,8 @@ func dialAndReset(t *testing.T, pod *nettest.Namespace, listener net.Listener, p
 		return err
 	})
 	defer abortConnection(client.(*net.TCPConn))
-	server, err := listener.Accept()
+	wait.Limit(client)
+	server, err := wait.Accept(listener)
 	if err == nil {
 		_, _ = io.WriteString(client, request)
 		_, err = io.ReadFull(server, []byte(request))

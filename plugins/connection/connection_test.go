@@ -14,6 +14,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/plugins/connection"
 	"github.com/portolan-mesh/portolan/scripts/harness/netnstest"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 // TestMain fails without root: these tests make network namespaces, and skipped tests would
@@ -159,7 +160,7 @@ func TestRefuse(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			server, err := listener.Accept()
+			server, err := wait.Accept(listener)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -211,7 +212,7 @@ func TestEndOfAddress(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				if server, err = listener.Accept(); err != nil {
+				if server, err = wait.Accept(listener); err != nil {
 					t.Fatal(err)
 				}
 				t.Cleanup(func() { _ = server.Close() })
@@ -268,7 +269,8 @@ func dialAndAccept(t *testing.T, pod *netnstest.Namespace, listener net.Listener
 		return err
 	})
 	t.Cleanup(func() { _ = client.Close() })
-	server, err := listener.Accept()
+	wait.Limit(client)
+	server, err := wait.Accept(listener)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -280,9 +282,9 @@ func dialAndAccept(t *testing.T, pod *netnstest.Namespace, listener net.Listener
 const moment = 100 * time.Millisecond
 
 // tryRead returns the error of a read that waits this long.
-func tryRead(t *testing.T, conn net.Conn, wait time.Duration) error {
+func tryRead(t *testing.T, conn net.Conn, timeout time.Duration) error {
 	t.Helper()
-	if err := conn.SetReadDeadline(time.Now().Add(wait)); err != nil {
+	if err := conn.SetReadDeadline(time.Now().Add(timeout)); err != nil {
 		t.Fatal(err)
 	}
 	_, err := conn.Read(make([]byte, 1))

@@ -1,11 +1,12 @@
 package connection_test
 
 import (
+	"errors"
 	"io"
 	"net"
 	"sync"
+	"syscall"
 	"testing"
-	"time"
 
 	"github.com/portolan-mesh/portolan/plugins/connection"
 	"github.com/portolan-mesh/portolan/scripts/harness/netnstest"
@@ -14,10 +15,6 @@ import (
 // Both ends of a connection have the right direction, whatever they have sent and whatever is still on its way.
 func TestFindDirections(t *testing.T) {
 	t.Parallel()
-	write := func(c net.Conn, size int) {
-		_ = c.SetWriteDeadline(time.Now().Add(50 * time.Millisecond))
-		_, _ = c.Write(make([]byte, size)) // it times out if the peer does not read
-	}
 	closeWrite := func(c net.Conn) { _ = c.(*net.TCPConn).CloseWrite() }
 	for name, row := range map[string]struct {
 		// drop selects the packets that are lost on their way.
@@ -25,16 +22,19 @@ func TestFindDirections(t *testing.T) {
 		act  func(t *testing.T, from, to net.Conn)
 	}{
 		"idle":        {"", func(*testing.T, net.Conn, net.Conn) {}},
-		"one byte":    {"", func(_ *testing.T, from, _ net.Conn) { write(from, 1) }},
-		"full window": {"", func(_ *testing.T, from, _ net.Conn) { write(from, 16<<20) }},
-		"half-closed": {"", func(_ *testing.T, from, _ net.Conn) { write(from, 100); closeWrite(from) }},
-		"queued FIN":  {"", func(_ *testing.T, from, _ net.Conn) { write(from, 16<<20); closeWrite(from) }},
-		"lost data":   {"meta l4proto tcp", func(_ *testing.T, from, _ net.Conn) { write(from, 1) }},
-		"lost FIN":    {"meta l4proto tcp", func(_ *testing.T, from, _ net.Conn) { write(from, 100); closeWrite(from) }},
-		"retransmitted": {"meta length > 1000 numgen inc mod 5 0", func(_ *testing.T, from, to net.Conn) {
-			go write(from, 1<<20)
-			_, _ = io.CopyN(io.Discard, to, 1<<10)
-			write(from, 16<<20)
+		"one byte":    {"", func(t *testing.T, from, _ net.Conn) { t.Helper(); write(t, from, 1) }},
+		"full window": {"", func(t *testing.T, from, _ net.Conn) { t.Helper(); fill(t, from) }},
+		"half-closed": {"", func(t *testing.T, from, _ net.Conn) { t.Helper(); write(t, from, 100); closeWrite(from) }},
+		"queued FIN":  {"", func(t *testing.T, from, _ net.Conn) { t.Helper(); fill(t, from); closeWrite(from) }},
+		"lost data":   {"meta l4proto tcp", func(t *testing.T, from, _ net.Conn) { t.Helper(); write(t, from, 1) }},
+		"lost FIN":    {"meta l4proto tcp", func(t *testing.T, from, _ net.Conn) { t.Helper(); write(t, from, 100); closeWrite(from) }},
+		"retransmitted": {"meta length > 1000 numgen inc mod 5 0", func(t *testing.T, from, to net.Conn) {
+			t.Helper()
+			write(t, from, 2<<10) // the first packet is lost
+			if _, err := io.CopyN(io.Discard, to, 2<<10); err != nil {
+				t.Fatal(err)
+			}
+			fill(t, from)
 		}},
 		"streaming": {"", func(t *testing.T, from, to net.Conn) {
 			t.Helper()
@@ -63,6 +63,30 @@ func TestFindDirections(t *testing.T) {
 				checkDirections(t, pod, 8080)
 			})
 		}
+	}
+}
+
+func write(t *testing.T, conn net.Conn, size int) {
+	t.Helper()
+	if _, err := conn.Write(make([]byte, size)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// fill writes until the socket's buffer is full. A short write deadline could expire before the first byte instead.
+func fill(t *testing.T, conn net.Conn) {
+	t.Helper()
+	raw, err := conn.(*net.TCPConn).SyscallConn()
+	if err != nil {
+		t.Fatal(err)
+	}
+	_ = raw.Control(func(fd uintptr) { // a failure leaves err nil
+		for chunk := make([]byte, 1<<20); err == nil; {
+			_, err = syscall.Write(int(fd), chunk)
+		}
+	})
+	if !errors.Is(err, syscall.EAGAIN) {
+		t.Fatalf("filling the buffer returned %v", err)
 	}
 }
 

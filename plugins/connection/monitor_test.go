@@ -134,7 +134,7 @@ func TestMonitorCountsFromLastAck(t *testing.T) {
 		return err
 	})
 	defer func() { _ = client.Close() }()
-	accepted, err := l.Accept()
+	accepted, err := wait.Accept(l)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -106,11 +106,12 @@ func openPair(t *testing.T, client, server caller, to netip.AddrPort) (dialed, a
 		dialed, err = client.dialHere(to)
 		return err
 	})
-	conn, err := l.Accept()
+	conn, err := wait.Accept(l)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _, _ = dialed.Close(), conn.Close() })
+	wait.Limit(dialed)
 	return dialed, conn.(*net.TCPConn), l
 }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/cni/v1/cnitest"
 	"github.com/portolan-mesh/portolan/plugins/internal/nettest"
 	"github.com/portolan-mesh/portolan/scripts/harness/netnstest"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 // caller is a connection from outside to a listener in the pod that stands for Envoy's
@@ -52,7 +53,7 @@ func callFrom(t *testing.T, outside, pod *nettest.Namespace, address string) *ca
 		t.Fatal(err)
 	}
 	c.conn = conn
-	server, err := listener.Accept()
+	server, err := wait.Accept(listener)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -27,6 +27,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/scripts/harness/netnstest"
 	"github.com/portolan-mesh/portolan/scripts/harness/programtest"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 const (
@@ -203,9 +204,9 @@ func (s *fixture) resolveName(tb testing.TB, network, server, name string, qtype
 	return sendQuery(tb, conn, dnstest.Question(name, qtype), dnstest.WaitTimeout)
 }
 
-func sendQuery(tb testing.TB, conn *mdns.Conn, q *mdns.Msg, wait time.Duration) string {
+func sendQuery(tb testing.TB, conn *mdns.Conn, q *mdns.Msg, timeout time.Duration) string {
 	tb.Helper()
-	m, err := dnstest.Exchange(tb, conn, q, wait)
+	m, err := dnstest.Exchange(tb, conn, q, timeout)
 	switch {
 	case err != nil:
 		return err.Error()
@@ -556,7 +557,7 @@ func TestHTTP(t *testing.T) {
 	s.servePod(t)
 	s.resolveName(t, "udp4", real4, "missing.aether.internal", mdns.TypeA)
 	get := func(path string) (int, string) {
-		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+address+path, nil)
+		req, err := http.NewRequestWithContext(wait.Context(t), http.MethodGet, "http://"+address+path, nil)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -16,6 +16,7 @@ import (
 	federationv1alpha1 "github.com/portolan-mesh/portolan/api/federation/v1alpha1"
 	"github.com/portolan-mesh/portolan/registrar/internal/federation/session"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/projection"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 // conversation controls a rawPeer process.
@@ -34,7 +35,7 @@ func startRawPeer(t *testing.T, as member, p rawPeer) conversation {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.CommandContext(t.Context(), "/proc/self/exe")
+	cmd := exec.CommandContext(wait.Context(t), "/proc/self/exe")
 	cmd.Env, cmd.Stderr = append(os.Environ(), rawPeerEnv+"="+string(text)), os.Stderr
 	input, err := cmd.StdinPipe()
 	if err != nil {

@@ -24,6 +24,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/identity"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 // peer is one end of a TLS connection.
@@ -55,6 +56,7 @@ func newPeer(t *testing.T, ca *identity.CA, id model.Identity) peer {
 func runHandshake(t *testing.T, client, server *tls.Config) (clientErr, serverErr error) {
 	t.Helper()
 	a, b := net.Pipe()
+	wait.Limit(a, b)
 	done := make(chan error, 1)
 	go func() {
 		conn := tls.Server(b, server)

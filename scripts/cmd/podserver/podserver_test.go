@@ -16,6 +16,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/scripts/harness/answer"
 	"github.com/portolan-mesh/portolan/scripts/harness/programtest"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 // An argument of serve is parsed into one server, or rejected with the reason.
@@ -199,6 +200,7 @@ func startServers(t *testing.T, args ...string) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	reader, writer := io.Pipe()
+	wait.LimitPipe(t, reader)
 	done := make(chan int, 1)
 	var stderr bytes.Buffer
 	go func() {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/scripts/harness/answer"
 	"github.com/portolan-mesh/portolan/scripts/harness/programtest"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 // An argument is parsed into one target, or rejected with the reason.
@@ -190,7 +191,7 @@ func TestRate(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithCancel(t.Context())
+	ctx, cancel := context.WithCancel(wait.Context(t))
 	defer cancel()
 	open := make(chan net.Conn, 20)
 	go func() {

@@ -55,7 +55,7 @@ func sumSeries(tb testing.TB, series, labels []string) (sum float64) {
 // listSeries returns the lines of one metric.
 func listSeries(tb testing.TB, name string) []string {
 	tb.Helper()
-	request, err := http.NewRequestWithContext(tb.Context(), http.MethodGet, "http://"+metricsAddress+"/metrics", http.NoBody)
+	request, err := http.NewRequestWithContext(wait.Context(tb), http.MethodGet, "http://"+metricsAddress+"/metrics", http.NoBody)
 	if err != nil {
 		tb.Fatal(err)
 	}

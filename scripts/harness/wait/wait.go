@@ -1,5 +1,5 @@
 // Package wait polls for a condition in a test. Use it only when there is no event to wait for,
-// such as for the state of another process or of the kernel.
+// such as for the state of another process or of the kernel. It also gives deadlines to a test's blocking calls.
 //
 // The check runs in the calling goroutine, so it may fail the test and stays in the caller's network
 // namespace. Inside a synctest bubble, the timeout and the polling interval use the bubble's clock.

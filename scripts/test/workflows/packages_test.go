@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/portolan-mesh/portolan/scripts/harness/repo"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 // samplePackage is the only package of an aptTree's repository. It installs a file of that name.
@@ -74,6 +75,7 @@ func (a aptTree) install(t *testing.T, name string, timeoutSeconds int, onWait f
 	if err != nil {
 		t.Fatal(err)
 	}
+	wait.LimitPipe(t, stderr)
 	var out strings.Builder
 	for lines := bufio.NewScanner(stderr); lines.Scan(); {
 		fmt.Fprintln(&out, lines.Text())

@@ -20,6 +20,7 @@ import (
 	"github.com/portolan-mesh/portolan/plugins/internal/nettest"
 	"github.com/portolan-mesh/portolan/plugins/portolan/internal/pin"
 	"github.com/portolan-mesh/portolan/scripts/harness/sandbox"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 func TestMain(m *testing.M) { os.Exit(sandbox.Run(m.Run)) }
@@ -216,7 +217,7 @@ func TestPinOverLeftovers(t *testing.T) {
 func TestPinIsSeenElsewhere(t *testing.T) {
 	dir := newPinDir(t)
 	n := openNamespace(t, nettest.New(t).Path)
-	cmd := exec.CommandContext(t.Context(), "sh", "-c", `mount --make-rslave / && echo ready && read x && stat -c %i "$0/c1-eth0"; read x; test -e "$0/c1-eth0" || echo gone`, dir)
+	cmd := exec.CommandContext(wait.Context(t), "sh", "-c", `mount --make-rslave / && echo ready && read x && stat -c %i "$0/c1-eth0"; read x; test -e "$0/c1-eth0" || echo gone`, dir)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNS}
 	in, err := cmd.StdinPipe()
 	if err != nil {

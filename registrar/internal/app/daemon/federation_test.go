@@ -152,7 +152,7 @@ func TestFederationWithoutTLS(t *testing.T) {
 		err = envoy.Subscribe(resourcev3.SecretType, certificate)
 	}
 	if err == nil {
-		err = envoy.WaitFor(t.Context(), resourcev3.SecretType, func(s *xdstest.State) bool { return len(s.Responses) > 0 })
+		err = envoy.WaitFor(wait.Context(t), resourcev3.SecretType, func(s *xdstest.State) bool { return len(s.Responses) > 0 })
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -36,7 +36,7 @@ func TestServeNodeMetrics(t *testing.T) {
 	retry := time.NewTicker(50 * time.Millisecond)
 	defer retry.Stop()
 	for {
-		resp, err := http.Get("http://" + address + "/metrics")
+		resp, err := (&http.Client{Timeout: time.Minute}).Get("http://" + address + "/metrics")
 		if err != nil {
 			<-retry.C
 			continue

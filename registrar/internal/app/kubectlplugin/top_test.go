@@ -15,6 +15,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/app/process"
 	"github.com/portolan-mesh/portolan/registrar/internal/app/report"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 // busyCluster is a kubectl whose node1 counts 20 calls in ten seconds between any two readings, half of which fail.
@@ -119,7 +120,7 @@ func TestTopWatch(t *testing.T) {
 		}
 		cmd := NewCommand(process.Streams{Out: terminal{out}, Err: io.Discard}, path)
 		cmd.SetArgs(args)
-		ctx, interrupt := context.WithCancel(t.Context())
+		ctx, interrupt := context.WithCancel(wait.Context(t))
 		result := make(chan error, 1)
 		go func() {
 			result <- cmd.ExecuteContext(ctx)
@@ -150,7 +151,7 @@ func TestTopWatchYAML(t *testing.T) {
 	reader, out := io.Pipe()
 	cmd := NewCommand(process.Streams{Out: out, Err: io.Discard}, writeKubectl(t, busyCluster))
 	cmd.SetArgs([]string{"top", "--interval=1ms", "--watch", "-o", "yaml"})
-	ctx, interrupt := context.WithCancel(t.Context())
+	ctx, interrupt := context.WithCancel(wait.Context(t))
 	go func() { out.CloseWithError(cmd.ExecuteContext(ctx)) }()
 	stream := yaml.NewDecoder(reader)
 	for i := range 2 {

@@ -52,7 +52,7 @@ func TestSignersShareNode(t *testing.T) {
 			t.Fatalf("it ends: %v", err)
 		case <-retry.C:
 		}
-		if resp, err := http.Get("http://" + address + "/healthz"); err == nil {
+		if resp, err := (&http.Client{Timeout: time.Minute}).Get("http://" + address + "/healthz"); err == nil {
 			_ = resp.Body.Close()
 			healthy = resp.StatusCode == http.StatusOK
 		}

@@ -20,6 +20,8 @@ import (
 	dto "github.com/prometheus/client_model/go"
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
+
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 func newRegistry(name string) *prometheus.Registry {
@@ -33,7 +35,7 @@ func scrapePage(t *testing.T, h http.Handler, method, path string) (status int, 
 	t.Helper()
 	server := httptest.NewServer(h)
 	defer server.Close()
-	req, err := http.NewRequestWithContext(t.Context(), method, server.URL+path, nil)
+	req, err := http.NewRequestWithContext(wait.Context(t), method, server.URL+path, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -157,12 +159,13 @@ func TestSlowClients(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer func() { _ = slow.Close() }()
+		wait.Limit(slow)
 		_, _ = io.WriteString(slow, "GET /metrics HTTP/1.1\r\nHost: node\r\n\r\n")
 		if _, err := io.ReadFull(slow, make([]byte, 1)); err != nil { // the page is on its way
 			t.Fatal(err)
 		}
 	}
-	resp, err := http.Get(server.URL + "/metrics")
+	resp, err := (&http.Client{Timeout: time.Minute}).Get(server.URL + "/metrics")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,6 +6,8 @@ import (
 	"os"
 	"testing"
 	"time"
+
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 // Clients that hold all connections can neither exhaust the registrar's memory nor lock others out, because a new
@@ -25,7 +27,7 @@ func TestLimit(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { _ = clients[i].Close() })
-		accepted, err := limited.Accept()
+		accepted, err := wait.Accept(limited)
 		if err != nil {
 			t.Fatal(err)
 		}

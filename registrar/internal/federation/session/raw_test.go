@@ -69,6 +69,8 @@ func openRaw(t *testing.T, conn *grpc.ClientConn, headers ...string) (rawPeer, e
 	t.Helper()
 	ctx, cancel := context.WithCancel(metadata.AppendToOutgoingContext(context.Background(), headers...))
 	t.Cleanup(cancel)
+	late := time.AfterFunc(24*time.Hour, cancel) // on the bubble's clock, which keepalives would advance forever
+	t.Cleanup(func() { late.Stop() })
 	stream, err := conn.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true, ServerStreams: true},
 		hamletdiscovery.DiscoveryService_EstablishStream_FullMethodName, grpc.ForceCodec(rawCodec{}))
 	return rawPeer{t: t, conn: conn, stream: stream}, err

@@ -39,7 +39,7 @@ func (p *observedPod) connect(t *testing.T, listener net.Listener, to string, tt
 		dialed, _ = conn.(*net.TCPConn)
 		return err
 	})
-	conn, err := listener.Accept()
+	conn, err := wait.Accept(listener)
 	must(t, err)
 	accepted = conn.(*net.TCPConn)
 	for _, c := range []*net.TCPConn{dialed, accepted} {

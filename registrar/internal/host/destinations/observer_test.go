@@ -17,6 +17,7 @@ import (
 	"github.com/portolan-mesh/portolan/plugins/capture"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/scripts/harness/netnstest"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 const (
@@ -59,7 +60,8 @@ func (p *observedPod) exchange(to netip.AddrPort, messages ...string) error {
 		return err
 	}
 	defer client.Close()
-	server, err := p.listener.Accept()
+	wait.Limit(client)
+	server, err := wait.Accept(p.listener)
 	if err != nil {
 		return err
 	}

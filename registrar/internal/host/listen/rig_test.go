@@ -15,6 +15,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/host/listen"
 	"github.com/portolan-mesh/portolan/scripts/harness/netnstest"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 // listenOptions are the socket options of a listener.
@@ -147,7 +148,7 @@ func connectPair(tb testing.TB, n *netnstest.Namespace, l net.Listener) (client,
 		client, err = (&net.Dialer{}).DialContext(context.Background(), "tcp", l.Addr().String())
 		return err
 	})
-	server, err := l.Accept()
+	server, err := wait.Accept(l)
 	if err != nil {
 		tb.Fatal(err)
 	}

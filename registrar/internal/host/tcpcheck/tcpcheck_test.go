@@ -18,6 +18,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/scripts/harness/netnstest"
 	"github.com/portolan-mesh/portolan/scripts/harness/sandbox"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 // TestMain gives the tests their own node network.
@@ -84,7 +85,7 @@ func TestConnectWithMarker(t *testing.T) {
 		}
 		return err
 	})
-	if conn, err := application.Accept(); err != nil || !strings.HasPrefix(conn.RemoteAddr().String(), "127.") || conn.Close() != nil {
+	if conn, err := wait.Accept(application); err != nil || !strings.HasPrefix(conn.RemoteAddr().String(), "127.") || conn.Close() != nil {
 		t.Errorf("the application accepted a test connection (%v)", err)
 	}
 }
@@ -104,7 +105,7 @@ func TestConnectFromNode(t *testing.T) {
 	if got, err := tcpcheck.Connect(t.Context(), "", netip.MustParseAddrPort(l.Addr().String())); got != model.DialConnected {
 		t.Fatalf("got %s, %v", got, err)
 	}
-	conn, err := l.Accept()
+	conn, err := wait.Accept(l)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 func newConfig(t *testing.T) Config {
@@ -124,7 +126,13 @@ func TestListenHeals(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			served := <-conns
+			var served net.Conn
+			select {
+			case served = <-conns:
+				wait.Limit(served)
+			case <-wait.Context(t).Done():
+				t.Fatal("the listener accepted no connection")
+			}
 			if what == "socket" {
 				err = os.Remove(cfg.Path)
 			} else {
@@ -205,6 +213,7 @@ func TestListenUsers(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer c.Close()
+			wait.Limit(c)
 			got, _ := io.ReadAll(c)
 			if (string(got) == "hello") != tt.admits {
 				t.Errorf("read %q, want admission %t", got, tt.admits)

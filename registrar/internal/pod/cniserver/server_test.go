@@ -21,6 +21,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/attach"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 // fakeAttachments responds to every request with the values that the test sets.
@@ -119,7 +120,7 @@ func TestCodes(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			c := startServer(t, fakeAttachments{err: tt.err})
-			_, err := callAdd(t.Context(), c, newRequest())
+			_, err := callAdd(wait.Context(t), c, newRequest())
 			if status.Code(err) != tt.want || !strings.Contains(status.Convert(err).Message(), tt.err.Error()) {
 				t.Errorf("ADD: %v, want %s with %q", err, tt.want, tt.err)
 			}
@@ -143,7 +144,7 @@ func TestLimits(t *testing.T) {
 	c := startServer(t, fakeAttachments{err: errors.New("must not be called")})
 	req := newRequest()
 	req.Addresses = nil
-	_, err := callAdd(t.Context(), c, req)
+	_, err := callAdd(wait.Context(t), c, req)
 	if status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), "addresses") {
 		t.Errorf("ADD without addresses: %v, want InvalidArgument naming the field", err)
 	}
@@ -163,7 +164,7 @@ func TestLimits(t *testing.T) {
 func TestResponses(t *testing.T) {
 	t.Parallel()
 	meshed := startServer(t, fakeAttachments{decision: admission.Decision{Meshed: true, Reason: "joined"}})
-	resp, err := callAdd(t.Context(), meshed, newRequest())
+	resp, err := callAdd(wait.Context(t), meshed, newRequest())
 	if err != nil || !resp.GetMeshed() || !resp.GetCapture().GetDns() {
 		t.Errorf("meshed: %v, %v", resp, err)
 	}
@@ -178,7 +179,7 @@ func TestResponses(t *testing.T) {
 		t.Errorf("gc: %v, %v", gc, err)
 	}
 	out := startServer(t, fakeAttachments{decision: admission.Decision{Reason: "no annotation"}, missing: "no Envoy"})
-	resp, err = callAdd(t.Context(), out, newRequest())
+	resp, err = callAdd(wait.Context(t), out, newRequest())
 	if err != nil || resp.GetMeshed() || resp.GetCapture() != nil || resp.GetReason() != "no annotation" {
 		t.Errorf("unmeshed: %v, %v", resp, err)
 	}

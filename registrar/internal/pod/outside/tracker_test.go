@@ -152,6 +152,7 @@ func TestQueuedResponses(t *testing.T) {
 			return dialErr
 		}
 		defer conn.Close()
+		wait.Limit(conn)
 		_, queryErr := conn.Write([]byte("?"))
 		_, respondErr := nameserver.WriteTo(append(pack(t, "a.test.", nil, "a.test. A "+serverIP), make([]byte, 2*responseUnit)...), conn.LocalAddr())
 		_, readErr := conn.Read(make([]byte, 1))

@@ -39,6 +39,7 @@ func dialPort(t *testing.T, netns *netnstest.Namespace, from net.IP) (conn net.C
 		return nil
 	})
 	if err == nil {
+		wait.Limit(conn)
 		t.Cleanup(func() { _ = conn.Close() })
 	}
 	return conn, err
@@ -112,7 +113,7 @@ func TestStuckClient(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	server, err := l.Accept()
+	server, err := wait.Accept(l)
 	if err != nil {
 		t.Fatal(err)
 	}
