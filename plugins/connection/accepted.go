@@ -31,11 +31,13 @@ func ListAccepted(path string, ports []uint16) ([]Accepted, error) {
 	for _, s := range sockets {
 		if s.isLive() && slices.Contains(ports, s.Local.Port()) {
 			open := Open{Local: s.Local, Remote: s.Remote, socket: s}
-			out = append(out, Accepted{Open: open, IsStalled: s.Unread >= stalledBytes || s.awaitsPeer(), AwaitsPeer: s.awaitsPeer(), HasUnread: s.Unread > 0})
+			out = append(out, Accepted{Open: open, IsStalled: s.isStalled(), AwaitsPeer: s.awaitsPeer(), HasUnread: s.Unread > 0})
 		}
 	}
 	return out, err
 }
+
+func (s socket) isStalled() bool { return s.Unread >= stalledBytes || s.awaitsPeer() }
 
 // awaitsPeer also counts retransmissions, because a kernel that is short of memory drops segments instead of closing
 // its receive window.

@@ -3,6 +3,7 @@ package daemon
 import (
 	"context"
 	"errors"
+	"os"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	"github.com/prometheus/client_golang/prometheus"
@@ -21,6 +22,7 @@ func newUsageMonitor(d *daemon) *usage.Monitor {
 		Log: d.componentLogger("usage"), Shares: d.cfg.Shares, ListPods: func() []model.Pod { return d.pods.Pods() },
 		Envoy:        measuredEnvoy{d.cache.AcceptingNodes, nodemetrics.Config{Envoy: d.cfg.Cluster.EnvoyAdmin, TrustDomain: d.cfg.Mesh.TrustDomain}},
 		ListAccepted: connection.ListAccepted, Reset: connection.ResetAll, SetLimits: d.records.setLimits,
+		MeasureBacklog: connection.MeasureBacklog, ReadTCPMemory: func() (usage.TCPMemory, error) { return usage.ReadTCPMemory(os.DirFS("/")) },
 	})
 	d.shares = append(d.shares, m.ListExcesses)
 	return m
@@ -65,7 +67,7 @@ func (e measuredEnvoy) CountWorkers(ctx context.Context) (int, error) {
 
 // newFindingCollector returns a collector with a series for each pod that uses too much of a resource.
 func newFindingCollector(list func() []usage.Finding) conditionCollector {
-	const help = "1 while a pod is at its connection limit, or is the main cause of its namespace's excess of Envoy's heap or CPU time."
+	const help = "1 while a pod is at its connection limit, or is the main cause of its namespace's excess of Envoy's heap, Envoy's CPU time or TCP memory."
 	desc := prometheus.NewDesc("portolan_pod_overload", help, []string{"owner_namespace", "owner_pod", "resource"}, nil)
 	return conditionCollector{desc, func() (series [][3]string) {
 		for _, f := range list() {

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"time"
 
+	"github.com/portolan-mesh/portolan/plugins/connection"
 	"github.com/portolan-mesh/portolan/registrar/internal/fairshare"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -171,11 +172,16 @@ func (g *guard) resetStalled(h holder, share uint64) (count int) {
 			break
 		}
 		selected := held.stalled[:min(excess, len(held.stalled))]
-		n, err := g.cfg.Reset(held.pod.Netns, selected)
-		if err != nil {
-			g.cfg.Log.Warn("cannot reset stalled connections", "pod", held.pod.Namespace+"/"+held.pod.Name, "error", err)
-		}
-		excess, count = excess-len(selected), count+n
+		excess, count = excess-len(selected), count+g.cfg.resetConnections(held.pod, selected)
+	}
+	return count
+}
+
+// resetConnections returns how many of the pod's connections it has reset.
+func (c *Config) resetConnections(p model.Pod, selected []connection.Open) int {
+	count, err := c.Reset(p.Netns, selected)
+	if err != nil {
+		c.Log.Warn("cannot reset stalled connections", "pod", p.Namespace+"/"+p.Name, "error", err)
 	}
 	return count
 }

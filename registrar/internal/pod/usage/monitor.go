@@ -18,6 +18,7 @@ const (
 	ResourceConnections model.SharedResource = "connections"
 	ResourceCPU         model.SharedResource = "cpu-time"
 	ResourceHeap        model.SharedResource = "heap"
+	ResourceTCPMemory   model.SharedResource = "tcp-memory"
 )
 
 const (
@@ -42,9 +43,12 @@ type Config struct {
 	Shares   model.ShareMode
 	Envoy    Envoy
 	ListPods func() []model.Pod
-	// ListAccepted and Reset are [connection.ListAccepted] and [connection.ResetAll].
-	ListAccepted func(netns string, ports []uint16) ([]connection.Accepted, error)
-	Reset        func(netns string, connections []connection.Open) (int, error)
+	// ReadTCPMemory calls the function of that name.
+	ReadTCPMemory func() (TCPMemory, error)
+	// ListAccepted, MeasureBacklog and Reset are [connection.ListAccepted], [connection.MeasureBacklog] and [connection.ResetAll].
+	MeasureBacklog func(netns string, ports []uint16) (connection.Backlog, error)
+	ListAccepted   func(netns string, ports []uint16) ([]connection.Accepted, error)
+	Reset          func(netns string, connections []connection.Open) (int, error)
 	// SetLimits replaces the outbound connection limits of all pods, by attachment ID. It must not block.
 	SetLimits func(map[string]uint32) error
 }
@@ -93,7 +97,7 @@ func (m *Monitor) Run(ctx context.Context) {
 	var surveys sync.WaitGroup
 	defer surveys.Wait()
 	surveys.Go(func() {
-		s := surveyor{cfg: &m.cfg}
+		s := surveyor{cfg: &m.cfg, tcp: tcpGuard{cfg: &m.cfg, resets: map[string]resetFinding{}}}
 		for sleep.For(ctx, surveyInterval) {
 			usage, findings := s.survey(ctx, time.Now())
 			m.mu.Lock()

@@ -40,15 +40,18 @@ type testNode struct {
 	heapErr     error
 	limits      map[string]uint32
 	reset       map[string]int
+	// stalls and hostBytes make up the TCP memory.
+	stalls    map[string]testStall
+	hostBytes int
 }
 
 func runOnNode(t *testing.T, mode model.ShareMode, test func(*testNode)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		n := &testNode{t: t, workers: 2, sockets: map[string][]connection.Accepted{}, reset: map[string]int{}}
+		n := &testNode{t: t, workers: 2, sockets: map[string][]connection.Accepted{}, reset: map[string]int{}, stalls: map[string]testStall{}}
 		n.rates, n.sent, n.counted = map[model.ServiceKey]uint64{}, map[model.ServiceKey]uint64{}, time.Now()
 		n.Monitor = New(Config{
-			Log: slog.New(slog.DiscardHandler), Shares: mode, Envoy: n,
+			Log: slog.New(slog.DiscardHandler), Shares: mode, Envoy: n, ReadTCPMemory: n.readTCPMemory, MeasureBacklog: n.measureBacklog,
 			ListPods: func() (pods []model.Pod) { n.edit(func() { pods = slices.Clone(n.pods) }); return pods },
 			ListAccepted: func(netns string, _ []uint16) (found []connection.Accepted, _ error) {
 				n.edit(func() { found = slices.Clone(n.sockets[netns]) })

@@ -20,6 +20,7 @@ const (
 // surveyor measures the usage of all pods. It is not safe for concurrent use.
 type surveyor struct {
 	cfg *Config
+	tcp tcpGuard
 	// sent and received are Envoy's counters at the time read. sent is nil if they are unknown.
 	sent     map[model.ServiceKey]uint64
 	received uint64
@@ -38,7 +39,7 @@ func (s *surveyor) survey(ctx context.Context, now time.Time) ([]model.PodUsage,
 	r := s.measureRates(ctx, now)
 	requests, atLimit := divideRequests(census, r), map[string]int{}
 	var usage []model.PodUsage
-	var findings []Finding
+	findings := s.tcp.update(census, now)
 	for i, p := range census {
 		u := model.PodUsage{Namespace: p.pod.Namespace, Pod: p.pod.Name, Outbound: len(p.outbound), Inbound: p.inbound, Stalled: p.stalled}
 		if r.byCaller != nil {

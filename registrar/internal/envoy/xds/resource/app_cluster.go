@@ -94,9 +94,14 @@ func buildAppOptions(class port.Class, from netip.Addr) []*corev3.SocketOption {
 	case class != port.ClassTCP:
 		return nil
 	case from.Is4():
-		return omitFamily(buildTTLOptions(applicationTTL), corev3.SocketOption_SOCKET_IP_VERSION_IPV6)
+		return omitFamily(buildRawAppOptions(), corev3.SocketOption_SOCKET_IP_VERSION_IPV6)
 	}
-	return omitFamily(buildTTLOptions(applicationTTL), corev3.SocketOption_SOCKET_IP_VERSION_IPV4)
+	return omitFamily(buildRawAppOptions(), corev3.SocketOption_SOCKET_IP_VERSION_IPV4)
+}
+
+// buildRawAppOptions returns the options of both families for raw TCP to an application.
+func buildRawAppOptions() []*corev3.SocketOption {
+	return append(buildTTLOptions(applicationTTL), buildLoopbackOptions(serverSegment)...)
 }
 
 // appEndpoint returns the addresses at which Envoy dials the port.

@@ -144,6 +144,7 @@ func buildTCPListener(p Pod, name string, number uint32, filters ...*listenerv3.
 	l.StatPrefix = outboundTCPStats
 	l.TcpKeepalive = buildKeepalive()
 	l.PerConnectionBufferLimitBytes = wrapUint32(tcpBufferLimit)
+	l.SocketOptions = buildLoopbackOptions(clientSegment)
 	l.ListenerFilters = []*listenerv3.ListenerFilter{originalDestination()}
 	l.FilterChains = []*listenerv3.FilterChain{buildCountedChain(chainTCP, outboundTCPStats, filters)}
 	return l

@@ -22,6 +22,17 @@ const SendBuffer = 4 << 20
 // because their limit is also the largest request body that can be retried.
 const tcpBufferLimit = 128 << 10
 
+// The limits of raw TCP between Envoy and an application. That hop has no delay to cover, but Linux would grow each of its
+// buffers to megabytes.
+const (
+	// loopbackBuffer limits Envoy's unsent data, and its receive window. It is below the default of net.core.rmem_max.
+	loopbackBuffer = 128 << 10
+	// Linux sizes the application's send buffer as its congestion window times the segment size that Envoy announces. A server
+	// gets nearly the largest size that the option allows. A client's segments already have the size of the pod's interface,
+	// because it dials through that.
+	serverSegment, clientSegment = 32_000, 1460
+)
+
 // Linux's levels and names of socket options.
 const (
 	ipprotoIP           = 0
@@ -32,12 +43,15 @@ const (
 	ipv6UnicastHops     = 16
 	solSocket           = 1
 	soSndbuf            = 7
+	soRcvbuf            = 8
 	soPriority          = 12
 	soSndbufForce       = 32
 	soMark              = 36
 	soMaxPacingRate     = 47
 	ipprotoTCP          = 6
+	tcpMaxseg           = 2
 	tcpUserTimeout      = 18
+	tcpNotsentLowat     = 25
 )
 
 // The socket marks and the TTLs that a pod's rules know. Package capture has the same values.
@@ -79,6 +93,16 @@ func buildHopOption(class port.Class) *corev3.SocketOption {
 
 func buildSendBufferOption() *corev3.SocketOption {
 	return buildSocketOption("SO_SNDBUF", solSocket, soSndbuf, SendBuffer/2) // the kernel doubles the value
+}
+
+// buildLoopbackOptions returns the options of Envoy's end of raw TCP to an application. A full buffer cannot lose the end of
+// a stream here, because that is a FIN.
+func buildLoopbackOptions(segment int64) []*corev3.SocketOption {
+	return []*corev3.SocketOption{
+		buildSocketOption("SO_RCVBUF", solSocket, soRcvbuf, loopbackBuffer),
+		buildSocketOption("TCP_NOTSENT_LOWAT", ipprotoTCP, tcpNotsentLowat, loopbackBuffer),
+		buildSocketOption("TCP_MAXSEG", ipprotoTCP, tcpMaxseg, segment),
+	}
 }
 
 // buildPacingOption turns on pacing for a socket with a long round trip, with a limit that it does not reach. The kernel

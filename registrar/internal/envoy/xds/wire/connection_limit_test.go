@@ -83,7 +83,7 @@ func TestWireSilentConnectionLimit(t *testing.T) {
 	const limit = 3
 	m := newKubeMesh(t, false)
 	client, address := m.addUnnamedPod("client", "client"), m.clusterIP(1, httpPort).String()
-	m.applyLimits(client, model.PodLimits{Connections: limit})
+	m.applyLimits(client, limit)
 	for i := range limit {
 		client.dialAndSend(t, address, "")
 		m.envoy.Eventually("Envoy waits for a request", func() bool { return m.envoy.Stat("listener.out_http.downstream_pre_cx_active") == int64(i+1) })
