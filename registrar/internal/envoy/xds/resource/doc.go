@@ -1,7 +1,7 @@
 // Package resource builds Envoy's configuration: one pure builder per resource type.
 //
 //	a pod of this node      Inbound, OutboundHTTP, OutboundTCP, AppCluster
-//	its rule and limits     AccessFilters
+//	its rule and limits     ListAccessFilters, AccessFilter
 //	a service               Cluster, Tombstone, Endpoints, NewVirtualHost, NewIndexEntry
 //	the node's route table  Routes
 //	a Kubernetes Service    KubeCluster, KubeEndpoints

@@ -60,7 +60,7 @@ func statisticTags() []*metricsv3.TagSpecifier {
 	return out
 }
 
-// ofAccessFilters is the prefix of the statistics that Envoy would keep for each of the AccessFilters.
+// ofAccessFilters is the prefix of the statistics that Envoy would keep for each AccessFilter.
 const ofAccessFilters = "extension_config_discovery."
 
 // requestBuckets returns the bounds of request durations, in milliseconds. Queries may name any of Envoy's default
