@@ -165,9 +165,7 @@ func originalDestination() *listenerv3.ListenerFilter {
 }
 
 // buildOutboundListener returns a listener on the pod's loopback addresses. Without freebind
-// the whole listener would fail in a pod whose IPv6 is disabled, because of ::1. A
-// new socket option would make Envoy open new sockets when the registrar is upgraded,
-// and reset the connections that wait in the old ones.
+// the whole listener would fail in a pod whose IPv6 is disabled, because of ::1.
 func buildOutboundListener(p Pod, name string, number uint32) *listenerv3.Listener {
 	l := &listenerv3.Listener{
 		Name:             name,
