@@ -3,6 +3,8 @@ package node
 import (
 	"fmt"
 	"net/http"
+	"net/http/cookiejar"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -40,6 +42,31 @@ func (c httpCall) awaitStickiness(t *testing.T, want bool, header, prefix string
 	return got
 }
 
+// awaitNewUsers waits until the new users on one connection get different cookies and all of these results, and keep their results.
+func (c httpCall) awaitNewUsers(t *testing.T, results ...string) {
+	t.Helper()
+	client := httpClientIn(c.from)
+	defer client.CloseIdleConnections()
+	wait.Within(t, readyTimeout, func() string {
+		var served []string
+		cookies := map[string]bool{}
+		for range stickyUsers {
+			jar, err := cookiejar.New(nil)
+			must(t, err)
+			user := &http.Client{Transport: client.Transport, Timeout: client.Timeout, Jar: jar}
+			first := c.send(t.Context(), user)
+			if next := c.send(t.Context(), user); next != first {
+				return fmt.Sprintf("%s: a new user got %s and then %s", c.address, first, next)
+			}
+			served, cookies[fmt.Sprint(jar.Cookies(&url.URL{Scheme: "http", Host: c.address}))] = append(served, first), true
+		}
+		if len(cookies) != stickyUsers || !slices.Equal(slices.Compact(slices.Sorted(slices.Values(served))), results) {
+			return fmt.Sprintf("%s: the new users got %v with the cookies %v", c.address, served, cookies)
+		}
+		return ""
+	})
+}
+
 // checkStickySessions checks that a key is added, changed and removed without a failed request, and that a restart moves no
 // user. The mesh hostname is not sticky.
 func (s balancingScene) checkStickySessions(t *testing.T) {
@@ -74,20 +101,23 @@ func (s balancingScene) checkStickySessions(t *testing.T) {
 	s.byService.awaitStickiness(t, false, "Cookie", "Session=", all...)
 }
 
-// checkStickyBackend checks that a route's requests and copies select the same pods as the calls to the backend itself, and that a
-// mirror's cookie does not reach the caller.
+// checkStickyBackend checks that a route's requests and copies select the same pods as the calls to the backend itself, that each
+// new user gets another cookie, and that a mirror's cookie does not reach the caller.
 func (s routeScene) checkStickyBackend(t *testing.T) {
 	t.Parallel()
 	first, firstPod, _ := s.addRecorder(t, "sticky-1")
 	_, secondPod, _ := s.addRecorder(t, "sticky-2")
 	backend, parent := s.createService(t, shop, "sticky", firstPod, secondPod), s.createParent(t, "before-sticky")
 	backend.Annotate(t, map[string]string{annotation.KeyLoadBalancing: "cookie:route:1h"})
+	defer backend.Annotate(t, map[string]string{annotation.KeyLoadBalancing: ""}) // the route table must return to its first version
 	s.ApplyRoute(t, routeOn(parent, 80), matchPrefix("/routed")+sendTo(80, "sticky"), mirrorTo(controlplane.ServiceRef("sticky", 80))+sendTo(80, "v1"))
 	pods, call := []string{"sticky-1:8080", "sticky-2:8080"}, s.call(parent, 80)
 	want := s.call(backend, 80).awaitStickiness(t, true, "Cookie", "route=", pods...)
 	if got := call.with("/routed").awaitStickiness(t, true, "Cookie", "route=", pods...); !slices.Equal(got, want) {
 		t.Errorf("through the route, the users got %v, want %v", got, want)
 	}
+	s.call(backend, 80).awaitNewUsers(t, pods...)
+	call.with("/routed").awaitNewUsers(t, pods...)
 	cookie := "route=" + strconv.Itoa(slices.Index(want, pods[0]))
 	call.with("/copied", "Cookie", cookie).open(t).count(10)
 	first.await(t, "/copied", 10)

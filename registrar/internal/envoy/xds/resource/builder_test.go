@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"regexp"
 	"slices"
+	"strings"
 	"testing"
 
 	xdsmatcherv3 "github.com/cncf/xds/go/xds/type/matcher/v3"
@@ -161,6 +162,10 @@ func TestRegexes(t *testing.T) {
 			[]string{"80.replicas.e3b0c442", "80.http.replicas.0a.e3b0c442.1b", "80.uid-c1-eth0"},
 			[]string{"80.replicas", "80.replicas.0a", "80.e3b0c442", "replicas.e3b0c442", "80.replicas.e3b0c442."},
 		},
+		`(\C*(; *|,))?route="?[^";]\C*`: {
+			[]string{"route=1", `a=b; route="1"; c=d`, "a=b,route=1"},
+			[]string{"route=", `route=""`, "route=; a=b", "my-route=1", "a=route=1"},
+		},
 		`[2-9]|\d\d+`:                          {[]string{"2", "9", "10", "11"}, []string{"", "-", "0", "1"}},
 		`spiffe://td\.mesh-c/[A-Za-z0-9._/-]+`: {[]string{"spiffe://td.mesh-c/a"}, []string{"spiffe://td.mesh-b/a"}},
 		`(http://[ -~]*)\?[ -~]*`:              {[]string{"http://198.18.0.10:8080?version=v2"}, []string{"http://198.18.0.10:8080", "payments.aether.internal?version=v2"}},
@@ -184,7 +189,7 @@ func TestRegexes(t *testing.T) {
 			t.Errorf("%q is sent and not tested", expression)
 			continue
 		}
-		whole := regexp.MustCompile(`\A(?:` + expression + `)\z`)
+		whole := regexp.MustCompile(`\A(?:` + strings.ReplaceAll(expression, `\C`, `(?s:.)`) + `)\z`) // Go lacks RE2's \C
 		for _, s := range table.match {
 			if !whole.MatchString(s) {
 				t.Errorf("%q must match %q", expression, s)

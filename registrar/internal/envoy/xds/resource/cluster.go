@@ -164,7 +164,7 @@ func buildMeshOptions(protocol port.Protocol, recheck, isBackend bool) clientOpt
 	}
 	if isBackend {
 		options.retry = nil // it would replace the route's policy
-		options.filters = buildOutcomeFilters()
+		options.filters = append(options.filters, buildOutcomeFilter())
 	}
 	return options
 }

@@ -6,6 +6,7 @@
 //	the node's route table  Routes
 //	a Kubernetes Service    KubeCluster, KubeEndpoints
 //	its callers and pods    ServiceListeners, SharedServiceClusters, ServiceRoutes
+//	a port with a cookie    NewCookieHost
 //	a port with routes      NewRoutedService, NewRoutedHost, NewRoutedDestination, Mirror, MirrorCluster
 //	an exported port        ExportCluster, Endpoints
 //	the node's ingress      Ingress

@@ -11,6 +11,8 @@ import (
 
 const (
 	setFilterState = "envoy.filters.network.set_filter_state"
+	// hashableString is the type of the values that can be part of a pool's key or a request's hash.
+	hashableString = "envoy.hashable_string"
 
 	// clusterKey selects the cluster of a TCP proxy.
 	clusterKey = "envoy.tcp_proxy.cluster"
@@ -44,7 +46,7 @@ func netnsState(p Pod) *commonfilterstatev3.FilterStateValue {
 // it part of a connection pool's key. Otherwise one pod's requests use another pod's connections.
 func buildPoolState(key, format string) *commonfilterstatev3.FilterStateValue {
 	v := buildState(key, format)
-	v.FactoryKey, v.SharedWithUpstream = "envoy.hashable_string", commonfilterstatev3.FilterStateValue_ONCE
+	v.FactoryKey, v.SharedWithUpstream = hashableString, commonfilterstatev3.FilterStateValue_ONCE
 	return v
 }
 

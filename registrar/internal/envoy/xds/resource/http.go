@@ -2,12 +2,14 @@ package resource
 
 import (
 	"math"
+	"slices"
 	"time"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	routerv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/router/v3"
+	upstreamcodecv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/upstream_codec/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	preservecasev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/http/header_formatters/preserve_case/v3"
 	upstreamhttpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/upstreams/http/v3"
@@ -206,7 +208,7 @@ type clientOptions struct {
 	requests    uint32        // per connection; 0: no limit
 	retry       *routev3.RetryPolicy
 	hash        []*routev3.RouteAction_HashPolicy
-	// filters replace the default, which has only the codec.
+	// filters precede the codec.
 	filters []*hcmv3.HttpFilter
 	// failures selects the responses that count toward an ejection.
 	failures *upstreamhttpv3.HttpProtocolOptions_OutlierDetection
@@ -236,8 +238,10 @@ func (o clientOptions) packOptions() map[string]*anypb.Any {
 	if o.requests > 0 {
 		common.MaxRequestsPerConnection = wrapUint32(o.requests)
 	}
-	options := &upstreamhttpv3.HttpProtocolOptions{CommonHttpProtocolOptions: common, RetryPolicy: o.retry, OutlierDetection: o.failures, HttpFilters: o.filters}
-	options.HashPolicy = o.hash
+	options := &upstreamhttpv3.HttpProtocolOptions{CommonHttpProtocolOptions: common, RetryPolicy: o.retry, OutlierDetection: o.failures, HashPolicy: o.hash}
+	if len(o.filters) > 0 {
+		options.HttpFilters = append(slices.Clip(o.filters), httpFilter("envoy.filters.http.upstream_codec", packAny(&upstreamcodecv3.UpstreamCodec{})))
+	}
 	if o.protocol == port.H2 {
 		options.UpstreamProtocolOptions = &upstreamhttpv3.HttpProtocolOptions_ExplicitHttpConfig_{
 			ExplicitHttpConfig: &upstreamhttpv3.HttpProtocolOptions_ExplicitHttpConfig{

@@ -283,7 +283,7 @@ func TestTLSContexts(t *testing.T) {
 			})
 		}
 	}
-	if clients != 19 || servers == 0 {
+	if clients != 20 || servers == 0 {
 		t.Errorf("%d client and %d server contexts: the test is wrong", clients, servers)
 	}
 }
@@ -360,7 +360,7 @@ func TestSourcesAreIdentical(t *testing.T) {
 			})
 		}
 	}
-	if selectors != 19 || holders != 1 {
+	if selectors != 20 || holders != 1 {
 		t.Errorf("%d selectors, %d of them prefetch a certificate", selectors, holders)
 	}
 }

@@ -9,7 +9,6 @@ import (
 	mutationrulesv3 "github.com/envoyproxy/go-control-plane/envoy/config/common/mutation_rules/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	headermutationv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/header_mutation/v3"
-	upstreamcodecv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/upstream_codec/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
@@ -22,14 +21,11 @@ import (
 // sees a single header, so this one combines the three.
 const outcomeFormat = "%RESP(:STATUS)%|%RESP(" + grpcStatusHeader + ")%|%RESP(" + ReasonHeader + ")%"
 
-// buildOutcomeFilters returns the filters of a backend's cluster. They set outcomeHeader before the router decides on a retry.
-func buildOutcomeFilters() []*hcmv3.HttpFilter {
-	return []*hcmv3.HttpFilter{
-		httpFilter("envoy.filters.http.header_mutation", packAny(&headermutationv3.HeaderMutation{Mutations: &headermutationv3.Mutations{
-			ResponseMutations: []*mutationrulesv3.HeaderMutation{appendHeader(setHeader(outcomeHeader, outcomeFormat))},
-		}})),
-		httpFilter("envoy.filters.http.upstream_codec", packAny(&upstreamcodecv3.UpstreamCodec{})),
-	}
+// buildOutcomeFilter returns the filter of a backend's cluster that sets outcomeHeader before the router decides on a retry.
+func buildOutcomeFilter() *hcmv3.HttpFilter {
+	return httpFilter("envoy.filters.http.header_mutation", packAny(&headermutationv3.HeaderMutation{Mutations: &headermutationv3.Mutations{
+		ResponseMutations: []*mutationrulesv3.HeaderMutation{appendHeader(setHeader(outcomeHeader, outcomeFormat))},
+	}}))
 }
 
 // applyRetry returns the routes that replace r, whose match is complete. A retry policy cannot depend on the method, so

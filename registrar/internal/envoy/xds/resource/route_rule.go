@@ -25,6 +25,8 @@ type RoutedPort struct {
 	Routes model.PortRoutes
 	// TrustDomain is part of the callers' identities.
 	TrustDomain string
+	// SetsCookie is set if the cluster of a Service's port, or of one of its backends, sets a cookie.
+	SetsCookie bool
 }
 
 // NewRoutedHost is like NewVirtualHost, for a port of a mesh hostname. v.Cluster gets the requests of the callers to which
@@ -50,6 +52,9 @@ func NewRoutedService(clusterIP netip.Addr, p RoutedPort) *routev3.VirtualHost {
 	}
 	out := p.addRules(&routev3.VirtualHost{Name: name, Domains: []string{name}}, nameBackend, buildNoAuthorityRoute(false), buildDialedRoute())
 	maps.Copy(out.GetTypedPerFilterConfig(), enableHold()) // buildTrailerRoutes would triple the rules
+	if p.SetsCookie {
+		maps.Copy(out.GetTypedPerFilterConfig(), enableNewCookie())
+	}
 	return out
 }
 

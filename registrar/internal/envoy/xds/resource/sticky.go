@@ -3,7 +3,6 @@ package resource
 import (
 	"cmp"
 	"math/bits"
-	"strings"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -26,6 +25,9 @@ func useSessionKey(key annotation.SessionKey, c *clusterv3.Cluster, options *cli
 	c.LbPolicy = clusterv3.Cluster_MAGLEV
 	c.LbConfig = &clusterv3.Cluster_MaglevLbConfig_{MaglevLbConfig: &clusterv3.Cluster_MaglevLbConfig{TableSize: wrapperspb.UInt64(stickyTableSize)}}
 	options.hash = []*routev3.RouteAction_HashPolicy{buildHashPolicy(key)}
+	if key.SetsCookie {
+		useNewCookie(key, options)
+	}
 	if options.retry != nil {
 		// A retry's picks depend only on the key. With hostPicks, some keys would never get past a host that is gone.
 		options.retry.HostSelectionRetryMaxAttempts = biasedPicks
@@ -38,15 +40,9 @@ func buildHashPolicy(key annotation.SessionKey) *routev3.RouteAction_HashPolicy 
 			Header: &routev3.RouteAction_HashPolicy_Header{HeaderName: key.Header},
 		}}
 	}
-	cookie := &routev3.RouteAction_HashPolicy_Cookie{Name: key.Cookie}
-	if key.SetsCookie { // Envoy adds HttpOnly
-		cookie.Ttl, cookie.Path = wrapDuration(key.Lifetime), "/"
-		// Browsers drop a cookie with one of these prefixes unless it is Secure.
-		if name := strings.ToLower(key.Cookie); strings.HasPrefix(name, "__host-") || strings.HasPrefix(name, "__secure-") {
-			cookie.Attributes = []*routev3.RouteAction_HashPolicy_CookieAttribute{{Name: "Secure"}}
-		}
-	}
-	return &routev3.RouteAction_HashPolicy{PolicySpecifier: &routev3.RouteAction_HashPolicy_Cookie_{Cookie: cookie}}
+	return &routev3.RouteAction_HashPolicy{PolicySpecifier: &routev3.RouteAction_HashPolicy_Cookie_{
+		Cookie: &routev3.RouteAction_HashPolicy_Cookie{Name: key.Cookie},
+	}}
 }
 
 // hostNames holds the names that the hosts of one load assignment have in the table.

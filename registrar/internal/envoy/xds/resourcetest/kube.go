@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -72,6 +73,15 @@ func buildKubePorts(tb testing.TB, ports ...resource.KubePort) []proto.Message {
 		out = append(out, c, resource.KubeEndpoints(p, p.ChooseDialing()))
 	}
 	return out
+}
+
+// buildCookiePort returns an HTTP port that sets a cookie, and its route table.
+func buildCookiePort(tb testing.TB) []proto.Message {
+	tb.Helper()
+	p := KubePorts()[0]
+	byPort, _ := annotation.ParseBalancing(map[string]string{annotation.KeyLoadBalancing: "cookie:route:8h"})
+	p.Balancing = byPort.Find(p.At.Port())
+	return append(buildKubePorts(tb, p), resource.ServiceRoutes(resource.NewCookieHost([]netip.AddrPort{p.At})))
 }
 
 // buildFailedOverPorts returns KubePorts after they have failed over to another mesh.

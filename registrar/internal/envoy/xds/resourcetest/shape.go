@@ -59,6 +59,7 @@ func BuildShapes(tb testing.TB) []Shape {
 		{"service-ports", buildKubePorts(tb, KubePorts()...)},
 		{"pod-services-exported", append(BuildSharedResources(), buildExportedPod(tb))},
 		{"service-ports-failover", buildFailedOverPorts(tb)},
+		{"service-ports-cookie", buildCookiePort(tb)},
 		{"pod-services-target", buildTargetPod(tb)},
 		{"service-ports-target", buildTargetPorts(tb)},
 		{"certificate", []proto.Message{resource.CertificateCluster(v4only.Identity, []byte("chain"))}},

@@ -65,6 +65,16 @@ func listCostlyRules() map[string]string {
 // buildServiceHosts returns a route's virtual hosts for count ClusterIPs.
 func buildServiceHosts(t *testing.T, r model.Route, count int) (hosts []*routev3.VirtualHost) {
 	t.Helper()
+	result := compileRoute(t, r)
+	for ip := netip.MustParseAddr("10.96.0.1"); len(hosts) < count; ip = ip.Next() {
+		hosts = append(hosts, resource.NewRoutedService(ip, resource.RoutedPort{Number: 80, Routes: result.Ports[80], TrustDomain: trustDomain}))
+	}
+	return hosts
+}
+
+// compileRoute compiles a route whose parent and backends are Services with port 80.
+func compileRoute(t *testing.T, r model.Route) routes.Result {
+	t.Helper()
 	set := routes.NewSet(model.SharesWarn)
 	set.Apply(routes.Batch{Routes: []model.Route{r}})
 	result := set.Compile(r.Parents[0].Target, func(model.ServiceKey) services.Spec {
@@ -73,10 +83,7 @@ func buildServiceHosts(t *testing.T, r model.Route, count int) (hosts []*routev3
 	if s := result.Statuses[0]; !s.Accepted.IsTrue() || !s.ResolvedRefs.IsTrue() {
 		t.Fatalf("the route has the status %+v", s)
 	}
-	for ip := netip.MustParseAddr("10.96.0.1"); len(hosts) < count; ip = ip.Next() {
-		hosts = append(hosts, resource.NewRoutedService(ip, resource.RoutedPort{Number: 80, Routes: result.Ports[80], TrustDomain: trustDomain}))
-	}
-	return hosts
+	return result
 }
 
 // The estimate behind the shares of routes is close to the heap that Envoy uses, whatever makes a route large.

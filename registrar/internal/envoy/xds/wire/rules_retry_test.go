@@ -106,6 +106,7 @@ func (m kubeMesh) setKubeBackend(name string, endpoints ...resource.KubeEndpoint
 	key := model.ServiceKey{Namespace: "default", Name: name}
 	p := resource.KubePort{
 		Class: port.ClassHTTP, At: m.clusterIP(1, httpPort), Service: key, Backend: &resource.KubeBackend{Service: key, Port: httpPort}, Endpoints: endpoints,
+		Balancing:   m.balancing,
 		TrustDomain: trustDomain, Identities: []string{model.Identity{TrustDomain: trustDomain, Namespace: "default", Account: "web"}.SPIFFE()},
 	}
 	c, err := resource.KubeCluster(p)

@@ -200,39 +200,6 @@ func TestWireStickyKeys(t *testing.T) {
 	}
 }
 
-// With a lifetime, the mesh sets the cookie, which then leads to the pod that served the first request.
-func TestWireStickyGeneratedCookie(t *testing.T) {
-	t.Parallel()
-	m := newStickyMesh(t, false, "round-robin")
-	pods := m.addPlainEndpoints(3)
-	for value, want := range map[string]http.Cookie{
-		"cookie:Route:1h": {Name: "Route", MaxAge: 3600}, "cookie:route:0s": {Name: "route"}, "cookie:__Host-route:1s": {Name: "__Host-route", MaxAge: 1, Secure: true},
-	} {
-		m.setBalancing(annotation.KeyLoadBalancing, value)
-		m.setPods(pods...)
-		var served []string
-		for range 20 {
-			m.client.CloseIdleConnections() // Envoy derives the value from the connection
-			first := m.sendRequest(m.client, "web")
-			got, err := http.ParseSetCookie(first.header.Get("Set-Cookie"))
-			if err != nil || got.Name != want.Name || got.MaxAge != want.MaxAge || got.Secure != want.Secure || got.Path != "/" || !got.HttpOnly {
-				t.Fatalf("%s: got the cookie %q (%v)", value, first.header["Set-Cookie"], err)
-			}
-			m.client.CloseIdleConnections()
-			pair, _, _ := strings.Cut(got.Raw, ";")
-			for _, cookie := range []string{pair, got.Name + "=" + got.Value} { // some clients drop the quotes
-				if next := m.sendRequest(m.client, "web", addHeaders("Cookie: "+cookie)); next.seen.Server != first.seen.Server || next.header.Get("Set-Cookie") != "" {
-					t.Errorf("%s: %s has set %s, which leads to %s and the cookie %q", value, first.seen.Server, cookie, next.seen.Server, next.header["Set-Cookie"])
-				}
-			}
-			served = append(served, first.seen.Server)
-		}
-		if countDistinct(served) < 2 {
-			t.Errorf("%s: all new clients got %s", value, served[0])
-		}
-	}
-}
-
 // The keys of pods that are gone but still listed are retried on another pod, and each key on the same one.
 func TestWireStickyRetry(t *testing.T) {
 	t.Parallel()

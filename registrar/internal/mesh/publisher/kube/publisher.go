@@ -172,6 +172,7 @@ func (p *Publisher) publishChanges() {
 		time.AfterFunc(pacingInterval, func() { p.update(func() { p.pacing = false }) })
 	}
 	p.clusters.publish(changes.Ports, complete || p.isIdle())
+	p.router.updateCookies(changes.Ports)
 	p.router.publish(complete || p.isIdle())
 	entries := p.clusters.takeRedirected()
 	if maps.Copy(entries, changes.Destinations); p.destinations.add(entries, complete) {

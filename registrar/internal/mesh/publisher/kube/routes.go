@@ -36,6 +36,22 @@ func (r *router) compile(specs []model.ServiceKey) {
 	}
 }
 
+// updateCookies tells the table which of the changed ports set a cookie.
+func (r *router) updateCookies(changed []services.Port) {
+	for _, p := range changed {
+		r.table.SetCookie(p, r.setsCookie(p))
+	}
+}
+
+func (r *router) setsCookie(p services.Port) bool {
+	if !r.engine.HasStickyPort(p.Service) { // this is much cheaper than the port's backends
+		return false
+	}
+	b, _ := r.engine.Backends(p.At)
+	key, _ := b.Balancing.Algorithm().SessionKey()
+	return key.SetsCookie && b.Service == p.Service
+}
+
 // publish updates the table. While Services are missing, Envoy keeps the table of an earlier registrar, because a table
 // without their routes would send requests to the parents' pods.
 func (r *router) publish(hasServices bool) {

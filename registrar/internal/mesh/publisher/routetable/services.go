@@ -10,17 +10,25 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/routes"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
 // Services maintains the table for Kubernetes Services and pod IPs. It needs no index, because only the ports with routes
-// have virtual hosts.
+// or cookies have virtual hosts.
 type Services struct {
 	writer
 	// clusterIPs holds the addresses of the Services with rules.
 	clusterIPs map[model.ServiceKey][]netip.Addr
+	// cookies holds the ClusterIPs of the ports whose clusters set a cookie.
+	cookies map[servicePort][]netip.Addr
 	// built holds the virtual hosts of the last table.
 	built map[builtKey][]*routev3.VirtualHost
+}
+
+type servicePort struct {
+	service model.ServiceKey
+	number  uint16
 }
 
 type builtKey struct {
@@ -30,7 +38,7 @@ type builtKey struct {
 
 // NewServices returns a table that is not in the cache until the first Update.
 func NewServices(cfg Config) *Services {
-	t := &Services{clusterIPs: map[model.ServiceKey][]netip.Addr{}}
+	t := &Services{clusterIPs: map[model.ServiceKey][]netip.Addr{}, cookies: map[servicePort][]netip.Addr{}}
 	t.writer = writer{cfg: cfg, build: t.buildTables, rules: newVersions(), dirty: true}
 	return t
 }
@@ -54,6 +62,22 @@ func (t *Services) SetRoutes(r routes.Result, clusterIPs []netip.Addr) {
 	}
 }
 
+// SetCookie records whether a port's clusters set a cookie.
+func (t *Services) SetCookie(p services.Port, setsCookie bool) {
+	key := servicePort{p.Service, p.At.Port()}
+	switch i := slices.Index(t.cookies[key], p.At.Addr()); {
+	case setsCookie == (i >= 0):
+		return
+	case setsCookie:
+		t.cookies[key] = append(t.cookies[key], p.At.Addr())
+	case len(t.cookies[key]) == 1:
+		delete(t.cookies, key)
+	default:
+		t.cookies[key] = slices.Delete(t.cookies[key], i, i+1)
+	}
+	t.dirty, t.built = true, nil // any route may have the port as a backend
+}
+
 // LacksPort reports whether the rules for a Service's port are waiting for the next rebuild.
 func (t *Services) LacksPort(key model.ServiceKey, number uint16) bool {
 	hasPort := func(r *routes.Result) bool { return r != nil && r.Ports[number] != nil }
@@ -66,27 +90,47 @@ func (t *Services) Update() { t.update(false) }
 
 func (t *Services) buildTables(rules results) (tables []*routev3.RouteConfiguration, large bool) {
 	var hosts []*routev3.VirtualHost
-	built, taken := map[builtKey][]*routev3.VirtualHost{}, map[netip.Addr]bool{}
+	built, taken := map[builtKey][]*routev3.VirtualHost{}, map[netip.Addr]*routes.Result{}
 	for _, service := range slices.SortedFunc(maps.Keys(rules), model.ServiceKey.Compare) {
 		for _, ip := range t.clusterIPs[service] {
-			if taken[ip] {
+			if taken[ip] != nil {
 				continue // Envoy would reject the table; services.Engine prefers the first Service too
 			}
 			key := builtKey{ip, rules[service]}
-			if built[key], taken[ip] = t.built[key], true; built[key] == nil {
+			if built[key], taken[ip] = t.built[key], key.rules; built[key] == nil {
 				built[key] = t.buildHosts(key)
 			}
 			hosts = append(hosts, built[key]...)
 		}
 	}
 	t.built = built
+	var unrouted []netip.AddrPort
+	for p, clusterIPs := range t.cookies {
+		for _, ip := range clusterIPs {
+			if r := taken[ip]; r == nil || r.Ports[p.number] == nil {
+				unrouted = append(unrouted, netip.AddrPortFrom(ip, p.number))
+			}
+		}
+	}
+	if len(unrouted) > 0 {
+		hosts = append(hosts, resource.NewCookieHost(unrouted))
+	}
 	return []*routev3.RouteConfiguration{resource.ServiceRoutes(hosts...)}, len(hosts) > MaxUnindexedServices
 }
 
 func (t *Services) buildHosts(key builtKey) (out []*routev3.VirtualHost) {
 	for _, number := range slices.Sorted(maps.Keys(key.rules.Ports)) {
 		p := resource.RoutedPort{Service: key.rules.Parent.Service, Number: number, Routes: key.rules.Ports[number], TrustDomain: t.cfg.TrustDomain}
+		p.SetsCookie = t.reachesCookie(p)
 		out = append(out, resource.CompactHost(resource.NewRoutedService(key.clusterIP, p)))
 	}
 	return out
+}
+
+// reachesCookie reports whether a port with routes, or one of its backends, sets a cookie.
+func (t *Services) reachesCookie(p resource.RoutedPort) bool {
+	setsCookie := func(b model.RouteBackend) bool { return t.cookies[servicePort{b.Target.Service, b.Port}] != nil }
+	return t.cookies[servicePort{p.Service, p.Number}] != nil || slices.ContainsFunc(p.Routes, func(s model.RouteScope) bool {
+		return slices.ContainsFunc(s.Rules, func(r model.RoutedRule) bool { return slices.ContainsFunc(r.Rule.Backends, setsCookie) })
+	})
 }

@@ -209,6 +209,9 @@ Listener/services-http|c1-eth0:
                 end
             shared_vm_id: hold_trailers
           disabled: true
+        - name: portolan.new_cookie
+          typed_config: {'@type': type.googleapis.com/envoy.extensions.filters.http.set_filter_state.v3.Config}
+          disabled: true
         - name: routed
           typed_config: {'@type': type.googleapis.com/envoy.extensions.filters.http.set_metadata.v3.Config}
           disabled: true
