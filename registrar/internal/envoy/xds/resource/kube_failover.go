@@ -8,6 +8,7 @@ import (
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 
 	"github.com/portolan-mesh/portolan/api/port"
 )
@@ -41,7 +42,27 @@ func (p KubePort) dialPeer(c *clusterv3.Cluster, options *clientOptions) error {
 		sockets = append(sockets, buildPacingOption())
 	}
 	c.UpstreamBindConfig = buildPodBinding(sockets...)
+	if groups := p.buildIngressHosts(); p.Class == port.ClassHTTP && len(groups) == 1 && len(groups[0].GetLbEndpoints()) == 1 {
+		addRetryHosts(c, options, groups[0])
+	}
 	return nil
+}
+
+// addRetryHosts lets each retry use another connection to a peer's only address, because the ingress balances only connections.
+// Each host has its own connections, so the cluster repeats the host. It must be static, because Envoy drops the repeated
+// addresses of EDS.
+//
+// A hash keeps a caller's first attempts on one host, so that its retries open new connections. Rejected: round robin. All hosts
+// would then have connections to a pod that has just stopped, and a request would spend all its retries on them.
+func addRetryHosts(c *clusterv3.Cluster, options *clientOptions, group *endpointv3.LocalityLbEndpoints) {
+	const hosts = 5 // a prime, because it is also the size of the table
+	group.LbEndpoints = slices.Repeat(group.GetLbEndpoints(), hosts)
+	c.ClusterDiscoveryType, c.EdsClusterConfig = &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC}, nil
+	c.LoadAssignment = &endpointv3.ClusterLoadAssignment{ClusterName: c.GetName(), Endpoints: []*endpointv3.LocalityLbEndpoints{group}}
+	useMaglev(c, hosts)
+	options.hash = []*routev3.RouteAction_HashPolicy{{PolicySpecifier: &routev3.RouteAction_HashPolicy_ConnectionProperties_{
+		ConnectionProperties: &routev3.RouteAction_HashPolicy_ConnectionProperties{SourceIp: true},
+	}}}
 }
 
 // buildIngressHosts returns the endpoints for DialPeer. It prefers the family of the ClusterIP, which the caller's pod has.

@@ -22,8 +22,7 @@ const stickyTableSize = 65537
 
 // useSessionKey makes the cluster select a host by the hash of a request's key. A request without the key gets a random host.
 func useSessionKey(key annotation.SessionKey, c *clusterv3.Cluster, options *clientOptions) {
-	c.LbPolicy = clusterv3.Cluster_MAGLEV
-	c.LbConfig = &clusterv3.Cluster_MaglevLbConfig_{MaglevLbConfig: &clusterv3.Cluster_MaglevLbConfig{TableSize: wrapperspb.UInt64(stickyTableSize)}}
+	useMaglev(c, stickyTableSize)
 	options.hash = []*routev3.RouteAction_HashPolicy{buildHashPolicy(key)}
 	if key.SetsCookie {
 		useNewCookie(key, options)
@@ -32,6 +31,11 @@ func useSessionKey(key annotation.SessionKey, c *clusterv3.Cluster, options *cli
 		// A retry's picks depend only on the key. With hostPicks, some keys would never get past a host that is gone.
 		options.retry.HostSelectionRetryMaxAttempts = biasedPicks
 	}
+}
+
+func useMaglev(c *clusterv3.Cluster, tableSize uint64) {
+	c.LbPolicy = clusterv3.Cluster_MAGLEV
+	c.LbConfig = &clusterv3.Cluster_MaglevLbConfig_{MaglevLbConfig: &clusterv3.Cluster_MaglevLbConfig{TableSize: wrapperspb.UInt64(tableSize)}}
 }
 
 func buildHashPolicy(key annotation.SessionKey) *routev3.RouteAction_HashPolicy {

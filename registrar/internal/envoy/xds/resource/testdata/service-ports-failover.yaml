@@ -1,11 +1,38 @@
 Cluster/service|http|10.96.0.10:80:
   $ref: service-ports/Cluster/service|http|10.96.0.10:80
-  eds_cluster_config: {service_name: 'service|http|10.96.0.10:80|variant4'}
+  type: STATIC
+  lb_policy: MAGLEV
+  load_assignment:
+    cluster_name: service|http|10.96.0.10:80
+    endpoints:
+    - lb_endpoints:
+      - endpoint: {address: {socket_address: {address: 203.0.113.10, port_value: 15443}}}
+        health_status: HEALTHY
+        metadata: {filter_metadata: {portolan: {tag: '|peer=mesh-b'}}}
+        load_balancing_weight: 1
+      - endpoint: {address: {socket_address: {address: 203.0.113.10, port_value: 15443}}}
+        health_status: HEALTHY
+        metadata: {filter_metadata: {portolan: {tag: '|peer=mesh-b'}}}
+        load_balancing_weight: 1
+      - endpoint: {address: {socket_address: {address: 203.0.113.10, port_value: 15443}}}
+        health_status: HEALTHY
+        metadata: {filter_metadata: {portolan: {tag: '|peer=mesh-b'}}}
+        load_balancing_weight: 1
+      - endpoint: {address: {socket_address: {address: 203.0.113.10, port_value: 15443}}}
+        health_status: HEALTHY
+        metadata: {filter_metadata: {portolan: {tag: '|peer=mesh-b'}}}
+        load_balancing_weight: 1
+      - endpoint: {address: {socket_address: {address: 203.0.113.10, port_value: 15443}}}
+        health_status: HEALTHY
+        metadata: {filter_metadata: {portolan: {tag: '|peer=mesh-b'}}}
+        load_balancing_weight: 1
   typed_extension_protocol_options:
     envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
       common_http_protocol_options: {idle_timeout: 20s, max_connection_duration: 60s, max_requests_per_connection: 1000}
       use_downstream_protocol_config:
         http_protocol_options: {$ref: parts/http-options/cluster/http_protocol_options, allow_chunked_length: null}
+      hash_policy: [{connection_properties: {source_ip: true}}]
+  maglev_lb_config: {table_size: "5"}
   transport_socket:
     typed_config:
       common_tls_context:
@@ -16,6 +43,7 @@ Cluster/service|http|10.96.0.10:80:
       sni: sni.example
       auto_host_sni: null
   transport_socket_matches: null
+  eds_cluster_config: null
 ---
 ClusterLoadAssignment/service|http|10.96.0.10:80|variant4:
   cluster_name: service|http|10.96.0.10:80|variant4
