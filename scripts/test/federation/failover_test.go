@@ -23,13 +23,15 @@ const callsPerStep = 60
 // start takes longer than they do. The last one stops an API server.
 func TestFailover(t *testing.T) {
 	w := startFailoverWorld(t)
-	w.B.Server.InstallGatewayAPI(t, apiservertest.Standard) // early, because the registrar takes some seconds to notice
+	w.B.Server.InstallGatewayAPI(t, apiservertest.Experimental) // early, because the registrar takes some seconds to notice
 	t.Run("scale to zero and back", w.checkScaling)
 	t.Run("one port", w.checkOnePort)
 	t.Run("no pod on either side", w.checkNoLoop)
 	t.Run("access rule", w.checkAccessRule)
 	t.Run("port that is not exported", w.checkUnexportedPort)
 	t.Run("weighted route", w.checkWeightedRoute)
+	t.Run("retry", w.checkRetry)
+	t.Run("new ServiceAccount", w.checkNewAccount)
 	t.Run("egress policy", w.checkEgressPolicy)
 	t.Run("export removed", w.checkRemovedExport)
 	t.Run("invalid values", w.checkInvalidValues)

@@ -160,6 +160,9 @@ func (x *Exporter) Run(ctx context.Context, poll func(context.Context) []NodeRep
 		if x.isTakingOver(elected) {
 			g.markReleased(due)
 		}
+		if services := g.releaseIdentities(due); len(services) > 0 {
+			changed(services)
+		}
 		g.holdServices(due)
 		if len(g.waiting) == 0 {
 			continue

@@ -109,6 +109,35 @@ func TestExporter(t *testing.T) {
 	})
 }
 
+// A new identity is offered immediately, but without the new port of its pod.
+func TestExporterNewIdentity(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x, offered := newTestExporter(t), make(chan []projection.Served, 10)
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		go x.Run(ctx, func(context.Context) []NodeReport { return nil }, func(s []projection.Served) { offered <- s })
+		x.OnRegistry(upsertEvent("payments", 1, 8080))
+		x.SetExports([]model.Export{{Peer: "b", TrustDomain: "b", Service: model.ServiceKey{Namespace: "shop", Name: "payments"}}})
+		x.OnRegistry(registry.Event{Kind: registry.Complete})
+		<-offered
+		time.Sleep(takeoverWindow)
+
+		next := upsertEvent("renamed", 1, 8080, 9090)
+		next.Endpoint.Service.Name = "payments"
+		x.OnRegistry(next)
+		synctest.Wait()
+		if len(offered) != 1 {
+			t.Fatalf("got %d offers before the poll interval has passed, want one", len(offered))
+		}
+		for _, wantPorts := range []int{1, 2} {
+			if got := (<-offered)[0]; len(got.Identities) != 2 || len(got.Ports) != wantPorts {
+				t.Errorf("got %+v, want both identities and %d ports", got, wantPorts)
+			}
+		}
+	})
+}
+
 // A new leader offers the existing exports without waiting for the nodes. A later port waits for them.
 func TestExporterTakeover(t *testing.T) {
 	t.Parallel()

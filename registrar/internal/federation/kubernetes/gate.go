@@ -30,6 +30,8 @@ type gate struct {
 	waiting map[model.ServiceKey]*waitingService
 	// released has the exported ports of each service's last released version.
 	released map[model.ServiceKey][]string
+	// offered has that version, if it has exported ports.
+	offered map[model.ServiceKey]projection.Served
 }
 
 type waitingService struct {
@@ -42,7 +44,10 @@ type waitingService struct {
 }
 
 func newGate(poll func(ctx context.Context) []NodeReport, log *slog.Logger) *gate {
-	return &gate{poll: poll, log: log, waiting: map[model.ServiceKey]*waitingService{}, released: map[model.ServiceKey][]string{}}
+	return &gate{
+		poll: poll, log: log, waiting: map[model.ServiceKey]*waitingService{}, released: map[model.ServiceKey][]string{},
+		offered: map[model.ServiceKey]projection.Served{},
+	}
 }
 
 // holdServices replaces the waiting versions of services. Only another new port restarts the timeouts of a service.
@@ -54,6 +59,20 @@ func (g *gate) holdServices(services []projection.Served) {
 		}
 		g.waiting[s.Key] = w
 	}
+}
+
+// releaseIdentities returns the last released versions of the services that have new identities, with these added. No node has to
+// prepare for an identity, and the peers cannot call its pods until they know it.
+func (g *gate) releaseIdentities(services []projection.Served) (out []projection.Served) {
+	for _, s := range services {
+		last, ok := g.offered[s.Key]
+		all := slices.Compact(slices.Sorted(slices.Values(slices.Concat(last.Identities, s.Identities))))
+		if ok && len(s.Exports) > 0 && len(all) > len(last.Identities) {
+			last.Identities = all
+			g.offered[s.Key], out = last, append(out, last)
+		}
+	}
+	return out
 }
 
 // markReleased marks the ports of services as already offered.
@@ -94,8 +113,10 @@ func (g *gate) releaseServices(ctx context.Context) []projection.Served {
 			g.log.Warn("offering a service without confirmation from all nodes", "service", key, "reason", reason)
 		}
 		delete(g.waiting, key)
+		g.offered[key] = w.service
 		if g.released[key] = sortedDifference(HashExportedPorts(w.service), nil); len(g.released[key]) == 0 {
 			delete(g.released, key)
+			delete(g.offered, key)
 		}
 		out = append(out, w.service)
 	}

@@ -87,7 +87,7 @@ func (e *Engine) resolvePort(s *model.KubeService, p model.ServicePort) PortView
 			a := e.addresses[c.Address]
 			r := a.findRecord(c.Pod)
 			view := EndpointView{Pod: c.Pod, Node: c.Node, Target: netip.AddrPortFrom(c.Address, c.port), Ready: c.Ready, Selected: isSelected(c)}
-			view.State = a.findState(r, c)
+			view.State, view.Draining = a.findState(r, c), c.Terminating && c.Serving
 			var ofPod annotation.Balancing
 			if r != nil {
 				ofPod = r.balancing.Find(c.port)

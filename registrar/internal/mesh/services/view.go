@@ -127,6 +127,8 @@ type EndpointView struct {
 	State  EndpointState
 	// Ready is the endpoint's condition in the slice.
 	Ready bool
+	// Draining is set if the pod is terminating, but still passes its readiness probe.
+	Draining bool
 	// Selected is set if kube-proxy on this node would use the endpoint, unless it is terminating and the port has failed over.
 	Selected bool
 	// MayBeClosed is set if the state MutualTLS does not prove that the pod listens on the target port.

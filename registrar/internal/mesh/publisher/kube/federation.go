@@ -1,6 +1,8 @@
 package kube
 
 import (
+	"time"
+
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services/export"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -40,5 +42,11 @@ func (p *Publisher) TakeExported() []export.Service {
 	if !p.recordsSynced {
 		return nil
 	}
-	return p.exports.TakeChanged()
+	changed := p.exports.TakeChanged()
+	for _, s := range changed {
+		if !s.HeldUntil.IsZero() {
+			time.AfterFunc(time.Until(s.HeldUntil), func() { p.update(func() { p.exports.Mark([]model.ServiceKey{s.Served.Key}, nil) }) })
+		}
+	}
+	return changed
 }

@@ -12,6 +12,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/port"
@@ -29,6 +30,10 @@ type Service struct {
 	Served projection.Served
 	// Endpoints are in the family of the primary ClusterIP, by address.
 	Endpoints map[netip.Addr][]Endpoint
+	// HeldUntil is when the Service must be marked again, because a ready pod waits for its identity's offer. Otherwise it is zero.
+	HeldUntil time.Time
+	// offeredAt holds the time by which the peers should know each identity.
+	offeredAt map[string]time.Time
 }
 
 // Endpoint is a pod that an EndpointSlice lists for an exported port.
@@ -125,7 +130,7 @@ func (t *Table) describeService(key model.ServiceKey) Service {
 	view, _ := t.engine.View(local)
 	// An EndpointSlice can list any pod, and one namespace must not expose the pods of another.
 	out.Served.Identities = slices.DeleteFunc(slices.Clone(view.Identities), func(id string) bool { return !strings.Contains(id, "/ns/"+key.Namespace+"/sa/") })
-	out.Endpoints = map[netip.Addr][]Endpoint{}
+	out.Endpoints, out.offeredAt = map[netip.Addr][]Endpoint{}, t.current[key].dateIdentities(out.Served.Identities)
 	for i, p := range slices.DeleteFunc(view.Ports, func(p services.PortView) bool { return !isExported(p.Number) }) {
 		if spec.Ports[i].Protocol == port.Unknown { // routes do not apply, so they must not make it HTTP
 			p.Protocol = port.TCP
@@ -160,20 +165,20 @@ func findProblem(key model.ServiceKey, spec services.Spec, listed []uint16) stri
 
 // addPort adds an exported port with its endpoints. former is the Service's previous state.
 func (s *Service) addPort(p services.PortView, clusterIP netip.Addr, former Service) {
-	isReady := false
-	for _, ep := range p.Endpoints {
-		address, target := ep.Target.Addr(), ep.Target.Port()
-		isOwn := ep.Pod.Namespace == s.Served.Key.Namespace || ep.Pod == model.PodRef{}
-		if !isOwn || address.Is4() != clusterIP.Is4() || slices.Contains(port.Reserved(), target) || target == port.ServicesMarked {
-			continue
-		}
-		next := Endpoint{Port: p.Number, Target: target, Pod: ep.Pod, Ready: ep.Ready && ep.State == services.MutualTLS, SlowStart: ep.SlowStart}
-		next.Open = next.Ready || !slices.ContainsFunc(former.Endpoints[address], func(o Endpoint) bool {
+	endpoints := slices.DeleteFunc(p.Endpoints, func(ep services.EndpointView) bool {
+		isOwn, target := ep.Pod.Namespace == s.Served.Key.Namespace || ep.Pod == model.PodRef{}, ep.Target.Port()
+		return !isOwn || ep.Target.Addr().Is4() != clusterIP.Is4() || slices.Contains(port.Reserved(), target) || target == port.ServicesMarked
+	})
+	isUsed := s.chooseEndpoints(p.Number, endpoints, former)
+	for _, ep := range endpoints {
+		address := ep.Target.Addr()
+		next := Endpoint{Port: p.Number, Target: ep.Target.Port(), Pod: ep.Pod, Ready: isUsed(ep), SlowStart: ep.SlowStart}
+		next.Open = next.Ready || isReady(ep) || !slices.ContainsFunc(former.Endpoints[address], func(o Endpoint) bool {
 			return o.Port == next.Port && o.Pod == next.Pod && (o.Ready || !o.Open)
 		})
-		s.Endpoints[address], isReady = append(s.Endpoints[address], next), isReady || next.Ready
+		s.Endpoints[address] = append(s.Endpoints[address], next)
 	}
-	if s.Served.Ports = append(s.Served.Ports, port.Port{Number: p.Number, Protocol: p.Protocol}); isReady {
+	if s.Served.Ports = append(s.Served.Ports, port.Port{Number: p.Number, Protocol: p.Protocol}); slices.ContainsFunc(endpoints, isReady) {
 		s.Served.Ready = append(s.Served.Ready, p.Number)
 	}
 }
