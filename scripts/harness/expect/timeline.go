@@ -21,6 +21,9 @@ type Span struct {
 	// From is when the pod became Ready with these ports. To is when it stopped being Ready,
 	// began to terminate or got other ports; zero if none of this has happened.
 	From, To time.Time
+	// Gone is when a deletion that began at To had finished, or zero. A caller may reach the pod until then, even if that is later
+	// than To plus Timeline.Window.
+	Gone time.Time
 }
 
 // Timeline holds the spans of all pods of one service.
@@ -96,7 +99,7 @@ func (t Timeline) explainWrongLanding(c answer.Call) string {
 			reason = fmt.Sprintf("the pod advertises only %v", s.Ports)
 		case c.End.Before(t.reachableFrom(s)):
 			reason = fmt.Sprintf("the pod began to serve the port only %v later", s.From.Sub(c.End).Round(time.Millisecond))
-		case !s.To.IsZero() && c.Begin.After(s.To.Add(t.Window)):
+		case !s.To.IsZero() && c.Begin.After(t.reachableUntil(s)):
 			reason = fmt.Sprintf("the pod had stopped serving the port %v before", c.Begin.Sub(s.To).Round(time.Millisecond))
 		default:
 			return ""
@@ -121,11 +124,19 @@ func (t Timeline) reachableFrom(s Span) time.Time {
 	return s.Reachable
 }
 
+// reachableUntil returns the latest time at which a caller may reach a pod that has stopped serving.
+func (t Timeline) reachableUntil(s Span) time.Time {
+	if until := s.To.Add(t.Window); until.After(s.Gone) {
+		return until
+	}
+	return s.Gone
+}
+
 // isDefault reports whether port was the default of any pod that served between begin and end, extended by Window
 // on both sides.
 func (t Timeline) isDefault(port uint16, begin, end time.Time) bool {
 	return slices.ContainsFunc(t.Spans, func(s Span) bool {
-		return s.Default == port && !end.Before(t.reachableFrom(s)) && (s.To.IsZero() || !begin.After(s.To.Add(t.Window)))
+		return s.Default == port && !end.Before(t.reachableFrom(s)) && (s.To.IsZero() || !begin.After(t.reachableUntil(s)))
 	})
 }
 
@@ -133,7 +144,7 @@ func (t Timeline) isDefault(port uint16, begin, end time.Time) bool {
 // opened after callers should have stopped using the pod.
 func (t Timeline) endedWithPod(c answer.Call) bool {
 	return strings.HasPrefix(c.Kind, "tcp") && c.Pod != "" && slices.ContainsFunc(t.Spans, func(s Span) bool {
-		return s.Pod == c.Pod && !s.To.IsZero() && !c.End.Before(s.To) && !c.Begin.After(s.To.Add(t.Window))
+		return s.Pod == c.Pod && !s.To.IsZero() && !c.End.Before(s.To) && !c.Begin.After(t.reachableUntil(s))
 	})
 }
 
@@ -142,7 +153,7 @@ func (t Timeline) endedWithPod(c answer.Call) bool {
 func (t Timeline) closedWithPort(c answer.Call) bool {
 	return strings.HasPrefix(c.Kind, "tcp") && c.Pod == "" && c.Outcome == answer.Reset && !t.isServed(c.Asked, c.Begin, c.End) &&
 		slices.ContainsFunc(t.Spans, func(s Span) bool {
-			return slices.Contains(s.Ports, c.Asked) && !s.To.IsZero() && c.Begin.Sub(s.To).Abs() <= t.Window
+			return slices.Contains(s.Ports, c.Asked) && !s.To.IsZero() && !c.Begin.Before(s.To.Add(-t.Window)) && !c.Begin.After(t.reachableUntil(s))
 		})
 }
 

@@ -36,6 +36,22 @@ func TestCheckReachable(t *testing.T) {
 	}
 }
 
+// A pod may respond until its deletion has finished or the window has passed, whichever is later.
+func TestCheckGone(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		gone, begin float64
+		want        Verdict
+	}{{23, 22.9, Good}, {23, 23.1, WrongLanding}, {20.1, 20.9, Good}, {20.1, 21.1, WrongLanding}} {
+		timeline := newRolloutTimeline()
+		timeline.Spans[0].Gone = afterSeconds(tt.gone)
+		call := answer.Call{Kind: "http", Begin: afterSeconds(tt.begin), End: afterSeconds(24), Origin: answer.Origin{Pod: "old", Version: "1", Port: 8080}, Outcome: answer.Answered}
+		if got, reason := timeline.Check(call); got != tt.want {
+			t.Errorf("%+v: got %v (%s)", tt, got, reason)
+		}
+	}
+}
+
 // For every moment of a rollout, a call's verdict follows from the pods that served the port.
 func TestCheck(t *testing.T) {
 	t.Parallel()
