@@ -6,10 +6,12 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/plugins/connection"
 	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
@@ -39,6 +41,7 @@ func TestNetworkPolicies(t *testing.T) {
 	c.Apply(t, apiservertest.FormatStandIn("crd.projectcalico.org/v1", "NetworkPolicy", "Namespaced"))
 	client := c.addNamed(t, shop, servingPod("client"))
 	t.Run("pooled connections", func(t *testing.T) { c.checkPooledConnections(t, client) })
+	t.Run("unused connections", func(t *testing.T) { c.checkUnusedConnections(t, client) })
 	t.Run("label on another node", func(t *testing.T) { c.checkRemoteLabel(t, client) })
 	t.Run("Calico", func(t *testing.T) { c.checkCalicoPolicy(t, client) })
 	t.Run("Service range", func(t *testing.T) { c.checkServiceRange(t, client) })
@@ -92,6 +95,39 @@ func (c *cluster) checkPooledConnections(t *testing.T, client *node.Pod) {
 	blockConnections(t, late, "", "reject with tcp reset")
 	awaitClosed(t, toLate...)
 	wantAlive(t, open...)
+}
+
+// checkUnusedConnections checks that Envoy keeps no raw TCP connection without a caller. A later call would get it, and bypass a
+// policy that had begun to deny that call. Envoy is left with such connections when one failed attempt fails all waiting callers.
+func (c *cluster) checkUnusedConnections(t *testing.T, client *node.Pod) {
+	t.Helper()
+	g := c.expose(t, c.addNamed(t, shop, guardedPod("lossy", nil)), client)
+	nodetest.AwaitCaptured(t, client, g.Pod)
+	for _, address := range []string{g.service.Address(5433), podAddress(g.Pod, 5432)} {
+		wait.Until(t, address+" responds", func() bool { _, err := probeTCP(t.Context(), client, address); return err == nil })
+		// The first connections succeed with their second SYN. By then, a refused call has failed the callers of its worker.
+		const delayed, syn = 8, "iif != lo tcp flags & (syn | ack) == syn"
+		rule := addPacketRule(t, g.Pod, "lossy", "prerouting priority -400",
+			fmt.Sprintf("%[1]s numgen inc mod 1000000 < %[2]d counter drop; %[1]s reject with tcp reset", syn, delayed))
+		var calls sync.WaitGroup
+		for range delayed {
+			calls.Go(func() { _, _ = probeTCP(t.Context(), client, address) }) // some of them fail
+		}
+		wait.Until(t, "the first SYNs are lost", func() bool { return rule.countPackets(t) == delayed })
+		if server, err := probeTCP(t.Context(), client, address); err == nil {
+			t.Fatalf("%s responded to a blocked call", server)
+		}
+		rule.remove(t)
+		calls.Wait()
+		wait.For(t, func() string {
+			open, err := connection.ListWithDials(client.Netns)
+			must(t, err)
+			if slices.ContainsFunc(open, func(c connection.Open) bool { return c.Remote.Addr().Unmap() == g.IP() }) {
+				return fmt.Sprintf("after the calls to %s, the client has the connections %+v", address, open)
+			}
+			return ""
+		})
+	}
 }
 
 // checkIsolatedPod checks that a pod with an ingress policy refuses calls to its mesh hostnames until it has an access

@@ -28,6 +28,7 @@ func Relays() (clusters []*clusterv3.Cluster, listeners []*listenerv3.Listener) 
 		name := relayName(class)
 		cluster := useOriginalDestination(buildBaseCluster(name), append(buildMarkerOptions(serviceTLSMark), buildHopOption(class))...)
 		cluster.PerConnectionBufferLimitBytes = wrapUint32(tcpBufferLimit)
+		cluster.TypedExtensionProtocolOptions = packUnusedTimeout()
 		clusters = append(clusters, cluster)
 		listeners = append(listeners, &listenerv3.Listener{
 			Name: name, StatPrefix: relayStats,

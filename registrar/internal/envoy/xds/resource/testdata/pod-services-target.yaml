@@ -11,6 +11,10 @@ Cluster/relay|http:
       max_pending_requests: 4294967295
       max_requests: 4294967295
       max_retries: 1024
+  typed_extension_protocol_options:
+    envoy.extensions.upstreams.tcp.v3.TcpProtocolOptions:
+      '@type': type.googleapis.com/envoy.extensions.upstreams.tcp.v3.TcpProtocolOptions
+      idle_timeout: 5s
   upstream_bind_config:
     source_address: {address: 0.0.0.0, port_value: 0, network_namespace_filepath: /dev/null/netns}
     socket_options:
@@ -49,6 +53,10 @@ Cluster/relay|tcp:
       max_pending_requests: 4294967295
       max_requests: 4294967295
       max_retries: 1024
+  typed_extension_protocol_options:
+    envoy.extensions.upstreams.tcp.v3.TcpProtocolOptions:
+      '@type': type.googleapis.com/envoy.extensions.upstreams.tcp.v3.TcpProtocolOptions
+      idle_timeout: 5s
   upstream_bind_config:
     source_address: {address: 0.0.0.0, port_value: 0, network_namespace_filepath: /dev/null/netns}
     socket_options:
