@@ -76,8 +76,9 @@ func TestServersAndClients(t *testing.T) {
 		{
 			name: "reach, where only the right protocol gets a response",
 			args: []string{"reach", "http://" + http + "/", "http://" + tcp + "/", "tcp://" + tcp + "/hello"},
-			want: []string{`"port":` + ports[0] + `},{"pod":"","port":0},{"pod":"p1"`, `"port":` + ports[2] + `}]`},
+			want: []string{`"port":` + ports[0] + `},{"pod":"","port":0,"error":"`, `"port":` + ports[2] + `}]`},
 		},
+		{name: "reach waits for an expected call", args: []string{"reach", "-expect=1", "-timeout=1ns", "http://" + http + "/"}, want: []string{`[{"pod":"p1"`}},
 		{name: "h2c on an http port", args: []string{"get", "-h2", "http://" + http + "/"}, want: []string{`"200 p1:` + ports[0] + `":1`}},
 		{name: "another address", args: []string{"get", "-dial", http, "http://nowhere.test/"}, want: []string{`"200 p1:` + ports[0] + `":1`}},
 		{name: "a status", args: []string{"get", "http://" + http + "/status/418"}, want: []string{`"418 p1:` + ports[0] + `":1`}},

@@ -62,3 +62,11 @@ func ParseBanner(line string) (Origin, error) {
 	}
 	return o, nil
 }
+
+// Reach is the result of one call of `podserver reach`.
+type Reach struct {
+	// Origin is the server that responded. If none did, it is the zero value, and Error says why.
+	Origin
+
+	Error string `json:"error,omitempty"`
+}

@@ -20,13 +20,15 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/portolan-mesh/portolan/scripts/harness/answer"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 const (
-	// policyTimeout limits the wait for a policy to take effect. A passing test never reaches it.
-	policyTimeout = 45 * time.Second
-	// blockedTimeout is how long a call waits for a response, because a network may drop denied packets silently. A test
-	// repeats its calls until the allowed ones respond in time.
+	// policyDelay is how long docs/reference/network-policies.md gives a new deny. It also covers the 2 seconds for which the mesh
+	// may still refuse a pod IP that a removed policy had made unreachable.
+	policyDelay = 10 * time.Second
+	// blockedTimeout is how long a denied call waits after the allowed calls have finished, because a network may drop its
+	// packets silently.
 	blockedTimeout = 2 * time.Second
 	// blocked is the transport of a call to which the application did not respond.
 	blocked transport = "blocked"
@@ -97,6 +99,13 @@ func acceptsConnection(pod *corev1.Pod, port int) bool {
 		_ = conn.Close()
 	}
 	return err == nil
+}
+
+// awaitEnforced waits until the network blocks a pod's port. A node receives policies in order, so the pod's node then enforces
+// the earlier policies too. The network's own delay must not count against policyDelay.
+func awaitEnforced(t *testing.T, pod *corev1.Pod, port int) {
+	t.Helper()
+	wait.Until(t, fmt.Sprintf("the network blocks %s:%d", pod.Name, port), func() bool { return !acceptsConnection(pod, port) })
 }
 
 // peerPort is a port of every peer. Its Service port has another number, because policies apply to the target port.
@@ -190,31 +199,36 @@ func (m matrix) describeDifferences(allowed func(cell) bool, over transport) str
 	return fmt.Sprintf("%d of %d calls differ:\n%s", len(wrong), len(m), strings.Join(wrong[:min(len(wrong), 30)], "\n"))
 }
 
-// probeMatrices makes each peer call every port of the other peers of its group, by Service and by pod IP. It returns a
-// matrix for each group. All calls are concurrent.
-func (c *cluster) probeMatrices(t *testing.T, packets *nodeTap, groups ...[]peer) []matrix {
+// probeMatrix makes each peer call every port of the other peers once, by Service and by pod IP. All calls are concurrent. The
+// timeout starts when a peer's expected calls have finished, so a slow machine cannot make them count as blocked.
+func (c *cluster) probeMatrix(t *testing.T, packets *nodeTap, peers []peer, isExpected func(cell) bool, timeout time.Duration) matrix {
 	t.Helper()
-	matrices := make([]matrix, len(groups))
+	all := matrix{}
 	var callers sync.WaitGroup
 	var mu sync.Mutex
 	var failure error
-	for i, peers := range groups {
-		matrices[i] = matrix{}
-		for _, from := range peers {
-			callers.Go(func() {
-				row, err := c.probeRow(t, packets, from, peers)
-				mu.Lock()
-				defer mu.Unlock()
-				maps.Copy(matrices[i], row)
-				failure = errors.Join(failure, err)
-			})
-		}
+	for _, from := range peers {
+		callers.Go(func() {
+			row, err := c.probeRow(t, packets, from, listProbes(from, peers), isExpected, timeout)
+			mu.Lock()
+			defer mu.Unlock()
+			maps.Copy(all, row)
+			failure = errors.Join(failure, err)
+		})
 	}
 	callers.Wait()
 	if failure != nil {
 		t.Fatal(failure)
 	}
-	return matrices
+	return all
+}
+
+// wantMatrix checks, in a single attempt, that the allowed calls have this transport and that all others are blocked.
+func (c *cluster) wantMatrix(t *testing.T, packets *nodeTap, peers []peer, allowed func(cell) bool, over transport) {
+	t.Helper()
+	if problem := c.probeMatrix(t, packets, peers, allowed, blockedTimeout).describeDifferences(allowed, over); problem != "" {
+		t.Fatalf("in %s, %s", peers[0].Namespace, problem)
+	}
 }
 
 // probe is one attempt of a call.
@@ -245,14 +259,15 @@ func listProbes(from peer, peers []peer) (all []probe) {
 }
 
 // probeRow makes one peer call the others.
-func (c *cluster) probeRow(t *testing.T, packets *nodeTap, from peer, peers []peer) (matrix, error) {
+func (c *cluster) probeRow(t *testing.T, packets *nodeTap, from peer, probes []probe, isExpected func(cell) bool, timeout time.Duration) (matrix, error) {
 	t.Helper()
-	probes := listProbes(from, peers)
-	args := []string{"reach", "-timeout=" + blockedTimeout.String()}
+	expected := slices.DeleteFunc(slices.Clone(probes), func(p probe) bool { return !isExpected(p.cell) })
+	probes = slices.Concat(expected, slices.DeleteFunc(probes, func(p probe) bool { return isExpected(p.cell) }))
+	args := []string{"reach", fmt.Sprint("-expect=", len(expected)), "-timeout=" + timeout.String()}
 	for _, p := range probes {
 		args = append(args, p.url)
 	}
-	var servers []answer.Origin
+	var servers []answer.Reach
 	if err := c.tryPodserver(t.Context(), from.Pod, &servers, args...); err != nil {
 		return nil, err
 	}
@@ -261,7 +276,9 @@ func (c *cluster) probeRow(t *testing.T, packets *nodeTap, from peer, peers []pe
 	for i, p := range probes {
 		switch server := servers[i]; {
 		case !hasResponded(server):
-			row[p.cell] = blocked
+			if row[p.cell] = blocked; isExpected(p.cell) {
+				t.Logf("%s: %s", p.cell, server.Error)
+			}
 		case server.Pod != p.to || server.Port != p.port:
 			return nil, fmt.Errorf("%s: got a response from %s", p.cell, server)
 		default:

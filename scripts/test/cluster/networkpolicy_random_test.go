@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -27,14 +28,14 @@ func TestNetworkPolicyRandom(t *testing.T) {
 	}
 	t.Logf("seed %d: repeat it with make e2e-policies SEED=%[1]d", seed)
 	twins := startTwins(t)
-	twins.awaitSameMatrix(t, func(m matrix) bool { return m.count(blocked) == 0 })
+	twins.awaitReachable(t)
 	// A round counts only if its policies block some calls and allow others.
 	for round, counted := 1, 0; counted < rounds; round++ {
 		if round > 4*rounds {
 			t.Fatalf("only %d of %d rounds had both allowed and blocked calls", counted, round-1)
 		}
 		twins.replacePolicies(t, seed, round)
-		m := twins.awaitSameMatrix(t, func(matrix) bool { return true })
+		m := twins.wantSameMatrix(t)
 		t.Logf("round %d: %d calls allowed, %d blocked", round, m.count(plaintext), m.count(blocked))
 		if m.count(plaintext) > 0 && m.count(blocked) > 0 {
 			counted++
@@ -110,26 +111,31 @@ func (s *twinScenario) replacePolicies(t *testing.T, seed uint64, round int) {
 	}
 }
 
-// awaitSameMatrix waits until the same calls get a response in both twins, each with its own transport, and the unlabeled
-// twin's matrix is complete. It returns that matrix.
-func (s *twinScenario) awaitSameMatrix(t *testing.T, complete func(matrix) bool) (reference matrix) {
+// awaitReachable waits until the new pods and Services of both twins respond to all calls, before there is any policy.
+func (s *twinScenario) awaitReachable(t *testing.T) {
 	t.Helper()
-	wait.Within(t, policyTimeout, func() string {
-		both := s.probeMatrices(t, s.packets, s.unlabeled.peers, s.labeled.peers)
-		reference = both[0]
-		if !complete(reference) {
-			return fmt.Sprintf("without the label, %d calls are blocked", reference.count(blocked))
-		}
-		allowed := func(c cell) bool { return reference[c] != blocked }
-		if problem := reference.describeDifferences(allowed, plaintext); problem != "" {
-			return "without the label, " + problem
-		}
-		if problem := both[1].describeDifferences(allowed, mutualTLS); problem != "" {
-			wait.NoteRepeat(t, "with the label, "+problem)
-			return "with the label, " + problem
-		}
-		return ""
-	})
+	for over, peers := range map[transport][]peer{plaintext: s.unlabeled.peers, mutualTLS: s.labeled.peers} {
+		wait.For(t, func() string {
+			return s.probeMatrix(t, s.packets, peers, expectNone, blockedTimeout).describeDifferences(func(cell) bool { return true }, over)
+		})
+	}
+}
+
+func expectNone(cell) bool { return false }
+
+// wantSameMatrix checks that the same calls get a response in both twins after policyDelay, each with its own transport. It
+// returns the unlabeled twin's matrix.
+func (s *twinScenario) wantSameMatrix(t *testing.T) (reference matrix) {
+	t.Helper()
+	// The network already enforces the policies, so the calls without the mesh can use the delay as their timeout.
+	delay := time.After(policyDelay)
+	reference = s.probeMatrix(t, s.packets, s.unlabeled.peers, expectNone, policyDelay)
+	allowed := func(c cell) bool { return reference[c] != blocked }
+	if problem := reference.describeDifferences(allowed, plaintext); problem != "" {
+		t.Fatal("without the label, ", problem)
+	}
+	<-delay
+	s.wantMatrix(t, s.packets, s.labeled.peers, allowed, mutualTLS)
 	return reference
 }
 

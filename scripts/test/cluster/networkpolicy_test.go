@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -20,9 +21,8 @@ const denyIngress = "policyTypes: [Ingress]"
 // Service and by pod IP, on one node and across nodes.
 func TestNetworkPolicyPorts(t *testing.T) {
 	t.Parallel()
-	manifests := renderAppPolicy("by-number", "ingress: [{ports: [{port: 8080}]}]") +
-		renderAppPolicy("by-name", "ingress: [{ports: [{port: lines}]}]") +
-		renderAppPolicy("egress", "policyTypes: [Egress], egress: [{ports: [{port: 8080}]}]") +
+	ingress := renderAppPolicy("by-number", "ingress: [{ports: [{port: 8080}]}]") + renderAppPolicy("by-name", "ingress: [{ports: [{port: lines}]}]")
+	manifests := renderAppPolicy("egress", "policyTypes: [Egress], egress: [{ports: [{port: 8080}]}]") +
 		renderPeer("open-1", "node1") + renderPeer("open-2", "node2") +
 		renderPeer("by-number", "node1") + renderPeer("by-name", "node2") + renderPeer("egress", "node1")
 	allowed := func(c cell) bool {
@@ -37,15 +37,14 @@ func TestNetworkPolicyPorts(t *testing.T) {
 			packets := c.startNodeTap(t)
 			c.apply(t, namespace, manifests)
 			peers := c.awaitPeers(t, namespace, 5)
-			wait.Within(t, policyTimeout, func() string {
-				problem := c.probeMatrices(t, packets, peers)[0].describeDifferences(allowed, want)
-				if problem != "" {
-					wait.NoteRepeat(t, problem)
-				}
-				return problem
-			})
-			// The server knows the client's identity, so the TLS is mutual.
 			server, client := findPeer(t, peers, "by-number"), findPeer(t, peers, "egress")
+			// These policies come last, so that they show when each node has applied everything.
+			c.createPolicies(t, namespace, ingress)
+			awaitEnforced(t, server.Pod, 9090)
+			awaitEnforced(t, findPeer(t, peers, "by-name").Pod, 9090)
+			time.Sleep(policyDelay)
+			c.wantMatrix(t, packets, peers, allowed, want)
+			// The server knows the client's identity, so the TLS is mutual.
 			c.awaitResponses(t, client.Pod, "http://"+server.clusterIP, want, "by-number:8080")
 		})
 	}
@@ -67,12 +66,17 @@ func TestNetworkPolicyNewDeny(t *testing.T) {
 	const namespace = "deny"
 	a := startPolicyApp(t, namespace)
 	busy := a.startLoad(t, a.caller.Pod, 20, "-keepalive=false", "-timeout=1s", a.serverURL)
-	for _, tt := range []struct{ direction, policy string }{
-		{"ingress", renderAppPolicy("server", denyIngress)},
-		{"egress", renderAppPolicy("client", "policyTypes: [Egress], egress: [{to: [{podSelector: {matchLabels: {app: control}}}]}]")},
+	for _, tt := range []struct {
+		direction, rules string
+		selected         peer
+	}{
+		{"ingress", denyIngress, a.server},
+		// Its denied ingress shows when the network enforces this policy.
+		{"egress", "policyTypes: [Ingress, Egress], egress: [{to: [{podSelector: {matchLabels: {app: control}}}]}]", a.caller},
 	} {
-		a.createPolicies(t, namespace, tt.policy)
-		t.Run(tt.direction, func(t *testing.T) { a.awaitDenied(t, a.caller.Pod, a.serverURL, a.controlURL) })
+		a.createPolicies(t, namespace, renderAppPolicy(tt.selected.Name, tt.rules))
+		awaitEnforced(t, tt.selected.Pod, 7000)
+		t.Run(tt.direction, func(t *testing.T) { a.wantDenied(t, a.caller.Pod, a.serverURL, a.controlURL) })
 		a.deletePolicies(t, namespace)
 		a.awaitServer(t)
 	}
@@ -105,23 +109,21 @@ func (a policyApp) awaitServer(t *testing.T) {
 	a.awaitResponses(t, a.caller.Pod, a.serverURL, mutualTLS, "server:8080")
 }
 
-// awaitDenied waits until no application responds to any of several calls to a URL. A concurrent call to the control
-// URL must get a response, which shows that the calls had enough time.
-func (c *cluster) awaitDenied(t *testing.T, caller *corev1.Pod, url, control string) {
+// wantDenied waits for policyDelay, and then checks that no application responds to any of several calls to a URL. A concurrent
+// call to the control URL must get a response, which shows that the calls had enough time.
+func (c *cluster) wantDenied(t *testing.T, caller *corev1.Pod, url, control string) {
 	t.Helper()
+	time.Sleep(policyDelay)
 	const calls = 10 // each of Envoy's workers has its own pool
-	args := append([]string{"reach", "-timeout=" + blockedTimeout.String(), control}, slices.Repeat([]string{url}, calls)...)
-	wait.Within(t, policyTimeout, func() string {
-		var servers []answer.Origin
-		c.runPodserver(t, caller, &servers, args...)
-		if !hasResponded(servers[0]) {
-			return fmt.Sprintf("%s from %s: no response, although no policy denies it", control, caller.Name)
-		}
-		if slices.ContainsFunc(servers[1:], hasResponded) {
-			return fmt.Sprintf("%s from %s: denied calls got responses: %v", url, caller.Name, servers[1:])
-		}
-		return ""
-	})
+	args := append([]string{"reach", "-expect=1", "-timeout=" + blockedTimeout.String(), control}, slices.Repeat([]string{url}, calls)...)
+	var servers []answer.Reach
+	c.runPodserver(t, caller, &servers, args...)
+	if !hasResponded(servers[0]) {
+		t.Errorf("%s from %s: %s, although no policy denies it", control, caller.Name, servers[0].Error)
+	}
+	if slices.ContainsFunc(servers[1:], hasResponded) {
+		t.Errorf("%s from %s: denied calls got responses: %v", url, caller.Name, servers[1:])
+	}
 }
 
 // renderHostnamePod returns a pod that uses mesh hostnames, and serves port 8080 as the service with its name.
@@ -152,7 +154,7 @@ func TestNetworkPolicyHostnames(t *testing.T) {
 	c.awaitStatus(t, "200", meshCall{client, server})
 
 	c.createPolicies(t, namespace, renderAppPolicy("server", denyIngress))
-	c.awaitDenied(t, client, server, control)
+	c.wantDenied(t, client, server, control)
 	c.awaitEvent(t, namespace, "server", "IsolatedByNetworkPolicy", "")
 
 	c.kubectl(t, "-n", namespace, "annotate", "pod", "server", "inbound.aether.io/allow=*=anyone")
@@ -172,14 +174,11 @@ func TestNetworkPolicyCoreDNS(t *testing.T) {
 	for i := range pods {
 		t.Run(pods[i].Labels["app"]+" on "+pods[i].Spec.NodeName, func(t *testing.T) {
 			for _, network := range []string{"udp", "tcp"} {
-				wait.Within(t, policyTimeout, func() string {
-					var got answer.DNS
-					err := c.tryPodserver(t.Context(), &pods[i], &got, "lookup", "-network="+network, "kubernetes.default.svc.cluster.local")
-					if err != nil || len(got.Addresses) == 0 {
-						return fmt.Sprintf("lookup over %s: %+v, %v; want an address", network, got, err)
-					}
-					return ""
-				})
+				var got answer.DNS
+				c.runPodserver(t, &pods[i], &got, "lookup", "-network="+network, "kubernetes.default.svc.cluster.local")
+				if len(got.Addresses) == 0 {
+					t.Errorf("lookup over %s: %+v, want an address", network, got)
+				}
 			}
 		})
 	}
@@ -220,23 +219,18 @@ func TestNetworkPolicyCheck(t *testing.T) {
 	a.createPolicies(t, namespace, renderAppPolicy("server", denyIngress))
 	// These calls need new connections, because startPolicyApp has used only port 8080 of the Service.
 	address := a.server.Status.PodIP
-	wait.Within(t, policyTimeout, func() string {
-		if acceptsConnection(a.server.Pod, 7000) {
-			return "the policy has no effect"
-		}
-		// The default timeout lasts until the mesh gives up, even if the network drops the packets.
-		var servers []answer.Origin
-		a.runPodserver(t, a.caller.Pod, &servers, "reach", a.serverURL+":90", "tcp://"+a.server.clusterIP+":70",
-			"http://"+address+":9090", "tcp://"+address+":7000")
-		if slices.ContainsFunc(servers, hasResponded) {
-			return fmt.Sprintf("denied calls got responses: %v", servers)
-		}
-		return ""
-	})
+	awaitEnforced(t, a.server.Pod, 7000)
+	// The default timeout lasts until the mesh gives up, even if the network drops the packets.
+	var servers []answer.Reach
+	a.runPodserver(t, a.caller.Pod, &servers, "reach", a.serverURL+":90", "tcp://"+a.server.clusterIP+":70",
+		"http://"+address+":9090", "tcp://"+address+":7000")
+	if slices.ContainsFunc(servers, hasResponded) {
+		t.Fatalf("denied calls got responses: %v", servers)
+	}
 	wantNoFailure("after denied calls")
 	a.deletePolicies(t, namespace)
 	wait.Until(t, "the network has removed the policy", func() bool { return acceptsConnection(a.server.Pod, 7000) })
 	wantNoFailure("after the policy was deleted")
 }
 
-func hasResponded(server answer.Origin) bool { return server.Pod != "" }
+func hasResponded(server answer.Reach) bool { return server.Pod != "" }
