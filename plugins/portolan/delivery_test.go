@@ -97,3 +97,16 @@ func TestDelSharesDeadline(t *testing.T) {
 		t.Errorf("the registrar had %v, want at most 3s", got)
 	}
 }
+
+// A repeated DEL does not wait, because the sockets of a pod without its addresses can never send their last data.
+func TestRepeatedDelDoesNotWait(t *testing.T) {
+	t.Parallel()
+	n := newNode(t, meshEveryPod())
+	pod, _ := n.mustAdd("c1", joins)
+	pod.Exec(t, "ip", "address", "flush", "dev", "lo", "scope", "global")
+	slow := &slowDelivery{}
+	p := &plugin{log: slog.New(slog.DiscardHandler), capture: slow, now: time.Now}
+	if err := p.del(&skel.CmdArgs{ContainerID: "c1", IfName: "eth0", Netns: pod.Path, StdinData: []byte(n.addStdin(joins))}); err != nil || !slow.now.IsZero() {
+		t.Errorf("DEL returned %v, and waited: %t", err, !slow.now.IsZero())
+	}
+}
