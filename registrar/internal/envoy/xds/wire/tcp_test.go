@@ -15,6 +15,10 @@ import (
 	"testing"
 	"time"
 
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resourcetest"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/wiretest"
@@ -158,7 +162,13 @@ func TestWireTCPToHTTPListener(t *testing.T) {
 // connect well before their first request.
 func TestWireClientSendsNothing(t *testing.T) {
 	t.Parallel()
-	m, client, pod := newDatabaseMesh(t, func(c *net.TCPConn) { _, _ = io.WriteString(c, "secret") })
+	m := newMesh(t)
+	m.edit = func(r proto.Message) {
+		if l, ok := r.(*listenerv3.Listener); ok && l.GetListenerFiltersTimeout() != nil {
+			l.ListenerFiltersTimeout = durationpb.New(time.Second)
+		}
+	}
+	client, pod := m.addDatabase(func(c *net.TCPConn) { _, _ = io.WriteString(c, "secret") })
 	outside := m.lab.AddPod()
 	var wg sync.WaitGroup
 	for _, tt := range []struct {
