@@ -25,8 +25,8 @@ const (
 	deliveryInterval = 25 * time.Millisecond
 	// settleDelay is how long the kernel's queues must stay empty, because the proxy's own buffers are not visible.
 	settleDelay = 250 * time.Millisecond
-	// maxEndSize is the size of a TLS alert and a FIN, which end a stream. An alert behind a byte of data is larger.
-	maxEndSize = 24 + 1
+	// A FIN ends a stream, after an alert if it uses TLS. An alert behind a byte of data is larger than alertSize.
+	finSize, alertSize = 1, 24
 )
 
 // Delivery selects the data that an application has written, and that a proxy has not yet passed out of the
@@ -40,6 +40,8 @@ type Delivery struct {
 	InboundPorts, CapturePorts []uint16
 	// Marks are the marks of the sockets with which the proxy dials other pods.
 	Marks []uint32
+	// PlaintextMark is the one among Marks whose connections use TLS only if they go to InboundPorts.
+	PlaintextMark uint32
 	// Addresses are the pod's addresses. If it is not empty, connections from and to other addresses are ignored.
 	Addresses []netip.Addr
 	// Timeout limits the whole wait, and StallTimeout the time for which no data leaves the namespace. The buffers of a
@@ -112,7 +114,7 @@ func (dl Delivery) readBacklog(d diag) (b backlog, err error) {
 		case s.Unacknowledged > 0 && isOwn(s.Local) && (slices.Contains(dl.InboundPorts, number) || s.hasMark(dl.Marks...)):
 			b.senders = append(b.senders, s)
 			// The end of a stream is not worth waiting for if the peer has ignored two retransmissions.
-			if s.Unacknowledged > maxEndSize || s.Retransmits < 2 {
+			if !dl.holdsOnlyEnd(s) || s.Retransmits < 2 {
 				b.bytes += uint64(s.Unacknowledged)
 			}
 		case isClosing && s.State != unix.BPF_TCP_CLOSE_WAIT && peers[s.Local] && s.hasMark(0):
@@ -121,4 +123,10 @@ func (dl Delivery) readBacklog(d diag) (b backlog, err error) {
 		}
 	}
 	return b, err
+}
+
+// holdsOnlyEnd reports whether the peer has received all data of the socket's stream.
+func (dl Delivery) holdsOnlyEnd(s socket) bool {
+	isPlaintext := dl.PlaintextMark != 0 && s.hasMark(dl.PlaintextMark) && !slices.Contains(dl.InboundPorts, s.Remote.Port())
+	return s.Unacknowledged <= finSize || !isPlaintext && s.Unacknowledged <= alertSize+finSize
 }

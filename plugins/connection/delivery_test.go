@@ -126,6 +126,27 @@ func TestDeliveryOfLastBytes(t *testing.T) {
 	}
 }
 
+// Plaintext has no alert, so even a last message of that size is data.
+func TestDeliveryOfLastPlaintext(t *testing.T) {
+	t.Parallel()
+	const mark = 7
+	pod := netnstest.New(t)
+	proxy, _ := connectWithMark(t, pod, "127.0.0.1", mark)
+	pod.Exec(t, "nft", dropAll)
+	_, err := proxy.Write([]byte("done"))
+	if err := errors.Join(err, proxy.(*net.TCPConn).CloseWrite()); err != nil {
+		t.Fatal(err)
+	}
+	wait.Output(t, time.Minute, func() string { return pod.Exec(t, "ss", "-Htno") }, `timer:\(on,.*,[2-9]\)`)
+	waited := false
+	finish(t, connection.Delivery{
+		Path: pod.Path, Marks: []uint32{mark}, PlaintextMark: mark, Timeout: moment, StallTimeout: moment, BeforeWait: func() { waited = true },
+	})
+	if !waited {
+		t.Error("Finish did not wait")
+	}
+}
+
 // Finish waits for the end of a stream whose packets are lost twice.
 func TestDeliveryOfLostEnd(t *testing.T) {
 	t.Parallel()

@@ -30,7 +30,7 @@ func TestResetOutbound(t *testing.T) {
 		{address: "127.0.0.2", mark: mark},
 	}
 	for i, row := range rows {
-		rows[i].server = connectWithMark(t, pod, row.address, row.mark)
+		_, rows[i].server = connectWithMark(t, pod, row.address, row.mark)
 	}
 	addresses := []netip.Addr{netip.MustParseAddr("127.0.0.1"), netip.IPv6Loopback()}
 	if err := (connection.Outbound{Path: pod.Path, Marks: []uint32{mark}, Addresses: addresses}).Reset(); err != nil {
@@ -50,8 +50,8 @@ func TestResetOutbound(t *testing.T) {
 	}
 }
 
-// connectWithMark connects from an address of the pod to the same address, and returns the server's side.
-func connectWithMark(t *testing.T, pod *netnstest.Namespace, address string, mark int) net.Conn {
+// connectWithMark connects from an address of the pod to the same address, and returns both ends.
+func connectWithMark(t *testing.T, pod *netnstest.Namespace, address string, mark int) (client, server net.Conn) {
 	t.Helper()
 	listener := pod.Listen(t, net.ListenConfig{}, "tcp", net.JoinHostPort(address, "0"))
 	local := net.TCPAddrFromAddrPort(netip.AddrPortFrom(netip.MustParseAddr(address), 0))
@@ -60,6 +60,5 @@ func connectWithMark(t *testing.T, pod *netnstest.Namespace, address string, mar
 		failed := raw.Control(func(fd uintptr) { err = syscall.SetsockoptInt(int(fd), syscall.SOL_SOCKET, syscall.SO_MARK, mark) })
 		return errors.Join(failed, err)
 	}}
-	_, server := dialAndAccept(t, pod, listener, func() (net.Conn, error) { return dialer.DialContext(t.Context(), "tcp", listener.Addr().String()) })
-	return server
+	return dialAndAccept(t, pod, listener, func() (net.Conn, error) { return dialer.DialContext(t.Context(), "tcp", listener.Addr().String()) })
 }
