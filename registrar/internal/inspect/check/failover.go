@@ -157,7 +157,8 @@ func (c *Result) addExportedPort(e ExportedPort) {
 		})
 	case e.Policy != "":
 		c.addNoteOnce(status.Note{Text: fmt.Sprintf("%s: NetworkPolicy %s must %s to the pods of %s", name, e.Policy, allowNodes, e.Workload)})
-	case !slices.ContainsFunc(e.Access.Rule, func(o access.Entry) bool { return o.Origin.Key != annotation.KeyStrict }): // strict admits every peer
+	}
+	if !slices.ContainsFunc(e.Access.Rule, func(o access.Entry) bool { return o.Origin.Key != annotation.KeyStrict }) { // strict admits every peer
 		c.add(false, Finding{
 			Cause:  fmt.Sprintf("%s: every identity of %s can call the pods of %s, which have no access rule", name, e.Export.Peer, e.Workload),
 			Detail: "the rule of a Service in " + e.Export.Peer + " does not apply to calls that fail over",

@@ -116,6 +116,7 @@ func TestExportedPorts(t *testing.T) {
 	}{
 		{"", "", []string{open}},
 		{"strict", "", []string{open}},
+		{"strict", "lock", []string{open, "exports note: payments.shop.svc: NetworkPolicy lock must allow"}},
 		{"*=anyone", "", []string{"exports ok"}},
 		{"80=none", "", []string{"exports ok"}},
 		{"8080=mesh", "", []string{"exports ok"}},
