@@ -19,9 +19,9 @@ import (
 const (
 	// reportPercent is the part of TCPMemory.Limit from which an excess is reported. By default, the kernel leaves its pressure mode there.
 	reportPercent = 75
-	// stallTimeout is how long a connection must have moved no data before it may be reset. A slow reader's kernel opens its
-	// window only every few seconds.
-	stallTimeout = time.Minute
+	// stallTimeout is how long a connection must have moved no data before it may be reset. Envoy writes again only when a third
+	// of its 4 MiB send buffer has drained, so a reader of 5 kB/s can look stopped for almost that long.
+	stallTimeout = 5 * time.Minute
 	// resetReportTimeout is how long the finding about a reset stays. The reset itself ends the excess.
 	resetReportTimeout = 5 * time.Minute
 )
