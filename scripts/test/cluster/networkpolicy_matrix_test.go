@@ -209,7 +209,7 @@ func (c *cluster) probeMatrix(t *testing.T, packets *nodeTap, peers []peer, isEx
 	var failure error
 	for _, from := range peers {
 		callers.Go(func() {
-			row, err := c.probeRow(t, packets, from, listProbes(from, peers), isExpected, timeout)
+			row, err := c.probeRow(t, packets, from, listProbes(from, peers), expectation{isExpected, timeout})
 			mu.Lock()
 			defer mu.Unlock()
 			maps.Copy(all, row)
@@ -258,12 +258,18 @@ func listProbes(from peer, peers []peer) (all []probe) {
 	return all
 }
 
+// expectation says which calls should get a response, and how much longer to wait for the others.
+type expectation struct {
+	includes func(cell) bool
+	timeout  time.Duration
+}
+
 // probeRow makes one peer call the others.
-func (c *cluster) probeRow(t *testing.T, packets *nodeTap, from peer, probes []probe, isExpected func(cell) bool, timeout time.Duration) (matrix, error) {
+func (c *cluster) probeRow(t *testing.T, packets *nodeTap, from peer, probes []probe, want expectation) (matrix, error) {
 	t.Helper()
-	expected := slices.DeleteFunc(slices.Clone(probes), func(p probe) bool { return !isExpected(p.cell) })
-	probes = slices.Concat(expected, slices.DeleteFunc(probes, func(p probe) bool { return isExpected(p.cell) }))
-	args := []string{"reach", fmt.Sprint("-expect=", len(expected)), "-timeout=" + timeout.String()}
+	expected := slices.DeleteFunc(slices.Clone(probes), func(p probe) bool { return !want.includes(p.cell) })
+	probes = slices.Concat(expected, slices.DeleteFunc(probes, func(p probe) bool { return want.includes(p.cell) }))
+	args := []string{"reach", fmt.Sprint("-expect=", len(expected)), "-timeout=" + want.timeout.String()}
 	for _, p := range probes {
 		args = append(args, p.url)
 	}
@@ -276,7 +282,7 @@ func (c *cluster) probeRow(t *testing.T, packets *nodeTap, from peer, probes []p
 	for i, p := range probes {
 		switch server := servers[i]; {
 		case !hasResponded(server):
-			if row[p.cell] = blocked; isExpected(p.cell) {
+			if row[p.cell] = blocked; want.includes(p.cell) {
 				t.Logf("%s: %s", p.cell, server.Error)
 			}
 		case server.Pod != p.to || server.Port != p.port:
