@@ -280,7 +280,7 @@ e2e-policies: root lab-build $(BIN)/gotestsum ## run the tests of NetworkPolicie
 	GOTESTSUM_FORMAT=testname $(GOTEST) $@-$(LAB_NETWORK) $(LAB_TESTS) -run $(call match-tests,$(E2E_POLICIES)) $(if $(SEED),-kubetest.seed=$(SEED))
 
 .PHONY: e2e-outside
-e2e-outside: root lab-build $(BIN)/gotestsum ## run the commands of docs/guides/outside-calls.md in a separate lab with flannel and kube-router
+e2e-outside: root lab-build tutorial-programs $(BIN)/gotestsum ## run the commands of docs/guides/outside-calls.md in a separate lab with flannel and kube-router
 	@scripts/tools/packages.sh jq
 	GOTESTSUM_FORMAT=standard-verbose $(GOTEST) $@ $(LAB_TESTS) -run '^TestOutsideGuide$$'
 
@@ -318,7 +318,7 @@ e2e-ingress: root lab-build $(BIN)/gotestsum $(BIN)/applications ## run the comm
 	GOTESTSUM_FORMAT=standard-verbose $(GOTEST) $@ $(LAB_TESTS) -run '^TestIngress$$'
 
 .PHONY: test-clusters
-test-clusters: root lab-build $(BIN)/gotestsum $(BIN)/applications $(RELEASES) ## run the tests of two real clusters that federate
+test-clusters: root lab-build tutorial-programs $(BIN)/gotestsum $(BIN)/applications $(RELEASES) ## run the tests of two real clusters that federate
 	GOTESTSUM_FORMAT=testname $(GOTEST) clusters $(CLUSTER_TESTS)
 
 .PHONY: rollout
@@ -335,11 +335,11 @@ soak: root build run-tools ## change a node at random under traffic for MINUTES 
 	@$(BIN)/soak -bin $(BIN) -envoy $(ENVOY) -duration $(MINUTES)m $(if $(SEED),-seed $(SEED)) $(if $(ROUND),-round $(ROUND)) $(if $(BREAK),-break $(BREAK))
 
 .PHONY: test-quickstart
-test-quickstart: root lab-build $(BIN)/gotestsum ## run the commands of the quick start and the tutorial in a separate lab
+test-quickstart: root lab-build tutorial-programs $(BIN)/gotestsum ## run the commands of the quick start and the tutorial in a separate lab
 	$(GOTEST) quickstart $(QUICKSTART_TESTS)
 
 .PHONY: screenshots-tutorial
-screenshots-tutorial: root lab-build ## make the tutorial's pictures in docs/images, and print the output of its commands
+screenshots-tutorial: root lab-build tutorial-programs ## make the tutorial's pictures in docs/images, and print the output of its commands
 	@scripts/tools/packages.sh chromium pngquant fonts-inter
 	go test -count=1 -vet=off -v -timeout=1h $(QUICKSTART_TESTS) -screenshots
 	pngquant --force --strip --nofs --ext .png docs/images/tutorial-*.png
@@ -414,10 +414,14 @@ lab-images: root lab-is-up build run-tools ## load images of the mesh's programs
 	@scripts/lab/lab.sh load portolan/podserver:lab $(BIN)/podserver
 
 .PHONY: lab-tutorial-images
-lab-tutorial-images: root lab-is-up ## load stand-ins for the tutorial's public images on the nodes: podinfo, Redis and BusyBox
+lab-tutorial-images: root lab-is-up tutorial-programs ## load stand-ins for the tutorial's public images on the nodes: podinfo, Redis and BusyBox
+	@scripts/lab/tutorial-images.sh
+
+# A test that loads those images needs this first, because its sandbox cannot download anything.
+.PHONY: tutorial-programs
+tutorial-programs:
 	@scripts/tools/packages.sh busybox curl redis-check-rdb
 	@scripts/lab/build.sh podinfo
-	@scripts/lab/tutorial-images.sh
 
 .PHONY: lab-is-up
 lab-is-up: # fail before the build if no lab runs
