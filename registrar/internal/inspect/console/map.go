@@ -12,6 +12,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/console/graph"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
+	"github.com/portolan-mesh/portolan/registrar/internal/setting"
 )
 
 // These limits keep a map readable. The page says how much it leaves out.
@@ -192,7 +193,7 @@ func (v *view) drawMap(s selection, current string) *mapView {
 			c.Name = fitText(key.name, graph.CardWidth-22, 13)
 		}
 		c.Top, c.Notes = slices.Index(keys, top), v.describeShares(key, s.ports)
-		v.noteFailovers(&c, key)
+		v.notePorts(&c, key)
 		m.Cards, cards = append(m.Cards, c), append(cards, graph.Card{Group: key.group, Notes: len(c.Notes), Rows: len(c.Rows), IsAttached: top != key})
 	}
 	var edges []graph.Edge
@@ -278,14 +279,18 @@ func (v *view) describeCard(key cardKey, called []string, detailed bool) cardVie
 	return c
 }
 
-// noteFailovers adds a note for each of the card's ports that has failed over. A row has no room for the peer's name.
-func (v *view) noteFailovers(c *cardView, key cardKey) {
+// notePorts adds a note for each of the card's ports that has failed over or has an injected fault. A row has no room for that.
+func (v *view) notePorts(c *cardView, key cardKey) {
 	s := v.services[key.name]
 	if s == nil || key.stray {
 		return
 	}
 	for _, row := range c.Rows {
-		if p := s.byPort[row.Port]; p != nil && p.FailedOverTo != "" {
+		p := cmp.Or(s.byPort[row.Port], &portView{})
+		if faults := p.PodSettings.Select(func(r setting.Row) bool { return r.IsDisruptive }); len(faults) > 0 {
+			c.Notes = appendNote(c.Notes, "warning", faults[0].Name+" on "+p.Port, faults.String())
+		}
+		if p.FailedOverTo != "" {
 			c.Notes = appendNote(c.Notes, p.Readiness(), "port "+p.Port+" to "+p.FailedOverTo, "Port "+p.Port+" has failed over to the peer "+p.FailedOverTo)
 		}
 	}

@@ -1,0 +1,139 @@
+package console
+
+import (
+	"testing"
+	"time"
+
+	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
+)
+
+// incident is a namespace on three nodes. The canary web-v2 gets 10% of web, and returns 500 because the rule of catalog
+// refuses it. votes fails 3% of its calls by itself, and catalog has an injected delay.
+type incident struct {
+	// rule is the access rule of catalog.
+	rule string
+	// delayed are the pods of catalog that have the fault.
+	delayed []string
+	// isRouted makes web-v2 the backend of a route. Otherwise its pod is behind the Service web.
+	isRouted bool
+}
+
+func newIncident() incident {
+	return incident{rule: "8080=ns/shop/sa/web", delayed: []string{"shop/catalog-1", "shop/catalog-2"}, isRouted: true}
+}
+
+// countCalls returns the nth counters of requests that all take about the same time.
+func countCalls(n uint64, flow traffic.Flow, seconds float64, results map[string]uint64) traffic.Call {
+	flow.Protocol = "http"
+	c := traffic.Call{Flow: flow, Results: map[string]uint64{}, Failures: map[outcome.Failure]uint64{outcome.ServerError: n * results["500"]}}
+	var total uint64
+	for result, count := range results {
+		c.Results[result] = n * count
+		total += n * count
+	}
+	for _, bound := range []float64{0.005, 0.01, 0.25, 0.3, 60, 60} {
+		c.Durations = append(c.Durations, traffic.Bucket{Seconds: bound})
+		if seconds <= bound {
+			c.Durations[len(c.Durations)-1].Count = total
+		}
+	}
+	return c
+}
+
+// read returns the nth readings of the nodes, which are 10 seconds apart.
+func (in incident) read(t *testing.T, n uint64) []reading.Reading {
+	t.Helper()
+	now := time.Unix(int64(10*n), 0)
+	nodes := make([]reading.Reading, 3)
+	for i, name := range []string{"node1", "node2", "node3"} {
+		nodes[i] = reading.Reading{Node: name, Time: now, ByPodSince: time.Unix(1, 0), Access: map[string]status.Access{}}
+	}
+	services := map[string]*reading.Service{}
+	addPod := func(node int, workload, suffix, service string) {
+		pod := workload + suffix
+		nodes[node].Workloads = append(nodes[node].Workloads, reading.Workload{Pod: pod, Names: []string{workload}, ReportedName: workload})
+		if services[service] == nil {
+			services[service] = &reading.Service{Key: service, Ports: []reading.Port{{Number: 80, Protocol: "http"}}}
+		}
+		s := services[service]
+		s.Ports[0].Pods++
+		s.Ports[0].Ready++
+		s.Pods = append(s.Pods, reading.Pod{Name: pod, Node: nodes[node].Node, Ports: []reading.PodPort{{Number: 80, Target: 8080, Health: "healthy"}}})
+	}
+	call := func(node int, caller, service string, seconds float64, results map[string]uint64) {
+		nodes[node].Calls = append(nodes[node].Calls, countCalls(n, traffic.Flow{Caller: caller, Service: service, Port: "80"}, seconds, results))
+	}
+	serve := func(node int, pod string, seconds float64, results map[string]uint64) {
+		nodes[node].ByPod = append(nodes[node].ByPod, countCalls(n, traffic.Flow{Service: pod, Port: "8080"}, seconds, results))
+	}
+	latency := 0.01
+	if len(in.delayed) > 0 {
+		latency = 0.3
+	}
+	canary := "shop/web"
+	if in.isRouted {
+		canary = "shop/web-v2"
+	}
+	for node, suffix := range []string{"-1", "-2"} {
+		addPod(node, "shop/client", suffix, "")
+		addPod(node, "shop/web", suffix, "shop/web")
+		addPod(node, "shop/catalog", suffix, "shop/catalog")
+		if in.isRouted {
+			call(node, "shop/client", "shop/web", latency, map[string]uint64{"200": 90})
+			call(node, "shop/client", canary, 0.01, map[string]uint64{"500": 10})
+		} else {
+			call(node, "shop/client", "shop/web", latency, map[string]uint64{"200": 90, "500": 10})
+		}
+		call(node, "shop/web", "shop/catalog", latency, map[string]uint64{"200": 90})
+		call(node, "shop/client", "shop/votes", 0.005, map[string]uint64{"200": 97, "500": 3})
+		serve(node, "shop/web"+suffix, latency, map[string]uint64{"200": 90})
+		serve(node, "shop/catalog"+suffix, 0.01, map[string]uint64{"200": 90})
+		nodes[node].Access["shop/catalog"+suffix] = status.Access{Rule: parseRule(t, in.rule)}
+	}
+	for node, pod := range in.delayed {
+		a := nodes[node].Access[pod]
+		a.Faults = annotation.Faults{{Port: 8080, From: annotation.FromMesh, Delay: 250 * time.Millisecond, Percent: 100, Until: time.Unix(3600, 0)}}
+		nodes[node].Access[pod] = a
+		nodes[node].ByPod[1] = countCalls(n, nodes[node].ByPod[1].Flow, latency, map[string]uint64{"200": 90})
+	}
+	addPod(2, "shop/votes", "-1", "shop/votes")
+	addPod(2, "shop/web-v2", "-1", canary)
+	call(2, "shop/web-v2", "shop/catalog", 0.005, map[string]uint64{"403": 20})
+	serve(2, "shop/web-v2-1", 0.01, map[string]uint64{"500": 20})
+	nodes[2].Refusals = []traffic.Refusal{{Caller: "shop/web-v2", Dialed: "catalog", Service: "shop/catalog", Port: "80", Reason: outcome.ReasonNotAllowed, Count: 20 * n}}
+	if in.isRouted {
+		services["shop/web"].Routes = []status.RouteParent{{Kind: "Service", Service: "shop/web", Rules: []status.RouteRule{{
+			Port: 80, Route: "HTTPRoute shop/web", Name: "0", Match: status.AnyRequest, Backends: []status.RouteBackend{
+				{Name: "Service shop/web:80", Service: "shop/web", Port: 80, Share: "90%"},
+				{Name: "Service shop/web-v2:80", Service: "shop/web-v2", Port: 80, Share: "10%"},
+			},
+		}}}}
+	}
+	delete(services, "")
+	for _, s := range services {
+		nodes[0].Services = append(nodes[0].Services, *s)
+	}
+	return nodes
+}
+
+// start returns a console that has started during the incident, so that it knows no usual latency.
+func (in incident) start(t *testing.T) *Server {
+	t.Helper()
+	s := NewServer(Source{Command: "kubectl portolan"})
+	var m reading.Mesh
+	for n := range uint64(7) {
+		m.Add(in.read(t, n+1), nil)
+		s.updateView(&m)
+	}
+	return s
+}
+
+// An injected fault marks its port on the map.
+func TestFaultMarksPort(t *testing.T) {
+	t.Parallel()
+	checkText(t, newIncident().start(t), "/", "catalog injected fault on 80")
+}
