@@ -19,10 +19,11 @@ const (
 	recentTimeout = time.Hour
 )
 
-// Recent holds the calls of a flow during the latest sample interval in which it had any.
+// Recent holds the latest calls of a flow: those of the latest sample that had any, and of the earlier samples that
+// poolSamples adds.
 type Recent struct {
 	Flow
-	// Time is the end of the interval.
+	// Time is the end of the latest sample.
 	Time time.Time `json:"time"`
 	// Calls counts completed requests and new connections. It omits the calls that the mesh refused without a failure, so
 	// the calls that did not fail reached the application or got a redirect, unless Silent or Delayed is set.
@@ -33,6 +34,8 @@ type Recent struct {
 	// Calls is 0 only if there are some.
 	Denied  uint64 `json:"denied,omitempty"`
 	Limited uint64 `json:"limited,omitempty"`
+	// Denial is the reason for the denied requests, unless it is an access rule.
+	Denial string `json:"denial,omitempty"`
 	// Forwarded counts the requests that the port's routes sent to other ports. They are not among Calls either.
 	Forwarded uint64 `json:"forwarded,omitempty"`
 	// Silent is set if the calls are raw TCP connections that all closed without data from the server. The caller's node
@@ -71,11 +74,13 @@ type Recorder struct {
 	calls    map[Flow]Call
 	refusals map[Refusal]uint64
 	recent   map[Flow]Recent
+	// samples holds the parts of each entry of recent, the newest first.
+	samples map[Flow][]Recent
 }
 
 // NewRecorder returns a recorder that gets the node's counters from read.
 func NewRecorder(read func(context.Context) (Counters, error)) *Recorder {
-	return &Recorder{read: read, sampling: semaphore.NewWeighted(1), recent: map[Flow]Recent{}}
+	return &Recorder{read: read, sampling: semaphore.NewWeighted(1), recent: map[Flow]Recent{}, samples: map[Flow][]Recent{}}
 }
 
 // Run samples the counters periodically until ctx is canceled.
@@ -114,6 +119,7 @@ func (r *Recorder) addSample(now time.Time, c Counters) {
 	denials := r.sumNewRefusals(refusals, func(key Refusal) bool { return outcome.IsDenial(key.Reason) })
 	limits := r.sumNewRefusals(refusals, func(key Refusal) bool { return key.Reason == outcome.ReasonRateLimited })
 	badCertificates := r.sumNewRefusals(refusals, func(key Refusal) bool { return key.Reason == outcome.ReasonOtherIdentity })
+	otherDenials := r.findOtherDenials(refusals)
 	for flow, call := range calls {
 		d := subtractCall(call, r.calls[flow])
 		// A connection counts when it opens. Otherwise the close of an old connection would hide newer failures.
@@ -136,11 +142,12 @@ func (r *Recorder) addSample(now time.Time, c Counters) {
 		silent := isSilent(call, r.calls[flow])
 		switch last, known := r.recent[flow]; {
 		case count+denied+limited > 0:
-			r.recent[flow] = Recent{
+			sample := Recent{
 				Flow: flow, Time: now, Calls: count, Failed: d.failed, Failures: d.failures, Silent: silent, Delayed: delayed,
-				Denied: denied, Limited: limited, Forwarded: d.forwarded,
+				Denied: denied, Denial: otherDenials[anyProtocol], Limited: limited, Forwarded: d.forwarded,
 				Undated: r.calls == nil, Partial: call.Partial, BadCertificate: badCertificates[anyProtocol] > 0,
 			}
+			r.recent[flow], r.samples[flow] = poolSamples(slices.Concat([]Recent{sample}, r.samples[flow]))
 		case last.Silent && !silent: // Envoy counts a connection's bytes a moment after the connection
 			last.Silent = false
 			r.recent[flow] = last
@@ -154,6 +161,7 @@ func (r *Recorder) addSample(now time.Time, c Counters) {
 	}
 	r.calls, r.refusals = calls, refusals
 	r.dropMovedFlows(now)
+	maps.DeleteFunc(r.samples, func(flow Flow, _ []Recent) bool { return now.Sub(r.recent[flow].Time) > maxPoolWindow })
 }
 
 // dropMovedFlows forgets the flows whose calls have moved to or from a peer. Their last failures would look current.
@@ -181,6 +189,18 @@ func (r *Recorder) sumNewRefusals(refusals map[Refusal]uint64, selects func(Refu
 		}
 	}
 	return sums
+}
+
+// findOtherDenials returns Recent.Denial by flow without its protocol.
+func (r *Recorder) findOtherDenials(refusals map[Refusal]uint64) map[Flow]string {
+	reasons := map[Flow]string{}
+	for key, n := range refusals {
+		if outcome.IsDenial(key.Reason) && key.Reason != outcome.ReasonNotAllowed && subtractCounter(n, r.refusals[key]) > 0 {
+			flow := Flow{Caller: key.Caller, Service: key.Service, Port: key.Port}
+			reasons[flow] = max(reasons[flow], key.Reason)
+		}
+	}
+	return reasons
 }
 
 // isSilent reports whether a raw TCP flow has gained neither data from the server nor an open connection.
