@@ -1,0 +1,224 @@
+package diagnosis
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
+)
+
+const (
+	// warningRatio is the share of a caller's calls above which the mesh's failures are a warning, as in the alerts.
+	warningRatio = 0.05
+	// currentWindow is how much older than a port's newest flow another flow may be, and still describe the port's state.
+	currentWindow = time.Minute
+)
+
+// Diagnose returns a row for each port and cause, in the order in which to show them.
+func Diagnose(e Evidence) []Row {
+	t := table{causes: map[Port][]*entry{}, entries: map[entryKey]*entry{}, flows: map[Port][]Flow{}, backends: map[Port][]Backend{}}
+	for _, b := range e.Backends {
+		t.backends[b.Port] = append(t.backends[b.Port], b)
+	}
+	for _, c := range e.Causes {
+		t.addCause(c)
+	}
+	for _, f := range e.Flows {
+		port := Port{f.Service, f.Port}
+		t.flows[port] = append(t.flows[port], f)
+	}
+	for _, port := range slices.SortedFunc(maps.Keys(t.flows), func(a, b Port) int { return cmp.Compare(a.String(), b.String()) }) {
+		t.addPort(port)
+	}
+	var rows []Row
+	for _, entry := range t.order {
+		rows = append(rows, t.judge(entry))
+	}
+	slices.SortStableFunc(rows, compareRows)
+	rows = attachSymptoms(rows, t.backends)
+	slices.SortStableFunc(rows, compareRows)
+	return rows
+}
+
+// table groups the evidence into entries.
+type table struct {
+	entries map[entryKey]*entry
+	order   []*entry
+	// causes holds the entries that have a Cause.
+	causes   map[Port][]*entry
+	flows    map[Port][]Flow
+	backends map[Port][]Backend
+}
+
+// entryKey has a subject for a Cause, and otherwise a port.
+type entryKey struct {
+	kind    Kind
+	subject string
+	port    Port
+}
+
+// entry is a row before its severity is known.
+type entry struct {
+	Row
+
+	// served counts each caller's calls to the entry's ports.
+	served map[string]uint64
+	// unjudged counts each caller's affected calls whose severity depends on the numbers.
+	unjudged map[string]uint64
+	// isOutage is set if the application has failed all of the port's newest calls.
+	isOutage bool
+}
+
+func (t *table) ensure(key entryKey) *entry {
+	if t.entries[key] == nil {
+		row := Row{Kind: key.kind, Port: key.port, Callers: map[string]uint64{}, Failures: map[outcome.Failure]uint64{}}
+		t.entries[key] = &entry{Row: row, served: map[string]uint64{}, unjudged: map[string]uint64{}}
+		t.order = append(t.order, t.entries[key])
+	}
+	return t.entries[key]
+}
+
+func (t *table) addCause(c Cause) {
+	e := t.ensure(entryKey{kind: c.Kind, subject: c.Subject})
+	for _, port := range c.Ports {
+		if !slices.Contains(t.causes[port], e) {
+			t.causes[port] = append(t.causes[port], e)
+		}
+	}
+	callers := slices.Clone(c.Callers)
+	if old := e.Cause; old != nil {
+		callers = append(callers, old.Callers...)
+		if cmp.Or(cmp.Compare(old.Severity, c.Severity), len(old.Callers)-len(c.Callers)) >= 0 {
+			c = *old
+		}
+	}
+	c.Callers = slices.Compact(slices.Sorted(slices.Values(callers)))
+	e.Cause = &c
+	e.Verdict = c.Verdict
+	e.Port = cmp.Or(c.Ports...)
+}
+
+// addPort adds the flows of one port to the entries that they affect.
+func (t *table) addPort(port Port) {
+	flows := t.flows[port]
+	newest := slices.MinFunc(flows, func(a, b Flow) int { return cmp.Compare(a.Age, b.Age) }).Age
+	isCurrent := func(f Flow) bool { return f.Age-newest <= currentWindow }
+	affected := map[*entry]map[int]bool{}
+	for i, f := range flows {
+		for _, p := range listParts(f, t.causes[port]) {
+			if p.kind == Application && !isCurrent(f) {
+				continue // newer calls show whether the application still fails
+			}
+			e := t.findEntry(port, p.kind, f)
+			e.addPart(f, p)
+			if affected[e] == nil {
+				affected[e] = map[int]bool{}
+			}
+			affected[e][i] = true
+		}
+	}
+	for e, indexes := range affected {
+		var calls, failed uint64
+		for i, f := range flows {
+			if !f.Partial && (isCurrent(f) || indexes[i]) {
+				e.addTotal(f)
+			}
+			if f.Age == newest {
+				calls += f.Calls
+				failed += f.Failed
+			}
+		}
+		e.isOutage = traffic.IsOutage(calls, failed)
+	}
+}
+
+// findEntry returns the entry of the cause that explains a flow's calls of one kind, or else the port's own entry.
+func (t *table) findEntry(port Port, kind Kind, f Flow) *entry {
+	causes := slices.DeleteFunc(slices.Clone(t.causes[port]), func(e *entry) bool { return e.Kind != kind })
+	if len(causes) == 0 {
+		return t.ensure(entryKey{kind: kind, port: port})
+	}
+	e := causes[max(0, slices.IndexFunc(causes, func(e *entry) bool { return e.Cause.refuses(f) }))]
+	if e.Affected == 0 {
+		e.Port = port
+	}
+	return e
+}
+
+func (e *entry) addPart(f Flow, p part) {
+	if e.Affected == 0 || f.Age < e.age {
+		e.age = f.Age
+	}
+	e.Affected += p.count
+	e.Callers[f.Caller] += p.count
+	if p.failure != "" {
+		e.Failures[p.failure] += p.count
+	}
+	v := f.Verdicts[p.kind]
+	if v.Severity == 0 {
+		e.unjudged[f.Caller] += p.count
+	}
+	if e.Cause == nil && (v.Severity > e.Severity || e.Verdict == Verdict{}) {
+		e.Verdict = v
+	}
+	e.Severity = max(e.Severity, v.Severity)
+}
+
+func (e *entry) addTotal(f Flow) {
+	calls := f.Calls + f.Denied + f.Limited
+	if outcome.Failure(e.Kind).IsFromRoute() { // otherwise the requests to other backends say nothing about the port's own pods
+		calls += f.Forwarded
+	}
+	e.Total += calls
+	e.served[f.Caller] += calls
+}
+
+// judge returns an entry's row with its severity.
+func (t *table) judge(e *entry) Row {
+	row := e.Row
+	if row.Total > 0 {
+		row.Total = max(row.Total, row.Affected)
+	}
+	if t.hasEnded(row) {
+		row.Verdict = Verdict{Severity: Ended, Detail: "no " + string(row.Kind) + " stops them now"}
+		return row
+	}
+	if byNumbers := e.judgeNumbers(); byNumbers > row.Severity {
+		if row.Severity != 0 && row.Cause == nil { // the reason was for the milder severity
+			row.Verdict = Verdict{}
+		}
+		row.Severity = byNumbers
+	}
+	return row
+}
+
+// hasEnded reports whether the port's pods no longer have the setting that stopped the row's calls.
+func (t *table) hasEnded(r Row) bool {
+	backends := t.backends[r.Port]
+	return r.Cause == nil && (r.Kind == Denied || r.Kind == Limited || r.Kind == Fault) && len(backends) > 0 &&
+		!slices.ContainsFunc(backends, func(b Backend) bool { return slices.Contains(b.MayStop, r.Kind) })
+}
+
+// judgeNumbers returns the severity of the calls that no node has judged. Refusals can be intended, and an application's
+// errors are not the mesh's, so both need attention only if they affect half of the calls.
+func (e *entry) judgeNumbers() Severity {
+	var unjudged uint64
+	for caller, n := range e.unjudged {
+		unjudged += n
+		switch {
+		case e.Kind == Application || e.Kind == Denied:
+		case e.IsRefusal() && 2*n > e.served[caller], !e.IsRefusal() && float64(n) > warningRatio*float64(e.served[caller]):
+			return Warning
+		}
+	}
+	switch {
+	case unjudged == 0:
+		return Ended
+	case e.Kind == Application && (2*unjudged >= e.Total || e.isOutage), e.Kind == Denied && 2*unjudged > e.Total:
+		return Warning
+	}
+	return Note
+}

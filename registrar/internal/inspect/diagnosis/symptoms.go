@@ -1,0 +1,92 @@
+package diagnosis
+
+import "slices"
+
+// An application's errors are a symptom of its own unsuccessful calls only if their numbers fit. The samples of two nodes
+// cover different times, and one request can make many calls.
+const (
+	maxErrorsPerCall = 4
+	maxCallsPerError = 20
+)
+
+// attachSymptoms moves each row of application errors under the row that probably causes them. The rows are sorted.
+func attachSymptoms(rows []Row, backends map[Port][]Backend) []Row {
+	byCaller := map[string][]int{}
+	for i, r := range rows {
+		for caller := range r.Callers {
+			byCaller[caller] = append(byCaller[caller], i)
+		}
+	}
+	parents, children := map[int]int{}, map[int][]int{}
+	for i, r := range rows {
+		if r.Kind != Application || r.Severity == Ended {
+			continue
+		}
+		calls := countOwnCalls(rows, byCaller, backends[r.Port])
+		best := -1
+		for j, n := range calls {
+			if rows[j].mayCause(r, n) && !isBelow(parents, j, i) && (best < 0 || n > calls[best] || n == calls[best] && j < best) {
+				best = j
+			}
+		}
+		if best >= 0 {
+			parents[i] = best
+			children[best] = append(children[best], i)
+		}
+	}
+	var out []Row
+	for i, r := range rows {
+		if _, isSymptom := parents[i]; isSymptom {
+			continue
+		}
+		for queue := slices.Clone(children[i]); len(queue) > 0; queue = append(queue[1:], children[queue[0]]...) {
+			r.addSymptom(rows[queue[0]])
+		}
+		out = append(out, r)
+	}
+	return out
+}
+
+// mayCause reports whether n of the row's calls fit an application's errors in number and in time.
+func (r Row) mayCause(errors Row, n uint64) bool {
+	hasOutlasted := r.age-errors.age > currentWindow || r.Severity == Ended && errors.age == 0 && r.age > 0
+	return !hasOutlasted && n*maxErrorsPerCall >= errors.Affected && n <= errors.Affected*maxCallsPerError
+}
+
+// countOwnCalls returns how many calls of a port's backends each row has affected, by the row's index.
+func countOwnCalls(rows []Row, byCaller map[string][]int, backends []Backend) map[int]uint64 {
+	calls, seen := map[int]uint64{}, map[string]bool{}
+	for _, b := range backends {
+		if seen[b.Workload] {
+			continue
+		}
+		seen[b.Workload] = true
+		for _, j := range byCaller[b.Workload] {
+			calls[j] += rows[j].Callers[b.Workload]
+		}
+	}
+	return calls
+}
+
+// isBelow reports whether row i is the given ancestor or one of its symptoms, which happens if services call each other.
+func isBelow(parents map[int]int, i, ancestor int) bool {
+	for ok := true; ok; i, ok = parents[i] {
+		if i == ancestor {
+			return true
+		}
+	}
+	return false
+}
+
+// addSymptom adds a symptom to a row. A cause in the mesh that makes an application fail always needs attention. Symptoms
+// end with their cause.
+func (r *Row) addSymptom(symptom Row) {
+	r.Symptoms = append(r.Symptoms, symptom)
+	switch {
+	case r.Severity == Ended:
+	case r.Kind == Application:
+		r.Severity = max(r.Severity, symptom.Severity)
+	default:
+		r.Severity = max(r.Severity, Warning)
+	}
+}
