@@ -89,8 +89,8 @@ func printExplanation(w io.Writer, a explain.Answer, verbose bool) error {
 		t.AddRow(step.Notes, string(step.Result), step.Name, step.Text)
 	}
 	t.Print(out)
-	if passed := all.Passed(); !verbose && len(passed) > 0 {
-		fmt.Fprintf(out, "passed: %s (--verbose shows them)\n", passed.FormatNames())
+	if passed := all.FormatPassed(); !verbose && passed != "" {
+		fmt.Fprintf(out, "passed: %s (--verbose shows them)\n", passed)
 	}
 	return out.Flush()
 }

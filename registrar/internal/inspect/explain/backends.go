@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/routes"
@@ -41,7 +42,7 @@ func (tr *tracer) traceOtherBackends(f Facts) {
 }
 
 // addBackendSteps adds the rows of one backend. The first of them gets the worst result, so that it is never folded away
-// from the rows below it.
+// from the rows below it, and names the row with that result.
 func (tr *tracer) addBackendSteps(name string, steps Steps) {
 	first := len(tr.steps)
 	tr.steps = append(tr.steps, steps[0])
@@ -50,7 +51,10 @@ func (tr *tracer) addBackendSteps(name string, steps Steps) {
 		if !isShared || !slices.ContainsFunc(tr.steps, func(o Step) bool { return o.Name == s.Name }) {
 			s.Backend = name
 			tr.steps = append(tr.steps, s)
-			tr.steps[first].Result = tr.steps[first].Result.chooseWorse(s.Result)
+			if head := &tr.steps[first]; head.Result.chooseWorse(s.Result) != head.Result {
+				head.Result = s.Result
+				head.Text = steps[0].Text + "; see `" + s.Name + "` below"
+			}
 		}
 	}
 }
@@ -71,9 +75,6 @@ func (f *Facts) listMatchedBackends() (out []*Facts) {
 // traceBackend traces one backend's share. failure says what a request gets if the backend is unresolved.
 func (r *Routing) traceBackend(b status.RouteBackend, request Request, failure string) *tracer {
 	tr, s := &tracer{}, finding{step: "backend", text: b.Name + " gets " + b.Share}
-	if lost := r.LostBalancing[b.Name]; lost != "" {
-		s.notes, s.result = []string{lost}, warned
-	}
 	switch facts := r.Backends[b.Name]; {
 	case b.Problem != "":
 		tr.add(s.fail("the caller "+failure, b.Problem).observe("a request for an unresolved backend %s", failure))
@@ -85,8 +86,19 @@ func (r *Routing) traceBackend(b status.RouteBackend, request Request, failure s
 		tr.add(s)
 		tr.traceCall(backend)
 	}
+	if lost := r.LostBalancing[b.Name]; lost != "" {
+		tr.add(finding{step: "balancing", result: warned, notes: []string{lost}})
+	}
+	if b.Share != "" && b.Share != "100%" {
+		for i := range tr.findings {
+			tr.findings[i].scope = fmt.Sprintf("%s (gets %s)", nameBackend(b.Name), b.Share)
+		}
+	}
 	return tr
 }
+
+// nameBackend replaces the kind in a result of status.NameBackend, as in "backend shop/web:80".
+func nameBackend(name string) string { return "backend " + name[strings.Index(name, " ")+1:] }
 
 func (f Facts) checkBackendPods(t callTarget) finding {
 	switch s, service := (finding{step: podsStep}), f.Service; {

@@ -125,8 +125,12 @@ func (f Facts) judgeWithoutCalls(t callTarget) finding {
 		return s.doubt("earlier calls were refused ("+outcome.DescribeReason(f.Evidence.Refusal)+")"+unconfirmed, advice).
 			observe("earlier calls were refused%s", unconfirmed)
 	case last >= 0:
-		return s.doubt(fmt.Sprintf("the call last failed at %s (%s)%s", f.Failures[last].Time.Format(timeFormat), f.Failures[last].Result, unconfirmed), repeatCall).
-			observe("an earlier call failed%s", unconfirmed)
+		verb := "failed"
+		if f.Failures[last].isRefusal() {
+			verb = "was refused"
+		}
+		return s.doubt(fmt.Sprintf("the last logged call %s at %s (%s)%s", verb, f.Failures[last].Time.Format(timeFormat), f.Failures[last].Result, unconfirmed), repeatCall).
+			observe("an earlier call %s%s", verb, unconfirmed)
 	case f.Path.IsOpen():
 		basis += " and a test connection"
 	}

@@ -34,6 +34,9 @@ func (f Failure) formatRequest() string {
 	return strings.TrimSpace(f.Method + " " + strings.ReplaceAll(f.Path, " ", "%20"))
 }
 
+// isRefusal reports whether the mesh stopped the call on purpose. Only the process that has read the log knows that.
+func (f Failure) isRefusal() bool { return f.kind == "" && f.status != "" }
+
 // isRepeatedElsewhere reports whether another endpoint failed the same request in the same way, at about the same time.
 func (f Failure) isRepeatedElsewhere(other Failure) bool {
 	return other.server != f.server && other.status == f.status && other.formatRequest() == f.formatRequest() && f.Time.Sub(other.Time) <= sampleWindow
@@ -130,9 +133,15 @@ func (f Facts) describeFailures() (out []finding) {
 		}
 		s.notes = append(s.notes, failure.Time.Format(timeFormat)+": "+request+failure.Result)
 	}
-	switch {
-	case len(f.Failures) > 0:
-		s.text = fmt.Sprintf("up to %d failed calls from this pod to this port in the last hour", maxFailures)
+	const listed = "up to %d %s calls from this pod to this port in the last hour"
+	switch failures := slices.DeleteFunc(slices.Clone(f.Failures), Failure.isRefusal); {
+	case len(failures) == 0 && len(f.Failures) > 0:
+		s.step = lastRefusalsStep
+		s.text = fmt.Sprintf(listed, maxFailures, "refused")
+	case len(failures) < len(f.Failures):
+		s.text = fmt.Sprintf(listed, maxFailures, "failed or refused")
+	case len(failures) > 0:
+		s.text = fmt.Sprintf(listed, maxFailures, "failed")
 	case len(out) > 0 || f.Evidence.Failed > 0:
 		s.text = f.LogGap
 	}

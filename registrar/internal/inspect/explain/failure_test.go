@@ -43,7 +43,7 @@ func TestFailures(t *testing.T) {
 	if last.Name != "last failures" || strings.Join(last.Notes, "\n") != strings.Join(want, "\n") {
 		t.Errorf("got %+v\nwant %q", last, want)
 	}
-	if want := "the call last failed at 2026-01-02 03:04:09 UTC (503, from 10.1.0.1:15008), and no successful call was observed"; !got.Unknown || !strings.Contains(got.Verdict, want) {
+	if want := "the last logged call failed at 2026-01-02 03:04:09 UTC (503, from 10.1.0.1:15008), and no successful call was observed"; !got.Unknown || !strings.Contains(got.Verdict, want) {
 		t.Errorf("works: %t, %s\nwant %s", got.Works, got.Verdict, want)
 	}
 	f.AddFailures(strings.Repeat(line(59, caller, called+`"code": 500`)+"\n", 9))

@@ -39,6 +39,9 @@ func (t callTarget) checkFaults() finding {
 		}
 		count++
 		notes.add(d.Pod, quoteEntry(f.String(), setting.GetFaultOrigin()))
+		if miss, _ := t.explainMiss(d); miss != "" {
+			notes.add(d.Pod, "it misses the call, because "+miss)
+		}
 		effect := describeEffect(*f)
 		cause := fmt.Sprintf("an injected fault at %s %s until %s", d.Pod, effect, f.Until.Format(timeFormat))
 		switch miss, fix := t.explainMiss(d); {

@@ -20,6 +20,8 @@ type finding struct {
 	mention mention
 	// namesTarget is set if cause already says what a short target means.
 	namesTarget bool
+	// scope names a route's backend and its share, if the finding concerns only that share of the calls.
+	scope string
 }
 
 // The steps that are named in more than one place.
@@ -40,6 +42,7 @@ const (
 	routeErrorsStep = "route errors"
 
 	lastFailuresStep  = "last failures"
+	lastRefusalsStep  = "last refusals"
 	failingRoutesStep = "failing routes"
 )
 

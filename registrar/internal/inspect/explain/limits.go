@@ -139,11 +139,17 @@ func (t callTarget) judgeLimited(e Evidence, limiting annotation.RateLimits) fin
 	case t.hasUnknownRule():
 		advice = "send fewer requests, or raise the limit in " + annotation.KeyRateLimit + " or in the namespace's key"
 	}
-	s, cause := finding{step: limitStep}, Evidence{Calls: e.Calls + e.Limited}.formatShare(e.Limited)+" exceeded a rate limit, and got 429"
+	s, cause := finding{step: limitStep}, e.formatLimited()
 	if e.Calls == 0 {
 		return s.doubt(cause, advice)
 	}
 	return s.warn(cause, advice)
+}
+
+const exceededLimit = " exceeded a rate limit, and got 429"
+
+func (e Evidence) formatLimited() string {
+	return Evidence{Calls: e.Calls + e.Limited}.formatShare(e.Limited) + exceededLimit
 }
 
 func (t callTarget) hasUnknownRule() bool {

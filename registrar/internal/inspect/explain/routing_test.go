@@ -69,7 +69,7 @@ func TestRoutedVerdicts(t *testing.T) {
 		},
 		"lost balancing": {
 			func(f *explain.Facts) { f.Routing.LostBalancing = map[string]string{canary: "annotate it"} },
-			"works [mtls] " + matches, canary + " gets 10%\nannotate it",
+			"works [mtls] " + matches, "balancing: \nannotate it",
 		},
 		"unresolved": {func(f *explain.Facts) { rule(f).Backends[1].Problem = "create it" }, fails + "the caller gets 500: create it", ""},
 		"no pods":    {func(f *explain.Facts) { f.Routing.Backends[canary].Kube.Endpoints = nil }, fails + "requests to port 80 of the Kubernetes Service shop/canary get 503", ""},

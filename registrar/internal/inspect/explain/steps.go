@@ -71,11 +71,12 @@ func (s Steps) add(f finding) Steps {
 	return append(s, row)
 }
 
-// FormatNames returns the names of the steps, without repeats.
-func (s Steps) FormatNames() string {
+// FormatPassed returns the names of the steps that have passed, without repeats. A name can occur once for each backend,
+// and is listed only if it has passed for all.
+func (s Steps) FormatPassed() string {
 	var names []string
 	for _, step := range s {
-		if !slices.Contains(names, step.Name) {
+		if !slices.Contains(names, step.Name) && !slices.ContainsFunc(s, func(o Step) bool { return o.Name == step.Name && o.Result != StepPassed }) {
 			names = append(names, step.Name)
 		}
 	}
@@ -87,8 +88,8 @@ func (s Steps) FormatNames() string {
 func (a Answer) ListSteps() (all Steps) {
 	for _, s := range a.Steps {
 		var added []string
-		isCounted := (s.Name == evidenceStep || s.Name == routeErrorsStep) && len(s.Notes) > 0
-		if !isCounted && s.Cause != s.Text && !slices.Contains(s.Notes, s.Cause) && !strings.Contains(a.Summary+a.Advice, s.Cause) {
+		isInNotes := slices.Contains([]string{evidenceStep, routeErrorsStep, accessStep, faultStep}, s.Name) && len(s.Notes) > 0
+		if !isInNotes && s.Cause != s.Text && !slices.Contains(s.Notes, s.Cause) && !strings.Contains(a.Summary+a.Advice, s.Cause) {
 			added = append(added, s.Cause)
 		}
 		if !strings.HasPrefix(a.Advice, s.Advice) && !strings.Contains(s.Cause, s.Advice) {
@@ -100,11 +101,6 @@ func (a Answer) ListSteps() (all Steps) {
 		all = append(all, s)
 	}
 	return all
-}
-
-// Passed returns the steps that have passed.
-func (s Steps) Passed() Steps {
-	return slices.DeleteFunc(slices.Clone(s), func(step Step) bool { return step.Result != StepPassed })
 }
 
 // NotPassed returns the steps that need attention.

@@ -16,6 +16,8 @@ import (
 // among the same calls. It spans two periodic samples.
 const sampleWindow = time.Minute
 
+const worksBut = "the call works, but "
+
 // chooseLead returns the finding whose observation and advice open the answer: the first with the worst result.
 func chooseLead(findings []finding) (lead finding) {
 	var success, hint, warning string
@@ -32,15 +34,17 @@ func chooseLead(findings []finding) (lead finding) {
 		case f.result == passed && f.observation != "":
 			success = strings.TrimPrefix(success+"; "+f.observation, "; ")
 			hint = cmp.Or(hint, f.hint)
-		case f.result == warned && f.step != lastFailuresStep && f.step != failingRoutesStep: // those failures are over
+		case f.result == warned && !slices.Contains([]string{lastFailuresStep, lastRefusalsStep, failingRoutesStep}, f.step): // those calls are over
 			warning = cmp.Or(warning, "the call works, but review the warning in the step `"+f.step+"`")
 		}
 	}
 	switch lead.observation = cmp.Or(lead.observation, lead.cause); {
 	case lead.result == passed:
 		return finding{observation: success, hint: cmp.Or(hint, warning, "nothing needs to change in the mesh; if calls are slow, see `top --by pod` or the console")}
+	case lead.scope != "":
+		lead.observation = lead.scope + ": " + lead.observation
 	case lead.result < doubtful:
-		lead.observation = "the call works, but " + lead.observation
+		lead.observation = worksBut + lead.observation
 	}
 	return lead
 }
@@ -81,7 +85,7 @@ func (f *Facts) listSamples() (out []sample) {
 // sumSamples returns the totals of the newest samples, and the sample with the most failures.
 func sumSamples(samples []sample) (total Evidence, worst sample) {
 	for _, s := range samples {
-		if s.Calls > 0 && s.Time.After(total.Time) {
+		if s.Calls+s.Limited > 0 && s.Time.After(total.Time) {
 			total.Time = s.Time
 		}
 	}
@@ -90,6 +94,7 @@ func sumSamples(samples []sample) (total Evidence, worst sample) {
 			continue
 		}
 		total.Calls, total.Failed = total.Calls+s.Calls, total.Failed+s.Failed
+		total.Limited += s.Limited
 		if s.Failed > worst.Failed {
 			worst = s
 		}
@@ -105,6 +110,9 @@ func (tr *tracer) summarize(f Facts) (lead finding, isFailing bool) {
 	samples := f.listSamples()
 	total, worst := sumSamples(samples)
 	if total.Failed == 0 {
+		if total.Limited > 0 && len(samples) > 1 && lead.step == limitStep && strings.HasSuffix(lead.cause, exceededLimit) {
+			lead.observation = describeLimited(lead, total, samples)
+		}
 		for _, backend := range tr.otherLeads {
 			if backend.isBlocked() && !lead.fails() {
 				lead = backend
@@ -117,7 +125,8 @@ func (tr *tracer) summarize(f Facts) (lead finding, isFailing bool) {
 		}
 		return lead, false
 	}
-	if lead.isBlocked() && (!f.Request.isEmpty() || f.Call.Scheme != "") || lead.result == outdated {
+	// Denied calls are not among the failed calls, so that count cannot introduce a denial.
+	if lead.isBlocked() && (!f.Request.isEmpty() || f.Call.Scheme != "") || lead.result == outdated || lead.result == denied {
 		return lead, true
 	}
 	if tr.hasRule { // lead is about one rule, which may get no calls
@@ -126,11 +135,25 @@ func (tr *tracer) summarize(f Facts) (lead finding, isFailing bool) {
 			lead = chooseLead(f.Routing.traceBackend(status.RouteBackend{Name: worst.backend}, Request{}, "").findings)
 		}
 	}
-	if !lead.isBlocked() {
+	if lead.result != failed {
 		lead = describeSample(worst)
+	} else if worst.backend != "" && !strings.Contains(lead.observation, newCallTarget(*worst.facts).label) {
+		lead.observation += " (" + nameBackend(worst.backend) + ")"
 	}
 	lead.observation = fmt.Sprintf("%d of %s failed: %s", total.Failed, status.FormatCount(int(max(total.Calls, total.Failed)), "call"), lead.observation)
 	return lead, true
+}
+
+// describeLimited counts the calls over a rate limit among the calls to all backends.
+func describeLimited(lead finding, total Evidence, samples []sample) string {
+	text := total.formatLimited()
+	if lead.result < doubtful {
+		text = worksBut + text
+	}
+	if i := slices.IndexFunc(samples, func(s sample) bool { return s.Limited == total.Limited }); i >= 0 {
+		text += " (" + nameBackend(samples[i].backend) + ")"
+	}
+	return text
 }
 
 // hasLoggedFailure reports whether the log has a failure that the sample has just missed: an application's, or the 404 of
