@@ -18,11 +18,12 @@ func (s *diagnosedShop) checkAccessDiagnostics(t *testing.T) {
 	s.PatchPod(t, outside, fmt.Sprintf(`{"status": {"podIP": %q, "podIPs": [{"ip": %[1]q}]}}`, outside.IP()), "status")
 	s.Kubectl(t, "annotate", "namespace", "shop", allow+"=8080=ns/ops/sa/*", dryRun+"=6379=none")
 
-	const entry = ` on port 8080 because of "8080=ns/ops/sa/\*" in ` + allow + " on the namespace: to admit it, add "
+	const entry = ` on port 8080 because of "8080=ns/ops/sa/\*" in ` + allow + " on the namespace: "
+	const command = ": kubectl annotate --overwrite namespace shop '" + allow + `=8080=ns/ops/sa/\* `
 	address := s.pods[0].IP().String() + ":8080"
 	for _, target := range []string{"secure", address} {
-		s.awaitCommand(t, "explain client "+target, 2, "(^|: )the access rule of shop/web-. denies ns/shop/sa/shop"+entry+"ns/shop/sa/shop to")
-		s.awaitCommand(t, "explain web-3 "+target, 2, "(^|: )the access rule of shop/web-. denies plaintext from shop/web-3"+entry+outside.IP().String()+"/32 to")
+		s.awaitCommand(t, "explain client "+target, 2, "(^|: )the access rule of shop/web-. denies ns/shop/sa/shop"+entry+"to admit it"+command+"ns/shop/sa/shop'")
+		s.awaitCommand(t, "explain web-3 "+target, 2, "(^|: )the access rule of shop/web-. denies plaintext from shop/web-3"+entry+".* admit its address"+command+outside.IP().String()+"/32'")
 	}
 	s.awaitCommand(t, "explain client web", 2, "^web is the Kubernetes Service shop/web: calls fail at 2 of 3 pods")
 	s.awaitCommand(t, "explain named "+address, 2, "denies plaintext from default/named")

@@ -7,6 +7,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/registrar/internal/setting"
 )
 
 // maxEntryLength limits the text of an entry, which can have hundreds of callers.
@@ -72,7 +73,7 @@ func (t callTarget) judgeCall(d endpoint) finding {
 	case rule.Refusal != "":
 		return finding{text: "refuses calls to its mesh hostnames", result: denied, cause: d.Pod, advice: rule.Refusal}.observe("%s refuses calls to its mesh hostnames", d.Pod)
 	}
-	r, subject := t.judgeEntry(d, rule.Entry), "the access rule of "+d.Pod
+	r, subject := t.judgeEntry(d, rule.Entry, false), "the access rule of "+d.Pod
 	if r.result == doubtful {
 		r.cause, r.observation = subject+" "+r.cause, subject+" "+r.observation
 		return r
@@ -84,7 +85,7 @@ func (t callTarget) judgeCall(d endpoint) finding {
 	if rule.DryRun == nil {
 		return r
 	}
-	tried := t.judgeEntry(d, *rule.DryRun)
+	tried := t.judgeEntry(d, *rule.DryRun, true)
 	if tried.result == doubtful {
 		r.text += "; the dry run " + tried.text
 	} else {
@@ -99,9 +100,10 @@ func (t callTarget) judgeCall(d endpoint) finding {
 
 // judgeEntry returns what the entry of a rule or a dry run does with the call. The cause and the observation of a
 // denial name what is denied, and for a doubt they lack their subject.
-func (t callTarget) judgeEntry(d endpoint, e access.Entry) finding {
-	call, entry := t.caller.describeCall(d), describeEntry(e)
-	call.Port = e.Port // the pod's node has already chosen the entry
+func (t callTarget) judgeEntry(d endpoint, e access.Entry, isDryRun bool) finding {
+	call, entry := t.request.addTo(t.caller.describeCall(d)), describeEntry(e)
+	call.IsRawTCP = (*d.rule).IsTCP
+	var r finding
 	switch {
 	case call.Caller == access.Caller{} && len(e.Callers.Ranges) > 0:
 		return finding{text: "depends on the source address under " + entry}.doubt(
@@ -109,11 +111,16 @@ func (t callTarget) judgeEntry(d endpoint, e access.Entry) finding {
 			suggest("compare the caller's address with that entry, or call through the mesh").
 			observe("admits plaintext only from some addresses")
 	case len(e.Requests) > 0:
-		return t.judgeRequest(d, e, call)
+		r = t.judgeRequest(d, e, call)
 	case access.Rule{e}.Decide(call).Result == access.Allowed:
 		return finding{text: "admitted by " + entry}
+	default:
+		r = t.describeDenial(d, entry, "")
 	}
-	return t.describeDenial(d, entry, func(word string) string { return d.suggestCaller(e, word) })
+	if r.result == denied && r.advice == "" {
+		r.advice = t.suggestAdmission(d, e, call, isDryRun)
+	}
+	return r
 }
 
 // describeMasquerading qualifies a result that depends on the source address.
@@ -124,54 +131,54 @@ func (c Caller) describeMasquerading(d endpoint, e access.Entry) string {
 	return fmt.Sprintf(", unless the network masquerades the source address %s", c.identifyAt(d).Address)
 }
 
-// describeDenial names the caller, the port, the cause of the denial, and the fix. suggest returns the edit that admits a
-// caller, which it gets as it is written in a rule.
-func (t callTarget) describeDenial(d endpoint, cause string, suggest func(word string) string) finding {
-	who, word, alternative := "plaintext from "+t.caller.Pod, "<source CIDR>", ", or call through the mesh"
-	if caller := t.caller.identifyAt(d); caller != (access.Caller{}) {
-		word = caller.Format(t.caller.trustDomain())
-	}
+// describeDenial names the caller, the port and the cause of the denial. fix is empty if the rule must change.
+func (t callTarget) describeDenial(d endpoint, cause, fix string) finding {
+	who := "plaintext from " + t.caller.Pod
 	if d.transport != Plaintext {
-		who, alternative = word, ""
+		who = t.caller.identifyAt(d).Format(t.caller.trustDomain())
 	}
 	if d.obstacle != "" { // the caller's own address would change when its pod is replaced
-		t.fixes.guess = cmp.Or(t.fixes.guess, "the caller has no identity, because "+d.obstacle+"; change that, or admit the pod range")
+		fix = "the caller has no identity, because " + d.obstacle + "; change that, or admit the pod range"
 	}
 	return finding{
-		text: "denied by " + cause, result: denied, cause: fmt.Sprintf("%s on port %d because of %s", who, d.address.Port(), cause),
-		advice: cmp.Or(t.fixes.guess, "to admit it, "+suggest(word)+alternative),
+		text: "denied by " + cause, result: denied, cause: fmt.Sprintf("%s on port %d because of %s", who, d.address.Port(), cause), advice: cmp.Or(t.fixes.guess, fix),
 	}.observe("%s on port %d", who, d.address.Port())
 }
 
-// suggestCaller returns the edit that admits one more caller to one port, and leaves other ports and other services as
-// they are.
-func (d endpoint) suggestCaller(e access.Entry, word string) string {
-	number := d.address.Port()
-	callers := e.Callers.String() + " " + word
-	if e.Callers.Equal(access.Callers{}) {
-		callers = word
+// suggestAdmission returns the edit that admits the call, and leaves other callers, paths, ports and services as they are.
+func (t callTarget) suggestAdmission(d endpoint, e access.Entry, call access.Call, isDryRun bool) string {
+	admitting, ok := setting.AdmitCall(e, call)
+	switch {
+	case call.Caller == access.Caller{}:
+		return "call through the mesh, or admit the caller's source address to this port"
+	case !ok && call.Path == "" && len(e.Requests) > 0:
+		return "explain a URL with the path that the pod gets, to see the command that admits it"
+	case !ok:
+		return "no entry can be added for only this call, so review the port's entries"
 	}
-	entry, where := fmt.Sprintf("%d=%s", number, callers), e.Origin
-	switch service := (*d.rule).Service; {
-	case where.OnNamespace && where.Key == annotation.KeyDryRun:
-		where.Key = annotation.KeyDryRunPrefix + service
-	case where.OnNamespace && (where.Key == annotation.KeyAllow || where.Key == annotation.KeyStrict):
-		where.Key = annotation.KeyAllowPrefix + service
-	case where.Key == annotation.KeyStrict:
-		where.Key = annotation.KeyAllow
+	advice, admission := "to admit it", setting.Admission{Calls: []access.Call{call}, IsDryRun: isDryRun}
+	if d.transport == Plaintext {
+		advice = "call through the mesh, or admit its address"
 	}
-	switch isEditable := e.Port == number && where == e.Origin; {
-	case isEditable && callers != word:
-		return "add " + word + " to that entry"
-	case isEditable:
-		return fmt.Sprintf("change that entry to %q", entry)
-	case len(entry) > maxEntryLength:
-		return fmt.Sprintf("add an entry for port %d with the same callers and %s to %s", number, word, where)
+	for _, other := range t.listDestinations() {
+		if rule := *other.rule; rule != nil && isDryRun {
+			admission.Entries = append(admission.Entries, *cmp.Or(rule.DryRun, &rule.Entry))
+		} else if rule != nil {
+			admission.Entries = append(admission.Entries, rule.Entry)
+		}
 	}
-	if !where.OnNamespace && !d.byHostname && d.transport != Plaintext { // otherwise the entry is invalid
-		return fmt.Sprintf("add the entry %q to %s, which must declare that containerPort", entry, where)
+	if command := (*d.rule).Source.FormatAdmission(admission); command != "" {
+		return advice + ": " + command
 	}
-	return fmt.Sprintf("add the entry %q to %s", entry, where)
+	place := "a rule"
+	if isDryRun {
+		place = "a dry run"
+	}
+	advice += fmt.Sprintf(": write %q in %s for only this service", admitting, place)
+	if !e.Origin.OnNamespace && e.Port != call.Port && !d.byHostname && d.transport != Plaintext { // otherwise the entry is invalid
+		advice += ", whose pods must declare that containerPort"
+	}
+	return advice
 }
 
 // describeEntry returns an entry with its origin.

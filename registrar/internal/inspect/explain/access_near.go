@@ -1,7 +1,6 @@
 package explain
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -14,12 +13,11 @@ type nearMiss struct {
 	entry access.RequestEntry
 	// difference completes "nearly matches, but".
 	difference string
-	// suggest is as for describeDenial.
-	suggest func(word string) string
+	// fix is as for describeDenial.
+	fix string
 }
 
-// findNearMiss returns the most specific near miss of a refused request. Adding the caller to the deciding entry would admit
-// far more than that request.
+// findNearMiss returns the most specific near miss of a refused request.
 func findNearMiss(decision access.Decision, call access.Call) (nearMiss, bool) {
 	for _, r := range decision.Entry.Requests {
 		if r.Name() == decision.Request.Name() {
@@ -31,9 +29,7 @@ func findNearMiss(decision access.Decision, call access.Call) (nearMiss, bool) {
 		case isSimilarSpelling(r, call):
 			return describeSpelling(r, call), true
 		case r.Path != "/" && isExactSpelling(anyMethod, call):
-			return nearMiss{r, "the method is " + call.Method, func(word string) string {
-				return fmt.Sprintf("add the entry %q", fmt.Sprintf("%d %s %s=%s", call.Port, call.Method, r.Path, word))
-			}}, true
+			return nearMiss{r, "the method is " + call.Method, ""}, true
 		}
 	}
 	return nearMiss{}, false
@@ -55,17 +51,9 @@ func describeSpelling(r access.RequestEntry, call access.Call) nearMiss {
 		i++
 	}
 	if i >= min(len(written), len(sent)) || written[i] != "*" || sent[i] == "" || !endsAlike(written[i+1:], sent[i+1:]) {
-		return nearMiss{r, "admits only its exact spelling", func(string) string { return "use that entry's spelling" }}
+		return nearMiss{r, "admits only its exact spelling", "use that entry's spelling"}
 	}
-	shorter := access.RequestEntry{Method: r.Method, Path: strings.Join(written[:i], "/")}
-	return nearMiss{r, fmt.Sprintf(`"*" does not admit the segment %.100q`, sent[i]), func(word string) string {
-		const fix = `send only letters, digits, ._~:@+,=- and the escapes that "*" admits in that segment`
-		if shorter.Name() == "" { // that would be the whole port
-			return fix
-		}
-		shorter.Path = cmp.Or(shorter.Path, "/")
-		return fmt.Sprintf("%s, or add the entry %q, which admits every path below it", fix, fmt.Sprintf("%d %s=%s", call.Port, shorter.Name(), word))
-	}}
+	return nearMiss{r, fmt.Sprintf(`"*" does not admit the segment %.100q`, sent[i]), `send only letters, digits, ._~:@+,=- and the escapes that "*" admits in that segment`}
 }
 
 // endsAlike reports whether the segments after a "*" line up, so that the "*" stands for a single segment.

@@ -12,8 +12,6 @@ import (
 
 // judgeRequest is judgeEntry for a port with request entries.
 func (t callTarget) judgeRequest(d endpoint, e access.Entry, call access.Call) finding {
-	call = t.request.addTo(call)
-	call.IsRawTCP = (*d.rule).IsTCP
 	if lookupScheme(t.scheme).needsTCP && !call.IsRawTCP && d.transport != Plaintext {
 		return finding{
 			text: "accepts only HTTP because of the paths in " + describeEntry(e), result: denied,
@@ -42,25 +40,16 @@ func (t callTarget) judgeByEntry(d endpoint, decision access.Decision, call acce
 	if decision.Result == access.Allowed {
 		return finding{text: t.request.describe() + " is admitted by " + entry}
 	}
-	fix := formatAddition("that entry", r)
-	suggest := func(word string) string { return fmt.Sprintf(fix, word) }
+	var fix string
 	if !isExactSpelling(r, call) {
-		entry, fix = entry+", which also covers similar spellings", fix+", and use the entry's spelling"
+		entry, fix = entry+", which also covers similar spellings", "use that entry's spelling, and explain the call again"
 	} else if miss, ok := findNearMiss(decision, call); ok {
 		entry += fmt.Sprintf(" (%q nearly matches, but %s)", shortenEntry(miss.entry.Format(call.Port)), miss.difference)
-		suggest = miss.suggest
+		fix = miss.fix
 	}
-	denial := t.describeDenial(d, entry, suggest)
+	denial := t.describeDenial(d, entry, fix)
 	denial.text, denial.cause = t.request.describe()+" is "+denial.text, t.request.describe()+" from "+denial.cause
 	return denial.observe("%s from %s", t.request.describe(), denial.observation)
-}
-
-// formatAddition returns the format string of the advice to add a caller to entries. "none" must be an entry's only caller.
-func formatAddition(where string, entries ...access.RequestEntry) string {
-	if slices.ContainsFunc(entries, func(r access.RequestEntry) bool { return r.Callers.Equal(access.Callers{}) }) {
-		where += ` (in place of "none")`
-	}
-	return "add %s to " + where
 }
 
 // isExactSpelling reports whether the entry admits the request of a caller that it lists.
@@ -69,25 +58,23 @@ func isExactSpelling(r access.RequestEntry, call access.Call) bool {
 	return r.Path == "" || access.Rule{access.Entry{Port: call.Port}.WithRequests([]access.RequestEntry{r, {}})}.Decide(call).Result == access.Allowed
 }
 
-// denyUnjudged describes a denied call that would need every entry of the port, or that no entry admits.
+// denyUnjudged describes a denied call that would need every entry of the port, or that no entry admits. It never advises
+// adding the caller to every entry, which would open the paths that the rule is meant to close.
 func (t callTarget) denyUnjudged(d endpoint, decision access.Decision, call access.Call) finding {
-	var what string
+	var what, fix string
 	e := decision.Entry
-	fix := formatAddition("every entry of the port", e.Requests...)
 	switch {
 	case d.transport == Plaintext:
-		what = "plaintext"
+		what, fix = "plaintext", "call through the mesh"
 	case call.IsRawTCP:
-		what, fix = "raw TCP", fix+", or remove =tcp from "+annotation.KeyPorts
+		what, fix = "raw TCP", "if the port serves plain HTTP, remove =tcp from "+annotation.KeyPorts+"; otherwise remove the paths"
 	case decision.IsAmbiguous && call.OverridesMethod && e.HasMethods():
-		what, fix = "a request that overrides its method", "remove the header, or "+fix
+		what, fix = "a request that overrides its method", "remove the header"
 	case decision.IsAmbiguous:
-		what, fix = "an ambiguous path, such as one with a dot segment,", "normalize the path, or "+fix
+		what, fix = "an ambiguous path, such as one with a dot segment,", "normalize the path"
 	default:
 		entry := describeEntry(e)
-		denial := t.describeDenial(d, entry, func(word string) string {
-			return fmt.Sprintf(formatAddition("the entries for the requests that it sends", e.Requests...), word)
-		})
+		denial := t.describeDenial(d, entry, "")
 		denial.text = "denied by every entry of " + entry
 		return denial
 	}
@@ -97,7 +84,7 @@ func (t callTarget) denyUnjudged(d endpoint, decision access.Decision, call acce
 		cause = quoteEntry(e.Requests[i].Format(e.Port), e.Origin)
 	}
 	cause += " (" + what + " must pass every entry of the port)"
-	return t.describeDenial(d, cause, func(word string) string { return fmt.Sprintf(fix, word) })
+	return t.describeDenial(d, cause, fix)
 }
 
 // describeDependence lists the entries that admit the caller, and those that deny it.

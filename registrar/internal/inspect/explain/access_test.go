@@ -13,6 +13,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/setting"
 )
 
 type annotations = map[string]string
@@ -23,11 +24,15 @@ func newOpenPort() *explain.PortAccess { return &explain.PortAccess{Entry: acces
 // resolveRule returns the rule of a pod of the service payments.
 func resolveRule(t *testing.T, pod, namespace annotations) status.Access {
 	t.Helper()
-	a, err := annotation.ResolveAccess(annotation.AccessSource{Pod: pod, Namespace: namespace, Names: []string{"payments"}, Ports: []uint16{80, 8080, 9090}})
+	w := setting.Workload{
+		AccessSource: annotation.AccessSource{Pod: pod, Namespace: namespace, Names: []string{"payments"}, Ports: []uint16{80, 8080, 9090}},
+		Object:       model.ObjectRef{Kind: "Pod", Namespace: "default", Name: "payments-1"}, Owner: "Deployment payments",
+	}
+	a, err := annotation.ResolveAccess(w.AccessSource)
 	if err != nil || len(a.DryRunErrors) > 0 {
 		t.Fatal(err, a.DryRunErrors)
 	}
-	return status.Access{Rule: a.Rule, DryRun: a.DryRun, Service: "payments"}
+	return status.Access{Rule: a.Rule, DryRun: a.DryRun, Service: "payments", Source: w.SelectRuleSource()}
 }
 
 // forgetRules makes the rules of all pods unknown, and returns the pods that get the call.
@@ -58,11 +63,12 @@ func TestDeniedCall(t *testing.T) {
 	t.Parallel()
 	g := newGolden(t)
 	const (
-		denies = "fails [] the access rule of default/payments-1 denies ns/default/sa/checkout on port 9090 because of "
-		works  = "works [] default/checkout-7d9f reaches port 9090 of default/payments"
+		denies   = "fails [] the access rule of default/payments-1 denies ns/default/sa/checkout on port 9090 because of "
+		works    = "works [] default/checkout-7d9f reaches port 9090 of default/payments"
+		annotate = "to admit it: kubectl annotate --overwrite namespace default "
 	)
 	many := "ns/a/sa/b"
-	for i := range 200 {
+	for i := range 12 {
 		many += fmt.Sprint(" ns/shop/sa/a", i)
 	}
 	for _, tt := range []struct {
@@ -72,20 +78,21 @@ func TestDeniedCall(t *testing.T) {
 		{
 			annotations{annotation.KeyAllow: "9090=ns/shop/sa/a"},
 			nil,
-			denies + `"9090=ns/shop/sa/a" in inbound.aether.io/allow on the pod: to admit it, add ns/default/sa/checkout to that entry` + "\n",
+			denies + `"9090=ns/shop/sa/a" in inbound.aether.io/allow on the pod: to admit it: kubectl -n default patch deployment payments -p ` +
+				`'{"spec":{"template":{"metadata":{"annotations":{"inbound.aether.io/allow":"9090=ns/default/sa/checkout ns/shop/sa/a"}}}}}'` + "\n",
 			"access: 0 of 2 pods admit the caller\ndefault/payments-1 and default/payments-2: denied by \"9090=ns/shop/sa/a\" in",
 		},
 		{
 			annotations{annotation.KeyAllow: "9090=mesh"},
 			annotations{annotation.KeyAllowPrefix + "payments": "9090=none"},
-			denies + `"9090=none" in allow.inbound.aether.io/payments on the namespace: to admit it, change that entry to "9090=ns/default/sa/checkout"`, "",
+			denies + `"9090=none" in allow.inbound.aether.io/payments on the namespace: ` + annotate + `allow.inbound.aether.io/payments=9090=ns/default/sa/checkout`, "",
 		},
 		{
 			nil,
 			annotations{annotation.KeyAllow: "*=ns/ops/sa/*"},
-			denies + `"*=ns/ops/sa/*" in inbound.aether.io/allow on the namespace: to admit it, add the entry "9090=ns/ops/sa/* ns/default/sa/checkout" to allow.inbound.aether.io/payments on the namespace`, "",
+			denies + `"*=ns/ops/sa/*" in inbound.aether.io/allow on the namespace: ` + annotate + `'allow.inbound.aether.io/payments=9090=ns/default/sa/checkout ns/ops/sa/*'`, "",
 		},
-		{annotations{annotation.KeyAllow: "*=" + many}, nil, denies + `"*=ns/a/sa/b ns/shop`, `..." in inbound.aether.io/allow on the pod: to admit it, add an entry for port 9090 with the same callers and ns/default`},
+		{annotations{annotation.KeyAllow: "*=" + many}, nil, denies + `"*=ns/a/sa/b ns/shop`, `..." in inbound.aether.io/allow on the pod: to admit it: kubectl`},
 		{annotations{annotation.KeyStrict: "true"}, nil, works + withoutCalls, "admitted by inbound.aether.io/strict on the pod\n"},
 		{
 			annotations{annotation.KeyDryRun: "9090=ns/shop/sa/a"},
@@ -167,8 +174,10 @@ func TestInvalidRuleIsMentioned(t *testing.T) {
 func TestAdviceNeedsContainerPort(t *testing.T) {
 	t.Parallel()
 	f := newServiceFacts(t, "web:80")
-	setRules(&f, resolveRule(t, annotations{annotation.KeyAllow: "*=none"}, nil))
-	if a := newGolden(t).explain("wildcard", f); !strings.HasSuffix(a.Advice, "on the pod, which must declare that containerPort") {
+	rule := resolveRule(t, annotations{annotation.KeyAllow: "*=none"}, nil)
+	rule.Source.Ports = nil
+	setRules(&f, rule)
+	if a := newGolden(t).explain("wildcard", f); !strings.HasSuffix(a.Advice, "whose pods must declare that containerPort") {
 		t.Errorf("got the advice %q", a.Advice)
 	}
 }
@@ -188,11 +197,11 @@ func TestPlaintextAccess(t *testing.T) {
 		"strict": {
 			allow("80=anyone", keepFacts),
 			`fails [] the access rule of shop/web-1 denies plaintext from shop/client on port 8080 because of inbound.aether.io/strict on the pod: ` +
-				`to admit it, add the entry "8080=mesh 10.1.0.9/32" to inbound.aether.io/allow on the pod, or call through the mesh`, "",
+				`call through the mesh, or admit its address: kubectl`, `"80=anyone; 8080=mesh 10.1.0.9/32"`,
 		},
 		"listed":               {allow("8080=10.1.0.0/24", keepFacts), bypasses, "unless the network masquerades the source address 10.1.0.9"},
 		"no address":           {allow("8080=10.1.0.0/24", noAddress), bypasses, "the call's source address is unknown"},
-		"no address, no range": {allow("8080=mesh", noAddress), "fails", "add <source CIDR> to that entry"},
+		"no address, no range": {allow("8080=mesh", noAddress), "fails", "admit the caller's source address"},
 		"hairpin":              {allow("8080=10.1.0.0/24", func(f *explain.Facts) { f.Kube.Endpoints[0].Pod = f.Caller.Pod }), bypasses, "source address is unknown"},
 		"own address": {
 			allow("*=none", func(f *explain.Facts) { callAddress(f); f.Kube.Endpoints[0].Pod = f.Caller.Pod }), bypasses, "",

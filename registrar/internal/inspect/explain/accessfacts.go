@@ -8,6 +8,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/setting"
 )
 
 // PortAccess is the part of a pod's access rule that decides the call.
@@ -21,8 +22,9 @@ type PortAccess struct {
 	Problem string `json:"problem,omitempty"`
 	// Refusal is status.Access.HostnameRefusal, if the call is for a mesh hostname.
 	Refusal string `json:"refusal,omitempty"`
-	// Service is as in status.Access.
-	Service string `json:"service,omitempty"`
+	// Service and Source are as in status.Access.
+	Service string              `json:"service,omitempty"`
+	Source  *setting.RuleSource `json:"source,omitempty"`
 	// Invalid describes a mistake in the pod's current access annotations, which are then not in force.
 	Invalid string `json:"invalid,omitempty"`
 	// Limits is nil if the port has no settings.
@@ -106,7 +108,7 @@ func (f *Facts) LearnRules(node string, attachments []status.Attachment) {
 
 func (d endpoint) setRule(call access.Call, pod status.Attachment) {
 	a := pod.Access
-	rule := &PortAccess{Entry: a.Rule.Decide(call).Entry, Problem: a.Problem.String(), Service: a.Service, Limits: selectLimits(a, call.Port)}
+	rule := &PortAccess{Entry: a.Rule.Decide(call).Entry, Problem: a.Problem.String(), Service: a.Service, Source: a.Source, Limits: selectLimits(a, call.Port)}
 	rule.IsTCP = pod.FindProtocol(call.Port) == tcp
 	if i := slices.IndexFunc(pod.Problems, func(p status.Problem) bool { return p.Reason == model.ReasonInvalidAccess }); i >= 0 {
 		rule.Invalid = pod.Problems[i].Message.String()

@@ -1,0 +1,127 @@
+package setting
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/portolan-mesh/portolan/api/access"
+	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+)
+
+// RuleSource holds the annotations from which a pod's access rule is resolved. A command replaces a whole annotation, so it
+// must repeat the entries that the resolved rule does not show.
+type RuleSource struct {
+	// Pod and Owner are as Object and Owner in Workload.
+	Pod   model.ObjectRef `json:"pod"`
+	Owner string          `json:"owner,omitempty"`
+	// The other fields are as in annotation.AccessSource, with only the access keys that apply to the pod.
+	PodKeys       map[string]string `json:"podKeys,omitempty"`
+	NamespaceKeys map[string]string `json:"namespaceKeys,omitempty"`
+	Names         []string          `json:"names,omitempty"`
+	Aliases       []string          `json:"aliases,omitempty"`
+	Ports         []uint16          `json:"ports,omitempty"`
+}
+
+// SelectRuleSource returns the source of the pod's access rule.
+func (w Workload) SelectRuleSource() *RuleSource {
+	s := RuleSource{Pod: w.Object, Owner: w.Owner, PodKeys: maps.Clone(w.Pod), NamespaceKeys: maps.Clone(w.Namespace), Names: w.Names, Aliases: w.Aliases, Ports: w.Ports}
+	maps.DeleteFunc(s.PodKeys, func(key, _ string) bool { return !annotation.IsAccessKey(key) })
+	maps.DeleteFunc(s.NamespaceKeys, func(key, _ string) bool { return !annotation.IsAccessKey(key) || !w.Selects(key) })
+	return &s
+}
+
+// Admission asks that a port admit calls that it refuses.
+type Admission struct {
+	// Calls are for one port. There is at least one.
+	Calls []access.Call
+	// Entries decide that port at the service's pods. The command does not replace those that differ from the pod's entry.
+	Entries []access.Entry
+	// IsDryRun selects the dry run instead of the enforced rule.
+	IsDryRun bool
+}
+
+// FormatAdmission returns the command that applies AdmitCall to the pod's rule, on the pod template or the Namespace. It
+// changes no other port or service. It returns "" if s is nil, or if there is no such command.
+func (s *RuleSource) FormatAdmission(a Admission) string {
+	if s == nil || len(s.Names) == 0 {
+		return ""
+	}
+	before, err := s.resolveRule(a.IsDryRun)
+	port := a.Calls[0].Port
+	current := before.Find(port)
+	if err != nil {
+		return ""
+	}
+	wanted := current
+	for _, call := range a.Calls {
+		var ok bool
+		if wanted, ok = AdmitCall(wanted, call); !ok {
+			return ""
+		}
+	}
+	if wanted.HasSameCallers(current) { // the annotations have changed since the refusal
+		return ""
+	}
+	isUniform := !slices.ContainsFunc(a.Entries, func(e access.Entry) bool { return !e.HasSameCallers(current) })
+	k := s.chooseKey(current.Origin, isUniform, a.IsDryRun)
+	written, _ := access.Parse(k.Value, access.Origin{}) // the key may not exist yet
+	k.Value = access.Merge(access.Rule{wanted}, written).String()
+
+	// The pod may not declare the port, or its own keys may limit the key of an alias.
+	after, err := s.withKey(k).resolveRule(a.IsDryRun)
+	if err != nil || after.String() != access.Merge(access.Rule{wanted}, before).String() {
+		return ""
+	}
+	return k.formatCommand(k.Value)
+}
+
+func (s *RuleSource) resolveRule(isDryRun bool) (access.Rule, error) {
+	a, err := annotation.ResolveAccess(annotation.AccessSource{Pod: s.PodKeys, Namespace: s.NamespaceKeys, Names: s.Names, Aliases: s.Aliases, Ports: s.Ports})
+	if isDryRun {
+		return a.DryRun, err
+	}
+	return a.Rule, err
+}
+
+// chooseKey returns the key that gets a changed entry, with its current value. A key for the whole namespace would open other
+// services, so the key for the service overrides it. That key overrides the pods' own keys too, and so needs uniform pods.
+func (s *RuleSource) chooseKey(origin access.Origin, isUniform, isDryRun bool) Key {
+	k := Key{Object: s.Pod, Workloads: []Workload{{Owner: s.Owner}}}
+	values, allow, dryRun := s.PodKeys, annotation.KeyAllow, annotation.KeyDryRun
+	if name, isForService := annotation.CutServiceKey(origin.Key); isForService || origin.OnNamespace && isUniform {
+		name = cmp.Or(name, s.chooseName())
+		k.Object = model.ObjectRef{Kind: kindNamespace, Name: s.Pod.Namespace}
+		values, allow, dryRun = s.NamespaceKeys, annotation.KeyAllowPrefix+name, annotation.KeyDryRunPrefix+name
+	}
+	k.Name, k.Value = allow, values[allow]
+	if isDryRun {
+		k.Name, k.Value = dryRun, cmp.Or(values[dryRun], k.Value)
+	}
+	return k
+}
+
+// chooseName prefers a name that has a key, because a key for another name would displace the key of an alias.
+func (s *RuleSource) chooseName() string {
+	for _, name := range slices.Concat(s.Names, s.Aliases) {
+		if s.NamespaceKeys[annotation.KeyAllowPrefix+name] != "" {
+			return name
+		}
+	}
+	return s.Names[0]
+}
+
+// withKey returns a copy in which the key is set.
+func (s *RuleSource) withKey(k Key) *RuleSource {
+	edited := *s
+	target := &edited.PodKeys
+	if k.isOnNamespace() {
+		target = &edited.NamespaceKeys
+	}
+	values := map[string]string{}
+	maps.Copy(values, *target)
+	values[k.Name] = k.Value
+	*target = values
+	return &edited
+}
