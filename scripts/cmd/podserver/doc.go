@@ -2,6 +2,7 @@
 // tests:
 //
 //	podserver serve --name payments-1 http:8080 h2:9090,delay=3s tcp:5432
+//	podserver serve --name web-1 http:8080,needs=http://catalog/ http:8081,fail=3
 //	podserver get [-n 200 -c 8] http://payments.aether.internal/
 //	podserver get -until-eof -rate 50 http://payments.aether.internal/
 //	podserver grpc payments.aether.internal:9090

@@ -10,7 +10,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/port"
 )
 
-// listenSpec is one server of the pod: protocol:port[,delay=D][,bind=ADDR][,v6only].
+// listenSpec is one server of the pod: protocol:port[,delay=D][,bind=ADDR][,v6only][,needs=URL][,fail=PERCENT].
 type listenSpec struct {
 	protocol port.Protocol
 	number   uint16
@@ -20,6 +20,10 @@ type listenSpec struct {
 	bind string
 	// v6only disables IPv4 connections.
 	v6only bool
+	// needs is a URL that an HTTP server calls for each request. It responds with 500 unless that call succeeds.
+	needs string
+	// failPercent is the share of requests to which an HTTP server responds with 500 by itself.
+	failPercent uint64
 }
 
 // network returns the network for net.Listen.
@@ -64,8 +68,14 @@ func parseListenSpec(arg string) (listenSpec, error) {
 			spec.bind = value
 		case "v6only":
 			spec.v6only = true
+		case "needs":
+			spec.needs = value
+		case "fail":
+			if spec.failPercent, err = strconv.ParseUint(value, 10, 64); err != nil || spec.failPercent > 100 {
+				return listenSpec{}, fmt.Errorf("%q: fail=%s: want a percentage from 0 to 100", arg, value)
+			}
 		default:
-			return listenSpec{}, fmt.Errorf("%q: unknown option %q: want delay, bind or v6only", arg, key)
+			return listenSpec{}, fmt.Errorf("%q: unknown option %q: want delay, bind, v6only, needs or fail", arg, key)
 		}
 	}
 	return spec, nil

@@ -49,7 +49,7 @@ type command struct {
 
 func listCommands() []command {
 	return []command{
-		{"serve", "PROTOCOL:PORT[,delay=3s][,bind=ADDRESS]...", "serve http, h2 or tcp ports", serveCommand},
+		{"serve", "PROTOCOL:PORT[,delay=3s][,bind=ADDRESS][,needs=URL][,fail=PERCENT]...", "serve http, h2 or tcp ports", serveCommand},
 		{"get", "URL...", "send HTTP requests and count the responses", getCommand},
 		{"grpc", "HOST:PORT", "call the gRPC health service", grpcCommand},
 		{"call", "PROTOCOL://HOST[:PORT][/PATH]?rate=N[&hold=2s][&every=1s][&calls=N][&open=N][&fresh=true][&header=NAME]...", "call servers at a steady rate and print every call", callCommand},

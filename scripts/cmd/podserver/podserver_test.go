@@ -39,6 +39,7 @@ func TestParseListenSpec(t *testing.T) {
 		{name: "unknown protocol", arg: "udp:53", wantErr: `unknown protocol "udp"`},
 		{name: "bad port", arg: "http:0", wantErr: `port "0": must not be 0`},
 		{name: "bad delay", arg: "http:80,delay=soon", wantErr: `invalid duration "soon"`},
+		{name: "bad percentage", arg: "http:80,fail=101", wantErr: `fail=101: want a percentage`},
 		{name: "unknown option", arg: "http:80,tls=yes", wantErr: `unknown option "tls"`},
 	}
 	for _, tt := range tests {
@@ -57,6 +58,20 @@ func TestParseListenSpec(t *testing.T) {
 				t.Errorf("parseListenSpec(%q) (-want +got):\n%s", tt.arg, diff)
 			}
 		})
+	}
+}
+
+// A server fails an exact share of its requests, and a server that needs it fails the same requests.
+func TestFailures(t *testing.T) {
+	t.Parallel()
+	loopback, ports := freeAddress(t)
+	startServers(t, "http:"+ports[0]+",fail=3,bind="+loopback, "http:"+ports[1]+",needs=http://"+loopback+":"+ports[0]+"/,bind="+loopback)
+	for _, number := range ports[:2] {
+		var stdout bytes.Buffer
+		code := run(t.Context(), []string{"get", "-n", "100", "http://" + loopback + ":" + number + "/"}, &stdout, io.Discard)
+		if code != 0 || !strings.Contains(stdout.String(), `{"200 p1:`+number+`":97,"500":3}`) {
+			t.Errorf("exit %d: %s", code, &stdout)
+		}
 	}
 }
 

@@ -64,7 +64,7 @@ func servePort(ctx context.Context, log *slog.Logger, spec listenSpec, from answ
 		return serveTCP(ctx, log, listener, from)
 	}
 	server := &http.Server{
-		Handler:           newHTTPHandler(log, from),
+		Handler:           addFailures(newHTTPHandler(log, from), spec),
 		Protocols:         new(http.Protocols),
 		ReadHeaderTimeout: 30 * time.Second,
 	}
