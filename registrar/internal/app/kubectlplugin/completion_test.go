@@ -9,7 +9,7 @@ import (
 )
 
 // Under the completer's name, the plugin prints what kubectl expects: one choice per line, and then cobra's directive,
-// which is 0 to complete file names and 4 not to.
+// which is 0 to complete file names, 4 not to, and 6 to also append no space.
 func TestCompleter(t *testing.T) {
 	t.Parallel()
 	program := writeKubectl(t, `
@@ -18,8 +18,13 @@ case "$*" in
 "get namespaces -o name") printf 'namespace/%s\n' default shop ;;
 "--kubeconfig=k --context=dev get nodes -o name") printf 'node/%s\n' node1 node2 ;;
 "get deployments,statefulsets,daemonsets -n shop -o name") printf '%s\n' deployment.apps/web statefulset.apps/db ;;
-"get pods -o name") echo pod/web-1 ;;
-"get pods -n shop -o name") printf 'pod/%s\n' checkout-1 payments-1 ;;
+"get deployments,statefulsets,daemonsets,pods -o name") echo pod/web-1; echo 'Error from server (Forbidden): deployments' >&2; exit 1 ;;
+"get deployments,statefulsets,daemonsets,pods -n shop -o name") printf '%s\n' deployment.apps/payments pod/checkout-1 pod/payments-1 ;;
+"get deployments,statefulsets,daemonsets,services -n shop -o name") printf '%s\n' deployment.apps/web service/cart service/web ;;
+"get services -n shop -o name") printf 'service/%s\n' cart web ;;
+"get deploy -n shop -o name") printf 'deployment.apps/%s\n' payments web ;;
+"get sa -n shop -o name") printf 'serviceaccount/%s\n' default web ;;
+"get nodes -o name") echo node/node1 ;;
 *) echo pod/partial; echo "connection refused" >&2; exit 1 ;;
 esac`)
 	for line, want := range map[string]string{
@@ -33,11 +38,24 @@ esac`)
 		"check --mesh-namespace=d":             "default :4",
 		"--context dev status --kubeconfig k ": "node1 node2 :4",
 		"explain ":                             "web-1 :4",
-		"explain -n shop pay":                  "payments-1 :4",
-		"fault -n shop pay":                    "payments-1 :4",
-		"outside -n shop ":                     "web db :4",
+		"explain -n shop pay":                  "payments payments-1 :4",
+		"explain shop/c":                       "shop/checkout-1 :4",
+		"explain -n shop web ":                 "cart web :4",
+		"explain shop/web c":                   "cart :4",
+		"explain -n shop web cart ":            ":4",
+		"fault -n shop pay":                    "payments payments-1 :4",
+		"tap -n shop deploy/":                  "deploy/payments deploy/web :4",
+		"tap -n other shop/":                   ":4",
+		"reconnect -n shop sa/w":               "sa/web :4",
+		"outside -n shop ":                     "db web :4",
+		"access -n shop ":                      "db web :4",
+		"access -n shop web ":                  ":4",
+		"top -n shop ":                         "cart web :4",
 		"fault --from ":                        "mesh :4",
-		"explain web-1 ":                       ":4",
+		"fault --from n":                       "ns/default/sa/ ns/shop/sa/ :6",
+		"fault --from ns/s":                    "ns/shop/sa/ :6",
+		"fault -n other --from ns/shop/sa/":    "ns/shop/sa/default ns/shop/sa/web :4",
+		"ca rotate --skip-node ":               "node1 :4",
 		"explain --context unreachable ":       ":4",
 		"check ":                               ":4",
 		"check --kubeconfig ":                  ":0",

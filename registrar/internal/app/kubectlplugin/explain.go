@@ -19,7 +19,7 @@ func newExplainCommand(s process.Streams, c *kubectl.Cluster) *cobra.Command {
 	var namespace string
 	var options report.ExplainOptions
 	cmd := &cobra.Command{
-		Use: report.ExplainUsage, Short: report.ExplainSummary, Args: cobra.ExactArgs(2), ValidArgsFunction: completeFirstArgument(c, "pods"),
+		Use: report.ExplainUsage, Short: report.ExplainSummary, Args: cobra.ExactArgs(2),
 		Long: "Follows a call from a pod, and prints the first problem on its path and how to fix it.\n\n" + report.ExplainHelp + "\n\nCALLER can also be any WORKLOAD.\n" + workloadHelp,
 		Example: "  kubectl portolan explain checkout-7d9f payments:9090\n" +
 			"  kubectl portolan explain -n shop deploy/orders http://payments.shop.aether.internal/charge",

@@ -35,7 +35,6 @@ func newFaultCommand(s process.Streams, c *kubectl.Cluster) *cobra.Command {
 			"The command needs permission to get the workload, and to get, list and patch pods.",
 		Example: "  kubectl portolan fault -n shop deploy/payments --port 8080 --from ns/shop/sa/web --abort 503 --percent 20 --for 10m\n" +
 			"  kubectl portolan fault -n shop deploy/payments --port 8080 --from mesh --delay 2s\n  kubectl portolan fault -n shop deploy/payments --clear",
-		ValidArgsFunction: completeFirstArgument(c, "pods"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := edit.readFlags(cmd.Flags(), time.Now()); err != nil {
 				return err
@@ -82,7 +81,7 @@ func newFaultCommand(s process.Streams, c *kubectl.Cluster) *cobra.Command {
 	f.String("delay", "", "hold each request for this `duration`, at most 5m, before the application or --abort responds")
 	f.String("percent", "100", "the `share` of those callers' requests that get the fault, from 1 to 100")
 	f.String("for", "5m", "the `duration` after which the fault expires, at most 24h")
-	completeFlag(cmd, "from", completeValues(string(annotation.FromMesh)))
+	completeFlag(cmd, "from", completeCallers(c))
 	return cmd
 }
 

@@ -20,9 +20,8 @@ func newReconnectCommand(s process.Streams, c *kubectl.Cluster) *cobra.Command {
 	var o report.ReconnectOptions
 	cmd := &cobra.Command{
 		Use: report.ReconnectUsage, Short: report.ReconnectSummary, Long: report.ReconnectHelp + "\n\nCLIENT can also be any WORKLOAD that selects the pods of only one workload.\n" + workloadHelp,
-		Args:              cobra.MaximumNArgs(1),
-		Example:           "  kubectl portolan reconnect -A --dry-run\n  kubectl portolan reconnect -n shop deploy/checkout",
-		ValidArgsFunction: completeFirstArgument(c, "pods"),
+		Args:    cobra.MaximumNArgs(1),
+		Example: "  kubectl portolan reconnect -A --dry-run\n  kubectl portolan reconnect -n shop deploy/checkout",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			result, err := reconnectWorkload(withProgress(cmd.Context(), s), c, &o, args)
 			if err != nil {

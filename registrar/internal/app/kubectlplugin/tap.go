@@ -55,7 +55,6 @@ func newTapCommand(s process.Streams, c *kubectl.Cluster) *cobra.Command {
 			"to get the workload, to get and list pods, and to create pods/portforward.",
 		Example: "  kubectl portolan tap -n shop deploy/payments --failed\n  kubectl portolan tap -n shop svc/payments --slower-than 500ms\n" +
 			"  kubectl portolan tap -n shop -l app=web --path /orders -o json",
-		ValidArgsFunction: completeFirstArgument(c, "pods"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := o.Complete(); err != nil {
 				return err
