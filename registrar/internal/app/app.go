@@ -38,13 +38,12 @@ func newCommand(s process.Streams) *cobra.Command {
 	}
 	federation := cli.NewFederationCommand(s)
 	federation.AddCommand(federator.NewCommand(s))
-	root.AddCommand(
-		daemon.NewCommand(s), dnsserver.NewCommand(s), signer.NewCommand(s), controller.NewCommand(s), federation,
-		cli.NewBootstrapCommand(s), cli.NewEnvoyCommand(s), cli.NewInstallCommand(s), cli.NewUninstallCommand(s),
-		cli.NewStatusCommand(s), cli.NewExplainCommand(s), cli.NewCheckCommand(s), cli.NewConsoleCommand(s),
-		cli.NewAccessCommand(s), cli.NewOutsideCommand(s), cli.NewReconnectCommand(s), cli.NewTapCommand(s), cli.NewCACommand(s),
-		newVersionCommand(s), controller.NewPreDeleteCommand(),
-	)
+	process.AddGroup(root, "Troubleshooting", cli.NewCheckCommand(s), cli.NewExplainCommand(s), cli.NewStatusCommand(s))
+	process.AddGroup(root, "Traffic", cli.NewAccessCommand(s), cli.NewConsoleCommand(s), cli.NewOutsideCommand(s), cli.NewTapCommand(s))
+	process.AddGroup(root, "Management", cli.NewCACommand(s), federation, cli.NewReconnectCommand(s))
+	process.AddGroup(root, "Server", daemon.NewCommand(s), dnsserver.NewCommand(s), signer.NewCommand(s), controller.NewCommand(s))
+	process.AddGroup(root, "Node Setup", cli.NewBootstrapCommand(s), cli.NewEnvoyCommand(s), cli.NewInstallCommand(s), cli.NewUninstallCommand(s))
+	root.AddCommand(newVersionCommand(s), controller.NewPreDeleteCommand())
 	return root
 }
 

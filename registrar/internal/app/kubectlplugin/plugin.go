@@ -71,11 +71,10 @@ func NewCommand(s process.Streams, program string) *cobra.Command {
 	f.StringVar(&c.Context, "context", "", "name of the kubeconfig context (default: the current context)")
 	f.StringVar(&c.Namespace, "mesh-namespace", model.DefaultMeshNamespace, "namespace of the mesh's own pods")
 	f.Var((*requestTimeout)(&c.Timeout), "request-timeout", "timeout for each request, such as 30s (default: 20s for a registrar, none for the API server)")
-	root.AddCommand(
-		newExplainCommand(s, c), newStatusCommand(s, c), newCheckCommand(s, c), newConsoleCommand(s, c),
-		newAccessCommand(s, c), newOutsideCommand(s, c), newVersionCommand(s, c), newTopCommand(s, c),
-		newLintCommand(s), newReconnectCommand(s, c), newTapCommand(s, c), newCACommand(s, c), newFaultCommand(s, c),
-	)
+	process.AddGroup(root, "Troubleshooting", newCheckCommand(s, c), newExplainCommand(s, c), newLintCommand(s), newStatusCommand(s, c))
+	process.AddGroup(root, "Traffic", newAccessCommand(s, c), newConsoleCommand(s, c), newOutsideCommand(s, c), newTapCommand(s, c), newTopCommand(s, c))
+	process.AddGroup(root, "Management", newCACommand(s, c), newFaultCommand(s, c), newReconnectCommand(s, c))
+	root.AddCommand(newVersionCommand(s, c))
 	for _, cmd := range root.Commands() {
 		cmd.Args = withUsage(cmd.Args)
 		if slices.Contains([]string{"check", "status", "console"}, cmd.Name()) {

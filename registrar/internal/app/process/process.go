@@ -45,6 +45,15 @@ func Execute(cmd *cobra.Command, args []string, stdout, stderr io.Writer) int {
 	return 0
 }
 
+// AddGroup adds subcommands, which the help lists under this title.
+func AddGroup(root *cobra.Command, title string, commands ...*cobra.Command) {
+	root.AddGroup(&cobra.Group{ID: title, Title: title + " Commands:"})
+	for _, cmd := range commands {
+		cmd.GroupID = title
+	}
+	root.AddCommand(commands...)
+}
+
 // Streams holds the process's standard output and standard error.
 type Streams struct{ Out, Err io.Writer }
 
