@@ -15,6 +15,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/app/process"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/audit"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/kubectl"
 )
@@ -158,7 +159,7 @@ func describeInjected(f annotation.Fault, s podSelection, changed []string, isSe
 	if len(changed) < len(s.pods) {
 		target = fmt.Sprintf("only %d of the %d pods of %s", len(changed), len(s.pods), target)
 	}
-	command := slices.Concat([]string{"kubectl portolan fault"}, s.cluster.ListFlags(), []string{"-n", s.namespace, argument})
+	command := audit.JoinForShell(slices.Concat([]string{"kubectl", "portolan", "fault"}, s.cluster.ListFlags(), []string{"-n", s.namespace}))
 	return fmt.Sprintf("%d%% of the requests from %s to port %d of %s now %s.\nuntil: %s\npods:  %s\nclear: %s --port %[3]d --clear",
-		f.Percent, callers, f.Port, target, strings.Join(effects, " and then "), f.Until.Format(time.RFC3339), strings.Join(changed, ", "), strings.Join(command, " "))
+		f.Percent, callers, f.Port, target, strings.Join(effects, " and then "), f.Until.Format(time.RFC3339), strings.Join(changed, ", "), command+" "+argument)
 }

@@ -71,6 +71,9 @@ func NewCommand(s process.Streams, program string) *cobra.Command {
 	f.StringVar(&c.Context, "context", "", "name of the kubeconfig context (default: the current context)")
 	f.StringVar(&c.Namespace, "mesh-namespace", model.DefaultMeshNamespace, "namespace of the mesh's own pods")
 	f.Var((*requestTimeout)(&c.Timeout), "request-timeout", "timeout for each request, such as 30s (default: 20s for a registrar, none for the API server)")
+	addImpersonationFlag(f, c, "as", "`user` or ServiceAccount to impersonate in every request, as in kubectl")
+	addImpersonationFlag(f, c, "as-group", "`group` to impersonate with --as; can be repeated")
+	addImpersonationFlag(f, c, "as-uid", "`UID` to impersonate with --as")
 	process.AddGroup(root, "Troubleshooting", newCheckCommand(s, c), newExplainCommand(s, c), newLintCommand(s), newStatusCommand(s, c))
 	process.AddGroup(root, "Traffic", newAccessCommand(s, c), newConsoleCommand(s, c), newOutsideCommand(s, c), newTapCommand(s, c), newTopCommand(s, c))
 	process.AddGroup(root, "Management", newCACommand(s, c), newFaultCommand(s, c), newReconnectCommand(s, c))
@@ -84,6 +87,17 @@ func NewCommand(s process.Streams, program string) *cobra.Command {
 	addCompletions(root, c)
 	root.SetFlagErrorFunc(explainFlagError)
 	return root
+}
+
+// addImpersonationFlag adds a flag that is passed on to kubectl.
+func addImpersonationFlag(f *pflag.FlagSet, c *kubectl.Cluster, name, usage string) {
+	f.Func(name, usage, func(value string) error {
+		if value == "" { // kubectl would ignore it, and use the user's own permissions
+			return errors.New("must not be empty")
+		}
+		c.Impersonation = append(c.Impersonation, "--"+name+"="+value)
+		return nil
+	})
 }
 
 // withUsage adds the command's usage line to the error for a wrong number of arguments.

@@ -101,7 +101,7 @@ func (d *draft) addCommand(kubectlFlags []string) {
 		p.compareWithEnforced(d.rule.Find(p.Number))
 	}
 	d.Key, d.Value = annotation.KeyAllowPrefix+d.Service, d.rule.String()
-	d.Command = joinForShell(slices.Concat([]string{"kubectl"}, kubectlFlags, []string{"annotate", "namespace", d.Namespace, "--overwrite", d.Key + "=" + d.Value}))
+	d.Command = JoinForShell(slices.Concat([]string{"kubectl"}, kubectlFlags, []string{"annotate", "namespace", d.Namespace, "--overwrite", d.Key + "=" + d.Value}))
 }
 
 func (p *Proposal) addProblem(format string, args ...any) {
@@ -205,8 +205,8 @@ func (s Service) listWarnings(trustDomain string) []string {
 	return warnings
 }
 
-// joinForShell returns the words as a POSIX shell command.
-func joinForShell(words []string) string {
+// JoinForShell returns the words as a POSIX shell command.
+func JoinForShell(words []string) string {
 	const plain = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_=./:@"
 	quoted := slices.Clone(words)
 	for i, word := range words {

@@ -23,6 +23,8 @@ type Cluster struct {
 	// Program is the kubectl binary. Kubeconfig and Context are passed to its flags, and may be empty.
 	Program             string
 	Kubeconfig, Context string
+	// Impersonation holds the flags --as, --as-group and --as-uid with their values.
+	Impersonation []string
 	// Namespace contains the mesh's own pods.
 	Namespace string
 	// Timeout limits each run of kubectl. If it is 0, only the registrars' responses have a limit, of 20 seconds.
@@ -176,7 +178,7 @@ func (c *Cluster) CurrentNamespace(ctx context.Context) (string, error) {
 	return cmp.Or(namespace, "default"), nil
 }
 
-// ListFlags returns the flags that make kubectl use this cluster.
+// ListFlags returns the flags that make kubectl use this cluster as this user. Every run of kubectl must have them.
 func (c *Cluster) ListFlags() []string {
 	var flags []string
 	if c.Kubeconfig != "" {
@@ -185,7 +187,7 @@ func (c *Cluster) ListFlags() []string {
 	if c.Context != "" {
 		flags = append(flags, "--context="+c.Context)
 	}
-	return flags
+	return append(flags, c.Impersonation...)
 }
 
 // Output runs kubectl and returns its standard output, which is valid even with an *ExitError.
