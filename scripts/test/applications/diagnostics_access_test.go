@@ -25,7 +25,7 @@ func (s *diagnosedShop) checkAccessDiagnostics(t *testing.T) {
 		s.awaitCommand(t, "explain client "+target, 2, "(^|: )the access rule of shop/web-. denies ns/shop/sa/shop"+entry+"to admit it"+command+"ns/shop/sa/shop'")
 		s.awaitCommand(t, "explain web-3 "+target, 2, "(^|: )the access rule of shop/web-. denies plaintext from shop/web-3"+entry+".* admit its address"+command+outside.IP().String()+"/32'")
 	}
-	s.awaitCommand(t, "explain client web", 2, "^web is the Kubernetes Service shop/web: calls fail at 2 of 3 pods")
+	s.awaitCommand(t, "explain client web", 2, "^web is the Kubernetes Service shop/web: calls are denied at 2 of 3 pods")
 	s.awaitCommand(t, "explain named "+address, 2, "denies plaintext from default/named")
 	s.awaitCommand(t, "explain client secure:6379", 0, `would deny ns/shop/sa/shop on port 6379 because of "6379=none" in `+dryRun)
 	s.awaitCommand(t, "status", 0, `access rule: 8080=ns/ops/sa/\* dry run: 6379=none`)

@@ -3,6 +3,7 @@ package explain
 import (
 	"cmp"
 	"fmt"
+	"net/http"
 	"slices"
 
 	"github.com/portolan-mesh/portolan/api/access"
@@ -45,7 +46,12 @@ func (t callTarget) checkAccess() []finding {
 	case len(denials) > 0:
 		s.result, s.observation, s.cause, s.advice = denied, denials[0].observation, denials[0].cause, denials[0].advice
 		if len(denials) < len(destinations) {
-			s.cause = fmt.Sprintf("calls fail at %d of %d pods: %s", len(denials), len(destinations), s.cause)
+			s.scope = "some calls are denied"
+			// Only an idempotent request is retried after the mesh's own 403.
+			if t.request.isIdempotent && t.request.countRetries(http.StatusForbidden) >= len(denials) && len(doubts) == 0 {
+				s.result, s.scope = warned, retriesSucceed
+			}
+			s.cause = fmt.Sprintf("calls are denied at %d of %d pods: %s", len(denials), len(destinations), s.cause)
 		}
 	case len(warnings) > 0:
 		return []finding{s, {step: accessStep, result: dryRunDenied, observation: warnings[0].observation, cause: warnings[0].cause, advice: warnings[0].advice}}

@@ -138,14 +138,14 @@ func TestUnknownRule(t *testing.T) {
 	for _, attachments := range [][]status.Attachment{{pod, leaving}, {leaving, pod}} {
 		forgetRules(&f)
 		f.LearnRules("node2", attachments)
-		want("fails [] calls fail at 1 of 2 pods: the access rule of default/payments-2 denies")
+		want("fails [] calls are denied at 1 of 2 pods: the access rule of default/payments-2 denies")
 	}
 
 	there := f
 	there.Node, there.Pods = "node2", f.Pods[1:2]
 	f = newWorkingFacts(t, "payments:9090")
 	f.Learn(there)
-	want("fails [] calls fail at 1 of 2 pods")
+	want("fails [] calls are denied at 1 of 2 pods")
 
 	f = newWorkingFacts(t, "payments:9090")
 	f.Service.Peer = "mesh-b"

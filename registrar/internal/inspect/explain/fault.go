@@ -28,10 +28,11 @@ func (t callTarget) findFault(d endpoint) *annotation.Fault {
 	return f
 }
 
-// checkFaults names the faults that the call gets. It fails if a pod aborts every request, as it does if one pod denies the call.
+// checkFaults names the faults that the call gets. It fails only if every pod aborts every request.
 func (t callTarget) checkFaults() finding {
 	s, notes, count := finding{step: faultStep}, podNotes{}, 0
 	destinations := t.listDestinations()
+	var aborts []annotation.Fault
 	for _, d := range destinations {
 		f := t.findFault(d)
 		if f == nil {
@@ -41,15 +42,15 @@ func (t callTarget) checkFaults() finding {
 		notes.add(d.Pod, quoteEntry(f.String(), setting.GetFaultOrigin()))
 		if miss, _ := t.explainMiss(d); miss != "" {
 			notes.add(d.Pod, "it misses the call, because "+miss)
+		} else if f.Abort > 0 {
+			aborts = append(aborts, *f)
 		}
 		effect := describeEffect(*f)
 		cause := fmt.Sprintf("an injected fault at %s %s until %s", d.Pod, effect, f.Until.Format(timeFormat))
 		switch miss, fix := t.explainMiss(d); {
-		case s.fails() || s.advice != "" && (miss != "" || f.Abort == 0 || f.Percent < 100): // an earlier pod's finding says as much
+		case s.advice != "" && (miss != "" || f.Abort == 0 || len(aborts) > 1): // an earlier pod's finding says as much
 		case miss != "":
 			s = s.warn("the injected fault at "+d.Pod+" misses the call, because "+miss, "").suggest(fix).observe("an injected fault misses it, because %s", miss)
-		case f.Abort > 0 && f.Percent == 100:
-			s = s.fail(cause, t.suggestClearing(d, *f)).observe("an injected fault %s", effect)
 		default:
 			s = s.warn(cause, t.suggestClearing(d, *f)).observe("an injected fault %s", effect)
 		}
@@ -60,7 +61,33 @@ func (t callTarget) checkFaults() finding {
 	if s.advice != "" && count < len(destinations) {
 		s.observation += fmt.Sprintf(" at %d of %d pods", count, len(destinations))
 	}
+	switch {
+	case len(aborts) == 0:
+	case len(aborts) < len(destinations):
+		s.scope = t.describeAborts(aborts)
+		s.cause = s.scope + ", because " + s.cause
+	case !slices.ContainsFunc(aborts, func(f annotation.Fault) bool { return f.Percent < 100 }):
+		s.result = failed
+	}
 	return s
+}
+
+const retriesSucceed = "retries reach another pod"
+
+// describeAborts says what becomes of the calls if only some pods abort requests. aborts has the fault of each such pod.
+func (t callTarget) describeAborts(aborts []annotation.Fault) string {
+	result := retriesSucceed
+	for _, f := range aborts {
+		switch retries := t.request.countRetries(f.Abort); {
+		case retries == 0 && t.isSticky && f.Percent == 100:
+			return "some sessions always fail"
+		case retries == 0:
+			return "some calls fail"
+		case retries < len(aborts) || f.Delay > 0 && t.request.rule.TotalTimeout() > 0:
+			result = "retries may not suffice"
+		}
+	}
+	return result
 }
 
 func describeEffect(f annotation.Fault) string {

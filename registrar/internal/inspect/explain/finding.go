@@ -20,7 +20,7 @@ type finding struct {
 	mention mention
 	// namesTarget is set if cause already says what a short target means.
 	namesTarget bool
-	// scope names a route's backend and its share, if the finding concerns only that share of the calls.
+	// scope opens the summary if the finding concerns only some calls, such as the share of a route's backend.
 	scope string
 }
 

@@ -29,6 +29,7 @@ func (r *Routing) checkMirrors(rule *model.RouteRule, request Request) (found []
 		tr, copied := &tracer{}, *r.Backends[name]
 		// The recent calls are those that the caller has sent there itself, because its node counts no copies.
 		copied.Request, copied.Evidence = request, Evidence{}
+		copied.Request.rule = nil // its retries do not apply to copies
 		tr.traceCall(copied)
 		if i := slices.IndexFunc(tr.findings, finding.fails); i >= 0 {
 			s := finding{step: mirrorStep, text: "copies do not reach " + name, mention: unlessFails}.observe("its copies do not reach the mirror %s", m.BackendRef)

@@ -24,6 +24,9 @@ type Request struct {
 	Method, Path string
 	// Headers is as in routes.Request.
 	Headers map[string][]string
+	// rule is the route's rule that has sent the request to a backend, or nil. isIdempotent is set together with it.
+	rule         *model.RouteRule
+	isIdempotent bool
 }
 
 // ParseRequest combines the path of a target with a method and with headers of the form "Name: value".
@@ -62,14 +65,24 @@ func (r Request) complete(caller Caller, call Call) routes.Request {
 
 // forward returns what a backend's access rule sees of the request. That is unknown if the route rewrites the path.
 func (r Request) forward(rule *model.RouteRule) Request {
+	r.rule, r.isIdempotent = rule, slices.Contains(model.IdempotentMethods(), cmp.Or(r.Method, http.MethodGet))
 	if rule.Rewrite != nil {
-		return Request{}
+		return Request{rule: rule, isIdempotent: r.isIdempotent}
 	}
 	r.Headers = maps.Clone(r.Headers)
 	maps.DeleteFunc(r.Headers, func(name string, _ []string) bool {
 		return name != access.UpgradeHeader && !slices.Contains(access.MethodOverrideHeaders(), name)
 	})
 	return r
+}
+
+// countRetries returns how often the route retries the request after this status. Each retry prefers a pod that the request
+// has not tried, even with sticky sessions.
+func (r Request) countRetries(code uint32) int {
+	if r.rule == nil || r.rule.Retry == nil || !slices.Contains(r.rule.Retry.Codes, code) {
+		return 0
+	}
+	return int(r.rule.Retry.Attempts)
 }
 
 // addTo adds the request to a call, unless the user gave neither a method nor a path.

@@ -35,6 +35,8 @@ type callTarget struct {
 	isRouted     bool
 	// obeysHeaders is true if a request's headers can choose another service, or some of the pods.
 	obeysHeaders bool
+	// isSticky is true if a session key chooses the pod.
+	isSticky bool
 	// fullName is the target in a form that means the same on every node and in every namespace.
 	fullName string
 	// peer is the mesh that exports the service, or to which the port has failed over. It is empty for a target in this mesh.
@@ -112,6 +114,9 @@ func newCallTarget(f Facts) callTarget {
 	}
 	t := convert(f)
 	t.request, t.scheme, t.now = f.Request, f.Call.Scheme, f.Time
+	if f.Balancing != nil {
+		_, t.isSticky = f.Balancing.Algorithm.SessionKey()
+	}
 	t.isRouted = f.Routing != nil && t.explainUnrouted() == ""
 	if failover := f.GetFailover(); failover.IsActive() && !t.bypassesEnvoy && !t.isRouted { // routes decide first
 		t.failOver(failover)
