@@ -70,7 +70,7 @@ func TestToolsAgreeWithCapture(t *testing.T) {
 	c.awaitPlugin(t, 0, reconnect, "reset 2 plaintext connections")
 	c.kubectl(t, "-n", namespace, "rollout", "status", "--timeout=2m", "deploy/restarted")
 	compare(mutualTLS, 0, "with mutual TLS; the last")
-	awaitConsole("?namespace="+namespace, "Plaintext none")
+	awaitConsole("?namespace="+namespace, "Plaintext 0 ")
 	if out := c.awaitPlugin(t, 0, top, "server 9090"); strings.Contains(out, "plaintext") {
 		t.Errorf("top still reports plaintext:\n%s", out)
 	}

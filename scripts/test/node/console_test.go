@@ -29,7 +29,7 @@ func TestConsole(t *testing.T) {
 	load.Get(t, client, "-rate", "5", payments+":7777/")
 	load.Get(t, client, "-rate", "5", "-timeout", "500ms", payments+":9090/?hold=1h")
 	body := awaitPage(t, url,
-		`default/payments 8080 http 1/1 1 [0-9.]+/s none [0-9.]+ m?s [0-9.]+ m?s anyone`,
+		`default/payments 8080 http 1/1 1 [0-9.]+/s 0 [0-9.]+ m?s [0-9.]+ m?s anyone`,
 		`default/client → default/payments:7777 (no such port|no pod serves this name and port)`,
 		`failing default/client → default/payments:9090 [a-z ;]*the client gave up before a response arrived`,
 		`Latency, p95 [0-9.]+ m?s Slowest: default/payments:`,

@@ -102,7 +102,7 @@ func (s limitScene) checkWatchedLimit(t *testing.T) {
 		totals = append(totals, fmt.Sprintf(`shop/%s shop/watched:\d+ (as \S+ )?%s \S+ %d `, c.name, reason, c.limited.Load()))
 		counts = append(counts, fmt.Sprintf(`ns/shop/sa/%s +allowed +\d+ passed, %d of them limited`, c.name, c.limited.Load()))
 	}
-	text := page.ExtractText(awaitPage(t, startConsole(t, s.node)+"service?name=shop/watched", totals...))
+	text := page.ExtractText(awaitPage(t, startConsole(t, s.node)+"service?all=1&name=shop/watched", totals...))
 	if n := len(regexp.MustCompile(reason+` \S+ \d+ `).FindAllString(text, -1)); n != len(callers) {
 		t.Errorf("the console lists %d refusals for %d callers:\n%s", n, len(callers), text)
 	}

@@ -58,7 +58,7 @@ func TestReplicas(t *testing.T) {
 	}
 	if !testing.Short() { // Envoy publishes latencies every 5 seconds
 		awaitPage(t, url, `failing pod shop/web-3 100% of its requests fail`, `slow pod shop/web-2 its p95 is \d{3,4} ms`)
-		awaitPage(t, url+"service?name=shop/web", `shop/web-1 \S* ?\S+ 80→8080 healthy [0-9.]+/s none [0-9.]+ ms`)
+		awaitPage(t, url+"service?name=shop/web", `shop/web-1 \S* ?\S+ 80→8080 healthy [0-9.]+/s 0 [0-9.]+ ms`)
 	}
 
 	s.SetEndpoints(t, healthy, slow)

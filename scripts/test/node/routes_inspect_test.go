@@ -142,7 +142,7 @@ func assertParentFails(t *testing.T, n *node.Node, client *node.Pod, web, consol
 	nodetest.AwaitMetric(t, 1, "portolan_route_requests_total", parent, `failure="invalid route"`, `route="shop/web/ghost"`)
 	nodetest.AwaitMetric(t, 1, "portolan_forwarded_requests_total", parent, `backend="shop/v1:80"`)
 	nodetest.AwaitMetric(t, 1, "portolan_forwarded_requests_total", `destination_service="front"`, `backend="shop/named:8080"`)
-	awaitPage(t, console+"service?name=shop/web", `80 web spec.rules\[name=ghost\]`, `80 \(no matching rule\)`, `shop/v1 ?: ?80→8080 web spec.rules\[name=good\]`)
+	awaitPage(t, console+"service?all=1&name=shop/web", `80 web spec.rules\[name=ghost\]`, `80 \(no matching rule\)`, `shop/v1 ?: ?80→8080 web spec.rules\[name=good\]`)
 	watcher := startTap(t, n, "client")
 	_, err := client.Curl(t.Context(), web+"/other")
 	must(t, err)

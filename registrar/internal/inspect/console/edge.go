@@ -255,6 +255,9 @@ func (e *edge) State() state {
 	return unmeasured
 }
 
+// IsIdle reports whether the edge is known to have no calls.
+func (e *edge) IsIdle() bool { return e.State() == idle }
+
 // NeedsAttention reports whether calls fail, are refused, or use connections that are older than the label.
 func (e *edge) NeedsAttention() bool { return e.State() <= refused || e.bypass != nil }
 
@@ -300,6 +303,9 @@ func (e *edge) ExplainURL() string {
 func parseEdgeKey(query url.Values) edgeKey {
 	return edgeKey{Caller: query.Get("caller"), Service: cmp.Or(query.Get("host"), query.Get("service")), Port: query.Get("port"), Stray: query.Has("host")}
 }
+
+// IsIdle reports whether the refusals are known to have stopped.
+func (r refusalView) IsIdle() bool { return r.Measured && r.PerSecond == 0 }
 
 // Hostname returns the name that the caller used, unless it is an address or adds nothing to the edge's target.
 func (r refusalView) Hostname() string {

@@ -72,7 +72,7 @@ func TestProblems(t *testing.T) {
 		"refused shop/default → shop/cart:80 not allowed by the access rule",
 		"refused unidentified client → shop/api the connection timed out",
 		"down shop/db:5433 no ready pod 0 of 2 pods",
-		"tax@east 443 http 1/1 1 2.0/s none",
+		"tax@east 443 http 1/1 1 2.0/s 0",
 	)
 	for _, path := range []string{"/?all=1", "/refused", "/service?name=shop/web"} {
 		_, body := getPage(t, s, path)
@@ -84,7 +84,7 @@ func TestProblems(t *testing.T) {
 	if n := strings.Count(body, `<a class="edge failing weight-1" href="/explain?caller=shop%2Fweb&amp;`); n != 3 {
 		t.Errorf("%d failing edges link to an explanation", n)
 	}
-	if n := strings.Count(body, ">refused</text>"); n != 6 { // the refusal of port 5432 is shown only as a failure
+	if n := strings.Count(body, "/s refused</text>"); n != 6 { // the refusal of port 5432 is shown only as a failure
 		t.Errorf("%d edges are labeled as refused", n)
 	}
 }
@@ -129,4 +129,11 @@ func TestSparklineGaps(t *testing.T) {
 	if got, want := drawCurve(points, readRate, 2).Line, "M19 0 38 40h0M95 20h0"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
+}
+
+// An edge's label names its caller, whatever is wrong with the calls.
+func TestLabelsNameCaller(t *testing.T) {
+	t.Parallel()
+	s := newTestServer(shopReading(1), shopReading(2))
+	checkText(t, s, "/", "100% failed from web", "0.1/s refused from default")
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 )
 
-// unknown is displayed in place of a value that could not be measured. A value that is known to be absent is "none".
+// unknown is displayed in place of a value that could not be measured. A measured zero is "0".
 const unknown = "unknown"
 
 // newFuncMap returns the template functions.
@@ -24,7 +24,7 @@ func newFuncMap() template.FuncMap {
 		"failures": func(s traffic.Stats) string { return strings.Join(listFailures(&s), "; ") },
 		"phrases":  splitPhrases, "tooltip": formatTooltip, "splittable": isSplittable,
 		"clock":  func(t time.Time) string { return t.Local().Format(time.TimeOnly) }, // a node may have another time zone
-		"recent": isRecent,
+		"recent": isRecent, "splitBoilerplate": boilerplate.FindStringSubmatch,
 		"column": func(p *page, order, name, help string) column { return column{p, order, name, help} },
 	}
 }

@@ -44,7 +44,7 @@ type mapView struct {
 func (m *mapView) IsTall() bool { return m != nil && m.Height > 600 }
 
 // CountColumns returns the map's width in typical columns, by which the style sheet limits how far the map shrinks.
-func (m *mapView) CountColumns() int { return (m.Width + 150) / 314 }
+func (m *mapView) CountColumns() int { return (m.Width + 150) / (graph.CardWidth + 150) }
 
 type frameView struct {
 	graph.Rect
@@ -74,7 +74,7 @@ type rowView struct {
 	graph.Rect
 	Port, Protocol         string
 	Detail, Class, Callers string
-	// Numbers is set if the port has two numbers, which take the place of the word "ready". Its Length includes the protocol.
+	// Numbers is set if the port has two numbers. Its Length includes the protocol.
 	Numbers text
 }
 
@@ -141,7 +141,7 @@ type selection struct {
 func selectForMap(edges []*edge) selection {
 	s := selection{ports: map[cardKey][]string{}}
 	edges = slices.DeleteFunc(slices.Clone(edges), func(e *edge) bool { return !e.hasFlow && !e.IsPlaintext() && !e.NeedsAttention() })
-	slices.SortStableFunc(edges, compareUrgency)
+	slices.SortStableFunc(edges, func(a, b *edge) int { return cmp.Or(compareUrgency(a, b), cmp.Compare(a.State(), b.State())) })
 	strays := 0
 	for _, e := range edges {
 		from, to := e.findCallerCard(), newCardKey(e.Service, e.Stray)
@@ -308,10 +308,7 @@ func (s *serviceView) describeRow(port string) rowView {
 	case p != nil && p.Routed && p.Pods == 0:
 		row.Detail = "routed"
 	case p != nil && !p.Unlisted:
-		row.Detail, row.Class = fmt.Sprintf("%d/%d", p.Ready, p.Pods), p.Readiness()
-		if p.Pods < 10 && row.Numbers.Text == "" { // longer numbers leave no room for the word
-			row.Detail += " ready"
-		}
+		row.Detail, row.Class = fmt.Sprintf("%d/%d ready", p.Ready, p.Pods), p.Readiness()
 		if i := slices.IndexFunc(p.MayCall, callersView.IsRestricted); i >= 0 {
 			row.Callers = p.MayCall[i].Callers
 		}
@@ -332,6 +329,8 @@ func describeEdge(e *edge) edgeView {
 		numbers += " · " + formatSeconds(p95)
 	}
 	switch {
+	case e.State() <= slow && !e.IsOutside(): // the problem's figure takes this line, so that the label does not grow
+		out.Title += " (" + numbers + ")"
 	case e.Bypassing > 0 && e.Admitted == 0 && e.Rate() == 0:
 		out.addLine(active, fmt.Sprint(e.Bypassing, " open"))
 	case e.IsOutside() && e.Admitted == 0:
@@ -351,15 +350,15 @@ func describeEdge(e *edge) edgeView {
 		out.addLine(failing, formatShare(e.Calls.Failed())+" failed")
 	}
 	if e.RefusedRate() > 0 {
-		out.addLine(refused, "refused")
+		out.addLine(refused, formatRate(e.RefusedRate())+" refused")
 	}
 	if e.IsSlow {
-		out.addLine(slow, "slow")
+		out.addLine(slow, "slow · "+formatSeconds(e.Calls.P95()))
 	}
 	if e.IsPlaintext() {
 		out.addLine(plaintext, "plaintext")
 	}
-	if len(out.Lines) == 1 && e.HasCaller() { // other edges have a color by which to follow them
+	if e.HasCaller() {
 		caller := strings.TrimPrefix(e.Caller, extractNamespace(e.Service)+"/")
 		if len(caller) <= maxPrefixedName {
 			caller = "from " + caller

@@ -20,19 +20,32 @@ const (
 	// shownProblems limits the rows of each kind in "Needs attention".
 	shownProblems     = 5
 	shownNodeProblems = 3
+	// shownIdleRows is the highest number of idle rows that a table lists instead of counting them.
+	shownIdleRows = 5
 	// maxFilters is the highest number of namespaces that the overview offers as filters.
 	maxFilters = 10
 )
 
-// list is the visible part of a list. More is the number of omitted elements.
+// list is the visible part of a list. Idle counts the elements that are omitted because they are idle, and More counts the others.
 type list[T any] struct {
-	Rows []T
-	More int
+	Rows       []T
+	More, Idle int
 }
 
 func truncateList[T any](n int, rows []T) list[T] {
 	n = min(n, len(rows))
-	return list[T]{rows[:n], len(rows) - n}
+	return list[T]{Rows: rows[:n], More: len(rows) - n}
+}
+
+// truncateTable is like truncateList, and omits the idle rows unless they are few or the user has asked for all rows.
+func truncateTable[T interface{ IsIdle() bool }](n int, rows []T) list[T] {
+	busy := slices.DeleteFunc(slices.Clone(rows), T.IsIdle)
+	if n > shownRows || len(rows)-len(busy) <= shownIdleRows {
+		return truncateList(n, rows)
+	}
+	out := truncateList(n, busy)
+	out.Idle = len(rows) - len(busy)
+	return out
 }
 
 // page is the data for the templates.
@@ -128,7 +141,7 @@ func (s *Server) buildPage(r *http.Request) (p *page, code int) {
 		p.Title, p.Refused = "Refused calls", truncateList(maxTableRows, v.refused)
 	case "/plaintext":
 		p.Title, p.Plaintext = "Plaintext", truncateList(maxTableRows, v.plaintext)
-		p.Calls = truncateList(p.rowLimit, selectUnencrypted(v.sortedEdges))
+		p.Calls = truncateTable(p.rowLimit, selectFlows(selectUnencrypted(v.sortedEdges)))
 		p.Problems = v.selectAttention(p.problemLimit, func(a attention) bool { return a.Edge != nil && a.Edge.bypass != nil })
 	case "/checks":
 		p.Title, p.Nodes = "Checks", truncateList(p.rowLimit, v.nodes)
@@ -142,10 +155,13 @@ func (s *Server) buildPage(r *http.Request) (p *page, code int) {
 // fillOverview shows the whole mesh or one namespace. A mesh that does not fit on a map starts from its namespaces.
 func (p *page) fillOverview(v *view) {
 	p.Title = cmp.Or(p.Namespace, "Overview")
-	p.Ports = truncateList(p.rowLimit, v.filterPorts(p.Namespace, p.Query, p.Order))
+	p.Order = cmp.Or(p.Order, "failed")
+	ports := v.filterPorts(p.Namespace, p.Query, p.Order)
 	if p.Query != "" {
+		p.Ports = truncateList(p.rowLimit, ports)
 		return
 	}
+	p.Ports = truncateTable(p.rowLimit, ports)
 	namespaces, edges := v.listNamespaces(), v.selectEdges(p.Namespace)
 	if len(namespaces) > 1 && len(namespaces) <= maxFilters {
 		p.Filters = namespaces
@@ -175,14 +191,15 @@ func (p *page) fillService(v *view, s *serviceView, outside []outsideRow) {
 			slices.ContainsFunc(v.splits[s.Key], func(x split) bool { return x.Service == a.Service })
 	})
 	p.Ports, p.Pods = truncateList(p.rowLimit, s.Ports), truncateList(p.rowLimit, v.listPods(s))
-	p.Requests = truncateList(p.rowLimit, s.Requests)
-	p.Callers, p.Calls = truncateList(p.rowLimit, selectFlows(s.Callers)), truncateList(p.rowLimit, selectFlows(s.Calls))
-	p.Refused, p.Plaintext = truncateList(min(p.rowLimit, maxTableRows), s.Refused), truncateList(p.rowLimit, s.Plaintext)
+	p.Requests = truncateTable(p.rowLimit, s.Requests)
+	p.Callers, p.Calls = truncateTable(p.rowLimit, selectFlows(s.Callers)), truncateTable(p.rowLimit, selectFlows(s.Calls))
+	p.Refused, p.Plaintext = truncateTable(min(p.rowLimit, maxTableRows), s.Refused), truncateList(p.rowLimit, s.Plaintext)
 }
 
-// selectFlows omits the edges that the tables of refusals and of plaintext connections cover.
+// selectFlows omits the edges that the tables of refusals and of plaintext connections cover. The most urgent edges are first.
 func selectFlows(edges []*edge) []*edge {
-	return slices.DeleteFunc(slices.Clone(edges), func(e *edge) bool { return !e.hasFlow })
+	edges = slices.SortedStableFunc(slices.Values(edges), compareUrgency)
+	return slices.DeleteFunc(edges, func(e *edge) bool { return !e.hasFlow })
 }
 
 // selectUnencrypted returns the edges that have had calls in plaintext, reduced to those calls.

@@ -57,7 +57,7 @@ func TestPastPlaintext(t *testing.T) {
 				}
 			}
 			if tt.want != "" {
-				checkText(t, s, "/", "Plaintext none last seen "+tt.want)
+				checkText(t, s, "/", "Plaintext 0 last seen "+tt.want)
 				checkText(t, s, "/plaintext", "last seen "+tt.want)
 				checkText(t, s, "/service?name=shop/redis", "6379 tcp plaintext last seen "+tt.want)
 			}

@@ -44,8 +44,8 @@ func TestPodOutliers(t *testing.T) {
 		t.Errorf("a pod is listed twice:\n%s", text)
 	}
 	checkText(t, s, "/service?name=shop/all",
-		"p99 shop/api-2 node1 10.0.0.1 80→8080 slow 6.0/s none 950 ms 999 ms 81→5432 healthy - shop/api-3 node1 10.0.0.1 80→8080 failing 6.0/s 100%",
-		"shop/api-1 node1 10.0.0.1 80→8080 healthy 6.0/s none 5.0 ms 9.9 ms 81→5432 healthy - its annotation is misspelled",
+		"p95 shop/api-2 node1 10.0.0.1 80→8080 slow 6.0/s 0 950 ms 995 ms 81→5432 healthy - shop/api-3 node1 10.0.0.1 80→8080 failing 6.0/s 100%",
+		"shop/api-1 node1 10.0.0.1 80→8080 healthy 6.0/s 0 5.0 ms 9.5 ms 81→5432 healthy - its annotation is misspelled",
 		"shop/api-4 node1 10.0.0.1 80→8080 healthy unknown unknown unknown unknown")
 }
 
@@ -70,7 +70,7 @@ func TestStickyPort(t *testing.T) {
 func TestBothPortNumbers(t *testing.T) {
 	t.Parallel()
 	s := newTestServer(shopReading(1), shopReading(2))
-	checkText(t, s, "/service?name=shop/cart", "80→8080 http 1/1", "shop/cart-1 node1 80→8080")
+	checkText(t, s, "/service?name=shop/cart", "80→8080 http 1/1 ready", "80→8080 http refused 1/1 1", "shop/cart-1 node1 80→8080")
 	for _, query := range []string{"cart:80", "cart:8080"} {
 		checkText(t, s, "/?q="+query, "shop/cart 80→8080 http")
 	}

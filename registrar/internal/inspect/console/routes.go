@@ -60,6 +60,9 @@ func (v *view) addRoutes(m *reading.Mesh) {
 	}
 }
 
+// IsIdle reports whether the route is known to have no requests.
+func (r *routeView) IsIdle() bool { return r.Measured && r.Rate()+r.RefusedRate == 0 }
+
 // IsUnmatched reports whether the requests matched no rule.
 func (r *routeView) IsUnmatched() bool { return r.Route == traffic.NoRule }
 

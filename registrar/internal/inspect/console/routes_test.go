@@ -43,8 +43,8 @@ func TestRequestsByRoute(t *testing.T) {
 		return r
 	}
 	s := newTestServer(read(1), read(2))
-	checkText(t, s, "/service?name=shop/api", "9090 /shop.API/Get 2.0/s 100% Failed requests 8080 /<b> 2.0/s none")
-	checkText(t, s, "/service?name=shop/cart", "80 GET /items 2.0/s none")
+	checkText(t, s, "/service?name=shop/api", "9090 /shop.API/Get 2.0/s 100% Failed requests 8080 /<b> 2.0/s 0")
+	checkText(t, s, "/service?name=shop/cart", "80 GET /items 2.0/s 0")
 }
 
 // readCanary has a rule of shop/front that sends 20 requests in each reading to each of shop/api and shop/cart. The given
@@ -74,11 +74,11 @@ func readCanary(n, retried uint64) reading.Reading {
 func TestRetries(t *testing.T) {
 	t.Parallel()
 	s := newTestServer(readCanary(1, 10), readCanary(2, 10))
-	const row = "canary spec.rules[0] 2.0/s none 50% (100% then succeeded)"
+	const row = "canary spec.rules[0] 2.0/s 0 50% (100% then succeeded)"
 	checkText(t, s, "/", "retried shop/cart:80 this backend fails, but retries of canary spec.rules[0] hide 100% of the failures", "50% retried")
 	checkText(t, s, "/service?name=shop/cart", "80 "+row)
 	checkText(t, s, "/service?name=shop/front", "80 (no matching rule) These requests get 404. Add a final rule without matches. 1.0/s 100%",
-		row+" shop/api : 8080 canary spec.rules[0] 2.0/s none none")
+		row+" shop/api : 8080 canary spec.rules[0] 2.0/s 0 0")
 }
 
 // A few retries, as in a rollout, need no attention. An older registrar's retries are unknown.
@@ -92,7 +92,7 @@ func TestFewOrUnknownRetries(t *testing.T) {
 	}
 	old := readCanary(2, 0)
 	old.Routes.Retried = nil
-	checkText(t, newTestServer(readCanary(1, 0), old), "/service?name=shop/cart", "canary spec.rules[0] 2.0/s none unknown")
+	checkText(t, newTestServer(readCanary(1, 0), old), "/service?name=shop/cart", "canary spec.rules[0] 2.0/s 0 unknown")
 }
 
 // The page stops asking for a final rule once all requests match one.

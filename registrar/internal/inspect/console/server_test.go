@@ -128,7 +128,7 @@ func TestThousandServices(t *testing.T) {
 		t.Errorf("the refusals have %d bytes", len(body))
 	}
 	for _, query := range []string{"SERVICE-0039:90", "service-0039.shop.aether.internal:9090", "198.18.0.39:9090"} {
-		if text := checkText(t, s, "/?q="+query, "shop/service-0039 9090 h2 3/3 3 12/s 2.4% 7.0 ms 13 ms anyone"); strings.Count(text, "/service-") != 1 {
+		if text := checkText(t, s, "/?q="+query, "shop/service-0039 9090 h2 3/3 3 12/s 2.4% 7.0 ms 12 ms anyone"); strings.Count(text, "/service-") != 1 {
 			t.Errorf("%s is not found alone:\n%s", query, text)
 		}
 	}
@@ -248,7 +248,7 @@ func TestRun(t *testing.T) {
 		checkText(t, s, "/", "Checks: unknown running", "Calls unknown Failed unknown Latency, p95 unknown Refused unknown", "8080 http 3/3 3 unknown unknown unknown unknown")
 		time.Sleep(firstPollDelay)
 		synctest.Wait()
-		checkText(t, s, "/", "Calls 0.9/s Failed none", "8080 http 3/3 3 0.3/s none")
+		checkText(t, s, "/", "Calls 0.9/s Failed 0", "8080 http 3/3 3 0.3/s 0")
 		for _, tt := range []struct {
 			results       []check.Result
 			verdict, want string

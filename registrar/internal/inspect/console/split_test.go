@@ -112,7 +112,7 @@ func TestPageOfParent(t *testing.T) {
 	t.Parallel()
 	s := newRoutedServer(map[string][]status.RouteRule{"shop/pay": {newRule("", newBackend("shop/v1", 9), newBackend("shop/v2", 1))}})
 	for _, name := range []string{"shop/pay", "shop/v1"} {
-		checkText(t, s, "/service?name="+name, "2.0/s · 95 ms from web", "2.0/s · 95 ms 100% failed", "v2 10% of pay:80", "failing shop/web → shop/v2:80")
+		checkText(t, s, "/service?name="+name, "2.0/s · 95 ms from web", "100% failed from web", "v2 10% of pay:80", "failing shop/web → shop/v2:80")
 	}
 }
 
@@ -133,7 +133,7 @@ func TestTilesOfParent(t *testing.T) {
 	t.Parallel()
 	s := newRoutedServer(map[string][]status.RouteRule{"shop/pay": {newRule("", newBackend("shop/v1", 9), newBackend("shop/v2", 1))}})
 	checkText(t, s, "/service?name=shop/pay", "Calls 4.0/s Failed 50% Latency, p95 95 ms")
-	checkText(t, s, "/service?name=shop/v1", "Calls 2.0/s Failed none")
+	checkText(t, s, "/service?name=shop/v1", "Calls 2.0/s Failed 0")
 
 	read := func(n uint64) reading.Reading {
 		r := readCanary(n, 0)

@@ -105,6 +105,11 @@ func (p *portView) Readiness() string {
 	return "warning"
 }
 
+// IsIdle reports whether the port is known to have neither calls nor a problem. Routed calls count under their backends.
+func (p *portView) IsIdle() bool {
+	return p.Measured && p.Rate()+p.RefusedRate == 0 && p.Open == 0 && !p.Routed && !p.Plaintext && p.Readiness() == ""
+}
+
 // buildView returns a snapshot for the pages.
 func buildView(m *reading.Mesh) *view {
 	v := &view{
@@ -262,8 +267,8 @@ func (v *view) filterPorts(namespace, contain, order string) []*portView {
 		"callers": func(p *portView) float64 { return float64(p.Callers) },
 		"rate":    (*portView).Rate,
 		"failed":  (*portView).Failed,
-		"p50":     func(p *portView) float64 { return p.Quantile(0.5) },
-		"p99":     func(p *portView) float64 { return p.Quantile(0.99) },
+		"p50":     (*portView).P50,
+		"p95":     (*portView).P95,
 	}[order]
 	if by != nil {
 		slices.SortStableFunc(out, func(a, b *portView) int { return cmp.Compare(by(b), by(a)) })

@@ -4,6 +4,9 @@ package traffic
 // says nothing about the server's speed, and many of them complete together when a pod terminates.
 const streamSeconds = 60
 
+// P50 is like P95, for the median.
+func (s Stats) P50() float64 { return s.Quantile(0.5 * s.durations.findShare(streamSeconds)) }
+
 // P95 returns the 95th percentile of the latency in seconds, without streams. It is 0 without requests.
 func (s Stats) P95() float64 { return s.Quantile(0.95 * s.durations.findShare(streamSeconds)) }
 

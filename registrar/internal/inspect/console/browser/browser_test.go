@@ -194,11 +194,12 @@ func newCall(n int, caller, target string, rate, failed int) traffic.Call {
 }
 
 // newReading returns the nth reading of a node that knows many services, in namespaces of 50 that each form a tree.
-// Readings are five minutes apart. An extra service has n in its name, which identifies the reading on the page.
+// Readings are five minutes apart. An extra service has n in its name, which identifies the reading on the page. Its
+// unready pod keeps it from being hidden as idle.
 func newReading(n, services int) reading.Reading {
 	r := reading.Reading{Node: "node1", Time: time.Unix(int64(300*n), 0)}
 	r.Services = []reading.Service{
-		{Key: fmt.Sprintf("a/reading-%d", n), Ports: []reading.Port{{Number: 8080, Protocol: "http", Pods: 1, Ready: 1}}},
+		{Key: fmt.Sprintf("a/reading-%d", n), Ports: []reading.Port{{Number: 8080, Protocol: "http", Pods: 2, Ready: 1}}},
 		{Key: "a/server", Names: []string{"server.a.aether.internal"}, Ports: []reading.Port{{Number: 80, Protocol: "http", Pods: 1, Ready: 1}}},
 	}
 	r.Calls = []traffic.Call{newCall(n, "a/caller", "a/server:80", 3, 0)}

@@ -5,7 +5,7 @@ package graph
 // The dimensions of a map, in pixels.
 const (
 	// CardWidth is the width of every card.
-	CardWidth = 164
+	CardWidth = 176
 	// HeaderHeight is the height of a card's title.
 	HeaderHeight = 32
 	// NoteHeight is the height of each note below the title.
