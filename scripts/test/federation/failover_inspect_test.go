@@ -104,7 +104,7 @@ spec: {podSelector: {matchLabels: {app: denied}}, policyTypes: [Egress]}}`)
 	awaitHTTP(t, w.web, w.b.Address(80), "200 payments-a:8080")
 	awaitReport(t, w.B, "explain denied payments:80", false, "shop/denied cannot connect to the ingress of mesh-a", fix)
 	awaitHTTP(t, denied, w.b.Address(80), "503 pod not reached")
-	awaitReport(t, w.B, "check", true, "calls warning: all recent calls from shop/batch", "unless this is intended, allow TCP to "+w.A.Ingress())
+	awaitReport(t, w.B, "check", true, "calls warning: shop/", "failed, from shop/batch", "unless this is intended, allow TCP to "+w.A.Ingress())
 	w.B.RemovePod(t, denied)
 }
 
@@ -127,7 +127,7 @@ func (w diagnosedWorld) checkInUse(t *testing.T) {
 	refused := w.B.AddPod(t, "cron", node.PodSpec{Name: "refused"})
 	awaitHTTP(t, refused, remote.Address(80), "403 not allowed")
 	awaitReport(t, w.B, "explain refused remote:80", false, "earlier calls were refused", "the access rule in mesh-a admits spiffe://mesh-b.example/ns/shop/sa/cron")
-	awaitReport(t, w.B, "check", true, "from shop/cron to shop/remote port 80 were refused", "admit the caller's spiffe:// identity in mesh-a")
+	awaitReport(t, w.B, "check", true, "shop/remote port 80: not allowed by the access rule", "refused, from shop/cron", "admit the caller's spiffe:// identity in mesh-a")
 
 	w.a.ListEndpoints(t)
 	awaitReport(t, w.B, "check", true, "shop/remote: port 80 cannot fail over to mesh-a, because port 80 of payments.shop.svc has no ready pod in mesh-a")

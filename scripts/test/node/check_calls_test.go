@@ -36,7 +36,7 @@ func TestCheckReportsCalls(t *testing.T) {
 			return ""
 		})
 	}
-	const failed = "all recent calls from default/client to default/payments port 8080 failed: "
+	const failed = "default/payments port 8080: "
 	awaitCalls("", "problems [], warnings [], no recent calls")
 	spec := paymentsPod("payments-1", "8080")
 	spec.Servers = nil
@@ -45,7 +45,8 @@ func TestCheckReportsCalls(t *testing.T) {
 
 	_, err := server.Serve(t.Context(), node.Server{Container: "app", Listen: []string{"http:8080"}})
 	must(t, err)
-	awaitCalls("", "problems [], warnings ["+failed+"no ready pod: the port has a ready pod now")
+	awaitCalls("", "problems [], warnings ["+failed+"no ready pod")
+	awaitCalls("", "from default/client): the port has a ready pod now")
 	awaitCalls("/", "problems [], warnings [], recent calls succeeded")
 	awaitCalls("/status/500", "problems [], warnings ["+failed+"the application returned an error")
 	// The quick start calls a port that no pod declares, and then expects check to pass.

@@ -47,21 +47,21 @@ type fault struct {
 func listFaults() []fault {
 	const timeout = "the route's timeout expired"
 	return []fault{
-		{"no-backend", stageRoute("/", "timeouts: {request: 10s}"), "^500 route has no", wantFailure, "all recent calls .* unresolved backend"},
-		{"no-rule", stageRoute("/", "matches: [{path: {value: /api}}], BACKEND"), "^404 no route", wantWarning, "all recent calls .* matches no rule.* add a final rule"},
-		{"rare-404", stageRare404, "^ok", wantNote, "a few recent calls .* matches no rule"},
+		{"no-backend", stageRoute("/", "timeouts: {request: 10s}"), "^500 route has no", wantFailure, "unresolved backend"},
+		{"no-rule", stageRoute("/", "matches: [{path: {value: /api}}], BACKEND"), "^404 no route", wantWarning, "matches no rule.* add a final rule"},
+		{"rare-404", stageRare404, "^ok", wantNote, "matches no rule"},
 		{"app-error", stageRoute("/status/503", "BACKEND"), "^503", wantWarning, "the application returned an error"},
 		{"unavailable", stageUnavailable, "^Unavailable", wantWarning, "the application returned an error"},
 		{"stalled", stageRoute("/stall", "timeouts: {request: 200ms}, BACKEND"), "unexpected EOF", wantWarning, timeout},
 		{"stalled-try", stageRoute("/stall", "timeouts: {backendRequest: 200ms}, retry: {attempts: 1}, BACKEND"), "unexpected EOF", wantWarning, timeout},
 		{"reset", stageRoute("/reset", "retry: {attempts: 1}, BACKEND"), "^503", wantWarning, "the connection closed"},
-		{"path-rule", stagePathRule, "^403 not allowed", wantWarning, "most of the recent calls .* were refused"},
-		{"closed-tcp", stageClosedTCP, "EOF|reset", wantWarning, "recently refused ns/shop/sa/buyer"},
+		{"path-rule", stagePathRule, "^403 not allowed", wantWarning, "access rule .* calls? refused"},
+		{"closed-tcp", stageClosedTCP, "EOF|reset", wantWarning, "refuses ns/shop/sa/buyer"},
 		{"sticky", stageSticky, "^ok", wantNothing, ""},
-		{"sticky-mixed", stageStickyMixed, "refused", wantWarning, "recently refused .* in plaintext"},
-		{"opted-out", stageOptOut, "refused", wantWarning, "recently refused .* in plaintext"},
+		{"sticky-mixed", stageStickyMixed, "refused", wantWarning, "refuses .* in plaintext"},
+		{"opted-out", stageOptOut, "refused", wantWarning, "refuses .* in plaintext"},
 		{"bad-cert", stageBadCertificate, "^503 not allowed: certificate", wantFailure, "no connection to the pod"},
-		{"mixed", stageOnePlaintext, "^ok|^500", wantWarning, "some recent calls"},
+		{"mixed", stageOnePlaintext, "^ok|^500", wantWarning, "the application returned an error"},
 		// This row is last, because each later check would wait for its test connections.
 		{"dropped", stageDrop, "deadline exceeded|^503", wantFailure, "no connection to the pod"},
 	}
@@ -108,7 +108,7 @@ func (f fault) compareResults(batch []sender) string {
 
 func (f fault) compareCheck(out string) string {
 	hasLine := func(level, finding string) bool {
-		lines := regexp.MustCompile(`(?m)^(calls|callers) +(`+level+`): (.* to )?shop/`+f.name+` port .*`).FindAllString(out, -1)
+		lines := regexp.MustCompile(`(?m)^(calls|callers) +(`+level+`): shop/`+f.name+` port .*`).FindAllString(out, -1)
 		return slices.ContainsFunc(lines, regexp.MustCompile(finding).MatchString)
 	}
 	isBroken := f.level == wantFailure || f.level == wantWarning

@@ -79,7 +79,7 @@ func TestUnusualCallsToHTTPPorts(t *testing.T) {
 				return describeWrongVerdict(t, c.node, "shop/client "+tc.address, 2, rejected+": "+tc.fix)
 			})
 		}
-		awaitFinding(t, c.node, "all recent calls from \\S+ to shop/web port 80 failed: "+rejected)
+		awaitFinding(t, c.node, "shop/web port 80: "+rejected)
 		nodetest.AwaitMetric(t, 1, "portolan_failed_requests_total", `reporter="source"`, `destination_service="web"`, `port="80"`, `code="404"`)
 		awaitPage(t, console, "→ shop/web:80 [^→]*"+rejected)
 	})
@@ -97,7 +97,7 @@ func TestUnusualCallsToHTTPPorts(t *testing.T) {
 		must(t, waiting.Close())
 		const delayed = "never reached the server, .* set appProtocol: tcp on the Service's port"
 		awaitVerdict(t, c.node, "shop/client "+db.Address(80), 2, "the last call "+delayed)
-		awaitFinding(t, c.node, "FAILED: recent calls from \\S+ to shop/db port 80 "+delayed)
+		awaitFinding(t, c.node, "FAILED: shop/db port 80: calls "+delayed)
 		nodetest.AwaitMetric(t, 1, "portolan_delayed_connections_total", `destination_service="db"`)
 		// Envoy counted the unused spare connection earlier.
 		for _, name := range []string{"delayed", "failed", "refused"} {

@@ -134,7 +134,7 @@ func TestChangedTTLAndPolicies(t *testing.T) {
 		}
 	}
 	const cause = "[^;]* got a response without the mesh's TTL: the network changes TTLs[^;]*; for such a network, use services.port=15009"
-	const calls, failed = "all recent calls from shop/client to shop/", " port 80 failed: no connection to the pod: "
+	const calls, failed = "shop/", ` port 80: no connection to the pod \([^)]* from shop/client\): `
 	awaitOutputs(t, c.node,
 		output{"explain shop/client inward.shop.svc:80", 2, "^" + cause},
 		output{"explain shop/client " + podAddress(outward, 5432), 2, "^" + cause},

@@ -57,7 +57,7 @@ func (c *cluster) checkCalicoPolicy(t *testing.T, client *node.Pod) {
 	wait.Within(t, readyTimeout, func() string {
 		send()
 		return describeOutput(t, c.node, output{"check", anyStatus, "pods warning: calico/guarded: .*" + open +
-			".* calls warning: all recent calls .* to calico/guarded port 8081 .* may deny it, such as " + policy})
+			".* calls warning: calico/guarded port 8081: .* may deny it, such as " + policy})
 	})
 
 	c.Kubectl(t, "label", "pod", "-n", "calico", "guarded", "quarantine=true")

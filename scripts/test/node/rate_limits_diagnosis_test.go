@@ -31,7 +31,7 @@ func (s limitScene) checkExplainedLimit(t *testing.T) {
 	web, direct := server.openFrom(t, s.web), httpCall{from: s.cli, address: podAddress(server.Pod, 8080)}.dialEach(t)
 	s.awaitAfter(t, web, output{"explain shop/web explained.shop.svc:80", 0, exceeded})
 	s.awaitAfter(t, direct, output{"explain shop/cli " + podAddress(server.Pod, 8080), 0, exceeded})
-	s.awaitAfter(t, web, output{"check", anyStatus, "calls from shop/web to shop/explained port 80 were rate limited.* shop/explained port 8080 admits plaintext"})
+	s.awaitAfter(t, web, output{"check", anyStatus, "shop/explained port 80: over the port's rate limit .* from shop/web.* shop/explained port 8080 admits plaintext"})
 	awaitInspected(t, s.node, "explain shop/web https://"+podAddress(server.Pod, 8080), 2, "makes port 8080 an HTTP port")
 }
 
@@ -44,7 +44,7 @@ func (s limitScene) checkExplainedFault(t *testing.T) {
 	s.awaitAfter(t, web, output{"explain shop/web faulty.shop.svc:80", 0, "fault -n shop pod/faulty --clear.* failed: an injected fault aborted the request"})
 	awaitInspected(t, s.node, "explain shop/web "+podAddress(server.Pod, 8080), 0, "misses the call, because the call is raw TCP")
 	s.awaitAfter(t, httpCall{from: s.web, address: podAddress(server.Pod, 8080)}.dialEach(t),
-		output{"check", anyStatus, "shop/faulty port 8080 gets raw TCP from ns/shop/sa/web.* shop/faulty port 8080 has an injected fault"})
+		output{"check", anyStatus, "shop/faulty port 80→8080 has an injected fault.* shop/faulty port 8080 gets raw TCP from ns/shop/sa/web"})
 }
 
 // checkRemoteLimit checks that explain reads the limits of another node's pod from the API, and does not take them for an

@@ -165,13 +165,13 @@ func assertParentFails(t *testing.T, n *node.Node, client *node.Pod, web, consol
 func assertOnlyBackendsFail(t *testing.T, n *node.Node) {
 	t.Helper()
 	out, _ := runInspected(t, n, "check") // the exit status depends on the age of the calls
-	blamesParent := regexp.MustCompile(`(FAILED|warning|note): (.* calls from .* to )?shop/(web|front)\b.*(pod|endpoint)`)
+	blamesParent := regexp.MustCompile(`(FAILED|warning|note): shop/(web|front)\b.*(pod|endpoint)`)
 	for line := range strings.Lines(out) {
 		if blamesParent.MatchString(line) || strings.Contains(line, "FAILED: ") && !strings.HasPrefix(line, "calls ") {
 			t.Errorf("check reports %s", line)
 		}
 	}
-	if !regexp.MustCompile(`(?m)^calls +(FAILED|warning): .* to shop/empty `).MatchString(out) {
+	if !regexp.MustCompile(`(?m)^calls +(FAILED|warning): shop/empty `).MatchString(out) {
 		t.Errorf("check does not report the calls to shop/empty:\n%s", out)
 	}
 }

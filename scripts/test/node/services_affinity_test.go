@@ -140,7 +140,7 @@ func (s affinityScene) checkMixed(t *testing.T) {
 		_, err := probeTCP(t.Context(), s.client, s.service.Address(81))
 		return err != nil
 	})
-	s.awaitOutput(t, "check", "recently refused pod shop/client in plaintext.*"+cause)
+	s.awaitOutput(t, "check", "refuses pod shop/client in plaintext.*"+cause)
 	s.awaitOutput(t, "access", cause)
 
 	s.AnnotatePod(t, s.kept, map[string]string{annotation.KeyStrict: ""})

@@ -11,10 +11,10 @@ import (
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/audit"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/check"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-// A ServiceAccount that does not exist is a warning, and fails the check if its entry refuses a caller. Failed calls on
-// other nodes then refer to that finding.
+// A ServiceAccount that does not exist is a warning, and fails the check if its entry refuses a caller.
 func TestCheckServiceAccounts(t *testing.T) {
 	const script = `
 case "$*" in
@@ -33,12 +33,12 @@ esac`
 		want string
 	}{
 		{"80=ns/shop/sa/wbe", 2, "admits ns/shop/sa/wbe, but no such ServiceAccount exists, and the entry refuses the recent calls of ns/shop/sa/web"},
-		{"*=spiffe://td/ns/shpo/sa/*", 2, "node2 calls note: an access rule may cause the failures of shop/db port 8"},
+		{"*=spiffe://td/ns/shpo/sa/*", 2, "admits ns/shpo/sa/*, but no such ServiceAccount exists, and the entry refuses"},
 		// The refusals may be from a rule that refused more, so they do not show that the missing account matters.
-		{"80=mesh; 80 /admin=ns/shop/sa/job", 0, "recently refused ns/shop/sa/web, possibly under an earlier access rule"},
+		{"80=mesh; 80 /admin=ns/shop/sa/job", 0, "refuses some requests, and has recently refused ns/shop/sa/web"},
 		{"80=mesh; 81=ns/shop/sa/job", 0, "callers warning: shop/db: inbound.aether.io/allow on the pod admits ns/shop/sa/job, but no such ServiceAccount exists: "},
 		{"80=ns/shop/sa/* ns/shop/sa/web spiffe://other/ns/a/sa/b spiffe://td/*", 0, "callers ok"},
-		{"80=none", 0, "callers warning: shop/db port 80: recently refused ns/shop/sa/web, which the current access rule still refuses"},
+		{"80=none", 0, "callers warning: shop/db port 80 has an access rule that refuses ns/shop/sa/web"},
 	} {
 		rule, err := access.Parse(tt.rule, access.Origin{Key: annotation.KeyAllow})
 		if err != nil {
@@ -47,7 +47,7 @@ esac`
 		seen := audit.Seen{Caller: access.Caller{ID: "spiffe://td/ns/shop/sa/web"}, Refused: 1, LastRefused: time.Now()}
 		service := audit.Service{Namespace: "shop", Name: "db", Rules: []audit.Rules{{Rule: rule}}, Ports: []audit.Port{{Number: 80, Callers: []audit.Seen{seen}}}}
 		callers := check.CallerFacts{Report: audit.Merge(audit.Report{TrustDomain: "td", Services: []audit.Service{service}})}
-		response, err := json.Marshal(check.NodeFacts{Now: seen.LastRefused, Callers: &callers}.Check())
+		response, err := json.Marshal(check.NodeFacts{Now: seen.LastRefused, Callers: &callers, Records: []model.Endpoint{{Identity: model.Identity{Namespace: "shop", Account: "web"}}}}.Check())
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -42,6 +42,8 @@ func TestCheckJSONOfRelease(t *testing.T) {
 	if err := errors.Join(err, json.Unmarshal([]byte(out), &got), json.Unmarshal(released, &want)); err != nil {
 		t.Fatal(err, errText)
 	}
+	// That plugin added a note that an access rule may cause the failed calls. The rule's own finding now lists such calls.
+	delete(want[slices.IndexFunc(want, func(o object) bool { return o["name"] == "node1 calls" })], "notes")
 	got = slices.DeleteFunc(got, func(result object) bool {
 		delete(result, "findings")
 		notes, _ := result["notes"].([]any)

@@ -1,10 +1,109 @@
 package check
 
 import (
+	"fmt"
+	"slices"
+	"strings"
 	"time"
 
+	"github.com/portolan-mesh/portolan/api/access"
+	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/audit"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/diagnosis"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/setting"
 )
+
+// refusedCallers holds the callers that a port has recently refused, and still refuses at least for some requests.
+type refusedCallers struct {
+	// identities and partly are mesh callers. The rule admits some requests of those in partly.
+	identities, partly []string
+	// pods and addresses are plaintext clients.
+	pods, addresses []string
+	// servesOthers is set if the port has recently served a caller, and refusesMost is the result of isMostlyRefused.
+	servesOthers, refusesMost bool
+}
+
+func listRefusedCallers(p audit.Port, trustDomain string, now time.Time) refusedCallers {
+	r := refusedCallers{refusesMost: isMostlyRefused(p, now)}
+	for _, c := range p.Callers {
+		if c.Verdict != audit.Refused {
+			r.servesOthers = r.servesOthers || c.Open || now.Sub(c.LastPassed) <= callWarningTimeout
+		}
+		switch {
+		case now.Sub(c.LastRefused) > callWarningTimeout:
+		case c.Verdict != audit.Refused:
+			if len(c.AdmittedBy) > 0 {
+				r.partly = append(r.partly, c.FormatCaller(trustDomain))
+			}
+		case !c.IsPlaintext():
+			r.identities = append(r.identities, c.FormatCaller(trustDomain))
+		case c.Pod != "":
+			r.pods = append(r.pods, "pod "+c.Pod+" in "+diagnosis.Plaintext)
+		case r.refusesMost: // the network can hide a pod behind its node's address
+			r.addresses = append(r.addresses, c.Caller.Address.String()+" in "+diagnosis.Plaintext)
+		}
+	}
+	return r
+}
+
+// checkRefusals adds a cause for a port's refusedCallers, and returns the identities that it refuses entirely. Refusing is a
+// rule's purpose, so the cause is a warning only if the rule seems to miss its intended callers, or refuses most calls.
+func (f NodeFacts) checkRefusals(s audit.Service, p audit.Port, out *Result) (identities []string) {
+	r := listRefusedCallers(p, f.Callers.Report.TrustDomain, f.Now)
+	c := f.Calls.Pods.newCause(diagnosis.Denied, s.Namespace, s.Name, p.Number)
+	if c.Callers = slices.Concat(r.identities, r.pods, r.addresses, r.partly); len(c.Callers) == 0 {
+		return nil
+	}
+	out.Refusals = slices.Concat(out.Refusals, c.Callers, []string{namePodPort(s.Namespace, p.Number)})
+	c.Text = "has an access rule that refuses"
+	c.Verdict = diagnosis.Verdict{Severity: diagnosis.Warning, Detail: "the rule is " + formatEntries(p.Entries), Fix: f.Callers.suggestAdmission(s, p, c.Callers)}
+	if len(r.partly) == len(c.Callers) { // the counters do not say which rule refused a call
+		c.Text = "has an access rule that refuses some requests, and has recently refused"
+	}
+	switch hasPlaintext := len(r.pods) > 0; {
+	case !r.refusesMost && (!slices.ContainsFunc(p.Entries, needsIdentity) || r.servesOthers && !hasPlaintext), !slices.ContainsFunc(c.Callers, f.mayRun):
+		c.Severity = diagnosis.Note
+	case hasPlaintext && len(p.Uncarried) > 0:
+		c.Detail, c.Fix = p.Uncarried[0], "remove that obstacle, or admit the callers by address in "+formatEntries(p.Entries)
+	case hasPlaintext && slices.ContainsFunc(p.Entries, needsIdentity):
+		c.Fix = "label both pods " + annotation.KeyServices + "=true, because calls to Services and pod IPs have an identity only if the mesh carries them"
+	}
+	out.Evidence.Causes = append(out.Evidence.Causes, c)
+	return r.identities
+}
+
+// suggestAdmission returns the fix for a port's refused callers. It has a command only for a single caller, because the
+// rule may refuse any of several on purpose.
+func (f CallerFacts) suggestAdmission(s audit.Service, p audit.Port, callers []string) string {
+	trustDomain := f.Report.TrustDomain
+	for _, c := range p.Callers {
+		if len(callers) == 1 && c.Verdict == audit.Refused && !c.IsPlaintext() && c.FormatCaller(trustDomain) == callers[0] {
+			a := setting.Admission{Calls: []access.Call{{Port: p.Number, Caller: c.Caller, TrustDomain: trustDomain}}, Entries: p.Entries}
+			if command := f.Sources[s.String()].FormatAdmission(a); command != "" {
+				return "unless that is intended, admit it: " + command
+			}
+		}
+	}
+	return "unless that is intended, correct the rule"
+}
+
+// mayRun reports whether a caller can still have a pod. A client of mesh hostnames on another node has no record, but that
+// node reports its refused calls.
+func (f NodeFacts) mayRun(caller string) bool {
+	return !strings.HasPrefix(caller, "ns/") ||
+		slices.ContainsFunc(f.Records, func(ep model.Endpoint) bool { return formatIdentity(ep.Identity) == caller }) ||
+		slices.ContainsFunc(f.Calls.Pods, func(p LocalPod) bool { return formatIdentity(p.Identity) == caller })
+}
+
+func formatEntries(entries []access.Entry) string {
+	var texts []string
+	for _, e := range entries {
+		texts = append(texts, fmt.Sprintf("%.200q in %s", e.String(), e.Origin))
+	}
+	return status.JoinNames(texts)
+}
 
 // maxServedCalls limits how many served calls can outweigh the refused ones. The counters are totals, so the history of one
 // caller would otherwise hide that most of the current calls are refused.

@@ -13,16 +13,29 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
+func newLocalPod(name string) LocalPod {
+	return LocalPod{Pod: model.Pod{Namespace: "shop", Service: model.ServiceKey{Namespace: "shop", Name: name}, Identity: model.Identity{Namespace: "shop", Account: name}}}
+}
+
 // newFailingCalls returns a node whose latest 20 calls to a ready port have all just failed.
 func newFailingCalls(failure outcome.Failure) NodeFacts {
 	now := time.Unix(10000, 0)
 	return NodeFacts{
 		Now:    now,
 		Status: status.Document{Services: []status.Service{{Service: "shop/web", Ports: []status.ServicePort{{Port: 80, Protocol: "http", Advertised: 1, Healthy: 1}}}}},
-		Calls: CallFacts{Callers: map[string]bool{"shop/a": true, "shop/b": true}, Recent: []traffic.Recent{{
+		Calls: CallFacts{Pods: LocalPods{newLocalPod("a"), newLocalPod("b")}, Recent: []traffic.Recent{{
 			Flow: traffic.Flow{Caller: "shop/a", Service: "shop/web", Port: "80", Protocol: "http"},
 			Time: now, Calls: 20, Failed: 20, Failures: map[outcome.Failure]uint64{failure: 20},
 		}}},
+	}
+}
+
+// setFailed changes the number of a flow's failures, which are all of one kind.
+func setFailed(r *traffic.Recent, n uint64) {
+	failure := findMainFailure(r.Failures)
+	r.Failed, r.Failures = n, nil
+	if n > 0 {
+		r.Failures = map[outcome.Failure]uint64{failure: n}
 	}
 }
 
@@ -32,22 +45,36 @@ func TestCalls(t *testing.T) {
 	type edit func(*NodeFacts, *traffic.Recent)
 	unchanged := func(*NodeFacts, *traffic.Recent) {}
 	elapse := func(d time.Duration) edit { return func(f *NodeFacts, _ *traffic.Recent) { f.Now = f.Now.Add(d) } }
-	fail := func(n uint64) edit { return func(_ *NodeFacts, r *traffic.Recent) { r.Failed = n } }
+	fail := func(n uint64) edit { return func(_ *NodeFacts, r *traffic.Recent) { setFailed(r, n) } }
+	failUndated := func(n uint64) edit {
+		return func(_ *NodeFacts, r *traffic.Recent) {
+			setFailed(r, n)
+			r.Undated = true
+		}
+	}
+	later := func(first edit) edit {
+		return func(f *NodeFacts, r *traffic.Recent) {
+			first(f, r)
+			f.Now = f.Now.Add(callFailureTimeout + 1)
+		}
+	}
 	setPorts := func(ports ...status.ServicePort) edit {
 		return func(f *NodeFacts, _ *traffic.Recent) { f.Status.Services[0].Ports = ports }
 	}
 	addCaller := func(failed uint64, after time.Duration) edit {
 		return func(f *NodeFacts, r *traffic.Recent) {
 			other := *r
-			other.Caller, other.Failed, other.Time = "shop/b", failed, r.Time.Add(after)
+			other.Caller, other.Time = "shop/b", r.Time.Add(after)
+			setFailed(&other, failed)
 			f.Calls.Recent = append(f.Calls.Recent, other)
 		}
 	}
 	addPlaintext := func(failed uint64, after time.Duration) edit {
 		return func(f *NodeFacts, r *traffic.Recent) {
-			r.Plaintext, r.Calls, r.Failed = true, 3, 3
-			other := traffic.Recent{Flow: r.Flow, Time: r.Time.Add(after), Calls: 87, Failed: failed, Failures: r.Failures}
-			other.Plaintext = false
+			other := traffic.Recent{Flow: r.Flow, Time: r.Time.Add(after), Calls: 87, Failures: r.Failures}
+			r.Plaintext, r.Calls = true, 3
+			setFailed(r, 3)
+			setFailed(&other, failed)
 			f.Calls.Recent = append(f.Calls.Recent, other)
 		}
 	}
@@ -61,29 +88,33 @@ func TestCalls(t *testing.T) {
 		}
 	}
 	forget := func(f *NodeFacts, _ *traffic.Recent) { f.Status.Services = nil }
-	const all = "all recent calls from shop/a to shop/web port 80 failed: "
+	const (
+		all       = " (20 of 20 calls failed, from shop/a)"
+		unreached = "shop/web port 80: no connection to the pod"
+		few       = "note: " + unreached + " (3 of 90 calls failed"
+	)
 	for name, tt := range map[string]struct {
 		failure outcome.Failure
 		edit    edit
 		health  Health
 		want    string
 	}{
-		"network":           {outcome.PodNotReached, unchanged, Failing, "FAILED: " + all + outcome.PodNotReached.Describe() + ": run `explain`"},
+		"network":           {outcome.PodNotReached, unchanged, Failing, "FAILED: " + unreached + all + ": run `explain`"},
 		"configuration":     {outcome.NotHTTP, unchanged, Failing, all},
-		"application":       {outcome.NoResponse, unchanged, Warning, "warning: " + all},
-		"two callers":       {outcome.PodNotReached, addCaller(20, 0), Failing, "from shop/a and shop/b to"},
-		"another succeeds":  {outcome.PodNotReached, addCaller(0, 0), Warning, all},
-		"another succeeded": {outcome.PodNotReached, addCaller(0, -time.Second), Failing, all},
+		"application":       {outcome.NoResponse, unchanged, Warning, all + ": read the logs"},
+		"two callers":       {outcome.PodNotReached, addCaller(20, 0), Failing, "(40 of 40 calls failed, from shop/a and shop/b)"},
+		"another succeeds":  {outcome.PodNotReached, addCaller(0, 0), Warning, "(20 of 40 calls failed, from shop/a)"},
+		"another succeeded": {outcome.PodNotReached, addCaller(0, -time.Second), Failing, "(20 of 40 calls failed, from shop/a)"},
 		"no more calls":     {outcome.PodNotReached, elapse(callFailureTimeout + 1), Warning, all},
-		"long ago":          {outcome.PodNotReached, elapse(callWarningTimeout + 1), Healthy, "note: the last calls"},
-		"some":              {outcome.PodNotReached, fail(2), Warning, "some recent calls"},
-		"a few":             {outcome.PodNotReached, fail(1), Healthy, "note: a few recent calls"},
+		"long ago":          {outcome.PodNotReached, elapse(callWarningTimeout + 1), Healthy, "note: " + unreached + all + ": the mesh has counted no calls"},
+		"some":              {outcome.PodNotReached, fail(2), Warning, "(2 of 20 calls failed"},
+		"a few":             {outcome.PodNotReached, fail(1), Healthy, "note: " + unreached + " (1 of 20 calls failed"},
 		"a few, in summary": {outcome.PodNotReached, fail(1), Healthy, "ok recent calls succeeded, except as noted"},
 		"none":              {outcome.PodNotReached, fail(0), Healthy, "ok recent calls succeeded\n\n"},
-		"silent":            {"", func(_ *NodeFacts, r *traffic.Recent) { r.Failed, r.Silent = 0, true }, Healthy, "ok recent connections opened, but received no data"},
+		"silent":            {"", func(_ *NodeFacts, r *traffic.Recent) { r.Failed, r.Failures, r.Silent = 0, nil, true }, Healthy, "ok recent connections opened, but received no data"},
 		"registrar is new":  {outcome.PodNotReached, func(_ *NodeFacts, r *traffic.Recent) { r.Undated = true }, Warning, "may predate the registrar's start"},
-		"some, undated":     {outcome.PodNotReached, func(_ *NodeFacts, r *traffic.Recent) { r.Failed, r.Undated = 2, true }, Warning, "may predate"},
-		"a few, undated":    {outcome.PodNotReached, func(_ *NodeFacts, r *traffic.Recent) { r.Failed, r.Undated = 1, true }, Healthy, "may predate"},
+		"some, undated":     {outcome.PodNotReached, failUndated(2), Warning, "may predate"},
+		"a few, undated":    {outcome.PodNotReached, failUndated(1), Healthy, "may predate"},
 		"no ready pod":      {outcome.NoReadyPod, setPorts(status.ServicePort{Port: 80, Advertised: 1}), Failing, all},
 		"ready again":       {outcome.NoReadyPod, unchanged, Warning, "has a ready pod now"},
 		"wrong port":        {outcome.NoRoute, setPorts(status.ServicePort{Port: 81, Advertised: 1}), Warning, "correct the client, or add the port"},
@@ -92,23 +123,29 @@ func TestCalls(t *testing.T) {
 		"pods deleted":      {outcome.PodNotReached, setPorts(), Warning, "has no pods in the mesh now"},
 		"service deleted":   {outcome.NoReadyPod, forget, Warning, "has no pods in the mesh now"},
 		"pod address":       {outcome.PodNotReached, forget, Failing, all},
-		"caller deleted":    {outcome.PodNotReached, func(f *NodeFacts, _ *traffic.Recent) { f.Calls.Callers = nil }, Warning, "no longer exists"},
-		"foreign caller":    {outcome.PodNotReached, func(_ *NodeFacts, r *traffic.Recent) { r.Caller = "spiffe://b/\x1b" }, Failing, `from spiffe://b/\x1b to`},
+		"caller deleted":    {outcome.PodNotReached, func(f *NodeFacts, _ *traffic.Recent) { f.Calls.Pods = nil }, Healthy, "the calling pod no longer exists"},
+		"foreign caller":    {outcome.PodNotReached, func(_ *NodeFacts, r *traffic.Recent) { r.Caller = "spiffe://b/\x1b" }, Failing, `from spiffe://b/\x1b)`},
 		"mostly the server": {outcome.ServerError, func(_ *NodeFacts, r *traffic.Recent) { r.Failures[outcome.PodNotReached] = 1 }, Warning, outcome.ServerError.Describe()},
 		"no calls":          {"", func(f *NodeFacts, _ *traffic.Recent) { f.Calls.Recent = nil }, Healthy, "ok no recent calls"},
 		"no counters":       {"", func(f *NodeFacts, _ *traffic.Recent) { f.Calls.Err = errors.New("refused") }, Warning, "not checked"},
 
-		"one plaintext endpoint":  {outcome.PodNotReached, addPlaintext(0, 0), Healthy, "note: a few recent calls"},
-		"others succeed later":    {outcome.PodNotReached, addPlaintext(0, time.Second), Healthy, "note: a few recent calls"},
-		"others succeeded before": {outcome.PodNotReached, addPlaintext(0, -time.Second), Failing, all},
-		"both kinds of endpoints": {outcome.PodNotReached, addPlaintext(87, 0), Failing, all},
-		"route without a backend": {outcome.InvalidRoute, setPorts(), Failing, all + outcome.InvalidRoute.Describe()},
+		"some errors of the application": {outcome.ServerError, fail(9), Healthy, "note: shop/web port 80: the application returned an error (9 of 20 calls failed"},
+		"half of its calls":              {outcome.ServerError, fail(10), Warning, "(10 of 20 calls failed"},
+		"its pods are deleted":           {outcome.ServerError, forget, Healthy, "the called pods no longer exist"},
+		"ready again for a minute":       {outcome.NoReadyPod, later(unchanged), Healthy, "the port has a ready pod now"},
+		"still no ready pod":             {outcome.NoReadyPod, later(setPorts(status.ServicePort{Port: 80, Advertised: 1})), Warning, all},
+
+		"one plaintext endpoint":  {outcome.PodNotReached, addPlaintext(0, 0), Healthy, few},
+		"others succeed later":    {outcome.PodNotReached, addPlaintext(0, time.Second), Healthy, few},
+		"others succeeded before": {outcome.PodNotReached, addPlaintext(0, -time.Second), Failing, unreached},
+		"both kinds of endpoints": {outcome.PodNotReached, addPlaintext(87, 0), Failing, "(90 of 90 calls failed"},
+		"route without a backend": {outcome.InvalidRoute, setPorts(), Failing, outcome.InvalidRoute.Describe() + all},
 		"no matching rule":        {outcome.NoMatchingRule, unchanged, Warning, "unless the 404 is intended, add a final rule"},
 		"some match no rule":      {outcome.NoMatchingRule, forward(60), Warning, "unless the 404 is intended, add a final rule"},
-		"most match a rule":       {outcome.NoMatchingRule, forward(980), Healthy, "note: a few recent calls"},
+		"most match a rule":       {outcome.NoMatchingRule, forward(980), Healthy, "(20 of 1000 calls failed"},
 		"other backends work":     {outcome.PodNotReached, forward(980), Failing, all},
-		"all denied":              {"", deny(20, 1), Warning, "most of the recent calls from shop/a to shop/web port 80 were refused"},
-		"most denied":             {"", deny(15, 1), Warning, "were refused"},
+		"all denied":              {"", deny(20, 1), Warning, "shop/web port 80: not allowed by the access rule (20 of 21 calls refused, from shop/a)"},
+		"most denied":             {"", deny(15, 1), Warning, "(15 of 21 calls refused"},
 		"few denied":              {"", deny(5, 1), Healthy, "ok recent calls succeeded"},
 		"others are served":       {"", deny(20, 20), Healthy, "ok recent calls succeeded"},
 		"protocol fixed and call repeated": {outcome.ConnectionClosed, func(f *NodeFacts, r *traffic.Recent) {
@@ -123,8 +160,8 @@ func TestCalls(t *testing.T) {
 		}, Warning, outcome.NotHTTP.Describe()},
 		"caller on another node": {outcome.NotHTTP, func(f *NodeFacts, r *traffic.Recent) {
 			r.Partial = true
-			f.Calls.Callers, f.Records = nil, []model.Endpoint{{Identity: model.Identity{Namespace: "shop", Account: "a"}}}
-		}, Warning, ": recent calls from shop/a to shop/web port 80 failed: " + outcome.NotHTTP.Describe() + ": run `explain`"},
+			f.Calls.Pods, f.Records = nil, []model.Endpoint{{Identity: model.Identity{Namespace: "shop", Account: "a"}}}
+		}, Warning, outcome.NotHTTP.Describe() + " (20 calls failed, from shop/a): run `explain`"},
 		"empty Kubernetes Service": {outcome.NoReadyPod, func(f *NodeFacts, _ *traffic.Recent) {
 			f.Status.KubeServices = []status.KubeService{{Service: "shop/web", Ports: []status.KubeServicePort{{Port: 80}}}}
 		}, Failing, all},
@@ -147,7 +184,7 @@ func TestCallsAreLimited(t *testing.T) {
 		r.Service = fmt.Sprint("shop/s", i)
 		f.Calls.Recent = append(f.Calls.Recent, r)
 	}
-	if got := checkCalls(f).Problems; len(got) != maxNotes+1 || got[maxNotes].Cause != "and 4950 more" {
+	if got := runCheck(t, f, callsID).Problems; len(got) != maxNotes+1 || got[maxNotes].Cause != "and 4950 more" {
 		t.Errorf("got %d problems", len(got))
 	}
 }
@@ -164,14 +201,14 @@ func TestDelayedCalls(t *testing.T) {
 	}{
 		"recent":    {"http", 3 * time.Minute, false, Failing, "if the server sends first, write 80=tcp in the server's endpoint.aether.io/ports"},
 		"undated":   {"http", 0, true, Warning, undatedDetail},
-		"old":       {"http", 6 * time.Minute, false, Healthy, "earlier calls"},
+		"old":       {"http", 6 * time.Minute, false, Healthy, "has counted no calls"},
 		"corrected": {"tcp", 0, false, Healthy, "no recent calls"},
 	} {
 		f := newFailingCalls("")
 		r := &f.Calls.Recent[0]
-		r.Failed, r.Delayed, r.Undated = 0, r.Calls, tt.isUndated
+		r.Failed, r.Failures, r.Delayed, r.Undated = 0, nil, r.Calls, tt.isUndated
 		f.Now, f.Status.Services[0].Ports[0].Protocol = f.Now.Add(tt.age), tt.protocol
-		if got := checkCalls(f); got.Health() != tt.want || !strings.Contains(fmt.Sprint(got), tt.text) {
+		if got := runCheck(t, f, callsID); got.Health() != tt.want || !strings.Contains(fmt.Sprint(got), tt.text) {
 			t.Errorf("%s: got %+v", name, got)
 		}
 	}

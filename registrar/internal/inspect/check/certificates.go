@@ -43,8 +43,9 @@ func checkCertificates(f NodeFacts) *Result {
 // listRejectingServices returns the services to which all of a local pod's calls have just failed over a certificate.
 // The handshakes cannot show this, because they involve neither another node nor Envoy as a client.
 func (f NodeFacts) listRejectingServices() (services []string) {
+	identities := f.Calls.Pods.indexIdentities()
 	for _, r := range f.Calls.Recent {
-		if r.BadCertificate && r.Failed >= r.Calls && !r.Undated && f.Calls.Callers[r.Caller] && f.Now.Sub(r.Time) <= callFailureTimeout {
+		if r.BadCertificate && r.Failed >= r.Calls && !r.Undated && identities[r.Caller] != "" && f.Now.Sub(r.Time) <= callFailureTimeout {
 			services = append(services, r.Service)
 		}
 	}

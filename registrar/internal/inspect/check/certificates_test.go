@@ -23,7 +23,7 @@ func TestCertificatesRejectedInCalls(t *testing.T) {
 	} {
 		r := traffic.Recent{Flow: traffic.Flow{Caller: "shop/a", Service: "shop/b"}, Time: now, Calls: 5, Failed: 5, BadCertificate: true}
 		tt.edit(&r)
-		f := NodeFacts{Now: now, Handshakes: []Handshake{{Issuer: "CN=ca"}}, Calls: CallFacts{Recent: []traffic.Recent{r}, Callers: map[string]bool{"shop/a": true}}}
+		f := NodeFacts{Now: now, Handshakes: []Handshake{{Issuer: "CN=ca"}}, Calls: CallFacts{Recent: []traffic.Recent{r}, Pods: LocalPods{newLocalPod("a")}}}
 		if got := checkCertificates(f); got.Health() != tt.want || (got.Found != "") != (tt.want == Healthy) {
 			t.Errorf("%s: %+v", name, got)
 		}

@@ -17,6 +17,8 @@ type Finding struct {
 	Fix    string `json:"fix,omitempty"`
 	// Kind is empty for a finding about the mesh, and for every finding of a registrar up to v0.5.0.
 	Kind FindingKind `json:"kind,omitempty"`
+	// Rank is the place of a finding about current calls among all such findings, from 1. Several nodes can have the same one.
+	Rank int `json:"rank,omitempty"`
 }
 
 // FindingKind marks the findings that are about the check itself.

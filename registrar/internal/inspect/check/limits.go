@@ -7,6 +7,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/diagnosis"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -72,26 +73,28 @@ func (f NamespaceFacts) isOnlyServicePort(pod model.Pod, number uint16) bool {
 
 // checkFaults warns of each workload's active faults.
 func checkFaults(f NodeFacts) *Result {
-	var out Result
+	out := Result{Evidence: &diagnosis.Evidence{}}
 	for _, p := range f.Limits.Pods {
 		for _, fault := range p.Access.Faults {
 			if !fault.IsActive(f.Now) {
 				continue
 			}
-			name, fix := p.formatService(), "remove "+annotation.KeyFault+" from its pods"
+			c := f.Calls.Pods.newCause(diagnosis.Fault, p.Namespace, p.ReportedName(), fault.Port)
+			fix := "remove " + annotation.KeyFault + " from its pods"
 			if w, ok := explain.ParseWorkload(strings.Replace(p.Owner, " ", "/", 1)); ok {
-				name, fix = p.Namespace+"/"+w.Name, "run `"+explain.FormatClearCommand(p.Namespace, w)+"`"
+				c.Subject = strings.Replace(c.Subject, p.formatService(), p.Namespace+"/"+w.Name, 1)
+				fix = "run `" + explain.FormatClearCommand(p.Namespace, w) + "`"
 			} else if p.Owner != "" {
 				fix = "run `kubectl portolan fault -n " + p.Namespace + " -l SELECTOR --clear`"
 			}
-			out.Warnings = append(out.Warnings, Finding{
-				Cause: fmt.Sprintf("%s port %d has an injected fault", name, fault.Port), Detail: fault.String(), Fix: "to end it now, " + fix,
-			})
+			c.Text, c.Delays = "has an injected fault", fault.Delay > 0
+			c.Verdict = diagnosis.Verdict{Severity: diagnosis.Warning, Detail: fault.String(), Fix: "to end it now, " + fix}
+			out.Evidence.Causes = append(out.Evidence.Causes, c)
 			p.checkRawTCP(fault.Port, "fault", &out)
 			p.addAccount(fault.From, setting.GetFaultOrigin(), f.Limits.TrustDomain, &out)
 		}
 	}
-	if len(out.Warnings) == 0 {
+	if len(out.Evidence.Causes) == 0 {
 		return nil
 	}
 	return new(mergeCallers([]Result{out}, 1))

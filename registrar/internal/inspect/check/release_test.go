@@ -22,7 +22,7 @@ import (
 )
 
 // For the same facts, a node reports the checks of v0.4.0 with that release's JSON and in its order, so that scripts and
-// older kubectl plugins keep working. It may report newer checks too, and the fields "findings", "untested" and "parts".
+// older kubectl plugins keep working. It may report newer checks too, and the fields "findings", "untested", "evidence" and "parts".
 func TestNodeJSONOfRelease(t *testing.T) {
 	t.Parallel()
 	for name, f := range map[string]NodeFacts{"idle": {}, "calling": newCallingNode(), "serving": newServingNode(t)} {
@@ -37,6 +37,7 @@ func TestNodeJSONOfRelease(t *testing.T) {
 		for _, result := range got {
 			delete(result, "findings")
 			delete(result, "untested")
+			delete(result, "evidence")
 			notes, _ := result["notes"].([]any)
 			for _, note := range notes {
 				fields, _ := note.(object)
@@ -51,7 +52,8 @@ func TestNodeJSONOfRelease(t *testing.T) {
 
 // rewordings holds all differences between the messages of v0.4.0 and the current ones.
 var rewordings = strings.NewReplacer(
-	"shop/web port 80: all recent calls from shop/a failed: no connection to the pod; ", "all recent calls from shop/a to shop/web port 80 failed: no connection to the pod: ",
+	"shop/web port 80: all recent calls from shop/a failed: no connection to the pod; ", "shop/web port 80: no connection to the pod (20 of 20 calls failed, from shop/a): ",
+	"port 80: recently refused ns/shop/sa/a, which the current access rule still refuses: ", "port 80 has an access rule that refuses ns/shop/sa/a: the rule is ",
 	"1 connections", "1 connection",
 	"docs/ingress.md", "docs/guides/ingress.md",
 	"docs/network-policies.md#move", "docs/reference/port-15009.md#move",
@@ -106,7 +108,7 @@ func newServingNode(t *testing.T) NodeFacts {
 	f.Status.Node, f.Status.ServicesPort, f.OldEnvoy = "node2", model.PortMode15009, model.Problem{Cause: "restart Envoy"}
 	f.Registry, f.DataPlane, f.Chain, f.Roots = errors.New("the registry is stale"), errors.New("no Envoy is connected"), errors.New("the plugin is not chained"), "no roots"
 	f.Status.Envoy, f.Telemetry = []status.Envoy{{Agent: "envoy 1.39.0"}}, model.Problem{Cause: "the last export failed"}
-	f.Records = []model.Endpoint{{Identity: model.Identity{Namespace: "shop"}, PodName: "a-1", Node: "node1", Since: f.Now.Add(25 * time.Second)}}
+	f.Records = []model.Endpoint{{Identity: model.Identity{Namespace: "shop", Account: "a"}, PodName: "a-1", Node: "node1", Since: f.Now.Add(25 * time.Second)}}
 	f.Contested, f.Settings, f.MirrorsOff = 1, model.Problem{Cause: "the domain cannot change"}, true
 	f.Claims = []Claim{{
 		Record:  model.Endpoint{Service: model.ServiceKey{Namespace: "shop"}, PodName: "a-1", Node: "node1"},

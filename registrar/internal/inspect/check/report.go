@@ -33,9 +33,10 @@ type Line struct {
 }
 
 // NewReport arranges the results for display.
-func NewReport(results []Result) Report {
-	r := Report{Verdict: Summarize(results)}
+func NewReport(all []Result) Report {
+	r := Report{Verdict: Summarize(all)}
 	var failures, warnings, notes []Line
+	rows, results := extractRows(all)
 	for _, c := range groupByNode(results) {
 		for _, f := range c.Problems {
 			failures = append(failures, Line{Finding: f, Name: c.Name, Health: Failing})
@@ -48,19 +49,57 @@ func NewReport(results []Result) Report {
 		} else if c.Health() == Healthy {
 			r.Rest = append(r.Rest, Line{Finding: Finding{Cause: c.Found}, Name: c.Name, Health: Healthy})
 		}
-		list := &r.Rest
-		// A refused caller may be locked out by mistake, and the notes of failed calls can name their cause.
-		if c.Name == callersID || strings.HasSuffix(c.Name, callsID) && c.Health() != Healthy {
-			list = &notes
-		}
 		for _, n := range c.Notes {
-			parts := cmp.Or(n.Parts, status.NoteParts{Cause: n.Text, Detail: n.Cause})
-			*list = append(*list, Line{Finding: Finding{Cause: parts.Cause, Detail: parts.Detail, Fix: parts.Fix}, Name: c.Name, Health: Unknown, IsNote: true})
+			r.Rest = append(r.Rest, newNoteLine(c.Name, n))
 		}
 	}
+	for _, l := range rows[Unknown] {
+		if l.Name == callersID { // a refused caller may be locked out by mistake
+			notes = append(notes, l)
+		} else {
+			r.Rest = append(r.Rest, l)
+		}
+	}
+	// A failed check is likely to cause failed calls. A warning that affects calls now matters more than one that may later.
+	failures, warnings = append(failures, rows[Failing]...), append(rows[Warning], warnings...)
 	r.Attention = slices.Concat(failures, warnings, notes)
-	r.Headline, r.Counts = formatHeadline(r.Attention[:len(failures)+len(warnings)]), formatCounts(results, r.Rest)
+	r.Headline, r.Counts = formatHeadline(r.Attention[:len(failures)+len(warnings)]), formatCounts(all, r.Rest)
 	return r
+}
+
+func newNoteLine(name string, n status.Note) Line {
+	parts := cmp.Or(n.Parts, status.NoteParts{Cause: n.Text, Detail: n.Cause})
+	return Line{Finding: Finding{Cause: parts.Cause, Detail: parts.Detail, Fix: parts.Fix}, Name: name, Health: Unknown, IsNote: true}
+}
+
+// extractRows returns the findings of addRows once each, by Line.Health and in the order of their ranks. It also returns what
+// remains of the results. A finding keeps its node's name only if no other node has it.
+func extractRows(results []Result) (rows map[Health][]Line, rest []Result) {
+	rows, positions := map[Health][]Line{}, map[Finding]int{}
+	for _, c := range results {
+		add := func(l Line) bool {
+			if i, ok := positions[l.Finding]; ok {
+				rows[l.Health][i].Name = c.nameOnNode()
+			} else {
+				positions[l.Finding] = len(rows[l.Health])
+				rows[l.Health] = append(rows[l.Health], l)
+			}
+			return true
+		}
+		wasHealthy := c.Health() == Healthy
+		c.Problems = slices.DeleteFunc(slices.Clone(c.Problems), func(f Finding) bool { return f.Rank > 0 && add(Line{Finding: f, Name: c.Name, Health: Failing}) })
+		c.Warnings = slices.DeleteFunc(slices.Clone(c.Warnings), func(f Finding) bool { return f.Rank > 0 && add(Line{Finding: f, Name: c.Name, Health: Warning}) })
+		c.Notes = slices.DeleteFunc(slices.Clone(c.Notes), func(n status.Note) bool {
+			return (c.nameOnNode() == callsID || c.Name == callersID) && add(newNoteLine(c.Name, n))
+		})
+		if wasHealthy || c.Health() != Healthy {
+			rest = append(rest, c)
+		}
+	}
+	for _, lines := range rows {
+		slices.SortStableFunc(lines, func(a, b Line) int { return cmp.Compare(a.Rank, b.Rank) })
+	}
+	return rows, rest
 }
 
 // maxHeadlineWords limits the first line, including the verdict.
@@ -77,6 +116,9 @@ func formatHeadline(findings []Line) string {
 	}
 	words := strings.Fields(status.OneLine(first.Cause))
 	room := maxHeadlineWords - 1 - len(strings.Fields(strings.TrimPrefix(more, ",")))
+	if cause, _, _ := strings.Cut(first.Cause, " ("); first.Rank > 0 && len(words) > room { // the row has the numbers
+		words = strings.Fields(status.OneLine(cause))
+	}
 	switch {
 	case len(words) < 2:
 		return fmt.Sprintf("the check %q needs attention%s", first.Name, more)

@@ -35,13 +35,13 @@ func TestAnswerFirst(t *testing.T) {
 
 CNI chain  FAILED: the plugin is not chained
              fix: restart the registrar
-calls      warning: all recent calls from shop/a to shop/web port 80 failed: the application returned an error
-             fix: read the logs of the called pods, or run 'explain' for this call
-calls      warning: some recent calls from shop/a to shop/api port 80 failed: the request matches no rule of the port's routes
+calls      warning: shop/api port 80: the request matches no rule of the port's routes (20 of 80 calls failed, from shop/a)
              fix: unless the 404 is intended, add a final rule without matches to the route ('explain' lists the rules)
-callers    warning: shop/db port 80: recently refused ns/shop/sa/a, which the current access rule still refuses
-             detail: "80=ns/shop/sa/b" in inbound.aether.io/allow on the pod
+callers    warning: shop/db port 80 has an access rule that refuses ns/shop/sa/a
+             detail: the rule is "80=ns/shop/sa/b" in inbound.aether.io/allow on the pod
              fix: unless that is intended, correct the rule
+calls      warning: shop/web port 80: the application returned an error (20 of 20 calls failed, from shop/a)
+             fix: read the logs of the called pods, or run 'explain' for this call
 
 10 passed, 1 not tested (--verbose lists them)
 `
@@ -52,7 +52,7 @@ callers    warning: shop/db port 80: recently refused ns/shop/sa/a, which the cu
 	if err := errors.Join(err, json.Unmarshal(raw, &results), NewReport(results).Print(&out, false)); err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff(want, strings.ReplaceAll(out.String(), "`", "'")); diff != "" || !cmp.Equal(results[len(results)-1].Warnings, checkCallers(f).Warnings) {
+	if diff := cmp.Diff(want, strings.ReplaceAll(out.String(), "`", "'")); diff != "" || !cmp.Equal(results[len(results)-1].Warnings, f.Check()[len(results)-1].Warnings) {
 		t.Errorf("got the results %s, -want +got:\n%s", raw, diff)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/diagnosis"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/netpath"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
@@ -30,25 +31,27 @@ func (f CallFacts) ListUnreached(now time.Time) (flows []traffic.Flow) {
 
 // judge decides about calls that have all just failed. If no policy can have denied them, they fail the check even if a test
 // connection succeeds, because that does not include the TLS handshake.
-func (r Retest) judge(fallback string) (Health, outlook) {
-	describe := func(i int, condition string) outlook {
+func (r Retest) judge() diagnosis.Verdict {
+	describe := func(severity diagnosis.Severity, i int, condition string) diagnosis.Verdict {
 		f := describeAttempt("", r.Attempts[i])
-		return outlook{f.Detail, condition + f.Fix}
+		return diagnosis.Verdict{Severity: severity, Detail: f.Detail, Fix: condition + f.Fix}
 	}
 	if i := slices.IndexFunc(r.Attempts, netpath.Attempt.IsOutage); i >= 0 {
-		return Failing, describe(i, "")
+		return describe(diagnosis.Outage, i, "")
 	}
 	if i := slices.IndexFunc(r.Attempts, netpath.Attempt.IsDenied); i >= 0 {
-		return Warning, describe(i, "unless this is intended, ")
+		return describe(diagnosis.Warning, i, "unless this is intended, ")
 	}
 	if i := slices.IndexFunc(r.Attempts, netpath.Attempt.MayBeDenied); i >= 0 {
-		return Warning, describe(i, "")
+		return describe(diagnosis.Warning, i, "")
 	}
 	switch report := (netpath.Report{Attempts: r.Attempts}); {
 	case !r.HadPolicies:
-		return Failing, outlook{fix: fallback}
+		return diagnosis.Verdict{Severity: diagnosis.Outage}
 	case report.IsOpen():
-		return Warning, outlook{"a test connection succeeds now, so a NetworkPolicy may have denied them", "repeat the call, and " + fallback + " if it fails"}
+		return diagnosis.Verdict{
+			Severity: diagnosis.Warning, Detail: "a test connection succeeds now, so a NetworkPolicy may have denied them", Fix: repeatFix + ", and " + explainFix + " if it fails",
+		}
 	}
-	return Warning, outlook{"a NetworkPolicy may have denied them", fallback}
+	return diagnosis.Verdict{Severity: diagnosis.Warning, Detail: "a NetworkPolicy may have denied them"}
 }

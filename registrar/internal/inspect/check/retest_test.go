@@ -34,7 +34,7 @@ func TestRetestedCalls(t *testing.T) {
 	} {
 		f := newFailingCalls(outcome.PodNotReached)
 		f.Calls.Retests = map[traffic.Flow]Retest{f.Calls.ListUnreached(f.Now)[0]: tt.retest}
-		if got := checkCalls(f); got.Health() != tt.health || !strings.Contains(fmt.Sprint(got.Problems, got.Warnings), tt.want) {
+		if got := runCheck(t, f, callsID); got.Health() != tt.health || !strings.Contains(fmt.Sprint(got.Problems, got.Warnings), tt.want) {
 			t.Errorf("%s: got %+v, want %s and %q", name, got, tt.health, tt.want)
 		}
 	}

@@ -52,7 +52,7 @@ func TestDocsListChecks(t *testing.T) {
 // Every field of Result is JSON that must be kept for good, so a new check adds none.
 func TestResultHasNoNewField(t *testing.T) {
 	t.Parallel()
-	const want = "Name Found Untested Problems Warnings Notes Accounts Keys Plaintext Uncounted Refusals Suspects RouteAccess Unmarked Skips HeadlessSelectors Node"
+	const want = "Name Found Untested Problems Warnings Notes Evidence Accounts Keys Plaintext Uncounted Refusals Suspects RouteAccess Unmarked Skips HeadlessSelectors Node"
 	var names []string
 	for field := range reflect.TypeFor[Result]().Fields() {
 		names = append(names, field.Name)

@@ -89,8 +89,8 @@ func TestProbeWarning(t *testing.T) {
 // A warning about failed calls names the failure, and then why it does not fail the check.
 func TestCallWarnings(t *testing.T) {
 	t.Parallel()
-	const failed = "calls warning: all recent calls from shop/a to shop/web port 80 failed: "
-	wantOutput(t, newFailingCalls(outcome.NoReadyPod), "^calls", failed+"no ready pod: the port has a ready pod now: repeat the call")
+	const failed = "calls warning: shop/web port 80: "
+	wantOutput(t, newFailingCalls(outcome.NoReadyPod), "^calls", failed+"no ready pod (20 of 20 calls failed, from shop/a): the port has a ready pod now: repeat the call")
 	wantOutput(t, newFailingCalls(outcome.ServerError), "^calls", failed+"the application returned an error")
 }
 

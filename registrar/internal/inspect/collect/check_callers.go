@@ -9,6 +9,7 @@ import (
 	auditcollect "github.com/portolan-mesh/portolan/registrar/internal/inspect/audit/collect"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/check"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/setting"
 )
 
 // callerFactsTimeout is like callFactsTimeout, for the callers of this node's pods.
@@ -24,8 +25,11 @@ func (c *Access) collectCallerFacts(ctx context.Context, facts auditcollect.Fact
 	defer cancel()
 	envoy, err := c.src.Counters.sampleCallers(ctx)
 	facts.Calls, facts.LastCalls, facts.Peers = envoy.calls, envoy.last, c.listPeers()
-	out, workloads := check.CallerFacts{Err: err}, c.indexWorkloads()
+	out, workloads := check.CallerFacts{Err: err, Sources: map[string]*setting.RuleSource{}}, c.indexWorkloads()
 	for _, p := range facts.Pods {
+		if service := p.Namespace + "/" + p.ReportedName(); p.Access.Rule.Restricts() && out.Sources[service] == nil {
+			out.Sources[service] = c.src.findRuleSource(p.Pod)
+		}
 		if w, ok := workloads[p.UID]; ok && hasLeft(p.Pod, w) {
 			out.Left = append(out.Left, p.Pod)
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/portpair"
 )
 
 // callFactsTimeout keeps an Envoy that hangs from delaying the other checks past the kubectl plugin's timeout.
@@ -22,10 +23,11 @@ const callFactsTimeout = 5 * time.Second
 func (c *Check) collectCallFacts(ctx context.Context) check.CallFacts {
 	ctx, cancel := context.WithTimeout(ctx, callFactsTimeout)
 	defer cancel()
-	f := check.CallFacts{Callers: map[string]bool{}}
+	var f check.CallFacts
 	f.Recent, f.Err = c.src.Counters.recent.List(ctx)
 	for _, p := range c.src.Pods.Pods() {
-		f.Callers[p.Namespace+"/"+p.Service.Name], f.Callers[p.Namespace+"/"+p.Services.Name] = true, true
+		mayRefuse := p.Access.Unknown || !c.src.Mesh.AccessProblem(p.Key).IsZero() || c.src.describeHostnameRefusal(p) != ""
+		f.Pods = append(f.Pods, check.LocalPod{Pod: p, Pairs: portpair.ConvertForwards(c.src.Kube.ListForwards(p.Addresses)), MayRefuse: mayRefuse})
 	}
 	return f
 }

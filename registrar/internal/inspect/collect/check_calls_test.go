@@ -3,22 +3,20 @@ package collect
 import (
 	"net/netip"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/audit"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/check"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
-// Failed calls to a Service refer to an access rule only if it refuses callers on the target port, or refuses the
-// application that fails the calls.
+// An older kubectl plugin refers failed calls to an access rule if their suspects are among its refusals. That is so only if
+// the rule refuses callers on the target port, or refuses the application that fails the calls.
 func TestFailuresReferToRule(t *testing.T) {
 	t.Parallel()
 	const prefix = "spiffe://td/ns/shop/sa/"
@@ -52,9 +50,11 @@ func TestFailuresReferToRule(t *testing.T) {
 			Now: now, Calls: check.CallFacts{Recent: recent, Called: indexCalledPods(recent, lookup, nil)},
 			Callers: &check.CallerFacts{Report: audit.Merge(audit.Report{TrustDomain: "td", Services: []audit.Service{service}})},
 		}.Check()
-		refers := slices.ContainsFunc(results, func(r check.Result) bool {
-			return slices.ContainsFunc(r.Notes, func(n status.Note) bool { return strings.HasPrefix(n.Text, "an access rule may cause") })
-		})
+		var suspects, refusals []string
+		for _, r := range results {
+			suspects, refusals = append(suspects, r.Suspects["shop/web port 80"]...), append(refusals, r.Refusals...)
+		}
+		refers := slices.ContainsFunc(suspects, func(suspect string) bool { return slices.Contains(refusals, suspect) })
 		if refers != tt.want {
 			t.Errorf("%+v: got %+v", tt, results)
 		}

@@ -89,7 +89,7 @@ type Backend struct {
 	MayStop []Kind `json:"mayStop,omitempty"`
 }
 
-// Plaintext stands in Cause.Callers for all callers without an identity.
+// Plaintext ends the elements of Cause.Callers that have no identity.
 const Plaintext = "plaintext"
 
 // Cause is something in the configuration or the state of a port that affects its calls now. It has a row even without calls.

@@ -2,6 +2,7 @@ package diagnosis
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
@@ -57,7 +58,7 @@ func listParts(f Flow, causes []*entry) []part {
 // refuses reports whether the cause is an access rule that refuses the flow's caller.
 func (c *Cause) refuses(f Flow) bool {
 	if f.Plaintext {
-		return slices.Contains(c.Callers, Plaintext)
+		return slices.ContainsFunc(c.Callers, func(caller string) bool { return strings.HasSuffix(caller, Plaintext) && !strings.Contains(caller, "/sa/") })
 	}
 	return slices.Contains(c.Callers, f.Identity)
 }

@@ -43,7 +43,7 @@ func (r Row) DescribeReason() string {
 	case r.Kind == Limited:
 		return outcome.DescribeReason(outcome.ReasonRateLimited)
 	case r.Kind == Waiting:
-		return outcome.DelayDescription
+		return "calls " + outcome.DelayDescription
 	case r.IsRefusal():
 		return outcome.DescribeReason(string(r.Kind))
 	}

@@ -1,0 +1,164 @@
+package check
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/diagnosis"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
+)
+
+// addRows diagnoses the evidence of all results together. A row with a cause becomes a finding of the check that has found
+// the cause. Any other row becomes a finding of each node that has counted such calls.
+func addRows(results []Result) []Result {
+	var evidence diagnosis.Evidence
+	byKind, byPort := map[diagnosis.Kind][]int{}, map[diagnosis.Port][]int{}
+	for i, r := range results {
+		if r.Evidence == nil {
+			continue
+		}
+		evidence.Add(*r.Evidence)
+		for _, c := range r.Evidence.Causes {
+			byKind[c.Kind] = []int{i}
+		}
+		for _, f := range r.Evidence.Flows {
+			if port := findPort(f.Recent); f.Failed+f.Denied+f.Limited+f.Delayed > 0 {
+				byPort[port] = slices.Compact(append(byPort[port], i))
+			}
+		}
+	}
+	for rank, row := range diagnosis.Diagnose(evidence) {
+		finding, owners := describeRow(row), byPort[row.Port]
+		if finding.Rank = rank + 1; row.Cause != nil {
+			owners = byKind[row.Kind]
+		}
+		for _, i := range owners {
+			if row.Severity >= diagnosis.Warning {
+				results[i].add(row.Severity == diagnosis.Outage, finding)
+			} else {
+				results[i].Notes = append(results[i].Notes, finding.toNote())
+			}
+		}
+	}
+	for i, r := range results {
+		if r.Evidence != nil {
+			results[i] = r.completeRows()
+		}
+	}
+	return results
+}
+
+func (c Result) completeRows() Result {
+	c.Problems, c.Warnings, c.Notes = limitLines(c.Problems), limitLines(c.Warnings), limitNotes(c.Notes)
+	if c.nameOnNode() == callsID && c.Health() == Healthy {
+		c.Found = summarizeCalls(c.Evidence.Flows)
+	}
+	return c
+}
+
+// removeRows undoes a node's addRows, so that the evidence of all nodes can replace its findings.
+func (c Result) removeRows() Result {
+	if c.Evidence == nil {
+		return c
+	}
+	isRow := func(f Finding) bool { return f.Rank > 0 || f.Kind == kindOmitted }
+	c.Problems, c.Warnings = slices.DeleteFunc(slices.Clone(c.Problems), isRow), slices.DeleteFunc(slices.Clone(c.Warnings), isRow)
+	c.Found, c.Notes = "", nil
+	return c
+}
+
+// summarizeCalls says what a check without findings rests on.
+func summarizeCalls(flows []diagnosis.Flow) string {
+	var hasRequests, hasConnections, hasSilent bool
+	succeeded := "succeeded"
+	for _, f := range flows {
+		if f.Failed+f.Denied+f.Limited > 0 {
+			succeeded = "succeeded, except as noted"
+		}
+		switch {
+		case !f.HasSuccess() || f.Age > callWarningTimeout:
+		case f.Silent:
+			hasSilent = true
+		case f.IsRawTCP():
+			hasConnections = true
+		default:
+			hasRequests = true
+		}
+	}
+	switch {
+	case hasRequests && hasConnections:
+		return "recent HTTP calls " + succeeded + "; the mesh cannot see errors inside raw TCP"
+	case hasRequests:
+		return "recent calls " + succeeded
+	case hasConnections:
+		return "recent connections opened; the mesh cannot see errors inside raw TCP"
+	case hasSilent:
+		return "recent connections opened, but received no data"
+	}
+	return "no recent calls"
+}
+
+// describeRow puts the cause before the numbers, because the headline may have room only for the start.
+func describeRow(r diagnosis.Row) Finding {
+	f := Finding{Cause: r.Port.String() + ": " + r.DescribeReason(), Detail: r.Detail, Fix: r.Fix}
+	callers := slices.Sorted(maps.Keys(r.Callers))
+	if c := r.Cause; c != nil {
+		f.Cause = c.Subject + " " + c.Text
+		if len(c.Callers) > 0 {
+			f.Cause += " " + status.JoinNames(c.Callers)
+			callers = nil
+		}
+	}
+	if r.Affected > 0 {
+		f.Cause += " (" + formatCalls(r, callers) + ")"
+	}
+	// A caller in another mesh is named by its certificate, which can contain control characters.
+	f.Cause = status.Escape(f.Cause)
+	if len(r.Symptoms) > 0 {
+		var symptoms []string
+		for _, s := range r.Symptoms {
+			symptoms = append(symptoms, s.FormatShare()+" to "+s.Port.String())
+		}
+		f.Detail = strings.TrimSuffix("this is probably why "+status.JoinNames(symptoms)+" failed; "+f.Detail, "; ")
+	}
+	if r.Severity != diagnosis.Ended {
+		f.Fix = cmp.Or(f.Fix, suggestFix(r))
+	}
+	return f
+}
+
+func formatCalls(r diagnosis.Row, callers []string) string {
+	text := r.FormatShare()
+	switch {
+	case r.IsRefusal():
+		text += " refused"
+	case r.Kind != diagnosis.Waiting:
+		text += " failed"
+	}
+	if len(callers) > 0 {
+		text += ", from " + status.JoinNames(callers)
+	}
+	return text
+}
+
+// suggestFix returns the next step for a row whose node knows no better one.
+func suggestFix(r diagnosis.Row) string {
+	switch r.Kind {
+	case diagnosis.Kind(outcome.NoMatchingRule):
+		return "unless the 404 is intended, add a final rule without matches to the route (`explain` lists the rules)"
+	case diagnosis.Fault:
+		return "wait for the fault to end, or clear it (`explain` prints the command)"
+	case diagnosis.Denied:
+		return "unless that is intended, admit the caller in the access rule (`explain` names the rule)"
+	case diagnosis.Limited:
+		return "unless that is intended, slow the caller down, or raise the limit (`explain` names it)"
+	case diagnosis.Application:
+		return "read the logs of the called pods, or " + explainFix
+	}
+	return explainFix
+}
+
+const explainFix = "run `explain` for this call"
