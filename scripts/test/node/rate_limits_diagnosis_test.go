@@ -47,6 +47,28 @@ func (s limitScene) checkExplainedFault(t *testing.T) {
 		output{"check", anyStatus, "shop/faulty port 80→8080 has an injected fault.* shop/faulty port 8080 gets raw TCP from ns/shop/sa/web"})
 }
 
+// checkExplainedRetries checks that explain agrees with Envoy if a route's retries avoid a pod that aborts or denies every call.
+func (s limitScene) checkExplainedRetries(t *testing.T) {
+	t.Parallel()
+	first, second := s.addLimited(t, "avoided", nil), s.addLimited(t, "reached", nil)
+	first.service.SetEndpoints(t, first.Pod, second.Pod)
+	s.ApplyRoute(t, routeOn(first.service, 80), matchPrefix("/retried")+"retry: {codes: [403, 503], attempts: 1, backoff: 1ms}, "+sendTo(80, "avoided"))
+	call := httpCall{from: s.web, address: first.service.Address(80)}
+	call.open(t).await(t, resultNoRule)
+	web := call.with("/retried").open(t)
+	for _, step := range []struct {
+		annotations map[string]string
+		verdict     string
+	}{
+		{map[string]string{annotation.KeyFault: "8080 from=mesh abort=503 until=" + time.Now().Add(time.Hour).Format(time.RFC3339)}, "retries reach another pod, because an injected fault"},
+		{map[string]string{annotation.KeyFault: "", annotation.KeyAllow: "*=none"}, "calls are denied at 1 of 2 pods"},
+	} {
+		s.AnnotatePod(t, first.Pod, step.annotations)
+		s.awaitAfter(t, web, output{"explain shop/web http://avoided.shop.svc/retried", 0, step.verdict})
+		web.await(t, second.passed)
+	}
+}
+
 // checkRemoteLimit checks that explain reads the limits of another node's pod from the API, and does not take them for an
 // unknown access rule.
 func (s limitScene) checkRemoteLimit(t *testing.T) {

@@ -68,6 +68,7 @@ func TestLimitsAndFaults(t *testing.T) {
 		t.Run("delay with timeout", s.checkDelay)
 		t.Run("explained limit", s.checkExplainedLimit)
 		t.Run("explained fault", s.checkExplainedFault)
+		t.Run("explained retries", s.checkExplainedRetries)
 	})
 	wantNothingRejected(t, c.node)
 	t.Run("explained remote limit", s.checkRemoteLimit)

@@ -43,7 +43,11 @@ func (c *Explain) addRules(ctx context.Context, f *explain.Facts, local []attach
 			if !ok {
 				continue
 			}
-			predicted, _ := admission.UpdateAccess(admission.PredictPod(w), w) // the pod's node reports the problems
+			joined := admission.PredictPod(w)
+			if _, invalid := annotation.ResolveRateLimits(admission.DescribeAccess(joined, w), nil); len(invalid) > 0 {
+				continue // only the pod's node knows which limit the pod has kept
+			}
+			predicted, _ := admission.UpdateAccess(joined, w) // the pod's node reports the problems
 			var a status.Access
 			a.AddSettings(predicted, f.Time)
 			if f.Kube == nil {

@@ -51,8 +51,12 @@ func (c kubeCall) resolveTarget(ctx context.Context) (*explain.Kube, error) {
 	if c.resolveMeshName(ctx); call.Reading != explain.ReadAsNothing {
 		return nil, nil
 	}
-	// A bare pod often has the name of the service that it fails to join.
 	ref := call.PodRef(c.caller.Pod.Namespace)
+	if c.src.Cluster != nil && ref.Namespace != c.caller.Pod.Namespace && c.src.Cluster.Source.LacksNamespace(ref.Namespace) {
+		call.Host, call.Foreign, call.Reading = call.Label(), true, "" // an outside host, such as example.org
+		return nil, nil
+	}
+	// A bare pod often has the name of the service that it fails to join.
 	if pod, ok := c.findPod(ctx); ok && !c.hasOutsidePods(ctx, model.ServiceKey{Namespace: ref.Namespace, Name: ref.Name}) {
 		return c.resolvePod(pod)
 	}

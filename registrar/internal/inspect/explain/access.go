@@ -47,11 +47,12 @@ func (t callTarget) checkAccess() []finding {
 		s.result, s.observation, s.cause, s.advice = denied, denials[0].observation, denials[0].cause, denials[0].advice
 		if len(denials) < len(destinations) {
 			s.scope = "some calls are denied"
+			s.cause = fmt.Sprintf("calls are denied at %d of %d pods: %s", len(denials), len(destinations), s.cause)
 			// Only an idempotent request is retried after the mesh's own 403.
 			if t.request.isIdempotent && t.request.countRetries(http.StatusForbidden) >= len(denials) && len(doubts) == 0 {
 				s.result, s.scope = warned, retriesSucceed
+				s.cause = retriesSucceed + ", because " + s.cause
 			}
-			s.cause = fmt.Sprintf("calls are denied at %d of %d pods: %s", len(denials), len(destinations), s.cause)
 		}
 	case len(warnings) > 0:
 		return []finding{s, {step: accessStep, result: dryRunDenied, observation: warnings[0].observation, cause: warnings[0].cause, advice: warnings[0].advice}}

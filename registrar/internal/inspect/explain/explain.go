@@ -67,9 +67,6 @@ func (f Facts) checkCaller() finding {
 			text = "no Kubernetes Service has the name " + f.Call.Label() + "; " + text
 			s = s.observe("no Kubernetes Service has the name %s, and %s", f.Call.Label(), s.observation)
 			s.namesTarget = f.Service == nil && f.Call.Reading != ReadAsPod
-			if s.namesTarget && f.Call.IsShort() && strings.Contains(f.Call.Label(), ".") {
-				return s.fail(text, "call a Kubernetes Service; if this is a host outside the cluster, the call bypasses the mesh, and `kubectl portolan outside` lists it")
-			}
 		}
 		return s.fail(text, "call a Kubernetes Service, or "+f.suggestAnnotation(f.Caller.Pod, false, keyValue{annotation.KeyPorts, "none"}))
 	case f.Caller.Fault != "":
@@ -78,15 +75,24 @@ func (f Facts) checkCaller() finding {
 	return s
 }
 
-// isOutsideHost reports whether a pod without mesh hostnames calls a name that cannot belong to the cluster. A name with one dot
-// can be SERVICE.NAMESPACE.
+// isOutsideHost reports whether the called name cannot belong to the mesh or to the cluster.
 func (f Facts) isOutsideHost() bool {
-	return f.Caller.Unnamed && f.Call.Foreign && !f.Call.Address.IsValid() && f.Service == nil && !strings.Contains(f.Call.Host+".", ".svc.")
+	return f.Call.Foreign && !f.Call.Address.IsValid() && f.Service == nil && !strings.Contains(f.Call.Host+".", ".svc.")
 }
 
 func (f Facts) describeOutsideHost() finding {
-	return finding{step: nameStep}.doubt(f.Call.Host+" is not a Kubernetes Service, so the call bypasses the mesh",
-		"`kubectl portolan outside` shows whether such calls are answered").observe("the call to %s bypasses the mesh", f.Call.Host)
+	s, kind := finding{step: nameStep}, "a Kubernetes Service"
+	advice := "`kubectl portolan outside` shows whether such calls are answered"
+	if !f.Caller.Unnamed {
+		kind = "a mesh hostname"
+	}
+	if _, last, _ := strings.Cut(f.Call.Host, "."); !strings.Contains(last, ".") { // the user may have misspelled SERVICE.NAMESPACE
+		s.text = "the cluster has no namespace " + last
+	} else if !f.Caller.Unnamed && !f.Caller.ByDestination {
+		advice += "; if a reverse proxy gets 404 because it sends this Host header to a mesh service, " +
+			f.suggestAnnotation(f.Caller.Pod, true, keyValue{annotation.KeyHostRouting, "destination"})
+	}
+	return s.doubt(f.Call.Host+" is not "+kind+", so the call bypasses the mesh", advice).observe("the call to %s bypasses the mesh", f.Call.Host)
 }
 
 // checkConnectionLimit doubts a call from a pod at its limit. Open connections still work, and each kind has its own count.
@@ -135,7 +141,6 @@ func (f Facts) checkName() finding {
 
 func failUnknownName(s finding, f Facts) finding {
 	if s = s.fail(f.explainUnknownName()); f.Call.Foreign {
-		s.notes = append(s.notes, "`kubectl portolan outside` lists the calls that leave the mesh")
 		return s.observe("%s is not a mesh hostname", f.Call.Host)
 	}
 	return s
@@ -158,13 +163,7 @@ func (f Facts) explainUnknownName() (cause, advice string) {
 		}
 		return none, "call " + strings.Join(names, " or ")
 	}
-	switch {
-	case f.Call.Foreign && f.Caller.ByDestination:
-		return f.Call.Host + " is not a mesh hostname, and the caller's requests are routed by destination address", "explain the hostname that it connects to"
-	case f.Call.Foreign:
-		return none, "call the service by its mesh hostname; if the pod is a reverse proxy that forwards its clients' Host header, " +
-			f.suggestAnnotation(f.Caller.Pod, true, keyValue{annotation.KeyHostRouting, "destination"})
-	case f.Namespace != "":
+	if f.Namespace != "" {
 		return none, "see the MESH NAME column of `kubectl get sep -A -o wide`"
 	}
 	return none, "`registrar status` lists the hostnames"

@@ -101,9 +101,6 @@ func TestVerdicts(t *testing.T) {
 		{"no mesh names", "", func(f *explain.Facts) { f.Caller.NoNames = true }, []string{"cannot resolve mesh hostnames", "remove port 53 from its annotations"}},
 		{"no virtual address is left", "", func(f *explain.Facts) { f.Service.Addresses = nil }, []string{"default/payments has no VIP, so its hostname does not resolve on node1: run `registrar status` on that node"}},
 		{"unknown name", "ghost:9090", noService, []string{"ghost.aether.internal does not match any mesh service: ", "kubectl get sep -A"}},
-		{"foreign Host", "www.example.org", noService, []string{
-			"www.example.org is not a mesh hostname", "404", `annotate default/checkout-7d9f with config.aether.io/host-routing: "destination" and recreate it`,
-		}},
 		{"name of another namespace", "payments:9090", func(f *explain.Facts) {
 			noService(f)
 			f.Similar = []string{"payments.shop.aether.internal"}

@@ -179,10 +179,18 @@ func TestShortNameReading(t *testing.T) {
 			*f = newWorkingFacts(t, "api.example.com:443")
 			f.Caller.Services, f.Caller.Unnamed, f.Service = true, true, nil
 		}, "unknown [] api.example.com is not a Kubernetes Service, so the call bypasses the mesh", "kubectl portolan outside"},
-		"an outside host or a Service": {func(f *explain.Facts) {
-			*f = newWorkingFacts(t, "example.org:443")
+		"a misspelled Service": {func(f *explain.Facts) {
+			*f = newWorkingFacts(t, "wbe.shop:443")
 			f.Caller.Services, f.Caller.Unnamed, f.Service = true, true, nil
-		}, "fails [] no Kubernetes Service has the name example.org; ", "if this is a host outside the cluster"},
+		}, "fails [] no Kubernetes Service has the name wbe.shop; ", "call a Kubernetes Service"},
+		"an outside host, or a proxy's Host header": {func(f *explain.Facts) {
+			*f = newWorkingFacts(t, "www.example.org")
+			f.Service = nil
+		}, "unknown [] www.example.org is not a mesh hostname", `annotate default/checkout-7d9f with config.aether.io/host-routing: "destination" and recreate it`},
+		"no such namespace": {func(f *explain.Facts) {
+			*f = newWorkingFacts(t, "example.org:443")
+			f.Call.Host, f.Call.Foreign, f.Service = "example.org", true, nil
+		}, "unknown [] example.org is not a mesh hostname, so the call bypasses the mesh", "the cluster has no namespace org"},
 		"unnamed, full name": {func(f *explain.Facts) {
 			f.Caller.Services, f.Caller.Unnamed, f.Call.Asked = true, true, f.Call.Name()
 		}, "fails [] default/checkout-7d9f uses the mesh only for Kubernetes Services", "endpoint.aether.io/ports=none"},
