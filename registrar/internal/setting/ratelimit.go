@@ -3,7 +3,6 @@ package setting
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/portolan-mesh/portolan/api/access"
@@ -34,17 +33,6 @@ func describeRateLimits(p Pod) (rows Rows) {
 		}
 	}
 	return rows
-}
-
-// FormatEnforcedLimits returns a clause for each rate limit that refuses requests, to append to the cause of a refusal.
-func FormatEnforcedLimits(rows Rows) string {
-	var clauses strings.Builder
-	for _, r := range rows.SelectStates(Active) {
-		if r.Key == annotation.KeyRateLimit {
-			clauses.WriteString("; the limit is " + r.Text)
-		}
-	}
-	return clauses.String()
 }
 
 // parseRateLimits returns nothing for a key that does not hold rate limits on its object.

@@ -5,116 +5,119 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/diagnosis"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 )
 
-// attention is a row of "Needs attention".
+// shownCallers limits the callers that a row names.
+const shownCallers = 3
+
+// attention is a row of "Needs attention". It has one cause.
 type attention struct {
-	// State decides the row's color and place, and Badge names its kind in one word.
-	State state
-	Badge string
-	// The subject is Edge, or else the text Subject with a link to the page of Service.
-	Edge             *edge
+	// State decides the row's color, and is idle for a note. Badge names its kind.
+	State   state
+	Badge   string
+	Callers list[*edge]
+	// Subject links to the page of Service, unless that is empty.
 	Service, Subject string
-	// isPod is set if Subject is one of the pods of Service.
-	isPod bool
-	Cause string
+	Cause            string
+	// Details are the lines under Cause, such as its probable effects.
+	Details []string
 	// Figure is emphasized, and Unit follows it, as in "33%" and "of 6.0/s".
 	Figure, Unit string
 	// Spark may be nil.
 	Spark *sparkline
 	// Action is the text of a button that leads to URL. It may be empty.
 	Action, URL string
+
+	// port is empty if the mesh does not know it.
+	port *portView
+	// edges are the affected calls, and services are those on whose pages the row appears.
+	edges    []*edge
+	services []string
+	// kind is empty unless the row is from the diagnosis.
+	kind diagnosis.Kind
+	// fault is podFault.formatSubject for the row of an injected fault.
+	fault string
 }
 
-// collectAttention builds the rows that follow from the view alone, which must be otherwise complete.
-func (v *view) collectAttention() {
-	v.addAttention(slices.Concat(
-		v.listUnreadyPorts(),
-		v.listOutliers(),
-		v.listTroubledEdges(),
-		v.listHiddenFailures(),
-	))
+// newAttention returns a row for the port that target calls. Its button explains the call of the first caller that has a name.
+func (v *view) newAttention(target *edge, callers ...string) attention {
+	a := attention{Subject: target.Target(), port: cmp.Or(v.findPort(target), &portView{})}
+	if !target.Stray {
+		a.Service, a.services = target.Service, []string{target.Service}
+	}
+	for _, caller := range callers {
+		if e := v.edges[edgeKey{caller, target.Service, target.Port, target.Stray}]; e != nil {
+			a.edges = append(a.edges, e)
+			a.services = append(a.services, e.findCallerCard().name)
+		}
+	}
+	a.Callers = truncateList(shownCallers, a.edges)
+	if i := slices.IndexFunc(a.edges, (*edge).HasCaller); i >= 0 {
+		a.Action, a.URL = "Explain", a.edges[i].ExplainURL()
+	} else if a.port.Pods > 0 || a.port.Rate() > 0 {
+		a.Action, a.URL = "Pods", formatServiceURL(a.Service)+"#pods"
+	}
+	return a
 }
 
-// addAttention keeps the most urgent rows first. The order does not depend on rates, so that the list does not move between
-// refreshes.
-func (v *view) addAttention(rows []attention) {
-	v.attention = append(v.attention, rows...)
-	slices.SortStableFunc(v.attention, func(a, b attention) int { return cmp.Compare(a.State, b.State) })
+// newPortAttention returns a row about a port as a whole.
+func (v *view) newPortAttention(p *portView, s state, badge, cause string) attention {
+	a := v.newAttention(&edge{edgeKey: edgeKey{Service: p.Service, Port: p.Port}})
+	a.State, a.Badge, a.Cause = s, badge, cause
+	return a
 }
 
-// listUnreadyPorts returns the ports that have no ready pod. Unless they have failed over, the kernel refuses raw TCP
-// connections to them before Envoy can count a failure.
-func (v *view) listUnreadyPorts() (out []attention) {
+// addObservations adds what check cannot see in failed calls, between the diagnosis and its notes.
+func (v *view) addObservations(usual baselines) {
+	v.addOutliers()
+	v.addHiddenFailures()
+	v.addSlowPorts(usual)
 	for _, p := range v.listPorts() {
-		a := attention{State: failing, Badge: "down", Cause: "no ready pod"}
-		switch {
-		case p.FailedOverTo != "" && !p.Imported:
-			a = attention{State: warning, Badge: "failover", Cause: "its calls go to the peer " + p.FailedOverTo}
-		case p.Unlisted || p.Routed || p.Imported || p.Ready > 0 || p.Pods == 0:
-			continue
+		if p.FailedOverTo != "" && !p.Imported {
+			a := v.newPortAttention(p, warning, "failover", "its calls go to the peer "+p.FailedOverTo)
+			a.Figure, a.Unit = fmt.Sprint(p.Ready), "of "+status.FormatCount(p.Pods, "pod")
+			v.attention = append(v.attention, a)
 		}
-		a.Service, a.Subject, a.Figure, a.Unit = p.Service, p.Target(), fmt.Sprint(p.Ready), "of "+status.FormatCount(p.Pods, "pod")
-		if p.Pods > 0 {
-			a.Action, a.URL = "Pods", formatServiceURL(p.Service)+"#pods"
-		}
-		out = append(out, a)
 	}
-	return out
+	for _, e := range v.sortedEdges {
+		if e.bypass != nil {
+			a := v.newAttention(e, e.Caller)
+			a.State, a.Badge, a.Cause, a.Figure = plaintext, plaintext.String(), "connected before both joined the mesh: "+e.bypass.SuggestFix(), fmt.Sprint(e.Bypassing, " open")
+			e.addWhy(a.Cause)
+			v.attention = append(v.attention, a)
+		}
+	}
+	v.attention = append(v.selectAlarms(), slices.DeleteFunc(slices.Clone(v.attention), func(a attention) bool { return a.State != idle })...)
 }
 
-func (v *view) listTroubledEdges() (out []attention) {
-	edges := slices.DeleteFunc(slices.Clone(v.sortedEdges), func(e *edge) bool { return !e.NeedsAttention() })
-	slices.SortStableFunc(edges, compareUrgency)
-	for _, e := range edges {
-		a := attention{State: e.State(), Edge: e, Cause: v.describeCause(e)}
-		switch a.State {
-		case failing:
-			a.Figure, a.Unit = formatShare(e.Calls.Failed()), "of "+formatRate(e.Rate())
-		case refused:
-			a.Figure = formatRate(e.RefusedRate())
-			if e.IsOutside() {
-				a.Figure = fmt.Sprint(e.Rejected, " total")
-			}
-		default:
-			a.State, a.Figure = plaintext, fmt.Sprint(e.Bypassing, " open")
-		}
-		a.Badge = a.State.String()
-		if e.Calls.Rate() > 0 {
-			a.Spark = new(drawCalls(e.Calls))
-		}
-		if e.HasCaller() {
-			a.Action, a.URL = "Explain", e.ExplainURL()
-		}
-		out = append(out, a)
+// addUnlessExplained adds a row. If the port's fault explains it, it only adds the effects to the fault's row, which is gone if
+// the fault has ended.
+func (v *view) addUnlessExplained(a attention, isExplained bool, effects ...string) {
+	if !isExplained {
+		v.attention = append(v.attention, a)
+	} else if i := slices.IndexFunc(v.attention, func(o attention) bool { return o.fault == a.port.faults[0].formatSubject() }); i >= 0 {
+		v.attention[i].Details = append(v.attention[i].Details, effects...)
+		v.attention[i].services = append(v.attention[i].services, a.services...)
 	}
-	return out
 }
 
-// describe returns the row's cause for a service's card, and names the subject if it is one of the service's pods.
-func (a attention) describe() string {
-	if !a.isPod {
-		return a.Cause
-	}
-	return "pod " + a.Subject + ", " + a.Cause
+// selectAlarms returns the rows that are not notes.
+func (v *view) selectAlarms() []attention {
+	return slices.DeleteFunc(slices.Clone(v.attention), func(a attention) bool { return a.State == idle })
 }
 
-// listServices returns the services on whose pages the row appears.
-func (a attention) listServices() []string {
-	if a.Edge != nil {
-		return a.Edge.listServices()
-	}
-	return []string{a.Service}
-}
-
-// selectAttention returns the rows that match. The limit applies to each badge, so that many rows of one kind hide no
-// other kind.
-func (v *view) selectAttention(limit int, match func(attention) bool) (out list[attention]) {
+// selectAttention returns the rows that match, and how many of them are not notes. The limit applies to each badge, so that
+// many rows of one kind hide no other kind.
+func (v *view) selectAttention(limit int, match func(attention) bool) (out list[attention], alarms int) {
 	counts := map[string]int{}
 	for _, a := range v.attention {
 		if !match(a) {
 			continue
+		}
+		if a.State != idle {
+			alarms++
 		}
 		if counts[a.Badge]++; counts[a.Badge] > limit {
 			out.More++
@@ -122,5 +125,5 @@ func (v *view) selectAttention(limit int, match func(attention) bool) (out list[
 			out.Rows = append(out.Rows, a)
 		}
 	}
-	return out
+	return out, alarms
 }

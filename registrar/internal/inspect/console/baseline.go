@@ -31,6 +31,9 @@ type baseline struct {
 	calls float64
 	// slowSince is zero unless the port is slow.
 	slowSince time.Time
+	// faults are the port's latest faults, which were last seen at faultTime.
+	faults    []podFault
+	faultTime time.Time
 }
 
 // findLimit returns the latency in seconds above which a request is slow.
@@ -72,16 +75,17 @@ func (b *baseline) update(s *portView, now time.Time) bool {
 // baselines holds a baseline for each port, by portView.Target.
 type baselines map[string]*baseline
 
-// markSlow marks the view's slow ports and edges, and adds them to what needs attention. It returns the baselines of the
-// ports that still exist.
+// markSlow marks the view's slow ports and edges. It returns the baselines of the ports that still exist.
 func (old baselines) markSlow(v *view) baselines {
 	kept := baselines{}
-	var slowPorts []*portView
 	for _, p := range v.listPorts() {
 		b := cmp.Or(old[p.Target()], &baseline{})
 		kept[p.Target()] = b
-		if p.IsSlow = p.P95() > 0 && b.update(p, v.time); p.IsSlow {
-			slowPorts = append(slowPorts, p)
+		p.IsSlow = p.P95() > 0 && b.update(p, v.time)
+		if len(p.faults) > 0 {
+			b.faults, b.faultTime = p.faults, v.time
+		} else if v.time.Sub(b.faultTime) <= traffic.RateWindow+traffic.SeriesStep {
+			p.faults = b.faults
 		}
 	}
 	for _, e := range v.sortedEdges {
@@ -89,6 +93,5 @@ func (old baselines) markSlow(v *view) baselines {
 			e.IsSlow = e.Calls.P95() > kept[p.Target()].findLimit()
 		}
 	}
-	v.addAttention(v.listSlowPorts(slowPorts, kept))
 	return kept
 }

@@ -1,66 +1,89 @@
 package console
 
 import (
+	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 
+	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/diagnosis"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 	"github.com/portolan-mesh/portolan/registrar/internal/setting"
 )
 
-// describeCause is like edge.Why, and adds the route or the access rule that is involved.
-func (v *view) describeCause(e *edge) string {
-	cause, p := e.Why(), v.findPort(e)
-	if p == nil {
-		return cause
-	}
-	s := v.services[e.Service]
-	if names := s.listOpenEndedRoutes(e); len(names) > 0 {
-		cause += "; a final rule without matches is missing from " + status.JoinNames(names)
-	}
-	var routes []string
-	hasFailure := func(f outcome.Failure) bool { return e.Calls.FailureRate(f) > 0 }
-	for _, r := range s.Requests {
-		if r.Service == e.Service && r.Port == e.Port && !r.IsUnmatched() && slices.ContainsFunc(r.Failures(), hasFailure) {
-			routes = append(routes, r.FormatRoute())
+// addDiagnosis adds the rows that check would print for the same calls, in the same order. It omits the causes that have ended.
+func (v *view) addDiagnosis() {
+	for _, r := range diagnosis.Diagnose(v.collectEvidence()) {
+		a := v.describeCalls(r, r.Severity)
+		for _, symptom := range r.Symptoms {
+			s := v.describeCalls(symptom, r.Severity)
+			s.port.isSymptom = true
+			a.services = append(a.services, s.services...)
+			a.Details = append(a.Details, fmt.Sprintf("Probably why %s of the calls to %s fail", s.Figure, s.Subject))
+		}
+		if r.Severity == diagnosis.Note {
+			a.State, a.Badge = idle, "note"
+		}
+		if r.Severity != diagnosis.Ended {
+			v.attention = append(v.attention, a)
 		}
 	}
-	if slices.Sort(routes); len(routes) > 0 {
-		cause += "; requests fail on " + status.JoinNames(routes)
-	}
-	isDenied := func(r traffic.RefusalStats) bool { return r.Reason == outcome.ReasonNotAllowed && r.PerSecond > 0 }
-	if (e.Rejected > 0 || slices.ContainsFunc(e.Refusals, isDenied)) && len(p.MayCall) == 1 && p.MayCall[0].IsRestricted() {
-		cause += "; the port admits " + strings.Join(p.MayCall[0].ListEntries(nil), "; ")
-	}
-	isLimited := func(r traffic.RefusalStats) bool { return r.Reason == outcome.ReasonRateLimited && r.PerSecond > 0 }
-	if slices.ContainsFunc(e.Refusals, isLimited) {
-		cause += setting.FormatEnforcedLimits(p.PodSettings)
-	}
-	return cause
 }
 
-// listOpenEndedRoutes returns the routes whose rules an edge's requests do not match, unless one of them now matches every request.
-func (s *serviceView) listOpenEndedRoutes(e *edge) (names []string) {
-	if e.Calls.FailureRate(outcome.NoMatchingRule) == 0 {
-		return nil
+// describeCalls returns a row with its callers and numbers, and marks its edges. A symptom has the severity of its cause.
+func (v *view) describeCalls(r diagnosis.Row, severity diagnosis.Severity) attention {
+	service, isStray := strings.CutPrefix(r.Port.Service, strayPrefix)
+	target := &edge{edgeKey: edgeKey{Service: service, Port: r.Port.Number, Stray: isStray}}
+	callers := traffic.SortByCount(r.Callers)
+	if r.Kind == diagnosis.Denied && r.Cause != nil { // the rule may have admitted some callers since
+		callers = slices.Clone(r.Cause.Callers)
+		slices.SortStableFunc(callers, func(a, b string) int { return cmp.Compare(r.Callers[b], r.Callers[a]) })
 	}
-	for _, parent := range s.Routes {
-		// Only the first of these sets of rules that exists applies.
-		own := extractNamespace(e.Caller)
-		for _, scope := range [][2]string{{e.Port, own}, {"", own}, {e.Port, ""}, {"", ""}} {
-			rules := slices.DeleteFunc(slices.Clone(parent.Rules), func(r status.RouteRule) bool { return [2]string{formatPort(r.Port), r.Callers} != scope })
-			if slices.ContainsFunc(rules, func(r status.RouteRule) bool { return r.Match == status.AnyRequest }) {
-				break
-			}
-			for _, r := range rules {
-				names = append(names, r.Route)
-			}
-			if len(rules) > 0 {
-				break
-			}
+	a := v.newAttention(target, callers...)
+	a.State, a.Cause, a.kind = refused, r.DescribeReason(), r.Kind
+	if len(r.Failures) > 0 {
+		a.State, a.Figure, a.Unit = failing, formatShare(float64(r.Affected)/float64(r.Total)), "of "+formatRate(float64(r.Total)/countSeconds)
+		a.Spark = new(drawCalls(a.port.Stats))
+	} else if r.Affected > 0 {
+		a.Figure = formatRate(float64(r.Affected) / countSeconds)
+	}
+	a.Badge = a.State.String()
+	a.addConfiguration(r)
+	for _, e := range a.edges {
+		e.addWhy(a.Cause)
+		e.hasAlarm = e.hasAlarm || severity > diagnosis.Note
+	}
+	return a
+}
+
+// addConfiguration adds what the port's settings and state say about the row's cause.
+func (a *attention) addConfiguration(r diagnosis.Row) {
+	switch p := a.port; {
+	case r.Kind == diagnosis.Application && len(p.Failures()) == 1:
+		a.Cause = listFailures(&p.Stats)[0]
+	case r.Kind == diagnosis.Denied && len(p.MayCall) == 1 && p.MayCall[0].IsRestricted():
+		a.Details = append(a.Details, "The port admits "+strings.Join(p.MayCall[0].ListEntries(nil), "; "))
+	case r.Kind == diagnosis.Limited:
+		for _, limit := range p.PodSettings.Select(func(s setting.Row) bool { return s.Key == annotation.KeyRateLimit && s.State == setting.Active }) {
+			a.Details = append(a.Details, "The limit is `"+limit.Text+"`")
+		}
+	case r.Kind == diagnosis.Kind(outcome.NoMatchingRule):
+		a.Details = append(a.Details, "Unless the 404 is intended, add a final rule without matches")
+	case r.Kind == diagnosis.Kind(outcome.NoReadyPod) && r.Cause != nil:
+		a.State, a.Badge, a.Figure, a.Unit = failing, "down", "0", "of "+status.FormatCount(p.Pods, "pod")
+		a.Action, a.URL = "Pods", formatServiceURL(p.Service)+"#pods"
+	case r.Kind == diagnosis.Fault && r.Cause != nil:
+		f := p.faults[0]
+		a.State, a.Badge, a.fault = warning, "fault", r.Cause.Subject
+		a.Details = append(a.Details, fmt.Sprintf("On %d of %s: `%s`", len(p.faults), status.FormatCount(p.Pods, "pod"), f.Fault))
+		if a.Cause = fmt.Sprint("an injected fault aborts requests with ", f.Abort); f.Abort == 0 {
+			a.Cause = fmt.Sprint("an injected fault delays requests by ", f.Delay)
+		}
+		if r.Affected == 0 && p.P95() > 0 {
+			a.Figure, a.Unit = formatSeconds(p.P95()), "p95"
 		}
 	}
-	return slices.Compact(slices.Sorted(slices.Values(names)))
 }

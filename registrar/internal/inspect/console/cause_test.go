@@ -5,13 +5,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
-// The overview names the route that lacks a final rule, the requests that fail, and the callers that a port admits.
+// A row has one port and one cause, and all of its callers.
 func TestCauses(t *testing.T) {
 	t.Parallel()
 	read := func(n uint64) reading.Reading {
@@ -20,16 +21,8 @@ func TestCauses(t *testing.T) {
 			return traffic.Call{Flow: flow, Results: map[string]uint64{result: 20 * n}, Failures: map[outcome.Failure]uint64{failure: 20 * n}}
 		}
 		r := shopReading(n)
-		r.Services[0].Routes = []status.RouteParent{{Rules: []status.RouteRule{
-			{Port: 8080, Callers: "own", Route: "HTTPRoute own/api", Match: `path prefix "/v2"`},
-			{Port: 8080, Callers: "fixed", Route: "HTTPRoute fixed/api", Match: "any request"},
-			{Port: 8080, Route: "HTTPRoute shop/api", Match: `path prefix "/v1"`},
-			{Port: 9090, Route: "HTTPRoute shop/other", Match: "any request"},
-		}}}
-		r.Calls = []traffic.Call{call("shop/web", "9090", "500", outcome.ServerError)}
-		entry := r.Calls[0]
-		entry.Route, entry.Inbound = "GET /status/*", true
-		r.Routes = &traffic.RouteCounters{Calls: []traffic.Call{entry}}
+		r.Calls = []traffic.Call{call("shop/web", "9090", "500", outcome.ServerError), call("shop/web", "9090", "503", outcome.PodNotReached)}
+		r.Calls[1].Protocol = "h2"
 		for _, caller := range []string{"shop/web", "own/web", "fixed/web"} {
 			r.Calls = append(r.Calls, call(caller, "8080", "404", outcome.NoMatchingRule))
 		}
@@ -41,14 +34,11 @@ func TestCauses(t *testing.T) {
 		return r
 	}
 	s := newTestServer(read(1), read(2))
-	const noRule = " → shop/api:8080 the request matches no rule of the port's routes"
 	text := checkText(t, s, "/?all=1",
-		"shop/web"+noRule+"; a final rule without matches is missing from HTTPRoute shop/api 100%",
-		"own/web"+noRule+"; a final rule without matches is missing from HTTPRoute own/api 100%",
-		"fixed/web"+noRule+" 100%",
-		"the application returned an error (500); requests fail on GET /status/* 100%",
-		"refused shop/default → shop/cart:80 not allowed by the access rule; the port admits ns/shop/sa/web 0.1/s",
-		"refused plaintext clients → shop/cart:80 not allowed by the access rule; the port admits ns/shop/sa/web 7 total")
+		"failing fixed/web , own/web , shop/web → shop/api:8080 the request matches no rule of the port's routes Unless the 404 is intended",
+		"failing shop/web → shop/api:9090 no connection to the pod 50% of 4.0/s",
+		"failing shop/web → shop/api:9090 the application returned an error 50% of 4.0/s",
+		"refused shop/default , plaintext clients → shop/cart:80 not allowed by the access rule The port admits ns/shop/sa/web 0.1/s")
 	if strings.Contains(text, "plaintext clients → shop/db") {
 		t.Errorf("a refusal that has stopped needs attention:\n%s", text)
 	}
@@ -63,4 +53,19 @@ func TestSparklineScale(t *testing.T) {
 	if _, body := getPage(t, newTestServer(shopReading(1)), "/"); strings.Contains(body, "data-scale") {
 		t.Errorf("an unknown rate has a scale:\n%s", body)
 	}
+}
+
+// A rate limit's row names the limit, and ends with it.
+func TestLimitedCalls(t *testing.T) {
+	t.Parallel()
+	read := func(n uint64) reading.Reading {
+		r := shopReading(n)
+		r.Refusals = []traffic.Refusal{{Caller: "shop/web", Service: "shop/cart", Port: "80", Reason: outcome.ReasonRateLimited, Count: 10 * n}}
+		return r
+	}
+	second := read(2)
+	checkProblems(t, newTestServer(read(1), second), "/service?name=shop/cart")
+	second.Access = map[string]status.Access{"shop/cart-1": {Limits: annotation.RateLimits{{Port: 8080, Rate: 5}}}}
+	checkProblems(t, newTestServer(read(1), second), "/service?name=shop/cart",
+		"refused shop/web → shop/cart:80 over the port's rate limit The limit is 8080=5 1.0/s Explain")
 }

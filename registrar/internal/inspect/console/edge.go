@@ -49,6 +49,10 @@ type edge struct {
 	leaving *outsideRow
 	// callerPage is the key of the service whose card and page show the caller.
 	callerPage string
+	// Why has the causes of the edge's failed, refused and bypassing calls.
+	Why string
+	// hasAlarm is set if the edge's failed or refused calls need attention, and are more than a note.
+	hasAlarm bool
 	// hasFlow is false if Envoy has counted no calls of the edge, other than refusals.
 	hasFlow bool
 }
@@ -261,22 +265,8 @@ func (e *edge) IsIdle() bool { return e.State() == idle }
 // NeedsAttention reports whether calls fail, are refused, or use connections that are older than the label.
 func (e *edge) NeedsAttention() bool { return e.State() <= refused || e.bypass != nil }
 
-// Why returns in plain words why the edge needs attention.
-func (e *edge) Why() string {
-	reasons := listFailures(&e.Calls)
-	for _, r := range e.Refusals {
-		if text := describeReason(r.Reason); r.PerSecond > 0 && !slices.Contains(reasons, text) {
-			reasons = append(reasons, text)
-		}
-	}
-	if e.Rejected > 0 {
-		reasons = append(reasons, describeReason(outcome.ReasonNotAllowed))
-	}
-	if e.bypass != nil {
-		reasons = append(reasons, "connected before both joined the mesh: "+e.bypass.SuggestFix())
-	}
-	return strings.Join(reasons, "; ")
-}
+// addWhy adds the cause of a row of "Needs attention" to the edge.
+func (e *edge) addWhy(cause string) { e.Why = strings.TrimPrefix(e.Why+"; "+cause, "; ") }
 
 // Target returns the called service and port. An address appears only if no known pod or service has it, and then says so.
 func (e *edge) Target() string {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
@@ -61,9 +62,11 @@ func shopReading(n uint64) reading.Reading {
 // Every failure and refusal is listed in plain words and by name, and its edge links to its explanation.
 func TestProblems(t *testing.T) {
 	t.Parallel()
-	s := newTestServer(shopReading(1), shopReading(2))
-	checkText(t, s, "/?all=1", "10 need attention",
-		"failing shop/web → shop/api:8080 the client gave up before a response arrived 100% of 2.0/s Explain",
+	second := shopReading(2)
+	second.Access = map[string]status.Access{"shop/cart-1": {Rule: parseRule(t, "8080=ns/shop/sa/web")}}
+	s := newTestServer(shopReading(1), second)
+	checkText(t, s, "/?all=1", "9 need attention", "Needs attention 9 failing shop/web → shop/db:5432",
+		"note shop/web → shop/api:8080 the client gave up before a response arrived 33% of 6.0/s Explain",
 		"failing shop/web → shop/api:9090 the application returned an error (gRPC Unavailable) 100% of 2.0/s Explain",
 		"failing shop/web → shop/db:5432 no connection to the pod 100% of 2.0/s Explain",
 		"refused shop/web → shop/api:7777 no pod serves this name and port 0.1/s Explain",
@@ -81,7 +84,7 @@ func TestProblems(t *testing.T) {
 		}
 	}
 	_, body := getPage(t, s, "/")
-	if n := strings.Count(body, `<a class="edge failing weight-1" href="/explain?caller=shop%2Fweb&amp;`); n != 3 {
+	if n := strings.Count(body, `<a class="edge failing weight-1" href="/explain?caller=shop%2Fweb&amp;`); n != 2 {
 		t.Errorf("%d failing edges link to an explanation", n)
 	}
 	if n := strings.Count(body, "/s refused</text>"); n != 6 { // the refusal of port 5432 is shown only as a failure

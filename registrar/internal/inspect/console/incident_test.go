@@ -1,14 +1,19 @@
 package console
 
 import (
+	"regexp"
+	"strings"
 	"testing"
 	"time"
+
+	"github.com/google/go-cmp/cmp"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
+	pagetext "github.com/portolan-mesh/portolan/scripts/harness/page"
 )
 
 // incident is a namespace on three nodes. The canary web-v2 gets 10% of web, and returns 500 because the rule of catalog
@@ -136,4 +141,119 @@ func (in incident) start(t *testing.T) *Server {
 func TestFaultMarksPort(t *testing.T) {
 	t.Parallel()
 	checkText(t, newIncident().start(t), "/", "catalog injected fault on 80")
+}
+
+// listProblems returns the text of each row of a page's "Needs attention".
+func listProblems(t *testing.T, s *Server, path string) (rows []string) {
+	t.Helper()
+	_, body := getPage(t, s, path)
+	_, body, _ = strings.Cut(body, `<ul class="problems">`)
+	body, _, _ = strings.Cut(body, "</ul>")
+	for row := range strings.Lines(strings.TrimSpace(body)) {
+		rows = append(rows, strings.TrimSpace(pagetext.ExtractText(row)))
+	}
+	return rows
+}
+
+func checkProblems(t *testing.T, s *Server, path string, want ...string) {
+	t.Helper()
+	if diff := cmp.Diff(want, listProblems(t, s, path)); diff != "" {
+		t.Errorf("%s (-want +got):\n%s", path, diff)
+	}
+}
+
+const (
+	denialRow = "refused shop/web-v2 → shop/catalog:80 not allowed by the access rule The port admits ns/shop/sa/web "
+	canaryRow = denialRow + "Probably why 100% of the calls to shop/web-v2:80 fail 2.0/s Explain"
+	faultRow  = "fault shop/catalog:80 an injected fault delays requests by 250ms "
+	faultText = " pods: 8080 from=mesh delay=250ms percent=100 until=1970-01-01T01:00:00Z "
+	delayRow  = faultRow + "On 2 of 2" + faultText + "Probably slows down shop/web:80 297 ms p95 Pods"
+	votesRow  = "note shop/client → shop/votes:80 the application returned an error (500) 3.0% of 20/s Explain"
+)
+
+// The refusal comes first, with the canary's errors as its detail. The pages of the namespace and its services, and the
+// outlines of the cards, agree.
+func TestIncident(t *testing.T) {
+	t.Parallel()
+	s := newIncident().start(t)
+	for _, path := range []string{"/", "/?namespace=shop"} {
+		checkProblems(t, s, path, canaryRow, delayRow, votesRow)
+	}
+	for _, name := range []string{"catalog", "web", "web-v2"} {
+		checkProblems(t, s, "/service?name=shop/"+name, canaryRow, delayRow)
+	}
+	checkProblems(t, s, "/service?name=shop/client", canaryRow, votesRow)
+	checkProblems(t, s, "/service?name=shop/votes", votesRow)
+	checkText(t, s, "/", "2 need attention", "Needs attention 2 refused")
+	_, body := getPage(t, s, "/")
+	const explainDenial = "/explain?caller=shop%2Fweb-v2&amp;port=80&amp;service=shop%2Fcatalog"
+	if got := regexp.MustCompile(`class="button" href="([^"]+)"`).FindStringSubmatch(body)[1]; got != explainDenial {
+		t.Errorf("the first button leads to %s", got)
+	}
+	if !strings.Contains(body, ` minor" href="/explain?caller=shop%2Fclient&amp;port=80&amp;service=shop%2Fvotes"`) || strings.Count(body, " minor") != 1 {
+		t.Error("the edge to votes is not the only failing edge without an alarm")
+	}
+	outlines := map[string]string{}
+	for _, m := range regexp.MustCompile(`<a class="card (\w+)" href="[^"]+" data-key="([^"]+)"`).FindAllStringSubmatch(body, -1) {
+		outlines[m[2]] = m[1]
+	}
+	if diff := cmp.Diff(map[string]string{"shop/catalog": "refused", "shop/web-v2": "failing"}, outlines); diff != "" {
+		t.Errorf("outlines (-want +got):\n%s", diff)
+	}
+}
+
+// A pod that differs from its replicas only because of a refusal or a fault has no row of its own.
+func TestIncidentExplainsPods(t *testing.T) {
+	t.Parallel()
+	in := newIncident()
+	in.isRouted = false
+	in.delayed = in.delayed[:1]
+	checkProblems(t, in.start(t), "/", denialRow+"Probably why 10% of the calls to shop/web:80 fail 2.0/s Explain",
+		faultRow+"On 1 of 2"+faultText+"Pod shop/catalog-1: its p95 is 298 ms, but 10 ms on the other pods Probably slows down shop/web:80 297 ms p95 Pods",
+		votesRow)
+}
+
+// The rows end with their causes, although the last minute still has their calls. The remaining note is no alarm.
+func TestIncidentEnds(t *testing.T) {
+	t.Parallel()
+	s, in := NewServer(Source{}), newIncident()
+	in.isRouted = false
+	in.delayed = in.delayed[:1]
+	var m reading.Mesh
+	for n := range uint64(4) {
+		nodes := in.read(t, n+1)
+		if n == 3 {
+			for i, pod := range []string{"shop/catalog-1", "shop/catalog-2"} {
+				nodes[i].Access[pod] = status.Access{Rule: parseRule(t, "8080=ns/shop/sa/web ns/shop/sa/web-v2")}
+			}
+		}
+		m.Add(nodes, nil)
+		s.updateView(&m)
+	}
+	checkProblems(t, s, "/", votesRow)
+	if text := checkText(t, s, "/", "Notes"); strings.Contains(text, "attention") {
+		t.Errorf("a note needs attention:\n%s", text)
+	}
+}
+
+// A refusal stays listed while any pod of the port may still refuse the caller.
+func TestDenialLasts(t *testing.T) {
+	t.Parallel()
+	for name, a := range map[string]status.Access{
+		"one pod":  {Rule: parseRule(t, "8080=ns/shop/sa/web")},
+		"one path": {Rule: parseRule(t, "8080=mesh; 8080 /admin=none")},
+		"hostname": {HostnameRefusal: "a NetworkPolicy selects the pod"},
+	} {
+		s, in := NewServer(Source{}), incident{rule: "8080=mesh"}
+		var m reading.Mesh
+		for n := range uint64(2) {
+			nodes := in.read(t, n+1)
+			nodes[1].Access["shop/catalog-2"] = a
+			m.Add(nodes, nil)
+		}
+		s.updateView(&m)
+		if rows := listProblems(t, s, "/"); !strings.HasPrefix(rows[0], "refused shop/web-v2 → shop/catalog:80") {
+			t.Errorf("%s: got %q", name, rows)
+		}
+	}
 }

@@ -2,6 +2,7 @@ package console
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 )
@@ -45,6 +46,9 @@ func (v *view) findAwaited(p *portView) (awaited *portView) {
 // has no end to blame, as in a loop.
 func (v *view) findDeepest(p *portView) (deepest *portView) {
 	for range maxChain {
+		if p.isDelayed() {
+			return deepest
+		}
 		if p = v.findAwaited(p); p == nil {
 			return deepest
 		}
@@ -53,31 +57,32 @@ func (v *view) findDeepest(p *portView) (deepest *portView) {
 	return nil
 }
 
-// listSlowPorts returns the rows of slow ports. Those that only wait for another slow port are last.
-func (v *view) listSlowPorts(ports []*portView, usual baselines) []attention {
-	deepest, waiters := map[*portView]*portView{}, map[*portView][]string{}
-	for _, p := range ports {
-		deepest[p] = v.findDeepest(p)
-		waiters[deepest[p]] = append(waiters[deepest[p]], p.Target())
+// isDelayed reports whether an injected delay is long enough to explain the port's latency.
+func (p *portView) isDelayed() bool {
+	return slices.ContainsFunc(p.faults, func(f podFault) bool { return f.Delay > 0 && p.P95() <= slowFactor*f.Delay.Seconds() })
+}
+
+// addSlowPorts adds a row for each slow port at the end of a chain. The ports that wait for it are a detail of that row, or of
+// the row of its fault.
+func (v *view) addSlowPorts(usual baselines) {
+	waiters, services := map[*portView][]string{}, map[*portView][]string{}
+	var causes []*portView
+	for _, p := range v.listPorts() {
+		switch d := v.findDeepest(p); {
+		case d != nil && (p.IsSlow || d.isDelayed()):
+			waiters[d] = append(waiters[d], p.Target())
+			services[d] = append(services[d], p.Service)
+		case p.IsSlow || p.isDelayed():
+			causes = append(causes, p)
+		}
 	}
-	var causes, effects []attention
-	for _, p := range ports {
+	for _, p := range causes {
 		b := usual[p.Target()]
-		a := attention{
-			State: slow, Badge: "slow", Service: p.Service, Subject: p.Target(), Figure: formatSeconds(p.P95()), Unit: "p95",
-			Cause:  fmt.Sprintf("p95 rose from %s to %s, %s", formatSeconds(b.usual), formatSeconds(p.P95()), formatAge(b.slowSince)),
-			Action: "Pods", URL: formatServiceURL(p.Service) + "#pods",
-		}
-		if d := deepest[p]; d != nil {
-			a.Badge, a.Cause, a.URL = "waiting", "waits for "+d.Target()+", which is slow; "+a.Cause, formatServiceURL(d.Service)
-			a.Action = "Cause"
-			effects = append(effects, a)
-			continue
-		}
+		a := v.newPortAttention(p, slow, "slow", fmt.Sprintf("p95 rose from %s to %s, %s", formatSeconds(b.usual), formatSeconds(p.P95()), formatAge(b.slowSince)))
+		a.Figure, a.Unit, a.services = formatSeconds(p.P95()), "p95", append(services[p], p.Service)
 		if len(waiters[p]) > 0 {
-			a.Cause += "; this slows down " + status.JoinNames(waiters[p])
+			a.Details = []string{"Probably slows down " + status.JoinNames(waiters[p])}
 		}
-		causes = append(causes, a)
+		v.addUnlessExplained(a, p.isDelayed(), a.Details...)
 	}
-	return append(causes, effects...)
 }

@@ -8,7 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
@@ -20,6 +22,8 @@ type timeline struct {
 	calls []traffic.Call
 	// result is the status of new requests.
 	result string
+	// faults are those of the only pod of the chain's last service.
+	faults annotation.Faults
 }
 
 // latencies holds numbers of requests by their duration in seconds.
@@ -62,7 +66,14 @@ func (l *timeline) run(period time.Duration, requests ...latencies) (alarms int)
 				counters.Refusals = append(counters.Refusals, traffic.Refusal{Caller: c.Caller, Service: c.Service, Port: c.Port, Reason: outcome.ReasonNotAllowed, Count: n})
 			}
 		}
-		l.mesh.Add([]reading.Reading{{Node: "node1", Time: time.Now(), Counters: counters}}, nil)
+		r := reading.Reading{Node: "node1", Time: time.Now(), Counters: counters}
+		if l.faults != nil {
+			key := l.calls[len(l.calls)-1].Service
+			pod := reading.Pod{Name: key + "-1", Node: r.Node, Ports: []reading.PodPort{{Number: 80}}}
+			r.Services = []reading.Service{{Key: key, Ports: []reading.Port{{Number: 80, Protocol: "http", Pods: 1, Ready: 1}}, Pods: []reading.Pod{pod}}}
+			r.Access = map[string]status.Access{pod.Name: {Faults: l.faults}}
+		}
+		l.mesh.Add([]reading.Reading{r}, nil)
 		l.updateView(&l.mesh)
 		alarms += min(1, len(l.view.Load().attention))
 	}
@@ -171,7 +182,7 @@ func TestSlowDoesNotFlap(t *testing.T) {
 	})
 }
 
-// The deepest slow port comes first. A console that starts too late for a baseline still names it in the tile.
+// Only the deepest slow port has a row. A console that starts too late for a baseline still names it in the tile.
 func TestSlowChain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -180,8 +191,8 @@ func TestSlowChain(t *testing.T) {
 		l := newTimeline(chain...)
 		l.run(time.Minute, latencies{0.003: 25})
 		l.run(2*time.Minute, slowly...)
-		checkText(t, l.Server, "/", "Needs attention 3 slow shop/c:80 p95 rose", "this slows down shop/a:80 and shop/b:80",
-			"waiting shop/a:80 waits for shop/c:80, which is slow; p95 rose from 2.9 ms to 1.5 s")
+		checkText(t, l.Server, "/", "Needs attention 1 slow shop/c:80 p95 rose", "Probably slows down shop/a:80 and shop/b:80")
+		checkText(t, l.Server, "/service?name=shop/a", "slow shop/c:80 p95 rose")
 		late := newTimeline(chain...)
 		late.run(15*time.Second, slowly...)
 		checkText(t, late.Server, "/", "Slowest: shop/a:80 1.5 s waits for shop/c:80 992 ms")
@@ -236,5 +247,23 @@ func TestFastPortWaitsForNothing(t *testing.T) {
 		if text := checkText(t, l.Server, "/service?name=shop/api", "Slowest: shop/api:80 2.9 ms"); strings.Contains(text, "waits for") {
 			t.Error(text)
 		}
+	})
+}
+
+// An injected delay has the only row, which ends with the fault. A much shorter delay explains no slowness.
+func TestSlowByFault(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l := newTimeline("shop/client", "shop/web", "shop/api")
+		l.run(time.Minute, latencies{0.003: 25})
+		l.faults = annotation.Faults{{Port: 80, From: annotation.FromMesh, Delay: time.Second, Percent: 100, Until: time.Now().Add(time.Minute + time.Second)}}
+		l.run(time.Minute, latencies{1.5: 25})
+		checkText(t, l.Server, "/", "Needs attention 1 fault shop/api:80", "Probably slows down shop/web:80")
+		if alarms := l.run(3*time.Minute, latencies{0.003: 25}); alarms > 0 {
+			t.Errorf("%d rounds had a row after the fault expired", alarms)
+		}
+		l.faults = annotation.Faults{{Port: 80, From: annotation.FromMesh, Delay: time.Millisecond, Percent: 100, Until: time.Now().Add(time.Hour)}}
+		l.run(time.Minute, latencies{1.5: 25})
+		checkText(t, l.Server, "/", "Needs attention 2 fault shop/api:80", "slow shop/api:80 p95 rose")
 	})
 }

@@ -40,9 +40,6 @@ type mapView struct {
 	Destinations list[outsideRow]
 }
 
-// IsTall reports whether the map would push what follows it far below the first screen.
-func (m *mapView) IsTall() bool { return m != nil && m.Height > 600 }
-
 // CountColumns returns the map's width in typical columns, by which the style sheet limits how far the map shrinks.
 func (m *mapView) CountColumns() int { return (m.Width + 150) / (graph.CardWidth + 150) }
 
@@ -58,7 +55,7 @@ type cardView struct {
 	Name            text
 	Notes           []noteView
 	Rows            []rowView
-	// Problem is the most urgent problem that the edges do not show.
+	// Problem is the first row of "Needs attention" about the card.
 	Problem string
 	// Top is the index of the card to which this card is attached, or else its own index.
 	Top int
@@ -181,10 +178,8 @@ func (v *view) drawMap(s selection, current string) *mapView {
 	keys, cards := slices.SortedFunc(maps.Keys(s.ports), v.compareCards(s.ports)), []graph.Card{}
 	for _, key := range keys {
 		c, top := v.describeCard(key, s.ports[key], len(keys) <= maxDetailedCards), v.findTopCard(key, s.ports)
-		if i := slices.IndexFunc(v.attention, func(a attention) bool {
-			return a.Edge == nil && a.Service == key.name && (a.State == failing || a.State == slow)
-		}); i >= 0 && !key.stray {
-			c.Class, c.Problem = v.attention[i].State.String(), v.attention[i].describe()
+		if i := slices.IndexFunc(v.attention, func(a attention) bool { return a.Service == key.name && a.State < plaintext }); i >= 0 && !key.stray {
+			c.Class, c.Problem = v.attention[i].State.String(), v.attention[i].Subject+": "+v.attention[i].Cause
 		}
 		if key.name == current && !key.stray {
 			c.Class = "current"
@@ -201,7 +196,7 @@ func (v *view) drawMap(s selection, current string) *mapView {
 		out := describeEdge(e)
 		out.From, out.To = slices.Index(keys, e.findCallerCard()), slices.Index(keys, e.findTargetCard())
 		to := &m.Cards[out.To]
-		if s := e.State(); (s == failing || s == slow) && (to.Class == "" || to.Class == slow.String()) {
+		if s := e.State(); (s == failing && e.hasAlarm || s == slow) && (to.Class == "" || to.Class == slow.String()) {
 			to.Class = s.String()
 		}
 		row := slices.IndexFunc(to.Rows, func(r rowView) bool { return r.Port == e.Port })
@@ -348,6 +343,9 @@ func describeEdge(e *edge) edgeView {
 	}
 	if e.State() == failing {
 		out.addLine(failing, formatShare(e.Calls.Failed())+" failed")
+		if !e.hasAlarm {
+			out.Class = "minor"
+		}
 	}
 	if e.RefusedRate() > 0 {
 		out.addLine(refused, formatRate(e.RefusedRate())+" refused")
@@ -371,7 +369,7 @@ func describeEdge(e *edge) edgeView {
 		}
 	}
 	if e.NeedsAttention() {
-		out.Title += ": " + e.Why()
+		out.Title += ": " + e.Why
 	}
 	if e.HasCaller() && e.State() <= plaintext && e.State() != slow {
 		out.URL = e.ExplainURL()

@@ -59,6 +59,8 @@ type page struct {
 	Health *health
 	// AllProblems is what needs attention in the whole mesh. Checks can pass while some calls fail.
 	AllProblems []attention
+	// Attention counts the rows for Problems that are not notes. The browser's tab shows it.
+	Attention int
 	// Problem is why no node could be read, and Troubled are the nodes with problems.
 	Problem  string
 	Troubled list[reading.Reading]
@@ -109,7 +111,7 @@ func (s *Server) buildPage(r *http.Request) (p *page, code int) {
 	}
 	query.Set("all", "1")
 	p.AllURL = (&url.URL{Path: r.URL.Path, RawQuery: query.Encode()}).String()
-	p.Problem, p.AllProblems, p.Measured = v.problem, v.attention, v.measured
+	p.Problem, p.AllProblems, p.Measured = v.problem, v.selectAlarms(), v.measured
 	if time.Since(v.time) >= staleAfter {
 		p.StaleSince = v.time
 	}
@@ -142,7 +144,7 @@ func (s *Server) buildPage(r *http.Request) (p *page, code int) {
 	case "/plaintext":
 		p.Title, p.Plaintext = "Plaintext", truncateList(maxTableRows, v.plaintext)
 		p.Calls = truncateTable(p.rowLimit, selectFlows(selectUnencrypted(v.sortedEdges)))
-		p.Problems = v.selectAttention(p.problemLimit, func(a attention) bool { return a.Edge != nil && a.Edge.bypass != nil })
+		p.Problems, p.Attention = v.selectAttention(p.problemLimit, func(a attention) bool { return a.State == plaintext })
 	case "/checks":
 		p.Title, p.Nodes = "Checks", truncateList(p.rowLimit, v.nodes)
 	case "/explain":
@@ -167,8 +169,8 @@ func (p *page) fillOverview(v *view) {
 		p.Filters = namespaces
 	}
 	p.Totals = v.summarize(edges)
-	p.Problems = v.selectAttention(p.problemLimit, func(a attention) bool {
-		return p.Namespace == "" || slices.Contains(extractNamespaces(a.listServices()), p.Namespace)
+	p.Problems, p.Attention = v.selectAttention(p.problemLimit, func(a attention) bool {
+		return p.Namespace == "" || slices.Contains(extractNamespaces(a.services), p.Namespace)
 	})
 	if s := selectForMap(edges); s.full && p.Namespace == "" && len(namespaces) > 1 {
 		p.Namespaces = truncateList(p.rowLimit, v.summarizeNamespaces())
@@ -178,17 +180,16 @@ func (p *page) fillOverview(v *view) {
 }
 
 func (p *page) fillService(v *view, s *serviceView, outside []outsideRow) {
-	edges := v.addRoutedEdges(slices.Concat(s.Callers, s.Calls), v.listSiblings(s.Key))
-	selected := selectForMap(edges)
+	siblings := v.listSiblings(s.Key)
+	selected := selectForMap(v.addRoutedEdges(slices.Concat(s.Callers, s.Calls), siblings))
 	selected.addDestinations(s.Key, outside)
 	p.Identities = v.listIdentities(s)
 	p.Service, p.PodProblems, p.Map = s, v.podProblems, v.drawMap(selected, s.Key)
 	if len(s.Ports) > 0 {
 		p.Totals = v.summarize(v.addRoutedEdges(s.Callers, v.listShares(s.Key)))
 	}
-	p.Problems = v.selectAttention(p.problemLimit, func(a attention) bool {
-		return slices.Contains(a.listServices(), s.Key) || slices.Contains(edges, a.Edge) ||
-			slices.ContainsFunc(v.splits[s.Key], func(x split) bool { return x.Service == a.Service })
+	p.Problems, p.Attention = v.selectAttention(p.problemLimit, func(a attention) bool {
+		return slices.Contains(a.services, s.Key) || slices.ContainsFunc(siblings, func(x split) bool { return slices.Contains(a.services, x.Service) })
 	})
 	p.Ports, p.Pods = truncateList(p.rowLimit, s.Ports), truncateList(p.rowLimit, v.listPods(s))
 	p.Requests = truncateTable(p.rowLimit, s.Requests)
@@ -211,9 +212,4 @@ func selectUnencrypted(edges []*edge) []*edge {
 		}
 	}
 	return out
-}
-
-// Attention returns the number of entries that need attention. The browser's tab shows it.
-func (p *page) Attention() int {
-	return len(p.Problems.Rows) + p.Problems.More
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/diagnosis"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/portpair"
@@ -55,28 +56,31 @@ func (v *view) listPods(s *serviceView) (out []podView) {
 	return append(out, others...)
 }
 
-// listOutliers returns the pods that fail much more often, or are much slower, than their replicas. If several services lead
+// addOutliers adds the pods that fail much more often, or are much slower, than their replicas. If several services lead
 // to a pod's port, it is listed once, and preferably under a service that is called.
-func (v *view) listOutliers() (out []attention) {
+func (v *view) addOutliers() {
 	countCallers := func(o reading.Outlier) int { return min(v.services[o.Service].byPort[o.Port].Callers, 1) }
 	outliers := slices.Clone(v.pods.Outliers)
 	slices.SortStableFunc(outliers, func(a, b reading.Outlier) int { return cmp.Compare(countCallers(b), countCallers(a)) })
 	seen := map[*traffic.Stats]bool{}
 	for _, o := range outliers {
-		calls := v.pods.Received[o.Pod][o.TargetPort]
+		calls, p := v.pods.Received[o.Pod][o.TargetPort], v.services[o.Service].byPort[o.Port]
 		if seen[calls] {
 			continue
 		}
 		seen[calls] = true
-		a := attention{
-			State: slow, Badge: string(o.Kind) + " pod", Service: o.Service, Subject: o.Pod, isPod: true,
-			Cause:  o.Description + " of " + o.Service + ":" + o.Port,
-			Figure: formatSeconds(calls.P95()), Unit: "p95", Action: "Pods", URL: formatServiceURL(o.Service) + "#pods",
-		}
+		a := v.newPortAttention(p, slow, string(o.Kind)+" pod", o.Description+" of "+p.Target())
+		a.Subject, a.Figure, a.Unit = o.Pod, formatSeconds(calls.P95()), "p95"
 		if o.Kind == reading.FailingPod {
+			if p.isSymptom {
+				continue
+			}
+			v.attention = slices.DeleteFunc(v.attention, func(note attention) bool { // it counts the same errors
+				return note.port == p && note.State == idle && note.kind == diagnosis.Application && len(note.Details) == 0
+			})
 			a.State, a.Figure, a.Unit, a.Spark = failing, formatShare(calls.Failed()), "of "+formatRate(calls.Rate()), new(drawCalls(*calls))
 		}
-		out = append(out, a)
+		hasFault := slices.ContainsFunc(p.faults, func(f podFault) bool { return f.pod == o.Pod && (f.Abort > 0) == (o.Kind == reading.FailingPod) })
+		v.addUnlessExplained(a, hasFault, "Pod "+o.Pod+": "+o.Description)
 	}
-	return out
 }

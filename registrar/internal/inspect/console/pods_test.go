@@ -30,7 +30,7 @@ func readReplicas(n uint64) reading.Reading {
 	r.PodProblems = map[string][]string{"shop/api-1": {"its annotation is misspelled"}}
 	r.Services = []reading.Service{s, s}
 	r.Services[1].Key = "shop/api"
-	r.Calls = []traffic.Call{{Flow: traffic.Flow{Caller: "shop/web", Service: "shop/api", Port: "80", Protocol: "http"}, Results: map[string]uint64{"200": 180 * n}}}
+	r.Calls = []traffic.Call{{Flow: traffic.Flow{Caller: "shop/web", Service: "shop/api", Port: "80", Protocol: "http"}, Results: map[string]uint64{"200": 120 * n, "503": 60 * n}}}
 	return r
 }
 
@@ -40,7 +40,7 @@ func TestPodOutliers(t *testing.T) {
 	s := newTestServer(readReplicas(1), readReplicas(2))
 	text := checkText(t, s, "/", "failing pod shop/api-3 100% of its requests fail, but 0% on the other pods of shop/api:80",
 		"slow pod shop/api-2 its p95 is 995 ms, but 10 ms on the other pods of shop/api:80")
-	if strings.Count(text, "on the other pods") != 2 {
+	if strings.Count(text, "on the other pods") != 2 || strings.Contains(text, "note") {
 		t.Errorf("a pod is listed twice:\n%s", text)
 	}
 	checkText(t, s, "/service?name=shop/all",
@@ -52,9 +52,8 @@ func TestPodOutliers(t *testing.T) {
 // A card's tooltip does not attribute one pod's failures to the service.
 func TestCardNamesOutlier(t *testing.T) {
 	t.Parallel()
-	row := attention{Subject: "shop/api-3", isPod: true, Cause: "it fails"}
-	if got, want := row.describe(), "pod shop/api-3, it fails"; got != want {
-		t.Errorf("got %q, want %q", got, want)
+	if _, body := getPage(t, newTestServer(readReplicas(1), readReplicas(2)), "/"); !strings.Contains(body, "<title>shop/api-3: 100% of its requests fail") {
+		t.Errorf("the card does not name the pod:\n%s", body)
 	}
 }
 

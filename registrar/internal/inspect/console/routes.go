@@ -66,23 +66,18 @@ func (r *routeView) IsIdle() bool { return r.Measured && r.Rate()+r.RefusedRate 
 // IsUnmatched reports whether the requests matched no rule.
 func (r *routeView) IsUnmatched() bool { return r.Route == traffic.NoRule }
 
-// listHiddenFailures returns the backends whose failures the retries of a rule keep from its callers.
-func (v *view) listHiddenFailures() (out []attention) {
+// addHiddenFailures adds the backends whose failures the retries of a rule keep from its callers.
+func (v *view) addHiddenFailures() {
 	for _, s := range v.sortedServices {
-		for _, r := range s.Requests {
+		for _, r := range slices.SortedFunc(slices.Values(s.Requests), func(a, b *routeView) int { return a.Compare(b.Flow) }) {
 			if r.Service == s.Key && r.Retries.HideFailures() {
-				out = append(out, attention{
-					State: failing, Badge: "retried", Service: s.Key, Subject: s.Key + ":" + r.Port,
-					Cause:  "this backend fails, but retries of " + r.FormatRoute() + " hide " + formatShare(r.Retries.Recovered()) + " of the failures",
-					Figure: formatShare(r.Retries.Share()), Unit: "retried", Action: "Requests", URL: formatServiceURL(s.Key) + "#requests",
-				})
+				hidden := "of " + r.FormatRoute() + " hide " + formatShare(r.Retries.Recovered()) + " of the failures"
+				a := v.newPortAttention(s.byPort[r.Port], failing, "retried", "this backend fails, but retries "+hidden)
+				a.Figure, a.Unit, a.Action, a.URL = formatShare(r.Retries.Share()), "retried", "Requests", formatServiceURL(s.Key)+"#requests"
+				v.addUnlessExplained(a, slices.ContainsFunc(a.port.faults, func(f podFault) bool { return f.Abort > 0 }), "Retries "+hidden)
 			}
 		}
 	}
-	slices.SortFunc(out, func(a, b attention) int {
-		return cmp.Or(cmp.Compare(a.Subject, b.Subject), cmp.Compare(a.Cause, b.Cause))
-	})
-	return out
 }
 
 // findFailingEdge falls back to another caller of the port, because the server's node knows only a caller's ServiceAccount.

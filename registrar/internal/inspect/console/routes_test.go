@@ -84,11 +84,8 @@ func TestRetries(t *testing.T) {
 // A few retries, as in a rollout, need no attention. An older registrar's retries are unknown.
 func TestFewOrUnknownRetries(t *testing.T) {
 	t.Parallel()
-	var m reading.Mesh
-	m.Add([]reading.Reading{readCanary(1, 2)}, nil)
-	m.Add([]reading.Reading{readCanary(2, 2)}, nil)
-	if rows := buildView(&m).listHiddenFailures(); len(rows) > 0 {
-		t.Errorf("got %+v", rows)
+	if text := checkText(t, newTestServer(readCanary(1, 2), readCanary(2, 2)), "/"); strings.Contains(text, "retried") {
+		t.Errorf("a few retries need attention:\n%s", text)
 	}
 	old := readCanary(2, 0)
 	old.Routes.Retried = nil

@@ -95,6 +95,7 @@ func (s *Server) Run(ctx context.Context) {
 func (s *Server) updateView(m *reading.Mesh) {
 	v := buildView(m)
 	s.baselines = s.baselines.markSlow(v)
+	v.addObservations(s.baselines)
 	s.view.Store(v)
 }
 

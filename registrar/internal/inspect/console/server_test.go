@@ -108,7 +108,7 @@ func checkText(t *testing.T, s *Server, path string, wants ...string) string {
 func TestThousandServices(t *testing.T) {
 	t.Parallel()
 	s := newTestServer(largeReading(1, 1000), largeReading(2, 1000))
-	checkText(t, s, "/", "too large for one map", "shop 50", "team-19 50", "18 failing 1000 refused", "Show 2900 more ports")
+	checkText(t, s, "/", "too large for one map", "shop 50", "team-19 50", " ms 1000 refused team-01", "Show 2900 more ports")
 	if _, body := getPage(t, s, "/"); strings.Contains(body, `class="map`) || len(body) > 150<<10 {
 		t.Errorf("the overview has a map, or %d bytes", len(body))
 	}

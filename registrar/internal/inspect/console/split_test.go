@@ -123,7 +123,7 @@ func TestHiddenFailuresOnMap(t *testing.T) {
 	second.Services[len(second.Services)-1].Routes[0].Rules[0].Backends = newRule("", newBackend("shop/cart", 1)).Backends
 	s := newTestServer(first, second)
 	checkText(t, s, "/service?name=shop/front", "cart 100% of front:80", "retried shop/cart:80")
-	if _, body := getPage(t, s, "/service?name=shop/front"); !regexp.MustCompile(`class="card failing"[^>]*><title>shop/cart: this backend fails`).MatchString(body) {
+	if _, body := getPage(t, s, "/service?name=shop/front"); !regexp.MustCompile(`class="card failing"[^>]*><title>shop/cart:80: this backend fails`).MatchString(body) {
 		t.Errorf("the backend is not marked:\n%s", body)
 	}
 }

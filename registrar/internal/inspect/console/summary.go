@@ -73,8 +73,8 @@ type badgeCount struct {
 // countBadges returns the kinds of rows that each namespace has, the most urgent first.
 func (v *view) countBadges() map[string][]badgeCount {
 	out := map[string][]badgeCount{}
-	for _, a := range v.attention {
-		for _, name := range extractNamespaces(a.listServices()) {
+	for _, a := range v.selectAlarms() {
+		for _, name := range extractNamespaces(a.services) {
 			i := slices.IndexFunc(out[name], func(b badgeCount) bool { return b.Badge == a.Badge })
 			if i < 0 {
 				i, out[name] = len(out[name]), append(out[name], badgeCount{State: a.State, Badge: a.Badge})
@@ -103,12 +103,12 @@ func (e *edge) listServices() []string {
 	return []string{e.findCallerCard().name, e.Service}
 }
 
-// extractNamespaces replaces services by their namespaces, without repetitions.
-func extractNamespaces(keys []string) []string {
-	for i, key := range keys {
-		keys[i] = extractNamespace(key)
+// extractNamespaces returns the namespaces of services, without repetitions.
+func extractNamespaces(keys []string) (out []string) {
+	for _, key := range keys {
+		out = traffic.AddNames(out, extractNamespace(key))
 	}
-	return slices.Compact(keys)
+	return out
 }
 
 // selectEdges returns the calls from and to a namespace, or all calls if it is empty.

@@ -92,6 +92,10 @@ type portView struct {
 	MayCall []callersView
 	// PodSettings has the distinct settings that the pods apply, such as rate limits.
 	PodSettings setting.Rows
+	// faults are the pods' active faults. baselines.markSlow restores those that have ended while the latencies still show them.
+	faults []podFault
+	// isSymptom is set if another port probably causes the application's errors.
+	isSymptom bool
 }
 
 // Readiness returns the style for the port's count of ready pods.
@@ -151,7 +155,7 @@ func buildView(m *reading.Mesh) *view {
 	v.sortAll()
 	v.addRoutes(m)
 	v.addSplits()
-	v.collectAttention()
+	v.addDiagnosis()
 	return v
 }
 

@@ -115,6 +115,9 @@ func AddNames(sorted []string, names ...string) []string {
 // Rate returns the completed requests and closed connections per second.
 func (s Stats) Rate() float64 { return s.rate }
 
+// ForwardedRate returns the requests per second that the port's routes sent to other ports.
+func (s Stats) ForwardedRate() float64 { return s.forwardedRate }
+
 // Failed returns the fraction of calls that failed. The requests that routes sent to other ports dilute the routes' own
 // errors, but not the failures of the port's pods. The result is the higher of these two fractions.
 func (s Stats) Failed() float64 {
