@@ -104,7 +104,7 @@ func TestExplainRequest(t *testing.T) {
 	} {
 		s, got := newTestServer(shopReading(1), shopReading(2)), ""
 		s.source.Explain = func(_ context.Context, _, target string, request explain.Request) (explain.Answer, error) {
-			got = fmt.Sprint(target, " ", request)
+			got = fmt.Sprintf("%s {%s %s %v}", target, request.Method, request.Path, request.Headers)
 			return explain.Answer{}, nil
 		}
 		status, body := getPage(t, s, "/explain?caller=shop/web&service=shop/api&port=8080"+tt.query, func(r *http.Request) {
