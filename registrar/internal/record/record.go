@@ -69,6 +69,8 @@ type Request struct {
 	IsGRPC bool `json:"grpc,omitempty"`
 	// GRPCStatus is nil unless the response had one.
 	GRPCStatus *int `json:"grpcStatus,omitempty"`
+	// InjectedDelay is set if the pod's fault has delayed an inbound request. The caller's node cannot know that.
+	InjectedDelay bool `json:"injectedDelay,omitempty"`
 	// Traceparent is the request's header, if it is valid.
 	Traceparent string `json:"traceparent,omitempty"`
 }

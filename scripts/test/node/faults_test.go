@@ -77,7 +77,7 @@ func (s limitScene) checkEjectingAbort(t *testing.T) {
 	nodetest.AwaitMetric(t, 1, "portolan_ejections_total", `destination_service="ejected"`)
 }
 
-// checkDelay checks that a route's timeout reacts to a delay.
+// checkDelay checks that a route's timeout reacts to a delay, and that tap names the delay.
 func (s limitScene) checkDelay(t *testing.T) {
 	t.Parallel()
 	server := s.addLimited(t, "delaying", nil)
@@ -86,7 +86,9 @@ func (s limitScene) checkDelay(t *testing.T) {
 	call.open(t).await(t, resultNoRule)
 	s.setFault(t, server, "delay=2s", time.Now().Add(time.Hour))
 	call.with("/timed").open(t).awaitFirst(t, resultTimeout)
+	tap := startTap(t, s.node, "delaying")
 	call.with("/patient").open(t).wantResult(t, server.passed)
+	tap.awaitLine(t, `in shop/web -> \S+:8080 \S+ /patient\S* 200 \S+ \(injected delay\)`)
 }
 
 // checkWithoutRegistrar checks that Envoy keeps a limit while the registrar is down, and ends a fault on time. The restarted

@@ -24,6 +24,9 @@ func FormatRecord(r record.Record, zone *time.Location) string {
 		r.Start.In(zone).Format("15:04:05.000"), string(r.Direction), cmp.Or(formatParty(r.Source), "unknown"), "->", formatDestination(r),
 		formatRequest(r.Request), why, formatDuration(r.Duration),
 	}
+	if r.Request != nil && r.Request.InjectedDelay {
+		fields = append(fields, "(injected delay)")
+	}
 	if r.Request != nil && r.Request.Route != "" {
 		fields = append(fields, "route="+strconv.Quote(r.Request.Route))
 	}

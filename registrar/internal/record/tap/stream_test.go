@@ -226,6 +226,10 @@ func TestFormatRecord(t *testing.T) {
 			Direction: record.Outbound, Source: local, Destination: web, Port: 80, Failure: outcome.ServerError, Duration: 1500 * time.Millisecond,
 			Request: &record.Request{Path: "/a.B/C", Status: 200, IsGRPC: true, GRPCStatus: new(13), Route: "shop/canary"},
 		},
+		"in shop/web -> payments-0:8080 GET / 200 2s (injected delay)": {
+			Direction: record.Inbound, Source: web, Destination: local, Port: 8080, Duration: 2 * time.Second,
+			Request: &record.Request{Method: "GET", Path: "/", Status: 200, InjectedDelay: true},
+		},
 		"out payments-0 -> nope:80 GET / - no response <1ms": {
 			Direction: record.Outbound, Source: local, Dialed: "nope:80", Failure: outcome.NoResponse, Request: &record.Request{Method: "GET", Path: "/"},
 		},

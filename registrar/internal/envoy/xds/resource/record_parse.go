@@ -3,6 +3,7 @@ package resource
 import (
 	"cmp"
 	"net/netip"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -119,6 +120,7 @@ func addRequest(r *record.Record, entry *datav3.HTTPAccessLogEntry) {
 		IsGRPC: strings.HasPrefix(headers[contentTypeHeader], grpcContentType), Traceparent: record.CleanTraceparent(headers[traceHeader]),
 	}
 	r.Reason = cleanName(response.GetResponseHeaders()[ReasonHeader])
+	r.Request.InjectedDelay = slices.Contains(strings.Split(readTag(common, flagsTag), ","), flagDelayed)
 	route := readTag(common, entryTag)
 	if r.Direction == record.Outbound {
 		route, r.Dialed = common.GetRouteName(), cleanName(strings.TrimSuffix(entry.GetRequest().GetAuthority(), absentHost))

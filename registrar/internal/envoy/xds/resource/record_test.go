@@ -100,3 +100,15 @@ func TestRecordsRuntime(t *testing.T) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }
+
+// A record says whether an injected fault has delayed the request.
+func TestParseInjectedDelay(t *testing.T) {
+	t.Parallel()
+	for flags, want := range map[string]bool{"DI": true, "DI,FI": true, "FI": false, "-": false} {
+		text := strings.Replace(recordedRequest, "custom_tags:", `custom_tags:{key:"flags" value:"`+flags+`"} custom_tags:`, 1)
+		got, err := json.Marshal(resource.ParseRecords(parseLogText(t, text), trustDomain))
+		if err != nil || strings.Contains(string(got), `"injectedDelay":true`) != want {
+			t.Errorf("flags %s: got %s, %v", flags, got, err)
+		}
+	}
+}
