@@ -318,7 +318,7 @@ func listFailures(s *traffic.Stats) []string {
 	}
 	// With other failures, some of the statuses are the mesh's and not the application's.
 	if slices.Equal(s.Failures(), []outcome.Failure{outcome.ServerError}) && len(s.Results()) > 0 {
-		out[0] += " (" + formatStatuses(s.Results()) + ")"
+		out[0] += " (" + outcome.NameGRPCStatuses(strings.Join(s.Results(), ", ")) + ")"
 	}
 	return out
 }

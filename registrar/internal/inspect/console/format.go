@@ -7,8 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/grpc/codes"
-
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 )
@@ -88,20 +86,6 @@ func formatPort(number uint16) string {
 		return ""
 	}
 	return strconv.Itoa(int(number))
-}
-
-// formatStatuses lists HTTP statuses by number and gRPC statuses by name.
-func formatStatuses(results []string) string {
-	var out []string
-	for _, result := range results {
-		if text, ok := strings.CutPrefix(result, "gRPC "); ok {
-			if n, err := strconv.ParseUint(text, 10, 32); err == nil {
-				result = "gRPC " + codes.Code(n).String()
-			}
-		}
-		out = append(out, result)
-	}
-	return strings.Join(out, ", ")
 }
 
 // isSplittable reports whether a browser could break a line inside a word, although the word fits on a narrow screen.

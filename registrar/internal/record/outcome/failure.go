@@ -4,6 +4,7 @@
 package outcome
 
 import (
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -190,6 +191,18 @@ func hasFlag(flags string, wanted ...string) bool {
 	}
 	return false
 }
+
+// NameGRPCStatuses replaces results such as "gRPC 14" in a text by "gRPC Unavailable". The metrics and JSON have the numbers.
+func NameGRPCStatuses(text string) string {
+	return grpcResultPattern.ReplaceAllStringFunc(text, func(result string) string {
+		if status, ok := parseGRPCStatus(strings.TrimPrefix(result, "gRPC ")); ok {
+			return "gRPC " + status.String()
+		}
+		return result
+	})
+}
+
+var grpcResultPattern = regexp.MustCompile(`gRPC \d+`)
 
 // parseGRPCStatus accepts the numbers in metrics and the names in the access log.
 func parseGRPCStatus(text string) (codes.Code, bool) {
