@@ -58,7 +58,7 @@ func TestToolsAgreeWithCapture(t *testing.T) {
 	c.setServicesLabel(t, namespace, mutualTLS)
 	compare(plaintext, 0, "with mutual TLS on new connections; .* still has 1 plaintext connection")
 	top := []string{"top", "-n", namespace, "--interval=1s"}
-	c.awaitPlugin(t, 0, top, "server 80→8080 .* 2 plaintext connections", "server 9090 .* 2 plaintext connections")
+	c.awaitPlugin(t, 0, top, "server 80→8080 .* 2 plaintext connections", "server 9090 .* 2 plaintext connections", "encrypted: no, ")
 	c.awaitPlugin(t, 0, []string{"access", "-n", namespace}, `pod pools/reset-.* in plaintext`)
 	awaitConsole := c.startConsole(t)
 	awaitConsole("?namespace="+namespace, "Plaintext 4 open .* plaintext pools/reset → pools/server:9090 connected before")
@@ -71,8 +71,8 @@ func TestToolsAgreeWithCapture(t *testing.T) {
 	c.kubectl(t, "-n", namespace, "rollout", "status", "--timeout=2m", "deploy/restarted")
 	compare(mutualTLS, 0, "with mutual TLS; the last")
 	awaitConsole("?namespace="+namespace, "Plaintext 0 ")
-	if out := c.awaitPlugin(t, 0, top, "server 9090"); strings.Contains(out, "plaintext") {
-		t.Errorf("top still reports plaintext:\n%s", out)
+	if out := c.awaitPlugin(t, 0, top, "server 9090"); strings.Contains(out, "from before the label") {
+		t.Errorf("top still reports the old connections:\n%s", out)
 	}
 	// The exit status depends on the other tests.
 	if out, _ := c.runPlugin(t, "check"); strings.Contains(out, "in pools still has") || !strings.Contains(out, " passed") {

@@ -86,11 +86,11 @@ func (s limitScene) checkWatchedLimit(t *testing.T) {
 	top := topReader{installPlugin(t, s.node), callers}
 	var rows []string
 	for _, c := range callers {
-		rows = append(rows, `shop/`+c.name+` [^\n]*refused: `+reason)
+		rows = append(rows, `shop/`+c.name+` .*\n  .*refused: `+reason)
 	}
 	out := top.await(t, "watched --by=caller", rows...)
-	out += top.await(t, "watched --by=pod", `8080 [^\n]* 0\.0 [^\n]*[0-9.]+/s refused: `+reason, `9090 [^\n]*/s refused: `+reason)
-	out += top.await(t, "watched --routes", `spec.rules\[0\][^\n]*refused: `+reason)
+	out += top.await(t, "watched --by=pod", `8080 .* 0 .*\n  .*[0-9.]+/s refused: `+reason, `9090 .*\n  .*/s refused: `+reason)
+	out += top.await(t, "watched --routes", `spec.rules\[0\].*\n  .*refused: `+reason)
 	if strings.Contains(out, "failed:") || strings.Contains(out, "access rule") {
 		t.Errorf("top blames something else:\n%s", out)
 	}
@@ -120,7 +120,7 @@ func (s limitScene) checkWatchedFault(t *testing.T) {
 	top := topReader{installPlugin(t, s.node), callers}
 	var rows []string
 	for _, c := range callers {
-		rows = append(rows, `shop/`+c.name+` [^\n]*failed: `+reason)
+		rows = append(rows, `shop/`+c.name+` .*\n  failed: `+reason)
 	}
 	setFaults := func(status int) {
 		entry := fmt.Sprintf("from=mesh abort=%d until=%s", status, time.Now().Add(time.Hour).Format(time.RFC3339))
@@ -133,7 +133,7 @@ func (s limitScene) checkWatchedFault(t *testing.T) {
 			t.Errorf("top blames something else for %d:\n%s", status, out)
 		}
 	}
-	top.await(t, "broken --by=pod", `8080 [^\n]* 100\.0 [^\n]*`+reason, `9090 [^\n]* 100\.0 [^\n]*`+reason)
+	top.await(t, "broken --by=pod", `8080 .* 100\.0 .*\n  `+reason+"; injected fault 8080", `9090 .* 100\.0 .*\n  `+reason)
 	tap.awaitLine(t, `in shop/cli -> \S+:8080 POST / 403 injected fault`)
 	awaitInspected(t, s.node, "access -n shop broken", 0, `ns/shop/sa/cron +allowed +\d+ passed(, last seen[^\n]*|, connected)?\n`)
 	awaitPage(t, startConsole(t, s.node)+"service?name=shop/broken", `injected fault 8080 from=mesh abort=599 percent=100 until=`)

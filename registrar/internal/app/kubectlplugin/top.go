@@ -82,7 +82,7 @@ func newTopCommand(s process.Streams, c *kubectl.Cluster) *cobra.Command {
 	f.StringVar(&o.query.By, "by", "", "one row for each service, port, caller or pod (default: port, or caller with a SERVICE and without --routes)")
 	f.BoolVar(&o.query.Routes, "routes", false, "split the rows by route rule, gRPC method and request entry, and omit other calls")
 	f.BoolVar(&o.outside, "outside", false, "show the rates of connections that leave the mesh instead; the argument and -n then select the callers")
-	f.StringVar(&o.query.Sort, "sort", "failed", "order of the rows: failed, refused, rate, p50, p95, p99 or name")
+	f.StringVar(&o.query.Sort, "sort", "failed", "order of the rows: failed, refused, rate, p50, p95, p99 or name; name also shows the idle rows")
 	f.BoolVarP(&o.watch, "watch", "w", false, "refresh until interrupted (default: true for a table on a terminal)")
 	f.DurationVar(&o.interval, "interval", defaultTopInterval, "time between two readings")
 	o.output.AddFlag(cmd)
@@ -230,16 +230,23 @@ func (o *topOptions) print(s process.Streams, r top.Report) error {
 	if o.watch && o.output == report.YAML {
 		fmt.Fprintln(s.Out, "---") // each report is a document of the stream
 	}
-	err := o.output.Print(s.Out, r, func(w io.Writer) error {
-		if o.watch {
-			return writeLines(w, append(r.FormatTable(), ""))
-		}
-		return writeLines(w, r.FormatTable())
-	})
-	if err == nil && !o.watch && len(r.Missing) > 0 {
-		return process.ExitError{Status: report.ExitFailure, Err: errors.New(strings.Join(r.FormatWarnings(), "\n"))}
+	err := o.output.Print(s.Out, r, func(w io.Writer) error { return writeLines(w, r.FormatTable()) })
+	if err != nil {
+		return err
 	}
-	return errors.Join(err, writeLines(s.Err, r.FormatWarnings()))
+	if !o.watch && len(r.Missing) > 0 {
+		err = process.ExitError{Status: report.ExitFailure, Err: errors.New(strings.Join(r.FormatWarnings(), "\n"))}
+	} else {
+		err = writeLines(s.Err, r.FormatWarnings())
+	}
+	if o.output != report.Text {
+		return err
+	}
+	last := r.FormatEncryption()
+	if o.watch {
+		last = append(last, "")
+	}
+	return errors.Join(err, writeLines(s.Out, last))
 }
 
 func writeLines(w io.Writer, lines []string) error {

@@ -32,20 +32,21 @@ case "$*" in
 *) echo "unexpected: $*" >&2; exit 9 ;;
 esac`
 
-const busyRow = `payments +8080 +http +\S+ +2\.0 +50\.0 +0\.0 +\? +\? +\? +- +failed: the client gave up before a response arrived`
+const busyRow = `payments +8080 +http +\S+ +2\.0 +50\.0 +0 +\? +\? +\? +-`
 
 // Without a terminal, top prints one table for the context's namespace. Nodes that do not respond go to standard error
 // and change the exit status.
 func TestTop(t *testing.T) {
-	table := regexp.MustCompile(`^SERVICE .*\n` + busyRow + `\n$`)
-	if code, out, errText := withKubectl(t, busyCluster, "top", "--interval=1ms"); code != 0 || !table.MatchString(out) || errText != "" {
+	table := regexp.MustCompile(`^SERVICE .*\n` + busyRow + `\n  failed: the client gave up before a response arrived\nencrypted: .*\n$`)
+	if code, out, errText := withKubectl(t, busyCluster, "top", "--interval=1ms"); code != 0 || !table.MatchString(out) || !strings.Contains(out, "encrypted: yes") || errText != "" {
 		t.Errorf("exit status %d\n%s%s", code, out, errText)
 	}
 	code, out, errText := withKubectl(t, "MORE_NODES='node2 Unknown'"+busyCluster, "top", "payments:8080", "--interval=1ms")
-	if code != report.ExitFailure || !table.MatchString(out) || !strings.Contains(out, "shop/web") || !strings.Contains(errText, "calls from node2 are unknown: node2 or its kubelet is down") {
+	if code != report.ExitFailure || !table.MatchString(out) || !strings.Contains(out, "shop/web") || !strings.Contains(out, "encrypted: unknown") ||
+		!strings.Contains(errText, "calls from node2 are unknown: node2 or its kubelet is down") {
 		t.Errorf("with a node down: exit status %d\n%s%s", code, out, errText)
 	}
-	if code, out, errText := withKubectl(t, busyCluster, "top", "-A", "-n", "other", "-o", "json", "--interval=1ms"); code != 0 || !strings.Contains(out, `"failedPercent": 50,`) {
+	if code, out, errText := withKubectl(t, busyCluster, "top", "-A", "-n", "other", "-o", "json", "--interval=1ms"); code != 0 || !strings.Contains(out, `"failedPercent": 50,`) || !strings.HasSuffix(out, "}\n") {
 		t.Errorf("JSON: exit status %d\n%s%s", code, out, errText)
 	}
 }
@@ -53,7 +54,7 @@ func TestTop(t *testing.T) {
 // A registrar that reports no routes is too old, which an empty table would hide.
 func TestTopRoutesNeedNewRegistrar(t *testing.T) {
 	code, out, errText := withKubectl(t, busyCluster, "top", "--routes", "--interval=1ms")
-	if code != report.ExitFailure || out != "" || !strings.Contains(errText, "calls from node1 are unknown: the registrar is too old") {
+	if code != report.ExitFailure || strings.Contains(out, "SERVICE") || !strings.Contains(errText, "calls from node1 are unknown: the registrar is too old") {
 		t.Errorf("exit status %d\n%s%s", code, out, errText)
 	}
 }

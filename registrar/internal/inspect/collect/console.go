@@ -45,7 +45,7 @@ func (c *Console) Collect(ctx context.Context, services bool) reading.Reading {
 	var uncounted []string
 	r.Plaintext, uncounted = c.access.countPlaintext(inbound.Pods)
 	for _, pod := range uncounted {
-		r.PodProblems[pod] = append(r.PodProblems[pod], "its plaintext connections are not counted: if this persists, check the registrar's log")
+		r.PodProblems[pod] = append(r.PodProblems[pod], reading.PlaintextNotCounted)
 	}
 	bypasses := c.src.ListBypasses(bypass.Selector{})
 	r.Bypasses, r.Problems, r.Unreachable = bypasses.Found, bypasses.Problems, c.src.listUnreachable()

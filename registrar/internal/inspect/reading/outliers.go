@@ -1,12 +1,14 @@
 package reading
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
 	"strconv"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
 const (
@@ -39,7 +41,7 @@ type Outlier struct {
 	Pod        string      `json:"pod"`
 	TargetPort string      `json:"targetPort"`
 	Kind       OutlierKind `json:"kind"`
-	// Description compares the pod with the other pods.
+	// Description compares the pod with the other pods. It starts with the cause if that is an injected fault.
 	Description string `json:"description"`
 }
 
@@ -57,10 +59,27 @@ func (p *PodStats) findOutliers(s Service) (out []Outlier) {
 		// The pods are sorted by name, and a pod has two records while it is replaced under the same name.
 		for _, o := range compareReplicas(slices.Compact(byPort[port.Number])) {
 			o.Service, o.Port = s.Key, strconv.Itoa(int(port.Number))
+			o.Description = p.blameFault(o) + o.Description
 			out = append(out, o)
 		}
 	}
 	return out
+}
+
+// blameFault returns the start of an outlier's description if an injected fault explains its numbers, or "".
+func (p *PodStats) blameFault(o Outlier) string {
+	calls, fault := p.Received[o.Pod][o.TargetPort], p.FindFault(o.Pod, o.TargetPort)
+	failure := cmp.Or(calls.Failures()...)
+	switch {
+	case o.Kind == FailingPod && failure == outcome.InjectedFault:
+		return "because of an injected fault, "
+	case fault == nil || fault.Delay == 0 || fault.Percent < 100*minExcess:
+	case o.Kind == SlowPod && slowFactor*fault.Delay.Seconds() >= calls.P95(): // a histogram's estimate can be much too high
+		return fmt.Sprintf("because of an injected delay of %s, ", fault.Delay)
+	case o.Kind == FailingPod && failure == outcome.NoResponse:
+		return fmt.Sprintf("probably because of an injected delay of %s, ", fault.Delay)
+	}
+	return ""
 }
 
 // compareReplicas returns outliers without their service and its port. It reuses the slice.

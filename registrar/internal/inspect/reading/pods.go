@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 )
 
@@ -28,6 +29,8 @@ type PodStats struct {
 	sent map[string]float64
 	// limited is keyed by pod and port.
 	limited map[[2]string]float64
+	// faults holds the active faults, by pod and port.
+	faults map[[2]string]*annotation.Fault
 	// isMeasured has the pods whose rates are known.
 	isMeasured map[string]bool
 }
@@ -35,7 +38,15 @@ type PodStats struct {
 // MeasurePods returns the current statistics of all pods.
 func (m *Mesh) MeasurePods() *PodStats {
 	out := &PodStats{Received: map[string]map[string]*traffic.Stats{}, sent: map[string]float64{}, isMeasured: map[string]bool{}}
+	out.faults = map[[2]string]*annotation.Fault{}
 	for _, node := range m.Nodes {
+		for pod, access := range node.Access {
+			for _, f := range access.Faults {
+				if f.IsActive(node.Time) && access.LimitsProblem == "" {
+					out.faults[[2]string{pod, strconv.Itoa(int(f.Port))}] = &f
+				}
+			}
+		}
 		for _, w := range node.Workloads {
 			// Without Kubernetes, pods may have no name, and then share their counters.
 			if m.pods.IsNodeMeasured(node.Node) && !strings.HasSuffix(w.Pod, "/") {
@@ -71,6 +82,11 @@ func (m *Mesh) MeasurePods() *PodStats {
 // FindSent returns the rate of a pod's outbound requests, and false if it is unknown.
 func (p *PodStats) FindSent(pod string) (perSecond float64, ok bool) {
 	return p.sent[pod], p.isMeasured[pod]
+}
+
+// FindFault returns the active fault of a pod's own port, or nil.
+func (p *PodStats) FindFault(pod, port string) *annotation.Fault {
+	return p.faults[[2]string{pod, port}]
 }
 
 // FindLimited returns the part of the rate of a result of FindReceived that a rate limit refuses.

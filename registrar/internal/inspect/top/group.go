@@ -25,6 +25,8 @@ type group struct {
 	pods      *PodCount
 	plaintext bool
 	isDown    bool
+	// staysVisible is as in Row.
+	staysVisible bool
 	// isInbound is set if the row's port is the pod's port, as in traffic.Flow.
 	isInbound bool
 	// peers are the other meshes to which the row's ports have failed over.
@@ -69,6 +71,7 @@ func (g *group) addProtocol(protocol string) { g.protocols = traffic.AddNames(g.
 
 func (g *group) addPortState(p reading.Port) {
 	g.isDown, g.peers = g.isDown || p.IsDown(), traffic.AddNames(g.peers, p.Peer)
+	g.staysVisible = g.staysVisible || p.Ready == 0
 }
 
 func (g *group) addFlow(s traffic.Stats) {

@@ -21,8 +21,9 @@ func TestOutgoing(t *testing.T) {
 	r := buildReport(t, m, Query{Namespace: "clients"})
 	compareLines(t, `
 Calls from clients to other namespaces:
-NAMESPACE  SERVICE   PORT  PROTOCOL  READY  CALLS/s  FAILED%  REFUSED/s  P50(ms)  P95(ms)  P99(ms)  OPEN  NOTES
-shop       payments  8080  http        2/2     10.0     10.0        0.0      5.0      9.5      9.9     -  failed: the application returned an error (503)`,
+NAMESPACE  SERVICE   PORT  PROTOCOL  READY  CALLS/s  FAILED%  REFUSED/s  P50(ms)  P95(ms)  P99(ms)  OPEN
+shop       payments  8080  http        2/2     10.0     10.0          0      5.0      9.5      9.9     -
+  failed: the application returned an error (503)`,
 		append(r.FormatTable(), r.FormatWarnings()...))
 	if text, err := json.Marshal(r); err != nil || !strings.Contains(string(text), `"rows":[],"outgoing":[{"namespace":"shop",`) {
 		t.Errorf("got %s, %v", text, err)

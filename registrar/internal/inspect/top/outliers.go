@@ -24,7 +24,7 @@ func (r Report) formatOutliers() (lines []string) {
 		if i == maxShownProblems {
 			return append(lines, "more pods are slow or failing: --by pod lists them first")
 		}
-		lines = append(lines, makePrintable(fmt.Sprintf("pod %s is %s on port %s: %s of %s", o.Pod, o.Kind, o.TargetPort, o.Description, o.Service)))
+		lines = append(lines, fmt.Sprintf("pod %s is %s on port %s:", o.Pod, o.Kind, o.TargetPort), gap+o.Description+" of "+o.Service)
 	}
 	return lines
 }

@@ -21,6 +21,10 @@ type OutsideRow struct {
 	Unanswered Number `json:"unansweredPerSecond,omitzero"`
 }
 
+func (OutsideRow) formatNotes() string { return "" }
+
+func (OutsideRow) isIdle() bool { return false }
+
 // outsideNode holds a node's latest report, and the earlier reports of the same registrar process, oldest first. A report
 // without a time means that the query failed.
 type outsideNode struct {
@@ -60,7 +64,7 @@ func (m *Monitor) selectOutside(q Query) (model.OutsideReport, error) {
 
 // buildOutsideReport lists the destinations with new connections, the most unanswered first.
 func (m *Monitor) buildOutsideReport(q Query, now time.Time) Report {
-	r := Report{Time: now, Rows: []Row{}, Outside: []OutsideRow{}, Missing: []MissingNode{}, query: q}
+	r := Report{Time: now, Rows: []Row{}, Outside: []OutsideRow{}, Missing: []MissingNode{}, query: q, width: defaultWidth}
 	opened, unanswered := map[model.OutsideKey]float64{}, map[model.OutsideKey]float64{}
 	for _, n := range m.outside {
 		problem := strings.Join(outside.ListProblems(n.latest), "; ")
@@ -113,7 +117,7 @@ func (r Report) listOutsideColumns() []column[OutsideRow] {
 	columns := []column[OutsideRow]{
 		{"NAMESPACE", false, func(r OutsideRow) string { return r.Namespace }},
 		{"CALLER", false, func(r OutsideRow) string { return r.Caller }},
-		{"DESTINATION", false, func(r OutsideRow) string { return shortenName(outside.FormatDestination(r.OutsideKey)) }},
+		{"DESTINATION", false, func(r OutsideRow) string { return outside.FormatDestination(r.OutsideKey) }},
 		{"PORT", false, func(r OutsideRow) string { return outside.FormatPort(r.OutsideKey) }},
 		{"OPENED/s", true, func(r OutsideRow) string { return r.Opened.format(1) }},
 		{"UNANSWERED/s", true, func(r OutsideRow) string { return r.Unanswered.format(1) }},

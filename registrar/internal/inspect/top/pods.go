@@ -77,6 +77,7 @@ func (m *Monitor) indexServingPods(q Query, stats *reading.PodStats) map[string]
 				if received, ok := stats.FindReceived(&s, pod, p); ok {
 					row := buildPortRow(s.Key, received, stats)
 					row.Plaintext = pod.Plaintext
+					row.staysVisible = p.Health == model.Unhealthy.String()
 					row.Summary = s.FindSettings(p.Number).Merge(out[pod.Name].ports[row.Port].Summary) // several services can lead to the port
 					out[pod.Name].ports[row.Port] = row
 				}
@@ -140,6 +141,7 @@ func (m *Monitor) buildPodRows(q Query, stats *reading.PodStats) []PodRow {
 			port := ports[number]
 			port.portText = portpair.PodSide.FormatNumber(number, serving[r.formatKey()].pairs)
 			port.outlier = outliers[[2]string{r.formatKey(), number}]
+			port.fault = stats.FindFault(r.formatKey(), number)
 			rows[i].Ports = append(rows[i].Ports, port)
 		}
 	}

@@ -29,7 +29,7 @@ func (r Report) listPodLines() (lines []podLine) {
 	return lines
 }
 
-// listPodColumns returns all percentiles and the reasons of failures for a service. Otherwise the pods' usage takes their place.
+// listPodColumns returns all percentiles for a service. Otherwise the pods' usage takes their place.
 func (r Report) listPodColumns() []column[podLine] {
 	ofPod := func(format func(*PodRow) string) func(podLine) string {
 		return func(l podLine) string {
@@ -41,7 +41,7 @@ func (r Report) listPodColumns() []column[podLine] {
 	}
 	out := []column[podLine]{
 		{"NAMESPACE", false, func(l podLine) string { return l.pod.Namespace }},
-		{"POD", false, func(l podLine) string { return shortenName(l.pod.Pod) }},
+		{"POD", false, func(l podLine) string { return l.pod.Pod }},
 		{"NODE", false, func(l podLine) string { return l.pod.Node }},
 		{"PORT", true, func(l podLine) string { return l.port.portText }},
 		{"CALLS/s", true, func(l podLine) string { return l.port.Rate.format(1) }},
@@ -52,7 +52,6 @@ func (r Report) listPodColumns() []column[podLine] {
 		{"SENT/s", true, ofPod((*PodRow).formatRequests)},
 		{"OUTBOUND", true, ofPod(func(p *PodRow) string { return p.Outbound.format(0) })},
 		{"INBOUND", true, ofPod(func(p *PodRow) string { return p.Inbound.format(0) })},
-		{"NOTES", false, func(l podLine) string { return l.formatNotes(r.query.Service != "") }},
 	}
 	omitted := []string{"P50(ms)", "P99(ms)"}
 	if r.query.Service != "" {
@@ -61,18 +60,22 @@ func (r Report) listPodColumns() []column[podLine] {
 	if r.query.Namespace != "" {
 		omitted = append(omitted, "NAMESPACE")
 	}
-	return slices.DeleteFunc(out, func(c column[podLine]) bool { return slices.Contains(omitted, c.header) })
+	return slices.DeleteFunc(out, func(c column[podLine]) bool { return slices.Contains(omitted, c.header) && !r.query.sortsBy(c.header) })
 }
 
-func (l podLine) formatNotes(hasReasons bool) string {
+// isIdle has the same result for all lines of a pod.
+func (l podLine) isIdle() bool {
+	p := l.pod
+	isQuiet := p.formatRequests() == "0" && p.Outbound == newNumber(0) && p.Inbound == newNumber(0) && len(p.Exceeds) == 0
+	return isQuiet && !slices.ContainsFunc(p.Ports, func(r Row) bool { return !r.isIdle() || r.fault != nil })
+}
+
+func (l podLine) formatNotes() string {
 	var notes []string
-	switch {
-	case l.port.Plaintext:
+	if l.port.Plaintext {
 		notes = append(notes, "outside the mesh")
-	case hasReasons && len(l.port.Failures) > 0:
-		notes = append(notes, l.port.Failures[0].Description)
-	case l.port.outlier == reading.FailingPod:
-		notes = append(notes, "failing")
+	} else if len(l.port.Failures) > 0 {
+		notes = append(notes, l.port.Failures[0].String())
 	}
 	for _, r := range l.port.Refusals {
 		notes = append(notes, l.port.Refused.format(1)+"/s refused: "+r.Description)
@@ -80,8 +83,11 @@ func (l podLine) formatNotes(hasReasons bool) string {
 	if l.port.outlier == reading.SlowPod {
 		notes = append(notes, "slow")
 	}
+	if l.port.fault != nil {
+		notes = append(notes, "injected fault "+l.port.fault.String())
+	}
 	for _, r := range l.port.Settings.SelectStates(setting.Active) {
-		notes = append(notes, makePrintable(r.String()))
+		notes = append(notes, r.String())
 	}
 	if l.isFirst && l.pod.Stalled.value > 0 {
 		notes = append(notes, l.pod.Stalled.format(0)+" stalled")
@@ -113,8 +119,9 @@ func (r Report) formatOverloads() (lines []string) {
 		if i == maxShownProblems {
 			return append(lines, "more pods exceed a share: top -A --by pod lists all pods")
 		}
-		lines = append(lines, makePrintable(fmt.Sprintf("pod %s/%s on %s exceeds its share of %s, with %s requests/s and %.0f connections: run kubectl portolan check",
-			p.Namespace, p.Pod, p.Node, p.formatExceeded(), p.formatRequests(), p.Outbound.value+p.Inbound.value)))
+		lines = append(lines, fmt.Sprintf("pod %s/%s overloads %s:", p.Namespace, p.Pod, p.Node),
+			gap+fmt.Sprintf("it exceeds its share of %s, with %s requests/s and %.0f connections: run kubectl portolan check",
+				p.formatExceeded(), p.formatRequests(), p.Outbound.value+p.Inbound.value))
 	}
 	return lines
 }

@@ -44,5 +44,5 @@ func (r Report) formatPortNote() []string {
 	if r.query.portNote == "" {
 		return nil
 	}
-	return []string{makePrintable(r.query.portNote)}
+	return []string{r.query.portNote}
 }

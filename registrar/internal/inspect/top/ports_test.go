@@ -23,17 +23,17 @@ func TestBothPortNumbers(t *testing.T) {
 	t.Parallel()
 	m := newPairMonitor()
 	compareLines(t, `
-SERVICE      PORT  PROTOCOL  READY  CALLS/s  FAILED%  REFUSED/s  P50(ms)  P95(ms)  P99(ms)  OPEN  NOTES
-web       80→8080  http        1/1      0.0        -        0.0        -        -        -     -  -
-web       81→8081  http        1/1      0.0        -        0.0        -        -        -     -  -
-web       90→9090  http        1/1      0.0        -        0.0        -        -        -     -  -
-web      443→8080  http        1/1      0.0        -        0.0        -        -        -     -  -
-web          9090  http        1/1      0.0        -        0.0        -        -        -     -  -`, buildReport(t, m, Query{Namespace: "shop"}).FormatTable())
+SERVICE      PORT  PROTOCOL  READY  CALLS/s  FAILED%  REFUSED/s  P50(ms)  P95(ms)  P99(ms)  OPEN
+web       80→8080  http        1/1        0        -          0        -        -        -     -
+web       81→8081  http        1/1        0        -          0        -        -        -     -
+web       90→9090  http        1/1        0        -          0        -        -        -     -
+web      443→8080  http        1/1        0        -          0        -        -        -     -
+web          9090  http        1/1        0        -          0        -        -        -     -`, buildReport(t, m, Query{Namespace: "shop"}).FormatTable())
 	compareLines(t, `
-POD    NODE           PORT  CALLS/s  FAILED%  P50(ms)  P95(ms)  P99(ms)  NOTES
-web-1  node1   80,443→8080      0.0        -        -        -        -  -
-web-1  node1       81→8081      0.0        -        -        -        -  -
-web-1  node1  90,9090→9090      0.0        -        -        -        -  -`, buildReport(t, m, Query{Namespace: "shop", Service: "web", By: ByPod}).FormatTable())
+POD    NODE           PORT  CALLS/s  FAILED%  P50(ms)  P95(ms)  P99(ms)
+web-1  node1   80,443→8080        0        -        -        -        -
+web-1  node1       81→8081        0        -        -        -        -
+web-1  node1  90,9090→9090        0        -        -        -        -`, buildReport(t, m, Query{Namespace: "shop", Service: "web", By: ByPod}).FormatTable())
 }
 
 // A pod's port selects the Service's port. A port of the Service keeps its meaning, and other ambiguous numbers are errors.

@@ -12,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
@@ -22,16 +23,7 @@ const (
 	maxShownReasons = 2
 	// maxShownProblems limits the lines about missing nodes.
 	maxShownProblems = 3
-	// maxNameLength is longer than namespace/name for most services. Clients can dial much longer names.
-	maxNameLength = 80
 )
-
-// column is a column of the table. Numbers are aligned to the right.
-type column[R any] struct {
-	header   string
-	isNumber bool
-	format   func(R) string
-}
 
 func (r Report) listColumns() []column[Row] {
 	var out []column[Row]
@@ -40,10 +32,10 @@ func (r Report) listColumns() []column[Row] {
 	}
 	out = append(out, column[Row]{"SERVICE", false, r.formatService})
 	if r.hasOtherWorkloads() {
-		out = append(out, column[Row]{"WORKLOAD", false, func(r Row) string { return shortenName(strings.Join(r.workloads, ",")) }})
+		out = append(out, column[Row]{"WORKLOAD", false, func(r Row) string { return strings.Join(r.workloads, ",") }})
 	}
 	if r.query.By != ByService {
-		out = append(out, column[Row]{"PORT", true, func(r Row) string { return cmp.Or(shortenName(r.portText), unknown) }},
+		out = append(out, column[Row]{"PORT", true, func(r Row) string { return cmp.Or(r.portText, unknown) }},
 			column[Row]{"PROTOCOL", false, func(r Row) string { return r.Protocol }})
 	}
 	switch r.query.By {
@@ -63,24 +55,23 @@ func (r Report) listColumns() []column[Row] {
 		column[Row]{"P95(ms)", true, func(r Row) string { return r.P95.format(1) }},
 		column[Row]{"P99(ms)", true, func(r Row) string { return r.P99.format(1) }},
 		column[Row]{"OPEN", true, func(r Row) string { return r.Open.format(0) }},
-		column[Row]{"NOTES", false, Row.formatNotes},
 	)
 	omitted := []string{"ROUTE", "RETRIED%", "RECOVERED%"}
 	if r.query.Routes {
-		omitted = []string{"PROTOCOL", "READY", "OPEN"}
+		omitted = []string{"PROTOCOL", "READY", "P99(ms)", "OPEN"}
 	}
-	return slices.DeleteFunc(out, func(c column[Row]) bool { return slices.Contains(omitted, c.header) })
+	return slices.DeleteFunc(out, func(c column[Row]) bool { return slices.Contains(omitted, c.header) && !r.query.sortsBy(c.header) })
 }
 
 // FormatTable returns the header and a line for each row, or nothing if there are no rows. Outgoing calls get a second table.
 func (r Report) FormatTable() []string {
 	if r.query.Outside != nil {
-		return formatRows(r.listOutsideColumns(), r.Outside)
+		return formatRows(r, r.listOutsideColumns(), r.Outside)
 	}
 	if r.query.By == ByPod {
-		return formatRows(r.listPodColumns(), r.listPodLines())
+		return formatRows(r, r.listPodColumns(), r.listPodLines())
 	}
-	lines := formatRows(r.listColumns(), r.Rows)
+	lines := formatRows(r, r.listColumns(), r.Rows)
 	if len(r.Outgoing) == 0 {
 		return lines
 	}
@@ -88,36 +79,13 @@ func (r Report) FormatTable() []string {
 		lines = append(lines, "")
 	}
 	r.query.outgoing = true
-	return slices.Concat(lines, []string{"Calls from " + r.query.Namespace + " to other namespaces:"}, formatRows(r.listColumns(), r.Outgoing))
-}
-
-func formatRows[R any](columns []column[R], rows []R) []string {
-	if len(rows) == 0 {
-		return nil
-	}
-	lines := make([]string, 1+len(rows))
-	for _, c := range columns {
-		cells, width := []string{c.header}, len(c.header)
-		for _, row := range rows {
-			cell := cmp.Or(makePrintable(c.format(row)), none)
-			cells, width = append(cells, cell), max(width, utf8.RuneCountInString(cell))
-		}
-		if !c.isNumber {
-			width = -width
-		}
-		for i, cell := range cells {
-			lines[i] += fmt.Sprintf("%*s  ", width, cell)
-		}
-	}
-	for i := range lines {
-		lines[i] = strings.TrimRight(lines[i], " ")
-	}
-	return lines
+	return slices.Concat(lines, []string{"Calls from " + r.query.Namespace + " to other namespaces:"}, formatRows(r, r.listColumns(), r.Outgoing))
 }
 
 // FormatWarnings returns the lines that say what the table lacks, and which pods are outliers or overload a node.
 func (r Report) FormatWarnings() []string {
-	return slices.Concat(r.formatPortNote(), r.formatGaps(), r.formatRefusedPlaintext(), r.formatOutliers(), r.formatOverloads())
+	refused := r.formatNames("%s refused plaintext connections, which no row counts (see access)", r.encryption.refusing)
+	return r.wrapLines(slices.Concat(r.formatPortNote(), r.formatGaps(), refused, r.formatOutliers(), r.formatOverloads())...)
 }
 
 // formatGaps returns the lines that say what the table lacks. Nodes with the same problem share a line.
@@ -152,7 +120,7 @@ func (r Report) formatGaps() []string {
 			others = append(others, nodes[problem]...)
 			continue
 		}
-		lines = append(lines, makePrintable(fmt.Sprintf("calls from %s are unknown: %s", status.JoinNames(nodes[problem]), problem)))
+		lines = append(lines, fmt.Sprintf("calls from %s are unknown: %s", status.JoinNames(nodes[problem]), problem))
 	}
 	if len(others) > 0 {
 		lines = append(lines, fmt.Sprintf("calls from %s are also unknown: use -o json for details", status.JoinNames(others)))
@@ -162,6 +130,7 @@ func (r Report) formatGaps() []string {
 
 // FormatScreen returns the table and the warnings for a terminal of the given size. It omits the rows that do not fit.
 func (r Report) FormatScreen(width, height int) []string {
+	r.width = max(r.width, width)
 	countLines := func(lines ...string) (n int) {
 		for _, line := range lines {
 			n += 1 + max(utf8.RuneCountInString(line)-1, 0)/width
@@ -169,7 +138,7 @@ func (r Report) FormatScreen(width, height int) []string {
 		return n
 	}
 	footer := slices.Concat([]string{""}, r.FormatWarnings(),
-		[]string{fmt.Sprintf("%s  up to the last minute  %s no data  %s unknown  Ctrl-C exits", r.Time.Format("15:04:05"), none, unknown)})
+		[]string{fmt.Sprintf("%s  up to the last minute  %s no data  %s unknown  Ctrl-C exits", r.Time.Format("15:04:05"), none, unknown)}, r.FormatEncryption())
 	table := r.FormatTable()
 	free := height - 1 - countLines(footer...) // the cursor needs the last line
 	if countLines(table...) <= free {
@@ -187,14 +156,16 @@ func (r Report) FormatScreen(width, height int) []string {
 	return slices.Concat(table[:shown], []string{fmt.Sprintf(more, len(table)-shown)}, footer)
 }
 
-// format returns the number with a fixed number of decimals. A small number never looks like 0.
+// format returns the number with a fixed number of decimals. Only an exact zero is written as 0.
 func (n Number) format(decimals int) string {
 	switch smallest := math.Pow10(-decimals); {
 	case n.state == stateNone:
 		return none
 	case n.state == stateUnknown:
 		return unknown
-	case n.value > 0 && roundNumber(n.value) < smallest:
+	case n.value == 0:
+		return "0"
+	case roundNumber(n.value) < smallest:
 		return "<" + strconv.FormatFloat(smallest, 'f', decimals, 64)
 	}
 	return strconv.FormatFloat(n.value, 'f', decimals, 64)
@@ -220,7 +191,12 @@ func (r Row) formatCaller() string {
 	if r.Caller == "" && (len(r.Refusals) > 0 || r.Rate.state == stateUnknown) {
 		return unknown
 	}
-	return shortenName(r.Caller)
+	return r.Caller
+}
+
+func (r Row) isIdle() bool {
+	isQuiet := r.Rate.state != stateUnknown && r.Rate.value+r.Refused.value+r.Open.value == 0
+	return isQuiet && !r.staysVisible && (r.formatNotes() == "" || r.Route == traffic.NoRule)
 }
 
 func (r Row) formatNotes() string {
@@ -231,8 +207,8 @@ func (r Row) formatNotes() string {
 	}{{"failed", r.Failures}, {"refused", r.Refusals}} {
 		var texts []string
 		for _, reason := range kind.reasons {
-			if !slices.Contains(texts, reason.Description) {
-				texts = append(texts, reason.Description)
+			if !slices.Contains(texts, reason.String()) {
+				texts = append(texts, reason.String())
 			}
 		}
 		if rest := len(texts) - maxShownReasons; rest > 0 {
@@ -264,17 +240,7 @@ func (r Row) formatNotes() string {
 	if r.PartlyRawTCP {
 		notes = append(notes, "errors inside raw TCP are not visible")
 	}
-	if r.Plaintext {
-		notes = append(notes, "plaintext to endpoints outside the mesh")
-	}
 	return strings.Join(notes, "; ")
-}
-
-func shortenName(name string) string {
-	if runes := []rune(name); len(runes) > maxNameLength {
-		return string(runes[:maxNameLength-3]) + "..."
-	}
-	return name
 }
 
 // makePrintable keeps text from other machines on its line.

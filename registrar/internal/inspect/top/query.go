@@ -102,6 +102,14 @@ func (q *Query) Complete() error {
 	return nil
 }
 
+// keepsIdleRows reports whether the user has asked for the idle rows, by their name or by the order.
+func (q *Query) keepsIdleRows() bool {
+	return q.Sort == "name" || q.Port != "" || q.Service != "" && !q.Routes
+}
+
+// sortsBy reports whether the rows are ordered by the percentile with this header.
+func (q *Query) sortsBy(header string) bool { return strings.EqualFold(header, q.Sort+"(ms)") }
+
 // rankFailures returns the percentage of failed calls. Every call to a port that is down fails, even if none is counted.
 func (r Row) rankFailures() Number {
 	if r.Down && r.Failed.state != stateKnown {
@@ -114,7 +122,7 @@ func (r Row) rankFailures() Number {
 func lookupOrder(name string) func(a, b Row) int {
 	return map[string]func(a, b Row) int{
 		"failed": func(a, b Row) int {
-			return cmp.Or(b.rankFailures().compare(a.rankFailures()), b.Refused.compare(a.Refused),
+			return cmp.Or(cmp.Compare(b.rankFailures().value, a.rankFailures().value), b.Refused.compare(a.Refused),
 				cmp.Compare(b.Retried.value, a.Retried.value), b.Rate.compare(a.Rate))
 		},
 		"refused": func(a, b Row) int { return b.Refused.compare(a.Refused) },

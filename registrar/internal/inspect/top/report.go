@@ -6,7 +6,9 @@ import (
 	"math"
 	"time"
 
+	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 	"github.com/portolan-mesh/portolan/registrar/internal/setting"
 )
 
@@ -27,9 +29,10 @@ type Report struct {
 	// Missing lists the nodes whose pods' calls the rows lack.
 	Missing []MissingNode `json:"missingNodes"`
 
-	query Query
-	// refusingPorts names the ports that refuse plaintext.
-	refusingPorts []string
+	query      Query
+	encryption encryption
+	// width limits the length of a line.
+	width int
 	// noOutside is the message for an empty Outside.
 	noOutside string
 }
@@ -92,9 +95,12 @@ type Row struct {
 	hasOtherName bool
 	// portText is Port with its other number, as in 80→8080.
 	portText string
-	// Summary and outlier are set only for the port of a pod.
+	// staysVisible is set if the row matters even without calls, because it lacks a ready pod or gets plaintext.
+	staysVisible bool
+	// Summary, outlier and fault are set only for the port of a pod.
 	setting.Summary
 	outlier reading.OutlierKind
+	fault   *annotation.Fault
 }
 
 // PodCount counts the pods that advertise a port, and the pods that get its calls.
@@ -110,6 +116,9 @@ type Reason struct {
 	Description string  `json:"description"`
 	PerSecond   float64 `json:"perSecond"`
 }
+
+// String returns the description for a table.
+func (r Reason) String() string { return outcome.NameGRPCStatuses(r.Description) }
 
 // Number is a measurement. The zero value means that there is nothing to measure, such as the latency of an idle port.
 // JSON omits the zero value, and has null for an unknown number.

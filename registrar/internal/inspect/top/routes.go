@@ -35,6 +35,17 @@ func (m *Monitor) groupRoutes(q Query) groups {
 	return all
 }
 
+// indexBackends returns the calls that the rules of the selected service have sent. The keys have only Caller, Service and Port.
+func (m *Monitor) indexBackends(q Query) map[traffic.Flow]bool {
+	out, parents := map[traffic.Flow]bool{}, m.mesh.IndexParents()
+	for _, s := range m.mesh.ListRoutes() {
+		if s.Rate() > 0 && slices.ContainsFunc(parents[s.Route], q.selects) {
+			out[traffic.Flow{Caller: s.Caller, Service: s.Service, Port: s.Port}] = true
+		}
+	}
+	return out
+}
+
 // addRetries adds the retries of rules to the existing rows of calls.
 func (m *Monitor) addRetries(q Query, all groups) {
 	for _, s := range m.mesh.ListRoutes() {
@@ -65,9 +76,9 @@ func (g *group) fillRetries(row *Row) {
 // formatService adds the namespace of a parent's backend if the table would imply another one.
 func (r Report) formatService(row Row) string {
 	if r.query.Service != "" && r.query.Namespace != "" && row.Namespace != "" && row.Namespace != r.query.Namespace {
-		return shortenName(row.Namespace + "/" + row.Service)
+		return row.Namespace + "/" + row.Service
 	}
-	return shortenName(row.Service)
+	return row.Service
 }
 
 func (r Row) formatRoute() string {
@@ -82,7 +93,7 @@ func (r Row) listRouteNotes() []string {
 	case r.HiddenFailures && r.Route == "":
 		return []string{"retries hide failures (see --routes)"}
 	case r.HiddenFailures:
-		return []string{"retries hide failures of " + shortenName(r.Service)}
+		return []string{"retries hide failures of " + r.Service}
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package top
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -46,15 +47,18 @@ func TestRoutes(t *testing.T) {
 	t.Parallel()
 	m := newMonitor(readRoutes(1), readRoutes(2))
 	compareLines(t, `
-SERVICE   PORT  ROUTE                  CALLS/s  FAILED%  RETRIED%  RECOVERED%  REFUSED/s  P50(ms)  P95(ms)  P99(ms)  NOTES
-payments  9090  /shop.Payments/Refund      2.0     50.0         -           -        0.0      5.0      9.5      9.9  failed: the application returned an error (gRPC 13)
-payments  8080  /admin                     2.0      0.0         -           -        2.0      5.0      9.5      9.9  refused: not allowed by the access rule
-payments  8080  canary spec.rules[0]       5.0      0.0         ?           ?        0.0      5.0      9.5      9.9  -`,
+SERVICE   PORT  ROUTE                  CALLS/s  FAILED%  RETRIED%  RECOVERED%  REFUSED/s  P50(ms)  P95(ms)
+payments  9090  /shop.Payments/Refund      2.0     50.0         -           -          0      5.0      9.5
+  failed: the application returned an error (gRPC Internal)
+payments  8080  /admin                     2.0        0         -           -        2.0      5.0      9.5
+  refused: not allowed by the access rule
+payments  8080  canary spec.rules[0]       5.0        0         ?           ?          0      5.0      9.5`,
 		buildReport(t, m, Query{Namespace: "shop", Service: "payments", Routes: true}).FormatTable())
 	compareLines(t, `
-SERVICE   PORT  CALLER       ROUTE                  CALLS/s  FAILED%  RETRIED%  RECOVERED%  REFUSED/s  P50(ms)  P95(ms)  P99(ms)  NOTES
-payments  9090  shop/orders  /shop.Payments/Refund      1.0    100.0         -           -        0.0      5.0      9.5      9.9  failed: the application returned an error (gRPC 13)
-payments  9090  shop/web     /shop.Payments/Refund      1.0      0.0         -           -        0.0      5.0      9.5      9.9  -`,
+SERVICE   PORT  CALLER       ROUTE                  CALLS/s  FAILED%  RETRIED%  RECOVERED%  REFUSED/s  P50(ms)  P95(ms)
+payments  9090  shop/orders  /shop.Payments/Refund      1.0    100.0         -           -          0      5.0      9.5
+  failed: the application returned an error (gRPC Internal)
+payments  9090  shop/web     /shop.Payments/Refund      1.0        0         -           -          0      5.0      9.5`,
 		buildReport(t, m, Query{Namespace: "shop", Service: "api", Port: "80", By: ByCaller, Routes: true}).FormatTable())
 	compareLines(t, "no requests with a route's rule, a gRPC method or a request entry: for other requests, run kubectl portolan tap",
 		buildReport(t, m, Query{Namespace: "shop", Service: "orders", Routes: true}).FormatWarnings())
@@ -68,7 +72,8 @@ func TestRouteGaps(t *testing.T) {
 	m := newMonitor(readRoutes(1), last)
 	compareLines(t, `
 calls from node1 are unknown: the registrar is too old to count requests by route: upgrade it
-calls from node2 are unknown: a namespace has reached its limit on route metrics, so Envoy omits its new routes, callers and results`,
+calls from node2 are unknown: a namespace has reached its limit on route metrics, so Envoy omits its new routes, callers
+  and results`,
 		buildReport(t, m, Query{Routes: true}).FormatWarnings())
 	if missing := buildReport(t, m, Query{}).Missing; len(missing) > 0 {
 		t.Errorf("without routes, %v are missing", missing)
@@ -104,14 +109,17 @@ func TestRetries(t *testing.T) {
 	t.Parallel()
 	m := newMonitor(readCanary(1), readCanary(2))
 	compareLines(t, `
-SERVICE  PORT  ROUTE                      CALLS/s  FAILED%  RETRIED%  RECOVERED%  REFUSED/s  P50(ms)  P95(ms)  P99(ms)  NOTES
-front      80  (no matching rule)             1.0    100.0         -           -        0.0        -        -        -  failed: the request matches no rule of the port's routes; add a final rule without matches
-v2         80  canary spec.rules[0]           4.0      2.5      50.0        95.0        0.0        ?        ?        ?  failed: the application returned an error (503); retries hide failures of v2
-b/v1       80  shop/canary spec.rules[0]     40.0      0.0       2.0       100.0        0.0        ?        ?        ?  -`,
+SERVICE  PORT  ROUTE                      CALLS/s  FAILED%  RETRIED%  RECOVERED%  REFUSED/s  P50(ms)  P95(ms)
+front      80  (no matching rule)             1.0    100.0         -           -          0        -        -
+  failed: the request matches no rule of the port's routes; add a final rule without matches
+v2         80  canary spec.rules[0]           4.0      2.5      50.0        95.0          0        ?        ?
+  failed: the application returned an error (503); retries hide failures of v2
+b/v1       80  shop/canary spec.rules[0]     40.0        0       2.0       100.0          0        ?        ?`,
 		buildReport(t, m, Query{Namespace: "shop", Service: "front", Routes: true}).FormatTable())
-	for _, line := range buildReport(t, m, Query{Namespace: "shop"}).FormatTable() {
-		if strings.HasSuffix(line, "retries hide failures (see --routes)") != strings.HasPrefix(line, "v2 ") {
-			t.Errorf("only v2 must have the hint: %s", line)
+	r := buildReport(t, m, Query{Namespace: "shop"})
+	for _, row := range slices.Concat(r.Rows, r.Outgoing) {
+		if notes := row.formatNotes(); strings.HasSuffix(notes, "retries hide failures (see --routes)") != (row.Service == "v2") {
+			t.Errorf("only v2 must have the hint, but %s has the notes %q", row.Service, notes)
 		}
 	}
 }

@@ -101,29 +101,37 @@ func TestTable(t *testing.T) {
 		want  string
 	}{
 		{Query{Namespace: "shop"}, `
-SERVICE                  PORT  PROTOCOL  READY  CALLS/s  FAILED%  REFUSED/s  P50(ms)  P95(ms)  P99(ms)  OPEN  NOTES
-payments                 9090  h2          0/2      0.5    100.0        0.0        ?        ?        ?     -  failed: no ready pod
-payments                 8080  http        2/2     20.0      5.0        2.0      5.0      9.5      9.9     -  failed: the application returned an error (503); refused: not allowed by the access rule
-paymnts.aether.internal    80  -             -      0.0        -        0.3        -        -        -     -  refused: no such name
-orders                   8080  http        1/1      0.0        -        0.0        -        -        -     -  -
-payments                 5432  tcp         2/2      0.0        -        0.0        -        -        -     4  -
+SERVICE                  PORT  PROTOCOL  READY  CALLS/s  FAILED%  REFUSED/s  P50(ms)  P95(ms)  P99(ms)  OPEN
+payments                 9090  h2          0/2      0.5    100.0          0        ?        ?        ?     -
+  failed: no ready pod
+payments                 8080  http        2/2     20.0      5.0        2.0      5.0      9.5      9.9     -
+  failed: the application returned an error (503); refused: not allowed by the access rule
+paymnts.aether.internal    80  -             -        0        -        0.3        -        -        -     -
+  refused: no such name
+orders                   8080  http        1/1        0        -          0        -        -        -     -
+payments                 5432  tcp         2/2        0        -          0        -        -        -     4
 
 Calls from shop to other namespaces:
-NAMESPACE  SERVICE  PORT  PROTOCOL  READY  CALLS/s  FAILED%  REFUSED/s  P50(ms)  P95(ms)  P99(ms)  OPEN  NOTES
-depot      stock      80  http          -      1.0      0.0        0.0      5.0      9.5      9.9     -  plaintext to endpoints outside the mesh`},
+NAMESPACE  SERVICE  PORT  PROTOCOL  READY  CALLS/s  FAILED%  REFUSED/s  P50(ms)  P95(ms)  P99(ms)  OPEN
+depot      stock      80  http          -      1.0        0          0      5.0      9.5      9.9     -`},
 		{Query{By: ByService, Sort: "name"}, `
-NAMESPACE  SERVICE                  CALLS/s  FAILED%  REFUSED/s  P50(ms)  P95(ms)  P99(ms)  OPEN  NOTES
-depot      stock                        1.0      0.0        0.0      5.0      9.5      9.9     -  plaintext to endpoints outside the mesh
--          paymnts.aether.internal      0.0        -        0.3        -        -        -     -  refused: no such name
-shop       orders                       0.0        -        0.0        -        -        -     -  -
-shop       payments                    20.5      7.3        2.0      5.0      9.5      9.9     4  failed: the application returned an error, no ready pod; refused: not allowed by the access rule; errors inside raw TCP are not visible`},
+NAMESPACE  SERVICE                  CALLS/s  FAILED%  REFUSED/s  P50(ms)  P95(ms)  P99(ms)  OPEN
+depot      stock                        1.0        0          0      5.0      9.5      9.9     -
+-          paymnts.aether.internal        0        -        0.3        -        -        -     -
+  refused: no such name
+shop       orders                         0        -          0        -        -        -     -
+shop       payments                    20.5      7.3        2.0      5.0      9.5      9.9     4
+  failed: the application returned an error, no ready pod; refused: not allowed by the access rule; errors inside raw
+  TCP are not visible`},
 		{Query{Namespace: "default", Service: "payments.aether.internal", Port: "8080", Sort: "refused"}, `
-SERVICE   PORT  PROTOCOL  CALLER       CALLS/s  FAILED%  REFUSED/s  P50(ms)  P95(ms)  P99(ms)  OPEN  NOTES
-payments  8080  http      shop/orders     10.0      0.0        2.0      5.0      9.5      9.9     -  refused: not allowed by the access rule
-payments  8080  http      shop/web        10.0     10.0        0.0      5.0      9.5      9.9     -  failed: the application returned an error (503)`},
+SERVICE   PORT  PROTOCOL  CALLER       CALLS/s  FAILED%  REFUSED/s  P50(ms)  P95(ms)  P99(ms)  OPEN
+payments  8080  http      shop/orders     10.0        0        2.0      5.0      9.5      9.9     -
+  refused: not allowed by the access rule
+payments  8080  http      shop/web        10.0     10.0          0      5.0      9.5      9.9     -
+  failed: the application returned an error (503)`},
 		{Query{Namespace: "shop", Service: "orders"}, `
-SERVICE  PORT  PROTOCOL  CALLER  CALLS/s  FAILED%  REFUSED/s  P50(ms)  P95(ms)  P99(ms)  OPEN  NOTES
-orders   8080  http      -           0.0        -        0.0        -        -        -     -  -`},
+SERVICE  PORT  PROTOCOL  CALLER  CALLS/s  FAILED%  REFUSED/s  P50(ms)  P95(ms)  P99(ms)  OPEN
+orders   8080  http      -             0        -          0        -        -        -     -`},
 	} {
 		r := buildReport(t, m, tt.query)
 		compareLines(t, tt.want, r.FormatTable())
@@ -159,7 +167,7 @@ func TestPortDown(t *testing.T) {
 	m := newMonitor(readShop(1), second)
 	for _, by := range []string{ByPort, ByCaller} {
 		table := buildReport(t, m, Query{Namespace: "shop", By: by}).FormatTable()
-		if !strings.Contains(table[1], " 5432 ") || !strings.HasSuffix(table[1], " no ready pod") {
+		if !strings.Contains(table[1], " 5432 ") || table[2] != "  no ready pod" {
 			t.Errorf("by %s:\n%s", by, strings.Join(table, "\n"))
 		}
 	}
@@ -174,19 +182,21 @@ func TestMissingNodes(t *testing.T) {
 	q := Query{Namespace: "shop", Service: "payments", Sort: "name"}
 	r := buildReport(t, m, q)
 	compareLines(t, `
-SERVICE   PORT  PROTOCOL  CALLER       CALLS/s  FAILED%  REFUSED/s  P50(ms)  P95(ms)  P99(ms)  OPEN  NOTES
-payments  5432  tcp       shop/orders        ?        ?          ?        -        -        -     ?  -
-payments  8080  http      shop/orders        ?        ?          ?        ?        ?        ?     -  -
-payments  8080  http      shop/web        10.0     10.0        0.0      5.0      9.5      9.9     -  failed: the application returned an error (503)
-payments  9090  h2        shop/web         0.5    100.0        0.0        ?        ?        ?     -  failed: no ready pod
+SERVICE   PORT  PROTOCOL  CALLER       CALLS/s  FAILED%  REFUSED/s  P50(ms)  P95(ms)  P99(ms)  OPEN
+payments  5432  tcp       shop/orders        ?        ?          ?        -        -        -     ?
+payments  8080  http      shop/orders        ?        ?          ?        ?        ?        ?     -
+payments  8080  http      shop/web        10.0     10.0          0      5.0      9.5      9.9     -
+  failed: the application returned an error (503)
+payments  9090  h2        shop/web         0.5    100.0          0        ?        ?        ?     -
+  failed: no ready pod
 calls from node2 are unknown: node2 is down
 calls from node3 are unknown: rates need a second reading`, append(r.FormatTable(), r.FormatWarnings()...))
 
 	m.AddError(errors.New("no API server"))
 	r = buildReport(t, m, Query{Namespace: "shop", Service: "orders"})
 	compareLines(t, `
-SERVICE  PORT  PROTOCOL  CALLER  CALLS/s  FAILED%  REFUSED/s  P50(ms)  P95(ms)  P99(ms)  OPEN  NOTES
-orders   8080  http      ?             ?        ?          ?        ?        ?        ?     -  -
+SERVICE  PORT  PROTOCOL  CALLER  CALLS/s  FAILED%  REFUSED/s  P50(ms)  P95(ms)  P99(ms)  OPEN
+orders   8080  http      ?             ?        ?          ?        ?        ?        ?     -
 calls from node1, node2 and node3 are unknown: no API server`, append(r.FormatTable(), r.FormatWarnings()...))
 }
 
@@ -219,7 +229,7 @@ func TestResolve(t *testing.T) {
 	}
 }
 
-// A screen holds as many rows as fit, even if they wrap, and says how many are left out. A dialed name cannot add lines.
+// A screen holds as many lines as fit, even if they wrap, and says how many are left out. A dialed name cannot add lines.
 func TestScreen(t *testing.T) {
 	t.Parallel()
 	read := func(n uint64) []reading.Reading {
@@ -230,9 +240,9 @@ func TestScreen(t *testing.T) {
 		return []reading.Reading{r}
 	}
 	r := buildReport(t, newMonitor(read(1), read(2)), Query{Namespace: "shop"})
-	for width, rows := range map[int]int{200: 19, 100: 9} {
+	for width, shown := range map[int]int{200: 19, 100: 12} {
 		lines := r.FormatScreen(width, 24)
-		if text := strings.Join(lines, " "); len(lines) != rows+4 || !strings.HasPrefix(lines[rows+1], fmt.Sprint(1000-rows, " more lines")) || strings.ContainsAny(text, "\n\x1b") {
+		if text := strings.Join(lines, " "); len(lines) != shown+4 || !strings.HasPrefix(lines[shown], fmt.Sprint(2001-shown, " more lines")) || strings.ContainsAny(text, "\n\x1b") {
 			t.Errorf("width %d:\n%s", width, strings.Join(lines, "\n"))
 		}
 	}
@@ -241,7 +251,7 @@ func TestScreen(t *testing.T) {
 // Rounding never hides a rare failure or a rare success.
 func TestRounding(t *testing.T) {
 	t.Parallel()
-	for percent, want := range map[float64]string{0: "0.0", 0.001: "<0.1", 0.1: "0.1", 99.99: ">99.9", 100: "100.0"} {
+	for percent, want := range map[float64]string{0: "0", 0.001: "<0.1", 0.1: "0.1", 99.99: ">99.9", 100: "100.0"} {
 		if got := (Row{Failed: newNumber(percent)}).formatFailed(); got != want {
 			t.Errorf("%v: got %s, want %s", percent, got, want)
 		}

@@ -56,5 +56,5 @@ func (r reader) callMeshHostnames(t *testing.T) {
 
 	r.openTerminal(t, "call get -rate=10 -duration=5m http://orders.aether.internal/status/503")
 	r.openTerminal(t, "kubectl portolan top orders:8080 --watch --interval=1s").awaitOutput(t,
-		`(?m)^orders +8080 +http +default/client +[0-9.]+ +100\.0 +0\.0( +<?[0-9.]+){3} +- +failed: the application returned an error \(503\)$`)
+		`(?m)^orders +8080 +http +default/client +[0-9.]+ +100\.0 +0( +<?[0-9.]+){3} +-\s+failed: the application returned an error \(503\)$`)
 }
