@@ -75,6 +75,8 @@ func (a *attention) addConfiguration(r diagnosis.Row) {
 	case r.Kind == diagnosis.Kind(outcome.NoReadyPod) && r.Cause != nil:
 		a.State, a.Badge, a.Figure, a.Unit = failing, "down", "0", "of "+status.FormatCount(p.Pods, "pod")
 		a.Action, a.URL = "Pods", formatServiceURL(p.Service)+"#pods"
+	case r.Kind == diagnosis.Kind(outcome.NoReadyPod) && p.Ready > 0: // the row stays, because a subset may still have no pod
+		a.Details = append(a.Details, "The port has a ready pod now")
 	case r.Kind == diagnosis.Fault && r.Cause != nil:
 		f := p.faults[0]
 		a.State, a.Badge, a.fault = warning, "fault", r.Cause.Subject

@@ -69,3 +69,21 @@ func TestLimitedCalls(t *testing.T) {
 	checkProblems(t, newTestServer(read(1), second), "/service?name=shop/cart",
 		"refused shop/web → shop/cart:80 over the port's rate limit The limit is 8080=5 1.0/s Explain")
 }
+
+// The last minute's failures do not make a port look down after a pod has become ready.
+func TestReadyAgain(t *testing.T) {
+	t.Parallel()
+	read := func(n uint64, ready int) reading.Reading {
+		r := shopReading(n)
+		r.Services[2].Ports[0].Ready = ready
+		r.Refusals = nil
+		r.Calls = []traffic.Call{{
+			Flow:    traffic.Flow{Caller: "shop/web", Service: "shop/cart", Port: "80", Protocol: "http"},
+			Results: map[string]uint64{"503": 10 * n}, Failures: map[outcome.Failure]uint64{outcome.NoReadyPod: 10 * n},
+		}}
+		return r
+	}
+	const page, row = "/service?name=shop/cart", " shop/web → shop/cart:80 no ready pod "
+	checkProblems(t, newTestServer(read(1, 0), read(2, 0)), page, "down"+row+"0 of 1 pod Pods")
+	checkProblems(t, newTestServer(read(1, 0), read(2, 1)), page, "failing"+row+"The port has a ready pod now 100% of 1.0/s Explain")
+}

@@ -23,12 +23,13 @@ type incident struct {
 	rule string
 	// delayed are the pods of catalog that have the fault.
 	delayed []string
+	delay   time.Duration
 	// isRouted makes web-v2 the backend of a route. Otherwise its pod is behind the Service web.
 	isRouted bool
 }
 
 func newIncident() incident {
-	return incident{rule: "8080=ns/shop/sa/web", delayed: []string{"shop/catalog-1", "shop/catalog-2"}, isRouted: true}
+	return incident{rule: "8080=ns/shop/sa/web", delayed: []string{"shop/catalog-1", "shop/catalog-2"}, delay: 250 * time.Millisecond, isRouted: true}
 }
 
 // countCalls returns the nth counters of requests that all take about the same time.
@@ -101,7 +102,7 @@ func (in incident) read(t *testing.T, n uint64) []reading.Reading {
 	}
 	for node, pod := range in.delayed {
 		a := nodes[node].Access[pod]
-		a.Faults = annotation.Faults{{Port: 8080, From: annotation.FromMesh, Delay: 250 * time.Millisecond, Percent: 100, Until: time.Unix(3600, 0)}}
+		a.Faults = annotation.Faults{{Port: 8080, From: annotation.FromMesh, Delay: in.delay, Percent: 100, Until: time.Unix(3600, 0)}}
 		nodes[node].Access[pod] = a
 		nodes[node].ByPod[1] = countCalls(n, nodes[node].ByPod[1].Flow, latency, map[string]uint64{"200": 90})
 	}
@@ -202,7 +203,7 @@ func TestIncident(t *testing.T) {
 	}
 }
 
-// A pod that differs from its replicas only because of a refusal or a fault has no row of its own.
+// A pod that differs from its replicas only because of a refusal or a fault has no separate row.
 func TestIncidentExplainsPods(t *testing.T) {
 	t.Parallel()
 	in := newIncident()
@@ -211,6 +212,8 @@ func TestIncidentExplainsPods(t *testing.T) {
 	checkProblems(t, in.start(t), "/", denialRow+"Probably why 10% of the calls to shop/web:80 fail 2.0/s Explain",
 		faultRow+"On 1 of 2"+faultText+"Pod shop/catalog-1: its p95 is 298 ms, but 10 ms on the other pods Probably slows down shop/web:80 297 ms p95 Pods",
 		votesRow)
+	in.delay = time.Millisecond // too short to explain the pod's latency
+	checkText(t, in.start(t), "/", "slow pod shop/catalog-1")
 }
 
 // The rows end with their causes, although the last minute still has their calls. The remaining note is no alarm.

@@ -80,7 +80,9 @@ func (v *view) addOutliers() {
 			})
 			a.State, a.Figure, a.Unit, a.Spark = failing, formatShare(calls.Failed()), "of "+formatRate(calls.Rate()), new(drawCalls(*calls))
 		}
-		hasFault := slices.ContainsFunc(p.faults, func(f podFault) bool { return f.pod == o.Pod && (f.Abort > 0) == (o.Kind == reading.FailingPod) })
+		hasFault := slices.ContainsFunc(p.faults, func(f podFault) bool {
+			return f.pod == o.Pod && (a.State == failing && f.Abort > 0 || a.State == slow && f.explainsLatency(calls.P95()))
+		})
 		v.addUnlessExplained(a, hasFault, "Pod "+o.Pod+": "+o.Description)
 	}
 }
