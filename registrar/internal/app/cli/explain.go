@@ -47,13 +47,23 @@ func explainLocally(ctx context.Context, socket, pod, target string, request exp
 	if err != nil {
 		return report.ExplainDoc{}, err
 	}
-	query := url.Values{"pod": {pod}, "call": {ref.String()}}
 	var doc report.ExplainDoc
-	if _, err := adminclient.FetchJSON(ctx, socket, status.ExplainPath+"?"+query.Encode(), &doc.Facts); err != nil {
+	if doc.Facts, err = fetchFacts(ctx, socket, pod, ref.String()); err != nil {
 		return report.ExplainDoc{}, err
 	}
 	doc.Facts.Call.Scheme, doc.Facts.Request = ref.Scheme, request
 	doc.Facts.SetLogGap("unknown, because the registrar cannot read Envoy's log: read Envoy's standard output, or run registrar tap --failed")
+	follower := explain.Follower{Collect: func(q explain.Query) (explain.Facts, bool) {
+		next, err := fetchFacts(ctx, socket, q.Pod, q.Call)
+		return next, err == nil // the answer is still correct without a further call
+	}}
+	follower.Follow(&doc.Facts)
 	doc.Answer = explain.Explain(doc.Facts)
 	return doc, nil
+}
+
+func fetchFacts(ctx context.Context, socket, pod, call string) (f explain.Facts, err error) {
+	query := url.Values{"pod": {pod}, "call": {call}}
+	_, err = adminclient.FetchJSON(ctx, socket, status.ExplainPath+"?"+query.Encode(), &f)
+	return f, err
 }

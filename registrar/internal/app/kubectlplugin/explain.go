@@ -61,11 +61,38 @@ func explainCall(ctx context.Context, s process.Streams, c *kubectl.Cluster, arg
 	if err != nil {
 		return report.ExplainDoc{}, err
 	}
-	doc, err := explainAt(ctx, c, caller.node, caller.name, ref.String())
+	facts, err := collectFacts(ctx, s, c, explain.Query{Node: caller.node, Pod: caller.name, Call: ref.String()}, func(f *explain.Facts) {
+		f.Call.Scheme, f.Request = ref.Scheme, args.request
+	})
 	if err != nil {
 		return report.ExplainDoc{}, err
 	}
-	doc.Facts.Call.Scheme, doc.Facts.Request = ref.Scheme, args.request
+	follower := explain.Follower{Collect: func(q explain.Query) (explain.Facts, bool) {
+		next, err := collectFacts(ctx, s, c, q, func(*explain.Facts) {})
+		if err != nil {
+			fmt.Fprintf(s.Err, "explained without the call from %s to %s: %v\n", q.Pod, q.Call, err)
+		}
+		return next, err == nil
+	}}
+	follower.Follow(&facts)
+	return report.ExplainDoc{Answer: explain.Explain(facts), Facts: facts}, nil
+}
+
+// collectFacts queries the caller's node and the nodes that serve the call. addRequest adds what only the user knows.
+func collectFacts(ctx context.Context, s process.Streams, c *kubectl.Cluster, q explain.Query, addRequest func(*explain.Facts)) (explain.Facts, error) {
+	doc, err := explainAt(ctx, c, q.Node, q.Pod, q.Call)
+	if err != nil {
+		return explain.Facts{}, err
+	}
+	addRequest(&doc.Facts)
+	log, err := c.EnvoyLog(ctx, q.Node)
+	gap := "none from this pod in the end of Envoy's log, up to an hour back: Envoy writes it every 10 seconds, unless the value accessLog is off"
+	if err != nil {
+		fmt.Fprintf(s.Err, "explained without the last failures: %v\n", err)
+		gap = "unknown, because Envoy's log cannot be read: " + status.OneLine(err.Error())
+	}
+	doc.Facts.SetLogGap(gap)
+	doc.Facts.AddFailures(log) // the log decides which serving nodes are queried
 	for _, f := range doc.Facts.ListDestinations() {
 		a := doc.Answer
 		if doc.Facts.Routing != nil { // the registrar's answer is for GET / and for all backends
@@ -77,23 +104,14 @@ func explainCall(ctx context.Context, s process.Streams, c *kubectl.Cluster, arg
 		queryRules(ctx, s, c, f)
 		addMisplaced(ctx, s, c, f)
 	}
-	log, err := c.EnvoyLog(ctx, caller.node)
-	gap := "none from this pod in the end of Envoy's log, up to an hour back: Envoy writes it every 10 seconds, unless the value accessLog is off"
-	if err != nil {
-		fmt.Fprintf(s.Err, "explained without the last failures: %v\n", err)
-		gap = "unknown, because Envoy's log cannot be read: " + status.OneLine(err.Error())
-	}
-	doc.Facts.SetLogGap(gap)
-	doc.Facts.AddFailures(log)
-	doc.Answer = explain.Explain(doc.Facts)
-	return doc, nil
+	return doc.Facts, nil
 }
 
 // maxServingNodes limits how many nodes are queried about the service's pods.
 const maxServingNodes = 3
 
 // queryServingNodes queries the registrars on the nodes that serve the call, because only they know whether an
-// application listens on an undeclared port, and whether it speaks its port's protocol.
+// application listens on an undeclared port, whether it speaks its port's protocol, and how its own calls fare.
 func queryServingNodes(ctx context.Context, s process.Streams, c *kubectl.Cluster, f *explain.Facts) {
 	asked := map[string]bool{f.Node: true}
 	for _, q := range f.ListQueries() {

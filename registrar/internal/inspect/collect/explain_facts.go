@@ -99,7 +99,7 @@ func (c *Explain) addHostnameFacts(ctx context.Context, call kubeCall, outside [
 func (c *Explain) addObservations(ctx context.Context, call kubeCall) {
 	f, caller := call.f, call.caller.Pod
 	c.addRuntimeClasses(f)
-	c.addEvidence(ctx, f, caller, call.records)
+	c.addEvidence(ctx, call)
 	c.addRouteFailures(ctx, f, caller, call.local)
 	c.addPath(ctx, f, caller)
 	if f.Kube == nil && !f.HasSelector { // the API's pods would include those that the route does not select

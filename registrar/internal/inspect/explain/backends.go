@@ -28,7 +28,7 @@ func (f *Facts) ListDestinations() []*Facts {
 func (f *Facts) listOtherBackends() []sample {
 	matched := f.listMatchedBackends()
 	return slices.DeleteFunc(f.listSamples(), func(s sample) bool {
-		return s.backend == "" || s.Failed+s.Limited == 0 && s.Refusal == "" && !hasLoggedFailure(s) || slices.Contains(matched, s.facts)
+		return s.backend == "" || s.Failed+s.Limited == 0 && s.Refusal == "" || slices.Contains(matched, s.facts)
 	})
 }
 
@@ -90,8 +90,8 @@ func (r *Routing) traceBackend(b status.RouteBackend, request Request, failure s
 		tr.add(finding{step: "balancing", result: warned, notes: []string{lost}})
 	}
 	if b.Share != "" && b.Share != "100%" {
-		for i := range tr.findings {
-			tr.findings[i].scope = fmt.Sprintf("%s (gets %s)", nameBackend(b.Name), b.Share)
+		for i, f := range tr.findings {
+			tr.findings[i].scope = strings.TrimSuffix(fmt.Sprintf("%s (gets %s): %s", nameBackend(b.Name), b.Share, f.scope), ": ")
 		}
 	}
 	return tr

@@ -25,7 +25,7 @@ type Answer struct {
 	CallsFailed bool `json:"callsFailed,omitempty"`
 	// SomeCallsFailed is set if any of the latest calls has failed, whatever the result is.
 	SomeCallsFailed bool `json:"someCallsFailed,omitempty"`
-	// Summary says in at most 20 words what was observed, and Advice says what to do next.
+	// Summary says in one sentence what was observed, and Advice says what to do next.
 	Summary string `json:"summary"`
 	Advice  string `json:"advice"`
 	// Transport is set for a call to a Kubernetes Service or a pod's address, unless the call fails.
@@ -44,8 +44,8 @@ func Explain(f Facts) Answer {
 	var tr tracer
 	tr.traceCall(f)
 	a := tr.conclude()
-	lead, isFailing := tr.summarize(f)
-	a.Summary, a.Advice, a.SomeCallsFailed = lead.observation, cmp.Or(lead.advice, lead.hint), isFailing
+	lead, total := tr.summarize(f)
+	a.Summary, a.Advice, a.SomeCallsFailed = lead.count+lead.observation, cmp.Or(lead.advice, lead.hint), total.Failed > 0
 	return a
 }
 

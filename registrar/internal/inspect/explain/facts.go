@@ -49,6 +49,11 @@ type Facts struct {
 	Failures []Failure `json:"failures,omitempty"`
 	// LogGap is why Failures may lack calls that Envoy has counted as failed.
 	LogGap string `json:"-"`
+	// FailedAt counts the application's recent errors in the log, by the address of the endpoint.
+	FailedAt map[netip.Addr]int `json:"-"`
+	// PodFlows are the called pods' own calls. Registrars up to v0.5.0 omit them. A Follower sets NextCall.
+	PodFlows []PodFlow `json:"podFlows,omitempty"`
+	NextCall *NextCall `json:"nextCall,omitempty"`
 	// RouteFailures has the caller's failed requests by rule, and the failed requests that the node's endpoints have received from any caller.
 	RouteFailures []RouteFailure `json:"routeFailures,omitempty"`
 	// Routing is nil unless routes apply to the caller on the called port. The other fields describe the port's own pods.
@@ -65,6 +70,7 @@ type Facts struct {
 // Learn merges what another node's registrar knows about the service's pods on that node.
 func (f *Facts) Learn(there Facts) {
 	f.RouteFailures = append(f.RouteFailures, selectServed(there.RouteFailures)...)
+	f.PodFlows = append(f.PodFlows, there.PodFlows...)
 	if f.Kube != nil {
 		f.Kube.learn(there)
 	}
@@ -78,15 +84,19 @@ func (f *Facts) Learn(there Facts) {
 }
 
 // Query asks the registrar on Node to explain Call for Pod.
-type Query struct{ Node, Pod, Call string }
+type Query struct {
+	Node string `json:"node"`
+	Pod  string `json:"pod"`
+	Call string `json:"call"`
+}
 
 // ListQueries returns a query for each pod that gets the call or has a closed port, whose result Learn takes. The pod
-// calls itself, because a registrar explains only calls from its node's pods.
+// calls itself, because a registrar explains only calls from its node's pods. The pods that fail come first.
 func (f Facts) ListQueries() []Query {
 	var out []Query
 	t := newCallTarget(f)
-	for _, e := range t.endpoints {
-		if e.needsQuery && e.Node != "" && e.Pod != "" {
+	for _, e := range f.sortByFailures(t.endpoints) {
+		if (e.needsQuery || e.selected && f.Evidence.Failed > 0) && e.Node != "" && e.Pod != "" {
 			out = append(out, Query{e.Node, e.Pod, t.fullName})
 		}
 	}

@@ -59,6 +59,7 @@ func (f *Facts) AddFailures(log string) {
 			backend.AddFailures(log)
 		}
 	}
+	f.FailedAt = map[netip.Addr]int{}
 	for line := range strings.Lines(log) {
 		var l outcome.LogEntry
 		if json.Unmarshal([]byte(line), &l) != nil || l.Pod != f.Caller.Pod || !t.log.matches(l) {
@@ -70,6 +71,9 @@ func (f *Facts) AddFailures(log string) {
 		// Healthy HTTP clients also leave spare connections unused.
 		if result := l.Describe(); result != "" && l.Reason != outcome.ReasonNoRequest {
 			server, _ := netip.ParseAddrPort(l.Server())
+			if l.Classify().IsFromApplication() && server.IsValid() && f.Evidence.Time.Sub(l.Time) <= sampleWindow {
+				f.FailedAt[server.Addr()]++
+			}
 			f.Failures = append(f.Failures, Failure{
 				Time: l.Time, Method: record.CleanText(l.Method, record.MaxMethod), Path: record.CleanPath(l.Path), Result: record.CleanText(result, record.MaxName),
 				kind: l.Classify(), status: record.CleanText(l.FormatStatus(), record.MaxName), server: server.Addr(),

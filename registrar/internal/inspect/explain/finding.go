@@ -22,6 +22,8 @@ type finding struct {
 	namesTarget bool
 	// scope opens the summary if the finding concerns only some calls, such as the share of a route's backend.
 	scope string
+	// count introduces the observation in Answer.Summary, as in "3 of 9 calls failed: ".
+	count string
 }
 
 // The steps that are named in more than one place.

@@ -90,7 +90,7 @@ func sumSamples(samples []sample) (total Evidence, worst sample) {
 		}
 	}
 	for _, s := range samples {
-		if s.Change != "" || total.Time.Sub(s.Time) > sampleWindow {
+		if !s.isAmong(total) {
 			continue
 		}
 		total.Calls, total.Failed = total.Calls+s.Calls, total.Failed+s.Failed
@@ -102,10 +102,15 @@ func sumSamples(samples []sample) (total Evidence, worst sample) {
 	return total, worst
 }
 
-// summarize returns the observation and the advice that open the answer, and whether recent calls have failed. Failures
+// isAmong reports whether the totals include the sample.
+func (s sample) isAmong(total Evidence) bool {
+	return s.Change == "" && total.Time.Sub(s.Time) <= sampleWindow
+}
+
+// summarize returns the observation and the advice that open the answer, and the totals of the latest calls. Failures
 // that were observed come before anything that was only inferred, except for a problem of the request that the user
 // has described.
-func (tr *tracer) summarize(f Facts) (lead finding, isFailing bool) {
+func (tr *tracer) summarize(f Facts) (lead finding, total Evidence) {
 	lead = chooseLead(tr.findings)
 	samples := f.listSamples()
 	total, worst := sumSamples(samples)
@@ -118,16 +123,11 @@ func (tr *tracer) summarize(f Facts) (lead finding, isFailing bool) {
 				lead = backend
 			}
 		}
-		// The limited calls are in the latest sample, and the logged failure is older.
-		isLimited := slices.ContainsFunc(samples, func(s sample) bool { return s.Limited > 0 })
-		if i := slices.IndexFunc(samples, hasLoggedFailure); i >= 0 && !lead.fails() && lead.result != outdated && !isLimited {
-			return describeLoggedFailure(samples[i]), true
-		}
-		return lead, false
+		return lead, total
 	}
 	// Denied calls are not among the failed calls, so that count cannot introduce a denial.
 	if lead.isBlocked() && (!f.Request.isEmpty() || f.Call.Scheme != "") || lead.result == outdated || lead.result == denied {
-		return lead, true
+		return lead, total
 	}
 	if tr.hasRule { // lead is about one rule, which may get no calls
 		lead = finding{}
@@ -135,13 +135,16 @@ func (tr *tracer) summarize(f Facts) (lead finding, isFailing bool) {
 			lead = chooseLead(f.Routing.traceBackend(status.RouteBackend{Name: worst.backend}, Request{}, "").findings)
 		}
 	}
-	if lead.result != failed {
+	switch next := f.findNextCall().describe(); {
+	case lead.result != failed && next.cause != "":
+		lead = next.observe("%s", next.cause)
+	case lead.result != failed:
 		lead = describeSample(worst)
-	} else if worst.backend != "" && !strings.Contains(lead.observation, newCallTarget(*worst.facts).label) {
+	case worst.backend != "" && !strings.Contains(lead.observation, newCallTarget(*worst.facts).label):
 		lead.observation += " (" + nameBackend(worst.backend) + ")"
 	}
-	lead.observation = fmt.Sprintf("%d of %s failed: %s", total.Failed, status.FormatCount(int(max(total.Calls, total.Failed)), "call"), lead.observation)
-	return lead, true
+	lead.count = fmt.Sprintf("%d of %s failed: ", total.Failed, status.FormatCount(int(max(total.Calls, total.Failed)), "call"))
+	return lead, total
 }
 
 // describeLimited counts the calls over a rate limit among the calls to all backends.
@@ -154,27 +157,6 @@ func describeLimited(lead finding, total Evidence, samples []sample) string {
 		text += " (" + nameBackend(samples[i].backend) + ")"
 	}
 	return text
-}
-
-// hasLoggedFailure reports whether the log has a failure that the sample has just missed: an application's, or the 404 of
-// routes that still have no final rule. Each explain or check starts a new sample, which may therefore have only one or
-// two calls.
-func hasLoggedFailure(s sample) bool {
-	logged := s.facts.Failures
-	if len(logged) == 0 || s.Failed > 0 || s.facts.Time.Sub(logged[len(logged)-1].Time) > sampleWindow {
-		return false
-	}
-	if kind := logged[len(logged)-1].kind; kind != outcome.NoMatchingRule {
-		return kind.IsFromApplication()
-	}
-	return newCallTarget(*s.facts).isRouted && !hasFinalRule(s.facts.Routing.Scope.Rules)
-}
-
-func describeLoggedFailure(s sample) finding {
-	last := s.facts.Failures[len(s.facts.Failures)-1]
-	s.Evidence = Evidence{Time: last.Time, Failures: map[outcome.Failure]uint64{last.kind: 1}}
-	lead := describeSample(s)
-	return lead.observe("a call failed %s ago: %s", max(s.facts.Time.Sub(findExample(s, last.kind).Time), 0).Round(time.Second), lead.observation)
 }
 
 // describeSample describes the most frequent failure, with a request from the log if it has one.

@@ -66,14 +66,12 @@ func TestObservedFailuresLead(t *testing.T) {
 		{"failing path", edits{failPath, logPaths}, "14 of 42 calls failed: GET /api/500 returned 500 from canary-1", "kubectl -n shop logs canary-1"},
 		{"failing path, no log", edits{failPath}, "14 of 42 calls failed: the application returned an error (backend shop/canary:80)", "check the application"},
 		{"failing path of another rule", edits{failPath, addFinalRule, logPaths}, "14 of 42 calls failed: GET /api/500 returned 500 from canary-1", "logs"},
-		{"failing path, not in the sample", edits{addFinalRule, logPaths}, "a call failed 8s ago: GET /api/500 returned 500 from canary-1", "logs"},
 		{"limited since the logged failure", edits{addFinalRule, logPaths, func(f *explain.Facts) {
 			for _, b := range f.Routing.Backends {
 				b.Evidence = explain.Evidence{Time: f.Time, Calls: 6, Limited: 94}
 			}
 		}}, "the call works, but 188 of the last 200 calls exceeded a rate limit, and got 429", "repeat the call"},
 		{"no final rule", edits{missRule, logUnmatched}, "3 of 9 calls failed: GET /cart matches no rule of HTTPRoute shop/web, and gets 404", "add a rule without matches"},
-		{"no final rule, not in the sample", edits{logUnmatched}, "a call failed 0s ago: GET /cart matches no rule of HTTPRoute shop/web, and gets 404", "add a rule without matches"},
 		{"failing path on two pods", edits{failPath, logTwoPods}, "14 of 42 calls failed: GET /api/500 returned 500 from several pods of shop/canary:80", "logs"},
 		{"final rule added", edits{missRule, logUnmatched, addFinalRule}, "shop/client reaches Service shop/stable:80 through spec.rules[2] of HTTPRoute shop/web", "--method"},
 		{"locked out", edits{lockOut}, "backend shop/canary:80 (gets other requests): the access rule of shop/canary-1 denies ns/default/sa/checkout on port 8080", "to admit it"},

@@ -117,6 +117,9 @@ func newCallTarget(f Facts) callTarget {
 	if f.Balancing != nil {
 		_, t.isSticky = f.Balancing.Algorithm.SessionKey()
 	}
+	if f.NextCall != nil {
+		t.fixes.application = "see the step `" + nextCallStep + "`"
+	}
 	t.isRouted = f.Routing != nil && t.explainUnrouted() == ""
 	if failover := f.GetFailover(); failover.IsActive() && !t.bypassesEnvoy && !t.isRouted { // routes decide first
 		t.failOver(failover)
