@@ -39,10 +39,3 @@ func (m *Monitor) formatPort(key traffic.Flow, isInbound bool) string {
 	}
 	return portpair.ServiceSide.FormatNumber(key.Port, m.pairs[key.Service])
 }
-
-func (r Report) formatPortNote() []string {
-	if r.query.portNote == "" {
-		return nil
-	}
-	return []string{r.query.portNote}
-}

@@ -85,7 +85,7 @@ func (r Report) FormatTable() []string {
 // FormatWarnings returns the lines that say what the table lacks, and which pods are outliers or overload a node.
 func (r Report) FormatWarnings() []string {
 	refused := r.formatNames("%s refused plaintext connections, which no row counts (see access)", r.encryption.refusing)
-	return r.wrapLines(slices.Concat(r.formatPortNote(), r.formatGaps(), refused, r.formatOutliers(), r.formatOverloads())...)
+	return r.wrapLines(slices.Concat([]string{r.query.portNote}, r.formatGaps(), refused, r.formatOutliers(), r.formatOverloads())...)
 }
 
 // formatGaps returns the lines that say what the table lacks. Nodes with the same problem share a line.

@@ -50,15 +50,16 @@ func formatRows[R tableRow](r Report, columns []column[R], all []R) (lines []str
 		}
 	}
 	r.fitColumns(widths)
-	formatLine := func(formatCell func(column[R]) string) (line string) {
+	formatLine := func(formatCell func(column[R]) string) string {
+		var cells []string
 		for _, c := range columns {
 			if width := widths[c.header]; width > 0 && c.isNumber {
-				line += fmt.Sprintf("%*s", width, shortenText(formatCell(c), width)) + gap
+				cells = append(cells, fmt.Sprintf("%*s", width, shortenText(formatCell(c), width)))
 			} else if width > 0 {
-				line += fmt.Sprintf("%-*s", width, shortenText(formatCell(c), width)) + gap
+				cells = append(cells, fmt.Sprintf("%-*s", width, shortenText(formatCell(c), width)))
 			}
 		}
-		return strings.TrimRight(line, " ")
+		return strings.TrimRight(strings.Join(cells, gap), " ")
 	}
 	if len(rows) > 0 {
 		lines = append(lines, formatLine(func(c column[R]) string { return c.header }))
@@ -70,9 +71,7 @@ func formatRows[R tableRow](r Report, columns []column[R], all []R) (lines []str
 				lines = append(lines, gap+shortenText("route: "+makePrintable(c.format(row)), r.width-len(gap)))
 			}
 		}
-		if notes := row.formatNotes(); notes != "" {
-			lines = append(lines, r.wrapLines(gap+notes)...)
-		}
+		lines = append(lines, r.wrapLines(gap+row.formatNotes())...)
 	}
 	if hidden := len(all) - len(rows); hidden > 0 {
 		lines = append(lines, status.FormatCount(hidden, "idle row")+" hidden: --sort name shows all")
@@ -81,6 +80,7 @@ func formatRows[R tableRow](r Report, columns []column[R], all []R) (lines []str
 }
 
 // fitColumns reduces the widths, by header, until a line fits. It deletes the least important columns, and then narrows the widest.
+// A column without a width is not printed.
 func (r Report) fitColumns(widths map[string]int) {
 	for optional := []string{"P99(ms)", "P50(ms)", "PROTOCOL", "WORKLOAD", "RECOVERED%", "NODE"}; ; {
 		total, widest := -len(gap), ""
@@ -116,9 +116,9 @@ func shortenText(text string, width int) string {
 	return string(runes[:head]) + "…" + string(runes[len(runes)-(width-head-1):])
 }
 
-// wrapLines breaks long texts between words, and indents the added lines.
+// wrapLines breaks long texts between words, and indents the added lines. It omits blank texts.
 func (r Report) wrapLines(texts ...string) (lines []string) {
-	for _, text := range texts {
+	for _, text := range slices.DeleteFunc(texts, func(text string) bool { return strings.TrimSpace(text) == "" }) {
 		words := strings.Split(makePrintable(text), " ")
 		lines = append(lines, words[0])
 		for _, word := range words[1:] {
