@@ -55,18 +55,21 @@ func (s limitScene) checkExplainedRetries(t *testing.T) {
 	s.ApplyRoute(t, routeOn(first.service, 80), matchPrefix("/retried")+"retry: {codes: [403, 503], attempts: 1, backoff: 1ms}, "+sendTo(80, "avoided"))
 	call := httpCall{from: s.web, address: first.service.Address(80)}
 	call.open(t).await(t, resultNoRule)
-	web := call.with("/retried").open(t)
-	for _, step := range []struct {
-		annotations map[string]string
-		verdict     string
-	}{
-		{map[string]string{annotation.KeyFault: "8080 from=mesh abort=503 until=" + time.Now().Add(time.Hour).Format(time.RFC3339)}, "retries reach another pod, because an injected fault"},
-		{map[string]string{annotation.KeyFault: "", annotation.KeyAllow: "*=none"}, "calls are denied at 1 of 2 pods"},
-	} {
-		s.AnnotatePod(t, first.Pod, step.annotations)
-		s.awaitAfter(t, web, output{"explain shop/web http://avoided.shop.svc/retried", 0, step.verdict})
-		web.await(t, second.passed)
-	}
+	post := call.with("/retried").open(t)
+	const explain = "explain shop/web http://avoided.shop.svc/retried"
+	s.AnnotatePod(t, first.Pod, map[string]string{annotation.KeyFault: "8080 from=mesh abort=503 until=" + time.Now().Add(time.Hour).Format(time.RFC3339)})
+	s.awaitAfter(t, post, output{explain + " --method POST", 0, "retries reach another pod, because an injected fault"})
+	post.await(t, second.passed)
+
+	// The mesh's own 403 is retried only for an idempotent method.
+	s.AnnotatePod(t, first.Pod, map[string]string{annotation.KeyFault: "", annotation.KeyAllow: "*=none"})
+	post.await(t, "403 not allowed", second.passed)
+	awaitInspected(t, s.node, explain+" --method POST", 2, "calls are denied at 1 of 2 pods")
+	client := httpClientIn(s.web)
+	t.Cleanup(client.CloseIdleConnections)
+	get := sender(func() string { return describeResponse(client.Get("http://" + call.address + "/retried")) })
+	get.await(t, second.passed)
+	s.awaitAfter(t, get, output{explain, 0, "retries reach another pod, because calls are denied at 1 of 2 pods"})
 }
 
 // checkRemoteLimit checks that explain reads the limits of another node's pod from the API, and does not take them for an
