@@ -210,7 +210,7 @@ func TestIncidentExplainsPods(t *testing.T) {
 	in.isRouted = false
 	in.delayed = in.delayed[:1]
 	checkProblems(t, in.start(t), "/", denialRow+"Probably why 10% of the calls to shop/web:80 fail 2.0/s Explain",
-		faultRow+"On 1 of 2"+faultText+"Pod shop/catalog-1: its p95 is 298 ms, but 10 ms on the other pods Probably slows down shop/web:80 297 ms p95 Pods",
+		faultRow+"On 1 of 2"+faultText+"Explains the slow pod shop/catalog-1 Probably slows down shop/web:80 297 ms p95 Pods",
 		votesRow)
 	in.delay = time.Millisecond // too short to explain the pod's latency
 	checkText(t, in.start(t), "/", "slow pod shop/catalog-1")

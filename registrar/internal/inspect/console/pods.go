@@ -83,6 +83,6 @@ func (v *view) addOutliers() {
 		hasFault := slices.ContainsFunc(p.faults, func(f podFault) bool {
 			return f.pod == o.Pod && (a.State == failing && f.Abort > 0 || a.State == slow && f.explainsLatency(calls.P95()))
 		})
-		v.addUnlessExplained(a, hasFault, "Pod "+o.Pod+": "+o.Description)
+		v.addUnlessExplained(a, hasFault, "Explains the "+a.Badge+" "+o.Pod)
 	}
 }
