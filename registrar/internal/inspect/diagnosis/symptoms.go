@@ -2,7 +2,7 @@ package diagnosis
 
 import "slices"
 
-// An application's errors are a symptom of its own unsuccessful calls only if their numbers fit. The samples of two nodes
+// The unsuccessful calls of an application explain its errors only if the numbers fit. The samples of two nodes
 // cover different times, and one request can make many calls.
 const (
 	maxErrorsPerCall = 4
