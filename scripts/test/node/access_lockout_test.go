@@ -64,7 +64,7 @@ func TestAccessLockouts(t *testing.T) {
 	t.Run("misspelled ServiceAccount", func(t *testing.T) {
 		c.AnnotateNamespace(t, shop, map[string]string{key: "5432=mesh; 8080=ns/shop/sa/front"})
 		awaitProbe(t, web, false)
-		awaitFinding(t, c.node, `warning: shop/payments port \S*8080 .*refuses ns/shop/sa/default.*8080=ns/shop/sa/front`)
+		awaitFinding(t, c.node, `warning: shop/payments port 80→8080 .*refuses ns/shop/sa/default.*8080=ns/shop/sa/front`)
 	})
 	t.Run("undeclared port", func(t *testing.T) {
 		// Only a listening socket shows that the rule means the right port, as behind a headless Service.
@@ -80,7 +80,7 @@ func TestAccessLockouts(t *testing.T) {
 		c.LabelNamespace(t, shop, annotation.KeyServices, "false")
 		awaitRefused(t, pool, database.address)
 		awaitFinding(t, c.node, `FAILED: shop/payments has left the mesh.*`+key)
-		awaitFinding(t, c.node, `warning: shop/payments port 5432 .*refuses .*pod shop/pool in plaintext`)
+		awaitFinding(t, c.node, `warning: shop/payments port 81→5432 .*refuses .*pod shop/pool in plaintext`)
 		c.Kubectl(t, "annotate", "namespace", shop, key+"-")
 		awaitProbe(t, database, true)
 		wait.Until(t, "check forgets the rule", func() bool { return !strings.Contains(nodetest.ListProblems(t, c.node), "has left") })

@@ -121,9 +121,9 @@ func TestInspectRoutes(t *testing.T) {
 		if got, err := client.Curl(t.Context(), v1+"/status/500"); !strings.HasPrefix(got.String(), "500") {
 			return fmt.Sprintf("got %s (%v), want 500", got, err)
 		}
-		return ""
+		// Earlier calls have succeeded, so it takes several errors in a row to show that the call fails.
+		return describeOutput(t, c.node, output{"explain shop/client " + v1 + "/status/500", 2, `GET /status: \d+ failed \(the application returned an error`})
 	})
-	awaitInspected(t, c.node, "explain shop/client "+v1+"/status/500", 2, `GET /status: \d+ failed \(the application returned an error`)
 	awaitPage(t, console+"service?name=shop/v1", "80→8080 GET /status")
 
 	c.AnnotateNamespace(t, shop, map[string]string{annotation.KeyAllowPrefix + "named": "8080=mesh; 8080 /admin=none", annotation.KeyAllowPrefix + "closed": "*=mesh"})
