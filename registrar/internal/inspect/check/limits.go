@@ -43,8 +43,8 @@ func checkLimits(f NodeFacts) *Result {
 	for _, p := range f.Limits.Pods {
 		for _, l := range p.Access.Limits {
 			hasLimits = true
-			if f.Namespaces.isOnlyServicePort(p.Pod, l.Port) {
-				continue // another check reports that, and the fixes below would repeat the wrong number
+			if f.Namespaces.isOnlyServicePort(p.Pod, l.Port) || f.breaksProtocol(p.Pod, l.Origin.Key) {
+				continue // another check reports that, and the fixes below would keep the mistake
 			}
 			if !l.DryRun && p.Access.Rule.Find(l.Port).Callers.AllowsSomePlaintext() {
 				out.Warnings = append(out.Warnings, Finding{
@@ -60,6 +60,14 @@ func checkLimits(f NodeFacts) *Result {
 		return nil
 	}
 	return new(mergeCallers([]Result{out}, 1))
+}
+
+// breaksProtocol reports whether a pod's rate limit is on a port that does not seem to serve plain HTTP.
+func (f NodeFacts) breaksProtocol(pod model.Pod, key string) bool {
+	return slices.ContainsFunc(f.Status.Attachments, func(a status.Attachment) bool {
+		return a.Namespace == pod.Namespace && a.Pod == pod.Name &&
+			slices.ContainsFunc(a.Problems, func(p status.Problem) bool { return p.Message.Reason == model.ReasonProtocol && p.Message.Key == key })
+	})
 }
 
 // isOnlyServicePort reports whether a number is the port of a pod's Service, and no port of the pod.

@@ -50,7 +50,7 @@ func listLostSettings(facts []RouteAccess) (warnings []Finding) {
 		parent := setting.RoutedPort{Name: name, Settings: byParent[name][""]}
 		for _, backend := range slices.Sorted(maps.Keys(byParent[name])) {
 			if p, ok := setting.ReviewBackend(parent, setting.RoutedPort{Name: backend, Settings: byParent[name][backend]}); ok {
-				warnings = append(warnings, Finding{Cause: p.Cause, Detail: p.Detail, Fix: p.Fix})
+				warnings = append(warnings, listFindings(p)...)
 			}
 		}
 	}

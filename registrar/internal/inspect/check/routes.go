@@ -14,9 +14,7 @@ func checkRoutes(f NodeFacts) *Result {
 	out, applied := &Result{Warnings: listRouteGaps(f.RouteAccess), RouteAccess: f.RouteAccess}, map[string]bool{}
 	var notes []string
 	for _, p := range f.Status.Routes {
-		for _, w := range p.Warnings {
-			out.Warnings = append(out.Warnings, Finding{Cause: w.Cause, Detail: w.Detail, Fix: w.Fix})
-		}
+		out.Warnings = append(out.Warnings, listFindings(p.Warnings...)...)
 		notes = append(notes, p.Notes...)
 		for _, r := range p.Rules {
 			applied[r.Route] = true
