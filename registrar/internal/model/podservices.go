@@ -79,6 +79,13 @@ func (s PodServices) LimitMode(node PortMode) PortMode {
 // HasListeners reports whether the pod has the listeners for Kubernetes Services and pod addresses.
 func (s PodServices) HasListeners() bool { return s.State != ServicesOff }
 
+// RefusedDials counts the connections from a pod's address that the kernel has refused, because their destination is Refused.
+type RefusedDials struct {
+	From  netip.Addr
+	To    netip.AddrPort
+	Count uint64
+}
+
 // Destination says what the kernel does with a new connection to an address and port.
 type Destination uint32
 

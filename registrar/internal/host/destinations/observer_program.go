@@ -106,7 +106,7 @@ func addFlow(pending *ebpf.Map) asm.Instructions {
 		asm.Instructions{asm.StoreMem(asm.RFP, stackValue+flowClientStart, asm.R0, asm.Word)},
 		loadTCPNumber(tcpSequence),
 		asm.Instructions{asm.Add.Imm(asm.R0, 1), asm.StoreMem(asm.RFP, stackValue+flowServerStart, asm.R0, asm.Word)},
-		putValue(pending, ebpf.UpdateAny),
+		putValue(pending, stackKey, ebpf.UpdateAny),
 		asm.Instructions{asm.Ja.Label(labelNoMatch)},
 	)
 }
@@ -231,7 +231,7 @@ func countFlow(pending, counts *ebpf.Map) asm.Instructions {
 		callWithKey(asm.FnMapLookupElem, counts, stackKey),
 		asm.Instructions{asm.JNE.Imm(asm.R0, 0, found)},
 		clearValue(),
-		putValue(counts, ebpf.UpdateNoExist),
+		putValue(counts, stackKey, ebpf.UpdateNoExist),
 		callWithKey(asm.FnMapLookupElem, counts, stackKey),
 		asm.Instructions{
 			asm.JEq.Imm(asm.R0, 0, labelNoMatch),
@@ -258,10 +258,10 @@ func clearValue() (program asm.Instructions) {
 	return program
 }
 
-// putValue stores stackValue under stackKey.
-func putValue(m *ebpf.Map, flags ebpf.MapUpdateFlags) asm.Instructions {
+// putValue stores stackValue under the key at keyOffset.
+func putValue(m *ebpf.Map, keyOffset int32, flags ebpf.MapUpdateFlags) asm.Instructions {
 	return append(asm.Instructions{asm.Mov.Reg(asm.R3, asm.RFP), asm.Add.Imm(asm.R3, stackValue), asm.Mov.Imm(asm.R4, int32(flags))},
-		callWithKey(asm.FnMapUpdateElem, m, stackKey)...)
+		callWithKey(asm.FnMapUpdateElem, m, keyOffset)...)
 }
 
 func callWithKey(fn asm.BuiltinFunc, m *ebpf.Map, keyOffset int32) asm.Instructions {

@@ -1,6 +1,7 @@
 package destinations
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -9,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/asm"
 	"golang.org/x/sys/unix"
 
 	"github.com/portolan-mesh/portolan/plugins/capture"
@@ -103,14 +105,13 @@ func mountBPF(dir string) error {
 }
 
 // openMap opens the pinned map, or creates a map if there is no pin.
-func (l layout) openMap(dir string) (*ebpf.Map, error) {
+func openMap(path string, keyBytes, valueBytes, capacity uint32) (*ebpf.Map, error) {
 	// Before Linux 5.11, maps and programs count against this limit. If it is too low, the error below says so.
 	_ = unix.Setrlimit(unix.RLIMIT_MEMLOCK, &unix.Rlimit{Cur: unix.RLIM_INFINITY, Max: unix.RLIM_INFINITY})
 	spec := &ebpf.MapSpec{
-		Name: "portolan", Type: ebpf.Hash, KeySize: keySize, ValueSize: 4,
-		MaxEntries: l.capacity, Flags: unix.BPF_F_NO_PREALLOC,
+		Name: "portolan", Type: ebpf.Hash, KeySize: keyBytes, ValueSize: valueBytes,
+		MaxEntries: capacity, Flags: unix.BPF_F_NO_PREALLOC,
 	}
-	path := filepath.Join(dir, l.pin)
 	if !exists(path) {
 		m, err := ebpf.NewMap(spec)
 		if err != nil {
@@ -128,34 +129,44 @@ func (l layout) openMap(dir string) (*ebpf.Map, error) {
 	return nil, fmt.Errorf("open the BPF map %s: %w: %w", path, err, model.Fix("delete that file, and the registrar creates a new map"))
 }
 
-// pinAll creates the missing pins of the map and its programs, and returns the programs' path prefix.
-func (l layout) pinAll(dir string, m *ebpf.Map) (string, error) {
+// pinMap creates a map's pin if it is missing, and returns the map's ID.
+func pinMap(path string, m *ebpf.Map) (ebpf.MapID, error) {
 	info, err := m.Info()
 	if err != nil {
-		return "", explainError("read the BPF map's ID", err)
+		return 0, explainError("read the BPF map's ID", err)
 	}
-	path := filepath.Join(dir, l.pin)
 	if !exists(path) {
 		// Pin does nothing while the library believes that the map is pinned.
 		if err := errors.Join(m.Unpin(), m.Pin(path)); err != nil {
-			return "", explainError("pin the BPF map at "+path, err)
+			return 0, explainError("pin the BPF map at "+path, err)
 		}
 	}
 	id, _ := info.ID() // every kernel that can run the capture has IDs
-	programs := fmt.Sprintf("%s-%d-", path, id)
+	return id, nil
+}
+
+// pinAll creates the missing pins of the maps and their programs, and returns the programs' path prefix.
+func (l layout) pinAll(dir string, m, refusals *ebpf.Map) (string, error) {
+	path := filepath.Join(dir, l.pin)
+	id, err := pinMap(path, m)
+	refusalsID, refusalsErr := pinMap(path+refusalsSuffix, refusals)
+	if err := cmp.Or(err, refusalsErr); err != nil {
+		return "", err
+	}
+	programs := fmt.Sprintf("%s-%d-%d-", path, id, refusalsID)
 	for name, want := range l.selects {
 		if exists(programs + name) {
 			continue
 		}
-		if err := pinProgram(programs+name, m, want); err != nil {
+		if err := pinProgram(programs+name, buildProgram(m, refusals, want)); err != nil {
 			return "", explainError("load the BPF program "+programs+name, err)
 		}
 	}
 	return programs, nil
 }
 
-func pinProgram(path string, m *ebpf.Map, want model.Destination) error {
-	program, err := ebpf.NewProgram(&ebpf.ProgramSpec{Name: "portolan", Type: ebpf.SocketFilter, Instructions: buildProgram(m, want)})
+func pinProgram(path string, instructions asm.Instructions) error {
+	program, err := ebpf.NewProgram(&ebpf.ProgramSpec{Name: "portolan", Type: ebpf.SocketFilter, Instructions: instructions})
 	if err != nil {
 		return err
 	}
@@ -169,7 +180,7 @@ func (l layout) hasPins(dir, programs string) bool {
 			return false
 		}
 	}
-	return exists(filepath.Join(dir, l.pin))
+	return exists(filepath.Join(dir, l.pin)) && exists(filepath.Join(dir, l.pin+refusalsSuffix))
 }
 
 func exists(path string) bool {

@@ -46,11 +46,13 @@ const (
 const (
 	labelIPv6    = "ipv6"
 	labelPort    = "port"
+	labelMatch   = "match"
 	labelNoMatch = "no_match"
 )
 
-// buildProgram returns a socket filter that accepts a TCP packet if the map has the value want for its destination.
-func buildProgram(m *ebpf.Map, want model.Destination) asm.Instructions {
+// buildProgram returns a socket filter that accepts a TCP packet if the map has the value want for its destination. The
+// filter for model.Refused also counts the packet in refusals.
+func buildProgram(m, refusals *ebpf.Map, want model.Destination) asm.Instructions {
 	program := loadKey()
 	if want == model.ToPod {
 		// A pod's entry has port 0. Connections to the inbound listeners already have mutual TLS.
@@ -62,7 +64,7 @@ func buildProgram(m *ebpf.Map, want model.Destination) asm.Instructions {
 			asm.StoreImm(asm.RFP, stackKey+keyPort, 0, asm.Half),
 		)
 	}
-	return append(program,
+	program = append(program,
 		asm.LoadMapPtr(asm.R1, m.FD()),
 		asm.Mov.Reg(asm.R2, asm.RFP),
 		asm.Add.Imm(asm.R2, stackKey),
@@ -70,7 +72,12 @@ func buildProgram(m *ebpf.Map, want model.Destination) asm.Instructions {
 		asm.JEq.Imm(asm.R0, 0, labelNoMatch),
 		asm.LoadMem(asm.R0, asm.R0, 0, asm.Word),
 		asm.JNE.Imm(asm.R0, int32(want), labelNoMatch),
-		asm.Mov.Imm(asm.R0, 1),
+	)
+	if want == model.Refused {
+		program = append(program, countRefusal(refusals)...)
+	}
+	return append(program,
+		asm.Mov.Imm(asm.R0, 1).WithSymbol(labelMatch),
 		asm.Return(),
 		asm.Mov.Imm(asm.R0, 0).WithSymbol(labelNoMatch),
 		asm.Return(),

@@ -30,6 +30,7 @@ type Table struct {
 
 	mu       sync.Mutex // guards what follows
 	entries  *ebpf.Map  // nil until the map is opened
+	refusals *ebpf.Map  // nil until it is opened
 	programs string     // empty until Open has succeeded
 	closed   bool
 	failure  error
@@ -72,11 +73,16 @@ func (t *Table) openLocked() error {
 		return err
 	}
 	if t.entries == nil {
-		if t.entries, err = t.openMap(t.dir); err != nil {
+		if t.entries, err = openMap(filepath.Join(t.dir, t.pin), keySize, 4, t.capacity); err != nil {
 			return err
 		}
 	}
-	programs, err := t.pinAll(t.dir, t.entries)
+	if t.refusals == nil {
+		if t.refusals, err = openMap(filepath.Join(t.dir, t.pin+refusalsSuffix), 2*keySize, 8, maxRefusals); err != nil {
+			return err
+		}
+	}
+	programs, err := t.pinAll(t.dir, t.entries, t.refusals)
 	if err == nil && t.observes {
 		t.observer.open(programs)
 	}
@@ -104,7 +110,8 @@ func (t *Table) Close() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	_ = t.entries.Close() // accepts nil
-	t.entries, t.closed = nil, true
+	_ = t.refusals.Close()
+	t.entries, t.refusals, t.closed = nil, nil, true
 	t.observer.close()
 }
 

@@ -127,6 +127,7 @@ func TestPins(t *testing.T) {
 		"nothing":       func() error { return nil },
 		"the mount":     func() error { return unix.Unmount(table.dir, 0) },
 		"the map's pin": func() error { return os.Remove(filepath.Join(table.dir, table.pin)) },
+		"the counts":    func() error { return os.Remove(filepath.Join(table.dir, table.pin+refusalsSuffix)) },
 		"a program":     func() error { return os.Remove(programs + capture.ProgramPod) },
 	} {
 		must(t, damage())
