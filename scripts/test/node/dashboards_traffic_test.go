@@ -20,6 +20,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/plugins/capture"
 	"github.com/portolan-mesh/portolan/scripts/harness/controlplane"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
@@ -116,8 +117,7 @@ func (m *monitoredMesh) dial(t *testing.T, host, port string) net.Conn {
 	return conn
 }
 
-// tryDial connects the client to a port of a hostname. It retries only while the pod's kernel refuses the connection,
-// which no metric counts.
+// tryDial connects the client to a port of a hostname. It dials once, because a refused connection would count.
 func (m *monitoredMesh) tryDial(t *testing.T, host, port string) (conn net.Conn, err error) {
 	t.Helper()
 	wait.Within(t, readyTimeout, func() string {
@@ -128,12 +128,11 @@ func (m *monitoredMesh) tryDial(t *testing.T, host, port string) (conn net.Conn,
 			}
 			m.vips[host] = got.Addresses[0]
 		}
-		if conn, err = node.Dial(t.Context(), m.client.Netns, "tcp", net.JoinHostPort(m.vips[host], port)); errors.Is(err, syscall.ECONNREFUSED) {
-			return err.Error()
-		}
 		return ""
 	})
-	if err != nil {
+	address := net.JoinHostPort(m.vips[host], port)
+	awaitNotRefused(t, capture.PortMapPin, address)
+	if conn, err = node.Dial(t.Context(), m.client.Netns, "tcp", address); err != nil {
 		return nil, err
 	}
 	t.Cleanup(func() { _ = conn.Close() })
@@ -266,6 +265,7 @@ func (m *monitoredMesh) makeEarlyCalls(t *testing.T) (counted string) {
 	m.awaitHealthy(t, "data/db", 5432)
 	m.awaitHealthy(t, "data/broker", 5672)
 	for _, r := range routesTo(m.client, m.web) {
+		awaitNotRefused(t, "destinations-v1", r.address)
 		wait.Within(t, readyTimeout, func() string {
 			if _, err := r.probe(t.Context(), r.from, r.address); err != nil {
 				return err.Error()

@@ -7,12 +7,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 // A pod's annotation limits its connections, even after the registrar and Envoy have restarted. Another pod still
-// connects, and the node's metrics count the refusal.
+// connects. The node's metrics, top and the console count the refusals for the pod.
 func TestPodConnectionLimit(t *testing.T) {
 	const host = "payments.aether.internal"
 	const database = host + ":5432"
@@ -52,4 +53,11 @@ func TestPodConnectionLimit(t *testing.T) {
 		t.Errorf("the neighbor got %+v, %v", got, err)
 	}
 	awaitMetric(`envoy_connection_limit_limited_connections{envoy_connection_limit_prefix="out_tcp"} 1`)
+	awaitMetric(`portolan_refused_connections_total{reporter="source",source_namespace="default",source_service="limited",` +
+		`destination_namespace="",destination_service="",port="",protocol="",dialled="(unknown)",reason="connection limit"} 1`)
+
+	load.Get(t, limited, "-rate", "10", "http://"+database+"/")
+	url := startConsole(t, n)
+	awaitTop(t, n, "default", `\n\(unknown\) .*\n +refused: the caller is at its connection limit`)
+	awaitPage(t, url+"refused", `default/limited .*the caller is at its connection limit`)
 }

@@ -1,7 +1,10 @@
 package node
 
 import (
+	"encoding/binary"
+	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
@@ -103,5 +106,21 @@ func awaitDeletedEntry(t *testing.T) {
 			return fmt.Sprintf("the entry %x is missing: %v", key, err)
 		}
 		return ""
+	})
+}
+
+// awaitNotRefused waits until a pinned map does not refuse an address. Unlike a dial, that counts no failed call.
+func awaitNotRefused(t *testing.T, pin, address string) {
+	t.Helper()
+	const refused = 4 // model.Refused
+	entries, err := ebpf.LoadPinnedMap(filepath.Join(bpfDir, pin), nil)
+	must(t, err)
+	defer func() { must(t, entries.Close()) }()
+	at := netip.MustParseAddrPort(address)
+	ip := at.Addr().As16()
+	key := append(binary.BigEndian.AppendUint16(ip[:], at.Port()), 0, 0)
+	wait.Until(t, "the kernel accepts connections to "+address, func() bool {
+		var value uint32
+		return errors.Is(entries.Lookup(key, &value), ebpf.ErrKeyNotExist) || value != refused
 	})
 }

@@ -570,6 +570,31 @@ tests:
   - {eval_time: 15m, alertname: PortolanRequestsFail}
   - {eval_time: 15m, alertname: PortolanCallsInPlaintext}
 
+# The registrar's series of the connections that the kernel refuses appear with the outage, and replace the successful calls.
+- name: no ready pod
+  interval: 1m
+  input_series:
+  - {series: 'portolan_requests_total{reporter="source", destination_namespace="shop", destination_service="web", port="80", code="200"}', values: '0+60x10 600x15'}
+  - {series: 'portolan_requests_total{reporter="source", destination_namespace="shop", destination_service="web", port="80", code="0", reason="no ready pod"}', values: '_x11 60+60x15'}
+  - {series: 'portolan_failed_requests_total{reporter="source", destination_namespace="shop", destination_service="web", port="80", code="0", failure="no ready pod"}', values: '_x11 60+60x15'}
+  - {series: 'portolan_connections_total{reporter="source", destination_namespace="shop", destination_service="web", port="81", code="UH", reason="no ready pod"}', values: '_x11 60+60x15'}
+  - {series: 'portolan_failed_connections_total{reporter="source", destination_namespace="shop", destination_service="web", port="81", code="UH", failure="no ready pod"}', values: '_x11 60+60x15'}
+  alert_rule_test:
+  - eval_time: 18m
+    alertname: PortolanRequestsFail
+    exp_alerts:
+    - exp_labels: {severity: warning, destination_namespace: shop, destination_service: web, port: "80"}
+      exp_annotations:
+        summary: 100% of the requests to port 80 of shop/web fail.
+        description: The label `failure` of portolan_failed_requests_total shows the type of failure, and `kubectl portolan explain` finds the cause.
+  - eval_time: 18m
+    alertname: PortolanConnectionsFail
+    exp_alerts:
+    - exp_labels: {severity: warning, destination_namespace: shop, destination_service: web, port: "81"}
+      exp_annotations:
+        summary: 100% of the connections to port 81 of shop/web reach no application.
+        description: The label `failure` of portolan_failed_connections_total shows the type of failure, and `kubectl portolan explain` finds the cause.
+
 - name: shares
   interval: 1m
   input_series:

@@ -11,6 +11,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/app/process"
 	nodemetrics "github.com/portolan-mesh/portolan/registrar/internal/envoy/metrics"
 	"github.com/portolan-mesh/portolan/registrar/internal/federation/kubernetes"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
 // metricsOff is the value of --metrics-address that disables the endpoint.
@@ -44,6 +45,14 @@ func (c *metricsConfig) listen(ctx context.Context) (net.Listener, error) {
 	return nodemetrics.Limit(l), nil
 }
 
+// newCallMeter returns the meter that all readers of the call metrics share.
+func newCallMeter(d *daemon) *nodemetrics.Meter {
+	take := func() []model.RefusedDials {
+		return append(d.capture.Destinations.TakeRefusals(), d.capture.Ports.TakeRefusals()...)
+	}
+	return &nodemetrics.Meter{TakeRefused: take, FindPort: d.publisher.FindRefusingPort, ListPods: d.pods.Pods, FindLimited: d.usage.FindLimited}
+}
+
 // serveNodeMetrics serves the node's metrics until ctx is canceled.
 func (d *daemon) serveNodeMetrics(ctx context.Context) {
 	if d.cfg.Metrics.Address == metricsOff {
@@ -52,7 +61,7 @@ func (d *daemon) serveNodeMetrics(ctx context.Context) {
 	log := d.componentLogger("metrics")
 	handler := nodemetrics.New(nodemetrics.Config{
 		Own: d.metrics, DNS: d.cfg.Metrics.DNS, Envoy: d.cfg.Cluster.EnvoyAdmin, TrustDomain: d.cfg.Mesh.TrustDomain, Log: log,
-		Access: d.newCollectors().Access.NewMetrics(), ResolveAddress: d.publisher.FindHTTPPort,
+		Access: d.newCollectors().Access.NewMetrics(), ResolveAddress: d.publisher.FindHTTPPort, Meter: d.meter,
 	})
 	mux := http.NewServeMux()
 	mux.Handle("/", handler)

@@ -7,6 +7,7 @@ import (
 	"io"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 )
@@ -39,7 +40,8 @@ func lookupHelp(name string) string {
 // rewriteMetrics copies Envoy's metrics. Call metrics get names and units that follow the Prometheus conventions,
 // and a label for each part of the call, and the metrics of failures are added. If inbound is not nil, it also receives
 // the counters of inbound calls, and neither the metric AccessRefused nor the statistics for only the commands are copied.
-func (h *Handler) rewriteMetrics(to io.Writer, from io.Reader, inbound InboundCounts) error {
+// started is when the metrics were requested.
+func (h *Handler) rewriteMetrics(to io.Writer, from io.Reader, inbound InboundCounts, started time.Time) error {
 	out := bufio.NewWriter(to)
 	f := family{trustDomain: h.cfg.TrustDomain, inbound: inbound, failures: newFailures(h.cfg.ResolveAddress, &h.attributions)}
 	routes := usage{}
@@ -71,6 +73,9 @@ func (h *Handler) rewriteMetrics(to io.Writer, from io.Reader, inbound InboundCo
 	})
 	if err != nil {
 		return err
+	}
+	if h.cfg.Meter != nil {
+		h.cfg.Meter.storeCalls(f.failures, limited.sum(), started)
 	}
 	limited.write(out)
 	f.failures.write(out)

@@ -3,6 +3,7 @@ package metrics
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/prometheus/common/expfmt"
@@ -63,7 +64,7 @@ portolan_requests_total{reporter="destination",` + caller + `,` + called + `,cod
 portolan_requests_total{reporter="source",` + caller + `,` + called + `,code="200",grpc_status="0"} 3
 `
 	var got strings.Builder
-	if err := New(Config{TrustDomain: "td"}).rewriteMetrics(&got, strings.NewReader(from), nil); err != nil {
+	if err := New(Config{TrustDomain: "td"}).rewriteMetrics(&got, strings.NewReader(from), nil, time.Now()); err != nil {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(want, got.String()); diff != "" {

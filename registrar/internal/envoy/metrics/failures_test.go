@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -40,7 +41,7 @@ func resolveAnyAddress(at netip.AddrPort) (model.ServiceKey, port.Port, bool) {
 func TestFailures(t *testing.T) {
 	t.Parallel()
 	var page strings.Builder
-	if err := New(Config{ResolveAddress: resolveAnyAddress}).rewriteMetrics(&page, strings.NewReader(envoyFailures), nil); err != nil {
+	if err := New(Config{ResolveAddress: resolveAnyAddress}).rewriteMetrics(&page, strings.NewReader(envoyFailures), nil, time.Now()); err != nil {
 		t.Fatal(err)
 	}
 	var got []string
@@ -75,7 +76,7 @@ func TestFailuresAtPeer(t *testing.T) {
 	t.Parallel()
 	var page strings.Builder
 	from := strings.NewReader(strings.ReplaceAll(envoyFailures, "|plaintext", "|peer=mesh-a"))
-	if err := New(Config{ResolveAddress: resolveAnyAddress}).rewriteMetrics(&page, from, nil); err != nil {
+	if err := New(Config{ResolveAddress: resolveAnyAddress}).rewriteMetrics(&page, from, nil, time.Now()); err != nil {
 		t.Fatal(err)
 	}
 	got := page.String()
@@ -102,7 +103,7 @@ func TestSilentConnections(t *testing.T) {
 	} {
 		var page strings.Builder
 		from := fmt.Sprintf("# TYPE envoy_portolan_%s counter\nenvoy_portolan_%[1]s{%s} 1\n%s", tt.counter, tt.labels, silent)
-		if err := New(Config{ResolveAddress: resolveAnyAddress}).rewriteMetrics(&page, strings.NewReader(from), nil); err != nil {
+		if err := New(Config{ResolveAddress: resolveAnyAddress}).rewriteMetrics(&page, strings.NewReader(from), nil, time.Now()); err != nil {
 			t.Fatal(err)
 		}
 		delayed := regexp.MustCompile(`(?m)^portolan_delayed_connections_total\{.*\} (\d+)$`).FindAllStringSubmatch(page.String(), -1)
@@ -131,7 +132,7 @@ func TestUnroutedConnectionsAreNotCountedAgain(t *testing.T) {
 		var page strings.Builder
 		from := "# TYPE envoy_portolan_refused_connections counter\n" +
 			`envoy_portolan_refused_connections{call="source|a/b|",dialled="198.18.0.1:80",reason="no request"} ` + step.counter + "\n"
-		if err := h.rewriteMetrics(&page, strings.NewReader(from), nil); err != nil {
+		if err := h.rewriteMetrics(&page, strings.NewReader(from), nil, time.Now()); err != nil {
 			t.Fatal(err)
 		}
 		_, rest, _ := strings.Cut(page.String(), `reason="no request"} `)
@@ -145,6 +146,6 @@ func TestUnroutedConnectionsAreNotCountedAgain(t *testing.T) {
 func FuzzFailures(f *testing.F) {
 	f.Add(envoyFailures)
 	f.Fuzz(func(_ *testing.T, page string) {
-		_ = New(Config{ResolveAddress: resolveAnyAddress}).rewriteMetrics(new(strings.Builder), strings.NewReader(page), InboundCounts{})
+		_ = New(Config{ResolveAddress: resolveAnyAddress}).rewriteMetrics(new(strings.Builder), strings.NewReader(page), InboundCounts{}, time.Now())
 	})
 }

@@ -39,6 +39,8 @@ type Config struct {
 	Access func(InboundCounts) prometheus.Gatherer
 	// ResolveAddress finds the destination of rejected requests, and of connections that are not HTTP. It may be nil.
 	ResolveAddress AddressResolver
+	// Meter adds the calls that Envoy cannot count by caller. It may be nil.
+	Meter *Meter
 	// TrustDomain is the mesh's.
 	TrustDomain string
 	Log         *slog.Logger

@@ -81,7 +81,7 @@ func TestHandler(t *testing.T) {
 		t.Fatal(err)
 	}
 	envoy := &http.Server{ReadHeaderTimeout: readTimeout, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Method != http.MethodGet || r.URL.Path != "/stats/prometheus" || r.FormValue("filter") != envoyStatistics {
+		if r.Method != http.MethodGet || r.URL.Path != "/stats/prometheus" || !strings.Contains(r.FormValue("filter"), envoyStatistics) {
 			t.Errorf("Envoy was asked for %s %s", r.Method, r.URL)
 		}
 		_, _ = io.WriteString(w, "# TYPE envoy_server_live gauge\nenvoy_server_live{} 1\n")

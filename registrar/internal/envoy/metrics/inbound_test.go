@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/prometheus/client_golang/prometheus"
@@ -101,7 +102,7 @@ envoy_portolan_requests`+call+`code="421"} 1
 envoy_portolan_requests`+call+`code="429"} 4
 # TYPE envoy_portolan_stopped_in_tcp_requests counter
 envoy_portolan_stopped_in_tcp_requests`+call+`code="429",flags="RL",reason="rate limited"} 4
-`), counts)
+`), counts, time.Now())
 	want := []InboundCount{{Passed: 5, Limited: 4, WouldBeLimited: 3}}
 	if got := slices.Collect(maps.Values(counts)); err != nil || !cmp.Equal(want, got) {
 		t.Errorf("got %v, %v", got, err)
@@ -120,7 +121,7 @@ func FuzzInboundCounts(f *testing.F) {
 	f.Add("# TYPE envoy_portolan_requests counter\nenvoy_portolan_requests{call=\"destination||")
 	f.Fuzz(func(t *testing.T, page string) {
 		counts := InboundCounts{}
-		if err := New(Config{TrustDomain: "td"}).rewriteMetrics(io.Discard, strings.NewReader(page), counts); err != nil {
+		if err := New(Config{TrustDomain: "td"}).rewriteMetrics(io.Discard, strings.NewReader(page), counts, time.Now()); err != nil {
 			t.Error(err)
 		}
 		for call := range counts {

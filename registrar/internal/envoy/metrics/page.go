@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
@@ -100,12 +101,13 @@ func (h *Handler) readDNS(ctx context.Context) ([]*dto.MetricFamily, error) {
 func (h *Handler) copyEnvoy(ctx context.Context, to io.Writer, filter string, inbound InboundCounts) error {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
-	body, err := admin.Socket(h.cfg.Envoy).OpenPrometheus(ctx, filter)
+	started := time.Now()
+	body, err := admin.Socket(h.cfg.Envoy).OpenPrometheus(ctx, "^("+filter+"|"+overflowStatistics+")")
 	if err != nil {
 		return err
 	}
 	defer func() { _ = body.Close() }()
-	return h.rewriteMetrics(to, body, inbound)
+	return h.rewriteMetrics(to, body, inbound, started)
 }
 
 func openURL(ctx context.Context, client *http.Client, address string) (io.ReadCloser, error) {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 )
@@ -11,7 +12,7 @@ import (
 func rewritePage(t *testing.T, page string) string {
 	t.Helper()
 	var out strings.Builder
-	if err := New(Config{}).rewriteMetrics(&out, strings.NewReader(page), nil); err != nil {
+	if err := New(Config{}).rewriteMetrics(&out, strings.NewReader(page), nil, time.Now()); err != nil {
 		t.Fatal(err)
 	}
 	return out.String()

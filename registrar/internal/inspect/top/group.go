@@ -133,6 +133,8 @@ func (g *group) measureLatency(share float64) Number {
 	switch seconds := g.stats.Quantile(share); {
 	case roundNumber(g.requestRate) == 0:
 		return Number{}
+	case seconds == 0 && roundNumber(g.requestRate-g.stats.FailureRate(outcome.NoReadyPod)) <= 0: // refused connections have none
+		return Number{}
 	case seconds == 0: // Envoy publishes latencies only every five seconds
 		return Number{state: stateUnknown}
 	default:

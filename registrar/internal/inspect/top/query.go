@@ -110,7 +110,7 @@ func (q *Query) keepsIdleRows() bool {
 // sortsBy reports whether the rows are ordered by the percentile with this header.
 func (q *Query) sortsBy(header string) bool { return strings.EqualFold(header, q.Sort+"(ms)") }
 
-// rankFailures returns the percentage of failed calls. Every call to a port that is down fails, even if none is counted.
+// rankFailures returns the percentage of failed calls. A port that is down ranks as failing while its clients back off.
 func (r Row) rankFailures() Number {
 	if r.Down && r.Failed.state != stateKnown {
 		return newNumber(100)

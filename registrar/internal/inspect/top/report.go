@@ -63,8 +63,7 @@ type Row struct {
 	Unreachable bool `json:"unreachable,omitempty"`
 	// PartlyRawTCP is set if a row that also has an HTTP protocol includes raw TCP connections.
 	PartlyRawTCP bool `json:"partlyRawTCP,omitempty"`
-	// Down is set if a port has pods, but none is ready. The kernel then refuses raw TCP connections, and no metric counts
-	// them.
+	// Down is set if a port has pods, but none is ready.
 	Down bool `json:"down,omitempty"`
 	// FailedOverTo lists the other meshes that get the new calls of the row's ports. CalledPeers lists those that have some
 	// of the row's calls or open connections, which can outlast a failover.

@@ -102,7 +102,7 @@ func TestTable(t *testing.T) {
 	}{
 		{Query{Namespace: "shop"}, `
 SERVICE                  PORT  PROTOCOL  READY  CALLS/s  FAILED%  REFUSED/s  P50(ms)  P95(ms)  P99(ms)  OPEN
-payments                 9090  h2          0/2      0.5    100.0          0        ?        ?        ?     -
+payments                 9090  h2          0/2      0.5    100.0          0        -        -        -     -
   failed: no ready pod
 payments                 8080  http        2/2     20.0      5.0        2.0      5.0      9.5      9.9     -
   failed: the application returned an error (503); refused: not allowed by the access rule
@@ -158,7 +158,7 @@ func TestRawTCPFailures(t *testing.T) {
 	}
 }
 
-// A tcp port without a ready pod is listed first, with the reason, although Envoy counts none of its connections.
+// A tcp port without a ready pod is listed first, with the reason, even without calls.
 func TestPortDown(t *testing.T) {
 	t.Parallel()
 	second := readShop(2)
@@ -187,7 +187,7 @@ payments  5432  tcp       shop/orders        ?        ?          ?        -     
 payments  8080  http      shop/orders        ?        ?          ?        ?        ?        ?     -
 payments  8080  http      shop/web        10.0     10.0          0      5.0      9.5      9.9     -
   failed: the application returned an error (503)
-payments  9090  h2        shop/web         0.5    100.0          0        ?        ?        ?     -
+payments  9090  h2        shop/web         0.5    100.0          0        -        -        -     -
   failed: no ready pod
 calls from node2 are unknown: node2 is down
 calls from node3 are unknown: rates need a second reading`, append(r.FormatTable(), r.FormatWarnings()...))
@@ -206,10 +206,13 @@ func TestJSON(t *testing.T) {
 	got, err := json.Marshal(buildReport(t, newMonitor(readShop(1), readShop(2)), Query{Service: "payments", Port: "9090", By: ByPort}))
 	const want = `{"time":"1970-01-01T00:00:00Z","rows":[{"namespace":"shop","service":"payments","port":"9090","protocol":"h2",` +
 		`"pods":{"ready":0,"total":2},"down":true,"callsPerSecond":0.5,"failedPercent":100,"refusedPerSecond":0,` +
-		`"p50Milliseconds":null,"p95Milliseconds":null,"p99Milliseconds":null,` +
 		`"failures":[{"reason":"no ready pod","description":"no ready pod","perSecond":0.5}]}],"missingNodes":[]}`
 	if err != nil || string(got) != want {
 		t.Errorf("got %s, %v", got, err)
+	}
+	got, err = json.Marshal(buildReport(t, newMonitor(readShop(1)), Query{Service: "payments", Port: "9090", By: ByPort}))
+	if err != nil || !strings.Contains(string(got), `"p50Milliseconds":null`) {
+		t.Errorf("after one reading, got %s, %v", got, err)
 	}
 }
 

@@ -24,12 +24,12 @@ type delta struct {
 // subtractCall returns what a flow's counters have gained since an earlier sample. Each counter is compared by itself,
 // because Envoy drops unused counters.
 func subtractCall(now, before Call) delta {
-	if wasReset(now, before) {
-		before = Call{}
+	if wasReset(now, before) { // the registrar counts the connections that the kernel refuses, so their result outlives Envoy
+		before = Call{Results: map[string]uint64{outcome.ReasonNoReadyPod: before.Results[outcome.ReasonNoReadyPod]}}
 	}
 	d := delta{forwarded: subtractCounter(now.Forwarded, before.Forwarded)}
 	for result, n := range now.Results {
-		n = subtractCounter(n, before.Results[result])
+		n -= min(n, before.Results[result])
 		d.calls += n
 		if n > 0 && classifyResult(result) != "" {
 			d.results = addCount(d.results, result, n)
@@ -37,6 +37,9 @@ func subtractCall(now, before Call) delta {
 	}
 	earlier := before.countFailures()
 	for failure, n := range now.countFailures() {
+		if failure == outcome.NoReadyPod && n < earlier[failure] {
+			continue // it adds up Envoy's and the registrar's series, and one of them was dropped
+		}
 		if n = subtractCounter(n, earlier[failure]); n > 0 {
 			d.failed += n
 			d.failures = addCount(d.failures, failure, n)
@@ -73,7 +76,7 @@ func (d *delta) reconcile() {
 // wasReset reports whether one of a flow's counters has decreased, which means that Envoy was replaced.
 func wasReset(now, before Call) bool {
 	for result, n := range now.Results {
-		if n < before.Results[result] {
+		if n < before.Results[result] && result != outcome.ReasonNoReadyPod {
 			return true
 		}
 	}

@@ -72,6 +72,18 @@ func TestTwoSamples(t *testing.T) {
 		"a counter was dropped": {
 			before: newCounters(results{"200": 500, "503": 100}, failures{outcome.ServerError: 100}), after: newCounters(results{"200": 520}, failures{}), rate: 2,
 		},
+		"Envoy was replaced after an outage": {
+			before: newCounters(results{"200": 500, outcome.ReasonNoReadyPod: 900}, failures{outcome.NoReadyPod: 900}),
+			after:  newCounters(results{"200": 20, outcome.ReasonNoReadyPod: 900}, failures{outcome.NoReadyPod: 900}), rate: 2,
+		},
+		"Envoy's series of an outage was dropped": {
+			before: newCounters(results{"200": 500, "503": 3, outcome.ReasonNoReadyPod: 900}, failures{outcome.NoReadyPod: 903}),
+			after:  newCounters(results{"200": 520, outcome.ReasonNoReadyPod: 900}, failures{outcome.NoReadyPod: 900}), rate: 2,
+		},
+		"the registrar's series of an outage was dropped": {
+			before: newCounters(results{"200": 500, outcome.ReasonNoReadyPod: 900}, failures{outcome.NoReadyPod: 900}),
+			after:  newCounters(results{"200": 520, outcome.ReasonNoReadyPod: 400}, failures{outcome.NoReadyPod: 400}), rate: 2,
+		},
 		"a response broke off": {
 			before: Counters{Calls: []Call{}}, after: newCounters(results{"200": 20}, failures{outcome.BrokenResponse: 5}),
 			rate: 2, failed: 0.25, failures: []outcome.Failure{outcome.BrokenResponse},

@@ -265,9 +265,18 @@ func (x *serviceIndex) findHTTPDestination(name, address string) lookupResult {
 
 // FindHTTPPort returns the HTTP port that is reached at a VIP and port, or false if there is none.
 func (e *Engine) FindHTTPPort(at netip.AddrPort) (model.ServiceKey, port.Port, bool) {
+	return e.findDialedPort(model.HTTPDestination+at.String(), alias)
+}
+
+// FindTCPPort is like FindHTTPPort for a raw TCP port.
+func (e *Engine) FindTCPPort(at netip.AddrPort) (model.ServiceKey, port.Port, bool) {
+	return e.findDialedPort(at.String(), canonical)
+}
+
+func (e *Engine) findDialedPort(name string, want matchKind) (model.ServiceKey, port.Port, bool) {
 	e.settleServices()
-	f := e.index.lookupName(model.HTTPDestination + at.String())
-	if f.match != alias {
+	f := e.index.lookupName(name)
+	if f.match != want {
 		return model.ServiceKey{}, port.Port{}, false
 	}
 	return f.service.key, port.Port{Number: f.def.port, Protocol: f.def.protocol}, true

@@ -53,6 +53,16 @@ func (p *Publisher) FindHTTPPort(at netip.AddrPort) (model.ServiceKey, port.Port
 	return p.engine.FindHTTPPort(at)
 }
 
+// FindRefusingPort returns the port at a ClusterIP or a VIP whose connections the kernel refuses while it has no ready pod.
+func (p *Publisher) FindRefusingPort(at netip.AddrPort) (model.ServiceKey, port.Port, bool) {
+	if b, ok := p.kube.FindBackends(at); ok {
+		return b.Service, port.Port{Number: at.Port(), Protocol: b.Protocol}, true
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.engine.FindTCPPort(at)
+}
+
 // Others returns the numbers of healthy and draining endpoints of a service's port,
 // without the endpoint that has this UID.
 func (p *Publisher) Others(uid string, key model.ServiceKey, number uint16) (healthy, draining int) {

@@ -165,6 +165,24 @@ func (m *Monitor) setLimitsLocked() {
 	}
 }
 
+// FindLimited returns a pod of the only workload that may have reached a connection limit, or else the zero value. It counts
+// the connections now. Half of the limit is enough, because the connections of a busy pod come and go.
+func (m *Monitor) FindLimited() (found model.Pod) {
+	m.mu.Lock()
+	limits := m.limits // it is replaced, and never modified
+	m.mu.Unlock()
+	for _, s := range m.cfg.takeCensus() {
+		if limit, ok := limits[s.pod.Key.String()]; !ok || 2*s.fullest < int(limit) {
+			continue
+		}
+		if found.Name != "" && found.Service != s.pod.Service {
+			return model.Pod{}
+		}
+		found = s.pod
+	}
+	return found
+}
+
 // ListFindings returns the pods that use too much of a resource.
 func (m *Monitor) ListFindings() []Finding {
 	m.mu.Lock()

@@ -345,3 +345,20 @@ func TestAtLimit(t *testing.T) {
 		n.want()
 	})
 }
+
+// Closed connections are attributed only if one workload is near its limit.
+func TestFindLimited(t *testing.T) {
+	t.Parallel()
+	runOnNode(t, model.SharesEnforce, func(n *testNode) {
+		for _, step := range []struct {
+			pod  string
+			open int
+			want string
+		}{{"shop/quiet-1", 4, ""}, {"shop/load-1", 5, "load"}, {"shop/load-2", 10, "load"}, {"shop/other-1", 10, ""}} {
+			n.addPod(step.pod, 10, buildHTTP(step.open))
+			if got := n.FindLimited().Service.Name; got != step.want {
+				n.t.Errorf("after %s, the limited workload is %q, want %q", step.pod, got, step.want)
+			}
+		}
+	})
+}

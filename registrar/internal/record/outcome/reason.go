@@ -47,6 +47,8 @@ const (
 	ReasonRateLimited = "rate limited"
 	// ReasonInjectedFault is for a request that a pod's fault annotation aborted. It counts as failed, but not as refused.
 	ReasonInjectedFault = "injected fault"
+	// ReasonConnectionLimit is for a connection beyond the limit of the caller's pod. It counts as refused, but not as failed.
+	ReasonConnectionLimit = "connection limit"
 	// ReasonNotHTTP is for a connection to an HTTP port whose first bytes are not HTTP.
 	ReasonNotHTTP = "not http"
 	// ReasonNoRequest is for a connection to an HTTP port on which the client waited without sending a request. It may
@@ -76,6 +78,8 @@ func lookupReason(reason string) (meaning, bool) {
 		return meaning{text: "not allowed by the access rule"}, true
 	case ReasonRateLimited:
 		return meaning{text: "over the port's rate limit"}, true
+	case ReasonConnectionLimit:
+		return meaning{text: "the caller is at its connection limit"}, true
 	case ReasonInjectedFault:
 		return describeAs(InjectedFault), true
 	case ReasonUnknownSubset:
@@ -125,10 +129,10 @@ func ClassifyReason(reason string) Failure {
 }
 
 // IsDenial reports whether the mesh refused a call for a reason that is no failure, such as an access rule. A rate
-// limit is no denial, because it admits the caller.
+// limit or a connection limit is no denial, because it admits the caller.
 func IsDenial(reason string) bool {
 	known, ok := lookupReason(reason)
-	return ok && known.failure == "" && reason != ReasonNoRequest && reason != ReasonRateLimited
+	return ok && known.failure == "" && reason != ReasonNoRequest && reason != ReasonRateLimited && reason != ReasonConnectionLimit
 }
 
 func describeAs(f Failure) meaning { return meaning{f, f.Describe()} }

@@ -3,6 +3,7 @@ package kube
 import (
 	"net/netip"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/routetable"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -56,6 +57,14 @@ func (p *Publisher) LookupAddress(a netip.Addr) (services.AddressView, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.engine.LookupAddress(a)
+}
+
+// FindBackends is like Backends in services.Engine, but ok is false for a port that is refused for lack of memory.
+func (p *Publisher) FindBackends(at netip.AddrPort) (b services.Backends, ok bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	b, ok = p.engine.Backends(at)
+	return b, ok && !p.clusters.budget.IsRefused(resource.KubeClusterName(b.Protocol.Class(), at))
 }
 
 // ListExcesses returns the namespaces that exceed their share of the destination map or of the memory for clusters.
