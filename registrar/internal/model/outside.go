@@ -3,6 +3,7 @@ package model
 import (
 	"cmp"
 	"net/netip"
+	"strings"
 	"time"
 )
 
@@ -37,14 +38,17 @@ type OutsideKey struct {
 	Caller      string      `json:"caller"`
 	Kind        OutsideKind `json:"kind"`
 	Destination string      `json:"destination,omitempty"`
-	Port        uint16      `json:"port,omitempty"`
-	Protocol    string      `json:"protocol,omitempty"`
+	// ExternalName is the real host if Destination is the hostname of an ExternalName Service. Destination stays the name
+	// that the caller looked up, because a policy for hostnames matches lookups.
+	ExternalName string `json:"externalName,omitempty"`
+	Port         uint16 `json:"port,omitempty"`
+	Protocol     string `json:"protocol,omitempty"`
 }
 
 // Compare orders keys by caller, and then hostnames, Services, addresses and OutsideOther.
 func (k OutsideKey) Compare(o OutsideKey) int {
 	return cmp.Or(cmp.Compare(k.Namespace, o.Namespace), cmp.Compare(k.Caller, o.Caller), cmp.Compare(k.Kind.rank(), o.Kind.rank()),
-		cmp.Compare(k.Destination, o.Destination), cmp.Compare(k.Port, o.Port), cmp.Compare(k.Protocol, o.Protocol))
+		cmp.Compare(k.Destination, o.Destination), cmp.Compare(k.ExternalName, o.ExternalName), cmp.Compare(k.Port, o.Port), cmp.Compare(k.Protocol, o.Protocol))
 }
 
 func (k OutsideKind) rank() int {
@@ -58,6 +62,15 @@ func (k OutsideKind) rank() int {
 	default:
 		return 3
 	}
+}
+
+// ParseServiceHost returns the Service that a hostname of the form NAME.NAMESPACE.svc.DOMAIN would belong to.
+func ParseServiceHost(host string) (key ServiceKey, ok bool) {
+	labels := strings.SplitN(host, ".", 4)
+	if len(labels) < 4 || labels[2] != "svc" {
+		return key, false
+	}
+	return ServiceKey{Namespace: labels[1], Name: labels[0]}, true
 }
 
 // OutsideCalls holds the counts for an OutsideKey.

@@ -34,6 +34,10 @@ func newOutsideTracker(d *daemon) *outside.Tracker {
 			}
 			return model.ServiceKey{}, false
 		},
+		FindExternalName: func(key model.ServiceKey) string {
+			view, _ := d.publisher.Kube().Service(key)
+			return view.ExternalName
+		},
 		IsCarried: func(pod model.Pod, to netip.AddrPort) bool {
 			isVIP := slices.ContainsFunc(d.capture.VIPRanges, func(r netip.Prefix) bool { return r.Contains(to.Addr()) })
 			return isVIP && !pod.Unnamed || bypass.Finder{LookupAddress: lookup}.IsCarried(pod, to)

@@ -73,7 +73,7 @@ func (v *outsideView) selectRows(namespace, caller, contain string) []outsideRow
 	contain = strings.ToLower(strings.TrimSpace(contain))
 	return slices.DeleteFunc(slices.Clone(v.rows), func(r outsideRow) bool {
 		return namespace != "" && r.Namespace != namespace || caller != "" && r.CallerKey() != caller ||
-			!strings.Contains(r.CallerKey()+" "+r.Destination+":"+r.PortName()+" "+strings.Join(r.OtherHosts, " "), contain)
+			!strings.Contains(r.CallerKey()+" "+r.ExternalName+" "+r.Destination+":"+r.PortName()+" "+strings.Join(r.OtherHosts, " "), contain)
 	})
 }
 

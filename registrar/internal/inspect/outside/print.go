@@ -86,7 +86,7 @@ func listNotes(r model.OutsideReport) []string {
 			lastUnanswered = status.FindLatest(lastUnanswered, c.LastUnanswered)
 		}
 		if len(c.OtherHosts) > 0 {
-			notes = append(notes, fmt.Sprintf("shared address: calls from %s to %s may also be to %s", c.Caller, c.Destination, strings.Join(c.OtherHosts, ", ")))
+			notes = append(notes, fmt.Sprintf("shared address: calls from %s to %s may also be to %s", c.Caller, FormatDestination(c.OutsideKey), strings.Join(c.OtherHosts, ", ")))
 		}
 	}
 	notes = slices.Compact(notes) // each port has a row
@@ -111,11 +111,13 @@ func listNotes(r model.OutsideReport) []string {
 
 // FormatDestination returns a row's destination as one line of printable characters.
 func FormatDestination(k model.OutsideKey) string {
-	switch k.Kind {
-	case model.OutsideOther:
+	switch service, _ := model.ParseServiceHost(k.Destination); {
+	case k.Kind == model.OutsideOther:
 		return string(k.Kind)
-	case model.OutsideService:
+	case k.Kind == model.OutsideService:
 		return "Service " + status.SanitizeLine(k.Destination)
+	case k.ExternalName != "":
+		return status.SanitizeLine(k.ExternalName + " (Service " + service.Namespace + "/" + service.Name + ")")
 	default:
 		return status.SanitizeLine(k.Destination)
 	}

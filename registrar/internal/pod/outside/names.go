@@ -28,9 +28,11 @@ type namedAddress struct {
 	address netip.Addr
 	// names has the latest name last.
 	names []string
+	// externalName belongs to the latest name, and is as in model.OutsideKey.
+	externalName string
 }
 
-func (c *nameCache) add(address netip.Addr, name string) {
+func (c *nameCache) add(address netip.Addr, name, externalName string) {
 	if c.byAddress == nil {
 		c.byAddress = map[netip.Addr]*list.Element{}
 	}
@@ -43,6 +45,7 @@ func (c *nameCache) add(address netip.Addr, name string) {
 	entry := e.Value.(*namedAddress)
 	c.size -= len(entry.names)
 	entry.names = appendLatest(entry.names, maxNamesPerAddress, name)
+	entry.externalName = externalName
 	c.size += len(entry.names)
 	for len(c.byAddress) > maxAddresses || c.size > maxNames {
 		oldest := c.recent.Remove(c.recent.Front()).(*namedAddress)
@@ -60,6 +63,14 @@ func (c *nameCache) lookup(address netip.Addr) []string {
 	}
 	c.recent.MoveToBack(e)
 	return slices.Clone(e.Value.(*namedAddress).names)
+}
+
+// findExternalName returns the real host behind the latest name of an address, or "".
+func (c *nameCache) findExternalName(address netip.Addr) string {
+	if e := c.byAddress[address]; e != nil {
+		return e.Value.(*namedAddress).externalName
+	}
+	return ""
 }
 
 // appendLatest moves or adds values to the end of a list, and drops the first elements beyond limit.

@@ -14,7 +14,7 @@ func TestNamesOfOneAddress(t *testing.T) {
 	t.Parallel()
 	var c nameCache
 	for _, name := range []string{"a", "b", "c", "a"} {
-		c.add(nthAddress(0), name)
+		c.add(nthAddress(0), name, "")
 	}
 	if got, want := c.lookup(nthAddress(0)), []string{"b", "c", "a"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
@@ -26,10 +26,10 @@ func TestNameEviction(t *testing.T) {
 	t.Parallel()
 	var c nameCache
 	for i := range maxAddresses {
-		c.add(nthAddress(i), "host")
+		c.add(nthAddress(i), "host", "")
 	}
 	c.lookup(nthAddress(0))
-	c.add(nthAddress(maxAddresses), "host")
+	c.add(nthAddress(maxAddresses), "host", "")
 	if len(c.byAddress) != maxAddresses || c.lookup(nthAddress(0)) == nil || c.lookup(nthAddress(1)) != nil {
 		t.Errorf("%d addresses; the first is %q and the second %q", len(c.byAddress), c.lookup(nthAddress(0)), c.lookup(nthAddress(1)))
 	}
@@ -40,7 +40,7 @@ func TestNameLimits(t *testing.T) {
 	t.Parallel()
 	var c nameCache
 	for i := range 10000 {
-		c.add(nthAddress(i/50), fmt.Sprint("host", i))
+		c.add(nthAddress(i/50), fmt.Sprint("host", i), "")
 	}
 	total := 0
 	for address := range c.byAddress {

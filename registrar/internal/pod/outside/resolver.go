@@ -2,10 +2,12 @@ package outside
 
 import (
 	"net/netip"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/portolan-mesh/portolan/plugins/inbound"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
 const (
@@ -21,8 +23,7 @@ const (
 // resolver learns hostnames from one pod's DNS responses. It is safe for concurrent use.
 type resolver struct {
 	sockets []*inbound.ResponseSocket
-	// buffers holds a *[maxPacket]byte for each response that is being parsed on the node.
-	buffers *sync.Pool
+	node    *node
 	closed  chan struct{}
 	running sync.WaitGroup
 
@@ -36,12 +37,12 @@ type resolver struct {
 	dropped uint32
 }
 
-func startResolver(netns string, buffers *sync.Pool) (*resolver, error) {
+func startResolver(netns string, n *node) (*resolver, error) {
 	sockets, err := inbound.OpenResponseSockets(netns)
 	if err != nil {
 		return nil, err
 	}
-	r := &resolver{sockets: sockets, buffers: buffers, closed: make(chan struct{})}
+	r := &resolver{sockets: sockets, node: n, closed: make(chan struct{})}
 	for _, s := range sockets {
 		r.running.Go(func() { r.followSocket(s) })
 	}
@@ -64,8 +65,8 @@ func (r *resolver) followSocket(s *inbound.ResponseSocket) {
 func (r *resolver) readResponses(s *inbound.ResponseSocket) time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	buffer := r.buffers.Get().(*[maxPacket]byte)
-	defer r.buffers.Put(buffer)
+	buffer := r.node.buffers.Get().(*[maxPacket]byte)
+	defer r.node.buffers.Put(buffer)
 	if now := time.Now(); !now.Before(r.periodEnd) {
 		r.parsed, r.periodEnd = 0, now.Add(time.Second)
 	}
@@ -75,12 +76,26 @@ func (r *resolver) readResponses(s *inbound.ResponseSocket) time.Duration {
 			return 0
 		}
 		r.parsed += 1 + len(message)/responseUnit
-		name, addresses := parseResponse(message)
-		for _, address := range addresses {
-			r.names.add(address, name)
+		parsed := parseResponse(message)
+		externalName := r.confirmAlias(parsed)
+		for _, address := range parsed.addresses {
+			r.names.add(address, parsed.name, externalName)
 		}
 	}
 	return time.Until(r.periodEnd)
+}
+
+// confirmAlias returns the response's alias if it comes from an ExternalName Service, and otherwise "". Any other CNAME, such as
+// one to a CDN, says less about the destination than the name in the question.
+func (r *resolver) confirmAlias(parsed response) string {
+	service, ok := model.ParseServiceHost(parsed.name)
+	if !ok || parsed.alias == "" {
+		return ""
+	}
+	if host := strings.TrimSuffix(r.node.cfg.FindExternalName(service), "."); strings.EqualFold(host, parsed.alias) {
+		return host
+	}
+	return ""
 }
 
 // catchUp parses the responses that have arrived, as far as the limit allows. A pod can connect before the goroutines wake up.
@@ -90,11 +105,11 @@ func (r *resolver) catchUp() {
 	}
 }
 
-// lookup returns the hostnames of an address, the latest last.
-func (r *resolver) lookup(address netip.Addr) []string {
+// lookup returns the hostnames of an address, the latest last, and the real host behind the latest.
+func (r *resolver) lookup(address netip.Addr) (names []string, externalName string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.names.lookup(address)
+	return r.names.lookup(address), r.names.findExternalName(address)
 }
 
 // takeDropped returns the number of responses that were dropped since its last call.

@@ -8,33 +8,39 @@ import (
 	"golang.org/x/net/dns/dnsmessage"
 )
 
-// parseResponse returns the name in a DNS response's question, and the addresses in its answers. These may belong to the target
-// of a CNAME. It returns no addresses for a malformed or failed response, or for a name that is not a hostname.
-func parseResponse(message []byte) (name string, addresses []netip.Addr) {
+// response is the content of a DNS response.
+type response struct {
+	// name is the hostname in the question.
+	name string
+	// alias is the target of the first CNAME, if any. It can contain any byte.
+	alias string
+	// addresses may belong to the target of a CNAME.
+	addresses []netip.Addr
+}
+
+// parseResponse returns the zero value for a malformed or failed response, or for a name that is not a hostname.
+func parseResponse(message []byte) response {
 	var p dnsmessage.Parser
 	header, err := p.Start(message)
 	if err != nil || !header.Response || header.OpCode != 0 || header.RCode != dnsmessage.RCodeSuccess {
-		return "", nil
+		return response{}
 	}
 	question, err := p.Question()
 	if err != nil || !errors.Is(p.SkipQuestion(), dnsmessage.ErrSectionDone) {
-		return "", nil
+		return response{}
 	}
-	name = strings.TrimSuffix(question.Name.String(), ".")
+	name := strings.TrimSuffix(question.Name.String(), ".")
 	if name == "" || strings.ContainsFunc(name, isForbidden) {
-		return "", nil
+		return response{}
 	}
-	for {
-		address, err := parseAnswer(&p)
-		switch {
-		case errors.Is(err, dnsmessage.ErrSectionDone):
-			return strings.ToLower(name), addresses
-		case err != nil:
-			return "", nil
-		case address.IsValid():
-			addresses = append(addresses, address)
-		}
+	r := response{name: strings.ToLower(name)}
+	for err == nil {
+		err = r.parseAnswer(&p)
 	}
+	if !errors.Is(err, dnsmessage.ErrSectionDone) {
+		return response{}
+	}
+	return r
 }
 
 func isForbidden(r rune) bool {
@@ -42,17 +48,23 @@ func isForbidden(r rune) bool {
 	return !isAllowed
 }
 
-// parseAnswer returns the address in the next answer, or the zero value for another type of record.
-func parseAnswer(p *dnsmessage.Parser) (netip.Addr, error) {
+// parseAnswer adds the next answer to r, which is invalid after an error other than dnsmessage.ErrSectionDone.
+func (r *response) parseAnswer(p *dnsmessage.Parser) error {
 	switch header, err := p.AnswerHeader(); {
 	case err != nil:
-		return netip.Addr{}, err
+		return err
 	case header.Type == dnsmessage.TypeA && header.Length == 4:
-		r, err := p.AResource()
-		return netip.AddrFrom4(r.A), err
+		record, err := p.AResource()
+		r.addresses = append(r.addresses, netip.AddrFrom4(record.A))
+		return err
 	case header.Type == dnsmessage.TypeAAAA && header.Length == 16:
-		r, err := p.AAAAResource()
-		return netip.AddrFrom16(r.AAAA).Unmap(), err
+		record, err := p.AAAAResource()
+		r.addresses = append(r.addresses, netip.AddrFrom16(record.AAAA).Unmap())
+		return err
+	case header.Type == dnsmessage.TypeCNAME && r.alias == "":
+		record, err := p.CNAMEResource()
+		r.alias = strings.TrimSuffix(record.CNAME.String(), ".")
+		return err
 	}
-	return netip.Addr{}, p.SkipAnswer()
+	return p.SkipAnswer()
 }

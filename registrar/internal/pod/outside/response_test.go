@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/miekg/dns"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
 // pack returns a response to a question about name, after edit has changed it.
@@ -66,8 +68,24 @@ func listResponseCases(tb testing.TB) []responseCase {
 func TestParseResponse(t *testing.T) {
 	t.Parallel()
 	for _, tc := range listResponseCases(t) {
-		if name, addresses := parseResponse(tc.message); fmt.Sprint(name, " ", addresses) != tc.want {
-			t.Errorf("%s: got %q and %v, want %q", tc.name, name, addresses, tc.want)
+		if r := parseResponse(tc.message); fmt.Sprint(r.name, " ", r.addresses) != tc.want {
+			t.Errorf("%s: got %+v, want %q", tc.name, r, tc.want)
+		}
+	}
+}
+
+// An ExternalName Service's host is shown, and not the CDN behind it. Any other CNAME is ignored.
+func TestConfirmAlias(t *testing.T) {
+	t.Parallel()
+	hosts := map[model.ServiceKey]string{{Namespace: "shop", Name: "db"}: "db.example.net.", {Namespace: "shop", Name: "edited"}: "next.example.net"}
+	r := resolver{node: &node{cfg: Config{FindExternalName: func(key model.ServiceKey) string { return hosts[key] }}}}
+	for name, want := range map[string]string{
+		"db.shop.svc.cluster.local.": "db.example.net", "DB.shop.svc.other.": "db.example.net",
+		"edited.shop.svc.cluster.local.": "", "api.eu.svc.example.com.": "", "db.shop.example.com.": "",
+	} {
+		message := pack(t, name, nil, name+" CNAME DB.example.net.", "db.example.net. CNAME edge.cdn.test.", "edge.cdn.test. A 192.0.2.1")
+		if got := r.confirmAlias(parseResponse(message)); got != want {
+			t.Errorf("%s: got %q, want %q", name, got, want)
 		}
 	}
 }
@@ -79,7 +97,8 @@ func FuzzParseResponse(f *testing.F) {
 	}
 	hostname := regexp.MustCompile(`\A[a-z0-9_-]+(\.[a-z0-9_-]+)*\z`)
 	f.Fuzz(func(t *testing.T, message []byte) {
-		name, addresses := parseResponse(message)
+		r := parseResponse(message)
+		name, addresses := r.name, r.addresses
 		if len(addresses) > 0 && (!hostname.MatchString(name) || len(name) > 253) || len(addresses) > len(message)/15 {
 			t.Errorf("%x: got %q and %v", message, name, addresses)
 		}

@@ -31,6 +31,8 @@ type Config struct {
 	Log          *slog.Logger
 	// FindService returns the Kubernetes Service that has a ClusterIP.
 	FindService func(netip.Addr) (model.ServiceKey, bool)
+	// FindExternalName returns the host for which a Kubernetes Service is an alias, or "".
+	FindExternalName func(model.ServiceKey) string
 	// IsCarried reports whether the mesh would carry a new TCP connection from the pod.
 	IsCarried func(pod model.Pod, to netip.AddrPort) bool
 }
@@ -41,7 +43,8 @@ type node struct {
 	rows     *rows
 	metrics  *metrics
 	entering chan struct{}
-	buffers  sync.Pool
+	// buffers holds a *[maxPacket]byte for each response that is being parsed.
+	buffers sync.Pool
 }
 
 // isCounted reports whether a pod's calls are counted. A pod stays attached after its namespace has lost the label.

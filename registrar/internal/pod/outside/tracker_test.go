@@ -137,7 +137,7 @@ func TestQueuedResponses(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := podWatch{node: f.node, resolver: &resolver{sockets: sockets, buffers: &f.node.buffers, closed: make(chan struct{})}}
+	w := podWatch{node: f.node, resolver: &resolver{sockets: sockets, node: f.node, closed: make(chan struct{})}}
 	defer w.close()
 	_, err = w.repair(f.pod)
 	var nameserver net.PacketConn

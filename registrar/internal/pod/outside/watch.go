@@ -29,7 +29,7 @@ type podWatch struct {
 func (w *podWatch) repair(pod model.Pod) (hasCounts bool, err error) {
 	var resolverErr error
 	if w.resolver == nil {
-		w.resolver, resolverErr = startResolver(pod.Netns, &w.node.buffers)
+		w.resolver, resolverErr = startResolver(pod.Netns, w.node)
 	}
 	created, err := inbound.EnsureOutside(pod.Netns)
 	if created {
@@ -93,8 +93,9 @@ func (w *podWatch) nameTarget(pod model.Pod, to inbound.Destination) target {
 	if service, ok := w.node.cfg.FindService(to.Addr()); ok {
 		t.key.Kind, t.key.Destination = model.OutsideService, service.Namespace+"/"+service.Name
 	} else if w.resolver != nil {
-		if names := w.resolver.lookup(to.Addr()); len(names) > 0 {
+		if names, externalName := w.resolver.lookup(to.Addr()); len(names) > 0 {
 			t.key.Kind, t.key.Destination, t.otherHosts = model.OutsideHost, names[len(names)-1], names[:len(names)-1]
+			t.key.ExternalName = externalName
 		}
 	}
 	return t
