@@ -92,7 +92,7 @@ func TestAccessReport(t *testing.T) {
 
 	// A node without Envoy does not know its callers.
 	must(t, c.node.Envoy.Kill())
-	if out, err := runAccessCommand(t, c.node, "--propose"); err == nil || regexp.MustCompile(`(?m)^kubectl`).MatchString(out) || !strings.Contains(out, "# incomplete: ") {
+	if out, err := runAccessCommand(t, c.node, "--propose"); err == nil || regexp.MustCompile(`(?m)^kubectl`).MatchString(out) || !strings.Contains(out, "# the result is incomplete: ") {
 		t.Errorf("without Envoy, --propose returns %v and prints\n%s", err, out)
 	}
 }

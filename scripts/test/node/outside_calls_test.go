@@ -57,6 +57,7 @@ func TestOutsideCalls(t *testing.T) {
 	s.setAddress("api.example.test", "203.0.113.10")
 	t.Run("a hostname", s.checkHostname)
 	t.Run("a CNAME whose address changes", s.checkChangingAddress)
+	t.Run("an ExternalName Service", s.checkExternalName)
 	t.Run("a database over IPv6, and UDP", s.checkOtherProtocols)
 	t.Run("dropped and refused calls", s.checkUnanswered)
 	t.Run("calls in the mesh and to an unlabeled namespace", s.checkServices)
@@ -100,6 +101,28 @@ func (s outsideScene) checkChangingAddress(t *testing.T) {
 		}
 	}
 	wantOutside(t, "cdn", "host assets.example.test 443/tcp 20 0 0")
+}
+
+// checkExternalName checks that a row has the target of a CNAME only if a Service has that target. The world responds to every
+// name with a CNAME to edge.cdn.test.
+func (s outsideScene) checkExternalName(t *testing.T) {
+	p := s.addCaller(t, "aliased")
+	s.Kubectl(t, "-n", shop, "create", "service", "externalname", "edited", "--external-name=next.example.test")
+	s.Kubectl(t, "-n", shop, "create", "service", "externalname", "db", "--external-name=edge.cdn.test")
+	s.setAddress("db.shop.svc.cluster.local", "203.0.113.60")
+	wait.Within(t, readyTimeout, func() string { // until the registrar knows the Services
+		callHost(t, p, "db.shop.svc.cluster.local", "5432")
+		if out, _ := runInspected(t, s.node, "outside -n shop aliased"); !strings.Contains(out, "  edge.cdn.test (Service shop/db)  5432 ") {
+			return out
+		}
+		return ""
+	})
+	awaitInspected(t, s.node, "outside -n shop aliased -o json", 0, `"destination": "db.shop.svc.cluster.local",\s+"externalName": "edge.cdn.test"`)
+	for i, name := range []string{"edited.shop.svc.cluster.local", "api.eu.svc.example.test", "db.shop.example.test"} {
+		s.setAddress(name, fmt.Sprint("203.0.113.", 61+i))
+		callHost(t, p, name, "443")
+		awaitInspected(t, s.node, "outside -n shop aliased", 0, `aliased +`+name+` +443 `)
+	}
 }
 
 func (s outsideScene) checkOtherProtocols(t *testing.T) {
@@ -282,6 +305,22 @@ func (s outsideScene) checkDamagedTable(t *testing.T) {
 	callHost(t, p, "api.example.test", "443")
 	must(t, owner.Kill())
 	wait.Until(t, "the repair", func() bool { return len(readOutside(t).Problems) == 0 })
+}
+
+// While a namespace's pods cannot join, outside and access say so first, instead of reporting a namespace without mesh pods.
+func TestReportsOfWaitingPods(t *testing.T) {
+	c := startControlPlane(t)
+	c.CreateNamespace(t, shop)
+	c.startNode(t)
+	outsideScene{cluster: c}.addCaller(t, "web")
+	awaitInspected(t, c.node, "outside -n shop", 0, "^no mesh pods in the namespace shop")
+
+	c.LabelNamespace(t, shop, annotation.KeyServices, "true") // the node has no container runtime, which adoption needs
+	for _, command := range []string{"outside -n shop", "access -n shop", "access -n shop web"} {
+		awaitInspected(t, c.node, command, 2, "^the result is incomplete: shop/web: pods cannot join the mesh yet, .*no container runtime")
+	}
+	awaitInspected(t, c.node, "access -n shop --propose", 2, "^# the result is incomplete: pods cannot join the mesh yet")
+	awaitInspected(t, c.node, "outside -n other", 0, "^no mesh pods in the namespace other")
 }
 
 // The counting follows the label and the flag in running pods, and survives a restart without counting anything twice.

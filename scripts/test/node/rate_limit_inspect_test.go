@@ -100,7 +100,7 @@ func (s limitScene) checkWatchedLimit(t *testing.T) {
 	totals, counts := []string{`rate limit 8080 each=1`, `rate limit dry run 9090=1000 dry-run`}, []string{`rate limit: 8080 each=1 \(`}
 	for _, c := range callers {
 		totals = append(totals, fmt.Sprintf(`shop/%s shop/watched:\d+ (as \S+ )?%s \S+ %d `, c.name, reason, c.limited.Load()))
-		counts = append(counts, fmt.Sprintf(`ns/shop/sa/%s +allowed +\d+ passed, %d of them limited`, c.name, c.limited.Load()))
+		counts = append(counts, fmt.Sprintf(`ns/shop/sa/%s +allowed +(\d+ passed, )?%d rate limited`, c.name, c.limited.Load()))
 	}
 	text := page.ExtractText(awaitPage(t, startConsole(t, s.node)+"service?all=1&name=shop/watched", totals...))
 	if n := len(regexp.MustCompile(reason+` \S+ \d+ `).FindAllString(text, -1)); n != len(callers) {

@@ -47,8 +47,17 @@ func newOutsideTracker(d *daemon) *outside.Tracker {
 	return t
 }
 
-func newOutsideHandler(t *outside.Tracker) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		process.WriteJSON(w, t.Report(outside.Query{Namespace: r.FormValue("namespace"), SkipOpen: r.FormValue("open") == "false"}))
+// handleOutside adds the pods that wait to join the mesh to the tracker's report, because the tracker does not know them.
+func (d *daemon) handleOutside(w http.ResponseWriter, r *http.Request) {
+	namespace := r.FormValue("namespace")
+	report := d.outside.Report(outside.Query{Namespace: namespace, SkipOpen: r.FormValue("open") == "false"})
+	for service, problems := range d.pods.ExplainWaiting() {
+		for _, problem := range problems {
+			if namespace == "" || service.Namespace == namespace {
+				report.Problems = append(report.Problems, service.Namespace+"/"+service.Name+": "+problem)
+			}
+		}
 	}
+	slices.Sort(report.Problems)
+	process.WriteJSON(w, report)
 }

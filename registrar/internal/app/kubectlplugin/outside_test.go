@@ -58,7 +58,7 @@ func TestOutside(t *testing.T) {
 		{"outside", "echo timeout >&2; exit 1", 2, "incomplete: node3: registrar-c does not respond: timeout"},
 		{"outside", `echo '{"problems": ["no table"]}'; exit 2`, 2, "incomplete: node3: no table"},
 		{"outside wbe", "", 1, `"wbe" in the namespace shop; choose among shop/web`},
-		{"outside payments", older, 2, "cannot tell whether there are calls outside the mesh in the namespace shop incomplete: node3"},
+		{"outside payments", older, 2, "upgrade the mesh cannot tell whether there are calls outside the mesh in the namespace shop"},
 		{"outside --since -1m", "", 1, "write a positive duration"},
 		{"outside -n Shop", "", 1, `-n "Shop": write the name of a namespace`},
 		{top, "", 0, "CALLER DESTINATION PORT OPENED/s UNANSWERED/s " + rates},

@@ -45,6 +45,8 @@ type topOptions struct {
 	output        report.Format
 	// target is the argument. Its err is set if the query lacks it, because it does not have the form of a service.
 	target unknownName
+	// problems are the problems of the nodes in the latest reading.
+	problems []string
 }
 
 func newTopCommand(s process.Streams, c *kubectl.Cluster) *cobra.Command {
@@ -151,6 +153,9 @@ func (o *topOptions) resolveTarget(ctx context.Context, c *kubectl.Cluster, m *t
 		return q, err
 	}
 	q, ok := m.SelectPods(q, s.listRefs())
+	if !ok && len(o.problems) > 0 {
+		return q, report.NewIncompleteError(o.problems, "cannot tell which services lead to "+s.target)
+	}
 	if !ok {
 		return q, fmt.Errorf("no service in the mesh leads to %s: for the calls that it makes, run kubectl portolan top -n %s --by caller", s.target, s.namespace)
 	}
@@ -169,6 +174,10 @@ func (o *topOptions) read(ctx context.Context, c *kubectl.Cluster, round int, m 
 	readings, err := readCluster(ctx, c, round)
 	if err == nil {
 		m.Add(readings)
+	}
+	o.problems = nil
+	for _, r := range readings {
+		o.problems = append(o.problems, r.Problems...)
 	}
 	return err
 }

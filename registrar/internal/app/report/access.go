@@ -140,6 +140,9 @@ func (o *AccessOptions) SelectServices(report audit.Report) (audit.Report, error
 	if len(report.Services) > 0 || o.Service == "" && !o.propose {
 		return report, nil
 	}
+	if len(report.Problems) > 0 {
+		return report, NewIncompleteError(report.Problems, "cannot tell who calls "+cmp.Or(o.Service, "the pods"))
+	}
 	text := "no pod in the mesh"
 	if o.Service != "" {
 		text += fmt.Sprintf(" belongs to the service %q", o.Service)
@@ -150,10 +153,12 @@ func (o *AccessOptions) SelectServices(report audit.Report) (audit.Report, error
 	if len(others) > 0 {
 		text += "; choose among " + status.JoinNames(others)
 	}
-	if len(report.Problems) > 0 {
-		text += "; the result is incomplete: " + status.JoinNames(report.Problems)
-	}
 	return report, errors.New(text)
+}
+
+// NewIncompleteError returns the error of a command that has found nothing, but lacks the reports of some nodes.
+func NewIncompleteError(problems []string, conclusion string) error {
+	return process.ExitError{Status: ExitFailure, Err: errors.New(status.DescribeIncomplete(problems) + conclusion)}
 }
 
 // ValidateNamespace returns an error for a value of -n that is neither empty nor the name of a namespace.

@@ -72,13 +72,14 @@ func (o *ReconnectOptions) Print(w io.Writer, r status.BypassReport) error {
 	})
 	err := o.output.Print(w, r, func(w io.Writer) error { return o.printTable(w, r) })
 	if err == nil && len(r.Problems) > 0 {
-		return process.ExitError{Status: ExitFailure, Err: errors.New(strings.Join(r.Problems, "\n"))}
+		return process.ExitError{Status: ExitFailure, Err: errors.New("some connections may remain")}
 	}
 	return err
 }
 
 func (o *ReconnectOptions) printTable(w io.Writer, r status.BypassReport) error {
 	t := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
+	fmt.Fprint(t, status.DescribeIncomplete(r.Problems))
 	if len(r.Found) > 0 {
 		fmt.Fprintln(t, "POD\tWORKLOAD\tTARGET\tCONNECTIONS")
 	}

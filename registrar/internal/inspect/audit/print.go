@@ -4,11 +4,13 @@ import (
 	"bufio"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
 
 	"github.com/portolan-mesh/portolan/api/access"
+	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/portpair"
 )
@@ -16,16 +18,16 @@ import (
 // Print writes the report as text.
 func (r Report) Print(w io.Writer) error {
 	out := bufio.NewWriter(w)
+	fmt.Fprint(out, status.DescribeIncomplete(r.listProblems()))
 	for i, s := range r.Services {
 		if i > 0 {
 			fmt.Fprintln(out)
 		}
 		s.print(out, r.TrustDomain, r.Time)
 	}
-	if len(r.Services) == 0 {
+	if len(r.Services)+len(r.Problems) == 0 {
 		fmt.Fprintln(out, "no pods in the mesh")
 	}
-	printNotes(out, "incomplete: ", r.Problems)
 	printNotes(out, "warning: ", r.Warnings)
 	return out.Flush()
 }
@@ -43,6 +45,10 @@ func (s Service) print(w io.Writer, trustDomain string, now time.Time) {
 		printNotes(w, "  note: ", []string{s.HostnameRefusal})
 	}
 	for _, p := range s.Ports {
+		if p.Undeclared && len(p.Callers) == 0 {
+			fmt.Fprintf(w, "  note: a rate limit names port %d, which the pods do not declare and nobody has called\n", p.Number)
+			continue
+		}
 		printEntries(w, "port "+portpair.Format(append([]portpair.Pair{{Target: p.Number}}, p.Pairs...)...), except, p.Entries, p.DryRun)
 		for _, l := range p.RateLimits {
 			fmt.Fprintf(w, "    rate limit: %s (%s)\n", l, l.Origin)
@@ -54,8 +60,7 @@ func (s Service) print(w io.Writer, trustDomain string, now time.Time) {
 	for _, u := range s.Unlisted {
 		fmt.Fprintf(w, "  port not recorded: %s, %d refused\n", status.SanitizeLine(u.Caller.Format(trustDomain)), u.Refused)
 	}
-	printNotes(w, "  incomplete: ", s.Problems)
-	printNotes(w, "  note: ", s.describeLatePod())
+	printNotes(w, "  note: ", s.describeLatePod("at "+formatTime(s.NewestPod)))
 }
 
 func (p Port) printCallers(w io.Writer, except, trustDomain string, now time.Time) {
@@ -67,6 +72,9 @@ func (p Port) printCallers(w io.Writer, except, trustDomain string, now time.Tim
 	var table strings.Builder
 	columns := tabwriter.NewWriter(&table, 0, 4, 2, ' ', 0)
 	for _, seen := range p.Callers {
+		if !slices.ContainsFunc(p.RateLimits, func(l annotation.RateLimit) bool { return l.DryRun }) {
+			seen.WouldBeLimited = 0 // Envoy's counter outlives the dry run
+		}
 		verdict := string(seen.Verdict)
 		if seen.Verdict != Refused && !seen.IsPlaintext() {
 			verdict += except
@@ -118,11 +126,11 @@ func (s Seen) FormatCaller(trustDomain string) string {
 
 func (s Seen) formatCounts(now time.Time) string {
 	var parts []string
-	if s.Passed > 0 {
-		parts = append(parts, fmt.Sprintf("%d passed", s.Passed))
+	if s.Passed > s.Limited {
+		parts = append(parts, fmt.Sprintf("%d passed", s.Passed-s.Limited))
 	}
 	if s.Limited > 0 {
-		parts = append(parts, fmt.Sprintf("%d of them limited", s.Limited))
+		parts = append(parts, fmt.Sprintf("%d rate limited", s.Limited))
 	}
 	if s.WouldBeLimited > 0 {
 		parts = append(parts, fmt.Sprintf("%d would be limited", s.WouldBeLimited))

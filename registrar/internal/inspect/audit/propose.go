@@ -26,6 +26,8 @@ type Proposal struct {
 	Key     string `json:"key,omitempty"`
 	Value   string `json:"value,omitempty"`
 	Command string `json:"command,omitempty"`
+	// ClosedPorts are the known ports that admit callers now, and that the rule closes.
+	ClosedPorts []uint16 `json:"closedPorts,omitempty"`
 	// Problems say why the rule is missing, why it could refuse a caller that got through, or which closed path it opens.
 	Problems []string `json:"problems,omitempty"`
 	// Warnings are for the person who reviews the rule.
@@ -99,6 +101,9 @@ func (d *draft) addCommand(kubectlFlags []string) {
 	}
 	for _, p := range d.ports {
 		p.compareWithEnforced(d.rule.Find(p.Number))
+		if !p.Undeclared && hasCallers(p.Entries) && !hasCallers(access.Rule{d.rule.Find(p.Number)}) {
+			d.ClosedPorts = append(d.ClosedPorts, p.Number)
+		}
 	}
 	d.Key, d.Value = annotation.KeyAllowPrefix+d.Service, d.rule.String()
 	d.Command = JoinForShell(slices.Concat([]string{"kubectl"}, kubectlFlags, []string{"annotate", "namespace", d.Namespace, "--overwrite", d.Key + "=" + d.Value}))
@@ -119,23 +124,23 @@ func namesOneCaller(word string, caller access.Caller, trustDomain string) bool 
 	return !c.AllowsEveryIdentity() && len(c.Identities)+len(c.Ranges) == 1 && c.Allows(caller, trustDomain)
 }
 
-// listGaps says why a service may have had more callers.
+// listGaps says why a service may have had more callers. The texts have no times, so that services can share them.
 func (r Report) listGaps(s Service, now time.Time) (warnings []string) {
-	switch observed := now.Sub(s.Since); {
+	switch {
 	case !r.cutoff.IsZero() && s.Since.Equal(r.cutoff):
 		warnings = append(warnings, "--since omits the earlier callers, and the rule refuses them")
-	case observed < Window-5*time.Minute: // the margin allows for the time that it took to query the nodes, and for their clocks
-		warnings = append(warnings, fmt.Sprintf("calls are known for at most %s, because an Envoy started recently", max(observed, 0).Round(time.Second)))
+	case now.Sub(s.Since) < Window-5*time.Minute: // the margin allows for the time that it took to query the nodes, and for their clocks
+		warnings = append(warnings, "less than an hour of calls is known, because an Envoy started recently")
 	}
-	return append(warnings, s.describeLatePod()...)
+	return append(warnings, s.describeLatePod("recently")...)
 }
 
 // describeLatePod returns a warning if a pod was not observed during the whole period of the report.
-func (s Service) describeLatePod() []string {
+func (s Service) describeLatePod(when string) []string {
 	if !s.NewestPod.After(s.Since) {
 		return nil
 	}
-	return []string{"a pod joined the mesh at " + formatTime(s.NewestPod) + "; its earlier plaintext clients are missing, as are those of any pod that it replaced"}
+	return []string{"a pod joined the mesh " + when + "; its earlier plaintext clients are missing, as are those of any pod that it replaced"}
 }
 
 // listSharedAccounts warns of each default ServiceAccount that a service's proposal admits.

@@ -6,31 +6,32 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"time"
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 )
 
-const dryRunHint = `# To try a rule first, replace "allow." with "dry-run." in its key.`
-
-// PrintProposals writes the proposals as a shell script. The command of a proposal with problems is commented out.
+// PrintProposals writes the proposals as a shell script. The command of a proposal with problems is commented out. So are the
+// dry runs, because users pipe the script into a shell to enforce the rules.
 func PrintProposals(w io.Writer, proposals []Proposal) error {
 	out := bufio.NewWriter(w)
-	for _, p := range proposals {
-		p.printComments(out)
-		switch {
-		case p.Command == "":
-		case len(p.Problems) > 0:
-			printNotes(out, "# ", []string{p.Command})
-		default:
-			fmt.Fprintln(out, p.Command)
+	printComments(out, proposals)
+	if ready := slices.DeleteFunc(slices.Clone(proposals), func(p Proposal) bool { return !p.isReady() }); len(ready) > 0 {
+		fmt.Fprintln(out, "\n# First try the rules. A dry run refuses nobody:")
+		for _, p := range ready {
+			printNotes(out, "#   ", []string{strings.Replace(p.Command, p.Key+"=", annotation.KeyDryRunPrefix+p.Service+"=", 1)})
 		}
-		fmt.Fprintln(out)
+		fmt.Fprintln(out, "\n# Then enforce them:")
 	}
-	if slices.ContainsFunc(proposals, Proposal.hasRule) {
-		fmt.Fprintln(out, dryRunHint)
-		fmt.Fprintln(out, "# To print the rules as Namespace YAML, add -o manifest.")
+	for _, p := range proposals {
+		if p.isReady() {
+			fmt.Fprintln(out, p.Command)
+		} else if p.hasRule() {
+			printNotes(out, "# ", []string{p.Command})
+		}
 	}
 	return out.Flush()
 }
@@ -39,9 +40,10 @@ func PrintProposals(w io.Writer, proposals []Proposal) error {
 // with problems is commented out.
 func PrintManifests(w io.Writer, proposals []Proposal) error {
 	out := bufio.NewWriter(w)
+	printComments(out, proposals)
 	if slices.ContainsFunc(proposals, Proposal.hasRule) {
 		fmt.Fprintln(out, "# Copy these annotations into your Namespace's manifest. Applying this file alone can remove its other labels and annotations.")
-		fmt.Fprintln(out, dryRunHint)
+		fmt.Fprintln(out, `# First try the rules: replace "allow." with "dry-run." in their keys.`)
 	}
 	separator := ""
 	for len(proposals) > 0 {
@@ -68,36 +70,61 @@ func PrintManifests(w io.Writer, proposals []Proposal) error {
 
 // printAnnotation writes the rule as a folded scalar with one entry per line, which YAML joins to Value again.
 func (p Proposal) printAnnotation(w io.Writer) {
-	var text strings.Builder
-	p.printComments(&text)
-	if p.hasRule() {
-		prefix := ""
-		if !p.isReady() {
-			prefix = "# "
-		}
-		fmt.Fprintf(&text, "%s%s: >-\n", prefix, p.Key)
-		printNotes(&text, prefix+"  ", strings.SplitAfter(p.Value, "; "))
+	prefix := "    "
+	if !p.isReady() {
+		prefix += "# "
 	}
-	for line := range strings.Lines(text.String()) {
-		fmt.Fprint(w, "    ", line)
+	if p.hasRule() {
+		fmt.Fprintf(w, "%s%s: >-\n", prefix, p.Key)
+		printNotes(w, prefix+"  ", strings.SplitAfter(p.Value, "; "))
 	}
 }
 
-// printComments writes what the proposal's reviewer must know. Shell scripts and YAML have the same syntax for comments.
-func (p Proposal) printComments(w io.Writer) {
-	summary := "admits the callers that were allowed since "
-	switch {
-	case !p.hasRule() && len(p.Problems) == 0:
-		summary = "no rule, because no caller was allowed since "
-	case !p.hasRule():
-		summary = "no rule for the calls since "
+// printComments writes what the proposals' reviewer must know. Shell scripts and YAML have the same syntax for comments.
+func printComments(w io.Writer, proposals []Proposal) {
+	for line := range strings.Lines(status.DescribeIncomplete(groupNotes(proposals, func(p Proposal) []string { return p.Problems }))) {
+		fmt.Fprint(w, "# ", line)
 	}
-	printNotes(w, "# ", []string{p.Namespace + "/" + p.Service + ": " + summary + formatTime(p.Since) + "."})
+	var since time.Time
+	for _, p := range proposals {
+		since = pickLater(since, p.Since)
+	}
+	fmt.Fprintf(w, "# Proposals for the callers that were allowed since %s.\n", formatTime(since))
+	printNotes(w, "# ", groupNotes(proposals, Proposal.listEffects))
+	printNotes(w, "# warning: ", groupNotes(proposals, func(p Proposal) []string { return p.Warnings }))
+}
+
+// groupNotes returns each of the proposals' notes once. A note starts with its services, unless it applies to all.
+func groupNotes(proposals []Proposal, listNotes func(Proposal) []string) (notes []string) {
+	services := map[string][]string{}
+	for _, p := range proposals {
+		for _, note := range listNotes(p) {
+			if services[note] == nil {
+				notes = append(notes, note)
+			}
+			services[note] = append(services[note], p.Namespace+"/"+p.Service)
+		}
+	}
+	for i, note := range notes {
+		if names := slices.Compact(services[note]); len(names) < len(proposals) {
+			notes[i] = strings.Join(names, ", ") + ": " + note
+		}
+	}
+	return notes
+}
+
+// listEffects says what a proposal does besides admitting the service's callers.
+func (p Proposal) listEffects() (notes []string) {
+	if !p.hasRule() && len(p.Problems) == 0 {
+		notes = append(notes, "no rule, because no caller was allowed")
+	}
 	if len(p.Parents) > 0 {
-		printNotes(w, "# ", []string{"Routes lead here from " + status.JoinNames(p.Parents) + ", so the rule follows that proposal."})
+		notes = append(notes, "routes lead here from "+status.JoinNames(p.Parents)+", so the rule follows that proposal")
 	}
-	printNotes(w, "# warning: ", p.Warnings)
-	printNotes(w, "# incomplete: ", p.Problems)
+	if len(p.ClosedPorts) > 0 {
+		notes = append(notes, "closes these ports, which had no callers: "+strings.ReplaceAll(strings.Trim(fmt.Sprint(p.ClosedPorts), "[]"), " ", ", "))
+	}
+	return notes
 }
 
 func (p Proposal) hasRule() bool { return p.Key != "" }

@@ -46,8 +46,17 @@ func (r Report) HasPlaintext() bool {
 }
 
 // IsComplete reports whether no caller is known to be missing.
-func (r Report) IsComplete() bool {
-	return len(r.Problems) == 0 && !slices.ContainsFunc(r.Services, func(s Service) bool { return len(s.Problems) > 0 })
+func (r Report) IsComplete() bool { return len(r.listProblems()) == 0 }
+
+// listProblems returns the problems of the report and of its services.
+func (r Report) listProblems() []string {
+	problems := slices.Clone(r.Problems)
+	for _, s := range r.Services {
+		for _, problem := range sortDistinct(s.Problems) {
+			problems = append(problems, s.String()+": "+problem)
+		}
+	}
+	return problems
 }
 
 // Service is the group of pods to which a Namespace's key for one service applies.
@@ -99,6 +108,8 @@ type Port struct {
 	DryRun  []access.Entry `json:"dryRun,omitempty"`
 	// RateLimits are the distinct entries of the pods' rate limits, including dry runs.
 	RateLimits annotation.RateLimits `json:"rateLimits,omitempty"`
+	// Undeclared is set if a pod has a rate limit for the port, but does not declare it, and no rule or Service names it.
+	Undeclared bool `json:"undeclared,omitempty"`
 	// IsTCP is set if a pod declares the port as tcp although it has request entries, which the mesh then cannot apply.
 	IsTCP bool `json:"isTCP,omitempty"`
 	// Callers has the identities in order, and then the addresses of plaintext clients.

@@ -38,6 +38,7 @@ func (c *Access) Collect(ctx context.Context, namespace string) audit.Report {
 		facts.Pods[i].HostnameRefusal = c.src.describeHostnameRefusal(p.Pod)
 		facts.Pods[i].Pairs = portpair.ConvertForwards(c.src.Kube.ListForwards(p.Addresses))
 	}
+	facts.Waiting = c.src.Pods.ExplainWaiting()
 	c.addUncarried(facts.Pods)
 	c.addKeyChoices(facts.Pods)
 	report := facts.BuildReport(namespace)

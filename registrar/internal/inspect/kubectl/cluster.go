@@ -130,7 +130,7 @@ func (c *Cluster) Ask(ctx context.Context, node string, command ...string) (stri
 // AskPod is like Ask, but takes the name of a registrar pod.
 func (c *Cluster) AskPod(ctx context.Context, pod string, command ...string) (string, error) {
 	timeout := cmp.Or(c.Timeout, defaultTimeout)
-	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("no response within %s: %w", timeout, model.Fix("kubectl -n "+c.Namespace+" describe pod "+pod)))
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("no response within %s: %w", timeout, model.Fix("raise --request-timeout, or see kubectl -n "+c.Namespace+" describe pod "+pod)))
 	defer cancel()
 	return c.Output(ctx, append([]string{"exec", "-n", c.Namespace, pod, "-c", "registrar", "--", "registrar"}, command...)...)
 }

@@ -63,7 +63,7 @@ esac`)
 func TestTimeout(t *testing.T) {
 	c := newCluster(t, "exec sleep 1000")
 	c.Timeout = time.Millisecond
-	if _, err := c.AskPod(t.Context(), "registrar-a", "status"); err == nil || err.Error() != "no response within 1ms: kubectl -n mesh describe pod registrar-a" {
+	if _, err := c.AskPod(t.Context(), "registrar-a", "status"); err == nil || err.Error() != "no response within 1ms: raise --request-timeout, or see kubectl -n mesh describe pod registrar-a" {
 		t.Errorf("got %v", err)
 	}
 }

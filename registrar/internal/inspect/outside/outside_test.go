@@ -108,10 +108,10 @@ func TestPrintNotes(t *testing.T) {
 		{shop, model.OutsideReport{}, "no mesh pods in the namespace shop: "},
 		{Query{}, model.OutsideReport{}, "no mesh pods: "},
 		{Query{Namespace: "shop", Since: time.Minute}, model.OutsideReport{Pods: 2}, "found no calls outside the mesh from 2 mesh pods in the namespace shop within 1m0s; DNS lookups are not counted"},
-		{shop, model.OutsideReport{Disabled: true}, "cannot tell whether there are calls outside the mesh in the namespace shop\n\nincomplete: " + disabledProblem},
+		{shop, model.OutsideReport{Disabled: true}, "the result is incomplete: " + disabledProblem + "\ncannot tell whether there are calls outside the mesh in the namespace shop\n"},
 		{shop, model.OutsideReport{Pods: 1, Time: at(0), Since: at(5 * time.Minute)}, "\nearlier calls may be missing: a registrar started 5m ago"},
 		{shop, model.OutsideReport{Calls: newReport().Calls}, "\nno mesh pods: these calls are from pods that were deleted"},
-		{shop, model.OutsideReport{Problems: []string{hostile}}, "\nincomplete: a b?[2J\n"},
+		{shop, model.OutsideReport{Problems: []string{hostile}}, "the result is incomplete: a b?[2J\n"},
 		{Query{}, model.OutsideReport{Calls: []model.OutsideCalls{{OutsideKey: model.OutsideKey{Namespace: hostile, Caller: hostile, Destination: hostile}}}}, "\na b?[2J    a b?[2J  a b?[2J  "},
 	} {
 		if got := printReport(t, tt.q, tt.r); !strings.Contains(got, tt.want) {

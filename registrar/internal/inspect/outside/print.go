@@ -28,6 +28,7 @@ func (q Query) Print(w io.Writer, r model.OutsideReport) error {
 		}
 		fmt.Fprintf(t, "%s\t%s\t%s\t%8s\t%10s\t%4s\t%s\n", status.SanitizeLine(caller), destination, port, opened, unanswered, open, lastSeen)
 	}
+	fmt.Fprint(t, status.DescribeIncomplete(ListProblems(r)))
 	if len(calls) == 0 {
 		fmt.Fprintln(t, q.DescribeEmpty(r))
 	} else {
@@ -102,9 +103,6 @@ func listNotes(r model.OutsideReport) []string {
 	}
 	if r.Pods == 0 && len(r.Calls) > 0 && len(r.Problems) == 0 {
 		notes = append(notes, "no mesh pods: these calls are from pods that were deleted or have left the mesh")
-	}
-	for _, problem := range ListProblems(r) {
-		notes = append(notes, "incomplete: "+problem)
 	}
 	return notes
 }

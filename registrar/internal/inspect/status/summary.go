@@ -178,10 +178,11 @@ func (c Cluster) printServicesPort(w io.Writer) {
 }
 
 func (t Totals) print(w io.Writer) {
-	fmt.Fprintf(w, "%d of %s ready\n", t.Ready, FormatCount(t.Nodes, "node"))
 	if t.Unknown == t.Nodes {
+		fmt.Fprint(w, DescribeIncomplete([]string{"no node can be queried"}))
 		return
 	}
+	fmt.Fprintf(w, "%d of %s ready\n", t.Ready, FormatCount(t.Nodes, "node"))
 	text := fmt.Sprintf("%s in the mesh, %s, %s carried", FormatCount(t.Pods, "pod"), FormatCount(t.Services, "service"), FormatCount(t.KubeServices, "Kubernetes Service"))
 	if t.Unknown > 0 {
 		text += ", not counting " + FormatCount(t.Unknown, "unknown node")

@@ -46,6 +46,17 @@ func JoinNames(names []string) string {
 	return names[0]
 }
 
+// DescribeIncomplete returns the lines with which a command starts if problems hide a part of its result, or "" without problems.
+func DescribeIncomplete(problems []string) string {
+	var text strings.Builder
+	prefix := "the result is incomplete: "
+	for _, problem := range problems {
+		text.WriteString(prefix + SanitizeLine(problem) + "\n")
+		prefix = "  and "
+	}
+	return text.String()
+}
+
 // PrintJSON writes doc as indented JSON.
 func PrintJSON(w io.Writer, doc any) error {
 	enc := json.NewEncoder(w)

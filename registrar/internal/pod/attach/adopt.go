@@ -118,6 +118,7 @@ func (m *Manager) adoptCandidate(ctx context.Context, c candidate) bool {
 	if isRemovalPending(ctx) {
 		return true
 	}
+	m.missed.recordAdoption(d.Pod.UID, err)
 	if err != nil {
 		m.log.Warn("running pod is not adopted yet", "attachment", key.String(), "pod", d.Pod.Name, "error", err)
 		return false

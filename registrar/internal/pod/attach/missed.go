@@ -2,7 +2,9 @@ package attach
 
 import (
 	"context"
+	"errors"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -28,9 +30,11 @@ type missedPods struct {
 	// adoptionWanted wakes Manager.Run when a running pod opts in.
 	adoptionWanted chan struct{}
 
-	// mu guards uids, which are the pods' object UIDs.
+	// mu guards the rest. uids are the pods' object UIDs.
 	mu   sync.Mutex
 	uids map[string]bool
+	// uncertified has the UIDs of the pods whose last adoption failed for lack of a certificate.
+	uncertified map[string]bool
 }
 
 // adoptFunc attaches a running sandbox. It returns false if a retry is needed.
@@ -151,6 +155,24 @@ func (p *missedPods) set(left []model.Workload) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.uids = missed
+	maps.DeleteFunc(p.uncertified, func(uid string, _ bool) bool { return !missed[uid] })
+}
+
+// recordAdoption remembers whether an adoption has failed for lack of a certificate.
+func (p *missedPods) recordAdoption(uid string, err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if _, ok := errors.AsType[certificateError](err); ok {
+		p.uncertified[uid] = true
+	} else {
+		delete(p.uncertified, uid)
+	}
+}
+
+func (p *missedPods) isUncertified(uid string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.uncertified[uid]
 }
 
 func (p *missedPods) count() int {

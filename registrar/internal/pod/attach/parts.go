@@ -75,7 +75,8 @@ func newParts(cfg Config, pods *table, tracker *problems.Tracker, stopping <-cha
 		strayFree: map[model.AttachmentKey]bool{},
 	}
 	p.missed = &missedPods{
-		admitter: p.admitter, prerequisites: p.prerequisites, problems: tracker,
+		uncertified: map[string]bool{},
+		admitter:    p.admitter, prerequisites: p.prerequisites, problems: tracker,
 		sandboxes: cfg.Sandboxes, log: cfg.Log, adoptionWanted: make(chan struct{}, 1),
 	}
 	return p

@@ -26,6 +26,8 @@ type Facts struct {
 	Now, Since time.Time
 	// Pods has each network namespace once.
 	Pods []Pod
+	// Waiting says why pods that should be in the mesh are not, by their service.
+	Waiting map[model.ServiceKey][]string
 	// Calls is nil if Envoy did not respond.
 	Calls metrics.InboundCounts
 	// LastCalls dates the counters in Calls.
@@ -94,6 +96,9 @@ func (f Facts) BuildReport(namespace string) audit.Report {
 	parts := f.describeUnlisted()
 	for _, p := range f.Pods {
 		parts = append(parts, f.describePod(p))
+	}
+	for key, problems := range f.Waiting {
+		parts = append(parts, audit.Service{Namespace: key.Namespace, Name: key.Name, Since: f.Since, Problems: problems})
 	}
 	for _, o := range f.listObservations() {
 		seen := audit.Port{Number: o.port, Callers: []audit.Seen{o.Seen}}
@@ -167,7 +172,8 @@ func (f Facts) describePod(p Pod) audit.Service {
 		s.Ports = append(s.Ports, audit.Port{Number: number, IsTCP: slices.Contains(raw, number)})
 	}
 	for _, l := range p.Access.Limits {
-		s.Ports = append(s.Ports, audit.Port{Number: l.Port, RateLimits: annotation.RateLimits{l}})
+		isKnown := slices.Contains(listKnownPorts(p.Pod), l.Port) || slices.ContainsFunc(p.Pairs, func(pair portpair.Pair) bool { return pair.Target == l.Port })
+		s.Ports = append(s.Ports, audit.Port{Number: l.Port, RateLimits: annotation.RateLimits{l}, Undeclared: !isKnown})
 	}
 	for _, pair := range p.Pairs {
 		s.Ports = append(s.Ports, audit.Port{Number: pair.Target, Pairs: []portpair.Pair{pair}})

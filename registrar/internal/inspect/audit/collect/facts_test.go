@@ -170,6 +170,9 @@ shop/payments, calls since 2026-01-02 11:00:00 UTC
 	rolling := newFacts("node2", full, newPod(t, "new", "8080=ns/shop/sa/a; *=mesh", ""), unknown)
 	rolling.Since, rolling.Calls[callFrom("a", "8080")] = noon().Add(-time.Minute), metrics.InboundCount{Passed: 2}
 	wantText(t, audit.Merge(left.BuildReport(""), rolling.BuildReport(""), audit.Report{Node: "node3", Problems: []string{"down"}, Warnings: []string{"busy"}}), `
+the result is incomplete: node3: down
+  and shop/payments: pod full has had more plaintext clients than it can record; a new pod starts with an empty list
+  and shop/payments: the plaintext clients of pod unknown cannot be read: no table
 shop/payments, calls since 2026-01-02 11:59:00 UTC
   port 8080: *=mesh (inbound.aether.io/allow on the pod)
     on other pods: 8080=ns/shop/sa/a (inbound.aether.io/allow on the pod)
@@ -178,9 +181,6 @@ shop/payments, calls since 2026-01-02 11:59:00 UTC
   port 9090: *=mesh (inbound.aether.io/allow on the pod)
     ns/shop/sa/a  allowed  1 passed
   other ports: *=mesh (inbound.aether.io/allow on the pod)
-  incomplete: pod full has had more plaintext clients than it can record; a new pod starts with an empty list
-  incomplete: the plaintext clients of pod unknown cannot be read: no table
-incomplete: node3: down
 warning: node3: busy
 `)
 }

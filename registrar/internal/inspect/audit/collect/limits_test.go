@@ -36,8 +36,8 @@ func TestRateLimits(t *testing.T) {
 	const want = `
     rate limit: 8080=5 (endpoint.aether.io/rate-limit on the pod)
     rate limit: 8080 each=1 dry-run (endpoint.aether.io/rate-limit on the pod)
-    ns/shop/sa/web  allowed  10 passed, 8 of them limited, 6 would be limited, last seen <2m ago
-  port 9090`
+    ns/shop/sa/web  allowed  2 passed, 8 rate limited, 6 would be limited, last seen <2m ago
+  note: a rate limit names port 9090,`
 	if !strings.Contains(text.String(), want) {
 		t.Errorf("got\n%s", text.String())
 	}
@@ -49,4 +49,23 @@ func TestRateLimits(t *testing.T) {
 	if got := merged.Services[0].Ports[0].Callers[0]; got.Limited+got.WouldBeLimited > 0 {
 		t.Errorf("after the cutoff, the caller has %+v", got)
 	}
+}
+
+// Envoy's counters outlive a dry run, but its excess is no longer shown. A limit on a port that the pod does not declare is
+// listed as a port only if that port has callers.
+func TestStaleRateLimits(t *testing.T) {
+	t.Parallel()
+	p := newPod(t, "payments-1", "", "")
+	p.Access.Limits, _ = annotation.ResolveRateLimits(annotation.AccessSource{Pod: map[string]string{annotation.KeyRateLimit: "80=5; 9090=7"}}, nil)
+	f := newFacts("node", p)
+	f.Calls[callFrom("web", "9090")] = metrics.InboundCount{Passed: 4, WouldBeLimited: 3}
+	wantText(t, f.BuildReport(""), `
+shop/payments, calls since 2026-01-02 11:00:00 UTC
+  note: a rate limit names port 80, which the pods do not declare and nobody has called
+  port 8080: *=anyone (the default)
+  port 9090: *=anyone (the default)
+    rate limit: 9090=7 (endpoint.aether.io/rate-limit on the pod)
+    ns/shop/sa/web  allowed  4 passed
+  other ports: *=anyone (the default)
+`)
 }

@@ -128,8 +128,8 @@ func TestProposeForUnknownBackends(t *testing.T) {
 	parent.Services[0].Problems = []string{"a list is full"}
 	got := formatScript(t, audit.Merge(parent, c.read(t, "beta")).Propose(noon()))
 	for _, want := range []string{
-		"the backend empty, which has no known pod", "the mirror legacy, whose endpoints outside the mesh", "# Routes lead here from shop/payments",
-		"# incomplete: this depends on the incomplete proposal for shop/payments\n# kubectl annotate namespace beta",
+		"the backend empty, which has no known pod", "the mirror legacy, whose endpoints outside the mesh", "# beta/canary: routes lead here from shop/payments",
+		"incomplete: beta/canary: this depends on the incomplete proposal for shop/payments\n", "\n# kubectl annotate namespace beta",
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("the script lacks %q:\n%s", want, got)

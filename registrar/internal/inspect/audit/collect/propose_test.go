@@ -53,19 +53,19 @@ func TestPropose(t *testing.T) {
 	r := f.BuildReport("")
 
 	const key = "allow.inbound.aether.io/payments=5432=ns/shop/sa/db; 8080=ns/shop/sa/a ns/shop/sa/revoked 10.1.0.7/32; 9100=fd00::7/128; *=none"
-	want := `# shop/idle: no rule, because no caller was allowed since 2026-01-02 11:55:00 UTC.
-# warning: calls are known for at most 5m0s, because an Envoy started recently
+	want := `# Proposals for the callers that were allowed since 2026-01-02 11:55:00 UTC.
+# shop/idle: no rule, because no caller was allowed
+# warning: less than an hour of calls is known, because an Envoy started recently
+# warning: shop/payments: a pod joined the mesh recently; its earlier plaintext clients are missing, as are those of any pod that it replaced
+# warning: shop/payments: this admits callers that were allowed earlier and that the current rule refuses: ns/shop/sa/revoked on port 8080
+# warning: shop/payments: these pods call in plaintext, and get new addresses when they are replaced: ops/scraper (10.1.0.7); bring their calls into the mesh, or admit the pod range
+# warning: shop/payments: these addresses call in plaintext: fd00::7; if they can change, admit their range
 
-# shop/payments: admits the callers that were allowed since 2026-01-02 11:55:00 UTC.
-# warning: calls are known for at most 5m0s, because an Envoy started recently
-# warning: a pod joined the mesh at 2026-01-02 11:59:00 UTC; its earlier plaintext clients are missing, as are those of any pod that it replaced
-# warning: this admits callers that were allowed earlier and that the current rule refuses: ns/shop/sa/revoked on port 8080
-# warning: these pods call in plaintext, and get new addresses when they are replaced: ops/scraper (10.1.0.7); bring their calls into the mesh, or admit the pod range
-# warning: these addresses call in plaintext: fd00::7; if they can change, admit their range
+# First try the rules. A dry run refuses nobody:
+#   kubectl annotate namespace shop --overwrite '` + strings.Replace(key, "allow.", "dry-run.", 1) + `'
+
+# Then enforce them:
 kubectl annotate namespace shop --overwrite '` + key + `'
-
-# To try a rule first, replace "allow." with "dry-run." in its key.
-# To print the rules as Namespace YAML, add -o manifest.
 `
 	if diff := cmp.Diff(want, formatScript(t, r.Propose(noon()))); diff != "" {
 		t.Error(diff)
@@ -73,6 +73,31 @@ kubectl annotate namespace shop --overwrite '` + key + `'
 	const flag = `--context=it's $HOME; *`
 	if diff := cmp.Diff(flag+"\nannotate\nnamespace\nshop\n--overwrite\n"+key+"\n", runScript(t, r.Propose(noon(), flag))); diff != "" {
 		t.Error(diff)
+	}
+}
+
+// A warning is printed once for all its services, and the script names the declared ports that are open now and that a rule closes.
+func TestProposeForSeveralServices(t *testing.T) {
+	t.Parallel()
+	f := newFacts("node1")
+	for i, name := range []string{"a", "b", "c"} {
+		p := newPod(t, name, "7070=none; *=anyone", "")
+		p.Service.Name = name
+		p.Since = noon().Add(-time.Duration(i+1) * time.Minute)
+		p.Services.ContainerPorts = []uint16{7070, 9090, 9100}[:i+1]
+		f.Pods = append(f.Pods, p)
+		call := callFrom("web", "8080")
+		call.DestinationService = name
+		f.Calls[call] = metrics.InboundCount{Passed: 1}
+	}
+	const want = `# Proposals for the callers that were allowed since 2026-01-02 11:00:00 UTC.
+# shop/b: closes these ports, which had no callers: 9090
+# shop/c: closes these ports, which had no callers: 9090, 9100
+# warning: a pod joined the mesh recently; its earlier plaintext clients are missing, as are those of any pod that it replaced
+
+# First try`
+	if got := formatScript(t, f.BuildReport("").Propose(noon())); !strings.HasPrefix(got, want) {
+		t.Errorf("got\n%s", got)
 	}
 }
 

@@ -64,6 +64,7 @@ func TestReportTrials(t *testing.T) {
 	f.Open, _ = r.ListOpen(noon())
 	f.Limits = fillTable(resource.DryRunSeries, model.ServiceKey{Namespace: "shop"})
 	wantText(t, f.BuildReport(""), `
+the result is incomplete: Envoy has too many counters for the dry runs with paths of namespace shop to count new results; it drops a counter after one to two hours without a call
 shop/payments, calls since 2026-01-02 11:00:00 UTC
   port 8080: *=anyone (the default)
     dry run: 8080=mesh; 8080 /admin=ns/shop/sa/cli (inbound.aether.io/dry-run on the pod)
@@ -82,7 +83,6 @@ shop/payments, calls since 2026-01-02 11:00:00 UTC
       dry run of 8080 /admin: 0 would pass, 1 would be refused
       dry run of ambiguous requests: 0 would pass, 1 would be refused
   other ports: *=anyone (the default)
-incomplete: Envoy has too many counters for the dry runs with paths of namespace shop to count new results; it drops a counter after one to two hours without a call
 `)
 	wantSeries(t, NewMeter(), f,
 		"access_would_refuse port=8080 protocol=http source_service=stream via=mesh 1",
