@@ -33,7 +33,7 @@ func TestClusterConsole(t *testing.T) {
 		c.sendRequests(t, &callers[i], "-n", "20", "http://tea."+namespace+".aether.internal/")
 	}
 	await("service?name="+namespace+"/tea", fmt.Sprintf(`console/shop console/tea:8080 [0-9.]+/s 0 [0-9. ms]*\b%d Explain`, 20*nodes))
-	await("explain?caller=console/shop&service=console/tea&port=8080", `kubectl portolan explain console/\S+ tea.console.aether.internal:8080 at \S+ reaches `)
+	await("explain?caller=console/shop&service=console/tea&port=8080", `kubectl portolan explain console/\S+ tea.console.aether.internal:8080 reaches `)
 	await("checks", `Checks: (healthy|warning|failing) .* node1 \S+ .* node2 \S+ .* Nodes .* node1 [0-9:]+ none node2 [0-9:]+ none`)
 	await("service?name="+namespace+"/silent", `down console/silent:9099 no ready pod .* console/silent node2 [0-9.]+ 9099 unhealthy`)
 }

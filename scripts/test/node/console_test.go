@@ -39,7 +39,7 @@ func TestConsole(t *testing.T) {
 		if link == nil {
 			t.Fatalf("the edge to port %s has no link to its explanation:\n%s", port, body)
 		}
-		awaitPage(t, url+html.UnescapeString(link[1]), `registrar explain default/client payments.aether.internal:`+port+` at \S+ fails `)
+		awaitPage(t, url+html.UnescapeString(link[1]), `registrar explain default/client payments.aether.internal:`+port+` fails `)
 	}
 }
 
