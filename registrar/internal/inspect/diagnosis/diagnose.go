@@ -19,16 +19,16 @@ const (
 
 // Diagnose returns a row for each port and cause, in the order in which to show them.
 func Diagnose(e Evidence) []Row {
-	t := table{causes: map[Port][]*entry{}, entries: map[entryKey]*entry{}, flows: map[Port][]Flow{}, backends: map[Port][]Backend{}}
+	t := table{causes: map[Port][]*entry{}, entries: map[entryKey]*entry{}, flows: map[Port][]*Flow{}, backends: map[Port][]Backend{}}
 	for _, b := range e.Backends {
 		t.backends[b.Port] = append(t.backends[b.Port], b)
 	}
 	for _, c := range e.Causes {
 		t.addCause(c)
 	}
-	for _, f := range e.Flows {
+	for i, f := range e.Flows {
 		port := Port{f.Service, f.Port}
-		t.flows[port] = append(t.flows[port], f)
+		t.flows[port] = append(t.flows[port], &e.Flows[i])
 	}
 	for _, port := range slices.SortedFunc(maps.Keys(t.flows), func(a, b Port) int { return cmp.Compare(a.String(), b.String()) }) {
 		t.addPort(port)
@@ -49,7 +49,7 @@ type table struct {
 	order   []*entry
 	// causes holds the entries that have a Cause.
 	causes   map[Port][]*entry
-	flows    map[Port][]Flow
+	flows    map[Port][]*Flow
 	backends map[Port][]Backend
 }
 
@@ -68,8 +68,10 @@ type entry struct {
 	served map[string]uint64
 	// unjudged counts each caller's affected calls whose severity depends on the numbers.
 	unjudged map[string]uint64
-	// isOutage is set if the application has failed all of the port's newest calls.
-	isOutage bool
+	// isMainCause is set for the largest cause at a port that loses most of its calls, or all of its newest calls.
+	isMainCause bool
+	// hasPeer is set if a peer got some of the affected calls. Its settings are unknown.
+	hasPeer bool
 }
 
 func (t *table) ensure(key entryKey) *entry {
@@ -104,34 +106,76 @@ func (t *table) addCause(c Cause) {
 // addPort adds the flows of one port to the entries that they affect.
 func (t *table) addPort(port Port) {
 	flows := t.flows[port]
-	newest := slices.MinFunc(flows, func(a, b Flow) int { return cmp.Compare(a.Age, b.Age) }).Age
-	isCurrent := func(f Flow) bool { return f.Age-newest <= currentWindow }
-	affected := map[*entry]map[int]bool{}
-	for i, f := range flows {
-		for _, p := range listParts(f, t.causes[port]) {
+	newestAge := slices.MinFunc(flows, func(a, b *Flow) int { return cmp.Compare(a.Age, b.Age) }).Age
+	isCurrent := func(f *Flow) bool { return f.Age-newestAge <= currentWindow }
+	affected := map[*entry]map[*Flow]bool{}
+	var current, newest tally
+	for _, f := range flows {
+		lost := map[*entry]uint64{}
+		for _, p := range listParts(*f, t.causes[port]) {
 			if p.kind == Application && !isCurrent(f) {
 				continue // newer calls show whether the application still fails
 			}
-			e := t.findEntry(port, p.kind, f)
-			e.addPart(f, p)
+			e := t.findEntry(port, p.kind, *f)
+			e.addPart(*f, p)
 			if affected[e] == nil {
-				affected[e] = map[int]bool{}
+				affected[e] = map[*Flow]bool{}
 			}
-			affected[e][i] = true
+			affected[e][f] = true
+			if f.Verdicts[p.kind].Severity != Ended && !t.hasEnded(e) {
+				lost[e] += p.count
+			}
+		}
+		if isCurrent(f) {
+			current.add(f, lost)
+		}
+		if f.Age == newestAge {
+			newest.add(f, lost)
 		}
 	}
-	for e, indexes := range affected {
-		var calls, failed uint64
-		for i, f := range flows {
-			if !f.Partial && (isCurrent(f) || indexes[i]) {
-				e.addTotal(f)
-			}
-			if f.Age == newest {
-				calls += f.Calls
-				failed += f.Failed
+	for e, isAffected := range affected {
+		for _, f := range flows {
+			if !f.Partial && (isCurrent(f) || isAffected[f]) {
+				e.addTotal(*f)
 			}
 		}
-		e.isOutage = traffic.IsOutage(calls, failed)
+	}
+	if 2*current.lost > current.calls {
+		current.markMainCause()
+	}
+	if traffic.IsOutage(newest.calls, newest.lost) {
+		newest.markMainCause()
+	}
+}
+
+// tally counts a port's calls, and those of them that have failed or were refused for a cause that has not ended.
+type tally struct {
+	calls, lost uint64
+	byEntry     map[*entry]uint64
+}
+
+func (t *tally) add(f *Flow, lost map[*entry]uint64) {
+	if f.Partial { // the caller's node counts the same calls
+		return
+	}
+	if t.byEntry == nil {
+		t.byEntry = map[*entry]uint64{}
+	}
+	t.calls += f.Calls + f.Denied + f.Limited
+	if f.CountRouteFailures() > 0 { // as in addTotal
+		t.calls += f.Forwarded
+	}
+	for e, n := range lost {
+		t.lost += n
+		t.byEntry[e] += n
+	}
+}
+
+// markMainCause marks the entries with the most lost calls, of which there must be some.
+func (t *tally) markMainCause() {
+	most := slices.Max(slices.Collect(maps.Values(t.byEntry)))
+	for e, n := range t.byEntry {
+		e.isMainCause = e.isMainCause || n == most
 	}
 }
 
@@ -153,6 +197,7 @@ func (e *entry) addPart(f Flow, p part) {
 		e.age = f.Age
 	}
 	e.Affected += p.count
+	e.hasPeer = e.hasPeer || f.Peer != ""
 	e.Callers[f.Caller] += p.count
 	if p.failure != "" {
 		e.Failures[p.failure] += p.count
@@ -182,7 +227,7 @@ func (t *table) judge(e *entry) Row {
 	if row.Total > 0 {
 		row.Total = max(row.Total, row.Affected)
 	}
-	if t.hasEnded(row) {
+	if t.hasEnded(e) {
 		row.Verdict = Verdict{Severity: Ended, Detail: "no " + string(row.Kind) + " stops them now"}
 		return row
 	}
@@ -195,11 +240,11 @@ func (t *table) judge(e *entry) Row {
 	return row
 }
 
-// hasEnded reports whether the port's pods no longer have the setting that stopped the row's calls.
-func (t *table) hasEnded(r Row) bool {
-	backends := t.backends[r.Port]
-	return r.Cause == nil && (r.Kind == Denied || r.Kind == Limited || r.Kind == Fault) && len(backends) > 0 &&
-		!slices.ContainsFunc(backends, func(b Backend) bool { return slices.Contains(b.MayStop, r.Kind) })
+// hasEnded reports whether the port's pods no longer have the setting that stopped the entry's calls.
+func (t *table) hasEnded(e *entry) bool {
+	backends := t.backends[e.Port]
+	return e.Cause == nil && !e.hasPeer && (e.Kind == Denied || e.Kind == Limited || e.Kind == Fault) && len(backends) > 0 &&
+		!slices.ContainsFunc(backends, func(b Backend) bool { return slices.Contains(b.MayStop, e.Kind) })
 }
 
 // judgeNumbers returns the severity of the calls that no node has judged. Refusals can be intended, and an application's
@@ -217,7 +262,7 @@ func (e *entry) judgeNumbers() Severity {
 	switch {
 	case unjudged == 0:
 		return Ended
-	case e.Kind == Application && (2*unjudged >= e.Total || e.isOutage), e.Kind == Denied && 2*unjudged > e.Total:
+	case e.isMainCause, e.Kind == Application && 2*unjudged >= e.Total, e.Kind == Denied && 2*unjudged > e.Total:
 		return Warning
 	}
 	return Note

@@ -113,6 +113,24 @@ func TestDiagnose(t *testing.T) {
 		"earlier successes outweigh one error": {
 			Evidence{Flows: []Flow{fail("a", "web", 1, 1), age(fail("b", "web", 300, 0), time.Second)}}, []string{"note web application 1/301"},
 		},
+		"earlier successes hide no lockout": {
+			Evidence{Flows: []Flow{newDenied("a", "web", 20), age(fail("b", "web", 300, 0), time.Second)}}, []string{"warning web access rule 20/320"},
+		},
+		"an outage is not the application's": {
+			Evidence{Flows: []Flow{newFlow("a", "web", 9, 9, outcome.NoReadyPod), age(fail("b", "web", 300, 3), time.Second)}},
+			[]string{"warning web " + string(outcome.NoReadyPod) + " 9/309", "note web application 3/309"},
+		},
+		"two causes stop most calls together": {
+			Evidence{Flows: []Flow{fail("a", "web", 55, 40), newDenied("b", "web", 45)}}, []string{"warning web access rule 45/100", "note web application 40/100"},
+		},
+		"one of the two causes has ended": {
+			Evidence{Flows: []Flow{fail("a", "web", 70, 35), newDenied("b", "web", 30)}, Backends: listBackends("web")},
+			[]string{"note web application 35/100", "ended web access rule 30/100"},
+		},
+		"a peer refuses the calls of a failover": {
+			Evidence{Flows: []Flow{editFlow(newDenied("a", "web", 9), func(f *Flow) { f.Peer = "east" })}, Backends: listBackends("web")},
+			[]string{"warning web access rule 9/9"},
+		},
 		"errors are over": {Evidence{Flows: []Flow{age(fail("a", "web", 300, 300), 2*time.Minute), fail("b", "web", 9, 0)}}, nil},
 		"the mesh fails one caller": {
 			Evidence{Flows: []Flow{newFlow("a", "web", 10, 1, outcome.PodNotReached), fail("b", "web", 990, 0)}},

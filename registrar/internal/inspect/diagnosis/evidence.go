@@ -54,7 +54,7 @@ type Severity int
 
 // The severities, in ascending order.
 const (
-	// Ended is a note about calls whose cause no longer exists.
+	// Ended is a note about calls whose cause no longer exists, or that are too old to show that it does.
 	Ended Severity = iota + 1
 	Note
 	Warning

@@ -34,6 +34,14 @@ func ClassifyDenial(r traffic.Recent) Kind {
 	return Kind(r.Denial)
 }
 
+// ListKinds returns the kinds of the flow's unsuccessful calls, as far as no Cause explains them.
+func (f Flow) ListKinds() (kinds []Kind) {
+	for _, p := range listParts(f, nil) {
+		kinds = append(kinds, p.kind)
+	}
+	return kinds
+}
+
 // listParts divides a flow's unsuccessful calls by their cause. causes holds the entries of the flow's port.
 func listParts(f Flow, causes []*entry) []part {
 	isRefused := slices.ContainsFunc(causes, func(e *entry) bool { return e.Cause.refuses(f) })
@@ -58,7 +66,9 @@ func listParts(f Flow, causes []*entry) []part {
 // refuses reports whether the cause is an access rule that refuses the flow's caller.
 func (c *Cause) refuses(f Flow) bool {
 	if f.Plaintext {
-		return slices.ContainsFunc(c.Callers, func(caller string) bool { return strings.HasSuffix(caller, Plaintext) && !strings.Contains(caller, "/sa/") })
+		return slices.ContainsFunc(c.Callers, func(caller string) bool {
+			return strings.HasSuffix(caller, Plaintext) && !strings.Contains(caller, "/sa/")
+		})
 	}
 	return slices.Contains(c.Callers, f.Identity)
 }
