@@ -73,7 +73,7 @@ func checkTwoNodes(t *testing.T, f NodeFacts) []Result {
 		}
 		cluster.Nodes = append(cluster.Nodes, report)
 	}
-	return addRows(cluster.mergeResults())
+	return addRows(cluster.mergeResults(), 2)
 }
 
 // The cause has one row for all nodes, before any other warning, and the canary's errors are its detail.

@@ -11,31 +11,24 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
-// addRows diagnoses the evidence of all results together. A row with a cause becomes a finding of the check that has found
-// the cause. Any other row becomes a finding of each node that has counted such calls.
-func addRows(results []Result) []Result {
-	var evidence diagnosis.Evidence
-	byKind, byPort := map[diagnosis.Kind][]int{}, map[diagnosis.Port][]int{}
-	for i, r := range results {
-		if r.Evidence == nil {
-			continue
+// rowKey identifies the calls of a row. A row with a cause has no port.
+type rowKey struct {
+	kind diagnosis.Kind
+	port diagnosis.Port
+}
+
+// addRows diagnoses the evidence of all results together, in a mesh with the given number of nodes. A row with a cause becomes
+// a finding of the check that has found the cause. Any other row becomes a finding of each node that has counted such calls.
+func addRows(results []Result, nodes int) []Result {
+	owners := indexOwners(results)
+	for rank, row := range diagnosis.Diagnose(mergeEvidence(results, nodes)) {
+		finding := describeRow(row)
+		finding.Rank = rank + 1
+		key := rowKey{kind: row.Kind}
+		if row.Cause == nil {
+			key.port = row.Port
 		}
-		evidence.Add(*r.Evidence)
-		for _, c := range r.Evidence.Causes {
-			byKind[c.Kind] = []int{i}
-		}
-		for _, f := range r.Evidence.Flows {
-			if port := findPort(f.Recent); f.Failed+f.Denied+f.Limited+f.Delayed > 0 {
-				byPort[port] = slices.Compact(append(byPort[port], i))
-			}
-		}
-	}
-	for rank, row := range diagnosis.Diagnose(evidence) {
-		finding, owners := describeRow(row), byPort[row.Port]
-		if finding.Rank = rank + 1; row.Cause != nil {
-			owners = byKind[row.Kind]
-		}
-		for _, i := range owners {
+		for _, i := range owners[key] {
 			if row.Severity >= diagnosis.Warning {
 				results[i].add(row.Severity == diagnosis.Outage, finding)
 			} else {
@@ -49,6 +42,47 @@ func addRows(results []Result) []Result {
 		}
 	}
 	return results
+}
+
+// indexOwners returns the indexes of the results that have evidence for each row.
+func indexOwners(results []Result) map[rowKey][]int {
+	owners := map[rowKey][]int{}
+	for i, r := range results {
+		if r.Evidence == nil {
+			continue
+		}
+		for _, c := range r.Evidence.Causes {
+			owners[rowKey{kind: c.Kind}] = []int{i}
+		}
+		for _, f := range r.Evidence.Flows {
+			for _, kind := range f.ListKinds() {
+				if key := (rowKey{kind, findPort(f.Recent)}); len(owners[key]) == 0 || owners[key][len(owners[key])-1] != i {
+					owners[key] = append(owners[key], i)
+				}
+			}
+		}
+	}
+	return owners
+}
+
+// mergeEvidence adds up the results' evidence. If a node's evidence is missing, its pods may stop calls that the others admit.
+func mergeEvidence(results []Result, nodes int) (all diagnosis.Evidence) {
+	var flows [][]diagnosis.Flow // by node
+	for _, r := range results {
+		if e := r.Evidence; e != nil {
+			all.Add(diagnosis.Evidence{Backends: e.Backends, Causes: e.Causes})
+			if r.nameOnNode() == callsID {
+				flows = append(flows, e.Flows)
+			}
+		}
+	}
+	all.Flows = slices.Concat(flows...) // they are too many to grow a slice by appending
+	if len(flows) < nodes {
+		for i := range all.Backends {
+			all.Backends[i].MayStop = []diagnosis.Kind{diagnosis.Denied, diagnosis.Limited, diagnosis.Fault}
+		}
+	}
+	return all
 }
 
 func (c Result) completeRows() Result {
