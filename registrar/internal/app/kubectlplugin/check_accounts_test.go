@@ -57,3 +57,37 @@ esac`
 		}
 	}
 }
+
+// Nobody is advised to admit a caller whose pods and ServiceAccount have been deleted since it was refused.
+func TestCheckDeletedCaller(t *testing.T) {
+	t.Parallel()
+	const script = `
+case "$*" in
+*"get --raw /api/v1/serviceaccounts"*) echo '{"items": [{"metadata": {"namespace": "shop", "name": "web"}}, {"metadata": {"namespace": "shop", "name": "job"}}]}' ;;
+*"get --raw"*) echo '{}' ;;
+*"get nodes"*) echo node1 ;;
+*"get pods"*) echo node1 registrar-a ;;
+*) cat << 'END'
+%s
+END
+esac`
+	rule, err := access.Parse("80=ns/shop/sa/web", access.Origin{Key: annotation.KeyAllow})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for caller, want := range map[access.Caller]bool{
+		{ID: "spiffe://td/ns/shop/sa/deleted"}: false, {ID: "spiffe://td/ns/shop/sa/job"}: true, {ID: "spiffe://other/ns/shop/sa/deleted"}: true,
+	} {
+		seen := audit.Seen{Caller: caller, Refused: 1, LastRefused: time.Now()}
+		service := audit.Service{Namespace: "shop", Name: "db", Rules: []audit.Rules{{Rule: rule}}, Ports: []audit.Port{{Number: 80, Callers: []audit.Seen{seen}}}}
+		callers := check.CallerFacts{Report: audit.Merge(audit.Report{TrustDomain: "td", Services: []audit.Service{service}})}
+		response, err := json.Marshal(check.NodeFacts{Now: seen.LastRefused, Callers: &callers}.Check())
+		if err != nil {
+			t.Fatal(err)
+		}
+		code, out, errText := withKubectl(t, fmt.Sprintf(script, response), "check")
+		if code != 0 || strings.Contains(out, "has an access rule that refuses") != want {
+			t.Errorf("%s: exit status %d, want the refusal listed: %t\n%s%s", caller.ID, code, want, out, errText)
+		}
+	}
+}

@@ -10,6 +10,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/audit"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/diagnosis"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/kubectl"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 )
@@ -68,6 +69,13 @@ func verifyAccounts(ctx context.Context, cluster *kubectl.Cluster, c Result) Res
 	}); err != nil {
 		c.Warnings = append(c.Warnings, describeUnchecked(" for misspelled callers, because the ServiceAccounts cannot be listed", err))
 		return c
+	}
+	if e := c.Evidence; e != nil {
+		mayExist := func(caller string) bool { return exists[caller] || !strings.HasPrefix(caller, "ns/") }
+		// Such a note would advise admitting callers that have been deleted.
+		e.Causes = slices.DeleteFunc(e.Causes, func(cause diagnosis.Cause) bool {
+			return cause.Severity == diagnosis.Note && !slices.ContainsFunc(cause.Callers, mayExist)
+		})
 	}
 	refused := map[string][]string{} // by finding
 	for _, use := range uses {
