@@ -172,6 +172,6 @@ func (c *NextCall) describe() finding {
 	if c == nil {
 		return finding{}
 	}
-	s := finding{step: nextCallStep, text: "for its steps, run explain " + c.Pod + " " + c.Call}
+	s := finding{step: nextCallStep, text: c.Workload + " has an unsuccessful call too: run explain " + c.Pod + " " + c.Call}
 	return s.warn(c.Workload+" fails, probably because "+c.Cause, c.Advice)
 }
