@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"regexp"
@@ -38,12 +39,35 @@ func TestClusterConsole(t *testing.T) {
 	await("service?name="+namespace+"/silent", `down console/silent:9099 no ready pod .* console/silent node2 [0-9.]+ 9099 unhealthy`)
 }
 
+// With --as, the console has only that user's permissions, also after it has started.
+func TestConsoleImpersonation(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t)
+	c.apply(t, meshNamespace, `
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {name: list-pods}
+rules: [{apiGroups: [""], resources: [pods], verbs: [list]}]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {name: list-pods}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: list-pods}
+subjects: [{kind: Group, name: on call}]
+`)
+	t.Cleanup(func() {
+		if _, err := c.kubectlInput(context.WithoutCancel(t.Context()), "", "-n", meshNamespace, "delete", "role,rolebinding", "list-pods"); err != nil {
+			t.Error(err)
+		}
+	})
+	c.awaitPlugin(t, 1, []string{"console", "--address=127.0.0.1:0", "--as=jane"})
+	c.startConsole(t, "--as=jane", "--as-group=on call")("", `User "jane" cannot list resource "nodes"`)
+}
+
 // startConsole serves the console until the test ends. await waits until the text of a page matches a pattern.
-func (c *cluster) startConsole(t *testing.T) (await func(path, pattern string)) {
+func (c *cluster) startConsole(t *testing.T, flags ...string) (await func(path, pattern string)) {
 	t.Helper()
-	cmd := c.portolanCommand(t.Context(), t, "console", "--address=127.0.0.1:0")
-	cmd.Stderr = os.Stderr
-	url := wait.Output(t, waitTimeout, programtest.StartCommand(t, cmd).Log, `\Ahttp://\S+/`)
+	url := c.serveConsole(t, flags...)
 	return func(path, pattern string) {
 		t.Helper()
 		want := regexp.MustCompile(pattern)
@@ -55,4 +79,12 @@ func (c *cluster) startConsole(t *testing.T) (await func(path, pattern string)) 
 			return ""
 		})
 	}
+}
+
+// serveConsole serves the console until the test ends, and returns its URL.
+func (c *cluster) serveConsole(t *testing.T, flags ...string) string {
+	t.Helper()
+	cmd := c.portolanCommand(t.Context(), t, append([]string{"console", "--address=127.0.0.1:0"}, flags...)...)
+	cmd.Stderr = os.Stderr
+	return wait.Output(t, waitTimeout, programtest.StartCommand(t, cmd).Log, `\Ahttp://\S+/`)
 }
