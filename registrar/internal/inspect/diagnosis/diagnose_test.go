@@ -173,6 +173,13 @@ func TestDiagnose(t *testing.T) {
 			},
 			[]string{"warning db access rule 9/9"},
 		},
+		"a delay does not cause earlier timeouts": {
+			Evidence{
+				Flows:  []Flow{editFlow(newFlow("web", "db", 9, 9, outcome.NoResponse), func(f *Flow) { f.Verdicts = map[Kind]Verdict{Application: {Severity: Ended}} })},
+				Causes: []Cause{newDelay("db")},
+			},
+			[]string{"warning db fault 0/0", "ended db application 9/9"},
+		},
 		"a delay causes timeouts": {
 			Evidence{
 				Flows:    []Flow{fail("a", "web", 99, 9), newFlow("web", "db", 99, 9, outcome.NoResponse)},

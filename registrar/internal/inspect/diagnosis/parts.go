@@ -53,6 +53,7 @@ func listParts(f Flow, causes []*entry) []part {
 	for _, failure := range traffic.SortByCount(f.Failures) {
 		p := part{kind: ClassifyFailure(failure), failure: failure, count: f.Failures[failure]}
 		switch {
+		case f.Verdicts[p.kind].Severity == Ended: // a current cause does not explain them
 		case isRefused && f.Plaintext && failure == outcome.PodNotReached:
 			p.kind = Denied
 		case isDelayed && (failure == outcome.Timeout || failure == outcome.NoResponse):
