@@ -1,8 +1,8 @@
 package traffic
 
 import (
+	"cmp"
 	"maps"
-	"slices"
 	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
@@ -19,6 +19,8 @@ const (
 	// conclusiveCalls is the number of calls that show a flow's state. outageCalls are enough if none of them succeeds.
 	conclusiveCalls = 20
 	outageCalls     = 5
+	// missedCalls is the number of calls that a failure must have spared, at its earlier rate, to count as ended.
+	missedCalls = 3
 )
 
 // IsOutage reports whether all calls have failed, and they are too many to be a coincidence.
@@ -27,43 +29,57 @@ func IsOutage(calls, failed uint64) bool { return calls >= outageCalls && failed
 // poolSamples adds up the samples that describe a flow's current state, and returns them too. The newest sample is first.
 func poolSamples(samples []Recent) (sum Recent, used []Recent) {
 	sum = samples[0]
-	for i, earlier := range samples[1:] {
-		age := sum.Time.Sub(earlier.Time)
+	var earlier Recent
+	for _, s := range samples[1:] {
+		earlier.add(s)
+	}
+	if len(samples) == 1 || samples[1].Undated || samples[1].Silent != sum.Silent || startsChange(earlier, sum) {
+		return sum, samples[:1]
+	}
+	for i, previous := range samples[1:] {
+		age := sum.Time.Sub(previous.Time)
 		isConclusive := sum.countAll() >= conclusiveCalls || sum.isOutage()
-		if age > maxPoolWindow || age > poolWindow && isConclusive || hasChanged(samples[i+1:], sum) {
+		if age > maxPoolWindow || age > poolWindow && isConclusive || sum.isOutage() && previous.HasSuccess() || hasRecovered(earlier, sum) {
 			return sum, samples[:i+1]
 		}
-		sum.add(earlier)
+		sum.add(previous)
 	}
 	return sum, samples
 }
 
-// hasChanged reports whether a failure has started or ended between the earlier samples and the sum of the later ones.
-func hasChanged(earlier []Recent, later Recent) bool {
-	switch previous := earlier[0]; {
-	case previous.Undated || !slices.Equal(previous.listMeshEffects(), later.listMeshEffects()):
-		return true
-	case later.isOutage():
-		return previous.HasSuccess()
-	case later.Failed == 0 && later.Calls >= conclusiveCalls && previous.Failed > 0:
-		return true
+// startsChange reports whether a single call is enough to tell that a flow has changed: the first success after only failures,
+// or the first failure or refusal of its kind that the application has not caused.
+func startsChange(earlier, latest Recent) bool {
+	known := earlier.countEffects()
+	for effect := range latest.countEffects() {
+		if known[effect] == 0 && effect != string(outcome.ServerError) {
+			return true
+		}
 	}
-	return later.HasSuccess() && (earlier[0].isOutage() || !slices.ContainsFunc(earlier, Recent.HasSuccess))
+	return latest.HasSuccess() && !earlier.HasSuccess()
 }
 
-// listMeshEffects returns what has happened to the calls, apart from successes and the application's errors.
-func (r Recent) listMeshEffects() (effects []string) {
+// hasRecovered reports whether the later calls lack a failure or refusal that would have affected several of them.
+func hasRecovered(earlier, later Recent) bool {
+	current := later.countEffects()
+	for effect, n := range earlier.countEffects() {
+		if current[effect] == 0 && n*later.countAll() >= missedCalls*earlier.countAll() {
+			return true
+		}
+	}
+	return false
+}
+
+// countEffects counts the unsuccessful calls by kind. All errors of the application count as outcome.ServerError.
+func (r Recent) countEffects() map[string]uint64 {
+	effects := map[string]uint64{"denied": r.Denied, "limited": r.Limited, "delayed": r.Delayed}
 	for failure, n := range r.Failures {
-		if n > 0 && !failure.IsFromApplication() {
-			effects = append(effects, string(failure))
+		if failure.IsFromApplication() {
+			failure = outcome.ServerError
 		}
+		effects[string(failure)] += n
 	}
-	for effect, isPresent := range map[string]bool{"denied": r.Denied > 0, "limited": r.Limited > 0, "delayed": r.Delayed > 0, "silent": r.Silent} {
-		if isPresent {
-			effects = append(effects, effect)
-		}
-	}
-	slices.Sort(effects)
+	maps.DeleteFunc(effects, func(_ string, n uint64) bool { return n == 0 })
 	return effects
 }
 
@@ -78,6 +94,8 @@ func (r *Recent) add(earlier Recent) {
 	r.Limited += earlier.Limited
 	r.Forwarded += earlier.Forwarded
 	r.Delayed += earlier.Delayed
+	r.Denial = cmp.Or(r.Denial, earlier.Denial)
+	r.BadCertificate = r.BadCertificate || earlier.BadCertificate
 	if len(earlier.Failures) == 0 {
 		return
 	}
