@@ -39,7 +39,7 @@ func (m *Monitor) measureEncryption(q Query, now time.Time) (e encryption) {
 		e.hasCalls = true
 		if s.Plaintext {
 			e.forwarding = addPortName(e.forwarding, s.Flow)
-		} else if strings.Contains(s.Service, "@") { // the other mesh decides whether its port uses TLS, and the metrics do not say
+		} else if m.isImported(s.Service) { // the other mesh decides whether its port uses TLS, and the metrics do not say
 			e.imported = addPortName(e.imported, s.Flow)
 		}
 	}
@@ -69,6 +69,11 @@ func (m *Monitor) measureEncryption(q Query, now time.Time) (e encryption) {
 		}
 	}
 	return e
+}
+
+// isImported reports whether a flow's service belongs to another mesh. The metrics omit its mesh, and it has no namespace.
+func (m *Monitor) isImported(service string) bool {
+	return !strings.Contains(service, "/") && slices.ContainsFunc(m.mesh.Services, func(s reading.Service) bool { return strings.HasPrefix(s.Key, service+"@") })
 }
 
 // mayOmitPlaintext reports whether a node may have failed to inspect the connections of a namespace's pods.

@@ -2,6 +2,7 @@ package top
 
 import (
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -73,8 +74,9 @@ func TestEncryption(t *testing.T) {
 			r.Bypasses = []status.Bypass{{Caller: "shop/web", Service: "shop/payments", Address: netip.MustParseAddrPort("10.0.0.1:9090"), Connections: 1}}
 		}, accepted},
 		"another mesh": {Query{Namespace: "shop"}, func(r *reading.Reading, _ uint64) {
-			r.Calls[2].Flow = traffic.Flow{Caller: "shop/orders", Service: "stock@depot", Port: "80", Protocol: "http"}
-		}, "encrypted: unknown for the calls to stock@depot:80 in another mesh (see explain)"},
+			r.Services = append(slices.Clone(r.Services), reading.Service{Key: "stock@depot"})
+			r.Calls[2].Flow = traffic.Flow{Caller: "shop/orders", Service: "stock", Port: "80", Protocol: "http"} // the labels omit the peer
+		}, "encrypted: unknown for the calls to stock:80 in another mesh (see explain)"},
 	} {
 		read := func(n uint64) []reading.Reading {
 			nodes := readRoutes(n)
