@@ -16,7 +16,7 @@ func AddVerbose(args []string) []string {
 }
 
 // CutOpening returns the output of `explain --verbose` from the verdict on, and any other output unchanged. It fails the
-// test unless the first line has at most 30 words, which allows for a backend or a further call, and the second has advice.
+// test unless the first line has at most 20 words, and the second has advice.
 func CutOpening(t *testing.T, out string) string {
 	t.Helper()
 	opening, rest, _ := strings.Cut(out, "\n\n")
@@ -24,8 +24,8 @@ func CutOpening(t *testing.T, out string) string {
 	if !ok {
 		return out
 	}
-	if words := len(strings.Fields(summary)); words == 0 || words > 30 || advice == "" {
-		t.Errorf("want 1 to 30 words and advice, got %d words in:\n%s", words, out)
+	if words := len(strings.Fields(summary)); words == 0 || words > 20 || advice == "" {
+		t.Errorf("want 1 to 20 words and advice, got %d words in:\n%s", words, out)
 	}
 	return rest
 }

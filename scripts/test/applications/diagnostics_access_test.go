@@ -22,7 +22,7 @@ func (s *diagnosedShop) checkAccessDiagnostics(t *testing.T) {
 	const command = ": kubectl annotate --overwrite namespace shop '" + allow + `=8080=ns/ops/sa/\* `
 	address := s.pods[0].IP().String() + ":8080"
 	for _, target := range []string{"secure", address} {
-		s.awaitCommand(t, "explain client "+target, 2, "(^|: )the access rule of shop/web-. denies ns/shop/sa/shop"+entry+"to admit it"+command+"ns/shop/sa/shop'")
+		s.awaitCommand(t, "explain client "+target, 2, "(^|: )the access rule of shop/web-. denies ns/shop/sa/shop"+entry+"admit it"+command+"ns/shop/sa/shop'")
 		s.awaitCommand(t, "explain web-3 "+target, 2, "(^|: )the access rule of shop/web-. denies plaintext from shop/web-3"+entry+".* admit its address"+command+outside.IP().String()+"/32'")
 	}
 	s.awaitCommand(t, "explain client web", 2, "^web is the Kubernetes Service shop/web: calls are denied at 2 of 3 pods")

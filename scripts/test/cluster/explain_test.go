@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -281,7 +282,12 @@ func TestExplain(t *testing.T) {
 	}
 	// Envoy's log contains the calls that failed before the protocol was corrected.
 	out, err := c.runPlugin(t, "explain", namespace+"/"+callers["node1"].Name, "grpc."+namespace+":8080")
-	if err != nil || !strings.Contains(out, " succeeded\n") || strings.Count(out, " UTC: GET /: 50") != 5 {
+	failures := 0
+	for _, line := range regexp.MustCompile(`(?:(\d) times until )?\S+ \S+ UTC: GET /: 50`).FindAllStringSubmatch(out, -1) {
+		n, _ := strconv.Atoi(line[1]) // a single failure has no count
+		failures += max(n, 1)
+	}
+	if err != nil || !strings.Contains(out, " succeeded\n") || failures != 5 {
 		t.Errorf("explain does not show the success and the last five failures (%v):\n%s", err, out)
 	}
 	out, err = c.runPlugin(t, "explain", "-n", namespace, "daemonset/client", "http://user:secret@late."+namespace+".aether.internal:8080/path")

@@ -44,7 +44,7 @@ func TestExplainNextCall(t *testing.T) {
 	const key = annotation.KeyAllowPrefix + "catalog"
 	c.AnnotateNamespace(t, shop, map[string]string{key: "8080=ns/shop/sa/web"})
 	awaitOpening(20, `^\d+ of \d+ calls failed: shop/web-v2 fails, probably because the access rule of shop/catalog denies ns/shop/sa/web-v2 on port 8080\n`+
-		`next: to admit it: kubectl .*`+key+`=8080=ns/shop/sa/web ns/shop/sa/web-v2`)
+		`next: admit it: kubectl .*`+key+`=8080=ns/shop/sa/web ns/shop/sa/web-v2`)
 	c.AnnotateNamespace(t, shop, map[string]string{key: "8080=ns/shop/sa/web ns/shop/sa/web-v2"})
 	awaitOpening(0, `^\d+ of \d+ calls failed: the application returned an error\n`)
 }

@@ -44,7 +44,7 @@ esac`
 		{`echo '{}'`, 0, "shop/checkout-1 reaches shop/payments:9090; no recent call", ""},
 		{
 			`echo '{"attachments": [{"namespace": "shop", "pod": "payments-5", "access": {"rule": [{"port": 9090, "origin": {"key": "allow"}}]}}]}'; exit 2`, report.ExitFailure,
-			"some calls are denied: the access rule of shop/payments-5 denies ns/shop/sa/checkout on port 9090\nnext: to admit it", "the call fails",
+			"some calls are denied: the access rule of shop/payments-5 denies ns/shop/sa/checkout on port 9090\nnext: admit it", "some calls are denied",
 		},
 		{"echo away >&2; exit 1", 1, "only the registrar on node5 knows", "explained without the access rules of node5: registrar-5 does not respond: away\nkubectl portolan: the mesh cannot tell"},
 	} {

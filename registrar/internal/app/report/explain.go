@@ -68,7 +68,19 @@ func (o ExplainOptions) Print(w io.Writer, d ExplainDoc) error {
 	case d.Unknown:
 		return errors.New("the mesh cannot tell whether the call works")
 	}
-	return process.ExitError{Status: ExitFailure, Err: errors.New("the call fails")}
+	return process.ExitError{Status: ExitFailure, Err: errors.New(describeFailure(d.Answer))}
+}
+
+func describeFailure(a explain.Answer) string {
+	switch {
+	case a.Partial && a.Denied:
+		return "some calls are denied"
+	case a.Partial:
+		return "some calls fail"
+	case a.Denied:
+		return "the call is denied"
+	}
+	return "the call fails"
 }
 
 // printExplanation writes the observation, the advice and the steps. The advice and the verdict are never wrapped, so that

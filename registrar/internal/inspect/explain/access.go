@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/api/annotation"
@@ -13,6 +14,8 @@ import (
 
 // maxEntryLength limits the text of an entry, which can have hundreds of callers.
 const maxEntryLength = 160
+
+const someDenied = "some calls are denied"
 
 // checkAccess checks the access rules of the pods that get the call. It reports nothing if the pods are known to have
 // no rule for the port.
@@ -45,8 +48,11 @@ func (t callTarget) checkAccess() []finding {
 	switch warnings := byResult[dryRunDenied]; {
 	case len(denials) > 0:
 		s.result, s.observation, s.cause, s.advice = denied, denials[0].observation, denials[0].cause, denials[0].advice
+		if len(denials) > 1 && len(denials) == len(t.endpoints) && t.log.service != "" { // one pod's name would suggest that the others differ
+			s.observation = strings.Replace(s.observation, destinations[0].Pod, t.log.service, 1)
+		}
 		if len(denials) < len(destinations) {
-			s.scope = "some calls are denied"
+			s.scope = someDenied
 			s.cause = fmt.Sprintf("calls are denied at %d of %d pods: %s", len(denials), len(destinations), s.cause)
 			// Only an idempotent request is retried after the mesh's own 403.
 			if t.request.isIdempotent && t.request.countRetries(http.StatusForbidden) >= len(denials) && len(doubts) == 0 {
@@ -163,7 +169,7 @@ func (t callTarget) suggestAdmission(d endpoint, e access.Entry, call access.Cal
 	case !ok:
 		return "no entry can be added for only this call, so review the port's entries"
 	}
-	advice, admission := "to admit it", setting.Admission{Calls: []access.Call{call}, IsDryRun: isDryRun}
+	advice, admission := "admit it", setting.Admission{Calls: []access.Call{call}, IsDryRun: isDryRun}
 	if d.transport == Plaintext {
 		advice = "call through the mesh, or admit its address"
 	}

@@ -27,7 +27,7 @@ func TestRequestEntries(t *testing.T) {
 			explain.Request{Path: "/admin/x"},
 			"fails",
 			`denies GET /admin/x from ns/default/sa/checkout on port 9090 because of "9090 /admin=ns/ops/sa/cli" in inbound.aether.io/allow on the pod: ` +
-				"to admit it: kubectl",
+				"admit it: kubectl",
 		},
 		{annotation.KeyAllow, rule, explain.Request{Method: "POST", Path: "/orders/1"}, "fails", `because of "9090 POST /orders/*=none"`},
 		{annotation.KeyAllow, rule, explain.Request{Method: "POST", Path: "/orders/1"}, "fails", `9090 POST /orders/*=ns/default/sa/checkout"`},

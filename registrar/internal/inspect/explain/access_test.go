@@ -65,7 +65,7 @@ func TestDeniedCall(t *testing.T) {
 	const (
 		denies   = "fails [] the access rule of default/payments-1 denies ns/default/sa/checkout on port 9090 because of "
 		works    = "works [] default/checkout-7d9f reaches port 9090 of default/payments"
-		annotate = "to admit it: kubectl annotate --overwrite namespace default "
+		annotate = "admit it: kubectl annotate --overwrite namespace default "
 	)
 	many := "ns/a/sa/b"
 	for i := range 12 {
@@ -78,7 +78,7 @@ func TestDeniedCall(t *testing.T) {
 		{
 			annotations{annotation.KeyAllow: "9090=ns/shop/sa/a"},
 			nil,
-			denies + `"9090=ns/shop/sa/a" in inbound.aether.io/allow on the pod: to admit it: kubectl -n default patch deployment payments -p ` +
+			denies + `"9090=ns/shop/sa/a" in inbound.aether.io/allow on the pod: admit it: kubectl -n default patch deployment payments -p ` +
 				`'{"spec":{"template":{"metadata":{"annotations":{"inbound.aether.io/allow":"9090=ns/default/sa/checkout ns/shop/sa/a"}}}}}'` + "\n",
 			"access: 0 of 2 pods admit the caller\ndefault/payments-1 and default/payments-2: denied by \"9090=ns/shop/sa/a\" in",
 		},
@@ -92,7 +92,7 @@ func TestDeniedCall(t *testing.T) {
 			annotations{annotation.KeyAllow: "*=ns/ops/sa/*"},
 			denies + `"*=ns/ops/sa/*" in inbound.aether.io/allow on the namespace: ` + annotate + `'allow.inbound.aether.io/payments=9090=ns/default/sa/checkout ns/ops/sa/*'`, "",
 		},
-		{annotations{annotation.KeyAllow: "*=" + many}, nil, denies + `"*=ns/a/sa/b ns/shop`, `..." in inbound.aether.io/allow on the pod: to admit it: kubectl`},
+		{annotations{annotation.KeyAllow: "*=" + many}, nil, denies + `"*=ns/a/sa/b ns/shop`, `..." in inbound.aether.io/allow on the pod: admit it: kubectl`},
 		{annotations{annotation.KeyStrict: "true"}, nil, works + withoutCalls, "admitted by inbound.aether.io/strict on the pod\n"},
 		{
 			annotations{annotation.KeyDryRun: "9090=ns/shop/sa/a"},

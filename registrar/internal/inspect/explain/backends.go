@@ -42,7 +42,7 @@ func (tr *tracer) traceOtherBackends(f Facts) {
 }
 
 // addBackendSteps adds the rows of one backend. The first of them gets the worst result, so that it is never folded away
-// from the rows below it, and names the row with that result.
+// from the rows below it.
 func (tr *tracer) addBackendSteps(name string, steps Steps) {
 	first := len(tr.steps)
 	tr.steps = append(tr.steps, steps[0])
@@ -51,10 +51,7 @@ func (tr *tracer) addBackendSteps(name string, steps Steps) {
 		if !isShared || !slices.ContainsFunc(tr.steps, func(o Step) bool { return o.Name == s.Name }) {
 			s.Backend = name
 			tr.steps = append(tr.steps, s)
-			if head := &tr.steps[first]; head.Result.chooseWorse(s.Result) != head.Result {
-				head.Result = s.Result
-				head.Text = steps[0].Text + "; see `" + s.Name + "` below"
-			}
+			tr.steps[first].Result = tr.steps[first].Result.chooseWorse(s.Result)
 		}
 	}
 }
@@ -129,6 +126,7 @@ func (tr *tracer) addBackends(preface finding, backends []status.RouteBackend, t
 		if tr.transport = cmp.Or(tr.transport, a.Transport); a.Transport != "" && a.Transport != tr.transport {
 			tr.transport = Mixed
 		}
+		tr.hasOpenBackend = tr.hasOpenBackend || !a.fails()
 		if a.DryRunDenied {
 			preface.result = dryRunDenied
 		}

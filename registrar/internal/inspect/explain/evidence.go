@@ -182,7 +182,7 @@ func (f fixes) choose(failure outcome.Failure) string {
 	case failure == outcome.InvalidRequest:
 		return "correct the client, or " + f.declareTCP
 	case failure == outcome.Timeout:
-		return f.application + ", or raise the route's timeouts"
+		return strings.TrimPrefix(f.application+", or raise the route's timeouts", ", or ")
 	case failure == outcome.NotHTTP:
 		return f.notHTTP
 	case failure == outcome.ProtocolError || failure == outcome.ConnectionClosed:
@@ -245,8 +245,7 @@ func (e Evidence) describe() finding {
 	case e.RawTCP:
 		result = "connected"
 	}
-	s := finding{step: evidenceStep, text: fmt.Sprintf("%d of %d %s (sampled at %s for the caller's service on its node)",
-		e.Calls-min(e.Failed+e.Delayed, e.Calls), e.Calls, result, e.Time.Format(timeFormat))}
+	s := finding{step: evidenceStep, text: fmt.Sprintf("%d of %d %s (sampled at %s)", e.Calls-min(e.Failed+e.Delayed, e.Calls), e.Calls, result, e.Time.Format(timeFormat))}
 	for _, failure := range traffic.SortByCount(e.Failures) {
 		s.notes = append(s.notes, fmt.Sprintf("%d failed: %s", e.Failures[failure], failure.Describe()))
 	}

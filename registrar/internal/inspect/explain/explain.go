@@ -21,11 +21,13 @@ type Answer struct {
 	// Denied is set if the call fails because of an access rule. DryRunDenied is set if only a dry run would deny it.
 	Denied       bool `json:"denied,omitempty"`
 	DryRunDenied bool `json:"dryRunDenied,omitempty"`
+	// Partial is set if the call fails at only some of its pods or backends.
+	Partial bool `json:"partial,omitempty"`
 	// CallsFailed is set if no step has found a problem, but the latest calls have all failed.
 	CallsFailed bool `json:"callsFailed,omitempty"`
 	// SomeCallsFailed is set if any of the latest calls has failed, whatever the result is.
 	SomeCallsFailed bool `json:"someCallsFailed,omitempty"`
-	// Summary says in one sentence what was observed, and Advice says what to do next.
+	// Summary says in at most 20 words what was observed, and Advice says what to do next.
 	Summary string `json:"summary"`
 	Advice  string `json:"advice"`
 	// Transport is set for a call to a Kubernetes Service or a pod's address, unless the call fails.
@@ -45,7 +47,7 @@ func Explain(f Facts) Answer {
 	tr.traceCall(f)
 	a := tr.conclude()
 	lead, total := tr.summarize(f)
-	a.Summary, a.Advice, a.SomeCallsFailed = lead.count+lead.observation, cmp.Or(lead.advice, lead.hint), total.Failed > 0
+	a.Summary, a.Advice, a.SomeCallsFailed = shortenText(lead.count+lead.observation, maxSummaryWords), cmp.Or(lead.advice, lead.hint), total.Failed > 0
 	return a
 }
 

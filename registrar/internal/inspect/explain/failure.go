@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/record"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
@@ -32,6 +34,14 @@ type Failure struct {
 // formatRequest returns the method and the path as two words, or "" if they are not known.
 func (f Failure) formatRequest() string {
 	return strings.TrimSpace(f.Method + " " + strings.ReplaceAll(f.Path, " ", "%20"))
+}
+
+// describe returns the request, if it is known, and its result.
+func (f Failure) describe() string {
+	if f.Method == "" {
+		return f.Result
+	}
+	return f.formatRequest() + ": " + f.Result
 }
 
 // isRefusal reports whether the mesh stopped the call on purpose. Only the process that has read the log knows that.
@@ -129,14 +139,7 @@ func (f Facts) describeFailures() (out []finding) {
 	if routes, ok := f.describeFailingRoutes(); ok {
 		out = append(out, routes)
 	}
-	s := finding{step: lastFailuresStep, result: warned}
-	for _, failure := range f.Failures {
-		request := ""
-		if failure.Method != "" {
-			request = failure.formatRequest() + ": "
-		}
-		s.notes = append(s.notes, failure.Time.Format(timeFormat)+": "+request+failure.Result)
-	}
+	s := finding{step: lastFailuresStep, result: warned, notes: formatFailures(f.Failures)}
 	const listed = "up to %d %s calls from this pod to this port in the last hour"
 	switch failures := slices.DeleteFunc(slices.Clone(f.Failures), Failure.isRefusal); {
 	case len(failures) == 0 && len(f.Failures) > 0:
@@ -150,4 +153,31 @@ func (f Facts) describeFailures() (out []finding) {
 		s.text = f.LogGap
 	}
 	return append(out, s)
+}
+
+// formatFailures returns one line for the calls that differ only in their time and their endpoint, at the place of the last.
+func formatFailures(failures []Failure) (lines []string) {
+	const from = ", from " // as in outcome.LogEntry.Describe
+	servers := map[string][]string{}
+	for _, f := range failures {
+		text, server, _ := strings.Cut(f.describe(), from)
+		servers[text] = append(servers[text], server)
+	}
+	for _, f := range slices.Backward(failures) {
+		text, _, _ := strings.Cut(f.describe(), from)
+		all := servers[text]
+		if all == nil {
+			continue
+		}
+		delete(servers, text)
+		line := f.Time.Format(timeFormat) + ": " + text
+		if len(all) > 1 {
+			line = fmt.Sprintf("%d times until %s", len(all), line)
+		}
+		if names := traffic.AddNames(nil, all...); len(names) > 0 {
+			line += from + status.JoinNames(names)
+		}
+		lines = slices.Insert(lines, 0, line)
+	}
+	return lines
 }

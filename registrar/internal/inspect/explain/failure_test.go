@@ -86,3 +86,23 @@ func TestFailedRequest(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+// Calls that failed in the same way share a line, which names each endpoint once.
+func TestRepeatedFailures(t *testing.T) {
+	t.Parallel()
+	f := newWorkingFacts(t, "payments:9090")
+	var log strings.Builder
+	for i, code := range []int{500, 503, 500, 500} {
+		fmt.Fprintf(&log, `{"time": "2026-01-02T03:04:0%dZ", "source_pod": "default/checkout-7d9f", "called": "h2://default/payments:9090", `+
+			`"method": "GET", "path": "/", "code": %d, "upstream": "10.1.0.%d:8080"}`+"\n", i, code, 1+i%2)
+	}
+	f.AddFailures(log.String())
+	steps := explain.Explain(f).Steps
+	want := []string{
+		"2026-01-02 03:04:01 UTC: GET /: 503, from 10.1.0.2:8080",
+		"3 times until 2026-01-02 03:04:03 UTC: GET /: 500, from 10.1.0.1:8080 and 10.1.0.2:8080",
+	}
+	if got := steps[len(steps)-1].Notes; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

@@ -40,14 +40,15 @@ func (t callTarget) checkFaults() finding {
 		}
 		count++
 		notes.add(d.Pod, quoteEntry(f.String(), setting.GetFaultOrigin()))
-		if miss, _ := t.explainMiss(d); miss != "" {
+		miss, fix := t.explainMiss(d)
+		if miss != "" {
 			notes.add(d.Pod, "it misses the call, because "+miss)
 		} else if f.Abort > 0 {
 			aborts = append(aborts, *f)
 		}
 		effect := describeEffect(*f)
 		cause := fmt.Sprintf("an injected fault at %s %s until %s", d.Pod, effect, f.Until.Format(timeFormat))
-		switch miss, fix := t.explainMiss(d); {
+		switch {
 		case s.advice != "" && (miss != "" || f.Abort == 0 || len(aborts) > 1): // an earlier pod's finding says as much
 		case miss != "":
 			s = s.warn("the injected fault at "+d.Pod+" misses the call, because "+miss, "").suggest(fix).observe("an injected fault misses it, because %s", miss)

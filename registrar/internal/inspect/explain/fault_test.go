@@ -1,6 +1,7 @@
 package explain_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -50,7 +51,7 @@ func TestSomePodsStopTheCall(t *testing.T) {
 		"denied":             {deny, 1, retry(3, 503), "", false, "some calls are denied: " + denies},
 		"denial retried":     {deny, 1, retry(1, 403), "", true, retried + denies},
 		"denied POST":        {deny, 1, retry(1, 403), "POST", false, "some calls are denied: " + denies},
-		"denied everywhere":  {deny, 3, retry(5, 403), "", false, denies},
+		"denied everywhere":  {deny, 3, retry(5, 403), "", false, strings.Replace(denies, "web-1", "web", 1)},
 		"limited": {
 			withLimits(t, "8080=5", "", withLatest(80, 9, "", 0)), 1, model.RouteRule{}, "", true,
 			"the call works, but 9 of the last 89 calls exceeded a rate limit, and got 429",
@@ -65,7 +66,7 @@ func TestSomePodsStopTheCall(t *testing.T) {
 		backend.IsBackend = true
 		tt.rule.Backends = []model.RouteBackend{newBackend("stable", 1)}
 		f.Routing.Scope.Rules[1].Rule, f.Routing.Backends[stable], f.Request.Method = &tt.rule, &backend, tt.method
-		if a := explain.Explain(f); a.Works != tt.works || a.Unknown || a.Summary != tt.want {
+		if a := explain.Explain(f); a.Works != tt.works || a.Unknown || a.Summary != tt.want || a.Partial != (!tt.works && tt.pods < 3) {
 			t.Errorf("%s: got %t and %q, want %t and %q", name, a.Works, a.Summary, tt.works, tt.want)
 		}
 	}

@@ -173,5 +173,9 @@ func (c *NextCall) describe() finding {
 		return finding{}
 	}
 	s := finding{step: nextCallStep, text: c.Workload + " has an unsuccessful call too: run explain " + c.Pod + " " + c.Call}
-	return s.warn(c.Workload+" fails, probably because "+c.Cause, c.Advice)
+	s = s.warn(c.Workload+" fails, probably because "+c.Cause, c.Advice)
+	if s.observation = shortenText(s.cause, maxObservationWords); len(strings.Fields(s.observation)) > maxObservationWords {
+		s.observation = c.Workload + " fails, probably because of its calls to " + c.Call
+	}
+	return s
 }

@@ -104,7 +104,7 @@ func TestNextCall(t *testing.T) {
 	t.Parallel()
 	const (
 		canaryFails = "10 of 100 calls failed: shop/canary fails, probably because "
-		denial      = "the access rule of shop/catalog-1 denies ns/shop/sa/canary on port 8080"
+		denial      = "the access rule of shop/catalog denies ns/shop/sa/canary on port 8080"
 		admit       = "ns/shop/sa/canary ns/shop/sa/stable'"
 		unexplained = "10 of 100 calls failed: the application returned an error"
 		checkLog    = "check the application"
@@ -151,14 +151,14 @@ func TestNextCall(t *testing.T) {
 			c.changeCatalog(withCatalogRule(t, "8080=mesh; 8080 /items=none"), func(f *explain.Facts) {
 				f.AddFailures(strings.Replace(formatLogLine(f.Time, "catalog", "/items", `"code":403,"reason":"not allowed"`), "shop/client", f.Caller.Pod, 1))
 			})
-		}, canaryFails + "the access rule of shop/catalog-1 denies GET /items from", "/items=ns/shop/sa/canary"},
+		}, canaryFails + "the access rule of shop/catalog denies GET /items from", "/items=ns/shop/sa/canary"},
 		"rule on another node": {func(c *chain) { c.changeCatalog(func(f *explain.Facts) { forgetRules(f) }) }, canaryFails + "an access rule of shop/catalog denies it", "kubectl portolan explain"},
 		"fault":                {callCatalog(aborted, withLimits(t, "", "8080 from=mesh abort=503"+until), abortedCalls), canaryFails + "an injected fault aborts every request with 503 (shop/catalog:80)", "--clear"},
 		"rate limit":           {callCatalog(traffic.Recent{Calls: 5, Limited: 10}, withLimits(t, "8080=5", "", withLatest(5, 10, "", 0))), canaryFails + "10 of the last 15 calls exceeded", "raise"},
 		"two calls deep": {func(c *chain) {
 			c.services["stock"] = c.services["catalog"]
 			callCatalog(newErrors(10, 10), callOnward("stock", traffic.Recent{Denied: 10}))(c)
-		}, canaryFails + "the access rule of shop/stock-1 denies", "to admit it"},
+		}, canaryFails + "the access rule of shop/stock denies", "admit it"},
 		"cycle": {callCatalog(newErrors(10, 10), callOnward("catalog", newErrors(10, 10))), canaryFails + "the application returned an error (shop/catalog:80)", checkLog},
 
 		"rule fixed": {func(c *chain) {
@@ -186,13 +186,14 @@ func TestNextCall(t *testing.T) {
 		follower := explain.Follower{Collect: func(q explain.Query) (explain.Facts, bool) { return c.collect(t, q) }}
 		follower.Follow(&c.first)
 		a := explain.Explain(c.first)
+		checkOpening(t, name, a)
 		if !strings.HasPrefix(a.Summary, tt.summary) || !strings.Contains(a.Advice, tt.advice) {
 			t.Errorf("%s: got %q and %q, want %q and %q", name, a.Summary, a.Advice, tt.summary, tt.advice)
 		}
 		if a.Works != before.Works || a.Unknown != before.Unknown {
 			t.Errorf("%s: a further call has changed the result: %s", name, a.Verdict)
 		}
-		if shown := formatShown(a); name == "route" && (strings.Contains(shown, checkLog) || !strings.Contains(shown, "explain shop/canary-1 catalog.shop.svc:80")) {
+		if shown := formatShown(a); name == "route" && (strings.Contains(shown, checkLog) || strings.Count(shown, "next call") != 1 || !strings.Contains(shown, "explain shop/canary-1 catalog.shop.svc:80")) {
 			t.Errorf("want the further call, and no advice on the application, in\n%s", shown)
 		}
 	}
@@ -214,5 +215,18 @@ func TestNextCallsAreLimited(t *testing.T) {
 	}}
 	if follower.Follow(&f); queries != 4 {
 		t.Errorf("got %d queries, want 4", queries)
+	}
+}
+
+// A cause that is too long for the first line is left to the step.
+func TestLongNextCall(t *testing.T) {
+	t.Parallel()
+	const cause = "some sessions always fail: an injected fault aborts every request with 503 at 1 of 3 pods"
+	f := newServiceFacts(t, "web:80")
+	withLatest(10, 0, outcome.ServerError, 10)(&f)
+	f.NextCall = &explain.NextCall{Query: explain.Query{Pod: "shop/web-1", Call: "catalog.shop.svc:80"}, Workload: "shop/web", Cause: cause, Advice: "end the fault"}
+	a := explain.Explain(f)
+	if want := "10 of 10 calls failed: shop/web fails, probably because of its calls to catalog.shop.svc:80"; a.Summary != want || !strings.Contains(formatShown(a), cause) {
+		t.Errorf("got %q, want %q, and the cause in\n%s", a.Summary, want, formatShown(a))
 	}
 }

@@ -90,8 +90,7 @@ func (f Facts) describeFailingRoutes() (finding, bool) {
 		byFailure[r.Route][r.Failure] += r.Count
 		nodes[r.Node] = true
 	}
-	s := finding{step: failingRoutesStep, result: warned, text: "rules, gRPC methods and request entries that failed for this workload or its ServiceAccount in the last two hours, with totals from " +
-		strings.Join(slices.Sorted(maps.Keys(nodes)), ", ")}
+	s := finding{step: failingRoutesStep, result: warned, text: "for this caller in the last two hours, with totals from " + strings.Join(slices.Sorted(maps.Keys(nodes)), ", ")}
 	routes := traffic.SortByCount(totals)
 	for _, route := range routes[:min(len(routes), maxFailingRoutes)] {
 		var counts []string
@@ -114,7 +113,7 @@ func describeRouteErrors(t callTarget, e Evidence) finding {
 		return finding{}
 	}
 	s.notes = e.describe().notes
-	s.text = "requests that reached no backend (sampled at " + e.Time.Format(timeFormat) + " for the caller's service on its node)"
+	s.text = "requests that reached no backend (sampled at " + e.Time.Format(timeFormat) + ")"
 	return s.warn(fmt.Sprintf("the port's routes failed %d of the latest requests", e.Failed), "").suggest(t.suggestFix(e, e.findMostFrequent()))
 }
 

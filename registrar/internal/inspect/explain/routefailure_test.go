@@ -35,7 +35,7 @@ func TestFailingRoutes(t *testing.T) {
 	f.SetLogGap("the log is off")
 	steps := explain.Explain(f).Steps
 	want := explain.Steps{{
-		Name: "failing routes", Result: explain.StepWarning, Text: "rules, gRPC methods and request entries that failed for this workload or its ServiceAccount in the last two hours, with totals from node1, node2",
+		Name: "failing routes", Result: explain.StepWarning, Text: "for this caller in the last two hours, with totals from node1, node2",
 		Notes: []string{"/shop.Payments/Refund: 8 failed (the application returned an error)", "default/canary spec.rules[0]: 3 failed (the application returned an error)"},
 	}, {Name: "last failures", Result: explain.StepWarning, Text: "the log is off"}}
 	if diff := cmp.Diff(want, steps[len(steps)-2:]); diff != "" {

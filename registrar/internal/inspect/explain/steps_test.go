@@ -41,7 +41,7 @@ func TestFailedBackendShowsWhy(t *testing.T) {
 	withLatest(90, 0, "", 0)(f.Routing.Backends[stable])
 	withLatest(10, 0, outcome.ServerError, 10)(f.Routing.Backends[canary])
 	a := explain.Explain(f)
-	want := "failed backend: " + canary + " gets 10%; see `recent calls` below\nfailed recent calls: 0 of 10 succeeded"
+	want := "failed backend: " + canary + " gets 10%\nfailed recent calls: 0 of 10 succeeded"
 	if got := formatShown(a); !strings.HasPrefix(got, want) || !strings.Contains(got, "warning balancing: \nweights split sticky sessions") {
 		t.Errorf("want %q and a warning in\n%s", want, got)
 	}
@@ -115,5 +115,33 @@ func TestRefusalsAreNotFailures(t *testing.T) {
 		if got := a.Summary + "\n" + a.Verdict + "\n" + formatShown(a); strings.Contains(got, "fail") || !strings.Contains(got, "refused") {
 			t.Errorf("%s: got\n%s", name, got)
 		}
+	}
+}
+
+// A failure is partial only if another backend of the rule works.
+func TestPartialFailure(t *testing.T) {
+	t.Parallel()
+	f := newSplitFacts(t, 9, 1)
+	withLatest(10, 0, outcome.ServerError, 10)(f.Routing.Backends[canary])
+	if a := explain.Explain(f); !a.Partial {
+		t.Errorf("one backend fails: got %+v", a)
+	}
+	withLatest(90, 0, outcome.ServerError, 90)(f.Routing.Backends[stable])
+	if a := explain.Explain(f); a.Partial {
+		t.Errorf("both backends fail: got %+v", a)
+	}
+}
+
+// The first line stays short if a problem concerns only some pods of one backend.
+func TestSummaryOfSomePodsOfBackend(t *testing.T) {
+	t.Parallel()
+	f, backend := newSplitFacts(t, 1, 1), newServiceFacts(t, "canary.shop.svc:80")
+	withLimits(t, "", "8080 from=mesh delay=2s abort=503"+until)(&backend)
+	backend.Kube.Endpoints[0].Access = newOpenPort()
+	backend.IsBackend = true
+	f.Routing.Backends[canary] = &backend
+	const want = "backend shop/canary:80: some calls fail: an injected fault aborts every request with 503 at 2 of 3 pods"
+	if got := explain.Explain(f).Summary; got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }

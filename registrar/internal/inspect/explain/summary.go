@@ -3,6 +3,7 @@ package explain
 import (
 	"cmp"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -17,6 +18,20 @@ import (
 const sampleWindow = time.Minute
 
 const worksBut = "the call works, but "
+
+// The limits of Answer.Summary and of finding.observation.
+const maxSummaryWords, maxObservationWords = 20, 15
+
+// minorDetails matches the parts of a summary that the steps also give.
+var minorDetails = regexp.MustCompile(` on port \d+|, and got 429| after \d\S*s\b| \((gets|backend) [^)]*\)`)
+
+// shortenText omits the minor details of a text that has too many words.
+func shortenText(text string, maxWords int) string {
+	if len(strings.Fields(text)) <= maxWords {
+		return text
+	}
+	return minorDetails.ReplaceAllString(text, "")
+}
 
 // chooseLead returns the finding whose observation and advice open the answer: the first with the worst result.
 func chooseLead(findings []finding) (lead finding) {
@@ -137,7 +152,7 @@ func (tr *tracer) summarize(f Facts) (lead finding, total Evidence) {
 	}
 	switch next := f.findNextCall().describe(); {
 	case lead.result != failed && next.cause != "":
-		lead = next.observe("%s", next.cause)
+		lead = next
 	case lead.result != failed:
 		lead = describeSample(worst)
 	case worst.backend != "" && !strings.Contains(lead.observation, newCallTarget(*worst.facts).label):

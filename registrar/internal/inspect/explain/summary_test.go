@@ -74,7 +74,7 @@ func TestObservedFailuresLead(t *testing.T) {
 		{"no final rule", edits{missRule, logUnmatched}, "3 of 9 calls failed: GET /cart matches no rule of HTTPRoute shop/web, and gets 404", "add a rule without matches"},
 		{"failing path on two pods", edits{failPath, logTwoPods}, "14 of 42 calls failed: GET /api/500 returned 500 from several pods of shop/canary:80", "logs"},
 		{"final rule added", edits{missRule, logUnmatched, addFinalRule}, "shop/client reaches Service shop/stable:80 through spec.rules[2] of HTTPRoute shop/web", "--method"},
-		{"locked out", edits{lockOut}, "backend shop/canary:80 (gets other requests): the access rule of shop/canary-1 denies ns/default/sa/checkout on port 8080", "to admit it"},
+		{"locked out", edits{lockOut}, "backend shop/canary:80 (gets other requests): the access rule of shop/canary-1 denies ns/default/sa/checkout on port 8080", "admit it"},
 		{"old failures", edits{failPath, func(f *explain.Facts) {
 			f.Routing.Backends[canary].Evidence.Time = f.Time.Add(-time.Hour)
 		}}, "the result depends on the request: the rules of HTTPRoute shop/web match only some requests", "add a rule without matches"},

@@ -118,7 +118,7 @@ func newCallTarget(f Facts) callTarget {
 		_, t.isSticky = f.Balancing.Algorithm.SessionKey()
 	}
 	if f.NextCall != nil {
-		t.fixes.application = "see the step `" + nextCallStep + "`"
+		t.fixes.application = "" // the next call has the advice
 	}
 	t.isRouted = f.Routing != nil && t.explainUnrouted() == ""
 	if failover := f.GetFailover(); failover.IsActive() && !t.bypassesEnvoy && !t.isRouted { // routes decide first

@@ -1,6 +1,9 @@
 package explain
 
-import "slices"
+import (
+	"slices"
+	"strings"
+)
 
 // tracer runs the steps on a call's path in order, and collects their findings.
 type tracer struct {
@@ -12,6 +15,8 @@ type tracer struct {
 	// other rules use.
 	hasRule    bool
 	otherLeads []finding
+	// hasOpenBackend is set if one of the rule's backends does not fail the call.
+	hasOpenBackend bool
 }
 
 // add records findings, and reports whether the call has passed all steps so far. A step that runs only in that case can
@@ -32,7 +37,9 @@ func (tr *tracer) findFailedStep() string {
 
 func (tr *tracer) conclude() Answer {
 	a := formatVerdict(tr.findings)
-	if a.Steps = tr.steps; !a.fails() {
+	if a.Steps = tr.steps; a.fails() {
+		a.Partial = tr.hasOpenBackend || slices.ContainsFunc(tr.findings, func(f finding) bool { return strings.HasSuffix(f.scope, someDenied) })
+	} else {
 		a.Transport = tr.transport
 	}
 	return a
