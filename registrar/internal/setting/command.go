@@ -61,11 +61,10 @@ func (k Key) formatCommand(value string) string {
 			object.Kind, object.Name = kind, name
 		}
 	}
-	kubectl := "kubectl"
+	kubectl := []string{"kubectl"}
 	if object.Namespace != "" {
-		kubectl += " -n " + quoteForShell(object.Namespace)
+		kubectl = append(kubectl, "-n", object.Namespace)
 	}
-	target := strings.ToLower(object.Kind) + " " + quoteForShell(object.Name)
 	entry, _ := json.Marshal(map[string]string{k.Name: value}) // strings cannot fail
 	patch := fmt.Sprintf(`{"metadata":{"annotations":%s}}`, entry)
 	switch {
@@ -74,18 +73,23 @@ func (k Key) formatCommand(value string) string {
 	case object.Kind != "Pod" && object.Kind != kindNamespace && object.Kind != kindService:
 		return ""
 	case !strings.ContainsFunc(value, unicode.IsControl):
-		return fmt.Sprintf("%s annotate --overwrite %s %s", kubectl, target, quoteForShell(k.Name+"="+value))
+		return JoinForShell(append(kubectl, "annotate", "--overwrite", strings.ToLower(object.Kind), object.Name, k.Name+"="+value))
 	}
-	return fmt.Sprintf("%s patch %s -p %s", kubectl, target, quoteForShell(patch))
+	return JoinForShell(append(kubectl, "patch", strings.ToLower(object.Kind), object.Name, "-p", patch))
 }
 
 func hasTemplate(kind string) bool {
 	return kind == "Deployment" || kind == "StatefulSet" || kind == "DaemonSet"
 }
 
-func quoteForShell(word string) string {
-	if word != "" && strings.Trim(word, "abcdefghijklmnopqrstuvwxyz0123456789-./=") == "" {
-		return word
+// JoinForShell returns the words as a POSIX shell command.
+func JoinForShell(words []string) string {
+	const plain = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_=./:@"
+	quoted := slices.Clone(words)
+	for i, word := range words {
+		if word == "" || strings.Trim(word, plain) != "" {
+			quoted[i] = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+		}
 	}
-	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+	return strings.Join(quoted, " ")
 }

@@ -126,7 +126,7 @@ func TestTargetPortInServiceKey(t *testing.T) {
 	}
 	const command, noCommand = "not its targetPort: kubectl -n shop annotate --overwrite service web ", "not its targetPort$"
 	runReviewCases(t, map[string]reviewCase{
-		"sticky":      {newService(annotation.KeyLoadBalancing, "8080=header:x-user"), "error", command + "'endpoint.aether.io/load-balancing=80=header:x-user'$"},
+		"sticky":      {newService(annotation.KeyLoadBalancing, "8080=header:x-user"), "error", command + "endpoint.aether.io/load-balancing=80=header:x-user$"},
 		"failover":    {newService(annotation.KeyFailover, "east,8080=west"), "error", command + "'endpoint.aether.io/failover=east,80=west'$"},
 		"two ports":   {newService(annotation.KeySlowStart, "8080=30s", newForward("", 81, 8080)), "error", noCommand},
 		"both":        {newService(annotation.KeySlowStart, "80=1m,8080=30s"), "error", noCommand},
@@ -155,10 +155,10 @@ func TestLimitOnTLSPort(t *testing.T) {
 }
 
 // A shell reads a quoted word back unchanged.
-func TestQuoteForShell(t *testing.T) {
+func TestJoinForShell(t *testing.T) {
 	t.Parallel()
 	for _, word := range []string{"", "a/b=80=5", "80 /it's=mesh; *=none", `a $HOME "\n" b`} {
-		if got, err := exec.CommandContext(t.Context(), "sh", "-c", "printf %s. "+quoteForShell(word)).Output(); err != nil || string(got) != word+"." {
+		if got, err := exec.CommandContext(t.Context(), "sh", "-c", "printf %s. "+JoinForShell([]string{word})).Output(); err != nil || string(got) != word+"." {
 			t.Errorf("got %q (%v), want %q", got, err, word)
 		}
 	}

@@ -14,8 +14,8 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/app/process"
 	"github.com/portolan-mesh/portolan/registrar/internal/app/report"
 	"github.com/portolan-mesh/portolan/registrar/internal/identity/rotation"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/audit"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/kubectl"
+	"github.com/portolan-mesh/portolan/registrar/internal/setting"
 )
 
 const (
@@ -158,6 +158,6 @@ func (c clusterCA) awaitAnswer(ctx context.Context, id string) (publishedCA, err
 
 // DescribeRootsCommand implements report.CAMesh.
 func (c clusterCA) DescribeRootsCommand() string {
-	return audit.JoinForShell(append([]string{"kubectl"}, c.ListFlags()...)) +
+	return setting.JoinForShell(append([]string{"kubectl"}, c.ListFlags()...)) +
 		fmt.Sprintf(` -n %s get configmap %s -o jsonpath='{.data.roots\.pem}'`, c.Namespace, rotation.ConfigMap)
 }

@@ -15,9 +15,9 @@ import (
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/app/process"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/audit"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/kubectl"
+	"github.com/portolan-mesh/portolan/registrar/internal/setting"
 )
 
 // maxFaultDuration limits how long a forgotten fault lasts.
@@ -159,7 +159,7 @@ func describeInjected(f annotation.Fault, s podSelection, changed []string, isSe
 	if len(changed) < len(s.pods) {
 		target = fmt.Sprintf("only %d of the %d pods of %s", len(changed), len(s.pods), target)
 	}
-	command := audit.JoinForShell(slices.Concat([]string{"kubectl", "portolan", "fault"}, s.cluster.ListFlags(), []string{"-n", s.namespace}))
+	command := setting.JoinForShell(slices.Concat([]string{"kubectl", "portolan", "fault"}, s.cluster.ListFlags(), []string{"-n", s.namespace}))
 	return fmt.Sprintf("%d%% of the requests from %s to port %d of %s now %s.\nuntil: %s\npods:  %s\nclear: %s --port %[3]d --clear",
 		f.Percent, callers, f.Port, target, strings.Join(effects, " and then "), f.Until.Format(time.RFC3339), strings.Join(changed, ", "), command+" "+argument)
 }

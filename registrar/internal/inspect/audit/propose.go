@@ -11,6 +11,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/authority"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/setting"
 )
 
 // Proposal is the rule that admits exactly the callers that got through to a service. `access --propose -o json` prints
@@ -106,7 +107,7 @@ func (d *draft) addCommand(kubectlFlags []string) {
 		}
 	}
 	d.Key, d.Value = annotation.KeyAllowPrefix+d.Service, d.rule.String()
-	d.Command = JoinForShell(slices.Concat([]string{"kubectl"}, kubectlFlags, []string{"annotate", "namespace", d.Namespace, "--overwrite", d.Key + "=" + d.Value}))
+	d.Command = setting.JoinForShell(slices.Concat([]string{"kubectl"}, kubectlFlags, []string{"annotate", "namespace", d.Namespace, "--overwrite", d.Key + "=" + d.Value}))
 }
 
 func (p *Proposal) addProblem(format string, args ...any) {
@@ -208,16 +209,4 @@ func (s Service) listWarnings(trustDomain string) []string {
 	warn("these pods call in plaintext, and get new addresses when they are replaced: %s; bring their calls into the mesh, or admit the pod range", pods)
 	warn("these addresses call in plaintext: %s; if they can change, admit their range", addresses)
 	return warnings
-}
-
-// JoinForShell returns the words as a POSIX shell command.
-func JoinForShell(words []string) string {
-	const plain = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_=./:@"
-	quoted := slices.Clone(words)
-	for i, word := range words {
-		if word == "" || strings.Trim(word, plain) != "" {
-			quoted[i] = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
-		}
-	}
-	return strings.Join(quoted, " ")
 }
