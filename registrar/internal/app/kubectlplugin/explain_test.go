@@ -73,7 +73,7 @@ esac`
 	second := newServiceCall("node4", "web-v2", "catalog", 5, "catalog-1")
 	for want, canary := range map[string]explain.Facts{
 		"shop/web-v2 fails, probably because the access rule of shop/catalog-1 denies ns/shop/sa/web-v2 on port 8080\nnext: admit it": current,
-		"GET / returned 500 from web-v2-1\nnext: check the application":                                                                  older,
+		"GET / returned 500 from web-v2-1\nnext: check the application":                                                               older,
 	} {
 		code, out, errText := withKubectl(t, fmt.Sprintf(script, encodeFacts(t, first), encodeFacts(t, second), encodeFacts(t, canary)), "explain", "client-1", "web:80")
 		if code != 0 || !strings.HasPrefix(out, "10 of 100 calls failed: "+want) || errText != "" {
