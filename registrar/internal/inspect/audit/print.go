@@ -19,11 +19,20 @@ import (
 func (r Report) Print(w io.Writer) error {
 	out := bufio.NewWriter(w)
 	fmt.Fprint(out, status.DescribeIncomplete(r.listProblems()))
+	var late []string
+	var newest time.Time
 	for i, s := range r.Services {
 		if i > 0 {
 			fmt.Fprintln(out)
 		}
 		s.print(out, r.TrustDomain, r.Time)
+		if s.NewestPod.After(s.Since) {
+			late = append(late, s.String())
+			newest = pickLater(newest, s.NewestPod)
+		}
+	}
+	if len(late) > 0 {
+		printNotes(out, "\nnote: ", []string{status.JoinNames(late) + ": a pod joined the mesh as late as " + formatTime(newest) + latePodGap})
 	}
 	if len(r.Services)+len(r.Problems) == 0 {
 		fmt.Fprintln(out, "no pods in the mesh")
@@ -60,7 +69,6 @@ func (s Service) print(w io.Writer, trustDomain string, now time.Time) {
 	for _, u := range s.Unlisted {
 		fmt.Fprintf(w, "  port not recorded: %s, %d refused\n", status.SanitizeLine(u.Caller.Format(trustDomain)), u.Refused)
 	}
-	printNotes(w, "  note: ", s.describeLatePod("at "+formatTime(s.NewestPod)))
 }
 
 func (p Port) printCallers(w io.Writer, except, trustDomain string, now time.Time) {

@@ -125,6 +125,9 @@ func namesOneCaller(word string, caller access.Caller, trustDomain string) bool 
 	return !c.AllowsEveryIdentity() && len(c.Identities)+len(c.Ranges) == 1 && c.Allows(caller, trustDomain)
 }
 
+// latePodGap ends a note about a pod that was not observed during the whole period of the report.
+const latePodGap = "; its earlier plaintext clients are missing, as are those of any pod that it replaced"
+
 // listGaps says why a service may have had more callers. The texts have no times, so that services can share them.
 func (r Report) listGaps(s Service, now time.Time) (warnings []string) {
 	switch {
@@ -133,15 +136,10 @@ func (r Report) listGaps(s Service, now time.Time) (warnings []string) {
 	case now.Sub(s.Since) < Window-5*time.Minute: // the margin allows for the time that it took to query the nodes, and for their clocks
 		warnings = append(warnings, "less than an hour of calls is known, because an Envoy started recently")
 	}
-	return append(warnings, s.describeLatePod("recently")...)
-}
-
-// describeLatePod returns a warning if a pod was not observed during the whole period of the report.
-func (s Service) describeLatePod(when string) []string {
-	if !s.NewestPod.After(s.Since) {
-		return nil
+	if s.NewestPod.After(s.Since) {
+		warnings = append(warnings, "a pod joined the mesh recently"+latePodGap)
 	}
-	return []string{"a pod joined the mesh " + when + "; its earlier plaintext clients are missing, as are those of any pod that it replaced"}
+	return warnings
 }
 
 // listSharedAccounts warns of each default ServiceAccount that a service's proposal admits.

@@ -99,6 +99,11 @@ func TestProposeForSeveralServices(t *testing.T) {
 	if got := formatScript(t, f.BuildReport("").Propose(noon())); !strings.HasPrefix(got, want) {
 		t.Errorf("got\n%s", got)
 	}
+	const note = "\n\nnote: shop/a, shop/b and shop/c: a pod joined the mesh as late as 2026-01-02 11:59:00 UTC; its earlier plaintext clients are missing"
+	var text strings.Builder
+	if err := f.BuildReport("").Print(&text); err != nil || !strings.Contains(text.String(), note) || strings.Count(text.String(), "joined") != 1 {
+		t.Errorf("got %v and\n%s", err, &text)
+	}
 }
 
 // The calls to a name outlast its pods. Its key may still protect them under another name, so the proposal has a warning.
