@@ -97,7 +97,10 @@ func (v *view) addObservations(usual baselines) {
 func (v *view) addUnlessExplained(a attention, isExplained bool, effects ...string) {
 	if !isExplained {
 		v.attention = append(v.attention, a)
-	} else if i := slices.IndexFunc(v.attention, func(o attention) bool { return o.fault == a.port.faults[0].formatSubject() }); i >= 0 {
+		return
+	}
+	subject := a.port.faults[0].formatSubject()
+	if i := slices.IndexFunc(v.attention, func(o attention) bool { return o.fault == subject }); i >= 0 {
 		v.attention[i].Details = append(v.attention[i].Details, effects...)
 		v.attention[i].services = append(v.attention[i].services, a.services...)
 	}

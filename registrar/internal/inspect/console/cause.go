@@ -20,7 +20,7 @@ func (v *view) addDiagnosis() {
 		a := v.describeCalls(r, r.Severity)
 		for _, symptom := range r.Symptoms {
 			s := v.describeCalls(symptom, r.Severity)
-			s.port.isSymptom = true
+			s.port.isSymptom = r.Severity != diagnosis.Note
 			a.services = append(a.services, s.services...)
 			a.Details = append(a.Details, fmt.Sprintf("Probably why %s of the calls to %s fail", s.Figure, s.Subject))
 		}
@@ -78,11 +78,17 @@ func (a *attention) addConfiguration(r diagnosis.Row) {
 	case r.Kind == diagnosis.Kind(outcome.NoReadyPod) && p.Ready > 0: // the row stays, because a subset may still have no pod
 		a.Details = append(a.Details, "The port has a ready pod now")
 	case r.Kind == diagnosis.Fault && r.Cause != nil:
-		f := p.faults[0]
 		a.State, a.Badge, a.fault = warning, "fault", r.Cause.Subject
-		a.Details = append(a.Details, fmt.Sprintf("On %d of %s: `%s`", len(p.faults), status.FormatCount(p.Pods, "pod"), f.Fault))
-		if a.Cause = fmt.Sprint("an injected fault aborts requests with ", f.Abort); f.Abort == 0 {
-			a.Cause = fmt.Sprint("an injected fault delays requests by ", f.Delay)
+		a.Cause = fmt.Sprint("an injected fault delays requests by ", p.faults[0].Delay)
+		pods := map[string]uint64{}
+		for _, f := range p.faults {
+			pods[f.String()]++
+			if f.Abort > 0 {
+				a.Cause = fmt.Sprint("an injected fault aborts requests with ", f.Abort)
+			}
+		}
+		for _, fault := range traffic.SortByCount(pods) {
+			a.Details = append(a.Details, fmt.Sprintf("On %d of %s: `%s`", pods[fault], status.FormatCount(p.Pods, "pod"), fault))
 		}
 		if r.Affected == 0 && p.P95() > 0 {
 			a.Figure, a.Unit = formatSeconds(p.P95()), "p95"

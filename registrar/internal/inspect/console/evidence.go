@@ -32,7 +32,7 @@ func (v *view) collectEvidence() (out diagnosis.Evidence) {
 		addCause := func(kind diagnosis.Kind, subject string, severity diagnosis.Severity) {
 			out.Causes = append(out.Causes, diagnosis.Cause{
 				Verdict: diagnosis.Verdict{Severity: severity}, Kind: kind, Subject: subject, Ports: []diagnosis.Port{port},
-				Delays: kind == diagnosis.Fault && p.faults[0].Delay > 0,
+				Delays: kind == diagnosis.Fault && slices.ContainsFunc(p.faults, func(f podFault) bool { return f.Delay > 0 }),
 			})
 		}
 		if len(p.faults) > 0 {

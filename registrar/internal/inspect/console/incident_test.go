@@ -260,3 +260,30 @@ func TestDenialLasts(t *testing.T) {
 		}
 	}
 }
+
+// The tile of failed calls is an alarm only if some of them need attention.
+func TestFailedTile(t *testing.T) {
+	t.Parallel()
+	s := newIncident().start(t)
+	for path, want := range map[string]string{"/": `class="tile failing"`, "/service?name=shop/votes": `class="tile failing minor"`} {
+		if _, body := getPage(t, s, path); !strings.Contains(body, want) {
+			t.Errorf("%s lacks %s", path, want)
+		}
+	}
+}
+
+// The row of a port whose pods have different faults names each of them.
+func TestDifferentFaults(t *testing.T) {
+	t.Parallel()
+	s := NewServer(Source{})
+	var m reading.Mesh
+	for n := range uint64(2) {
+		nodes := newIncident().read(t, n+1)
+		fault := &nodes[1].Access["shop/catalog-2"].Faults[0]
+		fault.Delay = 0
+		fault.Abort = 503
+		m.Add(nodes, nil)
+	}
+	s.updateView(&m)
+	checkText(t, s, "/", "an injected fault aborts requests with 503 On 1 of 2 pods: 8080 from=mesh abort=503", "On 1 of 2"+faultText)
+}

@@ -38,9 +38,9 @@ func truncateList[T any](n int, rows []T) list[T] {
 }
 
 // truncateTable is like truncateList, and omits the idle rows unless they are few or the user has asked for all rows.
-func truncateTable[T interface{ IsIdle() bool }](n int, rows []T) list[T] {
+func truncateTable[T interface{ IsIdle() bool }](p *page, n int, rows []T) list[T] {
 	busy := slices.DeleteFunc(slices.Clone(rows), T.IsIdle)
-	if n > shownRows || len(rows)-len(busy) <= shownIdleRows {
+	if p.rowLimit > shownRows || len(rows)-len(busy) <= shownIdleRows {
 		return truncateList(n, rows)
 	}
 	out := truncateList(n, busy)
@@ -82,7 +82,6 @@ type page struct {
 	Service        *serviceView
 	Identities     []string
 	Pods           list[podView]
-	PodProblems    map[string][]string
 	Nodes          list[reading.Reading]
 	Explanation    *explanation
 
@@ -140,10 +139,10 @@ func (s *Server) buildPage(r *http.Request) (p *page, code int) {
 		p.Title, p.Caller = "Outside", query.Get("caller")
 		p.fillOutside(s.requestOutside())
 	case "/refused":
-		p.Title, p.Refused = "Refused calls", truncateList(maxTableRows, v.refused)
+		p.Title, p.Refused = "Refused calls", truncateTable(p, maxTableRows, v.refused)
 	case "/plaintext":
 		p.Title, p.Plaintext = "Plaintext", truncateList(maxTableRows, v.plaintext)
-		p.Calls = truncateTable(p.rowLimit, selectFlows(selectUnencrypted(v.sortedEdges)))
+		p.Calls = truncateTable(p, p.rowLimit, selectFlows(selectUnencrypted(v.sortedEdges)))
 		p.Problems, p.Attention = v.selectAttention(p.problemLimit, func(a attention) bool { return a.State == plaintext })
 	case "/checks":
 		p.Title, p.Nodes = "Checks", truncateList(p.rowLimit, v.nodes)
@@ -163,7 +162,7 @@ func (p *page) fillOverview(v *view) {
 		p.Ports = truncateList(p.rowLimit, ports)
 		return
 	}
-	p.Ports = truncateTable(p.rowLimit, ports)
+	p.Ports = truncateTable(p, p.rowLimit, ports)
 	namespaces, edges := v.listNamespaces(), v.selectEdges(p.Namespace)
 	if len(namespaces) > 1 && len(namespaces) <= maxFilters {
 		p.Filters = namespaces
@@ -184,17 +183,17 @@ func (p *page) fillService(v *view, s *serviceView, outside []outsideRow) {
 	selected := selectForMap(v.addRoutedEdges(slices.Concat(s.Callers, s.Calls), siblings))
 	selected.addDestinations(s.Key, outside)
 	p.Identities = v.listIdentities(s)
-	p.Service, p.PodProblems, p.Map = s, v.podProblems, v.drawMap(selected, s.Key)
+	p.Service, p.Map = s, v.drawMap(selected, s.Key)
 	if len(s.Ports) > 0 {
 		p.Totals = v.summarize(v.addRoutedEdges(s.Callers, v.listShares(s.Key)))
 	}
 	p.Problems, p.Attention = v.selectAttention(p.problemLimit, func(a attention) bool {
 		return slices.Contains(a.services, s.Key) || slices.ContainsFunc(siblings, func(x split) bool { return slices.Contains(a.services, x.Service) })
 	})
-	p.Ports, p.Pods = truncateList(p.rowLimit, s.Ports), truncateList(p.rowLimit, v.listPods(s))
-	p.Requests = truncateTable(p.rowLimit, s.Requests)
-	p.Callers, p.Calls = truncateTable(p.rowLimit, selectFlows(s.Callers)), truncateTable(p.rowLimit, selectFlows(s.Calls))
-	p.Refused, p.Plaintext = truncateTable(min(p.rowLimit, maxTableRows), s.Refused), truncateList(p.rowLimit, s.Plaintext)
+	p.Ports, p.Pods = truncateList(p.rowLimit, s.Ports), truncateTable(p, p.rowLimit, v.listPods(s))
+	p.Requests = truncateTable(p, p.rowLimit, s.Requests)
+	p.Callers, p.Calls = truncateTable(p, p.rowLimit, selectFlows(s.Callers)), truncateTable(p, p.rowLimit, selectFlows(s.Calls))
+	p.Refused, p.Plaintext = truncateTable(p, maxTableRows, s.Refused), truncateList(p.rowLimit, s.Plaintext)
 }
 
 // selectFlows omits the edges that the tables of refusals and of plaintext connections cover. The most urgent edges are first.

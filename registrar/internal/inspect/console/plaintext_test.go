@@ -64,3 +64,15 @@ func TestPastPlaintext(t *testing.T) {
 		})
 	}
 }
+
+// Another mesh decides whether its port uses TLS, so the tile does not count the calls to it as encrypted.
+func TestImportedCallsMayBePlaintext(t *testing.T) {
+	t.Parallel()
+	read := func(n uint64) reading.Reading {
+		r := reading.Reading{Node: "node1", Time: time.Unix(int64(10*n), 0)}
+		r.Services = []reading.Service{{Key: "shop/api@east", Ports: []reading.Port{{Number: 80, Protocol: "http", Pods: 1, Ready: 1}}}}
+		r.Calls = []traffic.Call{countCalls(n, traffic.Flow{Caller: "shop/web", Service: "shop/api", Port: "80"}, 0.01, map[string]uint64{"200": 10})}
+		return r
+	}
+	checkText(t, newTestServer(read(1), read(2)), "/", "Plaintext 0 here, unknown to other meshes")
+}

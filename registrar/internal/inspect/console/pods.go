@@ -7,14 +7,22 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/diagnosis"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/portpair"
 )
 
 // podView is a pod of a service with the requests to each of its ports.
 type podView struct {
 	reading.Pod
-	Ports      []podPortView
-	hasOutlier bool
+	Ports    []podPortView
+	Problems []string
+}
+
+// IsIdle reports whether the pod is healthy, and is known to have no requests.
+func (p podView) IsIdle() bool {
+	return len(p.Problems) == 0 && !slices.ContainsFunc(p.Ports, func(port podPortView) bool {
+		return port.Health != model.Healthy.String() || port.Calls == nil || !port.Calls.Measured || port.Calls.Rate() > 0
+	})
 }
 
 // podPortView is a port of a pod. Calls is nil for raw TCP, which is not counted by pod.
@@ -39,15 +47,15 @@ func (v *view) listPods(s *serviceView) (out []podView) {
 	}
 	var others []podView
 	for _, pod := range s.Pods {
-		row := podView{Pod: pod}
+		row := podView{Pod: pod, Problems: v.podProblems[pod.Name]}
 		for _, p := range pod.Ports {
 			port := podPortView{PodPort: p, Outlier: outliers[[2]string{pod.Name, formatPort(p.Number)}]}
 			if calls, ok := v.pods.FindReceived(&s.Service, pod, p); ok {
 				port.Calls, port.IsLimited = &calls, v.pods.FindLimited(calls) > 0
 			}
-			row.Ports, row.hasOutlier = append(row.Ports, port), row.hasOutlier || port.Outlier != nil
+			row.Ports = append(row.Ports, port)
 		}
-		if row.hasOutlier {
+		if slices.ContainsFunc(row.Ports, func(p podPortView) bool { return p.Outlier != nil }) {
 			out = append(out, row)
 		} else {
 			others = append(others, row)
@@ -78,6 +86,9 @@ func (v *view) addOutliers() {
 			v.attention = slices.DeleteFunc(v.attention, func(note attention) bool { // it counts the same errors
 				return note.port == p && note.State == idle && note.kind == diagnosis.Application && len(note.Details) == 0
 			})
+			for _, e := range v.services[o.Service].Callers {
+				e.hasAlarm = e.hasAlarm || e.Port == o.Port
+			}
 			a.State, a.Figure, a.Unit, a.Spark = failing, formatShare(calls.Failed()), "of "+formatRate(calls.Rate()), new(drawCalls(*calls))
 		}
 		hasFault := slices.ContainsFunc(p.faults, func(f podFault) bool {

@@ -74,3 +74,40 @@ func TestBothPortNumbers(t *testing.T) {
 		checkText(t, s, "/?q="+query, "shop/cart 80→8080 http")
 	}
 }
+
+// A few errors of a dependency, which are only a note, do not hide a pod that fails all of its requests.
+func TestNoteHidesNoFailingPod(t *testing.T) {
+	t.Parallel()
+	read := func(n uint64) reading.Reading {
+		r := readReplicas(n)
+		flow := traffic.Flow{Caller: "shop/api", Service: "shop/votes", Port: "80"}
+		r.Calls = append(r.Calls, countCalls(n, flow, 0.01, map[string]uint64{"200": 970, "500": 30}))
+		return r
+	}
+	s := newTestServer(read(1), read(2))
+	checkText(t, s, "/", "failing pod shop/api-3", "note shop/api → shop/votes:80")
+	if _, body := getPage(t, s, "/service?name=shop/api"); !strings.Contains(body, `class="tile failing"`) {
+		t.Error("the pod's failures look like a note")
+	}
+}
+
+// The table counts the pods that are healthy and have no requests.
+func TestIdlePodsAreCounted(t *testing.T) {
+	t.Parallel()
+	read := func(n uint64) reading.Reading {
+		r := readReplicas(n)
+		for _, suffix := range strings.Fields("a b c d e f unhealthy misspelled") {
+			pod := reading.Pod{Name: "shop/idle-" + suffix, Node: r.Node, Ports: []reading.PodPort{{Number: 80, Target: 8080, Health: "healthy"}}}
+			if suffix == "unhealthy" {
+				pod.Ports[0].Health = suffix
+			}
+			r.Services[1].Pods = append(r.Services[1].Pods, pod)
+			r.Workloads = append(r.Workloads, reading.Workload{Pod: pod.Name})
+		}
+		r.PodProblems["shop/idle-misspelled"] = []string{"its annotation is misspelled"}
+		return r
+	}
+	s := newTestServer(read(1), read(2))
+	checkText(t, s, "/service?name=shop/api", "shop/api-4", "shop/idle-unhealthy", "shop/idle-misspelled", "Show 6 idle pods")
+	checkText(t, s, "/service?name=shop/api&all=1", "shop/idle-f")
+}

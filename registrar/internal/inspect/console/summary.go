@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 )
@@ -20,8 +21,10 @@ type summary struct {
 	Refused int
 	// Slowest is the called port with the highest p95, and Awaited is the port for which it waits. Both may be nil.
 	Slowest, Awaited *portView
-	// IsSlow is set if any of the edges is slow.
-	IsSlow bool
+	// IsSlow is set if any of the edges is slow, and HasAlarm is set if the failures of any of them need attention.
+	IsSlow, HasAlarm bool
+	// HasImported is set if calls go to an imported service. The metrics do not say whether its port uses TLS.
+	HasImported bool
 }
 
 // HasPlaintext reports whether any of the calls are in plaintext.
@@ -39,6 +42,8 @@ func (v *view) summarize(edges []*edge) *summary {
 		s.Admitted += e.Admitted
 		s.Bypassing += e.Bypassing
 		s.IsSlow = s.IsSlow || e.IsSlow
+		s.HasAlarm = s.HasAlarm || e.hasAlarm && e.State() == failing
+		s.HasImported = s.HasImported || strings.Contains(e.Service, "@") && (e.Calls.Rate() > 0 || e.Calls.Open > 0)
 		if e.RefusedRate() > 0 || e.Rejected > 0 {
 			s.Refused++
 		}

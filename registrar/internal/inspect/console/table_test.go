@@ -47,7 +47,8 @@ func TestIdleRowsAreCounted(t *testing.T) {
 	t.Parallel()
 	s := newTestServer(readMostlyIdle(1, 58), readMostlyIdle(2, 58))
 	for path, wants := range map[string][]string{
-		"/": {"Who may call shop/wrong 80 http 1/1 1 2.0/s 100% shop/api 80 http refused 1/1 119 4.0/s 50% shop/well 80 http 1/1 1 2.0/s 0 Show 58 idle ports"},
+		"/":        {"Who may call shop/wrong 80 http 1/1 1 2.0/s 100% shop/api 80 http refused 1/1 119 4.0/s 50% shop/well 80 http 1/1 1 2.0/s 0 Show 58 idle ports"},
+		"/refused": {"Total jobs/denied", "Show 58 earlier refusals"},
 		"/service?name=shop/api": {
 			"2.0/s from well", // idle edges do not crowd it out of the map
 			"Retried 80 /wrong", "80 /well 2.0/s 0 unknown Show 58 idle routes",
@@ -63,6 +64,7 @@ func TestIdleRowsAreCounted(t *testing.T) {
 	for _, path := range []string{"/?all=1", "/?q=old"} {
 		checkText(t, s, path, "shop/old-57 80 http")
 	}
+	checkText(t, s, "/refused?all=1", "jobs/old-57")
 	checkText(t, s, "/?order=name", "Who may call shop/api")
 	checkText(t, s, "/service?name=shop/api&all=1", "80 /old-57", "shop/old-57 shop/api:80", "shop/api shop/old-57:80", "jobs/old-57 shop/api:80")
 }

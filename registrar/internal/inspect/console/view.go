@@ -94,7 +94,7 @@ type portView struct {
 	PodSettings setting.Rows
 	// faults are the pods' active faults. baselines.markSlow restores those that have ended while the latencies still show them.
 	faults []podFault
-	// isSymptom is set if another port probably causes the application's errors.
+	// isSymptom is set if another port probably causes the application's errors, and its row is more than a note.
 	isSymptom bool
 }
 
