@@ -73,9 +73,9 @@ func mergeUnlisted(parts []Unlisted) []Unlisted {
 
 func mergePorts(parts []Port, rules []Rules, trustDomain string) []Port {
 	ports := combineEqual(parts, func(a, b Port) int { return cmp.Compare(a.Number, b.Number) }, func(p *Port, part Port) {
+		p.Undeclared = part.Undeclared && (p.Undeclared || p.Number == 0) // p is zero before its first part
 		p.Number, p.IsTCP, p.Callers = part.Number, p.IsTCP || part.IsTCP, append(p.Callers, part.Callers...)
 		p.Plaintext, p.Incomplete = p.Plaintext+part.Plaintext, p.Incomplete || part.Incomplete
-		p.Undeclared = p.Undeclared || part.Undeclared
 		for _, l := range part.RateLimits {
 			if !slices.Contains(p.RateLimits, l) {
 				p.RateLimits = append(p.RateLimits, l)

@@ -54,7 +54,7 @@ func (s Service) print(w io.Writer, trustDomain string, now time.Time) {
 		printNotes(w, "  note: ", []string{s.HostnameRefusal})
 	}
 	for _, p := range s.Ports {
-		if p.Undeclared && len(p.Callers) == 0 {
+		if p.Undeclared {
 			fmt.Fprintf(w, "  note: a rate limit names port %d, which the pods do not declare and nobody has called\n", p.Number)
 			continue
 		}

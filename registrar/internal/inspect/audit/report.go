@@ -108,7 +108,7 @@ type Port struct {
 	DryRun  []access.Entry `json:"dryRun,omitempty"`
 	// RateLimits are the distinct entries of the pods' rate limits, including dry runs.
 	RateLimits annotation.RateLimits `json:"rateLimits,omitempty"`
-	// Undeclared is set if a pod has a rate limit for the port, but does not declare it, and no rule or Service names it.
+	// Undeclared is set if only a rate limit names the port: no pod, rule or Service does, and nobody has called it.
 	Undeclared bool `json:"undeclared,omitempty"`
 	// IsTCP is set if a pod declares the port as tcp although it has request entries, which the mesh then cannot apply.
 	IsTCP bool `json:"isTCP,omitempty"`

@@ -172,8 +172,7 @@ func (f Facts) describePod(p Pod) audit.Service {
 		s.Ports = append(s.Ports, audit.Port{Number: number, IsTCP: slices.Contains(raw, number)})
 	}
 	for _, l := range p.Access.Limits {
-		isKnown := slices.Contains(listKnownPorts(p.Pod), l.Port) || slices.ContainsFunc(p.Pairs, func(pair portpair.Pair) bool { return pair.Target == l.Port })
-		s.Ports = append(s.Ports, audit.Port{Number: l.Port, RateLimits: annotation.RateLimits{l}, Undeclared: !isKnown})
+		s.Ports = append(s.Ports, audit.Port{Number: l.Port, RateLimits: annotation.RateLimits{l}, Undeclared: true})
 	}
 	for _, pair := range p.Pairs {
 		s.Ports = append(s.Ports, audit.Port{Number: pair.Target, Pairs: []portpair.Pair{pair}})

@@ -69,3 +69,17 @@ shop/payments, calls since 2026-01-02 11:00:00 UTC
   other ports: *=anyone (the default)
 `)
 }
+
+// A limited port keeps its rule in the text if any pod declares it, as in a rollout that adds the port.
+func TestLimitOnPortOfOnePod(t *testing.T) {
+	t.Parallel()
+	older := newPod(t, "payments-1", "", "")
+	older.Access.Limits = annotation.RateLimits{{Port: 9090, Rate: 7}}
+	newer := older
+	newer.Services.ContainerPorts = []uint16{9090}
+	report := audit.Merge(newFacts("node1", older).BuildReport(""), newFacts("node2", newer).BuildReport(""))
+	var text strings.Builder
+	if err := report.Print(&text); err != nil || !strings.Contains(text.String(), "port 9090: *=anyone") {
+		t.Errorf("got %v and\n%s", err, &text)
+	}
+}
