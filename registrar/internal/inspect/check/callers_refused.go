@@ -40,9 +40,9 @@ func listRefusedCallers(p audit.Port, trustDomain string, now time.Time) refused
 		case !c.IsPlaintext():
 			r.identities = append(r.identities, c.FormatCaller(trustDomain))
 		case c.Pod != "":
-			r.pods = append(r.pods, "pod "+c.Pod+" in "+diagnosis.Plaintext)
+			r.pods = append(r.pods, "pod "+c.Pod+diagnosis.InPlaintext)
 		case r.refusesMost: // the network can hide a pod behind its node's address
-			r.addresses = append(r.addresses, c.Caller.Address.String()+" in "+diagnosis.Plaintext)
+			r.addresses = append(r.addresses, c.Caller.Address.String()+diagnosis.InPlaintext)
 		}
 	}
 	return r

@@ -169,7 +169,7 @@ func TestDiagnose(t *testing.T) {
 		"a refused plaintext connection": {
 			Evidence{
 				Flows:  []Flow{editFlow(newFlow("web", "db", 9, 9, outcome.PodNotReached), func(f *Flow) { f.Plaintext = true })},
-				Causes: []Cause{newRefusal("db", Plaintext)},
+				Causes: []Cause{newRefusal("db", "pod web-1"+InPlaintext)},
 			},
 			[]string{"warning db access rule 9/9"},
 		},

@@ -89,8 +89,8 @@ type Backend struct {
 	MayStop []Kind `json:"mayStop,omitempty"`
 }
 
-// Plaintext ends the elements of Cause.Callers that have no identity.
-const Plaintext = "plaintext"
+// InPlaintext ends the elements of Cause.Callers that have no identity.
+const InPlaintext = " in plaintext"
 
 // Cause is something in the configuration or the state of a port that affects its calls now. It has a row even without calls.
 type Cause struct {

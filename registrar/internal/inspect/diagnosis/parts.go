@@ -67,9 +67,7 @@ func listParts(f Flow, causes []*entry) []part {
 // refuses reports whether the cause is an access rule that refuses the flow's caller.
 func (c *Cause) refuses(f Flow) bool {
 	if f.Plaintext {
-		return slices.ContainsFunc(c.Callers, func(caller string) bool {
-			return strings.HasSuffix(caller, Plaintext) && !strings.Contains(caller, "/sa/")
-		})
+		return slices.ContainsFunc(c.Callers, func(caller string) bool { return strings.HasSuffix(caller, InPlaintext) })
 	}
 	return slices.Contains(c.Callers, f.Identity)
 }
