@@ -143,7 +143,6 @@ func (f Facts) describeFailures() (out []finding) {
 	const listed = "up to %d %s calls from this pod to this port in the last hour"
 	switch failures := slices.DeleteFunc(slices.Clone(f.Failures), Failure.isRefusal); {
 	case len(failures) == 0 && len(f.Failures) > 0:
-		s.step = lastRefusalsStep
 		s.text = fmt.Sprintf(listed, maxFailures, "refused")
 	case len(failures) < len(f.Failures):
 		s.text = fmt.Sprintf(listed, maxFailures, "failed or refused")

@@ -44,7 +44,6 @@ const (
 	routeErrorsStep = "route errors"
 
 	lastFailuresStep  = "last failures"
-	lastRefusalsStep  = "last refusals"
 	failingRoutesStep = "failing routes"
 )
 

@@ -112,7 +112,8 @@ func TestRefusalsAreNotFailures(t *testing.T) {
 		withLimits(t, "8080=5", "", edit)(&f)
 		f.AddFailures(formatLogLine(f.Time, "web", "/", `"code":429,"reason":"rate limited"`))
 		a := explain.Explain(f)
-		if got := a.Summary + "\n" + a.Verdict + "\n" + formatShown(a); strings.Contains(got, "fail") || !strings.Contains(got, "refused") {
+		steps := strings.ReplaceAll(formatShown(a), "last failures", "") // scripts rely on the name of this step
+		if got := a.Summary + "\n" + a.Verdict + "\n" + steps; strings.Contains(got, "fail") || !strings.Contains(got, "refused") {
 			t.Errorf("%s: got\n%s", name, got)
 		}
 	}

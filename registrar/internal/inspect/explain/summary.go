@@ -49,7 +49,7 @@ func chooseLead(findings []finding) (lead finding) {
 		case f.result == passed && f.observation != "":
 			success = strings.TrimPrefix(success+"; "+f.observation, "; ")
 			hint = cmp.Or(hint, f.hint)
-		case f.result == warned && !slices.Contains([]string{lastFailuresStep, lastRefusalsStep, failingRoutesStep}, f.step): // those calls are over
+		case f.result == warned && f.step != lastFailuresStep && f.step != failingRoutesStep: // those calls are over
 			warning = cmp.Or(warning, "the call works, but review the warning in the step `"+f.step+"`")
 		}
 	}
