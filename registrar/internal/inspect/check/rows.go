@@ -191,8 +191,9 @@ func suggestFix(r diagnosis.Row) string {
 		return "unless that is intended, slow the caller down, or raise the limit (`explain` names it)"
 	case diagnosis.Application:
 		return "read the logs of the called pods, or " + explainFix
+	default:
+		return explainFix
 	}
-	return explainFix
 }
 
 const explainFix = "run `explain` for this call"

@@ -319,28 +319,7 @@ func describeEdge(e *edge) edgeView {
 		return describeOutsideEdge(e)
 	}
 	out := edgeView{edge: e, URL: formatServiceURL(e.Service), Weight: 1, Title: e.Caller + " → " + e.Target()}
-	numbers := formatRate(e.Rate())
-	if p95 := e.Calls.P95(); p95 > 0 { // raw TCP has none
-		numbers += " · " + formatSeconds(p95)
-	}
-	switch {
-	case e.State() <= slow && !e.IsOutside(): // the problem's figure takes this line, so that the label does not grow
-		out.Title += " (" + numbers + ")"
-	case e.Bypassing > 0 && e.Admitted == 0 && e.Rate() == 0:
-		out.addLine(active, fmt.Sprint(e.Bypassing, " open"))
-	case e.IsOutside() && e.Admitted == 0:
-		out.addLine(idle, fmt.Sprint(e.Rejected, " refused"))
-	case e.IsOutside():
-		out.addLine(active, fmt.Sprint(e.Admitted, " total"))
-	case !e.IsMeasured():
-		out.addLine(unmeasured, unknown)
-	case e.Rate() == 0 && e.Calls.Open > 0:
-		out.addLine(active, fmt.Sprint(e.Calls.Open, " open"))
-	case e.Calls.Incomplete || e.Calls.Uncounted:
-		out.addLine(active, "≥ "+numbers)
-	default:
-		out.addLine(max(e.State(), active), numbers)
-	}
+	out.addNumbers()
 	if e.State() == failing {
 		out.addLine(failing, formatShare(e.Calls.Failed())+" failed")
 		if !e.hasAlarm {
@@ -377,6 +356,32 @@ func describeEdge(e *edge) edgeView {
 		out.URL = "/refused"
 	}
 	return out
+}
+
+// addNumbers adds the line with the rate and the latency, or with the connections if there is no rate.
+func (e *edgeView) addNumbers() {
+	numbers := formatRate(e.Rate())
+	if p95 := e.Calls.P95(); p95 > 0 { // raw TCP has none
+		numbers += " · " + formatSeconds(p95)
+	}
+	switch {
+	case e.State() <= slow && !e.IsOutside(): // the problem's figure takes this line, so that the label does not grow
+		e.Title += " (" + numbers + ")"
+	case e.Bypassing > 0 && e.Admitted == 0 && e.Rate() == 0:
+		e.addLine(active, fmt.Sprint(e.Bypassing, " open"))
+	case e.IsOutside() && e.Admitted == 0:
+		e.addLine(idle, fmt.Sprint(e.Rejected, " refused"))
+	case e.IsOutside():
+		e.addLine(active, fmt.Sprint(e.Admitted, " total"))
+	case !e.IsMeasured():
+		e.addLine(unmeasured, unknown)
+	case e.Rate() == 0 && e.Calls.Open > 0:
+		e.addLine(active, fmt.Sprint(e.Calls.Open, " open"))
+	case e.Calls.Incomplete || e.Calls.Uncounted:
+		e.addLine(active, "≥ "+numbers)
+	default:
+		e.addLine(max(e.State(), active), numbers)
+	}
 }
 
 func (e *edgeView) addLine(s state, words string) {

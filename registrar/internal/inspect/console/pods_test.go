@@ -96,7 +96,7 @@ func TestIdlePodsAreCounted(t *testing.T) {
 	t.Parallel()
 	read := func(n uint64) reading.Reading {
 		r := readReplicas(n)
-		for _, suffix := range strings.Fields("a b c d e f unhealthy misspelled") {
+		for suffix := range strings.FieldsSeq("a b c d e f unhealthy misspelled") {
 			pod := reading.Pod{Name: "shop/idle-" + suffix, Node: r.Node, Ports: []reading.PodPort{{Number: 80, Target: 8080, Health: "healthy"}}}
 			if suffix == "unhealthy" {
 				pod.Ports[0].Health = suffix

@@ -53,7 +53,9 @@ func TestSomePodsStopTheCall(t *testing.T) {
 		"denied POST":        {deny, 1, retry(1, 403), "POST", false, "some calls are denied: " + denies},
 		"denied everywhere":  {deny, 3, retry(5, 403), "", false, strings.Replace(denies, "web-1", "web", 1)},
 		"limited": {
-			withLimits(t, "8080=5", "", withLatest(80, 9, "", 0)), 1, model.RouteRule{}, "", true,
+			withLimits(t, "8080=5", "", withLatest(80, 9, "", 0)), 1,
+			model.RouteRule{},
+			"", true,
 			"the call works, but 9 of the last 89 calls exceeded a rate limit, and got 429",
 		},
 	} {

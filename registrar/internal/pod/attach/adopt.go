@@ -105,6 +105,12 @@ func (m *Manager) adoptCandidate(ctx context.Context, c candidate) bool {
 		return false
 	}
 	defer unlock()
+	return m.adoptLocked(ctx, c, d)
+}
+
+// adoptLocked completes adoptCandidate, which holds the lock of the candidate's key.
+func (m *Manager) adoptLocked(ctx context.Context, c candidate, d admission.Decision) bool {
+	key := c.key()
 	// Check again, now that no DEL for it can be running.
 	if m.isSettled(c) {
 		return true
@@ -114,7 +120,7 @@ func (m *Manager) adoptCandidate(ctx context.Context, c candidate) bool {
 	}
 	m.warnUnknown(d, c.req)
 	m.late.recordAdoption(c.req, d)
-	err = m.attachRunning(ctx, d)
+	err := m.attachRunning(ctx, d)
 	if isRemovalPending(ctx) {
 		return true
 	}
