@@ -56,8 +56,8 @@ func (c *cluster) checkCalicoPolicy(t *testing.T, client *node.Pod) {
 	send := httpCall{from: client, address: g.service.Address(8081)}.open(t)
 	wait.Within(t, readyTimeout, func() string {
 		send()
-		return describeOutput(t, c.node, output{"check", anyStatus, "pods warning: calico/guarded: .*" + open +
-			".* calls warning: calico/guarded port 8081: .* may deny it, such as " + policy})
+		return describeOutput(t, c.node, output{"check", anyStatus, "calls warning: calico/guarded port 8081: .* may deny it, such as " + policy +
+			".* pods warning: calico/guarded: .*" + open})
 	})
 
 	c.Kubectl(t, "label", "pod", "-n", "calico", "guarded", "quarantine=true")
