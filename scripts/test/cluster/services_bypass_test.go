@@ -58,7 +58,8 @@ func TestToolsAgreeWithCapture(t *testing.T) {
 	c.setServicesLabel(t, namespace, mutualTLS)
 	compare(plaintext, 0, "with mutual TLS on new connections; .* still has 1 plaintext connection")
 	top := []string{"top", "-n", namespace, "--interval=1s"}
-	c.awaitPlugin(t, 0, top, "server 80→8080 .* 2 plaintext connections", "server 9090 .* 2 plaintext connections", "encrypted: no, ")
+	c.awaitPlugin(t, 0, top, "server 80→8080 .* not measured: 2 plaintext connections", "server 9090 .* not measured: 2 plaintext connections",
+		"encrypted: no, pools/server:8080 and pools/server:9090 accepted")
 	c.awaitPlugin(t, 0, []string{"access", "-n", namespace}, `pod pools/reset-.* in plaintext`)
 	awaitConsole := c.startConsole(t)
 	awaitConsole("?namespace="+namespace, "Plaintext 4 open .* plaintext pools/reset → pools/server:9090 connected before")

@@ -44,10 +44,11 @@ func (m *Monitor) measureEncryption(q Query, now time.Time) (e encryption) {
 		}
 	}
 	fronts := m.mesh.IndexFronts()
+	var bypassed []traffic.Flow
 	for _, node := range m.mesh.Nodes {
 		for _, b := range node.Bypasses {
 			if f := findBypassFlow(b); isSelected(f) {
-				e.accepting = addPortName(e.accepting, f)
+				bypassed = append(bypassed, traffic.Flow{Service: f.Service, Port: f.Port})
 			}
 		}
 		for _, c := range node.Plaintext {
@@ -66,6 +67,11 @@ func (m *Monitor) measureEncryption(q Query, now time.Time) (e encryption) {
 		}
 		if !m.mesh.History.IsNodeMeasured(node.Node) || mayOmitPlaintext(node, q.Namespace) {
 			e.unsureNodes = traffic.AddNames(e.unsureNodes, node.Node)
+		}
+	}
+	for _, f := range bypassed {
+		if len(e.accepting) == 0 || !slices.Contains(e.dialed, f) { // otherwise the server's node has named it by the pod's port
+			e.accepting = addPortName(e.accepting, f)
 		}
 	}
 	return e

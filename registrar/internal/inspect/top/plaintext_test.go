@@ -70,6 +70,10 @@ func TestEncryption(t *testing.T) {
 		"uncounted pod": {payments, func(r *reading.Reading, _ uint64) {
 			r.PodProblems = map[string][]string{"shop/payments-1": {reading.PlaintextNotCounted}}
 		}, unsure},
+		"seen at both ends": {Query{Service: "api"}, func(r *reading.Reading, n uint64) {
+			count(status.PlaintextCount{Open: 1})(r, n)
+			r.Bypasses = []status.Bypass{{Caller: "shop/web", Service: "shop/api", Address: netip.MustParseAddrPort("10.0.0.1:80"), Connections: 1}}
+		}, accepted},
 		"from before the label": {payments, func(r *reading.Reading, _ uint64) {
 			r.Bypasses = []status.Bypass{{Caller: "shop/web", Service: "shop/payments", Address: netip.MustParseAddrPort("10.0.0.1:9090"), Connections: 1}}
 		}, accepted},
