@@ -63,7 +63,7 @@ func (p *portView) isDelayed() bool {
 }
 
 // addSlowPorts adds a row for each slow port at the end of a chain. The ports that wait for it are a detail of that row, or of
-// the row of its fault.
+// the row of its fault or its slow pod.
 func (v *view) addSlowPorts(usual baselines) {
 	waiters, services := map[*portView][]string{}, map[*portView][]string{}
 	var causes []*portView
@@ -82,6 +82,12 @@ func (v *view) addSlowPorts(usual baselines) {
 		a.Figure, a.Unit, a.services = formatSeconds(p.P95()), "p95", append(services[p], p.Service)
 		if len(waiters[p]) > 0 {
 			a.Details = []string{"Probably slows down " + status.JoinNames(waiters[p])}
+		}
+		if i := slices.IndexFunc(v.attention, func(pod attention) bool { return pod.port == p && pod.State == slow }); i >= 0 && !p.isDelayed() {
+			pod := &v.attention[i]
+			pod.Details = slices.Concat(pod.Details, []string{"The port's " + a.Cause}, a.Details)
+			pod.services = append(pod.services, a.services...)
+			continue
 		}
 		v.addUnlessExplained(a, p.isDelayed(), a.Details...)
 	}

@@ -34,6 +34,23 @@ func readReplicas(n uint64) reading.Reading {
 	return r
 }
 
+// A port that one slow pod has slowed down has only that pod's row.
+func TestSlowPodExplainsPort(t *testing.T) {
+	t.Parallel()
+	s, mesh := NewServer(Source{}), reading.Mesh{}
+	for n := range uint64(30) {
+		r := readReplicas(n + 1)
+		all, fast := 180*(n+1), 180*min(n+1, 20)+120*(max(n+1, 20)-20)
+		r.Calls[0].Results = map[string]uint64{"200": all}
+		r.Calls[0].Durations = []traffic.Bucket{{Seconds: 0.01, Count: fast}, {Seconds: 0.9, Count: fast}, {Seconds: 1, Count: all}, {Seconds: 1, Count: all}}
+		mesh.Add([]reading.Reading{r}, nil)
+		s.updateView(&mesh)
+	}
+	if text := checkText(t, s, "/", "slow pod shop/api-2", "The port's p95 rose from"); strings.Contains(text, "slow shop/api:80") {
+		t.Errorf("the port has another row:\n%s", text)
+	}
+}
+
 // The overview names a slow and a failing pod once, and the service's page has each pod's numbers.
 func TestPodOutliers(t *testing.T) {
 	t.Parallel()
