@@ -32,7 +32,7 @@ func (r reader) followTutorial(t *testing.T) {
 	r.runSection(t, tutorial, "## Add it to the mesh")
 	r.run(t, listPods, "^"+regexp.QuoteMeta(containers)+"$")
 
-	wantPatterns(t, r.runStep(t, tutorial.take(t, "## See the calls")), `\nweb +80→8080 +http +1/1 +[1-9][0-9.]* +0\.0 `)
+	wantPatterns(t, r.runStep(t, tutorial.take(t, "## See the calls")), `\nweb +80→8080 +http +1/1 +[1-9][0-9.]* +0 `)
 	console := r.openTerminal(t, tutorial.take(t, "## See the calls").script)
 	address := console.awaitOutput(t, `http://127\.0\.0\.1:\d+/`)
 	awaitConsole(t, address, "payments")
