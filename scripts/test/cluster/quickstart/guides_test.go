@@ -89,7 +89,7 @@ func (r reader) followRateLimits(t *testing.T) {
 
 	r.runSection(t, guide, "## Enforce the limit")
 	r.awaitOutput(t, listCallers, `sa/web .* [1-9]\d* rate limited`)
-	wantPatterns(t, r.runSection(t, guide, "## See a refusal"), "HTTP/1.1 429 ", `\npayments +80→8080 +http +shop/web +[0-9.]+ +0\.0 +[0-9.]*[1-9]`)
+	wantPatterns(t, r.runSection(t, guide, "## See a refusal"), "HTTP/1.1 429 ", `\npayments +80→8080 +http +shop/web +[0-9.]+ +0 +[0-9.]*[1-9]`)
 	r.checkHealthChecks(t)
 
 	r.runSection(t, guide, "## Undo")
