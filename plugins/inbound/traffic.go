@@ -67,8 +67,9 @@ type tally struct {
 func admittedTally() tally { return tally{"admitted", maxAdmittedClients} }
 func refusedTally() tally  { return tally{"refused", maxRefusedClients} }
 
+// listSets returns the set of ports first.
 func (t tally) listSets() []nftables.Set {
-	return []nftables.Set{t.clientSet(true), t.clientSet(false), t.portSet()}
+	return []nftables.Set{t.portSet(), t.clientSet(true), t.clientSet(false)}
 }
 
 func (t tally) clientSet(v4 bool) nftables.Set {
@@ -163,11 +164,14 @@ func mergeCounts(admitted, refused counts) []Client {
 // readSets also adds the time of each client's latest connection to last.
 func (t tally) readSets(c conn, last map[netip.AddrPort]time.Time) (out counts, full bool, err error) {
 	out = counts{}
-	for _, set := range t.listSets() {
+	for i, set := range t.listSets() {
 		set.Table = table{name: PodTable}.toTable()
 		elements, err := c.GetSetElements(&set)
 		if err != nil {
 			return nil, false, fmt.Errorf("list set %s: %w", set.Name, err)
+		}
+		if i == 0 && len(elements) == 0 { // ports never expire, so there are no clients either
+			break
 		}
 		full = full || len(elements) >= int(set.Size)
 		for _, e := range elements {
