@@ -60,9 +60,8 @@ func (c *Access) addKeyChoices(pods []auditcollect.Pod) {
 	if c.src.Cluster == nil {
 		return
 	}
-	workloads, _ := c.src.Cluster.Source.Pods()
 	for i, p := range pods {
-		if w, ok := findWorkload(workloads, p.Pod); ok {
+		if w, ok := c.src.Cluster.findWorkload(p.Pod); ok {
 			pods[i].Keys = auditcollect.ExplainKeys(admission.DescribeAccess(p.Pod, w), w)
 		}
 	}

@@ -68,8 +68,7 @@ func (c *Check) collectNamespaceFacts() check.NamespaceFacts {
 		return check.NamespaceFacts{}
 	}
 	var f check.NamespaceFacts
-	workloads, synced := c.src.Cluster.Source.Pods()
-	if !synced { // the check of the registry reports that
+	if c.src.Cluster.checkPodsSynced() != nil { // the check of the registry reports that
 		return f
 	}
 	namespaces, _ := c.src.Cluster.Source.ListNamespaceKeys()
@@ -78,7 +77,7 @@ func (c *Check) collectNamespaceFacts() check.NamespaceFacts {
 		f.Keys[name], f.Misplaced[name] = keys.Access, keys.Misplaced
 	}
 	for _, p := range c.src.Pods.Pods() {
-		w, _ := findWorkload(workloads, p)
+		w, _ := c.src.Cluster.findWorkload(p)
 		source := admission.DescribeAccess(p, w)
 		// An unmodified application often has no containerPorts, and the target ports of headless Services are not known.
 		ports := source.Ports

@@ -58,8 +58,7 @@ func (c *Check) testIngresses(ctx context.Context, all []status.KubeService, rec
 	ctx, cancel := context.WithTimeout(ctx, pathCheckTimeout)
 	defer cancel()
 	sources := c.listPathSources()
-	workloads, _ := c.src.Cluster.Source.Pods()
-	planned := planIngressTests(all, recent, sources, workloads)
+	planned := c.planIngressTests(all, recent, sources)
 	attempts := make([]netpath.Attempt, len(planned))
 	for i, test := range planned {
 		attempts[i] = test.Attempt
@@ -74,7 +73,7 @@ func (c *Check) testIngresses(ctx context.Context, all []status.KubeService, rec
 }
 
 // planIngressTests returns a limited number of tests without their results. The known callers come first.
-func planIngressTests(all []status.KubeService, recent []traffic.Recent, sources []model.Pod, workloads []model.Workload) []check.IngressTest {
+func (c *Check) planIngressTests(all []status.KubeService, recent []traffic.Recent, sources []model.Pod) []check.IngressTest {
 	var callers, others []check.IngressTest
 	seen := map[[2]string]bool{}
 	for _, s := range all {
@@ -83,7 +82,7 @@ func planIngressTests(all []status.KubeService, recent []traffic.Recent, sources
 				continue
 			}
 			for _, pod := range sources {
-				w, _ := findWorkload(workloads, pod)
+				w, _ := c.src.Cluster.findWorkload(pod)
 				test := check.IngressTest{Policy: w.Isolation.Egress}
 				if slices.ContainsFunc(recent, func(r traffic.Recent) bool { return r.Service == s.Service && isCallerOf(pod, r.Flow) }) {
 					test.Called = s.Service
@@ -130,7 +129,6 @@ func (c *Check) listExportedPorts() (out []check.ExportedPort) {
 	if c.src.Cluster == nil || c.src.Federation == nil {
 		return nil
 	}
-	workloads, _ := c.src.Cluster.Source.Pods()
 	local := map[string]model.Pod{}
 	for _, p := range c.src.Pods.Pods() {
 		local[p.Namespace+"/"+p.Name] = p
@@ -141,7 +139,7 @@ func (c *Check) listExportedPorts() (out []check.ExportedPort) {
 			for _, p := range v.Ports {
 				for _, e := range p.Endpoints {
 					if pod, ok := local[formatPodRef(e.Pod)]; ok && export.Has(p.Number) && pod.Namespace == v.Key.Namespace && e.State != services.Plaintext && !pod.Access.Unknown {
-						w, _ := findWorkload(workloads, pod)
+						w, _ := c.src.Cluster.findWorkload(pod)
 						out = append(out, check.ExportedPort{
 							Export: export, Workload: pod.Namespace + "/" + pod.ReportedName(), TrustDomain: pod.Identity.TrustDomain,
 							Target: e.Target.Port(), Access: pod.Access, Policy: w.Isolation.Ingress,
