@@ -3,6 +3,7 @@ package identity_test
 import (
 	"bytes"
 	"crypto/ed25519"
+	"crypto/elliptic"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
@@ -12,6 +13,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -379,4 +381,26 @@ func FuzzCompany(f *testing.F) {
 			t.Errorf("%+v, and after a restart %+v", first.CA, second.CA)
 		}
 	})
+}
+
+// A certificate names each CA above it whose key slows handshakes down, including the root.
+func TestSlowCAs(t *testing.T) {
+	t.Parallel()
+	p384, p521 := pkitest.WithCurve(t, elliptic.P384()), pkitest.WithCurve(t, elliptic.P521())
+	for want, issuer := range map[string]*pkitest.CA{
+		``:                                    pkitest.NewRoot(t, "root", pkitest.WithRSA(t, 2048)).Issue(t, "low"),
+		`"CN=root" (P-384)`:                   pkitest.NewRoot(t, "root", p384).Issue(t, "low"),
+		`"CN=low" (P-384), "CN=root" (P-521)`: pkitest.NewRoot(t, "root", p521).Issue(t, "low", p384),
+	} {
+		m, err := identity.NewManager(identity.ManagerConfig{Signer: startCA(t, &memoryStore{}, withSecret(issuer.SecretData(t))), Log: discardLogger()})
+		if err != nil {
+			t.Fatal(err)
+		}
+		var running sync.WaitGroup
+		t.Cleanup(running.Wait)
+		running.Go(func() { _ = m.Run(t.Context()) }) // only a pushing source makes it fail
+		if svid, err := m.Ensure(t.Context(), testIdentity("a")); err != nil || strings.Join(svid.SlowCAs, ", ") != want {
+			t.Errorf("got %q, %v; want %s", svid.SlowCAs, err, want)
+		}
+	}
 }

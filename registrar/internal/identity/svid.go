@@ -3,6 +3,7 @@ package identity
 import (
 	"bytes"
 	"crypto/ecdsa"
+	"crypto/elliptic"
 	"crypto/sha256"
 	"crypto/x509"
 	"encoding/binary"
@@ -35,6 +36,8 @@ type SVID struct {
 	KeyPEM []byte
 	// NotAfter is when the first certificate of the chain expires.
 	NotAfter time.Time
+	// SlowCAs describes the CAs above it whose keys make each handshake much more expensive, such as `"CN=ca" (P-384)`.
+	SlowCAs []string
 
 	// renewAt is when to renew it. It depends only on the certificate's bytes, so
 	// a restart does not change it.
@@ -74,6 +77,7 @@ func newSVID(id model.Identity, chain []*x509.Certificate, key *ecdsa.PrivateKey
 		ChainPEM: encodeChain(chain),
 		KeyPEM:   pem.EncodeToMemory(&pem.Block{Type: pemPrivateKey, Bytes: keyDER}),
 		NotAfter: chain[0].NotAfter,
+		SlowCAs:  describeSlowCAs(slices.Concat(chain[1:], []*x509.Certificate{root})),
 
 		notBefore:  chain[0].NotBefore,
 		issuer:     computeIssuerID(chain[1:], root),
@@ -86,6 +90,17 @@ func newSVID(id model.Identity, chain []*x509.Certificate, key *ecdsa.PrivateKey
 	}
 	s.renewAt = renewAt(chain[0], s.NotAfter)
 	return s, nil
+}
+
+// describeSlowCAs returns the value of SVID.SlowCAs. Both sides of a handshake verify a signature of each CA, and Envoy's TLS
+// library has fast code only for P-256 and RSA.
+func describeSlowCAs(authorities []*x509.Certificate) (slow []string) {
+	for _, ca := range authorities {
+		if key, ok := ca.PublicKey.(*ecdsa.PublicKey); ok && key.Curve != elliptic.P256() {
+			slow = append(slow, fmt.Sprintf("%q (%s)", ca.Subject, key.Params().Name))
+		}
+	}
+	return slow
 }
 
 // verifyChain checks everything about a chain except its key, and returns the root to which it leads.

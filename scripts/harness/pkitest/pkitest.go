@@ -82,6 +82,16 @@ func WithRSA(tb testing.TB, bits int) Option {
 	return func(ca *CA) { ca.Key = key }
 }
 
+// WithCurve gives the CA an ECDSA key on another curve than P-256.
+func WithCurve(tb testing.TB, curve elliptic.Curve) Option {
+	tb.Helper()
+	key, err := ecdsa.GenerateKey(curve, rand.Reader)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	return func(ca *CA) { ca.Key = key }
+}
+
 // WithValidity sets the validity, relative to now.
 func WithValidity(from, until time.Duration) Option {
 	return func(ca *CA) { ca.Cert.NotBefore, ca.Cert.NotAfter = time.Now().Add(from), time.Now().Add(until) }

@@ -34,6 +34,13 @@ func checkCertificates(f NodeFacts) *Result {
 			Cause: "a certificate was rejected in calls to " + status.JoinNames(services), Fix: "compare the nodes with `ca status`, and run `explain` for such a call",
 		})
 	}
+	if len(f.SlowCAs) > 0 {
+		out.Notes = append(out.Notes, Finding{
+			Cause:  "new connections cost more CPU time, because a CA has a key that is slow to verify",
+			Detail: status.JoinNames(sortDistinct(f.SlowCAs)),
+			Fix:    "if your policy allows it, use a CA with P-256 or RSA keys (see docs/guides/own-ca.md#create-the-secret)",
+		}.toNote())
+	}
 	if len(f.Handshakes) > 0 && out.Health() == Healthy {
 		out.Found = "Envoy accepts them"
 	}

@@ -1,6 +1,7 @@
 package check
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -26,6 +27,19 @@ func TestCertificatesRejectedInCalls(t *testing.T) {
 		f := NodeFacts{Now: now, Handshakes: []Handshake{{Issuer: "CN=ca"}}, Calls: CallFacts{Recent: []traffic.Recent{r}, Pods: LocalPods{newLocalPod("a")}}}
 		if got := checkCertificates(f); got.Health() != tt.want || (got.Found != "") != (tt.want == Healthy) {
 			t.Errorf("%s: %+v", name, got)
+		}
+	}
+}
+
+// A slow CA is only noted with --verbose, because a company's policy may require it.
+func TestSlowCAIsNoted(t *testing.T) {
+	t.Parallel()
+	const ca = `"CN=root" (P-384)`
+	report := NewReport([]Result{*checkCertificates(NodeFacts{Now: time.Now(), SlowCAs: []string{ca, ca}})})
+	for isVerbose, want := range map[bool]int{false: 0, true: 1} {
+		var out strings.Builder
+		if err := report.Print(&out, isVerbose); err != nil || report.Verdict != Healthy || strings.Count(out.String(), ca) != want {
+			t.Errorf("verbose %t: %v\n%s", isVerbose, err, &out)
 		}
 	}
 }

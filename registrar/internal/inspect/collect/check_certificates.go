@@ -25,6 +25,13 @@ const (
 	handshakePort = 1
 )
 
+func (c *Check) listSlowCAs() (slow []string) {
+	for _, svid := range c.src.Identities.SampleIssuers() {
+		slow = append(slow, svid.SlowCAs...)
+	}
+	return slow
+}
+
 // testCertificates asks Envoy to verify one of the node's certificates from each issuer. Envoy's counters cannot replace
 // this, because they need traffic, and any caller with a bad certificate can raise them.
 func (c *Check) testCertificates(ctx context.Context) (results []check.Handshake) {

@@ -1,10 +1,8 @@
 package wire_test
 
 import (
-	"crypto/ecdsa"
 	"crypto/ed25519"
 	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/asn1"
@@ -145,13 +143,6 @@ func issueBelow(t *testing.T, ofRoot pkitest.Option, options ...pkitest.Option) 
 
 func listKeyShapes(t *testing.T) []caShape {
 	t.Helper()
-	withCurve := func(curve elliptic.Curve) pkitest.Option {
-		key, err := ecdsa.GenerateKey(curve, rand.Reader)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return func(c *pkitest.CA) { c.Key = key }
-	}
 	signedWith := func(a x509.SignatureAlgorithm) pkitest.Option {
 		return func(c *pkitest.CA) { c.Cert.SignatureAlgorithm = a }
 	}
@@ -160,7 +151,7 @@ func listKeyShapes(t *testing.T) []caShape {
 	return []caShape{
 		{name: "self-signed", ca: pkitest.NewRoot(t, "root")},
 		{name: "P-256", ca: issueBelow(t, nil)},
-		{name: "P-384 below P-521", ca: issueBelow(t, withCurve(elliptic.P521()), withCurve(elliptic.P384()))},
+		{name: "P-384 below P-521", ca: issueBelow(t, pkitest.WithCurve(t, elliptic.P521()), pkitest.WithCurve(t, elliptic.P384()))},
 		{name: "RSA", ca: issueBelow(t, nil, rsa)},
 		{name: "RSA-PSS signature", ca: issueBelow(t, rsa, signedWith(x509.SHA384WithRSAPSS))},
 		{name: "SHA-1 root", ca: pkitest.NewRoot(t, "root", rsa, signedWith(x509.SHA1WithRSA)).Issue(t, "issuer")},

@@ -11,6 +11,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
+const connectionsPerTurn = 8
+
 // tcpPath is a client and the address of a Service whose server echoes.
 type tcpPath struct {
 	name    string
@@ -29,11 +31,24 @@ func (p tcpPath) open(b *testing.B) net.Conn {
 	return c
 }
 
+// measureTurn returns Envoy's CPU time for connectionsPerTurn short connections.
+func (p tcpPath) measureTurn(b *testing.B, m kubeMesh) time.Duration {
+	b.Helper()
+	before := m.envoy.CPU()
+	for range connectionsPerTurn {
+		c := p.open(b)
+		_, _ = io.WriteString(c, "x") // makes the server close
+		_, _ = io.Copy(io.Discard, c)
+		_ = c.Close()
+	}
+	return m.envoy.CPU() - before
+}
+
 // Measures where the cost of a raw TCP connection goes: Envoy's CPU time for a new connection, and its heap for an idle
 // one. The path "mesh" has both hops, and "no-logs" lacks their metrics, records and reports. The path "plaintext" ends
 // at a pod outside the mesh, so it has one hop and no TLS. The paths alternate as in BenchmarkWireWithoutRule.
 func BenchmarkWireRawTCP(b *testing.B) {
-	const connectionsPerTurn, idleConnections = 8, 300
+	const idleConnections = 300
 	m := newKubeMesh(b, false, "--concurrency", "1")
 	paths := []tcpPath{{name: "mesh"}, {name: "no-logs"}, {name: "plaintext"}}
 	for i, p := range paths {
@@ -53,14 +68,7 @@ func BenchmarkWireRawTCP(b *testing.B) {
 	}
 	for b.Loop() {
 		for i, p := range paths {
-			before := m.envoy.CPU()
-			for range connectionsPerTurn {
-				c := p.open(b)
-				_, _ = io.WriteString(c, "x") // makes the server close
-				_, _ = io.Copy(io.Discard, c)
-				_ = c.Close()
-			}
-			paths[i].cpu += m.envoy.CPU() - before
+			paths[i].cpu += p.measureTurn(b, m)
 		}
 	}
 	for _, p := range paths {
