@@ -28,8 +28,10 @@ type fakeTables struct {
 	cost   time.Duration // the duration of one read
 	reads  map[string][]time.Time
 	dumps  int
-	opens  map[string]int
-	open   map[string]int // the number of open tables
+	// lookups counts the addresses that were looked up.
+	lookups int
+	opens   map[string]int
+	open    map[string]int // the number of open tables
 }
 
 func newFakeTables() *fakeTables {
@@ -92,6 +94,7 @@ type fakeTable struct {
 // Lookup behaves like the kernel. It prefers a listener on the exact address to a wildcard listener.
 func (t *fakeTable) Lookup(targets []netip.AddrPort) (listen.Snapshot, error) {
 	addrs, err := t.readListeners()
+	t.tables.withLock(func() { t.tables.lookups += len(targets) })
 	var out []netip.AddrPort
 	for _, to := range targets {
 		best := netip.AddrPort{}

@@ -276,8 +276,11 @@ func TestPollsShareWakeUps(t *testing.T) {
 			watchPod(t, w, name, 9090)
 			time.Sleep(7 * time.Millisecond)
 		}
-		for _, delay := range []time.Duration{5 * time.Second, time.Minute} {
-			time.Sleep(delay)
+		for _, tt := range []struct {
+			delay time.Duration
+			limit int
+		}{{5 * time.Second, 11}, {time.Minute, 3}} {
+			time.Sleep(tt.delay)
 			tables.withLock(func() { clear(tables.reads) })
 			time.Sleep(time.Second)
 			wakeUps := map[int64]bool{}
@@ -288,8 +291,8 @@ func TestPollsShareWakeUps(t *testing.T) {
 					}
 				}
 			})
-			if len(wakeUps) == 0 || len(wakeUps) > 11 {
-				t.Errorf("after %v: %d wake-ups in a second, want 1 to 11", delay, len(wakeUps))
+			if len(wakeUps) == 0 || len(wakeUps) > tt.limit {
+				t.Errorf("after %v: %d wake-ups in a second, want 1 to %d", tt.delay, len(wakeUps), tt.limit)
 			}
 		}
 	})

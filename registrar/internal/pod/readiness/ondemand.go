@@ -37,5 +37,9 @@ func (f *flapDetector) update(listening bool, now time.Time) bool {
 		f.repeated, f.lastLoss = now.Sub(f.lastLoss) < lossResetDelay, now
 	}
 	f.listening = listening
+	return f.isFlapping(now)
+}
+
+func (f *flapDetector) isFlapping(now time.Time) bool {
 	return f.repeated && now.Sub(f.lastLoss) < lossResetDelay
 }

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	apiport "github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/registrar/internal/host/listen"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -26,7 +26,7 @@ type pod struct {
 	box  *mailbox
 	// expected are the ports that listen when all is well.
 	expected []uint16
-	// primaryAddrs are looked up at each poll: the mesh's ports, and the pod's ports on its primary address.
+	// primaryAddrs are looked up at each full poll: the mesh's ports, and the pod's ports on its primary address.
 	primaryAddrs []netip.AddrPort
 
 	// Guarded by Watcher.mu.
@@ -47,8 +47,13 @@ type pod struct {
 	misbound  []Misbound // from the last dump
 	listeners string     // from the last dump
 	dumpAt    time.Time  // when the table may be dumped again
-	last      State
-	reported  time.Time // when last was put in the mailbox; zero before the first
+	// servicePorts is the result of Spec.ServicePorts at the last full poll.
+	servicePorts []uint16
+	// reached holds the addresses that the last full poll looked up, and whether they had a listener.
+	reached  map[netip.AddrPort]bool
+	baseline baseline
+	last     State
+	reported time.Time // when last was put in the mailbox; zero before the first
 }
 
 // newPod returns a pod that is due for a poll immediately. The pod owns table.
@@ -62,6 +67,7 @@ func newPod(key model.AttachmentKey, spec Spec, table Table, fn func(State)) *po
 		expected: spec.expectedPorts(),
 		due:      now, index: notQueued,
 		table: table, schedule: newSchedule(now), dampers: map[uint16]*damper{}, hops: newHops(spec),
+		reached: map[netip.AddrPort]bool{},
 	}
 	p.dampers[inboundPort] = &damper{}
 	for _, a := range spec.Addresses {
@@ -89,6 +95,12 @@ func (p *pod) poll(w *Watcher) (next time.Time) {
 	if p.closed {
 		return now
 	}
+	if p.confirmBaseline() {
+		cost := time.Since(now)
+		w.metrics.observePoll(cost, nil)
+		return p.schedule.nextPoll(now, cost)
+	}
+	p.baseline = baseline{}
 	state, err := p.readState(w, now)
 	cost := time.Since(now)
 	w.metrics.observePoll(cost, err)
@@ -113,6 +125,9 @@ func (p *pod) poll(w *Watcher) (next time.Time) {
 	if first && p.isEstablished(now) {
 		p.schedule = schedule{}
 	}
+	if p.isSettled(now) && state.Equal(p.last) {
+		p.baseline = p.buildBaseline()
+	}
 	return p.schedule.nextPoll(now, cost)
 }
 
@@ -120,11 +135,14 @@ func (p *pod) poll(w *Watcher) (next time.Time) {
 // pod needs no frequent polls, which would otherwise dominate the cost of restarting the registrar on a full node. The
 // caller holds mu.
 func (p *pod) isEstablished(now time.Time) bool {
+	return !p.spec.Since.IsZero() && now.Sub(p.spec.Since) >= warmDuration && p.hasExpectedListeners() && len(p.last.Closed) == 0
+}
+
+// hasExpectedListeners reports whether the last reported state has the mesh's listeners and all of Spec.Ports.
+func (p *pod) hasExpectedListeners() bool {
 	s := p.last
-	return !p.spec.Since.IsZero() && now.Sub(p.spec.Since) >= warmDuration && s.Err == nil &&
-		(s.Inbound || !p.spec.Inbound) && (s.OutboundHTTP && s.OutboundTCP || p.spec.Unnamed) &&
-		len(s.Listening) == len(p.spec.Ports) && len(s.Closed) == 0 &&
-		(p.spec.ServicePorts == nil || len(s.ServiceListeners) >= len(apiport.Services()))
+	return s.Err == nil && (s.Inbound || !p.spec.Inbound) && (s.OutboundHTTP && s.OutboundTCP || p.spec.Unnamed) &&
+		len(s.Listening) == len(p.spec.Ports) && (p.spec.ServicePorts == nil || s.hasServiceListeners())
 }
 
 // readState looks up the pod's listeners, decides where its ports are dialed, and passes the result through the
@@ -134,7 +152,8 @@ func (p *pod) readState(w *Watcher, now time.Time) (State, error) {
 	if err := p.reopenTable(w); err != nil {
 		return State{}, err
 	}
-	found, err := p.table.Lookup(p.primaryAddrs)
+	clear(p.reached)
+	found, err := p.lookup(p.primaryAddrs)
 	if err != nil {
 		return State{}, err
 	}
@@ -144,7 +163,7 @@ func (p *pod) readState(w *Watcher, now time.Time) (State, error) {
 		return State{}, err
 	}
 	if others := p.listFallbackAddrs(seen); len(others) > 0 {
-		more, err := p.table.Lookup(others)
+		more, err := p.lookup(others)
 		if err != nil {
 			return State{}, err
 		}
@@ -169,6 +188,15 @@ func (p *pod) readState(w *Watcher, now time.Time) (State, error) {
 	state.ServiceListeners, state.Closed, state.AssumesOpen = services.ServiceListeners, services.Closed, services.AssumesOpen
 	state.MarkedPortUsed = services.MarkedPortUsed
 	return state, nil
+}
+
+// lookup looks up addresses for a full poll, and keeps the results for the baseline.
+func (p *pod) lookup(targets []netip.AddrPort) (listen.Snapshot, error) {
+	found, err := p.table.Lookup(targets)
+	for _, at := range targets {
+		p.reached[at] = found.Reaches(at)
+	}
+	return found, err
 }
 
 // listFallbackAddrs returns the other addresses to try for ports that do not listen on the pod's primary address. It

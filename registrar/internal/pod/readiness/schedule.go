@@ -41,17 +41,17 @@ func (s *schedule) markChanged(now time.Time) { s.warmUntil = now.Add(warmDurati
 
 // nextPoll returns the time of the next poll, given a poll that started at now and took cost.
 func (s *schedule) nextPoll(now time.Time, cost time.Duration) time.Time {
-	// The slower polls happen at multiples of warmInterval, so that many pods share one wake-up of the poller. A
-	// wake-up costs as much as a poll.
-	elapsed := time.Duration(now.UnixNano()) % warmInterval
-	interval := slowInterval - elapsed
+	// The slower polls happen at multiples of their interval, so that all pods share one wake-up of the poller. A
+	// wake-up costs more than a poll.
+	elapsed := time.Duration(now.UnixNano())
+	interval := slowInterval - elapsed%slowInterval
 	switch {
 	case now.Before(s.eagerUntil):
 		interval = eagerInterval
 	case now.Before(s.fastUntil):
 		interval = fastInterval
 	case now.Before(s.warmUntil):
-		interval = warmInterval - elapsed
+		interval = warmInterval - elapsed%warmInterval
 	}
 	return now.Add(max(interval, costFactor*cost))
 }

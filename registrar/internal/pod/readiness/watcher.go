@@ -121,6 +121,7 @@ func (w *Watcher) Kick(key model.AttachmentKey) {
 		return
 	}
 	p.mu.Lock()
+	p.baseline = baseline{}
 	if now := time.Now(); !p.isEstablished(now) {
 		p.schedule.markChanged(now)
 	}
