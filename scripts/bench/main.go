@@ -21,7 +21,8 @@ func allRows() []measure.Row[*rig] {
 	return []measure.Row[*rig]{
 		{Name: "add", Measure: addAndDel, Purpose: "How much the mesh delays ADD and DEL of a pod"},
 		{Name: "first", Measure: firstRequest, Purpose: "How long a node's first request to a port takes"},
-		{Name: "request", Measure: scripted(measureRequestCost), Purpose: "What a request costs, compared with hand-configured proxies"},
+		{Name: "idle", Measure: scripted(measureIdle), Purpose: "What an empty and a full node use while idle and for an ADD, compared with the latest release"},
+		{Name: "request", Measure: measureRequests, Purpose: "What a request costs, compared with hand-configured proxies and the latest release"},
 		{Name: "connection", Measure: scripted(measureConnectionCost), Purpose: "What a raw TCP connection costs, compared with hand-configured proxies"},
 		{Name: "traffic", Measure: measureThroughput, Purpose: "How much throughput the mesh loses on one node"},
 		{Name: "metrics", Measure: metricsOfCalls, Purpose: "What call metrics and the access log cost"},
@@ -53,11 +54,14 @@ func main() {
 func runInSandbox() int {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
-	bin := flag.String("bin", "bin", "directory with the binaries that make builds")
-	envoy := flag.String("envoy", "", "another Envoy, 1.40 or later (default: the one in -bin)")
+	var r rig
+	flag.StringVar(&r.bin, "bin", "bin", "directory with the binaries that make builds")
+	flag.StringVar(&r.envoy, "envoy", "", "another Envoy, 1.40 or later (default: the one in -bin)")
+	flag.StringVar(&r.release, "release", "", "directory with the binaries of the latest release (default: no comparison with it)")
+	flag.DurationVar(&r.window, "window", defaultWindow, "length of each measurement of the row idle; a shorter one misses periodic work")
 	selection := measure.Flags(allRows())
 	flag.Parse()
-	err := run(ctx, os.Stdout, *bin, *envoy, *selection)
+	err := run(ctx, os.Stdout, &r, *selection)
 	switch {
 	case err == nil:
 		return 0
@@ -70,17 +74,24 @@ func runInSandbox() int {
 	}
 }
 
-func run(ctx context.Context, out io.Writer, bin, envoy string, s measure.Selection) error {
+func run(ctx context.Context, out io.Writer, r *rig, s measure.Selection) error {
+	if err := os.Mkdir(logDir, 0o755); err != nil {
+		return fmt.Errorf("create the log directory: %w", err)
+	}
+	if os.Getenv(agentEnv) != "" {
+		return serveAgent()
+	}
 	chosen, err := measure.Choose(s, allRows())
 	if err != nil {
 		return err
 	}
-	if bin, err = filepath.Abs(bin); err != nil {
-		return fmt.Errorf("find %s: %w", bin, err)
-	}
-	r, err := newRig(bin, envoy)
-	if err != nil {
-		return err
+	for _, path := range []*string{&r.bin, &r.release} {
+		if *path == "" {
+			continue
+		}
+		if *path, err = filepath.Abs(*path); err != nil {
+			return fmt.Errorf("find the binaries: %w", err)
+		}
 	}
 	err = measure.Run(ctx, "bench", out, r, chosen)
 	return errors.Join(err, r.stopNode(ctx))

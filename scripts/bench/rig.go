@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"time"
 
@@ -21,14 +20,11 @@ const closeTimeout = 20 * time.Second
 // rig holds the state that the measurements share.
 type rig struct {
 	bin, envoy string
-	running    *node.Node // nil until a measurement needs it
-}
-
-func newRig(bin, envoy string) (*rig, error) {
-	if err := os.Mkdir(logDir, 0o755); err != nil {
-		return nil, fmt.Errorf("create the log directory: %w", err)
-	}
-	return &rig{bin: bin, envoy: envoy}, nil
+	// release is the directory with the programs of the latest release, or empty.
+	release string
+	// window is the length of each measurement of the row idle.
+	window  time.Duration
+	running *node.Node // nil until a measurement needs it
 }
 
 // sharedNode returns the running node that the measurements share, and starts it at the first

@@ -35,12 +35,12 @@ func combineTimes(f func([]time.Duration) time.Duration, samples ...cpuTimes) cp
 	return cpuTimes{f(registrar), f(dns), f(envoy), f(envoyMain)}
 }
 
-func (n *meshNode) readCPUTimes(tb testing.TB) cpuTimes {
+func (c *cluster) readCPUTimes(tb testing.TB) cpuTimes {
 	tb.Helper()
-	registrar, registrarErr := measure.CPUTime(n.node.Registrar.Pid())
-	dns, dnsErr := measure.CPUTime(n.node.DNS.Pid())
-	envoy, envoyErr := measure.CPUTime(n.node.Envoy.Pid())
-	envoyMain, err := measure.MainThreadCPUTime(n.node.Envoy.Pid())
+	registrar, registrarErr := measure.CPUTime(c.node.Registrar.Pid())
+	dns, dnsErr := measure.CPUTime(c.node.DNS.Pid())
+	envoy, envoyErr := measure.CPUTime(c.node.Envoy.Pid())
+	envoyMain, err := measure.MainThreadCPUTime(c.node.Envoy.Pid())
 	must(tb, errors.Join(registrarErr, dnsErr, envoyErr, err))
 	return cpuTimes{registrar, dns, envoy, envoyMain}
 }

@@ -26,6 +26,20 @@ func ResidentMemory(pid int) (int64, error) {
 	return int64(stat.ResidentMemory()), nil
 }
 
+// AnonymousMemory returns the resident memory of a process that no file backs, in bytes. For a process without a cgroup
+// of its own, this is closest to ChargedMemory, which also has kernel memory and the files that the process read first.
+func AnonymousMemory(pid int) (int64, error) {
+	proc, err := procfs.NewProc(pid)
+	if err != nil {
+		return 0, fmt.Errorf("find process %d: %w", pid, err)
+	}
+	status, err := proc.NewStatus()
+	if err != nil {
+		return 0, fmt.Errorf("read the status of process %d: %w", pid, err)
+	}
+	return int64(status.RssAnon), nil
+}
+
 // CPUTime returns the CPU time that a process has used so far, to the nanosecond.
 func CPUTime(pid int) (time.Duration, error) {
 	// The clock ID is the one that clock_getcpuclockid(3) returns.
