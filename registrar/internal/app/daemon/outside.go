@@ -27,7 +27,7 @@ func newOutsideTracker(d *daemon) *outside.Tracker {
 	lookup := d.publisher.Kube().LookupAddress
 	t := outside.New(outside.Config{
 		Enabled: d.cfg.Outside.Enabled, HostLabel: d.cfg.Outside.HostLabel, ReadInterval: time.Minute,
-		Node: d.cfg.Mesh.Node, Log: d.componentLogger("outside"),
+		Node: d.cfg.Mesh.Node, Log: d.componentLogger("outside"), RuleCache: d.capture.Cache,
 		FindService: func(ip netip.Addr) (model.ServiceKey, bool) {
 			if view, ok := lookup(ip); ok && view.Service != nil {
 				return view.Service.Key, true

@@ -42,10 +42,10 @@ func (d *daemon) initPods() error {
 		NetnsDir: d.cfg.NetnsDir, SpoolDir: d.cfg.SpoolDir, DrainWait: d.cfg.DrainWait, SweepInterval: d.cfg.SweepInterval, Now: time.Now,
 		Mesh: d.publisher, Registry: d.backend, Identities: ensurer{d.identities}, Names: d.names, Tap: d.tap.ports, Outside: d.outside,
 		Readiness: listenTables{Watcher: d.readiness, log: d.componentLogger("readiness"), targetPorts: d.publisher.Kube().TargetPorts},
-		Rules:     d.capture, Filters: podnet.Filters{}, Connections: d.capture, Pins: d.capture, Targets: serviceTargets{d.publisher.Kube(), d.log},
+		Rules:     d.capture, Filters: podnet.Filters{Cache: d.capture.Cache}, Connections: d.capture, Pins: d.capture, Targets: serviceTargets{d.publisher.Kube(), d.log},
 		ServiceRanges: d.capture.VIPRanges, Bypass: d.cfg.Install.ListBypassed(), Metrics: d.metrics,
 		Probe: capture.Probe, ProbeServices: d.capture.Destinations.Open, IsProtected: d.protected.covers, PortMode: d.portMode.Current,
-		RuleBudget: d.ruleBudget, OnLimitChange: d.usage.UpdateLimits,
+		RuleBudget: d.ruleBudget, RuleCache: d.capture.Cache, OnLimitChange: d.usage.UpdateLimits,
 		Labeled: d.labeled.getList, ResetPlaintext: bypass.Finder{LookupAddress: d.publisher.Kube().LookupAddress}.ResetPod,
 	}
 	if d.cfg.Cluster.EnvoyAdmin != "" {

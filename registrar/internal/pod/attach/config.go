@@ -15,6 +15,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/exportedpods"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/problems"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/rulecache"
 )
 
 // Mesh is what the publisher offers for local pods.
@@ -237,6 +238,8 @@ type Config struct {
 	Filters     Filters
 	Connections Connections
 	Pins        Pins
+	// RuleCache is the cache that Rules and Filters use. Each sweep tells it the pods. It may be nil.
+	RuleCache *rulecache.Cache
 
 	// Workloads, Sandboxes and Reporter are nil in standalone mode. In that mode every pod is Ready, its account is its
 	// service, and the Manager does not search for pods that run outside the mesh.

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/rulecache"
 )
 
 const (
@@ -78,6 +79,8 @@ func (m *Manager) Run(ctx context.Context) error {
 		m.cfg.Exported.Follow(ctx, func(key model.AttachmentKey) { m.enforcer.markExported(ctx, key) })
 	})
 	defer wg.Wait()
+	defer m.cfg.RuleCache.StartSweep(nil)
+	m.cfg.RuleCache.StartSweep(m.listNamespaces())
 	m.enforcer.sweep(ctx, m.strays.stateLost)
 	for {
 		select {
@@ -116,6 +119,7 @@ func (m *Manager) Sweep(ctx context.Context) {
 	if m.prerequisites.lastProbeError() != nil {
 		m.prerequisites.probeKernel()
 	}
+	m.cfg.RuleCache.StartSweep(m.listNamespaces())
 	m.enforcer.sweep(ctx, m.strays.stateLost) // first, because the other steps can block on Envoy
 	m.Replay(ctx)
 	m.sweepOrphans(ctx)
@@ -130,6 +134,15 @@ func (m *Manager) Sweep(ctx context.Context) {
 	if m.cfg.Outside != nil {
 		m.problems.CheckCounting(m.table.snapshotPods(), m.cfg.Outside.FindProblem)
 	}
+}
+
+// listNamespaces returns the paths of the network namespaces whose rules a sweep repairs.
+func (m *Manager) listNamespaces() []string {
+	paths := []string{rulecache.Node}
+	for _, p := range m.table.listPods() {
+		paths = append(paths, p.Netns)
+	}
+	return paths
 }
 
 // sweepOrphans removes attachments whose netns is gone without a DEL. If the pod is also finished in the Kubernetes

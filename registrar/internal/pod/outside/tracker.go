@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/rulecache"
 )
 
 const (
@@ -29,6 +30,8 @@ type Config struct {
 	ReadInterval time.Duration
 	Node         string
 	Log          *slog.Logger
+	// RuleCache may be nil.
+	RuleCache *rulecache.Cache
 	// FindService returns the Kubernetes Service that has a ClusterIP.
 	FindService func(netip.Addr) (model.ServiceKey, bool)
 	// FindExternalName returns the host for which a Kubernetes Service is an alias, or "".

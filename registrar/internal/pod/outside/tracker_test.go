@@ -14,6 +14,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/plugins/inbound"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/rulecache"
 	"github.com/portolan-mesh/portolan/scripts/harness/netnstest"
 	testsandbox "github.com/portolan-mesh/portolan/scripts/harness/sandbox"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
@@ -91,6 +92,32 @@ func TestPeriodicReading(t *testing.T) {
 	})
 	f.call(443)
 	wait.Until(t, "the second call", func() bool { return f.formatSeries() == serverIP+":443 2" })
+}
+
+// Calls are counted while the verification of the table is skipped, and the first refresh after a flush repairs it.
+func TestUnchangedTable(t *testing.T) {
+	t.Parallel()
+	f, cache := newFixture(t, time.Hour), &rulecache.Cache{}
+	f.node.cfg.RuleCache = cache
+	t.Cleanup(func() { cache.StartSweep(nil) })
+	f.start()
+	s := f.findSandbox(f.pod.Key)
+	wait.Until(t, "the verification is skipped", func() bool {
+		cache.StartSweep([]string{f.pod.Netns})
+		s.refresh(false)
+		called, _ := cache.Ensure(f.pod.Netns, inbound.OutsideTable, nil, func() (bool, error) { return true, nil })
+		return !called
+	})
+	f.call(443)
+	s.refresh(false)
+	if got := f.formatSeries(); got != serverIP+":443 1" {
+		t.Errorf("got the series %q, want one call", got)
+	}
+	f.in.Exec(t, "nft", "flush ruleset")
+	s.refresh(false)
+	if !f.hasTable() {
+		t.Error("the table is missing")
+	}
 }
 
 // A pod with two interfaces is counted once, until its last interface is deleted. Its name still selects its rows.

@@ -31,7 +31,9 @@ func (w *podWatch) repair(pod model.Pod) (hasCounts bool, err error) {
 	if w.resolver == nil {
 		w.resolver, resolverErr = startResolver(pod.Netns, w.node)
 	}
-	created, err := inbound.EnsureOutside(pod.Netns)
+	created, err := w.node.cfg.RuleCache.Ensure(pod.Netns, inbound.OutsideTable, nil, func() (bool, error) {
+		return inbound.EnsureOutside(pod.Netns)
+	})
 	if created {
 		w.meter = &meter{}
 	}

@@ -1,20 +1,28 @@
 package podnet
 
 import (
+	"maps"
+
 	"github.com/portolan-mesh/portolan/plugins/inbound"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/rulecache"
 )
 
 // Filters implements attach.Filters with plugins/inbound. The node's table is in this process's network namespace.
-type Filters struct{}
+type Filters struct {
+	// Cache may be nil.
+	Cache *rulecache.Cache
+}
 
 // EnsureFilter implements attach.Filters.
-func (Filters) EnsureFilter(pod model.Pod, f inbound.Filter) (changed bool, err error) {
-	// A filter that cannot be read is replaced too.
-	if intact, err := f.Verify(pod.Netns); intact && err == nil {
-		return false, nil
-	}
-	return true, f.Apply(pod.Netns)
+func (fs Filters) EnsureFilter(pod model.Pod, f inbound.Filter) (changed bool, err error) {
+	return fs.Cache.Ensure(pod.Netns, inbound.PodTable, f, func() (bool, error) {
+		// A filter that cannot be read is replaced too.
+		if intact, err := f.Verify(pod.Netns); intact && err == nil {
+			return false, nil
+		}
+		return true, f.Apply(pod.Netns)
+	})
 }
 
 // ReadToken implements attach.Filters.
@@ -32,11 +40,13 @@ func (Filters) RemoveFilter(pod model.Pod) error { return inbound.Remove(pod.Net
 func (Filters) AddTokens(tokens inbound.Tokens) error { return tokens.Add() }
 
 // EnsureTokens implements attach.Filters.
-func (Filters) EnsureTokens(tokens inbound.Tokens) (changed bool, err error) {
-	if intact, err := tokens.Verify(); intact && err == nil {
-		return false, nil
-	}
-	return true, tokens.Apply()
+func (fs Filters) EnsureTokens(tokens inbound.Tokens) (changed bool, err error) {
+	return fs.Cache.Ensure(rulecache.Node, inbound.NodeTable, maps.Clone(tokens), func() (bool, error) {
+		if intact, err := tokens.Verify(); intact && err == nil {
+			return false, nil
+		}
+		return true, tokens.Apply()
+	})
 }
 
 // RemoveTokens implements attach.Filters.
