@@ -1,6 +1,10 @@
 package connection
 
-import "slices"
+import (
+	"errors"
+	"io/fs"
+	"slices"
+)
 
 const (
 	// timerZeroWindow is the timer of a socket whose peer has no room for more data.
@@ -22,11 +26,15 @@ type Accepted struct {
 // ListAccepted returns the connections to these local ports in the network namespace at path. It does not set
 // HasListener. A namespace that no longer exists has no connections.
 func ListAccepted(path string, ports []uint16) ([]Accepted, error) {
-	var sockets []socket
-	err := inspectConnections(path, func(d diag) (err error) {
-		sockets, err = d.dumpSockets(oldRequest{states: live &^ handshaking, brief: true})
-		return err
-	})
+	return new(Cache).ListAccepted(path, ports)
+}
+
+// ListAccepted is like the function [ListAccepted].
+func (c *Cache) ListAccepted(path string, ports []uint16) ([]Accepted, error) {
+	sockets, err := c.listSockets(path, live)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
 	var out []Accepted
 	for _, s := range sockets {
 		if s.isLive() && slices.Contains(ports, s.Local.Port()) {

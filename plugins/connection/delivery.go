@@ -21,7 +21,7 @@ const (
 )
 
 const (
-	// deliveryInterval is the time between two polls of a Delivery, each of which can take milliseconds.
+	// deliveryInterval is the time between two polls of a Delivery.
 	deliveryInterval = 25 * time.Millisecond
 	// settleDelay is how long the kernel's queues must stay empty, because the proxy's own buffers are not visible.
 	settleDelay = 250 * time.Millisecond
@@ -58,16 +58,17 @@ type Delivery struct {
 //
 // It has the same requirements as Inbound.Reset.
 func (dl Delivery) Finish() (cut []netip.AddrPort, err error) {
-	return resetConnections(dl.Path, dl.awaitEmpty)
+	return resetConnections(dl.Path, func(d diag) ([]socket, error) { return dl.awaitEmpty(d, &index{}) })
 }
 
 // awaitEmpty returns the senders that are left when the wait is over.
-func (dl Delivery) awaitEmpty(d diag) ([]socket, error) {
+func (dl Delivery) awaitEmpty(d diag, x *index) ([]socket, error) {
 	begin := time.Now()
 	var last backlog
 	var beforeWait sync.Once
 	for changed := begin; ; time.Sleep(deliveryInterval) {
-		now, err := dl.readBacklog(d)
+		sockets, err := x.listSockets(d)
+		now := dl.sumBacklog(sockets)
 		if err != nil || !now.isClosing && last.bytes == 0 {
 			return nil, err
 		}
@@ -96,11 +97,11 @@ type backlog struct {
 	senders []socket
 }
 
-// readBacklog omits the proxy's connections to the application, because they hold data only while one of the other
+// sumBacklog omits the proxy's connections to the application, because they hold data only while one of the other
 // sockets does.
-func (dl Delivery) readBacklog(d diag) (b backlog, err error) {
+func (dl Delivery) sumBacklog(sockets []socket) (b backlog) {
 	isOwn := func(a netip.AddrPort) bool { return len(dl.Addresses) == 0 || slices.Contains(dl.Addresses, a.Addr()) }
-	sockets, err := d.dumpSockets(oldRequest{states: sending | 1<<unix.BPF_TCP_FIN_WAIT2, brief: true})
+	sockets = slices.DeleteFunc(sockets, func(s socket) bool { return !s.hasState(live) })
 	peers := make(map[netip.AddrPort]bool, len(sockets))
 	for _, s := range sockets {
 		peers[s.Remote] = true
@@ -122,7 +123,7 @@ func (dl Delivery) readBacklog(d diag) (b backlog, err error) {
 			b.bytes += uint64(s.Unacknowledged)
 		}
 	}
-	return b, err
+	return b
 }
 
 // holdsOnlyEnd reports whether the peer has received all data of the socket's stream.

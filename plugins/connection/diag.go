@@ -1,41 +1,42 @@
 package connection
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
 	"math"
 	"net/netip"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
-	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
 	"github.com/portolan-mesh/portolan/plugins/internal/netns"
 	"github.com/portolan-mesh/portolan/plugins/sockdiag"
 )
 
-// diag is a sock_diag socket in a network namespace.
+// diag is a sock_diag socket in a network namespace. After an error other than the kernel's response, it must be closed.
 type diag struct {
-	path   string
-	socket *nl.NetlinkSocket
-	// inUse is the number of TCP sockets in the namespace, including listeners, when the diag was opened; -1 if it
-	// is unknown.
-	inUse int
+	path string
+	fd   int
+	// sockstats are the namespace's open files sockstat and sockstat6. It is empty if they cannot be opened.
+	sockstats []int
 }
 
 // openDiag opens a diag; the caller closes it.
 func openDiag(path string) (diag, error) {
-	d := diag{path: path}
-	var err error
-	d.socket, err = netns.Open(path, func() (*nl.NetlinkSocket, error) {
-		d.inUse = socketsInUse()
-		return nl.Subscribe(unix.NETLINK_INET_DIAG)
+	d, err := netns.Open(path, func() (diag, error) {
+		// The kernel prepares each response during the preceding system call, so a read never has to wait.
+		fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_INET_DIAG)
+		if err != nil {
+			return diag{}, err
+		}
+		return diag{path: path, fd: fd, sockstats: openSockstats()}, nil
 	})
 	if err != nil {
 		return d, fmt.Errorf("open sock_diag in %s: %w", path, err)
@@ -43,18 +44,44 @@ func openDiag(path string) (diag, error) {
 	return d, nil
 }
 
-func (d diag) close() { d.socket.Close() }
+func (d diag) close() {
+	for _, fd := range append(d.sockstats, d.fd) {
+		_ = unix.Close(fd)
+	}
+}
 
-// socketsInUse returns the kernel's count for the network namespace of the calling thread.
-func socketsInUse() int {
+// openSockstats returns diag.sockstats for the network namespace of the calling thread.
+func openSockstats() []int {
+	const path, flags = "/proc/thread-self/net/sockstat", unix.O_RDONLY | unix.O_CLOEXEC
+	four, err := unix.Open(path, flags, 0)
+	if err != nil {
+		return nil
+	}
+	switch six, err := unix.Open(path+"6", flags, 0); {
+	case err == nil:
+		return []int{four, six}
+	case errors.Is(err, unix.ENOENT): // the kernel has no IPv6
+		return []int{four}
+	}
+	_ = unix.Close(four)
+	return nil
+}
+
+// countInUse returns the number of TCP sockets in the namespace, or -1 if it is unknown. It includes listeners, but neither
+// incoming handshakes nor the connections with timerTimeWait.
+func (d diag) countInUse() int {
+	if len(d.sockstats) == 0 {
+		return -1
+	}
 	all := 0
-	for _, name := range []string{"sockstat", "sockstat6"} {
-		text, err := os.ReadFile("/proc/thread-self/net/" + name)
-		if errors.Is(err, fs.ErrNotExist) && name == "sockstat6" {
-			continue // the kernel has no IPv6
+	for _, fd := range d.sockstats {
+		var text [512]byte // the line about TCP is the first or second
+		size, err := unix.Pread(fd, text[:], 0)
+		if err != nil {
+			return -1
 		}
-		n, ok := parseInUse(string(text))
-		if err != nil || !ok {
+		n, ok := parseInUse(string(text[:size]))
+		if !ok {
 			return -1
 		}
 		all += n
@@ -104,35 +131,31 @@ const (
 // findConnections returns the connections with one of these local ports, and with one of these local addresses if
 // there are any.
 func (d diag) findConnections(ports []uint16, to []netip.Addr) ([]socket, error) {
-	if d.hasOnlyListeners() {
-		return nil, nil
+	if isIdle, err := d.hasOnlyListeners(); isIdle || err != nil {
+		return nil, err
 	}
-	var out []socket
-	for _, port := range ports {
-		found, err := d.dumpSockets(oldRequest{states: connected, id: sockdiag.NewID(netip.AddrPortFrom(netip.Addr{}, port), 0)})
-		if err != nil {
-			return nil, err
-		}
-		out = append(out, found...)
-	}
-	return slices.DeleteFunc(out, func(s socket) bool { return len(to) > 0 && !slices.Contains(to, s.Local.Addr()) }), nil
+	found, err := d.dumpSockets(oldRequest{states: connected})
+	return slices.DeleteFunc(found, func(s socket) bool {
+		return !slices.Contains(ports, s.Local.Port()) || len(to) > 0 && !slices.Contains(to, s.Local.Addr())
+	}), err
 }
 
 // hasOnlyListeners reports whether a search for connections can be skipped. The kernel keeps the connections of all
 // namespaces in one table, whose size depends on the machine's memory, so a search takes milliseconds. Listeners are
 // in a separate table.
-func (d diag) hasOnlyListeners() bool {
-	if d.inUse < 0 {
-		return false
+func (d diag) hasOnlyListeners() (bool, error) {
+	inUse := d.countInUse()
+	if inUse < 0 {
+		return false, nil
 	}
-	listeners, err := d.dumpSockets(oldRequest{states: listening})
-	return err == nil && len(listeners) >= d.inUse
+	listeners, err := d.dumpSockets(oldRequest{states: listening, brief: true})
+	return err == nil && len(listeners) >= inUse, err
 }
 
 // dumpSockets returns the matching sockets of both families. Port 0 matches all ports.
 func (d diag) dumpSockets(wanted oldRequest) ([]socket, error) {
 	responses, err := d.sendRequest(oldGetSock, unix.NLM_F_DUMP, wanted.encode())
-	if err != nil && !errors.Is(err, nl.ErrDumpInterrupted) {
+	if err != nil {
 		return nil, fmt.Errorf("list connections in %s: %w", d.path, err)
 	}
 	out := make([]socket, 0, len(responses))
@@ -161,7 +184,12 @@ func (d diag) refreshSockets(known []socket) ([]socket, error) {
 
 // lookupSocket returns the current state of a known connection, and whether it is in one of the states.
 func (d diag) lookupSocket(known socket, states uint32) (now socket, isOpen bool, err error) {
-	responses, err := d.sendRequest(nl.SOCK_DIAG_BY_FAMILY, 0, encodeRequest(known))
+	return d.requestSocket(sockdiag.Request{Family: known.Family, Extensions: infoExtension, States: states, ID: known.ID})
+}
+
+// requestSocket is like lookupSocket. The kernel ignores the states of such a request, so they are checked here.
+func (d diag) requestSocket(wanted sockdiag.Request) (now socket, isOpen bool, err error) {
+	responses, err := d.sendRequest(unix.SOCK_DIAG_BY_FAMILY, 0, wanted.Append(nil))
 	if errors.Is(err, unix.ENOENT) {
 		return socket{}, false, nil
 	}
@@ -169,7 +197,7 @@ func (d diag) lookupSocket(known socket, states uint32) (now socket, isOpen bool
 		return socket{}, false, fmt.Errorf("look up a connection in %s: %w", d.path, err)
 	}
 	for _, response := range responses {
-		if s, ok := parseSocket(response); ok && s.hasState(states) {
+		if s, ok := parseSocket(response); ok && s.hasState(wanted.States) {
 			return s, true, nil
 		}
 	}
@@ -177,7 +205,7 @@ func (d diag) lookupSocket(known socket, states uint32) (now socket, isOpen bool
 }
 
 func (d diag) destroySocket(s socket) error {
-	_, err := d.sendRequest(nl.SOCK_DESTROY, unix.NLM_F_ACK, encodeRequest(s))
+	_, err := d.sendRequest(unix.SOCK_DESTROY, unix.NLM_F_ACK, sockdiag.Request{Family: s.Family, States: math.MaxUint32, ID: s.ID}.Append(nil))
 	if errors.Is(err, unix.EOPNOTSUPP) {
 		return ErrResetUnsupported
 	}
@@ -194,8 +222,8 @@ func inspectConnections(path string, inspect func(diag) error) error {
 		return err
 	}
 	defer d.close()
-	if d.hasOnlyListeners() {
-		return nil
+	if isIdle, err := d.hasOnlyListeners(); isIdle || err != nil {
+		return err
 	}
 	return inspect(d)
 }
@@ -218,11 +246,45 @@ func resetConnections(path string, find func(diag) ([]socket, error)) (peers []n
 	return peers, err
 }
 
-func (d diag) sendRequest(kind, flags int, body []byte) ([][]byte, error) {
-	message := nl.NewNetlinkRequest(kind, flags)
-	message.Sockets = map[int]*nl.SocketHandle{unix.NETLINK_INET_DIAG: {Socket: d.socket}}
-	message.AddRawData(body)
-	return message.Execute(unix.NETLINK_INET_DIAG, 0)
+// maxDatagram is the size of the kernel's largest datagram in a dump.
+const maxDatagram = 32 << 10
+
+// sendRequest returns the bodies of the responses. Rejected: vishvananda/netlink, which allocates 64 KiB for each response.
+func (d diag) sendRequest(kind, flags uint16, body []byte) (responses [][]byte, err error) {
+	request := make([]byte, unix.SizeofNlMsghdr, unix.SizeofNlMsghdr+len(body))
+	binary.NativeEndian.PutUint32(request, uint32(cap(request)))
+	binary.NativeEndian.PutUint16(request[4:], kind)
+	binary.NativeEndian.PutUint16(request[6:], unix.NLM_F_REQUEST|flags)
+	if err := unix.Sendto(d.fd, append(request, body...), 0, nil); err != nil {
+		return nil, err
+	}
+	for datagram := make([]byte, maxDatagram); ; {
+		size, err := unix.Read(d.fd, datagram)
+		if err != nil {
+			return nil, err
+		}
+		messages, err := syscall.ParseNetlinkMessage(bytes.Clone(datagram[:size]))
+		if err != nil {
+			return nil, err
+		}
+		for _, m := range messages {
+			if m.Header.Type == unix.NLMSG_DONE || m.Header.Type == unix.NLMSG_ERROR {
+				return responses, parseStatus(m.Data)
+			}
+			responses = append(responses, m.Data)
+			if m.Header.Flags&unix.NLM_F_MULTI == 0 {
+				return responses, nil
+			}
+		}
+	}
+}
+
+// parseStatus returns the error in the message that ends a response, or nil.
+func parseStatus(body []byte) error {
+	if len(body) < 4 || binary.NativeEndian.Uint32(body) == 0 {
+		return nil
+	}
+	return unix.Errno(-binary.NativeEndian.Uint32(body))
 }
 
 // Offsets in struct tcp_info.
@@ -282,11 +344,6 @@ const (
 	// infoExtension is the request extension that selects infoAttribute.
 	infoExtension = 1 << (infoAttribute - 1)
 )
-
-// encodeRequest returns a request for one socket in any state.
-func encodeRequest(s socket) []byte {
-	return sockdiag.Request{Family: s.Family, Extensions: infoExtension, States: math.MaxUint32, ID: s.ID}.Append(nil)
-}
 
 // oldGetSock is TCPDIAG_GETSOCK, the kind of message that oldRequest belongs to.
 const oldGetSock = 18

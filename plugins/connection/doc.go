@@ -13,5 +13,7 @@
 //
 // ListAccepted finds the connections of a proxy's listeners, and tells which of them are stalled.
 //
+// Cache lets frequent callers list connections without searching those of the whole machine.
+//
 // Monitor resets the connections to peers that disappeared without such a notification.
 package connection

@@ -37,6 +37,8 @@ type Monitor struct {
 	HTTPTimeout time.Duration
 	// PlaintextMark, unless it is 0, also selects the HTTP sockets with this mark. Their peers need not send probes.
 	PlaintextMark uint32
+	// Cache is optional.
+	Cache *Cache
 
 	// others are the additional peers to which connections exist.
 	others map[netip.AddrPort]bool
@@ -61,11 +63,9 @@ func (m *Monitor) ResetUnreachable(now time.Time, others ...netip.AddrPort) ([]n
 		return nil, err
 	}
 	defer d.close()
-	var sockets []socket
-	if !d.hasOnlyListeners() {
-		if sockets, err = d.dumpSockets(oldRequest{states: sending | listening, brief: true}); err != nil {
-			return nil, err
-		}
+	sockets, err := m.Cache.listSocketsWith(d, sending|listening)
+	if err != nil {
+		return nil, err
 	}
 	previous := m.pending
 	m.pending = make(map[sockdiag.ID]activity)

@@ -38,6 +38,9 @@ func (c Open) IsConnecting() bool { return c.socket.hasState(dialing) && c.socke
 // HasMark reports whether the connection's socket has one of the marks.
 func (c Open) HasMark(marks ...uint32) bool { return c.socket.hasMark(marks...) }
 
+// Lister is [List], or [Cache.List]. The caller may modify its result.
+type Lister func(path string) ([]Open, error)
+
 // List returns the connections in the network namespace at path, in both directions.
 func List(path string) ([]Open, error) { return listInStates(path, live) }
 
@@ -51,9 +54,11 @@ func listInStates(path string, states uint32) ([]Open, error) {
 	}
 	defer d.close()
 	sockets, err := d.dumpSockets(oldRequest{states: states | listening, brief: true})
-	if err != nil {
-		return nil, err
-	}
+	return selectOpen(sockets), err
+}
+
+// selectOpen returns the connections among the sockets, which must include the listeners.
+func selectOpen(sockets []socket) []Open {
 	listeners := map[uint16][]netip.Addr{}
 	for _, s := range sockets {
 		if s.hasState(listening) {
@@ -67,7 +72,7 @@ func listInStates(path string, states uint32) ([]Open, error) {
 			out = append(out, Open{Local: s.Local, Remote: s.Remote, HasListener: slices.ContainsFunc(listeners[s.Local.Port()], covers), socket: s})
 		}
 	}
-	return out, nil
+	return out
 }
 
 // ResetAll aborts connections that List returned, without waiting for data in flight, and returns how many were still
