@@ -1,11 +1,15 @@
 package inbound
 
 import (
+	"encoding/binary"
+	"errors"
 	"fmt"
 	"net/netip"
 
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/portolan-mesh/portolan/plugins/connection"
 )
 
 // Constants from linux/netfilter/nfnetlink_conntrack.h and nf_conntrack_tcp.h. Rejected: the conntrack functions of
@@ -17,7 +21,7 @@ const (
 
 	ctTupleIP, ctTupleProtocol                           = 1, 2
 	ctSource4, ctDestination4, ctSource6, ctDestination6 = 1, 2, 3, 4
-	ctSourcePort, ctDestinationPort                      = 2, 3
+	ctProtocolNumber, ctSourcePort, ctDestinationPort    = 1, 2, 3
 
 	ctInfoTCP, ctFlagsOriginal = 1, 4
 	// ctFlagLiberal is set on a connection whose handshake conntrack did not see.
@@ -35,6 +39,99 @@ type flow struct {
 	// sawHandshake is set if original is known to be the client's direction. Otherwise it is the direction of the first
 	// packet that conntrack saw.
 	sawHandshake bool
+}
+
+const (
+	// maxFlowLookups is the number of connections above which their lookups take longer than listFlows.
+	maxFlowLookups = 200
+	// maxFlowSize is several times the size of an entry's message.
+	maxFlowSize = 2 << 10
+)
+
+// findFlows returns at least the entries of these connections. It prefers lookups, because listFlows walks a table that all
+// namespaces share.
+func findFlows(path string, connections []connection.Open) ([]flow, error) {
+	if len(connections) <= maxFlowLookups {
+		// A lookup also fails for an entry in another conntrack zone.
+		if flows, err := lookUpFlows(path, connections); err == nil {
+			return flows, nil
+		}
+	}
+	return listFlows(path)
+}
+
+// lookUpFlows returns the entry of each connection, or an error if one is missing.
+func lookUpFlows(path string, connections []connection.Open) ([]flow, error) {
+	c, err := dialPod(path)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = c.CloseLasting() }()
+	flows := make([]flow, len(connections))
+	for i, open := range connections {
+		if flows[i], err = c.lookUpFlow(tuple{from: open.Local, to: open.Remote}); err != nil {
+			return nil, err
+		}
+	}
+	return flows, nil
+}
+
+// lookUpFlow returns the entry that has the tuple in either direction. Rejected: Execute, which would wait forever, because the
+// kernel flags its only response as one of several.
+func (c conn) lookUpFlow(t tuple) (flow, error) {
+	request, err := buildFlowRequest(t)
+	if err != nil {
+		return flow{}, err
+	}
+	if _, err := c.socket.Send(request); err != nil {
+		return flow{}, err
+	}
+	raw, err := c.socket.SyscallConn()
+	if err != nil {
+		return flow{}, err
+	}
+	var size int
+	var readErr error
+	datagram := make([]byte, maxFlowSize)
+	if err := raw.Control(func(fd uintptr) { size, readErr = unix.Read(int(fd), datagram) }); err != nil || readErr != nil {
+		return flow{}, errors.Join(err, readErr)
+	}
+	var response netlink.Message
+	if err := response.UnmarshalBinary(datagram[:size]); err != nil {
+		return flow{}, err
+	}
+	if response.Header.Type == netlink.Error {
+		return flow{}, errors.New("conntrack has not found the connection")
+	}
+	return parseFlow(response.Data)
+}
+
+func buildFlowRequest(t tuple) (netlink.Message, error) {
+	family, source, destination := byte(unix.NFPROTO_IPV6), uint16(ctSource6), uint16(ctDestination6)
+	if t.from.Addr().Is4() {
+		family, source, destination = unix.NFPROTO_IPV4, ctSource4, ctDestination4
+	}
+	e := netlink.NewAttributeEncoder()
+	e.ByteOrder = binary.BigEndian
+	e.Nested(ctTupleOriginal, func(e *netlink.AttributeEncoder) error {
+		e.Nested(ctTupleIP, func(e *netlink.AttributeEncoder) error {
+			e.Bytes(source, t.from.Addr().AsSlice())
+			e.Bytes(destination, t.to.Addr().AsSlice())
+			return nil
+		})
+		e.Nested(ctTupleProtocol, func(e *netlink.AttributeEncoder) error {
+			e.Uint8(ctProtocolNumber, unix.IPPROTO_TCP)
+			e.Uint16(ctSourcePort, t.from.Port())
+			e.Uint16(ctDestinationPort, t.to.Port())
+			return nil
+		})
+		return nil
+	})
+	attributes, err := e.Encode()
+	return netlink.Message{
+		Header: netlink.Header{Type: unix.NFNL_SUBSYS_CTNETLINK<<8 | ctMessageGet, Flags: netlink.Request},
+		Data:   append([]byte{family, unix.NFNETLINK_V0, 0, 0}, attributes...),
+	}, err
 }
 
 // listFlows returns the TCP connections that conntrack knows in the namespace at path.

@@ -22,7 +22,7 @@ func (f Filter) ResetRefused(path string) (int, error) {
 		return 0, nil
 	}
 	count := 0
-	incoming, undecided, err := f.findPlaintext(path, func(c connection.Open, dialed uint16) bool {
+	incoming, undecided, err := f.findPlaintext(connection.List, path, func(c connection.Open, dialed uint16) bool {
 		return !f.admits(c.Remote.Addr(), dialed, c.Local.Port())
 	})
 	if refused := slices.Concat(incoming, undecided); len(refused) > 0 {
@@ -52,8 +52,15 @@ func resetOrBlock(path string, connections []connection.Open) (int, error) {
 // ListOpen returns the clients that have open plaintext connections to the pod, with the number of those connections
 // in Admitted. Unlike ReadTraffic, it includes connections that are older than the filter or than ClientTimeout. It
 // uses only MeshPorts, and takes milliseconds.
-func (f Filter) ListOpen(path string) ([]Client, error) {
-	incoming, undecided, err := f.findPlaintext(path, func(connection.Open, uint16) bool { return true })
+func (f Filter) ListOpen(path string) ([]Client, error) { return f.ListOpenWith(connection.List, path) }
+
+// ListOpenWith is like ListOpen, but gets the pod's connections from list.
+func (f Filter) ListOpenWith(list connection.Lister, path string) ([]Client, error) {
+	listForeign := func(path string) ([]connection.Open, error) {
+		all, err := list(path)
+		return omitMeshHops(all), err
+	}
+	incoming, undecided, err := f.findPlaintext(listForeign, path, func(connection.Open, uint16) bool { return true })
 	if err != nil {
 		return nil, fmt.Errorf("list plaintext connections: %w", err)
 	}
@@ -66,28 +73,48 @@ func (f Filter) ListOpen(path string) ([]Client, error) {
 	return mergeCounts(open, nil), nil
 }
 
+// omitMeshHops drops the connections that the sockets alone show to be Envoy's own, or to have both ends in the pod. That
+// usually leaves none, and saves reading conntrack. Enforcement does not rely on it, because a source port can be shared.
+func omitMeshHops(all []connection.Open) []connection.Open {
+	marks := capture.ListEnvoyMarks()
+	ends, local, redirected := map[tuple]bool{}, map[netip.AddrPort]bool{}, map[netip.AddrPort]bool{}
+	for _, c := range all {
+		ends[tuple{from: c.Local, to: c.Remote}], local[c.Local] = true, true
+		if c.Local.Addr().IsLoopback() {
+			redirected[c.Remote] = true
+		}
+	}
+	return slices.DeleteFunc(all, func(c connection.Open) bool {
+		if c.HasListener {
+			return ends[tuple{from: c.Remote, to: c.Local}] || c.Local.Addr().IsLoopback() && local[c.Remote]
+		}
+		return redirected[c.Local] || c.HasMark(marks...)
+	})
+}
+
 // selector selects a connection. dialed is its local port before the pod's own DNAT rules.
 type selector func(c connection.Open, dialed uint16) bool
 
 // findPlaintext returns the selected connections that the pod accepted from outside the mesh, except probes. undecided
 // are the selected connections that the pod may have accepted or dialed.
-func (f Filter) findPlaintext(path string, selects selector) (incoming, undecided []connection.Open, err error) {
-	connections, err := connection.List(path)
+func (f Filter) findPlaintext(list connection.Lister, path string, selects selector) (incoming, undecided []connection.Open, err error) {
+	connections, err := list(path)
 	if err != nil {
 		return nil, nil, err
+	}
+	connections = slices.DeleteFunc(connections, func(c connection.Open) bool {
+		return c.Remote.Addr().IsLoopback() || slices.Contains(f.MeshPorts, c.Local.Port())
+	})
+	if len(connections) == 0 {
+		return nil, nil, nil
 	}
 	own, err := listAddresses(path)
 	if err != nil {
 		return nil, nil, err
 	}
-	connections = slices.DeleteFunc(connections, func(c connection.Open) bool {
-		return c.Remote.Addr().IsLoopback() || own[c.Remote.Addr()] || slices.Contains(f.MeshPorts, c.Local.Port())
-	})
-	if len(connections) == 0 {
-		return nil, nil, nil
-	}
+	connections = slices.DeleteFunc(connections, func(c connection.Open) bool { return own[c.Remote.Addr()] })
 	// Conntrack is read second, so that it knows every connection in the list, even one that has closed since.
-	flows, err := listFlows(path)
+	flows, err := findFlows(path, connections)
 	if err != nil {
 		return nil, nil, err
 	}

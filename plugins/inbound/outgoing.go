@@ -15,7 +15,12 @@ import (
 // address, and that no rule has redirected to loopback. It omits Envoy's mutual TLS. A namespace that no longer exists has
 // none.
 func ListUncaptured(path string, selects func(remote netip.AddrPort) bool) ([]connection.Open, error) {
-	found, err := connection.List(path)
+	return ListUncapturedWith(connection.List, path, selects)
+}
+
+// ListUncapturedWith is like ListUncaptured, but gets the pod's connections from list.
+func ListUncapturedWith(list connection.Lister, path string, selects func(remote netip.AddrPort) bool) ([]connection.Open, error) {
+	found, err := list(path)
 	if found = selectCandidates(found, selects); len(found) > 0 {
 		found, err = confirmUncaptured(path, found)
 	}
@@ -35,7 +40,7 @@ func ResetUncaptured(path string, connections []connection.Open) error {
 }
 
 // selectCandidates drops the connections that the sockets alone show to be accepted, redirected or encrypted. That usually
-// leaves none, and saves reading conntrack, whose table all namespaces share.
+// leaves none, and saves reading conntrack.
 func selectCandidates(all []connection.Open, selects func(netip.AddrPort) bool) []connection.Open {
 	// The other end of a redirected connection is in the same namespace. Connections to different servers can share a
 	// source port, so the ends are counted.
@@ -54,7 +59,7 @@ func selectCandidates(all []connection.Open, selects func(netip.AddrPort) bool) 
 }
 
 func confirmUncaptured(path string, candidates []connection.Open) ([]connection.Open, error) {
-	flows, err := listFlows(path)
+	flows, err := findFlows(path, candidates)
 	if err != nil {
 		return nil, err
 	}
