@@ -20,7 +20,7 @@ func (d *daemon) monitorConnections(ctx context.Context) {
 		return
 	}
 	monitor := podnet.NewMonitor()
-	var inPods podnet.PodMonitor
+	inPods := podnet.PodMonitor{Cache: &d.sockets}
 	ticker := time.NewTicker(podnet.MonitorInterval)
 	defer ticker.Stop()
 	for failed := false; ; {

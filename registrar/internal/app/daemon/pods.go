@@ -46,7 +46,7 @@ func (d *daemon) initPods() error {
 		ServiceRanges: d.capture.VIPRanges, Bypass: d.cfg.Install.ListBypassed(), Metrics: d.metrics,
 		Probe: capture.Probe, ProbeServices: d.capture.Destinations.Open, IsProtected: d.protected.covers, PortMode: d.portMode.Current,
 		RuleBudget: d.ruleBudget, RuleCache: d.capture.Cache, OnLimitChange: d.usage.UpdateLimits,
-		Labeled: d.labeled.getList, ResetPlaintext: bypass.Finder{LookupAddress: d.publisher.Kube().LookupAddress}.ResetPod,
+		Labeled: d.labeled.getList, ResetPlaintext: bypass.Finder{LookupAddress: d.publisher.Kube().LookupAddress, ListConnections: d.sockets.List}.ResetPod,
 	}
 	if d.cfg.Cluster.EnvoyAdmin != "" {
 		d.protocols = protocolcheck.NewReader(d.cfg.Cluster.EnvoyAdmin)

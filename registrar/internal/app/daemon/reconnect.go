@@ -10,7 +10,7 @@ import (
 )
 
 func (d *daemon) newBypassFinder() bypass.Finder {
-	f := bypass.Finder{Pods: d.pods.Pods, LookupAddress: d.publisher.Kube().LookupAddress}
+	f := bypass.Finder{Pods: d.pods.Pods, LookupAddress: d.publisher.Kube().LookupAddress, ListConnections: d.sockets.List}
 	if d.cluster != nil {
 		f.LookupWorkload = d.cluster.source.Known
 	}

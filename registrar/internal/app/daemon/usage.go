@@ -21,7 +21,7 @@ func newUsageMonitor(d *daemon) *usage.Monitor {
 	m := usage.New(usage.Config{
 		Log: d.componentLogger("usage"), Shares: d.cfg.Shares, ListPods: func() []model.Pod { return d.pods.Pods() },
 		Envoy:        measuredEnvoy{d.cache.AcceptingNodes, nodemetrics.Config{Envoy: d.cfg.Cluster.EnvoyAdmin, TrustDomain: d.cfg.Mesh.TrustDomain}},
-		ListAccepted: connection.ListAccepted, Reset: connection.ResetAll, SetLimits: d.records.setLimits,
+		ListAccepted: d.sockets.ListAccepted, Reset: connection.ResetAll, SetLimits: d.records.setLimits,
 		MeasureBacklog: connection.MeasureBacklog, ReadTCPMemory: func() (usage.TCPMemory, error) { return usage.ReadTCPMemory(os.DirFS("/")) },
 	})
 	d.shares = append(d.shares, m.ListExcesses)

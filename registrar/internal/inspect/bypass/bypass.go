@@ -22,8 +22,9 @@ import (
 
 // Finder inspects the pods of this node. It is safe for concurrent use.
 type Finder struct {
-	Pods          func() []model.Pod
-	LookupAddress func(netip.Addr) (services.AddressView, bool)
+	Pods            func() []model.Pod
+	LookupAddress   func(netip.Addr) (services.AddressView, bool)
+	ListConnections connection.Lister
 	// LookupWorkload is nil without Kubernetes.
 	LookupWorkload func(namespace, name, uid string) (model.Workload, bool)
 }
@@ -35,7 +36,7 @@ type Selector struct {
 	Client string
 }
 
-// List returns the connections of the selected pods. It takes milliseconds for each pod that uses the mesh for Services.
+// List returns the connections of the selected pods.
 func (f Finder) List(s Selector) status.BypassReport {
 	return f.visitPods(s, func(string, []connection.Open) error { return nil })
 }
@@ -43,7 +44,7 @@ func (f Finder) List(s Selector) status.BypassReport {
 // Reset resets the connections of the selected pods, and returns them.
 func (f Finder) Reset(s Selector) status.BypassReport { return f.visitPods(s, inbound.ResetUncaptured) }
 
-// ResetPod resets the connections of one pod, and returns their number. It needs only LookupAddress.
+// ResetPod resets the connections of one pod, and returns their number. It needs only LookupAddress and ListConnections.
 func (f Finder) ResetPod(p model.Pod) (int, error) {
 	if p.Services.State != model.ServicesOn {
 		return 0, nil
@@ -85,7 +86,7 @@ func (f Finder) visitPods(s Selector, visit func(netns string, found []connectio
 // findConnections returns a pod's connections, and their targets in the order of their addresses.
 func (f Finder) findConnections(p model.Pod) (found []connection.Open, targets []status.Bypass, err error) {
 	carried := map[netip.AddrPort]*status.Bypass{}
-	found, err = inbound.ListUncaptured(p.Netns, func(to netip.AddrPort) bool {
+	found, err = inbound.ListUncapturedWith(f.ListConnections, p.Netns, func(to netip.AddrPort) bool {
 		if _, ok := carried[to]; !ok {
 			carried[to] = f.describeTarget(p, to)
 		}

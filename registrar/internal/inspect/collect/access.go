@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/plugins/connection"
 	"github.com/portolan-mesh/portolan/plugins/inbound"
 	nodemetrics "github.com/portolan-mesh/portolan/registrar/internal/envoy/metrics"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/audit"
@@ -27,7 +28,7 @@ type Access struct{ src Sources }
 
 // Collect returns the callers of this node's pods in a namespace, or in all namespaces if that is empty.
 func (c *Access) Collect(ctx context.Context, namespace string) audit.Report {
-	facts := c.collectWithConnections(namespace)
+	facts := c.collectWithConnections(c.src.ListConnections, namespace)
 	envoy, err := c.src.Counters.readEnvoyCallers(ctx)
 	facts.Calls, facts.Limits, facts.Since = envoy.calls, envoy.limits, cmp.Or(envoy.started, facts.Now)
 	if oldest := facts.Now.Add(-audit.Window); facts.Since.Before(oldest) {
@@ -111,19 +112,19 @@ func (c *Access) collectAccessFacts(namespace string) auditcollect.Facts {
 }
 
 // collectWithConnections is like collectAccessFacts, with the open plaintext connections.
-func (c *Access) collectWithConnections(namespace string) auditcollect.Facts {
+func (c *Access) collectWithConnections(list connection.Lister, namespace string) auditcollect.Facts {
 	facts := c.collectAccessFacts(namespace)
 	for i, p := range facts.Pods {
-		if connected, err := listConnected(p.Pod); !errors.Is(err, fs.ErrNotExist) { // otherwise the pod has just terminated
+		if connected, err := listConnected(list, p.Pod); !errors.Is(err, fs.ErrNotExist) { // otherwise the pod has just terminated
 			facts.Pods[i].Connected, facts.Pods[i].Err = connected, cmp.Or(p.Err, err)
 		}
 	}
 	return facts
 }
 
-// listConnected returns a pod's open plaintext connections. This takes much longer than reading its counters.
-func listConnected(p model.Pod) ([]inbound.Client, error) {
-	return inbound.Filter{MeshPorts: append(p.Services.ListInboundPorts(), port.MeshInbound)}.ListOpen(p.Netns)
+// listConnected returns a pod's open plaintext connections.
+func listConnected(list connection.Lister, p model.Pod) ([]inbound.Client, error) {
+	return inbound.Filter{MeshPorts: append(p.Services.ListInboundPorts(), port.MeshInbound)}.ListOpenWith(list, p.Netns)
 }
 
 // NewMetrics returns the source of the access metrics on the node's page. The pods' counters are read only when a
@@ -135,7 +136,7 @@ func (c *Access) NewMetrics() func(nodemetrics.InboundCounts) prometheus.Gathere
 		facts.Calls = calls
 		for i, p := range facts.Pods {
 			if len(p.Access.DryRun) > 0 {
-				facts.Pods[i].Connected, _ = listConnected(p.Pod) // `registrar access` reports the error
+				facts.Pods[i].Connected, _ = listConnected(c.src.ListConnections, p.Pod) // `registrar access` reports the error
 				if facts.Peers == nil {
 					facts.Peers = c.listPeers()
 				}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/plugins/connection"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/bypass"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
@@ -41,13 +42,15 @@ func (c *Console) Collect(ctx context.Context, services bool) reading.Reading {
 	}
 	r.Usage = c.src.ListUsage()
 	r.Unmarked, _ = c.src.listUnmarkedPorts() // check reports the error
-	inbound := c.access.collectWithConnections("")
+	finder := c.src.Bypasses
+	finder.ListConnections = listEachOnce(c.src.ListConnections)
+	inbound := c.access.collectWithConnections(finder.ListConnections, "")
 	var uncounted []string
 	r.Plaintext, uncounted = c.access.countPlaintext(inbound.Pods)
 	for _, pod := range uncounted {
 		r.PodProblems[pod] = append(r.PodProblems[pod], reading.PlaintextNotCounted)
 	}
-	bypasses := c.src.ListBypasses(bypass.Selector{})
+	bypasses := finder.List(bypass.Selector{})
 	r.Bypasses, r.Problems, r.Unreachable = bypasses.Found, bypasses.Problems, c.src.listUnreachable()
 	if missing := c.src.Readiness().Describe(); missing != "" {
 		r.Problems = append(r.Problems, missing)
@@ -73,6 +76,21 @@ func (c *Console) Collect(ctx context.Context, services bool) reading.Reading {
 	}
 	r.Time = time.Now()
 	return r
+}
+
+// listEachOnce returns a Lister that repeats its first result for each pod. It is not safe for concurrent use.
+func listEachOnce(list connection.Lister) connection.Lister {
+	listed := map[string][]connection.Open{}
+	return func(path string) ([]connection.Open, error) {
+		if _, ok := listed[path]; !ok {
+			found, err := list(path)
+			if err != nil {
+				return nil, err
+			}
+			listed[path] = found
+		}
+		return slices.Clone(listed[path]), nil
+	}
 }
 
 // addRoutes adds each parent's routes to the service with its name, which it creates if the mesh knows none.

@@ -90,7 +90,7 @@ func (c *Explain) addKubeFacts(ctx context.Context, call kubeCall, incomplete st
 			f.Kube.Endpoints[i].Unreachable, f.Kube.Endpoints[i].OnlyPortRefused = true, refusals[n].Port != 0
 		}
 	}
-	f.Kube.Bypasses = c.src.ListBypasses(bypass.Selector{Namespace: pod.Namespace, Client: "pod/" + pod.Name})
+	f.Kube.Bypasses = c.src.Bypasses.List(bypass.Selector{Namespace: pod.Namespace, Client: "pod/" + pod.Name})
 	markHTTPEndpoints(f.Kube.Endpoints, call.records)
 	c.addRejections(ctx, f, call.local)
 	f.Rejected = c.listRejected(pod, listKubeResources(pod, *f))

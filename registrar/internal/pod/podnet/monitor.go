@@ -33,6 +33,9 @@ func NewMonitor() *connection.Monitor {
 // PodMonitor monitors Envoy's connections to Kubernetes Services and pod addresses, whose sockets are in the network
 // namespaces of the calling pods. The zero value is ready to use. It is not safe for concurrent use.
 type PodMonitor struct {
+	// Cache is optional.
+	Cache *connection.Cache
+
 	byNetns map[string]*connection.Monitor
 }
 
@@ -50,7 +53,7 @@ func (m *PodMonitor) ResetUnreachable(now time.Time, pods []model.Pod, others ..
 		if monitor == nil {
 			monitor = &connection.Monitor{
 				Path: pod.Netns, Port: port.ServicesInbound, Marks: capture.ListTLSMarks(), PlaintextMark: capture.Mark,
-				Timeout: UnreachableTimeout, HTTPTimeout: httpTimeout,
+				Timeout: UnreachableTimeout, HTTPTimeout: httpTimeout, Cache: m.Cache,
 			}
 		}
 		m.byNetns[pod.Netns] = monitor

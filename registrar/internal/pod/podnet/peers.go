@@ -11,8 +11,8 @@ import (
 
 // ListPeers returns the remote address of each TCP connection in a pod, including the connections that Envoy has opened for
 // it. A pod that no longer exists has none.
-func ListPeers(pod model.Pod) ([]netip.AddrPort, error) {
-	open, err := connection.List(pod.Netns)
+func ListPeers(list connection.Lister, pod model.Pod) ([]netip.AddrPort, error) {
+	open, err := list(pod.Netns)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
