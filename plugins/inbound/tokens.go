@@ -81,7 +81,7 @@ func writeToken(token uint64) []expr.Any {
 }
 
 // Tokens maps the addresses of a node's pods to their tokens. Its methods work on NodeTable in the calling thread's
-// network namespace. They are safe for concurrent use, but Apply undoes a concurrent Add that it does not include.
+// network namespace. They are safe for concurrent use, but Apply undoes a concurrent Add or Insert that it does not include.
 type Tokens map[netip.Addr]uint64
 
 // Apply replaces all tokens in one transaction.
@@ -105,7 +105,18 @@ func (t Tokens) Verify() (intact bool, err error) {
 }
 
 // Add sets the tokens of these addresses, and keeps the tokens of other addresses. It creates the table if needed.
-func (t Tokens) Add() error { return t.useTable("add", t.addRules) }
+func (t Tokens) Add() error {
+	return t.useTable("add", func(c conn, want table) error {
+		if err := t.queueRemoval(c, want); err != nil {
+			return err
+		}
+		return t.insertRules(c, want)
+	})
+}
+
+// Insert is like Add for addresses that have no token, and does not read the tokens of other addresses. If an address
+// does have a token, the new one takes precedence, but Verify reports the old one until Add or Apply removes it.
+func (t Tokens) Insert() error { return t.useTable("insert", t.insertRules) }
 
 // RemoveTokens deletes NodeTable from the calling thread's network namespace, if it exists.
 func RemoveTokens() error {
@@ -131,11 +142,28 @@ func (t Tokens) useTable(verb string, use func(conn, table) error) error {
 	return nil
 }
 
-func (t Tokens) addRules(c conn, want table) error {
+// queueRemoval queues the deletion of the rules for these addresses.
+func (t Tokens) queueRemoval(c conn, want table) error {
 	current, err := want.listRules(c, chainTokens)
 	if err != nil {
 		return err
 	}
+	for _, r := range current {
+		comment, _ := userdata.GetString(r.UserData, userdata.TypeComment)
+		text, _, _ := strings.Cut(comment, " ")
+		address, _ := netip.ParseAddr(text)
+		if _, isReplaced := t[address]; !isReplaced {
+			continue
+		}
+		if err := c.DelRule(r); err != nil {
+			return fmt.Errorf("delete rule %d: %w", r.Handle, err)
+		}
+	}
+	return nil
+}
+
+// insertRules puts the tokens before all others, repairs the entry chain, and commits the transaction.
+func (t Tokens) insertRules(c conn, want table) error {
 	entry := buildEntryChain()
 	rules, err := want.listRules(c, entry.name)
 	if err != nil {
@@ -151,18 +179,7 @@ func (t Tokens) addRules(c conn, want table) error {
 		}
 	}
 	for _, r := range t.buildRules() {
-		c.AddRule(want.toRule(chainTokens, r))
-	}
-	for _, r := range current {
-		comment, _ := userdata.GetString(r.UserData, userdata.TypeComment)
-		text, _, _ := strings.Cut(comment, " ")
-		address, _ := netip.ParseAddr(text)
-		if _, isReplaced := t[address]; !isReplaced {
-			continue
-		}
-		if err := c.DelRule(r); err != nil {
-			return fmt.Errorf("delete rule %d: %w", r.Handle, err)
-		}
+		c.InsertRule(want.toRule(chainTokens, r))
 	}
 	return explainRefusal(want.commit(c))
 }

@@ -89,19 +89,53 @@ func TestReusedAddress(t *testing.T) {
 	expectTokens(t, r.node, inbound.Tokens{}, true)
 }
 
-// Add restores a lost table for its own addresses, and Apply restores all addresses.
+// Insert overrides a token that the caller did not know of, and Verify finds the leftover.
+func TestInsertOverLeftover(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, 8080)
+	r.token = inbound.NewToken()
+	r.apply("*=none")
+	r.node.Do(t, r.tokens().Insert)
+	for _, f := range families {
+		if !(caller{in: r.node}).isAdmitted(t, at(f.pod, 8080)) {
+			t.Errorf("the new token of %s does not pass", f.pod)
+		}
+	}
+	expectTokens(t, r.node, r.tokens(), false)
+	r.node.Do(t, r.tokens().Add)
+	expectTokens(t, r.node, r.tokens(), true)
+}
+
+// Insert does not read the tokens of other pods. The test is not parallel, because it counts the process's allocations.
+func TestInsertOnFullNode(t *testing.T) {
+	countAllocations := func(pods byte) float64 {
+		node, others := nettest.New(t), inbound.Tokens{}
+		for i := range pods {
+			others[netip.AddrFrom4([4]byte{10, 1, 0, i})] = inbound.NewToken()
+		}
+		node.Do(t, others.Apply)
+		return testing.AllocsPerRun(5, func() { node.Do(t, inbound.Tokens{ipv4.pod: 1}.Insert) })
+	}
+	if few, many := countAllocations(5), countAllocations(250); many-few >= 250-5 {
+		t.Errorf("%.0f allocations with 5 pods, and %.0f with 250", few, many)
+	}
+}
+
+// Add and Insert restore a lost table for their own addresses, and Apply restores all addresses.
 func TestLostNodeTable(t *testing.T) {
 	t.Parallel()
 	node := nettest.New(t)
 	one, both := inbound.Tokens{ipv4.pod: 1}, inbound.Tokens{ipv4.pod: 1, ipv6.pod: 2}
 	for _, damage := range []string{"flush ruleset", "flush table inet portolan_node"} {
-		node.Do(t, both.Apply)
-		expectTokens(t, node, both, true)
-		expectTokens(t, node, one, false)
-		runNft(t, node, damage)
-		expectTokens(t, node, both, false)
-		node.Do(t, one.Add)
-		expectTokens(t, node, one, true)
+		for _, restore := range []func() error{one.Add, one.Insert} {
+			node.Do(t, both.Apply)
+			expectTokens(t, node, both, true)
+			expectTokens(t, node, one, false)
+			runNft(t, node, damage)
+			expectTokens(t, node, both, false)
+			node.Do(t, restore)
+			expectTokens(t, node, one, true)
+		}
 	}
 }
 
@@ -203,7 +237,7 @@ func TestNodeRefusesRules(t *testing.T) {
 	var errs []error
 	netnstest.WithoutNodeRules(t, func() error {
 		tokens := inbound.Tokens{netip.MustParseAddr("10.0.0.2"): 1}
-		errs = []error{inbound.ProbeNode(), tokens.Add(), tokens.Apply()}
+		errs = []error{inbound.ProbeNode(), tokens.Add(), tokens.Insert(), tokens.Apply()}
 		return inbound.Probe() // it uses another network namespace
 	})
 	for _, err := range errs {

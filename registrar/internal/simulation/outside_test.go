@@ -159,6 +159,7 @@ func (filters) ResetRefused(model.Pod, inbound.Filter) (int, error)  { return 0,
 func (filters) ReadToken(model.Pod) (uint64, error)                  { return 0, nil }
 func (filters) RemoveFilter(model.Pod) error                         { return nil }
 func (filters) AddTokens(inbound.Tokens) error                       { return nil }
+func (filters) InsertTokens(inbound.Tokens) error                    { return nil }
 func (filters) EnsureTokens(inbound.Tokens) (bool, error)            { return false, nil }
 func (filters) RemoveTokens() error                                  { return nil }
 

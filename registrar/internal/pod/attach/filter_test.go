@@ -33,14 +33,39 @@ func TestRestartKeepsTokens(t *testing.T) {
 	runOnNode(t, func(n *servicesNode) {
 		n.add(newWorkload(withRule(onlyA)))
 		n.restart()
-		n.filters.change(func() { n.filters.tokenAdds = 0 })
+		n.filters.change(func() { n.filters.tokenAdds, n.filters.tokenInserts = 0, 0 })
 		n.runRegistrar()
 		n.expectRule(onlyA)
 		n.filters.change(func() {
-			if n.filters.tokenAdds > 0 {
-				n.t.Errorf("tokens were added %d times", n.filters.tokenAdds)
+			if calls := n.filters.tokenAdds + n.filters.tokenInserts; calls > 0 {
+				n.t.Errorf("tokens were added %d times", calls)
 			}
 		})
+	})
+}
+
+// ADD reads the node's tokens only if its address may have the token of an earlier pod.
+func TestAddReadsTokensOnlyToReplace(t *testing.T) {
+	runOnNode(t, func(n *servicesNode) {
+		m := newManager(n.t, n.world, emptyDB(n.t))
+		addAndDelete := func(id, address string, want int) {
+			n.t.Helper()
+			n.filters.change(func() { n.filters.tokenAdds = 0 })
+			mustAdd(n.t, m, addRequest(id, id, address, multiPort()))
+			mustDel(n.t, m, id)
+			n.filters.change(func() {
+				if token := n.filters.tokens[netip.MustParseAddr(address)]; token == 0 || n.filters.tokenAdds != want {
+					n.t.Errorf("%s: token %d after %d readings, want %d readings", id, token, n.filters.tokenAdds, want)
+				}
+			})
+		}
+		addAndDelete("before-sweep", "10.1.0.2", 1)
+		m.filters.sweepTokens(false)
+		addAndDelete("swept-address", "10.1.0.2", 0)
+		addAndDelete("new-address", "10.1.0.3", 0)
+		addAndDelete("reused-address", "10.1.0.3", 1)
+		m.filters.sweepTokens(true)
+		addAndDelete("lost-state", "10.1.0.4", 1)
 	})
 }
 

@@ -16,8 +16,8 @@ type fakeFilters struct {
 	mu     sync.Mutex
 	pods   map[string]inbound.Filter // by container ID
 	tokens inbound.Tokens
-	// tokenAdds counts the calls of AddTokens.
-	tokenAdds int
+	// tokenAdds and tokenInserts count the calls of AddTokens and InsertTokens.
+	tokenAdds, tokenInserts int
 	// filterErr and resetErr make these operations fail.
 	filterErr, resetErr error
 	// trace receives each change. It may be nil.
@@ -85,9 +85,17 @@ func (f *fakeFilters) RemoveFilter(pod model.Pod) (err error) {
 }
 
 func (f *fakeFilters) AddTokens(tokens inbound.Tokens) error {
+	return f.setTokens(tokens, &f.tokenAdds)
+}
+
+func (f *fakeFilters) InsertTokens(tokens inbound.Tokens) error {
+	return f.setTokens(tokens, &f.tokenInserts)
+}
+
+func (f *fakeFilters) setTokens(tokens inbound.Tokens, calls *int) error {
 	changed := false
 	f.change(func() {
-		f.tokenAdds++
+		*calls++
 		old := maps.Clone(f.tokens)
 		maps.Copy(f.tokens, tokens)
 		changed = !maps.Equal(old, f.tokens)

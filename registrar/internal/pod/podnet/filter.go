@@ -39,6 +39,9 @@ func (Filters) RemoveFilter(pod model.Pod) error { return inbound.Remove(pod.Net
 // AddTokens implements attach.Filters.
 func (Filters) AddTokens(tokens inbound.Tokens) error { return tokens.Add() }
 
+// InsertTokens implements attach.Filters.
+func (Filters) InsertTokens(tokens inbound.Tokens) error { return tokens.Insert() }
+
 // EnsureTokens implements attach.Filters.
 func (fs Filters) EnsureTokens(tokens inbound.Tokens) (changed bool, err error) {
 	return fs.Cache.Ensure(rulecache.Node, inbound.NodeTable, maps.Clone(tokens), func() (bool, error) {
