@@ -44,7 +44,7 @@ func (s *runtimeStream) Send(response *discoveryv3.DiscoveryResponse) error {
 func TestCountByPod(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r, envoy := records{runtime: rtds.NewLayer(), limits: map[string]uint32{}}, &runtimeStream{t: t}
+		r, envoy := records{runtime: rtds.NewLayer(), hasLimits: true}, &runtimeStream{t: t}
 		r.runtime.Register(envoy, nil)
 		wantAfter := func(d time.Duration, want bool) {
 			t.Helper()

@@ -45,7 +45,7 @@ func (d *daemon) initPods() error {
 		Rules:     d.capture, Filters: podnet.Filters{Cache: d.capture.Cache}, Connections: d.capture, Pins: d.capture, Targets: serviceTargets{d.publisher.Kube(), d.log},
 		ServiceRanges: d.capture.VIPRanges, Bypass: d.cfg.Install.ListBypassed(), Metrics: d.metrics,
 		Probe: capture.Probe, ProbeServices: d.capture.Destinations.Open, IsProtected: d.protected.covers, PortMode: d.portMode.Current,
-		RuleBudget: d.ruleBudget, RuleCache: d.capture.Cache, OnLimitChange: d.usage.UpdateLimits,
+		RuleBudget: d.ruleBudget, RuleCache: d.capture.Cache, OnLimitChange: d.usage.UpdateLimit,
 		Labeled: d.labeled.getList, ResetPlaintext: bypass.Finder{LookupAddress: d.publisher.Kube().LookupAddress, ListConnections: d.sockets.List}.ResetPod,
 	}
 	if d.cfg.Cluster.EnvoyAdmin != "" {

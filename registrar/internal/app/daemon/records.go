@@ -4,6 +4,7 @@ import (
 	"sync"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/service/accesslog/v3"
+	runtimev3 "github.com/envoyproxy/go-control-plane/envoy/service/runtime/v3"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/rtds"
@@ -25,8 +26,8 @@ type records struct {
 	mu       sync.Mutex
 	watched  map[string]record.Shares
 	counting podCounting
-	// limits is nil until the pods are restored. An earlier layer would remove the limits that Envoy has kept.
-	limits map[string]uint32
+	// hasLimits is false until the pods are restored. An earlier layer would remove the limits that Envoy has kept.
+	hasLimits bool
 }
 
 func newRecords(d *daemon) (*records, error) {
@@ -45,9 +46,21 @@ func (r *records) selectPods(pods map[string]record.Shares) error {
 	return r.updateLayer(func() { r.watched = pods })
 }
 
-// setLimits replaces the pods' connection limits.
-func (r *records) setLimits(limits map[string]uint32) error {
-	return r.updateLayer(func() { r.limits = limits })
+// setLimits implements usage.Config.SetLimits.
+func (r *records) setLimits(changed map[string]uint32) error {
+	parts := make(map[string]*runtimev3.Runtime, len(changed))
+	for id, limit := range changed {
+		if parts[id] = nil; limit > 0 {
+			parts[id] = resource.BuildConnectionLimit(id, limit)
+		}
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err := r.runtime.SetParts(parts); err != nil || r.hasLimits {
+		return err
+	}
+	r.hasLimits = true
+	return r.sendLayerLocked()
 }
 
 func (r *records) updateLayer(change func()) error {
@@ -58,11 +71,11 @@ func (r *records) updateLayer(change func()) error {
 }
 
 func (r *records) sendLayerLocked() error {
-	if r.limits == nil {
+	if !r.hasLimits {
 		return nil
 	}
 	selection := record.Selection{Node: r.node, Pods: r.watched, CountsByPod: r.counting.isOn()}
-	return r.runtime.Set(resource.AddConnectionLimits(resource.RecordsRuntime(selection), r.limits))
+	return r.runtime.Set(resource.RecordsRuntime(selection))
 }
 
 func (r *records) receive(m *accesslogv3.StreamAccessLogsMessage) {

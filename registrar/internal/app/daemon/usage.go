@@ -20,6 +20,7 @@ import (
 func newUsageMonitor(d *daemon) *usage.Monitor {
 	m := usage.New(usage.Config{
 		Log: d.componentLogger("usage"), Shares: d.cfg.Shares, ListPods: func() []model.Pod { return d.pods.Pods() },
+		FindPod:      func(key model.AttachmentKey) (model.Pod, error) { return d.pods.Check(key) },
 		Envoy:        measuredEnvoy{d.cache.AcceptingNodes, nodemetrics.Config{Envoy: d.cfg.Cluster.EnvoyAdmin, TrustDomain: d.cfg.Mesh.TrustDomain}},
 		ListAccepted: d.sockets.ListAccepted, Reset: connection.ResetAll, SetLimits: d.records.setLimits,
 		MeasureBacklog: connection.MeasureBacklog, ReadTCPMemory: func() (usage.TCPMemory, error) { return usage.ReadTCPMemory(os.DirFS("/")) },

@@ -219,7 +219,7 @@ type Config struct {
 	PortMode func() model.PortMode
 	// OnLimitChange is called when a pod is added, before Envoy gets its listeners, and when a pod's connection limit has
 	// changed. It may call the Manager, and may be nil.
-	OnLimitChange func()
+	OnLimitChange func(model.AttachmentKey)
 	// Metrics registers the metrics. It may be nil.
 	Metrics prometheus.Registerer
 	// RuleBudget may be nil.
@@ -270,8 +270,8 @@ func (c *Config) listLabeled() labeled.List {
 	return c.Labeled()
 }
 
-func (c *Config) notifyLimitChange() {
+func (c *Config) notifyLimitChange(key model.AttachmentKey) {
 	if c.OnLimitChange != nil {
-		c.OnLimitChange()
+		c.OnLimitChange(key)
 	}
 }

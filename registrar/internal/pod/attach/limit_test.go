@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
@@ -13,7 +14,7 @@ func TestEditMaxConnections(t *testing.T) {
 	t.Parallel()
 	_, o, m := setupCluster(t)
 	notified := 0
-	m.cfg.OnLimitChange = func() { notified++ }
+	m.cfg.OnLimitChange = func(model.AttachmentKey) { notified++ }
 	had := map[string]string{annotation.KeyPorts: "8080", annotation.KeyMaxConnections: "500"}
 	o.set(newWorkload(had))
 	mustAdd(t, m, addRequest("c1", "payments-1", "10.1.0.2", had))

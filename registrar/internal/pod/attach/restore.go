@@ -126,7 +126,7 @@ func (m *Manager) recoverFromNotes(ctx context.Context) {
 		m.table.pods[key].staleCapture = true
 		m.table.mu.Unlock()
 		m.refreshWorkload(d.Pod) // the Kubernetes API may have sent it already
-		m.cfg.notifyLimitChange()
+		m.cfg.notifyLimitChange(key)
 		m.metrics.recovered.Inc()
 		m.log.Warn("recovered attachment without a record from the plugin's note", "attachment", key.String(), "pod", d.Pod.Name, "service", d.Pod.Service.String())
 	}

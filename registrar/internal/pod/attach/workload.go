@@ -99,7 +99,7 @@ func (m *Manager) Observe(ctx context.Context, w model.Workload) {
 		m.table.mu.Unlock()
 		m.enforcer.start(ctx, key)
 		if hasNewLimit {
-			m.cfg.notifyLimitChange()
+			m.cfg.notifyLimitChange(key)
 		}
 		if unstored {
 			go m.storeObserved(ctx, key)

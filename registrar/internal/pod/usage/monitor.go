@@ -43,14 +43,17 @@ type Config struct {
 	Shares   model.ShareMode
 	Envoy    Envoy
 	ListPods func() []model.Pod
+	// FindPod fails for a pod that ListPods would not return.
+	FindPod func(model.AttachmentKey) (model.Pod, error)
 	// ReadTCPMemory calls the function of that name.
 	ReadTCPMemory func() (TCPMemory, error)
 	// ListAccepted, MeasureBacklog and Reset are [connection.ListAccepted], [connection.MeasureBacklog] and [connection.ResetAll].
 	MeasureBacklog func(netns string, ports []uint16) (connection.Backlog, error)
 	ListAccepted   func(netns string, ports []uint16) ([]connection.Accepted, error)
 	Reset          func(netns string, connections []connection.Open) (int, error)
-	// SetLimits replaces the outbound connection limits of all pods, by attachment ID. It must not block.
-	SetLimits func(map[string]uint32) error
+	// SetLimits gets the outbound connection limits that have changed, by attachment ID, with 0 for a deleted pod. The first
+	// call has all pods. It must not block.
+	SetLimits func(changed map[string]uint32) error
 }
 
 // Finding is an excess with the pod that contributes the most.
@@ -68,7 +71,7 @@ type Monitor struct {
 
 	// mu guards the fields below, and orders the calls of SetLimits.
 	mu sync.Mutex
-	// limits is the last argument of SetLimits. It is nil before Start.
+	// limits holds what SetLimits has received. It is nil before Start.
 	limits map[string]uint32
 	// refused is keyed by container ID.
 	refused          map[string]bool
@@ -102,8 +105,8 @@ func (m *Monitor) Run(ctx context.Context) {
 			usage, findings := s.survey(ctx, time.Now())
 			m.mu.Lock()
 			m.usage, m.ofSurvey = usage, findings
+			m.setLimitsLocked() // forgets the deleted pods
 			m.mu.Unlock()
-			m.UpdateLimits() // forgets the deleted pods
 		}
 	})
 	for interval := minHeapInterval; sleep.For(ctx, interval); {
@@ -138,29 +141,49 @@ func (m *Monitor) checkHeap(ctx context.Context) time.Duration {
 	return chooseHeapInterval(heap)
 }
 
-// UpdateLimits applies the limit of a pod that was added or edited.
-func (m *Monitor) UpdateLimits() {
+// UpdateLimit applies the limit of a pod that was added or edited.
+func (m *Monitor) UpdateLimit(key model.AttachmentKey) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.limits != nil {
-		m.setLimitsLocked()
+	p, gone := m.cfg.FindPod(key)
+	if gone != nil || m.limits == nil {
+		return
+	}
+	if id, limit := key.String(), m.chooseLimitLocked(p); limit != m.limits[id] {
+		m.limits[id] = limit
+		m.sendLimitsLocked(map[string]uint32{id: limit})
 	}
 }
 
+func (m *Monitor) chooseLimitLocked(p model.Pod) uint32 {
+	if m.refused[p.Key.ContainerID] {
+		return min(p.ConnectionLimit(), refusedLimit)
+	}
+	return p.ConnectionLimit()
+}
+
+// setLimitsLocked brings the limits of all pods up to date.
 func (m *Monitor) setLimitsLocked() {
-	limits := map[string]uint32{}
+	limits, changed := map[string]uint32{}, map[string]uint32{}
 	for _, p := range m.cfg.ListPods() {
-		limit := p.ConnectionLimit()
-		if m.refused[p.Key.ContainerID] {
-			limit = min(limit, refusedLimit)
+		id := p.Key.String()
+		if limits[id] = m.chooseLimitLocked(p); limits[id] != m.limits[id] {
+			changed[id] = limits[id]
 		}
-		limits[p.Key.String()] = limit
 	}
-	if m.limits != nil && maps.Equal(limits, m.limits) {
-		return
+	for id := range m.limits {
+		if _, exists := limits[id]; !exists {
+			changed[id] = 0
+		}
 	}
-	m.limits = limits
-	if err := m.cfg.SetLimits(limits); err != nil {
+	if m.limits == nil || len(changed) > 0 {
+		m.limits = limits
+		m.sendLimitsLocked(changed)
+	}
+}
+
+func (m *Monitor) sendLimitsLocked(changed map[string]uint32) {
+	if err := m.cfg.SetLimits(changed); err != nil {
 		m.cfg.Log.Error("cannot set the pods' connection limits", "error", err)
 	}
 }
@@ -169,7 +192,7 @@ func (m *Monitor) setLimitsLocked() {
 // the connections now. Half of the limit is enough, because the connections of a busy pod come and go.
 func (m *Monitor) FindLimited() (found model.Pod) {
 	m.mu.Lock()
-	limits := m.limits // it is replaced, and never modified
+	limits := maps.Clone(m.limits)
 	m.mu.Unlock()
 	for _, s := range m.cfg.takeCensus() {
 		if limit, ok := limits[s.pod.Key.String()]; !ok || 2*s.fullest < int(limit) {

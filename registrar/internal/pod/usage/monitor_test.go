@@ -39,7 +39,9 @@ type testNode struct {
 	percent     uint64
 	heapErr     error
 	limits      map[string]uint32
-	reset       map[string]int
+	// handled counts the pods that ListPods and SetLimits have passed.
+	handled int
+	reset   map[string]int
 	// stalls and hostBytes make up the TCP memory.
 	stalls    map[string]testStall
 	hostBytes int
@@ -52,7 +54,7 @@ func runOnNode(t *testing.T, mode model.ShareMode, test func(*testNode)) {
 		n.rates, n.sent, n.counted = map[model.ServiceKey]uint64{}, map[model.ServiceKey]uint64{}, time.Now()
 		n.Monitor = New(Config{
 			Log: slog.New(slog.DiscardHandler), Shares: mode, Envoy: n, ReadTCPMemory: n.readTCPMemory, MeasureBacklog: n.measureBacklog,
-			ListPods: func() (pods []model.Pod) { n.edit(func() { pods = slices.Clone(n.pods) }); return pods },
+			ListPods: n.listPods, FindPod: n.findPod, SetLimits: n.setLimits,
 			ListAccepted: func(netns string, _ []uint16) (found []connection.Accepted, _ error) {
 				n.edit(func() { found = slices.Clone(n.sockets[netns]) })
 				return found, nil
@@ -67,12 +69,14 @@ func runOnNode(t *testing.T, mode model.ShareMode, test func(*testNode)) {
 				})
 				return len(selected), nil
 			},
-			SetLimits: func(limits map[string]uint32) error { n.edit(func() { n.limits = limits }); return nil },
 		})
-		if n.UpdateLimits(); n.limits != nil {
+		if n.addPod("early/pod", 0); n.limits != nil {
 			t.Error("limits were set before the pods were complete")
 		}
-		n.Start(t.Context())
+		n.pods = nil
+		if n.Start(t.Context()); n.limits == nil {
+			t.Error("a node without pods got no limits")
+		}
 		go n.Run(t.Context())
 		test(n)
 	})
@@ -82,6 +86,32 @@ func (n *testNode) edit(change func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	change()
+}
+
+func (n *testNode) listPods() (pods []model.Pod) {
+	n.edit(func() { pods, n.handled = slices.Clone(n.pods), n.handled+len(n.pods) })
+	return pods
+}
+
+func (n *testNode) findPod(key model.AttachmentKey) (model.Pod, error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if i := slices.IndexFunc(n.pods, func(p model.Pod) bool { return p.Key == key }); i >= 0 {
+		return n.pods[i], nil
+	}
+	return model.Pod{}, errors.New("not found")
+}
+
+func (n *testNode) setLimits(changed map[string]uint32) error {
+	n.edit(func() {
+		if n.limits == nil {
+			n.limits = map[string]uint32{}
+		}
+		n.handled += len(changed)
+		maps.Copy(n.limits, changed)
+		maps.DeleteFunc(n.limits, func(_ string, limit uint32) bool { return limit == 0 })
+	})
+	return nil
 }
 
 func (n *testNode) ReadHeap(context.Context) (heap model.Heap, err error) {
@@ -120,7 +150,7 @@ func (n *testNode) addPod(name string, limit uint32, sockets ...[]connection.Acc
 			Service: model.ServiceKey{Namespace: namespace, Name: service}, Addresses: []netip.Addr{address}, MaxConnections: limit,
 		})
 	})
-	n.UpdateLimits()
+	n.UpdateLimit(model.AttachmentKey{ContainerID: name, IfName: "eth0"})
 	return address
 }
 
@@ -165,6 +195,27 @@ func (n *testNode) want(want ...string) {
 	if diff := cmp.Diff(slices.Sorted(slices.Values(want)), got); diff != "" {
 		n.t.Errorf("-want +got:\n%s", diff)
 	}
+}
+
+// A new pod gets its limit without any work for the other pods, and a survey removes the limits of deleted pods.
+func TestAddAndDeleteLimits(t *testing.T) {
+	t.Parallel()
+	runOnNode(t, model.SharesEnforce, func(n *testNode) {
+		for i := range uint32(110) {
+			n.edit(func() { n.handled = 0 })
+			if n.addPod(fmt.Sprint("shop/web-", i), i); n.handled != 1 {
+				n.t.Fatalf("next to %d pods, the limits of %d were handled", i, n.handled)
+			}
+		}
+		n.want()
+		deleted := n.pods[1].Key
+		n.edit(func() { n.pods = n.pods[:1] })
+		n.setHeap(0, surveyInterval)
+		n.UpdateLimit(deleted)
+		if want := map[string]uint32{n.pods[0].Key.String(): model.DefaultMaxConnections}; !maps.Equal(n.limits, want) {
+			n.t.Errorf("got %v, want %v", n.limits, want)
+		}
+	})
 }
 
 // The pod that holds the most is refused under pressure, but neither its server nor a small pod of its namespace. It stays

@@ -182,7 +182,7 @@ func buildOutboundListener(p Pod, name string, number uint32) *listenerv3.Listen
 }
 
 // buildCountedChain returns a chain that counts its open connections, and passes them to the filters. The pod's limit is
-// not in the chain, because Envoy would close the connections when it changes; see AddConnectionLimits.
+// not in the chain, because Envoy would close the connections when it changes; see BuildConnectionLimit.
 func buildCountedChain(name, statPrefix string, filters []*listenerv3.Filter) *listenerv3.FilterChain {
 	limit := networkFilter(connectionLimit, packAny(&connectionlimitv3.ConnectionLimit{
 		StatPrefix:     statPrefix,

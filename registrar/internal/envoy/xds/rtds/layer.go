@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"strconv"
 	"sync"
 
@@ -14,13 +16,18 @@ import (
 	runtimev3 "github.com/envoyproxy/go-control-plane/envoy/service/runtime/v3"
 	"github.com/envoyproxy/go-control-plane/pkg/resource/v3"
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 )
 
 // Layer holds a runtime layer, and sends it to every Envoy that asks. It is safe for concurrent use.
 type Layer struct {
-	mu      sync.Mutex
-	packed  *anypb.Any
+	mu sync.Mutex
+	// base and parts are encoded runtimev3.Runtime messages. Envoy gets their concatenation, which protobuf decodes as
+	// one merged message.
+	base  []byte
+	parts map[string][]byte
+	// version is 0 before the first Set.
 	version int
 	// applied has the last version that each stream has acknowledged.
 	applied map[*int]struct{}
@@ -30,22 +37,47 @@ type Layer struct {
 
 // NewLayer returns a Layer that sends nothing before the first Set.
 func NewLayer() *Layer {
-	return &Layer{applied: map[*int]struct{}{}, changed: make(chan struct{})}
+	return &Layer{parts: map[string][]byte{}, applied: map[*int]struct{}{}, changed: make(chan struct{})}
 }
 
-// Set replaces the layer.
+// Set replaces the layer, except for its parts.
 func (l *Layer) Set(layer *runtimev3.Runtime) error {
-	packed, err := anypb.New(layer)
+	base, err := proto.Marshal(layer)
 	if err != nil {
 		return fmt.Errorf("encode runtime layer %s: %w", layer.GetName(), err)
 	}
-	l.update(func() { l.packed, l.version = packed, l.version+1 })
+	l.update(func() { l.base, l.version = base, l.version+1 })
+	return nil
+}
+
+// SetParts replaces the parts with these IDs together, and encodes no others. A part adds its keys to the layer, and nil
+// removes it.
+func (l *Layer) SetParts(parts map[string]*runtimev3.Runtime) error {
+	encoded := make(map[string][]byte, len(parts))
+	for id, part := range parts {
+		var err error
+		if encoded[id], err = proto.Marshal(part); err != nil {
+			return fmt.Errorf("encode part %s of the runtime layer: %w", id, err)
+		}
+	}
+	l.update(func() {
+		for id, part := range encoded {
+			if l.parts[id] = part; len(part) == 0 {
+				delete(l.parts, id)
+			}
+		}
+		if l.version > 0 {
+			l.version++
+		}
+	})
 	return nil
 }
 
 // AwaitApplied waits until an Envoy is connected, and all connected Envoys have acknowledged the current layer or a later one.
 func (l *Layer) AwaitApplied(ctx context.Context) error {
-	_, wanted, _ := l.readLayer()
+	l.mu.Lock()
+	wanted := l.version
+	l.mu.Unlock()
 	for {
 		l.mu.Lock()
 		isApplied, changed := len(l.applied) > 0, l.changed
@@ -77,10 +109,14 @@ func (l *Layer) update(change func()) {
 	l.changed = make(chan struct{})
 }
 
-func (l *Layer) readLayer() (layer *anypb.Any, version int, changed <-chan struct{}) {
+// readLayer returns no layer if sent is the current version.
+func (l *Layer) readLayer(sent int) (layer *anypb.Any, version int, changed <-chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.packed, l.version, l.changed
+	if l.version != sent {
+		layer = &anypb.Any{TypeUrl: resource.RuntimeType, Value: slices.Concat(slices.AppendSeq([][]byte{l.base}, maps.Values(l.parts))...)}
+	}
+	return layer, l.version, l.changed
 }
 
 // service serves a Layer.
@@ -99,8 +135,8 @@ func (s service) StreamRuntime(str runtimev3.RuntimeDiscoveryService_StreamRunti
 	failed := make(chan error, 1)
 	go func() { failed <- s.receiveAcknowledgments(str, applied) }()
 	for sent := 0; ; {
-		layer, version, changed := l.readLayer()
-		if version != sent {
+		layer, version, changed := l.readLayer(sent)
+		if layer != nil {
 			text := strconv.Itoa(version)
 			err := str.Send(&discoveryv3.DiscoveryResponse{TypeUrl: resource.RuntimeType, VersionInfo: text, Nonce: text, Resources: []*anypb.Any{layer}})
 			if err != nil {

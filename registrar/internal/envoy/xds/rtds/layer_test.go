@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"maps"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/structpb"
 )
 
 // pipe is the server's end of a stream.
@@ -85,5 +87,37 @@ func TestAwaitApplied(t *testing.T) {
 		set()
 		first.requests <- &discoveryv3.DiscoveryRequest{ResponseNonce: (<-first.responses).GetNonce(), ErrorDetail: status.New(codes.Internal, "no").Proto()}
 		expect("after a rejection", context.DeadlineExceeded)
+	})
+}
+
+// Envoy gets one layer with the keys of all parts, and nothing before the first Set.
+func TestParts(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l := NewLayer()
+		envoy := connect(t, l)
+		defer close(envoy.requests)
+		build := func(name, key string, value float64) *runtimev3.Runtime {
+			return &runtimev3.Runtime{Name: name, Layer: &structpb.Struct{Fields: map[string]*structpb.Value{key: structpb.NewNumberValue(value)}}}
+		}
+		expect := func(err error, want map[string]float64) {
+			t.Helper()
+			var layer runtimev3.Runtime
+			if err := errors.Join(err, (<-envoy.responses).GetResources()[0].UnmarshalTo(&layer)); err != nil {
+				t.Fatal(err)
+			}
+			got := layer.GetLayer().GetFields()
+			if layer.GetName() != "layer" || !maps.EqualFunc(got, want, func(a *structpb.Value, b float64) bool { return a.GetNumberValue() == b }) {
+				t.Errorf("got %v, want %v", &layer, want)
+			}
+		}
+		err := l.SetParts(map[string]*runtimev3.Runtime{"a": build("", "a", 1), "b": build("", "b", 2)})
+		synctest.Wait()
+		expect(errors.Join(err, l.Set(build("layer", "x", 0))), map[string]float64{"a": 1, "b": 2, "x": 0})
+		expect(l.SetParts(map[string]*runtimev3.Runtime{"a": nil, "b": build("", "b", 3)}), map[string]float64{"b": 3, "x": 0})
+		expect(l.Set(build("layer", "y", 0)), map[string]float64{"b": 3, "y": 0})
+		if len(l.parts) != 1 {
+			t.Errorf("%d parts are kept", len(l.parts))
+		}
 	})
 }

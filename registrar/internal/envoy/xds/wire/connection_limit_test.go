@@ -5,15 +5,18 @@ import (
 	"net"
 	"testing"
 
+	runtimev3 "github.com/envoyproxy/go-control-plane/envoy/service/runtime/v3"
+
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/record"
 )
 
-// applyLimits returns when Envoy has the limits of this pod, and of no other.
+// applyLimits returns when Envoy has the limits of this pod.
 func (m *mesh) applyLimits(p *meshPod, limit uint32) {
 	m.Helper()
-	layer := resource.AddConnectionLimits(resource.RecordsRuntime(record.Selection{}), map[string]uint32{p.spec.ID: limit})
-	if err := errors.Join(m.xds.Runtime.Set(layer), m.xds.Runtime.AwaitApplied(m.Context())); err != nil {
+	layer := m.xds.Runtime
+	parts := map[string]*runtimev3.Runtime{p.spec.ID: resource.BuildConnectionLimit(p.spec.ID, limit), "other": resource.BuildConnectionLimit("other", 1)}
+	if err := errors.Join(layer.SetParts(parts), layer.Set(resource.RecordsRuntime(record.Selection{})), layer.AwaitApplied(m.Context())); err != nil {
 		m.Fatal(err)
 	}
 }
