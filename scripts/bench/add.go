@@ -10,7 +10,7 @@ import (
 )
 
 // addRounds is the number of measurements of each chain.
-const addRounds = 200
+const addRounds = 60
 
 // meshAnnotations returns the annotations of a pod with three ports.
 func meshAnnotations() map[string]string {

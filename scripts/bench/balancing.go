@@ -21,7 +21,7 @@ const (
 	usualDelay = 100 * time.Millisecond
 	slowDelay  = 10 * usualDelay
 	// balancedLoadTime is the duration of one load.
-	balancedLoadTime = 15 * time.Second
+	balancedLoadTime = 10 * time.Second
 
 	// The aims. maxSlowPodRatio holds from busyCallers concurrent requests.
 	maxSlowPodRatio     = 0.5

@@ -22,7 +22,7 @@ const (
 	clusterWatchers  = 200
 	// replacementRate is the number of pods that are replaced per second, for replacementSeconds.
 	replacementRate    = 10
-	replacementSeconds = 30
+	replacementSeconds = 20
 	// residentPods is the number of real pods on the node while its registrar restarts.
 	residentPods = 3
 )

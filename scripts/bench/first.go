@@ -8,25 +8,61 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"testing"
 	"time"
 
 	"github.com/portolan-mesh/portolan/scripts/bench/internal/measure"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 )
 
-// The first request to each of firstPorts ports of firstPods services is measured.
+// The first request is measured for firstServices Services, and for firstPorts ports of firstPods mesh hostnames.
 const (
-	firstPods    = 4
-	firstPorts   = 50
-	firstPort    = 7000
-	unknownPorts = 200
+	firstServices = 200
+	firstPods     = 4
+	firstPorts    = 50
+	firstPort     = 7000
+	unknownPorts  = 200
 	// openBefore is the number of concurrent connections opened to Envoy before the measurement.
 	openBefore = 1000
 )
 
-// firstRequest measures requests to clusters that Envoy does not have yet, for whole ports and for selected pods, and
-// to ports that no pod serves. Each request resolves the hostname and opens a connection.
-func firstRequest(ctx context.Context, r *rig) (_ []measure.Figure, err error) {
+// firstRequest measures requests to clusters that Envoy does not have yet. Each request opens a connection.
+func firstRequest(ctx context.Context, r *rig) ([]measure.Figure, error) {
+	services, servicesErr := scripted(measureFirstToService)(ctx, r)
+	hostnames, err := measureFirstToHostname(ctx, r)
+	return append(services, hostnames...), errors.Join(servicesErr, err)
+}
+
+// measureFirstToService calls Services that share one pod.
+func measureFirstToService(tb testing.TB, r *rig) []measure.Figure {
+	tb.Helper()
+	c := startCluster(tb, r, 2)
+	client, server := c.addPod(tb, labeled, "client", nil), c.addPod(tb, labeled, "web", nil)
+	application, err := serveInNamespace(tb.Context(), server.Netns, 8080)
+	must(tb, err)
+	tb.Cleanup(func() { _ = application.Close() })
+	var urls []string
+	for i := range firstServices {
+		urls = append(urls, "http://"+c.createService(tb, fmt.Sprint("first-", i), server).Address(80)+"/")
+	}
+	last := c.createService(tb, "last", server).Address(80)
+	awaitResponse(tb, client, "http://"+last+"/") // the node then has the earlier Services too
+	must(tb, openMany(tb.Context(), client, last))
+	call := newCaller(client.Netns, false)
+	callEach := func() (times []time.Duration) {
+		for _, url := range urls {
+			took, err := call.getOK(tb.Context(), url)
+			must(tb, err)
+			times = append(times, took)
+		}
+		return times
+	}
+	first := callEach()
+	return []measure.Figure{measure.CompareMedians("first request to a Service's port, with its connection", first, "the second request", callEach(), 4)}
+}
+
+// measureFirstToHostname calls whole ports, selected pods, and ports that no pod serves. Each request resolves the hostname.
+func measureFirstToHostname(ctx context.Context, r *rig) (_ []measure.Figure, err error) {
 	n, err := r.sharedNode(ctx)
 	if err != nil {
 		return nil, err
@@ -44,7 +80,7 @@ func firstRequest(ctx context.Context, r *rig) (_ []measure.Figure, err error) {
 			return nil, err2
 		}
 	}
-	if err := openMany(ctx, client); err != nil {
+	if err := openMany(ctx, client, net.JoinHostPort("first-0.aether.internal", strconv.Itoa(firstPort))); err != nil {
 		return nil, err
 	}
 	call := newCaller(client.Netns, false)
@@ -77,7 +113,7 @@ func firstRequest(ctx context.Context, r *rig) (_ []measure.Figure, err error) {
 		unknown = append(unknown, took)
 	}
 	return []measure.Figure{
-		measure.CompareMedians("first request to a (service, port), with DNS and connection", cold, "the second request", warm, 4),
+		measure.CompareMedians("first request to a mesh hostname's port, with DNS and connection", cold, "the second request", warm, 4),
 		measure.CompareMedians("the same for a request that selects a pod by its name", coldPod, "the second request", warmPod, 4),
 		measure.CompareMedians("request to a port that nobody serves: 503, with DNS and connection", unknown, "a served port", warm, 1),
 	}, nil
@@ -101,7 +137,7 @@ func requestTwice(ask func(service, port, status int) (time.Duration, error)) (f
 // process opens its 129th, 257th or 513th file for the first time, the kernel copies the table of open files and waits
 // for a grace period, which delays the thread by 10-20 ms. Without openMany this affected three of the 200 measured
 // requests.
-func openMany(ctx context.Context, client *node.Pod) error {
+func openMany(ctx context.Context, client *node.Pod, address string) error {
 	held := make([]net.Conn, 0, openBefore)
 	defer func() {
 		for _, conn := range held {
@@ -110,7 +146,7 @@ func openMany(ctx context.Context, client *node.Pod) error {
 	}()
 	call := newCaller(client.Netns, false)
 	for range openBefore {
-		conn, err := call.dial(ctx, "tcp", net.JoinHostPort("first-0.aether.internal", strconv.Itoa(firstPort)))
+		conn, err := call.dial(ctx, "tcp", address)
 		if err != nil {
 			return fmt.Errorf("connect to Envoy: %w", err)
 		}

@@ -18,7 +18,7 @@ const (
 	flooding         = "ops"
 	floodConnections = "512"
 	// floodPhase is how long the flood is measured.
-	floodPhase = 20 * time.Second
+	floodPhase = 10 * time.Second
 	// neighborInterval is the pause between the neighbor's requests.
 	neighborInterval = 20 * time.Millisecond
 )

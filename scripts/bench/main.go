@@ -24,7 +24,7 @@ func allRows() []measure.Row[*rig] {
 		{Name: "idle", Measure: scripted(measureIdle), Purpose: "What an empty and a full node use while idle and for an ADD, compared with the latest release"},
 		{Name: "request", Measure: measureRequests, Purpose: "What a request costs, compared with hand-configured proxies and the latest release"},
 		{Name: "connection", Measure: scripted(measureConnectionCost), Purpose: "What a raw TCP connection costs, compared with hand-configured proxies"},
-		{Name: "traffic", Measure: measureThroughput, Purpose: "How much throughput the mesh loses on one node"},
+		{Name: "traffic", Measure: scripted(measureThroughput), Purpose: "How much throughput the mesh loses on one node"},
 		{Name: "metrics", Measure: metricsOfCalls, Purpose: "What call metrics and the access log cost"},
 		{Name: "records", Measure: measureRecords, Purpose: "What recording single requests costs"},
 		{Name: "path-rule", Measure: measurePathRule, Purpose: "What the request entries of an access rule cost"},

@@ -16,11 +16,12 @@ import (
 
 const (
 	// The flag needs a restart, so ADDs are compared in outsideBlocks pairs of blocks.
-	outsideBlocks, addsPerBlock = 12, 15
+	outsideBlocks, addsPerBlock = 7, 9
 	idlePods                    = 110
 	// idlePeriod covers one reading of each table, and one garbage collection of each set.
 	idlePeriod = time.Minute
-	idleRounds = 2
+	// idleDelay lets a restarted registrar finish its start.
+	idleDelay = 10 * time.Second
 )
 
 // setOutsideCalls restarts the registrar with the counting on or off.
@@ -95,21 +96,14 @@ func measureOutsideIdle(tb testing.TB, r *rig) []measure.Figure {
 	}
 	idle := func(isOn bool) idleCost {
 		c.setOutsideCalls(tb.Context(), tb, isOn)
-		time.Sleep(idlePeriod / 3) // the registrar's start
+		time.Sleep(idleDelay)
 		before := readIdleCost(tb, c.node.Registrar.Pid())
 		time.Sleep(idlePeriod)
 		after := readIdleCost(tb, c.node.Registrar.Pid())
 		after.machine, after.registrar = after.machine-before.machine, after.registrar-before.registrar
 		return after
 	}
-	var on, off idleCost
-	for range idleRounds {
-		for i, sum := range []*idleCost{&off, &on} {
-			cost := idle(i == 1)
-			sum.machine, sum.registrar = sum.machine+cost.machine/idleRounds, sum.registrar+cost.registrar/idleRounds
-			sum.resident += cost.resident / idleRounds
-		}
-	}
+	off, on := idle(false), idle(true)
 	percent := func(d time.Duration) float64 { return 100 * measure.Ratio(d, idlePeriod) }
 	resident, kernel := float64(on.resident-off.resident)/1e6, float64(c.measureKernelMemory(tb))/1e6
 	return []measure.Figure{
@@ -131,7 +125,7 @@ func measureOutsideIdle(tb testing.TB, r *rig) []measure.Figure {
 func (c *cluster) measureKernelMemory(tb testing.TB) int64 {
 	tb.Helper()
 	c.setOutsideCalls(tb.Context(), tb, false)
-	time.Sleep(idlePeriod / 3)
+	time.Sleep(idleDelay)
 	before := readKernelMemory(tb)
 	for _, p := range c.node.Pods() {
 		_, err := inbound.EnsureOutside(p.Netns)

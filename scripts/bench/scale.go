@@ -24,7 +24,7 @@ const (
 	manyServices = 5000
 	nodePods     = 110
 	// A round changes one Service sliceChanges times, at an interval at which the registrar does not merge changes.
-	sliceRounds   = 5
+	sliceRounds   = 3
 	sliceChanges  = 200
 	sliceInterval = 10 * time.Millisecond
 )

@@ -2,8 +2,8 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
+	"testing"
 
 	"github.com/portolan-mesh/portolan/scripts/bench/internal/handwritten"
 	"github.com/portolan-mesh/portolan/scripts/bench/internal/measure"
@@ -13,43 +13,33 @@ import (
 
 // measureThroughput saturates the path from pod to pod on one node. Each request passes the same Envoy process twice,
 // outbound and inbound; bench-kubernetes has two processes.
-func measureThroughput(ctx context.Context, r *rig) (_ []measure.Figure, err error) {
+func measureThroughput(tb testing.TB, r *rig) []measure.Figure {
+	tb.Helper()
 	const workers = 2
-	if err := r.stopNode(ctx); err != nil {
-		return nil, err
+	c := startCluster(tb, r, workers)
+	addPods := func(namespace string) (client, server *node.Pod) {
+		client, server = c.addPod(tb, namespace, "client", nil), c.addPod(tb, namespace, "web", nil)
+		_, err := server.Start("fortio", append([]string{c.node.Binary("fortio")}, traffic.FortioServer()...)...)
+		must(tb, err)
+		return client, server
 	}
-	options := r.nodeOptions()
-	options.Workers = workers
-	n, err := node.Start(ctx, options)
-	if err != nil {
-		return nil, err
+	newWay := func(name string, client *node.Pod, url string, envoy int) *traffic.Way {
+		awaitResponse(tb, client, url)
+		return &traffic.Way{Name: name, URL: url, Envoys: []int{envoy}, Fortio: func(ctx context.Context, args ...string) (string, error) {
+			return client.Exec(ctx, append([]string{c.node.Binary("fortio")}, args...)...)
+		}}
 	}
-	defer func() { err = errors.Join(err, closeNode(ctx, n)) }()
-	server, err := addFortioServer(ctx, n, "traffic", map[string]string{"endpoint.aether.io/ports": "8080"})
-	if err != nil {
-		return nil, err
-	}
-	client, err := n.AddPod(ctx, node.PodSpec{Name: "traffic-client", Annotations: map[string]string{"endpoint.aether.io/ports": "none"}})
-	if err != nil {
-		return nil, err
-	}
-	written, err := startHandwrittenEnvoy(ctx, r, workers, client, server)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, written.stop()) }()
-
-	ours, theirs := []int{n.Envoy.Pid()}, []int{written.cmd.Process.Pid}
-	return traffic.Comparison{
-		Hops:   fmt.Sprintf("two passes of one Envoy, workers: %d", workers),
-		Direct: traffic.Way{URL: fmt.Sprintf("http://%s:8080/", server.IP())},
-		Mesh:   traffic.Way{URL: "http://traffic.aether.internal/", Envoys: ours},
-		HTTP1:  traffic.Way{URL: formatLoopbackURL(handwritten.HTTP1Port), Envoys: theirs},
-		HTTP2:  traffic.Way{URL: formatLoopbackURL(handwritten.HTTP2Port), Envoys: theirs},
-		Fortio: func(ctx context.Context, args ...string) (string, error) {
-			return client.Exec(ctx, append([]string{n.Binary("fortio")}, args...)...)
-		},
-	}.Throughput(ctx)
+	client, server := addPods(unlabeled)
+	envoy, err := startHandwrittenEnvoy(tb.Context(), r, workers, client, server)
+	must(tb, err)
+	tb.Cleanup(func() { must(tb, envoy.stop()) })
+	written := newWay("hand-written Envoy", client, formatLoopbackURL(handwritten.HTTP1Port), envoy.cmd.Process.Pid)
+	client, server = addPods(labeled)
+	mesh := newWay("with the label", client, "http://"+c.createService(tb, "web", server).Address(80)+"/", c.node.Envoy.Pid())
+	mesh.Baseline = written
+	figures, err := traffic.Compare(tb.Context(), traffic.OpenConnections(), fmt.Sprintf("two passes of one Envoy with %d workers", workers), mesh, written)
+	must(tb, err)
+	return figures
 }
 
 // addFortioServer adds the only pod of a service, and waits until fortio serves its port 8080.

@@ -32,7 +32,7 @@ func (r *rig) settledWrites(ctx context.Context) (writes, error) {
 	if r.installed {
 		err := pollUntil(ctx, 100*time.Millisecond, "the last ServiceEndpoint to be deleted", func() (bool, error) {
 			endpoints, err := r.listEndpoints(ctx)
-			return err == nil && !slices.ContainsFunc(endpoints, func(ep v1alpha1.ServiceEndpoint) bool { return ep.Spec.Service == "server" }), err
+			return err == nil && !slices.ContainsFunc(endpoints, func(ep v1alpha1.ServiceEndpoint) bool { return strings.HasPrefix(ep.Spec.PodName, timedPods) }), err
 		})
 		if err != nil {
 			return nil, err

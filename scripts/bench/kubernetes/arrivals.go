@@ -75,7 +75,7 @@ func subscribeToEDS(ctx context.Context, target string, names []string, to *arri
 	return client, client.Subscribe(delta.EndpointType, names...)
 }
 
-// watchArrivals watches the namespace's ServiceEndpoints and records the arrivals of their changes, until ctx
+// watchArrivals watches the fleets' ServiceEndpoints and records the arrivals of their changes, until ctx
 // is canceled or stop is called.
 func (r *rig) watchArrivals(ctx context.Context, to *arrivals) (stop func() error, err error) {
 	ctx, cancel := context.WithCancel(ctx)

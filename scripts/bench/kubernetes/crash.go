@@ -2,15 +2,11 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"net"
-	"net/http"
 	"slices"
 	"syscall"
 	"time"
 
-	"github.com/containernetworking/plugins/pkg/ns"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -27,7 +23,7 @@ const (
 )
 
 // returnAfterCrash measures the time from the crash of a node's Envoy until a request of the node's
-// pod to a pod on the same node succeeds again.
+// pod to its own Service succeeds again.
 func returnAfterCrash(ctx context.Context, r *rig) (_ []measure.Figure, err error) {
 	if err := r.ensureMesh(ctx); err != nil {
 		return nil, err
@@ -37,15 +33,17 @@ func returnAfterCrash(ctx context.Context, r *rig) (_ []measure.Figure, err erro
 		return nil, err
 	}
 	defer w.Stop()
-	var pods []*corev1.Pod
-	for _, node := range []int{writerNode, readerNode} {
-		service := fmt.Sprintf("crash-%d", node)
-		pods = append(pods, newPod(service, node, map[string]string{"endpoint.aether.io/service": service, "endpoint.aether.io/ports": "8080"}))
-	}
+	pods := []*corev1.Pod{newPod(labeled, "crash-1", 1), newPod(labeled, "crash-2", 2)}
 	created := time.Now()
 	running, err := w.startPods(ctx, r, pods...)
 	if err != nil {
 		return nil, err
+	}
+	calls := make([]serviceCall, len(pods))
+	for i, pod := range pods {
+		if calls[i], err = r.prepareCall(ctx, i+1, pod, pod); err != nil {
+			return nil, err
+		}
 	}
 	var took []time.Duration
 	for round := range crashRounds {
@@ -54,8 +52,8 @@ func returnAfterCrash(ctx context.Context, r *rig) (_ []measure.Figure, err erro
 				return nil, err
 			}
 		}
-		for _, node := range []int{writerNode, readerNode} {
-			t, err := r.crashEnvoy(ctx, node, fmt.Sprintf("crash-%d", node))
+		for i, call := range calls {
+			t, err := r.crashEnvoy(ctx, i+1, call)
 			if err != nil {
 				return nil, err
 			}
@@ -69,31 +67,9 @@ func returnAfterCrash(ctx context.Context, r *rig) (_ []measure.Figure, err erro
 	return []measure.Figure{figure}, w.deletePods(ctx, r, pods...)
 }
 
-// crashEnvoy kills the Envoy of a node and returns how long a pod of this node cannot call itself.
-func (r *rig) crashEnvoy(ctx context.Context, node int, pod string) (time.Duration, error) {
-	netns, err := r.podNetns(node, pod)
-	if err != nil {
-		return 0, err
-	}
-	if netns, err = r.lab.File(node, netns); err != nil {
-		return 0, err
-	}
-	client := clientIn(netns)
-	request := func() (bool, error) {
-		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+pod+"."+namespace+".aether.internal/", http.NoBody)
-		if err != nil {
-			return false, err
-		}
-		resp, err := client.Do(req)
-		if err != nil {
-			return false, err
-		}
-		if resp.StatusCode != http.StatusOK {
-			err = errors.New(resp.Status)
-		}
-		return err == nil, errors.Join(err, resp.Body.Close())
-	}
-	if err := pollUntil(ctx, crashPollInterval, pod+" to answer", request); err != nil {
+// crashEnvoy kills the Envoy of a node and returns how long a call from this node fails.
+func (r *rig) crashEnvoy(ctx context.Context, node int, call serviceCall) (time.Duration, error) {
+	if err := call.await(ctx, crashPollInterval, true); err != nil {
 		return 0, err
 	}
 	pid, err := r.lab.Process(node, meshContainers()["envoy"]...)
@@ -108,25 +84,10 @@ func (r *rig) crashEnvoy(ctx context.Context, node int, pod string) (time.Durati
 	if err := pollUntil(ctx, time.Millisecond, "the end of Envoy", func() (bool, error) { return syscall.Kill(pid, 0) != nil, nil }); err != nil {
 		return 0, err
 	}
-	if err := pollUntil(ctx, crashPollInterval, pod+" to answer again", request); err != nil {
+	if err := call.await(ctx, crashPollInterval, true); err != nil {
 		return 0, err
 	}
 	return time.Since(begin), nil
-}
-
-// clientIn returns a client that calls the mesh from a pod, over a new connection for each request.
-func clientIn(netns string) *http.Client {
-	return &http.Client{Timeout: time.Second, Transport: &http.Transport{
-		DisableKeepAlives: true,
-		DialContext: func(ctx context.Context, network, _ string) (conn net.Conn, err error) {
-			err = ns.WithNetNSPath(netns, func(ns.NetNS) error {
-				var dialer net.Dialer
-				conn, err = dialer.DialContext(ctx, network, "127.0.0.1:15001")
-				return err
-			})
-			return conn, err
-		},
-	}}
 }
 
 // replaceDataPlane replaces the data plane of both nodes, and waits until the old pods have terminated.

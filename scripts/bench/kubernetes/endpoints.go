@@ -23,12 +23,13 @@ const (
 	heldGate = "aether.io/bench"
 )
 
-// endpointsPath is the API server's path of the namespace's ServiceEndpoints.
-const endpointsPath = "/apis/" + v1alpha1.Group + "/" + v1alpha1.Version + "/namespaces/" + namespace + "/" + v1alpha1.Resource
+// endpointsPath is the API server's path of the fleets' ServiceEndpoints.
+const endpointsPath = "/apis/" + v1alpha1.Group + "/" + v1alpha1.Version + "/namespaces/" + unlabeled + "/" + v1alpha1.Resource
 
-// listEndpoints returns the namespace's ServiceEndpoints.
+// listEndpoints returns the labeled namespace's ServiceEndpoints.
 func (r *rig) listEndpoints(ctx context.Context) ([]v1alpha1.ServiceEndpoint, error) {
-	raw, err := r.client.CoreV1().RESTClient().Get().AbsPath(endpointsPath).SetHeader("Accept", "application/json").DoRaw(ctx)
+	raw, err := r.client.CoreV1().RESTClient().Get().AbsPath("/apis", v1alpha1.Group, v1alpha1.Version, "namespaces", labeled, v1alpha1.Resource).
+		SetHeader("Accept", "application/json").DoRaw(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("list ServiceEndpoints: %w", err)
 	}
@@ -58,8 +59,8 @@ func (r *rig) absentRegistrar() (registrar, error) {
 // and without it the garbage collector would delete the endpoints. The pod is never
 // scheduled.
 func (r *rig) createOwnerPod(ctx context.Context, name string) (*corev1.Pod, error) {
-	pod, err := r.client.CoreV1().Pods(namespace).Create(ctx, &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name},
+	pod, err := r.client.CoreV1().Pods(unlabeled).Create(ctx, &corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{Namespace: unlabeled, Name: name},
 		Spec: corev1.PodSpec{
 			SchedulingGates: []corev1.PodSchedulingGate{{Name: heldGate}},
 			Containers:      []corev1.Container{{Name: "none", Image: "none"}},
@@ -109,7 +110,7 @@ func (r *rig) newFleet(ctx context.Context, name string, endpoints, services int
 		id := fmt.Sprintf("%060x%04x", now, i)
 		f.endpoints = append(f.endpoints, &v1alpha1.ServiceEndpoint{
 			TypeMeta:   metav1.TypeMeta{APIVersion: v1alpha1.GroupVersion().String(), Kind: v1alpha1.Kind},
-			ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: fmt.Sprintf("%s-7d9c5b8f6d-%05d-%012x", service, i, i), OwnerReferences: owners},
+			ObjectMeta: metav1.ObjectMeta{Namespace: unlabeled, Name: fmt.Sprintf("%s-7d9c5b8f6d-%05d-%012x", service, i, i), OwnerReferences: owners},
 			Spec: v1alpha1.ServiceEndpointSpec{
 				UID: id + "/eth0", ContainerID: id, SinceUnixNanos: now,
 				Service: service, ClusterName: f.clusterName(i), ServiceAccount: service, TrustDomain: "aether.internal",
@@ -125,7 +126,7 @@ func (r *rig) newFleet(ctx context.Context, name string, endpoints, services int
 func (f *fleet) serviceName(i int) string { return fmt.Sprintf("%s-%d", f.name, i%f.services) }
 
 func (f *fleet) clusterName(i int) string {
-	return f.serviceName(i) + "." + namespace + ".aether.internal"
+	return f.serviceName(i) + "." + unlabeled + ".aether.internal"
 }
 
 // clusterNames returns the clusters of the first services, for both ports.

@@ -20,9 +20,9 @@ const program = "bench-kubernetes"
 func allRows() []measure.Row[*rig] {
 	return []measure.Row[*rig]{
 		{Name: "pods", Measure: podStart, Purpose: "How much the mesh delays the start of a pod"},
-		{Name: "ready", Measure: readyToEnvoy, Purpose: "How soon another node's Envoy has a Ready pod"},
+		{Name: "traffic", Measure: measureRequests, Purpose: "What the mesh costs in latency, throughput and new connections between nodes"},
+		{Name: "ready", Measure: readyToResponse, Purpose: "How soon a Ready pod gets requests from another node"},
 		{Name: "crash", Measure: returnAfterCrash, Purpose: "How long a crash of Envoy interrupts requests"},
-		{Name: "traffic", Measure: measureRequests, Purpose: "What the mesh costs in latency and throughput between nodes"},
 		{Name: "write", Measure: writeToEDSResponse, Purpose: "How much delay the registrar adds to a watch"},
 		{Name: "many", Measure: manyEndpoints, Purpose: "Whether many endpoints fit the default memory requests"},
 		{Name: "imports", Measure: manyImports, Purpose: "What importing many services from another mesh costs"},

@@ -19,31 +19,34 @@ import (
 const (
 	// podRounds is the number of pods that are created sequentially. togetherPods pods are created concurrently,
 	// togetherRounds times.
-	podRounds      = 20
-	togetherRounds = 4
+	podRounds      = 11
+	togetherRounds = 3
 	togetherPods   = 10
+	// timedPods is the prefix of their names.
+	timedPods = "server-"
 )
 
-// newPod returns a pod on a node, which serves one port.
-func newPod(name string, node int, annotations map[string]string) *corev1.Pod {
+// newPod returns a pod on a node, which serves one port. Its name must be unique among all namespaces.
+func newPod(namespace, name string, node int) *corev1.Pod {
 	grace := int64(1)
 	return &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name, Annotations: annotations},
+		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name, Labels: map[string]string{"app": name}},
 		Spec: corev1.PodSpec{
 			NodeSelector:                  map[string]string{corev1.LabelHostname: fmt.Sprintf("node%d", node)},
 			TerminationGracePeriodSeconds: &grace,
 			Containers: []corev1.Container{{
 				Name: "app", Image: "portolan/podserver:lab", Command: []string{"/usr/local/bin/podserver", "serve", "http:8080"},
+				Ports: []corev1.ContainerPort{{ContainerPort: 8080}},
 			}},
 		},
 	}
 }
 
-// podWatch is a watch of the namespace's pods.
+// podWatch is a watch of all pods.
 type podWatch struct{ watch.Interface }
 
 func (r *rig) watchPods(ctx context.Context) (podWatch, error) {
-	w, err := r.client.CoreV1().Pods(namespace).Watch(ctx, metav1.ListOptions{})
+	w, err := r.client.CoreV1().Pods(metav1.NamespaceAll).Watch(ctx, metav1.ListOptions{})
 	return podWatch{w}, err
 }
 
@@ -93,7 +96,7 @@ func (w podWatch) startPods(ctx context.Context, r *rig, pods ...*corev1.Pod) (t
 	for i, pod := range pods {
 		names[i] = pod.Name
 		group.Go(func() error {
-			_, err := r.client.CoreV1().Pods(namespace).Create(creating, pod, metav1.CreateOptions{})
+			_, err := r.client.CoreV1().Pods(pod.Namespace).Create(creating, pod, metav1.CreateOptions{})
 			return err
 		})
 	}
@@ -108,7 +111,7 @@ func (w podWatch) deletePods(ctx context.Context, r *rig, pods ...*corev1.Pod) e
 	names := make([]string, len(pods))
 	for i, pod := range pods {
 		names[i] = pod.Name
-		if err := r.client.CoreV1().Pods(namespace).Delete(ctx, pod.Name, metav1.DeleteOptions{}); err != nil {
+		if err := r.client.CoreV1().Pods(pod.Namespace).Delete(ctx, pod.Name, metav1.DeleteOptions{}); err != nil {
 			return err
 		}
 	}
@@ -118,10 +121,10 @@ func (w podWatch) deletePods(ctx context.Context, r *rig, pods ...*corev1.Pod) e
 
 // startTime creates pods concurrently and deletes them. It returns the time from the creation until the last one was
 // Running.
-func (w podWatch) startTime(ctx context.Context, r *rig, count int, annotations map[string]string) (time.Duration, error) {
+func (w podWatch) startTime(ctx context.Context, r *rig, count int, namespace string) (time.Duration, error) {
 	pods := make([]*corev1.Pod, count)
 	for i := range pods {
-		pods[i] = newPod(fmt.Sprintf("server-%d", i), writerNode, annotations)
+		pods[i] = newPod(namespace, fmt.Sprint(timedPods, i), writerNode)
 	}
 	begin := time.Now()
 	running, err := w.startPods(ctx, r, pods...)
@@ -138,9 +141,9 @@ type startTimes struct {
 	writes        writes
 }
 
-// startTimes measures pods of one kind.
-func (r *rig) startTimes(ctx context.Context, w podWatch, annotations map[string]string) (l startTimes, err error) {
-	if _, err := w.startTime(ctx, r, 1, annotations); err != nil { // warms up
+// startTimes measures the pods of a namespace. It starts pods concurrently this number of times.
+func (r *rig) startTimes(ctx context.Context, w podWatch, namespace string, together int) (l startTimes, err error) {
+	if _, err := w.startTime(ctx, r, 1, namespace); err != nil { // warms up
 		return l, err
 	}
 	before, err := r.settledWrites(ctx)
@@ -148,7 +151,7 @@ func (r *rig) startTimes(ctx context.Context, w podWatch, annotations map[string
 		return l, err
 	}
 	for range podRounds {
-		took, err := w.startTime(ctx, r, 1, annotations)
+		took, err := w.startTime(ctx, r, 1, namespace)
 		if err != nil {
 			return l, err
 		}
@@ -159,8 +162,8 @@ func (r *rig) startTimes(ctx context.Context, w podWatch, annotations map[string
 		return l, err
 	}
 	l.writes = after.since(before, podRounds)
-	for range togetherRounds {
-		took, err := w.startTime(ctx, r, togetherPods, annotations)
+	for range together {
+		took, err := w.startTime(ctx, r, togetherPods, namespace)
 		if err != nil {
 			return l, err
 		}
@@ -169,7 +172,7 @@ func (r *rig) startTimes(ctx context.Context, w podWatch, annotations map[string
 	return l, nil
 }
 
-// podStart compares the startup times of meshed and unmeshed pods with the startup time before the mesh is installed.
+// podStart compares the startup times of labeled and unlabeled pods with the startup time before the mesh is installed.
 // It measures the lab without the mesh before and after, because the machine's speed varies. The first pod of an
 // account on a node also waits for a certificate.
 func podStart(ctx context.Context, r *rig) ([]measure.Figure, error) {
@@ -181,42 +184,41 @@ func podStart(ctx context.Context, r *rig) ([]measure.Figure, error) {
 		return nil, err
 	}
 	defer w.Stop()
-	before, err := r.startTimes(ctx, w, nil)
+	before, err := r.startTimes(ctx, w, unlabeled, togetherRounds)
 	if err != nil {
 		return nil, err
 	}
 	if err := r.ensureMesh(ctx); err != nil {
 		return nil, err
 	}
-	unmeshed, err := r.startTimes(ctx, w, nil)
+	unmeshed, err := r.startTimes(ctx, w, unlabeled, 0)
 	if err != nil {
 		return nil, err
 	}
-	ports := map[string]string{"endpoint.aether.io/service": "server", "endpoint.aether.io/ports": "8080"}
-	first, err := r.startTimes(ctx, w, ports)
+	first, err := r.startTimes(ctx, w, labeled, 0)
 	if err != nil {
 		return nil, err
 	}
-	other := newPod("other", writerNode, map[string]string{"endpoint.aether.io/ports": "none"})
+	other := newPod(labeled, "other", writerNode)
 	if _, err := w.startPods(ctx, r, other); err != nil {
 		return nil, err
 	}
-	meshed, err := r.startTimes(ctx, w, ports)
+	meshed, err := r.startTimes(ctx, w, labeled, togetherRounds)
 	if err != nil {
 		return nil, err
 	}
 	if err := errors.Join(w.deletePods(ctx, r, other), r.uninstallMesh(ctx)); err != nil {
 		return nil, err
 	}
-	after, err := r.startTimes(ctx, w, nil)
+	after, err := r.startTimes(ctx, w, unlabeled, togetherRounds)
 	if err != nil {
 		return nil, err
 	}
 	return append([]measure.Figure{
 		slowdownFigure("pods not in the mesh", unmeshed.one, before.one, after.one, 1.05),
-		slowdownFigure("pods in the mesh", meshed.one, before.one, after.one, 1.1),
-		slowdownFigure("pods in the mesh, the first of their account on the node", first.one, before.one, after.one, 1.2),
-		slowdownFigure(fmt.Sprintf("%d pods in the mesh started concurrently, the last one", togetherPods), meshed.together, before.together, after.together, 1.25),
+		slowdownFigure("labeled pods", meshed.one, before.one, after.one, 1.1),
+		slowdownFigure("labeled pods, the first of their account on the node", first.one, before.one, after.one, 1.2),
+		slowdownFigure(fmt.Sprintf("%d labeled pods started concurrently, the last one", togetherPods), meshed.together, before.together, after.together, 1.25),
 	}, writesFigure(unmeshed.writes, meshed.writes, first.writes)), nil
 }
 

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"time"
 
@@ -12,7 +11,6 @@ import (
 	"k8s.io/apimachinery/pkg/watch"
 
 	"github.com/portolan-mesh/portolan/scripts/bench/internal/measure"
-	"github.com/portolan-mesh/portolan/scripts/lab"
 )
 
 const (
@@ -21,9 +19,9 @@ const (
 	gate = "portolan.test/gate"
 )
 
-// readyToEnvoy measures the time from the watch event that reports a pod Ready until the other node's Envoy counts its
-// endpoint as healthy. The pod has a readiness gate, so that it can become Ready many times.
-func readyToEnvoy(ctx context.Context, r *rig) (_ []measure.Figure, err error) {
+// readyToResponse measures the time from the watch event that reports a pod Ready until a request from the other node
+// to its Service succeeds. The pod has a readiness gate, so that it can become Ready many times.
+func readyToResponse(ctx context.Context, r *rig) (_ []measure.Figure, err error) {
 	if err := r.ensureMesh(ctx); err != nil {
 		return nil, err
 	}
@@ -32,38 +30,42 @@ func readyToEnvoy(ctx context.Context, r *rig) (_ []measure.Figure, err error) {
 		return nil, err
 	}
 	defer w.Stop()
-	gated := newPod("gated", writerNode, map[string]string{"endpoint.aether.io/service": "gated", "endpoint.aether.io/ports": "8080"})
+	gated := newPod(labeled, "gated", writerNode)
 	gated.Spec.ReadinessGates = []corev1.PodReadinessGate{{ConditionType: gate}}
-	caller := newPod("caller", readerNode, map[string]string{"endpoint.aether.io/ports": "none", "config.aether.io/upstreams": "gated." + namespace})
+	caller := newPod(labeled, "caller", readerNode)
 	if _, err := w.startPods(ctx, r, gated, caller); err != nil {
+		return nil, err
+	}
+	call, err := r.prepareCall(ctx, readerNode, caller, gated)
+	if err != nil {
 		return nil, err
 	}
 	var reported, took []time.Duration
 	for round := range readyRounds + 1 {
-		toWatch, toEnvoy, err := r.readyRound(ctx, w)
+		toWatch, toResponse, err := r.readyRound(ctx, w, call)
 		if err != nil {
 			return nil, err
 		}
 		if round > 0 { // the first one warms up
-			reported, took = append(reported, toWatch), append(took, toEnvoy)
+			reported, took = append(reported, toWatch), append(took, toResponse)
 		}
 	}
 	if err := w.deletePods(ctx, r, gated, caller); err != nil {
 		return nil, err
 	}
 	return []measure.Figure{measure.CompareMedians(
-		fmt.Sprintf("pod Ready, as a watch sees it -> the other node's Envoy has it, %d times (polled every ms)", readyRounds),
+		fmt.Sprintf("pod Ready, as a watch sees it -> a request from the other node to its Service succeeds, %d times", readyRounds),
 		took, "the write of the pod's status, until a watch sees the pod Ready", reported, 2,
 	)}, nil
 }
 
 // readyRound makes the pod Ready and then not Ready again. It returns the time from the write until the watch reports
-// the pod Ready, and the time from then until Envoy has the endpoint.
-func (r *rig) readyRound(ctx context.Context, w podWatch) (reported, took time.Duration, err error) {
+// the pod Ready, and the time from then until the call succeeds.
+func (r *rig) readyRound(ctx context.Context, w podWatch, call serviceCall) (reported, took time.Duration, err error) {
 	for _, ready := range []corev1.ConditionStatus{corev1.ConditionTrue, corev1.ConditionFalse} {
 		written := time.Now()
 		patch := fmt.Appendf(nil, `{"status":{"conditions":[{"type":%q,"status":%q}]}}`, gate, ready)
-		if _, err := r.client.CoreV1().Pods(namespace).Patch(ctx, "gated", types.StrategicMergePatchType, patch, metav1.PatchOptions{}, "status"); err != nil {
+		if _, err := r.client.CoreV1().Pods(labeled).Patch(ctx, "gated", types.StrategicMergePatchType, patch, metav1.PatchOptions{}, "status"); err != nil {
 			return 0, 0, err
 		}
 		begin, err := w.awaitEvent(ctx, "the gated pod", func(_ watch.EventType, pod *corev1.Pod) bool {
@@ -72,11 +74,7 @@ func (r *rig) readyRound(ctx context.Context, w podWatch) (reported, took time.D
 		if err != nil {
 			return 0, 0, err
 		}
-		want := 0
-		if ready == corev1.ConditionTrue {
-			want = 1
-		}
-		if err := r.awaitMembers(ctx, readerNode, "gated."+namespace+".aether.internal", want); err != nil {
+		if err := call.await(ctx, time.Millisecond, ready == corev1.ConditionTrue); err != nil {
 			return 0, 0, err
 		}
 		if ready == corev1.ConditionTrue {
@@ -94,21 +92,4 @@ func conditionStatus(pod *corev1.Pod, kind corev1.PodConditionType) corev1.Condi
 		}
 	}
 	return corev1.ConditionUnknown
-}
-
-// awaitMembers waits until a node's Envoy has this number of healthy endpoints in a cluster.
-func (r *rig) awaitMembers(ctx context.Context, node int, cluster string, want int) error {
-	return pollUntil(ctx, time.Millisecond, fmt.Sprintf("%d endpoints of %s in node%d's Envoy", want, cluster, node), func() (bool, error) {
-		text, err := r.lab.Get(ctx, node, lab.EnvoySocket, "/stats?filter=^cluster\\."+cluster+"\\.membership_healthy$&format=json")
-		if err != nil {
-			return false, err
-		}
-		var stats struct {
-			Stats []struct{ Value int }
-		}
-		if err := json.Unmarshal(text, &stats); err != nil {
-			return false, fmt.Errorf("statistics of node%d's Envoy: %w", node, err)
-		}
-		return len(stats.Stats) == 1 && stats.Stats[0].Value == want, nil
-	})
 }

@@ -13,12 +13,13 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/scripts/lab"
 )
 
 const (
-	// namespace is the namespace of all measured objects.
-	namespace = "bench"
+	// The namespaces with and without the label aether.io/services.
+	labeled, unlabeled = "shop", "bench"
 	// waitTimeout limits every wait for an event.
 	waitTimeout = 60 * time.Second
 	// writerNode runs the pods and writes the endpoints, readerNode receives them.
@@ -33,7 +34,7 @@ type rig struct {
 	installed bool
 }
 
-// newRig creates the namespace and waits until pods can be created in it.
+// newRig creates the namespaces and waits until pods can be created in them.
 func newRig(ctx context.Context, l lab.Lab) (*rig, error) {
 	config, err := clientcmd.BuildConfigFromFlags("", filepath.Join(l.Dir, "kubeconfig"))
 	if err != nil {
@@ -44,15 +45,19 @@ func newRig(ctx context.Context, l lab.Lab) (*rig, error) {
 	if err != nil {
 		return nil, err
 	}
-	_, err = client.CoreV1().Namespaces().Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: namespace}}, metav1.CreateOptions{})
+	r := &rig{lab: l, config: config, client: client}
+	return r, errors.Join(r.createNamespace(ctx, unlabeled, nil), r.createNamespace(ctx, labeled, map[string]string{annotation.KeyServices: "true"}))
+}
+
+func (r *rig) createNamespace(ctx context.Context, name string, labels map[string]string) error {
+	_, err := r.client.CoreV1().Namespaces().Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: labels}}, metav1.CreateOptions{})
 	if err != nil {
-		return nil, err
+		return err
 	}
-	err = pollUntil(ctx, 50*time.Millisecond, "the account of the pods", func() (bool, error) {
-		_, err := client.CoreV1().ServiceAccounts(namespace).Get(ctx, "default", metav1.GetOptions{})
+	return pollUntil(ctx, 50*time.Millisecond, "the account of the pods", func() (bool, error) {
+		_, err := r.client.CoreV1().ServiceAccounts(name).Get(ctx, "default", metav1.GetOptions{})
 		return err == nil, err
 	})
-	return &rig{lab: l, config: config, client: client}, err
 }
 
 // ensureMesh installs the mesh if it is not installed.

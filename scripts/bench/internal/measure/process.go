@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -54,21 +55,41 @@ func CPUTime(pid int) (time.Duration, error) {
 // ChargedMemory returns the working set of a process's cgroup, in bytes. The kubelet reports and evicts by this figure.
 // Unlike resident memory, it counts a page of a shared binary for only one container.
 func ChargedMemory(pid int) (int64, error) {
+	dir, isV1, err := findCgroup(pid, "memory")
+	if err != nil {
+		return 0, err
+	}
+	if isV1 {
+		return readWorkingSet(dir, "memory.usage_in_bytes", "total_inactive_file")
+	}
+	return readWorkingSet(dir, "memory.current", "inactive_file")
+}
+
+// JoinCPUCgroup moves a process to the cgroup that gives another process its CPU weight and limit.
+func JoinCPUCgroup(pid, other int) error {
+	dir, _, err := findCgroup(other, "cpu")
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(filepath.Join(dir, "cgroup.procs"), []byte(strconv.Itoa(pid)), 0o600)
+}
+
+// findCgroup returns the directory of the cgroup with which a controller manages a process.
+func findCgroup(pid int, controller string) (dir string, isV1 bool, err error) {
+	const root = "/sys/fs/cgroup"
 	proc, err := procfs.NewProc(pid)
 	if err != nil {
-		return 0, fmt.Errorf("find process %d: %w", pid, err)
+		return "", false, fmt.Errorf("find process %d: %w", pid, err)
 	}
 	groups, err := proc.Cgroups()
 	if err != nil || len(groups) == 0 {
-		return 0, errors.Join(fmt.Errorf("find the cgroup of process %d", pid), err)
+		return "", false, errors.Join(fmt.Errorf("find the cgroup of process %d", pid), err)
 	}
-	if i := slices.IndexFunc(groups, func(g procfs.Cgroup) bool { return slices.Contains(g.Controllers, "memory") }); i >= 0 {
-		return readWorkingSet(filepath.Join(cgroupRoot, "memory", groups[i].Path), "memory.usage_in_bytes", "total_inactive_file")
+	if i := slices.IndexFunc(groups, func(g procfs.Cgroup) bool { return slices.Contains(g.Controllers, controller) }); i >= 0 {
+		return filepath.Join(root, controller, groups[i].Path), true, nil
 	}
-	return readWorkingSet(filepath.Join(cgroupRoot, groups[len(groups)-1].Path), "memory.current", "inactive_file") // cgroup v2
+	return filepath.Join(root, groups[len(groups)-1].Path), false, nil
 }
-
-const cgroupRoot = "/sys/fs/cgroup"
 
 // readWorkingSet subtracts a field of memory.stat from the usage of a cgroup.
 func readWorkingSet(dir, usageFile, inactiveField string) (int64, error) {

@@ -2,6 +2,7 @@ package traffic
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -12,152 +13,115 @@ import (
 const MaxCost = 1.2
 
 const (
-	rounds = 15
-	// manyConnections saturate an Envoy with two workers.
-	manyConnections = 16
+	rounds = 11
+	// leastEnvoyTime is less CPU time than an Envoy needs to forward a request, and more than an idle one uses meanwhile.
+	leastEnvoyTime = 3 * time.Microsecond
 )
 
-// Way is one network path from the client pod to the server.
+// Way is one network path from a client pod to a server.
 type Way struct {
-	// URL is the URL that the client requests.
-	URL string
+	// Name describes it in the table.
+	Name string
+	// Fortio runs in the client pod, and requests URL.
+	Fortio Fortio
+	URL    string
 	// Envoys are the process IDs of the Envoys on the path.
 	Envoys []int
+	// Baseline is another of the compared ways, or nil.
+	Baseline *Way
 }
 
-// Comparison compares four paths between the same two pods.
-type Comparison struct {
-	// Hops describes the Envoys on the path, for the table.
-	Hops string
-	// Direct has no Envoy on the path. HTTP1 and HTTP2 use Envoys with a hand-written configuration, which send this
-	// protocol from the client's to the server's network namespace.
-	Direct, Mesh, HTTP1, HTTP2 Way
-	// Fortio runs fortio in the client pod and returns its output.
-	Fortio func(ctx context.Context, args ...string) (string, error)
-}
-
-// Latency returns the row for the latency of one connection.
-func (c Comparison) Latency(ctx context.Context) ([]measure.Figure, error) {
-	one, err := c.sendLoads(ctx, 1)
+// Compare sends a load over the ways in alternating rounds, and returns a row for each way. hops describes their Envoys.
+func Compare(ctx context.Context, l Load, hops string, ways ...*Way) ([]measure.Figure, error) {
+	var variants []measure.Variant[result]
+	for _, w := range ways {
+		variants = append(variants, measure.Variant[result]{Name: w.Name, Measure: func(ctx context.Context) (result, error) { return w.send(ctx, l) }})
+	}
+	got, err := measure.Interleave(ctx, rounds, variants...)
 	if err != nil {
 		return nil, err
 	}
-	return []measure.Figure{c.latencyFigure(one)}, nil
-}
-
-// Throughput returns two rows for the requests per second of many connections. The mesh
-// forwards the requests of HTTP/1.1 clients with HTTP/1.1; the rows compare it with a
-// hand-written configuration that does the same, and with one that forwards them with
-// HTTP/2.
-func (c Comparison) Throughput(ctx context.Context) ([]measure.Figure, error) {
-	many, err := c.sendLoads(ctx, manyConnections)
-	if err != nil {
-		return nil, err
+	results := make(map[*Way][]result)
+	for i, w := range ways {
+		results[w] = got[i]
 	}
-	return []measure.Figure{c.throughputFigure(many, 2, "HTTP/1.1"), c.throughputFigure(many, 3, "HTTP/2")}, nil
-}
-
-// RawTCP returns the rows for the latency and the rate of the same requests on a raw TCP port, where the proxies only
-// forward bytes. mesh and written are the paths through the mesh and through the hand-written Envoys.
-func (c Comparison) RawTCP(ctx context.Context, mesh, written Way) (figures []measure.Figure, _ error) {
-	for _, connections := range []int{1, manyConnections} {
-		loads, err := measure.Interleave(ctx, rounds,
-			c.newVariant("direct", c.Direct, connections), c.newVariant("the mesh", mesh, connections), c.newVariant("hand-written", written, connections))
-		if err != nil {
-			return nil, err
+	var figures []measure.Figure
+	for _, w := range ways {
+		figure := l.buildFigure(results[w], results[w.Baseline])
+		figure.What = fmt.Sprintf("%s (%s), %s", l.name, hops, w.Name)
+		if w.Baseline != nil {
+			figure.Compared = w.Baseline.Name
 		}
-		var rates [3][]float64
-		var times [3][]time.Duration
-		for i, rounds := range loads {
-			for _, l := range rounds {
-				rates[i], times[i] = append(rates[i], l.qps), append(times[i], l.p50)
-			}
-		}
-		describe := func(i int) string {
-			return fmt.Sprintf("%.0f/s, median %s", measure.P50(rates[i]), measure.Millis(measure.P50(times[i])))
-		}
-		relative := measure.P50(measure.Ratios(rates[1], rates[2]))
-		figures = append(figures, measure.Figure{
-			OK: relative >= 1/MaxCost, What: fmt.Sprintf("requests/s over raw TCP, connections: %d, %s", connections, c.Hops),
-			Measured: fmt.Sprintf("%+.1f %% (%s; direct %s)", 100*(relative-1), describe(1), describe(0)),
-			Compared: "hand-written Envoy (" + describe(2) + ")", Aim: fmt.Sprintf(">= %+.0f %%", 100*(1/MaxCost-1)),
-		})
+		figures = append(figures, figure)
 	}
 	return figures, nil
 }
 
-// sendLoads measures all paths and returns the loads indexed by path, in field order, and by round.
-func (c Comparison) sendLoads(ctx context.Context, connections int) ([][]load, error) {
-	return measure.Interleave(ctx, rounds, c.newVariant("direct", c.Direct, connections), c.newVariant("the mesh", c.Mesh, connections),
-		c.newVariant("hand-written, HTTP/1.1 between", c.HTTP1, connections), c.newVariant("hand-written, HTTP/2 between", c.HTTP2, connections))
+// send sends one load. It fails if the requests bypass an Envoy, because kube-proxy would also serve a Service.
+func (w *Way) send(ctx context.Context, l Load) (result, error) {
+	before, err := readCPUTimes(w.Envoys)
+	if err != nil {
+		return result{}, err
+	}
+	r, err := l.send(ctx, w.Fortio, w.URL)
+	if err != nil {
+		return result{}, err
+	}
+	after, err := readCPUTimes(w.Envoys)
+	if err != nil {
+		return result{}, err
+	}
+	for _, used := range measure.Minus(after, before) {
+		each := used / time.Duration(r.requests)
+		if each < leastEnvoyTime {
+			return result{}, errors.New("the requests bypassed an Envoy")
+		}
+		r.envoy += each
+	}
+	return r, nil
 }
 
-// newVariant returns a variant that sends one load over a path.
-func (c Comparison) newVariant(name string, w Way, connections int) measure.Variant[load] {
-	return measure.Variant[load]{Name: name, Measure: func(ctx context.Context) (load, error) {
-		before, err := totalCPUTime(w.Envoys)
-		if err != nil {
-			return load{}, err
+// readCPUTimes returns the CPU time that each process has used so far.
+func readCPUTimes(pids []int) (used []time.Duration, err error) {
+	used = make([]time.Duration, len(pids))
+	for i, pid := range pids {
+		if used[i], err = measure.CPUTime(pid); err != nil {
+			return nil, err
 		}
-		report, err := c.Fortio(ctx, fortioLoad(connections, w.URL)...)
-		if err != nil {
-			return load{}, err
-		}
-		l, err := readLoad(report)
-		if err != nil {
-			return load{}, err
-		}
-		after, err := totalCPUTime(w.Envoys)
-		l.envoy = float64((after - before).Microseconds()) / float64(l.requests)
-		return l, err
-	}}
+	}
+	return used, nil
 }
 
-// totalCPUTime returns the total CPU time that the processes have used so far.
-func totalCPUTime(pids []int) (sum time.Duration, err error) {
-	for _, pid := range pids {
-		used, err := measure.CPUTime(pid)
-		if err != nil {
-			return 0, err
-		}
-		sum += used
+// buildFigure returns the medians of the rounds. If there is a baseline, it adds the median ratio of paired rounds.
+func (l Load) buildFigure(got, baseline []result) measure.Figure {
+	var envoy []time.Duration
+	for _, r := range got {
+		envoy = append(envoy, r.envoy)
 	}
-	return sum, nil
+	values := l.listValues(got)
+	figure := measure.Figure{OK: true, Aim: "none", Measured: fmt.Sprintf(l.format+" (quartiles "+l.format+" and "+l.format+"), %d us of Envoy's CPU time each",
+		measure.P50(values), measure.Quantile(values, 0.25), measure.Quantile(values, 0.75), measure.P50(envoy).Microseconds())}
+	if baseline == nil {
+		return figure
+	}
+	ratio := measure.P50(measure.Ratios(values, l.listValues(baseline)))
+	figure.Measured += fmt.Sprintf(", %.2fx", ratio)
+	if l.isRate() {
+		figure.OK, figure.Aim = ratio >= 1/MaxCost, fmt.Sprintf(">= %.2fx", 1/MaxCost)
+	} else {
+		figure.OK, figure.Aim = ratio <= MaxCost, fmt.Sprintf("<= %gx", MaxCost)
+	}
+	return figure
 }
 
-func (c Comparison) latencyFigure(loads [][]load) measure.Figure {
-	var times [4][]time.Duration
-	for i, rounds := range loads {
-		for _, l := range rounds {
-			times[i] = append(times[i], l.p50)
+// listValues returns the result of each round, in requests per second or milliseconds.
+func (l Load) listValues(results []result) (values []float64) {
+	for _, r := range results {
+		if l.isRate() {
+			values = append(values, r.qps)
+		} else {
+			values = append(values, measure.Ratio(r.p50, time.Millisecond))
 		}
 	}
-	added := func(i int) time.Duration { return measure.P50(measure.Minus(times[i], times[0])) }
-	mesh, http1, http2 := added(1), added(2), added(3)
-	best := min(http1, http2)
-	return measure.Figure{
-		OK: measure.Ratio(mesh, best) <= MaxCost, What: "latency that the mesh adds, one connection, " + c.Hops,
-		Measured: fmt.Sprintf("%+.1f %% (+%s to direct %s)", 100*(measure.Ratio(mesh, best)-1), measure.Millis(mesh), measure.Millis(measure.P50(times[0]))),
-		Compared: fmt.Sprintf("hand-written Envoy with HTTP/1.1 (+%s) or HTTP/2 (+%s) between the passes, the better", measure.Millis(http1), measure.Millis(http2)),
-		Aim:      fmt.Sprintf("<= %+.0f %%", 100*(MaxCost-1)),
-	}
-}
-
-// throughputFigure compares the mesh with the path at index i.
-func (c Comparison) throughputFigure(loads [][]load, i int, version string) measure.Figure {
-	var rates, spent [4][]float64
-	for i, rounds := range loads {
-		for _, l := range rounds {
-			rates[i], spent[i] = append(rates[i], l.qps), append(spent[i], l.envoy)
-		}
-	}
-	relative := measure.Ratios(rates[1], rates[i])
-	return measure.Figure{
-		OK:   measure.P50(relative) >= 1/MaxCost,
-		What: fmt.Sprintf("requests/s of HTTP/1.1 clients, %d connections, %s", manyConnections, c.Hops),
-		Measured: fmt.Sprintf("%+.1f %% (%.0f/s, %.0f us of Envoy's CPU time each; direct %.0f/s)",
-			100*(measure.P50(relative)-1), measure.P50(rates[1]), measure.P50(spent[1]), measure.P50(rates[0])),
-		Compared: fmt.Sprintf("hand-written Envoy with %s between the passes (%.0f/s, %.0f us)", version, measure.P50(rates[i]), measure.P50(spent[i])),
-		Aim:      fmt.Sprintf(">= %+.0f %%", 100*(1/MaxCost-1)),
-	}
+	return values
 }
