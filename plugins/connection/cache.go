@@ -12,7 +12,7 @@ const unusedTimeout = time.Minute
 
 // Cache makes repeated listings of a network namespace cheap. It remembers only which connections exist, and asks the
 // kernel for their state at every call, so its results are never outdated. A call takes milliseconds only if the namespace
-// has a connection that no earlier call has seen, or thousands of connections.
+// has a connection that no earlier call has seen, or hundreds of connections.
 //
 // The zero value is ready to use, and a nil Cache remembers nothing. It is safe for concurrent use, and keeps no namespace
 // alive.

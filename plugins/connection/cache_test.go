@@ -2,6 +2,7 @@ package connection
 
 import (
 	"errors"
+	"fmt"
 	"net"
 	"net/netip"
 	"os"
@@ -225,6 +226,38 @@ func TestIndexWithoutCount(t *testing.T) {
 	for want := 1; want <= 2; want++ {
 		if sockets, err := x.listSockets(diag{fd: d.fd}); len(sockets) != 3 || err != nil || x.dumps != want {
 			t.Errorf("%d sockets after %d dumps, %v; want 3 after %d", len(sockets), x.dumps, err, want)
+		}
+	}
+}
+
+// Many connections are dumped, unless the machine has so many sockets that their lookups are faster.
+func TestIndexChoosesTheFasterWay(t *testing.T) {
+	t.Parallel()
+	p := newCachedPod(t)
+	for range baseLookups {
+		p.connect("127.0.0.1")
+	}
+	d, err := openDiag(p.Path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer d.close()
+	const inUse = 2*baseLookups + 1
+	if n := d.countOnMachine(); n < inUse {
+		t.Errorf("the machine has %d sockets", n)
+	}
+	for onMachine, want := range map[int]int{inUse: 2, 100_000: 1} {
+		sockstat, err := os.Create(filepath.Join(t.TempDir(), "sockstat")) // other tests change the machine's count
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, writeErr := fmt.Fprintf(sockstat, "TCP: inuse %d orphan 0 tw 0 alloc %d mem 0\n", inUse, onMachine)
+		var x index
+		withCount := diag{fd: d.fd, sockstats: []int{int(sockstat.Fd())}}
+		_, firstErr := x.listSockets(withCount)
+		sockets, err := x.listSockets(withCount)
+		if err := errors.Join(writeErr, firstErr, err, sockstat.Close()); err != nil || len(sockets) != inUse || x.dumps != want {
+			t.Errorf("with %d on the machine: %d sockets after %d dumps, %v; want %d dumps", onMachine, len(sockets), x.dumps, err, want)
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -75,12 +76,7 @@ func (d diag) countInUse() int {
 	}
 	all := 0
 	for _, fd := range d.sockstats {
-		var text [512]byte // the line about TCP is the first or second
-		size, err := unix.Pread(fd, text[:], 0)
-		if err != nil {
-			return -1
-		}
-		n, ok := parseInUse(string(text[:size]))
+		n, ok := readCount(fd, "inuse")
 		if !ok {
 			return -1
 		}
@@ -89,12 +85,29 @@ func (d diag) countInUse() int {
 	return all
 }
 
-// parseInUse parses the line "TCP: inuse 27 orphan 0 ..." of sockstat, or the TCP6 line of sockstat6.
-func parseInUse(sockstat string) (n int, ok bool) {
+// countOnMachine returns the number of TCP sockets in all namespaces, or 0 if it is unknown.
+func (d diag) countOnMachine() (n int) {
+	if len(d.sockstats) > 0 {
+		n, _ = readCount(d.sockstats[0], "alloc")
+	}
+	return n
+}
+
+func readCount(sockstat int, name string) (n int, ok bool) {
+	var text [512]byte // the line about TCP is the first or second
+	size, err := unix.Pread(sockstat, text[:], 0)
+	if err != nil {
+		return 0, false
+	}
+	return parseCount(string(text[:size]), name)
+}
+
+// parseCount returns a number from the line "TCP: inuse 27 orphan 0 ..." of sockstat, or from the TCP6 line of sockstat6.
+func parseCount(sockstat, name string) (n int, ok bool) {
 	for line := range strings.Lines(sockstat) {
 		fields := strings.Fields(line)
-		if len(fields) >= 3 && (fields[0] == "TCP:" || fields[0] == "TCP6:") && fields[1] == "inuse" {
-			n, err := strconv.Atoi(fields[2])
+		if i := slices.Index(fields, name); i > 0 && i+1 < len(fields) && (fields[0] == "TCP:" || fields[0] == "TCP6:") {
+			n, err := strconv.Atoi(fields[i+1])
 			return n, err == nil && n >= 0
 		}
 	}
@@ -249,6 +262,9 @@ func resetConnections(path string, find func(diag) ([]socket, error)) (peers []n
 // maxDatagram is the size of the kernel's largest datagram in a dump.
 const maxDatagram = 32 << 10
 
+// datagrams holds read buffers, because clearing one costs as much as a lookup.
+var datagrams = sync.Pool{New: func() any { return new([maxDatagram]byte) }}
+
 // sendRequest returns the bodies of the responses. Rejected: vishvananda/netlink, which allocates 64 KiB for each response.
 func (d diag) sendRequest(kind, flags uint16, body []byte) (responses [][]byte, err error) {
 	request := make([]byte, unix.SizeofNlMsghdr, unix.SizeofNlMsghdr+len(body))
@@ -258,8 +274,10 @@ func (d diag) sendRequest(kind, flags uint16, body []byte) (responses [][]byte, 
 	if err := unix.Sendto(d.fd, append(request, body...), 0, nil); err != nil {
 		return nil, err
 	}
-	for datagram := make([]byte, maxDatagram); ; {
-		size, err := unix.Read(d.fd, datagram)
+	datagram := datagrams.Get().(*[maxDatagram]byte)
+	defer datagrams.Put(datagram)
+	for {
+		size, err := unix.Read(d.fd, datagram[:])
 		if err != nil {
 			return nil, err
 		}

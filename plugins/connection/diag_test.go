@@ -6,7 +6,7 @@ import (
 )
 
 // The kernel's count of sockets is parsed for either family; any other text has no count.
-func TestParseInUse(t *testing.T) {
+func TestParseCount(t *testing.T) {
 	for text, want := range map[string]int{
 		"sockets: used 90\nTCP: inuse 27 orphan 0 tw 1 alloc 29 mem 3\nUDP: inuse 2 mem 1\n": 27,
 		"TCP6: inuse 0\nUDP6: inuse 2\n": 0,
@@ -16,7 +16,7 @@ func TestParseInUse(t *testing.T) {
 		"TCP: inuse many\n":              -1,
 		"TCP: inuse -3\n":                -1,
 	} {
-		got, ok := parseInUse(text)
+		got, ok := parseCount(text, "inuse")
 		if !ok {
 			got = -1
 		}
@@ -26,10 +26,10 @@ func TestParseInUse(t *testing.T) {
 	}
 }
 
-func FuzzParseInUse(f *testing.F) {
+func FuzzParseCount(f *testing.F) {
 	f.Add("TCP: inuse 27 orphan 0")
 	f.Fuzz(func(t *testing.T, text string) {
-		if n, ok := parseInUse(text); ok && n < 0 {
+		if n, ok := parseCount(text, "inuse"); ok && n < 0 {
 			t.Errorf("%q: %d sockets", text, n)
 		}
 	})

@@ -10,8 +10,8 @@ const (
 	// indexed is the states of the connections in an index. The kernel counts every socket in these states as in use,
 	// unless it has timerTimeWait.
 	indexed = live&^handshaking | dialing
-	// maxIndexed is the number of connections above which their lookups take longer than a dump on a busy node.
-	maxIndexed = 2000
+	// A dump takes as long as baseLookups lookups, and one more for each socketsPerLookup sockets of the machine.
+	baseLookups, socketsPerLookup = 128, 64
 )
 
 // index remembers the connections of one network namespace, because a lookup takes microseconds, whereas a dump walks the
@@ -23,7 +23,7 @@ type index struct {
 }
 
 // listSockets returns the current state of all listeners and indexed connections, in no particular order and without
-// infoAttribute. It dumps the connections only if the kernel counts a socket that the index does not know.
+// infoAttribute. It dumps the connections if the kernel counts a socket that the index does not know.
 func (x *index) listSockets(d diag) ([]socket, error) {
 	// The count is read first. A known connection that is still open afterward is part of it, so it cannot hide a new one.
 	inUse := d.countInUse()
@@ -39,31 +39,33 @@ func (x *index) listSockets(d diag) ([]socket, error) {
 	if err != nil {
 		return nil, err
 	}
-	x.known = nil
-	if len(connections) <= maxIndexed {
-		x.known = make(map[sockdiag.ID]uint8, len(connections))
-		for _, s := range connections {
-			x.known[s.ID] = s.Family
-		}
+	x.known = make(map[sockdiag.ID]uint8, len(connections))
+	for _, s := range connections {
+		x.known[s.ID] = s.Family
 	}
 	return slices.Concat(listeners, connections), nil
 }
 
-// lookUpKnown returns the known connections that still exist, and whether exactly inUse of them are in use.
+// lookUpKnown returns the known connections that still exist, and whether exactly inUse of them are in use. It gives up if
+// a dump is faster, or as soon as too few are left.
 func (x *index) lookUpKnown(d diag, inUse int) (found []socket, isComplete bool, err error) {
-	if inUse < 0 || inUse > len(x.known) {
+	left := len(x.known)
+	if left > baseLookups && left > baseLookups+d.countOnMachine()/socketsPerLookup {
 		return nil, false, nil
 	}
 	for id, family := range x.known {
+		if inUse < 0 || inUse > left {
+			return nil, false, nil
+		}
+		left--
 		s, isOpen, err := d.requestSocket(sockdiag.Request{Family: family, States: indexed, ID: id})
 		if err != nil {
 			return nil, false, err
 		}
-		if !isOpen {
-			continue
+		if isOpen {
+			found = append(found, s)
 		}
-		found = append(found, s)
-		if s.Timer != timerTimeWait {
+		if isOpen && s.Timer != timerTimeWait {
 			inUse--
 		}
 	}
