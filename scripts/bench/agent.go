@@ -73,12 +73,12 @@ func (a *Agent) runStep(f func(testing.TB)) error {
 
 // Start starts the cluster. The control plane is this version's, as during an upgrade.
 func (a *Agent) Start(o AgentOptions, _ *None) error {
-	r := &rig{bin: o.Bin, envoy: o.Envoy}
 	return a.runStep(func(tb testing.TB) {
 		tb.Helper()
+		r := &rig{bin: o.Bin, envoy: o.Envoy}
 		a.cluster = startControlPlane(tb, r)
 		a.CreateNamespace(tb, labeled, annotation.KeyServices)
-		r.envoy, r.bin = r.envoyPath(), tb.TempDir()
+		r.bin = tb.TempDir()
 		link := func(dir, name string) error { return os.Symlink(filepath.Join(dir, name), filepath.Join(r.bin, name)) }
 		must(tb, errors.Join(link(o.Programs, "registrar"), link(o.Programs, "portolan"), link(o.Bin, "podserver"), link(o.Bin, "cni")))
 		a.startNode(tb, r, o.Workers)

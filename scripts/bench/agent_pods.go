@@ -22,49 +22,32 @@ const (
 	httpPort, tcpPort = 8080, 5432
 	// serviceReplicas is the number of pods in each Service of a full node.
 	serviceReplicas = 10
-	// addTail is how long the measurement of an ADD continues, to include the work that the registrar defers.
-	addTail = 150 * time.Millisecond
 )
-
-// AddCost is the CPU time for one ADD, beyond that of an equally long time without one.
-type AddCost struct{ Registrar, EnvoyMain time.Duration }
-
-// AddPod adds a labeled pod.
-func (a *Agent) AddPod(_ None, cost *AddCost) error {
-	return a.runStep(func(tb testing.TB) {
-		tb.Helper()
-		begin, before := time.Now(), a.readCPUTimes(tb)
-		p := a.attachPod(tb)
-		sleep(tb, addTail)
-		after := a.readCPUTimes(tb)
-		sleep(tb, time.Since(begin))
-		extra := combineTimes(func(t []time.Duration) time.Duration { return (t[1] - t[0]) - (t[2] - t[1]) }, before, after, a.readCPUTimes(tb))
-		*cost = AddCost{Registrar: extra.registrar, EnvoyMain: extra.envoyMain}
-		a.startPod(tb, p)
-	})
-}
 
 // attachPod creates a Pod object and runs its ADD.
 func (a *Agent) attachPod(tb testing.TB) *node.Pod {
 	tb.Helper()
-	spec := a.CreatePod(tb, node.PodSpec{Namespace: labeled, Name: fmt.Sprint("pod-", len(a.pods))}, func(object *corev1.Pod) {
+	a.added++
+	spec := a.CreatePod(tb, node.PodSpec{Namespace: labeled, Name: fmt.Sprint("pod-", a.added)}, func(object *corev1.Pod) {
 		object.Spec.Containers[0].Ports = []corev1.ContainerPort{{ContainerPort: httpPort}, {ContainerPort: tcpPort}}
 	})
 	p, err := a.node.NewPod(tb.Context(), spec)
 	must(tb, err)
 	must(tb, p.Add(tb.Context()))
-	a.pods = append(a.pods, p)
 	return p
 }
 
-// startPod starts a pod's servers and marks it as Ready.
-func (a *Agent) startPod(tb testing.TB, p *node.Pod) {
+// startPod adds a Ready pod that serves both ports.
+func (a *Agent) startPod(tb testing.TB) *node.Pod {
 	tb.Helper()
+	p := a.attachPod(tb)
 	for _, port := range []int{httpPort, tcpPort} {
 		_, err := serveInNamespace(tb.Context(), p.Netns, port)
 		must(tb, err)
 	}
 	a.SetReady(tb, p)
+	a.pods = append(a.pods, p)
+	return p
 }
 
 // exposePods creates a Service with both ports, and returns when it serves a client.
@@ -86,7 +69,7 @@ func (a *Agent) Fill(_ None, _ *None) error {
 	return a.runStep(func(tb testing.TB) {
 		tb.Helper()
 		for len(a.pods) < nodePods {
-			a.startPod(tb, a.attachPod(tb))
+			a.startPod(tb)
 		}
 		groups := slices.Collect(slices.Chunk(a.pods, serviceReplicas))
 		for i, servers := range groups {

@@ -13,8 +13,7 @@ import (
 func (a *Agent) StartRequests(_ None, _ *None) error {
 	return a.runStep(func(tb testing.TB) {
 		tb.Helper()
-		client, server := a.attachPod(tb), a.attachPod(tb)
-		a.startPod(tb, server)
+		client, server := a.startPod(tb), a.startPod(tb)
 		url := "http://" + a.exposePods(tb, client, server).Address(httpPort) + "/"
 		a.path = &requestPath{client: newCaller(client.Netns, true), url: url, proxy: a.node.Envoy.Pid()}
 		_, err := measure.PinToOneCore(a.path.proxy)

@@ -34,7 +34,7 @@ type cluster struct {
 	*controlplane.ControlPlane
 
 	node *node.Node
-	// added is the number of pods that timeAdd has created.
+	// added is the number of pods with generated names.
 	added int
 }
 

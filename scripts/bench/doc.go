@@ -8,5 +8,6 @@
 // Like the demo, it re-executes itself in a sandbox (package sandbox), with real nodes (packages node and meshes), the
 // reference CNI plugins and fortio as the load generator. The state directories of host-local and the registrar are in
 // memory there. Rows about code in one process come from the Go benchmarks of the packages. Rows about Kubernetes
-// Services add a real API server (package controlplane).
+// Services add a real API server (package controlplane). Rows that compare with the latest release run each version
+// in a nested sandbox (type Agent).
 package main

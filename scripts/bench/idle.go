@@ -13,7 +13,9 @@ const (
 	// defaultWindow is a multiple of the periods of the registrar's polls and sweeps.
 	defaultWindow = time.Minute
 	// addCostRounds is the number of measured ADDs on a nearly empty node, and on a full one.
-	addCostRounds = 15
+	addCostRounds = 31
+	// maxAddGrowth limits the ratio of the two, which would be 1 without the error of the measurement.
+	maxAddGrowth = 1.2
 	// extraSockets is the number of sockets of a busy node.
 	extraSockets = 100_000
 )
@@ -35,7 +37,7 @@ func measureIdle(tb testing.TB, r *rig) []measure.Figure {
 	}
 	measureAdds := func(phase string) [][]AddCost {
 		tb.Logf("bench: idle: %s", phase)
-		return callInTurns[AddCost](tb, all, "AddPod", addCostRounds)
+		return callInTurns[AddCost](tb, all, "MeasureAdd", addCostRounds)
 	}
 	var life nodeLife
 	sleep(tb, r.window/10) // for the work that follows a start
@@ -90,7 +92,7 @@ func (l *nodeLife) compareAdds() []measure.Figure {
 		compareVersions("ADD on a nearly empty node, CPU time of Envoy's main thread", medians(l.firstAdds, envoy), "ms", 0.8),
 		compareVersions("ADD on a full node, CPU time of Envoy's main thread", medians(l.lastAdds, envoy), "ms", 0.8),
 		compareVersions("ADD on a nearly empty node, the registrar's CPU time", first, "ms", 0),
-		limitGrowth(compareVersions("ADD on a full node, the registrar's CPU time", last, "ms", 0), last[0]/first[0], maxGrowth, "on a nearly empty node"),
+		limitGrowth(compareVersions("ADD on a full node, the registrar's CPU time", last, "ms", 0), last[0]/first[0], maxAddGrowth, "on a nearly empty node"),
 	}
 }
 

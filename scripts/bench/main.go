@@ -57,7 +57,10 @@ func runInSandbox() int {
 	var r rig
 	flag.StringVar(&r.bin, "bin", "bin", "directory with the binaries that make builds")
 	flag.StringVar(&r.envoy, "envoy", "", "another Envoy, 1.40 or later (default: the one in -bin)")
-	flag.StringVar(&r.release, "release", "", "directory with the binaries of the latest release (default: no comparison with it)")
+	flag.Func("release", "`directory` with the binaries of the latest release (default: no comparison with it)", func(dir string) (err error) {
+		r.release, err = filepath.Abs(dir)
+		return err
+	})
 	flag.DurationVar(&r.window, "window", defaultWindow, "length of each measurement of the row idle; a shorter one misses periodic work")
 	selection := measure.Flags(allRows())
 	flag.Parse()
@@ -85,13 +88,11 @@ func run(ctx context.Context, out io.Writer, r *rig, s measure.Selection) error 
 	if err != nil {
 		return err
 	}
-	for _, path := range []*string{&r.bin, &r.release} {
-		if *path == "" {
-			continue
-		}
-		if *path, err = filepath.Abs(*path); err != nil {
-			return fmt.Errorf("find the binaries: %w", err)
-		}
+	if r.window < probeInterval {
+		return fmt.Errorf("-window %s: use at least %s", r.window, probeInterval)
+	}
+	if r.bin, err = filepath.Abs(r.bin); err != nil {
+		return fmt.Errorf("find the binaries: %w", err)
 	}
 	err = measure.Run(ctx, "bench", out, r, chosen)
 	return errors.Join(err, r.stopNode(ctx))

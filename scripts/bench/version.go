@@ -41,12 +41,15 @@ type pipes struct {
 func startVersions(tb testing.TB, r *rig, workers int) versions {
 	tb.Helper()
 	must(tb, r.stopNode(tb.Context()))
-	options := AgentOptions{Bin: r.bin, Envoy: r.envoy, Programs: r.bin, Workers: workers}
-	all := versions{startAgent(tb, thisVersion)}
-	must(tb, all[0].call("Start", options, &None{}))
+	start := func(name, programs string) version {
+		v := startAgent(tb, name)
+		_, err := callAgent[None](v, "Start", AgentOptions{Bin: r.bin, Envoy: r.envoyPath(), Programs: programs, Workers: workers})
+		must(tb, err)
+		return v
+	}
+	all := versions{start(thisVersion, r.bin)}
 	if r.release != "" {
-		all, options.Programs = append(all, startAgent(tb, latestRelease)), r.release
-		must(tb, all[1].call("Start", options, &None{}))
+		all = append(all, start(latestRelease, r.release))
 	}
 	return all
 }
@@ -68,12 +71,12 @@ func startAgent(tb testing.TB, name string) version {
 	return v
 }
 
-// call calls a method of the Agent.
-func (v version) call(method string, argument, reply any) error {
-	if err := v.agent.Call("Agent."+method, argument, reply); err != nil {
-		return fmt.Errorf("%s of %s: %w", method, v.name, err)
+// callAgent calls a method of a version's Agent.
+func callAgent[Reply, Argument any](v version, method string, argument Argument) (reply Reply, err error) {
+	if err := v.agent.Call("Agent."+method, argument, &reply); err != nil {
+		return reply, fmt.Errorf("run %s: %w", v.name, err)
 	}
-	return nil
+	return reply, nil
 }
 
 // callTogether calls a method of all agents at the same time, and returns the replies by version.
@@ -82,7 +85,10 @@ func callTogether[Reply, Argument any](tb testing.TB, all versions, method strin
 	replies := make([]Reply, len(all))
 	var group errgroup.Group
 	for i, v := range all {
-		group.Go(func() error { return v.call(method, argument, &replies[i]) })
+		group.Go(func() (err error) {
+			replies[i], err = callAgent[Reply](v, method, argument)
+			return err
+		})
 	}
 	must(tb, group.Wait())
 	return replies
@@ -93,9 +99,8 @@ func callInTurns[Reply any](tb testing.TB, all versions, method string, rounds i
 	tb.Helper()
 	var variants []measure.Variant[Reply]
 	for _, v := range all {
-		variants = append(variants, measure.Variant[Reply]{Name: "take a turn", Measure: func(context.Context) (reply Reply, err error) {
-			err = v.call(method, None{}, &reply)
-			return reply, err
+		variants = append(variants, measure.Variant[Reply]{Name: method, Measure: func(context.Context) (Reply, error) {
+			return callAgent[Reply](v, method, None{})
 		}})
 	}
 	replies, err := measure.Interleave(tb.Context(), rounds, variants...)
