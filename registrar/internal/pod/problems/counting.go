@@ -7,8 +7,8 @@ import (
 
 // CheckCounting reports the pods whose calls outside the mesh are not counted.
 func (t *Tracker) CheckCounting(pods []Pod, findProblem func(model.AttachmentKey) error) {
-	for _, p := range pods {
-		if !p.isAttached() || p.Workload == nil || isSuperseded(p, pods) {
+	for p := range omitSuperseded(pods) {
+		if !p.isAttached() || p.Workload == nil {
 			continue
 		}
 		var found []model.Problem

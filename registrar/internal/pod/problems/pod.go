@@ -1,8 +1,9 @@
 package problems
 
 import (
+	"iter"
 	"net/netip"
-	"slices"
+	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -40,7 +41,19 @@ func (p Pod) isAttached() bool { return !p.Attaching && !p.Leaving }
 // isEnding reports whether the pod is known to be terminating or finished.
 func (p Pod) isEnding() bool { return p.Workload != nil && p.Workload.Ending != model.Living }
 
-// isSuperseded reports whether the pod of p has a newer attachment, as happens when a sandbox is recreated.
-func isSuperseded(p Pod, all []Pod) bool {
-	return slices.ContainsFunc(all, func(other Pod) bool { return !other.Leaving && other.UID == p.UID && other.Since.After(p.Since) })
+// omitSuperseded yields the attachments whose pod has no newer one. It has a newer one after its sandbox was recreated.
+func omitSuperseded(pods []Pod) iter.Seq[*Pod] {
+	newest := make(map[string]time.Time, len(pods))
+	for i := range pods {
+		if p := &pods[i]; !p.Leaving && p.Since.After(newest[p.UID]) {
+			newest[p.UID] = p.Since
+		}
+	}
+	return func(yield func(*Pod) bool) {
+		for i := range pods {
+			if p := &pods[i]; !newest[p.UID].After(p.Since) && !yield(p) {
+				return
+			}
+		}
+	}
 }

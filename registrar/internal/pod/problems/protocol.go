@@ -64,8 +64,8 @@ func (t *Tracker) checkProtocols(ctx context.Context, snapshot Snapshot, checker
 // attachments.
 func selectCurrent(pods []Pod) []model.Pod {
 	var out []model.Pod
-	for _, p := range pods {
-		if p.isAttached() && p.Workload != nil && !isSuperseded(p, pods) {
+	for p := range omitSuperseded(pods) {
+		if p.isAttached() && p.Workload != nil {
 			out = append(out, p.Pod)
 		}
 	}

@@ -11,8 +11,8 @@ import (
 
 // reviewPorts reports the problems of settings that only a pod's Services and listening ports reveal.
 func (t *Tracker) reviewPorts(pods []Pod, targets Targets, now time.Time) {
-	for _, p := range pods {
-		if p.Workload != nil && p.isAttached() && !isSuperseded(p, pods) {
+	for p := range omitSuperseded(pods) {
+		if p.Workload != nil && p.isAttached() {
 			t.Report(*p.Workload, categorySettings, p.reviewPorts(targets, now)...)
 		}
 	}

@@ -55,8 +55,8 @@ func (t *Tracker) WatchTargets(ctx context.Context, snapshot Snapshot, targets T
 // checkTargets is one pass of WatchTargets. before is the result of the previous pass.
 func (t *Tracker) checkTargets(pods []Pod, targets Targets, before map[model.AttachmentKey]closedTargets, now time.Time) map[model.AttachmentKey]closedTargets {
 	after := map[model.AttachmentKey]closedTargets{}
-	for _, p := range pods {
-		if p.Workload == nil || isSuperseded(p, pods) {
+	for p := range omitSuperseded(pods) {
+		if p.Workload == nil {
 			continue
 		}
 		c := before[p.Key]
