@@ -36,7 +36,12 @@ func KeyOf(m interface {
 func (k AttachmentKey) String() string { return k.ContainerID + "-" + k.IfName }
 
 // Compare orders keys by their string form.
-func (k AttachmentKey) Compare(o AttachmentKey) int { return strings.Compare(k.String(), o.String()) }
+func (k AttachmentKey) Compare(o AttachmentKey) int {
+	if len(k.ContainerID) == len(o.ContainerID) && k.ContainerID != o.ContainerID {
+		return strings.Compare(k.ContainerID, o.ContainerID) // the usual case needs no allocation
+	}
+	return strings.Compare(k.String(), o.String())
+}
 
 // ServiceKey names a service.
 type ServiceKey struct {

@@ -27,6 +27,19 @@ func TestOwn(t *testing.T) {
 	}
 }
 
+// Keys sort like their strings, also if one container ID is a prefix of another.
+func TestKeyOrder(t *testing.T) {
+	t.Parallel()
+	keys := []AttachmentKey{{"a", "eth0"}, {"a", "net1"}, {"b", "eth0"}, {"a+", "eth0"}, {"a-", "a"}, {"ab", "eth0"}, {"", ""}}
+	for _, a := range keys {
+		for _, b := range keys {
+			if got, want := a.Compare(b), strings.Compare(a.String(), b.String()); got != want {
+				t.Errorf("%s compared with %s is %d, want %d", a, b, got, want)
+			}
+		}
+	}
+}
+
 func parseAddresses(text string) []netip.Addr {
 	var out []netip.Addr
 	for a := range strings.FieldsSeq(text) {
