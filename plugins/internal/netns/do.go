@@ -5,8 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"runtime"
+	"sync"
 
 	"github.com/containernetworking/plugins/pkg/ns"
+	nshandle "github.com/vishvananda/netns"
 )
 
 // ErrGone reports that nothing is at the path of a network namespace. It is an
@@ -24,7 +27,32 @@ func Do(path string, fn func() error) error {
 		return fmt.Errorf("enter network namespace %s: %w", path, err)
 	}
 	defer func() { _ = namespace.Close() }()
-	return namespace.Do(func(ns.NetNS) error { return fn() })
+	var thread sync.WaitGroup
+	thread.Go(func() { err = runInside(namespace, fn) })
+	thread.Wait()
+	return err
+}
+
+// runInside moves the calling goroutine's thread into the namespace and back. If it cannot return, the thread stays
+// locked, and so ends with the goroutine. ns.NetNS.Do works alike, but checks and opens the current namespace twice,
+// which costs more than opening a socket.
+func runInside(namespace ns.NetNS, fn func() error) error {
+	runtime.LockOSThread()
+	home, err := nshandle.GetFromPath("/proc/thread-self/ns/net")
+	if err != nil {
+		runtime.UnlockOSThread()
+		return fmt.Errorf("open the current network namespace: %w", err)
+	}
+	defer func() {
+		if nshandle.Set(home) == nil {
+			runtime.UnlockOSThread()
+		}
+		_ = home.Close()
+	}()
+	if err := namespace.Set(); err != nil {
+		return fmt.Errorf("enter network namespace %s: %w", namespace.Path(), err)
+	}
+	return fn()
 }
 
 // Open runs open inside the namespace at path and returns the socket that it opened, which stays in that namespace.
