@@ -7,6 +7,7 @@ import (
 	"os"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
@@ -103,6 +104,42 @@ func TestRealNamespace(t *testing.T) {
 	if err := w.Watch(keyOf("a"), readiness.Spec{Netns: pod.Path}, func(readiness.State) {}); err == nil {
 		t.Error("a namespace that is gone was watched")
 	}
+}
+
+// In a real namespace, the next poll of a settled pod reports a closed port, and the loss of Envoy's listeners.
+func TestRealSettledPod(t *testing.T) {
+	t.Parallel()
+	pod := netnstest.New(t)
+	netnstest.Connect(t, "eth0", netnstest.End{In: pod, Addrs: []string{"10.77.0.2/24", "fd00:77::2/64"}},
+		netnstest.End{In: netnstest.New(t), Addrs: []string{"10.77.0.1/24", "fd00:77::1/64"}})
+	application := listenIn(t, pod, "[::]:80")
+	var envoy []net.Listener
+	for _, addr := range serviceListeners {
+		envoy = append(envoy, listenIn(t, pod, addr))
+	}
+	synctest.Test(t, func(t *testing.T) {
+		w, _ := startWatcher(t, newFakeTables(), realTables)
+		r := newRecorder()
+		if err := w.Watch(keyOf("a"), newUnnamedSpec(pod.Path, func() []uint16 { return []uint16{80} }), r.record); err != nil {
+			t.Fatal(err)
+		}
+		closeWhenSettled := func(listeners ...net.Listener) readiness.State {
+			pass(time.Minute + time.Second) // not just before a full poll
+			for _, l := range listeners {
+				if err := l.Close(); err != nil {
+					t.Fatal(err)
+				}
+			}
+			pass(slowInterval)
+			return r.last(t)
+		}
+		if s := closeWhenSettled(application); len(s.Closed) != 2 || len(s.ServiceListeners) != len(envoy) {
+			t.Errorf("after the application's exit, reported %+v", s)
+		}
+		if s := closeWhenSettled(envoy...); s.ServiceListeners != nil {
+			t.Errorf("after Envoy's exit, reported %+v", s)
+		}
+	})
 }
 
 // BenchmarkPoll200 polls 200 real pods once. It measures lookups in either IP family, as for idle pods; loopback ports,
