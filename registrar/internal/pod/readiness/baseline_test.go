@@ -209,7 +209,9 @@ func TestSettledPodNewTargetAndError(t *testing.T) {
 func TestSettledPodStopsFlapping(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		p := settlePod(t, newLabeledSpec(80), withServices("[::]:80"))
+		spec := newLabeledSpec(80)
+		spec.Since = time.Now() // so that Kick keeps the slow interval
+		p := settlePod(t, spec, withServices("[::]:80"))
 		for range 60 {
 			p.tables.set("a", withServices("[::]:80")...)
 			pass(time.Second)

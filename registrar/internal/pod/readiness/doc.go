@@ -1,7 +1,7 @@
 // Package readiness watches which ports of the local pods are listening, including the mesh's own listeners. It polls
 // each pod's kernel listen table, frequently after an ADD or a change and less often later. One goroutine polls all
 // pods, and uses at most a quarter of a core. Most polls of a pod without recent changes are short: they look up its
-// application's ports and only one of the mesh's listeners. Any difference leads to a full poll at once.
+// application's ports and only one of the mesh's listeners. Any difference immediately causes a full poll.
 //
 // A port that closes is reported immediately. So is a port that opens, unless it is flapping. A flapping port must
 // first stay open for a time that grows with each loss.
