@@ -52,7 +52,7 @@ func (s *Source) listProtected() (names []string) {
 		}
 	}
 	for _, p := range s.known {
-		if annotation.HasRule(p.workload.Annotations, false) && annotation.OptIn(p.workload.Annotations) != annotation.Out {
+		if hasOwnRule(p) {
 			names = append(names, p.workload.Ref())
 			if annotation.HasRule(annotation.MergeStrictLabel(nil, p.labels), false) {
 				names = append(names, p.workload.Namespace) // the plugin sees no labels, and would trust the annotations
@@ -61,4 +61,8 @@ func (s *Source) listProtected() (names []string) {
 	}
 	slices.Sort(names)
 	return slices.Compact(names)
+}
+
+func hasOwnRule(p pod) bool {
+	return annotation.HasRule(p.workload.Annotations, false) && annotation.OptIn(p.workload.Annotations) != annotation.Out
 }
