@@ -1,6 +1,7 @@
 package publisher
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/wiretest"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/xdstest"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/batch"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -40,6 +42,35 @@ func TestAccessProblemWithOlderEnvoy(t *testing.T) {
 		if problem := f.AccessProblem(pod.Key).String(); strings.Contains(problem, "older release") != want {
 			t.Errorf("%s: AccessProblem = %q", rule, problem)
 		}
+	}
+}
+
+// Adding and removing a pod does not handle the filters of other pods. The test is not parallel, because it counts the
+// process's allocations.
+func TestFiltersOnFullNode(t *testing.T) {
+	countAllocations := func(pods int) float64 {
+		f := startFixture(t)
+		ads, _ := f.connectEnvoy(t, nil)
+		for i := range pods {
+			pod := servingPod(fmt.Sprintf("%064d", i))
+			f.AddPod(pod)
+			lp, err := f.lookupPod(pod.Key)
+			must(t, err)
+			must(t, ads.Subscribe(resourcev3.ExtensionConfigType, lp.filters[0].Name))
+			waitFor(t, ads, resourcev3.ExtensionConfigType, "the filter", hasResource(lp.filters[0].Name))
+		}
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		pod := servingPod("new")
+		lp, rp := localPod{pod: pod}, f.pods.resourcePod(pod)
+		return testing.AllocsPerRun(20, func() {
+			b := batch.New(f.pods.log)
+			f.pods.putAccessFilters(b, &lp, rp)
+			f.pods.renewAccessFilters(b, cache.Demand{Dropped: lp.filters})
+		})
+	}
+	if few, many := countAllocations(5), countAllocations(110); many-few >= 110-5 {
+		t.Errorf("%.0f allocations with 5 pods, and %.0f with 110", few, many)
 	}
 }
 

@@ -61,7 +61,7 @@ func (t *podTable) putAccessFilters(b *batch.Batch, lp *localPod, rp resource.Po
 			b.Evict = append(b.Evict, key)
 		}
 	}
-	for _, name := range t.cache.Demanded(cache.Extension) {
+	for _, name := range t.cache.FindDemanded(cache.Extension, resource.FormatAccessPrefix(rp.ID)) {
 		if id, _ := resource.ParseAccessFilter(name); id == rp.ID && !lp.hasFilter(name) {
 			names = append(names, name)
 		}
@@ -111,11 +111,8 @@ func (t *podTable) renewAccessFilters(b *batch.Batch, d cache.Demand) {
 // findFilterOwner returns the pod to which an access filter belongs.
 func (t *podTable) findFilterOwner(key cache.Key) (localPod, bool) {
 	if id, ok := resource.ParseAccessFilter(key.Name); ok && key.Kind == cache.Extension {
-		for k, lp := range t.byKey {
-			if k.String() == id {
-				return lp, true
-			}
-		}
+		lp, ok := t.byKey[t.byID[id]]
+		return lp, ok
 	}
 	return localPod{}, false
 }

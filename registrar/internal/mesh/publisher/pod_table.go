@@ -32,9 +32,10 @@ type podTable struct {
 	flatNamespaces      []string
 	vipRanges           []netip.Prefix
 
-	// byKey holds the pods with resources in the cache, and byNetns holds their keys by model.Pod.Netns.
-	byKey   map[model.AttachmentKey]localPod
-	byNetns map[string]model.AttachmentKey
+	// byKey holds the pods with resources in the cache. byNetns and byID hold their keys by model.Pod.Netns and by
+	// resource.Pod.ID.
+	byKey         map[model.AttachmentKey]localPod
+	byNetns, byID map[string]model.AttachmentKey
 	// rules decides which of their access rules and dry runs Envoy gets.
 	rules *rulebudget.Budget
 	// serviceClusters are the clusters that all listeners for Services share; nil until a pod needs them.
@@ -66,7 +67,7 @@ func newPodTable(cfg Config, exports *exportTable) *podTable {
 	return &podTable{
 		cache: cfg.Cache, log: cfg.Log, exports: exports, exported: cfg.ExportedPods,
 		domain: cfg.Domain, trustDomain: cfg.TrustDomain, flatNamespaces: cfg.FlatNamespaces, vipRanges: cfg.VIPRanges,
-		byKey: map[model.AttachmentKey]localPod{}, byNetns: map[string]model.AttachmentKey{},
+		byKey: map[model.AttachmentKey]localPod{}, byNetns: map[string]model.AttachmentKey{}, byID: map[string]model.AttachmentKey{},
 		rules: cmp.Or(cfg.RuleBudget, rulebudget.New(model.SharesWarn)),
 	}
 }
@@ -100,7 +101,7 @@ func (t *podTable) add(pod model.Pod) *batch.Batch {
 	t.setAccessFilters(b, &lp, rp)
 	t.byKey[pod.Key] = lp
 	delete(t.byNetns, old.pod.Netns)
-	t.byNetns[pod.Netns] = pod.Key
+	t.byNetns[pod.Netns], t.byID[rp.ID] = pod.Key, pod.Key
 	return b
 }
 
@@ -109,6 +110,7 @@ func (t *podTable) remove(key model.AttachmentKey) {
 	lp := t.byKey[key]
 	delete(t.byKey, key)
 	delete(t.byNetns, lp.pod.Netns)
+	delete(t.byID, key.String())
 	b := batch.New(t.log)
 	b.Delete(lp.listeners...)
 	b.Delete(lp.clusters...)

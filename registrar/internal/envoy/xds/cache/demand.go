@@ -3,6 +3,7 @@ package cache
 import (
 	"maps"
 	"slices"
+	"strings"
 )
 
 // Demand lists the resource names that streams have subscribed to or unsubscribed from since the last call to
@@ -94,12 +95,15 @@ func (c *Cache) TakeDemand() Demand {
 }
 
 // Demanded returns the names of a kind that streams subscribe to, held or not, sorted.
-func (c *Cache) Demanded(kind Kind) []string {
+func (c *Cache) Demanded(kind Kind) []string { return c.FindDemanded(kind, "") }
+
+// FindDemanded is like Demanded for the names with a prefix.
+func (c *Cache) FindDemanded(kind Kind, prefix string) []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var names []string
 	for name, e := range c.store.entries[kind] {
-		if e.named > 0 {
+		if strings.HasPrefix(name, prefix) && e.named > 0 {
 			names = append(names, name)
 		}
 	}

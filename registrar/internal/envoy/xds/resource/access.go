@@ -82,6 +82,9 @@ func ParseAccessFilter(name string) (podID string, ok bool) {
 	return s.pod, ok
 }
 
+// FormatAccessPrefix returns the start of the names of a pod's access filters.
+func FormatAccessPrefix(podID string) string { return "access|" + podID + "|" }
+
 // accessScope describes the calls that one access filter decides. The filter's name identifies it.
 type accessScope struct {
 	pod string
@@ -132,7 +135,7 @@ func (s accessScope) filterName() string {
 	if s.isTarget {
 		number += targetSuffix
 	}
-	return strings.Join([]string{"access", s.pod, number, s.clients, class}, "|")
+	return FormatAccessPrefix(s.pod) + strings.Join([]string{number, s.clients, class}, "|")
 }
 
 // parseAccessScope is the reverse of filterName. It accepts no other spelling.
