@@ -64,7 +64,7 @@ func (m *Manager) Run(ctx context.Context) error {
 	var late <-chan time.Time // nil while no pod waits
 	// The watchers run concurrently, because a sweep can block on Envoy.
 	var wg sync.WaitGroup
-	wg.Go(func() { m.problems.WatchListeners(ctx, m.table.snapshotPods, m.cfg.Mesh, m.cfg.Now) })
+	wg.Go(func() { m.problems.WatchListeners(ctx, m.table.snapshotNotListening, m.cfg.Mesh, m.cfg.Now) })
 	if m.cfg.Workloads != nil {
 		wg.Go(func() { m.problems.WatchOwners(ctx, m.table.snapshotPods, m.cfg.Mesh) })
 	}

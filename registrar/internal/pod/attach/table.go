@@ -43,13 +43,17 @@ func (t *table) listPods() []model.Pod {
 func (t *table) filterPods(is func(*attachment) bool) []model.Pod {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	out := make([]model.Pod, 0, len(t.pods))
+	var selected []*attachment
 	for _, a := range t.pods {
 		if a.phase != leaving && is(a) {
-			out = append(out, a.pod)
+			selected = append(selected, a)
 		}
 	}
-	slices.SortFunc(out, func(a, b model.Pod) int { return a.Key.Compare(b.Key) })
+	slices.SortFunc(selected, func(a, b *attachment) int { return a.pod.Key.Compare(b.pod.Key) })
+	out := make([]model.Pod, len(selected))
+	for i, a := range selected {
+		out[i] = a.pod
+	}
 	return out
 }
 
@@ -74,6 +78,25 @@ func (t *table) snapshotPods() []problems.Pod {
 	out := make([]problems.Pod, 0, len(t.pods))
 	for _, a := range t.pods {
 		out = append(out, a.takeSnapshot())
+	}
+	return out
+}
+
+// snapshotNotListening is like snapshotPods, but returns only the attachments of the pods that have a closed port. It is
+// called after every change of a pod.
+func (t *table) snapshotNotListening() (out []problems.Pod) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	uids := map[string]bool{}
+	for _, a := range t.pods {
+		if a.workload != nil && len(a.pod.Ports) > 0 && a.takeSnapshot().HasClosedPorts() {
+			uids[a.workload.ObjectUID] = true
+		}
+	}
+	for _, a := range t.pods {
+		if a.workload != nil && uids[a.workload.ObjectUID] {
+			out = append(out, a.takeSnapshot())
+		}
 	}
 	return out
 }

@@ -87,7 +87,8 @@ func (t *Tracker) WakeListenerCheck() {
 	}
 }
 
-// WatchListeners reports advertised ports of Ready pods that are not listening, until ctx is canceled.
+// WatchListeners reports advertised ports of Ready pods that are not listening, until ctx is canceled. snapshot may leave
+// out a pod if none of its attachments has closed ports.
 func (t *Tracker) WatchListeners(ctx context.Context, snapshot Snapshot, endpoints Endpoints, now func() time.Time) {
 	check := listenerCheck{tracker: t, endpoints: endpoints, ports: map[string]map[uint16]notListeningPort{}}
 	next := time.NewTimer(listenerCheckInterval)
@@ -175,6 +176,9 @@ func findNotListening(pods []Pod) map[string]notListeningPod {
 	maps.DeleteFunc(out, func(_ string, p notListeningPod) bool { return len(p.closed) == 0 })
 	return out
 }
+
+// HasClosedPorts reports whether a port would be HEALTHY if it were listening.
+func (p Pod) HasClosedPorts() bool { return len(p.listClosedPorts()) > 0 }
 
 // listClosedPorts returns the ports that would be HEALTHY if they were listening, in ascending order.
 func (p Pod) listClosedPorts() []uint16 {
