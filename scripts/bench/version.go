@@ -22,7 +22,7 @@ const (
 )
 
 // version is a cluster whose node runs one version of the mesh. A sandbox has room for one node, so each version is a
-// child process that serves an Agent in a sandbox of its own.
+// child process that serves an Agent in its own sandbox.
 type version struct {
 	name  string
 	agent *rpc.Client

@@ -27,8 +27,8 @@ func ResidentMemory(pid int) (int64, error) {
 	return int64(stat.ResidentMemory()), nil
 }
 
-// AnonymousMemory returns the resident memory of a process that no file backs, in bytes. For a process without a cgroup
-// of its own, this is closest to ChargedMemory, which also has kernel memory and the files that the process read first.
+// AnonymousMemory returns the resident memory of a process that no file backs, in bytes. For a process that shares its
+// cgroup, this is closest to ChargedMemory, which also has kernel memory and the files that the process read first.
 func AnonymousMemory(pid int) (int64, error) {
 	proc, err := procfs.NewProc(pid)
 	if err != nil {
