@@ -9,12 +9,17 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/portolan-mesh/portolan/plugins/internal/netns"
 )
 
-// dialing is the state TCP_SYN_SENT, as a bit.
-const dialing = 1 << 2
+const (
+	// dialing is the state TCP_SYN_SENT, as a bit.
+	dialing = 1 << 2
+	// firstTimeout is longer than the second after which the kernel first retransmits a SYN.
+	firstTimeout = 1500 * time.Millisecond
+)
 
 // DialMonitor finds outgoing connections whose SYN gets no response. It is not safe for concurrent use. It keeps the
 // namespace alive, so Close it when the pod is deleted.
@@ -24,24 +29,24 @@ type DialMonitor struct {
 	// Selects selects the connections by their remote port and their socket mark.
 	Selects func(port uint16, mark uint32) bool
 
-	// netstat stays open, because entering the namespace costs several times as much as reading it.
-	netstat *os.File
-	// timeouts is the namespace's count of retransmission timeouts at the last search.
-	timeouts uint64
+	snmp, netstat counterFile
+	// attempts is the namespace's count of dials and retransmissions at the last call, and timeouts its count of
+	// retransmission timeouts at the last search.
+	attempts, timeouts uint64
+	// settles is the time by which the last attempt has had its first timeout, if any. It is zero once a call has passed it.
+	settles time.Time
 }
 
 // ListStalled returns the peer of each connection that is retransmitting its SYN. A search takes milliseconds, so it
 // returns nothing unless the namespace has had a retransmission timeout since the last call.
 func (m *DialMonitor) ListStalled() ([]netip.AddrPort, error) {
-	netstat, err := m.readNetstat()
+	hasTimedOut, err := m.checkTimeouts(time.Now())
 	if err != nil {
 		return nil, fmt.Errorf("read the TCP counters in %s: %w", m.Path, err)
 	}
-	timeouts, ok := parseTimeouts(netstat)
-	if ok && timeouts == m.timeouts {
+	if !hasTimedOut {
 		return nil, nil
 	}
-	m.timeouts = timeouts
 	d, err := openDiag(m.Path)
 	if err != nil {
 		return nil, err
@@ -57,32 +62,71 @@ func (m *DialMonitor) ListStalled() ([]netip.AddrPort, error) {
 	return peers, err
 }
 
-// Close releases the namespace.
-func (m *DialMonitor) Close() {
-	_ = m.netstat.Close() // accepts nil
-	m.netstat = nil
+// checkTimeouts reports whether the namespace may have had a retransmission timeout since the last call. It reads that counter
+// only after a dial or a retransmission, because its file costs three times as much as theirs.
+//
+// The retransmissions alone would miss a SYN that still waits for its neighbor's link address.
+func (m *DialMonitor) checkTimeouts(now time.Time) (bool, error) {
+	snmp, err := m.snmp.read(m.Path, "snmp")
+	if err != nil {
+		return false, err
+	}
+	dials, hasDials := parseCounter(snmp, "Tcp: ", "ActiveOpens")
+	retransmissions, hasRetransmissions := parseCounter(snmp, "Tcp: ", "RetransSegs")
+	if !hasDials || !hasRetransmissions || dials+retransmissions != m.attempts {
+		m.attempts, m.settles = dials+retransmissions, now.Add(firstTimeout)
+	}
+	if m.settles.IsZero() {
+		return false, nil
+	}
+	netstat, err := m.netstat.read(m.Path, "netstat")
+	if err != nil {
+		return false, err
+	}
+	if now.After(m.settles) {
+		m.settles = time.Time{}
+	}
+	timeouts, ok := parseCounter(netstat, "TcpExt: ", "TCPTimeouts")
+	hasChanged := !ok || timeouts != m.timeouts
+	m.timeouts = timeouts
+	return hasChanged, nil
 }
 
-func (m *DialMonitor) readNetstat() (_ string, err error) {
-	if m.netstat == nil {
-		if m.netstat, err = netns.Open(m.Path, func() (*os.File, error) { return os.Open("/proc/thread-self/net/netstat") }); err != nil {
+// Close releases the namespace.
+func (m *DialMonitor) Close() {
+	m.snmp.close()
+	m.netstat.close()
+}
+
+// counterFile is a file in a namespace's /proc/net. It stays open, because entering the namespace costs several times as much
+// as reading it.
+type counterFile struct{ file *os.File }
+
+func (c *counterFile) read(path, name string) (_ string, err error) {
+	if c.file == nil {
+		if c.file, err = netns.Open(path, func() (*os.File, error) { return os.Open("/proc/thread-self/net/" + name) }); err != nil {
 			return "", err
 		}
 	}
 	var start [8192]byte // about three times the size of the TCP counters
-	n, err := m.netstat.ReadAt(start[:], 0)
+	n, err := c.file.ReadAt(start[:], 0)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return "", err
 	}
 	return string(start[:n]), nil
 }
 
-// parseTimeouts returns TCPTimeouts from netstat, which starts with a line of names and a line of values.
-// TCPSynRetrans would miss a SYN that still waits for its neighbor's link address.
-func parseTimeouts(netstat string) (n uint64, ok bool) {
-	names, rest, _ := strings.Cut(netstat, "\n")
-	line, _, _ := strings.Cut(rest, "\n")
-	i, values := slices.Index(strings.Fields(names), "TCPTimeouts"), strings.Fields(line)
+func (c *counterFile) close() {
+	_ = c.file.Close() // accepts nil
+	c.file = nil
+}
+
+// parseCounter returns a counter from a line of names and the following line of values, which both start with prefix.
+func parseCounter(text, prefix, name string) (n uint64, ok bool) {
+	_, group, _ := strings.Cut(text, prefix)
+	names, rest, _ := strings.Cut(group, "\n")
+	line, _, _ := strings.Cut(strings.TrimPrefix(rest, prefix), "\n")
+	i, values := slices.Index(strings.Fields(names), name), strings.Fields(line)
 	if i < 0 || i >= len(values) {
 		return 0, false
 	}

@@ -3,9 +3,11 @@ package connection
 import (
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -20,25 +22,9 @@ func TestListStalled(t *testing.T) {
 	netnstest.Connect(t, "eth0", netnstest.End{In: pod, Addrs: []string{"10.9.0.9/24"}},
 		netnstest.End{In: peer, Addrs: []string{"10.9.0.1/24", "10.9.0.2/24", "10.9.0.3/24"}})
 	peer.Exec(t, "nft", "table inet outage { chain in { type filter hook input priority 0; policy drop; }; }")
-	dial := func(host byte, port, mark int) {
-		pod.Do(t, func() error {
-			fd, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
-			if err != nil {
-				return err
-			}
-			t.Cleanup(func() { _ = unix.Close(fd) })
-			if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_MARK, mark); err != nil {
-				return err
-			}
-			if err := unix.Connect(fd, &unix.SockaddrInet4{Addr: [4]byte{10, 9, 0, host}, Port: port}); !errors.Is(err, unix.EINPROGRESS) {
-				return fmt.Errorf("connect returns %w", err)
-			}
-			return nil
-		})
-	}
-	dial(1, 80, 0)
-	dial(2, 81, 7)
-	dial(3, 80, 7)
+	startDial(t, pod, 1, 80, 0)
+	startDial(t, pod, 2, 81, 7)
+	startDial(t, pod, 3, 80, 7)
 	m := DialMonitor{Path: pod.Path, Selects: func(port uint16, mark uint32) bool { return port == 80 && mark == 7 }}
 	defer m.Close()
 	wait.Until(t, "a stalled connection", func() bool {
@@ -50,24 +36,98 @@ func TestListStalled(t *testing.T) {
 	})
 }
 
-func TestParseTimeouts(t *testing.T) {
+// The expensive counter is read only from a dial until after its first timeout. Accepted connections and traffic cause no reads.
+func TestDialMonitorReadsTimeoutsOnlyAfterDials(t *testing.T) {
 	t.Parallel()
-	if n, ok := parseTimeouts("TcpExt: A TCPTimeouts B\nTcpExt: 1 2 3\nIpExt: C\nIpExt: 4\n"); n != 2 || !ok {
+	pod, peer := netnstest.New(t), netnstest.New(t)
+	netnstest.Connect(t, "eth0", netnstest.End{In: pod, Addrs: []string{"10.9.0.9/24"}}, netnstest.End{In: peer, Addrs: []string{"10.9.0.1/24"}})
+	pod.Listen(t, net.ListenConfig{}, "tcp4", ":80")
+	dialFrom := func(from *netnstest.Namespace) {
+		from.Do(t, func() error {
+			c, err := net.Dial("tcp", "10.9.0.9:80")
+			if err == nil {
+				t.Cleanup(func() { _ = c.Close() })
+			}
+			return err
+		})
+	}
+	m, now := DialMonitor{Path: pod.Path}, time.Now()
+	defer m.Close()
+	wantReads := func(want ...bool) {
+		t.Helper()
+		for i := range want {
+			m.netstat.close() // a read opens it again
+			now = now.Add(time.Second)
+			if _, err := m.checkTimeouts(now); err != nil || (m.netstat.file != nil) != want[i] {
+				t.Errorf("call %d: %v; want a read: %t", i, err, want[i])
+			}
+		}
+	}
+	dialFrom(peer)
+	wantReads(false)
+	dialFrom(pod)
+	wantReads(true, true, true, false)
+}
+
+// A SYN that waits for its neighbor's link address is never retransmitted, but is found after an idle period too.
+func TestListStalledWithoutNeighbor(t *testing.T) {
+	t.Parallel()
+	pod, peer := netnstest.New(t), netnstest.New(t)
+	netnstest.Connect(t, "eth0", netnstest.End{In: pod, Addrs: []string{"10.9.0.9/24"}}, netnstest.End{In: peer, Addrs: []string{"10.9.0.1/24"}})
+	pod.Exec(t, "sysctl", "-w", "net.ipv4.neigh.eth0.mcast_solicit=1000")
+	m := DialMonitor{Path: pod.Path, Selects: func(uint16, uint32) bool { return true }}
+	defer m.Close()
+	if stalled, err := m.ListStalled(); len(stalled) > 0 || err != nil {
+		t.Fatalf("got %v, %v", stalled, err)
+	}
+	startDial(t, pod, 2, 80, 0)
+	wait.Until(t, "a stalled connection", func() bool {
+		stalled, err := m.ListStalled()
+		return err == nil && len(stalled) == 1
+	})
+}
+
+// startDial sends a SYN to a host of 10.9.0.0/24.
+func startDial(t *testing.T, pod *netnstest.Namespace, host byte, port, mark int) {
+	t.Helper()
+	pod.Do(t, func() error {
+		fd, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
+		if err != nil {
+			return err
+		}
+		t.Cleanup(func() { _ = unix.Close(fd) })
+		if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_MARK, mark); err != nil {
+			return err
+		}
+		if err := unix.Connect(fd, &unix.SockaddrInet4{Addr: [4]byte{10, 9, 0, host}, Port: port}); !errors.Is(err, unix.EINPROGRESS) {
+			return fmt.Errorf("connect returns %w", err)
+		}
+		return nil
+	})
+}
+
+func TestParseCounter(t *testing.T) {
+	t.Parallel()
+	if n, ok := parseCounter("Ip: B\nIp: 4\nTcp: A B C\nTcp: -1 2 3\nUdp: B\nUdp: 5\n", "Tcp: ", "B"); n != 2 || !ok {
 		t.Errorf("got %d, %v; want 2", n, ok)
 	}
-	netstat, err := os.ReadFile("/proc/thread-self/net/netstat")
-	if _, ok := parseTimeouts(string(netstat)); !ok {
-		t.Errorf("this kernel's counter was not found in %s (%v)", netstat, err)
+	for _, c := range []struct{ file, prefix, name string }{
+		{"netstat", "TcpExt: ", "TCPTimeouts"}, {"snmp", "Tcp: ", "ActiveOpens"}, {"snmp", "Tcp: ", "RetransSegs"},
+	} {
+		text, err := os.ReadFile("/proc/thread-self/net/" + c.file)
+		if _, ok := parseCounter(string(text), c.prefix, c.name); !ok {
+			t.Errorf("this kernel's %s was not found in %s (%v)", c.name, text, err)
+		}
 	}
 }
 
-func FuzzParseTimeouts(f *testing.F) {
-	for _, seed := range []string{"", "TCPTimeouts", "A TCPTimeouts\n1", "TCPTimeouts\n-1", "TCPTimeouts\n7"} {
+func FuzzParseCounter(f *testing.F) {
+	for _, seed := range []string{"", "Tcp: B", "Tcp: A B\nTcp: 1", "Tcp: B\nTcp: -1", "Tcp: B\nTcp: 7"} {
 		f.Add(seed)
 	}
-	f.Fuzz(func(t *testing.T, netstat string) {
-		if n, ok := parseTimeouts(netstat); ok && !strings.Contains(netstat, fmt.Sprint(n)) {
-			t.Errorf("found %d in %q", n, netstat)
+	f.Fuzz(func(t *testing.T, text string) {
+		if n, ok := parseCounter(text, "Tcp: ", "B"); ok && !strings.Contains(text, fmt.Sprint(n)) {
+			t.Errorf("found %d in %q", n, text)
 		}
 	})
 }

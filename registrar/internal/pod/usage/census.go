@@ -22,7 +22,7 @@ type podSockets struct {
 	unread int
 }
 
-// takeCensus returns the connections of each pod. It takes milliseconds for each pod that has any.
+// takeCensus returns the connections of each pod. It takes milliseconds for each pod that has new ones.
 func (c *Config) takeCensus() []podSockets { return c.takeCensusOf(c.ListPods()) }
 
 func (c *Config) takeCensusOf(pods []model.Pod) []podSockets {
