@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"syscall"
 	"time"
 
@@ -262,9 +261,6 @@ func resetConnections(path string, find func(diag) ([]socket, error)) (peers []n
 // maxDatagram is the size of the kernel's largest datagram in a dump.
 const maxDatagram = 32 << 10
 
-// datagrams holds read buffers, because clearing one costs as much as a lookup.
-var datagrams = sync.Pool{New: func() any { return new([maxDatagram]byte) }}
-
 // sendRequest returns the bodies of the responses. Rejected: vishvananda/netlink, which allocates 64 KiB for each response.
 func (d diag) sendRequest(kind, flags uint16, body []byte) (responses [][]byte, err error) {
 	request := make([]byte, unix.SizeofNlMsghdr, unix.SizeofNlMsghdr+len(body))
@@ -274,8 +270,7 @@ func (d diag) sendRequest(kind, flags uint16, body []byte) (responses [][]byte, 
 	if err := unix.Sendto(d.fd, append(request, body...), 0, nil); err != nil {
 		return nil, err
 	}
-	datagram := datagrams.Get().(*[maxDatagram]byte)
-	defer datagrams.Put(datagram)
+	var datagram [maxDatagram]byte
 	for {
 		size, err := unix.Read(d.fd, datagram[:])
 		if err != nil {
