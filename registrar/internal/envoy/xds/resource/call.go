@@ -54,14 +54,17 @@ const (
 const calledPort = `%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"` + ownMetadata + ":" + calledKey + `"},` +
 	`{"command":"DYNAMIC_METADATA","param":"` + ownMetadata + ":" + routedKey + `"}]})%`
 
-// fromService returns the tag's format string for calls made by a local pod's service.
-func fromService(service model.ServiceKey) string {
-	return atSource + "|" + escapeFormat(service.String()) + "|" + calledPort
+// connectedPort equals calledPort for connections, which have no routes. It has no JSON, which Envoy parses for each tag of each pod.
+const connectedPort = "%CLUSTER_METADATA(" + ownMetadata + ":" + calledKey + ")%"
+
+// fromService returns the tag's format string for calls made by a local pod's service. called is calledPort or connectedPort.
+func fromService(service model.ServiceKey, called string) string {
+	return atSource + "|" + escapeFormat(service.String()) + "|" + called
 }
 
 // fromServiceToEndpoint is like fromService, for clusters that may have plaintext endpoints, or fail over.
-func fromServiceToEndpoint(service model.ServiceKey) string {
-	return fromService(service) + "%METADATA(UPSTREAM_HOST:" + ownMetadata + ":" + tagSuffixKey + ")%"
+func fromServiceToEndpoint(service model.ServiceKey, called string) string {
+	return fromService(service, called) + "%METADATA(UPSTREAM_HOST:" + ownMetadata + ":" + tagSuffixKey + ")%"
 }
 
 // fromServiceToAddress returns the tag's format string for calls to a pod's address, without the port, which the

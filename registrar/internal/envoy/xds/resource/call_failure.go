@@ -19,8 +19,8 @@ const (
 	// reasonAtSource also has a reason if the client gave up while Envoy was still connecting. Otherwise dropped
 	// packets would look like an application that hangs. Without the header the expression fails, and the log omits
 	// the field.
-	reasonAtSource = "%CEL(!has(response.code) && !has(upstream.local_address) ? (" + hasInvalidHeaders + " ? '" + outcome.ReasonInvalidRequest +
-		"' : '" + outcome.ReasonUnreachedPod + "') : response.headers['" + ReasonHeader + "']):" + maxReason + "%"
+	reasonAtSource = "%CEL(has(response.code) || has(upstream.local_address) ? " + reasonValue + " : " +
+		hasInvalidHeaders + " ? '" + outcome.ReasonInvalidRequest + "' : '" + outcome.ReasonUnreachedPod + "'):" + maxReason + "%"
 )
 
 // minSilence is how long a client must wait on a connection without a request to be reported. A check for an open port
@@ -77,8 +77,9 @@ func reportNoRequest(service model.ServiceKey, c caller) []*accesslogv3.AccessLo
 // reportUnrouted counts and logs the connections that the filter selects. They have no cluster, so the registrar finds
 // their destination by the dialed address.
 func reportUnrouted(service model.ServiceKey, c caller, filter *accesslogv3.AccessLogFilter, reason string) []*accesslogv3.AccessLog {
-	counter := statsLogger(RefusedSeries.buildScope(fromService(service)), &statsv3.Config{Counters: []*statsv3.Config_Counter{
-		buildCounter("refused_connections", buildCallTags(fromService(service), buildTag("dialled", dialedAddress), buildTag("reason", reason))),
+	call := fromService(service, connectedPort)
+	counter := statsLogger(RefusedSeries.buildScope(call), &statsv3.Config{Counters: []*statsv3.Config_Counter{
+		buildCounter("refused_connections", buildCallTags(call, buildTag("dialled", dialedAddress), buildTag("reason", reason))),
 	}})
 	counter.Filter = filter
 	return []*accesslogv3.AccessLog{counter, callLog(c, unlessLogOff(filter), map[string]string{"dialled": dialedAddress, "reason": reason})}

@@ -201,7 +201,7 @@ func requestsFrom(call string, c caller) []*accesslogv3.AccessLog {
 	failed, refused := failedRequests(call, reasonAtSource), refusedRequests(call)
 	// 403 is for an upgrade that is not listed, and 404 for a request that matches no rule. A fault can have any error status.
 	failed.Filter = ifAny(failed.GetFilter(), ifStatusIs(403), ifAll(ifStatusIs(404), ifRouted()), ifAll(errorResponse(), ifExpression(isInjected)))
-	refused.Filter = ifAll(errorResponse(), ifExpression(isRefused+" && !"+isUnrouted))
+	refused.Filter = ifAll(errorResponse(), ifExpression(isRefused))
 	logs := []*accesslogv3.AccessLog{restrictLog(requestStatistics(call), unlessUnrouted()), failed, refused, countUnrouted(call), requestLog(c)}
 	if c.podID != "" {
 		logs = append(logs, countRules(call), countForwarded(call), countSentByPod(c.pod), recordRequests(c.podID))

@@ -82,7 +82,7 @@ func CleartextHTTP(c CleartextIngress) (*listenerv3.Listener, error) {
 		hcm := onDemandManager("ingress_http", CleartextRoutesName(callers.Peer))
 		hcm.HttpFilters = append([]*hcmv3.HttpFilter{buildHoldFilter()}, hcm.GetHttpFilters()...)
 		hcm.EarlyHeaderMutationExtensions = replaceOwnHeaders(setHeader(destinationHeader, dialedAddress)) // only for that filter
-		hcm.AccessLog = requestsFrom(fromService(c.sourceService()), caller{identity: c.Identity})
+		hcm.AccessLog = requestsFrom(fromService(c.sourceService(), calledPort), caller{identity: c.Identity})
 		l.FilterChains = append(l.FilterChains, &listenerv3.FilterChain{
 			Name:             callers.Peer,
 			FilterChainMatch: &listenerv3.FilterChainMatch{SourcePrefixRanges: convertPrefixes(callers.Prefixes)},
@@ -121,7 +121,7 @@ func CleartextTCP(c CleartextIngress, cluster string) (*listenerv3.Listener, err
 	l.StatPrefix = "ingress_tcp"
 	l.PerConnectionBufferLimitBytes = wrapUint32(tcpBufferLimit)
 	proxy := onDemandProxy("ingress_tcp", cluster)
-	logConnectionsFrom(fromService(c.sourceService()), caller{identity: c.Identity}, proxy)
+	logConnectionsFrom(fromService(c.sourceService(), calledPort), caller{identity: c.Identity}, proxy)
 	l.FilterChains = []*listenerv3.FilterChain{{
 		Name:             "tcp",
 		FilterChainMatch: &listenerv3.FilterChainMatch{SourcePrefixRanges: convertPrefixes(prefixes)},

@@ -63,7 +63,7 @@ func OutboundHTTP(p Pod) (*listenerv3.Listener, error) {
 	}
 	hcm := buildOutboundManager(routes, model.HTTPDestination)
 	hcm.HttpFilters = append([]*hcmv3.HttpFilter{subsetFilter()}, hcm.GetHttpFilters()...)
-	hcm.AccessLog = requestsFrom(fromService(p.Service), p.asCaller())
+	hcm.AccessLog = requestsFrom(fromService(p.Service, calledPort), p.asCaller())
 	l := buildHTTPListener(p, OutboundHTTPListener(p.ID), OutboundHTTPPort, identityFilter(p.Identity), networkFilter(hcmName, packAny(hcm)))
 	l.AccessLog = append(reportNotHTTP(p.Service, p.asCaller()), reportNoRequest(p.Service, p.asCaller())...)
 	return describeChains(l, p, p.Service), nil
@@ -131,7 +131,7 @@ func OutboundTCP(p Pod) (*listenerv3.Listener, error) {
 		return nil, err
 	}
 	proxy := onDemandProxy(outboundTCPStats, noCluster)
-	logConnectionsFrom(fromService(p.Service), p.asCaller(), proxy)
+	logConnectionsFrom(fromService(p.Service, connectedPort), p.asCaller(), proxy)
 	l := buildTCPListener(p, OutboundTCPListener(p.ID), OutboundTCPPort,
 		identityFilter(p.Identity), clusterFilter(dialedAddress), networkFilter(tcpProxyName, packAny(proxy)))
 	l.FilterChains[0].FilterChainMatch = &listenerv3.FilterChainMatch{PrefixRanges: convertPrefixes(p.VIPRanges)}

@@ -66,7 +66,8 @@ func countForwarded(call string) *accesslogv3.AccessLog {
 
 // ifRouted selects the requests to a port with routes.
 func ifRouted() *accesslogv3.AccessLogFilter {
-	return ifMetadata(ownMetadata, routedKey, buildRegexMatcher(presentRegex))
+	// Every portURL has a slash, and Envoy would compile a regular expression for each chain.
+	return ifMetadata(ownMetadata, routedKey, &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Contains{Contains: "/"}})
 }
 
 // buildRoutedMarker returns the filter that marks the requests to a port with routes, so that countRules can skip all other
@@ -149,6 +150,10 @@ func buildConditionTag(format string, condition *predicate) *statsv3.Config_Tag 
 
 func tagContains(text string) *predicate {
 	return valueMatches(tagInput(), &xdsmatcherv3.StringMatcher{MatchPattern: &xdsmatcherv3.StringMatcher_Contains{Contains: text}})
+}
+
+func tagStartsWith(text string) *predicate {
+	return valueMatches(tagInput(), &xdsmatcherv3.StringMatcher{MatchPattern: &xdsmatcherv3.StringMatcher_Prefix{Prefix: text}})
 }
 
 func tagInput() *xdscorev3.TypedExtensionConfig {

@@ -57,7 +57,7 @@ Listener/out-http|c1-eth0:
         $call: source|default/client|%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%
         $source: spiffe://td.test/ns/default/sa/client
     metadata: {filter_metadata: {portolan: {local: out|c1-eth0|default/client|}}}
-  $call: source|default/client|%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%
+  $call: source|default/client|%CLUSTER_METADATA(portolan:called)%
   $source: spiffe://td.test/ns/default/sa/client
 ---
 Listener/out-tcp|c1-eth0:
@@ -86,6 +86,6 @@ Listener/out-tcp|c1-eth0:
           format_string: {text_format_source: {inline_string: '%DOWNSTREAM_LOCAL_ADDRESS%'}}
     - $ref: parts/proxies/out_tcp
       typed_config:
-        $call: source|default/client|%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%
+        $call: source|default/client|%CLUSTER_METADATA(portolan:called)%
         $source: spiffe://td.test/ns/default/sa/client
     metadata: {filter_metadata: {portolan: {local: out|c1-eth0|default/client|}}}

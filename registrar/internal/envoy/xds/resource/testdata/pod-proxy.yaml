@@ -58,7 +58,7 @@ Listener/out-http|c1-eth0:
         $call: source|default/front|%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%
         $source: spiffe://td.test/ns/default/sa/front
     metadata: {filter_metadata: {portolan: {local: out|c1-eth0|default/front|}}}
-  $call: source|default/front|%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%
+  $call: source|default/front|%CLUSTER_METADATA(portolan:called)%
   $source: spiffe://td.test/ns/default/sa/front
 ---
 Listener/out-tcp|c1-eth0:
@@ -87,6 +87,6 @@ Listener/out-tcp|c1-eth0:
           format_string: {text_format_source: {inline_string: '%DOWNSTREAM_LOCAL_ADDRESS%'}}
     - $ref: parts/proxies/out_tcp
       typed_config:
-        $call: source|default/front|%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%
+        $call: source|default/front|%CLUSTER_METADATA(portolan:called)%
         $source: spiffe://td.test/ns/default/sa/front
     metadata: {filter_metadata: {portolan: {local: out|c1-eth0|default/front|}}}

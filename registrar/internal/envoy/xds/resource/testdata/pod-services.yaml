@@ -286,7 +286,7 @@ Listener/services-http|c1-eth0:
           format_string: {text_format_source: {inline_string: service|tcp|%DOWNSTREAM_LOCAL_ADDRESS%}}
     - $ref: parts/proxies/out_tcp
       typed_config:
-        $call: source|default/payments|%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%%METADATA(UPSTREAM_HOST:portolan:tag)%
+        $call: source|default/payments|%CLUSTER_METADATA(portolan:called)%%METADATA(UPSTREAM_HOST:portolan:tag)%
     metadata: {filter_metadata: {portolan: {local: out|c1-eth0|default/payments|}}}
     name: tcp
   listener_filters:
@@ -307,7 +307,7 @@ Listener/services-http|c1-eth0:
   max_connections_to_accept_per_socket_event: 4
   tcp_keepalive: {keepalive_probes: 3, keepalive_time: 30, keepalive_interval: 5}
   $namespace: default
-  $call: source|default/payments|%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%
+  $call: source|default/payments|%CLUSTER_METADATA(portolan:called)%
   $source: spiffe://td.test/ns/default/sa/payments
 ---
 Listener/services-tcp|c1-eth0:
@@ -342,7 +342,7 @@ Listener/services-tcp|c1-eth0:
           format_string: {text_format_source: {inline_string: service|tcp|%DOWNSTREAM_LOCAL_ADDRESS%}}
     - $ref: parts/proxies/out_tcp
       typed_config:
-        $call: source|default/payments|%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%%METADATA(UPSTREAM_HOST:portolan:tag)%
+        $call: source|default/payments|%CLUSTER_METADATA(portolan:called)%%METADATA(UPSTREAM_HOST:portolan:tag)%
     filter_chain_match: null
   per_connection_buffer_limit_bytes: 131072
   listener_filters:

@@ -247,7 +247,7 @@ Listener/out-http|c1-eth0:
         $source: spiffe://td.test/ns/shop/sa/payments
     metadata: {filter_metadata: {portolan: {local: out|c1-eth0|shop/payments|}}}
   $namespace: shop
-  $call: source|shop/payments|%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%
+  $call: source|shop/payments|%CLUSTER_METADATA(portolan:called)%
   $source: spiffe://td.test/ns/shop/sa/payments
 ---
 Listener/out-tcp|c1-eth0:
@@ -277,7 +277,7 @@ Listener/out-tcp|c1-eth0:
     - $ref: parts/proxies/out_tcp
       typed_config:
         $namespace: shop
-        $call: source|shop/payments|%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%
+        $call: source|shop/payments|%CLUSTER_METADATA(portolan:called)%
         $source: spiffe://td.test/ns/shop/sa/payments
     metadata: {filter_metadata: {portolan: {local: out|c1-eth0|shop/payments|}}}
 ---

@@ -127,7 +127,7 @@ Listener/out-http|c1-eth0:
     typed_config: {$ref: parts/loggers/out_http_listener/stdout/silent client}
   max_connections_to_accept_per_socket_event: 4
   $namespace: default
-  $call: source|default/payments|%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%
+  $call: source|default/payments|%CLUSTER_METADATA(portolan:called)%
   $source: spiffe://td.test/ns/default/sa/payments
 ---
 Listener/out-tcp|c1-eth0:

@@ -166,7 +166,7 @@ Listener/out-http|c1-eth0:
         $call: source|default/db|%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%
         $source: spiffe://td.test/ns/default/sa/db
     metadata: {filter_metadata: {portolan: {local: out|c1-eth0|default/db|}}}
-  $call: source|default/db|%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%
+  $call: source|default/db|%CLUSTER_METADATA(portolan:called)%
   $source: spiffe://td.test/ns/default/sa/db
 ---
 Listener/out-tcp|c1-eth0:
@@ -195,7 +195,7 @@ Listener/out-tcp|c1-eth0:
           format_string: {text_format_source: {inline_string: '%DOWNSTREAM_LOCAL_ADDRESS%'}}
     - $ref: parts/proxies/out_tcp
       typed_config:
-        $call: source|default/db|%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%
+        $call: source|default/db|%CLUSTER_METADATA(portolan:called)%
         $source: spiffe://td.test/ns/default/sa/db
     metadata: {filter_metadata: {portolan: {local: out|c1-eth0|default/db|}}}
 ---

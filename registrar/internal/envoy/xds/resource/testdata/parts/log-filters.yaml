@@ -243,7 +243,7 @@ out_http/failed_requests:
         filters:
         - {status_code_filter: {comparison: {value: {default_value: 404, runtime_key: portolan.status}}}}
         - metadata_filter:
-            matcher: {filter: portolan, path: [{key: routed}], value: {string_match: {safe_regex: {regex: .+}}}}
+            matcher: {filter: portolan, path: [{key: routed}], value: {string_match: {contains: /}}}
             match_if_key_not_found: false
     - and_filter:
         filters:
@@ -258,7 +258,7 @@ out_http/failed_requests:
             name: envoy.access_loggers.extension_filters.cel
             typed_config:
               '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
-              expression: ('x-portolan-reason' in response.headers && response.headers['x-portolan-reason'] == 'injected fault')
+              expression: response.headers['x-portolan-reason'] == 'injected fault'
 ---
 out_http/refused_requests:
   and_filter:
@@ -274,26 +274,19 @@ out_http/refused_requests:
         name: envoy.access_loggers.extension_filters.cel
         typed_config:
           '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
-          expression: '(''x-portolan-reason'' in response.headers && !(response.headers[''x-portolan-reason''] in [''route timeout'', ''injected fault''])) && !(!has(xds.cluster_name) && (''x-portolan-reason'' in response.headers ? response.headers[''x-portolan-reason''].startsWith(''protocol:'') : !has(request.method) && has(response.code_details) && response.code_details.startsWith(''http2.'')))'
+          expression: '!(response.headers[''x-portolan-reason''] in [''route timeout'', ''injected fault''] || !has(xds.cluster_name) && response.headers[''x-portolan-reason''].startsWith(''protocol:''))'
 ---
 out_http/refused_unrouted_requests:
-  and_filter:
+  or_filter:
     filters:
     - or_filter:
         filters:
-        - or_filter:
+        - status_code_filter: {comparison: {op: GE, value: {default_value: 400, runtime_key: portolan.status}}}
+        - and_filter:
             filters:
-            - status_code_filter: {comparison: {op: GE, value: {default_value: 400, runtime_key: portolan.status}}}
-            - and_filter:
-                filters:
-                - {header_filter: {header: {name: content-type, string_match: {prefix: application/grpc}}}}
-                - {grpc_status_filter: {statuses: [OK], exclude: true}}
-        - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
-    - extension_filter:
-        name: envoy.access_loggers.extension_filters.cel
-        typed_config:
-          '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
-          expression: '(!has(xds.cluster_name) && (''x-portolan-reason'' in response.headers ? response.headers[''x-portolan-reason''].startsWith(''protocol:'') : !has(request.method) && has(response.code_details) && response.code_details.startsWith(''http2.'')))'
+            - {header_filter: {header: {name: content-type, string_match: {prefix: application/grpc}}}}
+            - {grpc_status_filter: {statuses: [OK], exclude: true}}
+    - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
 ---
 out_http/stdout:
   or_filter:
@@ -346,7 +339,7 @@ out_http/stdout:
 ---
 out_http/route_requests:
   metadata_filter:
-    matcher: {filter: portolan, path: [{key: routed}], value: {string_match: {safe_regex: {regex: .+}}}}
+    matcher: {filter: portolan, path: [{key: routed}], value: {string_match: {contains: /}}}
     match_if_key_not_found: false
 ---
 out_http/sent_by_pod:

@@ -447,7 +447,7 @@ out_http/failed_requests:
       - {name: grpc_status, value_format: '%GRPC_STATUS_NUMBER%'}
       - {name: flags, value_format: '%RESPONSE_FLAGS%'}
       - name: reason
-        value_format: '%CEL(!has(response.code) && !has(upstream.local_address) ? (!has(request.method) && has(response.code_details) && response.code_details.startsWith(''http2.'') ? ''protocol: invalid request'' : ''pod not reached'') : response.headers[''x-portolan-reason'']):50%'
+        value_format: '%CEL(has(response.code) || has(upstream.local_address) ? response.headers[''x-portolan-reason''] : !has(request.method) && has(response.code_details) && response.code_details.startsWith(''http2.'') ? ''protocol: invalid request'' : ''pod not reached''):50%'
     value_fixed: "1"
 ---
 out_http/refused_requests:
@@ -469,6 +469,40 @@ out_http/refused_unrouted_requests:
   - stat:
       name: refused_unrouted_requests
       tags:
+      - name: condition
+        value_format: |-
+          %UPSTREAM_CLUSTER%
+          %RESP(x-portolan-reason)%
+          %REQ(:METHOD)%
+          %RESPONSE_CODE_DETAILS%
+        rules:
+          matcher_list:
+            matchers:
+            - predicate:
+                or_matcher:
+                  predicate:
+                  - single_predicate:
+                      input:
+                        name: tag
+                        typed_config: {'@type': type.googleapis.com/envoy.extensions.matching.common_inputs.stats.v3.StatTagValueInput}
+                      value_match: {prefix: "\nprotocol:"}
+                  - single_predicate:
+                      input:
+                        name: tag
+                        typed_config: {'@type': type.googleapis.com/envoy.extensions.matching.common_inputs.stats.v3.StatTagValueInput}
+                      value_match: {prefix: "\n\n\nhttp2."}
+              on_match:
+                action:
+                  name: transform
+                  typed_config:
+                    '@type': type.googleapis.com/envoy.extensions.matching.actions.transform_stat.v3.TransformStat
+                    drop_tag: {}
+          on_no_match:
+            action:
+              name: transform
+              typed_config:
+                '@type': type.googleapis.com/envoy.extensions.matching.actions.transform_stat.v3.TransformStat
+                drop_stat: {}
       - {name: call, value_format: $call}
       - {name: code, value_format: '%RESPONSE_CODE%'}
       - {name: grpc_status, value_format: '%GRPC_STATUS_NUMBER%'}
@@ -491,7 +525,7 @@ out_http/stdout:
       grpc_status: '%GRPC_STATUS%'
       method: '%REQ(:METHOD):32%'
       path: '%PATH(NQ:PATH):512%'
-      reason: '%CEL(!has(response.code) && !has(upstream.local_address) ? (!has(request.method) && has(response.code_details) && response.code_details.startsWith(''http2.'') ? ''protocol: invalid request'' : ''pod not reached'') : response.headers[''x-portolan-reason'']):50%'
+      reason: '%CEL(has(response.code) || has(upstream.local_address) ? response.headers[''x-portolan-reason''] : !has(request.method) && has(response.code_details) && response.code_details.startsWith(''http2.'') ? ''protocol: invalid request'' : ''pod not reached''):50%'
       source: $source
       time: '%START_TIME%'
       tls_failure: '%UPSTREAM_TRANSPORT_FAILURE_REASON%'

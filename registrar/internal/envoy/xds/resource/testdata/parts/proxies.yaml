@@ -250,7 +250,7 @@ out_tcp:
     max_connect_attempts: 10
     access_log_options: {flush_access_log_on_connected: true}
     $namespace: default
-    $call: source|default/payments|%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%
+    $call: source|default/payments|%CLUSTER_METADATA(portolan:called)%
     $source: spiffe://td.test/ns/default/sa/payments
 ---
 in_tcp:
