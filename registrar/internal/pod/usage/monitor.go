@@ -145,8 +145,11 @@ func (m *Monitor) checkHeap(ctx context.Context) time.Duration {
 func (m *Monitor) UpdateLimit(key model.AttachmentKey) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if m.limits == nil {
+		return
+	}
 	p, gone := m.cfg.FindPod(key)
-	if gone != nil || m.limits == nil {
+	if gone != nil {
 		return
 	}
 	if id, limit := key.String(), m.chooseLimitLocked(p); limit != m.limits[id] {
