@@ -117,8 +117,8 @@ func (n *namespace) begin(table string, want any) (v verification, isKnown bool)
 func (n *namespace) finish(table string, v verification, isIntact bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.pollLocked()
-	if isIntact && v.revision == n.revision && v.revision == n.settled {
+	n.pollLocked() // a digest would miss a change during the verification that is undone later
+	if isIntact && v.revision == n.settled {
 		n.verified[table] = v
 	}
 }
