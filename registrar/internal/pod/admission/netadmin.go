@@ -45,7 +45,11 @@ func (r Rules) attachesForRule(w model.Workload) bool {
 // DecideRunning is like DecideServices for an attached pod. A pod that already uses the mesh keeps doing so despite
 // needsOwnOptIn. Otherwise an upgrade would turn its calls into plaintext, which access rules refuse.
 func (r Rules) DecideRunning(given model.Pod, w model.Workload) (Verdict, []model.Problem) {
-	if given.Services.State != model.ServicesOn || !needsOwnOptIn(w) {
+	if given.Services.State != model.ServicesOn {
+		return r.DecideServices(w)
+	}
+	r.ProbeServices = nil // the pod stays whatever the result, and the repair of its capture reports a failure
+	if !needsOwnOptIn(w) {
 		return r.DecideServices(w)
 	}
 	why := describeNetAdmin(w, annotation.KeyServices)

@@ -164,9 +164,11 @@ func (l *latePods) refreshStarts() {
 		if !ok {
 			return
 		}
+		rules := l.admitter.rules
+		rules.ProbeServices = nil // it costs system calls, and never makes a pod stay out
 		for _, w := range workloads {
 			listed[identifyWorkload(w)] = true
-			if verdict, _ := l.admitter.rules.DecideServices(w); verdict == admission.StayOut {
+			if verdict, _ := rules.DecideServices(w); verdict == admission.StayOut {
 				l.recordStayOut(w)
 			}
 		}

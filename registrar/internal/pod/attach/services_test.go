@@ -244,3 +244,15 @@ func TestRecordWithoutPortsIsNotRewritten(t *testing.T) {
 		}
 	})
 }
+
+// The probe checks the files of all BPF programs, which is too much to repeat for each pod in each sweep.
+func TestSweepProbesNoJoinedPod(t *testing.T) {
+	runOnNode(t, func(n *servicesNode) {
+		n.add(newServicesWorkload(nil, true))
+		n.m.admitter.rules.ProbeServices = func() error {
+			n.t.Error("the sweep probed the kernel")
+			return nil
+		}
+		n.m.Sweep(n.t.Context())
+	})
+}
