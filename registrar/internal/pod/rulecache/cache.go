@@ -113,7 +113,7 @@ func (n *namespace) begin(table string, want any) (v verification, isKnown bool)
 }
 
 // finish remembers a successful verification, unless the namespace has changed during this sweep. The kernel announces some
-// changes before it completes them, so a verification that follows at once can still see the previous state.
+// changes before it completes them, so an immediate verification can still see the previous state.
 func (n *namespace) finish(table string, v verification, isIntact bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
