@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -151,7 +152,9 @@ func TestLargeSets(t *testing.T) {
 	for port := range maxDigestSize / 16 {
 		elements = append(elements, fmt.Sprint("198.18.0.1 . ", port+1))
 	}
-	f.run("nft add element inet portolan tcp_ports4 { " + strings.Join(elements, ",") + " }")
+	for part := range slices.Chunk(elements, 2048) { // the length of an argument is limited
+		f.run("nft add element inet portolan tcp_ports4 { " + strings.Join(part, ",") + " }")
+	}
 	f.expectChange("the start")
 	f.run("nft flush set inet portolan alive")
 	f.expectChange("a transaction")

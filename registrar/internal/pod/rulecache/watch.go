@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxDigestSize limits the bytes of rules and elements that a watch keeps reading. It is about twice what a pod usually has.
-const maxDigestSize = 64 << 10
+// maxDigestSize limits the bytes of rules and elements that a watch keeps reading. A pod with all tables has half as many.
+const maxDigestSize = 128 << 10
 
 var errReplaced = errors.New("the path leads to another network namespace")
 
