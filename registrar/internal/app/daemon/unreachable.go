@@ -4,7 +4,6 @@ import (
 	"context"
 	"net/netip"
 	"sync/atomic"
-	"time"
 
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/plugins/capture"
@@ -25,10 +24,7 @@ func (d *daemon) refuseUnreachable(ctx context.Context) {
 			return v.Pod, ok && v.Service == nil
 		},
 		NewNetwork: func(netns string) unreachable.Network {
-			return &callerNetwork{
-				DialMonitor: connection.DialMonitor{Path: netns, Selects: isPodCall},
-				activity:    unreachable.Activity{Path: netns}, table: d.capture.Destinations,
-			}
+			return &callerNetwork{connection.DialMonitor{Path: netns, Selects: isPodCall}, d.capture.Destinations}
 		},
 	})
 }
@@ -56,22 +52,7 @@ func (r *currentRefusals) list() []unreachable.Refusal {
 // callerNetwork implements unreachable.Network.
 type callerNetwork struct {
 	connection.DialMonitor
-	activity unreachable.Activity
-	table    *destinations.Table
-}
-
-// ListStalled implements unreachable.Network.
-func (n *callerNetwork) ListStalled() ([]netip.AddrPort, error) {
-	if !n.activity.IsActive(time.Now()) {
-		return nil, nil
-	}
-	return n.DialMonitor.ListStalled()
-}
-
-// Close implements unreachable.Network.
-func (n *callerNetwork) Close() {
-	n.activity.Close()
-	n.DialMonitor.Close()
+	table *destinations.Table
 }
 
 // Probe implements unreachable.Network.
