@@ -48,6 +48,8 @@ func (m *Manager) detachPod(ctx context.Context, key model.AttachmentKey, why st
 	shared := m.table.sharesNetns(key)
 	m.table.mu.Unlock()
 
+	// The namespace keeps the pod's IP, which the next pod may get. Closing a socket after the rules' removal would block.
+	m.cfg.RuleCache.Release(pod.Netns)
 	m.endpoints.withdraw(ctx, pod)
 	idle := !pod.HasRecord()
 	if how == afterDrain && !idle {

@@ -139,7 +139,7 @@ func (m *Manager) Sweep(ctx context.Context) {
 // listNamespaces returns the paths of the network namespaces whose rules a sweep repairs.
 func (m *Manager) listNamespaces() []string {
 	paths := []string{rulecache.Node}
-	for _, p := range m.table.listPods() {
+	for _, p := range m.table.listRunningPods() {
 		paths = append(paths, p.Netns)
 	}
 	return paths

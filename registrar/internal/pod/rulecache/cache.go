@@ -43,6 +43,13 @@ func (c *Cache) StartSweep(paths []string) {
 	}
 }
 
+// Release stops keeping the namespace at path alive, unless the next sweep lists it again.
+func (c *Cache) Release(path string) {
+	if n := c.listNamespaces()[path]; n != nil {
+		n.close()
+	}
+}
+
 func (c *Cache) listNamespaces() map[string]*namespace {
 	if c == nil {
 		return nil

@@ -223,6 +223,11 @@ func TestOmittedNamespaceIsReleased(t *testing.T) {
 	countSockets := func() int { return strings.Count(f.in.Exec(t, "cat", "/proc/net/netlink"), "\n") }
 	before := countSockets()
 	f.expectChange("the start")
+	f.cache.Release(f.in.Path)
+	if got := countSockets(); got > before {
+		t.Errorf("%d sockets are left after Release", got-before)
+	}
+	f.expectChange("a failed DEL")
 	f.cache.StartSweep(nil)
 	if got := countSockets(); got > before || len(f.cache.namespaces) > 0 {
 		t.Errorf("%d sockets and %d namespaces are left", got-before, len(f.cache.namespaces))
