@@ -5,6 +5,7 @@ package rulecache
 
 import (
 	"reflect"
+	"slices"
 	"sync"
 )
 
@@ -16,6 +17,8 @@ const Node = "/proc/thread-self/ns/net"
 type Cache struct {
 	mu         sync.Mutex
 	namespaces map[string]*namespace // by path; each map is immutable
+	// released holds the paths that were released since the last sweep.
+	released []string
 }
 
 // StartSweep sets the paths of the namespaces to remember. The Cache keeps these namespaces alive, until a later call omits them.
@@ -24,18 +27,10 @@ func (c *Cache) StartSweep(paths []string) {
 	if c == nil {
 		return
 	}
-	previous, next := c.listNamespaces(), make(map[string]*namespace, len(paths))
-	for _, path := range paths {
-		if next[path] = previous[path]; next[path] == nil {
-			next[path] = &namespace{path: path, verified: map[string]verification{}}
-		}
-	}
-	c.mu.Lock()
-	c.namespaces = next
-	c.mu.Unlock()
+	previous, next := c.replaceNamespaces(paths)
 	for path, n := range previous {
 		if next[path] == nil {
-			n.close()
+			n.release()
 		}
 	}
 	for _, n := range next {
@@ -43,10 +38,34 @@ func (c *Cache) StartSweep(paths []string) {
 	}
 }
 
-// Release stops keeping the namespace at path alive, unless the next sweep lists it again.
+func (c *Cache) replaceNamespaces(paths []string) (previous, next map[string]*namespace) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	previous, next = c.namespaces, make(map[string]*namespace, len(paths))
+	for _, path := range paths {
+		if slices.Contains(c.released, path) {
+			continue
+		}
+		if next[path] = previous[path]; next[path] == nil {
+			next[path] = &namespace{path: path, verified: map[string]verification{}}
+		}
+	}
+	c.namespaces, c.released = next, nil
+	return previous, next
+}
+
+// Release stops keeping the namespace at path alive. The next sweep ignores the path too, because its list may be older than
+// this call.
 func (c *Cache) Release(path string) {
-	if n := c.listNamespaces()[path]; n != nil {
-		n.close()
+	if c == nil {
+		return
+	}
+	c.mu.Lock()
+	n := c.namespaces[path]
+	c.released = append(c.released, path)
+	c.mu.Unlock()
+	if n != nil {
+		n.release()
 	}
 }
 
@@ -90,6 +109,8 @@ type namespace struct {
 
 	mu    sync.Mutex
 	watch *watch // nil after an error, until the next sweep
+	// isReleased keeps a sweep that has already started from opening a watch.
+	isReleased bool
 	// revision grows whenever the namespace may have changed. settled is its value at the start of the sweep.
 	revision, settled uint64
 	verified          map[string]verification // by table
@@ -98,6 +119,9 @@ type namespace struct {
 func (n *namespace) startSweep() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	if n.isReleased {
+		return
+	}
 	n.settled = n.revision
 	if n.watch != nil {
 		n.watch.startSweep()
@@ -142,9 +166,10 @@ func (n *namespace) pollLocked() {
 	n.revision++
 }
 
-func (n *namespace) close() {
+func (n *namespace) release() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	n.isReleased = true
 	n.closeLocked()
 }
 

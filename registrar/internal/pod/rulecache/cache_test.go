@@ -227,6 +227,10 @@ func TestOmittedNamespaceIsReleased(t *testing.T) {
 	if got := countSockets(); got > before {
 		t.Errorf("%d sockets are left after Release", got-before)
 	}
+	f.expect("a DEL that began after the sweep had listed the pod", true)
+	if got := countSockets(); got > before {
+		t.Errorf("the sweep opened %d sockets in a released namespace", got-before)
+	}
 	f.expectChange("a failed DEL")
 	f.cache.StartSweep(nil)
 	if got := countSockets(); got > before || len(f.cache.namespaces) > 0 {
