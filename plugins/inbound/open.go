@@ -74,7 +74,7 @@ func (f Filter) ListOpenWith(list connection.Lister, path string) ([]Client, err
 }
 
 // omitMeshHops drops the connections that the sockets alone show to be Envoy's own, or to have both ends in the pod. That
-// usually leaves none, and saves reading conntrack. Enforcement does not rely on it, because a source port can be shared.
+// saves their lookups in conntrack. Enforcement does not rely on it, because a source port can be shared.
 func omitMeshHops(all []connection.Open) []connection.Open {
 	marks := capture.ListEnvoyMarks()
 	ends, local, redirected := map[tuple]bool{}, map[netip.AddrPort]bool{}, map[netip.AddrPort]bool{}
