@@ -186,6 +186,9 @@ func replaceTable(c *nftables.Conn, cfg Config, alive bool) error {
 // canReuse reports whether the sets and chains of the table are those of want, so that only rules and elements have
 // to be replaced. If mayGrow is true, want can have additional sets and chains.
 func canReuse(c *nftables.Conn, table *nftables.Table, want ruleset, mayGrow bool) (bool, error) {
+	if isDormant(c, table) {
+		return false, nil
+	}
 	sets, err := c.GetSets(table)
 	if err != nil {
 		return false, fmt.Errorf("list sets: %w", err)

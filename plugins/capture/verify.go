@@ -90,6 +90,9 @@ func verifyChains(c *nftables.Conn, table *nftables.Table, want ruleset) error {
 	if err != nil {
 		return err
 	}
+	if len(chains) > 0 && isDormant(c, table) {
+		return &MissingError{Kind: "table", Name: "inet " + table.Name}
+	}
 	for _, spec := range want.chains {
 		got, ok := chains[spec.name]
 		if !ok || !spec.matches(got) {
@@ -103,6 +106,12 @@ func verifyChains(c *nftables.Conn, table *nftables.Table, want ruleset) error {
 		}
 	}
 	return nil
+}
+
+// isDormant reports whether another process has turned the table off. The mesh sets no flags.
+func isDormant(c *nftables.Conn, table *nftables.Table) bool {
+	got, err := c.ListTableOfFamily(table.Name, table.Family)
+	return err == nil && got.Flags != 0
 }
 
 // verifyPorts compares the elements of a set with spec. Unless exact is true, additional open ports are allowed.

@@ -87,6 +87,8 @@ func TestIdlePodIsRepairedInOneSweep(t *testing.T) {
 		{"nft flush table inet portolan_inbound", []string{inbound.PodTable}},
 		{"nft flush table inet portolan_marker", []string{capture.MarkerTable}},
 		{"nft flush table inet portolan", []string{capture.Table}},
+		{"nft 'add table inet portolan_marker { flags dormant; }'", []string{capture.MarkerTable}},
+		{"nft 'add table inet portolan { flags dormant; }'", []string{capture.Table}},
 		{"nft add element inet portolan tcp_ports4 { 198.18.0.10 . 80 }", []string{capture.Table}},
 		{"nft add element inet portolan tcp_ports6 { fd70:6f72:746f::10 . 80 }", []string{capture.Table}},
 		{"ip route del 198.18.0.0/15", []string{capture.Table}},
