@@ -12,7 +12,8 @@ const unusedTimeout = time.Minute
 
 // Cache makes repeated listings of a network namespace cheap. It remembers only which connections exist, and asks the
 // kernel for their state at every call, so its results are never outdated. A call takes milliseconds only if the namespace
-// has a connection that no earlier call has seen, or hundreds of connections.
+// has a connection or an IPv6 listener that no earlier call has seen, or hundreds of connections. On some kernels, an IPv6
+// socket that has negotiated Multipath TCP is missing until another connection is opened.
 //
 // The zero value is ready to use, and a nil Cache remembers nothing. It is safe for concurrent use, and keeps no namespace
 // alive.

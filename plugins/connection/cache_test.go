@@ -85,29 +85,29 @@ func (p cachedPod) closeBoth(client, server net.Conn) {
 	})
 }
 
-// All readers share one dump, and only a new connection causes another. Traffic, probes, closed connections and new listeners do not.
+// All readers share one dump, and only a new connection causes another. Traffic, probes, closed connections and new IPv4 listeners do not.
 func TestCacheDumpsOnlyForNewConnections(t *testing.T) {
 	t.Parallel()
 	p := newCachedPod(t)
-	p.want(0)
+	p.want(1) // for the IPv6 listener
 	four, fourServer := p.connect("127.0.0.1")
 	six, sixServer := p.connect("::1")
-	p.want(1, four, six)
+	p.want(2, four, six)
 
 	p.closeBoth(p.connect("127.0.0.1")) // a probe
 	p.Listen(t, net.ListenConfig{}, "tcp4", ":8080")
-	p.want(1, four, six)
+	p.want(2, four, six)
 
 	p.closeBoth(six, sixServer)
 	streamtest.Fill(t, four)
-	if accepted := p.want(1, four); len(accepted) != 1 || !accepted[0].IsStalled {
+	if accepted := p.want(2, four); len(accepted) != 1 || !accepted[0].IsStalled {
 		t.Errorf("got %+v, want a stalled connection", accepted)
 	}
 
 	// The kernel's count stays the same if a connection replaces another.
 	p.closeBoth(four, fourServer)
 	next, _ := p.connect("127.0.0.1")
-	p.want(2, next)
+	p.want(3, next)
 }
 
 // A closed socket that waits for its peer's FIN is not in use, so it must not hide a new connection.
@@ -286,5 +286,67 @@ func BenchmarkCacheList(b *testing.B) {
 				}
 			}
 		})
+	}
+}
+
+// openWithCount returns a diag whose count of sockets is the argument of setCount. Whether the real count omits Multipath TCP
+// depends on the kernel.
+func (p cachedPod) openWithCount() (_ diag, setCount func(int)) {
+	p.tb.Helper()
+	d, openErr := openDiag(p.Path)
+	sockstat, err := os.Create(filepath.Join(p.tb.TempDir(), "sockstat"))
+	if err := errors.Join(openErr, err); err != nil {
+		p.tb.Fatal(err)
+	}
+	p.tb.Cleanup(func() { d.close(); _ = sockstat.Close() })
+	return diag{fd: d.fd, sockstats: []int{int(sockstat.Fd())}}, func(inUse int) {
+		if _, err := sockstat.WriteAt(fmt.Appendf(nil, "TCP: inuse %3d\n", inUse), 0); err != nil {
+			p.tb.Fatal(err)
+		}
+	}
+}
+
+// Listeners that the kernel does not count neither hide connections nor cause further dumps.
+func TestIndexWithUncountedListeners(t *testing.T) {
+	t.Parallel()
+	p := newCachedPod(t)
+	d, setCount := p.openWithCount()
+	var x index
+	want := func(inUse, all, dumps int) {
+		t.Helper()
+		setCount(inUse)
+		if sockets, err := x.listSockets(d); len(sockets) != all || err != nil || x.dumps != dumps {
+			t.Errorf("%d sockets after %d dumps, %v; want %d after %d", len(sockets), x.dumps, err, all, dumps)
+		}
+	}
+	for round := 1; round <= 2; round++ { // each adds two listeners and both ends of a connection
+		p.Listen(t, net.ListenConfig{}, "tcp", ":0")
+		p.Listen(t, net.ListenConfig{}, "tcp", ":0")
+		p.connect("127.0.0.1")
+		want(1+2*round, 1+4*round, round)
+		want(1+2*round, 1+4*round, round)
+	}
+	p.connect("127.0.0.1")
+	want(7, 11, 3)
+}
+
+// A listener for Multipath TCP, which is Go's default, may be missing from the count. Other listeners are not.
+func TestHasOnlyListenersWithMultipath(t *testing.T) {
+	t.Parallel()
+	_, err := os.Stat("/proc/sys/net/mptcp")
+	hasMultipath := err == nil
+	for _, isMultipath := range []bool{false, true} {
+		var config net.ListenConfig
+		config.SetMultipathTCP(isMultipath)
+		p := cachedPod{Namespace: netnstest.New(t), tb: t}
+		if hasMultipath {
+			p.Exec(t, "sysctl", "-w", "net.mptcp.enabled=1")
+		}
+		p.Listen(t, config, "tcp", ":80")
+		d, setCount := p.openWithCount()
+		setCount(1)
+		if isIdle, err := d.hasOnlyListeners(); isIdle == (isMultipath && hasMultipath) || err != nil {
+			t.Errorf("with Multipath TCP %t: got %t, %v", isMultipath, isIdle, err)
+		}
 	}
 }

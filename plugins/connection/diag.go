@@ -160,8 +160,18 @@ func (d diag) hasOnlyListeners() (bool, error) {
 	if inUse < 0 {
 		return false, nil
 	}
-	listeners, err := d.dumpSockets(oldRequest{states: listening, brief: true})
-	return err == nil && len(listeners) >= inUse, err
+	listeners, err := d.dumpSockets(oldRequest{states: listening})
+	return err == nil && len(slices.DeleteFunc(listeners, socket.mayBeUncounted)) >= inUse, err
+}
+
+// upperLayerAttribute is INET_DIAG_ULP_INFO, which the kernel sends only with infoAttribute, and with CAP_NET_ADMIN.
+const upperLayerAttribute = 19
+
+// mayBeUncounted reports whether a listener is an IPv6 socket of Multipath TCP, as Go's listeners are by default. Many
+// kernels since 5.12 omit such sockets from countInUse, because they copy TCP's operations for them before these have a counter.
+func (s socket) mayBeUncounted() bool {
+	upperLayer, _ := s.Attribute(upperLayerAttribute)
+	return s.Family == unix.AF_INET6 && upperLayer != nil
 }
 
 // dumpSockets returns the matching sockets of both families. Port 0 matches all ports.

@@ -3,12 +3,14 @@ package connection
 import (
 	"slices"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/portolan-mesh/portolan/plugins/sockdiag"
 )
 
 const (
-	// indexed is the states of the connections in an index. The kernel counts every socket in these states as in use,
-	// unless it has timerTimeWait.
+	// indexed is the states of the connections in an index. The kernel counts the sockets in these states as in use,
+	// unless they have timerTimeWait.
 	indexed = live&^handshaking | dialing
 	// A dump takes as long as baseLookups lookups, and one more for each socketsPerLookup sockets of the machine.
 	baseLookups, socketsPerLookup = 128, 64
@@ -18,12 +20,18 @@ const (
 // connections of all namespaces. It is not safe for concurrent use.
 type index struct {
 	known map[sockdiag.ID]uint8 // the values are address families
+	// uncounted is how many sockets the kernel's count lacked at the last dump; see mayBeUncounted. Too high a value only
+	// causes another dump.
+	uncounted int
+	// listeners6 are the IPv6 listeners at the last dump. Another one may be uncounted too.
+	listeners6 []sockdiag.ID
 	// dumps counts the dumps of connections.
 	dumps int
 }
 
 // listSockets returns the current state of all listeners and indexed connections, in no particular order and without
-// infoAttribute. It dumps the connections if the kernel counts a socket that the index does not know.
+// infoAttribute. It dumps the connections if the kernel counts a socket that the index does not know,
+// or if the IPv6 listeners have changed.
 func (x *index) listSockets(d diag) ([]socket, error) {
 	// The count is read first. A known connection that is still open afterward is part of it, so it cannot hide a new one.
 	inUse := d.countInUse()
@@ -31,10 +39,13 @@ func (x *index) listSockets(d diag) ([]socket, error) {
 	if err != nil {
 		return nil, err
 	}
-	connections, isComplete, err := x.lookUpKnown(d, inUse-len(listeners))
+	var connections []socket
+	var isComplete bool
+	if inUse >= 0 && slices.Equal(x.listeners6, listIDs6(listeners)) {
+		connections, isComplete, err = x.lookUpKnown(d, inUse+x.uncounted-len(listeners))
+	}
 	if err == nil && !isComplete {
-		x.dumps++
-		connections, err = d.dumpSockets(oldRequest{states: indexed, brief: true})
+		connections, err = x.dumpConnections(d, inUse, listeners)
 	}
 	if err != nil {
 		return nil, err
@@ -44,6 +55,33 @@ func (x *index) listSockets(d diag) ([]socket, error) {
 		x.known[s.ID] = s.Family
 	}
 	return slices.Concat(listeners, connections), nil
+}
+
+// dumpConnections also compares the result with the kernel's count, which was inUse before the dump.
+func (x *index) dumpConnections(d diag, inUse int, listeners []socket) ([]socket, error) {
+	x.dumps++
+	connections, err := d.dumpSockets(oldRequest{states: indexed, brief: true})
+	if err != nil {
+		return nil, err
+	}
+	found := len(listeners)
+	for _, s := range connections {
+		if s.Timer != timerTimeWait {
+			found++
+		}
+	}
+	x.uncounted, x.listeners6 = max(0, found-min(inUse, d.countInUse())), listIDs6(listeners)
+	return connections, nil
+}
+
+// listIDs6 returns the IDs of the IPv6 sockets.
+func listIDs6(sockets []socket) (ids []sockdiag.ID) {
+	for _, s := range sockets {
+		if s.Family == unix.AF_INET6 {
+			ids = append(ids, s.ID)
+		}
+	}
+	return ids
 }
 
 // lookUpKnown returns the known connections that still exist, and whether exactly inUse of them are in use. It gives up if
