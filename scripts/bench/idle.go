@@ -83,7 +83,9 @@ func (l *nodeLife) compareIdleRegistrars() []measure.Figure {
 
 func (l *nodeLife) compareAdds() []measure.Figure {
 	medians := func(adds [][]AddCost, field func(AddCost) time.Duration) []float64 {
-		return mapValues(adds, func(rounds []AddCost) float64 { return measure.Ratio(measure.P50(mapValues(rounds, field)), time.Millisecond) })
+		return mapValues(adds, func(rounds []AddCost) float64 {
+			return measure.Ratio(measure.P50(mapValues(rounds, field)), time.Millisecond)
+		})
 	}
 	envoy := func(c AddCost) time.Duration { return c.EnvoyMain }
 	registrar := func(c AddCost) time.Duration { return c.Registrar }

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	readyRounds = 40
+	readyRounds = 20
 	// gate is the condition with which the pod's readiness is switched on and off.
 	gate = "portolan.test/gate"
 )
