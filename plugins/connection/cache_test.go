@@ -40,7 +40,7 @@ func newCachedPod(tb testing.TB) cachedPod {
 func (p cachedPod) connect(host string) (client, server *net.TCPConn) {
 	p.tb.Helper()
 	p.Do(p.tb, func() (err error) {
-		client, err = net.DialTCP("tcp", nil, &net.TCPAddr{IP: net.ParseIP(host), Port: cachedPort})
+		client, err = net.DialTCP("tcp", nil, net.TCPAddrFromAddrPort(netip.AddrPortFrom(netip.MustParseAddr(host), cachedPort)))
 		return err
 	})
 	accepted, err := wait.Accept(p.listener)

@@ -183,8 +183,10 @@ func TestUnsuccessfulVerification(t *testing.T) {
 		"a repair": func() (bool, error) { return true, nil },
 	} {
 		f.want = []string{"b"}
-		if !f.sweep(ensure) || !f.sweep(ensure) {
-			t.Errorf("the verification was skipped after %s", name)
+		for i := range 2 {
+			if !f.sweep(ensure) {
+				t.Errorf("sweep %d with %s skipped the verification", i+1, name)
+			}
 		}
 		f.want = []string{"a"}
 		f.expect(name, true, false)
