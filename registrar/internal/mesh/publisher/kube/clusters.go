@@ -56,19 +56,38 @@ func (c *clusterTable) publish(changed []services.Port, serve bool) {
 	var names []string
 	switch {
 	case resumed:
-		names = slices.Concat(c.cache.Demanded(cache.OnDemandCluster), c.cache.Demanded(cache.Endpoints), c.listCachedNames())
-		names = slices.DeleteFunc(names, func(name string) bool { return !resource.IsKubeCluster(name) })
+		names = c.listWantedNames()
 	case !serve:
 		return
 	default:
-		for _, p := range changed {
-			names = append(names, listClusterNames(p.At)...)
-			for _, ipv6 := range []bool{false, true} {
-				names = append(names, resource.KubeBackend{Service: p.Service, Port: p.At.Port(), IPv6: ipv6}.ClusterName())
-			}
-		}
+		names = c.listChangedNames(changed)
 	}
 	c.renew(names)
+}
+
+// listWantedNames returns the names of the clusters and load assignments for which isWanted is true.
+func (c *clusterTable) listWantedNames() []string {
+	names := slices.Concat(c.cache.Demanded(cache.OnDemandCluster), c.cache.Demanded(cache.Endpoints), c.listCachedNames())
+	return slices.DeleteFunc(names, func(name string) bool { return !resource.IsKubeCluster(name) })
+}
+
+// listChangedNames returns the clusters of changed ports. If there are many, it omits those that are not needed. A Service can
+// have thousands of ports that nobody calls, and every ADD would wait while renew checks them.
+func (c *clusterTable) listChangedNames(changed []services.Port) (names []string) {
+	for _, p := range changed {
+		names = append(names, listClusterNames(p.At)...)
+		for _, ipv6 := range []bool{false, true} {
+			names = append(names, resource.KubeBackend{Service: p.Service, Port: p.At.Port(), IPv6: ipv6}.ClusterName())
+		}
+	}
+	if len(changed) <= len(c.cached) {
+		return names
+	}
+	needed := map[string]bool{}
+	for _, name := range c.listWantedNames() {
+		needed[cache.FindCluster(name)] = true
+	}
+	return slices.DeleteFunc(names, func(name string) bool { return !needed[name] })
 }
 
 // setMode renews all resources for another mode.

@@ -99,3 +99,17 @@ func TestDroppedClusterIsForgotten(t *testing.T) {
 		t.Errorf("cached %v, tombstones %v", c.cached, c.tombstones)
 	}
 }
+
+// ADD waits for the Publisher's lock, so the ports that nobody calls must cost little. It is not parallel, because it counts
+// allocations.
+func TestUncalledPortsAreCheap(t *testing.T) {
+	p := newSynced(t, memoryDestinations{})
+	ports := make([]services.Port, 1000)
+	for i := range ports {
+		ports[i] = services.Port{Service: model.ServiceKey{Namespace: "shop", Name: "pay"}, At: netip.AddrPortFrom(netip.MustParseAddr("10.96.0.1"), uint16(1+i))}
+	}
+	p.clusters.publish(nil, true)
+	if got := testing.AllocsPerRun(1, func() { p.clusters.publish(ports, true) }) / float64(len(ports)); got > 15 {
+		t.Errorf("%.0f allocations for each port", got)
+	}
+}
