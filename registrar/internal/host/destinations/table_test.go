@@ -244,8 +244,13 @@ func TestProbe(t *testing.T) {
 	before, err := os.ReadFile("/proc/self/mountinfo")
 	must(t, err)
 	must(t, Probe())
-	if after, err := os.ReadFile("/proc/self/mountinfo"); err != nil || string(after) != string(before) {
-		t.Errorf("the mounts changed to %s, %v", after, err)
+	after, err := os.ReadFile("/proc/self/mountinfo")
+	must(t, err)
+	// Mounts can disappear, because the sandbox has copies of those whose mount points other processes delete.
+	for mount := range strings.Lines(string(after)) {
+		if !strings.Contains(string(before), mount) {
+			t.Errorf("Probe left the mount %s", mount)
+		}
 	}
 }
 
