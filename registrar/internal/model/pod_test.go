@@ -27,7 +27,7 @@ func TestOwn(t *testing.T) {
 	}
 }
 
-// Keys sort like their strings, also if one container ID is a prefix of another.
+// Keys sort like their strings, even if one container ID is a prefix of another.
 func TestKeyOrder(t *testing.T) {
 	t.Parallel()
 	keys := []AttachmentKey{{"a", "eth0"}, {"a", "net1"}, {"b", "eth0"}, {"a+", "eth0"}, {"a-", "a"}, {"ab", "eth0"}, {"", ""}}
