@@ -48,6 +48,7 @@ func allRows() []measure.Row[*rig] {
 }
 
 func main() {
+	measure.ClearRuntimeSettings()
 	os.Exit(sandbox.RunForCaller(meshes.Inside(runInSandbox)))
 }
 

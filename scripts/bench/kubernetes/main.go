@@ -30,6 +30,7 @@ func allRows() []measure.Row[*rig] {
 }
 
 func main() {
+	measure.ClearRuntimeSettings()
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT)
 	defer stop()
 	selection := measure.Flags(allRows())
