@@ -7,6 +7,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/fairshare"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
@@ -35,7 +36,7 @@ type Meter struct {
 	mu     sync.Mutex
 	series map[seriesKey]tally
 	// sizes counts the series by the caller's namespace.
-	sizes map[string]int
+	sizes fairshare.Usage
 	// closed is Envoy's count of the connections that it has closed at a limit, as of readAt.
 	closed uint64
 	readAt time.Time
@@ -51,7 +52,7 @@ func (m *Meter) storeCalls(f *failures, closed uint64, started time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.series == nil {
-		m.series, m.sizes, m.closed = map[seriesKey]tally{}, map[string]int{}, closed // earlier callers are unknown
+		m.series, m.closed = map[seriesKey]tally{}, closed // earlier callers are unknown
 	}
 	m.addRefused()
 	if !started.Before(m.readAt) { // an overlapping read may be the older one, and would look like a new Envoy
@@ -62,7 +63,7 @@ func (m *Meter) storeCalls(f *failures, closed uint64, started time.Time) {
 		switch {
 		case time.Since(t.changedAt) >= meterTimeout:
 			delete(m.series, key)
-			m.sizes[key.call.SourceNamespace]--
+			m.sizes.Add(key.call.SourceNamespace, -1)
 		case key.labels == limitLabels:
 			f.store(refusedConnections, s)
 		case key.call.Protocol == port.TCP.String():
@@ -113,10 +114,10 @@ func (m *Meter) addClosed(closed uint64) {
 func (m *Meter) add(key seriesKey, count uint64) {
 	t, ok := m.series[key]
 	if !ok {
-		if m.sizes[key.call.SourceNamespace] >= maxMeterSeries {
+		if m.sizes.Held(key.call.SourceNamespace) >= maxMeterSeries {
 			return
 		}
-		m.sizes[key.call.SourceNamespace]++
+		m.sizes.Add(key.call.SourceNamespace, 1)
 	}
 	m.series[key] = tally{t.count + count, time.Now()}
 }

@@ -127,3 +127,19 @@ func TestMeterCountsClosed(t *testing.T) {
 		t.Errorf("no %s in:\n%s", want, page)
 	}
 }
+
+// A namespace is forgotten with its last series.
+func TestMeterForgetsNamespaces(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newMeterRig()
+		r.refuse(0, 80, 1)
+		r.refuse(1, 80, 1)
+		r.read(t, 0, time.Now())
+		time.Sleep(meterTimeout)
+		r.read(t, 0, time.Now())
+		if sizes := fmt.Sprint(r.handler.cfg.Meter.sizes); strings.Contains(sizes, "shop") {
+			t.Errorf("the meter remembers %v", sizes)
+		}
+	})
+}
