@@ -31,8 +31,8 @@ type KubeService struct {
 	Balancing map[string]string `json:",omitempty"`
 	// Failover is the value of annotation.KeyFailover, or nil.
 	Failover *string `json:",omitempty"`
-	// Identities are the sorted SPIFFE IDs that the Service's endpoints have had. They do not come from the API
-	// object; the registrar collects them.
+	// Identities are the sorted SPIFFE IDs that the Service's endpoints have had; see MaxFormerIdentities. They do not come
+	// from the API object; the registrar collects them.
 	Identities []string `json:",omitempty"`
 	// Forwards are the ports whose target is known. They are set only in a copy for diagnostics.
 	Forwards []Forward `json:"-"`
@@ -99,3 +99,8 @@ type TopologyHints struct {
 	Zones []string `json:",omitempty"`
 	Nodes []string `json:",omitempty"`
 }
+
+// MaxFormerIdentities limits the identities of former pods that the clients of a Kubernetes Service or a mesh service keep
+// accepting. Beyond it, all of them are dropped together, because each change makes Envoy replace the service's clusters and
+// their connection pools.
+const MaxFormerIdentities = 32

@@ -123,6 +123,7 @@ func (x *Exporter) collectChanges() {
 		clear(x.uncertain)
 		trySignal(x.kick)
 	}
+	x.engine.Reusable(time.Now()) // no pod resolves this engine's addresses
 	x.engine.Expire(time.Now())
 	for changes := x.engine.TakeDirty(); len(changes) > 0; changes = x.engine.TakeDirty() {
 		for _, c := range changes {

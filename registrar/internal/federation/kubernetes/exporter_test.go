@@ -159,3 +159,20 @@ func TestExporterTakeover(t *testing.T) {
 		}
 	})
 }
+
+// Nobody resolves the Exporter's addresses, so it reserves none for expired services.
+func TestExporterReservesNoAddresses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		x, added := newTestExporter(t), upsertEvent("pay", 1, 80)
+		x.OnRegistry(added)
+		x.OnRegistry(registry.Event{Kind: registry.Complete})
+		x.OnRegistry(registry.Event{Kind: registry.Delete, UID: added.UID, Generation: 1})
+		for generation := range uint64(2) {
+			time.Sleep(projection.DefaultRetention)
+			x.OnRegistry(upsertEvent("stock", generation+1, 80))
+		}
+		if entry, ok := x.engine.Entry(added.Endpoint.Service); ok {
+			t.Errorf("the engine keeps %+v", entry)
+		}
+	})
+}

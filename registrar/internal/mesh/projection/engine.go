@@ -36,6 +36,8 @@ type Engine struct {
 
 	// synced is false until the registry's records are complete.
 	synced bool
+	// droppedAt is when dropReusable last looked for addresses, or when the Engine was created.
+	droppedAt time.Time
 	// now is the latest time that a caller passed.
 	now     time.Time
 	scratch []byte
@@ -60,6 +62,7 @@ func New(cfg Config, saved []Entry, now time.Time) (*Engine, error) {
 		withoutVIP: map[*service]struct{}{},
 		idle:       map[*service]struct{}{},
 		changes:    changes,
+		droppedAt:  now,
 		now:        now,
 	}
 	for _, entry := range saved {
@@ -88,6 +91,7 @@ func (e *Engine) Upsert(ep model.Endpoint, now time.Time) error {
 		if p.service.addIdentity(ep.Identity) && p.service.known {
 			e.changes.ensure(p.service.key).Clusters = true
 			e.changes.ensure(p.service.key).Entry = true
+			e.limitAccounts(p.service, ep.Identity)
 		}
 	}
 	switch {
@@ -106,6 +110,24 @@ func (e *Engine) Upsert(ep model.Endpoint, now time.Time) error {
 	return nil
 }
 
+// limitAccounts drops the accounts that no pod of a service has, if there are more than model.MaxFormerIdentities. added
+// belongs to a record that is not stored yet.
+func (e *Engine) limitAccounts(s *service, added model.Identity) {
+	if !e.synced || len(s.accounts) <= s.currentAccounts+model.MaxFormerIdentities {
+		return
+	}
+	current := []string{added.SPIFFE()}
+	for _, r := range e.records { // s.records lacks the records whose address belongs to another pod
+		if r.profile != nil && (r.service == s || r.byPodName != nil && r.byPodName.service == s) {
+			insertSorted(&current, r.identity.Value().SPIFFE())
+		}
+	}
+	s.currentAccounts = len(current)
+	if len(s.accounts)-len(current) > model.MaxFormerIdentities {
+		s.accounts = current
+	}
+}
+
 // newRecord returns a record of ep that is not attached yet.
 func (e *Engine) newRecord(ep model.Endpoint) *record {
 	r := e.recordIn(e.index.ensureService(ep.Service), ep)
@@ -121,7 +143,7 @@ func (e *Engine) newRecord(ep model.Endpoint) *record {
 func (e *Engine) recordIn(s *service, ep model.Endpoint) *record {
 	r := &record{
 		uid: ep.UID, generation: ep.Generation, service: s, addr: ep.Addresses[0].Unmap(), pod: ep.PodName,
-		locality: unique.Make(ep.Locality), weight: ep.Weight,
+		identity: unique.Make(ep.Identity), locality: unique.Make(ep.Locality), weight: ep.Weight,
 		node: unique.Make(ep.Node), local: ep.Node == e.cfg.Node,
 	}
 	if !ep.Since.IsZero() {
@@ -283,13 +305,14 @@ func (e *Engine) Retention() time.Duration { return e.cfg.Retention }
 
 // Expire forgets services that have had no endpoints for the retention period. It returns when to call it next, or
 // the zero time if nothing is due to expire. A service is first removed from the route table and stays Leaving
-// until Advance. Any change in progress completes before that.
+// until Advance. Any change in progress completes before that. A later call drops its address; see Reusable.
 func (e *Engine) Expire(now time.Time) (next time.Time) {
 	e.advanceClock(now)
 	if !e.synced {
 		return time.Time{}
 	}
 	e.settleServices()
+	e.dropReusable()
 	for s := range e.idle {
 		if s.step == Leaving {
 			continue

@@ -1,6 +1,7 @@
 package projection
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -121,5 +122,26 @@ func TestPodNameOfUnreadyPod(t *testing.T) {
 		if !slices.Equal(got, tc.want) {
 			t.Errorf("flags %q: the pod's name leads to ports %v, want %v", tc.flags, got, tc.want)
 		}
+	}
+}
+
+// A service whose pods keep changing their account accepts its current pods, and a limited number of former accounts.
+func TestFormerAccountsAreLimited(t *testing.T) {
+	t.Parallel()
+	stays := newNamedPod("stays", "db-0", "10.0.0.1", "8080*+")
+	e := newEngine(t, testConfig(), stays)
+	for i := range 100 {
+		next := newNamedPod("next", "db-1", "10.0.0.2", "8080*+")
+		next.Identity.Account = fmt.Sprint("job-", i)
+		upsertPods(t, e, next)
+		e.TakeDirty()
+		for key, current := range map[model.ServiceKey][]model.Endpoint{next.Service: {stays, next}, next.Service.OfPod("db-1"): {next}} {
+			entry, _ := e.Entry(key)
+			isMissing := func(ep model.Endpoint) bool { return !slices.Contains(entry.Accounts, ep.Identity.SPIFFE()) }
+			if slices.ContainsFunc(current, isMissing) || len(entry.Accounts) > len(current)+32 {
+				t.Fatalf("after %d accounts, %s accepts %q", i+1, key, entry.Accounts)
+			}
+		}
+		removePods(e, "next")
 	}
 }

@@ -26,6 +26,7 @@ type record struct {
 	// byPodName is the same pod as an endpoint of its per-pod name. It is nil for pods without a hostname, and is
 	// attached, replaced and detached together with this record.
 	byPodName *record
+	identity  unique.Handle[model.Identity]
 	locality  unique.Handle[model.Locality]
 	// node is the pod's node; only the registrar there may write the pod's record.
 	node   unique.Handle[string]

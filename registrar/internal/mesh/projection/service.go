@@ -27,9 +27,11 @@ type service struct {
 	// balancing holds the merged settings of the pods, for each port that has any.
 	balancing map[uint16]annotation.Balancing
 
-	// accounts are the SPIFFE IDs of all pods that the service had since it became known, sorted. They are kept so
-	// that removing a pod does not change any cluster.
+	// accounts are the SPIFFE IDs of the service's current and former pods, sorted. The former are kept so that removing a
+	// pod does not change any cluster; see Engine.limitAccounts.
 	accounts []string
+	// currentAccounts is how many accounts had a pod at the last count. That count reads all records, so it must be rare.
+	currentAccounts int
 	// lastIdentity caches the identity last added to accounts, because most pods share it.
 	lastIdentity model.Identity
 

@@ -100,8 +100,8 @@ func (e *Engine) allocateVIP(s *service) bool {
 }
 
 // Reusable allows reuse of the addresses that were released before the given time, which no running pod can have
-// resolved. Pass the start of the oldest local attachment, or the current time if there is none. Such addresses are
-// reallocated only when no unused address is left.
+// resolved. Pass the start of the oldest local attachment that can call mesh names, or the current time if there is none.
+// Until Expire drops such addresses, they are reallocated only when no unused address is left.
 func (e *Engine) Reusable(before time.Time) {
 	if before.Equal(e.index.vips.reusable) {
 		return
@@ -109,6 +109,18 @@ func (e *Engine) Reusable(before time.Time) {
 	e.index.vips.reusable, e.index.vips.exhausted = before, false
 	for s := range e.withoutVIP {
 		e.markUnsettled(s)
+	}
+}
+
+// dropReusable deletes the entries of forgotten services whose addresses may be reused, once per retention period. The
+// first period after a restart gives Envoy time to ask for its names again.
+func (e *Engine) dropReusable() {
+	if e.now.Sub(e.droppedAt) < e.cfg.Retention {
+		return
+	}
+	e.droppedAt = e.now
+	for _, key := range e.index.vips.dropReusable(e.asked.hasFormer) {
+		e.changes.ensure(key).Entry = true
 	}
 }
 

@@ -2,6 +2,7 @@ package projection
 
 import (
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -144,6 +145,12 @@ func (a *askedNames) remember(name string, now askedName) bool {
 	a.byName[name] = &now
 	a.byBase[now.base] = append(a.byBase[now.base], name)
 	return kind != formerDestination || a.counts[kind] <= a.limit
+}
+
+// hasFormer reports whether a remembered name is this address of a removed service. Without the address's
+// reservation, the name would count as a wrongDestination.
+func (a *askedNames) hasFormer(address netip.Addr) bool {
+	return slices.ContainsFunc(a.byBase[address.String()], func(name string) bool { return a.byName[name].former })
 }
 
 // update stores another answer for a remembered name.

@@ -24,7 +24,7 @@ const (
 // Guarantees:
 //
 //   - an address belongs to one service, and a service keeps its address, even across
-//     a restart (Entry) and while it is forgotten, until the address is reused;
+//     a restart (Entry) and while it is forgotten, until the address is reused or dropped;
 //   - a service whose wanted offset is free gets it, whatever else exists. So
 //     without collisions the addresses depend on the keys alone;
 //   - services that appear between two reads of the Engine, as all do during the
@@ -178,6 +178,21 @@ func (p *vipPool) release(key model.ServiceKey, now time.Time) {
 		p.slots[offset] = vipSlot{key: key, released: now}
 		p.exhausted = false
 	}
+}
+
+// dropReusable makes the reusable addresses unused, except those that keep selects, and returns their former services.
+func (p *vipPool) dropReusable(keep func(netip.Addr) bool) (dropped []model.ServiceKey) {
+	for offset, slot := range p.slots {
+		if !p.mayReuse(slot) {
+			continue
+		}
+		if v4, v6 := p.addrsAt(offset); !keep(v4) && !keep(v6) {
+			delete(p.slots, offset)
+			delete(p.byKey, slot.key)
+			dropped = append(dropped, slot.key)
+		}
+	}
+	return dropped
 }
 
 // releasedAt returns when key's address was released; ok is false if key has none or is known.

@@ -2,7 +2,9 @@ package projection
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -217,4 +219,44 @@ func TestBackWhileLeaving(t *testing.T) {
 	v := mustView(t, e, "default/s")
 	checkEqual(t, "step", v.Step, Splitting)
 	checkEqual(t, "committed", v.Committed, 8080)
+}
+
+// The address of a forgotten service leaves memory and disk once no running pod can have resolved it, unless Envoy still
+// holds a name with that address.
+func TestReservationsEnd(t *testing.T) {
+	t.Parallel()
+	e, disk := newEngine(t, testConfig()), store{}
+	addAndForget := func(name string, isDialed bool) {
+		upsertPods(t, e, newPod(name, name, "10.0.0.1", "8080*+"))
+		if isDialed {
+			e.Resolve(model.HTTPDestination + mustView(t, e, name).VIP4.String() + ":8080")
+		}
+		disk.save(e, e.TakeDirty())
+		removePods(e, name)
+		e.Expire(e.now.Add(DefaultRetention))
+		advanceAll(e)
+		disk.save(e, e.TakeDirty())
+	}
+	expireAndCheck := func(after time.Duration, want ...string) {
+		t.Helper()
+		e.Expire(e.now.Add(after))
+		disk.save(e, e.TakeDirty())
+		checkEqual(t, "saved", slices.Sorted(maps.Keys(disk)), want)
+		checkEqual(t, "addresses in memory", len(e.index.vips.slots)+len(e.index.vips.byKey), 2*len(want))
+	}
+	addAndForget("ns/early", false)
+	addAndForget("ns/dialed", true)
+	addAndForget("ns/late", false)
+	e.Reusable(e.now)
+	expireAndCheck(DefaultRetention, "ns/dialed", "ns/late")
+
+	// After a restart, Envoy needs time to ask for its names again.
+	e, err := New(testConfig(), disk.entries(), e.now.Add(time.Hour))
+	if err != nil {
+		t.Fatal(err)
+	}
+	e.Synced()
+	e.Reusable(e.now)
+	expireAndCheck(time.Second, "ns/dialed", "ns/late")
+	expireAndCheck(DefaultRetention)
 }

@@ -40,6 +40,7 @@ func (e *Engine) TakeChanges() Changes {
 	for ip := range e.dirty {
 		a := e.ensureAddress(ip)
 		for _, s := range a.services {
+			e.limitIdentities(s)
 			out.Ports = appendPorts(out.Ports, ip, s)
 		}
 		var entries []entry

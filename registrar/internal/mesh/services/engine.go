@@ -2,6 +2,7 @@ package services
 
 import (
 	"cmp"
+	"maps"
 	"net/netip"
 	"reflect"
 	"slices"
@@ -211,8 +212,7 @@ func (e *Engine) deleteService(key model.ServiceKey) {
 	e.unsavedServices[key] = struct{}{}
 }
 
-// addIdentity makes a Service accept the identity of r, which may be nil. The list never shrinks, because every
-// change makes Envoy replace the Service's clusters and their connection pools.
+// addIdentity makes a Service accept the identity of r, which may be nil. Only limitIdentities removes it.
 func (e *Engine) addIdentity(key model.ServiceKey, r *record) {
 	s := e.services[key]
 	if s == nil || r == nil {
@@ -222,6 +222,25 @@ func (e *Engine) addIdentity(key model.ServiceKey, r *record) {
 	if i, found := slices.BinarySearch(s.Identities, id); !found {
 		s.Identities = slices.Insert(slices.Clone(s.Identities), i, id) // callers may hold the old list
 		e.unsavedServices[key] = struct{}{}
+	}
+}
+
+// limitIdentities drops the identities that no endpoint of a Service has, if there are more than
+// model.MaxFormerIdentities. A Service without pods keeps them, because an export needs at least one.
+func (e *Engine) limitIdentities(s *model.KubeService) {
+	if len(s.Identities) <= model.MaxFormerIdentities {
+		return
+	}
+	current := map[string]struct{}{}
+	for _, slice := range e.slicesOf[s.Key] {
+		for _, ep := range slice.Endpoints {
+			if r := e.addresses[ep.Address].findRecord(ep.Pod); r != nil {
+				current[r.identity.Value()] = struct{}{}
+			}
+		}
+	}
+	if len(current) > 0 && len(s.Identities)-len(current) > model.MaxFormerIdentities {
+		s.Identities, e.unsavedServices[s.Key] = slices.Sorted(maps.Keys(current)), struct{}{}
 	}
 }
 

@@ -427,3 +427,25 @@ func TestChangesAreLocal(t *testing.T) {
 		t.Errorf("changes (-want +got):\n%s", diff)
 	}
 }
+
+// A Service whose pods keep changing their account accepts its current pods, and a limited number of former accounts.
+func TestFormerIdentitiesAreLimited(t *testing.T) {
+	t.Parallel()
+	e, stays := newEngine(), newRecord("stays", "10.1.0.1", "true")
+	setServices(e, newService("pay", clusterIP))
+	e.SetRecord(stays)
+	for i := range 100 {
+		next := newRecord(fmt.Sprint("job-", i), "10.1.0.2", "true")
+		e.SetRecord(next)
+		setSlices(e, newSlice("pay-1", newEndpoint("stays", "10.1.0.1")), newSlice("pay-2", newEndpoint(next.UID, "10.1.0.2")))
+		e.TakeChanges()
+		b, _ := e.Backends(netip.MustParseAddrPort(clusterIP + ":80"))
+		if got := b.Identities; !slices.Contains(got, stays.Identity.SPIFFE()) || !slices.Contains(got, next.Identity.SPIFFE()) || len(got) > 2+32 {
+			t.Fatalf("after %d accounts, the Service accepts %q", i+1, got)
+		}
+		if saved := e.TakeUnsaved().Services; len(saved) != 1 || !slices.Equal(saved[0].Identities, b.Identities) {
+			t.Fatalf("after %d accounts, saved %v", i+1, saved)
+		}
+		e.DeleteRecord(next.UID)
+	}
+}

@@ -829,3 +829,17 @@ func TestLaterAddOwnsTheAddress(t *testing.T) {
 		t.Errorf("the later attachment is gone: %v", err)
 	}
 }
+
+// A pod that cannot call mesh hostnames keeps no address reserved.
+func TestOldestOmitsUnnamedPods(t *testing.T) {
+	t.Parallel()
+	now := time.Now()
+	m := &Manager{table: &table{pods: map[model.AttachmentKey]*attachment{}}}
+	for i, p := range []model.Pod{{Since: now.Add(-time.Hour), Unnamed: true}, {Since: now}} {
+		p.Key.ContainerID = fmt.Sprint("c", i)
+		m.table.pods[p.Key] = &attachment{pod: p}
+	}
+	if got, ok := m.Oldest(); !ok || !got.Equal(now) {
+		t.Errorf("got %v, %t, want %v", got, ok, now)
+	}
+}
