@@ -229,15 +229,13 @@ func (c *clusterTable) renew(names []string) {
 	for _, name := range slices.Sorted(maps.Keys(withCluster)) {
 		c.renewName(b, name, withCluster[name])
 	}
-	b.ApplyTo(c.cache)
-	// This is a second batch, because a set takes precedence over a removal in the same batch.
-	if excess := len(c.tombstones) - MaxTombstones; excess > 0 {
-		b = batch.New(c.log)
-		for _, name := range slices.Clone(c.tombstones[:excess]) {
-			c.remove(b, cache.Key{Kind: cache.OnDemandCluster, Name: name})
+	// Only the tombstones that remain are built. After a restart, Envoy requests every deleted port that it has ever called.
+	for _, name := range c.tombstones {
+		if withCluster[name] {
+			c.set(b, cache.Key{Kind: cache.OnDemandCluster, Name: name}, resource.Tombstone(name))
 		}
-		b.ApplyTo(c.cache)
 	}
+	b.ApplyTo(c.cache)
 }
 
 func (c *clusterTable) renewName(b *batch.Batch, name string, withCluster bool) {
@@ -258,7 +256,7 @@ func (c *clusterTable) renewName(b *batch.Batch, name string, withCluster bool) 
 	}
 	if !ok {
 		if c.remove(b, assignments...); withCluster {
-			c.setTombstone(b, cluster)
+			c.addTombstone(b, name)
 		}
 		return
 	}
@@ -270,7 +268,7 @@ func (c *clusterTable) renewName(b *batch.Batch, name string, withCluster bool) 
 	built, err := resource.KubeCluster(p)
 	if err != nil {
 		c.log.Error("cannot build a cluster; calls to it fail", "cluster", name, "error", err)
-		c.setTombstone(b, cluster)
+		c.addTombstone(b, name)
 		return
 	}
 	c.untrack(cluster) // it may have been a tombstone
@@ -344,11 +342,14 @@ func (c *clusterTable) weighEndpoints(name string, endpoints []services.Endpoint
 	return out
 }
 
-// setTombstone makes calls fail immediately. If the cluster were removed, they would wait for a timeout.
-func (c *clusterTable) setTombstone(b *batch.Batch, key cache.Key) {
-	c.set(b, key, resource.Tombstone(key.Name))
-	if !c.hasTombstone(key.Name) {
-		c.tombstones = append(c.tombstones, key.Name)
+// addTombstone lists a name for which renew builds a tombstone, so that calls fail immediately. If the cluster were removed, they
+// would wait for a timeout. At the limit, it adds the removal of the oldest tombstone to the batch.
+func (c *clusterTable) addTombstone(b *batch.Batch, name string) {
+	if c.hasTombstone(name) {
+		return
+	}
+	if c.tombstones = append(c.tombstones, name); len(c.tombstones) > MaxTombstones {
+		c.remove(b, cache.Key{Kind: cache.OnDemandCluster, Name: c.tombstones[0]})
 	}
 }
 

@@ -89,7 +89,8 @@ func TestDroppedClusterIsForgotten(t *testing.T) {
 	t.Parallel()
 	p := newSynced(t, memoryDestinations{})
 	cluster, b := cache.Key{Kind: cache.OnDemandCluster, Name: "service|tcp|10.96.0.1:80"}, batch.New(p.log)
-	p.clusters.setTombstone(b, cluster)
+	p.clusters.addTombstone(b, cluster.Name)
+	p.clusters.set(b, cluster, resource.Tombstone(cluster.Name))
 	for _, key := range listAssignmentKeys(cluster.Name) {
 		p.clusters.set(b, key, resource.Endpoints(resource.LoadAssignment{Name: key.Name}))
 	}

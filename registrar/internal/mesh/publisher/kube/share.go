@@ -75,7 +75,7 @@ func (c *clusterTable) chooseTotal() int {
 // would otherwise make Envoy build one for every refused port.
 func (c *clusterTable) refuseCluster(b *batch.Batch, key cache.Key) {
 	if c.hasTombstone(key.Name) || len(c.tombstones) < MaxTombstones {
-		c.setTombstone(b, key)
+		c.addTombstone(b, key.Name)
 	} else {
 		c.remove(b, key)
 	}

@@ -1,0 +1,203 @@
+package publisher
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/wiretest"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/kube"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/registry"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/routes"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+)
+
+// churnNode is a node whose Envoy never restarts. Its one pod calls itself, as payments.shop and through Services.
+type churnNode struct {
+	*kubeFixture
+	dir    string
+	lab    *wiretest.Lab
+	ca     *wiretest.CA
+	envoy  *wiretest.Envoy
+	netns  *wiretest.Pod
+	pod    model.Pod
+}
+
+func newChurnNode(t *testing.T) *churnNode {
+	t.Helper()
+	n := &churnNode{kubeFixture: &kubeFixture{t: t, stop: func() {}}, dir: t.TempDir(), lab: wiretest.NewLab(t), ca: wiretest.NewCA(t)}
+	n.netns = n.lab.AddPod()
+	n.netns.ServeHTTP(t, "0.0.0.0:8080", wiretest.Echo("8080"))
+	n.lab.RedirectServices(n.netns, 80)
+	n.lab.RouteReplies(n.netns)
+	n.pod = clientPod("c1")
+	n.pod.Netns, n.pod.Addresses, n.pod.Services = n.netns.Path, []netip.Addr{n.netns.Addr}, model.PodServices{State: model.ServicesOn, Name: "payments"}
+	n.pod.Service, n.pod.Identity.Namespace = model.ServiceKey{Namespace: "shop", Name: "payments"}, "shop"
+	n.pod.Ports, n.pod.Default = []port.Port{{Number: 8080, Protocol: port.HTTP}}, 8080
+	n.restartRegistrar()
+	admin := n.dir + "/admin.sock"
+	bootstrap, err := resource.Bootstrap(resource.BootstrapParams{NodeID: admin, Cluster: domain, XDSSocket: n.dir + "/xds.sock", AdminSocket: admin})
+	must(t, err)
+	n.envoy = n.lab.StartEnvoy(wiretest.EnvoyConfig{Bootstrap: bootstrap, AdminSocket: admin, Args: []string{"--concurrency", "1", "--drain-time-s", "1"}})
+	n.envoy.AwaitWorkers()
+	must(t, n.AwaitListeners(t.Context(), n.pod.Key))
+	must(t, n.AwaitSecrets(t.Context(), n.pod.Key))
+	return n
+}
+
+// restartRegistrar replaces the publisher with one that has the pod, and no Service.
+func (n *churnNode) restartRegistrar() {
+	n.t.Helper()
+	n.stop()
+	n.source = &manualSource{}
+	n.fixture, n.stop = startUnsynced(n.t, n.dir+"/xds.sock", func(cfg *Config) {
+		cfg.Kube = kube.Options{Node: "node1", Source: n.source, Store: newKubeStore(n.t), ListTimeout: time.Hour, Destinations: &memoryDestinations{}}
+	})
+	n.SetBundle(domain, n.ca.PEM)
+	chain, key := n.ca.Issue(n.pod.Identity.SPIFFE())
+	n.SetSVID(n.pod.Identity, chain, key)
+	n.publishPorts(8080)
+	n.OnRegistry(registry.Event{Kind: registry.Complete})
+	NewRoutes(n.Publisher).Apply(routes.Batch{})
+	n.kube.SetNamespaces([]string{"shop"}, nil)
+	n.deliver(services.Batch{AllServices: true, AllSlices: true})
+	must(n.t, n.AwaitProjected(n.t.Context(), nil))
+	n.AddPod(n.pod)
+	n.cache.Release()
+}
+
+// publishPorts publishes the pod's record. The first port is the default.
+func (n *churnNode) publishPorts(ports ...uint16) {
+	n.nextGen++
+	ep := model.Endpoint{
+		UID: "c1", Generation: n.nextGen, PodName: n.netns.Addr.String(), PodUID: n.pod.RecordUID(), Service: n.pod.Service,
+		Identity: n.pod.Identity, Addresses: n.pod.Addresses, Default: ports[0], Weight: 1, Metadata: map[string]string{model.ServicesKey: "true"},
+	}
+	for _, number := range ports {
+		ep.Ports = append(ep.Ports, model.PortStatus{Port: port.Port{Number: number, Protocol: port.HTTP}, Health: model.Healthy})
+	}
+	n.OnRegistry(registry.Event{Kind: registry.Upsert, UID: ep.UID, Generation: n.nextGen, Endpoint: ep})
+}
+
+// addService adds a Service with the pod, and returns its address.
+func (n *churnNode) addService(number int) (key model.ServiceKey, address string) {
+	s := newKubeService(fmt.Sprint("s", number), fmt.Sprintf("10.96.%d.%d", 1+number/250, 1+number%250))
+	s.Ports[0].AppProtocol = "http"
+	b := changeSlice(s.Key.Name, n.netns.Addr.String())
+	b.Services = []model.KubeService{s}
+	n.deliver(b)
+	return s.Key, s.ClusterIPs[0].String() + ":80"
+}
+
+func (n *churnNode) deleteService(key model.ServiceKey) {
+	n.deliver(services.Batch{DeletedServices: []model.ServiceKey{key}, DeletedSlices: []model.SliceKey{{Namespace: key.Namespace, Name: key.Name}}})
+}
+
+// call sends a request on a new connection, and returns its status.
+func (n *churnNode) call(address, host string) int {
+	n.t.Helper()
+	client := http.Client{Timeout: waitTimeout, Transport: &http.Transport{
+		DisableKeepAlives: true,
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return n.netns.DialContext(ctx, "tcp", address)
+		},
+	}}
+	request, err := http.NewRequestWithContext(n.t.Context(), http.MethodGet, "http://"+host, nil)
+	must(n.t, err)
+	response, err := client.Do(request)
+	must(n.t, err)
+	defer func() { _ = response.Body.Close() }()
+	_, err = io.Copy(io.Discard, response.Body)
+	must(n.t, err)
+	return response.StatusCode
+}
+
+// awaitOnDemand waits until the cache and Envoy have settled on the clusters that Envoy has requested, and returns their number.
+func (n *churnNode) awaitOnDemand() (held int) {
+	n.t.Helper()
+	n.envoy.Eventually("Envoy has the cache's clusters", func() bool {
+		kinds := n.cache.Metrics().Gauges
+		held = kinds[cache.OnDemandCluster].Held
+		const static = 1
+		return kinds[cache.OnDemandCluster].Pending == 0 && n.envoy.Stat("cluster_manager.active_clusters") == int64(static+kinds[cache.WildcardCluster].Held+held)
+	})
+	return held
+}
+
+// awaitRouteTable waits until Envoy has acknowledged the current table for mesh hostnames.
+func (n *churnNode) awaitRouteTable() {
+	n.t.Helper()
+	must(n.t, n.AwaitProjected(n.t.Context(), nil))
+	n.routes.AwaitRebuild(n.t.Context())
+	must(n.t, n.awaitAcknowledged(n.t.Context(), n.routes.Keys(), currentSubscribers))
+}
+
+const (
+	outboundHTTP = "127.0.0.1:15001"
+	paymentsHost = "payments.shop." + domain
+)
+
+// Envoy stays subscribed to every Service port that it has called. It keeps a limited number of clusters for deleted ports, and
+// builds no more than that when a new registrar gets all subscriptions again. Old and new addresses work at that limit.
+func TestEnvoyOutlivesServices(t *testing.T) {
+	t.Parallel()
+	const called = 2*kube.MaxTombstones + 20
+	n := newChurnNode(t)
+	for i := range called {
+		key, address := n.addService(i)
+		if got := n.call(address, "any"); got != http.StatusOK {
+			t.Fatalf("%s: status %d", address, got)
+		}
+		n.deleteService(key)
+	}
+	if got := n.awaitOnDemand(); got != kube.MaxTombstones {
+		t.Errorf("%d clusters, want %d", got, kube.MaxTombstones)
+	}
+
+	before := n.envoy.Stat("cluster_manager.cluster_added")
+	n.restartRegistrar()
+	n.envoy.Eventually("the registrar has answered", func() bool { return n.cache.Metrics().Gauges[cache.OnDemandCluster].Held == kube.MaxTombstones })
+	n.awaitOnDemand()
+	if got := n.envoy.Stat("cluster_manager.cluster_added") - before; got > kube.MaxTombstones {
+		t.Errorf("Envoy built %d clusters after the restart, want at most %d", got, kube.MaxTombstones)
+	}
+	for _, i := range []int{0, called - 1, called} {
+		_, address := n.addService(i)
+		n.envoy.Eventually("the Service responds", func() bool { return n.call(address, "any") == http.StatusOK })
+	}
+}
+
+// The ports of mesh hostnames that no longer exist count as unknown names. At that limit, a new port and a returning port work.
+func TestEnvoyOutlivesPorts(t *testing.T) {
+	t.Parallel()
+	const limit, first = 5, 20000 // the fixture's UnknownCap
+	n := newChurnNode(t)
+	serve := func(number uint16) {
+		n.publishPorts(8080, number)
+		n.awaitRouteTable()
+	}
+	for i := range uint16(3 * limit) {
+		serve(first + i)
+		n.call(outboundHTTP, fmt.Sprint(paymentsHost, ":", first+i))
+	}
+	if got := n.awaitOnDemand(); got > limit+1 {
+		t.Errorf("%d clusters, want at most %d", got, limit+1)
+	}
+	for _, number := range []uint16{first, first + 2*limit, first + 3*limit} {
+		n.netns.ServeHTTP(t, fmt.Sprint("0.0.0.0:", number), wiretest.Echo("port"))
+		n.pod.Ports = append(n.pod.Ports, port.Port{Number: number, Protocol: port.HTTP})
+		n.AddPod(n.pod)
+		must(t, n.AwaitListeners(t.Context(), n.pod.Key))
+		serve(number)
+		n.envoy.Eventually("the port responds", func() bool { return n.call(outboundHTTP, fmt.Sprint(paymentsHost, ":", number)) == http.StatusOK })
+	}
+}
