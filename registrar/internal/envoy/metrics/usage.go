@@ -104,7 +104,7 @@ func (f FullTable) ToExcess() model.Excess {
 	const spread = "spread the pods over more nodes"
 	text := map[resource.SeriesTable]struct{ content, fix string }{
 		resource.CallSeries:       {"the calls of", spread},
-		resource.OpenSeries:       {"the open connections of", "replace the dataplane pod to drop the idle series, or " + spread},
+		resource.OpenSeries:       {"the open connections of", spread},
 		resource.RefusedSeries:    {"the refused calls of", "fix the clients that `top` lists as refused"},
 		resource.RouteSeries:      {"the routes and gRPC methods of", "make servers return UNIMPLEMENTED for unknown methods, or " + spread},
 		resource.DryRunSeries:     {"the dry runs of", "use fewer request entries in dry runs"},

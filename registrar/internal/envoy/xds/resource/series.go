@@ -17,7 +17,7 @@ type SeriesTable string
 // Each namespace with pods on the node has these tables.
 const (
 	CallSeries SeriesTable = "calls"
-	// OpenSeries has no eviction, which would also remove the gauges of connections that stay open for hours.
+	// OpenSeries has the gauges of open connections. Envoy evicts only those that are zero.
 	OpenSeries SeriesTable = "open"
 	// RefusedSeries has the names that the namespace's applications dialed in vain, and can invent.
 	RefusedSeries SeriesTable = "refused"
@@ -124,7 +124,7 @@ func (t SeriesTable) buildScope(call string) *typev3.Scope { return t.findScope(
 // Build returns the scope's configuration. Envoy shares a scope among loggers only if all its fields are equal.
 func (s SeriesScope) Build() *typev3.Scope {
 	out := &typev3.Scope{
-		Prefix: CallStatistics, SharingName: string(s.Table) + "|" + strings.TrimSuffix(s.Owner.String(), "/"), EnableEviction: s.Table != OpenSeries,
+		Prefix: CallStatistics, SharingName: string(s.Table) + "|" + strings.TrimSuffix(s.Owner.String(), "/"), EnableEviction: true,
 	}
 	limit := s.Table.Limit()
 	if limit.Counters > 0 {

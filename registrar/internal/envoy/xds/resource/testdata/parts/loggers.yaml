@@ -690,7 +690,7 @@ out_http/sent_by_pod:
 ---
 out_tcp/open_connections:
   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
-  stats_scope: {max_gauges: 4000, prefix: portolan, sharing_name: open|$namespace}
+  stats_scope: {max_gauges: 4000, enable_eviction: true, prefix: portolan, sharing_name: open|$namespace}
   gauges:
   - stat: {name: open_connections, tags: [{name: call, value_format: $call}]}
     value_fixed: "1"
