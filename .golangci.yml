@@ -146,6 +146,11 @@ linters:
             - {pkg: github.com/portolan-mesh/portolan/registrar/internal/federation, desc: these call the mesh packages}
             - {pkg: github.com/portolan-mesh/portolan/registrar/internal/inspect, desc: these call the mesh packages}
             - {pkg: github.com/portolan-mesh/portolan/registrar/internal/pod, desc: these call the mesh packages}
+        soak:
+          list-mode: strict
+          files: ["${config-path}/scripts/cmd/soak/internal/model/**"]
+          # The soak test's model shares no code with the product.
+          allow: [$gostd]
         shipped:
           list-mode: lax
           # apptest, nettest, dnstest and wiretest support tests only, and use scripts/harness/netnstest.

@@ -2,7 +2,7 @@
 # A real Kubernetes of N nodes on one machine: a node is a set of namespaces (network, mount, pid, host name)
 # with its own containerd, kubelet and kube-proxy at their usual paths; the control plane has its own network
 # namespace. See README.md. Needs root.
-# usage: lab.sh up [N] | down | kubectl ARGS... | node I COMMAND... | wire COMMAND... | reboot I | off I | on I | load IMAGE FILE... | join LAB | size
+# usage: lab.sh up [N] | down | kubectl ARGS... | node I COMMAND... | wire COMMAND... | reboot I | off I | on I | api-off | api-on | load IMAGE FILE... | join LAB | size
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 root=$(cd "$here/../.." && pwd)
@@ -287,6 +287,12 @@ on() { # I: boot after a power cut
   power_on "$1"
   try in_node "$1" bash -c '< /dev/tcp/127.0.0.1/10248'
 }
+api_on() { # starts the API server after api-off
+  size > /dev/null
+  [ ! -e "$LAB/pid/kube-apiserver" ] || die "the API server runs in $LAB"
+  api_server
+  try kubectl_ get --raw /readyz
+}
 size() { # prints the number of nodes
   cat "$LAB/nodes" 2> /dev/null || die "no lab runs in $LAB"
 }
@@ -361,6 +367,8 @@ case $cmd in
   up | down | init | join | load | off | on | size | wire) "$cmd" "$@" ;;
   kubectl) run_kubectl "$@" ;;
   node) in_node "$@" ;;
+  api-off) size > /dev/null; stop kube-apiserver ;;
+  api-on) api_on ;;
   reboot) off "$@"; on "$@" ;;
   *)
     sed -n '2,5p' "$0"

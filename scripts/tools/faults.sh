@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
 # Checks that the tests detect faults. Any other failure, such as a lab that does not start, does not count.
-# usage: faults.sh [late|mesh]...   (default: both)
+# usage: faults.sh [late|mesh|soak]...   (default: all)
 #   late: CI fails a run that has failed calls, even if it missed its rate on a busy machine.
-#   mesh: rollout and soak report unexpected calls if the mesh has a known bug.
+#   mesh: rollout and soak-node report unexpected calls if the mesh has a known bug.
+#   soak: soak reports a wrong route, an unenforced rule, a false verdict and a leak.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 scratch=$(mktemp -d)
@@ -44,26 +45,37 @@ check_late() {
   spinner=
 }
 
+want_detection() { # MAKE-ARGUMENTS PATTERN
+  local arguments found
+  read -ra arguments <<< "$1"
+  # A failed run saves its logs in TMPDIR.
+  if TMPDIR=$scratch make --no-print-directory "${arguments[@]}" > "$scratch/log" 2>&1 || ! found=$(grep -Eom 1 "$2" "$scratch/log"); then
+    report_miss "make $1 has not detected the bug"
+  else
+    echo "ok    make $1: $found"
+  fi
+}
+
 check_mesh() {
-  local run arguments found
-  for run in 'soak SEED=1 ROUND=0 BREAK=advertise' 'soak SEED=1 ROUND=0 BREAK=admit' 'rollout BREAK=publish-unready' 'rollout BREAK=publish-draining'; do
-    read -ra arguments <<< "$run"
-    # A failed run saves its logs in TMPDIR.
-    if TMPDIR=$scratch make --no-print-directory "${arguments[@]}" > "$scratch/log" 2>&1 ||
-      ! found=$(grep -Eom 1 '[0-9]+ of [0-9]+ calls were unexpected' "$scratch/log"); then
-      report_miss "make $run has not detected the bug"
-    else
-      echo "ok    make $run: $found"
-    fi
+  local run
+  for run in 'soak-node SEED=1 ROUND=0 BREAK=advertise' 'soak-node SEED=1 ROUND=0 BREAK=admit' 'rollout BREAK=publish-unready' 'rollout BREAK=publish-draining'; do
+    want_detection "$run" '[0-9]+ of [0-9]+ calls were unexpected'
     rm -f bin/results/rollout.json # keep this expected failure out of the summary of steps.sh
   done
 }
 
-[ $# -gt 0 ] || set -- late mesh
+check_soak() {
+  want_detection 'soak SEED=1 MINUTES=1 BREAK=route' 'unexpected call: .* served at api-.*permitted: served canary-'
+  want_detection 'soak SEED=1 MINUTES=1 BREAK=admit' 'unexpected call: .*guest-1 .* served at .*permitted: (closed|denied)'
+  want_detection 'soak SEED=1 MINUTES=1 BREAK=verdict' 'calls failed, but explain exits with 0'
+  want_detection 'soak SEED=1 MINUTES=1 BREAK=leak' 'leak: Registrar: goroutines grew .*'
+}
+
+[ $# -gt 0 ] || set -- late mesh soak
 for part in "$@"; do
   case $part in
-    late | mesh) "check_$part" ;;
-    *) echo "faults.sh: unknown part \"$part\": want late or mesh" >&2 && exit 2 ;;
+    late | mesh | soak) "check_$part" ;;
+    *) echo "faults.sh: unknown part \"$part\": want late, mesh or soak" >&2 && exit 2 ;;
   esac
 done
 exit "$status"

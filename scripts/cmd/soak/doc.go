@@ -1,28 +1,22 @@
-// Command soak changes a node at random while a pod calls two services on it, and checks every response (package
-// expect). `make soak` runs it. The node joins a real API server and a signer, but has no kubelet.
+// Command soak uses the mesh's features together for a long time, and checks that nothing goes wrong and nothing grows.
+// `make soak` runs it on the two-node lab, with flannel, kube-router and the Helm chart.
 //
-// It runs in rounds. In each round, pods with different ports, protocols and default ports start and stop, and
-// some reuse the IP of a just-deleted pod of the other service. Rounds 1 and 11 also kill the registrar,
-// replace Envoy and mesh DNS, and crash the whole node. Each round finishes by deleting all service pods. The
-// node must then hold no more file descriptors, links, files, records, or Envoy listeners, clusters and secrets
-// than after the first round, and the processes that were not replaced must not have grown.
+// Pods in the namespace front call two Services in shop, and other pods call a mesh hostname. In each round, the test changes
+// their routes, access rules, limits, faults, load balancing, NetworkPolicies, labels, replicas and ports (package plan).
+// Meanwhile, it disrupts one component, and runs Jobs whose namespaces, Services and ServiceAccounts never come back. The pods
+// in the namespace bystander call a Service that never changes.
 //
-// Meanwhile, each round changes a route and the services' access rules, and rotates the CA. The calls of a second pod,
-// guest, must reach a backend of the route or be refused, according to the versions that were in force (policies).
+// The test judges three things:
 //
-// Before it checks for leaks, each round breaks one call for a lasting reason, such as dropped packets or an application
-// that hangs. `registrar explain` must then not say that the call works (diagnosis).
+//   - Each call must have a result that the manual permits (package model).
+//   - After each round, `explain` must agree with real calls, and `check` with the model.
+//   - At the end, each resource of node1 must be within 10% of its level after the warm-up (package resources). Only the
+//     processes of node2 restart, because a restart hides a leak. testdata/shortened.txt shortens the expiries.
 //
-// The seed and the round number determine the changes (plan). The expected responses are derived from the times at
-// which the changes actually happened (history). A failure prints the step and the command that repeats the round:
+// The seed determines the changes and their order, but not their exact timing. A run stops after the first round with a failure.
+// It writes summary.md, resources.svg and the details of both measurements to the directory of -out.
 //
-//	make soak SEED=4711 ROUND=3
+// The other files in testdata add bugs to the mesh, which the test must detect:
 //
-// This reproduces the order of the changes, but not their exact timing.
-//
-// It exits with 1 after a failure, and with 3 if the run is void because the machine was too busy to sustain the
-// call rate. -break demonstrates that it detects wrong landings:
-//
-//	make soak BREAK=advertise   # pods advertise ports that they should not
-//	make soak BREAK=admit       # the access rules are not written
+//	make soak BREAK=route
 package main

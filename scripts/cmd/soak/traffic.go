@@ -1,69 +1,134 @@
 package main
 
 import (
-	"encoding/json"
+	"context"
 	"fmt"
-	"strings"
+	"math/rand/v2"
+	"sync"
+	"time"
 
-	"github.com/portolan-mesh/portolan/scripts/harness/answer"
-	"github.com/portolan-mesh/portolan/scripts/harness/expect"
-	"github.com/portolan-mesh/portolan/scripts/harness/node"
+	"github.com/portolan-mesh/portolan/scripts/cmd/soak/internal/client"
+	"github.com/portolan-mesh/portolan/scripts/cmd/soak/internal/model"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
-// listTargets returns the call targets of a service, with their rates. There are no gRPC streams, because without
-// Kubernetes nothing tells a pod to close them before it is deleted.
-func listTargets(service string) []string {
-	host := service + ".aether.internal"
-	return []string{
-		"http://" + host + "?rate=10",
-		"http://" + host + ":8080?rate=10",
-		"http://" + host + ":9090?rate=10",
-		"post://" + host + ":8080?rate=10",
-		"post://" + host + ":9090?rate=10",
-		"grpc://" + host + ":9090?rate=10",
-		"tcp://" + host + ":5432?rate=10",
-		"tcp://" + host + ":5432?rate=0.5&hold=3s",
+const (
+	maxBurst = 6
+	// Most pauses between bursts are short. The long ones exceed the mesh's idle timeout between pods.
+	maxShortPause, maxLongPause = 3 * time.Second, 25 * time.Second
+	// maxHold limits streams and idle sessions. It exceeds the time within which a rule must revoke them.
+	maxHold = 30 * time.Second
+)
+
+func newServiceTarget(namespace, name, app string) model.Target {
+	return model.Target{Namespace: namespace, Service: app, Via: model.ViaService, Host: name + "." + namespace + ".svc.cluster.local"}
+}
+
+func newHostnameTarget(namespace, name string) model.Target {
+	return model.Target{Namespace: namespace, Service: name, Via: model.ViaHostname, Host: name + "." + namespace + ".aether.internal"}
+}
+
+func newPodTarget(namespace string, pod model.Pod) model.Target {
+	return model.Target{Namespace: namespace, Service: pod.Service, Via: model.ViaPodIP, Host: pod.IP, DialedPod: pod.Name}
+}
+
+// listTargets returns what the callers of a namespace call all the time.
+func listTargets(namespace string) []model.Target {
+	switch namespace {
+	case model.Front:
+		return []model.Target{newServiceTarget(model.Shop, model.API, model.API), newServiceTarget(model.Shop, model.Canary, model.Canary)}
+	case hostnameNamespace:
+		return []model.Target{newHostnameTarget(namespace, model.Stock)}
+	default:
+		return []model.Target{newServiceTarget(bystanderNamespace, bystanderService, bystanderService)}
 	}
 }
 
-// listCalledAddresses returns the hostnames and ports that are called, directly or as a route's backend. Envoy has at
-// most one cluster for each.
-func listCalledAddresses() map[string]bool {
-	called := map[string]bool{}
-	for _, s := range listServices() {
-		called["backend "+s.name] = true
-		for _, target := range listTargets(s.name) {
-			_, address, _ := strings.Cut(target, "://")
-			address, _, _ = strings.Cut(address, "?")
-			called[address] = true
+// caller calls its targets from one pod in all the ways that clients do. Its timing is not seeded.
+type caller struct {
+	client  client.Client
+	targets []model.Target
+	history *model.History
+	record  func(model.Call)
+}
+
+// startCalls makes calls until stop is called, which waits for them to finish.
+func startCalls(ctx context.Context, callers []caller) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var group sync.WaitGroup
+	for _, c := range callers {
+		group.Go(func() { c.sendBursts(ctx) })
+		for _, makeCall := range []func(context.Context){c.post, c.callPodIP, c.holdStream, c.holdSession} {
+			group.Go(func() {
+				for wait.Sleep(ctx, chooseDuration(2*time.Second)) {
+					makeCall(ctx)
+				}
+			})
 		}
 	}
-	return called
-}
-
-// startCallers calls targets from a pod, until the process is stopped.
-func startCallers(n *node.Node, from *node.Pod, name string, round int, targets ...string) (*node.Process, error) {
-	args := append([]string{n.Binary("podserver"), "call", "-duration=24h"}, targets...)
-	return from.Start(fmt.Sprintf("callers-%s-%d", name, round), args...)
-}
-
-// checkCalls checks the calls that the callers have printed.
-func checkCalls(t expect.Timeline, printed string) (*expect.Report, error) {
-	report := expect.NewReport(t)
-	calls, err := parseCalls(printed)
-	for _, c := range calls {
-		report.Add(c)
+	return func() {
+		cancel()
+		group.Wait()
 	}
-	return report, err
 }
 
-func parseCalls(printed string) (calls []answer.Call, err error) {
-	for line := range strings.Lines(printed) {
-		var c answer.Call
-		if err := json.Unmarshal([]byte(line), &c); err != nil {
-			return nil, fmt.Errorf("the callers printed %q: %w", line, err)
+func chooseNumber(limit int) int { return rand.IntN(limit) } //nolint:gosec // no secret
+
+func chooseDuration(limit time.Duration) time.Duration {
+	return time.Duration(chooseNumber(int(limit)))
+}
+
+func chooseElement[T any](from []T) T { return from[chooseNumber(len(from))] }
+
+func (c caller) chooseRequest(port uint16) model.Request {
+	r := model.Request{Target: chooseElement(c.targets), Port: port}
+	if port == model.HTTPPort {
+		r.Path = chooseElement([]string{"/", model.AdminPath, model.OrdersPath})
+		r.ForCanary, r.User = chooseNumber(2) == 0, fmt.Sprint("user-", chooseNumber(10))
+	}
+	return r
+}
+
+// sendBursts sends concurrent requests over the idle connections of Go's default transport, and pauses.
+func (c caller) sendBursts(ctx context.Context) {
+	transport := c.client.NewTransport()
+	defer transport.CloseIdleConnections()
+	for {
+		var burst sync.WaitGroup
+		for range 1 + chooseNumber(maxBurst) {
+			burst.Go(func() { c.record(c.client.Get(ctx, transport, c.chooseRequest(model.HTTPPort))) })
 		}
-		calls = append(calls, c)
+		burst.Wait()
+		pause := maxShortPause
+		if chooseNumber(10) == 0 {
+			pause = maxLongPause
+		}
+		if !wait.Sleep(ctx, chooseDuration(pause)) {
+			return
+		}
 	}
-	return calls, nil
+}
+
+func (c caller) post(ctx context.Context) {
+	c.record(c.client.Post(ctx, c.chooseRequest(model.HTTPPort)))
+}
+
+func (c caller) callPodIP(ctx context.Context) {
+	r := c.chooseRequest(model.HTTPPort)
+	if pods := c.history.ListReadyPods(r.Service, time.Now()); r.Via == model.ViaService && len(pods) > 0 {
+		r.Target = newPodTarget(r.Namespace, chooseElement(pods))
+		c.record(c.client.Post(ctx, r))
+	}
+}
+
+func (c caller) holdStream(ctx context.Context) {
+	c.record(c.client.HoldStream(ctx, c.chooseRequest(model.GRPCPort), chooseDuration(maxHold)))
+}
+
+func (c caller) holdSession(ctx context.Context) {
+	idle := time.Duration(0)
+	if chooseNumber(5) == 0 {
+		idle = chooseDuration(maxHold)
+	}
+	c.record(c.client.HoldSession(ctx, c.chooseRequest(model.TCPPort), idle))
 }

@@ -1,0 +1,251 @@
+package model
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+)
+
+// maxLatency is how long a healthy call may wait for its first response. It is less than Envoy's connect timeout, so
+// that an attempt at a pod that is gone does not pass unnoticed.
+const maxLatency = 2500 * time.Millisecond
+
+// outcome is a result with the pod that responded, if any.
+type outcome struct {
+	result Result
+	pod    string
+}
+
+// judge finds the permitted outcomes of one call.
+type judge struct {
+	history *History
+	call    Call
+	// mayUseMesh and mayBypass say how the call may have been carried. Both are true around a change of a label.
+	mayUseMesh, mayBypass bool
+	permitted             map[outcome]bool
+}
+
+// JudgeCall returns why the manual does not permit a call's result, or "" if it does.
+func (h *History) JudgeCall(c Call) string {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	j := newJudge(h, c)
+	for _, backend := range j.listBackends() {
+		j.permitBackend(backend)
+	}
+	switch {
+	case c.Pod != "" && c.PodPort != c.Port:
+		return "the call reached a wrong port"
+	case !j.permitted[outcome{c.Result, c.Pod}]:
+		return "permitted: " + j.formatPermitted()
+	case c.Result == Served && c.Opened.Sub(c.Begin) > maxLatency && !j.permitted[outcome{result: Unreachable}]: // a failed attempt takes time
+		return "the response was late"
+	case c.Pod != "":
+		return j.judgeIdentity()
+	}
+	return ""
+}
+
+// newJudge decides the call's path. That path is fixed when the connection opens, because changing a label closes no connection.
+func newJudge(h *History, c Call) *judge {
+	j := &judge{history: h, call: c, permitted: map[outcome]bool{}, mayUseMesh: true}
+	if c.Via == ViaHostname {
+		return j
+	}
+	connected := c.Dialed.Add(ObservationDelay)
+	if !c.Dialed.Before(c.Begin) {
+		connected = c.Opened
+	}
+	callerLabels := h.listValues(Label, c.Caller.Namespace, c.Dialed, connected)
+	j.mayUseMesh = slices.Contains(callerLabels, Default) && slices.Contains(h.listValues(Label, c.Namespace, c.Dialed, connected), Default)
+	// Envoy sends plaintext to the pods of a namespace that has left the mesh.
+	j.mayBypass = slices.Contains(callerLabels, Removed) || slices.Contains(h.listValues(Label, c.Namespace, c.Dialed, c.Opened), Removed)
+	return j
+}
+
+// listValues returns the values that a setting may have had when the call opened.
+func (j *judge) listValues(kind Kind, subject string) []Value {
+	return j.history.listValues(kind, subject, j.call.Begin, j.call.Opened)
+}
+
+func (j *judge) permit(pod string, results ...Result) {
+	for _, result := range results {
+		j.permitted[outcome{result, pod}] = true
+	}
+}
+
+// listBackends returns the services whose pods may get the call.
+func (j *judge) listBackends() (backends []string) {
+	c := j.call
+	isRoutable := c.Via == ViaService && c.Port == HTTPPort
+	if j.mayBypass || !isRoutable {
+		backends = append(backends, c.Service)
+	}
+	if j.mayUseMesh && isRoutable {
+		for _, route := range j.listValues(Route, c.Service) {
+			routed := listRouteBackends(route, c)
+			if routed == nil {
+				j.permit("", NoRoute)
+			}
+			backends = append(backends, routed...)
+		}
+	}
+	return backends
+}
+
+func (j *judge) permitBackend(service string) {
+	c := j.call
+	var pods []Pod
+	for _, p := range j.history.pods[service] {
+		isAlive := !p.Created.After(c.Opened) && (p.Gone.IsZero() || p.Gone.Add(PodWindow).After(c.Begin))
+		if isAlive && isAdvertised(p.Ports, c.Port) && (c.DialedPod == "" || c.DialedPod == p.Name) {
+			pods = append(pods, p)
+		}
+	}
+	if lacksReadyPod(pods, c) {
+		j.permit("", NoPod, Unreachable, Refused, Closed)
+		if j.mayBypass || c.Via == ViaPodIP {
+			j.permit("", TimedOut) // nobody responds at the address of a deleted pod
+		}
+	}
+	for _, p := range pods {
+		if j.maySelect(p, pods) && j.passPolicy(p) {
+			j.permitPod(p)
+		}
+	}
+}
+
+// lacksReadyPod reports whether there was a moment without a Ready pod that the caller may have seen. A rollout has no such moment.
+func lacksReadyPod(pods []Pod, c Call) bool {
+	from, to := c.Begin.Add(-PodWindow), c.Opened.Add(ObservationDelay)
+	if c.Via == ViaPodIP {
+		from = c.Begin // the caller has chosen a Ready pod
+	}
+	moments := []time.Time{from}
+	for _, p := range pods {
+		if p.Stopped.After(from) && p.Stopped.Before(to) {
+			moments = append(moments, p.Stopped)
+		}
+	}
+	return slices.ContainsFunc(moments, func(t time.Time) bool {
+		return !slices.ContainsFunc(pods, func(p Pod) bool { return p.isReadyAt(t) })
+	})
+}
+
+// maySelect reports whether one of a backend's pods may get the call. A terminating pod still gets the requests on its direct
+// connections, and all calls if no other pod is Ready.
+func (j *judge) maySelect(p Pod, pods []Pod) bool {
+	c := j.call
+	if p.Ready.IsZero() || p.Ready.After(c.Opened.Add(ObservationDelay)) {
+		return false
+	}
+	return p.Stopped.IsZero() || p.Stopped.Add(PodWindow).After(c.Begin) || j.mayBypass || lacksReadyPod(pods, c)
+}
+
+// passPolicy permits the failures that a NetworkPolicy may cause, and reports whether the call may get past it.
+func (j *judge) passPolicy(p Pod) (mayPass bool) {
+	c := j.call
+	for _, policy := range j.listValues(Policy, p.Service) {
+		if isAdmittedByPolicy(policy, c) {
+			mayPass = true
+		} else {
+			j.permit("", Unreachable, Refused, Closed)
+		}
+	}
+	// The network applies a policy only to new connections. Envoy replaces its own, but a direct connection stays.
+	opened := c.Begin
+	if j.mayBypass {
+		opened = c.Dialed
+	}
+	wasAdmitted := slices.ContainsFunc(j.history.listValues(Policy, p.Service, opened, opened), func(policy Value) bool { return isAdmittedByPolicy(policy, c) })
+	return mayPass || wasAdmitted
+}
+
+// permitPod permits what a pod's access rule, limit and fault may do with the call.
+func (j *judge) permitPod(p Pod) {
+	c := j.call
+	rules := j.listValues(Rule, p.Service)
+	if slices.Contains(j.listValues(Label, c.Namespace), Removed) {
+		rules = append(rules, Default) // the pod may not have joined yet
+	}
+	for _, rule := range rules {
+		if j.mayBypass {
+			if isAdmittedByRule(rule, c, false) {
+				j.permitResponse(p, false)
+			} else {
+				j.permit("", Refused, Closed)
+			}
+		}
+		if !j.mayUseMesh {
+			continue
+		}
+		switch {
+		case isAdmittedByRule(rule, c, true):
+			j.permitAdmitted(p)
+		case c.Port == TCPPort:
+			j.permit("", Closed)
+		case c.Via == ViaPodIP: // raw TCP, unless the port has paths or a limit
+			j.permit("", Closed, Denied)
+		default:
+			j.permit("", Denied)
+		}
+	}
+}
+
+// permitAdmitted permits what a pod's limit and fault may do with a call through the mesh.
+func (j *judge) permitAdmitted(p Pod) {
+	c := j.call
+	if c.Port != HTTPPort || c.Caller.Account != Guest {
+		j.permitResponse(p, true)
+		return
+	}
+	if slices.Contains(j.listValues(Limit, p.Service), SlowGuest) {
+		j.permit("", Limited)
+	}
+	faults := j.listValues(Fault, p.Name)
+	if slices.Contains(faults, AbortGuest) {
+		j.permit("", Aborted)
+	}
+	if slices.Contains(faults, Default) || c.Via == ViaPodIP { // a fault misses raw TCP
+		j.permitResponse(p, true)
+	}
+}
+
+// permitResponse permits a response from a pod. A stream or session may break when its pod terminates, and must break when a
+// rule revokes its caller.
+func (j *judge) permitResponse(p Pod, hasIdentity bool) {
+	c := j.call
+	isAdmitted := func(rule Value) bool { return isAdmittedByRule(rule, c, hasIdentity) }
+	if c.End.Sub(c.Opened) < revocationWindow || slices.ContainsFunc(j.history.listValues(Rule, p.Service, c.End.Add(-revocationWindow), c.End), isAdmitted) {
+		j.permit(p.Name, Served)
+	}
+	isRevoked := slices.ContainsFunc(j.history.listValues(Rule, p.Service, c.Begin, c.End), func(rule Value) bool { return !isAdmitted(rule) })
+	if isRevoked || !p.Stopped.IsZero() && p.Stopped.Before(c.End) {
+		j.permit(p.Name, Broken)
+	}
+}
+
+// judgeIdentity checks that the server has seen the caller's identity exactly if the mesh has carried the call.
+func (j *judge) judgeIdentity() string {
+	c := j.call
+	switch want := "/ns/" + c.Caller.Namespace + "/sa/" + c.Caller.Account; {
+	case c.Identity == "" && !j.mayBypass && c.Port != TCPPort && c.Via != ViaPodIP:
+		return "the call had no identity, so it was plaintext"
+	case c.Identity != "" && !j.mayUseMesh:
+		return "the mesh carried the call without the label"
+	case c.Identity != "" && !strings.Contains(c.Identity+";", want+";"):
+		return fmt.Sprintf("the server saw the identity %q", c.Identity)
+	}
+	return ""
+}
+
+func (j *judge) formatPermitted() string {
+	var texts []string
+	for o := range maps.Keys(j.permitted) {
+		texts = append(texts, strings.TrimSpace(string(o.result)+" "+o.pod))
+	}
+	slices.Sort(texts)
+	return strings.Join(texts, ", ")
+}

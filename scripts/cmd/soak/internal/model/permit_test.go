@@ -1,0 +1,129 @@
+package model
+
+import (
+	"strings"
+	"testing"
+	"time"
+)
+
+// at returns a time of the tests' timeline.
+func at(seconds float64) time.Time {
+	return time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC).Add(time.Duration(seconds * float64(time.Second)))
+}
+
+// scene builds a history in which api-1 and canary-1 have been Ready from the start.
+type scene struct{ *History }
+
+func newScene() scene {
+	s := scene{&History{}}
+	s.startPod(API, "api-1", -100)
+	s.startPod(Canary, "canary-1", -100)
+	return s
+}
+
+func (s scene) startPod(service, name string, seconds float64) {
+	s.UpdatePod(service, name, func(p *Pod) { p.Created, p.Ready = at(seconds-1), at(seconds) })
+}
+
+func (s scene) stopPod(service, name string, seconds float64) {
+	s.UpdatePod(service, name, func(p *Pod) { p.Stopped, p.Gone = at(seconds), at(seconds+4) })
+}
+
+func (s scene) set(kind Kind, subject string, value Value, seconds float64) {
+	s.BeginChange(Key{kind, subject}, value, at(seconds))(at(seconds))
+}
+
+// newCall returns a request of Guest to API at second 100, which api-1 has served through the mesh.
+func newCall() Call {
+	return Call{
+		Request: Request{Target: Target{Namespace: Shop, Service: API, Via: ViaService}, Port: HTTPPort, Path: "/"},
+		Caller:  Caller{Namespace: Front, Account: Guest},
+		Dialed:  at(100), Begin: at(100), Opened: at(100.01), End: at(100.01),
+		Result: Served, Pod: "api-1", PodPort: HTTPPort, Identity: "URI=spiffe://aether.internal/ns/front/sa/guest",
+	}
+}
+
+func fail(result Result) func(*Call) {
+	return func(c *Call) { c.Result, c.Pod, c.PodPort, c.Identity = result, "", 0, "" }
+}
+
+func holdSession(result Result) func(*Call) {
+	return func(c *Call) { c.Port, c.PodPort, c.Identity, c.End, c.Result = TCPPort, TCPPort, "", at(130), result }
+}
+
+// The model rejects each kind of wrong result, and permits the old result of a change only for the documented time.
+func TestJudgeCall(t *testing.T) {
+	t.Parallel()
+	setAt := func(kind Kind, subject string, value Value, seconds float64) func(scene) {
+		return func(s scene) { s.set(kind, subject, value, seconds) }
+	}
+	rollAt := func(seconds float64) func(scene) {
+		return func(s scene) {
+			s.startPod(API, "api-2", seconds)
+			s.stopPod(API, "api-1", seconds+0.01)
+		}
+	}
+	const permitted, unexpected = "", "permitted: "
+	for _, test := range []struct {
+		name    string
+		prepare func(scene)
+		change  func(*Call)
+		want    string
+	}{
+		{"nothing changes", nil, nil, permitted},
+		{"a failure without a cause", nil, fail(Unreachable), unexpected},
+		{"wrong port", nil, func(c *Call) { c.PodPort = GRPCPort }, "wrong port"},
+		{"wrong backend", nil, func(c *Call) { c.Pod = "canary-1" }, unexpected},
+		{"wrong identity", nil, func(c *Call) { c.Identity += "s" }, "identity"},
+		{"plaintext", nil, func(c *Call) { c.Identity = "" }, "plaintext"},
+		{"late", nil, func(c *Call) { c.Opened, c.End = at(103), at(103) }, "late"},
+
+		{"new route", setAt(Route, API, ToCanary, 99), nil, permitted},
+		{"ignored route", setAt(Route, API, ToCanary, 97), nil, unexpected},
+		{"future route", setAt(Route, API, ToCanary, 101), func(c *Call) { c.Pod = "canary-1" }, unexpected},
+		{"no matching rule", setAt(Route, API, OnlyOrders, 0), fail(NoRoute), permitted},
+
+		{"ignored rule", setAt(Rule, API, OnlyWeb, 97), nil, unexpected},
+		{"enforced rule", setAt(Rule, API, OnlyWeb, 97), fail(Denied), permitted},
+		{"rule for another path", setAt(Rule, API, AdminForWeb, 0), fail(Denied), unexpected},
+		{"rule during an outage", func(s scene) {
+			s.BeginOutage(at(90))(at(99))
+			s.set(Rule, API, OnlyWeb, 91)
+		}, nil, permitted},
+		{"rule after an outage", func(s scene) {
+			s.BeginOutage(at(90))(at(97))
+			s.set(Rule, API, OnlyWeb, 91)
+		}, nil, unexpected},
+		{"revoked session", setAt(Rule, API, OnlyWeb, 101), holdSession(Broken), permitted},
+		{"session that outlives its rule", setAt(Rule, API, OnlyWeb, 101), holdSession(Served), unexpected},
+		{"session that an admitting rule breaks", setAt(Rule, API, OnlyMesh, 101), holdSession(Broken), unexpected},
+
+		{"new policy", setAt(Policy, API, OnlyWeb, 91), nil, permitted},
+		{"ignored policy", setAt(Policy, API, OnlyWeb, 89), nil, unexpected},
+		{"limit of another caller", setAt(Limit, API, Generous, 0), fail(Limited), unexpected},
+		{"ignored fault", setAt(Fault, "api-1", AbortGuest, 0), nil, unexpected},
+
+		{"mesh without the label", setAt(Label, Front, Removed, 90), nil, "without the label"},
+		{"connection from before the removal", setAt(Label, Front, Removed, 90), func(c *Call) { c.Dialed = at(80) }, permitted},
+
+		{"failure in a rollout", rollAt(99), fail(NoPod), unexpected},
+		{"terminating pod", rollAt(97), nil, permitted},
+		{"replaced pod", rollAt(95), nil, unexpected},
+		{"no replicas", func(s scene) { s.stopPod(API, "api-1", 0) }, fail(Refused), permitted},
+		{"timeout without replicas", func(s scene) { s.stopPod(API, "api-1", 0) }, fail(TimedOut), unexpected},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			t.Parallel()
+			s, call := newScene(), newCall()
+			if test.prepare != nil {
+				test.prepare(s)
+			}
+			if test.change != nil {
+				test.change(&call)
+			}
+			if got := s.JudgeCall(call); !strings.Contains(got, test.want) || test.want == permitted && got != "" {
+				t.Errorf("got %q, want %q", got, test.want)
+			}
+		})
+	}
+}

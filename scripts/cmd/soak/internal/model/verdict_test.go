@@ -1,0 +1,67 @@
+package model
+
+import (
+	"slices"
+	"testing"
+)
+
+// explain must agree with the calls. It may be undecided only about a call that the mesh does not carry.
+func TestJudgeExplain(t *testing.T) {
+	t.Parallel()
+	served, denied := newCall(), newCall()
+	fail(Denied)(&denied)
+	unlabeled := State{{Label, Front}: Removed}
+	for _, test := range []struct {
+		name  string
+		state State
+		calls []Call
+		want  []int
+	}{
+		{"served", nil, []Call{served, served}, []int{0}},
+		{"denied", nil, []Call{denied, denied}, []int{2}},
+		{"mixed", nil, []Call{served, denied}, []int{0, 1, 2}},
+		{"served in plaintext", unlabeled, []Call{served}, []int{0, 1}},
+		{"denied in plaintext", unlabeled, []Call{denied}, []int{1, 2}},
+	} {
+		got := slices.DeleteFunc([]int{-1, 0, 1, 2}, func(status int) bool { return test.state.JudgeExplain(test.calls, status) != "" })
+		if !slices.Equal(got, test.want) {
+			t.Errorf("%s: the permitted statuses are %v, want %v", test.name, got, test.want)
+		}
+	}
+}
+
+// A series shows a limit, a sticky session or a split that has no effect.
+func TestJudgeSeries(t *testing.T) {
+	t.Parallel()
+	calls := slices.Repeat([]Call{newCall()}, SeriesLength)
+	calls[1].Pod = "api-2"
+	for _, state := range []State{{{Limit, API}: SlowGuest}, {{Balancing, API}: Sticky}, {{Route, API}: Split}} {
+		if state.JudgeSeries(calls) == "" {
+			t.Errorf("%v permits that two pods of one backend serve all requests", state)
+		}
+	}
+	if got := (State{}).JudgeSeries(calls); got != "" {
+		t.Errorf("without settings: %s", got)
+	}
+}
+
+// check must be healthy without a problem, and must name the problem that the model predicts.
+func TestJudgeCheck(t *testing.T) {
+	t.Parallel()
+	harmless, faulty := State{{Rule, API}: OnlyMesh, {Limit, API}: Generous}, State{{Fault, API}: AbortGuest}
+	for _, test := range []struct {
+		state     State
+		unhealthy []string
+		isAgreed  bool
+	}{
+		{harmless, nil, true},
+		{harmless, []string{"calls"}, false},
+		{faulty, []string{"faults"}, true},
+		{faulty, []string{"calls"}, false},
+		{faulty, nil, false},
+	} {
+		if got := test.state.JudgeCheck(test.unhealthy); (got == "") != test.isAgreed {
+			t.Errorf("%v with findings of %q: got %q, want agreement: %t", test.state, test.unhealthy, got, test.isAgreed)
+		}
+	}
+}

@@ -1,0 +1,57 @@
+package plan
+
+import (
+	"reflect"
+	"slices"
+	"testing"
+
+	"github.com/portolan-mesh/portolan/scripts/cmd/soak/internal/model"
+)
+
+func planRounds(seed uint64, count int) []Round {
+	p := NewPlanner(seed)
+	rounds := []Round{p.PlanWarmUp()}
+	for range count {
+		rounds = append(rounds, p.PlanRound())
+	}
+	return rounds
+}
+
+// A seed always gives the same changes, and another seed gives others.
+func TestSeed(t *testing.T) {
+	t.Parallel()
+	if !reflect.DeepEqual(planRounds(1, 10), planRounds(1, 10)) {
+		t.Error("one seed gives different rounds")
+	}
+	if reflect.DeepEqual(planRounds(1, 10), planRounds(2, 10)) {
+		t.Error("two seeds give the same rounds")
+	}
+}
+
+// A long run uses every value, never has an access rule without the label, and judges check both with and without a problem.
+func TestRounds(t *testing.T) {
+	t.Parallel()
+	state, used, problems := model.State{}, map[Change]bool{}, map[int]int{}
+	for _, round := range planRounds(1, 60)[1:] {
+		for _, c := range slices.Concat(round.Changes, round.Repairs) {
+			state[c.Key], used[c] = c.Value, true
+			hasRule := state.Get(model.Rule, model.API)+state.Get(model.Rule, model.Canary) != model.Default
+			if hasRule && state.Get(model.Label, model.Shop) == model.Removed {
+				t.Fatalf("after %v, the namespace has a rule and no label", c)
+			}
+		}
+		if len(round.Repairs) > 0 {
+			problems[len(state.ListProblems())]++
+		}
+	}
+	for _, c := range listChoices() {
+		for _, value := range c.values {
+			if c.key.Kind != model.Revision && !used[Change{c.key, value}] {
+				t.Errorf("no round has %v", Change{c.key, value})
+			}
+		}
+	}
+	if len(problems) != 2 || problems[0] == 0 || problems[1] == 0 {
+		t.Errorf("the repairs leave these numbers of problems so often: %v, want both 0 and 1", problems)
+	}
+}
