@@ -135,7 +135,7 @@ func (s *service) selectEndpoints(number uint16, class port.Class, selected stri
 	for _, r := range s.records {
 		if health, ok := r.profile.endpointHealth(number, class); ok && pods.match(r) {
 			out = append(out, ClusterEndpoint{
-				Addr: r.addr, Weight: r.weight, Locality: r.locality.Value(), Health: health, UID: r.uid, Metadata: r.metadata,
+				Addr: r.addr, Weight: r.weight, Locality: r.place.Value().locality, Health: health, UID: r.uid, Metadata: r.metadata,
 				SlowStart: r.findSlowStart(number), Pod: r.pod,
 			})
 		}

@@ -143,8 +143,8 @@ func (e *Engine) newRecord(ep model.Endpoint) *record {
 func (e *Engine) recordIn(s *service, ep model.Endpoint) *record {
 	r := &record{
 		uid: ep.UID, generation: ep.Generation, service: s, addr: ep.Addresses[0].Unmap(), pod: ep.PodName,
-		identity: unique.Make(ep.Identity), locality: unique.Make(ep.Locality), weight: ep.Weight,
-		node: unique.Make(ep.Node), local: ep.Node == e.cfg.Node,
+		identity: unique.Make(ep.Identity), place: unique.Make(place{ep.Node, ep.Locality}),
+		weight: ep.Weight, local: ep.Node == e.cfg.Node,
 	}
 	if !ep.Since.IsZero() {
 		r.since = ep.Since.UnixNano()
@@ -166,7 +166,7 @@ func (e *Engine) recordIn(s *service, ep model.Endpoint) *record {
 // canReplaceInPlace reports whether r can replace old, the attached record of the same pod,
 // without comparing other claims to the address.
 func (e *Engine) canReplaceInPlace(old, r *record) bool {
-	return r.profile != nil && r.hasNamesOf(old) && old.addr == r.addr && old.since == r.since && old.node == r.node &&
+	return r.profile != nil && r.hasNamesOf(old) && old.addr == r.addr && old.since == r.since && old.place.Value().node == r.place.Value().node &&
 		(old.isHealthy() == r.isHealthy() || !e.addrs.hasShadowed(r.addr))
 }
 
@@ -180,7 +180,7 @@ func (e *Engine) replaceRecord(old, r *record) {
 	s := old.service
 	before := old.profile
 	r.profile = s.retainProfile(r.profile)
-	if old.weight != r.weight || old.locality != r.locality || !equalMetadata(old.metadata, r.metadata) {
+	if old.weight != r.weight || old.place.Value().locality != r.place.Value().locality || !equalMetadata(old.metadata, r.metadata) {
 		s.touched.addAll(before)
 		s.touched.addAll(r.profile)
 	} else {

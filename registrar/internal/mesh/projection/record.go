@@ -27,15 +27,20 @@ type record struct {
 	// attached, replaced and detached together with this record.
 	byPodName *record
 	identity  unique.Handle[model.Identity]
-	locality  unique.Handle[model.Locality]
-	// node is the pod's node; only the registrar there may write the pod's record.
-	node   unique.Handle[string]
-	weight uint32
+	place     unique.Handle[place]
+	weight    uint32
 	// local is set if the pod runs on this node.
 	local bool
 	// attached is set if the record is an endpoint of its service. Pods without ports and records whose address
 	// belongs to another record are not attached.
 	attached bool
+}
+
+// place is where a pod runs. The pods of a node share one copy.
+type place struct {
+	// node is the pod's node; only the registrar there may write the pod's record.
+	node     string
+	locality model.Locality
 }
 
 // validateEndpoint returns an error for an invalid record, which indicates a bug in its writer.
@@ -148,13 +153,13 @@ type Claim struct {
 }
 
 func (r *record) toClaim() Claim {
-	return Claim{UID: r.uid, Node: r.node.Value(), Service: r.service.key}
+	return Claim{UID: r.uid, Node: r.place.Value().node, Service: r.service.key}
 }
 
 // findRival returns a record that claims the address from a node other than the owner's, or nil.
 func (t *addressTable) findRival(a netip.Addr) *record {
 	for _, r := range t.shadow[a] {
-		if r.node != t.owner[a].node {
+		if r.place.Value().node != t.owner[a].place.Value().node {
 			return r
 		}
 	}
