@@ -24,12 +24,12 @@ import (
 // churnNode is a node whose Envoy never restarts. Its one pod calls itself, as payments.shop and through Services.
 type churnNode struct {
 	*kubeFixture
-	dir    string
-	lab    *wiretest.Lab
-	ca     *wiretest.CA
-	envoy  *wiretest.Envoy
-	netns  *wiretest.Pod
-	pod    model.Pod
+	dir   string
+	lab   *wiretest.Lab
+	ca    *wiretest.CA
+	envoy *wiretest.Envoy
+	netns *wiretest.Pod
+	pod   model.Pod
 }
 
 func newChurnNode(t *testing.T) *churnNode {
