@@ -83,7 +83,7 @@ func buildRoutedHost(host string, number uint16, r routes.Result) *routev3.Virtu
 		func(ref model.BackendRef, _ map[string]string) string { return ref.Target.Service.Name })
 }
 
-// setHosts replaces the route table, and waits until the client's requests use it.
+// setHosts replaces the route table, and waits until all requests use it.
 func (m routedMesh) setHosts(hosts ...*routev3.VirtualHost) {
 	m.Helper()
 	marker := fmt.Sprintf("marker-%d.invalid", rand.Uint64())
@@ -94,6 +94,7 @@ func (m routedMesh) setHosts(hosts ...*routev3.VirtualHost) {
 		}
 		return m.sendRequest(m.client, marker).status == http.StatusServiceUnavailable
 	})
+	m.xds.Sync() // the marker shows only that the worker of one connection has the table
 }
 
 func (m routedMesh) setRules(number uint16, kind model.RouteKind, rules string) {
