@@ -77,3 +77,23 @@ func TestNodeChecks(t *testing.T) {
 		})
 	}
 }
+
+func TestEnvoyWarnsOfUnusedSubscriptions(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		envoy status.Envoy
+		want  []string
+	}{
+		{status.Envoy{Unused: model.MaxUnusedSubscriptions}, nil},
+		{status.Envoy{Unused: model.MaxUnusedSubscriptions + 1, Other: true}, nil},
+		{status.Envoy{Unused: model.MaxUnusedSubscriptions + 1}, []string{
+			"it remembers 20001 deleted ports, and the limit is 20000: calls keep working, but only a new Envoy frees that memory: " +
+				"delete the portolan-dataplane pod on node1 at a time when its long connections may close",
+		}},
+	} {
+		got := checkEnvoy(NodeFacts{Status: status.Document{Node: "node1", Envoy: []status.Envoy{tt.envoy}}})
+		if d := cmp.Diff(tt.want, listMessages(got.Warnings)); d != "" || len(got.Problems) > 0 {
+			t.Errorf("%+v has the problems %v, and the warnings -want +got:\n%s", tt.envoy, got.Problems, d)
+		}
+	}
+}

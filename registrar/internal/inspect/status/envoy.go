@@ -17,6 +17,8 @@ type Envoy struct {
 	Agent   string    `json:"agent"`
 	Since   time.Time `json:"since"`
 	Pending int       `json:"pending"`
+	// Unused is the number of on-demand clusters to which the client subscribes although it does not have them.
+	Unused int `json:"unused,omitempty"`
 	// Other is true for a client that is not this node's Envoy, such as a debugging tool.
 	Other bool `json:"other,omitempty"`
 	// Admin is the path of the Envoy's admin interface.

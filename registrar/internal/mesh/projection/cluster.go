@@ -99,7 +99,7 @@ func (s *service) describeCluster(d definition) Cluster {
 		Name:      d.name,
 		EDSName:   d.name,
 		ByAddress: d.byAddress,
-		Backend:   isBackend(d.name),
+		Backend:   IsBackend(d.name),
 		Protocol:  d.protocol,
 		Balancing: s.balancing[d.port],
 	}

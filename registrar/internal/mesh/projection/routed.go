@@ -16,7 +16,8 @@ import (
 // backendPrefix starts the cluster names of routes' backends. No application can make Envoy request such a name.
 const backendPrefix = "backend://"
 
-func isBackend(name string) bool { return strings.HasPrefix(name, backendPrefix) }
+// IsBackend reports whether a cluster name has the form of the results of NameBackend.
+func IsBackend(name string) bool { return strings.HasPrefix(name, backendPrefix) }
 
 // NameBackend returns the cluster name for a route's backend. The Engine resolves it whether or not a route uses it.
 func NameBackend(domain string, ref model.BackendRef, selected map[string]string) string {

@@ -83,7 +83,7 @@ const (
 	// wrongDestination is a dialed address that has no HTTP port, in a request that is routed by destination.
 	wrongDestination
 	// destination is the address of an HTTP port, or a route's backend. This kind has no limit: applications
-	// cannot invent them, and a reverse proxy can need all of them.
+	// cannot invent them, and a reverse proxy can need all of them. The publisher forgets unused backends.
 	destination
 	// formerDestination is an address of a removed service. These accumulate for as long as a reverse proxy runs,
 	// and must not stop it from reaching new services. All of them are remembered because the service may return,
@@ -108,7 +108,7 @@ type askedName struct {
 // kind returns the kind of the name.
 func (n *askedName) kind(name string) askedKind {
 	switch {
-	case isBackend(name):
+	case IsBackend(name):
 		return destination
 	case hasSelector(name):
 		return n.subset
@@ -203,7 +203,7 @@ func (a *askedNames) resolve(name string) Answer {
 	if f.service != nil {
 		answer.Service = f.service.key
 	}
-	if hasSelector(name) && !isBackend(name) && f.match != foreign {
+	if hasSelector(name) && !IsBackend(name) && f.match != foreign {
 		return a.resolveSubset(name, f, answer)
 	}
 	switch f.match {

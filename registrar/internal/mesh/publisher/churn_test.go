@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
@@ -24,12 +26,13 @@ import (
 // churnNode is a node whose Envoy never restarts. Its one pod calls itself, as payments.shop and through Services.
 type churnNode struct {
 	*kubeFixture
-	dir   string
-	lab   *wiretest.Lab
-	ca    *wiretest.CA
-	envoy *wiretest.Envoy
-	netns *wiretest.Pod
-	pod   model.Pod
+	routes *Routes
+	dir    string
+	lab    *wiretest.Lab
+	ca     *wiretest.CA
+	envoy  *wiretest.Envoy
+	netns  *wiretest.Pod
+	pod    model.Pod
 }
 
 func newChurnNode(t *testing.T) *churnNode {
@@ -54,8 +57,8 @@ func newChurnNode(t *testing.T) *churnNode {
 	return n
 }
 
-// restartRegistrar replaces the publisher with one that has the pod, and no Service.
-func (n *churnNode) restartRegistrar() {
+// restartRegistrar replaces the publisher with one that has the pod and the routes, and no Service.
+func (n *churnNode) restartRegistrar(list ...model.Route) {
 	n.t.Helper()
 	n.stop()
 	n.source = &manualSource{}
@@ -67,7 +70,8 @@ func (n *churnNode) restartRegistrar() {
 	n.SetSVID(n.pod.Identity, chain, key)
 	n.publishPorts(8080)
 	n.OnRegistry(registry.Event{Kind: registry.Complete})
-	NewRoutes(n.Publisher).Apply(routes.Batch{})
+	n.routes = NewRoutes(n.Publisher)
+	n.routes.Apply(routes.Batch{Routes: list})
 	n.kube.SetNamespaces([]string{"shop"}, nil)
 	n.deliver(services.Batch{AllServices: true, AllSlices: true})
 	must(n.t, n.AwaitProjected(n.t.Context(), nil))
@@ -137,8 +141,8 @@ func (n *churnNode) awaitOnDemand() (held int) {
 func (n *churnNode) awaitRouteTable() {
 	n.t.Helper()
 	must(n.t, n.AwaitProjected(n.t.Context(), nil))
-	n.routes.AwaitRebuild(n.t.Context())
-	must(n.t, n.awaitAcknowledged(n.t.Context(), n.routes.Keys(), currentSubscribers))
+	n.routes.table.AwaitRebuild(n.t.Context())
+	must(n.t, n.awaitAcknowledged(n.t.Context(), n.routes.table.Keys(), currentSubscribers))
 }
 
 const (
@@ -174,6 +178,81 @@ func TestEnvoyOutlivesServices(t *testing.T) {
 		_, address := n.addService(i)
 		n.envoy.Eventually("the Service responds", func() bool { return n.call(address, "any") == http.StatusOK })
 	}
+}
+
+// Calls work while Envoy has the most unused subscriptions that the manual permits, also after a restart.
+func TestEnvoyAtSubscriptionLimit(t *testing.T) {
+	t.Parallel()
+	const first = 10 // the addresses of addService come before it
+	unused := model.MaxUnusedSubscriptions
+	if testing.Short() {
+		unused = kube.MaxTombstones
+	}
+	n := newChurnNode(t)
+	_, working := n.addService(0)
+	var calls errgroup.Group
+	calls.SetLimit(32)
+	for i := range unused + kube.MaxTombstones {
+		calls.Go(func() error {
+			c, err := n.netns.DialContext(t.Context(), "tcp", fmt.Sprintf("10.96.%d.%d:81", first+i/250, 1+i%250))
+			if err == nil {
+				_, _ = io.Copy(io.Discard, c) // until Envoy has its tombstone, and closes or resets the connection
+				err = c.Close()
+			}
+			return err
+		})
+	}
+	must(t, calls.Wait())
+	for round := range 2 {
+		n.envoy.Eventually("Envoy has subscribed", func() bool { return n.cache.Metrics().Gauges[cache.OnDemandCluster].Named >= unused+kube.MaxTombstones })
+		if got := n.awaitOnDemand(); got > kube.MaxTombstones+2 {
+			t.Errorf("%d clusters, want the tombstones and at most two Services", got)
+		}
+		_, added := n.addService(1 + round)
+		for _, address := range []string{working, added} {
+			if got := n.call(address, "any"); got != http.StatusOK {
+				t.Errorf("%s after %d restarts: status %d", address, round, got)
+			}
+		}
+		if round == 0 {
+			n.restartRegistrar()
+			n.addService(0)
+			n.envoy.Eventually("the Service responds again", func() bool { return n.call(working, "any") == http.StatusOK })
+		}
+	}
+}
+
+// A backend without pods has a cluster only while a route uses it, also after a restart. A route can use any backend again.
+func TestEnvoyOutlivesBackends(t *testing.T) {
+	t.Parallel()
+	n := newChurnNode(t)
+	routeTo := func(backend string, want int) model.Route {
+		route := newMeshRoute(t, "payments", backend)
+		n.routes.Apply(routes.Batch{Routes: []model.Route{route}})
+		n.envoy.Eventually("the route is confirmed", func() bool { return n.routes.Stats().Unconfirmed == 0 })
+		n.envoy.Eventually("the backend responds", func() bool { return n.call(outboundHTTP, paymentsHost) == want })
+		return route
+	}
+	routeTo("payments", http.StatusOK)
+	var last model.Route
+	for i := range 20 {
+		last = routeTo(fmt.Sprint("gone", i), http.StatusServiceUnavailable)
+	}
+	// payments has a pod, and the rule's previous backend counts as used until the next change.
+	if got := n.awaitOnDemand(); got != 3 {
+		t.Errorf("%d clusters, want 3", got)
+	}
+
+	n.restartRegistrar(last)
+	n.envoy.Eventually("Envoy has subscribed again", func() bool { return n.cache.Metrics().Gauges[cache.OnDemandCluster].Held > 0 })
+	if got := n.awaitOnDemand(); got != 2 {
+		t.Errorf("%d clusters after the restart, want 2", got)
+	}
+	routeTo("gone0", http.StatusServiceUnavailable)
+	if timeouts := n.envoy.Stat("http.out_http.no_cluster"); timeouts != 0 {
+		t.Errorf("%d requests found no cluster", timeouts)
+	}
+	routeTo("payments", http.StatusOK)
 }
 
 // The ports of mesh hostnames that no longer exist count as unknown names. At that limit, a new port and a returning port work.

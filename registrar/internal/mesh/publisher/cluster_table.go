@@ -34,6 +34,8 @@ type clusterTable struct {
 	pending pendingChanges
 	// rechecked holds the clusters that a recent change of a NetworkPolicy affects.
 	rechecked map[string]bool
+	// backends holds the names of the backends that routes use.
+	backends map[string]bool
 
 	// byName holds the service clusters in the cache, and names holds their names by service.
 	byName map[string]cachedCluster
@@ -132,6 +134,31 @@ func (t *clusterTable) setRechecked(b *batch.Batch, names map[string]bool) {
 			t.setCluster(b, name, g.kind)
 		}
 	}
+}
+
+// isUnusedBackend reports whether a name is a backend that needs no cluster. Envoy never unsubscribes, so each deleted backend and
+// each former subset would keep one. A backend with pods keeps it, because retries and the routes of an earlier registrar may need it.
+func (t *clusterTable) isUnusedBackend(name string, c projection.Cluster) bool {
+	return projection.IsBackend(name) && !t.backends[name] && len(c.Endpoints) == 0
+}
+
+// renewBackends removes the clusters of unused backends, and restores those that a route uses again. Envoy does not request a
+// removed cluster again.
+func (t *clusterTable) renewBackends() {
+	former := t.backends
+	t.backends = t.routes.ListBackends()
+	b := batch.New(t.log)
+	for _, name := range slices.Sorted(maps.Keys(former)) {
+		if c, _ := t.engine.Cluster(name); t.isUnusedBackend(name, c) && t.byName[name].kind == cache.OnDemandCluster {
+			t.setCluster(b, name, cache.OnDemandCluster)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(t.backends)) {
+		if t.byName[name].kind != cache.OnDemandCluster && t.cache.Subscribed(cache.Key{Kind: cache.OnDemandCluster, Name: name}) {
+			t.setCluster(b, name, cache.OnDemandCluster)
+		}
+	}
+	b.ApplyTo(t.cache)
 }
 
 // renewAllEndpoints adds all cached load assignments to the batch, after the node's locality has changed.
@@ -236,6 +263,10 @@ func (t *clusterTable) setCluster(b *batch.Batch, name string, kind cache.Kind) 
 // route table.
 func (t *clusterTable) resolveName(name string) projection.Answer {
 	a := t.engine.Resolve(name)
+	if t.isUnusedBackend(name, a.Cluster) {
+		t.engine.Forget(name)
+		return projection.Answer{Kind: projection.Refused}
+	}
 	if a.Kind == projection.Real && !a.Cluster.ByAddress {
 		t.routes.MarkCalled(a.Service)
 	}

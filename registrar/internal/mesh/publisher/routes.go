@@ -36,6 +36,8 @@ type Routes struct {
 	mirrors *mirrors
 	// flush publishes the engine's changes.
 	flush func()
+	// renewBackends publishes the changes in the backends that the table uses.
+	renewBackends func()
 }
 
 // NewRoutes returns the Routes of a Publisher. Call it once.
@@ -44,7 +46,7 @@ func NewRoutes(p *Publisher) *Routes {
 	return &Routes{
 		Mirroring: &p.mirrors.namespaces, Shares: RouteShares{services: p.kube, hostnames: set},
 		kube: p.kube, cache: p.cache, now: p.cfg.Now, applied: make(chan struct{}),
-		lock: &p.mu, set: set, engine: p.engine, table: p.routes, mirrors: p.mirrors, flush: p.flushChanges,
+		lock: &p.mu, set: set, engine: p.engine, table: p.routes, mirrors: p.mirrors, flush: p.flushChanges, renewBackends: p.clusters.renewBackends,
 	}
 }
 
@@ -56,12 +58,17 @@ func (r *Routes) Apply(b routes.Batch) {
 	defer r.lock.Unlock()
 	r.mirrors.apply(b)
 	r.set.Apply(b)
+	hasChanged := false
 	for _, parent := range r.set.TakeChanged(nil) {
 		if parent.Kind == model.MeshTarget {
 			result := r.set.Compile(parent, nil)
 			r.engine.SetRouted(parent.Service, result.Claimed, r.now())
 			r.table.SetRoutes(result)
+			hasChanged = true
 		}
+	}
+	if hasChanged {
+		r.renewBackends() // before the table, which flush may write
 	}
 	r.flush()
 	r.table.Update(r.cache.Held()) // Envoy's first table must have the rules

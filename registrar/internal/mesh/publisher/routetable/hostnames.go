@@ -81,6 +81,20 @@ func (t *Hostnames) SetRoutes(r routes.Result) {
 	}
 }
 
+// ListBackends returns the cluster names of the backends and mirrors in the wanted rules, and in the rules that Envoy has accepted.
+func (t *Hostnames) ListBackends() map[string]bool {
+	names := map[string]bool{}
+	for _, rule := range slices.Concat(t.rules.wanted.listRules(), t.rules.accepted.listRules()) {
+		for _, b := range rule.Backends {
+			names[t.nameBackend(b.BackendRef, b.Selector)] = true
+		}
+		for _, m := range rule.Mirrors {
+			names[t.nameBackend(m.BackendRef, nil)] = true
+		}
+	}
+	return names
+}
+
 // MarkCalled moves a service out of the index, so that its further requests need no lookup there.
 func (t *Hostnames) MarkCalled(key model.ServiceKey) {
 	if !t.called[key] {

@@ -19,6 +19,21 @@ func (m results) put(key model.ServiceKey, r *routes.Result) {
 	}
 }
 
+// listRules returns the rules of all parents, each once.
+func (m results) listRules() []*model.RouteRule {
+	rules := map[*model.RouteRule]bool{}
+	for _, r := range m {
+		for _, scopes := range r.Ports {
+			for _, scope := range scopes {
+				for _, routed := range scope.Rules {
+					rules[routed.Rule] = true
+				}
+			}
+		}
+	}
+	return slices.Collect(maps.Keys(rules))
+}
+
 // versions keeps rules that Envoy rejects from blocking the other changes of a table. Envoy rejects a table as a whole, so
 // after a rejection the unconfirmed changes are tried in halves. The parent at fault keeps its last accepted rules until
 // they change again.
