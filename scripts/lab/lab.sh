@@ -13,7 +13,7 @@ name=$(name_of "$LAB")
 net=$(cat "$LAB/net" 2> /dev/null || echo "${LAB_NET:-10.200.0}") # the first three bytes of the nodes' addresses
 # A running lab keeps its Kubernetes release, even if build.sh links another one.
 hk=$(readlink "$LAB/hyperkube" || echo "$root/bin/lab/hyperkube") pki=$LAB/pki
-api=$net.254 pods=10.201.0.0/16 services=10.202.0.0/20 dns=10.202.0.10
+api=$net.254 pods=10.201.0.0/16 services=10.202.0.0/${LAB_SERVICE_PREFIX:-20} dns=10.202.0.10
 own=(/etc/cni /opt/cni /var/lib /var/log) # the disk of each node, kept in $LAB/nodeI
 import_image=(ctr -n k8s.io images import --local) # twice as fast as containerd's transfer service
 

@@ -47,7 +47,7 @@ func (c *changer) applyChange(ctx context.Context, change plan.Change) error {
 		return c.cluster.apply(ctx, renderChangingNamespace(change.Subject, c.written))
 	case model.Rule, model.Limit:
 		return c.cluster.apply(ctx, renderChangingNamespace(model.Shop, c.written))
-	case model.Balancing, model.SlowStart, model.Ejection:
+	case model.Balancing, model.Affinity, model.SlowStart, model.Ejection:
 		return c.cluster.apply(ctx, renderService(model.Shop, change.Subject, change.Subject, c.written))
 	case model.Route:
 		return applyOrDelete(ctx, renderRoute(model.Shop, change.Subject, model.Canary, change.Value))

@@ -56,6 +56,9 @@ func newJob(number int) job {
 	case 1:
 		j.hasHostname = true
 		annotations.add("endpoint.aether.io/ports", formatPorts(model.Default))
+		if j.namespace == j.name {
+			j.manifests += renderHostnameRoute(j.namespace, j.name)
+		}
 	default:
 		j.manifests += renderPolicy(j.namespace, j.name, model.AllPods)
 		annotations.add("inbound.aether.io/allow", "*=mesh")

@@ -113,6 +113,7 @@ func renderDeployment(namespace, name string, s model.State) string {
 	if namespace == hostnameNamespace {
 		annotations.add("endpoint.aether.io/ports", formatPorts(s.Get(model.Ports, name)))
 	}
+	gates := map[string]string{model.Shop: "{conditionType: " + isolatedGate + "}"}[namespace]
 	revision, ports := formatVersionLabels(name, s)
 	return fmt.Sprintf(`
 apiVersion: apps/v1
@@ -127,9 +128,10 @@ spec:
     metadata: {labels: {app: %[2]s, role: server, revision: %[4]q, ports: %[5]q}, annotations: %[6]s}
     spec:
       serviceAccountName: %[2]s
+      readinessGates: [%[7]s]
       topologySpreadConstraints:
       - {maxSkew: 1, topologyKey: kubernetes.io/hostname, whenUnsatisfiable: DoNotSchedule, labelSelector: {matchLabels: {app: %[2]s}}, matchLabelKeys: [pod-template-hash]}`+
-		serverContainers+separator, namespace, name, countReplicas(s.Get(model.Replicas, name)), revision, ports, annotations)
+		serverContainers+separator, namespace, name, countReplicas(s.Get(model.Replicas, name)), revision, ports, annotations, gates)
 }
 
 // renderService returns a Service whose ports differ from its target ports, as client.FindServicePort expects.
@@ -146,8 +148,9 @@ kind: Service
 metadata: {name: %[2]s, namespace: %[1]s, annotations: %[4]s}
 spec:
   selector: {app: %[3]s}
+  sessionAffinity: %[5]s
   ports: [{name: http, port: 80, targetPort: 8080}, {name: grpc, port: 90, targetPort: 9090}, {name: tcp, port: 54, targetPort: 5432}]
-`+separator, namespace, name, app, annotations)
+`+separator, namespace, name, app, annotations, map[model.Value]string{model.Default: "None", model.Enabled: "ClientIP"}[s.Get(model.Affinity, name)])
 }
 
 // renderRoute returns a route for the HTTP port of parent, which may send requests to canary.
@@ -167,6 +170,18 @@ spec:
   parentRefs: [{group: "", kind: Service, name: %[2]s, port: 80}]
   rules: [%[3]s]
 `+separator, namespace, parent, rules)
+}
+
+// renderHostnameRoute returns a route that sends the requests for a mesh hostname's HTTP port to that same port.
+func renderHostnameRoute(namespace, name string) string {
+	return fmt.Sprintf(`
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {name: %[2]s, namespace: %[1]s}
+spec:
+  parentRefs: [{group: endpoint.aether.io, kind: MeshService, name: %[2]s, port: 8080}]
+  rules: [{backendRefs: [{group: endpoint.aether.io, kind: MeshService, name: %[2]s, port: 8080}]}]
+`+separator, namespace, name)
 }
 
 func renderPolicy(namespace, app string, value model.Value) string {

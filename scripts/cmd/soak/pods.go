@@ -17,6 +17,8 @@ import (
 type podRecorder struct {
 	history *model.History
 	report  *report
+	// onScheduled is called once for each pod, when it has a node.
+	onScheduled func(*corev1.Pod)
 }
 
 // watchPods records the server pods until ctx is canceled.
@@ -53,6 +55,10 @@ func (p podRecorder) recordPod(pod *corev1.Pod, isGone bool) {
 				p.report.tracef("pod %s on %s at %s is %s", pod.Name, pod.Spec.NodeName, pod.Status.PodIP, event)
 			}
 		}
+		if record.Node == "" && pod.Spec.NodeName != "" {
+			p.onScheduled(pod)
+		}
+		record.Node = pod.Spec.NodeName
 		record.IP, record.Ports = pod.Status.PodIP, model.Value(pod.Labels["ports"])
 		isStopping := isGone || pod.DeletionTimestamp != nil || pod.Status.Phase == corev1.PodSucceeded
 		if !record.Ready.IsZero() && record.Stopped.IsZero() && !isStopping && !isReady(pod) && pod.Spec.RestartPolicy == corev1.RestartPolicyAlways {

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/portolan-mesh/portolan/scripts/cmd/soak/internal/client"
 	"github.com/portolan-mesh/portolan/scripts/cmd/soak/internal/model"
 	"github.com/portolan-mesh/portolan/scripts/cmd/soak/internal/plan"
@@ -85,6 +87,7 @@ func newSoak(l lab.Lab, s settings, r *report) (*soak, error) {
 // recordCall judges a call as soon as the history is complete for its time.
 func (s *soak) recordCall(call model.Call) {
 	s.report.countResult(call.Result)
+	s.history.AddCall(call)
 	s.judging.Add(1)
 	time.AfterFunc(model.ObservationDelay, func() {
 		defer s.judging.Done()
@@ -132,7 +135,17 @@ func (s *soak) runPhases(ctx context.Context) error {
 func (s *soak) hasFailed() bool { return s.report.countFailures() > 0 && !s.settings.keepGoing }
 
 func (s *soak) startApplications(ctx context.Context) error {
-	if err := (podRecorder{s.history, s.report}).watchPods(ctx, s.cluster); err != nil {
+	recorder := podRecorder{s.history, s.report, func(pod *corev1.Pod) {
+		if pod.Namespace != model.Shop {
+			return
+		}
+		go func() {
+			if err := openGate(ctx, s.cluster, s.history, pod); err != nil && ctx.Err() == nil {
+				s.report.failf("the pod %s cannot become Ready: %v", pod.Name, err)
+			}
+		}()
+	}}
+	if err := recorder.watchPods(ctx, s.cluster); err != nil {
 		return err
 	}
 	if err := s.cluster.apply(ctx, renderApplications()); err != nil {

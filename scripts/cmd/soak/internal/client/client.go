@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// callTimeout limits the wait for each response. It exceeds the 15 seconds for which the mesh may hold a request.
-	callTimeout = 20 * time.Second
+	// callTimeout limits the wait for each response. It exceeds the 30 seconds for which the mesh may try to connect.
+	callTimeout = 35 * time.Second
 	// reasonHeader has the reason of a response from the mesh.
 	reasonHeader = "x-portolan-reason"
 )
@@ -127,7 +127,7 @@ func classifyReason(reason string) model.Result {
 		return model.Aborted
 	case "no route matches":
 		return model.NoRoute
-	case "no ready pod", "no such port", "no such name or port":
+	case "no ready pod", "no such port", "no such name or port", "too many unknown names":
 		return model.NoPod
 	case "pod not reached", "application not reached":
 		return model.Unreachable

@@ -2,6 +2,7 @@ package model
 
 import (
 	"slices"
+	"strings"
 	"sync"
 	"time"
 )
@@ -15,6 +16,8 @@ const (
 	revocationWindow = 20 * time.Second
 	// settingWindow is for changes that the manual calls immediate. They pass through the API server.
 	settingWindow = 2 * time.Second
+	// limitWindow is longer than SlowGuest takes to admit another request.
+	limitWindow = 2 * time.Second
 	// PodWindow includes the second for which the EndpointSlice controller backs off after a conflict.
 	PodWindow = 4 * time.Second
 	// ObservationDelay is how much later than the mesh the test may learn that a pod has changed. Judge a call only after that time.
@@ -25,8 +28,8 @@ const (
 
 // Pod is the life of a server pod. A time is zero until that event has happened.
 type Pod struct {
-	Name, Service, IP string
-	Ports             Value
+	Name, Service, Node, IP string
+	Ports                   Value
 	// Stopped is when the pod began to terminate, and Gone is when it was deleted.
 	Created, Ready, Stopped, Gone time.Time
 }
@@ -51,6 +54,8 @@ type History struct {
 	versions map[Key][]*version // guarded by mu
 	pods     map[string][]Pod   // by service; guarded by mu
 	outages  []*period          // guarded by mu
+	// unlimited is when a request of Guest may last have passed each service's rate limit.
+	unlimited map[string]time.Time // guarded by mu
 }
 
 // BeginChange records that a setting is being written. Call the result when the API server has stored it.
@@ -80,6 +85,23 @@ func (h *History) newFinisher(p *period) func(time.Time) {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		p.end = now
+	}
+}
+
+// AddCall records what other calls' verdicts depend on. Call it as soon as a call has finished.
+func (h *History) AddCall(c Call) {
+	if c.Caller.Account != Guest || c.Port != HTTPPort || c.Result == Limited || c.Result == Denied || c.Result == NoRoute {
+		return
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.unlimited == nil {
+		h.unlimited = map[string]time.Time{}
+	}
+	for _, service := range []string{API, Canary} {
+		if c.Pod == "" || strings.HasPrefix(c.Pod, service+"-") {
+			h.unlimited[service] = c.End
+		}
 	}
 }
 

@@ -40,8 +40,10 @@ func (h *History) JudgeCall(c Call) string {
 		return "the call reached a wrong port"
 	case !j.permitted[outcome{c.Result, c.Pod}]:
 		return "permitted: " + j.formatPermitted()
-	case c.Result == Served && c.Opened.Sub(c.Begin) > maxLatency && !j.permitted[outcome{result: Unreachable}]: // a failed attempt takes time
+	case c.Opened.Sub(c.Begin) > maxLatency && !j.permitted[outcome{result: Unreachable}]: // a failed attempt takes time
 		return "the response was late"
+	case c.Result == Limited && !slices.ContainsFunc(j.listBackends(), func(backend string) bool { return h.unlimited[backend].After(c.Begin.Add(-limitWindow)) }):
+		return "the rate limit has not admitted any recent request"
 	case c.Pod != "":
 		return j.judgeIdentity()
 	}

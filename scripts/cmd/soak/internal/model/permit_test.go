@@ -101,6 +101,15 @@ func TestJudgeCall(t *testing.T) {
 		{"new policy", setAt(Policy, API, OnlyWeb, 91), nil, permitted},
 		{"ignored policy", setAt(Policy, API, OnlyWeb, 89), nil, unexpected},
 		{"limit of another caller", setAt(Limit, API, Generous, 0), fail(Limited), unexpected},
+		{"limit that admits nothing", setAt(Limit, API, SlowGuest, 0), fail(Limited), "has not admitted"},
+		{"limit after an admitted request", func(s scene) {
+			s.set(Limit, API, SlowGuest, 0)
+			s.AddCall(newCall())
+		}, fail(Limited), permitted},
+		{"late refusal", setAt(Rule, API, OnlyWeb, 0), func(c *Call) {
+			fail(Denied)(c)
+			c.Opened, c.End = at(103), at(103)
+		}, "late"},
 		{"ignored fault", setAt(Fault, "api-1", AbortGuest, 0), nil, unexpected},
 
 		{"mesh without the label", setAt(Label, Front, Removed, 90), nil, "without the label"},

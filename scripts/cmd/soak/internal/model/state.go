@@ -31,6 +31,7 @@ const (
 	Limit     Kind = "rate limit"
 	Fault     Kind = "fault"
 	Balancing Kind = "load balancing"
+	Affinity  Kind = "session affinity"
 	SlowStart Kind = "slow start"
 	Ejection  Kind = "ejection"
 	Policy    Kind = "NetworkPolicy"
@@ -76,7 +77,7 @@ const (
 	LeastRequest Value = "least request"
 	Sticky       Value = "sticky"
 
-	// Enabled is the other value of SlowStart and Ejection.
+	// Enabled is the other value of Affinity, SlowStart and Ejection.
 	Enabled Value = "enabled"
 
 	// AllPods is a Policy that admits every pod.

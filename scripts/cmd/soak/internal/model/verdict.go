@@ -61,10 +61,13 @@ func (s State) JudgeSeries(calls []Call) string {
 	if len(backends) != 1 {
 		return ""
 	}
+	hasSeveralPods := slices.ContainsFunc(calls, func(other Call) bool { return other.Pod != c.Pod })
 	switch backend := backends[0]; {
 	case s.Get(Limit, backend) == SlowGuest && c.Caller.Account == Guest:
 		return fmt.Sprintf("none of %d requests exceeded the rate limit", len(calls))
-	case s.Get(Balancing, backend) == Sticky && s.Get(Ejection, backend) == Default && slices.ContainsFunc(calls, func(other Call) bool { return other.Pod != c.Pod }):
+	case s.Get(Affinity, backend) == Enabled && hasSeveralPods:
+		return "the requests of one client reached several pods despite session affinity"
+	case s.Get(Balancing, backend) == Sticky && s.Get(Ejection, backend) == Default && hasSeveralPods:
 		return "the requests of one sticky session reached several pods"
 	}
 	return ""
@@ -94,6 +97,7 @@ func (s State) ListProblems() (problems []Problem) {
 	for _, service := range []string{API, Canary} {
 		rule, limit := s.Get(Rule, service), s.Get(Limit, service)
 		add(s.Get(Replicas, service) == Zero, Replicas, service, "Kubernetes Services")
+		add(s.Get(Balancing, service) == Sticky, Affinity, service, "Kubernetes Services")
 		add(true, Fault, service, "faults")
 		add(rule == Default && s.Get(Replicas, service) != Zero, Limit, service, "rate limits") // plaintext bypasses the limit
 		add(limit == SlowGuest, Limit, service, "")
@@ -115,11 +119,30 @@ func (s State) ListProblems() (problems []Problem) {
 	return problems
 }
 
+// listAffectedChecks returns the checks that may report a problem with a kind of setting, or the calls that it stops.
+func listAffectedChecks(kind Kind) []string {
+	return map[Kind][]string{
+		Ports:     {"calls"},
+		Replicas:  {"Kubernetes Services", "calls", "routes"},
+		Affinity:  {"Kubernetes Services"},
+		Fault:     {"faults", "routes"},
+		Limit:     {"rate limits", "calls", "routes", "namespace rules"},
+		Rule:      {"callers", "routes"},
+		Policy:    {"calls", "pod IPs"},
+		Route:     {"calls", "routes"},
+		Balancing: {"routes"}, SlowStart: {"routes"}, Ejection: {"routes"},
+	}[kind]
+}
+
 // JudgeCheck compares the checks that warn or fail with a settled state. It returns the contradiction, or "".
 func (s State) JudgeCheck(unhealthy []string) string {
 	problems := s.ListProblems()
-	if len(problems) == 0 && len(unhealthy) > 0 {
-		return fmt.Sprintf("nothing is wrong, but the checks %q have findings", unhealthy)
+	for _, check := range unhealthy {
+		if !slices.ContainsFunc(problems, func(p Problem) bool {
+			return p.Check == check || slices.Contains(listAffectedChecks(p.Key.Kind), check)
+		}) {
+			return fmt.Sprintf("the check %q has a finding that none of the problems %v explains", check, problems)
+		}
 	}
 	for _, p := range problems {
 		if p.Check != "" && !slices.Contains(unhealthy, p.Check) {

@@ -30,12 +30,12 @@ func TestJudgeExplain(t *testing.T) {
 	}
 }
 
-// A series shows a limit, a sticky session or a split that has no effect.
+// A series shows a limit, a sticky session, an affinity or a split that has no effect.
 func TestJudgeSeries(t *testing.T) {
 	t.Parallel()
 	calls := slices.Repeat([]Call{newCall()}, SeriesLength)
 	calls[1].Pod = "api-2"
-	for _, state := range []State{{{Limit, API}: SlowGuest}, {{Balancing, API}: Sticky}, {{Route, API}: Split}} {
+	for _, state := range []State{{{Limit, API}: SlowGuest}, {{Balancing, API}: Sticky}, {{Affinity, API}: Enabled}, {{Route, API}: Split}} {
 		if state.JudgeSeries(calls) == "" {
 			t.Errorf("%v permits that two pods of one backend serve all requests", state)
 		}
@@ -45,7 +45,7 @@ func TestJudgeSeries(t *testing.T) {
 	}
 }
 
-// check must be healthy without a problem, and must name the problem that the model predicts.
+// check must be healthy without a problem, must name the problem that the model predicts, and must report nothing else.
 func TestJudgeCheck(t *testing.T) {
 	t.Parallel()
 	harmless, faulty := State{{Rule, API}: OnlyMesh, {Limit, API}: Generous}, State{{Fault, API}: AbortGuest}
@@ -58,6 +58,7 @@ func TestJudgeCheck(t *testing.T) {
 		{harmless, []string{"calls"}, false},
 		{faulty, []string{"faults"}, true},
 		{faulty, []string{"calls"}, false},
+		{faulty, []string{"faults", "registry"}, false},
 		{faulty, nil, false},
 	} {
 		if got := test.state.JudgeCheck(test.unhealthy); (got == "") != test.isAgreed {

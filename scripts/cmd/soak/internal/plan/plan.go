@@ -84,6 +84,7 @@ func listChoices() []choice {
 		add(model.Limit, service, model.Generous, model.SlowGuest)
 		add(model.Fault, service, model.AbortGuest)
 		add(model.Balancing, service, model.LeastRequest, model.Sticky)
+		add(model.Affinity, service, model.Enabled)
 		add(model.SlowStart, service, model.Enabled)
 		add(model.Ejection, service, model.Enabled)
 		add(model.Policy, service, model.AllPods, model.OnlyWeb)
