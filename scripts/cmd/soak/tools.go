@@ -148,7 +148,7 @@ func (i inspector) judgeCheck(ctx context.Context) {
 
 // parseCheck returns the checks that warn or fail.
 func parseCheck(out string, status int) (names []string, err error) {
-	for _, match := range regexp.MustCompile(`(?m)^(\S.*?)  +(?:warning|FAILED):`).FindAllStringSubmatch(out, -1) {
+	for _, match := range regexp.MustCompile(`(?m)^(?:node\d )?(\S.*?)  +(?:warning|FAILED):`).FindAllStringSubmatch(out, -1) {
 		names = append(names, match[1])
 	}
 	if want := map[bool]int{true: 0, false: 2}[len(names) == 0]; status != want {

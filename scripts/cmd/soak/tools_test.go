@@ -16,7 +16,7 @@ func TestParseCheck(t *testing.T) {
 
 Kubernetes Services  warning: a finding
                        fix: a fix
-calls                FAILED: another finding
+node1 calls          FAILED: another finding
 `
 	if got, err := parseCheck(out, 2); err != nil || !slices.Equal(got, []string{"Kubernetes Services", "calls"}) {
 		t.Errorf("got %q and %v", got, err)
