@@ -45,15 +45,18 @@ check_late() {
   spinner=
 }
 
-want_detection() { # MAKE-ARGUMENTS PATTERN
-  local arguments found
+want_detection() { # MAKE-ARGUMENTS PATTERN...
+  local arguments pattern found exited=0
   read -ra arguments <<< "$1"
   # A failed run saves its logs in TMPDIR.
-  if TMPDIR=$scratch make --no-print-directory "${arguments[@]}" > "$scratch/log" 2>&1 || ! found=$(grep -Eom 1 "$2" "$scratch/log"); then
-    report_miss "make $1 has not detected the bug"
-  else
-    echo "ok    make $1: $found"
-  fi
+  TMPDIR=$scratch make --no-print-directory "${arguments[@]}" > "$scratch/log" 2>&1 || exited=$?
+  for pattern in "${@:2}"; do
+    if [ "$exited" != 0 ] && found=$(grep -Eom 1 "$pattern" "$scratch/log"); then
+      echo "ok    make $1: $found"
+    else
+      report_miss "make $1 has not reported \"$pattern\""
+    fi
+  done
 }
 
 check_mesh() {
@@ -65,10 +68,11 @@ check_mesh() {
 }
 
 check_soak() {
-  want_detection 'soak SEED=1 MINUTES=1 BREAK=route' 'unexpected call: .* served at api-.*permitted: served canary-'
-  want_detection 'soak SEED=1 MINUTES=1 BREAK=admit' 'unexpected call: .*guest-1 .* served at .*permitted: (closed|denied)'
-  want_detection 'soak SEED=1 MINUTES=1 BREAK=verdict' 'calls failed, but explain exits with 0'
-  want_detection 'soak SEED=1 MINUTES=1 BREAK=leak' 'leak: Registrar: goroutines grew .*'
+  want_detection 'soak SEED=1 MINUTES=1 KEEP_GOING=1 BREAK=route,admit,verdict,leak' \
+    'unexpected call: .* served at api-.*permitted: served canary-' \
+    'unexpected call: .*guest-1 .* served at .*permitted: (closed|denied)$' \
+    'calls failed, but explain exits with 0' \
+    'leak: Registrar: goroutines grew .*'
 }
 
 [ $# -gt 0 ] || set -- late mesh soak

@@ -34,8 +34,8 @@ subjects: [{kind: ServiceAccount, name: developer}]
 ---
 `
 
-// limitedServer is the Deployment payments on node1. Its selector also matches the pod bystander.
-const limitedServer = `
+// faultedServer is the Deployment payments on node1. Its selector also matches the pod bystander.
+const faultedServer = `
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: payments}
@@ -52,15 +52,14 @@ spec: {selector: {version: v1}, %s}
 ---
 `
 
-// A namespace's rate limit for one caller and a fault for another apply together on one port, to calls from another node.
-// A user with only the documented permissions injects and clears the fault, and each undo leaves the other setting alone.
-func TestRateLimitAndFault(t *testing.T) {
+// A user with only the documented permissions injects and clears a fault for one caller. The soak test combines faults with rate limits.
+func TestFaultCommand(t *testing.T) {
 	t.Parallel()
-	const shop, limitKey = "limits", annotation.KeyRateLimitPrefix + "payments"
+	const shop = "faults"
 	c := newScenario(t, shop)
 	c.kubectl(t, "label", "namespace", shop, "aether.io/services=true")
 	plain := renderContainer("http:8080", "")
-	c.apply(t, shop, faultUser+fmt.Sprintf(limitedServer, plain, httpPort)+renderPod("bystander", "payments", "node1", plain)+renderPod("batch", "batch", "node2", plain)+
+	c.apply(t, shop, faultUser+fmt.Sprintf(faultedServer, plain, httpPort)+renderPod("bystander", "payments", "node1", plain)+renderPod("batch", "batch", "node2", plain)+
 		strings.Replace(renderPod("web", "web", "node2", plain), "spec: {", "spec: {serviceAccountName: developer, ", 1))
 	user := c.newLimitedUser(t, shop)
 	server := c.awaitPods(t, shop, "version=v1", 1)[0]
@@ -85,27 +84,15 @@ func TestRateLimitAndFault(t *testing.T) {
 		t.Helper()
 		wait.Within(t, waitTimeout, func() string { return describe(caller, want...) })
 	}
-	expect := func(caller *corev1.Pod, want ...string) {
-		t.Helper()
-		if problem := describe(caller, want...); problem != "" {
-			t.Error(problem)
-		}
-	}
 	ok := "200 " + server.Name + ":8080"
 	await(web, ok)
 	await(batch, ok)
 
-	c.kubectl(t, "annotate", "namespace", shop, limitKey+"=8080 ns/"+shop+"/sa/default=1")
-	await(batch, ok, "429")
-	expect(web, ok)
-
 	runFault("pods:  "+server.Name+"\n", "--port=8080", "--from=ns/"+shop+"/sa/developer", "--abort=503", "--for=1h")
 	await(web, "503")
-	await(batch, ok, "429") // its one token may be used up
-
-	c.kubectl(t, "annotate", "namespace", shop, limitKey+"-")
-	await(batch, ok)
-	expect(web, "503")
+	if problem := describe(batch, ok); problem != "" {
+		t.Error(problem)
+	}
 
 	runFault("Cleared the fault of these pods: "+server.Name+"\n", "--clear")
 	await(web, ok)
