@@ -108,7 +108,7 @@ func (s *soak) runPhases(ctx context.Context) error {
 	if err := s.startApplications(ctx); err != nil {
 		return err
 	}
-	if err := s.runRound(ctx, "warm-up", s.planner.PlanWarmUp()); err != nil || s.hasFailed() {
+	if err := s.warmUp(ctx); err != nil || s.hasFailed() {
 		return err
 	}
 	baseline, err := s.measureAtRest(ctx, "baseline")
@@ -155,6 +155,18 @@ func (s *soak) startApplications(ctx context.Context) error {
 		return err
 	}
 	return s.changer.awaitSettled(ctx)
+}
+
+// warmUp makes the processes allocate what they keep for each feature, and for reconnecting to the API server.
+func (s *soak) warmUp(ctx context.Context) error {
+	finish, err := s.disruptor.restartAPIServer(ctx)
+	if err != nil {
+		return err
+	}
+	if err := finish(); err != nil {
+		return err
+	}
+	return s.runRound(ctx, "warm-up", s.planner.PlanWarmUp())
 }
 
 func (s *soak) runRounds(ctx context.Context) error {

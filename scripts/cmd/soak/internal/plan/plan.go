@@ -12,7 +12,7 @@ import (
 )
 
 // changesPerRound is the number of random changes in a round. Their prerequisites come in addition.
-const changesPerRound = 16
+const changesPerRound = 20
 
 // Change gives a setting a new value.
 type Change struct {
