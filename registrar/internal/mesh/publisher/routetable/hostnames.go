@@ -81,10 +81,10 @@ func (t *Hostnames) SetRoutes(r routes.Result) {
 	}
 }
 
-// ListBackends returns the cluster names of the backends and mirrors in the wanted rules, and in the rules that Envoy has accepted.
+// ListBackends returns the cluster names of the backends and mirrors that Envoy may use before the next SetRoutes.
 func (t *Hostnames) ListBackends() map[string]bool {
 	names := map[string]bool{}
-	for _, rule := range slices.Concat(t.rules.wanted.listRules(), t.rules.accepted.listRules()) {
+	for _, rule := range t.rules.listRules() {
 		for _, b := range rule.Backends {
 			names[t.nameBackend(b.BackendRef, b.Selector)] = true
 		}

@@ -19,21 +19,6 @@ func (m results) put(key model.ServiceKey, r *routes.Result) {
 	}
 }
 
-// listRules returns the rules of all parents, each once.
-func (m results) listRules() []*model.RouteRule {
-	rules := map[*model.RouteRule]bool{}
-	for _, r := range m {
-		for _, scopes := range r.Ports {
-			for _, scope := range scopes {
-				for _, routed := range scope.Rules {
-					rules[routed.Rule] = true
-				}
-			}
-		}
-	}
-	return slices.Collect(maps.Keys(rules))
-}
-
 // versions keeps rules that Envoy rejects from blocking the other changes of a table. Envoy rejects a table as a whole, so
 // after a rejection the unconfirmed changes are tried in halves. The parent at fault keeps its last accepted rules until
 // they change again.
@@ -69,6 +54,28 @@ func (v *versions) set(r routes.Result) bool {
 	v.pending[key] = struct{}{}
 	delete(v.rejected, key)
 	return true
+}
+
+// listRules returns each rule that Envoy has, is being sent, or will be sent.
+func (v *versions) listRules() []*model.RouteRule {
+	rules := map[*model.RouteRule]bool{}
+	add := func(r *routes.Result) {
+		for _, scopes := range r.Ports {
+			for _, scope := range scopes {
+				for _, routed := range scope.Rules {
+					rules[routed.Rule] = true
+				}
+			}
+		}
+	}
+	for _, version := range []results{v.accepted, v.trial, v.wanted} {
+		for _, r := range version {
+			if r != nil {
+				add(r)
+			}
+		}
+	}
+	return slices.Collect(maps.Keys(rules))
 }
 
 // startTrial returns the rules for the next table.

@@ -2,6 +2,7 @@ package routetable
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/projection"
@@ -36,6 +37,35 @@ func TestRejectionAfterRestartFailsClosed(t *testing.T) {
 	for key, r := range v.startTrial() {
 		if (r == v.wanted[key]) == (key == faulty) || (v.rejected[key] != "") != (key == faulty) {
 			t.Errorf("%s: has its wanted rules: %t, rejection %q", key, r == v.wanted[key], v.rejected[key])
+		}
+	}
+}
+
+// Envoy can accept the current table and reject the next, so the current table's rules count although newer ones are wanted.
+func TestListRulesIncludesTrial(t *testing.T) {
+	t.Parallel()
+	v := newVersions()
+	setPath := func(path string) *model.RouteRule {
+		r := newResult("s")
+		routed := &r.Ports[routes.OtherPorts][0].Rules[0]
+		routed.Match.Path.Value = path
+		v.set(r)
+		return routed.Rule
+	}
+	accepted := setPath("/accepted")
+	v.startTrial()
+	v.accept()
+	v.set(routes.Result{Parent: newResult("s").Parent})
+	v.startTrial() // a deletion
+	if got := v.listRules(); !slices.Equal(got, []*model.RouteRule{accepted}) {
+		t.Errorf("got %d rules, want only the accepted rule", len(got))
+	}
+	sent := setPath("/sent")
+	v.startTrial()
+	wanted := setPath("/wanted")
+	for i, rule := range []*model.RouteRule{accepted, sent, wanted} {
+		if !slices.Contains(v.listRules(), rule) {
+			t.Errorf("version %d is missing", i+1)
 		}
 	}
 }
