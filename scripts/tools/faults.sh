@@ -48,8 +48,11 @@ check_late() {
 want_detection() { # MAKE-ARGUMENTS PATTERN...
   local arguments pattern found exited=0
   read -ra arguments <<< "$1"
+  rm -f bin/soak-results/trace.log
   # A failed run saves its logs in TMPDIR.
   TMPDIR=$scratch make --no-print-directory "${arguments[@]}" > "$scratch/log" 2>&1 || exited=$?
+  # The output of soak has only the first failures of each round.
+  [ ! -f bin/soak-results/trace.log ] || cat bin/soak-results/trace.log >> "$scratch/log"
   for pattern in "${@:2}"; do
     if [ "$exited" != 0 ] && found=$(grep -Eom 1 "$pattern" "$scratch/log"); then
       echo "ok    make $1: $found"
@@ -68,9 +71,10 @@ check_mesh() {
 }
 
 check_soak() {
+  # Routes do not apply to a pod IP, so only an unenforced rule matches the second pattern.
   want_detection 'soak SEED=1 MINUTES=1 KEEP_GOING=1 BREAK=route,admit,verdict,leak' \
     'unexpected call: .* served at api-.*permitted: served canary-' \
-    'unexpected call: .*guest-1 .* served at .*permitted: (closed|denied)$' \
+    'unexpected call: .*guest-1 to pod IP .*: (served|aborted|limited).*permitted: closed, denied' \
     'calls failed, but explain exits with 0' \
     'leak: Registrar: goroutines grew .*'
 }

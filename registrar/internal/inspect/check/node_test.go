@@ -87,8 +87,8 @@ func TestEnvoyWarnsOfUnusedSubscriptions(t *testing.T) {
 		{status.Envoy{Unused: model.MaxUnusedSubscriptions}, nil},
 		{status.Envoy{Unused: model.MaxUnusedSubscriptions + 1, Other: true}, nil},
 		{status.Envoy{Unused: model.MaxUnusedSubscriptions + 1}, []string{
-			"it remembers 20001 deleted ports, and the limit is 20000: calls keep working, but only a new Envoy frees that memory: " +
-				"delete the portolan-dataplane pod on node1 at a time when its long connections may close",
+			"it remembers 20001 deleted names, and the limit is 20000: calls keep working, but only a new Envoy frees that memory: " +
+				"when long connections may close, replace Envoy by deleting the data plane pod on node1",
 		}},
 	} {
 		got := checkEnvoy(NodeFacts{Status: status.Document{Node: "node1", Envoy: []status.Envoy{tt.envoy}}})

@@ -8,6 +8,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/dns"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/handover"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/attach"
@@ -69,3 +71,21 @@ func TestStatusOfLoopback(t *testing.T) {
 }
 
 func describeNoRule(model.Pod) status.Access { return status.Access{} }
+
+// A replaced Envoy is about to free its subscriptions, so check must not ask for another replacement.
+func TestStatusOfUnusedSubscriptions(t *testing.T) {
+	t.Parallel()
+	types := []cache.TypeStatus{{Kind: cache.OnDemandCluster, Named: 10, Sent: 3}}
+	streams := []cache.StreamStatus{
+		{Service: cache.OnDemand, Admin: "old", Types: types},
+		{Service: cache.OnDemand, Admin: "new", Types: types},
+		{Service: cache.ADS, Admin: "new", Types: []cache.TypeStatus{{Kind: cache.Secret, Named: 1}}},
+	}
+	var doc status.Document
+	addEnvoy(&doc, cache.Status{Streams: streams}, map[string]handover.Progress{"old": {}})
+	for i, want := range []int{0, 7, 0} {
+		if got := doc.Envoy[i].Unused; got != want {
+			t.Errorf("stream %d has %d unused subscriptions, want %d", i, got, want)
+		}
+	}
+}

@@ -17,7 +17,8 @@ type Envoy struct {
 	Agent   string    `json:"agent"`
 	Since   time.Time `json:"since"`
 	Pending int       `json:"pending"`
-	// Unused is the number of on-demand clusters to which the client subscribes although it does not have them.
+	// Unused is the number of on-demand clusters to which the client subscribes although it does not have them. It is 0
+	// for an Envoy that has been replaced.
 	Unused int `json:"unused,omitempty"`
 	// Other is true for a client that is not this node's Envoy, such as a debugging tool.
 	Other bool `json:"other,omitempty"`
