@@ -35,14 +35,16 @@ func (h *History) JudgeCall(c Call) string {
 	for _, backend := range j.listBackends() {
 		j.permitBackend(backend)
 	}
+	mayRetry := j.permitted[outcome{result: Unreachable}] // a failed attempt takes time, and can count against a limit
+	hasAdmitted := func(backend string) bool { return h.unlimited[backend].After(c.Begin.Add(-limitWindow)) }
 	switch {
 	case c.Pod != "" && c.PodPort != c.Port:
 		return "the call reached a wrong port"
 	case !j.permitted[outcome{c.Result, c.Pod}]:
 		return "permitted: " + j.formatPermitted()
-	case c.Opened.Sub(c.Begin) > maxLatency && !j.permitted[outcome{result: Unreachable}]: // a failed attempt takes time
+	case c.Opened.Sub(c.Begin) > maxLatency && !mayRetry:
 		return "the response was late"
-	case c.Result == Limited && !slices.ContainsFunc(j.listBackends(), func(backend string) bool { return h.unlimited[backend].After(c.Begin.Add(-limitWindow)) }):
+	case c.Result == Limited && !mayRetry && !slices.ContainsFunc(j.listBackends(), hasAdmitted):
 		return "the rate limit has not admitted any recent request"
 	case c.Pod != "":
 		return j.judgeIdentity()
@@ -64,7 +66,18 @@ func newJudge(h *History, c Call) *judge {
 	j.mayUseMesh = slices.Contains(callerLabels, Default) && slices.Contains(h.listValues(Label, c.Namespace, c.Dialed, connected), Default)
 	// Envoy sends plaintext to the pods of a namespace that has left the mesh.
 	j.mayBypass = slices.Contains(callerLabels, Removed) || slices.Contains(h.listValues(Label, c.Namespace, c.Dialed, c.Opened), Removed)
+	j.mayBypass = j.mayBypass || slices.ContainsFunc(j.listBackends(), j.hasOnlyOutsidePods)
 	return j
+}
+
+// hasOnlyOutsidePods reports whether a service may have been left with terminating pods that are outside the mesh. Such a pod
+// does not join when the label returns.
+func (j *judge) hasOnlyOutsidePods(service string) bool {
+	c, pods := j.call, j.history.pods[service]
+	return lacksReadyPod(pods, c) && slices.ContainsFunc(pods, func(p Pod) bool {
+		isTerminating := !p.Stopped.IsZero() && p.Stopped.Before(c.Opened) && (p.Gone.IsZero() || p.Gone.Add(PodWindow).After(c.Dialed))
+		return isTerminating && slices.Contains(j.history.listValues(Label, c.Namespace, p.Stopped, c.Opened), Removed)
+	})
 }
 
 // listValues returns the values that a setting may have had when the call opened.
@@ -154,6 +167,9 @@ func (j *judge) passPolicy(p Pod) (mayPass bool) {
 			mayPass = true
 		} else {
 			j.permit("", Unreachable, Refused, Closed)
+			if j.mayBypass {
+				j.permit("", TimedOut) // the kernel limits the rate of the network's rejections
+			}
 		}
 	}
 	// The network applies a policy only to new connections. Envoy replaces its own, but a direct connection stays.

@@ -63,6 +63,13 @@ func TestJudgeCall(t *testing.T) {
 			s.stopPod(API, "api-1", seconds+0.01)
 		}
 	}
+	stopAroundLabel := func(seconds float64) func(scene) {
+		return func(s scene) {
+			s.set(Label, Shop, Removed, 80)
+			s.set(Label, Shop, Default, 90)
+			s.UpdatePod(API, "api-1", func(p *Pod) { p.Stopped = at(seconds) })
+		}
+	}
 	const permitted, unexpected = "", "permitted: "
 	for _, test := range []struct {
 		name    string
@@ -100,6 +107,7 @@ func TestJudgeCall(t *testing.T) {
 
 		{"new policy", setAt(Policy, API, OnlyWeb, 91), nil, permitted},
 		{"ignored policy", setAt(Policy, API, OnlyWeb, 89), nil, unexpected},
+		{"timeout at a policy", setAt(Policy, API, OnlyWeb, 0), fail(TimedOut), unexpected},
 		{"limit of another caller", setAt(Limit, API, Generous, 0), fail(Limited), unexpected},
 		{"limit that admits nothing", setAt(Limit, API, SlowGuest, 0), fail(Limited), "has not admitted"},
 		{"limit after an admitted request", func(s scene) {
@@ -114,6 +122,8 @@ func TestJudgeCall(t *testing.T) {
 
 		{"mesh without the label", setAt(Label, Front, Removed, 90), nil, "without the label"},
 		{"connection from before the removal", setAt(Label, Front, Removed, 90), func(c *Call) { c.Dialed = at(80) }, permitted},
+		{"pod that began to terminate without the label", stopAroundLabel(85), func(c *Call) { c.Identity = "" }, permitted},
+		{"pod that began to terminate with the label", stopAroundLabel(96), func(c *Call) { c.Identity = "" }, "plaintext"},
 
 		{"failure in a rollout", rollAt(99), fail(NoPod), unexpected},
 		{"terminating pod", rollAt(97), nil, permitted},
