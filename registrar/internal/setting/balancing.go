@@ -37,6 +37,20 @@ func (p ServicePort) ResolveBalancing() Balancing {
 func (b Balancing) UsesSlowStart() bool { return b.SlowStart > 0 && !b.Sticky.Applies() }
 
 func describeBalancing(p ServicePort) Rows {
+	rows := describeBalancingKeys(p)
+	for _, row := range describeBalancingKeys(ServicePort{Balancing: p.Overridden}) {
+		if row.State == Active {
+			row.State, row.Note = Ineffective, "kube-proxy selects the pod, because the Service has session affinity"
+		}
+		if !rows.HasKey(row.Key) { // a sticky value has its own row
+			rows = append(rows, row)
+		}
+	}
+	return rows
+}
+
+// describeBalancingKeys returns a row for each key that has a value, even if that is the default.
+func describeBalancingKeys(p ServicePort) Rows {
 	rows := p.ResolveBalancing().Describe()
 	if p.Balancing.HasKey(annotation.KeyLoadBalancing) && !rows.HasKey(annotation.KeyLoadBalancing) { // the algorithm comes first
 		rows = slices.Insert(rows, 0, Row{Key: annotation.KeyLoadBalancing, Name: string(annotation.RoundRobin), State: Off})

@@ -23,6 +23,8 @@ type ServicePort struct {
 	Number uint16
 	// Balancing holds the Service's settings, and its pods' settings where it has none.
 	Balancing annotation.Balancing
+	// Overridden has those settings instead if the Service has session affinity.
+	Overridden annotation.Balancing
 	// Sticky is the sticky value that the annotations ask for, even if it has no effect.
 	Sticky model.Stickiness
 	// RawTCP is set if the mesh does not read the port's requests.

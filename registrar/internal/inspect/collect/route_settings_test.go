@@ -17,6 +17,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/routes"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/setting"
 )
 
 // A backend gets one warning for the parent's keys that it does not set to any value.
@@ -51,6 +52,29 @@ func TestLostBalancing(t *testing.T) {
 		if len(got) != min(len(tt.want), 1) || !strings.Contains(strings.Join(got, ""), tt.want) {
 			t.Errorf("%+v: got %q", tt, got)
 		}
+	}
+}
+
+// Session affinity makes a backend's keys ineffective. It must not hide them, or the advice would be to set them again.
+func TestBackendWithAffinity(t *testing.T) {
+	t.Parallel()
+	byPort, _ := annotation.ParseBalancing(map[string]string{
+		annotation.KeyLoadBalancing: "least-request", annotation.KeySlowStart: "off", annotation.KeyEjectAfter: "5",
+	})
+	endpoints := []services.EndpointView{{State: services.MutualTLS, Ready: true}}
+	ports := map[string]services.PortView{
+		"web": {Number: 80, Balancing: byPort.Find(80), Endpoints: endpoints},
+		"v1":  {Number: 80, Overridden: byPort.Find(80), Endpoints: endpoints},
+	}
+	lookup := func(key model.ServiceKey) (services.View, bool) {
+		return services.View{Key: key, Ports: []services.PortView{ports[key.Name]}}, true
+	}
+	if got := listWarnings(splitWeb(1), lookup, "skip the settings"); len(got) > 0 {
+		t.Errorf("got %q", got)
+	}
+	const want = "least-request (ineffective), ejection after 5 consecutive failures (ineffective), slow start off"
+	if got := setting.DescribeService(convertServicePort(services.View{}, ports["v1"], nil)).String(); got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 

@@ -71,8 +71,9 @@ func addSettings(s *status.KubeService, v services.View, backends backendSet) {
 func convertServicePort(v services.View, p services.PortView, backends backendSet) setting.ServicePort {
 	isBackend := backends.has(v.Key, p.Number)
 	return setting.ServicePort{
-		Number: p.Number, Balancing: p.Balancing, Sticky: p.Sticky, Failover: convertFailover(v, p, netip.Addr{}).ToSetting(p.Number),
-		RawTCP: p.Protocol.Class() != port.ClassHTTP && !isBackend, IsBypassed: !v.Carried() && !p.Routed && !isBackend,
+		Number: p.Number, Balancing: p.Balancing, Overridden: p.Overridden, Sticky: p.Sticky,
+		Failover: convertFailover(v, p, netip.Addr{}).ToSetting(p.Number),
+		RawTCP:   p.Protocol.Class() != port.ClassHTTP && !isBackend, IsBypassed: !v.Carried() && !p.Routed && !isBackend,
 	}
 }
 

@@ -89,6 +89,9 @@ func TestStickiness(t *testing.T) {
 		if p := v.Ports[0]; p.Sticky != want || p.Balancing.IsSticky() != want.Applies() || e.HasStickyPort(s.Key) != want.Applies() {
 			t.Errorf("got %+v and %+v, want %+v", p.Sticky, p.Balancing, want)
 		}
+		if got := v.Ports[0].Overridden; got.IsSticky() != s.ClientIPAffinity {
+			t.Errorf("the overridden settings are %+v with session affinity %t", got, s.ClientIPAffinity)
+		}
 	}
 	check(model.Stickiness{})
 	r.Metadata[annotation.KeyLoadBalancing] = "8080=header:x-user"

@@ -103,7 +103,7 @@ func (e *Engine) resolvePort(s *model.KubeService, p model.ServicePort) PortView
 	out.Balancing = ofService.Or(ofPods)
 	out.Sticky = findStickiness(s, out)
 	if s.ClientIPAffinity { // kube-proxy selects the pod
-		out.Balancing = annotation.Balancing{}
+		out.Balancing, out.Overridden = annotation.Balancing{}, out.Balancing
 		for i := range out.Endpoints {
 			out.Endpoints[i].SlowStart = model.SlowStart{}
 		}

@@ -105,6 +105,8 @@ type PortView struct {
 	Routed bool
 	// Balancing holds the Service's settings, and those of its pods where it has none.
 	Balancing annotation.Balancing
+	// Overridden has those settings instead if the Service has session affinity. They then have no effect.
+	Overridden annotation.Balancing
 	// Sticky describes the sticky value that the annotations ask for, even if it has no effect. Its limit ignores the protocol,
 	// because routes call any port with HTTP.
 	Sticky model.Stickiness
