@@ -21,6 +21,11 @@ func (s State) isCarried(c Call) bool {
 	return c.Via == ViaHostname || s.Get(Label, c.Caller.Namespace) == Default && s.Get(Label, c.Namespace) == Default
 }
 
+// isSticky reports whether a service has sticky sessions. Session affinity overrides them.
+func (s State) isSticky(service string) bool {
+	return s.Get(Balancing, service) == Sticky && s.Get(Affinity, service) == Default
+}
+
 func countResults(calls []Call, result Result) (n int) {
 	for _, c := range calls {
 		if c.Result == result {
@@ -110,12 +115,13 @@ func (s State) ListProblems() (problems []Problem) {
 		return problems
 	}
 	for _, kind := range []Kind{Balancing, SlowStart, Ejection} {
-		add(s.Get(kind, Canary) == Default, kind, API, "routes") // the backend lacks a setting of its parent
+		isInEffect := s.Get(Affinity, API) == Default && (kind != SlowStart || !s.isSticky(API))
+		add(isInEffect && s.Get(kind, Canary) == Default, kind, API, "routes") // the backend lacks a setting of its parent
 	}
 	for _, kind := range []Kind{Limit, Rule} {
 		add(s.Get(kind, Canary) == Default, kind, API, "")
 	}
-	add(route == Split && (s.Get(Balancing, API) == Sticky || s.Get(Balancing, Canary) == Sticky), Route, API, "routes")
+	add(route == Split && (s.isSticky(API) || s.isSticky(Canary)), Route, API, "routes")
 	return problems
 }
 
