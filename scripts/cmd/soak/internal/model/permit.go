@@ -66,18 +66,26 @@ func newJudge(h *History, c Call) *judge {
 	j.mayUseMesh = slices.Contains(callerLabels, Default) && slices.Contains(h.listValues(Label, c.Namespace, c.Dialed, connected), Default)
 	// Envoy sends plaintext to the pods of a namespace that has left the mesh.
 	j.mayBypass = slices.Contains(callerLabels, Removed) || slices.Contains(h.listValues(Label, c.Namespace, c.Dialed, c.Opened), Removed)
-	j.mayBypass = j.mayBypass || slices.ContainsFunc(j.listBackends(), j.hasOnlyOutsidePods)
+	j.mayBypass = j.mayBypass || slices.ContainsFunc(j.listBackends(), j.mayCallOutsidePod)
 	return j
 }
 
-// hasOnlyOutsidePods reports whether a service may have been left with terminating pods that are outside the mesh. Such a pod
-// does not join when the label returns.
-func (j *judge) hasOnlyOutsidePods(service string) bool {
+// mayCallOutsidePod reports whether a call to a service may go to a pod that has missed the return of the label. A terminating pod
+// never joins, but gets calls only if no other pod is Ready.
+func (j *judge) mayCallOutsidePod(service string) bool {
 	c, pods := j.call, j.history.pods[service]
-	return lacksReadyPod(pods, c) && slices.ContainsFunc(pods, func(p Pod) bool {
+	isLeftOutside := func(p Pod) bool {
 		isTerminating := !p.Stopped.IsZero() && p.Stopped.Before(c.Opened) && (p.Gone.IsZero() || p.Gone.Add(PodWindow).After(c.Dialed))
 		return isTerminating && slices.Contains(j.history.listValues(Label, c.Namespace, p.Stopped, c.Opened), Removed)
-	})
+	}
+	return slices.ContainsFunc(pods, j.isJoining) || lacksReadyPod(pods, c) && slices.ContainsFunc(pods, isLeftOutside)
+}
+
+// isJoining reports whether a pod was created without the label, and had just begun to run when the call was dialed.
+func (j *judge) isJoining(p Pod) bool {
+	c := j.call
+	isNew := !p.Ready.IsZero() && p.Ready.Before(c.Opened.Add(ObservationDelay)) && p.Ready.Add(labelWindow).After(c.Dialed)
+	return isNew && slices.Contains(j.history.listValues(Label, c.Namespace, p.Created, p.Created), Removed)
 }
 
 // listValues returns the values that a setting may have had when the call opened.
@@ -185,7 +193,7 @@ func (j *judge) passPolicy(p Pod) (mayPass bool) {
 func (j *judge) permitPod(p Pod) {
 	c := j.call
 	rules := j.listValues(Rule, p.Service)
-	if slices.Contains(j.listValues(Label, c.Namespace), Removed) {
+	if slices.Contains(j.listValues(Label, c.Namespace), Removed) || j.isJoining(p) {
 		rules = append(rules, Default) // the pod may not have joined yet
 	}
 	for _, rule := range rules {

@@ -70,6 +70,13 @@ func TestJudgeCall(t *testing.T) {
 			s.UpdatePod(API, "api-1", func(p *Pod) { p.Stopped = at(seconds) })
 		}
 	}
+	startAroundLabel := func(seconds float64) func(scene) {
+		return func(s scene) {
+			s.set(Label, Shop, Removed, 80)
+			s.set(Label, Shop, Default, 90)
+			s.UpdatePod(API, "api-1", func(p *Pod) { p.Created, p.Ready = at(89), at(seconds) })
+		}
+	}
 	const permitted, unexpected = "", "permitted: "
 	for _, test := range []struct {
 		name    string
@@ -122,6 +129,8 @@ func TestJudgeCall(t *testing.T) {
 
 		{"mesh without the label", setAt(Label, Front, Removed, 90), nil, "without the label"},
 		{"connection from before the removal", setAt(Label, Front, Removed, 90), func(c *Call) { c.Dialed = at(80) }, permitted},
+		{"pod that is joining", startAroundLabel(98), func(c *Call) { c.Identity = "" }, permitted},
+		{"pod that has had time to join", startAroundLabel(94), func(c *Call) { c.Identity = "" }, "plaintext"},
 		{"pod that began to terminate without the label", stopAroundLabel(85), func(c *Call) { c.Identity = "" }, permitted},
 		{"pod that began to terminate with the label", stopAroundLabel(96), func(c *Call) { c.Identity = "" }, "plaintext"},
 
