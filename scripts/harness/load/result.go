@@ -3,16 +3,15 @@ package load
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/portolan-mesh/portolan/scripts/harness/answer"
 	"github.com/portolan-mesh/portolan/scripts/harness/expect"
 )
-
-// maxExamples is how many failed calls a message describes.
-const maxExamples = 5
 
 // Result is what a load has reported.
 type Result struct {
@@ -88,11 +87,25 @@ func (r Result) Check(tb testing.TB, want Want) {
 	if len(problems) == 0 {
 		return
 	}
-	failed := r.ListFailed()
-	for _, c := range failed[:min(len(failed), maxExamples)] {
-		problems = append(problems, fmt.Sprintf("%s call to port %d at %s: %s %s: %s", c.Kind, c.Asked, c.Begin.Format("15:04:05.000"), c.Outcome, c.Origin, c.Error))
+	tb.Errorf("%s:\n%s", r.Name, strings.Join(append(problems, describeFailures(r.ListFailed())...), "\n"))
+}
+
+// describeFailures returns one line for each kind of call and outcome. The times show whether all kinds failed together.
+func describeFailures(failed []answer.Call) (lines []string) {
+	const clock = "15:04:05.000"
+	groups := map[string][]answer.Call{}
+	slices.SortStableFunc(failed, func(a, b answer.Call) int { return a.Begin.Compare(b.Begin) })
+	for _, c := range failed {
+		key := fmt.Sprintf("%s calls to port %d %s", c.Kind, c.Asked, c.Outcome)
+		groups[key] = append(groups[key], c)
 	}
-	tb.Errorf("%s:\n%s", r.Name, strings.Join(problems, "\n"))
+	for _, key := range slices.Sorted(maps.Keys(groups)) {
+		calls := groups[key]
+		first, last := calls[0], calls[len(calls)-1]
+		lines = append(lines, fmt.Sprintf("%s: %d began from %s to %s, the first after %s: %s: %s", key, len(calls),
+			first.Begin.Format(clock), last.Begin.Format(clock), first.End.Sub(first.Begin).Round(time.Millisecond), first.Origin, first.Error))
+	}
+	return lines
 }
 
 // Report judges each call by the pods that served at its time. Use it with Want.AnyFailure, if pods or ports change

@@ -41,7 +41,7 @@ func (w failoverWorld) checkNewAccount(t *testing.T) {
 	b := createImport(t, w.B, "rolled", "mesh-a")
 	awaitHTTP(t, w.web, b.Address(80), "200 rolled-a:8080")
 	awaitTCP(t, w.web, b.Address(5432), "rolled-a")
-	calls := load.Call(t, w.web, "http://"+b.Address(80)+"?rate=30", "grpc://"+b.Address(80)+"?rate=10", "tcp://"+b.Address(5432)+"?rate=10")
+	calls := callSteadily(t, w.web, "http://"+b.Address(80)+"?rate=30", "grpc://"+b.Address(80)+"?rate=10", "tcp://"+b.Address(5432)+"?rate=10")
 	calls.AwaitCalls(t, callsPerStep/2)
 
 	next := addBackend(t, w.A, "renamed-a", nil)

@@ -19,6 +19,18 @@ import (
 // callsPerStep is how many calls a load makes between two changes.
 const callsPerStep = 60
 
+// callSteadily is load.Call with at most four open calls for each target, as a client with a connection pool has. These tests
+// share the CPUs with others. Without the limit, each slow response adds a connection and its TLS handshakes, which makes the
+// next responses slower, until calls time out for lack of CPU time.
+func callSteadily(t *testing.T, from load.Pod, targets ...string) *load.Load {
+	t.Helper()
+	limited := make([]string, len(targets))
+	for i, target := range targets {
+		limited[i] = target + "&open=4"
+	}
+	return load.Call(t, from, limited...)
+}
+
 // A port of a Kubernetes Service that has no ready pod is served by the other cluster. The subtests share the clusters, whose
 // start takes longer than they do. The last one stops an API server.
 func TestFailover(t *testing.T) {
@@ -43,7 +55,7 @@ func TestFailover(t *testing.T) {
 func (w failoverWorld) checkScaling(t *testing.T) {
 	_, b := w.deployBoth(t, "payments")
 	startCalls := func() *load.Load {
-		return load.Call(t, w.web, "http://"+b.Address(80)+"?rate=60", "post://"+b.Address(80)+"?rate=30&fresh=true",
+		return callSteadily(t, w.web, "http://"+b.Address(80)+"?rate=60", "post://"+b.Address(80)+"?rate=30&fresh=true",
 			"grpc://"+b.Addresses(80)[1]+"?rate=30", "tcp://"+b.Address(5432)+"?rate=20")
 	}
 	awaitTCP(t, w.web, b.Address(5432), "payments-b")
@@ -89,7 +101,7 @@ func (w failoverWorld) checkScaling(t *testing.T) {
 // checkOnePort checks that a port on which the local pod stops listening moves, and that the other port stays.
 func (w failoverWorld) checkOnePort(t *testing.T) {
 	_, b := w.deployBoth(t, "orders")
-	calls := load.Call(t, w.web, "http://"+b.Address(80)+"?rate=60")
+	calls := callSteadily(t, w.web, "http://"+b.Address(80)+"?rate=60")
 	if err := b.pod.StopContainer(t.Context(), 1); err != nil {
 		t.Fatal(err)
 	}
@@ -111,7 +123,7 @@ func (w failoverWorld) checkNoLoop(t *testing.T) {
 	awaitHTTP(t, caller, a.Address(80), "200 ledger-b:8080")
 
 	toB := countIngressConnections(t, w.B)
-	calls := load.Call(t, w.web, "http://"+b.Address(80)+"?rate=60&fresh=true", "tcp://"+b.Address(5432)+"?rate=20")
+	calls := callSteadily(t, w.web, "http://"+b.Address(80)+"?rate=60&fresh=true", "tcp://"+b.Address(5432)+"?rate=20")
 	b.ListEndpoints(t)
 	awaitRefusal(t, w.web, b.Address(80))
 	awaitRefusal(t, w.web, b.Address(5432))
@@ -189,7 +201,7 @@ func (w failoverWorld) checkEgressPolicy(t *testing.T) {
 	awaitHTTP(t, denied, b.Address(80), "200 billing-a:8080")
 	awaitHTTP(t, batch, b.Address(80), "200 billing-a:8080")
 
-	calls := load.Call(t, batch, "http://"+b.Address(80)+"?rate=20", "tcp://"+b.Address(5432)+"?rate=5")
+	calls := callSteadily(t, batch, "http://"+b.Address(80)+"?rate=20", "tcp://"+b.Address(5432)+"?rate=5")
 	runNft(t, w.B.Mesh.Netns(), "table inet egress_policy { chain deny { type filter hook forward priority filter; ip saddr "+denied.IP.String()+
 		" tcp dport 15443 ct state new reject with tcp reset; }; }")
 	defer runNft(t, w.B.Mesh.Netns(), "delete table inet egress_policy")
@@ -209,7 +221,7 @@ func (w failoverWorld) checkRemovedExport(t *testing.T) {
 	// Each request of the load starts with these four bytes, after a TCP header with timestamps.
 	plaintext := countPackets(t, w.A.Mesh.Netns(), "iifname mesh0 meta l4proto tcp @th,256,32 0x47455420")
 	direct := countPackets(t, a.pod.Netns(), "iifname != lo tcp flags syn tcp dport != 15008")
-	calls := load.Call(t, w.web, "http://"+b.Address(80)+"?rate=60", "http://"+b.Address(80)+"?rate=30&fresh=true", "tcp://"+b.Address(5432)+"?rate=20")
+	calls := callSteadily(t, w.web, "http://"+b.Address(80)+"?rate=60", "http://"+b.Address(80)+"?rate=30&fresh=true", "tcp://"+b.Address(5432)+"?rate=20")
 	calls.AwaitCalls(t, callsPerStep/2)
 	w.A.Export(t)
 	awaitRefusal(t, w.web, b.Address(80))
@@ -236,7 +248,7 @@ func (w failoverWorld) checkRemovedExport(t *testing.T) {
 // checkInvalidValues checks that local calls continue with each invalid value, and that the Service gets an event.
 func (w failoverWorld) checkInvalidValues(t *testing.T) {
 	_, b := w.deployBoth(t, "typos")
-	calls := load.Call(t, w.web, "http://"+b.Address(80)+"?rate=60", "tcp://"+b.Address(5432)+"?rate=20")
+	calls := callSteadily(t, w.web, "http://"+b.Address(80)+"?rate=60", "tcp://"+b.Address(5432)+"?rate=20")
 	fixes := map[string]string{"mesh-a/billing/ledger": "a Service in the same namespace", "mesh-a,mesh-c": "list one peer for each port"}
 	for _, value := range slices.Sorted(maps.Keys(fixes)) {
 		b.Annotate(t, map[string]string{annotation.KeyFailover: value})
@@ -268,7 +280,7 @@ func (w failoverWorld) checkOutage(t *testing.T) {
 	awaitHTTP(t, w.web, b.Address(80), "200 outage-a:8080")
 	awaitTCP(t, w.web, b.Address(5432), "outage-a")
 	wantOpen := openTCP(t, w.web, b.Address(5432), "outage-a")
-	calls := load.Call(t, w.web, "http://"+b.Address(80)+"?rate=30", "post://"+b.Address(80)+"?rate=10&fresh=true", "tcp://"+b.Address(5432)+"?rate=10")
+	calls := callSteadily(t, w.web, "http://"+b.Address(80)+"?rate=30", "post://"+b.Address(80)+"?rate=10&fresh=true", "tcp://"+b.Address(5432)+"?rate=10")
 	w.A.Federator.Kill(t)
 	wait.Until(t, "mesh-b has noticed the closed session", func() bool { return w.B.ReadPeerStatus(t).Session != "synced" })
 	calls.AwaitCalls(t, callsPerStep/2)

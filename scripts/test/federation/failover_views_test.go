@@ -52,7 +52,7 @@ func TestFailoverViews(t *testing.T) {
 	awaitHTTP(t, w.web, b.Address(80), "200 payments-a:8080")
 	awaitTCP(t, w.web, b.Address(5432), "payments-a")
 	wantOpen := openTCP(t, w.web, b.Address(5432), "payments-a")
-	calls := load.Call(t, w.web, "http://"+b.Address(80)+"?rate=20")
+	calls := callSteadily(t, w.web, "http://"+b.Address(80)+"?rate=20")
 
 	awaitPlugin(t, w.B, `\npayments +80→8080 +http +0/1 +[1-9][0-9.]+ +0 .*\n  failed over to mesh-a\n`+
 		`payments +5432 +tcp +0/1 .* 1\n  failed over to mesh-a\npayments-a +80 +http +0/0 .*\n  failed over to mesh-a\n`, "top", "--interval=1s", "--sort=name")

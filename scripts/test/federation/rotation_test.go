@@ -22,7 +22,7 @@ func TestCARotation(t *testing.T) {
 		return p.Owner.Registrar(t.Context(), append([]string{"ca", "rotate", "--admin-socket=/run/portolan/admin.sock"}, args...)...)
 	}
 	// Each raw TCP connection has its own handshake. HTTP requests would share a connection between the meshes.
-	calls := load.Call(t, p.client, "tcp://"+payments+":5432?rate=10", "http://"+payments+":8080?rate=10&fresh=true")
+	calls := callSteadily(t, p.client, "tcp://"+payments+":5432?rate=10", "http://"+payments+":8080?rate=10&fresh=true")
 	calls.AwaitCalls(t, 10)
 
 	_, err := rotate()

@@ -88,7 +88,7 @@ func (w failoverWorld) checkOwnerRollout(t *testing.T) {
 	b := createImport(t, w.B, "rolling", "mesh-a")
 	awaitHTTP(t, w.web, b.Address(80), "200 rolling-a:8080")
 	awaitTCP(t, w.web, b.Address(5432), "rolling-a")
-	calls := load.Call(t, w.web, "http://"+b.Address(80)+"?rate=60", "post://"+b.Address(80)+"?rate=30&fresh=true",
+	calls := callSteadily(t, w.web, "http://"+b.Address(80)+"?rate=60", "post://"+b.Address(80)+"?rate=30&fresh=true",
 		"grpc://"+b.Address(80)+"?rate=30", "tcp://"+b.Address(5432)+"?rate=20")
 	former := a.pod
 	for _, name := range []string{"rolling-2", "renamed-3", "renamed-4"} {
@@ -181,7 +181,7 @@ func (w failoverWorld) checkStrictRestart(t *testing.T) {
 	awaitHTTP(t, w.web, b.Address(80), "200 strict-a:8080")
 	awaitTCP(t, w.web, b.Address(5432), "strict-a")
 	wantOpen := openTCP(t, w.web, b.Address(5432), "strict-a")
-	calls := load.Call(t, w.web, "http://"+b.Address(80)+"?rate=30", "tcp://"+b.Address(5432)+"?rate=30")
+	calls := callSteadily(t, w.web, "http://"+b.Address(80)+"?rate=30", "tcp://"+b.Address(5432)+"?rate=30")
 	for _, prepare := range []func(testing.TB){func(testing.TB) {}, w.A.Server.Stop} {
 		prepare(t)
 		if err := w.A.Mesh.StopRegistrar(t.Context()); err != nil {
