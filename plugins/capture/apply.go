@@ -37,6 +37,7 @@ func applyCapture(path string, cfg Config, alive bool) error {
 	}
 	s, err := netns.Open(path, func() (sockets, error) {
 		reusePorts()
+		expireUnansweredEarly()
 		return openSockets()
 	})
 	if err == nil {
@@ -75,6 +76,13 @@ func (s sockets) programCapture(cfg Config, alive bool) error {
 // reuses a port only after a minute, so connections would fail above 470 per second. TCP timestamps distinguish the
 // old connection from the new one. If this fails, the pod still works, subject to that limit.
 func reusePorts() { _ = os.WriteFile("/proc/sys/net/ipv4/tcp_tw_reuse", []byte("1"), 0) }
+
+// expireUnansweredEarly makes conntrack forget an unanswered SYN after 4 seconds instead of 120. Only an entry's first packet
+// is checked for capture. If the destination joins the mesh, a connection that reuses the entry's source port would bypass the
+// mesh. The timeout exceeds Envoy's connect timeout, and an application's retransmitted SYN creates a new entry.
+func expireUnansweredEarly() {
+	_ = os.WriteFile("/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_syn_sent", []byte("4"), 0)
+}
 
 // Remove deletes the tables of this package, the tables of earlier versions, and Portolan's routes and ip rules from the
 // namespace at path.

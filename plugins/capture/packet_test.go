@@ -7,8 +7,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/vishvananda/netlink"
+
 	"github.com/portolan-mesh/portolan/plugins/capture"
 	"github.com/portolan-mesh/portolan/plugins/internal/nettest"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 // serveMesh puts a server on each mesh port of the pod, on both loopbacks.
@@ -107,6 +110,49 @@ func TestPacketsClosedPort(t *testing.T) {
 		t.Fatal(err)
 	}
 	check("connection refused")
+}
+
+// An unanswered attempt from before a destination was captured lets no later connection from the same port bypass the mesh.
+func TestPacketsAfterUnansweredAttempt(t *testing.T) {
+	t.Parallel()
+	pod, world := newPod(t, true)
+	serveMesh(t, pod)
+	world.SetUp(t, "lo", "198.18.0.10/32")
+	world.Exec(t, "nft", "table ip proxy { chain input { type filter hook input priority 0; tcp dport 80 reject; }; }")
+	dial := func() (err error) {
+		pod.Do(t, func() error {
+			dialer := net.Dialer{Timeout: nettest.Timeout, LocalAddr: &net.TCPAddr{Port: 40000}}
+			var conn net.Conn
+			if conn, err = dialer.DialContext(t.Context(), "tcp4", "198.18.0.10:80"); err == nil {
+				return conn.Close()
+			}
+			return nil
+		})
+		return err
+	}
+	listFlows := func() (flows []*netlink.ConntrackFlow) {
+		pod.Do(t, func() (err error) {
+			flows, err = netlink.ConntrackTableList(netlink.ConntrackTable, netlink.FAMILY_V4)
+			return err
+		})
+		return flows
+	}
+	excluded := dualStackConfig()
+	excluded.ExcludePorts = []uint16{80}
+	mustApply(t, pod, excluded)
+	if dial() == nil {
+		t.Fatal("the excluded port was captured")
+	}
+	for _, flow := range listFlows() {
+		if flow.TimeOut > 4 {
+			t.Fatalf("conntrack remembers the attempt for %d seconds", flow.TimeOut)
+		}
+	}
+	mustApply(t, pod, dualStackConfig())
+	wait.Until(t, "conntrack has forgotten the attempt", func() bool { return len(listFlows()) == 0 })
+	if err := dial(); err != nil {
+		t.Errorf("the connection bypassed the mesh: %v", err)
+	}
 }
 
 // UDP to a service address is refused as by a host on which nothing listens, DNS included,

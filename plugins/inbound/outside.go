@@ -35,6 +35,15 @@ const (
 )
 
 const (
+	// setRetransmitted has the sequence numbers of retransmitted SYNs. Conntrack forgets an unanswered connection after a few
+	// seconds, so that its later SYNs look like first packets.
+	setRetransmitted = "retransmitted"
+	// retransmitTimeout exceeds the kernel's longest pause between two SYNs.
+	retransmitTimeout = 130 * time.Second
+	offsetSequence    = 4
+)
+
+const (
 	counterOverflow = "overflow"
 	chainNew        = "new"
 	chainCount      = "count"
@@ -111,7 +120,11 @@ func listOutsideSets() (sets []nftables.Set) {
 	for _, kind := range []string{setOpened, setKnown, setAnswered} {
 		sets = append(sets, buildOutsideSet(kind, true), buildOutsideSet(kind, false))
 	}
-	return sets
+	return append(sets, buildRetransmittedSet())
+}
+
+func buildRetransmittedSet() nftables.Set {
+	return nftables.Set{Table: table{name: OutsideTable}.toTable(), Name: setRetransmitted, Timeout: retransmitTimeout, KeyType: nftables.TypeInteger}
 }
 
 // buildOutsideTable returns the table without its sets. A packet of an established TCP connection leaves each base chain after
@@ -127,13 +140,17 @@ func buildOutsideTable() table {
 	for _, mark := range listMeshMarks() {
 		start = append(start, newRule("the mesh's own sockets", nft.MatchMark(mark), nft.Accept()))
 	}
-	start = append(start, newRule("TCP", tcp, goTo(chainCount)), newRule("UDP", udp, goTo(chainCount)))
+	loadSequence := []expr.Any{nft.LoadTransport(unix.NFT_REG_1, offsetSequence, nftables.TypeInteger.Bytes)}
+	start = append(start,
+		newRule("counted before", tcp, loadSequence, matchElement(buildRetransmittedSet()), updateElement(buildRetransmittedSet()), nft.Accept()),
+		newRule("TCP", tcp, goTo(chainCount)), newRule("UDP", udp, goTo(chainCount)))
 	return table{
 		name: OutsideTable, counters: []string{counterOverflow},
 		chains: []chain{
 			// Conntrack confirms an entry right after this hook, so a retransmitted SYN does not match.
 			{name: "postrouting", hook: nftables.ChainHookPostrouting, priority: nftables.ChainPriorityFilter, rules: []rule{
 				newRule("first packets", nft.MatchConnectionStatus(statusConfirmed, 0), goTo(chainNew)),
+				newRule("retransmitted SYNs", tcp, loadSequence, updateElement(buildRetransmittedSet())),
 			}},
 			{name: "input", hook: nftables.ChainHookInput, priority: nftables.ChainPriorityFilter, rules: []rule{
 				// An entry is assured after the handshake, so a retransmitted SYN-ACK does not match.
@@ -158,8 +175,11 @@ func buildOpenedRule(v4 bool) rule {
 
 func buildAnsweredRule(v4 bool) rule {
 	return newRule("by destination", loadDestinationKey(v4, nft.LoadSource, nft.OffsetSourcePort),
-		[]expr.Any{&expr.Lookup{SourceRegister: unix.NFT_REG_1, SetName: buildOutsideSet(setKnown, v4).Name}},
-		updateElement(buildOutsideSet(setAnswered, v4), &expr.Counter{}))
+		matchElement(buildOutsideSet(setKnown, v4)), updateElement(buildOutsideSet(setAnswered, v4), &expr.Counter{}))
+}
+
+func matchElement(set nftables.Set) []expr.Any {
+	return []expr.Any{&expr.Lookup{SourceRegister: unix.NFT_REG_1, SetName: set.Name}}
 }
 
 func updateElement(set nftables.Set, stateful ...expr.Any) []expr.Any {

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/portolan-mesh/portolan/plugins/capture"
@@ -112,6 +113,26 @@ func TestOutsideDropped(t *testing.T) {
 		}
 		return ""
 	})
+	r.checkOutside(map[inbound.Destination]string{toTCP(ipv4.client, 443): "1/0"})
+}
+
+// A dropped connection also counts once if its conntrack entry expires between two SYNs.
+func TestOutsideDroppedAfterExpiry(t *testing.T) {
+	t.Parallel()
+	r := newOutsideRig(t)
+	r.node.Exec(t, "nft", "table inet firewall { counter syns {}; chain forward { type filter hook forward priority 0; tcp dport 443 counter name syns drop; }; }")
+	countSYNs := func() (n int) {
+		_, listed, _ := strings.Cut(r.node.Exec(t, "nft", "list", "counter", "inet", "firewall", "syns"), "packets ")
+		if _, err := fmt.Sscan(listed, &n); err != nil {
+			t.Fatal(err)
+		}
+		return n
+	}
+	r.startDial(at(ipv4.client, 443))
+	wait.Until(t, "the SYN is retransmitted", func() bool { return countSYNs() > 1 })
+	r.pod.Do(t, func() error { return netlink.ConntrackTableFlush(netlink.ConntrackTable) })
+	before := countSYNs()
+	wait.Until(t, "the SYN is retransmitted again", func() bool { return countSYNs() > before })
 	r.checkOutside(map[inbound.Destination]string{toTCP(ipv4.client, 443): "1/0"})
 }
 
@@ -239,7 +260,7 @@ func TestOutsideRepair(t *testing.T) {
 	call()
 	r.ensureOutside(false)
 	r.checkOutside(want)
-	if listed := r.pod.Exec(t, "nft", "list", "table", "inet", inbound.OutsideTable); strings.Count(listed, "gc-interval 1m") != 6 {
+	if listed := r.pod.Exec(t, "nft", "list", "table", "inet", inbound.OutsideTable); strings.Count(listed, "gc-interval 1m") != 7 {
 		t.Errorf("not every set is scanned once a minute:\n%s", listed)
 	}
 	for _, damage := range []string{"flush ruleset", "flush chain inet portolan_outside count", "add table inet portolan_outside { flags dormant; }"} {
