@@ -149,7 +149,10 @@ func (t *clusterTable) renewBackends() {
 	t.backends = t.routes.ListBackends()
 	b := batch.New(t.log)
 	for _, name := range slices.Sorted(maps.Keys(former)) {
-		if c, _ := t.engine.Cluster(name); t.isUnusedBackend(name, c) && t.byName[name].kind == cache.OnDemandCluster {
+		if t.backends[name] || t.byName[name].kind != cache.OnDemandCluster {
+			continue
+		}
+		if c, _ := t.engine.Cluster(name); t.isUnusedBackend(name, c) {
 			t.setCluster(b, name, cache.OnDemandCluster)
 		}
 	}
