@@ -35,6 +35,9 @@ func (h *History) JudgeCall(c Call) string {
 	for _, backend := range j.listBackends() {
 		j.permitBackend(backend)
 	}
+	if slices.ContainsFunc(j.listRoutes(), func(route Value) bool { return listRouteBackends(route, c) == nil }) {
+		j.permit("", NoRoute)
+	}
 	mayRetry := j.permitted[outcome{result: Unreachable}] // a failed attempt takes time, and can count against a limit
 	hasAdmitted := func(backend string) bool { return h.unlimited[backend].After(c.Begin.Add(-limitWindow)) }
 	switch {
@@ -99,21 +102,23 @@ func (j *judge) permit(pod string, results ...Result) {
 	}
 }
 
+func isRoutable(c Call) bool { return c.Via == ViaService && c.Port == HTTPPort }
+
+// listRoutes returns the values of the route that may have applied to the call.
+func (j *judge) listRoutes() []Value {
+	if !j.mayUseMesh || !isRoutable(j.call) {
+		return nil
+	}
+	return j.listValues(Route, j.call.Service)
+}
+
 // listBackends returns the services whose pods may get the call.
 func (j *judge) listBackends() (backends []string) {
-	c := j.call
-	isRoutable := c.Via == ViaService && c.Port == HTTPPort
-	if j.mayBypass || !isRoutable {
-		backends = append(backends, c.Service)
+	if j.mayBypass || !isRoutable(j.call) {
+		backends = append(backends, j.call.Service)
 	}
-	if j.mayUseMesh && isRoutable {
-		for _, route := range j.listValues(Route, c.Service) {
-			routed := listRouteBackends(route, c)
-			if routed == nil {
-				j.permit("", NoRoute)
-			}
-			backends = append(backends, routed...)
-		}
+	for _, route := range j.listRoutes() {
+		backends = append(backends, listRouteBackends(route, j.call)...)
 	}
 	return backends
 }
