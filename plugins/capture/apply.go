@@ -77,11 +77,14 @@ func (s sockets) programCapture(cfg Config, alive bool) error {
 // old connection from the new one. If this fails, the pod still works, subject to that limit.
 func reusePorts() { _ = os.WriteFile("/proc/sys/net/ipv4/tcp_tw_reuse", []byte("1"), 0) }
 
-// expireUnansweredEarly makes conntrack forget an unanswered SYN after 4 seconds instead of 120. Only an entry's first packet
-// is checked for capture. If the destination joins the mesh, a connection that reuses the entry's source port would bypass the
-// mesh. The timeout exceeds Envoy's connect timeout, and an application's retransmitted SYN creates a new entry.
+// expireUnansweredEarly makes conntrack forget an unanswered SYN after 4 seconds, unless the pod has changed the default.
+// Only an entry's first packet is checked for capture. If the destination joins the mesh, a connection that reuses the
+// entry's source port bypasses the mesh. An attempt that outlasts the timeout gets a new entry with its next SYN.
 func expireUnansweredEarly() {
-	_ = os.WriteFile("/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_syn_sent", []byte("4"), 0)
+	const path = "/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_syn_sent"
+	if seconds, _ := os.ReadFile(path); string(seconds) == "120\n" {
+		_ = os.WriteFile(path, []byte("4"), 0)
+	}
 }
 
 // Remove deletes the tables of this package, the tables of earlier versions, and Portolan's routes and ip rules from the

@@ -415,6 +415,23 @@ func TestPortsAreReused(t *testing.T) {
 	}
 }
 
+// A pod from an earlier release gets the shorter conntrack timeout too, and a pod's own value stays.
+func TestTimeoutOfUnansweredAttempts(t *testing.T) {
+	t.Parallel()
+	const path = "/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_syn_sent"
+	n := nettest.New(t)
+	mustApply(t, n, dualStackConfig())
+	for before, want := range map[string]string{"120": "4", "30": "30"} {
+		n.Do(t, func() error { return os.WriteFile(path, []byte(before), 0) })
+		if err := capture.EnsureOptionalTables(n.Path, ""); err != nil {
+			t.Fatal(err)
+		}
+		if got := strings.TrimSpace(n.Exec(t, "cat", path)); got != want {
+			t.Errorf("the timeout has changed from %s to %s, want %s", before, got, want)
+		}
+	}
+}
+
 // A server in the namespace can be dialed on loopback from a source address that no interface has, until Remove.
 // IPv6 sources are skipped where IPv6 is disabled.
 func TestAddSources(t *testing.T) {
