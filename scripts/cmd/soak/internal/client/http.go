@@ -15,11 +15,11 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/answer"
 )
 
-// datedConn is a connection with the time at which it was dialed.
+// datedConn is a connection with the times of its handshake.
 type datedConn struct {
 	net.Conn
 
-	dialed time.Time
+	dialed, connected time.Time
 }
 
 // NewTransport returns Go's default transport for the pod.
@@ -34,7 +34,7 @@ func (c Client) NewTransport() *http.Transport {
 		if err != nil {
 			return nil, err
 		}
-		return datedConn{conn, dialed}, nil
+		return datedConn{conn, dialed, time.Now()}, nil
 	}
 	return transport
 }
@@ -60,7 +60,8 @@ func sendRequest(ctx context.Context, transport *http.Transport, method string, 
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
 	defer cancel()
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
-		call.Dialed = info.Conn.(datedConn).dialed
+		conn := info.Conn.(datedConn)
+		call.Dialed, call.Connected = conn.dialed, conn.connected
 	}})
 	var body io.Reader = http.NoBody
 	if method == http.MethodPost {

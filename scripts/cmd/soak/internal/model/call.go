@@ -69,9 +69,11 @@ type Call struct {
 	Request
 
 	Caller Caller
-	// Dialed is when the call's connection was opened, which can be long before Begin. Opened is when the first response
-	// arrived, or End if none did.
-	Dialed, Begin, Opened, End time.Time
+	// Dialed and Connected are when the handshake of the call's connection began and ended, which can be long before Begin.
+	// Connected is zero if it is unknown.
+	Dialed, Connected time.Time
+	// Opened is when the first response arrived, or End if none did.
+	Begin, Opened, End time.Time
 
 	Result Result
 	// Pod and PodPort identify the server that responded, if any.

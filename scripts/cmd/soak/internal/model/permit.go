@@ -1,6 +1,7 @@
 package model
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -61,10 +62,7 @@ func newJudge(h *History, c Call) *judge {
 	if c.Via == ViaHostname {
 		return j
 	}
-	connected := c.Dialed.Add(ObservationDelay)
-	if !c.Dialed.Before(c.Begin) {
-		connected = c.Opened
-	}
+	connected := cmp.Or(c.Connected, c.Opened)
 	callerLabels := h.listValues(Label, c.Caller.Namespace, c.Dialed, connected)
 	j.mayUseMesh = slices.Contains(callerLabels, Default) && slices.Contains(h.listValues(Label, c.Namespace, c.Dialed, connected), Default)
 	// Envoy sends plaintext to the pods of a namespace that has left the mesh.

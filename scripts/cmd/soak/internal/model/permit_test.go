@@ -63,19 +63,20 @@ func TestJudgeCall(t *testing.T) {
 			s.stopPod(API, "api-1", seconds+0.01)
 		}
 	}
-	stopAroundLabel := func(seconds float64) func(scene) {
+	// The label is missing from second 80 to second 90.
+	relabel := func(update func(*Pod)) func(scene) {
 		return func(s scene) {
 			s.set(Label, Shop, Removed, 80)
 			s.set(Label, Shop, Default, 90)
-			s.UpdatePod(API, "api-1", func(p *Pod) { p.Stopped = at(seconds) })
+			s.UpdatePod(API, "api-1", update)
 		}
 	}
+	stopAroundLabel := func(seconds float64) func(scene) { return relabel(func(p *Pod) { p.Stopped = at(seconds) }) }
 	startAroundLabel := func(seconds float64) func(scene) {
-		return func(s scene) {
-			s.set(Label, Shop, Removed, 80)
-			s.set(Label, Shop, Default, 90)
-			s.UpdatePod(API, "api-1", func(p *Pod) { p.Created, p.Ready = at(89), at(seconds) })
-		}
+		return relabel(func(p *Pod) { p.Created, p.Ready = at(89), at(seconds) })
+	}
+	connect := func(from, to float64) func(*Call) {
+		return func(c *Call) { c.Dialed, c.Connected = at(from), at(to) }
 	}
 	const permitted, unexpected = "", "permitted: "
 	for _, test := range []struct {
@@ -128,7 +129,9 @@ func TestJudgeCall(t *testing.T) {
 		{"ignored fault", setAt(Fault, "api-1", AbortGuest, 0), nil, unexpected},
 
 		{"mesh without the label", setAt(Label, Front, Removed, 90), nil, "without the label"},
-		{"connection from before the removal", setAt(Label, Front, Removed, 90), func(c *Call) { c.Dialed = at(80) }, permitted},
+		{"connection from before the removal", setAt(Label, Front, Removed, 90), connect(80, 80), permitted},
+		{"connection from before the label", relabel(func(*Pod) {}), connect(88, 89), "without the label"},
+		{"handshake that outlasts the label's return", relabel(func(*Pod) {}), connect(88, 92), permitted},
 		{"pod that is joining", startAroundLabel(98), func(c *Call) { c.Identity = "" }, permitted},
 		{"pod that has had time to join", startAroundLabel(94), func(c *Call) { c.Identity = "" }, "plaintext"},
 		{"pod that began to terminate without the label", stopAroundLabel(85), func(c *Call) { c.Identity = "" }, permitted},
