@@ -196,6 +196,10 @@ func (j *judge) passPolicy(p Pod) (mayPass bool) {
 func (j *judge) permitPod(p Pod) {
 	c := j.call
 	rules := j.listValues(Rule, p.Service)
+	// A call to a pod IP is raw TCP until the port has paths. Its connection then closes unless every path admits the caller.
+	if j.mayUseMesh && c.Via == ViaPodIP && c.Caller.Account != Web && slices.Contains(rules[1:], AdminForWeb) {
+		j.permit("", Closed)
+	}
 	if slices.Contains(j.listValues(Label, c.Namespace), Removed) || j.isJoining(p) {
 		rules = append(rules, Default) // the pod may not have joined yet
 	}

@@ -47,6 +47,11 @@ func fail(result Result) func(*Call) {
 	return func(c *Call) { c.Result, c.Pod, c.PodPort, c.Identity = result, "", 0, "" }
 }
 
+func closeAtPodIP(c *Call) {
+	fail(Closed)(c)
+	c.Via, c.DialedPod = ViaPodIP, "api-1"
+}
+
 func holdSession(result Result) func(*Call) {
 	return func(c *Call) { c.Port, c.PodPort, c.Identity, c.End, c.Result = TCPPort, TCPPort, "", at(130), result }
 }
@@ -101,6 +106,8 @@ func TestJudgeCall(t *testing.T) {
 		{"ignored rule", setAt(Rule, API, OnlyWeb, 97), nil, unexpected},
 		{"enforced rule", setAt(Rule, API, OnlyWeb, 97), fail(Denied), permitted},
 		{"rule for another path", setAt(Rule, API, AdminForWeb, 0), fail(Denied), unexpected},
+		{"raw TCP at a new rule for another path", setAt(Rule, API, AdminForWeb, 99), closeAtPodIP, permitted},
+		{"pod IP with an old rule for another path", setAt(Rule, API, AdminForWeb, 97), closeAtPodIP, unexpected},
 		{"rule during an outage", func(s scene) {
 			s.BeginOutage(at(90))(at(99))
 			s.set(Rule, API, OnlyWeb, 91)
