@@ -17,8 +17,9 @@ spec:
       operations: [CREATE, UPDATE]
       resources: [namespaces]
   matchConditions:
+  # The API server needs quadratic time for one CEL loop, so every loop must be short.
   - name: annotated
-    expression: has(object.metadata.annotations)
+    expression: has(object.metadata.annotations) && object.metadata.annotations.size() <= 512
   variables:
   - name: new
     expression: object.metadata.annotations
@@ -33,11 +34,17 @@ spec:
     expression: >-
       variables.new.filter(key, key.lowerAscii().matches(r'(^|\.)inbound\.aether\.io/') &&
       !(key in variables.old && variables.old[key] == variables.new[key]))
+  # These keys are rejected without a loop over their entries.
+  - name: farTooLong
+    expression: >-
+      variables.changed.map(key, key.matches(variables.ruleKey) && [variables.new[key]].exists(value,
+      value.size() > 32768 || value.split(';').size() > 256 || value.split('=').size() > 256), string(key))
   # Each rule's text has a semicolon between its entries, and none at the end. An entry includes the following lines
   # that have no "=".
   - name: rules
     expression: >-
-      variables.changed.filter(key, key.matches(variables.ruleKey)).map(key, [variables.new[key]].map(value, {'key': string(key),
+      variables.changed.filter(key, key.matches(variables.ruleKey) && !(key in variables.farTooLong)).map(key,
+      [variables.new[key]].map(value, {'key': string(key),
       'text': (value.matches(r';[ \t\r\n]*$') ? value.substring(0, value.lastIndexOf(';')) : string(value)).split(';').map(part,
       part.findAll(r'(?m)[^=]*=.*(\n[^=\n]*$)*|[^=]+').join(';')).join(';')})[0])
   # A target is the text before an entry's "=": a port, and in a request entry also a path and maybe a method.
@@ -45,9 +52,10 @@ spec:
     expression: "variables.rules.map(rule, {'key': dyn(rule.key), 'all': dyn(rule.text.split(';').map(entry, entry.split('=')[0]))})"
   - name: tooLong
     expression: >-
-      variables.targets.map(rule, variables.new[rule.key].size() > 32768 ||
+      variables.farTooLong + variables.targets.map(rule,
       [rule.all.filter(target, target.contains('/')).size()].exists(paths, paths > 64 || rule.all.size() - paths > 65), string(rule.key))
-  # Each of the next five variables has a list of mistakes for each rule that has any.
+  # Each of the next five variables has a list of mistakes for each rule that has any. In badCallers, each entry has its
+  # own list, which keeps the loop short.
   - name: badEntries
     expression: >-
       variables.rules.map(rule, rule.text.split(';').map(entry,
@@ -64,13 +72,13 @@ spec:
       string(rule.key) + ': ' + strings.quote(target.find(r'(?s)^.{0,80}').trim()))).filter(found, found.size() > 0)
   - name: badCallers
     expression: >-
-      variables.rules.map(rule, rule.text.findAll('=[^;]*').join(' ').findAll(r'[^=, \t\r\n]+').map(caller, !(
+      variables.rules.map(rule, rule.text.findAll('=[^;]*').map(callers, callers.findAll(r'[^=, \t\r\n]+', 256).map(caller, !(
       caller.startsWith('ns/') ?
       caller.matches(r'^ns/[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?/sa/(\*|[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?)$') :
       caller.startsWith('spiffe://') ?
       caller.size() <= 586 && caller.matches(r'^spiffe://[a-z0-9._-]+(/[\w.-]+)*/(\*|[\w.-]+)$') && !caller.matches(r'[^/]/\.\.?(/|$)') :
       caller.lowerAscii() in ['anyone', 'mesh', 'none'] || isIP(caller) || isCIDR(caller) && cidr(caller).ip() == cidr(caller).masked().ip()),
-      rule.key + ': ' + strings.quote(caller.find(r'(?s)^.{0,80}')))).filter(found, found.size() > 0)
+      rule.key + ': ' + strings.quote(caller.find(r'(?s)^.{0,80}')))).filter(found, found.size() > 0)).filter(found, found.size() > 0)
   - name: repeatedTargets
     expression: >-
       variables.targets.map(rule, [rule.all.map(target, target.lowerAscii().findAll(r'/?[^/\s]+').join(' '))].map(names,
@@ -106,7 +114,7 @@ spec:
       characters in the path, and either "*" or A-Za-z0-9._~:@- in each segment'
   - expression: variables.badCallers.size() == 0
     messageExpression: >-
-      variables.badCallers[0][0] + ': not a caller; write ns/<namespace>/sa/<name or *>, spiffe://<trust domain>/<path or *>,
+      variables.badCallers[0][0][0] + ': not a caller; write ns/<namespace>/sa/<name or *>, spiffe://<trust domain>/<path or *>,
       a CIDR without host bits or mesh'
   - expression: variables.repeatedTargets.size() == 0
     messageExpression: "variables.repeatedTargets[0][0] + ': listed twice; put all its callers into one entry'"

@@ -194,6 +194,9 @@ func (p accessPolicy) testMessages(t *testing.T) {
 		{annotation.KeyAllow, "80=mesh; 81=none\nmesh", `"81=none\nmesh": not a valid entry`},
 		{annotation.KeyAllowPrefix + "db", "80=mesh; 80=none", `"80": listed twice; put`},
 		{annotation.KeyDryRun, formatEntries(access.MaxEntries+1, "mesh"), "longer than 32768 bytes, 65 entries without a path or 64 entries with one; admit"},
+		// A loop over each of these entries would take longer than the API server's timeout.
+		{annotation.KeyAllow, strings.Repeat("1=a;", access.MaxLength/4), "longer than 32768 bytes, 65 entries"},
+		{annotation.KeyAllow, strings.Repeat("1=a\n", access.MaxLength/4), "longer than 32768 bytes, 65 entries"},
 		{annotation.KeyAllow, "80=mesh; 80 /admin*=none", `"80 /admin*": not a port, method and path; write it like`},
 		{annotation.KeyAllow, "80=mesh; 80 /Admin=none; 80 /admin/=mesh", `"80 /Admin": listed twice; put`},
 		{annotation.KeyAllow, "80 /admin=none", `"80": has only entries with a path; add`},
@@ -203,7 +206,7 @@ func (p accessPolicy) testMessages(t *testing.T) {
 	} {
 		err := p.create(t, annotations{tt.key: tt.value, annotation.KeyAllowPrefix + "web": "*=mesh"})
 		if !apierrors.IsInvalid(err) || !strings.Contains(err.Error(), tt.key+": "+tt.want) {
-			t.Errorf("%s=%q: got %v, want %q", tt.key, tt.value, err, tt.want)
+			t.Errorf("%s=%.200q: got %v, want %q", tt.key, tt.value, err, tt.want)
 		}
 	}
 }

@@ -52,9 +52,11 @@ spec:
     expression: variables.lists.filter(list, list.value.matches(r'^[ \t\r\n,;]*$'))
   # Each list with its entries, as the lexer in api/annotation returns them: without comments, with one space between words,
   # and with none around "=" and ":". A line break beside those two does not end an entry.
+  # The API server needs quadratic time for one CEL loop, so a list with more than 1,024 separators is left to the registrars.
   - name: lexed
     expression: >-
-      variables.lists.map(list, {'key': dyn(list.key), 'name': dyn(variables.kind == 'Namespace' ? 'rate-limit' : list.key.split('/')[1]),
+      variables.lists.map(list, list.value.findAll(r'[,;=\n]', 1025).size() <= 1024,
+      {'key': dyn(list.key), 'name': dyn(variables.kind == 'Namespace' ? 'rate-limit' : list.key.split('/')[1]),
       'subject': dyn(list.key + '=' + strings.quote(list.value.find(r'(?s)^.{0,80}'))),
       'entries': dyn(list.value.split('\n').map(line, line.find(r'^([^ \t\r,;#]#*|[ \t\r,;])*')).join('\n')
       .findAll(r'(\s*=\s*|\s*:|[^,;\n])+').map(piece, piece.findAll(r'\S+').join(' ')

@@ -278,6 +278,12 @@ func (p valuePolicy) testSameVerdicts(t *testing.T) {
 			}
 		}
 	}
+	// A longer list would keep the API server busy for seconds, so only the parser checks it.
+	for separators, isChecked := range map[int]bool{1024: true, 1025: false, 100_000: false} {
+		if denial, invalid := p.judge(t, annotation.KeyRateLimit, strings.Repeat("a,", separators)); (denial != "") != isChecked || len(invalid) == 0 {
+			t.Errorf("%d separators: the policy says %q, and the parser finds %d errors", separators, denial, len(invalid))
+		}
+	}
 }
 
 // The policy accepts each random edit of a valid value that the parser accepts, and rejects most of the others.
