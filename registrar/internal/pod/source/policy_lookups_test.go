@@ -66,28 +66,23 @@ func (silentServer) RoundTrip(r *http.Request) (*http.Response, error) {
 // egress policy applies.
 func TestDenyAppliesInTime(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		var nodes sync.WaitGroup
-		chosen := make([]string, 200)
-		for i := range chosen {
+	// Each node has its own bubble. The race detector of Go 1.26 can crash when two goroutines of one bubble receive from expired
+	// tickers at the same time (https://go.dev/issue/78156).
+	for node := range 200 {
+		synctest.Test(t, func(t *testing.T) {
 			s := newChangingSource(t)
 			readChosen := s.startRecheck()
-			nodes.Go(func() {
-				time.Sleep(time.Duration(i) * 10 * time.Millisecond) // fake time; the change comes at any point of a round
-				s.setPolicy("other", readPolicy(parsePolicies(t, "["+fmt.Sprintf(ingressPolicy, "a")+"]")[0]), true)
-				for range 9 {
-					s.set("{policyTypes: [Ingress, Egress], podSelector: {matchLabels: {app: a}}}", true)
-					time.Sleep(time.Second)
-				}
-				chosen[i] = readChosen()
-			})
-		}
-		nodes.Wait()
-		slices.Sort(chosen)
-		if got, want := slices.Compact(chosen), []string{"failed-over other shop"}; !slices.Equal(got, want) {
-			t.Errorf("the nodes chose the clusters %q, want %q", got, want)
-		}
-	})
+			time.Sleep(time.Duration(node) * 10 * time.Millisecond) // fake time; the change comes at any point of a round
+			s.setPolicy("other", readPolicy(parsePolicies(t, "["+fmt.Sprintf(ingressPolicy, "a")+"]")[0]), true)
+			for range 9 {
+				s.set("{policyTypes: [Ingress, Egress], podSelector: {matchLabels: {app: a}}}", true)
+				time.Sleep(time.Second)
+			}
+			if got, want := readChosen(), "failed-over other shop"; got != want {
+				t.Errorf("node %d chose the clusters %q, want %q", node, got, want)
+			}
+		})
+	}
 }
 
 // startRecheck runs the rounds of a node whose pod a has called both namespaces and a peer's ingress. The result returns the names
