@@ -122,7 +122,7 @@ func buildBlockTable() table {
 		set := buildBlockSet(v4)
 		t.sets = append(t.sets, set)
 		sent, received := loadBlockKey(v4, true), loadBlockKey(v4, false)
-		isBlocked := []expr.Any{&expr.Lookup{SourceRegister: unix.NFT_REG_1, SetName: set.Name}}
+		isBlocked := matchElement(set)
 		input.rules = append(input.rules, newRule("from the peer", nft.MatchFlags(nft.FlagSYN|nft.FlagRST, 0), received, isBlocked, reset))
 		output.rules = append(output.rules,
 			// An open socket sends no SYN-ACK, so the blocked one is gone.
