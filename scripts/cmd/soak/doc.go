@@ -3,8 +3,8 @@
 //
 // Pods in the namespace front call two Services in shop, and other pods call a mesh hostname. In each round, the test changes
 // their routes, access rules, limits, faults, load balancing, affinity, NetworkPolicies, labels, replicas and ports (package plan).
-// Meanwhile, it disrupts one component, and runs Jobs whose namespaces, Services and ServiceAccounts never come back. The pods
-// in the namespace bystander call a Service that never changes.
+// Meanwhile, it runs Jobs whose namespaces, Services and ServiceAccounts never come back. Most rounds also disrupt one component.
+// The pods in the namespace bystander call a Service that never changes.
 //
 // The test judges three things:
 //
@@ -12,10 +12,11 @@
 //   - After each round, `explain` must agree with real calls, and `check` with the model.
 //   - At the end, each resource of node1 must be within 10% of its level after the warm-up (package resources). Only the
 //     processes of node2 restart, because a restart hides a leak. testdata/shortened.txt shortens the expiries, and the lab's small
-//     Service range limits Envoy's subscriptions to Service ports.
+//     Service range limits Envoy's subscriptions to Service ports. Subscriptions to mesh hostnames stay, as the section
+//     "Deleted names" of docs/reference/capacity.md says.
 //
 // The seed determines the changes and their order, but not their exact timing. A run stops after the first round with a failure.
-// It writes summary.md, resources.svg and the details of both measurements to the directory of -out.
+// A complete run writes summary.md, resources.svg and the details of both measurements to the directory of -out.
 //
 // The other files in testdata add bugs to the mesh, which the test must detect:
 //

@@ -40,10 +40,18 @@ type soak struct {
 	judging sync.WaitGroup
 }
 
+const summaryFile, chartFile = "summary.md", "resources.svg"
+
 // runSoak runs the test in a lab that has the mesh.
 func runSoak(ctx context.Context, l lab.Lab, s settings) error {
 	if err := os.MkdirAll(s.out, 0o755); err != nil {
 		return err
+	}
+	// A run that stops early must not leave the results of an earlier one.
+	for _, name := range []string{summaryFile, chartFile} {
+		if err := os.Remove(filepath.Join(s.out, name)); err != nil && !errors.Is(err, os.ErrNotExist) {
+			return err
+		}
 	}
 	trace, err := os.Create(filepath.Join(s.out, "trace.log"))
 	if err != nil {
@@ -183,6 +191,6 @@ func (s *soak) writeResults(samples []resources.Sample) error {
 	summary := fmt.Sprintf("Seed %d, %.0f minutes after the warm-up.\n\n%s\n%s", s.settings.seed, minutes, s.report.formatTable(), resources.FormatTable(samples))
 	s.report.logf("%s", summary)
 	return errors.Join(
-		os.WriteFile(filepath.Join(s.settings.out, "summary.md"), []byte(summary), 0o644),
-		os.WriteFile(filepath.Join(s.settings.out, "resources.svg"), []byte(resources.DrawChart(samples)), 0o644))
+		os.WriteFile(filepath.Join(s.settings.out, summaryFile), []byte(summary), 0o644),
+		os.WriteFile(filepath.Join(s.settings.out, chartFile), []byte(resources.DrawChart(samples)), 0o644))
 }

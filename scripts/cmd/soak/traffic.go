@@ -16,8 +16,10 @@ const (
 	maxBurst = 6
 	// Most pauses between bursts are short. The long ones exceed the mesh's idle timeout between pods.
 	maxShortPause, maxLongPause = 3 * time.Second, 25 * time.Second
-	// maxHold limits streams and idle sessions. It exceeds the time within which a rule must revoke them.
-	maxHold = 30 * time.Second
+	// maxShortHold limits most streams and idle sessions. It exceeds the time within which a rule must revoke them.
+	maxShortHold = 30 * time.Second
+	// The other ones can outlast Envoy's drain time of 30 seconds, so they break if a change replaces their filter chain.
+	maxLongHold = 2 * time.Minute
 )
 
 func newServiceTarget(namespace, name, app string) model.Target {
@@ -78,6 +80,10 @@ func chooseDuration(limit time.Duration) time.Duration {
 	return time.Duration(chooseNumber(int(limit)))
 }
 
+func chooseHold() time.Duration {
+	return chooseDuration(chooseElement([]time.Duration{maxShortHold, maxShortHold, maxLongHold}))
+}
+
 func chooseElement[T any](from []T) T { return from[chooseNumber(len(from))] }
 
 func (c caller) chooseRequest(port uint16) model.Request {
@@ -122,13 +128,13 @@ func (c caller) callPodIP(ctx context.Context) {
 }
 
 func (c caller) holdStream(ctx context.Context) {
-	c.record(c.client.HoldStream(ctx, c.chooseRequest(model.GRPCPort), chooseDuration(maxHold)))
+	c.record(c.client.HoldStream(ctx, c.chooseRequest(model.GRPCPort), chooseHold()))
 }
 
 func (c caller) holdSession(ctx context.Context) {
 	idle := time.Duration(0)
 	if chooseNumber(5) == 0 {
-		idle = chooseDuration(maxHold)
+		idle = chooseHold()
 	}
 	c.record(c.client.HoldSession(ctx, c.chooseRequest(model.TCPPort), idle))
 }
