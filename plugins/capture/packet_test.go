@@ -112,7 +112,7 @@ func TestPacketsClosedPort(t *testing.T) {
 	check("connection refused")
 }
 
-// An unanswered attempt from before a destination was captured lets no later connection from the same port bypass the mesh.
+// An unanswered attempt from before a destination was captured lets a connection from the same port bypass the mesh for at most 4 seconds.
 func TestPacketsAfterUnansweredAttempt(t *testing.T) {
 	t.Parallel()
 	pod, world := newPod(t, true)
