@@ -114,7 +114,7 @@ func (c cluster) awaitPods(ctx context.Context, namespace string, selector metav
 		}
 		pods = list.Items
 		for i := range pods {
-			if !isReady(&pods[i]) {
+			if !isReady(&pods[i]) || pods[i].DeletionTimestamp != nil {
 				return fmt.Errorf("the pod %s/%s is not Ready, or still terminates", namespace, pods[i].Name)
 			}
 		}
@@ -130,11 +130,11 @@ func selectLabel(selector string) metav1.ListOptions {
 	return metav1.ListOptions{LabelSelector: selector}
 }
 
-// isReady reports whether a pod is Ready and not terminating.
+// isReady reports whether a pod has the condition Ready. A terminating pod can keep it, and even get it.
 func isReady(pod *corev1.Pod) bool {
 	for _, condition := range pod.Status.Conditions {
 		if condition.Type == corev1.PodReady {
-			return condition.Status == corev1.ConditionTrue && pod.DeletionTimestamp == nil
+			return condition.Status == corev1.ConditionTrue
 		}
 	}
 	return false

@@ -167,7 +167,8 @@ func (j *judge) maySelect(p Pod, pods []Pod) bool {
 	if p.Ready.IsZero() || p.Ready.After(c.Opened.Add(ObservationDelay)) {
 		return false
 	}
-	return p.Stopped.IsZero() || p.Stopped.Add(PodWindow).After(c.Begin) || j.mayBypass || lacksReadyPod(pods, c)
+	mayLookReady := p.Stopped.IsZero() || !p.Ready.After(p.Stopped) && p.Stopped.Add(PodWindow).After(c.Begin)
+	return mayLookReady || j.mayBypass || lacksReadyPod(pods, c)
 }
 
 // passPolicy permits the failures that a NetworkPolicy may cause, and reports whether the call may get past it.

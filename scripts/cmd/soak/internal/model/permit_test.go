@@ -68,6 +68,7 @@ func TestJudgeCall(t *testing.T) {
 			s.stopPod(API, "api-1", seconds+0.01)
 		}
 	}
+	becomeReadyWhileTerminating := func(s scene) { s.UpdatePod(API, "api-1", func(p *Pod) { p.Stopped, p.Ready = at(98), at(99) }) }
 	// The label is missing from second 80 to second 90.
 	relabel := func(update func(*Pod)) func(scene) {
 		return func(s scene) {
@@ -147,6 +148,11 @@ func TestJudgeCall(t *testing.T) {
 		{"failure in a rollout", rollAt(99), fail(NoPod), unexpected},
 		{"terminating pod", rollAt(97), nil, permitted},
 		{"replaced pod", rollAt(95), nil, unexpected},
+		{"only pod, which has become Ready while terminating", becomeReadyWhileTerminating, nil, permitted},
+		{"such a pod beside a Ready one", func(s scene) {
+			becomeReadyWhileTerminating(s)
+			s.startPod(API, "api-2", 0)
+		}, nil, unexpected},
 		{"no replicas", func(s scene) { s.stopPod(API, "api-1", 0) }, fail(Refused), permitted},
 		{"timeout without replicas", func(s scene) { s.stopPod(API, "api-1", 0) }, fail(TimedOut), unexpected},
 	} {
