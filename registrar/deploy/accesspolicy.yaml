@@ -19,7 +19,7 @@ spec:
   matchConditions:
   # The API server needs quadratic time for one CEL loop, so every loop must be short.
   - name: annotated
-    expression: has(object.metadata.annotations) && object.metadata.annotations.size() <= 512
+    expression: has(object.metadata.annotations) && object.metadata.annotations.size() <= 2000
   variables:
   - name: new
     expression: object.metadata.annotations
@@ -153,6 +153,8 @@ spec:
     resourceRules:
     - {apiGroups: [""], apiVersions: [v1], operations: [UPDATE], resources: [namespaces]}
   matchConditions:
+  - name: few-keys
+    expression: object.metadata.?annotations.orValue({}).size() <= 2000
   - name: leaves
     expression: >-
       !has(object.metadata.deletionTimestamp) &&

@@ -19,6 +19,11 @@ spec:
   # Users also edit the labels and annotations of pods that have an owner.
   - name: not-written-by-controller
     expression: "!has(object.metadata.ownerReferences) || oldObject != null && request.kind.kind == 'Pod'"
+  # The API server needs quadratic time for one CEL loop, so every loop must be short.
+  - name: few-keys
+    expression: >-
+      [object, oldObject].all(o, o == null || [o.?metadata, o.?spec.?template.?metadata, o.?spec.?jobTemplate.?spec.?template.?metadata].all(m,
+      m.?labels.orValue({}).size() <= 2000 && m.?annotations.orValue({}).size() <= 2000))
   variables:
   - name: kind
     expression: request.kind.kind
@@ -140,6 +145,10 @@ spec:
   matchConstraints:
     resourceRules:
     - {apiGroups: [""], apiVersions: [v1], operations: [CREATE, UPDATE], resources: [namespaces, serviceaccounts, services]}
+  matchConditions:
+  - name: few-keys
+    expression: >-
+      [object, oldObject].all(o, o == null || o.metadata.?labels.orValue({}).size() <= 2000 && o.metadata.?annotations.orValue({}).size() <= 2000)
   variables:
   - name: isNamespace
     expression: request.kind.kind == 'Namespace'

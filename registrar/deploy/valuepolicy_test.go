@@ -129,6 +129,38 @@ func (m installation) testValuePolicy(t *testing.T) {
 	t.Run("random edits", p.testRandomEdits)
 	t.Run("corrected command", func(t *testing.T) { p.checkCorrectedCommand(t, m.server) })
 	t.Run("existing objects", p.testExistingObjects)
+	t.Run("many keys", p.testManyKeys)
+}
+
+// No policy loops over more than 2,000 keys, because the API server's time grows with their square.
+func (p valuePolicy) testManyKeys(t *testing.T) {
+	for _, tt := range []struct{ policy, kind, section, key, path string }{
+		{"portolan-invalid-values", "Pod", "labels", annotation.KeyServices, ""},
+		{"portolan-invalid-values", "Deployment", "annotations", annotation.KeyRateLimit, "spec template"},
+		{"portolan-misplaced-keys", "CronJob", "labels", annotation.KeyRateLimit, "spec jobTemplate spec template"},
+		{"portolan-access-rules", "Namespace", "annotations", annotation.KeyAllow, ""},
+	} {
+		object := newObject(t, tt.kind, tt.section, tt.key, "wrong")
+		path := append(strings.Fields(tt.path), "metadata", tt.section)
+		keys, _, _ := unstructured.NestedStringMap(object.Object, path...)
+		create := func(count int) error {
+			for len(keys) < count {
+				keys[fmt.Sprint("k", len(keys))] = ""
+			}
+			if err := unstructured.SetNestedStringMap(object.Object, keys, path...); err != nil {
+				t.Fatal(err)
+			}
+			_, err := p.findResource(object).Create(t.Context(), object, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
+			return err
+		}
+		wait.Until(t, tt.policy+" is in force", func() bool { return create(0) != nil })
+		if err := create(2000); !strings.Contains(fmt.Sprint(err), tt.policy) {
+			t.Errorf("%s with 2,000 %s: got %v, want a denial by %s", tt.kind, tt.section, err, tt.policy)
+		}
+		if err := create(2001); err != nil {
+			t.Errorf("%s with 2,001 %s: %v", tt.kind, tt.section, err)
+		}
+	}
 }
 
 // Each switch and each list is checked in every place where the table of keys says that the mesh reads it.

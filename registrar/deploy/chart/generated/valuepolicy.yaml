@@ -20,6 +20,11 @@ spec:
   # Users also edit the labels and annotations of pods that have an owner.
   - name: not-written-by-controller
     expression: "!has(object.metadata.ownerReferences) || oldObject != null && request.kind.kind == 'Pod'"
+  # The API server needs quadratic time for one CEL loop, so every loop must be short.
+  - name: few-keys
+    expression: >-
+      [object, oldObject].all(o, o == null || [o.?metadata, o.?spec.?template.?metadata, o.?spec.?jobTemplate.?spec.?template.?metadata].all(m,
+      m.?labels.orValue({}).size() <= 2000 && m.?annotations.orValue({}).size() <= 2000))
   variables:
   - name: kind
     expression: request.kind.kind
@@ -52,7 +57,7 @@ spec:
     expression: variables.lists.filter(list, list.value.matches(r'^[ \t\r\n,;]*$'))
   # Each list with its entries, as the lexer in api/annotation returns them: without comments, with one space between words,
   # and with none around "=" and ":". A line break beside those two does not end an entry.
-  # The API server needs quadratic time for one CEL loop, so a list with more than 1,024 separators is left to the registrars.
+  # To keep the loops short, a list with more than 1,024 separators and equals signs is left to the registrars.
   - name: lexed
     expression: >-
       variables.lists.map(list, list.value.findAll(r'[,;=\n]', 1025).size() <= 1024,
