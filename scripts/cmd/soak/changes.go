@@ -92,6 +92,7 @@ func (c *changer) awaitSettled(ctx context.Context) error {
 			}
 		}
 	}
+	wait.Sleep(ctx, model.ObservationDelay) // the history may still lack the last pod
 	wait.Sleep(ctx, time.Until(c.history.FindSettleTime()))
 	return ctx.Err()
 }

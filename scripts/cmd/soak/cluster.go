@@ -27,8 +27,9 @@ import (
 )
 
 const (
-	// waitTimeout limits every wait for Kubernetes. A passing run never reaches it.
-	waitTimeout  = 3 * time.Minute
+	// waitTimeout limits every wait for Kubernetes. A passing run never reaches it. An old data plane can stay for two streams in a
+	// row, because it closes a connection only after its next response.
+	waitTimeout  = 2*maxLongHold + time.Minute
 	pollInterval = 250 * time.Millisecond
 	// nameserver is the address of the lab's CoreDNS.
 	nameserver = "10.202.0.10:53"

@@ -40,7 +40,11 @@ type soak struct {
 	judging sync.WaitGroup
 }
 
-const summaryFile, chartFile = "summary.md", "resources.svg"
+// The results of a run, apart from its trace.
+const (
+	summaryFile, chartFile = "summary.md", "resources.svg"
+	baselineDir, finalDir  = "baseline", "final"
+)
 
 // runSoak runs the test in a lab that has the mesh.
 func runSoak(ctx context.Context, l lab.Lab, s settings) error {
@@ -48,8 +52,8 @@ func runSoak(ctx context.Context, l lab.Lab, s settings) error {
 		return err
 	}
 	// A run that stops early must not leave the results of an earlier one.
-	for _, name := range []string{summaryFile, chartFile} {
-		if err := os.Remove(filepath.Join(s.out, name)); err != nil && !errors.Is(err, os.ErrNotExist) {
+	for _, name := range []string{summaryFile, chartFile, baselineDir, finalDir} {
+		if err := os.RemoveAll(filepath.Join(s.out, name)); err != nil {
 			return err
 		}
 	}
@@ -119,7 +123,7 @@ func (s *soak) runPhases(ctx context.Context) error {
 	if err := s.warmUp(ctx); err != nil || s.hasFailed() {
 		return err
 	}
-	baseline, err := s.measureAtRest(ctx, "baseline")
+	baseline, err := s.measureAtRest(ctx, baselineDir)
 	if err != nil {
 		return err
 	}
@@ -129,7 +133,7 @@ func (s *soak) runPhases(ctx context.Context) error {
 		stopSampling()
 		return err
 	}
-	final, err := s.measureAtRest(ctx, "final")
+	final, err := s.measureAtRest(ctx, finalDir)
 	samples := append([]resources.Sample{baseline}, stopSampling()...)
 	if err != nil {
 		return err

@@ -18,7 +18,7 @@ const (
 	maxShortPause, maxLongPause = 3 * time.Second, 25 * time.Second
 	// maxShortHold limits most streams and idle sessions. It exceeds the time within which a rule must revoke them.
 	maxShortHold = 30 * time.Second
-	// The other ones can outlast Envoy's drain time of 30 seconds, so they break if a change replaces their filter chain.
+	// maxLongHold exceeds Envoy's drain time of 30 seconds, so that a stream breaks if a change replaces its filter chain.
 	maxLongHold = 2 * time.Minute
 )
 

@@ -8,7 +8,8 @@ import (
 // explain must agree with the calls. It may be undecided only about a call that the mesh does not carry.
 func TestJudgeExplain(t *testing.T) {
 	t.Parallel()
-	served, denied := newCall(), newCall()
+	served, denied, aborted := newCall(), newCall(), newCall()
+	fail(Aborted)(&aborted)
 	fail(Denied)(&denied)
 	unlabeled := State{{Label, Front}: Removed}
 	for _, test := range []struct {
@@ -20,6 +21,8 @@ func TestJudgeExplain(t *testing.T) {
 		{"served", nil, []Call{served, served}, []int{0}},
 		{"denied", nil, []Call{denied, denied}, []int{2}},
 		{"mixed", nil, []Call{served, denied}, []int{0, 1, 2}},
+		{"aborted", nil, []Call{aborted, aborted}, []int{2}},
+		{"aborted in a sticky session", State{{Balancing, API}: Sticky}, []Call{aborted, aborted}, []int{0, 1, 2}},
 		{"served in plaintext", unlabeled, []Call{served}, []int{0, 1}},
 		{"denied in plaintext", unlabeled, []Call{denied}, []int{1, 2}},
 	} {
