@@ -143,6 +143,9 @@ func (h *History) FindSettleTime() time.Time {
 	return slices.MaxFunc(times, time.Time.Compare)
 }
 
+// sparedPod is not a setting. In a State, it is Enabled for a service that has a Ready pod without a fault.
+const sparedPod Kind = "spared pod"
+
 // ReadState returns the latest value of each setting. A service has a fault if one of its Ready pods does.
 func (h *History) ReadState(now time.Time) State {
 	h.mu.Lock()
@@ -155,8 +158,12 @@ func (h *History) ReadState(now time.Time) State {
 	}
 	for service, pods := range h.pods {
 		for _, p := range pods {
-			if faults := h.versions[Key{Fault, p.Name}]; p.isReadyAt(now) && len(faults) > 0 && faults[len(faults)-1].value != Default {
+			switch faults := h.versions[Key{Fault, p.Name}]; {
+			case !p.isReadyAt(now):
+			case len(faults) > 0 && faults[len(faults)-1].value != Default:
 				s[Key{Fault, service}] = AbortGuest
+			default:
+				s[Key{sparedPod, service}] = Enabled
 			}
 		}
 	}

@@ -44,17 +44,18 @@ func (s State) JudgeExplain(calls []Call, status int) string {
 		return fmt.Sprintf("explain exits with %d", status)
 	case served == len(calls) && (status == explainFails || isCarried && status != explainWorks):
 		return fmt.Sprintf("all %d calls succeeded, but explain exits with %d", served, status)
-	case s.mayMissSparedPod(calls): // explain also counts the caller's other requests
+	case s.hasMissedSparedPod(calls): // explain also counts the caller's other requests
 	case served+countResults(calls, Limited) == 0 && (status == explainWorks || isCarried && status != explainFails):
 		return fmt.Sprintf("all %d calls failed, but explain exits with %d", len(calls), status)
 	}
 	return ""
 }
 
-// mayMissSparedPod reports whether a sticky session may have kept all calls at a pod with a fault, while a newer pod has none.
-func (s State) mayMissSparedPod(calls []Call) bool {
+// hasMissedSparedPod reports whether a fault aborted all calls although it spares a pod, as can happen in a sticky session.
+func (s State) hasMissedSparedPod(calls []Call) bool {
 	c := calls[0]
-	return countResults(calls, Aborted) == len(calls) && slices.ContainsFunc(listRouteBackends(s.Get(Route, c.Service), c), s.isSticky)
+	hasSparedPod := func(service string) bool { return s.Get(sparedPod, service) == Enabled }
+	return countResults(calls, Aborted) == len(calls) && slices.ContainsFunc(listRouteBackends(s.Get(Route, c.Service), c), hasSparedPod)
 }
 
 // JudgeSeries checks the settings that no single call shows, with equal calls that were made in quick succession in a settled

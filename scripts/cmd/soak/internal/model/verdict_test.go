@@ -22,13 +22,28 @@ func TestJudgeExplain(t *testing.T) {
 		{"denied", nil, []Call{denied, denied}, []int{2}},
 		{"mixed", nil, []Call{served, denied}, []int{0, 1, 2}},
 		{"aborted", nil, []Call{aborted, aborted}, []int{2}},
-		{"aborted in a sticky session", State{{Balancing, API}: Sticky}, []Call{aborted, aborted}, []int{0, 1, 2}},
+		{"aborted in a sticky session", State{{Balancing, API}: Sticky}, []Call{aborted, aborted}, []int{2}},
+		{"aborted beside a spared pod", State{{sparedPod, API}: Enabled}, []Call{aborted, aborted}, []int{0, 1, 2}},
 		{"served in plaintext", unlabeled, []Call{served}, []int{0, 1}},
 		{"denied in plaintext", unlabeled, []Call{denied}, []int{1, 2}},
 	} {
 		got := slices.DeleteFunc([]int{-1, 0, 1, 2}, func(status int) bool { return test.state.JudgeExplain(test.calls, status) != "" })
 		if !slices.Equal(got, test.want) {
 			t.Errorf("%s: the permitted statuses are %v, want %v", test.name, got, test.want)
+		}
+	}
+}
+
+// A fault spares the Ready pods that started after it was set.
+func TestReadStateFindsSparedPod(t *testing.T) {
+	t.Parallel()
+	var h History
+	h.UpdatePod(API, "api-1", func(p *Pod) { p.Ready = at(1) })
+	h.BeginChange(Key{Fault, "api-1"}, AbortGuest, at(2))(at(2))
+	h.UpdatePod(API, "api-2", func(p *Pod) { p.Ready, p.Stopped = at(10), at(20) })
+	for now, want := range map[float64]Value{5: Default, 15: Enabled, 25: Default} {
+		if s := h.ReadState(at(now)); s.Get(sparedPod, API) != want || s.Get(Fault, API) != AbortGuest {
+			t.Errorf("after %v seconds, the state is %v, want a fault and the spared pod %q", now, s, want)
 		}
 	}
 }
