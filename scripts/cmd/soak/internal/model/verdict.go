@@ -52,10 +52,12 @@ func (s State) JudgeExplain(calls []Call, status int) string {
 }
 
 // hasMissedSparedPod reports whether a fault aborted all calls although it spares a pod, as can happen in a sticky session.
+// The worst backend decides the verdict, so each backend needs such a pod.
 func (s State) hasMissedSparedPod(calls []Call) bool {
 	c := calls[0]
-	hasSparedPod := func(service string) bool { return s.Get(sparedPod, service) == Enabled }
-	return countResults(calls, Aborted) == len(calls) && slices.ContainsFunc(listRouteBackends(s.Get(Route, c.Service), c), hasSparedPod)
+	backends := listRouteBackends(s.Get(Route, c.Service), c)
+	lacksSparedPod := func(service string) bool { return s.Get(sparedPod, service) != Enabled }
+	return countResults(calls, Aborted) == len(calls) && len(backends) > 0 && !slices.ContainsFunc(backends, lacksSparedPod)
 }
 
 // JudgeSeries checks the settings that no single call shows, with equal calls that were made in quick succession in a settled

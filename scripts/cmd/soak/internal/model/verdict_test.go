@@ -24,6 +24,7 @@ func TestJudgeExplain(t *testing.T) {
 		{"aborted", nil, []Call{aborted, aborted}, []int{2}},
 		{"aborted in a sticky session", State{{Balancing, API}: Sticky}, []Call{aborted, aborted}, []int{2}},
 		{"aborted beside a spared pod", State{{sparedPod, API}: Enabled}, []Call{aborted, aborted}, []int{0, 1, 2}},
+		{"aborted by all pods of one backend", State{{Route, API}: Split, {sparedPod, API}: Enabled}, []Call{aborted, aborted}, []int{2}},
 		{"served in plaintext", unlabeled, []Call{served}, []int{0, 1}},
 		{"denied in plaintext", unlabeled, []Call{denied}, []int{1, 2}},
 	} {
