@@ -78,10 +78,12 @@ func (p cachedPod) want(dumps int, clients ...net.Conn) []Accepted {
 // closeBoth leaves only the client's end of the connection, in the state TIME_WAIT.
 func (p cachedPod) closeBoth(client, server net.Conn) {
 	p.tb.Helper()
+	address := client.LocalAddr().String()
 	_, _ = client.Close(), server.Close()
+	// The connection stays established while a child of a parallel test has a copy of its sockets, between fork and exec.
 	wait.Until(p.tb, "the connection has closed", func() bool {
 		all, err := List(p.Path)
-		return err == nil && !slices.ContainsFunc(all, func(c Open) bool { return !c.IsEstablished() })
+		return err == nil && !slices.ContainsFunc(all, func(c Open) bool { return c.Local.String() == address || c.Remote.String() == address })
 	})
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/scripts/harness/netnstest"
 	"github.com/portolan-mesh/portolan/scripts/harness/sandbox"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 func TestMain(m *testing.M) { os.Exit(sandbox.Run(m.Run)) }
@@ -226,17 +227,17 @@ func TestOmittedNamespaceIsReleased(t *testing.T) {
 	before := countSockets()
 	f.expectChange("the start")
 	f.cache.Release(f.in.Path)
-	if got := countSockets(); got > before {
-		t.Errorf("%d sockets are left after Release", got-before)
-	}
+	// A child of a parallel test has a copy of the sockets between fork and exec.
+	wait.Until(t, "Release has closed the sockets", func() bool { return countSockets() <= before })
 	f.expect("a DEL that began after the sweep had listed the pod", true)
 	if got := countSockets(); got > before {
 		t.Errorf("the sweep opened %d sockets in a released namespace", got-before)
 	}
 	f.expectChange("a failed DEL")
 	f.cache.StartSweep(nil)
-	if got := countSockets(); got > before || len(f.cache.namespaces) > 0 {
-		t.Errorf("%d sockets and %d namespaces are left", got-before, len(f.cache.namespaces))
+	wait.Until(t, "the sweep has closed the sockets", func() bool { return countSockets() <= before })
+	if len(f.cache.namespaces) > 0 {
+		t.Errorf("%d namespaces are left", len(f.cache.namespaces))
 	}
 	f.expectChange("the return")
 }
