@@ -58,7 +58,24 @@ func runInLab(s settings) error {
 	if lab.Inside() {
 		return runSoak(ctx, l, s)
 	}
-	return l.Host(ctx, os.Getenv("KEEP") != "", func(ctx context.Context) error { return installChart(ctx, l, s.programs) })
+	return l.Host(ctx, os.Getenv("KEEP") != "", func(ctx context.Context) error {
+		if err := shortenSYNTimeout(ctx, l); err != nil {
+			return err
+		}
+		return installChart(ctx, l, s.programs)
+	})
+}
+
+// shortenSYNTimeout makes the nodes forget an unanswered connection attempt after 5 seconds instead of 2 minutes. kube-proxy does not
+// delete the conntrack entry of such an attempt with its endpoint, so a later connection from the same source port waits for the
+// deleted pod. That also happens without a mesh: see https://github.com/kubernetes/kubernetes/issues/101607. The pods keep the default.
+func shortenSYNTimeout(ctx context.Context, l lab.Lab) error {
+	for number := 1; number <= nodes; number++ {
+		if err := l.Run(ctx, l.Script(), "node", strconv.Itoa(number), "sysctl", "--quiet", "net.netfilter.nf_conntrack_tcp_timeout_syn_sent=5"); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func installChart(ctx context.Context, l lab.Lab, programs string) error {
