@@ -178,7 +178,12 @@ func (s *soak) warmUp(ctx context.Context) error {
 	if err := finish(); err != nil {
 		return err
 	}
-	return s.runRound(ctx, "warm-up", s.planner.PlanWarmUp())
+	if err := s.runRound(ctx, "warm-up", s.planner.PlanWarmUp()); err != nil {
+		return err
+	}
+	// A registrar keeps the reflection data of the container runtime's API from its first adoption on. The reset before the
+	// measurement restores the label.
+	return s.applyAndSettle(ctx, s.planner.PlanUnlabeledRollout())
 }
 
 func (s *soak) runRounds(ctx context.Context) error {

@@ -113,6 +113,14 @@ func (p *Planner) PlanWarmUp() Round {
 	return Round{Disruption: RotateCA, Changes: p.takeChanges()}
 }
 
+// PlanUnlabeledRollout returns the changes that start pods while their namespace has no label. The registrars adopt those pods
+// when the label returns.
+func (p *Planner) PlanUnlabeledRollout() []Change {
+	p.set(model.Key{Kind: model.Label, Subject: model.Shop}, model.Removed)
+	p.set(model.Key{Kind: model.Revision, Subject: model.API}, model.Default)
+	return p.takeChanges()
+}
+
 // PlanRound returns the next round. The first four rounds have each disruption once, and every second round has repairs.
 func (p *Planner) PlanRound() Round {
 	disruptions := []Disruption{

@@ -28,6 +28,20 @@ func TestSeed(t *testing.T) {
 	}
 }
 
+// After the warm-up, pods start without the label, and the reset restores it while they run.
+func TestUnlabeledRollout(t *testing.T) {
+	t.Parallel()
+	p := NewPlanner(1)
+	p.PlanWarmUp()
+	label := model.Key{Kind: model.Label, Subject: model.Shop}
+	if got := p.PlanUnlabeledRollout(); len(got) != 2 || got[0] != (Change{label, model.Removed}) || got[1].Kind != model.Revision {
+		t.Errorf("the changes are %v, want the label's removal and then a revision", got)
+	}
+	if got, want := p.PlanReset(), []Change{{label, model.Default}}; !slices.Equal(got, want) {
+		t.Errorf("the reset is %v, want %v", got, want)
+	}
+}
+
 // A long run uses every value, never has an access rule without the label, and judges check both with and without a problem.
 func TestRounds(t *testing.T) {
 	t.Parallel()
