@@ -322,6 +322,27 @@ func TestWireLimitPrecedesFault(t *testing.T) {
 	}
 }
 
+// A rate limit for one caller and a fault for another apply together on one port, and neither affects the other caller.
+func TestWireLimitBesideFault(t *testing.T) {
+	t.Parallel()
+	m := newPathMesh(t)
+	m.setLimits("8080 "+batchPath+"=1", "8080 from="+cliPath+" abort=503"+farFuture)
+	batch, cli := m.newCaller(batchPath), m.newCaller(cliPath)
+	const aborted = "503 " + outcome.ReasonInjectedFault
+	m.envoy.Eventually("a request is limited", func() bool {
+		got := describeCall(batch, guardedName)
+		if got == aborted {
+			t.Error("the fault aborted a request of the limited caller")
+		}
+		return got == limited
+	})
+	for range 5 {
+		if got := describeCall(cli, guardedName); got != aborted {
+			t.Errorf("the caller with the fault got %q, want %q", got, aborted)
+		}
+	}
+}
+
 // Envoy's heap grows by at most the estimate, even when every entry for each caller tracks as many callers as it can.
 func TestWireLimitMemory(t *testing.T) {
 	t.Parallel()
