@@ -79,7 +79,7 @@ func (n *churnNode) restartRegistrar(list ...model.Route) {
 	n.cache.Release()
 }
 
-// publishPorts publishes the pod's record. The first port is the default.
+// publishPorts publishes the pod's record. The ports must be in ascending order, and the first is the default.
 func (n *churnNode) publishPorts(ports ...uint16) {
 	n.nextGen++
 	ep := model.Endpoint{
@@ -90,6 +90,18 @@ func (n *churnNode) publishPorts(ports ...uint16) {
 		ep.Ports = append(ep.Ports, model.PortStatus{Port: port.Port{Number: number, Protocol: port.HTTP}, Health: model.Healthy})
 	}
 	n.OnRegistry(registry.Event{Kind: registry.Upsert, UID: ep.UID, Generation: n.nextGen, Endpoint: ep})
+}
+
+// addWorkingPort serves and publishes a port beside 8080, and waits until it responds by mesh hostname.
+func (n *churnNode) addWorkingPort(number uint16) {
+	n.t.Helper()
+	n.netns.ServeHTTP(n.t, fmt.Sprint("0.0.0.0:", number), wiretest.Echo("port"))
+	n.pod.Ports = append(n.pod.Ports, port.Port{Number: number, Protocol: port.HTTP})
+	n.AddPod(n.pod)
+	must(n.t, n.AwaitListeners(n.t.Context(), n.pod.Key))
+	n.publishPorts(8080, number)
+	n.awaitRouteTable()
+	n.envoy.Eventually("the port responds", func() bool { return n.call(outboundHTTP, fmt.Sprint(paymentsHost, ":", number)) == http.StatusOK })
 }
 
 // addService adds a Service with the pod, and returns its address.
@@ -109,6 +121,13 @@ func (n *churnNode) deleteService(key model.ServiceKey) {
 // call sends a request on a new connection, and returns its status.
 func (n *churnNode) call(address, host string) int {
 	n.t.Helper()
+	status, err := n.tryCall(address, host)
+	must(n.t, err)
+	return status
+}
+
+// tryCall is call for goroutines other than the test's.
+func (n *churnNode) tryCall(address, host string) (status int, err error) {
 	client := http.Client{Timeout: waitTimeout, Transport: &http.Transport{
 		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -116,13 +135,16 @@ func (n *churnNode) call(address, host string) int {
 		},
 	}}
 	request, err := http.NewRequestWithContext(n.t.Context(), http.MethodGet, "http://"+host, nil)
-	must(n.t, err)
+	if err != nil {
+		return 0, err
+	}
 	response, err := client.Do(request)
-	must(n.t, err)
+	if err != nil {
+		return 0, err
+	}
 	defer func() { _ = response.Body.Close() }()
 	_, err = io.Copy(io.Discard, response.Body)
-	must(n.t, err)
-	return response.StatusCode
+	return response.StatusCode, err
 }
 
 // awaitOnDemand waits until the cache and Envoy have settled on the clusters that Envoy has requested, and returns their number.
@@ -260,23 +282,57 @@ func TestEnvoyOutlivesPorts(t *testing.T) {
 	t.Parallel()
 	const limit, first = 5, 20000 // the fixture's UnknownCap
 	n := newChurnNode(t)
-	serve := func(number uint16) {
-		n.publishPorts(8080, number)
-		n.awaitRouteTable()
-	}
 	for i := range uint16(3 * limit) {
-		serve(first + i)
+		n.publishPorts(8080, first+i)
+		n.awaitRouteTable()
 		n.call(outboundHTTP, fmt.Sprint(paymentsHost, ":", first+i))
 	}
 	if got := n.awaitOnDemand(); got > limit+1 {
 		t.Errorf("%d clusters, want at most %d", got, limit+1)
 	}
 	for _, number := range []uint16{first, first + 2*limit, first + 3*limit} {
-		n.netns.ServeHTTP(t, fmt.Sprint("0.0.0.0:", number), wiretest.Echo("port"))
-		n.pod.Ports = append(n.pod.Ports, port.Port{Number: number, Protocol: port.HTTP})
-		n.AddPod(n.pod)
-		must(t, n.AwaitListeners(t.Context(), n.pod.Key))
-		serve(number)
-		n.envoy.Eventually("the port responds", func() bool { return n.call(outboundHTTP, fmt.Sprint(paymentsHost, ":", number)) == http.StatusOK })
+		n.addWorkingPort(number)
+	}
+}
+
+// This is TestEnvoyAtSubscriptionLimit for mesh hostnames, whose number no address range limits.
+func TestEnvoyAtHostnameSubscriptionLimit(t *testing.T) {
+	t.Parallel()
+	const limit, first, perRecord = 5, 10000, 50 // the fixture's UnknownCap
+	unused := uint16(model.MaxUnusedSubscriptions)
+	if testing.Short() {
+		unused = 2 * perRecord
+	}
+	n := newChurnNode(t)
+	end := first + unused + perRecord
+	for begin := uint16(first); begin < end; begin += perRecord {
+		ports := []uint16{8080}
+		for number := begin; number < begin+perRecord; number++ {
+			ports = append(ports, number)
+		}
+		n.publishPorts(ports...)
+		n.awaitRouteTable()
+		var calls errgroup.Group
+		for _, number := range ports[1:] {
+			calls.Go(func() error {
+				_, err := n.tryCall(outboundHTTP, fmt.Sprint(paymentsHost, ":", number))
+				return err
+			})
+		}
+		must(t, calls.Wait())
+	}
+	n.publishPorts(8080)
+	for round := range uint16(2) {
+		if round > 0 {
+			n.restartRegistrar()
+		}
+		n.envoy.Eventually("Envoy has subscribed", func() bool { return n.cache.Metrics().Gauges[cache.OnDemandCluster].Named >= int(end-first) })
+		n.awaitRouteTable()
+		if got := n.awaitOnDemand(); got > limit {
+			t.Errorf("%d clusters after %d restarts, want at most %d", got, round, limit)
+		}
+		returning, added := first+perRecord+round, end+round
+		n.addWorkingPort(returning)
+		n.addWorkingPort(added)
 	}
 }
