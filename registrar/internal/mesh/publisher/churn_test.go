@@ -326,7 +326,10 @@ func TestEnvoyAtHostnameSubscriptionLimit(t *testing.T) {
 		if round > 0 {
 			n.restartRegistrar()
 		}
-		n.envoy.Eventually("Envoy has subscribed", func() bool { return n.cache.Metrics().Gauges[cache.OnDemandCluster].Named >= int(end-first) })
+		n.envoy.Eventually("Envoy has subscribed", func() bool {
+			m := n.cache.Metrics() // the ADS stream and the on-demand stream reconnect separately
+			return m.Envoys > 0 && m.Gauges[cache.OnDemandCluster].Named >= int(end-first)
+		})
 		n.awaitRouteTable()
 		if got := n.awaitOnDemand(); got > limit {
 			t.Errorf("%d clusters after %d restarts, want at most %d", got, round, limit)
