@@ -25,6 +25,10 @@ func (s *soak) measureAtRest(ctx context.Context, name string) (resources.Sample
 	if err := s.applyAndSettle(ctx, s.planner.PlanReset()); err != nil {
 		return resources.Sample{}, err
 	}
+	// An adopted pod has no pin and no record of the plugin, so the measurements are comparable only without such pods.
+	if err := s.applyAndSettle(ctx, s.planner.PlanShopRollout()); err != nil {
+		return resources.Sample{}, err
+	}
 	if err := s.churner.awaitNamespacesGone(ctx); err != nil {
 		return resources.Sample{}, err
 	}

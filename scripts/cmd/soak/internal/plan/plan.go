@@ -154,6 +154,13 @@ func (p *Planner) PlanReset() []Change {
 	return p.takeChanges()
 }
 
+// PlanShopRollout returns the changes that replace all pods that may have started without the label.
+func (p *Planner) PlanShopRollout() []Change {
+	p.set(model.Key{Kind: model.Revision, Subject: model.API}, model.Default)
+	p.set(model.Key{Kind: model.Revision, Subject: model.Canary}, model.Default)
+	return p.takeChanges()
+}
+
 // PlanHostnameRollout returns the change that replaces the pods of the mesh hostname.
 func (p *Planner) PlanHostnameRollout() Change {
 	p.set(model.Key{Kind: model.Revision, Subject: model.Stock}, model.Default)

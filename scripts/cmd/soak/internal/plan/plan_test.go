@@ -42,6 +42,23 @@ func TestUnlabeledRollout(t *testing.T) {
 	}
 }
 
+// The rollout before a measurement gives both Deployments in shop a revision that they have never had.
+func TestShopRollout(t *testing.T) {
+	t.Parallel()
+	p := NewPlanner(1)
+	earlier := slices.Concat(p.PlanWarmUp().Changes, p.PlanUnlabeledRollout(), p.PlanShopRollout(), p.PlanRound().Changes)
+	var replaced []string
+	for _, c := range p.PlanShopRollout() {
+		if c.Kind != model.Revision || c.Value == model.Default || slices.Contains(earlier, c) {
+			t.Errorf("the change %v is not a new revision", c)
+		}
+		replaced = append(replaced, c.Subject)
+	}
+	if want := []string{model.API, model.Canary}; !slices.Equal(replaced, want) {
+		t.Errorf("the rollout replaces %v, want %v", replaced, want)
+	}
+}
+
 // A long run uses every value, never has an access rule without the label, and judges check both with and without a problem.
 func TestRounds(t *testing.T) {
 	t.Parallel()
