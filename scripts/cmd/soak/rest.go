@@ -19,7 +19,8 @@ const (
 	sampleInterval = 10 * time.Second
 )
 
-// measureAtRest undoes all settings, stops the calls, waits for the expiries, and measures the node. It saves the details under a name.
+// measureAtRest undoes all settings, replaces the pods of shop and of the mesh hostname, stops the calls, waits for the expiries, and
+// measures the node. It saves the details under a name.
 func (s *soak) measureAtRest(ctx context.Context, name string) (resources.Sample, error) {
 	s.report.beginRound("measure at rest", "")
 	if err := s.applyAndSettle(ctx, s.planner.PlanReset()); err != nil {
