@@ -96,6 +96,7 @@ func resumeStoredPods(ctx context.Context, d *daemon) error {
 // servePods restores the attached pods, then releases the xDS cache, and then opens the CNI socket. An earlier xDS
 // response would remove the pods' listeners from Envoy.
 func (d *daemon) servePods(ctx context.Context) error {
+	defer d.pods.Stop() // a change of a pod can start a task although Run is never called
 	if d.publisher.AwaitSynced(ctx) != nil || d.routes.AwaitApplied(ctx) != nil {
 		return process.IgnoreCanceled(ctx.Err())
 	}
@@ -108,7 +109,8 @@ func (d *daemon) servePods(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	srv := unixsocket.GRPCServer(grpc.MaxRecvMsgSize(cniv1.MaxMessage), grpc.MaxSendMsgSize(cniv1.MaxMessage))
+	// A canceled request still changes its pod and the state file, so it must return before Dismantle.
+	srv := unixsocket.GRPCServer(grpc.MaxRecvMsgSize(cniv1.MaxMessage), grpc.MaxSendMsgSize(cniv1.MaxMessage), grpc.WaitForHandlers(true))
 	settings := func(p model.Pod) capture.Config { return d.capture.BuildConfig(p, d.pods.TCPCapture(p.Key)) }
 	cniv1.RegisterRegistrarServiceServer(srv, cniserver.New(d.pods, settings, d.componentLogger("cni")))
 	g, ctx := errgroup.WithContext(ctx)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/sleep"
 )
 
 // Reading a pod's sets takes about 7 µs per element. If the sets of all pods together have more than maxSweptElements,
@@ -28,13 +29,13 @@ type tcpPortSource interface {
 
 // captureWriter repairs the captures of attached pods, and keeps their TCP ports up to date.
 type captureWriter struct {
-	table    *table
-	keys     *keyLocks
-	markers  *markerWriter
-	mesh     tcpPortSource
-	rules    Rules
-	log      *slog.Logger
-	stopping <-chan struct{}
+	table   *table
+	keys    *keyLocks
+	markers *markerWriter
+	mesh    tcpPortSource
+	rules   Rules
+	log     *slog.Logger
+	tasks   *backgroundTasks
 
 	// programming is held while a pod's TCP ports are read from the mesh and set, so that an older list never
 	// overwrites a newer one. It guards portPlan.
@@ -168,9 +169,11 @@ func (w *captureWriter) setCaptured(key model.AttachmentKey, tcp model.TCPCaptur
 
 // syncAll implements Manager.SyncTCPPorts.
 func (w *captureWriter) syncAll() {
-	for _, p := range w.table.listRunningPods() {
-		w.trySyncTCPPorts(p.Key, syncTries)
-	}
+	w.tasks.run(func() {
+		for _, p := range w.table.listRunningPods() {
+			w.trySyncTCPPorts(p.Key, syncTries)
+		}
+	})
 }
 
 // applyPendingPorts implements Manager.ApplyPendingPorts.
@@ -199,10 +202,8 @@ var (
 )
 
 func (w *captureWriter) trySyncTCPPorts(key model.AttachmentKey, tries int) {
-	select {
-	case <-w.stopping: // the next registrar sets them
-		return
-	default:
+	if w.tasks.isStopping() {
+		return // the next registrar sets them
 	}
 	err := w.syncTCPPorts(key, func() (func(), error) {
 		if w.keys.isBusy(key) {
@@ -219,7 +220,11 @@ func (w *captureWriter) trySyncTCPPorts(key model.AttachmentKey, tries int) {
 	switch {
 	case gone != nil:
 	case tries > 0:
-		time.AfterFunc(syncRetryDelay, func() { w.trySyncTCPPorts(key, tries-1) })
+		w.tasks.start(context.Background(), func(ctx context.Context) {
+			if sleep.For(ctx, syncRetryDelay) {
+				w.trySyncTCPPorts(key, tries-1) //nolint:contextcheck // it checks for the stop itself
+			}
+		})
 	default:
 		w.log.Warn("cannot set the TCP ports of a pod's capture; the next sweep tries again", "attachment", key.String(), "pod", p.Name, "error", err)
 	}

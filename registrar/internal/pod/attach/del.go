@@ -112,7 +112,7 @@ const envoyConnectTimeout = 2 * time.Second
 // drainPod reports whether all connections are closed. It fails if this process stops first. The next process then
 // finds the attachment stored and detaches it.
 func (m *Manager) drainPod(ctx context.Context, pod model.Pod) (idle bool, err error) {
-	ctx, cancel := cancelOnStop(ctx, m.stopping)
+	ctx, cancel := m.tasks.cancelOnStop(ctx)
 	defer cancel()
 	refused := make(chan struct{})
 	go func() {
@@ -142,22 +142,6 @@ func (m *Manager) drainPod(ctx context.Context, pod model.Pod) (idle bool, err e
 		m.log.Debug("detaching a pod with open connections", "attachment", pod.Key.String(), "error", err)
 	}
 	return idle, nil
-}
-
-// errStopping is the cancellation cause for work that the next registrar repeats.
-var errStopping = errors.New("this registrar is stopping")
-
-// cancelOnStop returns a context that is also canceled when stopping is closed.
-func cancelOnStop(ctx context.Context, stopping <-chan struct{}) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	go func() {
-		select {
-		case <-stopping:
-			cancel(errStopping)
-		case <-ctx.Done():
-		}
-	}()
-	return ctx, func() { cancel(nil) }
 }
 
 // releasePod unregisters the pod, and withdraws its record if it is still published. A stored pod that this process

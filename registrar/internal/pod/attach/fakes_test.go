@@ -436,7 +436,7 @@ func newManager(t *testing.T, w *world, db *bolt.DB) *Manager {
 // applyConfig passes a changed m.cfg to the Manager's parts. They lose their state, so call it before any pod is served.
 func applyConfig(m *Manager) {
 	m.log, m.table.log, m.table.now = m.cfg.Log, m.cfg.Log, m.cfg.Now
-	m.parts = newParts(m.cfg, m.table, m.problems, m.stopping)
+	m.parts = newParts(m.cfg, m.table, m.problems, m.tasks)
 }
 
 // emptyDB returns an empty state file.

@@ -28,7 +28,7 @@ type parts struct {
 	missed        *missedPods
 }
 
-func newParts(cfg Config, pods *table, tracker *problems.Tracker, stopping <-chan struct{}) parts {
+func newParts(cfg Config, pods *table, tracker *problems.Tracker, tasks *backgroundTasks) parts {
 	standalone := cfg.Workloads == nil
 	p := parts{keys: &keyLocks{}}
 	p.admitter = &admitter{
@@ -41,7 +41,7 @@ func newParts(cfg Config, pods *table, tracker *problems.Tracker, stopping <-cha
 	p.files = &pluginFiles{netnsDir: cfg.NetnsDir, spoolDir: cfg.SpoolDir, table: pods, pins: cfg.Pins, log: cfg.Log, now: cfg.Now}
 	p.filters = &filterWriter{table: pods, kernel: cfg.Filters, log: cfg.Log, written: inbound.Tokens{}}
 	p.markers = &markerWriter{table: pods, rules: cfg.Rules, mode: p.admitter.rules.Mode}
-	p.captures = &captureWriter{table: pods, keys: p.keys, markers: p.markers, mesh: cfg.Mesh, rules: cfg.Rules, log: cfg.Log, stopping: stopping}
+	p.captures = &captureWriter{table: pods, keys: p.keys, markers: p.markers, mesh: cfg.Mesh, rules: cfg.Rules, log: cfg.Log, tasks: tasks}
 	p.endpoints = &endpointWriter{
 		table: pods, problems: tracker, mode: p.admitter.rules.Mode,
 		registry: cfg.Registry, log: cfg.Log, now: cfg.Now, node: cfg.Node, standalone: standalone, locality: cfg.Locality,
@@ -52,12 +52,12 @@ func newParts(cfg Config, pods *table, tracker *problems.Tracker, stopping <-cha
 		log: cfg.Log, now: cfg.Now, standalone: standalone, hopsChanged: make(chan struct{}, 1),
 	}
 	p.enforcer = &enforcer{
-		table: pods, keys: p.keys, filters: p.filters, problems: tracker, listeners: p.listeners,
+		table: pods, keys: p.keys, filters: p.filters, problems: tracker, listeners: p.listeners, tasks: tasks,
 		mesh: cfg.Mesh, budget: cfg.RuleBudget, pins: cfg.Pins, log: cfg.Log, now: cfg.Now, standalone: standalone,
 	}
 	p.ports = &portUpdater{
 		table: pods, keys: p.keys, admitter: p.admitter, listeners: p.listeners, captures: p.captures, enforcer: p.enforcer,
-		endpoints: p.endpoints, problems: tracker, log: cfg.Log, drainWait: cfg.DrainWait,
+		endpoints: p.endpoints, problems: tracker, tasks: tasks, log: cfg.Log, drainWait: cfg.DrainWait,
 	}
 	p.late = &latePods{
 		table: pods, admitter: p.admitter, files: p.files, mesh: cfg.Mesh, listLabeled: cfg.listLabeled, reset: cfg.ResetPlaintext,
@@ -67,7 +67,7 @@ func newParts(cfg Config, pods *table, tracker *problems.Tracker, stopping <-cha
 		table: pods, keys: p.keys, admitter: p.admitter, prerequisites: p.prerequisites, listeners: p.listeners,
 		captures: p.captures, enforcer: p.enforcer, endpoints: p.endpoints, ports: p.ports, late: p.late, problems: tracker,
 		mesh: cfg.Mesh, names: cfg.Names, readiness: cfg.Readiness, connections: cfg.Connections,
-		log: cfg.Log, now: cfg.Now, standalone: standalone, stopping: stopping,
+		log: cfg.Log, now: cfg.Now, standalone: standalone, tasks: tasks,
 	}
 	p.strays = &strayCaptures{
 		table: pods, keys: p.keys, admitter: p.admitter, filters: p.filters,

@@ -24,6 +24,7 @@ type portUpdater struct {
 	enforcer  *enforcer
 	endpoints *endpointWriter
 	problems  *problems.Tracker
+	tasks     *backgroundTasks
 	log       *slog.Logger
 	drainWait time.Duration
 }
@@ -32,7 +33,7 @@ type portUpdater struct {
 // recreated. If the annotations are invalid, the pod keeps its ports and the problem is reported once.
 func (u *portUpdater) reconcile(ctx context.Context, key model.AttachmentKey) {
 	if u.checkAnnotations(key) {
-		go u.changePorts(ctx, key)
+		u.tasks.start(ctx, func(ctx context.Context) { u.changePorts(ctx, key) })
 	}
 }
 

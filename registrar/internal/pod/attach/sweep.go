@@ -54,9 +54,10 @@ const adoptionBatchDelay = 500 * time.Millisecond
 
 // Run sweeps until ctx is canceled. It handles orphans, the spool, captures that another process flushed, and pods that
 // started without the plugin. Those pods do not wait for SweepInterval, but are adopted right after an installation, a
-// node's boot or a new label.
+// node's boot or a new label. Run calls Stop before it returns.
 func (m *Manager) Run(ctx context.Context) error {
-	defer context.AfterFunc(ctx, m.signalStop)()
+	defer m.Stop()
+	defer context.AfterFunc(ctx, m.tasks.stop)() // a sweep may wait for a task's lock, and delay the return
 	t := time.NewTicker(m.cfg.SweepInterval)
 	defer t.Stop()
 	first := time.NewTicker(startupAdoptionInterval)

@@ -102,7 +102,7 @@ func (m *Manager) Observe(ctx context.Context, w model.Workload) {
 			m.cfg.notifyLimitChange(key)
 		}
 		if unstored {
-			go m.storeObserved(ctx, key)
+			m.tasks.start(ctx, func(ctx context.Context) { m.storeObserved(ctx, key) })
 		}
 		if turned {
 			// Its ports may have started listening since the last poll.
