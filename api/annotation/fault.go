@@ -24,7 +24,7 @@ type Fault struct {
 	// Delay is how long a request waits, and Abort is the HTTP status that it then gets. At least one is set.
 	Delay time.Duration `json:"delay,omitempty"`
 	Abort uint32        `json:"abort,omitempty"`
-	// Percent is the share of those callers' requests that get the fault, from 1 to 100.
+	// Percent is the percentage of those callers' requests that get the fault, from 1 to 100.
 	Percent uint32 `json:"percent"`
 	// Until is when the fault expires, in UTC and in whole seconds.
 	Until time.Time `json:"until"`

@@ -51,7 +51,7 @@ tests:
     exp_alerts:
     - exp_labels: {severity: critical, instance: bad}
       exp_annotations:
-        summary: New pods start outside the mesh on bad.
+        summary: New pods start unmeshed on bad.
         description: The container runtime does not call the CNI plugin. The registrar's log shows why it cannot add the plugin to the chain.
   - eval_time: 10m
     alertname: PortolanMetricsMissing

@@ -22,7 +22,7 @@ spec:
       for: 2m
       labels: {severity: critical}
       annotations:
-        summary: New pods start outside the mesh on {{ $labels.instance }}.
+        summary: New pods start unmeshed on {{ $labels.instance }}.
         description: The container runtime does not call the CNI plugin. The registrar's log shows why it cannot add the plugin to the chain.
     # Fires if a node's Envoy or mesh DNS does not respond.
     - alert: PortolanMetricsMissing

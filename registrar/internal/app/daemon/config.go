@@ -52,7 +52,7 @@ func (c *runConfig) addFlags(f *pflag.FlagSet) {
 	c.Telemetry.addFlags(f)
 	c.Outside.addFlags(f)
 	f.StringSliceVar(&c.DNSUpstream, "dns-upstream", nil, "resolvers (address or address:port) that replace the nameservers in this host's resolv.conf; pods with other nameservers are not affected")
-	f.StringVar(&c.Registry, "registry", backendEmbedded, "where endpoints are stored: embedded (on this machine) or kubernetes (shared by all nodes)")
+	f.StringVar(&c.Registry, "registry", backendEmbedded, "where endpoints are stored: embedded (on this machine) or kubernetes (for all nodes)")
 	f.StringVar(&c.ServicesPort, "services-port", "", "port for mutual TLS to Kubernetes Services and pod IPs: target, both or 15009 (default: the current value, or target in a new mesh)")
 	flags.AddSharesFlag(f, &c.Shares)
 	c.Cluster.addFlags(f)

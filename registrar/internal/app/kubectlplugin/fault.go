@@ -80,7 +80,7 @@ func newFaultCommand(s process.Streams, c *kubectl.Cluster) *cobra.Command {
 	f.String("from", "", "the `callers`: ns/NAMESPACE/sa/NAME, ns/NAMESPACE/sa/*, a SPIFFE ID, or mesh for all")
 	f.String("abort", "", "respond with this HTTP `status`, from 400 to 599")
 	f.String("delay", "", "hold each request for this `duration`, at most 5m, before the application or --abort responds")
-	f.String("percent", "100", "the `share` of those callers' requests that get the fault, from 1 to 100")
+	f.String("percent", "100", "the `percentage` of those callers' requests that get the fault, from 1 to 100")
 	f.String("for", "5m", "the `duration` after which the fault expires, at most 24h")
 	completeFlag(cmd, "from", completeCallers(c))
 	return cmd

@@ -21,9 +21,9 @@ import (
 const (
 	TapSummary = "print the calls of pods as they complete"
 	TapHelp    = `Prints each inbound and outbound request and raw TCP connection of the pods when it completes, until you press Ctrl-C.
-Above 100 calls per second in a pod, it prints a random share of them, and says which share. With --slower-than or
---failed, only slow requests or error responses count toward that limit. Calls go to standard output, and notices to
-standard error.
+Above 100 calls per second in a pod, it prints a random sample of them, and says how large it is. With --slower-than
+or --failed, only slow requests or error responses count toward that limit. Calls go to standard output, and notices
+to standard error.
 
 Exit status: 0 after Ctrl-C or once all pods have terminated, and 1 if no pod is left to watch and a pod has had an error.`
 )
