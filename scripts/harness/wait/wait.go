@@ -65,7 +65,7 @@ func Output(tb testing.TB, timeout time.Duration, read func() string, pattern st
 }
 
 // NoteRepeat records that a test repeats an action whose result it would otherwise have to report. A repeat can hide a
-// fault, so scripts/tools/steps.sh lists each one in its summary, and docs/contributing/development.md gives the reasons.
+// fault, so scripts/tools/steps.sh lists each one in its summary, and a comment beside each caller gives the reason.
 func NoteRepeat(tb testing.TB, reason string) {
 	tb.Helper()
 	tb.Attr("repeat", strings.Join(strings.Fields(reason), " ")) // an attribute is one line

@@ -215,7 +215,8 @@ func (b *besieged) start(t *testing.T, n *node.Node, spec node.PodSpec) {
 	}
 }
 
-// addSandbox adds a pod without processes. Like the kubelet, it tries again after a failed ADD.
+// addSandbox adds a pod without processes. Like the kubelet, it tries again after a failed ADD, because ADD can
+// time out while the node restarts.
 func addSandbox(t *testing.T, n *node.Node, spec node.PodSpec) (p *node.Pod) {
 	t.Helper()
 	wait.Within(t, readyTimeout, func() string {

@@ -224,7 +224,9 @@ func TestExchangeSlowNames(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	dnstest.Eventually(t, func() string { // on a busy machine all responses may be late for a while
+	// On a busy machine all responses may be late for a while. The forwarder then asks the next resolver, so the test repeats
+	// its queries.
+	dnstest.Eventually(t, func() string {
 		c.advance(time.Minute)
 		before := quick.Load()
 		for range 5 {
