@@ -5,6 +5,7 @@ package page
 import (
 	"fmt"
 	"os"
+	"regexp"
 	"strings"
 )
 
@@ -110,4 +111,11 @@ func extractSection(text, heading string) (string, error) {
 		out.WriteString(line)
 	}
 	return out.String(), nil
+}
+
+var punctuation = regexp.MustCompile(`[^\w -]`)
+
+// FormatAnchor returns the anchor that GitHub gives to a heading with this text.
+func FormatAnchor(heading string) string {
+	return strings.ReplaceAll(strings.ToLower(punctuation.ReplaceAllString(heading, "")), " ", "-")
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"unicode"
 
+	markdown "github.com/portolan-mesh/portolan/scripts/harness/page"
 	"github.com/portolan-mesh/portolan/scripts/harness/repo"
 )
 
@@ -72,11 +73,9 @@ func (p page) extractProse() string {
 
 // listAnchors returns the anchors that GitHub gives to the page's headings.
 func (p page) listAnchors() (anchors []string) {
-	punctuation := regexp.MustCompile(`[^\w -]`)
 	for line := range strings.Lines(p.extractProse()) {
 		if strings.HasPrefix(line, "#") {
-			title := punctuation.ReplaceAllString(strings.TrimLeft(line, "# "), "")
-			anchors = append(anchors, strings.ReplaceAll(strings.ToLower(title), " ", "-"))
+			anchors = append(anchors, markdown.FormatAnchor(strings.TrimLeft(line, "# ")))
 		}
 	}
 	return anchors

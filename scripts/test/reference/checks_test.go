@@ -2,78 +2,52 @@ package reference
 
 import (
 	"go/ast"
-	"maps"
-	"regexp"
-	"slices"
 	"strings"
 	"testing"
-
-	"github.com/portolan-mesh/portolan/scripts/harness/repo"
 )
 
-// The scopes of checks, which are the columns of the page's table.
-const (
-	scopeNode    = "One result for each node"
-	scopeMerged  = "One result from all nodes"
-	scopeCluster = "Evaluated by the plugin"
-)
-
-// renderChecks returns the page of checks. Each check must have one third-level heading, and the second-level heading above it
-// is the check's subject.
+// renderChecks returns the page of checks, from the table of checks and the comment above each entry.
 func renderChecks(t *testing.T, page string) string {
-	t.Helper()
-	unlisted, scopes := readCheckScopes(t), []string{scopeNode, scopeMerged, scopeCluster}
-	rows := []string{renderHeader(append([]string{"Subject"}, scopes...)...)}
-	for section := range strings.SplitSeq(readText(t, repo.Path(page)), "\n## ") {
-		links := map[string][]string{}
-		for _, heading := range regexp.MustCompile(`(?m)^### (.*)`).FindAllStringSubmatch(section, -1) {
-			id := strings.Trim(heading[1], "`")
-			scope, ok := unlisted[id]
-			if !ok {
-				t.Errorf("%s: the heading %s is repeated, or is not the ID of a check", page, heading[1])
-			}
-			delete(unlisted, id)
-			links[scope] = append(links[scope], "[`"+id+"`](#"+formatAnchor(id)+")")
-		}
-		if len(links) == 0 {
-			continue
-		}
-		subject, _, _ := strings.Cut(section, "\n")
-		cells := []string{subject}
-		for _, scope := range scopes {
-			cells = append(cells, strings.Join(links[scope], ", "))
-		}
-		rows = append(rows, "| "+strings.Join(cells, " | ")+" |\n")
-	}
-	for _, id := range slices.Sorted(maps.Keys(unlisted)) {
-		t.Errorf("%s: add a third-level heading for the check %q, and run make generate", page, id)
-	}
-	return fillTables(t, page, func([]string) string { return strings.Join(rows, "") })
-}
-
-// readCheckScopes returns the scope of each check in the table of checks, by its ID.
-func readCheckScopes(t *testing.T) map[string]string {
 	t.Helper()
 	s := parseSource(t, "registrar/internal/inspect/check/table.go")
 	if s.values["table"] == nil {
 		t.Fatalf("%s has no variable named table", s.path)
 	}
-	scopes := map[string]string{}
+	checks := list{}
 	for node := range ast.Preorder(s.values["table"]) {
 		literal, ok := node.(*ast.CompositeLit)
+		if !ok || indexFields(literal)["id"] == nil {
+			continue
+		}
+		fields := indexFields(literal)
+		id := s.evaluateString(t, fields["id"])
+		fails, warns, ok := splitConditions(s.findCommentAbove(literal))
 		if !ok {
-			continue
+			t.Errorf(`%s: the check %q needs a comment that starts with "Fails if", "Warns if" or "Only", for the reference`, s.path, id)
 		}
-		switch fields := indexFields(literal); {
-		case fields["id"] == nil:
-			continue
-		case fields["onCluster"] != nil:
-			scopes[s.evaluateString(t, fields["id"])] = scopeCluster
-		case fields["merge"] != nil:
-			scopes[s.evaluateString(t, fields["id"])] = scopeMerged
-		default:
-			scopes[s.evaluateString(t, fields["id"])] = scopeNode
-		}
+		checks[id] = []string{"`" + id + "`", describeScope(fields), fails, warns}
 	}
-	return scopes
+	return checks.fillPage(t, page, "Check", "Scope", "Fails if", "Warns if")
+}
+
+// splitConditions returns the text after "Fails if" and the text after "Warns if". The comment of a check that does neither starts
+// with "Only".
+func splitConditions(comment string) (fails, warns string, ok bool) {
+	if strings.HasPrefix(comment, "Only ") {
+		return "", "", true
+	}
+	first, warns, canWarn := strings.Cut(comment, "Warns if ")
+	fails, canFail := strings.CutPrefix(first, "Fails if ")
+	return capitalize(fails), capitalize(warns), canFail || (canWarn && first == "")
+}
+
+func describeScope(fields map[string]ast.Expr) string {
+	switch {
+	case fields["onCluster"] != nil:
+		return "Cluster"
+	case fields["merge"] != nil:
+		return "Merged"
+	default:
+		return "Node"
+	}
 }

@@ -66,7 +66,7 @@ func renderCRDs(t *testing.T) string {
 			for _, name := range c.Spec.Names.ShortNames {
 				fmt.Fprintf(&page, " Short name: `%s`.", name)
 			}
-			fmt.Fprintf(&page, "\n\n%s\n\n| Field | Type | Constraints | Description |\n|---|---|---|---|\n", root.Description)
+			fmt.Fprintf(&page, "\n\n%s\n\n%s", root.Description, renderHeader("Field", "Type", "Constraints", "Description"))
 			maps.DeleteFunc(root.Properties, func(name string, _ schema) bool { return name != "spec" && name != "status" })
 			var fields table
 			root.addFields(&fields, "")

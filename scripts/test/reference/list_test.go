@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	markdown "github.com/portolan-mesh/portolan/scripts/harness/page"
 	"github.com/portolan-mesh/portolan/scripts/harness/repo"
 )
 
@@ -70,18 +71,13 @@ func linkPages(t *testing.T, text string) string {
 	return regexp.MustCompile(`docs/[\w/-]+\.md(#[\w-]+)?`).ReplaceAllStringFunc(text, func(target string) string {
 		page, anchor, _ := strings.Cut(target, "#")
 		for _, heading := range regexp.MustCompile(`(?m)^#+ (.*)`).FindAllStringSubmatch(readText(t, repo.Path(page)), -1) {
-			if anchor == "" || anchor == formatAnchor(heading[1]) {
+			if anchor == "" || anchor == markdown.FormatAnchor(heading[1]) {
 				return "[" + heading[1] + "](" + strings.NewReplacer("docs/reference/", "", "docs/", "../").Replace(target) + ")"
 			}
 		}
 		t.Errorf("a comment refers to %s, but the page has no such heading", target)
 		return target
 	})
-}
-
-// formatAnchor returns the anchor that GitHub gives to a heading.
-func formatAnchor(heading string) string {
-	return strings.ReplaceAll(strings.ToLower(regexp.MustCompile(`[^\w -]`).ReplaceAllString(heading, "")), " ", "-")
 }
 
 func capitalize(text string) string {

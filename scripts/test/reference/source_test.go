@@ -16,8 +16,9 @@ import (
 
 // source is a parsed Go file. The generators parse the code because they need its comments and its internal packages.
 type source struct {
-	path string
-	file *ast.File
+	path      string
+	file      *ast.File
+	positions *token.FileSet
 	// values has the declaration of each constant and variable that has a value, by its name.
 	values map[string]*ast.ValueSpec
 }
@@ -39,11 +40,12 @@ func listSources(t *testing.T) (files []string) {
 
 func parseSource(t *testing.T, path string) source {
 	t.Helper()
-	file, err := parser.ParseFile(token.NewFileSet(), repo.Path(path), nil, parser.ParseComments|parser.SkipObjectResolution)
+	positions := token.NewFileSet()
+	file, err := parser.ParseFile(positions, repo.Path(path), nil, parser.ParseComments|parser.SkipObjectResolution)
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := source{path: path, file: file, values: map[string]*ast.ValueSpec{}}
+	s := source{path: path, file: file, positions: positions, values: map[string]*ast.ValueSpec{}}
 	for node := range ast.Preorder(file) {
 		decl, ok := node.(*ast.GenDecl)
 		if !ok {
@@ -97,6 +99,17 @@ func (s source) describeConstants(t *testing.T, prefix string) map[string]string
 		descriptions[s.evaluateString(t, value.Values[0])] = capitalize(strings.TrimPrefix(strings.TrimPrefix(text, "is "), "means that "))
 	}
 	return descriptions
+}
+
+// findCommentAbove returns the comment that ends on the line before a node, as one line. It is empty if there is none.
+func (s source) findCommentAbove(node ast.Node) string {
+	line := s.positions.Position(node.Pos()).Line
+	for _, comment := range s.file.Comments {
+		if s.positions.Position(comment.End()).Line == line-1 {
+			return strings.Join(strings.Fields(comment.Text()), " ")
+		}
+	}
+	return ""
 }
 
 // indexFields returns the values of a struct literal by field name.
