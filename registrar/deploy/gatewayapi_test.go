@@ -19,7 +19,8 @@ import (
 func TestGatewayCRDsOfPage(t *testing.T) {
 	t.Parallel()
 	u := newHelmUser(t)
-	standard, experimental := readCRDScript(t, "### Standard channel"), readCRDScript(t, "### Experimental channel")
+	const routes = "docs/reference/routes.md"
+	standard, experimental := readCRDScript(t, routes, "### Standard channel"), readCRDScript(t, routes, "### Experimental channel")
 	u.run(t, experimental)
 	wantGatewayCRDs(t, u, apiservertest.Experimental)
 	u.run(t, "kubectl delete crd --all")
@@ -35,7 +36,7 @@ func TestGatewayCRDsOfPage(t *testing.T) {
 	u.server.Apply(t, apiservertest.ReadGatewayCRDs(t, apiservertest.Standard, "vap_safeupgrades"))
 	dryRun := strings.Replace(experimental, " apply ", " apply --dry-run=server ", 1)
 	awaitOutput(t, u, dryRun, "experimental CRDs on top of standard channel CRDs")
-	u.run(t, readCRDScript(t, "### If the replacement is refused"))
+	u.run(t, readCRDScript(t, routes, "### If the replacement is refused"))
 	wait.For(t, func() string { // the API server notices the deletion asynchronously
 		out, err := u.try(t, experimental)
 		return describeMismatch(out, err, nil)
@@ -63,34 +64,25 @@ func TestGatewayCRDsOfGuide(t *testing.T) {
 	wantGatewayCRDs(t, u, apiservertest.Experimental)
 }
 
-// The URL in docs/guides/canary.md names the experimental channel of the release that go.mod requires.
+// The URLs in the main path name the experimental channel of the release that go.mod requires.
 func TestGatewayVersionOfGuide(t *testing.T) {
 	t.Parallel()
-	script, err := page.Script(repo.Path("docs/guides/canary.md"), "## Install the CRDs")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, version := apiservertest.FindGatewayModule(t)
-	want := "https://raw.githubusercontent.com/kubernetes-sigs/gateway-api/" + version + "/config/crd/experimental/"
-	if !strings.Contains(script, want) {
-		t.Errorf("the guide's commands lack %s:\n%s", want, script)
+	dir, _ := apiservertest.FindGatewayModule(t)
+	for path, heading := range map[string]string{"docs/guides/canary.md": "## Install the CRDs", "docs/start/tutorial.md": "## Before you begin"} {
+		if script := readCRDScript(t, path, heading); !strings.Contains(script, dir+"/config/crd/experimental/") {
+			t.Errorf("%s: the commands do not install the experimental channel:\n%s", path, script)
+		}
 	}
 }
 
-// readCRDScript returns the commands of a section of docs/reference/routes.md. It replaces the URL of the release that go.mod requires with
-// the module's directory, which has the same files.
-func readCRDScript(t *testing.T, heading string) string {
+// readCRDScript returns the commands of a section of a page, with local files in place of Gateway API's URLs.
+func readCRDScript(t *testing.T, path, heading string) string {
 	t.Helper()
-	script, err := page.Script(repo.Path("docs/reference/routes.md"), heading)
+	script, err := page.Script(repo.Path(path), heading)
 	if err != nil {
 		t.Fatal(err)
 	}
-	dir, version := apiservertest.FindGatewayModule(t)
-	script = strings.ReplaceAll(script, "https://raw.githubusercontent.com/kubernetes-sigs/gateway-api/"+version+"/", dir+"/")
-	if strings.Contains(script, "://") {
-		t.Fatalf("the page names a file that is not in Gateway API %s, the release in go.mod:\n%s", version, script)
-	}
-	return script
+	return apiservertest.ReplaceGatewayURLs(t, script)
 }
 
 // wantGatewayCRDs checks that the server has only the CRDs that the mesh reads, from this channel.

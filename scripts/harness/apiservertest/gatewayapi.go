@@ -65,3 +65,15 @@ func FindGatewayModule(tb testing.TB) (dir, version string) {
 	}
 	return dir, version
 }
+
+// ReplaceGatewayURLs lets a page's commands run without the internet. It replaces the URL of the Gateway API release that go.mod
+// requires with the module's directory, which has the same files. The test fails if the commands have any other URL.
+func ReplaceGatewayURLs(tb testing.TB, script string) string {
+	tb.Helper()
+	dir, version := FindGatewayModule(tb)
+	script = strings.ReplaceAll(script, "https://raw.githubusercontent.com/kubernetes-sigs/gateway-api/"+version+"/", dir+"/")
+	if strings.Contains(script, "://") {
+		tb.Fatalf("the page names a file that is not in Gateway API %s, the release in go.mod:\n%s", version, script)
+	}
+	return script
+}

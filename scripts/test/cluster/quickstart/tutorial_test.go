@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
 	"github.com/portolan-mesh/portolan/scripts/harness/page"
 	"github.com/portolan-mesh/portolan/scripts/harness/repo"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
@@ -25,7 +26,9 @@ const (
 func (r reader) followTutorial(t *testing.T) {
 	t.Helper()
 	tutorial := readDocument(t, "docs/start/tutorial.md")
-	r.runSection(t, tutorial, "## Before you begin")
+	installCRDs := tutorial.take(t, "## Before you begin")
+	installCRDs.script = apiservertest.ReplaceGatewayURLs(t, installCRDs.script)
+	r.runStep(t, installCRDs)
 	r.runSection(t, tutorial, "## Deploy the application")
 	const listPods = "kubectl -n shop get pods -o jsonpath='{.items[*].status.containerStatuses[*].containerID}'"
 	containers := r.run(t, listPods)
