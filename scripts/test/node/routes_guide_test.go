@@ -22,7 +22,7 @@ import (
 )
 
 // guidePages are the pages with examples of routes, below docs.
-var guidePages = []string{"guides/canary.md", "concepts/routes.md", "guides/timeouts-and-retries.md", "reference/routes.md"}
+var guidePages = []string{"guides/canary.md", "concepts/routes.md", "guides/timeouts-and-retries.md", "reference/routes.md", "reference/hostnames.md"}
 
 // Each YAML example in guidePages has the effect that its page describes. They are applied in the pages' order.
 func TestRoutesGuide(t *testing.T) {
@@ -42,7 +42,7 @@ func TestRoutesGuide(t *testing.T) {
 		{"Route across namespaces", (*guideCluster).checkOtherNamespace},
 		{"Use a backend in another namespace", (*guideCluster).checkWithoutGrant},
 		{"Use a backend in another namespace", (*guideCluster).checkWithGrant},
-		{"Route a mesh hostname", (*guideCluster).checkHostname},
+		{"Routes", (*guideCluster).checkHostname},
 	}
 	examples := parseGuideExamples(readGuides(t))
 	var found, checked []string
