@@ -41,7 +41,7 @@ func TestIngress(t *testing.T) {
 	edge := s.newEntrance("http", 8000, "traefik")
 	const skipped = `skip the route of shop/web:80 \(HTTPRoute shop/web\): `
 
-	s.runSection(t, ingressGuide, "## Split outside traffic")
+	s.runSection(t, ingressGuide, "## Split external traffic")
 	s.awaitRouteAccepted(t, "shop", "httproutes", "web")
 	traefik.awaitStatus(t, "/", http.StatusOK)
 	s.awaitPlugin(t, 0, []string{"check"}, `warning: plaintext calls from ingress/traefik-\S+ `+skipped+"add it to the mesh")
