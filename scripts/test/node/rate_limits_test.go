@@ -148,9 +148,10 @@ func (l limitedServer) wantRate(t *testing.T, rate, seconds int, callers ...send
 func (s limitScene) checkEachCaller(t *testing.T) {
 	t.Parallel()
 	server := s.addLimited(t, "each", nil)
-	web, cli := server.openFrom(t, s.web), server.openFrom(t, s.cli)
 	s.setLimit(t, server, "8080 each=10")
-	web.awaitLimited(t, resultLimited)
+	server.openFrom(t, s.web).awaitLimited(t, resultLimited)
+	// web may have called before the Service had its endpoint, which correctly counts as a failure. These two have not called yet.
+	batch, cli := server.openFrom(t, s.batch), server.openFrom(t, s.cli)
 	var slow sync.WaitGroup
 	slow.Go(func() {
 		for i := 0; i < 30 && wait.Sleep(t.Context(), 200*time.Millisecond); i++ {
@@ -160,9 +161,10 @@ func (s limitScene) checkEachCaller(t *testing.T) {
 		}
 	})
 	defer slow.Wait()
-	server.wantRate(t, 10, 5, web)
-	nodetest.AwaitMetric(t, 1, "portolan_refused_requests_total", `source_service="web"`, `destination_service="each"`, `reason="rate limited"`)
-	if failed := nodetest.SumMetric(t, "portolan_failed_requests_total", `destination_service="each"`); failed > 0 {
+	server.wantRate(t, 10, 5, batch)
+	const source, destination = `source_service="batch"`, `destination_service="each"`
+	nodetest.AwaitMetric(t, 1, "portolan_refused_requests_total", source, destination, `reason="rate limited"`)
+	if failed := nodetest.SumMetric(t, "portolan_failed_requests_total", source, destination); failed > 0 {
 		t.Errorf("%g requests count as failed", failed)
 	}
 }
