@@ -193,9 +193,13 @@ func TestDifferencesAreDocumented(t *testing.T) {
 
 // A client learns without a long delay that the application has closed an upgraded connection or died
 // during a response. It gets all data before a close, even if it first reads nothing for a while.
+//
+// docs/reference/protocols.md has one exception, which TestWireDifferential covers: the application closes an upgraded
+// connection while its client is several MiB behind. A large write does not rule that out by blocking, because Linux can
+// grow the buffers on the way to more than 20 MiB. The application therefore closes after the pause in that case.
 func TestWireApplicationCloses(t *testing.T) {
 	t.Parallel()
-	const size = 20 << 20
+	const small, size = 1 << 20, 20 << 20
 	pauses := 20
 	if testing.Short() {
 		pauses = 3
@@ -214,7 +218,10 @@ func TestWireApplicationCloses(t *testing.T) {
 		{script{http1Body, byChunks, []step{
 			{clientSide, doFinish, 0}, {serverSide, doDrain, 0}, {serverSide, doWrite, 5}, {clientSide, doRead, 5}, {serverSide, doDie, 0},
 		}}, observation{drain, 0, 0, gotError}},
-		{script{upgraded, "", append([]step{{serverSide, doWrite, size}, {serverSide, doClose, 0}}, pause...)}, observation{drain, 0, size, gotEOF}},
+		{script{upgraded, "", append([]step{{serverSide, doWrite, small}, {serverSide, doClose, 0}}, pause...)}, observation{drain, 0, small, gotEOF}},
+		{script{upgraded, "", slices.Concat(
+			[]step{{serverSide, doWrite, size}}, pause, []step{{serverSide, doClose, 0}},
+		)}, observation{drain, 0, size, gotEOF}},
 		{script{http1Body, byClose, append([]step{
 			{clientSide, doFinish, 0}, {serverSide, doDrain, 0}, {serverSide, doWrite, size}, {serverSide, doFinish, 0},
 		}, pause...)}, observation{drain, 0, size, gotLast}},
