@@ -32,7 +32,6 @@ updates:
   - {dependency-type: all, dependency-name: github.com/spiffe/spire}
   - {dependency-type: all, dependency-name: github.com/stefanprodan/podinfo}
   - {dependency-type: all, dependency-name: go.opentelemetry.io/collector/receiver/otlpreceiver}
-  - {dependency-type: all, dependency-name: golang.org/x/exp}
   - {dependency-type: all, dependency-name: golang.org/x/vuln}
   - {dependency-type: all, dependency-name: gotest.tools/gotestsum}
   - {dependency-type: all, dependency-name: helm.sh/helm/v4}

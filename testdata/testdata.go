@@ -4,6 +4,12 @@ package testdata
 
 import "embed"
 
+// Releases has a directory for each earlier release, with the data that its binaries stored. releases/README.md describes
+// the files.
+//
+//go:embed releases
+var Releases embed.FS
+
 // Pods are the manifests of the sample services, in the pods directory.
 //
 //go:embed pods/*.yaml

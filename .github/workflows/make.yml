@@ -37,7 +37,7 @@ jobs:
     steps:
     - uses: actions/checkout@v6
       with:
-        fetch-depth: 0 # the upgrade tests and make lint build earlier releases from the history
+        fetch-depth: 0 # the upgrade tests and make lint read the previous release from the history
         persist-credentials: false
     - name: Prepare the container
       # Git refuses the checkout, and clones of it, because the runner's user owns it. The cache action uses zstd.

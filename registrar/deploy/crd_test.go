@@ -34,7 +34,7 @@ type schema struct {
 
 // Objects written for an earlier release are still valid and keep all their fields. No version or field of the
 // release's CustomResourceDefinitions was removed, changed its type or became required.
-func TestSurface(t *testing.T) {
+func TestDefinitionsOfReleases(t *testing.T) {
 	for recorded, current := range map[string]string{
 		"crd.yaml":                  "crd/endpoint.aether.io_serviceendpoints.yaml",
 		"crd-federationpeers.yaml":  "components/federation/crd/federation.aether.io_federationpeers.yaml",
