@@ -114,9 +114,6 @@ func (m PortBalancing) IsSticky() bool {
 
 func balancingKeys() []string { return []string{KeyLoadBalancing, KeySlowStart, KeyEjectAfter} }
 
-// IsBalancingKey reports whether ParseBalancing reads key.
-func IsBalancingKey(key string) bool { return slices.Contains(balancingKeys(), key) }
-
 // SelectBalancing returns the annotations that ParseBalancing reads, or nil if there are none.
 func SelectBalancing(annotations map[string]string) (selected map[string]string) {
 	for _, key := range balancingKeys() {

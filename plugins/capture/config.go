@@ -8,19 +8,6 @@ import (
 	"slices"
 
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
-	"github.com/portolan-mesh/portolan/api/port"
-)
-
-// The ports of the mesh inside a pod's network namespace.
-const (
-	// PortHTTP is the outbound HTTP listener.
-	PortHTTP = port.MeshHTTP
-	// PortTCP is the outbound TCP listener.
-	PortTCP = port.MeshTCP
-	// PortInbound is the inbound listener. Nothing is redirected to it: peers dial it.
-	PortInbound = port.MeshInbound
-	// PortDNS is the mesh DNS server, for UDP and TCP.
-	PortDNS = port.MeshDNS
 )
 
 // Mark is the socket mark of the mesh's own sockets in a pod's namespace. Marked traffic is never captured.

@@ -187,7 +187,7 @@ func TestMarkerRefusals(t *testing.T) {
 	r.expect(r.client, port.ServicesInbound, 64, 0, "15009")
 	r.ensure(r.server, capture.Marker{Accepted: r.marker.Accepted, Retired: r.marker.Accepted}, true)
 	r.expect(r.client, port.ServicesInbound, 64, 0, "refused")
-	if err := connection.Refuse(r.server.Path, port.ServicesMarked); err != nil {
+	if err := (connection.Inbound{Path: r.server.Path, Ports: []uint16{port.ServicesMarked}}).Refuse(); err != nil {
 		t.Fatal(err)
 	}
 	r.expect(r.client, 8080, capture.MarkerTTL, capture.ServiceTLSMark, "refused")

@@ -25,11 +25,6 @@ type Accepted struct {
 
 // ListAccepted returns the connections to these local ports in the network namespace at path. It does not set
 // HasListener. A namespace that no longer exists has no connections.
-func ListAccepted(path string, ports []uint16) ([]Accepted, error) {
-	return new(Cache).ListAccepted(path, ports)
-}
-
-// ListAccepted is like the function [ListAccepted].
 func (c *Cache) ListAccepted(path string, ports []uint16) ([]Accepted, error) {
 	sockets, err := c.listSockets(path, live)
 	if errors.Is(err, fs.ErrNotExist) {

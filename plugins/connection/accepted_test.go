@@ -17,7 +17,7 @@ func TestListAccepted(t *testing.T) {
 		client, server := connectInPod(t, pod, "tcp4", "127.0.0.1:15002", "127.0.0.1:15002")
 		connectInPod(t, pod, "tcp4", "127.0.0.1:8080", "127.0.0.1:8080")
 		isStalled := func() bool {
-			found, err := connection.ListAccepted(pod.Path, []uint16{15001, 15002})
+			found, err := new(connection.Cache).ListAccepted(pod.Path, []uint16{15001, 15002})
 			if err != nil || len(found) != 1 || found[0].Remote.String() != client.LocalAddr().String() {
 				t.Fatalf("got %+v, %v", found, err)
 			}
@@ -36,7 +36,7 @@ func TestListAccepted(t *testing.T) {
 		go func() { _, _ = from.Write(make([]byte, 1<<20)) }() // fails when the test closes the connection
 		wait.Until(t, "a stall of the "+sender+"'s data", isStalled)
 	}
-	if found, err := connection.ListAccepted(filepath.Join(t.TempDir(), "deleted"), []uint16{15002}); found != nil || err != nil {
+	if found, err := new(connection.Cache).ListAccepted(filepath.Join(t.TempDir(), "deleted"), []uint16{15002}); found != nil || err != nil {
 		t.Errorf("a deleted namespace has %v, %v", found, err)
 	}
 }

@@ -15,7 +15,7 @@ type Backlog struct {
 	Stalled []Stalled
 }
 
-// Stalled is a connection for which [ListAccepted] sets IsStalled.
+// Stalled is a connection for which [Cache.ListAccepted] sets IsStalled.
 type Stalled struct {
 	Open
 

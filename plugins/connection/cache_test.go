@@ -207,7 +207,7 @@ func TestDeliveryDumpsOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var x index
 		begin := time.Now()
-		left, err := Delivery{InboundPorts: []uint16{cachedPort}, Timeout: LastDataTimeout, StallTimeout: LastDataTimeout}.awaitEmpty(d, &x)
+		left, err := Delivery{InboundPorts: []uint16{cachedPort}, Timeout: LastDataTimeout}.awaitEmpty(d, &x)
 		if len(left) != 1 || err != nil || time.Since(begin) != LastDataTimeout || x.dumps != 1 {
 			t.Errorf("%d senders are left after %s and %d dumps: %v", len(left), time.Since(begin), x.dumps, err)
 		}

@@ -17,6 +17,10 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
+func selectInbound(path string, to ...netip.Addr) connection.Inbound {
+	return connection.Inbound{Path: path, Ports: []uint16{15008}, To: to}
+}
+
 // TestMain fails without root: these tests make network namespaces, and skipped tests would
 // prove nothing. Fuzzing needs no sandbox, and does not work in one.
 func TestMain(m *testing.M) {
@@ -39,14 +43,14 @@ func TestReset(t *testing.T) {
 		t.Run(row.network, func(t *testing.T) {
 			ours, _ := connectInPod(t, pod, row.network, net.JoinHostPort(row.listen, "15008"), net.JoinHostPort(row.dial, "15008"))
 			others, _ := connectInPod(t, pod, row.network, net.JoinHostPort(row.listen, "9090"), net.JoinHostPort(row.dial, "9090"))
-			if n, err := connection.Count(pod.Path, 15008); err != nil || n != 1 {
+			if n, err := selectInbound(pod.Path).Count(); err != nil || n != 1 {
 				t.Errorf("%d connections, %v, want 1", n, err)
 			}
-			ended, err := connection.Reset(pod.Path, 15008, 10*time.Second)
+			ended, err := selectInbound(pod.Path).Reset(10 * time.Second)
 			if err != nil || ended != 1 {
 				t.Fatalf("ended %d connections, %v, want 1", ended, err)
 			}
-			if n, err := connection.Count(pod.Path, 15008); err != nil || n != 0 {
+			if n, err := selectInbound(pod.Path).Count(); err != nil || n != 0 {
 				t.Errorf("%d connections after a reset, %v", n, err)
 			}
 			if err := tryRead(t, ours, time.Minute); !errors.Is(err, syscall.ECONNRESET) {
@@ -63,7 +67,7 @@ func TestReset(t *testing.T) {
 			_ = again.Close()
 		})
 	}
-	if _, err := connection.Reset("/run/netns/missing", 15008, 0); !errors.Is(err, os.ErrNotExist) {
+	if _, err := selectInbound("/run/netns/missing").Reset(0); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("a namespace that is not there: %v, want os.ErrNotExist", err)
 	}
 }
@@ -86,7 +90,7 @@ func TestResetWaitsForResponses(t *testing.T) {
 		}
 		reset := make(chan error, 1)
 		go func() {
-			_, err := connection.Reset(pod.Path, 15008, timeout)
+			_, err := selectInbound(pod.Path).Reset(timeout)
 			reset <- err
 		}()
 		if timeout > 0 {
@@ -118,7 +122,7 @@ func TestAwaitIdle(t *testing.T) {
 	end()
 	left := func(want int) {
 		t.Helper()
-		if got, err := connection.AwaitIdle(over, pod.Path, 15008); err != nil || got != want {
+		if got, err := selectInbound(pod.Path).AwaitIdle(over); err != nil || got != want {
 			t.Errorf("%d connections, %v, want %d", got, err, want)
 		}
 	}
@@ -132,7 +136,7 @@ func TestAwaitIdle(t *testing.T) {
 	left(2) // the server may still send
 	idle := make(chan error, 1)
 	go func() {
-		_, err := connection.AwaitIdle(t.Context(), pod.Path, 15008)
+		_, err := selectInbound(pod.Path).AwaitIdle(t.Context())
 		idle <- err
 	}()
 	if err := errors.Join(server4.Close(), client6.Close(), server6.Close()); err != nil {
@@ -166,7 +170,7 @@ func TestRefuse(t *testing.T) {
 			}
 			defer func() { _ = server.Close() }()
 			for range 2 {
-				if err := connection.Refuse(pod.Path, 15008); err != nil {
+				if err := selectInbound(pod.Path).Refuse(); err != nil {
 					t.Fatal(err)
 				}
 				if _, err := dial("15008"); !errors.Is(err, syscall.ECONNREFUSED) {
@@ -187,7 +191,7 @@ func TestRefuse(t *testing.T) {
 			}
 		})
 	}
-	if err := connection.Refuse("/run/netns/missing", 15008); !errors.Is(err, os.ErrNotExist) {
+	if err := selectInbound("/run/netns/missing").Refuse(); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("a namespace that is not there: %v, want os.ErrNotExist", err)
 	}
 }
@@ -220,7 +224,7 @@ func TestEndOfAddress(t *testing.T) {
 			}
 			ended, _ := call(row.ended)
 			other, server := call(row.other)
-			if err := connection.End(pod.Path, 15008, netip.MustParseAddr(row.ended)); err != nil {
+			if err := selectInbound(pod.Path, netip.MustParseAddr(row.ended)).End(); err != nil {
 				t.Fatal(err)
 			}
 			if err := tryRead(t, ended, time.Minute); !errors.Is(err, syscall.ECONNRESET) {

@@ -51,40 +51,32 @@ func TestDeliveryWaits(t *testing.T) {
 	_ = b.proxy.CloseWrite()
 	read := make(chan streamtest.Result)
 	go func() { read <- streamtest.Read(streamtest.Throttle(b.client, 4<<20)) }()
-	cut := finish(t, connection.Delivery{Path: pod.Path, Timeout: time.Hour, StallTimeout: time.Hour})
+	cut := finish(t, connection.Delivery{Path: pod.Path, Timeout: time.Hour})
 	pod.Exec(t, "nft", dropAll)
 	if got := <-read; len(cut) > 0 || got != (streamtest.Result{Bytes: b.written, End: streamtest.EOF}) {
 		t.Errorf("the client got %v of %d bytes, and %v were cut", got, b.written, cut)
 	}
 }
 
-// After either timeout, Finish resets the connections with data at the pod's addresses, and no others.
+// After the timeout, Finish resets the connections with data at the pod's addresses, and no others.
 func TestDeliveryTimesOut(t *testing.T) {
 	t.Parallel()
-	for name, d := range map[string]connection.Delivery{
-		"whole wait": {Timeout: moment, StallTimeout: time.Hour},
-		"stall":      {Timeout: time.Hour, StallTimeout: moment},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			pod := netnstest.New(t)
-			b, otherAddress, otherPort := backUp(t, pod, "127.0.0.1:15008"), backUp(t, pod, "127.0.0.2:15008"), backUp(t, pod, "127.0.0.1:80")
-			idle, _ := connectInPod(t, pod, "tcp", "127.0.0.3:15008", "127.0.0.3:15008")
-			d.Path, d.Addresses = pod.Path, []netip.Addr{netip.MustParseAddr("127.0.0.1"), netip.MustParseAddr("127.0.0.3")}
-			if cut := finish(t, d); len(cut) > 0 {
-				t.Fatalf("%v were cut, although no connection is closing", cut)
-			}
-			for _, each := range []backedUp{b, otherAddress, otherPort} {
-				_ = each.proxy.CloseWrite()
-			}
-			cut, want := finish(t, d), []netip.AddrPort{netip.MustParseAddrPort(b.client.LocalAddr().String())}
-			if got := streamtest.Read(b.client); got.End != streamtest.Reset || !slices.Equal(cut, want) {
-				t.Errorf("the client got %v, and %v were cut; want a reset of %v", got, cut, want)
-			}
-			if err := tryRead(t, idle, moment); !errors.Is(err, os.ErrDeadlineExceeded) {
-				t.Errorf("the idle connection got %v", err)
-			}
-		})
+	pod := netnstest.New(t)
+	b, otherAddress, otherPort := backUp(t, pod, "127.0.0.1:15008"), backUp(t, pod, "127.0.0.2:15008"), backUp(t, pod, "127.0.0.1:80")
+	idle, _ := connectInPod(t, pod, "tcp", "127.0.0.3:15008", "127.0.0.3:15008")
+	d := connection.Delivery{Path: pod.Path, Timeout: moment, Addresses: []netip.Addr{netip.MustParseAddr("127.0.0.1"), netip.MustParseAddr("127.0.0.3")}}
+	if cut := finish(t, d); len(cut) > 0 {
+		t.Fatalf("%v were cut, although no connection is closing", cut)
+	}
+	for _, each := range []backedUp{b, otherAddress, otherPort} {
+		_ = each.proxy.CloseWrite()
+	}
+	cut, want := finish(t, d), []netip.AddrPort{netip.MustParseAddrPort(b.client.LocalAddr().String())}
+	if got := streamtest.Read(b.client); got.End != streamtest.Reset || !slices.Equal(cut, want) {
+		t.Errorf("the client got %v, and %v were cut; want a reset of %v", got, cut, want)
+	}
+	if err := tryRead(t, idle, moment); !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("the idle connection got %v", err)
 	}
 }
 
@@ -118,7 +110,7 @@ func TestDeliveryOfLastBytes(t *testing.T) {
 			}
 			wait.Output(t, time.Minute, func() string { return pod.Exec(t, "ss", "-Htno", "sport", "15008") }, `timer:\(on,.*,[2-9]\)`)
 			waited := false
-			cut := finish(t, connection.Delivery{Path: pod.Path, Timeout: moment, StallTimeout: moment, BeforeWait: func() { waited = true }})
+			cut := finish(t, connection.Delivery{Path: pod.Path, Timeout: moment, BeforeWait: func() { waited = true }})
 			if waited != tt.waits || len(cut) != 1 {
 				t.Errorf("waited: %t, and %v were cut", waited, cut)
 			}
@@ -140,7 +132,7 @@ func TestDeliveryOfLastPlaintext(t *testing.T) {
 	wait.Output(t, time.Minute, func() string { return pod.Exec(t, "ss", "-Htno") }, `timer:\(on,.*,[2-9]\)`)
 	waited := false
 	finish(t, connection.Delivery{
-		Path: pod.Path, Marks: []uint32{mark}, PlaintextMark: mark, Timeout: moment, StallTimeout: moment, BeforeWait: func() { waited = true },
+		Path: pod.Path, Marks: []uint32{mark}, PlaintextMark: mark, Timeout: moment, BeforeWait: func() { waited = true },
 	})
 	if !waited {
 		t.Error("Finish did not wait")
@@ -155,15 +147,15 @@ func TestDeliveryOfLostEnd(t *testing.T) {
 	pod.Exec(t, "nft", "add table inet lossy; add chain inet lossy in { type filter hook input priority 0; }; "+
 		"add rule inet lossy in tcp sport 15008 numgen inc mod 1000 < 2 drop")
 	_ = proxy.(*net.TCPConn).CloseWrite()
-	cut := finish(t, connection.Delivery{Path: pod.Path, Timeout: time.Minute, StallTimeout: time.Minute})
+	cut := finish(t, connection.Delivery{Path: pod.Path, Timeout: time.Minute})
 	pod.Exec(t, "nft", dropAll)
 	if got := streamtest.Read(client); len(cut) > 0 || got.End != streamtest.EOF {
 		t.Errorf("the client got %v, and %v were cut", got, cut)
 	}
 }
 
-// StallTimeout does not expire while data leaves. The sockets are real, and the clock is the bubble's.
-func TestDeliveryCountsProgress(t *testing.T) {
+// Finish waits for a reader that takes ten seconds. The sockets are real, and the clock is the bubble's.
+func TestDeliveryWaitsForSlowReader(t *testing.T) {
 	t.Parallel()
 	pod := netnstest.New(t)
 	b := backUp(t, pod, "127.0.0.1:15008")
@@ -175,7 +167,7 @@ func TestDeliveryCountsProgress(t *testing.T) {
 			_ = b.client.CloseWrite() // otherwise the kernel delays the last acknowledgment, on its own clock
 			read <- got
 		}()
-		cut := finish(t, connection.Delivery{Path: pod.Path, Timeout: time.Minute, StallTimeout: 4 * time.Second})
+		cut := finish(t, connection.Delivery{Path: pod.Path, Timeout: time.Minute})
 		if got := <-read; len(cut) > 0 || got != (streamtest.Result{Bytes: b.written, End: streamtest.EOF}) {
 			t.Errorf("the client got %v of %d bytes, and %v were cut", got, b.written, cut)
 		}

@@ -1,9 +1,9 @@
-// Package connection closes the connections to one port inside a pod's network namespace while the namespace still
+// Package connection closes the connections to some ports of a pod's network namespace while the namespace still
 // has its network, so that the peers are notified. The registrar does this at DEL. The CNI plugin does it if no
 // registrar is available.
 //
-// Functions that take local addresses consider only the connections to those addresses, so that a pod's other
-// interfaces keep their connections. Without an address they consider all connections.
+// Inbound can select only the connections to some local addresses, so that a pod's other interfaces keep their
+// connections.
 //
 // Outbound does the same for the connections that Envoy has opened from inside the namespace.
 //
@@ -11,7 +11,7 @@
 //
 // List, FindDirections, ResetAll and ResetOne select and reset individual connections, for access rules.
 //
-// ListAccepted finds the connections of a proxy's listeners, and tells which of them are stalled.
+// Cache.ListAccepted finds the connections of a proxy's listeners, and tells which of them are stalled.
 //
 // Cache lets frequent callers list connections without searching those of the whole machine.
 //

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/portolan-mesh/portolan/api/access"
+	"github.com/portolan-mesh/portolan/plugins/connection"
 	"github.com/portolan-mesh/portolan/plugins/inbound"
 	"github.com/portolan-mesh/portolan/plugins/internal/nettest"
 )
@@ -38,7 +39,7 @@ func BenchmarkPod(b *testing.B) {
 	measure("Verify", func() error { _, err := filter.Verify(pod.Path); return err })
 	measure("ReadTraffic", func() error { _, err := inbound.ReadTraffic(pod.Path); return err })
 	measure("ListUncaptured", func() error {
-		_, err := inbound.ListUncaptured(pod.Path, func(netip.AddrPort) bool { return true })
+		_, err := inbound.ListUncaptured(connection.List, pod.Path, func(netip.AddrPort) bool { return true })
 		return err
 	})
 	measure("ResetRefused", func() error { _, err := filter.ResetRefused(pod.Path); return err })

@@ -51,11 +51,8 @@ func resetOrBlock(path string, connections []connection.Open) (int, error) {
 
 // ListOpen returns the clients that have open plaintext connections to the pod, with the number of those connections
 // in Admitted. Unlike ReadTraffic, it includes connections that are older than the filter or than ClientTimeout. It
-// uses only MeshPorts, and takes milliseconds.
-func (f Filter) ListOpen(path string) ([]Client, error) { return f.ListOpenWith(connection.List, path) }
-
-// ListOpenWith is like ListOpen, but gets the pod's connections from list.
-func (f Filter) ListOpenWith(list connection.Lister, path string) ([]Client, error) {
+// uses only MeshPorts, and takes milliseconds. list returns the pod's connections.
+func (f Filter) ListOpen(list connection.Lister, path string) ([]Client, error) {
 	listForeign := func(path string) ([]connection.Open, error) {
 		all, err := list(path)
 		return omitMeshHops(all), err

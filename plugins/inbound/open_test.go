@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/portolan-mesh/portolan/plugins/capture"
+	"github.com/portolan-mesh/portolan/plugins/connection"
 	"github.com/portolan-mesh/portolan/plugins/inbound"
 	"github.com/portolan-mesh/portolan/plugins/internal/nettest"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
@@ -83,7 +84,7 @@ func TestResetRefused(t *testing.T) {
 				"closed listener": client.connect(t, at(f.pod, 7070)),
 			}
 			_ = closing.Close()
-			open, err := r.filter("").ListOpen(r.pod.Path)
+			open, err := r.filter("").ListOpen(connection.List, r.pod.Path)
 			want := []inbound.Client{
 				{Address: f.client, Port: 7070, Admitted: 1},
 				{Address: f.node, Port: 8080, Admitted: 1},
@@ -149,7 +150,7 @@ func TestResetOlderThanFilter(t *testing.T) {
 					t.Fatalf("connection %d carries no data", i)
 				}
 			}
-			open, err := r.filter("").ListOpen(r.pod.Path)
+			open, err := r.filter("").ListOpen(connection.List, r.pod.Path)
 			if len(open) != len(incoming) || open[0].Port != 8080 || err != nil {
 				t.Errorf("ListOpen returned %v, %v", open, err)
 			}
@@ -177,7 +178,7 @@ func TestResetUnknownDirection(t *testing.T) {
 		t.Fatal(err)
 	}
 	runNft(t, r.pod, "delete table inet app")
-	if open, err := r.apply("").ListOpen(r.pod.Path); len(open) > 0 || err != nil {
+	if open, err := r.apply("").ListOpen(connection.List, r.pod.Path); len(open) > 0 || err != nil {
 		t.Errorf("ListOpen returned %v, %v", open, err)
 	}
 	if got, err := r.apply("*=none").ResetRefused(r.pod.Path); got != 1 || err != nil {

@@ -13,13 +13,8 @@ import (
 
 // ListUncaptured returns the established connections that were opened from the network namespace at path to a selected
 // address, and that no rule has redirected to loopback. It omits Envoy's mutual TLS. A namespace that no longer exists has
-// none.
-func ListUncaptured(path string, selects func(remote netip.AddrPort) bool) ([]connection.Open, error) {
-	return ListUncapturedWith(connection.List, path, selects)
-}
-
-// ListUncapturedWith is like ListUncaptured, but gets the pod's connections from list.
-func ListUncapturedWith(list connection.Lister, path string, selects func(remote netip.AddrPort) bool) ([]connection.Open, error) {
+// none. list returns the pod's connections.
+func ListUncaptured(list connection.Lister, path string, selects func(remote netip.AddrPort) bool) ([]connection.Open, error) {
 	found, err := list(path)
 	if found = selectCandidates(found, selects); len(found) > 0 {
 		found, err = confirmUncaptured(path, found)

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/portolan-mesh/portolan/plugins/connection"
 	"github.com/portolan-mesh/portolan/plugins/inbound"
 	"github.com/portolan-mesh/portolan/scripts/harness/netnstest"
 )
@@ -34,7 +35,7 @@ func TestUncaptured(t *testing.T) {
 				"add rule inet app out tcp flags == syn tcp dport 80-82 redirect to 15004")
 			redirected := []net.Conn{pod.connect(t, at(f.client, 80)), samePort.connect(t, at(f.client, 82))}
 
-			found, err := inbound.ListUncaptured(r.pod.Path, func(to netip.AddrPort) bool { return to.Port() != 90 })
+			found, err := inbound.ListUncaptured(connection.List, r.pod.Path, func(to netip.AddrPort) bool { return to.Port() != 90 })
 			var ports []uint16
 			for _, c := range found {
 				ports = append(ports, c.Remote.Port())
@@ -68,7 +69,7 @@ func isAborted(err error) bool {
 func TestUncapturedWithoutNamespace(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "gone")
-	found, err := inbound.ListUncaptured(path, func(netip.AddrPort) bool { return true })
+	found, err := inbound.ListUncaptured(connection.List, path, func(netip.AddrPort) bool { return true })
 	if err := errors.Join(err, inbound.ResetUncaptured(path, nil)); err != nil || len(found) > 0 {
 		t.Errorf("got %v, %v", found, err)
 	}

@@ -86,7 +86,7 @@ func (f Finder) visitPods(s Selector, visit func(netns string, found []connectio
 // findConnections returns a pod's connections, and their targets in the order of their addresses.
 func (f Finder) findConnections(p model.Pod) (found []connection.Open, targets []status.Bypass, err error) {
 	carried := map[netip.AddrPort]*status.Bypass{}
-	found, err = inbound.ListUncapturedWith(f.ListConnections, p.Netns, func(to netip.AddrPort) bool {
+	found, err = inbound.ListUncaptured(f.ListConnections, p.Netns, func(to netip.AddrPort) bool {
 		if _, ok := carried[to]; !ok {
 			carried[to] = f.describeTarget(p, to)
 		}

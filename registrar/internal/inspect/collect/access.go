@@ -124,7 +124,7 @@ func (c *Access) collectWithConnections(list connection.Lister, namespace string
 
 // listConnected returns a pod's open plaintext connections.
 func listConnected(list connection.Lister, p model.Pod) ([]inbound.Client, error) {
-	return inbound.Filter{MeshPorts: append(p.Services.ListInboundPorts(), port.MeshInbound)}.ListOpenWith(list, p.Netns)
+	return inbound.Filter{MeshPorts: append(p.Services.ListInboundPorts(), port.MeshInbound)}.ListOpen(list, p.Netns)
 }
 
 // NewMetrics returns the source of the access metrics on the node's page. The pods' counters are read only when a

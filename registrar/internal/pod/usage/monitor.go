@@ -47,7 +47,7 @@ type Config struct {
 	FindPod func(model.AttachmentKey) (model.Pod, error)
 	// ReadTCPMemory calls the function of that name.
 	ReadTCPMemory func() (TCPMemory, error)
-	// ListAccepted, MeasureBacklog and Reset are [connection.ListAccepted], [connection.MeasureBacklog] and [connection.ResetAll].
+	// ListAccepted, MeasureBacklog and Reset are [connection.Cache.ListAccepted], [connection.MeasureBacklog] and [connection.ResetAll].
 	MeasureBacklog func(netns string, ports []uint16) (connection.Backlog, error)
 	ListAccepted   func(netns string, ports []uint16) ([]connection.Accepted, error)
 	Reset          func(netns string, connections []connection.Open) (int, error)

@@ -130,7 +130,7 @@ func TestWireTCPMemory(t *testing.T) {
 	monitor := usage.New(usage.Config{
 		Log: slog.New(slog.DiscardHandler), Shares: model.SharesEnforce, Envoy: unreadEnvoy{},
 		ListPods:     func() []model.Pod { return []model.Pod{{Namespace: "shop", Name: "db-1", Netns: m.server.Path}} },
-		ListAccepted: connection.ListAccepted, Reset: connection.ResetAll, SetLimits: func(map[string]uint32) error { return nil },
+		ListAccepted: new(connection.Cache).ListAccepted, Reset: connection.ResetAll, SetLimits: func(map[string]uint32) error { return nil },
 		ReadTCPMemory: func() (usage.TCPMemory, error) { return usage.TCPMemory{Used: limit, Limit: limit}, nil },
 		MeasureBacklog: func(netns string, ports []uint16) (connection.Backlog, error) {
 			b, err := connection.MeasureBacklog(netns, ports)
