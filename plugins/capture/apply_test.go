@@ -194,38 +194,30 @@ func TestApplyRefuses(t *testing.T) {
 	}
 }
 
-// Tables of earlier versions are removed in the transaction that adds ours; foreign tables
-// are never modified, not even by Remove.
-func TestForeignAndOldTables(t *testing.T) {
+// Neither a pod's start, nor a repair, nor Remove modifies a foreign table. aether_capture belongs to another mesh.
+func TestForeignTables(t *testing.T) {
 	t.Parallel()
 	n := nettest.New(t)
-	for _, old := range []string{"inet aether_capture", "ip aether_capture", "ip6 aether_capture"} {
-		n.Exec(t, "nft", "add table "+old+"; add chain "+old+" c { type nat hook output priority -100; }")
-	}
-	foreign := []string{"inet firewalld", "ip portolan", "ip nat", "netdev aether_capture"}
+	foreign := []string{"inet firewalld", "ip portolan", "ip nat", "inet aether_capture", "ip aether_capture", "ip6 aether_capture"}
 	for _, f := range foreign {
-		n.Exec(t, "nft", "add table "+f)
+		n.Exec(t, "nft", "add table "+f+"; add chain "+f+" c { type nat hook output priority -100; }; add rule "+f+" c counter")
 	}
-	n.Exec(t, "nft", "add chain ip nat OUTPUT { type nat hook output priority -100; }; add rule ip nat OUTPUT counter")
 	check := func(ours bool) {
 		t.Helper()
 		for _, f := range foreign {
-			if !n.HasTable(t, f) {
-				t.Errorf("foreign table %s is gone", f)
-			}
-		}
-		if !strings.Contains(n.Exec(t, "nft", "list", "table", "ip", "nat"), "counter") {
-			t.Error("a foreign rule is gone")
-		}
-		for _, old := range []string{"inet aether_capture", "ip aether_capture", "ip6 aether_capture"} {
-			if n.HasTable(t, old) {
-				t.Errorf("old table %s is still there", old)
+			if !n.HasTable(t, f) || !strings.Contains(n.Exec(t, "nft", "list table "+f), "counter") {
+				t.Errorf("foreign table %s or its rule is gone", f)
 			}
 		}
 		if got := n.HasTable(t, "inet portolan"); got != ours {
 			t.Errorf("our table is there: %t, want %t", got, ours)
 		}
 	}
+	if err := capture.Start(n.Path, dualStackConfig()); err != nil {
+		t.Fatal(err)
+	}
+	check(true)
+	n.Exec(t, "nft", "flush chain inet portolan output")
 	mustApply(t, n, dualStackConfig())
 	check(true)
 	for range 2 {

@@ -494,3 +494,28 @@ func TestDelFindsMarkerOfEitherSpelling(t *testing.T) {
 		}
 	}
 }
+
+// The table aether_capture belongs to another mesh, so it outlives ADD and DEL, with or without a registrar.
+func TestTableOfOtherMesh(t *testing.T) {
+	t.Parallel()
+	for name, isUninstalled := range map[string]bool{"installed": false, "uninstalled": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			n, pod := newNode(t, meshEveryPod()), newPod(t)
+			rt := sandboxOf("c1", pod.Path, joins)
+			pod.Exec(t, "nft", "add table inet aether_capture")
+			if _, err := n.add(rt); err != nil || !pod.HasTable(t, "inet portolan") || !pod.HasTable(t, "inet aether_capture") {
+				t.Fatalf("ADD returned %v, and left:\n%s", err, pod.Exec(t, "nft", "list tables"))
+			}
+			if isUninstalled {
+				n.registrar.Stop()
+				if err := os.Remove(spool.MarkerPath(n.netnsDir)); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if err := n.del(rt); err != nil || pod.HasTable(t, "inet portolan") || !pod.HasTable(t, "inet aether_capture") {
+				t.Errorf("DEL returned %v, and left:\n%s", err, pod.Exec(t, "nft", "list tables"))
+			}
+		})
+	}
+}
