@@ -5,7 +5,6 @@ import (
 	"errors"
 	"log/slog"
 	"net/netip"
-	"slices"
 	"time"
 
 	"github.com/containernetworking/cni/pkg/skel"
@@ -136,9 +135,6 @@ func neverAttached(args *skel.CmdArgs, conf netconf.Config, key *cniv1.Attachmen
 // deliverData waits for the data that the pod's processes wrote before they exited. Envoy needs the pod's interface and
 // rules to send it, so this precedes everything else, and does not depend on the registrar.
 func (d *detaching) deliverData() {
-	if d.hasLostAddresses() {
-		return
-	}
 	prev, _ := d.conf.Previous() // without addresses, all connections count
 	cut, err := d.plugin.capture.Deliver(d.netns, prev.Addresses)
 	if len(cut) > 0 {
@@ -147,18 +143,6 @@ func (d *detaching) deliverData() {
 	if err != nil {
 		d.log.Warn("cannot wait for the pod's last data", "error", err)
 	}
-}
-
-// hasLostAddresses reports whether the namespace is known to have only loopback addresses, as in a repeated DEL. Its
-// sockets can then never send their data.
-func (d *detaching) hasLostAddresses() bool {
-	netns, err := pin.Open(d.netns)
-	if err != nil {
-		return false
-	}
-	defer func() { _ = netns.Close() }()
-	addresses, err := netns.Addresses()
-	return err == nil && !slices.ContainsFunc(addresses, func(a netip.Addr) bool { return !a.IsLoopback() })
 }
 
 // unregisterPod sends the DEL to the registrar. After an error the caller leaves a note

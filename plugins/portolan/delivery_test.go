@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,7 +14,6 @@ import (
 	"github.com/containernetworking/cni/pkg/skel"
 
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
-	"github.com/portolan-mesh/portolan/plugins/internal/nettest"
 	"github.com/portolan-mesh/portolan/scripts/harness/streamtest"
 )
 
@@ -33,7 +33,7 @@ func TestDeliverWaitsForSlowReader(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			pod := nettest.New(t)
+			pod := newPod(t)
 			p := streamtest.Listen(t, pod.Path, 15008).Connect(t, pod.Path, "127.0.0.1:15008")
 			_ = p.Client.SetReadBuffer(128 << 10) // otherwise the reader's kernel may take the whole stream
 			written := streamtest.Fill(t, p.Server)
@@ -98,15 +98,33 @@ func TestDelSharesDeadline(t *testing.T) {
 	}
 }
 
-// A repeated DEL does not wait, because the sockets of a pod without its addresses can never send their last data.
+// A repeated DEL does not wait, because the sockets at an address that the pod has lost can never send their last data.
+// The runtime may have forgotten the addresses by then.
 func TestRepeatedDelDoesNotWait(t *testing.T) {
 	t.Parallel()
-	n := newNode(t, meshEveryPod())
-	pod, _ := n.mustAdd("c1", joins)
-	pod.Exec(t, "ip", "address", "flush", "dev", "lo", "scope", "global")
-	slow := &slowDelivery{}
-	p := &plugin{log: slog.New(slog.DiscardHandler), capture: slow, now: time.Now}
-	if err := p.del(&skel.CmdArgs{ContainerID: "c1", IfName: "eth0", Netns: pod.Path, StdinData: []byte(n.addStdin(joins))}); err != nil || !slow.now.IsZero() {
-		t.Errorf("DEL returned %v, and waited: %t", err, !slow.now.IsZero())
+	for name, tt := range map[string]struct {
+		// lost selects the addresses that the first DEL has removed.
+		lost     string
+		previous []netip.Addr
+	}{
+		"only interface":                   {lost: "scope global"},
+		"second interface":                 {lost: "to 10.0.0.2"},
+		"second interface, and prevResult": {lost: "to 10.0.0.2", previous: []netip.Addr{netip.MustParseAddr("10.0.0.2")}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			pod := newPod(t)
+			p := streamtest.Listen(t, pod.Path, 15008).Connect(t, pod.Path, "10.0.0.2:15008")
+			streamtest.Fill(t, p.Server)
+			_ = p.Server.CloseWrite()
+			pod.Exec(t, "ip", strings.Fields("address flush dev lo "+tt.lost)...)
+			synctest.Test(t, func(t *testing.T) {
+				begin := time.Now()
+				cut, err := netnsCapture{}.Deliver(pod.Path, tt.previous)
+				if took := time.Since(begin); err != nil || len(cut) > 0 || took >= time.Second {
+					t.Errorf("after %v, %v were cut (%v)", took, cut, err)
+				}
+			})
+		})
 	}
 }
