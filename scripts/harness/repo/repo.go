@@ -4,6 +4,7 @@ package repo
 import (
 	"os"
 	"path/filepath"
+	"strconv"
 )
 
 // Path returns the absolute path of a file, given its path from the module root. Outside a module it
@@ -16,4 +17,11 @@ func Path(name string) string {
 		}
 	}
 	return name
+}
+
+// LatestRelease returns the latest release's directory, such as releases/6. In testdata, it holds the release's commit and
+// stored data. In bin, it holds the release's programs.
+func LatestRelease() string {
+	commits, _ := filepath.Glob(Path("testdata/releases/*/commit")) // fails only for a malformed pattern
+	return "releases/" + strconv.Itoa(len(commits))
 }

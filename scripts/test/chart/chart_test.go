@@ -12,6 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/portolan-mesh/portolan/scripts/harness/load"
+	"github.com/portolan-mesh/portolan/scripts/harness/repo"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
@@ -95,14 +96,15 @@ func TestLifecycle(t *testing.T) {
 	}
 }
 
-// A cluster that runs v0.2.0 from its Kustomize manifests moves to the chart without a failed request, and keeps its CA.
+// A cluster that runs the latest release from its Kustomize manifests moves to the chart without a failed request, and keeps its CA.
 func TestMoveFromKustomize(t *testing.T) {
 	u := newUser(t)
 	before := u.listClusterObjects(t)
-	u.run(t, `mkdir portolan
-		(cd "$ROOT" && scripts/tools/source.sh testdata/releases/2 "$OLDPWD/portolan" registrar/deploy)
-		"$ROOT/scripts/lab/lab.sh" load portolan/registrar:v0.2.0 "$ROOT"/bin/releases/2/{registrar,portolan}
-		echo '{resources: [portolan/registrar/deploy], images: [{name: portolan/registrar, newTag: v0.2.0}]}' > kustomization.yaml
+	u.run(t, "release="+repo.LatestRelease()+`
+		mkdir portolan
+		(cd "$ROOT" && scripts/tools/source.sh "testdata/$release" "$OLDPWD/portolan" registrar/deploy)
+		"$ROOT/scripts/lab/lab.sh" load portolan/registrar:previous "$ROOT/bin/$release"/{registrar,portolan}
+		echo '{resources: [portolan/registrar/deploy], images: [{name: portolan/registrar, newTag: previous}]}' > kustomization.yaml
 		kubectl apply --server-side -k .
 		`+awaitRollout)
 	u.callPorts(t)

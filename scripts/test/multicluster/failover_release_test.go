@@ -12,15 +12,16 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/meshes"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
+	"github.com/portolan-mesh/portolan/scripts/harness/repo"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 	"github.com/portolan-mesh/portolan/scripts/lab"
 )
 
-// A machine with v0.4.0 imports a Kubernetes Service as an ordinary hostname, and calls it. Its session survives the offer,
+// A machine with the latest release imports a Kubernetes Service, and calls it. Its session survives the offer,
 // and the changes of READY when the Service loses its pods and gets new ones.
-func (s stores) checkFourthReleaseAsPeer(t *testing.T) {
+func (s stores) checkLatestReleaseAsPeer(t *testing.T) {
 	a, bin := s.a, t.TempDir()
-	release := filepath.Join(a.Root, "bin/releases/4")
+	release := filepath.Join(a.Root, "bin", repo.LatestRelease())
 	nodetest.LinkBin(t, bin, map[string]string{"registrar": filepath.Join(release, "registrar"), "portolan": filepath.Join(release, "portolan")})
 	m := a.startMachine(t, "mesh-c.example", bin)
 	client, err := m.AddPod(t.Context(), node.PodSpec{Name: "client", Annotations: map[string]string{"endpoint.aether.io/ports": "none"}})

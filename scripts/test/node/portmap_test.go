@@ -16,6 +16,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/plugins/capture"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
+	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
@@ -68,6 +69,22 @@ func TestPortMapFallsBackToSets(t *testing.T) {
 	restart(func() { must(t, os.Remove(bpfDir)) })
 	awaitPortCapture(t, n, client, "6379", true)
 	awaitPortCapture(t, n, late, "5432", true)
+}
+
+// If the registrar's mounts do not reach the container runtime, the plugin cannot use the port map. Its pods get sets, which
+// follow a new port.
+func TestPluginCannotSeePortMap(t *testing.T) {
+	bin, plugin := nodetest.Scratch(t), filepath.Join(t.TempDir(), "portolan")
+	script := fmt.Sprintf("#!/bin/sh\nexec unshare --mount --propagation unchanged sh -c "+
+		"'mount --make-private %[1]s && mount -t tmpfs none %[1]s && exec %[2]s/portolan'\n", bpfDir, nodetest.Bin(t))
+	must(t, os.WriteFile(plugin, []byte(script), 0o755))
+	nodetest.LinkBin(t, bin, map[string]string{"portolan": plugin})
+	n := startNode(t, node.Options{Bin: bin})
+	client := addClient(t, n, "client")
+	addPod(t, n, multiPort("payments-1"))
+	awaitPortCapture(t, n, client, "5432", false)
+	addPod(t, n, paymentsPod("payments-2", "8080,6379=tcp", "http:8080", "tcp:6379"))
+	awaitPortCapture(t, n, client, "6379", false)
 }
 
 // The registrar repairs a pod's flushed rules and the port map's lost pins. The long form also waits for the audit that

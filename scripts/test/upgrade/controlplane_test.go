@@ -24,7 +24,7 @@ func startControlPlane(t *testing.T, r recording) *controlPlane {
 	t.Helper()
 	overlay := filepath.Join(r.source, "overlay")
 	writeFile(t, filepath.Join(overlay, "kustomization.yaml"), "resources: [../registrar/deploy]\ncomponents: [../registrar/deploy/components/federation]\n")
-	k := &controlPlane{registrar: filepath.Join(nodetest.Bin(t), "releases", r.release, "registrar")}
+	k := &controlPlane{registrar: filepath.Join(nodetest.Bin(t), r.release, "registrar")}
 	k.ControlPlane = controlplane.Start(t, k.registrar, overlay)
 	controlplane.StartCommand(t, k.registrar, "federation", "run", "--http-address=127.0.0.1:15075", "--federation-address="+sessionAddress,
 		"--federation-ingress="+clusterIngress, "--state-dir="+t.TempDir(), "--kubeconfig="+k.WriteKubeconfig(t, "portolan-federation", "node2"))

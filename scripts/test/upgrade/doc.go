@@ -1,3 +1,3 @@
-// Package upgrade tests how an upgrade from an earlier release, and a rollback to it, affect a node with traffic.
+// Package upgrade tests how an upgrade from the latest release, and a rollback to it, affect a node with traffic.
 // The pages in docs/releases describe the results for users.
 package upgrade

@@ -43,18 +43,20 @@ peers:
 // therefore be in changedListeners, and the release notes must announce the result. The test omits only the listener for
 // mirrored requests, which has no connection from an application.
 func TestListenersOfLatestRelease(t *testing.T) {
-	releases := listReleases(t)
-	latest := releases[len(releases)-1]
-	c := startAllListeners(t, latest)
-	before := c.dumpListeners(t)
-	c.replaceRegistrar(t, today)
-	after := c.dumpListeners(t)
-
+	latest := repo.LatestRelease()
 	changes := map[string]bool{}
-	for name, listener := range before {
-		for _, field := range listDifferences(listener, after[name], "removed") {
-			changes[classifyListener(name)+" "+field] = true
-		}
+	for servicesPort, inbound := range map[string]string{"target": "services-marked", "15009": "services-in"} {
+		t.Run(servicesPort, func(t *testing.T) {
+			c := startAllListeners(t, latest, servicesPort, inbound)
+			before := c.dumpListeners(t)
+			c.replaceRegistrar(t, today)
+			after := c.dumpListeners(t)
+			for name, listener := range before {
+				for _, field := range listDifferences(listener, after[name], "removed") {
+					changes[classifyListener(name)+" "+field] = true
+				}
+			}
+		})
 	}
 	var listed []string
 	for line := range strings.Lines(readFile(t, repo.Path(changedListeners))) {
@@ -80,12 +82,13 @@ func TestListenersOfLatestRelease(t *testing.T) {
 	}
 }
 
-// startAllListeners starts a node of a release, with a pod for each shape of listener.
-func startAllListeners(t *testing.T, release string) *cluster {
+// startAllListeners starts a node of a release, with a pod for each shape of listener. inbound is the kind of
+// listener that accepts the calls to Services with that value of services.port.
+func startAllListeners(t *testing.T, release, servicesPort, inbound string) *cluster {
 	t.Helper()
 	c, config := linkPrograms(t, release), filepath.Join(createCA(t), "federation.yaml")
 	writeFile(t, config, exportingPeers)
-	c.Node = nodetest.Start(t, node.Options{Bin: c.bin, RegistrarFlags: []string{"--services-port=" + atBoth, "--federation=" + config}})
+	c.Node = nodetest.Start(t, node.Options{Bin: c.bin, RegistrarFlags: []string{"--services-port=" + servicesPort, "--federation=" + config}})
 	for name, annotations := range map[string]map[string]string{
 		"exported": {},
 		"single":   {annotation.KeyPorts: "8080"},
@@ -102,7 +105,7 @@ func startAllListeners(t *testing.T, release string) *cluster {
 		}
 		want := []string{
 			"in", "ingress|15432", "ingress|15480", "ingress|exports", "out-http", "out-tcp", "relay|http", "relay|tcp",
-			"services-http", "services-in", "services-marked", "services-pod", "services-tcp",
+			"services-http", "services-pod", "services-tcp", inbound,
 		}
 		if missing := slices.DeleteFunc(want, func(kind string) bool { return slices.Contains(kinds, kind) }); len(missing) > 0 {
 			return fmt.Sprintf("Envoy lacks the listeners %q\n%s", missing, nodetest.ListProblems(t, c.Node))
@@ -180,7 +183,7 @@ func listDifferences(before, after any, field string) (fields []string) {
 // findVersion returns the version under which docs/operate/upgrade.md lists a release's commit.
 func findVersion(t *testing.T, release string) string {
 	t.Helper()
-	commit := readFile(t, repo.Path("testdata/releases/"+release+"/commit"))[:7]
+	commit := readFile(t, repo.Path("testdata/"+release+"/commit"))[:7]
 	row := regexp.MustCompile(`\| (v[\d.]+) \| ` + commit).FindStringSubmatch(readFile(t, repo.Path("docs/operate/upgrade.md")))
 	if row == nil {
 		t.Fatalf("the table in docs/operate/upgrade.md has no release with the commit %s", commit)

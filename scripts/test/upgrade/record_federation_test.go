@@ -113,8 +113,8 @@ func (r recording) publishPods(t *testing.T, k *controlPlane) {
 		"rate-limit.endpoint.aether.io/payments": "8080=100; 9090 each=2 dry-run",
 	})
 	k.Server.InstallGatewayAPI(t, apiservertest.Standard)
-	// The value both is the default neither of an upgrade nor of an installation.
-	n := nodetest.Start(t, node.Options{Bin: linkPrograms(t, r.release).bin, RegistrarFlags: append(k.NodeFlags(t), "--services-port="+atBoth)})
+	// Only a value other than the default shows that the setting is stored.
+	n := nodetest.Start(t, node.Options{Bin: linkPrograms(t, r.release).bin, RegistrarFlags: append(k.NodeFlags(t), "--services-port=15009")})
 	for _, spec := range []node.PodSpec{
 		newServingPod("default", "payments-1", map[string]string{
 			"endpoint.aether.io/load-balancing": "9090=least-request", "endpoint.aether.io/slow-start": "30s", "endpoint.aether.io/eject-after": "8080=5",

@@ -15,14 +15,14 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
-// lastWithoutSendBuffer is the last release whose inbound listeners have no fixed send buffer.
-const lastWithoutSendBuffer = "4"
+// otherSockets is the build with the changes of testdata/sockets.txt.
+const otherSockets = "sockets"
 
 // Envoy replaces the sockets of a listener whose socket options change, in an upgrade or rollback. The handshakes in progress must move to the new
 // sockets, because a call to a pod IP has no second attempt. The link's delay keeps some handshakes in progress at all times.
 func TestListenerSocketsAreReplaced(t *testing.T) {
 	const callers = 32
-	c := linkPrograms(t, lastWithoutSendBuffer)
+	c := linkPrograms(t, otherSockets)
 	c.Node = nodetest.Start(t, node.Options{Bin: c.bin, DrainTime: 30 * time.Second})
 	services := map[string]string{annotation.KeyServices: "true"}
 	client, server := nodetest.AddPod(t, c.Node, newServingPod(shop, "client", services)), nodetest.AddPod(t, c.Node, newServingPod(shop, "server", services))
@@ -66,5 +66,5 @@ func TestListenerSocketsAreReplaced(t *testing.T) {
 		value, err := server.Exec(t.Context(), "cat", "/proc/sys/net/ipv4/tcp_migrate_req")
 		return err == nil && value == "0\n"
 	})
-	replace(lastWithoutSendBuffer)
+	replace(otherSockets)
 }
