@@ -10,6 +10,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/setting"
 )
 
 func newCarriedService(name string, plaintext ...status.PlaintextEndpoint) status.KubeService {
@@ -62,7 +63,8 @@ func TestStickyLimits(t *testing.T) {
 	t.Parallel()
 	s := newCarriedService("shop/web")
 	s.Ports = []status.KubeServicePort{
-		{Port: 80, Sticky: model.Stickiness{Key: "header x-user"}}, {Port: 81, Sticky: model.Stickiness{Key: "cookie a", Limit: model.StickyOverridden}},
+		{Port: 80, Settings: setting.DescribeService(setting.ServicePort{Number: 80, Sticky: model.Stickiness{Key: "header x-user"}})},
+		{Port: 81, Settings: setting.DescribeService(setting.ServicePort{Number: 81, Sticky: model.Stickiness{Key: "cookie a", Limit: model.StickyOverridden}})},
 	}
 	got := checkKubeServices(NodeFacts{Status: status.Document{KubeServices: []status.KubeService{s}}})
 	want := []Finding{{Cause: "shop/web port 81: stickiness by cookie a has no effect, because sessionAffinity: ClientIP selects the pod", Fix: "remove one of the two"}}

@@ -7,6 +7,9 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
+	"github.com/portolan-mesh/portolan/registrar/internal/setting"
 )
 
 // readReplicas returns the nth reading of two Services with the same healthy, slow and failing pod. Only the second is called.
@@ -30,7 +33,10 @@ func readReplicas(n uint64) reading.Reading {
 	r.PodProblems = map[string][]string{"shop/api-1": {"its annotation is misspelled"}}
 	r.Services = []reading.Service{s, s}
 	r.Services[1].Key = "shop/api"
-	r.Calls = []traffic.Call{{Flow: traffic.Flow{Caller: "shop/web", Service: "shop/api", Port: "80", Protocol: "http"}, Results: map[string]uint64{"200": 120 * n, "503": 60 * n}}}
+	r.Calls = []traffic.Call{{
+		Flow:    traffic.Flow{Caller: "shop/web", Service: "shop/api", Port: "80", Protocol: "http"},
+		Results: map[string]uint64{"200": 120 * n, "503": 60 * n}, Failures: map[outcome.Failure]uint64{outcome.ServerError: 60 * n},
+	}}
 	return r
 }
 
@@ -78,8 +84,8 @@ func TestCardNamesOutlier(t *testing.T) {
 func TestStickyPort(t *testing.T) {
 	t.Parallel()
 	second := readReplicas(2)
-	second.Services[0].Ports[0].StickyBy = "cookie Route"
-	checkText(t, newTestServer(readReplicas(1), second), "/service?name=shop/all", "Port 80: sticky by cookie Route; each value keeps its pod, so uneven load is expected.")
+	second.Services[0].Ports[0].Settings = setting.Balancing{Algorithm: "cookie:Route", Sticky: model.Stickiness{Key: "cookie Route"}}.Describe()
+	checkText(t, newTestServer(readReplicas(1), second), "/service?name=shop/all", "Port 80: sticky by cookie Route; each value keeps its pod, so uneven load is expected; requests without it go to random pods.")
 }
 
 // The map and the tables have both numbers of a port, and the filter finds either.

@@ -11,6 +11,11 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/setting"
 )
 
+// newBalancing describes the values as a registrar does.
+func newBalancing(b setting.Balancing, ejected ...string) *explain.Balancing {
+	return &explain.Balancing{Balancing: b, Settings: b.Describe(), Ejected: ejected}
+}
+
 // Ejected pods receive no calls, unless no other pod remains.
 func TestEjectedPods(t *testing.T) {
 	t.Parallel()
@@ -25,7 +30,7 @@ func TestEjectedPods(t *testing.T) {
 		{newServiceFacts(t, "web:80"), []string{"shop/web-1"}, "2 of 3 receive calls, 1 ejected\n"},
 		{newServiceFacts(t, "web:80"), []string{"shop/web-1", "shop/web-2", "shop/web-3"}, "3 of 3 receive calls\n"},
 	} {
-		tt.facts.Balancing = &explain.Balancing{Balancing: setting.Balancing{Algorithm: "round-robin", EjectAfter: 3}, Ejected: tt.ejected}
+		tt.facts.Balancing = newBalancing(setting.Balancing{Algorithm: "round-robin", EjectAfter: 3}, tt.ejected...)
 		if got := summarize(g.explain(strings.Join(tt.ejected, ", "), tt.facts)); !strings.Contains(got, tt.want) {
 			t.Errorf("want %q, got\n%s", tt.want, got)
 		}
@@ -47,7 +52,7 @@ func TestStickyPorts(t *testing.T) {
 		{setting.Balancing{Algorithm: "round-robin", Sticky: model.Stickiness{Key: user, Limit: model.StickyOverridden}}, "sessionAffinity: ClientIP selects the pod"},
 	} {
 		facts := newServiceFacts(t, "web:80")
-		facts.Balancing = &explain.Balancing{Balancing: tt.balancing}
+		facts.Balancing = newBalancing(tt.balancing)
 		if got := summarize(g.explain(fmt.Sprint(tt.balancing.Sticky), facts)); !strings.Contains(got, tt.want) {
 			t.Errorf("want %q, got\n%s", tt.want, got)
 		}

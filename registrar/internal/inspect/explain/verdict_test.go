@@ -91,7 +91,7 @@ func TestHostnameFindings(t *testing.T) {
 		"doubt, a call failed":      {useSandbox, withCalls(4, 1, outcome.ServerError)},
 		"doubt, old failures":       {useSandbox, withCalls(1, 1, outcome.NoReadyPod)},
 		"subset": {withHeader("x-aether-subset-version"), func(f *explain.Facts) {
-			f.Balancing = &explain.Balancing{Balancing: setting.Balancing{Algorithm: annotation.RoundRobin, EjectAfter: 3}, Ejected: []string{f.Pods[0].Name}}
+			f.Balancing = newBalancing(setting.Balancing{Algorithm: annotation.RoundRobin, EjectAfter: 3}, f.Pods[0].Name)
 		}},
 	})
 }

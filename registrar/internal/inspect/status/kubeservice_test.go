@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/setting"
 )
 
 // The status lists the Kubernetes Services with their exceptions, and shows no mesh service for a pod without one.
@@ -27,6 +28,9 @@ func TestPrintKubeServices(t *testing.T) {
 			{Namespace: "shop", Pod: "web-1", Addresses: address, State: "attached", Unnamed: true, KubeServices: "on"},
 			{Namespace: "ops", Pod: "a-1", Service: "ops/a", Addresses: address, State: "attached"},
 		},
+	}
+	for i, p := range doc.KubeServices[2].Ports {
+		doc.KubeServices[2].Ports[i].Settings = setting.DescribeService(setting.ServicePort{Number: p.Port, Failover: p.Failover.ToSetting(p.Port)})
 	}
 	var out strings.Builder
 	if err := doc.Print(&out); err != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
+	"github.com/portolan-mesh/portolan/registrar/internal/setting"
 )
 
 // The table of pods starts with the busiest, and every table names a pod that overloads a node.
@@ -112,7 +113,7 @@ pod shop/api-2 is slow on port 8080:
 func TestStickyReplicas(t *testing.T) {
 	t.Parallel()
 	second := readReplicas(2)
-	second[0].Services[0].Ports[0].StickyBy = "header x-user"
+	second[0].Services[0].Ports[0].Settings = setting.Balancing{Algorithm: "header:x-user", Sticky: model.Stickiness{Key: "header x-user"}}.Describe()
 	report := buildReport(t, newMonitor(readReplicas(1), second), Query{By: ByPod, Namespace: "shop", Service: "api"})
 	compareLines(t, `
 api-2  node1  80→8080      6.0        0    950.0    995.0    999.0

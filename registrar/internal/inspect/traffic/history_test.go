@@ -18,7 +18,7 @@ type (
 
 func newFlow() Flow { return Flow{Caller: "shop/a", Service: "shop/b", Port: "80", Protocol: "http"} }
 
-// newCounters returns one flow's counters. With nil failures, they are an older registrar's.
+// newCounters returns one flow's counters.
 func newCounters(r results, f failures) Counters {
 	return Counters{Calls: []Call{{Flow: newFlow(), Results: r, Failures: f}}}
 }
@@ -97,8 +97,10 @@ func TestTwoSamples(t *testing.T) {
 			rate: 2, failed: 1, failures: []outcome.Failure{outcome.NoResponse},
 		},
 		"a stream was canceled": {before: Counters{Calls: []Call{}}, after: newCounters(results{"gRPC 2": 10}, failures{}), rate: 1},
-		"an older registrar": {
-			before: newCounters(results{"503": 1}, nil), after: newCounters(results{"404": 2, "gRPC 5": 1, "DC": 1, "503": 3, "gRPC 14": 1, "0": 2, "UF,URX": 1}, nil),
+		"several kinds of failures": {
+			before: newCounters(results{"503": 1}, failures{outcome.ServerError: 1}),
+			after: newCounters(results{"404": 2, "gRPC 5": 1, "DC": 1, "503": 3, "gRPC 14": 1, "0": 2, "UF,URX": 1},
+				failures{outcome.ServerError: 4, outcome.NoResponse: 2, outcome.PodNotReached: 1}),
 			rate: 1, failed: 0.6, failures: []outcome.Failure{outcome.ServerError, outcome.NoResponse, outcome.PodNotReached},
 		},
 	} {
