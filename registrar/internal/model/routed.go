@@ -18,8 +18,8 @@ type RoutedRule struct {
 	Match RouteMatch
 	// Rule has no backends with weight 0, and no unusable mirrors. The share of a backend with a Problem fails.
 	Rule *RouteRule
-	// Index is the rule's position in the route. It is nil in the facts of an older registrar.
-	Index *int `json:",omitempty"`
+	// Index is the rule's position in the route.
+	Index int
 }
 
 // Name returns <namespace>/<route>/<rule name or index>.

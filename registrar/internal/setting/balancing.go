@@ -10,7 +10,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-// Balancing holds the balancing values of a port, in the JSON fields that explain has released.
+// Balancing holds the balancing values of a port.
 type Balancing struct {
 	Algorithm annotation.Algorithm `json:"algorithm"`
 	// SlowStart is the Service's slow start, or else the longest among its pods.
@@ -120,10 +120,9 @@ func (b Balancing) describeStickiness() Row {
 	}
 	row.State = Active
 	row.Note = "each value keeps its pod, so uneven load is expected"
-	// The algorithm is not sticky if an older registrar has reported only the key.
-	if key, ok := b.Algorithm.SessionKey(); key.SetsCookie {
+	if key, _ := b.Algorithm.SessionKey(); key.SetsCookie {
 		row.Note += "; the mesh sets it if a request lacks it"
-	} else if ok {
+	} else {
 		row.Note += "; requests without it go to random pods"
 	}
 	return row

@@ -51,14 +51,6 @@ func TestTop(t *testing.T) {
 	}
 }
 
-// A registrar that reports no routes is too old, which an empty table would hide.
-func TestTopRoutesNeedNewRegistrar(t *testing.T) {
-	code, out, errText := withKubectl(t, busyCluster, "top", "--routes", "--interval=1ms")
-	if code != report.ExitFailure || strings.Contains(out, "SERVICE") || !strings.Contains(errText, "calls from node1 are unknown: the registrar is too old") {
-		t.Errorf("exit status %d\n%s%s", code, out, errText)
-	}
-}
-
 // Bad arguments are reported with their value and the fix, without waiting for a second reading.
 func TestTopArguments(t *testing.T) {
 	for args, want := range map[string]string{

@@ -69,7 +69,7 @@ type Service struct {
 	NewestPod time.Time `json:"newestPod,omitzero"`
 	// Rules are the distinct rules of the pods. There are none if the pods are gone, or if their rules are unknown.
 	Rules []Rules `json:"rules,omitempty"`
-	// Keys are the distinct choices of the pods. There are none without Kubernetes, and from a registrar of v0.4.0 or earlier.
+	// Keys are the distinct choices of the pods. There are none without Kubernetes.
 	Keys []KeyChoice `json:"keys,omitempty"`
 	// HostnameRefusal is why a pod refuses all calls to its mesh hostnames, whatever the entries and verdicts say.
 	HostnameRefusal string `json:"hostnameRefusal,omitempty"`
@@ -101,7 +101,7 @@ func (r Rules) Equal(other Rules) bool {
 // Port lists the callers of one port of a service's pods.
 type Port struct {
 	Number uint16 `json:"number"`
-	// Pairs are the Service ports that lead to the port. Registrars up to v0.5.0 omit them.
+	// Pairs are the Service ports that lead to the port.
 	Pairs []portpair.Pair `json:"servicePorts,omitempty"`
 	// Entries are the distinct entries that decide the port in Service.Rules, and DryRun are those of the dry runs.
 	Entries []access.Entry `json:"entries,omitempty"`

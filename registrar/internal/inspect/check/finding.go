@@ -15,7 +15,7 @@ type Finding struct {
 	// Detail is the evidence for the cause, or another program's error.
 	Detail string `json:"detail,omitempty"`
 	Fix    string `json:"fix,omitempty"`
-	// Kind is empty for a finding about the mesh, and for every finding of a registrar up to v0.5.0.
+	// Kind is empty for a finding about the mesh.
 	Kind FindingKind `json:"kind,omitempty"`
 	// Rank is the place of a finding about current calls among all such findings, from 1. Several nodes can have the same one.
 	Rank int `json:"rank,omitempty"`
@@ -41,7 +41,7 @@ func (f Finding) toNote() status.Note {
 	return status.Note{Text: f.String(), Parts: status.NoteParts{Cause: f.Cause, Detail: f.Detail, Fix: f.Fix}}
 }
 
-// String returns the finding as one message, which is how every release has it in JSON.
+// String returns the finding as one message, as the fields "problems" and "warnings" have it in JSON.
 func (f Finding) String() string {
 	return strings.Join(slices.DeleteFunc([]string{f.Cause, f.Detail, f.Fix}, func(part string) bool { return part == "" }), ": ")
 }
@@ -59,18 +59,14 @@ func wrapMessages(texts ...string) (findings []Finding) {
 // sortFindings returns the distinct findings in order, and then the counts of limitLines. If another release reports the same
 // message, it keeps the parts.
 func sortFindings(findings []Finding) []Finding {
-	isOmitted := map[string]bool{} // by message, so that an earlier release's copy is dropped too
-	for _, f := range findings {
-		isOmitted[f.String()] = isOmitted[f.String()] || f.Kind == kindOmitted
-	}
 	rank := func(f Finding) int {
-		if isOmitted[f.String()] {
+		if f.Kind == kindOmitted {
 			return 1
 		}
 		return 0
 	}
 	sorted := slices.SortedFunc(slices.Values(findings), func(a, b Finding) int {
-		return cmp.Or(rank(a)-rank(b), cmp.Compare(a.String(), b.String()), len(a.Cause)-len(b.Cause), cmp.Compare(b.Kind, a.Kind))
+		return cmp.Or(rank(a)-rank(b), cmp.Compare(a.String(), b.String()), len(a.Cause)-len(b.Cause))
 	})
 	return slices.CompactFunc(sorted, func(a, b Finding) bool { return a.String() == b.String() })
 }

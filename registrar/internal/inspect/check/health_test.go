@@ -43,17 +43,17 @@ func TestNodeWarnings(t *testing.T) {
 	}
 }
 
-// Earlier releases have their warnings in the field "found", and neither side loses the other's.
-func TestWarningsAcrossReleases(t *testing.T) {
+// A warning is only in the field "warnings". A registrar of v0.6.0 repeats it in "found", and it is still printed once.
+func TestWarningInJSON(t *testing.T) {
 	t.Parallel()
 	want := NewWarning("kernel", "too old")
 	current, err := json.Marshal(want)
-	if err != nil || string(current) != `{"name":"kernel","found":"with a warning: too old","warnings":["too old"]}` {
+	if err != nil || string(current) != `{"name":"kernel","warnings":["too old"]}` {
 		t.Errorf("got %s, %v", current, err)
 	}
-	for _, text := range []string{string(current), `{"name": "kernel", "found": "with a warning: too old"}`} {
+	for _, text := range []string{string(current), `{"name": "kernel", "found": "with a warning: too old", "warnings": ["too old"]}`} {
 		var got Result
-		if err := json.Unmarshal([]byte(text), &got); err != nil || !cmp.Equal(want, got) {
+		if err := json.Unmarshal([]byte(text), &got); err != nil || !cmp.Equal(NewReport([]Result{want}), NewReport([]Result{got})) {
 			t.Errorf("%s: got %+v, %v", text, got, err)
 		}
 	}
@@ -81,16 +81,16 @@ node4 pods    FAILED: a
 	}
 }
 
-// The kind of a finding reaches the plugin, which lists the count of omitted findings last, and once for all releases.
-func TestKindAcrossReleases(t *testing.T) {
+// The kind of a finding reaches the plugin, which lists the count of omitted findings last, and once for all nodes.
+func TestKindInJSON(t *testing.T) {
 	t.Parallel()
 	raw, err := json.Marshal(Result{Warnings: []Finding{{Cause: "and 2 more", Kind: kindOmitted}}})
 	var current Result
 	if err := errors.Join(err, json.Unmarshal(raw, &current)); err != nil {
 		t.Fatal(err)
 	}
-	older := Result{Warnings: wrapMessages("shop/web fails", "and 2 more")}
-	got := listMessages(mergeFindings([]Result{older, current}, 2).Warnings)
+	other := Result{Warnings: wrapMessages("shop/web fails")}
+	got := listMessages(mergeFindings([]Result{current, other, current}, 3).Warnings)
 	if !slices.Equal(got, []string{"shop/web fails", "and 2 more"}) {
 		t.Errorf("got %q", got)
 	}

@@ -52,8 +52,7 @@ type KeyUse struct {
 	Names []string `json:"names,omitempty"`
 	// Undeclared are the key's ports that none of these pods has.
 	Undeclared []uint16 `json:"undeclared,omitempty"`
-	// Value is the key's value, and Pairs are the Service ports that lead to these pods. They are set only with Undeclared, and
-	// registrars up to v0.5.0 omit them.
+	// Value is the key's value, and Pairs are the Service ports that lead to these pods. They are set only with Undeclared.
 	Value string          `json:"value,omitempty"`
 	Pairs []portpair.Pair `json:"servicePorts,omitempty"`
 }
@@ -233,7 +232,7 @@ func explainUndeclared(k setting.Key, uses []KeyUse) []model.Problem {
 	}
 	found := k.ExplainMissingPorts(undeclared, pairs)
 	for i := range found {
-		found[i].Cause = k.Name             // without the value, which an older registrar omits
+		found[i].Cause = k.Name             // without the value, which can be long
 		if annotation.IsAccessKey(k.Name) { // no pod listens on the port, so the intended port may be open
 			found[i].Severity = model.SeverityError
 		}

@@ -77,12 +77,12 @@ func TestChainsOfAllChecks(t *testing.T) {
 	printUnfolded(t, ClusterFacts{Nodes: []NodeReport{{Results: newCallingNode().Check()}, {Results: newServingNode(t).Check()}}}.mergeResults()...)
 }
 
-// An older registrar sends only messages. Each is printed whole, and its checks that had nothing to test have not passed.
-func TestOlderRegistrar(t *testing.T) {
+// A message without parts is printed whole, and a check that had nothing to test has not passed.
+func TestMessageWithoutParts(t *testing.T) {
 	t.Parallel()
 	const message = "shop/web: it is in the way: delete it"
 	var results []Result
-	if err := json.Unmarshal([]byte(`[{"name": "pods", "problems": ["`+message+`"]}, {"name": "probes", "found": "not tested, because of it"}]`), &results); err != nil {
+	if err := json.Unmarshal([]byte(`[{"name": "pods", "problems": ["`+message+`"]}, {"name": "probes", "untested": true}]`), &results); err != nil {
 		t.Fatal(err)
 	}
 	if r := NewReport(results); r.Attention[0].Finding != (Finding{Cause: message}) || r.Counts != "0 passed, 1 not tested" {

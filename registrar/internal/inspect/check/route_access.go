@@ -15,8 +15,7 @@ import (
 type RouteAccess struct {
 	// Parent names the routed port. One of the other fields is set.
 	Parent string `json:"parent"`
-	// Port allows an exact comparison with the parent's rule. The other two fields also compare the backends with each
-	// other, and are all that v0.4.0 knows.
+	// Port allows an exact comparison with the parent's rule. The other two fields also compare the backends with each other.
 	Port *routeaccess.Port `json:"port,omitempty"`
 	// Restricted is a path that a pod of the parent or of a backend closes to some callers in the mesh.
 	Restricted string `json:"restricted,omitempty"`

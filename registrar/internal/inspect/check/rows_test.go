@@ -40,8 +40,8 @@ func TestCauseOnAnotherNode(t *testing.T) {
 		other []Result
 		want  Health
 	}{
-		"a current registrar": {NodeFacts{}.Check(), Healthy},
-		"an older registrar":  {[]Result{{Name: callsID}}, Warning},
+		"an idle node":            {NodeFacts{}.Check(), Healthy},
+		"a node without evidence": {[]Result{{Name: callsID}}, Warning},
 	} {
 		results := ClusterFacts{Nodes: []NodeReport{newNodeReport("node1", f.Check()), newNodeReport("node2", tt.other)}}.mergeResults()
 		results = addRows(results, 2)

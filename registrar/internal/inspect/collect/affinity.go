@@ -19,8 +19,8 @@ func explainObstacle(a *services.Affinity) string {
 		why = "that needs services.port=both or target for mutual TLS"
 	case services.OutsideEndpoint:
 		why = "its endpoint " + a.Endpoint + " does not use the mesh for Services, which all must do for mutual TLS"
-	case services.OlderEndpoint:
-		why = "the registrar of its pod " + a.Endpoint + " needs an upgrade, or that pod has too many subset keys"
+	case services.NoAffinityKey:
+		why = "its pod " + a.Endpoint + " has too many subset keys, or still waits for its listeners"
 	case services.TooManyWorkloads:
 		why = fmt.Sprintf("its pods belong to %d workloads, but mutual TLS allows only %d", len(a.Replicas), model.MaxAffinityWorkloads)
 	case services.LeftToNetwork:

@@ -32,34 +32,21 @@ func (c *Check) collectCallFacts(ctx context.Context) check.CallFacts {
 	return f
 }
 
-// indexCalledPods returns check.CallFacts.Called. A flow's name can mean a mesh service or a Kubernetes Service.
-func indexCalledPods(recent []traffic.Recent, lookup func(model.ServiceKey) (services.View, bool), records []model.Endpoint) map[traffic.Flow][]check.CalledPod {
-	called := map[traffic.Flow][]check.CalledPod{}
+// findFlowsWithPods returns check.CallFacts.HasPods. A flow's name can mean a mesh service or a Kubernetes Service.
+func findFlowsWithPods(recent []traffic.Recent, lookup func(model.ServiceKey) (services.View, bool), records []model.Endpoint) map[traffic.Flow]bool {
+	hasPods := map[traffic.Flow]bool{}
 	for _, r := range recent {
 		number, err := port.ParseNumber(r.Port)
 		if err != nil || r.Failed == 0 || r.Peer != "" {
 			continue
 		}
-		add := func(id string, target uint16) {
-			_, account, _ := strings.Cut(strings.TrimPrefix(id, "spiffe://"), "/")
-			if p := (check.CalledPod{Port: target, Account: account}); !slices.Contains(called[r.Flow], p) {
-				called[r.Flow] = append(called[r.Flow], p)
-			}
-		}
 		namespace, name, _ := strings.Cut(r.Service, "/")
 		key := model.ServiceKey{Namespace: namespace, Name: name}
 		view, _ := lookup(key)
 		p, _ := findPort(view, number)
-		for _, e := range p.Endpoints {
-			add(e.Identity, e.Target.Port())
-		}
-		for _, ep := range records {
-			if ep.Service == key && hasPort(ep, number) {
-				add(ep.Identity.SPIFFE(), number)
-			}
-		}
+		hasPods[r.Flow] = len(p.Endpoints) > 0 || slices.ContainsFunc(records, func(ep model.Endpoint) bool { return ep.Service == key && hasPort(ep, number) })
 	}
-	return called
+	return hasPods
 }
 
 const (

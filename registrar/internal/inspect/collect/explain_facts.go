@@ -72,9 +72,6 @@ func (c *Explain) Collect(ctx context.Context, pod, asked string) (explain.Facts
 	c.addBalancing(ctx, call, "")
 	c.addObservations(ctx, call)
 	backends.Wait()
-	if f.Routing != nil {
-		f.Evidence.Problem = cmp.Or(f.Evidence.Problem, explain.RoutingIgnored)
-	}
 	return f, nil
 }
 

@@ -46,10 +46,10 @@ func TestOutsidePage(t *testing.T) {
 	statsd.Kind, statsd.Port, statsd.Protocol = model.OutsideAddress, 8125, model.OutsideUDP
 	other := model.OutsideCalls{OutsideKey: model.OutsideKey{Namespace: "batch", Caller: "crawler", Kind: model.OutsideOther}, Opened: 9}
 	feedOutside(t, s, newOutsideReport("node1", api, statsd, other), newOutsideReport("node2", api, newOutsideCalls("shop/web", "hooks.example", 12, 12, time.Hour)),
-		model.OutsideReport{Node: "node3", Disabled: true}, model.OutsideReport{Node: "node4", Problems: []string{"the registrar is too old"}})
+		model.OutsideReport{Node: "node3", Disabled: true}, model.OutsideReport{Node: "node4", Problems: []string{"the registrar does not respond"}})
 	checkText(t, s, "/outside", "Other hostnames shop/web hooks.example 443 12 12 0 60 min ago batch/crawler other - 9 - - - ",
 		"shop/payments api.example 443 8 0 2 60 min ago cdn.example", "shop/web 192.0.2.7 8125/udp 3 - - 60 min ago", "other sums the calls",
-		"node3: the registrar does not count outside calls", "node4: the registrar is too old", "All batch shop")
+		"node3: the registrar does not count outside calls", "node4: the registrar does not respond", "All batch shop")
 	for path, want := range map[string]string{
 		"/outside?namespace=batch": "batch/crawler", "/outside?caller=shop/payments": "shop/payments", "/?q=CDN.ex": "shop/payments", "/?q=crawl": "batch/crawler",
 	} {

@@ -33,7 +33,7 @@ func TestPastPlaintext(t *testing.T) {
 		"open until later": {func(r *reading.Reading, round uint64) {
 			outside(r, status.PlaintextCount{Admitted: 3, Open: 3 - min(3, round), LastAdmitted: r.Time.Add(-time.Duration(round+11) * time.Minute)})
 		}, "37 min ago"},
-		"older registrar":    {func(r *reading.Reading, round uint64) { outside(r, status.PlaintextCount{Admitted: min(2, round)}) }, "37 min ago"},
+		"undated, but grown": {func(r *reading.Reading, round uint64) { outside(r, status.PlaintextCount{Admitted: min(2, round)}) }, "37 min ago"},
 		"undated":            {func(r *reading.Reading, _ uint64) { outside(r, status.PlaintextCount{Admitted: 3}) }, "before the console started"},
 		"from a pod":         {func(r *reading.Reading, round uint64) { inside(r, min(2, round)) }, "37 min ago"},
 		"undated from a pod": {func(r *reading.Reading, _ uint64) { inside(r, 3) }, "before the console started"},

@@ -35,10 +35,12 @@ func TestRequestsByRoute(t *testing.T) {
 			flow := traffic.Flow{Caller: "shop/default", Service: service, Port: port, Protocol: "http", Route: route, Inbound: true}
 			return traffic.Call{Flow: flow, Results: map[string]uint64{result: 20 * n}}
 		}
+		failing := call("shop/api", "9090", "/shop.API/Get", "gRPC 14")
+		failing.Failures = map[outcome.Failure]uint64{outcome.ServerError: 20 * n}
 		r := shopReading(n)
 		r.Workloads = append(r.Workloads, reading.Workload{Pod: "shop/cart-1", ReportedName: "shop/basket"})
 		r.Routes = &traffic.RouteCounters{Calls: []traffic.Call{
-			call("shop/api", "8080", "/<b>", "200"), call("shop/api", "9090", "/shop.API/Get", "gRPC 14"), call("shop/basket", "8080", "GET /items", "200"),
+			call("shop/api", "8080", "/<b>", "200"), failing, call("shop/basket", "8080", "GET /items", "200"),
 		}}
 		return r
 	}
@@ -81,15 +83,13 @@ func TestRetries(t *testing.T) {
 		row+" shop/api : 8080 canary spec.rules[0] 2.0/s 0 0")
 }
 
-// A few retries, as in a rollout, need no attention. An older registrar's retries are unknown.
+// A few retries, as in a rollout, need no attention. Retries are unknown until the second reading.
 func TestFewOrUnknownRetries(t *testing.T) {
 	t.Parallel()
 	if text := checkText(t, newTestServer(readCanary(1, 2), readCanary(2, 2)), "/"); strings.Contains(text, "retried") {
 		t.Errorf("a few retries need attention:\n%s", text)
 	}
-	old := readCanary(2, 0)
-	old.Routes.Retried = nil
-	checkText(t, newTestServer(readCanary(1, 0), old), "/service?name=shop/cart", "canary spec.rules[0] 2.0/s 0 unknown")
+	checkText(t, newTestServer(readCanary(1, 0)), "/service?name=shop/cart", "canary spec.rules[0] unknown unknown unknown")
 }
 
 // The page stops asking for a final rule once all requests match one.

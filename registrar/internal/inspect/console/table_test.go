@@ -51,7 +51,7 @@ func TestIdleRowsAreCounted(t *testing.T) {
 		"/refused": {"Total jobs/denied", "Show 58 earlier refusals"},
 		"/service?name=shop/api": {
 			"2.0/s from well", // idle edges do not crowd it out of the map
-			"Retried 80 /wrong", "80 /well 2.0/s 0 unknown Show 58 idle routes",
+			"Retried 80 /wrong", "80 /well 2.0/s 0 0 Show 58 idle routes",
 			"Total shop/wrong shop/api:80", "Show 58 idle callers",
 			"Total shop/api shop/wrong:80", "Show 58 idle ports",
 			"Total jobs/denied", "Show 58 earlier refusals",

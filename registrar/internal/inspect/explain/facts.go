@@ -35,11 +35,11 @@ type Facts struct {
 	Kube *Kube `json:"kubernetes,omitempty"`
 	// Pods are the service's pods, including pods that would belong to it if they joined the mesh.
 	Pods []Pod `json:"pods,omitempty"`
-	// Balancing is nil if the called port has no balancing annotations, or if the registrar is too old to apply them.
+	// Balancing is nil if the called port has no balancing annotations.
 	Balancing *Balancing `json:"balancing,omitempty"`
 	// Rejected are the resources for this call that Envoy rejects, with its reasons.
 	Rejected []string `json:"rejected,omitempty"`
-	// Path holds the test connections to the call's endpoints. It is nil if the registrar is too old to open them.
+	// Path holds the test connections to the call's endpoints.
 	Path *netpath.Report `json:"path,omitempty"`
 	// Evidence is zero if no call was counted within an hour.
 	Evidence Evidence `json:"evidence,omitzero"`
@@ -51,7 +51,7 @@ type Facts struct {
 	LogGap string `json:"-"`
 	// FailedAt counts the application's recent errors in the log, by the address of the endpoint.
 	FailedAt map[netip.Addr]int `json:"-"`
-	// PodFlows are the called pods' own calls. Registrars up to v0.5.0 omit them. A Follower sets NextCall.
+	// PodFlows are the called pods' own calls. A Follower sets NextCall.
 	PodFlows []PodFlow `json:"podFlows,omitempty"`
 	NextCall *NextCall `json:"nextCall,omitempty"`
 	// RouteFailures has the caller's failed requests by rule, and the failed requests that the node's endpoints have received from any caller.

@@ -18,7 +18,7 @@ import (
 // Failure is a call that failed.
 type Failure struct {
 	Time time.Time `json:"time"`
-	// Method and Path are empty for a raw TCP connection, and in the log of an older release. Path has no query.
+	// Method and Path are empty for a raw TCP connection. Path has no query.
 	Method string `json:"method,omitempty"`
 	Path   string `json:"path,omitempty"`
 	// Result is what the caller got, and why.

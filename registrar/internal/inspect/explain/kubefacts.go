@@ -21,12 +21,11 @@ type Kube struct {
 	Direct bool `json:"direct,omitempty"`
 	// Endpoints are the endpoints of the Service's port, or the addresses to which the client may connect directly.
 	Endpoints []KubeEndpoint `json:"endpoints,omitempty"`
-	// Pairs has the numbers of all the Service's ports, or of the Services that lead to a direct call's address. Registrars up
-	// to v0.5.0 omit them.
+	// Pairs has the numbers of all the Service's ports, or of the Services that lead to a direct call's address.
 	Pairs []portpair.Pair `json:"servicePorts,omitempty"`
 	// StandbyPath holds the test connections to the ingresses of a failover that is not in use.
 	StandbyPath []netpath.Attempt `json:"standbyPath,omitempty"`
-	// PortMode is the value of services.port on the caller's node. Registrars up to v0.3.0 omit it.
+	// PortMode is the value of services.port on the caller's node.
 	PortMode model.PortMode `json:"portMode,omitempty"`
 	// Domain is the cluster domain in the called name, if it has one.
 	Domain string `json:"domain,omitempty"`

@@ -7,7 +7,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/portpair"
 )
 
-// formatCalledPort returns both numbers of the called port. It reads the endpoints, which older registrars report too.
+// formatCalledPort returns both numbers of the called port.
 func (k *Kube) formatCalledPort(number uint16) string {
 	pairs := []portpair.Pair{{Port: number}}
 	for _, e := range k.Endpoints {

@@ -176,8 +176,8 @@ func TestNextCall(t *testing.T) {
 			c.shareService(t)
 			logError(c, 2)
 		}, "10 of 100 calls failed: GET / returned 500 from web-2", checkLog},
-		"no response":     {func(c *chain) { c.services = nil }, unexplained, checkLog},
-		"older registrar": {func(c *chain) { c.failing.PodFlows = nil }, unexplained, checkLog},
+		"no response":          {func(c *chain) { c.services = nil }, unexplained, checkLog},
+		"no calls of the pods": {func(c *chain) { c.failing.PodFlows = nil }, unexplained, checkLog},
 	}
 	for _, name := range slices.Sorted(maps.Keys(cases)) {
 		tt, c := cases[name], newChain(t)

@@ -83,7 +83,7 @@ func (t callTarget) reviewPath(report *netpath.Report, node string) finding {
 	case len(t.listSelected(MutualTLS)) == 0:
 		return s
 	case report == nil:
-		return s.doubt("the registrar on "+node+" did not test the network path", "upgrade it")
+		return s.doubt("the registrar on "+node+" did not test the network path", "try again")
 	case len(report.Attempts) == 0 && report.Total > 0:
 		return s.doubt("the target's pods were replaced during the network test", "try again")
 	}

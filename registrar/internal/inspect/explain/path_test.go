@@ -48,11 +48,11 @@ func TestPathToMeshName(t *testing.T) {
 			failPath(model.DialRefused, &netpath.Diagnosis{Ingress: policies}),
 			fails + "was refused: the ingress rules of NetworkPolicy default/a and default/b lack port 15008, and ", "default/c allow port 15008 only for some peers: allow TCP port 15008 from all nodes, there and in firewalls\n",
 		},
-		"no API":        {failPath(model.DialTimedOut, &netpath.Diagnosis{Error: "forbidden"}), fails, "in NetworkPolicies, firewalls and security groups (forbidden)"},
-		"deleted pod":   {failPath(model.DialTimedOut, &netpath.Diagnosis{Gone: true}), "unknown", "payments-2 on node2 timed out: the pod is terminating"},
-		"interrupted":   {failPath(model.DialUnknown, nil), "unknown", "the network path to default/payments-2 on node2 could not be tested"},
-		"pods replaced": {func(f *explain.Facts) { f.Path.Total = 2 }, "unknown", "try again"},
-		"old registrar": {func(f *explain.Facts) { f.Path = nil }, "unknown", "the registrar on node1 did not test the network path"},
+		"no API":           {failPath(model.DialTimedOut, &netpath.Diagnosis{Error: "forbidden"}), fails, "in NetworkPolicies, firewalls and security groups (forbidden)"},
+		"deleted pod":      {failPath(model.DialTimedOut, &netpath.Diagnosis{Gone: true}), "unknown", "payments-2 on node2 timed out: the pod is terminating"},
+		"interrupted":      {failPath(model.DialUnknown, nil), "unknown", "the network path to default/payments-2 on node2 could not be tested"},
+		"pods replaced":    {func(f *explain.Facts) { f.Path.Total = 2 }, "unknown", "try again"},
+		"incomplete facts": {func(f *explain.Facts) { f.Path = nil }, "unknown", "the registrar on node1 did not test the network path"},
 		"ingress": {
 			func(f *explain.Facts) { importService(f); failPath(model.DialTimedOut, nil)(f) },
 			"fails [] node1 cannot connect to 1 of 1 ingresses: the connection to the ingress of west timed out", "allow TCP to 10.1.0.1:15443",
@@ -69,7 +69,7 @@ func TestPathToService(t *testing.T) {
 			failPath(model.DialTimedOut, &netpath.Diagnosis{Egress: model.PolicyEffect{Lacking: []string{"shop/out"}}}),
 			"fails [] shop/client cannot connect to 1 of 3 pods on port 15009", "the egress rules of NetworkPolicy shop/out lack port 15009: allow TCP port 15009 from shop/client\n",
 		},
-		"old registrar": {func(f *explain.Facts) { f.Path = nil }, "unknown [mtls]", "did not test the network path"},
+		"incomplete facts": {func(f *explain.Facts) { f.Path = nil }, "unknown [mtls]", "did not test the network path"},
 	})
 }
 

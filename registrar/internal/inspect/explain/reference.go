@@ -175,7 +175,7 @@ func consistsOf(text, punctuation string) bool {
 	})
 }
 
-// String returns [KIND/]HOST[:PORT]. It omits the scheme, which older registrars reject.
+// String returns [KIND/]HOST[:PORT], without the scheme.
 func (r Reference) String() string {
 	text, number := r.Host, r.PortName
 	if r.Port != 0 {

@@ -28,7 +28,7 @@ func addRoutes(t *testing.T, f *explain.Facts) {
 			Route: route, Rule: &model.RouteRule{Name: "testers", Backends: []model.RouteBackend{newBackend("canary", 1)}, Timeout: time.Second},
 			Match: model.RouteMatch{Path: prefix, Method: "POST", Headers: []model.TextMatch{{Name: "x-canary", Type: model.MatchExact, Value: "\u009b1"}}},
 		},
-		{Route: route, Match: model.RouteMatch{Path: prefix}, Rule: &model.RouteRule{Name: "1", Backends: []model.RouteBackend{newBackend("stable", 9), newBackend("canary", 1)}}},
+		{Route: route, Index: 1, Match: model.RouteMatch{Path: prefix}, Rule: &model.RouteRule{Name: "1", Backends: []model.RouteBackend{newBackend("stable", 9), newBackend("canary", 1)}}},
 	}}}
 	for _, name := range []string{"stable", "canary"} {
 		b := newServiceFacts(t, name+".shop.svc:80")

@@ -53,7 +53,7 @@ func TestObservedFailuresLead(t *testing.T) {
 	}
 	addFinalRule := func(f *explain.Facts) {
 		final := f.Routing.Scope.Rules[1]
-		final.Match.Path.Value, final.Index = "/", new(2)
+		final.Match.Path.Value, final.Index = "/", 2
 		final.Rule = &model.RouteRule{Name: "rest", Backends: []model.RouteBackend{newBackend("stable", 1)}}
 		f.Routing.Scope.Rules = append(f.Routing.Scope.Rules, final)
 	}

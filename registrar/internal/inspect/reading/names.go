@@ -28,7 +28,7 @@ func (m *Mesh) IndexNames() *Names {
 	for _, node := range m.Nodes {
 		isComplete = isComplete && !node.Time.IsZero()
 		for _, w := range node.Workloads {
-			if w.ReportedName == "" || len(w.Names) == 0 {
+			if len(w.Names) == 0 {
 				isComplete = false
 				continue
 			}

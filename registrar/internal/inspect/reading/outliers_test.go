@@ -91,9 +91,9 @@ func TestOutliersIgnoreNoise(t *testing.T) {
 func TestUnknownPodRates(t *testing.T) {
 	t.Parallel()
 	for name, edit := range map[string]func(*Reading){
-		"older registrar": func(r *Reading) { r.ByPodSince, r.ByPod = time.Time{}, nil },
-		"paused":          func(r *Reading) { r.ByPodSince = r.Time },
-		"silent Envoy":    func(r *Reading) { r.Counters = traffic.Counters{} },
+		"not started":  func(r *Reading) { r.ByPodSince, r.ByPod = time.Time{}, nil },
+		"paused":       func(r *Reading) { r.ByPodSince = r.Time },
+		"silent Envoy": func(r *Reading) { r.Counters = traffic.Counters{} },
 		"no name": func(r *Reading) {
 			r.Services[0].Pods[0].Name, r.Workloads[0].Pod, r.ByPod[0].Service = "shop/", "shop/", "shop/"
 		},

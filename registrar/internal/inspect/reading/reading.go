@@ -29,16 +29,16 @@ type Reading struct {
 	Bypasses []status.Bypass `json:"bypasses,omitempty"`
 	// Unreachable lists the pod IPs to which the connections of the node's pods are refused.
 	Unreachable []status.Unreachable `json:"unreachable,omitempty"`
-	// Usage says what each of the node's pods asks of Envoy. An older registrar omits it.
+	// Usage says what each of the node's pods asks of Envoy.
 	Usage []model.PodUsage `json:"usage,omitempty"`
 	// Unmarked lists the Service ports without a protocol that the node's pods have called.
 	Unmarked []status.UnmarkedPort `json:"unmarked,omitempty"`
-	// Workloads lists the node's pods, including pods that serve no port. An older registrar omits it.
+	// Workloads lists the node's pods, including pods that serve no port.
 	Workloads []Workload `json:"workloads,omitempty"`
 	// Services lists all services of the mesh. It is nil if they were not requested.
 	Services []Service `json:"services,omitzero"`
-	// ByPodSince is the time since which Envoy has counted Counters.ByPod without a pause. It is omitted if the registrar or
-	// Envoy is too old to count by pod.
+	// ByPodSince is the time since which Envoy has counted Counters.ByPod without a pause. It is zero if counting
+	// could not be started.
 	ByPodSince time.Time `json:"byPodSince,omitzero"`
 	traffic.Counters
 }
@@ -51,7 +51,7 @@ type Workload struct {
 	// Names are the names under which metrics report the pod, as namespace/name. The pod's service is first, and its
 	// ServiceAccount is last.
 	Names []string `json:"names"`
-	// ReportedName is the name in Names under which the pod counts the calls to Kubernetes Services. An older registrar omits it.
+	// ReportedName is the name in Names under which the pod counts the calls to Kubernetes Services.
 	ReportedName string `json:"reportedName,omitempty"`
 	// Unnamed is set if the pod can call only Kubernetes Services and pod addresses.
 	Unnamed bool `json:"unnamed,omitempty"`

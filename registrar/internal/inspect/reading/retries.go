@@ -1,10 +1,6 @@
 package reading
 
-import (
-	"slices"
-
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
-)
+import "github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 
 // Retries hide failures if they save this share of the requests, and at least this many a second. The mesh also retries a few
 // requests whenever a pod stops, which needs no attention. minRetried keeps these out while the rates cover only seconds.
@@ -26,7 +22,7 @@ type Retries struct {
 	requests, retried, recovered float64
 	// count is the number of retried requests behind the rates.
 	count uint64
-	// incomplete is set if a node counts the requests, but not their retries.
+	// incomplete is set if the requests have no rate yet.
 	incomplete bool
 }
 
@@ -36,7 +32,6 @@ func (m *Mesh) ListRoutes() (out []RouteStats) {
 	for _, s := range m.retried.Flows() {
 		retried[s.Flow] = s
 	}
-	lacksRetries := func(node string) bool { return m.Routes.IsNodeMeasured(node) && !m.retried.IsNodeMeasured(node) }
 	for _, s := range m.Routes.Flows() {
 		if s.Route == traffic.NoRule && s.Measured && s.Rate() == 0 {
 			continue // its row asks for a final rule, which the routes may have by now
@@ -45,7 +40,7 @@ func (m *Mesh) ListRoutes() (out []RouteStats) {
 		if r := retried[s.Flow]; !s.Inbound && s.Route != traffic.NoRule {
 			route.Retries = Retries{
 				requests: max(s.Rate(), r.Rate()), retried: r.Rate(), recovered: r.Rate() * (1 - r.Failed()), count: r.Recent,
-				incomplete: !s.Measured || slices.ContainsFunc(s.Nodes, lacksRetries),
+				incomplete: !s.Measured,
 			}
 		}
 		out = append(out, route)

@@ -23,7 +23,7 @@ type Document struct {
 	// Outside are the pods outside the mesh that have a problem.
 	Outside  []OutsidePod `json:"outside"`
 	Services []Service    `json:"services"`
-	// ServicesPort is the value of services.port that is in force. Registrars up to v0.3.0 omit it.
+	// ServicesPort is the value of services.port that is in force.
 	ServicesPort model.PortMode `json:"servicesPort,omitempty"`
 	// SettingsProblem is why a changed setting is not in force, and the fix. The registrar's pod is then not Ready, although
 	// the node works with the previous value.

@@ -46,7 +46,7 @@ type RouteRule struct {
 type RouteBackend struct {
 	// Name is the result of NameBackend.
 	Name string `json:"name"`
-	// Service, Port and Subset are the parts of Name. Registrars up to v0.5.0 omit them.
+	// Service, Port and Subset are the parts of Name.
 	Service string `json:"service,omitempty"`
 	Port    uint16 `json:"port,omitempty"`
 	Subset  string `json:"subset,omitempty"`

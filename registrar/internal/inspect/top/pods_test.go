@@ -39,8 +39,8 @@ shop       web-1   node1     -        -        -        -       ?         0     
 	}
 }
 
-// readReplicas returns the nth readings of a Service with a healthy, a slow and a failing pod, a pod on a node with an older
-// registrar, and an endpoint outside the mesh. Only one of its two clients sends requests. Port 1 is only scanned.
+// readReplicas returns the nth readings of a Service with a healthy, a slow and a failing pod, a pod on a node that cannot
+// count by pod, and an endpoint outside the mesh. Only one of its two clients sends requests. Port 1 is only scanned.
 func readReplicas(n uint64) []reading.Reading {
 	r := reading.Reading{Node: "node1", Time: time.Unix(int64(10*n), 0), ByPodSince: time.Unix(1, 0), Counters: traffic.Counters{Calls: []traffic.Call{}}}
 	s := reading.Service{Key: "shop/api", Ports: []reading.Port{{Number: 80, Protocol: "http", Pods: 5, Ready: 5}, {Number: 81, Protocol: "tcp", Pods: 5, Ready: 5}}}
@@ -64,7 +64,10 @@ func readReplicas(n uint64) []reading.Reading {
 		{Flow: traffic.Flow{Service: "shop/api-1", Port: "1"}, Results: map[string]uint64{"503": n}, Failures: failures{outcome.ApplicationNotReached: n}},
 		{Flow: traffic.Flow{Caller: "shop/web-2"}, Results: map[string]uint64{"": 180 * n}},
 	}
-	return []reading.Reading{r, {Node: "node2", Time: r.Time, Workloads: []reading.Workload{{Pod: "shop/api-4"}}, Counters: traffic.Counters{Calls: []traffic.Call{}}}}
+	return []reading.Reading{r, {
+		Node: "node2", Time: r.Time, Problems: []string{"cannot count requests by pod"},
+		Workloads: []reading.Workload{{Pod: "shop/api-4"}}, Counters: traffic.Counters{Calls: []traffic.Call{}},
+	}}
 }
 
 // Each pod has its own numbers, and every table of the service names its outliers.
@@ -102,8 +105,7 @@ pod shop/api-3 is failing on port 8080:
 pod shop/api-2 is slow on port 8080:
   its p95 is 995 ms, but 10 ms on the other pods of shop/api`, buildReport(t, m, Query{By: by}).FormatWarnings())
 	}
-	compareLines(t, "calls from node2 are unknown: the registrar or Envoy is too old to count requests by pod: upgrade both",
-		buildReport(t, m, Query{By: ByPod}).formatGaps())
+	compareLines(t, "calls from node2 are unknown: cannot count requests by pod", buildReport(t, m, Query{By: ByPod}).formatGaps())
 	if got := buildReport(t, m, Query{Namespace: "shop", Service: "api", Port: "81"}).Outliers; len(got) > 0 {
 		t.Errorf("another port has the outliers %v", got)
 	}

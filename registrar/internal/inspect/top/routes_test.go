@@ -52,7 +52,7 @@ payments  9090  /shop.Payments/Refund      2.0     50.0         -           -   
   failed: the application returned an error (gRPC Internal)
 payments  8080  /admin                     2.0        0         -           -        2.0      5.0      9.5
   refused: not allowed by the access rule
-payments  8080  canary spec.rules[0]       5.0        0         ?           ?          0      5.0      9.5`,
+payments  8080  canary spec.rules[0]       5.0        0         0           -          0      5.0      9.5`,
 		buildReport(t, m, Query{Namespace: "shop", Service: "payments", Routes: true}).FormatTable())
 	compareLines(t, `
 SERVICE   PORT  CALLER       ROUTE                  CALLS/s  FAILED%  RETRIED%  RECOVERED%  REFUSED/s  P50(ms)  P95(ms)
@@ -64,14 +64,13 @@ payments  9090  shop/web     /shop.Payments/Refund      1.0        0         -  
 		buildReport(t, m, Query{Namespace: "shop", Service: "orders", Routes: true}).FormatWarnings())
 }
 
-// An older registrar and a full Envoy make the table of routes incomplete, but not the table of ports.
+// A full Envoy makes the table of routes incomplete, but not the table of ports.
 func TestRouteGaps(t *testing.T) {
 	t.Parallel()
 	last := readRoutes(2)
-	last[0].Routes, last[1].Routes.Full = nil, true
+	last[1].Routes.Full = true
 	m := newMonitor(readRoutes(1), last)
 	compareLines(t, `
-calls from node1 are unknown: the registrar is too old to count requests by route: upgrade it
 calls from node2 are unknown: a namespace has reached its limit on route metrics, so Envoy omits its new routes, callers
   and results`,
 		buildReport(t, m, Query{Routes: true}).FormatWarnings())

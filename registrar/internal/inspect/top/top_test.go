@@ -55,7 +55,7 @@ func readShop(n uint64) []reading.Reading {
 				{Flow: flow("shop/orders", "shop/payments", "5432", "tcp"), Failures: failures{}, Open: 4},
 				{Flow: stock, Results: map[string]uint64{"200": 10 * n}, Failures: failures{}, Durations: latencies(10 * n)},
 			},
-			// An older registrar reports only the dialed name.
+			// A refusal may have only the dialed name.
 			Refusals: []traffic.Refusal{{Caller: "shop/orders", Dialed: "Payments.aether.internal", Reason: outcome.ReasonNotAllowed, Count: 20 * n}},
 		},
 	}}

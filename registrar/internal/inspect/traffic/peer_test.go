@@ -9,7 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// The calls to a peer are a separate flow, so that Envoy can evict either series. An earlier release keeps the last flow.
+// The calls to a peer are a separate flow, so that Envoy can evict either series.
 func TestParsePeer(t *testing.T) {
 	t.Parallel()
 	const series = `portolan_requests_total{reporter="source",source_namespace="shop",source_service="a",destination_namespace="shop",destination_service="b",port="80",code="200"`

@@ -22,7 +22,7 @@ type RouteCounters struct {
 	Calls []Call `json:"calls"`
 	// Refusals are the refused requests among Calls that did not fail.
 	Refusals []Refusal `json:"refusals,omitempty"`
-	// Retried are the requests among Calls that took more than one attempt. It is nil if the registrar is too old to count them.
+	// Retried are the requests among Calls that took more than one attempt.
 	Retried []Call `json:"retried,omitzero"`
 	// Full is set if a namespace has no room for further routes, callers or results.
 	Full bool `json:"full,omitempty"`

@@ -135,7 +135,7 @@ func mergeRules(own string, attached []*attachment) map[uint16]model.PortRoutes 
 			last[key] = a.route
 			for i := range a.rules {
 				for _, match := range a.rules[i].Matches {
-					merged[key] = append(merged[key], model.RoutedRule{Route: a.route.Key, Match: match, Rule: &a.rules[i], Index: &i})
+					merged[key] = append(merged[key], model.RoutedRule{Route: a.route.Key, Match: match, Rule: &a.rules[i], Index: i})
 				}
 			}
 		}

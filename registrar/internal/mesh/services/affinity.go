@@ -31,8 +31,8 @@ const (
 	Dials15009 Obstacle = "dials-15009"
 	// OutsideEndpoint means that an endpoint does not use the mesh for Services.
 	OutsideEndpoint Obstacle = "outside-endpoint"
-	// OlderEndpoint means that an endpoint's record lacks model.AffinityKey.
-	OlderEndpoint Obstacle = "older-endpoint"
+	// NoAffinityKey means that an endpoint's record lacks model.AffinityKey.
+	NoAffinityKey Obstacle = "no-affinity-key"
 	// TooManyWorkloads means that Replicas exceeds model.MaxAffinityWorkloads.
 	TooManyWorkloads Obstacle = "too-many-workloads"
 )
@@ -71,7 +71,7 @@ func (e *Engine) findAffinity(s *model.KubeService) *Affinity {
 			switch {
 			case !ep.Ready && !ep.Serving:
 			case r != nil && !r.acceptsAffinity:
-				blocking[OlderEndpoint] = append(blocking[OlderEndpoint], name)
+				blocking[NoAffinityKey] = append(blocking[NoAffinityKey], name)
 			case a.findState(r, candidate{SliceEndpoint: &ep}) == Plaintext:
 				blocking[OutsideEndpoint] = append(blocking[OutsideEndpoint], name)
 			}
@@ -85,8 +85,8 @@ func (e *Engine) findAffinity(s *model.KubeService) *Affinity {
 		out.Obstacle = Dials15009
 	case len(blocking[OutsideEndpoint]) > 0:
 		out.Obstacle, out.Endpoint = OutsideEndpoint, slices.Min(blocking[OutsideEndpoint])
-	case len(blocking[OlderEndpoint]) > 0:
-		out.Obstacle, out.Endpoint = OlderEndpoint, slices.Min(blocking[OlderEndpoint])
+	case len(blocking[NoAffinityKey]) > 0:
+		out.Obstacle, out.Endpoint = NoAffinityKey, slices.Min(blocking[NoAffinityKey])
 	case len(replicas) > model.MaxAffinityWorkloads:
 		out.Obstacle = TooManyWorkloads
 	}

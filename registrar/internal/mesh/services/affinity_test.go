@@ -48,7 +48,7 @@ func TestAffinity(t *testing.T) {
 	setSlices(e, newSlice("pay-1", first, second))
 	want("a ready outsider", OutsideEndpoint, "shop/b-0")
 	e.SetRecord(newRecord("b-0", "10.1.0.2", "true"))
-	want("an older node", OlderEndpoint, "shop/b-0")
+	want("a record without the key", NoAffinityKey, "shop/b-0")
 	setUpgraded("b-0", "10.1.0.2")
 	want("its upgrade", "", "")
 	e.DeleteRecord("b-0")

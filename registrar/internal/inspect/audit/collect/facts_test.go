@@ -239,7 +239,7 @@ func TestReportNamesLimits(t *testing.T) {
 	}
 }
 
-// A port has the numbers of all Services that lead to it, even if an older registrar reports some of the pods.
+// A port has the numbers of all Services that lead to it, even if they select only some of the pods.
 func TestReportHasServicePorts(t *testing.T) {
 	t.Parallel()
 	one, two := newPod(t, "one", "8080=mesh", ""), newPod(t, "two", "8080=mesh", "")

@@ -13,7 +13,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/audit"
 )
 
-// The report has each entry of a port's rate limits once, and adds up the nodes' excess, which an older node lacks. A caller whose
+// The report has each entry of a port's rate limits once, and adds up the nodes' excess. A caller whose
 // requests were all limited is still allowed, and the proposal is the same as without limits.
 func TestRateLimits(t *testing.T) {
 	t.Parallel()
