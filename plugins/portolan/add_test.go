@@ -67,6 +67,7 @@ func TestAddDel(t *testing.T) {
 	if err := n.del(rt); err != nil {
 		t.Fatal(err)
 	}
+	n.releasePin("c1")
 	n.wantNothing(pod)
 	if got := cnitest.RequestsOf[*cniv1.DelRequest](n.registrar); len(got) != 1 || got[0].GetNetwork() != "net" || got[0].GetAttachment().GetContainerId() != "c1" {
 		t.Errorf("DEL sent %v", got)

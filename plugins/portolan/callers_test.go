@@ -102,6 +102,7 @@ func TestDelResetsCallers(t *testing.T) {
 				n.takeTime()
 				n.registrar = cnitest.StartAt(t, n.socket, meshEveryPod())
 			} else {
+				n.releasePin("c1")
 				n.wantFiles(n.netnsDir)
 				n.registrar.Set(meshEveryPod())
 			}
@@ -208,6 +209,7 @@ func TestDelWaitsForRegistrar(t *testing.T) {
 		t.Errorf("the new registrar received %d DELs, want 1", got)
 	}
 	n.wantFiles(n.spoolDir)
+	n.releasePin("c1")
 	n.wantNothing()
 	select {
 	case err := <-c.got:

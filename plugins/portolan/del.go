@@ -216,9 +216,9 @@ func (d *detaching) cleanUp(response *cniv1.DelResponse, delivered, deletable bo
 			errs = append(errs, d.plugin.capture.Remove(d.netns))
 		}
 	}
-	// The registrar removes the pin, even if it learns of the DEL from a note. An older registrar does not, and a
-	// registrar that never learns of the DEL detects the orphan by the missing pin.
-	if !delivered || !deletable || response != nil && !response.GetPinKept() {
+	// The registrar removes the pin, even if it learns of the DEL from a note. A registrar that never learns of the DEL
+	// detects the orphan by the missing pin.
+	if !delivered || !deletable {
 		errs = append(errs, pin.Unpin(d.conf.NetnsDir, d.base))
 	}
 	errs = append(errs, removeNote(d.conf.SpoolDir, key, spool.Unmeshed))

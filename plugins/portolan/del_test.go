@@ -90,6 +90,7 @@ func TestDelStale(t *testing.T) {
 	if err := n.del(oldPod); err != nil {
 		t.Fatal(err)
 	}
+	n.releasePin("c1")
 	n.wantFiles(n.netnsDir, "c2-eth0", "c2-eth0.attached.json")
 	n.wantPinned("c2", newer)
 	if got := newer.Exec(t, "nft", "-s", "list", "ruleset"); got != before {
@@ -284,17 +285,18 @@ func TestDelCaptureRemoved(t *testing.T) {
 			if pod.HasTable(t, "inet portolan") != removed {
 				t.Errorf("the table is there: %v", !removed)
 			}
+			n.releasePin("c1")
 			n.wantNothing()
 		})
 	}
 }
 
-// DEL leaves the pin if the registrar removes it and the runtime still has the namespace.
+// DEL leaves the pin to the registrar if the runtime still has the namespace.
 func TestDelKeepsPin(t *testing.T) {
 	t.Parallel()
 	b := meshEveryPod()
 	b.Del = func(context.Context, *cniv1.DelRequest) (*cniv1.DelResponse, error) {
-		return &cniv1.DelResponse{CaptureRemoved: true, PinKept: true}, nil
+		return &cniv1.DelResponse{CaptureRemoved: true}, nil
 	}
 	n := newNode(t, b)
 	_, rt := n.mustAdd("c1", joins)
@@ -319,7 +321,7 @@ func TestDelRemovesUnmeshedNote(t *testing.T) {
 	n.wantFiles(n.spoolDir, "c1-eth0.deleted.json")
 }
 
-// After DEL and after the runtime removed its path, nothing keeps the namespace: its
+// After DEL, and after the runtime and the registrar removed their paths, nothing keeps the namespace: its
 // interface is removed, and so is the other end.
 func TestDelReleasesNetns(t *testing.T) {
 	t.Parallel()
@@ -339,6 +341,7 @@ func TestDelReleasesNetns(t *testing.T) {
 	if links() == "" {
 		t.Fatal("no interface before")
 	}
+	n.releasePin("c1")
 	pod.Unmount(t)
 	for deadline := time.Now().Add(time.Minute); links() != ""; time.Sleep(20 * time.Millisecond) { // the kernel removes it asynchronously
 		if time.Now().After(deadline) {
@@ -369,6 +372,7 @@ func TestKilledInAdd(t *testing.T) {
 			if err := n.del(rt); err != nil {
 				t.Fatal(err)
 			}
+			n.releasePin("c1")
 			n.wantNothing(pod)
 			if got := n.primaryLog(); got != "ADD c1\nDEL c1\n" {
 				t.Errorf("the plugin before us ran:\n%s", got)
@@ -410,6 +414,7 @@ func TestCanceledInAdd(t *testing.T) {
 	if err := n.del(rt); err != nil {
 		t.Fatal(err)
 	}
+	n.releasePin("c1")
 	n.wantNothing(pod)
 }
 
@@ -445,6 +450,9 @@ func TestParallelPods(t *testing.T) {
 				t.Errorf("%d files beside the pins, want 100", got)
 			}
 		}
+	}
+	for i := range pods {
+		n.releasePin(fmt.Sprint("c", i))
 	}
 	n.wantNothing(pods...)
 	if text, err := os.ReadFile("/proc/self/mountinfo"); err != nil || strings.Count(string(text), " "+n.netnsDir+" ") != 1 {

@@ -155,6 +155,7 @@ func TestGCThroughLibcni(t *testing.T) {
 	if err := n.cniConfig().GCNetworkList(t.Context(), n.confList(), args); err != nil {
 		t.Fatal(err)
 	}
+	n.releasePin("c2")
 	n.wantFiles(n.netnsDir, "c1-eth0", "c1-eth0.attached.json")
 	if got := cnitest.RequestsOf[*cniv1.GCRequest](n.registrar); len(got) != 1 || len(got[0].GetValid()) != 1 {
 		t.Errorf("the registrar received %v", got)

@@ -189,6 +189,7 @@ func TestUserNamespace(t *testing.T) {
 	if err := errors.Join(n.check(rt), n.del(rt)); err != nil {
 		t.Error(err)
 	}
+	n.releasePin("c1")
 	n.wantNothing(nettest.At(rt.NetNS))
 }
 

@@ -244,6 +244,14 @@ func (n *node) wantNothing(pods ...*nettest.Namespace) {
 	}
 }
 
+// releasePin removes a pod's pin, as the registrar does some time after a DEL.
+func (n *node) releasePin(id string) {
+	n.t.Helper()
+	if err := pin.Unpin(n.netnsDir, id+"-eth0"); err != nil {
+		n.t.Fatal(err)
+	}
+}
+
 // primaryLog returns the commands that the plugin before us got.
 func (n *node) primaryLog() string {
 	n.t.Helper()

@@ -68,7 +68,7 @@ func TestCodes(t *testing.T) {
 		{"not proven in time", status.Error(codes.DeadlineExceeded, "secret x is not acknowledged"), 11, "secret x is not acknowledged", "", false},
 		{"another uid", status.Error(codes.PermissionDenied, "uid 1000"), 5, "refuses this caller: run the plugin as root", "PermissionDenied: uid 1000", false},
 		{"broken", status.Error(codes.Internal, "disk full"), 11, " failed: check the log of `registrar run` (DaemonSet portolan-registrar)", "Internal: disk full", false},
-		{"older registrar", status.Error(codes.Unimplemented, "unknown method Add for service portolan.cni.v1.RegistrarService"), 11, "does not support this plugin's API: update", "unknown method Add", false},
+		{"unknown method", status.Error(codes.Unimplemented, "unknown method Add for service portolan.cni.v1.RegistrarService"), 11, "does not support this plugin's API: update", "unknown method Add", false},
 		{"bare method", status.Error(codes.Unimplemented, "method Add not implemented"), 11, "does not support this plugin's API: update", "not implemented", false},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

@@ -90,6 +90,7 @@ func (s *Server) Del(ctx context.Context, req *cniv1.DelRequest) (*cniv1.DelResp
 	if err != nil {
 		return nil, toStatus(err)
 	}
+	// Only the plugin of v0.6.0 reads PinKept. Without it, that plugin removes the pin itself.
 	return &cniv1.DelResponse{CaptureRemoved: uncaptured, PinKept: true}, nil
 }
 
