@@ -73,6 +73,7 @@ func TestLatePodsAreReset(t *testing.T) {
 		"the policies were not listed":   {func(n *servicesNode) { n.add(pending) }, true},
 		"the pod was not listed":         {func(n *servicesNode) { n.listNamespace(); _ = n.tryAdd() }, true},
 		"no ADD after a reboot":          {(*servicesNode).reboot, true},
+		"a drained node was rebooted":    {(*servicesNode).restartWithList, true},
 		"it started in the mesh":         {func(n *servicesNode) { n.add(asking) }, false},
 		"labeled later":                  {func(n *servicesNode) { n.add(unlabeled) }, false},
 		"labeled while no registrar ran": {func(n *servicesNode) { n.leaveUnmeshed(false) }, false},
@@ -81,7 +82,6 @@ func TestLatePodsAreReset(t *testing.T) {
 		"labeled again after a reboot":   {func(n *servicesNode) { n.reboot(); n.observe(unlabeled) }, false},
 		"a policy kept it out":           {func(n *servicesNode) { n.reboot(); n.observe(blocked); n.sweep() }, false},
 		"the mesh was installed":         {func(*servicesNode) {}, false},
-		"the mesh was installed again":   {(*servicesNode).restartWithList, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runOnNode(t, func(n *servicesNode) {

@@ -29,8 +29,7 @@ func (m *Manager) Restore(ctx context.Context) error {
 	if !wiped && (m.store.records.MayBeIncomplete() || string(mark) == lostMark) {
 		m.strays.setStateLost(true)
 	}
-	// The marker is also missing after an uninstallation, at which an older release leaves the list, but no records.
-	if wiped && len(m.Pods()) > 0 {
+	if wiped { // also after an uninstallation, but that removes the list
 		m.late.recordBoot()
 	}
 	m.replayDeleted(ctx)
