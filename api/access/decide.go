@@ -2,8 +2,7 @@ package access
 
 import "slices"
 
-// Call is a connection to a port of a pod, or one HTTP request on it. Use field names in literals, because later versions
-// may add details.
+// Call is a connection to a port of a pod, or one HTTP request on it.
 type Call struct {
 	// Port is the pod's own port, which may differ from a Service's port.
 	Port   uint16

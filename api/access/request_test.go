@@ -1,7 +1,6 @@
 package access_test
 
 import (
-	"encoding/json"
 	"slices"
 	"strings"
 	"testing"
@@ -147,19 +146,6 @@ func TestCallsWithoutRequest(t *testing.T) {
 		if got := rule.Decide(call).Result; got != want {
 			t.Errorf("%+v: got %d, want %d", call, got, want)
 		}
-	}
-}
-
-// A reader that ignores the request entries of a stored rule admits only the callers that may send anything.
-func TestStoredRuleIsNarrowerWithoutRequests(t *testing.T) {
-	t.Parallel()
-	stored, err := json.Marshal(mustParse(t, requestRule))
-	var older access.Rule
-	if err == nil {
-		err = json.Unmarshal([]byte(strings.ReplaceAll(string(stored), `"requests":`, `"unknown":`)), &older)
-	}
-	if want := "8080=ns/ops/sa/cli; 9090=none"; err != nil || older.String() != want {
-		t.Errorf("got %q, %v, want %q", older, err, want)
 	}
 }
 

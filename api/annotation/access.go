@@ -250,7 +250,7 @@ func (r *accessReader) isKnownKey(key string) bool {
 }
 
 // rejectUnknownKeys returns the unknown access keys. They are errors if the object also has a known one, because each
-// may be a rule that its author believes to be in force. Earlier releases accepted them alone and with strict "false".
+// may be a rule that its author believes to be in force. strict "false" does not count, because it restricts nothing.
 func (r *accessReader) rejectUnknownKeys() (unknown []string) {
 	hasKnown := false
 	for key, value := range r.annotations {

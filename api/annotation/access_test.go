@@ -40,7 +40,7 @@ func TestResolveAccess(t *testing.T) {
 		},
 		{name: "an invalid key of another service", namespace: keys{KeyAllowPrefix + "orders": "bad"}, origin: "the default"},
 		{name: "plaintext for an undeclared port", pod: keys{KeyAllow: "9100=10.0.0.0/8"}, rule: "9100=10.0.0.0/8", origin: "the default"},
-		{name: "unknown keys as earlier releases accepted them", pod: keys{KeyStrict: "false", "inbound.aether.io/alow": "x"}, origin: "the default"},
+		{name: "unknown keys without a restriction", pod: keys{KeyStrict: "false", "inbound.aether.io/alow": "x"}, origin: "the default"},
 		{
 			name: "a dry run replaces only its own key", pod: keys{KeyAllow: "8080=" + a + " " + b + "; 9090=none", KeyDryRun: "8080=" + a}, namespace: keys{KeyStrict: "true"},
 			rule: "8080=" + a + " " + b + "; 9090=none; *=mesh", dryRun: "8080=" + a + "; *=mesh", origin: KeyAllow + " on the pod",

@@ -179,7 +179,7 @@ func TestEmptyValueFixDoesNotWiden(t *testing.T) {
 	}
 }
 
-// Subset values are free text: an empty value is a value, as in earlier releases, and case is kept.
+// Subset values are free text: an empty value is a value, and case is kept.
 func TestSubsetValuesAreVerbatim(t *testing.T) {
 	t.Parallel()
 	got, err := Parse(map[string]string{KeyMetadataPrefix + "track": "", KeyMetadataPrefix + "version": "V2,"})

@@ -92,7 +92,7 @@ func TestApplyTwice(t *testing.T) {
 	}
 }
 
-// Start redirects DNS immediately, even over an older table. Apply does not, and neither does Start for a pod whose
+// Start redirects DNS immediately, even over an existing table. Apply does not, and neither does Start for a pod whose
 // DNS is not captured.
 func TestStart(t *testing.T) {
 	t.Parallel()
@@ -122,8 +122,8 @@ func TestStart(t *testing.T) {
 	}
 }
 
-// A running pod with an older version's table gets the current table, and its DNS stays redirected throughout.
-func TestApplyOverOlderTable(t *testing.T) {
+// A running pod whose table has other sets gets a new table, and its DNS stays redirected throughout.
+func TestApplyOverOtherSets(t *testing.T) {
 	t.Parallel()
 	n := nettest.New(t)
 	mustApply(t, n, dualStackConfig())
@@ -407,7 +407,7 @@ func TestPortsAreReused(t *testing.T) {
 	}
 }
 
-// A pod from an earlier release gets the shorter conntrack timeout too, and a pod's own value stays.
+// Apply shortens the kernel's default conntrack timeout, and a pod's own value stays.
 func TestTimeoutOfUnansweredAttempts(t *testing.T) {
 	t.Parallel()
 	const path = "/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_syn_sent"
@@ -415,9 +415,7 @@ func TestTimeoutOfUnansweredAttempts(t *testing.T) {
 	mustApply(t, n, dualStackConfig())
 	for before, want := range map[string]string{"120": "4", "30": "30"} {
 		n.Do(t, func() error { return os.WriteFile(path, []byte(before), 0) })
-		if err := capture.EnsureOptionalTables(n.Path, ""); err != nil {
-			t.Fatal(err)
-		}
+		mustApply(t, n, dualStackConfig())
 		if got := strings.TrimSpace(n.Exec(t, "cat", path)); got != want {
 			t.Errorf("the timeout has changed from %s to %s, want %s", before, got, want)
 		}

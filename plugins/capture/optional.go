@@ -12,12 +12,9 @@ import (
 
 // EnsureOptionalTables programs ResponseTable and, if the program is pinned, AbortTable in the namespace at path. It skips a
 // table that is complete, or whose rules the kernel refuses, as it can in a user namespace. abortProgram is as in Config.
-// It also lowers a conntrack timeout, which earlier releases did not. Apply includes this step, and Remove deletes the tables.
+// Apply includes this step, and Remove deletes the tables.
 func EnsureOptionalTables(path, abortProgram string) error {
-	s, err := netns.Open(path, func() (sockets, error) {
-		expireUnansweredEarly()
-		return openSockets()
-	})
+	s, err := netns.Open(path, openSockets)
 	if err == nil {
 		err = errors.Join(s.ensureOptionalTables(abortProgram), s.close())
 	}

@@ -60,7 +60,6 @@ spec:
         - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
         - {name: MESH_DOMAIN, valueFrom: {configMapKeyRef: {name: portolan, key: meshDomain}}}
         - {name: ACCESS_LOG, valueFrom: {configMapKeyRef: {name: portolan, key: accessLog}}}
-        # Not a flag, so that the images of earlier releases still start with this manifest.
         - {name: ENVOY_MEMORY_LIMIT, valueFrom: {resourceFieldRef: {containerName: envoy, resource: limits.memory}}}
         volumeMounts:
         - {name: bootstrap, mountPath: /etc/envoy-portolan}

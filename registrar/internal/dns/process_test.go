@@ -453,21 +453,21 @@ func TestTwoRegistrars(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t)
 	s.start(t, nil)
-	older, _ := s.startClient(t)
-	s.awaitPod(t, older)
-	newer, stopNewer := s.startClient(t)
-	s.awaitPod(t, newer)
+	first, _ := s.startClient(t)
+	s.awaitPod(t, first)
+	second, stopNewer := s.startClient(t)
+	s.awaitPod(t, second)
 	dnstest.Eventually(t, func() string {
-		if st := older.Status(); st.Connected || !strings.Contains(st.Err, "a registrar that started later owns the table") {
-			return fmt.Sprintf("the older registrar: %+v", st)
+		if st := first.Status(); st.Connected || !strings.Contains(st.Err, "a registrar that started later owns the table") {
+			return fmt.Sprintf("the first registrar: %+v", st)
 		}
 		return ""
 	})
-	if !newer.Connected() {
-		t.Errorf("the newer registrar: %+v", newer.Status())
+	if !second.Connected() {
+		t.Errorf("the second registrar: %+v", second.Status())
 	}
 	stopNewer()
-	s.awaitPod(t, older)
+	s.awaitPod(t, first)
 }
 
 // An unusable table file is renamed and named in the log; the process starts, and the

@@ -398,7 +398,7 @@ func TestServerSessionOrder(t *testing.T) {
 	older, _ := e.dial(t)
 	sendRequests(t, older, fullState(100, 2))
 	if st := awaitStreamError(t, older); st.Code() != codes.FailedPrecondition || !strings.Contains(st.Message(), "a registrar that started later owns the table (200, this one is 100); stop this one") {
-		t.Errorf("the older registrar ended with %v", st)
+		t.Errorf("the first registrar ended with %v", st)
 	}
 	again, endAgain := e.dial(t)
 	sendRequests(t, again, fullState(200, 3))
@@ -417,7 +417,7 @@ func TestServerSessionOrder(t *testing.T) {
 			break
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("the older registrar alone: %v, %v", resp, err)
+			t.Fatalf("the first registrar alone: %v, %v", resp, err)
 		}
 	}
 	if d := cmp.Diff(map[string]bool{"c4-eth0": true}, e.pods.podKeys()); d != "" {

@@ -95,7 +95,7 @@ func describeFallback(keys keyring, check issuerCheck) string {
 	switch {
 	case !ok:
 		return "; no certificate is signed until this is fixed"
-	case check.checkForEnvoy(signer) != nil: // an earlier release has accepted it
+	case check.checkForEnvoy(signer) != nil: // it was stored before this check existed
 		return "; Envoy rejects the CA in use too, so new connections fail until this is fixed"
 	}
 	return fmt.Sprintf("; the last good CA stays in use, and is valid until %s", formatTime(signer.findFirstToExpire().NotAfter))

@@ -162,7 +162,7 @@ func decodeKeyring(data Stored) (keyring, error) {
 	if err != nil {
 		return keyring{}, fmt.Errorf("the copy of the company's CA: %w", err)
 	}
-	// Roots without a role are from an earlier release after a rollback, and the nodes trust only them.
+	// If the stored roots have no role, the nodes trust only them, even if a company's CA is stored too.
 	if len(roots) > 0 && roots[0].role == "" {
 		k.issuers = nil
 	}

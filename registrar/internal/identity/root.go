@@ -121,7 +121,7 @@ func needsSuccessor(roots []issuer, now time.Time) bool {
 // encodeRoots writes each root as a certificate block followed by its key block.
 // Key and certificate share one file, so that one rename replaces both; with two
 // files, a crash could leave one new and one old. For the same reason, a root's role
-// is a header of its key block, which releases up to v0.3.0 ignore.
+// is a header of its key block.
 func encodeRoots(roots []issuer) ([]byte, error) {
 	var buf bytes.Buffer
 	for _, r := range roots {

@@ -57,7 +57,7 @@ type Bundle struct {
 	TrustDomain string
 	// Roots, sorted by the start of their validity, so that equal sets have equal bytes.
 	Roots []*x509.Certificate
-	// CA is the state of the CA that has published the roots. It is zero for SPIRE, for signers up to v0.3.0 and for saved roots.
+	// CA is the state of the CA that has published the roots. It is zero for SPIRE and for saved roots.
 	CA rotation.Status
 	// Stale is why the current roots cannot be read, if these are the last known roots instead.
 	Stale error

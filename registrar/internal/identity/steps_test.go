@@ -191,9 +191,8 @@ func TestRotationTakenOver(t *testing.T) {
 	}
 }
 
-// Release v0.3.0 drops the roles when it rewrites the roots, and does not know the company's CA. After another upgrade,
-// the mesh stays with the roots that its nodes trust.
-func TestRotationAfterRollback(t *testing.T) {
+// If roots without roles are stored beside a company's CA, the mesh stays with the roots, which its nodes trust.
+func TestStoredRootsWithoutRoles(t *testing.T) {
 	t.Parallel()
 	store, company := &memoryStore{}, withSecret(pkitest.NewRoot(t, "root").SecretData(t))
 	builtin := startCA(t, store, identity.Company{}).Describe().CA.Signing

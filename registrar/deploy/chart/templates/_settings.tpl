@@ -13,7 +13,7 @@
 {{- $running := (lookup "v1" "ConfigMap" .Release.Namespace "portolan").data | default dict }}
 {{- $isNew := and .Release.IsInstall (empty $running) (not (empty (lookup "v1" "Namespace" "" "kube-system"))) }}
 {{- /* In a values file, YAML reads an unquoted off as false. */}}
-{{- /* outsideCalls is missing after --reuse-values from an older release. The function default would replace false too. */}}
+{{- /* The stored values that --reuse-values carries along may lack outsideCalls. The function default would replace false too. */}}
 {{- toYaml (dict
   "meshDomain" $v.meshDomain
   "flatNamespaces" (join "," $v.flatNamespaces)

@@ -22,8 +22,8 @@ import (
 )
 
 const (
-	// olderRole is the ClusterRole of v0.3.0.
-	olderRole = `
+	// narrowRole lacks the permissions for routes.
+	narrowRole = `
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata: {name: portolan-controller}
@@ -90,16 +90,16 @@ func startController(t *testing.T, args ...string) string {
 	return log.Name()
 }
 
-// With the permissions of an older release, the controller still removes the endpoints of a failed node. It writes the status
-// of routes as soon as it has the current permissions, with its Lease in the namespace that the flag names. It is Ready only
+// Without the permissions for routes, the controller still removes the endpoints of a failed node. It writes the status
+// of routes as soon as it has them, with its Lease in the namespace that the flag names. It is Ready only
 // while it can use the API server.
-func TestOlderPermissions(t *testing.T) {
+func TestMissingPermissions(t *testing.T) {
 	t.Parallel()
 	server := apiservertest.Start(t)
 	kubeconfig := apiservertest.WriteKubeconfig(t, server.PodAccount(t, "mesh", "portolan-controller", "healthy"), "")
 	rbac := strings.ReplaceAll(readManifest(t, "rbac/controller.yaml"), "portolan-system", "mesh")
 	server.InstallGatewayAPI(t, apiservertest.Standard, "grpcroutes")
-	for _, manifest := range []string{rbac, olderRole, readManifest(t, "crd/endpoint.aether.io_serviceendpoints.yaml"), route, endpoint} {
+	for _, manifest := range []string{rbac, narrowRole, readManifest(t, "crd/endpoint.aether.io_serviceendpoints.yaml"), route, endpoint} {
 		server.Apply(t, manifest)
 	}
 	server.Apply(t, fmt.Sprintf(failedNode, time.Now().Format(time.RFC3339)))

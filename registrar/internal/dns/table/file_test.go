@@ -199,7 +199,7 @@ func TestFileDiskErrors(t *testing.T) {
 	}
 }
 
-// Load removes temporary files left by a crash during Save, including a crash of an earlier release.
+// Load removes temporary files left by a crash during Save.
 func TestFileUnfinished(t *testing.T) {
 	t.Parallel()
 	f := table.File{Path: filepath.Join(t.TempDir(), "dns.json")}

@@ -54,7 +54,7 @@ type Pod struct {
 	Disabled bool
 	// OwnName is the zero value if the pod has no mesh name.
 	OwnName OwnName
-	// Namespace is the Kubernetes namespace. It is empty if the registrar is from v0.4.0 or earlier.
+	// Namespace is the Kubernetes namespace. A stored table may lack it.
 	Namespace string
 }
 

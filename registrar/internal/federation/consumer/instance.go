@@ -114,7 +114,7 @@ func (i *importer) parseInstance(field, fqdn string, in *hamlettypes.Instance, e
 	case host == "" || out.port.Protocol.Class() != port.ClassHTTP:
 	case hostHeader.MatchString(host):
 		out.port.Host = host
-	default: // not refused, because earlier releases imported such a service
+	default: // not refused, because the service may work without the header
 		i.addNote("instance %s has HOSTNAME %.64q, which is not a valid Host header; requests keep the name that the client called", out.label, host)
 	}
 	return out, nil

@@ -42,7 +42,7 @@ func importPorts(t *testing.T, instances ...*hamlettypes.Instance) map[uint16]st
 }
 
 // Instances without PORT, one for each protocol, are all reachable at the parent name. The conventional
-// ports lead where they did in earlier releases. Users rely on the derived numbers: never change them.
+// ports always lead to the same instances. Users rely on the derived numbers: never change them.
 func TestPortsWithoutPORT(t *testing.T) {
 	t.Parallel()
 	var instances []*hamlettypes.Instance

@@ -109,17 +109,22 @@ func TestExporter(t *testing.T) {
 	})
 }
 
+// startExporter runs an Exporter that exports payments:8080, and returns it with its offers. Each poll returns reports.
+func startExporter(t *testing.T, reports ...NodeReport) (*Exporter, <-chan []projection.Served) {
+	t.Helper()
+	x, offered := newTestExporter(t), make(chan []projection.Served, 10)
+	go x.Run(t.Context(), func(context.Context) []NodeReport { return reports }, func(s []projection.Served) { offered <- s })
+	x.OnRegistry(upsertEvent("payments", 1, 8080))
+	x.OnRegistry(registry.Event{Kind: registry.Complete})
+	x.SetExports(newExportedService("payments").Exports)
+	return x, offered
+}
+
 // A new identity is offered immediately, but without the new port of its pod.
 func TestExporterNewIdentity(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x, offered := newTestExporter(t), make(chan []projection.Served, 10)
-		ctx, stop := context.WithCancel(t.Context())
-		defer stop()
-		go x.Run(ctx, func(context.Context) []NodeReport { return nil }, func(s []projection.Served) { offered <- s })
-		x.OnRegistry(upsertEvent("payments", 1, 8080))
-		x.SetExports([]model.Export{{Peer: "b", TrustDomain: "b", Service: model.ServiceKey{Namespace: "shop", Name: "payments"}}})
-		x.OnRegistry(registry.Event{Kind: registry.Complete})
+		x, offered := startExporter(t)
 		<-offered
 		time.Sleep(takeoverWindow)
 
@@ -142,13 +147,7 @@ func TestExporterNewIdentity(t *testing.T) {
 func TestExporterTakeover(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x, offered := newTestExporter(t), make(chan []projection.Served, 10)
-		ctx, stop := context.WithCancel(t.Context())
-		defer stop()
-		go x.Run(ctx, func(context.Context) []NodeReport { return []NodeReport{newReport("n1")} }, func(s []projection.Served) { offered <- s })
-		x.OnRegistry(upsertEvent("payments", 1, 8080))
-		x.OnRegistry(registry.Event{Kind: registry.Complete})
-		x.SetExports(newExportedService("payments").Exports)
+		x, offered := startExporter(t, newReport("n1"))
 		if got := <-offered; got[0].Unready != "" {
 			t.Errorf("an existing export waits: %s", got[0].Unready)
 		}

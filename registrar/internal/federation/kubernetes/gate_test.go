@@ -82,7 +82,7 @@ func TestGate(t *testing.T) {
 	})
 }
 
-// A registrar of an earlier release gives no report. Any other failure is the node's error.
+// A registrar without federation gives no report. Any other failure is the node's error.
 func TestPoll(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {

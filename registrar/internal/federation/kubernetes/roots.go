@@ -28,7 +28,7 @@ func (f *rootFiles) fillRoots(peer *federationv1alpha1.Peer) error {
 		peer.Roots = string(pemtext.Normalize([]byte(key)))
 		return nil
 	}
-	if len(validation.IsConfigMapKey(key)) > 0 { // only the CRD of an earlier release admits this
+	if len(validation.IsConfigMapKey(key)) > 0 { // the CRD refuses this, but a stored object may have it
 		return limit.Errorf("spec.roots", "it is neither certificates as PEM nor the name of a key; write what `registrar federation roots` prints in the peer's mesh")
 	}
 	f.used[key] = f.readKey(key)

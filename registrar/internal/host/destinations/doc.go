@@ -4,8 +4,7 @@
 //
 // The maps and the programs are pinned in a BPF file system, so they outlive the registrar, and the CNI plugin can
 // refer to the programs by path. The programs' paths contain the IDs of their maps. If the pins are lost and a new map is
-// created, the pods' rules therefore differ from the expected ones, and are repaired. The same happens after
-// an upgrade from v0.5.0 and a rollback to it, whose programs do not count the refused connections (refusals.go).
+// created, the pods' rules therefore differ from the expected ones, and are repaired.
 //
 // Two more programs are optional. One counts which raw TCP connections to Services begin with HTTP (observer.go), and
 // the other recognizes the connections that Envoy has aborted (aborted.go).

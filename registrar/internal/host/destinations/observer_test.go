@@ -119,8 +119,8 @@ func TestObserve(t *testing.T) {
 	}
 }
 
-// A pod's rules keep counting after the pins were lost or the registrar restarted. Without the program, as with an
-// older registrar, connections are still captured.
+// A pod's rules keep counting after the pins were lost or the registrar restarted. Without the program,
+// connections are still captured.
 func TestObserverPins(t *testing.T) {
 	t.Parallel()
 	p := newObservedPod(t)

@@ -215,7 +215,7 @@ func (r *Requester) parseAndSaveRoots(m *corev1.ConfigMap) (identity.Bundle, err
 			m.Namespace, m.Name, err, r.cfg.Namespace, rootsSecret)
 	}
 	var status rotation.Status
-	if json.Unmarshal([]byte(m.Data[rotation.StatusKey]), &status) == nil { // signers up to v0.3.0 publish none
+	if json.Unmarshal([]byte(m.Data[rotation.StatusKey]), &status) == nil { // a stored ConfigMap may have none
 		b.CA = status
 	}
 	if err != nil {

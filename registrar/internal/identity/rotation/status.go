@@ -40,8 +40,7 @@ type Issuer struct {
 	// NotBefore and NotAfter are from the certificate of the chain that expires first, including the root.
 	NotBefore time.Time `json:"notBefore"`
 	NotAfter  time.Time `json:"notAfter"`
-	// Ancestor is the root, or an intermediate above the CA whose expiry needs attention before the root's. It is zero
-	// if the signer is from v0.4.0.
+	// Ancestor is the root, or an intermediate above the CA whose expiry needs attention before the root's.
 	Ancestor Certificate `json:"ancestor,omitzero"`
 }
 

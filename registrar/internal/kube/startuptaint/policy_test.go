@@ -75,7 +75,7 @@ func TestPolicy(t *testing.T) {
 		}
 	}
 	if err := tryPatch("own", removeStartupTaint); err != nil {
-		t.Errorf("remove only one of the startup taints, as v0.1.0 does: %v", err)
+		t.Errorf("remove only one of the startup taints: %v", err)
 	}
 
 	// After the second patch, the Node has no annotation and no other taint, so the remover adds and deletes whole fields.

@@ -63,7 +63,7 @@ func (r Rules) Edits(given model.Pod, w model.Workload) []model.Problem {
 }
 
 // checkSubsetKeys returns a problem if a pod's subset keys leave no room in its record for the keys that the mesh adds.
-// Such a pod is not refused, because earlier releases start it.
+// Such a pod is not refused, because its ports and subsets still work.
 func checkSubsetKeys(given model.Pod, exported, usesServices bool) []model.Problem {
 	room, features := annotation.MaxMetadata, []string(nil)
 	reserve := func(used bool, keys int, feature string) {

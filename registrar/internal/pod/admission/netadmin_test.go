@@ -63,7 +63,7 @@ func TestNetAdmin(t *testing.T) {
 	}
 }
 
-// A pod that joined with NET_ADMIN under v0.3.0 keeps the mesh until it is recreated, and says so. It can still leave, and
+// A pod with NET_ADMIN that is stored as joined keeps the mesh until it is recreated, and says so. It can still leave, and
 // withdraw its exports.
 func TestNetAdminAlreadyJoined(t *testing.T) {
 	t.Parallel()

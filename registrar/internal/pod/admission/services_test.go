@@ -104,7 +104,7 @@ func TestProbeServices(t *testing.T) {
 	}
 }
 
-// A pod with a mesh name stays out only for the four ports. If it stays out, it is stored as in earlier releases.
+// A pod with a mesh name stays out only for the four ports. If it stays out, its record has nothing about Services.
 func TestServicesWithMeshName(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {

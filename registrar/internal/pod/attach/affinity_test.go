@@ -6,7 +6,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-// A pod from an earlier release announces session affinity only after Envoy has confirmed its listeners, and only once.
+// A pod that was stored without AcceptsAffinity announces session affinity only after Envoy has confirmed its listeners, and only once.
 func TestAffinityAfterUpgrade(t *testing.T) {
 	runOnNode(t, func(n *servicesNode) {
 		w := newServicesWorkload(nil, true)

@@ -37,7 +37,7 @@ func (b *backgroundTasks) start(ctx context.Context, task func(context.Context))
 	}()
 }
 
-// run is like start, but runs task in the caller's goroutine.
+// run is like start, but runs task in the caller's goroutine. It passes no context, so stop does not cancel the task.
 func (b *backgroundTasks) run(task func()) {
 	if b.admit() {
 		defer b.running.Done()
@@ -63,12 +63,6 @@ func (b *backgroundTasks) stop() {
 	if !b.isStopping() {
 		close(b.stopping)
 	}
-}
-
-// stopAndWait cancels the running tasks, and returns when all have returned.
-func (b *backgroundTasks) stopAndWait() {
-	b.stop()
-	b.running.Wait()
 }
 
 func (b *backgroundTasks) isStopping() bool {

@@ -37,12 +37,6 @@ func runWithFilters(t *testing.T, test func(*servicesNode)) {
 	})
 }
 
-// runRegistrar starts the Manager's background work.
-func (n *servicesNode) runRegistrar() {
-	go func(m *Manager) { _ = m.Run(n.t.Context()) }(n.m)
-	awaitIdle()
-}
-
 func (n *servicesNode) loadStored() model.Pod {
 	n.t.Helper()
 	pods, err := n.m.store.load()
@@ -244,14 +238,14 @@ func TestRestartResetsRefused(t *testing.T) {
 		n.change(func() { n.missing = "Envoy is not connected" })
 		n.restart()
 		n.takeTrace()
-		n.runRegistrar()
+		n.startRun()
 		n.expectTrace("reset " + onlyA)
 		n.expectRule(onlyA)
 	})
 }
 
-// An older version rewrites a record without its rule and token. The pod's tables stay until its annotations are known.
-func TestRecordOfOlderVersion(t *testing.T) {
+// If a stored record has no rule and no token, the pod's tables stay until its annotations are known.
+func TestRecordWithoutToken(t *testing.T) {
 	runWithFilters(t, func(n *servicesNode) {
 		n.add(newWorkload(withRule(onlyA)))
 		pod := n.loadStored()
@@ -269,7 +263,7 @@ func TestRecordOfOlderVersion(t *testing.T) {
 	})
 }
 
-// A record of v0.3.0 has no aliases. They are stored once the pod is known, so that removing a label keeps the rule.
+// A stored record may have no aliases. They are added once the pod is known, so that removing a label keeps the rule.
 func TestRecordWithoutAliases(t *testing.T) {
 	runWithFilters(t, func(n *servicesNode) {
 		w := newWorkload(multiPort())
@@ -434,7 +428,7 @@ func TestStandaloneAccess(t *testing.T) {
 		n.m = newManager(n.t, n.world, emptyDB(n.t))
 		n.leaveAttachedNote(withRule(onlyA))
 		n.restoreWithoutReboot()
-		n.runRegistrar()
+		n.startRun()
 		n.expectRule(onlyA)
 		annotations := withRule(onlyB)
 		annotations[annotation.KeyDryRun] = "9090"

@@ -34,7 +34,7 @@ func TestRestartKeepsTokens(t *testing.T) {
 		n.add(newWorkload(withRule(onlyA)))
 		n.restart()
 		n.filters.change(func() { n.filters.tokenAdds, n.filters.tokenInserts = 0, 0 })
-		n.runRegistrar()
+		n.startRun()
 		n.expectRule(onlyA)
 		n.filters.change(func() {
 			if calls := n.filters.tokenAdds + n.filters.tokenInserts; calls > 0 {

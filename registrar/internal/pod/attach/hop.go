@@ -12,7 +12,7 @@ import (
 
 // setHops records the addresses on which the pod's applications are dialed. It reports whether they changed, and
 // whether Envoy needs an update. A port that switches to loopback must get no requests until Envoy dials it there,
-// unless an older version stored the pod and already dialed loopback. The caller holds table.mu.
+// unless the pod was stored without hops, so that Envoy already dials loopback. The caller holds table.mu.
 func (a *attachment) setHops(hops map[uint16]model.Hop) (changed, redial bool) {
 	inherited := a.pod.Hops == nil
 	if !inherited && maps.Equal(a.pod.Hops, hops) {

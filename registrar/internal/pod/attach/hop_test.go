@@ -117,7 +117,7 @@ func TestHopsAreStored(t *testing.T) {
 	})
 }
 
-// A pod that an older version stored is served as before. Ports that the first poll finds on loopback are configured
+// A pod that was stored without hops is served as before. Ports that the first poll finds on loopback are configured
 // before the registrar responds to Envoy, and get requests without confirmation.
 func TestHopsOfOlderVersion(t *testing.T) {
 	t.Parallel()

@@ -183,7 +183,7 @@ func TestStableUID(t *testing.T) {
 	}
 }
 
-// A pod that an older version stored has no runtime UID. The Kubernetes API provides it, and it is stored for the next
+// A stored pod may have no runtime UID. The Kubernetes API provides it, and it is stored for the next
 // registrar.
 func TestMirrorOfOlderVersion(t *testing.T) {
 	t.Parallel()

@@ -122,8 +122,8 @@ func (m *Manager) Observe(ctx context.Context, w model.Workload) {
 }
 
 // storeObserved stores what the next start cannot always read from the Kubernetes API: the last valid export-to and
-// max-connections, and a static pod's runtime UID. That UID identifies the pod after its mirror is recreated, and older versions did not store
-// it.
+// max-connections, and a static pod's runtime UID. That UID identifies the pod after its mirror is recreated,
+// and a stored record may lack it.
 func (m *Manager) storeObserved(ctx context.Context, key model.AttachmentKey) {
 	ctx, unlock, err := m.keys.lockYielding(ctx, key)
 	if err != nil {

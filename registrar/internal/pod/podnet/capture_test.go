@@ -48,7 +48,7 @@ func TestGone(t *testing.T) {
 		{"the runtime's directory cannot be seen", pin, filepath.Join(missing, "netns"), false},
 		{"the runtime's process has ended", pin, fmt.Sprintf("/proc/%d/ns/net", ended.Process.Pid), true},
 		{"adopted", pod.Path, pod.Path, false},
-		{"adopted, by an older registrar", pod.Path, "", false},
+		{"adopted, stored without the runtime's path", pod.Path, "", false},
 		{"adopted, gone", missing, missing, true},
 		{"adopted, what a mount left", file, file, true},
 	} {

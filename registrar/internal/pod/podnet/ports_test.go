@@ -73,8 +73,7 @@ func TestPortMapAndSetsAgree(t *testing.T) {
 	}
 }
 
-// After a rollback, an older registrar fills the sets before it replaces the rules. The sets then override the port map.
-// For this registrar, they are damage.
+// Elements in the sets override the port map, so they are damage in a pod that uses the map.
 func TestSetsOverridePortMap(t *testing.T) {
 	t.Parallel()
 	r, _ := newPortsRig(t)

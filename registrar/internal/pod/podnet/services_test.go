@@ -263,7 +263,7 @@ func TestIdleConnectionIsNotCaptured(t *testing.T) {
 }
 
 // The rules work while no registrar runs. The next registrar keeps them, unless the pins were lost. A configuration
-// without Services, which is all that an older registrar knows, replaces them.
+// without Services replaces them.
 func TestServicesAfterRestart(t *testing.T) {
 	t.Parallel()
 	forBothKinds(t, func(t *testing.T, r *rig) {
@@ -316,7 +316,7 @@ func TestEnsureWithoutTable(t *testing.T) {
 	r.expect(client{}, addrPort("10.0.0.80", 80), "http")
 }
 
-// A pod that started under an earlier release gets the table for early responses.
+// A pod that lacks the table for early responses gets it.
 func TestEnsureAddsResponseTable(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)

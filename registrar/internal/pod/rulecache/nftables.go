@@ -74,8 +74,8 @@ func (s nftablesSocket) readDigest(seed maphash.Seed) (digest uint64, size int, 
 	dump(unix.NFT_MSG_GETCHAIN)
 	dump(unix.NFT_MSG_GETRULE)
 	dump(unix.NFT_MSG_GETSET, capture.Table)
-	dump(unix.NFT_MSG_GETSETELEM, capture.Table, "tcp_ports4")
-	dump(unix.NFT_MSG_GETSETELEM, capture.Table, "tcp_ports6")
+	dump(unix.NFT_MSG_GETSETELEM, capture.Table, capture.PortSetName(true))
+	dump(unix.NFT_MSG_GETSETELEM, capture.Table, capture.PortSetName(false))
 	return hash.Sum64(), size, err
 }
 
