@@ -1,6 +1,7 @@
 package setting
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/portolan-mesh/portolan/api/access"
@@ -21,6 +22,14 @@ func describeFaults(p Pod) (rows Rows) {
 		rows = append(rows, row)
 	}
 	return rows
+}
+
+// DescribeFaultEffect returns a fault's main effect on some requests, as in "aborts every request with 503".
+func DescribeFaultEffect(f annotation.Fault, requests string) string {
+	if f.Abort > 0 {
+		return fmt.Sprintf("aborts %s with %d", requests, f.Abort)
+	}
+	return fmt.Sprintf("delays %s by %s", requests, f.Delay)
 }
 
 // GetFaultOrigin returns where every fault is written, which a rule or a limit stores in its entries instead.

@@ -32,11 +32,10 @@ func (w Workload) SelectRuleSource() *RuleSource {
 	return &s
 }
 
-// Admission asks that a port admit calls that it refuses.
+// Admission asks that a port admit a call that it refuses.
 type Admission struct {
-	// Calls are for one port. There is at least one.
-	Calls []access.Call
-	// Entries decide that port at the service's pods. The command does not replace those that differ from the pod's entry.
+	Call access.Call
+	// Entries decide the call's port at the service's pods. The command does not replace those that differ from the pod's entry.
 	Entries []access.Entry
 	// IsDryRun selects the dry run instead of the enforced rule.
 	IsDryRun bool
@@ -49,19 +48,12 @@ func (s *RuleSource) FormatAdmission(a Admission) string {
 		return ""
 	}
 	before, err := s.resolveRule(a.IsDryRun)
-	port := a.Calls[0].Port
-	current := before.Find(port)
 	if err != nil {
 		return ""
 	}
-	wanted := current
-	for _, call := range a.Calls {
-		var ok bool
-		if wanted, ok = AdmitCall(wanted, call); !ok {
-			return ""
-		}
-	}
-	if wanted.HasSameCallers(current) { // the annotations have changed since the refusal
+	current := before.Find(a.Call.Port)
+	wanted, ok := AdmitCall(current, a.Call)
+	if !ok || wanted.HasSameCallers(current) { // the annotations may have changed since the refusal
 		return ""
 	}
 	isUniform := !slices.ContainsFunc(a.Entries, func(e access.Entry) bool { return !e.HasSameCallers(current) })

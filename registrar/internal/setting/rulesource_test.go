@@ -14,29 +14,25 @@ func TestFormatAdmission(t *testing.T) {
 	t.Parallel()
 	type keys = map[string]string
 	const web, alias = annotation.KeyAllowPrefix + "web", annotation.KeyAllowPrefix + "app"
-	const a, b, annotate = "spiffe://td/ns/shop/sa/a", "spiffe://td/ns/shop/sa/b", "kubectl annotate --overwrite namespace shop "
+	const a, annotate = "spiffe://td/ns/shop/sa/a", "kubectl annotate --overwrite namespace shop "
 	for name, tt := range map[string]struct {
 		pod, namespace keys
-		callers        []string
-		want           string
+		caller, want   string
 	}{
-		"two callers":      {nil, keys{web: "*=none"}, []string{b, a}, annotate + "'" + web + "=80=ns/shop/sa/a ns/shop/sa/b; *=none'"},
-		"bare pod":         {keys{annotation.KeyAllow: "80=none"}, nil, []string{a}, "kubectl -n shop annotate --overwrite pod web-1 inbound.aether.io/allow=80=ns/shop/sa/a"},
-		"alias":            {nil, keys{alias: "90=none", annotation.KeyAllow: "*=none"}, []string{a}, annotate + "'" + alias + "=80=ns/shop/sa/a; 90=none'"},
-		"limited alias":    {keys{annotation.KeyAllow: "80=none"}, keys{alias: "80=none"}, []string{a}, ""},
-		"already admitted": {nil, keys{web: "80=mesh ns/shop/sa/a"}, []string{a}, ""},
-		"invalid":          {nil, keys{web: "80=nobody"}, []string{a}, ""},
-		"pattern as an ID": {nil, keys{web: "80=none"}, []string{"spiffe://other/*"}, ""},
-		"entry in an ID":   {nil, keys{web: "80=none"}, []string{"spiffe://other/a; 90=anyone"}, ""},
+		"second caller":    {nil, keys{web: "80=ns/shop/sa/b; *=none"}, a, annotate + "'" + web + "=80=ns/shop/sa/a ns/shop/sa/b; *=none'"},
+		"bare pod":         {keys{annotation.KeyAllow: "80=none"}, nil, a, "kubectl -n shop annotate --overwrite pod web-1 inbound.aether.io/allow=80=ns/shop/sa/a"},
+		"alias":            {nil, keys{alias: "90=none", annotation.KeyAllow: "*=none"}, a, annotate + "'" + alias + "=80=ns/shop/sa/a; 90=none'"},
+		"limited alias":    {keys{annotation.KeyAllow: "80=none"}, keys{alias: "80=none"}, a, ""},
+		"already admitted": {nil, keys{web: "80=mesh ns/shop/sa/a"}, a, ""},
+		"invalid":          {nil, keys{web: "80=nobody"}, a, ""},
+		"pattern as an ID": {nil, keys{web: "80=none"}, "spiffe://other/*", ""},
+		"entry in an ID":   {nil, keys{web: "80=none"}, "spiffe://other/a; 90=anyone", ""},
 	} {
 		w := setting.Workload{
 			AccessSource: annotation.AccessSource{Pod: tt.pod, Namespace: tt.namespace, Names: []string{"web"}, Aliases: []string{"app"}, Ports: []uint16{80}},
 			Object:       model.ObjectRef{Kind: "Pod", Namespace: "shop", Name: "web-1"},
 		}
-		var admission setting.Admission
-		for _, id := range tt.callers {
-			admission.Calls = append(admission.Calls, access.Call{Port: 80, Caller: access.Caller{ID: id}, TrustDomain: "td"})
-		}
+		admission := setting.Admission{Call: access.Call{Port: 80, Caller: access.Caller{ID: tt.caller}, TrustDomain: "td"}}
 		if got := w.SelectRuleSource().FormatAdmission(admission); got != tt.want {
 			t.Errorf("%s: got %q, want %q", name, got, tt.want)
 		}

@@ -79,14 +79,15 @@ func (a *attention) addConfiguration(r diagnosis.Row) {
 		a.Details = append(a.Details, "The port has a ready pod now")
 	case r.Kind == diagnosis.Fault && r.Cause != nil:
 		a.State, a.Badge, a.fault = warning, "fault", r.Cause.Subject
-		a.Cause = fmt.Sprint("an injected fault delays requests by ", p.faults[0].Delay)
+		worst := p.faults[0]
 		pods := map[string]uint64{}
 		for _, f := range p.faults {
 			pods[f.String()]++
 			if f.Abort > 0 {
-				a.Cause = fmt.Sprint("an injected fault aborts requests with ", f.Abort)
+				worst = f
 			}
 		}
+		a.Cause = "an injected fault " + setting.DescribeFaultEffect(worst.Fault, "requests")
 		for _, fault := range traffic.SortByCount(pods) {
 			a.Details = append(a.Details, fmt.Sprintf("On %d of %s: `%s`", pods[fault], status.FormatCount(p.Pods, "pod"), fault))
 		}

@@ -266,7 +266,7 @@ func (e *edge) IsIdle() bool { return e.State() == idle }
 func (e *edge) NeedsAttention() bool { return e.State() <= refused || e.bypass != nil }
 
 // addWhy adds the cause of a row of "Needs attention" to the edge.
-func (e *edge) addWhy(cause string) { e.Why = strings.TrimPrefix(e.Why+"; "+cause, "; ") }
+func (e *edge) addWhy(cause string) { e.Why = status.JoinParts("; ", e.Why, cause) }
 
 // Target returns the called service and port. An address appears only if no known pod or service has it, and then says so.
 func (e *edge) Target() string {
@@ -318,7 +318,7 @@ func listFailures(s *traffic.Stats) []string {
 	}
 	// With other failures, some of the statuses are the mesh's and not the application's.
 	if slices.Equal(s.Failures(), []outcome.Failure{outcome.ServerError}) && len(s.Results()) > 0 {
-		out[0] += " (" + outcome.NameGRPCStatuses(strings.Join(s.Results(), ", ")) + ")"
+		out[0] += " (" + strings.Join(outcome.NameResults(s.Results()), ", ") + ")"
 	}
 	return out
 }

@@ -125,13 +125,17 @@ func TestExplainEmphasizesFacts(t *testing.T) {
 	s := newTestServer(shopReading(1), shopReading(2))
 	at := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	answer := explain.Explain(explain.Facts{Missing: []string{"Envoy"}, Failures: []explain.Failure{{Time: at, Method: "GET", Path: "/a", Result: "500"}}})
-	answer.Steps = append(answer.Steps, explain.Step{Text: "1 of 2 succeeded (sampled at noon)", Notes: []string{"up to 5 refused calls from this pod", "1 failed", "2 times until 2026-01-02 03:04:05 UTC: 503"}})
+	answer.Steps = append(answer.Steps, explain.Step{
+		TextParts: explain.Line{Before: "1 of 2 succeeded", Aside: " (sampled at noon)"},
+		Notes:     []string{"2 times until noon: 503", "1 failed (sampled at random)"},
+		NoteParts: []explain.Line{{Before: "2 times ", Aside: "until noon: ", After: "503"}},
+	})
 	s.source.Explain = func(context.Context, string, string, explain.Request) (explain.Answer, error) { return answer, nil }
 	const url = "/explain?caller=shop/web&service=shop/api&port=9090"
 	checkText(t, s, url, "in the last hour 2026-01-02 03:04:05 UTC: GET /a: 500", "(sampled at noon)")
 	_, body := getPage(t, s, url)
 	dark := pagetext.ExtractText(regexp.MustCompile(`<small>.*?</small>|<p class="quiet">.*?</p>`).ReplaceAllString(body, ""))
-	for _, want := range []string{"last failures GET /a: 500", "1 of 2 succeeded 1 failed 2 times 503", "Observed calls the application returned an error"} {
+	for _, want := range []string{"last failures GET /a: 500", "1 of 2 succeeded 2 times 503 1 failed (sampled at random)", "Observed calls the application returned an error"} {
 		if !strings.Contains(dark, want) {
 			t.Errorf("the dark text lacks %q:\n%s", want, dark)
 		}

@@ -22,7 +22,7 @@ func newFuncMap() template.FuncMap {
 		"failures": func(s traffic.Stats) string { return strings.Join(listFailures(&s), "; ") },
 		"phrases":  splitPhrases, "tooltip": formatTooltip, "splittable": isSplittable,
 		"clock":  func(t time.Time) string { return t.Local().Format(time.TimeOnly) }, // a node may have another time zone
-		"recent": isRecent, "splitBoilerplate": boilerplate.FindStringSubmatch,
+		"recent": isRecent,
 		"column": func(p *page, order, name, help string) column { return column{p, order, name, help} },
 	}
 }

@@ -23,9 +23,6 @@ func splitPhrases(message string) (out []phrase) {
 	return append(out, phrase{Text: message[at:]})
 }
 
-// boilerplate matches any line of an explanation. Its second group says when or how a fact was collected, and may be empty.
-var boilerplate = regexp.MustCompile(`(?s)^(.*?)((?:^|until )\d{4}-\S+ \S+ \S+: |^for this caller in .*|^up to \d+ [a-z ]+ calls from .*| \(sampled at .*|$)(.*)`)
-
 // Words returns the text between the spaces, which is empty before a leading space and after a trailing space.
 func (p phrase) Words() []string { return strings.Split(p.Text, " ") }
 

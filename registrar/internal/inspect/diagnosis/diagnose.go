@@ -161,7 +161,7 @@ func (t *tally) add(f *Flow, lost map[*entry]uint64) {
 	if t.byEntry == nil {
 		t.byEntry = map[*entry]uint64{}
 	}
-	t.calls += f.Calls + f.Denied + f.Limited
+	t.calls += f.CountAll()
 	if f.CountRouteFailures() > 0 { // as in addTotal
 		t.calls += f.Forwarded
 	}
@@ -213,7 +213,7 @@ func (e *entry) addPart(f Flow, p part) {
 }
 
 func (e *entry) addTotal(f Flow) {
-	calls := f.Calls + f.Denied + f.Limited
+	calls := f.CountAll()
 	if outcome.Failure(e.Kind).IsFromRoute() { // otherwise the requests to other backends say nothing about the port's own pods
 		calls += f.Forwarded
 	}

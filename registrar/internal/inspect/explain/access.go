@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"strings"
 
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/api/annotation"
@@ -14,8 +13,6 @@ import (
 
 // maxEntryLength limits the text of an entry, which can have hundreds of callers.
 const maxEntryLength = 160
-
-const someDenied = "some calls are denied"
 
 // checkAccess checks the access rules of the pods that get the call. It reports nothing if the pods are known to have
 // no rule for the port.
@@ -27,7 +24,7 @@ func (t callTarget) checkAccess() []finding {
 	byResult := map[result][]finding{}
 	var notes podNotes
 	for _, d := range destinations {
-		r := t.judgeCall(d)
+		r := t.judgeCall(d, d.Pod)
 		if rule := *d.rule; rule != nil && rule.Invalid != "" {
 			r.text += "; " + rule.Invalid
 		}
@@ -43,20 +40,21 @@ func (t callTarget) checkAccess() []finding {
 	if len(doubts) > 0 {
 		s.text += fmt.Sprintf(", %d unknown", len(doubts))
 		s = s.doubt(doubts[0].cause, doubts[0].advice)
-		s.observation, s.hint = doubts[0].observation, doubts[0].hint
+		s.observation, s.hint, s.needsOtherNode = doubts[0].observation, doubts[0].hint, doubts[0].needsOtherNode
 	}
 	switch warnings := byResult[dryRunDenied]; {
 	case len(denials) > 0:
 		s.result, s.observation, s.cause, s.advice = denied, denials[0].observation, denials[0].cause, denials[0].advice
 		if len(denials) > 1 && len(denials) == len(t.endpoints) && t.log.service != "" { // one pod's name would suggest that the others differ
-			s.observation = strings.Replace(s.observation, destinations[0].Pod, t.log.service, 1)
+			s.observation = t.judgeCall(destinations[0], t.log.service).observation
 		}
 		if len(denials) < len(destinations) {
-			s.scope = someDenied
+			s.scope = newSentence("some calls are denied")
+			s.isPartial = true
 			s.cause = fmt.Sprintf("calls are denied at %d of %d pods: %s", len(denials), len(destinations), s.cause)
 			// Only an idempotent request is retried after the mesh's own 403.
 			if t.request.isIdempotent && t.request.countRetries(http.StatusForbidden) >= len(denials) && len(doubts) == 0 {
-				s.result, s.scope = warned, retriesSucceed
+				s.result, s.scope, s.isPartial = warned, newSentence(retriesSucceed), false
 				s.cause = retriesSucceed + ", because " + s.cause
 			}
 		}
@@ -72,27 +70,27 @@ func (d endpoint) mayHaveRule() bool {
 }
 
 // judgeCall returns what one pod's access rule does with the call. The text omits the pod's name, so that pods with the
-// same result can share a line.
-func (t callTarget) judgeCall(d endpoint) finding {
+// same result can share a line. The observation of a denial has name in place of the pod's name.
+func (t callTarget) judgeCall(d endpoint, name string) finding {
 	rule := *d.rule
 	switch {
 	case rule == nil:
 		return finding{text: "the access rule is unknown"}.doubt(
 			fmt.Sprintf("only the registrar on %s knows the access rule of %s (`kubectl portolan explain` queries that registrar)", cmp.Or(d.Node, "its node"), d.Pod), "").
-			suggest(askAllNodes).observe("only the registrar on %s knows the access rule of %s", cmp.Or(d.Node, "its node"), d.Pod)
+			referToOtherNode().observe("only the registrar on %s knows the access rule of %s", cmp.Or(d.Node, "its node"), d.Pod)
 	case rule.Problem != "":
 		return finding{text: rule.Problem}.doubt(d.Pod+": "+rule.Problem, "").suggest("run `kubectl portolan check` for the state of that node").
 			observe("%s may enforce another access rule than it declares", d.Pod)
 	case rule.Refusal != "":
-		return finding{text: "refuses calls to its mesh hostnames", result: denied, cause: d.Pod, advice: rule.Refusal}.observe("%s refuses calls to its mesh hostnames", d.Pod)
+		return finding{text: "refuses calls to its mesh hostnames", result: denied, cause: d.Pod, advice: rule.Refusal}.observe("%s refuses calls to its mesh hostnames", name)
 	}
 	r, subject := t.judgeEntry(d, rule.Entry, false), "the access rule of "+d.Pod
 	if r.result == doubtful {
-		r.cause, r.observation = subject+" "+r.cause, subject+" "+r.observation
+		r.cause, r.observation = subject+" "+r.cause, r.observation.prepend(subject+" ")
 		return r
 	}
 	if r.text += t.caller.describeMasquerading(d, rule.Entry); r.result == denied {
-		r.cause, r.observation = subject+" denies "+r.cause, subject+" denies "+r.observation
+		r.cause, r.observation = subject+" denies "+r.cause, r.observation.prepend("the access rule of "+name+" denies ")
 		return r
 	}
 	if rule.DryRun == nil {
@@ -106,7 +104,7 @@ func (t callTarget) judgeCall(d endpoint) finding {
 	}
 	if tried.result == denied {
 		r.result, r.cause, r.advice = dryRunDenied, "the dry run of "+d.Pod+" would deny "+tried.cause, tried.advice
-		r = r.observe("the dry run of %s would deny %s", d.Pod, tried.observation)
+		r.observation = tried.observation.prepend("the dry run of " + d.Pod + " would deny ")
 	}
 	return r
 }
@@ -155,7 +153,7 @@ func (t callTarget) describeDenial(d endpoint, cause, fix string) finding {
 	}
 	return finding{
 		text: "denied by " + cause, result: denied, cause: fmt.Sprintf("%s on port %d because of %s", who, d.address.Port(), cause), advice: cmp.Or(t.fixes.guess, fix),
-	}.observe("%s on port %d", who, d.address.Port())
+	}.observeSentence(newSentence(who).addMinor(fmt.Sprint(" on port ", d.address.Port())))
 }
 
 // suggestAdmission returns the edit that admits the call, and leaves other callers, paths, ports and services as they are.
@@ -169,7 +167,7 @@ func (t callTarget) suggestAdmission(d endpoint, e access.Entry, call access.Cal
 	case !ok:
 		return "no entry can be added for only this call, so review the port's entries"
 	}
-	advice, admission := "admit it", setting.Admission{Calls: []access.Call{call}, IsDryRun: isDryRun}
+	advice, admission := "admit it", setting.Admission{Call: call, IsDryRun: isDryRun}
 	if d.transport == Plaintext {
 		advice = "call through the mesh, or admit its address"
 	}

@@ -17,7 +17,7 @@ func (t callTarget) judgeRequest(d endpoint, e access.Entry, call access.Call) f
 			text: "accepts only HTTP because of the paths in " + describeEntry(e), result: denied,
 			cause:  fmt.Sprintf("%s:// on port %d, because the paths in %s make it an HTTP port", t.scheme, e.Port, describeEntry(e)),
 			advice: "use plain HTTP, which the mesh encrypts, or remove the paths",
-		}.observe("%s:// on port %d", t.scheme, e.Port)
+		}.observeSentence(newSentence(t.scheme + "://").addMinor(fmt.Sprint(" on port ", e.Port)))
 	}
 	switch decision := (access.Rule{e}).Decide(call); {
 	case decision.Result == access.DependsOnRequest:
@@ -49,7 +49,7 @@ func (t callTarget) judgeByEntry(d endpoint, decision access.Decision, call acce
 	}
 	denial := t.describeDenial(d, entry, fix)
 	denial.text, denial.cause = t.request.describe()+" is "+denial.text, t.request.describe()+" from "+denial.cause
-	return denial.observe("%s from %s", t.request.describe(), denial.observation)
+	return denial.observeSentence(denial.observation.prepend(t.request.describe() + " from "))
 }
 
 // isExactSpelling reports whether the entry admits the request of a caller that it lists.

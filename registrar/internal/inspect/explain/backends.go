@@ -88,7 +88,7 @@ func (r *Routing) traceBackend(b status.RouteBackend, request Request, failure s
 	}
 	if b.Share != "" && b.Share != "100%" {
 		for i, f := range tr.findings {
-			tr.findings[i].scope = strings.TrimSuffix(fmt.Sprintf("%s (gets %s): %s", nameBackend(b.Name), b.Share, f.scope), ": ")
+			tr.findings[i].scope = newSentence(nameBackend(b.Name)).addMinor(" (gets "+b.Share+")").join(": ", f.scope)
 		}
 	}
 	return tr

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
@@ -65,39 +65,41 @@ func (t callTarget) judgeCalls(e Evidence) finding {
 	case e.Failed == 0:
 		return t.judgeSuccesses(e)
 	case e.Failed >= e.Calls && lasting > 0:
-		s = s.fail(fmt.Sprintf("%s from %s to %s failed, because %s", e.formatCalls(), t.caller.Pod, t.description, failure.Describe()), t.suggestFix(e, failure))
+		fix, _ := t.suggestFix(e, failure)
+		s = s.fail(fmt.Sprintf("%s from %s to %s failed, because %s", e.formatCalls(), t.caller.Pod, t.description, failure.Describe()), fix)
 		s.result, s.namesTarget = callsFailed, t.namesService
 		return s
 	case e.Failed >= e.Calls:
-		return s.doubt(e.formatFailed()+", but "+t.describeChange(e), repeatCall)
+		return s.doubtUntilRepeated(e.formatFailed()+", but "+t.describeChange(e), "")
 	case failure.IsRejection(): // the other requests succeed, but the same request fails every time
 		return s.doubt(e.formatFailed(), t.fixes.choose(failure))
 	case lasting > e.Calls/2 && failure != outcome.InjectedFault: // the few successes may have come before the failures, or after them
-		return s.doubt(e.formatFailed(), repeatCall)
+		return s.doubtUntilRepeated(e.formatFailed(), "")
 	}
-	return s.warn(e.formatFailed(), "").observe("%s failed", e.formatShare(e.Failed)).suggest(t.suggestFix(e, e.findMostFrequent()))
+	s.hint, s.needsNewCall = t.suggestFix(e, e.findMostFrequent())
+	return s.warn(e.formatFailed(), "").observe("%s failed", e.formatShare(e.Failed))
 }
 
 // suggestFix returns the advice for calls that have failed although no step has.
-func (t callTarget) suggestFix(e Evidence, failure outcome.Failure) string {
+func (t callTarget) suggestFix(e Evidence, failure outcome.Failure) (advice string, needsNewCall bool) {
 	switch fix := t.blameFault(failure); {
 	case fix != "":
-		return fix
+		return fix, false
 	case failure == outcome.NoMatchingRule && t.isRouted:
-		return addFinalRule
+		return addFinalRule, false
 	case failure == outcome.InvalidRoute && t.isRouted:
-		return "run `kubectl portolan check`, which names the rule and its fix"
+		return "run `kubectl portolan check`, which names the rule and its fix", false
 	case t.isLasting(e, failure):
-		return t.fixes.choose(failure)
+		return t.fixes.choose(failure), false
 	}
-	return t.describeChange(e) + ", so " + repeatCall
+	return t.describeChange(e) + ", so " + repeatCall, true
 }
 
 // judgeSuccesses describes calls of which none has failed. A server that sends nothing is normal for one-way protocols
 // and port checks, but it is also the only sign of another mesh's access rule.
 func (t callTarget) judgeSuccesses(e Evidence) finding {
 	s, silent := e.describe(), e.formatCalls()+" closed without data from the server"
-	s.mention, s.observation = ifWorks, silent
+	s.mention, s.observation = ifWorks, newSentence(silent)
 	switch {
 	case e.Silent && t.peer != "":
 		return s.doubt(silent, "ask the operators of the mesh "+t.peer+" whether an access rule denies the caller")
@@ -118,18 +120,18 @@ func (f Facts) judgeWithoutCalls(t callTarget) finding {
 	case f.Evidence.Problem != "":
 		return s.doubt("recent calls could not be read: "+f.Evidence.Problem, "").suggest(runAgain).observe("the recent calls to %s could not be read", t.label)
 	case f.Evidence.Refusal != "":
-		advice := repeatCall
+		preparation := ""
 		if t.flows.Peer != "" {
-			advice = fmt.Sprintf("make sure that the access rule in %s admits %s, and then %s", t.peer, f.Caller.SPIFFE, repeatCall)
+			preparation = fmt.Sprintf("make sure that the access rule in %s admits %s, and then ", t.peer, f.Caller.SPIFFE)
 		}
-		return s.doubt("earlier calls were refused ("+outcome.DescribeReason(f.Evidence.Refusal)+")"+unconfirmed, advice).
+		return s.doubtUntilRepeated("earlier calls were refused ("+outcome.DescribeReason(f.Evidence.Refusal)+")"+unconfirmed, preparation).
 			observe("earlier calls were refused%s", unconfirmed)
 	case last >= 0:
 		verb := "failed"
 		if f.Failures[last].isRefusal() {
 			verb = "was refused"
 		}
-		return s.doubt(fmt.Sprintf("the last logged call %s at %s (%s)%s", verb, f.Failures[last].Time.Format(timeFormat), f.Failures[last].Result, unconfirmed), repeatCall).
+		return s.doubtUntilRepeated(fmt.Sprintf("the last logged call %s at %s (%s)%s", verb, f.Failures[last].Time.Format(timeFormat), f.Failures[last].Result, unconfirmed), "").
 			observe("an earlier call %s%s", verb, unconfirmed)
 	case f.Path.IsOpen():
 		basis += " and a test connection"
@@ -182,7 +184,7 @@ func (f fixes) choose(failure outcome.Failure) string {
 	case failure == outcome.InvalidRequest:
 		return "correct the client, or " + f.declareTCP
 	case failure == outcome.Timeout:
-		return strings.TrimPrefix(f.application+", or raise the route's timeouts", ", or ")
+		return status.JoinParts(", or ", f.application, "raise the route's timeouts")
 	case failure == outcome.NotHTTP:
 		return f.notHTTP
 	case failure == outcome.ProtocolError || failure == outcome.ConnectionClosed:
@@ -191,17 +193,9 @@ func (f fixes) choose(failure outcome.Failure) string {
 	return f.application
 }
 
-// DeclareServiceTCP says how to declare a port of a Kubernetes Service as raw TCP.
-const DeclareServiceTCP = "set appProtocol: tcp on the Service's port"
-
-// SuggestTCPAnnotation says how to declare a port of a mesh hostname as raw TCP.
-func SuggestTCPAnnotation(number uint16) string {
-	return fmt.Sprintf("write %d=tcp in the server's %s", number, annotation.KeyPorts)
-}
-
 // suggestTCP returns the fix for a client that sends TLS or raw TCP to a pod's HTTP port.
 func suggestTCP(number uint16) string {
-	return "use plain HTTP, which the mesh encrypts, or " + SuggestTCPAnnotation(number)
+	return "use plain HTTP, which the mesh encrypts, or " + status.SuggestTCPAnnotation(number)
 }
 
 func (e Evidence) formatCalls() string {
@@ -245,7 +239,7 @@ func (e Evidence) describe() finding {
 	case e.RawTCP:
 		result = "connected"
 	}
-	s := finding{step: evidenceStep, text: fmt.Sprintf("%d of %d %s (sampled at %s)", e.Calls-min(e.Failed+e.Delayed, e.Calls), e.Calls, result, e.Time.Format(timeFormat))}
+	s := finding{step: evidenceStep}.setText(e.addSampleTime(fmt.Sprintf("%d of %d %s", e.Calls-min(e.Failed+e.Delayed, e.Calls), e.Calls, result)))
 	for _, failure := range traffic.SortByCount(e.Failures) {
 		s.notes = append(s.notes, fmt.Sprintf("%d failed: %s", e.Failures[failure], failure.Describe()))
 	}
@@ -253,6 +247,10 @@ func (e Evidence) describe() finding {
 		s.notes = append(s.notes, "these calls may predate the registrar's start")
 	}
 	return s
+}
+
+func (e Evidence) addSampleTime(text string) Line {
+	return Line{Before: text, Aside: " (sampled at " + e.Time.Format(timeFormat) + ")"}
 }
 
 // FormatAccount returns the namespace/ServiceAccount in a SPIFFE ID, as the metrics report it.

@@ -47,7 +47,7 @@ func Explain(f Facts) Answer {
 	tr.traceCall(f)
 	a := tr.conclude()
 	lead, total := tr.summarize(f)
-	a.Summary, a.Advice, a.SomeCallsFailed = shortenText(lead.count+lead.observation, maxSummaryWords), cmp.Or(lead.advice, lead.hint), total.Failed > 0
+	a.Summary, a.Advice, a.SomeCallsFailed = lead.observation.prepend(lead.opening).fit(maxSummaryWords), cmp.Or(lead.advice, lead.hint), total.Failed > 0
 	return a
 }
 
@@ -67,7 +67,7 @@ func (f Facts) checkCaller() finding {
 		s = s.observe("%s cannot call mesh hostnames", f.Caller.Pod)
 		if f.Caller.Services && !f.Call.Address.IsValid() && (f.Call.Foreign || f.Call.IsShort()) {
 			text = "no Kubernetes Service has the name " + f.Call.Label() + "; " + text
-			s = s.observe("no Kubernetes Service has the name %s, and %s", f.Call.Label(), s.observation)
+			s.observation = s.observation.prepend("no Kubernetes Service has the name " + f.Call.Label() + ", and ")
 			s.namesTarget = f.Service == nil && f.Call.Reading != ReadAsPod
 		}
 		return s.fail(text, "call a Kubernetes Service, or "+f.suggestAnnotation(f.Caller.Pod, false, keyValue{annotation.KeyPorts, "none"}))

@@ -29,6 +29,8 @@ type Failure struct {
 	kind   outcome.Failure
 	status string
 	server netip.Addr
+	// outcome and upstream are the parts of Result. upstream is the endpoint with its port, or "".
+	outcome, upstream string
 }
 
 // formatRequest returns the method and the path as two words, or "" if they are not known.
@@ -36,12 +38,13 @@ func (f Failure) formatRequest() string {
 	return strings.TrimSpace(f.Method + " " + strings.ReplaceAll(f.Path, " ", "%20"))
 }
 
-// describe returns the request, if it is known, and its result.
+// describe returns the request, if it is known, and its result without upstream.
 func (f Failure) describe() string {
+	result := cmp.Or(f.outcome, f.Result)
 	if f.Method == "" {
-		return f.Result
+		return result
 	}
-	return f.formatRequest() + ": " + f.Result
+	return f.formatRequest() + ": " + result
 }
 
 // isRefusal reports whether the mesh stopped the call on purpose. Only the process that has read the log knows that.
@@ -87,6 +90,7 @@ func (f *Facts) AddFailures(log string) {
 			f.Failures = append(f.Failures, Failure{
 				Time: l.Time, Method: record.CleanText(l.Method, record.MaxMethod), Path: record.CleanPath(l.Path), Result: record.CleanText(result, record.MaxName),
 				kind: l.Classify(), status: record.CleanText(l.FormatStatus(), record.MaxName), server: server.Addr(),
+				outcome: record.CleanText(l.DescribeOutcome(), record.MaxName), upstream: record.CleanText(l.Server(), record.MaxName),
 			})
 		}
 	}
@@ -139,15 +143,20 @@ func (f Facts) describeFailures() (out []finding) {
 	if routes, ok := f.describeFailingRoutes(); ok {
 		out = append(out, routes)
 	}
-	s := finding{step: lastFailuresStep, result: warned, notes: formatFailures(f.Failures)}
-	const listed = "up to %d %s calls from this pod to this port in the last hour"
+	s := finding{step: lastFailuresStep, result: warned, noteParts: formatFailures(f.Failures)}
+	for _, line := range s.noteParts {
+		s.notes = append(s.notes, line.String())
+	}
+	introduce := func(kinds string) finding {
+		return s.setText(Line{Aside: fmt.Sprintf("up to %d %s calls from this pod to this port in the last hour", maxFailures, kinds)})
+	}
 	switch failures := slices.DeleteFunc(slices.Clone(f.Failures), Failure.isRefusal); {
 	case len(failures) == 0 && len(f.Failures) > 0:
-		s.text = fmt.Sprintf(listed, maxFailures, "refused")
+		s = introduce("refused")
 	case len(failures) < len(f.Failures):
-		s.text = fmt.Sprintf(listed, maxFailures, "failed or refused")
+		s = introduce("failed or refused")
 	case len(failures) > 0:
-		s.text = fmt.Sprintf(listed, maxFailures, "failed")
+		s = introduce("failed")
 	case len(out) > 0 || f.Evidence.Failed > 0:
 		s.text = f.LogGap
 	}
@@ -155,26 +164,25 @@ func (f Facts) describeFailures() (out []finding) {
 }
 
 // formatFailures returns one line for the calls that differ only in their time and their endpoint, at the place of the last.
-func formatFailures(failures []Failure) (lines []string) {
-	const from = ", from " // as in outcome.LogEntry.Describe
+func formatFailures(failures []Failure) (lines []Line) {
 	servers := map[string][]string{}
 	for _, f := range failures {
-		text, server, _ := strings.Cut(f.describe(), from)
-		servers[text] = append(servers[text], server)
+		servers[f.describe()] = append(servers[f.describe()], f.upstream)
 	}
 	for _, f := range slices.Backward(failures) {
-		text, _, _ := strings.Cut(f.describe(), from)
+		text := f.describe()
 		all := servers[text]
 		if all == nil {
 			continue
 		}
 		delete(servers, text)
-		line := f.Time.Format(timeFormat) + ": " + text
+		line := Line{Aside: f.Time.Format(timeFormat) + ": ", After: text}
 		if len(all) > 1 {
-			line = fmt.Sprintf("%d times until %s", len(all), line)
+			line.Before = fmt.Sprint(len(all), " times ")
+			line.Aside = "until " + line.Aside
 		}
 		if names := traffic.AddNames(nil, all...); len(names) > 0 {
-			line += from + status.JoinNames(names)
+			line.After += ", from " + status.JoinNames(names)
 		}
 		lines = slices.Insert(lines, 0, line)
 	}

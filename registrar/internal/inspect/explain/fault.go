@@ -47,26 +47,26 @@ func (t callTarget) checkFaults() finding {
 			aborts = append(aborts, *f)
 		}
 		effect := describeEffect(*f)
-		cause := fmt.Sprintf("an injected fault at %s %s until %s", d.Pod, effect, f.Until.Format(timeFormat))
+		cause := fmt.Sprintf("an injected fault at %s %s until %s", d.Pod, effect.full, f.Until.Format(timeFormat))
 		switch {
 		case s.advice != "" && (miss != "" || f.Abort == 0 || len(aborts) > 1): // an earlier pod's finding says as much
 		case miss != "":
 			s = s.warn("the injected fault at "+d.Pod+" misses the call, because "+miss, "").suggest(fix).observe("an injected fault misses it, because %s", miss)
 		default:
-			s = s.warn(cause, t.suggestClearing(d, *f)).observe("an injected fault %s", effect)
+			s = s.warn(cause, t.suggestClearing(d, *f)).observeSentence(effect.prepend("an injected fault "))
 		}
 	}
 	if s.notes = notes.format(); count > 0 {
 		s.text = fmt.Sprintf("%d of %d pods have a fault for the caller", count, len(destinations))
 	}
 	if s.advice != "" && count < len(destinations) {
-		s.observation += fmt.Sprintf(" at %d of %d pods", count, len(destinations))
+		s.observation = s.observation.add(fmt.Sprintf(" at %d of %d pods", count, len(destinations)))
 	}
 	switch {
 	case len(aborts) == 0:
 	case len(aborts) < len(destinations):
-		s.scope = t.describeAborts(aborts)
-		s.cause = s.scope + ", because " + s.cause
+		s.scope = newSentence(t.describeAborts(aborts))
+		s.cause = s.scope.full + ", because " + s.cause
 	case !slices.ContainsFunc(aborts, func(f annotation.Fault) bool { return f.Percent < 100 }):
 		s.result = failed
 	}
@@ -91,18 +91,16 @@ func (t callTarget) describeAborts(aborts []annotation.Fault) string {
 	return result
 }
 
-func describeEffect(f annotation.Fault) string {
+func describeEffect(f annotation.Fault) sentence {
 	share := fmt.Sprintf("%d%% of requests", f.Percent)
 	if f.Percent == 100 {
 		share = "every request"
 	}
-	switch {
-	case f.Abort == 0:
-		return fmt.Sprintf("delays %s by %s", share, f.Delay)
-	case f.Delay == 0:
-		return fmt.Sprintf("aborts %s with %d", share, f.Abort)
+	effect := newSentence(setting.DescribeFaultEffect(f, share))
+	if f.Abort > 0 && f.Delay > 0 {
+		return effect.addMinor(" after " + f.Delay.String())
 	}
-	return fmt.Sprintf("aborts %s with %d after %s", share, f.Abort, f.Delay)
+	return effect
 }
 
 // suggestClearing returns a command that ends the fault on all pods that get the call.

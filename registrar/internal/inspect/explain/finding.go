@@ -9,9 +9,12 @@ type finding struct {
 	// text and notes form a row in Answer.Steps. A finding that has neither gets a row only if it has a problem.
 	text  string
 	notes []string
+	// textParts and noteParts are as in Step.
+	textParts Line
+	noteParts []Line
 	// observation is the finding in at most 15 words, which leaves room for a count of failed calls in Answer.Summary. A
 	// problem may omit it if cause is that short.
-	observation string
+	observation sentence
 	// cause is what the finding adds to the verdict, and advice is what to do about it. A fact that arrives as one text with
 	// its own fix is advice.
 	cause, advice string
@@ -21,9 +24,17 @@ type finding struct {
 	// namesTarget is set if cause already says what a short target means.
 	namesTarget bool
 	// scope opens the summary if the finding concerns only some calls, such as the share of a route's backend.
-	scope string
-	// count introduces the observation in Answer.Summary, as in "3 of 9 calls failed: ".
-	count string
+	scope sentence
+	// opening introduces the observation in Answer.Summary, as in "3 of 9 calls failed: ".
+	opening string
+	// isPartial is set if only some of the pods deny the call.
+	isPartial bool
+	// isOverLimit is set if the cause is that calls have exceeded a rate limit.
+	isOverLimit bool
+	// needsOtherNode is set if only the registrar on another node can remove the doubt.
+	needsOtherNode bool
+	// needsNewCall is set if the advice is to repeat the call, because the latest calls do not show what happens now.
+	needsNewCall bool
 }
 
 // The steps that are named in more than one place.
@@ -114,8 +125,30 @@ func (f finding) suggest(hint string) finding {
 }
 
 func (f finding) observe(format string, args ...any) finding {
-	f.observation = fmt.Sprintf(format, args...)
+	return f.observeSentence(newSentence(fmt.Sprintf(format, args...)))
+}
+
+func (f finding) observeSentence(s sentence) finding {
+	f.observation = s
 	return f
+}
+
+// setText is for a text with an aside.
+func (f finding) setText(l Line) finding {
+	f.text, f.textParts = l.String(), l
+	return f
+}
+
+// referToOtherNode completes a doubt that the kubectl plugin can remove.
+func (f finding) referToOtherNode() finding {
+	f.needsOtherNode = true
+	return f.suggest(askAllNodes)
+}
+
+// doubtUntilRepeated is a doubt that only another call can remove. preparation starts the advice, and may be empty.
+func (f finding) doubtUntilRepeated(cause, preparation string) finding {
+	f.needsNewCall = true
+	return f.doubt(cause, preparation+repeatCall)
 }
 
 func (f finding) remark(cause string) finding {

@@ -9,6 +9,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/netpath"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -112,7 +113,7 @@ func (s Service) suggestFixes() fixes {
 		return fixes{application: ask, protocol: ask, notHTTP: "use plain HTTP, or " + export, declareTCP: export}
 	}
 	number := s.Route.Port
-	out := fixes{application: checkApplication, protocol: checkApplication, notHTTP: suggestTCP(number), declareTCP: SuggestTCPAnnotation(number)}
+	out := fixes{application: checkApplication, protocol: checkApplication, notHTTP: suggestTCP(number), declareTCP: status.SuggestTCPAnnotation(number)}
 	switch s.Route.Protocol {
 	case tcp:
 	case port.H2.String():

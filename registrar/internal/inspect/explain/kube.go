@@ -244,7 +244,7 @@ func (k *Kube) findDoubt(called []KubeEndpoint, caller Caller) finding {
 		return s.doubt(fmt.Sprintf("nothing listens on port %d of %s now, which is normal only if the application opens it on demand", called[unseen].Target.Port(), called[unseen].Pod), "").
 			suggest(checkApplication).observe("nothing listens on the on-demand port %d of %s now", called[unseen].Target.Port(), called[unseen].Pod)
 	case unseen >= 0:
-		return s.doubt(fmt.Sprintf("only the registrar on %s knows whether %s listens on the port", called[unseen].Node, called[unseen].Pod), "").suggest(askAllNodes)
+		return s.doubt(fmt.Sprintf("only the registrar on %s knows whether %s listens on the port", called[unseen].Node, called[unseen].Pod), "").referToOtherNode()
 	case !slices.ContainsFunc(called, func(e KubeEndpoint) bool { return e.Listening != nil }):
 		return s.doubt(called[0].describePlaintext(), "").suggest("test the call from the pod, because the mesh cannot see whether the server listens").
 			observe("%s gets the call in plaintext", called[0].formatName())

@@ -55,7 +55,8 @@ func (f Facts) checkKubeEndpoints(t callTarget) finding {
 		if k.Direct && len(endpoints[0].BoundTo) == 0 {
 			advice = cmp.Or(k.suggestOtherNumber(number), advice)
 		}
-		return s.fail(where+": "+cause, advice).observe("nothing listens on port %d at the address of %s", endpoints[0].Target.Port(), endpoints[0].formatName())
+		closed := newSentence("nothing listens").addMinor(fmt.Sprint(" on port ", endpoints[0].Target.Port()))
+		return s.fail(where+": "+cause, advice).observeSentence(closed.add(" at the address of " + endpoints[0].formatName()))
 	}
 	for _, e := range k.Endpoints {
 		if e.ServesHTTP && e.Withheld == "" && lookupScheme(t.scheme).needsTCP && !e.Access.hasRequests() && !e.Access.isLimited() { // a later step has the right fix
@@ -105,7 +106,7 @@ func (k *Kube) findRejection(caller Caller) (KubeEndpoint, Rejection) {
 func (e KubeEndpoint) describeRejection(judge func(cause, advice string) finding, r Rejection) finding {
 	failure, fix := outcome.NotHTTP, suggestTCP(e.Target.Port())
 	if r.Connect > r.NotHTTP {
-		failure, fix = outcome.UnsupportedRequest, SuggestTCPAnnotation(e.Target.Port())
+		failure, fix = outcome.UnsupportedRequest, status.SuggestTCPAnnotation(e.Target.Port())
 	}
 	if e.Access.isLimited() {
 		fix = removeLimit

@@ -8,6 +8,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/netpath"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/portpair"
 )
@@ -25,8 +26,8 @@ func newKubeTarget(f Facts) callTarget {
 		log:           logFilter{addresses: k.listDialedAddresses(f.Call), port: number},
 		fixes: fixes{
 			application: checkApplication,
-			protocol:    checkApplication + "; if it does not accept the client's HTTP version, change the client; if it needs raw TCP, " + DeclareServiceTCP,
-			declareTCP:  DeclareServiceTCP,
+			protocol:    checkApplication + "; if it does not accept the client's HTTP version, change the client; if it needs raw TCP, " + status.DeclareServiceTCP,
+			declareTCP:  status.DeclareServiceTCP,
 		},
 		direct:        k.Direct,
 		meshOptional:  true,

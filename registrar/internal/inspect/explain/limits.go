@@ -128,7 +128,8 @@ const removeLimit = "use plain HTTP, which the mesh encrypts, or remove the port
 
 // judgeLimited describes calls that have exceeded a limit. The next call may pass, so they never fail the answer.
 func (t callTarget) judgeLimited(e Evidence, limiting annotation.RateLimits) finding {
-	advice := "the caller has no rate limit now, so " + repeatCall
+	s := finding{step: limitStep, observation: e.describeLimited(), isOverLimit: true}
+	var advice string
 	switch {
 	case t.fixes.guess != "":
 		advice = t.fixes.guess
@@ -138,18 +139,18 @@ func (t callTarget) judgeLimited(e Evidence, limiting annotation.RateLimits) fin
 		advice = "send fewer requests, or raise " + describeLimits(limiting)
 	case t.hasUnknownRule():
 		advice = "send fewer requests, or raise the limit in " + annotation.KeyRateLimit + " or in the namespace's key"
+	default:
+		advice, s.needsNewCall = "the caller has no rate limit now, so "+repeatCall, true
 	}
-	s, cause := finding{step: limitStep}, e.formatLimited()
+	cause := s.observation.full
 	if e.Calls == 0 {
 		return s.doubt(cause, advice)
 	}
 	return s.warn(cause, advice)
 }
 
-const exceededLimit = " exceeded a rate limit, and got 429"
-
-func (e Evidence) formatLimited() string {
-	return Evidence{Calls: e.Calls + e.Limited}.formatShare(e.Limited) + exceededLimit
+func (e Evidence) describeLimited() sentence {
+	return newSentence(Evidence{Calls: e.Calls + e.Limited}.formatShare(e.Limited) + " exceeded a rate limit").addMinor(", and got 429")
 }
 
 func (t callTarget) hasUnknownRule() bool {

@@ -27,6 +27,8 @@ type NextCall struct {
 	Workload string `json:"workload"`
 	Cause    string `json:"cause"`
 	Advice   string `json:"advice"`
+	// BriefCause is Cause without its minor details. It is empty if Cause cannot be shortened.
+	BriefCause string `json:"briefCause,omitempty"`
 }
 
 const (
@@ -106,7 +108,7 @@ func (s sample) addEvidence(e *diagnosis.Evidence, port diagnosis.Port, flows []
 	var volumes []uint64
 	for i, p := range flows {
 		e.Backends = append(e.Backends, diagnosis.Backend{Port: port, Workload: p.Caller})
-		volumes = append(volumes, p.Calls+p.Denied+p.Limited)
+		volumes = append(volumes, p.CountAll())
 		if p.Silent { // a denial looks like this in raw TCP, and confirmCall finds out whether it is one
 			ports := []diagnosis.Port{{Service: p.Service, Number: p.Port}}
 			e.Causes = append(e.Causes, diagnosis.Cause{Kind: diagnosis.Denied, Subject: p.Query.Call, Ports: ports, Callers: []string{p.Identity}})
@@ -139,22 +141,30 @@ func (w *Follower) confirmCall(flow PodFlow, kind diagnosis.Kind) *NextCall {
 	var tr tracer
 	tr.traceCall(next)
 	lead, total := tr.summarize(next)
-	out := &NextCall{Query: flow.Query, Workload: flow.Query.Pod, Cause: strings.TrimPrefix(lead.observation, worksBut), Advice: cmp.Or(lead.advice, lead.hint)}
+	out := &NextCall{Query: flow.Query, Workload: flow.Query.Pod, Advice: cmp.Or(lead.advice, lead.hint)}
+	cause := lead.observation
 	if flow.Caller == FormatAccount(flow.Identity) { // otherwise the name may cover versions with other identities
 		out.Workload = flow.Caller
 	}
 	switch deeper := next.findNextCall(); {
 	case deeper != nil:
-		out.Cause = deeper.Cause
-	case flow.Denied > 0 && lead.hint == askAllNodes:
-		out.Cause = "an access rule of " + flow.Service + " denies it"
+		cause = deeper.getCause()
+	case flow.Denied > 0 && lead.needsOtherNode:
+		cause = newSentence("an access rule of " + flow.Service + " denies it")
 	case kind == diagnosis.Denied && lead.result != denied, kind == diagnosis.Limited && lead.step != limitStep,
-		!lead.fails() && total.Failed+total.Limited == 0, strings.HasSuffix(out.Advice, repeatCall):
+		!lead.fails() && total.Failed+total.Limited == 0, lead.needsNewCall:
 		return nil
-	case !strings.Contains(out.Cause, flow.Service):
-		out.Cause += " (" + flow.Service + ":" + flow.Port + ")"
+	case !strings.Contains(cause.full, flow.Service):
+		cause = cause.add(" (" + flow.Service + ":" + flow.Port + ")")
+	}
+	if out.Cause = cause.full; cause.brief != cause.full {
+		out.BriefCause = cause.brief
 	}
 	return out
+}
+
+func (c *NextCall) getCause() sentence {
+	return sentence{full: c.Cause, brief: cmp.Or(c.BriefCause, c.Cause)}
 }
 
 // findNextCall returns the NextCall of the port or of one of its backends, or nil.
@@ -173,9 +183,10 @@ func (c *NextCall) describe() finding {
 		return finding{}
 	}
 	s := finding{step: nextCallStep, text: c.Workload + " has an unsuccessful call too: run explain " + c.Pod + " " + c.Call}
-	s = s.warn(c.Workload+" fails, probably because "+c.Cause, c.Advice)
-	if s.observation = shortenText(s.cause, maxObservationWords); len(strings.Fields(s.observation)) > maxObservationWords {
-		s.observation = c.Workload + " fails, probably because of its calls to " + c.Call
+	cause := c.getCause().prepend(c.Workload + " fails, probably because ")
+	s = s.warn(cause.full, c.Advice)
+	if cause.full = cause.fit(maxObservationWords); len(strings.Fields(cause.full)) > maxObservationWords {
+		return s.observe("%s fails, probably because of its calls to %s", c.Workload, c.Call)
 	}
-	return s
+	return s.observeSentence(cause)
 }

@@ -35,5 +35,5 @@ func (f Facts) checkOwnName() finding {
 		}
 	}
 	s = s.observe("%s connects directly to its own port %d, bypassing the mesh", f.Caller.Pod, port)
-	return s.remark(s.observation)
+	return s.remark(s.observation.full)
 }

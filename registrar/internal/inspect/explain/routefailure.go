@@ -90,7 +90,8 @@ func (f Facts) describeFailingRoutes() (finding, bool) {
 		byFailure[r.Route][r.Failure] += r.Count
 		nodes[r.Node] = true
 	}
-	s := finding{step: failingRoutesStep, result: warned, text: "for this caller in the last two hours, with totals from " + strings.Join(slices.Sorted(maps.Keys(nodes)), ", ")}
+	s := finding{step: failingRoutesStep, result: warned}.
+		setText(Line{Aside: "for this caller in the last two hours, with totals from " + strings.Join(slices.Sorted(maps.Keys(nodes)), ", ")})
 	routes := traffic.SortByCount(totals)
 	for _, route := range routes[:min(len(routes), maxFailingRoutes)] {
 		var counts []string
@@ -113,8 +114,9 @@ func describeRouteErrors(t callTarget, e Evidence) finding {
 		return finding{}
 	}
 	s.notes = e.describe().notes
-	s.text = "requests that reached no backend (sampled at " + e.Time.Format(timeFormat) + ")"
-	return s.warn(fmt.Sprintf("the port's routes failed %d of the latest requests", e.Failed), "").suggest(t.suggestFix(e, e.findMostFrequent()))
+	s = s.setText(e.addSampleTime("requests that reached no backend"))
+	s.hint, s.needsNewCall = t.suggestFix(e, e.findMostFrequent())
+	return s.warn(fmt.Sprintf("the port's routes failed %d of the latest requests", e.Failed), "")
 }
 
 // selectOwnFailures reduces the parent's latest calls to those that the routes sent to no backend, and still would.

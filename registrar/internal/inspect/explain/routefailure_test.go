@@ -34,8 +34,9 @@ func TestFailingRoutes(t *testing.T) {
 	f.Learn(there)
 	f.SetLogGap("the log is off")
 	steps := explain.Explain(f).Steps
+	const text = "for this caller in the last two hours, with totals from node1, node2"
 	want := explain.Steps{{
-		Name: "failing routes", Result: explain.StepWarning, Text: "for this caller in the last two hours, with totals from node1, node2",
+		Name: "failing routes", Result: explain.StepWarning, Text: text, TextParts: explain.Line{Aside: text},
 		Notes: []string{"/shop.Payments/Refund: 8 failed (the application returned an error)", "default/canary spec.rules[0]: 3 failed (the application returned an error)"},
 	}, {Name: "last failures", Result: explain.StepWarning, Text: "the log is off"}}
 	if diff := cmp.Diff(want, steps[len(steps)-2:]); diff != "" {

@@ -15,11 +15,32 @@ type Step struct {
 	// Text is what was found, and Notes are its details.
 	Text  string   `json:"text,omitempty"`
 	Notes []string `json:"notes,omitempty"`
+	// TextParts and NoteParts divide Text and the first Notes for the console. They are set only if there is an aside.
+	TextParts Line   `json:"-"`
+	NoteParts []Line `json:"-"`
 	// Cause is why the step has not passed, and Advice is what to do about it.
 	Cause  string `json:"cause,omitempty"`
 	Advice string `json:"advice,omitempty"`
 	// Fault combines Cause and Advice if the call fails at this stage.
 	Fault string `json:"fault,omitempty"`
+}
+
+// Line is a step's text or one of its notes.
+type Line struct {
+	// Aside only says when or how a fact was collected. Any of the three parts may be empty.
+	Before, Aside, After string
+}
+
+// String returns the whole line.
+func (l Line) String() string { return l.Before + l.Aside + l.After }
+
+// ListLines returns the text, followed by the notes.
+func (s Step) ListLines() []Line {
+	lines := append([]Line{cmp.Or(s.TextParts, Line{Before: s.Text})}, s.NoteParts...)
+	for _, note := range s.Notes[len(s.NoteParts):] {
+		lines = append(lines, Line{Before: note})
+	}
+	return lines
 }
 
 // StepResult says whether a call passes a step.
@@ -46,7 +67,7 @@ type Steps []Step
 
 // add records a finding. A problem without a text belongs to the last step of its name, if that step has none yet.
 func (s Steps) add(f finding) Steps {
-	row := Step{Name: f.step, Result: f.result.toStep(), Text: f.text, Notes: f.notes}
+	row := Step{Name: f.step, Result: f.result.toStep(), Text: f.text, Notes: f.notes, TextParts: f.textParts, NoteParts: f.noteParts}
 	if row.Result != StepPassed {
 		row.Cause, row.Advice = f.cause, cmp.Or(f.advice, f.hint)
 	}

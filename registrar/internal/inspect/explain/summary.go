@@ -3,7 +3,6 @@ package explain
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -22,44 +21,35 @@ const worksBut = "the call works, but "
 // The limits of Answer.Summary and of finding.observation.
 const maxSummaryWords, maxObservationWords = 20, 15
 
-// minorDetails matches the parts of a summary that the steps also give.
-var minorDetails = regexp.MustCompile(` on port \d+|, and got 429| after \d\S*s\b| \((gets|backend) [^)]*\)`)
-
-// shortenText omits the minor details of a text that has too many words.
-func shortenText(text string, maxWords int) string {
-	if len(strings.Fields(text)) <= maxWords {
-		return text
-	}
-	return minorDetails.ReplaceAllString(text, "")
-}
-
 // chooseLead returns the finding whose observation and advice open the answer: the first with the worst result.
 func chooseLead(findings []finding) (lead finding) {
-	var success, hint, warning string
+	var success sentence
+	var hint, warning string
 	for _, f := range findings {
 		switch {
 		case f.mention == asReplacement:
 			lead.cause, lead.observation, lead.advice = f.cause, f.observation, f.advice
+			lead.isOverLimit, lead.needsNewCall = f.isOverLimit, f.needsNewCall
 		case f.result == outdated:
 			return f
 		case f.mention == asPreface: // a route's backends share one observation
 			success, hint = f.observation, cmp.Or(f.hint, hint)
 		case f.result > lead.result && f.cause != "":
 			lead = f
-		case f.result == passed && f.observation != "":
-			success = strings.TrimPrefix(success+"; "+f.observation, "; ")
+		case f.result == passed && f.observation.full != "":
+			success = success.join("; ", f.observation)
 			hint = cmp.Or(hint, f.hint)
 		case f.result == warned && f.step != lastFailuresStep && f.step != failingRoutesStep: // those calls are over
 			warning = cmp.Or(warning, "the call works, but review the warning in the step `"+f.step+"`")
 		}
 	}
-	switch lead.observation = cmp.Or(lead.observation, lead.cause); {
+	switch lead.observation = cmp.Or(lead.observation, newSentence(lead.cause)); {
 	case lead.result == passed:
 		return finding{observation: success, hint: cmp.Or(hint, warning, "nothing needs to change in the mesh; if calls are slow, see `top --by pod` or the console")}
-	case lead.scope != "":
-		lead.observation = lead.scope + ": " + lead.observation
+	case lead.scope.full != "":
+		lead.observation = lead.scope.join(": ", lead.observation)
 	case lead.result < doubtful:
-		lead.observation = worksBut + lead.observation
+		lead.opening = worksBut
 	}
 	return lead
 }
@@ -130,8 +120,8 @@ func (tr *tracer) summarize(f Facts) (lead finding, total Evidence) {
 	samples := f.listSamples()
 	total, worst := sumSamples(samples)
 	if total.Failed == 0 {
-		if total.Limited > 0 && len(samples) > 1 && lead.step == limitStep && strings.HasSuffix(lead.cause, exceededLimit) {
-			lead.observation = describeLimited(lead, total, samples)
+		if total.Limited > 0 && len(samples) > 1 && lead.isOverLimit {
+			lead = countLimited(lead, total, samples)
 		}
 		for _, backend := range tr.otherLeads {
 			if backend.isBlocked() && !lead.fails() {
@@ -155,36 +145,36 @@ func (tr *tracer) summarize(f Facts) (lead finding, total Evidence) {
 		lead = next
 	case lead.result != failed:
 		lead = describeSample(worst)
-	case worst.backend != "" && !strings.Contains(lead.observation, newCallTarget(*worst.facts).label):
-		lead.observation += " (" + nameBackend(worst.backend) + ")"
+	case worst.backend != "" && !strings.Contains(lead.observation.full, newCallTarget(*worst.facts).label):
+		lead.observation = lead.observation.addMinor(" (" + nameBackend(worst.backend) + ")")
 	}
-	lead.count = fmt.Sprintf("%d of %s failed: ", total.Failed, status.FormatCount(int(max(total.Calls, total.Failed)), "call"))
+	lead.opening = fmt.Sprintf("%d of %s failed: ", total.Failed, status.FormatCount(int(max(total.Calls, total.Failed)), "call"))
 	return lead, total
 }
 
-// describeLimited counts the calls over a rate limit among the calls to all backends.
-func describeLimited(lead finding, total Evidence, samples []sample) string {
-	text := total.formatLimited()
+// countLimited makes the lead count the calls over a rate limit among the calls to all backends.
+func countLimited(lead finding, total Evidence, samples []sample) finding {
+	lead.observation = total.describeLimited()
 	if lead.result < doubtful {
-		text = worksBut + text
+		lead.opening = worksBut
 	}
 	if i := slices.IndexFunc(samples, func(s sample) bool { return s.Limited == total.Limited }); i >= 0 {
-		text += " (" + nameBackend(samples[i].backend) + ")"
+		lead.observation = lead.observation.addMinor(" (" + nameBackend(samples[i].backend) + ")")
 	}
-	return text
+	return lead
 }
 
 // describeSample describes the most frequent failure, with a request from the log if it has one.
 func describeSample(s sample) finding {
 	t, failure := newCallTarget(s.facts.withholdAdvice()), cmp.Or(s.findMostFrequent(), "the cause was not recorded")
-	out := finding{observation: failure.Describe(), advice: t.suggestFix(s.Evidence, failure)}
+	out := finding{observation: newSentence(failure.Describe())}
+	out.advice, out.needsNewCall = t.suggestFix(s.Evidence, failure)
 	if failure != outcome.InjectedFault && t.blameFault(failure) != "" {
-		out.observation = "an injected delay outlasts the timeout"
+		out = out.observe("an injected delay outlasts the timeout")
 	}
 	logged := findExample(s, failure)
 	if failure == outcome.NoMatchingRule && t.isRouted {
-		out.observation = cmp.Or(logged.formatRequest(), "the request") + " matches no rule of " + nameRoutes(s.facts.Routing) + ", and gets 404"
-		return out
+		return out.observe("%s matches no rule of %s, and gets 404", cmp.Or(logged.formatRequest(), "the request"), nameRoutes(s.facts.Routing))
 	}
 	i := slices.IndexFunc(t.endpoints, func(e endpoint) bool { return e.Pod != "" && e.address.Addr() == logged.server })
 	switch {
@@ -194,16 +184,16 @@ func describeSample(s sample) finding {
 		if slices.ContainsFunc(s.facts.Failures, logged.isRepeatedElsewhere) { // one pod's name would suggest a broken replica
 			source = "several pods of " + t.label
 		}
-		out.observation = fmt.Sprintf("%s returned %s from %s", logged.formatRequest(), logged.status, source)
-		if out.advice == checkApplication {
+		out = out.observe("%s returned %s from %s", logged.formatRequest(), logged.status, source)
+		if !out.needsNewCall && t.fixes.guess == "" && t.fixes.application != "" { // the advice is to check the application
 			out.advice += fmt.Sprintf(": kubectl -n %s logs %s", namespace, pod)
 		}
 	case logged.Method != "" && failure == outcome.ServerError:
-		out.observation = fmt.Sprintf("%s returned %s from %s", logged.formatRequest(), logged.status, t.label)
+		out = out.observe("%s returned %s from %s", logged.formatRequest(), logged.status, t.label)
 	case logged.Method != "":
-		out.observation += " (" + logged.formatRequest() + ")"
+		out.observation = out.observation.add(" (" + logged.formatRequest() + ")")
 	case s.backend != "":
-		out.observation += " (backend " + t.label + ")"
+		out.observation = out.observation.addMinor(" (backend " + t.label + ")")
 	}
 	return out
 }

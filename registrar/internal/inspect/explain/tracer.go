@@ -1,9 +1,6 @@
 package explain
 
-import (
-	"slices"
-	"strings"
-)
+import "slices"
 
 // tracer runs the steps on a call's path in order, and collects their findings.
 type tracer struct {
@@ -38,7 +35,7 @@ func (tr *tracer) findFailedStep() string {
 func (tr *tracer) conclude() Answer {
 	a := formatVerdict(tr.findings)
 	if a.Steps = tr.steps; a.fails() {
-		a.Partial = tr.hasOpenBackend || slices.ContainsFunc(tr.findings, func(f finding) bool { return strings.HasSuffix(f.scope, someDenied) })
+		a.Partial = tr.hasOpenBackend || slices.ContainsFunc(tr.findings, func(f finding) bool { return f.isPartial })
 	} else {
 		a.Transport = tr.transport
 	}

@@ -46,6 +46,11 @@ func JoinNames(names []string) string {
 	return names[0]
 }
 
+// JoinParts joins the parts of a message that are not empty.
+func JoinParts(separator string, parts ...string) string {
+	return strings.Join(slices.DeleteFunc(slices.Clone(parts), func(part string) bool { return part == "" }), separator)
+}
+
 // DescribeIncomplete returns the lines with which a command starts if problems hide a part of its result, or "" without problems.
 func DescribeIncomplete(problems []string) string {
 	var text strings.Builder

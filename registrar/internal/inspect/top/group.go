@@ -146,12 +146,14 @@ func (g *group) listFailures() []Reason {
 	var out []Reason
 	failures, results := g.stats.Failures(), g.stats.Results()
 	for _, f := range failures {
-		text := f.Describe()
+		r := Reason{Reason: string(f), Description: f.Describe(), PerSecond: roundNumber(g.stats.FailureRate(f))}
 		// Other failures have status codes too, and the counters do not say which code belongs to which failure.
 		if f == outcome.ServerError && len(failures) == 1 && len(results) > 0 {
-			text += " (" + strings.Join(results[:min(len(results), maxShownResults)], ", ") + ")"
+			shown := results[:min(len(results), maxShownResults)]
+			r.Label = r.Description + " (" + strings.Join(outcome.NameResults(shown), ", ") + ")"
+			r.Description += " (" + strings.Join(shown, ", ") + ")"
 		}
-		out = append(out, Reason{Reason: string(f), Description: text, PerSecond: roundNumber(g.stats.FailureRate(f))})
+		out = append(out, r)
 	}
 	return out
 }

@@ -8,7 +8,6 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
-	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 	"github.com/portolan-mesh/portolan/registrar/internal/setting"
 )
 
@@ -114,10 +113,12 @@ type Reason struct {
 	Reason      string  `json:"reason"`
 	Description string  `json:"description"`
 	PerSecond   float64 `json:"perSecond"`
+	// Label replaces Description in a table, unless it is empty. It has the names of gRPC statuses instead of their numbers.
+	Label string `json:"-"`
 }
 
 // String returns the description for a table.
-func (r Reason) String() string { return outcome.NameGRPCStatuses(r.Description) }
+func (r Reason) String() string { return cmp.Or(r.Label, r.Description) }
 
 // Number is a measurement. The zero value means that there is nothing to measure, such as the latency of an idle port.
 // JSON omits the zero value, and has null for an unknown number.

@@ -173,7 +173,7 @@ func (l labels) formatResult() string {
 		return l["reason"]
 	}
 	if status := l["grpc_status"]; status != "" && status != "0" {
-		return "gRPC " + status
+		return outcome.GRPCPrefix + status
 	}
 	return l["code"]
 }

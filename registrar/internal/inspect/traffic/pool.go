@@ -38,7 +38,7 @@ func poolSamples(samples []Recent) (sum Recent, used []Recent) {
 	}
 	for i, previous := range samples[1:] {
 		age := sum.Time.Sub(previous.Time)
-		isConclusive := sum.countAll() >= conclusiveCalls || sum.isOutage()
+		isConclusive := sum.CountAll() >= conclusiveCalls || sum.isOutage()
 		if age > maxPoolWindow || age > poolWindow && isConclusive || sum.isOutage() && previous.HasSuccess() || hasRecovered(earlier, sum) {
 			return sum, samples[:i+1]
 		}
@@ -63,7 +63,7 @@ func startsChange(earlier, latest Recent) bool {
 func hasRecovered(earlier, later Recent) bool {
 	current := later.countEffects()
 	for effect, n := range earlier.countEffects() {
-		if current[effect] == 0 && n*later.countAll() >= missedCalls*earlier.countAll() {
+		if current[effect] == 0 && n*later.CountAll() >= missedCalls*earlier.CountAll() {
 			return true
 		}
 	}
@@ -83,9 +83,10 @@ func (r Recent) countEffects() map[string]uint64 {
 	return effects
 }
 
-func (r Recent) countAll() uint64 { return r.Calls + r.Denied + r.Limited }
+// CountAll returns the calls, including those that the mesh has denied or limited.
+func (r Recent) CountAll() uint64 { return r.Calls + r.Denied + r.Limited }
 
-func (r Recent) isOutage() bool { return IsOutage(r.countAll(), r.Failed+r.Delayed+r.Denied+r.Limited) }
+func (r Recent) isOutage() bool { return IsOutage(r.CountAll(), r.Failed+r.Delayed+r.Denied+r.Limited) }
 
 func (r *Recent) add(earlier Recent) {
 	r.Calls += earlier.Calls

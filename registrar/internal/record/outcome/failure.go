@@ -4,7 +4,6 @@
 package outcome
 
 import (
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -192,17 +191,20 @@ func hasFlag(flags string, wanted ...string) bool {
 	return false
 }
 
-// NameGRPCStatuses replaces results such as "gRPC 14" in a text by "gRPC Unavailable". The metrics and JSON have the numbers.
-func NameGRPCStatuses(text string) string {
-	return grpcResultPattern.ReplaceAllStringFunc(text, func(result string) string {
-		if status, ok := parseGRPCStatus(strings.TrimPrefix(result, "gRPC ")); ok {
-			return "gRPC " + status.String()
-		}
-		return result
-	})
-}
+// GRPCPrefix distinguishes a gRPC status from an HTTP status in the keys by which results are counted.
+const GRPCPrefix = "gRPC "
 
-var grpcResultPattern = regexp.MustCompile(`gRPC \d+`)
+// NameResults returns the keys of results for display, such as "gRPC Unavailable" for "gRPC 14". JSON has the keys.
+func NameResults(keys []string) []string {
+	names := slices.Clone(keys)
+	for i, key := range keys {
+		number, isGRPC := strings.CutPrefix(key, GRPCPrefix)
+		if status, ok := parseGRPCStatus(number); ok && isGRPC {
+			names[i] = GRPCPrefix + status.String()
+		}
+	}
+	return names
+}
 
 // parseGRPCStatus accepts the numbers in metrics and the names in the access log.
 func parseGRPCStatus(text string) (codes.Code, bool) {

@@ -41,8 +41,17 @@ func (e LogEntry) Classify() Failure {
 	return ClassifyConnection(e.Flags, false)
 }
 
-// Describe returns what the caller got and why, or "" if the call neither failed nor was refused.
+// Describe returns DescribeOutcome with the endpoint that got the call.
 func (e LogEntry) Describe() string {
+	text := e.DescribeOutcome()
+	if text != "" && e.Upstream != "" {
+		text += ", from " + e.Server()
+	}
+	return text
+}
+
+// DescribeOutcome returns what the caller got and why, or "" if the call neither failed nor was refused.
+func (e LogEntry) DescribeOutcome() string {
 	failure := e.Classify()
 	if _, refused := lookupReason(e.Reason); failure == "" && !refused {
 		return ""
@@ -54,9 +63,6 @@ func (e LogEntry) Describe() string {
 	}
 	if why != "" {
 		text += ", " + why
-	}
-	if e.Upstream != "" {
-		text += ", from " + e.Server()
 	}
 	return text
 }
@@ -76,7 +82,7 @@ func (e LogEntry) FormatStatus() string {
 		return "no status"
 	// Envoy makes up the gRPC status of a broken response.
 	case e.GRPC != "" && e.GRPC != "OK" && e.Classify() != BrokenResponse:
-		return "gRPC " + e.GRPC
+		return GRPCPrefix + e.GRPC
 	}
 	return strconv.Itoa(*e.Code)
 }
