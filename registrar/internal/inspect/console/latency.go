@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 )
 
@@ -59,7 +60,7 @@ func (v *view) findDeepest(p *portView) (deepest *portView) {
 
 // isDelayed reports whether an injected delay is long enough to explain the port's latency.
 func (p *portView) isDelayed() bool {
-	return slices.ContainsFunc(p.faults, func(f podFault) bool { return f.explainsLatency(p.P95()) })
+	return slices.ContainsFunc(p.faults, func(f podFault) bool { return reading.ExplainsLatency(f.Fault, p.P95()) })
 }
 
 // addSlowPorts adds a row for each slow port at the end of a chain. The ports that wait for it are a detail of that row, or of

@@ -91,9 +91,7 @@ func (v *view) addOutliers() {
 			}
 			a.State, a.Figure, a.Unit, a.Spark = failing, formatShare(calls.Failed()), "of "+formatRate(calls.Rate()), new(drawCalls(*calls))
 		}
-		hasFault := slices.ContainsFunc(p.faults, func(f podFault) bool {
-			return f.pod == o.Pod && (a.State == failing && f.Abort > 0 || a.State == slow && f.explainsLatency(calls.P95()))
-		})
+		hasFault := slices.ContainsFunc(p.faults, func(f podFault) bool { return f.pod == o.Pod && v.pods.BlameFault(o, &f.Fault) != "" })
 		v.addUnlessExplained(a, hasFault, "Explains the "+a.Badge+" "+o.Pod)
 	}
 }

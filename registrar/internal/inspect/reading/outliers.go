@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
@@ -59,27 +60,36 @@ func (p *PodStats) findOutliers(s Service) (out []Outlier) {
 		// The pods are sorted by name, and a pod has two records while it is replaced under the same name.
 		for _, o := range compareReplicas(slices.Compact(byPort[port.Number])) {
 			o.Service, o.Port = s.Key, strconv.Itoa(int(port.Number))
-			o.Description = p.blameFault(o) + o.Description
+			o.Description = p.BlameFault(o, p.FindFault(o.Pod, o.TargetPort)) + o.Description
 			out = append(out, o)
 		}
 	}
 	return out
 }
 
-// blameFault returns the start of an outlier's description if an injected fault explains its numbers, or "".
-func (p *PodStats) blameFault(o Outlier) string {
-	calls, fault := p.Received[o.Pod][o.TargetPort], p.FindFault(o.Pod, o.TargetPort)
+// BlameFault returns the start of an outlier's description if an injected fault explains its numbers, or "". fault is the
+// pod's fault, or nil.
+func (p *PodStats) BlameFault(o Outlier, fault *annotation.Fault) string {
+	calls := p.Received[o.Pod][o.TargetPort]
 	failure := cmp.Or(calls.Failures()...)
 	switch {
 	case o.Kind == FailingPod && failure == outcome.InjectedFault:
 		return "because of an injected fault, "
-	case fault == nil || fault.Delay == 0 || fault.Percent < 100*minExcess:
-	case o.Kind == SlowPod && slowFactor*fault.Delay.Seconds() >= calls.P95(): // a histogram's estimate can be much too high
+	case fault == nil || !delaysEnough(*fault):
+	case o.Kind == SlowPod && ExplainsLatency(*fault, calls.P95()):
 		return fmt.Sprintf("because of an injected delay of %s, ", fault.Delay)
 	case o.Kind == FailingPod && failure == outcome.NoResponse:
 		return fmt.Sprintf("probably because of an injected delay of %s, ", fault.Delay)
 	}
 	return ""
+}
+
+// delaysEnough reports whether a fault delays enough requests to show in the p95.
+func delaysEnough(f annotation.Fault) bool { return f.Delay > 0 && f.Percent >= 100*minExcess }
+
+// ExplainsLatency reports whether a fault's delay can cause a p95 of this many seconds.
+func ExplainsLatency(f annotation.Fault, p95 float64) bool {
+	return delaysEnough(f) && slowFactor*f.Delay.Seconds() >= p95 // a histogram's estimate can be much too high
 }
 
 // compareReplicas returns outliers without their service and its port. It reuses the slice.
