@@ -44,7 +44,11 @@ func newFaultCommand(s process.Streams, c *kubectl.Cluster) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := edit.resolvePort(cmd.Context(), selection, s.Err); err != nil {
+			var services serviceList
+			if edit.Port != 0 { // --clear needs no port
+				services = listFaultServices(cmd.Context(), selection)
+			}
+			if err := edit.resolvePort(selection, services.items, s.Err); err != nil {
 				return err
 			}
 			if edit.clears {
@@ -58,7 +62,7 @@ func newFaultCommand(s process.Streams, c *kubectl.Cluster) *cobra.Command {
 					return err
 				}
 			}
-			warnings, err := checkFault(cmd.Context(), selection, edit)
+			warnings, err := checkFault(cmd.Context(), selection, services, edit)
 			if err != nil {
 				return err
 			}
@@ -149,17 +153,17 @@ func describeInjected(f annotation.Fault, s podSelection, changed []string, isSe
 	if f.Abort > 0 {
 		effects = append(effects, fmt.Sprint("get status ", f.Abort))
 	}
-	callers, argument, target := string(f.From), s.target, s.target
+	callers, arguments, target := string(f.From), []string{s.target}, s.target
 	if f.From == annotation.FromMesh {
 		callers = "all mesh callers"
 	}
 	if isSelector {
-		argument = "-l '" + s.target + "'" // the API server has accepted the selector, so it contains no quote
+		arguments = []string{"-l", s.target}
 	}
 	if len(changed) < len(s.pods) {
 		target = fmt.Sprintf("only %d of the %d pods of %s", len(changed), len(s.pods), target)
 	}
-	command := setting.JoinForShell(slices.Concat([]string{"kubectl", "portolan", "fault"}, s.cluster.ListFlags(), []string{"-n", s.namespace}))
+	command := setting.JoinForShell(slices.Concat([]string{"kubectl", "portolan", "fault"}, s.cluster.ListFlags(), []string{"-n", s.namespace}, arguments))
 	return fmt.Sprintf("%d%% of the requests from %s to port %d of %s now %s.\nuntil: %s\npods:  %s\nclear: %s --port %[3]d --clear",
-		f.Percent, callers, f.Port, target, strings.Join(effects, " and then "), f.Until.Format(time.RFC3339), strings.Join(changed, ", "), command+" "+argument)
+		f.Percent, callers, f.Port, target, strings.Join(effects, " and then "), f.Until.Format(time.RFC3339), strings.Join(changed, ", "), command)
 }

@@ -1,7 +1,6 @@
 package kubectlplugin
 
 import (
-	"context"
 	"fmt"
 	"io"
 
@@ -14,15 +13,14 @@ import (
 )
 
 // resolvePort replaces a Service's port by the pod's port, which the annotation needs, and says what it has chosen.
-func (e *faultEdit) resolvePort(ctx context.Context, s podSelection, notes io.Writer) error {
+// Without the Services, the number is the pod's port.
+func (e *faultEdit) resolvePort(s podSelection, services []corev1.Service, notes io.Writer) error {
 	if e.Port == 0 {
 		return nil
 	}
-	// Without the Services, the number is the pod's port. checkFault warns about that.
-	list, _ := getObject[corev1.ServiceList](ctx, s.podFinder, "services")
 	var pairs []portpair.Pair
 	for i := range s.pods {
-		pairs = append(pairs, e.listPairs(&s.pods[i], list.Items)...)
+		pairs = append(pairs, e.listPairs(&s.pods[i], services)...)
 	}
 	number, note, err := portpair.PodSide.Resolve(e.Port, pairs)
 	if err != nil {

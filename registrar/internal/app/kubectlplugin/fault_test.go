@@ -99,7 +99,7 @@ clear: kubectl portolan fault -n shop deploy/payments --port 8080 --clear
 ` {
 		t.Errorf("exit status %d:\n%s%s", code, out, errText)
 	}
-	if _, out, _, _ = c.run(t, "-l app=payments --port 8080 --from mesh --delay 1s"); !strings.Contains(out, "payments-v2-a\nclear: kubectl portolan fault -n shop -l 'app=payments' --port") {
+	if _, out, _, _ = c.run(t, "-l app=payments --port 8080 --from mesh --delay 1s"); !strings.Contains(out, "payments-v2-a\nclear: kubectl portolan fault -n shop -l app=payments --port") {
 		t.Errorf("with a selector:\n%s", out)
 	}
 }

@@ -30,7 +30,7 @@ func TestExplain(t *testing.T) {
 		{api, "Sec-Fetch-Site", "none", 200, "shop/web-1 api.shop.aether.internal:8080", "failed path 0 of 1"},
 		{"caller=shop/default&service=shop/cart&port=80", "", "", 200, "shop/web-1 cart.shop.svc:80", "registrar explain shop/web-1 cart.shop.svc:80"},
 		{"caller=shop/default&service=shop/cart&port=8080", "", "", 200, "shop/web-1 cart.shop.svc:80", ""},
-		{"caller=shop/web&service=shop/cache&port=6379", "", "", 200, "shop/web-1 [fd00::7]:6379", ""},
+		{"caller=shop/web&service=shop/cache&port=6379", "", "", 200, "shop/web-1 [fd00::7]:6379", "explain shop/web-1 '[fd00::7]:6379'"},
 		{"caller=shop/web&service=tax@east&port=443", "", "", 200, "shop/web-1 tax.east.aether.internal:443", ""},
 		{"caller=shop/web&host=typo.aether.internal", "", "", 200, "shop/web-1 typo.aether.internal", "unknown The explanation failed: no response"},
 		{"caller=shop/web&host=--help", "", "", 200, "", "is not a hostname"},
