@@ -45,10 +45,11 @@ func (j routeJudge) listAccess(results []routes.Result, local []model.Pod, now t
 	})
 	out = slices.Compact(out)
 	finder := newMemberFinder(j, local)
-	for _, p := range finder.listPorts(results) {
+	ports := finder.listHTTPPorts(results)
+	for _, p := range finder.listMembers(ports) {
 		out = append(out, check.RouteAccess{Parent: p.Parent, Port: &p})
 	}
-	return append(out, finder.listPodSettings(results, now)...)
+	return append(out, finder.listPodSettings(ports, now)...)
 }
 
 // listCanaryBackends returns the backends that can get any path of a port. It omits the routes that match or rewrite paths

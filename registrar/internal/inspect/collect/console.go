@@ -36,7 +36,6 @@ func (c *Console) Collect(ctx context.Context, services bool) reading.Reading {
 			r.PodProblems[a.Pod.Namespace+"/"+a.Pod.Name] = problems
 		}
 		if rule := c.src.describeAccess(a.Pod); len(rule.Rule)+len(rule.DryRun)+len(rule.Settings) > 0 || rule.Problem.String()+rule.HostnameRefusal != "" {
-			rule.Source = nil // the console advises no command
 			r.Access[a.Pod.Namespace+"/"+a.Pod.Name] = rule
 		}
 	}

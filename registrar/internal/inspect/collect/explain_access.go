@@ -25,7 +25,7 @@ import (
 func (c *Explain) addRules(ctx context.Context, f *explain.Facts, local []attach.Status, records []model.Endpoint) {
 	attachments := make([]status.Attachment, len(local))
 	for i, a := range local {
-		attachments[i] = convertAttachment(a, c.src.describeAccess(a.Pod))
+		attachments[i] = convertAttachment(a, c.src.describeAccessWithSource(a.Pod))
 	}
 	if c.src.Cluster != nil && len(f.Caller.Addresses) == 0 && f.MayUsePlaintext() {
 		f.Caller.Addresses = c.lookupAddresses(ctx, f.Caller.Pod)

@@ -20,7 +20,8 @@ func (s *Sources) listRoutedPorts(namespace string) []routeaccess.Port {
 		return nil
 	}
 	pods := slices.DeleteFunc(slices.Clone(s.Pods.Pods()), func(p model.Pod) bool { return namespace != "" && p.Namespace != namespace })
-	return newMemberFinder(newRouteJudge(s.Kube.Service, s.Registry.Snapshot()), pods).listPorts(results)
+	finder := newMemberFinder(newRouteJudge(s.Kube.Service, s.Registry.Snapshot()), pods)
+	return finder.listMembers(finder.listHTTPPorts(results))
 }
 
 // memberFinder finds the local pods behind routed ports.
@@ -43,23 +44,43 @@ func newMemberFinder(j routeJudge, local []model.Pod) memberFinder {
 	return f
 }
 
-func (f memberFinder) listPorts(results []routes.Result) (out []routeaccess.Port) {
+// routedPort is an HTTP port that has routes.
+type routedPort struct {
+	name, namespace string
+	// parents has the port itself, or all ports for which routes.OtherPorts stands.
+	parents []model.RouteBackend
+	scopes  model.PortRoutes
+}
+
+func (f memberFinder) listHTTPPorts(results []routes.Result) (out []routedPort) {
 	for _, r := range results {
 		for _, number := range slices.Sorted(maps.Keys(r.Ports)) {
 			if f.isRawTCP(r.Parent, number) {
 				continue
 			}
-			p := routeaccess.Port{Parent: nameRoutedPort(r.Parent, number), Namespace: r.Parent.Service.Namespace, TrustDomain: f.trustDomain}
+			p := routedPort{name: nameRoutedPort(r.Parent, number), namespace: r.Parent.Service.Namespace, scopes: r.Ports[number]}
 			for _, parentPort := range f.listParentPorts(r, number) {
-				f.addMembers(&p, "", model.RouteBackend{BackendRef: model.BackendRef{Target: r.Parent, Port: parentPort}})
+				p.parents = append(p.parents, model.RouteBackend{BackendRef: model.BackendRef{Target: r.Parent, Port: parentPort}})
 			}
-			hasParent := len(p.Members) > 0
-			if rules := f.convertRules(&p, r.Ports[number]); hasParent {
-				p.Rules = rules
-			}
-			if len(p.Members) > 0 {
-				out = append(out, p)
-			}
+			out = append(out, p)
+		}
+	}
+	return out
+}
+
+// listMembers returns the ports that lead to local pods, with these pods.
+func (f memberFinder) listMembers(ports []routedPort) (out []routeaccess.Port) {
+	for _, routed := range ports {
+		p := routeaccess.Port{Parent: routed.name, Namespace: routed.namespace, TrustDomain: f.trustDomain}
+		for _, parent := range routed.parents {
+			f.addMembers(&p, "", parent)
+		}
+		hasParent := len(p.Members) > 0
+		if rules := f.convertRules(&p, routed.scopes); hasParent {
+			p.Rules = rules
+		}
+		if len(p.Members) > 0 {
+			out = append(out, p)
 		}
 	}
 	return out

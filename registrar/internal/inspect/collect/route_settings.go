@@ -1,13 +1,11 @@
 package collect
 
 import (
-	"maps"
 	"slices"
 	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/check"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
-	"github.com/portolan-mesh/portolan/registrar/internal/mesh/routes"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/setting"
 )
@@ -60,26 +58,21 @@ func (j routeJudge) describeServicePort(b model.RouteBackend) (out setting.Route
 }
 
 // listPodSettings returns the settings of the local pods behind the routed ports.
-func (f memberFinder) listPodSettings(results []routes.Result, now time.Time) (out []check.RouteAccess) {
-	for _, r := range results {
-		for _, number := range slices.Sorted(maps.Keys(r.Ports)) {
-			if f.isRawTCP(r.Parent, number) {
-				continue
-			}
-			byBackend := map[string]setting.Rows{}
-			for _, parentPort := range f.listParentPorts(r, number) {
-				f.addPodSettings(byBackend, "", model.RouteBackend{BackendRef: model.BackendRef{Target: r.Parent, Port: parentPort}}, now)
-			}
-			for _, scope := range r.Ports[number] {
-				for _, rule := range scope.Rules {
-					for _, b := range listServingBackends(rule) {
-						f.addPodSettings(byBackend, status.NameBackend(b), b, now)
-					}
+func (f memberFinder) listPodSettings(ports []routedPort, now time.Time) (out []check.RouteAccess) {
+	for _, p := range ports {
+		byBackend := map[string]setting.Rows{}
+		for _, parent := range p.parents {
+			f.addPodSettings(byBackend, "", parent, now)
+		}
+		for _, scope := range p.scopes {
+			for _, rule := range scope.Rules {
+				for _, b := range listServingBackends(rule) {
+					f.addPodSettings(byBackend, status.NameBackend(b), b, now)
 				}
 			}
-			if len(byBackend) > 0 {
-				out = append(out, check.RouteAccess{Parent: nameRoutedPort(r.Parent, number), Settings: &check.RoutedSettings{ByBackend: byBackend}})
-			}
+		}
+		if len(byBackend) > 0 {
+			out = append(out, check.RouteAccess{Parent: p.name, Settings: &check.RoutedSettings{ByBackend: byBackend}})
 		}
 	}
 	return out
