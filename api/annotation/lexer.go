@@ -1,6 +1,12 @@
 package annotation
 
-import "strings"
+import (
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/portolan-mesh/portolan/api/port"
+)
 
 // This file splits the lists of rate limits, faults, balancing and failover into entries. Access rules have their own
 // syntax, because their entries contain commas.
@@ -42,6 +48,19 @@ func lexList(value string, continues continuation) (entries []listEntry) {
 		before = piece
 	}
 	return entries
+}
+
+// ReplacePorts returns a list with other numbers for the ports that start its entries, and keeps all other text. It also
+// works for an access rule, because no caller is a number. The result must be parsed to find out whether it is valid.
+func ReplacePorts(value string, replace func(uint16) uint16) string {
+	for _, piece := range slices.Backward(findPieces(value)) {
+		text := value[piece.start:piece.end]
+		length := strings.IndexAny(text, blanks+"=")
+		if number, err := port.ParseNumber(text[:max(length, 0)]); err == nil && replace(number) != number {
+			value = value[:piece.start] + strconv.Itoa(int(replace(number))) + value[piece.start+length:]
+		}
+	}
+	return value
 }
 
 // removeComments removes the text from each "#" to the end of its line. A "#" inside a word stays, because the name of a

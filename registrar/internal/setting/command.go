@@ -4,21 +4,16 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 	"unicode"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
-	"github.com/portolan-mesh/portolan/api/port"
 )
 
 // maxCommandBytes keeps a problem short enough for an event, which would truncate the command.
 const maxCommandBytes = 640
-
-// entryStart matches the port at the start of an entry, in the syntax of every key.
-var entryStart = regexp.MustCompile(`((?:^|[;,\n])\s*)(\d+)(\s*=|[ \t]+[^\s,;])`)
 
 // replacePorts returns the key's value with the meant ports in place of the written ones. ok is false if a port has several
 // candidates, or if two entries would then have the same port.
@@ -34,13 +29,7 @@ func (k Key) replacePorts(meant map[uint16][]uint16) (value string, ok bool) {
 		want = append(want, p)
 	}
 	slices.SortFunc(want, func(a, b namedPort) int { return cmp.Compare(a.number, b.number) })
-	k.Value = entryStart.ReplaceAllStringFunc(k.Value, func(text string) string {
-		parts := entryStart.FindStringSubmatch(text)
-		if number, _ := port.ParseNumber(parts[2]); len(meant[number]) > 0 {
-			return fmt.Sprint(parts[1], meant[number][0], parts[3])
-		}
-		return text
-	})
+	k.Value = annotation.ReplacePorts(k.Value, func(number uint16) uint16 { return cmp.Or(cmp.Or(meant[number]...), number) })
 	return k.Value, len(meant) > 0 && slices.Equal(k.listNamedPorts(time.Time{}), want) // the parser has the last word
 }
 
@@ -57,7 +46,7 @@ func (k Key) suggestCommand(meant map[uint16][]uint16) string {
 func (k Key) formatCommand(value string) string {
 	object := k.Object
 	if object.Kind == "Pod" && k.Name != annotation.KeyFault { // a fault must not outlive its pods
-		if kind, name, _ := strings.Cut(k.Workloads[0].Owner, " "); hasTemplate(kind) {
+		if kind, name, _ := strings.Cut(k.Workloads[0].Owner, " "); slices.Contains(ListRollingKinds(), kind) {
 			object.Kind, object.Name = kind, name
 		}
 	}
@@ -68,7 +57,7 @@ func (k Key) formatCommand(value string) string {
 	entry, _ := json.Marshal(map[string]string{k.Name: value}) // strings cannot fail
 	patch := fmt.Sprintf(`{"metadata":{"annotations":%s}}`, entry)
 	switch {
-	case hasTemplate(object.Kind):
+	case slices.Contains(ListRollingKinds(), object.Kind):
 		patch = fmt.Sprintf(`{"spec":{"template":%s}}`, patch)
 	case object.Kind != "Pod" && object.Kind != kindNamespace && object.Kind != kindService:
 		return ""
@@ -78,9 +67,8 @@ func (k Key) formatCommand(value string) string {
 	return JoinForShell(append(kubectl, "patch", strings.ToLower(object.Kind), object.Name, "-p", patch))
 }
 
-func hasTemplate(kind string) bool {
-	return kind == "Deployment" || kind == "StatefulSet" || kind == "DaemonSet"
-}
+// ListRollingKinds returns the kinds of workloads that replace their pods when the pod template changes.
+func ListRollingKinds() []string { return []string{"Deployment", "StatefulSet", "DaemonSet"} }
 
 // JoinForShell returns the words as a POSIX shell command.
 func JoinForShell(words []string) string {

@@ -8,6 +8,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/setting"
 )
 
 // Workload names a caller as kubectl does, such as deploy/orders or pod/orders-7d9f.
@@ -42,7 +44,7 @@ func (w Workload) String() string { return string(w.Kind) + "/" + w.Name }
 
 // CanRestart reports whether `kubectl rollout restart` supports the workload.
 func (w Workload) CanRestart() bool {
-	return w.Kind == KindDeployment || w.Kind == KindStatefulSet || w.Kind == KindDaemonSet
+	return slices.ContainsFunc(setting.ListRollingKinds(), func(kind string) bool { return parseKind(kind) == w.Kind })
 }
 
 // ChoosePod returns the workload's pod that best represents it: a Ready pod before a starting or terminating pod, and
