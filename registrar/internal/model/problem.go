@@ -54,6 +54,8 @@ type Problem struct {
 	Detail string
 	// Fix says what to do. It may be empty.
 	Fix string
+	// ExcludesServices is set if Cause only says that the pod does not use the mesh for Kubernetes Services. Detail says why.
+	ExcludesServices bool
 }
 
 // NewKeyProblem returns the problem of a key's value. Its message is the same as the error's.
@@ -93,6 +95,7 @@ func JoinProblems(all []Problem) (joined Problem) {
 	for _, p := range all {
 		if !joined.IsZero() {
 			p.Cause = joined.String() + "; " + p.Cause
+			p.ExcludesServices = false
 		}
 		joined = p
 	}
@@ -115,6 +118,7 @@ func (p Problem) IsZero() bool { return p.Cause == "" }
 func (p Problem) WithEffect(effect string) Problem {
 	p.Detail = Problem{Cause: p.Cause, Detail: p.Detail}.String()
 	p.Cause = effect
+	p.ExcludesServices = false
 	return p
 }
 

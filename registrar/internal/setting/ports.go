@@ -53,13 +53,23 @@ func (k Key) ListPairs() (pairs []portpair.Pair) {
 func (k Key) ListMissingPorts(now time.Time) (missing []uint16) {
 	pairs := k.ListPairs()
 	for _, p := range k.listNamedPorts(now) {
-		isServed := len(portpair.PodSide.Select(p.number, pairs)) > 0 ||
-			slices.ContainsFunc(k.Workloads, func(w Workload) bool { return w.MayServeOthers || slices.Contains(w.Ports, p.number) })
-		if !isServed && (!p.isOptional || len(k.listMeantPorts(p.number, pairs)) > 0) {
+		if !k.isServed(p.number, pairs) && (!p.isOptional || len(k.listMeantPorts(p.number, pairs)) > 0) {
 			missing = append(missing, p.number)
 		}
 	}
 	return missing
+}
+
+func (k Key) isServed(number uint16, pairs []portpair.Pair) bool {
+	return len(portpair.PodSide.Select(number, pairs)) > 0 ||
+		slices.ContainsFunc(k.Workloads, func(w Workload) bool { return w.MayServeOthers || slices.Contains(w.Ports, number) })
+}
+
+// IsOnlyServicePort reports whether an entry for a number would name the port of the pod's Service in place of its target port.
+func (w Workload) IsOnlyServicePort(number uint16) bool {
+	k := Key{Workloads: []Workload{w}}
+	pairs := k.ListPairs()
+	return !k.isServed(number, pairs) && len(k.listMeantPorts(number, pairs)) > 0
 }
 
 // listMeantPorts returns the target ports to which Services map a port, unless the key has entries for them too.

@@ -3,7 +3,6 @@ package check
 import (
 	"cmp"
 	"slices"
-	"strings"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -12,6 +11,8 @@ import (
 // Finding is a problem or a warning. Each part is printed on its own line, and has at most one colon or semicolon.
 type Finding struct {
 	Cause string `json:"cause"`
+	// Brief is Cause without the numbers of calls, for the headline. It is empty if Cause has none.
+	Brief string `json:"brief,omitempty"`
 	// Detail is the evidence for the cause, or another program's error.
 	Detail string `json:"detail,omitempty"`
 	Fix    string `json:"fix,omitempty"`
@@ -43,7 +44,7 @@ func (f Finding) toNote() status.Note {
 
 // String returns the finding as one message, as the fields "problems" and "warnings" have it in JSON.
 func (f Finding) String() string {
-	return strings.Join(slices.DeleteFunc([]string{f.Cause, f.Detail, f.Fix}, func(part string) bool { return part == "" }), ": ")
+	return status.JoinParts(": ", f.Cause, f.Detail, f.Fix)
 }
 
 // wrapMessages returns a finding for each message that is not empty.

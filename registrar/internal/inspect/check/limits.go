@@ -73,9 +73,8 @@ func (f NodeFacts) breaksProtocol(pod model.Pod, key string) bool {
 // isOnlyServicePort reports whether a number is the port of a pod's Service, and no port of the pod.
 func (f NamespaceFacts) isOnlyServicePort(pod model.Pod, number uint16) bool {
 	return slices.ContainsFunc(f.Pods, func(p NamespacePod) bool {
-		return p.Namespace == pod.Namespace && p.Name == pod.Name && !slices.Contains(p.Ports, number) &&
-			slices.ContainsFunc(p.Forwards, func(fw model.Forward) bool { return fw.Number == number }) &&
-			!slices.ContainsFunc(p.Forwards, func(fw model.Forward) bool { return fw.Target == number })
+		return p.Namespace == pod.Namespace && p.Name == pod.Name &&
+			setting.Workload{AccessSource: annotation.AccessSource{Ports: p.Ports}, Forwards: p.Forwards}.IsOnlyServicePort(number)
 	})
 }
 
@@ -87,14 +86,15 @@ func checkFaults(f NodeFacts) *Result {
 			if !fault.IsActive(f.Now) {
 				continue
 			}
-			c := f.Calls.Pods.newCause(diagnosis.Fault, p.Namespace, p.ReportedName(), fault.Port)
+			title := p.ReportedName()
 			fix := "remove " + annotation.KeyFault + " from its pods"
 			if w, ok := explain.ParseWorkload(strings.Replace(p.Owner, " ", "/", 1)); ok {
-				c.Subject = strings.Replace(c.Subject, p.formatService(), p.Namespace+"/"+w.Name, 1)
+				title = w.Name
 				fix = "run `" + explain.FormatClearCommand(p.Namespace, w) + "`"
 			} else if p.Owner != "" {
 				fix = "run `kubectl portolan fault -n " + p.Namespace + " -l SELECTOR --clear`"
 			}
+			c := f.Calls.Pods.newCause(diagnosis.Fault, p.Namespace, p.ReportedName(), title, fault.Port)
 			c.Text, c.Delays = "has an injected fault", fault.Delay > 0
 			c.Verdict = diagnosis.Verdict{Severity: diagnosis.Warning, Detail: fault.String(), Fix: "to end it now, " + fix}
 			out.Evidence.Causes = append(out.Evidence.Causes, c)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/diagnosis"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/portpair"
@@ -26,7 +27,9 @@ func (p LocalPod) listNames() []string {
 	return slices.Compact([]string{p.Namespace + "/" + p.ReportedName(), p.Namespace + "/" + p.Service.Name})
 }
 
-func formatIdentity(id model.Identity) string { return "ns/" + id.Namespace + "/sa/" + id.Account }
+func formatIdentity(id model.Identity) string {
+	return access.Caller{ID: id.SPIFFE()}.Format(id.TrustDomain)
+}
 
 // indexIdentities returns the pods' identities as access rules write them, by the pods' names.
 func (pods LocalPods) indexIdentities() map[string]string {
@@ -39,8 +42,9 @@ func (pods LocalPods) indexIdentities() map[string]string {
 	return identities
 }
 
-// newCause returns a cause at a workload's port, with all names under which callers can reach it.
-func (pods LocalPods) newCause(kind diagnosis.Kind, namespace, workload string, number uint16) diagnosis.Cause {
+// newCause returns a cause at a workload's port, with all names under which callers can reach it. workload is the pods'
+// reported name, and title is the name in the cause's subject.
+func (pods LocalPods) newCause(kind diagnosis.Kind, namespace, workload, title string, number uint16) diagnosis.Cause {
 	pairs, names := []portpair.Pair{{Target: number}}, []string{workload}
 	for _, p := range pods {
 		if p.Namespace == namespace && p.ReportedName() == workload {
@@ -48,7 +52,7 @@ func (pods LocalPods) newCause(kind diagnosis.Kind, namespace, workload string, 
 			names = append(names, p.Service.Name, p.Identity.Account)
 		}
 	}
-	c := diagnosis.Cause{Kind: kind, Subject: fmt.Sprintf("%s/%s port %s", namespace, workload, portpair.Format(pairs...))}
+	c := diagnosis.Cause{Kind: kind, Subject: fmt.Sprintf("%s/%s port %s", namespace, title, portpair.Format(pairs...))}
 	add := func(service string, number uint16) {
 		if port := newPort(namespace, service, number); !slices.Contains(c.Ports, port) {
 			c.Ports = append(c.Ports, port)

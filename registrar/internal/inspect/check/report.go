@@ -110,14 +110,15 @@ func formatHeadline(findings []Line) string {
 	if len(findings) == 0 {
 		return "no check found a problem"
 	}
-	first, more := findings[0], ""
+	first, more, room := findings[0], "", maxHeadlineWords-1
 	if len(findings) > 1 {
-		more = ", and " + status.FormatCount(len(findings)-1, "more finding")
+		rest := "and " + status.FormatCount(len(findings)-1, "more finding")
+		more = ", " + rest
+		room -= len(strings.Fields(rest))
 	}
 	words := strings.Fields(status.OneLine(first.Cause))
-	room := maxHeadlineWords - 1 - len(strings.Fields(strings.TrimPrefix(more, ",")))
-	if cause, _, _ := strings.Cut(first.Cause, " ("); first.Rank > 0 && len(words) > room { // the row has the numbers
-		words = strings.Fields(status.OneLine(cause))
+	if first.Brief != "" && len(words) > room { // the row has the numbers
+		words = strings.Fields(first.Brief)
 	}
 	switch {
 	case len(words) < 2:

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/diagnosis"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
@@ -146,17 +145,18 @@ func describeRow(r diagnosis.Row) Finding {
 			callers = nil
 		}
 	}
-	if r.Affected > 0 {
-		f.Cause += " (" + formatCalls(r, callers) + ")"
-	}
 	// A caller in another mesh is named by its certificate, which can contain control characters.
 	f.Cause = status.Escape(f.Cause)
+	if r.Affected > 0 {
+		f.Brief = f.Cause
+		f.Cause += " (" + status.Escape(formatCalls(r, callers)) + ")"
+	}
 	if len(r.Symptoms) > 0 {
 		var symptoms []string
 		for _, s := range r.Symptoms {
 			symptoms = append(symptoms, s.FormatShare()+" to "+s.Port.String())
 		}
-		f.Detail = strings.TrimSuffix("this is probably why "+status.JoinNames(symptoms)+" failed; "+f.Detail, "; ")
+		f.Detail = status.JoinParts("; ", "this is probably why "+status.JoinNames(symptoms)+" failed", f.Detail)
 	}
 	if r.Severity != diagnosis.Ended {
 		f.Fix = cmp.Or(f.Fix, suggestFix(r))

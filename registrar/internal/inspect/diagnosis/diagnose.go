@@ -91,13 +91,16 @@ func (t *table) addCause(c Cause) {
 		}
 	}
 	callers := slices.Clone(c.Callers)
+	refusesPlaintext := c.RefusesPlaintext
 	if old := e.Cause; old != nil {
 		callers = append(callers, old.Callers...)
+		refusesPlaintext = refusesPlaintext || old.RefusesPlaintext
 		if cmp.Or(cmp.Compare(old.Severity, c.Severity), len(old.Callers)-len(c.Callers)) >= 0 {
 			c = *old
 		}
 	}
 	c.Callers = slices.Compact(slices.Sorted(slices.Values(callers)))
+	c.RefusesPlaintext = refusesPlaintext
 	e.Cause = &c
 	e.Verdict = c.Verdict
 	e.Port = cmp.Or(c.Ports...)

@@ -104,6 +104,8 @@ type Cause struct {
 	// Callers are those whom an access rule refuses. A refused raw TCP or plaintext call looks like any other closed
 	// connection, so only these callers' connections count as refused.
 	Callers []string `json:"callers,omitempty"`
+	// RefusesPlaintext is set if one of Callers has no identity.
+	RefusesPlaintext bool `json:"refusesPlaintext,omitempty"`
 	// Delays is set for a fault with a delay, which also explains timeouts.
 	Delays bool `json:"delays,omitempty"`
 	// Text follows Subject in the row's sentence. Diagnose does not read it.

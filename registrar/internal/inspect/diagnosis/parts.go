@@ -67,7 +67,8 @@ func listParts(f Flow, causes []*entry) []part {
 // refuses reports whether the cause is an access rule that refuses the flow's caller.
 func (c *Cause) refuses(f Flow) bool {
 	if f.Plaintext {
-		return slices.ContainsFunc(c.Callers, func(caller string) bool { return strings.HasSuffix(caller, InPlaintext) })
+		// A registrar of v0.6.0 does not send RefusesPlaintext.
+		return c.RefusesPlaintext || slices.ContainsFunc(c.Callers, func(caller string) bool { return strings.HasSuffix(caller, InPlaintext) })
 	}
 	return slices.Contains(c.Callers, f.Identity)
 }

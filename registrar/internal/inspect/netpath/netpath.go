@@ -129,7 +129,7 @@ func (a Attempt) FormatTarget() string {
 
 // DescribeResult returns the target, its address and the result.
 func (a Attempt) DescribeResult() string {
-	return strings.TrimSuffix(fmt.Sprintf("%s, %s: %s: %s", a.FormatTarget(), a.Address, a.Result, a.Error), ": ")
+	return status.JoinParts(": ", fmt.Sprintf("%s, %s: %s", a.FormatTarget(), a.Address, a.Result), a.Error)
 }
 
 // DescribeSymptom says how the attempt failed.
@@ -161,7 +161,7 @@ func (a Attempt) explainUnconfirmed() (reason, fix string) {
 // SuggestFix returns the fix for a failed attempt, after its reason if that is known.
 func (a Attempt) SuggestFix() string {
 	reason, fix := a.Diagnose()
-	return strings.TrimPrefix(reason+": "+fix, ": ")
+	return status.JoinParts(": ", reason, fix)
 }
 
 // Diagnose returns the likely reason for a failed attempt, or "" if it is unknown, and the fix.

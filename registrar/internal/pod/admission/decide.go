@@ -128,7 +128,7 @@ func (r Rules) decideJoin(req *cniv1.AddRequest, w *model.Workload, asker model.
 		}
 	case verdict == Join || r.attachesForRule(asker):
 		if d.Pod, err = r.buildUnnamedPod(req, cfg, w, now); err != nil {
-			d.Reason = explainFailure(model.ReasonUnmeshed, notUsingServices, err)
+			d.Reason = explainNoServices(model.ReasonUnmeshed, model.JoinProblems(model.ListProblems(err)))[0]
 			d.Services = StayOut
 			return d, nil // the pod starts outside the mesh
 		}

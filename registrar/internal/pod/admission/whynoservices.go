@@ -34,7 +34,7 @@ func (r Rules) WhyNoServices(w model.Workload, reported []model.Problem) model.P
 
 // omitEffect removes the effect notUsingServices, which the callers of WhyNoServices state themselves.
 func omitEffect(p model.Problem) model.Problem {
-	if p.Cause == notUsingServices {
+	if p.ExcludesServices {
 		return model.Problem{Cause: p.Detail, Fix: p.Fix}
 	}
 	return p
