@@ -25,10 +25,12 @@ type callersView struct {
 	// entry is the source of Callers. suffix follows its last request entry.
 	entry  access.Entry
 	suffix string
+	// isUnknown is set if the rule in force is not known. Origin then says why.
+	isUnknown bool
 }
 
 // IsRestricted reports whether an access rule is known to limit the callers.
-func (c callersView) IsRestricted() bool { return c.Callers != unknown && c.Callers != "anyone" }
+func (c callersView) IsRestricted() bool { return !c.isUnknown && c.Callers != "anyone" }
 
 // ListEntries returns the entries of the rule. It omits some entries and callers, but never part of a path, unless the page
 // belongs to a service.
@@ -82,9 +84,9 @@ func describeCallers(r reading.Reading, pod reading.Pod, port uint16) callersVie
 	a := r.Access[pod.Name]
 	switch {
 	case r.Time.IsZero() && pod.Node != "": // an endpoint without a node is not a pod, and has no rule
-		return callersView{Callers: unknown, Origin: "the pod's node has not responded"}
+		return callersView{Callers: unknown, isUnknown: true, Origin: "the pod's node has not responded"}
 	case !a.Problem.IsZero():
-		return callersView{Callers: unknown, Origin: a.Problem.String()}
+		return callersView{Callers: unknown, isUnknown: true, Origin: a.Problem.String()}
 	}
 	entry := a.Rule.Find(port)
 	out := callersView{Callers: formatCallers(entry), Origin: entry.Origin.String(), entry: entry}
