@@ -56,7 +56,7 @@ func (g Guard) DecideOnNode(ctx context.Context, wanted Fixed, db *bolt.DB, hasP
 	case hasPods && len(stored) > 0:
 		node = stored[0]
 	case hasPods:
-		// Releases up to v0.3.0 record no ranges, so the signer may have recorded other ranges than these pods use.
+		// The stored state of releases up to v0.3.0 has no ranges, so the signer may have recorded other ranges than these pods use.
 		node = Fixed{VIP4: wanted.VIP4, VIP6: wanted.VIP6}
 	}
 	decision, isCompared := g.compare(ctx, wanted, node)

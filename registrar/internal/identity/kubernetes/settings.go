@@ -30,7 +30,7 @@ func ReadSettings(ctx context.Context, client kubernetes.Interface, namespace st
 		return Settings{}, fmt.Errorf("read ConfigMap %s/%s: %w", namespace, bundleConfigMap, err)
 	}
 	out := Settings{TrustDomain: m.Data[trustDomainKey], VIP4: m.Data[vip4Key], VIP6: m.Data[vip6Key]}
-	// Signers up to v0.3.0 record the trust domain only in the root.
+	// The stored data of signers up to v0.3.0 has the trust domain only in the root.
 	if block, _ := pem.Decode([]byte(m.Data[bundleKey])); block != nil {
 		if root, err := x509.ParseCertificate(block.Bytes); err == nil && len(root.URIs) == 1 {
 			out.TrustDomain = root.URIs[0].Host

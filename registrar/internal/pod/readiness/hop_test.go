@@ -124,7 +124,7 @@ func TestLateGuard(t *testing.T) {
 	})
 }
 
-// Decisions survive a restart. For a pod from an older version, which dialed every port on loopback, the first poll
+// Decisions survive a restart. For a pod that was stored without hops, whose ports are all dialed on loopback, the first poll
 // decides. A port that is not listening at that time is treated as new.
 func TestHopsOverRestart(t *testing.T) {
 	t.Parallel()
@@ -154,7 +154,7 @@ func TestHopsOverRestart(t *testing.T) {
 				r := watchSpec(t, w, s)
 				expectHop(t, r, 0, tt.first, tt.listens)
 				if r.last(t).Hops == nil {
-					t.Error("the next start would take the pod for one of an older version")
+					t.Error("the next start would take the pod for one without stored hops")
 				}
 				expectHop(t, r, time.Minute, tt.later, tt.ends)
 			})

@@ -31,7 +31,7 @@ type Spec struct {
 	Addresses []netip.Addr
 	// Since is when the pod was added, or zero if that is unknown.
 	Since time.Time
-	// Hops is the last reported State.Hops, or nil if an older version watched the pod.
+	// Hops is the last reported State.Hops, or nil if the pod was stored without hops.
 	Hops map[uint16]model.Hop
 	// ReadyFor returns how long the pod has been Ready. It is nil for a pod that is always Ready. It is called while
 	// the table is read, and must not wait for the Watcher.
