@@ -352,7 +352,7 @@ func (d *envoyDefaults) listRows() [][2]string {
 			"%d%% of the node's memory, and at most %d%% of Envoy's memory limit", resource.LimitHeap(100<<30, 0)>>30, resource.LimitHeap(1<<50, 100<<30)>>30)},
 		{"Envoy worker threads (`resources.limits.cpu`)", "one for each core, at most " + readManifestNumber(t, `limits: {cpu: "`)},
 		{"Buffer for each side of a raw TCP connection", fmt.Sprintf("%d KiB", d.outTCP.GetPerConnectionBufferLimitBytes().GetValue()>>10)},
-		{"Envoy's unsent data and receive window on a raw TCP connection to an application", fmt.Sprintf("%d KiB", d.outTCP.GetSocketOptions()[0].GetIntValue()>>10)},
+		{"Envoy's unsent data on a raw TCP connection to an application", fmt.Sprintf("%d KiB", d.outTCP.GetSocketOptions()[0].GetIntValue()>>10)},
 		{"Send buffer of a raw TCP connection between pods", fmt.Sprintf("%d MiB", resource.SendBuffer>>20)},
 
 		{"Idle timeout from an application to the mesh", formatProtoDuration(d.managers[0].GetCommonHttpProtocolOptions().GetIdleTimeout())},

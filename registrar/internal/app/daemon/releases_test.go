@@ -88,7 +88,7 @@ func TestRulesAndServicesAfterRelease(t *testing.T) {
 			r.start(t)
 			// The ignored fields are not stored. They need Envoy or the API server. Older releases lack the other fields.
 			options := cmp.Options{
-				cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{}), cmpopts.EquateEmpty(), cmpopts.IgnoreFields(status.Access{}, "Problem", "Settings"),
+				cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{}), cmpopts.EquateEmpty(), cmpopts.IgnoreFields(status.Access{}, "Problem", "Settings", "Source"),
 				cmpopts.IgnoreFields(status.PodPort{}, "Listening"), cmpopts.IgnoreFields(status.KubeService{}, "Lost"), cmpopts.IgnoreFields(status.KubeServicePort{}, "Name", "MutualTLS", "Settings"),
 				cmpopts.IgnoreFields(status.RouteParent{}, "Warnings", "Notes"), cmpopts.IgnoreFields(status.RouteBackend{}, "Problem", "Service", "Port", "Subset"),
 			}

@@ -22,11 +22,11 @@ const SendBuffer = 4 << 20
 // because their limit is also the largest request body that can be retried.
 const tcpBufferLimit = 128 << 10
 
-// The limits of raw TCP between Envoy and an application. That hop has no delay to cover, but Linux would grow each of its
+// The limits of raw TCP between Envoy and an application. That hop has no delay to cover, but Linux would grow its send
 // buffers to megabytes.
 const (
-	// loopbackBuffer limits Envoy's unsent data, and its receive window. It is below the default of net.core.rmem_max.
-	loopbackBuffer = 128 << 10
+	// maxUnsent limits the data that Envoy has written and the kernel has not sent.
+	maxUnsent = 128 << 10
 	// Linux sizes the application's send buffer as its congestion window times the segment size that Envoy announces. A server
 	// gets nearly the largest size that the option allows. A client's segments already have the size of the pod's interface,
 	// because it dials through that.
@@ -43,7 +43,6 @@ const (
 	ipv6UnicastHops     = 16
 	solSocket           = 1
 	soSndbuf            = 7
-	soRcvbuf            = 8
 	soPriority          = 12
 	soSndbufForce       = 32
 	soMark              = 36
@@ -97,10 +96,12 @@ func buildSendBufferOption() *corev3.SocketOption {
 
 // buildLoopbackOptions returns the options of Envoy's end of raw TCP to an application. A full buffer cannot lose the end of
 // a stream here, because that is a FIN.
+//
+// The kernel must stay free to grow the receive buffer. Newer kernels drop a segment that overruns a fixed one, and a writer
+// that has closed then gives up on the rest of its data.
 func buildLoopbackOptions(segment int64) []*corev3.SocketOption {
 	return []*corev3.SocketOption{
-		buildSocketOption("SO_RCVBUF", solSocket, soRcvbuf, loopbackBuffer),
-		buildSocketOption("TCP_NOTSENT_LOWAT", ipprotoTCP, tcpNotsentLowat, loopbackBuffer),
+		buildSocketOption("TCP_NOTSENT_LOWAT", ipprotoTCP, tcpNotsentLowat, maxUnsent),
 		buildSocketOption("TCP_MAXSEG", ipprotoTCP, tcpMaxseg, segment),
 	}
 }

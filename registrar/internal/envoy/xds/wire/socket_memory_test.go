@@ -69,7 +69,7 @@ func (m streamMesh) sumSocketMemory(p *meshPod, filter string) (sum int) {
 	return sum
 }
 
-// If a reader stops after a fast start, the hops between Envoy and the applications hold little. The stream still ends.
+// If a reader stops after a fast start, the send buffers between Envoy and the applications hold little. The stream still ends.
 func TestWireLoopbackBuffers(t *testing.T) {
 	t.Parallel()
 	const start, maxOfWriter, maxOfReader = 16 << 20, 3584 << 10, 512 << 10
@@ -90,13 +90,13 @@ func TestWireLoopbackBuffers(t *testing.T) {
 		}
 		writing.Wait()
 		want := streamtest.Result{Bytes: streamtest.Fill(t, writer), End: streamtest.EOF}
-		// The reader's own receive buffer is as large as without the mesh.
-		ofWriter, ofReader := m.sumSocketMemory(m.client, "sport > 0"), m.sumSocketMemory(m.server, "dport = 5432")
+		// The kernel tunes the receive buffers, as it does without the mesh.
+		ofWriter, ofReader := m.sumSocketMemory(m.client, "dport = 5432"), m.sumSocketMemory(m.server, "dport = 5432")
 		if d == streamtest.Download {
-			ofWriter, ofReader = m.sumSocketMemory(m.server, "sport = 5432 or dport = 5432"), m.sumSocketMemory(m.client, "sport = 15002")
+			ofWriter, ofReader = m.sumSocketMemory(m.server, "sport = 5432"), m.sumSocketMemory(m.client, "sport = 15002")
 		}
 		if ofWriter == 0 || ofWriter > maxOfWriter || ofReader > maxOfReader {
-			t.Errorf("%s: the writer's hop holds %d KiB, and Envoy's socket to the reader %d KiB", d, ofWriter>>10, ofReader>>10)
+			t.Errorf("%s: the writer's socket holds %d KiB, and Envoy's socket to the reader %d KiB", d, ofWriter>>10, ofReader>>10)
 		}
 		_, err := io.CopyN(io.Discard, reader, int64(want.Bytes))
 		if err := errors.Join(err, writer.CloseWrite()); err != nil || streamtest.Read(reader).End != want.End {

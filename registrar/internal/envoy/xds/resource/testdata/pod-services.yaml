@@ -134,7 +134,6 @@ Cluster/applications|tcp:
     source_address: {address: 0.0.0.0, port_value: 0, network_namespace_filepath: /dev/null/netns}
     socket_options:
     - {description: IP_TTL, name: "2", int_value: "112", ip_version: SOCKET_IP_VERSION_IPV4}
-    - {description: SO_RCVBUF, level: "1", name: "8", int_value: "131072"}
     - {description: TCP_NOTSENT_LOWAT, level: "6", name: "25", int_value: "131072"}
     - {description: TCP_MAXSEG, level: "6", name: "2", int_value: "32000"}
     - {description: IP_BIND_ADDRESS_NO_PORT, name: "24", int_value: "1"}
@@ -147,7 +146,6 @@ Cluster/applications|tcp:
           name: "16"
           int_value: "112"
           ip_version: SOCKET_IP_VERSION_IPV6
-        - {description: SO_RCVBUF, level: "1", name: "8", int_value: "131072"}
         - {description: TCP_NOTSENT_LOWAT, level: "6", name: "25", int_value: "131072"}
         - {description: TCP_MAXSEG, level: "6", name: "2", int_value: "32000"}
         - {description: IP_BIND_ADDRESS_NO_PORT, name: "24", int_value: "1"}
@@ -350,7 +348,6 @@ Listener/services-tcp|c1-eth0:
     typed_config: {'@type': type.googleapis.com/envoy.extensions.filters.listener.original_dst.v3.OriginalDst}
   freebind: true
   socket_options:
-  - {description: SO_RCVBUF, level: "1", name: "8", int_value: "131072"}
   - {description: TCP_NOTSENT_LOWAT, level: "6", name: "25", int_value: "131072"}
   - {description: TCP_MAXSEG, level: "6", name: "2", int_value: "1460"}
   traffic_direction: OUTBOUND
@@ -446,7 +443,6 @@ Listener/services-pod|c1-eth0:
     typed_config: {'@type': type.googleapis.com/envoy.extensions.filters.listener.original_dst.v3.OriginalDst}
   freebind: true
   socket_options:
-  - {description: SO_RCVBUF, level: "1", name: "8", int_value: "131072"}
   - {description: TCP_NOTSENT_LOWAT, level: "6", name: "25", int_value: "131072"}
   - {description: TCP_MAXSEG, level: "6", name: "2", int_value: "1460"}
   traffic_direction: OUTBOUND
