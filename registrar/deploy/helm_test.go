@@ -113,7 +113,7 @@ func TestHelmUpgrade(t *testing.T) {
 }
 
 // An upgrade must not return any path to its default, with or without a platform. It accepts values that mean the same as
-// the current ones. Only a new mesh enforces shares by default.
+// the current ones. It keeps the value of shares.
 func TestHelmUpgradeComparesSettings(t *testing.T) {
 	t.Parallel()
 	u := newHelmUser(t)
@@ -125,9 +125,8 @@ func TestHelmUpgradeComparesSettings(t *testing.T) {
 	u.run(t, `kubectl -n portolan-system patch configmap portolan --field-manager=helm -p '{"data": {"bypassNamespaces": "kube-system"}}'
 		`+upgrade+paths+" --force-conflicts")
 	u.wantShares(t, "enforce")
-	// A mesh of v0.4.0 has no such setting.
-	u.run(t, `kubectl -n portolan-system patch configmap portolan --field-manager=helm -p '{"data": {"shares": null}}'
-		`+upgrade+paths)
+	u.run(t, upgrade+paths+",shares=warn")
+	u.run(t, upgrade+paths)
 	u.wantShares(t, "warn")
 	u.run(t, upgrade+paths+",platform=,criSocket=/run/containerd/containerd.sock,criSocketDir=/run,shares=enforce")
 	u.wantShares(t, "enforce")
@@ -181,7 +180,7 @@ func TestMoveFromKustomize(t *testing.T) {
 const overlayToMove = `
 resources: [portolan/registrar/deploy]
 components: [portolan/registrar/deploy/components/federation]
-configMapGenerator: [{name: portolan, behavior: merge, literals: [meshDomain=a.example, servicesPort=15009, "bypassNamespaces=kube-system,a", "ingress=a.example:15443"]}]
+configMapGenerator: [{name: portolan, behavior: merge, literals: [meshDomain=a.example, servicesPort=15009, shares=warn, "bypassNamespaces=kube-system,a", "ingress=a.example:15443"]}]
 patches:
 - target: {kind: Deployment, name: portolan-signer}
   patch: '[{"op": "add", "path": "/spec/template/spec/nodeSelector/a", "value": "b"}]'

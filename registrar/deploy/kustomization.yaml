@@ -33,7 +33,7 @@ configMapGenerator:
   # new one uses target. Read docs/reference/port-15009.md before you change it.
   - servicesPort=
   # What happens when a namespace exceeds its share: warn or enforce. See docs/reference/shares.md.
-  - shares=warn
+  - shares=enforce
   - svidLifetime=24h
   - logLevel=info
   # Calls that Envoy logs: off, failures or all.

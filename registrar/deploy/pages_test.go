@@ -49,7 +49,7 @@ func TestPatchesOfPages(t *testing.T) {
 }
 
 // The examples for Argo CD and Flux name the chart's directory and the mesh's namespace. Their values render a mesh with
-// the user's image that enforces the shares, which helm template does not do by default.
+// the user's image that enforces the shares.
 func TestGitOpsExamples(t *testing.T) {
 	t.Parallel()
 	manifests := page.FindBlocks(readText(t, repo.Path("docs/guides/gitops.md")), "yaml", "")

@@ -53,7 +53,7 @@ telemetry:
   caConfigMap: ""
 
 # What happens when a namespace exceeds its share of a node's Envoy or registrar: `enforce` refuses the excess, and `warn` only reports it.
-# If empty, a new mesh uses `enforce`. A running mesh keeps its value, or uses `warn` if it has none. `helm template` uses `warn`.
+# If empty, it is `enforce`, but `helm upgrade` keeps the value of a running mesh.
 shares: ""
 
 services:

@@ -5,12 +5,12 @@ import (
 	"errors"
 )
 
-// ShareMode says what happens to a namespace that exceeds a share that v0.4.0 did not have.
+// ShareMode says what happens to a namespace that exceeds a share of memory.
 type ShareMode string
 
-// The values of the setting shares. The zero value means SharesWarn.
+// The values of the setting shares, whose default is SharesEnforce. The zero ShareMode refuses nothing.
 const (
-	// SharesWarn only reports the excess, so that an upgrade refuses nothing that worked before.
+	// SharesWarn only reports the excess.
 	SharesWarn ShareMode = "warn"
 	// SharesEnforce refuses the excess.
 	SharesEnforce ShareMode = "enforce"

@@ -186,7 +186,7 @@ func exhaustConnections(t *testing.T, n neighbors) {
 // The reading for top starts with the pod that sends the most requests, and has the connections of both sides. A flood
 // gets the pod named.
 func TestPodUsage(t *testing.T) {
-	n := startNode(t, node.Options{Workers: 1, RegistrarFlags: []string{nodetest.MetricsFlag, "--shares=enforce"}})
+	n := startNode(t, node.Options{Workers: 1, RegistrarFlags: []string{nodetest.MetricsFlag}})
 	addPod(t, n, multiPort("payments-1"))
 	client := addClient(t, n, "caller")
 	waitHealthy(t, n, 8080, 1)
@@ -234,7 +234,7 @@ func exhaustHeap(t *testing.T, n neighbors) {
 // A refusal under heap pressure outlives the registrar, and is lifted when the pressure falls. Connections that stall only
 // after they were admitted are reset.
 func TestHeapPressure(t *testing.T) {
-	n := startNode(t, node.Options{RegistrarFlags: []string{nodetest.MetricsFlag, "--shares=enforce"}, BootstrapFlags: []string{"--max-heap=128Mi"}})
+	n := startNode(t, node.Options{RegistrarFlags: []string{nodetest.MetricsFlag}, BootstrapFlags: []string{"--max-heap=128Mi"}})
 	f := startFlood(t, addServicesPod(t, n, "hoarder"), addServicesPod(t, n, "server"))
 	neighbor := startFlood(t, addServicesPod(t, n, "neighbor"), addServicesPod(t, n, "other"))
 	wantOnlyHoarderRefused := func(when string) {

@@ -80,7 +80,7 @@ func startNeighbors(t *testing.T) neighbors {
 	c.CreateNamespace(t, ops, annotation.KeyServices)
 	collector, flags := startSlowCollector(t)
 	c.node = startNode(t, node.Options{
-		RegistrarFlags: append(append(flags, c.NodeFlags(t)...), nodetest.MetricsFlag, "--shares=enforce"), BootstrapFlags: []string{"--max-heap=512Mi"},
+		RegistrarFlags: append(append(flags, c.NodeFlags(t)...), nodetest.MetricsFlag), BootstrapFlags: []string{"--max-heap=512Mi"},
 	})
 	n := neighbors{routeScene: newRouteScene(t, c), collector: collector}
 	n.mirror, _, _ = n.addRecorder(t, "shadow")

@@ -9,9 +9,7 @@
   "openshift" (dict "cniConfDir" "/etc/kubernetes/cni/net.d" "cniBinDir" "/var/lib/cni/bin" "criSocket" "/run/crio/crio.sock") }}
 {{- $platform := get $platforms $v.platform | default dict }}
 {{- $socket := coalesce $v.criSocket $platform.criSocket "/run/containerd/containerd.sock" }}
-{{- /* Only a mesh that is known to be new enforces shares by default. helm template finds no object, not even kube-system. */}}
 {{- $running := (lookup "v1" "ConfigMap" .Release.Namespace "portolan").data | default dict }}
-{{- $isNew := and .Release.IsInstall (empty $running) (not (empty (lookup "v1" "Namespace" "" "kube-system"))) }}
 {{- /* In a values file, YAML reads an unquoted off as false. */}}
 {{- /* The stored values that --reuse-values carries along may lack outsideCalls. The function default would replace false too. */}}
 {{- toYaml (dict
@@ -21,7 +19,7 @@
   "vipRange6" $v.vipRange6
   "bypassNamespaces" (append ($v.bypassNamespaces | default list) .Release.Namespace | uniq | join ",")
   "servicesPort" (($v.services).port | default "" | toString)
-  "shares" (coalesce $v.shares $running.shares (ternary "enforce" "warn" $isNew))
+  "shares" (coalesce $v.shares $running.shares "enforce")
   "svidLifetime" $v.svidLifetime
   "logLevel" $v.logLevel
   "accessLog" ($v.accessLog | default "off")

@@ -8,9 +8,9 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-// AddSharesFlag adds the flag --shares. Its default refuses nothing, because an upgraded process may not get the flag.
+// AddSharesFlag adds the flag --shares.
 func AddSharesFlag(f *pflag.FlagSet, mode *model.ShareMode) {
-	f.StringVar((*string)(mode), "shares", string(model.SharesWarn), "what happens when a namespace exceeds its share of Envoy or the registrar: warn or enforce")
+	f.StringVar((*string)(mode), "shares", string(model.SharesEnforce), "what happens when a namespace exceeds its share of Envoy or the registrar: warn or enforce")
 }
 
 // ValidateShares checks the value of --shares.
