@@ -113,7 +113,7 @@ func TestHelmUpgrade(t *testing.T) {
 }
 
 // An upgrade must not return any path to its default, with or without a platform. It accepts values that mean the same as
-// the current ones. It keeps the value of shares.
+// the current ones. It keeps the values of shares and services.port, unless the latter is no longer supported.
 func TestHelmUpgradeComparesSettings(t *testing.T) {
 	t.Parallel()
 	u := newHelmUser(t)
@@ -125,8 +125,13 @@ func TestHelmUpgradeComparesSettings(t *testing.T) {
 	u.run(t, `kubectl -n portolan-system patch configmap portolan --field-manager=helm -p '{"data": {"bypassNamespaces": "kube-system"}}'
 		`+upgrade+paths+" --force-conflicts")
 	u.wantShares(t, "enforce")
-	u.run(t, upgrade+paths+",shares=warn")
+	u.run(t, `kubectl -n portolan-system patch configmap portolan --field-manager=helm -p '{"data": {"servicesPort": "both"}}'`)
+	u.wantError(t, upgrade+paths, "services.port is both: set it to target or 15009")
+	u.run(t, upgrade+paths+",shares=warn,services.port=15009 --force-conflicts")
 	u.run(t, upgrade+paths)
+	if got := u.run(t, "kubectl -n portolan-system get configmap portolan -o 'jsonpath={.data.servicesPort}'"); got != "15009" {
+		t.Errorf("the setting servicesPort is %q, want 15009", got)
+	}
 	u.wantShares(t, "warn")
 	u.run(t, upgrade+paths+",platform=,criSocket=/run/containerd/containerd.sock,criSocketDir=/run,shares=enforce")
 	u.wantShares(t, "enforce")
@@ -154,7 +159,7 @@ func TestMoveFromKustomize(t *testing.T) {
 			u.run(t, "mkdir portolan && "+source+`
 				kubectl apply --server-side -k .
 				kubectl -n portolan-system rollout restart daemonset/portolan-dataplane
-				helm package "$CHART" && touch values.yaml`)
+				helm package "$CHART" && echo 'services: {port: target}' > values.yaml`)
 			const identify = `kubectl get -k . -o 'jsonpath={.items[*].metadata.uid}'`
 			before := u.run(t, identify)
 			u.wantError(t, move, `meshDomain from "a.example"`, `federation.ingress from "a.example:15443"`, `services.port from "15009"`,

@@ -29,8 +29,8 @@ configMapGenerator:
   - vipRange=198.18.0.0/15
   - vipRange6=fd70:6f72:746f::/64
   - bypassNamespaces=kube-system,portolan-system
-  # The port for mutual TLS to Kubernetes Services: target, both or 15009. If empty, a running mesh keeps its value, and a
-  # new one uses target. Read docs/reference/port-15009.md before you change it.
+  # The port for mutual TLS to Kubernetes Services: target or 15009. If empty, a node keeps its value, and a new
+  # node uses target. Read docs/reference/port-15009.md before you change it.
   - servicesPort=
   # What happens when a namespace exceeds its share: warn or enforce. See docs/reference/shares.md.
   - shares=enforce

@@ -57,8 +57,8 @@ telemetry:
 shares: ""
 
 services:
-  # The port at which mutual TLS to Kubernetes Services and pod IPs arrives: `target`, `both` or `15009`. If empty, a running
-  # mesh keeps its value, and a new one uses `target`. Change it by one step at a time.
+  # The port at which mutual TLS to Kubernetes Services and pod IPs arrives: `target` or `15009`. If empty, it is `target`, but
+  # `helm upgrade` keeps the value of a running mesh. Calls fail during the rollout of a change.
   port: ""
 
 # Selects the container runtime's paths, and adds the objects that the platform needs: `crio`, `gke`, `k3s`, `microk8s` or

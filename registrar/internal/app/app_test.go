@@ -19,6 +19,7 @@ func TestRefusedFlags(t *testing.T) {
 		{"unknown flag", []string{"run", "--vip"}, []string{"--vip"}},
 		{"log level", []string{"run", "--log-level", "loud"}, []string{"--log-level", "loud", "debug, info, warn or error"}},
 		{"backend", []string{"run", "--registry", "etcd"}, []string{"--registry", "etcd", "embedded or kubernetes"}},
+		{"services port", []string{"run", "--services-port", "both"}, []string{`--services-port "both"`, "use target or 15009"}},
 		{"kubernetes outside of a pod", []string{"run", "--registry", "kubernetes"}, []string{"--registry=kubernetes", "--kubeconfig"}},
 		{"kubeconfig", []string{"run", "--registry", "kubernetes", "--kubeconfig", "/nonexistent/config"}, []string{"--kubeconfig", "/nonexistent/config"}},
 		{"mesh domain", []string{"run", "--mesh-domain", "Aether_Internal"}, []string{"--mesh-domain", "Aether_Internal"}},

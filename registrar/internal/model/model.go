@@ -171,7 +171,8 @@ const (
 	// ServicesKey marks a pod that accepts calls to Kubernetes Services and to its address over mutual TLS. The
 	// value lists its closed ports; see FormatClosedPorts.
 	ServicesKey = "aether.io/services"
-	// PortModeKey holds the PortMode of the pod's node, once the pod has the listeners and rules for it.
+	// PortModeKey holds the PortMode of the pod's node, once the pod has the listeners and rules for it. check and explain
+	// read it. A v0.6.0 registrar also needs it in each record, or it concludes that the pod accepts only port 15009.
 	PortModeKey = "aether.io/services-port"
 	// OwnerKey holds Workload.Owner of a pod whose service is named after DefaultAccount. It lets each node detect
 	// unrelated workloads in that service without listing the pods of other nodes.

@@ -69,11 +69,19 @@ func (s PodServices) ListPorts() []uint16 {
 func (s PodServices) LimitMode(node PortMode) PortMode {
 	switch {
 	case !s.Marked:
-		return PortModeOlder
+		return PortModeOnly15009
 	case s.OnlyMarked:
 		return PortModeTarget
 	}
 	return node
+}
+
+// Accepts reports whether the pod has the inbound listener that callers with this mode reach.
+func (s PodServices) Accepts(mode PortMode) bool {
+	if mode.DialsTarget() {
+		return s.Marked
+	}
+	return !s.OnlyMarked
 }
 
 // HasListeners reports whether the pod has the listeners for Kubernetes Services and pod addresses.

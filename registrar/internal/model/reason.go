@@ -30,8 +30,7 @@ const (
 	// ReasonUncounted means that the registrar cannot count or name the pod's outside calls. The calls still work. See
 	// docs/reference/outside-calls.md.
 	ReasonUncounted = "OutsideCallsNotCounted"
-	// ReasonPortTaken means that the pod serves port 15007, which the mesh needs before `services.port` can be `both` or
-	// `target`.
+	// ReasonPortTaken means that the pod serves port 15007, which the mesh needs if `services.port` is `target`.
 	ReasonPortTaken = "MeshPortInUse"
 	// ReasonInvalidAccess means that the pod's or its namespace's access rule or dry run is invalid. See
 	// docs/reference/access-rules.md#invalid-rules.
@@ -62,8 +61,8 @@ const (
 	// ReasonNotChained means that the container runtime does not invoke the CNI plugin, so no pod on this node joins the mesh.
 	// See docs/reference/platforms.md.
 	ReasonNotChained = "PluginNotChained"
-	// ReasonSettingsRefused means that the registrar runs with the previous domain, IP ranges or `services.port` instead of the
-	// configured ones. See docs/reference/settings.md#domain-and-ip-ranges and docs/reference/port-15009.md#choose-the-port.
+	// ReasonSettingsRefused means that the registrar runs with the previous domain or IP ranges instead of the
+	// configured ones. See docs/reference/settings.md#domain-and-ip-ranges.
 	ReasonSettingsRefused = "SettingsRefused"
 	// ReasonNotListening means that the pod is Ready, but nothing listens on a port that it advertises.
 	ReasonNotListening = "NotListening"

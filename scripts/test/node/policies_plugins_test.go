@@ -40,7 +40,7 @@ func (c *cluster) checkRemoteLabel(t *testing.T, client *node.Pod) {
 	c.createRemoteRecord(t, client, c.addOutsider(t, "remote"), true, func(r *endpointv1alpha1.ServiceEndpoint) {
 		r.Spec.PodName, r.OwnerReferences[0].Name, r.Spec.Metadata["aether.io/relabeled"] = "quarantined", "quarantined", "1"
 	})
-	defer c.Kubectl(t, "delete", "serviceendpoint", "-n", shop, "remote") // it would keep services.port from changing
+	defer c.Kubectl(t, "delete", "serviceendpoint", "-n", shop, "remote") // it would keep its value of services.port after a change
 	awaitClosed(t, requests)
 }
 

@@ -169,10 +169,8 @@ func (c *cluster) checkIsolatedPod(t *testing.T, client *node.Pod) {
 		t.Errorf("the application was called during the registrar's restart:\n%s", calls)
 	}
 
-	for _, value := range []string{"both", "15009"} {
-		restart("--services-port=" + value)
-		awaitOutcomes(t, attempts, allowAll)
-	}
+	restart("--services-port=15009")
+	awaitOutcomes(t, attempts, allowAll)
 	c.awaitEvent(t, g.Pod, "can bypass NetworkPolicy", "default-deny")
 }
 

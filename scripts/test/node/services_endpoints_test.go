@@ -274,9 +274,8 @@ func (c *cluster) createRemoteRecord(t *testing.T, like, p *node.Pod, usesMesh b
 	record.OwnerReferences = []metav1.OwnerReference{{APIVersion: "v1", Kind: "Pod", Name: p.Spec.Name, UID: types.UID(p.Spec.UID)}}
 	spec := &record.Spec
 	spec.UID, spec.ContainerID, spec.NodeName, spec.PodName, spec.PodUID = p.ContainerID+"-eth0", p.ContainerID, "node2", p.Spec.Name, p.Spec.UID
-	const portKey = "aether.io/services-port" // without it, node2 would count as an earlier release
 	spec.IP, spec.Addresses = endpointv1alpha1.Address(p.IP().String()), nil
-	spec.Metadata = map[string]endpointv1alpha1.MetadataValue{portKey: spec.Metadata[portKey]}
+	spec.Metadata = map[string]endpointv1alpha1.MetadataValue{portModeKey: spec.Metadata[portModeKey]}
 	for _, ip := range p.IPs() {
 		spec.Addresses = append(spec.Addresses, endpointv1alpha1.Address(ip.String()))
 	}

@@ -18,7 +18,7 @@
   "vipRange" $v.vipRange
   "vipRange6" $v.vipRange6
   "bypassNamespaces" (append ($v.bypassNamespaces | default list) .Release.Namespace | uniq | join ",")
-  "servicesPort" (($v.services).port | default "" | toString)
+  "servicesPort" (coalesce ($v.services).port $running.servicesPort | default "" | toString)
   "shares" (coalesce $v.shares $running.shares "enforce")
   "svidLifetime" $v.svidLifetime
   "logLevel" $v.logLevel

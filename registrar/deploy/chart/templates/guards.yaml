@@ -36,6 +36,10 @@
 {{- fail (printf "svidLifetime is %s: use at most 24h" $v.svidLifetime) }}
 {{- end }}
 {{- $wanted := include "portolan.settings" . | fromYaml }}
+{{- /* The schema cannot check this value, because it can also come from the running mesh. */}}
+{{- if not (has $wanted.servicesPort (list "" "target" "15009")) }}
+{{- fail (printf "services.port is %s: set it to target or 15009" $wanted.servicesPort) }}
+{{- end }}
 {{- if gt (regexFind "[0-9]+$" $wanted.metricsAddress | atoi) 65535 }}
 {{- fail (printf "metricsAddress is %s: use a port up to 65535" $wanted.metricsAddress) }}
 {{- end }}

@@ -29,7 +29,7 @@ type runConfig struct {
 	Federation    federationConfig
 	DNSUpstream   []string
 	Registry      string
-	ServicesPort  string
+	ServicesPort  model.PortMode
 	Shares        model.ShareMode
 	Install       flags.Install
 	Cluster       clusterConfig
@@ -53,7 +53,7 @@ func (c *runConfig) addFlags(f *pflag.FlagSet) {
 	c.Outside.addFlags(f)
 	f.StringSliceVar(&c.DNSUpstream, "dns-upstream", nil, "resolvers (address or address:port) that replace the nameservers in this host's resolv.conf; pods with other nameservers are not affected")
 	f.StringVar(&c.Registry, "registry", backendEmbedded, "where endpoints are stored: embedded (on this machine) or kubernetes (for all nodes)")
-	f.StringVar(&c.ServicesPort, "services-port", "", "port for mutual TLS to Kubernetes Services and pod IPs: target, both or 15009 (default: the current value, or target in a new mesh)")
+	f.StringVar((*string)(&c.ServicesPort), "services-port", "", "port for mutual TLS to Kubernetes Services and pod IPs: target or 15009 (default: the node's current value, or target on a new node)")
 	flags.AddSharesFlag(f, &c.Shares)
 	c.Cluster.addFlags(f)
 	c.Identity.addFlags(f)
@@ -76,7 +76,7 @@ func (c *runConfig) validate() error {
 	}
 	errs = append(errs, c.Validate(), flags.ValidateShares(c.Shares),
 		flags.ValidateAbsolute("xds-socket", c.XDSSocket), flags.ValidateAbsolute("dns-socket", c.DNSSocket), flags.ValidateAbsolute("admin-socket", c.AdminSocket))
-	if _, err := model.ParsePortMode(c.ServicesPort); err != nil && c.ServicesPort != "" {
+	if err := c.ServicesPort.Validate(); err != nil && c.ServicesPort != "" {
 		errs = append(errs, fmt.Errorf("--services-port %q: %w", c.ServicesPort, err))
 	}
 	if c.SweepInterval <= 0 {

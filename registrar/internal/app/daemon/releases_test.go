@@ -97,12 +97,12 @@ func TestRulesAndServicesAfterRelease(t *testing.T) {
 				return cmp.Diff(want.Attachments, got.Attachments, options) + cmp.Diff(want.KubeServices, got.KubeServices, options) +
 					cmp.Diff(want.Routes, got.Routes, options)
 			})
-			wantMode := want.ServicesPort
-			if wantMode == model.PortModeOlder {
-				wantMode = model.PortMode15009
+			wantMode, isReplaced := map[model.PortMode]model.PortMode{"": model.PortMode15009, "both": model.PortModeTarget}[want.ServicesPort]
+			if !isReplaced {
+				wantMode = want.ServicesPort
 			}
-			if got := r.portMode.Current(); got != wantMode {
-				t.Errorf("services.port is %s, want %s", got, wantMode)
+			if r.portMode != wantMode {
+				t.Errorf("services.port is %q after %q was stored, want %q", r.portMode, want.ServicesPort, wantMode)
 			}
 			for _, p := range r.pods.Pods() {
 				if p.Access.Token == 0 || p.Access.Token != tokens[p.Name] {

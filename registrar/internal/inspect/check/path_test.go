@@ -42,7 +42,6 @@ func TestPathCheck(t *testing.T) {
 		},
 		"outage beside it":    {PathTest{FromNode: attempts{drop("", &netpath.Diagnosis{Plugins: []string{"deny"}}), drop("", &netpath.Diagnosis{})}}, Failing, "security groups"},
 		"changed TTL":         {PathTest{FromPods: attempts{newTargetAttempt(model.DialUnconfirmed, netpath.Diagnosis{Ingress: policy})}}, Failing, "the network changes TTLs"},
-		"trial":               {PathTest{FromPods: attempts{open}, Trial: attempts{newTargetAttempt(model.DialUnconfirmed, netpath.Diagnosis{})}}, Healthy, passed},
 		"deleted pods":        {PathTest{FromNode: attempts{open, drop("", &netpath.Diagnosis{Gone: true}), drop("", nil)}}, Healthy, passed},
 		"starting pod":        {PathTest{FromNode: attempts{open, drop("", &netpath.Diagnosis{Unready: true})}}, Healthy, passed},
 		"no API":              {PathTest{FromNode: attempts{drop("", &netpath.Diagnosis{Error: "API is down"})}}, Warning, "API is down"},

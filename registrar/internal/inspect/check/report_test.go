@@ -96,7 +96,7 @@ var messageSources = []string{
 	"inspect/lint/misplaced.go", "inspect/lint/stray.go", "app/cli/check_pre.go", "app/kubectlplugin/nodes.go", "app/daemon/*.go", "app/settings/*.go",
 	"installer/plan.go",
 	"pod/admission/*.go", "pod/problems/*.go", "pod/podnet/*.go", "pod/attach/*.go", "pod/usage/*.go", "pod/unreachable/*.go", "identity/rotation/status.go",
-	"mesh/routes/*.go", "mesh/routes/convert/*.go", "mesh/projection/*.go", "mesh/services/*.go", "mesh/portmode/*.go", "mesh/publisher/*budget/*.go",
+	"mesh/routes/*.go", "mesh/routes/convert/*.go", "mesh/projection/*.go", "mesh/services/*.go", "mesh/publisher/*budget/*.go",
 	"mesh/registry/kubernetes/*.go", "envoy/handover/*.go", "envoy/mirrorloss/*.go", "envoy/metrics/usage.go", "record/otlp/*.go",
 }
 

@@ -16,7 +16,7 @@ func explainObstacle(a *services.Affinity) string {
 	why := "it is left to the network"
 	switch a.Obstacle {
 	case services.Dials15009:
-		why = "that needs services.port=both or target for mutual TLS"
+		why = "that needs services.port=target for mutual TLS"
 	case services.OutsideEndpoint:
 		why = "its endpoint " + a.Endpoint + " does not use the mesh for Services, which all must do for mutual TLS"
 	case services.NoAffinityKey:

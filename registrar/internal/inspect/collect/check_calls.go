@@ -107,7 +107,7 @@ func (c *Check) listRetests(flow traffic.Flow, sources []model.Pod, records []mo
 		for _, a := range c.listServiceTargets(flow, number, records) {
 			if slices.ContainsFunc(from.Own(), func(own netip.Addr) bool { return own.Is4() == a.Address.Addr().Is4() }) {
 				if a.From = from.Namespace + "/" + from.Name; a.Peer == "" {
-					a.Address = netpath.ChooseAddress(c.src.PortMode(), a.Address)
+					a.Address = netpath.ChooseAddress(c.src.PortMode, a.Address)
 				}
 				byService = append(byService, a)
 			}

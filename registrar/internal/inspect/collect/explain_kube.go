@@ -68,7 +68,7 @@ func (c *Explain) addTarget(ctx context.Context, call kubeCall, outside []model.
 // addKubeFacts completes the facts of a call to a Service or a pod's address. incomplete is why the node may lack Services.
 func (c *Explain) addKubeFacts(ctx context.Context, call kubeCall, incomplete string) {
 	f, pod := call.f, call.caller.Pod
-	f.Kube.Incomplete, f.Kube.PortMode = cmp.Or(f.Kube.Incomplete, incomplete), c.src.PortMode()
+	f.Kube.Incomplete, f.Kube.PortMode = cmp.Or(f.Kube.Incomplete, incomplete), c.src.PortMode
 	if !f.Caller.Services {
 		f.Caller.ServicesOff = cmp.Or(f.Caller.ServicesOff, "it lacks the annotation "+annotation.KeyServices)
 	}

@@ -20,9 +20,9 @@ func TestPredictHostnameRefusal(t *testing.T) {
 	}{
 		{model.Isolation{}, model.PortModeTarget, false, true},
 		{model.Isolation{Ingress: "closed"}, model.PortModeTarget, true, true},
-		{model.Isolation{Ingress: "closed"}, model.PortModeBoth, false, true},
-		{model.Isolation{Ingress: "closed"}, model.PortModeOlder, false, true},
-		{model.Isolation{Ingress: "closed"}, "later", false, false},
+		{model.Isolation{Ingress: "closed"}, model.PortMode15009, false, true},
+		{model.Isolation{Ingress: "closed"}, model.PortModeOnly15009, false, true},
+		{model.Isolation{Ingress: "closed"}, "both", false, true},
 		{model.Isolation{Pending: true}, model.PortModeTarget, false, false},
 	} {
 		ep := newRecord(newPod("db", "10.2.0.1"))

@@ -105,5 +105,5 @@ func (p pathDiagnoser) diagnoseFailure(ctx context.Context, a netpath.Attempt) *
 // acceptsMarker reports whether a record says that its pod accepts mutual TLS on its application's ports.
 func acceptsMarker(ep model.Endpoint) bool {
 	mode, ok := ep.ReadPortMode()
-	return ok && mode != model.PortModeOlder && ep.Metadata[model.ServicesKey] != ""
+	return ok && mode != model.PortModeOnly15009 && ep.Metadata[model.ServicesKey] != ""
 }

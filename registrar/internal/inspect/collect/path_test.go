@@ -74,7 +74,7 @@ func TestDropDeparted(t *testing.T) {
 	}
 }
 
-// check dials a port that the pod serves. With 15009, that is only a trial, and only for pods that accept the marker.
+// check dials a port that the pod serves. With 15009, it dials that port.
 func TestSampleTargetPorts(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
@@ -82,11 +82,11 @@ func TestSampleTargetPorts(t *testing.T) {
 		targetPorts  []uint16
 		want         string
 	}{
-		{model.PortMode15009, model.PortModeOlder, []uint16{90}, "[15009] []"},
-		{model.PortMode15009, model.PortMode15009, []uint16{90}, "[15009] [90]"},
-		{model.PortModeBoth, model.PortMode15009, []uint16{90}, "[90] []"},
-		{model.PortModeTarget, model.PortModeTarget, []uint16{80, 90}, "[90] []"},
-		{model.PortModeTarget, model.PortModeTarget, nil, "[] []"},
+		{model.PortMode15009, model.PortModeOnly15009, []uint16{90}, "[15009]"},
+		{model.PortMode15009, model.PortMode15009, []uint16{90}, "[15009]"},
+		{model.PortModeTarget, model.PortMode15009, []uint16{90}, "[90]"},
+		{model.PortModeTarget, model.PortModeTarget, []uint16{80, 90}, "[90]"},
+		{model.PortModeTarget, model.PortModeTarget, nil, "[]"},
 	} {
 		ep := newRecord(newPod("server", "10.2.0.1"))
 		ep.Node, ep.Ports, ep.Metadata = "node2", nil, map[string]string{model.ServicesKey: "closed=80", model.PortModeKey: string(tt.record)}
@@ -98,7 +98,7 @@ func TestSampleTargetPorts(t *testing.T) {
 			}
 			return ports
 		}
-		if got := fmt.Sprint(listPorts(test.FromPods), listPorts(test.Trial)); got != tt.want {
+		if got := fmt.Sprint(listPorts(test.FromPods)); got != tt.want {
 			t.Errorf("%+v: got %s", tt, got)
 		}
 	}

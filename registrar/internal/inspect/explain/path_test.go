@@ -122,7 +122,7 @@ func TestPathTargets(t *testing.T) {
 		"plaintext import": {mesh, func(f *explain.Facts) { importService(f); f.Service.Route.Plaintext = true }, ""},
 		"withheld":         {keepFacts, func(f *explain.Facts) { f.Kube.Endpoints[0].Withheld = "not Ready" }, "10.1.0.2:15009 10.1.0.3:15009"},
 		"not carried":      {keepFacts, func(f *explain.Facts) { f.Kube.Service.NotCarried = "affinity" }, ""},
-		"target port":      {callAddress, func(f *explain.Facts) { f.Kube.PortMode = model.PortModeBoth }, "10.1.0.2:8080"},
+		"target port":      {callAddress, func(f *explain.Facts) { f.Kube.PortMode = model.PortModeTarget }, "10.1.0.2:8080"},
 		"pod address":      {callAddress, keepFacts, "10.1.0.2:15009"},
 		"other address":    {callAddress, func(f *explain.Facts) { leaveMesh(&f.Kube.Endpoints[0]) }, ""},
 	} {

@@ -26,7 +26,7 @@ func (l *Linter) checkMembership(p *pod) (meshed bool) {
 	if keys := slices.Concat(p.annotations.fields, p.labels.fields); len(keys) > 0 {
 		line = keys[0].line
 	}
-	w, rules := p.workload, admission.Rules{Bypass: cniv1.DefaultBypass(), PortMode: func() model.PortMode { return model.PortModeTarget }}
+	w, rules := p.workload, admission.Rules{Bypass: cniv1.DefaultBypass(), PortMode: model.PortModeTarget}
 	doubt := ""
 	if !isKnown && annotation.OptIn(w.Annotations) == annotation.Unset && w.OptIn == annotation.Unset && !w.Services.Asks && !w.HostNetwork {
 		doubt = " (unless its Namespace, which is not among the manifests, has a label for the mesh)"

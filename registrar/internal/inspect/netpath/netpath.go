@@ -147,7 +147,7 @@ func (a Attempt) DescribeSymptom() string {
 }
 
 // ttlFix is the fix for a network that changes TTLs.
-const ttlFix = "use services.port=15009, rolling out both first if the value is target (see docs/reference/network-policies.md#networks-that-change-the-ttl)"
+const ttlFix = "use services.port=15009 (see docs/reference/network-policies.md#networks-that-change-the-ttl)"
 
 func (a Attempt) explainUnconfirmed() (reason, fix string) {
 	if !a.AcceptsMarker {

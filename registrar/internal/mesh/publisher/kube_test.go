@@ -119,12 +119,15 @@ func newKubeStore(t *testing.T) *source.Store {
 }
 
 // startKube returns a publisher with an empty registry that knows neither Services nor namespaces yet.
-func startKube(t *testing.T, store kube.Store, listTimeout time.Duration) *kubeFixture {
+func startKube(t *testing.T, store kube.Store, listTimeout time.Duration, edits ...func(*Config)) *kubeFixture {
 	t.Helper()
 	f, path := &kubeFixture{t: t, source: &manualSource{}, kernel: &memoryDestinations{}}, filepath.Join(t.TempDir(), "xds.sock")
 	f.fixture, f.stop = startUnsynced(t, path, func(cfg *Config) {
 		cfg.Kube = kube.Options{Node: "node1", Source: f.source, Store: store, ListTimeout: listTimeout, Destinations: f.kernel}
 		cfg.Shares = model.SharesEnforce
+		for _, edit := range edits {
+			edit(cfg)
+		}
 	})
 	f.dialXDS(t, path)
 	f.OnRegistry(registry.Event{Kind: registry.Complete})
@@ -135,9 +138,9 @@ func startKube(t *testing.T, store kube.Store, listTimeout time.Duration) *kubeF
 }
 
 // startShop returns a publisher with a local pod, and the Services pay and stock with one pod each.
-func startShop(t *testing.T, store kube.Store) *kubeFixture {
+func startShop(t *testing.T, store kube.Store, edits ...func(*Config)) *kubeFixture {
 	t.Helper()
-	f := startKube(t, store, time.Hour)
+	f := startKube(t, store, time.Hour, edits...)
 	f.kube.SetNamespaces([]string{"shop"}, nil)
 	f.AddPod(newUnnamedPod("client"))
 	f.publishPod("10.1.0.1")

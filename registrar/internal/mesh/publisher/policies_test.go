@@ -33,14 +33,11 @@ func (f *kubeFixture) awaitOtherCluster(name, former string) (version string) {
 // way of dialing resends the load assignment, without which the cluster would never finish warming.
 func TestDialingChangesWithAssignment(t *testing.T) {
 	t.Parallel()
-	f, names := startShop(t, newKubeStore(t)), cache.AssignmentNames(payHTTP)
+	f := startShop(t, newKubeStore(t), func(cfg *Config) { cfg.PortMode = model.PortModeTarget })
+	names := cache.AssignmentNames(payHTTP)
 	f.subscribe(payHTTP)
 	version, policies := f.awaitOtherCluster(payHTTP, ""), NewPolicies(f.Publisher)
-	policies.SetPortMode(t.Context(), model.PortModeBoth)
-	if listeners := f.ads.State(resourcev3.ListenerType).Versions(); listeners["relay|tcp"] == "" {
-		t.Errorf("the mode changed before Envoy had the relays: %v", listeners)
-	}
-	version = f.awaitOtherCluster(payHTTP, version)
+	waitFor(t, f.ads, resourcev3.ListenerType, "the relays", func(st *xdstest.State) bool { return st.Versions()["relay|tcp"] != "" })
 	must(t, f.ads.Subscribe(resourcev3.EndpointType, names[resource.DialMarked]))
 	f.waitForHosts(names[resource.DialMarked], "10.1.0.1")
 

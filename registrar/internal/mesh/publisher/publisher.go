@@ -65,6 +65,8 @@ type Config struct {
 	RetireDelay time.Duration
 	// Shares says whether what exceeds a namespace's share is refused.
 	Shares model.ShareMode
+	// PortMode is the value of services.port.
+	PortMode model.PortMode
 	// Now is the clock.
 	Now func() time.Time
 }
@@ -123,7 +125,8 @@ type withdrawal struct {
 func New(cfg Config) (*Publisher, error) {
 	kickKube := kick.New()
 	forServices, err := kube.New(kube.Config{
-		Options: cfg.Kube, Cache: cfg.Cache, Log: cfg.Log, TrustDomain: cfg.TrustDomain, Zone: cfg.Self.Zone, Shares: cfg.Shares, KickExports: kickKube,
+		Options: cfg.Kube, Cache: cfg.Cache, Log: cfg.Log, TrustDomain: cfg.TrustDomain, Zone: cfg.Self.Zone, Shares: cfg.Shares, PortMode: cfg.PortMode,
+		KickExports: kickKube,
 	})
 	if err != nil {
 		return nil, err

@@ -40,15 +40,8 @@ const (
 // IsPlaintext reports whether the Service has session affinity, and an obstacle. a may be nil.
 func (a *Affinity) IsPlaintext() bool { return a != nil && a.Obstacle != "" }
 
-// SetPortMode sets the port that this node's calls to Services dial.
-func (e *Engine) SetPortMode(mode model.PortMode) {
-	e.mode = mode
-	for key, s := range e.services {
-		if s.ClientIPAffinity {
-			e.touchService(key)
-		}
-	}
-}
+// SetPortMode sets the port that this node's calls to Services dial. Call it before the first Service is set.
+func (e *Engine) SetPortMode(mode model.PortMode) { e.mode = mode }
 
 // findAffinity returns nil for a Service without session affinity. It ignores topology, so that all nodes agree.
 func (e *Engine) findAffinity(s *model.KubeService) *Affinity {

@@ -35,7 +35,8 @@ func TestAffinity(t *testing.T) {
 	setUpgraded("a-0", "10.1.0.1")
 	e.SetPortMode(model.PortMode15009)
 	want("port 15009", Dials15009, "")
-	e.SetPortMode(model.PortModeBoth)
+	e.SetPortMode(model.PortModeTarget)
+	e.touchService(s.Key)
 	want("the target port", "", "")
 
 	starting := second

@@ -21,16 +21,8 @@ type Rules struct {
 	// ProbeServices returns an error if this node cannot capture connections to Kubernetes Services. It is called
 	// only for a pod that would otherwise use the mesh for them. It may be nil.
 	ProbeServices func() error
-	// PortMode returns the node's current value of services.port. If it is nil, the mode is model.PortModeOlder.
-	PortMode func() model.PortMode
-}
-
-// Mode returns the node's current value of services.port.
-func (r Rules) Mode() model.PortMode {
-	if r.PortMode == nil {
-		return model.PortModeOlder
-	}
-	return r.PortMode()
+	// PortMode is the node's value of services.port.
+	PortMode model.PortMode
 }
 
 // Decision says whether a pod joins the mesh, and with which configuration.

@@ -33,7 +33,7 @@ func decideIsolated(w model.Workload, former bool) bool {
 // checkPolicies returns a problem for each way in which the mesh changes what a running pod's NetworkPolicies mean. They
 // are warnings, because each may be what the owner wants.
 func (r Rules) checkPolicies(pod model.Pod, w model.Workload) (found []model.Problem) {
-	mode := r.Mode()
+	mode := r.PortMode
 	warn := func(reason string, p model.Problem) {
 		p.Reason = reason
 		p.Severity = model.SeverityWarning
@@ -50,19 +50,19 @@ func (r Rules) checkPolicies(pod model.Pod, w model.Workload) (found []model.Pro
 			Fix:   "restrict them with access rules on the servers, or call Kubernetes Services instead",
 		})
 	}
-	if pod.Services.State != model.ServicesOn || !mode.Accepts15009() {
+	if pod.Services.State != model.ServicesOn || mode.DialsTarget() {
 		return found
 	}
 	warnOfOpening := func(rule, effect string) {
 		warn(model.ReasonPortsOpened, model.Problem{
 			Cause: fmt.Sprintf("%s allows port %d, through which %s", rule, port.ServicesInbound, effect),
-			Fix:   fmt.Sprintf("move services.port step by step to %s (see %s)", model.PortModeTarget, portModeDocs),
+			Fix:   fmt.Sprintf("change services.port to %s (see %s)", model.PortModeTarget, portModeDocs),
 		})
 	}
 	if rule := w.Services.OpeningIngress; rule != "" && !pod.Access.Rule.Restricts() {
 		warnOfOpening(rule, "its peers in the mesh reach all ports of the pod")
 	}
-	if rule := w.Services.OpeningEgress; rule != "" && !mode.DialsTarget() {
+	if rule := w.Services.OpeningEgress; rule != "" {
 		warnOfOpening(rule, "the pod reaches all ports of its peers in the mesh")
 	}
 	return found

@@ -10,7 +10,7 @@ import (
 )
 
 func rulesWith(mode model.PortMode) Rules {
-	return Rules{PortMode: func() model.PortMode { return mode }}
+	return Rules{PortMode: mode}
 }
 
 // Policies keep a pod out until the value is target. Port 15007 does so once it is dialed.
@@ -20,7 +20,7 @@ func TestVerdictByPortMode(t *testing.T) {
 	unlisted := model.Workload{Services: model.WorkloadServices{Asks: true}, Isolation: model.Isolation{Pending: true, Error: "forbidden"}}
 	serving := model.Workload{Services: model.WorkloadServices{Asks: true, ContainerPorts: []uint16{port.ServicesMarked}}}
 	for mode, want := range map[model.PortMode][3]Verdict{
-		model.PortMode15009: {StayOut, Undecided, Join}, model.PortModeBoth: {StayOut, Undecided, StayOut}, model.PortModeTarget: {Join, Join, StayOut},
+		model.PortMode15009: {StayOut, Undecided, Join}, model.PortModeTarget: {Join, Join, StayOut},
 	} {
 		for i, w := range []model.Workload{blocked, unlisted, serving} {
 			if got, wrong := rulesWith(mode).DecideServices(w); got != want[i] || (got == Join) != (len(wrong) == 0) {
@@ -43,7 +43,7 @@ func TestRefusesHostnames(t *testing.T) {
 		want bool
 	}{{isolated, true}, {pending, true}, {allowed, false}, {isolated, true}, {model.Workload{}, false}, {pending, false}} {
 		pod.Access, _ = UpdateAccess(pod, step.w)
-		if pod.Access.RefusesHostnames(model.PortModeTarget) != step.want || pod.Access.RefusesHostnames(model.PortModeBoth) {
+		if pod.Access.RefusesHostnames(model.PortModeTarget) != step.want || pod.Access.RefusesHostnames(model.PortMode15009) {
 			t.Errorf("step %d: got %+v", i, pod.Access)
 		}
 	}
@@ -73,7 +73,6 @@ func TestCheckPolicies(t *testing.T) {
 		{ruled, model.PortModeTarget, []string{bypassed}},
 		{client, model.PortModeTarget, []string{bypassed}},
 		{unnamed, model.PortModeTarget, nil},
-		{unnamed, model.PortModeBoth, []string{opened + "ingress rule 1"}},
 		{unnamed, model.PortMode15009, []string{opened + "ingress rule 1", opened + "egress rule 1"}},
 		{strict, model.PortMode15009, []string{opened + "egress rule 1"}},
 	} {

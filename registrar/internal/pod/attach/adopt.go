@@ -184,7 +184,7 @@ func (m *Manager) removeUnfinished(ctx context.Context, c candidate) {
 // its callers would fall back to plaintext.
 func (m *Manager) attachRunning(ctx context.Context, d admission.Decision) error {
 	if d.Pod.Services.HasListeners() && !m.strays.mayExist(d.Pod.Key) {
-		d.Pod.Services = limitForRunning(d.Pod.Services, m.admitter.rules.Mode())
+		d.Pod.Services = limitForRunning(d.Pod.Services, m.admitter.rules.PortMode)
 	}
 	m.markers.recoverMarked(&d.Pod)
 	err := m.attachPod(ctx, d, func(admission.Decision) error { return nil })

@@ -66,8 +66,6 @@ type attachment struct {
 	// callsReset is true if transition.resetCalls has run since the pod last left model.ServicesOn.
 	callsReset bool
 	access     accessState
-	// markerMode is the mode for which the pod's marker rules were last programmed.
-	markerMode model.PortMode
 	// confirmed holds the pod's previous listeners while transition.openInbound adds one.
 	confirmed *model.PodServices
 }
@@ -83,9 +81,9 @@ func (a *attachment) isRegistered() bool { return a.heldIdentity != model.Identi
 // newStoredAttachment returns an attachment that an earlier process created. Either its listeners were confirmed, or
 // its ADD failed and the plugin's DEL is in the spool. Its ports stay published unchanged until the listen table is
 // read. If it is removed before that, they must still be withdrawn.
-func newStoredAttachment(pod model.Pod, mode model.PortMode) *attachment {
+func newStoredAttachment(pod model.Pod) *attachment {
 	a := &attachment{
-		pod: pod, phase: attached, unread: true, access: accessState{unapplied: true}, markerMode: mode,
+		pod: pod, phase: attached, unread: true, access: accessState{unapplied: true},
 		announced: pod.Services.State == model.ServicesOn, staleCapture: pod.Services.HasListeners(),
 	}
 	if pod.HasRecord() {

@@ -96,7 +96,7 @@ func (w *captureWriter) verify(key model.AttachmentKey, skipSets func(elements i
 	want.SkipSets = skipSets(len(want.Ports))
 	// The marker rules come first, because the capture would redirect Envoy's own connections without them.
 	markerRepaired, markerErr := w.markers.ensureRules(p)
-	if markerErr != nil && p.Services.State == model.ServicesOn && w.markers.mode().DialsTarget() {
+	if markerErr != nil && p.Services.State == model.ServicesOn && w.markers.mode.DialsTarget() {
 		return false, markerErr
 	}
 	repaired, err = w.rules.Ensure(p, want)

@@ -214,9 +214,8 @@ type Config struct {
 	// ProbeServices is like Probe for the features that Kubernetes Services need. It is called whenever a pod asks for
 	// them, so it must cache its result. It may be nil.
 	ProbeServices func() error
-	// PortMode returns the node's current value of services.port. Call Mover.Start after it changes. It may be
-	// nil, as in admission.Rules.
-	PortMode func() model.PortMode
+	// PortMode is the node's value of services.port.
+	PortMode model.PortMode
 	// OnLimitChange is called when a pod is added, before Envoy gets its listeners, and when a pod's connection limit has
 	// changed. It may call the Manager, and may be nil.
 	OnLimitChange func(model.AttachmentKey)

@@ -95,8 +95,7 @@ func (l *latePods) recordAdoption(req *cniv1.AddRequest, d admission.Decision) {
 	}
 }
 
-// observe handles a change of a pod in the Kubernetes API. It looks only at the labels, because services.port, on which
-// other reasons to stay out depend, is not known until Restore.
+// observe handles a change of a pod in the Kubernetes API. It looks only at the labels.
 func (l *latePods) observe(w model.Workload) {
 	switch {
 	case w.Ending == model.Finished:

@@ -40,10 +40,10 @@ func newParts(cfg Config, pods *table, tracker *problems.Tracker, tasks *backgro
 	p.prerequisites = &prerequisites{probe: cfg.Probe, mesh: cfg.Mesh, names: cfg.Names}
 	p.files = &pluginFiles{netnsDir: cfg.NetnsDir, spoolDir: cfg.SpoolDir, table: pods, pins: cfg.Pins, log: cfg.Log, now: cfg.Now}
 	p.filters = &filterWriter{table: pods, kernel: cfg.Filters, log: cfg.Log, written: inbound.Tokens{}}
-	p.markers = &markerWriter{table: pods, rules: cfg.Rules, mode: p.admitter.rules.Mode}
+	p.markers = &markerWriter{table: pods, rules: cfg.Rules, mode: cfg.PortMode}
 	p.captures = &captureWriter{table: pods, keys: p.keys, markers: p.markers, mesh: cfg.Mesh, rules: cfg.Rules, log: cfg.Log, tasks: tasks}
 	p.endpoints = &endpointWriter{
-		table: pods, problems: tracker, mode: p.admitter.rules.Mode,
+		table: pods, problems: tracker, mode: cfg.PortMode,
 		registry: cfg.Registry, log: cfg.Log, now: cfg.Now, node: cfg.Node, standalone: standalone, locality: cfg.Locality,
 	}
 	p.listeners = &podListeners{

@@ -11,11 +11,10 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-// movingNode is a servicesNode whose services.port can change. Its pod has the listeners that the publisher was given.
+// movingNode is a servicesNode that can restart with another services.port. Its pod has the listeners that the publisher was given.
 type movingNode struct {
 	*servicesNode
 	// world.mu guards the rest.
-	mode      model.PortMode
 	marker    capture.Marker
 	markerErr error
 	// own are the mesh's ports on which the application listens.
@@ -39,13 +38,8 @@ func (r markerRules) EnsureMarker(_ model.Pod, m capture.Marker) (changed bool, 
 func runOnMovingNode(t *testing.T, mode model.PortMode, test func(*movingNode)) {
 	t.Helper()
 	runOnNode(t, func(base *servicesNode) {
-		n := &movingNode{servicesNode: base, mode: mode}
-		n.m.cfg.Mesh, n.m.cfg.Rules = n, markerRules{n.m.cfg.Rules, n}
-		n.m.cfg.PortMode = func() (mode model.PortMode) {
-			n.change(func() { mode = n.mode })
-			return mode
-		}
-		applyConfig(n.m)
+		n := &movingNode{servicesNode: base}
+		n.configure(mode)
 		test(n)
 	})
 }
@@ -55,10 +49,21 @@ func (n *movingNode) AddPod(p model.Pod) {
 	n.servicesNode.AddPod(p)
 }
 
-func (n *movingNode) move(mode model.PortMode) {
-	n.change(func() { n.mode = mode })
-	NewMover(n.m).Start(n.t.Context())
-	awaitIdle()
+func (n *movingNode) configure(mode model.PortMode) {
+	n.m.cfg.Mesh, n.m.cfg.Rules, n.m.cfg.PortMode = n, markerRules{n.m.cfg.Rules, n}, mode
+	applyConfig(n.m)
+}
+
+// move restarts the registrar with another mode.
+func (n *movingNode) move(mode model.PortMode, w model.Workload) {
+	n.use(restartManager(n.t, n.world, n.m))
+	n.configure(mode)
+	n.o.set(w)
+	if err := n.m.Restore(n.t.Context()); err != nil {
+		n.t.Fatal(err)
+	}
+	n.observe(w)
+	n.sweep()
 }
 
 // expectInbound checks the pod's inbound ports, the addresses of its marker rules, and the value in its record.
@@ -68,43 +73,41 @@ func (n *movingNode) expectInbound(want string) {
 	n.change(func() { marker = n.marker })
 	got := fmt.Sprintf("%v accepted %v retired %v record %s",
 		n.getMeshed().Services.ListInboundPorts(), marker.Accepted, marker.Retired, n.listEndpoints()["c1-eth0"].Metadata[model.PortModeKey])
-	if why := NewMover(n.m).DescribeUnmoved().String(); got != want || why != "" {
-		n.t.Errorf("got %s (%s), want %s", got, why, want)
+	if got != want {
+		n.t.Errorf("got %s, want %s", got, want)
 	}
 }
 
 // A running pod gains the listeners that a value needs and loses none. Port 15009 is retired only with target.
 func TestMoveRunningPod(t *testing.T) {
 	runOnMovingNode(t, model.PortModeTarget, func(n *movingNode) {
-		n.add(newServicesWorkload(nil, true))
+		w := newServicesWorkload(nil, true)
+		n.add(w)
 		n.expectInbound("[15007] accepted [10.1.0.2] retired [] record target")
-		for _, mode := range []model.PortMode{model.PortModeBoth, model.PortMode15009, model.PortModeBoth} {
-			n.move(mode)
-			n.expectInbound("[15007 15009] accepted [10.1.0.2] retired [] record " + string(mode))
-		}
-		n.move(model.PortModeTarget)
+		n.move(model.PortMode15009, w)
+		n.expectInbound("[15007 15009] accepted [10.1.0.2] retired [] record 15009")
+		n.move(model.PortModeTarget, w)
 		n.expectInbound("[15007 15009] accepted [10.1.0.2] retired [10.1.0.2] record target")
 		n.expectReports()
 	})
 }
 
-// While a pod lacks the rules for a value, the node names it, and its record keeps the value that works.
+// While a pod lacks the rules for a value, its record keeps the value that works.
 func TestMoveWaitsForRules(t *testing.T) {
 	runOnMovingNode(t, model.PortModeTarget, func(n *movingNode) {
-		n.add(newServicesWorkload(nil, true))
+		w := newServicesWorkload(nil, true)
+		n.add(w)
 		n.change(func() { n.markerErr = errors.New("no rules") })
-		n.move(model.PortModeBoth)
-		why, stated := NewMover(n.m).DescribeUnmoved().String(), n.listEndpoints()["c1-eth0"].Metadata[model.PortModeKey]
-		if !strings.Contains(why, "default/payments-1") || stated != "target" {
-			n.t.Errorf("the node says %q, and the record %q", why, stated)
-		}
+		n.move(model.PortMode15009, w)
+		n.expectInbound("[15007] accepted [10.1.0.2] retired [] record target")
 		n.change(func() { n.markerErr = nil })
 		n.sweep()
-		n.expectInbound("[15007 15009] accepted [10.1.0.2] retired [] record both")
+		n.expectInbound("[15007 15009] accepted [10.1.0.2] retired [] record 15009")
 	})
 }
 
-// With 15009, a running pod joins although it listens on port 15007. Its record then states no value.
+// With 15009, a running pod joins although it listens on port 15007. Its record then states no value. With target,
+// it leaves, so that its callers use plaintext instead of failing.
 func TestMarkedPortInUse(t *testing.T) {
 	runOnMovingNode(t, model.PortMode15009, func(n *movingNode) {
 		n.own = []uint16{port.ServicesMarked}
@@ -113,17 +116,19 @@ func TestMarkedPortInUse(t *testing.T) {
 		n.expectState("on", healthyPorts+" true")
 		n.expectInbound("[15009] accepted [] retired [] record ")
 		n.expectReports("MeshPortInUse: the pod serves port 15007")
+		n.move(model.PortModeTarget, newServicesWorkload(multiPort(), true))
+		n.expectState("standby", healthyPorts+" plain")
 	})
 }
 
 // A pod with a blocking policy joins when the node moves to target.
 func TestMoveAdmitsBlockedPod(t *testing.T) {
-	runOnMovingNode(t, model.PortModeBoth, func(n *movingNode) {
+	runOnMovingNode(t, model.PortMode15009, func(n *movingNode) {
 		w := newServicesWorkload(multiPort(), true)
 		w.Services.BlockingRule = "ingress rule 1 of NetworkPolicy db"
 		n.add(w)
 		n.expectState("off", healthyPorts+" plain")
-		n.move(model.PortModeTarget)
+		n.move(model.PortModeTarget, w)
 		n.expectState("on", healthyPorts+" true")
 		n.expectInbound("[15007] accepted [10.1.0.2] retired [] record target")
 	})

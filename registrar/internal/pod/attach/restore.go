@@ -121,7 +121,7 @@ func (m *Manager) recoverFromNotes(ctx context.Context) {
 			m.log.Error("cannot store a recovered attachment; the next start recovers it again", "attachment", key.String(), "error", err)
 		}
 		m.table.mu.Lock()
-		m.table.pods[key] = newStoredAttachment(d.Pod, m.admitter.rules.Mode())
+		m.table.pods[key] = newStoredAttachment(d.Pod)
 		m.table.pods[key].staleCapture = true
 		m.table.mu.Unlock()
 		m.refreshWorkload(d.Pod) // the Kubernetes API may have sent it already

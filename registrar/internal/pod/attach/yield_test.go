@@ -67,7 +67,7 @@ func TestWorkYieldsToDEL(t *testing.T) {
 			mustAdd(t, m, addRequest("c1", "payments-1", "10.1.0.2", multiPort()))
 			m.table.mu.Lock()
 			pod := m.table.pods[keyOf("c1")].pod
-			m.table.pods[keyOf("c1")] = newStoredAttachment(pod, "")
+			m.table.pods[keyOf("c1")] = newStoredAttachment(pod)
 			m.table.mu.Unlock()
 			w.mu.Lock()
 			w.unread = true

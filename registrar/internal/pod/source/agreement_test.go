@@ -198,7 +198,7 @@ func (s shop) collectFacts(t *testing.T) check.NodeFacts {
 }
 
 func listPodProblems(w model.Workload) []model.Problem {
-	rules := admission.Rules{TrustDomain: "mesh.test", PortMode: func() model.PortMode { return model.PortModeTarget }}
+	rules := admission.Rules{TrustDomain: "mesh.test", PortMode: model.PortModeTarget}
 	request := &cniv1.AddRequest{Addresses: []string{"192.0.2.1"}, CniArgs: map[string]string{cniv1.ArgNamespace: w.Namespace}}
 	decision, err := rules.Decide(request, &w, time.Now())
 	if err != nil {

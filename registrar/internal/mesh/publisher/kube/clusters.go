@@ -90,13 +90,6 @@ func (c *clusterTable) listChangedNames(changed []services.Port) (names []string
 	return slices.DeleteFunc(names, func(name string) bool { return !needed[name] })
 }
 
-// setMode renews all resources for another mode.
-func (c *clusterTable) setMode(mode model.PortMode) {
-	if c.mode = mode; c.serving {
-		c.renew(c.listCachedNames())
-	}
-}
-
 // listPooled describes the cached HTTP clusters.
 func (c *clusterTable) listPooled() (out []model.PooledCluster) {
 	for key := range c.cached {
