@@ -138,7 +138,7 @@ func TestHelmUpgradeComparesSettings(t *testing.T) {
 	u.wantError(t, upgrade+paths+",platform=", `criSocketDir from "/run"`)
 }
 
-// The commands of docs/reference/kustomize.md move an installation of each release to the chart. Forgotten values are refused.
+// The commands of docs/reference/kustomize.md move an installation of this or the previous release to the chart. Forgotten values are refused.
 // Afterward nothing of the overlay is left in the workloads, and Helm can change every field.
 func TestMoveFromKustomize(t *testing.T) {
 	t.Parallel()
@@ -147,8 +147,8 @@ func TestMoveFromKustomize(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, source := range map[string]string{
-		"v0.2.0":  `(cd "$ROOT" && scripts/tools/source.sh testdata/releases/2 "$OLDPWD/portolan" registrar/deploy)`,
-		"current": `mkdir portolan/registrar && cp -r "$ROOT/registrar/deploy" portolan/registrar/`,
+		"previous": `(cd "$ROOT" && scripts/tools/source.sh "$(printf '%s\n' testdata/releases/*/ | sort -V | tail -1)" "$OLDPWD/portolan" registrar/deploy)`,
+		"current":  `mkdir portolan/registrar && cp -r "$ROOT/registrar/deploy" portolan/registrar/`,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
