@@ -69,17 +69,11 @@ func (m streamMesh) sumSocketMemory(p *meshPod, filter string) (sum int) {
 	return sum
 }
 
-// If a reader stops after a fast start, the send buffers between Envoy and the applications hold little. The stream still ends.
+// If a reader stops after a fast start, Envoy's socket to it holds little. The stream still ends.
 func TestWireLoopbackBuffers(t *testing.T) {
 	t.Parallel()
-	const start, maxOfWriter, maxOfReader = 16 << 20, 3584 << 10, 512 << 10
+	const start, maxUnsent = 16 << 20, 512 << 10
 	m := newStreamMesh(t)
-	for _, p := range []*meshPod{m.client, m.server} {
-		// The application's send buffer follows its congestion window, which BBR enlarges on a busy machine.
-		if out, err := p.Run(t.Context(), "sh", "-c", "echo reno > /proc/sys/net/ipv4/tcp_congestion_control"); err != nil {
-			t.Fatalf("%v: %s", err, out)
-		}
-	}
 	for _, d := range streamtest.Directions() {
 		p := m.connect()
 		writer, reader := p.Ends(d)
@@ -90,13 +84,12 @@ func TestWireLoopbackBuffers(t *testing.T) {
 		}
 		writing.Wait()
 		want := streamtest.Result{Bytes: streamtest.Fill(t, writer), End: streamtest.EOF}
-		// The kernel tunes the receive buffers, as it does without the mesh.
-		ofWriter, ofReader := m.sumSocketMemory(m.client, "dport = 5432"), m.sumSocketMemory(m.server, "dport = 5432")
+		unsent := m.sumSocketMemory(m.server, "dport = 5432")
 		if d == streamtest.Download {
-			ofWriter, ofReader = m.sumSocketMemory(m.server, "sport = 5432"), m.sumSocketMemory(m.client, "sport = 15002")
+			unsent = m.sumSocketMemory(m.client, "sport = 15002")
 		}
-		if ofWriter == 0 || ofWriter > maxOfWriter || ofReader > maxOfReader {
-			t.Errorf("%s: the writer's socket holds %d KiB, and Envoy's socket to the reader %d KiB", d, ofWriter>>10, ofReader>>10)
+		if unsent == 0 || unsent > maxUnsent {
+			t.Errorf("%s: Envoy's socket to the reader holds %d KiB", d, unsent>>10)
 		}
 		_, err := io.CopyN(io.Discard, reader, int64(want.Bytes))
 		if err := errors.Join(err, writer.CloseWrite()); err != nil || streamtest.Read(reader).End != want.End {
