@@ -6,7 +6,7 @@ import (
 	"regexp"
 )
 
-// AffinityKey marks a pod whose Envoy accepts an SNI that lists its result of NameReplicas. Releases up to v0.4.0 do not.
+// AffinityKey marks a pod whose Envoy accepts an SNI that lists its result of NameReplicas.
 const AffinityKey = "aether.io/affinity"
 
 // MaxAffinityWorkloads is how many results of NameReplicas fit in an SNI.

@@ -15,7 +15,7 @@ type KubeService struct {
 	Ports []ServicePort `json:",omitempty"`
 	// HasSelector is set if Kubernetes manages the Service's endpoints.
 	HasSelector bool `json:",omitempty"`
-	// Selector has the syntax of `kubectl -l`. It is only displayed, and v0.3.0 did not store it.
+	// Selector has the syntax of `kubectl -l`. It is only displayed, and stored data may lack it.
 	Selector string `json:",omitempty"`
 	// ClientIPAffinity is set for sessionAffinity: ClientIP.
 	ClientIPAffinity bool `json:",omitempty"`

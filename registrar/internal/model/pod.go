@@ -37,7 +37,7 @@ type Pod struct {
 	// Service is the service that the pod belongs to.
 	Service ServiceKey
 	// Aliases are the other names that select the namespace's access keys; see annotation.AccessSource. They are stored,
-	// so that editing a label does not remove a running pod's rule. It is nil without Kubernetes, and in records of v0.3.0.
+	// so that editing a label does not remove a running pod's rule. It is nil without Kubernetes, and stored data may lack it.
 	Aliases []string `json:",omitzero"`
 	// Hostname is the first label of the pod's own mesh name; empty if it has none.
 	Hostname string `json:",omitempty"`
@@ -76,8 +76,8 @@ type Pod struct {
 	DNSServers []netip.Addr
 	// Since is when the attachment was created.
 	Since time.Time
-	// Hops holds the hop of each port for which it is decided. It is nil in records from an older version, which
-	// dialed all ports on loopback. The map is never modified.
+	// Hops holds the hop of each port for which it is decided. Stored data may lack it, and all ports are then
+	// dialed on loopback. The map is never modified.
 	Hops map[uint16]Hop
 	// Services is the pod's part in calls to Kubernetes Services and pod addresses.
 	Services PodServices `json:",omitzero"`

@@ -38,8 +38,8 @@ type PodServices struct {
 	// port.ServicesInbound. A running pod never loses a listener, because its open connections would close.
 	Marked     bool `json:",omitempty"`
 	OnlyMarked bool `json:",omitempty"`
-	// AcceptsAffinity allows AffinityKey in the pod's record. A pod from an earlier release gets it once Envoy has confirmed
-	// its new listeners.
+	// AcceptsAffinity allows AffinityKey in the pod's record. A pod whose stored data lacks it gets it once Envoy has
+	// confirmed its new listeners.
 	AcceptsAffinity bool `json:",omitempty"`
 	// Exported is set once the pod has been an endpoint of an exported Service. Its packet filter then exempts port.MeshInbound,
 	// which the application could use in other pods. It stays set, because the peers' connections must drain.
@@ -117,7 +117,7 @@ const (
 	// noClosedPorts is the value of ServicesKey if no port is known to be closed.
 	noClosedPorts = "true"
 	closedPrefix  = "closed="
-	// partialEntry is the last entry of a list that may omit closed ports. Older versions skip it.
+	// partialEntry is the last entry of a list that may omit closed ports.
 	partialEntry = "?"
 	// maxClosedLength is the longest metadata value of a record.
 	maxClosedLength = 253

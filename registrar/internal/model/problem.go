@@ -136,7 +136,7 @@ func (p Problem) String() string {
 // Error returns the message, so that a function can fail with a problem. ListProblems recovers its parts.
 func (p Problem) Error() string { return p.String() }
 
-// MarshalText implements encoding.TextMarshaler. In JSON, a problem is only its message, as in every release.
+// MarshalText implements encoding.TextMarshaler. In JSON, a problem is only its message.
 func (p Problem) MarshalText() ([]byte, error) { return []byte(p.String()), nil }
 
 // UnmarshalText implements encoding.TextUnmarshaler. The whole message becomes the cause.

@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// AddVerbose adds --verbose to the arguments of `check`, and leaves other commands alone. Releases up to v0.4.0 lack that flag.
+// AddVerbose adds --verbose to the arguments of `check`, and leaves other commands alone.
 func AddVerbose(args []string) []string {
 	if !slices.Contains(args, "check") {
 		return args

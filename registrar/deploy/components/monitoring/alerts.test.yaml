@@ -408,9 +408,6 @@ tests:
   # One failure of an otherwise idle port does not fire an alert either.
   - {series: 'portolan_requests_total{reporter="source", source_service="a", destination_namespace="shop", destination_service="once", port="80", code="503"}', values: '_x10 1x10'}
   - {series: 'portolan_failed_requests_total{reporter="source", source_service="a", destination_namespace="shop", destination_service="once", port="80", code="503", failure="server error"}', values: '_x10 1x10'}
-  # An HTTP client on a node with v0.5.0 only keeps idle connections.
-  - {series: 'portolan_connections_total{reporter="source", source_service="a", destination_namespace="shop", destination_service="pool", port="80", code="NR"}', values: '0+3x20'}
-  - {series: 'portolan_failed_connections_total{reporter="source", source_service="a", destination_namespace="shop", destination_service="pool", port="80", code="NR", failure="no request"}', values: '0+3x20'}
   # TLS is sent to an HTTP port by its mesh name, and through a Kubernetes Service.
   - {series: 'portolan_connections_total{reporter="source", source_service="a", destination_namespace="shop", destination_service="tls", port="443", code="NR"}', values: '0+3x20'}
   - {series: 'portolan_failed_connections_total{reporter="source", source_service="a", destination_namespace="shop", destination_service="tls", port="443", code="NR", failure="not http"}', values: '0+3x20'}

@@ -48,7 +48,7 @@ func (c *preConfig) runChecks(ctx context.Context) []check.Result {
 	}
 	return []check.Result{
 		{Name: "kernel", Problems: check.DescribeErrors(capture.Probe())},
-		{Name: "CNI folders", Problems: check.DescribeErrors(installer.Check(c.dirs.ConfDir, c.dirs.BinDir))}, // a released name in the JSON output
+		{Name: "CNI folders", Problems: check.DescribeErrors(installer.Check(c.dirs.ConfDir, c.dirs.BinDir))}, // scripts find it under this name in the JSON output
 		{Name: "service addresses", Problems: check.DescribeErrors(c.checkOverlap())},
 		{Name: "ports", Problems: check.DescribeErrors(listen...)},
 		checkServicesSupport(destinations.Probe()),

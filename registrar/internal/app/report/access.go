@@ -108,8 +108,8 @@ func (o *AccessOptions) Print(w io.Writer, report audit.Report, kubectlFlags []s
 	if !o.propose { // a proposal also depends on the parents of routes
 		report = selected
 	}
-	if o.since > 0 { // by the nodes' clocks, except with older registrars
-		report.KeepSince(cmp.Or(report.Time, time.Now()).Add(-o.since))
+	if o.since > 0 { // by the nodes' clocks
+		report.KeepSince(report.Time.Add(-o.since))
 	}
 	isComplete := report.IsComplete()
 	if o.propose {

@@ -23,7 +23,7 @@ const (
 	connections        = "connections"
 	failedConnections  = "failed_connections"
 	refusedConnections = "refused_connections"
-	// delayedConnections is only written. The listeners of v0.5.0 had such a counter, which included spare connections.
+	// delayedConnections is only written.
 	delayedConnections = "delayed_connections"
 )
 
@@ -96,11 +96,11 @@ func newFailures(resolve AddressResolver, earlier *attributions) *failures {
 	return &failures{resolve: resolve, earlier: earlier, series: map[string]map[string]uint64{}, speaksHTTP: map[resource.Call]bool{}}
 }
 
-// isHeld reports whether failures writes the counter.
+// isHeld reports whether failures writes one of Envoy's counters.
 func isHeld(name string) bool {
 	return slices.Contains([]string{
 		requests, failedRequests, refusedRequests, resource.UnroutedRequests, resource.RouteRequests, resource.RouteRetried,
-		resource.ForwardedRequests, connections, refusedConnections, delayedConnections, resource.ReceivedByPod,
+		resource.ForwardedRequests, connections, refusedConnections, resource.ReceivedByPod,
 	}, name)
 }
 

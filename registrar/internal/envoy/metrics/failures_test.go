@@ -99,7 +99,6 @@ func TestSilentConnections(t *testing.T) {
 		"another client's success": {"requests", `call="source|a/e|http://c/d:80",code="404"`, false},
 		"another client's failure": {"requests", `call="source|a/e|http://c/d:80",code="502"`, true},
 		"another port":             {"requests", `call="source|a/b|http://c/d:81",code="200"`, true},
-		"listener of v0.5.0":       {"delayed_connections", `call="source|a/b|tcp://c/d:80"`, true},
 	} {
 		var page strings.Builder
 		from := fmt.Sprintf("# TYPE envoy_portolan_%s counter\nenvoy_portolan_%[1]s{%s} 1\n%s", tt.counter, tt.labels, silent)

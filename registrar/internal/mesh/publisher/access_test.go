@@ -2,7 +2,6 @@ package publisher
 
 import (
 	"fmt"
-	"strings"
 	"testing"
 
 	resourcev3 "github.com/envoyproxy/go-control-plane/pkg/resource/v3"
@@ -27,22 +26,6 @@ func servingPod(id string) model.Pod {
 	pod := clientPod(id)
 	pod.Ports, pod.Default = []port.Port{{Number: 5432, Protocol: port.TCP}, {Number: 8080, Protocol: port.HTTP}}, 8080
 	return pod
-}
-
-// An Envoy with the bootstrap of an older release is a problem only for rules that list the callers of a tcp port.
-func TestAccessProblemWithOlderEnvoy(t *testing.T) {
-	t.Parallel()
-	f := startFixture(t)
-	f.connectEnvoy(t, nil)
-	must(t, f.AwaitReady(t.Context()))
-	pod := servingPod("c1")
-	for rule, want := range map[string]bool{"*=mesh": false, "8080=ns/shop/sa/a": false, "5432=mesh; *=none": false, "5432=ns/shop/sa/a": true, "*=none": true} {
-		pod.Access = parseRule(t, rule)
-		f.AddPod(pod)
-		if problem := f.AccessProblem(pod.Key).String(); strings.Contains(problem, "older release") != want {
-			t.Errorf("%s: AccessProblem = %q", rule, problem)
-		}
-	}
 }
 
 // Adding and removing a pod does not handle the filters of other pods. The test is not parallel, because it counts the

@@ -8,7 +8,6 @@ import (
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	resourcev3 "github.com/envoyproxy/go-control-plane/pkg/resource/v3"
-	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/xdstest"
@@ -21,9 +20,7 @@ import (
 func TestMirrorSharesFollowRoutes(t *testing.T) {
 	t.Parallel()
 	f := startFixture(t)
-	envoy, err := f.conn.ADS(t.Context(), xdstest.Options{Node: &corev3.Node{
-		Id: "node1", UserAgentName: "envoy", Metadata: &structpb.Struct{Fields: map[string]*structpb.Value{"portolan.relays": structpb.NewBoolValue(true)}},
-	}})
+	envoy, err := f.conn.ADS(t.Context(), xdstest.Options{Node: &corev3.Node{Id: "node1", UserAgentName: "envoy"}})
 	must(t, err)
 	must(t, envoy.Subscribe(resourcev3.ClusterType))
 	r := NewRoutes(f.Publisher)

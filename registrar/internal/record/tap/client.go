@@ -59,9 +59,6 @@ func (c Client) Watch(ctx context.Context, pod Pod, f Filter, handle func(Event)
 		err = readEvents(body, pod, func(e Event) error {
 			silence.Stop() // handle may wait for a pager
 			defer silence.Reset(silenceTimeout)
-			if e.Record != nil && !f.matchesDuration(e.Record) { // a registrar of release 4 ignores the threshold
-				e.Record = nil
-			}
 			return handle(e)
 		})
 	}

@@ -133,7 +133,7 @@ type Event struct {
 	Record *record.Record `json:"record,omitempty"`
 	// Dropped counts the records that were lost, because the client read too slowly.
 	Dropped int `json:"dropped,omitempty"`
-	// Note says how the registrar has read the filter's port. Registrars up to v0.5.0 send none.
+	// Note says how the registrar has read the filter's port.
 	Note string `json:"note,omitempty"`
 	// End is the last event.
 	End EndReason `json:"end,omitempty"`

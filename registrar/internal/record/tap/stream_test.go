@@ -81,30 +81,6 @@ func TestEitherPortNumber(t *testing.T) {
 	}
 }
 
-// The client gets only slow requests from a registrar that ignores the threshold.
-func TestThresholdWithOlderRegistrar(t *testing.T) {
-	t.Parallel()
-	r := newRig(record.NodeSelection{})
-	older := http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
-		request.URL.RawQuery = ""
-		r.NewPodHandler("a").ServeHTTP(w, request)
-	})
-	var statuses []int
-	err := watchServer(t, older, "a", Filter{SlowerThan: 500 * time.Millisecond}, func(e Event) error {
-		if e.Share == 1 {
-			r.Consume(newCall("a", http.StatusOK))
-			r.Consume(newCall("a", slowStatus))
-			r.RemovePod("a", PodRemoved)
-		} else if e.Record != nil {
-			statuses = append(statuses, e.Record.Request.Status)
-		}
-		return nil
-	})
-	if !errors.Is(err, PodRemoved) || len(statuses) != 1 || statuses[0] != slowStatus {
-		t.Errorf("got %v, and then %v", statuses, err)
-	}
-}
-
 // A client gets no event unless Envoy records the pod.
 func TestRefusals(t *testing.T) {
 	t.Parallel()

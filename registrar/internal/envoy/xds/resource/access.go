@@ -89,7 +89,7 @@ func FormatAccessPrefix(podID string) string { return "access|" + podID + "|" }
 type accessScope struct {
 	pod string
 	// port is anyPort for the chains of ServiceListeners. There the caller chooses the chain, so both chains enforce the
-	// rule for every port. The chains that v0.5.0 built for exported Kubernetes Services have it too.
+	// rule for every port.
 	port uint16
 	// isTarget is set if port is the target port of an exported Kubernetes Service.
 	isTarget bool

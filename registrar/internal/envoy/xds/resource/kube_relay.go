@@ -22,7 +22,7 @@ import (
 //
 // Raw TCP over IPv4 uses DialMapped, because a relay loses the end of a long stream far more often than a socket does.
 
-// Relays builds the relays' clusters and listeners. Envoy rejects the listeners unless SupportsRelays is true.
+// Relays builds the relays' clusters and listeners. The listeners need buildRelayExtension in the bootstrap.
 func Relays() (clusters []*clusterv3.Cluster, listeners []*listenerv3.Listener) {
 	for _, class := range []port.Class{port.ClassHTTP, port.ClassTCP} {
 		name := relayName(class)

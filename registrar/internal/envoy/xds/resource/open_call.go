@@ -63,7 +63,7 @@ func (s accessScope) addReports(logs []*accesslogv3.AccessLog) []*accesslogv3.Ac
 // connections that have not reached an application.
 func ParseOpenCalls(m *alsv3.StreamAccessLogsMessage) []model.OpenCall {
 	var out []model.OpenCall
-	for _, entry := range m.GetTcpLogs().GetLogEntry() { // the HTTP chains of release 3 use this logger too
+	for _, entry := range m.GetTcpLogs().GetLogEntry() {
 		if call, ok := parseOpenCall(entry.GetCommonProperties()); ok {
 			out = append(out, call)
 		}

@@ -60,7 +60,7 @@ func buildMirrorPolicy(namespace, cluster string, perMillion uint32) *routev3.Ro
 		setHeader(destinationHeader, escapeFormat(cluster)), setHeader(identityHeader, "%FILTER_STATE("+identityKey+":PLAIN)%"), setHeader(netnsHeader, netnsOfConnection),
 		setHeader(protocolHeader, "%PROTOCOL%"), setHeader(forwardedHeader, "%REQ(x-forwarded-for)%"),
 	} {
-		// A client's own header would stay if the format has no value, and a draining listener of v0.4.0 does not remove it.
+		// A client's own header would stay if the format has no value.
 		out.RequestHeadersMutations = append(out.GetRequestHeadersMutations(),
 			&mutationrulesv3.HeaderMutation{Action: &mutationrulesv3.HeaderMutation_Remove{Remove: h.GetHeader().GetKey()}},
 			appendHeader(h))
@@ -70,7 +70,7 @@ func buildMirrorPolicy(namespace, cluster string, perMillion uint32) *routev3.Ro
 }
 
 // Mirror builds the cluster and the listener that all mirrors share. Without them and a MirrorCluster, requests are not copied.
-// Envoy rejects the listener unless SupportsRelays is true.
+// The listener needs buildRelayExtension in the bootstrap.
 func Mirror() (*clusterv3.Cluster, *listenerv3.Listener) {
 	// The cluster needs no limit, because a copy still counts in its MirrorCluster during the second pass.
 	return buildMirrorCluster(mirrorH2Name, port.H2), &listenerv3.Listener{

@@ -171,7 +171,7 @@ func TestWireDrainClosesIdleConnectionWithoutDelay(t *testing.T) {
 	t.Parallel()
 	// Envoy would drain idle connections in the last third of this time, if that is longer than 5 seconds.
 	m := newMesh(t, "--drain-time-s", "21")
-	m.edit = func(r proto.Message) { // a client's Envoy of release 4 keeps idle connections for longer than the drain time
+	m.edit = func(r proto.Message) { // the client keeps idle connections for longer than the drain time
 		if c, ok := r.(*clusterv3.Cluster); ok && c.GetName() == "payments."+domain {
 			c.TypedExtensionProtocolOptions = nil
 		}

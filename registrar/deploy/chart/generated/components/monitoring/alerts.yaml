@@ -290,14 +290,13 @@ spec:
         description: The label `failure` of portolan_failed_requests_total shows the type of failure, and `kubectl portolan explain` finds the cause.
     # Fires if more than 5% of a port's raw TCP connections fail.
     - alert: PortolanConnectionsFail
-      # Nodes with v0.5.0 or earlier count idle HTTP connections as the failure "no request".
       expr: |
         clamp_max(sum by (destination_namespace, destination_service, port) (
-          portolan_failed_connections_total{reporter="source", destination_service!="", failure!="no request"}
-            unless last_over_time(portolan_failed_connections_total{reporter="source", destination_service!="", failure!="no request"}[5m] offset 5m)
+          portolan_failed_connections_total{reporter="source", destination_service!=""}
+            unless last_over_time(portolan_failed_connections_total{reporter="source", destination_service!=""}[5m] offset 5m)
             unless on (instance) (last_over_time(portolan_metrics_missing{process="envoy"}[5m])
               unless min_over_time(portolan_metrics_missing{process="envoy"}[5m] offset 5m) == 0)
-          or increase(portolan_failed_connections_total{reporter="source", destination_service!="", failure!="no request"}[5m])
+          or increase(portolan_failed_connections_total{reporter="source", destination_service!=""}[5m])
         ) / (sum by (destination_namespace, destination_service, port) (
           portolan_connections_total{reporter="source", destination_service!=""}
             unless last_over_time(portolan_connections_total{reporter="source", destination_service!=""}[5m] offset 5m)
