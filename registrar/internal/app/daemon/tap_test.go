@@ -16,9 +16,9 @@ func TestAwaitRecording(t *testing.T) {
 		envoys  []*corev3.Node
 		applied error
 	}{
-		"<nil>":                             {[]*corev3.Node{{}}, nil},
-		"no Envoy is connected":             {nil, context.DeadlineExceeded},
-		"has not confirmed":                 {[]*corev3.Node{{}}, context.DeadlineExceeded},
+		"<nil>":                 {[]*corev3.Node{{}}, nil},
+		"no Envoy is connected": {nil, context.DeadlineExceeded},
+		"has not confirmed":     {[]*corev3.Node{{}}, context.DeadlineExceeded},
 	} {
 		err := awaitRecording(t.Context(), func() []*corev3.Node { return c.envoys }, func(context.Context) error { return c.applied })
 		if !strings.Contains(fmt.Sprint(err), want) {

@@ -97,7 +97,7 @@ func readClusterAccess(ctx context.Context, c *kubectl.Cluster, namespace string
 		out, err := c.AskPod(ctx, node.Registrar, args...)
 		var result audit.Report
 		if invalid := json.Unmarshal([]byte(out), &result); invalid != nil { // err is also set if the report is incomplete
-			result = audit.Report{Problems: []string{describeSilence(node, cmp.Or(err, invalid))}}
+			result = audit.Report{Problems: []string{describeSilence(ctx, c, node, cmp.Or(err, invalid))}}
 		}
 		result.Node = node.Name
 		return result

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// Only a node that reports the current roots and issuer is up to date. A node that is down, has no registrar, runs an
-// earlier release or sends an empty report is not.
+// Only a node that reports the current roots and issuer is up to date. A node that is down, has no registrar, fails
+// or sends an empty report is not.
 func TestCAStatus(t *testing.T) {
 	const script = `
 case "$*" in
@@ -14,12 +14,12 @@ case "$*" in
 *"get nodes"*) printf 'node1\nnode2\nnode3\nnode4\nnode5 Unknown\n' ;;
 *"get pods"*) printf 'node%s registrar-%s\n' 1 a 2 b 3 c 5 a ;;
 *registrar-a*) echo '{"nodes": [{"roots": ["r"], "certificates": {"i": 3}}]}' ;;
-*registrar-b*) echo "registrar: unknown shorthand flag: 'o' in -o" >&2; exit 1 ;;
+*registrar-b*) echo "registrar: no registrar responds" >&2; exit 1 ;;
 *registrar-c*) echo '{}' ;;
 esac`
 	code, out, errText := withKubectl(t, script, "ca", "status")
 	for _, want := range []string{
-		"node1  up to date, with 3 certificates", "node2  registrar-b is from an earlier release", "node3  registrar-c sent an invalid response",
+		"node1  up to date, with 3 certificates", "node2  registrar-b does not respond", "node3  registrar-c sent an invalid response",
 		"node4  no registrar runs on node4", "node5  node5 or its kubelet is down",
 	} {
 		if code != 0 || !strings.Contains(out, want) {
@@ -28,11 +28,11 @@ esac`
 	}
 }
 
-// Without a signer of this release, or with a bad flag, ca rotate says why and changes nothing.
+// Without a signer, or with a bad flag, ca rotate says why and changes nothing.
 func TestCARotateRefused(t *testing.T) {
 	for _, tt := range []struct{ configMap, flag, want string }{
 		{"", "--to=builtin", "if the mesh uses SPIRE"},
-		{`{"data": {"roots.pem": "x"}}`, "--to=builtin", "the signer is from an earlier release"},
+		{`{"data": {"roots.pem": "x"}}`, "--to=builtin", "check that the signer runs"},
 		{"", "--to=vault", `--to "vault": use builtin or secret`},
 		{"", "--timeout=0", "use a positive duration"},
 	} {

@@ -48,7 +48,7 @@ func checkNode(ctx context.Context, c *kubectl.Cluster, node kubectl.Node) []che
 	out, err := c.AskPod(ctx, node.Registrar, "check", "-o", "json")
 	var checks []check.Result
 	if json.Unmarshal([]byte(out), &checks) != nil || len(checks) == 0 { // err is also set if a check merely failed
-		return []check.Result{{Name: check.RegistrarID, Problems: check.DescribeErrors(newSilenceError(node, err))}}
+		return []check.Result{{Name: check.RegistrarID, Problems: check.DescribeErrors(newSilenceError(ctx, c, node, err))}}
 	}
 	return checks
 }

@@ -86,7 +86,7 @@ func readNode(ctx context.Context, c *kubectl.Cluster, node kubectl.Node, servic
 		err = json.Unmarshal([]byte(text), &r)
 	}
 	if err != nil {
-		return reading.Reading{Problems: []string{describeSilence(node, err)}}
+		return reading.Reading{Problems: []string{describeSilence(ctx, c, node, err)}}
 	}
 	return r
 }

@@ -130,12 +130,19 @@ func queryServingNodes(ctx context.Context, s process.Streams, c *kubectl.Cluste
 
 // explainAt queries the registrar on a pod's node about a call from that pod.
 func explainAt(ctx context.Context, c *kubectl.Cluster, node, pod, call string) (doc report.ExplainDoc, err error) {
-	out, err := c.Ask(ctx, node, "explain", "-o", "json", pod, call)
+	registrar, err := c.FindRegistrar(ctx, node)
+	if err != nil {
+		return doc, err
+	}
+	out, err := c.AskPod(ctx, registrar, "explain", "-o", "json", pod, call)
 	if exit, ok := errors.AsType[*kubectl.ExitError](err); ok && (exit.Status == report.ExitFailure || json.Valid([]byte(out))) {
 		err = nil // the document itself reports the failure or the unknown result
 	}
 	if err == nil {
 		err = json.Unmarshal([]byte(out), &doc)
 	}
-	return doc, err
+	if err != nil {
+		return doc, addVersions(ctx, c, registrar, err)
+	}
+	return doc, nil
 }

@@ -36,7 +36,7 @@ func TestOutside(t *testing.T) {
 		row      = "web a.test 443 20 2 2 <2m ago"
 		rates    = "web a.test 443 2.0 0.2"
 		top      = "top --outside --interval=1ms "
-		older    = `echo "registrar: unknown shorthand flag: 'o' in -o" >&2; exit 1` // the output of v0.4.0
+		silent   = "echo timeout >&2; exit 1"
 		disabled = `echo '{"disabled": true}'; exit 2`
 	)
 	for _, tt := range []struct {
@@ -52,19 +52,18 @@ func TestOutside(t *testing.T) {
 			`"lastSeen": "2026-01-02T00:00:00Z", "addresses": [ "192.0.2.1" ] } ] }`},
 		{"outside -n empty", "", 0, "no mesh pods in the namespace empty"},
 		{"outside -n empty -o json", "", 0, `"calls": []`},
-		{"outside", older, 2, "incomplete: node3: the registrar is too old to count outside calls: upgrade the mesh"},
-		{"outside -o json", older, 2, `"problems": [ "node3: the registrar is too old`},
+		{"outside -o json", silent, 2, `"problems": [ "node3: registrar-c does not respond`},
 		{"outside", disabled, 2, "incomplete: node3: the registrar does not count outside calls: set the value outsideCalls=true"},
-		{"outside", "echo timeout >&2; exit 1", 2, "incomplete: node3: registrar-c does not respond: timeout"},
+		{"outside", silent, 2, "incomplete: node3: registrar-c does not respond: timeout"},
 		{"outside", `echo '{"problems": ["no table"]}'; exit 2`, 2, "incomplete: node3: no table"},
 		{"outside wbe", "", 1, `"wbe" in the namespace shop; choose among shop/web`},
-		{"outside payments", older, 2, "upgrade the mesh cannot tell whether there are calls outside the mesh in the namespace shop"},
+		{"outside payments", silent, 2, "timeout cannot tell whether there are calls outside the mesh in the namespace shop"},
 		{"outside --since -1m", "", 1, "write a positive duration"},
 		{"outside -n Shop", "", 1, `-n "Shop": write the name of a namespace`},
 		{top, "", 0, "CALLER DESTINATION PORT OPENED/s UNANSWERED/s " + rates},
 		{top + "-A deploy/front", "", 0, "shop " + rates},
 		{top + "-o json", "", 0, `"protocol": "tcp", "openedPerSecond": 2, "unansweredPerSecond": 0.2`},
-		{top, older, 2, "calls from node3 are unknown: the registrar is too old"},
+		{top, silent, 2, "calls from node3 are unknown: registrar-c does not respond"},
 		{top + "wbe", "", 1, "choose among shop/web"},
 		{top + "--by pod", "", 1, "omit --by"},
 		{top + "--routes", "", 1, "omit --routes"},

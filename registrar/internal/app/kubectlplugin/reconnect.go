@@ -89,7 +89,7 @@ func reconnectCluster(ctx context.Context, c *kubectl.Cluster, o report.Reconnec
 		}
 		out, err := c.AskPod(ctx, node.Registrar, slices.Concat(command, strings.Fields(client))...)
 		if json.Unmarshal([]byte(out), &r) != nil { // err is also set if the report has problems
-			return status.BypassReport{Problems: []string{describeSilence(node, err)}}
+			return status.BypassReport{Problems: []string{describeSilence(ctx, c, node, err)}}
 		}
 		return r
 	}

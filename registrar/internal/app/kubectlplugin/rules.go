@@ -52,7 +52,7 @@ func queryPods(ctx context.Context, c *kubectl.Cluster, node kubectl.Node) nodeP
 	out, err := c.AskPod(ctx, node.Registrar, "status", "-o", "json")
 	var doc status.Document
 	if json.Unmarshal([]byte(out), &doc) != nil { // err is also set if the registrar is merely not ready
-		return nodePods{problem: fmt.Sprintf("%s does not respond: %v", node.Registrar, err)}
+		return nodePods{problem: describeSilence(ctx, c, node, err)}
 	}
 	return nodePods{attachments: doc.Attachments}
 }

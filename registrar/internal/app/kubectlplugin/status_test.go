@@ -2,6 +2,7 @@ package kubectlplugin
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -13,8 +14,8 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 )
 
-// buildStatusCluster returns the script of a kubectl whose cluster has the given nodes. node1 is ready, node2 runs an
-// earlier release and is not ready, node3 sends an empty object, and node4 has no registrar.
+// buildStatusCluster returns the script of a kubectl whose cluster has the given nodes. node1 is ready, node2 runs
+// another version and is not ready, node3 sends an empty object, and node4 has no registrar.
 func buildStatusCluster(t *testing.T, nodes string) string {
 	t.Helper()
 	doc := status.Document{
@@ -24,8 +25,12 @@ func buildStatusCluster(t *testing.T, nodes string) string {
 		Outside:      []status.OutsidePod{{Pod: "c-1"}},
 		KubeServices: []status.KubeService{{Carried: true}, {}},
 	}
-	summary, err := json.Marshal(doc.Summarize())
-	if err != nil {
+	unready := status.Document{
+		Version: "v1", Missing: "no Envoy", NACKs: make([]status.NACK, 1), Attachments: make([]status.Attachment, 1), Services: make([]status.Service, 2),
+	}
+	first, firstErr := json.Marshal(doc.Summarize())
+	second, err := json.Marshal(unready.Summarize())
+	if err := errors.Join(firstErr, err); err != nil {
 		t.Fatal(err)
 	}
 	return fmt.Sprintf(`
@@ -33,11 +38,10 @@ case "$*" in
 *"get nodes"*) for n in %s; do echo node$n; done ;;
 *"get pods"*) printf 'node%%s registrar-%%s\n' 1 a 2 b 3 c ;;
 *registrar-a*"status --summary -o json") echo '%s' ;;
-*registrar-b*--summary*) echo 'registrar: unknown flag: --summary' >&2; exit 1 ;;
-*registrar-b*"status -o json") echo '{"version": "v1", "missing": "no Envoy", "nacks": [{}], "attachments": [{}], "services": [{}, {}]}'; exit 2 ;;
+*registrar-b*"status --summary -o json") echo '%s'; exit 2 ;;
 *registrar-c*) echo '{}' ;;
 *) echo "unexpected: $*" >&2; exit 9 ;;
-esac`, nodes, summary)
+esac`, nodes, first, second)
 }
 
 // Without a node, status covers the cluster. A node that cannot be queried is neither ready nor empty.
@@ -52,7 +56,7 @@ node2  not ready  v1       none           1     0             2
   no Envoy
   Envoy rejects 1 resource
 node3  unknown    ?        ?              ?     ?             ?
-  registrar-c sent an invalid response: use the kubectl plugin of the cluster's version
+  registrar-c sent an invalid response
 node4  unknown    ?        ?              ?     ?             ?
   no registrar runs on node4: kubectl -n portolan-system get pods -o wide --field-selector
     spec.nodeName=node4
@@ -98,16 +102,16 @@ func TestVersion(t *testing.T) {
 	}
 }
 
-// A node's output and exit status are passed through. For YAML the node is asked for JSON, which every release prints.
+// A node's output and exit status are passed through.
 func TestStatusOfNode(t *testing.T) {
 	t.Parallel()
 	const script = `
 case "$*" in
-"get pods"*) printf 'node%s registrar-%s\n' 1 a 2 b 3 c ;;
+"get pods"*) printf 'node%s registrar-%s\n' 1 a 2 b ;;
 *registrar-a*"status -o text") echo 'ready' ;;
 *registrar-a*"status -o json") echo '{"ready": false, "newField": 7}'; echo 'registrar: not ready' >&2; exit 2 ;;
+*registrar-a*"status -o yaml") echo 'ready: false'; echo 'registrar: not ready' >&2; exit 2 ;;
 *registrar-b*) echo 'registrar: no registrar responds' >&2; exit 1 ;;
-*registrar-c*) echo 'ready' ;;
 *) exit 9 ;;
 esac`
 	for _, tt := range []struct {
@@ -117,9 +121,8 @@ esac`
 	}{
 		{"node1", 0, "ready\n", ""},
 		{"node1 -o json", report.ExitNotReady, `{"ready": false, "newField": 7}` + "\n", "not ready"},
-		{"node1 -o yaml", report.ExitNotReady, "newField: 7\nready: false\n", "not ready"},
+		{"node1 -o yaml", report.ExitNotReady, "ready: false\n", "not ready"},
 		{"node2 -o yaml", 1, "", "no registrar responds"},
-		{"node3 -o yaml", 1, "", "convert the registrar's response to YAML"},
 	} {
 		code, out, errText := withKubectl(t, script, strings.Fields("status "+tt.args)...)
 		if code != tt.code || out != tt.out || !strings.Contains(errText, tt.stderr) {

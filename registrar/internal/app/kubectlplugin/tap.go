@@ -39,7 +39,7 @@ const (
 
 // The reasons why a pod cannot be tapped.
 var (
-	errPortClosed = errors.New("nothing listens on port 15006, so the pod is not in the mesh, or its node's registrar is down, starting or too old for tap: " +
+	errPortClosed = errors.New("nothing listens on port 15006, so the pod is not in the mesh, or its node's registrar is down or starting: " +
 		"see the pod's events, and the label aether.io/services of the pod and its namespace")
 	errPortTaken = errors.New("the pod's application uses port 15006, which tap needs: move it to another port, or run `registrar tap` on the pod's node")
 )

@@ -101,10 +101,8 @@ func (c *Cluster) Registrars(ctx context.Context) (map[string]string, error) {
 	return pods, err
 }
 
-// Ask runs a registrar command on a node, such as `status -o json`, and returns its standard output. The output is
-// valid even with an *ExitError. Ask fails immediately if the node is down, unless the user lacks permission to read
-// nodes.
-func (c *Cluster) Ask(ctx context.Context, node string, command ...string) (string, error) {
+// FindRegistrar returns the registrar pod of a node. It fails if the node is down, unless the user lacks permission to read nodes.
+func (c *Cluster) FindRegistrar(ctx context.Context, node string) (string, error) {
 	var ready string
 	var both sync.WaitGroup // each kubectl run may spend a second logging in
 	both.Go(func() { ready, _ = c.Output(ctx, "get", "node", node, "-o", "jsonpath="+nodeReady) })
@@ -124,10 +122,11 @@ func (c *Cluster) Ask(ctx context.Context, node string, command ...string) (stri
 		}
 		return "", err
 	}
-	return c.AskPod(ctx, pod, command...)
+	return pod, nil
 }
 
-// AskPod is like Ask, but takes the name of a registrar pod.
+// AskPod runs a command in a registrar pod, such as `status -o json`, and returns its standard output. The output is valid
+// even with an *ExitError.
 func (c *Cluster) AskPod(ctx context.Context, pod string, command ...string) (string, error) {
 	timeout := cmp.Or(c.Timeout, defaultTimeout)
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("no response within %s: %w", timeout, model.Fix("raise --request-timeout, or see kubectl -n "+c.Namespace+" describe pod "+pod)))

@@ -31,12 +31,12 @@ case "$*" in
 "--kubeconfig=/the/config exec -n mesh registrar-a -c registrar -- registrar status") echo "not ready"; echo "registrar: no Envoy" >&2; echo "command terminated with exit code 2" >&2; exit 2 ;;
 *) echo "unexpected: $*" >&2; exit 9 ;;
 esac`)
-	out, err := c.Ask(t.Context(), "node1", "status")
+	out, err := c.AskPod(t.Context(), "registrar-a", "status")
 	exit, ok := errors.AsType[*kubectl.ExitError](err)
 	if !ok || exit.Status != 2 || exit.Report != "no Envoy" || out != "not ready\n" {
 		t.Errorf("got %q, %v", out, err)
 	}
-	if _, err := c.Ask(t.Context(), "node2", "status"); err == nil || !strings.Contains(err.Error(), `no registrar runs on node2: kubectl -n mesh get pods -o wide --field-selector spec.nodeName=node2; registrars run on ["node1"]`) {
+	if _, err := c.FindRegistrar(t.Context(), "node2"); err == nil || !strings.Contains(err.Error(), `no registrar runs on node2: kubectl -n mesh get pods -o wide --field-selector spec.nodeName=node2; registrars run on ["node1"]`) {
 		t.Errorf("a node without a registrar: %v", err)
 	}
 }
@@ -49,12 +49,11 @@ case "$*" in
 *" get node node1 "*) printf Unknown ;;
 *" get node "*) echo "Error from server (Forbidden)" >&2; exit 1 ;;
 *" get pods "*) printf 'node1 registrar-a\nnode2 registrar-b\n' ;;
-*" exec "*) echo ready ;;
 esac`)
-	if out, err := c.Ask(t.Context(), "node1", "status"); out != "" || err == nil || err.Error() != "node1 or its kubelet is down: kubectl describe node node1" {
+	if out, err := c.FindRegistrar(t.Context(), "node1"); out != "" || err == nil || err.Error() != "node1 or its kubelet is down: kubectl describe node node1" {
 		t.Errorf("a node that is down: %q, %v", out, err)
 	}
-	if out, err := c.Ask(t.Context(), "node2", "status"); out != "ready\n" || err != nil {
+	if out, err := c.FindRegistrar(t.Context(), "node2"); out != "registrar-b" || err != nil {
 		t.Errorf("a node that cannot be read: %q, %v", out, err)
 	}
 }
