@@ -117,7 +117,8 @@ func (f *failures) add(name string, call resource.Call, rest string) {
 	case requests:
 		f.store(name, s)
 		// Envoy itself responds with a 5xx status for a server that does not speak HTTP.
-		f.markHTTP(call, s.findCode() > 0 && s.findCode() < http.StatusInternalServerError)
+		code := s.findCode()
+		f.markHTTP(call, code > 0 && code < http.StatusInternalServerError)
 	case refusedRequests:
 		f.store(name, s)
 	case resource.UnroutedRequests:

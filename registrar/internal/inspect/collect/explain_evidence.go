@@ -130,7 +130,7 @@ func (c *Explain) findRefusal(ctx context.Context, flow traffic.Flow) string {
 		c.src.Log.Warn("cannot read refused calls for explain", "error", err)
 	}
 	for _, r := range counters.Refusals {
-		if r.Caller == flow.Caller && r.Service == flow.Service && r.Port == flow.Port && !r.Failed && r.Reason != outcome.ReasonNoRequest {
+		if r.Caller == flow.Caller && r.Service == flow.Service && r.Port == flow.Port && !r.Failed && !outcome.IsUnused(r.Reason) {
 			return r.Reason
 		}
 	}

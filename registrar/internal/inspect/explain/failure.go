@@ -81,8 +81,7 @@ func (f *Facts) AddFailures(log string) {
 		if hasBackend := l.Called != "" && !l.Classify().IsFromRoute(); t.isRouted && hasBackend || f.IsBackend && !hasBackend {
 			continue // a backend has the requests that reached it, and the parent has the others
 		}
-		// Healthy HTTP clients also leave spare connections unused.
-		if result := l.Describe(); result != "" && l.Reason != outcome.ReasonNoRequest {
+		if result := l.Describe(); result != "" && !outcome.IsUnused(l.Reason) {
 			server, _ := netip.ParseAddrPort(l.Server())
 			if l.Classify().IsFromApplication() && server.IsValid() && f.Evidence.Time.Sub(l.Time) <= sampleWindow {
 				f.FailedAt[server.Addr()]++

@@ -121,7 +121,7 @@ func listRefusals(families map[string]*dto.MetricFamily) []Refusal {
 		for _, metric := range families[name].GetMetric() {
 			l := labelsOf(metric)
 			flow := l.toFlow()
-			failed := name == "portolan_refused_connections_total" && l["reason"] != outcome.ReasonNoRequest || outcome.ClassifyReason(l["reason"]) != ""
+			failed := name == "portolan_refused_connections_total" && !outcome.IsUnused(l["reason"]) || outcome.ClassifyReason(l["reason"]) != ""
 			out = append(out, Refusal{
 				Caller: flow.Caller, Dialed: l["dialled"], Reason: l["reason"], Count: readCounter(metric), Service: flow.Service, Port: flow.Port,
 				Failed: l.shouldCount() && flow.Service != "" && failed,

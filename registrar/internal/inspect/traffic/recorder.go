@@ -115,7 +115,7 @@ func (r *Recorder) List(ctx context.Context) ([]Recent, error) {
 func (r *Recorder) addSample(now time.Time, c Counters) {
 	maps.DeleteFunc(r.recent, func(_ Flow, recent Recent) bool { return now.Sub(recent.Time) >= recentTimeout })
 	calls, refusals := indexCalls(c), indexRefusals(c.Refusals)
-	rejected := r.sumNewRefusals(refusals, func(key Refusal) bool { return !key.Failed && key.Reason != outcome.ReasonNoRequest })
+	rejected := r.sumNewRefusals(refusals, func(key Refusal) bool { return !key.Failed && !outcome.IsUnused(key.Reason) })
 	denials := r.sumNewRefusals(refusals, func(key Refusal) bool { return outcome.IsDenial(key.Reason) })
 	limits := r.sumNewRefusals(refusals, func(key Refusal) bool { return key.Reason == outcome.ReasonRateLimited })
 	badCertificates := r.sumNewRefusals(refusals, func(key Refusal) bool { return key.Reason == outcome.ReasonOtherIdentity })

@@ -128,11 +128,15 @@ func ClassifyReason(reason string) Failure {
 	return known.failure
 }
 
+// IsUnused reports whether a connection only closed without a request. Envoy counts it with the refusals, but it is neither a
+// denial nor a failure, because healthy HTTP clients also leave spare connections unused.
+func IsUnused(reason string) bool { return reason == ReasonNoRequest }
+
 // IsDenial reports whether the mesh refused a call for a reason that is no failure, such as an access rule. A rate
 // limit or a connection limit is no denial, because it admits the caller.
 func IsDenial(reason string) bool {
 	known, ok := lookupReason(reason)
-	return ok && known.failure == "" && reason != ReasonNoRequest && reason != ReasonRateLimited && reason != ReasonConnectionLimit
+	return ok && known.failure == "" && !IsUnused(reason) && reason != ReasonRateLimited && reason != ReasonConnectionLimit
 }
 
 func describeAs(f Failure) meaning { return meaning{f, f.Describe()} }
