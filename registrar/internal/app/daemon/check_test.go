@@ -19,7 +19,7 @@ func TestCheckCommand(t *testing.T) {
 	r.start(t)
 	code, out, errText := registrar.Run("check", "--verbose", "--admin-socket", r.cfg.AdminSocket)
 	out = checktext.Unfold(out)
-	if code != report.ExitFailure || !strings.Contains(out, "data plane     FAILED: "+r.pods.Missing()+"\n") || !strings.HasPrefix(errText, "registrar: 1 of ") {
+	if code != report.ExitFailure || !strings.Contains(out, "data plane    FAILED: "+r.pods.Missing()+"\n") || !strings.HasPrefix(errText, "registrar: 1 of ") {
 		t.Errorf("exit status %d, %q\n%s", code, errText, out)
 	}
 	lines := strings.Count(out, "\n") - 4 // without the headline and the counts
