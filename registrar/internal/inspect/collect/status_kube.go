@@ -62,6 +62,7 @@ func indexBackends(parents []status.RouteParent) backendSet {
 func addSettings(s *status.KubeService, v services.View, backends backendSet) {
 	for i, p := range v.Ports {
 		s.Ports[i].NeedsHTTP = p.Unmarked && p.Balancing.NeedsHTTP() && !backends.has(v.Key, p.Number)
+		s.Ports[i].Sticky = p.Sticky
 		s.Ports[i].Settings = setting.DescribeService(convertServicePort(v, p, backends))
 	}
 }
