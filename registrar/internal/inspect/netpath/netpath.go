@@ -152,7 +152,7 @@ const ttlFix = "use services.port=15009 (see docs/reference/network-policies.md#
 func (a Attempt) explainUnconfirmed() (reason, fix string) {
 	if !a.AcceptsMarker {
 		return "its ServiceEndpoint does not say that it accepts mutual TLS on the application's port",
-			"upgrade its node, or look for the reason MeshPortInUse in its events"
+			"look for the reason MeshPortInUse in its events"
 	}
 	return fmt.Sprintf("the network changes TTLs or has more than 31 hops, or the pod's own NAT rule redirects port %d", a.Address.Port()),
 		fmt.Sprintf("for such a rule, label the pod %s=false; for such a network, %s", annotation.KeyServices, ttlFix)
