@@ -44,9 +44,8 @@ func (c *Console) Collect(ctx context.Context, services bool) reading.Reading {
 	finder := c.src.Bypasses
 	finder.ListConnections = listEachOnce(c.src.ListConnections)
 	inbound := c.access.collectWithConnections(finder.ListConnections, "")
-	var uncounted []string
-	r.Plaintext, uncounted = c.access.countPlaintext(inbound.Pods)
-	for _, pod := range uncounted {
+	r.Plaintext, r.Uncounted = c.access.countPlaintext(inbound.Pods)
+	for _, pod := range r.Uncounted {
 		r.PodProblems[pod] = append(r.PodProblems[pod], reading.PlaintextNotCounted)
 	}
 	bypasses := finder.List(bypass.Selector{})

@@ -7,7 +7,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 )
 
-// PlaintextNotCounted is the entry in Reading.PodProblems for a pod that Reading.Plaintext omits.
+// PlaintextNotCounted is the entry in Reading.PodProblems for a pod in Reading.Uncounted.
 const PlaintextNotCounted = "its plaintext connections are not counted: if this persists, check the registrar's log"
 
 // datePlaintext returns a reading's plaintext counts with times by the local clock. The node knows at most when the last

@@ -25,6 +25,8 @@ type Reading struct {
 	Access map[string]status.Access `json:"access,omitempty"`
 	// Plaintext counts the connections from outside the mesh to the node's pods.
 	Plaintext []status.PlaintextCount `json:"plaintext,omitempty"`
+	// Uncounted names the pods that Plaintext omits, as namespace/name.
+	Uncounted []string `json:"uncounted,omitempty"`
 	// Bypasses are the plaintext connections of the node's pods that are older than the label.
 	Bypasses []status.Bypass `json:"bypasses,omitempty"`
 	// Unreachable lists the pod IPs to which the connections of the node's pods are refused.

@@ -84,12 +84,16 @@ func (m *Monitor) isImported(service string) bool {
 
 // mayOmitPlaintext reports whether a node may have failed to inspect the connections of a namespace's pods.
 func mayOmitPlaintext(node reading.Reading, namespace string) bool {
-	for pod, problems := range node.PodProblems {
-		if own, _ := splitKey(pod); (namespace == "" || own == namespace) && slices.Contains(problems, reading.PlaintextNotCounted) {
+	isSelected := func(pod string) bool {
+		own, _ := splitKey(pod)
+		return namespace == "" || own == namespace
+	}
+	for pod, problems := range node.PodProblems { // a registrar of v0.6.0 does not send Uncounted
+		if isSelected(pod) && slices.Contains(problems, reading.PlaintextNotCounted) {
 			return true
 		}
 	}
-	return len(node.Problems) > 0
+	return len(node.Problems) > 0 || slices.ContainsFunc(node.Uncounted, isSelected)
 }
 
 func findBypassFlow(b status.Bypass) traffic.Flow {

@@ -67,7 +67,8 @@ func TestEncryption(t *testing.T) {
 		"silent node":             {payments, func(r *reading.Reading, _ uint64) { *r = reading.Reading{Node: r.Node} }, unsure},
 		"uninspected connections": {payments, func(r *reading.Reading, _ uint64) { r.Problems = []string{"cannot list the connections"} }, unsure},
 		"plaintext despite a gap": {Query{Namespace: "depot"}, func(r *reading.Reading, _ uint64) { r.Problems = []string{"any"} }, toStock},
-		"uncounted pod": {payments, func(r *reading.Reading, _ uint64) {
+		"uncounted pod":           {payments, func(r *reading.Reading, _ uint64) { r.Uncounted = []string{"shop/payments-1"} }, unsure},
+		"uncounted pod of v0.6.0": {payments, func(r *reading.Reading, _ uint64) {
 			r.PodProblems = map[string][]string{"shop/payments-1": {reading.PlaintextNotCounted}}
 		}, unsure},
 		"seen at both ends": {Query{Service: "api"}, func(r *reading.Reading, n uint64) {
