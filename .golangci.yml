@@ -67,8 +67,9 @@ linters:
             - github.com/portolan-mesh/portolan/plugins/capture
             # At DEL the registrar closes the pod's connections. The plugin does it if the registrar is down.
             - github.com/portolan-mesh/portolan/plugins/connection
-            # Only the registrar programs the packet filter for access rules.
-            - github.com/portolan-mesh/portolan/plugins/inbound
+            # The registrar's own rules in a pod use the same helpers as the capture rules.
+            - github.com/portolan-mesh/portolan/plugins/netns
+            - github.com/portolan-mesh/portolan/plugins/nft
             # The registrar reads listening sockets with the codec that plugins/connection uses.
             - github.com/portolan-mesh/portolan/plugins/sockdiag
         api:
@@ -153,8 +154,8 @@ linters:
           allow: [$gostd]
         shipped:
           list-mode: lax
-          # apptest, nettest, dnstest and wiretest support tests only, and use scripts/harness/netnstest.
-          files: ["${config-path}/api/**", "${config-path}/plugins/**", "${config-path}/registrar/**", "!$test", "!**/apptest/*.go", "!**/nettest/*.go", "!**/dnstest/*.go", "!**/wiretest/*.go"]
+          # apptest, dnstest and wiretest support tests only, and use scripts/harness/netnstest.
+          files: ["${config-path}/api/**", "${config-path}/plugins/**", "${config-path}/registrar/**", "!$test", "!**/apptest/*.go", "!**/dnstest/*.go", "!**/wiretest/*.go"]
           deny:
             - {pkg: github.com/portolan-mesh/portolan/scripts, desc: scripts/ is the test and demo harness; it is not shipped}
             - {pkg: github.com/google/go-cmp, desc: for tests only}

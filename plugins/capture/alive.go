@@ -12,7 +12,7 @@ import (
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/portolan-mesh/portolan/plugins/internal/nft"
+	"github.com/portolan-mesh/portolan/plugins/nft"
 )
 
 // Alive keeps DNS redirected in one pod's network namespace, by renewing a set element that expires AliveTimeout

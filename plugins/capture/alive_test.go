@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/plugins/capture"
-	"github.com/portolan-mesh/portolan/plugins/internal/nettest"
+	"github.com/portolan-mesh/portolan/scripts/harness/nettest"
 )
 
 // dnsPod is a pod with a mesh-DNS server and two resolvers outside.

@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/plugins/capture"
-	"github.com/portolan-mesh/portolan/plugins/internal/nettest"
+	"github.com/portolan-mesh/portolan/scripts/harness/nettest"
 )
 
 // The rules, as `nft list` shows them, for each family and each switch of the

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/portolan-mesh/portolan/plugins/capture"
-	"github.com/portolan-mesh/portolan/plugins/internal/nettest"
+	"github.com/portolan-mesh/portolan/scripts/harness/nettest"
 )
 
 // A pod's ADD programs a fresh namespace.

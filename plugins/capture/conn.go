@@ -10,7 +10,7 @@ import (
 	route "github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/portolan-mesh/portolan/plugins/internal/nft"
+	"github.com/portolan-mesh/portolan/plugins/nft"
 )
 
 // ioTimeout limits one short exchange with the kernel, which normally responds in milliseconds. It keeps a lost

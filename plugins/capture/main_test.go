@@ -10,8 +10,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/portolan-mesh/portolan/plugins/capture"
-	"github.com/portolan-mesh/portolan/plugins/internal/nettest"
 	"github.com/portolan-mesh/portolan/scripts/harness/netnstest"
+	"github.com/portolan-mesh/portolan/scripts/harness/nettest"
 	"github.com/portolan-mesh/portolan/scripts/harness/sandbox"
 )
 

@@ -16,7 +16,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/plugins/capture"
 	"github.com/portolan-mesh/portolan/plugins/connection"
-	"github.com/portolan-mesh/portolan/plugins/internal/nettest"
+	"github.com/portolan-mesh/portolan/scripts/harness/nettest"
 )
 
 // markerRig is a server pod and a client pod with the marker rules. The server's application is at port 8080.

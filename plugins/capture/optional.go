@@ -7,7 +7,7 @@ import (
 	"github.com/google/nftables"
 	"golang.org/x/sys/unix"
 
-	"github.com/portolan-mesh/portolan/plugins/internal/netns"
+	"github.com/portolan-mesh/portolan/plugins/netns"
 )
 
 // EnsureOptionalTables programs ResponseTable and, if the program is pinned, AbortTable in the namespace at path. It skips a

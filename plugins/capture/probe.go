@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/portolan-mesh/portolan/api/port"
-	"github.com/portolan-mesh/portolan/plugins/internal/nft"
+	"github.com/portolan-mesh/portolan/plugins/nft"
 )
 
 // Probe programs every kind of rule in a temporary network namespace. The registrar calls it once at startup. If

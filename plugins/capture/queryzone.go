@@ -7,8 +7,8 @@ import (
 
 	"github.com/google/nftables"
 
-	"github.com/portolan-mesh/portolan/plugins/internal/netns"
-	"github.com/portolan-mesh/portolan/plugins/internal/nft"
+	"github.com/portolan-mesh/portolan/plugins/netns"
+	"github.com/portolan-mesh/portolan/plugins/nft"
 )
 
 // QueryTable is the table, of the family inet, that EnsureQueryZone programs. It is separate from Table, because the mesh

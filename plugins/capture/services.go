@@ -11,7 +11,7 @@ import (
 	"github.com/google/nftables/xt"
 
 	"github.com/portolan-mesh/portolan/api/port"
-	"github.com/portolan-mesh/portolan/plugins/internal/nft"
+	"github.com/portolan-mesh/portolan/plugins/nft"
 )
 
 // The names of the pinned BPF programs, which are appended to Config.ServicePrograms. Each program is a socket filter

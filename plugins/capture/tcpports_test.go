@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/portolan-mesh/portolan/plugins/capture"
-	"github.com/portolan-mesh/portolan/plugins/internal/nettest"
+	"github.com/portolan-mesh/portolan/scripts/harness/nettest"
 )
 
 // openPorts returns open ports. closedPorts returns ports for which no pod is ready.

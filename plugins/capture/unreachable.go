@@ -10,8 +10,8 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
-	"github.com/portolan-mesh/portolan/plugins/internal/netns"
-	"github.com/portolan-mesh/portolan/plugins/internal/nft"
+	"github.com/portolan-mesh/portolan/plugins/netns"
+	"github.com/portolan-mesh/portolan/plugins/nft"
 )
 
 // unreachableTable exists only while a pod has unreachable peers. It is separate from Table, which plugins and

@@ -10,7 +10,7 @@ import (
 	"github.com/google/nftables/expr"
 	"github.com/vishvananda/netlink"
 
-	"github.com/portolan-mesh/portolan/plugins/internal/netns"
+	"github.com/portolan-mesh/portolan/plugins/netns"
 )
 
 // Verify compares the namespace at path with what Apply would program for cfg. It returns a *MissingError for the

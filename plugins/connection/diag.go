@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/portolan-mesh/portolan/plugins/internal/netns"
+	"github.com/portolan-mesh/portolan/plugins/netns"
 	"github.com/portolan-mesh/portolan/plugins/sockdiag"
 )
 

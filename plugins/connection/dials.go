@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/portolan-mesh/portolan/plugins/internal/netns"
+	"github.com/portolan-mesh/portolan/plugins/netns"
 )
 
 const (

@@ -16,8 +16,8 @@ import (
 
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
 	"github.com/portolan-mesh/portolan/api/cni/v1/cnitest"
-	"github.com/portolan-mesh/portolan/plugins/internal/nettest"
 	"github.com/portolan-mesh/portolan/scripts/harness/netnstest"
+	"github.com/portolan-mesh/portolan/scripts/harness/nettest"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 

@@ -18,8 +18,8 @@ import (
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
 	"github.com/portolan-mesh/portolan/api/cni/v1/cnitest"
 	"github.com/portolan-mesh/portolan/plugins/capture"
-	"github.com/portolan-mesh/portolan/plugins/internal/nettest"
 	"github.com/portolan-mesh/portolan/plugins/portolan/internal/pin"
+	"github.com/portolan-mesh/portolan/scripts/harness/nettest"
 )
 
 func (n *node) check(rt *libcni.RuntimeConf) error {

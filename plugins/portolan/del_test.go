@@ -20,9 +20,9 @@ import (
 	"github.com/portolan-mesh/portolan/api/cni/spool"
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
 	"github.com/portolan-mesh/portolan/api/cni/v1/cnitest"
-	"github.com/portolan-mesh/portolan/plugins/internal/nettest"
 	"github.com/portolan-mesh/portolan/plugins/portolan/internal/netconf"
 	"github.com/portolan-mesh/portolan/scripts/harness/netnstest"
+	"github.com/portolan-mesh/portolan/scripts/harness/nettest"
 )
 
 // hungDel never responds to a Del.

@@ -24,8 +24,8 @@ import (
 	"github.com/portolan-mesh/portolan/api/cni/spool"
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
 	"github.com/portolan-mesh/portolan/api/cni/v1/cnitest"
-	"github.com/portolan-mesh/portolan/plugins/internal/nettest"
 	"github.com/portolan-mesh/portolan/plugins/portolan/internal/pin"
+	"github.com/portolan-mesh/portolan/scripts/harness/nettest"
 )
 
 // hangTimeout kills a command that blocks. Only a failing test reaches it; TestDeadlines

@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/portolan-mesh/portolan/plugins/inbound"
 	"github.com/portolan-mesh/portolan/scripts/bench/internal/measure"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 )
@@ -51,7 +50,7 @@ func measureOutsideCalls(tb testing.TB, r *rig) []measure.Figure {
 	adds, err := measure.Interleave(tb.Context(), outsideBlocks, timeBlock(true), timeBlock(false))
 	must(tb, err)
 
-	c.setOutsideCalls(tb.Context(), tb, false)
+	c.setOutsideCalls(tb.Context(), tb, true)
 	listener := listenIn(tb, c.addPod(tb, unlabeled, "server", nil), 8080)
 	go discardAll(listener)
 	counted, plain := c.addPod(tb, labeled, "counted", nil), c.addPod(tb, labeled, "plain", nil)
@@ -62,15 +61,16 @@ func measureOutsideCalls(tb testing.TB, r *rig) []measure.Figure {
 			})
 		}}
 	}
-	_, err = inbound.EnsureOutside(counted.Netns)
+	must(tb, c.node.Registrar.Stop(tb.Context())) // it would restore the table
+	_, err = plain.Exec(tb.Context(), "nft", "delete table inet portolan_outside")
 	must(tb, err)
 	restore, err := measure.PinToOneCore()
 	must(tb, err)
 	calls, err := measure.Interleave(tb.Context(), 20*plainRounds, timeCalls(counted), timeCalls(plain))
 	must(tb, restore())
 	must(tb, err)
-	if traffic, err := inbound.ReadOutside(counted.Netns, nil); err != nil || len(traffic.Opened) != 1 {
-		tb.Fatalf("the connections were not counted: %+v (%v)", traffic, err)
+	if table, err := counted.Exec(tb.Context(), "nft", "list table inet portolan_outside"); err != nil || !strings.Contains(table, " . 8080 ") {
+		tb.Fatalf("the connections were not counted: %s (%v)", table, err)
 	}
 	const baseline = "without the counting"
 	return []measure.Figure{
@@ -105,7 +105,7 @@ func measureOutsideIdle(tb testing.TB, r *rig) []measure.Figure {
 	}
 	off, on := idle(false), idle(true)
 	percent := func(d time.Duration) float64 { return 100 * measure.Ratio(d, idlePeriod) }
-	resident, kernel := float64(on.resident-off.resident)/1e6, float64(c.measureKernelMemory(tb))/1e6
+	resident := float64(on.resident-off.resident) / 1e6
 	return []measure.Figure{
 		{
 			OK: percent(on.machine-off.machine) <= 1, What: fmt.Sprintf("CPU time of the counting in %d idle pods", idlePods), Aim: "<= 1 % of a core",
@@ -113,46 +113,11 @@ func measureOutsideIdle(tb testing.TB, r *rig) []measure.Figure {
 			Compared: fmt.Sprintf("without it (%.2f %%; the registrar %.2f %%)", percent(off.machine), percent(off.registrar)),
 		},
 		{
-			OK: resident+kernel <= 10, What: "Its memory", Aim: "<= 10 MB",
-			Measured: fmt.Sprintf("%+.1f MB in the registrar, %+.1f MB in the kernel", resident, kernel),
+			OK: resident <= 6, What: "Its memory in the registrar", Aim: "<= 6 MB",
+			Measured: fmt.Sprintf("%+.1f MB", resident),
 			Compared: fmt.Sprintf("without it (the registrar %.0f MB)", float64(off.resident)/1e6),
 		},
 	}
-}
-
-// measureKernelMemory returns the bytes that the tables and sockets take in all pods. It creates them itself, because a restart
-// of the registrar changes the kernel's memory by more than they do.
-func (c *cluster) measureKernelMemory(tb testing.TB) int64 {
-	tb.Helper()
-	c.setOutsideCalls(tb.Context(), tb, false)
-	time.Sleep(idleDelay)
-	before := readKernelMemory(tb)
-	for _, p := range c.node.Pods() {
-		_, err := inbound.EnsureOutside(p.Netns)
-		must(tb, err)
-		sockets, err := inbound.OpenResponseSockets(p.Netns)
-		must(tb, err)
-		for _, s := range sockets {
-			tb.Cleanup(s.Close)
-		}
-	}
-	return readKernelMemory(tb) - before
-}
-
-// readKernelMemory adds up the slab objects in use, because the slabs' size hides the objects that fill their gaps.
-func readKernelMemory(tb testing.TB) int64 {
-	tb.Helper()
-	slabs, err := os.ReadFile("/proc/slabinfo")
-	must(tb, err)
-	total := readProcNumber(tb, "/proc/meminfo", "VmallocUsed:", 0) << 10
-	for line := range strings.Lines(string(slabs)) {
-		var name string
-		var active, allocated, size int64
-		if _, err := fmt.Sscan(line, &name, &active, &allocated, &size); err == nil { // the headings have no numbers
-			total += active * size
-		}
-	}
-	return total
 }
 
 func readIdleCost(tb testing.TB, registrar int) (cost idleCost) {

@@ -9,11 +9,11 @@ import (
 	"time"
 
 	rules "github.com/portolan-mesh/portolan/plugins/capture"
-	"github.com/portolan-mesh/portolan/plugins/inbound"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/projection"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/attach"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
 )
 
 // outside simulates the parts of the node that one registrar process uses. It does nothing after the process

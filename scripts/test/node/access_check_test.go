@@ -10,7 +10,6 @@ import (
 	"testing"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
-	"github.com/portolan-mesh/portolan/plugins/inbound"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
@@ -60,7 +59,7 @@ func TestCheckProvesProbePath(t *testing.T) {
 	awaitCheck(0, passed, fmt.Sprintf("plaintext note: default/payments port 8080: 0 admitted, %d refused", len(strict.IPs())))
 	awaitRegistrarOutput(t, n, "console --node -o json", 0, `"lastRefused":"\d{4}-`)
 
-	inPod(t, strict, "nft", "delete", "table", "inet", inbound.PodTable)
+	inPod(t, strict, "nft", "delete", "table", "inet", "portolan_inbound")
 	awaitCheck(2, "access rules FAILED: default/payments-1: its packet filter is missing", passed)
 }
 

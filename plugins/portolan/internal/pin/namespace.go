@@ -10,7 +10,7 @@ import (
 	nshandle "github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
-	"github.com/portolan-mesh/portolan/plugins/internal/netns"
+	"github.com/portolan-mesh/portolan/plugins/netns"
 )
 
 // ErrNotNamespace is the error for a file that is not a network namespace.

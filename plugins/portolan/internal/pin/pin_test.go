@@ -17,8 +17,8 @@ import (
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
-	"github.com/portolan-mesh/portolan/plugins/internal/nettest"
 	"github.com/portolan-mesh/portolan/plugins/portolan/internal/pin"
+	"github.com/portolan-mesh/portolan/scripts/harness/nettest"
 	"github.com/portolan-mesh/portolan/scripts/harness/sandbox"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )

@@ -11,12 +11,12 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/plugins/capture"
-	"github.com/portolan-mesh/portolan/plugins/inbound"
 	"github.com/portolan-mesh/portolan/registrar/internal/app/flags"
 	"github.com/portolan-mesh/portolan/registrar/internal/host/destinations"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/check"
 	"github.com/portolan-mesh/portolan/registrar/internal/installer"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/podnet"
 )
 

@@ -20,12 +20,12 @@ import (
 	"github.com/portolan-mesh/portolan/api/cni/spool"
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
 	"github.com/portolan-mesh/portolan/plugins/capture"
-	"github.com/portolan-mesh/portolan/plugins/inbound"
 	"github.com/portolan-mesh/portolan/registrar/internal/app/apptest"
 	"github.com/portolan-mesh/portolan/registrar/internal/app/flags"
 	"github.com/portolan-mesh/portolan/registrar/internal/host/state"
 	"github.com/portolan-mesh/portolan/registrar/internal/identity"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/podnet"
 	"github.com/portolan-mesh/portolan/scripts/harness/netnstest"
 )

@@ -6,8 +6,8 @@ import (
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/service/accesslog/v3"
 
 	"github.com/portolan-mesh/portolan/plugins/connection"
-	"github.com/portolan-mesh/portolan/plugins/inbound"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/revoke"
 )
 

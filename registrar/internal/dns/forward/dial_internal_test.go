@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/portolan-mesh/portolan/plugins/inbound"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
 )
 
 // A forwarded query's socket gets no probe token, because a pod chooses its nameservers.

@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/portolan-mesh/portolan/plugins/inbound"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
 )
 
 // A session's socket gets no probe token, even if the peer's address is a pod on this node.

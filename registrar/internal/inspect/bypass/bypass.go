@@ -13,11 +13,11 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/plugins/connection"
-	"github.com/portolan-mesh/portolan/plugins/inbound"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
 )
 
 // Finder inspects the pods of this node. It is safe for concurrent use.

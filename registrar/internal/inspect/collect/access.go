@@ -13,13 +13,13 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/plugins/connection"
-	"github.com/portolan-mesh/portolan/plugins/inbound"
 	nodemetrics "github.com/portolan-mesh/portolan/registrar/internal/envoy/metrics"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/audit"
 	auditcollect "github.com/portolan-mesh/portolan/registrar/internal/inspect/audit/collect"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
 	"github.com/portolan-mesh/portolan/registrar/internal/portpair"
 )
 

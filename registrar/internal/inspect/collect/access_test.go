@@ -6,8 +6,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/portolan-mesh/portolan/plugins/inbound"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
 )
 
 // Connections to more ports than a pod's filter can count are still reported.

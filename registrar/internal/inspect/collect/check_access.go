@@ -12,11 +12,11 @@ import (
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/port"
-	"github.com/portolan-mesh/portolan/plugins/inbound"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/check"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/attach"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
 )
 
 // testProbe sends a test probe to each address of one pod. It prefers a pod whose probes need the token.

@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/api/port"
-	"github.com/portolan-mesh/portolan/plugins/inbound"
 	auditcollect "github.com/portolan-mesh/portolan/registrar/internal/inspect/audit/collect"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/check"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/routes"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
 	"github.com/portolan-mesh/portolan/registrar/internal/setting"
 )
 

@@ -12,12 +12,12 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/port"
-	"github.com/portolan-mesh/portolan/plugins/inbound"
 	auditcollect "github.com/portolan-mesh/portolan/registrar/internal/inspect/audit/collect"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/check"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/routes"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
 )
 
 // indexWebEndpoints returns the endpoints of shop/web, whose pod is 10.1.0.1 and whose target ports exceed its ports by 8000.

@@ -4,8 +4,8 @@ import (
 	"context"
 	"testing"
 
-	"github.com/portolan-mesh/portolan/plugins/inbound"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
 )
 
 // startRun runs the Manager until stop is called. exited is closed when Run has returned.

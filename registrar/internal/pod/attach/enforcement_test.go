@@ -11,9 +11,9 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/annotation"
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
-	"github.com/portolan-mesh/portolan/plugins/inbound"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
 )
 
 const (

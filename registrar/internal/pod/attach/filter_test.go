@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"testing"
 
-	"github.com/portolan-mesh/portolan/plugins/inbound"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
 )
 
 // A long rule takes a while to program, and can apply to most pods of a node. A pod without a rule does not wait for that.

@@ -7,8 +7,8 @@ import (
 	"reflect"
 	"sync"
 
-	"github.com/portolan-mesh/portolan/plugins/inbound"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
 )
 
 // fakeFilters holds the tables of a node and its pods. The zero value has none.

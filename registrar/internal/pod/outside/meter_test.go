@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/portolan-mesh/portolan/plugins/inbound"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
 )
 
 // The meter attributes each connection and each answer once, whatever happens between two readings.

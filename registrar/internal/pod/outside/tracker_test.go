@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/portolan-mesh/portolan/plugins/inbound"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/rulecache"
 	"github.com/portolan-mesh/portolan/scripts/harness/netnstest"
 	testsandbox "github.com/portolan-mesh/portolan/scripts/harness/sandbox"

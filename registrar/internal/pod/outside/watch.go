@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/portolan-mesh/portolan/plugins/inbound"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
 )
 
 // socketCount is the state of one pod's sockets to one destination.

@@ -3,12 +3,12 @@ package podnet
 import (
 	"maps"
 
-	"github.com/portolan-mesh/portolan/plugins/inbound"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/rulecache"
 )
 
-// Filters implements attach.Filters with plugins/inbound. The node's table is in this process's network namespace.
+// Filters implements attach.Filters with registrar/internal/pod/inbound. The node's table is in this process's network namespace.
 type Filters struct {
 	// Cache may be nil.
 	Cache *rulecache.Cache

@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/portolan-mesh/portolan/plugins/capture"
-	"github.com/portolan-mesh/portolan/plugins/inbound"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/rulecache"
 	"github.com/portolan-mesh/portolan/scripts/harness/netnstest"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"

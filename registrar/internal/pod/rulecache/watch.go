@@ -4,8 +4,9 @@ import (
 	"errors"
 	"hash/maphash"
 
-	"github.com/containernetworking/plugins/pkg/ns"
 	"golang.org/x/sys/unix"
+
+	"github.com/portolan-mesh/portolan/plugins/netns"
 )
 
 // maxDigestSize limits the bytes of rules and elements that a watch keeps reading. A pod with all tables has half as many.
@@ -34,7 +35,7 @@ type watch struct {
 
 func openWatch(path string) (*watch, error) {
 	w := &watch{path: path, nftables: -1, routes: -1, seed: maphash.MakeSeed()}
-	err := ns.WithNetNSPath(path, func(ns.NetNS) error {
+	err := netns.Do(path, func() error {
 		var entered unix.Stat_t
 		var nftablesErr, routesErr error
 		statErr := unix.Stat("/proc/thread-self/ns/net", &entered)

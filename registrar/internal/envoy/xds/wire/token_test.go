@@ -7,9 +7,9 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/api/port"
-	"github.com/portolan-mesh/portolan/plugins/inbound"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resourcetest"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/wiretest"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
 )
 
 // Envoy runs as root on the node. If another mesh names a local pod as its ingress, Envoy's connection is still

@@ -13,11 +13,11 @@ import (
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/port"
-	"github.com/portolan-mesh/portolan/plugins/inbound"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/metrics"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/audit"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
 	"github.com/portolan-mesh/portolan/registrar/internal/portpair"
 )
 

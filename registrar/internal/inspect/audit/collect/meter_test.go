@@ -9,9 +9,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/portolan-mesh/portolan/plugins/inbound"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/metrics"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/audit"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
 )
 
 // wantSeries updates the meter, and compares all its series. Each is written as the metric's name, the nonempty labels

@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/portolan-mesh/portolan/plugins/inbound"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/metrics"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
 )
 
 // A proposal since some time omits the callers that last passed earlier, even if they were refused since. It keeps the

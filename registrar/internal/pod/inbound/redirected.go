@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/portolan-mesh/portolan/plugins/internal/netns"
+	"github.com/portolan-mesh/portolan/plugins/netns"
 )
 
 // ListRedirected returns the sorted addresses that were dialed from the network namespace at path, and that a rule has

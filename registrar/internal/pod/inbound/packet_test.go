@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/portolan-mesh/portolan/plugins/internal/nettest"
+	"github.com/portolan-mesh/portolan/scripts/harness/nettest"
 )
 
 // TCP flags.

@@ -14,8 +14,8 @@ import (
 	"testing"
 
 	"github.com/portolan-mesh/portolan/api/access"
-	"github.com/portolan-mesh/portolan/plugins/inbound"
-	"github.com/portolan-mesh/portolan/plugins/internal/netns"
+	"github.com/portolan-mesh/portolan/plugins/netns"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/portolan-mesh/portolan/plugins/inbound"
-	"github.com/portolan-mesh/portolan/plugins/internal/nettest"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
+	"github.com/portolan-mesh/portolan/scripts/harness/nettest"
 )
 
 // buildMessage returns a DNS header and a label.

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/portolan-mesh/portolan/plugins/connection"
-	"github.com/portolan-mesh/portolan/plugins/internal/netns"
-	"github.com/portolan-mesh/portolan/plugins/internal/nft"
+	"github.com/portolan-mesh/portolan/plugins/netns"
+	"github.com/portolan-mesh/portolan/plugins/nft"
 )
 
 // BlockTable is the table, of the family inet, with the connections that Block has cut off in a pod.

@@ -11,10 +11,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/portolan-mesh/portolan/api/access"
-	"github.com/portolan-mesh/portolan/plugins/inbound"
-	"github.com/portolan-mesh/portolan/plugins/internal/netns"
-	"github.com/portolan-mesh/portolan/plugins/internal/nettest"
+	"github.com/portolan-mesh/portolan/plugins/netns"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
 	"github.com/portolan-mesh/portolan/scripts/harness/netnstest"
+	"github.com/portolan-mesh/portolan/scripts/harness/nettest"
 )
 
 // Only root's own sockets get a token, although all these clients arrive from the node's address.

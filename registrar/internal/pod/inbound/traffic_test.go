@@ -8,7 +8,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
-	"github.com/portolan-mesh/portolan/plugins/inbound"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
 )
 
 var compareAddresses = cmpopts.EquateComparable(netip.Addr{})

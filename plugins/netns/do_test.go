@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/portolan-mesh/portolan/plugins/internal/netns"
-	"github.com/portolan-mesh/portolan/plugins/internal/nettest"
+	"github.com/portolan-mesh/portolan/plugins/netns"
+	"github.com/portolan-mesh/portolan/scripts/harness/nettest"
 )
 
 // currentNetns returns the network namespace of the calling thread.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/plugins/capture"
 	"github.com/portolan-mesh/portolan/plugins/connection"
-	"github.com/portolan-mesh/portolan/plugins/internal/netns"
+	"github.com/portolan-mesh/portolan/plugins/netns"
 )
 
 // ResetRefused resets the open plaintext connections to the pod that the filter would refuse now, and returns their

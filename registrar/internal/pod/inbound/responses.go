@@ -13,8 +13,8 @@ import (
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
-	"github.com/portolan-mesh/portolan/plugins/internal/netns"
-	"github.com/portolan-mesh/portolan/plugins/internal/nft"
+	"github.com/portolan-mesh/portolan/plugins/netns"
+	"github.com/portolan-mesh/portolan/plugins/nft"
 )
 
 const (

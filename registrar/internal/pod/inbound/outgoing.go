@@ -8,7 +8,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/plugins/capture"
 	"github.com/portolan-mesh/portolan/plugins/connection"
-	"github.com/portolan-mesh/portolan/plugins/internal/netns"
+	"github.com/portolan-mesh/portolan/plugins/netns"
 )
 
 // ListUncaptured returns the established connections that were opened from the network namespace at path to a selected

@@ -17,7 +17,7 @@ import (
 	"github.com/google/nftables/userdata"
 	"golang.org/x/sys/unix"
 
-	"github.com/portolan-mesh/portolan/plugins/internal/nft"
+	"github.com/portolan-mesh/portolan/plugins/nft"
 )
 
 // NoTokenPriority is the SO_PRIORITY of root's sockets on the node that must get no token, because a user or a peer

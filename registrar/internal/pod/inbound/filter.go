@@ -11,8 +11,8 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/plugins/capture"
-	"github.com/portolan-mesh/portolan/plugins/internal/netns"
-	"github.com/portolan-mesh/portolan/plugins/internal/nft"
+	"github.com/portolan-mesh/portolan/plugins/netns"
+	"github.com/portolan-mesh/portolan/plugins/nft"
 )
 
 // probeMark is the conntrack mark of the connections that passed by their token.

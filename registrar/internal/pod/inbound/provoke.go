@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/portolan-mesh/portolan/plugins/internal/nft"
+	"github.com/portolan-mesh/portolan/plugins/nft"
 )
 
 // provokeSockets makes sockets in the calling thread's network namespace send a packet, even if they are idle. It sends

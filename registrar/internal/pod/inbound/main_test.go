@@ -14,9 +14,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/portolan-mesh/portolan/api/access"
-	"github.com/portolan-mesh/portolan/plugins/inbound"
-	"github.com/portolan-mesh/portolan/plugins/internal/nettest"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
 	"github.com/portolan-mesh/portolan/scripts/harness/netnstest"
+	"github.com/portolan-mesh/portolan/scripts/harness/nettest"
 	"github.com/portolan-mesh/portolan/scripts/harness/sandbox"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/portolan-mesh/portolan/plugins/inbound"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
 )
 
 // Only the addresses that were redirected to the port are listed, once each.

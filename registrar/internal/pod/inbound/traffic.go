@@ -15,7 +15,7 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
-	"github.com/portolan-mesh/portolan/plugins/internal/nft"
+	"github.com/portolan-mesh/portolan/plugins/nft"
 )
 
 // ClientTimeout is how long the filter remembers a client after its last connection.

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/portolan-mesh/portolan/plugins/connection"
-	"github.com/portolan-mesh/portolan/plugins/inbound"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
 	"github.com/portolan-mesh/portolan/scripts/harness/netnstest"
 )
 
