@@ -140,6 +140,11 @@ linters:
             - {pkg: github.com/portolan-mesh/portolan/registrar/internal/inspect, desc: upstream of Envoy}
             - {pkg: github.com/portolan-mesh/portolan/registrar/internal/mesh, desc: upstream of Envoy}
             - {pkg: github.com/portolan-mesh/portolan/registrar/internal/pod, desc: upstream of Envoy}
+        observers:
+          list-mode: lax
+          files: ["**/internal/envoy/stats/**", "**/internal/envoy/metrics/**", "!$test"]
+          deny:
+            - {pkg: github.com/portolan-mesh/portolan/registrar/internal/envoy/xds, desc: take the names of statistics from envoy/stats}
         mesh:
           list-mode: lax
           files: ["**/internal/mesh/**", "!$test"]

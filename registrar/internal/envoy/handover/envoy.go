@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/admin"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -28,11 +29,11 @@ func countSockets(ctx context.Context, envoy admin.Socket) (int, error) {
 	if envoy == "" {
 		return 1, nil
 	}
-	stats, err := envoy.Stats(ctx, "^("+threadsStat+"|"+stoppedStat+")$")
-	if stats[stoppedStat] > 0 {
+	values, err := envoy.Stats(ctx, "^("+threadsStat+"|"+stoppedStat+")$")
+	if values[stoppedStat] > 0 {
 		return 0, err
 	}
-	return stats[threadsStat], err
+	return values[threadsStat], err
 }
 
 // stopListening closes the listening sockets, and returns when they are closed. From then on
@@ -46,8 +47,8 @@ func stopListening(ctx context.Context, envoy admin.Socket) error {
 	poll := time.NewTicker(stopPollInterval)
 	defer poll.Stop()
 	for {
-		stats, err := envoy.Stats(ctx, "^("+activeStat+"|"+stoppedStat+")$")
-		if err != nil || stats[stoppedStat] >= stats[activeStat] {
+		values, err := envoy.Stats(ctx, "^("+activeStat+"|"+stoppedStat+")$")
+		if err != nil || values[stoppedStat] >= values[activeStat] {
 			return err
 		}
 		select {
@@ -61,9 +62,9 @@ func stopListening(ctx context.Context, envoy admin.Socket) error {
 // listUses returns the requests and raw TCP connections in progress, sorted.
 func listUses(ctx context.Context, envoy admin.Socket) ([]model.EnvoyUse, error) {
 	const prefix, suffix = "cluster.", ".upstream_rq_active"
-	stats, err := envoy.Stats(ctx, `^cluster\..*\.upstream_rq_active$`)
+	values, err := envoy.Stats(ctx, `^cluster\..*\.upstream_rq_active$`)
 	var out []model.EnvoyUse
-	for name, count := range stats {
+	for name, count := range values {
 		cluster := strings.TrimSuffix(strings.TrimPrefix(name, prefix), suffix)
 		if count == 0 || cluster == resource.XDSCluster || resource.IsRelay(cluster) {
 			continue
@@ -78,10 +79,10 @@ func listUses(ctx context.Context, envoy admin.Socket) ([]model.EnvoyUse, error)
 
 // describeUse decodes the statistics name of a cluster.
 func describeUse(name string, count int) model.EnvoyUse {
-	if attachment, port, ok := resource.ParseAppStatistics(name); ok {
+	if attachment, port, ok := stats.ParseAppCluster(name); ok {
 		return model.EnvoyUse{Attachment: attachment, Port: port, Count: count}
 	}
-	if service, port, ok := resource.ParseEjectionStatistics(name); ok {
+	if service, port, ok := stats.ParseEjectionCluster(name); ok {
 		name = service.String() + ":" + port
 	}
 	return model.EnvoyUse{Called: name, Count: count}

@@ -3,7 +3,7 @@ package metrics
 import (
 	"sync"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 )
 
 // unrouted is a series of connections or requests that got no cluster, with the call to which they now belong.
@@ -12,7 +12,7 @@ type unrouted struct {
 	// isRequest is false for connections, which matched no filter chain.
 	isRequest bool
 	// target is the zero value while the series is omitted.
-	target resource.Call
+	target stats.Call
 }
 
 // attributions remembers the call to which each series of unrouted connections belonged. Envoy counts them by address,
@@ -24,12 +24,12 @@ type attributions struct {
 }
 
 type seriesKey struct {
-	call   resource.Call
+	call   stats.Call
 	labels string
 }
 
 type attribution struct {
-	target resource.Call
+	target stats.Call
 	// base is the counter's value before the series got its target, and last is its latest value.
 	base, last uint64
 }

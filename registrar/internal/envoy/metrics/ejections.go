@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 )
 
 // ejectionStatistics selects the only per-cluster statistics that are served.
@@ -27,7 +27,7 @@ func rewriteEjection(line string) string {
 	}
 	_, rest, _ = strings.Cut(rest, `{envoy_cluster_name="`)
 	cluster, rest := cutValue(rest)
-	service, number, ok := resource.ParseEjectionStatistics(cluster)
+	service, number, ok := stats.ParseEjectionCluster(cluster)
 	if !ok {
 		return line
 	}

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 )
 
 // lookupHelp returns the help text of a call metric, by its name in Envoy. Envoy provides no help texts.
@@ -27,11 +27,11 @@ func lookupHelp(name string) string {
 		"connection_duration":       "Time of raw TCP connections",
 		"connection_received_bytes": "Bytes from the callers of raw TCP connections that have ended",
 		"connection_sent_bytes":     "Bytes to the callers of raw TCP connections that have ended",
-		resource.RouteRequests:      "Requests that have ended, by route rule, gRPC method or request entry",
-		resource.RouteRetried:       "Requests of a route rule that have ended after more than one attempt",
-		resource.RouteDuration:      "Time of requests, by route rule, gRPC method or request entry",
-		resource.ForwardedRequests:  "Requests that a port's routes have sent to another port, which counts their results",
-		resource.LimitedRequests:    "Requests that exceeded a port's rate limit, or its dry run",
+		stats.RouteRequests:         "Requests that have ended, by route rule, gRPC method or request entry",
+		stats.RouteRetried:          "Requests of a route rule that have ended after more than one attempt",
+		stats.RouteDuration:         "Time of requests, by route rule, gRPC method or request entry",
+		stats.ForwardedRequests:     "Requests that a port's routes have sent to another port, which counts their results",
+		stats.LimitedRequests:       "Requests that exceeded a port's rate limit, or its dry run",
 		"refused_requests":          "Requests that the mesh refused",
 		"refused_connections":       "Raw TCP connections that reached no application, and clients without a valid certificate",
 	}[name]
@@ -53,10 +53,10 @@ func (h *Handler) rewriteMetrics(to io.Writer, from io.Reader, inbound InboundCo
 		if header, ok := strings.CutPrefix(line, "# TYPE "); ok {
 			f.parseHeader(header)
 		}
-		if inbound != nil && (strings.HasSuffix(f.shortName, resource.ByPod) || f.shortName == resource.StoppedInTCP) {
+		if inbound != nil && (strings.HasSuffix(f.shortName, stats.ByPod) || f.shortName == stats.StoppedInTCP) {
 			return
 		}
-		if f.shortName == resource.RouteRequests || f.shortName == resource.RouteRetried || f.shortName == resource.RouteDuration {
+		if f.shortName == stats.RouteRequests || f.shortName == stats.RouteRetried || f.shortName == stats.RouteDuration {
 			routes.add(line, f.trustDomain)
 		}
 		if f.name != "" {
@@ -121,11 +121,11 @@ type family struct {
 func (f *family) parseHeader(header string) {
 	former, kind, _ := strings.Cut(header, " ")
 	f.envoyName, f.name, f.shortName, f.histogram = "", "", "", kind == "histogram"
-	name, ok := strings.CutPrefix(former, "envoy_"+resource.CallStatistics+"_")
+	name, ok := strings.CutPrefix(former, "envoy_"+stats.Prefix+"_")
 	if !ok {
 		return
 	}
-	f.envoyName, f.name, f.shortName = former, resource.CallStatistics+"_"+name, name
+	f.envoyName, f.name, f.shortName = former, stats.Prefix+"_"+name, name
 	switch kind {
 	case "counter":
 		f.name += "_total"
@@ -139,14 +139,14 @@ func (f *family) rewriteLine(line string) string {
 	if header, ok := strings.CutPrefix(line, "# TYPE "+f.envoyName); ok {
 		return "# HELP " + f.name + " " + lookupHelp(f.shortName) + "\n# TYPE " + f.name + header
 	}
-	suffix, rest, ok := strings.Cut(strings.TrimPrefix(line, f.envoyName), "{"+resource.CallTag+`="`)
+	suffix, rest, ok := strings.Cut(strings.TrimPrefix(line, f.envoyName), "{"+stats.CallTag+`="`)
 	if !ok {
 		return line
 	}
 	tag, rest := cutValue(rest)
-	call, ok := resource.ParseCall(tag, f.trustDomain)
+	call, ok := stats.ParseCall(tag, f.trustDomain)
 	if !ok { // the certificate of a caller in another mesh can contain anything
-		call = resource.Call{SourceService: tag}
+		call = stats.Call{SourceService: tag}
 	}
 	if f.inbound != nil {
 		f.inbound.add(f.name, call, rest)
@@ -173,7 +173,7 @@ func cutValue(s string) (value, rest string) {
 
 // formatLabels returns the labels of a call. The call's fields are already escaped. Only plaintext calls have the
 // label mtls, and only failed-over calls the label peer, so that the series of all other calls keep their identity.
-func formatLabels(c resource.Call) string {
+func formatLabels(c stats.Call) string {
 	labels := `reporter="` + c.Reporter +
 		`",source_namespace="` + c.SourceNamespace + `",source_service="` + c.SourceService +
 		`",destination_namespace="` + c.DestinationNamespace + `",destination_service="` + c.DestinationService +

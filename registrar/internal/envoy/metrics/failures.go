@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/portolan-mesh/portolan/api/port"
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
@@ -32,14 +32,14 @@ type AddressResolver func(netip.AddrPort) (model.ServiceKey, port.Port, bool)
 
 // sample is one series of a counter.
 type sample struct {
-	call resource.Call
+	call stats.Call
 	// labels are the labels after the call's labels, each with a leading comma.
 	labels string
 	value  uint64
 }
 
 // parseSample parses the rest of a counter's line, after the call's tag.
-func parseSample(call resource.Call, rest string) (sample, bool) {
+func parseSample(call stats.Call, rest string) (sample, bool) {
 	end := strings.LastIndex(rest, "} ")
 	if end < 0 {
 		return sample{}, false
@@ -87,25 +87,25 @@ type failures struct {
 	series map[string]map[string]uint64
 	// speaksHTTP has the calls with at least one request. If a port has responded in HTTP, it also has the call without
 	// its source.
-	speaksHTTP map[resource.Call]bool
+	speaksHTTP map[stats.Call]bool
 	// unrouted has the calls that Envoy counts by address.
 	unrouted []unrouted
 }
 
 func newFailures(resolve AddressResolver, earlier *attributions) *failures {
-	return &failures{resolve: resolve, earlier: earlier, series: map[string]map[string]uint64{}, speaksHTTP: map[resource.Call]bool{}}
+	return &failures{resolve: resolve, earlier: earlier, series: map[string]map[string]uint64{}, speaksHTTP: map[stats.Call]bool{}}
 }
 
 // isHeld reports whether failures writes one of Envoy's counters.
 func isHeld(name string) bool {
 	return slices.Contains([]string{
-		requests, failedRequests, refusedRequests, resource.UnroutedRequests, resource.RouteRequests, resource.RouteRetried,
-		resource.ForwardedRequests, connections, refusedConnections, resource.ReceivedByPod,
+		requests, failedRequests, refusedRequests, stats.UnroutedRequests, stats.RouteRequests, stats.RouteRetried,
+		stats.ForwardedRequests, connections, refusedConnections, stats.ReceivedByPod,
 	}, name)
 }
 
 // add takes one series of a call metric. rest is the series' line after the call's tag.
-func (f *failures) add(name string, call resource.Call, rest string) {
+func (f *failures) add(name string, call stats.Call, rest string) {
 	if !isHeld(name) {
 		return
 	}
@@ -121,7 +121,7 @@ func (f *failures) add(name string, call resource.Call, rest string) {
 		f.markHTTP(call, code > 0 && code < http.StatusInternalServerError)
 	case refusedRequests:
 		f.store(name, s)
-	case resource.UnroutedRequests:
+	case stats.UnroutedRequests:
 		// An HTTP/2 stream with invalid headers has no response that could carry the reason.
 		s.labels = strings.Replace(s.labels, `,reason=""`, `,reason="`+outcome.ReasonInvalidRequest+`"`, 1)
 		f.unrouted = append(f.unrouted, unrouted{sample: s, isRequest: true})
@@ -130,15 +130,15 @@ func (f *failures) add(name string, call resource.Call, rest string) {
 		if call.DestinationService != "" || !failure.IsRejection() { // the others are among the unrouted requests
 			f.storeFailed(failedRequests, s, failure)
 		}
-	case resource.RouteRequests, resource.ReceivedByPod:
+	case stats.RouteRequests, stats.ReceivedByPod:
 		s.labels += `,failure="` + string(s.classifyRequest()) + `"`
 		f.store(name, s)
-	case resource.RouteRetried:
+	case stats.RouteRetried:
 		// A refusal is no failure, and neither is a 429 that used up the attempts (URX), but the retries did not help.
 		succeeded := s.classifyRequest() == "" && s.findLabel("reason") == "" && !strings.Contains(s.findLabel("flags"), "URX")
 		s.labels += `,succeeded="` + strconv.FormatBool(succeeded) + `"`
 		f.store(name, s)
-	case resource.ForwardedRequests:
+	case stats.ForwardedRequests:
 		f.addForwarded(s)
 		f.markHTTP(call, true)
 	case connections:
@@ -150,7 +150,7 @@ func (f *failures) add(name string, call resource.Call, rest string) {
 }
 
 // markHTTP notes that a caller sends requests to a port, and whether the port is known to serve them.
-func (f *failures) markHTTP(call resource.Call, isServed bool) {
+func (f *failures) markHTTP(call stats.Call, isServed bool) {
 	call.Plaintext, call.Peer = false, ""
 	f.speaksHTTP[call] = true
 	if isServed {
@@ -158,17 +158,17 @@ func (f *failures) markHTTP(call resource.Call, isServed bool) {
 	}
 }
 
-func omitSource(call resource.Call) resource.Call {
+func omitSource(call stats.Call) stats.Call {
 	call.SourceNamespace, call.SourceService = "", ""
 	return call
 }
 
 // addForwarded keeps the requests that went to another port. The parent already has the others among its own requests.
 func (f *failures) addForwarded(s sample) {
-	_, backend, _ := strings.Cut(s.findLabel(resource.BackendTag), "://")
+	_, backend, _ := strings.Cut(s.findLabel(stats.BackendTag), "://")
 	if backend != "" && backend != s.call.DestinationNamespace+"/"+s.call.DestinationService+":"+s.call.Port {
-		s.labels = "," + resource.BackendTag + `="` + backend + `"`
-		f.store(resource.ForwardedRequests, s)
+		s.labels = "," + stats.BackendTag + `="` + backend + `"`
+		f.store(stats.ForwardedRequests, s)
 	}
 }
 
@@ -182,7 +182,7 @@ func (f *failures) addRefused(s sample) {
 }
 
 // findTarget returns the call to which an unrouted series belongs, or the zero value to omit it.
-func (f *failures) findTarget(s sample) resource.Call {
+func (f *failures) findTarget(s sample) stats.Call {
 	if f.resolve == nil {
 		return s.call
 	}
@@ -194,7 +194,7 @@ func (f *failures) findTarget(s sample) resource.Call {
 	target := s.call.WithDestination(service, pt)
 	// If either side speaks HTTP, the client did not wait for a greeting. It has only left a spare connection unused.
 	if s.findLabel("reason") == outcome.ReasonNoRequest && (f.speaksHTTP[target] || f.speaksHTTP[omitSource(target)]) {
-		return resource.Call{}
+		return stats.Call{}
 	}
 	return target
 }
@@ -207,7 +207,7 @@ func (f *failures) storeUnrouted() {
 	}
 	f.earlier.subtractEarlier(f.unrouted)
 	for _, u := range f.unrouted {
-		if u.value == 0 || u.target == (resource.Call{}) {
+		if u.value == 0 || u.target == (stats.Call{}) {
 			continue
 		}
 		if u.isRequest {
@@ -254,7 +254,7 @@ func (f *failures) store(name string, s sample) {
 func (f *failures) write(out *bufio.Writer) {
 	f.storeUnrouted()
 	for _, name := range slices.Sorted(maps.Keys(f.series)) {
-		metric := resource.CallStatistics + "_" + name + "_total"
+		metric := stats.Prefix + "_" + name + "_total"
 		// A write that fails makes Flush fail.
 		_, _ = out.WriteString("# HELP " + metric + " " + lookupHelp(name) + "\n# TYPE " + metric + " counter\n")
 		for _, labels := range slices.Sorted(maps.Keys(f.series[name])) {

@@ -11,7 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/portolan-mesh/portolan/api/port"
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -95,7 +95,7 @@ func TestSilentConnections(t *testing.T) {
 		isDelayed       bool
 	}{
 		"own request":              {"requests", `call="source|a/b|http://c/d:80",code="503"`, false},
-		"routed request":           {"forwarded_requests", `call="source|a/b|http://c/d:80",` + resource.BackendTag + `="http://c/v2:80"`, false},
+		"routed request":           {"forwarded_requests", `call="source|a/b|http://c/d:80",` + stats.BackendTag + `="http://c/v2:80"`, false},
 		"another client's success": {"requests", `call="source|a/e|http://c/d:80",code="404"`, false},
 		"another client's failure": {"requests", `call="source|a/e|http://c/d:80",code="502"`, true},
 		"another port":             {"requests", `call="source|a/b|http://c/d:81",code="200"`, true},

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
@@ -28,21 +28,21 @@ type InboundCount struct {
 
 // DryRunResult is a dry run's decision on a request.
 type DryRunResult struct {
-	// Entry is a result of resource.NameDryRunEntry.
+	// Entry is a result of stats.NameDryRunEntry.
 	Entry   string
 	Allowed bool
 }
 
 // dryRunRequests is not on the page, because its entries are digests. portolan_access_would_refuse has the refusals.
-const dryRunRequests = resource.CallStatistics + "_" + resource.DryRunRequests + "_total"
+const dryRunRequests = stats.Prefix + "_" + stats.DryRunRequests + "_total"
 
 // serviceRefusals is not on the page either. AccessRefused has what it adds.
-const serviceRefusals = resource.CallStatistics + "_" + resource.ServiceRefusals + "_total"
+const serviceRefusals = stats.Prefix + "_" + stats.ServiceRefusals + "_total"
 
-const limitedRequests = resource.CallStatistics + "_" + resource.LimitedRequests + "_total"
+const limitedRequests = stats.Prefix + "_" + stats.LimitedRequests + "_total"
 
 // InboundCounts holds Envoy's counters of the calls to this node's pods.
-type InboundCounts map[resource.Call]InboundCount
+type InboundCounts map[stats.Call]InboundCount
 
 // ReadInbound returns Envoy's counters of the calls to this node's pods.
 func (h *Handler) ReadInbound(ctx context.Context) (InboundCounts, error) {
@@ -54,7 +54,7 @@ func (h *Handler) ReadInbound(ctx context.Context) (InboundCounts, error) {
 }
 
 // add adds one series of a metric, if it counts inbound calls. rest is the series' line after the call's tag.
-func (c InboundCounts) add(metric string, call resource.Call, rest string) {
+func (c InboundCounts) add(metric string, call stats.Call, rest string) {
 	if call.Reporter != "destination" {
 		return
 	}
@@ -71,17 +71,17 @@ func (c InboundCounts) add(metric string, call resource.Call, rest string) {
 		}
 	case metric == serviceRefusals:
 		count.ByService += n
-	case metric == limitedRequests && strings.Contains(rest, ","+resource.LimitedDryRunTag+`="true"`):
+	case metric == limitedRequests && strings.Contains(rest, ","+stats.LimitedDryRunTag+`="true"`):
 		count.WouldBeLimited += n
 	case metric == limitedRequests:
 		count.Limited += n
 	case metric == dryRunRequests:
-		_, entry, _ := strings.Cut(rest, ","+resource.DryRunEntryTag+`="`)
+		_, entry, _ := strings.Cut(rest, ","+stats.DryRunEntryTag+`="`)
 		entry, _ = cutValue(entry)
 		if count.DryRun == nil {
 			count.DryRun = map[DryRunResult]uint64{}
 		}
-		count.DryRun[DryRunResult{entry, strings.Contains(rest, ","+resource.DryRunResultTag+`="`+resource.DryRunAllowed+`"`)}] += n
+		count.DryRun[DryRunResult{entry, strings.Contains(rest, ","+stats.DryRunResultTag+`="`+stats.DryRunAllowed+`"`)}] += n
 	// A request that gets 421 was meant for another service, and is not checked against this pod's rule.
 	case metric == "portolan_requests_total" && !strings.Contains(rest, `,code="421"`), metric == "portolan_connections_total":
 		count.Passed += n

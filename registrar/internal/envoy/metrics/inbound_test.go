@@ -16,7 +16,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -50,8 +50,8 @@ func TestInboundCounts(t *testing.T) {
 	})}}
 	envoy.Start()
 	defer envoy.Close()
-	toPayments := func(namespace, account, number, protocol string) resource.Call {
-		return resource.Call{
+	toPayments := func(namespace, account, number, protocol string) stats.Call {
+		return stats.Call{
 			Reporter: "destination", SourceNamespace: namespace, SourceService: account,
 			DestinationNamespace: "shop", DestinationService: "payments", Port: number, Protocol: protocol,
 		}

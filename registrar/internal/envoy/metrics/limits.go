@@ -8,12 +8,12 @@ import (
 	"strings"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/admin"
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 )
 
 // Filters for the call statistics. Histograms are most of Envoy's work, so they are read only when they matter.
 const (
-	allCallStatistics = "^" + resource.CallStatistics + `\.`
+	allCallStatistics = "^" + stats.Prefix + `\.`
 	withoutHistograms = allCallStatistics + `\w*(s|_refused)\.`
 )
 

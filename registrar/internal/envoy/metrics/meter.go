@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/api/port"
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 	"github.com/portolan-mesh/portolan/registrar/internal/fairshare"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
@@ -122,6 +122,6 @@ func (m *Meter) add(key seriesKey, count uint64) {
 	m.series[key] = tally{t.count + count, time.Now()}
 }
 
-func buildCallFrom(p model.Pod) resource.Call {
-	return resource.Call{Reporter: "source", SourceNamespace: p.Service.Namespace, SourceService: p.ReportedName()}
+func buildCallFrom(p model.Pod) stats.Call {
+	return stats.Call{Reporter: "source", SourceNamespace: p.Service.Namespace, SourceService: p.ReportedName()}
 }

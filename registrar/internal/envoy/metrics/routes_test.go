@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 )
 
 func rewritePage(t *testing.T, page string) string {
@@ -50,9 +50,9 @@ func TestRouteLimit(t *testing.T) {
 		name, kind, suffix string
 		limit              int
 	}{
-		{resource.RouteRequests, "counter", "", resource.RouteSeries.Limit().Counters},
-		{resource.RouteRetried, "counter", "", resource.RouteSeries.Limit().Counters},
-		{resource.RouteDuration, "histogram", "_count", resource.RouteSeries.Limit().Histograms},
+		{stats.RouteRequests, "counter", "", stats.RouteSeries.Limit().Counters},
+		{stats.RouteRetried, "counter", "", stats.RouteSeries.Limit().Counters},
+		{stats.RouteDuration, "histogram", "_count", stats.RouteSeries.Limit().Histograms},
 	} {
 		for want, count := range []int{tt.limit - 1, tt.limit} {
 			var page strings.Builder

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -14,23 +14,23 @@ import (
 const SharedSeries model.SharedResource = "series"
 
 // usage counts the series in each of Envoy's tables. Envoy's own overflow counters do not say which table is full.
-type usage map[resource.SeriesScope]*tableUsage
+type usage map[stats.SeriesScope]*tableUsage
 
 type tableUsage struct {
-	resource.SeriesCount
+	stats.SeriesCount
 	// byCaller counts the series by the caller's namespace, which is empty for callers outside this mesh.
 	byCaller map[string]int
 }
 
 // add takes one line of Envoy's page.
 func (u usage) add(line, trustDomain string) {
-	name, rest, ok := strings.Cut(strings.TrimPrefix(line, "envoy_"+resource.CallStatistics+"_"), "{"+resource.CallTag+`="`)
+	name, rest, ok := strings.Cut(strings.TrimPrefix(line, "envoy_"+stats.Prefix+"_"), "{"+stats.CallTag+`="`)
 	if !ok {
 		return
 	}
 	name, isHistogram := strings.CutSuffix(name, "_count") // its other lines have unknown names
 	tag, rest := cutValue(rest)
-	scope, ok := resource.FindSeriesScope(name, tag, hasServiceTag(rest))
+	scope, ok := stats.FindSeriesScope(name, tag, hasServiceTag(rest))
 	if !ok {
 		return
 	}
@@ -42,21 +42,21 @@ func (u usage) add(line, trustDomain string) {
 	switch {
 	case isHistogram:
 		t.Histograms++
-	case scope.Table == resource.OpenSeries:
+	case scope.Table == stats.OpenSeries:
 		t.Gauges++
 	default:
 		t.Counters++
 	}
-	call, _ := resource.ParseCall(tag, trustDomain) // a malformed tag has no caller
+	call, _ := stats.ParseCall(tag, trustDomain) // a malformed tag has no caller
 	t.byCaller[call.SourceNamespace]++
 }
 
 // hasServiceTag takes a series' line after the call's tag.
-func hasServiceTag(rest string) bool { return strings.HasPrefix(rest, ","+resource.ServiceTag+"=") }
+func hasServiceTag(rest string) bool { return strings.HasPrefix(rest, ","+stats.ServiceTag+"=") }
 
 // FullTable is a table that has no room for a new series.
 type FullTable struct {
-	resource.SeriesScope
+	stats.SeriesScope
 	// Limit is the limit that the table has reached.
 	Limit int
 	// OnlyHistograms is set if the table still has room for counters.
@@ -102,15 +102,15 @@ func (f FullTable) FormatOwner() string {
 // ToExcess reports the table under the namespace that has filled it.
 func (f FullTable) ToExcess() model.Excess {
 	const spread = "spread the pods over more nodes"
-	text := map[resource.SeriesTable]struct{ content, fix string }{
-		resource.CallSeries:       {"the calls of", spread},
-		resource.OpenSeries:       {"the open connections of", spread},
-		resource.RefusedSeries:    {"the refused calls of", "fix the clients that `top` lists as refused"},
-		resource.RouteSeries:      {"the routes and gRPC methods of", "make servers return UNIMPLEMENTED for unknown methods, or " + spread},
-		resource.DryRunSeries:     {"the dry runs of", "use fewer request entries in dry runs"},
-		resource.DeniedSeries:     {"the calls denied by the access rules of", "stop the callers that `access` lists as refused"},
-		resource.DeniedPortSeries: {"the ports denied by the access rule of", "stop the port scan, whose caller `access` lists"},
-		resource.UnreachedSeries:  {"the calls that reached no application of", "stop the port scan, or start the application"},
+	text := map[stats.SeriesTable]struct{ content, fix string }{
+		stats.CallSeries:       {"the calls of", spread},
+		stats.OpenSeries:       {"the open connections of", spread},
+		stats.RefusedSeries:    {"the refused calls of", "fix the clients that `top` lists as refused"},
+		stats.RouteSeries:      {"the routes and gRPC methods of", "make servers return UNIMPLEMENTED for unknown methods, or " + spread},
+		stats.DryRunSeries:     {"the dry runs of", "use fewer request entries in dry runs"},
+		stats.DeniedSeries:     {"the calls denied by the access rules of", "stop the callers that `access` lists as refused"},
+		stats.DeniedPortSeries: {"the ports denied by the access rule of", "stop the port scan, whose caller `access` lists"},
+		stats.UnreachedSeries:  {"the calls that reached no application of", "stop the port scan, or start the application"},
 	}[f.Table]
 	subject, kind := "it has", "series"
 	if f.Cause != f.Owner.Namespace {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/sleep"
@@ -46,7 +47,7 @@ type Monitor struct {
 
 	mu         sync.Mutex // guards the rest
 	namespaces []string
-	lost       map[string]resource.LostCopies
+	lost       map[string]stats.LostCopies
 	// drops holds the latest increase of each namespace's OverShare.
 	drops map[string]drop
 }
@@ -65,9 +66,9 @@ func New(cfg Config) *Monitor {
 // Run reads the counters until ctx is canceled.
 func (m *Monitor) Run(ctx context.Context) {
 	// Copies that were dropped before this process started are no current excess. An Envoy that does not run yet has none.
-	if counters, err := m.cfg.ReadCounters(ctx, resource.LostCopyCounters); err == nil {
+	if counters, err := m.cfg.ReadCounters(ctx, stats.LostCopyCounters); err == nil {
 		m.mu.Lock()
-		m.lost = resource.ParseLostCopies(counters)
+		m.lost = stats.ParseLostCopies(counters)
 		m.mu.Unlock()
 	}
 	for failed := false; sleep.For(ctx, readInterval); {
@@ -88,14 +89,14 @@ func (m *Monitor) update(ctx context.Context) error {
 	if len(namespaces) == 0 {
 		return nil
 	}
-	counters, err := m.cfg.ReadCounters(ctx, resource.LostCopyCounters)
+	counters, err := m.cfg.ReadCounters(ctx, stats.LostCopyCounters)
 	if err != nil {
 		return err
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	former := m.lost
-	m.lost = resource.ParseLostCopies(counters)
+	m.lost = stats.ParseLostCopies(counters)
 	for namespace, lost := range m.lost {
 		count := lost.OverShare - former[namespace].OverShare
 		if count < 0 { // a new Envoy counts from zero

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	nodemetrics "github.com/portolan-mesh/portolan/registrar/internal/envoy/metrics"
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 	auditcollect "github.com/portolan-mesh/portolan/registrar/internal/inspect/audit/collect"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -18,7 +18,7 @@ import (
 // envoyCallers is what the newest Envoy has counted.
 type envoyCallers struct {
 	calls   nodemetrics.InboundCounts
-	last    map[resource.Call]auditcollect.LastCall
+	last    map[stats.Call]auditcollect.LastCall
 	started time.Time
 	limits  nodemetrics.Limits
 }

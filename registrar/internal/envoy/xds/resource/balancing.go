@@ -2,7 +2,6 @@ package resource
 
 import (
 	"net/http"
-	"strings"
 	"time"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
@@ -14,6 +13,7 @@ import (
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -31,9 +31,6 @@ const (
 	// connection failures.
 	firstEjectionTime = 30 * time.Second
 	maxEjectionTime   = 5 * time.Minute
-
-	// EjectionStatistics starts the statistics name of the clusters that eject failing pods. All clusters of a port share it.
-	EjectionStatistics = "ejecting|"
 )
 
 // balancer applies the balancing annotations of an HTTP port to its cluster.
@@ -80,16 +77,7 @@ func (b balancer) ejectFailingHosts(c *clusterv3.Cluster, options *clientOptions
 	c.OutlierDetection, options.failures = detection, matchFailures()
 	c.CommonLbConfig.UpdateMergeWindow = wrapDuration(0) // by default, an ejection can take a second to reach the workers
 	service := b.service.Whole()
-	c.AltStatName = EjectionStatistics + statName(service.Namespace+"|"+service.Name) + "|" + portText(b.port)
-}
-
-// ParseEjectionStatistics returns the port in a statistics name that starts with EjectionStatistics.
-func ParseEjectionStatistics(name string) (service model.ServiceKey, number string, ok bool) {
-	parts := strings.Split(name, "|")
-	if len(parts) != 4 || parts[0]+"|" != EjectionStatistics {
-		return model.ServiceKey{}, "", false
-	}
-	return model.ServiceKey{Namespace: parts[1], Name: parts[2]}, parts[3], true
+	c.AltStatName = stats.EjectionPrefix + statName(service.Namespace+"|"+service.Name) + "|" + portText(b.port)
 }
 
 // matchFailures selects every 5xx status except those that say more about the request than about the pod: 501, and the 502

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
@@ -46,7 +47,7 @@ func failedConnection() *accesslogv3.AccessLogFilter { return repliesFor(outcome
 // failedRequests counts the requests that may have failed, with the tags from which the registrar classifies them. Its
 // filter selects more than failedRequest does, because Envoy would compile an expression for every chain of every pod.
 func failedRequests(call, reason string) *accesslogv3.AccessLog {
-	l := statsLogger(CallSeries.buildScope(call), &statsv3.Config{Counters: []*statsv3.Config_Counter{
+	l := statsLogger(buildScope(stats.CallSeries, call), &statsv3.Config{Counters: []*statsv3.Config_Counter{
 		buildCounter("failed_requests", buildCallTags(call, buildOutcomeTags(reason)...)),
 	}})
 	l.Filter = ifAny(
@@ -78,7 +79,7 @@ func reportNoRequest(service model.ServiceKey, c caller) []*accesslogv3.AccessLo
 // their destination by the dialed address.
 func reportUnrouted(service model.ServiceKey, c caller, filter *accesslogv3.AccessLogFilter, reason string) []*accesslogv3.AccessLog {
 	call := fromService(service, connectedPort)
-	counter := statsLogger(RefusedSeries.buildScope(call), &statsv3.Config{Counters: []*statsv3.Config_Counter{
+	counter := statsLogger(buildScope(stats.RefusedSeries, call), &statsv3.Config{Counters: []*statsv3.Config_Counter{
 		buildCounter("refused_connections", buildCallTags(call, buildTag("dialled", dialedAddress), buildTag("reason", reason))),
 	}})
 	counter.Filter = filter

@@ -5,12 +5,9 @@ import (
 	statsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/stats/v3"
 	"google.golang.org/grpc/codes"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
-
-// UnroutedRequests is the counter of the requests that Envoy rejected before they had a cluster. The registrar finds
-// their destination by the dialed address, and adds them to the other counters.
-const UnroutedRequests = "refused_unrouted_requests"
 
 const (
 	// protocolPrefix begins the reasons for messages that the mesh cannot pass on.
@@ -39,9 +36,9 @@ const (
 
 // countUnrouted counts the UnroutedRequests. Their authority is useless, because it is missing or names a proxy's target.
 func countUnrouted(call string) *accesslogv3.AccessLog {
-	l := statsLogger(RefusedSeries.buildScope(call), &statsv3.Config{Counters: []*statsv3.Config_Counter{
-		buildCounter(UnroutedRequests, []*statsv3.Config_Tag{
-			buildUnroutedCondition(), buildTag(CallTag, call),
+	l := statsLogger(buildScope(stats.RefusedSeries, call), &statsv3.Config{Counters: []*statsv3.Config_Counter{
+		buildCounter(stats.UnroutedRequests, []*statsv3.Config_Tag{
+			buildUnroutedCondition(), buildTag(stats.CallTag, call),
 			buildTag("code", "%RESPONSE_CODE%"), buildTag("grpc_status", "%GRPC_STATUS_NUMBER%"), buildTag("flags", "%RESPONSE_FLAGS%"),
 			buildTag("dialled", dialedAddress), buildTag("reason", reasonOfResponse),
 		}),

@@ -10,6 +10,7 @@ import (
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -17,21 +18,11 @@ const (
 	// callEvictionInterval is how often Envoy evicts call statistics that were unused since the previous
 	// eviction.
 	callEvictionInterval = time.Hour
-
-	// CallStatistics is the name prefix of all these statistics.
-	CallStatistics = "portolan"
-	// CallTag is the name of the tag that holds a Call.
-	CallTag = "call"
-	// ServiceTag marks the counters of denied calls to ServiceListeners, which are in another table than those of calls to
-	// mesh hostnames.
-	ServiceTag = "by_service"
-	// ServiceRefusals counts the same calls without their port, so that a port scan hides no caller and no refusal.
-	ServiceRefusals = "access_service_refusals"
 )
 
 // requestStatistics counts the requests of a chain. call is the tag's format string.
 func requestStatistics(call string) *accesslogv3.AccessLog {
-	return statsLogger(CallSeries.buildScope(call), &statsv3.Config{
+	return statsLogger(buildScope(stats.CallSeries, call), &statsv3.Config{
 		Counters: []*statsv3.Config_Counter{
 			buildCounter("requests", buildCallTags(call, buildTag("code", "%RESPONSE_CODE%"), buildTag("grpc_status", "%GRPC_STATUS_NUMBER%"))),
 			buildSumCounter("request_bytes", "%BYTES_RECEIVED%", buildCallTags(call)),
@@ -43,7 +34,7 @@ func requestStatistics(call string) *accesslogv3.AccessLog {
 
 // connectionStatistics counts the raw TCP connections of a chain when they close.
 func connectionStatistics(call string) *accesslogv3.AccessLog {
-	return statsLogger(CallSeries.buildScope(call), &statsv3.Config{
+	return statsLogger(buildScope(stats.CallSeries, call), &statsv3.Config{
 		Counters: []*statsv3.Config_Counter{
 			buildCounter("connections", buildCallTags(call, buildTag("code", "%RESPONSE_FLAGS%"))),
 			buildSumCounter("connection_received_bytes", "%BYTES_RECEIVED%", buildCallTags(call)),
@@ -56,7 +47,7 @@ func connectionStatistics(call string) *accesslogv3.AccessLog {
 // openConnections tracks the number of open raw TCP connections, many of which stay open for days. Only the
 // source counts them.
 func openConnections(call string) *accesslogv3.AccessLog {
-	l := statsLogger(OpenSeries.buildScope(call), &statsv3.Config{Gauges: []*statsv3.Config_Gauge{{
+	l := statsLogger(buildScope(stats.OpenSeries, call), &statsv3.Config{Gauges: []*statsv3.Config_Gauge{{
 		Stat: &statsv3.Config_Stat{Name: "open_connections", Tags: buildCallTags(call)}, ValueFixed: wrapperspb.UInt64(1),
 		AddSubtract: &statsv3.Config_Gauge_PairedAddSubtract{
 			AddLogType: datav3.AccessLogType_TcpUpstreamConnected, SubLogType: datav3.AccessLogType_TcpConnectionEnd,
@@ -72,7 +63,7 @@ func ifConnected() *accesslogv3.AccessLogFilter { return ifExpression("has(upstr
 
 // refusedRequests counts the requests that the mesh refused, by dialed name.
 func refusedRequests(call string) *accesslogv3.AccessLog {
-	l := statsLogger(selectRefusalTable(call).buildScope(call), &statsv3.Config{Counters: []*statsv3.Config_Counter{
+	l := statsLogger(buildScope(stats.SelectRefusalTable(call), call), &statsv3.Config{Counters: []*statsv3.Config_Counter{
 		buildCounter("refused_requests", buildCallTags(call, buildTag("dialled", "%REQ(:AUTHORITY):100%"), buildTag("reason", reasonOfResponse))),
 	}})
 	l.Filter = refusedRequest()
@@ -81,7 +72,7 @@ func refusedRequests(call string) *accesslogv3.AccessLog {
 
 // refusedConnections counts the raw TCP connections that reached no application.
 func refusedConnections(call string) *accesslogv3.AccessLog {
-	l := statsLogger(selectRefusalTable(call).buildScope(call), &statsv3.Config{Counters: []*statsv3.Config_Counter{
+	l := statsLogger(buildScope(stats.SelectRefusalTable(call), call), &statsv3.Config{Counters: []*statsv3.Config_Counter{
 		buildCounter("refused_connections", buildCallTags(call, buildTag("dialled", dialedAddress), buildTag("reason", "%RESPONSE_FLAGS_LONG%"))),
 	}})
 	l.Filter = failedConnection()
@@ -91,7 +82,7 @@ func refusedConnections(call string) *accesslogv3.AccessLog {
 // refusedClients counts the connections to a pod's inbound listener whose TLS handshake failed, for example
 // because the client's certificate is from another mesh.
 func refusedClients(service model.ServiceKey) *accesslogv3.AccessLog {
-	l := statsLogger(UnreachedSeries.buildScope(toService(service)), &statsv3.Config{Counters: []*statsv3.Config_Counter{
+	l := statsLogger(buildScope(stats.UnreachedSeries, toService(service)), &statsv3.Config{Counters: []*statsv3.Config_Counter{
 		buildCounter("refused_connections", buildCallTags(toService(service), buildTag("dialled", "%REQUESTED_SERVER_NAME%"), buildTag("reason", "%DOWNSTREAM_TRANSPORT_FAILURE_REASON%"))),
 	}})
 	// An established connection also has a failure reason if it times out.
@@ -101,15 +92,15 @@ func refusedClients(service model.ServiceKey) *accesslogv3.AccessLog {
 
 // countDenied counts the requests or connections that the scope's access filter denied, which isDenied selects.
 func (s accessScope) countDenied(call string, isDenied *accesslogv3.AccessLogFilter) []*accesslogv3.AccessLog {
-	count := func(table SeriesTable, name string, tags []*statsv3.Config_Tag) *accesslogv3.AccessLog {
-		return restrictLog(statsLogger(table.buildScope(call), &statsv3.Config{Counters: []*statsv3.Config_Counter{buildCounter(name, tags)}}), isDenied)
+	count := func(table stats.SeriesTable, name string, tags []*statsv3.Config_Tag) *accesslogv3.AccessLog {
+		return restrictLog(statsLogger(buildScope(table, call), &statsv3.Config{Counters: []*statsv3.Config_Counter{buildCounter(name, tags)}}), isDenied)
 	}
 	if !s.isKube() {
-		return []*accesslogv3.AccessLog{count(DeniedSeries, "access_refused", buildCallTags(call))}
+		return []*accesslogv3.AccessLog{count(stats.DeniedSeries, "access_refused", buildCallTags(call))}
 	}
 	return []*accesslogv3.AccessLog{
-		count(DeniedPortSeries, "access_refused", buildCallTags(call, buildTag(ServiceTag, "true"))),
-		count(DeniedSeries, ServiceRefusals, buildCallTags(strings.TrimSuffix(call, selectedPort))),
+		count(stats.DeniedPortSeries, "access_refused", buildCallTags(call, buildTag(stats.ServiceTag, "true"))),
+		count(stats.DeniedSeries, stats.ServiceRefusals, buildCallTags(strings.TrimSuffix(call, selectedPort))),
 	}
 }
 
@@ -134,7 +125,7 @@ func buildDurationHistogram(name string, tags []*statsv3.Config_Tag) *statsv3.Co
 
 // buildCallTags returns the call tag followed by more.
 func buildCallTags(call string, more ...*statsv3.Config_Tag) []*statsv3.Config_Tag {
-	return append([]*statsv3.Config_Tag{buildTag(CallTag, call)}, more...)
+	return append([]*statsv3.Config_Tag{buildTag(stats.CallTag, call)}, more...)
 }
 
 func buildTag(name, format string) *statsv3.Config_Tag {

@@ -11,6 +11,7 @@ import (
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 
 	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 )
 
 // KubePeer holds the parameters of the other mesh to which a Service's port has failed over.
@@ -75,7 +76,7 @@ func (p KubePort) buildIngressHosts() []*endpointv3.LocalityLbEndpoints {
 	for _, address := range p.Peer.Ingress {
 		if isOwnFamily(address) || !hasOwnFamily {
 			host := lbEndpoint(Endpoint{Addr: address, Weight: 1})
-			host.Metadata = buildMetadata(map[string]string{tagSuffixKey: peerSuffix + p.Peer.Name})
+			host.Metadata = buildMetadata(map[string]string{tagSuffixKey: stats.PeerSuffix + p.Peer.Name})
 			group.LbEndpoints = append(group.LbEndpoints, host)
 		}
 	}

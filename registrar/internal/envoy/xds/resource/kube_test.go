@@ -9,6 +9,7 @@ import (
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 
 	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resourcetest"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -90,7 +91,7 @@ func TestKubeClusterIsStable(t *testing.T) {
 func TestSharedClusterNames(t *testing.T) {
 	t.Parallel()
 	for _, c := range resource.SharedServiceClusters(trustDomain, model.PortMode15009) {
-		if _, _, ok := resource.ParseAppStatistics(c.GetAltStatName()); ok || resource.IsKubeCluster(c.GetName()) || !strings.Contains(c.GetName(), "|") {
+		if _, _, ok := stats.ParseAppCluster(c.GetAltStatName()); ok || resource.IsKubeCluster(c.GetName()) || !strings.Contains(c.GetName(), "|") {
 			t.Errorf("%s can be mistaken for another kind of cluster", c.GetName())
 		}
 	}

@@ -20,16 +20,10 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 )
 
 const (
-	// LimitedRequests is the counter of the requests that exceeded a port's rate limit or its dry run.
-	LimitedRequests = "rate_limited_requests"
-	// LimitedDryRunTag is "false" for the limit and "true" for the dry run. A request that exceeds both counts in both series.
-	LimitedDryRunTag = "dry_run"
-	// StoppedInTCP is the counter of the limited and aborted requests that the caller's node misses, because it carries
-	// them in a raw TCP connection.
-	StoppedInTCP = "stopped_in_tcp_requests"
 
 	// MaxLimitedCallers is how many callers an entry for each caller tracks in one chain. Beyond that, Envoy forgets the least
 	// recent caller, which then gets a full bucket.
@@ -187,11 +181,11 @@ func stoppedByLimits() *accesslogv3.AccessLogFilter {
 // countLimited counts the LimitedRequests. call is the tag's format string.
 func countLimited(call string) *accesslogv3.AccessLog {
 	countIf := func(format, part, dryRun string) *statsv3.Config_Counter {
-		return buildCounter(LimitedRequests, []*statsv3.Config_Tag{
-			buildConditionTag(format, tagContains(part)), buildTag(CallTag, call), buildTag(LimitedDryRunTag, dryRun),
+		return buildCounter(stats.LimitedRequests, []*statsv3.Config_Tag{
+			buildConditionTag(format, tagContains(part)), buildTag(stats.CallTag, call), buildTag(stats.LimitedDryRunTag, dryRun),
 		})
 	}
-	l := statsLogger(CallSeries.buildScope(call), &statsv3.Config{Counters: []*statsv3.Config_Counter{
+	l := statsLogger(buildScope(stats.CallSeries, call), &statsv3.Config{Counters: []*statsv3.Config_Counter{
 		countIf("%RESPONSE_FLAGS%", flagLimited, "false"),
 		countIf("%DYNAMIC_METADATA("+ownMetadata+":"+overDryRunKey+")%", "true", "true"),
 	}})
@@ -202,8 +196,8 @@ func countLimited(call string) *accesslogv3.AccessLog {
 // countStoppedInTCP counts the StoppedInTCP of ServiceListeners. The SNI says whether the caller's Envoy has parsed HTTP.
 func countStoppedInTCP(call string) *accesslogv3.AccessLog {
 	isInTCP := buildConditionTag("%REQUESTED_SERVER_NAME%", negatePredicate(tagContains("."+httpLabel+".")))
-	l := statsLogger(CallSeries.buildScope(call), &statsv3.Config{Counters: []*statsv3.Config_Counter{
-		buildCounter(StoppedInTCP, append([]*statsv3.Config_Tag{isInTCP}, buildCallTags(call, buildOutcomeTags(reasonOfResponse)...)...)),
+	l := statsLogger(buildScope(stats.CallSeries, call), &statsv3.Config{Counters: []*statsv3.Config_Counter{
+		buildCounter(stats.StoppedInTCP, append([]*statsv3.Config_Tag{isInTCP}, buildCallTags(call, buildOutcomeTags(reasonOfResponse)...)...)),
 	}})
 	l.Filter = repliesFor(flagLimited, flagAborted)
 	return l

@@ -108,16 +108,6 @@ func AppStatistics(id string, number uint16) string {
 	return "cluster." + statName(AppClusterName(id, number))
 }
 
-// ParseAppStatistics returns the pod ID and application port for a cluster name in Envoy's statistics. ok is
-// false for other clusters. The ID is for display only, because statistics replace its dots with underscores.
-func ParseAppStatistics(cluster string) (id, number string, ok bool) {
-	parts := strings.Split(cluster, "|")
-	if len(parts) != 3 || parts[0] != "app" {
-		return "", "", false
-	}
-	return parts[1], parts[2], true
-}
-
 // CertificateClusterName names the cluster that keeps the certificate of id loaded in Envoy.
 func CertificateClusterName(id model.Identity) string { return "certificate|" + id.SPIFFE() }
 

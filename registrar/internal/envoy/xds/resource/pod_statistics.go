@@ -7,19 +7,15 @@ import (
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 
 	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 )
 
-// The CallTag of these statistics has a pod's name in place of its service, and omits the other side.
 const (
-	// ByPod is the suffix of their names.
-	ByPod = "_by_pod"
-	// ReceivedByPod counts the requests to a pod's port, with the tags from which the registrar classifies failures.
-	ReceivedByPod = "received" + ByPod
-	// durationByPod is their histogram. It gets its buckets from the bootstrap's setting for this prefix.
-	durationByPod = "request_duration" + ByPod
-	sentByPod     = "sent" + ByPod
+	// durationByPod is the histogram of ReceivedByPod. It gets its buckets from the bootstrap's setting for this prefix.
+	durationByPod = "request_duration" + stats.ByPod
+	sentByPod     = "sent" + stats.ByPod
 
-	// byPodKey is the runtime key that turns them on.
+	// byPodKey is the runtime key that turns on the statistics by pod.
 	byPodKey = "portolan.count_by_pod"
 	// maxPodCounters and maxPodHistograms limit each scope. Each port that gets requests has one histogram.
 	maxPodCounters   = 256
@@ -44,9 +40,9 @@ func countAtAnyPort(pod string) []*accesslogv3.AccessLog {
 
 // buildReceivedStatistics returns ReceivedByPod and its histogram. number is the format string for the port.
 func buildReceivedStatistics(pod, number string) *statsv3.Config {
-	call := atDestination + "||" + escapeFormat(port.HTTP.String()+"://"+pod) + ":" + number
+	call := stats.AtDestination + "||" + escapeFormat(port.HTTP.String()+"://"+pod) + ":" + number
 	return &statsv3.Config{
-		Counters:   []*statsv3.Config_Counter{buildCounter(ReceivedByPod, buildCallTags(call, buildOutcomeTags(reasonOfResponse)...))},
+		Counters:   []*statsv3.Config_Counter{buildCounter(stats.ReceivedByPod, buildCallTags(call, buildOutcomeTags(reasonOfResponse)...))},
 		Histograms: []*statsv3.Config_Histogram{buildDurationHistogram(durationByPod, buildCallTags(call))},
 	}
 }
@@ -54,7 +50,7 @@ func buildReceivedStatistics(pod, number string) *statsv3.Config {
 // countSentByPod counts a pod's outbound requests.
 func countSentByPod(pod string) *accesslogv3.AccessLog {
 	return countByPod("pod|"+pod, &statsv3.Config{
-		Counters: []*statsv3.Config_Counter{buildCounter(sentByPod, buildCallTags(atSource+"|"+escapeFormat(pod)+"|"))},
+		Counters: []*statsv3.Config_Counter{buildCounter(sentByPod, buildCallTags(stats.AtSource+"|"+escapeFormat(pod)+"|"))},
 	}, nil)
 }
 
@@ -62,7 +58,7 @@ func countSentByPod(pod string) *accesslogv3.AccessLog {
 // it takes nothing from the namespace's tables.
 func countByPod(scope string, config *statsv3.Config, filter *accesslogv3.AccessLogFilter) *accesslogv3.AccessLog {
 	l := statsLogger(&typev3.Scope{
-		Prefix: CallStatistics, SharingName: escapeFormat(scope), EnableEviction: true,
+		Prefix: stats.Prefix, SharingName: escapeFormat(scope), EnableEviction: true,
 		MaxCounters: wrapUint32(maxPodCounters), MaxHistograms: wrapUint32(maxPodHistograms),
 	}, config)
 	l.Filter = filter

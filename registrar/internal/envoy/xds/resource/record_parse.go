@@ -11,6 +11,7 @@ import (
 	alsv3 "github.com/envoyproxy/go-control-plane/envoy/service/accesslog/v3"
 	"google.golang.org/grpc/codes"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 	"github.com/portolan-mesh/portolan/registrar/internal/record"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
@@ -61,7 +62,7 @@ func parseParties(entry *datav3.AccessLogCommon, trustDomain string) (record.Rec
 		Direction: record.Direction(parts[0]), Attachment: parts[1],
 		Start: entry.GetStartTime().AsTime(), Duration: max(entry.GetDuration().AsDuration(), 0),
 	}
-	namespace, service := parseService(parts[2])
+	namespace, service := stats.ParseService(parts[2])
 	_, pod, _ := strings.Cut(parts[3], "/")
 	local := record.Party{Namespace: cleanName(namespace), Service: cleanName(service), Pod: cleanName(pod)}
 	if r.Direction == record.Outbound {
@@ -86,13 +87,13 @@ func parseServer(entry *datav3.AccessLogCommon, trustDomain string) (record.Part
 	if !ok {
 		return buildParty(id, id, address, trustDomain), parseAddress(entry.GetDownstreamLocalAddress()).Port()
 	}
-	service, number := cutLast(called, ":")
+	service, number := stats.CutLast(called, ":")
 	return buildParty(service, id, address, trustDomain), parsePortText(number)
 }
 
 // buildParty returns the remote party of a call. name is a service or a SPIFFE ID.
 func buildParty(name, id string, address netip.AddrPort, trustDomain string) record.Party {
-	namespace, service := parseParty(name, trustDomain)
+	namespace, service := stats.ParseParty(name, trustDomain)
 	out := record.Party{Namespace: cleanName(namespace), Service: cleanName(service), Identity: cleanName(id)}
 	if address.IsValid() {
 		out.Address = cleanName(address.Addr().Unmap().String())

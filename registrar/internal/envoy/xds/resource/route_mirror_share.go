@@ -2,7 +2,6 @@ package resource
 
 import (
 	"net/http"
-	"strings"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
@@ -43,10 +42,6 @@ func MirrorCluster(namespace string, share uint32) *clusterv3.Cluster {
 	return out
 }
 
-// largeCopies is the name of countLargeCopies's counter, which a tag with the namespace follows. It is among the statistics of
-// clusters, which the node's metrics omit.
-const largeCopies = "cluster." + MirrorName + ".too_large.owner."
-
 // countLargeCopies counts the copies that the listener refuses for their size, but not a mirror's own responses.
 func countLargeCopies() *accesslogv3.AccessLog {
 	isRefused := buildConditionTag("%RESPONSE_CODE_DETAILS%", hasSuffix(tagInput(), "request_payload_too_large"))
@@ -54,34 +49,4 @@ func countLargeCopies() *accesslogv3.AccessLog {
 		Counters: []*statsv3.Config_Counter{buildCounter("too_large", []*statsv3.Config_Tag{isRefused, buildTag("owner", "%REQ("+ownerHeader+")%")})},
 	})
 	return restrictLog(log, ifStatus(accesslogv3.ComparisonFilter_EQ, http.StatusRequestEntityTooLarge))
-}
-
-// LostCopyCounters matches the names of the counters that ParseLostCopies reads.
-const LostCopyCounters = `^cluster\.mirror\|http(\|[^.]*\.upstream_rq_active_overflow$|\.too_large\.)`
-
-// LostCopies counts the copies of a namespace that no mirror has received.
-type LostCopies struct {
-	// OverShare were beyond the MirrorShare.
-	OverShare int
-	// TooLarge had a body above the limit.
-	TooLarge int
-}
-
-// ParseLostCopies converts the LostCopyCounters. The result's keys are namespaces.
-func ParseLostCopies(counters map[string]int) map[string]LostCopies {
-	out := map[string]LostCopies{}
-	for name, count := range counters {
-		namespace, isTooLarge := strings.CutPrefix(name, largeCopies)
-		if !isTooLarge {
-			namespace, _, _ = strings.Cut(strings.TrimPrefix(name, "cluster."+mirrorClusterPrefix), ".")
-		}
-		lost := out[namespace]
-		if isTooLarge {
-			lost.TooLarge = count
-		} else {
-			lost.OverShare = count
-		}
-		out[namespace] = lost
-	}
-	return out
 }

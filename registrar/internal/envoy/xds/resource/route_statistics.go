@@ -17,22 +17,10 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 )
 
 const (
-	// RouteRequests is the counter of requests by route. Besides CallTag it has RouteTag.
-	RouteRequests = "route_requests"
-	// RouteDuration is their histogram.
-	RouteDuration = "route_request_duration"
-	// RouteRetried counts the RouteRequests at the source that took more than one attempt, and has the same tags.
-	RouteRetried = "route_retried_requests"
-	// RouteTag holds the name of a route's rule at the source, and a gRPC method or a request entry at the destination.
-	RouteTag = "route"
-
-	// ForwardedRequests counts the requests to a port with routes under that port. Its BackendTag holds the port that got them.
-	ForwardedRequests = "forwarded_requests"
-	// BackendTag is empty if a request went to no backend.
-	BackendTag = "backend"
 
 	// MaxGRPCMethod is the length at which the name of a gRPC method is cut.
 	MaxGRPCMethod = 200
@@ -50,8 +38,8 @@ func countRules(call string) *accesslogv3.AccessLog {
 	config := buildRouteStatistics(call, name, buildConditionTag(name, tagContains(routeMark)))
 	isRetried := buildConditionTag("%UPSTREAM_REQUEST_ATTEMPT_COUNT%", matchRegex(tagInput(), `[2-9]|\d\d+`))
 	tags := append([]*statsv3.Config_Tag{isRetried}, config.GetCounters()[0].GetStat().GetTags()...)
-	config.Counters = append(config.GetCounters(), buildCounter(RouteRetried, tags))
-	return restrictLog(statsLogger(RouteSeries.buildScope(call), config), ifRouted())
+	config.Counters = append(config.GetCounters(), buildCounter(stats.RouteRetried, tags))
+	return restrictLog(statsLogger(buildScope(stats.RouteSeries, call), config), ifRouted())
 }
 
 // countForwarded counts the ForwardedRequests. Without them, a parent would have only the responses of its routes, and a
@@ -59,8 +47,8 @@ func countRules(call string) *accesslogv3.AccessLog {
 func countForwarded(call string) *accesslogv3.AccessLog {
 	caller, _, _ := strings.Cut(call, calledPort)
 	toParent := caller + "%DYNAMIC_METADATA(" + ownMetadata + ":" + routedKey + ")%"
-	return restrictLog(statsLogger(CallSeries.buildScope(call), &statsv3.Config{Counters: []*statsv3.Config_Counter{
-		buildCounter(ForwardedRequests, buildCallTags(toParent, buildTag(BackendTag, clusterValue(calledKey)))),
+	return restrictLog(statsLogger(buildScope(stats.CallSeries, call), &statsv3.Config{Counters: []*statsv3.Config_Counter{
+		buildCounter(stats.ForwardedRequests, buildCallTags(toParent, buildTag(stats.BackendTag, clusterValue(calledKey)))),
 	}}), ifRouted())
 }
 
@@ -121,17 +109,17 @@ func buildMethodCondition(isKnown bool) *statsv3.Config_Tag {
 
 // countRoutes counts the requests that meet the condition. call and route are format strings.
 func countRoutes(call, route string, condition *statsv3.Config_Tag) *accesslogv3.AccessLog {
-	return statsLogger(RouteSeries.buildScope(call), buildRouteStatistics(call, route, condition))
+	return statsLogger(buildScope(stats.RouteSeries, call), buildRouteStatistics(call, route, condition))
 }
 
 // buildRouteStatistics returns a histogram, and a counter with the tags from which the registrar classifies failures.
 func buildRouteStatistics(call, route string, condition *statsv3.Config_Tag) *statsv3.Config {
 	buildTags := func(more ...*statsv3.Config_Tag) []*statsv3.Config_Tag {
-		return append([]*statsv3.Config_Tag{condition, buildTag(CallTag, call), buildTag(RouteTag, route)}, more...)
+		return append([]*statsv3.Config_Tag{condition, buildTag(stats.CallTag, call), buildTag(stats.RouteTag, route)}, more...)
 	}
 	return &statsv3.Config{
-		Counters:   []*statsv3.Config_Counter{buildCounter(RouteRequests, buildTags(buildOutcomeTags(reasonOfResponse)...))},
-		Histograms: []*statsv3.Config_Histogram{buildDurationHistogram(RouteDuration, buildTags())},
+		Counters:   []*statsv3.Config_Counter{buildCounter(stats.RouteRequests, buildTags(buildOutcomeTags(reasonOfResponse)...))},
+		Histograms: []*statsv3.Config_Histogram{buildDurationHistogram(stats.RouteDuration, buildTags())},
 	}
 }
 

@@ -5,6 +5,8 @@ import (
 
 	metricsv3 "github.com/envoyproxy/go-control-plane/envoy/config/metrics/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 )
 
 // unusedOfClusters matches the full names of cluster statistics that stay zero, because the mesh does not use
@@ -68,7 +70,7 @@ const ofAccessFilters = "extension_config_discovery."
 // from 2 ms to 10 s, where they differ by about half or less. Envoy records two significant digits.
 func requestBuckets() []*metricsv3.HistogramBucketSettings {
 	return []*metricsv3.HistogramBucketSettings{{
-		Match: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: CallStatistics + ".request_duration"}},
+		Match: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: stats.Prefix + ".request_duration"}},
 		Buckets: []float64{
 			0.5, 1, 2, 3, 5, 7,
 			10, 15, 20, 25, 35, 50, 70, 85,
@@ -78,7 +80,7 @@ func requestBuckets() []*metricsv3.HistogramBucketSettings {
 		},
 	}, {
 		// A port can have many routes, so they get about half of these bounds.
-		Match:   &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: CallStatistics + "." + RouteDuration}},
+		Match:   &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: stats.Prefix + "." + stats.RouteDuration}},
 		Buckets: []float64{1, 2, 5, 10, 15, 25, 50, 100, 150, 250, 500, 1000, 1500, 2500, 5000, 10_000, 30_000, 60_000, 300_000},
 	}}
 }

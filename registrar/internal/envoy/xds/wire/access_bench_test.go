@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resourcetest"
 )
 
@@ -33,7 +33,7 @@ func BenchmarkWireWithoutRule(b *testing.B) {
 	removeLimits := func(h *hcmv3.HttpConnectionManager) {
 		h.HttpFilters = slices.Delete(h.GetHttpFilters(), 1, 2)
 		h.AccessLog = slices.DeleteFunc(h.GetAccessLog(), func(l *accesslogv3.AccessLog) bool {
-			return bytes.Contains(l.GetTypedConfig().GetValue(), []byte(resource.LimitedRequests))
+			return bytes.Contains(l.GetTypedConfig().GetValue(), []byte(stats.LimitedRequests))
 		})
 	}
 	type edits []func(*hcmv3.HttpConnectionManager)

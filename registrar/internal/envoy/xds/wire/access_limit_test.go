@@ -10,7 +10,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/metrics"
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -59,14 +59,14 @@ func TestWireAccessCounterLimits(t *testing.T) {
 	m.envoy.Eventually("every refusal is counted by caller", func() bool {
 		counts, err := reader.ReadInbound(t.Context())
 		from := func(namespace, account string) uint64 {
-			return counts[resource.Call{
+			return counts[stats.Call{
 				Reporter: "destination", SourceNamespace: namespace, SourceService: account,
 				DestinationNamespace: "default", DestinationService: "payments", Protocol: "tcp",
 			}].ByService
 		}
 		return err == nil && from("ops", "scanner") == ports+1 && from("shop", "late") == 1
 	})
-	scope := resource.SeriesScope{Table: resource.DeniedPortSeries, Owner: model.ServiceKey{Namespace: "default", Name: "payments"}}
+	scope := stats.SeriesScope{Table: stats.DeniedPortSeries, Owner: model.ServiceKey{Namespace: "default", Name: "payments"}}
 	want := []metrics.FullTable{{SeriesScope: scope, Limit: 256, Cause: "ops"}}
 	if got, err := reader.ReadLimits(t.Context()); !got.Overflowed || !slices.Equal(got.Full, want) || err != nil {
 		t.Errorf("after the scan, the limits are %+v, %v", got, err)

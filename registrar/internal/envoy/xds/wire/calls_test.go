@@ -18,6 +18,7 @@ import (
 	prometheusmodel "github.com/prometheus/common/model"
 
 	nodemetrics "github.com/portolan-mesh/portolan/registrar/internal/envoy/metrics"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resourcetest"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/wiretest"
@@ -183,7 +184,7 @@ func TestWireRefusedBounded(t *testing.T) {
 	m.envoy.Eventually("the others are counted as missing", func() bool {
 		return strings.Contains(m.envoy.Get("/stats/prometheus?filter=stats_overflow"), "envoy_server_stats_overflow_counter{} 100\n")
 	})
-	if n := strings.Count(m.envoy.Get("/stats/prometheus?filter=^"+resource.CallStatistics), `dialled="invented-`); n != bound {
+	if n := strings.Count(m.envoy.Get("/stats/prometheus?filter=^"+stats.Prefix), `dialled="invented-`); n != bound {
 		t.Errorf("%d names have statistics, want %d", n, bound)
 	}
 	other := &meshPod{Pod: m.lab.AddPod(), spec: resourcetest.NewPod(t, "other", "other", "other", "")}
@@ -192,7 +193,7 @@ func TestWireRefusedBounded(t *testing.T) {
 	m.xds.Sync()
 	m.envoy.Eventually("the other namespace's name is counted", func() bool {
 		_, _ = tryRequest(other.newHTTP1Client(t), "mistyped.example") // the listener may not be open yet
-		return strings.Contains(m.envoy.Get("/stats/prometheus?filter=^"+resource.CallStatistics), `dialled="mistyped.example"`)
+		return strings.Contains(m.envoy.Get("/stats/prometheus?filter=^"+stats.Prefix), `dialled="mistyped.example"`)
 	})
 }
 
@@ -213,7 +214,7 @@ func (m *mesh) awaitCallStats(want ...string) {
 	m.Helper()
 	for _, line := range want {
 		m.envoy.Eventually(line, func() bool {
-			return strings.Contains(m.envoy.Get("/stats/prometheus?filter=^"+resource.CallStatistics), "envoy_"+resource.CallStatistics+"_"+line+"\n")
+			return strings.Contains(m.envoy.Get("/stats/prometheus?filter=^"+stats.Prefix), "envoy_"+stats.Prefix+"_"+line+"\n")
 		})
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
@@ -72,7 +73,7 @@ func (m accessMesh) sendUntilLimited(c *http.Client) (passed int, refusal result
 
 // sumLimited returns how many of a caller's requests Envoy counted as refused, and as over the dry run.
 func (m accessMesh) sumLimited(caller string) (refused, overDryRun int64) {
-	for name, n := range m.envoy.Stats(`^portolan\.` + resource.LimitedRequests) {
+	for name, n := range m.envoy.Stats(`^portolan\.` + stats.LimitedRequests) {
 		isRefused, isOver := strings.HasSuffix(name, ".dry_run.false"), strings.HasSuffix(name, ".dry_run.true")
 		if isRefused && strings.Contains(name, caller) {
 			refused += n

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resourcetest"
 	"github.com/portolan-mesh/portolan/registrar/internal/record"
 )
@@ -132,7 +132,7 @@ func removeRequestLogs(tb testing.TB, r proto.Message) {
 	editConfigs(tb, r, func(h *hcmv3.HttpConnectionManager) {
 		h.AccessLog = slices.DeleteFunc(h.GetAccessLog(), func(l *accesslogv3.AccessLog) bool {
 			config := protojson.Format(l)
-			return strings.Contains(config, `"records"`) || strings.Contains(config, resource.RouteRequests) || strings.Contains(config, resource.DryRunRequests)
+			return strings.Contains(config, `"records"`) || strings.Contains(config, stats.RouteRequests) || strings.Contains(config, stats.DryRunRequests)
 		})
 	})
 }

@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/record"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
@@ -173,7 +173,7 @@ func TestWireInventedRoutes(t *testing.T) {
 	m.setRule()
 	m.sendRequest(client, grpcPort, asGRPCCall(checkMethod, emptyMessage))
 	m.awaitRouteCounts(map[string]int{"destination " + checkMethod + " 200 0": 1})
-	if n := strings.Count(m.envoy.Get("/stats/prometheus?filter=^portolan.route_"), resource.RouteDuration+"_count{"); n > 1 {
+	if n := strings.Count(m.envoy.Get("/stats/prometheus?filter=^portolan.route_"), stats.RouteDuration+"_count{"); n > 1 {
 		t.Errorf("got %d histograms, want at most 1", n)
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/metrics"
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/audit"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -31,7 +31,7 @@ type Facts struct {
 	// Calls is nil if Envoy did not respond.
 	Calls metrics.InboundCounts
 	// LastCalls dates the counters in Calls.
-	LastCalls map[resource.Call]LastCall
+	LastCalls map[stats.Call]LastCall
 	// Peers holds the pods of all nodes, by address.
 	Peers map[netip.Addr]Peer
 	// Limits says which calls are missing from Calls.
@@ -144,13 +144,13 @@ func (f Facts) describeFullTables(namespace string) (problems, warnings []string
 		hasTrials := func(p Pod) bool { return p.Namespace == t.Owner.Namespace && len(indexTrials([]Pod{p})) > 0 }
 		switch {
 		case t.OnlyHistograms || namespace != "" && t.Owner.Namespace != namespace:
-		case t.Table == resource.CallSeries:
+		case t.Table == stats.CallSeries:
 			problems = append(problems, "Envoy has too many call counters for "+owner+" to count new callers"+expiry)
-		case t.Table == resource.DryRunSeries && slices.ContainsFunc(f.Pods, hasTrials):
+		case t.Table == stats.DryRunSeries && slices.ContainsFunc(f.Pods, hasTrials):
 			problems = append(problems, "Envoy has too many counters for the dry runs with paths of "+owner+" to count new results"+expiry)
-		case t.Table == resource.DeniedSeries:
+		case t.Table == stats.DeniedSeries:
 			warnings = append(warnings, "the list of refused callers in the mesh is incomplete for "+owner+": Envoy has too many counters of refused calls"+expiry)
-		case t.Table == resource.DeniedPortSeries:
+		case t.Table == stats.DeniedPortSeries:
 			warnings = append(warnings, "new refusals at "+owner+" are listed without their port: Envoy has counted too many ports, as after a port scan"+expiry)
 		}
 	}
@@ -277,7 +277,7 @@ func (f Facts) listCompletedCalls(trials trialNames) []observation {
 }
 
 // formatID returns the SPIFFE ID of an inbound call's caller, or "" if the caller has none.
-func formatID(c resource.Call, trustDomain string) string {
+func formatID(c stats.Call, trustDomain string) string {
 	switch {
 	case c.SourceNamespace != "":
 		return model.Identity{TrustDomain: trustDomain, Namespace: c.SourceNamespace, Account: c.SourceService}.SPIFFE()

@@ -14,7 +14,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/metrics"
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/audit"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
@@ -75,7 +75,7 @@ func connectedFrom(address string, number uint16) []inbound.Client {
 }
 
 // callFrom returns the call of a ServiceAccount in shop, or of a SPIFFE ID in another mesh, to payments.
-func callFrom(caller, number string) resource.Call {
+func callFrom(caller, number string) stats.Call {
 	call := buildCall(payments(), number, "http")
 	if call.SourceService = caller; !strings.HasPrefix(caller, "spiffe://") {
 		call.SourceNamespace = "shop"
@@ -200,8 +200,8 @@ func TestPodWithTwoNames(t *testing.T) {
 	}
 }
 
-func fillTable(table resource.SeriesTable, owner model.ServiceKey) metrics.Limits {
-	return metrics.Limits{Full: []metrics.FullTable{{SeriesScope: resource.SeriesScope{Table: table, Owner: owner}}}}
+func fillTable(table stats.SeriesTable, owner model.ServiceKey) metrics.Limits {
+	return metrics.Limits{Full: []metrics.FullTable{{SeriesScope: stats.SeriesScope{Table: table, Owner: owner}}}}
 }
 
 // The report says which callers are missing for lack of room. Only missing admitted callers hold back a proposal.
@@ -213,10 +213,10 @@ func TestReportNamesLimits(t *testing.T) {
 		refusedFull, isComplete bool
 	}{
 		"warning: Envoy has reached a limit":                                       {metrics.Limits{Overflowed: true}, false, true},
-		"warning: the list of refused callers in the mesh is incomplete":           {fillTable(resource.DeniedSeries, shop), false, true},
-		"warning: new refusals at shop/payments are listed without their port":     {fillTable(resource.DeniedPortSeries, payments()), false, true},
+		"warning: the list of refused callers in the mesh is incomplete":           {fillTable(stats.DeniedSeries, shop), false, true},
+		"warning: new refusals at shop/payments are listed without their port":     {fillTable(stats.DeniedPortSeries, payments()), false, true},
 		"warning: the list of refused plaintext clients is incomplete for shop/p1": {metrics.Limits{}, true, true},
-		"incomplete: Envoy has too many call counters":                             {fillTable(resource.CallSeries, shop), false, false},
+		"incomplete: Envoy has too many call counters":                             {fillTable(stats.CallSeries, shop), false, false},
 	} {
 		pod := newPod(t, "p1", "8080=anyone", "")
 		pod.addPlaintext("10.0.0.1", 8080, 1, 0)

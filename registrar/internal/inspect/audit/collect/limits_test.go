@@ -9,7 +9,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/metrics"
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/audit"
 )
 
@@ -23,7 +23,7 @@ func TestRateLimits(t *testing.T) {
 		p := newPod(t, "payments-1", "", "")
 		p.Access.Limits, _ = annotation.ResolveRateLimits(annotation.AccessSource{Pod: map[string]string{annotation.KeyRateLimit: limits}}, nil)
 		f := newFacts("node", p)
-		f.Calls[web], f.LastCalls = count, map[resource.Call]LastCall{web: {Passed: noon()}}
+		f.Calls[web], f.LastCalls = count, map[stats.Call]LastCall{web: {Passed: noon()}}
 		return f.BuildReport("")
 	}
 	limited := buildReport("8080=5; 8080 each=1 dry-run; 9090=7", metrics.InboundCount{Passed: 4, Limited: 4, WouldBeLimited: 3})

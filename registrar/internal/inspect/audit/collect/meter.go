@@ -12,7 +12,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/metrics"
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/audit"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -34,14 +34,14 @@ type Meter struct {
 	calls metrics.InboundCounts
 	pods  map[string]podCounts // by container ID
 	// overcounted has the negative results of countUnlisted, which its next results make up for.
-	overcounted map[resource.Call]int64
+	overcounted map[stats.Call]int64
 	// fed has the last time at which each series had a counter behind it.
 	fed map[series]time.Time
 }
 
 // series identifies a series of a counter. via is empty for admitted plaintext.
 type series struct {
-	call resource.Call
+	call stats.Call
 	via  string
 }
 
@@ -185,8 +185,8 @@ func (s series) listLabels() []string {
 	return []string{c.Reporter, c.SourceNamespace, c.SourceService, c.DestinationNamespace, c.DestinationService, c.Port, c.Protocol, s.via}
 }
 
-func buildCall(to model.ServiceKey, number, protocol string) resource.Call {
-	return resource.Call{Reporter: "destination", DestinationNamespace: to.Namespace, DestinationService: to.Name, Port: number, Protocol: protocol}
+func buildCall(to model.ServiceKey, number, protocol string) stats.Call {
+	return stats.Call{Reporter: "destination", DestinationNamespace: to.Namespace, DestinationService: to.Name, Port: number, Protocol: protocol}
 }
 
 // splitID is the reverse of formatID. Prometheus rejects labels with invalid UTF-8.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -16,10 +16,10 @@ func TestListRawTCPCallers(t *testing.T) {
 	now := time.Unix(10000, 0)
 	pod := model.Pod{Namespace: "shop", Service: model.ServiceKey{Name: "web"}}
 	pod.Access.Limits = annotation.RateLimits{{Port: 80, Rate: 1, DryRun: true}, {Port: 81, Rate: 1}}
-	f := Facts{TrustDomain: "td", Now: now, LastCalls: map[resource.Call]LastCall{}}
+	f := Facts{TrustDomain: "td", Now: now, LastCalls: map[stats.Call]LastCall{}}
 	for _, number := range []string{"80", "81", "82"} {
 		for caller, passed := range map[string]time.Time{"closed": now, "old": now.Add(-time.Hour)} {
-			f.LastCalls[resource.Call{
+			f.LastCalls[stats.Call{
 				SourceNamespace: "a", SourceService: caller, DestinationNamespace: "shop", DestinationService: "web", Port: number, Protocol: "tcp",
 			}] = LastCall{Passed: passed}
 		}

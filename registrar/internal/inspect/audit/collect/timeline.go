@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/metrics"
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 )
 
 // SampleInterval is how often a Timeline needs a sample, and so the precision of its times.
@@ -18,11 +18,11 @@ type LastCall struct{ Passed, Refused time.Time }
 type Timeline struct {
 	started, sampled time.Time
 	counts           metrics.InboundCounts
-	last             map[resource.Call]LastCall
+	last             map[stats.Call]LastCall
 }
 
 // AddSample records the counters of the Envoy that started at the given time. The result is never modified.
-func (t *Timeline) AddSample(now, started time.Time, counts metrics.InboundCounts) map[resource.Call]LastCall {
+func (t *Timeline) AddSample(now, started time.Time, counts metrics.InboundCounts) map[stats.Call]LastCall {
 	if !started.Equal(t.started) {
 		*t = Timeline{started: started, sampled: started}
 	}
@@ -30,7 +30,7 @@ func (t *Timeline) AddSample(now, started time.Time, counts metrics.InboundCount
 	if now.Sub(t.sampled) > 2*SampleInterval { // the calls may be hours old
 		changed = time.Time{}
 	}
-	last := make(map[resource.Call]LastCall, len(counts))
+	last := make(map[stats.Call]LastCall, len(counts))
 	for call, count := range counts {
 		times := t.last[call]
 		if count.Passed > 0 && count.Passed != t.counts[call].Passed {

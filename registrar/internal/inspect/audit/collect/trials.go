@@ -6,7 +6,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/metrics"
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/audit"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -31,9 +31,9 @@ func indexTrials(pods []Pod) trialNames {
 			if index[key] == nil {
 				index[key] = map[string]string{}
 			}
-			index[key][resource.NameDryRunEntry(e, nil)] = audit.AmbiguousRequests
+			index[key][stats.NameDryRunEntry(e, nil)] = audit.AmbiguousRequests
 			for _, r := range e.Requests {
-				index[key][resource.NameDryRunEntry(e, &r)] = audit.NameEntry(e.Port, r)
+				index[key][stats.NameDryRunEntry(e, &r)] = audit.NameEntry(e.Port, r)
 			}
 		}
 	}
@@ -70,7 +70,7 @@ func tryOpenCall(pod model.Pod, call model.OpenCall) OpenCaller {
 	case call.Path == "":
 		out.IsRawTCP = true
 	default:
-		out.DryRun = metrics.DryRunResult{Entry: resource.NameDryRunEntry(d.Entry, d.Request), Allowed: d.Result == access.Allowed}
+		out.DryRun = metrics.DryRunResult{Entry: stats.NameDryRunEntry(d.Entry, d.Request), Allowed: d.Result == access.Allowed}
 	}
 	return out
 }

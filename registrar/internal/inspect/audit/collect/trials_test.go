@@ -7,7 +7,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/metrics"
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -21,7 +21,7 @@ func (f Facts) addRequests(p Pod, account string, requests ...string) {
 			method, path = "GET", request
 		}
 		d := p.Access.DryRun.Decide(access.Call{Port: 8080, Caller: access.Caller{ID: openFrom(account, 8080).ID}, TrustDomain: trustDomain, Method: method, Path: path})
-		count.DryRun[metrics.DryRunResult{Entry: resource.NameDryRunEntry(d.Entry, d.Request), Allowed: d.Result == access.Allowed}]++
+		count.DryRun[metrics.DryRunResult{Entry: stats.NameDryRunEntry(d.Entry, d.Request), Allowed: d.Result == access.Allowed}]++
 	}
 	f.Calls[callFrom(account, "8080")] = count
 }
@@ -62,7 +62,7 @@ func TestReportTrials(t *testing.T) {
 	r.RecordOpen(pod.Pod, model.OpenCall{Port: 8080, CallerID: openFrom("stream", 8080).ID, Method: "GET", Path: "/admin/log", At: noon()})
 	r.RecordOpen(pod.Pod, model.OpenCall{Port: 8080, CallerID: openFrom("tunnel", 8080).ID, At: noon()})
 	f.Open, _ = r.ListOpen(noon())
-	f.Limits = fillTable(resource.DryRunSeries, model.ServiceKey{Namespace: "shop"})
+	f.Limits = fillTable(stats.DryRunSeries, model.ServiceKey{Namespace: "shop"})
 	wantText(t, f.BuildReport(""), `
 the result is incomplete: Envoy has too many counters for the dry runs with paths of namespace shop to count new results; it drops a counter after one to two hours without a call
 shop/payments, calls since 2026-01-02 11:00:00 UTC

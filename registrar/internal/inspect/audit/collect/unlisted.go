@@ -3,7 +3,7 @@ package collect
 import (
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/metrics"
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/audit"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -11,16 +11,16 @@ import (
 // countUnlisted returns the refusals since before for which Envoy had no room by port, under calls without a port. It
 // has only the services whose table is full. A count can be slightly off, and even negative, because Envoy does not
 // read its counters atomically.
-func countUnlisted(calls, before metrics.InboundCounts) map[resource.Call]int64 {
+func countUnlisted(calls, before metrics.InboundCounts) map[stats.Call]int64 {
 	listed := map[model.ServiceKey]int{}
 	for call, count := range calls {
 		if count.ByService > 0 && call.Port != "" {
 			listed[findDestination(call)]++
 		}
 	}
-	unlisted := map[resource.Call]int64{}
+	unlisted := map[stats.Call]int64{}
 	for call, count := range calls {
-		if count.ByService == 0 || listed[findDestination(call)] < resource.DeniedPortSeries.Limit().Counters {
+		if count.ByService == 0 || listed[findDestination(call)] < stats.DeniedPortSeries.Limit().Counters {
 			continue
 		}
 		increase := int64(subtractCounter(count.ByService, before[call].ByService))
@@ -40,7 +40,7 @@ func subtractCounter(now, before uint64) uint64 {
 	return now - before
 }
 
-func findDestination(call resource.Call) model.ServiceKey {
+func findDestination(call stats.Call) model.ServiceKey {
 	return model.ServiceKey{Namespace: call.DestinationNamespace, Name: call.DestinationService}
 }
 

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/metrics"
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/audit"
 )
 
@@ -24,7 +24,7 @@ func newScan(t *testing.T, first, listed int, total uint64) Facts {
 // The metric counts each refusal once, whether or not Envoy had room for its port.
 func TestMeterCountsUnlisted(t *testing.T) {
 	t.Parallel()
-	m, limit := NewMeter(), resource.DeniedPortSeries.Limit().Counters
+	m, limit := NewMeter(), stats.DeniedPortSeries.Limit().Counters
 	const series = "access_refused_total protocol=http source_service=a via=mesh "
 	wantSeries(t, m, newScan(t, 1, 10, 11), series+"10") // a call was counted during the read
 	wantSeries(t, m, newScan(t, 1, 11, 11), series+"11")
@@ -41,7 +41,7 @@ func TestMeterCountsUnlisted(t *testing.T) {
 // The report lists the refusals without a port, summed over the nodes, but only if the service's table is full.
 func TestReportListsUnlisted(t *testing.T) {
 	t.Parallel()
-	limit := resource.DeniedPortSeries.Limit().Counters
+	limit := stats.DeniedPortSeries.Limit().Counters
 	full, notFull := newScan(t, 1, limit, uint64(limit)+7).BuildReport("shop"), newScan(t, 1, 1, 2).BuildReport("shop")
 	var text strings.Builder
 	if err := audit.Merge(full, full, notFull).Print(&text); err != nil || !strings.HasSuffix(text.String(), "\n  port not recorded: ns/shop/sa/a, 14 refused\n") {
