@@ -12,7 +12,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/authority"
 	"github.com/portolan-mesh/portolan/registrar/internal/dns"
 	"github.com/portolan-mesh/portolan/registrar/internal/dns/forward"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -36,7 +36,7 @@ type meshNames struct {
 }
 
 // Missing implements attach.Names.
-func (n meshNames) Missing() string { return status.ErrorText(n.CheckReady()) }
+func (n meshNames) Missing() string { return text.ErrorText(n.CheckReady()) }
 
 // CheckReady implements attach.Names.
 func (n meshNames) CheckReady() error {

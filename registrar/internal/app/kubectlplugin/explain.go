@@ -12,7 +12,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/app/report"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/kubectl"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 )
 
 func newExplainCommand(s process.Streams, c *kubectl.Cluster) *cobra.Command {
@@ -89,7 +89,7 @@ func collectFacts(ctx context.Context, s process.Streams, c *kubectl.Cluster, q 
 	gap := "none from this pod in the end of Envoy's log, up to an hour back: Envoy writes it every 10 seconds, unless the value accessLog is off"
 	if err != nil {
 		fmt.Fprintf(s.Err, "explained without the last failures: %v\n", err)
-		gap = "unknown, because Envoy's log cannot be read: " + status.OneLine(err.Error())
+		gap = "unknown, because Envoy's log cannot be read: " + text.OneLine(err.Error())
 	}
 	doc.Facts.SetLogGap(gap)
 	doc.Facts.AddFailures(log) // the log decides which serving nodes are queried

@@ -13,7 +13,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/app/process"
 	"github.com/portolan-mesh/portolan/registrar/internal/app/report"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/lint"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 )
 
 // lintOptions are the flags of `kubectl portolan lint`.
@@ -74,7 +74,7 @@ func (o lintOptions) lintFiles(stdin io.Reader) (lint.Report, error) {
 	}
 	result := linter.Finish()
 	if result.Objects == 0 && result.Count(lint.Error) == 0 { // for example, the command before a pipe has failed
-		return result, fmt.Errorf("found no Kubernetes object in %s: each manifest needs a kind", status.JoinNames(o.files))
+		return result, fmt.Errorf("found no Kubernetes object in %s: each manifest needs a kind", text.JoinNames(o.files))
 	}
 	return result, nil
 }
@@ -83,15 +83,15 @@ func (o lintOptions) lintFiles(stdin io.Reader) (lint.Report, error) {
 func (o lintOptions) print(w io.Writer, r lint.Report) error {
 	errs, warnings := r.Count(lint.Error), r.Count(lint.Warning)
 	err := o.output.Print(w, r, func(w io.Writer) error {
-		var text strings.Builder
+		var out strings.Builder
 		for _, f := range r.Findings {
-			fmt.Fprintln(&text, f)
+			fmt.Fprintln(&out, f)
 		}
-		fmt.Fprintf(&text, "%s checked", status.FormatCount(r.Objects, "object"))
+		fmt.Fprintf(&out, "%s checked", text.FormatCount(r.Objects, "object"))
 		if errs == 0 { // whether an invalid pod would join is not known
-			fmt.Fprintf(&text, ", %s in the mesh", status.FormatCount(r.Meshed, "workload"))
+			fmt.Fprintf(&out, ", %s in the mesh", text.FormatCount(r.Meshed, "workload"))
 		}
-		_, err := fmt.Fprintf(w, "%s: %s, %s\n", text.String(), status.FormatCount(errs, "error"), status.FormatCount(warnings, "warning"))
+		_, err := fmt.Fprintf(w, "%s: %s, %s\n", out.String(), text.FormatCount(errs, "error"), text.FormatCount(warnings, "warning"))
 		return err
 	})
 	if err == nil && (errs > 0 || o.strict && warnings > 0) {

@@ -12,6 +12,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/app/report"
 	"github.com/portolan-mesh/portolan/registrar/internal/app/version"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 )
 
 // buildStatusCluster returns the script of a kubectl whose cluster has the given nodes. node1 is ready, node2 runs
@@ -96,7 +97,7 @@ func TestVersion(t *testing.T) {
 		{unreachable, "-o xml", 1, "", "use text, json or yaml"},
 	} {
 		code, out, errText := withKubectl(t, tt.script, append([]string{"version"}, strings.Fields(tt.args)...)...)
-		if code != tt.code || status.OneLine(out) != strings.Replace(tt.out, "V", version.Get(), 1) || !strings.Contains(errText, tt.stderr) {
+		if code != tt.code || text.OneLine(out) != strings.Replace(tt.out, "V", version.Get(), 1) || !strings.Contains(errText, tt.stderr) {
 			t.Errorf("version %s: exit status %d, %q, want %q in\n%s", tt.args, code, errText, tt.out, out)
 		}
 	}

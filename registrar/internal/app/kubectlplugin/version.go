@@ -15,6 +15,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/app/version"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/kubectl"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 )
 
 // versionDoc is what `kubectl portolan version -o json` prints. Field names are stable.
@@ -72,7 +73,7 @@ func (doc *versionDoc) print(w io.Writer) error {
 	t := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
 	printVersions := func(component string, nodes map[string][]string) {
 		for _, v := range slices.Sorted(maps.Keys(nodes)) {
-			fmt.Fprintf(t, "%s\t%s on %s\n", component, status.OneLine(v), status.JoinNames(nodes[v]))
+			fmt.Fprintf(t, "%s\t%s on %s\n", component, text.OneLine(v), text.JoinNames(nodes[v]))
 		}
 	}
 	fmt.Fprintf(t, "client\t%s\n", doc.Client)

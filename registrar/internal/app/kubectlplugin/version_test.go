@@ -8,7 +8,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/app/version"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/kubectl"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 )
 
 // buildVersionCluster returns the script of a kubectl whose only registrar runs onVersion for `version`, and onOthers for any
@@ -33,17 +33,17 @@ func TestFailureNamesVersions(t *testing.T) {
 	for _, args := range []string{"status", "status node1", "version", "check", "access -n shop", "outside -n shop", "top --interval=1ms", "reconnect -n shop", "ca status"} {
 		for onVersion, isBlamed := range map[string]bool{"echo v0.1.0": true, "echo " + version.Get(): false, fails: false, "echo '{}'": false} {
 			_, out, errText := withKubectl(t, buildVersionCluster(onVersion, fails), strings.Fields(args)...)
-			got := status.OneLine(out + strings.ReplaceAll(errText, "kubectl portolan:", "")) // long errors are wrapped
+			got := text.OneLine(out + strings.ReplaceAll(errText, "kubectl portolan:", "")) // long errors are wrapped
 			if !strings.Contains(got, "it failed") || strings.Contains(got, "this plugin is") != isBlamed || isBlamed && !strings.Contains(got, "it failed"+versions) {
 				t.Errorf("%s, with %s:\n%s%s", args, onVersion, out, errText)
 			}
 		}
 	}
-	if _, out, _ := withKubectl(t, buildVersionCluster("echo v0.1.0", "echo '{}'"), "status"); !strings.Contains(status.OneLine(out), "invalid response"+versions) {
+	if _, out, _ := withKubectl(t, buildVersionCluster("echo v0.1.0", "echo '{}'"), "status"); !strings.Contains(text.OneLine(out), "invalid response"+versions) {
 		t.Errorf("with an invalid response:\n%s", out)
 	}
 	c := &kubectl.Cluster{Program: writeKubectl(t, buildVersionCluster("echo v0.1.0", fails))}
-	if _, err := explainAt(t.Context(), c, "node1", "shop/web-1", "db:80"); status.ErrorText(err) != "it failed"+versions {
+	if _, err := explainAt(t.Context(), c, "node1", "shop/web-1", "db:80"); text.ErrorText(err) != "it failed"+versions {
 		t.Errorf("explain: got %v", err)
 	}
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/authority"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/kubectl"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/manifest"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
 	"github.com/portolan-mesh/portolan/registrar/internal/setting"
@@ -41,9 +41,9 @@ type workloadRef struct {
 }
 
 // parseWorkloadRef parses NAME, NAMESPACE/NAME, KIND/NAME or ns/NAMESPACE/sa/NAME. namespace is the value of -n.
-func parseWorkloadRef(text, namespace string) (workloadRef, error) {
-	ref, short := workloadRef{namespace: namespace}, text
-	if parts := strings.Split(text, "/"); len(parts) == 4 && parts[0] == "ns" && parts[2] == "sa" {
+func parseWorkloadRef(arg, namespace string) (workloadRef, error) {
+	ref, short := workloadRef{namespace: namespace}, arg
+	if parts := strings.Split(arg, "/"); len(parts) == 4 && parts[0] == "ns" && parts[2] == "sa" {
 		ref.namespace = parts[1]
 		short = "sa/" + parts[3]
 	}
@@ -60,9 +60,9 @@ func parseWorkloadRef(text, namespace string) (workloadRef, error) {
 	}
 	switch {
 	case explain.ValidateCaller(short) != nil || ref.namespace != namespace && !authority.ValidLabel(ref.namespace):
-		return ref, fmt.Errorf("cannot select %.80q: write a name, or a form such as deploy/web, pod/web-0, svc/web or sa/web", text)
+		return ref, fmt.Errorf("cannot select %.80q: write a name, or a form such as deploy/web, pod/web-0, svc/web or sa/web", arg)
 	case namespace != "" && ref.namespace != namespace:
-		return ref, fmt.Errorf("%s names the namespace %s, but -n is %s: omit -n, or write a form such as deploy/%s", text, ref.namespace, namespace, ref.Name)
+		return ref, fmt.Errorf("%s names the namespace %s, but -n is %s: omit -n, or write a form such as deploy/%s", arg, ref.namespace, namespace, ref.Name)
 	}
 	return ref, nil
 }
@@ -196,7 +196,7 @@ func (s *podSelection) compareMeanings(ctx context.Context, all []podNames) erro
 }
 
 func newAmbiguousError(target string, candidates []string) error {
-	return fmt.Errorf("%s is %w: choose one of %s", target, errAmbiguous, status.JoinNames(candidates))
+	return fmt.Errorf("%s is %w: choose one of %s", target, errAmbiguous, text.JoinNames(candidates))
 }
 
 // suggestWorkloads returns the end of the error for a name that selects no pod.
@@ -209,13 +209,13 @@ func suggestWorkloads(all []podNames, name string) string {
 			return slices.ContainsFunc([]string{path.Base(n.owner), n.name, n.account, n.pod.Name}, isMeant)
 		}))
 		if len(meant) > 0 {
-			return ": write " + strings.Join(meant[:min(len(meant), status.MaxNamed)], " or ")
+			return ": write " + strings.Join(meant[:min(len(meant), text.MaxNamed)], " or ")
 		}
 	}
 	if len(all) == 0 {
 		return ", and no other running pod: pass the workload's namespace with -n"
 	}
-	return ": choose among " + status.JoinNames(listOwners(filterPods(all, func(podNames) bool { return true })))
+	return ": choose among " + text.JoinNames(listOwners(filterPods(all, func(podNames) bool { return true })))
 }
 
 // checkOneWorkload returns an error if the selection spans several workloads, or if its name can also mean fewer pods.

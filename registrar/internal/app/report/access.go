@@ -14,6 +14,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/app/process"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/audit"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 )
 
 // The help of both access commands.
@@ -143,17 +144,17 @@ func (o *AccessOptions) SelectServices(report audit.Report) (audit.Report, error
 	if len(report.Problems) > 0 {
 		return report, NewIncompleteError(report.Problems, "cannot tell who calls "+cmp.Or(o.Service, "the pods"))
 	}
-	text := "no pod in the mesh"
+	message := "no pod in the mesh"
 	if o.Service != "" {
-		text += fmt.Sprintf(" belongs to the service %q", o.Service)
+		message += fmt.Sprintf(" belongs to the service %q", o.Service)
 	}
 	if o.Namespace != "" {
-		text += " in the namespace " + o.Namespace
+		message += " in the namespace " + o.Namespace
 	}
 	if len(others) > 0 {
-		text += "; choose among " + status.JoinNames(others)
+		message += "; choose among " + text.JoinNames(others)
 	}
-	return report, errors.New(text)
+	return report, errors.New(message)
 }
 
 // NewIncompleteError returns the error of a command that has found nothing, but lacks the reports of some nodes.

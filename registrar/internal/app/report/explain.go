@@ -11,6 +11,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/app/process"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 )
 
 // ExplainDoc is what `registrar explain -o json` prints. Field names are stable.
@@ -87,11 +88,11 @@ func describeFailure(a explain.Answer) string {
 // a command in them can be copied.
 func printExplanation(w io.Writer, a explain.Answer, verbose bool) error {
 	out := bufio.NewWriter(w)
-	fmt.Fprintf(out, "%s\nnext: %s\n", status.OneLine(a.Summary), status.OneLine(a.Advice))
+	fmt.Fprintf(out, "%s\nnext: %s\n", text.OneLine(a.Summary), text.OneLine(a.Advice))
 	t, all := status.NewTable(), a.ListSteps()
 	shown := all.NotPassed()
 	if verbose {
-		fmt.Fprintf(out, "\n%s\n", status.OneLine(a.Verdict))
+		fmt.Fprintf(out, "\n%s\n", text.OneLine(a.Verdict))
 		shown = all
 	}
 	for _, step := range shown {

@@ -14,6 +14,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/app/process"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 )
 
 // The help of both reconnect commands.
@@ -52,12 +53,12 @@ func (o *ReconnectOptions) Complete(args []string) error {
 		return errors.New("select the client pods with either -n NAMESPACE or -A")
 	}
 	if len(args) > 0 {
-		text := args[0]
-		if !strings.Contains(text, "/") {
-			text = "pod/" + text
+		arg := args[0]
+		if !strings.Contains(arg, "/") {
+			arg = "pod/" + arg
 		}
-		w, ok := explain.ParseWorkload(text)
-		if !ok || w.Kind != explain.KindPod && !w.CanRestart() || explain.ValidateCaller(text) != nil {
+		w, ok := explain.ParseWorkload(arg)
+		if !ok || w.Kind != explain.KindPod && !w.CanRestart() || explain.ValidateCaller(arg) != nil {
 			return fmt.Errorf("%.80q is not a valid client: write POD, deploy/NAME, sts/NAME or ds/NAME", args[0])
 		}
 		o.Client = w.String()
@@ -91,6 +92,6 @@ func (o *ReconnectOptions) printTable(w io.Writer, r status.BypassReport) error 
 	if o.DryRun {
 		verb = "would reset"
 	}
-	fmt.Fprintf(t, "%s %s after inspecting %s\n", verb, status.FormatCount(count, "plaintext connection"), status.FormatCount(r.Pods, "pod"))
+	fmt.Fprintf(t, "%s %s after inspecting %s\n", verb, text.FormatCount(count, "plaintext connection"), text.FormatCount(r.Pods, "pod"))
 	return t.Flush()
 }

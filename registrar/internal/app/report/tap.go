@@ -13,7 +13,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/app/process"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/tap"
 )
 
@@ -45,8 +45,8 @@ func (o *TapOptions) AddFlags(cmd *cobra.Command, defaultNamespace string) {
 	f.StringVar(&o.port, "port", "", "print only calls to this port; for inbound calls, the pod's port or its Service's port")
 	f.StringVar(&o.Filter.Path, "path", "", "print only requests for this path or gRPC service, and the paths below it")
 	f.BoolVar(&o.Filter.Failed, "failed", false, "print only calls that failed, or that the mesh refused")
-	f.Func("slower-than", "print only requests that took longer than this `duration`, such as 500ms, and no raw TCP", func(text string) (err error) {
-		o.Filter.SlowerThan, err = tap.ParseThreshold(text)
+	f.Func("slower-than", "print only requests that took longer than this `duration`, such as 500ms, and no raw TCP", func(value string) (err error) {
+		o.Filter.SlowerThan, err = tap.ParseThreshold(value)
 		return err
 	})
 	f.StringVarP(&o.output, "output", "o", string(Text), "output format: text, or json for one object per line")
@@ -124,7 +124,7 @@ func (p *tapPrinter) printEvent(pod tap.Pod, e tap.Event) (err error) {
 	case e.Record != nil:
 		_, err = fmt.Fprintln(p.streams.Out, tap.FormatRecord(*e.Record, time.Local))
 	case e.Dropped > 0:
-		fmt.Fprintf(p.streams.Err, "%s: dropped %s, because the output was read too slowly\n", pod, status.FormatCount(e.Dropped, "call"))
+		fmt.Fprintf(p.streams.Err, "%s: dropped %s, because the output was read too slowly\n", pod, text.FormatCount(e.Dropped, "call"))
 	case e.Note != "":
 		fmt.Fprintf(p.streams.Err, "%s: for inbound calls, %s\n", pod, e.Note)
 	case e.Share > 0:

@@ -12,6 +12,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/portpair"
 )
 
@@ -32,7 +33,7 @@ func (r Report) Print(w io.Writer) error {
 		}
 	}
 	if len(late) > 0 {
-		printNotes(out, "\nnote: ", []string{status.JoinNames(late) + ": a pod joined the mesh as late as " + formatTime(newest) + latePodGap})
+		printNotes(out, "\nnote: ", []string{text.JoinNames(late) + ": a pod joined the mesh as late as " + formatTime(newest) + latePodGap})
 	}
 	if len(r.Services)+len(r.Problems) == 0 {
 		fmt.Fprintln(out, "no pods in the mesh")
@@ -67,7 +68,7 @@ func (s Service) print(w io.Writer, trustDomain string, now time.Time) {
 	entries, dryRun := findEntries(s.Rules, access.OtherPorts)
 	printEntries(w, "other ports", "", entries, dryRun)
 	for _, u := range s.Unlisted {
-		fmt.Fprintf(w, "  port not recorded: %s, %d refused\n", status.SanitizeLine(u.Caller.Format(trustDomain)), u.Refused)
+		fmt.Fprintf(w, "  port not recorded: %s, %d refused\n", text.SanitizeLine(u.Caller.Format(trustDomain)), u.Refused)
 	}
 }
 
@@ -117,7 +118,7 @@ func printEntries(w io.Writer, title, except string, entries, dryRun []access.En
 // printNotes writes each note as one line.
 func printNotes(w io.Writer, prefix string, notes []string) {
 	for _, note := range notes {
-		fmt.Fprintln(w, prefix+status.SanitizeLine(note))
+		fmt.Fprintln(w, prefix+text.SanitizeLine(note))
 	}
 }
 
@@ -125,9 +126,9 @@ func printNotes(w io.Writer, prefix string, notes []string) {
 func (s Seen) FormatCaller(trustDomain string) string {
 	switch {
 	case !s.IsPlaintext():
-		return status.SanitizeLine(s.Caller.Format(trustDomain))
+		return text.SanitizeLine(s.Caller.Format(trustDomain))
 	case s.Pod != "":
-		return fmt.Sprintf("%s (pod %s) in plaintext", s.Caller.Address, status.SanitizeLine(s.Pod))
+		return fmt.Sprintf("%s (pod %s) in plaintext", s.Caller.Address, text.SanitizeLine(s.Pod))
 	}
 	return s.Caller.Address.String() + " in plaintext"
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/authority"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/setting"
 )
@@ -151,11 +151,11 @@ func (r Report) listSharedAccounts(s Service) (warnings []string) {
 			if !isDefault || !seen.GotThrough() {
 				continue
 			}
-			text := word + " admits every mesh pod of that namespace without a serviceAccountName"
+			message := word + " admits every mesh pod of that namespace without a serviceAccountName"
 			if users := r.DefaultUsers[strings.TrimPrefix(path, "ns/")]; len(users) > 0 {
-				text += ", including " + status.JoinNames(sortDistinct(users))
+				message += ", including " + text.JoinNames(sortDistinct(users))
 			}
-			warnings = append(warnings, text+"; give the caller its own ServiceAccount, and propose again with --since")
+			warnings = append(warnings, message+"; give the caller its own ServiceAccount, and propose again with --since")
 		}
 	}
 	return sortDistinct(warnings)
@@ -194,7 +194,7 @@ func (s Service) listWarnings(trustDomain string) []string {
 	var warnings []string
 	warn := func(format string, names []string) {
 		if len(names) > 0 {
-			warnings = append(warnings, fmt.Sprintf(format, status.JoinNames(sortDistinct(names))))
+			warnings = append(warnings, fmt.Sprintf(format, text.JoinNames(sortDistinct(names))))
 		}
 	}
 	warn("this admits callers that were allowed earlier and that the current rule refuses: %s", revoked)

@@ -9,7 +9,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/routeaccess"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -44,7 +44,7 @@ func (d *draft) inherit(byPort map[uint16][]inheritance) {
 	}
 	d.Parents = sortDistinct(parents)
 	if len(incomplete) > 0 {
-		d.addProblem("this depends on the incomplete proposal for %s", status.JoinNames(sortDistinct(incomplete)))
+		d.addProblem("this depends on the incomplete proposal for %s", text.JoinNames(sortDistinct(incomplete)))
 	}
 	d.parseRule(entries)
 }
@@ -92,7 +92,7 @@ func (b *backendDraft) listEntries() (entries []string) {
 	}
 	if direct := b.listWords(func(s Seen) bool { return !b.isRouted(s) && !s.isUninspected() }); len(direct) > 0 && len(shared) > 0 {
 		b.proposal.addProblem("%s called port %d but not the route's parent, and may need %s; add these paths to the dry run of this service",
-			status.JoinNames(direct), b.Number, status.JoinNames(shared))
+			text.JoinNames(direct), b.Number, text.JoinNames(shared))
 	}
 	return entries
 }
@@ -109,8 +109,8 @@ func (b *backendDraft) listRequests() []access.RequestEntry {
 			rule, err := access.Parse("1=none; "+NameEntry(1, r)+"=none", access.Origin{})
 			if err == nil && containsName(rule[0].Requests, r) {
 				requests = append(requests, r)
-			} else if text := fmt.Sprintf("no entry can name the path %.100q, to which a route of %s leads; write the rule by hand", r.Path, from.parent); !slices.Contains(b.proposal.Problems, text) {
-				b.proposal.addProblem("%s", text)
+			} else if message := fmt.Sprintf("no entry can name the path %.100q, to which a route of %s leads; write the rule by hand", r.Path, from.parent); !slices.Contains(b.proposal.Problems, message) {
+				b.proposal.addProblem("%s", message)
 			}
 		}
 	}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/api/annotation"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 )
 
 // portDraft builds a proposal's entries for one port, and adds their problems and warnings to the proposal.
@@ -45,7 +45,7 @@ func (d *portDraft) listWords(keep func(Seen) bool) (words []string) {
 
 func (d *portDraft) warn(format string, names []string) {
 	if len(names) > 0 {
-		d.proposal.Warnings = append(d.proposal.Warnings, fmt.Sprintf(format, d.Number, status.JoinNames(names)))
+		d.proposal.Warnings = append(d.proposal.Warnings, fmt.Sprintf(format, d.Number, text.JoinNames(names)))
 	}
 }
 
@@ -84,7 +84,7 @@ func (d *portDraft) reviewTrials(tried access.Entry) {
 	}
 	if words := d.listWords(func(s Seen) bool { return len(s.Trials) == 0 && !s.isUninspected() }); len(words) > 0 {
 		d.proposal.addProblem("the dry run of port %d has counted no request of %s since it changed; wait for their next requests, or omit them with --since",
-			d.Number, status.JoinNames(words))
+			d.Number, text.JoinNames(words))
 	}
 	d.warn("every entry of port %d admits these callers, because their raw TCP or plaintext is not inspected: %s; "+
 		"to inspect HTTP, call through the mesh, and list the port in "+annotation.KeyPorts+"; TLS fails on a port with paths",
@@ -109,7 +109,7 @@ func (d *portDraft) compareWithEnforced(proposed access.Entry) {
 	d.warn("this drops entries of the current rule for port %d: %s", sortDistinct(dropped))
 	if len(opened) > 0 {
 		d.proposal.addProblem("this admits requests that the current rule refuses: %s; add the current paths to the dry run, or review the rule",
-			status.JoinNames(sortDistinct(opened)))
+			text.JoinNames(sortDistinct(opened)))
 	}
 }
 

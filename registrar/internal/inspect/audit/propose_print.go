@@ -12,6 +12,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 )
 
 // PrintProposals writes the proposals as a shell script. The command of a proposal with problems is commented out. So are the
@@ -119,7 +120,7 @@ func (p Proposal) listEffects() (notes []string) {
 		notes = append(notes, "no rule, because no caller was allowed")
 	}
 	if len(p.Parents) > 0 {
-		notes = append(notes, "routes lead here from "+status.JoinNames(p.Parents)+", so the rule follows that proposal")
+		notes = append(notes, "routes lead here from "+text.JoinNames(p.Parents)+", so the rule follows that proposal")
 	}
 	if len(p.ClosedPorts) > 0 {
 		notes = append(notes, "closes these ports, which had no callers: "+strings.ReplaceAll(strings.Trim(fmt.Sprint(p.ClosedPorts), "[]"), " ", ", "))

@@ -5,7 +5,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/routeaccess"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -141,15 +141,15 @@ func (all drafts) warnOfGaps(routes []routeaccess.Port) {
 		}
 		for _, g := range p.ListGaps() {
 			if d := all[g.Admitting.Key()]; d != nil {
-				d.warnOnce(status.Escape("with these proposals, "+g.String()) + "; add the caller to the parent's rule if it uses the route, or remove it here")
+				d.warnOnce(text.Escape("with these proposals, "+g.String()) + "; add the caller to the parent's rule if it uses the route, or remove it here")
 			}
 		}
 	}
 }
 
-func (p *Proposal) warnOnce(text string) {
-	if !slices.Contains(p.Warnings, text) {
-		p.Warnings = append(p.Warnings, text)
+func (p *Proposal) warnOnce(message string) {
+	if !slices.Contains(p.Warnings, message) {
+		p.Warnings = append(p.Warnings, message)
 	}
 }
 

@@ -12,7 +12,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/audit"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/diagnosis"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/kubectl"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 )
 
 // AccountUse lists the ServiceAccounts of this mesh that one entry of a service's rule, dry run, rate limit or fault names.
@@ -85,17 +85,17 @@ func verifyAccounts(ctx context.Context, cluster *kubectl.Cluster, c Result) Res
 		}
 		for _, account := range use.Accounts {
 			if !exists[account] {
-				text := fmt.Sprintf("%s: %s %s %s, but no such ServiceAccount exists", use.Service, use.Origin, verb, account)
-				refused[text] = append(refused[text], use.Refused...)
+				message := fmt.Sprintf("%s: %s %s %s, but no such ServiceAccount exists", use.Service, use.Origin, verb, account)
+				refused[message] = append(refused[message], use.Refused...)
 			}
 		}
 	}
 	var problems, warnings []Finding
-	for _, text := range slices.Sorted(maps.Keys(refused)) {
-		if callers := sortDistinct(refused[text]); len(callers) > 0 {
-			problems = append(problems, Finding{Cause: text + ", and the entry refuses the recent calls of " + status.JoinNames(callers), Fix: "correct the name, or remove it"})
+	for _, message := range slices.Sorted(maps.Keys(refused)) {
+		if callers := sortDistinct(refused[message]); len(callers) > 0 {
+			problems = append(problems, Finding{Cause: message + ", and the entry refuses the recent calls of " + text.JoinNames(callers), Fix: "correct the name, or remove it"})
 		} else {
-			warnings = append(warnings, Finding{Cause: text, Fix: "correct the name, or create the ServiceAccount"})
+			warnings = append(warnings, Finding{Cause: message, Fix: "correct the name, or create the ServiceAccount"})
 		}
 	}
 	c.Problems, c.Warnings = append(c.Problems, limitLines(problems)...), append(c.Warnings, limitLines(warnings)...)

@@ -3,7 +3,7 @@ package check
 import (
 	"fmt"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -31,13 +31,13 @@ func checkCertificates(f NodeFacts) *Result {
 	}
 	if services := f.listRejectingServices(); len(services) > 0 && len(out.Problems) == 0 {
 		out.Warnings = append(out.Warnings, Finding{
-			Cause: "a certificate was rejected in calls to " + status.JoinNames(services), Fix: "compare the nodes with `ca status`, and run `explain` for such a call",
+			Cause: "a certificate was rejected in calls to " + text.JoinNames(services), Fix: "compare the nodes with `ca status`, and run `explain` for such a call",
 		})
 	}
 	if len(f.SlowCAs) > 0 {
 		out.Notes = append(out.Notes, Finding{
 			Cause:  "new connections cost more CPU time, because a CA has a key that is slow to verify",
-			Detail: status.JoinNames(sortDistinct(f.SlowCAs)),
+			Detail: text.JoinNames(sortDistinct(f.SlowCAs)),
 			Fix:    "if your policy allows it, use a CA with P-256 or RSA keys (see docs/guides/own-ca.md#create-the-secret)",
 		}.toNote())
 	}

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 )
 
 // controllerStartTimeout is how long a new controller may take to pass its readiness probe.
@@ -28,7 +28,7 @@ func checkController(ctx context.Context, f ClusterFacts) *Result {
 		return nil
 	}
 	return &Result{Problems: []Finding{{
-		Cause: status.JoinNames(blocked) + " cannot use the API server, so failed nodes may keep their endpoints, and routes may get no status",
+		Cause: text.JoinNames(blocked) + " cannot use the API server, so failed nodes may keep their endpoints, and routes may get no status",
 		Fix:   fmt.Sprintf("allow the pods' egress to it in all network policies, and see kubectl -n %s logs %s", f.API.Namespace, blocked[0]),
 	}}}
 }

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"strings"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -25,9 +25,9 @@ func DescribeErrors(errs ...error) (findings []Finding) {
 // describeError returns the parts of an error. The two outer errors are the cause, and what they wrap is the detail.
 func describeError(err error) Finding {
 	fix, _ := errors.AsType[model.Fix](err)
-	f := SeparateFix(status.OneLine(err.Error()), string(fix))
+	f := SeparateFix(text.OneLine(err.Error()), string(fix))
 	if inner := errors.Unwrap(errors.Unwrap(err)); inner != nil {
-		detail := SeparateFix(status.OneLine(inner.Error()), f.Fix).Cause
+		detail := SeparateFix(text.OneLine(inner.Error()), f.Fix).Cause
 		if cause, ok := strings.CutSuffix(f.Cause, ": "+detail); ok {
 			f.Cause, f.Detail = cause, detail
 		}
@@ -47,7 +47,7 @@ func SeparateFix(message, fix string) Finding {
 func listFindings(problems ...model.Problem) (findings []Finding) {
 	for _, p := range problems {
 		if !p.IsZero() {
-			findings = append(findings, Finding{Cause: p.Cause, Detail: status.OneLine(p.Detail), Fix: p.Fix})
+			findings = append(findings, Finding{Cause: p.Cause, Detail: text.OneLine(p.Detail), Fix: p.Fix})
 		}
 	}
 	return findings

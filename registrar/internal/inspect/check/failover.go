@@ -10,6 +10,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/netpath"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/setting"
 )
@@ -64,7 +65,7 @@ func checkFailovers(f NodeFacts) *Result {
 func describeActiveFailover(s status.KubeService, p status.KubeServicePort) Finding {
 	cause, fix := "it has no ready pod here", "run `explain` for the state of its pods"
 	if len(s.Lost) > 0 {
-		cause, fix = "the ServiceEndpoints of its ready pods are missing", "check the registrars on the nodes of "+status.JoinNames(s.Lost)
+		cause, fix = "the ServiceEndpoints of its ready pods are missing", "check the registrars on the nodes of "+text.JoinNames(s.Lost)
 	}
 	return Finding{Cause: fmt.Sprintf("%s: port %d has failed over to %s, because %s", s.Service, p.Port, p.Failover.Peer, cause), Fix: fix}
 }

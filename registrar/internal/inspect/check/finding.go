@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -44,14 +45,14 @@ func (f Finding) toNote() status.Note {
 
 // String returns the finding as one message, as the fields "problems" and "warnings" have it in JSON.
 func (f Finding) String() string {
-	return status.JoinParts(": ", f.Cause, f.Detail, f.Fix)
+	return text.JoinParts(": ", f.Cause, f.Detail, f.Fix)
 }
 
 // wrapMessages returns a finding for each message that is not empty.
 func wrapMessages(texts ...string) (findings []Finding) {
-	for _, text := range texts {
-		if text != "" {
-			findings = append(findings, Finding{Cause: text})
+	for _, message := range texts {
+		if message != "" {
+			findings = append(findings, Finding{Cause: message})
 		}
 	}
 	return findings

@@ -5,10 +5,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 )
 
-// groupByNode condenses a cluster's results for display. If there are more than status.MaxNamed nodes, nodes with the
+// groupByNode condenses a cluster's results for display. If there are more than text.MaxNamed nodes, nodes with the
 // same result share a line.
 func groupByNode(checks []Result) []Result {
 	all := map[string]bool{}
@@ -16,7 +16,7 @@ func groupByNode(checks []Result) []Result {
 		all[c.Node.Name] = true
 	}
 	delete(all, "") // cluster-wide checks
-	if len(all) <= status.MaxNamed {
+	if len(all) <= text.MaxNamed {
 		return checks
 	}
 	var out []Result
@@ -70,7 +70,7 @@ func (c Result) nameOnNode() string { return strings.TrimPrefix(c.Name, c.Node.N
 // sharedBy returns a result of splitLines as shared by several nodes. It lists the nodes unless the result is a plain ok.
 func (c Result) sharedBy(nodes []string) Result {
 	c.Name = fmt.Sprintf("%d nodes %s", len(nodes), c.nameOnNode())
-	names := " (" + status.JoinNames(nodes) + ")"
+	names := " (" + text.JoinNames(nodes) + ")"
 	switch {
 	case len(c.Problems) > 0:
 		c.Problems[0].Cause += names

@@ -10,6 +10,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/diagnosis"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/setting"
 )
@@ -121,7 +122,7 @@ func (p LimitedPod) checkRawTCP(number uint16, subject string, out *Result) {
 	}
 	if callers := sortDistinct(p.RawTCP[number]); len(callers) > 0 {
 		out.Warnings = append(out.Warnings, Finding{
-			Cause: fmt.Sprintf("%s port %d gets raw TCP from %s, which its %s misses", p.formatService(), number, status.Escape(status.JoinNames(callers)), subject), Fix: fix,
+			Cause: fmt.Sprintf("%s port %d gets raw TCP from %s, which its %s misses", p.formatService(), number, text.Escape(text.JoinNames(callers)), subject), Fix: fix,
 		})
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
 	"github.com/portolan-mesh/portolan/registrar/internal/portpair"
@@ -201,7 +202,7 @@ func describeSharing(uses []KeyUse) string {
 	if names = sortDistinct(names); len(names) < 2 {
 		return ""
 	}
-	return "applies to the pods named " + status.JoinNames(names)
+	return "applies to the pods named " + text.JoinNames(names)
 }
 
 // isUnmatched reports whether a key for one service matches no pod on any of the nodes.

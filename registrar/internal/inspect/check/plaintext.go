@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 )
 
 // checkPlaintext counts plaintext connections. It never fails.
@@ -17,7 +18,7 @@ func describePlaintext(counts []status.PlaintextCount, uncounted []string) Resul
 	out := Result{Plaintext: status.SumPlaintext(counts), Uncounted: sortDistinct(uncounted)}
 	slices.SortStableFunc(out.Plaintext, func(a, b status.PlaintextCount) int { return cmp.Compare(b.Admitted, a.Admitted) })
 	if len(uncounted) > 0 {
-		out.Notes = append(out.Notes, Finding{Cause: "not counted for " + status.JoinNames(out.Uncounted), Fix: "if this persists, check the registrar's log"}.toNote())
+		out.Notes = append(out.Notes, Finding{Cause: "not counted for " + text.JoinNames(out.Uncounted), Fix: "if this persists, check the registrar's log"}.toNote())
 	}
 	var admitted, refused, open uint64
 	for _, c := range out.Plaintext {
@@ -25,7 +26,7 @@ func describePlaintext(counts []status.PlaintextCount, uncounted []string) Resul
 		out.Notes = append(out.Notes, status.Note{Text: fmt.Sprintf("%s %s: %d admitted, %d refused", c.Service, c.FormatPort(), c.Admitted, c.Refused) + formatOpen(c.Open)})
 	}
 	out.Notes = limitNotes(out.Notes)
-	out.Found = fmt.Sprintf("%s from outside the mesh admitted, %d refused", status.FormatCount(int(admitted), "connection"), refused) + formatOpen(open)
+	out.Found = fmt.Sprintf("%s from outside the mesh admitted, %d refused", text.FormatCount(int(admitted), "connection"), refused) + formatOpen(open)
 	return out
 }
 

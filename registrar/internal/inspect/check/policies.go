@@ -3,7 +3,7 @@ package check
 import (
 	"fmt"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -19,7 +19,7 @@ func checkPolicies(f NodeFacts) *Result {
 	var findings []Finding
 	if forbidden := f.Policies.Forbidden; len(forbidden) > 0 {
 		findings = append(findings, Finding{
-			Cause: "the mesh does not notice the policies in " + status.JoinNames(forbidden) + ", because the registrar may not watch them",
+			Cause: "the mesh does not notice the policies in " + text.JoinNames(forbidden) + ", because the registrar may not watch them",
 			Fix:   "apply the ClusterRole portolan-registrar of this version",
 		})
 	}

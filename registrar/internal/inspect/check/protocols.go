@@ -9,6 +9,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -29,7 +30,7 @@ func checkProtocols(node NodeFacts) *Result {
 	}
 	out := &Result{Unmarked: f.Unmarked}
 	if f.Err != nil {
-		out.Warnings = append(out.Warnings, Finding{Cause: doc.Node + " cannot observe which ports carry HTTP", Detail: status.OneLine(f.Err.Error())})
+		out.Warnings = append(out.Warnings, Finding{Cause: doc.Node + " cannot observe which ports carry HTTP", Detail: text.OneLine(f.Err.Error())})
 	}
 	for _, namespace := range slices.Sorted(maps.Keys(f.HTTPPorts)) {
 		valid, invalid := annotation.ParseHTTPPorts(f.HTTPPorts[namespace])

@@ -9,6 +9,7 @@ import (
 	"text/tabwriter"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 )
 
 // Report holds the results as the terminal and the console show them.
@@ -112,11 +113,11 @@ func formatHeadline(findings []Line) string {
 	}
 	first, more, room := findings[0], "", maxHeadlineWords-1
 	if len(findings) > 1 {
-		rest := "and " + status.FormatCount(len(findings)-1, "more finding")
+		rest := "and " + text.FormatCount(len(findings)-1, "more finding")
 		more = ", " + rest
 		room -= len(strings.Fields(rest))
 	}
-	words := strings.Fields(status.OneLine(first.Cause))
+	words := strings.Fields(text.OneLine(first.Cause))
 	if first.Brief != "" && len(words) > room { // the row has the numbers
 		words = strings.Fields(first.Brief)
 	}
@@ -133,20 +134,20 @@ func formatHeadline(findings []Line) string {
 
 func formatCounts(results []Result, rest []Line) string {
 	untested := len(results) - len(slices.DeleteFunc(slices.Clone(results), Result.IsUntested))
-	text := fmt.Sprintf("%d passed", Count(results, Healthy)-untested)
+	message := fmt.Sprintf("%d passed", Count(results, Healthy)-untested)
 	if untested > 0 {
-		text += fmt.Sprintf(", %d not tested", untested)
+		message += fmt.Sprintf(", %d not tested", untested)
 	}
 	if notes := slices.DeleteFunc(slices.Clone(rest), func(l Line) bool { return !l.IsNote }); len(notes) > 0 {
-		text += ", " + status.FormatCount(len(notes), "note")
+		message += ", " + text.FormatCount(len(notes), "note")
 	}
-	return text
+	return message
 }
 
 // Print writes the headline and what needs attention, and counts the rest. With isVerbose, it also writes the rest.
 func (r Report) Print(w io.Writer, isVerbose bool) error {
 	t := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
-	fmt.Fprintf(t, "%s: %s\n", r.Verdict, status.OneLine(r.Headline))
+	fmt.Fprintf(t, "%s: %s\n", r.Verdict, text.OneLine(r.Headline))
 	lines, hint := r.Attention, " (--verbose lists them)"
 	if isVerbose || len(r.Rest) == 0 {
 		lines, hint = slices.Concat(lines, r.Rest), ""
@@ -167,11 +168,11 @@ func (l Line) print(w io.Writer) {
 	if l.IsNote {
 		label = "note: "
 	}
-	fmt.Fprintf(w, "%s\t%s\n", status.OneLine(l.Name), status.OneLine(label+l.Cause))
+	fmt.Fprintf(w, "%s\t%s\n", text.OneLine(l.Name), text.OneLine(label+l.Cause))
 	if l.Detail != "" {
-		fmt.Fprintf(w, "\t  detail: %s\n", status.OneLine(l.Detail))
+		fmt.Fprintf(w, "\t  detail: %s\n", text.OneLine(l.Detail))
 	}
 	if l.Fix != "" {
-		fmt.Fprintf(w, "\t  fix: %s\n", status.OneLine(l.Fix))
+		fmt.Fprintf(w, "\t  fix: %s\n", text.OneLine(l.Fix))
 	}
 }

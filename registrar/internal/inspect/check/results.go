@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -29,7 +30,7 @@ func reportWarnings(findings ...Finding) *Result {
 
 // describeUnchecked returns the warning of a check that lacks its facts.
 func describeUnchecked(reason string, err error) Finding {
-	return Finding{Cause: notChecked + reason, Detail: status.OneLine(err.Error()), Kind: kindUnchecked}
+	return Finding{Cause: notChecked + reason, Detail: text.OneLine(err.Error()), Kind: kindUnchecked}
 }
 
 // add adds a problem, or else a warning.

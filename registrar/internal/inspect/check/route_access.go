@@ -7,7 +7,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/routeaccess"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/setting"
 )
 
@@ -85,7 +85,7 @@ func listRouteGaps(facts []RouteAccess) (warnings []Finding) {
 				fix = fmt.Sprintf("refuse it on port %d of %s too, or admit it on the parent; `kubectl portolan access -n %s %s --propose` prints rules for both",
 					m.Port, m.Key(), g.Refusing.Namespace, g.Refusing.Service)
 			}
-			warnings = append(warnings, Finding{Cause: status.Escape(p.Parent + ": " + g.String()), Fix: status.Escape(fix)})
+			warnings = append(warnings, Finding{Cause: text.Escape(p.Parent + ": " + g.String()), Fix: text.Escape(fix)})
 			isReported[RouteAccess{Parent: p.Parent, OpenBackend: g.Backend.Name}] = true
 		}
 	}

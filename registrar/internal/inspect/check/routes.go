@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 )
 
 // checkRoutes never fails, because a bad route affects only the calls that its author chose.
@@ -22,12 +23,12 @@ func checkRoutes(f NodeFacts) *Result {
 	}
 	// A route with several parents has the same backends for each of them.
 	out.Warnings = limitLines(sortFindings(out.Warnings))
-	for _, text := range sortDistinct(notes) {
-		out.Notes = append(out.Notes, status.Note{Text: text})
+	for _, message := range sortDistinct(notes) {
+		out.Notes = append(out.Notes, status.Note{Text: message})
 	}
 	out.Notes = limitNotes(out.Notes)
 	if len(out.Warnings) == 0 {
-		out.Found = status.FormatCount(len(applied), "route") + " in effect"
+		out.Found = text.FormatCount(len(applied), "route") + " in effect"
 	}
 	return out
 }

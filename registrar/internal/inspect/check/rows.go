@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/diagnosis"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
@@ -141,22 +141,22 @@ func describeRow(r diagnosis.Row) Finding {
 	if c := r.Cause; c != nil {
 		f.Cause = c.Subject + " " + c.Text
 		if len(c.Callers) > 0 {
-			f.Cause += " " + status.JoinNames(c.Callers)
+			f.Cause += " " + text.JoinNames(c.Callers)
 			callers = nil
 		}
 	}
 	// A caller in another mesh is named by its certificate, which can contain control characters.
-	f.Cause = status.Escape(f.Cause)
+	f.Cause = text.Escape(f.Cause)
 	if r.Affected > 0 {
 		f.Brief = f.Cause
-		f.Cause += " (" + status.Escape(formatCalls(r, callers)) + ")"
+		f.Cause += " (" + text.Escape(formatCalls(r, callers)) + ")"
 	}
 	if len(r.Symptoms) > 0 {
 		var symptoms []string
 		for _, s := range r.Symptoms {
 			symptoms = append(symptoms, s.FormatShare()+" to "+s.Port.String())
 		}
-		f.Detail = status.JoinParts("; ", "this is probably why "+status.JoinNames(symptoms)+" failed", f.Detail)
+		f.Detail = text.JoinParts("; ", "this is probably why "+text.JoinNames(symptoms)+" failed", f.Detail)
 	}
 	if r.Severity != diagnosis.Ended {
 		f.Fix = cmp.Or(f.Fix, suggestFix(r))
@@ -165,17 +165,17 @@ func describeRow(r diagnosis.Row) Finding {
 }
 
 func formatCalls(r diagnosis.Row, callers []string) string {
-	text := r.FormatShare()
+	message := r.FormatShare()
 	switch {
 	case r.IsRefusal():
-		text += " refused"
+		message += " refused"
 	case r.Kind != diagnosis.Waiting:
-		text += " failed"
+		message += " failed"
 	}
 	if len(callers) > 0 {
-		text += ", from " + status.JoinNames(callers)
+		message += ", from " + text.JoinNames(callers)
 	}
-	return text
+	return message
 }
 
 // suggestFix returns the next step for a row whose node knows no better one.

@@ -13,6 +13,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/kubectl"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 )
 
 // RouteSkip is a caller that has recently reached an endpoint of a Service port without the port's route or settings.
@@ -89,10 +90,10 @@ func describeSkips(skips []RouteSkip, unread []string) Result {
 		groups[key] = append(groups[key], s)
 	}
 	for _, key := range slices.Sorted(maps.Keys(groups)) {
-		if first, text := groups[key][0], describeSkippingCaller(groups[key]); IsIngressController(first.Caller) {
-			out.Warnings = append(out.Warnings, Finding{Cause: text, Fix: first.suggestFix()})
+		if first, message := groups[key][0], describeSkippingCaller(groups[key]); IsIngressController(first.Caller) {
+			out.Warnings = append(out.Warnings, Finding{Cause: message, Fix: first.suggestFix()})
 		} else {
-			out.Notes = append(out.Notes, status.Note{Text: text + "; this needs no action unless it is a proxy (see docs/guides/ingress.md)"})
+			out.Notes = append(out.Notes, status.Note{Text: message + "; this needs no action unless it is a proxy (see docs/guides/ingress.md)"})
 		}
 	}
 	if len(unread) > 0 {
@@ -130,7 +131,7 @@ func describeSkippingCaller(skips []RouteSkip) string {
 	return fmt.Sprintf("plaintext calls from %s skip %s", from, strings.Join(skipped, ", and "))
 }
 
-func joinDistinct(names []string) string { return status.JoinNames(sortDistinct(names)) }
+func joinDistinct(names []string) string { return text.JoinNames(sortDistinct(names)) }
 
 func (s RouteSkip) suggestFix() string {
 	if s.isHostNetwork {

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/kubectl"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 )
 
 // checkCapacity warns of nodes on which a rollout of the data plane would preempt a pod.
@@ -38,7 +38,7 @@ func checkImage(ctx context.Context, f ClusterFacts) *Result {
 		return &Result{}
 	}
 	return reportWarnings(Finding{
-		Cause: fmt.Sprintf("a node that lacks the image %s pulls it from Docker Hub, where this project does not publish it, for %s", kubectl.DefaultImage, status.JoinNames(pulling)),
+		Cause: fmt.Sprintf("a node that lacks the image %s pulls it from Docker Hub, where this project does not publish it, for %s", kubectl.DefaultImage, text.JoinNames(pulling)),
 		Fix:   "use your own registry, or set image.pullPolicy=Never (with Kustomize, add the component imported-image)",
 	})
 }

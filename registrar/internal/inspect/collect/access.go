@@ -17,6 +17,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/audit"
 	auditcollect "github.com/portolan-mesh/portolan/registrar/internal/inspect/audit/collect"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
@@ -88,7 +89,7 @@ func (c *Access) listRuleProblems(namespace string) []string {
 	}
 	var texts []string
 	for _, message := range slices.Sorted(maps.Keys(pods)) {
-		texts = append(texts, status.JoinNames(slices.Compact(slices.Sorted(slices.Values(pods[message]))))+": "+message)
+		texts = append(texts, text.JoinNames(slices.Compact(slices.Sorted(slices.Values(pods[message]))))+": "+message)
 	}
 	return texts
 }

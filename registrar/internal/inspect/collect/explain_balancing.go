@@ -9,7 +9,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/setting"
@@ -44,7 +44,7 @@ func (c *Explain) addBalancing(ctx context.Context, call kubeCall, backend strin
 	if out.EjectAfter > 0 && !out.RawTCP {
 		var err error
 		ejected, err = c.src.Counters.listEjected(ctx, cmp.Or(backend, p.cluster))
-		out.Unobserved = status.ErrorText(err)
+		out.Unobserved = text.ErrorText(err)
 	}
 	for _, e := range p.endpoints {
 		if slices.Contains(ejected, e.address) {

@@ -17,7 +17,7 @@ import (
 	"github.com/portolan-mesh/portolan/plugins/capture"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/projection"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -38,7 +38,7 @@ func (c *Explain) AwaitSynced(ctx context.Context) error {
 	if c.src.Mesh.AwaitSynced(ctx) == nil {
 		return nil
 	}
-	return errors.New("the registrar has just started and has not loaded the services yet: " + cmp.Or(status.ErrorText(c.src.Registry.Health()), "try again"))
+	return errors.New("the registrar has just started and has not loaded the services yet: " + cmp.Or(text.ErrorText(c.src.Registry.Health()), "try again"))
 }
 
 // Collect returns what this registrar knows about a call. It fails only for invalid arguments.

@@ -15,7 +15,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/bypass"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -47,7 +47,7 @@ func (c *Explain) addTarget(ctx context.Context, call kubeCall, outside []model.
 	if f.Caller.Services {
 		bounded, cancel := context.WithTimeout(ctx, servicesTimeout)
 		defer cancel()
-		incomplete = cmp.Or(incomplete, status.ErrorText(c.src.Kube.AwaitDestinations(bounded)))
+		incomplete = cmp.Or(incomplete, text.ErrorText(c.src.Kube.AwaitDestinations(bounded)))
 	} else {
 		f.Caller.ServicesOff = call.causes[f.Caller.Pod].String()
 	}
@@ -118,7 +118,7 @@ func (c kubeCall) describeName(ctx context.Context, name explain.KubeName, v ser
 		k = &explain.Kube{Direct: true, Endpoints: []explain.KubeEndpoint{c.describeAddress(name.Address)}}
 	case known && (name.Hostname != "" || v.Reason == services.Headless):
 		endpoints, isEmpty, err := c.listNamedPods(ctx, name)
-		k.Direct, k.Endpoints, k.Incomplete = true, endpoints, status.ErrorText(err)
+		k.Direct, k.Endpoints, k.Incomplete = true, endpoints, text.ErrorText(err)
 		if isEmpty && v.ExternalName == "" {
 			k.Service.UnmatchedSelector = v.Selector
 		}

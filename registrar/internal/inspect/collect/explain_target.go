@@ -15,7 +15,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/authority"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
 	servicesource "github.com/portolan-mesh/portolan/registrar/internal/mesh/services/source"
@@ -133,7 +133,7 @@ func (c kubeCall) lookupService(ctx context.Context, key model.ServiceKey) (serv
 		return v, known
 	}
 	b, err := servicesource.LookupName(ctx, c.src.Cluster.Client, key)
-	c.f.Call.Unverified = cmp.Or(c.f.Call.Unverified, status.ErrorText(err))
+	c.f.Call.Unverified = cmp.Or(c.f.Call.Unverified, text.ErrorText(err))
 	return c.buildView(b)
 }
 
@@ -217,7 +217,7 @@ func (c kubeCall) hasOutsidePods(ctx context.Context, key model.ServiceKey) bool
 	local, _ := c.src.Cluster.Source.Pods()
 	pods := slices.Clone(local)
 	remote, err := c.src.Cluster.Source.Elsewhere(ctx, key.Namespace)
-	c.f.Call.Unverified = cmp.Or(c.f.Call.Unverified, status.ErrorText(err))
+	c.f.Call.Unverified = cmp.Or(c.f.Call.Unverified, text.ErrorText(err))
 	for _, p := range remote {
 		pods = append(pods, p.Workload)
 	}
@@ -243,7 +243,7 @@ func (c kubeCall) findPod(ctx context.Context) (targetPod, bool) {
 	pod, found := targetPod{name: formatPodRef(ref)}, false
 	if c.src.Cluster != nil {
 		fetched, ok, err := c.src.Cluster.Source.FetchPod(ctx, ref)
-		c.f.Call.Unverified = cmp.Or(c.f.Call.Unverified, status.ErrorText(err))
+		c.f.Call.Unverified = cmp.Or(c.f.Call.Unverified, text.ErrorText(err))
 		if ok {
 			pod, found = convertTargetPod(fetched), true
 		}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/host/tcpcheck"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/netpath"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -40,7 +40,7 @@ func connectAll(ctx context.Context, attempts []netpath.Attempt, namespaces map[
 				connect = tcpcheck.ConnectToIngress
 			}
 			result, err := connect(ctx, namespaces[a.From], a.Address)
-			attempts[i].Result, attempts[i].Error = result, status.ErrorText(err)
+			attempts[i].Result, attempts[i].Error = result, text.ErrorText(err)
 		})
 	}
 	running.Wait()

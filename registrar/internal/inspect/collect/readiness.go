@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -17,6 +17,6 @@ type Readiness struct {
 
 // Describe returns all problems, or "" if pods can join.
 func (r Readiness) Describe() string {
-	problems := []string{status.ErrorText(r.DataPlane), r.Sockets.String(), r.Roots, status.ErrorText(r.Chain)}
+	problems := []string{text.ErrorText(r.DataPlane), r.Sockets.String(), r.Roots, text.ErrorText(r.Chain)}
 	return strings.Join(slices.DeleteFunc(problems, func(s string) bool { return s == "" }), "; ")
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/routeaccess"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/routes"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -88,7 +89,7 @@ func (f memberFinder) listMembers(ports []routedPort) (out []routeaccess.Port) {
 
 func nameRoutedPort(parent model.RouteTarget, number uint16) string {
 	if number == routes.OtherPorts {
-		return status.Escape(parent.String())
+		return text.Escape(parent.String())
 	}
 	return status.NameBackend(model.RouteBackend{BackendRef: model.BackendRef{Target: parent, Port: number}})
 }

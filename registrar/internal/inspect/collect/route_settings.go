@@ -6,6 +6,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/check"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/setting"
 )
@@ -33,7 +34,7 @@ func (j routeJudge) reviewRoutedSettings(target model.RouteTarget, number uint16
 				add(backend.Name, p)
 			}
 		}
-		if p, ok := setting.ReviewSplit(status.Escape(rule.Route.String()), parent, backends); ok {
+		if p, ok := setting.ReviewSplit(text.Escape(rule.Route.String()), parent, backends); ok {
 			add(backends[0].Name, p)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/routes"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -25,7 +26,7 @@ func (s *Sources) listRoutes() []status.RouteParent {
 
 // describeRouteWatch returns status.Document.RoutesProblem.
 func (s *Sources) describeRouteWatch() string {
-	return status.OneLine(status.ErrorText(s.checkRouteWatch()))
+	return text.OneLine(text.ErrorText(s.checkRouteWatch()))
 }
 
 func (s *Sources) checkRouteWatch() error {
@@ -61,13 +62,13 @@ func describeRoutes(results []routes.Result, lookup func(model.ServiceKey) (serv
 }
 
 func (j routeJudge) describeParent(r routes.Result) status.RouteParent {
-	out := status.RouteParent{Kind: string(r.Parent.Kind), Service: status.Escape(r.Parent.Service.String()), Rejection: status.Escape(status.OneLine(r.Rejection))}
+	out := status.RouteParent{Kind: string(r.Parent.Kind), Service: text.Escape(r.Parent.Service.String()), Rejection: text.Escape(text.OneLine(r.Rejection))}
 	for _, s := range r.Statuses {
 		if s.MissingBackends != "" {
-			out.Warnings = append(out.Warnings, model.Problem{Cause: status.Escape(fmt.Sprintf("%s: %s", s.Route, s.MissingBackends))})
+			out.Warnings = append(out.Warnings, model.Problem{Cause: text.Escape(fmt.Sprintf("%s: %s", s.Route, s.MissingBackends))})
 		}
 		if r.Unlabeled { // another mesh may own the Service
-			out.Notes = append(out.Notes, status.Escape(fmt.Sprintf("%s is ignored, because the namespace of %s lacks the label %s", s.Route, r.Parent, annotation.KeyServices)))
+			out.Notes = append(out.Notes, text.Escape(fmt.Sprintf("%s is ignored, because the namespace of %s lacks the label %s", s.Route, r.Parent, annotation.KeyServices)))
 			continue
 		}
 		if !s.Accepted.IsTrue() {
@@ -107,7 +108,7 @@ func (j routeJudge) describeParent(r routes.Result) status.RouteParent {
 
 // warnOfRoute returns a warning whose detail is the message of a route's condition, which names the field and the fix.
 func warnOfRoute(cause, message string) model.Problem {
-	return model.Problem{Cause: status.Escape(cause), Detail: status.Escape(message)}
+	return model.Problem{Cause: text.Escape(cause), Detail: text.Escape(message)}
 }
 
 // describeUnserved returns a note if no pod has the port of a mesh hostname that is a parent. That is allowed, but it is also

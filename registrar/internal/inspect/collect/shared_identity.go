@@ -6,7 +6,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -32,7 +32,7 @@ func sharedIdentities(endpoints []model.Endpoint) map[model.ServiceKey][]model.P
 			others := slices.DeleteFunc(slices.Sorted(maps.Keys(names)), func(o string) bool { return o == name })
 			key := model.ServiceKey{Namespace: id.Namespace, Name: name}
 			out[key] = append(out[key], model.Problem{
-				Cause:  fmt.Sprintf("ServiceAccount %s is also used by %s", id.Account, status.JoinNames(others)),
+				Cause:  fmt.Sprintf("ServiceAccount %s is also used by %s", id.Account, text.JoinNames(others)),
 				Detail: "other pods see them as one identity", Fix: "use one account per service",
 			})
 		}

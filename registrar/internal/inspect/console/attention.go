@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/diagnosis"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 )
 
 // shownCallers limits the callers that a row names.
@@ -77,7 +77,7 @@ func (v *view) addObservations(usual baselines) {
 	for _, p := range v.listPorts() {
 		if p.FailedOverTo != "" && !p.Imported {
 			a := v.newPortAttention(p, warning, "failover", "its calls go to the peer "+p.FailedOverTo)
-			a.Figure, a.Unit = fmt.Sprint(p.Ready), "of "+status.FormatCount(p.Pods, "pod")
+			a.Figure, a.Unit = fmt.Sprint(p.Ready), "of "+text.FormatCount(p.Pods, "pod")
 			v.attention = append(v.attention, a)
 		}
 	}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/diagnosis"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 	"github.com/portolan-mesh/portolan/registrar/internal/setting"
@@ -73,7 +73,7 @@ func (a *attention) addConfiguration(r diagnosis.Row) {
 	case r.Kind == diagnosis.Kind(outcome.NoMatchingRule):
 		a.Details = append(a.Details, "Unless the 404 is intended, add a final rule without matches")
 	case r.Kind == diagnosis.Kind(outcome.NoReadyPod) && r.Cause != nil:
-		a.State, a.Badge, a.Figure, a.Unit = failing, "down", "0", "of "+status.FormatCount(p.Pods, "pod")
+		a.State, a.Badge, a.Figure, a.Unit = failing, "down", "0", "of "+text.FormatCount(p.Pods, "pod")
 		a.Action, a.URL = "Pods", formatServiceURL(p.Service)+"#pods"
 	case r.Kind == diagnosis.Kind(outcome.NoReadyPod) && p.Ready > 0: // the row stays, because a subset may still have no pod
 		a.Details = append(a.Details, "The port has a ready pod now")
@@ -89,7 +89,7 @@ func (a *attention) addConfiguration(r diagnosis.Row) {
 		}
 		a.Cause = "an injected fault " + setting.DescribeFaultEffect(worst.Fault, "requests")
 		for _, fault := range traffic.SortByCount(pods) {
-			a.Details = append(a.Details, fmt.Sprintf("On %d of %s: `%s`", pods[fault], status.FormatCount(p.Pods, "pod"), fault))
+			a.Details = append(a.Details, fmt.Sprintf("On %d of %s: `%s`", pods[fault], text.FormatCount(p.Pods, "pod"), fault))
 		}
 		if r.Affected == 0 && p.P95() > 0 {
 			a.Figure, a.Unit = formatSeconds(p.P95()), "p95"

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
@@ -266,7 +267,7 @@ func (e *edge) IsIdle() bool { return e.State() == idle }
 func (e *edge) NeedsAttention() bool { return e.State() <= refused || e.bypass != nil }
 
 // addWhy adds the cause of a row of "Needs attention" to the edge.
-func (e *edge) addWhy(cause string) { e.Why = status.JoinParts("; ", e.Why, cause) }
+func (e *edge) addWhy(cause string) { e.Why = text.JoinParts("; ", e.Why, cause) }
 
 // Target returns the called service and port. An address appears only if no known pod or service has it, and then says so.
 func (e *edge) Target() string {

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 )
 
@@ -17,7 +17,7 @@ const unknown = "unknown"
 // newFuncMap returns the template functions.
 func newFuncMap() template.FuncMap {
 	return template.FuncMap{
-		"rate": formatRate, "share": formatShare, "seconds": formatSeconds, "count": status.FormatCount, "age": formatAge,
+		"rate": formatRate, "share": formatShare, "seconds": formatSeconds, "count": text.FormatCount, "age": formatAge,
 		"reason": describeReason, "rule": traffic.FormatRule, "namespace": extractNamespace, "spark": drawCalls, "failedSpark": drawFailures,
 		"failures": func(s traffic.Stats) string { return strings.Join(listFailures(&s), "; ") },
 		"phrases":  splitPhrases, "tooltip": formatTooltip, "splittable": isSplittable,

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 )
 
 // maxChain limits the search for the cause of slowness, whose cost would otherwise grow with the square of the slow ports.
@@ -82,7 +82,7 @@ func (v *view) addSlowPorts(usual baselines) {
 		a := v.newPortAttention(p, slow, "slow", fmt.Sprintf("p95 rose from %s to %s, %s", formatSeconds(b.usual), formatSeconds(p.P95()), formatAge(b.slowSince)))
 		a.Figure, a.Unit, a.services = formatSeconds(p.P95()), "p95", append(services[p], p.Service)
 		if len(waiters[p]) > 0 {
-			a.Details = []string{"Probably slows down " + status.JoinNames(waiters[p])}
+			a.Details = []string{"Probably slows down " + text.JoinNames(waiters[p])}
 		}
 		if i := slices.IndexFunc(v.attention, func(pod attention) bool { return pod.port == p && pod.State == slow }); i >= 0 && !p.isDelayed() {
 			pod := &v.attention[i]

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/console/graph"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/setting"
 )
@@ -45,14 +45,14 @@ func (m *mapView) CountColumns() int { return (m.Width + 150) / (graph.CardWidth
 
 type frameView struct {
 	graph.Rect
-	Title text
+	Title svgText
 	URL   string
 }
 
 type cardView struct {
 	graph.Rect
 	Key, URL, Class string
-	Name            text
+	Name            svgText
 	Notes           []noteView
 	Rows            []rowView
 	// Problem is the first row of "Needs attention" about the card.
@@ -72,7 +72,7 @@ type rowView struct {
 	Port, Protocol         string
 	Detail, Class, Callers string
 	// Numbers is set if the port has two numbers. Its Length includes the protocol.
-	Numbers text
+	Numbers svgText
 }
 
 type edgeView struct {
@@ -87,7 +87,7 @@ type edgeView struct {
 
 // labelLine is a line of an edge's label. Y is its baseline, within the label.
 type labelLine struct {
-	text
+	svgText
 	Y     int
 	State state
 }
@@ -269,7 +269,7 @@ func (v *view) describeCard(key cardKey, called []string, detailed bool) cardVie
 		c.Rows = append(c.Rows, s.describeRow(port))
 	}
 	if more > 0 {
-		c.Rows = append(c.Rows, rowView{Port: "…", Detail: status.FormatCount(more, "more port")})
+		c.Rows = append(c.Rows, rowView{Port: "…", Detail: text.FormatCount(more, "more port")})
 	}
 	return c
 }
@@ -297,7 +297,7 @@ func (s *serviceView) describeRow(port string) rowView {
 		row.Protocol = p.Protocol
 	}
 	if numbers := s.formatNumbers(port); numbers != port {
-		row.Numbers = text{numbers, fitText(numbers+" "+row.Protocol, numbersWidth, 12).Length}
+		row.Numbers = svgText{numbers, fitText(numbers+" "+row.Protocol, numbersWidth, 12).Length}
 	}
 	switch {
 	case p != nil && p.Routed && p.Pods == 0:

@@ -5,16 +5,16 @@ import (
 	"strings"
 )
 
-// text is SVG text, which neither wraps nor clips. If Length is not 0, the browser fits the text to that width, so that
+// svgText is SVG text, which neither wraps nor clips. If Length is not 0, the browser fits the text to that width, so that
 // it stays in its box in any font.
-type text struct {
+type svgText struct {
 	Text   string
 	Length int
 }
 
 // fitText fits a text in a font of the given size into a width. It shortens the text in the middle, because names often
 // differ only at their end.
-func fitText(s string, width int, size float64) text {
+func fitText(s string, width int, size float64) svgText {
 	const longest = 40 // more characters fit in no box of the map
 	runes := []rune(s)
 	for keep := min(len(runes), longest); size*estimateWidth(s) > 1.05*float64(width); keep-- {
@@ -22,9 +22,9 @@ func fitText(s string, width int, size float64) text {
 	}
 	// The widest common font needs a quarter more than the estimate.
 	if estimate := size * estimateWidth(s); 1.25*estimate > float64(width) {
-		return text{s, min(int(estimate), width)}
+		return svgText{s, min(int(estimate), width)}
 	}
-	return text{Text: s}
+	return svgText{Text: s}
 }
 
 // estimateWidth returns the width of a text in a typical semibold font of size 1.

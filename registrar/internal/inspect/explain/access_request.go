@@ -7,7 +7,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/api/annotation"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 )
 
 // judgeRequest is judgeEntry for a port with request entries.
@@ -100,5 +100,5 @@ func describeDependence(e access.Entry, call access.Call) string {
 	if len(denied) == 0 { // see access.Callers.Intersect
 		denied = []string{"ambiguous requests"}
 	}
-	return fmt.Sprintf("%s denies %s, and admits %s", e.Origin, status.JoinNames(denied), status.JoinNames(admitted))
+	return fmt.Sprintf("%s denies %s, and admits %s", e.Origin, text.JoinNames(denied), text.JoinNames(admitted))
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/routes"
 )
 
@@ -137,7 +138,7 @@ func (tr *tracer) addBackends(preface finding, backends []status.RouteBackend, t
 		tr.add(preface.remark(fmt.Sprintf("%s, and the %s that it sends to %s fail", subject, backends[worst].Share, backends[worst].Name)))
 		return
 	}
-	tr.add(preface.remark(subject + ", which sends " + status.JoinNames(shares)))
+	tr.add(preface.remark(subject + ", which sends " + text.JoinNames(shares)))
 	if len(traces) > 1 {
 		tr.add(finding{step: ruleStep, cause: "the other backends pass the same checks", mention: ifWorks})
 	}

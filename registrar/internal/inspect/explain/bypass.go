@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 )
 
 // selectBypasses returns the caller's plaintext connections to the called Service port or to its endpoints.
@@ -27,7 +28,7 @@ func (f Facts) describeBypasses() finding {
 	}
 	switch {
 	case count > 0:
-		s.text = fmt.Sprintf("the caller still has %s from before both joined the mesh", status.FormatCount(count, "plaintext connection"))
+		s.text = fmt.Sprintf("the caller still has %s from before both joined the mesh", text.FormatCount(count, "plaintext connection"))
 		s = s.warn(s.text, found[0].SuggestFix())
 	case len(f.Kube.Bypasses.Problems) > 0:
 		s.text, s.result = f.Kube.Bypasses.Problems[0], warned

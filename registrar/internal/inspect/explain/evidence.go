@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
@@ -184,7 +185,7 @@ func (f fixes) choose(failure outcome.Failure) string {
 	case failure == outcome.InvalidRequest:
 		return "correct the client, or " + f.declareTCP
 	case failure == outcome.Timeout:
-		return status.JoinParts(", or ", f.application, "raise the route's timeouts")
+		return text.JoinParts(", or ", f.application, "raise the route's timeouts")
 	case failure == outcome.NotHTTP:
 		return f.notHTTP
 	case failure == outcome.ProtocolError || failure == outcome.ConnectionClosed:
@@ -224,11 +225,11 @@ func (e Evidence) findMostFrequent() outcome.Failure {
 
 // formatFailed says how many calls failed, and the most frequent reason.
 func (e Evidence) formatFailed() string {
-	text := e.formatShare(e.Failed) + " failed"
+	message := e.formatShare(e.Failed) + " failed"
 	if failure := e.findMostFrequent(); failure != "" {
-		text += " (" + failure.Describe() + ")"
+		message += " (" + failure.Describe() + ")"
 	}
-	return text
+	return message
 }
 
 func (e Evidence) describe() finding {
@@ -249,8 +250,8 @@ func (e Evidence) describe() finding {
 	return s
 }
 
-func (e Evidence) addSampleTime(text string) Line {
-	return Line{Before: text, Aside: " (sampled at " + e.Time.Format(timeFormat) + ")"}
+func (e Evidence) addSampleTime(message string) Line {
+	return Line{Before: message, Aside: " (sampled at " + e.Time.Format(timeFormat) + ")"}
 }
 
 // FormatAccount returns the namespace/ServiceAccount in a SPIFFE ID, as the metrics report it.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/port"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
@@ -63,14 +63,14 @@ func (f Facts) checkCaller() finding {
 	s := f.describeCaller()
 	switch {
 	case f.Caller.Unnamed:
-		text := f.Caller.Pod + " uses the mesh only for Kubernetes Services and pod IPs, and cannot call mesh hostnames"
+		message := f.Caller.Pod + " uses the mesh only for Kubernetes Services and pod IPs, and cannot call mesh hostnames"
 		s = s.observe("%s cannot call mesh hostnames", f.Caller.Pod)
 		if f.Caller.Services && !f.Call.Address.IsValid() && (f.Call.Foreign || f.Call.IsShort()) {
-			text = "no Kubernetes Service has the name " + f.Call.Label() + "; " + text
+			message = "no Kubernetes Service has the name " + f.Call.Label() + "; " + message
 			s.observation = s.observation.prepend("no Kubernetes Service has the name " + f.Call.Label() + ", and ")
 			s.namesTarget = f.Service == nil && f.Call.Reading != ReadAsPod
 		}
-		return s.fail(text, "call a Kubernetes Service, or "+f.suggestAnnotation(f.Caller.Pod, false, keyValue{annotation.KeyPorts, "none"}))
+		return s.fail(message, "call a Kubernetes Service, or "+f.suggestAnnotation(f.Caller.Pod, false, keyValue{annotation.KeyPorts, "none"}))
 	case f.Caller.Fault != "":
 		return s.fail(f.Caller.Pod+" cannot call the mesh", f.Caller.Fault)
 	}
@@ -103,7 +103,7 @@ func checkConnectionLimit(c Caller) finding {
 		return finding{}
 	}
 	return finding{step: "connections", mention: unlessFails}.doubt(
-		fmt.Sprintf("%s is at its limit of %s, so Envoy closes new ones", c.Pod, status.FormatCount(int(c.ReachedLimit), "connection")),
+		fmt.Sprintf("%s is at its limit of %s, so Envoy closes new ones", c.Pod, text.FormatCount(int(c.ReachedLimit), "connection")),
 		"make the pod close or reuse connections, or raise its "+annotation.KeyMaxConnections)
 }
 

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/record"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
@@ -169,19 +169,19 @@ func formatFailures(failures []Failure) (lines []Line) {
 		servers[f.describe()] = append(servers[f.describe()], f.upstream)
 	}
 	for _, f := range slices.Backward(failures) {
-		text := f.describe()
-		all := servers[text]
+		message := f.describe()
+		all := servers[message]
 		if all == nil {
 			continue
 		}
-		delete(servers, text)
-		line := Line{Aside: f.Time.Format(timeFormat) + ": ", After: text}
+		delete(servers, message)
+		line := Line{Aside: f.Time.Format(timeFormat) + ": ", After: message}
 		if len(all) > 1 {
 			line.Before = fmt.Sprint(len(all), " times ")
 			line.Aside = "until " + line.Aside
 		}
 		if names := traffic.AddNames(nil, all...); len(names) > 0 {
-			line.After += ", from " + status.JoinNames(names)
+			line.After += ", from " + text.JoinNames(names)
 		}
 		lines = slices.Insert(lines, 0, line)
 	}

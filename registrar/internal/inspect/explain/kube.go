@@ -10,6 +10,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 )
 
 // Transport says how a call to a Kubernetes Service or a pod's address travels.
@@ -187,7 +188,7 @@ func (f Facts) checkKubeCapture() finding {
 		return failCapture(f.Caller)
 	case len(refused) > 0:
 		s.result = warned
-		s.text = "the mesh refuses new connections to " + status.JoinNames(refused) + " until a test connection gets a response"
+		s.text = "the mesh refuses new connections to " + text.JoinNames(refused) + " until a test connection gets a response"
 	default:
 		s.text = "the connection is redirected to Envoy"
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/setting"
 )
 
@@ -173,8 +174,8 @@ func (t callTarget) describeSettings() finding {
 		if len(rows) == 0 {
 			continue
 		}
-		for _, text := range append([]string{rows.String()}, rows.ListNotes()...) {
-			notes.add(d.Pod, text)
+		for _, message := range append([]string{rows.String()}, rows.ListNotes()...) {
+			notes.add(d.Pod, message)
 		}
 		if rows.NeedsAttention() {
 			s.result = warned
@@ -190,17 +191,17 @@ type podNotes struct {
 	pods  [][]string
 }
 
-func (n *podNotes) add(pod, text string) {
-	if !slices.Contains(n.texts, text) {
-		n.texts, n.pods = append(n.texts, text), append(n.pods, nil)
+func (n *podNotes) add(pod, message string) {
+	if !slices.Contains(n.texts, message) {
+		n.texts, n.pods = append(n.texts, message), append(n.pods, nil)
 	}
-	i := slices.Index(n.texts, text)
+	i := slices.Index(n.texts, message)
 	n.pods[i] = append(n.pods[i], pod)
 }
 
 func (n *podNotes) format() (notes []string) {
-	for i, text := range n.texts {
-		notes = append(notes, status.JoinNames(n.pods[i])+": "+text)
+	for i, message := range n.texts {
+		notes = append(notes, text.JoinNames(n.pods[i])+": "+message)
 	}
 	return notes
 }

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/net/http/httpguts"
 
 	"github.com/portolan-mesh/portolan/api/access"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/routes"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -42,8 +42,8 @@ func ParseRequest(target, method string, headers []string) (Request, error) {
 	if r.Path, _, _ = strings.Cut(path, "#"); (r.Path != "" || ref.Scheme != "") && !strings.HasPrefix(r.Path, "/") {
 		r.Path = "/" + r.Path
 	}
-	for _, text := range headers {
-		name, value, ok := strings.Cut(text, ":")
+	for _, header := range headers {
+		name, value, ok := strings.Cut(header, ":")
 		if !ok || !httpguts.ValidHeaderFieldName(name) {
 			return Request{}, errors.New(`a header is malformed: write a name, a colon and a value, as in "x-canary: true"`)
 		}
@@ -97,7 +97,7 @@ func (r Request) addTo(call access.Call) access.Call {
 // describe omits the query and the headers, which often hold credentials.
 func (r Request) describe() string {
 	path, _, _ := strings.Cut(r.Path, "?")
-	return cmp.Or(r.Method, http.MethodGet) + " " + status.Escape(strings.ReplaceAll(cmp.Or(path, "/"), " ", "%20"))
+	return cmp.Or(r.Method, http.MethodGet) + " " + text.Escape(strings.ReplaceAll(cmp.Or(path, "/"), " ", "%20"))
 }
 
 // selectsPods reports whether the request's headers select some of the target's pods.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/routes"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
@@ -148,7 +149,7 @@ func (tr *tracer) summarize(f Facts) (lead finding, total Evidence) {
 	case worst.backend != "" && !strings.Contains(lead.observation.full, newCallTarget(*worst.facts).label):
 		lead.observation = lead.observation.addMinor(" (" + nameBackend(worst.backend) + ")")
 	}
-	lead.opening = fmt.Sprintf("%d of %s failed: ", total.Failed, status.FormatCount(int(max(total.Calls, total.Failed)), "call"))
+	lead.opening = fmt.Sprintf("%d of %s failed: ", total.Failed, text.FormatCount(int(max(total.Calls, total.Failed)), "call"))
 	return lead, total
 }
 

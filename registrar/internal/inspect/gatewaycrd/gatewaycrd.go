@@ -15,7 +15,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/kubectl"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -90,7 +90,7 @@ func (k gatewayKind) inspectCRD(ctx context.Context, cluster *kubectl.Cluster) (
 	if err != nil || crd == nil || len(crd.Served) == 0 {
 		return Report{}, err
 	}
-	release := status.Escape(cmp.Or(strings.TrimSpace(crd.Release+" "+crd.Channel), "unknown release"))
+	release := text.Escape(cmp.Or(strings.TrimSpace(crd.Release+" "+crd.Channel), "unknown release"))
 	out := Report{Releases: []string{release}}
 	version, gaps := k.findGaps(crd, fmt.Sprintf("the %s CRD (%s)", k.name, release))
 	if len(gaps) > 0 && len(k.fields) > 0 { // a ReferenceGrant that is not read shows in a route's condition
@@ -101,7 +101,7 @@ func (k gatewayKind) inspectCRD(ctx context.Context, cluster *kubectl.Cluster) (
 		switch {
 		case len(g.affected) > 0:
 			out.Warnings = append(out.Warnings, model.Problem{
-				Cause: g.problem + "; this can affect " + status.JoinNames(g.affected),
+				Cause: g.problem + "; this can affect " + text.JoinNames(g.affected),
 				Fix:   "install the CRDs of Gateway API " + g.since + " or later, and apply the routes again",
 			})
 		case g.path == "":

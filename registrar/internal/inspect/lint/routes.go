@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/routes"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/routes/convert"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -129,7 +129,7 @@ func (l *Linter) addProblem(source routeSource, severity Severity, message strin
 		return
 	}
 	path, _, _ := strings.Cut(message, " ")
-	l.add(source.object, source.document.findLine(strings.TrimSuffix(path, ":")), severity, status.Escape(message))
+	l.add(source.object, source.document.findLine(strings.TrimSuffix(path, ":")), severity, text.Escape(message))
 }
 
 // listReferences returns the backends and mirrors of a route.

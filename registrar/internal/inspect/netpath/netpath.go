@@ -12,6 +12,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -129,7 +130,7 @@ func (a Attempt) FormatTarget() string {
 
 // DescribeResult returns the target, its address and the result.
 func (a Attempt) DescribeResult() string {
-	return status.JoinParts(": ", fmt.Sprintf("%s, %s: %s", a.FormatTarget(), a.Address, a.Result), a.Error)
+	return text.JoinParts(": ", fmt.Sprintf("%s, %s: %s", a.FormatTarget(), a.Address, a.Result), a.Error)
 }
 
 // DescribeSymptom says how the attempt failed.
@@ -161,7 +162,7 @@ func (a Attempt) explainUnconfirmed() (reason, fix string) {
 // SuggestFix returns the fix for a failed attempt, after its reason if that is known.
 func (a Attempt) SuggestFix() string {
 	reason, fix := a.Diagnose()
-	return status.JoinParts(": ", reason, fix)
+	return text.JoinParts(": ", reason, fix)
 }
 
 // Diagnose returns the likely reason for a failed attempt, or "" if it is unknown, and the fix.
@@ -172,7 +173,7 @@ func (a Attempt) Diagnose() (reason, fix string) {
 	}
 	switch d := cmp.Or(a.Diagnosis, &Diagnosis{}); {
 	case a.Peer != "" && (a.IsDenied() || a.MayBeDenied()):
-		return fmt.Sprintf("the policy %s may restrict the pod's egress", status.JoinNames(slices.Concat(d.Egress.Limiting, d.Plugins))),
+		return fmt.Sprintf("the policy %s may restrict the pod's egress", text.JoinNames(slices.Concat(d.Egress.Limiting, d.Plugins))),
 			fmt.Sprintf("allow TCP to %s from %s there and in the firewalls between the meshes", a.Address, sources)
 	case a.Peer != "":
 		return "", fmt.Sprintf("check that the peer still exports to this mesh, that its ingress runs, and that the firewalls between the meshes allow TCP to %s from %s", a.Address, sources)
@@ -215,10 +216,10 @@ func (a Attempt) suggestRule() string {
 func describePolicies(e model.PolicyEffect, direction string, number uint16) []string {
 	var out []string
 	if len(e.Lacking) > 0 {
-		out = append(out, fmt.Sprintf("the %s rules of NetworkPolicy %s lack port %d", direction, status.JoinNames(e.Lacking), number))
+		out = append(out, fmt.Sprintf("the %s rules of NetworkPolicy %s lack port %d", direction, text.JoinNames(e.Lacking), number))
 	}
 	if len(e.Limiting) > 0 {
-		out = append(out, fmt.Sprintf("the %s rules of NetworkPolicy %s allow port %d only for some peers", direction, status.JoinNames(e.Limiting), number))
+		out = append(out, fmt.Sprintf("the %s rules of NetworkPolicy %s allow port %d only for some peers", direction, text.JoinNames(e.Limiting), number))
 	}
 	return out
 }

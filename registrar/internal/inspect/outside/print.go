@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -24,9 +25,9 @@ func (q Query) Print(w io.Writer, r model.OutsideReport) error {
 	t := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
 	addRow := func(namespace, caller, destination, port, opened, unanswered, open, lastSeen string) {
 		if q.Namespace == "" {
-			fmt.Fprint(t, status.SanitizeLine(namespace), "\t")
+			fmt.Fprint(t, text.SanitizeLine(namespace), "\t")
 		}
-		fmt.Fprintf(t, "%s\t%s\t%s\t%8s\t%10s\t%4s\t%s\n", status.SanitizeLine(caller), destination, port, opened, unanswered, open, lastSeen)
+		fmt.Fprintf(t, "%s\t%s\t%s\t%8s\t%10s\t%4s\t%s\n", text.SanitizeLine(caller), destination, port, opened, unanswered, open, lastSeen)
 	}
 	fmt.Fprint(t, status.DescribeIncomplete(ListProblems(r)))
 	if len(calls) == 0 {
@@ -51,7 +52,7 @@ func (q Query) Print(w io.Writer, r model.OutsideReport) error {
 		if i == 0 {
 			fmt.Fprintln(t)
 		}
-		fmt.Fprintln(t, status.SanitizeLine(note))
+		fmt.Fprintln(t, text.SanitizeLine(note))
 	}
 	return t.Flush()
 }
@@ -67,14 +68,14 @@ func (q Query) DescribeEmpty(r model.OutsideReport) string {
 		}
 		return "no mesh pods" + q.formatScope() + ": only their calls are counted, and -A lists all namespaces"
 	}
-	text := "found no calls outside the mesh"
+	message := "found no calls outside the mesh"
 	if r.Pods > 0 {
-		text += " from " + cmp.Or(q.workload.Name, status.FormatCount(r.Pods, "mesh pod"))
+		message += " from " + cmp.Or(q.workload.Name, text.FormatCount(r.Pods, "mesh pod"))
 	}
-	if text += q.formatScope(); q.Since > 0 {
-		text += " within " + q.Since.String()
+	if message += q.formatScope(); q.Since > 0 {
+		message += " within " + q.Since.String()
 	}
-	return text + "; DNS lookups are not counted, so a pod whose lookups are blocked has no rows"
+	return message + "; DNS lookups are not counted, so a pod whose lookups are blocked has no rows"
 }
 
 // listNotes returns the lines below the table.
@@ -93,7 +94,7 @@ func listNotes(r model.OutsideReport) []string {
 	notes = slices.Compact(notes) // each port has a row
 	if slices.Sort(unanswered); len(unanswered) > 0 {
 		notes = slices.Insert(notes, 0, fmt.Sprintf("unanswered: a policy, a firewall or a closed port stopped connections to %s, most recently %s",
-			status.JoinNames(slices.Compact(unanswered)), formatAge(r.Time.Sub(lastUnanswered))))
+			text.JoinNames(slices.Compact(unanswered)), formatAge(r.Time.Sub(lastUnanswered))))
 	}
 	if slices.ContainsFunc(r.Calls, func(c model.OutsideCalls) bool { return c.Kind == model.OutsideOther }) {
 		notes = append(notes, "other: calls beyond the limit of destinations for a pod, a workload or a node, so the list of destinations is incomplete")
@@ -113,11 +114,11 @@ func FormatDestination(k model.OutsideKey) string {
 	case k.Kind == model.OutsideOther:
 		return string(k.Kind)
 	case k.Kind == model.OutsideService:
-		return "Service " + status.SanitizeLine(k.Destination)
+		return "Service " + text.SanitizeLine(k.Destination)
 	case k.ExternalName != "":
-		return status.SanitizeLine(k.ExternalName + " (Service " + service.Namespace + "/" + service.Name + ")")
+		return text.SanitizeLine(k.ExternalName + " (Service " + service.Namespace + "/" + service.Name + ")")
 	default:
-		return status.SanitizeLine(k.Destination)
+		return text.SanitizeLine(k.Destination)
 	}
 }
 

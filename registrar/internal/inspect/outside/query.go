@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -40,20 +40,20 @@ func (q Query) HasCaller(r model.OutsideReport) bool {
 }
 
 // SetWorkload parses NAME, NAMESPACE/NAME or KIND/NAME.
-func (q *Query) SetWorkload(text string) error {
-	if explain.ValidateCaller(text) != nil {
+func (q *Query) SetWorkload(message string) error {
+	if explain.ValidateCaller(message) != nil {
 		return errors.New("the argument must be the calling workload: write NAME, NAMESPACE/NAME, or a form such as deploy/orders")
 	}
-	prefix, name, hasPrefix := strings.Cut(text, "/")
-	q.workload, _ = explain.ParseWorkload(text)
+	prefix, name, hasPrefix := strings.Cut(message, "/")
+	q.workload, _ = explain.ParseWorkload(message)
 	switch {
 	case !hasPrefix:
-		q.workload = explain.Workload{Name: text}
+		q.workload = explain.Workload{Name: message}
 	case q.workload.Kind != "":
 	case slices.Contains([]string{"cronjob", "cronjobs", "cronjob.batch", "cj"}, prefix):
 		q.workload = explain.Workload{Name: name}
 	case q.Namespace != "" && q.Namespace != prefix:
-		return fmt.Errorf("%s names the namespace %s, but -n is %s: write only %s, or a workload such as deploy/%[4]s", text, prefix, q.Namespace, name)
+		return fmt.Errorf("%s names the namespace %s, but -n is %s: write only %s, or a workload such as deploy/%[4]s", message, prefix, q.Namespace, name)
 	default:
 		q.Namespace = prefix
 	}
@@ -139,11 +139,11 @@ func (q Query) newUnknownError(known []string) error {
 		return n
 	}
 	slices.SortStableFunc(known, func(a, b string) int { return cmp.Compare(countShared(b), countShared(a)) })
-	text := fmt.Sprintf("found no mesh pod and no calls of the workload %q%s", q.workload.Name, q.formatScope())
+	message := fmt.Sprintf("found no mesh pod and no calls of the workload %q%s", q.workload.Name, q.formatScope())
 	if len(known) > 0 {
-		text += "; choose among " + status.JoinNames(known)
+		message += "; choose among " + text.JoinNames(known)
 	}
-	return errors.New(status.SanitizeLine(text))
+	return errors.New(text.SanitizeLine(message))
 }
 
 func (q Query) formatScope() string {

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/setting"
 )
@@ -43,7 +44,7 @@ func TestPrintKubeServices(t *testing.T) {
 		"81=tcp 0+0/0 port 80: failed over to mesh-a port 81: failover to mesh-x (ineffective) port 81 cannot fail over to mesh-x, because no peer has that name",
 		"STATE KUBERNETES SERVICES LISTENING shop/web-1 - 10.0.0.5 attached on ops/a-1 ops/a 10.0.0.5 attached off",
 	} {
-		if !strings.Contains(OneLine(out.String()), want) {
+		if !strings.Contains(text.OneLine(out.String()), want) {
 			t.Errorf("%q is not in\n%s", want, out.String())
 		}
 	}

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"unicode"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -69,8 +69,8 @@ func DescribeRule(r model.RoutedRule) RouteRule {
 	}
 	for _, b := range r.Rule.Backends {
 		out.Backends = append(out.Backends, RouteBackend{
-			Name: NameBackend(b), Service: Escape(b.Target.Service.String()), Port: b.Port, Subset: formatSubset(b.Selector),
-			Weight: b.Weight, Share: fmt.Sprintf("%.4g%%", 100*float64(b.Weight)/total), Problem: Escape(b.Problem),
+			Name: NameBackend(b), Service: text.Escape(b.Target.Service.String()), Port: b.Port, Subset: formatSubset(b.Selector),
+			Weight: b.Weight, Share: fmt.Sprintf("%.4g%%", 100*float64(b.Weight)/total), Problem: text.Escape(b.Problem),
 		})
 	}
 	return out
@@ -78,7 +78,7 @@ func DescribeRule(r model.RoutedRule) RouteRule {
 
 // NameBackend returns a text such as "MeshService shop/payments:8080 (version=v2)".
 func NameBackend(b model.RouteBackend) string {
-	name := Escape(strings.TrimSpace(b.String())) // an unknown kind is empty
+	name := text.Escape(strings.TrimSpace(b.String())) // an unknown kind is empty
 	if len(b.Selector) > 0 {
 		name += " (" + formatSubset(b.Selector) + ")"
 	}
@@ -90,7 +90,7 @@ func formatSubset(selector map[string]string) string {
 	for _, key := range slices.Sorted(maps.Keys(selector)) {
 		terms = append(terms, key+"="+selector[key])
 	}
-	return Escape(strings.Join(terms, ", "))
+	return text.Escape(strings.Join(terms, ", "))
 }
 
 // AnyRequest is the description of a match without conditions.
@@ -117,7 +117,7 @@ func DescribeMatch(m model.RouteMatch) string {
 	for _, q := range m.Query {
 		add("query parameter "+q.Name, q)
 	}
-	return cmp.Or(Escape(strings.Join(terms, ", ")), AnyRequest)
+	return cmp.Or(text.Escape(strings.Join(terms, ", ")), AnyRequest)
 }
 
 // listActions omits the changes of headers, whose values can be credentials.
@@ -142,7 +142,7 @@ func listActions(r *model.RouteRule) (out []string) {
 		out = append(out, "limits each attempt to "+r.AttemptTimeout.String())
 	}
 	if r.HasRetries() {
-		out = append(out, "retries up to "+FormatCount(int(r.Retry.Attempts), "time"))
+		out = append(out, "retries up to "+text.FormatCount(int(r.Retry.Attempts), "time"))
 	} else if r.Retry != nil {
 		out = append(out, "does not retry")
 	}
@@ -150,19 +150,6 @@ func listActions(r *model.RouteRule) (out []string) {
 		out = append(out, fmt.Sprintf("mirrors %.4g%% to %s", 100*float64(m.PerMillion)/model.AllRequests, m.BackendRef))
 	}
 	return out
-}
-
-// Escape replaces the characters that a terminal would not print with Go's escape sequences.
-func Escape(text string) string {
-	var out strings.Builder
-	for _, r := range text {
-		if unicode.IsPrint(r) {
-			out.WriteRune(r)
-		} else {
-			out.WriteString(strings.Trim(strconv.QuoteRune(r), "'"))
-		}
-	}
-	return out.String()
 }
 
 // DescribeRejection returns the problem of a parent whose Rejection is set.
@@ -197,7 +184,7 @@ func (doc Document) printRoutes(w io.Writer) {
 		}
 		applied := "-"
 		if len(names) > 0 {
-			applied = JoinNames(slices.Compact(slices.Sorted(slices.Values(names))))
+			applied = text.JoinNames(slices.Compact(slices.Sorted(slices.Values(names))))
 		}
 		var notes []string
 		for _, w := range p.Warnings {

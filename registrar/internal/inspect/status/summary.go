@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 )
 
 // NodeState says whether a node's registrar can add pods to the mesh.
@@ -84,9 +86,9 @@ func (doc Document) count() Counts {
 
 func (doc Document) listNodeProblems() []string {
 	var problems []string
-	add := func(prefix, text string) {
-		if text != "" {
-			problems = append(problems, prefix+text)
+	add := func(prefix, message string) {
+		if message != "" {
+			problems = append(problems, prefix+message)
 		}
 	}
 	add("", doc.Missing)
@@ -99,7 +101,7 @@ func (doc Document) listNodeProblems() []string {
 		add("mesh DNS is not connected: ", doc.DNS.Problem)
 	}
 	if n := len(doc.NACKs); n > 0 {
-		add("Envoy rejects ", FormatCount(n, "resource"))
+		add("Envoy rejects ", text.FormatCount(n, "resource"))
 	}
 	return problems
 }
@@ -148,8 +150,8 @@ func (c Cluster) Print(w io.Writer) error {
 			facts = slices.Repeat([]string{"?"}, len(facts))
 		}
 		row := append([]string{n.Node, string(n.State)}, facts...)
-		for i, text := range row {
-			row[i] = OneLine(text)
+		for i, message := range row {
+			row[i] = text.OneLine(message)
 		}
 		t.AddRow(n.Problems, row...)
 	}
@@ -169,7 +171,7 @@ func (c Cluster) printServicesPort(w io.Writer) {
 	values := slices.Sorted(maps.Keys(nodes))
 	if len(values) > 1 || stating < len(c.Nodes) {
 		for i, value := range values {
-			values[i] += " on " + JoinNames(nodes[value])
+			values[i] += " on " + text.JoinNames(nodes[value])
 		}
 	}
 	if len(values) > 0 {
@@ -182,21 +184,13 @@ func (t Totals) print(w io.Writer) {
 		fmt.Fprint(w, DescribeIncomplete([]string{"no node can be queried"}))
 		return
 	}
-	fmt.Fprintf(w, "%d of %s ready\n", t.Ready, FormatCount(t.Nodes, "node"))
-	text := fmt.Sprintf("%s in the mesh, %s, %s carried", FormatCount(t.Pods, "pod"), FormatCount(t.Services, "service"), FormatCount(t.KubeServices, "Kubernetes Service"))
+	fmt.Fprintf(w, "%d of %s ready\n", t.Ready, text.FormatCount(t.Nodes, "node"))
+	message := fmt.Sprintf("%s in the mesh, %s, %s carried", text.FormatCount(t.Pods, "pod"), text.FormatCount(t.Services, "service"), text.FormatCount(t.KubeServices, "Kubernetes Service"))
 	if t.Unknown > 0 {
-		text += ", not counting " + FormatCount(t.Unknown, "unknown node")
+		message += ", not counting " + text.FormatCount(t.Unknown, "unknown node")
 	}
-	printParagraph(w, text)
+	printParagraph(w, message)
 	if t.PodsWithProblems > 0 {
-		fmt.Fprintf(w, "%s with problems: see `check`\n", FormatCount(t.PodsWithProblems, "pod"))
+		fmt.Fprintf(w, "%s with problems: see `check`\n", text.FormatCount(t.PodsWithProblems, "pod"))
 	}
-}
-
-// FormatCount returns a text such as "1 pod" or "2 pods".
-func FormatCount(n int, noun string) string {
-	if n != 1 {
-		noun += "s"
-	}
-	return fmt.Sprintf("%d %s", n, noun)
 }

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -36,7 +37,7 @@ func DescribeUnreachable(all []Unreachable) (problems []model.Problem) {
 	for _, server := range slices.Sorted(maps.Keys(callers)) {
 		problems = append(problems, model.Problem{
 			Cause: fmt.Sprintf("%s does not respond to %s, so the mesh refuses new connections to it by pod IP without counting them",
-				server, JoinNames(slices.Compact(slices.Sorted(slices.Values(callers[server]))))),
+				server, text.JoinNames(slices.Compact(slices.Sorted(slices.Values(callers[server]))))),
 			Fix: "check that pod's node, and the network policies and firewalls between the pods",
 		})
 	}

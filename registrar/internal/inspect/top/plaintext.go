@@ -9,6 +9,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 )
 
@@ -130,9 +131,9 @@ func (r Report) formatNames(format string, names []string) []string {
 	if len(names) == 0 {
 		return nil
 	}
-	text, room := status.JoinNames(names), r.width-len(format)+len("%s")
-	if len(text) > room && len(names) > 1 {
-		text = fmt.Sprintf("%s and %d more", names[0], len(names)-1)
+	message, room := text.JoinNames(names), r.width-len(format)+len("%s")
+	if len(message) > room && len(names) > 1 {
+		message = fmt.Sprintf("%s and %d more", names[0], len(names)-1)
 	}
-	return []string{makePrintable(fmt.Sprintf(format, shortenText(text, room)))}
+	return []string{makePrintable(fmt.Sprintf(format, shortenText(message, room)))}
 }

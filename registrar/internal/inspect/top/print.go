@@ -11,7 +11,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
@@ -120,10 +120,10 @@ func (r Report) formatGaps() []string {
 			others = append(others, nodes[problem]...)
 			continue
 		}
-		lines = append(lines, fmt.Sprintf("calls from %s are unknown: %s", status.JoinNames(nodes[problem]), problem))
+		lines = append(lines, fmt.Sprintf("calls from %s are unknown: %s", text.JoinNames(nodes[problem]), problem))
 	}
 	if len(others) > 0 {
-		lines = append(lines, fmt.Sprintf("calls from %s are also unknown: use -o json for details", status.JoinNames(others)))
+		lines = append(lines, fmt.Sprintf("calls from %s are also unknown: use -o json for details", text.JoinNames(others)))
 	}
 	return lines
 }
@@ -219,20 +219,20 @@ func (r Row) formatNotes() string {
 		}
 	}
 	if len(r.identities) > 0 {
-		notes = append(notes, "the caller is "+status.JoinNames(r.identities))
+		notes = append(notes, "the caller is "+text.JoinNames(r.identities))
 	}
 	notes = append(notes, r.listRouteNotes()...)
 	if r.Down && !slices.ContainsFunc(r.Failures, func(f Reason) bool { return f.Reason == string(outcome.NoReadyPod) }) {
 		notes = append(notes, outcome.NoReadyPod.Describe())
 	}
 	if len(r.FailedOverTo) > 0 {
-		notes = append(notes, "failed over to "+status.JoinNames(r.FailedOverTo))
+		notes = append(notes, "failed over to "+text.JoinNames(r.FailedOverTo))
 	}
 	if others := slices.DeleteFunc(slices.Clone(r.CalledPeers), func(p string) bool { return slices.Contains(r.FailedOverTo, p) }); len(others) > 0 {
-		notes = append(notes, "includes calls to "+status.JoinNames(others))
+		notes = append(notes, "includes calls to "+text.JoinNames(others))
 	}
 	if r.Bypassing > 0 {
-		notes = append(notes, "not measured: "+status.FormatCount(r.Bypassing, "plaintext connection")+" from before the label (see check)")
+		notes = append(notes, "not measured: "+text.FormatCount(r.Bypassing, "plaintext connection")+" from before the label (see check)")
 	}
 	if r.Unreachable {
 		notes = append(notes, "not measured: connections to a pod IP that does not respond (see check)")
@@ -244,11 +244,11 @@ func (r Row) formatNotes() string {
 }
 
 // makePrintable keeps text from other machines on its line.
-func makePrintable(text string) string {
+func makePrintable(line string) string {
 	return strings.Map(func(r rune) rune {
 		if !unicode.IsPrint(r) {
 			return ' '
 		}
 		return r
-	}, text)
+	}, line)
 }

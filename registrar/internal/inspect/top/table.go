@@ -7,7 +7,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 )
 
 const (
@@ -74,7 +74,7 @@ func formatRows[R tableRow](r Report, columns []column[R], all []R) (lines []str
 		lines = append(lines, r.wrapLines(gap+row.formatNotes())...)
 	}
 	if hidden := len(all) - len(rows); hidden > 0 {
-		lines = append(lines, status.FormatCount(hidden, "idle row")+" hidden: --sort name shows all")
+		lines = append(lines, text.FormatCount(hidden, "idle row")+" hidden: --sort name shows all")
 	}
 	return lines
 }
@@ -107,10 +107,10 @@ func (r Report) fitColumns(widths map[string]int) {
 }
 
 // shortenText omits the middle of a long text. It keeps more of the end, where the names of pods and methods differ.
-func shortenText(text string, width int) string {
-	runes := []rune(text)
+func shortenText(line string, width int) string {
+	runes := []rune(line)
 	if len(runes) <= width {
-		return text
+		return line
 	}
 	head := width / 3
 	return string(runes[:head]) + "…" + string(runes[len(runes)-(width-head-1):])
@@ -118,8 +118,8 @@ func shortenText(text string, width int) string {
 
 // wrapLines breaks long texts between words, and indents the added lines. It omits blank texts.
 func (r Report) wrapLines(texts ...string) (lines []string) {
-	for _, text := range slices.DeleteFunc(texts, func(text string) bool { return strings.TrimSpace(text) == "" }) {
-		words := strings.Split(makePrintable(text), " ")
+	for _, line := range slices.DeleteFunc(texts, func(line string) bool { return strings.TrimSpace(line) == "" }) {
+		words := strings.Split(makePrintable(line), " ")
 		lines = append(lines, words[0])
 		for _, word := range words[1:] {
 			if last := &lines[len(lines)-1]; utf8.RuneCountInString(*last+word) < r.width {

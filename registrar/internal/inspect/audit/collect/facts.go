@@ -13,7 +13,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/metrics"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/audit"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
 	"github.com/portolan-mesh/portolan/registrar/internal/portpair"
@@ -130,7 +130,7 @@ func (f Facts) describeLimits(namespace string) (problems, warnings []string) {
 		}
 	}
 	if len(full) > 0 {
-		warnings = append(warnings, "the list of refused plaintext clients is incomplete for "+status.JoinNames(full)+
+		warnings = append(warnings, "the list of refused plaintext clients is incomplete for "+text.JoinNames(full)+
 			": a pod has refused more than it can record, as after a port scan; a new pod starts with an empty list")
 	}
 	return problems, warnings

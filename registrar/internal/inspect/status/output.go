@@ -7,59 +7,19 @@ import (
 	"slices"
 	"strings"
 	"text/tabwriter"
-	"unicode"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 )
-
-// OneLine joins text into a single line. Some of Envoy's messages span several lines.
-func OneLine(text string) string { return strings.Join(strings.Fields(text), " ") }
-
-// SanitizeLine returns text as one line of printable characters. Errors can span lines, and the certificate of a caller
-// in another mesh can contain anything.
-func SanitizeLine(text string) string {
-	return strings.Map(func(r rune) rune {
-		if !unicode.IsPrint(r) {
-			return '?'
-		}
-		return r
-	}, OneLine(text))
-}
-
-// ErrorText returns the error's message, or "" if err is nil.
-func ErrorText(err error) string {
-	if err == nil {
-		return ""
-	}
-	return err.Error()
-}
-
-// MaxNamed is the maximum number of services or nodes that a message lists by name.
-const MaxNamed = 5
-
-// JoinNames joins a non-empty list of names for a message. After MaxNamed names it only counts the rest.
-func JoinNames(names []string) string {
-	if rest := len(names) - MaxNamed; rest > 0 {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:MaxNamed], ", "), rest)
-	}
-	if last := len(names) - 1; last > 0 {
-		return strings.Join(names[:last], ", ") + " and " + names[last]
-	}
-	return names[0]
-}
-
-// JoinParts joins the parts of a message that are not empty.
-func JoinParts(separator string, parts ...string) string {
-	return strings.Join(slices.DeleteFunc(slices.Clone(parts), func(part string) bool { return part == "" }), separator)
-}
 
 // DescribeIncomplete returns the lines with which a command starts if problems hide a part of its result, or "" without problems.
 func DescribeIncomplete(problems []string) string {
-	var text strings.Builder
+	var message strings.Builder
 	prefix := "the result is incomplete: "
 	for _, problem := range problems {
-		text.WriteString(prefix + SanitizeLine(problem) + "\n")
+		message.WriteString(prefix + text.SanitizeLine(problem) + "\n")
 		prefix = "  and "
 	}
-	return text.String()
+	return message.String()
 }
 
 // PrintJSON writes doc as indented JSON.
@@ -105,13 +65,13 @@ func (t *Table) Print(w io.Writer) {
 // LineWidth is the width to which paragraphs are wrapped.
 const LineWidth = 100
 
-// printParagraph wraps text at LineWidth characters and indents continuation lines. A longer word gets its own line.
-func printParagraph(w io.Writer, text string) { printIndented(w, "", text) }
+// printParagraph wraps a message at LineWidth characters and indents continuation lines. A longer word gets its own line.
+func printParagraph(w io.Writer, message string) { printIndented(w, "", message) }
 
 // printIndented is like printParagraph, but prefixes every line with indent.
-func printIndented(w io.Writer, indent, text string) {
+func printIndented(w io.Writer, indent, message string) {
 	line := ""
-	for word := range strings.FieldsSeq(text) {
+	for word := range strings.FieldsSeq(message) {
 		switch {
 		case line == "":
 			line = indent + word
