@@ -199,7 +199,7 @@ type accessReader struct {
 
 func (r *accessReader) newError(key, problem, fix string) *Error {
 	const place = "on the namespace: "
-	e := &Error{Key: key, Value: r.annotations[key], Problem: problem, Remedy: fix}
+	e := &Error{Key: key, Value: r.annotations[key], Problem: problem, Fix: fix}
 	if r.onNamespace && len(e.Error())+len(place) < maxLine { // a longer key is for a service, and so implies the place
 		e.Problem = place + problem
 	}

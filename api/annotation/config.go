@@ -139,7 +139,7 @@ func (p *parser) lowerValue(key string) (string, bool) {
 // addError records that key's value is bad, up to maxErrors times.
 func (p *parser) addError(key, problem, fix string) {
 	if len(p.errs) < maxErrors && key != p.corrected {
-		p.errs = append(p.errs, &Error{Key: key, Value: p.annotations[key], Problem: problem, Remedy: fix})
+		p.errs = append(p.errs, &Error{Key: key, Value: p.annotations[key], Problem: problem, Fix: fix})
 	}
 }
 
@@ -161,7 +161,7 @@ func (p *parser) failSpelling(key, entry, problem, fallback string) {
 
 // failIfFits calls addError unless the message would be too long, and reports whether it did.
 func (p *parser) failIfFits(key, problem, fix string) bool {
-	e := Error{Key: key, Value: p.annotations[key], Problem: problem, Remedy: fix}
+	e := Error{Key: key, Value: p.annotations[key], Problem: problem, Fix: fix}
 	if len(e.Error()) >= maxLine {
 		return false
 	}

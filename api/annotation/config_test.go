@@ -346,7 +346,7 @@ func checkErrors(t *testing.T, in map[string]string, err error) {
 		if len(line) >= 200 || strings.ContainsAny(line, "\n\r\x00") {
 			t.Fatalf("a line of %d bytes: %s", len(line), line)
 		}
-		if value, ok := in[e.Key]; !ok || value != e.Value || e.Problem == "" || e.Remedy == "" {
+		if value, ok := in[e.Key]; !ok || value != e.Value || e.Problem == "" || e.Fix == "" {
 			t.Fatalf("incomplete: %#v", e)
 		}
 	}

@@ -27,13 +27,13 @@ type Error struct {
 	Value string
 	// Problem is what is wrong with it.
 	Problem string
-	// Remedy is what to write instead.
-	Remedy string
+	// Fix is what to write instead.
+	Fix string
 }
 
 // Error returns the key, the value, the problem and the fix on one line of less than 200 bytes. A long key or
 // value is truncated.
-func (e *Error) Error() string { return e.FormatSetting() + ": " + e.Problem + "; " + e.Remedy }
+func (e *Error) Error() string { return e.FormatSetting() + ": " + e.Problem + "; " + e.Fix }
 
 // FormatSetting returns the key and the value as Error shows them, such as key="value".
 func (e *Error) FormatSetting() string {

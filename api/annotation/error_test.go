@@ -128,7 +128,7 @@ func TestErrorText(t *testing.T) {
 			t.Errorf("got %s, want %s", got, tt.want)
 		}
 	}
-	e := &Error{Key: KeyMetadataPrefix + strings.Repeat("k", 300) + "\n", Value: strings.Repeat("v", 300), Problem: "p", Remedy: "r"}
+	e := &Error{Key: KeyMetadataPrefix + strings.Repeat("k", 300) + "\n", Value: strings.Repeat("v", 300), Problem: "p", Fix: "r"}
 	if s := e.Error(); len(s) >= 200 || strings.Contains(s, "\n") || !strings.HasPrefix(s, `"`+KeyMetadataPrefix) {
 		t.Errorf("%d bytes: %s", len(s), s)
 	}

@@ -79,5 +79,5 @@ func ParseServices(value string) (Managed, error) {
 	case "false":
 		return Out, nil
 	}
-	return Unset, &Error{Key: KeyServices, Value: value, Problem: `neither "true" nor "false"`, Remedy: `write "true" or "false"`}
+	return Unset, &Error{Key: KeyServices, Value: value, Problem: `neither "true" nor "false"`, Fix: `write "true" or "false"`}
 }

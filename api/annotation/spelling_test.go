@@ -85,7 +85,7 @@ func TestSuggestedValues(t *testing.T) {
 		{KeyExcludeRanges, "[fd00:: ::1 10.0.0.0/8]", "fd00::,::1,10.0.0.0/8"},
 	} {
 		_, err := Parse(map[string]string{tt.key: tt.value})
-		if list, _ := errors.AsType[Errors](err); len(list) != 1 || list[0].Remedy != "write "+strconv.Quote(tt.want) {
+		if list, _ := errors.AsType[Errors](err); len(list) != 1 || list[0].Fix != "write "+strconv.Quote(tt.want) {
 			t.Errorf("%s=%q: got %v, want the suggestion %q", tt.key, tt.value, err, tt.want)
 		}
 	}
@@ -116,7 +116,7 @@ func TestPartialSuggestions(t *testing.T) {
 		{map[string]string{KeyExcludeRanges: "10.0.0.0/255.0.255.0"}, `write "10.0.0.0/8" or "fd00::/8"`},
 	} {
 		_, err := Parse(tt.in)
-		if e, ok := errors.AsType[*Error](err); !ok || e.Remedy != tt.want {
+		if e, ok := errors.AsType[*Error](err); !ok || e.Fix != tt.want {
 			t.Errorf("%q: got %v, want the fix %s", tt.in, err, tt.want)
 		}
 	}
@@ -190,7 +190,7 @@ func TestSubsetValuesAreVerbatim(t *testing.T) {
 
 // extractSuggestion returns the complete value that an error suggests.
 func extractSuggestion(e *Error) (string, bool) {
-	value, err := strconv.Unquote(strings.TrimPrefix(e.Remedy, "write "))
+	value, err := strconv.Unquote(strings.TrimPrefix(e.Fix, "write "))
 	return value, err == nil
 }
 

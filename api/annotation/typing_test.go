@@ -142,7 +142,7 @@ func TestTypedValues(t *testing.T) {
 					t.Fatalf("%q means %q, but %q means %q", value, want, variant, got)
 				case !hasMistake && (len(invalid) > 0 || !slices.Equal(got, want)):
 					t.Fatalf("%q: got %q and the errors %q, want %q", variant, got, invalid.Error(), want)
-				case hasMistake && !slices.ContainsFunc(invalid, func(e *Error) bool { return mistake.cause.MatchString(e.Problem + "; " + e.Remedy) }):
+				case hasMistake && !slices.ContainsFunc(invalid, func(e *Error) bool { return mistake.cause.MatchString(e.Problem + "; " + e.Fix) }):
 					t.Fatalf("%q: got the errors %q, want %q", variant, invalid.Error(), mistake.cause)
 				}
 			}

@@ -235,7 +235,7 @@ func TestAddWaitsForNextRegistrar(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			called := make(chan struct{})
-			n := newNode(t, cnitest.Behaviour{Add: func(ctx context.Context, _ *cniv1.AddRequest, send func(*cniv1.AddResponse) error) error {
+			n := newNode(t, cnitest.Behavior{Add: func(ctx context.Context, _ *cniv1.AddRequest, send func(*cniv1.AddResponse) error) error {
 				if tc.decided {
 					if err := send(meshedResponse()); err != nil {
 						return err
@@ -282,7 +282,7 @@ func TestAnnotationsKnown(t *testing.T) {
 		"opts out":            {map[string]any{"io.kubernetes.cri.pod-annotations": out}, true, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			n := newNode(t, cnitest.Behaviour{})
+			n := newNode(t, cnitest.Behavior{})
 			netns := newPod(t)
 			stdout, code := n.runPlugin(commandEnv("ADD", "c1", netns.Path), n.buildStdin(map[string]any{
 				"prevResult": json.RawMessage(n.result), "runtimeConfig": tc.runtimeConfig,
@@ -319,7 +319,7 @@ func TestAddPassesDNS(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			n := newNode(t, cnitest.Behaviour{})
+			n := newNode(t, cnitest.Behavior{})
 			if _, code := n.runPlugin(commandEnv("ADD", "c1", newPod(t).Path), n.buildStdin(map[string]any{
 				"prevResult": json.RawMessage(n.result), "runtimeConfig": tc.runtimeConfig,
 			})); code != 0 {
@@ -341,7 +341,7 @@ func TestAddWaitsForListeners(t *testing.T) {
 	t.Parallel()
 	const proof = 200 * time.Millisecond
 	var proven atomic.Bool
-	n := newNode(t, cnitest.Behaviour{Add: func(ctx context.Context, _ *cniv1.AddRequest, send func(*cniv1.AddResponse) error) error {
+	n := newNode(t, cnitest.Behavior{Add: func(ctx context.Context, _ *cniv1.AddRequest, send func(*cniv1.AddResponse) error) error {
 		if err := send(meshedResponse()); err != nil {
 			return err
 		}
@@ -409,8 +409,8 @@ func TestAddRedirectsDNSAgain(t *testing.T) {
 // After any error that follows the decision, ADD fails with its code and undoes everything:
 // capture, registration, pin and note.
 func TestAddUndoes(t *testing.T) {
-	after := func(err error) cnitest.Behaviour {
-		return cnitest.Behaviour{Add: func(ctx context.Context, _ *cniv1.AddRequest, send func(*cniv1.AddResponse) error) error {
+	after := func(err error) cnitest.Behavior {
+		return cnitest.Behavior{Add: func(ctx context.Context, _ *cniv1.AddRequest, send func(*cniv1.AddResponse) error) error {
 			if e := send(meshedResponse()); e != nil {
 				return e
 			}
@@ -421,12 +421,12 @@ func TestAddUndoes(t *testing.T) {
 			return err
 		}}
 	}
-	badCapture := cnitest.Behaviour{Add: func(_ context.Context, _ *cniv1.AddRequest, send func(*cniv1.AddResponse) error) error {
+	badCapture := cnitest.Behavior{Add: func(_ context.Context, _ *cniv1.AddRequest, send func(*cniv1.AddResponse) error) error {
 		return send(&cniv1.AddResponse{Meshed: true, Capture: &cniv1.Capture{}})
 	}}
 	for _, tc := range []struct {
 		name        string
-		behavior    cnitest.Behaviour
+		behavior    cnitest.Behavior
 		annotations map[string]string
 		code        uint
 		text        string
@@ -606,7 +606,7 @@ func foreignResultFields(annotations map[string]string) map[string]any {
 func TestAddWithAddressOfAnother(t *testing.T) {
 	t.Parallel()
 	for _, inMesh := range []bool{true, false} {
-		b := cnitest.Behaviour{}
+		b := cnitest.Behavior{}
 		if inMesh {
 			b = meshEveryPod()
 		}

@@ -28,7 +28,7 @@ func BenchmarkAdd(b *testing.B) {
 		b.Run(name, func(b *testing.B) {
 			r := cnitest.Start(b, meshEveryPod())
 			if name == "bridge+portolan, not meshed" {
-				r.Set(cnitest.Behaviour{})
+				r.Set(cnitest.Behavior{})
 			}
 			plugins := []any{bridge}
 			if annotations != nil {

@@ -75,7 +75,7 @@ func TestDelResetsCallers(t *testing.T) {
 	for name, prepare := range map[string]func(*node){
 		"no registrar": func(n *node) { n.registrar.Stop(); n.shortenTimeout() },
 		"a registrar that does not know the pod": func(n *node) {
-			n.registrar.Set(cnitest.Behaviour{Del: func(context.Context, *cniv1.DelRequest) (*cniv1.DelResponse, error) {
+			n.registrar.Set(cnitest.Behavior{Del: func(context.Context, *cniv1.DelRequest) (*cniv1.DelResponse, error) {
 				return &cniv1.DelResponse{}, nil
 			}})
 		},
@@ -139,7 +139,7 @@ func TestDelOfOneInterface(t *testing.T) {
 			t.Errorf("%s: captured %v, a new caller got %v", when, captured, err)
 		}
 	}
-	n.registrar.Set(cnitest.Behaviour{Add: func(_ context.Context, _ *cniv1.AddRequest, send func(*cniv1.AddResponse) error) error {
+	n.registrar.Set(cnitest.Behavior{Add: func(_ context.Context, _ *cniv1.AddRequest, send func(*cniv1.AddResponse) error) error {
 		return errors.Join(send(meshedResponse()), status.Error(codes.Unavailable, "not proven"))
 	}})
 	if _, err := n.add(&second); err == nil {
@@ -194,7 +194,7 @@ func TestDelWaitsForRegistrar(t *testing.T) {
 	if _, err := os.Stat(n.socket); !errors.Is(err, os.ErrNotExist) {
 		t.Fatalf("the socket of the former registrar: %v", err)
 	}
-	back := cnitest.StartAt(t, n.socket, cnitest.Behaviour{Del: func(context.Context, *cniv1.DelRequest) (*cniv1.DelResponse, error) {
+	back := cnitest.StartAt(t, n.socket, cnitest.Behavior{Del: func(context.Context, *cniv1.DelRequest) (*cniv1.DelResponse, error) {
 		select {
 		case err := <-c.got:
 			t.Errorf("the caller got %v before the registrar was there", err)

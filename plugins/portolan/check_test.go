@@ -30,7 +30,7 @@ func (n *node) check(rt *libcni.RuntimeConf) error {
 // that does not know the pod (code 101).
 func TestCheck(t *testing.T) {
 	t.Parallel()
-	notFound := func() cnitest.Behaviour {
+	notFound := func() cnitest.Behavior {
 		b := meshEveryPod()
 		b.Check = func(context.Context, *cniv1.CheckRequest) (*cniv1.CheckResponse, error) {
 			return nil, status.Error(codes.NotFound, "c1 on eth0 is not attached")
@@ -63,7 +63,7 @@ func TestCheck(t *testing.T) {
 				n.t.Error(err)
 			}
 		}, 100, "c1-eth0 is missing or refers to another network namespace"},
-		{"left the mesh since", joins, func(n *node, _ *nettest.Namespace) { n.registrar.Set(cnitest.Behaviour{}) }, 0, ""},
+		{"left the mesh since", joins, func(n *node, _ *nettest.Namespace) { n.registrar.Set(cnitest.Behavior{}) }, 0, ""},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			n := newNode(t, meshEveryPod())
@@ -101,7 +101,7 @@ func TestCheckUnmeshed(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			n := newNodeWithout(t)
 			if tc.up {
-				n.registrar = cnitest.StartAt(t, n.socket, cnitest.Behaviour{Check: func(context.Context, *cniv1.CheckRequest) (*cniv1.CheckResponse, error) {
+				n.registrar = cnitest.StartAt(t, n.socket, cnitest.Behavior{Check: func(context.Context, *cniv1.CheckRequest) (*cniv1.CheckResponse, error) {
 					return nil, status.Error(codes.NotFound, "not attached")
 				}})
 			}
@@ -111,7 +111,7 @@ func TestCheckUnmeshed(t *testing.T) {
 			}
 		})
 	}
-	n := newNode(t, cnitest.Behaviour{Check: func(context.Context, *cniv1.CheckRequest) (*cniv1.CheckResponse, error) {
+	n := newNode(t, cnitest.Behavior{Check: func(context.Context, *cniv1.CheckRequest) (*cniv1.CheckResponse, error) {
 		return nil, status.Error(codes.NotFound, "not attached")
 	}})
 	stdout, code := n.runPlugin(commandEnv("CHECK", "c1", nettest.New(t).Path), n.addStdin(joins))

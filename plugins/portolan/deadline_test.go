@@ -39,12 +39,12 @@ type timedCall struct {
 
 // recordDeadlines returns a registrar that reports each call. It fails every Add after the
 // decision, so that the plugin also sends the Del that reverts it.
-func recordDeadlines(calls chan<- timedCall) cnitest.Behaviour {
+func recordDeadlines(calls chan<- timedCall) cnitest.Behavior {
 	record := func(ctx context.Context, method string) {
 		deadline, ok := ctx.Deadline()
 		calls <- timedCall{method: method, hasDeadline: ok, left: time.Until(deadline)}
 	}
-	return cnitest.Behaviour{
+	return cnitest.Behavior{
 		Add: func(ctx context.Context, _ *cniv1.AddRequest, send func(*cniv1.AddResponse) error) error {
 			record(ctx, "Add")
 			if err := send(meshedResponse()); err != nil {

@@ -26,7 +26,7 @@ import (
 )
 
 // hungDel never responds to a Del.
-func hungDel() cnitest.Behaviour {
+func hungDel() cnitest.Behavior {
 	b := meshEveryPod()
 	b.Del = func(ctx context.Context, _ *cniv1.DelRequest) (*cniv1.DelResponse, error) {
 		<-ctx.Done()

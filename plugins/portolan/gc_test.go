@@ -167,11 +167,11 @@ func TestGCThroughLibcni(t *testing.T) {
 func TestStatus(t *testing.T) {
 	answer := func(r *cniv1.StatusResponse, err error) func(*node) {
 		return func(n *node) {
-			n.registrar = cnitest.StartAt(n.t, n.socket, cnitest.Behaviour{Status: func(context.Context) (*cniv1.StatusResponse, error) { return r, err }})
+			n.registrar = cnitest.StartAt(n.t, n.socket, cnitest.Behavior{Status: func(context.Context) (*cniv1.StatusResponse, error) { return r, err }})
 		}
 	}
 	hungStatus := func(n *node) {
-		n.registrar = cnitest.StartAt(n.t, n.socket, cnitest.Behaviour{Status: func(ctx context.Context) (*cniv1.StatusResponse, error) {
+		n.registrar = cnitest.StartAt(n.t, n.socket, cnitest.Behavior{Status: func(ctx context.Context) (*cniv1.StatusResponse, error) {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		}})

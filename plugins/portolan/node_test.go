@@ -58,7 +58,7 @@ type node struct {
 }
 
 // newNode creates a node whose registrar follows b.
-func newNode(t *testing.T, b cnitest.Behaviour) *node {
+func newNode(t *testing.T, b cnitest.Behavior) *node {
 	t.Helper()
 	n := newNodeWithout(t)
 	n.registrar = cnitest.StartAt(t, n.socket, b)
@@ -344,8 +344,8 @@ func wantDocument(t *testing.T, stdout string, code uint, text string) {
 }
 
 // meshEveryPod puts every pod into the mesh and confirms its listeners immediately.
-func meshEveryPod() cnitest.Behaviour {
-	return cnitest.Behaviour{
+func meshEveryPod() cnitest.Behavior {
+	return cnitest.Behavior{
 		Add: func(_ context.Context, _ *cniv1.AddRequest, send func(*cniv1.AddResponse) error) error {
 			return send(meshedResponse())
 		},
@@ -365,6 +365,6 @@ func meshedResponse() *cniv1.AddResponse {
 }
 
 // failEveryAdd fails every Add with err.
-func failEveryAdd(err error) cnitest.Behaviour {
-	return cnitest.Behaviour{Add: func(context.Context, *cniv1.AddRequest, func(*cniv1.AddResponse) error) error { return err }}
+func failEveryAdd(err error) cnitest.Behavior {
+	return cnitest.Behavior{Add: func(context.Context, *cniv1.AddRequest, func(*cniv1.AddResponse) error) error { return err }}
 }

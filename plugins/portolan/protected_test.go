@@ -60,7 +60,7 @@ func TestProtectedPodWithoutRegistrar(t *testing.T) {
 // that the file does not list yet.
 func TestProtectedPodWithRegistrar(t *testing.T) {
 	t.Parallel()
-	n := newNode(t, cnitest.Behaviour{})
+	n := newNode(t, cnitest.Behavior{})
 	n.writeProtected(`["shop"]`)
 	n.mustAdd("c1", plain)
 
@@ -74,7 +74,7 @@ func TestProtectedPodWithRegistrar(t *testing.T) {
 // A pod of a protected namespace that stays outside the mesh starts even if its addresses are not in its network namespace.
 func TestProtectedPodWithAddressOfAnother(t *testing.T) {
 	t.Parallel()
-	n := newNode(t, cnitest.Behaviour{})
+	n := newNode(t, cnitest.Behavior{})
 	n.writeProtected(`["shop"]`)
 	env := commandEnv("ADD", "c1", newPod(t).Path)
 	env["CNI_ARGS"] = "IgnoreUnknown=1;K8S_POD_NAMESPACE=shop;K8S_POD_NAME=web-0"

@@ -5,16 +5,15 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 
 # Each line has a case-insensitive Perl regular expression, a tab, and what to write instead. The
-# expressions allow released names: the Kustomize component "folders", the check "CNI folders",
-# the field annotation.Error.Remedy and the type cnitest.Behaviour.
+# expressions allow two documented names: the Kustomize component "folders", and the check "CNI folders".
 rules='(?<![/`["]|"CNI )folder(?!version)	directory
 patience	timeout
-(?-i:\bremed(y|ies)|[a-z]Remed)	fix
+remed(y|ies)	fix
 processor.time	CPU time
 \bat once\b	immediately, or concurrently
 \bof (its|their) own\b	its own, or separate
 \blook-ups?\b	lookup
-(?-i:behaviour)|neighbour|licence|(recogni|normali|seriali|initiali)s(e|ing|ation)	the American spelling'
+behaviour|catalogue|neighbour|licence|(recogni|normali|seriali|initiali)s(e|ing|ation)	the American spelling'
 
 status=0
 while IFS=$'\t' read -r pattern fix; do

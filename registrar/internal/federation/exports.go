@@ -37,7 +37,7 @@ type exports struct {
 
 // offers is what is offered to one peer.
 type offers struct {
-	catalog *session.Catalogue
+	catalog *session.Catalog
 	// exports are the peer's exports in the configuration.
 	exports  []model.Export
 	services map[string]*hamlettypes.FederatedService
@@ -98,7 +98,7 @@ func (o *offers) isCurrent(s projection.Served) bool {
 
 func newOffers() *offers {
 	return &offers{
-		catalog: session.NewCatalogue(), services: map[string]*hamlettypes.FederatedService{}, problems: map[string]model.Problem{},
+		catalog: session.NewCatalog(), services: map[string]*hamlettypes.FederatedService{}, problems: map[string]model.Problem{},
 		awaited: map[model.ServiceKey]struct{}{},
 	}
 }
@@ -204,7 +204,7 @@ func (x *exports) updateOffer(p federationv1alpha1.Peer, s projection.Served) {
 }
 
 // peerCatalog returns the catalog that the session with a peer sends.
-func (x *exports) peerCatalog(peer string) *session.Catalogue {
+func (x *exports) peerCatalog(peer string) *session.Catalog {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	return x.offers[peer].catalog

@@ -306,7 +306,7 @@ func (f *Federation) setSessions() error {
 		})
 		peers = append(peers, session.Peer{
 			Name: p.Name, TrustDomain: p.TrustDomain, Identity: p.SessionIdentity(), Roots: roots,
-			Address: p.Session.Address, Context: p.Session.Context, Catalogue: f.exports.peerCatalog(p.Name),
+			Address: p.Session.Address, Context: p.Session.Context, Catalog: f.exports.peerCatalog(p.Name),
 			Policy: fmt.Sprint(p.NameDomains(), p.Addresses, refused, p.Cleartext),
 		})
 	}

@@ -13,7 +13,7 @@ func (s *KubeService) ParseFailover() (annotation.PortFailover, annotation.Error
 		return nil, nil
 	}
 	if problem, fix := s.findFailoverConflict(); problem != "" {
-		return nil, annotation.Errors{{Key: annotation.KeyFailover, Value: *s.Failover, Problem: problem, Remedy: fix + ", or remove the key"}}
+		return nil, annotation.Errors{{Key: annotation.KeyFailover, Value: *s.Failover, Problem: problem, Fix: fix + ", or remove the key"}}
 	}
 	return annotation.ParseFailover(*s.Failover, func(number uint16) bool {
 		return slices.ContainsFunc(s.Ports, func(p ServicePort) bool { return p.Number == number })

@@ -40,7 +40,7 @@ func (s *KubeService) ParseOptOut() (out bool, invalid annotation.Errors) {
 	if err != nil {
 		invalid = annotation.Errors{{
 			Key: annotation.KeyServices, Value: *s.ServicesLabel, Problem: `not "false"`,
-			Remedy: `write "false" to keep the Service out of the mesh, or remove the label`,
+			Fix: `write "false" to keep the Service out of the mesh, or remove the label`,
 		}}
 	}
 	return value == annotation.Out, invalid

@@ -60,7 +60,7 @@ type Problem struct {
 
 // NewKeyProblem returns the problem of a key's value. Its message is the same as the error's.
 func NewKeyProblem(reason string, severity Severity, err *annotation.Error) Problem {
-	return Problem{Reason: reason, Severity: severity, Key: err.Key, Cause: err.FormatSetting(), Detail: err.Problem, Fix: err.Remedy}
+	return Problem{Reason: reason, Severity: severity, Key: err.Key, Cause: err.FormatSetting(), Detail: err.Problem, Fix: err.Fix}
 }
 
 // ListProblems returns the problems that an error describes: one for each bad value, or else one. An error without parts

@@ -12,7 +12,7 @@ import (
 // A problem's message joins the parts that it has, and a key's problem reads like its error.
 func TestProblemString(t *testing.T) {
 	t.Parallel()
-	err := &annotation.Error{Key: "a\nb", Value: "v", Problem: "not a number", Remedy: "write 1"}
+	err := &annotation.Error{Key: "a\nb", Value: "v", Problem: "not a number", Fix: "write 1"}
 	ofKey := NewKeyProblem(ReasonInvalid, SeverityError, err)
 	for p, want := range map[Problem]string{
 		{Cause: "c"}:                             "c",
@@ -31,7 +31,7 @@ func TestProblemString(t *testing.T) {
 // An error keeps its parts through the errors that wrap it, and each bad value is a separate problem.
 func TestListProblems(t *testing.T) {
 	t.Parallel()
-	bad := &annotation.Error{Key: "k", Value: "v", Problem: "p", Remedy: "r"}
+	bad := &annotation.Error{Key: "k", Value: "v", Problem: "p", Fix: "r"}
 	ofKey := Problem{Reason: ReasonInvalid, Key: "k", Cause: "refused", Detail: `k="v": p`, Fix: "r"}
 	inner := Problem{Cause: "c", Fix: "f"}
 	for _, tt := range []struct {

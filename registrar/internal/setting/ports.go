@@ -152,7 +152,7 @@ func reviewServiceKey(s model.KubeService, k Key, parse func(value string) annot
 		remaining := parse(corrected)
 		for _, err := range invalid {
 			if !slices.ContainsFunc(remaining, func(other *annotation.Error) bool { return other.Problem == err.Problem }) {
-				err.Remedy += k.suggestCommand(meant)
+				err.Fix += k.suggestCommand(meant)
 			}
 		}
 	}

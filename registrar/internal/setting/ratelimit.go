@@ -63,7 +63,7 @@ func reviewRateLimits(n Namespace) (found []model.Problem) {
 		limits, invalid := parseRateLimits(k, all.ListTCPPorts())
 		for _, err := range invalid {
 			if kept := listKeptLimits(k); len(kept) > 0 {
-				err.Remedy += "; the pod keeps its last valid limit " + annotation.Quote(kept.String())
+				err.Fix += "; the pod keeps its last valid limit " + annotation.Quote(kept.String())
 			}
 		}
 		found = append(found, reportInvalid(k.Object, invalid)...)

@@ -146,7 +146,7 @@ func (k Key) isOnNamespace() bool { return k.Object.Kind == kindNamespace }
 
 // report returns a problem of the key's value.
 func (k Key) report(reason string, severity model.Severity, detail, fix string) model.Problem {
-	p := model.NewKeyProblem(reason, severity, &annotation.Error{Key: k.Name, Value: k.Value, Problem: detail, Remedy: fix})
+	p := model.NewKeyProblem(reason, severity, &annotation.Error{Key: k.Name, Value: k.Value, Problem: detail, Fix: fix})
 	p.Object = k.Object
 	return p
 }

@@ -218,13 +218,13 @@ func (n *dnsNames) get() map[string]publisher.Address {
 
 // disk stores the service catalog on a simulated disk that may hang.
 type disk struct {
-	publisher.Catalogue
+	publisher.Catalog
 
 	w *world
 }
 
-// Save implements publisher.Catalogue.
+// Save implements publisher.Catalog.
 func (d disk) Save(entries []projection.Entry, gone []model.ServiceKey) error {
 	<-d.w.diskGate()
-	return d.Catalogue.Save(entries, gone)
+	return d.Catalog.Save(entries, gone)
 }

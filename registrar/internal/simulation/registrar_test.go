@@ -14,7 +14,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/authority"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 	"github.com/portolan-mesh/portolan/registrar/internal/host/state"
-	"github.com/portolan-mesh/portolan/registrar/internal/mesh/catalogue"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/catalog"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/projection"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/registry"
@@ -45,7 +45,7 @@ type setting struct {
 	unknownCap int
 	names      publisher.Names
 	// wrap wraps the on-disk catalog for the publisher. If it is nil, the catalog is used directly.
-	wrap func(publisher.Catalogue) publisher.Catalogue
+	wrap func(publisher.Catalog) publisher.Catalog
 	log  *slog.Logger
 	// feed delivers the records instead of the registry; nil uses the registry.
 	feed func(sink func(registry.Event))
@@ -63,7 +63,7 @@ func startPipeline(t *testing.T, s setting) *pipeline {
 		return authority.Authority{Service: key.Name, Namespace: key.Namespace}.HostPort(domain)
 	}})
 	must(t, err)
-	store, err := catalogue.Open(p.db, domain, s.log)
+	store, err := catalog.Open(p.db, domain, s.log)
 	must(t, err)
 	cfg := engineConfig(s.unknownCap)
 	saved, err := store.Load(func(e projection.Entry) error {
@@ -73,13 +73,13 @@ func startPipeline(t *testing.T, s setting) *pipeline {
 	must(t, err)
 	engine, err := projection.New(cfg, saved, time.Now())
 	must(t, err)
-	var entries publisher.Catalogue = store
+	var entries publisher.Catalog = store
 	if s.wrap != nil {
 		entries = s.wrap(store)
 	}
 	p.cache = cache.New(cache.Config{})
 	p.publisher, err = publisher.New(publisher.Config{
-		Engine: engine, Cache: p.cache, Catalogue: entries, Names: s.names, Log: s.log,
+		Engine: engine, Cache: p.cache, Catalog: entries, Names: s.names, Log: s.log,
 		Domain: domain, TrustDomain: domain, VIPRanges: vipRanges(), FlatNamespaces: flatNamespaces(),
 		XDSSocket: "xds.sock", Now: time.Now,
 	})

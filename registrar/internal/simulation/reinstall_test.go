@@ -10,7 +10,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/host/state"
-	"github.com/portolan-mesh/portolan/registrar/internal/mesh/catalogue"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/catalog"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/projection"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/registry/embedded"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -37,7 +37,7 @@ func TestReinstall(t *testing.T) {
 		DB: db, TrustDomain: former, Log: discardLog(), MeshName: func(model.ServiceKey) string { return "" },
 	})
 	must(t, err)
-	entries, err := catalogue.Open(db, former, discardLog())
+	entries, err := catalog.Open(db, former, discardLog())
 	must(t, err)
 	for _, name := range []string{"back", "dead"} {
 		ep := record(name, former)

@@ -214,7 +214,7 @@ func (w *world) startRegistrar(state string) {
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	r.pipeline = startPipeline(w.t, setting{
 		path: path, unknownCap: unknownCap, names: w.dns, log: discardLog(),
-		wrap: func(c publisher.Catalogue) publisher.Catalogue { return disk{Catalogue: c, w: w} },
+		wrap: func(c publisher.Catalog) publisher.Catalog { return disk{Catalog: c, w: w} },
 	})
 	r.outside = &outside{
 		w: w, publisher: r.publisher, watchers: map[model.AttachmentKey]*watched{}, uses: map[model.Identity]int{},

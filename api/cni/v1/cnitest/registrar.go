@@ -15,10 +15,10 @@ import (
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
 )
 
-// Behaviour defines the responses to calls. A nil function succeeds, with Add reporting that the pod is not
+// Behavior defines the responses to calls. A nil function succeeds, with Add reporting that the pod is not
 // meshed and Status that the node is ready. Requests are validated first. A function may block until ctx is
 // canceled, to simulate a hung registrar.
-type Behaviour struct {
+type Behavior struct {
 	// Add sends its responses with send, then returns the stream's status.
 	Add func(ctx context.Context, req *cniv1.AddRequest, send func(*cniv1.AddResponse) error) error
 	// Del handles Del.
@@ -39,12 +39,12 @@ type Registrar struct {
 	server *grpc.Server
 
 	mu       sync.Mutex // guards what follows
-	behavior Behaviour
+	behavior Behavior
 	requests []proto.Message
 }
 
 // Start runs a fake registrar until the test ends.
-func Start(tb testing.TB, b Behaviour) *Registrar {
+func Start(tb testing.TB, b Behavior) *Registrar {
 	tb.Helper()
 	dir, err := os.MkdirTemp("", "cnitest") //nolint:usetesting // a test's temporary directory may be too long for the 107 bytes of a socket path
 	if err != nil {
@@ -56,7 +56,7 @@ func Start(tb testing.TB, b Behaviour) *Registrar {
 }
 
 // StartAt is like Start, with a socket path that the test chooses.
-func StartAt(tb testing.TB, socket string, b Behaviour) *Registrar {
+func StartAt(tb testing.TB, socket string, b Behavior) *Registrar {
 	tb.Helper()
 	l, err := (&net.ListenConfig{}).Listen(context.Background(), "unix", socket)
 	if err != nil {
@@ -82,7 +82,7 @@ func StartAt(tb testing.TB, socket string, b Behaviour) *Registrar {
 func (r *Registrar) Stop() { r.server.Stop() }
 
 // Set replaces the behavior.
-func (r *Registrar) Set(b Behaviour) {
+func (r *Registrar) Set(b Behavior) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.behavior = b
@@ -106,7 +106,7 @@ func RequestsOf[T proto.Message](r *Registrar) []T {
 	return out
 }
 
-func (r *Registrar) recordRequest(m proto.Message) Behaviour {
+func (r *Registrar) recordRequest(m proto.Message) Behavior {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.requests = append(r.requests, m)

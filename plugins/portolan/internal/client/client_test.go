@@ -72,7 +72,7 @@ func TestCodes(t *testing.T) {
 		{"bare method", status.Error(codes.Unimplemented, "method Add not implemented"), 11, "does not support this plugin's API: update", "not implemented", false},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			r := cnitest.Start(t, cnitest.Behaviour{Add: func(context.Context, *cniv1.AddRequest, func(*cniv1.AddResponse) error) error { return tc.err }})
+			r := cnitest.Start(t, cnitest.Behavior{Add: func(context.Context, *cniv1.AddRequest, func(*cniv1.AddResponse) error) error { return tc.err }})
 			_, err := newClient(t, r.Socket).Add(t.Context(), newAddRequest(), false)
 			got := cniError(t, err)
 			if got.Code != tc.code || !strings.Contains(got.Msg, tc.msg) || !strings.Contains(got.Details, tc.details) {
@@ -158,7 +158,7 @@ func TestAddWaits(t *testing.T) {
 	}
 	done := make(chan error, 1)
 	go func() { done <- errorOf(c.Add(t.Context(), newAddRequest(), true)) }()
-	cnitest.StartAt(t, socket, cnitest.Behaviour{})
+	cnitest.StartAt(t, socket, cnitest.Behavior{})
 	if err := <-done; err != nil {
 		t.Errorf("the registrar came back: %v", err)
 	}
@@ -173,7 +173,7 @@ func errorOf[T any](_ T, err error) error { return err }
 // sends anything, is code 11 after the timeout.
 func TestHung(t *testing.T) {
 	t.Parallel()
-	r := cnitest.Start(t, cnitest.Behaviour{Add: func(ctx context.Context, _ *cniv1.AddRequest, _ func(*cniv1.AddResponse) error) error {
+	r := cnitest.Start(t, cnitest.Behavior{Add: func(ctx context.Context, _ *cniv1.AddRequest, _ func(*cniv1.AddResponse) error) error {
 		<-ctx.Done()
 		return ctx.Err()
 	}})
@@ -201,7 +201,7 @@ func TestAddThenProven(t *testing.T) {
 	t.Parallel()
 	meshed := &cniv1.AddResponse{Meshed: true, Reason: "asked", Capture: &cniv1.Capture{VipRanges: []string{"198.18.0.0/15"}}}
 	answer := func(ends error, responses ...*cniv1.AddResponse) *client.Client {
-		return newClient(t, cnitest.Start(t, cnitest.Behaviour{
+		return newClient(t, cnitest.Start(t, cnitest.Behavior{
 			Add: func(_ context.Context, _ *cniv1.AddRequest, send func(*cniv1.AddResponse) error) error {
 				for _, r := range responses {
 					if err := send(r); err != nil {
@@ -240,7 +240,7 @@ func TestAddThenProven(t *testing.T) {
 // The other calls send their requests and wrap their errors.
 func TestCalls(t *testing.T) {
 	t.Parallel()
-	r := cnitest.Start(t, cnitest.Behaviour{})
+	r := cnitest.Start(t, cnitest.Behavior{})
 	c := newClient(t, r.Socket)
 	key := newAddRequest().GetAttachment()
 	ctx := t.Context()
@@ -258,7 +258,7 @@ func TestCalls(t *testing.T) {
 		t.Errorf("%d requests arrived, want 4", got)
 	}
 	fail := status.Error(codes.NotFound, "not attached")
-	r.Set(cnitest.Behaviour{Check: func(context.Context, *cniv1.CheckRequest) (*cniv1.CheckResponse, error) { return nil, fail }})
+	r.Set(cnitest.Behavior{Check: func(context.Context, *cniv1.CheckRequest) (*cniv1.CheckResponse, error) { return nil, fail }})
 	_, err = c.Check(ctx, &cniv1.CheckRequest{Attachment: key})
 	if got := cniError(t, err); got.Code != client.CodeNotRegistered || got.Msg != "not attached" {
 		t.Errorf("Check: %d %q", got.Code, got.Msg)

@@ -5,13 +5,13 @@ import (
 	"slices"
 	"time"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/mesh/catalogue"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/catalog"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/projection"
 )
 
 // loadEngine builds the projection from the saved catalog. It sets invalid entries aside. If two entries conflict, it
 // drops the later entry.
-func (d *daemon) loadEngine(store *catalogue.Store) (*projection.Engine, error) {
+func (d *daemon) loadEngine(store *catalog.Store) (*projection.Engine, error) {
 	cfg := d.cfg.projectionConfig(d.capture.VIPRanges[0], d.capture.VIPRanges[1])
 	now := time.Now()
 	saved, err := store.Load(func(e projection.Entry) error {

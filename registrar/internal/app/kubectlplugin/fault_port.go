@@ -28,7 +28,7 @@ func (e *faultEdit) resolvePort(s podSelection, services []corev1.Service, notes
 	}
 	e.Port = number
 	if _, errs := annotation.ParseFaults(map[string]string{annotation.KeyFault: e.String()}, nil); len(errs) > 0 && !e.clears {
-		return fmt.Errorf("invalid --port: the mesh uses port %d itself, so %s", e.Port, errs[0].Remedy) // readFlags has validated the rest
+		return fmt.Errorf("invalid --port: the mesh uses port %d itself, so %s", e.Port, errs[0].Fix) // readFlags has validated the rest
 	}
 	if note != "" {
 		fmt.Fprintln(notes, "note:", note)

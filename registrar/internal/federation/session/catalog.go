@@ -5,9 +5,9 @@ import (
 	"sync"
 )
 
-// Catalogue holds the encoded objects for one peer, by resource ID. Changes are sent when the peer is ready
+// Catalog holds the encoded objects for one peer, by resource ID. Changes are sent when the peer is ready
 // for them, and only the latest state of each object is sent. It is safe for concurrent use.
-type Catalogue struct {
+type Catalog struct {
 	mu sync.Mutex
 	// objects has a nil value for each object of which the peer keeps its current copy.
 	objects  map[string][]byte
@@ -15,14 +15,14 @@ type Catalogue struct {
 	queues   map[*queue]struct{}
 }
 
-// NewCatalogue returns an empty catalog. Nothing is sent until Complete is called, because a partial catalog
+// NewCatalog returns an empty catalog. Nothing is sent until Complete is called, because a partial catalog
 // would make the peer delete the missing objects.
-func NewCatalogue() *Catalogue {
-	return &Catalogue{objects: map[string][]byte{}, queues: map[*queue]struct{}{}}
+func NewCatalog() *Catalog {
+	return &Catalog{objects: map[string][]byte{}, queues: map[*queue]struct{}{}}
 }
 
 // Set adds or replaces an object. It does nothing if the object is unchanged.
-func (c *Catalogue) Set(id string, object []byte) {
+func (c *Catalog) Set(id string, object []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if old, ok := c.objects[id]; ok && bytes.Equal(old, object) {
@@ -35,7 +35,7 @@ func (c *Catalogue) Set(id string, object []byte) {
 }
 
 // Keep tells the peer to keep its copy of an object that is not in the catalog, until Set or Delete is called.
-func (c *Catalogue) Keep(id string) {
+func (c *Catalog) Keep(id string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if _, ok := c.objects[id]; ok {
@@ -48,7 +48,7 @@ func (c *Catalogue) Keep(id string) {
 }
 
 // Delete removes an object.
-func (c *Catalogue) Delete(id string) {
+func (c *Catalog) Delete(id string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	last, ok := c.objects[id]
@@ -62,7 +62,7 @@ func (c *Catalogue) Delete(id string) {
 }
 
 // Complete signals that all objects have been added. It is idempotent.
-func (c *Catalogue) Complete() {
+func (c *Catalog) Complete() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.complete = true
@@ -82,7 +82,7 @@ type object struct {
 // queue holds the IDs that one stream still has to send, so it is never larger than the catalog. The catalog's
 // mutex guards it.
 type queue struct {
-	catalog *Catalogue
+	catalog *Catalog
 	// waiting maps each pending ID to its last value if the object was deleted.
 	waiting map[string][]byte
 	// changed is signaled after each addition, and acked after each acknowledgment from the peer.
@@ -90,7 +90,7 @@ type queue struct {
 }
 
 // newQueue returns a queue with all objects.
-func (c *Catalogue) newQueue() *queue {
+func (c *Catalog) newQueue() *queue {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	q := &queue{catalog: c, waiting: map[string][]byte{}, changed: make(chan struct{}, 1), acked: make(chan struct{}, 1)}

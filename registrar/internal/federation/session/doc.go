@@ -1,5 +1,5 @@
 // Package session exchanges services with other meshes using the Hamlet protocol. It knows nothing about
-// services or policy. The owner side sends the objects of a Catalogue, and the consumer side passes received
+// services or policy. The owner side sends the objects of a Catalog, and the consumer side passes received
 // objects to a Receiver.
 //
 // Either mesh may dial, and one stream carries both directions. Each side presents a certificate from its

@@ -99,7 +99,7 @@ func (s sent) isObject() bool { return s.GetResourceUrl() != syncedURL }
 func newExchange(l *link, f frames, token string, isPortolan func() bool) *exchange {
 	return &exchange{
 		link: l, frames: f, context: token, isPortolan: isPortolan,
-		queue:      l.peerConfig().Catalogue.newQueue(),
+		queue:      l.peerConfig().Catalog.newQueue(),
 		received:   make(chan *hamletdiscovery.StreamResponse, window),
 		acks:       make(chan *hamletdiscovery.StreamRequest, window),
 		room:       semaphore.NewWeighted(maxWaiting),

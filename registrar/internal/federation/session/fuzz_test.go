@@ -75,10 +75,10 @@ func FuzzFrames(f *testing.F) {
 			}
 		}
 		received := newStore()
-		catalogue := NewCatalogue()
-		catalogue.Set("1", []byte("v"))
-		catalogue.Complete()
-		l := newLink(Peer{Name: "peer", Catalogue: catalogue}, received, slog.New(slog.DiscardHandler))
+		catalog := NewCatalog()
+		catalog.Set("1", []byte("v"))
+		catalog.Complete()
+		l := newLink(Peer{Name: "peer", Catalog: catalog}, received, slog.New(slog.DiscardHandler))
 		err := newExchange(l, s, "c", func() bool { return portolan }).run(t.Context())
 		if _, ok := received.objects[""]; ok {
 			t.Error("an object without ID is stored")

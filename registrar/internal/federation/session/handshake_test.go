@@ -13,7 +13,7 @@ func TestConnectionWithoutStream(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n, a, b := startPair(t)
-		a.SetPeers([]Peer{b.asPeer(a.catalogue, "")})
+		a.SetPeers([]Peer{b.asPeer(a.catalog, "")})
 		synctest.Wait()
 		check, err := n.dial(t.Context(), "a.example:15444")
 		if err != nil {

@@ -26,12 +26,12 @@ func TestObjectThatIsTooLarge(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		_, a, b := startPair(t)
-		a.catalogue.Set("large", make([]byte, 4<<20))
-		a.catalogue.Set("small", []byte("v"))
-		a.catalogue.Complete()
-		b.catalogue.Complete()
-		a.SetPeers([]Peer{b.asPeer(a.catalogue, "")})
-		b.SetPeers([]Peer{a.asPeer(b.catalogue, "a.example:15444")})
+		a.catalog.Set("large", make([]byte, 4<<20))
+		a.catalog.Set("small", []byte("v"))
+		a.catalog.Complete()
+		b.catalog.Complete()
+		a.SetPeers([]Peer{b.asPeer(a.catalog, "")})
+		b.SetPeers([]Peer{a.asPeer(b.catalog, "a.example:15444")})
 		s := a.peerStatus(t)
 		if got := s.Answers["large"]; got.Code != codes.ResourceExhausted || !strings.HasPrefix(got.Message, "not sent: it has 4194") || b.formatObjects() != "small=v " || b.peerStatus(t).State != Synced {
 			t.Errorf("%+v, %s", s, b.formatObjects())
@@ -59,17 +59,17 @@ func TestObjectThatGrewTooLarge(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n, a, b := startPair(t)
-		a.catalogue.Set("large", []byte("v"))
-		a.catalogue.Complete()
-		b.catalogue.Complete()
-		a.SetPeers([]Peer{b.asPeer(a.catalogue, "")})
-		b.SetPeers([]Peer{a.asPeer(b.catalogue, "a.example:15444")})
+		a.catalog.Set("large", []byte("v"))
+		a.catalog.Complete()
+		b.catalog.Complete()
+		a.SetPeers([]Peer{b.asPeer(a.catalog, "")})
+		b.SetPeers([]Peer{a.asPeer(b.catalog, "a.example:15444")})
 		synctest.Wait()
-		a.catalogue.Set("large", make([]byte, 4<<20))
+		a.catalog.Set("large", make([]byte, 4<<20))
 		a.stop()
 		a.listener = n.listen("a.example:15444")
 		a.start(t, a.ca.issueSVID(t, identityOf("a.example")), n.dial)
-		a.SetPeers([]Peer{b.asPeer(a.catalogue, "")})
+		a.SetPeers([]Peer{b.asPeer(a.catalog, "")})
 		time.Sleep(2 * time.Minute)
 		if s := b.peerStatus(t); s.State != Synced || b.formatObjects() != "large=v " {
 			t.Errorf("%+v %s", s, b.formatObjects())
@@ -77,7 +77,7 @@ func TestObjectThatGrewTooLarge(t *testing.T) {
 		if got := a.peerStatus(t).Answers["large"]; got.Code != codes.ResourceExhausted {
 			t.Errorf("%+v", got)
 		}
-		a.catalogue.Delete("large")
+		a.catalog.Delete("large")
 		synctest.Wait()
 		if b.formatObjects() != "" {
 			t.Errorf("after its end: %s", b.formatObjects())
@@ -90,12 +90,12 @@ func TestOnlyTheLastStateIsSent(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a, connect := startWithRawPeer(t)
-		a.catalogue.Set("first", []byte("v"))
+		a.catalog.Set("first", []byte("v"))
 		r := connect()
 		r.subscribe()
 		first := r.nextFrame().GetResponse()
 		for i := range 100 {
-			a.catalogue.Set("second", []byte{byte(i)})
+			a.catalog.Set("second", []byte{byte(i)})
 		}
 		r.send(ackFrame(first.GetNonce(), nil))
 		if got := r.nextFrame().GetResponse().GetResource().GetValue(); len(got) != 1 || got[0] != 99 {
@@ -142,8 +142,8 @@ func TestFrozenLink(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n, a, b := startPair(t)
-		a.catalogue.Complete()
-		b.catalogue.Complete()
+		a.catalog.Complete()
+		b.catalog.Complete()
 		frozen := make(chan struct{})
 		b.dial = func(ctx context.Context, address string) (net.Conn, error) {
 			conn, err := n.dial(ctx, address)
@@ -152,8 +152,8 @@ func TestFrozenLink(t *testing.T) {
 			}
 			return &freezable{Conn: conn, frozen: frozen, closed: make(chan struct{})}, nil
 		}
-		a.SetPeers([]Peer{b.asPeer(a.catalogue, "")})
-		b.SetPeers([]Peer{a.asPeer(b.catalogue, "a.example:15444")})
+		a.SetPeers([]Peer{b.asPeer(a.catalog, "")})
+		b.SetPeers([]Peer{a.asPeer(b.catalog, "a.example:15444")})
 		time.Sleep(time.Hour)
 		if s := a.peerStatus(t); s.State != Synced || time.Since(s.Since) < time.Hour {
 			t.Fatalf("an idle stream does not last: %+v", s)
@@ -170,7 +170,7 @@ func TestFrozenLink(t *testing.T) {
 func TestRetriesAreForgotten(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l := newLink(Peer{Name: "peer", Catalogue: NewCatalogue()}, newStore(), slog.New(slog.DiscardHandler))
+		l := newLink(Peer{Name: "peer", Catalog: NewCatalog()}, newStore(), slog.New(slog.DiscardHandler))
 		x := newExchange(l, nil, "", nil)
 		for range 3 {
 			x.sendAgain(sent{StreamResponse: upsertFrame("", "1", "v").GetResponse()})

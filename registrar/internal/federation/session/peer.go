@@ -24,14 +24,14 @@ type Peer struct {
 	// Policy is an opaque description of what this mesh accepts from the peer. A change restarts the stream,
 	// because the peer sends a refused object only once per stream.
 	Policy string
-	// Catalogue holds the objects for the peer. It must stay the same while the peer is configured.
-	Catalogue *Catalogue
+	// Catalog holds the objects for the peer. It must stay the same while the peer is configured.
+	Catalog *Catalog
 }
 
 // sameSession reports whether a stream that began with p can continue with o, provided that the peer's
 // certificate is still valid.
 func (p Peer) sameSession(o Peer) bool {
-	return p.TrustDomain == o.TrustDomain && p.Address == o.Address && p.Context == o.Context && p.Policy == o.Policy && p.Catalogue == o.Catalogue
+	return p.TrustDomain == o.TrustDomain && p.Address == o.Address && p.Context == o.Context && p.Policy == o.Policy && p.Catalog == o.Catalog
 }
 
 func (p Peer) equal(o Peer) bool {

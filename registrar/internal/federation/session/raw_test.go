@@ -143,8 +143,8 @@ func ackFrame(nonce string, s *status.Status) *hamletdiscovery.BidirectionalStre
 func startWithRawPeer(t *testing.T) (a *mesh, connect func(headers ...string) rawPeer) {
 	t.Helper()
 	n, a, b := startPair(t)
-	a.catalogue.Complete()
-	a.SetPeers([]Peer{b.asPeer(a.catalogue, "")})
+	a.catalog.Complete()
+	a.SetPeers([]Peer{b.asPeer(a.catalog, "")})
 	synctest.Wait()
 	return a, func(headers ...string) rawPeer { return dialRaw(t, n, a, b, headers...) }
 }
@@ -238,7 +238,7 @@ func TestOneObjectAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, connect := startWithRawPeer(t)
 		for i := range 3 {
-			a.catalogue.Set(fmt.Sprint(i), []byte("v"))
+			a.catalog.Set(fmt.Sprint(i), []byte("v"))
 		}
 		r := connect()
 		r.subscribe()
@@ -254,7 +254,7 @@ func TestOneObjectAtATime(t *testing.T) {
 			synctest.Wait()
 		}
 		time.Sleep(time.Minute)
-		a.catalogue.Delete("0")
+		a.catalog.Delete("0")
 		if got := r.nextFrame().GetResponse(); len(ids) != 3 || got.GetOperation() != hamletdiscovery.StreamResponse_DELETE || got.GetResourceId() != "0" || string(got.GetResource().GetValue()) != "v" {
 			t.Errorf("%v, %v", ids, got)
 		}
@@ -281,7 +281,7 @@ func TestPeerThatDoesNotAcknowledge(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a, connect := startWithRawPeer(t)
-		a.catalogue.Set("1", []byte("v"))
+		a.catalog.Set("1", []byte("v"))
 		r := connect()
 		r.subscribe()
 		if err := r.awaitClose(); grpcstatus.Code(err) != codes.DeadlineExceeded || !strings.Contains(err.Error(), "no acknowledgment of an object within 30 seconds") {
@@ -322,7 +322,7 @@ func TestSilenceCompletesTheCatalog(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a, connect := startWithRawPeer(t)
-		catalogue := func(ids ...string) {
+		catalog := func(ids ...string) {
 			r := connect()
 			r.subscribe()
 			for _, id := range ids {
@@ -350,7 +350,7 @@ func TestSilenceCompletesTheCatalog(t *testing.T) {
 			{"", "1=v ", 1},
 			{"", "", 0},
 		} {
-			catalogue(strings.Fields(step.ids)...)
+			catalog(strings.Fields(step.ids)...)
 			if got := a.peerStatus(t); a.formatObjects() != step.want || got.Missing != step.missing {
 				t.Errorf("after %q: %s with %d missing, want %s with %d", step.ids, a.formatObjects(), got.Missing, step.want, step.missing)
 			}
@@ -364,7 +364,7 @@ func TestSilenceWithoutDisk(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a, connect := startWithRawPeer(t)
-		catalogue := func(ids ...string) {
+		catalog := func(ids ...string) {
 			r := connect()
 			r.subscribe()
 			for _, id := range ids {
@@ -373,10 +373,10 @@ func TestSilenceWithoutDisk(t *testing.T) {
 			}
 			time.Sleep(2*catalogQuietDelay + time.Second)
 		}
-		catalogue("1", "2", "3", "4", "5")
-		catalogue("4", "5")
+		catalog("1", "2", "3", "4", "5")
+		catalog("4", "5")
 		a.setRefusal("1", errors.New("disk full"))
-		catalogue()
+		catalog()
 		a.setRefusal("1", nil)
 		time.Sleep(catalogQuietDelay)
 		if got := a.peerStatus(t); a.formatObjects() != "4=v 5=v " || got.State != Synced || got.Missing != 2 {
@@ -392,7 +392,7 @@ func TestWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, connect := startWithRawPeer(t)
 		for i := range 100 {
-			a.catalogue.Set(fmt.Sprint(i), []byte("v"))
+			a.catalog.Set(fmt.Sprint(i), []byte("v"))
 		}
 		r := connect(header, "1")
 		r.subscribe()
@@ -436,9 +436,9 @@ func TestConfigurationBeforeTheFirstFrame(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n, a, b := startPair(t)
-				a.catalogue.Set("1", []byte("v"))
-				a.catalogue.Complete()
-				p := b.asPeer(a.catalogue, "")
+				a.catalog.Set("1", []byte("v"))
+				a.catalog.Complete()
+				p := b.asPeer(a.catalog, "")
 				a.SetPeers([]Peer{p})
 				synctest.Wait()
 				r := dialRaw(t, n, a, b)
@@ -459,8 +459,8 @@ func TestNewRootsOnAnOldConnection(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n, a, b := startPair(t)
-		a.catalogue.Complete()
-		a.SetPeers([]Peer{b.asPeer(a.catalogue, "")})
+		a.catalog.Complete()
+		a.SetPeers([]Peer{b.asPeer(a.catalog, "")})
 		synctest.Wait()
 		r := dialRaw(t, n, a, b)
 		r.subscribe()
@@ -469,7 +469,7 @@ func TestNewRootsOnAnOldConnection(t *testing.T) {
 		}
 		b.ca = newAuthority(t, b.trustDomain)
 		b.cfg.Certificate = fixedCertificate(b.ca.issueSVID(t, identityOf(b.trustDomain)))
-		a.SetPeers([]Peer{b.asPeer(a.catalogue, "")})
+		a.SetPeers([]Peer{b.asPeer(a.catalog, "")})
 		if err := r.awaitClose(); err == nil {
 			t.Fatal("the stream goes on")
 		}
@@ -523,9 +523,9 @@ func (s *slow) Send(f *hamletdiscovery.BidirectionalStream) error {
 func TestLateFirstFrame(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		catalogue := NewCatalogue()
-		catalogue.Complete()
-		l := newLink(Peer{Name: "peer", Catalogue: catalogue}, newStore(), slog.New(slog.DiscardHandler))
+		catalog := NewCatalog()
+		catalog.Complete()
+		l := newLink(Peer{Name: "peer", Catalog: catalog}, newStore(), slog.New(slog.DiscardHandler))
 		ctx, cancel := context.WithTimeout(t.Context(), peerTimeout)
 		defer cancel()
 		s := &slow{marked: make(chan struct{}), end: ctx.Done()}

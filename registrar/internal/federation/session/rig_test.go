@@ -86,7 +86,7 @@ func identityOf(trustDomain string) string {
 type mesh struct {
 	trustDomain string
 	ca          authority
-	catalogue   *Catalogue
+	catalog     *Catalog
 	*Sessions
 	*store
 	listener net.Listener
@@ -97,7 +97,7 @@ type mesh struct {
 // newMesh starts a mesh that others reach by l. Its network is the rig's if it has one.
 func newMesh(t *testing.T, trustDomain string, l net.Listener, dial func(context.Context, string) (net.Conn, error)) *mesh {
 	t.Helper()
-	m := &mesh{trustDomain: trustDomain, ca: newAuthority(t, trustDomain), catalogue: NewCatalogue(), store: newStore(), listener: l}
+	m := &mesh{trustDomain: trustDomain, ca: newAuthority(t, trustDomain), catalog: NewCatalog(), store: newStore(), listener: l}
 	m.start(t, m.ca.issueSVID(t, identityOf(trustDomain)), dial)
 	return m
 }
@@ -124,10 +124,10 @@ func (m *mesh) start(t *testing.T, cert tls.Certificate, dial func(context.Conte
 }
 
 // asPeer returns the configuration with which another mesh peers with this mesh.
-func (m *mesh) asPeer(catalogue *Catalogue, address string) Peer {
+func (m *mesh) asPeer(catalog *Catalog, address string) Peer {
 	return Peer{
 		Name: m.trustDomain, TrustDomain: m.trustDomain, Identity: identityOf(m.trustDomain), Roots: []*x509.Certificate{m.ca.cert},
-		Address: address, Catalogue: catalogue,
+		Address: address, Catalog: catalog,
 	}
 }
 

@@ -26,25 +26,25 @@ func TestExchange(t *testing.T) {
 					}
 					return ""
 				}
-				a.catalogue.Set("payments", []byte("1"))
-				a.catalogue.Set("orders", []byte("1"))
-				b.catalogue.Set("stock", []byte("1"))
-				a.SetPeers([]Peer{b.asPeer(a.catalogue, address(dials[0], b))})
-				b.SetPeers([]Peer{a.asPeer(b.catalogue, address(dials[1], a))})
+				a.catalog.Set("payments", []byte("1"))
+				a.catalog.Set("orders", []byte("1"))
+				b.catalog.Set("stock", []byte("1"))
+				a.SetPeers([]Peer{b.asPeer(a.catalog, address(dials[0], b))})
+				b.SetPeers([]Peer{a.asPeer(b.catalog, address(dials[1], a))})
 				synctest.Wait()
 				if a.formatObjects()+b.formatObjects() != "" {
 					t.Fatalf("a partial catalog was sent: %s %s", a.formatObjects(), b.formatObjects())
 				}
-				a.catalogue.Complete()
-				b.catalogue.Complete()
+				a.catalog.Complete()
+				b.catalog.Complete()
 				time.Sleep(2 * time.Second) // fake time, in which a replaced stream is reopened
 				if a.peerStatus(t).State != Synced || b.peerStatus(t).State != Synced || a.formatObjects() != "stock=1 " || b.formatObjects() != "orders=1 payments=1 " {
 					t.Fatalf("a: %v %s, b: %v %s", a.peerStatus(t), a.formatObjects(), b.peerStatus(t), b.formatObjects())
 				}
-				a.catalogue.Set("payments", []byte("2"))
-				a.catalogue.Delete("orders")
+				a.catalog.Set("payments", []byte("2"))
+				a.catalog.Delete("orders")
 				b.setRefusal("evil", errRefused)
-				a.catalogue.Set("evil", []byte("1"))
+				a.catalog.Set("evil", []byte("1"))
 				answers := a.peerStatus(t).Answers
 				if b.formatObjects() != "payments=2 " || answers["payments"].Code != codes.OK || answers["evil"] != (Answer{codes.PermissionDenied, "fqdn: not yours"}) {
 					t.Errorf("%s, %v", b.formatObjects(), answers)
@@ -60,21 +60,21 @@ func TestDeletionWhileDisconnected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n, a, b := startPair(t)
-		a.catalogue.Complete()
-		b.catalogue.Complete()
-		a.catalogue.Set("payments", []byte("1"))
-		a.SetPeers([]Peer{b.asPeer(a.catalogue, "")})
-		b.SetPeers([]Peer{a.asPeer(b.catalogue, "a.example:15444")})
+		a.catalog.Complete()
+		b.catalog.Complete()
+		a.catalog.Set("payments", []byte("1"))
+		a.SetPeers([]Peer{b.asPeer(a.catalog, "")})
+		b.SetPeers([]Peer{a.asPeer(b.catalog, "a.example:15444")})
 		synctest.Wait()
 		a.stop()
 		if s := b.peerStatus(t); s.State != Stale || s.LastError == "" || b.formatObjects() != "payments=1 " {
 			t.Fatalf("%+v %s", s, b.formatObjects())
 		}
 		time.Sleep(10 * time.Minute)
-		a.catalogue.Delete("payments")
+		a.catalog.Delete("payments")
 		a.listener = n.listen("a.example:15444")
 		a.start(t, a.ca.issueSVID(t, identityOf("a.example")), n.dial)
-		a.SetPeers([]Peer{b.asPeer(a.catalogue, "")})
+		a.SetPeers([]Peer{b.asPeer(a.catalog, "")})
 		time.Sleep(2 * time.Minute)
 		if s := b.peerStatus(t); s.State != Synced || s.LastError != "" || b.formatObjects() != "" {
 			t.Errorf("%+v %s", s, b.formatObjects())
@@ -87,30 +87,30 @@ func TestKeptObject(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n, a, b := startPair(t)
-		b.catalogue.Complete()
-		a.catalogue.Complete()
+		b.catalog.Complete()
+		a.catalog.Complete()
 		for _, id := range []string{"gone", "orders", "payments"} {
-			a.catalogue.Set(id, []byte("1"))
+			a.catalog.Set(id, []byte("1"))
 		}
-		a.SetPeers([]Peer{b.asPeer(a.catalogue, "")})
-		b.SetPeers([]Peer{a.asPeer(b.catalogue, "a.example:15444")})
+		a.SetPeers([]Peer{b.asPeer(a.catalog, "")})
+		b.SetPeers([]Peer{a.asPeer(b.catalog, "a.example:15444")})
 		synctest.Wait()
 		a.stop()
-		a.catalogue = NewCatalogue()
-		a.catalogue.Keep("payments")
-		a.catalogue.Keep("orders")
-		a.catalogue.Keep("unknown")
-		a.catalogue.Complete()
+		a.catalog = NewCatalog()
+		a.catalog.Keep("payments")
+		a.catalog.Keep("orders")
+		a.catalog.Keep("unknown")
+		a.catalog.Complete()
 		a.listener = n.listen("a.example:15444")
 		a.start(t, a.ca.issueSVID(t, identityOf("a.example")), n.dial)
-		a.SetPeers([]Peer{b.asPeer(a.catalogue, "")})
+		a.SetPeers([]Peer{b.asPeer(a.catalog, "")})
 		time.Sleep(2 * time.Minute) // fake time
 		if s := b.peerStatus(t); s.State != Synced || b.formatObjects() != "orders=1 payments=1 " {
 			t.Errorf("%+v %s", s, b.formatObjects())
 		}
-		a.catalogue.Set("payments", []byte("2"))
-		a.catalogue.Keep("payments") // it is there
-		a.catalogue.Delete("orders")
+		a.catalog.Set("payments", []byte("2"))
+		a.catalog.Keep("payments") // it is there
+		a.catalog.Delete("orders")
 		if s := b.peerStatus(t); s.State != Synced || b.formatObjects() != "payments=2 " {
 			t.Errorf("%+v %s", s, b.formatObjects())
 		}
@@ -164,15 +164,15 @@ func TestIdentity(t *testing.T) {
 					signer = newAuthority(t, "c.example")
 				}
 				b.start(t, signer.issueSVID(t, tt.id), n.dial)
-				a.catalogue.Complete()
-				b.catalogue.Complete()
-				p := b.asPeer(a.catalogue, "")
+				a.catalog.Complete()
+				b.catalog.Complete()
+				p := b.asPeer(a.catalog, "")
 				if tt.peer != nil {
 					tt.peer(&p)
 				}
 				a.SetPeers([]Peer{p})
 				synctest.Wait()
-				b.SetPeers([]Peer{a.asPeer(b.catalogue, "a.example:15444")})
+				b.SetPeers([]Peer{a.asPeer(b.catalog, "a.example:15444")})
 				got := a.peerStatus(t)
 				if tt.want == "" {
 					if got.State != Synced {
@@ -197,12 +197,12 @@ func TestSetPeers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		_, a, b := startPair(t)
-		a.catalogue.Complete()
-		b.catalogue.Complete()
-		a.SetPeers([]Peer{b.asPeer(a.catalogue, "")})
-		b.SetPeers([]Peer{a.asPeer(b.catalogue, "a.example:15444")})
+		a.catalog.Complete()
+		b.catalog.Complete()
+		a.SetPeers([]Peer{b.asPeer(a.catalog, "")})
+		b.SetPeers([]Peer{a.asPeer(b.catalog, "a.example:15444")})
 		before := a.peerStatus(t)
-		more := b.asPeer(a.catalogue, "")
+		more := b.asPeer(a.catalog, "")
 		more.Roots = append(more.Roots, newAuthority(t, "b.example").cert)
 		time.Sleep(time.Second)
 		a.SetPeers([]Peer{more})
@@ -242,14 +242,14 @@ func TestRenewedCertificates(t *testing.T) {
 				cert := m.ca.issueSVID(t, identityOf(m.trustDomain))
 				return &cert, nil
 			}
-			m.catalogue.Complete()
+			m.catalog.Complete()
 		}
-		a.SetPeers([]Peer{b.asPeer(a.catalogue, "")})
-		b.SetPeers([]Peer{a.asPeer(b.catalogue, "a.example:15444")})
+		a.SetPeers([]Peer{b.asPeer(a.catalog, "")})
+		b.SetPeers([]Peer{a.asPeer(b.catalog, "a.example:15444")})
 		before := b.peerStatus(t)
 		time.Sleep(3 * time.Hour)
-		a.SetPeers([]Peer{b.asPeer(a.catalogue, "")}) // looks at the stream again
-		a.catalogue.Set("payments", []byte("1"))
+		a.SetPeers([]Peer{b.asPeer(a.catalog, "")}) // looks at the stream again
+		a.catalog.Set("payments", []byte("1"))
 		if after := b.peerStatus(t); after.State != Synced || after.Since != before.Since || b.formatObjects() != "payments=1 " {
 			t.Fatalf("%+v %s, before %+v", after, b.formatObjects(), before)
 		}
@@ -257,7 +257,7 @@ func TestRenewedCertificates(t *testing.T) {
 		if s := a.peerStatus(t); s.State == Synced {
 			t.Fatalf("the stream goes on without its other end: %+v", s)
 		}
-		b.SetPeers([]Peer{a.asPeer(b.catalogue, "a.example:15444")})
+		b.SetPeers([]Peer{a.asPeer(b.catalog, "a.example:15444")})
 		time.Sleep(2 * time.Minute)
 		if a.peerStatus(t).State != Synced || b.peerStatus(t).State != Synced {
 			t.Errorf("a new stream: %+v, %+v", a.peerStatus(t), b.peerStatus(t))
@@ -279,14 +279,14 @@ func TestLoopback(t *testing.T) {
 	ids := make([]string, 1000)
 	for i := range ids {
 		ids[i] = "service-" + strings.Repeat("x", i%7) + string(rune('a'+i%26)) + time.Duration(i).String()
-		a.catalogue.Set(ids[i], []byte("1"))
+		a.catalog.Set(ids[i], []byte("1"))
 	}
-	a.catalogue.Complete()
-	a.SetPeers([]Peer{b.asPeer(a.catalogue, "")})
-	b.SetPeers([]Peer{a.asPeer(b.catalogue, a.listener.Addr().String())})
+	a.catalog.Complete()
+	a.SetPeers([]Peer{b.asPeer(a.catalog, "")})
+	b.SetPeers([]Peer{a.asPeer(b.catalog, a.listener.Addr().String())})
 	awaitStore(t, b.store, func() bool { return len(b.IDs("")) == len(ids) })
 	for _, id := range ids[1:] {
-		a.catalogue.Delete(id)
+		a.catalog.Delete(id)
 	}
 	awaitStore(t, b.store, func() bool { return b.formatObjects() == ids[0]+"=1 " })
 }
@@ -309,8 +309,8 @@ func TestNoCertificate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, a, b := startPair(t)
 		b.cfg.Certificate = func() (*tls.Certificate, error) { return nil, errors.New("there is none yet") }
-		a.SetPeers([]Peer{b.asPeer(a.catalogue, "")})
-		b.SetPeers([]Peer{a.asPeer(b.catalogue, "a.example:15444")})
+		a.SetPeers([]Peer{b.asPeer(a.catalog, "")})
+		b.SetPeers([]Peer{a.asPeer(b.catalog, "a.example:15444")})
 		if s := b.peerStatus(t); !strings.Contains(s.LastError, "there is none yet") {
 			t.Errorf("%+v", s)
 		}

@@ -12,8 +12,8 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-// Catalogue persists the services' entries, so that names keep their addresses and resource bytes across a restart.
-type Catalogue interface {
+// Catalog persists the services' entries, so that names keep their addresses and resource bytes across a restart.
+type Catalog interface {
 	// Save stores entries and deletes the services in gone. It may block on the disk.
 	Save(entries []projection.Entry, gone []model.ServiceKey) error
 }
@@ -163,7 +163,7 @@ func (p *Publisher) saveCatalog() {
 		defer p.mu.Unlock()
 		p.applyPending()
 	})
-	err := p.cfg.Catalogue.Save(entries, gone)
+	err := p.cfg.Catalog.Save(entries, gone)
 	late.Stop()
 	p.applySaved(keys)
 	if err == nil {

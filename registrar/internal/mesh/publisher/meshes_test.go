@@ -55,7 +55,7 @@ func newWireMesh(t *testing.T, lab *wiretest.Lab, domain string, ingress ...neti
 	must(t, err)
 	c := cache.New(cache.Config{Clock: &shiftedClock{}})
 	m.Publisher, err = New(Config{
-		Engine: engine, Cache: c, Catalogue: &memoryCatalog{entries: map[model.ServiceKey]projection.Entry{}}, Names: m.names, Exports: m.exports,
+		Engine: engine, Cache: c, Catalog: &memoryCatalog{entries: map[model.ServiceKey]projection.Entry{}}, Names: m.names, Exports: m.exports,
 		Log: slog.New(slog.DiscardHandler), Domain: domain, TrustDomain: domain, VIPRanges: m.vips, Ingress: ingress, IngressIdentity: ingressOf(domain), XDSSocket: "xds.sock", Now: time.Now,
 	})
 	must(t, err)

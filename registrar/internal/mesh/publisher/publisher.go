@@ -26,11 +26,11 @@ import (
 
 // Config holds the parameters of New. The Publisher owns Engine from then on.
 type Config struct {
-	Engine    *projection.Engine
-	Cache     *cache.Cache
-	Catalogue Catalogue
-	Names     Names
-	Log       *slog.Logger
+	Engine  *projection.Engine
+	Cache   *cache.Cache
+	Catalog Catalog
+	Names   Names
+	Log     *slog.Logger
 	// Domain and TrustDomain of the mesh, and its address ranges.
 	Domain      string
 	TrustDomain string

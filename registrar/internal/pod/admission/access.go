@@ -96,7 +96,7 @@ func (r Rules) rejectOpenStart(w model.Workload, why model.Problem) error {
 		}
 		return &annotation.Error{
 			Key: key, Value: w.Annotations[key], Problem: "the pod does not opt in to the mesh",
-			Remedy: "add " + annotation.KeyPorts + " or the label " + annotation.KeyServices + "=true, or remove the key",
+			Fix: "add " + annotation.KeyPorts + " or the label " + annotation.KeyServices + "=true, or remove the key",
 		}
 	case !asks:
 		return nil

@@ -208,7 +208,7 @@ func rebuildRequest(pod model.Pod) *cniv1.AddRequest {
 // describeEdit returns the warning for an annotation whose edit or removal has not taken effect.
 func describeEdit(key string, annotations map[string]string, kept string) model.Problem {
 	if value, ok := annotations[key]; ok {
-		return model.NewKeyProblem(model.ReasonPending, model.SeverityWarning, &annotation.Error{Key: key, Value: value, Problem: kept, Remedy: whenRecreated})
+		return model.NewKeyProblem(model.ReasonPending, model.SeverityWarning, &annotation.Error{Key: key, Value: value, Problem: kept, Fix: whenRecreated})
 	}
 	return model.Problem{Reason: model.ReasonPending, Severity: model.SeverityWarning, Key: key, Cause: key + " was removed", Detail: kept, Fix: whenRecreated}
 }

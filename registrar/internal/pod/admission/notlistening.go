@@ -43,7 +43,7 @@ func (p NotListening) Problem() model.Problem {
 		if found.Detail != "" {
 			what += "; " + found.Detail
 		}
-		found = model.NewKeyProblem(model.ReasonNotListening, model.SeverityError, &annotation.Error{Key: key, Value: value, Problem: what, Remedy: listenHint + "list " + onlyServedHint})
+		found = model.NewKeyProblem(model.ReasonNotListening, model.SeverityError, &annotation.Error{Key: key, Value: value, Problem: what, Fix: listenHint + "list " + onlyServedHint})
 	default:
 		// The pod joined by label, so its owner may not know the annotation.
 		found.Cause = fmt.Sprintf("the pod has no port annotation, so it advertises %s, but %s", has, what)

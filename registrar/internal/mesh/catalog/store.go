@@ -1,8 +1,8 @@
-// Package catalogue stores the projection's entries in state.db: service addresses, last known ports, identities
+// Package catalog stores the projection's entries in state.db: service addresses, last known ports, identities
 // and unfinished steps. They keep names, addresses and resource bytes stable across restarts.
 //
 // The publisher saves entries, and the daemon loads them once at startup. Nothing else uses the bucket.
-package catalogue
+package catalog
 
 import (
 	"fmt"
@@ -20,7 +20,7 @@ import (
 // bucketServices is this package's bucket in state.db. It maps namespace/name to projection.Entry.
 const bucketServices = "services"
 
-// Store implements publisher.Catalogue. It is safe for concurrent use.
+// Store implements publisher.Catalog. It is safe for concurrent use.
 type Store struct {
 	records     *state.Records[projection.Entry]
 	trustDomain string
