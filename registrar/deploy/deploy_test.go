@@ -239,8 +239,8 @@ func wantRegistrar(t *testing.T, ds *appsv1.DaemonSet, args, mounts []string) {
 	}
 }
 
-// wantRollableSigner checks that a signer rollout needs neither a third node (signers of earlier versions never share
-// a node) nor a second node, that a signer can start if all nodes are new, and that signer and registrar take their
+// wantRollableSigner checks that a signer rollout needs neither room for a third pod
+// nor a second node, that a signer can start if all nodes are new, and that signer and registrar take their
 // common flags from the same settings.
 func wantRollableSigner(t *testing.T, admin kubernetes.Interface, registrar *appsv1.DaemonSet) {
 	t.Helper()

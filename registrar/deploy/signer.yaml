@@ -7,7 +7,7 @@ metadata:
   labels: {app.kubernetes.io/name: portolan-signer, app.kubernetes.io/part-of: portolan}
 spec:
   replicas: 2
-  # Signer pods of earlier versions do not share a node, so a new pod may fit only after an old pod has terminated.
+  # On full nodes, a third pod with this priority would preempt an application's pod.
   strategy:
     rollingUpdate: {maxSurge: 0, maxUnavailable: 1}
   selector:

@@ -3,7 +3,7 @@
 # pinned versions. All checkouts share a cache of the results; their names depend on the module's files, the
 # compiler and its flags. The lab does not need the programs from spire on, which only tests use.
 # usage: build.sh [hyperkube|containerd|coredns|flannel|kube-network-policies|xtables|spire|conformance|echo|flagger|certmanager|otlpreceiver|podinfo|traefik|hyperkube-oldest]...
-# environment: KUBERNETES (source, or packages for conda-forge's older release; the default is packages if micromamba is
+# environment: KUBERNETES (source, or packages for conda-forge's build; the default is packages if micromamba is
 # installed on an amd64 machine, unless LONG is set), LAB_NETWORK (adds the programs of flannel or ptp)
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)

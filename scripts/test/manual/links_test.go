@@ -37,7 +37,7 @@ func (known targets) follow(l link) error {
 func grepPaths(t *testing.T) map[string][]link {
 	t.Helper()
 	out := runGit(t, "grep", "--untracked", "-IoE", "-e", `docs/[a-zA-Z0-9./-]+\.md(#[a-z0-9-]+)?`, "--",
-		":!docs", ":!scripts/test/manual", ":!testdata/releases/*/*", ":!*/testdata/v0.*", ":!*release_test.go")
+		":!docs", ":!scripts/test/manual", ":!testdata/releases/*/*")
 	found, pattern := map[string][]link{}, regexp.MustCompile(`(?m)^(.*):(docs/[^#\n]*)#?(.*)$`)
 	for _, match := range pattern.FindAllStringSubmatch(out, -1) {
 		found[match[1]] = append(found[match[1]], link{match[2], match[3]})

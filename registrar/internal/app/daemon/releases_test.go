@@ -86,7 +86,7 @@ func TestRulesAndServicesAfterRelease(t *testing.T) {
 			}, "--node-name="+want.Node, "--registry=kubernetes", "--kubeconfig="+apptest.StartUnavailableAPI(t), "--cri-socket=",
 				"--netns-dir="+cniv1.DefaultNetnsDir, "--spool-dir="+cniv1.DefaultSpoolDir)
 			r.start(t)
-			// The ignored fields are not stored. They need Envoy or the API server. Older releases lack the other fields.
+			// The ignored fields are not stored. They need Envoy or the API server. The stored data of older releases lacks the other fields.
 			options := cmp.Options{
 				cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{}), cmpopts.EquateEmpty(), cmpopts.IgnoreFields(status.Access{}, "Problem", "Settings", "Source"),
 				cmpopts.IgnoreFields(status.PodPort{}, "Listening"), cmpopts.IgnoreFields(status.KubeService{}, "Lost"), cmpopts.IgnoreFields(status.KubeServicePort{}, "Name", "MutualTLS", "Settings"),

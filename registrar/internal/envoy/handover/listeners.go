@@ -15,8 +15,7 @@ import (
 // socketReplacementDelay is how long after acknowledging a listener Envoy may still close its old sockets.
 const socketReplacementDelay = 5 * time.Second
 
-// ExpectNewSockets makes the kernel migrate handshakes in every pod. Call it before Envoy gets its first listeners, and
-// before the process exits, because the next registrar can be an older version that does not call it.
+// ExpectNewSockets makes the kernel migrate handshakes in every pod. Call it before Envoy gets its first listeners.
 func (m *Manager) ExpectNewSockets() { m.setMigration(enableMigration) }
 
 // AwaitNewSockets reverses ExpectNewSockets once the Envoys have applied their configuration, unless ctx is canceled first.

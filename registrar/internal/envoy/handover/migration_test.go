@@ -36,7 +36,7 @@ func TestMigrationKeepsPodsSetting(t *testing.T) {
 	}
 	restart := func() {
 		t.Helper()
-		New(cfg).ExpectNewSockets() // the registrar that exits
+		New(cfg).ExpectNewSockets() // a registrar that exits before its Envoy is configured
 		next := New(cfg)
 		next.ExpectNewSockets()
 		want("during a restart", "1 1")

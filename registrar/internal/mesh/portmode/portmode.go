@@ -38,7 +38,7 @@ func Resolve(db *bolt.DB, configured model.PortMode, hasPods bool, log *slog.Log
 	case hasPods:
 		previous = model.PortMode15009 // the stored data of formats 1 to 3 has no record, and its pods use that port
 	}
-	// The stored data of formats 4 to 6 can have the value "both", which dialed target ports too.
+	// The stored data of formats 4 to 9 can have the value "both", which dialed target ports too.
 	if previous != "" && previous.Validate() != nil {
 		log.Warn("stored value of services.port is not supported", "stored", string(previous), "value", string(cmp.Or(configured, model.PortModeTarget)),
 			"hint", "set services.port (--services-port) to the same value on all nodes")

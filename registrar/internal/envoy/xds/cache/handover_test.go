@@ -162,7 +162,7 @@ func TestHandOverKeepsSecret(t *testing.T) {
 	})
 }
 
-// A cluster that the older Envoy has rejected does not keep the newer one from becoming ready.
+// A cluster that the first Envoy has rejected does not keep its successor from becoming ready.
 func TestHandOverWithoutRejected(t *testing.T) {
 	t.Parallel()
 	runInBubble(t, func(m *mesh) {
