@@ -50,8 +50,9 @@ func renderMetrics(t *testing.T, page string) string {
 // findMetricFiles returns the registrar's source files that define metrics.
 func findMetricFiles(t *testing.T) []string {
 	t.Helper()
-	// These packages rename Envoy's statistics, read traffic metrics, and name BPF objects. The first also defines one metric.
-	skipped := []string{"registrar/internal/envoy/metrics", "registrar/internal/inspect/traffic", "registrar/internal/host/destinations"}
+	// These packages rename Envoy's statistics, read traffic metrics, and name BPF objects and nftables tables. The first also
+	// defines one metric.
+	skipped := []string{"registrar/internal/envoy/metrics", "registrar/internal/inspect/traffic", "registrar/internal/host/destinations", "registrar/internal/pod/inbound"}
 	files := []string{"registrar/internal/envoy/metrics/page.go"}
 	for _, file := range listSources(t) {
 		if !slices.Contains(skipped, path.Dir(file)) && metricName.MatchString(readText(t, repo.Path(file))) {
