@@ -35,18 +35,21 @@ func (t callTarget) checkAccess() []finding {
 	s := finding{step: accessStep, text: fmt.Sprintf("%d of %d pods admit the caller", len(destinations)-len(denials)-len(doubts), len(destinations))}
 	s.notes = notes.format()
 	if i := slices.IndexFunc(destinations, func(d endpoint) bool { return *d.rule != nil && (*d.rule).Invalid != "" }); i >= 0 {
-		s = s.warn("the access annotations of "+destinations[i].Pod+" are invalid", "").suggest("correct them; `kubectl portolan check` shows the mistake and the fix")
+		s = s.warn("the access annotations of "+destinations[i].Pod+" are invalid", "").suggest("correct them; `kubectl portolan check` shows the mistake and the fix").
+			addName(destinations[i].Pod)
 	}
 	if len(doubts) > 0 {
 		s.text += fmt.Sprintf(", %d unknown", len(doubts))
 		s = s.doubt(doubts[0].cause, doubts[0].advice)
-		s.observation, s.hint, s.needsOtherNode = doubts[0].observation, doubts[0].hint, doubts[0].needsOtherNode
+		s.observation, s.names, s.hint, s.needsOtherNode = doubts[0].observation, doubts[0].names, doubts[0].hint, doubts[0].needsOtherNode
 	}
 	switch warnings := byResult[dryRunDenied]; {
 	case len(denials) > 0:
-		s.result, s.observation, s.cause, s.advice = denied, denials[0].observation, denials[0].cause, denials[0].advice
+		s.result, s.cause, s.advice = denied, denials[0].cause, denials[0].advice
+		s.observation, s.names = denials[0].observation, denials[0].names
 		if len(denials) > 1 && len(denials) == len(t.endpoints) && t.log.service != "" { // one pod's name would suggest that the others differ
-			s.observation = t.judgeCall(destinations[0], t.log.service).observation
+			all := t.judgeCall(destinations[0], t.log.service)
+			s.observation, s.names = all.observation, all.names
 		}
 		if len(denials) < len(destinations) {
 			s.scope = newSentence("some calls are denied")
@@ -59,7 +62,10 @@ func (t callTarget) checkAccess() []finding {
 			}
 		}
 	case len(warnings) > 0:
-		return []finding{s, {step: accessStep, result: dryRunDenied, observation: warnings[0].observation, cause: warnings[0].cause, advice: warnings[0].advice}}
+		return []finding{s, {
+			step: accessStep, result: dryRunDenied, observation: warnings[0].observation, names: warnings[0].names,
+			cause: warnings[0].cause, advice: warnings[0].advice,
+		}}
 	}
 	return []finding{s}
 }
@@ -87,11 +93,11 @@ func (t callTarget) judgeCall(d endpoint, name string) finding {
 	r, subject := t.judgeEntry(d, rule.Entry, false), "the access rule of "+d.Pod
 	if r.result == doubtful {
 		r.cause, r.observation = subject+" "+r.cause, r.observation.prepend(subject+" ")
-		return r
+		return r.addName(d.Pod)
 	}
 	if r.text += t.caller.describeMasquerading(d, rule.Entry); r.result == denied {
 		r.cause, r.observation = subject+" denies "+r.cause, r.observation.prepend("the access rule of "+name+" denies ")
-		return r
+		return r.addName(name)
 	}
 	if rule.DryRun == nil {
 		return r
@@ -105,6 +111,7 @@ func (t callTarget) judgeCall(d endpoint, name string) finding {
 	if tried.result == denied {
 		r.result, r.cause, r.advice = dryRunDenied, "the dry run of "+d.Pod+" would deny "+tried.cause, tried.advice
 		r.observation = tried.observation.prepend("the dry run of " + d.Pod + " would deny ")
+		r = r.addName(d.Pod)
 	}
 	return r
 }

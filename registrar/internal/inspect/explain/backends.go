@@ -90,6 +90,9 @@ func (r *Routing) traceBackend(b status.RouteBackend, request Request, failure s
 	if b.Share != "" && b.Share != "100%" {
 		for i, f := range tr.findings {
 			tr.findings[i].scope = newSentence(nameBackend(b.Name)).addMinor(" (gets "+b.Share+")").join(": ", f.scope)
+			if facts := r.Backends[b.Name]; facts != nil {
+				tr.findings[i] = tr.findings[i].addName(newCallTarget(*facts).label)
+			}
 		}
 	}
 	return tr
@@ -108,7 +111,7 @@ func (f Facts) checkBackendPods(t callTarget) finding {
 	case service.Route == nil:
 		return failMissingPort(s, f)
 	case service.Route.Protocol == tcp:
-		return s.fail(t.description+" is declared as raw TCP", "use an HTTP port as the backend")
+		return s.fail(t.description+" is declared as raw TCP", "use an HTTP port as the backend").addName(f.Service.Name)
 	}
 	return f.checkPods(t)
 }

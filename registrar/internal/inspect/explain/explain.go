@@ -37,6 +37,9 @@ type Answer struct {
 	Verdict string `json:"verdict"`
 	// Steps are the stages of the call up to the first problem, followed by the recent failures.
 	Steps Steps `json:"steps"`
+
+	// observed and generalAdvice are the parts of Summary and Advice that a step may have as its cause and its advice.
+	observed, generalAdvice string
 }
 
 func (a Answer) fails() bool { return !a.Works && !a.Unknown }
@@ -47,7 +50,13 @@ func Explain(f Facts) Answer {
 	tr.traceCall(f)
 	a := tr.conclude()
 	lead, total := tr.summarize(f)
-	a.Summary, a.Advice, a.SomeCallsFailed = lead.observation.prepend(lead.opening).fit(maxSummaryWords), cmp.Or(lead.advice, lead.hint), total.Failed > 0
+	summary, core := lead.observation.prepend(lead.opening), cmp.Or(lead.core, lead.observation)
+	a.Summary, a.observed = summary.full, core.full
+	if !summary.fits(maxSummaryWords) {
+		a.Summary, a.observed = summary.brief, core.brief
+	}
+	a.Advice, a.generalAdvice = cmp.Or(lead.advice, lead.hint), lead.generalAdvice
+	a.SomeCallsFailed = total.Failed > 0
 	return a
 }
 
@@ -135,7 +144,8 @@ func (f Facts) checkName() finding {
 	case f.Service == nil:
 		return failUnknownName(s, f)
 	case len(f.Service.Addresses) == 0:
-		return s.fail(f.Service.Name+" has no VIP, so its hostname does not resolve on "+f.Node, "run `registrar status` on that node for the cause and the fix")
+		return s.fail(f.Service.Name+" has no VIP, so its hostname does not resolve on "+f.Node, "run `registrar status` on that node for the cause and the fix").
+			addName(f.Service.Name)
 	}
 	s.text = fmt.Sprintf("%s resolves to %s (service %s)", f.Call.Host, joinValues(f.Service.Addresses), f.Service.Name)
 	return s
@@ -181,7 +191,7 @@ func (f Facts) checkCapture() finding {
 	}
 	for _, r := range slices.Backward(f.Caller.ExcludeRanges) {
 		if slices.ContainsFunc(f.Service.Addresses, r.Contains) {
-			return exclude(annotation.KeyExcludeRanges, r.String(), f.Service.Name, "this range")
+			return exclude(annotation.KeyExcludeRanges, r.String(), f.Service.Name, "this range").addName(f.Service.Name)
 		}
 	}
 	switch {
@@ -230,7 +240,7 @@ func failMissingPort(s finding, f Facts) finding {
 	case f.Service.servesTCP(f.Call.Port):
 		return s.observe("%s has no VIP left for the raw TCP port %d of %s", f.Node, f.Call.Port, f.Service.Name)
 	case f.Service.Peer != "":
-		return s
+		return s.addName(f.Service.Name)
 	case f.Call.Port == 0:
 		return s.observe("the default port %d of %s serves raw TCP, and gets no HTTP requests", f.Service.Default, f.Service.Name)
 	}
@@ -273,7 +283,7 @@ func (f Facts) explainMissingPort() (cause, advice string) {
 
 // failScheme says that the URL's scheme does not fit an HTTP port.
 func (c Call) failScheme(s finding, owner string, number uint16, advice string) finding {
-	return s.fail(fmt.Sprintf("port %d of %s is declared as HTTP, and %s:// sends TLS or raw TCP", number, owner, c.Scheme), advice)
+	return s.fail(fmt.Sprintf("port %d of %s is declared as HTTP, and %s:// sends TLS or raw TCP", number, owner, c.Scheme), advice).addName(owner)
 }
 
 // suggestPort returns instructions for adding a port to a pod's annotation. If the longer list would change the

@@ -1,6 +1,10 @@
 package explain
 
-import "fmt"
+import (
+	"cmp"
+	"fmt"
+	"slices"
+)
 
 // finding is what one step has found out about a call. The zero value reports nothing.
 type finding struct {
@@ -15,9 +19,15 @@ type finding struct {
 	// observation is the finding in at most 15 words, which leaves room for a count of failed calls in Answer.Summary. A
 	// problem may omit it if cause is that short.
 	observation sentence
+	// names are the values that the observation contains, such as a service or a callTarget's label.
+	names []string
+	// core is a lead's observation before a scope or a backend was added. It is empty if none was.
+	core sentence
 	// cause is what the finding adds to the verdict, and advice is what to do about it. A fact that arrives as one text with
 	// its own fix is advice.
 	cause, advice string
+	// generalAdvice is a lead's advice before a command for one pod was added. It is empty if none was.
+	generalAdvice string
 	// hint takes the place of missing advice, except in the verdict, whose cause may end with a command to copy.
 	hint    string
 	mention mention
@@ -125,11 +135,28 @@ func (f finding) suggest(hint string) finding {
 }
 
 func (f finding) observe(format string, args ...any) finding {
-	return f.observeSentence(newSentence(fmt.Sprintf(format, args...)))
+	f = f.observeSentence(newSentence(fmt.Sprintf(format, args...)))
+	for _, arg := range args {
+		f = f.addName(fmt.Sprint(arg))
+	}
+	return f
+}
+
+// addName records a name that has entered the observation in another way than as an argument of observe.
+func (f finding) addName(name string) finding {
+	f.names = append(slices.Clip(f.names), name)
+	return f
+}
+
+// addBackend adds the backend of a sample to a lead's observation.
+func (f finding) addBackend(s sample) finding {
+	f.core = cmp.Or(f.core, f.observation)
+	f.observation = f.observation.addMinor(" (" + nameBackend(s.backend) + ")")
+	return f.addName(newCallTarget(*s.facts).label)
 }
 
 func (f finding) observeSentence(s sentence) finding {
-	f.observation = s
+	f.observation, f.names = s, nil
 	return f
 }
 

@@ -29,6 +29,8 @@ type NextCall struct {
 	Advice   string `json:"advice"`
 	// BriefCause is Cause without its minor details. It is empty if Cause cannot be shortened.
 	BriefCause string `json:"briefCause,omitempty"`
+	// GeneralAdvice is Advice without its command for one pod. It is empty if Advice has none.
+	GeneralAdvice string `json:"-"`
 }
 
 const (
@@ -141,7 +143,7 @@ func (w *Follower) confirmCall(flow PodFlow, kind diagnosis.Kind) *NextCall {
 	var tr tracer
 	tr.traceCall(next)
 	lead, total := tr.summarize(next)
-	out := &NextCall{Query: flow.Query, Workload: flow.Query.Pod, Advice: cmp.Or(lead.advice, lead.hint)}
+	out := &NextCall{Query: flow.Query, Workload: flow.Query.Pod, Advice: cmp.Or(lead.advice, lead.hint), GeneralAdvice: lead.generalAdvice}
 	cause := lead.observation
 	if flow.Caller == FormatAccount(flow.Identity) { // otherwise the name may cover versions with other identities
 		out.Workload = flow.Caller
@@ -154,13 +156,35 @@ func (w *Follower) confirmCall(flow PodFlow, kind diagnosis.Kind) *NextCall {
 	case kind == diagnosis.Denied && lead.result != denied, kind == diagnosis.Limited && lead.step != limitStep,
 		!lead.fails() && total.Failed+total.Limited == 0, lead.needsNewCall:
 		return nil
-	case !strings.Contains(cause.full, flow.Service):
+	case !lead.namesService(flow.Service, next):
 		cause = cause.add(" (" + flow.Service + ":" + flow.Port + ")")
 	}
 	if out.Cause = cause.full; cause.brief != cause.full {
 		out.BriefCause = cause.brief
 	}
 	return out
+}
+
+// namesService reports whether the observation names the called service, or a pod or route of it that is named after it.
+func (f finding) namesService(service string, call Facts) bool {
+	t := newCallTarget(call)
+	names := []string{service, t.label, t.log.service}
+	for _, destination := range call.ListDestinations() {
+		to := newCallTarget(*destination)
+		for _, e := range to.endpoints {
+			if to.log.service == t.log.service && strings.HasPrefix(e.Pod, service+"-") {
+				names = append(names, e.Pod)
+			}
+		}
+	}
+	if call.Routing != nil {
+		for _, r := range call.Routing.Scope.Rules {
+			if r.Route.Namespace+"/"+r.Route.Name == service {
+				names = append(names, nameRule(r), r.Route.String())
+			}
+		}
+	}
+	return slices.ContainsFunc(f.names, func(name string) bool { return name != "" && slices.Contains(names, name) })
 }
 
 func (c *NextCall) getCause() sentence {
@@ -185,6 +209,7 @@ func (c *NextCall) describe() finding {
 	s := finding{step: nextCallStep, text: c.Workload + " has an unsuccessful call too: run explain " + c.Pod + " " + c.Call}
 	cause := c.getCause().prepend(c.Workload + " fails, probably because ")
 	s = s.warn(cause.full, c.Advice)
+	s.generalAdvice = c.GeneralAdvice
 	if cause.full = cause.fit(maxObservationWords); len(strings.Fields(cause.full)) > maxObservationWords {
 		return s.observe("%s fails, probably because of its calls to %s", c.Workload, c.Call)
 	}

@@ -159,6 +159,11 @@ func TestNextCall(t *testing.T) {
 			c.services["stock"] = c.services["catalog"]
 			callCatalog(newErrors(10, 10), callOnward("stock", traffic.Recent{Denied: 10}))(c)
 		}, canaryFails + "the access rule of shop/stock denies", "admit it"},
+		"backend with a longer name": {callCatalog(newErrors(10, 10), func(f *explain.Facts) {
+			*f = newSplitFacts(t, 1, 1)
+			f.Kube.Service.Name, f.Routing.Backends[canary].Kube.Service.Name = "shop/catalog", "shop/catalog-v2"
+			withLatest(10, 0, outcome.ServerError, 10)(f.Routing.Backends[canary])
+		}), canaryFails + "the application returned an error (backend shop/catalog-v2:80) (shop/catalog:80)", checkLog},
 		"cycle": {callCatalog(newErrors(10, 10), callOnward("catalog", newErrors(10, 10))), canaryFails + "the application returned an error (shop/catalog:80)", checkLog},
 
 		"rule fixed": {func(c *chain) {

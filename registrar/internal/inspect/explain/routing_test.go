@@ -37,7 +37,8 @@ func addRoutes(t *testing.T, f *explain.Facts) {
 		f.Routing.Backends["Service shop/"+name+":80"] = &b
 	}
 	f.Kube.Service.Routed, f.Kube.Service.UnmatchedSelector, f.Kube.Endpoints = true, "app=web", nil
-	f.Evidence.Problem, f.Request = explain.RoutingIgnored, explain.Request{Path: "/api/x?token=secret"}
+	f.Evidence.Problem = explain.RoutingIgnored // as a registrar of v0.6.0 sends it
+	f.Request = explain.Request{Path: "/api/x?token=secret"}
 }
 
 // The verdict on a port with routes follows the rule that the request matches, and then the backend that does worst.

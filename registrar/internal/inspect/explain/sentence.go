@@ -27,9 +27,11 @@ func (s sentence) join(separator string, next sentence) sentence {
 	return sentence{full: s.full + separator + next.full, brief: s.brief + separator + next.brief}
 }
 
+func (s sentence) fits(maxWords int) bool { return len(strings.Fields(s.full)) <= maxWords }
+
 // fit omits the minor details if the sentence has too many words.
 func (s sentence) fit(maxWords int) string {
-	if len(strings.Fields(s.full)) <= maxWords {
+	if s.fits(maxWords) {
 		return s.full
 	}
 	return s.brief

@@ -110,10 +110,10 @@ func (a Answer) ListSteps() (all Steps) {
 	for _, s := range a.Steps {
 		var added []string
 		isInNotes := slices.Contains([]string{evidenceStep, routeErrorsStep, accessStep, faultStep}, s.Name) && len(s.Notes) > 0
-		if !isInNotes && s.Cause != s.Text && !slices.Contains(s.Notes, s.Cause) && !strings.Contains(a.Summary+a.Advice, s.Cause) {
+		if !isInNotes && !slices.Contains([]string{"", s.Text, a.observed, a.Advice}, s.Cause) && !slices.Contains(s.Notes, s.Cause) {
 			added = append(added, s.Cause)
 		}
-		if !strings.HasPrefix(a.Advice, s.Advice) && !strings.Contains(s.Cause, s.Advice) {
+		if !slices.Contains([]string{"", s.Cause, a.Advice, a.generalAdvice}, s.Advice) {
 			added = append(added, s.Advice)
 		}
 		if s.Notes = slices.Concat(s.Notes, added); s.Text == "" && len(s.Notes) == 0 {

@@ -30,7 +30,7 @@ func chooseLead(findings []finding) (lead finding) {
 		switch {
 		case f.mention == asReplacement:
 			lead.cause, lead.observation, lead.advice = f.cause, f.observation, f.advice
-			lead.isOverLimit, lead.needsNewCall = f.isOverLimit, f.needsNewCall
+			lead.names, lead.isOverLimit, lead.needsNewCall = f.names, f.isOverLimit, f.needsNewCall
 		case f.result == outdated:
 			return f
 		case f.mention == asPreface: // a route's backends share one observation
@@ -48,7 +48,7 @@ func chooseLead(findings []finding) (lead finding) {
 	case lead.result == passed:
 		return finding{observation: success, hint: cmp.Or(hint, warning, "nothing needs to change in the mesh; if calls are slow, see `top --by pod` or the console")}
 	case lead.scope.full != "":
-		lead.observation = lead.scope.join(": ", lead.observation)
+		lead.core, lead.observation = lead.observation, lead.scope.join(": ", lead.observation)
 	case lead.result < doubtful:
 		lead.opening = worksBut
 	}
@@ -146,8 +146,8 @@ func (tr *tracer) summarize(f Facts) (lead finding, total Evidence) {
 		lead = next
 	case lead.result != failed:
 		lead = describeSample(worst)
-	case worst.backend != "" && !strings.Contains(lead.observation.full, newCallTarget(*worst.facts).label):
-		lead.observation = lead.observation.addMinor(" (" + nameBackend(worst.backend) + ")")
+	case worst.backend != "" && !slices.Contains(lead.names, newCallTarget(*worst.facts).label):
+		lead = lead.addBackend(worst)
 	}
 	lead.opening = fmt.Sprintf("%d of %s failed: ", total.Failed, text.FormatCount(int(max(total.Calls, total.Failed)), "call"))
 	return lead, total
@@ -155,12 +155,13 @@ func (tr *tracer) summarize(f Facts) (lead finding, total Evidence) {
 
 // countLimited makes the lead count the calls over a rate limit among the calls to all backends.
 func countLimited(lead finding, total Evidence, samples []sample) finding {
-	lead.observation = total.describeLimited()
+	lead = lead.observeSentence(total.describeLimited())
+	lead.core = lead.observation
 	if lead.result < doubtful {
 		lead.opening = worksBut
 	}
 	if i := slices.IndexFunc(samples, func(s sample) bool { return s.Limited == total.Limited }); i >= 0 {
-		lead.observation = lead.observation.addMinor(" (" + nameBackend(samples[i].backend) + ")")
+		lead = lead.addBackend(samples[i])
 	}
 	return lead
 }
@@ -181,12 +182,12 @@ func describeSample(s sample) finding {
 	switch {
 	case logged.Method != "" && failure == outcome.ServerError && i >= 0 && t.peer == "":
 		namespace, pod, _ := strings.Cut(t.endpoints[i].Pod, "/")
-		source := pod
+		out = out.observe("%s returned %s from %s", logged.formatRequest(), logged.status, pod)
 		if slices.ContainsFunc(s.facts.Failures, logged.isRepeatedElsewhere) { // one pod's name would suggest a broken replica
-			source = "several pods of " + t.label
+			out = out.observe("%s returned %s from several pods of %s", logged.formatRequest(), logged.status, t.label)
 		}
-		out = out.observe("%s returned %s from %s", logged.formatRequest(), logged.status, source)
 		if !out.needsNewCall && t.fixes.guess == "" && t.fixes.application != "" { // the advice is to check the application
+			out.generalAdvice = out.advice
 			out.advice += fmt.Sprintf(": kubectl -n %s logs %s", namespace, pod)
 		}
 	case logged.Method != "" && failure == outcome.ServerError:
@@ -195,6 +196,7 @@ func describeSample(s sample) finding {
 		out.observation = out.observation.add(" (" + logged.formatRequest() + ")")
 	case s.backend != "":
 		out.observation = out.observation.addMinor(" (backend " + t.label + ")")
+		out = out.addName(t.label)
 	}
 	return out
 }

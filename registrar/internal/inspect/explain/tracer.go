@@ -44,7 +44,7 @@ func (tr *tracer) conclude() Answer {
 
 // traceCall runs all steps of a call, or of a route's backend.
 func (tr *tracer) traceCall(f Facts) {
-	if f = f.withholdAdvice(); f.Evidence.Problem == RoutingIgnored {
+	if f = f.withholdAdvice(); f.Evidence.Problem == RoutingIgnored { // only a registrar of v0.6.0 sends it
 		f.Evidence.Problem = ""
 	}
 	t := newCallTarget(f)
