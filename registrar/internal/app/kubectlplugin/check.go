@@ -3,6 +3,7 @@ package kubectlplugin
 import (
 	"context"
 	"encoding/json"
+	"errors"
 
 	"github.com/spf13/cobra"
 
@@ -43,12 +44,18 @@ func checkCluster(ctx context.Context, c *kubectl.Cluster) ([]check.Result, erro
 // checkNode runs `registrar check` on a node and returns the results.
 func checkNode(ctx context.Context, c *kubectl.Cluster, node kubectl.Node) []check.Result {
 	if node.Problem != "" {
-		return []check.Result{{Name: check.RegistrarID, Problems: []check.Finding{check.SeparateFix(node.Problem, string(node.Fix))}}}
+		reason := "no registrar"
+		if node.IsDown {
+			reason = "node down"
+		}
+		return []check.Result{{Name: check.RegistrarID, Reason: reason, Problems: []check.Finding{check.SeparateFix(node.Problem, string(node.Fix))}}}
 	}
 	out, err := c.AskPod(ctx, node.Registrar, "check", "-o", "json")
 	var checks []check.Result
 	if json.Unmarshal([]byte(out), &checks) != nil || len(checks) == 0 { // err is also set if a check merely failed
-		return []check.Result{{Name: check.RegistrarID, Problems: check.DescribeErrors(newSilenceError(ctx, c, node, err))}}
+		silence := newSilenceError(ctx, c, node, err)
+		other, _ := errors.AsType[otherVersion](silence)
+		return []check.Result{{Name: check.RegistrarID, Reason: classifySilence(node, err) + " " + string(other), Problems: check.DescribeErrors(silence)}}
 	}
 	return checks
 }

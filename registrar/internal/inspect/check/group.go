@@ -1,9 +1,9 @@
 package check
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 )
@@ -46,10 +46,10 @@ func (c Result) splitLines() []Result {
 	}
 	var lines []Result
 	for _, f := range c.Problems {
-		lines = append(lines, Result{Name: c.Name, Node: c.Node, Problems: []Finding{f}})
+		lines = append(lines, Result{Name: c.Name, ID: c.ID, Node: c.Node, Reason: c.Reason, Problems: []Finding{f}})
 	}
 	for _, f := range c.Warnings {
-		lines = append(lines, Result{Name: c.Name, Node: c.Node, Warnings: []Finding{f}})
+		lines = append(lines, Result{Name: c.Name, ID: c.ID, Node: c.Node, Warnings: []Finding{f}})
 	}
 	lines[len(lines)-1].Notes = c.Notes
 	return lines
@@ -57,15 +57,11 @@ func (c Result) splitLines() []Result {
 
 // groupKey returns a key that is equal for nodes with the same result.
 func (c Result) groupKey() string {
-	name, problems := c.nameOnNode(), fmt.Sprint(c.Problems)
-	if name == RegistrarID { // the problem names the node, or its registrar
-		problems = strings.NewReplacer(c.Node.Name, "", c.Node.Registrar, "").Replace(problems)
-	}
-	return fmt.Sprintf("%q %q %q %q %q", name, c.Found, problems, c.Warnings, c.Notes)
+	return fmt.Sprintf("%q %q %q %q %q", c.nameOnNode(), c.Found, cmp.Or(c.Reason, fmt.Sprint(c.Problems)), c.Warnings, c.Notes)
 }
 
 // nameOnNode returns the check's name without the node prefix.
-func (c Result) nameOnNode() string { return strings.TrimPrefix(c.Name, c.Node.Name+" ") }
+func (c Result) nameOnNode() string { return cmp.Or(c.ID, c.Name) }
 
 // sharedBy returns a result of splitLines as shared by several nodes. It lists the nodes unless the result is a plain ok.
 func (c Result) sharedBy(nodes []string) Result {

@@ -65,7 +65,7 @@ func TestWarningsOfManyNodes(t *testing.T) {
 	results := []Result{{}, {}, {Warnings: wrapMessages("a")}, {Warnings: wrapMessages("a", "b")}, {Problems: wrapMessages("a"), Warnings: wrapMessages("b")}, {}}
 	for i := range results {
 		node := fmt.Sprint("node", i)
-		results[i].Name, results[i].Node = node+" pods", kubectl.Node{Name: node}
+		results[i].Name, results[i].ID, results[i].Node = node+" pods", "pods", kubectl.Node{Name: node}
 	}
 	const want = `failing: the check "node4 pods" needs attention, and 2 more findings
 

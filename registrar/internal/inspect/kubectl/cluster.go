@@ -42,6 +42,8 @@ type Node struct {
 	Registrar, Problem string
 	// Fix repeats the end of Problem.
 	Fix model.Fix
+	// IsDown is set if the Problem is that the node is down.
+	IsDown bool
 }
 
 // ErrNoNodes keeps a cluster without nodes from passing for healthy.
@@ -81,6 +83,7 @@ func (c *Cluster) Nodes(ctx context.Context) ([]Node, error) {
 		switch {
 		case ready == unknownReady:
 			node = newUnavailableNode(name, newNodeDownError(name))
+			node.IsDown = true
 		case node.Registrar == "":
 			node = newUnavailableNode(name, c.newNoRegistrarError(name, registrars))
 		}

@@ -77,7 +77,7 @@ esac`)
 	nodes, err := c.Nodes(t.Context())
 	want := []kubectl.Node{
 		{Name: "node1", Registrar: "registrar-a"},
-		{Name: "node2", Problem: "node2 or its kubelet is down: kubectl describe node node2", Fix: "kubectl describe node node2"},
+		{Name: "node2", Problem: "node2 or its kubelet is down: kubectl describe node node2", Fix: "kubectl describe node node2", IsDown: true},
 		{Name: "node3", Registrar: "registrar-c"},
 		{Name: "node4", Problem: "no registrar runs on node4: kubectl -n mesh get pods -o wide --field-selector spec.nodeName=node4", Fix: "kubectl -n mesh get pods -o wide --field-selector spec.nodeName=node4"},
 	}
