@@ -20,10 +20,17 @@ type FieldError struct {
 	Field string
 	// Problem is what is wrong, with the value or length and the limit.
 	Problem string
+	// FixField is the path of the field to change, if the message ends with one. It follows Problem.
+	FixField string
 }
 
 // Error returns field and problem.
-func (e *FieldError) Error() string { return e.Field + ": " + e.Problem }
+func (e *FieldError) Error() string {
+	if e.FixField != "" {
+		return e.Field + ": " + e.Problem + " " + e.FixField
+	}
+	return e.Field + ": " + e.Problem
+}
 
 // Errorf returns a *FieldError for field. It formats the problem like fmt.Sprintf and does not wrap errors.
 func Errorf(field, format string, args ...any) error {

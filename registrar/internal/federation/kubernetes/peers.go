@@ -241,7 +241,7 @@ func repairEmptyLists(last, object federationv1alpha1.Peer) federationv1alpha1.P
 	return last
 }
 
-// toSpecError rewrites the field path in an error from the configuration's peers[N] to the object's spec.
+// toSpecError rewrites the field paths in an error from the configuration's peers[N] to the object's spec.
 // Other fields are mesh settings, whose names are the same.
 func toSpecError(err error, field string) error {
 	wrong, ok := errors.AsType[*limit.FieldError](err)
@@ -249,9 +249,10 @@ func toSpecError(err error, field string) error {
 		return err
 	}
 	out := *wrong
-	if rest, ok := strings.CutPrefix(out.Field, field); ok {
-		out.Field = "spec." + rest
+	for _, path := range []*string{&out.Field, &out.FixField} {
+		if rest, ok := strings.CutPrefix(*path, field); ok {
+			*path = "spec." + rest
+		}
 	}
-	out.Problem = strings.ReplaceAll(out.Problem, field, "spec.")
 	return &out
 }

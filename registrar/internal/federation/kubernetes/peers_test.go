@@ -38,7 +38,7 @@ func TestCompose(t *testing.T) {
 		for i, p := range c.Peers {
 			field := "peers[" + string(rune('0'+i)) + "].trustDomain"
 			if p.TrustDomain == "" {
-				return limit.Errorf(field, "it is empty; see %s", field)
+				return &limit.FieldError{Field: field, Problem: "it is empty; see", FixField: field}
 			}
 			if other := seen[p.TrustDomain]; other != "" {
 				return limit.Errorf(field, "%q is that of %s too", p.TrustDomain, other)
