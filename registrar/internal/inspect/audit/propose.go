@@ -27,6 +27,8 @@ type Proposal struct {
 	Key     string `json:"key,omitempty"`
 	Value   string `json:"value,omitempty"`
 	Command string `json:"command,omitempty"`
+	// DryRunCommand sets the same rule as a dry run.
+	DryRunCommand string `json:"-"`
 	// ClosedPorts are the known ports that admit callers now, and that the rule closes.
 	ClosedPorts []uint16 `json:"closedPorts,omitempty"`
 	// Problems say why the rule is missing, why it could refuse a caller that got through, or which closed path it opens.
@@ -107,7 +109,10 @@ func (d *draft) addCommand(kubectlFlags []string) {
 		}
 	}
 	d.Key, d.Value = annotation.KeyAllowPrefix+d.Service, d.rule.String()
-	d.Command = setting.JoinForShell(slices.Concat([]string{"kubectl"}, kubectlFlags, []string{"annotate", "namespace", d.Namespace, "--overwrite", d.Key + "=" + d.Value}))
+	formatCommand := func(key string) string {
+		return setting.JoinForShell(slices.Concat([]string{"kubectl"}, kubectlFlags, []string{"annotate", "namespace", d.Namespace, "--overwrite", key + "=" + d.Value}))
+	}
+	d.Command, d.DryRunCommand = formatCommand(d.Key), formatCommand(annotation.KeyDryRunPrefix+d.Service)
 }
 
 func (p *Proposal) addProblem(format string, args ...any) {

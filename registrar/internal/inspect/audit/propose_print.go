@@ -10,7 +10,6 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 )
@@ -23,7 +22,7 @@ func PrintProposals(w io.Writer, proposals []Proposal) error {
 	if ready := slices.DeleteFunc(slices.Clone(proposals), func(p Proposal) bool { return !p.isReady() }); len(ready) > 0 {
 		fmt.Fprintln(out, "\n# First try the rules. A dry run refuses nobody:")
 		for _, p := range ready {
-			printNotes(out, "#   ", []string{strings.Replace(p.Command, p.Key+"=", annotation.KeyDryRunPrefix+p.Service+"=", 1)})
+			printNotes(out, "#   ", []string{p.DryRunCommand})
 		}
 		fmt.Fprintln(out, "\n# Then enforce them:")
 	}

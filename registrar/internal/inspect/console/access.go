@@ -25,12 +25,14 @@ type callersView struct {
 	// entry is the source of Callers. suffix follows its last request entry.
 	entry  access.Entry
 	suffix string
-	// isUnknown is set if the rule in force is not known. Origin then says why.
-	isUnknown bool
+	// IsUnknown is set if the rule in force is not known. Origin then says why.
+	IsUnknown bool
 }
 
 // IsRestricted reports whether an access rule is known to limit the callers.
-func (c callersView) IsRestricted() bool { return !c.isUnknown && c.Callers != "anyone" }
+func (c callersView) IsRestricted() bool {
+	return !c.IsUnknown && (!c.entry.Callers.Anyone || len(c.entry.Requests) > 0 || c.suffix != "")
+}
 
 // ListEntries returns the entries of the rule. It omits some entries and callers, but never part of a path, unless the page
 // belongs to a service.
@@ -84,9 +86,9 @@ func describeCallers(r reading.Reading, pod reading.Pod, port uint16) callersVie
 	a := r.Access[pod.Name]
 	switch {
 	case r.Time.IsZero() && pod.Node != "": // an endpoint without a node is not a pod, and has no rule
-		return callersView{Callers: unknown, isUnknown: true, Origin: "the pod's node has not responded"}
+		return callersView{Callers: unknown, IsUnknown: true, Origin: "the pod's node has not responded"}
 	case !a.Problem.IsZero():
-		return callersView{Callers: unknown, isUnknown: true, Origin: a.Problem.String()}
+		return callersView{Callers: unknown, IsUnknown: true, Origin: a.Problem.String()}
 	}
 	entry := a.Rule.Find(port)
 	out := callersView{Callers: formatCallers(entry), Origin: entry.Origin.String(), entry: entry}

@@ -114,8 +114,8 @@ func (doc Document) printPods(w io.Writer) {
 		}
 		listening := strings.Join(append([]string{strings.Join(ports, ",")}, a.Misbound...), "; ")
 		notes := append(a.Access.formatNotes(), FormatProblems(a.Problems)...)
-		if text := "the application listens on " + a.Listeners; a.Listeners != "" && !strings.Contains(strings.Join(notes, "\n"), text) {
-			notes = append(notes, text) // the problem that has this text is reported only after a delay
+		if a.Listeners != "" && !slices.ContainsFunc(a.Problems, Problem.namesListeners) { // those are reported only after a delay
+			notes = append(notes, "the application listens on "+a.Listeners)
 		}
 		addRow(notes, a.KubeServices, a.Namespace+"/"+a.Pod, cmp.Or(a.Service, "-"), a.Addresses[0].String(), a.State, listening)
 	}
@@ -126,6 +126,11 @@ func (doc Document) printPods(w io.Writer) {
 	if len(doc.Attachments) == 0 {
 		fmt.Fprintln(w, "(no pod of this node is in the mesh)")
 	}
+}
+
+// namesListeners reports whether the problem says on which ports the application listens.
+func (p Problem) namesListeners() bool {
+	return p.Reason == model.ReasonNotListening || p.Reason == model.ReasonTargetClosed
 }
 
 // FormatProblems formats each problem as "reason: message".
