@@ -1,10 +1,13 @@
 package check
 
 import (
+	"net/netip"
 	"testing"
 	"time"
 
+	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/audit"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/diagnosis"
 )
 
 // A caller with a long history cannot hide that a newer caller keeps being refused.
@@ -21,6 +24,31 @@ func TestIsMostlyRefused(t *testing.T) {
 		}}
 		if got := isMostlyRefused(p, now); got != tt.want {
 			t.Errorf("%d passed and %d refused: got %t", tt.passed, tt.refused, got)
+		}
+	}
+}
+
+// The diagnosis blames a rule for failed plaintext connections only if the rule has refused a caller without an identity.
+func TestRefusesPlaintext(t *testing.T) {
+	t.Parallel()
+	plaintext := access.Caller{Address: netip.MustParseAddr("10.1.0.7")}
+	for name, tt := range map[string]struct {
+		caller access.Caller
+		pod    string
+		want   bool
+	}{
+		"identity": {caller: access.Caller{ID: "spiffe://td/ns/shop/sa/a"}},
+		"pod":      {caller: plaintext, pod: "shop/a-1", want: true},
+		"address":  {caller: plaintext, want: true},
+	} {
+		f := newFailingCalls("")
+		f.Callers = newRefusal(parseRule(t, "80=ns/shop/sa/b"), f.Now)
+		s := f.Callers.Report.Services[0]
+		s.Ports[0].Callers[0].Caller, s.Ports[0].Callers[0].Pod = tt.caller, tt.pod
+		out := Result{Evidence: &diagnosis.Evidence{}}
+		f.checkRefusals(s, s.Ports[0], &out)
+		if causes := out.Evidence.Causes; len(causes) != 1 || causes[0].RefusesPlaintext != tt.want {
+			t.Errorf("%s: got %+v, want RefusesPlaintext to be %t", name, causes, tt.want)
 		}
 	}
 }

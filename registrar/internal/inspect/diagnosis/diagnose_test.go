@@ -44,6 +44,12 @@ func newRefusal(service, caller string) Cause {
 	return Cause{Verdict: Verdict{Severity: Note}, Kind: Denied, Subject: service, Ports: []Port{{service, "80"}}, Callers: []string{caller}}
 }
 
+func newPlaintextRefusal(service, caller string) Cause {
+	c := newRefusal(service, caller)
+	c.RefusesPlaintext = true
+	return c
+}
+
 func newDelay(service string) Cause {
 	return Cause{Verdict: Verdict{Severity: Warning}, Kind: Fault, Subject: service, Ports: []Port{{service, "80"}}, Delays: true}
 }
@@ -167,6 +173,13 @@ func TestDiagnose(t *testing.T) {
 			[]string{"note db access rule 0/0"},
 		},
 		"a refused plaintext connection": {
+			Evidence{
+				Flows:  []Flow{editFlow(newFlow("web", "db", 9, 9, outcome.PodNotReached), func(f *Flow) { f.Plaintext = true })},
+				Causes: []Cause{newRefusal("db", "sa/other"), newPlaintextRefusal("db", "pod web-1"), newRefusal("db", "sa/third")},
+			},
+			[]string{"warning db access rule 9/9"},
+		},
+		"a refused plaintext connection, as v0.6.0 reports it": {
 			Evidence{
 				Flows:  []Flow{editFlow(newFlow("web", "db", 9, 9, outcome.PodNotReached), func(f *Flow) { f.Plaintext = true })},
 				Causes: []Cause{newRefusal("db", "pod web-1"+InPlaintext)},
