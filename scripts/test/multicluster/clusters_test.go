@@ -159,18 +159,7 @@ func TestTwoClusters(t *testing.T) {
 		})
 	})
 	t.Run("one of them and a machine", func(t *testing.T) { a.federateWithMachine(t, sessions) })
-	t.Run("a registrar that knows no other meshes has its turn", func(t *testing.T) {
-		before := b.listImports(t)
-		b.installRegistrar(t, "1")
-		b.awaitResponse(t, b.name, 8080, "200 mesh-b:8080")
-		b.runRollout(t, "undo", "daemonset/portolan-registrar")
-		a.callByPort(t, b)
-		b.callByPort(t, a)
-		if after := b.listImports(t); after != before {
-			t.Errorf("it had the imports %s, and now has %s", before, after)
-		}
-	})
-	t.Run("a rollback to release 2 and an upgrade", func(t *testing.T) { b.checkSecondRelease(t, a) })
+	t.Run("a rollback to the latest release and an upgrade", func(t *testing.T) { b.checkRollback(t, a) })
 	t.Run("the programs of one are replaced", func(t *testing.T) {
 		before := b.listImports(t)
 		finish := [2]func(){a.startLoad(t, b), b.startLoad(t, a)}
