@@ -600,8 +600,8 @@ type DelResponse struct {
 	// interface of the pod still needs the capture. It is false for an unknown attachment and after an error, in
 	// which case the caller removes the capture.
 	CaptureRemoved bool `protobuf:"varint,1,opt,name=capture_removed,json=captureRemoved,proto3" json:"capture_removed,omitempty"`
-	// pin_kept is true if the registrar will remove the pin of the pod's network namespace later. The caller
-	// then leaves the pin in place and removes only the attached note.
+	// pin_kept is true if the registrar will remove the pin of the pod's network namespace later. Only the plugin of
+	// v0.6.0 reads it. Later plugins always leave the pin to a registrar that has received the DEL.
 	PinKept       bool `protobuf:"varint,2,opt,name=pin_kept,json=pinKept,proto3" json:"pin_kept,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
