@@ -80,14 +80,19 @@ func newFaultCommand(s process.Streams, c *kubectl.Cluster) *cobra.Command {
 	f.StringVarP(&namespace, "namespace", "n", "", "namespace of the pods (default: the context's namespace)")
 	f.StringVarP(&selector, "selector", "l", "", "label selector of the pods, such as app=payments")
 	f.BoolVar(&edit.clears, "clear", false, "remove the faults of all ports, or of --port")
+	addFaultFlags(f)
+	completeFlag(cmd, "from", completeCallers(c))
+	return cmd
+}
+
+// addFaultFlags adds the flags that faultEdit.readFlags reads.
+func addFaultFlags(f *pflag.FlagSet) {
 	f.String("port", "", "the port `number` of the pod, or of its Service")
 	f.String("from", "", "the `callers`: ns/NAMESPACE/sa/NAME, ns/NAMESPACE/sa/*, a SPIFFE ID, or mesh for all")
 	f.String("abort", "", "respond with this HTTP `status`, from 400 to 599")
 	f.String("delay", "", "hold each request for this `duration`, at most 5m, before the application or --abort responds")
 	f.String("percent", "100", "the `percentage` of those callers' requests that get the fault, from 1 to 100")
 	f.String("for", "5m", "the `duration` after which the fault expires, at most 24h")
-	completeFlag(cmd, "from", completeCallers(c))
-	return cmd
 }
 
 // readFlags validates the flags. All but --port and --for have the name of their setting in the annotation.

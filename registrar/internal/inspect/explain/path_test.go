@@ -87,8 +87,8 @@ func TestPathToTargetPort(t *testing.T) {
 			fails, "the network changes TTLs or has more than 31 hops, or the pod's own NAT rule redirects port 8080",
 		},
 		"port in use": {failPath(model.DialUnconfirmed, nil), fails, "look for the reason MeshPortInUse"},
-		"refused":   {failPath(model.DialRefused, nil), fails, "the network may change TTLs"},
-		"rejected":  {failPath(model.DialRefused, policy), fails, "shop/in lack port 8080: allow TCP port 8080 from shop/client\n"},
+		"refused":     {failPath(model.DialRefused, nil), fails, "the network may change TTLs"},
+		"rejected":    {failPath(model.DialRefused, policy), fails, "shop/in lack port 8080: allow TCP port 8080 from shop/client\n"},
 	})
 }
 
