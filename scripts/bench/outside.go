@@ -113,7 +113,7 @@ func measureOutsideIdle(tb testing.TB, r *rig) []measure.Figure {
 			Compared: fmt.Sprintf("without it (%.2f %%; the registrar %.2f %%)", percent(off.machine), percent(off.registrar)),
 		},
 		{
-			OK: resident <= 6, What: "Its memory in the registrar", Aim: "<= 6 MB",
+			OK: resident <= 4, What: "Its memory in the registrar", Aim: "<= 4 MB",
 			Measured: fmt.Sprintf("%+.1f MB", resident),
 			Compared: fmt.Sprintf("without it (the registrar %.0f MB)", float64(off.resident)/1e6),
 		},
