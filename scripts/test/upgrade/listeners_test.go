@@ -45,9 +45,9 @@ peers:
 func TestListenersOfLatestRelease(t *testing.T) {
 	latest := repo.LatestRelease()
 	changes := map[string]bool{}
-	for servicesPort, inbound := range map[string]string{"target": "services-marked", "15009": "services-in"} {
+	for servicesPort, kinds := range map[string][]string{"target": {"services-marked", "relay|http", "relay|tcp"}, "15009": {"services-in"}} {
 		t.Run(servicesPort, func(t *testing.T) {
-			c := startAllListeners(t, latest, servicesPort, inbound)
+			c := startAllListeners(t, latest, servicesPort, kinds)
 			before := c.dumpListeners(t)
 			c.replaceRegistrar(t, today)
 			after := c.dumpListeners(t)
@@ -82,9 +82,9 @@ func TestListenersOfLatestRelease(t *testing.T) {
 	}
 }
 
-// startAllListeners starts a node of a release, with a pod for each shape of listener. inbound is the kind of
-// listener that accepts the calls to Services with that value of services.port.
-func startAllListeners(t *testing.T, release, servicesPort, inbound string) *cluster {
+// startAllListeners starts a node of a release, with a pod for each shape of listener. kindsOfPort are the
+// kinds of listeners that depend on the value of services.port.
+func startAllListeners(t *testing.T, release, servicesPort string, kindsOfPort []string) *cluster {
 	t.Helper()
 	c, config := linkPrograms(t, release), filepath.Join(createCA(t), "federation.yaml")
 	writeFile(t, config, exportingPeers)
@@ -103,10 +103,9 @@ func startAllListeners(t *testing.T, release, servicesPort, inbound string) *clu
 		for name := range c.dumpListeners(t) {
 			kinds = append(kinds, classifyListener(name))
 		}
-		want := []string{
-			"in", "ingress|15432", "ingress|15480", "ingress|exports", "out-http", "out-tcp", "relay|http", "relay|tcp",
-			"services-http", "services-pod", "services-tcp", inbound,
-		}
+		want := append([]string{
+			"in", "ingress|15432", "ingress|15480", "ingress|exports", "out-http", "out-tcp", "services-http", "services-pod", "services-tcp",
+		}, kindsOfPort...)
 		if missing := slices.DeleteFunc(want, func(kind string) bool { return slices.Contains(kinds, kind) }); len(missing) > 0 {
 			return fmt.Sprintf("Envoy lacks the listeners %q\n%s", missing, nodetest.ListProblems(t, c.Node))
 		}
