@@ -34,6 +34,10 @@ type Config struct {
 	Admin func(*corev3.Node) string
 	// Adapt, if it is not nil, changes each message of Cache.NewResource for this node.
 	Adapt func(proto.Message)
+	// OmitModule, if it is not nil, changes a copy of each resource that is sent to a client for which HasModule is false,
+	// such as an Envoy of v0.6.0. It is called concurrently, and its result must depend only on the message.
+	OmitModule func(proto.Message)
+	HasModule  func(*corev3.Node) bool
 }
 
 // Batch is a set of changes that streams see together or not at all. Removals and
@@ -64,6 +68,9 @@ type Cache struct {
 	clock Clock
 	admin func(*corev3.Node) string
 	adapt func(proto.Message)
+	// omitModule and hasModule are as in Config.
+	omitModule func(proto.Message)
+	hasModule  func(*corev3.Node) bool
 
 	// mu guards everything below and the state of every Stream of this cache. No
 	// call that can block is made while it is held.
@@ -91,13 +98,15 @@ func New(cfg Config) *Cache {
 	}
 	resources := newStore()
 	return &Cache{
-		clock:    cfg.Clock,
-		admin:    cfg.Admin,
-		adapt:    cfg.Adapt,
-		store:    resources,
-		clients:  newClientSet(resources, cfg.Clock, cfg.NodeID),
-		streams:  make(map[uint64]*Stream),
-		reporter: reporter{log: cfg.Logger, logs: callbackQueue{limit: maxLogs}},
+		clock:      cfg.Clock,
+		admin:      cfg.Admin,
+		adapt:      cfg.Adapt,
+		omitModule: cfg.OmitModule,
+		hasModule:  cfg.HasModule,
+		store:      resources,
+		clients:    newClientSet(resources, cfg.Clock, cfg.NodeID),
+		streams:    make(map[uint64]*Stream),
+		reporter:   reporter{log: cfg.Logger, logs: callbackQueue{limit: maxLogs}},
 	}
 }
 

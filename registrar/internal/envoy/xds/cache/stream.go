@@ -39,6 +39,8 @@ type StreamParams struct {
 type Stream struct {
 	cache  *Cache
 	client *client
+	// omitsModule is set by the first request. Only the delta server's goroutine uses it.
+	omitsModule bool
 
 	// The fields below are guarded by cache.mu.
 
@@ -198,11 +200,14 @@ func (st *Stream) OnDeltaStreamClosed(int64, *corev3.Node) { st.Close() }
 func (st *Stream) OnStreamDeltaRequest(int64, *discoveryv3.DeltaDiscoveryRequest) error { return nil }
 
 // OnStreamDeltaResponse stores the nonce that the delta server assigned to a
-// response, just before it is written.
+// response, just before it is written. It also omits the module if the client lacks it.
 func (st *Stream) OnStreamDeltaResponse(
 	_ int64, _ *discoveryv3.DeltaDiscoveryRequest, resp *discoveryv3.DeltaDiscoveryResponse,
 ) {
 	c := st.cache
+	if st.omitsModule {
+		c.rewriteWithoutModule(resp)
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	kind, ok := st.client.service.lookupKind(resp.GetTypeUrl())
@@ -220,6 +225,7 @@ func (st *Stream) identifyLocked(node *corev3.Node) {
 	st.client.identify(node, c.admin(node)) // node is not nil: the delta server guarantees it
 	c.store.waits.recheckAll()              // an await may depend on whether this is an Envoy
 	c.store.demand.signal()
+	st.omitsModule = c.omitModule != nil && !c.hasModule(node)
 	if node.GetUserAgentName() == envoyAgent && !st.client.isLocalEnvoyLocked() {
 		c.reporter.warn("Envoy has an unexpected node ID; pods will not wait for it",
 			"hint", "start it with the bootstrap that this node's registrar prints",
