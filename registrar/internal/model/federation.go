@@ -112,6 +112,8 @@ type ImportPort struct {
 	Endpoints []netip.AddrPort
 	// Ready is set if the owner says that a ready pod serves the port.
 	Ready bool
+	// Frames is set if the owner says that its servers can negotiate frames. It is never set without SNI.
+	Frames bool
 }
 
 // ExportedState is the prefix of an exported service's state in the status of a peer.

@@ -16,6 +16,9 @@ const (
 	// MetadataReady is "true" while a ready pod serves the port of a Kubernetes Service, and otherwise "false". It is a
 	// Portolan extension.
 	MetadataReady = "READY"
+	// MetadataFrames is "true" if the instance's servers can negotiate the frames that carry the end or reset of a stream.
+	// It is a Portolan extension.
+	MetadataFrames = "FRAMES"
 )
 
 // Values of Instance.protocol.

@@ -58,9 +58,9 @@ func TestImportOffer(t *testing.T) {
 		t.Fatal(err)
 	}
 	ports := []model.ImportPort{
-		{Port: port.Port{Number: 5432, Protocol: port.TCP}, SNI: "5432.payments.shop.mesh-b.mesh-a.example", Endpoints: []netip.AddrPort{gateway, second}},
-		{Port: port.Port{Number: 8080, Protocol: port.HTTP}, SNI: "8080.payments.shop.mesh-b.mesh-a.example", Endpoints: []netip.AddrPort{gateway, second}},
-		{Port: port.Port{Number: 9090, Protocol: port.H2}, SNI: "9090.payments.shop.mesh-b.mesh-a.example", Endpoints: []netip.AddrPort{gateway, second}},
+		{Port: port.Port{Number: 5432, Protocol: port.TCP}, SNI: "5432.payments.shop.mesh-b.mesh-a.example", Endpoints: []netip.AddrPort{gateway, second}, Frames: true},
+		{Port: port.Port{Number: 8080, Protocol: port.HTTP}, SNI: "8080.payments.shop.mesh-b.mesh-a.example", Endpoints: []netip.AddrPort{gateway, second}, Frames: true},
+		{Port: port.Port{Number: 9090, Protocol: port.H2}, SNI: "9090.payments.shop.mesh-b.mesh-a.example", Endpoints: []netip.AddrPort{gateway, second}, Frames: true},
 	}
 	name := func(host string, def uint16, ports ...model.ImportPort) model.Import {
 		return model.Import{
@@ -448,6 +448,33 @@ func TestImportHostname(t *testing.T) {
 		}
 		if noted := strings.Contains(strings.Join(got.Notes, "\n"), "not a valid Host header"); noted != tt.noted {
 			t.Errorf("%s with HOSTNAME %q: notes %q", tt.protocol, tt.hostname, got.Notes)
+		}
+	}
+}
+
+// An instance is offered frames only if its owner says so and it uses TLS. A change of that alone updates its names.
+func TestImportFrames(t *testing.T) {
+	t.Parallel()
+	names, lenient := NewNames(), peer
+	lenient.Cleartext = true
+	for _, tt := range []struct {
+		metadata map[string]string
+		want     bool
+	}{
+		{map[string]string{"SNI": "x"}, false},
+		{map[string]string{"SNI": "x", "frames": "TRUE"}, true},
+		{map[string]string{"SNI": "x", "FRAMES": "2"}, false},
+		{map[string]string{"FRAMES": "true"}, false},
+	} {
+		s := minimalService()
+		s.Instances[0].Protocol, s.Instances[0].Metadata = "TCP", tt.metadata
+		got, err := Import(own, lenient, s, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		set, _ := names.Set(s.GetName(), got.Imports)
+		if len(set) != 2 || set[0].Ports[0].Frames != tt.want || set[1].Ports[0].Frames != tt.want {
+			t.Errorf("%v: changed names %+v, want two with Frames %t", tt.metadata, set, tt.want)
 		}
 	}
 }

@@ -94,6 +94,7 @@ func (i *importer) parseInstance(field, fqdn string, in *hamlettypes.Instance, e
 	if out.port.SNI, err = i.serverName(field, fqdn, in, data); err != nil {
 		return instance{}, err
 	}
+	out.port.Frames = out.port.SNI != "" && strings.EqualFold(data[hamlettypes.MetadataFrames], "true") // TLS negotiates them
 	matched, ok := selectEndpoints(endpoints, in.GetEndpointSelector())
 	if !ok {
 		i.addNote("instance %s selects %q, which no endpoint has: all endpoints lead to it", out.label, in.GetEndpointSelector())
@@ -171,7 +172,7 @@ func readMetadata(field string, in map[string]string) (map[string]string, error)
 		known := strings.ToUpper(key)
 		switch known {
 		case hamlettypes.MetadataSNI, hamlettypes.MetadataHostname, hamlettypes.MetadataPort, hamlettypes.MetadataApplication, hamlettypes.MetadataDefault,
-			hamlettypes.MetadataReady:
+			hamlettypes.MetadataReady, hamlettypes.MetadataFrames:
 		default:
 			continue
 		}

@@ -107,6 +107,6 @@ func (n *Names) Conflicts(id string) []string {
 func equalImports(a, b model.Import) bool {
 	return a.Service == b.Service && a.KubeService == b.KubeService && a.TrustDomain == b.TrustDomain && a.Default == b.Default && slices.Equal(a.SANs, b.SANs) &&
 		slices.EqualFunc(a.Ports, b.Ports, func(p, o model.ImportPort) bool {
-			return p.Port == o.Port && p.SNI == o.SNI && p.Host == o.Host && p.Ready == o.Ready && slices.Equal(p.Endpoints, o.Endpoints)
+			return p.Port == o.Port && p.SNI == o.SNI && p.Host == o.Host && p.Ready == o.Ready && p.Frames == o.Frames && slices.Equal(p.Endpoints, o.Endpoints)
 		})
 }

@@ -158,6 +158,7 @@ func tlsInstance(mesh Mesh, peer federationv1alpha1.Peer, s projection.Served, p
 		hamlettypes.MetadataSNI:         sni,
 		hamlettypes.MetadataPort:        strconv.Itoa(int(p.Number)),
 		hamlettypes.MetadataApplication: applicationProtocol(p.Protocol),
+		hamlettypes.MetadataFrames:      "true",
 	}
 	if s.Key.Kube {
 		metadata[hamlettypes.MetadataReady] = strconv.FormatBool(slices.Contains(s.Ready, p.Number))

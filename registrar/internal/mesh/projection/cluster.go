@@ -38,10 +38,15 @@ type Cluster struct {
 	// for a local service.
 	Imported    bool
 	TrustDomain string
+	// PeerFrames is model.ImportPort.Frames. It is set only for imported ports.
+	PeerFrames bool
 	// Endpoints are the pods that list the port with this wire class and on which it is healthy or draining,
 	// ordered by address. It is nil in a View returned by Shape.
 	Endpoints []ClusterEndpoint
 }
+
+// OffersFrames reports whether the cluster's servers may understand frames.
+func (c Cluster) OffersFrames() bool { return !c.Imported || c.PeerFrames }
 
 // ClusterEndpoint is one pod in a cluster, or one ingress of another mesh.
 type ClusterEndpoint struct {

@@ -92,15 +92,15 @@ func importedPorts(imp *model.Import) []port.Port {
 	return out
 }
 
-// sameServers reports whether the clusters of both imports accept the same servers and send the same SNI and Host,
-// on the ports that they have in common.
+// sameServers reports whether the clusters of both imports accept the same servers and send the same SNI, Host and
+// offer of frames, on the ports that they have in common.
 func sameServers(a, b *model.Import) bool {
 	if a == nil || b == nil {
 		return a == b
 	}
 	return a.TrustDomain == b.TrustDomain && slices.Equal(a.SANs, b.SANs) && !slices.ContainsFunc(a.Ports, func(p model.ImportPort) bool {
 		other, ok := portOf(b, p.Number)
-		return ok && (other.SNI != p.SNI || other.Host != p.Host)
+		return ok && (other.SNI != p.SNI || other.Host != p.Host || other.Frames != p.Frames)
 	})
 }
 
@@ -116,14 +116,14 @@ func portOf(imp *model.Import, number uint16) (model.ImportPort, bool) {
 	return model.ImportPort{}, false
 }
 
-// touchImported marks the ports whose endpoints differ.
+// touchImported marks the ports whose load assignments differ.
 func (s *service) touchImported(old, now *model.Import) {
 	for _, pair := range [][2]*model.Import{{old, now}, {now, old}} {
 		if pair[0] == nil {
 			continue
 		}
 		for _, p := range pair[0].Ports {
-			if other, ok := portOf(pair[1], p.Number); !ok || !slices.Equal(p.Endpoints, other.Endpoints) {
+			if other, ok := portOf(pair[1], p.Number); !ok || p.Frames != other.Frames || !slices.Equal(p.Endpoints, other.Endpoints) {
 				s.touched.add(p.Number)
 			}
 		}
@@ -147,6 +147,7 @@ func (s *service) importedCluster(c *Cluster) {
 	c.Imported = true
 	if p, offered := portOf(s.imported, c.ID.Port); offered {
 		c.SNI, c.Host, c.TrustDomain, c.Identities = p.SNI, p.Host, s.imported.TrustDomain, slices.Clone(s.imported.SANs)
+		c.PeerFrames = p.Frames
 	}
 }
 

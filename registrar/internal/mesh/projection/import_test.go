@@ -150,6 +150,7 @@ func TestImportChanges(t *testing.T) {
 		{"equal", func(*model.Import) {}, nil},
 		{"ingress of one port", func(i *model.Import) { i.Ports[1].Endpoints = nil }, []Change{{Service: k, Endpoints: true, Ports: []uint16{9090}}}},
 		{"SNI", func(i *model.Import) { i.Ports[1].SNI = "other" }, []Change{{Service: k, Clusters: true}}},
+		{"frames", func(i *model.Import) { i.Ports[1].Frames = true }, []Change{{Service: k, Clusters: true, Endpoints: true, Ports: []uint16{9090}}}},
 		{"identities", func(i *model.Import) { i.SANs = []string{"gw.mesh-a.example"} }, []Change{{Service: k, Clusters: true}}},
 		{"trust domain", func(i *model.Import) { i.TrustDomain = "other.td" }, []Change{{Service: k, Clusters: true}}},
 		{"protocol", func(i *model.Import) { i.Ports[1].Protocol = port.H2 }, []Change{{Service: k, Shape: true, Clusters: true, Entry: true, Endpoints: true, Ports: []uint16{9090}}}},

@@ -21,7 +21,7 @@ type assignments struct {
 
 // set adds the cluster's load assignment to the batch.
 func (a *assignments) set(b *batch.Batch, c projection.Cluster) {
-	la := resource.LoadAssignment{Name: c.EDSName, Self: a.self, Endpoints: make([]resource.Endpoint, 0, len(c.Endpoints))}
+	la := resource.LoadAssignment{Name: c.EDSName, Self: a.self, Frames: c.OffersFrames(), Endpoints: make([]resource.Endpoint, 0, len(c.Endpoints))}
 	starts := make([]model.SlowStart, 0, len(c.Endpoints))
 	for _, ep := range c.Endpoints {
 		if ep.Health == model.Draining {

@@ -405,7 +405,7 @@ func (t *clusterTable) untrack(name string) {
 func (t *clusterTable) serviceCluster(c projection.Cluster) resource.ServiceCluster {
 	out := resource.ServiceCluster{
 		Name: c.Name, SNI: c.SNI, Protocol: c.Protocol, Identities: c.Identities,
-		TrustDomain: cmp.Or(c.TrustDomain, t.trustDomain), Imported: c.Imported, Host: c.Host, Backend: c.Backend,
+		TrustDomain: cmp.Or(c.TrustDomain, t.trustDomain), Imported: c.Imported, Frames: c.OffersFrames(), Host: c.Host, Backend: c.Backend,
 		Service: c.ID.Service, Port: c.ID.Port, Balancing: c.Balancing, Recheck: t.rechecked[c.Name],
 	}
 	if c.ByAddress {

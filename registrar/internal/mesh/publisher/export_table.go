@@ -170,7 +170,7 @@ func (t *exportTable) setCluster(b *batch.Batch, name string) {
 	c, err := resource.ExportCluster(e.serverName)
 	if len(e.cleartext) > 0 {
 		c, err = resource.CleartextCluster(resource.ServiceCluster{
-			Name: e.serverName, SNI: e.serverName, Protocol: e.port.Protocol, TrustDomain: t.trustDomain,
+			Name: e.serverName, SNI: e.serverName, Protocol: e.port.Protocol, TrustDomain: t.trustDomain, Frames: true,
 			Identities: t.engine.Served(e.service).Identities, Service: e.service, Port: e.port.Number,
 		})
 	}

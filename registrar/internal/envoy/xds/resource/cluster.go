@@ -69,6 +69,9 @@ type ServiceCluster struct {
 	Port    uint16
 	// Imported is true if the service belongs to another mesh. The endpoints are then that mesh's ingresses.
 	Imported bool
+	// Frames is true if the servers may understand the module's frames, because they belong to this mesh or to a peer that
+	// says so. Each connection negotiates frames, so a stale value costs at most a short delay, or the frames.
+	Frames bool
 	// Host replaces the authority of requests to an imported service, unless it is empty.
 	Host string
 	// Recheck makes Envoy replace its HTTP connections every few seconds, so that a changed NetworkPolicy applies.

@@ -19,6 +19,8 @@ type LoadAssignment struct {
 	Endpoints []Endpoint
 	// Self is the locality of the node whose Envoy gets the load assignment.
 	Self model.Locality
+	// Frames is as in the ServiceCluster.
+	Frames bool
 }
 
 // Endpoint is one pod that serves the port.

@@ -24,12 +24,17 @@ type KubePeer struct {
 	SNI         string
 	// Ingress are the peer's addresses.
 	Ingress []netip.AddrPort
+	// Frames is as in a ServiceCluster.
+	Frames bool
 }
 
 // dialPeer makes a KubeCluster call the peer's ingress, always with TLS. It dials from the caller's pod without the marker, so
 // the pod's egress policies apply. The balancing annotations do not, because the hosts are not pods.
 func (p KubePort) dialPeer(c *clusterv3.Cluster, options *clientOptions) error {
-	peer := ServiceCluster{Name: "peer " + p.Peer.Name, Protocol: options.protocol, Imported: true, TrustDomain: p.Peer.TrustDomain, Identities: p.Peer.Identities, SNI: p.Peer.SNI}
+	peer := ServiceCluster{
+		Name: "peer " + p.Peer.Name, Protocol: options.protocol, Imported: true, Frames: p.Peer.Frames,
+		TrustDomain: p.Peer.TrustDomain, Identities: p.Peer.Identities, SNI: p.Peer.SNI,
+	}
 	if peer.SNI == "" {
 		return fmt.Errorf("cluster %s: peer %s offers the port without TLS", c.GetName(), p.Peer.Name)
 	}

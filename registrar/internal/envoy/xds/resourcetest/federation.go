@@ -67,7 +67,7 @@ func BuildCleartextIngress(tb testing.TB) []proto.Message {
 		name := key.ServerName(pt)
 		add(resource.CleartextCluster(resource.ServiceCluster{
 			Name: name, SNI: name, Protocol: pt.Protocol, TrustDomain: TrustDomain, Identities: []string{"spiffe://" + TrustDomain + "/ns/default/sa/payments"},
-			Service: key, Port: pt.Number,
+			Service: key, Port: pt.Number, Frames: true,
 		}))
 	}
 	add(resource.CleartextHTTP(CleartextIngress(15480)))
@@ -82,7 +82,7 @@ func ImportedCluster() resource.ServiceCluster {
 	return resource.ServiceCluster{
 		Name: "payments.shop.mesh-a.example", SNI: "8080.payments.shop.mesh-b.mesh-a.example", Protocol: port.HTTP,
 		Identities: []string{"spiffe://" + OwnerDomain + "/ns/shop/sa/payments"}, TrustDomain: OwnerDomain, Imported: true,
-		Service: model.ServiceKey{Name: "payments.shop.mesh-a.example", Peer: "mesh-a"}, Port: 8080,
+		Service: model.ServiceKey{Name: "payments.shop.mesh-a.example", Peer: "mesh-a"}, Port: 8080, Frames: true,
 	}
 }
 
@@ -96,6 +96,7 @@ func BuildImports(tb testing.TB) []proto.Message {
 	foreign.Name, foreign.SNI, foreign.Protocol = "ratings.mesh-a.example", "Ratings_1", port.H2
 	foreign.Identities = append(foreign.Identities, "ingress.mesh-a.example")
 	cleartext.Name, cleartext.SNI, cleartext.Identities = "docs.mesh-a.example", "", nil
+	foreign.Frames, cleartext.Frames = false, false
 	out := []proto.Message{resource.Bundle(OwnerDomain, []byte("roots"))}
 	for _, c := range []resource.ServiceCluster{ImportedCluster(), tcp, foreign, cleartext} {
 		built, err := resource.Cluster(c)
@@ -104,7 +105,7 @@ func BuildImports(tb testing.TB) []proto.Message {
 		}
 		out = append(out, built)
 	}
-	return append(out, resource.Endpoints(resource.LoadAssignment{Name: ImportedCluster().Name, Endpoints: []resource.Endpoint{
+	return append(out, resource.Endpoints(resource.LoadAssignment{Name: ImportedCluster().Name, Frames: true, Endpoints: []resource.Endpoint{
 		{Addr: netip.MustParseAddrPort("203.0.113.10:15443")}, {Addr: netip.MustParseAddrPort("[2001:db8::10]:443")},
 	}}))
 }

@@ -29,7 +29,7 @@ func ServiceClusters() []resource.ServiceCluster {
 		},
 	}
 	for i, number := range []uint16{8080, 9090, 5432, 8080} {
-		out[i].Service, out[i].Port = key, number
+		out[i].Service, out[i].Port, out[i].Frames = key, number, true
 	}
 	return out
 }

@@ -318,7 +318,7 @@ func (c *clusterTable) lookupPort(name string) (resource.KubePort, []services.En
 		p.Affinity = &resource.KubeAffinity{Replicas: a.Replicas, Plaintext: a.IsPlaintext()}
 	}
 	if f := backends.Failover; f.IsActiveAt(backends.At.Addr()) {
-		p.Peer = &resource.KubePeer{Name: f.Peer, TrustDomain: f.TrustDomain, Identities: f.Identities, SNI: f.Port.SNI, Ingress: f.Port.Endpoints}
+		p.Peer = &resource.KubePeer{Name: f.Peer, TrustDomain: f.TrustDomain, Identities: f.Identities, SNI: f.Port.SNI, Ingress: f.Port.Endpoints, Frames: f.Port.Frames}
 	}
 	return p, backends.Endpoints, ok
 }
