@@ -43,7 +43,7 @@ func (c *Cache) ListAccepted(path string, ports []uint16) ([]Accepted, error) {
 func (s socket) isStalled() bool { return s.Unread >= stalledBytes || s.awaitsPeer() }
 
 // awaitsPeer also counts retransmissions, because a kernel that is short of memory drops segments instead of closing
-// its receive window.
+// its receive window. If it does both, Retransmits stays 0, and only a socket with infoAttribute shows the timeouts.
 func (s socket) awaitsPeer() bool {
-	return s.Unacknowledged > 0 && (s.Timer == timerZeroWindow || s.Retransmits > 0)
+	return s.Unacknowledged > 0 && (s.Timer == timerZeroWindow || s.Retransmits > 0 || s.backoff > 0)
 }

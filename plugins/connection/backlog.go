@@ -5,6 +5,8 @@ import (
 	"encoding/binary"
 	"slices"
 	"time"
+
+	"github.com/portolan-mesh/portolan/plugins/sockdiag"
 )
 
 // Backlog is the data that waits in the TCP sockets of a network namespace.
@@ -13,9 +15,18 @@ type Backlog struct {
 	Bytes int
 	// Stalled starts with the connection that has been idle for the longest time.
 	Stalled []Stalled
+
+	// blockedSince holds when each connection that awaits its peer last made progress, at the latest.
+	blockedSince map[progress]time.Time
 }
 
-// Stalled is a connection for which [Cache.ListAccepted] sets IsStalled.
+// progress identifies a connection for as long as its peer acknowledges nothing new.
+type progress struct {
+	id           sockdiag.ID
+	acknowledged uint64
+}
+
+// Stalled is a connection whose data waits for the peer or for the local process to read it.
 type Stalled struct {
 	Open
 
@@ -24,14 +35,28 @@ type Stalled struct {
 }
 
 // MeasureBacklog returns the backlog of the network namespace at path, with the stalled connections to these local ports.
-func MeasureBacklog(path string, ports []uint16) (out Backlog, err error) {
+//
+// earlier is the previous result for the namespace, if there is one. The kernel records when it last sent data, but a
+// retransmission renews that time. Only a comparison of the acknowledged bytes shows how long such a connection has been idle.
+func MeasureBacklog(path string, ports []uint16, earlier Backlog) (out Backlog, err error) {
+	out.blockedSince = map[progress]time.Time{}
 	err = inspectConnections(path, func(d diag) error {
 		sockets, err := d.dumpSockets(oldRequest{states: live &^ handshaking})
+		now := time.Now()
 		for _, s := range sockets {
 			out.Bytes += int(s.Unread) + int(s.Unacknowledged)
-			if s.isLive() && s.isStalled() && slices.Contains(ports, s.Local.Port()) {
-				out.Stalled = append(out.Stalled, Stalled{Open{Local: s.Local, Remote: s.Remote, socket: s}, s.measureStall()})
+			if !s.isLive() || !s.isStalled() || !slices.Contains(ports, s.Local.Port()) {
+				continue
 			}
+			idle := s.measureStall()
+			if s.awaitsPeer() {
+				key := progress{s.ID, s.acknowledged}
+				if since, ok := earlier.blockedSince[key]; ok {
+					idle = max(idle, now.Sub(since))
+				}
+				out.blockedSince[key] = now.Add(-idle)
+			}
+			out.Stalled = append(out.Stalled, Stalled{Open{Local: s.Local, Remote: s.Remote, socket: s}, idle})
 		}
 		return err
 	})
@@ -39,7 +64,8 @@ func MeasureBacklog(path string, ports []uint16) (out Backlog, err error) {
 	return out, err
 }
 
-// measureStall returns the time since data last moved in the stalled direction, or 0 if it is unknown. Window probes carry no data.
+// measureStall returns the time since the last segment with data in the stalled direction, or 0 if it is unknown. Window probes
+// carry no data.
 func (s socket) measureStall() time.Duration {
 	info, err := s.Attribute(infoAttribute)
 	if err != nil || len(info) < infoLastReceive+4 {

@@ -123,6 +123,10 @@ type socket struct {
 	segmentsIn uint32
 	// sinceAck is the time since the last acknowledgment.
 	sinceAck time.Duration
+	// acknowledged counts the bytes that the peer has acknowledged.
+	acknowledged uint64
+	// backoff counts the consecutive timeouts.
+	backoff uint8
 }
 
 // Sets of the kernel's socket states, as bits.
@@ -313,6 +317,7 @@ func parseStatus(body []byte) error {
 // Offsets in struct tcp_info.
 const (
 	infoState              = 0
+	infoBackoff            = 4
 	infoUnacknowledged     = 24
 	infoLastSent           = 44
 	infoLastReceive        = 52
@@ -354,6 +359,8 @@ func parseSocket(response []byte) (s socket, ok bool) {
 	received := binary.NativeEndian.Uint32(info[infoLastReceive:])
 	s.segmentsIn = binary.NativeEndian.Uint32(info[infoSegmentsIn:])
 	s.sinceAck = time.Duration(binary.NativeEndian.Uint32(info[infoLastAck:])) * time.Millisecond
+	s.acknowledged = binary.NativeEndian.Uint64(info[infoBytesAcknowledged:])
+	s.backoff = info[infoBackoff]
 	s.quiet = sent
 	if s.Unread > 0 || sent > received {
 		s.quiet = 0

@@ -48,7 +48,7 @@ type Config struct {
 	// ReadTCPMemory calls the function of that name.
 	ReadTCPMemory func() (TCPMemory, error)
 	// ListAccepted, MeasureBacklog and Reset are [connection.Cache.ListAccepted], [connection.MeasureBacklog] and [connection.ResetAll].
-	MeasureBacklog func(netns string, ports []uint16) (connection.Backlog, error)
+	MeasureBacklog func(netns string, ports []uint16, earlier connection.Backlog) (connection.Backlog, error)
 	ListAccepted   func(netns string, ports []uint16) ([]connection.Accepted, error)
 	Reset          func(netns string, connections []connection.Open) (int, error)
 	// SetLimits gets the outbound connection limits that have changed, by attachment ID, with 0 for a deleted pod. The first

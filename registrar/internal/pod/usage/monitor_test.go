@@ -43,8 +43,9 @@ type testNode struct {
 	handled int
 	reset   map[string]int
 	// stalls and hostBytes make up the TCP memory.
-	stalls    map[string]testStall
-	hostBytes int
+	stalls          map[string]testStall
+	hostBytes       int
+	isUnderPressure bool
 }
 
 func runOnNode(t *testing.T, mode model.ShareMode, test func(*testNode)) {

@@ -29,21 +29,29 @@ const (
 // TCPMemory is the memory of all TCP sockets on the machine, and the size from which the kernel restricts them all, in bytes.
 type TCPMemory struct {
 	Used, Limit int
+	// IsUnderPressure is set while the kernel restricts the sockets: from when Used exceeds Limit, until it falls below the
+	// first value of net.ipv4.tcp_mem.
+	IsUnderPressure bool
 }
 
-// ReadTCPMemory reads the kernel's counter and the second value of net.ipv4.tcp_mem. Only the machine's initial network
+// ReadTCPMemory reads the kernel's counter and state, and the second value of net.ipv4.tcp_mem. Only the machine's initial network
 // namespace has that sysctl, so on a node inside a container the error is fs.ErrNotExist.
 func ReadTCPMemory(root fs.FS) (TCPMemory, error) {
 	limits, limitsErr := fs.ReadFile(root, "proc/sys/net/ipv4/tcp_mem")
 	counters, countersErr := fs.ReadFile(root, "proc/net/sockstat")
-	if err := errors.Join(limitsErr, countersErr); err != nil {
+	protocols, protocolsErr := fs.ReadFile(root, "proc/net/protocols")
+	if err := errors.Join(limitsErr, countersErr, protocolsErr); err != nil {
 		return TCPMemory{}, err
 	}
 	var used, limit int
 	_, pages, _ := strings.Cut(string(counters), " mem ") // TCP comes before UDP
 	_, usedErr := fmt.Sscan(pages, &used)
 	_, limitErr := fmt.Sscan(string(limits), new(int), &limit)
-	return TCPMemory{Used: used * os.Getpagesize(), Limit: limit * os.Getpagesize()}, errors.Join(usedErr, limitErr)
+	var pressure string
+	_, columns, _ := strings.Cut(string(protocols), "\nTCP ") // size, sockets, memory, press
+	_, pressureErr := fmt.Sscan(columns, new(int), new(int), new(int), &pressure)
+	memory := TCPMemory{Used: used * os.Getpagesize(), Limit: limit * os.Getpagesize(), IsUnderPressure: pressure == "yes"}
+	return memory, errors.Join(usedErr, limitErr, pressureErr)
 }
 
 // tcpGuard keeps stalled connections from filling the kernel's TCP memory. It refuses no pod, because a healthy connection holds
@@ -52,6 +60,8 @@ type tcpGuard struct {
 	cfg *Config
 	// resets holds the finding about each namespace's latest reset.
 	resets map[string]resetFinding
+	// measured holds the backlogs of the latest update, by network namespace.
+	measured map[string]connection.Backlog
 }
 
 type resetFinding struct {
@@ -70,11 +80,13 @@ type backlog struct {
 // update restricts the namespaces that exceed their share, and returns their findings.
 func (g *tcpGuard) update(census []podSockets, now time.Time) (out []Finding) {
 	maps.DeleteFunc(g.resets, func(_ string, f resetFinding) bool { return now.Sub(f.at) >= resetReportTimeout })
+	earlier := g.measured
+	g.measured = map[string]connection.Backlog{}
 	memory, err := g.cfg.ReadTCPMemory()
 	if err != nil {
 		g.cfg.Log.Debug("cannot read the kernel's TCP memory", "error", err)
-	} else if memory.Used >= memory.Limit/100*reportPercent {
-		out = g.restrictNamespaces(g.measureBacklogs(census), memory, now)
+	} else if memory.IsUnderPressure || memory.Used >= memory.Limit/100*reportPercent {
+		out = g.restrictNamespaces(g.measureBacklogs(census, earlier), memory, now)
 	}
 	for _, f := range g.resets {
 		out = append(out, f.Finding)
@@ -82,16 +94,15 @@ func (g *tcpGuard) update(census []podSockets, now time.Time) (out []Finding) {
 	return out
 }
 
-// measureBacklogs returns the backlogs by namespace, starting with the largest.
-func (g *tcpGuard) measureBacklogs(census []podSockets) map[string][]backlog {
+// measureBacklogs returns the backlogs by namespace, starting with the largest. It measures every pod, because the census
+// misses the connections whose receivers drop segments for lack of memory.
+func (g *tcpGuard) measureBacklogs(census []podSockets, earlier map[string]connection.Backlog) map[string][]backlog {
 	out := map[string][]backlog{}
 	for _, s := range census {
-		if s.stalled == 0 {
-			continue
-		}
 		outbound, inbound := listPorts(s.pod)
 		// The census has logged the same error.
-		if found, err := g.cfg.MeasureBacklog(s.pod.Netns, slices.Concat(outbound, inbound)); err == nil && len(found.Stalled) > 0 {
+		if found, err := g.cfg.MeasureBacklog(s.pod.Netns, slices.Concat(outbound, inbound), earlier[s.pod.Netns]); err == nil && len(found.Stalled) > 0 {
+			g.measured[s.pod.Netns] = found
 			out[s.pod.Namespace] = append(out[s.pod.Namespace], backlog{found, s.pod})
 		}
 	}
@@ -116,7 +127,7 @@ func (g *tcpGuard) restrictNamespaces(backlogs map[string][]backlog, memory TCPM
 			continue
 		}
 		effect, result, count := model.ShareWarned, "at 100%, the kernel slows down all TCP connections of the node", 0
-		if memory.Used >= memory.Limit && g.cfg.Shares.IsEnforced() {
+		if memory.IsUnderPressure && g.cfg.Shares.IsEnforced() {
 			count = g.resetStopped(pods, held[namespace]-share)
 		}
 		if count > 0 {

@@ -20,7 +20,8 @@ const testTCPLimit, downloadBytes = 1000 << 20, 4 << 20
 // testStall describes each stalled connection of a pod.
 type testStall struct {
 	bytes int
-	idle  time.Duration
+	// idle is 0 for a connection that retransmits.
+	idle time.Duration
 }
 
 func (n *testNode) readTCPMemory() (memory TCPMemory, _ error) {
@@ -29,12 +30,19 @@ func (n *testNode) readTCPMemory() (memory TCPMemory, _ error) {
 		for netns := range n.sockets {
 			memory.Used += n.measureBacklogLocked(netns).Bytes
 		}
+		n.isUnderPressure = memory.Used >= testTCPLimit || n.isUnderPressure && memory.Used >= testTCPLimit*3/4
+		memory.IsUnderPressure = n.isUnderPressure
 	})
 	return memory, nil
 }
 
-func (n *testNode) measureBacklog(netns string, _ []uint16) (out connection.Backlog, _ error) {
+func (n *testNode) measureBacklog(netns string, _ []uint16, earlier connection.Backlog) (out connection.Backlog, _ error) {
 	n.edit(func() { out = n.measureBacklogLocked(netns) })
+	for i, c := range out.Stalled {
+		if c.Idle == 0 && len(earlier.Stalled) > 0 {
+			out.Stalled[i].Idle = earlier.Stalled[0].Idle + surveyInterval
+		}
+	}
 	return out, nil
 }
 
@@ -103,16 +111,33 @@ func TestTCPMemoryOfSlowReaders(t *testing.T) {
 	})
 }
 
+// Connections that retransmit are reset once they have made no progress for stallTimeout. The kernel is still under pressure
+// then, although its memory has fallen below the limit.
+func TestTCPMemoryOfRetransmissions(t *testing.T) {
+	t.Parallel()
+	runOnNode(t, model.SharesEnforce, func(n *testNode) {
+		n.addDownloads("shop/files", 200, testStall{bytes: downloadBytes})
+		n.edit(func() { n.hostBytes = 200 << 20 })
+		n.setHeap(10, time.Minute)
+		n.edit(func() { n.hostBytes = 0 })
+		n.setHeap(10, stallTimeout-2*time.Minute)
+		n.want("warned tcp-memory shop/files")
+		n.setHeap(10, 2*time.Minute)
+		n.want("refused tcp-memory shop/files", "reset 75 of shop/files")
+	})
+}
+
 // Both values are in pages. A node inside a container has no limit to read.
 func TestReadTCPMemory(t *testing.T) {
 	t.Parallel()
 	counters := "sockets: used 14\nTCP: inuse 1 orphan 0 tw 0 alloc 1 mem 212\nUDP: inuse 0 mem 7\n"
-	root := fstest.MapFS{"proc/net/sockstat": {Data: []byte(counters)}}
+	protocols := "protocol  size sockets  memory press maxhdr\nMPTCP     2064      0     212   no       0\nTCP       2496      1     212   yes    192\n"
+	root := fstest.MapFS{"proc/net/sockstat": {Data: []byte(counters)}, "proc/net/protocols": {Data: []byte(protocols)}}
 	if _, err := ReadTCPMemory(root); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("without the sysctl, the error is %v", err)
 	}
 	root["proc/sys/net/ipv4/tcp_mem"] = &fstest.MapFile{Data: []byte("3000\t4000\t6000\n")}
-	if got, err := ReadTCPMemory(root); err != nil || got != (TCPMemory{Used: 212 * os.Getpagesize(), Limit: 4000 * os.Getpagesize()}) {
+	if got, err := ReadTCPMemory(root); err != nil || got != (TCPMemory{Used: 212 * os.Getpagesize(), Limit: 4000 * os.Getpagesize(), IsUnderPressure: true}) {
 		t.Errorf("got %+v, %v", got, err)
 	}
 }
