@@ -1,0 +1,145 @@
+//! The functions that Envoy calls. Envoy keeps the box that a `new` hook returns, lends it to the other hooks, and returns it
+//! to `destroy`. A hook can run inside another hook of the same object, so the objects are only ever borrowed immutably.
+
+// Envoy needs a pointer that a hook can borrow an Rc through.
+#![allow(clippy::redundant_allocation)]
+
+use alloc::boxed::Box;
+use alloc::rc::Rc;
+use core::ffi::{CStr, c_char, c_void};
+use core::sync::atomic::{AtomicBool, Ordering};
+
+use portolan_frames::{Next, Role};
+
+use super::Span;
+use super::envoy::{Body, EVENT_CONNECTED, HttpFilter, ListenerFilter, NetworkFilter, TransportSocket};
+use crate::link::{Direction, Link};
+use crate::socket::Socket;
+use crate::upgrade::Upgrade;
+use crate::{offer, watchdog, worker};
+
+/// Exports hooks by their names without the common prefix. A hook may omit trailing parameters.
+macro_rules! hooks {
+    ($(fn $name:ident $parameters:tt $(-> $result:ty)? $body:block)*) => {
+        $(#[unsafe(export_name = concat!("envoy_dynamic_module_on_", stringify!($name)))] extern "C" fn $name $parameters $(-> $result)? $body)*
+    };
+}
+
+/// Exports hooks that do nothing. For a filter, the result means "continue".
+macro_rules! ignored_hooks {
+    ($($name:ident)*) => { hooks! { $(fn $name() -> usize { CONTINUE })* } };
+}
+
+const ABI_VERSION: &CStr = c"v0.2.0";
+const CONTINUE: usize = 0;
+
+type Unused = *const c_void;
+
+/// The configuration of an extension is its name.
+#[derive(Clone, Copy)]
+pub struct Config {
+    pub role: Role,
+    pub is_http: bool,
+}
+
+/// Returns the configuration with this name. For an unknown name, Envoy rejects the resource.
+fn find_config(name: Span) -> Option<&'static Config> {
+    match name.get() {
+        b"client" => Some(&Config { role: Role::Client, is_http: false }),
+        b"server" => Some(&Config { role: Role::Server, is_http: false }),
+        b"endpoint" => Some(&Config { role: Role::Endpoint, is_http: false }),
+        b"http-client" => Some(&Config { role: Role::Client, is_http: true }),
+        b"http-server" => Some(&Config { role: Role::Server, is_http: true }),
+        _ => None,
+    }
+}
+
+#[repr(C)]
+struct IoResult {
+    must_close: u32,
+    count: u64,
+    has_ended: bool,
+}
+
+impl From<(usize, Next)> for IoResult {
+    fn from((count, next): (usize, Next)) -> IoResult {
+        IoResult { must_close: u32::from(next == Next::Close), count: count as u64, has_ended: next == Next::End }
+    }
+}
+
+hooks! {
+    fn program_init() -> *const c_char {
+        // Envoy calls this for each path or name by which it loads the library.
+        static IS_INITIALIZED: AtomicBool = AtomicBool::new(false);
+        let is_initialized = IS_INITIALIZED.load(Ordering::Relaxed) || worker::initialize() && watchdog::start();
+        IS_INITIALIZED.store(is_initialized, Ordering::Relaxed);
+        if is_initialized { ABI_VERSION.as_ptr() } else { core::ptr::null() }
+    }
+
+    fn transport_socket_factory_config_new(_: Unused, name: Span) -> Option<&'static Config> { find_config(name) }
+    fn transport_socket_new(config: &Config, envoy: TransportSocket) -> Box<Rc<Socket>> { Box::new(Socket::new(config.role, config.is_http, envoy)) }
+    fn transport_socket_set_callbacks(_: Unused, socket: &Rc<Socket>) { socket.accept() }
+    fn transport_socket_on_connected(_: Unused, socket: &Rc<Socket>) { socket.connect() }
+    fn transport_socket_do_read(_: Unused, socket: &Rc<Socket>) -> IoResult { socket.read().into() }
+    fn transport_socket_do_write(_: Unused, socket: &Rc<Socket>, is_last: bool) -> IoResult { socket.write(is_last).into() }
+    fn transport_socket_can_flush_close(_: Unused, socket: &Rc<Socket>) -> bool { socket.begin_close(); true }
+    fn transport_socket_close(_: Unused, socket: &Rc<Socket>) { socket.close() }
+    fn transport_socket_destroy(socket: Box<Rc<Socket>>) { socket.detach() }
+    fn transport_socket_get_protocol(_: Unused, _: Unused, result: &mut Span) { *result = Span::EMPTY }
+    fn transport_socket_get_failure_reason(_: Unused, _: Unused, result: &mut Span) { *result = Span::EMPTY }
+
+    fn network_filter_config_new(_: Unused, name: Span) -> Option<&'static Config> { find_config(name) }
+    fn network_filter_new(config: &Config) -> Box<Rc<Link>> { Box::new(Link::new(config.role, config.is_http)) }
+    fn network_filter_new_connection(envoy: NetworkFilter, link: &Rc<Link>) -> usize { link.open(envoy); CONTINUE }
+    fn network_filter_event(_: Unused, link: &Rc<Link>, event: u32) {
+        match event {
+            EVENT_CONNECTED => link.greet(),
+            ..EVENT_CONNECTED => link.close(),
+            _ => {}
+        }
+    }
+    fn network_filter_read(_: Unused, link: &Rc<Link>, length: usize, is_last: bool) -> usize {
+        link.observe(Direction::Request, length, is_last);
+        CONTINUE
+    }
+    fn network_filter_write(_: Unused, link: &Rc<Link>, length: usize, is_last: bool) -> usize {
+        link.observe(Direction::Response, length, is_last);
+        CONTINUE
+    }
+    fn network_filter_scheduled(_: Unused, link: &Rc<Link>, socket: u64) { link.expire_timer(socket) }
+    fn network_filter_destroy(link: Box<Rc<Link>>) { link.detach() }
+
+    fn listener_filter_config_new(_: Unused, name: Span) -> Option<&'static Config> { find_config(name) }
+    fn listener_filter_new(config: &'static Config) -> &'static Config { config }
+    fn listener_filter_on_accept(envoy: ListenerFilter) -> usize { offer::record(envoy); CONTINUE }
+
+    fn http_filter_config_new(_: Unused, name: Span) -> Option<&'static Config> { find_config(name) }
+    fn http_filter_new(config: &Config) -> Box<Upgrade> { Box::new(Upgrade::new(config.role)) }
+    fn http_filter_request_headers(envoy: HttpFilter, upgrade: &Upgrade, is_last: bool) -> usize {
+        // Envoy keeps the request of an upgrade open.
+        if !is_last {
+            upgrade.begin(envoy);
+        }
+        CONTINUE
+    }
+    fn http_filter_response_headers(envoy: HttpFilter, upgrade: &Upgrade) -> usize { upgrade.switch(envoy); CONTINUE }
+    fn http_filter_request_body(envoy: HttpFilter, upgrade: &Upgrade) -> usize { upgrade.count(envoy, Body::Request); CONTINUE }
+    fn http_filter_response_body(envoy: HttpFilter, upgrade: &Upgrade) -> usize { upgrade.count(envoy, Body::Response); CONTINUE }
+    fn http_filter_stream_complete(envoy: HttpFilter, upgrade: &Upgrade) { upgrade.report(envoy) }
+    fn http_filter_destroy(_upgrade: Box<Upgrade>) {}
+}
+
+ignored_hooks! {
+    transport_socket_factory_config_destroy transport_socket_start_secure_transport
+
+    network_filter_config_destroy network_filter_config_scheduled network_filter_http_callout_done
+    network_filter_above_write_buffer_high_watermark network_filter_below_write_buffer_low_watermark
+
+    listener_filter_config_destroy listener_filter_config_scheduled listener_filter_destroy listener_filter_get_max_read_bytes
+    listener_filter_http_callout_done listener_filter_on_close listener_filter_on_data listener_filter_scheduled
+
+    http_filter_config_destroy http_filter_request_trailers http_filter_response_trailers http_filter_local_reply http_filter_scheduled
+    http_filter_config_scheduled http_filter_http_callout_done http_filter_http_stream_headers http_filter_http_stream_data
+    http_filter_http_stream_trailers http_filter_http_stream_complete http_filter_http_stream_reset
+    http_filter_downstream_above_write_buffer_high_watermark http_filter_downstream_below_write_buffer_low_watermark
+}

@@ -1,0 +1,25 @@
+//! Binds `portolan_frames` to Envoy. Package resource places these extensions:
+//!
+//! | Extension | Place | Purpose |
+//! |---|---|---|
+//! | [`socket`] | Each plaintext connection to an application | Runs the stream |
+//! | [`link`] | Each filter chain that leads to or from such a socket | Greets the client, and gives the sockets access to the hop |
+//! | [`offer`] | Each inbound listener | Reads the client's ALPN, which other extensions cannot see |
+//! | [`upgrade`] | Each HTTP filter chain | Switches the sockets to frames after a 101 response |
+//!
+//! Only [`abi`] has unsafe code. The library has no standard library, so that it is small, and builds for both architectures
+//! without their C libraries.
+
+#![no_std]
+#![deny(unsafe_code)]
+
+extern crate alloc;
+
+#[allow(unsafe_code)]
+mod abi;
+mod link;
+mod offer;
+mod socket;
+mod upgrade;
+mod watchdog;
+mod worker;

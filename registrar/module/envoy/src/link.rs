@@ -1,0 +1,196 @@
+//! The network filter. It changes no data, and lends the sockets its access to the downstream connection.
+
+use alloc::rc::Rc;
+use alloc::string::ToString;
+use core::cell::Cell;
+use core::time::Duration;
+
+use portolan_frames::wire::{GREETING_SIZE, Nonce, encode_greeting};
+use portolan_frames::{Framing, HopEnd, Next, Role};
+
+use crate::abi::envoy::NetworkFilter;
+use crate::abi::runtime::generate_random;
+use crate::offer::{self, Offer};
+use crate::{watchdog, worker};
+
+/// A direction of a call.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Direction {
+    Request,
+    Response,
+}
+
+/// A value for each direction.
+#[derive(Default)]
+pub struct Pair<T> {
+    request: Cell<T>,
+    response: Cell<T>,
+}
+
+impl<T> Pair<T> {
+    pub fn select(&self, direction: Direction) -> &Cell<T> {
+        if direction == Direction::Request { &self.request } else { &self.response }
+    }
+}
+
+/// One downstream connection, with the call that it carries.
+pub struct Link {
+    role: Role,
+    is_http: bool,
+    /// None unless the connection is open.
+    envoy: Cell<Option<NetworkFilter>>,
+    id: Cell<u64>,
+    offer: Cell<Option<Offer>>,
+    /// The nonce with which a raw TCP client was greeted.
+    nonce: Cell<Option<Nonce>>,
+    ends: Pair<HopEnd>,
+    /// The bytes that Envoy has forwarded, and how many of them were not an application's.
+    forwarded: Pair<u64>,
+    framing: Pair<u64>,
+}
+
+impl Link {
+    pub fn new(role: Role, is_http: bool) -> Rc<Link> {
+        Rc::new(Link {
+            role,
+            is_http,
+            envoy: Cell::default(),
+            id: Cell::default(),
+            offer: Cell::default(),
+            nonce: Cell::default(),
+            ends: Pair::default(),
+            forwarded: Pair::default(),
+            framing: Pair::default(),
+        })
+    }
+
+    pub fn open(self: &Rc<Self>, envoy: NetworkFilter) {
+        self.envoy.set(Some(envoy));
+        self.id.set(envoy.get_connection_id());
+        worker::with(|worker| worker.links.insert(self.id.get(), self));
+        if self.role == Role::Server {
+            self.offer.set(offer::find(envoy));
+        } else if let Some(socket) = worker::with(|worker| worker.sockets.get(self.id.get())) {
+            socket.set_link(self, None);
+            self.await_upstream();
+        }
+    }
+
+    /// Responds to the offer of a raw TCP client whose handshake has finished. The greeting does not wait for the application,
+    /// which may take minutes to accept the connection.
+    pub fn greet(self: &Rc<Self>) {
+        let Some(envoy) = self.envoy.get().filter(|_| self.role == Role::Server) else { return };
+        self.await_upstream();
+        let Some(Offer::Raw(hop)) = self.offer.get() else { return };
+        if self.is_http {
+            hop.set_reset_on_close(false);
+        } else {
+            self.nonce.set(generate_random());
+        }
+        envoy.write(&encode_greeting(self.nonce.get()));
+        self.framing.response.set(GREETING_SIZE as u64);
+    }
+
+    fn await_upstream(self: &Rc<Self>) {
+        if !self.is_http {
+            worker::with(|worker| worker.unpaired.insert(self.id.get(), self));
+        }
+    }
+
+    /// Introduces the link to the socket of its upstream connection, if the TCP proxy has one by now.
+    pub fn pair(self: &Rc<Self>) {
+        let Some(upstream) = self.envoy.get().and_then(NetworkFilter::get_upstream_id) else { return };
+        worker::with(|worker| worker.unpaired.remove(self.id.get()));
+        if let Some(Offer::Raw(hop)) = self.offer.get() {
+            hop.set_reset_on_close(false);
+        }
+        if let Some(socket) = worker::with(|worker| worker.sockets.get(upstream)) {
+            socket.set_link(self, self.nonce.get());
+        }
+    }
+
+    /// Notes bytes that the TCP proxy forwards.
+    pub fn observe(&self, direction: Direction, length: usize, is_last: bool) {
+        if self.is_http {
+            return;
+        }
+        self.forwarded.select(direction).update(|count| count.saturating_add(length as u64));
+        if is_last {
+            // Envoy half-closes with a TLS alert alone, but also accepts a FIN without the alert.
+            let is_closed = direction == Direction::Request
+                && self.envoy.get().is_some()
+                && matches!(self.offer.get(), Some(Offer::Raw(hop)) if hop.has_peer_closed());
+            self.ends.select(direction).set(if is_closed { HopEnd::Closed } else { HopEnd::HalfClosed });
+        }
+    }
+
+    pub fn get_end(&self, direction: Direction) -> HopEnd {
+        self.ends.select(direction).get()
+    }
+
+    /// Reports whether the upstream host is a Portolan server. Package resource gives only those a hostname.
+    pub fn expects_greeting(&self) -> bool {
+        self.envoy.get().is_some_and(NetworkFilter::has_upstream_hostname)
+    }
+
+    pub fn has_upgrade_offer(&self) -> bool {
+        matches!(self.offer.get(), Some(Offer::Upgrade))
+    }
+
+    /// Keeps Envoy from closing an HTTP connection at the client's FIN while it does not read.
+    pub fn enable_half_close(&self) {
+        if let Some(envoy) = self.envoy.get() {
+            envoy.enable_half_close();
+        }
+    }
+
+    /// Adds the bytes that a socket has inserted or removed.
+    pub fn add_framing(&self, role: Role, framing: Framing) {
+        let (request, response) = if role == Role::Client { (framing.read, framing.written) } else { (framing.written, framing.read) };
+        self.framing.request.update(|count| count.saturating_add(request));
+        self.framing.response.update(|count| count.saturating_add(response));
+    }
+
+    /// Passes the applications' share of the forwarded bytes to `set_state`, for the statistics and records of package resource.
+    pub fn report_bytes(&self, forwarded: &Pair<u64>, set_state: impl Fn(&[u8], &[u8])) {
+        for (direction, key) in [(Direction::Request, "portolan.request_bytes"), (Direction::Response, "portolan.response_bytes")] {
+            let count = forwarded.select(direction).get().saturating_sub(self.framing.select(direction).get());
+            set_state(key.as_bytes(), count.to_string().as_bytes());
+        }
+    }
+
+    pub fn start_timer(&self, socket: u64, delay: Duration) {
+        if let Some(scheduler) = self.envoy.get().and_then(NetworkFilter::create_scheduler) {
+            watchdog::start_timer(socket, scheduler, delay);
+        }
+    }
+
+    pub fn expire_timer(&self, socket: u64) {
+        let next = worker::with(|worker| worker.sockets.get(socket)).map(|socket| socket.expire_timer());
+        if let (Some(Next::Close), Some(envoy)) = (next, self.envoy.get()) {
+            envoy.close_without_flush();
+        }
+    }
+
+    /// Runs after the connection's descriptor has been closed, and before Envoy logs the call.
+    pub fn close(self: &Rc<Self>) {
+        self.offer.set(None);
+        if !self.is_http {
+            // The upstream socket may still have to write what the client sent.
+            self.pair();
+            if let Some(envoy) = self.envoy.get().filter(|_| self.framing.response.get() > 0) {
+                self.report_bytes(&self.forwarded, |key, value| envoy.set_state(key, value));
+            }
+        }
+        self.detach();
+    }
+
+    pub fn detach(&self) {
+        if self.envoy.take().is_some() {
+            worker::with(|worker| {
+                worker.links.remove(self.id.get());
+                worker.unpaired.remove(self.id.get());
+            });
+        }
+    }
+}
