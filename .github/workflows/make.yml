@@ -44,9 +44,9 @@ jobs:
       run: |
         git config --system --add safe.directory '*'
         scripts/tools/packages.sh zstd
-    # Traefik and the oldest supported Kubernetes come from conda-forge.
+    # Rust, Traefik and the oldest supported Kubernetes come from conda-forge.
     - uses: mamba-org/setup-micromamba@v2
-      if: inputs.step == 'test-integrations'
+      if: contains(fromJSON('["test", "lint", "generate-check", "test-integrations", "test-random"]'), inputs.step)
       with:
         init-shell: none
     - uses: actions/setup-go@v6

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Runs every fuzz target of the module for the given time each, and fails if any finds an error. Targets are
-# discovered by name.
+# Runs every fuzz target for the given time each, and fails if any finds an error. The Go targets are
+# discovered by name, and module.sh runs the Rust target.
 # usage: fuzz.sh TIME [WORKERS]     (TIME as of go test -fuzztime; WORKERS per target, default: all processors)
 #
 # Only this module's packages are instrumented: inputs are interesting only if they reach
@@ -45,9 +45,18 @@ for directory in $(grep -rl --include='*_test.go' '^func Fuzz' api plugins regis
   done
 done
 
-echo "$targets fuzz targets, $time each, ${#failed[@]} failed"
+rust_failed=0
+if scripts/tools/module.sh fuzz "$time" "$workers" > "$bin/log" 2>&1; then
+  printf 'ok    %-24s %-40s %s\n' simulation registrar/module/fuzz "$(tail -n 1 "$bin/log")"
+else
+  rust_failed=1
+  printf 'FAIL  %-24s %s\n' simulation registrar/module/fuzz
+  sed 's/^/      /' "$bin/log"
+fi
+
+echo "$((targets + 1)) fuzz targets, $time each, $((${#failed[@]} + rust_failed)) failed"
 [ "$targets" -gt 0 ] || exit 1
-[ ${#failed[@]} -gt 0 ] || exit 0
+[ ${#failed[@]} -gt 0 ] || exit "$rust_failed"
 echo 'The inputs are in the testdata/fuzz directory of each package. To repeat the tests with all inputs, or with one of them:'
 for f in "${failed[@]}"; do
   read -r directory target <<< "$f"

@@ -8,7 +8,7 @@ has() {
     pip) python3 -m pip --version || /usr/bin/python3 -m pip --version ;;
     gcc) command -v gcc && test -e /usr/include/stdlib.h ;; # the race detector needs cgo
     chromium) [ -n "${CHROMIUM:-}" ] || command -v chromium ;; # CHROMIUM names another browser
-    fonts-*) dpkg-query -W -f '${Status}' "$1" | grep 'ok installed' ;;
+    fonts-* | libc6-*) dpkg-query -W -f '${Status}' "$1" | grep 'ok installed' ;;
     *) command -v "$1" || test -x "/usr/sbin/$1" ;;
   esac > /dev/null 2>&1
 }
