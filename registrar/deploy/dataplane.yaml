@@ -127,7 +127,8 @@ spec:
         - {name: var-run-netns, mountPath: /var/run/netns/, mountPropagation: HostToContainer}
         - {name: state, mountPath: /var/lib/portolan}
       volumes:
-      - {name: bootstrap, emptyDir: {}}
+      # Envoy loads its module from this volume. A volume on disk would inherit noexec from the kubelet's directory.
+      - {name: bootstrap, emptyDir: {medium: Memory}}
       - {name: run, hostPath: {path: /run/portolan, type: DirectoryOrCreate}}
       - {name: netns, hostPath: {path: /run/netns, type: DirectoryOrCreate}}
       - {name: var-run-netns, hostPath: {path: /run/netns, type: DirectoryOrCreate}}

@@ -138,14 +138,15 @@ func (n *Node) Binary(name string) string { return filepath.Join(n.options.Bin, 
 // envoyArgs returns the command line of the Envoy whose process has this name.
 func (n *Node) envoyArgs(name string) []string {
 	return append([]string{
-		n.options.Envoy, "-c", n.bootstrapPath(name), "--concurrency", strconv.Itoa(n.options.Workers), "--disable-hot-restart",
+		n.options.Envoy, "-c", bootstrapPath(name), "--concurrency", strconv.Itoa(n.options.Workers), "--disable-hot-restart",
 		"--drain-strategy", "immediate", "--drain-time-s", strconv.Itoa(int(n.options.DrainTime.Seconds())),
 		"--ignore-unknown-dynamic-fields",
 	}, n.options.EnvoyFlags...)
 }
 
-func (n *Node) bootstrapPath(name string) string {
-	return filepath.Join(n.options.LogDir, name+".yaml")
+// bootstrapPath returns a path in the sandbox, because the module is written next to it, and the machine's /tmp may be noexec.
+func bootstrapPath(name string) string {
+	return filepath.Join("/run/envoy", name+".yaml")
 }
 
 // newProcess registers a process with its own log file, without starting it.
@@ -234,13 +235,9 @@ func (n *Node) startEnvoy(ctx context.Context, envoy *Process, admin string) err
 	if n.Relay != nil {
 		socket = relayPath
 	}
-	args := append([]string{n.Binary("registrar"), "bootstrap", "--admin-path", admin, "--xds-socket", socket}, n.options.BootstrapFlags...)
-	bootstrap, err := runCommand(ctx, args...)
-	if err != nil {
+	args := []string{n.Binary("registrar"), "bootstrap", "--admin-path", admin, "--xds-socket", socket, "--output", bootstrapPath(envoy.Name)}
+	if _, err := runCommand(ctx, append(args, n.options.BootstrapFlags...)...); err != nil {
 		return err
-	}
-	if err := os.WriteFile(n.bootstrapPath(envoy.Name), []byte(bootstrap), 0o644); err != nil {
-		return fmt.Errorf("write Envoy's configuration: %w", err)
 	}
 	return envoy.Start()
 }

@@ -100,6 +100,14 @@ func TestProgramsStart(t *testing.T) {
 	}
 }
 
+// Envoy for arm64 loads the module that the registrar for arm64 writes. The other tests run only this machine's architecture.
+func TestModuleLoadsOnARM(t *testing.T) {
+	t.Parallel()
+	run(t, t.TempDir(), `tar -xf "$RELEASE"/portolan_*_linux_arm64.tar.gz
+		qemu-aarch64 ./registrar bootstrap --output envoy.yaml --admin-path "$PWD/admin.sock"
+		qemu-aarch64 -L /usr/aarch64-linux-gnu "$ROOT/bin/envoy-arm64" --mode validate --log-level warning -c envoy.yaml`)
+}
+
 // For each platform, the Krew manifest names an archive with that checksum, and a program in it for that platform.
 func TestKrewManifest(t *testing.T) {
 	t.Parallel()

@@ -97,7 +97,7 @@ kind: DaemonSet
         - {name: var-run-netns, mountPath: /var/run/netns/, mountPropagation: HostToContainer}
         - {name: state, mountPath: /var/lib/portolan}
       volumes:
-      - {name: bootstrap, emptyDir: {}}
+      - {name: bootstrap, emptyDir: {medium: Memory}}
       - {name: run, hostPath: {path: /run/portolan, type: DirectoryOrCreate}}
       - {name: netns, hostPath: {path: {{ $netns }}, type: DirectoryOrCreate}}
       - {name: var-run-netns, hostPath: {path: {{ $netns }}, type: DirectoryOrCreate}}

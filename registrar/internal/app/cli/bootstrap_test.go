@@ -30,13 +30,61 @@ func TestBootstrap(t *testing.T) {
 		t.Errorf("directory of the admin socket: %v", err)
 	}
 	file := filepath.Join(t.TempDir(), "missing", "envoy.yaml")
-	code, _, text = registrar.Run(append(args, "--output", file)...)
+	code, _, text = registrar.Run(append(args, "--output", file, "--module-dir", "/var/lib/portolan")...)
 	if written, err := os.ReadFile(file); code != 0 || err != nil || string(written) != out {
 		t.Errorf("into a missing directory: exit status %d, %q, %v", code, text, err)
 	}
 	code, out, text = registrar.Run("bootstrap", "--admin-path", "/proc/none/admin.sock")
 	if code != 0 || !strings.Contains(out, "/proc/none/admin.sock") || !strings.Contains(text, "/proc/none: ") {
 		t.Errorf("where the directory cannot be created: exit status %d, %q", code, text)
+	}
+}
+
+// bootstrap writes the module to the absolute path that the configuration names.
+func TestBootstrapWritesModule(t *testing.T) {
+	dir := t.TempDir()
+	t.Chdir(dir)
+	for _, tt := range []struct{ flags, output, want string }{
+		{"", "", "/var/lib/portolan"},
+		{"--module-dir=a", "", dir + "/a"},
+		{"", "b/envoy.yaml", dir + "/b"},
+		{"--module-dir=" + dir + "/c", "b/envoy.yaml", dir + "/c"},
+	} {
+		code, out, text := registrar.Run(append([]string{"bootstrap", "--output=" + tt.output}, strings.Fields(tt.flags)...)...)
+		written, _ := os.ReadFile(tt.output) // the next check fails without it
+		path := tt.want + "/portolan-module.so"
+		if code != 0 || text != "" || !strings.Contains(out+string(written), `"filename": "`+path+`"`) {
+			t.Errorf("%+v: exit status %d, %q, and the configuration may lack %s", tt, code, text, path)
+		}
+		if library, err := os.ReadFile(path); !strings.HasPrefix(string(library), "\x7fELF") {
+			t.Errorf("%+v: %s is not a library: %v", tt, path, err)
+		}
+	}
+}
+
+// mountNoExec returns a directory from which no library can be loaded.
+func mountNoExec(t *testing.T) string {
+	t.Helper()
+	dir := t.TempDir()
+	if err := syscall.Mount("tmpfs", dir, "tmpfs", syscall.MS_NOEXEC, ""); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = syscall.Unmount(dir, syscall.MNT_DETACH) })
+	return dir
+}
+
+// bootstrap fails with the path and the fix if Envoy could not load the module, and succeeds with that fix.
+func TestBootstrapRefusesNoExec(t *testing.T) {
+	t.Parallel()
+	dir := mountNoExec(t)
+	for _, flag := range []string{"--output=" + dir + "/envoy.yaml", "--module-dir=" + dir} {
+		code, out, text := registrar.Run("bootstrap", flag)
+		if code == 0 || out != "" || !strings.Contains(text, dir+"/portolan-module.so") || !strings.Contains(text, "noexec") || !strings.Contains(text, "--module-dir") {
+			t.Errorf("%s: exit status %d, %q", flag, code, text)
+		}
+	}
+	if code, _, text := registrar.Run("bootstrap", "--output="+dir+"/envoy.yaml", "--module-dir="+t.TempDir()); code != 0 {
+		t.Errorf("with the fix: exit status %d, %q", code, text)
 	}
 }
 

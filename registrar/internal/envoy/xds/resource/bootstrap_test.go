@@ -59,6 +59,7 @@ func TestBootstrapRefuses(t *testing.T) {
 		{"no node", func(p *resource.BootstrapParams) { p.NodeID = "" }, `bootstrap: node "" or cluster "aether.internal" is empty; Envoy needs both to ask for configuration`},
 		{"no cluster", func(p *resource.BootstrapParams) { p.Cluster = "" }, `bootstrap: node "node-1" or cluster "" is empty; Envoy needs both to ask for configuration`},
 		{"relative socket", func(p *resource.BootstrapParams) { p.XDSSocket = "xds.sock" }, `bootstrap: socket path "xds.sock" must be absolute and at most 107 bytes`},
+		{"relative module", func(p *resource.BootstrapParams) { p.ModulePath = "m.so" }, `bootstrap: module path "m.so" must be absolute`},
 		{"long socket", func(p *resource.BootstrapParams) { p.AdminSocket = "/" + strings.Repeat("a", 107) }, `bootstrap: socket path "/` + strings.Repeat("a", 107) + `" must be absolute and at most 107 bytes`},
 		{"negative limit", func(p *resource.BootstrapParams) { p.MaxConnections = -1 }, `bootstrap: a maximum of -1 connections is negative`},
 		{"small heap", func(p *resource.BootstrapParams) { p.MaxHeap = 512 }, `bootstrap: with a heap of 512 bytes Envoy would refuse every connection; use at least 32Mi`},

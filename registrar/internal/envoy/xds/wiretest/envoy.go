@@ -1,6 +1,7 @@
 package wiretest
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -19,6 +20,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/module"
+	meshresource "github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
@@ -74,15 +77,27 @@ func Binary(tb testing.TB) string {
 	return ""
 }
 
+// writeConfig writes a configuration and the module into a directory of the test, and returns the configuration's path.
+// That copy of the module replaces the default path, which belongs to the machine.
+func writeConfig(tb testing.TB, config []byte) string {
+	tb.Helper()
+	dir := tb.TempDir()
+	path, library := filepath.Join(dir, "bootstrap.json"), filepath.Join(dir, "module.so")
+	if err := module.Write(library); err != nil {
+		tb.Fatal(err)
+	}
+	if err := os.WriteFile(path, bytes.ReplaceAll(config, []byte(meshresource.DefaultModulePath), []byte(library)), 0o600); err != nil {
+		tb.Fatal(err)
+	}
+	return path
+}
+
 // StartEnvoy starts Envoy in the node's namespace and returns when its admin interface responds. Envoy is
 // stopped when the test finishes. If the test failed, its log is printed.
 func (l *Lab) StartEnvoy(c EnvoyConfig) *Envoy {
 	tb := l.tb
 	tb.Helper()
-	path := filepath.Join(tb.TempDir(), "bootstrap.json")
-	if err := os.WriteFile(path, c.Bootstrap, 0o600); err != nil {
-		tb.Fatal(err)
-	}
+	path := writeConfig(tb, c.Bootstrap)
 	args := append([]string{
 		Binary(tb), "-c", path, "--log-level", "warning", "--disable-hot-restart", "--drain-strategy", "immediate",
 	}, c.Args...)
@@ -243,10 +258,7 @@ func (e *Envoy) CPU() time.Duration {
 // ValidateConfig runs `envoy --mode validate` on a configuration.
 func ValidateConfig(tb testing.TB, config []byte) (string, error) {
 	tb.Helper()
-	path := filepath.Join(tb.TempDir(), "envoy.json")
-	if err := os.WriteFile(path, config, 0o600); err != nil {
-		tb.Fatal(err)
-	}
+	path := writeConfig(tb, config)
 	cmd := exec.CommandContext(tb.Context(), Binary(tb), "--mode", "validate", "--log-level", "warning", "-c", path) //nolint:gosec // the binary under test
 	out, err := cmd.CombinedOutput()
 	// With a shared statistics scope, Envoy 1.40 crashes when it exits after a validation. It has accepted the
