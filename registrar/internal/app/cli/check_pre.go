@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"path/filepath"
 
 	"github.com/spf13/pflag"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/plugins/capture"
 	"github.com/portolan-mesh/portolan/registrar/internal/app/flags"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/host/destinations"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/check"
 	"github.com/portolan-mesh/portolan/registrar/internal/installer"
@@ -27,11 +29,16 @@ type preConfig struct {
 	ranges model.Ranges
 	// listen holds the addresses on which the mesh's processes will listen.
 	listen []string
+	// envoy is the path of Envoy's binary, or empty for the binary next to the registrar.
+	envoy     string
+	moduleDir string
 }
 
 func (c *preConfig) addFlags(f *pflag.FlagSet) {
 	c.dirs.AddFlags(f, flags.DefaultConfDir, flags.DefaultBinDir)
 	c.mesh.AddRangeFlags(f)
+	f.StringVar(&c.envoy, "envoy", "", "the Envoy that must be able to load the mesh's module; by default the envoy next to this binary, if there is one")
+	f.StringVar(&c.moduleDir, "module-dir", filepath.Dir(resource.DefaultModulePath), "directory in which 'registrar bootstrap' will write the module")
 }
 
 func (c *preConfig) complete() error {
@@ -55,6 +62,7 @@ func (c *preConfig) runChecks(ctx context.Context) []check.Result {
 		checkAccessSupport(inbound.Probe()),
 		checkResetSupport(podnet.NewMonitor().Probe(ctx)),
 		checkTokenSupport(inbound.ProbeNode()),
+		c.checkEnvoy(ctx),
 	}
 }
 
