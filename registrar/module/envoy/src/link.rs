@@ -97,14 +97,15 @@ impl Link {
         }
     }
 
-    /// Introduces the link to the socket of its upstream connection, if the TCP proxy has one by now.
+    /// Takes the socket that is connecting, if the TCP proxy has got its upstream connection since the last call.
     pub fn pair(self: &Rc<Self>) {
-        let Some(upstream) = self.envoy.get().and_then(NetworkFilter::get_upstream_id) else { return };
-        worker::with(|worker| worker.unpaired.remove(self.id.get()));
+        if !self.envoy.get().is_some_and(NetworkFilter::has_upstream) || !worker::with(|worker| worker.unpaired.remove(self.id.get())) {
+            return;
+        }
         if let Some(Offer::Raw(hop)) = self.offer.get() {
             hop.set_reset_on_close(false);
         }
-        if let Some(socket) = worker::with(|worker| worker.sockets.get(upstream)) {
+        if let Some(socket) = worker::with(|worker| worker.connecting.take()) {
             socket.set_link(self, self.nonce.get());
         }
     }
@@ -176,7 +177,7 @@ impl Link {
     pub fn close(self: &Rc<Self>) {
         self.offer.set(None);
         if !self.is_http {
-            // The upstream socket may still have to write what the client sent.
+            // The connection can close during the event that gives it its upstream socket.
             self.pair();
             if let Some(envoy) = self.envoy.get().filter(|_| self.framing.response.get() > 0) {
                 self.report_bytes(&self.forwarded, |key, value| envoy.set_state(key, value));

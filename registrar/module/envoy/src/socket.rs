@@ -40,12 +40,19 @@ impl Socket {
 
     /// Runs when the connection is ready for use.
     pub fn connect(self: &Rc<Self>) {
+        let Some(envoy) = self.envoy.get() else { return };
         if self.role != Role::Client {
             self.open();
         }
-        if let Some(envoy) = self.envoy.get() {
-            envoy.raise_connected();
+        if self.role == Role::Client || self.is_http {
+            return envoy.raise_connected();
         }
+        // The socket belongs to the link that has no upstream connection before the event, and has one after it.
+        pair_links();
+        worker::with(|worker| worker.connecting.set(Some(self.clone())));
+        envoy.raise_connected();
+        pair_links();
+        worker::with(|worker| worker.connecting.set(None));
     }
 
     fn open(self: &Rc<Self>) {
@@ -62,28 +69,30 @@ impl Socket {
         }
     }
 
-    /// Reports whether the socket knows the form of its bytes. An upstream connection for raw TCP does not until the pool has
-    /// given it to a client.
-    fn is_ready(&self) -> bool {
-        if !self.is_http && self.link.get().is_none() {
-            worker::with(|worker| worker.unpaired.list()).iter().for_each(Link::pair);
+    /// Reports whether the socket was opened for a raw TCP client that has left. It must close, because it would not learn
+    /// whether a later client sends frames.
+    fn is_orphan(&self) -> bool {
+        let lacks_link = || !self.is_http && self.link.get().is_none();
+        // Envoy writes a client's early bytes during the event that connects the socket.
+        if lacks_link() {
+            pair_links();
         }
-        self.is_http || self.link.get().is_some()
+        lacks_link()
     }
 
     pub fn read(&self) -> (usize, Next) {
-        let read = || self.run(|stream, io| (stream.read(io), io.added)).map(|(next, added)| (added, next));
-        self.is_ready().then(read).flatten().unwrap_or((0, Next::Wait))
+        if self.is_orphan() {
+            return (0, Next::Close);
+        }
+        if self.is_http && self.role == Role::Server {
+            worker::with(|worker| worker.responding.set(self.id.get()));
+        }
+        self.run(|stream, io| (stream.read(io), io.added)).map_or((0, Next::Wait), |(next, added)| (added, next))
     }
 
     pub fn write(&self, is_last: bool) -> (usize, Next) {
-        let Some(envoy) = self.envoy.get() else { return (0, Next::Close) };
-        let is_ready = self.is_ready();
-        envoy.drain_output(|buffer| match is_ready {
-            true => self.run(|stream, io| stream.write(buffer, is_last, io)).unwrap_or((0, Next::Wait)),
-            // The bytes might be frames.
-            false => (0, if buffer.is_empty() { Next::Wait } else { Next::Close }),
-        })
+        let Some(envoy) = self.envoy.get().filter(|_| !self.is_orphan()) else { return (0, Next::Close) };
+        envoy.drain_output(|buffer| self.run(|stream, io| stream.write(buffer, is_last, io)).unwrap_or((0, Next::Wait)))
     }
 
     /// Switches an HTTP connection to frames, and reports whether that was possible.
@@ -132,6 +141,10 @@ impl Socket {
     fn create_io(&self) -> Option<Io<'_>> {
         self.envoy.get().map(|envoy| Io { socket: self, envoy, descriptor: envoy.get_descriptor(), added: 0 })
     }
+}
+
+fn pair_links() {
+    worker::with(|worker| worker.unpaired.list()).iter().for_each(Link::pair);
 }
 
 /// The socket during one event.

@@ -61,7 +61,7 @@ impl Upgrade {
         }
         let (nonce, id) = match self.role {
             Role::Client => (header.and_then(|text| parse_nonce(&text)), envoy.get_connection_id()),
-            _ => (generate_random(), Some(envoy.get_upstream_id())),
+            _ => (generate_random(), Some(worker::with(|worker| worker.responding.get()))),
         };
         let (Some(nonce), Some(socket)) = (nonce, id.and_then(|id| worker::with(|worker| worker.sockets.get(id)))) else { return };
         self.is_switched.set(socket.upgrade(link, nonce));

@@ -1,4 +1,7 @@
-//! The objects of one of Envoy's threads, by connection ID. Envoy gives its extensions no other way to find each other.
+//! The objects of one of Envoy's threads. Envoy gives its extensions no other way to find each other.
+//!
+//! Filters cannot find an upstream socket by its connection ID, because a host with several addresses gives them the ID of a
+//! wrapper. They meet it while Envoy handles one of its events instead.
 
 use alloc::collections::BTreeMap;
 use alloc::rc::Rc;
@@ -15,6 +18,10 @@ pub struct Worker {
     pub links: Table<Link>,
     /// The raw TCP links whose upstream connection is not known yet.
     pub unpaired: Table<Link>,
+    /// The upstream socket whose connection the pool is giving to a client.
+    pub connecting: Cell<Option<Rc<Socket>>>,
+    /// The ID of the server's socket whose bytes Envoy has read last, and parses next.
+    pub responding: Cell<u64>,
     /// The number of requests that may still switch a server's socket to frames.
     pub pending_upgrades: Cell<usize>,
 }
@@ -44,8 +51,9 @@ impl<T> Table<T> {
         self.access(|map| map.insert(id, value.clone()));
     }
 
-    pub fn remove(&self, id: u64) {
-        self.access(|map| map.remove(&id));
+    /// Reports whether there was such an entry.
+    pub fn remove(&self, id: u64) -> bool {
+        self.access(|map| map.remove(&id)).is_some()
     }
 
     pub fn get(&self, id: u64) -> Option<Rc<T>> {

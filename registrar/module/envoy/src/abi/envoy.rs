@@ -57,7 +57,6 @@ callbacks! {
     safe fn http_get_metadata_string(filter: HttpFilter, source: u32, namespace: Span, key: Span, value: &mut Span) -> bool;
     safe fn http_filter_get_attribute_int(filter: HttpFilter, attribute: u32, value: &mut u64) -> bool;
     safe fn http_filter_get_attribute_string(filter: HttpFilter, attribute: u32, value: &mut Span) -> bool;
-    safe fn http_get_upstream_connection_id(filter: HttpFilter) -> u64;
     safe fn http_set_filter_state_bytes(filter: HttpFilter, key: Span, value: Span) -> bool;
     safe fn http_set_filter_state_typed(filter: HttpFilter, key: Span, value: Span) -> bool;
 }
@@ -152,9 +151,9 @@ impl NetworkFilter {
         network_filter_get_connection_id(self)
     }
 
-    /// Returns the ID of the connection that the TCP proxy forwards to, once it has one.
-    pub fn get_upstream_id(self) -> Option<u64> {
-        Some(network_filter_get_upstream_connection_id(self)).filter(|id| *id != 0)
+    /// Reports whether the TCP proxy has a connection to forward to.
+    pub fn has_upstream(self) -> bool {
+        network_filter_get_upstream_connection_id(self) != 0
     }
 
     pub fn has_upstream_hostname(self) -> bool {
@@ -277,10 +276,6 @@ impl HttpFilter {
         const CONNECTION_ID: u32 = 28;
         let mut id = 0;
         http_filter_get_attribute_int(self, CONNECTION_ID, &mut id).then_some(id)
-    }
-
-    pub fn get_upstream_id(self) -> u64 {
-        http_get_upstream_connection_id(self)
     }
 
     pub fn set_state(self, key: &[u8], value: &[u8]) {
