@@ -37,15 +37,13 @@ func AppCluster(p Pod, pt port.Port) (*clusterv3.Cluster, error) {
 			HostIdentifier: &endpointv3.LbEndpoint_Endpoint{Endpoint: appEndpoint(paths, pt.Number)},
 		}}}},
 	}
-	if pt.Protocol.Class() == port.ClassHTTP {
-		return keepEarlyResponses(out), nil
-	}
 	return out, nil
 }
 
 // buildApplicationCluster returns a cluster for the hop to a local application, without its addresses.
 func buildApplicationCluster(name string, protocol port.Protocol) *clusterv3.Cluster {
 	out := buildBaseCluster(name)
+	out.TransportSocket = chooseServerRole(protocol.Class()).buildSocket()
 	if protocol.Class() == port.ClassTCP {
 		out.ConnectTimeout = wrapDuration(acceptTimeout)
 	}

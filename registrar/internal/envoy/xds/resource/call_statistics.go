@@ -25,8 +25,8 @@ func requestStatistics(call string) *accesslogv3.AccessLog {
 	return statsLogger(buildScope(stats.CallSeries, call), &statsv3.Config{
 		Counters: []*statsv3.Config_Counter{
 			buildCounter("requests", buildCallTags(call, buildTag("code", "%RESPONSE_CODE%"), buildTag("grpc_status", "%GRPC_STATUS_NUMBER%"))),
-			buildSumCounter("request_bytes", "%BYTES_RECEIVED%", buildCallTags(call)),
-			buildSumCounter("response_bytes", "%BYTES_SENT%", buildCallTags(call)),
+			buildSumCounter("request_bytes", requestBytes, buildCallTags(call)),
+			buildSumCounter("response_bytes", responseBytes, buildCallTags(call)),
 		},
 		Histograms: []*statsv3.Config_Histogram{buildDurationHistogram("request_duration", buildCallTags(call))},
 	})
@@ -37,8 +37,8 @@ func connectionStatistics(call string) *accesslogv3.AccessLog {
 	return statsLogger(buildScope(stats.CallSeries, call), &statsv3.Config{
 		Counters: []*statsv3.Config_Counter{
 			buildCounter("connections", buildCallTags(call, buildTag("code", "%RESPONSE_FLAGS%"))),
-			buildSumCounter("connection_received_bytes", "%BYTES_RECEIVED%", buildCallTags(call)),
-			buildSumCounter("connection_sent_bytes", "%BYTES_SENT%", buildCallTags(call)),
+			buildSumCounter("connection_received_bytes", requestBytes, buildCallTags(call)),
+			buildSumCounter("connection_sent_bytes", responseBytes, buildCallTags(call)),
 		},
 		Histograms: []*statsv3.Config_Histogram{buildDurationHistogram("connection_duration", buildCallTags(call))},
 	})

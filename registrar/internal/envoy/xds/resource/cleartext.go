@@ -83,11 +83,12 @@ func CleartextHTTP(c CleartextIngress) (*listenerv3.Listener, error) {
 		hcm.HttpFilters = append([]*hcmv3.HttpFilter{buildHoldFilter()}, hcm.GetHttpFilters()...)
 		hcm.EarlyHeaderMutationExtensions = replaceOwnHeaders(setHeader(destinationHeader, dialedAddress)) // only for that filter
 		hcm.AccessLog = requestsFrom(fromService(c.sourceService(), calledPort), caller{identity: c.Identity})
-		l.FilterChains = append(l.FilterChains, &listenerv3.FilterChain{
+		httpClient.frameUpgrades(hcm)
+		l.FilterChains = append(l.FilterChains, httpClient.frameClients(&listenerv3.FilterChain{
 			Name:             callers.Peer,
 			FilterChainMatch: &listenerv3.FilterChainMatch{SourcePrefixRanges: convertPrefixes(callers.Prefixes)},
 			Filters:          []*listenerv3.Filter{identityFilter(c.Identity), networkFilter(hcmName, packAny(hcm))},
-		})
+		}))
 	}
 	return l, nil
 }
@@ -122,11 +123,11 @@ func CleartextTCP(c CleartextIngress, cluster string) (*listenerv3.Listener, err
 	l.PerConnectionBufferLimitBytes = wrapUint32(tcpBufferLimit)
 	proxy := onDemandProxy("ingress_tcp", cluster)
 	logConnectionsFrom(fromService(c.sourceService(), calledPort), caller{identity: c.Identity}, proxy)
-	l.FilterChains = []*listenerv3.FilterChain{{
+	l.FilterChains = []*listenerv3.FilterChain{tcpClient.frameClients(&listenerv3.FilterChain{
 		Name:             "tcp",
 		FilterChainMatch: &listenerv3.FilterChainMatch{SourcePrefixRanges: convertPrefixes(prefixes)},
 		Filters:          []*listenerv3.Filter{identityFilter(c.Identity), networkFilter(tcpProxyName, packAny(proxy))},
-	}}
+	})}
 	return l, nil
 }
 

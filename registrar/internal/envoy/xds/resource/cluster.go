@@ -139,7 +139,7 @@ func meshCluster(name string, c ServiceCluster) *clusterv3.Cluster {
 		}
 	}
 	out.UpstreamBindConfig = &corev3.BindConfig{SocketOptions: sockets}
-	metadata := describePort(c.Service, port.Port{Number: c.Port, Protocol: c.Protocol})
+	metadata := describePort(c.Service, port.Port{Number: c.Port, Protocol: c.Protocol}, c.Protocol)
 	if c.Host != "" {
 		metadata[hostKey] = c.Host
 	}
@@ -154,9 +154,14 @@ func meshCluster(name string, c ServiceCluster) *clusterv3.Cluster {
 	return out
 }
 
-// describePort returns the metadata that logs, statistics and refusals read from a port's cluster.
-func describePort(service model.ServiceKey, pt port.Port) map[string]string {
-	return map[string]string{calledKey: portURL(service, pt), unavailableKey: string(noReadyPod)}
+// describePort returns the metadata that logs, statistics, refusals and the module read from a port's cluster. hop is the
+// protocol of its clientOptions.
+func describePort(service model.ServiceKey, pt port.Port, hop port.Protocol) map[string]string {
+	out := map[string]string{calledKey: portURL(service, pt), unavailableKey: string(noReadyPod)}
+	if hop == port.HTTP {
+		out[upgradesKey] = "true"
+	}
+	return out
 }
 
 // buildMeshOptions returns the HTTP options for the hop to another Envoy.

@@ -61,7 +61,11 @@ func Endpoints(a LoadAssignment) *endpointv3.ClusterLoadAssignment {
 			group = &endpointv3.LocalityLbEndpoints{Locality: convertLocality(e.Locality), Priority: priority}
 			out.Endpoints = append(out.Endpoints, group)
 		}
-		group.LbEndpoints = append(group.LbEndpoints, lbEndpoint(e))
+		host := lbEndpoint(e)
+		if a.Frames {
+			host.GetEndpoint().Hostname = framesHostname
+		}
+		group.LbEndpoints = append(group.LbEndpoints, host)
 		previous = e
 	}
 	return out

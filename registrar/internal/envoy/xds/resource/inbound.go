@@ -3,6 +3,7 @@ package resource
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"time"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
@@ -84,7 +85,7 @@ func buildInboundListener(p Pod, name string, number uint32, service model.Servi
 		Freebind:               wrapBool(true),
 		StatPrefix:             "in",
 		TrafficDirection:       corev3.TrafficDirection_INBOUND,
-		ListenerFilters:        []*listenerv3.ListenerFilter{serverNameInspector()},
+		ListenerFilters:        []*listenerv3.ListenerFilter{serverNameInspector(), buildOfferReader()},
 		ListenerFiltersTimeout: wrapDuration(handshakeTimeout),
 		TcpKeepalive:           buildKeepalive(),
 		SocketOptions:          []*corev3.SocketOption{buildSendBufferOption()},
@@ -165,9 +166,13 @@ type chain struct {
 }
 
 func mtlsChain(p Pod, c chain) *listenerv3.FilterChain {
+	role := tcpServer
+	if len(c.alpn) > 0 {
+		role = httpServer
+	}
 	return &listenerv3.FilterChain{
 		Name:                          c.name,
-		Filters:                       c.filters,
+		Filters:                       slices.Insert(c.filters, 0, role.buildFilter()),
 		Metadata:                      c.metadata,
 		TransportSocket:               serverTLS(p.Identity, cmp.Or(c.clients, p.Identity.TrustDomain), c.alpn...),
 		TransportSocketConnectTimeout: wrapDuration(handshakeTimeout),

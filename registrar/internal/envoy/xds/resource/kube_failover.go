@@ -82,6 +82,9 @@ func (p KubePort) buildIngressHosts() []*endpointv3.LocalityLbEndpoints {
 		if isOwnFamily(address) || !hasOwnFamily {
 			host := lbEndpoint(Endpoint{Addr: address, Weight: 1})
 			host.Metadata = buildMetadata(map[string]string{tagSuffixKey: stats.PeerSuffix + p.Peer.Name})
+			if p.Peer.Frames {
+				host.GetEndpoint().Hostname = framesHostname
+			}
 			group.LbEndpoints = append(group.LbEndpoints, host)
 		}
 	}

@@ -74,6 +74,7 @@ func OutboundHTTP(p Pod) (*listenerv3.Listener, error) {
 func buildOutboundManager(routes, prefix string) *hcmv3.HttpConnectionManager {
 	hcm := onDemandManager(outboundHTTPStats, routes)
 	hcm.HttpFilters = append([]*hcmv3.HttpFilter{buildRoutedMarker()}, hcm.GetHttpFilters()...)
+	httpClient.frameUpgrades(hcm)
 	hcm.EarlyHeaderMutationExtensions = replaceOwnHeaders(setHeader(destinationHeader, prefix+dialedAddress))
 	hcm.HttpProtocolOptions.DefaultHostForHttp_10 = absentHost
 	return hcm
@@ -85,7 +86,7 @@ func buildHTTPListener(p Pod, name string, number uint32, filters ...*listenerv3
 	l.StatPrefix = outboundHTTPStats
 	l.ListenerFilters = []*listenerv3.ListenerFilter{originalDestination(), listenerFilter(httpInspector, &httpinspectorv3.HttpInspector{})}
 	l.ListenerFiltersTimeout = wrapDuration(sniffTimeout)
-	l.FilterChains = []*listenerv3.FilterChain{buildCountedChain(chainHTTP, outboundHTTPStats, filters)}
+	l.FilterChains = []*listenerv3.FilterChain{httpClient.frameClients(buildCountedChain(chainHTTP, outboundHTTPStats, filters))}
 	l.FilterChainMatcher = httpMatcher()
 	return l
 }
@@ -146,7 +147,7 @@ func buildTCPListener(p Pod, name string, number uint32, filters ...*listenerv3.
 	l.PerConnectionBufferLimitBytes = wrapUint32(tcpBufferLimit)
 	l.SocketOptions = buildLoopbackOptions(clientSegment)
 	l.ListenerFilters = []*listenerv3.ListenerFilter{originalDestination()}
-	l.FilterChains = []*listenerv3.FilterChain{buildCountedChain(chainTCP, outboundTCPStats, filters)}
+	l.FilterChains = []*listenerv3.FilterChain{tcpClient.frameClients(buildCountedChain(chainTCP, outboundTCPStats, filters))}
 	return l
 }
 

@@ -11,6 +11,7 @@ import (
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 
+	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -53,26 +54,34 @@ func inboundCertificate(id model.Identity) []*tlsv3.SdsSecretConfig {
 // clientTLS opens mTLS to a service with the certificate of the calling pod, which Envoy has already
 // (CertificateCluster). The selector reads the secret's name from the connection, so the cluster does not
 // depend on local pods, and a connection pool is used for one identity only. The server must have one of the
-// service's identities; the SNI selects the port and does not authenticate anything. Envoy sets the ALPN to the
-// protocol of the pool.
+// service's identities; the SNI selects the port and does not authenticate anything. For HTTP, Envoy sets the ALPN to
+// the protocol of the pool.
 func clientTLS(c ServiceCluster) *corev3.TransportSocket {
-	if c.SNI == "" {
-		return nil // only an imported port may be without TLS
+	if c.SNI == "" { // only an imported port may be without TLS
+		return buildPlaintextSocket(c.Protocol.Class())
 	}
-	return upstreamTLS(&tlsv3.UpstreamTlsContext{CommonTlsContext: selectingTLS(c.TrustDomain, exactSANs(c.Identities)), Sni: c.SNI})
+	common := selectingTLS(c.TrustDomain, exactSANs(c.Identities))
+	if c.Frames {
+		common.AlpnProtocols = listOffers(c.Protocol.Class())
+	}
+	return upstreamTLS(&tlsv3.UpstreamTlsContext{CommonTlsContext: common, Sni: c.SNI})
 }
 
 // endpointTLS is like clientTLS, but each endpoint's hostname is its SNI. Without identities it accepts no server.
-func endpointTLS(trustDomain string, identities []string) *corev3.TransportSocket {
+func endpointTLS(trustDomain string, identities []string, class port.Class) *corev3.TransportSocket {
 	if len(identities) == 0 { // Envoy would accept every server
 		identities = []string{"spiffe://" + trustDomain + "/" + noIdentity}
 	}
-	return upstreamTLS(&tlsv3.UpstreamTlsContext{CommonTlsContext: selectingTLS(trustDomain, exactSANs(identities)), AutoHostSni: true})
+	common := selectingTLS(trustDomain, exactSANs(identities))
+	common.AlpnProtocols = listOffers(class)
+	return upstreamTLS(&tlsv3.UpstreamTlsContext{CommonTlsContext: common, AutoHostSni: true})
 }
 
 // podAddressTLS is like clientTLS, but accepts every identity of the trust domain. The listener sets the SNI.
 func podAddressTLS(trustDomain string) *corev3.TransportSocket {
-	return upstreamTLS(&tlsv3.UpstreamTlsContext{CommonTlsContext: selectingTLS(trustDomain, anyIdentityOf(trustDomain))})
+	common := selectingTLS(trustDomain, anyIdentityOf(trustDomain))
+	common.AlpnProtocols = listOffers(port.ClassTCP)
+	return upstreamTLS(&tlsv3.UpstreamTlsContext{CommonTlsContext: common})
 }
 
 // prefetchTLS makes Envoy fetch both certificates of an identity when it receives the cluster, and keep them as

@@ -100,7 +100,7 @@ func buildStaticConfig(tb testing.TB, s resourcetest.Shape, chain, key []byte) [
 		case *clusterv3.Cluster:
 			// Envoy 1.40 creates a bootstrap's clusters without EDS before it has an xDS stream, and crashes if they
 			// select certificates from that stream. The other tests send these clusters by xDS.
-			if r.GetType() == clusterv3.Cluster_EDS || r.GetTransportSocket() == nil {
+			if r.GetType() == clusterv3.Cluster_EDS || !r.GetTransportSocket().GetTypedConfig().MessageIs(&tlsv3.UpstreamTlsContext{}) {
 				to.Clusters = append(to.Clusters, r)
 			}
 		case *tlsv3.Secret:

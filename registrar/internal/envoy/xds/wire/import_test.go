@@ -28,7 +28,7 @@ func (m *mesh) setImport(ingress netip.AddrPort, c resource.ServiceCluster) {
 		m.Fatal(err)
 	}
 	m.xds.SetOnDemand(cluster)
-	m.xds.Set(resource.Endpoints(resource.LoadAssignment{Name: c.Name, Endpoints: []resource.Endpoint{{Addr: ingress}}}))
+	m.xds.Set(resource.Endpoints(resource.LoadAssignment{Name: c.Name, Endpoints: []resource.Endpoint{{Addr: ingress}}, Frames: c.Frames}))
 	if c.Protocol != port.TCP && !strings.HasPrefix(c.Name, model.HTTPDestination) {
 		m.vhosts[c.Name] = []resource.VirtualHost{
 			{Name: c.Name, Domains: []string{c.Name}, Cluster: c.Name, Imported: true},
@@ -106,6 +106,7 @@ func TestWireImport(t *testing.T) {
 	})
 	c := resourcetest.ImportedCluster()
 	c.Name, c.SNI, c.Protocol = vip.String(), "5432.payments.shop.mesh-b.mesh-a.example", port.TCP
+	c.Frames = false // like any Go server with ALPN values, this one refuses a client that offers only others
 	m.setImport(database, c)
 	m.lab.RedirectTCP(client.Pod, resourcetest.VIPRanges(), vip)
 	m.xds.Sync()

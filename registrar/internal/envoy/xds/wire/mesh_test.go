@@ -170,6 +170,7 @@ func (m *mesh) setService(s service) {
 func (m *mesh) setCluster(s service, pt port.Port, name, sni string) {
 	m.Helper()
 	c, err := resource.Cluster(resource.ServiceCluster{
+		Frames: true,
 		Name: name, SNI: sni, Protocol: pt.Protocol, Identities: s.identities, TrustDomain: trustDomain,
 		Service: model.ServiceKey{Namespace: "default", Name: s.name}, Port: pt.Number, Balancing: m.balancing,
 	})
@@ -205,7 +206,7 @@ func (m *mesh) setEndpoints(cluster string, pods ...*meshPod) {
 	for _, p := range pods {
 		endpoints = append(endpoints, resource.Endpoint{Addr: netip.AddrPortFrom(p.Addr, resource.InboundPort), Weight: 1})
 	}
-	m.xds.Set(resource.Endpoints(resource.LoadAssignment{Name: cluster, Endpoints: endpoints}))
+	m.xds.Set(resource.Endpoints(resource.LoadAssignment{Name: cluster, Endpoints: endpoints, Frames: true}))
 }
 
 // checkNoTimeouts fails the test if Envoy timed out waiting for a resource's first response or for a request's

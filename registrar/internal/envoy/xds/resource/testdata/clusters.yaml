@@ -70,7 +70,8 @@ Cluster/payments.aether.internal:
           validation_context_sds_secret_config: {name: 'spiffe://td.test', sds_config: {ads: {}, initial_fetch_timeout: 1s, resource_api_version: V3}}
       sni: "8080"
       max_session_keys: 0
-  metadata: {filter_metadata: {portolan: {called: 'http://default/payments:8080', unavailable: no ready pod}}}
+  metadata:
+    filter_metadata: {portolan: {called: 'http://default/payments:8080', unavailable: no ready pod, upgrades: "true"}}
   upstream_connection_options: {tcp_keepalive: {keepalive_probes: 3, keepalive_time: 30, keepalive_interval: 5}}
 ---
 Cluster/payments.aether.internal:9090:
@@ -197,6 +198,7 @@ Cluster/198.18.0.10:5432:
           default_validation_context:
             match_typed_subject_alt_names: [{san_type: URI, matcher: {exact: 'spiffe://td.test/ns/default/sa/payments'}}]
           validation_context_sds_secret_config: {name: 'spiffe://td.test', sds_config: {ads: {}, initial_fetch_timeout: 1s, resource_api_version: V3}}
+        alpn_protocols: ["portolan-frames\n"]
       sni: 5432.payments.default
       max_session_keys: 0
   metadata: {filter_metadata: {portolan: {called: 'tcp://default/payments:5432', unavailable: no ready pod}}}
@@ -274,7 +276,8 @@ Cluster/http://198.18.0.10:8080:
           validation_context_sds_secret_config: {name: 'spiffe://td.test', sds_config: {ads: {}, initial_fetch_timeout: 1s, resource_api_version: V3}}
       sni: http.8080.payments.default
       max_session_keys: 0
-  metadata: {filter_metadata: {portolan: {called: 'http://default/payments:8080', unavailable: no ready pod}}}
+  metadata:
+    filter_metadata: {portolan: {called: 'http://default/payments:8080', unavailable: no ready pod, upgrades: "true"}}
   upstream_connection_options: {tcp_keepalive: {keepalive_probes: 3, keepalive_time: 30, keepalive_interval: 5}}
 ---
 Cluster/unknown.aether.internal:

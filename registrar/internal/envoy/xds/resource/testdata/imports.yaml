@@ -79,7 +79,11 @@ Cluster/payments.shop.mesh-a.example:
       sni: 8080.payments.shop.mesh-b.mesh-a.example
       max_session_keys: 0
   metadata:
-    filter_metadata: {portolan: {called: 'http://payments.shop.mesh-a.example@mesh-a:8080', unavailable: no ready pod}}
+    filter_metadata:
+      portolan:
+        called: http://payments.shop.mesh-a.example@mesh-a:8080
+        unavailable: no ready pod
+        upgrades: "true"
   upstream_connection_options: {tcp_keepalive: {keepalive_probes: 3, keepalive_time: 30, keepalive_interval: 5}}
 ---
 Cluster/198.18.0.20:5432:
@@ -137,6 +141,7 @@ Cluster/198.18.0.20:5432:
           validation_context_sds_secret_config:
             name: spiffe://td.mesh-a
             sds_config: {ads: {}, initial_fetch_timeout: 1s, resource_api_version: V3}
+        alpn_protocols: ["portolan-frames\n"]
       sni: 5432.payments.shop.mesh-b.mesh-a.example
       max_session_keys: 0
   metadata:
@@ -279,17 +284,24 @@ Cluster/docs.mesh-a.example:
     - {description: IP_FREEBIND, name: "15", int_value: "1"}
     - {description: SO_PRIORITY, level: "1", name: "12", int_value: "4"}
   common_lb_config: {healthy_panic_threshold: {value: 1}}
+  transport_socket:
+    name: envoy.transport_sockets.raw_buffer
+    typed_config: {'@type': type.googleapis.com/envoy.extensions.transport_sockets.raw_buffer.v3.RawBuffer}
   metadata:
-    filter_metadata: {portolan: {called: 'http://payments.shop.mesh-a.example@mesh-a:8080', unavailable: no ready pod}}
+    filter_metadata:
+      portolan:
+        called: http://payments.shop.mesh-a.example@mesh-a:8080
+        unavailable: no ready pod
+        upgrades: "true"
   upstream_connection_options: {tcp_keepalive: {keepalive_probes: 3, keepalive_time: 30, keepalive_interval: 5}}
 ---
 ClusterLoadAssignment/payments.shop.mesh-a.example:
   cluster_name: payments.shop.mesh-a.example
   endpoints:
   - lb_endpoints:
-    - endpoint: {address: {socket_address: {address: 203.0.113.10, port_value: 15443}}}
+    - endpoint: {address: {socket_address: {address: 203.0.113.10, port_value: 15443}}, hostname: portolan}
       health_status: HEALTHY
       load_balancing_weight: 1
-    - endpoint: {address: {socket_address: {address: '2001:db8::10', port_value: 443}}}
+    - endpoint: {address: {socket_address: {address: '2001:db8::10', port_value: 443}}, hostname: portolan}
       health_status: HEALTHY
       load_balancing_weight: 1

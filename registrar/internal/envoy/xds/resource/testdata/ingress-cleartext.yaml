@@ -70,7 +70,8 @@ Cluster/export|http.8080.payments.default:
           validation_context_sds_secret_config: {name: 'spiffe://td.test', sds_config: {ads: {}, initial_fetch_timeout: 1s, resource_api_version: V3}}
       sni: http.8080.payments.default
       max_session_keys: 0
-  metadata: {filter_metadata: {portolan: {called: 'http://default/payments:8080', unavailable: no ready pod}}}
+  metadata:
+    filter_metadata: {portolan: {called: 'http://default/payments:8080', unavailable: no ready pod, upgrades: "true"}}
   upstream_connection_options: {tcp_keepalive: {keepalive_probes: 3, keepalive_time: 30, keepalive_interval: 5}}
 ---
 Cluster/export|5432.payments.default:
@@ -122,6 +123,7 @@ Cluster/export|5432.payments.default:
           default_validation_context:
             match_typed_subject_alt_names: [{san_type: URI, matcher: {exact: 'spiffe://td.test/ns/default/sa/payments'}}]
           validation_context_sds_secret_config: {name: 'spiffe://td.test', sds_config: {ads: {}, initial_fetch_timeout: 1s, resource_api_version: V3}}
+        alpn_protocols: ["portolan-frames\n"]
       sni: 5432.payments.default
       max_session_keys: 0
   metadata: {filter_metadata: {portolan: {called: 'tcp://default/payments:5432', unavailable: no ready pod}}}

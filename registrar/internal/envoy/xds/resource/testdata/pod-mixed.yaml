@@ -9,6 +9,11 @@ Listener/in|c1-eth0:
   filter_chains:
   - $ref: parts/filter-chains/in/port|5432
     filters:
+    - name: portolan
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+        dynamic_module_config: {name: portolan, do_not_close: true}
+        filter_name: server
     - name: access|c1-eth0|5432|td.test|tcp
       config_discovery:
         config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
@@ -19,6 +24,11 @@ Listener/in|c1-eth0:
     transport_socket: {$ref: parts/listener-tls/in, typed_config: {common_tls_context: {alpn_protocols: null}}}
   - $ref: parts/filter-chains/in/port|8080
     filters:
+    - name: portolan
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+        dynamic_module_config: {name: portolan, do_not_close: true}
+        filter_name: http-server
     - $ref: parts/proxies/in_http
       typed_config:
         route_config:
@@ -128,6 +138,11 @@ Listener/in|c1-eth0:
               response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
   - $ref: parts/filter-chains/in/port|9090
     filters:
+    - name: portolan
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+        dynamic_module_config: {name: portolan, do_not_close: true}
+        filter_name: http-server
     - $ref: parts/proxies/in_http
       typed_config:
         route_config:
@@ -219,6 +234,11 @@ Listener/in|c1-eth0:
             config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
             default_config: {'@type': type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite}
             type_urls: [type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite]
+        - name: portolan
+          typed_config:
+            '@type': type.googleapis.com/envoy.extensions.filters.http.dynamic_modules.v3.DynamicModuleFilter
+            dynamic_module_config: {name: portolan, do_not_close: true}
+            filter_name: http-server
         - name: envoy.filters.http.router
           typed_config:
             '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router

@@ -7,6 +7,11 @@ Listener/in|c1-eth0:
   filter_chains:
   - $ref: parts/filter-chains/in/port|8080
     filters:
+    - name: portolan
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+        dynamic_module_config: {name: portolan, do_not_close: true}
+        filter_name: http-server
     - $ref: parts/proxies/in_http
       typed_config:
         route_config:
@@ -116,6 +121,11 @@ Listener/in|c1-eth0:
               response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
   - $ref: parts/filter-chains/in/port|9090
     filters:
+    - name: portolan
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+        dynamic_module_config: {name: portolan, do_not_close: true}
+        filter_name: http-server
     - $ref: parts/proxies/in_http
       typed_config:
         route_config:
@@ -207,6 +217,11 @@ Listener/in|c1-eth0:
             config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
             default_config: {'@type': type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite}
             type_urls: [type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite]
+        - name: portolan
+          typed_config:
+            '@type': type.googleapis.com/envoy.extensions.filters.http.dynamic_modules.v3.DynamicModuleFilter
+            dynamic_module_config: {name: portolan, do_not_close: true}
+            filter_name: http-server
         - name: envoy.filters.http.router
           typed_config:
             '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router

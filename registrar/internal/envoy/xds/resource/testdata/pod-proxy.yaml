@@ -3,6 +3,11 @@ Listener/out-http|c1-eth0:
   filter_chains:
   - $ref: parts/filter-chains/out_http/http
     filters:
+    - name: portolan
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+        dynamic_module_config: {name: portolan, do_not_close: true}
+        filter_name: http-client
     - name: envoy.filters.network.connection_limit
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit
@@ -66,6 +71,11 @@ Listener/out-tcp|c1-eth0:
   filter_chains:
   - $ref: parts/filter-chains/out_tcp/tcp
     filters:
+    - name: portolan
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+        dynamic_module_config: {name: portolan, do_not_close: true}
+        filter_name: client
     - name: envoy.filters.network.connection_limit
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit

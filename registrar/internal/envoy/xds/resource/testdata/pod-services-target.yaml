@@ -156,6 +156,11 @@ Listener/services-marked|c1-eth0:
   filter_chains:
   - $ref: parts/filter-chains/in/http
     filters:
+    - name: portolan
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+        dynamic_module_config: {name: portolan, do_not_close: true}
+        filter_name: http-server
     - name: envoy.filters.network.set_filter_state
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
@@ -182,6 +187,11 @@ Listener/services-marked|c1-eth0:
             config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
             default_config: {'@type': type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite}
             type_urls: [type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite]
+        - name: portolan
+          typed_config:
+            '@type': type.googleapis.com/envoy.extensions.filters.http.dynamic_modules.v3.DynamicModuleFilter
+            dynamic_module_config: {name: portolan, do_not_close: true}
+            filter_name: http-server
         - name: envoy.filters.http.router
           typed_config:
             '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
@@ -349,6 +359,11 @@ Listener/services-marked|c1-eth0:
         strip_trailing_host_dot: null
   - $ref: parts/filter-chains/in/tcp
     filters:
+    - name: portolan
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+        dynamic_module_config: {name: portolan, do_not_close: true}
+        filter_name: server
     - name: envoy.filters.network.set_filter_state
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
@@ -452,6 +467,11 @@ Listener/services-marked|c1-eth0:
   listener_filters:
   - name: envoy.filters.listener.tls_inspector
     typed_config: {'@type': type.googleapis.com/envoy.extensions.filters.listener.tls_inspector.v3.TlsInspector}
+  - name: portolan
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.listener.dynamic_modules.v3.DynamicModuleListenerFilter
+      dynamic_module_config: {name: portolan, do_not_close: true}
+      filter_name: server
   - name: envoy.filters.listener.original_dst
     typed_config: {'@type': type.googleapis.com/envoy.extensions.filters.listener.original_dst.v3.OriginalDst}
   - name: envoy.filters.listener.original_src

@@ -82,6 +82,7 @@ Cluster/pods|tcp:
         combined_validation_context:
           default_validation_context: {match_typed_subject_alt_names: [{san_type: URI, matcher: {prefix: 'spiffe://td.test/'}}]}
           validation_context_sds_secret_config: {name: 'spiffe://td.test', sds_config: {ads: {}, initial_fetch_timeout: 1s, resource_api_version: V3}}
+        alpn_protocols: ["portolan-frames\n"]
       max_session_keys: 0
   upstream_connection_options: {tcp_keepalive: {keepalive_probes: 3, keepalive_time: 30, keepalive_interval: 5}}
 ---
@@ -106,14 +107,18 @@ Cluster/applications|http:
         http2_protocol_options: {$ref: parts/http-options/cluster/http2_protocol_options}
   upstream_bind_config:
     source_address: {address: 0.0.0.0, port_value: 0, network_namespace_filepath: /dev/null/netns}
-    socket_options:
-    - {description: IP_BIND_ADDRESS_NO_PORT, name: "24", int_value: "1"}
-    - {description: SO_PRIORITY, level: "1", name: "12", int_value: "5"}
+    socket_options: [{description: IP_BIND_ADDRESS_NO_PORT, name: "24", int_value: "1"}]
     extra_source_addresses: [{address: {address: '::', port_value: 0, network_namespace_filepath: /dev/null/netns}}]
     local_address_selector:
       name: envoy.upstream.local_address_selector.filter_state_override
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.local_address_selectors.filter_state_override.v3.Config
+  transport_socket:
+    name: portolan
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.transport_sockets.dynamic_modules.v3.DynamicModuleTransportSocket
+      dynamic_module_config: {name: portolan, do_not_close: true}
+      transport_socket_name: http-server
   upstream_connection_options: {tcp_keepalive: {keepalive_probes: 3, keepalive_time: 30, keepalive_interval: 5}}
   connection_pool_per_downstream_connection: true
 ---
@@ -153,6 +158,12 @@ Cluster/applications|tcp:
       name: envoy.upstream.local_address_selector.filter_state_override
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.local_address_selectors.filter_state_override.v3.Config
+  transport_socket:
+    name: portolan
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.transport_sockets.dynamic_modules.v3.DynamicModuleTransportSocket
+      dynamic_module_config: {name: portolan, do_not_close: true}
+      transport_socket_name: server
   upstream_connection_options: {tcp_keepalive: {keepalive_probes: 3, keepalive_time: 30, keepalive_interval: 5}}
 ---
 Listener/services-http|c1-eth0:
@@ -166,6 +177,11 @@ Listener/services-http|c1-eth0:
   filter_chains:
   - $ref: parts/filter-chains/out_http/http
     filters:
+    - name: portolan
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+        dynamic_module_config: {name: portolan, do_not_close: true}
+        filter_name: http-client
     - name: envoy.filters.network.connection_limit
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit
@@ -233,6 +249,11 @@ Listener/services-http|c1-eth0:
                   set_node_on_first_message_only: true
                 resource_api_version: V3
               timeout: 15s
+        - name: portolan
+          typed_config:
+            '@type': type.googleapis.com/envoy.extensions.filters.http.dynamic_modules.v3.DynamicModuleFilter
+            dynamic_module_config: {name: portolan, do_not_close: true}
+            filter_name: http-client
         - name: envoy.filters.http.router
           typed_config:
             '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
@@ -263,6 +284,11 @@ Listener/services-http|c1-eth0:
           action: {name: http, typed_config: {'@type': type.googleapis.com/google.protobuf.StringValue, value: http}}
   default_filter_chain:
     filters:
+    - name: portolan
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+        dynamic_module_config: {name: portolan, do_not_close: true}
+        filter_name: client
     - name: envoy.filters.network.connection_limit
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit
@@ -286,6 +312,7 @@ Listener/services-http|c1-eth0:
       typed_config:
         $call: source|default/payments|%CLUSTER_METADATA(portolan:called)%%METADATA(UPSTREAM_HOST:portolan:tag)%
     metadata: {filter_metadata: {portolan: {local: out|c1-eth0|default/payments|}}}
+    transport_socket: {$ref: parts/listener-tls/out_tcp}
     name: tcp
   listener_filters:
   - name: envoy.filters.listener.original_dst
@@ -319,6 +346,11 @@ Listener/services-tcp|c1-eth0:
   filter_chains:
   - $ref: parts/filter-chains/out_tcp/tcp
     filters:
+    - name: portolan
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+        dynamic_module_config: {name: portolan, do_not_close: true}
+        filter_name: client
     - name: envoy.filters.network.connection_limit
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit
@@ -365,6 +397,11 @@ Listener/services-pod|c1-eth0:
   filter_chains:
   - $ref: parts/filter-chains/out_tcp/tcp
     filters:
+    - name: portolan
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+        dynamic_module_config: {name: portolan, do_not_close: true}
+        filter_name: client
     - name: envoy.filters.network.connection_limit
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit
@@ -417,13 +454,13 @@ Listener/services-pod|c1-eth0:
                 tags:
                 - name: call
                   value_format: 'source|default/payments|tcp://%UPSTREAM_PEER_URI_SAN%:%CEL(response.size > 0 ? destination.port : '''')%'
-              value_format: '%BYTES_RECEIVED%'
+              value_format: '%COALESCE({"operators":[{"command":"FILTER_STATE","param":"portolan.request_bytes:PLAIN"},"BYTES_RECEIVED"]})%'
             - stat:
                 name: connection_sent_bytes
                 tags:
                 - name: call
                   value_format: 'source|default/payments|tcp://%UPSTREAM_PEER_URI_SAN%:%CEL(response.size > 0 ? destination.port : '''')%'
-              value_format: '%BYTES_SENT%'
+              value_format: '%COALESCE({"operators":[{"command":"FILTER_STATE","param":"portolan.response_bytes:PLAIN"},"BYTES_SENT"]})%'
         - name: envoy.access_loggers.stats
           filter: {$ref: parts/log-filters/out_tcp/refused_connections}
           typed_config: {$ref: parts/loggers/out_tcp/refused_connections}
@@ -496,6 +533,11 @@ Listener/services-in|c1-eth0:
   listener_filters:
   - name: envoy.filters.listener.tls_inspector
     typed_config: {'@type': type.googleapis.com/envoy.extensions.filters.listener.tls_inspector.v3.TlsInspector}
+  - name: portolan
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.listener.dynamic_modules.v3.DynamicModuleListenerFilter
+      dynamic_module_config: {name: portolan, do_not_close: true}
+      filter_name: server
   - name: envoy.filters.listener.original_src
     typed_config:
       '@type': type.googleapis.com/envoy.extensions.filters.listener.original_src.v3.OriginalSrc

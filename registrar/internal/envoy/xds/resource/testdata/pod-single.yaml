@@ -25,9 +25,14 @@ Cluster/app|c1-eth0|8080:
         http2_protocol_options: {$ref: parts/http-options/cluster/http2_protocol_options}
   upstream_bind_config:
     source_address: {address: 10.1.0.2, port_value: 0, network_namespace_filepath: /run/portolan/netns/c1-eth0}
-    socket_options: [{description: SO_PRIORITY, level: "1", name: "12", int_value: "5"}]
     extra_source_addresses:
     - address: {address: 'fd00::2', port_value: 0, network_namespace_filepath: /run/portolan/netns/c1-eth0}
+  transport_socket:
+    name: portolan
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.transport_sockets.dynamic_modules.v3.DynamicModuleTransportSocket
+      dynamic_module_config: {name: portolan, do_not_close: true}
+      transport_socket_name: http-server
   upstream_connection_options: {tcp_keepalive: {keepalive_probes: 3, keepalive_time: 30, keepalive_interval: 5}}
   connection_pool_per_downstream_connection: true
 ---
@@ -71,6 +76,11 @@ Listener/in|c1-eth0:
   listener_filters:
   - name: envoy.filters.listener.tls_inspector
     typed_config: {'@type': type.googleapis.com/envoy.extensions.filters.listener.tls_inspector.v3.TlsInspector}
+  - name: portolan
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.listener.dynamic_modules.v3.DynamicModuleListenerFilter
+      dynamic_module_config: {name: portolan, do_not_close: true}
+      filter_name: server
   listener_filters_timeout: 10s
   freebind: true
   socket_options: [{description: SO_SNDBUF, level: "1", name: "7", int_value: "2097152"}]

@@ -34,6 +34,12 @@ Cluster/app|c1-eth0|5432:
           ip_version: SOCKET_IP_VERSION_IPV6
         - {description: TCP_NOTSENT_LOWAT, level: "6", name: "25", int_value: "131072"}
         - {description: TCP_MAXSEG, level: "6", name: "2", int_value: "32000"}
+  transport_socket:
+    name: portolan
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.transport_sockets.dynamic_modules.v3.DynamicModuleTransportSocket
+      dynamic_module_config: {name: portolan, do_not_close: true}
+      transport_socket_name: server
   upstream_connection_options: {tcp_keepalive: {keepalive_probes: 3, keepalive_time: 30, keepalive_interval: 5}}
 ---
 Listener/in|c1-eth0:
@@ -110,6 +116,11 @@ Listener/out-http|c1-eth0:
   filter_chains:
   - $ref: parts/filter-chains/out_http/http
     filters:
+    - name: portolan
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+        dynamic_module_config: {name: portolan, do_not_close: true}
+        filter_name: http-client
     - name: envoy.filters.network.connection_limit
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit
@@ -172,6 +183,11 @@ Listener/out-tcp|c1-eth0:
   filter_chains:
   - $ref: parts/filter-chains/out_tcp/tcp
     filters:
+    - name: portolan
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+        dynamic_module_config: {name: portolan, do_not_close: true}
+        filter_name: client
     - name: envoy.filters.network.connection_limit
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit

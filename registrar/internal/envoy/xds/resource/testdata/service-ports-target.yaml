@@ -66,8 +66,11 @@ Cluster/service|tcp|10.96.0.10:80:
   - name: plaintext
     match: {plaintext: true}
     transport_socket:
-      name: envoy.transport_sockets.raw_buffer
-      typed_config: {'@type': type.googleapis.com/envoy.extensions.transport_sockets.raw_buffer.v3.RawBuffer}
+      name: portolan
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.transport_sockets.dynamic_modules.v3.DynamicModuleTransportSocket
+        dynamic_module_config: {name: portolan, do_not_close: true}
+        transport_socket_name: endpoint
   name: service|tcp|10.96.0.10:80
   alt_stat_name: service|tcp|10_96_0_10_80
   type: EDS
@@ -132,6 +135,7 @@ Cluster/service|tcp|10.96.0.10:80:
             - {san_type: URI, matcher: {exact: 'spiffe://td.test/ns/default/sa/canary'}}
             - {san_type: URI, matcher: {exact: 'spiffe://td.test/ns/default/sa/payments'}}
           validation_context_sds_secret_config: {name: 'spiffe://td.test', sds_config: {ads: {}, initial_fetch_timeout: 1s, resource_api_version: V3}}
+        alpn_protocols: ["portolan-frames\n"]
       auto_host_sni: true
       max_session_keys: 0
   metadata: {filter_metadata: {portolan: {called: 'tcp://default/payments:80', unavailable: no ready pod}}}

@@ -76,7 +76,8 @@ Cluster/service|http|10.96.0.10:80:
           validation_context_sds_secret_config: {name: 'spiffe://td.test', sds_config: {ads: {}, initial_fetch_timeout: 1s, resource_api_version: V3}}
       auto_host_sni: true
       max_session_keys: 0
-  metadata: {filter_metadata: {portolan: {called: 'h2://default/payments:80', unavailable: no ready pod}}}
+  metadata:
+    filter_metadata: {portolan: {called: 'h2://default/payments:80', unavailable: no ready pod, upgrades: "true"}}
   upstream_connection_options: {tcp_keepalive: {keepalive_probes: 3, keepalive_time: 30, keepalive_interval: 5}}
 ---
 ClusterLoadAssignment/service|http|10.96.0.10:80:
@@ -99,8 +100,11 @@ Cluster/service|tcp|[fd96::10]:5432:
   - name: plaintext
     match: {plaintext: true}
     transport_socket:
-      name: envoy.transport_sockets.raw_buffer
-      typed_config: {'@type': type.googleapis.com/envoy.extensions.transport_sockets.raw_buffer.v3.RawBuffer}
+      name: portolan
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.transport_sockets.dynamic_modules.v3.DynamicModuleTransportSocket
+        dynamic_module_config: {name: portolan, do_not_close: true}
+        transport_socket_name: endpoint
   name: service|tcp|[fd96::10]:5432
   alt_stat_name: service|tcp|[fd96__10]_5432
   type: EDS
@@ -150,6 +154,7 @@ Cluster/service|tcp|[fd96::10]:5432:
         combined_validation_context:
           default_validation_context: {match_typed_subject_alt_names: [{san_type: URI, matcher: {exact: 'spiffe://td.test/no|identity'}}]}
           validation_context_sds_secret_config: {name: 'spiffe://td.test', sds_config: {ads: {}, initial_fetch_timeout: 1s, resource_api_version: V3}}
+        alpn_protocols: ["portolan-frames\n"]
       auto_host_sni: true
       max_session_keys: 0
   metadata: {filter_metadata: {portolan: {called: 'tcp://default/payments:5432', unavailable: no ready pod}}}

@@ -1,5 +1,11 @@
 in/port|8080:
-  filters: [{$ref: parts/proxies/in_http}]
+  filters:
+  - name: portolan
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+      dynamic_module_config: {name: portolan, do_not_close: true}
+      filter_name: http-server
+  - {$ref: parts/proxies/in_http}
   metadata: {filter_metadata: {portolan: {local: in|c1-eth0|default/payments|, port: "8080"}}}
   transport_socket: {$ref: parts/listener-tls/in}
   transport_socket_connect_timeout: 10s
@@ -7,6 +13,11 @@ in/port|8080:
 ---
 out_http/http:
   filters:
+  - name: portolan
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+      dynamic_module_config: {name: portolan, do_not_close: true}
+      filter_name: http-client
   - name: envoy.filters.network.connection_limit
     typed_config:
       '@type': type.googleapis.com/envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit
@@ -22,12 +33,18 @@ out_http/http:
         shared_with_upstream: ONCE
   - {$ref: parts/proxies/out_http}
   metadata: {filter_metadata: {portolan: {local: out|c1-eth0|default/payments|}}}
+  transport_socket: {$ref: parts/listener-tls/out_http}
   name: http
 ---
 out_tcp/tcp:
   filter_chain_match:
     prefix_ranges: [{address_prefix: 198.18.0.0, prefix_len: 15}, {address_prefix: 'fd70:6f72:746f::', prefix_len: 64}]
   filters:
+  - name: portolan
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+      dynamic_module_config: {name: portolan, do_not_close: true}
+      filter_name: client
   - name: envoy.filters.network.connection_limit
     typed_config:
       '@type': type.googleapis.com/envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit
@@ -49,10 +66,16 @@ out_tcp/tcp:
         format_string: {text_format_source: {inline_string: '%DOWNSTREAM_LOCAL_ADDRESS%'}}
   - {$ref: parts/proxies/out_tcp}
   metadata: {filter_metadata: {portolan: {local: out|c1-eth0|default/payments|}}}
+  transport_socket: {$ref: parts/listener-tls/out_tcp}
   name: tcp
 ---
 in/port|9090:
   filters:
+  - name: portolan
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+      dynamic_module_config: {name: portolan, do_not_close: true}
+      filter_name: http-server
   - $ref: parts/proxies/in_http
     typed_config:
       route_config: {$ref: parts/route-tables/port|9090}
@@ -66,6 +89,11 @@ in/port|9090:
           config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
           default_config: {'@type': type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite}
           type_urls: [type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite]
+      - name: portolan
+        typed_config:
+          '@type': type.googleapis.com/envoy.extensions.filters.http.dynamic_modules.v3.DynamicModuleFilter
+          dynamic_module_config: {name: portolan, do_not_close: true}
+          filter_name: http-server
       - name: envoy.filters.http.router
         typed_config:
           '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
@@ -80,6 +108,11 @@ in/port|9090:
 ---
 in/unknown:
   filters:
+  - name: portolan
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+      dynamic_module_config: {name: portolan, do_not_close: true}
+      filter_name: http-server
   - name: envoy.filters.network.http_connection_manager
     typed_config:
       '@type': type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
@@ -125,6 +158,11 @@ in/unknown:
 ---
 in/port|5432:
   filters:
+  - name: portolan
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+      dynamic_module_config: {name: portolan, do_not_close: true}
+      filter_name: server
   - name: access|c1-eth0|5432|td.test|tcp
     config_discovery:
       config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
@@ -144,6 +182,11 @@ in/port|5432:
 ---
 in/export|5432.payments.default.mesh-b.aether.internal:
   filters:
+  - name: portolan
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+      dynamic_module_config: {name: portolan, do_not_close: true}
+      filter_name: server
   - name: envoy.filters.network.rbac
     typed_config:
       '@type': type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
@@ -181,6 +224,11 @@ in/export|5432.payments.default.mesh-b.aether.internal:
 ---
 in/export|5432.payments.default.mesh-c.aether.internal:
   filters:
+  - name: portolan
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+      dynamic_module_config: {name: portolan, do_not_close: true}
+      filter_name: server
   - name: envoy.filters.network.rbac
     typed_config:
       '@type': type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
@@ -218,6 +266,11 @@ in/export|5432.payments.default.mesh-c.aether.internal:
 ---
 in/export|8080.payments.default.mesh-b.aether.internal:
   filters:
+  - name: portolan
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+      dynamic_module_config: {name: portolan, do_not_close: true}
+      filter_name: http-server
   - name: envoy.filters.network.rbac
     typed_config:
       '@type': type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
@@ -318,6 +371,11 @@ in/export|8080.payments.default.mesh-b.aether.internal:
           config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
           default_config: {'@type': type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite}
           type_urls: [type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite]
+      - name: portolan
+        typed_config:
+          '@type': type.googleapis.com/envoy.extensions.filters.http.dynamic_modules.v3.DynamicModuleFilter
+          dynamic_module_config: {name: portolan, do_not_close: true}
+          filter_name: http-server
       - name: envoy.filters.http.router
         typed_config:
           '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
@@ -369,6 +427,11 @@ ingress_http/mesh-b:
   filter_chain_match:
     source_prefix_ranges: [{address_prefix: 198.51.100.0, prefix_len: 24}, {address_prefix: '2001:db8::', prefix_len: 32}]
   filters:
+  - name: portolan
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+      dynamic_module_config: {name: portolan, do_not_close: true}
+      filter_name: http-client
   - name: envoy.filters.network.set_filter_state
     typed_config:
       '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
@@ -378,11 +441,17 @@ ingress_http/mesh-b:
         format_string: {text_format_source: {inline_string: 'spiffe://td.test/ns/portolan-system/sa/portolan-ingress'}}
         shared_with_upstream: ONCE
   - {$ref: parts/proxies/ingress_http}
+  transport_socket: {$ref: parts/listener-tls/out_http}
   name: mesh-b
 ---
 ingress_http/mesh-c:
   filter_chain_match: {source_prefix_ranges: [{address_prefix: 192.0.2.1, prefix_len: 32}]}
   filters:
+  - name: portolan
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+      dynamic_module_config: {name: portolan, do_not_close: true}
+      filter_name: http-client
   - name: envoy.filters.network.set_filter_state
     typed_config:
       '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
@@ -393,6 +462,7 @@ ingress_http/mesh-c:
         shared_with_upstream: ONCE
   - $ref: parts/proxies/ingress_http
     typed_config: {rds: {route_config_name: routes|ingress|mesh-c}}
+  transport_socket: {$ref: parts/listener-tls/out_http}
   name: mesh-c
 ---
 ingress_tcp/tcp:
@@ -402,6 +472,11 @@ ingress_tcp/tcp:
     - {address_prefix: 198.51.100.0, prefix_len: 24}
     - {address_prefix: '2001:db8::', prefix_len: 32}
   filters:
+  - name: portolan
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+      dynamic_module_config: {name: portolan, do_not_close: true}
+      filter_name: client
   - name: envoy.filters.network.set_filter_state
     typed_config:
       '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
@@ -411,10 +486,16 @@ ingress_tcp/tcp:
         format_string: {text_format_source: {inline_string: 'spiffe://td.test/ns/portolan-system/sa/portolan-ingress'}}
         shared_with_upstream: ONCE
   - {$ref: parts/proxies/ingress_tcp}
+  transport_socket: {$ref: parts/listener-tls/out_tcp}
   name: tcp
 ---
 in/http:
   filters:
+  - name: portolan
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+      dynamic_module_config: {name: portolan, do_not_close: true}
+      filter_name: http-server
   - name: envoy.filters.network.set_filter_state
     typed_config:
       '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
@@ -444,6 +525,11 @@ in/http:
           config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
           default_config: {'@type': type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite}
           type_urls: [type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite]
+      - name: portolan
+        typed_config:
+          '@type': type.googleapis.com/envoy.extensions.filters.http.dynamic_modules.v3.DynamicModuleFilter
+          dynamic_module_config: {name: portolan, do_not_close: true}
+          filter_name: http-server
       - name: envoy.filters.http.router
         typed_config:
           '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
@@ -616,6 +702,11 @@ in/http:
 ---
 in/tcp:
   filters:
+  - name: portolan
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+      dynamic_module_config: {name: portolan, do_not_close: true}
+      filter_name: server
   - name: envoy.filters.network.set_filter_state
     typed_config:
       '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
@@ -675,6 +766,11 @@ in/tcp:
 ---
 in/export|5432.payments.default.svc.mesh-b.aether.internal:
   filters:
+  - name: portolan
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+      dynamic_module_config: {name: portolan, do_not_close: true}
+      filter_name: server
   - name: envoy.filters.network.rbac
     typed_config:
       '@type': type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
@@ -767,6 +863,11 @@ in/export|5432.payments.default.svc.mesh-b.aether.internal:
 ---
 in/export|80.payments.default.svc.mesh-b.aether.internal:
   filters:
+  - name: portolan
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+      dynamic_module_config: {name: portolan, do_not_close: true}
+      filter_name: http-server
   - name: envoy.filters.network.rbac
     typed_config:
       '@type': type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
@@ -837,6 +938,11 @@ in/export|80.payments.default.svc.mesh-b.aether.internal:
           config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
           default_config: {'@type': type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite}
           type_urls: [type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite]
+      - name: portolan
+        typed_config:
+          '@type': type.googleapis.com/envoy.extensions.filters.http.dynamic_modules.v3.DynamicModuleFilter
+          dynamic_module_config: {name: portolan, do_not_close: true}
+          filter_name: http-server
       - name: envoy.filters.http.router
         typed_config:
           '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router

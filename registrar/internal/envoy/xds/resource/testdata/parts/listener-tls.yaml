@@ -14,3 +14,17 @@ in:
     require_client_certificate: true
     disable_stateless_session_resumption: true
     disable_stateful_session_resumption: true
+---
+out_http:
+  name: portolan
+  typed_config:
+    '@type': type.googleapis.com/envoy.extensions.transport_sockets.dynamic_modules.v3.DynamicModuleTransportSocket
+    dynamic_module_config: {name: portolan, do_not_close: true}
+    transport_socket_name: http-client
+---
+out_tcp:
+  name: portolan
+  typed_config:
+    '@type': type.googleapis.com/envoy.extensions.transport_sockets.dynamic_modules.v3.DynamicModuleTransportSocket
+    dynamic_module_config: {name: portolan, do_not_close: true}
+    transport_socket_name: client

@@ -31,9 +31,9 @@ in_http/requests:
       - {name: grpc_status, value_format: '%GRPC_STATUS_NUMBER%'}
     value_fixed: "1"
   - stat: {name: request_bytes, tags: [{name: call, value_format: $call}]}
-    value_format: '%BYTES_RECEIVED%'
+    value_format: '%COALESCE({"operators":[{"command":"FILTER_STATE","param":"portolan.request_bytes:PLAIN"},"BYTES_RECEIVED"]})%'
   - stat: {name: response_bytes, tags: [{name: call, value_format: $call}]}
-    value_format: '%BYTES_SENT%'
+    value_format: '%COALESCE({"operators":[{"command":"FILTER_STATE","param":"portolan.response_bytes:PLAIN"},"BYTES_SENT"]})%'
 ---
 in_http/failed_requests:
   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -714,9 +714,9 @@ out_tcp/connections:
       tags: [{name: call, value_format: $call}, {name: code, value_format: '%RESPONSE_FLAGS%'}]
     value_fixed: "1"
   - stat: {name: connection_received_bytes, tags: [{name: call, value_format: $call}]}
-    value_format: '%BYTES_RECEIVED%'
+    value_format: '%COALESCE({"operators":[{"command":"FILTER_STATE","param":"portolan.request_bytes:PLAIN"},"BYTES_RECEIVED"]})%'
   - stat: {name: connection_sent_bytes, tags: [{name: call, value_format: $call}]}
-    value_format: '%BYTES_SENT%'
+    value_format: '%COALESCE({"operators":[{"command":"FILTER_STATE","param":"portolan.response_bytes:PLAIN"},"BYTES_SENT"]})%'
 ---
 out_tcp/refused_connections:
   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config

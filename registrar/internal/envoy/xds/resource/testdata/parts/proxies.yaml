@@ -14,6 +14,11 @@ in_http:
         config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
         default_config: {'@type': type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite}
         type_urls: [type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite]
+    - name: portolan
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.http.dynamic_modules.v3.DynamicModuleFilter
+        dynamic_module_config: {name: portolan, do_not_close: true}
+        filter_name: http-server
     - name: envoy.filters.http.router
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
@@ -136,6 +141,11 @@ out_http:
               set_node_on_first_message_only: true
             resource_api_version: V3
           timeout: 15s
+    - name: portolan
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.http.dynamic_modules.v3.DynamicModuleFilter
+        dynamic_module_config: {name: portolan, do_not_close: true}
+        filter_name: http-client
     - name: envoy.filters.http.router
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
@@ -328,6 +338,11 @@ ingress_http:
               set_node_on_first_message_only: true
             resource_api_version: V3
           timeout: 15s
+    - name: portolan
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.http.dynamic_modules.v3.DynamicModuleFilter
+        dynamic_module_config: {name: portolan, do_not_close: true}
+        filter_name: http-client
     - name: envoy.filters.http.router
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
