@@ -21,9 +21,9 @@ const unreachableTable = "portolan_unreachable"
 // refusalTimeout is how long a refusal outlives the process that renews it.
 const refusalTimeout = 5 * time.Second
 
-// RefuseUnreachable refuses the new connections to these ports of pods that cfg would capture in the namespace at path.
-// Port 0 stands for all ports. It replaces the effect of an earlier call, and expires after 5 seconds. Pass at most 1000
-// targets.
+// RefuseUnreachable refuses the new connections to these ports of pods, Services and VIPs that cfg would capture in the
+// namespace at path. Port 0 stands for all ports of a pod. It replaces the effect of an earlier call, and expires after 5
+// seconds. Pass at most 1000 targets.
 func RefuseUnreachable(path string, cfg Config, targets []netip.AddrPort) error {
 	c, err := netns.Open(path, dialNftables)
 	if err == nil {
@@ -70,11 +70,16 @@ func replaceUnreachable(c *nftables.Conn, cfg Config, targets []netip.AddrPort) 
 }
 
 // buildUnreachableRuleset returns a chain that precedes the capture. It also consults the destination map, so that a
-// refusal stops the moment that its address no longer belongs to a mesh pod.
+// refusal stops the moment that the mesh no longer captures its address.
 func buildUnreachableRuleset(cfg Config) (out ruleset) {
 	chain := outputChain(buildBypassRules(cfg)...)
 	chain.priority = new(*chain.priority - 1)
-	refuse := slices.Concat(nft.MatchHandshake(nft.FlagSYN), matchProgram(cfg.ServicePrograms+ProgramPod), refusePacket())
+	refuseIf := func(isCaptured []expr.Any) []expr.Any {
+		return slices.Concat(nft.MatchHandshake(nft.FlagSYN), isCaptured, refusePacket())
+	}
+	for _, vip := range cfg.VIPRanges {
+		chain.rules = append(chain.rules, tcpPortsRule("service addresses whose pods do not respond", vip.Addr().Is4(), false, refuseIf(nft.MatchDestination(vip))))
+	}
 	for _, v4 := range []bool{true, false} {
 		pods := setSpec{name: "pods6", key: nftables.TypeIP6Addr, timeout: refusalTimeout}
 		if v4 {
@@ -83,10 +88,16 @@ func buildUnreachableRuleset(cfg Config) (out ruleset) {
 		ports := portSet(v4, nil)
 		ports.ports, ports.timeout = nil, refusalTimeout
 		out.sets = append(out.sets, pods, ports)
+		if cfg.ServicePrograms == "" {
+			continue
+		}
+		refuse := func(program string) []expr.Any { return refuseIf(matchProgram(cfg.ServicePrograms + program)) }
 		chain.rules = append(chain.rules,
 			ruleSpec{"pods that do not respond", slices.Concat(
-				nft.MatchFamily(v4), nft.LoadDestination(v4), []expr.Any{&expr.Lookup{SourceRegister: unix.NFT_REG_1, SetName: pods.name}}, refuse)},
-			tcpPortsRule("ports that do not respond", v4, false, refuse))
+				nft.MatchFamily(v4), nft.LoadDestination(v4), []expr.Any{&expr.Lookup{SourceRegister: unix.NFT_REG_1, SetName: pods.name}}, refuse(ProgramPod))},
+			tcpPortsRule("ports that do not respond", v4, false, refuse(ProgramPod)),
+			tcpPortsRule("Kubernetes Services whose endpoints do not respond: raw TCP", v4, false, refuse(ProgramTCP)),
+			tcpPortsRule("Kubernetes Services whose endpoints do not respond: HTTP", v4, false, refuse(ProgramHTTP)))
 	}
 	out.chains = []chainSpec{chain}
 	return out

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/netip"
 	"os"
 	"slices"
@@ -26,8 +27,6 @@ const (
 type DialMonitor struct {
 	// Path is the network namespace.
 	Path string
-	// Selects selects the connections by their remote port and their socket mark.
-	Selects func(port uint16, mark uint32) bool
 
 	snmp, netstat counterFile
 	// attempts is the namespace's count of dials and retransmissions at the last call, and timeouts its count of
@@ -35,11 +34,22 @@ type DialMonitor struct {
 	attempts, timeouts uint64
 	// settles is the time by which the last attempt has had its first timeout, if any. It is zero once a call has passed it.
 	settles time.Time
+	// redirected is the last result of ListRedirected, and dials is the namespace's count of dials at that time.
+	redirected []netip.AddrPort
+	dials      uint64
 }
 
-// ListStalled returns the peer of each connection that is retransmitting its SYN. A search takes milliseconds, so it
+// Dial is an outgoing connection that is not established yet.
+type Dial struct {
+	To   netip.AddrPort
+	Mark uint32
+	// IsHTTP is set for a socket that Monitor recognizes as HTTP.
+	IsHTTP bool
+}
+
+// ListStalled returns the connections that are retransmitting their SYN. A search takes milliseconds, so it
 // returns nothing unless the namespace has had a retransmission timeout since the last call.
-func (m *DialMonitor) ListStalled() ([]netip.AddrPort, error) {
+func (m *DialMonitor) ListStalled() ([]Dial, error) {
 	hasTimedOut, err := m.checkTimeouts(time.Now())
 	if err != nil {
 		return nil, fmt.Errorf("read the TCP counters in %s: %w", m.Path, err)
@@ -47,19 +57,54 @@ func (m *DialMonitor) ListStalled() ([]netip.AddrPort, error) {
 	if !hasTimedOut {
 		return nil, nil
 	}
+	sockets, err := m.listSockets(dialing)
+	var stalled []Dial
+	for _, s := range sockets {
+		if s.Retransmits > 0 {
+			stalled = append(stalled, Dial{To: s.Remote, Mark: s.readMark(), IsHTTP: s.isHTTP()})
+		}
+	}
+	return stalled, err
+}
+
+// ListRedirected returns the distinct addresses that were dialed for the connections to these ports on loopback. It repeats
+// its last result until the namespace dials again, so always pass the same ports.
+func (m *DialMonitor) ListRedirected(ports ...uint16) ([]netip.AddrPort, error) {
+	snmp, err := m.snmp.read(m.Path, "snmp")
+	if err != nil {
+		return nil, fmt.Errorf("read the TCP counters in %s: %w", m.Path, err)
+	}
+	dials, ok := parseCounter(snmp, "Tcp: ", "ActiveOpens")
+	if ok && dials == m.dials {
+		return m.redirected, nil
+	}
+	sockets, err := m.listSockets(live)
+	if err != nil {
+		return nil, err
+	}
+	clients := map[netip.AddrPort]bool{}
+	for _, s := range sockets {
+		if s.Local.Addr().IsLoopback() && slices.Contains(ports, s.Local.Port()) {
+			clients[s.Remote] = true
+		}
+	}
+	dialed := map[netip.AddrPort]bool{}
+	for _, s := range sockets {
+		if clients[s.Local] { // the client's socket does not see the redirection
+			dialed[s.Remote] = true
+		}
+	}
+	m.dials, m.redirected = dials, slices.SortedFunc(maps.Keys(dialed), netip.AddrPort.Compare)
+	return m.redirected, nil
+}
+
+func (m *DialMonitor) listSockets(states uint32) ([]socket, error) {
 	d, err := openDiag(m.Path)
 	if err != nil {
 		return nil, err
 	}
 	defer d.close()
-	sockets, err := d.dumpSockets(oldRequest{states: dialing, brief: true})
-	var peers []netip.AddrPort
-	for _, s := range sockets {
-		if s.Retransmits > 0 && m.Selects(s.Remote.Port(), s.readMark()) {
-			peers = append(peers, s.Remote)
-		}
-	}
-	return peers, err
+	return d.dumpSockets(oldRequest{states: states, brief: true})
 }
 
 // checkTimeouts reports whether the namespace may have had a retransmission timeout since the last call. It reads that counter

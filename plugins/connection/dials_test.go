@@ -15,25 +15,45 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
-// Only the selected connections count as stalled.
+// A stalled connection is listed with its mark.
 func TestListStalled(t *testing.T) {
 	t.Parallel()
 	pod, peer := netnstest.New(t), netnstest.New(t)
-	netnstest.Connect(t, "eth0", netnstest.End{In: pod, Addrs: []string{"10.9.0.9/24"}},
-		netnstest.End{In: peer, Addrs: []string{"10.9.0.1/24", "10.9.0.2/24", "10.9.0.3/24"}})
-	peer.Exec(t, "nft", "table inet outage { chain in { type filter hook input priority 0; policy drop; }; }")
-	startDial(t, pod, 1, 80, 0)
-	startDial(t, pod, 2, 81, 7)
-	startDial(t, pod, 3, 80, 7)
-	m := DialMonitor{Path: pod.Path, Selects: func(port uint16, mark uint32) bool { return port == 80 && mark == 7 }}
+	netnstest.Connect(t, "eth0", netnstest.End{In: pod, Addrs: []string{"10.9.0.9/24"}}, netnstest.End{In: peer, Addrs: []string{"10.9.0.1/24"}})
+	peer.Exec(t, "nft", "table inet outage { chain in { type filter hook input priority 0; tcp dport 80 drop; }; }")
+	peer.Listen(t, net.ListenConfig{}, "tcp4", ":81")
+	startDial(t, pod, 1, 81, 7)
+	startDial(t, pod, 1, 80, 7)
+	m := DialMonitor{Path: pod.Path}
 	defer m.Close()
 	wait.Until(t, "a stalled connection", func() bool {
 		stalled, err := m.ListStalled()
-		if err != nil || len(stalled) > 0 && fmt.Sprint(stalled) != "[10.9.0.3:80]" {
+		if err != nil || len(stalled) > 0 && fmt.Sprint(stalled) != "[{10.9.0.1:80 7 false}]" {
 			t.Fatalf("got %v, %v", stalled, err)
 		}
 		return len(stalled) > 0
 	})
+}
+
+// Only the connections that were redirected to the given ports are listed, each address once.
+func TestListRedirected(t *testing.T) {
+	t.Parallel()
+	pod, peer := netnstest.New(t), netnstest.New(t)
+	netnstest.Connect(t, "eth0", netnstest.End{In: pod, Addrs: []string{"10.9.0.9/24"}}, netnstest.End{In: peer, Addrs: []string{"10.9.0.1/24"}})
+	pod.Exec(t, "nft", "table inet capture { chain out { type nat hook output priority -100; tcp dport 80 redirect to :1; tcp dport 81 redirect to :2; }; }")
+	pod.Listen(t, net.ListenConfig{}, "tcp4", "127.0.0.1:1")
+	pod.Listen(t, net.ListenConfig{}, "tcp4", "127.0.0.1:2")
+	peer.Listen(t, net.ListenConfig{}, "tcp4", ":82")
+	m := DialMonitor{Path: pod.Path}
+	defer m.Close()
+	for i, want := range []string{"[10.9.0.1:80]", "[10.9.0.1:80 10.9.0.2:80]"} {
+		for _, port := range []int{80, 80, 81, 82} {
+			startDial(t, pod, byte(i+1), port, 0)
+		}
+		if got, err := m.ListRedirected(1); fmt.Sprint(got) != want || err != nil {
+			t.Errorf("got %v, %v; want %s", got, err, want)
+		}
+	}
 }
 
 // The expensive counter is read only from a dial until after its first timeout. Accepted connections and traffic cause no reads.
@@ -75,7 +95,7 @@ func TestListStalledWithoutNeighbor(t *testing.T) {
 	pod, peer := netnstest.New(t), netnstest.New(t)
 	netnstest.Connect(t, "eth0", netnstest.End{In: pod, Addrs: []string{"10.9.0.9/24"}}, netnstest.End{In: peer, Addrs: []string{"10.9.0.1/24"}})
 	pod.Exec(t, "sysctl", "-w", "net.ipv4.neigh.eth0.mcast_solicit=1000")
-	m := DialMonitor{Path: pod.Path, Selects: func(uint16, uint32) bool { return true }}
+	m := DialMonitor{Path: pod.Path}
 	defer m.Close()
 	if stalled, err := m.ListStalled(); len(stalled) > 0 || err != nil {
 		t.Fatalf("got %v, %v", stalled, err)
@@ -134,7 +154,7 @@ func FuzzParseCounter(f *testing.F) {
 
 // The registrar makes this call for every pod, once a second.
 func BenchmarkListStalled(b *testing.B) {
-	m := DialMonitor{Path: netnstest.New(b).Path, Selects: func(uint16, uint32) bool { return true }}
+	m := DialMonitor{Path: netnstest.New(b).Path}
 	defer m.Close()
 	for b.Loop() {
 		if _, err := m.ListStalled(); err != nil {

@@ -1,5 +1,7 @@
 package model
 
+import "net/netip"
+
 // DialResult is the outcome of a test connection. The string values are part of the admin API.
 type DialResult string
 
@@ -19,6 +21,19 @@ const (
 // IsFailure reports whether the result proves that the address cannot be reached.
 func (r DialResult) IsFailure() bool {
 	return r == DialTimedOut || r == DialRefused || r == DialNoRoute || r == DialUnconfirmed
+}
+
+// Upstream is an address to which Envoy connects for a raw TCP call.
+type Upstream struct {
+	To netip.AddrPort
+	// PodUID tells a pod from an earlier pod with the same address. It is empty if it is not known.
+	PodUID string
+	// IsPodIP is set if the caller has dialed To itself. Envoy then makes only one attempt.
+	IsPodIP bool
+	// FromNode is set if Envoy connects from the node's network namespace instead of the caller's.
+	FromNode bool
+	// IsMarked is set if the connection has the TTL that marks mutual TLS on an application's port.
+	IsMarked bool
 }
 
 // PolicyEffect is what the NetworkPolicies that select a pod do with one connection. It is zero if they

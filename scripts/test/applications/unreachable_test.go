@@ -3,13 +3,19 @@ package applications
 import (
 	"fmt"
 	"net/netip"
+	"os/exec"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/scripts/harness/controlplane"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
+	"github.com/portolan-mesh/portolan/scripts/harness/repo"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
@@ -75,4 +81,64 @@ listen web
 	if err := m.node.StartRegistrar(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+}
+
+// libpq moves on to its second host once the mesh refuses the first, at a ClusterIP and at a mesh hostname. It returns when the
+// first host responds again.
+func TestPostgreSQLSecondHost(t *testing.T) {
+	c := controlplane.Start(t, filepath.Join(nodetest.Bin(t), "registrar"), repo.Path("registrar/deploy"))
+	c.CreateNamespace(t, "shop", annotation.KeyServices)
+	n := nodetest.Start(t, node.Options{RegistrarFlags: c.NodeFlags(t)})
+	add := func(name, ports string) *node.Pod {
+		p := c.AddEditedPod(t, n, node.PodSpec{
+			Name: name, Namespace: "shop", Image: imageDir(t), ResolvConf: resolvConf,
+			Annotations: map[string]string{annotation.KeyService: name, annotation.KeyPorts: ports},
+		}, func(*corev1.Pod) {})
+		c.SetReady(t, p)
+		return p
+	}
+	client, primary, standby := add("client", "none"), add("primary", "5432=tcp"), add("standby", "5432=tcp")
+	var clusterIPs []string
+	for _, p := range []*node.Pod{primary, standby} {
+		startPostgreSQL(t, p)
+		s := c.CreateService(t, "shop", p.Spec.Name, corev1.ServiceSpec{Ports: []corev1.ServicePort{controlplane.Port("db", 5432, 5432)}})
+		s.SetEndpoints(t, p)
+		clusterIPs = append(clusterIPs, s.Address(5432))
+	}
+	lists := []string{strings.Join(clusterIPs, ","), "primary.shop.aether.internal,standby.shop.aether.internal"}
+	buildQuery := func(hosts string) []string {
+		argv := withPassword(hosts, "SELECT inet_server_addr()")
+		argv[len(argv)-1] += "?tcp_user_timeout=2000"
+		return argv
+	}
+	awaitServer := func(want *node.Pod) {
+		t.Helper()
+		for _, hosts := range lists {
+			wait.Within(t, readyTimeout, func() string {
+				// The timeout interrupts only the attempts that the mesh has accepted.
+				if out, err := client.Exec(t.Context(), append([]string{"timeout", "2"}, buildQuery(hosts)...)...); err != nil || strings.TrimSpace(out) != want.IP().String() {
+					return fmt.Sprintf("%s: %q (%v), want %s", hosts, out, err, want.Spec.Name)
+				}
+				return ""
+			})
+		}
+	}
+	awaitServer(primary)
+	runNft := func(script string) { // the image has no nft
+		t.Helper()
+		if out, err := exec.CommandContext(t.Context(), "nsenter", "--net="+primary.Netns, "nft", script).CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+	}
+	runNft("table inet outage { chain in { type filter hook prerouting priority -400; drop; }; }")
+	for _, hosts := range lists {
+		startProgram(t, client, buildQuery(hosts)...)
+	}
+	awaitServer(standby)
+	tools := &diagnosedShop{node: n}
+	tools.awaitCommand(t, "check --strict", 2, "no endpoint of shop/primary:5432 responds to shop/client, so the mesh refuses")
+	tools.awaitCommand(t, "explain shop/client primary.shop.aether.internal:5432", 2, "the mesh refuses new connections to this port")
+	tools.awaitCommand(t, "explain shop/client "+clusterIPs[0], 2, "the mesh refuses new connections to this port")
+	runNft("delete table inet outage")
+	awaitServer(primary)
 }

@@ -1,13 +1,18 @@
 package federation
 
 import (
+	"errors"
+	"fmt"
+	"net"
 	"strings"
+	"syscall"
 	"testing"
 
+	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
-// explain connects to the ingress of an imported service.
+// explain connects to the ingress of an imported service. Raw TCP connections to the service are refused while no ingress responds.
 func TestExplainBlockedIngress(t *testing.T) {
 	p := startPair(t, 1)
 	await := func(works bool, want string) {
@@ -24,5 +29,28 @@ func TestExplainBlockedIngress(t *testing.T) {
 	if _, err := p.Owner.Exec(t.Context(), "nft", "table inet firewall { chain in { type filter hook input priority 0; tcp dport 15443 drop; }; }"); err != nil {
 		t.Fatal(err)
 	}
+	found, err := p.client.Lookup(t.Context(), payments)
+	if err != nil {
+		t.Fatal(err)
+	}
+	awaitDial := func(want error) {
+		t.Helper()
+		wait.For(t, func() string {
+			conn, err := node.Dial(t.Context(), p.client.Netns(), "tcp", net.JoinHostPort(found.Addresses[0], "5432"))
+			if err == nil {
+				_ = conn.Close()
+			}
+			if !errors.Is(err, want) {
+				return fmt.Sprintf("connect returns %v, want %v", err, want)
+			}
+			return ""
+		})
+	}
+	awaitDial(nil) // this connection stalls while explain runs
 	await(false, "cannot connect to 2 of 2 ingresses: the connection to the ingress of mesh-a timed out")
+	awaitDial(syscall.ECONNREFUSED)
+	if _, err := p.Owner.Exec(t.Context(), "nft", "delete table inet firewall"); err != nil {
+		t.Fatal(err)
+	}
+	awaitDial(nil)
 }

@@ -16,7 +16,7 @@ func (d *daemon) registerGauges() error {
 		newGauge("portolan_unknown_names", "Cached hostnames and ports that clients requested but no pod serves.", func() float64 { return float64(d.publisher.Asked()) }),
 		newGauge("portolan_subsets", "Subsets of a port's pods that requests have selected.", func() float64 { return float64(d.publisher.Subsets().Count) }),
 		newGauge("portolan_contested_addresses", "IP addresses claimed by pods on more than one node. Only one of the pods gets the address.", func() float64 { return float64(d.publisher.Contested()) }),
-		newGauge("portolan_unreachable_pod_ips", "Pairs of a pod on this node and a pod IP, or one of its ports, that does not respond to it.", func() float64 { return float64(len(d.refusals.list())) }),
+		newGauge("portolan_unreachable_pod_ips", "Pairs of a pod on this node and a pod IP, a pod's port or a service's port that does not respond to it.", func() float64 { return float64(len(d.refusals.list())) }),
 		newGauge("portolan_free_addresses", "VIPs available for new services with mesh hostnames.", func() float64 { return float64(d.publisher.FreeAddresses()) }),
 		newGauge("portolan_ready", "1 while pods can join the mesh on this node.", func() float64 { return boolToFloat(d.checkReadiness().Describe() == "") }),
 		newFindingCollector(d.usage.ListFindings),

@@ -2,36 +2,70 @@ package daemon
 
 import (
 	"context"
+	"log/slog"
 	"net/netip"
+	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/plugins/capture"
 	"github.com/portolan-mesh/portolan/plugins/connection"
 	"github.com/portolan-mesh/portolan/registrar/internal/fairshare"
-	"github.com/portolan-mesh/portolan/registrar/internal/host/destinations"
 	"github.com/portolan-mesh/portolan/registrar/internal/host/tcpcheck"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/podnet"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/unreachable"
 )
 
-// refuseUnreachable refuses connections to the pod IPs that do not respond, until ctx is canceled.
+// refuseUnreachable refuses connections to the pod IPs and services that do not respond, until ctx is canceled.
 func (d *daemon) refuseUnreachable(ctx context.Context) {
+	log := d.componentLogger("connections")
+	node := nodeNetwork{monitor: connection.DialMonitor{Path: "/proc/thread-self/ns/net"}, listIngresses: d.publisher.ImportedEndpoints, log: log}
+	defer node.monitor.Close()
 	unreachable.Run(ctx, unreachable.Config{
-		Log: d.componentLogger("connections"), ListPods: d.pods.Pods, Report: d.refusals.set, Losses: &d.refusals.losses,
-		FindOwner: func(address netip.Addr) (model.PodRef, bool) {
-			v, ok := d.publisher.Kube().LookupAddress(address)
-			return v.Pod, ok && v.Service == nil
-		},
+		Log: log, ListPods: d.pods.Pods, Report: d.refusals.set, Losses: &d.refusals.losses, ListNodeStalls: node.listStalls,
+		FindDestination: func(at netip.AddrPort) unreachable.Destination { return findDestination(d.publisher, at) },
 		NewNetwork: func(netns string) unreachable.Network {
-			return &callerNetwork{connection.DialMonitor{Path: netns, Selects: isPodCall}, d.capture.Destinations}
+			return &callerNetwork{connection.DialMonitor{Path: netns}, d.capture}
 		},
 	})
 }
 
-// isPodCall reports whether a socket may carry a call to a pod IP. At port 15009, calls to Services look the same.
-func isPodCall(number uint16, mark uint32) bool {
-	return mark == capture.PodTLSMark || mark == capture.Mark && number == port.ServicesInbound
+func findDestination(p *publisher.Publisher, at netip.AddrPort) unreachable.Destination {
+	if service, upstreams, ok := p.FindUpstreams(at); ok {
+		return unreachable.Destination{Service: service, Upstreams: upstreams}
+	}
+	if v, ok := p.Kube().LookupAddress(at.Addr()); ok && v.Service == nil {
+		return unreachable.Destination{Upstreams: []model.Upstream{{To: at, PodUID: v.Pod.UID, IsPodIP: true, IsMarked: at.Port() != port.ServicesInbound}}}
+	}
+	return unreachable.Destination{}
+}
+
+// nodeNetwork finds the stalled connections in the node's network namespace.
+type nodeNetwork struct {
+	monitor       connection.DialMonitor
+	listIngresses func() []netip.AddrPort
+	log           *slog.Logger
+	// warned is set once an error was logged.
+	warned bool
+}
+
+// listStalls implements ListNodeStalls. It omits the node's other processes, whose stalls would cause a search of all pods.
+func (n *nodeNetwork) listStalls() (stalled []netip.AddrPort) {
+	dials, err := n.monitor.ListStalled()
+	if err != nil && !n.warned {
+		n.warned = true
+		n.log.Warn("cannot refuse connections to unreachable mesh hostnames", "error", err)
+	}
+	listIngresses := sync.OnceValue(n.listIngresses)
+	for _, dial := range dials {
+		if !dial.IsHTTP && !slices.Contains(stalled, dial.To) && (dial.To.Port() == port.MeshInbound || slices.Contains(listIngresses(), dial.To)) {
+			stalled = append(stalled, dial.To)
+		}
+	}
+	return stalled
 }
 
 // currentRefusals holds the latest report of unreachable.Run for the diagnostics. It is safe for concurrent use.
@@ -52,17 +86,43 @@ func (r *currentRefusals) list() []unreachable.Refusal {
 // callerNetwork implements unreachable.Network.
 type callerNetwork struct {
 	connection.DialMonitor
-	table *destinations.Table
+	capture podnet.Capture
 }
 
-// Probe implements unreachable.Network.
-func (n *callerNetwork) Probe(ctx context.Context, to netip.AddrPort) model.DialResult {
-	result, _ := tcpcheck.ConnectOnce(ctx, n.Path, to) // after an error, the result is DialUnknown
-	return result
+// ListStalled implements unreachable.Network. HTTP calls to a Service cause no refusal, because their clients get a response.
+func (n *callerNetwork) ListStalled() (stalls []unreachable.Stall, err error) {
+	dials, err := n.DialMonitor.ListStalled()
+	for _, dial := range dials {
+		s := unreachable.Stall{
+			To:         dial.To,
+			ForPodIP:   dial.Mark == capture.PodTLSMark || dial.Mark == capture.Mark && dial.To.Port() == port.ServicesInbound,
+			ForService: !dial.IsHTTP && (dial.Mark == capture.ServiceTLSMark || dial.Mark == capture.Mark),
+		}
+		if s.ForPodIP || s.ForService {
+			stalls = append(stalls, s)
+		}
+	}
+	return stalls, err
+}
+
+// ListDialed implements unreachable.Network. The listener for the HTTP ports of Services also carries raw TCP.
+func (n *callerNetwork) ListDialed() ([]netip.AddrPort, error) {
+	return n.ListRedirected(port.MeshTCP, port.ServicesTCP, port.ServicesHTTP)
+}
+
+// IsSilent implements unreachable.Network.
+func (n *callerNetwork) IsSilent(ctx context.Context, u model.Upstream) bool {
+	return tcpcheck.IsSilent(ctx, n.Path, u)
 }
 
 // Refuse implements unreachable.Network.
 func (n *callerNetwork) Refuse(pod model.Pod, addresses []netip.AddrPort) error {
-	cfg := capture.Config{ExcludePorts: pod.ExcludePorts, ExcludeRanges: pod.ExcludeRanges, ServicePrograms: n.table.Programs()}
+	cfg := capture.Config{ExcludePorts: pod.ExcludePorts, ExcludeRanges: pod.ExcludeRanges}
+	if !pod.Unnamed {
+		cfg.VIPRanges = n.capture.VIPRanges
+	}
+	if pod.Services.State == model.ServicesOn {
+		cfg.ServicePrograms = n.capture.Destinations.Programs()
+	}
 	return capture.RefuseUnreachable(n.Path, cfg, addresses)
 }

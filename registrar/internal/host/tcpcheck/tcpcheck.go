@@ -70,11 +70,6 @@ func connect(ctx context.Context, netns string, to netip.AddrPort, mark uint32) 
 	return failure, nil
 }
 
-// ConnectOnce is like Connect, but makes one attempt, which times out when ctx is done.
-func ConnectOnce(ctx context.Context, netns string, to netip.AddrPort) (model.DialResult, error) {
-	return connectOnce(ctx, netns, to, chooseMark(netns, to))
-}
-
 func connectOnce(ctx context.Context, netns string, to netip.AddrPort, mark uint32) (model.DialResult, error) {
 	conn, address, err := prepareSocket(netns, to, mark)
 	if err != nil {
@@ -85,6 +80,11 @@ func connectOnce(ctx context.Context, netns string, to netip.AddrPort, mark uint
 	if _, err = conn.Connect(ctx, address); err == nil && isMarked {
 		err = awaitClose(conn)
 	}
+	return classifyResult(ctx, err, isMarked)
+}
+
+// classifyResult converts the error of a connection. isMarked is set if a reset means that the response lacked the marker.
+func classifyResult(ctx context.Context, err error, isMarked bool) (model.DialResult, error) {
 	errno, _ := errors.AsType[unix.Errno](err)
 	switch {
 	case isMarked && (errno == unix.ECONNRESET || errno == unix.EPIPE || errno == unix.ENOTCONN):

@@ -73,7 +73,7 @@ func TestConnectWithMarker(t *testing.T) {
 	for to, want := range map[string]model.DialResult{
 		"10.9.0.2:8080": model.DialConnected, "10.9.0.3:8080": model.DialUnconfirmed, "10.9.0.3:8081": model.DialRefused, "10.9.0.3:15009": model.DialConnected,
 	} {
-		if got, err := tcpcheck.ConnectOnce(t.Context(), client.Path, netip.MustParseAddrPort(to)); got != want || err != nil {
+		if got, err := tcpcheck.Connect(t.Context(), client.Path, netip.MustParseAddrPort(to)); got != want || err != nil {
 			t.Errorf("%s: %s, %v; want %s", to, got, err, want)
 		}
 	}

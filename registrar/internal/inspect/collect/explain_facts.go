@@ -99,6 +99,7 @@ func (c *Explain) addObservations(ctx context.Context, call kubeCall) {
 	c.addEvidence(ctx, call)
 	c.addRouteFailures(ctx, f, caller, call.local)
 	c.addPath(ctx, f, caller)
+	f.Unreachable = c.src.isServiceRefused(f, caller)
 	if f.Kube == nil && !f.HasSelector { // the API's pods would include those that the route does not select
 		c.addRemote(ctx, f, call.records)
 	}

@@ -129,7 +129,9 @@ func buildView(m *reading.Mesh) *view {
 		v.incomplete = v.incomplete || !m.History.IsNodeMeasured(r.Node)
 		maps.Copy(v.podProblems, r.PodProblems)
 		for _, u := range r.Unreachable {
-			v.accounts[u.Address.String()] = u.Service
+			if u.Target == "" {
+				v.accounts[u.Address.String()] = u.Service
+			}
 		}
 	}
 	v.pods = m.MeasurePods()

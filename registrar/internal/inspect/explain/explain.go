@@ -134,6 +134,20 @@ func failCapture(c Caller) finding {
 		suggest("run explain again in a minute, and recreate the pod if this persists").observe("traffic capture for %s is incomplete", c.Pod)
 }
 
+// warnOfRefusal describes the capture of a call whose target does not respond.
+func warnOfRefusal(target string) finding {
+	return finding{step: captureStep, result: warned, text: "the mesh refuses new connections to " + target + " until a test connection gets a response"}
+}
+
+// checkRefusal doubts a call that the mesh refuses, although explain's own test connections have not failed.
+func (f Facts) checkRefusal() finding {
+	if !f.Unreachable {
+		return finding{}
+	}
+	return finding{step: captureStep}.doubt("no endpoint has responded until now, and the mesh still refuses connections to the port",
+		runAgain+", and check the network to the endpoints if this persists")
+}
+
 // checkName checks the DNS lookup.
 func (f Facts) checkName() finding {
 	s := finding{step: nameStep}
@@ -199,6 +213,8 @@ func (f Facts) checkCapture() finding {
 		return exclude(annotation.KeyExcludePorts, strings.ReplaceAll(joinValues(f.Caller.ExcludePorts), " ", ""), fmt.Sprint("port ", dialed), fmt.Sprint(dialed))
 	case f.Caller.Capture != "":
 		return failCapture(f.Caller)
+	case f.Unreachable:
+		return warnOfRefusal("this port")
 	}
 	s.text = "the connection is redirected to Envoy"
 	if f.Caller.MayBeSandboxed() {

@@ -41,6 +41,8 @@ type Facts struct {
 	Rejected []string `json:"rejected,omitempty"`
 	// Path holds the test connections to the call's endpoints.
 	Path *netpath.Report `json:"path,omitempty"`
+	// Unreachable is true if the mesh refuses the caller's new connections to the service's port, because no endpoint responds.
+	Unreachable bool `json:"unreachable,omitempty"`
 	// Evidence is zero if no call was counted within an hour.
 	Evidence Evidence `json:"evidence,omitzero"`
 	// Misplaced are the keys that keep the caller or the target out of the mesh, because their pods do not get them.
@@ -109,6 +111,19 @@ func (f Facts) Port() uint16 {
 		return f.Service.Route.Port
 	}
 	return f.Call.Port
+}
+
+// DialsService reports whether the call may connect to this port of a ClusterIP or a VIP.
+func (f Facts) DialsService(at netip.AddrPort) bool {
+	var addresses []netip.Addr
+	switch {
+	case f.IsBackend || at.Port() != f.Call.Port || f.Call.Address.IsValid() && f.Call.Address != at.Addr():
+	case f.Service != nil:
+		addresses = f.Service.Addresses
+	case f.Kube != nil && f.Kube.Service != nil && !f.Kube.Direct:
+		addresses = f.Kube.Service.ClusterIPs
+	}
+	return slices.Contains(addresses, at.Addr())
 }
 
 // Caller is the pod that calls.

@@ -187,8 +187,9 @@ func (f Facts) checkKubeCapture() finding {
 	case f.Caller.Capture != "":
 		return failCapture(f.Caller)
 	case len(refused) > 0:
-		s.result = warned
-		s.text = "the mesh refuses new connections to " + text.JoinNames(refused) + " until a test connection gets a response"
+		return warnOfRefusal(text.JoinNames(refused))
+	case f.Unreachable:
+		return warnOfRefusal("this port")
 	default:
 		s.text = "the connection is redirected to Envoy"
 	}

@@ -79,6 +79,7 @@ func TestServiceVerdicts(t *testing.T) {
 		proxied = "unknown [plaintext] the call from shop/client to port 80 of the Kubernetes Service shop/web goes to kube-proxy and does not use mutual TLS, because "
 	)
 	runKubeCases(t, keepFacts, map[string]kubeCase{
+		"refused": {func(f *explain.Facts) { f.Unreachable = true }, "unknown [mtls]", "capture: the mesh refuses new connections to this port"},
 		"carried": {keepFacts, "works [mtls] " + reaches + " with mutual TLS" + withoutCalls, "target: web is the Kubernetes Service shop/web, ClusterIP 10.96.0.5\nport: 80→8080 (http)\n"},
 		"one pod outside": {
 			func(f *explain.Facts) { leaveMesh(&f.Kube.Endpoints[2]) },

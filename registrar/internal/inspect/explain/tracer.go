@@ -151,7 +151,7 @@ func (tr *tracer) traceConnection(f Facts, t callTarget) bool {
 
 // reviewCall adds the evidence about a call that the mesh carries to its endpoints.
 func (tr *tracer) reviewCall(f Facts, t callTarget) {
-	tr.add(checkRuntime(f.Caller.RuntimeClass), f.checkAmbiguity(), t.reviewPath(f.Path, f.Node))
+	tr.add(f.checkRefusal(), checkRuntime(f.Caller.RuntimeClass), f.checkAmbiguity(), t.reviewPath(f.Path, f.Node))
 	if tr.add(t.checkAccess()...) && tr.add(t.checkLimits(f.Evidence)...) && tr.add(t.describeSettings(), t.checkFaults()) {
 		tr.add(append(f.checkEvidence(t), f.NextCall.describe())...)
 	}

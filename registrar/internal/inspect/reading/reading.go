@@ -29,7 +29,7 @@ type Reading struct {
 	Uncounted []string `json:"uncounted,omitempty"`
 	// Bypasses are the plaintext connections of the node's pods that are older than the label.
 	Bypasses []status.Bypass `json:"bypasses,omitempty"`
-	// Unreachable lists the pod IPs to which the connections of the node's pods are refused.
+	// Unreachable lists the addresses to which the connections of the node's pods are refused.
 	Unreachable []status.Unreachable `json:"unreachable,omitempty"`
 	// Usage says what each of the node's pods asks of Envoy.
 	Usage []model.PodUsage `json:"usage,omitempty"`

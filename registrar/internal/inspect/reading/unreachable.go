@@ -7,8 +7,8 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 )
 
-// UnreachableIndex holds the ports at which the kernel refuses connections to a pod IP, by caller and service. Port 0 stands
-// for all ports.
+// UnreachableIndex holds the ports at which the kernel refuses connections to an unreachable address, by caller and service.
+// Port 0 stands for all ports.
 type UnreachableIndex map[traffic.Flow][]uint16
 
 // IndexUnreachable returns the index for the latest readings.
@@ -23,8 +23,8 @@ func (m *Mesh) IndexUnreachable() UnreachableIndex {
 	return index
 }
 
-// Affects reports whether the flow's counters may lack refused connections. Calls to pod IPs are always raw TCP, and their
-// port may be unknown.
+// Affects reports whether the flow's counters may lack refused connections. Only raw TCP causes a refusal. The
+// port of a call to a pod IP may be unknown.
 func (index UnreachableIndex) Affects(f traffic.Flow) bool {
 	number, err := port.ParseNumber(f.Port)
 	return f.IsRawTCP() && slices.ContainsFunc(index[traffic.Flow{Caller: f.Caller, Service: f.Service}], func(refused uint16) bool {

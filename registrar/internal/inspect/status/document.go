@@ -39,7 +39,7 @@ type Document struct {
 	TelemetryProblem string `json:"telemetryProblem,omitempty"`
 	// Bypasses is omitted if no pod uses the mesh for Services.
 	Bypasses BypassReport `json:"bypasses,omitzero"`
-	// Unreachable lists the pod IPs to which the connections of this node's pods are refused.
+	// Unreachable lists the addresses to which the connections of this node's pods are refused.
 	Unreachable []Unreachable `json:"unreachable,omitempty"`
 	// Excesses lists the namespaces that exceed their share of a resource.
 	Excesses []model.Excess `json:"excesses,omitempty"`

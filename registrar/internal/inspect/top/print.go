@@ -235,7 +235,7 @@ func (r Row) formatNotes() string {
 		notes = append(notes, "not measured: "+text.FormatCount(r.Bypassing, "plaintext connection")+" from before the label (see check)")
 	}
 	if r.Unreachable {
-		notes = append(notes, "not measured: connections to a pod IP that does not respond (see check)")
+		notes = append(notes, "not measured: connections to an address that does not respond (see check)")
 	}
 	if r.PartlyRawTCP {
 		notes = append(notes, "errors inside raw TCP are not visible")

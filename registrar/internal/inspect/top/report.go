@@ -58,7 +58,7 @@ type Row struct {
 	Plaintext bool `json:"plaintext,omitempty"`
 	// Bypassing counts the plaintext connections that are older than the label. The other fields omit their calls.
 	Bypassing int `json:"bypassingConnections,omitempty"`
-	// Unreachable is set if a pod does not respond to a caller. No metric counts that caller's connections to the pod IP.
+	// Unreachable is set if a pod IP or a service does not respond to a caller. No metric counts the refused connections.
 	Unreachable bool `json:"unreachable,omitempty"`
 	// PartlyRawTCP is set if a row that also has an HTTP protocol includes raw TCP connections.
 	PartlyRawTCP bool `json:"partlyRawTCP,omitempty"`

@@ -15,7 +15,7 @@ func TestUnreachablePodIP(t *testing.T) {
 	second[1].Unreachable = []status.Unreachable{{Caller: "shop/orders", Service: "shop/payments"}}
 	report := newMonitor(readShop(1), second).BuildReport(Query{By: ByCaller, Sort: "failed"}, time.Time{})
 	table := strings.Join(report.FormatTable(), "\n")
-	if strings.Count(table, "not measured: connections to a pod IP that does not respond") != 1 {
+	if strings.Count(table, "not measured: connections to an address that does not respond") != 1 {
 		t.Errorf("want one note:\n%s", table)
 	}
 	for _, row := range report.Rows {

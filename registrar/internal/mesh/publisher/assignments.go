@@ -29,7 +29,7 @@ func (a *assignments) set(b *batch.Batch, c projection.Cluster) {
 		}
 		starts = append(starts, ep.SlowStart)
 		la.Endpoints = append(la.Endpoints, resource.Endpoint{
-			Addr:   netip.AddrPortFrom(ep.Addr, cmp.Or(ep.Port, resource.InboundPort)),
+			Addr:   findDialAddress(ep),
 			Weight: ep.Weight, Locality: ep.Locality,
 		})
 	}
@@ -37,4 +37,8 @@ func (a *assignments) set(b *batch.Batch, c projection.Cluster) {
 		la.Endpoints[i].Weight *= factor
 	}
 	b.Put(cache.Endpoints, c.EDSName, resource.Endpoints(la))
+}
+
+func findDialAddress(ep projection.ClusterEndpoint) netip.AddrPort {
+	return netip.AddrPortFrom(ep.Addr.Unmap(), cmp.Or(ep.Port, resource.InboundPort))
 }

@@ -63,6 +63,22 @@ func (p *Publisher) FindRefusingPort(at netip.AddrPort) (model.ServiceKey, port.
 	return p.engine.FindTCPPort(at)
 }
 
+// FindUpstreams is like the method of kube.Publisher, but also finds the raw TCP ports at VIPs.
+func (p *Publisher) FindUpstreams(at netip.AddrPort) (service model.ServiceKey, upstreams []model.Upstream, ok bool) {
+	if service, upstreams, ok = p.kube.FindUpstreams(at); ok {
+		return service, upstreams, true
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	c, ok := p.engine.Cluster(at.String())
+	for _, ep := range c.Endpoints {
+		if ep.Health != model.Draining {
+			upstreams = append(upstreams, model.Upstream{To: findDialAddress(ep), PodUID: ep.UID, FromNode: true})
+		}
+	}
+	return c.ID.Service, upstreams, ok
+}
+
 // Others returns the numbers of healthy and draining endpoints of a service's port,
 // without the endpoint that has this UID.
 func (p *Publisher) Others(uid string, key model.ServiceKey, number uint16) (healthy, draining int) {

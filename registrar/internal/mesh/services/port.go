@@ -46,6 +46,16 @@ func (e *Engine) BackendsOf(key model.ServiceKey, number uint16, preferIPv6 bool
 	return e.listBackends(s, netip.AddrPortFrom(s.ClusterIPs[max(preferred, 0)], number))
 }
 
+// CarriesUnrouted reports whether the mesh carries a Service's port, and no route applies to it.
+func (e *Engine) CarriesUnrouted(key model.ServiceKey, pt port.Port) bool {
+	s := e.services[key]
+	return s != nil && e.findReason(s) == "" && !e.isRouted(key, pt)
+}
+
+func (e *Engine) isRouted(key model.ServiceKey, pt port.Port) bool {
+	return pt.Protocol.Class() == port.ClassHTTP && slices.Contains(e.routed[key], pt.Number)
+}
+
 // CountEndpoints returns how many endpoints a Service has for each ClusterIP, whether or not they get calls. ok is false if it
 // lacks the port. Unlike BackendsOf, it does not look at each endpoint.
 func (e *Engine) CountEndpoints(key model.ServiceKey, number uint16) (count int, ok bool) {
@@ -111,7 +121,7 @@ func (e *Engine) resolvePort(s *model.KubeService, p model.ServicePort) PortView
 	if e.isLabeled(s.Key.Namespace) {
 		out.applyFailover(e.offers.findFailover(s, e.failingOver[s.Key], p.Number), s.ClusterIPs)
 	}
-	out.Routed = out.Protocol.Class() == port.ClassHTTP && slices.Contains(e.routed[s.Key], p.Number)
+	out.Routed = e.isRouted(s.Key, port.Port{Number: p.Number, Protocol: out.Protocol})
 	slices.SortStableFunc(out.Endpoints, func(x, y EndpointView) int { return x.Target.Compare(y.Target) })
 	return out
 }

@@ -69,7 +69,7 @@ func (r *room) recordLosses(losses *fairshare.Losses) {
 	for c := range r.crowded {
 		losses.Record(model.Excess{
 			Namespace: c.pod.Namespace, Resource: sharedResource, Effect: model.ShareDropped,
-			Message: fmt.Sprintf("pod %s dials more than the %d unresponsive pod IPs and ports that the node tracks for it, so its connections "+
+			Message: fmt.Sprintf("pod %s dials more than the %d unresponsive addresses and ports that the node tracks for it, so its connections "+
 				"to the others time out instead of being refused", c.pod.Name, len(c.suspects)),
 		}.WithFix("stop the calls, or allow them in the NetworkPolicy"))
 	}

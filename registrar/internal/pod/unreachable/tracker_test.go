@@ -16,11 +16,11 @@ import (
 
 // fakeNode has pods whose connections have stalled once. mu guards the other fields.
 type fakeNode struct {
-	mu      sync.Mutex
-	state   model.ServicesState
-	owner   string
-	result  model.DialResult
-	refused int
+	mu       sync.Mutex
+	state    model.ServicesState
+	owner    string
+	responds bool
+	refused  int
 	// reported is the length of the last report.
 	reported int
 	last     []Refusal
@@ -35,17 +35,21 @@ type fakeNetwork struct {
 	stalled, refused int
 }
 
-func (n *fakeNetwork) ListStalled() (out []netip.AddrPort, _ error) {
+func (n *fakeNetwork) ListStalled() (out []Stall, _ error) {
 	for ; n.stalled > 0; n.stalled-- {
-		out = append(out, netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(n.stalled)}), uint16(15008+n.stalled)))
+		out = append(out, Stall{To: netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(n.stalled)}), uint16(15008+n.stalled)), ForPodIP: true})
 	}
 	return out, nil
 }
 
-func (n *fakeNetwork) Probe(context.Context, netip.AddrPort) (result model.DialResult) {
-	n.node.withLock(func() { result = n.node.result })
-	return result
+func (*fakeNetwork) ListDialed() ([]netip.AddrPort, error) { return nil, nil }
+
+func (n *fakeNetwork) IsSilent(context.Context, model.Upstream) (isSilent bool) {
+	n.node.withLock(func() { isSilent = !n.node.responds })
+	return isSilent
 }
+
+func listNoStalls() []netip.AddrPort { return nil }
 
 func (n *fakeNetwork) Refuse(_ model.Pod, addresses []netip.AddrPort) error {
 	n.node.withLock(func() { n.node.refused += len(addresses) - n.refused })
@@ -64,15 +68,20 @@ func (f *fakeNode) withLock(fn func()) {
 func startNode(t *testing.T, pods, stalled int) *fakeNode {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
-	f := &fakeNode{state: model.ServicesOn, owner: "old", result: model.DialTimedOut, stop: cancel}
+	f := &fakeNode{state: model.ServicesOn, owner: "old", stop: cancel}
 	go Run(ctx, Config{
-		Log:        slog.New(slog.DiscardHandler),
-		Losses:     &f.losses,
-		NewNetwork: func(string) Network { return &fakeNetwork{node: f, stalled: stalled} },
-		Report:     func(all []Refusal) { f.withLock(func() { f.reported, f.last = len(all), all }) },
-		FindOwner: func(netip.Addr) (owner model.PodRef, ok bool) {
-			f.withLock(func() { owner.UID = f.owner })
-			return owner, owner.UID != ""
+		Log:            slog.New(slog.DiscardHandler),
+		Losses:         &f.losses,
+		NewNetwork:     func(string) Network { return &fakeNetwork{node: f, stalled: stalled} },
+		Report:         func(all []Refusal) { f.withLock(func() { f.reported, f.last = len(all), all }) },
+		ListNodeStalls: listNoStalls,
+		FindDestination: func(at netip.AddrPort) (d Destination) {
+			f.mu.Lock()
+			defer f.mu.Unlock()
+			if f.owner != "" {
+				d.Upstreams = []model.Upstream{{To: at, PodUID: f.owner}}
+			}
+			return d
 		},
 		ListPods: func() (out []model.Pod) {
 			f.mu.Lock()
@@ -102,10 +111,7 @@ func (f *fakeNode) wantRefused(t *testing.T, rounds, want int) {
 func TestRefusalIsRemoved(t *testing.T) {
 	t.Parallel()
 	for name, change := range map[string]func(*fakeNode){
-		"connected":         func(f *fakeNode) { f.result = model.DialConnected },
-		"reset":             func(f *fakeNode) { f.result = model.DialRefused },
-		"unconfirmed":       func(f *fakeNode) { f.result = model.DialUnconfirmed },
-		"no probe":          func(f *fakeNode) { f.result = model.DialUnknown },
+		"response":          func(f *fakeNode) { f.responds = true },
 		"reused address":    func(f *fakeNode) { f.owner = "new" },
 		"deleted pod":       func(f *fakeNode) { f.owner = "" },
 		"caller has left":   func(f *fakeNode) { f.state = model.ServicesStandby },
@@ -128,16 +134,14 @@ type lossyNetwork struct {
 	probes int
 }
 
-func (n *lossyNetwork) ListStalled() ([]netip.AddrPort, error) {
+func (n *lossyNetwork) ListStalled() ([]Stall, error) {
 	n.stalled = 1
 	return n.fakeNetwork.ListStalled()
 }
 
-func (n *lossyNetwork) Probe(context.Context, netip.AddrPort) model.DialResult {
-	if n.probes++; n.probes%3 == 0 {
-		return model.DialConnected
-	}
-	return model.DialTimedOut
+func (n *lossyNetwork) IsSilent(context.Context, model.Upstream) bool {
+	n.probes++
+	return n.probes%3 != 0
 }
 
 // A network that loses two of three SYNs gets no address refused.
@@ -149,9 +153,10 @@ func TestLossyPathIsNotRefused(t *testing.T) {
 		defer cancel()
 		Run(ctx, Config{
 			Log: slog.New(slog.DiscardHandler), Losses: new(fairshare.Losses),
-			NewNetwork: func(string) Network { return network },
-			FindOwner:  func(netip.Addr) (model.PodRef, bool) { return model.PodRef{UID: "server"}, true },
-			ListPods:   func() []model.Pod { return []model.Pod{{Services: model.PodServices{State: model.ServicesOn}}} },
+			NewNetwork:      func(string) Network { return network },
+			ListNodeStalls:  listNoStalls,
+			FindDestination: func(at netip.AddrPort) Destination { return Destination{Upstreams: []model.Upstream{{To: at}}} },
+			ListPods:        func() []model.Pod { return []model.Pod{{Services: model.PodServices{State: model.ServicesOn}}} },
 			Report: func(refusals []Refusal) {
 				if len(refusals) > 0 {
 					t.Errorf("%s is refused after %d probes", refusals[0].Address, network.probes)
@@ -188,7 +193,6 @@ func TestLimits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { startNode(t, 110, 110).wantRefused(t, 1, maxPerNode+110*reservedPerCaller) })
 	synctest.Test(t, func(t *testing.T) {
 		f := startNode(t, 1, 1)
-		f.withLock(func() { f.result = model.DialNoRoute })
 		f.wantRefused(t, maxFailures-minFailures+1, 1)
 		f.wantRefused(t, 1, 0)
 	})

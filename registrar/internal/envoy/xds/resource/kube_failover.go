@@ -71,22 +71,28 @@ func addRetryHosts(c *clusterv3.Cluster, options *clientOptions, group *endpoint
 	}}}
 }
 
-// buildIngressHosts returns the endpoints for DialPeer. It prefers the family of the ClusterIP, which the caller's pod has.
+// listIngresses returns the peer's addresses that Envoy dials. It prefers the family of the ClusterIP, which the caller's pod has.
+func (p KubePort) listIngresses() []netip.AddrPort {
+	own := slices.DeleteFunc(slices.Clone(p.Peer.Ingress), func(a netip.AddrPort) bool { return a.Addr().Is4() != p.At.Addr().Unmap().Is4() })
+	if len(own) == 0 {
+		return p.Peer.Ingress
+	}
+	return own
+}
+
+// buildIngressHosts returns the endpoints for DialPeer.
 func (p KubePort) buildIngressHosts() []*endpointv3.LocalityLbEndpoints {
 	if p.Peer == nil || len(p.Peer.Ingress) == 0 {
 		return nil
 	}
-	isOwnFamily := func(a netip.AddrPort) bool { return a.Addr().Is4() == p.At.Addr().Unmap().Is4() }
-	group, hasOwnFamily := new(endpointv3.LocalityLbEndpoints), slices.ContainsFunc(p.Peer.Ingress, isOwnFamily)
-	for _, address := range p.Peer.Ingress {
-		if isOwnFamily(address) || !hasOwnFamily {
-			host := lbEndpoint(Endpoint{Addr: address, Weight: 1})
-			host.Metadata = buildMetadata(map[string]string{tagSuffixKey: stats.PeerSuffix + p.Peer.Name})
-			if p.Peer.Frames {
-				host.GetEndpoint().Hostname = framesHostname
-			}
-			group.LbEndpoints = append(group.LbEndpoints, host)
+	group := new(endpointv3.LocalityLbEndpoints)
+	for _, address := range p.listIngresses() {
+		host := lbEndpoint(Endpoint{Addr: address, Weight: 1})
+		host.Metadata = buildMetadata(map[string]string{tagSuffixKey: stats.PeerSuffix + p.Peer.Name})
+		if p.Peer.Frames {
+			host.GetEndpoint().Hostname = framesHostname
 		}
+		group.LbEndpoints = append(group.LbEndpoints, host)
 	}
 	return []*endpointv3.LocalityLbEndpoints{group}
 }

@@ -327,12 +327,16 @@ func (c *clusterTable) lookupPort(name string) (resource.KubePort, []services.En
 func (c *clusterTable) weighEndpoints(name string, endpoints []services.EndpointView) []resource.KubeEndpoint {
 	out, starts := make([]resource.KubeEndpoint, len(endpoints)), make([]model.SlowStart, len(endpoints))
 	for i, ep := range endpoints {
-		out[i], starts[i] = resource.KubeEndpoint{Target: ep.Target, PodUID: ep.Pod.UID, PodName: ep.Pod.Name, Plaintext: ep.State == services.Plaintext}, ep.SlowStart
+		out[i], starts[i] = convertEndpoint(ep), ep.SlowStart
 	}
 	for i, factor := range c.slowStart.Weigh(name, starts) {
 		out[i].Weight = factor
 	}
 	return out
+}
+
+func convertEndpoint(ep services.EndpointView) resource.KubeEndpoint {
+	return resource.KubeEndpoint{Target: ep.Target, PodUID: ep.Pod.UID, PodName: ep.Pod.Name, Plaintext: ep.State == services.Plaintext}
 }
 
 // addTombstone lists a name for which renew builds a tombstone, so that calls fail immediately. If the cluster were removed, they

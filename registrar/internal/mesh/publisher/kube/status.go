@@ -3,6 +3,7 @@ package kube
 import (
 	"net/netip"
 
+	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/routetable"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
@@ -65,6 +66,21 @@ func (p *Publisher) FindBackends(at netip.AddrPort) (b services.Backends, ok boo
 	defer p.mu.Unlock()
 	b, ok = p.engine.Backends(at)
 	return b, ok && !p.clusters.budget.IsRefused(resource.KubeClusterName(b.Protocol.Class(), at))
+}
+
+// FindUpstreams returns the Service at a ClusterIP and port, and the addresses that Envoy tries for it. ok is false if the mesh does
+// not carry the port, or if a route may send its requests elsewhere.
+func (p *Publisher) FindUpstreams(at netip.AddrPort) (service model.ServiceKey, upstreams []model.Upstream, ok bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	found, endpoints, ok := p.clusters.lookupPort(resource.KubeClusterName(port.ClassTCP, at))
+	if !ok || !p.engine.CarriesUnrouted(found.Service, port.Port{Number: at.Port(), Protocol: found.Protocol}) {
+		return service, nil, false
+	}
+	for _, ep := range endpoints {
+		found.Endpoints = append(found.Endpoints, convertEndpoint(ep))
+	}
+	return found.Service, found.ListUpstreams(), true
 }
 
 // ListExcesses returns the namespaces that exceed their share of the destination map or of the memory for clusters.

@@ -81,7 +81,7 @@ spec:
       annotations:
         summary: Pods of several nodes claim the same address.
         description: One of them gets no requests. The registrars' logs name both.
-    # Fires if a node's pods keep calling pods that do not respond. See docs/reference/services.md#unreachable-pod-ips.
+    # Fires if a node's pods keep calling pods that do not respond. See docs/reference/services.md#unreachable-pods.
     - alert: PortolanPodsUnreachable
       # One call that times out causes a refusal of 10 minutes. The range bridges the gap until the next call renews it.
       expr: max_over_time(portolan_unreachable_pod_ips[2m]) > 0
