@@ -37,6 +37,6 @@ func Write(path string) error {
 }
 
 func isCurrent(path string) bool {
-	content, err := os.ReadFile(path) //nolint:gosec // the administrator chooses the path
+	content, err := os.ReadFile(path)
 	return err == nil && string(content) == library
 }
