@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"os"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -178,7 +179,9 @@ func TestWireStaleTCP(t *testing.T) {
 func (m *mesh) readGreeting(p *meshPod, address string) string {
 	m.Helper()
 	c, err := p.DialContext(m.Context(), "tcp", address)
-	if err != nil {
+	if errors.Is(err, syscall.ECONNRESET) { // the refusal came before the dialer had looked at the socket
+		return ""
+	} else if err != nil {
 		m.Fatal(err)
 	}
 	defer func() { _ = c.Close() }()
