@@ -1,11 +1,11 @@
-//! The network filter. It changes no data, and lends the sockets its access to the downstream connection.
+//! The network filter. It greets raw TCP clients, and lends the sockets its access to the downstream connection.
 
 use alloc::rc::Rc;
 use alloc::string::ToString;
 use core::cell::Cell;
 use core::time::Duration;
 
-use portolan_frames::wire::{GREETING_SIZE, Nonce, encode_greeting};
+use portolan_frames::wire::{Frame, GREETING_SIZE, Greeting, MAX_DATA, Nonce};
 use portolan_frames::{Framing, HopEnd, Next, Role};
 
 use crate::abi::envoy::NetworkFilter;
@@ -43,6 +43,8 @@ pub struct Link {
     offer: Cell<Option<Offer>>,
     /// The nonce with which a raw TCP client was greeted.
     nonce: Cell<Option<Nonce>>,
+    /// The client was sent `Greeting::Http`, and no upgrade yet.
+    frames_responses: Cell<bool>,
     ends: Pair<HopEnd>,
     /// The bytes that Envoy has forwarded, and how many of them were not an application's.
     forwarded: Pair<u64>,
@@ -58,6 +60,7 @@ impl Link {
             id: Cell::default(),
             offer: Cell::default(),
             nonce: Cell::default(),
+            frames_responses: Cell::default(),
             ends: Pair::default(),
             forwarded: Pair::default(),
             framing: Pair::default(),
@@ -82,13 +85,38 @@ impl Link {
         let Some(envoy) = self.envoy.get().filter(|_| self.role == Role::Server) else { return };
         self.await_upstream();
         let Some(Offer::Raw(hop)) = self.offer.get() else { return };
+        let Some(nonce) = generate_random() else { return hop.set_reset_on_close(false) };
+        self.nonce.set(Some(nonce));
         if self.is_http {
             hop.set_reset_on_close(false);
+            envoy.write(&Greeting::Http.encode(nonce));
+            self.frames_responses.set(true);
         } else {
-            self.nonce.set(generate_random());
+            envoy.write(&Greeting::Frames.encode(nonce));
+            self.framing.response.set(GREETING_SIZE as u64);
         }
-        envoy.write(&encode_greeting(self.nonce.get()));
-        self.framing.response.set(GREETING_SIZE as u64);
+    }
+
+    /// Returns the nonce that a raw TCP client already has.
+    pub fn get_nonce(&self) -> Option<Nonce> {
+        self.nonce.get()
+    }
+
+    /// Tells a raw TCP client that the next response is a 101.
+    pub fn announce_upgrade(&self) {
+        if let (true, Some(envoy)) = (self.frames_responses.take(), self.envoy.get()) {
+            envoy.write(&Frame::Upgrade.encode());
+        }
+    }
+
+    /// Turns bytes that Envoy writes into a data frame, if the client expects that.
+    pub fn frame_response(&self, length: usize) {
+        match (self.envoy.get().filter(|_| self.frames_responses.get()), length) {
+            (None, _) | (_, 0) => {}
+            (Some(envoy), ..=MAX_DATA) => envoy.prepend_output(&Frame::Data(length).encode()),
+            // Envoy's buffer limits keep its writes far smaller.
+            (Some(envoy), _) => envoy.prepend_output(&Frame::Reset.encode()),
+        }
     }
 
     fn await_upstream(self: &Rc<Self>) {
@@ -134,8 +162,8 @@ impl Link {
         self.envoy.get().is_some_and(NetworkFilter::has_upstream_hostname)
     }
 
-    pub fn has_upgrade_offer(&self) -> bool {
-        matches!(self.offer.get(), Some(Offer::Upgrade))
+    pub fn can_upgrade(&self) -> bool {
+        matches!(self.offer.get(), Some(Offer::Upgrade)) || self.frames_responses.get()
     }
 
     /// Keeps Envoy from closing an HTTP connection at the client's FIN while it does not read.

@@ -42,7 +42,7 @@ impl Upgrade {
         let Some(link) = envoy.get_connection_id().and_then(|id| worker::with(|worker| worker.links.get(id))) else { return };
         if self.role == Role::Client && envoy.has_cluster_metadata(CLUSTER_MARK.0, CLUSTER_MARK.1) {
             envoy.set_typed_state(ALPN_KEY, ALPN);
-        } else if self.role == Role::Server && link.has_upgrade_offer() {
+        } else if self.role == Role::Server && link.can_upgrade() {
             self.set_pending(true);
         } else {
             return;
@@ -61,13 +61,14 @@ impl Upgrade {
         }
         let (nonce, id) = match self.role {
             Role::Client => (header.and_then(|text| parse_nonce(&text)), envoy.get_connection_id()),
-            _ => (generate_random(), Some(worker::with(|worker| worker.responding.get()))),
+            _ => (link.get_nonce().or_else(generate_random), Some(worker::with(|worker| worker.responding.get()))),
         };
         let (Some(nonce), Some(socket)) = (nonce, id.and_then(|id| worker::with(|worker| worker.sockets.get(id)))) else { return };
         self.is_switched.set(socket.upgrade(link, nonce));
         match self.role {
             _ if !self.is_switched.get() => {}
             Role::Client => link.enable_half_close(),
+            _ if link.get_nonce().is_some() => link.announce_upgrade(),
             _ => envoy.set_header(Headers::Response, NONCE_HEADER, Some(&format_nonce(nonce))),
         }
     }

@@ -12,6 +12,8 @@
 //! upgraded HTTP/1.1  plain bytes, nonce, frames    101 with the nonce, plain bytes, nonce, frames
 //! ```
 //!
+//! A raw TCP client can also reach a port that the server's Envoy treats as HTTP. See [`wire::Greeting::Http`].
+//!
 //! A server names a nonce only if the client's TLS handshake has offered frames, and a client sends no frame before it has
 //! the nonce. No application therefore sees a frame, whichever side lacks the module.
 //!

@@ -4,7 +4,7 @@ use core::time::Duration;
 
 use crate::cursor::Cursor;
 use crate::stream::{Input, Output, Timer};
-use crate::wire::{Frame, GREETING_SIZE, HEADER_SIZE, MAGIC, NONCE_SIZE, Nonce};
+use crate::wire::{Frame, GREETING_SIZE, Greeting, HEADER_SIZE, MAGIC, NONCE_SIZE, Nonce};
 use crate::{Connection, HopEnd, Next, Role, Sent, Stream};
 
 /// The largest number of parts in one write.
@@ -73,6 +73,7 @@ impl Stream {
             step = match self.output {
                 Output::First => self.read_first_bytes(&mut cursor, connection),
                 Output::Plain => self.write_plain(&mut cursor, usize::MAX, connection),
+                Output::Responses { owed, nonce } => self.write_responses(&mut cursor, owed, nonce, connection),
                 Output::Seeking(nonce) => self.write_until_nonce(&mut cursor, nonce, hop, connection),
                 Output::Framed { owed } => self.write_frames(&mut cursor, owed, connection),
             };
@@ -100,22 +101,47 @@ impl Stream {
             return Step::Continue;
         }
         if ahead.take_array() == Some(MAGIC)
-            && let (Some([is_accepted]), Some(nonce)) = (ahead.take_array(), ahead.take_array())
+            && let (Some([greeting]), Some(nonce)) = (ahead.take_array(), ahead.take_array())
         {
             *cursor = ahead;
             self.framing.written += GREETING_SIZE as u64;
-            if is_accepted != 0 {
+            if greeting == Greeting::Http as u8 {
+                self.output = Output::Responses { owed: 0, nonce };
+            } else {
                 self.output = Output::Framed { owed: 0 };
-                if self.input == Input::Plain {
-                    self.input = Input::Switching(nonce);
-                }
+                self.switch_input(nonce, connection);
             }
         }
-        if self.timer == Timer::Greeting || matches!(self.input, Input::Switching(_)) {
+        if self.timer == Timer::Greeting {
             self.timer = Timer::Idle;
             connection.wake_reader();
         }
         Step::Continue
+    }
+
+    fn switch_input(&mut self, nonce: Nonce, connection: &mut impl Connection) {
+        if self.input == Input::Plain {
+            self.input = Input::Switching(nonce);
+            connection.wake_reader();
+        }
+    }
+
+    fn write_responses(&mut self, cursor: &mut Cursor, mut owed: usize, nonce: Nonce, connection: &mut impl Connection) -> Step {
+        let step = self.write_data(cursor, &mut owed, usize::MAX, connection);
+        self.output = Output::Responses { owed, nonce };
+        if step != Step::Starved || owed > 0 {
+            return step;
+        }
+        match cursor.take_array().map(Frame::decode) {
+            None => Step::Starved,
+            Some(Frame::Upgrade) => {
+                self.framing.written += HEADER_SIZE as u64;
+                self.output = Output::Seeking(nonce);
+                self.switch_input(nonce, connection);
+                Step::Continue
+            }
+            Some(_) => Step::Close,
+        }
     }
 
     fn write_plain(&mut self, cursor: &mut Cursor, limit: usize, connection: &mut impl Connection) -> Step {
@@ -131,7 +157,7 @@ impl Stream {
         if cursor.take_array::<NONCE_SIZE>().is_some() {
             self.framing.written += NONCE_SIZE as u64;
             self.output = Output::Framed { owed: 0 };
-        } else if hop == HopEnd::HalfClosed {
+        } else if hop == HopEnd::HalfClosed && self.role == Role::Server {
             // The client did not wait for the greeting any longer.
             self.output = Output::Plain;
         } else {
@@ -226,7 +252,7 @@ impl Stream {
             connection.finish_sending(match self.output {
                 Output::Framed { owed } => has_end_frame(rest, owed),
                 Output::Seeking(nonce) => skip_nonce(rest, nonce).map_or(hop == HopEnd::HalfClosed, |rest| has_end_frame(rest, 0)),
-                Output::First | Output::Plain => hop == HopEnd::HalfClosed,
+                Output::First | Output::Plain | Output::Responses { .. } => hop == HopEnd::HalfClosed,
             });
         }
         Next::Wait
@@ -243,8 +269,9 @@ impl Stream {
         self.has_hop_ended = true;
         match self.output {
             Output::First | Output::Plain => self.end_output(connection),
+            Output::Responses { owed: 0, .. } if !self.has_unwritten => self.end_output(connection),
             Output::Framed { .. } if !self.has_unwritten && (self.sent.done || self.got.done) => Next::Wait,
-            Output::Seeking(_) | Output::Framed { .. } => Next::Close,
+            Output::Responses { .. } | Output::Seeking(_) | Output::Framed { .. } => Next::Close,
         }
     }
 

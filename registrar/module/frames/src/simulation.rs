@@ -5,7 +5,7 @@
 
 mod side;
 
-use crate::wire::{Nonce, encode_greeting};
+use crate::wire::{Frame, Greeting, Nonce};
 use crate::{HopEnd, Role};
 use side::{Side, Status};
 
@@ -18,6 +18,8 @@ enum Setup {
     /// The server has no module, or the client has made no offer.
     RawWithoutFrames,
     Upgraded,
+    /// A raw TCP client upgrades a connection that the server's Envoy treats as HTTP.
+    RawUpgraded,
     /// The client is arbitrary bytes for a server, or the server for a client.
     Hostile(Role),
 }
@@ -26,7 +28,7 @@ enum Setup {
 /// arrives whole, and that both sockets close. Any input is valid.
 pub fn run(input: &[u8]) {
     let [first, second, steps @ ..] = input else { return };
-    let setups = [Setup::Raw, Setup::Raw, Setup::Raw, Setup::RawWithoutFrames, Setup::Upgraded, Setup::Upgraded];
+    let setups = [Setup::Raw, Setup::Raw, Setup::Raw, Setup::RawWithoutFrames, Setup::Upgraded, Setup::RawUpgraded];
     let setup = *setups.get(usize::from(first % 8)).unwrap_or(&Setup::Hostile(if first % 2 == 0 { Role::Client } else { Role::Server }));
     let mut world = World::new(setup, second % 2 == 0);
     for step in steps.chunks_exact(2) {
@@ -46,13 +48,24 @@ struct World {
 
 impl World {
     fn new(setup: Setup, allows_failures: bool) -> World {
-        let mut sides = [Role::Client, Role::Server].map(|role| Side::new(role, setup == Setup::Upgraded));
+        let is_http = |role| setup == Setup::Upgraded || setup == Setup::RawUpgraded && role == Role::Server;
+        let mut sides = [Role::Client, Role::Server].map(|role| Side::new(role, is_http(role)));
         match setup {
+            Setup::Hostile(Role::Server) if allows_failures => sides[1].io.hop.extend(Greeting::Http.encode(NONCE)),
             Setup::Raw | Setup::Hostile(_) => {
                 sides[1].stream.start_frames(NONCE);
-                sides[1].io.hop.extend(encode_greeting(Some(NONCE)));
+                sides[1].io.hop.extend(Greeting::Frames.encode(NONCE));
             }
             Setup::Upgraded => sides.iter_mut().for_each(|side| assert!(side.stream.upgrade(NONCE, &mut side.io))),
+            Setup::RawUpgraded => {
+                let [client, server] = &mut sides;
+                assert!(server.stream.upgrade(NONCE, &mut server.io));
+                server.io.written.push(b'!');
+                server.io.skip_written();
+                let start = [&Greeting::Http.encode(NONCE)[..], &Frame::Data(1).encode(), b"!", &Frame::Upgrade.encode()].concat();
+                client.add_output(&start, HopEnd::Open, true);
+                client.run_envoy(255);
+            }
             Setup::RawWithoutFrames => {}
         }
         World { setup, sides, allows_failures, has_failure: false }
@@ -61,9 +74,9 @@ impl World {
     fn take_step(&mut self, index: usize, action: u8, size: u8) {
         let side = &mut self.sides[index];
         match action % 32 {
-            _ if self.setup == Setup::Hostile(side.stream.role) && action % 32 < 8 => match action % 4 {
+            0..8 if self.setup == Setup::Hostile(side.stream.role) && side.status == Status::Open => match action % 4 {
                 0 => side.io.hop.extend(NONCE),
-                1 => side.io.hop.extend([size % 5, 0, 0, size / 5 % 4]),
+                1 => side.io.hop.extend([size % 6, 0, 0, size / 6 % 4]),
                 _ => side.io.hop.push(size),
             },
             0..6 => side.io.write_as_application(usize::from(size % 24) + 1),

@@ -47,6 +47,11 @@ pub(crate) enum Output {
     /// Nothing has come yet. A raw TCP client may get a greeting, and an HTTP server may get the preface of HTTP/2.
     First,
     Plain,
+    /// Data frames that end like plain bytes, unless an upgrade with this nonce follows. See `Greeting::Http`.
+    Responses {
+        owed: usize,
+        nonce: Nonce,
+    },
     /// Plain bytes, until this nonce.
     Seeking(Nonce),
     /// `owed` is the rest of the current data frame.
@@ -183,8 +188,8 @@ impl Stream {
             return;
         }
         // If the application has ended first, Envoy closes without a last write.
-        let is_framed = matches!(self.output, Output::Framed { .. });
-        if self.input == Input::Ended && !is_framed && !self.has_unwritten && connection.get_hop_end() == HopEnd::HalfClosed {
+        let is_plain = matches!(self.output, Output::First | Output::Plain | Output::Responses { owed: 0, .. });
+        if self.input == Input::Ended && is_plain && !self.has_unwritten && connection.get_hop_end() == HopEnd::HalfClosed {
             self.end_output(connection);
         }
         connection.finish_sending(self.got.end);

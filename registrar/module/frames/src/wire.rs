@@ -14,15 +14,26 @@ pub type Nonce = [u8; NONCE_SIZE];
 
 /// Begins a greeting. It is not text, and begins no known protocol.
 pub(crate) const MAGIC: [u8; 15] = *b"\xf7\x9c\x00portolan\x00\xe1\x5b\x01";
-/// The length of a greeting: [`MAGIC`], one byte that says whether frames follow, and a nonce.
+/// The length of a greeting: [`MAGIC`], a [`Greeting`], and a nonce.
 pub const GREETING_SIZE: usize = MAGIC.len() + 1 + NONCE_SIZE;
 
-/// Returns a server's first bytes to a client that has sent [`RAW_OFFER`]. Without a nonce, it declines the offer.
-pub fn encode_greeting(nonce: Option<Nonce>) -> [u8; GREETING_SIZE] {
-    let mut out = [0; GREETING_SIZE];
-    let bytes = MAGIC.into_iter().chain([u8::from(nonce.is_some())]).chain(nonce.unwrap_or_default());
-    out.iter_mut().zip(bytes).for_each(|(to, from)| *to = from);
-    out
+/// A server's response to [`RAW_OFFER`].
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Greeting {
+    /// Both sides use frames.
+    Frames = 1,
+    /// The server's Envoy parses the stream as HTTP, so the client stays plain. The responses come in data frames only to make
+    /// room for `Frame::Upgrade`.
+    Http = 2,
+}
+
+impl Greeting {
+    /// Returns the server's first bytes.
+    pub fn encode(self, nonce: Nonce) -> [u8; GREETING_SIZE] {
+        let mut out = [0; GREETING_SIZE];
+        out.iter_mut().zip(MAGIC.into_iter().chain([self as u8]).chain(nonce)).for_each(|(to, from)| *to = from);
+        out
+    }
 }
 
 /// Returns the value of [`NONCE_HEADER`].
@@ -41,11 +52,13 @@ pub fn parse_nonce(text: &[u8]) -> Option<Nonce> {
 
 /// The length of a frame's header: a type, and a big-endian length of three bytes.
 pub const HEADER_SIZE: usize = 4;
+/// The largest length in a header.
+pub const MAX_DATA: usize = (1 << 24) - 1;
 
 /// A frame's header.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Frame {
-    /// This many of the application's bytes follow, at least one and less than 2^24.
+    /// This many of the application's bytes follow, at least one and at most [`MAX_DATA`].
     Data(usize),
     /// The application has sent a FIN.
     End,
@@ -53,6 +66,8 @@ pub enum Frame {
     Reset,
     /// The server's side has sent and received `End`. Both sides have all data, so the connection can close.
     Done,
+    /// After `Greeting::Http`: a 101 response follows, and the stream continues as an upgraded connection.
+    Upgrade,
 }
 
 impl Frame {
@@ -63,6 +78,7 @@ impl Frame {
             Frame::End => (2, 0),
             Frame::Reset => (3, 0),
             Frame::Done => (4, 0),
+            Frame::Upgrade => (5, 0),
         };
         let [.., high, middle, low] = length.to_be_bytes();
         [kind, high, middle, low]
@@ -74,6 +90,7 @@ impl Frame {
             (1, length @ 1..) => Frame::Data(length as usize),
             (2, 0) => Frame::End,
             (4, 0) => Frame::Done,
+            (5, 0) => Frame::Upgrade,
             _ => Frame::Reset,
         }
     }
@@ -86,15 +103,15 @@ mod tests {
     /// Other releases depend on these bytes.
     #[test]
     fn encoding_is_stable() {
-        let frames = [Frame::Data(0x010203), Frame::End, Frame::Reset, Frame::Done];
-        assert_eq!(frames.map(Frame::encode), [[1, 1, 2, 3], [2, 0, 0, 0], [3, 0, 0, 0], [4, 0, 0, 0]]);
+        let frames = [Frame::Data(0x010203), Frame::End, Frame::Reset, Frame::Done, Frame::Upgrade];
+        assert_eq!(frames.map(Frame::encode), [[1, 1, 2, 3], [2, 0, 0, 0], [3, 0, 0, 0], [4, 0, 0, 0], [5, 0, 0, 0]]);
         assert_eq!(frames.map(Frame::encode).map(Frame::decode), frames);
-        assert_eq!(&encode_greeting(Some(*b"0123456789abcdef")), b"\xf7\x9c\x00portolan\x00\xe1\x5b\x01\x010123456789abcdef");
+        assert_eq!(&Greeting::Frames.encode(*b"0123456789abcdef"), b"\xf7\x9c\x00portolan\x00\xe1\x5b\x01\x010123456789abcdef");
     }
 
     #[test]
     fn invalid_header_is_reset() {
-        for header in [[0, 0, 0, 0], [1, 0, 0, 0], [2, 0, 0, 1], [4, 1, 0, 0], [5, 0, 0, 0]] {
+        for header in [[0, 0, 0, 0], [1, 0, 0, 0], [2, 0, 0, 1], [4, 1, 0, 0], [6, 0, 0, 0]] {
             assert_eq!(Frame::decode(header), Frame::Reset, "{header:?}");
         }
     }

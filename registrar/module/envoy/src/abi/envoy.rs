@@ -39,6 +39,7 @@ callbacks! {
     safe fn network_filter_get_upstream_host_hostname(filter: NetworkFilter, name: &mut Span) -> bool;
     safe fn network_filter_enable_half_close(filter: NetworkFilter, is_enabled: bool);
     safe fn network_filter_write(filter: NetworkFilter, bytes: Span, is_last: bool);
+    safe fn network_filter_prepend_write_buffer(filter: NetworkFilter, bytes: Span) -> bool;
     safe fn network_filter_close(filter: NetworkFilter, kind: u32);
     safe fn network_get_filter_state_bytes(filter: NetworkFilter, key: Span, value: &mut Span) -> bool;
     safe fn network_set_filter_state_bytes(filter: NetworkFilter, key: Span, value: Span) -> bool;
@@ -167,6 +168,11 @@ impl NetworkFilter {
 
     pub fn write(self, bytes: &[u8]) {
         network_filter_write(self, Span::new(bytes), false);
+    }
+
+    /// Adds bytes before those that the filter is being called for.
+    pub fn prepend_output(self, bytes: &[u8]) {
+        network_filter_prepend_write_buffer(self, Span::new(bytes));
     }
 
     pub fn close_without_flush(self) {

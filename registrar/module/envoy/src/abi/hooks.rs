@@ -104,6 +104,7 @@ hooks! {
     }
     fn network_filter_write(_: Unused, link: &Rc<Link>, length: usize, is_last: bool) -> usize {
         link.observe(Direction::Response, length, is_last);
+        link.frame_response(length);
         CONTINUE
     }
     fn network_filter_scheduled(_: Unused, link: &Rc<Link>, socket: u64) { link.expire_timer(socket) }

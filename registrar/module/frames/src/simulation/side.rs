@@ -53,6 +53,11 @@ impl Io {
         }
     }
 
+    /// Counts what the application has written as forwarded.
+    pub fn skip_written(&mut self) {
+        (self.taken, self.emitted) = (self.written.len(), self.written.len());
+    }
+
     pub fn read_as_application(&mut self, size: usize) {
         self.wants_write |= self.consumed < self.delivered.len();
         self.consumed = self.delivered.len().min(self.consumed + size);
