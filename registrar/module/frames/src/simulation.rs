@@ -149,7 +149,10 @@ impl World {
                 assert_eq!(reader.io.delivered, writer.io.written);
                 assert_eq!(reader.count_application_bytes(), (reader.io.written.len(), writer.io.written.len()));
             } else if writer.io.is_reset && !writer.was_killed && !reader.was_killed && !reader.io.is_reset {
-                assert_eq!(reader.io.delivered, writer.io.written, "{:?} lost the data before a reset", reader.stream.role);
+                // When a hop closes, bytes that could be a part of the nonce must be dropped.
+                let may_lose = if writer.gave_up_on_greeting { NONCE.len() - 1 } else { 0 };
+                let lost = writer.io.written.len() - reader.io.delivered.len();
+                assert!(lost <= may_lose, "{:?} lost {lost} bytes before a reset", reader.stream.role);
             }
         }
     }
@@ -157,6 +160,12 @@ impl World {
 
 #[cfg(test)]
 mod tests {
+    /// The client's reset has waited for the greeting in vain, and its last byte could begin the nonce.
+    #[test]
+    fn reset_before_a_late_greeting() {
+        super::run(&[1, 10, 0, 185, 188, 46, 34, 68, 122, 68]);
+    }
+
     /// Runs seeded random orders of events.
     #[test]
     fn streams_end_as_on_a_direct_connection() {
