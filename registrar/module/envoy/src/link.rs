@@ -121,19 +121,21 @@ impl Link {
 
     fn await_upstream(self: &Rc<Self>) {
         if !self.is_http {
-            worker::with(|worker| worker.unpaired.insert(self.id.get(), self));
+            worker::with(|worker| worker.select_pairing(self.role).links.insert(self.id.get(), self));
         }
     }
 
     /// Takes the socket that is connecting, if the TCP proxy has got its upstream connection since the last call.
     pub fn pair(self: &Rc<Self>) {
-        if !self.envoy.get().is_some_and(NetworkFilter::has_upstream) || !worker::with(|worker| worker.unpaired.remove(self.id.get())) {
+        if !self.envoy.get().is_some_and(NetworkFilter::has_upstream)
+            || !worker::with(|worker| worker.select_pairing(self.role).links.remove(self.id.get()))
+        {
             return;
         }
         if let Some(Offer::Raw(hop)) = self.offer.get() {
             hop.set_reset_on_close(false);
         }
-        if let Some(socket) = worker::with(|worker| worker.connecting.take()) {
+        if let Some(socket) = worker::with(|worker| worker.select_pairing(self.role).socket.take()) {
             socket.set_link(self, self.nonce.get());
         }
     }
@@ -218,7 +220,7 @@ impl Link {
         if self.envoy.take().is_some() {
             worker::with(|worker| {
                 worker.links.remove(self.id.get());
-                worker.unpaired.remove(self.id.get());
+                worker.select_pairing(self.role).links.remove(self.id.get());
             });
         }
     }

@@ -47,12 +47,22 @@ impl Socket {
         if self.role == Role::Client || self.is_http {
             return envoy.raise_connected();
         }
-        // The socket belongs to the link that has no upstream connection before the event, and has one after it.
-        pair_links();
-        worker::with(|worker| worker.connecting.set(Some(self.clone())));
+        // The socket belongs to the link that has no upstream connection before the event, and has one after it. Only a
+        // client's link can have got one that is not the module's.
+        if self.role == Role::Endpoint {
+            self.find_link();
+        }
+        worker::with(|worker| worker.select_pairing(self.role).socket.set(Some(self.clone())));
         envoy.raise_connected();
-        pair_links();
-        worker::with(|worker| worker.connecting.set(None));
+        self.find_link();
+        worker::with(|worker| worker.select_pairing(self.role).socket.set(None));
+    }
+
+    /// Lets the links without an upstream connection look for one, until one of them has taken this socket.
+    fn find_link(&self) {
+        worker::with(|worker| {
+            worker.select_pairing(self.role).links.iterate().take_while(|_| self.link.get().is_none()).for_each(|link| link.pair());
+        });
     }
 
     fn open(self: &Rc<Self>) {
@@ -75,7 +85,7 @@ impl Socket {
         let lacks_link = || !self.is_http && self.link.get().is_none();
         // Envoy writes a client's early bytes during the event that connects the socket.
         if lacks_link() {
-            pair_links();
+            self.find_link();
         }
         lacks_link()
     }
@@ -141,10 +151,6 @@ impl Socket {
     fn create_io(&self) -> Option<Io<'_>> {
         self.envoy.get().map(|envoy| Io { socket: self, envoy, descriptor: envoy.get_descriptor(), added: 0 })
     }
-}
-
-fn pair_links() {
-    worker::with(|worker| worker.unpaired.list()).iter().for_each(Link::pair);
 }
 
 /// The socket during one event.

@@ -5,8 +5,9 @@
 
 use alloc::collections::BTreeMap;
 use alloc::rc::Rc;
-use alloc::vec::Vec;
 use core::cell::Cell;
+
+use portolan_frames::Role;
 
 use crate::abi::runtime::ThreadLocal;
 use crate::link::Link;
@@ -16,14 +17,26 @@ use crate::socket::Socket;
 pub struct Worker {
     pub sockets: Table<Socket>,
     pub links: Table<Link>,
-    /// The raw TCP links whose upstream connection is not known yet.
-    pub unpaired: Table<Link>,
-    /// The upstream socket whose connection the pool is giving to a client.
-    pub connecting: Cell<Option<Rc<Socket>>>,
+    clients: Pairing,
+    servers: Pairing,
     /// The ID of the server's socket whose bytes Envoy has read last, and parses next.
     pub responding: Cell<u64>,
     /// The number of requests that may still switch a server's socket to frames.
     pub pending_upgrades: Cell<usize>,
+}
+
+/// The raw TCP connections on one side of calls that have not found each other yet.
+#[derive(Default)]
+pub struct Pairing {
+    pub links: Table<Link>,
+    /// The upstream socket that the pool is giving to one of the links.
+    pub socket: Cell<Option<Rc<Socket>>>,
+}
+
+impl Worker {
+    pub fn select_pairing(&self, role: Role) -> &Pairing {
+        if role == Role::Server { &self.servers } else { &self.clients }
+    }
 }
 
 static WORKER: ThreadLocal<Worker> = ThreadLocal::new();
@@ -60,8 +73,14 @@ impl<T> Table<T> {
         self.access(|map| map.get(&id).cloned())
     }
 
-    pub fn list(&self) -> Vec<Rc<T>> {
-        self.access(|map| map.values().cloned().collect())
+    /// Returns the values from the newest connection to the oldest. The table may change meanwhile.
+    pub fn iterate(&self) -> impl Iterator<Item = Rc<T>> {
+        let mut before = u64::MAX;
+        core::iter::from_fn(move || {
+            let (id, value) = self.access(|map| map.range(..before).next_back().map(|(id, value)| (*id, value.clone())))?;
+            before = id;
+            Some(value)
+        })
     }
 
     fn access<R>(&self, work: impl FnOnce(&mut BTreeMap<u64, Rc<T>>) -> R) -> R {

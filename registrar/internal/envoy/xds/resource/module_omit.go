@@ -71,4 +71,6 @@ func omitFromCluster(c *clusterv3.Cluster) {
 	c.TransportSocket = nil
 }
 
-func isModule[T interface{ GetName() string }](extension T) bool { return extension.GetName() == moduleName }
+func isModule[T interface{ GetName() string }](extension T) bool {
+	return extension.GetName() == moduleName
+}

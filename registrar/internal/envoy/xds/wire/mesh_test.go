@@ -171,7 +171,7 @@ func (m *mesh) setCluster(s service, pt port.Port, name, sni string) {
 	m.Helper()
 	c, err := resource.Cluster(resource.ServiceCluster{
 		Frames: true,
-		Name: name, SNI: sni, Protocol: pt.Protocol, Identities: s.identities, TrustDomain: trustDomain,
+		Name:   name, SNI: sni, Protocol: pt.Protocol, Identities: s.identities, TrustDomain: trustDomain,
 		Service: model.ServiceKey{Namespace: "default", Name: s.name}, Port: pt.Number, Balancing: m.balancing,
 	})
 	if err != nil {
