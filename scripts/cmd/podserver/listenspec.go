@@ -10,7 +10,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/port"
 )
 
-// listenSpec is one server of the pod: protocol:port[,delay=D][,bind=ADDR][,v6only][,needs=URL][,fail=PERCENT].
+// listenSpec is one server of the pod: protocol:port[,delay=D][,bind=ADDR][,v6only][,needs=URL][,fail=PERCENT][,reset].
 type listenSpec struct {
 	protocol port.Protocol
 	number   uint16
@@ -24,6 +24,8 @@ type listenSpec struct {
 	needs string
 	// failPercent is the share of requests to which an HTTP server responds with 500 by itself.
 	failPercent uint64
+	// resets makes a tcp server reset the connections that are open when it stops, so that EOF always means a complete echo.
+	resets bool
 }
 
 // network returns the network for net.Listen.
@@ -68,6 +70,8 @@ func parseListenSpec(arg string) (listenSpec, error) {
 			spec.bind = value
 		case "v6only":
 			spec.v6only = true
+		case "reset":
+			spec.resets = true
 		case "needs":
 			spec.needs = value
 		case "fail":
@@ -75,7 +79,7 @@ func parseListenSpec(arg string) (listenSpec, error) {
 				return listenSpec{}, fmt.Errorf("%q: fail=%s: want a percentage from 0 to 100", arg, value)
 			}
 		default:
-			return listenSpec{}, fmt.Errorf("%q: unknown option %q: want delay, bind, v6only, needs or fail", arg, key)
+			return listenSpec{}, fmt.Errorf("%q: unknown option %q: want delay, bind, v6only, needs, fail or reset", arg, key)
 		}
 	}
 	return spec, nil

@@ -61,7 +61,7 @@ func servePort(ctx context.Context, log *slog.Logger, spec listenSpec, from answ
 	}
 	log.Info("listening", "protocol", spec.protocol.String(), "address", listener.Addr().String())
 	if spec.protocol == port.TCP {
-		return serveTCP(ctx, log, listener, from)
+		return serveTCP(ctx, log, listener, from, spec.resets)
 	}
 	server := &http.Server{
 		Handler:           addFailures(newHTTPHandler(log, from), spec),

@@ -18,7 +18,7 @@ import (
 
 // serveTCP serves a server-first protocol. On each connection it sends a banner with the server's name, and then
 // echoes its input. When ctx is canceled it closes all connections and returns.
-func serveTCP(ctx context.Context, log *slog.Logger, listener net.Listener, from answer.Origin) error {
+func serveTCP(ctx context.Context, log *slog.Logger, listener net.Listener, from answer.Origin, resets bool) error {
 	var open sync.WaitGroup
 	defer open.Wait()
 	stop := context.AfterFunc(ctx, func() { _ = listener.Close() })
@@ -33,13 +33,20 @@ func serveTCP(ctx context.Context, log *slog.Logger, listener net.Listener, from
 		}
 		log.Info("connection", "port", from.Port, "remote", conn.RemoteAddr().String())
 		open.Go(func() {
-			closed := context.AfterFunc(ctx, func() { _ = conn.Close() })
+			closed := context.AfterFunc(ctx, func() {
+				if resets {
+					_ = conn.(*net.TCPConn).SetLinger(0)
+				}
+				_ = conn.Close()
+			})
 			defer closed()
 			defer conn.Close()
 			if _, err := fmt.Fprintln(conn, from.Banner()); err != nil {
 				return
 			}
-			_, _ = io.Copy(conn, conn)
+			if _, err := io.Copy(conn, conn); err != nil && resets {
+				_ = conn.(*net.TCPConn).SetLinger(0)
+			}
 		})
 	}
 }

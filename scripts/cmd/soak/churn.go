@@ -129,7 +129,7 @@ func (c *churner) runJob(ctx context.Context, j job, clients map[string][]client
 		}
 	}
 	wait.Sleep(ctx, model.ObservationDelay) // so that the end of the pod excuses none of the calls
-	if err := c.finishPod(ctx, &pods[0]); err != nil {
+	if err := c.uploadAndFinish(ctx, own, chooseElement(clients[jobNamespace]), &pods[0]); err != nil {
 		return err
 	}
 	if err := c.cluster.delete(ctx, j.manifests); err != nil {
@@ -144,8 +144,24 @@ func (c *churner) callAllPorts(ctx context.Context, from client.Client, targets 
 	for _, target := range targets {
 		c.record(from.Post(ctx, model.Request{Target: target, Port: model.HTTPPort, Path: "/"}))
 		c.record(from.HoldStream(ctx, model.Request{Target: target, Port: model.GRPCPort}, 0))
-		c.record(from.HoldSession(ctx, model.Request{Target: target, Port: model.TCPPort}, 0))
+		c.record(from.HoldSession(ctx, model.Request{Target: target, Port: model.TCPPort}, 0, chooseSessionSize()))
 	}
+}
+
+// uploadAndFinish lets a Job's pod exit as soon as it has closed an upload, which must still arrive whole.
+func (c *churner) uploadAndFinish(ctx context.Context, own, receiver client.Client, pod *corev1.Pod) error {
+	size := chooseNumber(maxStreamSize)
+	awaitUpload, uploadErr := own.Upload(ctx, receiver, size)
+	if err := c.finishPod(ctx, pod); err != nil {
+		return err
+	}
+	if uploadErr == nil {
+		uploadErr = awaitUpload()
+	}
+	if uploadErr != nil {
+		c.report.failf("the upload of %d bytes from %s to %s: %v", size, pod.Name, receiver.Caller.Pod, uploadErr)
+	}
+	return nil
 }
 
 // finishPod makes a pod's server exit successfully, as a Job's process does when its work is done.

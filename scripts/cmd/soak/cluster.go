@@ -161,6 +161,6 @@ func (c cluster) newClient(pod *corev1.Pod) (client.Client, error) {
 	process, err := c.findProcess(pod)
 	return client.Client{
 		Caller: model.Caller{Namespace: pod.Namespace, Pod: pod.Name, Account: pod.Spec.ServiceAccountName},
-		Netns:  filepath.Join(process, "ns/net"), Nameserver: nameserver,
+		Netns:  filepath.Join(process, "ns/net"), IP: pod.Status.PodIP, Nameserver: nameserver,
 	}, err
 }

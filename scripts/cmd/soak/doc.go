@@ -6,9 +6,11 @@
 // Meanwhile, it runs Jobs whose namespaces, Services and ServiceAccounts never come back. Most rounds also disrupt one component.
 // The pods in the namespace bystander call a Service that never changes.
 //
-// The test judges three things:
+// The test judges four things:
 //
 //   - Each call must have a result that the manual permits (package model).
+//   - Raw TCP sessions, and the upload with which each Job exits, carry up to 20 MB. No reader may get wrong bytes, or EOF
+//     before the last byte.
 //   - After each round, `explain` must agree with real calls, and `check` with the model.
 //   - At the end, each resource of node1 must be within 10% of its level after the warm-up (package resources). Only the
 //     processes of node2 restart, because a restart hides a leak. testdata/shortened.txt shortens the expiries, and the lab's small

@@ -86,7 +86,7 @@ const serverContainers = `
       containers:
       - name: server
         image: portolan/podserver:lab
-        command: [/usr/local/bin/podserver, serve, --name=$(POD), "http:8080", "h2:9090", "tcp:5432"]
+        command: [/usr/local/bin/podserver, serve, --name=$(POD), "http:8080", "h2:9090", "tcp:5432,reset"]
         env: [{name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}]
         ports: [{containerPort: 8080}, {containerPort: 9090}, {containerPort: 5432}]
         readinessProbe: {tcpSocket: {port: 8080}, periodSeconds: 1}

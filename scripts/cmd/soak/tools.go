@@ -101,7 +101,7 @@ func (i inspector) makeCalls(ctx context.Context, s series) (calls []model.Call)
 	for begin := time.Now(); len(calls) < model.SeriesLength; {
 		var call model.Call
 		if s.request.Port == model.TCPPort {
-			call = s.client.HoldSession(ctx, s.request, 0)
+			call = s.client.HoldSession(ctx, s.request, 0, 1)
 		} else {
 			call = s.client.Post(ctx, s.request)
 		}

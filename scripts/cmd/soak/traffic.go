@@ -20,6 +20,8 @@ const (
 	maxShortHold = 30 * time.Second
 	// maxLongHold exceeds Envoy's drain time of 30 seconds, so that a stream breaks if a change replaces its filter chain.
 	maxLongHold = 2 * time.Minute
+	// maxStreamSize limits the bytes of a session and of a Job's upload. It exceeds what the buffers on the way hold.
+	maxStreamSize = 20_000_000
 )
 
 func newServiceTarget(namespace, name, app string) model.Target {
@@ -84,6 +86,14 @@ func chooseHold() time.Duration {
 	return chooseDuration(chooseElement([]time.Duration{maxShortHold, maxShortHold, maxLongHold}))
 }
 
+// chooseSessionSize returns mostly small sizes, so that the sessions do not saturate two cores.
+func chooseSessionSize() int {
+	if chooseNumber(20) == 0 {
+		return chooseNumber(maxStreamSize)
+	}
+	return chooseNumber(1 << chooseNumber(20))
+}
+
 func chooseElement[T any](from []T) T { return from[chooseNumber(len(from))] }
 
 func (c caller) chooseRequest(port uint16) model.Request {
@@ -136,5 +146,5 @@ func (c caller) holdSession(ctx context.Context) {
 	if chooseNumber(5) == 0 {
 		idle = chooseHold()
 	}
-	c.record(c.client.HoldSession(ctx, c.chooseRequest(model.TCPPort), idle))
+	c.record(c.client.HoldSession(ctx, c.chooseRequest(model.TCPPort), idle, chooseSessionSize()))
 }

@@ -26,8 +26,8 @@ const (
 // Client makes the calls of one pod.
 type Client struct {
 	Caller model.Caller
-	// Netns is the path of the pod's network namespace.
-	Netns string
+	// Netns is the path of the pod's network namespace, and IP is its address.
+	Netns, IP string
 	// Nameserver is the address of the cluster's DNS.
 	Nameserver string
 }
@@ -89,6 +89,8 @@ func classifyError(err error, hasResponded bool) model.Result {
 	switch {
 	case err == nil:
 		return model.Served
+	case errors.Is(err, errTruncated):
+		return model.Truncated
 	case errors.As(err, &lookup):
 		return model.Other
 	case errors.As(err, &network) && network.Timeout(), errors.Is(err, syscall.EHOSTUNREACH):

@@ -60,8 +60,9 @@ const (
 	// Broken means that a stream or session ended early, after a pod had responded.
 	Broken   Result = "broken"
 	TimedOut Result = "timed out"
-	// Other is never permitted.
-	Other Result = "other failure"
+	// Truncated and Other are never permitted. A session that ends early must get a reset instead of EOF.
+	Truncated Result = "truncated"
+	Other     Result = "other failure"
 )
 
 // Call is a finished request, gRPC stream or TCP session.
