@@ -13,6 +13,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/script"
+	"github.com/portolan-mesh/portolan/scripts/harness/streamtest"
 )
 
 // agentEnv is set in the process of an Agent.
@@ -25,8 +26,10 @@ type Agent struct {
 	// pods are the labeled pods, and connections are their open connections.
 	pods        []*node.Pod
 	connections []*openConnection
-	// path is nil before StartRequests.
-	path *requestPath
+	// The paths are nil before StartRequests.
+	requests, tcpRequests, httpConnections, tcpConnections *requestPath
+	// stream is set by StartStream.
+	stream streamtest.Pair
 }
 
 // AgentOptions describes the cluster of an Agent.

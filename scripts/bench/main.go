@@ -22,8 +22,10 @@ func allRows() []measure.Row[*rig] {
 		{Name: "add", Measure: addAndDel, Purpose: "How much the mesh delays ADD and DEL of a pod"},
 		{Name: "first", Measure: firstRequest, Purpose: "How long a node's first request to a port takes"},
 		{Name: "idle", Measure: scripted(measureIdle), Purpose: "What an empty and a full node use while idle and for an ADD, compared with the latest release"},
-		{Name: "request", Measure: measureRequests, Purpose: "What a request costs, compared with hand-configured proxies and the latest release"},
+		{Name: "request", Measure: scripted(measureRequestCost), Purpose: "What a request costs, compared with hand-configured proxies"},
 		{Name: "connection", Measure: scripted(measureConnectionCost), Purpose: "What a raw TCP connection costs, compared with hand-configured proxies"},
+		{Name: "release", Measure: scripted(compareWithRelease), Purpose: "What a request and a new connection cost, compared with the latest release"},
+		{Name: "stream", Measure: scripted(measureStream), Purpose: "How fast one raw TCP connection is, compared with releases"},
 		{Name: "traffic", Measure: scripted(measureThroughput), Purpose: "How much throughput the mesh loses on one node"},
 		{Name: "metrics", Measure: metricsOfCalls, Purpose: "What call metrics and the access log cost"},
 		{Name: "records", Measure: measureRecords, Purpose: "What recording single requests costs"},
@@ -60,6 +62,11 @@ func runInSandbox() int {
 	flag.StringVar(&r.envoy, "envoy", "", "another Envoy, 1.40 or later (default: the one in -bin)")
 	flag.Func("release", "`directory` with the binaries of the latest release (default: no comparison with it)", func(dir string) (err error) {
 		r.release, err = filepath.Abs(dir)
+		return err
+	})
+	flag.Func("earlier", "`directory` with the binaries of another release for the row stream; can be repeated", func(dir string) error {
+		dir, err := filepath.Abs(dir)
+		r.earlier = append(r.earlier, dir)
 		return err
 	})
 	flag.DurationVar(&r.window, "window", defaultWindow, "length of each measurement of the row idle; a shorter one misses periodic work")

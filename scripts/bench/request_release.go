@@ -1,8 +1,6 @@
 package main
 
 import (
-	"context"
-	"errors"
 	"slices"
 	"testing"
 	"time"
@@ -13,23 +11,27 @@ import (
 // releaseSamples is the number of samples of each version. They must resolve a few percent.
 const releaseSamples = 101
 
-// measureRequests runs the two comparisons of the row request, of which each has its own clusters.
-func measureRequests(ctx context.Context, r *rig) ([]measure.Figure, error) {
-	figures, err := scripted(measureRequestCost)(ctx, r)
-	if r.release == "" {
-		return figures, err
-	}
-	more, releaseErr := scripted(compareRequestWithRelease)(ctx, r)
-	return append(figures, more...), errors.Join(err, releaseErr)
-}
+// maxReleaseCost is the highest ratio of a cost to the latest release's cost.
+const maxReleaseCost = 1.05
 
-// compareRequestWithRelease is like measureInTurns, for a Service on a node of each version.
-func compareRequestWithRelease(tb testing.TB, r *rig) []measure.Figure {
+// compareWithRelease is like measureInTurns, for a Service on a node of each version.
+func compareWithRelease(tb testing.TB, r *rig) (figures []measure.Figure) {
 	tb.Helper()
+	if r.release == "" {
+		tb.Fatal("this row needs -release")
+	}
 	all := startVersions(tb, r, 1)
 	callTogether[None](tb, all, "StartRequests", None{})
-	samples := mapValues(callInTurns[time.Duration](tb, all, "TakeTurn", releaseSamples*turnsPerSample), averageTurns)
-	return []measure.Figure{compareSamples("proxy's CPU time for a request through a Kubernetes Service", samples[0], latestRelease, samples[1], 0.94)}
+	for _, load := range []struct{ method, what string }{
+		{"SendRequests", "an HTTP request"},
+		{"SendTCPRequests", "an exchange on a raw TCP connection"},
+		{"OpenHTTPConnections", "an HTTP connection with one request"},
+		{"OpenTCPConnections", "a raw TCP connection with one exchange"},
+	} {
+		samples := mapValues(callInTurns[time.Duration](tb, all, load.method, releaseSamples*turnsPerSample), averageTurns)
+		figures = append(figures, compareSamples("proxy's CPU time for "+load.what, samples[0], latestRelease, samples[1], maxReleaseCost))
+	}
+	return figures
 }
 
 // averageTurns returns the mean of each turnsPerSample turns.

@@ -22,6 +22,8 @@ type rig struct {
 	bin, envoy string
 	// release is the directory with the programs of the latest release, or empty.
 	release string
+	// earlier are the directories of further releases.
+	earlier []string
 	// window is the length of each measurement of the row idle.
 	window  time.Duration
 	running *node.Node // nil until a measurement needs it

@@ -8,6 +8,7 @@ import (
 	"net/rpc/jsonrpc"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"testing"
 
 	"golang.org/x/sync/errgroup"
@@ -28,7 +29,7 @@ type version struct {
 	agent *rpc.Client
 }
 
-// versions holds this version and, if the rig has one, the latest release.
+// versions holds this version and then the releases, the latest first.
 type versions []version
 
 // pipes joins the two pipes between a version and its agent.
@@ -37,8 +38,8 @@ type pipes struct {
 	io.WriteCloser
 }
 
-// startVersions starts the clusters, whose Envoys have this number of workers.
-func startVersions(tb testing.TB, r *rig, workers int) versions {
+// startVersions starts the clusters, whose Envoys have this number of workers. earlier are the directories of further releases.
+func startVersions(tb testing.TB, r *rig, workers int, earlier ...string) versions {
 	tb.Helper()
 	must(tb, r.stopNode(tb.Context()))
 	start := func(name, programs string) version {
@@ -50,6 +51,9 @@ func startVersions(tb testing.TB, r *rig, workers int) versions {
 	all := versions{start(thisVersion, r.bin)}
 	if r.release != "" {
 		all = append(all, start(latestRelease, r.release))
+	}
+	for _, dir := range earlier {
+		all = append(all, start("release "+filepath.Base(dir), dir))
 	}
 	return all
 }
