@@ -31,22 +31,27 @@ impl Socket {
         Rc::new(Socket { role, is_http, envoy: Cell::new(Some(envoy)), id, stream, link, is_watched })
     }
 
-    /// Runs when Envoy creates the connection. Only a client's socket is connected by then.
+    /// Runs when Envoy creates the connection. Only a downstream socket is connected by then, and it may get no `connect`.
     pub fn accept(self: &Rc<Self>) {
-        if self.role == Role::Client {
+        if matches!(self.role, Role::Client | Role::Ingress) {
             self.open();
+        } else if let Some(envoy) = self.envoy.get().filter(|_| !self.is_http) {
+            // Envoy takes a reset for a failed attempt unless it has seen the connection open. It would drop the server's
+            // data, and try the pod's other address. The server therefore gets the end of the handshake only in `connect`.
+            envoy.get_descriptor().set_delayed_ack(true);
         }
     }
 
     /// Runs when the connection is ready for use.
     pub fn connect(self: &Rc<Self>) {
         let Some(envoy) = self.envoy.get() else { return };
-        if self.role != Role::Client {
+        if matches!(self.role, Role::Server | Role::Endpoint) {
             self.open();
         }
         if self.role == Role::Client || self.is_http {
             return envoy.raise_connected();
         }
+        envoy.get_descriptor().set_delayed_ack(false);
         // The socket belongs to the link that has no upstream connection before the event, and has one after it. Only a
         // client's link can have got one that is not the module's.
         if self.role == Role::Endpoint {
@@ -119,7 +124,8 @@ impl Socket {
     }
 
     pub fn begin_close(&self) {
-        self.run(|stream, io| stream.begin_close(io));
+        let Some(envoy) = self.envoy.get() else { return };
+        envoy.drain_output(|buffer| (0, self.run(|stream, io| stream.begin_close(buffer, io))));
     }
 
     /// Runs before Envoy closes the descriptor.

@@ -224,7 +224,7 @@ impl Stream {
             connection.wake_reader();
         }
         let has_last_words = self.input != Input::Ended && (self.is_guarded || self.role != Role::Client);
-        if self.is_closing || !has_last_words {
+        if self.is_closing || !has_last_words || self.role == Role::Ingress && self.discarded >= DISCARD_BEFORE_RESET {
             return Err(Step::Close);
         }
         let (limit, timeout) =
@@ -244,7 +244,7 @@ impl Stream {
     }
 
     /// Limits the wait for an application that does not read, once the hop is gone.
-    fn await_reader(&mut self, rest: Cursor, hop: HopEnd, connection: &mut impl Connection) -> Next {
+    pub(crate) fn await_reader(&mut self, rest: Cursor, hop: HopEnd, connection: &mut impl Connection) -> Next {
         // With frames, the other Envoy has no reason to half-close the hop.
         let is_gone = self.is_closing || hop == HopEnd::Closed || hop == HopEnd::HalfClosed && matches!(self.output, Output::Framed { .. });
         if self.is_guarded && is_gone && !self.is_finishing {

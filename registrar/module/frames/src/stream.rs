@@ -1,5 +1,6 @@
 //! A stream's state, and its events other than reads and writes.
 
+use crate::cursor::Cursor;
 use crate::wire::Nonce;
 use crate::{Connection, HopEnd};
 
@@ -12,6 +13,8 @@ pub enum Role {
     Server,
     /// A server outside the mesh, which this Envoy dials for a client.
     Endpoint,
+    /// No application, but one of the two Envoys between which the ingress forwards TLS.
+    Ingress,
 }
 
 /// What Envoy does after a read or a write.
@@ -175,11 +178,17 @@ impl Stream {
         Next::Wait
     }
 
-    /// Notes that Envoy will close the socket when its buffer is empty.
-    pub fn begin_close(&mut self, connection: &mut impl Connection) {
+    /// Notes that Envoy will close the socket when it has written `buffer`.
+    pub fn begin_close(&mut self, buffer: &[&[u8]], connection: &mut impl Connection) {
         self.is_closing = true;
-        // A blocked socket would get no event.
-        connection.wake_writer();
+        // Envoy now changes the socket's events, which cancels a `wake_writer`, so a blocked socket gets no further write.
+        self.await_reader(Cursor::new(buffer), connection.get_hop_end(), connection);
+        // If the socket is not blocked yet, the write that blocks it must ask again.
+        self.is_finishing = false;
+        if self.role == Role::Ingress {
+            // Envoy no longer reads. If the other Envoy reads only after its own write, both would wait forever.
+            connection.finish_sending(true);
+        }
     }
 
     /// Prepares the socket for being closed now.

@@ -75,7 +75,7 @@ func Ingress(p IngressParams) (*listenerv3.Listener, error) {
 	l.ListenerFilters = []*listenerv3.ListenerFilter{serverNameInspector()}
 	l.ListenerFiltersTimeout = wrapDuration(handshakeTimeout)
 	l.FilterChains = []*listenerv3.FilterChain{{
-		Name: chainName,
+		Name: chainName, TransportSocket: ingressHop.buildSocket(),
 		Filters: []*listenerv3.Filter{
 			clusterFilter(ExportName("%REQUESTED_SERVER_NAME%")), networkFilter(tcpProxyName, packAny(onDemandProxy("ingress", noCluster))),
 		},
@@ -111,5 +111,6 @@ func ExportCluster(serverName string) (*clusterv3.Cluster, error) {
 	}
 	c := buildEDSCluster(ExportName(serverName))
 	c.PerConnectionBufferLimitBytes = wrapUint32(tcpBufferLimit)
+	c.TransportSocket = ingressHop.buildSocket()
 	return c, nil
 }

@@ -44,6 +44,9 @@ const (
 	httpServer moduleRole = "http-server"
 	// tcpEndpoint is a server outside the mesh.
 	tcpEndpoint moduleRole = "endpoint"
+	// ingressHop is either side of the ingress. Its sockets need no filter. They still read after a failed write, so that a
+	// greeting survives a refusal, and they end a close that would wait forever.
+	ingressHop moduleRole = "ingress"
 )
 
 func chooseServerRole(class port.Class) moduleRole {

@@ -50,6 +50,8 @@ fn find_config(name: Span) -> Option<&'static Config> {
         b"endpoint" => Some(&Config { role: Role::Endpoint, is_http: false }),
         b"http-client" => Some(&Config { role: Role::Client, is_http: true }),
         b"http-server" => Some(&Config { role: Role::Server, is_http: true }),
+        // TLS marks its own end, as HTTP does.
+        b"ingress" => Some(&Config { role: Role::Ingress, is_http: true }),
         _ => None,
     }
 }

@@ -104,6 +104,13 @@ impl Descriptor {
         unsafe { setsockopt(self.0, SOL_SOCKET, SO_LINGER, &[i32::from(is_reset), 0], 8) };
     }
 
+    /// Lets the kernel delay its acknowledgments for up to 200 ms, or sends a delayed one now.
+    pub fn set_delayed_ack(self, is_delayed: bool) {
+        const TCP_QUICKACK: i32 = 12;
+        // SAFETY: the value is longer than the stated length.
+        unsafe { setsockopt(self.0, IPPROTO_TCP, TCP_QUICKACK, &[i32::from(!is_delayed), 0], 4) };
+    }
+
     /// Resets the connection now, even if other descriptors refer to it.
     pub fn reset(self) {
         const AF_UNSPEC: u16 = 0;

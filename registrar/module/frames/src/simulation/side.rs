@@ -263,7 +263,8 @@ impl Side {
     fn begin_close(&mut self) {
         self.is_closing = true;
         if !self.output.is_empty() {
-            self.stream.begin_close(&mut self.io);
+            self.stream.begin_close(&[&self.output], &mut self.io);
+            self.io.wants_write = true;
         }
         self.act(Next::Wait);
     }

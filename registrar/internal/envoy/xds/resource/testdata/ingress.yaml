@@ -56,6 +56,12 @@ Cluster/export|8080.payments.default.mesh-b.aether.internal:
     enforcing_local_origin_success_rate: 0
     max_ejection_time: 30s
   common_lb_config: {healthy_panic_threshold: {value: 1}}
+  transport_socket:
+    name: portolan
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.transport_sockets.dynamic_modules.v3.DynamicModuleTransportSocket
+      dynamic_module_config: {name: portolan, do_not_close: true}
+      transport_socket_name: ingress
   upstream_connection_options: {tcp_keepalive: {keepalive_probes: 3, keepalive_time: 30, keepalive_interval: 5}}
 ---
 Cluster/export|5432.payments.default.mesh-c.aether.internal:
@@ -86,4 +92,10 @@ Cluster/export|5432.payments.default.mesh-c.aether.internal:
     enforcing_local_origin_success_rate: 0
     max_ejection_time: 30s
   common_lb_config: {healthy_panic_threshold: {value: 1}}
+  transport_socket:
+    name: portolan
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.transport_sockets.dynamic_modules.v3.DynamicModuleTransportSocket
+      dynamic_module_config: {name: portolan, do_not_close: true}
+      transport_socket_name: ingress
   upstream_connection_options: {tcp_keepalive: {keepalive_probes: 3, keepalive_time: 30, keepalive_interval: 5}}

@@ -421,6 +421,7 @@ ingress/exports:
         timeout: 15s
       idle_timeout: 0s
       max_connect_attempts: 10
+  transport_socket: {$ref: parts/listener-tls/ingress}
   name: exports
 ---
 ingress_http/mesh-b:

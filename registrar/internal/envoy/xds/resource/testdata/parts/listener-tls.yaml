@@ -28,3 +28,10 @@ out_tcp:
     '@type': type.googleapis.com/envoy.extensions.transport_sockets.dynamic_modules.v3.DynamicModuleTransportSocket
     dynamic_module_config: {name: portolan, do_not_close: true}
     transport_socket_name: client
+---
+ingress:
+  name: portolan
+  typed_config:
+    '@type': type.googleapis.com/envoy.extensions.transport_sockets.dynamic_modules.v3.DynamicModuleTransportSocket
+    dynamic_module_config: {name: portolan, do_not_close: true}
+    transport_socket_name: ingress
