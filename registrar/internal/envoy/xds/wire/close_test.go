@@ -17,51 +17,9 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resourcetest"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/wiretest"
 	"github.com/portolan-mesh/portolan/scripts/harness/repo"
+	"github.com/portolan-mesh/portolan/scripts/harness/streamtest"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
-
-// The kernel resets a connection that is closed with unread data, such as the session tickets of
-// TLS 1.3. The other side still receives what was written before the close. This test also fails
-// if Envoy removes the runtime flags that the bootstrap sets for it.
-func TestWireTCPCloseWithUnreadData(t *testing.T) {
-	t.Parallel()
-	const line, rounds = "the last line\n", 50
-	writeAndClose := func(c *net.TCPConn) {
-		if err := awaitReadable(c); err != nil {
-			t.Error(err)
-		}
-		_, _ = io.WriteString(c, line)
-		_ = c.Close()
-	}
-	for _, closer := range []string{"client", "server"} {
-		t.Run(closer, func(t *testing.T) {
-			t.Parallel()
-			received := make(chan string, 1)
-			greetAndRead := func(c *net.TCPConn) {
-				_ = c.SetDeadline(time.Now().Add(waitTimeout))
-				_, _ = io.WriteString(c, "never read")
-				data, _ := io.ReadAll(c) // a direct connection reports the reset after the data
-				_ = c.Close()
-				received <- string(data)
-			}
-			clientScript, serverScript := writeAndClose, greetAndRead
-			if closer == "server" {
-				clientScript, serverScript = serverScript, clientScript
-			}
-			_, client, _ := newDatabaseMesh(t, serverScript)
-			for round := range rounds {
-				c, err := client.DialContext(t.Context(), "tcp", "198.18.0.10:5432")
-				if err != nil {
-					t.Fatal(err)
-				}
-				clientScript(c.(*net.TCPConn))
-				if got := <-received; got != line {
-					t.Fatalf("connection %d delivered %q, want %q", round, got, line)
-				}
-			}
-		})
-	}
-}
 
 // Envoy loses a half-close if its TLS socket is full, which two plain Envoys show too. If this test fails, Envoy may have
 // fixed that: remove the fixed send buffer, and the limit from README and docs/reference/protocols.md.
@@ -73,32 +31,22 @@ func TestEnvoyLosesClose(t *testing.T) {
 	}
 }
 
-// A client may write and close before the mesh has connected to the application. The application
-// still gets the connection, all data and the close.
-func TestWireTCPCloseBeforeConnect(t *testing.T) {
+// Envoy drops a connection whose FIN arrives before the HTTP inspector has looked at its first bytes. The client gets a reset. If
+// this test fails, Envoy may have fixed that: remove endsUnseen, and the row from docs/reference/protocols.md.
+func TestEnvoyDropsEndedConnection(t *testing.T) {
 	t.Parallel()
-	received := make(chan int64, 1)
-	_, client, _ := newDatabaseMesh(t, func(c *net.TCPConn) {
-		n, _ := io.Copy(io.Discard, c)
-		received <- n
-	})
-	timeout := time.After(waitTimeout)
-	for round := range 100 {
-		size := []int64{0, 1, 20 << 10, 1 << 20}[round%4]
-		c, err := client.DialContext(t.Context(), "tcp", "198.18.0.10:5432")
-		if err != nil {
-			t.Fatal(err)
-		}
-		_, _ = c.Write(make([]byte, size))
-		_ = c.Close()
-		select {
-		case n := <-received:
-			if n != size {
-				t.Fatalf("connection %d delivered %d of %d bytes", round, n, size)
-			}
-		case <-timeout:
-			t.Fatalf("the application did not see connection %d close after %d bytes", round, size)
-		}
+	m := newKubeMesh(t, false)
+	client, server, at := m.addUnnamedPod("client", "client"), m.addUnnamedPod("web-1", "web"), m.clusterIP(1, httpPort)
+	accepted := server.serveGreeting(t, ":8443", "web")
+	m.setKubePort(at, "web", m.endpointAt(server, 8443))
+	resume := m.envoy.Pause()
+	c := client.dialAndSend(t, at.String(), tlsHello)
+	if err := c.(*net.TCPConn).CloseWrite(); err != nil {
+		t.Error(err)
+	}
+	resume()
+	if got := streamtest.Read(c); got != (streamtest.Result{End: streamtest.Reset}) || accepted.Load() != 0 {
+		t.Errorf("the client got %v, and the server accepted %d connections", got, accepted.Load())
 	}
 }
 

@@ -3,18 +3,18 @@ package wire_test
 import (
 	"bufio"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/http/httputil"
-	"net/netip"
+	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 )
@@ -26,6 +26,8 @@ type end struct {
 	conn *net.TCPConn
 	// finish and cancel implement doFinish and doClose.
 	finish, cancel func()
+	// open implements doOpen. A server's other fields are set only then.
+	open func() error
 }
 
 type readerFunc func([]byte) (int, error)
@@ -69,6 +71,12 @@ func newStreamEnd(c *net.TCPConn, in io.Reader) *end {
 	return &end{Reader: in, Writer: c, conn: c, finish: func() { _ = c.CloseWrite() }, cancel: func() { _ = c.Close() }}
 }
 
+// newTLSEnd returns the side of another product's proxy, which knows nothing of frames.
+func newTLSEnd(c *tls.Conn) *end {
+	conn := c.NetConn().(*net.TCPConn)
+	return &end{Reader: c, Writer: c, conn: conn, finish: func() { _, _ = c.CloseWrite(), conn.CloseWrite() }, cancel: func() { _ = c.Close() }}
+}
+
 // newHTTP1End returns a side that sends an HTTP/1.1 message. It writes the head with the first bytes.
 func newHTTP1End(c *net.TCPConn, in io.Reader, head string, s script, who side) *end {
 	e := newStreamEnd(c, in)
@@ -96,74 +104,11 @@ func newHTTP1End(c *net.TCPConn, in io.Reader, head string, s script, who side) 
 	return e
 }
 
-// route is how a client reaches the server.
-type route string
-
-const (
-	directly     route = "directly"
-	byMeshName   route = "by mesh name"
-	byClusterIP  route = "by ClusterIP"
-	byPodAddress route = "by pod address"
-)
-
-// testbedClients are the client pods. Only unnamed has its connections to ClusterIPs and pod addresses captured.
-type testbedClients struct{ named, unnamed *meshPod }
-
-func (m kubeMesh) addTestbedClients() testbedClients {
-	return testbedClients{m.addPod("client", "client", ""), m.addUnnamedPod("unnamed", "client")}
-}
-
-// testbed is a server pod and its clients, between which scripts run directly or through the mesh. It
-// runs one script at a time, because Envoy would let concurrent requests share an HTTP/2 connection.
-type testbed struct {
-	testbedClients
-	mesh   kubeMesh
-	server *meshPod
-	// clusterIPs has the address of a Service for each of the server's ports.
-	clusterIPs map[uint16]netip.AddrPort
-	host       string
-	vip        netip.AddrPort
-	accepted   net.Listener // the tcp port
-	// expected has an *expectation for each path that a client is about to request.
-	expected sync.Map
-	requests atomic.Int64
-}
-
 // expectation is how the server hands its side of a request to the script.
 type expectation struct {
 	script script
 	server chan *end
 	done   <-chan struct{}
-}
-
-func (m kubeMesh) addTestbed(clients testbedClients, index byte) *testbed {
-	const served = "8080 8081 9090=h2 5432=tcp"
-	name := fmt.Sprint("app", index)
-	m.ipv6 = index%2 == 0
-	b := &testbed{
-		testbedClients: clients, mesh: m, server: m.addPod(name, name, served),
-		host: name + "." + domain, vip: netip.AddrPortFrom(netip.AddrFrom4([4]byte{198, 18, 1, index}), 5432),
-	}
-	b.accepted = b.server.Listen(m, "0.0.0.0:5432")
-	b.server.ServeTCP(m, "0.0.0.0:8080", b.serveHTTP1)
-	b.serveHTTP2(m, "0.0.0.0:8081")
-	b.serveHTTP2(m, "0.0.0.0:9090")
-	m.setService(service{name: name, ports: served, vip: b.vip.Addr()})
-	for _, cluster := range []string{b.host, b.host + ":8081", b.host + ":9090", b.vip.String()} {
-		m.setEndpoints(cluster, b.server)
-	}
-	m.lab.RedirectTCP(clients.named.Pod, nil, b.vip)
-
-	b.server.spec.UID, b.server.spec.ServicesName = name, name
-	m.setServiceListeners(b.server)
-	m.lab.RouteReplies(b.server.Pod)
-	b.clusterIPs = map[uint16]netip.AddrPort{
-		8080: m.clusterIP(index, httpPort), 8081: m.clusterIP(index+50, httpPort), 9090: m.clusterIP(index+100, httpPort), 5432: m.clusterIP(index, 5432),
-	}
-	for number, at := range b.clusterIPs {
-		m.setKubePort(at, name, m.endpointAt(b.server, number))
-	}
-	return b
 }
 
 func (b *testbed) takeExpectation(path string) *expectation {
@@ -179,7 +124,7 @@ func (b *testbed) serveHTTP1(c *net.TCPConn) {
 			return
 		}
 		x := b.takeExpectation(request.URL.Path)
-		if x == nil {
+		if x == nil || x.script.kind == upgraded && hasOwnHeader(request.Header) {
 			return
 		}
 		if x.script.kind == upgraded {
@@ -233,89 +178,132 @@ func (b *testbed) serveHTTP2(tb testing.TB, address string) {
 // session is one connection of the client.
 type session struct {
 	*testbed
+	route     route
 	authority string
 	conn      *net.TCPConn
 	in        *bufio.Reader
 	http2     *http.ClientConn
-	// peer is the server's side of a raw TCP connection.
-	peer *net.TCPConn
+	// secured is set if the client is in another product's mesh.
+	secured *tls.Conn
 }
 
-func (b *testbed) dialSession(ctx context.Context, k kind, r route) (*session, error) {
-	number := map[kind]uint16{rawTCP: 5432, upgraded: 8080, http1Body: 8080, h2cBody: 8081, h2Body: 9090}[k]
-	client, address := b.named, b.mesh.portOf(b.server, number).String()
-	switch r {
-	case byMeshName:
-		address = map[bool]string{true: b.vip.String(), false: outboundHTTP}[k == rawTCP]
-	case byClusterIP:
-		client, address = b.unnamed, b.clusterIPs[number].String()
-	case byPodAddress:
-		client = b.unnamed
-	case directly:
-	}
-	c, err := client.DialContext(ctx, "tcp", address)
+// dialSession connects to a port of the server.
+func (b *testbed) dialSession(ctx context.Context, r route, number uint16) (*session, error) {
+	c, err := b.nodes.findClient(r).DialContext(ctx, "tcp", b.addresses[destination{r, number}].String())
 	if err != nil {
 		return nil, err
 	}
 	context.AfterFunc(ctx, func() { _ = c.Close() })
-	s := &session{testbed: b, authority: fmt.Sprintf("%s:%d", b.host, number), conn: c.(*net.TCPConn), in: bufio.NewReader(c)}
-	switch k {
-	case rawTCP:
-		_ = b.accepted.(*net.TCPListener).SetDeadline(time.Now().Add(waitTimeout))
-		s.peer, err = b.accepted.(*net.TCPListener).AcceptTCP()
-	case h2cBody, h2Body:
+	s := &session{testbed: b, route: r, authority: fmt.Sprintf("%s:%d", b.host, number), conn: c.(*net.TCPConn), in: bufio.NewReader(c)}
+	switch {
+	case r == onHTTPPort:
+		_, err = io.WriteString(c, tlsHello)
+	case r == fromForeignMesh:
+		conf := b.nodes.foreignClient.Clone()
+		conf.ServerName = b.nameExport(number)
+		s.secured = tls.Client(c, conf)
+		err = s.secured.HandshakeContext(ctx)
+	case r == fromPeerMesh:
+		s.authority = b.nameImport()
+	case number == 8081 || number == 9090:
 		transport := &http.Transport{Protocols: new(http.Protocols), DialContext: func(context.Context, string, string) (net.Conn, error) { return c, nil }}
 		transport.Protocols.SetUnencryptedHTTP2(true)
 		s.http2, err = transport.NewClientConn(ctx, "http", s.authority)
-	case upgraded, http1Body:
 	}
 	return s, err
 }
 
-// openScript starts a script. The server's side is valid until done is closed.
-func (s *session) openScript(ctx context.Context, sc script, done <-chan struct{}) (client, server *end, err error) {
-	if sc.kind == rawTCP {
-		if sc.hasAction(serverSide, doDie, doReset) {
-			err = s.awaitConnected()
-		}
-		return newStreamEnd(s.conn, s.conn), newStreamEnd(s.peer, s.peer), err
-	}
-	path := fmt.Sprint("/", s.requests.Add(1))
-	x := &expectation{script: sc, server: make(chan *end, 1), done: done}
+func (s *session) expectRequest(sc script, done <-chan struct{}) (path string, x *expectation) {
+	path = fmt.Sprint("/", s.requests.Add(1))
+	x = &expectation{script: sc, server: make(chan *end, 1), done: done}
 	s.expected.Store(path, x)
-	head := fmt.Sprintf("POST %s HTTP/1.1\r\nHost: %s\r\n", path, s.authority)
-	get := func() (*http.Response, error) { return http.ReadResponse(s.in, nil) }
-	switch sc.kind {
-	case upgraded:
-		_, _ = io.WriteString(s.conn, strings.Replace(head, "POST", "GET", 1)+"Connection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
-		client = newStreamEnd(s.conn, s.in)
-		_, err = get() //nolint:bodyclose // it has none
-	case http1Body:
-		client = newHTTP1End(s.conn, readResponse(get), head, sc, clientSide)
+	return path, x
+}
+
+func (x *expectation) awaitServer(ctx context.Context) (*end, error) {
+	select {
+	case server := <-x.server:
+		return server, nil
+	case <-ctx.Done():
+		return nil, fmt.Errorf("the request did not arrive: %w", ctx.Err())
+	}
+}
+
+func (s *session) readHead() (*http.Response, error) { return http.ReadResponse(s.in, nil) }
+
+// openRequest starts an HTTP script. The server's side is valid until done is closed.
+func (s *session) openRequest(ctx context.Context, sc script, done <-chan struct{}) (client, server *end, err error) {
+	path, x := s.expectRequest(sc, done)
+	if sc.kind == http1Body {
+		client = newHTTP1End(s.conn, readResponse(s.readHead), fmt.Sprintf("POST %s HTTP/1.1\r\nHost: %s\r\n", path, s.authority), sc, clientSide)
 		_, err = client.Write(nil)
-	case rawTCP, h2cBody, h2Body:
+	} else {
 		client, err = s.openHTTP2(ctx, path)
 	}
 	if err != nil {
 		return nil, nil, err
 	}
-	select {
-	case server = <-x.server:
-		return client, server, nil
-	case <-ctx.Done():
-		return nil, nil, fmt.Errorf("the request did not arrive: %w", ctx.Err())
-	}
+	server, err = x.awaitServer(ctx)
+	return client, server, err
 }
 
-// awaitConnected passes a byte from the server to the client. Until Envoy has noticed that its connection is
-// established, it takes a reset for a failed connection attempt, and tries the pod's other address.
-func (s *session) awaitConnected() error {
-	one := make([]byte, 1)
-	if _, err := s.peer.Write(one); err != nil {
+// openStream returns both sides of a stream without waiting for anything, so that either side can act before the other one
+// has seen the connection. accepted has the connections of a raw TCP port.
+func (s *session) openStream(ctx context.Context, sc script, accepted <-chan net.Conn) [2]*end {
+	client, server := newStreamEnd(s.conn, s.in), new(end)
+	if s.secured != nil {
+		client = newTLSEnd(s.secured)
+	}
+	client.open = func() error { return nil }
+	accept := func(ctx context.Context) (*end, error) { return s.acceptStream(ctx, accepted) }
+	if sc.kind == upgraded {
+		path, x := s.expectRequest(sc, ctx.Done())
+		_, _ = fmt.Fprintf(s.conn, "GET %s HTTP/1.1\r\nHost: %s\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n", path, s.authority)
+		client.open, accept = s.readSwitch, x.awaitServer
+	}
+	server.open = func() error {
+		e, err := accept(ctx)
+		if err == nil {
+			*server = *e
+			context.AfterFunc(ctx, func() { _ = e.conn.Close() })
+		}
 		return err
 	}
-	_, err := s.conn.Read(one)
-	return err
+	return [2]*end{client, server}
+}
+
+func (s *session) readSwitch() error {
+	response, err := s.readHead() //nolint:bodyclose // it has none
+	if err != nil {
+		return err
+	}
+	if response.StatusCode != http.StatusSwitchingProtocols || hasOwnHeader(response.Header) {
+		return fmt.Errorf("the response is %s with %v", response.Status, response.Header)
+	}
+	return nil
+}
+
+// hasOwnHeader reports whether a header by which the Envoys agree on frames has reached an application.
+func hasOwnHeader(h http.Header) bool {
+	return slices.ContainsFunc(slices.Collect(maps.Keys(h)), func(name string) bool { return strings.HasPrefix(name, "X-Portolan-") })
+}
+
+func (s *session) acceptStream(ctx context.Context, accepted <-chan net.Conn) (_ *end, err error) {
+	var c net.Conn
+	select {
+	case c = <-accepted:
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	context.AfterFunc(ctx, func() { _ = c.Close() })
+	switch s.route {
+	case onHTTPPort:
+		_, err = io.ReadFull(c, make([]byte, len(tlsHello)))
+	case toForeignMesh:
+		secured := tls.Server(c, s.nodes.foreignServer)
+		return newTLSEnd(secured), secured.HandshakeContext(ctx)
+	}
+	return newStreamEnd(c.(*net.TCPConn), c), err
 }
 
 func (s *session) openHTTP2(ctx context.Context, path string) (*end, error) {

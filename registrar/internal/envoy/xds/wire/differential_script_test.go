@@ -35,7 +35,10 @@ type action string
 
 const (
 	doWrite  action = "write"  // in the background, because it may block
+	doChat   action = "chat"   // the same in small messages
 	doFlood  action = "flood"  // write until that fails
+	doFill   action = "fill"   // write until that blocks
+	doUrgent action = "urgent" // write one byte as urgent data
 	doPause  action = "pause"  // for longer than a second
 	doFinish action = "finish" // half-close, or complete the HTTP message
 	doClose  action = "close"  // close the connection, or cancel the HTTP/2 stream
@@ -43,10 +46,16 @@ const (
 	doDie    action = "die"    // close the connection, even with unread data
 	doReset  action = "reset"
 	doHangUp action = "hang up" // half-close the connection below an HTTP/1.1 request
+	doAwait  action = "await"   // wait for the side's earlier steps
+	doKill   action = "kill"    // wait until the test has killed an Envoy
 
-	doRead  action = "read"  // the step's size
-	doDrain action = "drain" // read until that fails
-	doProbe action = "probe" // write until that fails
+	doOpen    action = "open"    // accept a stream, or read its 101 response
+	doRead    action = "read"    // the step's size
+	doDrain   action = "drain"   // read until that fails
+	doTrail   action = "trail"   // drain, but read slowly until the other side has closed, and then pause
+	doSalvage action = "salvage" // drain, but do not count the bytes, because a reset discards some
+	doProbe   action = "probe"   // write until that fails
+	doPoke    action = "poke"    // the same with single bytes
 )
 
 type step struct {
@@ -71,11 +80,25 @@ type script struct {
 	kind    kind
 	framing framing
 	steps   []step
+	refusal refusal
 }
+
+// refusal is why a raw TCP connection reaches no application.
+type refusal string
+
+const (
+	nothingListens refusal = "nothing listens"
+	callerDenied   refusal = "caller denied"
+)
 
 // hasAction reports whether the side has one of the actions.
 func (s script) hasAction(who side, actions ...action) bool {
 	return slices.ContainsFunc(s.steps, func(st step) bool { return st.side == who && slices.Contains(actions, st.action) })
+}
+
+// endsUnseen reports whether the client sends a FIN before the server has accepted the connection.
+func (s script) endsUnseen() bool {
+	return script{steps: s.steps[:slices.Index(s.steps, step{serverSide, doOpen, 0})]}.hasAction(clientSide, doClose, doFinish)
 }
 
 // countWritten returns how many bytes the side's doWrite steps have.
@@ -95,16 +118,15 @@ type generator struct {
 	// unread is the number of bytes that each side has written and the other side has not read.
 	unread   [2]int
 	finished [2]bool
+	// maxWrite limits the large writes of a stream.
+	maxWrite int
 }
 
-// generateScripts returns the scripts of one client connection. HTTP requests before the last one
-// complete normally, so that the connection is reused.
-func generateScripts(k kind, seed uint64) []script {
+// generateRequests returns the scripts of one HTTP connection. The requests before the last one complete normally, so
+// that the connection is reused.
+func generateRequests(k kind, seed uint64) []script {
 	random := rand.New(rand.NewPCG(seed, uint64(len(k))))
-	count := 1
-	if k.isHTTP() {
-		count += random.IntN(3)
-	}
+	count := 1 + random.IntN(3)
 	var out []script
 	for left := count - 1; left >= 0; left-- {
 		g := generator{script: script{kind: k, framing: pickRandom(random, byChunks, byLength)}, random: random}
@@ -168,7 +190,7 @@ func (g *generator) addTraffic() {
 			g.addRead(who)
 		case n == 10:
 			g.addStep(who, doPause, 0)
-		case who == clientSide || !g.kind.isHTTP(): // a complete response is an ending
+		case who == clientSide: // a complete response is an ending
 			g.addFinish(who)
 		}
 	}
@@ -199,7 +221,7 @@ func (g *generator) addEnding() {
 			g.framing = byClose
 		}
 		g.addCompletion()
-	case n == 1 && g.kind.isHTTP():
+	case n == 1:
 		g.addEarlyResponse()
 	case n == 2 && g.kind == http1Body:
 		g.addFinish(clientSide)
@@ -210,15 +232,8 @@ func (g *generator) addEnding() {
 		g.addWrite(serverSide, 100)
 		g.addFinish(serverSide)
 		g.addDrain(clientSide)
-	case g.kind.isHTTP():
-		g.addBrokenMessage(who)
-	case n < 3:
-		g.addRead(who)
-		g.addLargeWrite(who)
-		g.addStep(who, doClose, 0)
-		g.addDrain(who.other())
 	default:
-		g.addAbort(who)
+		g.addBrokenMessage(who)
 	}
 }
 
@@ -244,28 +259,12 @@ func (g *generator) addBrokenMessage(who side) {
 		g.addWrite(who, 0, 100, 20<<10)
 	}
 	g.addStep(who, how, 0)
+	if how != doClose {
+		g.addStep(who, doAwait, 0)
+	}
 	if who == clientSide && g.finished[clientSide] {
 		g.addStep(serverSide, doProbe, 0)
 	} else {
 		g.addDrain(who.other())
-	}
-}
-
-// addAbort lets a side write its last bytes and reset the connection, explicitly or by leaving data unread.
-// The amounts are small, because a reset discards what the other side's kernel has not accepted.
-func (g *generator) addAbort(who side) {
-	g.addRead(clientSide)
-	g.addRead(serverSide)
-	g.addWrite(who.other(), 0, 1, 1000)
-	if !g.finished[who.other()] && g.random.IntN(4) == 0 {
-		g.addStep(who.other(), doFlood, 0)
-		g.unread[who.other()]++
-	}
-	g.addWrite(who, 0, 1, 100, 20<<10)
-	g.addStep(who, doSettle, g.unread[who.other()])
-	g.addStep(who, pickRandom(g.random, doDie, doReset), 0)
-	g.addDrain(who.other())
-	if !g.finished[who.other()] {
-		g.addStep(who.other(), doProbe, 0)
 	}
 }

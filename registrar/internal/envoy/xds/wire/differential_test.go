@@ -19,7 +19,7 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/repo"
 )
 
-// maxUnflushed is the most that the application's Envoy holds when it stops flushing to a slow client. One read from
+// maxUnflushed is the most that the application's Envoy holds when it stops flushing an HTTP response. One read from
 // the application is up to 1 MiB, the write buffer has 128 KiB, and Envoy can exceed each limit by one more read.
 const maxUnflushed = 3 << 19
 
@@ -28,6 +28,8 @@ const maxUnflushed = 3 << 19
 type difference struct {
 	script
 	direct, meshed observation
+	// last is the last observation of the whole script through the mesh.
+	last observation
 }
 
 func (d difference) reader() side { return d.direct.step.side }
@@ -60,20 +62,11 @@ func (d difference) isEarly(a action) bool {
 
 // documentedDifferences has the rows of the table in docs/reference/protocols.md, by their first column.
 var documentedDifferences = map[string]func(difference) bool{
-	"One side resets a `tcp` or upgraded connection, or closes it with unread data": func(d difference) bool {
-		return !d.kind.isHTTP() && d.hasAction(d.reader().other(), doDie, doReset) && d.meshed.bytes == d.direct.bytes
+	"The server refuses a connection": func(d difference) bool {
+		return d.direct.outcome == gotNoPort && d.last.outcome == gotError && d.last.bytes == 0
 	},
-	"One side resets such a connection while the other side is still sending": func(d difference) bool {
-		return !d.kind.isHTTP() && d.hasAction(d.reader().other(), doDie, doReset) && d.hasAction(d.reader(), doFlood) && d.isShorter()
-	},
-	"One side half-closes an upgraded connection": func(d difference) bool {
-		return d.kind == upgraded && (d.hasAction(clientSide, doFinish) || d.hasAction(serverSide, doFinish)) && d.isShorter()
-	},
-	"A client closes an upgraded connection before the application has read everything": func(d difference) bool {
-		return d.kind == upgraded && d.reader() == serverSide && d.hasAction(clientSide, doClose, doDie, doReset) && d.isShorter()
-	},
-	"An application closes an upgraded connection while its client is several MiB behind": func(d difference) bool {
-		return d.kind == upgraded && d.hasAction(serverSide, doClose) && d.lacksEnd(maxUnflushed)
+	"One side sends TCP urgent data (`MSG_OOB`), as Telnet does": func(d difference) bool {
+		return d.hasAction(d.reader().other(), doUrgent) && d.meshed.bytes == d.direct.bytes-1 && d.meshed.outcome == d.direct.outcome
 	},
 	"An HTTP/1 client half-closes before the response has arrived, as `nc -N` does": func(d difference) bool {
 		return d.hasAction(clientSide, doHangUp) && d.reader() == clientSide && d.meshed.outcome == gotError
@@ -94,30 +87,29 @@ var documentedDifferences = map[string]func(difference) bool{
 	},
 }
 
-// Generated scripts have the same results on a direct connection and through the mesh (by mesh name, ClusterIP and
-// pod address), except for the documented differences. -run 'TestWireDifferential/h2/7$' repeats one seed.
-func TestWireDifferential(t *testing.T) {
+// Generated HTTP requests have the same results on a direct connection and through two Envoys, except for the documented
+// differences. -run 'TestWireDifferentialHTTP/h2/7$' repeats one seed.
+func TestWireDifferentialHTTP(t *testing.T) {
 	t.Parallel()
 	seeds := uint64(150)
 	if testing.Short() {
 		seeds = 12
 	}
-	m := newKubeMesh(t, false)
-	m.edit = func(r proto.Message) { stretchCloseDelay(t, r) }
-	m.lab.LoadAbortProgram()
-	clients := m.addTestbedClients()
-	// The scripts mostly wait, so more of them run concurrently than -parallel would allow.
+	n := startTwoNodes(t, nil)
+	// The scripts mostly wait, so more of them run concurrently than -parallel would allow. A testbed runs one at a time,
+	// because Envoy would let concurrent requests share an HTTP/2 connection.
 	idle := make(chan *testbed, 10)
 	for i := range byte(cap(idle)) {
-		idle <- m.addTestbed(clients, i+1)
+		idle <- n.addTestbed(i+1, 0)
 	}
-	m.xds.Sync()
 	var wg sync.WaitGroup
 	for seed := range seeds {
-		for _, k := range []kind{rawTCP, upgraded, http1Body, h2cBody, h2Body} {
+		for _, k := range []kind{http1Body, h2cBody, h2Body} {
 			b := <-idle
 			wg.Go(func() {
-				t.Run(fmt.Sprintf("%s/%d", k, seed), func(t *testing.T) { b.compareScripts(t, generateScripts(k, seed)) })
+				t.Run(fmt.Sprintf("%s/%d", k, seed), func(t *testing.T) {
+					b.compareScripts(t, generateRequests(k, seed), byMeshName, byClusterIP, byPodAddress)
+				})
 				idle <- b
 			})
 		}
@@ -125,37 +117,50 @@ func TestWireDifferential(t *testing.T) {
 	wg.Wait()
 }
 
-func (b *testbed) compareScripts(t *testing.T, scripts []script) {
+func (b *testbed) compareScripts(t *testing.T, scripts []script, routes ...route) {
 	t.Helper()
 	direct, err := b.runScripts(t.Context(), scripts, directly)
 	if err != nil {
 		t.Fatalf("%s: %v: %v", directly, err, scripts)
 	}
-	for _, r := range []route{byMeshName, byClusterIP, byPodAddress} {
-		t.Run(string(r), func(t *testing.T) {
-			meshed, err := b.runScripts(t.Context(), scripts, r)
-			if err != nil {
-				t.Fatalf("%v: %v", err, scripts)
-			}
-			compareObservations(t, scripts, direct, meshed)
-		})
+	var running sync.WaitGroup
+	defer running.Wait()
+	for _, r := range routes {
+		running.Go(func() { t.Run(string(r), func(t *testing.T) { b.compareRoute(t, scripts, direct, r) }) })
+		if scripts[0].kind.isHTTP() {
+			running.Wait()
+		}
 	}
 }
 
-func compareObservations(t *testing.T, scripts []script, direct, meshed [][]observation) {
+func (b *testbed) compareRoute(t *testing.T, scripts []script, direct [][]observation, r route) {
 	t.Helper()
+	meshed, err := b.runScripts(t.Context(), scripts, r)
+	if err != nil {
+		t.Fatalf("%v: %v", err, scripts)
+	}
 	for i, sc := range scripts {
-		for j, o := range direct[i] {
-			d := difference{script: script{sc.kind, sc.framing, sc.steps[:o.index]}, direct: o, meshed: meshed[i][j]}
-			if d.direct.outcome.isFatal() || d.meshed.outcome.isFatal() || d.direct != d.meshed && !d.isLostDirectly() && !d.isDocumented(t) {
-				t.Errorf("%s: %d bytes and %s directly, %d bytes and %s through the mesh, in script %d: %s %v",
-					d.direct.step, d.direct.bytes, d.direct.outcome, d.meshed.bytes, d.meshed.outcome, i, sc.framing, sc.steps)
-			}
-			if d.direct != d.meshed {
-				break // the later steps follow from it
-			}
+		if d, found := findDifference(sc, direct[i], meshed[i]); found && !d.isAccepted(t, r) {
+			t.Errorf("%s: step %d, %s: %d bytes and %s directly, %d bytes and %s through the mesh (finally %s), in script %d: %s %v", t.Name(),
+				d.direct.index, d.direct.step, d.direct.bytes, d.direct.outcome, d.meshed.bytes, d.meshed.outcome, d.last.outcome, i, sc.framing, sc.steps)
 		}
 	}
+}
+
+// findDifference returns the first observation that differs or is fatal. The later ones follow from it.
+func findDifference(sc script, direct, meshed []observation) (d difference, found bool) {
+	for i, o := range direct {
+		if o != meshed[i] || o.outcome.isFatal() {
+			sc.steps = sc.steps[:o.index]
+			return difference{script: sc, direct: o, meshed: meshed[i], last: meshed[len(meshed)-1]}, true
+		}
+	}
+	return d, false
+}
+
+func (d difference) isAccepted(t *testing.T, r route) bool {
+	t.Helper()
+	return !d.direct.outcome.isFatal() && !d.meshed.outcome.isFatal() && (d.isLostDirectly() || d.isDocumented(t) || d.isDueToPeer(r))
 }
 
 func (d difference) isDocumented(t *testing.T) bool {
@@ -193,41 +198,32 @@ func TestDifferencesAreDocumented(t *testing.T) {
 
 // A client learns without a long delay that the application has closed an upgraded connection or died
 // during a response. It gets all data before a close, even if it first reads nothing for a while.
-//
-// docs/reference/protocols.md has one exception, which TestWireDifferential covers: the application closes an upgraded
-// connection while its client is several MiB behind. A large write does not rule that out by blocking, because Linux can
-// grow the buffers on the way to more than 20 MiB. The application therefore closes after the pause in that case.
 func TestWireApplicationCloses(t *testing.T) {
 	t.Parallel()
-	const small, size = 1 << 20, 20 << 20
+	const size = 20 << 20
 	pauses := 20
 	if testing.Short() {
 		pauses = 3
 	}
 	pause := slices.Repeat([]step{{clientSide, doPause, 0}}, pauses)
 	drain := step{clientSide, doDrain, 0}
-	m := newKubeMesh(t, false)
-	m.edit = func(r proto.Message) { stretchCloseDelay(t, r) }
-	clients := m.addTestbedClients()
+	open := []step{{serverSide, doOpen, 0}, {clientSide, doOpen, 0}}
+	n := startTwoNodes(t, nil)
 	var wg sync.WaitGroup
 	for i, tt := range []struct {
 		script
 		want observation
 	}{
-		{script{upgraded, "", []step{{serverSide, doWrite, 5}, {serverSide, doClose, 0}}}, observation{drain, 0, 5, gotEOF}},
-		{script{http1Body, byChunks, []step{
+		{script{kind: upgraded, steps: slices.Concat(open, []step{{serverSide, doWrite, 5}, {serverSide, doClose, 0}})}, observation{drain, 0, 5, gotEOF}},
+		{script{kind: http1Body, framing: byChunks, steps: []step{
 			{clientSide, doFinish, 0}, {serverSide, doDrain, 0}, {serverSide, doWrite, 5}, {clientSide, doRead, 5}, {serverSide, doDie, 0},
 		}}, observation{drain, 0, 0, gotError}},
-		{script{upgraded, "", append([]step{{serverSide, doWrite, small}, {serverSide, doClose, 0}}, pause...)}, observation{drain, 0, small, gotEOF}},
-		{script{upgraded, "", slices.Concat(
-			[]step{{serverSide, doWrite, size}}, pause, []step{{serverSide, doClose, 0}},
-		)}, observation{drain, 0, size, gotEOF}},
-		{script{http1Body, byClose, append([]step{
+		{script{kind: upgraded, steps: slices.Concat(open, []step{{serverSide, doWrite, size}, {serverSide, doClose, 0}}, pause)}, observation{drain, 0, size, gotEOF}},
+		{script{kind: http1Body, framing: byClose, steps: append([]step{
 			{clientSide, doFinish, 0}, {serverSide, doDrain, 0}, {serverSide, doWrite, size}, {serverSide, doFinish, 0},
 		}, pause...)}, observation{drain, 0, size, gotLast}},
 	} {
-		b := m.addTestbed(clients, byte(i+1))
-		m.xds.Sync()
+		b := n.addTestbed(byte(i+1), 0)
 		wg.Go(func() {
 			tt.want.index, tt.steps = len(tt.steps), append(tt.steps, drain)
 			if got, err := b.runScripts(t.Context(), []script{tt.script}, byMeshName); err != nil || got[0][len(got[0])-1] != tt.want {

@@ -64,7 +64,14 @@ func newMesh(tb testing.TB, args ...string) *mesh {
 // newMeshWith sets the node's name and sockets in params, and starts Envoy with them.
 func newMeshWith(tb testing.TB, params resource.BootstrapParams, args ...string) *mesh {
 	tb.Helper()
-	m := &mesh{TB: tb, lab: wiretest.NewLab(tb), ca: wiretest.NewCA(tb), xds: wiretest.NewXDS(tb), vhosts: make(map[string][]resource.VirtualHost)}
+	return startMesh(&mesh{TB: tb, lab: wiretest.NewLab(tb), ca: wiretest.NewCA(tb)}, params, args...)
+}
+
+// startMesh gives a mesh that has a lab and a CA its own xDS server and Envoy.
+func startMesh(m *mesh, params resource.BootstrapParams, args ...string) *mesh {
+	tb := m.TB
+	tb.Helper()
+	m.xds, m.vhosts = wiretest.NewXDS(tb), make(map[string][]resource.VirtualHost)
 	params.NodeID, params.Cluster = "node-1", domain
 	params.XDSSocket, params.AdminSocket = m.xds.Socket, tb.TempDir()+"/admin.sock"
 	config, err := resource.Bootstrap(params)

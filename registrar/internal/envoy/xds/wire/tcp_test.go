@@ -1,8 +1,6 @@
 package wire_test
 
 import (
-	"bytes"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -100,40 +98,6 @@ func (m *mesh) timedOutBeforeData() map[string]int64 {
 		}
 	}
 	return out
-}
-
-// Megabytes pass in both directions concurrently, and each side closes its own direction: all data that was
-// sent before arrives.
-func TestWireTCPHalfClose(t *testing.T) {
-	t.Parallel()
-	const size = 8 << 20
-	_, client, _ := newDatabaseMesh(t, func(c *net.TCPConn) {
-		// The server reads all data before it responds. So the response arrives only
-		// if the client's close is forwarded and the other direction stays open.
-		data, err := io.ReadAll(c)
-		if err != nil {
-			return
-		}
-		_, _ = io.Copy(c, bytes.NewReader(data))
-	})
-	c, err := client.DialContext(t.Context(), "tcp", "198.18.0.10:5432")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = c.Close() }()
-	_ = c.SetDeadline(time.Now().Add(waitTimeout))
-	sent := make([]byte, size)
-	_, _ = rand.Read(sent)
-	if _, err := c.Write(sent); err != nil {
-		t.Fatal(err)
-	}
-	if err := c.(*net.TCPConn).CloseWrite(); err != nil {
-		t.Fatal(err)
-	}
-	got, err := io.ReadAll(c)
-	if err != nil || !bytes.Equal(got, sent) {
-		t.Errorf("got %d bytes, %v; want the %d that were sent", len(got), err, size)
-	}
 }
 
 // A raw TCP client that dials a port that is not a tcp port is closed at its first bytes, whatever they are,

@@ -2,6 +2,7 @@ package wiretest
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -132,6 +133,19 @@ func (l *Lab) LoadAbortProgram() {
 	l.checkNoError(table.Open())
 	l.checkNoError(table.CheckAborts())
 	l.abortProgram = table.AbortProgram()
+}
+
+// TranslateClusterIP makes the node forward the connections to a ClusterIP to one pod, as kube-proxy does.
+func (l *Lab) TranslateClusterIP(from, to netip.AddrPort) {
+	l.tb.Helper()
+	l.Node.Do(l.tb, func() error {
+		return errors.Join(os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0), os.WriteFile("/proc/sys/net/ipv6/conf/all/forwarding", []byte("1"), 0))
+	})
+	// Without the masquerade, the replies would cross the bridge untranslated.
+	l.applyRules(&Pod{Namespace: l.Node}, fmt.Sprintf("table inet proxy {\n"+
+		" chain prerouting {\n  type nat hook prerouting priority -100;\n  %[1]s daddr %[2]s tcp dport %[3]d dnat %[1]s to %[4]s\n }\n"+
+		" chain postrouting {\n  type nat hook postrouting priority 100;\n  ct status dnat masquerade\n }\n}\n",
+		familyName(from.Addr()), from.Addr(), from.Port(), to))
 }
 
 // RouteReplies makes the pod's applications reply to Envoy when Envoy dials them with a caller's address.
