@@ -173,3 +173,63 @@ func TestDeliveryWaitsForSlowReader(t *testing.T) {
 		}
 	})
 }
+
+// If Postpone agrees, the timeout resets nothing. The proxy's data counts even if no socket of the application is left.
+func TestDeliveryIsPostponed(t *testing.T) {
+	t.Parallel()
+	pod := netnstest.New(t)
+	client, proxy := connectInPod(t, pod, "tcp", "127.0.0.1:15008", "127.0.0.1:15008")
+	written := streamtest.Fill(t, proxy.(*net.TCPConn))
+	var asked netip.Addr
+	cut, err := connection.Delivery{
+		Path: pod.Path, Timeout: moment, Postpone: func(peer netip.Addr) bool { asked = peer; return true },
+		// The client's end must not look like an application either.
+		InboundPorts: []uint16{15008, netip.MustParseAddrPort(client.LocalAddr().String()).Port()},
+	}.Finish()
+	_ = proxy.Close()
+	_ = client.SetDeadline(time.Now().Add(streamtest.Timeout))
+	if got := streamtest.Read(client); err != nil || !asked.IsLoopback() || got != (streamtest.Result{Bytes: written, End: streamtest.EOF}) {
+		t.Errorf("Postpone got %v, and the client %v of %d bytes; %v were cut (%v)", asked, got, written, cut, err)
+	}
+}
+
+// A half-closed connection without queued data is awaited only if it has carried enough to fill the kernel's buffers, and if it is
+// either upgraded, or may continue in a socket of the node that has a backlog.
+func TestDeliveryOfHiddenData(t *testing.T) {
+	t.Parallel()
+	const httpPort, nodePort, otherPort = "15001", "15002", "15004"
+	for name, tt := range map[string]struct {
+		port              string
+		size              int
+		hasBacklog, waits bool
+	}{
+		"upgraded":            {httpPort, 1 << 20, false, true},
+		"upgraded, and short": {httpPort, 1000, false, false},
+		"backlog":             {nodePort, 1 << 20, true, true},
+		"backlog, and short":  {nodePort, 1000, true, false},
+		"no backlog":          {nodePort, 1 << 20, false, false},
+		"hop in the pod":      {otherPort, 1 << 20, true, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			pod, node := netnstest.New(t), netnstest.New(t)
+			if tt.hasBacklog {
+				backUp(t, node, "127.0.0.1:15008")
+			}
+			application, proxy := connectInPod(t, pod, "tcp", "127.0.0.1:"+tt.port, "127.0.0.1:"+tt.port)
+			p := streamtest.Pair{Client: application.(*net.TCPConn), Server: proxy.(*net.TCPConn)}
+			if got := p.Transfer(streamtest.Upload, make([]byte, tt.size)); got.End != streamtest.EOF {
+				t.Fatalf("the proxy got %v", got)
+			}
+			wait.Output(t, time.Minute, func() string { return pod.Exec(t, "ss", "-Htn") }, "FIN-WAIT-2")
+			waited := false
+			finish(t, connection.Delivery{
+				Path: pod.Path, HTTPPorts: []uint16{15001}, NodePort: 15002, NodePath: node.Path, Timeout: moment,
+				Postpone: func(netip.Addr) bool { waited = true; return false },
+			})
+			if waited != tt.waits {
+				t.Errorf("waited: %t", waited)
+			}
+		})
+	}
+}

@@ -179,6 +179,11 @@ func (a *attaching) captureAndConfirm(adding *client.Adding, cancel context.Canc
 		}
 		return a.plugin.capture.Remove(netns)
 	})
+	if adding.Decision.GetMayFinish() {
+		if err := capture.KeepClosedSockets(netns); err != nil {
+			a.plugin.log.Warn("cannot extend the lifetime of the pod's closed sockets", "error", err)
+		}
+	}
 	begin := a.plugin.now()
 	go func() {
 		err := recoverPanic(func() error { return a.plugin.capture.Start(netns, cfg) })

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/containernetworking/cni/pkg/skel"
+	"github.com/containernetworking/cni/pkg/types"
 
 	"github.com/portolan-mesh/portolan/api/cni/spool"
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
@@ -26,6 +27,8 @@ const (
 	wholeDelTimeout = 25 * time.Second
 	// cleanUpReserve is the part of that time that is reserved for cleanUp, which waits up to a second for callers.
 	cleanUpReserve = 2 * time.Second
+	// postponeTimeout limits the question whether DEL is postponed, including the wait for a registrar that is restarting.
+	postponeTimeout = 2 * time.Second
 	// restartTimeout is how long DEL waits for an unavailable registrar while the pod has callers. It is longer
 	// than a registrar takes to restart.
 	restartTimeout = 3 * time.Second
@@ -33,8 +36,8 @@ const (
 	restartRetryInterval = 50 * time.Millisecond
 )
 
-// del implements DEL. It always succeeds, because an error would keep the runtime from calling the earlier plugins
-// in the chain, and each retry would leak an address. If the registrar cannot be called, del leaves a note for it.
+// del implements DEL. It succeeds unless the registrar postpones it, because an error keeps the runtime from calling the
+// earlier plugins in the chain, which release the pod's address. If the registrar cannot be called, del leaves a note for it.
 // If that fails too, the attached note stays without its pin, and the registrar removes the pod as an orphan.
 //
 // DEL needs neither prevResult nor CNI_NETNS nor a valid configuration.
@@ -57,7 +60,11 @@ func (p *plugin) del(args *skel.CmdArgs) error {
 	}
 	d := &detaching{plugin: p, log: log, conf: conf, base: base, request: &cniv1.DelRequest{Attachment: key, Network: conf.Name}}
 	d.netns, d.adopted = callersNetns(args, conf, base)
-	d.deliverData()
+	if isPostponed := d.deliverData(); isPostponed {
+		p.settled = false
+		// containerd ignores an error that contains "not found".
+		return types.NewError(types.ErrTryAgainLater, "the finished pod keeps its network for a few minutes, until its peers have read its last data", "")
+	}
 	response, delErr := d.unregisterPod(deadline)
 	if delErr != nil && !hasRegistrarRun(conf) {
 		// Runtimes call the plugin for every pod that was added with it, even after an uninstallation. No registrar
@@ -134,15 +141,38 @@ func neverAttached(args *skel.CmdArgs, conf netconf.Config, key *cniv1.Attachmen
 
 // deliverData waits for the data that the pod's processes wrote before they exited. Envoy needs the pod's interface and
 // rules to send it, so this precedes everything else, and does not depend on the registrar.
-func (d *detaching) deliverData() {
+func (d *detaching) deliverData() (isPostponed bool) {
 	prev, _ := d.conf.Previous() // without addresses, all connections count
-	cut, err := d.plugin.capture.Deliver(d.netns, prev.Addresses)
+	cut, err := d.plugin.capture.Deliver(d.netns, prev.Addresses, func(peer netip.Addr) bool {
+		var err error
+		if isPostponed, err = d.askToPostpone(peer); err != nil {
+			d.log.Warn("cannot ask the registrar for more time for the pod's last data", "error", err)
+		}
+		return isPostponed
+	})
 	if len(cut) > 0 {
 		d.log.Warn("reset connections whose peers did not read the pod's last data in time", "count", len(cut), "first", cut[0].String())
 	}
 	if err != nil {
 		d.log.Warn("cannot wait for the pod's last data", "error", err)
 	}
+	return isPostponed
+}
+
+// askToPostpone asks the registrar, because only it knows whether the pod is being deleted, and whether DEL will be repeated.
+func (d *detaching) askToPostpone(peer netip.Addr) (bool, error) {
+	registrar, err := client.New(d.conf.Socket)
+	if err != nil {
+		return false, err
+	}
+	defer func() { _ = registrar.Close() }()
+	ctx, cancel := context.WithTimeout(context.Background(), postponeTimeout)
+	defer cancel()
+	request := &cniv1.PostponeRequest{Attachment: d.request.GetAttachment()}
+	if peer.IsValid() {
+		request.Peer = peer.String()
+	}
+	return registrar.Postpone(ctx, request)
 }
 
 // unregisterPod sends the DEL to the registrar. After an error the caller leaves a note

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"io"
 	"log/slog"
 	"net"
@@ -12,8 +13,12 @@ import (
 	"time"
 
 	"github.com/containernetworking/cni/pkg/skel"
+	"github.com/containernetworking/cni/pkg/types"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
+	"github.com/portolan-mesh/portolan/api/cni/v1/cnitest"
 	"github.com/portolan-mesh/portolan/scripts/harness/streamtest"
 )
 
@@ -42,7 +47,7 @@ func TestDeliverWaitsForSlowReader(t *testing.T) {
 				read := make(chan int64, 1)
 				go func() { read <- readSlowly(p.Client, tt.rate, tt.finishes) }()
 				begin := time.Now()
-				cut, err := netnsCapture{}.Deliver(pod.Path, nil)
+				cut, err := netnsCapture{}.Deliver(pod.Path, nil, nil)
 				took, got := time.Since(begin), <-read
 				if err != nil || (got == int64(written)) != tt.finishes || (len(cut) == 0) != tt.finishes || took > 20*time.Second {
 					t.Errorf("after %v, the reader has %d of %d bytes, and %v were cut (%v)", took, got, written, cut, err)
@@ -71,8 +76,9 @@ type slowDelivery struct {
 	now time.Time
 }
 
-func (s *slowDelivery) Deliver(string, []netip.Addr) ([]netip.AddrPort, error) {
+func (s *slowDelivery) Deliver(_ string, _ []netip.Addr, postpone func(netip.Addr) bool) ([]netip.AddrPort, error) {
 	s.now = s.now.Add(20 * time.Second)
+	postpone(netip.Addr{})
 	return nil, nil
 }
 
@@ -98,6 +104,29 @@ func TestDelSharesDeadline(t *testing.T) {
 	}
 }
 
+// DEL fails only if the registrar postpones it, and then leaves the pod attached.
+func TestDelIsPostponed(t *testing.T) {
+	t.Parallel()
+	for name, responseErr := range map[string]error{"postponed": nil, "registrar of v0.6.0": status.Error(codes.Unimplemented, "unknown method")} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			b := meshEveryPod()
+			b.Postpone = func(context.Context, *cniv1.PostponeRequest) (*cniv1.PostponeResponse, error) {
+				return &cniv1.PostponeResponse{Postponed: true}, responseErr
+			}
+			n := newNode(t, b)
+			pod, _ := n.mustAdd("c1", joins)
+			p := &plugin{log: slog.New(slog.DiscardHandler), capture: &slowDelivery{}, now: time.Now}
+			err := p.del(&skel.CmdArgs{ContainerID: "c1", IfName: "eth0", Netns: pod.Path, StdinData: []byte(n.addStdin(joins))})
+			failure, isFailed := errors.AsType[*types.Error](err)
+			isDeleted := len(cnitest.RequestsOf[*cniv1.DelRequest](n.registrar)) > 0
+			if want := responseErr == nil; isFailed != want || isDeleted == want || isFailed && failure.Code != types.ErrTryAgainLater {
+				t.Errorf("DEL returned %v; the pod was deleted: %t", err, isDeleted)
+			}
+		})
+	}
+}
+
 // A repeated DEL does not wait, because the sockets at an address that the pod has lost can never send their last data.
 // The runtime may have forgotten the addresses by then.
 func TestRepeatedDelDoesNotWait(t *testing.T) {
@@ -120,7 +149,7 @@ func TestRepeatedDelDoesNotWait(t *testing.T) {
 			pod.Exec(t, "ip", strings.Fields("address flush dev lo "+tt.lost)...)
 			synctest.Test(t, func(t *testing.T) {
 				begin := time.Now()
-				cut, err := netnsCapture{}.Deliver(pod.Path, tt.previous)
+				cut, err := netnsCapture{}.Deliver(pod.Path, tt.previous, nil)
 				if took := time.Since(begin); err != nil || len(cut) > 0 || took >= time.Second {
 					t.Errorf("after %v, %v were cut (%v)", took, cut, err)
 				}

@@ -30,8 +30,8 @@ type capturer interface {
 	// Connected reports whether the pod's inbound listener has a connection.
 	Connected(netns string) (bool, error)
 	// Deliver waits until Envoy has passed on what the pod wrote at the given addresses, or at all addresses if there are
-	// none. It returns the peers whose connections it had to reset instead.
-	Deliver(netns string, at []netip.Addr) (cut []netip.AddrPort, err error)
+	// none. It returns the peers whose connections it had to reset instead. postpone is connection.Delivery.Postpone.
+	Deliver(netns string, at []netip.Addr, postpone func(peer netip.Addr) bool) (cut []netip.AddrPort, err error)
 	// Disconnect resets the mesh's connections to and from the given addresses, or all of them if there are no
 	// addresses, and refuses new ones. A namespace that no longer exists is not an error.
 	Disconnect(netns string, to []netip.Addr) error
@@ -49,7 +49,7 @@ type plugin struct {
 	result []byte
 	// configVersion is the configuration's version, for error documents, once it is known.
 	configVersion string
-	// settled is true once DEL has done its work. Later errors from skel are then ignored.
+	// settled is true while DEL must succeed. Errors from skel are then ignored.
 	settled bool
 }
 
@@ -84,7 +84,7 @@ func (p *plugin) runCommand(command string) (failure *types.Error) {
 		if cause := recover(); cause != nil {
 			p.log.Error("panic", "cause", cause, "stack", string(debug.Stack()))
 			failure = types.NewError(types.ErrInternal, fmt.Sprintf("portolan panicked: %v: please report it", cause), "the stack is on standard error")
-			if p.settled { // DEL never fails
+			if p.settled {
 				failure = nil
 			}
 		}

@@ -285,7 +285,9 @@ type AddResponse struct {
 	// reason explains the decision in one sentence, for logs. At most 1024 bytes.
 	Reason string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
 	// capture is what to program in the pod's netns; present when meshed.
-	Capture       *Capture `protobuf:"bytes,3,opt,name=capture,proto3" json:"capture,omitempty"`
+	Capture *Capture `protobuf:"bytes,3,opt,name=capture,proto3" json:"capture,omitempty"`
+	// may_finish is true if the pod's containers are not always restarted, so that its DEL can be postponed.
+	MayFinish     bool `protobuf:"varint,4,opt,name=may_finish,json=mayFinish,proto3" json:"may_finish,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -339,6 +341,13 @@ func (x *AddResponse) GetCapture() *Capture {
 		return x.Capture
 	}
 	return nil
+}
+
+func (x *AddResponse) GetMayFinish() bool {
+	if x != nil {
+		return x.MayFinish
+	}
+	return false
 }
 
 // Capture is what is redirected in a pod's netns.
@@ -651,6 +660,107 @@ func (x *DelResponse) GetPinKept() bool {
 	return false
 }
 
+// PostponeRequest reports that a pod has undelivered data at DEL.
+type PostponeRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// attachment is the key.
+	Attachment *Attachment `protobuf:"bytes,1,opt,name=attachment,proto3" json:"attachment,omitempty"`
+	// peer is the address of a peer that has not read its data, if one is known. At most 45 bytes.
+	Peer          string `protobuf:"bytes,2,opt,name=peer,proto3" json:"peer,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PostponeRequest) Reset() {
+	*x = PostponeRequest{}
+	mi := &file_cni_v1_cni_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PostponeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PostponeRequest) ProtoMessage() {}
+
+func (x *PostponeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_cni_v1_cni_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PostponeRequest.ProtoReflect.Descriptor instead.
+func (*PostponeRequest) Descriptor() ([]byte, []int) {
+	return file_cni_v1_cni_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *PostponeRequest) GetAttachment() *Attachment {
+	if x != nil {
+		return x.Attachment
+	}
+	return nil
+}
+
+func (x *PostponeRequest) GetPeer() string {
+	if x != nil {
+		return x.Peer
+	}
+	return ""
+}
+
+// PostponeResponse is the registrar's decision.
+type PostponeResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// postponed is true if DEL must fail without changing anything, because the runtime will repeat it.
+	Postponed     bool `protobuf:"varint,1,opt,name=postponed,proto3" json:"postponed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PostponeResponse) Reset() {
+	*x = PostponeResponse{}
+	mi := &file_cni_v1_cni_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PostponeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PostponeResponse) ProtoMessage() {}
+
+func (x *PostponeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_cni_v1_cni_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PostponeResponse.ProtoReflect.Descriptor instead.
+func (*PostponeResponse) Descriptor() ([]byte, []int) {
+	return file_cni_v1_cni_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *PostponeResponse) GetPostponed() bool {
+	if x != nil {
+		return x.Postponed
+	}
+	return false
+}
+
 // CheckRequest asks whether an attachment is registered.
 type CheckRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -664,7 +774,7 @@ type CheckRequest struct {
 
 func (x *CheckRequest) Reset() {
 	*x = CheckRequest{}
-	mi := &file_cni_v1_cni_proto_msgTypes[8]
+	mi := &file_cni_v1_cni_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -676,7 +786,7 @@ func (x *CheckRequest) String() string {
 func (*CheckRequest) ProtoMessage() {}
 
 func (x *CheckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cni_v1_cni_proto_msgTypes[8]
+	mi := &file_cni_v1_cni_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -689,7 +799,7 @@ func (x *CheckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRequest.ProtoReflect.Descriptor instead.
 func (*CheckRequest) Descriptor() ([]byte, []int) {
-	return file_cni_v1_cni_proto_rawDescGZIP(), []int{8}
+	return file_cni_v1_cni_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *CheckRequest) GetAttachment() *Attachment {
@@ -719,7 +829,7 @@ type CheckResponse struct {
 
 func (x *CheckResponse) Reset() {
 	*x = CheckResponse{}
-	mi := &file_cni_v1_cni_proto_msgTypes[9]
+	mi := &file_cni_v1_cni_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -731,7 +841,7 @@ func (x *CheckResponse) String() string {
 func (*CheckResponse) ProtoMessage() {}
 
 func (x *CheckResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cni_v1_cni_proto_msgTypes[9]
+	mi := &file_cni_v1_cni_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -744,7 +854,7 @@ func (x *CheckResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckResponse.ProtoReflect.Descriptor instead.
 func (*CheckResponse) Descriptor() ([]byte, []int) {
-	return file_cni_v1_cni_proto_rawDescGZIP(), []int{9}
+	return file_cni_v1_cni_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *CheckResponse) GetMeshed() bool {
@@ -775,7 +885,7 @@ type GCRequest struct {
 
 func (x *GCRequest) Reset() {
 	*x = GCRequest{}
-	mi := &file_cni_v1_cni_proto_msgTypes[10]
+	mi := &file_cni_v1_cni_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -787,7 +897,7 @@ func (x *GCRequest) String() string {
 func (*GCRequest) ProtoMessage() {}
 
 func (x *GCRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cni_v1_cni_proto_msgTypes[10]
+	mi := &file_cni_v1_cni_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -800,7 +910,7 @@ func (x *GCRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GCRequest.ProtoReflect.Descriptor instead.
 func (*GCRequest) Descriptor() ([]byte, []int) {
-	return file_cni_v1_cni_proto_rawDescGZIP(), []int{10}
+	return file_cni_v1_cni_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *GCRequest) GetNetwork() string {
@@ -828,7 +938,7 @@ type GCResponse struct {
 
 func (x *GCResponse) Reset() {
 	*x = GCResponse{}
-	mi := &file_cni_v1_cni_proto_msgTypes[11]
+	mi := &file_cni_v1_cni_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -840,7 +950,7 @@ func (x *GCResponse) String() string {
 func (*GCResponse) ProtoMessage() {}
 
 func (x *GCResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cni_v1_cni_proto_msgTypes[11]
+	mi := &file_cni_v1_cni_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -853,7 +963,7 @@ func (x *GCResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GCResponse.ProtoReflect.Descriptor instead.
 func (*GCResponse) Descriptor() ([]byte, []int) {
-	return file_cni_v1_cni_proto_rawDescGZIP(), []int{11}
+	return file_cni_v1_cni_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *GCResponse) GetRemoved() []*Attachment {
@@ -872,7 +982,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_cni_v1_cni_proto_msgTypes[12]
+	mi := &file_cni_v1_cni_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -884,7 +994,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cni_v1_cni_proto_msgTypes[12]
+	mi := &file_cni_v1_cni_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -897,7 +1007,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_cni_v1_cni_proto_rawDescGZIP(), []int{12}
+	return file_cni_v1_cni_proto_rawDescGZIP(), []int{14}
 }
 
 // StatusResponse reports whether the node can accept pods.
@@ -915,7 +1025,7 @@ type StatusResponse struct {
 
 func (x *StatusResponse) Reset() {
 	*x = StatusResponse{}
-	mi := &file_cni_v1_cni_proto_msgTypes[13]
+	mi := &file_cni_v1_cni_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -927,7 +1037,7 @@ func (x *StatusResponse) String() string {
 func (*StatusResponse) ProtoMessage() {}
 
 func (x *StatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cni_v1_cni_proto_msgTypes[13]
+	mi := &file_cni_v1_cni_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -940,7 +1050,7 @@ func (x *StatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusResponse.ProtoReflect.Descriptor instead.
 func (*StatusResponse) Descriptor() ([]byte, []int) {
-	return file_cni_v1_cni_proto_rawDescGZIP(), []int{13}
+	return file_cni_v1_cni_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *StatusResponse) GetReady() bool {
@@ -985,7 +1095,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_cni_v1_cni_proto_msgTypes[14]
+	mi := &file_cni_v1_cni_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -997,7 +1107,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_cni_v1_cni_proto_msgTypes[14]
+	mi := &file_cni_v1_cni_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1010,7 +1120,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_cni_v1_cni_proto_rawDescGZIP(), []int{14}
+	return file_cni_v1_cni_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Note) GetUnixNanos() int64 {
@@ -1122,11 +1232,13 @@ const file_cni_v1_cni_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"A\n" +
 	"\tDNSConfig\x12\x18\n" +
 	"\aservers\x18\x01 \x03(\tR\aservers\x12\x1a\n" +
-	"\bsearches\x18\x02 \x03(\tR\bsearches\"q\n" +
+	"\bsearches\x18\x02 \x03(\tR\bsearches\"\x90\x01\n" +
 	"\vAddResponse\x12\x16\n" +
 	"\x06meshed\x18\x01 \x01(\bR\x06meshed\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x122\n" +
-	"\acapture\x18\x03 \x01(\v2\x18.portolan.cni.v1.CaptureR\acapture\"\xf3\x02\n" +
+	"\acapture\x18\x03 \x01(\v2\x18.portolan.cni.v1.CaptureR\acapture\x12\x1d\n" +
+	"\n" +
+	"may_finish\x18\x04 \x01(\bR\tmayFinish\"\xf3\x02\n" +
 	"\aCapture\x12\x1d\n" +
 	"\n" +
 	"vip_ranges\x18\x01 \x03(\tR\tvipRanges\x129\n" +
@@ -1152,7 +1264,14 @@ const file_cni_v1_cni_proto_rawDesc = "" +
 	"\anetwork\x18\x02 \x01(\tR\anetwork\"Q\n" +
 	"\vDelResponse\x12'\n" +
 	"\x0fcapture_removed\x18\x01 \x01(\bR\x0ecaptureRemoved\x12\x19\n" +
-	"\bpin_kept\x18\x02 \x01(\bR\apinKept\"s\n" +
+	"\bpin_kept\x18\x02 \x01(\bR\apinKept\"b\n" +
+	"\x0fPostponeRequest\x12;\n" +
+	"\n" +
+	"attachment\x18\x01 \x01(\v2\x1b.portolan.cni.v1.AttachmentR\n" +
+	"attachment\x12\x12\n" +
+	"\x04peer\x18\x02 \x01(\tR\x04peer\"0\n" +
+	"\x10PostponeResponse\x12\x1c\n" +
+	"\tpostponed\x18\x01 \x01(\bR\tpostponed\"s\n" +
 	"\fCheckRequest\x12;\n" +
 	"\n" +
 	"attachment\x18\x01 \x01(\v2\x1b.portolan.cni.v1.AttachmentR\n" +
@@ -1179,10 +1298,11 @@ const file_cni_v1_cni_proto_rawDesc = "" +
 	"\bunmeshed\x18\x03 \x01(\v2\x1b.portolan.cni.v1.AddRequestH\x00R\bunmeshed\x127\n" +
 	"\adeleted\x18\x04 \x01(\v2\x1b.portolan.cni.v1.DelRequestH\x00R\adeleted\x12#\n" +
 	"\ruses_services\x18\x05 \x01(\bR\fusesServicesB\x06\n" +
-	"\x04what2\xea\x02\n" +
+	"\x04what2\xbb\x03\n" +
 	"\x10RegistrarService\x12B\n" +
 	"\x03Add\x12\x1b.portolan.cni.v1.AddRequest\x1a\x1c.portolan.cni.v1.AddResponse0\x01\x12@\n" +
-	"\x03Del\x12\x1b.portolan.cni.v1.DelRequest\x1a\x1c.portolan.cni.v1.DelResponse\x12F\n" +
+	"\x03Del\x12\x1b.portolan.cni.v1.DelRequest\x1a\x1c.portolan.cni.v1.DelResponse\x12O\n" +
+	"\bPostpone\x12 .portolan.cni.v1.PostponeRequest\x1a!.portolan.cni.v1.PostponeResponse\x12F\n" +
 	"\x05Check\x12\x1d.portolan.cni.v1.CheckRequest\x1a\x1e.portolan.cni.v1.CheckResponse\x12=\n" +
 	"\x02GC\x12\x1a.portolan.cni.v1.GCRequest\x1a\x1b.portolan.cni.v1.GCResponse\x12I\n" +
 	"\x06Status\x12\x1e.portolan.cni.v1.StatusRequest\x1a\x1f.portolan.cni.v1.StatusResponseB4Z2github.com/portolan-mesh/portolan/api/cni/v1;cniv1b\x06proto3"
@@ -1199,56 +1319,61 @@ func file_cni_v1_cni_proto_rawDescGZIP() []byte {
 	return file_cni_v1_cni_proto_rawDescData
 }
 
-var file_cni_v1_cni_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_cni_v1_cni_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_cni_v1_cni_proto_goTypes = []any{
-	(*Attachment)(nil),     // 0: portolan.cni.v1.Attachment
-	(*AddRequest)(nil),     // 1: portolan.cni.v1.AddRequest
-	(*DNSConfig)(nil),      // 2: portolan.cni.v1.DNSConfig
-	(*AddResponse)(nil),    // 3: portolan.cni.v1.AddResponse
-	(*Capture)(nil),        // 4: portolan.cni.v1.Capture
-	(*AddressPort)(nil),    // 5: portolan.cni.v1.AddressPort
-	(*DelRequest)(nil),     // 6: portolan.cni.v1.DelRequest
-	(*DelResponse)(nil),    // 7: portolan.cni.v1.DelResponse
-	(*CheckRequest)(nil),   // 8: portolan.cni.v1.CheckRequest
-	(*CheckResponse)(nil),  // 9: portolan.cni.v1.CheckResponse
-	(*GCRequest)(nil),      // 10: portolan.cni.v1.GCRequest
-	(*GCResponse)(nil),     // 11: portolan.cni.v1.GCResponse
-	(*StatusRequest)(nil),  // 12: portolan.cni.v1.StatusRequest
-	(*StatusResponse)(nil), // 13: portolan.cni.v1.StatusResponse
-	(*Note)(nil),           // 14: portolan.cni.v1.Note
-	nil,                    // 15: portolan.cni.v1.AddRequest.CniArgsEntry
-	nil,                    // 16: portolan.cni.v1.AddRequest.AnnotationsEntry
+	(*Attachment)(nil),       // 0: portolan.cni.v1.Attachment
+	(*AddRequest)(nil),       // 1: portolan.cni.v1.AddRequest
+	(*DNSConfig)(nil),        // 2: portolan.cni.v1.DNSConfig
+	(*AddResponse)(nil),      // 3: portolan.cni.v1.AddResponse
+	(*Capture)(nil),          // 4: portolan.cni.v1.Capture
+	(*AddressPort)(nil),      // 5: portolan.cni.v1.AddressPort
+	(*DelRequest)(nil),       // 6: portolan.cni.v1.DelRequest
+	(*DelResponse)(nil),      // 7: portolan.cni.v1.DelResponse
+	(*PostponeRequest)(nil),  // 8: portolan.cni.v1.PostponeRequest
+	(*PostponeResponse)(nil), // 9: portolan.cni.v1.PostponeResponse
+	(*CheckRequest)(nil),     // 10: portolan.cni.v1.CheckRequest
+	(*CheckResponse)(nil),    // 11: portolan.cni.v1.CheckResponse
+	(*GCRequest)(nil),        // 12: portolan.cni.v1.GCRequest
+	(*GCResponse)(nil),       // 13: portolan.cni.v1.GCResponse
+	(*StatusRequest)(nil),    // 14: portolan.cni.v1.StatusRequest
+	(*StatusResponse)(nil),   // 15: portolan.cni.v1.StatusResponse
+	(*Note)(nil),             // 16: portolan.cni.v1.Note
+	nil,                      // 17: portolan.cni.v1.AddRequest.CniArgsEntry
+	nil,                      // 18: portolan.cni.v1.AddRequest.AnnotationsEntry
 }
 var file_cni_v1_cni_proto_depIdxs = []int32{
 	0,  // 0: portolan.cni.v1.AddRequest.attachment:type_name -> portolan.cni.v1.Attachment
-	15, // 1: portolan.cni.v1.AddRequest.cni_args:type_name -> portolan.cni.v1.AddRequest.CniArgsEntry
-	16, // 2: portolan.cni.v1.AddRequest.annotations:type_name -> portolan.cni.v1.AddRequest.AnnotationsEntry
+	17, // 1: portolan.cni.v1.AddRequest.cni_args:type_name -> portolan.cni.v1.AddRequest.CniArgsEntry
+	18, // 2: portolan.cni.v1.AddRequest.annotations:type_name -> portolan.cni.v1.AddRequest.AnnotationsEntry
 	2,  // 3: portolan.cni.v1.AddRequest.dns_config:type_name -> portolan.cni.v1.DNSConfig
 	4,  // 4: portolan.cni.v1.AddResponse.capture:type_name -> portolan.cni.v1.Capture
 	5,  // 5: portolan.cni.v1.Capture.tcp_ports:type_name -> portolan.cni.v1.AddressPort
 	0,  // 6: portolan.cni.v1.DelRequest.attachment:type_name -> portolan.cni.v1.Attachment
-	0,  // 7: portolan.cni.v1.CheckRequest.attachment:type_name -> portolan.cni.v1.Attachment
-	4,  // 8: portolan.cni.v1.CheckResponse.capture:type_name -> portolan.cni.v1.Capture
-	0,  // 9: portolan.cni.v1.GCRequest.valid:type_name -> portolan.cni.v1.Attachment
-	0,  // 10: portolan.cni.v1.GCResponse.removed:type_name -> portolan.cni.v1.Attachment
-	1,  // 11: portolan.cni.v1.Note.attached:type_name -> portolan.cni.v1.AddRequest
-	1,  // 12: portolan.cni.v1.Note.unmeshed:type_name -> portolan.cni.v1.AddRequest
-	6,  // 13: portolan.cni.v1.Note.deleted:type_name -> portolan.cni.v1.DelRequest
-	1,  // 14: portolan.cni.v1.RegistrarService.Add:input_type -> portolan.cni.v1.AddRequest
-	6,  // 15: portolan.cni.v1.RegistrarService.Del:input_type -> portolan.cni.v1.DelRequest
-	8,  // 16: portolan.cni.v1.RegistrarService.Check:input_type -> portolan.cni.v1.CheckRequest
-	10, // 17: portolan.cni.v1.RegistrarService.GC:input_type -> portolan.cni.v1.GCRequest
-	12, // 18: portolan.cni.v1.RegistrarService.Status:input_type -> portolan.cni.v1.StatusRequest
-	3,  // 19: portolan.cni.v1.RegistrarService.Add:output_type -> portolan.cni.v1.AddResponse
-	7,  // 20: portolan.cni.v1.RegistrarService.Del:output_type -> portolan.cni.v1.DelResponse
-	9,  // 21: portolan.cni.v1.RegistrarService.Check:output_type -> portolan.cni.v1.CheckResponse
-	11, // 22: portolan.cni.v1.RegistrarService.GC:output_type -> portolan.cni.v1.GCResponse
-	13, // 23: portolan.cni.v1.RegistrarService.Status:output_type -> portolan.cni.v1.StatusResponse
-	19, // [19:24] is the sub-list for method output_type
-	14, // [14:19] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	0,  // 7: portolan.cni.v1.PostponeRequest.attachment:type_name -> portolan.cni.v1.Attachment
+	0,  // 8: portolan.cni.v1.CheckRequest.attachment:type_name -> portolan.cni.v1.Attachment
+	4,  // 9: portolan.cni.v1.CheckResponse.capture:type_name -> portolan.cni.v1.Capture
+	0,  // 10: portolan.cni.v1.GCRequest.valid:type_name -> portolan.cni.v1.Attachment
+	0,  // 11: portolan.cni.v1.GCResponse.removed:type_name -> portolan.cni.v1.Attachment
+	1,  // 12: portolan.cni.v1.Note.attached:type_name -> portolan.cni.v1.AddRequest
+	1,  // 13: portolan.cni.v1.Note.unmeshed:type_name -> portolan.cni.v1.AddRequest
+	6,  // 14: portolan.cni.v1.Note.deleted:type_name -> portolan.cni.v1.DelRequest
+	1,  // 15: portolan.cni.v1.RegistrarService.Add:input_type -> portolan.cni.v1.AddRequest
+	6,  // 16: portolan.cni.v1.RegistrarService.Del:input_type -> portolan.cni.v1.DelRequest
+	8,  // 17: portolan.cni.v1.RegistrarService.Postpone:input_type -> portolan.cni.v1.PostponeRequest
+	10, // 18: portolan.cni.v1.RegistrarService.Check:input_type -> portolan.cni.v1.CheckRequest
+	12, // 19: portolan.cni.v1.RegistrarService.GC:input_type -> portolan.cni.v1.GCRequest
+	14, // 20: portolan.cni.v1.RegistrarService.Status:input_type -> portolan.cni.v1.StatusRequest
+	3,  // 21: portolan.cni.v1.RegistrarService.Add:output_type -> portolan.cni.v1.AddResponse
+	7,  // 22: portolan.cni.v1.RegistrarService.Del:output_type -> portolan.cni.v1.DelResponse
+	9,  // 23: portolan.cni.v1.RegistrarService.Postpone:output_type -> portolan.cni.v1.PostponeResponse
+	11, // 24: portolan.cni.v1.RegistrarService.Check:output_type -> portolan.cni.v1.CheckResponse
+	13, // 25: portolan.cni.v1.RegistrarService.GC:output_type -> portolan.cni.v1.GCResponse
+	15, // 26: portolan.cni.v1.RegistrarService.Status:output_type -> portolan.cni.v1.StatusResponse
+	21, // [21:27] is the sub-list for method output_type
+	15, // [15:21] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_cni_v1_cni_proto_init() }
@@ -1256,7 +1381,7 @@ func file_cni_v1_cni_proto_init() {
 	if File_cni_v1_cni_proto != nil {
 		return
 	}
-	file_cni_v1_cni_proto_msgTypes[14].OneofWrappers = []any{
+	file_cni_v1_cni_proto_msgTypes[16].OneofWrappers = []any{
 		(*Note_Attached)(nil),
 		(*Note_Unmeshed)(nil),
 		(*Note_Deleted)(nil),
@@ -1267,7 +1392,7 @@ func file_cni_v1_cni_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cni_v1_cni_proto_rawDesc), len(file_cni_v1_cni_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   17,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -23,11 +23,12 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	RegistrarService_Add_FullMethodName    = "/portolan.cni.v1.RegistrarService/Add"
-	RegistrarService_Del_FullMethodName    = "/portolan.cni.v1.RegistrarService/Del"
-	RegistrarService_Check_FullMethodName  = "/portolan.cni.v1.RegistrarService/Check"
-	RegistrarService_GC_FullMethodName     = "/portolan.cni.v1.RegistrarService/GC"
-	RegistrarService_Status_FullMethodName = "/portolan.cni.v1.RegistrarService/Status"
+	RegistrarService_Add_FullMethodName      = "/portolan.cni.v1.RegistrarService/Add"
+	RegistrarService_Del_FullMethodName      = "/portolan.cni.v1.RegistrarService/Del"
+	RegistrarService_Postpone_FullMethodName = "/portolan.cni.v1.RegistrarService/Postpone"
+	RegistrarService_Check_FullMethodName    = "/portolan.cni.v1.RegistrarService/Check"
+	RegistrarService_GC_FullMethodName       = "/portolan.cni.v1.RegistrarService/GC"
+	RegistrarService_Status_FullMethodName   = "/portolan.cni.v1.RegistrarService/Status"
 )
 
 // RegistrarServiceClient is the client API for RegistrarService service.
@@ -50,6 +51,9 @@ type RegistrarServiceClient interface {
 	Add(ctx context.Context, in *AddRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[AddResponse], error)
 	// Del detaches a pod. It succeeds for an unknown attachment.
 	Del(ctx context.Context, in *DelRequest, opts ...grpc.CallOption) (*DelResponse, error)
+	// Postpone precedes Del if the pod's peers have not read its last data in time. It returns whether the pod may keep
+	// its network. If not, the registrar reports the loss. NotFound = not registered.
+	Postpone(ctx context.Context, in *PostponeRequest, opts ...grpc.CallOption) (*PostponeResponse, error)
 	// Check verifies an attachment. NotFound = not registered (CNI 101).
 	Check(ctx context.Context, in *CheckRequest, opts ...grpc.CallOption) (*CheckResponse, error)
 	// GC removes the attachments of a network that the runtime no longer has.
@@ -90,6 +94,16 @@ func (c *registrarServiceClient) Del(ctx context.Context, in *DelRequest, opts .
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(DelResponse)
 	err := c.cc.Invoke(ctx, RegistrarService_Del_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *registrarServiceClient) Postpone(ctx context.Context, in *PostponeRequest, opts ...grpc.CallOption) (*PostponeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PostponeResponse)
+	err := c.cc.Invoke(ctx, RegistrarService_Postpone_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -146,6 +160,9 @@ type RegistrarServiceServer interface {
 	Add(*AddRequest, grpc.ServerStreamingServer[AddResponse]) error
 	// Del detaches a pod. It succeeds for an unknown attachment.
 	Del(context.Context, *DelRequest) (*DelResponse, error)
+	// Postpone precedes Del if the pod's peers have not read its last data in time. It returns whether the pod may keep
+	// its network. If not, the registrar reports the loss. NotFound = not registered.
+	Postpone(context.Context, *PostponeRequest) (*PostponeResponse, error)
 	// Check verifies an attachment. NotFound = not registered (CNI 101).
 	Check(context.Context, *CheckRequest) (*CheckResponse, error)
 	// GC removes the attachments of a network that the runtime no longer has.
@@ -168,6 +185,9 @@ func (UnimplementedRegistrarServiceServer) Add(*AddRequest, grpc.ServerStreaming
 }
 func (UnimplementedRegistrarServiceServer) Del(context.Context, *DelRequest) (*DelResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Del not implemented")
+}
+func (UnimplementedRegistrarServiceServer) Postpone(context.Context, *PostponeRequest) (*PostponeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Postpone not implemented")
 }
 func (UnimplementedRegistrarServiceServer) Check(context.Context, *CheckRequest) (*CheckResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Check not implemented")
@@ -224,6 +244,24 @@ func _RegistrarService_Del_Handler(srv interface{}, ctx context.Context, dec fun
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(RegistrarServiceServer).Del(ctx, req.(*DelRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _RegistrarService_Postpone_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PostponeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(RegistrarServiceServer).Postpone(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: RegistrarService_Postpone_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(RegistrarServiceServer).Postpone(ctx, req.(*PostponeRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -292,6 +330,10 @@ var RegistrarService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Del",
 			Handler:    _RegistrarService_Del_Handler,
+		},
+		{
+			MethodName: "Postpone",
+			Handler:    _RegistrarService_Postpone_Handler,
 		},
 		{
 			MethodName: "Check",

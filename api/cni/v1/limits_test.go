@@ -89,6 +89,7 @@ func TestValidateAcceptsLimits(t *testing.T) {
 		&AddResponse{Reason: strings.Repeat("r", 1024)}, &AddResponse{Meshed: true, Capture: full},
 		&AddressPort{Address: "::1", Port: 1},
 		&DelRequest{Attachment: longest, Network: strings.Repeat("n", 253)}, &DelResponse{},
+		&PostponeRequest{Attachment: longest}, &PostponeRequest{Attachment: longest, Peer: "::1"}, &PostponeResponse{},
 		&CheckRequest{Attachment: longest}, &CheckResponse{}, &CheckResponse{Meshed: true, Capture: full},
 		&GCRequest{Network: "net", Valid: many}, &GCRequest{Network: "net"},
 		&GCResponse{Removed: many}, &GCResponse{}, &StatusRequest{},
@@ -182,6 +183,7 @@ func TestValidateRefuses(t *testing.T) {
 
 		{"del", &DelRequest{Network: "net"}, "attachment: is missing"},
 		{"del network", &DelRequest{Attachment: newAttachment(), Network: "a/b"}, `network: "a/b" does not match`},
+		{"postpone peer", &PostponeRequest{Attachment: newAttachment(), Peer: "db"}, `peer: "db"`},
 		{"check", &CheckRequest{}, "attachment: is missing"},
 		{"gc network", &GCRequest{}, `network: "" does not match`},
 		{"gc count", &GCRequest{Network: "net", Valid: repeat(newAttachment(), 65537)}, "valid: 65537 entries, at most 65536"},
@@ -215,7 +217,7 @@ func TestValidateNil(t *testing.T) {
 	t.Parallel()
 	for _, m := range []message{
 		(*Attachment)(nil), (*AddRequest)(nil), (*Capture)(nil), (*AddressPort)(nil), (*DelRequest)(nil),
-		(*CheckRequest)(nil), (*GCRequest)(nil), (*Note)(nil),
+		(*PostponeRequest)(nil), (*CheckRequest)(nil), (*GCRequest)(nil), (*Note)(nil),
 	} {
 		if m.Validate() == nil {
 			t.Errorf("nil %T is accepted", m)

@@ -213,6 +213,17 @@ func (x *DelRequest) Validate() error {
 // Validate accepts every DelResponse, because its fields have no limits.
 func (x *DelResponse) Validate() error { return nil }
 
+// Validate checks every limit of a PostponeRequest. The error is a *limit.FieldError.
+func (x *PostponeRequest) Validate() error {
+	if err := x.GetAttachment().validateAt("attachment"); err != nil || x.GetPeer() == "" {
+		return err
+	}
+	return checkAddress("peer", x.GetPeer())
+}
+
+// Validate accepts every PostponeResponse, because its fields have no limits.
+func (x *PostponeResponse) Validate() error { return nil }
+
 // Validate checks every limit of a CheckRequest. The error is a *limit.FieldError.
 func (x *CheckRequest) Validate() error { return x.GetAttachment().validateAt("attachment") }
 

@@ -31,6 +31,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/app/process"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/lastdata"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/podnet"
 	"github.com/portolan-mesh/portolan/scripts/harness/repo"
 )
@@ -372,6 +373,7 @@ func (d *envoyDefaults) listRows() [][2]string {
 
 		{"Drain time for requests to a deleted pod (`registrar run --drain-wait`)", readFlagDuration(t, "run --drain-wait")},
 		{"Wait for the data that a deleted pod has written", formatDuration(connection.LastDataTimeout)},
+		{"Wait for the data that a finished pod has written", formatDuration(lastdata.Timeout)},
 		{"Drain time for connections on a changed listener (Envoy's `--drain-time-s`)", readManifestDuration(t, `--drain-time-s, "`)},
 		{"Drain time for idle connections when Envoy is replaced (`registrar envoy drain --idle-time`)", readFlagDuration(t, "envoy drain --idle-time")},
 		{"Drain time for requests, streams and raw TCP when Envoy is replaced (`terminationGracePeriodSeconds`)", readManifestDuration(t, "terminationGracePeriodSeconds: ")},

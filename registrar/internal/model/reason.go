@@ -58,6 +58,9 @@ const (
 	// ReasonPortsOpened means that a NetworkPolicy allows port 15009, which leads to ports that the policy closes. See
 	// docs/reference/port-15009.md#policies-for-port-15009.
 	ReasonPortsOpened = "PortsOpenedByMesh"
+	// ReasonUndelivered means that the pod lost its network before a peer had read its last data. See
+	// docs/reference/protocols.md#a-pod-exits-before-its-data-is-read.
+	ReasonUndelivered = "DataNotDelivered"
 	// ReasonNotChained means that the container runtime does not invoke the CNI plugin, so no pod on this node joins the mesh.
 	// See docs/reference/platforms.md.
 	ReasonNotChained = "PluginNotChained"

@@ -74,7 +74,7 @@ func (s *Server) Connect(tb testing.TB, path, address string) (p Pair) {
 	tb.Helper()
 	wait.For(tb, func() string {
 		var err error
-		if p, err = s.tryConnect(tb.Context(), path, address); err != nil {
+		if p, err = s.tryConnect(tb.Context(), path, address, ""); err != nil {
 			return fmt.Sprintf("connect to %s: %v", address, err)
 		}
 		return ""
@@ -83,7 +83,7 @@ func (s *Server) Connect(tb testing.TB, path, address string) (p Pair) {
 	return p
 }
 
-func (s *Server) tryConnect(ctx context.Context, path, address string) (p Pair, err error) {
+func (s *Server) tryConnect(ctx context.Context, path, address, request string) (p Pair, err error) {
 	if err := ns.WithNetNSPath(path, func(ns.NetNS) error {
 		conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
 		p.Client, _ = conn.(*net.TCPConn)
@@ -92,6 +92,7 @@ func (s *Server) tryConnect(ctx context.Context, path, address string) (p Pair, 
 		return p, err
 	}
 	_ = p.Client.SetDeadline(time.Now().Add(Timeout))
+	_, _ = io.WriteString(p.Client, request) // the read reports a failure
 	var readErr error
 	client, ended := p.Client, make(chan struct{})
 	go func() {

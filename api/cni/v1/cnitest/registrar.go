@@ -23,6 +23,8 @@ type Behavior struct {
 	Add func(ctx context.Context, req *cniv1.AddRequest, send func(*cniv1.AddResponse) error) error
 	// Del handles Del.
 	Del func(ctx context.Context, req *cniv1.DelRequest) (*cniv1.DelResponse, error)
+	// Postpone handles Postpone.
+	Postpone func(ctx context.Context, req *cniv1.PostponeRequest) (*cniv1.PostponeResponse, error)
 	// Check handles Check.
 	Check func(ctx context.Context, req *cniv1.CheckRequest) (*cniv1.CheckResponse, error)
 	// GC handles GC.

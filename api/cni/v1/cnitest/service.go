@@ -38,6 +38,16 @@ func (s *service) Del(ctx context.Context, req *cniv1.DelRequest) (*cniv1.DelRes
 	return &cniv1.DelResponse{}, nil
 }
 
+func (s *service) Postpone(ctx context.Context, req *cniv1.PostponeRequest) (*cniv1.PostponeResponse, error) {
+	if err := req.Validate(); err != nil {
+		return nil, invalidArgument(err)
+	}
+	if b := s.r.recordRequest(req); b.Postpone != nil {
+		return b.Postpone(ctx, req)
+	}
+	return &cniv1.PostponeResponse{}, nil
+}
+
 func (s *service) Check(ctx context.Context, req *cniv1.CheckRequest) (*cniv1.CheckResponse, error) {
 	if err := req.Validate(); err != nil {
 		return nil, invalidArgument(err)

@@ -141,6 +141,13 @@ func (c *Client) Del(ctx context.Context, req *cniv1.DelRequest) (*cniv1.DelResp
 	return response, c.wrapError("Del", err)
 }
 
+// Postpone returns whether a pod with undelivered data may keep its network. It waits for an unavailable registrar until ctx is
+// done. The error is a *Failure.
+func (c *Client) Postpone(ctx context.Context, req *cniv1.PostponeRequest) (bool, error) {
+	response, err := c.api.Postpone(ctx, req, grpc.WaitForReady(true))
+	return response.GetPostponed(), c.wrapError("Postpone", err)
+}
+
 // Check returns the registrar's state of a pod; the error is a *Failure.
 func (c *Client) Check(ctx context.Context, req *cniv1.CheckRequest) (*cniv1.CheckResponse, error) {
 	response, err := c.api.Check(ctx, req)

@@ -33,18 +33,22 @@ type Attachments interface {
 // have now.
 type Settings func(model.Pod) capture.Config
 
+// Postponer reports whether a pod may keep its network, because peer has not read its last data.
+type Postponer func(ctx context.Context, pod model.Pod, peer string) bool
+
 // Server implements cniv1.RegistrarServiceServer. It is safe for concurrent use.
 type Server struct {
 	cniv1.UnimplementedRegistrarServiceServer
 
 	attachments Attachments
 	settings    Settings
+	postpone    Postponer
 	log         *slog.Logger
 }
 
 // New returns a Server over attachments.
-func New(attachments Attachments, settings Settings, log *slog.Logger) *Server {
-	return &Server{attachments: attachments, settings: settings, log: log}
+func New(attachments Attachments, settings Settings, postpone Postponer, log *slog.Logger) *Server {
+	return &Server{attachments: attachments, settings: settings, postpone: postpone, log: log}
 }
 
 // Add decides whether a new pod joins the mesh. If it does, Add sends the capture settings, and returns nil once the
@@ -59,6 +63,7 @@ func (s *Server) Add(req *cniv1.AddRequest, stream cniv1.RegistrarService_AddSer
 		resp := &cniv1.AddResponse{Meshed: d.Meshed, Reason: d.Reason.String()}
 		if d.Meshed {
 			resp.Capture = s.settings(d.Pod).ToProto()
+			resp.MayFinish = d.Workload != nil && d.Workload.MayFinish
 		}
 		return stream.Send(resp)
 	})
@@ -92,6 +97,18 @@ func (s *Server) Del(ctx context.Context, req *cniv1.DelRequest) (*cniv1.DelResp
 	}
 	// Only the plugin of v0.6.0 reads PinKept. Without it, that plugin removes the pin itself.
 	return &cniv1.DelResponse{CaptureRemoved: uncaptured, PinKept: true}, nil
+}
+
+// Postpone decides whether the DEL of a pod with undelivered data is postponed.
+func (s *Server) Postpone(ctx context.Context, req *cniv1.PostponeRequest) (*cniv1.PostponeResponse, error) {
+	if err := req.Validate(); err != nil {
+		return nil, status.Error(codes.InvalidArgument, err.Error())
+	}
+	pod, err := s.attachments.Check(model.KeyOf(req.GetAttachment()))
+	if err != nil {
+		return nil, toStatus(err)
+	}
+	return &cniv1.PostponeResponse{Postponed: s.postpone(ctx, pod, req.GetPeer())}, nil
 }
 
 // Check returns the capture settings of an attachment, as Add does.

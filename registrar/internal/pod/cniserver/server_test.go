@@ -64,7 +64,7 @@ func startServer(t *testing.T, a Attachments) cniv1.RegistrarServiceClient {
 		t.Fatal(err)
 	}
 	srv := grpc.NewServer()
-	cniv1.RegisterRegistrarServiceServer(srv, New(a, func(model.Pod) capture.Config { return capture.Config{DNS: true} }, slog.New(slog.DiscardHandler)))
+	cniv1.RegisterRegistrarServiceServer(srv, New(a, func(model.Pod) capture.Config { return capture.Config{DNS: true} }, nil, slog.New(slog.DiscardHandler)))
 	go func() { _ = srv.Serve(l) }()
 	conn, err := grpc.NewClient("unix://"+path, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
