@@ -2,12 +2,15 @@ package stats
 
 import "strings"
 
+// MirrorName names the listener that forwards the copies of requests, and starts the names of the clusters that lead to it.
+const MirrorName = "mirror|http"
+
 // largeCopies is the name of the counter of oversized copies, which a tag with the namespace follows. It is among the statistics of
 // clusters, which the node's metrics omit.
-const largeCopies = "cluster.mirror|http.too_large.owner."
+const largeCopies = "cluster." + MirrorName + ".too_large.owner."
 
 // LostCopyCounters matches the names of the counters that ParseLostCopies reads.
-const LostCopyCounters = `^cluster\.mirror\|http(\|[^.]*\.upstream_rq_active_overflow$|\.too_large\.)`
+const LostCopyCounters = `^cluster\.\Q` + MirrorName + `\E(\|[^.]*\.upstream_rq_active_overflow$|\.too_large\.)`
 
 // LostCopies counts the copies of a namespace that no mirror has received.
 type LostCopies struct {
@@ -23,7 +26,7 @@ func ParseLostCopies(counters map[string]int) map[string]LostCopies {
 	for name, count := range counters {
 		namespace, isTooLarge := strings.CutPrefix(name, largeCopies)
 		if !isTooLarge {
-			namespace, _, _ = strings.Cut(strings.TrimPrefix(name, "cluster.mirror|http|"), ".")
+			namespace, _, _ = strings.Cut(strings.TrimPrefix(name, "cluster."+MirrorName+"|"), ".")
 		}
 		lost := out[namespace]
 		if isTooLarge {

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -27,7 +28,7 @@ import (
 
 const (
 	// MirrorName names that listener.
-	MirrorName = "mirror|http"
+	MirrorName = stats.MirrorName
 	// mirrorH2Name names the cluster that leads to the listener over HTTP/2.
 	mirrorH2Name = "mirror|h2"
 	mirrorStats  = "mirror"
