@@ -55,7 +55,7 @@ func ParseCall(tag, trustDomain string) (Call, bool) {
 	if !ok {
 		return c, parts[2] == ""
 	}
-	service, number := CutLast(called, ":")
+	service, number := SplitCalled(called)
 	c.Protocol, c.Port = protocol, number
 	c.DestinationNamespace, c.DestinationService = ParseParty(service, trustDomain)
 	return c, true
@@ -86,12 +86,15 @@ func ParseService(key string) (namespace, service string) {
 	if namespace, service, ok := strings.Cut(key, "/"); ok {
 		return namespace, service
 	}
-	service, _ = CutLast(key, "@")
+	service, _ = cutLast(key, "@")
 	return "", service
 }
 
-// CutLast cuts s at the last separator.
-func CutLast(s, separator string) (before, after string) {
+// SplitCalled splits the service:port that follows the protocol in a call tag. The service can be a SPIFFE ID.
+func SplitCalled(called string) (service, number string) { return cutLast(called, ":") }
+
+// cutLast cuts s at the last separator.
+func cutLast(s, separator string) (before, after string) {
 	if i := strings.LastIndex(s, separator); i >= 0 {
 		return s[:i], s[i+len(separator):]
 	}

@@ -87,7 +87,7 @@ func parseServer(entry *datav3.AccessLogCommon, trustDomain string) (record.Part
 	if !ok {
 		return buildParty(id, id, address, trustDomain), parseAddress(entry.GetDownstreamLocalAddress()).Port()
 	}
-	service, number := stats.CutLast(called, ":")
+	service, number := stats.SplitCalled(called)
 	return buildParty(service, id, address, trustDomain), parsePortText(number)
 }
 
