@@ -20,15 +20,10 @@ type FieldError struct {
 	Field string
 	// Problem is what is wrong, with the value or length and the limit.
 	Problem string
-	// FixField is the path of the field to change, if the message ends with one. It follows Problem.
-	FixField string
 }
 
 // Error returns field and problem.
 func (e *FieldError) Error() string {
-	if e.FixField != "" {
-		return e.Field + ": " + e.Problem + " " + e.FixField
-	}
 	return e.Field + ": " + e.Problem
 }
 

@@ -159,7 +159,7 @@ func TestValidateRefuses(t *testing.T) {
 		{"name with a dot", func(_ *Config, p *Peer) { p.Name = "mesh.b" }, `peers[0].name: "mesh.b" is not a DNS label; use`},
 		{"trust domain with a scheme", func(_ *Config, p *Peer) { p.TrustDomain = "spiffe://mesh-b.example" }, `peers[0].trustDomain: "spiffe://mesh-b.example" is not a trust domain; write`},
 		{"trust domain of this mesh", func(_ *Config, p *Peer) { p.TrustDomain = "mesh-a.example" }, `peers[0].trustDomain: "mesh-a.example" is the trust domain of this mesh too, so their identities cannot be told apart; start one of the two with a different --mesh-domain (or --trust-domain)`},
-		{"trust domain that no name can have", func(_ *Config, p *Peer) { p.TrustDomain = "mesh_b" }, `peers[0].trustDomain: mesh domain "mesh_b": "mesh_b" is not a DNS label (1-63 lowercase letters, digits and inner hyphens); list the domains of the peer's names in peers[0].domains`},
+		{"trust domain that no name can have", func(_ *Config, p *Peer) { p.TrustDomain = "mesh_b" }, `peers[0].trustDomain: mesh domain "mesh_b": "mesh_b" is not a DNS label (1-63 lowercase letters, digits and inner hyphens); list the domains of the peer's names in its field domains`},
 		{"no roots", func(_ *Config, p *Peer) { p.Roots = "" }, "peers[0].roots: no certificate; write what `registrar federation roots` prints in the peer's mesh"},
 		{"certificate of a pod as root", func(_ *Config, p *Peer) { p.Roots = leaf }, `peers[0].roots: "" is not a CA certificate; write`},
 		{"key among the roots", func(_ *Config, p *Peer) {

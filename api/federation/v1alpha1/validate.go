@@ -144,7 +144,7 @@ func (p Peer) validateImports(field string) error {
 	}
 	for i, domain := range p.NameDomains() {
 		if err := authority.ValidateDomain(domain); err != nil {
-			return &limit.FieldError{Field: domainField(field, p, i), Problem: err.Error() + "; list the domains of the peer's names in", FixField: field + ".domains"}
+			return limit.Errorf(domainField(field, p, i), "%v; list the domains of the peer's names in its field domains", err)
 		}
 	}
 	for i, address := range p.Addresses {

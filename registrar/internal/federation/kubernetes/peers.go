@@ -241,18 +241,15 @@ func repairEmptyLists(last, object federationv1alpha1.Peer) federationv1alpha1.P
 	return last
 }
 
-// toSpecError rewrites the field paths in an error from the configuration's peers[N] to the object's spec.
+// toSpecError rewrites the field path in an error from the configuration's peers[N] to the object's spec.
 // Other fields are mesh settings, whose names are the same.
 func toSpecError(err error, field string) error {
 	wrong, ok := errors.AsType[*limit.FieldError](err)
 	if !ok {
 		return err
 	}
-	out := *wrong
-	for _, path := range []*string{&out.Field, &out.FixField} {
-		if rest, ok := strings.CutPrefix(*path, field); ok {
-			*path = "spec." + rest
-		}
+	if rest, ok := strings.CutPrefix(wrong.Field, field); ok {
+		return &limit.FieldError{Field: "spec." + rest, Problem: wrong.Problem}
 	}
-	return &out
+	return wrong
 }

@@ -38,7 +38,7 @@ func TestCompose(t *testing.T) {
 		for i, p := range c.Peers {
 			field := "peers[" + string(rune('0'+i)) + "].trustDomain"
 			if p.TrustDomain == "" {
-				return &limit.FieldError{Field: field, Problem: "it is empty; see", FixField: field}
+				return limit.Errorf(field, "it is empty")
 			}
 			if other := seen[p.TrustDomain]; other != "" {
 				return limit.Errorf(field, "%q is that of %s too", p.TrustDomain, other)
@@ -59,7 +59,7 @@ func TestCompose(t *testing.T) {
 			"the newest version is invalid",
 			[]*v1alpha1.FederationPeer{newPeerObject("a", "a.example", 1), newPeerObject("b", "", 2)},
 			"a=a.example b=b.example",
-			map[string]string{"b": "spec.trustDomain: it is empty; see spec.trustDomain"},
+			map[string]string{"b": "spec.trustDomain: it is empty"},
 		},
 		{
 			"two exclude each other",
@@ -71,7 +71,7 @@ func TestCompose(t *testing.T) {
 			"the former version excludes another peer",
 			[]*v1alpha1.FederationPeer{newPeerObject("a", "a.example", 1), newPeerObject("c", "", 2)},
 			"a=a.example",
-			map[string]string{"c": "spec.trustDomain: it is empty; see spec.trustDomain"},
+			map[string]string{"c": "spec.trustDomain: it is empty"},
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
