@@ -50,7 +50,8 @@ type Config struct {
 	Ingress []netip.AddrPort
 	// IngressIdentity is the identity that the ingress uses to call pods on behalf of cleartext peers.
 	IngressIdentity model.Identity
-	// RuleBudget decides which access rules Envoy gets. Only the Publisher sets its claims. If it is nil, all rules fit.
+	// RuleBudget decides which access rules Envoy gets. Only the Publisher sets its claims. If it is nil, the Publisher
+	// creates one that enforces the shares.
 	RuleBudget *rulebudget.Budget
 	// PortMap is the node's port map. If it is nil, every pod needs its own sets of TCP ports.
 	PortMap kube.Destinations
