@@ -35,21 +35,20 @@ func (t callTarget) checkAccess() []finding {
 	s := finding{step: accessStep, text: fmt.Sprintf("%d of %d pods admit the caller", len(destinations)-len(denials)-len(doubts), len(destinations))}
 	s.notes = notes.format()
 	if i := slices.IndexFunc(destinations, func(d endpoint) bool { return *d.rule != nil && (*d.rule).Invalid != "" }); i >= 0 {
-		s = s.warn("the access annotations of "+destinations[i].Pod+" are invalid", "").suggest("correct them; `kubectl portolan check` shows the mistake and the fix").
-			addName(destinations[i].Pod)
+		s = s.observe("the access annotations of %s are invalid", destinations[i].Pod)
+		s = s.warn(s.observation.full, "").suggest("correct them; `kubectl portolan check` shows the mistake and the fix")
 	}
 	if len(doubts) > 0 {
 		s.text += fmt.Sprintf(", %d unknown", len(doubts))
 		s = s.doubt(doubts[0].cause, doubts[0].advice)
-		s.observation, s.names, s.hint, s.needsOtherNode = doubts[0].observation, doubts[0].names, doubts[0].hint, doubts[0].needsOtherNode
+		s.observation, s.hint, s.needsOtherNode = doubts[0].observation, doubts[0].hint, doubts[0].needsOtherNode
 	}
 	switch warnings := byResult[dryRunDenied]; {
 	case len(denials) > 0:
 		s.result, s.cause, s.advice = denied, denials[0].cause, denials[0].advice
-		s.observation, s.names = denials[0].observation, denials[0].names
+		s.observation = denials[0].observation
 		if len(denials) > 1 && len(denials) == len(t.endpoints) && t.log.service != "" { // one pod's name would suggest that the others differ
-			all := t.judgeCall(destinations[0], t.log.service)
-			s.observation, s.names = all.observation, all.names
+			s.observation = t.judgeCall(destinations[0], t.log.service).observation
 		}
 		if len(denials) < len(destinations) {
 			s.scope = newSentence("some calls are denied")
@@ -63,7 +62,7 @@ func (t callTarget) checkAccess() []finding {
 		}
 	case len(warnings) > 0:
 		return []finding{s, {
-			step: accessStep, result: dryRunDenied, observation: warnings[0].observation, names: warnings[0].names,
+			step: accessStep, result: dryRunDenied, observation: warnings[0].observation,
 			cause: warnings[0].cause, advice: warnings[0].advice,
 		}}
 	}
@@ -90,14 +89,14 @@ func (t callTarget) judgeCall(d endpoint, name string) finding {
 	case rule.Refusal != "":
 		return finding{text: "refuses calls to its mesh hostnames", result: denied, cause: d.Pod, advice: rule.Refusal}.observe("%s refuses calls to its mesh hostnames", name)
 	}
-	r, subject := t.judgeEntry(d, rule.Entry, false), "the access rule of "+d.Pod
+	r, subject := t.judgeEntry(d, rule.Entry, false), formatSentence("the access rule of %s ", d.Pod)
 	if r.result == doubtful {
-		r.cause, r.observation = subject+" "+r.cause, r.observation.prepend(subject+" ")
-		return r.addName(d.Pod)
+		r.cause, r.observation = subject.full+r.cause, subject.join("", r.observation)
+		return r
 	}
 	if r.text += t.caller.describeMasquerading(d, rule.Entry); r.result == denied {
-		r.cause, r.observation = subject+" denies "+r.cause, r.observation.prepend("the access rule of "+name+" denies ")
-		return r.addName(name)
+		r.cause, r.observation = subject.full+"denies "+r.cause, formatSentence("the access rule of %s denies ", name).join("", r.observation)
+		return r
 	}
 	if rule.DryRun == nil {
 		return r
@@ -110,8 +109,7 @@ func (t callTarget) judgeCall(d endpoint, name string) finding {
 	}
 	if tried.result == denied {
 		r.result, r.cause, r.advice = dryRunDenied, "the dry run of "+d.Pod+" would deny "+tried.cause, tried.advice
-		r.observation = tried.observation.prepend("the dry run of " + d.Pod + " would deny ")
-		r = r.addName(d.Pod)
+		r.observation = formatSentence("the dry run of %s would deny ", d.Pod).join("", tried.observation)
 	}
 	return r
 }

@@ -89,10 +89,7 @@ func (r *Routing) traceBackend(b status.RouteBackend, request Request, failure s
 	}
 	if b.Share != "" && b.Share != "100%" {
 		for i, f := range tr.findings {
-			tr.findings[i].scope = newSentence(nameBackend(b.Name)).addMinor(" (gets "+b.Share+")").join(": ", f.scope)
-			if facts := r.Backends[b.Name]; facts != nil {
-				tr.findings[i] = tr.findings[i].addName(newCallTarget(*facts).label)
-			}
+			tr.findings[i].scope = describeBackend(b.Name, r.Backends[b.Name]).addMinor(" (gets "+b.Share+")").join(": ", f.scope)
 		}
 	}
 	return tr
@@ -100,6 +97,15 @@ func (r *Routing) traceBackend(b status.RouteBackend, request Request, failure s
 
 // nameBackend replaces the kind in a result of status.NameBackend, as in "backend shop/web:80".
 func nameBackend(name string) string { return "backend " + name[strings.Index(name, " ")+1:] }
+
+// describeBackend is like nameBackend. The result counts as naming the port in facts, which may be nil.
+func describeBackend(name string, facts *Facts) sentence {
+	s := newSentence(nameBackend(name))
+	if facts != nil {
+		s.names = []string{newCallTarget(*facts).label}
+	}
+	return s
+}
 
 func (f Facts) checkBackendPods(t callTarget) finding {
 	switch s, service := (finding{step: podsStep}), f.Service; {
@@ -111,7 +117,7 @@ func (f Facts) checkBackendPods(t callTarget) finding {
 	case service.Route == nil:
 		return failMissingPort(s, f)
 	case service.Route.Protocol == tcp:
-		return s.fail(t.description+" is declared as raw TCP", "use an HTTP port as the backend").addName(f.Service.Name)
+		return s.observe("%s is declared as raw TCP", t.description).failAsObserved("use an HTTP port as the backend")
 	}
 	return f.checkPods(t)
 }

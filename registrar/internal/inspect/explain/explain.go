@@ -50,7 +50,7 @@ func Explain(f Facts) Answer {
 	tr.traceCall(f)
 	a := tr.conclude()
 	lead, total := tr.summarize(f)
-	summary, core := lead.observation.prepend(lead.opening), cmp.Or(lead.core, lead.observation)
+	summary, core := lead.observation.prepend(lead.opening), lead.core.or(lead.observation)
 	a.Summary, a.observed = summary.full, core.full
 	if !summary.fits(maxSummaryWords) {
 		a.Summary, a.observed = summary.brief, core.brief
@@ -158,8 +158,8 @@ func (f Facts) checkName() finding {
 	case f.Service == nil:
 		return failUnknownName(s, f)
 	case len(f.Service.Addresses) == 0:
-		return s.fail(f.Service.Name+" has no VIP, so its hostname does not resolve on "+f.Node, "run `registrar status` on that node for the cause and the fix").
-			addName(f.Service.Name)
+		return s.observe("%s has no VIP, so its hostname does not resolve on %s", f.Service.Name, f.Node).
+			failAsObserved("run `registrar status` on that node for the cause and the fix")
 	}
 	s.text = fmt.Sprintf("%s resolves to %s (service %s)", f.Call.Host, joinValues(f.Service.Addresses), f.Service.Name)
 	return s
@@ -169,7 +169,7 @@ func failUnknownName(s finding, f Facts) finding {
 	if s = s.fail(f.explainUnknownName()); f.Call.Foreign {
 		return s.observe("%s is not a mesh hostname", f.Call.Host)
 	}
-	return s
+	return s.observe("%s does not match any mesh service", f.Call.Host)
 }
 
 func (f Facts) explainUnknownName() (cause, advice string) {
@@ -201,11 +201,12 @@ func (f Facts) checkCapture() finding {
 	exclude := func(key, value, target, entry string) finding {
 		bypass := "calls from " + f.Caller.Pod + " to " + target + " bypass the mesh"
 		return s.fail(fmt.Sprintf("%s=%q: %s, but the service's VIP is reachable only through the mesh", key, value, bypass),
-			"remove "+entry+" from the annotation and recreate the pod").observe("%s because of %s", bypass, key)
+			"remove "+entry+" from the annotation and recreate the pod").
+			observe("calls from %s to %s bypass the mesh because of %s", f.Caller.Pod, target, key)
 	}
 	for _, r := range slices.Backward(f.Caller.ExcludeRanges) {
 		if slices.ContainsFunc(f.Service.Addresses, r.Contains) {
-			return exclude(annotation.KeyExcludeRanges, r.String(), f.Service.Name, "this range").addName(f.Service.Name)
+			return exclude(annotation.KeyExcludeRanges, r.String(), f.Service.Name, "this range")
 		}
 	}
 	switch {
@@ -256,7 +257,7 @@ func failMissingPort(s finding, f Facts) finding {
 	case f.Service.servesTCP(f.Call.Port):
 		return s.observe("%s has no VIP left for the raw TCP port %d of %s", f.Node, f.Call.Port, f.Service.Name)
 	case f.Service.Peer != "":
-		return s.addName(f.Service.Name)
+		return s.observe("the mesh %s does not export port %d of %s, only %s", f.Service.Peer, f.Call.Port, f.Service.Name, f.Service.Ports)
 	case f.Call.Port == 0:
 		return s.observe("the default port %d of %s serves raw TCP, and gets no HTTP requests", f.Service.Default, f.Service.Name)
 	}
@@ -299,7 +300,7 @@ func (f Facts) explainMissingPort() (cause, advice string) {
 
 // failScheme says that the URL's scheme does not fit an HTTP port.
 func (c Call) failScheme(s finding, owner string, number uint16, advice string) finding {
-	return s.fail(fmt.Sprintf("port %d of %s is declared as HTTP, and %s:// sends TLS or raw TCP", number, owner, c.Scheme), advice).addName(owner)
+	return s.observe("port %d of %s is declared as HTTP, and %s:// sends TLS or raw TCP", number, owner, c.Scheme).failAsObserved(advice)
 }
 
 // suggestPort returns instructions for adding a port to a pod's annotation. If the longer list would change the

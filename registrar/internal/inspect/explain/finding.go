@@ -1,11 +1,5 @@
 package explain
 
-import (
-	"cmp"
-	"fmt"
-	"slices"
-)
-
 // finding is what one step has found out about a call. The zero value reports nothing.
 type finding struct {
 	step   string
@@ -19,8 +13,6 @@ type finding struct {
 	// observation is the finding in at most 15 words, which leaves room for a count of failed calls in Answer.Summary. A
 	// problem may omit it if cause is that short.
 	observation sentence
-	// names are the values that the observation contains, such as a service or a callTarget's label.
-	names []string
 	// core is a lead's observation before a scope or a backend was added. It is empty if none was.
 	core sentence
 	// cause is what the finding adds to the verdict, and advice is what to do about it. A fact that arrives as one text with
@@ -135,28 +127,21 @@ func (f finding) suggest(hint string) finding {
 }
 
 func (f finding) observe(format string, args ...any) finding {
-	f = f.observeSentence(newSentence(fmt.Sprintf(format, args...)))
-	for _, arg := range args {
-		f = f.addName(fmt.Sprint(arg))
-	}
-	return f
+	return f.observeSentence(formatSentence(format, args...))
 }
 
-// addName records a name that has entered the observation in another way than as an argument of observe.
-func (f finding) addName(name string) finding {
-	f.names = append(slices.Clip(f.names), name)
-	return f
-}
+// failAsObserved fails with the observation as the cause.
+func (f finding) failAsObserved(advice string) finding { return f.fail(f.observation.full, advice) }
 
 // addBackend adds the backend of a sample to a lead's observation.
 func (f finding) addBackend(s sample) finding {
-	f.core = cmp.Or(f.core, f.observation)
-	f.observation = f.observation.addMinor(" (" + nameBackend(s.backend) + ")")
-	return f.addName(newCallTarget(*s.facts).label)
+	f.core = f.core.or(f.observation)
+	f.observation = f.observation.addAside(describeBackend(s.backend, s.facts))
+	return f
 }
 
 func (f finding) observeSentence(s sentence) finding {
-	f.observation, f.names = s, nil
+	f.observation = s
 	return f
 }
 

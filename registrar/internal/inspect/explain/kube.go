@@ -56,7 +56,7 @@ func (f Facts) checkKubeTarget() finding {
 		s.text = asked + " refers to the Kubernetes Service " + service.Name + ", which may not exist"
 	case !service.Found:
 		namespace, _, _ := strings.Cut(service.Name, "/")
-		s = s.fail("there is no Kubernetes Service "+service.Name, "kubectl -n "+namespace+" get services").addName(service.Name)
+		s = s.observe("there is no Kubernetes Service %s", service.Name).failAsObserved("kubectl -n " + namespace + " get services")
 	case service.UnmatchedSelector != "" && !service.Routed && service.Failover == nil:
 		p := status.DescribeUnmatched(service.Name, service.UnmatchedSelector)
 		s = s.fail("the Kubernetes Service "+service.Name+" has no endpoints, because "+p.Cause, p.Fix).
@@ -94,7 +94,7 @@ func (f Facts) checkKubePort() finding {
 			s.notes, s.result = append(s.notes, service.Unmarked.Advise().String()), warned
 		}
 	case len(service.Ports) == 0:
-		s = s.fail("the Kubernetes Service "+service.Name+" has no TCP port", fmt.Sprintf("add port %d to it", number)).addName(service.Name)
+		s = s.observe("the Kubernetes Service %s has no TCP port", service.Name).failAsObserved(fmt.Sprintf("add port %d to it", number))
 	default:
 		s = s.fail(fmt.Sprintf("the Kubernetes Service %s has no TCP port %d, only %s", service.Name, number, f.Kube.formatPorts()),
 			cmp.Or(f.Kube.suggestOtherNumber(number), "call one of its ports, or add the port to the Service")).observe("the Kubernetes Service %s has no TCP port %d", service.Name, number)

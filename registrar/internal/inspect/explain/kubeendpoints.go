@@ -56,7 +56,7 @@ func (f Facts) checkKubeEndpoints(t callTarget) finding {
 			advice = cmp.Or(k.suggestOtherNumber(number), advice)
 		}
 		closed := newSentence("nothing listens").addMinor(fmt.Sprint(" on port ", endpoints[0].Target.Port()))
-		return s.fail(where+": "+cause, advice).observeSentence(closed.add(" at the address of " + endpoints[0].formatName())).addName(endpoints[0].formatName())
+		return s.fail(where+": "+cause, advice).observeSentence(closed.join("", formatSentence(" at the address of %s", endpoints[0].formatName())))
 	}
 	for _, e := range k.Endpoints {
 		if e.ServesHTTP && e.Withheld == "" && lookupScheme(t.scheme).needsTCP && !e.Access.hasRequests() && !e.Access.isLimited() { // a later step has the right fix

@@ -56,7 +56,8 @@ func (t callTarget) checkMisplaced(keys []Misplaced, failedStep string) finding 
 	case failedStep == callerStep && ofCaller >= 0:
 		return s.replaceVerdict(t.caller.Pod+" cannot call the mesh", keys[ofCaller].Problem)
 	case slices.Contains([]string{nameStep, routeStep, podsStep}, failedStep) && ofTarget >= 0 && !slices.ContainsFunc(t.endpoints, isHealthy):
-		return s.replaceVerdict("no pod serves "+t.fullName, keys[ofTarget].Problem)
+		s = s.observe("no pod serves %s", t.fullName)
+		return s.replaceVerdict(s.observation.full, keys[ofTarget].Problem)
 	}
 	return s
 }

@@ -168,7 +168,7 @@ func (w *Follower) confirmCall(flow PodFlow, kind diagnosis.Kind) *NextCall {
 // namesService reports whether the observation names the called service, or a pod or route of it that is named after it.
 func (f finding) namesService(service string, call Facts) bool {
 	t := newCallTarget(call)
-	names := []string{service, t.label, t.log.service}
+	names := []string{service, t.label, t.description, t.fullName, t.log.service, call.Call.Host}
 	for _, destination := range call.ListDestinations() {
 		to := newCallTarget(*destination)
 		for _, e := range to.endpoints {
@@ -184,7 +184,7 @@ func (f finding) namesService(service string, call Facts) bool {
 			}
 		}
 	}
-	return slices.ContainsFunc(f.names, func(name string) bool { return name != "" && slices.Contains(names, name) })
+	return f.observation.mentions(names...)
 }
 
 func (c *NextCall) getCause() sentence {

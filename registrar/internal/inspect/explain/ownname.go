@@ -31,7 +31,7 @@ func (f Facts) checkOwnName() finding {
 	}
 	for _, p := range f.Pods {
 		if p.Name == f.Caller.Pod && p.Health == model.Unhealthy.String() {
-			return s.fail(fmt.Sprintf("%s does not serve port %d", p.Name, port), f.explainUnhealthy(p))
+			return s.observe("%s does not serve port %d", p.Name, port).failAsObserved(f.explainUnhealthy(p))
 		}
 	}
 	s = s.observe("%s connects directly to its own port %d, bypassing the mesh", f.Caller.Pod, port)

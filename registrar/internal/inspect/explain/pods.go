@@ -42,15 +42,14 @@ func (f Facts) checkPods(t callTarget) finding {
 	case serving > 0:
 		return s
 	case t.peer != "":
-		return s.fail(fmt.Sprintf("the mesh %s currently has no ingress for %s", t.peer, t.description), "check the connection to that mesh with `registrar status`").
-			addName(t.label)
+		return s.observe("the mesh %s currently has no ingress for %s", t.peer, t.description).
+			failAsObserved("check the connection to that mesh with `registrar status`")
 	case closest == "":
-		return s.fail(fmt.Sprintf("%s no longer has any pods for port %d", f.Service.Name, r.Port), "").suggest("start a pod that advertises the port").
-			addName(f.Service.Name)
+		return s.observe("%s no longer has any pods for port %d", f.Service.Name, r.Port).failAsObserved("").suggest("start a pod that advertises the port")
 	case len(f.Pods) > 1:
 		why += fmt.Sprintf(" (%d more below)", len(f.Pods)-1)
 	}
-	return s.fail(fmt.Sprintf("no pod of %s serves port %d", f.Service.Name, r.Port), closest+": "+why).addName(f.Service.Name)
+	return s.observe("no pod of %s serves port %d", f.Service.Name, r.Port).failAsObserved(closest + ": " + why)
 }
 
 func (p Pod) formatLocation() string {

@@ -30,7 +30,7 @@ func chooseLead(findings []finding) (lead finding) {
 		switch {
 		case f.mention == asReplacement:
 			lead.cause, lead.observation, lead.advice = f.cause, f.observation, f.advice
-			lead.names, lead.isOverLimit, lead.needsNewCall = f.names, f.isOverLimit, f.needsNewCall
+			lead.isOverLimit, lead.needsNewCall = f.isOverLimit, f.needsNewCall
 		case f.result == outdated:
 			return f
 		case f.mention == asPreface: // a route's backends share one observation
@@ -44,7 +44,7 @@ func chooseLead(findings []finding) (lead finding) {
 			warning = cmp.Or(warning, "the call works, but review the warning in the step `"+f.step+"`")
 		}
 	}
-	switch lead.observation = cmp.Or(lead.observation, newSentence(lead.cause)); {
+	switch lead.observation = lead.observation.or(newSentence(lead.cause)); {
 	case lead.result == passed:
 		return finding{observation: success, hint: cmp.Or(hint, warning, "nothing needs to change in the mesh; if calls are slow, see `top --by pod` or the console")}
 	case lead.scope.full != "":
@@ -146,8 +146,10 @@ func (tr *tracer) summarize(f Facts) (lead finding, total Evidence) {
 		lead = next
 	case lead.result != failed:
 		lead = describeSample(worst)
-	case worst.backend != "" && !slices.Contains(lead.names, newCallTarget(*worst.facts).label):
-		lead = lead.addBackend(worst)
+	case worst.backend != "":
+		if t := newCallTarget(*worst.facts); !lead.observation.mentions(t.label, t.description) {
+			lead = lead.addBackend(worst)
+		}
 	}
 	lead.opening = fmt.Sprintf("%d of %s failed: ", total.Failed, text.FormatCount(int(max(total.Calls, total.Failed)), "call"))
 	return lead, total
@@ -195,8 +197,7 @@ func describeSample(s sample) finding {
 	case logged.Method != "":
 		out.observation = out.observation.add(" (" + logged.formatRequest() + ")")
 	case s.backend != "":
-		out.observation = out.observation.addMinor(" (backend " + t.label + ")")
-		out = out.addName(t.label)
+		out.observation = out.observation.addAside(formatSentence("backend %s", t.label))
 	}
 	return out
 }
