@@ -52,3 +52,13 @@ func TestRefusesPlaintext(t *testing.T) {
 		}
 	}
 }
+
+// If a row names a plaintext caller, its count says that it may lack that caller's calls.
+func TestCountOfRefusedPlaintext(t *testing.T) {
+	t.Parallel()
+	cause := diagnosis.Cause{Subject: "shop/db", Text: "refuses", Callers: []string{"ns/shop/sa/web", "pod shop/job" + diagnosis.InPlaintext}, RefusesPlaintext: true}
+	const want = "shop/db refuses ns/shop/sa/web and pod shop/job in plaintext (1 of 2 calls refused, not counting calls that bypass the mesh)"
+	if got := describeRow(diagnosis.Row{Kind: diagnosis.Denied, Cause: &cause, Affected: 1, Total: 2}).Cause; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

@@ -172,6 +172,9 @@ func formatCalls(r diagnosis.Row, callers []string) string {
 	case r.Kind != diagnosis.Waiting:
 		message += " failed"
 	}
+	if r.Cause != nil && r.Cause.RefusesPlaintext { // the cause also names callers whose connections never reach Envoy
+		message += ", not counting calls that bypass the mesh"
+	}
 	if len(callers) > 0 {
 		message += ", from " + text.JoinNames(callers)
 	}
