@@ -223,7 +223,7 @@ func (w *world) startRegistrar(state string) {
 	var err error
 	r.pods, err = attach.New(attach.Config{
 		DB: r.db, Log: discardLog(), Node: "node", TrustDomain: domain, NetnsDir: w.netnsDir(), SpoolDir: w.spoolDir(),
-		DrainWait: time.Second, SweepInterval: time.Hour, Now: time.Now,
+		DrainWait: time.Second, SweepInterval: time.Hour, Now: time.Now, PortMode: model.PortModeTarget,
 		Mesh: r.publisher, Registry: r.backend, Identities: r.outside, Names: w.dns, Readiness: r.outside,
 		Rules: capture{r.outside}, Filters: filters{}, Connections: r.outside, Pins: r.outside,
 	})

@@ -19,7 +19,7 @@ import (
 var (
 	now   = time.Unix(1000, 0)
 	rules = Rules{
-		TrustDomain: "aether.internal", Bypass: []string{"kube-system"},
+		TrustDomain: "aether.internal", Bypass: []string{"kube-system"}, PortMode: model.PortMode15009,
 		ServiceRanges: model.Ranges{netip.MustParsePrefix("198.18.0.0/15")},
 	}
 )

@@ -116,7 +116,7 @@ func TestServicesWithMeshName(t *testing.T) {
 		w.AppNames, w.Services.ContainerPorts = []string{"web"}, []uint16{tt.container}
 		d, err := rules.Decide(newRequest(nil), &w, now)
 		stored, _ := json.Marshal(d.Pod)
-		want := `"Services":{"State":"on","Name":"till","PortsListed":true,"ContainerPorts":[15008],"AcceptsAffinity":true}`
+		want := `"Services":{"State":"on","Name":"till","PortsListed":true,"ContainerPorts":[15008],"Marked":true,"AcceptsAffinity":true}`
 		if text := string(stored); err != nil || !d.Meshed || strings.Contains(text, "Unnamed") ||
 			strings.Contains(text, want) != tt.joins || strings.Contains(text, `"Services"`) != tt.joins {
 			t.Errorf("%+v: stored %s, %v", tt, stored, err)

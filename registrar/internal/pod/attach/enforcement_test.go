@@ -354,7 +354,7 @@ func TestFilterFollowsListeners(t *testing.T) {
 		n.observe(newPod(multiPort(), false))
 		n.expectRule(forName)
 		trace := n.takeTrace()
-		opened := slices.Index(trace, "filter "+forName+" [15008 15009]")
+		opened := slices.Index(trace, "filter "+forName+" [15007 15008]")
 		if opened < slices.Index(trace, "confirmed") || opened > slices.Index(trace, "record "+healthyPorts+" plain") {
 			n.t.Errorf("calls: %q", trace)
 		}

@@ -423,7 +423,7 @@ func newManager(t *testing.T, w *world, db *bolt.DB) *Manager {
 	t.Helper()
 	m, err := New(Config{
 		DB: db, Log: slog.New(slog.DiscardHandler), Node: "node1", TrustDomain: "aether.internal",
-		NetnsDir: t.TempDir(), SpoolDir: t.TempDir(), DrainWait: time.Second, SweepInterval: time.Hour, Now: time.Now,
+		NetnsDir: t.TempDir(), SpoolDir: t.TempDir(), DrainWait: time.Second, SweepInterval: time.Hour, Now: time.Now, PortMode: model.PortModeTarget,
 		Mesh: w, Registry: w, Identities: fakeIdentities{w}, Names: fakeNames{w},
 		Readiness: fakeReadiness{w}, Rules: fakeCapture{w}, Filters: &w.filters, Connections: fakeCapture{w}, Pins: fakeCapture{w},
 	})

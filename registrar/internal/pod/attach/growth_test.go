@@ -8,7 +8,6 @@ import (
 	"unsafe"
 
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
-	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -19,7 +18,7 @@ func TestAddOnFullNode(t *testing.T) {
 	measure := func(pods int) (perPod int) {
 		synctest.Test(t, func(t *testing.T) {
 			w, o, m := setupCluster(t)
-			w.first = PortState{ServiceListeners: port.Services()}
+			w.first = PortState{ServiceListeners: listMeshListeners()}
 			add := func(i int) (id string) {
 				workload := newServicesWorkload(nil, true)
 				id = fmt.Sprint("pod-", i)

@@ -84,7 +84,7 @@ func TestLatePodsAreReset(t *testing.T) {
 		"the mesh was installed":         {func(*servicesNode) {}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			runOnNode(t, func(n *servicesNode) {
+			runWith15009(t, func(n *servicesNode) {
 				tt.start(n)
 				n.m.late.reset = func(model.Pod) (int, error) {
 					n.change(func() { n.log = append(n.log, "reset with capture "+n.captured) })

@@ -22,9 +22,10 @@ import (
 // for Kubernetes Services. Its tests run in a synctest bubble.
 type servicesNode struct {
 	*world
-	t *testing.T
-	o *fakeOrchestrator
-	m *Manager
+	mode model.PortMode
+	t    *testing.T
+	o    *fakeOrchestrator
+	m    *Manager
 
 	// world.mu guards the rest.
 	trace []string
@@ -35,15 +36,31 @@ type servicesNode struct {
 // runOnNode runs a parallel test on a new node.
 func runOnNode(t *testing.T, test func(*servicesNode)) {
 	t.Helper()
+	runInMode(t, model.PortModeTarget, test)
+}
+
+// runWith15009 is like runOnNode, in the only mode in which a NetworkPolicy can keep a pod out.
+func runWith15009(t *testing.T, test func(*servicesNode)) {
+	t.Helper()
+	runInMode(t, model.PortMode15009, test)
+}
+
+func runInMode(t *testing.T, mode model.PortMode, test func(*servicesNode)) {
+	t.Helper()
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w, o, m := setupCluster(t)
-		w.first = PortState{ServiceListeners: port.Services(), Listening: []uint16{8080, 9090}}
-		n := &servicesNode{world: w, t: t}
+		w.first = PortState{ServiceListeners: listMeshListeners(), Listening: []uint16{8080, 9090}}
+		n := &servicesNode{world: w, t: t, mode: mode}
 		n.use(o, m)
 		test(n)
 		awaitIdle()
 	})
+}
+
+// listMeshListeners returns the ports of a pod's listeners for Services, with the default of services.port.
+func listMeshListeners() []uint16 {
+	return []uint16{port.ServicesHTTP, port.ServicesTCP, port.ServicesPod, port.ServicesMarked}
 }
 
 // awaitIdle waits until the Manager is idle or blocked on Envoy. The store delays writes briefly to batch them.
@@ -55,6 +72,7 @@ func awaitIdle() {
 func (n *servicesNode) use(o *fakeOrchestrator, m *Manager) {
 	n.o, n.m = o, m
 	m.cfg.Mesh, m.cfg.Registry, m.cfg.Rules = n, n, tracedCapture{fakeCapture{n.world}, n}
+	m.cfg.PortMode = n.mode
 	applyConfig(m)
 	sandbox := addRequest("c1", "payments-1", "10.1.0.2", nil)
 	sandbox.CniArgs[cniv1.ArgUID], sandbox.Netns = "u1", sandbox.GetRuntimeNetns()
@@ -187,6 +205,9 @@ func diffPods(want, got model.Pod) string {
 }
 
 func (n *servicesNode) AddPod(p model.Pod) {
+	if n.mode == model.PortMode15009 { // a running pod gets its inbound listeners in two steps
+		n.change(func() { n.first.ServiceListeners = p.Services.ListPorts() })
+	}
 	n.addTrace("listeners " + describeState(p))
 	n.world.AddPod(p)
 }

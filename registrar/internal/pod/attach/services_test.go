@@ -23,7 +23,7 @@ func TestAddAndDelForServices(t *testing.T) {
 		n.dnsErr = errors.New("the pod must not need mesh DNS")
 		n.add(newServicesWorkload(nil, true))
 		n.expectTrace("listeners on unnamed", "confirmed", "map", "record true")
-		if ep := n.listEndpoints()["c1-eth0"]; ep.Service.Name != "web" || ep.Identity.Account != "till" || len(ep.Metadata) != 2 {
+		if ep := n.listEndpoints()["c1-eth0"]; ep.Service.Name != "web" || ep.Identity.Account != "till" || len(ep.Metadata) != 3 {
 			n.t.Errorf("the record is %+v", ep)
 		}
 		n.connected = 1 << 30

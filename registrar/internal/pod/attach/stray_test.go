@@ -46,7 +46,7 @@ func TestLostStateUndecided(t *testing.T) {
 	for state, annotations := range map[string]map[string]string{"on unnamed": nil, "on": multiPort()} {
 		for _, listed := range []bool{true, false} {
 			t.Run(fmt.Sprint(state, ", pods listed ", listed), func(t *testing.T) {
-				runOnNode(t, func(n *servicesNode) {
+				runWith15009(t, func(n *servicesNode) {
 					n.captured, n.o.unsynced = state, !listed
 					if listed {
 						n.o.set(newUndecidedWorkload(annotations))
@@ -77,7 +77,7 @@ func TestLostStateUndecided(t *testing.T) {
 
 // A pod without a note keeps its capture while it is undecided or waits for its adoption. Other pods are visited once.
 func TestStrayCaptureWaitsForVerdict(t *testing.T) {
-	runOnNode(t, func(n *servicesNode) {
+	runWith15009(t, func(n *servicesNode) {
 		n.o.sandboxes = append(n.o.sandboxes, addRequest("c2", "orders-1", "10.1.0.3", nil))
 		n.o.set(newUndecidedWorkload(nil))
 		n.restoreWithoutReboot()

@@ -31,6 +31,7 @@ func TestJoinAndLeave(t *testing.T) {
 			n.observe(newServicesWorkload(multiPort(), false))
 			n.expectTrace("record "+healthyPorts+" plain", "listeners standby", "capture standby, stored standby")
 			before.Services = model.PodServices{State: model.ServicesStandby, Name: "payments", PortsListed: true, ContainerPorts: []uint16{8080}, AcceptsAffinity: true}
+			before.Services.Marked, before.Services.OnlyMarked = true, true
 			if d := diffPods(before, n.getMeshed()); d != "" {
 				n.t.Errorf("the pod changed, -want +got:\n%s", d)
 			}
@@ -66,10 +67,10 @@ func TestJoinFails(t *testing.T) {
 			func(n *servicesNode, broken bool) { n.noListeners = broken }, "off", "the node's Envoy has not accepted the pod's listeners",
 		},
 		"a listener does not open": {func(n *servicesNode, broken bool) {
-			if n.first.ServiceListeners = port.Services(); broken {
-				n.first.ServiceListeners = port.Services()[:3]
+			if n.first.ServiceListeners = listMeshListeners(); broken {
+				n.first.ServiceListeners = listMeshListeners()[:3]
 			}
-		}, "off", "the pod's listeners are acknowledged but not listening yet (15009)"},
+		}, "off", "the pod's listeners are acknowledged but not listening yet (15007)"},
 		"the map is incomplete": {func(n *servicesNode, broken bool) {
 			if n.servicesErr = nil; broken {
 				n.servicesErr = errors.New("no list")
@@ -180,7 +181,7 @@ func TestLabelChangesMeanwhile(t *testing.T) {
 
 // A pod follows its NetworkPolicies without a restart. While they are unknown, it keeps its state.
 func TestPolicyChanges(t *testing.T) {
-	runOnNode(t, func(n *servicesNode) {
+	runWith15009(t, func(n *servicesNode) {
 		free := newServicesWorkload(nil, true)
 		blocked, unknown := free, free
 		blocked.Services.BlockingRule = "ingress rule 1 of NetworkPolicy db"
@@ -294,7 +295,7 @@ func TestNotSuperseded(t *testing.T) {
 
 // Only an egress rule resets a pod's open calls, once, and only when new connections bypass the mesh.
 func TestEgressRuleResetsCalls(t *testing.T) {
-	runOnNode(t, func(n *servicesNode) {
+	runWith15009(t, func(n *servicesNode) {
 		free := newServicesWorkload(nil, true)
 		ingress, egress := free, free
 		ingress.Services.BlockingRule = "ingress rule 1 of NetworkPolicy db"
