@@ -63,9 +63,6 @@ type Config struct {
 	// PortPrograms is the path prefix of the pinned BPF programs ProgramRefused and ProgramTCP that look up raw TCP
 	// ports in the node's port map. It replaces TCPPorts, which must then be empty.
 	PortPrograms string
-	// AbortProgram is the path of a pinned BPF program that accepts the packets of a socket that was closed before its
-	// peer had closed. If it is empty or the pin is missing, a connection that Envoy aborts ends like a complete one.
-	AbortProgram string
 }
 
 // FromProto converts the registrar's response. An error names the invalid field.
@@ -74,7 +71,7 @@ func FromProto(c *cniv1.Capture) (Config, error) {
 		return Config{}, fmt.Errorf("read capture: %w", err)
 	}
 	cfg := Config{
-		DNS: c.GetDns(), IPv6: c.GetIpv6(), PortPrograms: c.GetPortPrograms(), AbortProgram: c.GetAbortProgram(),
+		DNS: c.GetDns(), IPv6: c.GetIpv6(), PortPrograms: c.GetPortPrograms(),
 		ServiceReplies: c.GetServiceReplies(), ServicePrograms: c.GetServicePrograms(),
 	}
 	var err error
@@ -113,7 +110,7 @@ func parsePrefixes(texts []string) ([]netip.Prefix, error) {
 func (c Config) ToProto() *cniv1.Capture {
 	out := &cniv1.Capture{
 		Dns: c.DNS, Ipv6: c.IPv6, ServiceReplies: c.ServiceReplies,
-		ServicePrograms: c.ServicePrograms, PortPrograms: c.PortPrograms, AbortProgram: c.AbortProgram,
+		ServicePrograms: c.ServicePrograms, PortPrograms: c.PortPrograms,
 	}
 	for _, p := range c.VIPRanges {
 		out.VipRanges = append(out.VipRanges, p.String())
@@ -133,7 +130,7 @@ func (c Config) ToProto() *cniv1.Capture {
 // toCanonical validates and sorts the config, so that equivalent configs produce identical rules.
 func (c Config) toCanonical() (Config, error) {
 	out := Config{
-		DNS: c.DNS && !slices.Contains(c.ExcludePorts, portDNS), IPv6: c.IPv6, PortPrograms: c.PortPrograms, AbortProgram: c.AbortProgram,
+		DNS: c.DNS && !slices.Contains(c.ExcludePorts, portDNS), IPv6: c.IPv6, PortPrograms: c.PortPrograms,
 		ServiceReplies: c.ServiceReplies, ServicePrograms: c.ServicePrograms,
 	}
 	if err := c.validatePrograms(); err != nil {
@@ -175,9 +172,6 @@ func (c Config) validatePrograms() error {
 	}
 	if p := c.PortPrograms; p != "" && (len(c.TCPPorts) > 0 || !isValid(p)) {
 		return fmt.Errorf("PortPrograms %q must be an absolute path of at most %d bytes, and excludes TCPPorts", p, cniv1.MaxServicePrograms)
-	}
-	if p := c.AbortProgram; p != "" && !isValid(p) {
-		return fmt.Errorf("AbortProgram %q must be an absolute path of at most %d bytes", p, cniv1.MaxServicePrograms)
 	}
 	return nil
 }

@@ -19,8 +19,6 @@
 // With ServiceReplies, three more chains and an ip rule let Envoy connect to an application from its caller's
 // address (replies.go).
 //
-// With AbortProgram, a separate table resets the raw TCP connections that Envoy aborts (abort.go).
-//
 // Other tables recognize mutual TLS on an application's own port by its TTL (marker.go), keep forwarded DNS queries
 // apart from the application's (queryzone.go), and let Envoy read a response before the reset that follows it (earlyresponse.go).
 //

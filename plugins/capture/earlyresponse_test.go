@@ -88,13 +88,13 @@ func TestResetBecomesClose(t *testing.T) {
 	}
 }
 
-// EnsureOptionalTables restores flushed rules, and leaves complete ones alone. nft can read back its own listing.
+// EnsureResponseTable restores flushed rules, and leaves complete ones alone. nft can read back its own listing.
 func TestEnsureResponseTable(t *testing.T) {
 	t.Parallel()
 	pod, _ := newPod(t, true)
 	ensure := func(flags string) string {
 		t.Helper()
-		if err := capture.EnsureOptionalTables(pod.Path, ""); err != nil {
+		if err := capture.EnsureResponseTable(pod.Path); err != nil {
 			t.Fatal(err)
 		}
 		return pod.Exec(t, "nft", flags, "list", "table", "inet", capture.ResponseTable)
@@ -127,7 +127,7 @@ func TestApplyInUserNamespace(t *testing.T) {
 	pod := nettest.At(fmt.Sprintf("/proc/%d/ns/net", owner.Process.Pid))
 	pod.Exec(t, "ip", "link", "set", "lo", "up")
 	mustApply(t, pod, dualStackConfig())
-	if err := errors.Join(capture.Verify(pod.Path, dualStackConfig()), capture.EnsureOptionalTables(pod.Path, "")); err != nil {
+	if err := errors.Join(capture.Verify(pod.Path, dualStackConfig()), capture.EnsureResponseTable(pod.Path)); err != nil {
 		t.Error(err)
 	}
 }

@@ -10,30 +10,21 @@ import (
 	"github.com/portolan-mesh/portolan/plugins/netns"
 )
 
-// EnsureOptionalTables programs ResponseTable and, if the program is pinned, AbortTable in the namespace at path. It skips a
-// table that is complete, or whose rules the kernel refuses, as it can in a user namespace. abortProgram is as in Config.
-// Apply includes this step, and Remove deletes the tables.
-func EnsureOptionalTables(path, abortProgram string) error {
+// EnsureResponseTable programs ResponseTable in the namespace at path. It does nothing if the table is complete, or if the kernel
+// refuses its rules, as it can in a user namespace. Apply includes this step, and Remove deletes the table.
+func EnsureResponseTable(path string) error {
 	s, err := netns.Open(path, openSockets)
 	if err == nil {
-		err = errors.Join(s.ensureOptionalTables(abortProgram), s.close())
+		err = errors.Join(ensureResponseTable(s.nft), s.close())
 	}
 	if err != nil {
-		return fmt.Errorf("program the tables inet %s and %s in %s: %w", ResponseTable, AbortTable, path, err)
+		return fmt.Errorf("program the table inet %s in %s: %w", ResponseTable, path, err)
 	}
 	return nil
 }
 
-func (s sockets) ensureOptionalTables(abortProgram string) error {
-	err := ensureOptionalTable(s.nft, ResponseTable, buildResponseRuleset())
-	if isPinned(abortProgram) { // otherwise the rules of an earlier call still protect the open connections
-		err = errors.Join(err, ensureOptionalTable(s.nft, AbortTable, buildAbortRuleset(abortProgram)))
-	}
-	return err
-}
-
-func ensureOptionalTable(c *nftables.Conn, name string, want ruleset) error {
-	table := &nftables.Table{Name: name, Family: nftables.TableFamilyINet}
+func ensureResponseTable(c *nftables.Conn) error {
+	table, want := &nftables.Table{Name: ResponseTable, Family: nftables.TableFamilyINet}, buildResponseRuleset()
 	if verifyChains(c, table, want) == nil {
 		return nil
 	}

@@ -28,11 +28,7 @@ func IsPortMapVisible(netnsDir string) bool {
 
 // ProbePortMap is like Probe for the rules that use the port map. programs is Config.PortPrograms.
 func ProbePortMap(programs string) error {
-	return probeRules(ruleset{chains: []chainSpec{outputChain(buildPortMapRules(programs)...)}}, featureBPFMatch)
-}
-
-// probeRules returns a *FeatureError for the feature if the kernel refuses rules that use BPF programs.
-func probeRules(rules ruleset, feature string) error {
+	rules := ruleset{chains: []chainSpec{outputChain(buildPortMapRules(programs)...)}}
 	return inTempNetns(func() error {
 		conn, netfilter, err := nft.Dial()
 		if err != nil {
@@ -41,7 +37,7 @@ func probeRules(rules ruleset, feature string) error {
 		defer nft.CloseLate(conn)
 		requestBPFMatch(netfilter)
 		if err := rules.program(conn); err != nil {
-			return &FeatureError{Feature: feature, Err: err}
+			return &FeatureError{Feature: featureBPFMatch, Err: err}
 		}
 		return nil
 	})

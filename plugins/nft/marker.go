@@ -22,9 +22,6 @@ func matchMarkerRange(v4 bool, op expr.CmpOp) []expr.Any {
 	return append(loadTTL(v4), &expr.Range{Op: op, Register: unix.NFT_REG_1, FromData: []byte{minMarkerTTL}, ToData: []byte{MarkerTTL}})
 }
 
-// MatchTTL matches the packets of one family that have this TTL or hop limit.
-func MatchTTL(v4 bool, ttl byte) []expr.Any { return append(loadTTL(v4), Equal([]byte{ttl})) }
-
 func loadTTL(v4 bool) []expr.Any {
 	const offsetTTL, offsetHopLimit = 8, 7
 	if v4 {

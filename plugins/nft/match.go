@@ -170,22 +170,12 @@ func MatchFlags(mask, flags byte) []expr.Any {
 		LoadTransport(unix.NFT_REG_1, offsetFlags, 1), applyMask([]byte{mask}), Equal([]byte{flags}))
 }
 
-// ReplaceFIN turns a TCP packet that has FlagFIN into a reset. It is only for packets from a local socket, whose checksum
-// the kernel has not computed yet.
-func ReplaceFIN() []expr.Any {
-	return []expr.Any{
-		LoadTransport(unix.NFT_REG_1, offsetFlags, 1),
-		&expr.Bitwise{SourceRegister: unix.NFT_REG_1, DestRegister: unix.NFT_REG_1, Len: 1, Mask: []byte{0xff}, Xor: []byte{FlagFIN | FlagRST}},
-		storeFlags(),
-	}
-}
-
-// SetFlags replaces all flags of a TCP packet. Like ReplaceFIN, it does not update the checksum.
+// SetFlags replaces all flags of a TCP packet. It is only for packets from a local socket, whose checksum the kernel has
+// not computed yet.
 func SetFlags(flags byte) []expr.Any {
-	return []expr.Any{&expr.Immediate{Register: unix.NFT_REG_1, Data: []byte{flags}}, storeFlags()}
-}
-
-// storeFlags writes NFT_REG_1 to the flags. Newer kernels ignore a write that includes the byte before them, as nft's does.
-func storeFlags() expr.Any {
-	return &expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: unix.NFT_REG_1, Base: expr.PayloadBaseTransportHeader, Offset: offsetFlags, Len: 1}
+	return []expr.Any{
+		&expr.Immediate{Register: unix.NFT_REG_1, Data: []byte{flags}},
+		// Newer kernels ignore a write that includes the byte before the flags, as nft's does.
+		&expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: unix.NFT_REG_1, Base: expr.PayloadBaseTransportHeader, Offset: offsetFlags, Len: 1},
+	}
 }

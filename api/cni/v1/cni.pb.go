@@ -375,10 +375,7 @@ type Capture struct {
 	ServicePrograms string `protobuf:"bytes,8,opt,name=service_programs,json=servicePrograms,proto3" json:"service_programs,omitempty"`
 	// port_programs is the absolute path prefix of the pinned BPF programs that look up raw TCP ports
 	// in the node's port map. It replaces tcp_ports, which must then be empty. At most 500 bytes.
-	PortPrograms string `protobuf:"bytes,9,opt,name=port_programs,json=portPrograms,proto3" json:"port_programs,omitempty"`
-	// abort_program is the absolute path of the pinned BPF program that recognizes the connections that
-	// Envoy has aborted. If it is empty or missing, they end like complete ones. At most 500 bytes.
-	AbortProgram  string `protobuf:"bytes,10,opt,name=abort_program,json=abortProgram,proto3" json:"abort_program,omitempty"`
+	PortPrograms  string `protobuf:"bytes,9,opt,name=port_programs,json=portPrograms,proto3" json:"port_programs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -472,13 +469,6 @@ func (x *Capture) GetServicePrograms() string {
 func (x *Capture) GetPortPrograms() string {
 	if x != nil {
 		return x.PortPrograms
-	}
-	return ""
-}
-
-func (x *Capture) GetAbortProgram() string {
-	if x != nil {
-		return x.AbortProgram
 	}
 	return ""
 }
@@ -1238,7 +1228,7 @@ const file_cni_v1_cni_proto_rawDesc = "" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x122\n" +
 	"\acapture\x18\x03 \x01(\v2\x18.portolan.cni.v1.CaptureR\acapture\x12\x1d\n" +
 	"\n" +
-	"may_finish\x18\x04 \x01(\bR\tmayFinish\"\xf3\x02\n" +
+	"may_finish\x18\x04 \x01(\bR\tmayFinish\"\xe3\x02\n" +
 	"\aCapture\x12\x1d\n" +
 	"\n" +
 	"vip_ranges\x18\x01 \x03(\tR\tvipRanges\x129\n" +
@@ -1249,9 +1239,8 @@ const file_cni_v1_cni_proto_rawDesc = "" +
 	"\x04ipv6\x18\x06 \x01(\bR\x04ipv6\x12'\n" +
 	"\x0fservice_replies\x18\a \x01(\bR\x0eserviceReplies\x12)\n" +
 	"\x10service_programs\x18\b \x01(\tR\x0fservicePrograms\x12#\n" +
-	"\rport_programs\x18\t \x01(\tR\fportPrograms\x12#\n" +
-	"\rabort_program\x18\n" +
-	" \x01(\tR\fabortProgram\"S\n" +
+	"\rport_programs\x18\t \x01(\tR\fportProgramsJ\x04\b\n" +
+	"\x10\vR\rabort_program\"S\n" +
 	"\vAddressPort\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x12\n" +
 	"\x04port\x18\x02 \x01(\rR\x04port\x12\x16\n" +

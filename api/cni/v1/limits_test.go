@@ -170,7 +170,6 @@ func TestValidateRefuses(t *testing.T) {
 		{"second v6 range", capt(func(c *Capture) { c.VipRanges = []string{"fd00::/64", "fd01::/64"} }), "vip_ranges[1]: fd01::/64 is a second range of its family"},
 		{"tcp ports", capt(func(c *Capture) { c.TcpPorts = repeat(&AddressPort{Address: "10.0.0.1", Port: 1}, 65537) }), "tcp_ports: 65537 entries, at most 65536"},
 		{"port programs with a list", capt(func(c *Capture) { c.PortPrograms = "/run/p-" }), `port_programs: is "/run/p-" although tcp_ports is not empty`},
-		{"relative abort program", capt(func(c *Capture) { c.AbortProgram = "p" }), `abort_program: "p" is not an absolute path`},
 		{"relative port programs", capt(func(c *Capture) { c.TcpPorts, c.PortPrograms = nil, "p-" }), `port_programs: "p-" is not an absolute path`},
 		{"tcp port missing", capt(func(c *Capture) { c.TcpPorts = []*AddressPort{nil} }), "tcp_ports[0]: is missing"},
 		{"tcp port zero", capt(func(c *Capture) { c.TcpPorts = []*AddressPort{{Address: "10.0.0.1"}} }), "tcp_ports[0].port: 0 is not in 1-65535"},

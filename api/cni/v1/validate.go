@@ -156,7 +156,6 @@ func (x *Capture) validateAt(in string) error {
 		func() error {
 			return checkPrograms(in+"port_programs", x.GetPortPrograms(), len(x.GetTcpPorts()) > 0, "tcp_ports is not empty")
 		},
-		func() error { return checkPrograms(in+"abort_program", x.GetAbortProgram(), false, "") },
 	)
 }
 

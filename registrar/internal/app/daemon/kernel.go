@@ -52,9 +52,5 @@ func hasIPv6Sockets() bool {
 
 // checkKernel returns the optional features that the kernel lacks.
 func (d *daemon) checkKernel() error {
-	aborts := d.capture.Destinations.CheckAborts()
-	if aborts == nil {
-		aborts = d.capture.Ports.CheckAborts()
-	}
-	return errors.Join(handover.CheckMigration(os.DirFS("/")), d.kernel.noReset, d.kernel.smallBuffers, aborts)
+	return errors.Join(handover.CheckMigration(os.DirFS("/")), d.kernel.noReset, d.kernel.smallBuffers)
 }

@@ -6,6 +6,5 @@
 // refer to the programs by path. The programs' paths contain the IDs of their maps. If the pins are lost and a new map is
 // created, the pods' rules therefore differ from the expected ones, and are repaired.
 //
-// Two more programs are optional. One counts which raw TCP connections to Services begin with HTTP (observer.go), and
-// the other recognizes the connections that Envoy has aborted (aborted.go).
+// One more program is optional. It counts which raw TCP connections to Services begin with HTTP (observer.go).
 package destinations

@@ -46,7 +46,7 @@ func newObservedPod(tb testing.TB) *observedPod {
 		netnstest.End{In: p.Namespace, Addrs: []string{"10.96.0.9/24", "fd00::9/64"}},
 		netnstest.End{In: netnstest.New(tb), Addrs: []string{"10.96.0.8/24", "fd00::8/64"}})
 	must(tb, p.table.Update(entries{web: model.ToServiceTCP, db: model.ToServiceTCP}))
-	p.config = capture.Config{ServiceReplies: true, ServicePrograms: p.table.Programs(), AbortProgram: p.table.AbortProgram(), IPv6: true}
+	p.config = capture.Config{ServiceReplies: true, ServicePrograms: p.table.Programs(), IPv6: true}
 	must(tb, capture.Apply(p.Path, p.config))
 	p.listener = p.Listen(tb, net.ListenConfig{}, "tcp", fmt.Sprintf(":%d", port.ServicesTCP))
 	return p

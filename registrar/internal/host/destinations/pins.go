@@ -48,6 +48,14 @@ func Remove(dir string) error {
 	return nil
 }
 
+// RemoveAbortProgram deletes the pin in dir that the table inet portolan_aborts of v0.6.0 uses, if it exists.
+func RemoveAbortProgram(dir string) error {
+	if err := os.Remove(filepath.Join(dir, pinPrefix+"aborted-v1")); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
 func removeMount(dir string) error {
 	for isBPF(dir) {
 		// Containers can have copies of the mount, which would keep the pins.

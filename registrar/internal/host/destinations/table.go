@@ -35,8 +35,6 @@ type Table struct {
 	closed   bool
 	failure  error
 	failedAt time.Time
-	// abortFailure is why abortPin is missing. Calls do not need it.
-	abortFailure error
 }
 
 // Dir returns the directory for the pins, which is next to the directory of the pinned network namespaces.
@@ -57,7 +55,7 @@ func (t *Table) Open() error {
 	switch {
 	case t.closed:
 		return fmt.Errorf("the BPF map in %s is closed", t.dir)
-	case t.programs != "" && t.hasPins(t.dir, t.programs) && (t.abortFailure != nil || exists(filepath.Join(t.dir, abortPin))):
+	case t.programs != "" && t.hasPins(t.dir, t.programs):
 		return nil
 	case t.failure != nil && time.Since(t.failedAt) < retryInterval:
 		return t.failure
@@ -90,7 +88,6 @@ func (t *Table) openLocked() error {
 		err = t.probe(programs)
 	}
 	if err == nil {
-		t.abortFailure = t.pinAborted()
 		t.programs = programs
 	}
 	return err

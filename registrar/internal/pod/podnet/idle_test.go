@@ -103,12 +103,10 @@ func TestIdlePodIsRepairedInOneSweep(t *testing.T) {
 		r.expectRepair(tt.damage, tt.tables...)
 		r.expectPorts()
 	}
-	for _, table := range []string{capture.ResponseTable, capture.AbortTable} {
-		r.netns.Exec(t, "nft", "delete", "table", "inet", table)
-		r.sweep()
-		r.netns.Exec(t, "nft", "list", "table", "inet", table)
-		r.expectRepair("the repair of " + table)
-	}
+	r.netns.Exec(t, "nft", "delete", "table", "inet", capture.ResponseTable)
+	r.sweep()
+	r.netns.Exec(t, "nft", "list", "table", "inet", capture.ResponseTable)
+	r.expectRepair("the repair of " + capture.ResponseTable)
 }
 
 func TestIdlePodGetsNewRules(t *testing.T) {

@@ -13,7 +13,6 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/portolan-mesh/portolan/plugins/capture"
-	"github.com/portolan-mesh/portolan/registrar/internal/host/destinations"
 )
 
 // Lab is a node: a namespace with a bridge, to which pods are attached. Envoy runs
@@ -23,8 +22,6 @@ type Lab struct {
 	Node *Namespace
 	tb   testing.TB
 	next int
-	// abortProgram is set by LoadAbortProgram.
-	abortProgram string
 }
 
 // Pod is one pod's namespace, attached to the node's bridge.
@@ -75,7 +72,7 @@ func (l *Lab) AddPod() *Pod {
 	for _, gateway := range []string{"10.77.0.1", "fd77::1"} {
 		l.checkNoError(inside.RouteAdd(&netlink.Route{LinkIndex: eth.Attrs().Index, Gw: net.IP(netip.MustParseAddr(gateway).AsSlice())}))
 	}
-	l.checkNoError(capture.EnsureOptionalTables(pod.Path, l.abortProgram))
+	l.checkNoError(capture.EnsureResponseTable(pod.Path))
 	return pod
 }
 
@@ -119,20 +116,6 @@ func (l *Lab) RedirectInbound(pod *Pod, from, to uint16) {
 	l.tb.Helper()
 	l.applyRules(pod, fmt.Sprintf("table inet inbound {\n chain prerouting {\n  type nat hook prerouting priority -101; policy accept;\n"+
 		"  iif != lo tcp dport %d redirect to :%d\n }\n}\n", from, to))
-}
-
-// LoadAbortProgram gives the pods that are added later the rules that reset the connections that Envoy aborts.
-func (l *Lab) LoadAbortProgram() {
-	l.tb.Helper()
-	dir := l.tb.TempDir() + "/bpf"
-	table := destinations.NewPorts(dir)
-	l.tb.Cleanup(func() {
-		table.Close()
-		l.checkNoError(destinations.Remove(dir))
-	})
-	l.checkNoError(table.Open())
-	l.checkNoError(table.CheckAborts())
-	l.abortProgram = table.AbortProgram()
 }
 
 // TranslateClusterIP makes the node forward the connections to a ClusterIP to one pod, as kube-proxy does.
