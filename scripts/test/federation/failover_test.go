@@ -38,6 +38,7 @@ func TestFailover(t *testing.T) {
 	w.B.Server.InstallGatewayAPI(t, apiservertest.Experimental) // early, because the registrar takes some seconds to notice
 	t.Run("scale to zero and back", w.checkScaling)
 	t.Run("one port", w.checkOnePort)
+	t.Run("resets", w.checkStreamResets)
 	t.Run("no pod on either side", w.checkNoLoop)
 	t.Run("access rule", w.checkAccessRule)
 	t.Run("port that is not exported", w.checkUnexportedPort)
