@@ -50,12 +50,12 @@ func TestListenersOfLatestRelease(t *testing.T) {
 			c := startAllListeners(t, latest, servicesPort, kinds)
 			before := c.dumpListeners(t)
 			c.replaceRegistrar(t, today)
-			after := c.dumpListeners(t)
-			for name, listener := range before {
-				for _, field := range listDifferences(listener, after[name], "removed") {
-					changes[classifyListener(name)+" "+field] = true
-				}
-			}
+			addChanges(changes, before, c.dumpListeners(t))
+			// If Envoy is upgraded first, the new registrar changes the old listeners to this form.
+			must(t, c.Envoy.Stop(t.Context()))
+			must(t, c.StartEnvoy(t.Context()))
+			must(t, c.WaitReady(t.Context()))
+			addChanges(changes, before, c.dumpListeners(t))
 		})
 	}
 	var listed []string
@@ -79,6 +79,15 @@ func TestListenersOfLatestRelease(t *testing.T) {
 	}
 	if notes, _, _ = strings.Cut(notes, "\n## "); len(changes) > 0 && !strings.Contains(notes, announcement) {
 		t.Errorf("the listeners differ from %s. In docs/releases/unreleased.md, write %q under %q", version, announcement, heading)
+	}
+}
+
+// addChanges adds a line of changedListeners for each difference between two results of dumpListeners.
+func addChanges(changes map[string]bool, before, after map[string]any) {
+	for name, listener := range before {
+		for _, field := range listDifferences(listener, after[name], "removed") {
+			changes[classifyListener(name)+" "+field] = true
+		}
 	}
 }
 

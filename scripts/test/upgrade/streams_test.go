@@ -56,8 +56,8 @@ func startStreamNode(t *testing.T, release string) *streamNode {
 	n.held = streamtest.Listen(t, n.server.Netns, heldPort)
 	must(t, n.WaitHealthy(t.Context(), "default/payments", heldPort, 1))
 	nodetest.AwaitCaptured(t, n.client, n.server)
-	byPodIP := streamTarget{address: net.JoinHostPort(n.server.IP().String(), rawPort)}
-	n.streamCaller = streamCaller{n.client.Netns, append(listStreamTargets(t, n.client.Client, service), byPodIP)}
+	raw, upgraded := net.JoinHostPort(n.server.IP().String(), rawPort), net.JoinHostPort(n.server.IP().String(), upgradedPort)
+	n.streamCaller = streamCaller{n.client.Netns, append(listStreamTargets(t, n.client.Client, service), streamTarget{raw, ""}, streamTarget{upgraded, upgraded})}
 	n.awaitReachable(t)
 	return n
 }
@@ -91,14 +91,13 @@ func (n *streamNode) awaitAbortRules(t *testing.T, want bool) {
 	})
 }
 
-// switchRegistrar replaces the registrar under traffic, and returns when Envoy has closed the previous listeners.
+// switchRegistrar replaces the registrar under traffic.
 func (n *streamNode) switchRegistrar(t *testing.T, what, release string) {
 	t.Helper()
 	n.callDuring(t, what, func() {
 		n.replaceRegistrar(t, release)
 		n.dumpListeners(t) // returns when Envoy has accepted the new listeners
 	})
-	n.awaitDrained(t)
 }
 
 // surgeEnvoy starts an Envoy of the installed release under traffic, so that both Envoys call each other. It returns the first.

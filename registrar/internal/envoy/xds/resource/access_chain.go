@@ -61,6 +61,7 @@ func (s accessScope) guardConnections(call string, logs ...*accesslogv3.AccessLo
 	proxy.AccessLog = s.addReports(append(logs, recordConnections(s.pod)))
 	return []*listenerv3.Filter{
 		{Name: s.filterName(), ConfigType: &listenerv3.Filter_ConfigDiscovery{ConfigDiscovery: accessSource(&setfilterstatev3.Config{})}},
+		buildFramedSelector(),
 		networkFilter(tcpProxyName, packAny(proxy)),
 	}
 }

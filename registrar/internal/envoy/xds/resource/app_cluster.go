@@ -2,7 +2,6 @@ package resource
 
 import (
 	"fmt"
-	"net/netip"
 	"slices"
 	"time"
 
@@ -72,34 +71,17 @@ func appPaths(p Pod, number uint16) []model.Path {
 // loopback clients and mesh clients must not get that trust. The network namespace is set on the bind address,
 // because Envoy rejects it on an endpoint.
 func appSource(p Pod, paths []model.Path, class port.Class) *corev3.BindConfig {
-	out := &corev3.BindConfig{SourceAddress: inNetns(p.Netns, paths[0].From.String(), 0), SocketOptions: buildAppOptions(class, paths[0].From)}
+	out := &corev3.BindConfig{SourceAddress: inNetns(p.Netns, paths[0].From.String(), 0)}
+	if class == port.ClassTCP {
+		out.SocketOptions = buildLoopbackOptions(serverSegment)
+	}
 	for _, path := range paths[1:] {
-		extra := &corev3.ExtraSourceAddress{Address: inNetns(p.Netns, path.From.String(), 0)}
-		if options := buildAppOptions(class, path.From); options != nil {
-			extra.SocketOptions = &corev3.SocketOptionsOverride{SocketOptions: options}
-		}
-		out.ExtraSourceAddresses = append(out.ExtraSourceAddresses, extra)
+		out.ExtraSourceAddresses = append(out.ExtraSourceAddresses, &corev3.ExtraSourceAddress{Address: inNetns(p.Netns, path.From.String(), 0)})
 	}
 	if len(paths) > len(p.Addresses) {
 		out.Freebind = wrapBool(true) // the substitute source address is on no interface
 	}
 	return out
-}
-
-// buildAppOptions returns the options of a socket that dials an application from this address.
-func buildAppOptions(class port.Class, from netip.Addr) []*corev3.SocketOption {
-	switch {
-	case class != port.ClassTCP:
-		return nil
-	case from.Is4():
-		return omitFamily(buildRawAppOptions(), corev3.SocketOption_SOCKET_IP_VERSION_IPV6)
-	}
-	return omitFamily(buildRawAppOptions(), corev3.SocketOption_SOCKET_IP_VERSION_IPV4)
-}
-
-// buildRawAppOptions returns the options of both families for raw TCP to an application.
-func buildRawAppOptions() []*corev3.SocketOption {
-	return append(buildTTLOptions(applicationTTL), buildLoopbackOptions(serverSegment)...)
 }
 
 // appEndpoint returns the addresses at which Envoy dials the port.

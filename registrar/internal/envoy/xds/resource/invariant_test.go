@@ -221,8 +221,11 @@ func TestReferences(t *testing.T) {
 				case *corev3.GrpcService_EnvoyGrpc:
 					refer(m.GetClusterName())
 				case *commonfilterstatev3.FilterStateValue:
-					if text := m.GetFormatString().GetTextFormatSource().GetInlineString(); !strings.HasPrefix(text, "%") {
+					if text := m.GetFormatString().GetTextFormatSource().GetInlineString(); !strings.Contains(text, "%") {
 						refer(text)
+						if strings.HasPrefix(text, "app|") {
+							refer("frames|" + text)
+						}
 					}
 				}
 			})

@@ -64,8 +64,6 @@ const (
 	podTLSMark     = 0x706f7279
 	// markerTTL tells the other pod's rules that such a connection comes from Envoy, or has reached it.
 	markerTTL = 192
-	// applicationTTL identifies Envoy's raw TCP connections to an application, which the rules reset if Envoy aborts them.
-	applicationTTL = 112
 )
 
 // noNetns is a path that cannot exist.

@@ -70,7 +70,10 @@ func BuildPod(tb testing.TB, p resource.Pod) []proto.Message {
 		out = append(out, m)
 	}
 	for _, pt := range p.Ports {
-		add(resource.AppCluster(p, pt))
+		app, err := resource.AppCluster(p, pt)
+		for _, c := range resource.SplitAppCluster(app) {
+			add(c, err)
+		}
 	}
 	if len(p.Ports) > 0 {
 		add(resource.Inbound(p))

@@ -48,7 +48,7 @@ func BuildShapes(tb testing.TB) []Shape {
 		{"pod-loopback", BuildPod(tb, onLoopback)[:2]},
 		{"pod-tcp", BuildPod(tb, NewPod(tb, "c1-eth0", "db", "db", "5432=tcp"))},
 		{"pod-mixed", BuildPod(tb, NewPod(tb, "c1-eth0", "payments", "payments", "8080 9090=h2 5432=tcp"))},
-		{"pod-exported", BuildPod(tb, exported)[:4]},
+		{"pod-exported", BuildPod(tb, exported)[:5]},
 		{"pod-single-exported", BuildPod(tb, singleExported)[:2]},
 		{"ingress", BuildIngress(tb, "8080.payments.default.mesh-b."+Domain, "5432.payments.default.mesh-c."+Domain)},
 		{"ingress-cleartext", BuildCleartextIngress(tb)},

@@ -116,8 +116,8 @@ func TestWireHopChanges(t *testing.T) {
 			}
 		}
 	})
-	if !slices.Equal(changed, []int{0}) { // clusters come first, 5432 before 8080
-		t.Errorf("resources %v of %d changed, want the first alone", changed, len(before))
+	if !slices.Equal(changed, []int{0, 1}) { // clusters come first, the two of 5432 before 8080
+		t.Errorf("resources %v of %d changed, want only the port's clusters", changed, len(before))
 	}
 	m.setPod(pod)
 	m.xds.Sync()

@@ -3,6 +3,7 @@ package wire_test
 import (
 	"cmp"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
 	"log"
@@ -12,6 +13,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
@@ -196,4 +198,43 @@ func checkImportHost(t *testing.T, indexed bool) {
 		}
 	}
 	m.checkNoTimeouts()
+}
+
+// Another product's raw TCP server is offered no ALPN value, and gets exactly the client's bytes and its half-close.
+func TestWireImportWithoutFrames(t *testing.T) {
+	t.Parallel()
+	m := newMesh(t)
+	theirs := wiretest.NewCA(t)
+	m.xds.Set(resource.Bundle(resourcetest.OwnerDomain, theirs.PEM))
+	client, ingress := m.addPod("alice", "alice", ""), &meshPod{Pod: m.lab.AddPod()}
+	c := resourcetest.ImportedCluster()
+	vip, at := netip.MustParseAddrPort("198.18.0.20:5432"), netip.AddrPortFrom(ingress.Addr, 15443)
+	c.Name, c.Protocol, c.Frames = vip.String(), port.TCP, false
+	certificate := theirs.Client(c.Identities[0])
+	certificate.VerifyConnection = nil // it is for a client of the CA
+	ingress.ServeTCP(t, at.String(), func(conn *net.TCPConn) {
+		var offered []string
+		tc := tls.Server(conn, &tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+			offered = hello.SupportedProtos
+			return certificate, nil
+		}})
+		got, err := io.ReadAll(tc)
+		_, _ = fmt.Fprintf(tc, "%q %q %v", offered, got, err)
+		_ = tc.Close()
+	})
+	m.setImport(at, c)
+	m.lab.RedirectTCP(client.Pod, resourcetest.VIPRanges(), vip)
+	m.xds.Sync()
+	conn, err := client.DialContext(t.Context(), "tcp", vip.String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	_ = conn.SetDeadline(time.Now().Add(waitTimeout))
+	_, writeErr := io.WriteString(conn, "hello")
+	closeErr := conn.(*net.TCPConn).CloseWrite()
+	got, readErr := io.ReadAll(conn)
+	if want, err := `[] "hello" <nil>`, errors.Join(writeErr, closeErr, readErr); err != nil || string(got) != want {
+		t.Errorf("the server reports %q (%v), want %q", got, err, want)
+	}
 }

@@ -4,6 +4,8 @@ Cluster/app|c1-eth0|9090: {$ref: pod-single-h2/Cluster/app|c1-eth0|9090}
 ---
 Cluster/app|c1-eth0|5432: {$ref: pod-tcp/Cluster/app|c1-eth0|5432}
 ---
+Cluster/frames|app|c1-eth0|5432: {$ref: pod-tcp/Cluster/frames|app|c1-eth0|5432}
+---
 Listener/in|c1-eth0:
   $ref: pod-single/Listener/in|c1-eth0
   filter_chains:
@@ -18,6 +20,12 @@ Listener/in|c1-eth0:
       config_discovery:
         config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
         type_urls: [type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config]
+    - name: portolan
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
+        on_downstream_tls_handshake:
+        - object_key: envoy.tcp_proxy.cluster
+          format_string: {text_format_source: {inline_string: 'frames|%FILTER_STATE(envoy.tcp_proxy.cluster:PLAIN)%'}}
     - $ref: parts/proxies/in_tcp
       typed_config: {$call: 'destination|%DOWNSTREAM_PEER_URI_SAN%|tcp://default/payments:5432'}
     metadata: {filter_metadata: {portolan: {local: in|c1-eth0|default/payments|}}}

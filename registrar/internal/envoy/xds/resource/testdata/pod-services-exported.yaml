@@ -6,6 +6,8 @@ Cluster/applications|http: {$ref: pod-services/Cluster/applications|http}
 ---
 Cluster/applications|tcp: {$ref: pod-services/Cluster/applications|tcp}
 ---
+Cluster/frames|applications|tcp: {$ref: pod-services/Cluster/frames|applications|tcp}
+---
 Listener/in|c1-eth0:
   $ref: pod-single/Listener/in|c1-eth0
   filter_chains:

@@ -108,6 +108,8 @@ Cluster/applications|http: {$ref: pod-services/Cluster/applications|http}
 ---
 Cluster/applications|tcp: {$ref: pod-services/Cluster/applications|tcp}
 ---
+Cluster/frames|applications|tcp: {$ref: pod-services/Cluster/frames|applications|tcp}
+---
 Listener/relay|http:
   name: relay|http
   stat_prefix: relay
@@ -381,6 +383,12 @@ Listener/services-marked|c1-eth0:
       config_discovery:
         config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
         type_urls: [type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config]
+    - name: portolan
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
+        on_downstream_tls_handshake:
+        - object_key: envoy.tcp_proxy.cluster
+          format_string: {text_format_source: {inline_string: 'frames|%FILTER_STATE(envoy.tcp_proxy.cluster:PLAIN)%'}}
     - $ref: parts/proxies/in_tcp
       typed_config:
         access_log:

@@ -158,6 +158,32 @@ Cluster/applications|tcp:
       name: envoy.upstream.local_address_selector.filter_state_override
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.local_address_selectors.filter_state_override.v3.Config
+  upstream_connection_options: {tcp_keepalive: {keepalive_probes: 3, keepalive_time: 30, keepalive_interval: 5}}
+---
+Cluster/frames|applications|tcp:
+  name: frames|applications|tcp
+  alt_stat_name: applications|tcp
+  type: ORIGINAL_DST
+  connect_timeout: 120s
+  per_connection_buffer_limit_bytes: 131072
+  lb_policy: CLUSTER_PROVIDED
+  circuit_breakers:
+    thresholds:
+    - max_connections: 4294967295
+      max_pending_requests: 4294967295
+      max_requests: 4294967295
+      max_retries: 1024
+  upstream_bind_config:
+    source_address: {address: 0.0.0.0, port_value: 0, network_namespace_filepath: /dev/null/netns}
+    socket_options:
+    - {description: TCP_NOTSENT_LOWAT, level: "6", name: "25", int_value: "131072"}
+    - {description: TCP_MAXSEG, level: "6", name: "2", int_value: "32000"}
+    - {description: IP_BIND_ADDRESS_NO_PORT, name: "24", int_value: "1"}
+    extra_source_addresses: [{address: {address: '::', port_value: 0, network_namespace_filepath: /dev/null/netns}}]
+    local_address_selector:
+      name: envoy.upstream.local_address_selector.filter_state_override
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.local_address_selectors.filter_state_override.v3.Config
   transport_socket:
     name: portolan
     typed_config:

@@ -34,6 +34,34 @@ Cluster/app|c1-eth0|5432:
           ip_version: SOCKET_IP_VERSION_IPV6
         - {description: TCP_NOTSENT_LOWAT, level: "6", name: "25", int_value: "131072"}
         - {description: TCP_MAXSEG, level: "6", name: "2", int_value: "32000"}
+  upstream_connection_options: {tcp_keepalive: {keepalive_probes: 3, keepalive_time: 30, keepalive_interval: 5}}
+---
+Cluster/frames|app|c1-eth0|5432:
+  name: frames|app|c1-eth0|5432
+  alt_stat_name: app|c1-eth0|5432
+  type: STATIC
+  connect_timeout: 120s
+  per_connection_buffer_limit_bytes: 131072
+  load_assignment:
+    cluster_name: app|c1-eth0|5432
+    endpoints:
+    - lb_endpoints:
+      - endpoint:
+          address: {socket_address: {address: 10.1.0.2, port_value: 5432}}
+          additional_addresses: [{address: {socket_address: {address: 'fd00::2', port_value: 5432}}}]
+  circuit_breakers:
+    thresholds:
+    - max_connections: 4294967295
+      max_pending_requests: 4294967295
+      max_requests: 4294967295
+      max_retries: 1024
+  upstream_bind_config:
+    source_address: {address: 10.1.0.2, port_value: 0, network_namespace_filepath: /run/portolan/netns/c1-eth0}
+    socket_options:
+    - {description: TCP_NOTSENT_LOWAT, level: "6", name: "25", int_value: "131072"}
+    - {description: TCP_MAXSEG, level: "6", name: "2", int_value: "32000"}
+    extra_source_addresses:
+    - address: {address: 'fd00::2', port_value: 0, network_namespace_filepath: /run/portolan/netns/c1-eth0}
   transport_socket:
     name: portolan
     typed_config:

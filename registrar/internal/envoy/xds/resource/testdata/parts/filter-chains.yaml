@@ -167,6 +167,12 @@ in/port|5432:
     config_discovery:
       config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
       type_urls: [type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config]
+  - name: portolan
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
+      on_downstream_tls_handshake:
+      - object_key: envoy.tcp_proxy.cluster
+        format_string: {text_format_source: {inline_string: 'frames|%FILTER_STATE(envoy.tcp_proxy.cluster:PLAIN)%'}}
   - {$ref: parts/proxies/in_tcp}
   metadata: {filter_metadata: {portolan: {local: in|c1-eth0|default/db|, port: "5432"}}}
   transport_socket:
@@ -208,6 +214,12 @@ in/export|5432.payments.default.mesh-b.aether.internal:
     config_discovery:
       config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
       type_urls: [type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config]
+  - name: portolan
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
+      on_downstream_tls_handshake:
+      - object_key: envoy.tcp_proxy.cluster
+        format_string: {text_format_source: {inline_string: 'frames|%FILTER_STATE(envoy.tcp_proxy.cluster:PLAIN)%'}}
   - $ref: parts/proxies/in_tcp
     typed_config: {$call: 'destination|%CEL(connection.uri_san_peer_certificate):588%|tcp://default/payments:5432'}
   metadata: {filter_metadata: {portolan: {local: in|c1-eth0|default/payments|, port: "5432"}}}
@@ -250,6 +262,12 @@ in/export|5432.payments.default.mesh-c.aether.internal:
     config_discovery:
       config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
       type_urls: [type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config]
+  - name: portolan
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
+      on_downstream_tls_handshake:
+      - object_key: envoy.tcp_proxy.cluster
+        format_string: {text_format_source: {inline_string: 'frames|%FILTER_STATE(envoy.tcp_proxy.cluster:PLAIN)%'}}
   - $ref: parts/proxies/in_tcp
     typed_config: {$call: 'destination|%CEL(connection.uri_san_peer_certificate):588%|tcp://default/payments:5432'}
   metadata: {filter_metadata: {portolan: {local: in|c1-eth0|default/payments|, port: "5432"}}}
@@ -728,6 +746,12 @@ in/tcp:
     config_discovery:
       config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
       type_urls: [type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config]
+  - name: portolan
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
+      on_downstream_tls_handshake:
+      - object_key: envoy.tcp_proxy.cluster
+        format_string: {text_format_source: {inline_string: 'frames|%FILTER_STATE(envoy.tcp_proxy.cluster:PLAIN)%'}}
   - $ref: parts/proxies/in_tcp
     typed_config:
       access_log:
@@ -806,6 +830,12 @@ in/export|5432.payments.default.svc.mesh-b.aether.internal:
     config_discovery:
       config_source: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}
       type_urls: [type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config]
+  - name: portolan
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
+      on_downstream_tls_handshake:
+      - object_key: envoy.tcp_proxy.cluster
+        format_string: {text_format_source: {inline_string: 'frames|%FILTER_STATE(envoy.tcp_proxy.cluster:PLAIN)%'}}
   - $ref: parts/proxies/in_tcp
     typed_config:
       access_log:
