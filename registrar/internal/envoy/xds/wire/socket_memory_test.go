@@ -124,7 +124,9 @@ func TestWireTCPMemory(t *testing.T) {
 		Log: slog.New(slog.DiscardHandler), Shares: model.SharesEnforce, Envoy: unreadEnvoy{},
 		ListPods:     func() []model.Pod { return []model.Pod{{Namespace: "shop", Name: "db-1", Netns: m.server.Path}} },
 		ListAccepted: new(connection.Cache).ListAccepted, Reset: connection.ResetAll, SetLimits: func(map[string]uint32) error { return nil },
-		ReadTCPMemory: func() (usage.TCPMemory, error) { return usage.TCPMemory{Used: limit, Limit: limit, IsUnderPressure: true}, nil },
+		ReadTCPMemory: func() (usage.TCPMemory, error) {
+			return usage.TCPMemory{Used: limit, Limit: limit, IsUnderPressure: true}, nil
+		},
 		MeasureBacklog: func(netns string, ports []uint16, earlier connection.Backlog) (connection.Backlog, error) {
 			b, err := connection.MeasureBacklog(netns, ports, earlier)
 			for i := range b.Stalled {
