@@ -50,8 +50,10 @@ func ignoresSYN(ctx context.Context, netns string, to netip.AddrPort, mark uint3
 		return false
 	}
 	_, err = conn.Connect(ctx, address)
-	result, _ := classifyResult(ctx, err, false) // after an error, the result is DialUnknown
-	return result == model.DialTimedOut || result == model.DialNoRoute
+	if errno, ok := errors.AsType[unix.Errno](err); ok {
+		return errno == unix.ETIMEDOUT || isNoRoute(errno)
+	}
+	return err != nil && ctx.Err() != nil
 }
 
 // sendStrayACK returns a socket that has sent one ACK without a handshake. In repair mode, a socket connects without any

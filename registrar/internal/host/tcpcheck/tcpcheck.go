@@ -80,11 +80,6 @@ func connectOnce(ctx context.Context, netns string, to netip.AddrPort, mark uint
 	if _, err = conn.Connect(ctx, address); err == nil && isMarked {
 		err = awaitClose(conn)
 	}
-	return classifyResult(ctx, err, isMarked)
-}
-
-// classifyResult converts the error of a connection. isMarked is set if a reset means that the response lacked the marker.
-func classifyResult(ctx context.Context, err error, isMarked bool) (model.DialResult, error) {
 	errno, _ := errors.AsType[unix.Errno](err)
 	switch {
 	case isMarked && (errno == unix.ECONNRESET || errno == unix.EPIPE || errno == unix.ENOTCONN):
@@ -93,13 +88,17 @@ func classifyResult(ctx context.Context, err error, isMarked bool) (model.DialRe
 		return model.DialConnected, nil
 	case errno == unix.ECONNREFUSED || errno == unix.EPERM:
 		return model.DialRefused, nil
-	// Routes of the types prohibit and blackhole give EACCES and EINVAL.
-	case errno == unix.EHOSTUNREACH || errno == unix.ENETUNREACH || errno == unix.EACCES || errno == unix.EINVAL:
+	case isNoRoute(errno):
 		return model.DialNoRoute, nil
 	case errno == unix.ETIMEDOUT || ctx.Err() != nil:
 		return model.DialTimedOut, nil
 	}
 	return model.DialUnknown, err
+}
+
+// isNoRoute includes EACCES and EINVAL, which routes of the types prohibit and blackhole give.
+func isNoRoute(errno unix.Errno) bool {
+	return errno == unix.EHOSTUNREACH || errno == unix.ENETUNREACH || errno == unix.EACCES || errno == unix.EINVAL
 }
 
 // prepareSocket returns a socket for a connection to an address, and the address in the kernel's form.
