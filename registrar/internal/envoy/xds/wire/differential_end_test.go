@@ -302,6 +302,7 @@ func (s *session) acceptStream(ctx context.Context, accepted <-chan net.Conn) (_
 	case toForeignMesh:
 		secured := tls.Server(c, s.nodes.foreignServer)
 		return newTLSEnd(secured), secured.HandshakeContext(ctx)
+	default:
 	}
 	return newStreamEnd(c.(*net.TCPConn), c), err
 }

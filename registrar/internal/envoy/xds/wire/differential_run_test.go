@@ -96,8 +96,8 @@ func (a *actor) flood() {
 
 // chat writes size bytes in messages of up to 200 bytes.
 func (a *actor) chat(size int) {
-	for n := 0; size > 0; size -= n {
-		if n = min(size, 1+a.written*7%200); a.write(n) != nil {
+	for last := a.written + size; a.written < last; {
+		if a.write(min(last-a.written, 1+a.written*7%200)) != nil {
 			return
 		}
 	}
@@ -132,9 +132,9 @@ func tryOnSocket(c *net.TCPConn, f func(fd int) error) {
 }
 
 // trail keeps all buffers full until the peer has closed, so that the end of the stream waits in them during a pause.
-func (a *actor) trail(ctx context.Context) (total int, outcome stop) {
-	for n := 0; !a.peer.hasClosed.Load(); time.Sleep(time.Millisecond) {
-		n, outcome = a.readUpTo(patternChunk)
+func (a *actor) trail(ctx context.Context) (total int, _ stop) {
+	for ; !a.peer.hasClosed.Load(); time.Sleep(time.Millisecond) {
+		n, outcome := a.readUpTo(patternChunk)
 		if total += n; outcome != gotAll {
 			return total, outcome
 		}

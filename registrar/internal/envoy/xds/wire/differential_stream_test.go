@@ -59,7 +59,10 @@ func (r *streamRunner) startSubtest(name string, f func(*testing.T, *testbed)) {
 }
 
 func (r *streamRunner) startComparison(name string, sc script, routes ...route) {
-	r.startSubtest(name, func(t *testing.T, b *testbed) { b.compareScripts(t, []script{sc}, routes...) })
+	r.startSubtest(name, func(t *testing.T, b *testbed) {
+		t.Helper()
+		b.compareScripts(t, []script{sc}, routes...)
+	})
 }
 
 // startCases compares a script for each side of each case. The short form runs a long case on only one of the routes, and
@@ -205,6 +208,7 @@ func TestWireDifferentialKilledEnvoy(t *testing.T) {
 				for _, way := range listFramedRoutes(k) {
 					for _, s := range streams {
 						r.startSubtest(fmt.Sprintf("%s/%s/%s", k, s.name, way), func(t *testing.T, b *testbed) {
+							t.Helper()
 							b.checkKilledStream(t, k, s, way)
 							arrived <- struct{}{} // in case it has failed before that step
 						})

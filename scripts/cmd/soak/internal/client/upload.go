@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/netip"
 	"time"
 
 	"github.com/containernetworking/plugins/pkg/ns"
@@ -20,9 +21,13 @@ const uploadRate = 3_000_000
 // Upload sends size random bytes to the receiver's pod IP, and closes the connection, as a Job does before it exits. Unless that
 // fails, the caller must call await, which reports whether the receiver has got all bytes and then EOF.
 func (c Client) Upload(ctx context.Context, receiver Client, size int) (await func() error, err error) {
+	address, err := netip.ParseAddr(receiver.IP)
+	if err != nil {
+		return nil, fmt.Errorf("the address of %s: %w", receiver.Caller.Pod, err)
+	}
 	var listener *net.TCPListener
 	if err := ns.WithNetNSPath(receiver.Netns, func(ns.NetNS) (err error) {
-		listener, err = net.ListenTCP("tcp4", &net.TCPAddr{IP: net.ParseIP(receiver.IP)})
+		listener, err = net.ListenTCP("tcp4", &net.TCPAddr{IP: address.AsSlice()})
 		return err
 	}); err != nil {
 		return nil, fmt.Errorf("listen in %s: %w", receiver.Caller.Pod, err)
