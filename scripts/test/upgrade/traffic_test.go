@@ -64,10 +64,11 @@ func readMessage(r io.Reader) (int, error) {
 }
 
 func readEnd(r io.Reader) error {
-	if rest, err := io.ReadAll(r); err != nil || len(rest) > 0 {
-		return fmt.Errorf("got %.40q and the error %v instead of EOF", rest, err)
+	rest, err := io.ReadAll(r)
+	if len(rest) > 0 {
+		return fmt.Errorf("got %.40q instead of EOF", rest)
 	}
-	return nil
+	return err
 }
 
 // serveStreams serves raw TCP and WebSocket in a network namespace until the test finishes. Each connection gets a greeting,
@@ -171,7 +172,7 @@ func callStream(t *testing.T, netns string, to streamTarget, size int) error {
 	}
 	if got, err := readMessage(r); err != nil || got != size {
 		rest, _ := r.Peek(min(r.Buffered(), 200))
-		return fmt.Errorf("got a message of %d bytes (%v), followed by %q", got, err, rest)
+		return errors.Join(err, fmt.Errorf("got a message of %d bytes, followed by %q", got, rest))
 	}
 	if to.host != "" {
 		return nil
