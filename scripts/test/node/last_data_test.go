@@ -136,7 +136,9 @@ func listJobCases(sizes ...int) (out []jobCase) {
 			for _, path := range append(listStreamPaths(), byAffinity) {
 				out = append(out, jobCase{path, direction, false, size})
 			}
-			out = append(out, jobCase{byService, direction, true, size}, jobCase{byHostname, direction, true, size})
+			for _, path := range listStreamPaths() {
+				out = append(out, jobCase{path, direction, true, size})
+			}
 		}
 	}
 	return out
@@ -152,6 +154,7 @@ func TestFinishedPodKeepsNetwork(t *testing.T) {
 		{byService, streamtest.Download, false, 0},
 		{byHostname, streamtest.Upload, false, 3_000_000},
 		{byService, streamtest.Upload, true, 3_000_000},
+		{byPodIP, streamtest.Upload, true, 3_000_000},
 	}}
 	if !testing.Short() {
 		delays = map[time.Duration][]jobCase{75 * time.Second: listJobCases(0), 2 * time.Minute: listJobCases(3_000_000)}

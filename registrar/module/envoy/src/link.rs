@@ -13,6 +13,9 @@ use crate::abi::runtime::generate_random;
 use crate::offer::{self, Offer};
 use crate::{watchdog, worker};
 
+/// The scheduled event that closes the connection. Any other event is the ID of a socket whose timer has expired.
+const CLOSE_EVENT: u64 = u64::MAX;
+
 /// A direction of a call.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Direction {
@@ -45,6 +48,7 @@ pub struct Link {
     nonce: Cell<Option<Nonce>>,
     /// The client was sent `Greeting::Http`, and no upgrade yet.
     frames_responses: Cell<bool>,
+    is_upgraded: Cell<bool>,
     ends: Pair<HopEnd>,
     /// The bytes that Envoy has forwarded, and how many of them were not an application's.
     forwarded: Pair<u64>,
@@ -61,6 +65,7 @@ impl Link {
             offer: Cell::default(),
             nonce: Cell::default(),
             frames_responses: Cell::default(),
+            is_upgraded: Cell::default(),
             ends: Pair::default(),
             forwarded: Pair::default(),
             framing: Pair::default(),
@@ -143,6 +148,15 @@ impl Link {
     /// Notes bytes that the TCP proxy forwards.
     pub fn observe(&self, direction: Direction, length: usize, is_last: bool) {
         if self.is_http {
+            // The connection manager ignores a half-close. It must first forward the bytes of this call.
+            if is_last
+                && direction == Direction::Request
+                && self.is_upgraded.get()
+                && self.role == Role::Server
+                && let Some(scheduler) = self.envoy.get().and_then(NetworkFilter::create_scheduler)
+            {
+                scheduler.send_event(CLOSE_EVENT);
+            }
             return;
         }
         self.forwarded.select(direction).update(|count| count.saturating_add(length as u64));
@@ -168,8 +182,9 @@ impl Link {
         matches!(self.offer.get(), Some(Offer::Upgrade)) || self.frames_responses.get()
     }
 
-    /// Keeps Envoy from closing an HTTP connection at the client's FIN while it does not read.
-    pub fn enable_half_close(&self) {
+    /// Keeps Envoy from closing an upgraded connection while it does not read, which would discard what the kernel has received.
+    pub fn finish_upgrade(&self) {
+        self.is_upgraded.set(true);
         if let Some(envoy) = self.envoy.get() {
             envoy.enable_half_close();
         }
@@ -196,9 +211,9 @@ impl Link {
         }
     }
 
-    pub fn expire_timer(&self, socket: u64) {
-        let next = worker::with(|worker| worker.sockets.get(socket)).map(|socket| socket.expire_timer());
-        if let (Some(Next::Close), Some(envoy)) = (next, self.envoy.get()) {
+    pub fn handle_event(&self, event: u64) {
+        let next = worker::with(|worker| worker.sockets.get(event)).map(|socket| socket.expire_timer());
+        if let Some(envoy) = self.envoy.get().filter(|_| event == CLOSE_EVENT || next == Some(Next::Close)) {
             envoy.close_without_flush();
         }
     }

@@ -191,6 +191,10 @@ impl Connection for Io<'_> {
         self.descriptor.send(parts)
     }
 
+    fn make_room(&mut self, size: usize) {
+        self.descriptor.grow_send_buffer(size);
+    }
+
     fn has_failed(&mut self) -> bool {
         self.descriptor.take_error()
     }

@@ -64,12 +64,15 @@ impl Upgrade {
             _ => (link.get_nonce().or_else(generate_random), Some(worker::with(|worker| worker.responding.get()))),
         };
         let (Some(nonce), Some(socket)) = (nonce, id.and_then(|id| worker::with(|worker| worker.sockets.get(id)))) else { return };
-        self.is_switched.set(socket.upgrade(link, nonce));
-        match self.role {
-            _ if !self.is_switched.get() => {}
-            Role::Client => link.enable_half_close(),
-            _ if link.get_nonce().is_some() => link.announce_upgrade(),
-            _ => envoy.set_header(Headers::Response, NONCE_HEADER, Some(&format_nonce(nonce))),
+        if !socket.upgrade(link, nonce) {
+            return;
+        }
+        self.is_switched.set(true);
+        link.finish_upgrade();
+        if link.get_nonce().is_some() {
+            link.announce_upgrade();
+        } else if self.role == Role::Server {
+            envoy.set_header(Headers::Response, NONCE_HEADER, Some(&format_nonce(nonce)));
         }
     }
 

@@ -44,6 +44,8 @@ pub trait Connection {
     fn is_full(&self) -> bool;
     /// Writes at most [`crate::MAX_PARTS`] parts to the application.
     fn send(&mut self, parts: &[&[u8]]) -> Sent;
+    /// Lets the kernel take this many more bytes, if it can.
+    fn make_room(&mut self, size: usize);
     /// Reports whether the socket has failed, which reads no longer do after a FIN.
     fn has_failed(&mut self) -> bool;
     /// Sends a FIN.

@@ -69,6 +69,14 @@ impl Stream {
     pub fn write(&mut self, buffer: &[&[u8]], is_last: bool, connection: &mut impl Connection) -> (usize, Next) {
         let hop = if is_last { connection.get_hop_end() } else { HopEnd::Open };
         let (mut cursor, mut step) = (Cursor::new(buffer), Step::Continue);
+        // When the hop of an upgraded connection closes, Envoy writes to the server once more, and discards the rest.
+        if is_last
+            && self.is_http
+            && self.role == Role::Server
+            && matches!(self.output, Output::Framed { owed } if has_end_frame(cursor, owed))
+        {
+            connection.make_room(buffer.iter().map(|slice| slice.len()).sum());
+        }
         while step == Step::Continue {
             step = match self.output {
                 Output::First => self.read_first_bytes(&mut cursor, connection),

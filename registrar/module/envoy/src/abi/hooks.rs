@@ -109,7 +109,7 @@ hooks! {
         link.frame_response(length);
         CONTINUE
     }
-    fn network_filter_scheduled(_: Unused, link: &Rc<Link>, socket: u64) { link.expire_timer(socket) }
+    fn network_filter_scheduled(_: Unused, link: &Rc<Link>, event: u64) { link.handle_event(event) }
     fn network_filter_destroy(link: Box<Rc<Link>>) { link.detach() }
 
     fn listener_filter_config_new(_: Unused, name: Span) -> Option<&'static Config> { find_config(name) }

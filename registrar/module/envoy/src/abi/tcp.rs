@@ -111,6 +111,16 @@ impl Descriptor {
         unsafe { setsockopt(self.0, IPPROTO_TCP, TCP_QUICKACK, &[i32::from(!is_delayed), 0], 4) };
     }
 
+    /// Makes room for `size` more bytes. Without `CAP_NET_ADMIN` it does nothing, because the limit could shrink the buffer.
+    pub fn grow_send_buffer(self, size: usize) {
+        const SO_SNDBUF: i32 = 7;
+        const SO_SNDBUFFORCE: i32 = 32;
+        // The kernel doubles the value, which covers its own overhead.
+        let size = self.get_option(SOL_SOCKET, SO_SNDBUF).saturating_add(size.try_into().unwrap_or(0));
+        // SAFETY: the value is longer than the stated length.
+        unsafe { setsockopt(self.0, SOL_SOCKET, SO_SNDBUFFORCE, &[size, 0], 4) };
+    }
+
     /// Resets the connection now, even if other descriptors refer to it.
     pub fn reset(self) {
         const AF_UNSPEC: u16 = 0;

@@ -113,6 +113,8 @@ impl Connection for Io {
         if self.delivered.len() == before { Sent::Blocked } else { Sent::Data(self.delivered.len() - before) }
     }
 
+    fn make_room(&mut self, _: usize) {}
+
     fn has_failed(&mut self) -> bool {
         core::mem::take(&mut self.has_error)
     }
