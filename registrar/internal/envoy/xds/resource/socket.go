@@ -25,8 +25,8 @@ const tcpBufferLimit = 128 << 10
 // The limits of raw TCP between Envoy and an application. That hop has no delay to cover, but Linux would grow its send
 // buffers to megabytes.
 const (
-	// maxUnsent limits the data that Envoy has written and the kernel has not sent.
-	maxUnsent = 128 << 10
+	// maxUnsent limits the data that Envoy has written and the kernel has not sent. With 128 KiB, a download is an eighth slower.
+	maxUnsent = 512 << 10
 	// Linux sizes the application's send buffer as its congestion window times the segment size that Envoy announces. A server
 	// gets nearly the largest size that the option allows. A client's segments already have the size of the pod's interface,
 	// because it dials through that.

@@ -72,7 +72,7 @@ func (m streamMesh) sumSocketMemory(p *meshPod, filter string) (sum int) {
 // If a reader stops after a fast start, Envoy's socket to it holds little. The stream still ends.
 func TestWireLoopbackBuffers(t *testing.T) {
 	t.Parallel()
-	const start, maxUnsent = 16 << 20, 512 << 10
+	const start, maxUnsent = 16 << 20, 1 << 20
 	m := newStreamMesh(t)
 	for _, d := range streamtest.Directions() {
 		p := m.connect()

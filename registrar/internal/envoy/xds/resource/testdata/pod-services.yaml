@@ -139,7 +139,7 @@ Cluster/applications|tcp:
     source_address: {address: 0.0.0.0, port_value: 0, network_namespace_filepath: /dev/null/netns}
     socket_options:
     - {description: IP_TTL, name: "2", int_value: "112", ip_version: SOCKET_IP_VERSION_IPV4}
-    - {description: TCP_NOTSENT_LOWAT, level: "6", name: "25", int_value: "131072"}
+    - {description: TCP_NOTSENT_LOWAT, level: "6", name: "25", int_value: "524288"}
     - {description: TCP_MAXSEG, level: "6", name: "2", int_value: "32000"}
     - {description: IP_BIND_ADDRESS_NO_PORT, name: "24", int_value: "1"}
     extra_source_addresses:
@@ -151,7 +151,7 @@ Cluster/applications|tcp:
           name: "16"
           int_value: "112"
           ip_version: SOCKET_IP_VERSION_IPV6
-        - {description: TCP_NOTSENT_LOWAT, level: "6", name: "25", int_value: "131072"}
+        - {description: TCP_NOTSENT_LOWAT, level: "6", name: "25", int_value: "524288"}
         - {description: TCP_MAXSEG, level: "6", name: "2", int_value: "32000"}
         - {description: IP_BIND_ADDRESS_NO_PORT, name: "24", int_value: "1"}
     local_address_selector:
@@ -176,7 +176,7 @@ Cluster/frames|applications|tcp:
   upstream_bind_config:
     source_address: {address: 0.0.0.0, port_value: 0, network_namespace_filepath: /dev/null/netns}
     socket_options:
-    - {description: TCP_NOTSENT_LOWAT, level: "6", name: "25", int_value: "131072"}
+    - {description: TCP_NOTSENT_LOWAT, level: "6", name: "25", int_value: "524288"}
     - {description: TCP_MAXSEG, level: "6", name: "2", int_value: "32000"}
     - {description: IP_BIND_ADDRESS_NO_PORT, name: "24", int_value: "1"}
     extra_source_addresses: [{address: {address: '::', port_value: 0, network_namespace_filepath: /dev/null/netns}}]
@@ -406,7 +406,7 @@ Listener/services-tcp|c1-eth0:
     typed_config: {'@type': type.googleapis.com/envoy.extensions.filters.listener.original_dst.v3.OriginalDst}
   freebind: true
   socket_options:
-  - {description: TCP_NOTSENT_LOWAT, level: "6", name: "25", int_value: "131072"}
+  - {description: TCP_NOTSENT_LOWAT, level: "6", name: "25", int_value: "524288"}
   - {description: TCP_MAXSEG, level: "6", name: "2", int_value: "1460"}
   traffic_direction: OUTBOUND
   max_connections_to_accept_per_socket_event: 4
@@ -506,7 +506,7 @@ Listener/services-pod|c1-eth0:
     typed_config: {'@type': type.googleapis.com/envoy.extensions.filters.listener.original_dst.v3.OriginalDst}
   freebind: true
   socket_options:
-  - {description: TCP_NOTSENT_LOWAT, level: "6", name: "25", int_value: "131072"}
+  - {description: TCP_NOTSENT_LOWAT, level: "6", name: "25", int_value: "524288"}
   - {description: TCP_MAXSEG, level: "6", name: "2", int_value: "1460"}
   traffic_direction: OUTBOUND
   max_connections_to_accept_per_socket_event: 4

@@ -155,7 +155,7 @@ Listener/out-tcp|c1-eth0:
     typed_config: {'@type': type.googleapis.com/envoy.extensions.filters.listener.original_dst.v3.OriginalDst}
   freebind: true
   socket_options:
-  - {description: TCP_NOTSENT_LOWAT, level: "6", name: "25", int_value: "131072"}
+  - {description: TCP_NOTSENT_LOWAT, level: "6", name: "25", int_value: "524288"}
   - {description: TCP_MAXSEG, level: "6", name: "2", int_value: "1460"}
   traffic_direction: OUTBOUND
   max_connections_to_accept_per_socket_event: 4

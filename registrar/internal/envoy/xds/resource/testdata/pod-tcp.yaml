@@ -21,7 +21,7 @@ Cluster/app|c1-eth0|5432:
     source_address: {address: 10.1.0.2, port_value: 0, network_namespace_filepath: /run/portolan/netns/c1-eth0}
     socket_options:
     - {description: IP_TTL, name: "2", int_value: "112", ip_version: SOCKET_IP_VERSION_IPV4}
-    - {description: TCP_NOTSENT_LOWAT, level: "6", name: "25", int_value: "131072"}
+    - {description: TCP_NOTSENT_LOWAT, level: "6", name: "25", int_value: "524288"}
     - {description: TCP_MAXSEG, level: "6", name: "2", int_value: "32000"}
     extra_source_addresses:
     - address: {address: 'fd00::2', port_value: 0, network_namespace_filepath: /run/portolan/netns/c1-eth0}
@@ -32,7 +32,7 @@ Cluster/app|c1-eth0|5432:
           name: "16"
           int_value: "112"
           ip_version: SOCKET_IP_VERSION_IPV6
-        - {description: TCP_NOTSENT_LOWAT, level: "6", name: "25", int_value: "131072"}
+        - {description: TCP_NOTSENT_LOWAT, level: "6", name: "25", int_value: "524288"}
         - {description: TCP_MAXSEG, level: "6", name: "2", int_value: "32000"}
   upstream_connection_options: {tcp_keepalive: {keepalive_probes: 3, keepalive_time: 30, keepalive_interval: 5}}
 ---
@@ -58,7 +58,7 @@ Cluster/frames|app|c1-eth0|5432:
   upstream_bind_config:
     source_address: {address: 10.1.0.2, port_value: 0, network_namespace_filepath: /run/portolan/netns/c1-eth0}
     socket_options:
-    - {description: TCP_NOTSENT_LOWAT, level: "6", name: "25", int_value: "131072"}
+    - {description: TCP_NOTSENT_LOWAT, level: "6", name: "25", int_value: "524288"}
     - {description: TCP_MAXSEG, level: "6", name: "2", int_value: "32000"}
     extra_source_addresses:
     - address: {address: 'fd00::2', port_value: 0, network_namespace_filepath: /run/portolan/netns/c1-eth0}
