@@ -218,7 +218,7 @@ func logConnectionsFrom(call string, c caller, proxy *tcpproxyv3.TcpProxy) {
 // port, and its Envoy cannot tell whether an application accepted the connection. So that a port scan does not fill
 // the statistics, only connections on which the server sent something are counted by port.
 func logAddressCalls(call string, c caller, proxy *tcpproxyv3.TcpProxy) {
-	logConnections(call, call+"%CEL(response.size > 0 ? destination.port : '')%", c, proxy)
+	logConnections(call, call+"%CEL("+hasResponse+" ? destination.port : '')%", c, proxy)
 }
 
 // logConnections tags the totals of closed connections with closedCall, and all other statistics with call.

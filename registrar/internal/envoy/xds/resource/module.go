@@ -32,6 +32,8 @@ const (
 	// requestBytes and responseBytes are the format strings for the applications' bytes. Envoy's own counts include the frames.
 	requestBytes  = `%COALESCE({"operators":[{"command":"FILTER_STATE","param":"portolan.request_bytes:PLAIN"},"BYTES_RECEIVED"]})%`
 	responseBytes = `%COALESCE({"operators":[{"command":"FILTER_STATE","param":"portolan.response_bytes:PLAIN"},"BYTES_SENT"]})%`
+	// hasResponse is the CEL for a call on which the server's application has sent something.
+	hasResponse = "('portolan.response_bytes' in filter_state ? filter_state['portolan.response_bytes'] != b'0' : response.size > 0)"
 )
 
 // moduleRole tells an extension of the module which application it serves.

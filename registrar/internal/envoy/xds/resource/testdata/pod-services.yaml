@@ -464,7 +464,7 @@ Listener/services-pod|c1-eth0:
                 name: connection_duration
                 tags:
                 - name: call
-                  value_format: 'source|default/payments|tcp://%UPSTREAM_PEER_URI_SAN%:%CEL(response.size > 0 ? destination.port : '''')%'
+                  value_format: 'source|default/payments|tcp://%UPSTREAM_PEER_URI_SAN%:%CEL((''portolan.response_bytes'' in filter_state ? filter_state[''portolan.response_bytes''] != b''0'' : response.size > 0) ? destination.port : '''')%'
               unit: Milliseconds
               value_format: '%DURATION%'
             counters:
@@ -472,20 +472,20 @@ Listener/services-pod|c1-eth0:
                 name: connections
                 tags:
                 - name: call
-                  value_format: 'source|default/payments|tcp://%UPSTREAM_PEER_URI_SAN%:%CEL(response.size > 0 ? destination.port : '''')%'
+                  value_format: 'source|default/payments|tcp://%UPSTREAM_PEER_URI_SAN%:%CEL((''portolan.response_bytes'' in filter_state ? filter_state[''portolan.response_bytes''] != b''0'' : response.size > 0) ? destination.port : '''')%'
                 - {name: code, value_format: '%RESPONSE_FLAGS%'}
               value_fixed: "1"
             - stat:
                 name: connection_received_bytes
                 tags:
                 - name: call
-                  value_format: 'source|default/payments|tcp://%UPSTREAM_PEER_URI_SAN%:%CEL(response.size > 0 ? destination.port : '''')%'
+                  value_format: 'source|default/payments|tcp://%UPSTREAM_PEER_URI_SAN%:%CEL((''portolan.response_bytes'' in filter_state ? filter_state[''portolan.response_bytes''] != b''0'' : response.size > 0) ? destination.port : '''')%'
               value_format: '%COALESCE({"operators":[{"command":"FILTER_STATE","param":"portolan.request_bytes:PLAIN"},"BYTES_RECEIVED"]})%'
             - stat:
                 name: connection_sent_bytes
                 tags:
                 - name: call
-                  value_format: 'source|default/payments|tcp://%UPSTREAM_PEER_URI_SAN%:%CEL(response.size > 0 ? destination.port : '''')%'
+                  value_format: 'source|default/payments|tcp://%UPSTREAM_PEER_URI_SAN%:%CEL((''portolan.response_bytes'' in filter_state ? filter_state[''portolan.response_bytes''] != b''0'' : response.size > 0) ? destination.port : '''')%'
               value_format: '%COALESCE({"operators":[{"command":"FILTER_STATE","param":"portolan.response_bytes:PLAIN"},"BYTES_SENT"]})%'
         - name: envoy.access_loggers.stats
           filter: {$ref: parts/log-filters/out_tcp/refused_connections}
