@@ -14,25 +14,18 @@ const hiddenSize = 128 << 10
 // infoBytesReceived is an offset in struct tcp_info.
 const infoBytesReceived = 128
 
-// hasHiddenData reports whether data of a connection that the application has closed may still wait outside the namespace's
-// sockets, and be lost with them. The proxy keeps such a connection half-closed until the peer has closed it too. That alone
-// is no reason to wait, because a peer need not read an idle connection.
+// importPriority is the SO_PRIORITY of the proxy's connections to other meshes. Package nodesocket has the same value.
+const importPriority = 4
+
+// hasHiddenData reports whether data of a connection that the application has closed may still wait in the proxy's socket on
+// the node's network. The proxy keeps such a connection half-closed until the peer has closed it too. That alone is no reason
+// to wait, because a peer need not read an idle connection.
 func (dl Delivery) hasHiddenData(d diag, sockets []socket) bool {
-	var usesNode bool
-	for _, s := range sockets {
-		isUpgraded := slices.Contains(dl.HTTPPorts, s.Local.Port()) // the proxy closes other HTTP connections immediately
-		isSelected := isUpgraded || s.Local.Port() == dl.NodePort
-		if !isSelected || s.State != unix.BPF_TCP_CLOSE_WAIT || !s.Local.Addr().IsLoopback() || !dl.selects(s.Remote.Addr()) {
-			continue
-		}
-		if d.countReceived(s) >= hiddenSize {
-			if isUpgraded {
-				return true
-			}
-			usesNode = true
-		}
+	mayContinue := func(s socket) bool {
+		isClosed := s.State == unix.BPF_TCP_CLOSE_WAIT && s.Local.Addr().IsLoopback() && slices.Contains(dl.NodePorts, s.Local.Port())
+		return isClosed && dl.selects(s.Remote.Addr()) && d.countReceived(s) >= hiddenSize
 	}
-	return usesNode && hasBacklog(dl.NodePath)
+	return slices.ContainsFunc(sockets, mayContinue) && dl.hasNodeBacklog()
 }
 
 // countReceived returns the bytes that a connection has received, or 0 if that is unknown.
@@ -45,13 +38,20 @@ func (d diag) countReceived(known socket) uint64 {
 	return binary.NativeEndian.Uint64(info[infoBytesReceived:])
 }
 
-// hasBacklog reports whether any socket in the network namespace at path has hiddenSize bytes to send. A socket does not
+// hasNodeBacklog reports whether any of the proxy's connections from the node has hiddenSize bytes to send. A socket does not
 // show for which pod the proxy has opened it.
-func hasBacklog(path string) (found bool) {
-	_ = inspectConnections(path, func(d diag) error {
-		sockets, err := d.dumpSockets(oldRequest{states: connected, brief: true})
-		found = slices.ContainsFunc(sockets, func(s socket) bool { return s.Unacknowledged >= hiddenSize })
+func (dl Delivery) hasNodeBacklog() (found bool) {
+	_ = inspectConnections(dl.NodePath, func(d diag) error {
+		sockets, err := d.dumpSockets(oldRequest{states: connected, brief: true, withPriority: true})
+		found = slices.ContainsFunc(sockets, func(s socket) bool {
+			return s.Unacknowledged >= hiddenSize && (slices.Contains(dl.InboundPorts, s.Remote.Port()) || s.hasPriority(importPriority))
+		})
 		return err
 	})
 	return found
+}
+
+func (s socket) hasPriority(priority uint32) bool {
+	value, err := s.Attribute(priorityAttribute)
+	return err == nil && len(value) == 4 && binary.NativeEndian.Uint32(value) == priority
 }

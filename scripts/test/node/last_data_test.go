@@ -177,7 +177,7 @@ func TestFinishedPodKeepsNetwork(t *testing.T) {
 	for name, tt := range map[string]jobCase{
 		"idle-server":   {byService, streamtest.Upload, false, 300_000},
 		"idle-client":   {byService, streamtest.Download, false, 300_000},
-		"idle-upgraded": {byHostname, streamtest.Upload, true, 1000},
+		"idle-upgraded": {byService, streamtest.Upload, true, 300_000},
 	} {
 		j := c.addJob(t, name, tt)
 		running.Go(func() { c.checkIdlePeer(t, j) })
