@@ -15,8 +15,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// never read, and on a direct connection that write would have failed. It is reset after `BLOCKED_TIMEOUT`.
 const BLOCKED_SIZE: usize = 32 << 10;
 const BLOCKED_TIMEOUT: Duration = Duration::from_secs(2);
-/// The largest number of sockets that are kept open. Envoy's connection limits no longer count them. The kernel still tries
-/// to deliver the complete streams of further sockets.
+/// The largest number of sockets that are kept open. Envoy's connection limits no longer count them.
 const MAX_SENDERS: usize = 4096;
 
 /// The entries, by connection ID.
@@ -24,6 +23,18 @@ struct Entries {
     timers: BTreeMap<u64, (Scheduler, Duration)>,
     senders: BTreeMap<u64, Sender>,
     is_awake: bool,
+}
+
+impl Entries {
+    /// Gives up the oldest connection, so that readers that have stopped cannot keep the others out. The kernel still tries to
+    /// deliver a complete stream.
+    fn drop_oldest_sender(&mut self) {
+        match self.senders.pop_first() {
+            Some((_, sender)) if sender.is_complete && sender.is_released => sender.descriptor.borrow().set_reset_on_close(false),
+            Some((_, sender)) if !sender.is_complete => sender.descriptor.borrow().reset(),
+            _ => {}
+        }
+    }
 }
 
 static ENTRIES: Monitor<Entries> = Monitor::new(Entries { timers: BTreeMap::new(), senders: BTreeMap::new(), is_awake: false });
@@ -115,11 +126,12 @@ pub fn start_timer(id: u64, scheduler: Scheduler, delay: Duration) {
 pub fn finish_sending(id: u64, descriptor: Descriptor, queue: Queue, is_complete: bool) {
     let now = read_clock();
     add_entry(|entries| {
+        if entries.senders.len() >= MAX_SENDERS && !entries.senders.contains_key(&id) {
+            entries.drop_oldest_sender();
+        }
         if let Some(sender) = entries.senders.get_mut(&id) {
             (sender.queue, sender.is_complete) = (queue, is_complete);
-        } else if entries.senders.len() < MAX_SENDERS
-            && let Some(descriptor) = descriptor.duplicate()
-        {
+        } else if let Some(descriptor) = descriptor.duplicate() {
             entries
                 .senders
                 .insert(id, Sender { descriptor, queue, is_complete, is_released: false, size: 0, changed_at: now, check_at: now });
