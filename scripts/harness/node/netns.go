@@ -13,6 +13,8 @@ import (
 	"github.com/containernetworking/plugins/pkg/ns"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/portolan-mesh/portolan/scripts/harness/nsdial"
 )
 
 // netnsDir is where runtimes mount network namespaces.
@@ -67,14 +69,9 @@ func upLoopback() error {
 	return nil
 }
 
-// Dial connects to an address from inside the network namespace at path.
-func Dial(ctx context.Context, path, network, address string) (conn net.Conn, err error) {
-	err = ns.WithNetNSPath(path, func(ns.NetNS) (err error) {
-		var d net.Dialer
-		conn, err = d.DialContext(ctx, network, address)
-		return err
-	})
-	return conn, err
+// Dial is nsdial.Dial.
+func Dial(ctx context.Context, path, network, address string) (net.Conn, error) {
+	return nsdial.Dial(ctx, path, network, address)
 }
 
 // removeMount unmounts and removes a mount point, such as a network namespace. A missing one is not an error.

@@ -11,7 +11,6 @@ import (
 	"net/http"
 	"os"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -112,9 +111,6 @@ func callPlain(t *testing.T, from *meshes.Mesh, host string) string {
 func checkClosedWithoutResponse(t *testing.T, from *meshes.Mesh, host string) {
 	t.Helper()
 	conn, err := from.Dial(t.Context(), meshes.FirstAddress+":15480")
-	if errors.Is(err, syscall.ECONNRESET) {
-		return
-	}
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -182,9 +182,6 @@ func (m *monitoredMesh) exchange(t *testing.T, host, port string) net.Conn {
 func (m *monitoredMesh) sendRefusedBytes(t *testing.T, host, port string) {
 	t.Helper()
 	conn, err := m.tryDial(t, host, port)
-	if errors.Is(err, syscall.ECONNRESET) {
-		return // Envoy has accepted and reset the connection before connect returned
-	}
 	must(t, err)
 	_, _ = io.WriteString(conn, "\x16\x03\x01\x00\x05hello") // the connection may already be reset
 	if got, err := io.ReadAll(conn); len(got) > 0 || errors.Is(err, os.ErrDeadlineExceeded) {

@@ -3,7 +3,6 @@ package publisher
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"io"
 	"log/slog"
 	"net"
@@ -13,7 +12,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -233,9 +231,6 @@ func sendRequest(t *testing.T, c *http.Client, request *http.Request) (int, wire
 func readGreeting(t *testing.T, pod *wiretest.Pod, address string) string {
 	t.Helper()
 	c, err := pod.DialContext(t.Context(), "tcp", address)
-	if errors.Is(err, syscall.ECONNRESET) { // the refusal came before the dialer had looked at the socket
-		return ""
-	}
 	must(t, err)
 	defer func() { _ = c.Close() }()
 	must(t, c.SetDeadline(time.Now().Add(waitTimeout)))

@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
@@ -194,7 +195,11 @@ func (b *testbed) dialSession(ctx context.Context, r route, number uint16) (*ses
 		return nil, err
 	}
 	context.AfterFunc(ctx, func() { _ = c.Close() })
-	s := &session{testbed: b, route: r, authority: fmt.Sprintf("%s:%d", b.host, number), conn: c.(*net.TCPConn), in: bufio.NewReader(c)}
+	tcp, isOpen := c.(*net.TCPConn)
+	if !isOpen {
+		return nil, syscall.ECONNRESET
+	}
+	s := &session{testbed: b, route: r, authority: fmt.Sprintf("%s:%d", b.host, number), conn: tcp, in: bufio.NewReader(c)}
 	switch {
 	case r == onHTTPPort:
 		_, err = io.WriteString(c, tlsHello)

@@ -9,7 +9,6 @@ import (
 	"net/netip"
 	"os"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
@@ -179,9 +178,7 @@ func TestWireStaleTCP(t *testing.T) {
 func (m *mesh) readGreeting(p *meshPod, address string) string {
 	m.Helper()
 	c, err := p.DialContext(m.Context(), "tcp", address)
-	if errors.Is(err, syscall.ECONNRESET) { // the refusal came before the dialer had looked at the socket
-		return ""
-	} else if err != nil {
+	if err != nil {
 		m.Fatal(err)
 	}
 	defer func() { _ = c.Close() }()

@@ -9,10 +9,10 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/containernetworking/plugins/pkg/ns"
 	"github.com/vishvananda/netns"
 
 	"github.com/portolan-mesh/portolan/scripts/harness/netnstest"
+	"github.com/portolan-mesh/portolan/scripts/harness/nsdial"
 )
 
 // Namespace is a network namespace that is mounted at Path, the value of
@@ -42,13 +42,7 @@ func (n *Namespace) Listen(tb testing.TB, address string) net.Listener {
 
 // DialContext connects from inside the namespace; address is an IP and a port.
 func (n *Namespace) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
-	var c net.Conn
-	err := ns.WithNetNSPath(n.Path, func(ns.NetNS) (err error) {
-		var d net.Dialer
-		c, err = d.DialContext(ctx, network, address)
-		return err
-	})
-	return c, err
+	return nsdial.Dial(ctx, n.Path, network, address)
 }
 
 // Spawn starts cmd inside the namespace and returns a channel that receives its exit error. The kernel kills
