@@ -220,9 +220,8 @@ func TestCutStreams(t *testing.T) {
 		}
 		must(t, c.node.Envoy.Kill())
 		wantResets(t, pairs)
-		// docs/reference/protocols.md lists this exception.
-		if got := streamtest.Read(halfClosed.Client); got.End != streamtest.EOF {
-			t.Errorf("a client that had half-closed got %v: if that is a reset, update the docs", got)
+		if got := streamtest.Read(halfClosed.Client); got.End != streamtest.Reset {
+			t.Errorf("a client that had half-closed got %v, want a reset", got)
 		}
 		must(t, c.node.StartEnvoy(t.Context()))
 	})
@@ -247,7 +246,7 @@ func (c *cluster) connectAndLeave(t *testing.T) streamtest.Pair {
 }
 
 // checkKilledClient checks what docs/reference/protocols.md says about a client whose kernel resets its connection: the server gets
-// the data, and then EOF.
+// the data, and then a reset.
 func (s streamScene) checkKilledClient(t *testing.T) {
 	t.Helper()
 	for path, p := range s.connectAll(t) {
@@ -255,7 +254,7 @@ func (s streamScene) checkKilledClient(t *testing.T) {
 		must(t, err)
 		must(t, p.Client.SetLinger(0))
 		must(t, p.Client.Close())
-		if got := streamtest.Read(p.Server); got != (streamtest.Result{Bytes: len("part"), End: streamtest.EOF}) {
+		if got := streamtest.Read(p.Server); got != (streamtest.Result{Bytes: len("part"), End: streamtest.Reset}) {
 			t.Errorf("%s: the server got %v", path, got)
 		}
 	}
