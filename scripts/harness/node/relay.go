@@ -26,6 +26,9 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protopath"
+	"google.golang.org/protobuf/reflect/protorange"
+	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
@@ -394,25 +397,22 @@ func addAllowedIDs(resource *discoveryv3.Resource, ids []string) error {
 	if err := resource.GetResource().UnmarshalTo(&cluster); err != nil {
 		return fmt.Errorf("relay: cluster %s: %w", resource.GetName(), err)
 	}
-	if cluster.GetTransportSocket() == nil {
+	// Range descends into each transport socket, and packs it again. It returns only the callback's errors.
+	_ = protorange.Range(cluster.ProtoReflect(), func(path protopath.Values) error {
+		part, ok := path.Index(-1).Value.Interface().(protoreflect.Message)
+		if !ok {
+			return nil
+		}
+		if validation, ok := part.Interface().(*tlsv3.CertificateValidationContext); ok {
+			for _, id := range ids {
+				validation.MatchTypedSubjectAltNames = append(validation.MatchTypedSubjectAltNames, &tlsv3.SubjectAltNameMatcher{
+					SanType: tlsv3.SubjectAltNameMatcher_URI,
+					Matcher: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: id}},
+				})
+			}
+		}
 		return nil
-	}
-	var socket tlsv3.UpstreamTlsContext
-	if err := cluster.GetTransportSocket().GetTypedConfig().UnmarshalTo(&socket); err != nil {
-		return fmt.Errorf("relay: transport socket of %s: %w", resource.GetName(), err)
-	}
-	validation := socket.GetCommonTlsContext().GetCombinedValidationContext().GetDefaultValidationContext()
-	for _, id := range ids {
-		validation.MatchTypedSubjectAltNames = append(validation.MatchTypedSubjectAltNames, &tlsv3.SubjectAltNameMatcher{
-			SanType: tlsv3.SubjectAltNameMatcher_URI,
-			Matcher: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: id}},
-		})
-	}
-	packed, err := anypb.New(&socket)
-	if err != nil {
-		return fmt.Errorf("relay: transport socket of %s: %w", resource.GetName(), err)
-	}
-	cluster.GetTransportSocket().ConfigType = &corev3.TransportSocket_TypedConfig{TypedConfig: packed}
+	})
 	return packResource(resource, &cluster)
 }
 

@@ -5,6 +5,7 @@
 //! | [`socket`] | Each plaintext connection to an application | Runs the stream |
 //! | [`link`] | Each filter chain that leads to or from such a socket | Greets the client, and gives the sockets access to the hop |
 //! | [`offer`] | Each inbound listener | Reads the client's ALPN, which other extensions cannot see |
+//! | [`gate`] | Each outbound listener for HTTP ports | Keeps a connection that ends before Envoy has read its first bytes |
 //! | [`upgrade`] | Each HTTP filter chain | Switches the sockets to frames after a 101 response |
 //!
 //! Only [`abi`] has unsafe code. The library has no standard library, so that it is small, and builds for both architectures
@@ -17,6 +18,7 @@ extern crate alloc;
 
 #[allow(unsafe_code)]
 mod abi;
+mod gate;
 mod link;
 mod offer;
 mod socket;

@@ -140,8 +140,11 @@ impl Link {
         if let Some(Offer::Raw(hop)) = self.offer.get() {
             hop.set_reset_on_close(false);
         }
-        if let Some(socket) = worker::with(|worker| worker.select_pairing(self.role).socket.take()) {
-            socket.set_link(self, self.nonce.get());
+        let Some(socket) = worker::with(|worker| worker.select_pairing(self.role).socket.take()) else { return };
+        socket.set_link(self, self.nonce.get());
+        // Only a client's link has a downstream socket, and its upstream socket is the module's only outside the mesh.
+        if let Some(client) = worker::with(|worker| worker.sockets.get(self.id.get())) {
+            client.refuse_greeting();
         }
     }
 

@@ -1,4 +1,4 @@
-//! The listener filter, which tells a connection's link what its client has offered.
+//! The inbound listener filter, which tells a connection's link what its client has offered.
 
 use portolan_frames::wire::{RAW_OFFER, UPGRADE_OFFER};
 

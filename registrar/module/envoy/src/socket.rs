@@ -84,6 +84,10 @@ impl Socket {
         }
     }
 
+    pub fn refuse_greeting(&self) {
+        self.run(|stream, _| stream.refuse_greeting());
+    }
+
     /// Reports whether the socket was opened for a raw TCP client that has left. It must close, because it would not learn
     /// whether a later client sends frames.
     fn is_orphan(&self) -> bool {

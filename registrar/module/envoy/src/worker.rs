@@ -23,6 +23,9 @@ pub struct Worker {
     pub responding: Cell<u64>,
     /// The number of requests that may still switch a server's socket to frames.
     pub pending_upgrades: Cell<usize>,
+    /// The descriptor of the thread's epoll instance, and how often it has been searched for.
+    pub poller: Cell<Option<i32>>,
+    pub poller_searches: Cell<usize>,
 }
 
 /// The raw TCP connections on one side of calls that have not found each other yet.

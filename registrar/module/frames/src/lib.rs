@@ -25,6 +25,7 @@
 mod connection;
 mod cursor;
 mod input;
+pub mod opening;
 mod output;
 #[cfg(any(test, feature = "simulation"))]
 pub mod simulation;

@@ -154,6 +154,13 @@ impl Stream {
         (self.input, self.output) = (Input::Framed, Output::Seeking(nonce));
     }
 
+    /// Tells a raw TCP client's stream that its server is outside the mesh, so that no bytes of it count as a greeting.
+    pub fn refuse_greeting(&mut self) {
+        if self.output == Output::First {
+            self.output = Output::Plain;
+        }
+    }
+
     /// Switches an HTTP connection to frames while Envoy forwards its 101 response. Returns false if it cannot switch.
     pub fn upgrade(&mut self, nonce: Nonce, connection: &mut impl Connection) -> bool {
         if self.is_guarded || self.is_multiplexed || self.input != Input::Plain {

@@ -2,5 +2,6 @@
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
+    portolan_frames::opening::is_undecided(input);
     portolan_frames::simulation::run(input);
 });

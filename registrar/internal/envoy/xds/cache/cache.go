@@ -38,10 +38,6 @@ type Config struct {
 	// such as an Envoy of v0.6.0. It is called concurrently, and its result must depend only on the message.
 	OmitModule func(proto.Message)
 	HasModule  func(*corev3.Node) bool
-	// OmitOffers, if it is not nil, changes a copy of each cluster for an Envoy with the module that may still use listeners of
-	// v0.6.0, and for OfferDelay after it has replaced them. See offers.go.
-	OmitOffers func(proto.Message)
-	OfferDelay time.Duration
 }
 
 // Batch is a set of changes that streams see together or not at all. Removals and
@@ -75,9 +71,6 @@ type Cache struct {
 	// omitModule and hasModule are as in Config.
 	omitModule func(proto.Message)
 	hasModule  func(*corev3.Node) bool
-	// omitOffers and offerDelay are as in Config.
-	omitOffers func(proto.Message)
-	offerDelay time.Duration
 
 	// mu guards everything below and the state of every Stream of this cache. No
 	// call that can block is made while it is held.
@@ -110,8 +103,6 @@ func New(cfg Config) *Cache {
 		adapt:      cfg.Adapt,
 		omitModule: cfg.OmitModule,
 		hasModule:  cfg.HasModule,
-		omitOffers: cfg.OmitOffers,
-		offerDelay: cfg.OfferDelay,
 		store:      resources,
 		clients:    newClientSet(resources, cfg.Clock, cfg.NodeID),
 		streams:    make(map[uint64]*Stream),

@@ -35,7 +35,6 @@ type client struct {
 	// valid while pairing equals the set's.
 	partners []*client
 	pairing  uint64
-	offers   offers
 }
 
 // identify stores the client's node message and its admin socket path, which may be empty.

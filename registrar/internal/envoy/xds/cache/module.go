@@ -2,7 +2,6 @@ package cache
 
 import (
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
-	"google.golang.org/protobuf/proto"
 )
 
 // rewriteWithoutModule passes the resources of a response through Config.OmitModule, for an Envoy of v0.6.0. It runs without
@@ -13,7 +12,7 @@ import (
 // resource that it already has, and ignores it.
 func (c *Cache) rewriteWithoutModule(resp *discoveryv3.DeltaDiscoveryResponse) {
 	for i, shared := range resp.GetResources() {
-		r, err := editCopy(shared, c.omitModule)
+		r, err := c.copyWithoutModule(shared)
 		if err != nil {
 			c.reporter.log.Error("cannot omit the module from a resource", "type", resp.GetTypeUrl(), "name", shared.GetName(), "error", err)
 			continue
@@ -22,13 +21,12 @@ func (c *Cache) rewriteWithoutModule(resp *discoveryv3.DeltaDiscoveryResponse) {
 	}
 }
 
-// editCopy returns an edited copy of a resource, with the same version.
-func editCopy(shared *discoveryv3.Resource, edit func(proto.Message)) (*discoveryv3.Resource, error) {
+func (c *Cache) copyWithoutModule(shared *discoveryv3.Resource) (*discoveryv3.Resource, error) {
 	m, err := shared.GetResource().UnmarshalNew()
 	if err != nil {
 		return nil, err
 	}
-	edit(m)
+	c.omitModule(m)
 	r, err := NewResource(shared.GetName(), m)
 	return &discoveryv3.Resource{Name: shared.GetName(), Version: shared.GetVersion(), Resource: r.Body}, err
 }

@@ -3,35 +3,27 @@ package cache_test
 import (
 	"strings"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
-	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
-	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	"github.com/envoyproxy/go-control-plane/pkg/resource/v3"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/xdstest"
 )
 
 // runWithOldEnvoy runs a test in which the Envoy with the ID "old" lacks the module, which is a resource's text after "+".
 func runWithOldEnvoy(t *testing.T, test func(*mesh)) {
 	t.Helper()
 	bubbleOf(t, cache.Config{
-		Admin: byID, HasModule: func(node *corev3.Node) bool { return node.GetId() != "old" },
-		OmitModule: cutModule, OmitOffers: cutModule, OfferDelay: offerDelay,
+		Admin:     byID,
+		HasModule: func(node *corev3.Node) bool { return node.GetId() != "old" },
+		OmitModule: func(m proto.Message) {
+			if text, ok := m.(*wrapperspb.StringValue); ok {
+				text.Value, _, _ = strings.Cut(text.GetValue(), "+")
+			}
+		},
 	}, test)
-}
-
-const offerDelay = 20 * time.Second
-
-func cutModule(m proto.Message) {
-	if text, ok := m.(*wrapperspb.StringValue); ok {
-		text.Value, _, _ = strings.Cut(text.GetValue(), "+")
-	}
 }
 
 // Two Envoys of one node each get their own form of a resource, and both acknowledge it. The old Envoy's exit changes
@@ -83,64 +75,5 @@ func TestOmitModuleOnDemand(t *testing.T) {
 		m.checkHolds(old, cache.WildcardCluster, "b", "1")
 		m.checkHolds(freshDemand, cache.OnDemandCluster, "b", "1+module")
 		m.checkHolds(fresh, cache.WildcardCluster, "a", "1+module")
-	})
-}
-
-// resumeWithModule connects an Envoy that holds outdated clusters and this version of a listener. Its on-demand stream comes
-// first, and its listeners last. Until then, the cache cannot know whether the clusters may have their offers.
-func (m *mesh) resumeWithModule(listenerVersion func(current string) string, respond xdstest.Responder) (ads, od *xdstest.Client) {
-	m.Helper()
-	listener, err := m.NewResource("out", &listenerv3.Listener{Name: "out"})
-	m.mustSettle(err)
-	m.Apply(cache.Batch{Set: map[cache.Kind][]cache.Resource{cache.Listener: {listener}}})
-	m.setResources(cache.WildcardCluster, "pods", "2+offer", "http", "2")
-	m.setResources(cache.OnDemandCluster, "db", "2+offer")
-	od, _ = m.openStream(options{node: "new", service: cache.OnDemand})
-	m.mustSettle(od.Subscribe(resource.ClusterType, "db"))
-	ads, _ = m.openStream(options{node: "new"})
-	m.mustSettle(ads.Resume(resource.ClusterType, m.buildResumeState([]string{"*"}, "pods", "1", "http", "1")))
-	m.checkOffers(ads, od, "")
-	ads.SetResponder(respond)
-	held := m.buildResumeState([]string{"*"})
-	held.Resources["out"] = xdstest.Resource{Version: listenerVersion(listener.Version), Body: listener.Body}
-	m.mustSettle(ads.Resume(resource.ListenerType, held))
-	return ads, od
-}
-
-func (m *mesh) checkOffers(ads, od *xdstest.Client, offer string) {
-	m.Helper()
-	synctest.Wait()
-	m.checkHolds(ads, cache.WildcardCluster, "pods", "2"+offer, "http", "2")
-	m.checkHolds(od, cache.OnDemandCluster, "db", "2"+offer)
-}
-
-// An Envoy with the module gets no offers while it has a listener of v0.6.0, and for a while after it has replaced that listener.
-func TestOffersAwaitListeners(t *testing.T) {
-	t.Parallel()
-	runWithOldEnvoy(t, func(m *mesh) {
-		ads, od := m.resumeWithModule(func(string) string { return "0123456789abcdef" }, withholdAll)
-		time.Sleep(2 * offerDelay) // fake time
-		m.checkOffers(ads, od, "")
-		m.releaseAcks(ads, cache.Listener)
-		ads.SetResponder(func(*discoveryv3.DeltaDiscoveryResponse) reply { return ackReply() })
-		time.Sleep(offerDelay - time.Second)
-		m.checkOffers(ads, od, "")
-		// Another registrar would replace these versions.
-		if held := od.State(resource.ClusterType).Versions()["db"]; held == m.buildResources("db", "2+offer")[0].Version {
-			m.Errorf("the cluster without its offer has the complete cluster's version %s", held)
-		}
-		responses := len(ads.Order())
-		time.Sleep(time.Second)
-		m.checkOffers(ads, od, "+offer")
-		m.checkResponses(ads, responses, "cluster +pods")
-	})
-}
-
-// An Envoy that reconnects with the listeners of this release gets its offers as soon as it has named them.
-func TestOffersAfterReconnect(t *testing.T) {
-	t.Parallel()
-	runWithOldEnvoy(t, func(m *mesh) {
-		ads, od := m.resumeWithModule(func(current string) string { return current }, func(*discoveryv3.DeltaDiscoveryResponse) reply { return ackReply() })
-		m.checkOffers(ads, od, "+offer")
 	})
 }

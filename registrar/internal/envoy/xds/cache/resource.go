@@ -7,7 +7,6 @@ import (
 	"fmt"
 
 	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
-	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 )
@@ -51,17 +50,12 @@ func NewResource(name string, m proto.Message) (Resource, error) {
 	}, nil
 }
 
-// NewResource is like the function NewResource, but first passes m to Config.Adapt. It appends listenerMark to the version of a
-// listener.
+// NewResource is like the function NewResource, but first passes m to Config.Adapt.
 func (c *Cache) NewResource(name string, m proto.Message) (Resource, error) {
 	if c.adapt != nil {
 		c.adapt(m)
 	}
-	r, err := NewResource(name, m)
-	if _, isListener := m.(*listenerv3.Listener); isListener {
-		r.Version += listenerMark
-	}
-	return r, err
+	return NewResource(name, m)
 }
 
 var errName = errors.New(`must be neither empty nor "*"`)

@@ -216,7 +216,7 @@ func (s *sender) respondLocked(sub *subscription, list []*view) {
 				s.client.resendOnDemandLocked(v.e.key.Name)
 			}
 		} else {
-			resp.Resources = append(resp.Resources, s.client.chooseFormLocked(v))
+			resp.Resources = append(resp.Resources, v.e.currentResource())
 			f.sinceSet = min(f.sinceSet, v.e.seq)
 			v.pushed, v.inherited = true, false
 		}

@@ -118,7 +118,6 @@ func (st *Stream) CreateDeltaWatch(
 		st.handleAckLocked(sub, nonce, req.GetErrorDetail())
 	}
 	st.client.changeLocked(sub, req, state.IsWildcard())
-	st.updateOffersLocked(sub)
 	sub.out = out
 	sub.watch++
 	watch := sub.watch
@@ -227,9 +226,6 @@ func (st *Stream) identifyLocked(node *corev3.Node) {
 	c.store.waits.recheckAll()              // an await may depend on whether this is an Envoy
 	c.store.demand.signal()
 	st.omitsModule = c.omitModule != nil && !c.hasModule(node)
-	if c.omitOffers != nil && c.hasModule(node) {
-		st.client.offers.omit = c.omitOffers
-	}
 	if node.GetUserAgentName() == envoyAgent && !st.client.isLocalEnvoyLocked() {
 		c.reporter.warn("Envoy has an unexpected node ID; pods will not wait for it",
 			"hint", "start it with the bootstrap that this node's registrar prints",

@@ -151,7 +151,7 @@ func meshCluster(name string, c ServiceCluster) *clusterv3.Cluster {
 		balancer{c.Balancing.WithoutStickiness(), c.Service, c.Port, c.Backend}.apply(out, &options)
 	}
 	out.TypedExtensionProtocolOptions = options.packOptions()
-	return out
+	return splitSockets(out, c.Protocol.Class())
 }
 
 // describePort returns the metadata that logs, statistics, refusals and the module read from a port's cluster. hop is the

@@ -85,7 +85,7 @@ func buildInboundListener(p Pod, name string, number uint32, service model.Servi
 		Freebind:               wrapBool(true),
 		StatPrefix:             "in",
 		TrafficDirection:       corev3.TrafficDirection_INBOUND,
-		ListenerFilters:        []*listenerv3.ListenerFilter{serverNameInspector(), buildOfferReader()},
+		ListenerFilters:        []*listenerv3.ListenerFilter{serverNameInspector(), tcpServer.buildListenerFilter()},
 		ListenerFiltersTimeout: wrapDuration(handshakeTimeout),
 		TcpKeepalive:           buildKeepalive(),
 		SocketOptions:          []*corev3.SocketOption{buildSendBufferOption()},

@@ -221,7 +221,7 @@ func TestReferences(t *testing.T) {
 				case *corev3.GrpcService_EnvoyGrpc:
 					refer(m.GetClusterName())
 				case *commonfilterstatev3.FilterStateValue:
-					if text := m.GetFormatString().GetTextFormatSource().GetInlineString(); !strings.Contains(text, "%") {
+					if text := m.GetFormatString().GetTextFormatSource().GetInlineString(); !strings.Contains(text, "%") && text != "true" {
 						refer(text)
 						if strings.HasPrefix(text, "app|") {
 							refer("frames|" + text)
@@ -286,7 +286,7 @@ func TestTLSContexts(t *testing.T) {
 			})
 		}
 	}
-	if clients != 20 || servers == 0 {
+	if clients != 28 || servers == 0 {
 		t.Errorf("%d client and %d server contexts: the test is wrong", clients, servers)
 	}
 }
@@ -363,7 +363,7 @@ func TestSourcesAreIdentical(t *testing.T) {
 			})
 		}
 	}
-	if selectors != 20 || holders != 1 {
+	if selectors != 28 || holders != 1 {
 		t.Errorf("%d selectors, %d of them prefetch a certificate", selectors, holders)
 	}
 }

@@ -78,6 +78,9 @@ func (r moduleRole) buildFilter() *listenerv3.Filter {
 // frameClients adds the module to a chain that accepts an application's connections, and returns the chain.
 func (r moduleRole) frameClients(c *listenerv3.FilterChain) *listenerv3.FilterChain {
 	c.TransportSocket, c.Filters = r.buildSocket(), slices.Insert(c.GetFilters(), 0, r.buildFilter())
+	if r == tcpClient {
+		c.Filters = slices.Insert(c.GetFilters(), 1, buildSocketSelector())
+	}
 	return c
 }
 
@@ -87,9 +90,10 @@ func (r moduleRole) frameUpgrades(hcm *hcmv3.HttpConnectionManager) {
 	hcm.HttpFilters = slices.Insert(hcm.GetHttpFilters(), len(hcm.GetHttpFilters())-1, filter)
 }
 
-// buildOfferReader returns the listener filter that passes a client's offer to its chain. It must follow the TLS inspector.
-func buildOfferReader() *listenerv3.ListenerFilter {
-	return listenerFilter(moduleName, &listenermodulev3.DynamicModuleListenerFilter{DynamicModuleConfig: referToModule(), FilterName: string(tcpServer)})
+// buildListenerFilter returns the module's listener filter. A server's filter follows the TLS inspector, and passes the client's
+// offer to the chain. A client's filter precedes the HTTP inspector, which would drop a connection that has already ended.
+func (r moduleRole) buildListenerFilter() *listenerv3.ListenerFilter {
+	return listenerFilter(moduleName, &listenermodulev3.DynamicModuleListenerFilter{DynamicModuleConfig: referToModule(), FilterName: string(r)})
 }
 
 // listOffers returns the ALPN values of a cluster whose servers may understand frames. For HTTP, Envoy and the module choose them.

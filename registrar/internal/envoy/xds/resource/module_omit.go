@@ -2,6 +2,7 @@ package resource
 
 import (
 	"slices"
+	"strings"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
@@ -60,6 +61,10 @@ func omitFromPart(m proto.Message) {
 }
 
 func omitFromCluster(c *clusterv3.Cluster) {
+	c.TransportSocketMatcher = nil
+	c.TransportSocketMatches = slices.DeleteFunc(c.GetTransportSocketMatches(), func(m *clusterv3.Cluster_TransportSocketMatch) bool {
+		return strings.HasPrefix(m.GetName(), framedPrefix)
+	})
 	if !isModule(c.GetTransportSocket()) {
 		return
 	}

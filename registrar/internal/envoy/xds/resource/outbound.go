@@ -84,7 +84,9 @@ func buildOutboundManager(routes, prefix string) *hcmv3.HttpConnectionManager {
 func buildHTTPListener(p Pod, name string, number uint32, filters ...*listenerv3.Filter) *listenerv3.Listener {
 	l := buildOutboundListener(p, name, number)
 	l.StatPrefix = outboundHTTPStats
-	l.ListenerFilters = []*listenerv3.ListenerFilter{originalDestination(), listenerFilter(httpInspector, &httpinspectorv3.HttpInspector{})}
+	l.ListenerFilters = []*listenerv3.ListenerFilter{
+		originalDestination(), httpClient.buildListenerFilter(), listenerFilter(httpInspector, &httpinspectorv3.HttpInspector{}),
+	}
 	l.ListenerFiltersTimeout = wrapDuration(sniffTimeout)
 	l.FilterChains = []*listenerv3.FilterChain{httpClient.frameClients(buildCountedChain(chainHTTP, outboundHTTPStats, filters))}
 	l.FilterChainMatcher = httpMatcher()

@@ -1,11 +1,13 @@
 package wire_test
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"regexp"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -17,7 +19,6 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resourcetest"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/wiretest"
 	"github.com/portolan-mesh/portolan/scripts/harness/repo"
-	"github.com/portolan-mesh/portolan/scripts/harness/streamtest"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
@@ -31,22 +32,53 @@ func TestEnvoyLosesClose(t *testing.T) {
 	}
 }
 
-// Envoy drops a connection whose FIN arrives before the HTTP inspector has looked at its first bytes. The client gets a reset. If
-// this test fails, Envoy may have fixed that: remove endsUnseen, and the row from docs/reference/protocols.md.
-func TestEnvoyDropsEndedConnection(t *testing.T) {
+// A client's first bytes and its FIN reach the server of an HTTP port even if Envoy sees both at once, and even if the bytes could
+// begin a request. For that, the module changes the socket's subscription in Envoy's epoll instance.
+func TestWireEndBeforeInspection(t *testing.T) {
 	t.Parallel()
 	m := newKubeMesh(t, false)
 	client, server, at := m.addUnnamedPod("client", "client"), m.addUnnamedPod("web-1", "web"), m.clusterIP(1, httpPort)
-	accepted := server.serveGreeting(t, ":8443", "web")
+	server.ServeTCP(t, ":8443", func(c *net.TCPConn) {
+		got, err := io.ReadAll(c)
+		_, _ = fmt.Fprint(c, len(got), err)
+	})
 	m.setKubePort(at, "web", m.endpointAt(server, 8443))
-	resume := m.envoy.Pause()
-	c := client.dialAndSend(t, at.String(), tlsHello)
-	if err := c.(*net.TCPConn).CloseWrite(); err != nil {
-		t.Error(err)
+	for _, text := range []string{tlsHello, "queue.depth 42 1700000000\n", "h", "hello world", "PRI * HTTP/2.0\r\n", strings.Repeat("a", 40<<10)} {
+		for _, when := range []string{"before accept", "after accept", "after the data"} {
+			var c net.Conn
+			early := map[string]string{"after the data": text}[when]
+			if when != "before accept" {
+				c = client.dialAndSend(t, at.String(), early)
+				m.envoy.Eventually("Envoy accepts the connection", func() bool {
+					return m.envoy.Stat("listener.out_http.downstream_pre_cx_active")+m.envoy.Stat("listener.out_http.downstream_cx_active") == 1
+				})
+			}
+			resume := m.envoy.Pause()
+			if c == nil {
+				c = client.dialAndSend(t, at.String(), "")
+			}
+			_, writeErr := io.WriteString(c, text[len(early):])
+			closeErr := c.(*net.TCPConn).CloseWrite()
+			resume()
+			got, readErr := io.ReadAll(c)
+			if want, err := fmt.Sprint(len(text), nil), errors.Join(writeErr, closeErr, readErr); err != nil || string(got) != want {
+				t.Errorf("%.20q, FIN %s: the server reports %q (%v), want %q", text, when, got, err, want)
+			}
+			m.envoy.Eventually("Envoy closes the connection", func() bool { return m.envoy.Stat("listener.out_http.downstream_cx_active") == 0 })
+		}
 	}
-	resume()
-	if got := streamtest.Read(c); got != (streamtest.Result{End: streamtest.Reset}) || accepted.Load() != 0 {
-		t.Errorf("the client got %v, and the server accepted %d connections", got, accepted.Load())
+}
+
+// A server outside the mesh cannot switch its client to frames, for example by echoing a greeting.
+func TestWireUnmeshedGreeting(t *testing.T) {
+	t.Parallel()
+	const greeting = "\xf7\x9c\x00portolan\x00\xe1\x5b\x01\x010123456789abcdef"
+	m := newKubeMesh(t, false)
+	client, server, at := m.addUnnamedPod("client", "client"), m.addPlainPod(), m.clusterIP(1, 5432)
+	server.ServeTCP(t, ":5432", func(c *net.TCPConn) { _, _ = io.CopyN(c, c, int64(len(greeting))) })
+	m.setKubePort(at, "web", m.endpointAt(server, 5432))
+	if got, err := io.ReadAll(client.dialAndSend(t, at.String(), greeting)); string(got) != greeting || err != nil {
+		t.Errorf("the client got %q (%v), want its own bytes", got, err)
 	}
 }
 

@@ -96,11 +96,6 @@ func (s script) hasAction(who side, actions ...action) bool {
 	return slices.ContainsFunc(s.steps, func(st step) bool { return st.side == who && slices.Contains(actions, st.action) })
 }
 
-// endsUnseen reports whether the client sends a FIN before the server has accepted the connection.
-func (s script) endsUnseen() bool {
-	return script{steps: s.steps[:slices.Index(s.steps, step{serverSide, doOpen, 0})]}.hasAction(clientSide, doClose, doFinish)
-}
-
 // countWritten returns how many bytes the side's doWrite steps have.
 func (s script) countWritten(who side) (n int) {
 	for _, st := range s.steps {

@@ -11,6 +11,8 @@ import (
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 )
 
 // maxStreamWrite exceeds what the buffers between two applications usually hold.
@@ -77,9 +79,6 @@ func (r *streamRunner) startCases(cases []streamCase, k kind, seed uint64, maxWr
 				limit = 1 << 20
 			}
 			sc := newStreamGenerator(k, seed<<16+uint64(number), limit).generateStream(c, who)
-			if sc.endsUnseen() { // see TestEnvoyDropsEndedConnection
-				chosen = slices.DeleteFunc(slices.Clone(chosen), func(way route) bool { return way == onHTTPPort })
-			}
 			r.startComparison(fmt.Sprintf("%s/%s/%s/%d", k, c.name, who, seed), sc, chosen...)
 		}
 	}
@@ -251,6 +250,31 @@ func TestWireDifferentialWithoutFrames(t *testing.T) {
 		for i, way := range []route{toForeignMesh, fromForeignMesh} {
 			r.startCases(selectCases(false, "early answer", "reset while blocked"), rawTCP, 100+2*seed+uint64(i), 1<<20, []route{way})
 		}
+	}
+	r.awaitEnd()
+}
+
+// While the registrar is upgraded or rolled back, Envoy uses this release's clusters with listeners of v0.6.0, which cannot remove
+// frames.
+func TestWireDifferentialOldListeners(t *testing.T) {
+	t.Parallel()
+	r := startStreamRunner(t, 10, func(m proto.Message) {
+		if l, ok := m.(*listenerv3.Listener); ok && l.GetTrafficDirection() == corev3.TrafficDirection_OUTBOUND {
+			resource.OmitModule(l)
+		}
+	})
+	for _, who := range []side{clientSide, serverSide} {
+		r.startComparison(who.String(), script{kind: rawTCP, steps: []step{
+			{serverSide, doOpen, 0},
+			{clientSide, doOpen, 0},
+			{who, doWrite, 100},
+			{who.other(), doRead, 100},
+			{who, doFinish, 0},
+			{who.other(), doDrain, 0},
+			{who.other(), doWrite, 100},
+			{who.other(), doClose, 0},
+			{who, doDrain, 0},
+		}}, append(listFramedRoutes(rawTCP), toUnmeshed)...)
 	}
 	r.awaitEnd()
 }

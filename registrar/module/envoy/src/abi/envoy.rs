@@ -50,6 +50,8 @@ callbacks! {
     safe fn listener_filter_get_requested_application_protocols_size(filter: ListenerFilter) -> usize;
     unsafe fn listener_filter_get_requested_application_protocols(filter: ListenerFilter, protocols: *mut Span) -> bool;
     safe fn listener_filter_get_socket_fd(filter: ListenerFilter) -> i64;
+    safe fn listener_filter_get_buffer_chunk(filter: ListenerFilter, bytes: &mut Span) -> bool;
+    safe fn listener_filter_set_detected_transport_protocol(filter: ListenerFilter, protocol: Span);
     safe fn listener_filter_set_filter_state(filter: ListenerFilter, key: Span, value: Span) -> bool;
 
     safe fn http_get_header(filter: HttpFilter, map: Headers, key: Span, value: &mut Span, index: usize, count: Option<&mut usize>) -> bool;
@@ -227,6 +229,16 @@ impl ListenerFilter {
 
     pub fn get_descriptor(self) -> Descriptor {
         Descriptor(listener_filter_get_socket_fd(self) as i32)
+    }
+
+    /// Returns the client's first bytes, which stay in the socket.
+    pub fn copy_bytes(self) -> Vec<u8> {
+        copy_result(|bytes| listener_filter_get_buffer_chunk(self, bytes)).unwrap_or_default()
+    }
+
+    /// Makes the HTTP inspector pass the connection on as something else than HTTP.
+    pub fn skip_inspector(self) {
+        listener_filter_set_detected_transport_protocol(self, Span::new(b"ended"));
     }
 
     pub fn set_state(self, key: &[u8], value: &[u8]) {

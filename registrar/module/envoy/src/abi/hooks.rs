@@ -13,6 +13,7 @@ use portolan_frames::{Next, Role};
 
 use super::Span;
 use super::envoy::{Body, EVENT_CONNECTED, HttpFilter, ListenerFilter, NetworkFilter, TransportSocket};
+use crate::gate::Gate;
 use crate::link::{Direction, Link};
 use crate::socket::Socket;
 use crate::upgrade::Upgrade;
@@ -32,6 +33,7 @@ macro_rules! ignored_hooks {
 
 const ABI_VERSION: &CStr = c"v0.2.0";
 const CONTINUE: usize = 0;
+const STOP: usize = 1;
 
 type Unused = *const c_void;
 
@@ -113,8 +115,21 @@ hooks! {
     fn network_filter_destroy(link: Box<Rc<Link>>) { link.detach() }
 
     fn listener_filter_config_new(_: Unused, name: Span) -> Option<&'static Config> { find_config(name) }
-    fn listener_filter_new(config: &'static Config) -> &'static Config { config }
-    fn listener_filter_on_accept(envoy: ListenerFilter) -> usize { offer::record(envoy); CONTINUE }
+    fn listener_filter_new(config: &Config) -> Box<Option<Gate>> { Box::new((config.role == Role::Client).then(Gate::new)) }
+    fn listener_filter_on_accept(envoy: ListenerFilter, gate: &Option<Gate>) -> usize {
+        if gate.is_some() {
+            return STOP;
+        }
+        offer::record(envoy);
+        CONTINUE
+    }
+    fn listener_filter_get_max_read_bytes(envoy: ListenerFilter, gate: &Option<Gate>) -> usize {
+        gate.as_ref().map_or(0, |gate| gate.request_bytes(envoy))
+    }
+    fn listener_filter_on_data(envoy: ListenerFilter, gate: &Option<Gate>) -> usize {
+        if gate.as_ref().is_none_or(|gate| gate.admit(envoy)) { CONTINUE } else { STOP }
+    }
+    fn listener_filter_destroy(_gate: Box<Option<Gate>>) {}
 
     fn http_filter_config_new(_: Unused, name: Span) -> Option<&'static Config> { find_config(name) }
     fn http_filter_new(config: &Config) -> Box<Upgrade> { Box::new(Upgrade::new(config.role)) }
@@ -138,8 +153,8 @@ ignored_hooks! {
     network_filter_config_destroy network_filter_config_scheduled network_filter_http_callout_done
     network_filter_above_write_buffer_high_watermark network_filter_below_write_buffer_low_watermark
 
-    listener_filter_config_destroy listener_filter_config_scheduled listener_filter_destroy listener_filter_get_max_read_bytes
-    listener_filter_http_callout_done listener_filter_on_close listener_filter_on_data listener_filter_scheduled
+    listener_filter_config_destroy listener_filter_config_scheduled listener_filter_http_callout_done listener_filter_on_close
+    listener_filter_scheduled
 
     http_filter_config_destroy http_filter_request_trailers http_filter_response_trailers http_filter_local_reply http_filter_scheduled
     http_filter_config_scheduled http_filter_http_callout_done http_filter_http_stream_headers http_filter_http_stream_data

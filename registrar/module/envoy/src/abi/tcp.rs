@@ -32,7 +32,16 @@ struct PollRequest {
     returned: i16,
 }
 
+/// The kernel's `epoll_event`, which is packed only on amd64.
+#[repr(C)]
+#[cfg_attr(target_arch = "x86_64", repr(packed))]
+struct Subscription {
+    events: u32,
+    data: u64,
+}
+
 unsafe extern "C" {
+    safe fn epoll_ctl(poller: i32, operation: i32, descriptor: i32, subscription: &Subscription) -> i32;
     fn recv(descriptor: i32, buffer: *mut u8, length: usize, flags: i32) -> isize;
     fn sendmsg(descriptor: i32, message: &MessageHeader, flags: i32) -> isize;
     fn getsockopt(descriptor: i32, level: i32, name: i32, value: &mut i32, length: &mut u32) -> i32;
@@ -146,6 +155,15 @@ impl Descriptor {
         const POLLRDHUP: i16 = 0x2000;
         // SAFETY: there is one request.
         unsafe { poll(&mut PollRequest { descriptor: self.0, wanted: POLLRDHUP, returned: 0 }, 1, 0) > 0 }
+    }
+
+    /// Changes the socket's subscription in an epoll instance of libevent, which identifies it by its descriptor. Returns false,
+    /// and changes nothing, if `poller` is anything else than an epoll instance that has the socket.
+    pub fn watch_only_data(self, poller: i32) -> bool {
+        const EPOLL_CTL_MOD: i32 = 3;
+        const EPOLLIN: u32 = 1;
+        const EPOLLET: u32 = 1 << 31;
+        epoll_ctl(poller, EPOLL_CTL_MOD, self.0, &Subscription { events: EPOLLIN | EPOLLET, data: self.0 as u64 }) == 0
     }
 
     pub fn measure(self, queue: Queue) -> usize {

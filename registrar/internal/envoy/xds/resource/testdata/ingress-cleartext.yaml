@@ -75,6 +75,48 @@ Cluster/export|http.8080.payments.default:
   upstream_connection_options: {tcp_keepalive: {keepalive_probes: 3, keepalive_time: 30, keepalive_interval: 5}}
 ---
 Cluster/export|5432.payments.default:
+  transport_socket_matches:
+  - name: frames|default
+    transport_socket:
+      name: envoy.transport_sockets.tls
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext
+        common_tls_context:
+          tls_params: {tls_minimum_protocol_version: TLSv1_3, tls_maximum_protocol_version: TLSv1_3}
+          custom_tls_certificate_selector:
+            name: envoy.tls.certificate_selectors.on_demand_secret
+            typed_config:
+              '@type': type.googleapis.com/envoy.extensions.transport_sockets.tls.cert_selectors.on_demand_secret.v3.Config
+              config_source: {ads: {}, initial_fetch_timeout: 1s, resource_api_version: V3}
+              certificate_mapper:
+                name: envoy.tls.upstream_certificate_mappers.filter_state_override
+                typed_config:
+                  '@type': type.googleapis.com/envoy.extensions.transport_sockets.tls.cert_mappers.filter_state_override.v3.Config
+                  default_value: no|identity
+          combined_validation_context:
+            default_validation_context:
+              match_typed_subject_alt_names: [{san_type: URI, matcher: {exact: 'spiffe://td.test/ns/default/sa/payments'}}]
+            validation_context_sds_secret_config: {name: 'spiffe://td.test', sds_config: {ads: {}, initial_fetch_timeout: 1s, resource_api_version: V3}}
+          alpn_protocols: ["portolan-frames\n"]
+        sni: 5432.payments.default
+        max_session_keys: 0
+  transport_socket_matcher:
+    matcher_list:
+      matchers:
+      - predicate:
+          single_predicate:
+            input:
+              name: listener
+              typed_config:
+                '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.transport_socket.v3.FilterStateInput
+                key: portolan.frames
+            value_match: {exact: "true"}
+        on_match:
+          action:
+            name: socket
+            typed_config:
+              '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.transport_socket.v3.TransportSocketNameAction
+              name: frames|default
   name: export|5432.payments.default
   alt_stat_name: export|5432_payments_default
   type: EDS
@@ -123,7 +165,6 @@ Cluster/export|5432.payments.default:
           default_validation_context:
             match_typed_subject_alt_names: [{san_type: URI, matcher: {exact: 'spiffe://td.test/ns/default/sa/payments'}}]
           validation_context_sds_secret_config: {name: 'spiffe://td.test', sds_config: {ads: {}, initial_fetch_timeout: 1s, resource_api_version: V3}}
-        alpn_protocols: ["portolan-frames\n"]
       sni: 5432.payments.default
       max_session_keys: 0
   metadata: {filter_metadata: {portolan: {called: 'tcp://default/payments:5432', unavailable: no ready pod}}}

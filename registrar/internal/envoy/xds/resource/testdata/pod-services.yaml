@@ -35,6 +35,46 @@ RouteConfiguration/routes|services:
   validate_clusters: false
 ---
 Cluster/pods|tcp:
+  transport_socket_matches:
+  - name: frames|default
+    transport_socket:
+      name: envoy.transport_sockets.tls
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext
+        common_tls_context:
+          tls_params: {tls_minimum_protocol_version: TLSv1_3, tls_maximum_protocol_version: TLSv1_3}
+          custom_tls_certificate_selector:
+            name: envoy.tls.certificate_selectors.on_demand_secret
+            typed_config:
+              '@type': type.googleapis.com/envoy.extensions.transport_sockets.tls.cert_selectors.on_demand_secret.v3.Config
+              config_source: {ads: {}, initial_fetch_timeout: 1s, resource_api_version: V3}
+              certificate_mapper:
+                name: envoy.tls.upstream_certificate_mappers.filter_state_override
+                typed_config:
+                  '@type': type.googleapis.com/envoy.extensions.transport_sockets.tls.cert_mappers.filter_state_override.v3.Config
+                  default_value: no|identity
+          combined_validation_context:
+            default_validation_context: {match_typed_subject_alt_names: [{san_type: URI, matcher: {prefix: 'spiffe://td.test/'}}]}
+            validation_context_sds_secret_config: {name: 'spiffe://td.test', sds_config: {ads: {}, initial_fetch_timeout: 1s, resource_api_version: V3}}
+          alpn_protocols: ["portolan-frames\n"]
+        max_session_keys: 0
+  transport_socket_matcher:
+    matcher_list:
+      matchers:
+      - predicate:
+          single_predicate:
+            input:
+              name: listener
+              typed_config:
+                '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.transport_socket.v3.FilterStateInput
+                key: portolan.frames
+            value_match: {exact: "true"}
+        on_match:
+          action:
+            name: socket
+            typed_config:
+              '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.transport_socket.v3.TransportSocketNameAction
+              name: frames|default
   name: pods|tcp
   alt_stat_name: pods|tcp
   type: ORIGINAL_DST
@@ -82,7 +122,6 @@ Cluster/pods|tcp:
         combined_validation_context:
           default_validation_context: {match_typed_subject_alt_names: [{san_type: URI, matcher: {prefix: 'spiffe://td.test/'}}]}
           validation_context_sds_secret_config: {name: 'spiffe://td.test', sds_config: {ads: {}, initial_fetch_timeout: 1s, resource_api_version: V3}}
-        alpn_protocols: ["portolan-frames\n"]
       max_session_keys: 0
   upstream_connection_options: {tcp_keepalive: {keepalive_probes: 3, keepalive_time: 30, keepalive_interval: 5}}
 ---
@@ -315,6 +354,14 @@ Listener/services-http|c1-eth0:
         '@type': type.googleapis.com/envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
         dynamic_module_config: {name: portolan, do_not_close: true}
         filter_name: client
+    - name: portolan
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
+        on_new_connection:
+        - object_key: portolan.frames
+          factory_key: envoy.hashable_string
+          format_string: {text_format_source: {inline_string: "true"}}
+          shared_with_upstream: ONCE
     - name: envoy.filters.network.connection_limit
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit
@@ -343,6 +390,11 @@ Listener/services-http|c1-eth0:
   listener_filters:
   - name: envoy.filters.listener.original_dst
     typed_config: {'@type': type.googleapis.com/envoy.extensions.filters.listener.original_dst.v3.OriginalDst}
+  - name: portolan
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.listener.dynamic_modules.v3.DynamicModuleListenerFilter
+      dynamic_module_config: {name: portolan, do_not_close: true}
+      filter_name: http-client
   - name: envoy.filters.listener.http_inspector
     typed_config: {'@type': type.googleapis.com/envoy.extensions.filters.listener.http_inspector.v3.HttpInspector}
   listener_filters_timeout: 180s
@@ -377,6 +429,14 @@ Listener/services-tcp|c1-eth0:
         '@type': type.googleapis.com/envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
         dynamic_module_config: {name: portolan, do_not_close: true}
         filter_name: client
+    - name: portolan
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
+        on_new_connection:
+        - object_key: portolan.frames
+          factory_key: envoy.hashable_string
+          format_string: {text_format_source: {inline_string: "true"}}
+          shared_with_upstream: ONCE
     - name: envoy.filters.network.connection_limit
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit
@@ -428,6 +488,14 @@ Listener/services-pod|c1-eth0:
         '@type': type.googleapis.com/envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
         dynamic_module_config: {name: portolan, do_not_close: true}
         filter_name: client
+    - name: portolan
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
+        on_new_connection:
+        - object_key: portolan.frames
+          factory_key: envoy.hashable_string
+          format_string: {text_format_source: {inline_string: "true"}}
+          shared_with_upstream: ONCE
     - name: envoy.filters.network.connection_limit
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit

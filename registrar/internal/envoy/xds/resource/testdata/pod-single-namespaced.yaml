@@ -270,6 +270,14 @@ Listener/out-tcp|c1-eth0:
         '@type': type.googleapis.com/envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
         dynamic_module_config: {name: portolan, do_not_close: true}
         filter_name: client
+    - name: portolan
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
+        on_new_connection:
+        - object_key: portolan.frames
+          factory_key: envoy.hashable_string
+          format_string: {text_format_source: {inline_string: "true"}}
+          shared_with_upstream: ONCE
     - name: envoy.filters.network.connection_limit
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit

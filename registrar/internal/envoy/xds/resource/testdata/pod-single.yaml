@@ -117,6 +117,11 @@ Listener/out-http|c1-eth0:
   listener_filters:
   - name: envoy.filters.listener.original_dst
     typed_config: {'@type': type.googleapis.com/envoy.extensions.filters.listener.original_dst.v3.OriginalDst}
+  - name: portolan
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.listener.dynamic_modules.v3.DynamicModuleListenerFilter
+      dynamic_module_config: {name: portolan, do_not_close: true}
+      filter_name: http-client
   - name: envoy.filters.listener.http_inspector
     typed_config: {'@type': type.googleapis.com/envoy.extensions.filters.listener.http_inspector.v3.HttpInspector}
   listener_filters_timeout: 180s

@@ -70,10 +70,10 @@ Cluster/service|tcp|[fd96::10]:5432:
           default_validation_context:
             match_typed_subject_alt_names: [{san_type: URI, matcher: {exact: 'spiffe://td.mesh-b/ns/default/sa/payments'}}]
           validation_context_sds_secret_config: {name: 'spiffe://td.mesh-b'}
-        alpn_protocols: null
       sni: sni.example
       auto_host_sni: null
   transport_socket_matches: null
+  transport_socket_matcher: null
 ---
 ClusterLoadAssignment/service|tcp|[fd96::10]:5432|variant4:
   cluster_name: service|tcp|[fd96::10]:5432|variant4

@@ -100,11 +100,94 @@ Cluster/service|tcp|[fd96::10]:5432:
   - name: plaintext
     match: {plaintext: true}
     transport_socket:
+      name: envoy.transport_sockets.raw_buffer
+      typed_config: {'@type': type.googleapis.com/envoy.extensions.transport_sockets.raw_buffer.v3.RawBuffer}
+  - name: frames|plaintext
+    transport_socket:
       name: portolan
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.transport_sockets.dynamic_modules.v3.DynamicModuleTransportSocket
         dynamic_module_config: {name: portolan, do_not_close: true}
         transport_socket_name: endpoint
+  - name: frames|default
+    transport_socket:
+      name: envoy.transport_sockets.tls
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext
+        common_tls_context:
+          tls_params: {tls_minimum_protocol_version: TLSv1_3, tls_maximum_protocol_version: TLSv1_3}
+          custom_tls_certificate_selector:
+            name: envoy.tls.certificate_selectors.on_demand_secret
+            typed_config:
+              '@type': type.googleapis.com/envoy.extensions.transport_sockets.tls.cert_selectors.on_demand_secret.v3.Config
+              config_source: {ads: {}, initial_fetch_timeout: 1s, resource_api_version: V3}
+              certificate_mapper:
+                name: envoy.tls.upstream_certificate_mappers.filter_state_override
+                typed_config:
+                  '@type': type.googleapis.com/envoy.extensions.transport_sockets.tls.cert_mappers.filter_state_override.v3.Config
+                  default_value: no|identity
+          combined_validation_context:
+            default_validation_context: {match_typed_subject_alt_names: [{san_type: URI, matcher: {exact: 'spiffe://td.test/no|identity'}}]}
+            validation_context_sds_secret_config: {name: 'spiffe://td.test', sds_config: {ads: {}, initial_fetch_timeout: 1s, resource_api_version: V3}}
+          alpn_protocols: ["portolan-frames\n"]
+        auto_host_sni: true
+        max_session_keys: 0
+  transport_socket_matcher:
+    matcher_list:
+      matchers:
+      - predicate:
+          and_matcher:
+            predicate:
+            - single_predicate:
+                input:
+                  name: endpoint
+                  typed_config:
+                    '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.transport_socket.v3.EndpointMetadataInput
+                    filter: envoy.transport_socket_match
+                    path: [{key: plaintext}]
+                value_match: {exact: "true"}
+            - single_predicate:
+                input:
+                  name: listener
+                  typed_config:
+                    '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.transport_socket.v3.FilterStateInput
+                    key: portolan.frames
+                value_match: {exact: "true"}
+        on_match:
+          action:
+            name: socket
+            typed_config:
+              '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.transport_socket.v3.TransportSocketNameAction
+              name: frames|plaintext
+      - predicate:
+          single_predicate:
+            input:
+              name: endpoint
+              typed_config:
+                '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.transport_socket.v3.EndpointMetadataInput
+                filter: envoy.transport_socket_match
+                path: [{key: plaintext}]
+            value_match: {exact: "true"}
+        on_match:
+          action:
+            name: socket
+            typed_config:
+              '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.transport_socket.v3.TransportSocketNameAction
+              name: plaintext
+      - predicate:
+          single_predicate:
+            input:
+              name: listener
+              typed_config:
+                '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.transport_socket.v3.FilterStateInput
+                key: portolan.frames
+            value_match: {exact: "true"}
+        on_match:
+          action:
+            name: socket
+            typed_config:
+              '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.transport_socket.v3.TransportSocketNameAction
+              name: frames|default
   name: service|tcp|[fd96::10]:5432
   alt_stat_name: service|tcp|[fd96__10]_5432
   type: EDS
@@ -154,7 +237,6 @@ Cluster/service|tcp|[fd96::10]:5432:
         combined_validation_context:
           default_validation_context: {match_typed_subject_alt_names: [{san_type: URI, matcher: {exact: 'spiffe://td.test/no|identity'}}]}
           validation_context_sds_secret_config: {name: 'spiffe://td.test', sds_config: {ads: {}, initial_fetch_timeout: 1s, resource_api_version: V3}}
-        alpn_protocols: ["portolan-frames\n"]
       auto_host_sni: true
       max_session_keys: 0
   metadata: {filter_metadata: {portolan: {called: 'tcp://default/payments:5432', unavailable: no ready pod}}}
