@@ -136,6 +136,12 @@ func Reserved() []uint16 {
 	return []uint16{MeshHTTP, MeshTCP, ServicesHTTP, ServicesTCP, ServicesPod, MeshInbound, ServicesInbound, MeshDNS}
 }
 
+// Uncallable returns the ports of Reserved to which no call is forwarded. The others are free in a pod without mesh hostnames, and
+// the mesh binds them only to a loopback address, which callers never reach.
+func Uncallable() []uint16 {
+	return []uint16{ServicesHTTP, ServicesTCP, ServicesPod, MeshInbound, ServicesInbound, MeshDNS}
+}
+
 // NumberError explains why a string is not a port number.
 type NumberError struct {
 	// Text is the complete input.

@@ -19,8 +19,8 @@
 // With ServiceReplies, three more chains and an ip rule let Envoy connect to an application from its caller's
 // address (replies.go).
 //
-// Other tables recognize mutual TLS on an application's own port by its TTL (marker.go), keep forwarded DNS queries
-// apart from the application's (queryzone.go), and let Envoy read a response before the reset that follows it (earlyresponse.go).
+// Other tables recognize mutual TLS on an application's own port by its TTL (marker.go), and keep forwarded DNS queries
+// apart from the application's (queryzone.go).
 //
 // A pure function builds the rules (ruleset.go), and one nftables transaction programs them, so a namespace has
 // either the old rules or the new ones. Only the zone rule has its own transaction (zone.go). Other software's

@@ -90,7 +90,7 @@ func findMissingFeature(dial dialer, features []feature, cause error) error {
 			break
 		}
 	}
-	return errors.Join(missing, withConn(dial, removeTables))
+	return errors.Join(missing, withConn(dial, func(c *nftables.Conn) error { return removeTables(c, isRemovedWithCapture) }))
 }
 
 // program adds the ruleset to a new table in one transaction.

@@ -32,7 +32,7 @@ run_tests() {
   local log=$root/bin/results/module.log
   "$here/packages.sh" gcc
   mkdir -p "$(dirname "$log")"
-  "$cargo" test --quiet --locked --package portolan-frames --all-features 2>&1 | tee "$log"
+  "$cargo" test --quiet --locked --package portolan-frames --package portolan-http --all-features 2>&1 | tee "$log"
   grep -q '^test result: ok\. [1-9]' "$log" || { echo 'module.sh: no test ran' >&2 && exit 1; }
 }
 
@@ -44,7 +44,7 @@ format() { # FLAG...
 lint() {
   format --check
   "$cargo" clippy --quiet --locked --workspace --all-targets -- -D warnings
-  "$cargo" clippy --quiet --locked --package portolan-frames --all-targets --all-features -- -D warnings
+  "$cargo" clippy --quiet --locked --package portolan-frames --package portolan-http --all-targets --all-features -- -D warnings
 }
 
 fuzz() { # TIME WORKERS

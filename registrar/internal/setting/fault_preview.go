@@ -60,7 +60,7 @@ func (p FaultPreview) Review() []model.Problem {
 func (p FaultPreview) reviewForward(f model.Forward, own annotation.Balancing) (found []model.Problem) {
 	s := p.Services[f.Service]
 	calls := fmt.Sprintf("calls to port %d of the Service %s are raw TCP", f.Number, f.Service)
-	switch protocol := services.FindDeclared(f.Service, f.ServicePort, p.HTTPPorts); {
+	switch protocol := services.FindDeclared(f.Service, f.ServicePort, p.HTTPPorts, f.Target); {
 	case p.IsAlwaysHTTP:
 	case protocol == port.TCP || len(s.ClusterIPs) == 0:
 		return []model.Problem{newWarning(calls+", so they get no fault", fmt.Sprintf("if they are HTTP, list port %d in %s", p.Port, annotation.KeyPorts))}

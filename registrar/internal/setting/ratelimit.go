@@ -97,7 +97,7 @@ func reviewLimitedProtocol(k Key, w Workload, number uint16, isEnforced bool) []
 	// A load balancer that terminates TLS often sends the Service's ports http and https to the same port of the pod.
 	isHTTP := slices.ContainsFunc(w.Listed, func(p port.Port) bool { return p.Number == number }) ||
 		slices.ContainsFunc(w.Forwards, func(f model.Forward) bool {
-			return f.Target == number && services.FindDeclared(f.Service, f.ServicePort, nil).Class() == port.ClassHTTP
+			return f.Target == number && services.FindDeclared(f.Service, f.ServicePort, nil, f.Target).Class() == port.ClassHTTP
 		})
 	if isHTTP {
 		return nil

@@ -82,7 +82,7 @@ func (n *streamNode) awaitAbortRules(t *testing.T, want bool) {
 		for _, p := range []*node.Pod{n.client, n.server} {
 			tables, err := p.Exec(t.Context(), "nft", "list", "tables")
 			must(t, err)
-			got = append(got, strings.Contains(tables, "portolan_aborts"))
+			got = append(got, strings.Contains(tables, "portolan_aborts"), strings.Contains(tables, "portolan_responses"))
 		}
 		if slices.Contains(got, !want) {
 			return fmt.Sprintf("the pin and the tables exist: %v, want %t", got, want)

@@ -14,7 +14,7 @@ import (
 )
 
 // counterFilter selects the counters that counts.add uses.
-const counterFilter = `^cluster\.app\|[^.]*\.upstream_(cx_(http[12]_total|protocol_error|destroy_remote_with_active_rq)|rq_(tx_reset|pending_failure_eject|retry_limit_exceeded|[234]xx))$`
+const counterFilter = `^cluster\.app\|[^.]*\.upstream_(cx_(http[12]_total|protocol_error|destroy_remote_with_active_rq)|rq_(tx_reset|pending_failure_eject|[234]xx))$`
 
 // Reader reads from the admin interface of this node's Envoy. It is safe for concurrent use.
 type Reader struct{ envoy admin.Socket }
@@ -53,8 +53,6 @@ type counts struct {
 	errors, closed uint64
 	// failed counts HTTP/2 requests that failed with their connection or were canceled.
 	failed uint64
-	// retried counts HTTP/1.1 requests that failed again when Envoy retried them.
-	retried uint64
 	// responses counts the application's responses in either protocol.
 	responses uint64
 }
@@ -72,8 +70,6 @@ func (c *counts) add(name string, n uint64) (ok bool) {
 		c.closed += n
 	case "upstream_rq_tx_reset", "upstream_rq_pending_failure_eject":
 		c.failed += n
-	case "upstream_rq_retry_limit_exceeded":
-		c.retried += n
 	case "upstream_rq_2xx", "upstream_rq_3xx", "upstream_rq_4xx": // 5xx can be Envoy's own
 		c.responses += n
 	default:
@@ -101,10 +97,8 @@ func (c counts) detectMismatch(declared port.Protocol) (speaks port.Protocol, wr
 	certain := c.errors > 0 || lost > threshold
 	switch declared {
 	case port.HTTP:
-		// A restarting application refuses or serves the retry's connection, which then is not lost. So one request
-		// that failed twice is enough, if every connection was lost.
 		switch {
-		case c.http1 == 0 || lost < c.http1+c.failed || !certain && c.retried == 0:
+		case c.http1 == 0 || lost < c.http1+c.failed || !certain:
 		case c.responses == 0:
 			return port.Unknown, true
 		case c.http2 > 0:

@@ -21,9 +21,10 @@ const (
 // snapshot must be a whole table.
 func (s Snapshot) Describe(own ...netip.Addr) string {
 	var numbers []uint16
-	reserved := append(port.Reserved(), port.ServicesMarked)
+	reserved := append(port.Uncallable(), port.ServicesMarked)
 	for _, x := range s.sockets {
-		if !slices.Contains(reserved, x.addr.Port()) && !x.isTap() {
+		isOutbound := port.Mesh(x.addr.Port()) && x.addr.Addr().IsLoopback()
+		if !slices.Contains(reserved, x.addr.Port()) && !isOutbound && !x.isTap() {
 			numbers = append(numbers, x.addr.Port())
 		}
 	}

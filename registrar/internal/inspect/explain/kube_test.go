@@ -149,10 +149,14 @@ func TestAddressVerdicts(t *testing.T) {
 		"loopback": {func(f *explain.Facts) {
 			f.Kube.Endpoints[0].Listening, f.Kube.Endpoints[0].BoundTo = new(false), []netip.Addr{netip.IPv6Loopback()}
 		}, "fails [] shop/web-2: port 8080 listens only on ::1: bind", ""},
-		"unreachable":     {func(f *explain.Facts) { f.Kube.Endpoints[0].Unreachable = true }, "unknown [mtls]", "capture: the mesh refuses new connections to shop/web-2"},
-		"on another node": {func(f *explain.Facts) { f.Kube.Endpoints[0].Listening = nil }, "unknown [mtls]", "only the registrar on node2 knows whether shop/web-2 listens"},
-		"own address":     {func(f *explain.Facts) { f.Caller.Pod = "shop/web-2" }, "unknown [plaintext]", "its own address"},
-		"reserved port":   {func(f *explain.Facts) { f.Call.Port = 15001 }, "fails [] port 15001 is reserved for the mesh", ""},
+		"unreachable":             {func(f *explain.Facts) { f.Kube.Endpoints[0].Unreachable = true }, "unknown [mtls]", "capture: the mesh refuses new connections to shop/web-2"},
+		"on another node":         {func(f *explain.Facts) { f.Kube.Endpoints[0].Listening = nil }, "unknown [mtls]", "only the registrar on node2 knows whether shop/web-2 listens"},
+		"own address":             {func(f *explain.Facts) { f.Caller.Pod = "shop/web-2" }, "unknown [plaintext]", "its own address"},
+		"reserved port":           {func(f *explain.Facts) { f.Call.Port = 15003 }, "fails [] port 15003 is reserved for the mesh", ""},
+		"port of hostnames, free": {func(f *explain.Facts) { f.Call.Port = 15002 }, "works [mtls]", ""},
+		"port of hostnames, taken": {func(f *explain.Facts) {
+			f.Call.Port, f.Kube.Endpoints[0].Listening = 15002, new(false)
+		}, "fails [] the application does not listen on port 15002, which the mesh uses", ""},
 		"unknown address": {func(f *explain.Facts) {
 			f.Kube.Endpoints[0] = explain.KubeEndpoint{Target: f.Kube.Endpoints[0].Target, Plaintext: true}
 		}, "unknown [plaintext] the call from shop/client to port 8080 of 10.1.0.2 bypasses the mesh", "10.1.0.2 does not belong to a pod that uses the mesh for Services"},

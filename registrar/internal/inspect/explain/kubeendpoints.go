@@ -39,13 +39,13 @@ func (f Facts) checkKubeEndpoints(t callTarget) finding {
 	if slices.ContainsFunc(endpoints, func(e KubeEndpoint) bool { return e.Plaintext && e.Withheld == "" }) {
 		s.result = warned
 	}
-	switch number := f.Call.KubePort(); {
+	switch number, conflict := f.Call.KubePort(), k.findPortConflict(f.Call.KubePort()); {
+	case conflict != "":
+		return s.fail(conflict, "move the application to another port")
 	case called == 0:
 		s.namesTarget = t.namesService
 		s = s.fail(k.explainNoEndpoint(t.description, endpoints)).observe("%s has no usable endpoint", t.label)
 		return f.blameFailover(s.suggest("make a pod of the Service Ready, and let it listen on the target port"), t)
-	case k.Direct && (slices.Contains(port.Reserved(), number) || number == port.ServicesMarked && k.PortMode.DialsTarget()):
-		return s.fail(fmt.Sprintf("port %d is reserved for the mesh, and other pods cannot call it", number), "move the application to another port")
 	case endpoints[0].refuses():
 		where := endpoints[0].formatName()
 		if called > 1 {
@@ -67,6 +67,27 @@ func (f Facts) checkKubeEndpoints(t callTarget) finding {
 		return e.describeRejection(s.fail, r)
 	}
 	return s
+}
+
+// findPortConflict returns why the mesh's own ports keep the call from every pod, or "". dialed is the port that the client dials.
+func (k Kube) findPortConflict(dialed uint16) (cause string) {
+	for _, e := range k.Endpoints {
+		number := e.Target.Port()
+		if k.Direct {
+			number = dialed
+		}
+		switch {
+		case e.Plaintext:
+			return ""
+		case slices.Contains(port.Uncallable(), number) || number == port.ServicesMarked && k.PortMode.DialsTarget():
+			cause = fmt.Sprintf("port %d is reserved for the mesh, and other pods cannot call it", number)
+		case port.Mesh(number) && e.IsClosed():
+			cause = fmt.Sprintf("the application does not listen on port %d, which the mesh uses in each pod with mesh hostnames", number)
+		default:
+			return ""
+		}
+	}
+	return cause
 }
 
 // limitNotes replaces the notes beyond a limit with their number.

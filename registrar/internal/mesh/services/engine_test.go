@@ -189,6 +189,32 @@ func TestAnnotationOverridesProtocol(t *testing.T) {
 	}
 }
 
+// A name does not make a port HTTP if its server sends first. An appProtocol or a route does.
+func TestServerFirstPortNamedHTTP(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		number, target uint16
+		appProtocol    string
+		routed         []uint16
+		want           model.Destination
+	}{
+		{80, 8080, "", nil, model.ToServiceHTTP},
+		{3306, 8080, "", nil, model.ToServiceTCP},
+		{80, 25, "", nil, model.ToServiceTCP},
+		{3306, 3306, "http", nil, model.ToServiceHTTP},
+		{3306, 3306, "", []uint16{3306}, model.ToServiceHTTP},
+	} {
+		e, s, slice := newEngine(), newService("pay", clusterIP), newSlice("pay-1", newEndpoint("a", "10.1.0.1"))
+		s.Ports[0] = model.ServicePort{Name: "http", Number: tt.number, AppProtocol: tt.appProtocol}
+		slice.Ports[0] = model.ServicePort{Name: "http", Number: tt.target}
+		setServices(e, s)
+		setSlices(e, slice)
+		e.SetRecord(newRecord("a", "10.1.0.1", "true"))
+		e.SetRouted(s.Key, tt.routed)
+		checkDestinations(t, e, destinations{fmt.Sprint("10.96.0.1:", tt.number): tt.want, "10.1.0.1:0": model.ToPod})
+	}
+}
+
 // The endpoints that get calls are those that kube-proxy would choose on node1 in zone east.
 func TestSelection(t *testing.T) {
 	t.Parallel()

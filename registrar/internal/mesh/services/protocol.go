@@ -27,7 +27,7 @@ func (e *Engine) SetHTTPPorts(values map[string]string) {
 // chooseProtocol returns the protocol that a Service port, its namespace or its routes declare. An unmarked port is raw
 // TCP, which is safe for every application.
 func (e *Engine) chooseProtocol(key model.ServiceKey, p model.ServicePort) (protocol port.Protocol, unmarked bool) {
-	switch protocol = e.findDeclared(key, p); {
+	switch protocol = e.findDeclared(key, p, e.slicesOf[key].listTargets(p.Name)...); {
 	case protocol != port.Unknown:
 		return protocol, false
 	case slices.Contains(e.routed[key], p.Number):
@@ -37,18 +37,29 @@ func (e *Engine) chooseProtocol(key model.ServiceKey, p model.ServicePort) (prot
 }
 
 // findDeclared returns the protocol that a Service port or its namespace declares, or port.Unknown.
-func (e *Engine) findDeclared(key model.ServiceKey, p model.ServicePort) port.Protocol {
-	return FindDeclared(key.Name, p, e.httpPorts[key.Namespace])
+func (e *Engine) findDeclared(key model.ServiceKey, p model.ServicePort, targets ...uint16) port.Protocol {
+	return FindDeclared(key.Name, p, e.httpPorts[key.Namespace], targets...)
 }
 
 // FindDeclared returns the protocol that a Service's port declares, port.HTTP if only httpPorts selects it, or port.Unknown.
-func FindDeclared(service string, p model.ServicePort, httpPorts []annotation.PortSelector) port.Protocol {
+// targets are its target ports, as far as they are known.
+func FindDeclared(service string, p model.ServicePort, httpPorts []annotation.PortSelector, targets ...uint16) port.Protocol {
 	protocol := parseProtocol(p)
+	// helm create names every port http.
+	if p.AppProtocol == "" && protocol.Class() == port.ClassHTTP && (isServerFirst(p.Number) || slices.ContainsFunc(targets, isServerFirst)) {
+		protocol = port.Unknown
+	}
 	isSelected := func(s annotation.PortSelector) bool { return s.Matches(service, p.Name, p.Number) }
 	if protocol == port.Unknown && slices.ContainsFunc(httpPorts, isSelected) {
 		return port.HTTP
 	}
 	return protocol
+}
+
+// isServerFirst reports whether a port number belongs to a protocol whose server sends first, and is unreachable on an HTTP port:
+// FTP, SSH, Telnet, SMTP, POP3, NNTP, IMAP, MySQL, NATS or VNC.
+func isServerFirst(number uint16) bool {
+	return slices.Contains([]uint16{21, 22, 23, 25, 587, 1025, 2525, 110, 119, 143, 3306, 4222, 5900}, number)
 }
 
 // parseProtocol returns the protocol that a Service port itself declares, or port.Unknown.

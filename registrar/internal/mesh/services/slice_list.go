@@ -41,3 +41,14 @@ func (l sliceList) listCandidates(portName string, clusterIP netip.Addr) []candi
 	}
 	return out
 }
+
+// listTargets returns the target ports of a Service's port. They can differ between slices if the target is a name.
+func (l sliceList) listTargets(portName string) []uint16 {
+	var out []uint16
+	for _, s := range l {
+		if p := slices.IndexFunc(s.Ports, func(p model.ServicePort) bool { return p.Name == portName }); p >= 0 {
+			out = append(out, s.Ports[p].Number)
+		}
+	}
+	return out
+}

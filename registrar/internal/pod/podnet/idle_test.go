@@ -103,10 +103,6 @@ func TestIdlePodIsRepairedInOneSweep(t *testing.T) {
 		r.expectRepair(tt.damage, tt.tables...)
 		r.expectPorts()
 	}
-	r.netns.Exec(t, "nft", "delete", "table", "inet", capture.ResponseTable)
-	r.sweep()
-	r.netns.Exec(t, "nft", "list", "table", "inet", capture.ResponseTable)
-	r.expectRepair("the repair of " + capture.ResponseTable)
 }
 
 func TestIdlePodGetsNewRules(t *testing.T) {

@@ -316,18 +316,6 @@ func TestEnsureWithoutTable(t *testing.T) {
 	r.expect(client{}, addrPort("10.0.0.80", 80), "http")
 }
 
-// A pod that lacks the table for early responses gets it.
-func TestEnsureAddsResponseTable(t *testing.T) {
-	t.Parallel()
-	r := newRig(t)
-	r.setState(model.ServicesStandby)
-	r.netns.Exec(t, "nft", "delete", "table", "inet", capture.ResponseTable)
-	if repaired, err := r.capture.Ensure(r.pod, model.TCPCapture{}); repaired || err != nil {
-		t.Errorf("Ensure = %v, %v, want no repair", repaired, err)
-	}
-	r.netns.Exec(t, "nft", "list", "chain", "inet", capture.ResponseTable, "closes")
-}
-
 // DEL refuses, awaits and resets callers at port 15009 too, but only in a pod where that port belongs to the mesh.
 func TestCallersOfServices(t *testing.T) {
 	t.Parallel()

@@ -4,6 +4,7 @@
 use core::cell::Cell;
 
 use portolan_frames::opening::is_undecided;
+use portolan_http::text::begins_unescaped_request;
 
 use crate::abi::envoy::ListenerFilter;
 use crate::abi::tcp::{Descriptor, Queue};
@@ -41,6 +42,10 @@ impl Gate {
     /// Reports whether the connection can go on with the bytes that have arrived.
     pub fn admit(&self, envoy: ListenerFilter) -> bool {
         let bytes = envoy.copy_bytes();
+        if begins_unescaped_request(&bytes) {
+            // The inspector would refuse the line, which the link makes valid.
+            envoy.declare_http();
+        }
         if !is_undecided(&bytes) || bytes.len() >= MAX_SIZE {
             return true;
         }

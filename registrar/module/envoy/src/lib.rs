@@ -1,4 +1,4 @@
-//! Binds `portolan_frames` to Envoy. Package resource places these extensions:
+//! Binds `portolan_frames` and `portolan_http` to Envoy. Package resource places these extensions:
 //!
 //! | Extension | Place | Purpose |
 //! |---|---|---|
@@ -6,7 +6,7 @@
 //! | [`link`] | Each filter chain that leads to or from such a socket | Greets the client, and gives the sockets access to the hop |
 //! | [`offer`] | Each inbound listener | Reads the client's ALPN, which other extensions cannot see |
 //! | [`gate`] | Each outbound listener for HTTP ports | Keeps a connection that ends before Envoy has read its first bytes |
-//! | [`upgrade`] | Each HTTP filter chain | Switches the sockets to frames after a 101 response |
+//! | [`exchange`] | Each HTTP filter chain | Keeps responses whole, and switches the sockets to frames after a 101 response |
 //!
 //! Only [`abi`] has unsafe code. The library has no standard library, so that it is small, and builds for both architectures
 //! without their C libraries.
@@ -18,9 +18,14 @@ extern crate alloc;
 
 #[allow(unsafe_code)]
 mod abi;
+mod alarm;
+mod application;
+mod attempt;
+mod exchange;
 mod gate;
 mod link;
 mod offer;
+mod requests;
 mod socket;
 mod upgrade;
 mod watchdog;

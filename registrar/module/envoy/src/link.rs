@@ -7,13 +7,15 @@ use core::time::Duration;
 
 use portolan_frames::wire::{Frame, GREETING_SIZE, Greeting, MAX_DATA, Nonce};
 use portolan_frames::{Framing, HopEnd, Next, Role};
+use portolan_http::patience::Request;
 
 use crate::abi::envoy::NetworkFilter;
 use crate::abi::runtime::generate_random;
 use crate::offer::{self, Offer};
-use crate::{watchdog, worker};
+use crate::requests::Requests;
+use crate::{alarm, watchdog, worker};
 
-/// The scheduled event that closes the connection. Any other event is the ID of a socket whose timer has expired.
+/// The scheduled event that closes the connection. Any other event is the alarm's, or the ID of a socket whose timer has expired.
 const CLOSE_EVENT: u64 = u64::MAX;
 
 /// A direction of a call.
@@ -53,6 +55,9 @@ pub struct Link {
     /// The bytes that Envoy has forwarded, and how many of them were not an application's.
     forwarded: Pair<u64>,
     framing: Pair<u64>,
+    pub requests: Requests,
+    /// Envoy's write buffer has bytes for a client's socket, which can see that buffer only during a write.
+    pub has_output: Cell<bool>,
 }
 
 impl Link {
@@ -69,6 +74,8 @@ impl Link {
             ends: Pair::default(),
             forwarded: Pair::default(),
             framing: Pair::default(),
+            requests: Requests::default(),
+            has_output: Cell::default(),
         })
     }
 
@@ -81,6 +88,10 @@ impl Link {
         } else if let Some(socket) = worker::with(|worker| worker.sockets.get(self.id.get())) {
             socket.set_link(self, None);
             self.await_upstream();
+            if self.is_http {
+                // Otherwise Envoy closes at the client's FIN while it does not read, and discards the rest of a request.
+                envoy.enable_half_close();
+            }
         }
     }
 
@@ -109,13 +120,63 @@ impl Link {
 
     /// Tells a raw TCP client that the next response is a 101.
     pub fn announce_upgrade(&self) {
+        self.write_marker(Frame::Upgrade);
+        self.frames_responses.set(false);
+    }
+
+    /// Runs before a response that only the close of the connection will end. Until `end_unsized`, a close is a reset.
+    pub fn begin_unsized(&self) {
+        if let Some(socket) = worker::with(|worker| worker.sockets.get(self.id.get())) {
+            socket.begin_unsized();
+        }
+        self.write_marker(Frame::Unsized);
+    }
+
+    pub fn end_unsized(&self) {
+        if let Some(socket) = worker::with(|worker| worker.sockets.get(self.id.get())) {
+            socket.end_unsized();
+        }
+        self.write_marker(Frame::End);
+    }
+
+    /// Writes a marker between the data frames of responses, if the client expects those.
+    fn write_marker(&self, marker: Frame) {
         if let (true, Some(envoy)) = (self.frames_responses.take(), self.envoy.get()) {
-            envoy.write(&Frame::Upgrade.encode());
+            envoy.write(&marker.encode());
+            self.frames_responses.set(true);
         }
     }
 
+    /// Returns the progress of the client's request, or None if the client's end cancels its requests.
+    pub fn get_progress(&self) -> Option<Request> {
+        let envoy = self.envoy.get().filter(|_| !self.requests.is_multiplexed())?;
+        Some(if self.is_http { self.requests.get_progress(envoy) } else { Request::Opaque })
+    }
+
+    /// Runs before the next filter reads the bytes.
+    pub fn handle_input(&self, length: usize, is_last: bool) {
+        self.observe(Direction::Request, length, is_last);
+        if let Some(envoy) = self.envoy.get().filter(|_| self.is_http && length > 0) {
+            self.requests.inspect_input(envoy, self.is_from_application());
+        }
+    }
+
+    /// Runs before Envoy writes the bytes to the connection.
+    pub fn handle_output(&self, length: usize, is_last: bool) {
+        self.observe(Direction::Response, length, is_last);
+        self.has_output.update(|has_output| has_output || length > 0);
+        if let Some(envoy) = self.envoy.get().filter(|_| self.is_http) {
+            self.frame_response(self.requests.inspect_output(envoy, length, !self.is_from_application()));
+        }
+    }
+
+    /// Reports whether this Envoy is the first one that parses the client's HTTP.
+    pub fn is_from_application(&self) -> bool {
+        self.role == Role::Client || self.nonce.get().is_some()
+    }
+
     /// Turns bytes that Envoy writes into a data frame, if the client expects that.
-    pub fn frame_response(&self, length: usize) {
+    fn frame_response(&self, length: usize) {
         match (self.envoy.get().filter(|_| self.frames_responses.get()), length) {
             (None, _) | (_, 0) => {}
             (Some(envoy), ..=MAX_DATA) => envoy.prepend_output(&Frame::Data(length).encode()),
@@ -149,7 +210,7 @@ impl Link {
     }
 
     /// Notes bytes that the TCP proxy forwards.
-    pub fn observe(&self, direction: Direction, length: usize, is_last: bool) {
+    fn observe(&self, direction: Direction, length: usize, is_last: bool) {
         if self.is_http {
             // The connection manager ignores a half-close. It must first forward the bytes of this call.
             if is_last
@@ -215,6 +276,9 @@ impl Link {
     }
 
     pub fn handle_event(&self, event: u64) {
+        if event == self.id.get() | alarm::EVENT_FLAG {
+            return alarm::restart(self.id.get());
+        }
         let next = worker::with(|worker| worker.sockets.get(event)).map(|socket| socket.expire_timer());
         if let Some(envoy) = self.envoy.get().filter(|_| event == CLOSE_EVENT || next == Some(Next::Close)) {
             envoy.close_without_flush();
@@ -240,6 +304,7 @@ impl Link {
                 worker.links.remove(self.id.get());
                 worker.select_pairing(self.role).links.remove(self.id.get());
             });
+            alarm::restart(self.id.get());
         }
     }
 }

@@ -6,11 +6,28 @@ use core::time::Duration;
 
 use portolan_frames::wire::Nonce;
 use portolan_frames::{Connection, HopEnd, Next, Received, Role, Sent, Stream};
+use portolan_http::patience::{Hold, Output, Patience, Request};
 
 use crate::abi::envoy::TransportSocket;
+use crate::abi::runtime::read_clock;
 use crate::abi::tcp::{Descriptor, Queue};
+use crate::application::Application;
 use crate::link::{Direction, Link};
-use crate::{watchdog, worker};
+use crate::{attempt, watchdog, worker};
+
+/// How long a new connection waits for the settings of a server that is known to allow few streams.
+const SETTINGS_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// Whether Envoy knows that an upstream socket is connected.
+#[derive(Clone, Copy, Default, PartialEq)]
+enum Announcement {
+    #[default]
+    Unheld,
+    /// It waits for the server's settings, with this ticket of the alarm.
+    Held(u64),
+    /// The next read makes it. Envoy has parsed the settings by then.
+    Due,
+}
 
 pub struct Socket {
     role: Role,
@@ -23,12 +40,20 @@ pub struct Socket {
     link: OnceCell<Rc<Link>>,
     /// The watchdog may have a timer or a descriptor for this socket.
     is_watched: Cell<bool>,
+    /// Set if the socket leads to an HTTP server.
+    application: Option<Rc<Application>>,
+    announcement: Cell<Announcement>,
+    /// Only a client's socket uses these.
+    patience: Cell<Patience>,
+    has_unsized_ended: Cell<bool>,
 }
 
 impl Socket {
     pub fn new(role: Role, is_http: bool, envoy: TransportSocket) -> Rc<Socket> {
-        let (id, stream, link, is_watched) = Default::default();
-        Rc::new(Socket { role, is_http, envoy: Cell::new(Some(envoy)), id, stream, link, is_watched })
+        let (id, stream, link, is_watched, announcement, patience, has_unsized_ended) = Default::default();
+        let application = (is_http && matches!(role, Role::Server | Role::Endpoint)).then(Rc::default);
+        let envoy = Cell::new(Some(envoy));
+        Rc::new(Socket { role, is_http, envoy, id, stream, link, is_watched, application, announcement, patience, has_unsized_ended })
     }
 
     /// Runs when Envoy creates the connection. Only a downstream socket is connected by then, and it may get no `connect`.
@@ -39,6 +64,8 @@ impl Socket {
             // Envoy takes a reset for a failed attempt unless it has seen the connection open. It would drop the server's
             // data, and try the pod's other address. The server therefore gets the end of the handshake only in `connect`.
             envoy.get_descriptor().set_delayed_ack(true);
+        } else if let Some(envoy) = self.envoy.get().filter(|_| self.role == Role::Server) {
+            envoy.get_descriptor().set_timeout(attempt::CONNECT_TIMEOUT);
         }
     }
 
@@ -47,6 +74,16 @@ impl Socket {
         let Some(envoy) = self.envoy.get() else { return };
         if matches!(self.role, Role::Server | Role::Endpoint) {
             self.open();
+        }
+        if let Some(application) = &self.application {
+            application.open(envoy.get_descriptor());
+            if self.role == Role::Server {
+                envoy.get_descriptor().set_timeout(Duration::ZERO);
+            } else if application.limits_streams() {
+                // Envoy would open more streams than the server allows. Unlike a server's Envoy, a client's cannot repeat them
+                // often enough, because its few retries are also for connections that fail.
+                return self.announcement.set(Announcement::Held(worker::with(|worker| worker.alarm.sockets.add(self, SETTINGS_TIMEOUT))));
+            }
         }
         if self.role == Role::Client || self.is_http {
             return envoy.raise_connected();
@@ -61,6 +98,24 @@ impl Socket {
         envoy.raise_connected();
         self.find_link();
         worker::with(|worker| worker.select_pairing(self.role).socket.set(None));
+    }
+
+    /// Runs if the server has sent nothing within `SETTINGS_TIMEOUT`.
+    pub fn stop_awaiting_settings(&self) {
+        if let Some(application) = &self.application {
+            application.note_silence();
+        }
+        self.release_announcement();
+    }
+
+    fn release_announcement(&self) {
+        if let Announcement::Held(ticket) = self.announcement.get() {
+            worker::with(|worker| worker.alarm.sockets.remove(ticket));
+            self.announcement.set(Announcement::Due);
+            if let Some(envoy) = self.envoy.get() {
+                envoy.wake_reader();
+            }
+        }
     }
 
     /// Lets the links without an upstream connection look for one, until one of them has taken this socket.
@@ -103,15 +158,38 @@ impl Socket {
         if self.is_orphan() {
             return (0, Next::Close);
         }
+        if let Some(envoy) = self.envoy.get().filter(|_| self.announcement.get() == Announcement::Due) {
+            self.announcement.set(Announcement::Unheld);
+            envoy.raise_connected();
+        }
         if self.is_http && self.role == Role::Server {
             worker::with(|worker| worker.responding.set(self.id.get()));
         }
-        self.run(|stream, io| (stream.read(io), io.added)).map_or((0, Next::Wait), |(next, added)| (added, next))
+        let result = self.run(|stream, io| {
+            let next = stream.read(io);
+            if let Some(application) = self.application.as_ref().filter(|_| next != Next::Wait && self.link.get().is_none()) {
+                io.added += application.handle_end(io.envoy, self.role, stream.was_reset());
+            }
+            if io.added > 0 {
+                self.release_announcement();
+            }
+            (io.added, next)
+        });
+        result.unwrap_or((0, Next::Wait))
     }
 
     pub fn write(&self, is_last: bool) -> (usize, Next) {
         let Some(envoy) = self.envoy.get().filter(|_| !self.is_orphan()) else { return (0, Next::Close) };
-        envoy.drain_output(|buffer| self.run(|stream, io| stream.write(buffer, is_last, io)).unwrap_or((0, Next::Wait)))
+        envoy.drain_output(|buffer| {
+            let result = self.run(|stream, io| {
+                let result = stream.write(buffer, is_last, io);
+                if let Some(link) = self.link.get().filter(|_| self.role == Role::Client) {
+                    link.has_output.set(stream.has_unwritten());
+                }
+                result
+            });
+            result.unwrap_or((0, Next::Wait))
+        })
     }
 
     /// Switches an HTTP connection to frames, and reports whether that was possible.
@@ -123,18 +201,41 @@ impl Socket {
         is_switched
     }
 
+    pub fn get_application(&self) -> Option<Rc<Application>> {
+        self.application.clone()
+    }
+
+    /// Makes a close reset the client's connection, also if Envoy is killed.
+    pub fn begin_unsized(&self) {
+        if let Some(envoy) = self.envoy.get() {
+            envoy.get_descriptor().set_reset_on_close(true);
+        }
+    }
+
+    /// Undoes `begin_unsized` for a close that follows the last write.
+    pub fn end_unsized(&self) {
+        self.has_unsized_ended.set(true);
+    }
+
     pub fn expire_timer(&self) -> Next {
         self.run(|stream, io| stream.expire(io)).unwrap_or(Next::Wait)
     }
 
     pub fn begin_close(&self) {
-        let Some(envoy) = self.envoy.get() else { return };
-        envoy.drain_output(|buffer| (0, self.run(|stream, io| stream.begin_close(buffer, io))));
+        self.run(|stream, io| stream.begin_close(io));
     }
 
     /// Runs before Envoy closes the descriptor.
     pub fn close(&self) {
-        self.run(|stream, io| stream.close(io));
+        self.run(|stream, io| {
+            stream.close(io);
+            if self.has_unsized_ended.get() && !self.has_output() {
+                io.descriptor.set_reset_on_close(false);
+            }
+            if let Some(application) = &self.application {
+                application.close(io.descriptor);
+            }
+        });
         self.detach();
     }
 
@@ -142,6 +243,7 @@ impl Socket {
         if self.envoy.take().is_some() && self.stream.try_borrow().is_ok_and(|stream| stream.is_some()) {
             worker::with(|worker| worker.sockets.remove(self.id.get()));
         }
+        self.release_announcement();
         if self.is_watched.take() {
             watchdog::release(self.id.get());
         }
@@ -156,6 +258,19 @@ impl Socket {
             link.add_framing(self.role, stream.take_framing());
         }
         Some(result)
+    }
+
+    fn has_output(&self) -> bool {
+        self.link.get().is_some_and(|link| link.has_output.get())
+    }
+
+    /// Records the time of a client's read or write.
+    fn note_activity(&self, note: fn(&mut Patience, Duration)) {
+        if self.role == Role::Client {
+            let mut patience = self.patience.get();
+            note(&mut patience, read_clock());
+            self.patience.set(patience);
+        }
     }
 
     fn create_io(&self) -> Option<Io<'_>> {
@@ -177,7 +292,13 @@ impl Connection for Io<'_> {
         if is_framed {
             return { self.descriptor }.receive_frame(|frame| self.emit(frame));
         }
-        let (result, count) = self.envoy.receive();
+        let (result, count) = match &self.socket.application {
+            Some(application) => application.receive(self.envoy),
+            None => self.envoy.receive(),
+        };
+        if count > 0 {
+            self.socket.note_activity(Patience::note_read);
+        }
         self.added += count;
         result
     }
@@ -192,6 +313,10 @@ impl Connection for Io<'_> {
     }
 
     fn send(&mut self, parts: &[&[u8]]) -> Sent {
+        if let Some(application) = &self.socket.application {
+            application.note_write(parts);
+        }
+        self.socket.note_activity(Patience::note_write);
         self.descriptor.send(parts)
     }
 
@@ -242,6 +367,22 @@ impl Connection for Io<'_> {
 
     fn expects_greeting(&self) -> bool {
         self.socket.link.get().is_some_and(|link| link.expects_greeting())
+    }
+
+    fn hold_end(&mut self, has_failed: bool) -> bool {
+        let Some(request) = self.socket.link.get().and_then(|link| link.get_progress()) else { return false };
+        let output = match self.socket.has_output() {
+            _ if has_failed || request != Request::Absent && self.descriptor.is_closed() => Output::Failed,
+            false => Output::Written,
+            true => Output::Unwritten,
+        };
+        let mut patience = self.socket.patience.get();
+        let hold = patience.decide(read_clock(), request, output);
+        self.socket.patience.set(patience);
+        if let Hold::For(delay) = hold {
+            self.start_timer(delay);
+        }
+        hold != Hold::Release
     }
 
     fn may_upgrade(&self) -> bool {

@@ -1,4 +1,4 @@
-//! The HTTP filter, which switches an upgraded HTTP/1.1 connection to frames. Routes and access rules still see its request.
+//! The part of an exchange that switches an upgraded HTTP/1.1 connection to frames. Routes and access rules still see its request.
 
 use alloc::rc::Rc;
 use core::cell::{Cell, OnceCell};
@@ -6,8 +6,9 @@ use core::cell::{Cell, OnceCell};
 use portolan_frames::Role;
 use portolan_frames::wire::{NONCE_HEADER, format_nonce, parse_nonce};
 
-use crate::abi::envoy::{Body, Headers, HttpFilter};
+use crate::abi::http::{Body, Headers, HttpFilter};
 use crate::abi::runtime::generate_random;
+use crate::exchange::Verdict;
 use crate::link::{Direction, Link, Pair};
 use crate::worker;
 
@@ -35,11 +36,22 @@ impl Upgrade {
     }
 
     /// Offers frames to the server, or notes the client's offer.
-    pub fn begin(&self, envoy: HttpFilter) {
-        if envoy.get_header(Headers::Request, b"upgrade").is_none() || envoy.get_protocol().is_none_or(|name| name != b"HTTP/1.1") {
-            return;
+    pub fn begin(&self, envoy: HttpFilter, link: &Rc<Link>) -> Verdict {
+        if !envoy.has_header(Headers::Request, b"upgrade") {
+            return Verdict::Continue;
         }
-        let Some(link) = envoy.get_connection_id().and_then(|id| worker::with(|worker| worker.links.get(id))) else { return };
+        // Envoy would hold the body back until the server accepts the upgrade, so a server would wait for it or do without it.
+        if has_body(envoy) {
+            envoy.respond(501, b"upgrade_with_body");
+            return Verdict::Stop;
+        }
+        if envoy.has_protocol(b"HTTP/1.1") {
+            self.offer_frames(envoy, link);
+        }
+        Verdict::Continue
+    }
+
+    fn offer_frames(&self, envoy: HttpFilter, link: &Rc<Link>) {
         if self.role == Role::Client && envoy.has_cluster_metadata(CLUSTER_MARK.0, CLUSTER_MARK.1) {
             envoy.set_typed_state(ALPN_KEY, ALPN);
         } else if self.role == Role::Server && link.can_upgrade() {
@@ -47,7 +59,7 @@ impl Upgrade {
         } else {
             return;
         }
-        self.link.get_or_init(|| link);
+        self.link.get_or_init(|| link.clone());
     }
 
     /// Switches this Envoy's socket if the response is a 101.
@@ -56,7 +68,7 @@ impl Upgrade {
         self.set_pending(false);
         let header = envoy.get_header(Headers::Response, NONCE_HEADER);
         envoy.set_header(Headers::Response, NONCE_HEADER, None);
-        if envoy.get_header(Headers::Response, b":status").is_none_or(|status| status != b"101") {
+        if !is_switching(envoy) {
             return;
         }
         let (nonce, id) = match self.role {
@@ -96,6 +108,18 @@ impl Upgrade {
             worker::with(|worker| worker.pending_upgrades.update(|count| count.saturating_add_signed(change)));
         }
     }
+}
+
+/// Reports whether the response accepts an upgrade.
+pub fn is_switching(envoy: HttpFilter) -> bool {
+    envoy.inspect_header(Headers::Response, b":status", |status| status == Some(b"101"))
+}
+
+/// Envoy has removed Transfer-Encoding by now, but package resource has appended that to Connection.
+fn has_body(envoy: HttpFilter) -> bool {
+    let is_chunked = |value: &[u8]| value.last_chunk::<7>().is_some_and(|suffix| suffix.eq_ignore_ascii_case(b"chunked"));
+    envoy.inspect_header(Headers::Request, b"connection", |value| value.is_some_and(is_chunked))
+        || envoy.inspect_header(Headers::Request, b"content-length", |value| value.unwrap_or_default().iter().any(|digit| *digit != b'0'))
 }
 
 impl Drop for Upgrade {

@@ -1,7 +1,11 @@
 //! The module's only thread. Envoy offers these extensions no timers, and no way to delay closing a socket.
 
 use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::net::SocketAddr;
 use core::time::Duration;
+
+use portolan_http::habits::PROBE_TIME;
 
 use crate::abi::envoy::Scheduler;
 use crate::abi::runtime::{Monitor, read_clock, sleep, spawn_thread};
@@ -22,6 +26,7 @@ const MAX_SENDERS: usize = 4096;
 struct Entries {
     timers: BTreeMap<u64, (Scheduler, Duration)>,
     senders: BTreeMap<u64, Sender>,
+    probes: Vec<Probe>,
     is_awake: bool,
 }
 
@@ -37,7 +42,8 @@ impl Entries {
     }
 }
 
-static ENTRIES: Monitor<Entries> = Monitor::new(Entries { timers: BTreeMap::new(), senders: BTreeMap::new(), is_awake: false });
+static ENTRIES: Monitor<Entries> =
+    Monitor::new(Entries { timers: BTreeMap::new(), senders: BTreeMap::new(), probes: Vec::new(), is_awake: false });
 
 /// A socket whose kernel queue still has data for the application.
 struct Sender {
@@ -78,6 +84,25 @@ impl Sender {
     }
 }
 
+/// An idle connection that its server is expected to close.
+struct Probe {
+    descriptor: OwnedDescriptor,
+    deadline: Duration,
+    server: SocketAddr,
+    report_open: fn(SocketAddr),
+}
+
+impl Probe {
+    /// Reports whether the socket must stay open.
+    fn check(&self, now: Duration) -> bool {
+        let is_open = !self.descriptor.borrow().has_peer_closed();
+        if is_open && now >= self.deadline {
+            (self.report_open)(self.server);
+        }
+        is_open && now < self.deadline
+    }
+}
+
 pub fn start() -> bool {
     ENTRIES.initialize() && spawn_thread(run)
 }
@@ -104,7 +129,8 @@ fn check_entries(entries: &mut Entries) -> bool {
         now < *deadline
     });
     entries.senders.retain(|_, sender| sender.check(now));
-    entries.is_awake = !entries.timers.is_empty() || !entries.senders.is_empty();
+    entries.probes.retain(|probe| probe.check(now));
+    entries.is_awake = !entries.timers.is_empty() || !entries.senders.is_empty() || !entries.probes.is_empty();
     entries.is_awake
 }
 
@@ -137,6 +163,15 @@ pub fn finish_sending(id: u64, descriptor: Descriptor, queue: Queue, is_complete
                 .insert(id, Sender { descriptor, queue, is_complete, is_released: false, size: 0, changed_at: now, check_at: now });
         }
     });
+}
+
+/// Keeps a socket open for `PROBE_TIME`, and calls `report_open` unless its server has closed it by then.
+pub fn start_probe(descriptor: Descriptor, server: SocketAddr, report_open: fn(SocketAddr)) {
+    if let Some(descriptor) = descriptor.duplicate() {
+        add_entry(|entries| {
+            entries.probes.push(Probe { descriptor, deadline: read_clock().saturating_add(PROBE_TIME), server, report_open })
+        });
+    }
 }
 
 /// Notes that Envoy has closed a socket. Cancelling its timer also keeps this thread from becoming the last owner of the filter.

@@ -10,6 +10,7 @@ use core::cell::Cell;
 use portolan_frames::Role;
 
 use crate::abi::runtime::ThreadLocal;
+use crate::alarm::Alarm;
 use crate::link::Link;
 use crate::socket::Socket;
 
@@ -17,12 +18,15 @@ use crate::socket::Socket;
 pub struct Worker {
     pub sockets: Table<Socket>,
     pub links: Table<Link>,
+    pub alarm: Alarm,
     clients: Pairing,
     servers: Pairing,
     /// The ID of the server's socket whose bytes Envoy has read last, and parses next.
     pub responding: Cell<u64>,
     /// The number of requests that may still switch a server's socket to frames.
     pub pending_upgrades: Cell<usize>,
+    /// The number of HTTP/2 requests that have begun and not ended.
+    pub open_requests: Cell<usize>,
     /// The descriptor of the thread's epoll instance, and how often it has been searched for.
     pub poller: Cell<Option<i32>>,
     pub poller_searches: Cell<usize>,
@@ -72,8 +76,17 @@ impl<T> Table<T> {
         self.access(|map| map.remove(&id)).is_some()
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.access(|map| map.is_empty())
+    }
+
     pub fn get(&self, id: u64) -> Option<Rc<T>> {
         self.access(|map| map.get(&id).cloned())
+    }
+
+    /// Returns the entry with the lowest key.
+    pub fn get_first(&self) -> Option<(u64, Rc<T>)> {
+        self.access(|map| map.first_key_value().map(|(id, value)| (*id, value.clone())))
     }
 
     /// Returns the values from the newest connection to the oldest. The table may change meanwhile.

@@ -67,6 +67,8 @@ pub trait Connection {
     fn get_hop_end(&self) -> HopEnd;
     /// Reports whether the hop leads to a server that may send a greeting.
     fn expects_greeting(&self) -> bool;
+    /// Reports whether an HTTP client's end must wait. If so, it asks for a call of `Stream::expire` unless a write will follow.
+    fn hold_end(&mut self, has_failed: bool) -> bool;
     /// Reports whether the next response may switch this connection to frames.
     fn may_upgrade(&self) -> bool;
 }

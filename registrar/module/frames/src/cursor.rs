@@ -2,7 +2,7 @@
 
 /// A position in a list of slices.
 #[derive(Clone, Copy)]
-pub(crate) struct Cursor<'a> {
+pub struct Cursor<'a> {
     current: &'a [u8],
     rest: &'a [&'a [u8]],
     /// The number of bytes before the position.
@@ -29,6 +29,14 @@ impl<'a> Cursor<'a> {
         self.current = left;
         self.position += taken.len();
         taken
+    }
+
+    /// Advances by `count` bytes, and reports whether there were so many.
+    pub fn skip(&mut self, mut count: usize) -> bool {
+        while let length @ 1.. = self.take(count).len() {
+            count -= length;
+        }
+        count == 0
     }
 
     /// Returns the next `N` bytes, or stays in place if there are fewer.

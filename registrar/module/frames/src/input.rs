@@ -35,7 +35,7 @@ impl Stream {
                 connection.wake_reader();
                 Next::Wait
             }
-            _ if self.await_greeting(connection) => Next::Wait,
+            _ if self.await_greeting(connection) || self.await_response(has_data, connection) => Next::Wait,
             _ => self.pass_plain_end(connection),
         }
     }
@@ -97,8 +97,26 @@ impl Stream {
         self.timer == Timer::Greeting
     }
 
+    /// Reports whether the end of an HTTP client must wait, because it would cancel a request.
+    fn await_response(&mut self, has_data: bool, connection: &mut impl Connection) -> bool {
+        let sends_http = self.is_http || matches!(self.output, Output::Responses { .. } | Output::Framed { .. });
+        if self.role != Role::Client || self.input != Input::Plain || !sends_http {
+            return false;
+        }
+        if has_data {
+            // Envoy must parse the data first.
+            connection.wake_reader();
+            return true;
+        }
+        let is_held = connection.hold_end(self.source == Source::Failed || self.is_dead);
+        self.timer = if is_held { Timer::Response } else { Timer::Idle };
+        is_held
+    }
+
     fn pass_plain_end(&mut self, connection: &mut impl Connection) -> Next {
-        if self.source == Source::Failed || self.is_dead && self.input == Input::Ended {
+        // The HTTP connection manager ignores a half-close.
+        let is_http_client = self.is_http && self.role == Role::Client;
+        if is_http_client || self.source == Source::Failed || self.is_dead && self.input == Input::Ended {
             return Next::Close;
         }
         if self.is_dead {

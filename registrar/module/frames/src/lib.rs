@@ -33,5 +33,6 @@ mod stream;
 pub mod wire;
 
 pub use connection::{Connection, HopEnd, Received, Sent};
+pub use cursor::Cursor;
 pub use output::MAX_PARTS;
 pub use stream::{Framing, Next, Role, Stream};

@@ -15,7 +15,7 @@ pub fn is_undecided(bytes: &[u8]) -> bool {
 }
 
 /// Reports whether RFC 9110 allows the byte in a method.
-fn is_token(byte: u8) -> bool {
+pub fn is_token(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte)
 }
 

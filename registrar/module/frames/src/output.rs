@@ -87,6 +87,10 @@ impl Stream {
             };
         }
         self.has_unwritten = !cursor.is_empty();
+        if self.timer == Timer::Response && !self.has_unwritten {
+            self.timer = Timer::Idle;
+            connection.wake_reader();
+        }
         let next = match step {
             Step::Close => Next::Close,
             Step::Blocked => self.await_reader(cursor, hop, connection),
@@ -146,6 +150,11 @@ impl Stream {
                 self.framing.written += HEADER_SIZE as u64;
                 self.output = Output::Seeking(nonce);
                 self.switch_input(nonce, connection);
+                Step::Continue
+            }
+            Some(Frame::Unsized) => {
+                self.framing.written += HEADER_SIZE as u64;
+                self.output = Output::Framed { owed: 0 };
                 Step::Continue
             }
             Some(_) => Step::Close,
@@ -299,10 +308,7 @@ impl Stream {
 
 /// Returns the position after the nonce.
 fn skip_nonce(mut cursor: Cursor, nonce: Nonce) -> Option<Cursor> {
-    let mut plain = cursor.measure_until(&nonce, usize::MAX);
-    while plain > 0 {
-        plain -= cursor.take(plain).len();
-    }
+    cursor.skip(cursor.measure_until(&nonce, usize::MAX));
     cursor.take_array::<NONCE_SIZE>().map(|_| cursor)
 }
 

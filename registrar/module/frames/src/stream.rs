@@ -81,6 +81,8 @@ pub(crate) enum Timer {
     NoGreeting,
     /// Bytes wait for an application whose socket has failed.
     Backlog,
+    /// The end of an HTTP/1 client waits for its response.
+    Response,
 }
 
 /// The markers that have passed in one direction.
@@ -180,16 +182,21 @@ impl Stream {
                 self.timer = Timer::NoGreeting;
                 connection.wake_reader();
             }
+            Timer::Response => {
+                self.timer = Timer::Idle;
+                connection.wake_reader();
+            }
             Timer::Idle | Timer::NoGreeting => {}
         }
         Next::Wait
     }
 
-    /// Notes that Envoy will close the socket when it has written `buffer`.
-    pub fn begin_close(&mut self, buffer: &[&[u8]], connection: &mut impl Connection) {
+    /// Notes that Envoy will close the socket when it has written its buffer. It does not show that here, so frames count as
+    /// incomplete until the next write.
+    pub fn begin_close(&mut self, connection: &mut impl Connection) {
         self.is_closing = true;
         // Envoy now changes the socket's events, which cancels a `wake_writer`, so a blocked socket gets no further write.
-        self.await_reader(Cursor::new(buffer), connection.get_hop_end(), connection);
+        self.await_reader(Cursor::new(&[]), connection.get_hop_end(), connection);
         // If the socket is not blocked yet, the write that blocks it must ask again.
         self.is_finishing = false;
         if self.role == Role::Ingress {
@@ -209,6 +216,16 @@ impl Stream {
             self.end_output(connection);
         }
         connection.finish_sending(self.got.end);
+    }
+
+    /// Reports whether the application has reset the connection, instead of ending its stream.
+    pub fn was_reset(&self) -> bool {
+        self.source == Source::Failed
+    }
+
+    /// Reports whether the last write has left bytes in Envoy's buffer.
+    pub fn has_unwritten(&self) -> bool {
+        self.has_unwritten
     }
 
     /// Returns how many bytes since the last call were not the application's.

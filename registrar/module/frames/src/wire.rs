@@ -23,7 +23,7 @@ pub enum Greeting {
     /// Both sides use frames.
     Frames = 1,
     /// The server's Envoy parses the stream as HTTP, so the client stays plain. The responses come in data frames only to make
-    /// room for `Frame::Upgrade`.
+    /// room for `Frame::Upgrade` and `Frame::Unsized`.
     Http = 2,
 }
 
@@ -68,6 +68,8 @@ pub enum Frame {
     Done,
     /// After `Greeting::Http`: a 101 response follows, and the stream continues as an upgraded connection.
     Upgrade,
+    /// After `Greeting::Http`: the last response follows. It has no length, so it is complete only with `End`.
+    Unsized,
 }
 
 impl Frame {
@@ -79,6 +81,7 @@ impl Frame {
             Frame::Reset => (3, 0),
             Frame::Done => (4, 0),
             Frame::Upgrade => (5, 0),
+            Frame::Unsized => (6, 0),
         };
         let [.., high, middle, low] = length.to_be_bytes();
         [kind, high, middle, low]
@@ -91,6 +94,7 @@ impl Frame {
             (2, 0) => Frame::End,
             (4, 0) => Frame::Done,
             (5, 0) => Frame::Upgrade,
+            (6, 0) => Frame::Unsized,
             _ => Frame::Reset,
         }
     }
@@ -103,15 +107,15 @@ mod tests {
     /// Other releases depend on these bytes.
     #[test]
     fn encoding_is_stable() {
-        let frames = [Frame::Data(0x010203), Frame::End, Frame::Reset, Frame::Done, Frame::Upgrade];
-        assert_eq!(frames.map(Frame::encode), [[1, 1, 2, 3], [2, 0, 0, 0], [3, 0, 0, 0], [4, 0, 0, 0], [5, 0, 0, 0]]);
+        let frames = [Frame::Data(0x010203), Frame::End, Frame::Reset, Frame::Done, Frame::Upgrade, Frame::Unsized];
+        assert_eq!(frames.map(Frame::encode), [[1, 1, 2, 3], [2, 0, 0, 0], [3, 0, 0, 0], [4, 0, 0, 0], [5, 0, 0, 0], [6, 0, 0, 0]]);
         assert_eq!(frames.map(Frame::encode).map(Frame::decode), frames);
         assert_eq!(&Greeting::Frames.encode(*b"0123456789abcdef"), b"\xf7\x9c\x00portolan\x00\xe1\x5b\x01\x010123456789abcdef");
     }
 
     #[test]
     fn invalid_header_is_reset() {
-        for header in [[0, 0, 0, 0], [1, 0, 0, 0], [2, 0, 0, 1], [4, 1, 0, 0], [6, 0, 0, 0]] {
+        for header in [[0, 0, 0, 0], [1, 0, 0, 0], [2, 0, 0, 1], [4, 1, 0, 0], [7, 0, 0, 0]] {
             assert_eq!(Frame::decode(header), Frame::Reset, "{header:?}");
         }
     }

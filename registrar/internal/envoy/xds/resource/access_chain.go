@@ -24,7 +24,7 @@ func (s accessScope) guardRequests(hcm *hcmv3.HttpConnectionManager, call string
 		ConfigType: &hcmv3.HttpFilter_ConfigDiscovery{ConfigDiscovery: accessSource(&httprbacv3.RBAC{})},
 	}
 	hcm.HttpFilters = append([]*hcmv3.HttpFilter{filter, s.buildLimitReference()}, hcm.GetHttpFilters()...)
-	httpServer.frameUpgrades(hcm)
+	httpServer.addHTTPFilter(hcm)
 	s.exemptMisdirected(hcm.GetRouteConfig())
 	// Only Envoy's own responses are mapped, so an application's 403 stays as it is.
 	hcm.LocalReplyConfig.Mappers = slices.Concat([]*hcmv3.ResponseMapper{buildReasonMapper(deniedRequest(), notAllowed)}, buildLimitMappers(), hcm.GetLocalReplyConfig().GetMappers())

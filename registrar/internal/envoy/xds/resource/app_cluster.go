@@ -13,8 +13,8 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-// acceptTimeout is how long raw TCP waits for an application whose accept queue is full, about as long as Linux lets a direct
-// client wait. Unlike a request, the connection cannot move to another pod by then.
+// acceptTimeout is how long a call waits for an application whose accept queue is full, about as long as Linux lets a direct
+// client wait. The module shortens it to connectTimeout for a request that can still move to another pod.
 const acceptTimeout = 2 * time.Minute
 
 // AppCluster builds the cluster for one application port. It dials inside the pod's network namespace and
@@ -43,10 +43,12 @@ func AppCluster(p Pod, pt port.Port) (*clusterv3.Cluster, error) {
 func buildApplicationCluster(name string, protocol port.Protocol) *clusterv3.Cluster {
 	out := buildBaseCluster(name)
 	out.TransportSocket = chooseServerRole(protocol.Class()).buildSocket()
-	if protocol.Class() == port.ClassTCP {
-		out.ConnectTimeout = wrapDuration(acceptTimeout)
-	}
+	out.ConnectTimeout = wrapDuration(acceptTimeout)
 	out.TypedExtensionProtocolOptions = clientOptions{protocol: protocol, idleTimeout: appIdleTimeout, application: true}.packOptions()
+	if protocol.Class() == port.ClassHTTP {
+		// These retries are for requests that the application has not processed, and a burst can have any number of them.
+		out.CircuitBreakers.Thresholds[0].MaxRetries = wrapUint32(unlimited)
+	}
 	out.PerConnectionBufferLimitBytes = chooseBufferLimit(protocol)
 	// Some applications bind a login to the connection (NTLM, Negotiate). An inbound connection has one
 	// identity, so a pool per connection keeps the callers apart. Raw TCP has no pool.

@@ -83,7 +83,7 @@ func CleartextHTTP(c CleartextIngress) (*listenerv3.Listener, error) {
 		hcm.HttpFilters = append([]*hcmv3.HttpFilter{buildHoldFilter()}, hcm.GetHttpFilters()...)
 		hcm.EarlyHeaderMutationExtensions = replaceOwnHeaders(setHeader(destinationHeader, dialedAddress)) // only for that filter
 		hcm.AccessLog = requestsFrom(fromService(c.sourceService(), calledPort), caller{identity: c.Identity})
-		httpClient.frameUpgrades(hcm)
+		httpClient.addHTTPFilter(hcm)
 		l.FilterChains = append(l.FilterChains, httpClient.frameClients(&listenerv3.FilterChain{
 			Name:             callers.Peer,
 			FilterChainMatch: &listenerv3.FilterChainMatch{SourcePrefixRanges: convertPrefixes(callers.Prefixes)},

@@ -37,7 +37,8 @@ const (
 	// maxSNI is the longest SNI that Envoy accepts.
 	maxSNI = 255
 	// attempts is the number of retries for an undelivered request. hostPicks is the number of times that the
-	// balancer picks a host to find an untried one, since it rarely picks a host with a small weight.
+	// balancer picks a host to find an untried one, since it rarely picks a host with a small weight. The
+	// module derives the time of the last attempt from attempts and connectTimeout.
 	attempts  = 3
 	hostPicks = 10
 )

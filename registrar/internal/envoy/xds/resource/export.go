@@ -224,6 +224,7 @@ func oneIdentity(trustDomain string) *listenerv3.Filter {
 func exportRoutes(p Pod, pt port.Port) *routev3.RouteConfiguration {
 	name := authority.Authority{Service: p.Service.Name, Namespace: p.Service.Namespace}.HostPort(p.Domain)
 	own := withPort(append(p.sortedNames(), "p"+portText(pt.Number)+"."+name), "*")
-	guarded := []*routev3.Route{upgradeWithBody(), appRoute(AppClusterName(p.ID, pt.Number))}
+	cluster := AppClusterName(p.ID, pt.Number)
+	guarded := []*routev3.Route{upgradeWithBody(), retryRefusedStreams(appRoute(cluster)), appRoute(cluster)}
 	return guardedRoutes(chainName(pt.Number), own, guarded, otherNames(p.Domain))
 }

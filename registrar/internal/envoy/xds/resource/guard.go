@@ -37,7 +37,7 @@ func appRoutes(p Pod, pt port.Port) *routev3.RouteConfiguration {
 	if pt.Protocol == port.HTTP {
 		guarded = append(guarded, retrySafeRequests(appRoute(cluster, required...)))
 	}
-	guarded = append(guarded, appRoute(cluster, required...))
+	guarded = append(guarded, retryRefusedStreams(appRoute(cluster, required...)), appRoute(cluster, required...))
 	if p.hasSingleHTTPPort() {
 		guarded = append(guarded, buildMisdirectedRoute())
 	}
@@ -104,14 +104,19 @@ func appRoute(cluster string, headers ...*routev3.HeaderMatcher) *routev3.Route 
 
 // upgradeWithBody refuses a protocol upgrade whose request has a body. Envoy holds the body back until the
 // application accepts the upgrade, because it could be a forged request. An application that reads the body
-// first would deadlock with it.
+// first would deadlock with it. Only an Envoy of v0.6.0 needs this route, because the module refuses such
+// requests, also with a chunked body.
 func upgradeWithBody() *routev3.Route {
 	r := buildDirectResponse(501, bodyOfUpgrade)
 	r.Match.Headers = []*routev3.HeaderMatcher{
-		{Name: "upgrade", HeaderMatchSpecifier: &routev3.HeaderMatcher_PresentMatch{PresentMatch: true}},
+		matchPresent("upgrade"),
 		{Name: "content-length", HeaderMatchSpecifier: &routev3.HeaderMatcher_RangeMatch{RangeMatch: &typev3.Int64Range{Start: 1, End: math.MaxInt64}}},
 	}
 	return r
+}
+
+func matchPresent(name string) *routev3.HeaderMatcher {
+	return &routev3.HeaderMatcher{Name: name, HeaderMatchSpecifier: &routev3.HeaderMatcher_PresentMatch{PresentMatch: true}}
 }
 
 const statusMisdirected = 421
@@ -199,7 +204,7 @@ func replaceHeaders(alsoRemoved []string, headers []*corev3.HeaderValueOption) [
 		mutations = append(mutations, appendHeader(h))
 	}
 	return []*corev3.TypedExtensionConfig{
-		packExtension("envoy.http.early_header_mutation.header_mutation", &headermutationv3.HeaderMutation{Mutations: mutations}),
+		packExtension("envoy.http.early_header_mutation.header_mutation", &headermutationv3.HeaderMutation{Mutations: append(mutations, exposeChunks())}),
 	}
 }
 

@@ -34,6 +34,9 @@ const (
 	// streamWindow is how many bytes of an HTTP/2 stream may be in flight or unread. It allows 200 MB/s if a
 	// round trip takes 10 ms.
 	streamWindow = 2 << 20
+	// assumedStreams is how many streams Envoy opens on one connection to an application. RFC 9113 recommends that servers allow
+	// as many. nginx allows 128, and closes a connection whose first requests exceed that by far. The module has the same value.
+	assumedStreams = 100
 	// serverIdleTimeout and clientIdleTimeout close idle mesh connections. The client side closes first, so
 	// that it never sends a request on a connection that is being closed. It must also close before a drain of
 	// the server's listener ends, which takes 30 seconds by default and gives an idle connection no notice.
@@ -242,10 +245,14 @@ func (o clientOptions) packOptions() map[string]*anypb.Any {
 	if len(o.filters) > 0 {
 		options.HttpFilters = append(slices.Clip(o.filters), httpFilter("envoy.filters.http.upstream_codec", packAny(&upstreamcodecv3.UpstreamCodec{})))
 	}
+	http2 := http2Options()
+	if o.application {
+		http2.MaxConcurrentStreams = wrapUint32(assumedStreams)
+	}
 	if o.protocol == port.H2 {
 		options.UpstreamProtocolOptions = &upstreamhttpv3.HttpProtocolOptions_ExplicitHttpConfig_{
 			ExplicitHttpConfig: &upstreamhttpv3.HttpProtocolOptions_ExplicitHttpConfig{
-				ProtocolConfig: &upstreamhttpv3.HttpProtocolOptions_ExplicitHttpConfig_Http2ProtocolOptions{Http2ProtocolOptions: http2Options()},
+				ProtocolConfig: &upstreamhttpv3.HttpProtocolOptions_ExplicitHttpConfig_Http2ProtocolOptions{Http2ProtocolOptions: http2},
 			},
 		}
 	} else {
@@ -257,7 +264,7 @@ func (o clientOptions) packOptions() map[string]*anypb.Any {
 		options.UpstreamProtocolOptions = &upstreamhttpv3.HttpProtocolOptions_UseDownstreamProtocolConfig{
 			UseDownstreamProtocolConfig: &upstreamhttpv3.HttpProtocolOptions_UseDownstreamHttpConfig{
 				HttpProtocolOptions:  http1,
-				Http2ProtocolOptions: http2Options(),
+				Http2ProtocolOptions: http2,
 			},
 		}
 	}

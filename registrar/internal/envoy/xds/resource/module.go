@@ -3,6 +3,7 @@ package resource
 import (
 	"slices"
 
+	mutationrulesv3 "github.com/envoyproxy/go-control-plane/envoy/config/common/mutation_rules/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	modulesv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/dynamic_modules/v3"
@@ -15,7 +16,8 @@ import (
 	"github.com/portolan-mesh/portolan/api/port"
 )
 
-// The module in registrar/module makes streams end as they do on a direct connection. It has the same values as this file.
+// The module in registrar/module makes streams and requests end as they do on a direct connection. It has the same values
+// as this file.
 const (
 	// moduleName names the library, which the bootstrap has loaded, and each of its extensions in a resource.
 	moduleName = "portolan"
@@ -28,6 +30,9 @@ const (
 	// upgradesKey is in the metadata of an HTTP cluster that keeps the client's HTTP version. The module can then replace the
 	// ALPN values of an upgrade, to offer frames.
 	upgradesKey = "upgrades"
+	// unansweredHeader marks the response that the module puts in the place of an application's close, if a safe request has met
+	// that close on an idle connection.
+	unansweredHeader = "x-portolan-unanswered"
 
 	// requestBytes and responseBytes are the format strings for the applications' bytes. Envoy's own counts include the frames.
 	requestBytes  = `%COALESCE({"operators":[{"command":"FILTER_STATE","param":"portolan.request_bytes:PLAIN"},"BYTES_RECEIVED"]})%`
@@ -44,8 +49,9 @@ const (
 	tcpServer  moduleRole = "server"
 	httpClient moduleRole = "http-client"
 	httpServer moduleRole = "http-server"
-	// tcpEndpoint is a server outside the mesh.
-	tcpEndpoint moduleRole = "endpoint"
+	// tcpEndpoint and httpEndpoint are servers outside the mesh.
+	tcpEndpoint  moduleRole = "endpoint"
+	httpEndpoint moduleRole = "http-endpoint"
 	// ingressHop is either side of the ingress. Its sockets need no filter. They still read after a failed write, so that a
 	// greeting survives a refusal, and they end a close that would wait forever.
 	ingressHop moduleRole = "ingress"
@@ -84,10 +90,17 @@ func (r moduleRole) frameClients(c *listenerv3.FilterChain) *listenerv3.FilterCh
 	return c
 }
 
-// frameUpgrades adds the module's HTTP filter just before the router, where the request's cluster is known.
-func (r moduleRole) frameUpgrades(hcm *hcmv3.HttpConnectionManager) {
+// addHTTPFilter adds the module's HTTP filter just before the router, where the request's cluster is known and its access rule
+// has applied.
+func (r moduleRole) addHTTPFilter(hcm *hcmv3.HttpConnectionManager) {
 	filter := httpFilter(moduleName, packAny(&httpmodulev3.DynamicModuleFilter{DynamicModuleConfig: referToModule(), FilterName: string(r)}))
 	hcm.HttpFilters = slices.Insert(hcm.GetHttpFilters(), len(hcm.GetHttpFilters())-1, filter)
+}
+
+// exposeChunks appends a request's Transfer-Encoding to its Connection header, so that the module can refuse an upgrade with a
+// chunked body. Before any filter runs, Envoy removes the former from all requests, and the latter from all but upgrades.
+func exposeChunks() *mutationrulesv3.HeaderMutation {
+	return appendHeader(&corev3.HeaderValueOption{Header: &corev3.HeaderValue{Key: "connection", Value: "%REQ(TRANSFER-ENCODING)%"}})
 }
 
 // buildListenerFilter returns the module's listener filter. A server's filter follows the TLS inspector, and passes the client's

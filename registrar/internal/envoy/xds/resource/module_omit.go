@@ -5,9 +5,14 @@ import (
 	"strings"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	mutationrulesv3 "github.com/envoyproxy/go-control-plane/envoy/config/common/mutation_rules/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	statsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/stats/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	headermutationv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/http/early_header_mutation/header_mutation/v3"
+	rawbufferv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/raw_buffer/v3"
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protopath"
@@ -15,7 +20,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// httpPriority tells a pod's rules that a socket carries HTTP to the application. Package capture has the same value.
+// httpPriority tells the rules that v0.6.0 has put into a pod that a socket carries HTTP to the application.
 const httpPriority = 5
 
 // OmitModule changes a listener or cluster for an Envoy of v0.6.0, which has no module. It ignores other resources.
@@ -45,6 +50,13 @@ func omitFromPart(m proto.Message) {
 		}
 	case *hcmv3.HttpConnectionManager:
 		m.HttpFilters = slices.DeleteFunc(m.GetHttpFilters(), isModule)
+	case *headermutationv3.HeaderMutation:
+		m.Mutations = slices.DeleteFunc(m.GetMutations(), func(m *mutationrulesv3.HeaderMutation) bool { return proto.Equal(m, exposeChunks()) })
+	case *routev3.RetryPolicy:
+		if proto.Equal(m, buildIdleCloseRetry()) {
+			// The condition includes a refused connection, which the short backoff lets move on to another pod quickly.
+			m.RetryOn, m.RetriableHeaders = "reset", nil
+		}
 	case *statsv3.Config_Counter:
 		if format, ok := map[string]string{requestBytes: "%BYTES_RECEIVED%", responseBytes: "%BYTES_SENT%"}[m.GetValueFormat()]; ok {
 			m.ValueFormat = format
@@ -72,8 +84,16 @@ func omitFromCluster(c *clusterv3.Cluster) {
 	// become a 503. The priority makes the pod's rules hold back the application's reset.
 	if bind := c.GetUpstreamBindConfig(); proto.Equal(c.GetTransportSocket(), httpServer.buildSocket()) {
 		bind.SocketOptions = append(bind.GetSocketOptions(), buildSocketOption("SO_PRIORITY", solSocket, soPriority, httpPriority))
+		c.ConnectTimeout = wrapDuration(connectTimeout)
 	}
 	c.TransportSocket = nil
+}
+
+func buildRawSocket() *corev3.TransportSocket {
+	return &corev3.TransportSocket{
+		Name:       "envoy.transport_sockets.raw_buffer",
+		ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: packAny(&rawbufferv3.RawBuffer{})},
+	}
 }
 
 func isModule[T interface{ GetName() string }](extension T) bool {

@@ -74,7 +74,7 @@ func OutboundHTTP(p Pod) (*listenerv3.Listener, error) {
 func buildOutboundManager(routes, prefix string) *hcmv3.HttpConnectionManager {
 	hcm := onDemandManager(outboundHTTPStats, routes)
 	hcm.HttpFilters = append([]*hcmv3.HttpFilter{buildRoutedMarker()}, hcm.GetHttpFilters()...)
-	httpClient.frameUpgrades(hcm)
+	httpClient.addHTTPFilter(hcm)
 	hcm.EarlyHeaderMutationExtensions = replaceOwnHeaders(setHeader(destinationHeader, prefix+dialedAddress))
 	hcm.HttpProtocolOptions.DefaultHostForHttp_10 = absentHost
 	return hcm

@@ -18,8 +18,8 @@ const ownPrefix = "x-portolan-"
 // Every header that the mesh invents has the prefix, and every chain that forwards a caller's requests first removes that prefix.
 func TestOwnHeadersAreRemoved(t *testing.T) {
 	t.Parallel()
-	standard := []string{"x-forwarded-for", "grpc-status", "retry-after", "set-cookie", "x-version"} // an example route sets x-version
-	exempt := []string{"in_unknown", "mirror"}                                                       // one forwards nothing, and only Envoy calls the other
+	standard := []string{"connection", "x-forwarded-for", "grpc-status", "retry-after", "set-cookie", "x-version"} // an example route sets x-version
+	exempt := []string{"in_unknown", "mirror"}                                                                     // one forwards nothing, and only Envoy calls the other
 	for _, shape := range resourcetest.BuildShapes(t) {
 		for _, r := range shape.Resources {
 			eachMessage(t, r, func(m proto.Message) {

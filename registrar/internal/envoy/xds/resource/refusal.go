@@ -135,9 +135,16 @@ func buildCommonMappers() []*hcmv3.ResponseMapper {
 		buildReasonMapper(repliesFor("UPE"), invalidResponse),
 		buildReasonMapper(repliesFor("NR"), connectMethod), // all other requests match a route
 		buildReasonMapper(ifStatusIs(431), largeHeaders),
+		buildReasonMapper(ifAll(ifStatusIs(501), ifUpgrade()), bodyOfUpgrade), // from the module
 		buildFallbackMapper(ifAny(ifStatusIs(400), ifStatusIs(404), ifStatusIs(501)), invalidRequest),
 		buildFallbackMapper(ifStatusAtLeast(500), noResponse),
 	}
+}
+
+func ifUpgrade() *accesslogv3.AccessLogFilter {
+	return &accesslogv3.AccessLogFilter{FilterSpecifier: &accesslogv3.AccessLogFilter_HeaderFilter{
+		HeaderFilter: &accesslogv3.HeaderFilter{Header: matchPresent("upgrade")},
+	}}
 }
 
 // buildNotRetriedMapper replaces the 507 that Envoy sends if a body outgrows the buffer during the backoff before a retry.

@@ -8,6 +8,7 @@ import (
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	previoushostsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/retry/host/previous_hosts/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
+	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -59,23 +60,44 @@ func notDeliveredMatch(m *matcherv3.StringMatcher) *routev3.HeaderMatcher {
 }
 
 // retrySafeRequests restricts a route to the application to safe requests, and retries them once if the
-// connection fails before complete response headers (RFC 9110, section 9.2.2). A server may close an idle
-// connection just as a request arrives. Clients retry then, but they cannot see this connection.
+// server has closed an idle connection just as they arrived (RFC 9110, section 9.2.2). Clients retry then,
+// but they cannot see this connection.
 func retrySafeRequests(r *routev3.Route) *routev3.Route {
 	r.Match.Headers = append(r.GetMatch().GetHeaders(), &routev3.HeaderMatcher{
 		Name:                 requestHeader,
 		HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: buildRegexMatcher(safeRequest)},
 	})
-	r.GetRoute().RetryPolicy = &routev3.RetryPolicy{
-		RetryOn:    "reset",
-		NumRetries: wrapUint32(1),
-		// The condition includes a refused connection, which should quickly move on to another pod.
-		RetryBackOff: &routev3.RetryPolicy_RetryBackOff{BaseInterval: wrapDuration(time.Millisecond)},
-	}
+	r.GetRoute().RetryPolicy = buildIdleCloseRetry()
 	// A failed retry has the same response flags whether or not the first attempt was delivered. Only the byte
 	// count distinguishes the two, and only a header makes it visible to deliveredBeforeRetry. The caller's
 	// Envoy removes it.
 	r.ResponseHeadersToAdd = append(r.GetResponseHeadersToAdd(), notDelivered("sent=%UPSTREAM_WIRE_BYTES_SENT%"))
+	return r
+}
+
+func buildIdleCloseRetry() *routev3.RetryPolicy {
+	return &routev3.RetryPolicy{
+		RetryOn: "retriable-headers", RetriableHeaders: []*routev3.HeaderMatcher{matchPresent(unansweredHeader)}, NumRetries: wrapUint32(1),
+		RetryBackOff: &routev3.RetryPolicy_RetryBackOff{BaseInterval: wrapDuration(time.Millisecond)},
+	}
+}
+
+// retryRefusedStreams restricts a route to the application to HTTP/2, and repeats the requests that the server refuses. Envoy
+// uses a new connection before it knows the server's limit on streams, so each connection of a burst refuses the excess. The
+// policy is not in the cluster, where it would replace that of retrySafeRequests.
+func retryRefusedStreams(r *routev3.Route) *routev3.Route {
+	r.Match.Headers = append(r.GetMatch().GetHeaders(), &routev3.HeaderMatcher{
+		Name: requestHeader,
+		HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: &matcherv3.StringMatcher{
+			MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: "HTTP/2|"},
+		}},
+	})
+	r.RequestBodyBufferLimit = wrapperspb.UInt64(1 << 20)
+	r.GetRoute().RetryPolicy = &routev3.RetryPolicy{
+		// A server with a limit of one stream accepts one request of a connection's burst in each round.
+		RetryOn: "refused-stream", NumRetries: wrapUint32(assumedStreams),
+		RetryBackOff: &routev3.RetryPolicy_RetryBackOff{BaseInterval: wrapDuration(2 * time.Millisecond), MaxInterval: wrapDuration(20 * time.Millisecond)},
+	}
 	return r
 }
 

@@ -17,6 +17,7 @@ import (
 	headermutationv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/header_mutation/v3"
 	httpfilterstatev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/set_filter_state/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	networkinputsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/matching/common_inputs/network/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 	"google.golang.org/protobuf/types/known/anypb"
 
@@ -37,6 +38,9 @@ const (
 	// newCookieFormat reads the value. It has a fallback because Envoy may get a cluster before the route table.
 	newCookieFormat = `%COALESCE({"operators":[{"command":"FILTER_STATE","param":"` + newCookieKey + `:PLAIN"},"UNIQUE_ID"]})%`
 	cookieHost      = "|cookies"
+	// cookiesKey is the filter state in which the module joins several Cookie headers with a semicolon. Envoy would use a comma,
+	// which a cookie's value can have too.
+	cookiesKey = "portolan.cookies"
 )
 
 // buildNewCookieFilter returns the filter that draws the value. It runs only for the virtual hosts with enableNewCookie.
@@ -82,11 +86,14 @@ func useNewCookie(key annotation.SessionKey, options *clientOptions) {
 	})))
 }
 
-// matchCookie matches the requests in which the cookie is not empty. Envoy joins several Cookie headers with a comma. Unlike a
-// dot, \C also matches the bytes of other cookies that are not UTF-8.
+// matchCookie matches the requests in which the cookie is not empty. Unlike a dot, \C also matches the bytes of other cookies
+// that are not UTF-8.
 func matchCookie(name string) *predicate {
-	input := matchExtension("cookie", &matcherv3.HttpRequestHeaderMatchInput{HeaderName: "cookie"})
-	return matchRegex(input, `(\C*(; *|,))?`+regexp.QuoteMeta(name)+`="?[^";]\C*`)
+	expression := `(\C*; *)?` + regexp.QuoteMeta(name) + `="?[^";]\C*`
+	return anyOf(
+		matchRegex(matchExtension("cookie", &matcherv3.HttpRequestHeaderMatchInput{HeaderName: "cookie"}), expression),
+		matchRegex(matchExtension("cookies", &networkinputsv3.FilterStateInput{Key: cookiesKey}), expression),
+	)
 }
 
 func formatSetCookie(key annotation.SessionKey) string {

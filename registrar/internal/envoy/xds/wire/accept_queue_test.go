@@ -1,8 +1,8 @@
 package wire_test
 
 import (
-	"bufio"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -11,7 +11,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/wiretest"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
 func setBacklog(tb testing.TB, l net.Listener, backlog int) {
@@ -27,44 +29,78 @@ func setBacklog(tb testing.TB, l net.Listener, backlog int) {
 	}
 }
 
-// A busy application's accept queue is full for longer than the connect timeout between pods. A raw TCP connection waits
-// for it, as a direct client would, and a request is retried.
+// listenFull listens on port 8080 with a full accept queue. The returned function starts to serve.
+func (p *meshPod) listenFull(t *testing.T) (serve func()) {
+	t.Helper()
+	l := p.Listen(t, ":8080")
+	setBacklog(t, l, 0)
+	p.dialAndSend(t, "127.0.0.1:8080", "")
+	return func() {
+		setBacklog(t, l, 16)
+		app := &http.Server{Handler: wiretest.Echo("busy"), ReadHeaderTimeout: waitTimeout, Protocols: new(http.Protocols)}
+		app.Protocols.SetHTTP1(true)
+		app.Protocols.SetUnencryptedHTTP2(true)
+		go func() { _ = app.Serve(l) }()
+		t.Cleanup(func() { _ = app.Close() })
+	}
+}
+
+// If the accept queues of all pods are full for longer than all attempts would take, a call waits as it does without the mesh.
 func TestWireFullAcceptQueue(t *testing.T) {
 	t.Parallel()
 	m := newKubeMesh(t, false)
-	client, server := m.addUnnamedPod("client", "client"), m.addUnnamedPod("web-1", "web")
+	client, first, second := m.addUnnamedPod("client", "client"), m.addUnnamedPod("web-1", "web", 8080), m.addUnnamedPod("web-2", "web")
 	web, raw := m.clusterIP(1, httpPort), m.clusterIP(1, 3306)
-	m.setKubePort(web, "web", m.endpointAt(server, 8080))
-	m.setKubePort(raw, "web", m.endpointAt(server, 8080))
-	l := server.Listen(t, ":8080")
-	setBacklog(t, l, 0)
-	dial := func(from *meshPod, address string) net.Conn {
-		c, err := from.DialContext(t.Context(), "tcp", address)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { _ = c.Close() })
-		_ = c.SetDeadline(time.Now().Add(waitTimeout))
-		_, _ = io.WriteString(c, "GET / HTTP/1.1\r\nHost: web\r\n\r\n")
-		return c
-	}
-	dial(server, "127.0.0.1:8080") // fills the queue
+	m.setKubePort(web, "web", m.endpointAt(first, 8080), m.endpointAt(second, 8080))
+	m.setKubePort(raw, "web", m.endpointAt(second, 8080))
+	serves := []func(){first.listenFull(t), second.listenFull(t)}
 
-	calls := map[string]net.Conn{"raw TCP": dial(client, raw.String())}
-	m.envoy.Eventually("Envoy dials the application", func() bool { return sumValues(m.envoy.Stats(`^cluster\.app.*\.upstream_cx_total$`)) > 0 })
-	calls["HTTP"] = dial(client, web.String())
-	m.envoy.Eventually("the request's first attempt times out", func() bool {
-		return sumValues(m.envoy.Stats(`^cluster\.app.*\.upstream_cx_connect_timeout$`)) > 0
+	results := make(chan error)
+	call := func(name, address string, isH2C bool, size int) {
+		got, err := tryRequest(client.Client(t, address, isH2C), "web", func(r *http.Request) {
+			if size > 0 {
+				r.Method, r.ContentLength, r.Body = http.MethodPost, int64(size), io.NopCloser(io.LimitReader(zeros{}, int64(size)))
+			}
+		})
+		if err != nil || got.status != http.StatusOK || got.seen.Header.Get("Portolan-Last-Attempt") != "" {
+			err = errors.Join(fmt.Errorf("%s: got %s with %v", name, describeResult(got), got.seen.Header), err)
+		}
+		results <- err
+	}
+	go call("raw TCP", raw.String(), false, 0)
+	go call("by pod address", m.portOf(first, 8080).String(), false, 0)
+	go call("GET", web.String(), false, 0)
+	go call("HTTP/2", web.String(), true, 100)
+	go call("too large to repeat", web.String(), false, 2<<20)
+	select {
+	case err := <-results:
+		t.Fatalf("a call has ended while the queues are full: %v", err)
+	case <-time.After(resource.RetryWindow + model.ConnectTimeout):
+	}
+	for _, serve := range serves {
+		serve()
+	}
+	for range 5 {
+		if err := <-results; err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+// A request does not wait for a full accept queue if another pod can take it.
+func TestWireFullAcceptQueueOfOnePod(t *testing.T) {
+	t.Parallel()
+	m := newKubeMesh(t, false)
+	client, busy, idle := m.addUnnamedPod("client", "client"), m.addUnnamedPod("web-1", "web"), m.addUnnamedPod("web-2", "web")
+	web := m.clusterIP(1, httpPort)
+	m.setKubePort(web, "web", m.endpointAt(busy, 8080), m.endpointAt(idle, 8080))
+	busy.listenFull(t)
+	idle.ServeHTTP(t, ":8080", wiretest.Echo("idle"))
+	c := client.Client(t, web.String(), false)
+	m.envoy.Eventually("a request has tried the busy pod", func() bool {
+		if got := m.sendRequest(c, "web"); got.seen.Server != "idle" {
+			t.Fatalf("got %s from %q", describeResult(got), got.seen.Server)
+		}
+		return sumValues(m.envoy.Stats(`^cluster\.app.*\.upstream_cx_connect_fail$`)) > 0
 	})
-
-	setBacklog(t, l, 16)
-	app := &http.Server{Handler: wiretest.Echo("web-1"), ReadHeaderTimeout: waitTimeout}
-	go func() { _ = app.Serve(l) }()
-	t.Cleanup(func() { _ = app.Close() })
-	for name, c := range calls {
-		got, err := http.ReadResponse(bufio.NewReader(c), nil) //nolint:bodyclose // it closes with its connection
-		if err != nil || got.StatusCode != http.StatusOK {
-			t.Errorf("%s: got %+v, %v", name, got, err)
-		}
-	}
 }

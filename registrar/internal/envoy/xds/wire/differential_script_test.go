@@ -210,7 +210,7 @@ func (g *generator) addDrain(who side) {
 
 func (g *generator) addEnding() {
 	who := pickRandom(g.random, clientSide, serverSide)
-	switch n := g.random.IntN(6); {
+	switch n := g.random.IntN(8); {
 	case n == 0:
 		if g.kind == http1Body {
 			g.framing = byClose
@@ -219,17 +219,48 @@ func (g *generator) addEnding() {
 	case n == 1:
 		g.addEarlyResponse()
 	case n == 2 && g.kind == http1Body:
-		g.addFinish(clientSide)
-		g.addDrain(serverSide)
-		g.addRead(clientSide)
-		g.addStep(clientSide, doHangUp, 0)
-		g.addStep(serverSide, doPause, 0)
-		g.addWrite(serverSide, 100)
-		g.addFinish(serverSide)
-		g.addDrain(clientSide)
+		g.addHangUp()
+	case n == 3:
+		g.addUnreadEarlyResponse()
+	case n == 4 && g.kind == http1Body:
+		g.addResetOfUnsized()
 	default:
 		g.addBrokenMessage(who)
 	}
+}
+
+// addHangUp half-closes the connection after the request.
+func (g *generator) addHangUp() {
+	g.addFinish(clientSide)
+	g.addDrain(serverSide)
+	g.addRead(clientSide)
+	g.addStep(clientSide, doHangUp, 0)
+	g.addStep(clientSide, doAwait, 0)
+	if g.random.IntN(3) == 0 {
+		g.addStep(serverSide, doPause, 0)
+	}
+	g.addWrite(serverSide, 100)
+	g.addFinish(serverSide)
+	g.addStep(clientSide, doDrain, 0)
+}
+
+// addUnreadEarlyResponse completes a response that exceeds the client's window while the request is open and the client pauses.
+func (g *generator) addUnreadEarlyResponse() {
+	g.addWrite(serverSide, 4<<20+g.random.IntN(2<<20))
+	g.addFinish(serverSide)
+	g.addStep(clientSide, doPause, 0)
+	g.addStep(clientSide, doDrain, 0)
+}
+
+// addResetOfUnsized resets the connection during a response that only a close would end.
+func (g *generator) addResetOfUnsized() {
+	g.framing = byClose
+	g.addFinish(clientSide)
+	g.addDrain(serverSide)
+	g.addWrite(serverSide, 100, 20<<10)
+	g.addRead(clientSide)
+	g.addStep(serverSide, doReset, 0)
+	g.addStep(clientSide, doDrain, 0)
 }
 
 // addEarlyResponse completes the response while the client may still be sending.

@@ -60,6 +60,11 @@ func (d difference) isEarly(a action) bool {
 	return at >= 0 && (drained < 0 || at < drained)
 }
 
+// isSlow reports whether a side pauses, or transfers so much that it may take a second on a busy machine.
+func (d difference) isSlow() bool {
+	return slices.ContainsFunc(d.steps, func(st step) bool { return st.action == doPause || st.size > 1<<20 })
+}
+
 // documentedDifferences has the rows of the table in docs/reference/protocols.md, by their first column.
 var documentedDifferences = map[string]func(difference) bool{
 	"The server refuses a connection": func(d difference) bool {
@@ -68,11 +73,12 @@ var documentedDifferences = map[string]func(difference) bool{
 	"One side sends TCP urgent data (`MSG_OOB`), as Telnet does": func(d difference) bool {
 		return d.hasAction(d.reader().other(), doUrgent) && d.meshed.bytes == d.direct.bytes-1 && d.meshed.outcome == d.direct.outcome
 	},
-	"An HTTP/1 client half-closes before the response has arrived, as `nc -N` does": func(d difference) bool {
-		return d.hasAction(clientSide, doHangUp) && d.reader() == clientSide && d.meshed.outcome == gotError
+	"An HTTP/1 client half-closes, as `nc -N` does, and the response takes more than a second": func(d difference) bool {
+		return d.hasAction(clientSide, doHangUp) && d.isSlow() && d.reader() == clientSide && d.meshed.outcome == gotError
 	},
 	"An application closes the connection or stream before its response is complete": func(d difference) bool {
-		return d.kind.isHTTP() && d.hasAction(serverSide, doClose, doDie, doReset) && d.reader() == clientSide && (d.meshed.outcome == gotRefusal || d.isShorter())
+		return d.kind.isHTTP() && d.hasAction(serverSide, doClose, doDie, doReset) && d.reader() == clientSide &&
+			(d.meshed.outcome == gotRefusal || d.meshed.outcome == gotError && d.isShorter())
 	},
 	"An HTTP/1.1 response begins before the request is complete": func(d difference) bool {
 		return d.kind == http1Body && d.reader() == clientSide && (d.isEarly(doWrite) || d.isEarly(doFinish)) &&
@@ -81,9 +87,6 @@ var documentedDifferences = map[string]func(difference) bool{
 	"An HTTP/1.1 response is complete while the client is still sending, as with an early 413": func(d difference) bool {
 		return d.kind == http1Body && d.reader() == clientSide && d.isEarly(doFinish) && d.hasAction(clientSide, doWrite, doFlood) &&
 			d.meshed.outcome == gotError && d.direct.bytes > 32<<10
-	},
-	"An HTTP/2 response is complete before the request, and the client is more than 1 MiB behind": func(d difference) bool {
-		return (d.kind == h2Body || d.kind == h2cBody) && d.isEarly(doFinish) && d.meshed.outcome == gotError && d.lacksEnd(8<<20)
 	},
 }
 

@@ -50,7 +50,7 @@ func (p uploadPath) checkEarlyResponses() {
 	}{
 		{ok, false, "200 ok"},
 		{ok, true, "200 ok"},
-		{"HTTP/1.1 200 OK\r\n\r\nuntil the close", false, "200 until the close"},
+		{"HTTP/1.1 200 OK\r\n\r\nuntil the close", true, "200 until the close"},
 		{"", false, "503 " + outcome.ReasonClosedEarly},
 	} {
 		client := p.client.dialAndSend(p, p.address, "POST / HTTP/1.1\r\nHost: web."+domain+"\r\nContent-Length: 1000000000000\r\n\r\n")

@@ -273,7 +273,7 @@ func TestWireEjectionCallerMistakes(t *testing.T) {
 		{"gRPC to HTTP/1.1", http1Only, true, true, []string{asGRPC}},
 		{"short deadline", grpcOnly, true, true, []string{asGRPC, "Grpc-Timeout: 1m"}},
 		{"upgrade with a body", http1Only, false, false, []string{"Connection: Upgrade", "Upgrade: tcp"}},
-		{"gRPC upgrade with a body", http1Only, false, true, []string{asGRPC, "Connection: Upgrade", "Upgrade: tcp"}},
+		{"gRPC upgrade with a body", http1Only, false, false, []string{asGRPC, "Connection: Upgrade", "Upgrade: tcp"}},
 	} {
 		c := client.Client(t, m.clusterIP(tt.app, httpPort).String(), tt.h2c)
 		before := sumValues(m.envoy.Stats(`^cluster\.ejecting.*\.ejections_overflow$`))

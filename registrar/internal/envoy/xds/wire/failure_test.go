@@ -10,7 +10,6 @@ import (
 	"net/netip"
 	"strconv"
 	"strings"
-	"sync"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -103,8 +102,8 @@ type ending struct {
 	name string
 	// serve is nil if nothing listens.
 	serve http.HandlerFunc
-	// grpc implies HTTP/2. Other requests are sent in both versions, unless http1Only is set.
-	grpc, http1Only bool
+	// grpc implies HTTP/2. Other requests are sent in both versions.
+	grpc bool
 	// The request's body stays open until the client has the response's headers.
 	openBody bool
 	// The client cancels when the handler has the request, or when it has the response's headers.
@@ -134,14 +133,7 @@ func listEndings() []ending {
 		startThen(func(http.ResponseWriter, *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })(w, r)
 		abort(w, r)
 	}
-	var aborted sync.Map // by authority
-	abortOnce := func(w http.ResponseWriter, r *http.Request) {
-		if _, retry := aborted.LoadOrStore(r.Host, true); !retry {
-			abort(w, r)
-		}
-	}
 	return []ending{
-		{name: "retry succeeds", serve: abortOnce, http1Only: true},
 		{name: "gRPC status before the end of the request", grpc: true, serve: grpcStatus("0"), openBody: true},
 		{name: "200", serve: status(200)},
 		{name: "404", serve: status(404)},
@@ -214,7 +206,7 @@ func TestWireFailedRequests(t *testing.T) {
 	want := map[string]report{}
 	for _, e := range listEndings() {
 		for _, h2c := range []bool{false, true} {
-			if h2c && !e.http1Only || !h2c && !e.grpc {
+			if h2c || !e.grpc {
 				number := 8000 + len(calls)
 				calls, ports = append(calls, call{e, uint16(number), h2c}), append(ports, strconv.Itoa(number))
 				want[strconv.Itoa(number)] = failedOnce(e.want)

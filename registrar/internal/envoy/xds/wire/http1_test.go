@@ -136,8 +136,4 @@ func TestWireUpgrades(t *testing.T) {
 			}
 		}
 	}
-	_, got := client.sendHead(t, outboundHTTP, "POST / HTTP/1.1\r\nHost: payments.aether.internal\r\nConnection: Upgrade\r\nUpgrade: tcp\r\nContent-Length: 2\r\n\r\n{}") //nolint:bodyclose // it closes with its connection
-	if body, err := io.ReadAll(got.Body); got.StatusCode != http.StatusNotImplemented || !strings.HasPrefix(string(body), "portolan: ") || err != nil {
-		t.Errorf("with a body: got %d %q, %v", got.StatusCode, body, err)
-	}
 }

@@ -9,7 +9,6 @@ import (
 	"net/netip"
 	"os"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -70,7 +69,7 @@ func TestWireServiceInboundStaysInPod(t *testing.T) {
 			for _, number := range []string{"0", "09000", "015008", "+9000", "65536", "74536", "80544"} { // the last two are 9000 and 15008 in 16 bits
 				closed = append(closed, number+class+own)
 			}
-			for _, number := range port.Reserved() {
+			for _, number := range port.Uncallable() {
 				closed = append(closed, fmt.Sprint(number, class, own), fmt.Sprint(number, class, address))
 			}
 		}
@@ -205,33 +204,29 @@ func TestWireServiceForgetsAddresses(t *testing.T) {
 	})
 }
 
-// At a Service's port, a safe request without a body is retried once if the application closes the connection. The
-// application gets none of the mesh's headers, and Envoy does not count the responses of each cluster by status.
-func TestWireServiceRetrySafeRequests(t *testing.T) {
+// At a Service's port, the application gets none of the mesh's headers, and Envoy does not count the responses of each cluster by
+// status.
+func TestWireServiceHidesOwnHeaders(t *testing.T) {
 	t.Parallel()
 	forEachFamily(t, func(m kubeMesh) {
 		client, server := m.addUnnamedPod("client", "client"), m.addUnnamedPod("web-1", "web", 8080)
-		var seen sync.Map // the paths
 		server.ServeHTTP(m, ":8080", http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 			for name := range r.Header {
-				if strings.HasPrefix(name, "X-Portolan-") {
+				if strings.HasPrefix(name, "X-Portolan-") || name == "Connection" {
 					m.Errorf("the application got the header %s", name)
 				}
-			}
-			if _, isRetry := seen.LoadOrStore(r.URL.Path, true); !isRetry {
-				panic(http.ErrAbortHandler)
 			}
 		}))
 		web := m.clusterIP(1, httpPort)
 		m.setKubePort(web, "web", resource.KubeEndpoint{Target: m.portOf(server, 8080)})
-		for head, want := range map[string]int{
-			"GET /safe HTTP/1.1\r\n\r\n": http.StatusOK,
-			"GET /chunked HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nx\r\n0\r\n\r\n": http.StatusServiceUnavailable,
-			"POST /forged HTTP/1.1\r\nX-Portolan-Request: HTTP/1.1|GET|\r\n\r\n":             http.StatusServiceUnavailable,
+		for _, head := range []string{
+			"GET /safe HTTP/1.1\r\n\r\n",
+			"GET /chunked HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nx\r\n0\r\n\r\n",
+			"POST /forged HTTP/1.1\r\nX-Portolan-Request: HTTP/1.1|GET|\r\n\r\n",
 		} {
 			_, response := client.sendHead(m, web.String(), strings.Replace(head, "\r\n", "\r\nHost: web\r\n", 1))
-			if _ = response.Body.Close(); response.StatusCode != want {
-				m.Errorf("%q: got %d, want %d", head, response.StatusCode, want)
+			if _ = response.Body.Close(); response.StatusCode != http.StatusOK {
+				m.Errorf("%q: got %d", head, response.StatusCode)
 			}
 		}
 		of := func(cluster string) map[string]int64 {
@@ -241,4 +236,21 @@ func TestWireServiceRetrySafeRequests(t *testing.T) {
 			m.Errorf("Envoy counts statuses: %v", got)
 		}
 	})
+}
+
+// A pod without mesh hostnames can serve their ports, as Vitess does.
+func TestWireServiceAtPortOfHostnames(t *testing.T) {
+	t.Parallel()
+	m := newKubeMesh(t, false)
+	client, server := m.addUnnamedPod("client", "client"), m.addUnnamedPod("web-1", "web")
+	for i, number := range []uint16{port.MeshHTTP, port.MeshTCP} {
+		server.ServeHTTP(t, fmt.Sprint(":", number), wiretest.Echo("web"))
+		web := m.clusterIP(byte(i+1), httpPort)
+		m.setKubePort(web, "web", m.endpointAt(server, number))
+		for _, address := range []string{web.String(), m.portOf(server, number).String()} {
+			if got, err := tryRequest(client.Client(t, address, false), "web"); got.status != http.StatusOK {
+				t.Errorf("port %d by %s: got %s, %v", number, address, describeResult(got), err)
+			}
+		}
+	}
 }

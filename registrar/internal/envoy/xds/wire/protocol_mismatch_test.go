@@ -4,6 +4,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"slices"
 	"testing"
 	"time"
 
@@ -17,8 +18,7 @@ import (
 )
 
 // Envoy's counters show which application does not speak its port's protocol, and whether it
-// speaks HTTP/2 instead, if it received such requests. One failed GET is enough for an http
-// port. An application without requests, one that is down, and one that exits during a request are not reported.
+// speaks HTTP/2 instead, if it received such requests. An application without requests, one that is down, and one that exits during a request are not reported.
 func TestWireProtocolMismatch(t *testing.T) {
 	t.Parallel()
 	const all = "8080 8081=h2 8082 8083 8084 8085 8086 8087"
@@ -93,8 +93,8 @@ func TestWireProtocolMismatch(t *testing.T) {
 		{http1, "8087", false},
 	} {
 		repeats := 1
-		if call.port == "8081" { // HTTP/2 requests are not retried, so it takes more than a restart explains
-			repeats = 3
+		if !call.served && slices.Contains([]string{"8080", "8081", "8082", "8085"}, call.port) {
+			repeats = 11 // more than a restart explains
 		}
 		for range repeats {
 			if got := m.sendRequest(call.client, "payments.aether.internal:"+call.port); (got.status == 200) != call.served {

@@ -113,7 +113,7 @@ func TestWireChangedRequests(t *testing.T) {
 		{"GET /" + head + "x-forwarded-proto: https\r\nx-envoy-own: 1\r\n\r\n", "/ map[X-Envoy-Own:[1] X-Forwarded-Proto:[https]]"},
 		{"GET /" + head + "x-envoy-internal: true\r\nx-envoy-retry-on: 5xx\r\nx-envoy-upstream-rq-timeout-ms: 1\r\n\r\n", "/" + added},
 		{encodeHTTP2(":scheme http :authority web :method GET :path /é"), "/é" + added},
-		{"GET /é" + head + "\r\n", "/é map[]"}, // passed on as raw TCP
+		{"GET /é" + head + "\r\n", "/%C3%A9" + added},
 	} {
 		client.dialAndSend(t, web.String(), tc.request)
 		m.envoy.Eventually("the application gets "+tc.want, func() bool { return len(seen) > 0 })

@@ -2,6 +2,7 @@ package wire_test
 
 import (
 	"bufio"
+	"context"
 	"fmt"
 	"io"
 	"net"
@@ -12,55 +13,93 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/wiretest"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
-// If the application closes the connection instead of responding, a safe request without a body is
-// retried once. No other request is.
-func TestWireRetrySafeRequests(t *testing.T) {
-	t.Parallel()
-	var attempts sync.Map // by path
-	count := func(path string) *atomic.Int32 {
-		n, _ := attempts.LoadOrStore(path, new(atomic.Int32))
-		return n.(*atomic.Int32)
-	}
-	client := serveRawHTTP1(t, func(c *net.TCPConn, _ *bufio.Reader, request *http.Request) {
-		first := count(request.URL.Path).Add(1) == 1
-		if first && request.URL.RawQuery == "partial" {
+// closingServer closes a connection instead of responding, as the query of a request says.
+type closingServer struct {
+	attempts sync.Map // by path
+	// wasReused has the paths whose first attempt has come on a connection that had served two requests. After only one, a close
+	// would keep Envoy from reusing the next connections.
+	wasReused sync.Map
+}
+
+func (s *closingServer) count(path string) *atomic.Int32 {
+	n, _ := s.attempts.LoadOrStore(path, new(atomic.Int32))
+	return n.(*atomic.Int32)
+}
+
+func (s *closingServer) serve(ctx context.Context, c *net.TCPConn) {
+	for in, served := bufio.NewReader(c), 0; ; served++ {
+		request, err := http.ReadRequest(in)
+		if err != nil {
+			return
+		}
+		how, isFirst := request.URL.RawQuery, s.count(request.URL.Path).Add(1) == 1
+		if isFirst && served > 1 {
+			s.wasReused.Store(request.URL.Path, true)
+		}
+		switch {
+		case how == "" || !isFirst && how != "always":
+			_, _ = io.WriteString(c, emptyResponse)
+			continue
+		case how == "partial":
 			_, _ = io.WriteString(c, "HTTP/1.1 200 OK\r\n")
+		case how == "late":
+			_ = passTimeouts(ctx)
 		}
-		if !first && request.URL.RawQuery != "always" {
-			_, _ = io.WriteString(c, "HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
-		}
-	})
-	for i, tt := range []struct {
-		method, query, rest string
-		status              int
-		attempts            int32
-	}{
-		{"GET", "", "\r\n", 200, 2},
-		{"HEAD", "", "\r\n", 200, 2},
-		{"OPTIONS", "", "Content-Length: 0\r\n\r\n", 200, 2},
-		{"GET", "partial", "\r\n", 200, 2},
-		{"GET", "always", "\r\n", 503, 2},
-		{"GET", "", "Content-Length: 1\r\n\r\nx", 503, 1},
-		{"GET", "", "Transfer-Encoding: chunked\r\n\r\n1\r\nx\r\n0\r\n\r\n", 503, 1},
-		{"GET", "", "Connection: Upgrade\r\nUpgrade: websocket\r\n\r\n", 503, 1},
-		{"POST", "", "Content-Length: 0\r\n\r\n", 503, 1},
-		{"POST", "", "X-Portolan-Request: HTTP/1.1|GET|\r\n\r\n", 503, 1},
-		{"PUT", "", "Content-Length: 0\r\n\r\n", 503, 1},
-		{"DELETE", "", "\r\n", 503, 1},
-	} {
-		path := fmt.Sprint("/", i)
-		text := fmt.Sprintf("%s %s?%s HTTP/1.1\r\nHost: payments.%s\r\n%s", tt.method, path, tt.query, domain, tt.rest)
-		_, got := client.sendHead(t, outboundHTTP, text) //nolint:bodyclose // it closes with its connection
-		if n := count(path).Load(); got.StatusCode != tt.status || n != tt.attempts {
-			t.Errorf("%q: got %d after %d attempts, want %d after %d", text, got.StatusCode, n, tt.status, tt.attempts)
-		}
+		return
 	}
 }
 
-// A request that an application has read stays at that pod, even if the retry finds the port closed.
-// Later requests, which reach no application there, go to the other pod.
+// A safe request without a body is repeated once if it meets the close of a reused connection. No other request is, and none that
+// the server has had time to run.
+func TestWireRetrySafeRequests(t *testing.T) {
+	t.Parallel()
+	forEachCallPath(t, []route{byMeshName, byClusterIP}, func(p callPath) {
+		s, requests := new(closingServer), 0
+		p.server.ServeTCP(p, ":8080", func(c *net.TCPConn) { s.serve(p.Context(), c) })
+		send := func(c *callConn, method, query, rest string) (path, got string) {
+			requests++
+			path = fmt.Sprint("/", requests)
+			return path, fmt.Sprint(describeResult(c.exchange(method+" "+path+"?"+query, rest)), ", ", s.count(path).Load())
+		}
+		const failed = "503 " + outcome.ReasonClosedEarly
+		if _, got := send(p.dial(), "GET", "once", "\r\n"); got != failed+", 1" {
+			p.Errorf("on a new connection: got %q", got)
+		}
+		for _, tt := range []struct{ method, query, rest, want string }{
+			{"GET", "once", "\r\n", "200, 2"},
+			{"HEAD", "once", "\r\n", "200, 2"},
+			{"OPTIONS", "once", "Content-Length: 0\r\n\r\n", "200, 2"},
+			{"GET", "always", "\r\n", failed + ", 2"},
+			{"GET", "late", "\r\n", failed + ", 1"},
+			{"GET", "partial", "\r\n", "502 " + outcome.ReasonInvalidResponse + ", 1"},
+			{"GET", "once", "Content-Length: 1\r\n\r\nx", failed + ", 1"},
+			{"GET", "once", "Transfer-Encoding: chunked\r\n\r\n1\r\nx\r\n0\r\n\r\n", failed + ", 1"},
+			{"POST", "once", "Content-Length: 0\r\n\r\n", failed + ", 1"},
+			{"POST", "once", "X-Portolan-Request: HTTP/1.1|GET|\r\n\r\n", failed + ", 1"},
+			{"PUT", "once", "Content-Length: 0\r\n\r\n", failed + ", 1"},
+			{"DELETE", "once", "\r\n", failed + ", 1"},
+		} {
+			var path, got string
+			wiretest.Eventually(p, "Envoy reuses a connection before its idle timeout", func() bool {
+				c := p.dial()
+				send(c, "GET", "", "\r\n")
+				send(c, "GET", "", "\r\n")
+				path, got = send(c, tt.method, tt.query, tt.rest)
+				_, ok := s.wasReused.Load(path)
+				return ok
+			})
+			if got != tt.want {
+				p.Errorf("%s ?%s %q: got %q, want %q", tt.method, tt.query, tt.rest, got, tt.want)
+			}
+		}
+	})
+}
+
+// A request that an application has read stays at that pod. Later requests, which reach no application
+// there, go to the other pod.
 func TestWireRetryStaysAtPod(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t)

@@ -192,7 +192,7 @@ func (m *mesh) readGreeting(p *meshPod, address string) string {
 
 // A request that the application has received is never sent to another pod, whatever its
 // method: if the connection closes before the response, or the application responds
-// with 503 or 421, the caller gets that result. Only a GET is retried, at the same pod.
+// with 503 or 421, the caller gets that result.
 func TestWireNoSecondDelivery(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t)
@@ -201,6 +201,9 @@ func TestWireNoSecondDelivery(t *testing.T) {
 	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		hits.Add(1)
 		_, _ = io.Copy(io.Discard, r.Body)
+		if r.ProtoMajor == 1 { // TestWireRetrySafeRequests covers reused connections
+			w.Header().Set("Connection", "close")
+		}
 		switch r.URL.Path {
 		case "/die":
 			panic(http.ErrAbortHandler)
@@ -232,11 +235,7 @@ func TestWireNoSecondDelivery(t *testing.T) {
 				if got.status != want && (path != "/die" || got.status != 502) {
 					t.Errorf("%s %s on %s: got %d, want %d", method, path, port, got.status, want)
 				}
-				deliveries := int64(1)
-				if method == http.MethodGet && path == "/die" && port == "8080" {
-					deliveries = 2
-				}
-				if n := hits.Load(); n != deliveries {
+				if n := hits.Load(); n != 1 {
 					t.Errorf("%s %s on %s: delivered %d times", method, path, port, n)
 				}
 			}

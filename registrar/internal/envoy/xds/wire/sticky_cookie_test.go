@@ -100,8 +100,8 @@ func TestWireStickyExistingCookie(t *testing.T) {
 			}
 		}
 	}
-	for _, other := range []string{"route=", `route=""; a=b`, "Route=1", "my-route=1; route2=1", "a=route=1"} {
-		m.logIn(m.client, "Cookie: "+other)
+	for _, other := range []string{"route=", `route=""; a=b`, "Route=1", "my-route=1; route2=1", "a=route=1", "prefs=lang=de,route=5", "a=b\nCookie: c=d,route=5"} {
+		m.logIn(m.client, strings.Split("Cookie: "+other, "\n")...)
 	}
 }
 

@@ -72,7 +72,6 @@ func (l *Lab) AddPod() *Pod {
 	for _, gateway := range []string{"10.77.0.1", "fd77::1"} {
 		l.checkNoError(inside.RouteAdd(&netlink.Route{LinkIndex: eth.Attrs().Index, Gw: net.IP(netip.MustParseAddr(gateway).AsSlice())}))
 	}
-	l.checkNoError(capture.EnsureResponseTable(pod.Path))
 	return pod
 }
 

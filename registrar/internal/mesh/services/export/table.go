@@ -167,7 +167,7 @@ func findProblem(key model.ServiceKey, spec services.Spec, listed []uint16) mode
 func (s *Service) addPort(p services.PortView, clusterIP netip.Addr, former Service) {
 	endpoints := slices.DeleteFunc(p.Endpoints, func(ep services.EndpointView) bool {
 		isOwn, target := ep.Pod.Namespace == s.Served.Key.Namespace || ep.Pod == model.PodRef{}, ep.Target.Port()
-		return !isOwn || ep.Target.Addr().Is4() != clusterIP.Is4() || slices.Contains(port.Reserved(), target) || target == port.ServicesMarked
+		return !isOwn || ep.Target.Addr().Is4() != clusterIP.Is4() || slices.Contains(port.Uncallable(), target) || target == port.ServicesMarked
 	})
 	isUsed := s.chooseEndpoints(p.Number, endpoints, former)
 	for _, ep := range endpoints {

@@ -1,4 +1,4 @@
-//! Envoy's callbacks.
+//! Envoy's callbacks for connections.
 //!
 //! Only `hooks` creates the handles of Envoy's objects. A handle is valid on its own thread until the hook that destroys its
 //! object. The callbacks are declared safe on that condition, which `Socket` and `Link` meet by dropping their handles then.
@@ -10,17 +10,8 @@ use core::ptr::NonNull;
 
 use portolan_frames::Received;
 
-use super::Span;
 use super::tcp::Descriptor;
-
-/// Declares callbacks by their names without the common prefix.
-macro_rules! callbacks {
-    ($($safety:ident fn $name:ident $parameters:tt $(-> $result:ty)?;)*) => {
-        unsafe extern "C" {
-            $(#[link_name = concat!("envoy_dynamic_module_callback_", stringify!($name))] $safety fn $name $parameters $(-> $result)?;)*
-        }
-    };
-}
+use super::{Span, callbacks, copy_result};
 
 callbacks! {
     safe fn transport_socket_get_fd(socket: TransportSocket) -> i32;
@@ -40,6 +31,14 @@ callbacks! {
     safe fn network_filter_enable_half_close(filter: NetworkFilter, is_enabled: bool);
     safe fn network_filter_write(filter: NetworkFilter, bytes: Span, is_last: bool);
     safe fn network_filter_prepend_write_buffer(filter: NetworkFilter, bytes: Span) -> bool;
+    safe fn network_filter_drain_write_buffer(filter: NetworkFilter, length: usize) -> bool;
+    safe fn network_filter_get_write_buffer_chunks_size(filter: NetworkFilter) -> usize;
+    unsafe fn network_filter_get_write_buffer_chunks(filter: NetworkFilter, slices: *mut Span) -> bool;
+    safe fn network_filter_prepend_read_buffer(filter: NetworkFilter, bytes: Span) -> bool;
+    safe fn network_filter_drain_read_buffer(filter: NetworkFilter, length: usize) -> bool;
+    safe fn network_filter_get_read_buffer_size(filter: NetworkFilter) -> usize;
+    safe fn network_filter_get_read_buffer_chunks_size(filter: NetworkFilter) -> usize;
+    unsafe fn network_filter_get_read_buffer_chunks(filter: NetworkFilter, slices: *mut Span) -> bool;
     safe fn network_filter_close(filter: NetworkFilter, kind: u32);
     safe fn network_get_filter_state_bytes(filter: NetworkFilter, key: Span, value: &mut Span) -> bool;
     safe fn network_set_filter_state_bytes(filter: NetworkFilter, key: Span, value: Span) -> bool;
@@ -52,22 +51,21 @@ callbacks! {
     safe fn listener_filter_get_socket_fd(filter: ListenerFilter) -> i64;
     safe fn listener_filter_get_buffer_chunk(filter: ListenerFilter, bytes: &mut Span) -> bool;
     safe fn listener_filter_set_detected_transport_protocol(filter: ListenerFilter, protocol: Span);
+    unsafe fn listener_filter_set_requested_application_protocols(filter: ListenerFilter, protocols: *const Span, count: usize);
     safe fn listener_filter_set_filter_state(filter: ListenerFilter, key: Span, value: Span) -> bool;
-
-    safe fn http_get_header(filter: HttpFilter, map: Headers, key: Span, value: &mut Span, index: usize, count: Option<&mut usize>) -> bool;
-    safe fn http_set_header(filter: HttpFilter, map: Headers, key: Span, value: Span) -> bool;
-    safe fn http_get_body_size(filter: HttpFilter, body: Body) -> usize;
-    safe fn http_get_metadata_string(filter: HttpFilter, source: u32, namespace: Span, key: Span, value: &mut Span) -> bool;
-    safe fn http_filter_get_attribute_int(filter: HttpFilter, attribute: u32, value: &mut u64) -> bool;
-    safe fn http_filter_get_attribute_string(filter: HttpFilter, attribute: u32, value: &mut Span) -> bool;
-    safe fn http_set_filter_state_bytes(filter: HttpFilter, key: Span, value: Span) -> bool;
-    safe fn http_set_filter_state_typed(filter: HttpFilter, key: Span, value: Span) -> bool;
 }
 
-/// Runs a callback that returns bytes, and copies them.
-fn copy_result(callback: impl FnOnce(&mut Span) -> bool) -> Option<Vec<u8>> {
-    let mut value = Span::EMPTY;
-    callback(&mut value).then(|| value.get().to_vec())
+/// Lets `list` fill `count` spans, and passes them to `inspect`.
+fn lend_slices<'a, T>(count: usize, list: impl FnOnce(*mut Span<'a>) -> bool, inspect: impl FnOnce(&[&[u8]]) -> T) -> T {
+    const USUAL: usize = 4;
+    if count <= USUAL {
+        let mut spans = [Span::EMPTY; USUAL];
+        list(spans.as_mut_ptr());
+        return inspect(&spans.map(Span::get));
+    }
+    let mut spans = vec![Span::EMPTY; count];
+    list(spans.as_mut_ptr());
+    inspect(&spans.into_iter().map(Span::get).collect::<Vec<_>>())
 }
 
 pub(super) const EVENT_CONNECTED: u32 = 2;
@@ -120,7 +118,8 @@ impl TransportSocket {
         transport_socket_should_drain_read_buffer(self)
     }
 
-    /// Passes the whole write buffer to `write`, and drops as many bytes as that returns.
+    /// Passes the whole write buffer to `write`, and drops as many bytes as that returns. Envoy shows the buffer only during a
+    /// write.
     pub fn drain_output<T>(self, write: impl FnOnce(&[&[u8]]) -> (usize, T)) -> (usize, T) {
         const USUAL: usize = 16;
         let list = |spans: *mut Span, mut count| {
@@ -175,6 +174,35 @@ impl NetworkFilter {
     /// Adds bytes before those that the filter is being called for.
     pub fn prepend_output(self, bytes: &[u8]) {
         network_filter_prepend_write_buffer(self, Span::new(bytes));
+    }
+
+    /// Replaces the first bytes of those that the filter is being called for.
+    pub fn replace_output(self, length: usize, bytes: &[u8]) {
+        network_filter_drain_write_buffer(self, length);
+        self.prepend_output(bytes);
+    }
+
+    pub fn replace_input(self, length: usize, bytes: &[u8]) {
+        network_filter_drain_read_buffer(self, length);
+        network_filter_prepend_read_buffer(self, Span::new(bytes));
+    }
+
+    /// Returns the number of bytes that the next filter has not taken.
+    pub fn measure_input(self) -> usize {
+        network_filter_get_read_buffer_size(self)
+    }
+
+    /// Passes the bytes that the filter is being called for to `inspect`, which must not change them.
+    pub fn inspect_input<T>(self, inspect: impl FnOnce(&[&[u8]]) -> T) -> T {
+        // SAFETY: spans has the size that Envoy has just stated.
+        let list = |spans| unsafe { network_filter_get_read_buffer_chunks(self, spans) };
+        lend_slices(network_filter_get_read_buffer_chunks_size(self), list, inspect)
+    }
+
+    pub fn inspect_output<T>(self, inspect: impl FnOnce(&[&[u8]]) -> T) -> T {
+        // SAFETY: spans has the size that Envoy has just stated.
+        let list = |spans| unsafe { network_filter_get_write_buffer_chunks(self, spans) };
+        lend_slices(network_filter_get_write_buffer_chunks_size(self), list, inspect)
     }
 
     pub fn close_without_flush(self) {
@@ -238,70 +266,17 @@ impl ListenerFilter {
 
     /// Makes the HTTP inspector pass the connection on as something else than HTTP.
     pub fn skip_inspector(self) {
-        listener_filter_set_detected_transport_protocol(self, Span::new(b"ended"));
+        listener_filter_set_detected_transport_protocol(self, Span::new(b"skipped"));
+    }
+
+    /// Gives the connection the result that the HTTP inspector has for HTTP/1.
+    pub fn declare_http(self) {
+        self.skip_inspector();
+        // SAFETY: there is one span.
+        unsafe { listener_filter_set_requested_application_protocols(self, &Span::new(b"http/1.1"), 1) }
     }
 
     pub fn set_state(self, key: &[u8], value: &[u8]) {
         listener_filter_set_filter_state(self, Span::new(key), Span::new(value));
-    }
-}
-
-#[repr(u32)]
-#[derive(Clone, Copy)]
-pub enum Headers {
-    Request = 0,
-    Response = 2,
-}
-
-/// The part of a body that a filter is being called for.
-#[repr(u32)]
-#[derive(Clone, Copy)]
-pub enum Body {
-    Request = 0,
-    Response = 2,
-}
-
-/// The module's filter of a request.
-#[repr(transparent)]
-#[derive(Clone, Copy)]
-pub struct HttpFilter(NonNull<c_void>);
-
-impl HttpFilter {
-    pub fn get_header(self, map: Headers, name: &[u8]) -> Option<Vec<u8>> {
-        copy_result(|value| http_get_header(self, map, Span::new(name), value, 0, None))
-    }
-
-    /// Replaces or removes a header.
-    pub fn set_header(self, map: Headers, name: &[u8], value: Option<&[u8]>) {
-        http_set_header(self, map, Span::new(name), value.map_or(Span::EMPTY, Span::new));
-    }
-
-    pub fn measure_body(self, body: Body) -> usize {
-        http_get_body_size(self, body)
-    }
-
-    pub fn has_cluster_metadata(self, namespace: &[u8], key: &[u8]) -> bool {
-        const CLUSTER: u32 = 2;
-        http_get_metadata_string(self, CLUSTER, Span::new(namespace), Span::new(key), &mut { Span::EMPTY })
-    }
-
-    pub fn get_protocol(self) -> Option<Vec<u8>> {
-        const REQUEST_PROTOCOL: u32 = 10;
-        copy_result(|value| http_filter_get_attribute_string(self, REQUEST_PROTOCOL, value))
-    }
-
-    pub fn get_connection_id(self) -> Option<u64> {
-        const CONNECTION_ID: u32 = 28;
-        let mut id = 0;
-        http_filter_get_attribute_int(self, CONNECTION_ID, &mut id).then_some(id)
-    }
-
-    pub fn set_state(self, key: &[u8], value: &[u8]) {
-        http_set_filter_state_bytes(self, Span::new(key), Span::new(value));
-    }
-
-    /// Sets one of Envoy's own filter state objects.
-    pub fn set_typed_state(self, key: &[u8], value: &[u8]) {
-        http_set_filter_state_typed(self, Span::new(key), Span::new(value));
     }
 }

@@ -12,11 +12,12 @@ use core::sync::atomic::{AtomicBool, Ordering};
 use portolan_frames::{Next, Role};
 
 use super::Span;
-use super::envoy::{Body, EVENT_CONNECTED, HttpFilter, ListenerFilter, NetworkFilter, TransportSocket};
+use super::envoy::{EVENT_CONNECTED, ListenerFilter, NetworkFilter, TransportSocket};
+use super::http::HttpFilter;
+use crate::exchange::{Exchange, Verdict};
 use crate::gate::Gate;
-use crate::link::{Direction, Link};
+use crate::link::Link;
 use crate::socket::Socket;
-use crate::upgrade::Upgrade;
 use crate::{offer, watchdog, worker};
 
 /// Exports hooks by their names without the common prefix. A hook may omit trailing parameters.
@@ -34,6 +35,8 @@ macro_rules! ignored_hooks {
 const ABI_VERSION: &CStr = c"v0.2.0";
 const CONTINUE: usize = 0;
 const STOP: usize = 1;
+/// Stops a part of a body without buffering it.
+const DISCARD: usize = 3;
 
 type Unused = *const c_void;
 
@@ -52,10 +55,15 @@ fn find_config(name: Span) -> Option<&'static Config> {
         b"endpoint" => Some(&Config { role: Role::Endpoint, is_http: false }),
         b"http-client" => Some(&Config { role: Role::Client, is_http: true }),
         b"http-server" => Some(&Config { role: Role::Server, is_http: true }),
+        b"http-endpoint" => Some(&Config { role: Role::Endpoint, is_http: true }),
         // TLS marks its own end, as HTTP does.
         b"ingress" => Some(&Config { role: Role::Ingress, is_http: true }),
         _ => None,
     }
+}
+
+fn encode_verdict(verdict: Verdict, stop: usize) -> usize {
+    if verdict == Verdict::Stop { stop } else { CONTINUE }
 }
 
 #[repr(C)]
@@ -103,12 +111,11 @@ hooks! {
         }
     }
     fn network_filter_read(_: Unused, link: &Rc<Link>, length: usize, is_last: bool) -> usize {
-        link.observe(Direction::Request, length, is_last);
+        link.handle_input(length, is_last);
         CONTINUE
     }
     fn network_filter_write(_: Unused, link: &Rc<Link>, length: usize, is_last: bool) -> usize {
-        link.observe(Direction::Response, length, is_last);
-        link.frame_response(length);
+        link.handle_output(length, is_last);
         CONTINUE
     }
     fn network_filter_scheduled(_: Unused, link: &Rc<Link>, event: u64) { link.handle_event(event) }
@@ -132,19 +139,32 @@ hooks! {
     fn listener_filter_destroy(_gate: Box<Option<Gate>>) {}
 
     fn http_filter_config_new(_: Unused, name: Span) -> Option<&'static Config> { find_config(name) }
-    fn http_filter_new(config: &Config) -> Box<Upgrade> { Box::new(Upgrade::new(config.role)) }
-    fn http_filter_request_headers(envoy: HttpFilter, upgrade: &Upgrade, is_last: bool) -> usize {
-        // Envoy keeps the request of an upgrade open.
-        if !is_last {
-            upgrade.begin(envoy);
-        }
+    fn http_filter_new(config: &Config, envoy: HttpFilter) -> Box<Rc<Exchange>> { Box::new(Exchange::new(config.role, envoy)) }
+    // A hook that can end its stream clones the exchange, because Envoy may destroy the filter meanwhile.
+    fn http_filter_request_headers(envoy: HttpFilter, exchange: &Rc<Exchange>, is_last: bool) -> usize {
+        encode_verdict(exchange.clone().begin_request(envoy, is_last), STOP)
+    }
+    fn http_filter_request_body(envoy: HttpFilter, exchange: &Rc<Exchange>, is_last: bool) -> usize {
+        encode_verdict(exchange.continue_request(envoy, is_last), DISCARD)
+    }
+    fn http_filter_request_trailers(envoy: HttpFilter, exchange: &Rc<Exchange>) -> usize {
+        encode_verdict(exchange.continue_request(envoy, true), STOP)
+    }
+    fn http_filter_response_headers(envoy: HttpFilter, exchange: &Rc<Exchange>, is_last: bool) -> usize {
+        exchange.begin_response(envoy, is_last);
         CONTINUE
     }
-    fn http_filter_response_headers(envoy: HttpFilter, upgrade: &Upgrade) -> usize { upgrade.switch(envoy); CONTINUE }
-    fn http_filter_request_body(envoy: HttpFilter, upgrade: &Upgrade) -> usize { upgrade.count(envoy, Body::Request); CONTINUE }
-    fn http_filter_response_body(envoy: HttpFilter, upgrade: &Upgrade) -> usize { upgrade.count(envoy, Body::Response); CONTINUE }
-    fn http_filter_stream_complete(envoy: HttpFilter, upgrade: &Upgrade) { upgrade.report(envoy) }
-    fn http_filter_destroy(_upgrade: Box<Upgrade>) {}
+    fn http_filter_response_body(envoy: HttpFilter, exchange: &Rc<Exchange>, is_last: bool) -> usize {
+        encode_verdict(exchange.clone().continue_response(envoy, is_last), DISCARD)
+    }
+    fn http_filter_response_trailers(envoy: HttpFilter, exchange: &Rc<Exchange>) -> usize { encode_verdict(exchange.hold_trailers(envoy), STOP) }
+    fn http_filter_scheduled(envoy: HttpFilter, exchange: &Rc<Exchange>) { exchange.clone().continue_trailers(envoy) }
+    fn http_filter_local_reply(_: Unused, exchange: &Rc<Exchange>, _status: u32, details: Span) -> usize {
+        exchange.note_local_reply(details.get());
+        CONTINUE
+    }
+    fn http_filter_stream_complete(_: Unused, exchange: &Rc<Exchange>) { exchange.finish() }
+    fn http_filter_destroy(exchange: Box<Rc<Exchange>>) { exchange.finish() }
 }
 
 ignored_hooks! {
@@ -156,8 +176,7 @@ ignored_hooks! {
     listener_filter_config_destroy listener_filter_config_scheduled listener_filter_http_callout_done listener_filter_on_close
     listener_filter_scheduled
 
-    http_filter_config_destroy http_filter_request_trailers http_filter_response_trailers http_filter_local_reply http_filter_scheduled
-    http_filter_config_scheduled http_filter_http_callout_done http_filter_http_stream_headers http_filter_http_stream_data
-    http_filter_http_stream_trailers http_filter_http_stream_complete http_filter_http_stream_reset
+    http_filter_config_destroy http_filter_config_scheduled http_filter_http_callout_done http_filter_http_stream_headers
+    http_filter_http_stream_data http_filter_http_stream_trailers http_filter_http_stream_complete http_filter_http_stream_reset
     http_filter_downstream_above_write_buffer_high_watermark http_filter_downstream_below_write_buffer_low_watermark
 }

@@ -2,9 +2,11 @@
 
 pub mod envoy;
 mod hooks;
+pub mod http;
 pub mod runtime;
 pub mod tcp;
 
+use alloc::vec::Vec;
 use core::marker::PhantomData;
 
 /// Envoy's `envoy_buffer` and `module_buffer`, and the kernel's `iovec`.
@@ -30,4 +32,20 @@ impl<'a> Span<'a> {
         // SAFETY: a span comes from a slice, or from Envoy for the lifetime that its declaration states.
         unsafe { core::slice::from_raw_parts(self.start, self.length) }
     }
+}
+
+/// Declares callbacks by their names without the common prefix.
+macro_rules! callbacks {
+    ($($safety:ident fn $name:ident $parameters:tt $(-> $result:ty)?;)*) => {
+        unsafe extern "C" {
+            $(#[link_name = concat!("envoy_dynamic_module_callback_", stringify!($name))] $safety fn $name $parameters $(-> $result)?;)*
+        }
+    };
+}
+use callbacks;
+
+/// Runs a callback that returns bytes, and copies them.
+fn copy_result(callback: impl FnOnce(&mut Span) -> bool) -> Option<Vec<u8>> {
+    let mut value = Span::EMPTY;
+    callback(&mut value).then(|| value.get().to_vec())
 }

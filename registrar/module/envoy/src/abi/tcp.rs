@@ -2,6 +2,8 @@
 
 use core::ffi::c_void;
 use core::mem::MaybeUninit;
+use core::net::SocketAddr;
+use core::time::Duration;
 
 use portolan_frames::wire::{Frame, HEADER_SIZE};
 use portolan_frames::{MAX_PARTS, Received, Sent};
@@ -10,7 +12,8 @@ use super::Span;
 use super::runtime::get_errno;
 
 const SOL_SOCKET: i32 = 1;
-const IPPROTO_TCP: i32 = 6;
+pub(super) const IPPROTO_TCP: i32 = 6;
+pub(super) const TCP_USER_TIMEOUT: i32 = 18;
 const EAGAIN: i32 = 11;
 const EPIPE: i32 = 32;
 
@@ -46,6 +49,8 @@ unsafe extern "C" {
     fn sendmsg(descriptor: i32, message: &MessageHeader, flags: i32) -> isize;
     fn getsockopt(descriptor: i32, level: i32, name: i32, value: &mut i32, length: &mut u32) -> i32;
     fn setsockopt(descriptor: i32, level: i32, name: i32, value: &[i32; 2], length: u32) -> i32;
+    fn getpeername(descriptor: i32, address: &mut [u8; 28], length: &mut u32) -> i32;
+    fn getsockname(descriptor: i32, address: &mut [u8; 28], length: &mut u32) -> i32;
     fn connect(descriptor: i32, address: &[u16; 8], length: u32) -> i32;
     fn poll(request: &mut PollRequest, count: u64, timeout: i32) -> i32;
     fn ioctl(descriptor: i32, request: u64, ...) -> i32;
@@ -69,6 +74,15 @@ pub struct Descriptor(pub i32);
 impl Descriptor {
     /// Reads once, and passes the result as a data frame.
     pub fn receive_frame(self, add: impl FnOnce(&[u8])) -> Received {
+        self.receive(|frame| add(frame))
+    }
+
+    /// Reads once, and passes the result.
+    pub fn receive_bytes(self, add: impl FnOnce(&mut [u8])) -> Received {
+        self.receive(|frame| add(frame.get_mut(HEADER_SIZE..).unwrap_or_default()))
+    }
+
+    fn receive(self, add: impl FnOnce(&mut [u8])) -> Received {
         // A full frame fills four TLS records exactly.
         const SIZE: usize = 64 << 10;
         let mut buffer = MaybeUninit::<[u8; SIZE]>::uninit();
@@ -83,7 +97,7 @@ impl Descriptor {
         // SAFETY: the header and the kernel initialize this part of the buffer.
         add(unsafe {
             start.cast::<[u8; HEADER_SIZE]>().write(Frame::Data(count).encode());
-            core::slice::from_raw_parts(start, HEADER_SIZE + count)
+            core::slice::from_raw_parts_mut(start, HEADER_SIZE + count)
         });
         Received::Data
     }
@@ -111,6 +125,12 @@ impl Descriptor {
         const SO_LINGER: i32 = 13;
         // SAFETY: the value has the stated length.
         unsafe { setsockopt(self.0, SOL_SOCKET, SO_LINGER, &[i32::from(is_reset), 0], 8) };
+    }
+
+    /// Limits the time for which the kernel repeats a SYN or data. Zero restores its default.
+    pub fn set_timeout(self, timeout: Duration) {
+        // SAFETY: the value is longer than the stated length.
+        unsafe { setsockopt(self.0, IPPROTO_TCP, TCP_USER_TIMEOUT, &[timeout.as_millis() as i32, 0], 4) };
     }
 
     /// Lets the kernel delay its acknowledgments for up to 200 ms, or sends a delayed one now.
@@ -171,6 +191,27 @@ impl Descriptor {
         // SAFETY: each of these requests writes one int.
         unsafe { ioctl(self.0, queue as u64, &raw mut size) };
         size.try_into().unwrap_or(0)
+    }
+
+    pub fn get_peer_address(self) -> Option<SocketAddr> {
+        self.get_address(getpeername)
+    }
+
+    pub fn get_local_address(self) -> Option<SocketAddr> {
+        self.get_address(getsockname)
+    }
+
+    fn get_address(self, get: unsafe extern "C" fn(i32, &mut [u8; 28], &mut u32) -> i32) -> Option<SocketAddr> {
+        const AF_INET: u8 = 2;
+        const AF_INET6: u8 = 10;
+        let mut address = [0; 28];
+        // SAFETY: the address has the stated length. A failure leaves it empty.
+        unsafe { get(self.0, &mut address, &mut 28) };
+        match address {
+            [AF_INET, 0, high, low, a, b, c, d, ..] => Some(([a, b, c, d], u16::from_be_bytes([high, low])).into()),
+            [AF_INET6, 0, high, low, _, _, _, _, ip @ .., _, _, _, _] => Some((ip, u16::from_be_bytes([high, low])).into()),
+            _ => None,
+        }
     }
 
     pub fn duplicate(self) -> Option<OwnedDescriptor> {

@@ -149,6 +149,10 @@ impl Connection for Io {
         true
     }
 
+    fn hold_end(&mut self, _: bool) -> bool {
+        false
+    }
+
     fn may_upgrade(&self) -> bool {
         false
     }
@@ -265,7 +269,7 @@ impl Side {
     fn begin_close(&mut self) {
         self.is_closing = true;
         if !self.output.is_empty() {
-            self.stream.begin_close(&[&self.output], &mut self.io);
+            self.stream.begin_close(&mut self.io);
             self.io.wants_write = true;
         }
         self.act(Next::Wait);

@@ -22,7 +22,7 @@ Cluster/payments.aether.internal:
         max_response_headers_kb: 256
       use_downstream_protocol_config:
         http_protocol_options: {$ref: parts/http-options/cluster/http_protocol_options, allow_chunked_length: null}
-        http2_protocol_options: {$ref: parts/http-options/cluster/http2_protocol_options}
+        http2_protocol_options: {$ref: parts/http-options/cluster/http2_protocol_options, max_concurrent_streams: null}
       retry_policy:
         retry_on: connect-failure,refused-stream,reset-before-request,retriable-headers
         num_retries: 3
@@ -96,7 +96,8 @@ Cluster/payments.aether.internal:9090:
         max_connection_duration: 3600s
         max_headers_count: 1000
         max_response_headers_kb: 256
-      explicit_http_config: {http2_protocol_options: {$ref: parts/http-options/cluster/http2_protocol_options}}
+      explicit_http_config:
+        http2_protocol_options: {$ref: parts/http-options/cluster/http2_protocol_options, max_concurrent_streams: null}
       retry_policy:
         retry_on: connect-failure,refused-stream,reset-before-request,retriable-headers
         num_retries: 3
@@ -269,7 +270,7 @@ Cluster/http://198.18.0.10:8080:
         max_response_headers_kb: 256
       use_downstream_protocol_config:
         http_protocol_options: {$ref: parts/http-options/cluster/http_protocol_options, allow_chunked_length: null}
-        http2_protocol_options: {$ref: parts/http-options/cluster/http2_protocol_options}
+        http2_protocol_options: {$ref: parts/http-options/cluster/http2_protocol_options, max_concurrent_streams: null}
       retry_policy:
         retry_on: connect-failure,refused-stream,reset-before-request,retriable-headers
         num_retries: 3

@@ -16,7 +16,7 @@ Cluster/hold|trailers:
       common_http_protocol_options: {idle_timeout: 0s, max_headers_count: 1000, max_response_headers_kb: 256}
       use_downstream_protocol_config:
         http_protocol_options: {$ref: parts/http-options/cluster/http_protocol_options, allow_chunked_length: null}
-        http2_protocol_options: {$ref: parts/http-options/cluster/http2_protocol_options}
+        http2_protocol_options: {$ref: parts/http-options/cluster/http2_protocol_options, max_concurrent_streams: null}
       retry_policy:
         retry_on: reset
         num_retries: 4294967295

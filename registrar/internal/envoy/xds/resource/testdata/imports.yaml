@@ -25,7 +25,7 @@ Cluster/payments.shop.mesh-a.example:
         max_requests_per_connection: 1000
       use_downstream_protocol_config:
         http_protocol_options: {$ref: parts/http-options/cluster/http_protocol_options, allow_chunked_length: null}
-        http2_protocol_options: {$ref: parts/http-options/cluster/http2_protocol_options}
+        http2_protocol_options: {$ref: parts/http-options/cluster/http2_protocol_options, max_concurrent_streams: null}
       retry_policy:
         retry_on: connect-failure,refused-stream,reset-before-request,retriable-headers
         num_retries: 3
@@ -214,7 +214,8 @@ Cluster/ratings.mesh-a.example:
         max_headers_count: 1000
         max_response_headers_kb: 256
         max_requests_per_connection: 1000
-      explicit_http_config: {http2_protocol_options: {$ref: parts/http-options/cluster/http2_protocol_options}}
+      explicit_http_config:
+        http2_protocol_options: {$ref: parts/http-options/cluster/http2_protocol_options, max_concurrent_streams: null}
       retry_policy:
         retry_on: connect-failure,refused-stream,reset-before-request,retriable-headers
         num_retries: 3
@@ -298,7 +299,7 @@ Cluster/docs.mesh-a.example:
         max_requests_per_connection: 1000
       use_downstream_protocol_config:
         http_protocol_options: {$ref: parts/http-options/cluster/http_protocol_options, allow_chunked_length: null}
-        http2_protocol_options: {$ref: parts/http-options/cluster/http2_protocol_options}
+        http2_protocol_options: {$ref: parts/http-options/cluster/http2_protocol_options, max_concurrent_streams: null}
       retry_policy:
         retry_on: connect-failure,refused-stream,reset-before-request,retriable-headers
         num_retries: 3
@@ -328,8 +329,11 @@ Cluster/docs.mesh-a.example:
     - {description: SO_PRIORITY, level: "1", name: "12", int_value: "4"}
   common_lb_config: {healthy_panic_threshold: {value: 1}}
   transport_socket:
-    name: envoy.transport_sockets.raw_buffer
-    typed_config: {'@type': type.googleapis.com/envoy.extensions.transport_sockets.raw_buffer.v3.RawBuffer}
+    name: portolan
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.transport_sockets.dynamic_modules.v3.DynamicModuleTransportSocket
+      dynamic_module_config: {name: portolan, do_not_close: true}
+      transport_socket_name: http-endpoint
   metadata:
     filter_metadata:
       portolan:

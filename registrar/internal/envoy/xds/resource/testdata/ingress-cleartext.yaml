@@ -22,7 +22,7 @@ Cluster/export|http.8080.payments.default:
         max_response_headers_kb: 256
       use_downstream_protocol_config:
         http_protocol_options: {$ref: parts/http-options/cluster/http_protocol_options, allow_chunked_length: null}
-        http2_protocol_options: {$ref: parts/http-options/cluster/http2_protocol_options}
+        http2_protocol_options: {$ref: parts/http-options/cluster/http2_protocol_options, max_concurrent_streams: null}
       retry_policy:
         retry_on: connect-failure,refused-stream,reset-before-request,retriable-headers
         num_retries: 3

@@ -42,12 +42,27 @@ Listener/in|c1-eth0:
               route:
                 cluster: app|c1-eth0|8080
                 timeout: 0s
-                retry_policy: {retry_on: reset, num_retries: 1, retry_back_off: {base_interval: 0.001s}}
+                retry_policy:
+                  retry_on: retriable-headers
+                  num_retries: 1
+                  retry_back_off: {base_interval: 0.001s}
+                  retriable_headers: [{name: x-portolan-unanswered, present_match: true}]
               request_headers_to_remove: [x-portolan-sni, x-portolan-request]
               response_headers_to_add:
               - header: {key: x-portolan-not-delivered, value: sent=%UPSTREAM_WIRE_BYTES_SENT%}
                 append_action: OVERWRITE_IF_EXISTS_OR_ADD
               response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
+            - match: {prefix: /, headers: [{name: x-portolan-request, string_match: {prefix: HTTP/2|}}]}
+              route:
+                cluster: app|c1-eth0|8080
+                timeout: 0s
+                retry_policy:
+                  retry_on: refused-stream
+                  num_retries: 100
+                  retry_back_off: {base_interval: 0.002s, max_interval: 0.020s}
+              request_headers_to_remove: [x-portolan-sni, x-portolan-request]
+              response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
+              request_body_buffer_limit: "1048576"
             - match: {prefix: /}
               route: {cluster: app|c1-eth0|8080, timeout: 0s}
               request_headers_to_remove: [x-portolan-sni, x-portolan-request]
@@ -109,12 +124,27 @@ Listener/in|c1-eth0:
               route:
                 cluster: app|c1-eth0|8080
                 timeout: 0s
-                retry_policy: {retry_on: reset, num_retries: 1, retry_back_off: {base_interval: 0.001s}}
+                retry_policy:
+                  retry_on: retriable-headers
+                  num_retries: 1
+                  retry_back_off: {base_interval: 0.001s}
+                  retriable_headers: [{name: x-portolan-unanswered, present_match: true}]
               request_headers_to_remove: [x-portolan-sni, x-portolan-request]
               response_headers_to_add:
               - header: {key: x-portolan-not-delivered, value: sent=%UPSTREAM_WIRE_BYTES_SENT%}
                 append_action: OVERWRITE_IF_EXISTS_OR_ADD
               response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
+            - match: {prefix: /, headers: [{name: x-portolan-request, string_match: {prefix: HTTP/2|}}]}
+              route:
+                cluster: app|c1-eth0|8080
+                timeout: 0s
+                retry_policy:
+                  retry_on: refused-stream
+                  num_retries: 100
+                  retry_back_off: {base_interval: 0.002s, max_interval: 0.020s}
+              request_headers_to_remove: [x-portolan-sni, x-portolan-request]
+              response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
+              request_body_buffer_limit: "1048576"
             - match: {prefix: /}
               route: {cluster: app|c1-eth0|8080, timeout: 0s}
               request_headers_to_remove: [x-portolan-sni, x-portolan-request]
@@ -149,6 +179,17 @@ Listener/in|c1-eth0:
               response_headers_to_add:
               - header: {key: x-portolan-reason, value: 'protocol: upgrade with a body'}
                 append_action: OVERWRITE_IF_EXISTS_OR_ADD
+            - match: {prefix: /, headers: [{name: x-portolan-request, string_match: {prefix: HTTP/2|}}]}
+              route:
+                cluster: app|c1-eth0|9090
+                timeout: 0s
+                retry_policy:
+                  retry_on: refused-stream
+                  num_retries: 100
+                  retry_back_off: {base_interval: 0.002s, max_interval: 0.020s}
+              request_headers_to_remove: [x-portolan-sni, x-portolan-request]
+              response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
+              request_body_buffer_limit: "1048576"
             - match: {prefix: /}
               route: {cluster: app|c1-eth0|9090, timeout: 0s}
               request_headers_to_remove: [x-portolan-sni, x-portolan-request]
@@ -203,6 +244,17 @@ Listener/in|c1-eth0:
               response_headers_to_add:
               - header: {key: x-portolan-reason, value: 'protocol: upgrade with a body'}
                 append_action: OVERWRITE_IF_EXISTS_OR_ADD
+            - match: {prefix: /, headers: [{name: x-portolan-request, string_match: {prefix: HTTP/2|}}]}
+              route:
+                cluster: app|c1-eth0|9090
+                timeout: 0s
+                retry_policy:
+                  retry_on: refused-stream
+                  num_retries: 100
+                  retry_back_off: {base_interval: 0.002s, max_interval: 0.020s}
+              request_headers_to_remove: [x-portolan-sni, x-portolan-request]
+              response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
+              request_body_buffer_limit: "1048576"
             - match: {prefix: /}
               route: {cluster: app|c1-eth0|9090, timeout: 0s}
               request_headers_to_remove: [x-portolan-sni, x-portolan-request]

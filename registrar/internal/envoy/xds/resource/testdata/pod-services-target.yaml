@@ -354,6 +354,7 @@ Listener/services-marked|c1-eth0:
                   key: x-portolan-request
                   value: '%PROTOCOL%|%REQ(:METHOD)%|%REQ(CONTENT-LENGTH)%%REQ(TRANSFER-ENCODING)%%REQ(UPGRADE)%'
                 append_action: OVERWRITE_IF_EXISTS_OR_ADD
+            - {append: {header: {key: connection, value: '%REQ(TRANSFER-ENCODING)%'}}}
         $call: destination|%DOWNSTREAM_PEER_URI_SAN%|http://default/payments:%FILTER_STATE(portolan.port:PLAIN)%
         $service: default/payments
         $source: '%DOWNSTREAM_PEER_URI_SAN%'
@@ -448,7 +449,7 @@ Listener/services-marked|c1-eth0:
                     name: port
                     typed_config:
                       '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.DestinationPortInput
-                  value_match: {safe_regex: {google_re2: {}, regex: 15001|15002|15003|15004|15005|15007|15008|15009|15053}}
+                  value_match: {safe_regex: {google_re2: {}, regex: 15003|15004|15005|15007|15008|15009|15053}}
         on_match:
           matcher:
             matcher_list:

@@ -129,14 +129,14 @@ Cluster/applications|http:
   name: applications|http
   alt_stat_name: applications|http
   type: ORIGINAL_DST
-  connect_timeout: 3s
+  connect_timeout: 120s
   lb_policy: CLUSTER_PROVIDED
   circuit_breakers:
     thresholds:
     - max_connections: 4294967295
       max_pending_requests: 4294967295
       max_requests: 4294967295
-      max_retries: 1024
+      max_retries: 4294967295
   typed_extension_protocol_options:
     envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
       '@type': type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
@@ -333,6 +333,7 @@ Listener/services-http|c1-eth0:
             - append:
                 header: {key: x-portolan-destination, value: service|http|%DOWNSTREAM_LOCAL_ADDRESS%}
                 append_action: OVERWRITE_IF_EXISTS_OR_ADD
+            - {append: {header: {key: connection, value: '%REQ(TRANSFER-ENCODING)%'}}}
         $call: source|default/payments|%COALESCE({"operators":[{"command":"CLUSTER_METADATA","param":"portolan:called"},{"command":"DYNAMIC_METADATA","param":"portolan:routed"}]})%%METADATA(UPSTREAM_HOST:portolan:tag)%
         strip_trailing_host_dot: null
   filter_chain_matcher:
@@ -608,7 +609,7 @@ Listener/services-in|c1-eth0:
                   input:
                     name: sni
                     typed_config: {'@type': type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.ServerNameInput}
-                  value_match: {safe_regex: {google_re2: {}, regex: (15001|15002|15003|15004|15005|15008|15009|15053)\..*}}
+                  value_match: {safe_regex: {google_re2: {}, regex: (15003|15004|15005|15008|15009|15053)\..*}}
         on_match:
           matcher:
             matcher_list:

@@ -2,7 +2,7 @@ Cluster/app|c1-eth0|9090:
   name: app|c1-eth0|9090
   alt_stat_name: app|c1-eth0|9090
   type: STATIC
-  connect_timeout: 3s
+  connect_timeout: 120s
   load_assignment:
     cluster_name: app|c1-eth0|9090
     endpoints:
@@ -15,7 +15,7 @@ Cluster/app|c1-eth0|9090:
     - max_connections: 4294967295
       max_pending_requests: 4294967295
       max_requests: 4294967295
-      max_retries: 1024
+      max_retries: 4294967295
   typed_extension_protocol_options:
     envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
       '@type': type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions

@@ -176,7 +176,7 @@ Cluster/mirror|http|shop:
       common_http_protocol_options: {idle_timeout: 20s, max_headers_count: 1000, max_response_headers_kb: 256}
       use_downstream_protocol_config:
         http_protocol_options: {$ref: parts/http-options/cluster/http_protocol_options, allow_chunked_length: null}
-        http2_protocol_options: {$ref: parts/http-options/cluster/http2_protocol_options}
+        http2_protocol_options: {$ref: parts/http-options/cluster/http2_protocol_options, max_concurrent_streams: null}
 ---
 Cluster/mirror|h2:
   name: mirror|h2
@@ -195,7 +195,8 @@ Cluster/mirror|h2:
     envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
       '@type': type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
       common_http_protocol_options: {idle_timeout: 20s, max_headers_count: 1000, max_response_headers_kb: 256}
-      explicit_http_config: {http2_protocol_options: {$ref: parts/http-options/cluster/http2_protocol_options}}
+      explicit_http_config:
+        http2_protocol_options: {$ref: parts/http-options/cluster/http2_protocol_options, max_concurrent_streams: null}
 ---
 Listener/mirror|http:
   name: mirror|http

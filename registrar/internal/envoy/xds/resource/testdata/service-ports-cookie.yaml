@@ -11,13 +11,22 @@ Cluster/service|http|10.96.0.10:80:
             matcher_list:
               matchers:
               - predicate:
-                  single_predicate:
-                    input:
-                      name: cookie
-                      typed_config:
-                        '@type': type.googleapis.com/envoy.type.matcher.v3.HttpRequestHeaderMatchInput
-                        header_name: cookie
-                    value_match: {safe_regex: {google_re2: {}, regex: '(\C*(; *|,))?route="?[^";]\C*'}}
+                  or_matcher:
+                    predicate:
+                    - single_predicate:
+                        input:
+                          name: cookie
+                          typed_config:
+                            '@type': type.googleapis.com/envoy.type.matcher.v3.HttpRequestHeaderMatchInput
+                            header_name: cookie
+                        value_match: {safe_regex: {google_re2: {}, regex: '(\C*; *)?route="?[^";]\C*'}}
+                    - single_predicate:
+                        input:
+                          name: cookies
+                          typed_config:
+                            '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.FilterStateInput
+                            key: portolan.cookies
+                        value_match: {safe_regex: {google_re2: {}, regex: '(\C*; *)?route="?[^";]\C*'}}
                 on_match:
                   action:
                     name: skip

@@ -3,8 +3,11 @@ Cluster/service|http|10.96.0.10:80:
   - name: plaintext
     match: {plaintext: true}
     transport_socket:
-      name: envoy.transport_sockets.raw_buffer
-      typed_config: {'@type': type.googleapis.com/envoy.extensions.transport_sockets.raw_buffer.v3.RawBuffer}
+      name: portolan
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.transport_sockets.dynamic_modules.v3.DynamicModuleTransportSocket
+        dynamic_module_config: {name: portolan, do_not_close: true}
+        transport_socket_name: http-endpoint
   name: service|http|10.96.0.10:80
   alt_stat_name: service|http|10_96_0_10_80
   type: EDS

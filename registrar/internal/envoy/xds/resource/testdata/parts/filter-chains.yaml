@@ -339,6 +339,17 @@ in/export|8080.payments.default.mesh-b.aether.internal:
             response_headers_to_add:
             - header: {key: x-portolan-reason, value: 'protocol: upgrade with a body'}
               append_action: OVERWRITE_IF_EXISTS_OR_ADD
+          - match: {prefix: /, headers: [{name: x-portolan-request, string_match: {prefix: HTTP/2|}}]}
+            route:
+              cluster: app|c1-eth0|8080
+              timeout: 0s
+              retry_policy:
+                retry_on: refused-stream
+                num_retries: 100
+                retry_back_off: {base_interval: 0.002s, max_interval: 0.020s}
+            request_headers_to_remove: [x-portolan-sni, x-portolan-request]
+            response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
+            request_body_buffer_limit: "1048576"
           - match: {prefix: /}
             route: {cluster: app|c1-eth0|8080, timeout: 0s}
             request_headers_to_remove: [x-portolan-sni, x-portolan-request]
@@ -383,6 +394,17 @@ in/export|8080.payments.default.mesh-b.aether.internal:
             response_headers_to_add:
             - header: {key: x-portolan-reason, value: 'protocol: upgrade with a body'}
               append_action: OVERWRITE_IF_EXISTS_OR_ADD
+          - match: {prefix: /, headers: [{name: x-portolan-request, string_match: {prefix: HTTP/2|}}]}
+            route:
+              cluster: app|c1-eth0|8080
+              timeout: 0s
+              retry_policy:
+                retry_on: refused-stream
+                num_retries: 100
+                retry_back_off: {base_interval: 0.002s, max_interval: 0.020s}
+            request_headers_to_remove: [x-portolan-sni, x-portolan-request]
+            response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
+            request_body_buffer_limit: "1048576"
           - match: {prefix: /}
             route: {cluster: app|c1-eth0|8080, timeout: 0s}
             request_headers_to_remove: [x-portolan-sni, x-portolan-request]
@@ -725,6 +747,7 @@ in/http:
                 key: x-portolan-request
                 value: '%PROTOCOL%|%REQ(:METHOD)%|%REQ(CONTENT-LENGTH)%%REQ(TRANSFER-ENCODING)%%REQ(UPGRADE)%'
               append_action: OVERWRITE_IF_EXISTS_OR_ADD
+          - {append: {header: {key: connection, value: '%REQ(TRANSFER-ENCODING)%'}}}
       $call: destination|%DOWNSTREAM_PEER_URI_SAN%|http://default/payments:%FILTER_STATE(portolan.port:PLAIN)%
       $service: default/payments
       $source: '%DOWNSTREAM_PEER_URI_SAN%'
@@ -971,6 +994,17 @@ in/export|80.payments.default.svc.mesh-b.aether.internal:
               timeout: 0s
             request_headers_to_remove: [x-portolan-sni, x-portolan-request]
             response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
+          - match: {prefix: /, headers: [{name: x-portolan-request, string_match: {prefix: HTTP/2|}}]}
+            route:
+              cluster: applications|http
+              timeout: 0s
+              retry_policy:
+                retry_on: refused-stream
+                num_retries: 100
+                retry_back_off: {base_interval: 0.002s, max_interval: 0.020s}
+            request_headers_to_remove: [x-portolan-sni, x-portolan-request]
+            response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
+            request_body_buffer_limit: "1048576"
           - match: {prefix: /}
             route: {cluster: applications|http, timeout: 0s}
             request_headers_to_remove: [x-portolan-sni, x-portolan-request]
@@ -1148,6 +1182,7 @@ in/export|80.payments.default.svc.mesh-b.aether.internal:
                 key: x-portolan-request
                 value: '%PROTOCOL%|%REQ(:METHOD)%|%REQ(CONTENT-LENGTH)%%REQ(TRANSFER-ENCODING)%%REQ(UPGRADE)%'
               append_action: OVERWRITE_IF_EXISTS_OR_ADD
+          - {append: {header: {key: connection, value: '%REQ(TRANSFER-ENCODING)%'}}}
       $call: destination|%CEL(connection.uri_san_peer_certificate):588%|http://default/payments:%FILTER_STATE(portolan.port:PLAIN)%
       $service: default/payments
       $source: '%CEL(connection.uri_san_peer_certificate):588%'

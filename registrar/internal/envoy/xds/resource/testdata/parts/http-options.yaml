@@ -11,6 +11,7 @@ cluster/http_protocol_options:
   ignore_http_11_upgrade: [{prefix: TLS/, ignore_case: true}, {prefix: HTTP/, ignore_case: true}]
 ---
 cluster/http2_protocol_options:
+  max_concurrent_streams: 100
   initial_stream_window_size: 2097152
   initial_connection_window_size: 2147483647
   allow_connect: true

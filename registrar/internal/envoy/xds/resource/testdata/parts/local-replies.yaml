@@ -73,6 +73,16 @@ in_http:
     - header: {key: x-portolan-reason, value: 'protocol: headers too large'}
       append_action: OVERWRITE_IF_EXISTS_OR_ADD
   - filter:
+      and_filter:
+        filters:
+        - {status_code_filter: {comparison: {value: {default_value: 501, runtime_key: portolan.status}}}}
+        - {header_filter: {header: {name: upgrade, present_match: true}}}
+    body_format_override:
+      text_format_source: {inline_string: "portolan: a request with an Upgrade and a body passes only to a tcp port\n"}
+    headers_to_add:
+    - header: {key: x-portolan-reason, value: 'protocol: upgrade with a body'}
+      append_action: OVERWRITE_IF_EXISTS_OR_ADD
+  - filter:
       or_filter:
         filters:
         - {status_code_filter: {comparison: {value: {default_value: 400, runtime_key: portolan.status}}}}
@@ -181,6 +191,16 @@ out_http:
   - filter: {status_code_filter: {comparison: {value: {default_value: 431, runtime_key: portolan.status}}}}
     headers_to_add:
     - header: {key: x-portolan-reason, value: 'protocol: headers too large'}
+      append_action: OVERWRITE_IF_EXISTS_OR_ADD
+  - filter:
+      and_filter:
+        filters:
+        - {status_code_filter: {comparison: {value: {default_value: 501, runtime_key: portolan.status}}}}
+        - {header_filter: {header: {name: upgrade, present_match: true}}}
+    body_format_override:
+      text_format_source: {inline_string: "portolan: a request with an Upgrade and a body passes only to a tcp port\n"}
+    headers_to_add:
+    - header: {key: x-portolan-reason, value: 'protocol: upgrade with a body'}
       append_action: OVERWRITE_IF_EXISTS_OR_ADD
   - filter:
       or_filter:

@@ -86,6 +86,7 @@ in_http:
               key: x-portolan-request
               value: '%PROTOCOL%|%REQ(:METHOD)%|%REQ(CONTENT-LENGTH)%%REQ(TRANSFER-ENCODING)%%REQ(UPGRADE)%'
             append_action: OVERWRITE_IF_EXISTS_OR_ADD
+        - {append: {header: {key: connection, value: '%REQ(TRANSFER-ENCODING)%'}}}
     skip_xff_append: true
     generate_request_id: false
     preserve_external_request_id: true
@@ -197,6 +198,7 @@ out_http:
         - append:
             header: {key: x-portolan-destination, value: 'http://%DOWNSTREAM_LOCAL_ADDRESS%'}
             append_action: OVERWRITE_IF_EXISTS_OR_ADD
+        - {append: {header: {key: connection, value: '%REQ(TRANSFER-ENCODING)%'}}}
     skip_xff_append: true
     generate_request_id: false
     preserve_external_request_id: true
@@ -382,6 +384,7 @@ ingress_http:
         - append:
             header: {key: x-portolan-destination, value: '%DOWNSTREAM_LOCAL_ADDRESS%'}
             append_action: OVERWRITE_IF_EXISTS_OR_ADD
+        - {append: {header: {key: connection, value: '%REQ(TRANSFER-ENCODING)%'}}}
     skip_xff_append: true
     generate_request_id: false
     preserve_external_request_id: true

@@ -18,11 +18,11 @@ func TestAwaitOnlyModules(t *testing.T) {
 		sweeps int
 		nodes  []*corev3.Node
 	}{
-		{2 * abortRuleSweeps, nil},
-		{2 * abortRuleSweeps, []*corev3.Node{old}},
-		{abortRuleSweeps - 1, []*corev3.Node{fresh}},
-		{2 * abortRuleSweeps, []*corev3.Node{fresh, old}},
-		{abortRuleSweeps, []*corev3.Node{fresh}},
+		{2 * oldRuleSweeps, nil},
+		{2 * oldRuleSweeps, []*corev3.Node{old}},
+		{oldRuleSweeps - 1, []*corev3.Node{fresh}},
+		{2 * oldRuleSweeps, []*corev3.Node{fresh, old}},
+		{oldRuleSweeps, []*corev3.Node{fresh}},
 	} {
 		for range phase.sweeps {
 			sweeps = append(sweeps, phase.nodes)

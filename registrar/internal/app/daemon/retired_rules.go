@@ -13,14 +13,14 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/host/destinations"
 )
 
-// abortRuleSweeps is for how many sweep intervals in a row every connected Envoy must have had the module, before the rules
+// oldRuleSweeps is for how many sweep intervals in a row every connected Envoy must have had the module, before the rules
 // of v0.6.0 are removed. That is 10 minutes by default. An Envoy of v0.6.0 that is only disconnected returns much sooner. After
 // its exit, the kernel keeps its sockets for a few minutes if their readers are slow, and those streams need the rules too.
-const abortRuleSweeps = 60
+const oldRuleSweeps = 60
 
-// retireAbortRules removes the rules with which v0.6.0 resets cut streams, once no Envoy needs them. They do not harm an Envoy
-// with the module, and a registrar of v0.6.0 restores them after a rollback.
-func retireAbortRules(ctx context.Context, d *daemon) {
+// retireOldRules removes the rules with which v0.6.0 resets cut streams and keeps early responses, once no Envoy needs them.
+// They do not harm an Envoy with the module, and a registrar of v0.6.0 restores them after a rollback.
+func retireOldRules(ctx context.Context, d *daemon) {
 	ticker := time.NewTicker(d.cfg.SweepInterval)
 	defer ticker.Stop()
 	for awaitOnlyModules(ctx, ticker.C, d.cache.ListNodes) {
@@ -28,20 +28,20 @@ func retireAbortRules(ctx context.Context, d *daemon) {
 		err := destinations.RemoveAbortProgram(destinations.Dir(d.cfg.NetnsDir))
 		for _, pod := range d.pods.Pods() {
 			if !d.capture.Gone(pod) {
-				err = errors.Join(err, capture.RemoveAbortTable(pod.Netns))
+				err = errors.Join(err, capture.RemoveRetiredTables(pod.Netns))
 			}
 		}
 		if err == nil {
 			return
 		}
-		d.log.Warn("cannot remove the abort rules of v0.6.0; trying again later", "error", err)
+		d.log.Warn("cannot remove the rules of v0.6.0; trying again later", "error", err)
 	}
 }
 
-// awaitOnlyModules waits for abortRuleSweeps ticks in a row at which Envoys are connected and all have the module. It returns
+// awaitOnlyModules waits for oldRuleSweeps ticks in a row at which Envoys are connected and all have the module. It returns
 // false if ctx is canceled first.
 func awaitOnlyModules(ctx context.Context, ticks <-chan time.Time, listNodes func() []*corev3.Node) bool {
-	for count := 0; count < abortRuleSweeps; {
+	for count := 0; count < oldRuleSweeps; {
 		select {
 		case <-ctx.Done():
 			return false

@@ -1,0 +1,92 @@
+package wire_test
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/wiretest"
+)
+
+// A complete request arrives although its client closes or resets the connection without reading, as PHP scripts do. The first
+// request also waits for its cluster and its connections.
+func TestWireUnawaitedRequests(t *testing.T) {
+	t.Parallel()
+	forEachCallPath(t, listCallRoutes(), func(p callPath) {
+		arrived := make(chan string, 1)
+		p.server.ServeHTTP(p, ":8080", http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			n, err := io.Copy(io.Discard, r.Body)
+			arrived <- fmt.Sprint(r.URL.Path, " ", n, " ", err)
+		}))
+		for i := range 30 {
+			c, size := p.dial(), []int{20, 0, 300 << 10}[i%3]
+			c.send(p.formatRequest(fmt.Sprint("POST /", i), formatBody(strings.Repeat("x", size))))
+			if i%2 == 1 && size < 1<<10 {
+				_ = c.SetLinger(0)
+			}
+			_ = c.Close()
+			if got, want := receive(p, fmt.Sprint("request ", i), arrived), fmt.Sprint("/", i, " ", size, " <nil>"); got != want {
+				p.Fatalf("got the request %q, want %q", got, want)
+			}
+		}
+	})
+}
+
+// A client that half-closes gets the responses to all its requests, and then EOF.
+func TestWireHalfClosedClient(t *testing.T) {
+	t.Parallel()
+	forEachCallPath(t, listCallRoutes(), func(p callPath) {
+		p.server.ServeHTTP(p, ":8080", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			_, _ = io.CopyN(w, zeros{}, map[string]int64{"/small": 2, "/large": 8 << 20}[r.URL.Path])
+		}))
+		for _, paths := range [][]string{{"/small"}, {"/large"}, {"/small", "/large", "/small"}} {
+			c, text := p.dial(), ""
+			for _, path := range paths {
+				text += p.formatRequest("GET "+path, "\r\n")
+			}
+			c.send(text)
+			_ = c.CloseWrite()
+			for _, path := range paths {
+				if path == "/large" {
+					_ = passTimeouts(p.Context()) // the client may read as slowly as it likes
+				}
+				if got := c.readWhole(http.MethodGet); got.status != http.StatusOK || len(got.body) != map[string]int{"/small": 2, "/large": 8 << 20}[path] {
+					p.Errorf("%s of %v: got %d with %d bytes", path, paths, got.status, len(got.body))
+				}
+			}
+			if rest, err := io.ReadAll(c.in); len(rest) > 0 || err != nil {
+				p.Errorf("after %v: got %q, %v", paths, rest, err)
+			}
+		}
+	})
+}
+
+// A client that gives up cancels its request, whether that is incomplete, unanswered or being answered.
+func TestWireAbandonedRequests(t *testing.T) {
+	t.Parallel()
+	forEachCallPath(t, listCallRoutes(), func(p callPath) {
+		events := make(chan string, 2)
+		p.server.ServeHTTP(p, ":8080", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/answered" {
+				_ = http.NewResponseController(w).Flush()
+			}
+			events <- "began"
+			_, _ = io.Copy(io.Discard, r.Body)
+			<-r.Context().Done()
+			events <- "canceled"
+		}))
+		for path, rest := range map[string]string{"/incomplete": "Content-Length: 2\r\n\r\nx", "/unanswered": formatBody("x"), "/answered": formatBody("")} {
+			c := p.dial()
+			c.send(p.formatRequest("POST "+path, rest))
+			receive(p, "the request "+path, events)
+			_ = c.Close()
+			receive(p, "the cancellation of "+path, events)
+		}
+		wiretest.Eventually(p, "the client's pod has no connection to Envoy", func() bool {
+			sockets, err := p.client.Run(p.Context(), "ss", "-Htn", "state", "close-wait")
+			return err == nil && strings.TrimSpace(sockets) == ""
+		})
+	})
+}
