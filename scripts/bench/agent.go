@@ -27,7 +27,7 @@ type Agent struct {
 	pods        []*node.Pod
 	connections []*openConnection
 	// The paths are nil before StartRequests.
-	requests, tcpRequests, httpConnections, tcpConnections *requestPath
+	requests, grpcCalls, tcpRequests, httpConnections, tcpConnections *requestPath
 	// stream is set by StartStream.
 	stream streamtest.Pair
 }

@@ -22,14 +22,18 @@ func compareWithRelease(tb testing.TB, r *rig) (figures []measure.Figure) {
 	}
 	all := startVersions(tb, r, 1)
 	callTogether[None](tb, all, "StartRequests", None{})
-	for _, load := range []struct{ method, what string }{
-		{"SendRequests", "an HTTP request"},
-		{"SendTCPRequests", "an exchange on a raw TCP connection"},
-		{"OpenHTTPConnections", "an HTTP connection with one request"},
-		{"OpenTCPConnections", "a raw TCP connection with one exchange"},
+	for _, load := range []struct {
+		method, what string
+		aim          float64
+	}{
+		{"SendRequests", "an HTTP request", 1},
+		{"SendGRPCCalls", "a unary gRPC call", 1},
+		{"SendTCPRequests", "an exchange on a raw TCP connection", maxReleaseCost},
+		{"OpenHTTPConnections", "an HTTP connection with one request", maxReleaseCost},
+		{"OpenTCPConnections", "a raw TCP connection with one exchange", maxReleaseCost},
 	} {
 		samples := mapValues(callInTurns[time.Duration](tb, all, load.method, releaseSamples*turnsPerSample), averageTurns)
-		figures = append(figures, compareSamples("proxy's CPU time for "+load.what, samples[0], latestRelease, samples[1], maxReleaseCost))
+		figures = append(figures, compareSamples("proxy's CPU time for "+load.what, samples[0], latestRelease, samples[1], load.aim))
 	}
 	return figures
 }

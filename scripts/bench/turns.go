@@ -19,6 +19,8 @@ type requestPath struct {
 	name   string
 	client *caller
 	url    string
+	// call, if set, replaces the client's request.
+	call func(context.Context) error
 	// proxy is the ID of the process that forwards the requests, or 0.
 	proxy int
 	// cpu and latency are the samples of the proxy's CPU time for a request, and of a request's duration.
@@ -66,7 +68,7 @@ func measureInTurns(ctx context.Context, samples, requestsPerTurn int, paths ...
 // takeTurn sends one more request than it measures. The first request fills the CPU's caches, which otherwise would
 // favor the proxy that serves the most paths.
 func (p *requestPath) takeTurn(ctx context.Context, requests int) (requestCost, error) {
-	if _, err := p.client.getOK(ctx, p.url); err != nil {
+	if _, err := p.send(ctx); err != nil {
 		return requestCost{}, err
 	}
 	before, err := p.readCPUTime()
@@ -75,7 +77,7 @@ func (p *requestPath) takeTurn(ctx context.Context, requests int) (requestCost, 
 	}
 	var waited time.Duration
 	for range requests {
-		took, err := p.client.getOK(ctx, p.url)
+		took, err := p.send(ctx)
 		if err != nil {
 			return requestCost{}, err
 		}
@@ -83,6 +85,15 @@ func (p *requestPath) takeTurn(ctx context.Context, requests int) (requestCost, 
 	}
 	after, err := p.readCPUTime()
 	return requestCost{cpu: (after - before) / time.Duration(requests), latency: waited / time.Duration(requests)}, err
+}
+
+func (p *requestPath) send(ctx context.Context) (time.Duration, error) {
+	if p.call == nil {
+		return p.client.getOK(ctx, p.url)
+	}
+	begin := time.Now()
+	err := p.call(ctx)
+	return time.Since(begin), err
 }
 
 func (p *requestPath) readCPUTime() (time.Duration, error) {

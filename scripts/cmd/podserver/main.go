@@ -52,6 +52,7 @@ func listCommands() []command {
 		{"serve", "PROTOCOL:PORT[,delay=3s][,bind=ADDRESS][,needs=URL][,fail=PERCENT]...", "serve http, h2 or tcp ports", serveCommand},
 		{"get", "URL...", "send HTTP requests and count the responses", getCommand},
 		{"grpc", "HOST:PORT", "call the gRPC health service", grpcCommand},
+		{"streams", "serve PORT | call TARGET REQUEST COUNT", "serve or call the gRPC streams that the tests of other libraries have too", streamsCommand},
 		{"call", "PROTOCOL://HOST[:PORT][/PATH]?rate=N[&hold=2s][&every=1s][&calls=N][&open=N][&fresh=true][&header=NAME]...", "call servers at a steady rate and print every call", callCommand},
 		{"tcp", "HOST:PORT [LINE]", "read the banner, send a line and read it back", tcpCommand},
 		{"reach", "http://HOST:PORT/PATH|tcp://HOST:PORT/LINE...", "call each URL once, concurrently, and list the servers that responded", reachCommand},

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"os"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -27,6 +28,11 @@ func serveCommand(flags *flag.FlagSet) func(context.Context, []string, io.Writer
 	name := flags.String("name", "pod", "name of the pod, included in every response")
 	container := flags.String("container", "", "name of the container, included in every response")
 	version := flags.String("version", "", "version of the program, included in every response")
+	var ledger io.Writer = io.Discard
+	flags.Func("ledger", "`file` to which the value of each request's "+answer.OrderHeader+" is appended", func(path string) (err error) {
+		ledger, err = os.OpenFile(path, os.O_WRONLY|os.O_APPEND, 0)
+		return err
+	})
 	return func(ctx context.Context, args []string, stdout io.Writer) error {
 		if len(args) == 0 {
 			return usageError{errors.New("serve: want at least one protocol:port")}
@@ -42,7 +48,7 @@ func serveCommand(flags *flag.FlagSet) func(context.Context, []string, io.Writer
 		group, ctx := errgroup.WithContext(ctx)
 		for _, spec := range specs {
 			group.Go(func() error {
-				return servePort(ctx, log, spec, answer.Origin{Pod: *name, Container: *container, Version: *version, Port: spec.number})
+				return servePort(ctx, log, ledger, spec, answer.Origin{Pod: *name, Container: *container, Version: *version, Port: spec.number})
 			})
 		}
 		return group.Wait()
@@ -50,7 +56,7 @@ func serveCommand(flags *flag.FlagSet) func(context.Context, []string, io.Writer
 }
 
 // servePort waits for the server's delay, then listens and serves until ctx is canceled.
-func servePort(ctx context.Context, log *slog.Logger, spec listenSpec, from answer.Origin) error {
+func servePort(ctx context.Context, log *slog.Logger, ledger io.Writer, spec listenSpec, from answer.Origin) error {
 	if !wait.Sleep(ctx, spec.delay) {
 		return nil
 	}
@@ -64,7 +70,7 @@ func servePort(ctx context.Context, log *slog.Logger, spec listenSpec, from answ
 		return serveTCP(ctx, log, listener, from, spec.resets)
 	}
 	server := &http.Server{
-		Handler:           addFailures(newHTTPHandler(log, from), spec),
+		Handler:           recordOrders(addFailures(newHTTPHandler(log, from), spec), ledger),
 		Protocols:         new(http.Protocols),
 		ReadHeaderTimeout: 30 * time.Second,
 	}

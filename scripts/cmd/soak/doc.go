@@ -6,9 +6,10 @@
 // Meanwhile, it runs Jobs whose namespaces, Services and ServiceAccounts never come back. Most rounds also disrupt one component.
 // The pods in the namespace bystander call a Service that never changes.
 //
-// The test judges four things:
+// The test judges five things:
 //
 //   - Each call must have a result that the manual permits (package model).
+//   - The servers count the POSTs, some of whose clients close without reading. None may be lost or repeated.
 //   - Raw TCP sessions, and the upload with which each Job exits, carry up to 20 MB. No reader may get wrong bytes, or EOF
 //     before the last byte.
 //   - After each round, `explain` must agree with real calls, and `check` with the model.

@@ -86,12 +86,14 @@ const serverContainers = `
       containers:
       - name: server
         image: portolan/podserver:lab
-        command: [/usr/local/bin/podserver, serve, --name=$(POD), "http:8080", "h2:9090", "tcp:5432,reset"]
+        command: [/usr/local/bin/podserver, serve, --name=$(POD), --ledger=` + ledgerPath + `, "http:8080", "h2:9090", "tcp:5432,reset"]
         env: [{name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}]
         ports: [{containerPort: 8080}, {containerPort: 9090}, {containerPort: 5432}]
         readinessProbe: {tcpSocket: {port: 8080}, periodSeconds: 1}
         lifecycle: {preStop: {sleep: {seconds: 3}}}
         resources: {requests: {cpu: 50m}}
+        volumeMounts: [{name: ledger, mountPath: ` + ledgerPath + `}]
+      volumes: [{name: ledger, hostPath: {path: ` + ledgerPath + `, type: FileOrCreate}}]
 `
 
 func countReplicas(value model.Value) int {

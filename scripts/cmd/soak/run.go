@@ -32,6 +32,7 @@ type soak struct {
 	churner   *churner
 	disruptor disruptor
 	inspector inspector
+	orders    orderBook
 
 	// clients and stopCalls belong to the namespaces whose callers are running.
 	clients   map[string][]client.Client
@@ -99,6 +100,12 @@ func newSoak(l lab.Lab, s settings, r *report) (*soak, error) {
 // recordCall judges a call as soon as the history is complete for its time.
 func (s *soak) recordCall(call model.Call) {
 	s.report.countResult(call.Result)
+	if call.Order != "" {
+		s.orders.add(call)
+	}
+	if call.Result == model.Unawaited {
+		return
+	}
 	s.history.AddCall(call)
 	s.judging.Add(1)
 	time.AfterFunc(model.ObservationDelay, func() {
@@ -141,7 +148,7 @@ func (s *soak) runPhases(ctx context.Context) error {
 	for _, grown := range final.ListGrown(baseline) {
 		s.report.failf("leak: %s", grown)
 	}
-	return s.writeResults(append(samples, final))
+	return errors.Join(s.orders.judge(s.cluster.lab, s.history, s.report), s.writeResults(append(samples, final)))
 }
 
 func (s *soak) hasFailed() bool { return s.report.countFailures() > 0 && !s.settings.keepGoing }

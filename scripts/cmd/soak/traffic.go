@@ -62,7 +62,7 @@ func startCalls(ctx context.Context, callers []caller) (stop func()) {
 	var group sync.WaitGroup
 	for _, c := range callers {
 		group.Go(func() { c.sendBursts(ctx) })
-		for _, makeCall := range []func(context.Context){c.post, c.callPodIP, c.holdStream, c.holdSession} {
+		for _, makeCall := range []func(context.Context){c.post, c.postAndClose, c.callPodIP, c.holdStream, c.holdSession} {
 			group.Go(func() {
 				for wait.Sleep(ctx, chooseDuration(2*time.Second)) {
 					makeCall(ctx)
@@ -127,6 +127,13 @@ func (c caller) sendBursts(ctx context.Context) {
 
 func (c caller) post(ctx context.Context) {
 	c.record(c.client.Post(ctx, c.chooseRequest(model.HTTPPort)))
+}
+
+// postAndClose calls only the Service that never changes. Elsewhere, too many refusals could explain a lost request.
+func (c caller) postAndClose(ctx context.Context) {
+	if r := c.chooseRequest(model.HTTPPort); r.Namespace == bystanderNamespace {
+		c.record(c.client.PostAndClose(ctx, r))
+	}
 }
 
 func (c caller) callPodIP(ctx context.Context) {

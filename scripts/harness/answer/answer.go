@@ -25,6 +25,9 @@ type Echo struct {
 	Headers http.Header `json:"headers"`
 }
 
+// OrderHeader identifies a request in the ledger of `podserver serve`.
+const OrderHeader = "X-Order"
+
 // Tally is the result of `podserver get`.
 type Tally struct {
 	// Requests is the number of requests sent.

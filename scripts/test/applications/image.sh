@@ -8,7 +8,7 @@ target=$(realpath -m "$1")
 packages=(
   postgresql mariadb-server-core mariadb-client-core redis-server nginx haproxy pgbouncer
   etcd-server etcd-client vsftpd
-  busybox-static netcat-openbsd curl openssl python3 python3-flask nodejs node-express
+  busybox-static netcat-openbsd curl openssl python3 python3-flask python3-grpcio nodejs node-express
   dash coreutils util-linux sed grep mawk
   openjdk-17-jre-headless ecj # a compiler of 3 MB; the JDK's is 70 MB
 )

@@ -2,7 +2,9 @@ package client
 
 import (
 	"context"
+	"crypto/rand"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -44,7 +46,25 @@ func (c Client) Post(ctx context.Context, r model.Request) model.Call {
 	transport := c.NewTransport()
 	transport.DisableKeepAlives = true
 	call := c.beginCall(r)
+	call.Order = rand.Text()
 	err := sendRequest(ctx, transport, http.MethodPost, &call)
+	return finishCall(call, err)
+}
+
+// PostAndClose is like Post, but closes the connection without reading, as PHP scripts do.
+func (c Client) PostAndClose(ctx context.Context, r model.Request) model.Call {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
+	defer cancel()
+	call := c.beginCall(r)
+	conn, err := c.dial(ctx, FormatAddress(r))
+	if err != nil {
+		return finishCall(call, err)
+	}
+	call.Connected, call.Order = time.Now(), rand.Text()
+	_, err = fmt.Fprintf(conn, "POST %s HTTP/1.1\r\nHost: %s\r\n%s: %s\r\nContent-Length: 8\r\n\r\nan order", r.Path, FormatAddress(r), answer.OrderHeader, call.Order)
+	if err = errors.Join(err, conn.Close()); err == nil {
+		call.Result = model.Unawaited
+	}
 	return finishCall(call, err)
 }
 
@@ -72,6 +92,9 @@ func sendRequest(ctx context.Context, transport *http.Transport, method string, 
 		return err
 	}
 	req.Header.Set(model.UserHeader, call.User)
+	if call.Order != "" {
+		req.Header.Set(answer.OrderHeader, call.Order)
+	}
 	if call.ForCanary {
 		req.Header.Set(model.CanaryHeader, "true")
 	}

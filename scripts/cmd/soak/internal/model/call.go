@@ -63,6 +63,8 @@ const (
 	// Truncated and Other are never permitted. A session that ends early must get a reset instead of EOF.
 	Truncated Result = "truncated"
 	Other     Result = "other failure"
+	// Unawaited is a POST whose client has closed without reading. Only JudgeOrder can judge it.
+	Unawaited Result = "sent without waiting"
 )
 
 // Call is a finished request, gRPC stream or TCP session.
@@ -82,6 +84,8 @@ type Call struct {
 	PodPort uint16
 	// Identity is the value of x-forwarded-client-cert that the server received.
 	Identity string
+	// Order identifies a POST in the servers' ledgers.
+	Order string
 	// Detail describes a failure.
 	Detail string
 }

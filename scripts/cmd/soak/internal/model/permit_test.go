@@ -171,3 +171,27 @@ func TestJudgeCall(t *testing.T) {
 		})
 	}
 }
+
+// A POST must arrive once if it was served or nothing explains its loss, and never if the mesh refused it.
+func TestJudgeOrder(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		result   Result
+		arrivals int
+		want     string
+	}{
+		{Served, 1, ""},
+		{Served, 0, "it was lost"},
+		{Served, 2, "it arrived 2 times"},
+		{Closed, 1, ""},
+		{Denied, 1, "it arrived, although the mesh refused it"},
+		{Unawaited, 1, ""},
+		{Unawaited, 0, "it was lost"},
+	} {
+		c := newCall()
+		fail(tt.result)(&c)
+		if got := newScene().JudgeOrder(c, tt.arrivals); got != tt.want {
+			t.Errorf("%s, %d arrivals: got %q, want %q", tt.result, tt.arrivals, got, tt.want)
+		}
+	}
+}
