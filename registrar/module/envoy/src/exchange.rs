@@ -5,7 +5,7 @@ use alloc::rc::Rc;
 use core::cell::{Cell, OnceCell};
 
 use portolan_frames::Role;
-use portolan_http::patience::Request;
+use portolan_http::ending::Request;
 use portolan_http::text::{find_repeated, is_grpc};
 
 use crate::abi::http::{Body, Headers, HttpFilter};
@@ -247,7 +247,7 @@ impl Exchange {
         }
     }
 
-    /// The codec may be in the middle of a read or a write, so the trailers continue in an event of their own.
+    /// The codec may be in the middle of a read or a write, so the trailers continue in a separate event.
     fn release_trailers(&self) {
         if let Some(envoy) = self.envoy.get().filter(|_| self.trailers.get() == Trailers::Held) {
             self.trailers.set(Trailers::Released);

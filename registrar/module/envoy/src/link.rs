@@ -7,7 +7,7 @@ use core::time::Duration;
 
 use portolan_frames::wire::{Frame, GREETING_SIZE, Greeting, MAX_DATA, Nonce};
 use portolan_frames::{Framing, HopEnd, Next, Role};
-use portolan_http::patience::Request;
+use portolan_http::ending::Request;
 
 use crate::abi::envoy::NetworkFilter;
 use crate::abi::runtime::generate_random;

@@ -7,8 +7,8 @@ use alloc::rc::Rc;
 use alloc::vec::Vec;
 use core::cell::Cell;
 
+use portolan_http::ending::Request;
 use portolan_http::http2::{self, DATA, END_STREAM, HEADER_SIZE, HEADERS, Header, RST_STREAM};
-use portolan_http::patience::Request;
 use portolan_http::text::Line;
 
 use crate::abi::envoy::NetworkFilter;

@@ -1,18 +1,20 @@
 //! The transport socket, which runs the stream of one application's connection.
 
+mod io;
+
 use alloc::rc::Rc;
 use core::cell::{Cell, OnceCell, RefCell};
 use core::time::Duration;
 
 use portolan_frames::wire::Nonce;
-use portolan_frames::{Connection, HopEnd, Next, Received, Role, Sent, Stream};
-use portolan_http::patience::{Hold, Output, Patience, Request};
+use portolan_frames::{Next, Role, Stream};
+use portolan_http::ending::Activity;
 
+use self::io::Io;
 use crate::abi::envoy::TransportSocket;
 use crate::abi::runtime::read_clock;
-use crate::abi::tcp::{Descriptor, Queue};
 use crate::application::Application;
-use crate::link::{Direction, Link};
+use crate::link::Link;
 use crate::{attempt, watchdog, worker};
 
 /// How long a new connection waits for the settings of a server that is known to allow few streams.
@@ -44,16 +46,16 @@ pub struct Socket {
     application: Option<Rc<Application>>,
     announcement: Cell<Announcement>,
     /// Only a client's socket uses these.
-    patience: Cell<Patience>,
+    activity: Cell<Activity>,
     has_unsized_ended: Cell<bool>,
 }
 
 impl Socket {
     pub fn new(role: Role, is_http: bool, envoy: TransportSocket) -> Rc<Socket> {
-        let (id, stream, link, is_watched, announcement, patience, has_unsized_ended) = Default::default();
+        let (id, stream, link, is_watched, announcement, activity, has_unsized_ended) = Default::default();
         let application = (is_http && matches!(role, Role::Server | Role::Endpoint)).then(Rc::default);
         let envoy = Cell::new(Some(envoy));
-        Rc::new(Socket { role, is_http, envoy, id, stream, link, is_watched, application, announcement, patience, has_unsized_ended })
+        Rc::new(Socket { role, is_http, envoy, id, stream, link, is_watched, application, announcement, activity, has_unsized_ended })
     }
 
     /// Runs when Envoy creates the connection. Only a downstream socket is connected by then, and it may get no `connect`.
@@ -265,127 +267,15 @@ impl Socket {
     }
 
     /// Records the time of a client's read or write.
-    fn note_activity(&self, note: fn(&mut Patience, Duration)) {
+    fn note_activity(&self, note: fn(&mut Activity, Duration)) {
         if self.role == Role::Client {
-            let mut patience = self.patience.get();
-            note(&mut patience, read_clock());
-            self.patience.set(patience);
+            let mut activity = self.activity.get();
+            note(&mut activity, read_clock());
+            self.activity.set(activity);
         }
     }
 
     fn create_io(&self) -> Option<Io<'_>> {
         self.envoy.get().map(|envoy| Io { socket: self, envoy, descriptor: envoy.get_descriptor(), added: 0 })
-    }
-}
-
-/// The socket during one event.
-struct Io<'a> {
-    socket: &'a Socket,
-    envoy: TransportSocket,
-    descriptor: Descriptor,
-    /// The number of bytes that Envoy has been given.
-    added: usize,
-}
-
-impl Connection for Io<'_> {
-    fn receive(&mut self, is_framed: bool) -> Received {
-        if is_framed {
-            return { self.descriptor }.receive_frame(|frame| self.emit(frame));
-        }
-        let (result, count) = match &self.socket.application {
-            Some(application) => application.receive(self.envoy),
-            None => self.envoy.receive(),
-        };
-        if count > 0 {
-            self.socket.note_activity(Patience::note_read);
-        }
-        self.added += count;
-        result
-    }
-
-    fn emit(&mut self, bytes: &[u8]) {
-        self.envoy.add_input(bytes);
-        self.added += bytes.len();
-    }
-
-    fn is_full(&self) -> bool {
-        self.envoy.is_input_full()
-    }
-
-    fn send(&mut self, parts: &[&[u8]]) -> Sent {
-        if let Some(application) = &self.socket.application {
-            application.note_write(parts);
-        }
-        self.socket.note_activity(Patience::note_write);
-        self.descriptor.send(parts)
-    }
-
-    fn make_room(&mut self, size: usize) {
-        self.descriptor.grow_send_buffer(size);
-    }
-
-    fn has_failed(&mut self) -> bool {
-        self.descriptor.take_error()
-    }
-
-    fn shut_down(&mut self) {
-        self.descriptor.shut_down();
-    }
-
-    fn set_reset_on_close(&mut self, is_reset: bool) {
-        self.descriptor.set_reset_on_close(is_reset);
-    }
-
-    fn finish_sending(&mut self, is_complete: bool) {
-        // A network can lose what has been sent, and a reset ends the retransmissions.
-        let queue = if self.socket.role == Role::Endpoint && !is_complete { Queue::Unacknowledged } else { Queue::Unsent };
-        if self.descriptor.measure(queue) > 0 && !self.descriptor.is_closed() {
-            self.socket.is_watched.set(true);
-            watchdog::finish_sending(self.socket.id.get(), self.descriptor, queue, is_complete);
-        }
-    }
-
-    fn wake_reader(&mut self) {
-        self.envoy.wake_reader();
-    }
-
-    fn wake_writer(&mut self) {
-        self.envoy.wake_writer();
-    }
-
-    fn start_timer(&mut self, delay: Duration) {
-        if let Some(link) = self.socket.link.get() {
-            self.socket.is_watched.set(true);
-            link.start_timer(self.socket.id.get(), delay);
-        }
-    }
-
-    fn get_hop_end(&self) -> HopEnd {
-        let direction = if self.socket.role == Role::Client { Direction::Response } else { Direction::Request };
-        self.socket.link.get().map_or(HopEnd::Open, |link| link.get_end(direction))
-    }
-
-    fn expects_greeting(&self) -> bool {
-        self.socket.link.get().is_some_and(|link| link.expects_greeting())
-    }
-
-    fn hold_end(&mut self, has_failed: bool) -> bool {
-        let Some(request) = self.socket.link.get().and_then(|link| link.get_progress()) else { return false };
-        let output = match self.socket.has_output() {
-            _ if has_failed || request != Request::Absent && self.descriptor.is_closed() => Output::Failed,
-            false => Output::Written,
-            true => Output::Unwritten,
-        };
-        let mut patience = self.socket.patience.get();
-        let hold = patience.decide(read_clock(), request, output);
-        self.socket.patience.set(patience);
-        if let Hold::For(delay) = hold {
-            self.start_timer(delay);
-        }
-        hold != Hold::Release
-    }
-
-    fn may_upgrade(&self) -> bool {
-        self.socket.role == Role::Server && worker::with(|worker| worker.pending_upgrades.get() > 0)
     }
 }

@@ -36,7 +36,7 @@ impl Habits {
         match self.0.get(&server) {
             Some((Habit::AwaitsClient, since)) if habit == Habit::LimitsStreams && now.saturating_sub(*since) < SILENCE_TIME => return,
             Some((Habit::ClosesEarly, _)) if habit == Habit::ClosesEarly => return,
-            // The first probe is due at once.
+            // The first probe is due immediately.
             _ => self.0.insert(server, (habit, now.saturating_sub(PROBE_TIME))),
         };
         if self.0.len() > MAX_SERVERS

@@ -5,9 +5,9 @@
 
 extern crate alloc;
 
+pub mod ending;
 pub mod habits;
 pub mod http2;
-pub mod patience;
 #[cfg(any(test, feature = "simulation"))]
 pub mod properties;
 pub mod text;

@@ -15,7 +15,7 @@ pub fn check(input: &[u8]) {
     check_values(bytes);
 }
 
-/// Compares the streaming parser with one that has all frames at once.
+/// Compares the streaming parser with one that has whole frames.
 fn check_moved_ends(bytes: &[u8], size: usize) {
     let mut input = Header { length: 0, kind: SETTINGS, flags: 0, stream: 0 }.encode().to_vec();
     let (mut wanted, mut rest) = (input.clone(), bytes);

@@ -20,7 +20,7 @@ enum Phase {
     Idle {
         since: Duration,
     },
-    /// A request has followed a response, and nothing of its own response has arrived.
+    /// A request has followed a response, and no byte has arrived since.
     Reused {
         at: Duration,
         after: Duration,

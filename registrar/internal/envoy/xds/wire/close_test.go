@@ -32,7 +32,7 @@ func TestEnvoyLosesClose(t *testing.T) {
 	}
 }
 
-// A client's first bytes and its FIN reach the server of an HTTP port even if Envoy sees both at once, and even if the bytes could
+// A client's first bytes and its FIN reach the server of an HTTP port even if Envoy sees both together, and even if the bytes could
 // begin a request. For that, the module changes the socket's subscription in Envoy's epoll instance.
 func TestWireEndBeforeInspection(t *testing.T) {
 	t.Parallel()

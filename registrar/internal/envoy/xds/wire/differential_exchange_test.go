@@ -13,7 +13,7 @@ import (
 	"testing"
 )
 
-// wholeExchange is an HTTP/1 request that its client writes at once, and its response. Unlike a script, it varies the heads, and
+// wholeExchange is an HTTP/1 request that its client sends in one write, and its response. Unlike a script, it varies the heads, and
 // can end before the server has seen it.
 type wholeExchange struct {
 	isHTTP10, offersUpgrade bool

@@ -18,13 +18,17 @@ import (
 )
 
 // serveGRPC handles all streams with f, and returns the server and a client's channel.
-func (p callPath) serveGRPC(f func(grpc.ServerStream) error, options ...grpc.ServerOption) (*grpc.Server, *grpc.ClientConn) {
+func (p callPath) serveGRPC(f func(grpc.ServerStream) error) (*grpc.Server, *grpc.ClientConn) {
 	p.Helper()
-	server := grpc.NewServer(append(options, grpc.UnknownServiceHandler(func(_ any, s grpc.ServerStream) error { return f(s) }))...)
-	l := p.server.Listen(p, ":8080")
+	server, l := p.newGRPCServer(f), p.server.Listen(p, ":8080")
 	go func() { _ = server.Serve(l) }()
-	p.Cleanup(server.Stop)
 	return server, p.client.dialGRPCAt(p, p.address, p.host)
+}
+
+func (p callPath) newGRPCServer(f func(grpc.ServerStream) error, options ...grpc.ServerOption) *grpc.Server {
+	server := grpc.NewServer(append(options, grpc.UnknownServiceHandler(func(_ any, s grpc.ServerStream) error { return f(s) }))...)
+	p.Cleanup(server.Stop)
+	return server
 }
 
 // sendFirst opens a stream, and sends one message.
@@ -155,7 +159,8 @@ func TestWireGRPCBurstAboveStreamLimit(t *testing.T) {
 		// No call ends before all have arrived.
 		var arrived atomic.Int64
 		all := make(chan struct{})
-		_, c := p.serveGRPC(func(s grpc.ServerStream) error {
+		l, c := p.server.Listen(p, ":8080"), p.client.dialGRPCAt(p, p.address, p.host)
+		server := p.newGRPCServer(func(s grpc.ServerStream) error {
 			if arrived.Add(1) == calls {
 				close(all)
 			}
@@ -175,6 +180,9 @@ func TestWireGRPCBurstAboveStreamLimit(t *testing.T) {
 				results <- err
 			}()
 		}
+		// Envoy has sent the whole burst when it gets the server's settings.
+		_ = passTimeouts(p.Context())
+		go func() { _ = server.Serve(l) }()
 		for range calls {
 			if err := receive(p, "a call's result", results); err != nil {
 				p.Fatal(err)

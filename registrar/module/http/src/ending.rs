@@ -48,7 +48,7 @@ pub enum Hold {
 
 /// The activity of one client's connection.
 #[derive(Clone, Copy, Default)]
-pub struct Patience {
+pub struct Activity {
     read_at: Duration,
     active_at: Duration,
     is_written_last: bool,
@@ -61,7 +61,7 @@ struct End {
     follows_response: bool,
 }
 
-impl Patience {
+impl Activity {
     pub fn note_read(&mut self, now: Duration) {
         (self.read_at, self.active_at, self.is_written_last) = (now, now, false);
     }
@@ -101,25 +101,25 @@ mod tests {
     }
 
     /// Returns a client that has sent its last byte at 1000 ms.
-    fn start() -> Patience {
-        let mut patience = Patience::default();
-        patience.note_read(ms(1000));
-        patience
+    fn start() -> Activity {
+        let mut activity = Activity::default();
+        activity.note_read(ms(1000));
+        activity
     }
 
     #[test]
     fn request_gets_a_second_after_it_is_forwarded() {
-        let mut patience = start();
-        assert_eq!(patience.decide(ms(1000), Request::Waiting, Output::Written), Hold::For(POLL_INTERVAL));
-        assert_eq!(patience.decide(ms(9000), Request::Waiting, Output::Failed), Hold::For(POLL_INTERVAL));
-        assert_eq!(patience.decide(ms(9050), Request::Forwarded, Output::Failed), Hold::For(ms(950)));
-        assert_eq!(patience.decide(ms(10000), Request::Forwarded, Output::Failed), Hold::Release);
+        let mut activity = start();
+        assert_eq!(activity.decide(ms(1000), Request::Waiting, Output::Written), Hold::For(POLL_INTERVAL));
+        assert_eq!(activity.decide(ms(9000), Request::Waiting, Output::Failed), Hold::For(POLL_INTERVAL));
+        assert_eq!(activity.decide(ms(9050), Request::Forwarded, Output::Failed), Hold::For(ms(950)));
+        assert_eq!(activity.decide(ms(10000), Request::Forwarded, Output::Failed), Hold::Release);
     }
 
     #[test]
     fn unreachable_server_ends_the_wait() {
-        let mut patience = start();
-        let holds = [1000, 30999, 31999].map(|now| patience.decide(ms(now), Request::Waiting, Output::Written));
+        let mut activity = start();
+        let holds = [1000, 30999, 31999].map(|now| activity.decide(ms(now), Request::Waiting, Output::Written));
         assert_eq!(holds, [Hold::For(POLL_INTERVAL), Hold::For(POLL_INTERVAL), Hold::Release]);
     }
 
@@ -131,13 +131,13 @@ mod tests {
 
     #[test]
     fn response_continues_while_it_makes_progress() {
-        let mut patience = start();
-        assert_eq!(patience.decide(ms(1000), Request::Answered, Output::Unwritten), Hold::UntilWritten);
-        patience.note_write(ms(60000));
-        assert_eq!(patience.decide(ms(60100), Request::Answered, Output::Written), Hold::For(ms(900)));
-        assert_eq!(patience.decide(ms(60200), Request::Answered, Output::Failed), Hold::Release);
-        assert_eq!(patience.decide(ms(70000), Request::Absent, Output::Unwritten), Hold::UntilWritten);
-        assert_eq!(patience.decide(ms(70000), Request::Absent, Output::Written), Hold::Release);
+        let mut activity = start();
+        assert_eq!(activity.decide(ms(1000), Request::Answered, Output::Unwritten), Hold::UntilWritten);
+        activity.note_write(ms(60000));
+        assert_eq!(activity.decide(ms(60100), Request::Answered, Output::Written), Hold::For(ms(900)));
+        assert_eq!(activity.decide(ms(60200), Request::Answered, Output::Failed), Hold::Release);
+        assert_eq!(activity.decide(ms(70000), Request::Absent, Output::Unwritten), Hold::UntilWritten);
+        assert_eq!(activity.decide(ms(70000), Request::Absent, Output::Written), Hold::Release);
     }
 
     #[test]
