@@ -135,7 +135,7 @@ impl Exchange {
     pub fn begin_response(self: &Rc<Self>, envoy: HttpFilter, is_last: bool) {
         self.return_ticket();
         self.upgrade.switch(envoy);
-        if self.role == Role::Server && self.is_from_application() {
+        if self.role == Role::Server && self.response.get().is_local && self.is_from_application() {
             // This is for the client's Envoy, which does not parse this connection.
             envoy.set_header(Headers::Response, b"x-portolan-not-delivered", None);
         }

@@ -138,7 +138,7 @@ func ifStatus(op accesslogv3.ComparisonFilter_Op, status uint32) *accesslogv3.Ac
 	return &accesslogv3.AccessLogFilter{FilterSpecifier: &accesslogv3.AccessLogFilter_StatusCodeFilter{
 		StatusCodeFilter: &accesslogv3.StatusCodeFilter{Comparison: &accesslogv3.ComparisonFilter{
 			Op:    op,
-			Value: &corev3.RuntimeUInt32{DefaultValue: status, RuntimeKey: "portolan.status"},
+			Value: &corev3.RuntimeUInt32{DefaultValue: status},
 		}},
 	}}
 }

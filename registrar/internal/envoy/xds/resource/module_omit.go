@@ -52,10 +52,9 @@ func omitFromPart(m proto.Message) {
 		m.HttpFilters = slices.DeleteFunc(m.GetHttpFilters(), isModule)
 	case *headermutationv3.HeaderMutation:
 		m.Mutations = slices.DeleteFunc(m.GetMutations(), func(m *mutationrulesv3.HeaderMutation) bool { return proto.Equal(m, exposeChunks()) })
-	case *routev3.RetryPolicy:
-		if proto.Equal(m, buildIdleCloseRetry()) {
-			// The condition includes a refused connection, which the short backoff lets move on to another pod quickly.
-			m.RetryOn, m.RetriableHeaders = "reset", nil
+	case *routev3.Route:
+		if proto.Equal(m.GetRoute().GetRetryPolicy(), buildIdleCloseRetry()) {
+			retryAllResets(m)
 		}
 	case *statsv3.Config_Counter:
 		if format, ok := map[string]string{requestBytes: "%BYTES_RECEIVED%", responseBytes: "%BYTES_SENT%"}[m.GetValueFormat()]; ok {
@@ -70,6 +69,14 @@ func omitFromPart(m proto.Message) {
 	case *tlsv3.CommonTlsContext:
 		m.AlpnProtocols = slices.DeleteFunc(m.GetAlpnProtocols(), func(value string) bool { return value == framesALPN })
 	}
+}
+
+// retryAllResets replaces the retry that the module triggers. The condition includes a refused connection, so only the byte
+// count shows whether the first attempt was delivered. The caller's Envoy removes that header.
+func retryAllResets(r *routev3.Route) {
+	policy := r.GetRoute().GetRetryPolicy()
+	policy.RetryOn, policy.RetriableHeaders = "reset", nil
+	r.ResponseHeadersToAdd = append(r.GetResponseHeadersToAdd(), notDelivered("sent=%UPSTREAM_WIRE_BYTES_SENT%"))
 }
 
 func omitFromCluster(c *clusterv3.Cluster) {

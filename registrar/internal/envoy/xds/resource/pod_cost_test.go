@@ -48,11 +48,11 @@ func TestPodCost(t *testing.T) {
 	}{
 		"Services": {
 			resourcetest.BuildServiceListeners(t, resourcetest.NewUnnamedPod("c1-eth0", "web")),
-			podCost{Loggers: 48, Expressions: 32, FilterBytes: 1315, Coalesces: 33},
+			podCost{Loggers: 48, Expressions: 32, FilterBytes: 1436, Coalesces: 33},
 		},
 		"mesh name": {
 			resourcetest.BuildPod(t, resourcetest.NewPod(t, "c1-eth0", "web", "web", "8080")),
-			podCost{Loggers: 29, Expressions: 17, FilterBytes: 1099, Coalesces: 23},
+			podCost{Loggers: 29, Expressions: 17, FilterBytes: 1220, Coalesces: 23},
 		},
 	} {
 		if got := countPodCost(t, tt.resources); got != tt.want {

@@ -68,10 +68,6 @@ func retrySafeRequests(r *routev3.Route) *routev3.Route {
 		HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: buildRegexMatcher(safeRequest)},
 	})
 	r.GetRoute().RetryPolicy = buildIdleCloseRetry()
-	// A failed retry has the same response flags whether or not the first attempt was delivered. Only the byte
-	// count distinguishes the two, and only a header makes it visible to deliveredBeforeRetry. The caller's
-	// Envoy removes it.
-	r.ResponseHeadersToAdd = append(r.GetResponseHeadersToAdd(), notDelivered("sent=%UPSTREAM_WIRE_BYTES_SENT%"))
 	return r
 }
 
@@ -101,7 +97,10 @@ func retryRefusedStreams(r *routev3.Route) *routev3.Route {
 	return r
 }
 
-// deliveredBeforeRetry selects Envoy's own responses to safe requests that the application may have read.
+// deliveredBeforeRetry selects Envoy's own responses to safe requests that the application may have read. Only those are
+// retried in HTTP/1.1. For an Envoy of v0.6.0, the header of retryAllResets decides.
 func deliveredBeforeRetry() *accesslogv3.AccessLogFilter {
-	return ifExpression("response.headers['" + NotDeliveredHeader + "'] != 'sent=0'")
+	const header = "'" + NotDeliveredHeader + "'"
+	return ifExpression(header + " in response.headers ? response.headers[" + header + "] != 'sent=0' : " +
+		"request.protocol == 'HTTP/1.1' && upstream.request_attempt_count > 1u")
 }

@@ -98,8 +98,8 @@ func TestWireRetrySafeRequests(t *testing.T) {
 	})
 }
 
-// A request that an application has read stays at that pod. Later requests, which reach no application
-// there, go to the other pod.
+// A request that an application has read stays at that pod, even if the retry finds the port closed.
+// Later requests, which reach no application there, go to the other pod.
 func TestWireRetryStaysAtPod(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t)
@@ -109,10 +109,15 @@ func TestWireRetryStaysAtPod(t *testing.T) {
 	listener := crashing.Listen(t, "0.0.0.0:8080")
 	var crashed atomic.Bool
 	go func() {
-		if c, err := listener.Accept(); err == nil {
-			_, _ = http.ReadRequest(bufio.NewReader(c))
-			crashed.Store(true)
-			_, _ = listener.Close(), c.Close()
+		for c, err := listener.Accept(); err == nil; c, err = listener.Accept() {
+			in := bufio.NewReader(c)
+			_, _ = http.ReadRequest(in)
+			_, _ = io.WriteString(c, emptyResponse)
+			if _, err := http.ReadRequest(in); err == nil { // only a reused connection has a retry
+				crashed.Store(true)
+				_ = listener.Close()
+			}
+			_ = c.Close()
 		}
 	}()
 	m.setService(service{name: "payments", ports: "8080"})

@@ -73,9 +73,6 @@ Listener/in|c1-eth0:
                   retry_back_off: {base_interval: 0.001s}
                   retriable_headers: [{name: x-portolan-unanswered, present_match: true}]
               request_headers_to_remove: [x-portolan-sni, x-portolan-request]
-              response_headers_to_add:
-              - header: {key: x-portolan-not-delivered, value: sent=%UPSTREAM_WIRE_BYTES_SENT%}
-                append_action: OVERWRITE_IF_EXISTS_OR_ADD
               response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
             - match: {prefix: /, headers: [{name: x-portolan-request, string_match: {prefix: HTTP/2|}}]}
               route:
@@ -155,9 +152,6 @@ Listener/in|c1-eth0:
                   retry_back_off: {base_interval: 0.001s}
                   retriable_headers: [{name: x-portolan-unanswered, present_match: true}]
               request_headers_to_remove: [x-portolan-sni, x-portolan-request]
-              response_headers_to_add:
-              - header: {key: x-portolan-not-delivered, value: sent=%UPSTREAM_WIRE_BYTES_SENT%}
-                append_action: OVERWRITE_IF_EXISTS_OR_ADD
               response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
             - match: {prefix: /, headers: [{name: x-portolan-request, string_match: {prefix: HTTP/2|}}]}
               route:

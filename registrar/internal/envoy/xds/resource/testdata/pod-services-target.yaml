@@ -223,10 +223,7 @@ Listener/services-marked|c1-eth0:
                       - or_filter:
                           filters:
                           - {response_flag_filter: {flags: [RL, FI]}}
-                          - and_filter:
-                              filters:
-                              - {response_flag_filter: {flags: [DI]}}
-                              - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
+                          - and_filter: {filters: [{response_flag_filter: {flags: [DI]}}, {status_code_filter: {comparison: {value: {}}}}]}
                       - extension_filter:
                           name: envoy.access_loggers.extension_filters.cel
                           typed_config:
@@ -243,8 +240,8 @@ Listener/services-marked|c1-eth0:
                   filters:
                   - or_filter:
                       filters:
-                      - status_code_filter: {comparison: {op: GE, value: {default_value: 500, runtime_key: portolan.status}}}
-                      - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
+                      - {status_code_filter: {comparison: {op: GE, value: {default_value: 500}}}}
+                      - {status_code_filter: {comparison: {value: {}}}}
                       - {response_flag_filter: {flags: [LR, UC, UPE, UR, UT, DPE, NR, FI]}}
                       - and_filter:
                           filters:
@@ -256,10 +253,7 @@ Listener/services-marked|c1-eth0:
                       - or_filter:
                           filters:
                           - {response_flag_filter: {flags: [RL, FI]}}
-                          - and_filter:
-                              filters:
-                              - {response_flag_filter: {flags: [DI]}}
-                              - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
+                          - and_filter: {filters: [{response_flag_filter: {flags: [DI]}}, {status_code_filter: {comparison: {value: {}}}}]}
                       - extension_filter:
                           name: envoy.access_loggers.extension_filters.cel
                           typed_config:
@@ -292,10 +286,7 @@ Listener/services-marked|c1-eth0:
                       - or_filter:
                           filters:
                           - {response_flag_filter: {flags: [RL, FI]}}
-                          - and_filter:
-                              filters:
-                              - {response_flag_filter: {flags: [DI]}}
-                              - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
+                          - and_filter: {filters: [{response_flag_filter: {flags: [DI]}}, {status_code_filter: {comparison: {value: {}}}}]}
                       - extension_filter:
                           name: envoy.access_loggers.extension_filters.cel
                           typed_config:

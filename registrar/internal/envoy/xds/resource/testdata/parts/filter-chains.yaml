@@ -616,10 +616,7 @@ in/http:
                     - or_filter:
                         filters:
                         - {response_flag_filter: {flags: [RL, FI]}}
-                        - and_filter:
-                            filters:
-                            - {response_flag_filter: {flags: [DI]}}
-                            - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
+                        - and_filter: {filters: [{response_flag_filter: {flags: [DI]}}, {status_code_filter: {comparison: {value: {}}}}]}
                     - extension_filter:
                         name: envoy.access_loggers.extension_filters.cel
                         typed_config:
@@ -636,8 +633,8 @@ in/http:
                 filters:
                 - or_filter:
                     filters:
-                    - status_code_filter: {comparison: {op: GE, value: {default_value: 500, runtime_key: portolan.status}}}
-                    - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
+                    - {status_code_filter: {comparison: {op: GE, value: {default_value: 500}}}}
+                    - {status_code_filter: {comparison: {value: {}}}}
                     - {response_flag_filter: {flags: [LR, UC, UPE, UR, UT, DPE, NR, FI]}}
                     - and_filter:
                         filters:
@@ -649,10 +646,7 @@ in/http:
                     - or_filter:
                         filters:
                         - {response_flag_filter: {flags: [RL, FI]}}
-                        - and_filter:
-                            filters:
-                            - {response_flag_filter: {flags: [DI]}}
-                            - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
+                        - and_filter: {filters: [{response_flag_filter: {flags: [DI]}}, {status_code_filter: {comparison: {value: {}}}}]}
                     - extension_filter:
                         name: envoy.access_loggers.extension_filters.cel
                         typed_config:
@@ -685,10 +679,7 @@ in/http:
                     - or_filter:
                         filters:
                         - {response_flag_filter: {flags: [RL, FI]}}
-                        - and_filter:
-                            filters:
-                            - {response_flag_filter: {flags: [DI]}}
-                            - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
+                        - and_filter: {filters: [{response_flag_filter: {flags: [DI]}}, {status_code_filter: {comparison: {value: {}}}}]}
                     - extension_filter:
                         name: envoy.access_loggers.extension_filters.cel
                         typed_config:
@@ -1053,10 +1044,7 @@ in/export|80.payments.default.svc.mesh-b.aether.internal:
                     - or_filter:
                         filters:
                         - {response_flag_filter: {flags: [RL, FI]}}
-                        - and_filter:
-                            filters:
-                            - {response_flag_filter: {flags: [DI]}}
-                            - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
+                        - and_filter: {filters: [{response_flag_filter: {flags: [DI]}}, {status_code_filter: {comparison: {value: {}}}}]}
                     - extension_filter:
                         name: envoy.access_loggers.extension_filters.cel
                         typed_config:
@@ -1073,8 +1061,8 @@ in/export|80.payments.default.svc.mesh-b.aether.internal:
                 filters:
                 - or_filter:
                     filters:
-                    - status_code_filter: {comparison: {op: GE, value: {default_value: 500, runtime_key: portolan.status}}}
-                    - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
+                    - {status_code_filter: {comparison: {op: GE, value: {default_value: 500}}}}
+                    - {status_code_filter: {comparison: {value: {}}}}
                     - {response_flag_filter: {flags: [LR, UC, UPE, UR, UT, DPE, NR, FI]}}
                     - and_filter:
                         filters:
@@ -1086,10 +1074,7 @@ in/export|80.payments.default.svc.mesh-b.aether.internal:
                     - or_filter:
                         filters:
                         - {response_flag_filter: {flags: [RL, FI]}}
-                        - and_filter:
-                            filters:
-                            - {response_flag_filter: {flags: [DI]}}
-                            - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
+                        - and_filter: {filters: [{response_flag_filter: {flags: [DI]}}, {status_code_filter: {comparison: {value: {}}}}]}
                     - extension_filter:
                         name: envoy.access_loggers.extension_filters.cel
                         typed_config:
@@ -1119,10 +1104,7 @@ in/export|80.payments.default.svc.mesh-b.aether.internal:
                     - or_filter:
                         filters:
                         - {response_flag_filter: {flags: [RL, FI]}}
-                        - and_filter:
-                            filters:
-                            - {response_flag_filter: {flags: [DI]}}
-                            - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
+                        - and_filter: {filters: [{response_flag_filter: {flags: [DI]}}, {status_code_filter: {comparison: {value: {}}}}]}
                     - extension_filter:
                         name: envoy.access_loggers.extension_filters.cel
                         typed_config:

@@ -20,7 +20,7 @@ in_http:
     headers_to_add:
     - header: {key: x-portolan-reason, value: injected fault}
       append_action: OVERWRITE_IF_EXISTS_OR_ADD
-  - filter: {status_code_filter: {comparison: {value: {default_value: 429, runtime_key: portolan.status}}}}
+  - filter: {status_code_filter: {comparison: {value: {default_value: 429}}}}
     body_format_override: {text_format_source: {inline_string: "portolan: the request exceeds the rate limit of this port\n"}}
     headers_to_add:
     - {header: {key: x-portolan-reason, value: rate limited}, append_action: OVERWRITE_IF_EXISTS_OR_ADD}
@@ -33,7 +33,7 @@ in_http:
             name: envoy.access_loggers.extension_filters.cel
             typed_config:
               '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
-              expression: response.headers['x-portolan-not-delivered'] != 'sent=0'
+              expression: '''x-portolan-not-delivered'' in response.headers ? response.headers[''x-portolan-not-delivered''] != ''sent=0'' : request.protocol == ''HTTP/1.1'' && upstream.request_attempt_count > 1u'
     headers_to_add:
     - header: {key: x-portolan-reason, value: connection ended without an answer}
       append_action: OVERWRITE_IF_EXISTS_OR_ADD
@@ -48,9 +48,9 @@ in_http:
       append_action: OVERWRITE_IF_EXISTS_OR_ADD
     - header: {key: x-portolan-reason, value: connection ended without an answer}
       append_action: OVERWRITE_IF_EXISTS_OR_ADD
-  - filter: {status_code_filter: {comparison: {value: {default_value: 400, runtime_key: portolan.status}}}}
+  - filter: {status_code_filter: {comparison: {value: {default_value: 400}}}}
     headers_to_add: [{header: {key: x-portolan-reason, value: not http}, append_action: OVERWRITE_IF_EXISTS_OR_ADD}]
-  - filter: {status_code_filter: {comparison: {value: {default_value: 403, runtime_key: portolan.status}}}}
+  - filter: {status_code_filter: {comparison: {value: {default_value: 403}}}}
     body_format_override:
       text_format_source:
         inline_string: |
@@ -68,14 +68,14 @@ in_http:
     headers_to_add:
     - header: {key: x-portolan-reason, value: 'protocol: CONNECT not supported'}
       append_action: OVERWRITE_IF_EXISTS_OR_ADD
-  - filter: {status_code_filter: {comparison: {value: {default_value: 431, runtime_key: portolan.status}}}}
+  - filter: {status_code_filter: {comparison: {value: {default_value: 431}}}}
     headers_to_add:
     - header: {key: x-portolan-reason, value: 'protocol: headers too large'}
       append_action: OVERWRITE_IF_EXISTS_OR_ADD
   - filter:
       and_filter:
         filters:
-        - {status_code_filter: {comparison: {value: {default_value: 501, runtime_key: portolan.status}}}}
+        - {status_code_filter: {comparison: {value: {default_value: 501}}}}
         - {header_filter: {header: {name: upgrade, present_match: true}}}
     body_format_override:
       text_format_source: {inline_string: "portolan: a request with an Upgrade and a body passes only to a tcp port\n"}
@@ -85,13 +85,12 @@ in_http:
   - filter:
       or_filter:
         filters:
-        - {status_code_filter: {comparison: {value: {default_value: 400, runtime_key: portolan.status}}}}
-        - {status_code_filter: {comparison: {value: {default_value: 404, runtime_key: portolan.status}}}}
-        - {status_code_filter: {comparison: {value: {default_value: 501, runtime_key: portolan.status}}}}
+        - {status_code_filter: {comparison: {value: {default_value: 400}}}}
+        - {status_code_filter: {comparison: {value: {default_value: 404}}}}
+        - {status_code_filter: {comparison: {value: {default_value: 501}}}}
     headers_to_add:
     - {header: {key: x-portolan-reason, value: 'protocol: invalid request'}, append_action: ADD_IF_ABSENT}
-  - filter:
-      status_code_filter: {comparison: {op: GE, value: {default_value: 500, runtime_key: portolan.status}}}
+  - filter: {status_code_filter: {comparison: {op: GE, value: {default_value: 500}}}}
     headers_to_add:
     - header: {key: x-portolan-reason, value: connection ended without an answer}
       append_action: ADD_IF_ABSENT
@@ -153,24 +152,24 @@ out_http:
   - filter:
       and_filter:
         filters:
-        - {status_code_filter: {comparison: {value: {default_value: 504, runtime_key: portolan.status}}}}
+        - {status_code_filter: {comparison: {value: {default_value: 504}}}}
         - {header_filter: {header: {name: content-type, string_match: {prefix: application/grpc}}}}
     headers_to_add:
     - header: {key: x-portolan-reason, value: route timeout}
       append_action: OVERWRITE_IF_EXISTS_OR_ADD
     - {header: {key: grpc-status, value: "4"}, append_action: OVERWRITE_IF_EXISTS_OR_ADD}
-  - filter: {status_code_filter: {comparison: {value: {default_value: 504, runtime_key: portolan.status}}}}
+  - filter: {status_code_filter: {comparison: {value: {default_value: 504}}}}
     headers_to_add:
     - header: {key: x-portolan-reason, value: route timeout}
       append_action: OVERWRITE_IF_EXISTS_OR_ADD
-  - filter: {status_code_filter: {comparison: {value: {default_value: 507, runtime_key: portolan.status}}}}
+  - filter: {status_code_filter: {comparison: {value: {default_value: 507}}}}
     status_code: 503
     body_format_override:
       text_format_source: {inline_string: "portolan: an attempt failed, and the request's body is too large to retry\n"}
     headers_to_add:
     - header: {key: x-portolan-reason, value: body too large to retry}
       append_action: OVERWRITE_IF_EXISTS_OR_ADD
-  - filter: {status_code_filter: {comparison: {value: {default_value: 403, runtime_key: portolan.status}}}}
+  - filter: {status_code_filter: {comparison: {value: {default_value: 403}}}}
     body_format_override:
       text_format_source:
         inline_string: |
@@ -188,14 +187,14 @@ out_http:
     headers_to_add:
     - header: {key: x-portolan-reason, value: 'protocol: CONNECT not supported'}
       append_action: OVERWRITE_IF_EXISTS_OR_ADD
-  - filter: {status_code_filter: {comparison: {value: {default_value: 431, runtime_key: portolan.status}}}}
+  - filter: {status_code_filter: {comparison: {value: {default_value: 431}}}}
     headers_to_add:
     - header: {key: x-portolan-reason, value: 'protocol: headers too large'}
       append_action: OVERWRITE_IF_EXISTS_OR_ADD
   - filter:
       and_filter:
         filters:
-        - {status_code_filter: {comparison: {value: {default_value: 501, runtime_key: portolan.status}}}}
+        - {status_code_filter: {comparison: {value: {default_value: 501}}}}
         - {header_filter: {header: {name: upgrade, present_match: true}}}
     body_format_override:
       text_format_source: {inline_string: "portolan: a request with an Upgrade and a body passes only to a tcp port\n"}
@@ -205,13 +204,12 @@ out_http:
   - filter:
       or_filter:
         filters:
-        - {status_code_filter: {comparison: {value: {default_value: 400, runtime_key: portolan.status}}}}
-        - {status_code_filter: {comparison: {value: {default_value: 404, runtime_key: portolan.status}}}}
-        - {status_code_filter: {comparison: {value: {default_value: 501, runtime_key: portolan.status}}}}
+        - {status_code_filter: {comparison: {value: {default_value: 400}}}}
+        - {status_code_filter: {comparison: {value: {default_value: 404}}}}
+        - {status_code_filter: {comparison: {value: {default_value: 501}}}}
     headers_to_add:
     - {header: {key: x-portolan-reason, value: 'protocol: invalid request'}, append_action: ADD_IF_ABSENT}
-  - filter:
-      status_code_filter: {comparison: {op: GE, value: {default_value: 500, runtime_key: portolan.status}}}
+  - filter: {status_code_filter: {comparison: {op: GE, value: {default_value: 500}}}}
     headers_to_add:
     - header: {key: x-portolan-reason, value: connection ended without an answer}
       append_action: ADD_IF_ABSENT

@@ -24,8 +24,8 @@ in_http/failed_requests:
     - {log_type_filter: {types: [TcpPeriodic, DownstreamPeriodic], exclude: true}}
     - or_filter:
         filters:
-        - status_code_filter: {comparison: {op: GE, value: {default_value: 500, runtime_key: portolan.status}}}
-        - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
+        - {status_code_filter: {comparison: {op: GE, value: {default_value: 500}}}}
+        - {status_code_filter: {comparison: {value: {}}}}
         - {response_flag_filter: {flags: [LR, UC, UPE, UR, UT, DPE, NR, FI]}}
         - and_filter:
             filters:
@@ -155,12 +155,12 @@ in_http/records:
                     filters:
                     - or_filter:
                         filters:
-                        - status_code_filter: {comparison: {op: GE, value: {default_value: 400, runtime_key: portolan.status}}}
+                        - {status_code_filter: {comparison: {op: GE, value: {default_value: 400}}}}
                         - and_filter:
                             filters:
                             - {header_filter: {header: {name: content-type, string_match: {prefix: application/grpc}}}}
                             - {grpc_status_filter: {statuses: [OK], exclude: true}}
-                    - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
+                    - {status_code_filter: {comparison: {value: {}}}}
                     - {response_flag_filter: {flags: [LR, UC, UPE, UR, UT]}}
                 - or_filter:
                     filters:
@@ -217,8 +217,8 @@ out_http/requests:
     filters:
     - and_filter:
         filters:
-        - status_code_filter: {comparison: {op: GE, value: {default_value: 100, runtime_key: portolan.status}}}
-        - status_code_filter: {comparison: {op: LE, value: {default_value: 399, runtime_key: portolan.status}}}
+        - {status_code_filter: {comparison: {op: GE, value: {default_value: 100}}}}
+        - {status_code_filter: {comparison: {op: LE, value: {default_value: 399}}}}
         - {grpc_status_filter: {statuses: [INTERNAL, PERMISSION_DENIED, UNIMPLEMENTED], exclude: true}}
     - extension_filter:
         name: envoy.access_loggers.extension_filters.cel
@@ -231,17 +231,17 @@ out_http/failed_requests:
     filters:
     - or_filter:
         filters:
-        - status_code_filter: {comparison: {op: GE, value: {default_value: 500, runtime_key: portolan.status}}}
-        - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
+        - {status_code_filter: {comparison: {op: GE, value: {default_value: 500}}}}
+        - {status_code_filter: {comparison: {value: {}}}}
         - {response_flag_filter: {flags: [LR, UC, UPE, UR, UT, DPE, NR, FI]}}
         - and_filter:
             filters:
             - {header_filter: {header: {name: content-type, string_match: {prefix: application/grpc}}}}
             - grpc_status_filter: {statuses: [UNKNOWN, DEADLINE_EXCEEDED, UNIMPLEMENTED, INTERNAL, UNAVAILABLE, DATA_LOSS]}
-    - {status_code_filter: {comparison: {value: {default_value: 403, runtime_key: portolan.status}}}}
+    - {status_code_filter: {comparison: {value: {default_value: 403}}}}
     - and_filter:
         filters:
-        - {status_code_filter: {comparison: {value: {default_value: 404, runtime_key: portolan.status}}}}
+        - {status_code_filter: {comparison: {value: {default_value: 404}}}}
         - metadata_filter:
             matcher: {filter: portolan, path: [{key: routed}], value: {string_match: {contains: /}}}
             match_if_key_not_found: false
@@ -249,7 +249,7 @@ out_http/failed_requests:
         filters:
         - or_filter:
             filters:
-            - status_code_filter: {comparison: {op: GE, value: {default_value: 400, runtime_key: portolan.status}}}
+            - {status_code_filter: {comparison: {op: GE, value: {default_value: 400}}}}
             - and_filter:
                 filters:
                 - {header_filter: {header: {name: content-type, string_match: {prefix: application/grpc}}}}
@@ -265,7 +265,7 @@ out_http/refused_requests:
     filters:
     - or_filter:
         filters:
-        - status_code_filter: {comparison: {op: GE, value: {default_value: 400, runtime_key: portolan.status}}}
+        - {status_code_filter: {comparison: {op: GE, value: {default_value: 400}}}}
         - and_filter:
             filters:
             - {header_filter: {header: {name: content-type, string_match: {prefix: application/grpc}}}}
@@ -281,12 +281,12 @@ out_http/refused_unrouted_requests:
     filters:
     - or_filter:
         filters:
-        - status_code_filter: {comparison: {op: GE, value: {default_value: 400, runtime_key: portolan.status}}}
+        - {status_code_filter: {comparison: {op: GE, value: {default_value: 400}}}}
         - and_filter:
             filters:
             - {header_filter: {header: {name: content-type, string_match: {prefix: application/grpc}}}}
             - {grpc_status_filter: {statuses: [OK], exclude: true}}
-    - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
+    - {status_code_filter: {comparison: {value: {}}}}
 ---
 out_http/stdout:
   or_filter:
@@ -298,12 +298,12 @@ out_http/stdout:
             filters:
             - or_filter:
                 filters:
-                - status_code_filter: {comparison: {op: GE, value: {default_value: 500, runtime_key: portolan.status}}}
-                - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
+                - {status_code_filter: {comparison: {op: GE, value: {default_value: 500}}}}
+                - {status_code_filter: {comparison: {value: {}}}}
                 - and_filter:
                     filters:
                     - {response_flag_filter: {flags: [LR, UC, UPE, UR, UT]}}
-                    - status_code_filter: {comparison: {op: GE, value: {default_value: 200, runtime_key: portolan.status}}}
+                    - {status_code_filter: {comparison: {op: GE, value: {default_value: 200}}}}
                 - and_filter:
                     filters:
                     - {header_filter: {header: {name: content-type, string_match: {prefix: application/grpc}}}}
@@ -322,7 +322,7 @@ out_http/stdout:
                 filters:
                 - or_filter:
                     filters:
-                    - status_code_filter: {comparison: {op: GE, value: {default_value: 400, runtime_key: portolan.status}}}
+                    - {status_code_filter: {comparison: {op: GE, value: {default_value: 400}}}}
                     - and_filter:
                         filters:
                         - {header_filter: {header: {name: content-type, string_match: {prefix: application/grpc}}}}
@@ -389,12 +389,12 @@ out_http/records:
                 filters:
                 - or_filter:
                     filters:
-                    - status_code_filter: {comparison: {op: GE, value: {default_value: 400, runtime_key: portolan.status}}}
+                    - {status_code_filter: {comparison: {op: GE, value: {default_value: 400}}}}
                     - and_filter:
                         filters:
                         - {header_filter: {header: {name: content-type, string_match: {prefix: application/grpc}}}}
                         - {grpc_status_filter: {statuses: [OK], exclude: true}}
-                - {status_code_filter: {comparison: {value: {runtime_key: portolan.status}}}}
+                - {status_code_filter: {comparison: {value: {}}}}
                 - {response_flag_filter: {flags: [LR, UC, UPE, UR, UT]}}
             - or_filter:
                 filters:
@@ -539,7 +539,7 @@ in_http/stdout:
         - and_filter:
             filters:
             - {response_flag_filter: {flags: [DPE]}}
-            - {status_code_filter: {comparison: {value: {default_value: 400, runtime_key: portolan.status}}}}
+            - {status_code_filter: {comparison: {value: {default_value: 400}}}}
         - runtime_filter:
             runtime_key: portolan.log_failures
             percent_sampled: {numerator: 100}
@@ -569,4 +569,4 @@ in_tcp/refused_connections:
     - {log_type_filter: {types: [TcpPeriodic, DownstreamPeriodic], exclude: true}}
     - {response_flag_filter: {flags: [UF, UH, UO, URX]}}
 ---
-mirror/too_large: {status_code_filter: {comparison: {value: {default_value: 413, runtime_key: portolan.status}}}}
+mirror/too_large: {status_code_filter: {comparison: {value: {default_value: 413}}}}

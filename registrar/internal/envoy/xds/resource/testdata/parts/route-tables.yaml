@@ -35,9 +35,6 @@ port|8080:
           retry_back_off: {base_interval: 0.001s}
           retriable_headers: [{name: x-portolan-unanswered, present_match: true}]
       request_headers_to_remove: [x-portolan-sni, x-portolan-request]
-      response_headers_to_add:
-      - header: {key: x-portolan-not-delivered, value: sent=%UPSTREAM_WIRE_BYTES_SENT%}
-        append_action: OVERWRITE_IF_EXISTS_OR_ADD
       response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
     - match:
         prefix: /
@@ -142,9 +139,6 @@ port|8080:
           retry_back_off: {base_interval: 0.001s}
           retriable_headers: [{name: x-portolan-unanswered, present_match: true}]
       request_headers_to_remove: [x-portolan-sni, x-portolan-request]
-      response_headers_to_add:
-      - header: {key: x-portolan-not-delivered, value: sent=%UPSTREAM_WIRE_BYTES_SENT%}
-        append_action: OVERWRITE_IF_EXISTS_OR_ADD
       response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
     - match:
         prefix: /
@@ -391,9 +385,6 @@ http:
           retry_back_off: {base_interval: 0.001s}
           retriable_headers: [{name: x-portolan-unanswered, present_match: true}]
       request_headers_to_remove: [x-portolan-sni, x-portolan-request]
-      response_headers_to_add:
-      - header: {key: x-portolan-not-delivered, value: sent=%UPSTREAM_WIRE_BYTES_SENT%}
-        append_action: OVERWRITE_IF_EXISTS_OR_ADD
       response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
     - match: {prefix: /}
       route: {cluster: applications|http, timeout: 0s}
