@@ -69,7 +69,10 @@ func startGRPCScene(t *testing.T) grpcScene {
 	k.LabelNamespace(t, "default", annotation.KeyServices, "true")
 	n := nodetest.Start(t, node.Options{RegistrarFlags: k.NodeFlags(t)})
 	add := func(name string) *node.Pod {
-		return k.AddPod(t, n, node.PodSpec{Name: name, Image: imageDir(t), Annotations: map[string]string{annotation.KeyPorts: "9090=h2"}}, "")
+		spec := node.PodSpec{Name: name, Image: imageDir(t), Annotations: map[string]string{annotation.KeyPorts: "9090=h2"}}
+		p := k.AddEditedPod(t, n, spec, func(object *corev1.Pod) { object.Spec.ServiceAccountName = name })
+		k.SetReady(t, p)
+		return p
 	}
 	s := grpcScene{client: add("client"), server: add("server"), shadow: add("shadow")}
 	nodetest.AwaitCaptured(t, s.client, s.server, s.shadow)
