@@ -28,7 +28,7 @@ func serveCommand(flags *flag.FlagSet) func(context.Context, []string, io.Writer
 	name := flags.String("name", "pod", "name of the pod, included in every response")
 	container := flags.String("container", "", "name of the container, included in every response")
 	version := flags.String("version", "", "version of the program, included in every response")
-	var ledger io.Writer = io.Discard
+	ledger := io.Discard
 	flags.Func("ledger", "`file` to which the value of each request's "+answer.OrderHeader+" is appended", func(path string) (err error) {
 		ledger, err = os.OpenFile(path, os.O_WRONLY|os.O_APPEND, 0)
 		return err

@@ -46,10 +46,10 @@ func listGRPCPrograms(t *testing.T, p *node.Pod) map[string]grpcProgram {
 
 func (g grpcProgram) with(args ...string) []string { return slices.Concat(g, args) }
 
-// checkCalls checks that each of the calls gets OK after this many messages.
-func (g grpcProgram) checkCalls(t *testing.T, client *node.Pod, target, request string, calls, messages int) {
+// checkCalls checks that each of the calls gets all its messages, and OK.
+func (g grpcProgram) checkCalls(t *testing.T, client *node.Pod, target, request string, calls int) {
 	t.Helper()
-	want := fmt.Sprint("status 0 after ", messages)
+	want := fmt.Sprint("status 0 after ", map[string]int{"early": 20, "slow": 1}[request])
 	if got := runProgram(t, client, g.with("call", target, request, fmt.Sprint(calls))...); strings.Count(got+"\n", want+"\n") != calls {
 		t.Errorf("%d calls %q to %s: got\n%s\nwant only %q", calls, request, target, got, want)
 	}
@@ -108,8 +108,8 @@ func TestGRPCLibraries(t *testing.T) {
 			s.awaitServer(t, g)
 			var streams []*node.Process
 			for _, target := range s.targets {
-				g.checkCalls(t, s.client, target, "early", 3, 20)
-				g.checkCalls(t, s.client, target, "slow", 40, 1)
+				g.checkCalls(t, s.client, target, "early", 3)
+				g.checkCalls(t, s.client, target, "slow", 40)
 				stream := startProgram(t, s.client, g.with("call", target, "hang", "1")...)
 				wait.Until(t, "a stream to "+target+" has started", func() bool { return strings.Contains(stream.Log(), "started") })
 				streams = append(streams, stream)
@@ -133,7 +133,7 @@ func TestGRPCLibraries(t *testing.T) {
 		startNginx(t, s.server, "server { listen 9090 http2; location / { grpc_pass 127.0.0.1:9091; } }\n")
 		s.awaitServer(t, g)
 		for _, target := range s.targets {
-			g.checkCalls(t, s.client, target, "slow", 300, 1)
+			g.checkCalls(t, s.client, target, "slow", 300)
 		}
 	})
 }
