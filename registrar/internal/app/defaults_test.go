@@ -271,10 +271,12 @@ func readManifestDuration(t *testing.T, text string) string {
 }
 
 // countSamePodRetries returns the most retries that any route has. Retries on other pods are set in the cluster.
-func (d *envoyDefaults) countSamePodRetries() uint32 {
+func (d *envoyDefaults) countSamePodRetries(condition string) uint32 {
 	var retries uint32
 	for _, action := range d.listRouteActions() {
-		retries = max(retries, action.GetRetryPolicy().GetNumRetries().GetValue())
+		if policy := action.GetRetryPolicy(); policy.GetRetryOn() == condition {
+			retries = max(retries, policy.GetNumRetries().GetValue())
+		}
 	}
 	return retries
 }
@@ -323,13 +325,16 @@ func (d *envoyDefaults) listRows() [][2]string {
 		{"Request timeout", requireSame(t, d.listRouteActions(), func(a *routev3.RouteAction) string { return formatProtoDuration(a.GetTimeout()) })},
 		{"Stream idle timeout", requireSame(t, d.managers, func(m *hcmv3.HttpConnectionManager) string { return formatProtoDuration(m.GetStreamIdleTimeout()) })},
 		{"Retries per request", fmt.Sprintf("%d, each on a different pod", retry.GetNumRetries().GetValue())},
-		{"Retries of GET, HEAD and OPTIONS on the same pod", fmt.Sprint(d.countSamePodRetries())},
+		{"Retries of GET, HEAD and OPTIONS on the same pod", fmt.Sprint(d.countSamePodRetries("retriable-headers"))},
+		{"Retries of a refused HTTP/2 stream on the same pod", fmt.Sprint(d.countSamePodRetries("refused-stream"))},
 		{"Retry backoff", fmt.Sprintf("%d to %s", backoff.GetBaseInterval().AsDuration().Milliseconds(), formatProtoDuration(backoff.GetMaxInterval()))},
 		{"Connection attempts for raw TCP", fmt.Sprint(d.proxies[0].GetMaxConnectAttempts().GetValue())},
 		{"Connection attempts for a call to a pod IP", fmt.Sprint(max(1, toPodIP[0].GetMaxConnectAttempts().GetValue()))}, // 1 is Envoy's default
 
-		{"Connect timeout to a pod or an HTTP application, per attempt", requireSame(t, clusters, func(c *clusterv3.Cluster) string { return formatProtoDuration(c.GetConnectTimeout()) })},
-		{"Connect timeout to an application for raw TCP", formatProtoDuration(d.tcpApp.GetConnectTimeout())},
+		{"Connect timeout to a pod or an HTTP application, per attempt", formatProtoDuration(d.service.GetConnectTimeout())},
+		{"Connect timeout to an application for raw TCP, and for a request's last attempt", requireSame(t, []*clusterv3.Cluster{d.app, d.tcpApp}, func(c *clusterv3.Cluster) string {
+			return formatProtoDuration(c.GetConnectTimeout())
+		})},
 		{"Consecutive connection failures before a node ejects a pod from load balancing", d.formatEjection(fmt.Sprint(outlier.GetConsecutiveLocalOriginFailure().GetValue()))},
 		{"Ejection time", d.formatEjection(fmt.Sprintf("%s, longer each time, up to %s", formatProtoDuration(outlier.GetBaseEjectionTime()), formatProtoDuration(outlier.GetMaxEjectionTime())))},
 		{"Delay before an unreachable node's endpoints are removed (`registrar controller --after`)", readFlagDuration(t, "controller --after")},
@@ -343,7 +348,7 @@ func (d *envoyDefaults) listRows() [][2]string {
 		{"Connections, requests and pending requests per port", breakers(func(b *clusterv3.CircuitBreakers_Thresholds) uint32 {
 			return min(b.GetMaxConnections().GetValue(), b.GetMaxRequests().GetValue(), b.GetMaxPendingRequests().GetValue())
 		})},
-		{"Concurrent retries per port and node", breakers(func(b *clusterv3.CircuitBreakers_Thresholds) uint32 { return b.GetMaxRetries().GetValue() })},
+		{"Concurrent retries per port and node", formatLimit(d.service.GetCircuitBreakers().GetThresholds()[0].GetMaxRetries().GetValue())},
 		{"Connections to a node's Envoy", fmt.Sprint(readNodeConnectionLimit(t))},
 		{"Outbound connections per pod, counted separately for HTTP and `tcp` ports (`config.aether.io/max-connections`)", fmt.Sprint(model.Pod{}.ConnectionLimit())},
 		{"Consecutive connections that a worker accepts from one pod", requireSame(t, outbound, func(l *listenerv3.Listener) string {

@@ -156,7 +156,7 @@ func TestAddressVerdicts(t *testing.T) {
 		"port of hostnames, free": {func(f *explain.Facts) { f.Call.Port = 15002 }, "works [mtls]", ""},
 		"port of hostnames, taken": {func(f *explain.Facts) {
 			f.Call.Port, f.Kube.Endpoints[0].Listening = 15002, new(false)
-		}, "fails [] the application does not listen on port 15002, which the mesh uses", ""},
+		}, "fails [] port 15002 is closed: pods with mesh hostnames reserve it", ""},
 		"unknown address": {func(f *explain.Facts) {
 			f.Kube.Endpoints[0] = explain.KubeEndpoint{Target: f.Kube.Endpoints[0].Target, Plaintext: true}
 		}, "unknown [plaintext] the call from shop/client to port 8080 of 10.1.0.2 bypasses the mesh", "10.1.0.2 does not belong to a pod that uses the mesh for Services"},

@@ -82,7 +82,7 @@ func (k Kube) findPortConflict(dialed uint16) (cause string) {
 		case slices.Contains(port.Uncallable(), number) || number == port.ServicesMarked && k.PortMode.DialsTarget():
 			cause = fmt.Sprintf("port %d is reserved for the mesh, and other pods cannot call it", number)
 		case port.Mesh(number) && e.IsClosed():
-			cause = fmt.Sprintf("the application does not listen on port %d, which the mesh uses in each pod with mesh hostnames", number)
+			cause = fmt.Sprintf("port %d is closed: pods with mesh hostnames reserve it", number)
 		default:
 			return ""
 		}

@@ -27,7 +27,7 @@ func TestState(t *testing.T) {
 		{"inbound as release 1 opened it", []string{"[::]:15008"}, readiness.State{Inbound: true}},
 		{"inbound in one family of two", []string{"10.77.0.2:15008"}, readiness.State{}},
 		{"inbound on loopback only", []string{"127.0.0.1:15008"}, readiness.State{}},
-		{"outbound on 0.0.0.0 is an app's", []string{"0.0.0.0:15001", "0.0.0.0:15002"}, readiness.State{}},
+		{"outbound on 0.0.0.0 is an app's", []string{"0.0.0.0:15001", "0.0.0.0:15002"}, readiness.State{Listeners: "15001, 15002"}},
 		{"outbound on ::1 only", []string{"[::1]:15001", "[::1]:15002"}, readiness.State{}},
 		{"outbound HTTP", []string{"127.0.0.1:15001", "[::1]:15001"}, readiness.State{OutboundHTTP: true}},
 		{"outbound TCP", []string{"127.0.0.1:15002"}, readiness.State{OutboundTCP: true}},
