@@ -49,7 +49,7 @@ impl<T> Queue<T> {
     }
 
     /// Passes the objects that are due to `expire`, and starts the timer for the others.
-    fn run(&self, worker: &Worker, expire: fn(&T)) {
+    fn run(&self, worker: &Worker, expire: fn(&Rc<T>)) {
         while let Some((ticket, value)) = self.waiting.get_first() {
             if Duration::from_nanos(ticket) > read_clock() {
                 return start(worker, Duration::from_nanos(ticket));
@@ -76,8 +76,8 @@ pub fn restart(link: u64) {
         if worker.alarm.timer.get().is_some_and(|(id, _)| id == link) {
             worker.alarm.timer.set(None);
             watchdog::release(link | EVENT_FLAG);
-            worker.alarm.sockets.run(worker, Socket::stop_awaiting_settings);
-            worker.alarm.requests.run(worker, Exchange::mark_last_attempt);
+            worker.alarm.sockets.run(worker, |socket| socket.stop_awaiting_settings());
+            worker.alarm.requests.run(worker, Exchange::check_attempts);
         }
     });
 }

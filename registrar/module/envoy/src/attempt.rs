@@ -7,19 +7,27 @@ use core::time::Duration;
 
 use crate::abi::http::{Headers, HttpFilter};
 
-/// Package model has the same timeout, and package resource allows four attempts.
+/// Package model has the same timeout.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// A request of this age is in its third attempt if the others have timed out.
-pub const LAST_ATTEMPT_AGE: Duration = Duration::from_secs(7);
+/// Envoy has no hook between attempts. With this interval, each attempt that times out is seen.
+pub const POLL_INTERVAL: Duration = Duration::from_millis(1500);
+/// Package resource allows this many retries, unless a route has another number in `RETRIES_MARK` of its metadata.
+const DEFAULT_RETRIES: u64 = 3;
+const RETRIES_MARK: (&[u8], &[u8]) = (b"portolan", b"retries");
 /// The client's Envoy does not repeat a request with a larger body.
 const MAX_REPEATED_BODY: u64 = 1 << 20;
 
 /// The server's Envoy removes the mesh's usual prefix before any filter runs. A client that forges this header only waits longer.
 const HEADER: &[u8] = b"portolan-last-attempt";
 
-/// Marks the later attempts of a request. The router sends the same headers each time.
-pub fn mark_last(envoy: HttpFilter) {
-    envoy.set_header(Headers::Request, HEADER, Some(b"1"));
+/// Marks a client's request if its next attempt is the last, and reports whether it has. The router sends the current headers.
+pub fn mark_last(envoy: HttpFilter) -> bool {
+    let retries = envoy.get_route_number(RETRIES_MARK.0, RETRIES_MARK.1).map_or(DEFAULT_RETRIES, |count| count as u64);
+    let is_due = envoy.count_attempts() >= retries;
+    if is_due {
+        envoy.set_header(Headers::Request, HEADER, Some(b"1"));
+    }
+    is_due
 }
 
 /// Lets a request at the server's Envoy wait for its connection, unless it can be repeated.

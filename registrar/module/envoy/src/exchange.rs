@@ -91,7 +91,7 @@ impl Exchange {
         merge_content_types(envoy, Headers::Request);
         if self.role == Role::Client {
             list_cookies(envoy);
-            self.ticket.set(Some(worker::with(|worker| worker.alarm.requests.add(self, attempt::LAST_ATTEMPT_AGE))));
+            self.take_ticket();
         } else {
             attempt::choose_timeout(envoy, !self.is_from_application());
         }
@@ -108,11 +108,15 @@ impl Exchange {
         self.link.as_ref().is_some_and(|link| link.is_from_application())
     }
 
-    /// Runs for a client's request that is still without a response after `attempt::LAST_ATTEMPT_AGE`.
-    pub fn mark_last_attempt(&self) {
-        if let Some(envoy) = self.envoy.get() {
-            attempt::mark_last(envoy);
+    /// Runs for a client's request that is still without a response after `attempt::POLL_INTERVAL`.
+    pub fn check_attempts(self: &Rc<Self>) {
+        if self.envoy.get().is_some_and(|envoy| !attempt::mark_last(envoy)) {
+            self.take_ticket();
         }
+    }
+
+    fn take_ticket(self: &Rc<Self>) {
+        self.ticket.set(Some(worker::with(|worker| worker.alarm.requests.add(self, attempt::POLL_INTERVAL))));
     }
 
     fn return_ticket(&self) {

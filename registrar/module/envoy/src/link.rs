@@ -153,6 +153,11 @@ impl Link {
         Some(if self.is_http { self.requests.get_progress(envoy) } else { Request::Opaque })
     }
 
+    /// Reports whether Envoy has stopped reading a client's requests. With half-closes, it then no longer notices a reset.
+    pub fn is_paused(&self) -> bool {
+        self.is_http && self.role == Role::Client && !self.is_upgraded.get() && self.envoy.get().is_some_and(|envoy| !envoy.is_reading())
+    }
+
     /// Runs before the next filter reads the bytes.
     pub fn handle_input(&self, length: usize, is_last: bool) {
         self.observe(Direction::Request, length, is_last);

@@ -182,6 +182,10 @@ impl Socket {
 
     pub fn write(&self, is_last: bool) -> (usize, Next) {
         let Some(envoy) = self.envoy.get().filter(|_| !self.is_orphan()) else { return (0, Next::Close) };
+        // A reset causes a write, even without bytes.
+        if self.link.get().is_some_and(|link| !link.has_output.get() && link.is_paused()) && envoy.get_descriptor().is_closed() {
+            return (0, Next::Close);
+        }
         envoy.drain_output(|buffer| {
             let result = self.run(|stream, io| {
                 let result = stream.write(buffer, is_last, io);

@@ -38,7 +38,7 @@ const (
 	maxSNI = 255
 	// attempts is the number of retries for an undelivered request. hostPicks is the number of times that the
 	// balancer picks a host to find an untried one, since it rarely picks a host with a small weight. The
-	// module derives the time of the last attempt from attempts and connectTimeout.
+	// module has the same number of attempts.
 	attempts  = 3
 	hostPicks = 10
 )

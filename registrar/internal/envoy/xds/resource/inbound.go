@@ -194,7 +194,7 @@ func notDeliveredReplies() *hcmv3.LocalReplyConfig {
 	}, {
 		Filter:       repliesFor("UR"),
 		HeadersToAdd: []*corev3.HeaderValueOption{notDelivered("%RESPONSE_CODE_DETAILS%"), noResponse.buildHeader()},
-	}, buildReasonMapper(ifStatusIs(400), notHTTP)}, buildCommonMappers()...)}
+	}, buildReasonMapper(ifStatusIs(400), notHTTP), buildNotRetriedMapper()}, buildCommonMappers()...)}
 }
 
 // unreachedRequest selects the requests whose last attempt did not reach the application.

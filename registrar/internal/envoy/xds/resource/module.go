@@ -30,6 +30,8 @@ const (
 	// upgradesKey is in the metadata of an HTTP cluster that keeps the client's HTTP version. The module can then replace the
 	// ALPN values of an upgrade, to offer frames.
 	upgradesKey = "upgrades"
+	// retriesKey is in the metadata of a route that sets the number of retries, so that the module knows the last attempt.
+	retriesKey = "retries"
 	// unansweredHeader marks the response that the module puts in the place of an application's close, if a safe request has met
 	// that close on an idle connection.
 	unansweredHeader = "x-portolan-unanswered"

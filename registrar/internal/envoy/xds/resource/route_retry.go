@@ -12,6 +12,7 @@ import (
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -32,6 +33,10 @@ func buildOutcomeFilter() *hcmv3.HttpFilter {
 // idempotent requests get their own route unless the match names a method.
 func applyRetry(r *routev3.Route, routed model.RoutedRule) []*routev3.Route {
 	rule, method := routed.Rule, routed.Match.Method
+	if rule.Retry != nil && rule.HasRetries() {
+		r.Metadata = buildMetadata(nil)
+		r.Metadata.FilterMetadata[ownMetadata].Fields[retriesKey] = structpb.NewNumberValue(float64(rule.Retry.Attempts))
+	}
 	switch {
 	case rule.Retry == nil || r.GetRoute() == nil:
 	case !rule.HasRetries():

@@ -13,6 +13,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/wiretest"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/routes/routestest"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -55,6 +56,11 @@ func TestWireFullAcceptQueue(t *testing.T) {
 	m.setKubePort(raw, "web", m.endpointAt(second, 8080))
 	serves := []func(){first.listenFull(t), second.listenFull(t)}
 
+	routed := m.clusterIP(2, httpPort)
+	rules := compileRoute(t, routestest.New(t, model.HTTPRoute, "default/r", "{SERVICE, name: web}", "{retry: {codes: [503], attempts: 1}, backendRefs: [{name: web, port: 80}]}"))
+	m.xds.Set(resource.ServiceRoutes(resource.NewRoutedService(routed.Addr(), resource.RoutedPort{Number: httpPort, Routes: rules.Ports[httpPort], TrustDomain: trustDomain})))
+	m.setKubeBackend("web", m.endpointAt(second, 8080))
+
 	results := make(chan error)
 	call := func(name, address string, isH2C bool, size int) {
 		got, err := tryRequest(client.Client(t, address, isH2C), "web", func(r *http.Request) {
@@ -70,6 +76,7 @@ func TestWireFullAcceptQueue(t *testing.T) {
 	go call("raw TCP", raw.String(), false, 0)
 	go call("by pod address", m.portOf(first, 8080).String(), false, 0)
 	go call("GET", web.String(), false, 0)
+	go call("with a route's retry", routed.String(), false, 0)
 	go call("HTTP/2", web.String(), true, 100)
 	go call("too large to repeat", web.String(), false, 2<<20)
 	select {
@@ -80,7 +87,7 @@ func TestWireFullAcceptQueue(t *testing.T) {
 	for _, serve := range serves {
 		serve()
 	}
-	for range 5 {
+	for range 6 {
 		if err := <-results; err != nil {
 			t.Error(err)
 		}

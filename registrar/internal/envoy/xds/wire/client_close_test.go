@@ -90,3 +90,16 @@ func TestWireAbandonedRequests(t *testing.T) {
 		})
 	})
 }
+
+// A client's reset cancels its upload although the server has stopped reading it.
+func TestWireResetDuringStalledUpload(t *testing.T) {
+	t.Parallel()
+	m := newKubeMesh(t, false)
+	p := addCallPath(m, m, byClusterIP, 1)
+	p.server.Listen(t, ":8080")
+	c := p.dial()
+	c.send(p.formatRequest("POST /", "Content-Length: 1000000000000\r\n\r\n"))
+	(&actor{end: newStreamEnd(c.TCPConn, nil)}).fill()
+	_, _ = c.SetLinger(0), c.Close()
+	m.envoy.Eventually("Envoy has closed the connection", func() bool { return m.envoy.Stat("listener.out_http.downstream_cx_active") == 0 })
+}

@@ -28,6 +28,7 @@ callbacks! {
     safe fn network_filter_get_connection_id(filter: NetworkFilter) -> u64;
     safe fn network_filter_get_upstream_connection_id(filter: NetworkFilter) -> u64;
     safe fn network_filter_get_upstream_host_hostname(filter: NetworkFilter, name: &mut Span) -> bool;
+    safe fn network_filter_read_enabled(filter: NetworkFilter) -> bool;
     safe fn network_filter_enable_half_close(filter: NetworkFilter, is_enabled: bool);
     safe fn network_filter_write(filter: NetworkFilter, bytes: Span, is_last: bool);
     safe fn network_filter_prepend_write_buffer(filter: NetworkFilter, bytes: Span) -> bool;
@@ -161,6 +162,10 @@ impl NetworkFilter {
     pub fn has_upstream_hostname(self) -> bool {
         let mut name = Span::EMPTY;
         network_filter_get_upstream_host_hostname(self, &mut name) && name.length > 0
+    }
+
+    pub fn is_reading(self) -> bool {
+        network_filter_read_enabled(self)
     }
 
     pub fn enable_half_close(self) {

@@ -19,6 +19,7 @@ callbacks! {
     safe fn http_set_filter_state_typed(filter: HttpFilter, key: Span, value: Span) -> bool;
     safe fn http_get_upstream_connection_id(filter: HttpFilter) -> u64;
     safe fn http_set_socket_option_int(filter: HttpFilter, level: i64, name: i64, state: u32, direction: u32, value: i64) -> bool;
+    safe fn http_get_metadata_number(filter: HttpFilter, source: u32, namespace: Span, key: Span, value: &mut f64) -> bool;
     safe fn http_get_timing_info(filter: HttpFilter, timing: &mut Timing);
     safe fn http_send_response(filter: HttpFilter, status: u32, headers: Option<&c_void>, count: usize, body: Span, details: Span);
     safe fn http_filter_reset_stream(filter: HttpFilter, reason: u32, details: Span);
@@ -105,6 +106,19 @@ impl HttpFilter {
     pub fn has_cluster_metadata(self, namespace: &[u8], key: &[u8]) -> bool {
         const CLUSTER: u32 = 2;
         http_get_metadata_string(self, CLUSTER, Span::new(namespace), Span::new(key), &mut { Span::EMPTY })
+    }
+
+    pub fn get_route_number(self, namespace: &[u8], key: &[u8]) -> Option<f64> {
+        const ROUTE: u32 = 1;
+        let mut value = 0.0;
+        http_get_metadata_number(self, ROUTE, Span::new(namespace), Span::new(key), &mut value).then_some(value)
+    }
+
+    pub fn count_attempts(self) -> u64 {
+        const ATTEMPT_COUNT: u32 = 53;
+        let mut count = 0;
+        http_filter_get_attribute_int(self, ATTEMPT_COUNT, &mut count);
+        count
     }
 
     pub fn has_protocol(self, name: &[u8]) -> bool {

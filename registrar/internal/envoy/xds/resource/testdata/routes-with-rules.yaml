@@ -18,6 +18,7 @@ RouteConfiguration/routes|services:
         body:
           inline_string: |
             portolan: the route has no usable backend for this request; read the route's status
+      metadata: {filter_metadata: {portolan: {retries: 2}}}
       response_headers_to_add:
       - header: {key: x-portolan-reason, value: route has no such backend}
         append_action: OVERWRITE_IF_EXISTS_OR_ADD
@@ -84,6 +85,7 @@ RouteConfiguration/routes|services:
               header: {key: x-portolan-forwarded-for, value: '%REQ(x-forwarded-for)%'}
               append_action: OVERWRITE_IF_EXISTS_OR_ADD
           - append: {header: {key: x-portolan-owner, value: shop}, append_action: OVERWRITE_IF_EXISTS_OR_ADD}
+      metadata: {filter_metadata: {portolan: {retries: 2}}}
     - name: shop/canary/1
       match:
         path: /api

@@ -50,6 +50,13 @@ in_http:
       append_action: OVERWRITE_IF_EXISTS_OR_ADD
   - filter: {status_code_filter: {comparison: {value: {default_value: 400}}}}
     headers_to_add: [{header: {key: x-portolan-reason, value: not http}, append_action: OVERWRITE_IF_EXISTS_OR_ADD}]
+  - filter: {status_code_filter: {comparison: {value: {default_value: 507}}}}
+    status_code: 503
+    body_format_override:
+      text_format_source: {inline_string: "portolan: an attempt failed, and the request's body is too large to retry\n"}
+    headers_to_add:
+    - header: {key: x-portolan-reason, value: body too large to retry}
+      append_action: OVERWRITE_IF_EXISTS_OR_ADD
   - filter: {status_code_filter: {comparison: {value: {default_value: 403}}}}
     body_format_override:
       text_format_source:
