@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -18,31 +19,47 @@ import (
 // linkInterval is how often the link is checked.
 const linkInterval = time.Second
 
+// linkState is the result of the last attempt to set the link.
+type linkState struct {
+	mu sync.Mutex
+	// target is empty while an Envoy's own socket has replaced the link.
+	target string
+	// failed is the target whose failure is already in the log.
+	failed string
+}
+
 // Run keeps Config.Link pointing to the newest Envoy until ctx is canceled.
 func (m *Manager) Run(ctx context.Context) {
 	check := time.NewTicker(linkInterval)
 	defer check.Stop()
-	last, failed := "", ""
 	for {
-		path := chooseLinkTarget(m.cfg.Envoys.Envoys(), m.cfg.Link)
-		if path != "" && path != last {
-			if err := replaceLink(m.cfg.Link, path); err == nil {
-				failed = ""
-				removeStaleSockets(ctx, m.cfg.Link)
-			} else {
-				if path != failed { // not at each check
-					m.cfg.Log.Warn("cannot link to the newest Envoy's admin socket", "envoy", path, "link", m.cfg.Link, "error", err)
-				}
-				failed, path = path, ""
-			}
-		}
-		last = path // empty while an Envoy's own socket has replaced the link
+		m.updateLink(ctx)
 		select {
 		case <-ctx.Done():
 			return
 		case <-check.C:
 		}
 	}
+}
+
+// updateLink points Config.Link to the newest Envoy, if that Envoy has changed.
+func (m *Manager) updateLink(ctx context.Context) {
+	m.link.mu.Lock()
+	defer m.link.mu.Unlock()
+	path := chooseLinkTarget(m.cfg.Envoys.Envoys(), m.cfg.Link)
+	if path == "" || path == m.link.target {
+		m.link.target = path
+		return
+	}
+	if err := replaceLink(m.cfg.Link, path); err != nil {
+		if path != m.link.failed {
+			m.cfg.Log.Warn("cannot link to the newest Envoy's admin socket", "envoy", path, "link", m.cfg.Link, "error", err)
+		}
+		m.link.target, m.link.failed = "", path
+		return
+	}
+	m.link.target, m.link.failed = path, ""
+	removeStaleSockets(ctx, m.cfg.Link)
 }
 
 // chooseLinkTarget returns the admin socket of the newest configured Envoy. It returns "" if there is none, or if

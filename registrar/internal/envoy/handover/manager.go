@@ -45,6 +45,7 @@ type Manager struct {
 
 	// closing is held while an Envoy closes its listening sockets.
 	closing sync.Mutex
+	link    linkState
 
 	mu sync.Mutex
 	// since records when each Envoy closed its listening sockets, by the path of its admin socket. Guarded by mu.
@@ -79,7 +80,11 @@ func (m *Manager) Ready(ctx context.Context, path string) error {
 		}
 		sockets += n
 	}
-	return checkListening(m.cfg.Pods(), sockets)
+	if err := checkListening(m.cfg.Pods(), sockets); err != nil {
+		return err
+	}
+	m.updateLink(ctx) // a user who has waited for this Envoy expects the link to lead to it
+	return nil
 }
 
 // checkSuccessor returns nil if another Envoy serves every pod.

@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -20,9 +21,9 @@ type connected []cache.Envoy
 func (c connected) Envoys() []cache.Envoy { return c }
 func (c connected) SetDraining(string)    {}
 
-// An Envoy that accepts everything replaces one that does not, and never the other way round.
-func TestReadyWithOneBehind(t *testing.T) {
-	t.Parallel()
+// serveAdmin starts the admin interface of an Envoy with two threads, and returns its socket.
+func serveAdmin(t *testing.T) string {
+	t.Helper()
 	path := filepath.Join(t.TempDir(), "good.sock")
 	l, err := net.Listen("unix", path)
 	if err != nil {
@@ -35,10 +36,36 @@ func TestReadyWithOneBehind(t *testing.T) {
 	s.Listener = l
 	s.Start()
 	t.Cleanup(s.Close)
-	behind := cache.Envoy{Admin: filepath.Join(t.TempDir(), "behind.sock"), Missing: "it rejected listener/in", Behind: true}
-	m := New(Config{
-		Envoys: connected{behind, {Admin: path}}, Pods: func() []model.Pod { return nil }, Log: slog.New(slog.DiscardHandler),
+	return path
+}
+
+// newManager returns a Manager for a node without pods. Its link is in dir.
+func newManager(dir string, envoys ...cache.Envoy) *Manager {
+	return New(Config{
+		Envoys: connected(envoys), Pods: func() []model.Pod { return nil }, Link: filepath.Join(dir, "admin.sock"),
+		Log: slog.New(slog.DiscardHandler),
 	})
+}
+
+// The link exists as soon as an Envoy is ready, without waiting for the periodic check.
+func TestReadySetsLink(t *testing.T) {
+	t.Parallel()
+	path := serveAdmin(t)
+	m := newManager(filepath.Dir(path), cache.Envoy{Admin: path})
+	if err := m.Ready(t.Context(), path); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := os.Readlink(m.cfg.Link); err != nil || got != filepath.Base(path) {
+		t.Errorf("the link leads to %q (%v), want %q", got, err, filepath.Base(path))
+	}
+}
+
+// An Envoy that accepts everything replaces one that does not, and never the other way round.
+func TestReadyWithOneBehind(t *testing.T) {
+	t.Parallel()
+	path := serveAdmin(t)
+	behind := cache.Envoy{Admin: filepath.Join(t.TempDir(), "behind.sock"), Missing: "it rejected listener/in", Behind: true}
+	m := newManager(filepath.Dir(path), behind, cache.Envoy{Admin: path})
 	if err := m.Ready(t.Context(), path); err != nil {
 		t.Errorf("the one that has everything: %v", err)
 	}
