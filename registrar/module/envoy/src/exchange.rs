@@ -288,8 +288,12 @@ impl Exchange {
         self.set_open(false);
         let (Some(link), response) = (&self.link, self.response.get()) else { return };
         link.requests.remove(self, self.stream.get());
-        if self.role == Role::Server && response.is_written_until_close && response.has_ended {
-            link.end_unsized();
+        if self.role == Role::Server && response.has_ended {
+            if response.is_written_until_close {
+                link.end_unsized();
+            } else if !link.requests.is_multiplexed() {
+                link.announce_answered();
+            }
         }
     }
 

@@ -50,6 +50,8 @@ pub struct Link {
     nonce: Cell<Option<Nonce>>,
     /// The client was sent `Greeting::Http`, and no upgrade yet.
     frames_responses: Cell<bool>,
+    /// The bytes that such a client has sent. None after a pipelined request, whose bytes Envoy shows more than once.
+    received: Cell<Option<usize>>,
     is_upgraded: Cell<bool>,
     ends: Pair<HopEnd>,
     /// The bytes that Envoy has forwarded, and how many of them were not an application's.
@@ -70,6 +72,7 @@ impl Link {
             offer: Cell::default(),
             nonce: Cell::default(),
             frames_responses: Cell::default(),
+            received: Cell::new(Some(0)),
             is_upgraded: Cell::default(),
             ends: Pair::default(),
             forwarded: Pair::default(),
@@ -139,6 +142,15 @@ impl Link {
         self.write_marker(Frame::End);
     }
 
+    /// Tells a raw TCP client that a response is complete. Its Envoy could not tell whether the client's end cancels a request.
+    pub fn announce_answered(&self) {
+        let Some(envoy) = self.envoy.get().filter(|_| self.frames_responses.get()) else { return };
+        self.received.update(|received| received.filter(|_| envoy.measure_input() == 0));
+        if let Some(count) = self.received.get() {
+            self.write_marker(Frame::Answered(count));
+        }
+    }
+
     /// Writes a marker between the data frames of responses, if the client expects those.
     fn write_marker(&self, marker: Frame) {
         if let (true, Some(envoy)) = (self.frames_responses.take(), self.envoy.get()) {
@@ -162,6 +174,7 @@ impl Link {
     pub fn handle_input(&self, length: usize, is_last: bool) {
         self.observe(Direction::Request, length, is_last);
         if let Some(envoy) = self.envoy.get().filter(|_| self.is_http && length > 0) {
+            self.received.update(|received| received.map(|count| count.wrapping_add(length)));
             self.requests.inspect_input(envoy, self.is_from_application());
         }
     }

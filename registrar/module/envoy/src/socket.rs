@@ -12,7 +12,6 @@ use portolan_http::ending::Activity;
 
 use self::io::Io;
 use crate::abi::envoy::TransportSocket;
-use crate::abi::runtime::read_clock;
 use crate::application::Application;
 use crate::link::Link;
 use crate::{attempt, watchdog, worker};
@@ -270,11 +269,11 @@ impl Socket {
         self.link.get().is_some_and(|link| link.has_output.get())
     }
 
-    /// Records the time of a client's read or write.
-    fn note_activity(&self, note: fn(&mut Activity, Duration)) {
+    /// Changes the activity, if this is a client's socket.
+    fn note_activity(&self, note: impl FnOnce(&mut Activity)) {
         if self.role == Role::Client {
             let mut activity = self.activity.get();
-            note(&mut activity, read_clock());
+            note(&mut activity);
             self.activity.set(activity);
         }
     }

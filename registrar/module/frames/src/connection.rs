@@ -69,6 +69,8 @@ pub trait Connection {
     fn expects_greeting(&self) -> bool;
     /// Reports whether an HTTP client's end must wait. If so, it asks for a call of `Stream::expire` unless a write will follow.
     fn hold_end(&mut self, has_failed: bool) -> bool;
+    /// Passes on the count of a `Frame::Answered`.
+    fn note_answered(&mut self, count: usize);
     /// Reports whether the next response may switch this connection to frames.
     fn may_upgrade(&self) -> bool;
 }

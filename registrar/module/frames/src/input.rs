@@ -24,6 +24,7 @@ impl Stream {
             self.is_dead = connection.has_failed();
         }
         let has_data = self.receive_all(connection);
+        self.is_unanswered |= has_data;
         if has_data && self.timer == Timer::Backlog {
             connection.start_timer(BACKLOG_TIMEOUT);
         }
@@ -99,7 +100,7 @@ impl Stream {
 
     /// Reports whether the end of an HTTP client must wait, because it would cancel a request.
     fn await_response(&mut self, has_data: bool, connection: &mut impl Connection) -> bool {
-        let sends_http = self.is_http || matches!(self.output, Output::Responses { .. } | Output::Framed { .. });
+        let sends_http = self.is_http || !self.got.end && matches!(self.output, Output::Responses { .. } | Output::Framed { .. });
         if self.role != Role::Client || self.input != Input::Plain || !sends_http {
             return false;
         }

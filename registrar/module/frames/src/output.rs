@@ -157,6 +157,11 @@ impl Stream {
                 self.output = Output::Framed { owed: 0 };
                 Step::Continue
             }
+            Some(Frame::Answered(count)) => {
+                self.framing.written += HEADER_SIZE as u64;
+                connection.note_answered(count);
+                Step::Continue
+            }
             Some(_) => Step::Close,
         }
     }
@@ -234,7 +239,10 @@ impl Stream {
     fn deliver(&mut self, parts: &Parts, connection: &mut impl Connection) -> Result<usize, Step> {
         if !self.is_dead {
             match connection.send(parts.slices.get(..parts.count).unwrap_or_default()) {
-                Sent::Data(count) => return Ok(count),
+                Sent::Data(count) => {
+                    self.is_unanswered = false;
+                    return Ok(count);
+                }
                 Sent::Blocked => return Err(Step::Blocked),
                 Sent::Failed { had_ended } => (self.is_dead, self.was_reset) = (true, !had_ended),
             }
@@ -286,10 +294,16 @@ impl Stream {
         self.has_hop_ended = true;
         match self.output {
             Output::First | Output::Plain => self.end_output(connection),
-            Output::Responses { owed: 0, .. } if !self.has_unwritten => self.end_output(connection),
+            Output::Responses { .. } if self.has_whole_responses() && !self.has_unwritten => self.end_output(connection),
             Output::Framed { .. } if !self.has_unwritten && (self.sent.done || self.got.done) => Next::Wait,
             Output::Responses { .. } | Output::Seeking(_) | Output::Framed { .. } => Next::Close,
         }
+    }
+
+    /// Reports whether the responses can end with a FIN here. They cannot if the client's end has canceled its request.
+    pub(crate) fn has_whole_responses(&self) -> bool {
+        let is_canceled = self.input == Input::Ended && self.is_unanswered;
+        matches!(self.output, Output::Responses { owed: 0, .. }) && !is_canceled
     }
 
     /// Sends a FIN. From then on, closing the socket must not discard unsent data.

@@ -107,6 +107,8 @@ pub struct Stream {
     /// The markers sent to Envoy, and the markers received from it. `got.end` is also set by the end of plain bytes.
     pub(crate) sent: Markers,
     pub(crate) got: Markers,
+    /// The application has sent bytes since it last got any.
+    pub(crate) is_unanswered: bool,
     /// The socket has failed. What the application wrote before can still be read.
     pub(crate) is_dead: bool,
     /// A write has taken the error of a reset, so a read will report a normal end.
@@ -140,6 +142,7 @@ impl Stream {
             timer: Timer::Idle,
             sent: Markers::default(),
             got: Markers::default(),
+            is_unanswered: false,
             is_dead: false,
             was_reset: false,
             discarded: 0,
@@ -211,7 +214,7 @@ impl Stream {
             return;
         }
         // If the application has ended first, Envoy closes without a last write.
-        let is_plain = matches!(self.output, Output::First | Output::Plain | Output::Responses { owed: 0, .. });
+        let is_plain = matches!(self.output, Output::First | Output::Plain) || self.has_whole_responses();
         if self.input == Input::Ended && is_plain && !self.has_unwritten && connection.get_hop_end() == HopEnd::HalfClosed {
             self.end_output(connection);
         }

@@ -23,7 +23,7 @@ pub enum Greeting {
     /// Both sides use frames.
     Frames = 1,
     /// The server's Envoy parses the stream as HTTP, so the client stays plain. The responses come in data frames only to make
-    /// room for `Frame::Upgrade` and `Frame::Unsized`.
+    /// room for `Frame::Upgrade`, `Frame::Unsized` and `Frame::Answered`.
     Http = 2,
 }
 
@@ -70,6 +70,9 @@ pub enum Frame {
     Upgrade,
     /// After `Greeting::Http`: the last response follows. It has no length, so it is complete only with `End`.
     Unsized,
+    /// After `Greeting::Http`: no request among this many bytes of the client still awaits a part of its response. The count wraps
+    /// after [`MAX_DATA`].
+    Answered(usize),
 }
 
 impl Frame {
@@ -82,6 +85,7 @@ impl Frame {
             Frame::Done => (4, 0),
             Frame::Upgrade => (5, 0),
             Frame::Unsized => (6, 0),
+            Frame::Answered(count) => (7, count),
         };
         let [.., high, middle, low] = length.to_be_bytes();
         [kind, high, middle, low]
@@ -95,6 +99,7 @@ impl Frame {
             (4, 0) => Frame::Done,
             (5, 0) => Frame::Upgrade,
             (6, 0) => Frame::Unsized,
+            (7, count) => Frame::Answered(count as usize),
             _ => Frame::Reset,
         }
     }
@@ -110,12 +115,14 @@ mod tests {
         let frames = [Frame::Data(0x010203), Frame::End, Frame::Reset, Frame::Done, Frame::Upgrade, Frame::Unsized];
         assert_eq!(frames.map(Frame::encode), [[1, 1, 2, 3], [2, 0, 0, 0], [3, 0, 0, 0], [4, 0, 0, 0], [5, 0, 0, 0], [6, 0, 0, 0]]);
         assert_eq!(frames.map(Frame::encode).map(Frame::decode), frames);
+        assert_eq!(Frame::Answered(0x0501_0203).encode(), [7, 1, 2, 3]);
+        assert_eq!(Frame::decode([7, 1, 2, 3]), Frame::Answered(0x010203));
         assert_eq!(&Greeting::Frames.encode(*b"0123456789abcdef"), b"\xf7\x9c\x00portolan\x00\xe1\x5b\x01\x010123456789abcdef");
     }
 
     #[test]
     fn invalid_header_is_reset() {
-        for header in [[0, 0, 0, 0], [1, 0, 0, 0], [2, 0, 0, 1], [4, 1, 0, 0], [7, 0, 0, 0]] {
+        for header in [[0, 0, 0, 0], [1, 0, 0, 0], [2, 0, 0, 1], [4, 1, 0, 0], [8, 0, 0, 0]] {
             assert_eq!(Frame::decode(header), Frame::Reset, "{header:?}");
         }
     }

@@ -51,34 +51,37 @@ pub enum Hold {
 pub struct Activity {
     read_at: Duration,
     active_at: Duration,
-    is_written_last: bool,
-    end: Option<End>,
-}
-
-#[derive(Clone, Copy)]
-struct End {
-    at: Duration,
-    follows_response: bool,
+    /// The number of bytes that the client has sent. It wraps.
+    sent: usize,
+    /// The server's Envoy has answered all of them.
+    is_answered: bool,
+    ended_at: Option<Duration>,
 }
 
 impl Activity {
-    pub fn note_read(&mut self, now: Duration) {
-        (self.read_at, self.active_at, self.is_written_last) = (now, now, false);
+    pub fn note_read(&mut self, now: Duration, count: usize) {
+        (self.read_at, self.active_at, self.is_answered) = (now, now, false);
+        self.sent = self.sent.wrapping_add(count);
     }
 
     pub fn note_write(&mut self, now: Duration) {
-        (self.active_at, self.is_written_last) = (now, true);
+        self.active_at = now;
+    }
+
+    /// Notes how many of the client's bytes the server's Envoy has answered. Only the bits of `mask` are known.
+    pub fn note_answered(&mut self, count: usize, mask: usize) {
+        self.is_answered = self.sent & mask == count;
     }
 
     /// Decides on the client's end, which has arrived at the time of the first call.
     pub fn decide(&mut self, now: Duration, request: Request, output: Output) -> Hold {
-        let end = *self.end.get_or_insert(End { at: now, follows_response: self.is_written_last });
+        let ended_at = *self.ended_at.get_or_insert(now);
+        let request = if self.is_answered { Request::Absent } else { request };
         match (request, output) {
             (Request::Absent, Output::Unwritten) => Hold::UntilWritten,
             (Request::Absent | Request::Incomplete, _) | (Request::Answered, Output::Failed) => Hold::Release,
-            (Request::Opaque, _) if end.follows_response => Hold::Release,
-            _ if end.at.saturating_sub(self.read_at) > GRACE_TIME => Hold::Release,
-            (Request::Waiting, _) if now.saturating_sub(end.at) < DELIVERY_TIMEOUT => {
+            _ if ended_at.saturating_sub(self.read_at) > GRACE_TIME => Hold::Release,
+            (Request::Waiting, _) if now.saturating_sub(ended_at) < DELIVERY_TIMEOUT => {
                 self.active_at = now;
                 Hold::For(POLL_INTERVAL)
             }
@@ -103,7 +106,7 @@ mod tests {
     /// Returns a client that has sent its last byte at 1000 ms.
     fn start() -> Activity {
         let mut activity = Activity::default();
-        activity.note_read(ms(1000));
+        activity.note_read(ms(1000), 0x150);
         activity
     }
 
@@ -141,10 +144,21 @@ mod tests {
     }
 
     #[test]
-    fn opaque_connection_waits_only_for_its_first_response_bytes() {
-        assert_eq!(start().decide(ms(1000), Request::Opaque, Output::Written), Hold::For(GRACE_TIME));
-        let mut answered = start();
-        answered.note_write(ms(1001));
-        assert_eq!(answered.decide(ms(1002), Request::Opaque, Output::Written), Hold::Release);
+    fn opaque_connection_waits_until_all_its_bytes_are_answered() {
+        let mut activity = start();
+        activity.note_write(ms(1001));
+        assert_eq!(activity.decide(ms(1001), Request::Opaque, Output::Written), Hold::For(GRACE_TIME));
+        activity.note_answered(0x20, 0xff);
+        assert_eq!(activity.decide(ms(1001), Request::Opaque, Output::Written), Hold::For(GRACE_TIME));
+        activity.note_answered(0x50, 0xff);
+        assert_eq!(activity.decide(ms(1001), Request::Opaque, Output::Written), Hold::Release);
+    }
+
+    #[test]
+    fn next_request_is_not_answered() {
+        let mut activity = start();
+        activity.note_answered(0x50, 0xff);
+        activity.note_read(ms(1001), 0x100);
+        assert_eq!(activity.decide(ms(1001), Request::Opaque, Output::Written), Hold::For(GRACE_TIME));
     }
 }

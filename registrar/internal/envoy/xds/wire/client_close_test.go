@@ -1,11 +1,14 @@
 package wire_test
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"strings"
+	"syscall"
 	"testing"
+	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/wiretest"
 )
@@ -60,6 +63,94 @@ func TestWireHalfClosedClient(t *testing.T) {
 				p.Errorf("after %v: got %q, %v", paths, rest, err)
 			}
 		}
+	})
+}
+
+// A client can half-close between two parts of a response, also of the second one on its connection.
+func TestWireHalfCloseDuringResponse(t *testing.T) {
+	t.Parallel()
+	forEachCallPath(t, listCallRoutes(), func(p callPath) {
+		proceed := make(chan struct{}, 1)
+		p.server.ServeHTTP(p, ":8080", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/parts" {
+				_ = http.NewResponseController(w).Flush()
+				<-proceed
+			}
+			_, _ = io.WriteString(w, "end")
+		}))
+		for earlier := range 2 {
+			c := p.dial()
+			for range earlier {
+				c.send(p.formatRequest("GET /whole", "\r\n"))
+				c.readWhole(http.MethodGet)
+			}
+			c.send(p.formatRequest("GET /parts", "\r\n"))
+			_, _ = c.in.Peek(1)
+			_ = c.CloseWrite()
+			time.Sleep(50 * time.Millisecond) // the FIN must have time to cancel the request
+			proceed <- struct{}{}
+			if got := c.readWhole(http.MethodGet); string(got.body) != "end" {
+				p.Errorf("after %d requests: got %d with the body %q", earlier, got.status, got.body)
+			}
+		}
+	})
+}
+
+// The end of a client that has all its responses is not withheld. A second for each connection would exceed the deadline.
+func TestWireAnsweredClientCloses(t *testing.T) {
+	t.Parallel()
+	forEachCallPath(t, listCallRoutes(), func(p callPath) {
+		p.server.ServeHTTP(p, ":8080", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			n, _ := io.Copy(io.Discard, r.Body)
+			_, _ = io.CopyN(w, zeros{}, n)
+		}))
+		const connections = 180
+		deadline := time.Now().Add(connections / 3 * time.Second)
+		for i := range connections {
+			c := p.dial()
+			for range 1 + i%2 {
+				c.exchange("POST /", formatBody(strings.Repeat("x", []int{0, 20, 100 << 10}[i%3])))
+			}
+			_, _ = c.CloseWrite(), c.SetReadDeadline(deadline)
+			if rest, err := io.ReadAll(c.in); len(rest) > 0 || err != nil {
+				p.Fatalf("connection %d: got %q, %v", i, rest, err)
+			}
+			_ = c.Close()
+		}
+	})
+}
+
+// A half-closed client whose request is canceled gets a reset. With EOF, `nc -N` would print nothing and succeed.
+func TestWireCanceledHalfClose(t *testing.T) {
+	t.Parallel()
+	forEachCallPath(t, listCallRoutes(), func(p callPath) {
+		p.server.ServeHTTP(p, ":8080", http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-p.Context().Done() }))
+		c := p.dial()
+		c.send(p.formatRequest("GET /", "\r\n"))
+		_ = c.CloseWrite()
+		if got, err := io.ReadAll(c.in); !errors.Is(err, syscall.ECONNRESET) {
+			p.Errorf("got %q and %v, want a reset", got, err)
+		}
+	})
+}
+
+// A client that closes during a response cancels it, although its server never pauses.
+func TestWireAbandonedStream(t *testing.T) {
+	t.Parallel()
+	forEachCallPath(t, listCallRoutes(), func(p callPath) {
+		canceled := make(chan struct{}, 1)
+		p.server.ServeHTTP(p, ":8080", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			for ; r.Context().Err() == nil; time.Sleep(20 * time.Millisecond) {
+				_, _ = io.WriteString(w, "event")
+				_ = http.NewResponseController(w).Flush()
+			}
+			canceled <- struct{}{}
+		}))
+		c := p.dial()
+		c.send(p.formatRequest("GET /", "\r\n"))
+		_, _ = c.in.Peek(1)
+		_ = c.Close()
+		receive(p, "the cancellation", canceled)
 	})
 }
 

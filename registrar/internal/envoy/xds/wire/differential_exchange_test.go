@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 )
 
 // wholeExchange is an HTTP/1 request that its client sends in one write, and its response. Unlike a script, it varies the heads, and
@@ -131,7 +132,34 @@ func (x exchangeRun) call(p callPath, path string) string {
 	return describeMessage(response.Header, n, response.Body)
 }
 
-// Generated exchanges have the same results at both ends with and without the mesh, except that an upgrade with a body is refused.
+// exchangeResult is what the two sides of an exchange have seen.
+type exchangeResult struct {
+	request, response string
+	duration          time.Duration
+}
+
+func (x wholeExchange) run(p callPath, runs *sync.Map, path string) exchangeResult {
+	p.Helper()
+	run, start := exchangeRun{x, make(chan string, 1), make(chan struct{})}, time.Now()
+	runs.Store(path, run)
+	result := exchangeResult{response: run.call(p, path), duration: time.Since(start)}
+	if !strings.HasPrefix(result.response, "501") {
+		result.request = receive(p, fmt.Sprintf("the request %s, %+v", path, x), run.received)
+	}
+	return result
+}
+
+// permits reports whether the manual permits the mesh's result. A busy machine can make any response take a second.
+func (x wholeExchange) permits(direct, meshed exchangeResult) bool {
+	if x.offersUpgrade && strings.HasPrefix(meshed.response, "501") {
+		return true
+	}
+	isCanceled := x.clientEnd == doHangUp && meshed.duration >= time.Second && !strings.HasSuffix(meshed.response, "complete: true")
+	return meshed.request == direct.request && (meshed.response == direct.response || isCanceled)
+}
+
+// Generated exchanges have the same results at both ends with and without the mesh, except that an upgrade with a body is refused,
+// and that a half-closed client's response is canceled after a second.
 func TestWireDifferentialExchanges(t *testing.T) {
 	t.Parallel()
 	seeds := uint64(2000)
@@ -144,16 +172,11 @@ func TestWireDifferentialExchanges(t *testing.T) {
 		meshed.server.ServeTCP(meshed, ":8080", func(c *net.TCPConn) { serveExchanges(runs, c) })
 		for seed := range seeds {
 			x := generateExchange(seed)
-			var results [2]string
-			for i, p := range []callPath{direct, meshed} {
-				run, path := exchangeRun{x, make(chan string, 1), make(chan struct{})}, fmt.Sprint("/", seed, "/", i)
-				runs.Store(path, run)
-				if results[i] = run.call(p, path); !strings.HasPrefix(results[i], "501") {
-					results[i] += "; the server got " + receive(p, fmt.Sprintf("the request of seed %d, %+v", seed, x), run.received)
-				}
-			}
-			if isRefused := x.offersUpgrade && strings.HasPrefix(results[1], "501"); results[0] != results[1] && !isRefused {
-				meshed.Errorf("seed %d, %+v:\ndirectly: %s\nmeshed:   %s", seed, x, results[0], results[1])
+			want, got := x.run(direct, runs, fmt.Sprint("/", seed, "/direct")), x.run(meshed, runs, fmt.Sprint("/", seed, "/meshed"))
+			if !x.permits(want, got) {
+				meshed.Errorf("seed %d, %+v:\ndirectly: %+v\nmeshed:   %+v", seed, x, want, got)
+			} else if !x.offersUpgrade && got.response != want.response {
+				meshed.Logf("seed %d was canceled after %v", seed, got.duration)
 			}
 		}
 	})

@@ -2,8 +2,9 @@
 
 use core::time::Duration;
 
+use portolan_frames::wire::MAX_DATA;
 use portolan_frames::{Connection, HopEnd, Received, Role, Sent};
-use portolan_http::ending::{Activity, Hold, Output, Request};
+use portolan_http::ending::{Hold, Output, Request};
 
 use super::Socket;
 use crate::abi::envoy::TransportSocket;
@@ -30,7 +31,7 @@ impl Connection for Io<'_> {
             None => self.envoy.receive(),
         };
         if count > 0 {
-            self.socket.note_activity(Activity::note_read);
+            self.socket.note_activity(|activity| activity.note_read(read_clock(), count));
         }
         self.added += count;
         result
@@ -49,7 +50,7 @@ impl Connection for Io<'_> {
         if let Some(application) = &self.socket.application {
             application.note_write(parts);
         }
-        self.socket.note_activity(Activity::note_write);
+        self.socket.note_activity(|activity| activity.note_write(read_clock()));
         self.descriptor.send(parts)
     }
 
@@ -112,10 +113,17 @@ impl Connection for Io<'_> {
         let mut activity = self.socket.activity.get();
         let hold = activity.decide(read_clock(), request, output);
         self.socket.activity.set(activity);
-        if let Hold::For(delay) = hold {
-            self.start_timer(delay);
+        match (hold, request) {
+            (Hold::For(delay), _) => self.start_timer(delay),
+            // Envoy cancels the request. A client that has only half-closed would take EOF for a success.
+            (Hold::Release, Request::Waiting | Request::Forwarded | Request::Answered) => self.set_reset_on_close(true),
+            _ => {}
         }
         hold != Hold::Release
+    }
+
+    fn note_answered(&mut self, count: usize) {
+        self.socket.note_activity(|activity| activity.note_answered(count, MAX_DATA));
     }
 
     fn may_upgrade(&self) -> bool {

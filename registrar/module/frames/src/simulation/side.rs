@@ -149,6 +149,8 @@ impl Connection for Io {
         true
     }
 
+    fn note_answered(&mut self, _: usize) {}
+
     fn hold_end(&mut self, _: bool) -> bool {
         false
     }
