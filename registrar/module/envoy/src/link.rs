@@ -173,7 +173,10 @@ impl Link {
     /// Runs before the next filter reads the bytes.
     pub fn handle_input(&self, length: usize, is_last: bool) {
         self.observe(Direction::Request, length, is_last);
-        if let Some(envoy) = self.envoy.get().filter(|_| self.is_http && length > 0) {
+        let Some(envoy) = self.envoy.get().filter(|_| length > 0) else { return };
+        // The server's Envoy may parse a raw TCP client as HTTP.
+        self.requests.detect_version(envoy);
+        if self.is_http {
             self.received.update(|received| received.map(|count| count.wrapping_add(length)));
             self.requests.inspect_input(envoy, self.is_from_application());
         }

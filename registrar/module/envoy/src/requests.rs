@@ -79,13 +79,17 @@ impl Requests {
         }
     }
 
-    /// Runs before the connection manager parses the read buffer. `is_application` is false if another Envoy has written it.
-    pub fn inspect_input(&self, envoy: NetworkFilter, is_application: bool) {
+    /// Looks for the preface of HTTP/2 in the client's first bytes.
+    pub fn detect_version(&self, envoy: NetworkFilter) {
         if self.is_multiplexed.get().is_none() {
             let is_multiplexed =
                 envoy.inspect_input(|buffer| buffer.iter().copied().flatten().take(http2::PREFACE.len()).eq(http2::PREFACE));
             self.is_multiplexed.set(Some(is_multiplexed));
         }
+    }
+
+    /// Runs before the connection manager parses the read buffer. `is_application` is false if another Envoy has written it.
+    pub fn inspect_input(&self, envoy: NetworkFilter, is_application: bool) {
         let mut line = self.line.get();
         if !is_application || line == Line::Past {
             return;

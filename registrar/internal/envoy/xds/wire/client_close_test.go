@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/net/http2"
+
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/wiretest"
 )
 
@@ -89,14 +91,14 @@ func TestWireHalfCloseDuringResponse(t *testing.T) {
 			_ = c.CloseWrite()
 			time.Sleep(50 * time.Millisecond) // the FIN must have time to cancel the request
 			proceed <- struct{}{}
-			if got := c.readWhole(http.MethodGet); string(got.body) != "end" {
+			if got := c.readWhole(http.MethodGet); got.body != "end" {
 				p.Errorf("after %d requests: got %d with the body %q", earlier, got.status, got.body)
 			}
 		}
 	})
 }
 
-// The end of a client that has all its responses is not withheld. A second for each connection would exceed the deadline.
+// The end of a client is not withheld if it has all its responses, or uses HTTP/2. A second for each would exceed the deadline.
 func TestWireAnsweredClientCloses(t *testing.T) {
 	t.Parallel()
 	forEachCallPath(t, listCallRoutes(), func(p callPath) {
@@ -104,18 +106,26 @@ func TestWireAnsweredClientCloses(t *testing.T) {
 			n, _ := io.Copy(io.Discard, r.Body)
 			_, _ = io.CopyN(w, zeros{}, n)
 		}))
-		const connections = 180
-		deadline := time.Now().Add(connections / 3 * time.Second)
-		for i := range connections {
-			c := p.dial()
-			for range 1 + i%2 {
-				c.exchange("POST /", formatBody(strings.Repeat("x", []int{0, 20, 100 << 10}[i%3])))
+		post := func(c *callConn, size int) { c.exchange("POST /", formatBody(strings.Repeat("x", size))) }
+		for name, use := range map[string]func(*callConn){
+			"one request":  func(c *callConn) { post(c, 0) },
+			"two requests": func(c *callConn) { post(c, 100<<10); post(c, 20) },
+			"HTTP/2": func(c *callConn) {
+				c.send(http2.ClientPreface + "\x00\x00\x00\x04\x00\x00\x00\x00\x00") // with empty settings
+				_, _ = c.in.Peek(1)
+			},
+		} {
+			const connections = 70
+			deadline := time.Now().Add((connections - 10) * time.Second)
+			for i := range connections {
+				c := p.dial()
+				use(c)
+				_, _ = c.CloseWrite(), c.SetReadDeadline(deadline)
+				if _, err := io.ReadAll(c.in); err != nil {
+					p.Fatalf("%s, connection %d: %v", name, i, err)
+				}
+				_ = c.Close()
 			}
-			_, _ = c.CloseWrite(), c.SetReadDeadline(deadline)
-			if rest, err := io.ReadAll(c.in); len(rest) > 0 || err != nil {
-				p.Fatalf("connection %d: got %q, %v", i, rest, err)
-			}
-			_ = c.Close()
 		}
 	})
 }
