@@ -44,9 +44,13 @@ jobs:
       run: |
         git config --system --add safe.directory '*'
         scripts/tools/packages.sh zstd
-    # Rust, Traefik and the oldest supported Kubernetes come from conda-forge.
+    - uses: dtolnay/rust-toolchain@1.100.1
+      if: contains(fromJSON('["test", "lint", "test-integrations", "test-random"]'), inputs.step)
+      with:
+        components: clippy, rustfmt
+    # The module's pinned compiler, Traefik and the oldest supported Kubernetes come from conda-forge.
     - uses: mamba-org/setup-micromamba@v2
-      if: contains(fromJSON('["test", "lint", "generate-check", "test-integrations", "test-random"]'), inputs.step)
+      if: contains(fromJSON('["generate-check", "test-integrations", "test-random"]'), inputs.step)
       with:
         init-shell: none
     - uses: actions/setup-go@v6

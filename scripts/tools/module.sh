@@ -6,11 +6,20 @@
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 root=${here%/scripts/tools}
-cargo=$here/cargo.sh
 target=$root/bin/cargo/target
 
 # The libraries must depend only on the source, so the user's settings for Rust do not apply.
 unset RUSTFLAGS CARGO_ENCODED_RUSTFLAGS CARGO_INCREMENTAL "${!CARGO_PROFILE_@}" "${!CARGO_BUILD_@}" "${!CARGO_TARGET_@}"
+
+# Runs the machine's cargo. Only the committed libraries need the pinned one.
+run_cargo() { # ARGUMENT...
+  local minimum=1.100 version
+  version=$(cargo --version 2> /dev/null | cut -d ' ' -f 2) || true
+  if ! printf '%s\n' "$minimum" "$version" | sort --version-sort --check=quiet; then
+    echo "module.sh: found Rust ${version:-nowhere}: install $minimum or later, for example from https://rustup.rs" >&2 && exit 1
+  fi
+  (cd "$root/registrar/module" && CARGO_TARGET_DIR=$root/bin/cargo/checks cargo "$@")
+}
 
 build() { # DIR
   local flags=(
@@ -22,8 +31,8 @@ build() { # DIR
     -Clink-arg=-znow
     "--remap-path-prefix=$root=."
   )
-  CARGO_ENCODED_RUSTFLAGS=$(IFS=$'\x1f' && echo "${flags[*]}") "$cargo" build --quiet --locked --release --package portolan-envoy \
-    --target x86_64-unknown-linux-gnu --target aarch64-unknown-linux-gnu
+  CARGO_ENCODED_RUSTFLAGS=$(IFS=$'\x1f' && echo "${flags[*]}") "$here/cargo.sh" build --quiet --locked --release \
+    --package portolan-envoy --target x86_64-unknown-linux-gnu --target aarch64-unknown-linux-gnu
   install -D -m 644 "$target/x86_64-unknown-linux-gnu/release/libportolan.so" "$1/portolan-amd64.so"
   install -D -m 644 "$target/aarch64-unknown-linux-gnu/release/libportolan.so" "$1/portolan-arm64.so"
 }
@@ -32,19 +41,19 @@ run_tests() {
   local log=$root/bin/results/module.log
   "$here/packages.sh" gcc
   mkdir -p "$(dirname "$log")"
-  "$cargo" test --quiet --locked --package portolan-frames --package portolan-http --all-features 2>&1 | tee "$log"
+  run_cargo test --quiet --locked --package portolan-frames --package portolan-http --all-features 2>&1 | tee "$log"
   grep -q '^test result: ok\. [1-9]' "$log" || { echo 'module.sh: no test ran' >&2 && exit 1; }
 }
 
 format() { # FLAG...
-  "$cargo" fmt --all "$@"
-  "$cargo" fmt --manifest-path fuzz/Cargo.toml "$@"
+  run_cargo fmt --all "$@"
+  run_cargo fmt --manifest-path fuzz/Cargo.toml "$@"
 }
 
 lint() {
   format --check
-  "$cargo" clippy --quiet --locked --workspace --all-targets -- -D warnings
-  "$cargo" clippy --quiet --locked --package portolan-frames --package portolan-http --all-targets --all-features -- -D warnings
+  run_cargo clippy --quiet --locked --workspace --all-targets -- -D warnings
+  run_cargo clippy --quiet --locked --package portolan-frames --package portolan-http --all-targets --all-features -- -D warnings
 }
 
 fuzz() { # TIME WORKERS
@@ -60,7 +69,7 @@ fuzz() { # TIME WORKERS
   # These are the flags of cargo-fuzz without a sanitizer, which safe Rust does not need. --target keeps them from build scripts.
   triple=$(uname -m)-unknown-linux-gnu
   RUSTFLAGS="-Cpasses=sancov-module $(printf -- '-Cllvm-args=-sanitizer-coverage-%s ' level=4 inline-8bit-counters pc-table trace-compares)" \
-    "$cargo" build --quiet --locked --release --manifest-path fuzz/Cargo.toml --target "$triple" --target-dir "$work"
+    run_cargo build --quiet --locked --release --manifest-path fuzz/Cargo.toml --target "$triple" --target-dir "$work"
   mkdir -p "$work/corpus" "$work/failures"
   cd "$work"
   rm -f fuzz-*.log

@@ -31,8 +31,8 @@ pub fn run(input: &[u8]) {
     let setups = [Setup::Raw, Setup::Raw, Setup::Raw, Setup::RawWithoutFrames, Setup::Upgraded, Setup::RawUpgraded];
     let setup = *setups.get(usize::from(first % 8)).unwrap_or(&Setup::Hostile(if first % 2 == 0 { Role::Client } else { Role::Server }));
     let mut world = World::new(setup, second % 2 == 0);
-    for step in steps.chunks_exact(2) {
-        world.take_step(usize::from(step[0] % 2), step[0] / 2, step[1]);
+    for &[choice, amount] in steps.as_chunks().0 {
+        world.take_step(usize::from(choice % 2), choice / 2, amount);
         world.check_safety();
     }
     world.finish();
