@@ -14,39 +14,24 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
-// The commands of docs/reference/routes.md install exactly the CRDs that the mesh reads, from either channel. The experimental CRDs
-// replace the standard CRDs and keep the routes, even after an installation that had Gateway API's policy against that.
+// The commands of docs/reference/routes.md install exactly the CRDs that the mesh reads. They replace the experimental CRDs,
+// which retries needed before v1.7, and keep a route's retries.
 func TestGatewayCRDsOfPage(t *testing.T) {
 	t.Parallel()
 	u := newHelmUser(t)
-	const routes = "docs/reference/routes.md"
-	standard, experimental := readCRDScript(t, routes, "### Standard channel"), readCRDScript(t, routes, "### Experimental channel")
-	u.run(t, experimental)
-	wantGatewayCRDs(t, u, apiservertest.Experimental)
-	u.run(t, "kubectl delete crd --all")
-
-	u.run(t, standard)
-	wantGatewayCRDs(t, u, apiservertest.Standard)
+	script := readCRDScript(t, "docs/reference/routes.md", "## Install the CRDs")
+	u.run(t, strings.Replace(script, "/standard/", "/experimental/", 1))
+	wantGatewayCRDs(t, u, "experimental")
 	// Without the separator, kubectl 1.31 reads the text as JSON.
-	const route = "---\n{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: %s}, spec: {rules: [{%s}]}}"
-	u.server.Apply(t, fmt.Sprintf(route, "kept", ""))
-	applyRetry := "kubectl create -f - <<< '" + fmt.Sprintf(route, "retry", "retry: {attempts: 2}") + "'"
-	u.wantError(t, applyRetry, `unknown field "spec.rules[0].retry"`)
+	const route = "---\n{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: kept}, spec: {rules: [{retry: {attempts: 2}}]}}"
+	awaitOutput(t, u, "kubectl create -f - <<< '"+route+"'", "kept created")
 
-	u.server.Apply(t, apiservertest.ReadGatewayCRDs(t, apiservertest.Standard, "vap_safeupgrades"))
-	dryRun := strings.Replace(experimental, " apply ", " apply --dry-run=server ", 1)
-	awaitOutput(t, u, dryRun, "experimental CRDs on top of standard channel CRDs")
-	u.run(t, readCRDScript(t, routes, "### If the replacement is refused"))
-	wait.For(t, func() string { // the API server notices the deletion asynchronously
-		out, err := u.try(t, experimental)
-		return describeMismatch(out, err, nil)
-	})
-	wantGatewayCRDs(t, u, apiservertest.Experimental)
-	awaitOutput(t, u, applyRetry, "retry created")
-	u.run(t, "kubectl get httproute kept")
+	u.run(t, script)
+	wantGatewayCRDs(t, u, "standard")
+	awaitOutput(t, u, "kubectl get httproute kept -o 'jsonpath={.spec.rules[0].retry}'", `{"attempts":2}`)
 }
 
-// The commands of docs/guides/canary.md install the experimental CRDs from a clone, so that the next guide's retries work.
+// The commands of docs/guides/canary.md install the CRDs from a clone.
 func TestGatewayCRDsOfGuide(t *testing.T) {
 	t.Parallel()
 	u := newHelmUser(t)
@@ -61,16 +46,16 @@ func TestGatewayCRDsOfGuide(t *testing.T) {
 	}
 	u.dir, u.env = repo.Path("."), append(u.env, "GOMODCACHE="+strings.TrimSpace(string(modules)), "GOPROXY=off")
 	u.run(t, script)
-	wantGatewayCRDs(t, u, apiservertest.Experimental)
+	wantGatewayCRDs(t, u, "standard")
 }
 
-// The URLs in the main path name the experimental channel of the release that go.mod requires.
+// The URLs in the main path name the standard channel of the release that go.mod requires.
 func TestGatewayVersionOfGuide(t *testing.T) {
 	t.Parallel()
 	dir, _ := apiservertest.FindGatewayModule(t)
 	for path, heading := range map[string]string{"docs/guides/canary.md": "## Install the CRDs", "docs/start/tutorial.md": "## Before you begin"} {
-		if script := readCRDScript(t, path, heading); !strings.Contains(script, dir+"/config/crd/experimental/") {
-			t.Errorf("%s: the commands do not install the experimental channel:\n%s", path, script)
+		if script := readCRDScript(t, path, heading); !strings.Contains(script, dir+"/config/crd/standard/") {
+			t.Errorf("%s: the commands do not install the standard channel:\n%s", path, script)
 		}
 	}
 }
@@ -86,7 +71,7 @@ func readCRDScript(t *testing.T, path, heading string) string {
 }
 
 // wantGatewayCRDs checks that the server has only the CRDs that the mesh reads, from this channel.
-func wantGatewayCRDs(t *testing.T, u helmUser, channel apiservertest.Channel) {
+func wantGatewayCRDs(t *testing.T, u helmUser, channel string) {
 	t.Helper()
 	var want []string
 	for _, resource := range gatewayapi.ListResources() {

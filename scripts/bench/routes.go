@@ -11,7 +11,6 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/scripts/bench/internal/measure"
-	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
 )
 
 const (
@@ -58,7 +57,7 @@ func newCanaryCaller(netns string) *caller {
 func startRoutesCluster(tb testing.TB, r *rig, workers int) *cluster {
 	tb.Helper()
 	c := startControlPlane(tb, r)
-	c.Server.InstallGatewayAPI(tb, apiservertest.Standard)
+	c.Server.InstallGatewayAPI(tb)
 	c.CreateNamespace(tb, labeled, annotation.KeyServices)
 	c.startNode(tb, r, workers)
 	return c

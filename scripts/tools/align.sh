@@ -2,7 +2,8 @@
 # Sets the dependencies that tool modules share with the main module to the main module's versions. Go's build cache can
 # share a package only if the package and all of its imports have the same versions, and client-go alone takes minutes to
 # compile. This is only an optimization: if a tool no longer builds afterward, revert its module.
-# usage: align.sh [MODULE-DIRECTORY...]   (default: the lab's networks, and the tools of .ci/run that use client-go)
+# usage: align.sh [MODULE-DIRECTORY...]   (default: the lab's networks, controller-gen and the conformance suite)
+# Helm implements interfaces of client-go, so align it only with a release for the same minor version.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/../.." && pwd)
 export LC_ALL=C
@@ -31,5 +32,5 @@ align_module() { # DIRECTORY
   return 1
 }
 
-[ $# -gt 0 ] || set -- "$root"/scripts/{lab/containerd,lab/coredns,lab/flannel,lab/kube-network-policies,tools/controller-gen,tools/helm}
+[ $# -gt 0 ] || set -- "$root"/scripts/{lab/containerd,lab/coredns,lab/flannel,lab/kube-network-policies,tools/controller-gen,tools/conformance}
 for module in "$@"; do align_module "$module"; done

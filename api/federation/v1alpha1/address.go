@@ -31,18 +31,18 @@ func Unreachable(addr netip.Addr) string {
 // checkHostPort accepts host:port with an IP address or a hostname.
 func checkHostPort(field, text string) error {
 	fix := "write host:port, such as gw.mesh-a.example:15443"
-	i := strings.LastIndexByte(text, ':')
-	if i < 0 {
+	host, number, ok := strings.CutLast(text, ":")
+	if !ok {
 		return limit.Errorf(field, "%q has no port; %s", text, fix)
 	}
-	if _, err := port.ParseNumber(text[i+1:]); err != nil {
+	if _, err := port.ParseNumber(number); err != nil {
 		return limit.Errorf(field, "%q: %v; %s", text, err, fix)
 	}
 	if ap, err := netip.ParseAddrPort(text); err == nil && ap.Addr().Zone() == "" {
 		return nil
 	}
-	if !validHost(text[:i]) {
-		return limit.Errorf(field, "%q is neither an IP address nor a host name; %s", text[:i], fix)
+	if !validHost(host) {
+		return limit.Errorf(field, "%q is neither an IP address nor a host name; %s", host, fix)
 	}
 	return nil
 }

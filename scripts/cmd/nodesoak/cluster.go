@@ -9,7 +9,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
-	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
 	"github.com/portolan-mesh/portolan/scripts/harness/controlplane"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/repo"
@@ -27,7 +26,7 @@ type cluster struct {
 func startCluster(tb testing.TB, registrar string) cluster {
 	tb.Helper()
 	c := cluster{controlplane.Start(tb, registrar, repo.Path("registrar/deploy")), tb}
-	c.Server.InstallGatewayAPI(tb, apiservertest.Standard)
+	c.Server.InstallGatewayAPI(tb)
 	return c
 }
 

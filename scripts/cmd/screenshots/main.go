@@ -17,7 +17,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
 	"github.com/portolan-mesh/portolan/scripts/harness/controlplane"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/repo"
@@ -76,7 +75,7 @@ func runNode(tb testing.TB, s settings) (err error) {
 	plane := controlplane.Start(tb, filepath.Join(bin, "registrar"), repo.Path("registrar/deploy"))
 	// No kubelet runs these, and check would warn about their image.
 	plane.Kubectl(tb, "delete", "daemonsets,deployments", "--all", "--namespace=portolan-system", "--wait=false")
-	plane.Server.InstallGatewayAPI(tb, apiservertest.Experimental) // the standard HTTPRoute has no retry
+	plane.Server.InstallGatewayAPI(tb)
 	n, err := node.Start(tb.Context(), node.Options{Bin: bin, Envoy: s.envoy, LogDir: logDir, RegistrarFlags: append(plane.NodeFlags(tb), "--log-level=info")})
 	if err != nil {
 		return err

@@ -12,21 +12,12 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/repo"
 )
 
-// Channel is a release channel of Gateway API.
-type Channel string
-
-// The channels. Only the experimental CRDs have the field retry.
-const (
-	Standard     Channel = "standard"
-	Experimental Channel = "experimental"
-)
-
 const gatewayGroup = "gateway.networking.k8s.io"
 
 // InstallGatewayAPI applies the CRDs from ReadGatewayCRDs, and waits until they are served.
-func (s *Server) InstallGatewayAPI(tb testing.TB, channel Channel, resources ...string) {
+func (s *Server) InstallGatewayAPI(tb testing.TB, resources ...string) {
 	tb.Helper()
-	crds := ReadGatewayCRDs(tb, channel, resources...)
+	crds := ReadGatewayCRDs(tb, resources...)
 	s.Apply(tb, crds)
 	for _, crd := range decodeManifests(tb, crds) {
 		kind, _, _ := unstructured.NestedString(crd.Object, "spec", "names", "kind")
@@ -34,9 +25,9 @@ func (s *Server) InstallGatewayAPI(tb testing.TB, channel Channel, resources ...
 	}
 }
 
-// ReadGatewayCRDs returns the YAML text of Gateway API's CRDs, in the version that go.mod requires. Resources are plural
+// ReadGatewayCRDs returns the YAML text of Gateway API's standard CRDs, in the version that go.mod requires. Resources are plural
 // names such as "gateways". The default is httproutes, grpcroutes and referencegrants.
-func ReadGatewayCRDs(tb testing.TB, channel Channel, resources ...string) string {
+func ReadGatewayCRDs(tb testing.TB, resources ...string) string {
 	tb.Helper()
 	module, _ := FindGatewayModule(tb)
 	if len(resources) == 0 {
@@ -44,7 +35,7 @@ func ReadGatewayCRDs(tb testing.TB, channel Channel, resources ...string) string
 	}
 	var crds []string
 	for _, resource := range resources {
-		crd, err := os.ReadFile(filepath.Join(module, "config/crd", string(channel), gatewayGroup+"_"+resource+".yaml"))
+		crd, err := os.ReadFile(filepath.Join(module, "config/crd/standard", gatewayGroup+"_"+resource+".yaml"))
 		if err != nil {
 			tb.Fatal(err)
 		}

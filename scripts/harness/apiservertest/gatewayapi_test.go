@@ -4,15 +4,13 @@ import (
 	"testing"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-
-	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
 )
 
 // A route can be applied as soon as the CRDs are installed, and can be deleted again.
 func TestGatewayAPI(t *testing.T) {
 	t.Parallel()
 	server := shared.Server(t)
-	server.InstallGatewayAPI(t, apiservertest.Standard)
+	server.InstallGatewayAPI(t)
 	const manifests = `
 ---
 # An empty document.

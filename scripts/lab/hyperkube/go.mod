@@ -1,6 +1,6 @@
 module github.com/portolan-mesh/portolan/scripts/lab/hyperkube
 
-go 1.26.0
+go 1.27.5
 
 require (
 	github.com/spf13/cobra v1.10.2

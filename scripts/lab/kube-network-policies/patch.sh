@@ -10,6 +10,6 @@ controller=$1/patched/pkg/networkpolicy/controller.go
 sed -i -e 's,^\t"github.com/google/nftables/expr",&\n\t"github.com/google/nftables/xt",' \
   -e 's,&expr.Queue{Num: \([^}]*\)},\&expr.Target{Name: "NFQUEUE"\, Info: new(xt.Unknown(binaryutil.NativeEndian.PutUint16(\1)))},' \
   -e 's,queue.Flag = .*,panic("the lab does not support FailOpen"),' "$controller"
-go -C "$1/patched" mod edit -go=1.26 # for new with an expression
+go -C "$1/patched" mod edit -go=1.27 # for new with an expression
 cp go.mod go.sum "$1"
 go mod edit -replace="$module=$1/patched" "$1/go.mod"

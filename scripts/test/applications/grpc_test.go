@@ -11,7 +11,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
-	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
 	"github.com/portolan-mesh/portolan/scripts/harness/controlplane"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
@@ -65,7 +64,7 @@ type grpcScene struct {
 func startGRPCScene(t *testing.T) grpcScene {
 	t.Helper()
 	k := controlplane.Start(t, filepath.Join(nodetest.Bin(t), "registrar"), repo.Path("registrar/deploy"))
-	k.Server.InstallGatewayAPI(t, apiservertest.Experimental) // the standard HTTPRoute has no retry
+	k.Server.InstallGatewayAPI(t)
 	k.LabelNamespace(t, "default", annotation.KeyServices, "true")
 	n := nodetest.Start(t, node.Options{RegistrarFlags: k.NodeFlags(t)})
 	add := func(name string) *node.Pod {

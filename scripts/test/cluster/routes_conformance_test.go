@@ -11,9 +11,9 @@ import (
 
 const (
 	// meshConformanceTests is the number of tests for meshes in the suite that scripts/tools/conformance pins.
-	meshConformanceTests = 22
+	meshConformanceTests = 23
 	// echoImage is the image that the suite's manifests name.
-	echoImage = "registry.k8s.io/gateway-api/echo-advanced:v1.5.1"
+	echoImage = "registry.k8s.io/gateway-api/conformance/echo-advanced:v0.1.0"
 	// conformanceFeatures are the features that the mesh tests need beyond the profiles' core features.
 	conformanceFeatures = "MeshClusterIPMatching,MeshConsumerRoute,MeshHTTPRouteRewritePath,MeshHTTPRouteSchemeRedirect," +
 		"MeshHTTPRouteRedirectPort,MeshHTTPRouteRedirectPath,MeshHTTPRouteBackendRequestHeaderModification," +

@@ -7,7 +7,6 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/annotation"
 	federationv1alpha1 "github.com/portolan-mesh/portolan/api/federation/v1alpha1"
-	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
 	"github.com/portolan-mesh/portolan/scripts/harness/checktext"
 	"github.com/portolan-mesh/portolan/scripts/harness/clusterpair"
 	"github.com/portolan-mesh/portolan/scripts/harness/controlplane"
@@ -19,7 +18,7 @@ import (
 // subtests share the clusters and the Service, and each continues from the state that the previous one has left.
 func TestFailoverDiagnostics(t *testing.T) {
 	w := diagnosedWorld{failoverWorld: startFailoverWorld(t)}
-	w.B.Server.InstallGatewayAPI(t, apiservertest.Standard) // early, because the registrar takes some seconds to notice
+	w.B.Server.InstallGatewayAPI(t) // early, because the registrar takes some seconds to notice
 	w.a, w.b = w.deployBoth(t, "payments", 80)
 	_ = t.Run("port that is not exported", w.checkUnexported) && t.Run("invalid values", w.checkInvalid) && t.Run("access rule", w.checkRule) &&
 		t.Run("egress policy", w.checkEgress) && t.Run("in use", w.checkInUse) && t.Run("namespace without the label", w.checkUnlabeled)

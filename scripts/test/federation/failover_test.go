@@ -8,7 +8,6 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/annotation"
 	federationv1alpha1 "github.com/portolan-mesh/portolan/api/federation/v1alpha1"
-	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
 	"github.com/portolan-mesh/portolan/scripts/harness/clusterpair"
 	"github.com/portolan-mesh/portolan/scripts/harness/controlplane"
 	"github.com/portolan-mesh/portolan/scripts/harness/load"
@@ -35,7 +34,7 @@ func callSteadily(t *testing.T, from load.Pod, targets ...string) *load.Load {
 // start takes longer than they do. The last one stops an API server.
 func TestFailover(t *testing.T) {
 	w := startFailoverWorld(t)
-	w.B.Server.InstallGatewayAPI(t, apiservertest.Experimental) // early, because the registrar takes some seconds to notice
+	w.B.Server.InstallGatewayAPI(t) // early, because the registrar takes some seconds to notice
 	t.Run("scale to zero and back", w.checkScaling)
 	t.Run("one port", w.checkOnePort)
 	t.Run("resets", w.checkStreamResets)

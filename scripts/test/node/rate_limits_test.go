@@ -16,7 +16,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
-	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
 	"github.com/portolan-mesh/portolan/scripts/harness/controlplane"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
@@ -44,7 +43,7 @@ type limitedServer struct {
 // Rate limits and faults apply to a running application. The subtests share a cluster, and each has its own server.
 func TestLimitsAndFaults(t *testing.T) {
 	c := startControlPlane(t)
-	c.Server.InstallGatewayAPI(t, apiservertest.Experimental) // the standard HTTPRoute has no retry
+	c.Server.InstallGatewayAPI(t)
 	c.CreateNamespace(t, shop, annotation.KeyServices)
 	c.startNode(t)
 	addCaller := func(name string) *node.Pod { return c.addNamed(t, shop, servingPod(name)) }

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
-	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
 	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
@@ -20,7 +19,7 @@ import (
 // and the console, but not for Prometheus, and drops the statistics of a deleted pod.
 func TestReplicas(t *testing.T) {
 	c := startControlPlane(t)
-	c.Server.InstallGatewayAPI(t, apiservertest.Experimental) // the standard HTTPRoute has no retry
+	c.Server.InstallGatewayAPI(t)
 	c.CreateNamespace(t, shop, annotation.KeyServices)
 	c.startNode(t)
 	addReplica := func(name string, delay time.Duration, status int) *node.Pod {

@@ -13,7 +13,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
-	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
 	"github.com/portolan-mesh/portolan/scripts/harness/controlplane"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/page"
@@ -117,7 +116,7 @@ type guideCluster struct {
 func startGuideCluster(t *testing.T) *guideCluster {
 	t.Helper()
 	g := &guideCluster{cluster: startControlPlane(t), deliveries: map[[2]string]int{}}
-	g.Server.InstallGatewayAPI(t, apiservertest.Experimental)
+	g.Server.InstallGatewayAPI(t)
 	for _, namespace := range []string{shop, "web", "billing"} {
 		g.CreateNamespace(t, namespace, annotation.KeyServices)
 	}

@@ -18,7 +18,6 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/annotation"
 	endpointv1alpha1 "github.com/portolan-mesh/portolan/api/endpoint/v1alpha1"
-	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
 	"github.com/portolan-mesh/portolan/scripts/harness/controlplane"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
@@ -36,7 +35,7 @@ type hostnameScene struct {
 // because some compare whole route tables.
 func TestHostnameRoutes(t *testing.T) {
 	c := startControlPlane(t)
-	c.Server.InstallGatewayAPI(t, apiservertest.Experimental)
+	c.Server.InstallGatewayAPI(t)
 	c.CreateNamespace(t, shop, annotation.KeyManaged)
 	c.CreateNamespace(t, "shop2", annotation.KeyManaged)
 	c.createRemoteServices(t, 300)

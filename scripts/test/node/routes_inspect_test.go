@@ -10,7 +10,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
-	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
 	"github.com/portolan-mesh/portolan/scripts/harness/checktext"
 	"github.com/portolan-mesh/portolan/scripts/harness/controlplane"
 	"github.com/portolan-mesh/portolan/scripts/harness/explaintest"
@@ -62,7 +61,7 @@ spec:
 // The tools agree with what happens to the requests to a Service and to a mesh hostname that have routes and no pods.
 func TestInspectRoutes(t *testing.T) {
 	c := startControlPlane(t)
-	c.Server.InstallGatewayAPI(t, apiservertest.Standard)
+	c.Server.InstallGatewayAPI(t)
 	c.CreateNamespace(t, shop, annotation.KeyServices)
 	c.startNode(t)
 	client := c.addEdited(t, servingPod("client"), func(p *corev1.Pod) { p.Annotations = map[string]string{annotation.KeyPorts: "none"} })

@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
-	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
 	"github.com/portolan-mesh/portolan/scripts/harness/controlplane"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
@@ -26,7 +25,7 @@ func TestRoutesOverRestarts(t *testing.T) {
 		t.Errorf("the registrar has logged without the CRDs: %q", lines)
 	}
 
-	c.Server.InstallGatewayAPI(t, apiservertest.Standard)
+	c.Server.InstallGatewayAPI(t)
 	c.ApplyRoute(t, routeOn(parent, 80), matchPrefix("/first")+mirrorTo(controlplane.ServiceRef("shadow", 80))+sendTo(80, "v1"), sendTo(80, "v1", "v2"))
 	c.ApplyRoute(t, routeOnHostname("own", 8080), controlplane.Backends(controlplane.MeshRef("v1", 8080), controlplane.MeshRef("v2", 8080)))
 	split := []string{"v1:8080", "v2:8080"}

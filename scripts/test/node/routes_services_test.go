@@ -12,7 +12,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
-	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
 	"github.com/portolan-mesh/portolan/scripts/harness/controlplane"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
@@ -98,7 +97,7 @@ func matchPrefix(prefix string) string { return "matches: [{path: {value: " + pr
 // before the first. The subtests share a cluster, whose start takes longer than they do.
 func TestServiceRoutes(t *testing.T) {
 	c := startControlPlane(t)
-	c.Server.InstallGatewayAPI(t, apiservertest.Experimental) // the standard HTTPRoute has no retry
+	c.Server.InstallGatewayAPI(t)
 	for _, namespace := range []string{shop, "shop2", "ops"} {
 		c.CreateNamespace(t, namespace, annotation.KeyServices)
 	}

@@ -11,7 +11,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
-	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
 	"github.com/portolan-mesh/portolan/scripts/harness/controlplane"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
@@ -30,7 +29,7 @@ type affinityScene struct {
 // cluster.
 func TestSessionAffinity(t *testing.T) {
 	c := startControlPlane(t)
-	c.Server.InstallGatewayAPI(t, apiservertest.Standard)
+	c.Server.InstallGatewayAPI(t)
 	c.CreateNamespace(t, shop, annotation.KeyManaged)
 	c.startNode(t)
 	s := affinityScene{cluster: c, client: c.addBuyer(t), kept: c.addServer(t, "web-1"), other: c.addServer(t, "web-2")}

@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
-	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
 	"github.com/portolan-mesh/portolan/scripts/harness/controlplane"
 	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
@@ -75,7 +74,7 @@ func TestShares(t *testing.T) {
 func startNeighbors(t *testing.T) neighbors {
 	t.Helper()
 	c := startControlPlane(t)
-	c.Server.InstallGatewayAPI(t, apiservertest.Experimental)
+	c.Server.InstallGatewayAPI(t)
 	c.CreateNamespace(t, shop, annotation.KeyServices)
 	c.CreateNamespace(t, ops, annotation.KeyServices)
 	collector, flags := startSlowCollector(t)

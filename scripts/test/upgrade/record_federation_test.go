@@ -14,7 +14,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
 	"github.com/portolan-mesh/portolan/scripts/harness/controlplane"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
@@ -112,7 +111,7 @@ func (r recording) publishPods(t *testing.T, k *controlPlane) {
 
 		"rate-limit.endpoint.aether.io/payments": "8080=100; 9090 each=2 dry-run",
 	})
-	k.Server.InstallGatewayAPI(t, apiservertest.Standard)
+	k.Server.InstallGatewayAPI(t)
 	// Only a value other than the default shows that the setting is stored.
 	n := nodetest.Start(t, node.Options{Bin: linkPrograms(t, r.release).bin, RegistrarFlags: append(k.NodeFlags(t), "--services-port=15009")})
 	for _, spec := range []node.PodSpec{

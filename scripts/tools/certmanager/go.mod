@@ -1,6 +1,6 @@
 module github.com/portolan-mesh/portolan/scripts/tools/certmanager
 
-go 1.26.0
+go 1.27.5
 
 require github.com/cert-manager/cert-manager v1.21.3
 

@@ -1,6 +1,6 @@
 module github.com/portolan-mesh/portolan/scripts/tools/echo
 
-go 1.26.0
+go 1.27.5
 
 tool (
 	istio.io/istio/pkg/test/echo/cmd/client

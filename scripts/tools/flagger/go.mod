@@ -1,6 +1,6 @@
 module github.com/portolan-mesh/portolan/scripts/tools/flagger
 
-go 1.26.0
+go 1.27.5
 
 tool github.com/fluxcd/flagger/cmd/flagger
 

@@ -1,6 +1,6 @@
 module github.com/portolan-mesh/portolan/scripts/tools/goreleaser
 
-go 1.26.8
+go 1.27.5
 
 tool github.com/goreleaser/goreleaser/v2
 

@@ -1,6 +1,6 @@
 module github.com/portolan-mesh/portolan/scripts/tools/govulncheck
 
-go 1.26.8
+go 1.27.5
 
 tool golang.org/x/vuln/cmd/govulncheck
 

@@ -1,6 +1,6 @@
 module github.com/portolan-mesh/portolan/scripts/tools/helm
 
-go 1.26.8
+go 1.27.5
 
 require (
 	dario.cat/mergo v1.0.1 // indirect

@@ -1,6 +1,6 @@
 module github.com/portolan-mesh/portolan/scripts/tools/otlpreceiver
 
-go 1.26.8
+go 1.27.5
 
 require (
 	github.com/open-telemetry/opentelemetry-collector-contrib/connector/servicegraphconnector v0.164.1

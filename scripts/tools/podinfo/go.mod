@@ -1,6 +1,6 @@
 module github.com/portolan-mesh/portolan/scripts/tools/podinfo
 
-go 1.26.0
+go 1.27.5
 
 tool github.com/stefanprodan/podinfo/cmd/podinfo
 

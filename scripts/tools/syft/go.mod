@@ -1,6 +1,6 @@
 module github.com/portolan-mesh/portolan/scripts/tools/syft
 
-go 1.26.8
+go 1.27.5
 
 require (
 	cel.dev/expr v0.25.3 // indirect

@@ -98,7 +98,7 @@ func TestMissingPermissions(t *testing.T) {
 	server := apiservertest.Start(t)
 	kubeconfig := apiservertest.WriteKubeconfig(t, server.PodAccount(t, "mesh", "portolan-controller", "healthy"), "")
 	rbac := strings.ReplaceAll(readManifest(t, "rbac/controller.yaml"), "portolan-system", "mesh")
-	server.InstallGatewayAPI(t, apiservertest.Standard, "grpcroutes")
+	server.InstallGatewayAPI(t, "grpcroutes")
 	for _, manifest := range []string{rbac, narrowRole, readManifest(t, "crd/endpoint.aether.io_serviceendpoints.yaml"), route, endpoint} {
 		server.Apply(t, manifest)
 	}

@@ -193,13 +193,13 @@ func toSeconds(suffix, rest string) string {
 	switch suffix {
 	case "_bucket":
 		const label = `,le="`
-		if i := strings.LastIndex(rest, label); i >= 0 {
-			bound, count, _ := strings.Cut(rest[i+len(label):], `"`)
-			return rest[:i] + label + millisToSeconds(bound) + `"` + count
+		if before, after, ok := strings.CutLast(rest, label); ok {
+			bound, count, _ := strings.Cut(after, `"`)
+			return before + label + millisToSeconds(bound) + `"` + count
 		}
 	case "_sum":
-		if i := strings.LastIndex(rest, " "); i >= 0 {
-			return rest[:i+1] + millisToSeconds(rest[i+1:])
+		if labels, sum, ok := strings.CutLast(rest, " "); ok {
+			return labels + " " + millisToSeconds(sum)
 		}
 	}
 	return rest

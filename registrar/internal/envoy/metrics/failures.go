@@ -40,12 +40,12 @@ type sample struct {
 
 // parseSample parses the rest of a counter's line, after the call's tag.
 func parseSample(call stats.Call, rest string) (sample, bool) {
-	end := strings.LastIndex(rest, "} ")
-	if end < 0 {
+	labels, number, ok := strings.CutLast(rest, "} ")
+	if !ok {
 		return sample{}, false
 	}
-	value, err := strconv.ParseUint(rest[end+len("} "):], 10, 64)
-	return sample{call, rest[:end], value}, err == nil
+	value, err := strconv.ParseUint(number, 10, 64)
+	return sample{call, labels, value}, err == nil
 }
 
 // findLabel returns the value of a label, with its escapes.

@@ -115,13 +115,13 @@ func (c counts) detectMismatch(declared port.Protocol) (speaks port.Protocol, wr
 func groupByCluster(counters map[string]int) map[string]counts {
 	out := map[string]counts{}
 	for name, n := range counters {
-		dot := strings.LastIndexByte(name, '.')
-		if dot < 0 {
+		prefix, counter, ok := strings.CutLast(name, ".")
+		if !ok {
 			continue
 		}
-		c := out[name[:dot]]
-		if c.add(name[dot+1:], uint64(n)) {
-			out[name[:dot]] = c
+		c := out[prefix]
+		if c.add(counter, uint64(n)) {
+			out[prefix] = c
 		}
 	}
 	return out

@@ -86,17 +86,12 @@ func ParseService(key string) (namespace, service string) {
 	if namespace, service, ok := strings.Cut(key, "/"); ok {
 		return namespace, service
 	}
-	service, _ = cutLast(key, "@")
+	service, _, _ = strings.CutLast(key, "@")
 	return "", service
 }
 
 // SplitCalled splits the service:port that follows the protocol in a call tag. The service can be a SPIFFE ID.
-func SplitCalled(called string) (service, number string) { return cutLast(called, ":") }
-
-// cutLast cuts s at the last separator.
-func cutLast(s, separator string) (before, after string) {
-	if i := strings.LastIndex(s, separator); i >= 0 {
-		return s[:i], s[i+len(separator):]
-	}
-	return s, ""
+func SplitCalled(called string) (service, number string) {
+	service, number, _ = strings.CutLast(called, ":")
+	return service, number
 }

@@ -101,7 +101,7 @@ func SelectRefusalTable(call string) SeriesTable {
 func (t SeriesTable) FindScope(call string) SeriesScope {
 	local, isSource := strings.CutPrefix(call, AtSource+"|")
 	if !isSource {
-		_, local = cutLast(call, "://")
+		_, local, _ = strings.CutLast(call, "://")
 	}
 	if end := strings.IndexAny(local, "|:"); end >= 0 {
 		local = local[:end]

@@ -181,7 +181,7 @@ func applicationProtocol(p port.Protocol) string {
 }
 
 func buildEndpoint(address, label string) *hamlettypes.Endpoint {
-	i := strings.LastIndexByte(address, ':')
-	number, _ := port.ParseNumber(address[i+1:]) // the configuration was validated
-	return &hamlettypes.Endpoint{Address: strings.Trim(address[:i], "[]"), Port: uint32(number), Labels: []string{label}}
+	host, portText, _ := strings.CutLast(address, ":")
+	number, _ := port.ParseNumber(portText) // the configuration was validated
+	return &hamlettypes.Endpoint{Address: strings.Trim(host, "[]"), Port: uint32(number), Labels: []string{label}}
 }

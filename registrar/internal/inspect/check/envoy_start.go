@@ -42,12 +42,11 @@ func checkEnvoyStart(ctx context.Context, f ClusterFacts) *Result {
 func DescribeEnvoyExit(subject, output string) Finding {
 	upgrade := fmt.Sprintf("run an unmodified Envoy %d.%d or later", envoyMajor, envoyMinor)
 	line := findLastLine(output)
-	const loadFailure = "Failed to load dynamic module: "
-	i := strings.LastIndex(line, loadFailure)
-	if i < 0 {
+	_, failure, ok := strings.CutLast(line, "Failed to load dynamic module: ")
+	if !ok {
 		return Finding{Cause: subject + " does not start", Detail: line, Fix: upgrade + ", and check its arguments"}
 	}
-	f := Finding{Cause: subject + " cannot load the mesh's module", Detail: line[i+len(loadFailure):], Fix: upgrade}
+	f := Finding{Cause: subject + " cannot load the mesh's module", Detail: failure, Fix: upgrade}
 	if _, reason, ok := strings.Cut(f.Detail, " : "); ok { // Envoy repeats the path before the message of dlopen
 		f.Detail = reason
 	}

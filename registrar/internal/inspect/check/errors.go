@@ -37,8 +37,8 @@ func describeError(err error) Finding {
 
 // SeparateFix returns the parts of a message whose producer has named the fix, which may be empty. Any later text stays with the fix.
 func SeparateFix(message, fix string) Finding {
-	if i := strings.LastIndex(message, fix); i >= 0 && fix != "" {
-		return Finding{Cause: strings.TrimRight(message[:i], ":; "), Fix: message[i:]}
+	if cause, rest, ok := strings.CutLast(message, fix); ok && fix != "" {
+		return Finding{Cause: strings.TrimRight(cause, ":; "), Fix: fix + rest}
 	}
 	return Finding{Cause: message}
 }

@@ -140,9 +140,7 @@ func cutAuthority(text, scheme string) (string, error) {
 func (r *Reference) setHostPort(text, suffix string) error {
 	host, portText, hasPort := text, "", false
 	if _, err := netip.ParseAddr(text); err != nil && !strings.HasSuffix(text, "]") {
-		if i := strings.LastIndexByte(text, ':'); i >= 0 {
-			host, portText, hasPort = text[:i], text[i+1:], true
-		}
+		host, portText, hasPort = strings.CutLast(text, ":")
 	}
 	address, err := netip.ParseAddr(strings.TrimSuffix(strings.TrimPrefix(host, "["), "]"))
 	switch r.Host = host + suffix; {

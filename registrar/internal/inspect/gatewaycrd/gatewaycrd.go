@@ -49,7 +49,7 @@ func listGatewayKinds() []gatewayKind {
 	}
 	http := append(slices.Clone(shared),
 		gatewayField{"rules.timeouts", "v1.2", "requests have no timeout", "rules"},
-		gatewayField{"rules.retry", "v1.2 in the experimental channel", "failed requests are not retried", ""})
+		gatewayField{"rules.retry", "v1.7", "failed requests are not retried", ""})
 	return []gatewayKind{
 		{string(model.HTTPRoute), []string{"v1"}, "v1.0", http},
 		{string(model.GRPCRoute), []string{"v1"}, "v1.1", shared},

@@ -63,12 +63,14 @@ func TestInspect(t *testing.T) {
 
 	const service, mirror = `group: "", kind: Service,`, "filters: [{type: RequestMirror, requestMirror: {backendRef: {name: v2, port: 80}}}]"
 	_, release := apiservertest.FindGatewayModule(t)
-	server.InstallGatewayAPI(t, apiservertest.Standard)
+	server.InstallGatewayAPI(t)
 	server.Apply(t, formatRoute("mirrored", service, mirror)+formatRoute("plain", service, "")+formatRoute("edge", "", mirror))
-	awaitFindings(t, cluster, "the HTTPRoute CRD lacks fields that the mesh supports: rules.retry (since v1.2 in the experimental channel)")
+	awaitFindings(t, cluster)
 
 	const rule = `{"op": "remove", "path": "/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/rules/items/properties/`
 	const inMirror = rule + "filters/items/properties/requestMirror/"
+	patchCRD(rule + `retry"}`)
+	awaitFindings(t, cluster, "the HTTPRoute CRD lacks fields that the mesh supports: rules.retry (since v1.7)")
 	patchCRD(rule + `timeouts"}, ` + rule + `name"}, ` + inMirror + `x-kubernetes-validations"}, ` + inMirror + `properties/percent"}`)
 	file := filepath.Join(t.TempDir(), "routes.yaml")
 	if err := os.WriteFile(file, []byte(formatRoute("retried", service, "retry: {attempts: 2}")+formatRoute("all", service, mirror)), 0o600); err != nil {

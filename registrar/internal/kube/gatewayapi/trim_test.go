@@ -17,7 +17,7 @@ import (
 func TestTrimsRoutesOfGateways(t *testing.T) {
 	t.Parallel()
 	server := apiservertest.Start(t)
-	server.InstallGatewayAPI(t, apiservertest.Standard, "httproutes")
+	server.InstallGatewayAPI(t, "httproutes")
 	apply := func(name, parents string) {
 		server.Apply(t, "{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: "+name+", annotations: {a: b}}, spec: {parentRefs: ["+parents+"]}}")
 	}

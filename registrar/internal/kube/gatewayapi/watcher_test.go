@@ -139,13 +139,13 @@ func TestWatcher(t *testing.T) {
 
 	server.Delete(t, formatRoute("HTTPRoute", "a"))
 	w.awaitObjects("grpcroutes/c", "httproutes/b", "referencegrants/old")
-	server.Delete(t, apiservertest.ReadGatewayCRDs(t, apiservertest.Standard))
+	server.Delete(t, apiservertest.ReadGatewayCRDs(t))
 	w.awaitObjects()
 	for _, r := range ListResources() {
 		w.awaitPolls(r)
 	}
 	startWatcher(t, account, true).awaitObjects() // the stored objects are deleted
-	server.InstallGatewayAPI(t, apiservertest.Standard, "grpcroutes")
+	server.InstallGatewayAPI(t, "grpcroutes")
 	server.Apply(t, formatRoute("GRPCRoute", "d"))
 	w.awaitObjects("grpcroutes/d")
 }
@@ -164,8 +164,8 @@ func checkWithoutCRDs(w *watched) {
 // The cluster first gets an older Gateway API, which has no GRPCRoute and only v1beta1 of ReferenceGrant.
 func checkInstallation(w *watched, server *apiservertest.Server) {
 	t := w.t
-	server.InstallGatewayAPI(t, apiservertest.Standard, "httproutes")
-	grants := apiservertest.ReadGatewayCRDs(t, apiservertest.Standard, "referencegrants")
+	server.InstallGatewayAPI(t, "httproutes")
+	grants := apiservertest.ReadGatewayCRDs(t, "referencegrants")
 	old := strings.Replace(grants, "    name: v1\n", "    name: v1alpha2\n", 1)
 	if old == grants {
 		t.Fatal("the CRD of ReferenceGrant has no version v1 to rename")
@@ -183,7 +183,7 @@ func checkInstallation(w *watched, server *apiservertest.Server) {
 	server.Apply(t, string(rbac))
 	w.awaitPolls(GRPCRoutes)
 	w.awaitObjects("httproutes/a", "referencegrants/old")
-	server.InstallGatewayAPI(t, apiservertest.Standard, "grpcroutes", "referencegrants")
+	server.InstallGatewayAPI(t, "grpcroutes", "referencegrants")
 	server.Apply(t, formatRoute("GRPCRoute", "c"))
 	w.awaitObjects("grpcroutes/c", "httproutes/a", "referencegrants/old")
 }

@@ -66,7 +66,7 @@ func (silentServer) RoundTrip(r *http.Request) (*http.Response, error) {
 // egress policy applies.
 func TestDenyAppliesInTime(t *testing.T) {
 	t.Parallel()
-	// Each node has its own bubble. The race detector of Go 1.26 can crash when two goroutines of one bubble receive from expired
+	// Each node has its own bubble. The race detector can crash when two goroutines of one bubble receive from expired
 	// tickers at the same time (https://go.dev/issue/78156).
 	for node := range 200 {
 		synctest.Test(t, func(t *testing.T) {

@@ -118,7 +118,7 @@ func BenchmarkEndpointChange(b *testing.B) {
 			defer st.Close()
 			subscribed := min(size, benchSubscribed)
 			p := newPeer(b, st, subscribed)
-			p.sent = func(m *discoveryv3.DeltaDiscoveryResponse) { st.OnStreamDeltaResponse(0, nil, m) }
+			p.sent = func(m *discoveryv3.DeltaDiscoveryResponse) { st.OnStreamDeltaResponse(b.Context(), 0, nil, m) }
 			p.takeResponse(b, subscribed)
 			defer measureCPU(b)()
 			for i := 1; b.Loop(); i++ {
@@ -220,7 +220,7 @@ func BenchmarkFanOut(b *testing.B) {
 				st := c.Open(cache.StreamParams{Service: cache.ADS})
 				defer st.Close()
 				peers[i] = newPeer(b, st, benchSubscribed)
-				peers[i].sent = func(m *discoveryv3.DeltaDiscoveryResponse) { st.OnStreamDeltaResponse(0, nil, m) }
+				peers[i].sent = func(m *discoveryv3.DeltaDiscoveryResponse) { st.OnStreamDeltaResponse(b.Context(), 0, nil, m) }
 				peers[i].takeResponse(b, benchSubscribed)
 			}
 			defer measureCPU(b)()

@@ -194,15 +194,17 @@ func (st *Stream) refuseLocked(req *discoveryv3.DeltaDiscoveryRequest, out chan 
 func (st *Stream) OnDeltaStreamOpen(context.Context, int64, string) error { return nil }
 
 // OnDeltaStreamClosed implements Callbacks.
-func (st *Stream) OnDeltaStreamClosed(int64, *corev3.Node) { st.Close() }
+func (st *Stream) OnDeltaStreamClosed(context.Context, int64, *corev3.Node) { st.Close() }
 
 // OnStreamDeltaRequest implements Callbacks.
-func (st *Stream) OnStreamDeltaRequest(int64, *discoveryv3.DeltaDiscoveryRequest) error { return nil }
+func (st *Stream) OnStreamDeltaRequest(context.Context, int64, *discoveryv3.DeltaDiscoveryRequest) error {
+	return nil
+}
 
 // OnStreamDeltaResponse stores the nonce that the delta server assigned to a
 // response, just before it is written. It also omits the module if the client lacks it.
 func (st *Stream) OnStreamDeltaResponse(
-	_ int64, _ *discoveryv3.DeltaDiscoveryRequest, resp *discoveryv3.DeltaDiscoveryResponse,
+	_ context.Context, _ int64, _ *discoveryv3.DeltaDiscoveryRequest, resp *discoveryv3.DeltaDiscoveryResponse,
 ) {
 	c := st.cache
 	if st.omitsModule {

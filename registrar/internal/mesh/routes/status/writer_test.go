@@ -39,7 +39,7 @@ func longAgo() metav1.Time { return metav1.NewTime(time.Unix(1e9, 0)) }
 func TestStatus(t *testing.T) {
 	t.Parallel()
 	server := apiservertest.Start(t)
-	server.InstallGatewayAPI(t, apiservertest.Standard)
+	server.InstallGatewayAPI(t)
 	server.PodAccount(t, meshNamespace, "portolan-controller", "a") // creates the namespace
 	server.Apply(t, readShippedRBAC(t))
 	startReplica(t, server, "a")
@@ -205,7 +205,7 @@ func TestLifecycle(t *testing.T) {
 	checkHandover(n, a, b, "/api/v1/services")
 	checkHandover(n, b, startReplica(t, server, "c"), "/api/v1/namespaces")
 
-	server.Delete(t, apiservertest.ReadGatewayCRDs(t, apiservertest.Standard, "httproutes"))
+	server.Delete(t, apiservertest.ReadGatewayCRDs(t, "httproutes"))
 	leases := clientgo.NewForConfigOrDie(server.Admin()).CoordinationV1().Leases(meshNamespace)
 	wait.Until(t, "the Lease is released", func() bool {
 		got, err := leases.Get(t.Context(), lease, metav1.GetOptions{})
@@ -221,7 +221,7 @@ func checkIdle(n *namespace, a *replica) {
 	if others := strings.ReplaceAll(a.requests.String(), discovery, ""); others+a.log.String() != "" {
 		t.Errorf("without CRDs, the log is %q, and the other requests are %q", &a.log, others)
 	}
-	n.server.InstallGatewayAPI(t, apiservertest.Standard, "httproutes", "referencegrants")
+	n.server.InstallGatewayAPI(t, "httproutes", "referencegrants")
 	n.apply("HTTPRoute", "edge", "parentRefs: [{name: edge}]")
 	a.requests.await(t, routes+"403", 3)
 	if a.log.count("apply the ClusterRole portolan-controller") != 1 {
