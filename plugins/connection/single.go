@@ -112,7 +112,7 @@ func ResetOne(path string, local, remote netip.AddrPort) (found bool, err error)
 		return false, err
 	}
 	defer d.close()
-	wanted := socket{Socket: sockdiag.Socket{Family: unix.AF_INET6, ID: sockdiag.NewID(local, 0).WithRemote(remote)}}
+	wanted := socket{Family: unix.AF_INET6, ID: sockdiag.NewID(local, 0).WithRemote(remote)}
 	if local.Addr().Is4() {
 		wanted.Family = unix.AF_INET // also finds the IPv4 connections of dual-stack sockets
 	}

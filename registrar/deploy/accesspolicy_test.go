@@ -29,7 +29,7 @@ type accessPolicy struct{ namespaces typedv1.NamespaceInterface }
 // create creates a Namespace as a dry run.
 func (p accessPolicy) create(t *testing.T, with annotations) error {
 	t.Helper()
-	_, err := p.namespaces.Create(t.Context(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "new", Annotations: with}},
+	_, err := p.namespaces.Create(t.Context(), &corev1.Namespace{Name: "new", Annotations: with},
 		metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
 	if err != nil && !strings.Contains(err.Error(), "portolan-access-rules") {
 		t.Fatalf("%.200q: %v", with, err)
@@ -45,7 +45,7 @@ func createInvalidNamespaces(t *testing.T, server *apiservertest.Server) {
 		"invalid": {annotation.KeyAllow: "80=shop/a", annotation.KeyStrict: "yes", "inbound.aether.io/alow": "80=mesh"},
 		"unknown": {"inbound.aether.io/mode": "on"},
 	} {
-		if _, err := namespaces.Create(t.Context(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: with}}, metav1.CreateOptions{}); err != nil {
+		if _, err := namespaces.Create(t.Context(), &corev1.Namespace{Name: name, Annotations: with}, metav1.CreateOptions{}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -254,7 +254,7 @@ func (p accessPolicy) testUpdates(t *testing.T) {
 // checkLabelPolicy checks that the label cannot be removed while a rule depends on identities, and that "false" gets a warning.
 func checkLabelPolicy(t *testing.T, client typedv1.CoreV1Interface) {
 	t.Helper()
-	labeled := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "labeled", Labels: annotations{annotation.KeyServices: "true"}}}
+	labeled := &corev1.Namespace{Name: "labeled", Labels: annotations{annotation.KeyServices: "true"}}
 	if _, err := client.Namespaces().Create(t.Context(), labeled, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}

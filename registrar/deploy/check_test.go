@@ -115,13 +115,13 @@ func TestCheckCapacity(t *testing.T) {
 		}
 	}
 	must(admin.NodeV1().RuntimeClasses().Create(t.Context(), &nodev1.RuntimeClass{
-		ObjectMeta: metav1.ObjectMeta{Name: namespace}, Handler: "vm", Overhead: &nodev1.Overhead{PodFixed: parseResources("memory=1Mi")},
+		Name: namespace, Handler: "vm", Overhead: &nodev1.Overhead{PodFixed: parseResources("memory=1Mi")},
 	}, create))
 	addPod := func(node string, spec corev1.PodSpec, labels map[string]string, phase corev1.PodPhase) {
 		t.Helper()
 		spec.NodeName, spec.PriorityClassName = node, ""
 		pods := admin.CoreV1().Pods(namespace)
-		pod, err := pods.Create(t.Context(), &corev1.Pod{ObjectMeta: metav1.ObjectMeta{GenerateName: node + "-", Labels: labels}, Spec: spec}, create)
+		pod, err := pods.Create(t.Context(), &corev1.Pod{GenerateName: node + "-", Labels: labels, Spec: spec}, create)
 		must(pod, err)
 		if phase != "" {
 			pod.Status.Phase = phase
@@ -158,7 +158,7 @@ func TestCheckCapacity(t *testing.T) {
 	} {
 		node := namespace + "-" + tt.node
 		must(admin.CoreV1().Nodes().Create(t.Context(), &corev1.Node{
-			ObjectMeta: metav1.ObjectMeta{Name: node}, Status: corev1.NodeStatus{Allocatable: parseResources("cpu=1 memory=1Gi pods=510")},
+			Name: node, Status: corev1.NodeStatus{Allocatable: parseResources("cpu=1 memory=1Gi pods=510")},
 		}, create))
 		for range tt.dataPlanes {
 			addPod(node, dataPlane, map[string]string{"app.kubernetes.io/name": "portolan-dataplane"}, "")

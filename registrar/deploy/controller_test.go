@@ -26,7 +26,7 @@ func (m installation) testUnreachableNodes(t *testing.T) {
 	t.Parallel()
 	server := m.server
 	admin := clientgo.NewForConfigOrDie(server.Admin())
-	if _, err := admin.CoreV1().Namespaces().Create(t.Context(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop"}}, metav1.CreateOptions{}); err != nil {
+	if _, err := admin.CoreV1().Namespaces().Create(t.Context(), &corev1.Namespace{Name: "shop"}, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	all := metadata.NewForConfigOrDie(server.Admin()).Resource(endpointv1alpha1.GroupVersion().WithResource(endpointv1alpha1.Resource))
@@ -144,7 +144,7 @@ func renewLease(t *testing.T, admin clientgo.Interface, node string) {
 	leases := admin.CoordinationV1().Leases(corev1.NamespaceNodeLease)
 	lease, err := leases.Get(t.Context(), node, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
-		_, err = leases.Create(t.Context(), &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Name: node}, Spec: coordinationv1.LeaseSpec{RenewTime: &now}}, metav1.CreateOptions{})
+		_, err = leases.Create(t.Context(), &coordinationv1.Lease{Name: node, Spec: coordinationv1.LeaseSpec{RenewTime: &now}}, metav1.CreateOptions{})
 	} else if err == nil {
 		lease.Spec.RenewTime = &now
 		_, err = leases.Update(t.Context(), lease, metav1.UpdateOptions{})

@@ -124,7 +124,7 @@ func (c *federatedCluster) awaitLeaseHolder(t *testing.T, names ...string) (name
 // exported by annotation. The returned function deletes or recreates both.
 func (c *federatedCluster) publishEndpoints(t *testing.T) (set func(there bool)) {
 	t.Helper()
-	if _, err := c.admin.CoreV1().Namespaces().Create(t.Context(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop"}}, metav1.CreateOptions{}); err != nil {
+	if _, err := c.admin.CoreV1().Namespaces().Create(t.Context(), &corev1.Namespace{Name: "shop"}, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	b := openRegistry(t, c.node1, "node1")

@@ -224,8 +224,8 @@ func TestPreDelete(t *testing.T) {
 	u, flags := applyPreDeleteHook(t)
 	admin := kubernetes.NewForConfigOrDie(u.server.Admin())
 	if _, err := admin.CoreV1().Pods(u.namespace).Create(t.Context(), &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Name: "stuck", Labels: map[string]string{"app.kubernetes.io/name": "portolan-dataplane"}},
-		Spec:       corev1.PodSpec{NodeName: "down", ServiceAccountName: "portolan-dataplane", Containers: []corev1.Container{{Name: "c", Image: "i"}}},
+		Name: "stuck", Labels: map[string]string{"app.kubernetes.io/name": "portolan-dataplane"},
+		Spec: corev1.PodSpec{NodeName: "down", ServiceAccountName: "portolan-dataplane", Containers: []corev1.Container{{Name: "c", Image: "i"}}},
 	}, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}

@@ -215,7 +215,7 @@ plugins:
 	}
 	create := func(priority string) error {
 		_, err := admin.CoreV1().Pods(namespace).Create(t.Context(), &corev1.Pod{
-			ObjectMeta: metav1.ObjectMeta{GenerateName: "test-"},
+			GenerateName: "test-",
 			Spec: corev1.PodSpec{
 				ServiceAccountName: "portolan-registrar", PriorityClassName: priority, Containers: []corev1.Container{{Name: "c", Image: "i"}},
 			},

@@ -43,7 +43,7 @@ func healthyPod(node, service string, number int) model.Endpoint {
 		Addresses: []netip.Addr{netip.AddrFrom4([4]byte{10, 1, 0, byte(2 + number)})}, Default: 8080, Weight: 1,
 		PodName: fmt.Sprintf("%s-%d", service, number), PodUID: fmt.Sprintf("4c0b6ad5-0000-4000-8000-%012d", number), Node: node, ContainerID: uid,
 		Ports: []model.PortStatus{
-			{Port: port.Port{Number: 5432, Protocol: port.TCP}, Health: model.Healthy}, {Port: port.Port{Number: 8080, Protocol: port.HTTP}, Health: model.Healthy},
+			{Number: 5432, Protocol: port.TCP, Health: model.Healthy}, {Number: 8080, Protocol: port.HTTP, Health: model.Healthy},
 		},
 	}
 }

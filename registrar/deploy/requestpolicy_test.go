@@ -48,7 +48,7 @@ func (m installation) testCertificateRequests(t *testing.T) {
 	}
 	create := func(client typedv1.CertificateSigningRequestInterface, signer string) (string, error) {
 		created, err := client.Create(t.Context(), &certificatesv1.CertificateSigningRequest{
-			ObjectMeta: metav1.ObjectMeta{GenerateName: "test-"},
+			GenerateName: "test-",
 			Spec: certificatesv1.CertificateSigningRequestSpec{
 				Request: pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der}), SignerName: signer,
 				Usages: []certificatesv1.KeyUsage{certificatesv1.UsageClientAuth},

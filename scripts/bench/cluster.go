@@ -136,7 +136,7 @@ func (c *cluster) timeAdd(name, namespace string, annotations map[string]string)
 		c.added++
 		pods := c.Client.CoreV1().Pods(namespace)
 		object, err := pods.Create(ctx, &corev1.Pod{
-			ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprintf("added-%d", c.added), Annotations: annotations},
+			Name: fmt.Sprintf("added-%d", c.added), Annotations: annotations,
 			Spec: corev1.PodSpec{
 				NodeName: sandbox.Hostname, ServiceAccountName: controlplane.PodAccount, AutomountServiceAccountToken: new(false),
 				Containers: []corev1.Container{{Name: "app", Image: "none", Ports: []corev1.ContainerPort{{ContainerPort: 8080}}}},

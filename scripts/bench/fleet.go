@@ -43,12 +43,10 @@ func buildRecord(service, replica int) *v1alpha1.ServiceEndpoint {
 	pod, nodeName := fmt.Sprintf("%s-7d9c5b8f6d-%05d", name, replica), fmt.Sprintf("node-%d", i%500)
 	ip := v1alpha1.Address(netip.AddrFrom4([4]byte{10, 64, byte(i >> 8), byte(i)}).String())
 	return &v1alpha1.ServiceEndpoint{
-		TypeMeta: metav1.TypeMeta{APIVersion: v1alpha1.GroupVersion().String(), Kind: v1alpha1.Kind},
-		ObjectMeta: metav1.ObjectMeta{
-			Namespace: labeled, Name: pod + "-" + id[:12], UID: types.UID("1" + uid[1:]), CreationTimestamp: metav1.Now(),
-			Labels:          map[string]string{v1alpha1.LabelService: name, v1alpha1.LabelNode: nodeName},
-			OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Pod", Name: pod, UID: types.UID(uid)}},
-		},
+		APIVersion: v1alpha1.GroupVersion().String(), Kind: v1alpha1.Kind,
+		Namespace: labeled, Name: pod + "-" + id[:12], UID: types.UID("1" + uid[1:]), CreationTimestamp: metav1.Now(),
+		Labels:          map[string]string{v1alpha1.LabelService: name, v1alpha1.LabelNode: nodeName},
+		OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Pod", Name: pod, UID: types.UID(uid)}},
 		Spec: v1alpha1.ServiceEndpointSpec{
 			UID: id + "-eth0", Generation: 1, ContainerID: id, SinceUnixNanos: int64(time.Hour),
 			Service: name, ServiceAccount: name, TrustDomain: "aether.internal", IP: ip, Addresses: []v1alpha1.Address{ip}, Weight: 1,
@@ -105,7 +103,7 @@ func putRecord(ctx context.Context, client *http.Client, url string, record *v1a
 func (c *cluster) addFleetRange(tb testing.TB) {
 	tb.Helper()
 	_, err := c.Client.NetworkingV1().ServiceCIDRs().Create(tb.Context(), &networkingv1.ServiceCIDR{
-		ObjectMeta: metav1.ObjectMeta{Name: "fleet"}, Spec: networkingv1.ServiceCIDRSpec{CIDRs: []string{"10.203.0.0/16"}},
+		Name: "fleet", Spec: networkingv1.ServiceCIDRSpec{CIDRs: []string{"10.203.0.0/16"}},
 	}, metav1.CreateOptions{})
 	must(tb, err)
 }
@@ -119,7 +117,7 @@ func (f fleet) createServices(tb testing.TB, c *cluster) {
 		group.Go(func() error {
 			name := fleetName(service)
 			if _, err := c.Client.CoreV1().Services(labeled).Create(ctx, &corev1.Service{
-				ObjectMeta: metav1.ObjectMeta{Name: name},
+				Name: name,
 				Spec: corev1.ServiceSpec{
 					ClusterIP: fmt.Sprintf("10.203.%d.%d", 1+service/256, service%256),
 					Selector:  map[string]string{"app": name}, Ports: []corev1.ServicePort{controlplane.Port("http", 80, 8080)},
@@ -137,7 +135,7 @@ func (f fleet) createServices(tb testing.TB, c *cluster) {
 func buildSlice(service int) *discoveryv1.EndpointSlice {
 	name := fleetName(service)
 	slice := &discoveryv1.EndpointSlice{
-		ObjectMeta:  metav1.ObjectMeta{Name: name + "-x7k2p", Labels: map[string]string{discoveryv1.LabelServiceName: name}},
+		Name: name + "-x7k2p", Labels: map[string]string{discoveryv1.LabelServiceName: name},
 		AddressType: discoveryv1.AddressTypeIPv4,
 		Ports:       []discoveryv1.EndpointPort{{Name: new("http"), Port: new(int32(8080))}},
 	}

@@ -18,15 +18,17 @@ const (
 )
 
 func newForward(name string, number, target uint16) model.Forward {
-	return model.Forward{ServicePort: model.ServicePort{Name: name, Number: number}, Service: "web", Target: target}
+	return model.Forward{Name: name, Number: number, Service: "web", Target: target}
 }
 
 // newShop returns a namespace with one pod, to which a Service maps 80→8080. The key is on the Namespace if it is for one service.
 func newShop(key, value string, edits ...func(*Namespace, *Workload)) Namespace {
 	n := Namespace{Name: "shop", Scope: AllPods, Now: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)}
-	w := Workload{Object: model.ObjectRef{Kind: "Pod", Namespace: "shop", Name: "web-1"}, Owner: "Deployment web", Forwards: []model.Forward{newForward("", 80, 8080)}}
-	w.Names = []string{"web"}
-	w.Pod = map[string]string{key: value}
+	w := Workload{
+		Object: model.ObjectRef{Kind: "Pod", Namespace: "shop", Name: "web-1"}, Owner: "Deployment web", Forwards: []model.Forward{newForward("", 80, 8080)},
+		Names: []string{"web"},
+		Pod:   map[string]string{key: value},
+	}
 	if annotation.IsForOneService(key) {
 		moveToNamespace(&n, &w)
 	}
@@ -104,7 +106,7 @@ func TestServicePortInPodKey(t *testing.T) {
 		"expired":       {n: newShop(annotation.KeyFault, "80"+strings.Replace(fault, "2027", "2025", 1))},
 		"metrics":       {n: newShop(webRule, "9090=anyone")},
 		"another pod": {n: newShop(annotation.KeyAllow, "80=mesh", moveToNamespace, func(n *Namespace, _ *Workload) {
-			n.Workloads = []Workload{{AccessSource: annotation.AccessSource{Ports: []uint16{80}}}}
+			n.Workloads = []Workload{{Ports: []uint16{80}}}
 		})},
 	})
 }

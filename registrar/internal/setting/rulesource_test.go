@@ -29,8 +29,8 @@ func TestFormatAdmission(t *testing.T) {
 		"entry in an ID":   {nil, keys{web: "80=none"}, "spiffe://other/a; 90=anyone", ""},
 	} {
 		w := setting.Workload{
-			AccessSource: annotation.AccessSource{Pod: tt.pod, Namespace: tt.namespace, Names: []string{"web"}, Aliases: []string{"app"}, Ports: []uint16{80}},
-			Object:       model.ObjectRef{Kind: "Pod", Namespace: "shop", Name: "web-1"},
+			Pod: tt.pod, Namespace: tt.namespace, Names: []string{"web"}, Aliases: []string{"app"}, Ports: []uint16{80},
+			Object: model.ObjectRef{Kind: "Pod", Namespace: "shop", Name: "web-1"},
 		}
 		admission := setting.Admission{Call: access.Call{Port: 80, Caller: access.Caller{ID: tt.caller}, TrustDomain: "td"}}
 		if got := w.SelectRuleSource().FormatAdmission(admission); got != tt.want {

@@ -30,8 +30,8 @@ func TestReviewUnusedKey(t *testing.T) {
 			keys := map[string]string{prefix + name: "", prefix + "cart-v1": ""}
 			newWorkload := func(name, alias, owner, service string) Workload {
 				return Workload{
-					AccessSource: annotation.AccessSource{Namespace: keys, Names: []string{name}, Aliases: []string{alias}},
-					Object:       model.ObjectRef{Kind: "Pod", Name: name + "-1"}, Owner: "Deployment " + owner, Forwards: []model.Forward{{Service: service}},
+					Namespace: keys, Names: []string{name}, Aliases: []string{alias},
+					Object: model.ObjectRef{Kind: "Pod", Name: name + "-1"}, Owner: "Deployment " + owner, Forwards: []model.Forward{{Service: service}},
 				}
 			}
 			n := Namespace{

@@ -56,7 +56,7 @@ type history struct {
 
 func newHistory() *history {
 	return &history{
-		expected: expected{records: map[string]model.Endpoint{}}, known: known{}, served: map[place]int{},
+		records: map[string]model.Endpoint{}, known: known{}, served: map[place]int{},
 		defaults: map[model.ServiceKey]map[uint16]bool{}, owners: map[string]map[model.ServiceKey]bool{},
 		retired: map[model.ServiceKey]map[uint16]bool{}, last: map[model.ServiceKey]uint16{},
 	}
@@ -546,7 +546,7 @@ func (w *writer) changeRandomly() {
 	case n == 7: // a late change has no effect
 		old := l.records[uids[w.r.IntN(len(uids))]]
 		old.Default = 7777
-		old.Ports = []model.PortStatus{{Port: port.Port{Number: 7777, Protocol: port.HTTP}, Health: model.Healthy}}
+		old.Ports = []model.PortStatus{{Number: 7777, Protocol: port.HTTP, Health: model.Healthy}}
 		old.Generation--
 		w.checkStale(w.p.backend.Publish(context.Background(), old))
 		w.checkStale(w.p.backend.Withdraw(context.Background(), old.UID, old.Generation))
@@ -610,7 +610,7 @@ func (w *writer) randomEndpoint(uid string) model.Endpoint {
 			continue
 		}
 		protocol := []port.Protocol{port.HTTP, port.HTTP, port.H2, port.TCP}[w.r.IntN(4)]
-		ep.Ports = append(ep.Ports, model.PortStatus{Port: port.Port{Number: number, Protocol: protocol}, Health: w.randomHealth()})
+		ep.Ports = append(ep.Ports, model.PortStatus{Number: number, Protocol: protocol, Health: w.randomHealth()})
 	}
 	if len(ep.Ports) > 0 {
 		ep.Default = ep.Ports[w.r.IntN(len(ep.Ports))].Number

@@ -60,7 +60,7 @@ func (r *rig) absentRegistrar() (registrar, error) {
 // scheduled.
 func (r *rig) createOwnerPod(ctx context.Context, name string) (*corev1.Pod, error) {
 	pod, err := r.client.CoreV1().Pods(unlabeled).Create(ctx, &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: unlabeled, Name: name},
+		Namespace: unlabeled, Name: name,
 		Spec: corev1.PodSpec{
 			SchedulingGates: []corev1.PodSchedulingGate{{Name: heldGate}},
 			Containers:      []corev1.Container{{Name: "none", Image: "none"}},
@@ -109,8 +109,8 @@ func (r *rig) newFleet(ctx context.Context, name string, endpoints, services int
 		ip := v1alpha1.Address(fmt.Sprintf("10.%d.%d.%d", network, i>>8, i&0xff))
 		id := fmt.Sprintf("%060x%04x", now, i)
 		f.endpoints = append(f.endpoints, &v1alpha1.ServiceEndpoint{
-			TypeMeta:   metav1.TypeMeta{APIVersion: v1alpha1.GroupVersion().String(), Kind: v1alpha1.Kind},
-			ObjectMeta: metav1.ObjectMeta{Namespace: unlabeled, Name: fmt.Sprintf("%s-7d9c5b8f6d-%05d-%012x", service, i, i), OwnerReferences: owners},
+			APIVersion: v1alpha1.GroupVersion().String(), Kind: v1alpha1.Kind,
+			Namespace: unlabeled, Name: fmt.Sprintf("%s-7d9c5b8f6d-%05d-%012x", service, i, i), OwnerReferences: owners,
 			Spec: v1alpha1.ServiceEndpointSpec{
 				UID: id + "/eth0", ContainerID: id, SinceUnixNanos: now,
 				Service: service, ClusterName: f.clusterName(i), ServiceAccount: service, TrustDomain: "aether.internal",

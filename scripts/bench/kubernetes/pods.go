@@ -30,7 +30,7 @@ const (
 func newPod(namespace, name string, node int) *corev1.Pod {
 	grace := int64(1)
 	return &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name, Labels: map[string]string{"app": name}},
+		Namespace: namespace, Name: name, Labels: map[string]string{"app": name},
 		Spec: corev1.PodSpec{
 			NodeSelector:                  map[string]string{corev1.LabelHostname: fmt.Sprintf("node%d", node)},
 			TerminationGracePeriodSeconds: &grace,

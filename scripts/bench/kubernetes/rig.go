@@ -50,7 +50,7 @@ func newRig(ctx context.Context, l lab.Lab) (*rig, error) {
 }
 
 func (r *rig) createNamespace(ctx context.Context, name string, labels map[string]string) error {
-	_, err := r.client.CoreV1().Namespaces().Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: labels}}, metav1.CreateOptions{})
+	_, err := r.client.CoreV1().Namespaces().Create(ctx, &corev1.Namespace{Name: name, Labels: labels}, metav1.CreateOptions{})
 	if err != nil {
 		return err
 	}

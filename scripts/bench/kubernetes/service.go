@@ -26,8 +26,8 @@ import (
 // selects its protocol.
 func (r *rig) createService(ctx context.Context, pod *corev1.Pod, portName string) (string, error) {
 	service, err := r.client.CoreV1().Services(pod.Namespace).Create(ctx, &corev1.Service{
-		ObjectMeta: metav1.ObjectMeta{Name: pod.Name},
-		Spec:       corev1.ServiceSpec{Selector: pod.Labels, Ports: []corev1.ServicePort{{Name: portName, Port: 80, TargetPort: intstr.FromInt32(8080)}}},
+		Name: pod.Name,
+		Spec: corev1.ServiceSpec{Selector: pod.Labels, Ports: []corev1.ServicePort{{Name: portName, Port: 80, TargetPort: intstr.FromInt32(8080)}}},
 	}, metav1.CreateOptions{})
 	if err != nil {
 		return "", fmt.Errorf("create the Service %s: %w", pod.Name, err)

@@ -20,7 +20,7 @@ func TestCheckProbe(t *testing.T) {
 		rules:  map[string][]version[rule]{"payments": {{rule{refuses: []probe{probeAdmin, probeCanary, probeTCP}}, changed, changed}}},
 	}
 	from := func(pod string) answer.Call {
-		return answer.Call{Origin: answer.Origin{Pod: pod, Port: 8080}, Outcome: answer.Answered}
+		return answer.Call{Pod: pod, Port: 8080, Outcome: answer.Answered}
 	}
 	forbidden, closed := answer.Call{Outcome: answer.Failed, Error: "403 Forbidden"}, answer.Call{Outcome: answer.Reset}
 	const before, during, after = -time.Second, policyWindow / 2, 2 * policyWindow

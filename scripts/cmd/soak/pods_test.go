@@ -14,7 +14,7 @@ import (
 func TestRecordPodThatBecomesReadyWhileTerminating(t *testing.T) {
 	t.Parallel()
 	recorder := podRecorder{history: &model.History{}, report: newReport(io.Discard, io.Discard)}
-	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "api-1", Labels: map[string]string{"app": model.API}, DeletionTimestamp: new(metav1.Now())}}
+	pod := &corev1.Pod{Name: "api-1", Labels: map[string]string{"app": model.API}, DeletionTimestamp: new(metav1.Now())}
 	for _, status := range []corev1.ConditionStatus{corev1.ConditionFalse, corev1.ConditionTrue} {
 		pod.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: status}}
 		recorder.recordPod(pod, false)

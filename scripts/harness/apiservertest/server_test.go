@@ -47,7 +47,7 @@ func clientFor(t *testing.T, config *rest.Config) kubernetes.Interface {
 }
 
 func configMap(name string) *corev1.ConfigMap {
-	return &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: name}}
+	return &corev1.ConfigMap{Name: name}
 }
 
 func whoAmI(t *testing.T, config *rest.Config) authenticationv1.UserInfo {
@@ -65,16 +65,16 @@ func whoAmI(t *testing.T, config *rest.Config) authenticationv1.UserInfo {
 func grantConfigMapAccess(t *testing.T, admin kubernetes.Interface, namespace, account string) {
 	t.Helper()
 	_, err := admin.RbacV1().Roles(namespace).Create(t.Context(), &rbacv1.Role{
-		ObjectMeta: metav1.ObjectMeta{Name: account},
-		Rules:      []rbacv1.PolicyRule{{APIGroups: []string{""}, Resources: []string{"configmaps"}, Verbs: []string{"create", "get"}}},
+		Name:  account,
+		Rules: []rbacv1.PolicyRule{{APIGroups: []string{""}, Resources: []string{"configmaps"}, Verbs: []string{"create", "get"}}},
 	}, metav1.CreateOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, err = admin.RbacV1().RoleBindings(namespace).Create(t.Context(), &rbacv1.RoleBinding{
-		ObjectMeta: metav1.ObjectMeta{Name: account},
-		RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "Role", Name: account},
-		Subjects:   []rbacv1.Subject{{Kind: rbacv1.ServiceAccountKind, Name: account, Namespace: namespace}},
+		Name:     account,
+		RoleRef:  rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "Role", Name: account},
+		Subjects: []rbacv1.Subject{{Kind: rbacv1.ServiceAccountKind, Name: account, Namespace: namespace}},
 	}, metav1.CreateOptions{})
 	if err != nil {
 		t.Fatal(err)
@@ -159,13 +159,11 @@ func createPolicy(t *testing.T, admin kubernetes.Interface, namespace string) {
 	t.Helper()
 	policies := admin.AdmissionregistrationV1()
 	_, err := policies.ValidatingAdmissionPolicies().Create(t.Context(), &admissionv1.ValidatingAdmissionPolicy{
-		ObjectMeta: metav1.ObjectMeta{Name: namespace},
+		Name: namespace,
 		Spec: admissionv1.ValidatingAdmissionPolicySpec{
 			MatchConstraints: &admissionv1.MatchResources{ResourceRules: []admissionv1.NamedRuleWithOperations{{
-				RuleWithOperations: admissionv1.RuleWithOperations{
-					Operations: []admissionv1.OperationType{admissionv1.Create},
-					Rule:       admissionv1.Rule{APIGroups: []string{""}, APIVersions: []string{"v1"}, Resources: []string{"configmaps"}},
-				},
+				Operations: []admissionv1.OperationType{admissionv1.Create},
+				APIGroups:  []string{""}, APIVersions: []string{"v1"}, Resources: []string{"configmaps"},
 			}}},
 			Validations: []admissionv1.Validation{{
 				Expression: `object.metadata.name.startsWith(request.userInfo.extra["` + nodeKey + `"][0] + "-")`,
@@ -176,7 +174,7 @@ func createPolicy(t *testing.T, admin kubernetes.Interface, namespace string) {
 		t.Fatal(err)
 	}
 	_, err = policies.ValidatingAdmissionPolicyBindings().Create(t.Context(), &admissionv1.ValidatingAdmissionPolicyBinding{
-		ObjectMeta: metav1.ObjectMeta{Name: namespace},
+		Name: namespace,
 		Spec: admissionv1.ValidatingAdmissionPolicyBindingSpec{
 			PolicyName: namespace, ValidationActions: []admissionv1.ValidationAction{admissionv1.Deny},
 			MatchResources: &admissionv1.MatchResources{

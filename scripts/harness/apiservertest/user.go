@@ -19,10 +19,10 @@ func (s *Server) Admin() *rest.Config { return s.configWithToken(s.token) }
 // configWithToken returns the configuration of a client with a bearer token.
 func (s *Server) configWithToken(token string) *rest.Config {
 	return &rest.Config{
-		Host:            "https://" + s.listenAddress("api"),
-		BearerToken:     token,
-		TLSClientConfig: rest.TLSClientConfig{CAData: s.caPEM},
-		QPS:             -1,
+		Host:        "https://" + s.listenAddress("api"),
+		BearerToken: token,
+		CAData:      s.caPEM,
+		QPS:         -1,
 	}
 }
 

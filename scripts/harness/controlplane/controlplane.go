@@ -70,7 +70,7 @@ func (c *ControlPlane) allowInvalidValues(tb testing.TB) {
 	tb.Helper()
 	const name = "portolan-invalid-values"
 	binding := &admissionv1.ValidatingAdmissionPolicyBinding{
-		ObjectMeta: metav1.ObjectMeta{Name: name},
+		Name: name,
 		Spec: admissionv1.ValidatingAdmissionPolicyBindingSpec{
 			PolicyName: name, ValidationActions: []admissionv1.ValidationAction{admissionv1.Deny},
 			MatchResources: &admissionv1.MatchResources{ObjectSelector: &metav1.LabelSelector{MatchLabels: map[string]string{name: "true"}}},

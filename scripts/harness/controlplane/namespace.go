@@ -13,7 +13,7 @@ import (
 // CreateNamespace creates a namespace in which each of the labels is "true".
 func (c *ControlPlane) CreateNamespace(tb testing.TB, name string, labels ...string) {
 	tb.Helper()
-	object := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{}}}
+	object := &corev1.Namespace{Name: name, Labels: map[string]string{}}
 	for _, label := range labels {
 		object.Labels[label] = "true"
 	}

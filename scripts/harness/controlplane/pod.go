@@ -39,14 +39,14 @@ func (c *ControlPlane) AddEditedPod(tb testing.TB, n *node.Node, spec node.PodSp
 func (c *ControlPlane) CreatePod(tb testing.TB, spec node.PodSpec, edit func(*corev1.Pod)) node.PodSpec {
 	tb.Helper()
 	object := &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Name: spec.Name, Namespace: cmp.Or(spec.Namespace, "default"), Annotations: spec.Annotations},
+		Name: spec.Name, Namespace: cmp.Or(spec.Namespace, "default"), Annotations: spec.Annotations,
 		Spec: corev1.PodSpec{
 			NodeName: sandbox.Hostname, ServiceAccountName: PodAccount, AutomountServiceAccountToken: new(false),
 			Containers: []corev1.Container{{Name: "app", Image: "none"}},
 		},
 	}
 	edit(object)
-	account := &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: object.Spec.ServiceAccountName}}
+	account := &corev1.ServiceAccount{Name: object.Spec.ServiceAccountName}
 	_, err := c.Client.CoreV1().ServiceAccounts(object.Namespace).Create(tb.Context(), account, metav1.CreateOptions{})
 	if err != nil && !apierrors.IsAlreadyExists(err) {
 		tb.Fatal(err)

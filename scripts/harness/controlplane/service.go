@@ -40,7 +40,7 @@ func (c *ControlPlane) CreateService(tb testing.TB, namespace, name string, spec
 		spec.IPFamilyPolicy = new(corev1.IPFamilyPolicyRequireDualStack)
 	}
 	object, err := c.Client.CoreV1().Services(namespace).Create(tb.Context(),
-		&corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: spec}, metav1.CreateOptions{})
+		&corev1.Service{Name: name, Spec: spec}, metav1.CreateOptions{})
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -95,10 +95,8 @@ func (s *Service) ListEndpoints(tb testing.TB, pods ...Endpoint) {
 
 func (s *Service) buildSlice(family corev1.IPFamily, pods []Endpoint) *discoveryv1.EndpointSlice {
 	slice := &discoveryv1.EndpointSlice{
-		ObjectMeta: metav1.ObjectMeta{
-			Name:   s.Object.Name + "-" + strings.ToLower(string(family)),
-			Labels: map[string]string{discoveryv1.LabelServiceName: s.Object.Name},
-		},
+		Name:        s.Object.Name + "-" + strings.ToLower(string(family)),
+		Labels:      map[string]string{discoveryv1.LabelServiceName: s.Object.Name},
 		AddressType: discoveryv1.AddressType(family),
 	}
 	for _, p := range s.Object.Spec.Ports {

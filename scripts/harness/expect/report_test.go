@@ -14,7 +14,7 @@ func TestReport(t *testing.T) {
 	t.Parallel()
 	good := answer.Call{
 		Kind: "http", Asked: 8080, Due: afterSeconds(5), Begin: afterSeconds(5), End: afterSeconds(5.02),
-		Origin: answer.Origin{Pod: "old", Version: "1", Port: 8080}, Outcome: answer.Answered,
+		Pod: "old", Version: "1", Port: 8080, Outcome: answer.Answered,
 	}
 	late, excused, wrong := good, good, good
 	late.Begin, late.End = afterSeconds(6), afterSeconds(6.01)

@@ -29,7 +29,7 @@ func TestCheckReachable(t *testing.T) {
 	timeline := newRolloutTimeline()
 	timeline.Spans[1].Reachable = afterSeconds(7)
 	for end, want := range map[float64]Verdict{6.9: WrongLanding, 7.1: Good} {
-		call := answer.Call{Kind: "http", Asked: 9090, Begin: afterSeconds(6), End: afterSeconds(end), Origin: answer.Origin{Pod: "new", Version: "2", Port: 9090}, Outcome: answer.Answered}
+		call := answer.Call{Kind: "http", Asked: 9090, Begin: afterSeconds(6), End: afterSeconds(end), Pod: "new", Version: "2", Port: 9090, Outcome: answer.Answered}
 		if got, reason := timeline.Check(call); got != want {
 			t.Errorf("an answer at %v: %v (%s), want %v", end, got, reason, want)
 		}
@@ -45,7 +45,7 @@ func TestCheckGone(t *testing.T) {
 	}{{23, 22.9, Good}, {23, 23.1, WrongLanding}, {20.1, 20.9, Good}, {20.1, 21.1, WrongLanding}} {
 		timeline := newRolloutTimeline()
 		timeline.Spans[0].Gone = afterSeconds(tt.gone)
-		call := answer.Call{Kind: "http", Begin: afterSeconds(tt.begin), End: afterSeconds(24), Origin: answer.Origin{Pod: "old", Version: "1", Port: 8080}, Outcome: answer.Answered}
+		call := answer.Call{Kind: "http", Begin: afterSeconds(tt.begin), End: afterSeconds(24), Pod: "old", Version: "1", Port: 8080, Outcome: answer.Answered}
 		if got, reason := timeline.Check(call); got != tt.want {
 			t.Errorf("%+v: got %v (%s)", tt, got, reason)
 		}

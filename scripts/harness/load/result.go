@@ -26,7 +26,7 @@ type Result struct {
 }
 
 func newResult(name string) Result {
-	return Result{Name: name, Tally: answer.Tally{Answers: map[string]int{}, Callers: map[string]int{}}}
+	return Result{Name: name, Answers: map[string]int{}, Callers: map[string]int{}}
 }
 
 // parseResult reads the output of `podserver get` or `podserver call`.

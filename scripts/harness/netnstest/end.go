@@ -32,8 +32,8 @@ func Connect(tb testing.TB, device string, a, b End) {
 	defer func() { _ = target.Close() }()
 	a.In.Do(tb, func() error {
 		return netlink.LinkAdd(&netlink.Veth{
-			LinkAttrs: netlink.LinkAttrs{Name: device},
-			PeerName:  device, PeerNamespace: netlink.NsFd(target.Fd()),
+			Name:     device,
+			PeerName: device, PeerNamespace: netlink.NsFd(target.Fd()),
 		})
 	})
 	a.In.SetUp(tb, device, a.Addrs...)

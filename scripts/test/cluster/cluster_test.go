@@ -104,7 +104,7 @@ func (c *cluster) dumpOnFailure(t *testing.T) {
 func (c *cluster) createNamespace(t *testing.T, name string) {
 	t.Helper()
 	c.awaitNamespaceGone(t, name) // an earlier run in this lab may have used the name
-	_, err := c.client.CoreV1().Namespaces().Create(t.Context(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}}, metav1.CreateOptions{})
+	_, err := c.client.CoreV1().Namespaces().Create(t.Context(), &corev1.Namespace{Name: name}, metav1.CreateOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -34,7 +34,7 @@ func newForeignConsumer(t *testing.T, name string) *foreignConsumer {
 	ca := newAuthority(t, domain)
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: ca.root.Raw})
 	return &foreignConsumer{
-		Peer:        federationv1alpha1.Peer{Name: name, TrustDomain: domain, Roots: string(roots), Session: &federationv1alpha1.Session{}},
+		Name: name, TrustDomain: domain, Roots: string(roots), Session: &federationv1alpha1.Session{},
 		certificate: ca.issue(t, federationv1alpha1.SessionIdentity(domain)),
 	}
 }

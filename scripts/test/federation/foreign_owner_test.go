@@ -50,7 +50,7 @@ func serveForeignIngress(t *testing.T, m *meshes.Mesh, port uint16) {
 		t.Fatal(err)
 	}
 	server := &http.Server{ReadHeaderTimeout: responseTimeout, Protocols: &http.Protocols{}, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		_ = json.NewEncoder(w).Encode(answer.Echo{Origin: answer.Origin{Pod: r.Host + " " + r.Proto + " at", Port: port}})
+		_ = json.NewEncoder(w).Encode(answer.Echo{Pod: r.Host + " " + r.Proto + " at", Port: port})
 	})}
 	server.Protocols.SetHTTP1(true)
 	server.Protocols.SetUnencryptedHTTP2(true)

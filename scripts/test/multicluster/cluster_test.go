@@ -47,9 +47,10 @@ func startClusters(t *testing.T, keep bool) (a, b cluster) {
 
 // newCluster returns the cluster with the manifests in the directory of the same name.
 func newCluster(name, net string) cluster {
-	return cluster{name: name, Lab: lab.Lab{
-		Dir: "/tmp/portolan-" + name, Root: repo.Path("."), Nodes: 1, Log: os.Stdout, Net: net, Manifests: "scripts/test/multicluster/" + name,
-	}}
+	return cluster{
+		name: name,
+		Dir:  "/tmp/portolan-" + name, Root: repo.Path("."), Nodes: 1, Log: os.Stdout, Net: net, Manifests: "scripts/test/multicluster/" + name,
+	}
 }
 
 func (c cluster) isRunning() bool {

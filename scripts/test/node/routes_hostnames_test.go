@@ -62,8 +62,8 @@ func (c *cluster) createRemoteServices(t *testing.T, count int) {
 	for i := range count {
 		name, id, uid := fmt.Sprint("remote-", i), fmt.Sprintf("%064x", i), fmt.Sprintf("00000000-0000-4000-8000-%012x", i)
 		record, err := json.Marshal(endpointv1alpha1.ServiceEndpoint{
-			TypeMeta:   metav1.TypeMeta{APIVersion: version, Kind: endpointv1alpha1.Kind},
-			ObjectMeta: metav1.ObjectMeta{Name: name, OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Pod", Name: name, UID: types.UID(uid)}}},
+			APIVersion: version, Kind: endpointv1alpha1.Kind,
+			Name: name, OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Pod", Name: name, UID: types.UID(uid)}},
 			Spec: endpointv1alpha1.ServiceEndpointSpec{
 				UID: id + "-eth0", Generation: 1, ContainerID: id, Service: name, ServiceAccount: name, TrustDomain: "aether.internal",
 				IP: endpointv1alpha1.Address(fmt.Sprintf("10.64.%d.%d", i/250, i%250+1)), Port: 8080, Ports: "8080", Health: endpointv1alpha1.Healthy,

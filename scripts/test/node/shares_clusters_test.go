@@ -21,7 +21,7 @@ func (n neighbors) createPortRange(t *testing.T, pod *node.Pod, first, last uint
 	t.Helper()
 	spec := corev1.ServiceSpec{IPFamilyPolicy: new(corev1.IPFamilyPolicySingleStack)}
 	slice := &discoveryv1.EndpointSlice{
-		ObjectMeta:  metav1.ObjectMeta{Name: "media-others", Labels: map[string]string{discoveryv1.LabelServiceName: "media"}},
+		Name: "media-others", Labels: map[string]string{discoveryv1.LabelServiceName: "media"},
 		AddressType: discoveryv1.AddressTypeIPv4,
 	}
 	for number := int32(first); number <= int32(last); number++ {

@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes/fake"
 	metadatafake "k8s.io/client-go/metadata/fake"
 
@@ -18,7 +17,7 @@ import (
 // The facts of a call include the runtime classes of the caller and of the service's pods on this node.
 func TestExplainLocalRuntimeClasses(t *testing.T) {
 	sandboxed := func(name, class string) *corev1.Pod {
-		return &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name}, Spec: corev1.PodSpec{NodeName: "node1", RuntimeClassName: &class}}
+		return &corev1.Pod{Namespace: "default", Name: name, Spec: corev1.PodSpec{NodeName: "node1", RuntimeClassName: &class}}
 	}
 	api := fake.NewClientset(sandboxed("checkout-1", "gvisor"), sandboxed("payments-1", "kata"))
 	source, err := podsource.New(podsource.Config{

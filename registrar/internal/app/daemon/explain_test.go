@@ -168,7 +168,7 @@ func TestExplainAddress(t *testing.T) {
 	r.start(t)
 	payments := newRecord(newPod("c2", "10.2.0.1", ""), "")
 	payments.Node, payments.PodName = "node2", "payments-1"
-	payments.Ports = append([]model.PortStatus{{Port: port.Port{Number: 5432, Protocol: port.TCP}, Health: model.Healthy}}, payments.Ports...)
+	payments.Ports = append([]model.PortStatus{{Number: 5432, Protocol: port.TCP, Health: model.Healthy}}, payments.Ports...)
 	publishRecords(t, r, payments)
 	wait.Until(t, "the service is known", func() bool { return r.publisher.Count() == 1 })
 	service := r.publisher.Services()[0]

@@ -31,9 +31,10 @@ func newLabeledFile(stateDir string, retryInterval time.Duration, log *slog.Logg
 		log.Warn("cannot read the list of labeled namespaces", "error", err,
 			"hint", "after a reboot, run `kubectl portolan check` to find plaintext connections")
 	}
-	return &labeledFile{previous: previous, pluginFile: pluginFile[labeled.List]{
-		path: labeled.Path(stateDir), isEmpty: func(l labeled.List) bool { return len(l) == 0 }, retryInterval: retryInterval, log: log,
-	}}
+	return &labeledFile{
+		previous: previous,
+		path:     labeled.Path(stateDir), isEmpty: func(l labeled.List) bool { return len(l) == 0 }, retryInterval: retryInterval, log: log,
+	}
 }
 
 // getList implements attach.Config.Labeled.

@@ -27,9 +27,10 @@ type protectedFile struct {
 }
 
 func newProtectedFile(stateDir string, retryInterval time.Duration, log *slog.Logger) *protectedFile {
-	return &protectedFile{stateDir: stateDir, pluginFile: pluginFile[protected.List]{
-		path: protected.Path(stateDir), isEmpty: func(l protected.List) bool { return len(l) == 0 }, retryInterval: retryInterval, log: log,
-	}}
+	return &protectedFile{
+		stateDir: stateDir,
+		path:     protected.Path(stateDir), isEmpty: func(l protected.List) bool { return len(l) == 0 }, retryInterval: retryInterval, log: log,
+	}
 }
 
 // covers implements attach.Config.IsProtected. Until the current list is known, it uses the previous process's file.

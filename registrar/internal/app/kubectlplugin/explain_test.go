@@ -10,7 +10,6 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/registrar/internal/app/report"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/diagnosis"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/netpath"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
@@ -55,7 +54,7 @@ func TestExplainNextCall(t *testing.T) {
 	older := newServiceCall("node4", "web-v2", "web", 4, "web-v2-1")
 	current := older
 	current.PodFlows = []explain.PodFlow{{
-		Flow:  diagnosis.Flow{Recent: traffic.Recent{Flow: traffic.Flow{Caller: "shop/web-v2", Service: "shop/catalog", Port: "80"}, Denied: 10}, Identity: older.Caller.SPIFFE},
+		Recent: traffic.Recent{Flow: traffic.Flow{Caller: "shop/web-v2", Service: "shop/catalog", Port: "80"}, Denied: 10}, Identity: older.Caller.SPIFFE,
 		Query: explain.Query{Node: "node4", Pod: "shop/web-v2-1", Call: "catalog.shop.svc:80"},
 	}}
 	const script = `

@@ -68,7 +68,7 @@ node4  unknown    ?        ?              ?     ?             ?
 		t.Errorf("exit status %d, %q, -want +got:\n%s", code, errText, d)
 	}
 	code, out, _ = withKubectl(t, script, "status", "-o", "json")
-	totals := status.Totals{Nodes: 4, Ready: 1, Unknown: 2, Counts: status.Counts{Pods: 3, PodsWithProblems: 2, Services: 3, KubeServices: 1}}
+	totals := status.Totals{Nodes: 4, Ready: 1, Unknown: 2, Pods: 3, PodsWithProblems: 2, Services: 3, KubeServices: 1}
 	var got status.Cluster
 	if err := json.Unmarshal([]byte(out), &got); err != nil || code != report.ExitNotReady || got.Totals != totals || got.Nodes[3].Node != "node4" {
 		t.Errorf("exit status %d, %v:\n%s", code, err, out)

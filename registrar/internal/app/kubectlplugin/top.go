@@ -16,7 +16,6 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/app/report"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/kubectl"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/outside"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/top"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/sleep"
@@ -187,7 +186,7 @@ func (o *topOptions) readOutside(ctx context.Context, c *kubectl.Cluster) ([]mod
 	if o.query.Outside != nil {
 		return readClusterOutside(ctx, c, o.query.Namespace, false)
 	}
-	callers := report.OutsideOptions{Query: outside.Query{Namespace: o.target.namespace}, AllNamespaces: o.allNamespaces}
+	callers := report.OutsideOptions{Namespace: o.target.namespace, AllNamespaces: o.allNamespaces}
 	reports, err := readWorkloadOutside(ctx, c, &callers, o.target.text, false)
 	o.query.Outside = &callers.Query
 	o.query.Namespace = callers.Namespace

@@ -9,7 +9,6 @@ import (
 	"testing/synctest"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/kubernetes/fake"
 	clienttesting "k8s.io/client-go/testing"
@@ -92,7 +91,7 @@ func TestUnreadableClusterRecord(t *testing.T) {
 		}
 		defer db.Close()
 		client := fake.NewClientset(&corev1.ConfigMap{
-			ObjectMeta: metav1.ObjectMeta{Namespace: "mesh", Name: "portolan-roots"}, Data: map[string]string{"vipRange": before.VIP4},
+			Namespace: "mesh", Name: "portolan-roots", Data: map[string]string{"vipRange": before.VIP4},
 		})
 		failures := 2*readAttempts - 1
 		client.PrependReactor("get", "configmaps", func(clienttesting.Action) (bool, runtime.Object, error) {

@@ -58,9 +58,9 @@ func TestImportOffer(t *testing.T) {
 		t.Fatal(err)
 	}
 	ports := []model.ImportPort{
-		{Port: port.Port{Number: 5432, Protocol: port.TCP}, SNI: "5432.payments.shop.mesh-b.mesh-a.example", Endpoints: []netip.AddrPort{gateway, second}, Frames: true},
-		{Port: port.Port{Number: 8080, Protocol: port.HTTP}, SNI: "8080.payments.shop.mesh-b.mesh-a.example", Endpoints: []netip.AddrPort{gateway, second}, Frames: true},
-		{Port: port.Port{Number: 9090, Protocol: port.H2}, SNI: "9090.payments.shop.mesh-b.mesh-a.example", Endpoints: []netip.AddrPort{gateway, second}, Frames: true},
+		{Number: 5432, Protocol: port.TCP, SNI: "5432.payments.shop.mesh-b.mesh-a.example", Endpoints: []netip.AddrPort{gateway, second}, Frames: true},
+		{Number: 8080, Protocol: port.HTTP, SNI: "8080.payments.shop.mesh-b.mesh-a.example", Endpoints: []netip.AddrPort{gateway, second}, Frames: true},
+		{Number: 9090, Protocol: port.H2, SNI: "9090.payments.shop.mesh-b.mesh-a.example", Endpoints: []netip.AddrPort{gateway, second}, Frames: true},
 	}
 	name := func(host string, def uint16, ports ...model.ImportPort) model.Import {
 		return model.Import{
@@ -101,9 +101,9 @@ func TestImportCleartextOffer(t *testing.T) {
 		t.Fatalf("%+v, %v", got, err)
 	}
 	for i, want := range []model.ImportPort{
-		{Port: port.Port{Number: 5432, Protocol: port.TCP}, Endpoints: []netip.AddrPort{netip.AddrPortFrom(gateway.Addr(), 15432)}},
-		{Port: port.Port{Number: 8080, Protocol: port.HTTP}, Host: "p8080." + fqdn, Endpoints: []netip.AddrPort{netip.AddrPortFrom(gateway.Addr(), 15480)}},
-		{Port: port.Port{Number: 9090, Protocol: port.H2}, Host: "p9090." + fqdn, Endpoints: []netip.AddrPort{netip.AddrPortFrom(gateway.Addr(), 15480)}},
+		{Number: 5432, Protocol: port.TCP, Endpoints: []netip.AddrPort{netip.AddrPortFrom(gateway.Addr(), 15432)}},
+		{Number: 8080, Protocol: port.HTTP, Host: "p8080." + fqdn, Endpoints: []netip.AddrPort{netip.AddrPortFrom(gateway.Addr(), 15480)}},
+		{Number: 9090, Protocol: port.H2, Host: "p9090." + fqdn, Endpoints: []netip.AddrPort{netip.AddrPortFrom(gateway.Addr(), 15480)}},
 	} {
 		if diff := cmp.Diff(want, got.Imports[0].Ports[i], cmp.Comparer(func(a, b netip.AddrPort) bool { return a == b })); diff != "" {
 			t.Error(diff)

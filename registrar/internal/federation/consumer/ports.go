@@ -131,7 +131,7 @@ func (i *importer) buildParent(template model.Import, instances []instance) mode
 		}
 	}
 	if l.defaultInstance < 0 { // a port without endpoints responds with 503
-		template.Ports = append(template.Ports, model.ImportPort{Port: port.Port{Number: l.defaultPort, Protocol: port.HTTP}})
+		template.Ports = append(template.Ports, model.ImportPort{Number: l.defaultPort, Protocol: port.HTTP})
 		i.addNote("requests without a port fail: the service's default port is not exported")
 	}
 	slices.SortFunc(template.Ports, func(a, b model.ImportPort) int { return int(a.Number) - int(b.Number) })

@@ -23,7 +23,7 @@ func upsertEvent(service string, generation uint64, ports ...uint16) registry.Ev
 		Identity: model.Identity{TrustDomain: "td", Namespace: "shop", Account: service}, Addresses: []netip.Addr{netip.AddrFrom4([4]byte{10, 0, 0, service[0]})},
 	}
 	for _, number := range ports {
-		ep.Ports = append(ep.Ports, model.PortStatus{Port: port.Port{Number: number, Protocol: port.HTTP}, Health: model.Healthy})
+		ep.Ports = append(ep.Ports, model.PortStatus{Number: number, Protocol: port.HTTP, Health: model.Healthy})
 	}
 	return registry.Event{Kind: registry.Upsert, UID: ep.UID, Generation: generation, Endpoint: ep}
 }

@@ -52,10 +52,10 @@ func objectOf(k known) (*v1alpha1.ImportedService, error) {
 		return nil, err
 	}
 	return &v1alpha1.ImportedService{
-		TypeMeta: metav1.TypeMeta{APIVersion: v1alpha1.GroupVersion().String(), Kind: v1alpha1.ServiceKind},
-		ObjectMeta: metav1.ObjectMeta{Name: objectName(k.peer, k.id), OwnerReferences: []metav1.OwnerReference{{
+		APIVersion: v1alpha1.GroupVersion().String(), Kind: v1alpha1.ServiceKind,
+		Name: objectName(k.peer, k.id), OwnerReferences: []metav1.OwnerReference{{
 			APIVersion: v1alpha1.GroupVersion().String(), Kind: v1alpha1.PeerKind, Name: k.peer, UID: k.owner,
-		}}},
+		}},
 		Spec: v1alpha1.ImportedServiceSpec{
 			Peer: k.peer, ID: k.id, Host: limit.Cut(s.GetFqdn(), 253), Ports: formatPorts(s), State: k.state, Service: runtime.RawExtension{Raw: text},
 		},

@@ -26,7 +26,7 @@ import (
 // newPeerObject returns a FederationPeer with the given creation time.
 func newPeerObject(name, trustDomain string, created int64) *v1alpha1.FederationPeer {
 	return &v1alpha1.FederationPeer{
-		ObjectMeta: metav1.ObjectMeta{Name: name, CreationTimestamp: metav1.NewTime(time.Unix(created, 0))}, Spec: v1alpha1.FederationPeerSpec{TrustDomain: trustDomain},
+		Name: name, CreationTimestamp: metav1.NewTime(time.Unix(created, 0)), Spec: v1alpha1.FederationPeerSpec{TrustDomain: trustDomain},
 	}
 }
 

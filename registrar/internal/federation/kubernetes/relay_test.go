@@ -10,7 +10,6 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/rest"
 
@@ -64,8 +63,8 @@ func newRelay(t *testing.T, to *receiver) *Relay {
 func (r *Relay) addService(t *testing.T, name string) {
 	t.Helper()
 	if err := r.services.Add(&v1alpha1.ImportedService{
-		ObjectMeta: metav1.ObjectMeta{Name: "mesh-b." + name, ResourceVersion: "1"},
-		Spec:       v1alpha1.ImportedServiceSpec{Peer: "mesh-b", ID: name, Service: runtime.RawExtension{Raw: []byte(`{}`)}},
+		Name: "mesh-b." + name, ResourceVersion: "1",
+		Spec: v1alpha1.ImportedServiceSpec{Peer: "mesh-b", ID: name, Service: runtime.RawExtension{Raw: []byte(`{}`)}},
 	}); err != nil {
 		t.Fatal(err)
 	}

@@ -35,9 +35,9 @@ func (p *Peers) Report(ctx context.Context, name string, s v1alpha1.FederationPe
 		return nil
 	}
 	object := reported{
-		TypeMeta:   metav1.TypeMeta{APIVersion: v1alpha1.GroupVersion().String(), Kind: v1alpha1.PeerKind},
-		ObjectMeta: metav1.ObjectMeta{Name: name, UID: peer.UID},
-		Status:     s,
+		APIVersion: v1alpha1.GroupVersion().String(), Kind: v1alpha1.PeerKind,
+		Name: name, UID: peer.UID,
+		Status: s,
 	}
 	if err := p.client.applyObject(ctx, location{v1alpha1.PeerResource, name, "status"}, object, &v1alpha1.FederationPeer{}); err != nil {
 		return fmt.Errorf("write the status of FederationPeer %s: %w", name, err)

@@ -13,7 +13,6 @@ import (
 	"testing"
 
 	"google.golang.org/protobuf/proto"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/rest"
 
 	hamlettypes "github.com/portolan-mesh/portolan/api/hamlet/types/v1alpha2"
@@ -68,7 +67,7 @@ func TestStore(t *testing.T) {
 		t.Fatal(err)
 	}
 	peers := NewPeers(client, Settings{})
-	peer := &v1alpha1.FederationPeer{ObjectMeta: metav1.ObjectMeta{Namespace: "portolan-system", Name: "mesh-b", UID: "u1"}}
+	peer := &v1alpha1.FederationPeer{Namespace: "portolan-system", Name: "mesh-b", UID: "u1"}
 	if err := peers.objects.Add(peer); err != nil {
 		t.Fatal(err)
 	}
@@ -88,7 +87,7 @@ func TestStore(t *testing.T) {
 	}
 	deleted := func(id string) func() error {
 		return func() error {
-			services.handleEvent(&v1alpha1.ImportedService{ObjectMeta: metav1.ObjectMeta{Name: "mesh-b." + id, ResourceVersion: "1000"}}, true)
+			services.handleEvent(&v1alpha1.ImportedService{Name: "mesh-b." + id, ResourceVersion: "1000"}, true)
 			return nil
 		}
 	}

@@ -46,7 +46,7 @@ func TestIssuerSecret(t *testing.T) {
 	})
 
 	data := pkitest.NewRoot(t, "root").Issue(t, "issuer").SecretData(t)
-	r.must(r.admin.CoreV1().Secrets(namespace).Create(ctx, &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: "issuer"}, Type: corev1.SecretTypeTLS, Data: data}, metav1.CreateOptions{}))
+	r.must(r.admin.CoreV1().Secrets(namespace).Create(ctx, &corev1.Secret{Name: "issuer", Type: corev1.SecretTypeTLS, Data: data}, metav1.CreateOptions{}))
 	bundle := r.awaitRoots(ctx, node1)
 	chain, err := node1.Sign(ctx, newSignRequest(t, "node1", shopIdentity("till")))
 	if err != nil || len(chain) != 2 || string(bundle.PEM()) != string(data["ca.crt"]) {
@@ -56,7 +56,7 @@ func TestIssuerSecret(t *testing.T) {
 		t.Errorf("%+v, %v", settings, err)
 	}
 
-	request, err := json.Marshal(rotation.Submission{ID: "1", Request: rotation.Request{Step: rotation.Start, Revision: bundle.CA.Revision(), To: rotation.Builtin}})
+	request, err := json.Marshal(rotation.Submission{ID: "1", Step: rotation.Start, Revision: bundle.CA.Revision(), To: rotation.Builtin})
 	r.must(nil, err)
 	patch := fmt.Appendf(nil, `{"metadata": {"annotations": {%q: %q}}}`, rotation.RequestAnnotation, request)
 	r.must(r.admin.CoreV1().ConfigMaps(namespace).Patch(ctx, rotation.ConfigMap, types.MergePatchType, patch, metav1.PatchOptions{}))

@@ -68,7 +68,7 @@ const rootsTimeout = 2 * time.Second
 func (r *Requester) Sign(ctx context.Context, req identity.SignRequest) ([][]byte, error) {
 	requests := r.cfg.Client.CertificatesV1().CertificateSigningRequests()
 	made, err := requests.Create(ctx, &certificatesv1.CertificateSigningRequest{
-		ObjectMeta: metav1.ObjectMeta{GenerateName: "portolan-" + req.Node + "-"},
+		GenerateName: "portolan-" + req.Node + "-",
 		Spec: certificatesv1.CertificateSigningRequestSpec{
 			Request:    pem.EncodeToMemory(&pem.Block{Type: pemRequest, Bytes: req.CSR}),
 			SignerName: signerName,

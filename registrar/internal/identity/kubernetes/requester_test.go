@@ -41,7 +41,7 @@ func TestUnsavedRoots(t *testing.T) {
 	r.must(nil, err)
 	running.Go(func() { _ = m.Run(ctx) })
 	current := string(pkitest.NewRoot(t, "new").PEM())
-	r.must(maps.Create(ctx, &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: rotation.ConfigMap}, Data: map[string]string{"roots.pem": current}}, metav1.CreateOptions{}))
+	r.must(maps.Create(ctx, &corev1.ConfigMap{Name: rotation.ConfigMap, Data: map[string]string{"roots.pem": current}}, metav1.CreateOptions{}))
 	wait.Until(t, "the node has the new root", func() bool { return m.Refresh(ctx) == nil && string(m.Bundle().PEM()) == current })
 
 	r.must(nil, maps.Delete(ctx, rotation.ConfigMap, metav1.DeleteOptions{}))

@@ -184,12 +184,12 @@ func (r *rig) runEverywhere(nodes, accounts int) {
 	each.SetLimit(16)
 	for a := range accounts {
 		name := fmt.Sprint("account", a)
-		r.mustExist(r.admin.CoreV1().ServiceAccounts("shop").Create(r.t.Context(), &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: name}}, metav1.CreateOptions{}))
+		r.mustExist(r.admin.CoreV1().ServiceAccounts("shop").Create(r.t.Context(), &corev1.ServiceAccount{Name: name}, metav1.CreateOptions{}))
 		for n := range nodes {
 			each.Go(func() error {
 				_, err := r.admin.CoreV1().Pods("shop").Create(r.t.Context(), &corev1.Pod{
-					ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprint(name, "-", n)},
-					Spec:       corev1.PodSpec{NodeName: fmt.Sprint("node", n), ServiceAccountName: name, Containers: []corev1.Container{{Name: "app", Image: "app"}}},
+					Name: fmt.Sprint(name, "-", n),
+					Spec: corev1.PodSpec{NodeName: fmt.Sprint("node", n), ServiceAccountName: name, Containers: []corev1.Container{{Name: "app", Image: "app"}}},
 				}, metav1.CreateOptions{})
 				return err
 			})

@@ -83,8 +83,8 @@ func (s *secret) write() error {
 	ctx, cancel := context.WithTimeout(s.ctx, callTimeout)
 	defer cancel()
 	object := &corev1.Secret{
-		ObjectMeta: metav1.ObjectMeta{Name: rootsSecret, Namespace: s.namespace, ResourceVersion: s.version},
-		Data:       s.data,
+		Name: rootsSecret, Namespace: s.namespace, ResourceVersion: s.version,
+		Data: s.data,
 	}
 	var err error
 	if s.version == "" {

@@ -76,21 +76,21 @@ func newRig(t *testing.T, server *apiservertest.Server) *rig {
 	t.Helper()
 	r := &rig{t: t, server: server, admin: clientgo.NewForConfigOrDie(server.Admin())}
 	server.PodAccount(t, namespace, account, "node1") // also creates the namespace
-	role := &rbacv1.ClusterRole{ObjectMeta: metav1.ObjectMeta{Name: account}, Rules: []rbacv1.PolicyRule{
+	role := &rbacv1.ClusterRole{Name: account, Rules: []rbacv1.PolicyRule{
 		{APIGroups: []string{"certificates.k8s.io"}, Resources: []string{"certificatesigningrequests"}, Verbs: []string{"create", "list", "watch", "delete"}},
 		{APIGroups: []string{""}, Resources: []string{"configmaps"}, ResourceNames: []string{"portolan-roots"}, Verbs: []string{"get"}},
 	}}
 	r.mustExist(r.admin.RbacV1().ClusterRoles().Create(t.Context(), role, metav1.CreateOptions{}))
 	r.mustExist(r.admin.RbacV1().ClusterRoleBindings().Create(t.Context(), &rbacv1.ClusterRoleBinding{
-		ObjectMeta: metav1.ObjectMeta{Name: account},
-		RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: account},
+		Name:    account,
+		RoleRef: rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: account},
 		Subjects: []rbacv1.Subject{
 			{Kind: "ServiceAccount", Namespace: namespace, Name: account},
 			{Kind: "ServiceAccount", Namespace: namespace, Name: "intruder"},
 			{Kind: "ServiceAccount", Namespace: namespace, Name: "portolan-federation"},
 		},
 	}, metav1.CreateOptions{}))
-	r.mustExist(r.admin.CoreV1().Namespaces().Create(t.Context(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop"}}, metav1.CreateOptions{}))
+	r.mustExist(r.admin.CoreV1().Namespaces().Create(t.Context(), &corev1.Namespace{Name: "shop"}, metav1.CreateOptions{}))
 	return r
 }
 
@@ -118,10 +118,10 @@ func (r *rig) createPod(account, node string) {
 // podOf creates a pod of an account on a node; edit may change the pod first.
 func (r *rig) podOf(namespace, account, node string, edit func(*corev1.PodSpec)) {
 	r.t.Helper()
-	r.mustExist(r.admin.CoreV1().ServiceAccounts(namespace).Create(r.t.Context(), &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: account}}, metav1.CreateOptions{}))
+	r.mustExist(r.admin.CoreV1().ServiceAccounts(namespace).Create(r.t.Context(), &corev1.ServiceAccount{Name: account}, metav1.CreateOptions{}))
 	p := &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Name: account + "-" + node},
-		Spec:       corev1.PodSpec{NodeName: node, ServiceAccountName: account, Containers: []corev1.Container{{Name: "app", Image: "app"}}},
+		Name: account + "-" + node,
+		Spec: corev1.PodSpec{NodeName: node, ServiceAccountName: account, Containers: []corev1.Container{{Name: "app", Image: "app"}}},
 	}
 	if edit != nil {
 		edit(&p.Spec)
@@ -307,8 +307,8 @@ func TestSignStaticPod(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), patient)
 	defer cancel()
 	r.must(r.admin.CoreV1().Pods("shop").Create(ctx, &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Name: "fixed-node1", Annotations: map[string]string{corev1.MirrorPodAnnotationKey: "0123456789abcdef"}},
-		Spec:       corev1.PodSpec{NodeName: "node1", Containers: []corev1.Container{{Name: "app", Image: "app"}}},
+		Name: "fixed-node1", Annotations: map[string]string{corev1.MirrorPodAnnotationKey: "0123456789abcdef"},
+		Spec: corev1.PodSpec{NodeName: "node1", Containers: []corev1.Container{{Name: "app", Image: "app"}}},
 	}, metav1.CreateOptions{}))
 	r.startSigner("a")
 	node1, node2 := r.newRequester(account, "node1"), r.newRequester(account, "node2")

@@ -41,10 +41,11 @@ type Proposal struct {
 func (r Report) Propose(now time.Time, kubectlFlags ...string) []Proposal {
 	all, ordered := drafts{}, make([]*draft, len(r.Services))
 	for i, s := range r.Services {
-		ordered[i] = &draft{service: s, trustDomain: r.TrustDomain, Proposal: Proposal{
+		ordered[i] = &draft{
+			service: s, trustDomain: r.TrustDomain,
 			Namespace: s.Namespace, Service: s.Name, Since: s.Since,
 			Problems: slices.Concat(r.Problems, s.Problems), Warnings: slices.Concat(r.Warnings, r.listGaps(s, now), s.listWarnings(r.TrustDomain), r.listSharedAccounts(s)),
-		}}
+		}
 		ordered[i].buildRule()
 		all[model.ServiceKey{Namespace: s.Namespace, Name: s.Name}] = ordered[i]
 	}

@@ -60,7 +60,7 @@ type backendDraft struct {
 
 func newBackendDraft(d *draft, number uint16, inherited []inheritance) *backendDraft {
 	b := &backendDraft{own: d.rule.Find(number).ListRequests(), inherited: inherited}
-	b.portDraft = portDraft{Port: Port{Number: number}, proposal: &d.Proposal, trustDomain: d.trustDomain}
+	b.portDraft = portDraft{Number: number, proposal: &d.Proposal, trustDomain: d.trustDomain}
 	if i := slices.IndexFunc(d.ports, func(p portDraft) bool { return p.Number == number }); i >= 0 {
 		b.portDraft = d.ports[i]
 	}

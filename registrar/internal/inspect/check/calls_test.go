@@ -14,7 +14,7 @@ import (
 )
 
 func newLocalPod(name string) LocalPod {
-	return LocalPod{Pod: model.Pod{Namespace: "shop", Service: model.ServiceKey{Namespace: "shop", Name: name}, Identity: model.Identity{Namespace: "shop", Account: name}}}
+	return LocalPod{Namespace: "shop", Service: model.ServiceKey{Namespace: "shop", Name: name}, Identity: model.Identity{Namespace: "shop", Account: name}}
 }
 
 // newFailingCalls returns a node whose latest 20 calls to a ready port have all just failed.
@@ -24,7 +24,7 @@ func newFailingCalls(failure outcome.Failure) NodeFacts {
 		Now:    now,
 		Status: status.Document{Services: []status.Service{{Service: "shop/web", Ports: []status.ServicePort{{Port: 80, Protocol: "http", Advertised: 1, Healthy: 1}}}}},
 		Calls: CallFacts{Pods: LocalPods{newLocalPod("a"), newLocalPod("b")}, Recent: []traffic.Recent{{
-			Flow: traffic.Flow{Caller: "shop/a", Service: "shop/web", Port: "80", Protocol: "http"},
+			Caller: "shop/a", Service: "shop/web", Port: "80", Protocol: "http",
 			Time: now, Calls: 20, Failed: 20, Failures: map[outcome.Failure]uint64{failure: 20},
 		}}},
 	}

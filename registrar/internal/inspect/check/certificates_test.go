@@ -22,7 +22,7 @@ func TestCertificatesRejectedInCalls(t *testing.T) {
 		"another caller": {func(r *traffic.Recent) { r.Caller = "spiffe://other/a" }, Healthy},
 		"earlier":        {func(r *traffic.Recent) { r.Time = now.Add(-2 * time.Minute) }, Healthy},
 	} {
-		r := traffic.Recent{Flow: traffic.Flow{Caller: "shop/a", Service: "shop/b"}, Time: now, Calls: 5, Failed: 5, BadCertificate: true}
+		r := traffic.Recent{Caller: "shop/a", Service: "shop/b", Time: now, Calls: 5, Failed: 5, BadCertificate: true}
 		tt.edit(&r)
 		f := NodeFacts{Now: now, Handshakes: []Handshake{{Issuer: "CN=ca"}}, Calls: CallFacts{Recent: []traffic.Recent{r}, Pods: LocalPods{newLocalPod("a")}}}
 		if got := checkCertificates(f); got.Health() != tt.want || (got.Found != "") != (tt.want == Healthy) {

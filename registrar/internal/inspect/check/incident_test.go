@@ -36,7 +36,7 @@ func newCanaryNode(t *testing.T, workloads ...string) NodeFacts {
 		})
 	}
 	add := func(caller, service string, calls, failed, denied uint64) {
-		r := traffic.Recent{Flow: traffic.Flow{Caller: "shop/" + caller, Service: "shop/" + service, Port: "80", Protocol: "http"}, Time: f.Now, Calls: calls, Denied: denied}
+		r := traffic.Recent{Caller: "shop/" + caller, Service: "shop/" + service, Port: "80", Protocol: "http", Time: f.Now, Calls: calls, Denied: denied}
 		r.Failures = map[outcome.Failure]uint64{outcome.ServerError: 0}
 		setFailed(&r, failed)
 		f.Calls.Recent = append(f.Calls.Recent, r)

@@ -75,7 +75,7 @@ func (f NodeFacts) breaksProtocol(pod model.Pod, key string) bool {
 func (f NamespaceFacts) isOnlyServicePort(pod model.Pod, number uint16) bool {
 	return slices.ContainsFunc(f.Pods, func(p NamespacePod) bool {
 		return p.Namespace == pod.Namespace && p.Name == pod.Name &&
-			setting.Workload{AccessSource: annotation.AccessSource{Ports: p.Ports}, Forwards: p.Forwards}.IsOnlyServicePort(number)
+			setting.Workload{Ports: p.Ports, Forwards: p.Forwards}.IsOnlyServicePort(number)
 	})
 }
 

@@ -147,7 +147,7 @@ func (f NamespaceFacts) matchKey(namespace, key string, now time.Time) KeyUse {
 				use.Names = append(use.Names, p.Names[0])
 			}
 			k.Workloads = append(k.Workloads, setting.Workload{
-				AccessSource: annotation.AccessSource{Ports: p.Ports}, Forwards: p.Forwards, MayServeOthers: p.MayServeOthers,
+				Ports: p.Ports, Forwards: p.Forwards, MayServeOthers: p.MayServeOthers,
 			})
 		}
 	}

@@ -46,9 +46,9 @@ func NewReport(all []Result) Report {
 			warnings = append(warnings, Line{Finding: f, Name: c.Name, Health: Warning})
 		}
 		if c.IsUntested() {
-			r.Rest = append(r.Rest, Line{Finding: Finding{Cause: c.Found}, Name: c.Name, Health: Unknown})
+			r.Rest = append(r.Rest, Line{Cause: c.Found, Name: c.Name, Health: Unknown})
 		} else if c.Health() == Healthy {
-			r.Rest = append(r.Rest, Line{Finding: Finding{Cause: c.Found}, Name: c.Name, Health: Healthy})
+			r.Rest = append(r.Rest, Line{Cause: c.Found, Name: c.Name, Health: Healthy})
 		}
 		for _, n := range c.Notes {
 			r.Rest = append(r.Rest, newNoteLine(c.Name, n))
@@ -70,7 +70,7 @@ func NewReport(all []Result) Report {
 
 func newNoteLine(name string, n status.Note) Line {
 	parts := cmp.Or(n.Parts, status.NoteParts{Cause: n.Text, Detail: n.Cause})
-	return Line{Finding: Finding{Cause: parts.Cause, Detail: parts.Detail, Fix: parts.Fix}, Name: name, Health: Unknown, IsNote: true}
+	return Line{Cause: parts.Cause, Detail: parts.Detail, Fix: parts.Fix, Name: name, Health: Unknown, IsNote: true}
 }
 
 // extractRows returns the findings of addRows once each, by Line.Health and in the order of their ranks. It also returns what

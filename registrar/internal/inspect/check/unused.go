@@ -58,7 +58,7 @@ type inventory struct {
 }
 
 func newInventory(namespace string, c kubectl.NamespaceContents) inventory {
-	out := inventory{Namespace: setting.Namespace{Name: namespace, Annotations: c.Metadata.Annotations}}
+	out := inventory{Name: namespace, Annotations: c.Metadata.Annotations}
 	for i := range c.Services {
 		out.Services = append(out.Services, manifest.ConvertService(&c.Services[i]))
 	}

@@ -3,7 +3,6 @@ package collect
 import (
 	"testing"
 
-	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -18,7 +17,7 @@ func TestFindFlowsWithPods(t *testing.T) {
 		}
 		return services.View{Ports: []services.PortView{{Number: 80, Endpoints: []services.EndpointView{{}}}, {Number: 81}}}, true
 	}
-	records := []model.Endpoint{{Service: model.ServiceKey{Namespace: "shop", Name: "db"}, Ports: []model.PortStatus{{Port: port.Port{Number: 5432}}}}}
+	records := []model.Endpoint{{Service: model.ServiceKey{Namespace: "shop", Name: "db"}, Ports: []model.PortStatus{{Number: 5432}}}}
 	for name, tt := range map[string]struct {
 		flow   traffic.Flow
 		failed uint64

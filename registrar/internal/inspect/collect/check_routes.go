@@ -25,7 +25,7 @@ func (j routeJudge) listAccess(results []routes.Result, local []model.Pod, now t
 	}
 	for _, r := range results {
 		for number, scopes := range r.Ports {
-			parent := model.RouteBackend{BackendRef: model.BackendRef{Target: r.Parent, Port: number}}
+			parent := model.RouteBackend{Target: r.Parent, Port: number}
 			backends := listCanaryBackends(scopes)
 			if len(backends) == 0 {
 				continue

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/api/access"
-	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/check"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/kubectl"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
@@ -27,7 +26,7 @@ func TestOpenCanary(t *testing.T) {
 	addresses := map[string]netip.Addr{"web": netip.MustParseAddr("10.0.0.1"), "canary": netip.MustParseAddr("10.0.0.2")}
 	var records []model.Endpoint
 	for name, address := range addresses {
-		records = append(records, model.Endpoint{Service: key(name), Addresses: []netip.Addr{address}, Ports: []model.PortStatus{{Port: port.Port{Number: 8080}}}})
+		records = append(records, model.Endpoint{Service: key(name), Addresses: []netip.Addr{address}, Ports: []model.PortStatus{{Number: 8080}}})
 	}
 	judge := newRouteJudge(func(key model.ServiceKey) (services.View, bool) {
 		return services.View{Ports: []services.PortView{{Number: 80, Endpoints: []services.EndpointView{{Target: netip.AddrPortFrom(addresses[key.Name], 8080)}}}}}, true
@@ -47,7 +46,7 @@ func TestOpenCanary(t *testing.T) {
 			{"*=anyone", "/", 0, false},
 			{"*=anyone", "/static", 1, false},
 		} {
-			backend := model.RouteBackend{BackendRef: model.BackendRef{Target: model.RouteTarget{Kind: kind, Service: key("canary")}, Port: number}, Weight: tt.weight}
+			backend := model.RouteBackend{Target: model.RouteTarget{Kind: kind, Service: key("canary")}, Port: number, Weight: tt.weight}
 			rule := model.RoutedRule{Match: model.RouteMatch{Path: model.TextMatch{Type: model.MatchPrefix, Value: tt.prefix}}, Rule: &model.RouteRule{Backends: []model.RouteBackend{backend}}}
 			routed := []routes.Result{{Parent: model.RouteTarget{Kind: kind, Service: key("web")}, Ports: map[uint16]model.PortRoutes{number: {{Rules: []model.RoutedRule{rule}}}}}}
 			cluster := check.ClusterFacts{API: &kubectl.Cluster{Program: filepath.Join(t.TempDir(), "kubectl")}} // missing, because routes need no API

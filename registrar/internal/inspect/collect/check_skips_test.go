@@ -43,7 +43,7 @@ func TestFindSkips(t *testing.T) {
 	t.Parallel()
 	now, address := time.Date(2026, 1, 2, 12, 0, 0, 0, time.UTC), netip.MustParseAddr
 	newPod := func(namespace, name string) auditcollect.Pod {
-		return auditcollect.Pod{Pod: model.Pod{Namespace: namespace, Name: name + "-1", Services: model.PodServices{State: model.ServicesOn, Name: name}}}
+		return auditcollect.Pod{Namespace: namespace, Name: name + "-1", Services: model.PodServices{State: model.ServicesOn, Name: name}}
 	}
 	server := newPod("shop", "web")
 	server.Addresses = []netip.Addr{address("10.1.0.1")}
@@ -117,7 +117,7 @@ func TestSkippedSettings(t *testing.T) {
 		tt.port.Endpoints = []services.EndpointView{{Target: target}}
 		view := services.View{Key: model.ServiceKey{Namespace: "shop", Name: "web"}, Reason: tt.reason, Ports: []services.PortView{tt.port}}
 		f := skipFinder{endpoints: indexSkippable(nil, []services.View{view}), listDialed: func(model.Pod) ([]netip.AddrPort, error) { return []netip.AddrPort{target}, nil }}
-		controller := auditcollect.Pod{Pod: model.Pod{Namespace: "edge", Services: model.PodServices{State: model.ServicesOn, Name: "traefik"}}}
+		controller := auditcollect.Pod{Namespace: "edge", Services: model.PodServices{State: model.ServicesOn, Name: "traefik"}}
 		got := ""
 		for _, r := range (check.NodeFacts{Skips: f.findSkips(t.Context(), []auditcollect.Pod{controller})}).Check() {
 			if r.Name == "skipped routes" {

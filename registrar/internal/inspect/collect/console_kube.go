@@ -42,8 +42,10 @@ func mergeKubeService(s *reading.Service, v services.View, backends backendSet) 
 		if !v.Carried() && !p.Routed {
 			continue
 		}
-		counts := reading.Port{Number: p.Number, Protocol: p.Protocol.String()}
-		counts.Summary = setting.Summarize(convertServicePort(v, p, backends))
+		counts := reading.Port{
+			Number: p.Number, Protocol: p.Protocol.String(),
+			Summary: setting.Summarize(convertServicePort(v, p, backends)),
+		}
 		if f := p.Failover; f != nil && f.Active {
 			counts.Peer, counts.Imported = f.Peer, !v.HasSelector
 		}

@@ -93,8 +93,10 @@ func describeServicePort(v services.View, number uint16, isIPv4 bool) balancedPo
 func (c kubeCall) describeHostnamePort(service model.ServiceKey) balancedPort {
 	f := c.f
 	to, _ := c.src.Mesh.Route(service, f.Call.Port)
-	out := balancedPort{cluster: to.Name}
-	out.ServicePort = setting.ServicePort{Number: f.Call.Port, Balancing: to.Balancing.WithoutStickiness(), RawTCP: to.Protocol.Class() != port.ClassHTTP}
+	out := balancedPort{
+		cluster: to.Name,
+		Number:  f.Call.Port, Balancing: to.Balancing.WithoutStickiness(), RawTCP: to.Protocol.Class() != port.ClassHTTP,
+	}
 	if to.Balancing.IsSticky() {
 		out.Sticky = model.NewStickiness(to.Balancing)
 		out.Sticky.Limit = model.StickyHostname

@@ -13,7 +13,7 @@ import (
 func TestSumLatest(t *testing.T) {
 	t.Parallel()
 	flow := func(second int64, protocol string, calls, failed uint64) traffic.Recent {
-		return traffic.Recent{Flow: traffic.Flow{Protocol: protocol}, Time: time.Unix(second, 0), Calls: calls, Failed: failed}
+		return traffic.Recent{Protocol: protocol, Time: time.Unix(second, 0), Calls: calls, Failed: failed}
 	}
 	for name, tt := range map[string]struct {
 		flows         []traffic.Recent
@@ -49,7 +49,7 @@ func TestCalledPodsNewer(t *testing.T) {
 func TestDelayBeforeFix(t *testing.T) {
 	t.Parallel()
 	for protocol, want := range map[string]uint64{"": 2, "http": 2, "tcp": 0} {
-		if got := sumLatest([]traffic.Recent{{Flow: traffic.Flow{Protocol: "http"}, Calls: 2, Delayed: 2}}, protocol); got.Calls != want || got.Delayed != want {
+		if got := sumLatest([]traffic.Recent{{Protocol: "http", Calls: 2, Delayed: 2}}, protocol); got.Calls != want || got.Delayed != want {
 			t.Errorf("protocol %q: got %+v", protocol, got)
 		}
 	}

@@ -209,7 +209,7 @@ func (c *Explain) findCaller(wanted string, local []attach.Status, outside []mod
 	for _, o := range outside {
 		if matchesPod(wanted, o.Namespace, o.Name) {
 			why, _ := c.src.Pods.WhyOutside(o, "none")
-			found = append(found, callerStatus{Status: attach.Status{Pod: model.Pod{Namespace: o.Namespace, Name: o.Name}}, outside: why.String()})
+			found = append(found, callerStatus{Pod: model.Pod{Namespace: o.Namespace, Name: o.Name}, outside: why.String()})
 		}
 	}
 	if len(found) == 0 {

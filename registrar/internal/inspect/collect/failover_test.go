@@ -32,7 +32,7 @@ func TestEvidenceFollowsFailover(t *testing.T) {
 		failed           uint64
 		want             bool
 	}{{"", "", 0, false}, {"a", "a", 0, false}, {"", "a", 0, true}, {"", "a", 1, false}, {"a", "", 1, true}} {
-		r := traffic.Recent{Flow: traffic.Flow{Peer: tt.counted}}
+		r := traffic.Recent{Peer: tt.counted}
 		if r.Failed = tt.failed; isFromOtherSide(r, tt.current) != tt.want {
 			t.Errorf("wrong result for %+v", tt)
 		}
@@ -57,7 +57,7 @@ func TestFailedOverService(t *testing.T) {
 	}
 	judge := newRouteJudge(func(model.ServiceKey) (services.View, bool) { return v, true }, nil)
 	for number, wantProblem := range map[uint16]bool{80: false, 81: true} {
-		backend := model.RouteBackend{BackendRef: model.BackendRef{Target: model.RouteTarget{Kind: model.KubeTarget}, Port: number}}
+		backend := model.RouteBackend{Target: model.RouteTarget{Kind: model.KubeTarget}, Port: number}
 		if problem, _ := judge.judgeBackend(backend); (problem.Cause != "") != wantProblem {
 			t.Errorf("port %d has the problem %q", number, problem)
 		}

@@ -24,6 +24,6 @@ func newPod(id, address string) model.Pod {
 func newRecord(p model.Pod) model.Endpoint {
 	return model.Endpoint{
 		UID: p.Key.String(), Service: p.Service, Addresses: p.Addresses,
-		Ports: []model.PortStatus{{Port: port.Port{Number: 8080, Protocol: port.HTTP}, Health: model.Healthy}},
+		Ports: []model.PortStatus{{Number: 8080, Protocol: port.HTTP, Health: model.Healthy}},
 	}
 }

@@ -61,7 +61,7 @@ func (f memberFinder) listHTTPPorts(results []routes.Result) (out []routedPort) 
 			}
 			p := routedPort{name: nameRoutedPort(r.Parent, number), namespace: r.Parent.Service.Namespace, scopes: r.Ports[number]}
 			for _, parentPort := range f.listParentPorts(r, number) {
-				p.parents = append(p.parents, model.RouteBackend{BackendRef: model.BackendRef{Target: r.Parent, Port: parentPort}})
+				p.parents = append(p.parents, model.RouteBackend{Target: r.Parent, Port: parentPort})
 			}
 			out = append(out, p)
 		}
@@ -91,7 +91,7 @@ func nameRoutedPort(parent model.RouteTarget, number uint16) string {
 	if number == routes.OtherPorts {
 		return text.Escape(parent.String())
 	}
-	return status.NameBackend(model.RouteBackend{BackendRef: model.BackendRef{Target: parent, Port: number}})
+	return status.NameBackend(model.RouteBackend{Target: parent, Port: number})
 }
 
 // listParentPorts returns the ports for which a key of routes.Result.Ports stands.

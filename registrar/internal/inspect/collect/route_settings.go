@@ -17,7 +17,7 @@ func (j routeJudge) reviewRoutedSettings(target model.RouteTarget, number uint16
 	if target.Kind != model.KubeTarget {
 		return nil
 	}
-	parent, _ := j.describeServicePort(model.RouteBackend{BackendRef: model.BackendRef{Target: target, Port: number}})
+	parent, _ := j.describeServicePort(model.RouteBackend{Target: target, Port: number})
 	out := map[string][]model.Problem{}
 	add := func(backend string, p model.Problem) {
 		if !slices.Contains(out[backend], p) {

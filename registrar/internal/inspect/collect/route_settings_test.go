@@ -29,7 +29,7 @@ func TestLostBalancing(t *testing.T) {
 	target := func(name string) model.RouteTarget {
 		return model.RouteTarget{Kind: model.KubeTarget, Service: model.ServiceKey{Namespace: "shop", Name: name}}
 	}
-	rule := model.RoutedRule{Rule: &model.RouteRule{Backends: []model.RouteBackend{{BackendRef: model.BackendRef{Target: target("v2"), Port: 80}, Weight: 1}}}}
+	rule := model.RoutedRule{Rule: &model.RouteRule{Backends: []model.RouteBackend{{Target: target("v2"), Port: 80, Weight: 1}}}}
 	result := routes.Result{Parent: target("web"), Ports: map[uint16]model.PortRoutes{80: {{Rules: []model.RoutedRule{rule, rule}}}}}
 	for _, tt := range []struct {
 		parent, backend keys
@@ -95,7 +95,7 @@ func splitWeb(weights ...uint32) routes.Result {
 	}
 	rule := model.RoutedRule{Route: model.RouteKey{Kind: "HTTPRoute", Namespace: "shop", Name: "canary"}, Rule: &model.RouteRule{}}
 	for i, weight := range weights {
-		rule.Rule.Backends = append(rule.Rule.Backends, model.RouteBackend{BackendRef: model.BackendRef{Target: target(fmt.Sprint("v", i+1)), Port: 80}, Weight: weight})
+		rule.Rule.Backends = append(rule.Rule.Backends, model.RouteBackend{Target: target(fmt.Sprint("v", i+1)), Port: 80, Weight: weight})
 	}
 	return routes.Result{Parent: target("web"), Ports: map[uint16]model.PortRoutes{80: {{Rules: []model.RoutedRule{rule}}}}}
 }

@@ -26,7 +26,7 @@ func describeRouteTo(kind model.TargetKind, parent string, b model.RouteBackend)
 	record := func(name string, protocol port.Protocol, health model.Health) model.Endpoint {
 		return model.Endpoint{
 			Service: key(name), PodName: name + "-1", Metadata: map[string]string{"version": "v1"},
-			Ports: []model.PortStatus{{Port: port.Port{Number: 80, Protocol: protocol}, Health: health}},
+			Ports: []model.PortStatus{{Number: 80, Protocol: protocol, Health: health}},
 		}
 	}
 	b.Target.Kind, b.Target.Service.Namespace, b.Weight = kind, "shop", 1
@@ -34,7 +34,7 @@ func describeRouteTo(kind model.TargetKind, parent string, b model.RouteBackend)
 	result := routes.Result{Parent: model.RouteTarget{Kind: kind, Service: key(cmp.Or(parent, "ready"))}, Ports: map[uint16]model.PortRoutes{80: {{Rules: []model.RoutedRule{rule, rule}}}}}
 	lookup := func(key model.ServiceKey) (services.View, bool) { v, ok := views[key]; return v, ok }
 	records := []model.Endpoint{record("ready", port.HTTP, model.Healthy), record("unready", port.HTTP, model.Unhealthy), record("raw", port.TCP, model.Healthy)}
-	records = append(records, model.Endpoint{Service: key("other"), Ports: []model.PortStatus{{Port: port.Port{Number: 8080}}}})
+	records = append(records, model.Endpoint{Service: key("other"), Ports: []model.PortStatus{{Number: 8080}}})
 	return describeRoutes([]routes.Result{result}, lookup, records)[0]
 }
 

@@ -52,7 +52,7 @@ func TestStatusOfKubeService(t *testing.T) {
 func TestBackendNeedsNoProtocol(t *testing.T) {
 	t.Parallel()
 	key := model.ServiceKey{Namespace: "shop", Name: "web"}
-	backend := model.RouteBackend{BackendRef: model.BackendRef{Target: model.RouteTarget{Kind: model.KubeTarget, Service: key}, Port: 80}, Weight: 1}
+	backend := model.RouteBackend{Target: model.RouteTarget{Kind: model.KubeTarget, Service: key}, Port: 80, Weight: 1}
 	rule := status.DescribeRule(model.RoutedRule{Rule: &model.RouteRule{Backends: []model.RouteBackend{backend}}})
 	byPort, _ := annotation.ParseBalancing(map[string]string{annotation.KeyLoadBalancing: "least-request"})
 	v, s := services.View{Key: key}, status.KubeService{Ports: make([]status.KubeServicePort, 2)}

@@ -64,7 +64,7 @@ func (v *view) newAttention(target *edge, callers ...string) attention {
 
 // newPortAttention returns a row about a port as a whole.
 func (v *view) newPortAttention(p *portView, s state, badge, cause string) attention {
-	a := v.newAttention(&edge{edgeKey: edgeKey{Service: p.Service, Port: p.Port}})
+	a := v.newAttention(&edge{Service: p.Service, Port: p.Port})
 	a.State, a.Badge, a.Cause = s, badge, cause
 	return a
 }

@@ -36,7 +36,7 @@ func (v *view) addDiagnosis() {
 // describeCalls returns a row with its callers and numbers, and marks its edges. A symptom has the severity of its cause.
 func (v *view) describeCalls(r diagnosis.Row, severity diagnosis.Severity) attention {
 	service, isStray := strings.CutPrefix(r.Port.Service, strayPrefix)
-	target := &edge{edgeKey: edgeKey{Service: service, Port: r.Port.Number, Stray: isStray}}
+	target := &edge{Service: service, Port: r.Port.Number, Stray: isStray}
 	callers := traffic.SortByCount(r.Callers)
 	if r.Kind == diagnosis.Denied && r.Cause != nil { // the rule may have admitted some callers since
 		callers = slices.Clone(r.Cause.Callers)

@@ -16,32 +16,34 @@ import (
 // shopReading returns the nth reading of a node whose pods have every kind of trouble. Readings are 10 seconds apart.
 func shopReading(n uint64) reading.Reading {
 	call := func(caller, service, port, result string, failure outcome.Failure) traffic.Call {
-		c := traffic.Call{Flow: traffic.Flow{Caller: caller, Service: service, Port: port, Protocol: "http"}, Results: map[string]uint64{result: 20 * n}}
+		c := traffic.Call{Caller: caller, Service: service, Port: port, Protocol: "http", Results: map[string]uint64{result: 20 * n}}
 		if c.Failures = map[outcome.Failure]uint64{}; failure != "" {
 			c.Failures[failure] = 20 * n
 		}
 		return c
 	}
-	r := reading.Reading{Node: "node1", Time: time.Unix(int64(10*n), 0)}
-	r.Services = []reading.Service{
-		{Key: "shop/api", Names: []string{"api.shop.aether.internal"}, Addresses: []string{"198.18.0.1"}, Ports: []reading.Port{{Number: 8080, Protocol: "http", Pods: 1, Ready: 1}, {Number: 9090, Protocol: "h2", Pods: 1, Ready: 1}}},
-		{Key: "shop/db", Names: []string{"db.shop.aether.internal"}, Addresses: []string{"198.18.0.2"}, Ports: []reading.Port{{Number: 5432, Protocol: "tcp", Pods: 1, Ready: 1}, {Number: 5433, Protocol: "tcp", Pods: 2, Ready: 0}}},
-		{Key: "shop/cart", Names: []string{"cart.shop.svc"}, Ports: []reading.Port{{Number: 80, Protocol: "http", Pods: 1, Ready: 1}}, Pods: []reading.Pod{{Name: "shop/cart-1", Node: "node1", Ports: []reading.PodPort{{Number: 80, Target: 8080}}}}},
-		{Key: "tax@east", Names: []string{"tax.east.aether.internal"}, Ports: []reading.Port{{Number: 443, Protocol: "http", Pods: 1, Ready: 1}}},
-	}
-	r.Workloads = []reading.Workload{
-		{Pod: "shop/job-1", Names: []string{"shop/job", "shop/web"}},
-		{Pod: "shop/web-1", Names: []string{"shop/web", "shop/default"}},
-		{Pod: "shop/cache-0", Address: "fd00::7", Names: []string{"shop/cache"}},
-	}
-	r.Calls = []traffic.Call{
-		call("shop/web", "shop/api", "8080", "0", outcome.NoResponse),
-		call("shop/web", "shop/api", "9090", "gRPC 14", outcome.ServerError),
-		call("shop/web", "shop/db", "5432", "UF,URX", outcome.PodNotReached),
-		call("shop/web", "shop/cache", "6379", "-", ""),
-		call("shop/web", "tax", "443", "200", ""),
-		call("shop/api", "shop/api", "8080", "200", ""),
-		call("spiffe://east/ns/a/sa/b", "shop/api", "8080", "200", ""),
+	r := reading.Reading{
+		Node: "node1", Time: time.Unix(int64(10*n), 0),
+		Services: []reading.Service{
+			{Key: "shop/api", Names: []string{"api.shop.aether.internal"}, Addresses: []string{"198.18.0.1"}, Ports: []reading.Port{{Number: 8080, Protocol: "http", Pods: 1, Ready: 1}, {Number: 9090, Protocol: "h2", Pods: 1, Ready: 1}}},
+			{Key: "shop/db", Names: []string{"db.shop.aether.internal"}, Addresses: []string{"198.18.0.2"}, Ports: []reading.Port{{Number: 5432, Protocol: "tcp", Pods: 1, Ready: 1}, {Number: 5433, Protocol: "tcp", Pods: 2, Ready: 0}}},
+			{Key: "shop/cart", Names: []string{"cart.shop.svc"}, Ports: []reading.Port{{Number: 80, Protocol: "http", Pods: 1, Ready: 1}}, Pods: []reading.Pod{{Name: "shop/cart-1", Node: "node1", Ports: []reading.PodPort{{Number: 80, Target: 8080}}}}},
+			{Key: "tax@east", Names: []string{"tax.east.aether.internal"}, Ports: []reading.Port{{Number: 443, Protocol: "http", Pods: 1, Ready: 1}}},
+		},
+		Workloads: []reading.Workload{
+			{Pod: "shop/job-1", Names: []string{"shop/job", "shop/web"}},
+			{Pod: "shop/web-1", Names: []string{"shop/web", "shop/default"}},
+			{Pod: "shop/cache-0", Address: "fd00::7", Names: []string{"shop/cache"}},
+		},
+		Calls: []traffic.Call{
+			call("shop/web", "shop/api", "8080", "0", outcome.NoResponse),
+			call("shop/web", "shop/api", "9090", "gRPC 14", outcome.ServerError),
+			call("shop/web", "shop/db", "5432", "UF,URX", outcome.PodNotReached),
+			call("shop/web", "shop/cache", "6379", "-", ""),
+			call("shop/web", "tax", "443", "200", ""),
+			call("shop/api", "shop/api", "8080", "200", ""),
+			call("spiffe://east/ns/a/sa/b", "shop/api", "8080", "200", ""),
+		},
 	}
 	r.Calls[2].Protocol, r.Calls[3].Protocol = "tcp", "tcp"
 	r.Refusals = []traffic.Refusal{

@@ -31,7 +31,7 @@ func (v *view) collectEvidence() (out diagnosis.Evidence) {
 		port := diagnosis.Port{Service: p.Service, Number: p.Port}
 		addCause := func(kind diagnosis.Kind, subject string, severity diagnosis.Severity) {
 			out.Causes = append(out.Causes, diagnosis.Cause{
-				Verdict: diagnosis.Verdict{Severity: severity}, Kind: kind, Subject: subject, Ports: []diagnosis.Port{port},
+				Severity: severity, Kind: kind, Subject: subject, Ports: []diagnosis.Port{port},
 				Delays: kind == diagnosis.Fault && slices.ContainsFunc(p.faults, func(f podFault) bool { return f.Delay > 0 }),
 			})
 		}
@@ -60,7 +60,7 @@ func (v *view) collectCalls(e *edge) (out diagnosis.Evidence) {
 	if e.Stray {
 		flow.Service = strayPrefix + e.Service
 	}
-	calls := diagnosis.Flow{Recent: traffic.Recent{Flow: flow, Failures: map[outcome.Failure]uint64{}, Forwarded: countAtRate(e.Calls.ForwardedRate())}}
+	calls := diagnosis.Flow{Flow: flow, Failures: map[outcome.Failure]uint64{}, Forwarded: countAtRate(e.Calls.ForwardedRate())}
 	for _, f := range e.Calls.Failures() {
 		if !f.IsFromApplication() && f != outcome.InjectedFault && f != outcome.NoMatchingRule && e.Calls.FailureRate(f) >= e.Rate()+e.Calls.ForwardedRate() {
 			calls.Verdicts = map[diagnosis.Kind]diagnosis.Verdict{diagnosis.Kind(f): {Severity: diagnosis.Outage}}
@@ -83,8 +83,10 @@ func (v *view) collectCalls(e *edge) (out diagnosis.Evidence) {
 		out.Flows = append(out.Flows, diagnosis.Flow{Recent: refusal})
 	}
 	if p := cmp.Or(v.findPort(e), &portView{}); isDenied && !p.admitsAll(v.names.ListIdentities(e.Caller)) {
-		c := diagnosis.Cause{Kind: diagnosis.Denied, Subject: e.Target(), Ports: []diagnosis.Port{{Service: flow.Service, Number: e.Port}}, Callers: []string{e.Caller}}
-		c.Severity = diagnosis.Note
+		c := diagnosis.Cause{
+			Kind: diagnosis.Denied, Subject: e.Target(), Ports: []diagnosis.Port{{Service: flow.Service, Number: e.Port}}, Callers: []string{e.Caller},
+			Severity: diagnosis.Note,
+		}
 		if e.Rejected > p.Recent { // these connections have no rate
 			c.Severity = diagnosis.Warning
 		}

@@ -20,7 +20,7 @@ type health struct {
 func (s *Server) runChecks(ctx context.Context) {
 	results, err := s.source.Check(ctx)
 	if err != nil {
-		s.health.Store(&health{Report: check.Report{Verdict: check.Unknown}, Time: time.Now(), Problem: err.Error()})
+		s.health.Store(&health{Verdict: check.Unknown, Time: time.Now(), Problem: err.Error()})
 		return
 	}
 	s.health.Store(&health{Report: check.NewReport(results), Time: time.Now()})

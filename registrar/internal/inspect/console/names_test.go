@@ -21,7 +21,7 @@ func TestOneName(t *testing.T) {
 		ports := []reading.Port{{Number: 80, Protocol: "http", Pods: 1, Ready: 1}}
 		r.Services = []reading.Service{{Key: "shop/front", Ports: ports, Pods: []reading.Pod{{Name: "shop/web-1"}}}, {Key: "shop/db", Ports: ports}}
 		for caller, service := range map[string]string{"shop/client": "shop/front", "shop/web": "shop/db"} {
-			r.Calls = append(r.Calls, traffic.Call{Flow: traffic.Flow{Caller: caller, Service: service, Port: "80", Protocol: "http"}, Results: map[string]uint64{"200": n}})
+			r.Calls = append(r.Calls, traffic.Call{Caller: caller, Service: service, Port: "80", Protocol: "http", Results: map[string]uint64{"200": n}})
 		}
 		r.Refusals = []traffic.Refusal{{Caller: "shop/site", Service: "shop/db", Port: "80", Reason: outcome.ReasonNotAllowed, Count: n}}
 		r.Plaintext = []status.PlaintextCount{{Service: "shop/web", Port: 80, Admitted: 1}}

@@ -16,7 +16,7 @@ func (s *selection) addDestinations(page string, rows []outsideRow) {
 	shown := truncateList(maxDestinations, rows)
 	slices.SortFunc(shown.Rows, func(a, b outsideRow) int { return a.Compare(b.OutsideKey) }) // a change of state must not change the layout
 	for _, row := range shown.Rows {
-		e := &edge{edgeKey: edgeKey{Caller: row.CallerKey(), Service: row.Name(), Port: row.PortName(), Stray: true}, leaving: &row, callerPage: page}
+		e := &edge{Caller: row.CallerKey(), Service: row.Name(), Port: row.PortName(), Stray: true, leaving: &row, callerPage: page}
 		from, to := e.findCallerCard(), e.findTargetCard()
 		s.edges, s.ports[from], s.ports[to] = append(s.edges, e), slices.Clip(s.ports[from]), append(s.ports[to], e.Port)
 	}

@@ -24,8 +24,8 @@ func feedOutside(t *testing.T, s *Server, reports ...model.OutsideReport) {
 func newOutsideCalls(caller, host string, opened, unanswered uint64, age time.Duration) model.OutsideCalls {
 	namespace, name, _ := strings.Cut(caller, "/")
 	return model.OutsideCalls{
-		OutsideKey: model.OutsideKey{Namespace: namespace, Caller: name, Kind: model.OutsideHost, Destination: host, Port: 443, Protocol: model.OutsideTCP},
-		Opened:     opened, Unanswered: unanswered, LastSeen: time.Now().Add(-age), LastUnanswered: time.Now().Add(-age),
+		Namespace: namespace, Caller: name, Kind: model.OutsideHost, Destination: host, Port: 443, Protocol: model.OutsideTCP,
+		Opened: opened, Unanswered: unanswered, LastSeen: time.Now().Add(-age), LastUnanswered: time.Now().Add(-age),
 	}
 }
 
@@ -44,7 +44,7 @@ func TestOutsidePage(t *testing.T) {
 	api, statsd := newOutsideCalls("shop/payments", "api.example", 4, 0, time.Hour), newOutsideCalls("shop/web", "192.0.2.7", 3, 0, time.Hour)
 	api.Open, api.OtherHosts = 1, []string{"cdn.example"}
 	statsd.Kind, statsd.Port, statsd.Protocol = model.OutsideAddress, 8125, model.OutsideUDP
-	other := model.OutsideCalls{OutsideKey: model.OutsideKey{Namespace: "batch", Caller: "crawler", Kind: model.OutsideOther}, Opened: 9}
+	other := model.OutsideCalls{Namespace: "batch", Caller: "crawler", Kind: model.OutsideOther, Opened: 9}
 	feedOutside(t, s, newOutsideReport("node1", api, statsd, other), newOutsideReport("node2", api, newOutsideCalls("shop/web", "hooks.example", 12, 12, time.Hour)),
 		model.OutsideReport{Node: "node3", Disabled: true}, model.OutsideReport{Node: "node4", Problems: []string{"the registrar does not respond"}})
 	checkText(t, s, "/outside", "Other hostnames shop/web hooks.example 443 12 12 0 60 min ago batch/crawler other - 9 - - - ",

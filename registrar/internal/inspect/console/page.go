@@ -134,7 +134,7 @@ func (s *Server) buildPage(r *http.Request) (p *page, code int) {
 			return p, http.StatusNotFound
 		}
 		// A workload that only calls outside hosts is in no reading.
-		p.fillService(v, cmp.Or(service, &serviceView{Service: reading.Service{Key: p.Title}}), rows)
+		p.fillService(v, cmp.Or(service, &serviceView{Key: p.Title}), rows)
 	case "/outside":
 		p.Title, p.Caller = "Outside", query.Get("caller")
 		p.fillOutside(s.requestOutside())

@@ -44,7 +44,7 @@ func TestPastPlaintext(t *testing.T) {
 			var m reading.Mesh
 			for round := range uint64(40) {
 				time.Sleep(time.Minute)
-				r := reading.Reading{Node: "node1", Time: time.Now().Add(time.Hour), Counters: traffic.Counters{Calls: []traffic.Call{}}}
+				r := reading.Reading{Node: "node1", Time: time.Now().Add(time.Hour), Calls: []traffic.Call{}}
 				r.Services = []reading.Service{{Key: "shop/redis", Ports: []reading.Port{{Number: 6379, Protocol: "tcp", Pods: 1, Ready: 1}}}}
 				tt.fill(&r, round)
 				m.Add([]reading.Reading{r}, nil)
@@ -69,9 +69,11 @@ func TestPastPlaintext(t *testing.T) {
 func TestImportedCallsMayBePlaintext(t *testing.T) {
 	t.Parallel()
 	read := func(n uint64) reading.Reading {
-		r := reading.Reading{Node: "node1", Time: time.Unix(int64(10*n), 0)}
-		r.Services = []reading.Service{{Key: "shop/api@east", Ports: []reading.Port{{Number: 80, Protocol: "http", Pods: 1, Ready: 1}}}}
-		r.Calls = []traffic.Call{countCalls(n, traffic.Flow{Caller: "shop/web", Service: "shop/api", Port: "80"}, 0.01, map[string]uint64{"200": 10})}
+		r := reading.Reading{
+			Node: "node1", Time: time.Unix(int64(10*n), 0),
+			Services: []reading.Service{{Key: "shop/api@east", Ports: []reading.Port{{Number: 80, Protocol: "http", Pods: 1, Ready: 1}}}},
+			Calls:    []traffic.Call{countCalls(n, traffic.Flow{Caller: "shop/web", Service: "shop/api", Port: "80"}, 0.01, map[string]uint64{"200": 10})},
+		}
 		return r
 	}
 	checkText(t, newTestServer(read(1), read(2)), "/", "Plaintext 0 here, unknown to other meshes")

@@ -23,7 +23,7 @@ func readReplicas(n uint64) reading.Reading {
 	serve := func(pod, result string, fast uint64) {
 		r.Workloads = append(r.Workloads, reading.Workload{Pod: pod})
 		r.ByPod = append(r.ByPod, traffic.Call{
-			Flow: traffic.Flow{Service: pod, Port: "8080", Protocol: "http"}, Results: map[string]uint64{result: 60 * n},
+			Service: pod, Port: "8080", Protocol: "http", Results: map[string]uint64{result: 60 * n},
 			Durations: []traffic.Bucket{{Seconds: 0.01, Count: fast * n}, {Seconds: 0.9, Count: fast * n}, {Seconds: 1, Count: 60 * n}, {Seconds: 1, Count: 60 * n}},
 		})
 	}
@@ -34,7 +34,7 @@ func readReplicas(n uint64) reading.Reading {
 	r.Services = []reading.Service{s, s}
 	r.Services[1].Key = "shop/api"
 	r.Calls = []traffic.Call{{
-		Flow:    traffic.Flow{Caller: "shop/web", Service: "shop/api", Port: "80", Protocol: "http"},
+		Caller: "shop/web", Service: "shop/api", Port: "80", Protocol: "http",
 		Results: map[string]uint64{"200": 120 * n, "503": 60 * n}, Failures: map[outcome.Failure]uint64{outcome.ServerError: 60 * n},
 	}}
 	return r

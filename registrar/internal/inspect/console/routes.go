@@ -31,7 +31,7 @@ func (v *view) addRoutes(m *reading.Mesh) {
 			}
 			key.Service, key.Route = s.Key, flow.Route
 			if all[key] == nil {
-				all[key] = &routeView{Stats: traffic.Stats{Flow: key}, Numbers: s.byPort[key.Port].Numbers}
+				all[key] = &routeView{Flow: key, Numbers: s.byPort[key.Port].Numbers}
 			}
 			visit(all[key])
 		}

@@ -62,7 +62,7 @@ func readCanary(n, retried uint64) reading.Reading {
 		Key: "shop/front", Ports: []reading.Port{{Number: 80, Protocol: "http", Routed: true}}, Routes: []status.RouteParent{{Rules: rules}},
 	})
 	r.Calls = append(r.Calls, traffic.Call{
-		Flow:    traffic.Flow{Caller: "shop/web", Service: "shop/front", Port: "80", Protocol: "http"},
+		Caller: "shop/web", Service: "shop/front", Port: "80", Protocol: "http",
 		Results: map[string]uint64{"404": 10 * n}, Failures: map[outcome.Failure]uint64{outcome.NoMatchingRule: 10 * n},
 	})
 	r.Routes = &traffic.RouteCounters{

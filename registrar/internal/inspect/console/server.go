@@ -73,7 +73,7 @@ func NewServer(source Source) *Server {
 		source: source, explaining: semaphore.NewWeighted(1), outsideWanted: make(chan struct{}, 1),
 		pages: template.Must(template.New("").Funcs(newFuncMap()).ParseFS(files, "templates/*.html")),
 	}
-	s.health.Store(&health{Report: check.Report{Verdict: check.Unknown}})
+	s.health.Store(&health{Verdict: check.Unknown})
 	s.outside.Store(&outsideView{})
 	s.requestOutside() // for the first page
 	return s

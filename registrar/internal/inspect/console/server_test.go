@@ -43,7 +43,7 @@ func largeReading(n, services int) reading.Reading {
 			s.Ports = append(s.Ports, reading.Port{Number: port, Protocol: protocol, Pods: 3, Ready: 3 - i%50/48})
 			for caller := range 3 {
 				call := traffic.Call{
-					Flow:    traffic.Flow{Caller: nameService((i + caller + 1) % max(services, 3)), Service: key, Port: fmt.Sprint(port), Protocol: protocol},
+					Caller: nameService((i + caller + 1) % max(services, 3)), Service: key, Port: fmt.Sprint(port), Protocol: protocol,
 					Results: map[string]uint64{"200": uint64(n * (i + 1)), "503": uint64(n * (i % 40 / 39))},
 				}
 				for b := range 20 {
@@ -139,11 +139,13 @@ func TestThousandServices(t *testing.T) {
 func TestNamesAreText(t *testing.T) {
 	t.Parallel()
 	const name = `"><script>alert(1)</script>`
-	r := reading.Reading{Node: name, Time: time.Unix(1, 0), Problems: []string{name}}
-	r.Services = []reading.Service{{Key: name, Names: []string{name}, Ports: []reading.Port{{Number: 1, Protocol: name}}, Pods: []reading.Pod{{Name: name, Node: name}}}}
-	r.PodProblems = map[string][]string{name: {name}}
-	r.Calls = []traffic.Call{{Flow: traffic.Flow{Caller: name, Service: name, Port: name, Protocol: name}, Results: map[string]uint64{name: 1}}}
-	r.Refusals = []traffic.Refusal{{Caller: name, Dialed: name, Reason: name}}
+	r := reading.Reading{
+		Node: name, Time: time.Unix(1, 0), Problems: []string{name},
+		Services:    []reading.Service{{Key: name, Names: []string{name}, Ports: []reading.Port{{Number: 1, Protocol: name}}, Pods: []reading.Pod{{Name: name, Node: name}}}},
+		PodProblems: map[string][]string{name: {name}},
+		Calls:       []traffic.Call{{Caller: name, Service: name, Port: name, Protocol: name, Results: map[string]uint64{name: 1}}},
+		Refusals:    []traffic.Refusal{{Caller: name, Dialed: name, Reason: name}},
+	}
 	s := newTestServer(r)
 	s.source.Check = func(context.Context) ([]check.Result, error) { return []check.Result{check.NewResult(name, name)}, nil }
 	s.runChecks(t.Context())

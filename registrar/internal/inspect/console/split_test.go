@@ -29,7 +29,7 @@ func newRule(header string, backends ...model.RouteBackend) status.RouteRule {
 func newBackend(key string, weight uint32) model.RouteBackend {
 	namespace, name, _ := strings.Cut(key, "/")
 	target := model.RouteTarget{Kind: model.KubeTarget, Service: model.ServiceKey{Namespace: namespace, Name: name}}
-	return model.RouteBackend{BackendRef: model.BackendRef{Target: target, Port: 80}, Weight: weight}
+	return model.RouteBackend{Target: target, Port: 80, Weight: weight}
 }
 
 // newRoutedServer returns a server for the given parents, in which shop/web calls shop/v1 and, without success, shop/v2. The
@@ -45,7 +45,7 @@ func newRoutedServer(parents map[string][]status.RouteRule) *Server {
 		}
 		for service, result := range map[string]string{"shop/v1": "200", "shop/v2": "500"} {
 			r.Calls = append(r.Calls, traffic.Call{
-				Flow: traffic.Flow{Caller: "shop/web", Service: service, Port: "80", Protocol: "http"}, Results: map[string]uint64{result: 20 * n},
+				Caller: "shop/web", Service: service, Port: "80", Protocol: "http", Results: map[string]uint64{result: 20 * n},
 				Durations: []traffic.Bucket{{Seconds: 0.1, Count: 20 * n}, {Seconds: 1, Count: 20 * n}},
 			})
 		}
@@ -154,8 +154,10 @@ func TestSharedBackend(t *testing.T) {
 	t.Parallel()
 	read := func(n uint64) reading.Reading {
 		flow := traffic.Flow{Caller: "shop/web", Service: "shop/errors", Port: "80", Protocol: "http"}
-		r := reading.Reading{Node: "node1", Time: time.Unix(int64(10*n), 0)}
-		r.Calls = []traffic.Call{{Flow: flow, Results: map[string]uint64{"200": n}}}
+		r := reading.Reading{
+			Node: "node1", Time: time.Unix(int64(10*n), 0),
+			Calls: []traffic.Call{{Flow: flow, Results: map[string]uint64{"200": n}}},
+		}
 		for i := range 100 {
 			rules := []status.RouteRule{newRule("", newBackend("shop/errors", 1))}
 			r.Services = append(r.Services, reading.Service{Key: nameService(50 + i), Routes: []status.RouteParent{{Rules: rules}}})

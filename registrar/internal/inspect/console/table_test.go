@@ -14,14 +14,16 @@ import (
 // readMostlyIdle returns the nth reading of a node whose ports, callers, routes and refusals each have one healthy or current
 // row, and the given number of idle rows. Except among the refusals, a failing row is the last by name.
 func readMostlyIdle(n uint64, idleRows int) reading.Reading {
-	r := reading.Reading{Node: "node1", Time: time.Unix(int64(10*n), 0)}
-	r.Routes = &traffic.RouteCounters{}
+	r := reading.Reading{
+		Node: "node1", Time: time.Unix(int64(10*n), 0),
+		Routes: &traffic.RouteCounters{},
+	}
 	addService := func(name string) {
 		r.Services = append(r.Services, reading.Service{Key: "shop/" + name, Ports: []reading.Port{{Number: 80, Protocol: "http", Pods: 1, Ready: 1}}})
 	}
 	addCalls := func(name, result string, count uint64) {
 		addService(name)
-		in := traffic.Call{Flow: traffic.Flow{Caller: "shop/" + name, Service: "shop/api", Port: "80", Protocol: "http"}, Results: map[string]uint64{result: count}}
+		in := traffic.Call{Caller: "shop/" + name, Service: "shop/api", Port: "80", Protocol: "http", Results: map[string]uint64{result: count}}
 		out, route := in, in
 		out.Caller, out.Service = in.Service, in.Caller
 		route.Route = "/" + name

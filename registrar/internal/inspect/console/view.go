@@ -190,7 +190,7 @@ func (v *view) ensureService(key string) *serviceView {
 	if s := v.services[key]; s != nil {
 		return s
 	}
-	s := &serviceView{Service: reading.Service{Key: key}, byPort: map[string]*portView{}}
+	s := &serviceView{Key: key, byPort: map[string]*portView{}}
 	v.services[key], v.byName[key] = s, s
 	if name, _, imported := strings.Cut(key, "@"); imported {
 		v.byName[name] = s
@@ -207,7 +207,7 @@ func (v *view) resolveService(name string) *serviceView {
 }
 
 func (s *serviceView) addPort(number, protocol string) *portView {
-	p := &portView{Stats: traffic.Stats{Flow: traffic.Flow{Service: s.Key, Port: number, Protocol: protocol}}, Numbers: s.formatNumbers(number)}
+	p := &portView{Service: s.Key, Port: number, Protocol: protocol, Numbers: s.formatNumbers(number)}
 	s.Ports, s.byPort[number] = append(s.Ports, p), p
 	return p
 }

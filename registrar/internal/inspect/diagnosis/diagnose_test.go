@@ -10,13 +10,12 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
 // newFlow returns calls to port 80 of a service, of which some have failed.
 func newFlow(caller, service string, calls, failed uint64, failure outcome.Failure) Flow {
-	f := Flow{Identity: "sa/" + caller, Recent: traffic.Recent{Flow: traffic.Flow{Caller: caller, Service: service, Port: "80"}, Calls: calls, Failed: failed}}
+	f := Flow{Identity: "sa/" + caller, Caller: caller, Service: service, Port: "80", Calls: calls, Failed: failed}
 	if failed > 0 {
 		f.Failures = map[outcome.Failure]uint64{failure: failed}
 	}
@@ -41,7 +40,7 @@ func listBackends(services ...string) (backends []Backend) {
 }
 
 func newRefusal(service, caller string) Cause {
-	return Cause{Verdict: Verdict{Severity: Note}, Kind: Denied, Subject: service, Ports: []Port{{service, "80"}}, Callers: []string{caller}}
+	return Cause{Severity: Note, Kind: Denied, Subject: service, Ports: []Port{{service, "80"}}, Callers: []string{caller}}
 }
 
 func newPlaintextRefusal(service, caller string) Cause {
@@ -51,7 +50,7 @@ func newPlaintextRefusal(service, caller string) Cause {
 }
 
 func newDelay(service string) Cause {
-	return Cause{Verdict: Verdict{Severity: Warning}, Kind: Fault, Subject: service, Ports: []Port{{service, "80"}}, Delays: true}
+	return Cause{Severity: Warning, Kind: Fault, Subject: service, Ports: []Port{{service, "80"}}, Delays: true}
 }
 
 func formatRows(rows []Row) (lines []string) {

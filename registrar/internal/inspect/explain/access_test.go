@@ -25,8 +25,8 @@ func newOpenPort() *explain.PortAccess { return &explain.PortAccess{Entry: acces
 func resolveRule(t *testing.T, pod, namespace annotations) status.Access {
 	t.Helper()
 	w := setting.Workload{
-		AccessSource: annotation.AccessSource{Pod: pod, Namespace: namespace, Names: []string{"payments"}, Ports: []uint16{80, 8080, 9090}},
-		Object:       model.ObjectRef{Kind: "Pod", Namespace: "default", Name: "payments-1"}, Owner: "Deployment payments",
+		Pod: pod, Namespace: namespace, Names: []string{"payments"}, Ports: []uint16{80, 8080, 9090},
+		Object: model.ObjectRef{Kind: "Pod", Namespace: "default", Name: "payments-1"}, Owner: "Deployment payments",
 	}
 	a, err := annotation.ResolveAccess(w.AccessSource)
 	if err != nil || len(a.DryRunErrors) > 0 {

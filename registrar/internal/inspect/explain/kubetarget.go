@@ -73,8 +73,10 @@ func (k *Kube) findObstacle(e KubeEndpoint) string {
 }
 
 func (k *Kube) selectFlows(number uint16) FlowSelector {
-	s := FlowSelector{byReportedName: true, onlyTCP: k.Direct}
-	s.Port = strconv.Itoa(int(number))
+	s := FlowSelector{
+		byReportedName: true, onlyTCP: k.Direct,
+		Port: strconv.Itoa(int(number)),
+	}
 	switch {
 	case k.Direct:
 		s.Service = FormatAccount(k.Endpoints[0].SPIFFE)

@@ -121,7 +121,7 @@ func (s sample) addEvidence(e *diagnosis.Evidence, port diagnosis.Port, flows []
 	}
 	// The pods' flows result from all their callers. A caller that sends few of their requests stands for the others.
 	scale := max(slices.Min(volumes)/max(s.Calls, 1), 1)
-	own := traffic.Recent{Flow: traffic.Flow{Port: port.Number}, Calls: scale * s.Calls, Failed: scale * s.Failed, Failures: map[outcome.Failure]uint64{}}
+	own := traffic.Recent{Port: port.Number, Calls: scale * s.Calls, Failed: scale * s.Failed, Failures: map[outcome.Failure]uint64{}}
 	for failure, n := range s.Failures {
 		own.Failures[failure] = scale * n
 	}

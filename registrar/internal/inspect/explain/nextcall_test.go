@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/diagnosis"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
@@ -19,7 +18,7 @@ import (
 func newPodFlow(pod, workload, service string, r traffic.Recent) explain.PodFlow {
 	r.Flow = traffic.Flow{Caller: "shop/" + workload, Service: "shop/" + service, Port: "80"}
 	return explain.PodFlow{
-		Flow:  diagnosis.Flow{Recent: r, Identity: "spiffe://aether.internal/ns/shop/sa/" + workload},
+		Recent: r, Identity: "spiffe://aether.internal/ns/shop/sa/" + workload,
 		Query: explain.Query{Node: "node1", Pod: "shop/" + pod, Call: service + ".shop.svc:80"},
 	}
 }
@@ -229,7 +228,7 @@ func TestLongNextCall(t *testing.T) {
 	const cause = "some sessions always fail: an injected fault aborts every request with 503 at 1 of 3 pods"
 	f := newServiceFacts(t, "web:80")
 	withLatest(10, 0, outcome.ServerError, 10)(&f)
-	f.NextCall = &explain.NextCall{Query: explain.Query{Pod: "shop/web-1", Call: "catalog.shop.svc:80"}, Workload: "shop/web", Cause: cause, Advice: "end the fault"}
+	f.NextCall = &explain.NextCall{Pod: "shop/web-1", Call: "catalog.shop.svc:80", Workload: "shop/web", Cause: cause, Advice: "end the fault"}
 	a := explain.Explain(f)
 	if want := "10 of 10 calls failed: shop/web fails, probably because of its calls to catalog.shop.svc:80"; a.Summary != want || !strings.Contains(formatShown(a), cause) {
 		t.Errorf("got %q, want %q, and the cause in\n%s", a.Summary, want, formatShown(a))

@@ -94,12 +94,10 @@ func TestChoosePod(t *testing.T) {
 	var pods []corev1.Pod
 	add := func(name, kind, owner string, phase corev1.PodPhase, ready corev1.ConditionStatus) {
 		pods = append(pods, corev1.Pod{
-			ObjectMeta: metav1.ObjectMeta{
-				Name: name, Labels: map[string]string{"pod-template-hash": "7d9f"}, CreationTimestamp: metav1.NewTime(time.Unix(int64(len(pods)), 0)),
-				OwnerReferences: []metav1.OwnerReference{{Kind: kind, Name: owner, Controller: new(true)}},
-			},
-			Spec:   corev1.PodSpec{NodeName: "node1"},
-			Status: corev1.PodStatus{Phase: phase, Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: ready}}},
+			Name: name, Labels: map[string]string{"pod-template-hash": "7d9f"}, CreationTimestamp: metav1.NewTime(time.Unix(int64(len(pods)), 0)),
+			OwnerReferences: []metav1.OwnerReference{{Kind: kind, Name: owner, Controller: new(true)}},
+			Spec:            corev1.PodSpec{NodeName: "node1"},
+			Status:          corev1.PodStatus{Phase: phase, Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: ready}}},
 		})
 	}
 	add("older", "ReplicaSet", "orders-7d9f", corev1.PodRunning, corev1.ConditionTrue)

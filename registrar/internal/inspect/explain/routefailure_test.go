@@ -19,7 +19,7 @@ func TestFailingRoutes(t *testing.T) {
 	}
 	call := func(caller, port, route string, failed uint64) traffic.Call {
 		return traffic.Call{
-			Flow:     traffic.Flow{Caller: "default/" + caller, Service: "default/payments", Port: port, Route: route, Inbound: route[0] == '/'},
+			Caller: "default/" + caller, Service: "default/payments", Port: port, Route: route, Inbound: route[0] == '/',
 			Failures: map[outcome.Failure]uint64{outcome.ServerError: failed},
 		}
 	}

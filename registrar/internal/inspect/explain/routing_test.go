@@ -16,7 +16,7 @@ const stable, canary = "Service shop/stable:80", "Service shop/canary:80"
 
 func newBackend(name string, weight uint32) model.RouteBackend {
 	target := model.RouteTarget{Kind: model.KubeTarget, Service: model.ServiceKey{Namespace: "shop", Name: name}}
-	return model.RouteBackend{BackendRef: model.BackendRef{Target: target, Port: 80}, Weight: weight}
+	return model.RouteBackend{Target: target, Port: 80, Weight: weight}
 }
 
 // addRoutes takes the Service's pods, and sends the requests with a header to canary, and a tenth of those for /api.

@@ -130,7 +130,7 @@ func (k gatewayKind) findGaps(crd *kubectl.GatewayCRD, subject string) (version 
 	i := slices.IndexFunc(k.versions, func(v string) bool { return slices.Contains(served, v) })
 	if i < 0 {
 		problem := fmt.Sprintf("%s does not serve %s, so the mesh ignores every %s", subject, strings.Join(k.versions, " or "), k.name)
-		return served[0], []gatewayGap{{gatewayField: gatewayField{since: k.since}, problem: problem}}
+		return served[0], []gatewayGap{{since: k.since, problem: problem}}
 	}
 	for _, field := range k.fields {
 		if !crd.Served[k.versions[i]].Keeps(strings.Split("spec."+field.path, ".")) {

@@ -112,7 +112,7 @@ func TestPrintNotes(t *testing.T) {
 		{shop, model.OutsideReport{Pods: 1, Time: at(0), Since: at(5 * time.Minute)}, "\nearlier calls may be missing: a registrar started 5m ago"},
 		{shop, model.OutsideReport{Calls: newReport().Calls}, "\nno mesh pods: these calls are from pods that were deleted"},
 		{shop, model.OutsideReport{Problems: []string{hostile}}, "the result is incomplete: a b?[2J\n"},
-		{Query{}, model.OutsideReport{Calls: []model.OutsideCalls{{OutsideKey: model.OutsideKey{Namespace: hostile, Caller: hostile, Destination: hostile}}}}, "\na b?[2J    a b?[2J  a b?[2J  "},
+		{Query{}, model.OutsideReport{Calls: []model.OutsideCalls{{Namespace: hostile, Caller: hostile, Destination: hostile}}}, "\na b?[2J    a b?[2J  a b?[2J  "},
 	} {
 		if got := printReport(t, tt.q, tt.r); !strings.Contains(got, tt.want) {
 			t.Errorf("%q is not in\n%s", tt.want, got)

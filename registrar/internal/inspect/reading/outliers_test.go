@@ -14,13 +14,13 @@ import (
 type served struct{ fast, slow, failed uint64 }
 
 func readPods(second int64, pods ...served) Reading {
-	r := Reading{Node: "node1", Time: time.Unix(second, 0), ByPodSince: time.Unix(1, 0), Counters: traffic.Counters{Calls: []traffic.Call{}}}
+	r := Reading{Node: "node1", Time: time.Unix(second, 0), ByPodSince: time.Unix(1, 0), Calls: []traffic.Call{}}
 	s := Service{Key: "shop/web", Ports: []Port{{Number: 80, Protocol: "http"}}}
 	for i, p := range pods {
 		name, all := fmt.Sprint("shop/web-", i), p.fast+p.slow
 		s.Pods, r.Workloads = append(s.Pods, Pod{Name: name, Ports: []PodPort{{Number: 80, Target: 8080}}}), append(r.Workloads, Workload{Pod: name})
 		r.ByPod = append(r.ByPod, traffic.Call{
-			Flow: traffic.Flow{Service: name, Port: "8080", Protocol: "http"}, Results: map[string]uint64{"200": all - p.failed, "500": p.failed},
+			Service: name, Port: "8080", Protocol: "http", Results: map[string]uint64{"200": all - p.failed, "500": p.failed},
 			Durations: []traffic.Bucket{{Seconds: 0.005, Count: p.fast}, {Seconds: 0.85, Count: p.fast}, {Seconds: 1, Count: all}, {Seconds: 1, Count: all}},
 		})
 	}

@@ -26,9 +26,9 @@ func TestFailover(t *testing.T) {
 				}},
 				{Key: "shop/payments-a", Ports: []reading.Port{{Number: 80, Protocol: "http", Peer: "mesh-a", Imported: true}}},
 			},
-			Counters: traffic.Counters{Calls: []traffic.Call{
+			Calls: []traffic.Call{
 				call("80", "http", "", 10*n, 0), call("80", "http", "mesh-a", 30*n, 0), call("81", "http", "mesh-a", 7, 0), call("5432", "tcp", "mesh-a", 0, 1),
-			}},
+			},
 		}}
 	}
 	m := newMonitor(read(1), read(2))

@@ -17,7 +17,7 @@ func readNames(n uint64) []reading.Reading {
 		r.Workloads = append(r.Workloads, reading.Workload{Pod: "shop/" + name + "-1", ReportedName: "shop/" + name, Names: []string{"shop/" + name, "shop/" + account}})
 	}
 	r.Services = []reading.Service{{Key: "shop/front", Ports: []reading.Port{{Number: 80, Protocol: "tcp", Pods: 1, Ready: 1}}, Pods: []reading.Pod{{Name: "shop/web-1"}}}}
-	r.Calls = []traffic.Call{{Flow: traffic.Flow{Caller: "shop/web", Service: "shop/store", Port: "5432", Protocol: "tcp"}, Failures: failures{}, Open: 1}}
+	r.Calls = []traffic.Call{{Caller: "shop/web", Service: "shop/store", Port: "5432", Protocol: "tcp", Failures: failures{}, Open: 1}}
 	for _, caller := range []string{"shop/site", "shop/jobs"} {
 		r.Refusals = append(r.Refusals, traffic.Refusal{Caller: caller, Service: "shop/db", Port: "5432", Reason: outcome.ReasonNotAllowed, Count: 10 * n})
 	}

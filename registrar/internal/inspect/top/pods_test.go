@@ -42,7 +42,7 @@ shop       web-1   node1     -        -        -        -       ?         0     
 // readReplicas returns the nth readings of a Service with a healthy, a slow and a failing pod, a pod on a node that cannot
 // count by pod, and an endpoint outside the mesh. Only one of its two clients sends requests. Port 1 is only scanned.
 func readReplicas(n uint64) []reading.Reading {
-	r := reading.Reading{Node: "node1", Time: time.Unix(int64(10*n), 0), ByPodSince: time.Unix(1, 0), Counters: traffic.Counters{Calls: []traffic.Call{}}}
+	r := reading.Reading{Node: "node1", Time: time.Unix(int64(10*n), 0), ByPodSince: time.Unix(1, 0), Calls: []traffic.Call{}}
 	s := reading.Service{Key: "shop/api", Ports: []reading.Port{{Number: 80, Protocol: "http", Pods: 5, Ready: 5}, {Number: 81, Protocol: "tcp", Pods: 5, Ready: 5}}}
 	for _, name := range []string{"api-1", "api-2", "api-3", "api-4", "api-5"} {
 		s.Pods = append(s.Pods, reading.Pod{Name: "shop/" + name, Node: "node1", Ports: []reading.PodPort{{Number: 80, Target: 8080}, {Number: 81, Target: 5432}}})
@@ -55,18 +55,18 @@ func readReplicas(n uint64) []reading.Reading {
 	r.Usage = r.Usage[:4] // web-2 is too new for the survey
 	serve := func(pod, port, result string, fast uint64) traffic.Call {
 		return traffic.Call{
-			Flow: traffic.Flow{Service: "shop/" + pod, Port: port, Protocol: "http"}, Results: map[string]uint64{result: 60 * n},
+			Service: "shop/" + pod, Port: port, Protocol: "http", Results: map[string]uint64{result: 60 * n},
 			Durations: []traffic.Bucket{{Seconds: 0.01, Count: fast * n}, {Seconds: 0.9, Count: fast * n}, {Seconds: 1, Count: 60 * n}, {Seconds: 1, Count: 60 * n}},
 		}
 	}
 	r.Services, r.ByPod = []reading.Service{s}, []traffic.Call{
 		serve("api-1", "8080", "200", 60), serve("api-1", "9000", "200", 60), serve("api-2", "8080", "200", 0), serve("api-3", "8080", "503", 60),
-		{Flow: traffic.Flow{Service: "shop/api-1", Port: "1"}, Results: map[string]uint64{"503": n}, Failures: failures{outcome.ApplicationNotReached: n}},
-		{Flow: traffic.Flow{Caller: "shop/web-2"}, Results: map[string]uint64{"": 180 * n}},
+		{Service: "shop/api-1", Port: "1", Results: map[string]uint64{"503": n}, Failures: failures{outcome.ApplicationNotReached: n}},
+		{Caller: "shop/web-2", Results: map[string]uint64{"": 180 * n}},
 	}
 	return []reading.Reading{r, {
 		Node: "node2", Time: r.Time, Problems: []string{"cannot count requests by pod"},
-		Workloads: []reading.Workload{{Pod: "shop/api-4"}}, Counters: traffic.Counters{Calls: []traffic.Call{}},
+		Workloads: []reading.Workload{{Pod: "shop/api-4"}}, Calls: []traffic.Call{},
 	}}
 }
 

@@ -16,7 +16,7 @@ import (
 func readRoutes(n uint64) []reading.Reading {
 	call := func(caller, port, route string, results map[string]uint64, failed uint64) traffic.Call {
 		return traffic.Call{
-			Flow:    traffic.Flow{Caller: caller, Service: "shop/payments", Port: port, Protocol: "http", Route: route, Inbound: route[0] == '/'},
+			Caller: caller, Service: "shop/payments", Port: port, Protocol: "http", Route: route, Inbound: route[0] == '/',
 			Results: results, Failures: failures{outcome.ServerError: failed}, Durations: []traffic.Bucket{{Seconds: 0.01, Count: n}, {Seconds: 0.01, Count: n}},
 		}
 	}
@@ -84,7 +84,7 @@ calls from node2 are unknown: a namespace has reached its limit on route metrics
 func readCanary(n uint64) []reading.Reading {
 	call := func(service, route string, succeeded, failed uint64) traffic.Call {
 		return traffic.Call{
-			Flow:    traffic.Flow{Caller: "shop/web", Service: service, Port: "80", Protocol: "http", Route: route},
+			Caller: "shop/web", Service: service, Port: "80", Protocol: "http", Route: route,
 			Results: map[string]uint64{"200": succeeded * n, "503": failed * n}, Failures: failures{outcome.ServerError: failed * n},
 		}
 	}

@@ -36,28 +36,24 @@ func readShop(n uint64) []reading.Reading {
 			}},
 			{Key: "shop/orders", Ports: []reading.Port{{Number: 8080, Protocol: "http", Pods: 1, Ready: 1}}},
 		},
-		Counters: traffic.Counters{
-			Calls: []traffic.Call{
-				{Flow: flow("shop/web", "shop/payments", "8080", "http"), Results: map[string]uint64{"200": 90 * n, "503": 10 * n}, Failures: failures{outcome.ServerError: 10 * n}, Durations: latencies(100 * n)},
-				{Flow: flow("shop/web", "shop/payments", "9090", "h2"), Results: map[string]uint64{"gRPC 14": 5 * n}, Failures: failures{outcome.NoReadyPod: 5 * n}},
-			},
-			Refusals: []traffic.Refusal{
-				{Caller: "shop/web", Dialed: "payments:9090", Reason: outcome.ReasonNoReadyPod, Count: 5 * n, Service: "shop/payments", Port: "9090", Failed: true},
-				{Caller: "shop/web", Dialed: "paymnts.aether.internal:80", Reason: outcome.ReasonUnknownName, Count: 3 * n},
-				{Caller: "shop/web", Dialed: "old.aether.internal", Reason: outcome.ReasonUnknownName, Count: 7},
-			},
+		Calls: []traffic.Call{
+			{Flow: flow("shop/web", "shop/payments", "8080", "http"), Results: map[string]uint64{"200": 90 * n, "503": 10 * n}, Failures: failures{outcome.ServerError: 10 * n}, Durations: latencies(100 * n)},
+			{Flow: flow("shop/web", "shop/payments", "9090", "h2"), Results: map[string]uint64{"gRPC 14": 5 * n}, Failures: failures{outcome.NoReadyPod: 5 * n}},
+		},
+		Refusals: []traffic.Refusal{
+			{Caller: "shop/web", Dialed: "payments:9090", Reason: outcome.ReasonNoReadyPod, Count: 5 * n, Service: "shop/payments", Port: "9090", Failed: true},
+			{Caller: "shop/web", Dialed: "paymnts.aether.internal:80", Reason: outcome.ReasonUnknownName, Count: 3 * n},
+			{Caller: "shop/web", Dialed: "old.aether.internal", Reason: outcome.ReasonUnknownName, Count: 7},
 		},
 	}, {
 		Node: "node2", Time: at,
-		Counters: traffic.Counters{
-			Calls: []traffic.Call{
-				{Flow: flow("shop/orders", "shop/payments", "8080", "http"), Results: map[string]uint64{"200": 80 * n, "403": 20 * n}, Failures: failures{}, Durations: latencies(100 * n)},
-				{Flow: flow("shop/orders", "shop/payments", "5432", "tcp"), Failures: failures{}, Open: 4},
-				{Flow: stock, Results: map[string]uint64{"200": 10 * n}, Failures: failures{}, Durations: latencies(10 * n)},
-			},
-			// A refusal may have only the dialed name.
-			Refusals: []traffic.Refusal{{Caller: "shop/orders", Dialed: "Payments.aether.internal", Reason: outcome.ReasonNotAllowed, Count: 20 * n}},
+		Calls: []traffic.Call{
+			{Flow: flow("shop/orders", "shop/payments", "8080", "http"), Results: map[string]uint64{"200": 80 * n, "403": 20 * n}, Failures: failures{}, Durations: latencies(100 * n)},
+			{Flow: flow("shop/orders", "shop/payments", "5432", "tcp"), Failures: failures{}, Open: 4},
+			{Flow: stock, Results: map[string]uint64{"200": 10 * n}, Failures: failures{}, Durations: latencies(10 * n)},
 		},
+		// A refusal may have only the dialed name.
+		Refusals: []traffic.Refusal{{Caller: "shop/orders", Dialed: "Payments.aether.internal", Reason: outcome.ReasonNotAllowed, Count: 20 * n}},
 	}}
 }
 
@@ -147,10 +143,10 @@ func TestRawTCPFailures(t *testing.T) {
 	t.Parallel()
 	for failed, want := range map[uint64]string{0: "-", 5: "50.0"} {
 		read := func(n uint64) []reading.Reading {
-			return []reading.Reading{{Node: "node1", Time: time.Unix(int64(10*n), 0), Counters: traffic.Counters{Calls: []traffic.Call{{
-				Flow:    traffic.Flow{Caller: "shop/web", Service: "shop/api", Port: "80", Protocol: "tcp"},
+			return []reading.Reading{{Node: "node1", Time: time.Unix(int64(10*n), 0), Calls: []traffic.Call{{
+				Caller: "shop/web", Service: "shop/api", Port: "80", Protocol: "tcp",
 				Results: map[string]uint64{"-": (10 - failed) * n, "UH": failed * n}, Failures: failures{outcome.NoReadyPod: failed * n},
-			}}}}}
+			}}}}
 		}
 		if got := buildReport(t, newMonitor(read(1), read(2)), Query{}).Rows[0].formatFailed(); got != want {
 			t.Errorf("%d of 10 connections failed: got %q, want %q", failed, got, want)
@@ -176,7 +172,7 @@ func TestPortDown(t *testing.T) {
 // The calls that only a silent node counts are unknown, not zero, and the node is named with its problem.
 func TestMissingNodes(t *testing.T) {
 	t.Parallel()
-	third := append(readShop(3), reading.Reading{Node: "node3", Time: time.Unix(30, 0), Counters: traffic.Counters{Calls: []traffic.Call{}}})
+	third := append(readShop(3), reading.Reading{Node: "node3", Time: time.Unix(30, 0), Calls: []traffic.Call{}})
 	third[1] = reading.Reading{Node: "node2", Problems: []string{"node2 is down"}}
 	m := newMonitor(readShop(1), readShop(2), third)
 	q := Query{Namespace: "shop", Service: "payments", Sort: "name"}
@@ -236,7 +232,7 @@ func TestResolve(t *testing.T) {
 func TestScreen(t *testing.T) {
 	t.Parallel()
 	read := func(n uint64) []reading.Reading {
-		r := reading.Reading{Node: "node1", Time: time.Unix(int64(n), 0), Counters: traffic.Counters{Calls: []traffic.Call{}}}
+		r := reading.Reading{Node: "node1", Time: time.Unix(int64(n), 0), Calls: []traffic.Call{}}
 		for i := range 1000 {
 			r.Refusals = append(r.Refusals, traffic.Refusal{Caller: "shop/web", Dialed: fmt.Sprint(i, "\n\x1b[2J", strings.Repeat("x", 200)), Reason: "no such name", Count: n})
 		}
@@ -283,7 +279,7 @@ func TestRawTCPOnHTTPPort(t *testing.T) {
 	t.Parallel()
 	read := func(n uint64) []reading.Reading {
 		r := readShop(n)[0]
-		r.Calls = []traffic.Call{{Flow: traffic.Flow{Caller: "shop/web", Service: "shop/orders", Port: "8080", Protocol: "tcp"}, Open: 1}}
+		r.Calls = []traffic.Call{{Caller: "shop/web", Service: "shop/orders", Port: "8080", Protocol: "tcp", Open: 1}}
 		return []reading.Reading{r}
 	}
 	row := buildReport(t, newMonitor(read(1), read(2)), Query{Namespace: "shop", Service: "orders", By: ByPort}).Rows[0]

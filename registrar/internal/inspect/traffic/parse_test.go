@@ -58,7 +58,7 @@ portolan_access_refused_total{` + peer + to + `} 3
 	noFailures := map[outcome.Failure]uint64{}
 	want := Counters{
 		Calls: []Call{
-			{Flow: Flow{Caller: "shop/checkout", Service: "shop/db", Port: "5432", Protocol: "tcp"}, Results: map[string]uint64{"-": 3}, Failures: noFailures, Open: 7},
+			{Caller: "shop/checkout", Service: "shop/db", Port: "5432", Protocol: "tcp", Results: map[string]uint64{"-": 3}, Failures: noFailures, Open: 7},
 			{Flow: local, Results: map[string]uint64{"200": 5, "gRPC 14": 2, "503": 1}, Failures: map[outcome.Failure]uint64{outcome.ServerError: 3}, Durations: []Bucket{{0.001, 3}, {0.001, 8}}},
 			{Flow: foreign, Results: map[string]uint64{"200": 4}, Failures: noFailures},
 		},

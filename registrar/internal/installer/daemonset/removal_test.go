@@ -177,14 +177,14 @@ func removalFor(cfg *rest.Config, namespace string) *Removal {
 func grantAccess(t *testing.T, admin kubernetes.Interface, namespace string) string {
 	t.Helper()
 	verbs := []string{"get", "list", "watch"}
-	role := &rbacv1.ClusterRole{ObjectMeta: metav1.ObjectMeta{Name: namespace}, Rules: []rbacv1.PolicyRule{
+	role := &rbacv1.ClusterRole{Name: namespace, Rules: []rbacv1.PolicyRule{
 		{APIGroups: []string{"apps"}, Resources: []string{"daemonsets"}, ResourceNames: []string{name}, Verbs: verbs},
 		{APIGroups: []string{""}, Resources: []string{"namespaces"}, Verbs: verbs},
 	}}
 	binding := &rbacv1.ClusterRoleBinding{
-		ObjectMeta: metav1.ObjectMeta{Name: namespace},
-		RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: namespace},
-		Subjects:   []rbacv1.Subject{{Kind: "ServiceAccount", Namespace: namespace, Name: name}},
+		Name:     namespace,
+		RoleRef:  rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: namespace},
+		Subjects: []rbacv1.Subject{{Kind: "ServiceAccount", Namespace: namespace, Name: name}},
 	}
 	if _, err := admin.RbacV1().ClusterRoles().Create(t.Context(), role, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
@@ -198,7 +198,7 @@ func grantAccess(t *testing.T, admin kubernetes.Interface, namespace string) str
 func daemonSet() *kubeappsv1.DaemonSet {
 	labels := map[string]string{"app": name}
 	return &kubeappsv1.DaemonSet{
-		ObjectMeta: metav1.ObjectMeta{Name: name},
+		Name: name,
 		Spec: kubeappsv1.DaemonSetSpec{
 			Selector: &metav1.LabelSelector{MatchLabels: labels},
 			Template: corev1.PodTemplateSpec{

@@ -13,8 +13,8 @@ import (
 // newNode returns a node whose Ready condition has had this status since the given time.
 func newNode(name string, status corev1.ConditionStatus, since time.Time) *corev1.Node {
 	return &corev1.Node{
-		ObjectMeta: metav1.ObjectMeta{Name: name},
-		Status:     corev1.NodeStatus{Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: status, LastTransitionTime: metav1.NewTime(since)}}},
+		Name:   name,
+		Status: corev1.NodeStatus{Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: status, LastTransitionTime: metav1.NewTime(since)}}},
 	}
 }
 

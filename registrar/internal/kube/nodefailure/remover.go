@@ -75,8 +75,8 @@ func trimNode(object any) (any, error) {
 		return object, nil
 	}
 	return &corev1.Node{
-		ObjectMeta: metav1.ObjectMeta{Name: node.Name, ResourceVersion: node.ResourceVersion},
-		Status:     corev1.NodeStatus{Conditions: node.Status.Conditions},
+		Name: node.Name, ResourceVersion: node.ResourceVersion,
+		Status: corev1.NodeStatus{Conditions: node.Status.Conditions},
 	}, nil
 }
 

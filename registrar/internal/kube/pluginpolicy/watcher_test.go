@@ -103,10 +103,10 @@ func ruleOf(role, group string) string {
 func TestLists(t *testing.T) {
 	t.Parallel()
 	newObject := func(namespace string, generation int64, subresource string) object {
-		return readObject(&metav1.PartialObjectMetadata{ObjectMeta: metav1.ObjectMeta{
+		return readObject(&metav1.PartialObjectMetadata{
 			Namespace: namespace, Name: "p", Generation: generation, CreationTimestamp: metav1.NewTime(time.Now().Add(-time.Hour)),
 			ManagedFields: []metav1.ManagedFieldsEntry{{Time: new(metav1.Now()), Subresource: subresource}},
-		}})
+		})
 	}
 	policies, k := table{}, kind{title: "Policy"}
 	expect := func(want string, objects ...object) {

@@ -33,7 +33,7 @@ func TestPolicy(t *testing.T) {
 	nodes := kubernetes.NewForConfigOrDie(server.Admin()).CoreV1().Nodes()
 	for _, name := range []string{"own", "other"} {
 		node := &corev1.Node{
-			ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{"pool": "apps"}, Annotations: map[string]string{"a": "b"}},
+			Name: name, Labels: map[string]string{"pool": "apps"}, Annotations: map[string]string{"a": "b"},
 			Spec: corev1.NodeSpec{Unschedulable: true, Taints: []corev1.Taint{
 				{Key: "gpu", Effect: corev1.TaintEffectNoSchedule}, {Key: Key, Effect: corev1.TaintEffectNoSchedule}, {Key: StartupKey, Effect: corev1.TaintEffectNoSchedule},
 			}},

@@ -33,7 +33,7 @@ func TestRemove(t *testing.T) {
 	mine := []corev1.Taint{{Key: Key, Effect: corev1.TaintEffectNoSchedule}, {Key: Key, Effect: corev1.TaintEffectNoExecute}, {Key: StartupKey, Effect: corev1.TaintEffectNoSchedule}}
 	other := corev1.Taint{Key: "gpu", Value: "yes", Effect: corev1.TaintEffectNoSchedule}
 	for name, taints := range map[string][]corev1.Taint{"born": append(slices.Clone(mine), other), "plain": {other}, "elsewhere": mine} {
-		node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.NodeSpec{Taints: taints}}
+		node := &corev1.Node{Name: name, Spec: corev1.NodeSpec{Taints: taints}}
 		if _, err := admin.CoreV1().Nodes().Create(t.Context(), node, metav1.CreateOptions{}); err != nil {
 			t.Fatal(err)
 		}
@@ -220,7 +220,7 @@ func (b *reborn) Nodes() typedv1.NodeInterface { return b }
 
 // Get implements NodeInterface.
 func (*reborn) Get(_ context.Context, name string, _ metav1.GetOptions) (*corev1.Node, error) {
-	return &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.NodeSpec{Taints: []corev1.Taint{{Key: Key}}}}, nil
+	return &corev1.Node{Name: name, Spec: corev1.NodeSpec{Taints: []corev1.Taint{{Key: Key}}}}, nil
 }
 
 // Patch implements NodeInterface.

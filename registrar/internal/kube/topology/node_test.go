@@ -38,7 +38,7 @@ func (a *api) Get(ctx context.Context, name string, _ metav1.GetOptions) (*corev
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
-	return &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: labels}}, nil
+	return &corev1.Node{Name: name, Labels: labels}, nil
 }
 
 func (a *api) setLocality(region, zone string) {

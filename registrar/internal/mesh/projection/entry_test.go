@@ -147,7 +147,7 @@ func TestShapeBeforeSynced(t *testing.T) {
 	}
 	upsertPods(t, again, newPod("a", "default/x", "10.0.0.1", "8080*+ 9090+"))
 	v, ok := again.Shape(parseKey("default/x"))
-	if want := []PortView{{Port: port.Port{Number: 8080, Protocol: port.HTTP}}}; !ok || !slices.Equal(v.Ports, want) {
+	if want := []PortView{{Number: 8080, Protocol: port.HTTP}}; !ok || !slices.Equal(v.Ports, want) {
 		t.Errorf("ports %+v, want %+v", v.Ports, want)
 	}
 }

@@ -30,7 +30,7 @@ func newImport(service, ports string, ingresses ...string) *model.Import {
 		if err != nil {
 			panic(err)
 		}
-		p := model.ImportPort{Port: port.Port{Number: n}, SNI: number + "." + k.Name}
+		p := model.ImportPort{Number: n, SNI: number + "." + k.Name}
 		p.Protocol, _ = port.ParseProtocol(protocol)
 		for _, a := range ingresses {
 			p.Endpoints = append(p.Endpoints, netip.MustParseAddrPort(a))
@@ -108,7 +108,7 @@ func TestImport(t *testing.T) {
 		}
 	}
 	checkEqual(t, "tcp ports", e.ReadyTCPPorts(v.Service), []uint16{5432})
-	checkEqual(t, "ports", v.Ports[1], PortView{Port: port.Port{Number: 8080, Protocol: port.HTTP}, Advertised: 2, Healthy: 2})
+	checkEqual(t, "ports", v.Ports[1], PortView{Number: 8080, Protocol: port.HTTP, Advertised: 2, Healthy: 2})
 	checkEqual(t, "the other", ingressesOf(importView(t, e, "orders.mesh-a.example@mesh-a").Clusters), []string{
 		"orders.mesh-a.example 8080.orders.mesh-a.example: " + ingress,
 	})

@@ -8,7 +8,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/registry"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -104,7 +103,7 @@ func TestNewServicePublishesOnlyItsNames(t *testing.T) {
 				UID: name, Generation: 1, Service: model.ServiceKey{Namespace: "default", Name: name},
 				Identity:  model.Identity{TrustDomain: domain, Namespace: "default", Account: name},
 				Addresses: []netip.Addr{netip.AddrFrom4([4]byte{10, 1, i, 2})}, Default: 8080, Weight: 1,
-				Ports: []model.PortStatus{{Port: port.Port{Number: 8080}, Health: model.Healthy}},
+				Ports: []model.PortStatus{{Number: 8080, Health: model.Healthy}},
 			}})
 			f.names.waitFor(t, name+"."+domain)
 		}

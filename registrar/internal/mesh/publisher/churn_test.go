@@ -87,7 +87,7 @@ func (n *churnNode) publishPorts(ports ...uint16) {
 		Identity: n.pod.Identity, Addresses: n.pod.Addresses, Default: ports[0], Weight: 1, Metadata: map[string]string{model.ServicesKey: "true"},
 	}
 	for _, number := range ports {
-		ep.Ports = append(ep.Ports, model.PortStatus{Port: port.Port{Number: number, Protocol: port.HTTP}, Health: model.Healthy})
+		ep.Ports = append(ep.Ports, model.PortStatus{Number: number, Protocol: port.HTTP, Health: model.Healthy})
 	}
 	n.OnRegistry(registry.Event{Kind: registry.Upsert, UID: ep.UID, Generation: n.nextGen, Endpoint: ep})
 }

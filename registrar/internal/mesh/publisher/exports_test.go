@@ -293,7 +293,7 @@ func TestExportsChanged(t *testing.T) {
 	f.nextGen++
 	canary := model.Endpoint{
 		UID: "c", Generation: f.nextGen, Service: payments, Identity: model.Identity{TrustDomain: domain, Namespace: "default", Account: "canary"},
-		Addresses: []netip.Addr{netip.MustParseAddr("10.1.0.4")}, Default: 8080, Weight: 1, Ports: []model.PortStatus{{Port: port.Port{Number: 8080, Protocol: port.HTTP}}},
+		Addresses: []netip.Addr{netip.MustParseAddr("10.1.0.4")}, Default: 8080, Weight: 1, Ports: []model.PortStatus{{Number: 8080, Protocol: port.HTTP}},
 	}
 	f.OnRegistry(registry.Event{Kind: registry.Upsert, UID: canary.UID, Generation: canary.Generation, Endpoint: canary})
 	check("another identity", "default/payments 8080 [{5432 tcp} {8080 http} {9090 h2}] 2 identities")

@@ -23,7 +23,7 @@ func (f *kubeFixture) failOver() {
 		Service: model.ServiceKey{Peer: "mesh-a", Name: "pay.shop.svc.mesh-a.example"}, KubeService: model.ServiceKey{Namespace: "shop", Name: "pay"},
 		TrustDomain: "mesh-a.example", SANs: []string{"spiffe://mesh-a.example/ns/shop/sa/pay"}, Default: 80,
 		Ports: []model.ImportPort{{
-			Port: port.Port{Number: 80, Protocol: port.TCP}, SNI: "sni", Ready: true, Endpoints: []netip.AddrPort{netip.MustParseAddrPort("203.0.113.10:15443")},
+			Number: 80, Protocol: port.TCP, SNI: "sni", Ready: true, Endpoints: []netip.AddrPort{netip.MustParseAddrPort("203.0.113.10:15443")},
 		}},
 	}})
 	pay := newKubeService("pay", "10.96.0.1")

@@ -309,7 +309,7 @@ func (f *fixture) upsertPod(uid, ip string, def uint16, ports string) {
 		number, protocol, _ := strings.Cut(text, "=")
 		n, _ := port.ParseNumber(number)
 		pr, _ := port.ParseProtocol(protocol)
-		ep.Ports = append(ep.Ports, model.PortStatus{Port: port.Port{Number: n, Protocol: pr}, Health: health})
+		ep.Ports = append(ep.Ports, model.PortStatus{Number: n, Protocol: pr, Health: health})
 	}
 	slices.SortFunc(ep.Ports, func(a, b model.PortStatus) int { return int(a.Number) - int(b.Number) })
 	f.OnRegistry(registry.Event{Kind: registry.Upsert, UID: uid, Generation: f.nextGen, Endpoint: ep})
@@ -490,7 +490,7 @@ func TestSelfIsLearnedLate(t *testing.T) {
 			Identity:  model.Identity{TrustDomain: domain, Namespace: "default", Account: service},
 			Addresses: []netip.Addr{netip.MustParseAddr(ip)}, Default: 8080, Weight: 1,
 			Locality: model.Locality{Region: "eu", Zone: zone},
-			Ports:    []model.PortStatus{{Port: port.Port{Number: 8080, Protocol: port.HTTP}, Health: model.Healthy}},
+			Ports:    []model.PortStatus{{Number: 8080, Protocol: port.HTTP, Health: model.Healthy}},
 		}})
 	}
 	services := []string{"payments", "orders", "ledger"}
@@ -544,7 +544,7 @@ func TestContestIsLoggedOnce(t *testing.T) {
 			UID: uid, Generation: f.nextGen, Node: node, Service: model.ServiceKey{Namespace: "default", Name: uid},
 			Identity:  model.Identity{TrustDomain: domain, Namespace: "default", Account: uid},
 			Addresses: []netip.Addr{netip.MustParseAddr(ip)}, Default: 8080, Weight: 1, Since: time.Unix(int64(f.nextGen), 0),
-			Ports: []model.PortStatus{{Port: port.Port{Number: 8080, Protocol: port.HTTP}, Health: model.Healthy}},
+			Ports: []model.PortStatus{{Number: 8080, Protocol: port.HTTP, Health: model.Healthy}},
 		}})
 	}
 	const line = "pods on several nodes claim the same IP"

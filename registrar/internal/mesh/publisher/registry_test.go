@@ -34,7 +34,7 @@ func TestDeletedStaysDeleted(t *testing.T) {
 			UID: uid, Generation: generation, Service: model.ServiceKey{Namespace: "default", Name: "payments"},
 			Identity:  model.Identity{TrustDomain: domain, Namespace: "default", Account: "payments"},
 			Addresses: []netip.Addr{netip.MustParseAddr(ip)}, Default: 8080, Weight: 1,
-			Ports: []model.PortStatus{{Port: port.Port{Number: 8080, Protocol: port.HTTP}, Health: model.Healthy}},
+			Ports: []model.PortStatus{{Number: 8080, Protocol: port.HTTP, Health: model.Healthy}},
 		}); !errors.Is(err, want) {
 			t.Errorf("%s at generation %d: %v, want %v", uid, generation, err, want)
 		}

@@ -36,7 +36,7 @@ func (f *fixture) addNumberedServices(from, to int) {
 			Addresses: []netip.Addr{netip.AddrFrom4([4]byte{10, 2, byte(number >> 8), byte(number)})}, Default: 8080, Weight: 1,
 		}
 		for _, n := range []uint16{8080, 8081, 9090} {
-			ep.Ports = append(ep.Ports, model.PortStatus{Port: port.Port{Number: n, Protocol: port.HTTP}, Health: model.Healthy})
+			ep.Ports = append(ep.Ports, model.PortStatus{Number: n, Protocol: port.HTTP, Health: model.Healthy})
 		}
 		f.OnRegistry(registry.Event{Kind: registry.Upsert, UID: name, Generation: f.nextGen, Endpoint: ep})
 	}

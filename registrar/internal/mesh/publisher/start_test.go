@@ -28,7 +28,7 @@ func TestStartWithManyUpstreams(t *testing.T) {
 				UID: name, Generation: 1, Service: model.ServiceKey{Namespace: "default", Name: name},
 				Identity:  model.Identity{TrustDomain: domain, Namespace: "default", Account: name},
 				Addresses: []netip.Addr{netip.AddrFrom4([4]byte{10, 2, byte(i >> 8), byte(i)})}, Default: 8080, Weight: 1,
-				Ports: []model.PortStatus{{Port: port.Port{Number: 8080, Protocol: port.HTTP}, Health: model.Healthy}},
+				Ports: []model.PortStatus{{Number: 8080, Protocol: port.HTTP, Health: model.Healthy}},
 			}})
 		}
 		for i := range pods {

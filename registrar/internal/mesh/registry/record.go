@@ -113,7 +113,7 @@ func (r *protoReader) readPorts() []model.PortStatus {
 	health := r.readHealth("health", r.se.GetHealth())
 	var list []model.PortStatus
 	for _, n := range numbers {
-		status := model.PortStatus{Port: port.Port{Number: uint16(n), Protocol: port.HTTP}, Health: health}
+		status := model.PortStatus{Number: uint16(n), Protocol: port.HTTP, Health: health}
 		if text, ok := r.se.GetPortProtocols()[n]; ok {
 			if status.Protocol, ok = port.ParseProtocol(text); !ok {
 				r.addLeftOut("port %d: protocol %q is not known to this version, so the port is not routed", n, text)

@@ -42,9 +42,9 @@ func newModelRecord() model.Endpoint {
 		Addresses: []netip.Addr{netip.MustParseAddr("10.1.0.1"), netip.MustParseAddr("fd00::1")},
 		Default:   8080,
 		Ports: []model.PortStatus{
-			{Port: port.Port{Number: 5432, Protocol: port.TCP}, Health: model.Draining},
-			{Port: port.Port{Number: 8080, Protocol: port.HTTP}, Health: model.Healthy},
-			{Port: port.Port{Number: 9090, Protocol: port.H2}, Health: model.Unhealthy},
+			{Number: 5432, Protocol: port.TCP, Health: model.Draining},
+			{Number: 8080, Protocol: port.HTTP, Health: model.Healthy},
+			{Number: 9090, Protocol: port.H2, Health: model.Unhealthy},
 		},
 		Weight: 7, Locality: model.Locality{Region: "eu", Zone: "eu-1"}, Metadata: map[string]string{"version": "v2"},
 		PodName: "payments-1", PodUID: "u1", Node: "n1", ContainerID: "c1",
@@ -65,7 +65,7 @@ func TestFromProto(t *testing.T) {
 			"no ports: the default port, http",
 			func(x *endpointv1.ServiceEndpoint) { x.Ports, x.PortProtocols, x.PortHealth = nil, nil, nil },
 			func(e *model.Endpoint) {
-				e.Ports = []model.PortStatus{{Port: port.Port{Number: 8080, Protocol: port.HTTP}, Health: model.Healthy}}
+				e.Ports = []model.PortStatus{{Number: 8080, Protocol: port.HTTP, Health: model.Healthy}}
 			}, nil,
 		},
 		{
@@ -80,7 +80,7 @@ func TestFromProto(t *testing.T) {
 			func(x *endpointv1.ServiceEndpoint) { x.Port, x.PortProtocols[7000] = 7000, "h2" },
 			func(e *model.Endpoint) {
 				e.Default = 7000
-				e.Ports = append(e.Ports[:1:1], model.PortStatus{Port: port.Port{Number: 7000, Protocol: port.H2}, Health: model.Healthy}, e.Ports[1], e.Ports[2])
+				e.Ports = append(e.Ports[:1:1], model.PortStatus{Number: 7000, Protocol: port.H2, Health: model.Healthy}, e.Ports[1], e.Ports[2])
 			}, nil,
 		},
 		{

@@ -30,8 +30,8 @@ func newEndpoint(uid string, generation uint64) model.Endpoint {
 		Addresses: []netip.Addr{netip.MustParseAddr("10.1.0.1"), netip.MustParseAddr("fd00::1")},
 		Default:   8080,
 		Ports: []model.PortStatus{
-			{Port: port.Port{Number: 8080, Protocol: port.HTTP}, Health: model.Healthy},
-			{Port: port.Port{Number: 9090, Protocol: port.H2}},
+			{Number: 8080, Protocol: port.HTTP, Health: model.Healthy},
+			{Number: 9090, Protocol: port.H2},
 		},
 		Weight:   1,
 		Metadata: map[string]string{"version": "v1"},

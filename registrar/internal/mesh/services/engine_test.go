@@ -183,7 +183,7 @@ func TestAnnotationOverridesProtocol(t *testing.T) {
 	setServices(e, s)
 	setSlices(e, newSlice("pay-1", newEndpoint("a", "10.1.0.1")))
 	for number, want := range map[uint16]model.Destination{80: model.ToServiceHTTP, 8080: model.ToServiceTCP} {
-		r.Ports = []model.PortStatus{{Port: port.Port{Number: number, Protocol: port.TCP}}}
+		r.Ports = []model.PortStatus{{Number: number, Protocol: port.TCP}}
 		e.SetRecord(r)
 		checkDestinations(t, e, destinations{"10.96.0.1:80": want, "10.1.0.1:0": model.ToPod})
 	}

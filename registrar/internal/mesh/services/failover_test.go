@@ -16,7 +16,7 @@ func newOffer(name string) model.Import {
 		Service: model.ServiceKey{Peer: "mesh-a", Name: name + ".shop.svc.mesh-a.example"}, KubeService: serviceKey(name),
 		TrustDomain: "mesh-a.example", SANs: []string{"spiffe://mesh-a.example/ns/shop/sa/pay"},
 		Ports: []model.ImportPort{{
-			Port: port.Port{Number: 80, Protocol: port.HTTP}, SNI: "sni", Ready: true, Endpoints: []netip.AddrPort{netip.MustParseAddrPort("203.0.113.10:15443")},
+			Number: 80, Protocol: port.HTTP, SNI: "sni", Ready: true, Endpoints: []netip.AddrPort{netip.MustParseAddrPort("203.0.113.10:15443")},
 		}},
 	}
 }

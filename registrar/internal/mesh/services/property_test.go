@@ -96,7 +96,7 @@ func (w *world) changeRecord() {
 		w.engine.DeleteRecord(r.UID)
 		return
 	}
-	r.Ports = []model.PortStatus{{Port: port.Port{Number: 8081, Protocol: pick(w, port.HTTP, port.TCP)}}}
+	r.Ports = []model.PortStatus{{Number: 8081, Protocol: pick(w, port.HTTP, port.TCP)}}
 	w.records[r.UID] = r
 	w.engine.SetRecord(r)
 	if r.Metadata == nil {

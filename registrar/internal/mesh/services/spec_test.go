@@ -25,7 +25,7 @@ func TestRoutedPort(t *testing.T) {
 
 	e.SetRouted(s.Key, []uint16{80})
 	record := newRecord("a", "10.1.0.1", "true")
-	record.Ports = []model.PortStatus{{Port: port.Port{Number: 8080, Protocol: port.TCP}}}
+	record.Ports = []model.PortStatus{{Number: 8080, Protocol: port.TCP}}
 	e.SetRecord(record)
 	setSlices(e, newSlice("pay-1", newEndpoint("a", "10.1.0.1")))
 	checkDestinations(t, e, destinations{"10.96.0.1:80": model.ToServiceTCP, "10.96.0.1:5432": model.Refused, "10.1.0.1:0": model.ToPod})

@@ -15,7 +15,7 @@ import (
 func TestReviewPorts(t *testing.T) {
 	t.Parallel()
 	listForwards := func([]netip.Addr) []model.Forward {
-		return []model.Forward{{ServicePort: model.ServicePort{Number: 80}, Service: "payments", Target: 8080}}
+		return []model.Forward{{Number: 80, Service: "payments", Target: 8080}}
 	}
 	payments := model.Workload{Namespace: "shop", Name: "pod"}
 	starting := model.Workload{Namespace: "shop", Name: "other", Account: "front", OptIn: annotation.Joined, ContainerPorts: []uint16{80}}

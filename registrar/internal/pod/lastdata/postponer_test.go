@@ -6,7 +6,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes/fake"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -40,7 +39,7 @@ func TestPostpone(t *testing.T) {
 		client, event := fake.NewClientset(), ""
 		if tt.condition.Type != "" {
 			client = fake.NewClientset(&corev1.Node{
-				ObjectMeta: metav1.ObjectMeta{Name: "node1"}, Status: corev1.NodeStatus{Conditions: []corev1.NodeCondition{tt.condition}},
+				Name: "node1", Status: corev1.NodeStatus{Conditions: []corev1.NodeCondition{tt.condition}},
 			})
 		}
 		isPostponed := lastdata.Postponer{

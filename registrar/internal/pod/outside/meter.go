@@ -67,7 +67,7 @@ func (m *meter) measure(t inbound.OutsideTraffic, at time.Time, name func(inboun
 		}
 		// A late answer belongs to the row that has its connection, even if the address has another name by now.
 		if late := credit(before.waiting); late > 0 {
-			out = append(out, increment{target: target{key: before.key}, answered: late})
+			out = append(out, increment{key: before.key, answered: late})
 			now.waiting -= late
 		}
 		if opened > 0 && added.key != before.key {

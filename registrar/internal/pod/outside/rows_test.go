@@ -18,7 +18,7 @@ func buildKey(namespace, caller, host string) model.OutsideKey {
 }
 
 func addCall(rs *rows, key model.OutsideKey) {
-	rs.add([]increment{{target: target{key: key}, opened: 1, answered: 1, lastSeen: time.Now()}})
+	rs.add([]increment{{key: key, opened: 1, answered: 1, lastSeen: time.Now()}})
 }
 
 // A namespace that has filled the node gives rows to other namespaces, and only it is reported.
@@ -107,9 +107,9 @@ func TestSeriesWithoutHost(t *testing.T) {
 func TestListCalls(t *testing.T) {
 	t.Parallel()
 	busy := buildKey("shop", "web", "a.test")
-	sockets := []socketCount{{target: target{key: busy}, connecting: 2}, {target: target{key: busy}, open: 5}}
+	sockets := []socketCount{{key: busy, connecting: 2}, {key: busy, open: 5}}
 	for i := range 100 {
-		sockets = append(sockets, socketCount{target: target{key: buildKey("shop", "web", fmt.Sprint("host", i))}, open: 1})
+		sockets = append(sockets, socketCount{key: buildKey("shop", "web", fmt.Sprint("host", i)), open: 1})
 	}
 	calls := listCalls(map[model.OutsideKey]*row{busy: {opened: 10, answered: 7}}, sockets)
 	first, last := calls[0], calls[len(calls)-1]
@@ -132,7 +132,7 @@ func TestHostReplacesAddress(t *testing.T) {
 			addCall(rs, address(i))
 			time.Sleep(time.Second)
 		}
-		rs.add([]increment{{target: target{key: blocked}, opened: 12, lastSeen: time.Now()}})
+		rs.add([]increment{{key: blocked, opened: 12, lastSeen: time.Now()}})
 		got, other := rs.copyRows(""), toOther(blocked)
 		if len(got) != maxRowsPerCaller+1 || got[blocked] == nil || got[address(0)] != nil || got[other].opened != 1 {
 			t.Errorf("%d rows: the host has %+v, the oldest address %+v, and other %+v", len(got), got[blocked], got[address(0)], got[other])
@@ -157,8 +157,8 @@ func TestLastUnanswered(t *testing.T) {
 		// want is the minute of the latest failure, or -1.
 		want int
 	}{{3, 2, 1, -1}, {0, 1, 0, -1}, {5, 3, 0, 2}, {9, 6, 3, 2}, {9, 7, 5, 2}, {1, 6, 0, 2}, {2, 0, 1, 6}} {
-		rs.add([]increment{{target: target{key: key}, opened: tc.opened, answered: tc.answered, lastSeen: start.Add(time.Duration(minute) * time.Minute)}})
-		got := listCalls(rs.copyRows(""), []socketCount{{target: target{key: key}, connecting: tc.connecting}})[0].LastUnanswered
+		rs.add([]increment{{key: key, opened: tc.opened, answered: tc.answered, lastSeen: start.Add(time.Duration(minute) * time.Minute)}})
+		got := listCalls(rs.copyRows(""), []socketCount{{key: key, connecting: tc.connecting}})[0].LastUnanswered
 		if tc.want < 0 != got.IsZero() || tc.want >= 0 && !got.Equal(start.Add(time.Duration(tc.want)*time.Minute)) {
 			t.Errorf("minute %d: the latest failure was after %v, want %d minutes", minute, got.Sub(start), tc.want)
 		}

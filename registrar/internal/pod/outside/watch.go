@@ -70,7 +70,7 @@ func (w *podWatch) read(pod model.Pod, listSockets bool) ([]socketCount, error) 
 	})
 	if overflow > 0 {
 		other := toOther(model.OutsideKey{Namespace: pod.Namespace, Caller: pod.ReportedName()})
-		increments = append(increments, increment{target: target{key: other, pod: pod.Name}, opened: overflow, lastSeen: time.Now()})
+		increments = append(increments, increment{key: other, pod: pod.Name, opened: overflow, lastSeen: time.Now()})
 	}
 	w.node.rows.add(increments)
 	var sockets []socketCount

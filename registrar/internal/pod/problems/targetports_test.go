@@ -17,8 +17,8 @@ type fixedTargets string
 
 func (fixedTargets) ListForwards(model.Pod) []model.Forward {
 	return []model.Forward{
-		{ServicePort: model.ServicePort{Number: 8080}, Service: "web", Target: 80},
-		{ServicePort: model.ServicePort{Name: "https", Number: 443}, Service: "web", Target: 81},
+		{Number: 8080, Service: "web", Target: 80},
+		{Name: "https", Number: 443, Service: "web", Target: 81},
 	}
 }
 
@@ -38,7 +38,7 @@ func TestClosedTargets(t *testing.T) {
 	tracker := NewTracker(slog.New(slog.DiscardHandler), &events)
 	v4, v6 := netip.MustParseAddr("10.1.0.2"), netip.MustParseAddr("fd00::2")
 	pod := Pod{
-		Pod:      model.Pod{Addresses: []netip.Addr{v4, v6}, Ports: []port.Port{{Number: 82}}},
+		Addresses: []netip.Addr{v4, v6}, Ports: []port.Port{{Number: 82}},
 		Workload: &model.Workload{ObjectUID: "u1"}, Closed: []netip.AddrPort{netip.AddrPortFrom(v6, 81)},
 	}
 	for _, number := range []uint16{80, 82, 83} {

@@ -104,9 +104,9 @@ func (s nftablesSocket) receiveDump(buffer []byte, add func(object []byte)) erro
 
 // send sends a request about the family inet. names are its first attributes, which are a table and then a set.
 func (s nftablesSocket) send(kind, flags int, names ...string) error {
-	request := nl.NetlinkRequest{NlMsghdr: unix.NlMsghdr{
+	request := nl.NetlinkRequest{
 		Type: uint16(unix.NFNL_SUBSYS_NFTABLES<<8 | kind), Flags: uint16(unix.NLM_F_REQUEST | flags),
-	}}
+	}
 	request.AddData(&nl.Nfgenmsg{NfgenFamily: unix.NFPROTO_INET})
 	for i, name := range names {
 		request.AddData(nl.NewRtAttr(i+1, nl.ZeroTerminated(name)))

@@ -42,7 +42,7 @@ func TestListsSkipOrdinaryPods(t *testing.T) {
 			builds = 0
 		}
 		set := func(name string, labels, annotations map[string]string) *corev1.Pod {
-			p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name, UID: types.UID(name), Labels: labels, Annotations: annotations}}
+			p := &corev1.Pod{Namespace: "shop", Name: name, UID: types.UID(name), Labels: labels, Annotations: annotations}
 			s.onPod(p)
 			return p
 		}
@@ -53,7 +53,7 @@ func TestListsSkipOrdinaryPods(t *testing.T) {
 			s.takeState(podKey{p.Namespace, p.Name, string(p.UID)})
 		}
 		expect("at the start", 1)
-		shop := &metav1.PartialObjectMetadata{ObjectMeta: metav1.ObjectMeta{Name: "shop", Labels: map[string]string{annotation.KeyServices: "true"}}}
+		shop := &metav1.PartialObjectMetadata{Name: "shop", Labels: map[string]string{annotation.KeyServices: "true"}}
 		s.onNamespace(shop)
 		expect("with the namespace", 1, "shop=services")
 		web := set("web", nil, nil)

@@ -42,7 +42,7 @@ func runWithoutServer(t *testing.T, test func(*offlineSource)) {
 			defer close(ended)
 			s.runWorker(t.Context(), s.receiveState)
 		}()
-		s.onNamespace(&metav1.PartialObjectMetadata{ObjectMeta: metav1.ObjectMeta{Name: "shop"}})
+		s.onNamespace(&metav1.PartialObjectMetadata{Name: "shop"})
 		test(s)
 		s.queue.ShutDown()
 		<-ended
@@ -99,9 +99,7 @@ func (s *offlineSource) describeFound() string {
 // newMirror returns the API object that the kubelet creates for a static pod.
 func newMirror(uid string) *corev1.Pod {
 	return &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{
-			Namespace: "shop", Name: "static-node1", UID: types.UID(uid), Annotations: map[string]string{mirrorAnnotation: "hash"},
-		},
+		Namespace: "shop", Name: "static-node1", UID: types.UID(uid), Annotations: map[string]string{mirrorAnnotation: "hash"},
 		Status: corev1.PodStatus{Phase: corev1.PodPending},
 	}
 }

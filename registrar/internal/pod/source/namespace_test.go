@@ -29,7 +29,7 @@ func TestNamespaceExports(t *testing.T) {
 		return map[string]string{annotation.KeyExportTo: value, "other": "x"}
 	}
 	add := func(name string, labels, annotations map[string]string) {
-		source.onPod(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name, UID: types.UID(name), Labels: labels, Annotations: annotations}})
+		source.onPod(&corev1.Pod{Namespace: "shop", Name: name, UID: types.UID(name), Labels: labels, Annotations: annotations})
 	}
 	add("outside", nil, nil)
 	add("by annotation", nil, map[string]string{annotation.KeyPorts: "8080"})
@@ -52,7 +52,7 @@ func TestNamespaceExports(t *testing.T) {
 		{nil, "", false},
 		{export(""), "none", true},
 	} {
-		namespace, err := trimObject(&metav1.PartialObjectMetadata{ObjectMeta: metav1.ObjectMeta{Name: "shop", Annotations: tt.annotations}})
+		namespace, err := trimObject(&metav1.PartialObjectMetadata{Name: "shop", Annotations: tt.annotations})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -90,9 +90,9 @@ func TestPodBesideItsNamespace(t *testing.T) {
 		name := fmt.Sprint(i)
 		var both sync.WaitGroup
 		both.Go(func() {
-			source.onPod(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: name, Name: "p", UID: types.UID(name)}})
+			source.onPod(&corev1.Pod{Namespace: name, Name: "p", UID: types.UID(name)})
 		})
-		both.Go(func() { source.onNamespace(&metav1.PartialObjectMetadata{ObjectMeta: metav1.ObjectMeta{Name: name}}) })
+		both.Go(func() { source.onNamespace(&metav1.PartialObjectMetadata{Name: name}) })
 		both.Wait()
 	}
 	source.queue.ShutDownWithDrain()

@@ -6,7 +6,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/yaml"
 )
 
@@ -15,7 +14,7 @@ import (
 func TestEvaluatePolicies(t *testing.T) {
 	t.Parallel()
 	const none, lacks, limits = "{[] []} {[] []}", "{[shop/p0] []} {[] []}", "{[] [shop/p0]} {[] []}"
-	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "other", Labels: map[string]string{"app": "web"}}}
+	pod := &corev1.Pod{Namespace: "other", Labels: map[string]string{"app": "web"}}
 	for specs, want := range map[string]string{
 		`[]`:                none,
 		`[{}]`:              lacks,
@@ -43,7 +42,7 @@ func TestEvaluatePolicies(t *testing.T) {
 			if spec.PolicyTypes == nil {
 				spec.PolicyTypes = []networkingv1.PolicyType{networkingv1.PolicyTypeIngress}
 			}
-			policies = append(policies, networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: fmt.Sprint("p", i)}, Spec: spec})
+			policies = append(policies, networkingv1.NetworkPolicy{Namespace: "shop", Name: fmt.Sprint("p", i), Spec: spec})
 		}
 		end := newConnectionEnd(pod, policies)
 		if got := (podConnection{client: end, server: end, port: 15008}).evaluatePolicies(); fmt.Sprint(got.Ingress, got.Egress) != want {
@@ -55,10 +54,10 @@ func TestEvaluatePolicies(t *testing.T) {
 // A rule that admits the client to the dialed port, by number or by name, explains no failure.
 func TestPoliciesOfConnection(t *testing.T) {
 	t.Parallel()
-	server := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "shop"}, Spec: corev1.PodSpec{Containers: []corev1.Container{{
+	server := &corev1.Pod{Namespace: "shop", Spec: corev1.PodSpec{Containers: []corev1.Container{{
 		Ports: []corev1.ContainerPort{{Name: "http", ContainerPort: 8080}, {Name: "admin", ContainerPort: 9090}, {Name: "quic", ContainerPort: 8080, Protocol: "UDP"}},
 	}}}}
-	client := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "front", Labels: map[string]string{"app": "ui"}}}
+	client := &corev1.Pod{Namespace: "front", Labels: map[string]string{"app": "ui"}}
 	for rules, restricts := range map[string]bool{
 		`ingress: [{ports: [{port: http}]}]`:                                                  false,
 		`ingress: [{ports: [{port: admin}]}]`:                                                 true,

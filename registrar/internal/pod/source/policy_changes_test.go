@@ -36,8 +36,8 @@ func newChangingSource(t *testing.T) changingSource {
 	var pods []runtime.Object
 	for _, name := range []string{"a", "b", "c"} {
 		pods = append(pods, &metav1.PartialObjectMetadata{
-			TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "Pod"},
-			ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name, Labels: map[string]string{"app": name}},
+			APIVersion: "v1", Kind: "Pod",
+			Namespace: "shop", Name: name, Labels: map[string]string{"app": name},
 		})
 	}
 	api := metadatafake.NewSimpleMetadataClient(scheme, pods...)
@@ -99,7 +99,7 @@ func TestPolicyChanges(t *testing.T) {
 			}
 		}
 		label := func(name, app string) {
-			s.onPod(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name, Labels: map[string]string{"app": app}}})
+			s.onPod(&corev1.Pod{Namespace: "shop", Name: name, Labels: map[string]string{"app": app}})
 		}
 		const none = "{[] []}"
 		label("w", "a")

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/metadata"
 	"k8s.io/client-go/rest"
 	clienttesting "k8s.io/client-go/testing"
@@ -93,7 +92,7 @@ func (s changingSource) startRecheck() (readChosen func() string) {
 	if s.cfg.Namespaces, err = metadata.NewForConfig(&rest.Config{Host: "api.invalid", Transport: silentServer{}, QPS: -1}); err != nil {
 		s.t.Fatal(err)
 	}
-	s.onPod(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "a", Labels: map[string]string{"app": "a"}}})
+	s.onPod(&corev1.Pod{Namespace: "shop", Name: "a", Labels: map[string]string{"app": "a"}})
 	ingress := []netip.AddrPort{netip.MustParseAddrPort("203.0.113.10:15443")}
 	clusters := []model.PooledCluster{{Name: "failed-over", Namespace: "shop", Targets: ingress}}
 	for _, namespace := range []string{"shop", "other"} {

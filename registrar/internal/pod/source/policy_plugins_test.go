@@ -28,14 +28,14 @@ func newLabeledSource(t *testing.T) changingSource {
 }
 
 func newNamespace(name string, labels map[string]string) *metav1.PartialObjectMetadata {
-	o := &metav1.PartialObjectMetadata{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: labels}}
+	o := &metav1.PartialObjectMetadata{Name: name, Labels: labels}
 	metav1.SetMetaDataLabel(&o.ObjectMeta, annotation.KeyServices, "true")
 	_, _ = trimObject(o) // it modifies o, and never fails
 	return o
 }
 
 func (s changingSource) labelPod(namespace string, labels map[string]string) model.Workload {
-	s.onPod(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: "w", Labels: labels}})
+	s.onPod(&corev1.Pod{Namespace: namespace, Name: "w", Labels: labels})
 	w, _ := s.Known(namespace, "w", "")
 	return w
 }

@@ -23,7 +23,7 @@ func TestReport(t *testing.T) {
 	client := kubernetes.NewForConfigOrDie(server.Admin())
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
-	must(t)(client.CoreV1().Namespaces().Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: shop}}, metav1.CreateOptions{}))
+	must(t)(client.CoreV1().Namespaces().Create(ctx, &corev1.Namespace{Name: shop}, metav1.CreateOptions{}))
 	selector := fields.SelectorFromSet(fields.Set{"involvedObject.kind": "Pod", "involvedObject.uid": "u1"}).String()
 	watch, err := client.CoreV1().Events(shop).Watch(ctx, metav1.ListOptions{FieldSelector: selector})
 	if err != nil {

@@ -16,7 +16,7 @@ func TestRuntimeClasses(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, shared.Server(t))
 	namespace, class := c.createNamespace("shop", nil), c.server.UniqueName("gvisor")
-	must(t)(c.client.NodeV1().RuntimeClasses().Create(t.Context(), &nodev1.RuntimeClass{ObjectMeta: metav1.ObjectMeta{Name: class}, Handler: "runsc"}, metav1.CreateOptions{}))
+	must(t)(c.client.NodeV1().RuntimeClasses().Create(t.Context(), &nodev1.RuntimeClass{Name: class, Handler: "runsc"}, metav1.CreateOptions{}))
 	sandboxed := func(p *corev1.Pod) { p.Spec.RuntimeClassName = &class }
 	c.createPod(namespace, "plain", c.node, nil)
 	c.createPod(namespace, "remote", c.server.UniqueName("other"), sandboxed)

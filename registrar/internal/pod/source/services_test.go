@@ -114,7 +114,7 @@ func TestPoliciesReachPods(t *testing.T) {
 		for _, n := range numbers {
 			rule.Ports = append(rule.Ports, networkingv1.NetworkPolicyPort{Port: new(intstr.FromInt32(n))})
 		}
-		return &networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Name: "redis"}, Spec: networkingv1.NetworkPolicySpec{
+		return &networkingv1.NetworkPolicy{Name: "redis", Spec: networkingv1.NetworkPolicySpec{
 			PodSelector: metav1.LabelSelector{MatchLabels: db.Labels}, Ingress: []networkingv1.NetworkPolicyIngressRule{rule},
 		}}
 	}

@@ -109,8 +109,8 @@ func (c *cluster) awaitState(what string, fits func(model.Workload) bool) model.
 func (c *cluster) createNamespace(prefix string, labels map[string]string) string {
 	c.t.Helper()
 	name := c.server.UniqueName(prefix)
-	must(c.t)(c.client.CoreV1().Namespaces().Create(c.t.Context(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: labels}}, metav1.CreateOptions{}))
-	must(c.t)(c.client.CoreV1().ServiceAccounts(name).Create(c.t.Context(), &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: "till"}}, metav1.CreateOptions{}))
+	must(c.t)(c.client.CoreV1().Namespaces().Create(c.t.Context(), &corev1.Namespace{Name: name, Labels: labels}, metav1.CreateOptions{}))
+	must(c.t)(c.client.CoreV1().ServiceAccounts(name).Create(c.t.Context(), &corev1.ServiceAccount{Name: "till"}, metav1.CreateOptions{}))
 	return name
 }
 
@@ -129,8 +129,8 @@ func must(t *testing.T) func(any, error) {
 func (c *cluster) createPod(namespace, name, onNode string, edit func(*corev1.Pod)) *corev1.Pod {
 	c.t.Helper()
 	p := &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name},
-		Spec:       corev1.PodSpec{NodeName: onNode, ServiceAccountName: "till", Containers: []corev1.Container{{Name: "app", Image: "app"}}},
+		Namespace: namespace, Name: name,
+		Spec: corev1.PodSpec{NodeName: onNode, ServiceAccountName: "till", Containers: []corev1.Container{{Name: "app", Image: "app"}}},
 	}
 	if edit != nil {
 		edit(p)
@@ -258,7 +258,7 @@ func TestOptInLabels(t *testing.T) {
 func TestStaticPod(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, shared.Server(t))
-	must(t)(c.client.CoreV1().Nodes().Create(t.Context(), &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: c.node}}, metav1.CreateOptions{}))
+	must(t)(c.client.CoreV1().Nodes().Create(t.Context(), &corev1.Node{Name: c.node}, metav1.CreateOptions{}))
 	shop := c.createNamespace("shop", nil)
 	mirror := c.createPod(shop, "static-node1", c.node, func(p *corev1.Pod) {
 		p.Annotations = map[string]string{corev1.MirrorPodAnnotationKey: "0123456789abcdef"}
@@ -280,7 +280,7 @@ func TestStaticPod(t *testing.T) {
 func TestMirrorDeleted(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, shared.Server(t))
-	must(t)(c.client.CoreV1().Nodes().Create(t.Context(), &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: c.node}}, metav1.CreateOptions{}))
+	must(t)(c.client.CoreV1().Nodes().Create(t.Context(), &corev1.Node{Name: c.node}, metav1.CreateOptions{}))
 	shop := c.createNamespace("shop", nil)
 	mirror := func() *corev1.Pod {
 		return c.createPod(shop, "static-node1", c.node, func(p *corev1.Pod) {

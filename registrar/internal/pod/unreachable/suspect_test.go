@@ -52,7 +52,7 @@ func (s *fakeService) findDestination(at netip.AddrPort) Destination {
 func startService(t *testing.T, pods, live int) *fakeService {
 	t.Helper()
 	f := new(fakeNode)
-	s := &fakeService{fakeNetwork: fakeNetwork{node: f}, pods: pods, live: live}
+	s := &fakeService{node: f, pods: pods, live: live}
 	go Run(t.Context(), Config{
 		Log: slog.New(slog.DiscardHandler), Losses: &f.losses, ListNodeStalls: listNoStalls, FindDestination: s.findDestination,
 		NewNetwork: func(string) Network { return s },

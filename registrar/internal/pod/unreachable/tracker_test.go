@@ -148,7 +148,7 @@ func (n *lossyNetwork) IsSilent(context.Context, model.Upstream) bool {
 func TestLossyPathIsNotRefused(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		network := &lossyNetwork{fakeNetwork: fakeNetwork{node: new(fakeNode)}}
+		network := &lossyNetwork{node: new(fakeNode)}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		Run(ctx, Config{

@@ -100,7 +100,7 @@ func TestSpanNameAndStatus(t *testing.T) {
 		{record.Request{Path: "/a.B/C", Status: 404, IsGRPC: true}, "", "", "grpc", "404", ""},
 	} {
 		for direction, want := range map[record.Direction]string{record.Outbound: tt.atClient, record.Inbound: tt.atServer} {
-			span := buildSpan(&call{Record: record.Record{Direction: direction, Request: &tt.request, Failure: tt.failure, Reason: tt.reason}})
+			span := buildSpan(&call{Direction: direction, Request: &tt.request, Failure: tt.failure, Reason: tt.reason})
 			isError := span.GetStatus().GetCode() == tracev1.Status_STATUS_CODE_ERROR
 			if got := formatAttributes(span.GetAttributes())["error.type"]; span.GetName() != tt.name || got != want || isError != (want != "") {
 				t.Errorf("%s %+v: got %q, %q and %v, want %q and %q", direction, tt.request, span.GetName(), got, span.GetStatus(), tt.name, want)
@@ -134,10 +134,10 @@ func FuzzEncode(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string, isGRPC bool) {
 		name := record.CleanText(text, record.MaxName)
 		party := record.Party{Namespace: name, Service: name, Identity: name}
-		c := &call{Record: record.Record{
+		c := &call{
 			Direction: record.Outbound, Source: party, Destination: party, Dialed: name, Reason: name,
 			Request: &record.Request{Method: record.CleanText(text, record.MaxMethod), Path: record.CleanPath(text), Route: name, IsGRPC: isGRPC, Traceparent: sampled},
-		}}
+		}
 		for _, encode := range []func([]*call) ([]byte, error){origin{}.encodeLogs, origin{}.encodeSpans} {
 			if body, err := encode([]*call{c}); err != nil || len(body)*maxBatch > 4<<20 {
 				t.Errorf("got %d bytes and %v", len(body), err)

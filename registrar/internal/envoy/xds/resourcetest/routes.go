@@ -15,7 +15,7 @@ func buildRoutedServices() []proto.Message {
 	newBackend := func(name string, weight uint32, problem string) model.RouteBackend {
 		target := model.RouteTarget{Kind: model.KubeTarget, Service: model.ServiceKey{Namespace: "shop", Name: name}}
 		return model.RouteBackend{
-			BackendRef: model.BackendRef{Target: target, Port: 80, Problem: problem}, Weight: weight,
+			Target: target, Port: 80, Problem: problem, Weight: weight,
 			Request: model.HeaderChanges{Remove: []string{"x-old"}, Add: []model.AddedHeader{{Name: "x-version", Value: name, Replace: true}}},
 		}
 	}

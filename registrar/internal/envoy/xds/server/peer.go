@@ -39,8 +39,8 @@ func (c peerCredentials) ServerHandshake(conn net.Conn) (net.Conn, credentials.A
 		name = fmt.Sprintf("pid %d", p.PID)
 	}
 	return conn, peerInfo{
-		CommonAuthInfo: credentials.CommonAuthInfo{SecurityLevel: credentials.NoSecurity},
-		name:           name,
+		SecurityLevel: credentials.NoSecurity,
+		name:          name,
 	}, nil
 }
 

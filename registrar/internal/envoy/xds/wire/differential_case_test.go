@@ -36,7 +36,7 @@ func listStreamCases() []streamCase {
 }
 
 func newStreamGenerator(k kind, seed uint64, maxWrite int) *generator {
-	return &generator{script: script{kind: k}, random: rand.New(rand.NewPCG(seed, uint64(len(k)))), maxWrite: maxWrite}
+	return &generator{kind: k, random: rand.New(rand.NewPCG(seed, uint64(len(k)))), maxWrite: maxWrite}
 }
 
 // generateStream returns a script with random traffic, which who then ends as the case says.

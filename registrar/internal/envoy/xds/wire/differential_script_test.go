@@ -124,7 +124,7 @@ func generateRequests(k kind, seed uint64) []script {
 	count := 1 + random.IntN(3)
 	var out []script
 	for left := count - 1; left >= 0; left-- {
-		g := generator{script: script{kind: k, framing: pickRandom(random, byChunks, byLength)}, random: random}
+		g := generator{kind: k, framing: pickRandom(random, byChunks, byLength), random: random}
 		g.addTraffic()
 		if left > 0 {
 			g.addCompletion()

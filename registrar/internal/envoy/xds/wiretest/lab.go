@@ -38,7 +38,7 @@ func NewLab(tb testing.TB) *Lab {
 	h := lab.openNetlink(lab.Node)
 	// Give the bridge a fixed MAC address. Otherwise it takes the lowest address of its ports, so adding a pod
 	// could cut the other pods off from the node's address.
-	bridge := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "br0", HardwareAddr: net.HardwareAddr{0x02, 0, 0, 0, 0, 1}}}
+	bridge := &netlink.Bridge{Name: "br0", HardwareAddr: net.HardwareAddr{0x02, 0, 0, 0, 0, 1}}
 	lab.checkNoError(h.LinkAdd(bridge))
 	lab.checkNoError(h.AddrAdd(bridge, parseAddr("10.77.0.1/16")))
 	lab.checkNoError(h.AddrAdd(bridge, parseAddr("fd77::1/64")))
@@ -59,8 +59,8 @@ func (l *Lab) AddPod() *Pod {
 	node, inside := l.openNetlink(l.Node), l.openNetlink(pod.Namespace)
 	peer := fmt.Sprintf("veth%d", n)
 	l.checkNoError(node.LinkAdd(&netlink.Veth{
-		LinkAttrs: netlink.LinkAttrs{Name: peer},
-		PeerName:  "eth0", PeerNamespace: netlink.NsFd(int(pod.handle)),
+		Name:     peer,
+		PeerName: "eth0", PeerNamespace: netlink.NsFd(int(pod.handle)),
 	}))
 	outer := l.findLink(node, peer)
 	l.checkNoError(node.LinkSetMaster(outer, l.findLink(node, "br0")))

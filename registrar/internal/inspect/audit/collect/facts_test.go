@@ -47,11 +47,11 @@ func newPod(t *testing.T, name, rule, dryRun string) Pod {
 		}
 		return parsed
 	}
-	return Pod{Pod: model.Pod{
+	return Pod{
 		Key: model.AttachmentKey{ContainerID: name}, Namespace: "shop", Name: name, Service: payments(), Since: noon().Add(-24 * time.Hour),
 		Ports:  []port.Port{{Number: 8080, Protocol: port.HTTP}},
 		Access: model.PodAccess{Rule: parse(annotation.KeyAllow, rule), DryRun: parse(annotation.KeyDryRun, dryRun)},
-	}}
+	}
 }
 
 // addPlaintext counts connections as the pod's packet filter does.
@@ -201,7 +201,7 @@ func TestPodWithTwoNames(t *testing.T) {
 }
 
 func fillTable(table stats.SeriesTable, owner model.ServiceKey) metrics.Limits {
-	return metrics.Limits{Full: []metrics.FullTable{{SeriesScope: stats.SeriesScope{Table: table, Owner: owner}}}}
+	return metrics.Limits{Full: []metrics.FullTable{{Table: table, Owner: owner}}}
 }
 
 // The report says which callers are missing for lack of room. Only missing admitted callers hold back a proposal.

@@ -188,7 +188,7 @@ func (b browser) setWindow(width int64, scheme string) {
 func newCall(n int, caller, target string, rate, failed int) traffic.Call {
 	service, port, _ := strings.Cut(target, ":")
 	return traffic.Call{
-		Flow:    traffic.Flow{Caller: caller, Service: service, Port: port, Protocol: "http"},
+		Caller: caller, Service: service, Port: port, Protocol: "http",
 		Results: map[string]uint64{"200": uint64(300 * n * (rate - failed)), "503": uint64(300 * n * failed)},
 	}
 }
@@ -197,13 +197,15 @@ func newCall(n int, caller, target string, rate, failed int) traffic.Call {
 // Readings are five minutes apart. An extra service has n in its name, which identifies the reading on the page. Its
 // unready pod keeps it from being hidden as idle.
 func newReading(n, services int) reading.Reading {
-	r := reading.Reading{Node: "node1", Time: time.Unix(int64(300*n), 0)}
-	r.Services = []reading.Service{
-		{Key: fmt.Sprintf("a/reading-%d", n), Ports: []reading.Port{{Number: 8080, Protocol: "http", Pods: 2, Ready: 1}}},
-		{Key: "a/server", Names: []string{"server.a.aether.internal"}, Ports: []reading.Port{{Number: 80, Protocol: "http", Pods: 1, Ready: 1}}},
+	r := reading.Reading{
+		Node: "node1", Time: time.Unix(int64(300*n), 0),
+		Services: []reading.Service{
+			{Key: fmt.Sprintf("a/reading-%d", n), Ports: []reading.Port{{Number: 8080, Protocol: "http", Pods: 2, Ready: 1}}},
+			{Key: "a/server", Names: []string{"server.a.aether.internal"}, Ports: []reading.Port{{Number: 80, Protocol: "http", Pods: 1, Ready: 1}}},
+		},
+		Calls:     []traffic.Call{newCall(n, "a/caller", "a/server:80", 3, 0)},
+		Workloads: []reading.Workload{{Pod: "a/caller-1", Names: []string{"a/caller"}}},
 	}
-	r.Calls = []traffic.Call{newCall(n, "a/caller", "a/server:80", 3, 0)}
-	r.Workloads = []reading.Workload{{Pod: "a/caller-1", Names: []string{"a/caller"}}}
 	name := func(i int) string { return fmt.Sprintf("team-%02d/service-%04d", i/50, i) }
 	for i := range services {
 		s := reading.Service{Key: name(i), Default: 8080}

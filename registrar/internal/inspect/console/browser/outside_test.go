@@ -23,7 +23,7 @@ func TestOutside(t *testing.T) {
 		newCalls("cart", model.OutsideHost, "orders.cluster-c9akciq32.eu-west-1.db.example.net", 5432, 10, 2, 3*time.Hour),
 		newCalls("cart", model.OutsideService, "legacy/inventory", 80, 96, 0, 0),
 		newCalls("cart", model.OutsideAddress, "192.0.2.7", 25, 1, 0, time.Hour),
-		{OutsideKey: model.OutsideKey{Namespace: "batch", Caller: "crawler", Kind: model.OutsideOther}, Opened: 4616, LastSeen: time.Now()},
+		{Namespace: "batch", Caller: "crawler", Kind: model.OutsideOther, Opened: 4616, LastSeen: time.Now()},
 	}
 	calls[0].Open, calls[0].OtherHosts, calls[1].Protocol = 2, []string{"files.example.com", "status-page.example.com"}, model.OutsideUDP
 	b := startBrowser(t, func(n int) reading.Reading { return newShopReading(t, n) },

@@ -27,7 +27,7 @@ type put struct {
 
 // New returns an empty batch.
 func New(log *slog.Logger) *Batch {
-	return &Batch{Batch: cache.Batch{Set: map[cache.Kind][]cache.Resource{}}, log: log}
+	return &Batch{Set: map[cache.Kind][]cache.Resource{}, log: log}
 }
 
 // Put adds or replaces a resource. The batch owns msg from then on.

@@ -34,7 +34,7 @@ func (m memoryDestinations) Replace(all map[netip.AddrPort]model.Destination) er
 func newSynced(t *testing.T, kernel Destinations) *Publisher {
 	t.Helper()
 	p, err := New(Config{
-		Options: Options{Node: "node1", Destinations: kernel}, Cache: cache.New(cache.Config{}), Log: slog.New(slog.DiscardHandler),
+		Node: "node1", Destinations: kernel, Cache: cache.New(cache.Config{}), Log: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -102,7 +102,7 @@ func TestSlowLookup(t *testing.T) {
 		for _, namespace := range namespaces {
 			clusters = append(clusters, model.PooledCluster{Name: namespace, Namespace: namespace, Pods: []model.PodRef{{Namespace: namespace, Name: "web"}}})
 		}
-		c := chooser{Config: Config{Source: slowSource{}}}
+		c := chooser{Source: slowSource{}}
 		if got := c.chooseByServers(t.Context(), time.Now().Add(lookupTimeout), namespaces, clusters); !got["ops"] || got["shop"] {
 			t.Errorf("got %v, want only ops", got)
 		}

@@ -30,9 +30,9 @@ func objectOf(ep model.Endpoint, name string) (*v1alpha1.ServiceEndpoint, error)
 		return nil, fmt.Errorf("record %q: generation %d is not in 1-%d", ep.UID, ep.Generation, int64(math.MaxInt64))
 	}
 	object := &v1alpha1.ServiceEndpoint{
-		TypeMeta:   metav1.TypeMeta{APIVersion: v1alpha1.GroupVersion().String(), Kind: v1alpha1.Kind},
-		ObjectMeta: metav1.ObjectMeta{Namespace: ep.Service.Namespace, Name: objectName(ep), Labels: labelsOf(ep)},
-		Spec:       specOf(ep.UID, se),
+		APIVersion: v1alpha1.GroupVersion().String(), Kind: v1alpha1.Kind,
+		Namespace: ep.Service.Namespace, Name: objectName(ep), Labels: labelsOf(ep),
+		Spec: specOf(ep.UID, se),
 	}
 	if len(ep.PodUID) == apiUID && ep.PodName != "" {
 		object.OwnerReferences = []metav1.OwnerReference{{APIVersion: "v1", Kind: "Pod", Name: ep.PodName, UID: types.UID(ep.PodUID)}}

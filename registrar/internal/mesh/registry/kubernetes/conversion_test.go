@@ -75,7 +75,7 @@ func TestReading(t *testing.T) {
 		want    func(*model.Endpoint)
 	}{
 		{name: "unknown protocol", change: func(o *v1alpha1.ServiceEndpoint) { o.Spec.Ports = "8080,9090=h3" }, leftOut: `port 9090: protocol "h3"`, want: func(ep *model.Endpoint) {
-			ep.Ports = []model.PortStatus{{Port: port.Port{Number: 8080, Protocol: port.HTTP}, Health: model.Healthy}, {Port: port.Port{Number: 9090, Protocol: port.Unknown}}}
+			ep.Ports = []model.PortStatus{{Number: 8080, Protocol: port.HTTP, Health: model.Healthy}, {Number: 9090, Protocol: port.Unknown}}
 		}},
 		{name: "no ports", change: func(o *v1alpha1.ServiceEndpoint) { o.Spec.Ports, o.Spec.PortHealth = "", nil }, want: func(ep *model.Endpoint) { ep.Ports = ep.Ports[1:2] }},
 		{name: "no health", change: func(o *v1alpha1.ServiceEndpoint) { o.Spec.Health = "" }, want: func(ep *model.Endpoint) { ep.Ports[1].Health = model.Unhealthy }},

@@ -53,19 +53,19 @@ func TestHealthHints(t *testing.T) {
 	deny := admissionv1.Deny
 	scope := admissionv1.AllScopes
 	_, err := c.admin.AdmissionregistrationV1().ValidatingAdmissionPolicies().Create(t.Context(), &admissionv1.ValidatingAdmissionPolicy{
-		ObjectMeta: metav1.ObjectMeta{Name: "freeze"},
+		Name: "freeze",
 		Spec: admissionv1.ValidatingAdmissionPolicySpec{
-			MatchConstraints: &admissionv1.MatchResources{ResourceRules: []admissionv1.NamedRuleWithOperations{{RuleWithOperations: admissionv1.RuleWithOperations{
+			MatchConstraints: &admissionv1.MatchResources{ResourceRules: []admissionv1.NamedRuleWithOperations{{
 				Operations: []admissionv1.OperationType{admissionv1.Create},
-				Rule:       admissionv1.Rule{APIGroups: []string{"*"}, APIVersions: []string{"*"}, Resources: []string{"serviceendpoints"}, Scope: &scope},
-			}}}},
+				APIGroups:  []string{"*"}, APIVersions: []string{"*"}, Resources: []string{"serviceendpoints"}, Scope: &scope,
+			}}},
 			Validations: []admissionv1.Validation{{Expression: "false", Message: "frozen until Monday", Reason: new(metav1.StatusReasonForbidden)}},
 		},
 	}, metav1.CreateOptions{})
 	must(t, err)
 	_, err = c.admin.AdmissionregistrationV1().ValidatingAdmissionPolicyBindings().Create(t.Context(), &admissionv1.ValidatingAdmissionPolicyBinding{
-		ObjectMeta: metav1.ObjectMeta{Name: "freeze"},
-		Spec:       admissionv1.ValidatingAdmissionPolicyBindingSpec{PolicyName: "freeze", ValidationActions: []admissionv1.ValidationAction{deny}},
+		Name: "freeze",
+		Spec: admissionv1.ValidatingAdmissionPolicyBindingSpec{PolicyName: "freeze", ValidationActions: []admissionv1.ValidationAction{deny}},
 	}, metav1.CreateOptions{})
 	must(t, err)
 	probe := c.newAccount(t, "registrar of n1", account("n1"))

@@ -5,7 +5,6 @@ import (
 	"reflect"
 	"time"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/resourceversion"
 
@@ -265,9 +264,7 @@ func (b *Backend) forgetObject(key types.NamespacedName) {
 // trimObject returns the fields that are kept in memory for one of this node's objects.
 func trimObject(object *v1alpha1.ServiceEndpoint) *v1alpha1.ServiceEndpoint {
 	return &v1alpha1.ServiceEndpoint{
-		ObjectMeta: metav1.ObjectMeta{
-			Namespace: object.Namespace, Name: object.Name, UID: object.UID, ResourceVersion: object.ResourceVersion, Labels: object.Labels,
-		},
+		Namespace: object.Namespace, Name: object.Name, UID: object.UID, ResourceVersion: object.ResourceVersion, Labels: object.Labels,
 		Spec: object.Spec,
 	}
 }

@@ -38,9 +38,9 @@ func (c *cluster) newAccount(t *testing.T, name string, config *rest.Config) acc
 func (c *cluster) bindRole(t *testing.T, role, user string) {
 	t.Helper()
 	_, err := c.admin.RbacV1().ClusterRoleBindings().Create(t.Context(), &rbacv1.ClusterRoleBinding{
-		ObjectMeta: metav1.ObjectMeta{GenerateName: "test-"},
-		RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: role},
-		Subjects:   []rbacv1.Subject{{APIGroup: rbacv1.GroupName, Kind: rbacv1.UserKind, Name: user}},
+		GenerateName: "test-",
+		RoleRef:      rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: role},
+		Subjects:     []rbacv1.Subject{{APIGroup: rbacv1.GroupName, Kind: rbacv1.UserKind, Name: user}},
 	}, metav1.CreateOptions{})
 	must(t, err)
 }
@@ -76,8 +76,8 @@ func TestPolicy(t *testing.T) {
 	c.bindRole(t, "portolan-registrar-endpoints", emptierName)
 	administers := c.server.UniqueName("administers")
 	_, err := c.admin.RbacV1().ClusterRoles().Create(t.Context(), &rbacv1.ClusterRole{
-		ObjectMeta: metav1.ObjectMeta{Name: administers},
-		Rules:      []rbacv1.PolicyRule{{APIGroups: []string{v1alpha1.Group}, Resources: []string{v1alpha1.Resource}, Verbs: []string{"administer"}}},
+		Name:  administers,
+		Rules: []rbacv1.PolicyRule{{APIGroups: []string{v1alpha1.Group}, Resources: []string{v1alpha1.Resource}, Verbs: []string{"administer"}}},
 	}, metav1.CreateOptions{})
 	must(t, err)
 	c.bindRole(t, administers, "operator")

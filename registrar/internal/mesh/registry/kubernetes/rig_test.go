@@ -158,7 +158,7 @@ func (c *cluster) installManifest(tb testing.TB, name string) {
 
 func (c *cluster) createNamespace(tb testing.TB, name string) {
 	tb.Helper()
-	_, err := c.admin.CoreV1().Namespaces().Create(tb.Context(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}}, metav1.CreateOptions{})
+	_, err := c.admin.CoreV1().Namespaces().Create(tb.Context(), &corev1.Namespace{Name: name}, metav1.CreateOptions{})
 	if !apierrors.IsAlreadyExists(err) {
 		must(tb, err)
 	}

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/rest"
@@ -47,7 +46,7 @@ func (s *scriptedServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.(http.Flusher).Flush()
 		<-r.Context().Done()
 	case r.Method == http.MethodGet:
-		list := v1alpha1.ServiceEndpointList{ListMeta: metav1.ListMeta{ResourceVersion: "1"}}
+		list := v1alpha1.ServiceEndpointList{ResourceVersion: "1"}
 		list.APIVersion, list.Kind = v1alpha1.GroupVersion().String(), "ServiceEndpointList"
 		_ = json.NewEncoder(w).Encode(list)
 	default:

@@ -70,7 +70,7 @@ func (w *watched) waitForTargets(name, want string) {
 
 func (w *watched) createService(name string) {
 	_, err := w.admin.CoreV1().Services("default").Create(w.t.Context(), &corev1.Service{
-		ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.ServiceSpec{Ports: []corev1.ServicePort{{Port: 80}}},
+		Name: name, Spec: corev1.ServiceSpec{Ports: []corev1.ServicePort{{Port: 80}}},
 	}, metav1.CreateOptions{})
 	must(w.t, err)
 }
@@ -78,7 +78,7 @@ func (w *watched) createService(name string) {
 // createSlice creates a slice with one endpoint, which is also its name.
 func (w *watched) createSlice(service, address string, labels ...string) *discoveryv1.EndpointSlice {
 	s := &discoveryv1.EndpointSlice{
-		ObjectMeta:  metav1.ObjectMeta{Name: address, Labels: map[string]string{discoveryv1.LabelServiceName: service}},
+		Name: address, Labels: map[string]string{discoveryv1.LabelServiceName: service},
 		AddressType: discoveryv1.AddressTypeIPv4, Ports: []discoveryv1.EndpointPort{{Port: new(int32(8080))}},
 		Endpoints: []discoveryv1.Endpoint{{Addresses: []string{address}}},
 	}
@@ -102,7 +102,7 @@ func (w *watched) bindShippedRole(user string) {
 	_, err = w.admin.RbacV1().ClusterRoles().Create(w.t.Context(), &role, metav1.CreateOptions{})
 	must(w.t, err)
 	_, err = w.admin.RbacV1().ClusterRoleBindings().Create(w.t.Context(), &rbacv1.ClusterRoleBinding{
-		ObjectMeta: metav1.ObjectMeta{Name: user}, RoleRef: rbacv1.RoleRef{Kind: "ClusterRole", Name: role.Name},
+		Name: user, RoleRef: rbacv1.RoleRef{Kind: "ClusterRole", Name: role.Name},
 		Subjects: []rbacv1.Subject{{Kind: rbacv1.UserKind, Name: user}},
 	}, metav1.CreateOptions{})
 	must(w.t, err)

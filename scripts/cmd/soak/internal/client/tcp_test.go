@@ -42,7 +42,7 @@ func TestSessionResults(t *testing.T) {
 				_ = c.Close()
 			}
 		}()
-		r := model.Request{Target: model.Target{Via: model.ViaPodIP, Host: "127.0.0.1"}, Port: netip.MustParseAddrPort(l.Addr().String()).Port()}
+		r := model.Request{Via: model.ViaPodIP, Host: "127.0.0.1", Port: netip.MustParseAddrPort(l.Addr().String()).Port()}
 		if got := (Client{Netns: "/proc/self/ns/net"}).HoldSession(t.Context(), r, 0, size); got.Result != want {
 			t.Errorf("got %v, want %s", got, want)
 		}

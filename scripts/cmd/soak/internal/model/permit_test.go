@@ -36,9 +36,9 @@ func (s scene) set(kind Kind, subject string, value Value, seconds float64) {
 // newCall returns a request of Guest to API at second 100, which api-1 has served through the mesh.
 func newCall() Call {
 	return Call{
-		Request: Request{Target: Target{Namespace: Shop, Service: API, Via: ViaService}, Port: HTTPPort, Path: "/"},
-		Caller:  Caller{Namespace: Front, Account: Guest},
-		Dialed:  at(100), Begin: at(100), Opened: at(100.01), End: at(100.01),
+		Namespace: Shop, Service: API, Via: ViaService, Port: HTTPPort, Path: "/",
+		Caller: Caller{Namespace: Front, Account: Guest},
+		Dialed: at(100), Begin: at(100), Opened: at(100.01), End: at(100.01),
 		Result: Served, Pod: "api-1", PodPort: HTTPPort, Identity: "URI=spiffe://aether.internal/ns/front/sa/guest",
 	}
 }
