@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -55,12 +56,17 @@ func (l *Linter) addGatewayObject(o object, v *value) {
 		route, err = decodeObject(o.ref, v, convert.GRPCRoute)
 	}
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		l.add(o, v.findLine(wrong.Field), Error, fmt.Sprintf("%s cannot be this %s: correct the value", wrong.Field, wrong.Value))
+		l.add(o, v.findLine(wrong.Field), Error, fmt.Sprintf("%s cannot be this %s: correct the value", bracketIndexes(wrong.Field), wrong.Value))
 	} else if err != nil {
 		l.add(o, v.line, Error, err.Error())
 	} else if len(route.Parents) > 0 {
 		l.routing.addRoute(route, routeSource{o, v})
 	}
+}
+
+// bracketIndexes turns a path of encoding/json, such as spec.rules.0.name, into Kubernetes' form, spec.rules[0].name.
+func bracketIndexes(path string) string {
+	return regexp.MustCompile(`\.(\d+)`).ReplaceAllString(path, "[$1]")
 }
 
 // decodeObject decodes an object's spec as the API server would, and converts it.

@@ -104,8 +104,8 @@ kind: HTTPRoute
 metadata: {name: types}
 spec:
   parentRefs: [{group: "", kind: Service, name: other}]
-  rules: # error: spec.rules.matches.headers.value cannot be this bool
-  - matches: [{headers: [{name: x-canary, value: true}]}]
+  rules:
+  - matches: [{headers: [{name: x-canary, value: true}]}] # error: spec.rules[0].matches[0].headers[0].value cannot be this bool
 ---
 apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
