@@ -67,9 +67,10 @@ func TestInspect(t *testing.T) {
 	server.Apply(t, formatRoute("mirrored", service, mirror)+formatRoute("plain", service, "")+formatRoute("edge", "", mirror))
 	awaitFindings(t, cluster)
 
-	const rule = `{"op": "remove", "path": "/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/rules/items/properties/`
+	const rules = `{"op": "remove", "path": "/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/rules/`
+	const rule = rules + "items/properties/"
 	const inMirror = rule + "filters/items/properties/requestMirror/"
-	patchCRD(rule + `retry"}`)
+	patchCRD(rule + `retry"}, ` + rules + `x-kubernetes-validations"}`) // they refer to a rule's name
 	awaitFindings(t, cluster, "the HTTPRoute CRD lacks fields that the mesh supports: rules.retry (since v1.7)")
 	patchCRD(rule + `timeouts"}, ` + rule + `name"}, ` + inMirror + `x-kubernetes-validations"}, ` + inMirror + `properties/percent"}`)
 	file := filepath.Join(t.TempDir(), "routes.yaml")

@@ -74,7 +74,7 @@ func (u *nodeUsage) addPod(p *corev1.Pod, isDataPlane bool) {
 func (u *nodeUsage) findShortages(allocatable corev1.ResourceList) []string {
 	var lacks []string
 	for name, request := range u.dataPlane {
-		total := u.others[name].DeepCopy()
+		total := u.others[name]
 		total.Add(request)
 		total.Add(request)
 		if !request.IsZero() && total.Cmp(allocatable[name]) > 0 {

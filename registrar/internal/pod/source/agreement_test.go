@@ -13,9 +13,9 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/validate/content"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
-	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
@@ -70,7 +70,7 @@ func TestLintAndCheckAgree(t *testing.T) {
 
 func compareTools(t *testing.T, key, value, place string) {
 	t.Helper()
-	if strings.HasSuffix(place, "label") && len(validation.IsValidLabelValue(value)) > 0 {
+	if strings.HasSuffix(place, "label") && len(content.IsLabelValue(value)) > 0 {
 		return // Kubernetes rejects it
 	}
 	s := newShop()

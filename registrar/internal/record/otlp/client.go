@@ -69,6 +69,7 @@ func (c *client) send(ctx context.Context, s signal, body []byte, size int64) re
 }
 
 func (c *client) post(ctx context.Context, s signal, body []byte, size int64) (result, error) {
+	//nolint:gosec // the path is a constant of the signal
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, c.endpoint.JoinPath(s.path).String(), bytes.NewReader(body))
 	if err != nil {
 		return result{}, err

@@ -5,8 +5,8 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"k8s.io/apimachinery/pkg/api/validate/content"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/portolan-mesh/portolan/api/endpoint/v1alpha1"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -23,7 +23,7 @@ const (
 // labelsOf returns the labels of a record's object.
 func labelsOf(ep model.Endpoint) map[string]string {
 	labels := map[string]string{v1alpha1.LabelService: ep.Service.Name}
-	if len(validation.IsValidLabelValue(ep.Node)) == 0 {
+	if len(content.IsLabelValue(ep.Node)) == 0 {
 		labels[v1alpha1.LabelNode] = ep.Node
 	}
 	return labels

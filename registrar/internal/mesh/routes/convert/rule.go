@@ -22,6 +22,7 @@ const (
 
 // asHTTPRule returns the fields that a GRPCRoute's rule shares with an HTTPRoute's rule.
 func asHTTPRule(in gatewayv1.GRPCRouteRule) gatewayv1.HTTPRouteRule {
+	//nolint:staticcheck // the deprecated field must be refused, and not ignored
 	out := gatewayv1.HTTPRouteRule{Name: in.Name, Filters: asHTTPFilters(in.Filters), SessionPersistence: in.SessionPersistence}
 	for _, b := range in.BackendRefs {
 		out.BackendRefs = append(out.BackendRefs, gatewayv1.HTTPBackendRef{BackendRef: b.BackendRef, Filters: asHTTPFilters(b.Filters)})
@@ -48,7 +49,7 @@ func (c *converter) convertRule(field string, in gatewayv1.HTTPRouteRule, matche
 	if in.Name != nil && len(validation.IsDNS1123Subdomain(out.Name)) > 0 {
 		c.refuse(describe(field+".name", out.Name, "is not a valid name; use lowercase letters, digits, hyphens and dots"))
 	}
-	if in.SessionPersistence != nil {
+	if in.SessionPersistence != nil { //nolint:staticcheck // the deprecated field must be refused, and not ignored
 		c.refuse(field + ".sessionPersistence: the mesh does not implement it; remove the field")
 	}
 	if t := in.Timeouts; t != nil {
