@@ -28,11 +28,15 @@ func TestServicesLabel(t *testing.T) {
 	stops := []func(){s.startSteadyLoad(t)}
 	// enter waits until the load reaches every server with the transport, and returns a mark of the capture.
 	enter := func(want transport) int {
+		// Envoy pools its HTTP connections, so it can open the last one to a server as soon as the label has changed.
+		before := packets.mark()
 		s.setServicesLabel(t, s.namespace, want)
 		s.awaitRecords(t, want)
 		s.awaitEnvoyEndpoints(t, want)
 		since := packets.mark()
-		wait.Within(t, waitTimeout, func() string { return packets.describeUnreached(since, callers, s.servers, want) })
+		wait.Within(t, waitTimeout, func() string { return packets.describeUnreached(before, callers, s.servers, want) })
+		// Each raw TCP call has its own connection.
+		wait.Within(t, waitTimeout, func() string { return packets.describeUnreached(since, callers, s.stores, want) })
 		return packets.mark()
 	}
 
