@@ -16,8 +16,12 @@ import (
 	"strings"
 )
 
-// binDir is where the programs are in the image.
-const binDir = "/usr/local/bin"
+const (
+	// binDir is where the programs are in the image.
+	binDir = "/usr/local/bin"
+	// Without its cache, the loader misses the libraries outside its default directories, such as those of a newer GCC.
+	loaderCache = "/etc/ld.so.cache"
+)
 
 // groupByArchitecture returns the programs by the GOARCH of their CPU, in their original order.
 func groupByArchitecture(programs []string) (map[string][]string, error) {
@@ -53,7 +57,7 @@ func collectFiles(programs []string) (map[string]string, error) {
 	return files, nil
 }
 
-// listLibraries returns the loader and the shared libraries of a program, as ldd lists them, or
+// listLibraries returns the loader, its cache and the shared libraries of a program, as ldd lists them, or
 // none for a static program.
 func listLibraries(program string) ([]string, error) {
 	loader, err := findInterpreter(program)
@@ -65,7 +69,7 @@ func listLibraries(program string) ([]string, error) {
 		return nil, fmt.Errorf("list the libraries of %s: %w", program, err)
 	}
 	// Lines such as "libm.so.6 => /lib/libm.so.6 (0x7f...)" and "/lib64/ld.so (0x7f...)".
-	libs := []string{loader}
+	libs := []string{loader, loaderCache}
 	for field := range strings.FieldsSeq(string(listed)) {
 		if filepath.IsAbs(field) {
 			libs = append(libs, field)
